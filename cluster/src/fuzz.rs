@@ -301,6 +301,7 @@ fn the_corpus_speaks_the_language_of_the_api() {
         ttl_ms: None,
         batch: None,
         subset: None,
+        words: Vec::new(),
     };
     assert_eq!(submit::check(&submit, "root"), Ok(()));
 }
@@ -333,7 +334,8 @@ fn fuzz_token_request() {
         if grant.check().is_err() || check_name(&request.name).is_err() {
             return false;
         }
-        let may = |minions: &[&MinionId]| grant.may_run("x", "test.ping", minions.iter().copied().map(Some)).is_ok();
+        let ping = saltern_wire::function::Invocation::from_words("test.ping", &[]).expect("a call");
+        let may = |minions: &[&MinionId]| grant.may_run("x", &ping, minions.iter().copied().map(Some)).is_ok();
         match grant.role {
             Role::Viewer => assert!(!may(&[&web])),
             Role::Operator => assert!(!may(&[]) && may(&[&web, &db]) == (may(&[&web]) && may(&[&db]))),

@@ -19,6 +19,7 @@ use saltern_store::command::{Command, JobCommand, Refused, Reply};
 use saltern_wire::access::{Actor, Denied, Role};
 use saltern_wire::api::{Failure, FailureCode, Submit, Submitted};
 use saltern_wire::crypto::{Identity, Signed};
+use saltern_wire::function::Invocation;
 use saltern_wire::job::Job;
 use saltern_wire::level::LEVEL_ACCESS;
 use saltern_wire::limits::{FUNCTION_NAME_BYTES_MAX, JOB_BYTES_MAX, NAME_BYTES_MAX};
@@ -146,6 +147,7 @@ impl Jobs {
         within: Duration,
     ) -> Result<(Submitted, Revision), Failure> {
         check(&submit, user)?;
+        let call = invocation(&submit)?;
         let state = self.replica.state();
         // What was acknowledged at any master before this call is in the targets: a copy may be older than it seems.
         let quorum = self.replica.quorum();
@@ -185,9 +187,10 @@ impl Jobs {
             generation: directory.generation,
             jid: JobId::mint(LogicalTime::ZERO, 0),
             master: self.replica.id(),
-            function: submit.function,
-            arguments: submit.arguments,
-            keywords: submit.keywords,
+            nested: call.nested(),
+            function: call.function,
+            arguments: call.arguments,
+            keywords: call.keywords,
             target: submit.target,
             targets,
             user: user.to_owned(),
@@ -294,6 +297,9 @@ pub(crate) fn check(submit: &Submit, user: &str) -> Result<(), Failure> {
     if let Err(error) = check_depth(submit.arguments.iter().chain(submit.keywords.values())) {
         return refuse(format!("the arguments: {error}"));
     }
+    if !submit.words.is_empty() && submit.arguments.len() + submit.keywords.len() > 0 {
+        return refuse("the job has words beside arguments or keywords: give one or the other".into());
+    }
     rolling::check(submit)?;
     match submit.ttl_ms {
         Some(0) => refuse("a time to live of 0 ms expires at once: give at least 1".into()),
@@ -302,6 +308,15 @@ pub(crate) fn check(submit: &Submit, user: &str) -> Result<(), Failure> {
         }
         Some(_) | None => Ok(()),
     }
+}
+
+/// The call that a submission asks for. This is the one place where the words of a job are split.
+fn invocation(submit: &Submit) -> Result<Invocation, Failure> {
+    let Submit { function, arguments, keywords, words, .. } = submit;
+    if words.is_empty() {
+        return Ok(Invocation { function: function.clone(), arguments: arguments.clone(), keywords: keywords.clone() });
+    }
+    Invocation::from_words(function, words).map_err(|error| Failure::new(FailureCode::Invalid, error.to_string()))
 }
 
 /// The name of one attempt of a request. The truth remembers a refusal under the id that it met, so a further attempt needs
@@ -372,6 +387,7 @@ mod tests {
             ttl_ms,
             batch: None,
             subset: None,
+            words: Vec::new(),
         };
         for good in ["test.ping", "a.b.c", "_x.y_1"] {
             assert_eq!(check(&submit(good, Some(1)), "root"), Ok(()), "{good}");
@@ -385,5 +401,7 @@ mod tests {
             assert!(failure.message.contains(&ttl_ms.to_string()), "{failure:?}");
         }
         assert!(check(&submit("test.ping", None), "").is_err());
+        let both = check(&Submit { words: vec!["a".into()], ..submit("test.arg", None) }, "root");
+        assert!(both.expect_err("both").message.contains("words beside arguments or keywords"));
     }
 }

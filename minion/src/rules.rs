@@ -163,6 +163,10 @@ impl Rules {
     /// A genuine job for this minion, in time.
     fn decide(&mut self, job: Job, room: &Room) -> Vec<Action> {
         let jid = job.jid;
+        if job.invocation().nested() != job.nested {
+            let reason = "its arguments name a call that the masters did not judge; run the same version on both sides";
+            return vec![Action::Answer(jid, Box::new(refused(reason)))];
+        }
         let function = modules::find(&job.function);
         // A function that does not exist has no effect either: its answer needs no journal.
         if function.is_none_or(|function| function.pure) {

@@ -140,6 +140,7 @@ pub(crate) fn job(number: u64, function: &str) -> Job {
         opened: time(number),
         ttl_ms: 60_000,
         trace: None,
+        nested: Vec::new(),
     }
 }
 

@@ -158,7 +158,12 @@ mod tests {
     fn what_is_sent_is_what_the_document_says() {
         let time = LogicalTime::from_unix_micros(1_795_392_390_290_718);
         let token = ApiToken::from_random([7; 40]);
-        let grant = Grant { role: Role::Operator, functions: vec!["test.*".into()], targets: vec!["web-*".into()] };
+        let grant = Grant {
+            role: Role::Operator,
+            functions: vec!["test.*".into()],
+            targets: vec!["web-*".into()],
+            calls: Vec::new(),
+        };
         let record = TokenRecord {
             id: token.id,
             name: "ci".into(),
@@ -178,6 +183,7 @@ mod tests {
             targets: Vec::new(),
             ttl_ms: 5000,
             brought,
+            calls: Vec::new(),
         };
         fits("TokenRequest", request);
         let entry = AuditEntry {
@@ -220,6 +226,7 @@ mod tests {
             ttl_ms: None,
             batch: None,
             subset: Some(3),
+            words: Vec::new(),
         };
         fits("Submit", submit);
         let (jid, targeted) = ("20261123000630290128".parse().expect("a jid"), vec!["web-1".parse().expect("an id")]);

@@ -19,7 +19,8 @@ pub async fn whoami(
 ) -> Answered<WhoAmI> {
     let held = operator.token.and_then(|id| api.truth.state().token(id));
     let grant = held.as_ref().map(|held| held.record.grant.clone());
-    let grant = grant.unwrap_or(Grant { role: operator.role, functions: Vec::new(), targets: Vec::new() });
+    let grant =
+        grant.unwrap_or(Grant { role: operator.role, functions: Vec::new(), targets: Vec::new(), calls: Vec::new() });
     let expires = held.map(|held| held.record.expires);
     Ok(api.answer(WhoAmI { name: operator.name, grant, token: operator.token, expires }))
 }

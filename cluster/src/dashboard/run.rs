@@ -14,7 +14,7 @@ use axum::response::Response;
 use saltern_wire::api::{FailureCode, Submit};
 use saltern_wire::io::draw;
 use saltern_wire::target::{Target, TargetKind};
-use saltern_wire::{Map, MinionId, Ordinal, RequestId, Value};
+use saltern_wire::{Map, MinionId, Ordinal, RequestId};
 use serde::Deserialize;
 use std::sync::Arc;
 
@@ -30,6 +30,9 @@ const KINDS: [(&str, &str, TargetKind); 5] = [
     ("compound", "Compound: G@os:Debian and web-*", TargetKind::Compound),
 ];
 
+/// The form's word for arguments that are not split at line breaks.
+const UNSPLIT: &str = "none";
+
 /// What was filled in.
 #[derive(Debug, Clone, Default, Deserialize)]
 pub struct Wanted {
@@ -41,6 +44,8 @@ pub struct Wanted {
     function: String,
     #[serde(default)]
     arguments: String,
+    #[serde(default)]
+    split: String,
 }
 
 /// `GET /ui/run`: the form; and, once it is filled in, whom it would be for.
@@ -112,7 +117,10 @@ pub(super) fn form_body(wanted: &Wanted) -> Html {
         .attr("aria-describedby", "arguments-hint")
         .text("\n")
         .text(&wanted.arguments);
-    let hint = "One on a line: text as it stands, or JSON. name=value for one with a name.";
+    let hint = "Each one as on the command line, without the shell's quotes; name=value passes one by name.";
+    let splits = [("lines", "One on each line"), (UNSPLIT, "All of the text is one, such as a script")];
+    let splits = splits
+        .map(|(value, name)| el("option").attr("value", value).flag("selected", value == wanted.split).text(name));
     let form = el("form")
         .class("column")
         .attr("method", "get")
@@ -126,6 +134,11 @@ pub(super) fn form_body(wanted: &Wanted) -> Html {
         .child(labelled("function", "Function", field("function", &wanted.function, "test.ping")))
         .child(labelled("arguments", "Arguments", arguments))
         .child(el("p").class("hint").attr("id", "arguments-hint").text(hint))
+        .child(labelled(
+            "split",
+            "How many arguments",
+            el("select").attr("name", "split").attr("id", "split").children(splits),
+        ))
         .child(el("p").class("actions").child(el("button").text("See whom it is for")));
     form.into()
 }
@@ -136,7 +149,8 @@ pub(super) fn confirm_body(viewer: &Viewer, wanted: &Wanted, minions: &[MinionId
         .ask("kind", &wanted.kind)
         .ask("target", "")
         .ask("function", &wanted.function)
-        .ask("arguments", &wanted.arguments);
+        .ask("arguments", &wanted.arguments)
+        .ask("split", &wanted.split);
     let again = el("a").class("button quiet").href(&back).text("Change it");
     let mut facts = el("dl")
         .class("facts")
@@ -161,6 +175,7 @@ pub(super) fn confirm_body(viewer: &Viewer, wanted: &Wanted, minions: &[MinionId
         .child(hidden("target", &wanted.target))
         .child(hidden("function", &wanted.function))
         .child(hidden("arguments", &wanted.arguments))
+        .child(hidden("split", &wanted.split))
         .child(hidden("request", &request.to_string()))
         .child(actions(minions.len(), again));
     head.and(el("p").class("names").text(names.join(", ")).text(more)).and(ask)
@@ -178,12 +193,12 @@ pub async fn submit(
     Extension(posted): Extension<Posted>,
 ) -> Result<Response, Refusal> {
     let request: RequestId = posted.field("request").parse()?;
-    let (arguments, keywords) = arguments(posted.field("arguments"))?;
     let submit = Submit {
         target: Target { kind: kind(posted.field("kind"))?, expression: posted.field("target").to_owned() },
         function: posted.field("function").trim().to_owned(),
-        arguments,
-        keywords,
+        arguments: Vec::new(),
+        keywords: Map::new(),
+        words: words(posted.field("arguments"), posted.field("split")),
         ttl_ms: None,
         batch: None,
         subset: None,
@@ -194,51 +209,22 @@ pub async fn submit(
     Ok(redirect(&Path::to("/ui/jobs").part(submitted.jid).ask("revision", fresh.revision)))
 }
 
-/// Reads the arguments: one on a line.
-fn arguments(text: &str) -> Result<(Vec<Value>, Map), Refusal> {
-    let (mut positional, mut keywords) = (Vec::new(), Map::new());
-    for line in text.lines().map(str::trim).filter(|line| !line.is_empty()) {
-        match keyword(line) {
-            Some((name, value)) => {
-                if keywords.insert(name.to_owned(), read(value)).is_some() {
-                    return Err(Refusal::new(FailureCode::Invalid, format!("the argument {name:?} is given twice")));
-                }
-            }
-            None => positional.push(read(line)),
-        }
+/// The words in the form's text. Browsers send each line break as CR LF.
+fn words(text: &str, split: &str) -> Vec<String> {
+    if split == UNSPLIT {
+        return vec![text.replace("\r\n", "\n")];
     }
-    Ok((positional, keywords))
-}
-
-/// `name=value`, where the name could be one; not `a==b`, and not `uname -a FOO=1`.
-fn keyword(line: &str) -> Option<(&str, &str)> {
-    let (name, value) = line.split_once('=')?;
-    let mut letters = name.chars();
-    let first = letters.next().is_some_and(|letter| letter.is_alphabetic() || letter == '_');
-    let rest = letters.all(|letter| letter.is_alphanumeric() || matches!(letter, '_' | '-' | '.'));
-    (first && rest && !value.starts_with('=')).then_some((name, value))
-}
-
-fn read(text: &str) -> Value {
-    serde_json::from_str(text).unwrap_or_else(|_| Value::String(text.to_owned()))
+    text.lines().filter(|line| !line.trim().is_empty()).map(str::to_owned).collect()
 }
 
 #[cfg(test)]
 mod tests {
     use super::*;
-    use serde_json::json;
 
     #[test]
-    fn arguments_stand_one_on_a_line() {
-        let (positional, keywords) =
-            arguments("uname -sr\r\n\r\n 5 \n[1, 2]\n\"5\"\nshell=/bin/sh\ntimeout=3\na==b\nFOO=1 env\nx y=1")
-                .expect("read");
-        assert_eq!(
-            positional,
-            [json!("uname -sr"), json!(5), json!([1, 2]), json!("5"), json!("a==b"), json!("x y=1")]
-        );
-        assert_eq!(Value::Object(keywords), json!({"shell": "/bin/sh", "timeout": 3, "FOO": "1 env"}));
-        assert!(arguments("a=1\na=2").is_err());
+    fn arguments_stand_one_on_a_line_or_are_one_text() {
+        assert_eq!(words("uname -sr\r\n\r\n 5 \n", "lines"), ["uname -sr", " 5 "]);
+        assert_eq!(words("cd /\r\n\r\nls", UNSPLIT), ["cd /\n\nls"]);
         assert!(kind("grains").is_err() && kind("").is_ok());
     }
 }

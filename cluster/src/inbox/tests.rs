@@ -49,6 +49,7 @@ impl Scene {
             opened,
             ttl_ms: 60_000,
             trace: None,
+            nested: Vec::new(),
         };
         let command = Command::Job(JobCommand::Open { job: Signed::new(&job, &master_key(1)) });
         self.master

@@ -89,6 +89,7 @@ mod tests {
             opened: LogicalTime::ZERO,
             ttl_ms: 5_000,
             trace: None,
+            nested: Vec::new(),
         };
         let job = Signed::new(&job, &Identity::from_seed([1; 32]));
         Arc::new(ToMinion::Offer(Offer { job, remaining_ms: 5_000 }))

@@ -36,6 +36,7 @@ impl Jobs {
             ttl_ms: None,
             batch: None,
             subset: None,
+            words: Vec::new(),
         };
         let user = actor.name.clone();
         let asker = Asker { actor: Some(actor), trace: None, user: &user, chosen: Some(running) };
@@ -74,6 +75,7 @@ mod tests {
             ttl_ms: None,
             batch: None,
             subset: None,
+            words: Vec::new(),
         };
         let opened = jobs.submit(wide, "root", RequestId::from_bytes([1; 16])).await.expect("a good job").0;
         assert_eq!(opened.targeted.len(), 6_000);

@@ -125,6 +125,7 @@ impl Loot {
             opened,
             ttl_ms: 600_000,
             trace: None,
+            nested: Vec::new(),
         };
         Signed::new(&job, &self.credentials.identity)
     }

@@ -102,6 +102,7 @@ impl Miner {
             ttl_ms: Some(super::operator::TTL_MS),
             batch: None,
             subset: None,
+            words: Vec::new(),
         };
         let request = self.request;
         let ticket = desk.ask(Ask::Submit { submit: Box::new(submit), user: request.to_string(), request });

@@ -165,6 +165,7 @@ impl Operator {
             ttl_ms: Some(ttl_ms),
             batch,
             subset: None,
+            words: Vec::new(),
         };
         let ask = Ask::Submit { submit: Box::new(submit), user: request.to_string(), request };
         let deed = Deed::Submit { request: request.to_string(), minions, jid: None };

@@ -18,7 +18,7 @@ use crate::folder::Folder;
 use crate::freshness::Freshness;
 use crate::journal::{Health, Journal};
 use crate::ledger::Known;
-use crate::modules::{self, Context, Invocation};
+use crate::modules::{self, Context};
 use crate::outbox::Outbox;
 use crate::refusals::{Frames, Refusals, reason_of_job};
 use crate::rules::{Action, Room, Rules};
@@ -347,11 +347,7 @@ impl Core {
             self.answer_from_memory(jid, &crate::rules::refused(text));
             return;
         }
-        let call = Invocation {
-            function: job.function.clone(),
-            arguments: job.arguments.clone(),
-            keywords: job.keywords.clone(),
-        };
+        let call = job.invocation();
         let inside = modules::find(&call.function).is_some_and(|function| function.is_agents());
         let outcome = if inside {
             inside::carry_out(self.desk.clone(), self.context(), call).boxed()

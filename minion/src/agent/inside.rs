@@ -96,13 +96,10 @@ async fn report(desk: &Desk, values: Vec<(String, Option<Value>)>) -> Outcomes {
 
 async fn mine_send(desk: &Desk, context: &Context, call: &Invocation, args: &Args) -> Outcomes {
     let name = args.required_text("name")?;
-    let function = function::sent_to_mine(&call.arguments, &call.keywords)
-        .ok_or_else(|| ArgumentError("mine_function is no name of a function".into()))?;
-    let mut keywords = args.keywords().clone();
-    keywords.shift_remove("mine_function");
-    let arguments = args.rest().to_vec();
-    let mut entry = MineFunction { name: name.clone(), function, arguments, keywords, readers: None };
-    entry.take_readers().map_err(ArgumentError)?;
+    let Invocation { function, arguments, keywords } =
+        call.sent_to_mine().ok_or_else(|| ArgumentError("mine_function is no name of a function".into()))?;
+    let readers = MineFunction::take_readers(&mut args.keywords().clone()).map_err(ArgumentError)?;
+    let entry = MineFunction { name: name.clone(), function, arguments, keywords, readers };
     let value = evaluate(desk, context, &entry).await?;
     report(desk, vec![(name, Some(value))]).await
 }
@@ -183,7 +180,7 @@ async fn find_job(desk: &Desk, args: &Args) -> Outcomes {
 }
 
 async fn kill_job(desk: &Desk, call: &Invocation) -> Outcomes {
-    let wanted = function::killed_job(&call.arguments, &call.keywords).unwrap_or_default();
+    let wanted = call.killed_job().unwrap_or_default();
     let wanted: JobId = wanted.parse().map_err(|error| ArgumentError(format!("{error}")))?;
     match desk.ask(|reply| Ask::Kill(wanted, reply)).await? {
         Ok(Some(pid)) => Ok(json!(format!("Signal 15 sent to job {wanted} at pid {pid}")).into()),

@@ -20,7 +20,6 @@ use saltern_pubsub::clock::{SystemClock, SystemEntropy};
 use saltern_pubsub::disk::SystemDisk;
 use saltern_pubsub::zmq::{GateLimits, ZmqTransport};
 use saltern_wire::io::Io;
-use saltern_wire::{Map, Value};
 use std::ffi::OsString;
 use std::fmt::Display;
 use std::io::Write;
@@ -69,7 +68,7 @@ enum Command {
         output: Output,
         /// module.function, e.g. grains.items
         function: String,
-        /// Arguments; NAME=VALUE for keywords. Values are read as YAML.
+        /// Arguments; NAME=VALUE passes one by name
         #[arg(trailing_var_arg = true, allow_hyphen_values = true)]
         arguments: Vec<String>,
     },
@@ -163,7 +162,7 @@ pub fn main(arguments: impl Iterator<Item = OsString>) -> ExitCode {
     let result = match cli.command.unwrap_or(Command::Run { settings: cli.settings }) {
         Command::Run { settings } => settings.load().and_then(run),
         Command::Call { settings, output, function, arguments } => {
-            settings.load().and_then(|config| call(&config, output, function, &arguments))
+            settings.load().and_then(|config| call(&config, output, &function, &arguments))
         }
         Command::Fingerprint { settings } => settings.load().and_then(|config| fingerprint(&config)),
         Command::Swarm(arguments) => swarm::run(arguments),
@@ -248,8 +247,9 @@ async fn serve(config: Config) -> Result<ExitCode, Failed> {
     Ok(ExitCode::SUCCESS)
 }
 
-fn call(config: &Config, output: Output, function: String, arguments: &[String]) -> Result<ExitCode, Failed> {
-    let (arguments, keywords) = read_arguments(arguments);
+fn call(config: &Config, output: Output, function: &str, arguments: &[String]) -> Result<ExitCode, Failed> {
+    let call = Invocation::from_words(function, arguments);
+    let call = call.map_err(|error| Failed { line: error.to_string(), code: EXIT_USAGE })?;
     let folder = Folder::at(Arc::new(SystemDisk), &config.data_dir);
     // Whoever may not read the data folder sees the grains without those set by hand.
     let set = folder.grains().unwrap_or_default();
@@ -260,42 +260,12 @@ fn call(config: &Config, output: Output, function: String, arguments: &[String])
         clock: Arc::new(SystemClock::new()),
         output_bytes_max: config.output_bytes_max,
     };
-    let call = Invocation { function, arguments, keywords };
     let outcome = runtime()?.block_on(modules::run(context, call));
     match output {
         Output::Nested => println!("local:\n{}", nested::render(&outcome.value, 4)),
         Output::Json => println!("{:#}", serde_json::json!({ "local": outcome.value })),
     }
     Ok(if outcome.success { ExitCode::SUCCESS } else { ExitCode::from(1) })
-}
-
-/// Splits words as Salt does: `name=value` is a keyword, everything else a position, and values are YAML.
-fn read_arguments(words: &[String]) -> (Vec<Value>, Map) {
-    let (mut positional, mut keywords) = (Vec::new(), Map::new());
-    for word in words {
-        match word.split_once('=') {
-            Some((name, value)) if is_name(name) => drop(keywords.insert(name.to_owned(), read_value(value))),
-            Some(_) | None => positional.push(read_value(word)),
-        }
-    }
-    (positional, keywords)
-}
-
-fn is_name(text: &str) -> bool {
-    let mut bytes = text.bytes();
-    bytes.next().is_some_and(|first| first.is_ascii_alphabetic() || first == b'_')
-        && bytes.all(|byte| byte.is_ascii_alphanumeric() || byte == b'_')
-}
-
-/// A value as YAML reads it; a text that is no YAML, or that YAML would take for a mapping or cut at a comment, is itself.
-fn read_value(text: &str) -> Value {
-    let options = serde_saphyr::options! { strict_booleans: true };
-    let read = serde_saphyr::from_str_with_options::<Value>(text, options);
-    let is_meant = |value: &Value| !value.is_object() || text.trim_start().starts_with('{');
-    match read {
-        Ok(value) if is_meant(&value) && !text.contains('#') => value,
-        Ok(_) | Err(_) => Value::String(text.to_owned()),
-    }
 }
 
 fn fingerprint(config: &Config) -> Result<ExitCode, Failed> {
@@ -318,24 +288,10 @@ fn supervise_here(root: PathBuf) -> Result<ExitCode, Failed> {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use serde_json::json;
 
     #[test]
     fn the_command_line_is_sound() {
         use clap::CommandFactory;
         Cli::command().debug_assert();
-    }
-
-    #[test]
-    fn words_become_values() {
-        let words: Vec<String> =
-            ["ls -l", "5", "true", "a=b", "timeout=1.5", "env={A: b}", "echo $((1+1)) # x", "a: b", "--flag=x"]
-                .map(str::to_owned)
-                .into();
-        let (positional, keywords) = read_arguments(&words);
-        let expect =
-            [json!("ls -l"), json!(5), json!(true), json!("echo $((1+1)) # x"), json!("a: b"), json!("--flag=x")];
-        assert_eq!(positional, expect);
-        assert_eq!(Value::Object(keywords), json!({"a": "b", "timeout": 1.5, "env": {"A": "b"}}));
     }
 }

@@ -283,7 +283,8 @@ fn mine_function(name: Value, body: Value) -> Result<MineFunction, String> {
         }
         other @ (Value::Bool(_) | Value::Number(_) | Value::String(_)) => entry.arguments.push(other),
     }
-    entry.take_readers().map_err(|cause| format!("{}: {cause}", entry.name))?;
+    entry.readers =
+        MineFunction::take_readers(&mut entry.keywords).map_err(|cause| format!("{}: {cause}", entry.name))?;
     Ok(entry)
 }
 

@@ -95,10 +95,10 @@ pub struct MineFunction {
 
 impl MineFunction {
     /// Takes what says who may read the value out of the keyword arguments: no function is called with it.
-    pub fn take_readers(&mut self) -> Result<(), String> {
-        let kind = self.keywords.shift_remove(ALLOW_KIND);
-        let Some(expression) = self.keywords.shift_remove(ALLOW).filter(|expression| !expression.is_null()) else {
-            return Ok(());
+    pub fn take_readers(keywords: &mut Map) -> Result<Option<Target>, String> {
+        let kind = keywords.shift_remove(ALLOW_KIND);
+        let Some(expression) = keywords.shift_remove(ALLOW).filter(|expression| !expression.is_null()) else {
+            return Ok(None);
         };
         let kind = match kind.unwrap_or_default() {
             Value::Null => TargetKind::Glob,
@@ -110,8 +110,7 @@ impl MineFunction {
         let Value::String(expression) = expression else { return Err(format!("{ALLOW} {expression} is no target")) };
         let readers = Target { kind, expression };
         readers.matcher().map_err(|error| format!("{ALLOW}: {error}"))?;
-        self.readers = Some(readers);
-        Ok(())
+        Ok(Some(readers))
     }
 }
 

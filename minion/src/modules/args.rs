@@ -3,41 +3,8 @@
 //! Values arrive as JSON, positional and by keyword. What does not fit is refused with the function's usage, so that the
 //! operator can mend the command from the answer alone.
 
+use saltern_wire::function::signature::{self, Form, Parameter};
 use saltern_wire::{Map, Value};
-use std::fmt;
-
-/// One parameter of a function.
-#[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub enum Parameter {
-    /// Has to be given.
-    Required(&'static str),
-    /// May be given; the text is what usage shows as its default.
-    Optional(&'static str, &'static str),
-    /// Takes all further positional arguments.
-    Rest(&'static str),
-    /// Takes all further keyword arguments.
-    Keywords(&'static str),
-}
-
-impl Parameter {
-    /// Its name.
-    pub fn name(self) -> &'static str {
-        match self {
-            Self::Required(name) | Self::Optional(name, _) | Self::Rest(name) | Self::Keywords(name) => name,
-        }
-    }
-}
-
-impl fmt::Display for Parameter {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        match self {
-            Self::Required(name) => f.write_str(name),
-            Self::Optional(name, default) => write!(f, "{name}={default}"),
-            Self::Rest(name) => write!(f, "*{name}"),
-            Self::Keywords(name) => write!(f, "**{name}"),
-        }
-    }
-}
 
 /// Bound arguments.
 #[derive(Debug, Clone, Default, PartialEq)]
@@ -57,14 +24,12 @@ impl Args {
     /// and are left out.
     pub fn bind(parameters: &[Parameter], positional: &[Value], keywords: &Map) -> Result<Self, ArgumentError> {
         let mut args = Self::default();
-        let names = parameters.iter().filter(|p| matches!(p, Parameter::Required(_) | Parameter::Optional(..)));
-        let mut names = names.map(|parameter| parameter.name());
-        let takes_rest = parameters.iter().any(|p| matches!(p, Parameter::Rest(_)));
-        let takes_keywords = parameters.iter().any(|p| matches!(p, Parameter::Keywords(_)));
-        for value in positional {
-            match names.next() {
-                Some(name) => drop(args.named.insert(name.into(), value.clone())),
-                None if takes_rest => args.rest.push(value.clone()),
+        for (position, value) in positional.iter().enumerate() {
+            match signature::by_position(parameters, position) {
+                Some(parameter) if parameter.is_single() => {
+                    drop(args.named.insert(parameter.name.into(), value.clone()))
+                }
+                Some(_) => args.rest.push(value.clone()),
                 None => {
                     let most = parameters.len();
                     return Err(ArgumentError(format!(
@@ -75,23 +40,16 @@ impl Args {
             }
         }
         for (key, value) in keywords.iter().filter(|(key, _)| !key.starts_with("__")) {
-            let known = parameters
-                .iter()
-                .any(|p| matches!(p, Parameter::Required(name) | Parameter::Optional(name, _) if *name == key));
-            if known {
-                if args.named.insert(key.clone(), value.clone()).is_some() {
-                    return Err(ArgumentError(format!("{key} was given twice")));
-                }
-            } else if takes_keywords {
-                args.keywords.insert(key.clone(), value.clone());
-            } else {
+            let Some(parameter) = signature::by_name(parameters, key) else {
                 return Err(ArgumentError(format!("it has no parameter {key:?}")));
+            };
+            let bound = if parameter.is_single() { &mut args.named } else { &mut args.keywords };
+            if bound.insert(key.clone(), value.clone()).is_some() {
+                return Err(ArgumentError(format!("{key} was given twice")));
             }
         }
-        for parameter in parameters {
-            if let Parameter::Required(name) = parameter
-                && !args.named.contains_key(*name)
-            {
+        for Parameter { name, form, .. } in parameters {
+            if *form == Form::Required && !args.named.contains_key(*name) {
                 return Err(ArgumentError(format!("{name} is missing")));
             }
         }
@@ -103,7 +61,7 @@ impl Args {
         self.named.get(name).filter(|value| !value.is_null())
     }
 
-    /// A text; numbers and booleans are read as they would be typed, because a command line cannot tell them apart.
+    /// A text; numbers and booleans are read as they would be typed.
     pub fn text(&self, name: &str) -> Result<Option<String>, ArgumentError> {
         match self.get(name) {
             None => Ok(None),
@@ -194,9 +152,9 @@ impl Args {
 mod tests {
     use super::*;
     use serde_json::json;
+    use signature::{text, value};
 
-    const PARAMETERS: &[Parameter] =
-        &[Parameter::Required("cmd"), Parameter::Optional("cwd", "None"), Parameter::Optional("timeout", "None")];
+    const PARAMETERS: &[Parameter] = &[text("cmd"), text("cwd").or("None"), value("timeout").or("None")];
 
     fn bound(positional: Value, keywords: Value) -> Result<Args, String> {
         let positional = positional.as_array().expect("a list").clone();

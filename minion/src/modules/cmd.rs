@@ -5,7 +5,7 @@
 //! number, negative, as in Salt.
 
 use super::output::Output;
-use super::{Args, ArgumentError, Body, Context, Failure, Function, Outcomes, Parameter, Returned};
+use super::{Args, ArgumentError, Body, Context, Failure, Function, Outcomes, Returned};
 use crate::remains::JOB_VARIABLE;
 use futures::FutureExt;
 use rustix::process::{Pid, Signal, kill_process_group};
@@ -18,31 +18,17 @@ use tokio::io::{AsyncRead, AsyncReadExt, AsyncWriteExt};
 use tokio::net::unix::pipe;
 use tokio::process::{ChildStdin, Command};
 
-const PARAMETERS: &[Parameter] = &[
-    Parameter::Required("cmd"),
-    Parameter::Optional("cwd", "None"),
-    Parameter::Optional("stdin", "None"),
-    Parameter::Optional("shell", "'/bin/sh'"),
-    Parameter::Optional("env", "None"),
-    Parameter::Optional("clean_env", "False"),
-    Parameter::Optional("timeout", "None"),
-    Parameter::Optional("ignore_retcode", "False"),
-    Parameter::Optional("python_shell", "True"),
-];
-
 pub(super) const FUNCTIONS: &[Function] = &[
     Function {
         name: "cmd.run",
         doc: "Runs a command in a shell and returns what it wrote, errors included. timeout= is in seconds and ends the \
               command with everything it started; env= is a mapping; cmd may be a list when shell=False.",
-        parameters: PARAMETERS,
         pure: false,
         body: Body::Later(|context, args| run(context, args).boxed()),
     },
     Function {
         name: "cmd.run_all",
         doc: "Runs a command as cmd.run does and returns pid, retcode, stdout and stderr.",
-        parameters: PARAMETERS,
         pure: false,
         body: Body::Later(|context, args| run_all(context, args).boxed()),
     },

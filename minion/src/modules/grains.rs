@@ -1,40 +1,27 @@
 //! `grains.*`: facts about the host. Reading them is pure; setting them is the agent's business, which keeps and reports
 //! them.
 
-use super::{Args, Body, Context, Function, Outcomes, Parameter};
+use super::{Args, Body, Context, Function, Outcomes};
 use saltern_wire::{Map, Value};
 
 pub(super) const FUNCTIONS: &[Function] = &[
     Function {
         name: "grains.delval",
         doc: "Removes a grain that was set with grains.setval.",
-        parameters: &[Parameter::Required("key"), Parameter::Optional("destructive", "False")],
         pure: false,
         body: Body::Agent,
     },
     Function {
         name: "grains.get",
         doc: "Returns one grain; colons lead into nested ones. The default if there is none.",
-        parameters: &[
-            Parameter::Required("key"),
-            Parameter::Optional("default", "''"),
-            Parameter::Optional("delimiter", "':'"),
-        ],
         pure: true,
         body: Body::Now(get),
     },
-    Function {
-        name: "grains.item",
-        doc: "Returns the grains named, as a mapping.",
-        parameters: &[Parameter::Rest("names"), Parameter::Keywords("kwargs")],
-        pure: true,
-        body: Body::Now(item),
-    },
-    Function { name: "grains.items", doc: "Returns all grains.", parameters: &[], pure: true, body: Body::Now(items) },
+    Function { name: "grains.item", doc: "Returns the grains named, as a mapping.", pure: true, body: Body::Now(item) },
+    Function { name: "grains.items", doc: "Returns all grains.", pure: true, body: Body::Now(items) },
     Function {
         name: "grains.setval",
         doc: "Sets a grain, keeps it over restarts and reports it.",
-        parameters: &[Parameter::Required("key"), Parameter::Required("val")],
         pure: false,
         body: Body::Agent,
     },

@@ -6,8 +6,8 @@
 //!   the rest  runs once, under a supervisor process of its own          cmd.run, test.sleep, …
 //! ```
 //!
-//! **Invariants.** The table [`FUNCTIONS`] is the only list of functions: `sys.doc`, `sys.list_functions`, argument
-//! checking and the choice of where a function runs read from it. An unknown function and wrong arguments are failed
+//! **Invariants.** The table [`FUNCTIONS`] is what `sys.doc`, `sys.list_functions` and the choice of where a function runs
+//! read from; parameters stand in [`signature`], where masters read them too. An unknown function and wrong arguments are failed
 //! returns in words, never errors of the minion.
 
 pub mod args;
@@ -21,9 +21,11 @@ mod status;
 mod sys;
 mod test;
 
-pub use args::{Args, ArgumentError, Parameter};
+pub use args::{Args, ArgumentError};
+pub use saltern_wire::function::Invocation;
 
 use futures::future::BoxFuture;
+use saltern_wire::function::signature::{self, Parameter};
 use saltern_wire::io::Clock;
 use saltern_wire::job::{Outcome, OutcomeKind};
 use saltern_wire::{Map, MinionId, Value};
@@ -43,17 +45,6 @@ pub struct Context {
     pub clock: Arc<dyn Clock>,
     /// Bytes of one stream of a command's output that are kept.
     pub output_bytes_max: usize,
-}
-
-/// One call of one function.
-#[derive(Debug, Clone, PartialEq)]
-pub struct Invocation {
-    /// `module.function`.
-    pub function: String,
-    /// Positional arguments.
-    pub arguments: Vec<Value>,
-    /// Keyword arguments.
-    pub keywords: Map,
 }
 
 /// A function's result.
@@ -109,8 +100,6 @@ pub struct Function {
     pub name: &'static str,
     /// What it does, in a line or a few.
     pub doc: &'static str,
-    /// What it takes.
-    pub parameters: &'static [Parameter],
     /// It changes nothing: it needs no journal and may run again.
     pub pure: bool,
     /// How it runs.
@@ -118,15 +107,20 @@ pub struct Function {
 }
 
 impl Function {
+    /// What it takes.
+    pub fn parameters(&self) -> &'static [Parameter] {
+        signature::of(self.name).unwrap_or(signature::ANYTHING)
+    }
+
     /// `name(parameters)`.
     pub fn usage(&self) -> String {
-        let parameters: Vec<String> = self.parameters.iter().map(ToString::to_string).collect();
+        let parameters: Vec<String> = self.parameters().iter().map(ToString::to_string).collect();
         format!("{}({})", self.name, parameters.join(", "))
     }
 
     /// Binds the arguments of a call to the parameters.
     pub fn bind(&self, arguments: &[Value], keywords: &Map) -> Result<Args, Failure> {
-        Ok(Args::bind(self.parameters, arguments, keywords)?)
+        Ok(Args::bind(self.parameters(), arguments, keywords)?)
     }
 
     /// Whether the agent carries it out itself.
@@ -217,12 +211,7 @@ mod tests {
     fn the_table_is_complete_and_has_no_doubles() {
         let names: BTreeSet<&str> = all().map(|function| function.name).collect();
         assert_eq!(names.len(), all().count(), "a name stands twice");
-        let wanted = "cmd.run cmd.run_all grains.delval grains.get grains.item grains.items grains.setval mine.delete \
-            mine.flush mine.get mine.send mine.update mine.valid network.interfaces network.ip_addrs saltutil.find_job \
-            saltutil.kill_job saltutil.refresh_grains saltutil.running status.diskusage status.loadavg status.meminfo \
-            status.procs status.refusals status.uptime sys.doc sys.list_functions test.arg test.echo test.fail test.false test.ping \
-            test.sleep test.version";
-        assert_eq!(names, wanted.split_whitespace().collect::<BTreeSet<_>>());
+        assert_eq!(names, signature::ALL.iter().map(|(name, _)| *name).collect(), "each function has its parameters");
         for function in all() {
             assert!(!function.doc.is_empty() && function.name.len() <= saltern_wire::limits::FUNCTION_NAME_BYTES_MAX);
         }

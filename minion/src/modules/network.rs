@@ -1,6 +1,6 @@
 //! `network.*`: the host's interfaces and addresses.
 
-use super::{Args, ArgumentError, Body, Context, Function, Outcomes, Parameter};
+use super::{Args, ArgumentError, Body, Context, Function, Outcomes};
 use crate::grains::interfaces::{Interface, interfaces as read_interfaces};
 use saltern_wire::{Map, Value};
 use serde_json::json;
@@ -10,7 +10,6 @@ pub(super) const FUNCTIONS: &[Function] = &[
     Function {
         name: "network.interfaces",
         doc: "Returns the network interfaces with their state, hardware address and addresses.",
-        parameters: &[],
         pure: true,
         body: Body::Blocking(interfaces),
     },
@@ -18,11 +17,6 @@ pub(super) const FUNCTIONS: &[Function] = &[
         name: "network.ip_addrs",
         doc: "Returns the IPv4 addresses, of one interface or of all, without 127.0.0.0/8 unless include_loopback=True, \
               those inside cidr= only.",
-        parameters: &[
-            Parameter::Optional("interface", "None"),
-            Parameter::Optional("include_loopback", "False"),
-            Parameter::Optional("cidr", "None"),
-        ],
         pure: true,
         body: Body::Blocking(ip_addrs),
     },

@@ -1,6 +1,6 @@
 //! `status.*`: how the host is doing, read from `/proc` when asked; nothing is kept at rest.
 
-use super::{Args, Body, Context, Failure, Function, Outcomes, Parameter};
+use super::{Args, Body, Context, Failure, Function, Outcomes};
 use saltern_wire::{Map, Value};
 use serde_json::json;
 use std::collections::BTreeMap;
@@ -9,28 +9,24 @@ pub(super) const FUNCTIONS: &[Function] = &[
     Function {
         name: "status.diskusage",
         doc: "Returns available and total bytes of each mounted file system, or of the paths named.",
-        parameters: &[Parameter::Rest("paths")],
         pure: true,
         body: Body::Blocking(diskusage),
     },
     Function {
         name: "status.loadavg",
         doc: "Returns the load averages over 1, 5 and 15 minutes.",
-        parameters: &[],
         pure: true,
         body: Body::Blocking(loadavg),
     },
     Function {
         name: "status.meminfo",
         doc: "Returns /proc/meminfo: value and unit of each line.",
-        parameters: &[],
         pure: true,
         body: Body::Blocking(meminfo),
     },
     Function {
         name: "status.procs",
         doc: "Returns the processes: command and user by pid.",
-        parameters: &[],
         pure: true,
         body: Body::Blocking(procs),
     },
@@ -38,14 +34,12 @@ pub(super) const FUNCTIONS: &[Function] = &[
         name: "status.refusals",
         doc: "Returns how often this minion refused something since it started, by reason: jobs that are forged, of an \
               unknown master or too old, frames that were replayed, directories that are older, a disk that takes nothing.",
-        parameters: &[],
         pure: true,
         body: Body::Agent,
     },
     Function {
         name: "status.uptime",
         doc: "Returns for how long the host has been up, and since when.",
-        parameters: &[],
         pure: true,
         body: Body::Blocking(uptime),
     },

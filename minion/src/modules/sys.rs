@@ -1,6 +1,6 @@
 //! `sys.*`: what this minion can do, read from the table of functions.
 
-use super::{Args, Body, Context, Function, Outcomes, Parameter, all};
+use super::{Args, Body, Context, Function, Outcomes, all};
 use saltern_wire::{Map, Value};
 use serde_json::json;
 
@@ -8,14 +8,12 @@ pub(super) const FUNCTIONS: &[Function] = &[
     Function {
         name: "sys.doc",
         doc: "Returns what functions do and take: all, those of the modules named, or the functions named.",
-        parameters: &[Parameter::Rest("names")],
         pure: true,
         body: Body::Now(doc),
     },
     Function {
         name: "sys.list_functions",
         doc: "Returns the names of all functions, or of those in the modules named.",
-        parameters: &[Parameter::Rest("modules")],
         pure: true,
         body: Body::Now(list_functions),
     },

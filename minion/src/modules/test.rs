@@ -1,6 +1,6 @@
 //! `test.*`: whether a minion answers, and what it makes of its arguments.
 
-use super::{Args, Body, Context, Failure, Function, Outcomes, Parameter, Returned};
+use super::{Args, Body, Context, Failure, Function, Outcomes, Returned};
 use futures::FutureExt;
 use futures::future::BoxFuture;
 use serde_json::json;
@@ -9,49 +9,32 @@ pub(super) const FUNCTIONS: &[Function] = &[
     Function {
         name: "test.arg",
         doc: "Returns the positional and keyword arguments as they arrived.",
-        parameters: &[Parameter::Rest("args"), Parameter::Keywords("kwargs")],
         pure: true,
         body: Body::Now(arg),
     },
-    Function {
-        name: "test.echo",
-        doc: "Returns its argument.",
-        parameters: &[Parameter::Required("text")],
-        pure: true,
-        body: Body::Now(echo),
-    },
+    Function { name: "test.echo", doc: "Returns its argument.", pure: true, body: Body::Now(echo) },
     Function {
         name: "test.fail",
         doc: "Fails with retcode 1 and returns its argument.",
-        parameters: &[Parameter::Optional("text", "'test.fail was asked to fail'")],
         pure: true,
         body: Body::Now(fail),
     },
-    Function {
-        name: "test.false",
-        doc: "Returns False and retcode 1, as Salt does.",
-        parameters: &[],
-        pure: true,
-        body: Body::Now(no),
-    },
+    Function { name: "test.false", doc: "Returns False and retcode 1, as Salt does.", pure: true, body: Body::Now(no) },
     Function {
         name: "test.ping",
         doc: "Returns True: the minion is up and answers.",
-        parameters: &[],
         pure: true,
         body: Body::Now(ping),
     },
     Function {
         name: "test.sleep",
         doc: "Waits for so many seconds and returns True. Runs as a job of its own, like a command.",
-        parameters: &[Parameter::Required("length")],
         pure: false,
         body: Body::Later(sleep),
     },
     Function {
         name: "test.version",
         doc: "Returns the version of the minion's program.",
-        parameters: &[],
         pure: true,
         body: Body::Now(version),
     },

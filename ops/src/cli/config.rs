@@ -1,9 +1,10 @@
 //! `saltern config get|set`: settings that are part of the truth.
 
-use super::{CliError, EXIT_USAGE, Session, arguments};
+use super::{CliError, EXIT_USAGE, Session};
 use crate::client::segment;
 use crate::output::table::Table;
 use crate::output::{Page, nested};
+use saltern_wire::value::from_word;
 use saltern_wire::{Map, Value};
 
 /// Verbs over settings.
@@ -45,7 +46,8 @@ pub async fn run(command: ConfigCommand, session: &mut Session) -> Result<u8, Cl
         }
         ConfigCommand::Set { name, value } => {
             let path = format!("/v1/config/{}", segment(&name));
-            let answer = session.client.put(&path, &arguments::value(&value)).await?;
+            let value = from_word(&value).map_err(|error| CliError::Usage(error.to_string()))?;
+            let answer = session.client.put(&path, &value).await?;
             let mut settings: Map = session.fresh(answer)?;
             settings.retain(|known, _| *known == name);
             session.screen.show(&Shown(settings))?;

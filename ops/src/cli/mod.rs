@@ -12,7 +12,6 @@
 //! **Invariant.** The exit code comes from [`CliError::exit_code`] or from the verb, never from clap (whose 2 would mean
 //! "nothing matched").
 
-pub(crate) mod arguments;
 mod audit;
 pub(crate) mod batch;
 mod cluster;

@@ -11,13 +11,13 @@ use super::duration::{milliseconds, parse as parse_duration};
 use super::follow::{Follow, Happened, PATIENCE_S_MAX};
 use super::tally::{Step, Tally};
 use super::target::TargetOptions;
-use super::{CliError, EXIT_NO_MATCH, Session, arguments, batch};
+use super::{CliError, EXIT_NO_MATCH, Session, batch};
 use crate::output::table::Table;
 use crate::output::{Format, Page, ndjson, nested};
 use saltern_wire::api::{FailureCode, JobView, Missing, Submit, Submitted};
 use saltern_wire::job::Progress;
 use saltern_wire::rolling::{Batch, BatchSize};
-use saltern_wire::{MinionId, Value};
+use saltern_wire::{Map, MinionId, Value};
 use serde_json::json;
 use std::time::Duration;
 
@@ -26,8 +26,8 @@ use std::time::Duration;
 #[command(
     allow_negative_numbers = true,
     after_help = "\
-Arguments are numbers, true, false, lists and objects where they look like it, and text otherwise; NAME=VALUE passes one by
-name. What begins with a dash stands behind --.
+Where a function takes text (a command, a name, a jid) it gets what you typed. Other arguments are numbers, true, false, lists
+and mappings where they look like it. NAME=VALUE passes one by name. What begins with a dash stands behind --.
 
 Examples:
   saltern run '*' test.ping
@@ -89,13 +89,12 @@ pub struct RunArguments {
 impl RunArguments {
     /// The body of the submission.
     fn submit(&self) -> Result<Submit, CliError> {
-        let arguments =
-            arguments::parse(&self.arguments).map_err(|error| CliError::Usage(format!("{error}; name it once")))?;
         Ok(Submit {
             target: self.target.target(self.expression.clone())?,
             function: self.function.clone(),
-            arguments: arguments.positional,
-            keywords: arguments.keywords,
+            arguments: Vec::new(),
+            keywords: Map::new(),
+            words: self.arguments.clone(),
             ttl_ms: self.ttl.or(self.queue).map(milliseconds),
             batch: self.batch.map(|size| Batch {
                 size,

@@ -6,7 +6,7 @@ use crate::client::segment;
 use crate::output::table::Table;
 use crate::output::{Format, Page, document, nested};
 use saltern_wire::Value;
-use saltern_wire::access::{ApiToken, Role, TokenRecord};
+use saltern_wire::access::{ApiToken, CallPattern, Role, TokenRecord};
 use saltern_wire::api::{BroughtToken, NewToken, TokenRequest, WhoAmI};
 use std::time::Duration;
 
@@ -27,6 +27,10 @@ pub enum TokenCommand {
         /// Of an operator: a glob of functions that it may run; repeatable
         #[arg(long = "function", value_name = "GLOB")]
         functions: Vec<String>,
+        /// Of an operator: a function that it may run with these arguments only, each a regular expression for the whole argument, as
+        /// '{function: cmd.run, args: ["systemctl reload [a-z]+"], kwargs: {timeout: "[0-9]*"}}'; repeatable
+        #[arg(long = "call", value_name = "YAML", value_parser = call_pattern)]
+        calls: Vec<CallPattern>,
         /// A glob of minions that an operator may reach, and that it or a viewer may read about; repeatable. A viewer without any reads
         /// about all
         #[arg(long = "target", value_name = "GLOB")]
@@ -52,11 +56,11 @@ pub enum TokenCommand {
 /// Carries out a verb.
 pub async fn run(command: TokenCommand, session: &mut Session) -> Result<u8, CliError> {
     match command {
-        TokenCommand::Create { name, role, functions, targets, ttl } => {
+        TokenCommand::Create { name, role, functions, calls, targets, ttl } => {
             // Drawn here: the secret never travels, and asking several masters for it makes one token.
             let token = ApiToken::from_random(session.client.draw());
             let brought = Some(BroughtToken { id: token.id, secret_hash: token.hash() });
-            let body = TokenRequest { name, role, functions, targets, ttl_ms: milliseconds(ttl), brought };
+            let body = TokenRequest { name, role, functions, calls, targets, ttl_ms: milliseconds(ttl), brought };
             let answer = session.client.post("/v1/tokens", &body).await?;
             let made: NewToken = session.fresh(answer)?;
             let (name, expires) = (made.record.name.clone(), made.record.expires);
@@ -86,6 +90,11 @@ pub async fn run(command: TokenCommand, session: &mut Session) -> Result<u8, Cli
         }
     }
     Ok(0)
+}
+
+fn call_pattern(text: &str) -> Result<CallPattern, String> {
+    let form = "{function: GLOB, args: [REGEX, …], kwargs: {NAME: REGEX}}";
+    serde_saphyr::from_str(text).map_err(|error| format!("{}; write {form}", error.without_snippet()))
 }
 
 /// A token that was made: on stdout alone, so that it can be piped.
@@ -127,7 +136,7 @@ impl Page for Tokens {
     fn table(&self) -> Table {
         let mut table = Table::new(&["NAME", "ID", "ROLE", "FUNCTIONS", "TARGETS", "EXPIRES", "MADE BY"]);
         for TokenRecord { id, name, grant, created_by, expires, created: _ } in &self.0 {
-            let (functions, targets) = (grant.functions.join(","), grant.targets.join(","));
+            let (functions, targets) = (grant.runnable().join(","), grant.targets.join(","));
             let role = grant.role.to_string();
             table.row([
                 name.clone(),
@@ -158,7 +167,7 @@ impl Page for Who {
         let mut table = Table::new(&["NAME", "ROLE", "FUNCTIONS", "TARGETS", "EXPIRES"]);
         let WhoAmI { name, grant, token: _, expires } = &self.0;
         let expires = expires.map(|expires| expires.to_string()).unwrap_or_default();
-        let (functions, targets) = (grant.functions.join(","), grant.targets.join(","));
+        let (functions, targets) = (grant.runnable().join(","), grant.targets.join(","));
         table.row([name.clone(), grant.role.to_string(), functions, targets, expires]);
         table
     }

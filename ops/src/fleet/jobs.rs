@@ -19,6 +19,7 @@ pub fn job(kind: TargetKind, expression: &str, function: &str, arguments: &[Valu
         ttl_ms: None,
         batch: None,
         subset: None,
+        words: Vec::new(),
     }
 }
 

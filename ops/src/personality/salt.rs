@@ -9,7 +9,7 @@ use super::{Common, Refused};
 use crate::cli::batch;
 use crate::cli::follow::{Follow, Happened, PATIENCE_S_MAX};
 use crate::cli::tally::{Step, Tally};
-use crate::cli::{CliError, EXIT_NO_MATCH, Session, arguments};
+use crate::cli::{CliError, EXIT_NO_MATCH, Session};
 use saltern_wire::api::{FailureCode, JobView, Missing, ReturnView, Submit, Submitted};
 use saltern_wire::job::Progress;
 use saltern_wire::rolling::{Batch, BatchSize};
@@ -168,8 +168,6 @@ impl Arguments {
     }
 
     fn submit(&self) -> Result<Submit, CliError> {
-        let read = arguments::parse(&self.arguments);
-        let read = read.map_err(|error| CliError::Usage(format!("{error}; name it once")))?;
         let wait_s = self.batch_wait.unwrap_or(0.0);
         let wait = Duration::try_from_secs_f64(wait_s)
             .map_err(|_| CliError::Usage(format!("--batch-wait {wait_s} is no time: give seconds, 0 or more")))?;
@@ -177,8 +175,9 @@ impl Arguments {
         Ok(Submit {
             target: self.target()?,
             function: self.function.clone(),
-            arguments: read.positional,
-            keywords: read.keywords,
+            arguments: Vec::new(),
+            keywords: Map::new(),
+            words: self.arguments.clone(),
             ttl_ms: None,
             batch: self.batch.map(|size| Batch { size, wait_ms, failhard: self.failhard }),
             subset: self.subset,

@@ -14,6 +14,11 @@
 //! and a job for nobody is outside of every grant. What a job reaches is decided by the minions that it is for, one by one,
 //! never by comparing what the operator wrote with a pattern.
 
+mod call;
+
+pub use call::CallPattern;
+
+use crate::function::Invocation;
 use crate::limits::{FUNCTION_NAME_BYTES_MAX, MINION_ID_BYTES_MAX, NAME_BYTES_MAX};
 use crate::target::Glob;
 use crate::{LogicalTime, MinionId};
@@ -98,6 +103,9 @@ pub enum AccessError {
     /// A pattern that can match nothing.
     #[error("{0:?} is no pattern of {1}: use 1 to {2} bytes without spaces")]
     Pattern(String, &'static str, usize),
+    /// A pattern of an argument that cannot be compiled.
+    #[error("{0:?} is no regular expression, or too large a one: close its brackets, and use no look-around")]
+    Regex(String),
 }
 
 /// The beginning of a text that somebody sent.
@@ -113,6 +121,9 @@ pub struct Grant {
     /// Of an operator: globs of the functions that it may run.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub functions: Vec<String>,
+    /// Of an operator: functions that it may run with certain arguments only.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub calls: Vec<CallPattern>,
     /// Of an operator: globs of the minions that it may reach and read about. Of a viewer: of those that it may read about; none for
     /// all.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
@@ -140,6 +151,18 @@ pub enum Denied {
         /// What was asked for.
         function: String,
         /// What it may run.
+        allowed: String,
+    },
+    /// No pattern of arguments fits.
+    #[error(
+        "{who} may not run {function} with these arguments: it may run {allowed}; ask an admin for a token that may"
+    )]
+    Arguments {
+        /// Who asked.
+        who: String,
+        /// What was asked for.
+        function: String,
+        /// The patterns of that function.
         allowed: String,
     },
     /// A minion is outside of the patterns of targets.
@@ -177,11 +200,20 @@ impl Grant {
 
     /// Refuses one that nobody can have meant.
     pub fn check(&self) -> Result<(), AccessError> {
+        if !self.calls.is_empty() && self.role != Role::Operator {
+            return Err(AccessError::Idle(self.role, "arguments"));
+        }
+        if self.calls.len() > PATTERNS_MAX {
+            return Err(AccessError::Many(self.calls.len(), "calls"));
+        }
+        self.calls.iter().try_for_each(CallPattern::check)?;
         let lists =
             [("functions", &self.functions, FUNCTION_NAME_BYTES_MAX), (TARGETS, &self.targets, MINION_ID_BYTES_MAX)];
         for (what, patterns, bytes_max) in lists {
             match self.role {
-                Role::Operator if patterns.is_empty() => return Err(AccessError::Empty(what)),
+                Role::Operator if patterns.is_empty() && (what == TARGETS || self.calls.is_empty()) => {
+                    return Err(AccessError::Empty(what));
+                }
                 Role::Operator => {}
                 Role::Viewer | Role::Admin if patterns.is_empty() => continue,
                 Role::Viewer if what == TARGETS => {}
@@ -207,6 +239,7 @@ impl Grant {
             Role::Viewer => self.targets.is_empty(),
             Role::Operator => false,
         };
+        let is_whole = is_whole || self.targets.iter().any(|pattern| pattern == "*");
         Sight((!is_whole).then(|| self.targets.clone()))
     }
 
@@ -215,22 +248,19 @@ impl Grant {
         if self.role >= needs { Ok(()) } else { Err(Denied::Role { who: who.into(), has: self.role, needs }) }
     }
 
-    /// Whether `who`, to whom this was given, may run `function` on all of `minions`. For nobody is not allowed to anybody
+    /// Whether `who`, to whom this was given, may make `call` on all of `minions`. For nobody is not allowed to anybody
     /// who is limited: a set of which every member is allowed may have none.
     pub fn may_run<'a>(
         &self,
         who: &str,
-        function: &str,
+        call: &Invocation,
         minions: impl Iterator<Item = Option<&'a MinionId>>,
     ) -> Result<(), Denied> {
         self.require(who, Role::Operator)?;
         if self.role == Role::Admin {
             return Ok(());
         }
-        if !self.functions.iter().any(|pattern| Glob::new(pattern).matches(function)) {
-            let allowed = list(&self.functions);
-            return Err(Denied::Function { who: who.into(), function: shown(function), allowed });
-        }
+        self.may_call(who, call)?;
         let globs: Vec<Glob> = self.targets.iter().map(|pattern| Glob::new(pattern)).collect();
         let mut nobody = true;
         for minion in minions {
@@ -243,6 +273,25 @@ impl Grant {
         }
         if nobody {
             return Err(Denied::Nobody { who: who.into() });
+        }
+        Ok(())
+    }
+
+    /// What it may run, for people: globs, then functions with the patterns of their arguments.
+    pub fn runnable(&self) -> Vec<String> {
+        self.functions.iter().cloned().chain(self.calls.iter().map(ToString::to_string)).collect()
+    }
+
+    /// Patterns of arguments bind also where a glob of functions matches.
+    fn may_call(&self, who: &str, call: &Invocation) -> Result<(), Denied> {
+        let (who, function) = (who.to_owned(), shown(&call.function));
+        let patterns: Vec<&CallPattern> = self.calls.iter().filter(|pattern| pattern.covers(&call.function)).collect();
+        if patterns.is_empty() && !self.functions.iter().any(|glob| Glob::new(glob).matches(&call.function)) {
+            return Err(Denied::Function { who, function, allowed: list(&self.runnable()) });
+        }
+        if !patterns.is_empty() && !patterns.iter().any(|pattern| pattern.allows(call)) {
+            let allowed: Vec<String> = patterns.iter().map(ToString::to_string).collect();
+            return Err(Denied::Arguments { who, function, allowed: list(&allowed) });
         }
         Ok(())
     }
@@ -412,9 +461,13 @@ pub struct TokenRecord {
 mod tests {
     use super::*;
 
+    fn call(function: &str) -> Invocation {
+        Invocation { function: function.into(), ..Invocation::default() }
+    }
+
     fn operator(functions: &[&str], targets: &[&str]) -> Grant {
         let texts = |texts: &[&str]| texts.iter().map(|text| (*text).to_owned()).collect();
-        Grant { role: Role::Operator, functions: texts(functions), targets: texts(targets) }
+        Grant { role: Role::Operator, functions: texts(functions), targets: texts(targets), calls: Vec::new() }
     }
 
     #[test]
@@ -464,7 +517,7 @@ mod tests {
         let (web, db) = (id("web-1"), id("db-1"));
         let grant = operator(&["test.*", "state.apply"], &["web-*"]);
         let asks = |function: &str, minions: &[Option<&MinionId>]| {
-            grant.may_run("ci", function, minions.iter().copied()).map_err(|denied| denied.to_string())
+            grant.may_run("ci", &call(function), minions.iter().copied()).map_err(|denied| denied.to_string())
         };
         assert_eq!(asks("test.ping", &[Some(&web)]), Ok(()));
         for (function, minions, words) in [
@@ -479,10 +532,13 @@ mod tests {
         }
         let none = Grant { targets: Vec::new(), ..grant.clone() };
         for minions in [vec![], vec![Some(&web)]] {
-            assert!(none.may_run("ci", "test.ping", minions.into_iter()).is_err(), "no targets are not all targets");
+            assert!(
+                none.may_run("ci", &call("test.ping"), minions.into_iter()).is_err(),
+                "no targets are not all targets"
+            );
         }
-        assert!(Grant::viewer().may_run("eve", "test.ping", [Some(&web)].into_iter()).is_err());
-        assert_eq!(Grant::admin().may_run("root", "cmd.run", [].into_iter()), Ok(()));
+        assert!(Grant::viewer().may_run("eve", &call("test.ping"), [Some(&web)].into_iter()).is_err());
+        assert_eq!(Grant::admin().may_run("root", &call("cmd.run"), [].into_iter()), Ok(()));
     }
 
     #[test]

@@ -174,6 +174,10 @@ pub struct Submit {
     /// Keyword arguments.
     #[serde(default)]
     pub keywords: Map,
+    /// The arguments as typed, in place of `arguments` and `keywords`: the master splits them
+    /// ([`crate::function::Invocation::from_words`]).
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub words: Vec<String>,
     /// How long minions may accept it, in milliseconds; the setting `job_ttl_ms` if absent. In a batch, from their turn on.
     #[serde(default)]
     pub ttl_ms: Option<u64>,

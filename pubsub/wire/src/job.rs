@@ -2,6 +2,7 @@
 
 use crate::codec::Encoded;
 use crate::crypto::identity::Statement;
+use crate::function::Invocation;
 use crate::id::{ClusterId, JobId, MasterId, MinionId, Ordinal};
 use crate::target::Target;
 use crate::time::LogicalTime;
@@ -29,6 +30,9 @@ pub struct Job {
     /// Keyword arguments.
     #[serde(default)]
     pub keywords: Map,
+    /// The calls that the function makes because its arguments say so. Rights are judged on these too, and a minion makes no others.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub nested: Vec<Invocation>,
     /// What the operator wrote.
     pub target: Target,
     /// What it was resolved to, once: ordinals of minions.
@@ -54,6 +58,15 @@ impl Statement for Job {
 }
 
 impl Job {
+    /// The function with its arguments.
+    pub fn invocation(&self) -> Invocation {
+        Invocation {
+            function: self.function.clone(),
+            arguments: self.arguments.clone(),
+            keywords: self.keywords.clone(),
+        }
+    }
+
     /// Whether `ordinal` is among the targets.
     pub fn is_for(&self, ordinal: Ordinal) -> bool {
         self.targets.contains(ordinal.0)

@@ -5,7 +5,7 @@
 //!   target · job · key · mine · event     the nouns
 //!   access                                who may do what: roles, grants, tokens
 //!   trace                                 W3C trace context
-//!   function                              what a call does besides running its function
+//!   function                              parameters of functions, and how typed words become arguments
 //!   value                                 how deep values may nest, and which letters are shown by number
 //!   audit                                 who did what, each entry bound to the one before it
 //!   master · session · fanout · api       the conversations: master⇄minion, master→all minions, master⇄operator

@@ -51,6 +51,7 @@ fn job() -> Job {
         opened: LogicalTime::from_unix_micros(9),
         ttl_ms: 60_000,
         trace: None,
+        nested: Vec::new(),
     }
 }
 

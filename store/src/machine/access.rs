@@ -17,7 +17,6 @@ use crate::table::timeline::{self, Due};
 use roaring::RoaringBitmap;
 use saltern_wire::access::{Actor, Denied, Grant, Role, TokenId, check_name};
 use saltern_wire::crypto::Signed;
-use saltern_wire::function;
 use saltern_wire::job::Job;
 use saltern_wire::{JobId, LogicalTime, Ordinal};
 use std::time::Duration;
@@ -130,8 +129,7 @@ pub(crate) fn permit(
     };
     let may_run = |job: &Job, ordinals: &RoaringBitmap| {
         let names = || ordinals.iter().map(|ordinal| index.names.get(&Ordinal(ordinal)));
-        let functions = std::iter::once(job.function.clone()).chain(sent_to_mine(job));
-        functions.map(|function| granted.may_run(&actor.name, &function, names())).collect::<Result<(), Denied>>()
+        [job.invocation()].iter().chain(&job.nested).try_for_each(|call| granted.may_run(&actor.name, call, names()))
     };
     let admin = || granted.require(&actor.name, Role::Admin);
     let verdict = match command {
@@ -167,7 +165,7 @@ pub(crate) fn permit(
 /// What `actor` was given, if that is still good.
 fn granted(index: &Index, time: LogicalTime, actor: &Actor) -> Result<Grant, Refused> {
     let Some(id) = actor.token else {
-        return Ok(Grant { role: actor.role, functions: Vec::new(), targets: Vec::new() });
+        return Ok(Grant { role: actor.role, functions: Vec::new(), targets: Vec::new(), calls: Vec::new() });
     };
     let ended = || {
         Refused::Denied(format!(
@@ -178,17 +176,9 @@ fn granted(index: &Index, time: LogicalTime, actor: &Actor) -> Result<Grant, Ref
     index.access.get(&id).filter(|row| time < row.expires).map(|row| row.grant.clone()).ok_or_else(ended)
 }
 
-/// The function that `job` runs for the mine, if it does that.
-fn sent_to_mine(job: &Job) -> Option<String> {
-    (job.function == function::MINE_SEND).then(|| function::sent_to_mine(&job.arguments, &job.keywords))?
-}
-
 /// The job that `job` ends on its minions, if it does that and the truth holds that one.
 fn ends(read: &impl Read, job: &Job) -> Result<Option<Job>, StoreError> {
-    if job.function != function::KILL_JOB {
-        return Ok(None);
-    }
-    let named = function::killed_job(&job.arguments, &job.keywords).and_then(|text| text.parse::<JobId>().ok());
+    let named = job.invocation().killed_job().and_then(|text| text.parse::<JobId>().ok());
     Ok(match named {
         Some(jid) => held(read, jid)?.map(|(job, _)| job),
         None => None,

@@ -148,11 +148,12 @@ fn limits(grant: &saltern_wire::access::Grant) -> String {
     if grant.role != Role::Operator {
         return String::new();
     }
-    format!(": {} on {}", grant.functions.join(", "), grant.targets.join(", "))
+    format!(": {} on {}", grant.runnable().join(", "), grant.targets.join(", "))
 }
 
 fn keys_of(keys: &[(MinionId, Fingerprint)]) -> String {
-    let named: Vec<&str> = keys.iter().take(KEYS_NAMED_MAX).map(|(minion, _)| minion.as_str()).collect();
+    let name = |(minion, key): &(MinionId, Fingerprint)| format!("{minion} ({:.16})", key.to_string());
+    let named: Vec<String> = keys.iter().take(KEYS_NAMED_MAX).map(name).collect();
     match keys.len() {
         0 => "no key".into(),
         many if many > KEYS_NAMED_MAX => format!("{} and others, {many} keys", named.join(", ")),

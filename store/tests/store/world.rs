@@ -173,6 +173,7 @@ pub fn job(opened: LogicalTime, slot: u64, ordinals: &[u32], ttl_ms: u64) -> Job
         opened,
         ttl_ms,
         trace: None,
+        nested: Vec::new(),
     }
 }
 

@@ -218,6 +218,7 @@ pub(super) fn submission(target: &str, ttl_ms: Option<u64>) -> Submit {
         ttl_ms,
         batch: None,
         subset: None,
+        words: Vec::new(),
     }
 }
 

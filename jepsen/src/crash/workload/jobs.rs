@@ -76,6 +76,7 @@ fn of(function: &str, argument: String, minions: &BTreeSet<String>) -> Submit {
         ttl_ms: Some(TTL_MS),
         batch: None,
         subset: None,
+        words: Vec::new(),
     }
 }
 

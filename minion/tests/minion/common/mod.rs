@@ -219,6 +219,7 @@ impl Cluster {
             opened,
             ttl_ms: 3_600_000,
             trace: None,
+            nested: Vec::new(),
         }
     }
 

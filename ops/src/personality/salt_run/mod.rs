@@ -8,7 +8,9 @@ mod jobs;
 mod manage;
 
 use super::{Common, Refused};
-use crate::cli::{CliError, Session, arguments};
+use crate::cli::{CliError, Session};
+use saltern_wire::function::Invocation;
+use saltern_wire::function::signature::ANY_TEXT;
 use saltern_wire::{Map, Value};
 
 /// Salt's flags that mean nothing here.
@@ -134,14 +136,14 @@ impl Given {
 
 /// Carries it out.
 pub async fn run(arguments: Arguments, session: &mut Session) -> Result<u8, CliError> {
-    let read = arguments::parse(&jids_as_text(&arguments.arguments));
-    let read = read.map_err(|error| CliError::Usage(format!("{error}; name it once")))?;
+    let read = Invocation::split(&arguments.function, ANY_TEXT, &arguments.arguments);
+    let read = read.map_err(|error| CliError::Usage(error.to_string()))?;
     let runner = arguments.function.clone();
     if !RUNNERS.iter().any(|(name, _)| *name == runner) {
         let message = format!("'{runner}' is not available; salt-run --help lists what is");
         return Err(CliError::Usage(message));
     }
-    let given = Given { runner: runner.clone(), positional: read.positional.into(), keywords: read.keywords };
+    let given = Given { runner: runner.clone(), positional: read.arguments.into(), keywords: read.keywords };
     if runner == "state.event" {
         return event::run(given, arguments.common.form(), session).await;
     }
@@ -159,17 +161,4 @@ pub async fn run(arguments: Arguments, session: &mut Session) -> Result<u8, CliE
         session.screen.data(&form.value(&value))?;
     }
     Ok(code)
-}
-
-/// Jids have twenty digits and would lose some as numbers.
-fn jids_as_text(words: &[String]) -> Vec<String> {
-    let is_jid = |word: &str| word.len() == 20 && word.bytes().all(|byte| byte.is_ascii_digit());
-    words
-        .iter()
-        .map(|word| match word.split_once('=') {
-            _ if is_jid(word) => format!("\"{word}\""),
-            Some((name, value)) if is_jid(value) => format!("{name}=\"{value}\""),
-            Some(_) | None => word.clone(),
-        })
-        .collect()
 }

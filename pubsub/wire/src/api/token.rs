@@ -1,6 +1,6 @@
 //! API tokens: the body that makes one, and what comes back.
 
-use crate::access::{Grant, Role, TokenId, TokenRecord};
+use crate::access::{CallPattern, Grant, Role, TokenId, TokenRecord};
 use crate::time::LogicalTime;
 use serde::{Deserialize, Serialize};
 
@@ -15,6 +15,9 @@ pub struct TokenRequest {
     /// Of an operator: globs of the functions that it may run.
     #[serde(default)]
     pub functions: Vec<String>,
+    /// Of an operator: functions that it may run with certain arguments only.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub calls: Vec<CallPattern>,
     /// Of an operator: globs of the minions that it may reach and read about. Of a viewer: of those that it may read about; none for
     /// all.
     #[serde(default)]
@@ -29,7 +32,12 @@ pub struct TokenRequest {
 impl TokenRequest {
     /// What it asks for.
     pub fn grant(&self) -> Grant {
-        Grant { role: self.role, functions: self.functions.clone(), targets: self.targets.clone() }
+        Grant {
+            role: self.role,
+            functions: self.functions.clone(),
+            calls: self.calls.clone(),
+            targets: self.targets.clone(),
+        }
     }
 }
 
