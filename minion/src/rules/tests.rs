@@ -31,6 +31,18 @@ fn a_job_is_journalled_before_it_starts_and_told_after() {
 }
 
 #[test]
+fn a_call_that_the_job_does_not_name_is_not_made() {
+    let hidden = Job { arguments: vec!["cmd.run".into(), "id".into()], ..job(1, "mine.send") };
+    let actions = rules().handle_offer(&offer(&hidden, &master(1)), &Room::default());
+    assert!(
+        matches!(&actions[..], [Action::Answer(_, outcome)] if outcome.kind == OutcomeKind::Refused),
+        "{actions:?}"
+    );
+    let named = Job { nested: hidden.invocation().nested(), ..hidden };
+    assert_eq!(starts(&rules().handle_offer(&offer(&named, &master(1)), &Room::default())), 1);
+}
+
+#[test]
 fn a_pure_job_runs_without_a_journal_and_once_per_life() {
     let mut rules = rules();
     let offer = offer(&job(1, "test.ping"), &master(1));

@@ -117,6 +117,7 @@ fn whoever_may_send_to_the_mine_may_send_what_a_function_says_that_it_may_run() 
         job.function = "mine.send".into();
         job.arguments = arguments.iter().map(|text| Value::from(*text)).collect();
         job.keywords = keywords.iter().map(|(name, text)| ((*name).to_owned(), Value::from(*text))).collect();
+        job.nested = job.invocation().nested();
         world.run_as(bearer(9, "miner"), Command::Job(JobCommand::Open { job: sign(&job) }))
     };
     denied(send(1, &["cmd.run", "id"], &[]), "may not run cmd.run");

@@ -205,7 +205,7 @@ impl Cluster {
     pub fn job(&mut self, function: &str, arguments: Vec<Value>) -> Job {
         self.counter += 1;
         let opened = LogicalTime::from_unix_micros(1_795_392_390_000_000 + self.counter * 1000);
-        Job {
+        let job = Job {
             cluster: CLUSTER,
             generation: 1,
             jid: JobId::mint(opened, 1),
@@ -220,7 +220,8 @@ impl Cluster {
             ttl_ms: 3_600_000,
             trace: None,
             nested: Vec::new(),
-        }
+        };
+        Job { nested: job.invocation().nested(), ..job }
     }
 
     /// A configuration for a minion that knows these masters.

@@ -6,7 +6,7 @@ use crate::limits::VALUE_DEPTH_MAX;
 use crate::{Map, Value};
 use serde::Deserialize;
 use serde::de::{DeserializeSeed, Deserializer, IgnoredAny, MapAccess, SeqAccess, Visitor};
-use serde_saphyr::Options;
+use serde_saphyr::{NonFiniteFloatPolicy, Options};
 
 /// A word is a list or mapping beyond the limits.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, thiserror::Error)]
@@ -52,7 +52,9 @@ pub fn from_yaml(text: &str) -> Result<Value, Box<serde_saphyr::Error>> {
 }
 
 /// The parser tells either what a scalar is or how it was written, so the text is read twice.
-fn yaml(text: &str, options: Options) -> Result<Value, Box<serde_saphyr::Error>> {
+fn yaml(text: &str, mut options: Options) -> Result<Value, Box<serde_saphyr::Error>> {
+    // A short commit id such as 8e12345 is an infinite number to the parser.
+    options.non_finite_float_policy = NonFiniteFloatPolicy::AsString;
     let first: Value = serde_saphyr::from_str_with_options(text, options.clone())?;
     Ok(serde_saphyr::with_deserializer_from_str_with_options(text, options, |parser| {
         Reread(&first).deserialize(parser)
@@ -74,7 +76,8 @@ impl<'de> DeserializeSeed<'de> for Reread<'_> {
         match self.0 {
             Value::Number(_) => String::deserialize(parser).map(|word| number_or_text(&word)),
             Value::Array(_) | Value::Object(_) => parser.deserialize_any(self),
-            Value::Null | Value::Bool(_) | Value::String(_) => IgnoredAny::deserialize(parser).map(|_| self.0.clone()),
+            Value::String(_) => String::deserialize(parser).map(Value::String),
+            Value::Null | Value::Bool(_) => IgnoredAny::deserialize(parser).map(|_| self.0.clone()),
         }
     }
 }
