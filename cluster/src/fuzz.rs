@@ -119,6 +119,7 @@ fn keys() -> Vec<KeyRecord> {
         source: None,
         decided: None,
         decided_by: None,
+        cloned: None,
     };
     vec![
         key("db-1", 1, KeyState::Accepted),
@@ -243,6 +244,7 @@ fn fuzz_mesh_message() {
         since: LogicalTime::ZERO,
         version: "1".into(),
         round_trip_us: None,
+        agent: Default::default(),
     };
     let update = PresenceUpdate {
         boot: 1,

@@ -144,6 +144,7 @@ fn raft(registry: &mut Registry, api: &Api) {
 fn fleet(registry: &mut Registry, api: &Api) {
     let counts = api.truth.state().counts();
     count(registry, "minions_accepted", "Minions whose key is accepted", counts.accepted);
+    count(registry, "minions_cloned", "Minions under whose key two agents worked", api.truth.state().count_cloned());
     count(registry, "keys_pending", "Keys that wait for an operator", counts.pending);
     count(registry, "jobs_open", "Jobs that somebody owes an answer for", counts.open_jobs);
     let connected = api.presence.all().len() as u64;

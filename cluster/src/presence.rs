@@ -18,6 +18,7 @@ pub use table::{AttachRoom, Change, Coverage, Departure, Heard, PresenceUpdate, 
 use crate::replica::Replica;
 use futures::StreamExt;
 use futures::stream::FuturesUnordered;
+use saltern_wire::agent::AgentReport;
 use saltern_wire::io::{Io, draw};
 use saltern_wire::master::MasterState;
 use saltern_wire::{LogicalTime, MasterId, MinionId};
@@ -157,6 +158,19 @@ impl Presence {
     /// is woken for it.
     pub fn note_round_trip(&self, minion: &MinionId, round_trip_us: u64) {
         self.lock().note_round_trip(minion, round_trip_us);
+    }
+
+    /// The agent of a minion that is attached here says this of itself.
+    pub fn note_agent(&self, minion: &MinionId, agent: &AgentReport) {
+        if self.lock().note_agent(minion, agent) {
+            self.shared.wake.notify_one();
+        }
+    }
+
+    /// The agents that work as `minion` through other masters that answer.
+    pub fn agents_elsewhere(&self, minion: &MinionId) -> Vec<AgentReport> {
+        let now = self.now();
+        self.lock().agents_elsewhere(minion, now)
     }
 
     async fn run(self, channel: Arc<dyn PeerChannel>, cancel: CancellationToken) {

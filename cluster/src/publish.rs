@@ -213,6 +213,7 @@ impl Publishing {
             KeyState::Rejected if planted::is(Planted::RejectedKeyServed) => return,
             KeyState::Rejected => Standing::Rejected,
             KeyState::Denied => Standing::Denied,
+            KeyState::Accepted if record.cloned.is_some() => Standing::Cloned,
             KeyState::Accepted | KeyState::Pending => return self.sessions.recheck(&record.public_key),
         };
         if self.sessions.evict(&record.public_key, last_words(standing)) {

@@ -90,7 +90,7 @@ pub fn bears(command: &Command) -> Level {
         Command::Job(JobCommand::Accept { .. } | JobCommand::Record { .. } | JobCommand::Deliver { .. })
         | Command::Mine(_)
         | Command::Minion(_)
-        | Command::Key(KeyCommand::Submit { .. }) => Level::Roomy,
+        | Command::Key(KeyCommand::Submit { .. } | KeyCommand::Cloned { .. }) => Level::Roomy,
         Command::Job(JobCommand::Open { .. } | JobCommand::Roll { .. }) => Level::Short,
         Command::Key(KeyCommand::Accept { .. })
         | Command::Settings(_)

@@ -172,6 +172,16 @@ groups:
           description: Somebody asks for more than one share. `saltern event watch --tag 'salt/master/*'` names who.
           runbook: ops/runbook/suspicious-minion.md
 
+      - alert: SalternMinionCloned
+        expr: max by (job) (saltern_minions_cloned) > 0
+        for: 1m
+        labels:
+          severity: warning
+        annotations:
+          summary: "Two machines worked under the key of one minion"
+          description: Its jobs wait until an operator decides. `saltern doctor` names the minion.
+          runbook: ops/runbook/suspicious-minion.md
+
       - alert: SalternFanoutFails
         expr: rate(saltern_fanout_frames_failed_total[5m]) > 0
         for: 5m

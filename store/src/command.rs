@@ -84,6 +84,13 @@ pub enum KeyCommand {
         #[serde(default, skip_serializing_if = "Option::is_none")]
         source: Option<String>,
     },
+    /// Two agents worked under an accepted key at one time. Repeating it changes nothing; the next decision on the key ends it.
+    Cloned {
+        /// Whose key.
+        minion: MinionId,
+        /// The key.
+        public_key: PublicKey,
+    },
     /// Accepts exactly these keys. A key that is no longer there, or is another one by now, is skipped.
     Accept {
         /// Which keys.

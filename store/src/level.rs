@@ -32,7 +32,7 @@ impl Command {
     pub fn level(&self) -> u32 {
         match self {
             Self::Tick
-            | Self::Key(KeyCommand::Submit { .. } | KeyCommand::Accept { .. })
+            | Self::Key(KeyCommand::Submit { .. } | KeyCommand::Cloned { .. } | KeyCommand::Accept { .. })
             | Self::Key(KeyCommand::Reject { .. } | KeyCommand::Delete { .. })
             | Self::Minion(MinionCommand::Facts { .. })
             | Self::Job(JobCommand::Open { .. } | JobCommand::Accept { .. } | JobCommand::Record { .. })

@@ -11,7 +11,7 @@ use saltern_store::State;
 use saltern_store::command::{Command, KeyCommand, Reply};
 use saltern_wire::api::{FailureCode, KeyChanges, KeyDecision, KeySelection, KeyView};
 use saltern_wire::crypto::Fingerprint;
-use saltern_wire::key::{KeyRecord, KeyState};
+use saltern_wire::key::{KeyRecord, KeyState, remedy_for_clone};
 use saltern_wire::target::Target;
 use saltern_wire::{Map, MinionId, RequestId};
 use std::sync::Arc;
@@ -192,7 +192,9 @@ pub(crate) fn select(
 
 fn choose(keys: &[KeyRecord], decision: Decision, wanted: &KeyDecision) -> Result<Selected, Refusal> {
     let is_exact = matches!(wanted.select, KeySelection::Fingerprint(_) | KeySelection::Key { .. });
-    let applies = |key: &&KeyRecord| decision.applies(key.state, wanted.include_decided, is_exact);
+    // A script that accepts whatever waits does not decide on a clone.
+    let ends_clone = |key: &KeyRecord| decision == Decision::Accept && is_exact && key.cloned.is_some();
+    let applies = |key: &&KeyRecord| decision.applies(key.state, wanted.include_decided, is_exact) || ends_clone(key);
     let selected: Vec<&KeyRecord> = match &wanted.select {
         KeySelection::All => keys.iter().filter(applies).collect(),
         KeySelection::Glob(glob) => {
@@ -278,6 +280,9 @@ fn nothing(decision: Decision, wanted: &KeyDecision, what: &str, matching: &[&Ke
         KeyState::Rejected => "rejected",
     };
     let mut message = format!("{what} matches no {subject}: {} is {state}", held.minion);
+    if decision == Decision::Accept && held.cloned.is_some() {
+        message.push_str(&format!(" and cloned; {}", remedy_for_clone(&held.minion)));
+    }
     if decision.applies(held.state, true, false) {
         message.push_str("; include decided keys to change that");
     }
@@ -314,6 +319,7 @@ mod tests {
             source: None,
             decided: None,
             decided_by: None,
+            cloned: None,
         }
     }
 

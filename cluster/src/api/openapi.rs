@@ -242,6 +242,8 @@ mod tests {
             last_job: Some(jid),
             grains: None,
             coverage: None,
+            cloned: None,
+            trouble: None,
         };
         let coverage = Some(Coverage { masters_heard: 1, masters_all: 2 });
         fits("MinionView", MinionView { coverage, ..minion.clone() });

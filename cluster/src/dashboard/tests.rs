@@ -134,6 +134,8 @@ fn minion_view(text: &str) -> MinionView {
         last_job: Some(job_id()),
         grains: Some(grains),
         coverage: HEARD,
+        cloned: None,
+        trouble: None,
     }
 }
 

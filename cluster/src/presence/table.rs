@@ -6,6 +6,7 @@
 //!
 //! **It refuses** to remember departures of more minions than are accepted: [`Table::forget`] drops those that are gone.
 
+use saltern_wire::agent::AgentReport;
 use saltern_wire::api::Presence as Presentness;
 use saltern_wire::{LogicalTime, MasterId, MinionId, Ordinal};
 use serde::{Deserialize, Serialize};
@@ -38,6 +39,9 @@ pub struct Seat {
     /// The shortest of its last few round trips to that master, in microseconds, once it has measured one.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub round_trip_us: Option<u64>,
+    /// What its agent says of itself.
+    #[serde(default, skip_serializing_if = "AgentReport::is_empty")]
+    pub agent: AgentReport,
 }
 
 /// A minion that is no longer attached.
@@ -98,6 +102,8 @@ pub struct Whereabouts {
     pub version: Option<String>,
     /// The shortest of its last few round trips to its master, in microseconds.
     pub round_trip_us: Option<u64>,
+    /// What is wrong with its data folder, as it says itself.
+    pub trouble: Option<String>,
 }
 
 /// How much of the cluster an answer covers.
@@ -276,6 +282,20 @@ impl Table {
         }
     }
 
+    /// Keeps what the agent of a minion that is attached here says of itself; whether that is news.
+    pub fn note_agent(&mut self, minion: &MinionId, agent: &AgentReport) -> bool {
+        let Some(seat) = self.seats.get_mut(minion).filter(|seat| seat.agent != *agent) else { return false };
+        seat.agent = agent.clone();
+        self.owe(minion);
+        true
+    }
+
+    /// The agents that work as `minion` through other masters that answer.
+    pub fn agents_elsewhere(&self, minion: &MinionId, now: Duration) -> Vec<AgentReport> {
+        let heard = self.peers.values().filter(|peer| is_heard(peer, now));
+        heard.filter_map(|peer| Some(peer.seats.get(minion)?.agent.clone())).collect()
+    }
+
     /// Takes `update` from `from`.
     pub fn handle_update(&mut self, from: MasterId, update: PresenceUpdate, now: Duration) -> (Heard, Change) {
         let mut change = Change::default();
@@ -394,6 +414,7 @@ impl Table {
             since: Some(seat.since),
             version: Some(seat.version.clone()),
             round_trip_us: seat.round_trip_us,
+            trouble: seat.agent.trouble.clone(),
         };
         if let Some(seat) = self.seats.get(minion) {
             return at(Presentness::Connected, self.own, seat);
@@ -417,6 +438,7 @@ impl Table {
             since: last.map(|(_, at)| *at),
             version: None,
             round_trip_us: None,
+            trouble: None,
         }
     }
 

@@ -9,7 +9,8 @@
 //!
 //! * [`queue`] has those come later who are too many at once: [`slots`] says when, [`pace`] how many a second.
 //! * [`freshness`] proves to minions that start which directory of masters is the newest.
-//! * [`session`] is one session: a reader that decides and a writer that drains a bounded queue.
+//! * [`session`] is one session: a reader that decides and a [`writer`] that drains a bounded queue.
+//! * [`clones`] notices two agents under one key.
 //! * [`standby`] sessions wait until their minion's own master is gone: [`promote`] tells them, [`moves`] counts who came.
 //! * [`dispatch`] sends those to another master whom an operator wants there.
 //! * [`roster`] knows them all; [`standing`] is what the truth thinks of a key; [`calls`] answers questions; [`limits`] says
@@ -26,6 +27,7 @@
 //! than the setting `auth_max_stale_seconds`: it could not know of a revocation.
 
 mod calls;
+mod clones;
 pub(crate) mod dispatch;
 mod freshness;
 pub(crate) mod limits;
@@ -40,6 +42,7 @@ pub(crate) mod session;
 mod slots;
 pub mod standby;
 pub mod standing;
+mod writer;
 
 pub use queue::QueueState;
 pub use roster::{Counts, Roster};
@@ -485,13 +488,13 @@ async fn attend(shared: Arc<Shared>, link: Link, permit: OwnedSemaphorePermit, e
         Ok(None) => {}
         Ok(Some((served, attach))) => {
             if let Err(reason) = shared.admit(&served, &attach, &peer) {
-                session::dismiss(served, reason.into()).await;
+                writer::dismiss(served, reason.into()).await;
                 return;
             }
             shared.confirm().await;
             if let Some(reason) = shared.closed() {
                 tracing::info!(minion = %served.minion, %peer, %reason, "a minion may not attach");
-                session::dismiss(served, reason).await;
+                writer::dismiss(served, reason).await;
                 return;
             }
             let id = roster::SessionId(shared.next.fetch_add(1, Ordering::Relaxed));
@@ -545,6 +548,7 @@ async fn open(shared: &Shared, link: Link) -> Result<Option<(ServedSession, Atta
             | ToMaster::Call { .. }
             | ToMaster::Want { .. }
             | ToMaster::Role(_)
+            | ToMaster::Report(_)
             | ToMaster::AskNewest { .. },
         )) => Err(OpenError::NotAttached { peer }),
         Ok(Err(error)) => Err(error.into()),

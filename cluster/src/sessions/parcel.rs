@@ -40,6 +40,7 @@ impl Parcel {
             | ToMinion::Pong { .. }
             | ToMinion::Credit { .. }
             | ToMinion::Promote { .. }
+            | ToMinion::OtherAgent { .. }
             | ToMinion::Move { .. }
             | ToMinion::Bye { .. } => 0,
         };

@@ -12,6 +12,7 @@
 use crate::sessions::parcel::Parcel;
 use crate::sessions::standby::Standby;
 use roaring::RoaringBitmap;
+use saltern_wire::agent::AgentReport;
 use saltern_wire::crypto::PublicKey;
 use saltern_wire::io::Capability;
 use saltern_wire::session::ToMinion;
@@ -181,6 +182,8 @@ pub struct Session {
     pub version: String,
     /// The newest feature level that it knows.
     pub level: u32,
+    /// What its agent says of itself.
+    pub agent: AgentReport,
     /// What it waits for, if it does.
     pub standby: Option<Standby>,
     /// Since when, in the truth's time.
@@ -233,7 +236,9 @@ impl Roster {
                 session.shown = std::mem::take(&mut old.shown);
             }
             let reason = format!("{} attached again: the newer session stays", old.minion);
-            old.mailbox.end(vec![ToMinion::Bye { reason, retry_after_ms }]);
+            let other = ToMinion::OtherAgent { number: session.agent.number };
+            let other = old.agent.is_unaware_of(&session.agent).then_some(other);
+            old.mailbox.end(other.into_iter().chain([ToMinion::Bye { reason, retry_after_ms }]).collect());
         }
         if session.standby.is_some() {
             book.standbys.insert(session.public_key);
@@ -269,6 +274,13 @@ impl Roster {
             book.standbys.insert(*key);
         } else {
             book.standbys.remove(key);
+        }
+    }
+
+    /// What the session's agent says of itself from now on, if the session is still the one of its key.
+    pub fn set_agent(&self, key: &PublicKey, id: SessionId, agent: AgentReport) {
+        if let Some(session) = self.lock().by_key.get_mut(key).filter(|session| session.id == id) {
+            session.agent = agent;
         }
     }
 
@@ -413,6 +425,7 @@ mod tests {
             public_key: PublicKey([key; 32]),
             version: "1".into(),
             level: saltern_wire::level::LEVEL,
+            agent: AgentReport::default(),
             standby: None,
             since: LogicalTime::ZERO,
             seat: None,

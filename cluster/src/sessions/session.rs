@@ -15,19 +15,20 @@ use crate::delivery::Purse;
 use crate::inbox::{late, settle, unreadable};
 use crate::sessions::calls::{Caller, carry_out, cost_of, cost_of_strays, cost_of_target, report_facts};
 use crate::sessions::limits::{PROOF_COST, Share, full, network_of, source_of};
-use crate::sessions::roster::{Drain, Mailbox, Seat, Session, SessionId};
+use crate::sessions::roster::{Mailbox, Seat, Session, SessionId};
 use crate::sessions::standby::{Standby, silence_max};
 use crate::sessions::standing::farewell;
-use crate::sessions::{RETRY_AFTER_MS, Shared};
+use crate::sessions::writer::write;
+use crate::sessions::{RETRY_AFTER_MS, Shared, clones};
 use crate::truth::{Lane, PROPOSE_TIMEOUT};
 use crate::witness::Reason;
 use futures::future::BoxFuture;
 use futures::stream::FuturesUnordered;
 use futures::{FutureExt, StreamExt};
-use saltern_pubsub::serve::{ServedReceiver, ServedSender, ServedSession};
+use saltern_pubsub::serve::{ServedReceiver, ServedSession};
 use saltern_store::command::{Command, KeyCommand};
+use saltern_wire::agent::AgentReport;
 use saltern_wire::crypto::PublicKey;
-use saltern_wire::fault_point;
 use saltern_wire::freshness::Nonce;
 use saltern_wire::session::{
     Answer, Attach, Call, Grant, MoveReason, Refusal, SessionRole, Standing, ToMaster, ToMinion,
@@ -39,12 +40,6 @@ use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
 use tokio::sync::Semaphore;
 use tokio_util::sync::CancellationToken;
-
-/// How long one message may take to leave. The transport's queue is full for that long when the minion does not read.
-const SEND_WITHIN: Duration = Duration::from_secs(10);
-
-/// How long the last words may take.
-const LAST_WORDS_WITHIN: Duration = Duration::from_secs(1);
 
 /// Calls of one session under way at one time; a minion that drains its outbox needs a few.
 const CALLS_IN_FLIGHT_MAX: usize = 64;
@@ -65,13 +60,6 @@ const PAUSE_MAX: Duration = Duration::from_secs(2);
 /// Pause before what a missing quorum prevented is tried again.
 const AGAIN_AFTER: Duration = Duration::from_secs(1);
 
-/// Tells a minion that it may not attach.
-pub(crate) async fn dismiss(mut served: ServedSession, reason: String) {
-    let bye = ToMinion::Bye { reason, retry_after_ms: RETRY_AFTER_MS };
-    // Whether it hears is its own affair: the link is closed either way.
-    let _ = tokio::time::timeout(LAST_WORDS_WITHIN, served.sender.send(&bye)).await;
-}
-
 /// How a session begins.
 pub(crate) struct Opening {
     /// What the minion said first.
@@ -85,7 +73,8 @@ pub(crate) struct Opening {
 /// Serves one minion until it leaves or `ended` is cancelled.
 pub(crate) async fn run(shared: Arc<Shared>, served: ServedSession, opening: Opening, ended: CancellationToken) {
     let ServedSession { minion, public_key, sender, receiver, worked: _, waited: _ } = served;
-    let Opening { attach, id, peer } = opening;
+    let Opening { mut attach, id, peer } = opening;
+    let agent = std::mem::take(&mut attach.agent).bounded();
     let (mailbox, drain) = Mailbox::new(ended);
     let session = Session {
         id,
@@ -93,15 +82,15 @@ pub(crate) async fn run(shared: Arc<Shared>, served: ServedSession, opening: Ope
         public_key,
         version: attach.version.clone(),
         level: attach.level,
+        agent: agent.clone(),
         standby: Standby::of(attach.role, &mailbox, shared.io.clock.monotonic()),
         since: shared.replica.now(),
         seat: None,
         shown: false,
         mailbox: mailbox.clone(),
     };
-    if let Some(replaced) = shared.roster.insert(session, REPLACED_RETRY_AFTER_MS) {
-        shared.release(&replaced);
-    }
+    let replaced = shared.roster.insert(session, REPLACED_RETRY_AFTER_MS).inspect(|replaced| shared.release(replaced));
+    let replaced = replaced.map(|replaced| replaced.agent);
     let role = attach.role;
     tracing::debug!(%minion, ?role, "a minion attached");
     let own_entries = Semaphore::new(1);
@@ -111,6 +100,9 @@ pub(crate) async fn run(shared: Arc<Shared>, served: ServedSession, opening: Ope
         shared: &shared,
         who: &who,
         told: None,
+        agent,
+        replaced,
+        reporting_clone: false,
         moved: match role {
             SessionRole::Primary { moved } => moved.map(|reason| (reason, shared.io.clock.monotonic())),
             SessionRole::Standby { .. } => None,
@@ -156,56 +148,14 @@ struct Who {
     shown: AtomicBool,
 }
 
-/// Sends what is queued, then the last words.
-async fn write(shared: &Shared, mut sender: ServedSender, mut drain: Drain, mailbox: &Mailbox) {
-    loop {
-        let parcel = tokio::select! {
-            biased;
-            () = mailbox.ended() => break,
-            parcel = drain.recv() => parcel,
-        };
-        let Some(parcel) = parcel else { break };
-        let quorum = || shared.replica.quorum().fresh;
-        let Some(message) = parcel.open(shared.io.clock.monotonic(), quorum) else { continue };
-        match tokio::time::timeout(SEND_WITHIN, sender.send(&message)).await {
-            Ok(Ok(())) => {
-                if let ToMinion::Reply { result: Ok(Answer::Recorded(_)), .. } = &*message {
-                    fault_point!("return.acknowledge.after");
-                }
-            }
-            Ok(Err(saltern_pubsub::channel::SessionError::Large { len, max, .. })) => {
-                tracing::error!(peer = sender.peer(), len, max, "a message is too long for a session and was not sent");
-            }
-            Ok(Err(_)) => {
-                mailbox.end(Vec::new());
-                return;
-            }
-            Err(_) => {
-                mailbox.note_unread();
-                mailbox.end(Vec::new());
-                return;
-            }
-        }
-    }
-    let stopping = [ToMinion::Bye { reason: "this master ends the session".into(), retry_after_ms: RETRY_AFTER_MS }];
-    let last = match mailbox.last_words() {
-        [] => &stopping,
-        chosen => chosen,
-    };
-    for message in last {
-        match tokio::time::timeout(LAST_WORDS_WITHIN, sender.send(message)).await {
-            Ok(Ok(())) => {}
-            Ok(Err(_)) | Err(_) => return,
-        }
-    }
-}
-
 /// What a piece of work under way came to.
 enum Done {
     /// A call was answered, or its deadline passed.
     Called,
     /// The minion knows which directory is the newest.
     Proved,
+    /// The truth was told of a clone, or could not be.
+    ReportedClone,
     /// The key was submitted, or could not be.
     Submitted(Result<(), Refusal>),
     /// The minion has its seat and its offers, or has to wait.
@@ -218,6 +168,12 @@ struct Reader<'a> {
     who: &'a Arc<Who>,
     /// The standing that the minion was last told.
     told: Option<Standing>,
+    /// What its agent says of itself.
+    agent: AgentReport,
+    /// What the agent said whose session this one replaced.
+    replaced: Option<AgentReport>,
+    /// Whether the truth is being told that two agents work under this key.
+    reporting_clone: bool,
     /// What the session is to its minion.
     role: SessionRole,
     /// Why it came from another master, and when it said so, until it has its seat.
@@ -280,7 +236,7 @@ impl Reader<'_> {
     fn cost(&self, message: &ToMaster) -> u32 {
         match message {
             ToMaster::Ping { .. } | ToMaster::Attach(_) | ToMaster::Want { .. } | ToMaster::Role(_) => 1,
-            ToMaster::AskNewest { .. } => PROOF_COST,
+            ToMaster::AskNewest { .. } | ToMaster::Report(_) => PROOF_COST,
             ToMaster::Call { call: call @ Call::MineGet { .. }, .. } => {
                 cost_of(call).saturating_add(cost_of_target(self.shared))
             }
@@ -329,7 +285,7 @@ impl Reader<'_> {
     }
 
     fn dismiss(&self, standing: Standing) {
-        tracing::info!(minion = %self.who.minion, ?standing, "a session ends with its key");
+        tracing::info!(minion = %self.who.minion, peer = self.who.peer, ?standing, "a session ends with its key");
         leave(self.shared, self.who, standing);
     }
 
@@ -341,7 +297,7 @@ impl Reader<'_> {
             self.shared.witness.refuse_of(Reason::PendingKeys, source);
             return self.end(&reason, FULL_RETRY_AFTER_MS);
         }
-        if !self.shared.limits().submit(source, now) {
+        if !self.shared.limits().submit(network.as_deref().unwrap_or(source), now) {
             self.shared.witness.refuse_of(Reason::StrangerRate, source);
             return self.end("too many new keys at once", RETRY_AFTER_MS);
         }
@@ -358,6 +314,7 @@ impl Reader<'_> {
         match done {
             Done::Called => {}
             Done::Proved => self.proving = false,
+            Done::ReportedClone => self.reporting_clone = false,
             Done::Submitted(Ok(())) => {
                 // Only now is it held that the truth knows the key: not finding it from here on means that it was deleted.
                 self.told = self.told.or(Some(Standing::Deleted));
@@ -367,6 +324,7 @@ impl Reader<'_> {
                 self.end(&format!("the key cannot be submitted: {refusal}"), RETRY_AFTER_MS)
             }
             Done::Seated(Ok(())) => {
+                self.compare_agents();
                 if self.left.is_some() {
                     self.shared.rush.handle_seated();
                 }
@@ -400,12 +358,35 @@ impl Reader<'_> {
                 }
                 let quorum = self.shared.replica.quorum().fresh;
                 self.who.mailbox.push(Arc::new(ToMinion::Pong { sequence, quorum }));
+                self.compare_agents();
+            }
+            ToMaster::Report(agent) => {
+                self.agent = agent.bounded();
+                self.shared.roster.set_agent(&self.who.public_key, self.who.id, self.agent.clone());
+                self.compare_agents();
             }
             ToMaster::Call { sequence, deadline_ms, call } => self.handle_call(sequence, deadline_ms, call),
             ToMaster::Want { bytes } => self.purse.want(bytes, &self.who.mailbox),
             ToMaster::Role(role) => self.handle_role(role),
             ToMaster::AskNewest { nonce } => self.prove(nonce),
             ToMaster::Attach(_) => self.end("a session attaches once", RETRY_AFTER_MS),
+        }
+    }
+
+    /// Shows this agent to the other masters, and compares it with those that they and this one have seen under its key.
+    fn compare_agents(&mut self) {
+        let Who { minion, public_key, mailbox, shown, .. } = self.who.as_ref();
+        if !matches!(self.told, Some(Standing::Accepted { .. })) || mailbox.is_ended() || self.reporting_clone {
+            return;
+        }
+        if shown.load(Ordering::Relaxed) {
+            self.shared.presence.note_agent(minion, &self.agent);
+        }
+        let others = self.shared.presence.agents_elsewhere(minion);
+        if clones::compare(&self.agent, others.iter().chain(&self.replaced), mailbox) {
+            self.reporting_clone = true;
+            let report = clones::report(Arc::clone(&self.shared.replica), minion.clone(), *public_key);
+            self.work.push(report.map(|()| Done::ReportedClone).boxed());
         }
     }
 
@@ -562,6 +543,7 @@ async fn seat(shared: &Shared, who: &Who, ordinal: Ordinal, left: Option<MasterI
         since: shared.replica.now(),
         version: who.attach.version.clone(),
         round_trip_us: None,
+        agent: AgentReport::default(),
     });
     tell_directory(shared, who);
     let address = shared.fanout_address();

@@ -9,6 +9,7 @@ use saltern_wire::session::Standing;
 pub fn judge(records: &[KeyRecord], key: &PublicKey) -> Option<Standing> {
     let record = records.iter().find(|record| record.public_key == *key)?;
     Some(match (record.state, record.ordinal) {
+        (KeyState::Accepted, _) if record.cloned.is_some() => Standing::Cloned,
         (KeyState::Accepted, Some(ordinal)) => Standing::Accepted { ordinal },
         (KeyState::Rejected, Some(ordinal)) if planted::is(Planted::RejectedKeyServed) => {
             Standing::Accepted { ordinal }
@@ -26,6 +27,7 @@ pub fn farewell(standing: Standing) -> Option<&'static str> {
         Standing::Pending | Standing::Accepted { .. } => None,
         Standing::Rejected => Some("the key is rejected: an operator may accept or delete it"),
         Standing::Denied => Some("the id belongs to another key: an operator may delete that one"),
+        Standing::Cloned => Some("two machines worked under this key: an operator has to decide"),
         Standing::Deleted => Some("the key was deleted: enrol again"),
     }
 }
@@ -45,6 +47,7 @@ mod tests {
             source: None,
             decided: None,
             decided_by: None,
+            cloned: None,
         }
     }
 

@@ -262,6 +262,7 @@ pub fn of_entry(entry: &AppliedEntry, state: &State) -> Vec<Event> {
 fn key_data(record: &KeyRecord, deleted: bool) -> Value {
     let act = match record.state {
         _ if deleted => "delete",
+        KeyState::Accepted if record.cloned.is_some() => "cloned",
         KeyState::Accepted => "accept",
         KeyState::Pending => "pend",
         KeyState::Rejected => "reject",
@@ -272,7 +273,7 @@ fn key_data(record: &KeyRecord, deleted: bool) -> Value {
         "act": act,
         "result": !matches!(record.state, KeyState::Denied),
         "finger": record.fingerprint(),
-        "user": record.decided_by,
+        "user": record.decided_by.as_ref().filter(|_| record.cloned.is_none()),
     })
 }
 

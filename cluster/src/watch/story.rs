@@ -8,6 +8,7 @@ use saltern_store::State;
 use saltern_store::StoreError;
 use saltern_wire::api::{JobStory, Presence as Presentness, StoryKind, StoryStep};
 use saltern_wire::job::{Progress, ReturnRecord};
+use saltern_wire::key::{CLONED, remedy_for_clone};
 use saltern_wire::master::Directory;
 use saltern_wire::{JobId, LogicalTime, MinionId, Revision};
 
@@ -42,6 +43,8 @@ pub struct Known {
     pub answer: Option<(ReturnRecord, String)>,
     /// Pieces of answers that contradict the recorded one.
     pub conflicts: usize,
+    /// When two agents were found under its key, if no operator has decided since.
+    pub cloned: Option<LogicalTime>,
     /// Where it is.
     pub whereabouts: Whereabouts,
     /// The name of the master it is at.
@@ -80,6 +83,7 @@ pub fn known(
         enrolled: state.facts(minion)?.map(|facts| facts.enrolled),
         answer,
         conflicts: state.conflicts_of(&jid, ordinal)?,
+        cloned: state.cloned_since(minion),
         at: whereabouts.master.map(name),
         whereabouts,
         offer_again_ms: state.settings().offer_again_ms,
@@ -99,7 +103,11 @@ pub fn story(known: &Known) -> JobStory {
         );
         steps.push(StoryStep { at: None, step: StoryKind::Conflict, text });
     }
-    JobStory { jid: *jid, minion: minion.clone(), state: *state, steps, remedy: remedy(known) }
+    let cloned = known.cloned.filter(|_| known.answer.is_none());
+    steps.extend(cloned.map(|since| step(Some(since), StoryKind::Presence, format!("{minion} is {CLONED}"))));
+    steps.extend(known.whereabouts.trouble.iter().map(|trouble| step(None, StoryKind::Presence, trouble)));
+    let remedy = cloned.map(|_| remedy_for_clone(minion)).or_else(|| remedy(known));
+    JobStory { jid: *jid, minion: minion.clone(), state: *state, steps, remedy }
 }
 
 fn step(at: Option<LogicalTime>, step: StoryKind, text: impl Into<String>) -> StoryStep {
@@ -297,9 +305,17 @@ mod tests {
             enrolled: None,
             answer: None,
             conflicts: 0,
-            whereabouts: Whereabouts { presence, master: None, since: Some(at(1)), version: None, round_trip_us: None },
+            whereabouts: Whereabouts {
+                presence,
+                master: None,
+                since: Some(at(1)),
+                version: None,
+                round_trip_us: None,
+                trouble: None,
+            },
             at: Some("m2".into()),
             offer_again_ms: 2_000,
+            cloned: None,
         }
     }
 

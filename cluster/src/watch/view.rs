@@ -5,6 +5,7 @@ use saltern_store::view::JobSummary as JobSummaryRecord;
 use saltern_store::{State, StoreError};
 use saltern_wire::api::{JobState, JobSummary, JobView, Missing, Presence as Presentness, ReturnView};
 use saltern_wire::job::{Outcome, OutcomeKind, Progress, ReturnRecord};
+use saltern_wire::key::CLONED;
 use saltern_wire::master::Directory;
 use saltern_wire::{JobId, LogicalTime, MasterId, MinionId};
 use std::collections::BTreeMap;
@@ -106,7 +107,7 @@ pub fn directory_of(state: &State) -> Option<Directory> {
 /// Why a minion that stands at `progress` has not answered, in a sentence.
 pub fn reason(progress: Progress, whereabouts: &Whereabouts) -> String {
     let away = || match (whereabouts.presence, whereabouts.since) {
-        (Presentness::Connected, _) => None,
+        (Presentness::Connected, _) => whereabouts.trouble.clone(),
         (Presentness::Unknown, _) => Some("its master is unreachable".to_owned()),
         (Presentness::Disconnected, Some(since)) => Some(format!("disconnected since {since}")),
         (Presentness::Disconnected, None) => Some("disconnected: not seen since this master started".to_owned()),
@@ -153,6 +154,10 @@ pub fn missing(
     let reinstalled = facts.is_some_and(|facts| facts.enrolled > opened);
     let reason = if reinstalled {
         "reinstalled: nobody knows whether it ran".into()
+    } else if matches!(progress, Progress::Waiting | Progress::Accepted | Progress::Expired)
+        && state.cloned_since(&minion).is_some()
+    {
+        format!("disconnected, {CLONED}")
     } else {
         reason(progress, &presence.where_is(&minion))
     };
@@ -186,7 +191,8 @@ mod tests {
             (Progress::Held, Disconnected, Some(since), "its turn has not come"),
             (Progress::Skipped, Connected, None, "skipped: failhard"),
         ] {
-            let whereabouts = Whereabouts { presence, master: None, since, version: None, round_trip_us: None };
+            let whereabouts =
+                Whereabouts { presence, master: None, since, version: None, round_trip_us: None, trouble: None };
             assert_eq!(reason(progress, &whereabouts), expect);
         }
     }

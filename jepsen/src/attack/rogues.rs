@@ -114,6 +114,7 @@ impl Rogues {
             credit: false,
             role: SessionRole::default(),
             level: LEVEL,
+            agent: Default::default(),
         };
         session.sender.send(&ToMaster::Attach(attach)).await?;
         let standing = tokio::time::timeout(PATIENCE, async {

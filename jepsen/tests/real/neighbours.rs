@@ -121,6 +121,7 @@ async fn rogue(world: &World, name: &str) -> anyhow::Result<Session> {
         credit: false,
         role: SessionRole::default(),
         level: LEVEL,
+        agent: Default::default(),
     };
     session.sender.send(&ToMaster::Attach(attach)).await?;
     Ok(session)

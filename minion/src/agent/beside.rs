@@ -285,6 +285,7 @@ impl Loop {
                 message @ (ToMinion::Pong { .. }
                 | ToMinion::Directory(_)
                 | ToMinion::Newest(_)
+                | ToMinion::OtherAgent { .. }
                 | ToMinion::Bye { .. }
                 | ToMinion::Move { .. }) => self.core.handle_message(connection, message, now),
                 ToMinion::Credit { bytes } if takes_over.is_some() => {

@@ -8,6 +8,7 @@ use futures::FutureExt;
 use futures::future::BoxFuture;
 use saltern_pubsub::call::{Session, SessionReceiver, SessionSender};
 use saltern_pubsub::subscriber::{RefusedFrames, Subscriber};
+use saltern_wire::agent::AgentReport;
 use saltern_wire::crypto::{PublicKey, Verified};
 use saltern_wire::fanout::{Broadcast, FanoutKey};
 use saltern_wire::io::{Address, Io, TransportError};
@@ -50,6 +51,8 @@ pub(super) struct Connection {
     pub(super) certificate: Verified<Certificate>,
     /// The CA that says so.
     pub(super) ca: PublicKey,
+    /// What this agent last told it of itself.
+    pub(super) reported: AgentReport,
     /// Its signs of life.
     pub(super) vitals: Vitals,
     /// Until when it has to have shown that it is in the directory; `None` once it has.
@@ -82,6 +85,7 @@ impl Connection {
             certificate: session.certificate,
             ca: session.ca,
             vitals: Vitals::new(patience, now),
+            reported: AgentReport::default(),
             admit_by: None,
             held: Vec::new(),
             receiver: session.receiver,
@@ -108,6 +112,13 @@ impl Connection {
     pub(super) fn admit(&mut self) -> Vec<ToMinion> {
         self.admit_by = None;
         std::mem::take(&mut self.held)
+    }
+
+    /// Tells the master what the agent says of itself, if that has changed.
+    pub(super) fn report(&mut self, report: &AgentReport) {
+        if self.reported != *report && self.send(ToMaster::Report(report.clone())) {
+            self.reported = report.clone();
+        }
     }
 
     /// Subscribes with a grant, in place of an earlier subscription.

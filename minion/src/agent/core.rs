@@ -27,6 +27,7 @@ use futures::FutureExt;
 use futures::future::BoxFuture;
 use futures::stream::FuturesUnordered;
 use saltern_wire::JobId;
+use saltern_wire::agent::AgentReport;
 use saltern_wire::crypto::Identity;
 use saltern_wire::fault_point;
 use saltern_wire::io::{Io, draw};
@@ -79,6 +80,8 @@ pub(super) struct Core {
     pub(super) folder: Folder,
     pub(super) identity: Identity,
     pub(super) incarnation: u64,
+    /// What this agent says of itself to its masters.
+    pub(super) report: AgentReport,
     pub(super) rules: Rules,
     /// Whether the directory that the rules go by is the newest.
     pub(super) freshness: Freshness,
@@ -152,6 +155,7 @@ impl Core {
             desk: Desk { asks, executor: executor.clone(), mine_functions },
             mine_due: (!config.mine_functions.is_empty()).then_some(now),
             incarnation: born.incarnation,
+            report: AgentReport { number: u64::from_be_bytes(draw(io.entropy.as_ref())), ..AgentReport::default() },
             freshness: Freshness::default(),
             delivery: Delivery::default(),
             settling: Settling::default(),

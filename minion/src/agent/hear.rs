@@ -8,6 +8,7 @@ use saltern_wire::MasterId;
 use saltern_wire::crypto::Signed;
 use saltern_wire::fanout::{Beacon, Broadcast, Offer};
 use saltern_wire::io::draw;
+use saltern_wire::key::remedy_for_clone;
 use saltern_wire::level::LEVEL;
 use saltern_wire::master::Directory;
 use saltern_wire::session::{Attach, MoveReason, SessionRole, Standing, ToMaster, ToMinion};
@@ -53,11 +54,13 @@ impl Core {
             credit: true,
             role,
             level: LEVEL,
+            agent: self.report.clone(),
         })
     }
 
     /// A session stands with a master whose certificate was checked: may it be obeyed?
     pub(super) fn handle_session(&mut self, connection: &mut Connection, now: Duration) {
+        connection.reported = self.report.clone();
         let place = self.rules.trust.place(&connection.certificate);
         if place == Place::Absent {
             self.refusals.count("master_not_in_directory", now);
@@ -105,6 +108,10 @@ impl Core {
                 if let Some(round_trip) = connection.vitals.handle_pong(sequence, quorum, now) {
                     self.candidates.handle_round_trip(connection.certificate.master, round_trip, now);
                 }
+                Fate::Stay
+            }
+            ToMinion::OtherAgent { number } => {
+                self.report.note_other(number);
                 Fate::Stay
             }
             ToMinion::Bye { reason, retry_after_ms } => Fate::Bye(reason, Duration::from_millis(retry_after_ms)),
@@ -215,7 +222,7 @@ impl Core {
         let id = &self.config.id;
         let ordinal = match standing {
             Standing::Accepted { ordinal } => Some(ordinal),
-            Standing::Pending | Standing::Rejected | Standing::Denied | Standing::Deleted => None,
+            Standing::Pending | Standing::Rejected | Standing::Denied | Standing::Cloned | Standing::Deleted => None,
         };
         self.rules.handle_ordinal(ordinal);
         if before == Some(standing) {
@@ -230,6 +237,9 @@ impl Core {
             Standing::Rejected => tracing::error!(%fingerprint, "the key of {id} is rejected"),
             Standing::Denied => {
                 tracing::error!(%fingerprint, "the id {id} belongs to another key; delete that one or choose another id");
+            }
+            Standing::Cloned => {
+                tracing::error!(%fingerprint, "another machine has the key of {id}; {}", remedy_for_clone(id));
             }
             Standing::Deleted => tracing::warn!(%fingerprint, "the key of {id} was deleted; enrolling again"),
         }

@@ -207,6 +207,7 @@ impl Loop {
                 }
             }
             if leave.is_none() && connection.admit_by.is_none() {
+                connection.report(&self.core.report);
                 for message in self.core.next_calls(now) {
                     if !connection.send(message) {
                         leave = Some("it does not drain its queue".to_owned());
@@ -327,7 +328,7 @@ impl Loop {
         self.core.handle_session_over();
         match self.core.standing {
             // The truth has spoken: asking every other master at once would change nothing.
-            Some(Standing::Rejected | Standing::Denied) => {
+            Some(Standing::Rejected | Standing::Denied | Standing::Cloned) => {
                 self.pause_until = now + REFUSED_PAUSE;
                 self.beside = Beside::none();
             }

@@ -131,7 +131,9 @@ impl Board {
             }
             match row.standing {
                 Some(Standing::Pending) => figures.pending += 1,
-                Some(Standing::Rejected | Standing::Denied | Standing::Deleted) => figures.refused += 1,
+                Some(Standing::Rejected | Standing::Denied | Standing::Cloned | Standing::Deleted) => {
+                    figures.refused += 1
+                }
                 Some(Standing::Accepted { .. }) | None => {}
             }
         }

@@ -8,6 +8,7 @@ use crate::output::style::{self, BAD, TEXT, WARN};
 use crate::output::table::Table;
 use crate::output::{Page, document, nested};
 use saltern_wire::api::{MinionList, MinionView, Presence};
+use saltern_wire::key::CLONED;
 use saltern_wire::{Map, MinionId, Value};
 
 /// Verbs over accepted minions.
@@ -122,6 +123,8 @@ fn about(minion: &MinionView) -> String {
     let master =
         minion.master.as_ref().map(|master| if connected { master.clone() } else { format!("was at {master}") });
     let parts = [
+        minion.cloned.map(|_| CLONED.to_owned()),
+        minion.trouble.as_deref().map(|trouble| style::paint(BAD, trouble)),
         master,
         minion.since.map(|since| format!("since {since}")),
         minion.round_trip_us.filter(|_| connected).map(milliseconds),
@@ -173,7 +176,7 @@ impl Page for Listed {
         for minion in &self.list.minions {
             table.row([
                 minion.id.to_string(),
-                State::of(minion.presence).word().into(),
+                minion.cloned.map_or(State::of(minion.presence).word(), |_| "cloned").into(),
                 minion.master.clone().unwrap_or_default(),
                 minion.since.map(|time| time.to_string()).unwrap_or_default(),
                 minion.round_trip_us.map(milliseconds).unwrap_or_default(),
@@ -251,6 +254,8 @@ mod tests {
             last_job: None,
             grains: None,
             coverage: None,
+            cloned: None,
+            trouble: None,
         }
     }
 

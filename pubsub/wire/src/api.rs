@@ -390,6 +390,12 @@ pub struct MinionView {
     /// The newest job that is for it, among the newest ones that the truth holds.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub last_job: Option<JobId>,
+    /// When two agents were found at work under its key. Its jobs wait until an operator accepts that key again, or deletes it.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub cloned: Option<LogicalTime>,
+    /// What is wrong with its data folder, as it says itself.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub trouble: Option<String>,
     /// Its grains; only in `/v1/minions/{id}`.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub grains: Option<Map>,

@@ -5,6 +5,17 @@ use crate::id::{MinionId, Ordinal};
 use crate::time::LogicalTime;
 use serde::{Deserialize, Serialize};
 
+/// What operators read of a cloned minion.
+pub const CLONED: &str = "cloned: two machines worked under its key, and its jobs wait";
+
+/// What operators do about a cloned minion.
+pub fn remedy_for_clone(minion: &MinionId) -> String {
+    format!(
+        "stop the minion on the copy and remove its data folder; then `saltern key accept --fingerprint` with what \
+         `saltern key show {minion}` prints"
+    )
+}
+
 /// What was decided about a key. The names on the wire are Salt's.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Hash, PartialOrd, Ord, Serialize, Deserialize)]
 #[serde(rename_all = "snake_case")]
@@ -49,6 +60,9 @@ pub struct KeyRecord {
     /// Which operator decided.
     #[serde(default)]
     pub decided_by: Option<String>,
+    /// When two agents were found at work under this key. Its jobs wait until an operator accepts it again, or deletes it.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub cloned: Option<LogicalTime>,
 }
 
 impl KeyRecord {

@@ -4,6 +4,7 @@
 //!            ids, time, limits            the words
 //!   target · job · key · mine · event     the nouns
 //!   access                                who may do what: roles, grants, tokens
+//!   agent                                 what a running minion says of itself; how clones are noticed
 //!   trace                                 W3C trace context
 //!   function                              parameters of functions, and how typed words become arguments
 //!   value                                 how deep values may nest, and which letters are shown by number
@@ -31,6 +32,7 @@
 //! **It refuses** to know about tokio, sockets, RocksDB or Raft. If a type needs one of those, it lives on a higher floor.
 
 pub mod access;
+pub mod agent;
 pub mod api;
 pub mod archive;
 pub mod audit;

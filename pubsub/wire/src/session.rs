@@ -13,6 +13,7 @@
 //! The identity of a session is what the handshake proved. No message repeats it, so none can lie about it.
 
 use crate::Map;
+use crate::agent::AgentReport;
 use crate::codec::Encoded;
 use crate::crypto::Signed;
 use crate::fanout::{FanoutKey, Offer};
@@ -55,6 +56,8 @@ pub enum ToMaster {
     },
     /// What this session is to the minion from now on. Said to masters of a cluster of [`crate::level::LEVEL_FLEET`] only.
     Role(SessionRole),
+    /// What the agent says of itself has changed since it attached.
+    Report(AgentReport),
     /// Which directory is the newest? Answered by [`ToMinion::Newest`] once a majority of the masters has signed it.
     AskNewest {
         /// Drawn by the minion, for this question.
@@ -88,6 +91,9 @@ pub struct Attach {
     /// The newest feature level that the minion's build knows: what it may be told.
     #[serde(default = "crate::level::first", skip_serializing_if = "crate::level::is_first")]
     pub level: u32,
+    /// What the agent says of itself.
+    #[serde(default, skip_serializing_if = "AgentReport::is_empty")]
+    pub agent: AgentReport,
 }
 
 /// What a session is to its minion, which has at most two: the one that it works through, and one that waits.
@@ -250,6 +256,11 @@ pub enum ToMinion {
         /// How many.
         bytes: u64,
     },
+    /// An agent with another number has, or had, a session under this key. The minion repeats it in its [`AgentReport`].
+    OtherAgent {
+        /// That agent's number.
+        number: u64,
+    },
     /// The master ends the session.
     Bye {
         /// Why, for people.
@@ -295,6 +306,8 @@ pub enum Standing {
     Rejected,
     /// The id belongs to another key.
     Denied,
+    /// Two agents worked under this key at one time: neither works until an operator decides.
+    Cloned,
     /// The key was deleted; enrol again.
     Deleted,
 }

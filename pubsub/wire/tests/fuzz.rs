@@ -173,7 +173,16 @@ fn fuzz_directory() {
 fn fuzz_to_master() {
     let attach = |credit| {
         let (version, directory, role) = ("0.1.0".into(), Some((1, 2)), SessionRole::default());
-        Attach { version, incarnation: 5, directory, facts_digest: [9; 32], credit, role, level: LEVEL_FIRST }
+        Attach {
+            version,
+            incarnation: 5,
+            directory,
+            facts_digest: [9; 32],
+            credit,
+            role,
+            level: LEVEL_FIRST,
+            agent: Default::default(),
+        }
     };
     keep!("to_master", "attach", frozen("to_master-attach", &ToMaster::Attach(attach(false))));
     keep!("to_master", "attach_credit", frozen("to_master-attach_credit", &ToMaster::Attach(attach(true))));

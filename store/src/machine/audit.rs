@@ -98,6 +98,7 @@ pub(crate) fn describe(index: &Index, command: &Command) -> (String, String) {
     let (action, target) = match command {
         Command::Tick => ("tick", String::new()),
         Command::Key(KeyCommand::Submit { minion, .. }) => ("key.submit", minion.to_string()),
+        Command::Key(KeyCommand::Cloned { minion, .. }) => ("key.cloned", minion.to_string()),
         Command::Key(KeyCommand::Accept { keys, .. }) => ("key.accept", keys_of(keys)),
         Command::Key(KeyCommand::Reject { keys, .. }) => ("key.reject", keys_of(keys)),
         Command::Key(KeyCommand::Delete { keys, .. }) => ("key.delete", keys_of(keys)),

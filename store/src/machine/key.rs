@@ -31,6 +31,7 @@ pub(super) fn apply(tx: &mut Tx<'_>, command: &KeyCommand) -> Result<Reply, Stop
         KeyCommand::Submit { minion, public_key, source } => {
             changed.extend(submit(tx, minion, *public_key, source.clone())?);
         }
+        KeyCommand::Cloned { minion, public_key } => changed.extend(mark_cloned(tx, minion, public_key)),
         KeyCommand::Accept { keys, by } => {
             for (minion, fingerprint) in keys {
                 changed.extend(accept(tx, minion, fingerprint, by)?);
@@ -65,6 +66,7 @@ fn submit(
         source,
         decided: None,
         decided_by: None,
+        cloned: None,
     };
     match tx.index.keys.get(minion) {
         Some(held) if held.public_key == public_key => return Ok(None),
@@ -119,6 +121,18 @@ fn deny(tx: &mut Tx<'_>, mut record: KeyRecord) -> Result<Option<KeyRecord>, Sto
     Ok(Some(record))
 }
 
+/// The key stays accepted, so that jobs still target its minion and wait for it.
+fn mark_cloned(tx: &mut Tx<'_>, minion: &MinionId, public_key: &PublicKey) -> Option<KeyRecord> {
+    let held = tx.index.keys.get(minion)?;
+    if held.public_key != *public_key || held.state != KeyState::Accepted || held.cloned.is_some() {
+        return None;
+    }
+    let record = KeyRecord { cloned: Some(tx.time), ..held.clone() };
+    put(tx, &record);
+    tx.effects.push(Effect::Key { record: record.clone(), deleted: false });
+    Some(record)
+}
+
 fn accept(
     tx: &mut Tx<'_>,
     minion: &MinionId,
@@ -127,7 +141,7 @@ fn accept(
 ) -> Result<Option<KeyRecord>, StoreError> {
     let held = tx.index.keys.get(minion).cloned();
     if let Some(mut record) = held.clone().filter(|held| held.fingerprint() == *fingerprint) {
-        if record.state == KeyState::Accepted {
+        if record.state == KeyState::Accepted && record.cloned.is_none() {
             return Ok(None);
         }
         decide(tx, &mut record, KeyState::Accepted, by)?;
@@ -137,7 +151,7 @@ fn accept(
     if let Some(mut other) = held {
         remove(tx, &other);
         let ordinal = other.ordinal.take();
-        other.state = KeyState::Denied;
+        (other.state, other.cloned) = (KeyState::Denied, None);
         (other.decided, other.decided_by) = (Some(tx.time), Some(by.into()));
         put_denied(tx, &other);
         tx.effects.push(Effect::Key { record: other.clone(), deleted: false });
@@ -205,6 +219,7 @@ fn decide(tx: &mut Tx<'_>, record: &mut KeyRecord, state: KeyState, by: &str) ->
         timeline::delete(&mut tx.over, Due::PendingKey, record.submitted, record.minion.as_str().as_bytes());
     }
     record.state = state;
+    record.cloned = None;
     record.decided = Some(tx.time);
     record.decided_by = Some(by.into());
     put(tx, record);

@@ -7,7 +7,7 @@ use crate::state::State;
 use crate::table;
 use roaring::RoaringBitmap;
 use saltern_wire::key::KeyRecord;
-use saltern_wire::{MinionId, Ordinal};
+use saltern_wire::{LogicalTime, MinionId, Ordinal};
 
 impl State {
     /// Every key that is not denied, by id: accepted, pending and rejected ones.
@@ -18,6 +18,16 @@ impl State {
     /// The key of `minion` that is not denied.
     pub fn key(&self, minion: &MinionId) -> Option<KeyRecord> {
         self.live().index.keys.get(minion).cloned()
+    }
+
+    /// When two agents were found under the key of `minion`, if no operator has decided since.
+    pub fn cloned_since(&self, minion: &MinionId) -> Option<LogicalTime> {
+        self.live().index.keys.get(minion)?.cloned
+    }
+
+    /// How many minions that is true of.
+    pub fn count_cloned(&self) -> u64 {
+        self.live().index.keys.values().filter(|key| key.cloned.is_some()).count() as u64
     }
 
     /// Refuses one more pending key from `source` as apply would, if there is no place for it.

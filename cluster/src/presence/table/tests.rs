@@ -14,7 +14,14 @@ fn at(seconds: u64) -> LogicalTime {
 }
 
 fn seat(name: &str, since: u64) -> Seat {
-    Seat { minion: minion(name), ordinal: Ordinal(1), since: at(since), version: "1".into(), round_trip_us: None }
+    Seat {
+        minion: minion(name),
+        ordinal: Ordinal(1),
+        since: at(since),
+        version: "1".into(),
+        round_trip_us: None,
+        agent: Default::default(),
+    }
 }
 
 fn new(change: &Change) -> BTreeSet<MinionId> {

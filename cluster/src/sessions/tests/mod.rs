@@ -271,6 +271,7 @@ impl Minion {
             credit: true,
             role,
             level: saltern_wire::level::LEVEL,
+            agent: Default::default(),
         };
         session.sender.send(&ToMaster::Attach(attach)).await.expect("it listens");
         Self { session, sequence: 0 }

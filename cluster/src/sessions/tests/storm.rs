@@ -43,6 +43,7 @@ async fn come(network: MemoryNetwork, clock: Arc<dyn saltern_wire::io::Clock>, n
         credit: false,
         role: SessionRole::default(),
         level: 1,
+        agent: Default::default(),
     };
     minion.session.sender.send(&ToMaster::Attach(attach)).await.expect("it listens");
     minion.granted().await;

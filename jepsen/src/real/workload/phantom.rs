@@ -62,6 +62,7 @@ impl Phantoms {
                 credit: false,
                 role: SessionRole::default(),
                 level: LEVEL,
+                agent: Default::default(),
             };
             session.sender.send(&ToMaster::Attach(attach)).await?;
             loop {

@@ -453,6 +453,7 @@ async fn serve_session(mut world: World, link: Link, mut says: broadcast::Receiv
                     world.truth.lock().expect("sound").roles.push((world.id, role));
                     world.standing.mark_changed();
                 }
+                Ok(ToMaster::Report(_)) => {}
                 Ok(ToMaster::AskNewest { nonce }) => {
                     let held = world.directory.borrow().peek().expect("whole");
                     let (cluster, directory) = (held.cluster, (held.generation, held.version));

@@ -1,7 +1,8 @@
 //! What was measured, judged: pure. A finding names the figure, the limit where there is one, and what to change.
 
 use super::Finding;
-use saltern_wire::api::{ClusterStatus, MemberStatus};
+use saltern_wire::api::{ClusterStatus, MemberStatus, MinionView};
+use saltern_wire::key::{CLONED, remedy_for_clone};
 use std::collections::BTreeMap;
 
 /// Entries that a master may lack before that is worth knowing; what one commits in a few seconds under load.
@@ -63,6 +64,18 @@ pub struct Local {
     pub files_max: BTreeMap<u32, u64>,
     /// Whether the system says that its clock is synchronised, if it says anything.
     pub clock_synced: Option<bool>,
+}
+
+/// What is wrong with a minion, if anything is.
+pub fn judge_minion(minion: &MinionView) -> Option<Finding> {
+    let id = minion.id.as_str();
+    if minion.cloned.is_some() {
+        return Some(Finding::wrong("minions", id, CLONED, remedy_for_clone(&minion.id)));
+    }
+    let remedy = format!(
+        "make room, or make the folder writable: by `saltern run {id} cmd.run …` while its reserve lasts, else on the host"
+    );
+    minion.trouble.as_ref().map(|trouble| Finding::wrong("minions", id, trouble, remedy))
 }
 
 /// What the masters say of the cluster.
@@ -166,7 +179,7 @@ fn round_trips(status: &ClusterStatus, answered_by: &str) -> Finding {
 fn backups(status: &ClusterStatus, answered_by: &str) -> Option<Finding> {
     let backup = status.backup.as_ref()?;
     if let Some(failure) = &backup.failure {
-        let remedy = format!("mend it, or give another folder in backup_dir of {answered_by}");
+        let remedy = format!("mend it, or give another folder in backup_folder of {answered_by}");
         return Some(Finding::wrong("backups", answered_by, format!("the last backup failed: {failure}"), remedy));
     }
     Some(match backup.age_seconds {

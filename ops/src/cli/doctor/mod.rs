@@ -59,9 +59,9 @@ pub enum Verdict {
 /// One thing that was looked at.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Finding {
-    /// What: quorum, members, clock, disk, limits, ports, certificates, versions, round_trips, backups.
+    /// What: quorum, members, clock, disk, limits, ports, certificates, versions, round_trips, backups, minions.
     pub check: String,
-    /// Whose: the cluster, a master by name, or this machine.
+    /// Whose: the cluster, a master or minion by name, or this machine.
     pub subject: String,
     /// How it is.
     pub verdict: Verdict,
@@ -119,6 +119,8 @@ pub(super) async fn examine(
     let answer = client.get::<saltern_wire::api::ClusterStatus>("/v1/cluster/status", "").await?;
     let status = answer.value;
     let mut findings = judge_cluster(&status, &answer.master, env!("CARGO_PKG_VERSION"));
+    let minions = client.get::<saltern_wire::api::MinionList>("/v1/minions", "").await?.value.minions;
+    findings.extend(minions.iter().filter_map(judge::judge_minion));
     screen.progress("reaching every port of every master …")?;
     findings.extend(judge_reached(&look::masters(&status).await));
     if !arguments.no_local {

@@ -179,6 +179,8 @@ mod tests {
             last_job: None,
             grains: None,
             coverage: None,
+            cloned: None,
+            trouble: None,
         }
     }
 

@@ -1,0 +1,65 @@
+//! The sending half of a session. A minion that does not read holds it up for a bounded time.
+
+use super::roster::{Drain, Mailbox};
+use super::{RETRY_AFTER_MS, Shared};
+use saltern_pubsub::serve::{ServedSender, ServedSession};
+use saltern_wire::fault_point;
+use saltern_wire::session::{Answer, ToMinion};
+use std::time::Duration;
+
+/// How long one message may take to leave. The transport's queue is full for that long when the minion does not read.
+const SEND_WITHIN: Duration = Duration::from_secs(10);
+
+/// How long the last words may take.
+const LAST_WORDS_WITHIN: Duration = Duration::from_secs(1);
+
+/// Tells a minion that it may not attach.
+pub(super) async fn dismiss(mut served: ServedSession, reason: String) {
+    let bye = ToMinion::Bye { reason, retry_after_ms: RETRY_AFTER_MS };
+    // Whether it hears is its own affair: the link is closed either way.
+    let _ = tokio::time::timeout(LAST_WORDS_WITHIN, served.sender.send(&bye)).await;
+}
+
+/// Sends what is queued, then the last words.
+pub(super) async fn write(shared: &Shared, mut sender: ServedSender, mut drain: Drain, mailbox: &Mailbox) {
+    loop {
+        let parcel = tokio::select! {
+            biased;
+            () = mailbox.ended() => break,
+            parcel = drain.recv() => parcel,
+        };
+        let Some(parcel) = parcel else { break };
+        let quorum = || shared.replica.quorum().fresh;
+        let Some(message) = parcel.open(shared.io.clock.monotonic(), quorum) else { continue };
+        match tokio::time::timeout(SEND_WITHIN, sender.send(&message)).await {
+            Ok(Ok(())) => {
+                if let ToMinion::Reply { result: Ok(Answer::Recorded(_)), .. } = &*message {
+                    fault_point!("return.acknowledge.after");
+                }
+            }
+            Ok(Err(saltern_pubsub::channel::SessionError::Large { len, max, .. })) => {
+                tracing::error!(peer = sender.peer(), len, max, "a message is too long for a session and was not sent");
+            }
+            Ok(Err(_)) => {
+                mailbox.end(Vec::new());
+                return;
+            }
+            Err(_) => {
+                mailbox.note_unread();
+                mailbox.end(Vec::new());
+                return;
+            }
+        }
+    }
+    let stopping = [ToMinion::Bye { reason: "this master ends the session".into(), retry_after_ms: RETRY_AFTER_MS }];
+    let last = match mailbox.last_words() {
+        [] => &stopping,
+        chosen => chosen,
+    };
+    for message in last {
+        match tokio::time::timeout(LAST_WORDS_WITHIN, sender.send(message)).await {
+            Ok(Ok(())) => {}
+            Ok(Err(_)) | Err(_) => return,
+        }
+    }
+}
