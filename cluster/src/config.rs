@@ -16,6 +16,7 @@ pub use layer::{Flags, Layer};
 pub use saltern_wire::profile::{Profile, Timing};
 pub use value::{Host, Interface, LogFormat, LogLevel, Name, Port};
 
+use crate::audit_export::Destination;
 use saltern_wire::io::Address;
 use saltern_wire::master::Endpoints;
 use saltern_wire::settings::Settings;
@@ -84,6 +85,8 @@ pub struct Config {
     pub connections_per_address_max: Option<u64>,
     /// Scheduled backups, if this master makes any.
     pub backup: Option<BackupPlan>,
+    /// Where this master copies the audit log to.
+    pub audit_copies: Vec<Destination>,
     /// Replicated settings as `init` seeds them.
     pub seeds: Settings,
 }
@@ -224,6 +227,7 @@ impl Config {
         }
         let is_own_timing = Profile::of(timing).is_none();
         let backup = backup(layer.backup_folder, layer.backup_every_seconds, layer.backup_keep)?;
+        let audit_copies = [layer.audit_file.map(Destination::File), layer.audit_syslog.map(Destination::Syslog)];
         let data_dir = layer.data_dir.unwrap_or_else(|| PathBuf::from("/var/lib/saltern/master"));
         let defaults = Settings::default();
         Ok(Self {
@@ -252,6 +256,7 @@ impl Config {
             minions_max: layer.minions_max,
             connections_per_address_max: layer.connections_per_address_max,
             backup,
+            audit_copies: audit_copies.into_iter().flatten().collect(),
             seeds: Settings {
                 keep_jobs_seconds: layer.keep_jobs_seconds.unwrap_or(defaults.keep_jobs_seconds),
                 job_ttl_ms: layer.job_ttl_ms.unwrap_or(defaults.job_ttl_ms),

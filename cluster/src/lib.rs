@@ -18,6 +18,7 @@
 //! vouch for, and to acknowledge what no majority holds.
 
 pub mod api;
+pub mod audit_export;
 pub mod backup;
 pub mod bucket;
 pub mod ca;

@@ -93,6 +93,10 @@ layer! {
     backup_every_seconds: u64,
     /// How many of them are kept.
     backup_keep: u32,
+    /// A file that the audit log is copied to.
+    audit_file: PathBuf,
+    /// The socket of a syslog daemon that the audit log is copied to.
+    audit_syslog: PathBuf,
     /// Seeds the setting of that name.
     keep_jobs_seconds: u64,
     /// Seeds the setting of that name.

@@ -106,6 +106,7 @@ pub async fn run(config: Config, remedy: &str, beside: impl FnOnce(&Node)) -> Re
     let token = founding::api_token(&SystemDisk, &config.api_token_file);
     let token = token.map_err(|source| Failed::File { path: config.api_token_file.display().to_string(), source })?;
     let schedule = config.backup.clone().map(|plan| Schedule::start(plan, &node));
+    config.audit_copies.iter().for_each(|destination| destination.clone().start(&node));
     let api = Api::new(&node, token, Some(gate), schedule);
     let page = page::certificate(&SystemDisk, &config.data_dir, &page_hosts(&config))?;
     api.serve(unix, tcp, page, &node)?;
