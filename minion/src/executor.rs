@@ -102,7 +102,7 @@ pub trait Executor: Send + Sync + 'static {
     /// What is known about a job that was started.
     fn started(&self, jid: JobId) -> Option<Work>;
 
-    /// Ends a running job with everything it started; `false` if it does not run. It returns as failed.
+    /// Ends a running job with its processes; `false` if it does not run. It returns as failed.
     fn end(&self, jid: JobId) -> io::Result<bool>;
 }
 
@@ -135,7 +135,7 @@ impl Executor for InProcess {
         self.tasks.spawn(async move {
             let outcome = tokio::select! {
                 biased;
-                () = token.cancelled() => killed(&call.function),
+                () = token.cancelled() => killed(&call.function, ""),
                 outcome = modules::run(context, call.clone()) => outcome,
             };
             if let Err(error) = outbox::write(disk.as_ref(), &outbox, jid, &outcome) {
@@ -164,8 +164,8 @@ impl Executor for InProcess {
     }
 }
 
-/// The outcome of a job that was ended from outside.
-pub fn killed(function: &str) -> Outcome {
-    let text = format!("{function} was ended by saltutil.kill_job, with everything it had started.");
+/// The outcome of a job that was ended from outside. `processes` says what became of those, if it had any.
+pub fn killed(function: &str, processes: &str) -> Outcome {
+    let text = format!("{function} was ended by saltutil.kill_job. {processes}").trim_end().to_owned();
     Outcome { kind: OutcomeKind::Finished, success: false, retcode: 143, value: Value::String(text), duration_ms: 0 }
 }

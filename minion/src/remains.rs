@@ -1,17 +1,17 @@
-//! What a supervisor that was killed leaves behind: the processes of its command, which nobody watches any more.
+//! The processes that are left of a job that was killed, ran out of time, or lost its supervisor.
 //!
 //! ```text
 //!   supervisor: setsid, SALTERN_JOB=JID in its environment ── sh -c … ── whatever it started     one session
 //! ```
 //!
 //! **Invariants.** A session is a job's only if a process in it carries the job's name in its environment: a number that the
-//! system gave to somebody else meanwhile is never killed. What left the session by itself, as a daemon does, is left alone,
-//! as it is when a command ends by its timeout.
+//! system gave to somebody else meanwhile is never killed. What left the session by itself, as a daemon does, is left alone.
 //!
 //! **It refuses** to guess: a session none of whose processes carries the name (all of them cleared their environment) is
 //! nobody's, and its processes run on.
 
-use rustix::process::{Pid, Signal, kill_process};
+use rustix::io::Errno;
+use rustix::process::{Pid, Signal, getpid, kill_process};
 use saltern_wire::JobId;
 use std::io;
 use std::path::Path;
@@ -34,20 +34,43 @@ pub fn end(jid: JobId, supervisor: u32) -> io::Result<usize> {
     Ok(members.len())
 }
 
+/// Kills the other processes of this process's session whose [`JOB_VARIABLE`] is `mark`, and says for the operator what runs on.
+pub fn end_own(mark: &str) -> String {
+    let processes = match processes(Path::new("/proc")) {
+        Ok(processes) => processes,
+        Err(error) => return format!("Its process group was ended; other processes of it cannot be listed: {error}."),
+    };
+    let (own, name) = (getpid(), format!("{JOB_VARIABLE}={mark}"));
+    let mut daemons = Vec::new();
+    for (pid, session) in processes.iter().filter(|(pid, _)| *pid != own && carries(*pid, &name)) {
+        if !processes.contains(&(own, *session)) || kill_process(*pid, Signal::KILL) == Err(Errno::PERM) {
+            let program = std::fs::read_to_string(format!("/proc/{}/comm", pid.as_raw_nonzero())).unwrap_or_default();
+            daemons.push(format!("{} (pid {})", program.trim(), pid.as_raw_nonzero()));
+        }
+    }
+    if daemons.is_empty() {
+        return "Its processes were ended; none was found to run on.".into();
+    }
+    format!("Its processes were ended, except these, which had detached and run on: {}.", daemons.join(", "))
+}
+
 /// The living processes of a session.
 fn members(proc: &Path, session: i64) -> io::Result<Vec<Pid>> {
-    let mut members = Vec::new();
+    Ok(processes(proc)?.into_iter().filter(|(_, of)| *of == session).map(|(pid, _)| pid).collect())
+}
+
+/// All living processes, each with its session.
+fn processes(proc: &Path) -> io::Result<Vec<(Pid, i64)>> {
+    let mut processes = Vec::new();
     for entry in std::fs::read_dir(proc)? {
         let entry = entry?;
         let pid = entry.file_name().to_str().and_then(|name| name.parse().ok()).and_then(Pid::from_raw);
         let Some(pid) = pid else { continue };
         // A process that ended meanwhile has no status; a name may hold any bytes.
         let Ok(stat) = std::fs::read(entry.path().join("stat")) else { continue };
-        if session_of_living(&String::from_utf8_lossy(&stat)) == Some(session) {
-            members.push(pid);
-        }
+        processes.extend(session_of_living(&String::from_utf8_lossy(&stat)).map(|session| (pid, session)));
     }
-    Ok(members)
+    Ok(processes)
 }
 
 /// The session in a line of `/proc/PID/stat`; none for a process that only waits to be reaped.

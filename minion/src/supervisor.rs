@@ -197,6 +197,7 @@ pub async fn supervise(folder: Folder, clock: Arc<dyn Clock>) -> Result<(), Supe
     }
     let context = Context {
         id: work.minion.clone(),
+        job: Some(jid),
         grains: Arc::default(),
         clock,
         output_bytes_max: usize::try_from(work.output_bytes_max).unwrap_or(usize::MAX),
@@ -204,7 +205,7 @@ pub async fn supervise(folder: Folder, clock: Arc<dyn Clock>) -> Result<(), Supe
     fault_point!("job.run.before");
     let outcome = tokio::select! {
         biased;
-        _ = term.recv() => killed(&work.function),
+        _ = term.recv() => killed(&work.function, &remains::end_own(&jid.to_string())),
         outcome = modules::run(context, work.invocation()) => outcome,
     };
     fault_point!("job.run.after");

@@ -213,6 +213,7 @@ impl Core {
             grains: self.facts.current(),
             clock: self.io.clock.clone(),
             output_bytes_max: self.config.output_bytes_max,
+            job: None,
         }
     }
 
@@ -335,7 +336,7 @@ impl Core {
             async move {
                 tokio::select! {
                     biased;
-                    () = token.cancelled() => Done::Inside(jid, killed(&function)),
+                    () = token.cancelled() => Done::Inside(jid, killed(&function, "")),
                     outcome = future => Done::Inside(jid, outcome),
                 }
             }

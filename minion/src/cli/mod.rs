@@ -259,6 +259,7 @@ fn call(config: &Config, output: Output, function: &str, arguments: &[String]) -
         grains: Arc::new(grains),
         clock: Arc::new(SystemClock::new()),
         output_bytes_max: config.output_bytes_max,
+        job: None,
     };
     let outcome = runtime()?.block_on(modules::run(context, call));
     match output {

@@ -1,13 +1,16 @@
 //! `cmd.*`: commands of the host, each in a process group of its own.
 //!
-//! **Invariants.** When a call ends, by itself, by its timeout or because it is dropped, nothing of its process group is
-//! left running. The command's exit code is the return's retcode; one that was killed by a signal has the signal's
-//! number, negative, as in Salt.
+//! **Invariants.** What a command leaves running when it ends by itself lives on, as under Salt. A command that runs out of time,
+//! or whose call is dropped, takes its process group along. The command's exit code is the return's retcode; one that was killed by a
+//! signal has the signal's number, negative, as in Salt.
+
+mod login;
 
 use super::output::Output;
 use super::{Args, ArgumentError, Body, Context, Failure, Function, Outcomes, Returned};
-use crate::remains::JOB_VARIABLE;
+use crate::remains::{self, JOB_VARIABLE};
 use futures::FutureExt;
+use login::Login;
 use rustix::process::{Pid, Signal, kill_process_group};
 use saltern_wire::Value;
 use serde_json::json;
@@ -20,9 +23,15 @@ use tokio::process::{ChildStdin, Command};
 
 pub(super) const FUNCTIONS: &[Function] = &[
     Function {
+        name: "cmd.retcode",
+        doc: "Runs a command as cmd.run does and returns its exit code.",
+        pure: false,
+        body: Body::Later(|context, args| retcode(context, args).boxed()),
+    },
+    Function {
         name: "cmd.run",
-        doc: "Runs a command in a shell and returns what it wrote, errors included. timeout= is in seconds and ends the \
-              command with everything it started; env= is a mapping; cmd may be a list when shell=False.",
+        doc: "Runs a command in a shell, in the home folder and the environment of a login with the locale C, and returns what it \
+              wrote, errors included. timeout= is in seconds; env= is a mapping; with python_shell=False no shell reads cmd.",
         pure: false,
         body: Body::Later(|context, args| run(context, args).boxed()),
     },
@@ -32,6 +41,18 @@ pub(super) const FUNCTIONS: &[Function] = &[
         pure: false,
         body: Body::Later(|context, args| run_all(context, args).boxed()),
     },
+    Function {
+        name: "cmd.run_bg",
+        doc: "Starts a command as cmd.run does and returns its pid at once. Its output is dropped; it takes no stdin= or timeout=.",
+        pure: false,
+        body: Body::Later(|context, args| run_bg(context, args).boxed()),
+    },
+    Function {
+        name: "cmd.shell",
+        doc: "The same as cmd.run.",
+        pure: false,
+        body: Body::Later(|context, args| run(context, args).boxed()),
+    },
 ];
 
 /// How long a command may take to obey SIGTERM before it gets SIGKILL.
@@ -40,39 +61,30 @@ const GRACE: Duration = Duration::from_secs(2);
 /// What to run and how.
 struct Plan {
     program: Vec<String>,
-    cwd: Option<String>,
+    login: Login,
+    /// The value of [`JOB_VARIABLE`], by which the command's processes are found.
+    mark: String,
     stdin: Option<String>,
-    env: Vec<(String, String)>,
-    clean_env: bool,
     timeout: Option<Duration>,
     ignore_retcode: bool,
 }
 
 impl Plan {
-    fn read(args: &Args) -> Result<Self, ArgumentError> {
+    async fn read(context: &Context, args: &Args) -> Result<Self, Failure> {
+        let local = || format!("local-{}-{}", std::process::id(), context.clock.wall_unix_micros());
         Ok(Self {
             program: program(args)?,
-            cwd: args.text("cwd")?,
+            login: Login::read(args).await?,
+            mark: context.job.map_or_else(local, |jid| jid.to_string()),
             stdin: args.text("stdin")?,
-            env: args.texts_by_name("env")?,
-            clean_env: args.flag("clean_env", false)?,
             timeout: args.seconds("timeout")?,
             ignore_retcode: args.flag("ignore_retcode", false)?,
         })
     }
 
     fn command(&self) -> Command {
-        let mut command = Command::new(&self.program[0]);
-        command.args(&self.program[1..]).process_group(0).kill_on_drop(true);
-        if self.clean_env {
-            command.env_clear();
-            // By this name the agent finds what runs on after the supervisor was killed.
-            command.envs(std::env::var_os(JOB_VARIABLE).map(|jid| (JOB_VARIABLE, jid)));
-        }
-        command.envs(self.env.iter().map(|(name, value)| (name, value)));
-        if let Some(folder) = &self.cwd {
-            command.current_dir(folder);
-        }
+        let mut command = self.login.command(&self.program);
+        command.env(JOB_VARIABLE, &self.mark).process_group(0);
         command.stdin(if self.stdin.is_some() { Stdio::piped() } else { Stdio::null() });
         command
     }
@@ -82,8 +94,11 @@ impl Plan {
     }
 
     fn failed_to_start(&self, error: &std::io::Error) -> Failure {
-        let place = self.cwd.as_ref().map(|folder| format!(" in {folder}")).unwrap_or_default();
-        Failure::Failed(format!("Unable to run {:?}{place}: {error}", self.program.join(" ")))
+        Failure::Failed(format!(
+            "Unable to run {:?} in {}: {error}",
+            self.program.join(" "),
+            self.login.folder.display()
+        ))
     }
 }
 
@@ -97,6 +112,7 @@ fn program(args: &Args) -> Result<Vec<String>, ArgumentError> {
         _ => None,
     };
     let shell = match args.get("shell") {
+        _ if !args.flag("python_shell", true)? => None,
         Some(Value::Bool(false)) => None,
         Some(Value::Bool(true)) | None => Some("/bin/sh".to_owned()),
         Some(_) => args.text("shell")?,
@@ -105,7 +121,8 @@ fn program(args: &Args) -> Result<Vec<String>, ArgumentError> {
         // A list is run as it is: no shell sees it.
         (Some(words), _) => words,
         (None, Some(shell)) => vec![shell, "-c".into(), args.required_text("cmd")?],
-        (None, None) => args.required_text("cmd")?.split_whitespace().map(str::to_owned).collect(),
+        (None, None) => shlex::split(&args.required_text("cmd")?)
+            .ok_or_else(|| ArgumentError("cmd has a quote that is not closed".into()))?,
     };
     if program.first().is_none_or(String::is_empty) {
         return Err(ArgumentError("cmd is empty".into()));
@@ -116,7 +133,7 @@ fn program(args: &Args) -> Result<Vec<String>, ArgumentError> {
     Ok(program)
 }
 
-/// Ends the process group when it is dropped, however the call ends.
+/// The process group of a command that still runs. It is killed when this is dropped.
 struct Group(Option<Pid>);
 
 impl Group {
@@ -138,7 +155,8 @@ impl Drop for Group {
 struct Ended {
     pid: u32,
     retcode: i32,
-    timed_out: Option<Duration>,
+    /// What became of its processes, if its time ran out.
+    timed_out: Option<String>,
     outputs: Vec<String>,
 }
 
@@ -153,7 +171,7 @@ async fn execute(
     // The writing ends of the pipes live in the command: while one is open here, no reader sees the end.
     drop(command);
     let pid = child.id().unwrap_or(0);
-    let group = Group(i32::try_from(pid).ok().and_then(Pid::from_raw));
+    let mut group = Group(i32::try_from(pid).ok().and_then(Pid::from_raw));
     let mut outputs: Vec<Output> = readers.iter().map(|_| Output::new(output_bytes_max)).collect();
     let stdin = child.stdin.take();
     let mut timed_out = None;
@@ -188,6 +206,9 @@ async fn execute(
         }
     };
     let status = status.map_err(|error| Failure::Failed(format!("waiting for pid {pid} failed: {error}")))?;
+    group.0 = None;
+    let timed_out = timed_out
+        .map(|limit| format!("Timed out after {} seconds. {}", limit.as_secs_f64(), remains::end_own(&plan.mark)));
     let outputs = outputs.into_iter().map(Output::into_text).collect();
     Ok(Ended { pid, retcode: plan.retcode(status), timed_out, outputs })
 }
@@ -217,23 +238,19 @@ fn open_pipe() -> Result<(pipe::Receiver, std::io::PipeWriter), Failure> {
     Ok((pipe::Receiver::from_owned_fd(reader.into()).map_err(failed)?, writer))
 }
 
-fn timeout_note(limit: Duration) -> String {
-    format!("Timed out after {} seconds; the command and everything it started was ended.", limit.as_secs_f64())
-}
-
 async fn run(context: Context, args: Args) -> Outcomes {
-    let plan = Plan::read(&args)?;
+    let plan = Plan::read(&context, &args).await?;
     let (reader, writer) = open_pipe()?;
     let mut command = plan.command();
     let both = writer.try_clone().map_err(|error| Failure::Failed(format!("no pipe for the command: {error}")))?;
     command.stdout(writer).stderr(both);
     let ended = execute(&plan, command, vec![reader], context.output_bytes_max).await?;
     let mut text = ended.outputs.into_iter().next().unwrap_or_default();
-    if let Some(limit) = ended.timed_out {
+    if let Some(note) = &ended.timed_out {
         if !text.is_empty() {
             text.push('\n');
         }
-        text.push_str(&timeout_note(limit));
+        text.push_str(note);
         return Ok(Returned { value: Value::String(text), retcode: 1 });
     }
     let retcode = if plan.ignore_retcode { 0 } else { ended.retcode };
@@ -241,7 +258,7 @@ async fn run(context: Context, args: Args) -> Outcomes {
 }
 
 async fn run_all(context: Context, args: Args) -> Outcomes {
-    let plan = Plan::read(&args)?;
+    let plan = Plan::read(&context, &args).await?;
     let (out, out_writer) = open_pipe()?;
     let (err, err_writer) = open_pipe()?;
     let mut command = plan.command();
@@ -250,14 +267,31 @@ async fn run_all(context: Context, args: Args) -> Outcomes {
     let mut outputs = ended.outputs.into_iter();
     let (stdout, mut stderr) = (outputs.next().unwrap_or_default(), outputs.next().unwrap_or_default());
     let mut retcode = ended.retcode;
-    if let Some(limit) = ended.timed_out {
+    if let Some(note) = &ended.timed_out {
         if !stderr.is_empty() {
             stderr.push('\n');
         }
-        stderr.push_str(&timeout_note(limit));
+        stderr.push_str(note);
         retcode = 1;
     }
     let value = json!({"pid": ended.pid, "retcode": retcode, "stdout": stdout, "stderr": stderr});
     let retcode = if plan.ignore_retcode && ended.timed_out.is_none() { 0 } else { retcode };
     Ok(Returned { value, retcode })
+}
+
+async fn retcode(context: Context, args: Args) -> Outcomes {
+    let all = run_all(context, args).await?;
+    Ok(Returned { value: all.value["retcode"].clone(), ..all })
+}
+
+async fn run_bg(context: Context, args: Args) -> Outcomes {
+    let plan = Plan::read(&context, &args).await?;
+    if plan.stdin.is_some() || plan.timeout.is_some() {
+        return Err(ArgumentError(
+            "a command in the background has no stdin and no timeout: use cmd.run with --async".into(),
+        )
+        .into());
+    }
+    let child = plan.command().stdout(Stdio::null()).stderr(Stdio::null()).spawn();
+    Ok(json!({ "pid": child.map_err(|error| plan.failed_to_start(&error))?.id() }).into())
 }

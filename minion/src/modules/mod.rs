@@ -28,7 +28,7 @@ use futures::future::BoxFuture;
 use saltern_wire::function::signature::{self, Parameter};
 use saltern_wire::io::Clock;
 use saltern_wire::job::{Outcome, OutcomeKind};
-use saltern_wire::{Map, MinionId, Value};
+use saltern_wire::{JobId, Map, MinionId, Value};
 use std::sync::Arc;
 
 /// Salt's retcode of a function that is not available.
@@ -39,6 +39,8 @@ const RETCODE_UNAVAILABLE: i32 = 254;
 pub struct Context {
     /// The minion.
     pub id: MinionId,
+    /// The job, where the call has a supervisor of its own.
+    pub job: Option<JobId>,
     /// Its grains.
     pub grains: Arc<Map>,
     /// The clocks.

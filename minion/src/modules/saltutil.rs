@@ -11,7 +11,7 @@ pub(super) const FUNCTIONS: &[Function] = &[
     },
     Function {
         name: "saltutil.kill_job",
-        doc: "Ends a running job with everything it started. The job returns as failed and says so.",
+        doc: "Ends a running job with its processes, except daemons. The job returns as failed and names those.",
         pure: false,
         body: Body::Agent,
     },

@@ -38,6 +38,12 @@ pub(super) const FUNCTIONS: &[Function] = &[
         pure: true,
         body: Body::Now(version),
     },
+    Function {
+        name: "test.versions_report",
+        doc: "Returns the versions of the minion's program and of its host, as text for a bug report.",
+        pure: true,
+        body: Body::Now(versions_report),
+    },
 ];
 
 fn arg(_: &Context, args: &Args) -> Outcomes {
@@ -63,6 +69,13 @@ fn ping(_: &Context, _: &Args) -> Outcomes {
 
 fn version(_: &Context, _: &Args) -> Outcomes {
     Ok(json!(env!("CARGO_PKG_VERSION")).into())
+}
+
+fn versions_report(context: &Context, _: &Args) -> Outcomes {
+    let line = |grain: &&str| Some(format!("\n{grain:>14}: {}", context.grains.get(*grain)?.as_str()?));
+    let host: String = ["os", "osrelease", "kernel", "kernelrelease", "cpuarch"].iter().filter_map(line).collect();
+    let version = env!("CARGO_PKG_VERSION");
+    Ok(json!(format!("Saltern Version:\n{:>14}: {version}\n\nSystem Versions:{host}", "Saltern")).into())
 }
 
 fn sleep(_: Context, args: Args) -> BoxFuture<'static, Outcomes> {

@@ -12,18 +12,24 @@ const COMMAND: &[Parameter] = &[
     text("cmd"),
     text("cwd").or("None"),
     text("stdin").or("None"),
+    text("runas").or("None"),
+    text("group").or("None"),
     value("shell").or("'/bin/sh'"),
     value("python_shell").or("True"),
     value("env").or("None"),
     value("clean_env").or("False"),
+    text("umask").or("'022'"),
     value("timeout").or("None"),
     value("ignore_retcode").or("False"),
 ];
 
 /// Every function with its parameters, by name.
 pub const ALL: &[(&str, &[Parameter])] = &[
+    ("cmd.retcode", COMMAND),
     ("cmd.run", COMMAND),
     ("cmd.run_all", COMMAND),
+    ("cmd.run_bg", COMMAND),
+    ("cmd.shell", COMMAND),
     ("grains.delval", &[text("key"), value("destructive").or("False")]),
     ("grains.get", &[text("key"), value("default").or("''"), text("delimiter").or("':'")]),
     ("grains.item", &[text("names").rest(), value("kwargs").keywords()]),
@@ -59,6 +65,7 @@ pub const ALL: &[(&str, &[Parameter])] = &[
     ("test.ping", &[]),
     ("test.sleep", &[value("length")]),
     ("test.version", &[]),
+    ("test.versions_report", &[]),
 ];
 
 /// One parameter of a function.
