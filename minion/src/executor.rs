@@ -6,6 +6,7 @@
 
 use crate::modules::{self, Context, Invocation};
 use crate::outbox;
+use crate::reserve::Trouble;
 use futures::FutureExt;
 use futures::future::BoxFuture;
 use saltern_wire::codec::Encoded;
@@ -83,6 +84,11 @@ pub trait Executor: Send + Sync + 'static {
     /// Runs a call inside this process: a pure function, or one of the mine.
     fn call(&self, context: Context, call: Invocation) -> BoxFuture<'static, Outcome> {
         modules::run(context, call).boxed()
+    }
+
+    /// Repairs what jobs need of the data folder, and says what is still wrong with it.
+    fn check_folder(&self) -> Option<Trouble> {
+        None
     }
 
     /// Starts a job. When it ended, its outcome is in the outbox, unless a crash took it, and its jid is sent to `ended`.

@@ -3,6 +3,7 @@
 //! ```text
 //!   lock             held by the one process that works here
 //!   minion.key       32 secret bytes: who it is
+//!   minion_id        the id that it last ran under, as text
 //!   born             its incarnation, drawn when the folder was made
 //!   directory        the newest directory of masters that it verified, with the CA key it verified it under
 //!   facts            which grains were reported to the truth last, and as whom
@@ -11,6 +12,7 @@
 //!   journal          every job that it took: see `journal`
 //!   outbox/JID       every outcome that is not committed yet: see `outbox`
 //!   jobs/JID.{lock,started}   one supervised job each: see `supervisor`
+//!   reserve/         room for jobs on a full disk: see `reserve`
 //! ```
 //!
 //! Everything here goes through [`Disk`], so that the simulation keeps it in memory; only [`lock`] needs a real file.

@@ -36,6 +36,7 @@ pub mod modules;
 pub mod outbox;
 pub mod refusals;
 pub mod remains;
+pub mod reserve;
 pub mod rules;
 pub mod supervisor;
 pub mod swarm;

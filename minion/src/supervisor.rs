@@ -18,6 +18,7 @@ use crate::executor::{Executor, Work, killed};
 use crate::folder::Folder;
 use crate::modules::{self, Context, Failure};
 use crate::remains::{self, JOB_VARIABLE};
+use crate::reserve::{Reserve, Trouble};
 use crate::{grains, outbox};
 use rustix::fs::{FlockOperation, flock};
 use rustix::io::Errno;
@@ -30,7 +31,7 @@ use saltern_wire::{JobId, Map, decode, encode};
 use std::fs::File;
 use std::io::{self, Read, Write};
 use std::os::unix::fs::OpenOptionsExt;
-use std::path::{Path, PathBuf};
+use std::path::PathBuf;
 use std::process::Stdio;
 use std::sync::Arc;
 use std::time::Duration;
@@ -63,13 +64,17 @@ impl Supervised {
 
     /// The lock of a job, if nobody holds it.
     fn free_lock(&self, jid: JobId) -> io::Result<Option<File>> {
-        try_lock(&self.folder.job_lock(jid))
+        try_lock(&self.folder, jid)
     }
 }
 
 impl Executor for Supervised {
     fn facts(&self) -> Map {
         grains::host_facts()
+    }
+
+    fn check_folder(&self) -> Option<Trouble> {
+        Reserve::of(self.folder.root()).repair(&self.folder)
     }
 
     fn start(&self, work: Work, _: Context, ended: UnboundedSender<JobId>) -> io::Result<()> {
@@ -136,10 +141,11 @@ impl Executor for Supervised {
     }
 }
 
-/// Locks the file at `path`, which is made if need be; `None` if somebody else holds it.
-fn try_lock(path: &Path) -> io::Result<Option<File>> {
+/// Takes the lock of a job, whose file is made if need be; `None` if another process holds it.
+fn try_lock(folder: &Folder, jid: JobId) -> io::Result<Option<File>> {
     let mut options = File::options();
-    let file = options.read(true).write(true).create(true).truncate(false).mode(0o600).open(path)?;
+    options.read(true).write(true).create(true).truncate(false).mode(0o600);
+    let file = Reserve::of(folder.root()).spend_on(0, || options.open(folder.job_lock(jid)))?;
     match flock(&file, FlockOperation::NonBlockingLockExclusive) {
         Ok(()) => Ok(Some(file)),
         Err(Errno::WOULDBLOCK) => Ok(None),
@@ -178,7 +184,7 @@ pub async fn supervise(folder: Folder, clock: Arc<dyn Clock>) -> Result<(), Supe
     let jid = work.jid;
     let disk_error = |path: PathBuf| move |source| SuperviseError::Disk { path, source };
     let path = folder.job_lock(jid);
-    let Some(lock) = try_lock(&path).map_err(disk_error(path.clone()))? else {
+    let Some(lock) = try_lock(&folder, jid).map_err(disk_error(path.clone()))? else {
         return Err(SuperviseError::Started(jid));
     };
     let path = folder.job_started(jid);

@@ -71,7 +71,9 @@ impl Disk for SystemDisk {
         }
         let mut options = OpenOptions::new();
         let mut file = options.write(true).create_new(true).mode(0o600).open(&temporary).map_err(at(&temporary))?;
-        file.write_all(bytes).and_then(|()| file.sync_all()).map_err(at(&temporary))?;
+        let written = file.write_all(bytes).and_then(|()| file.sync_all());
+        // Half a file would hold the last room of a full disk.
+        written.inspect_err(|_| drop(std::fs::remove_file(&temporary))).map_err(at(&temporary))?;
         before_rename()?;
         std::fs::rename(&temporary, path).map_err(at(path))?;
         if planted::is(Planted::RenameWithoutDirsync) { Ok(()) } else { sync_folder(folder_of(path)) }

@@ -21,6 +21,7 @@ use crate::ledger::Known;
 use crate::modules::{self, Context};
 use crate::outbox::Outbox;
 use crate::refusals::{Frames, Refusals, reason_of_job};
+use crate::reserve::Trouble;
 use crate::rules::{Action, Room, Rules};
 use crate::trust::Trust;
 use futures::FutureExt;
@@ -42,6 +43,9 @@ use tokio_util::sync::CancellationToken;
 
 /// How often jobs are looked after whose supervisors an earlier agent started: nothing tells of their end.
 const ADOPTED_POLL: Duration = Duration::from_millis(250);
+
+/// Shortest time between two checks of the data folder while no job comes. The loop is not woken for them.
+const CHECK_FOLDER_EVERY: Duration = Duration::from_secs(5);
 
 /// The part of its ping interval by which a minion's own may be shorter.
 const PING_SPREAD: u32 = 4;
@@ -100,6 +104,8 @@ pub(super) struct Core {
     pub(super) facts: Facts,
     pub(super) running: BTreeMap<JobId, Running>,
     next_look: Duration,
+    /// When the data folder is checked again.
+    next_check: Duration,
     /// How old what is read now may be.
     pub(super) standstill: Standstill,
     pub(super) standing: Option<Standing>,
@@ -165,6 +171,7 @@ impl Core {
             calls: Calls::default(),
             running: BTreeMap::new(),
             next_look: now,
+            next_check: now,
             standstill: Standstill::default(),
             standing: None,
             level: LEVEL_FIRST,
@@ -231,7 +238,10 @@ impl Core {
     }
 
     /// Whether a job may be taken now.
-    pub(super) fn room(&self) -> Room {
+    pub(super) fn room(&mut self) -> Room {
+        if let Some(Trouble { text, refuses_jobs: true }) = self.check_folder() {
+            return Room { refuse: Some(text) };
+        }
         let config = &self.config;
         let waiting = self.outbox.bytes();
         let oldest = self.rules.ledger().open_jobs().find(|(jid, _, _)| self.outbox.contains(*jid));
@@ -254,6 +264,19 @@ impl Core {
             None
         };
         Room { refuse }
+    }
+
+    /// What is wrong with the data folder. The log and the masters hear of each change.
+    fn check_folder(&mut self) -> Option<Trouble> {
+        let trouble = self.executor.check_folder();
+        let text = trouble.as_ref().map(|trouble| trouble.text.clone());
+        match &text {
+            same if *same == self.report.trouble => {}
+            Some(text) => tracing::error!("{}: {text}", self.config.id),
+            None => tracing::info!("the data folder can be written again"),
+        }
+        self.report.trouble = text;
+        trouble
     }
 
     /// Carries out decisions, in order. What stands behind a journal entry that did not reach the disk is not done.
@@ -391,6 +414,10 @@ impl Core {
             for jid in adopted.map(|(jid, _)| *jid).collect::<Vec<_>>() {
                 self.look_after(jid);
             }
+        }
+        if now >= self.next_check {
+            self.next_check = now + CHECK_FOLDER_EVERY;
+            self.check_folder();
         }
         if self.settling.is_due(now) {
             self.finish_settled(now);

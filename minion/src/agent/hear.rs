@@ -211,7 +211,8 @@ impl Core {
     /// A job, with the time that is left to take it when it was sent.
     fn handle_offer(&mut self, mut offer: Offer, now: Duration) -> Fate {
         offer.remaining_ms = offer.remaining_ms.saturating_sub(self.standstill.age_ms(now));
-        let actions = self.rules.handle_offer(&offer, &self.room());
+        let room = self.room();
+        let actions = self.rules.handle_offer(&offer, &room);
         self.perform(actions);
         Fate::Stay
     }

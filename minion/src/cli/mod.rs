@@ -14,6 +14,7 @@ use crate::config::{Config, Flags, load};
 use crate::folder::{Folder, lock};
 use crate::grains;
 use crate::modules::{self, Context, Invocation};
+use crate::reserve::Reserve;
 use crate::supervisor::{Supervised, supervise};
 use clap::{Args, Parser, Subcommand, ValueEnum};
 use saltern_pubsub::clock::{SystemClock, SystemEntropy};
@@ -222,7 +223,7 @@ async fn serve(config: Config) -> Result<ExitCode, Failed> {
         transport: Arc::new(ZmqTransport::new(GateLimits::default()).map_err(Failed::other)?),
         clock: Arc::new(SystemClock::new()),
         entropy: Arc::new(SystemEntropy),
-        disk: Arc::new(SystemDisk),
+        disk: Arc::new(Reserve::of(&config.data_dir)),
     };
     let folder = Folder::open(io.disk.clone(), &config.data_dir).map_err(Failed::config)?;
     let executor = Arc::new(Supervised::new("/proc/self/exe", folder));
@@ -280,7 +281,7 @@ fn fingerprint(config: &Config) -> Result<ExitCode, Failed> {
 }
 
 fn supervise_here(root: PathBuf) -> Result<ExitCode, Failed> {
-    let folder = Folder::at(Arc::new(SystemDisk), root);
+    let folder = Folder::at(Arc::new(Reserve::of(&root)), root);
     let clock = Arc::new(SystemClock::new());
     runtime()?.block_on(supervise(folder, clock)).map_err(Failed::other)?;
     Ok(ExitCode::SUCCESS)
