@@ -22,7 +22,7 @@ use saltern_wire::crypto::{Identity, PublicKey, Signed};
 use saltern_wire::id::Ordinal;
 use saltern_wire::io::{Clock, Disk, Entropy, draw};
 use saltern_wire::master::Directory;
-use saltern_wire::{JobId, Map, Value};
+use saltern_wire::{JobId, Map, MinionId, Value};
 use serde::{Deserialize, Serialize};
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
@@ -152,6 +152,21 @@ impl Folder {
     /// Exists once `jid` was started, or must not be any more.
     pub fn job_started(&self, jid: JobId) -> PathBuf {
         self.jobs().join(format!("{jid}.started"))
+    }
+
+    /// The id that the minion last ran under, if it ever ran.
+    pub fn id(&self) -> Result<Option<MinionId>, FolderError> {
+        let path = self.root.join("minion_id");
+        let id = self.read(&path, FILE_BYTES_MAX)?.map(|bytes| MinionId::new(String::from_utf8_lossy(&bytes).trim()));
+        id.transpose().map_err(|error| FolderError::Damaged { path, cause: error.to_string() })
+    }
+
+    /// Keeps the id beside the key, so that it outlives a change of the host's name.
+    pub fn keep_id(&self, id: &MinionId) -> Result<(), FolderError> {
+        if self.id().is_ok_and(|kept| kept.as_ref() == Some(id)) {
+            return Ok(());
+        }
+        self.write(&self.root.join("minion_id"), format!("{id}\n").as_bytes())
     }
 
     /// Whether there is an identity key.

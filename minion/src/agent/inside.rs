@@ -68,21 +68,24 @@ async fn evaluate(desk: &Desk, context: &Context, entry: &MineFunction) -> Resul
     }
 }
 
-/// Runs all configured functions; one that fails is left out and logged.
-async fn evaluate_all(desk: &Desk, context: &Context) -> Vec<(String, Option<Value>)> {
-    let mut values = Vec::new();
+/// Runs all configured functions: the values of those that worked, and a line for each that failed.
+async fn evaluate_all(desk: &Desk, context: &Context) -> (Vec<(String, Option<Value>)>, Vec<String>) {
+    let (mut values, mut failures) = (Vec::new(), Vec::new());
     for entry in desk.mine_functions.iter() {
         match evaluate(desk, context, entry).await {
             Ok(value) => values.push((entry.name.clone(), Some(value))),
-            Err(failure) => tracing::warn!(function = %entry.name, ?failure, "a mine function failed"),
+            Err(Failure::Failed(cause) | Failure::Arguments(ArgumentError(cause))) => {
+                tracing::warn!(function = %entry.name, cause, "a mine function failed");
+                failures.push(format!("{}: {cause}", entry.name));
+            }
         }
     }
-    values
+    (values, failures)
 }
 
 /// The report of the mine that is due by the clock.
 pub(super) async fn update_by_itself(desk: Desk, context: Context) {
-    let values = evaluate_all(&desk, &context).await;
+    let (values, _) = evaluate_all(&desk, &context).await;
     // A loop that is gone needs no report.
     let _ = desk.tell(Ask::ReportChanged(values)).await;
 }
@@ -105,14 +108,18 @@ async fn mine_send(desk: &Desk, context: &Context, call: &Invocation, args: &Arg
 }
 
 async fn mine_update(desk: &Desk, context: &Context, args: &Args) -> Outcomes {
-    let mut values = evaluate_all(desk, context).await;
+    let (mut values, failures) = evaluate_all(desk, context).await;
     if args.flag("clear", false)? {
         let names = desk.ask(Ask::MineNames).await?;
-        let gone = names.into_iter().filter(|name| !values.iter().any(|(kept, _)| kept == name));
+        let gone = names.into_iter().filter(|name| !desk.mine_functions.iter().any(|entry| entry.name == *name));
         let gone: Vec<(String, Option<Value>)> = gone.map(|name| (name, None)).collect();
         values.extend(gone);
     }
-    report(desk, values).await
+    let reported = report(desk, values).await?;
+    if failures.is_empty() {
+        return Ok(reported);
+    }
+    Err(Failure::Failed(format!("These mine functions failed and keep their former values:\n{}", failures.join("\n"))))
 }
 
 async fn mine_delete(desk: &Desk, args: &Args) -> Outcomes {
@@ -197,7 +204,7 @@ async fn refresh_grains(desk: &Desk) -> Outcomes {
 
 async fn set_grain(desk: &Desk, args: &Args, set: bool) -> Outcomes {
     let key = args.required_text("key")?;
-    if key.is_empty() || matches!(key.as_str(), "id" | "saltern_version") {
+    if key.is_empty() || crate::grains::FIXED.contains(&key.as_str()) {
         return Err(ArgumentError(format!("the grain {key:?} cannot be set")).into());
     }
     let value = if set { Some(args.get("val").cloned().unwrap_or_default()) } else { None };

@@ -1,7 +1,7 @@
 //! The command line of `saltern-minion`.
 //!
 //! Exit codes: 0 well · 1 a function failed · 64 the command line is wrong · 70 a fault of the minion itself ·
-//! 78 the configuration or the data folder is wrong.
+//! 75 the host has no name yet · 78 the configuration or the data folder is wrong.
 //! Every complaint is one line on standard error.
 
 mod nested;
@@ -20,6 +20,7 @@ use clap::{Args, Parser, Subcommand, ValueEnum};
 use saltern_pubsub::clock::{SystemClock, SystemEntropy};
 use saltern_pubsub::disk::SystemDisk;
 use saltern_pubsub::zmq::{GateLimits, ZmqTransport};
+use saltern_wire::MinionId;
 use saltern_wire::io::Io;
 use std::ffi::OsString;
 use std::fmt::Display;
@@ -36,6 +37,9 @@ const EXIT_USAGE: u8 = 64;
 
 /// sysexits.h: a fault of the program itself.
 const EXIT_SOFTWARE: u8 = 70;
+
+/// sysexits.h: it may work later.
+const EXIT_TEMPORARY: u8 = 75;
 
 /// sysexits.h: something is configured wrong.
 const EXIT_CONFIG: u8 = 78;
@@ -100,7 +104,7 @@ struct SettingsArgs {
     /// The configuration file [default: /etc/saltern/minion.yaml, if it exists]
     #[arg(short, long, env = "SALTERN_MINION_CONFIG")]
     config: Option<PathBuf>,
-    /// The minion's id [default: the host's name]
+    /// The minion's id [default: that of the last run, else the host's name]
     #[arg(long)]
     id: Option<String>,
     /// Masters, comma separated, HOST or HOST:PORT
@@ -200,7 +204,31 @@ fn start_logging(level: &str, format: &str) -> Result<(), Failed> {
     Ok(())
 }
 
-fn run(config: Config) -> Result<ExitCode, Failed> {
+/// Whether `id` is what hosts are called before they have a name.
+fn is_placeholder(id: &MinionId) -> bool {
+    let host = id.as_str().split('.').next().unwrap_or_default().trim_matches('-');
+    matches!(host, "localhost" | "localhost4" | "localhost6" | "ip6-localhost" | "ip6-loopback" | "none")
+        || id
+            .as_str()
+            .parse::<std::net::Ipv4Addr>()
+            .is_ok_and(|address| address.is_loopback() || address.is_unspecified())
+}
+
+/// The id to run under: the configured one, else the one of the last run, else the host's name.
+fn settle_id(config: &Config) -> Result<MinionId, Failed> {
+    let folder = Folder::at(Arc::new(Reserve::of(&config.data_dir)), &config.data_dir);
+    let kept = if config.id_is_hostname { folder.id().map_err(Failed::config)? } else { None };
+    let id = kept.unwrap_or_else(|| config.id.clone());
+    if is_placeholder(&id) {
+        let line = format!("{id} is the name of every host that has none: give this host a name, or set `id`");
+        // The host's name may only be late, so systemd is to try again.
+        return Err(Failed { line, code: if config.id_is_hostname { EXIT_TEMPORARY } else { EXIT_CONFIG } });
+    }
+    folder.keep_id(&id).map_err(Failed::config)?;
+    Ok(id)
+}
+
+fn run(mut config: Config) -> Result<ExitCode, Failed> {
     start_logging(&config.log_level, &config.log_format)?;
     if config.masters.is_empty() {
         return Err(Failed::config(crate::agent::StartError::NoMaster));
@@ -209,6 +237,7 @@ fn run(config: Config) -> Result<ExitCode, Failed> {
         return Err(Failed::config(crate::agent::StartError::NoPin));
     }
     let _lock = lock(&config.data_dir).map_err(Failed::config)?;
+    config.id = settle_id(&config)?;
     let runtime = runtime()?;
     let result = runtime.block_on(serve(config));
     // A function that hangs in the kernel must not hold up the end; nothing that has to be kept is in such a thread.
@@ -254,9 +283,10 @@ fn call(config: &Config, output: Output, function: &str, arguments: &[String]) -
     let folder = Folder::at(Arc::new(SystemDisk), &config.data_dir);
     // Whoever may not read the data folder sees the grains without those set by hand.
     let set = folder.grains().unwrap_or_default();
-    let grains = grains::merged(&config.id, &grains::host_facts(), &config.grains, &set);
+    let id = folder.id().ok().flatten().filter(|_| config.id_is_hostname).unwrap_or_else(|| config.id.clone());
+    let grains = grains::merged(&id, &grains::host_facts(), &config.grains, &set);
     let context = Context {
-        id: config.id.clone(),
+        id,
         grains: Arc::new(grains),
         clock: Arc::new(SystemClock::new()),
         output_bytes_max: config.output_bytes_max,

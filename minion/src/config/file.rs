@@ -1,5 +1,6 @@
 //! The keys as they are written in YAML, in the environment or as flags; every one optional, none unknown.
 
+use saltern_wire::config::list_items;
 use saltern_wire::{Map, Value};
 use serde::Deserialize;
 
@@ -64,10 +65,11 @@ pub enum OneOrMany {
 impl OneOrMany {
     /// The texts one by one.
     pub fn texts(&self) -> Vec<String> {
-        match self {
-            Self::One(text) => text.split(',').map(|part| part.trim().to_owned()).collect(),
-            Self::Many(texts) => texts.iter().map(|text| text.trim().to_owned()).collect(),
-        }
+        let texts = match self {
+            Self::One(text) => std::slice::from_ref(text),
+            Self::Many(texts) => texts,
+        };
+        texts.iter().flat_map(|text| list_items(text)).map(str::to_owned).collect()
     }
 }
 

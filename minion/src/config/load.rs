@@ -3,7 +3,10 @@
 
 use super::file::{Layer, SetError};
 use super::{CONFIG_BYTES_MAX, CONFIG_PATH_DEFAULT, Config, MineFunction, SESSION_PORT_DEFAULT};
+use crate::grains;
+use saltern_wire::config::{advice_on_salt_key, unknown_keys};
 use saltern_wire::io::{Address, AddressError};
+use saltern_wire::value::from_yaml;
 use saltern_wire::{Map, MinionId, Value};
 use std::io::Read;
 use std::path::{Path, PathBuf};
@@ -42,6 +45,9 @@ pub enum ConfigError {
         /// What is wrong with it.
         cause: String,
     },
+    /// Files have keys that mean nothing here: a line for each, with its place and what to do.
+    #[error("{}", .0.join("\n"))]
+    Keys(Vec<String>),
     /// An environment variable is wrong.
     #[error("environment variable {name}: {cause}")]
     Environment {
@@ -74,7 +80,7 @@ pub fn load(
     let mut over = Layer::default();
     for (name, text) in environment {
         let Some(key) = name.strip_prefix("SALTERN_MINION_") else { continue };
-        if key == "CONFIG" {
+        if key == "CONFIG" || text.is_empty() {
             continue;
         }
         over.set(&key.to_ascii_lowercase(), &text).map_err(|cause| ConfigError::Environment { name, cause })?;
@@ -87,11 +93,11 @@ pub fn load(
 /// The main file and the files of the folder `minion.d` beside it.
 fn read_files(given: Option<&Path>) -> Result<Layer, ConfigError> {
     let path = given.unwrap_or(Path::new(CONFIG_PATH_DEFAULT));
-    let mut all = match read_layer(path) {
+    let main = match read_layer(path) {
         Err(ConfigError::Read { source, .. }) if given.is_none() && source.kind() == std::io::ErrorKind::NotFound => {
-            Layer::default()
+            Ok(Layer::default())
         }
-        read => read?,
+        read => read,
     };
     let folder = path.with_file_name("minion.d");
     let mut parts: Vec<PathBuf> = match std::fs::read_dir(&folder) {
@@ -101,10 +107,14 @@ fn read_files(given: Option<&Path>) -> Result<Layer, ConfigError> {
     };
     parts.retain(|part| part.extension().is_some_and(|end| end == "yaml" || end == "conf"));
     parts.sort();
-    for part in parts {
-        all.overlay(read_layer(&part)?);
+    let (mut all, mut unknown) = (Layer::default(), Vec::new());
+    for layer in [main].into_iter().chain(parts.iter().map(|part| read_layer(part))) {
+        match layer {
+            Err(ConfigError::Keys(lines)) => unknown.extend(lines),
+            layer => all.overlay(layer?),
+        }
     }
-    Ok(all)
+    if unknown.is_empty() { Ok(all) } else { Err(ConfigError::Keys(unknown)) }
 }
 
 /// One file.
@@ -120,22 +130,41 @@ fn read_layer(path: &Path) -> Result<Layer, ConfigError> {
     if text.lines().all(|line| line.trim().is_empty() || line.trim_start().starts_with('#')) {
         return Ok(Layer::default());
     }
-    parse(&text).map_err(|(line, cause)| ConfigError::Parse { path: path.into(), line, cause })
+    parse(&text, path)
 }
 
-/// Reads YAML; an error is its line and its cause.
-fn parse(text: &str) -> Result<Layer, (u64, String)> {
-    let options = serde_saphyr::options! { legacy_octal_numbers: true, strict_booleans: true };
-    serde_saphyr::from_str_with_options(text, options).map_err(|error| {
-        let error = error.without_snippet();
-        let line = error.location().map_or(1, |location| location.line());
-        let cause = if let serde_saphyr::Error::SerdeUnknownField { field, expected, .. } = error {
-            format!("unknown key {field:?}; known are {}", expected.join(", "))
-        } else {
-            one_line(&error.to_string())
+/// Reads the YAML of the file at `path`.
+fn parse(text: &str, path: &Path) -> Result<Layer, ConfigError> {
+    let options = serde_saphyr::options! {
+        legacy_octal_numbers: true,
+        strict_booleans: true,
+        non_finite_float_policy: serde_saphyr::NonFiniteFloatPolicy::AsString,
+    };
+    let layer: Layer =
+        serde_saphyr::from_str_with_options(text, options).map_err(|error| complaint(&error, text, path))?;
+    // These hold values of any type, in which 3.10 has to stay 3.10.
+    let written = from_yaml(text).map_err(|error| complaint(&error, text, path))?;
+    let mine_functions = written.get("mine_functions").filter(|functions| !functions.is_null()).cloned();
+    Ok(Layer { grains: written["grains"].as_object().cloned(), mine_functions, ..layer })
+}
+
+/// The parser stops at the first unknown key; the operator is told all of them.
+fn complaint(error: &serde_saphyr::Error, text: &str, path: &Path) -> ConfigError {
+    let error = error.without_snippet();
+    if let serde_saphyr::Error::SerdeUnknownField { expected, .. } = error {
+        let complain = |(line, key): &(u64, String)| match advice_on_salt_key(key) {
+            Some(advice) => {
+                format!("{}:{line}: {key:?} is a key of Salt that means nothing here; {advice}", path.display())
+            }
+            None => format!("{}:{line}: unknown key {key:?}; known are {}", path.display(), expected.join(", ")),
         };
-        (line, cause)
-    })
+        let lines: Vec<String> = unknown_keys(text, expected).iter().map(complain).collect();
+        if !lines.is_empty() {
+            return ConfigError::Keys(lines);
+        }
+    }
+    let line = error.location().map_or(1, |location| location.line());
+    ConfigError::Parse { path: path.into(), line, cause: one_line(&error.to_string()) }
 }
 
 /// The text without line breaks.
@@ -150,7 +179,7 @@ fn check(layer: Layer, hostname: &str) -> Result<Config, ConfigError> {
         Some(text) => MinionId::new(text.clone()).map_err(|error| refuse("id", &error))?,
         None => id_of_host(hostname).ok_or_else(|| refuse("id", &"this host has no name; set id"))?,
     };
-    let mut config = Config::new(id);
+    let mut config = Config { id_is_hostname: layer.id.is_none(), ..Config::new(id) };
     for text in layer.master.iter().flat_map(|master| master.texts()) {
         let address = Address::parse(&text, Some(SESSION_PORT_DEFAULT))?;
         if address.port() == 0 {
@@ -176,6 +205,9 @@ fn check(layer: Layer, hostname: &str) -> Result<Config, ConfigError> {
         config.mine_interval = (minutes > 0).then(|| Duration::from_secs(minutes.saturating_mul(60)));
     }
     if let Some(grains) = layer.grains {
+        if let Some(name) = grains::FIXED.iter().find(|name| grains.contains_key(**name)) {
+            return Err(refuse("grains", &format!("the grain {name:?} cannot be set: give yours another name")));
+        }
         config.grains = grains;
     }
     for (key, label, slot) in [("region", layer.region, &mut config.region), ("zone", layer.zone, &mut config.zone)] {
@@ -329,6 +361,7 @@ mod tests {
     fn complaints_name_the_line_and_the_remedy() {
         for (yaml, expect) in [
             ("id: a\nmastr: b\n", ":2: unknown key \"mastr\"; known are id, master"),
+            ("grains: {id: app-7}\n", "the grain \"id\" cannot be set: give yours another name"),
             ("master: 'a:b:c'\n", "is not an address"),
             ("master: 'a:99999'\n", "port"),
             ("id: Web\n", "not a minion id"),
@@ -355,6 +388,26 @@ mod tests {
         }
         let text = loaded(&"# \n".repeat(1 << 20), &[]).expect_err("too long").to_string();
         assert!(text.contains("the file is longer than "), "{text}");
+    }
+
+    #[test]
+    fn keys_of_salt_are_named_all_at_once_each_with_what_to_do() {
+        let text = loaded("master: a\nmaster_type: failover\npki_dir: /x\nretry_dns: 0\n", &[])
+            .expect_err("Salt's")
+            .to_string();
+        let expect = [":2: \"master_type\"", "fail over", ":3: \"pki_dir\"", "`data_dir`", ":4: \"retry_dns\""];
+        assert!(text.lines().count() == 3 && expect.iter().all(|part| text.contains(part)), "{text}");
+    }
+
+    #[test]
+    fn values_stay_what_they_were() {
+        let yaml = "master: 'a, b,'\ngrains: {python: 3.10, rack: 007, commit: 8e12345, cores: 4}\nmine_functions: {test.echo: [1.10]}\n";
+        let config = loaded(yaml, &[("SALTERN_MINION_MASTER", "")]).expect("valid");
+        assert_eq!(
+            Value::Object(config.grains),
+            json!({"python": "3.10", "rack": "007", "commit": "8e12345", "cores": 4})
+        );
+        assert_eq!((&config.mine_functions[0].arguments[0], config.masters.len()), (&json!("1.10"), 2));
     }
 
     #[test]

@@ -35,6 +35,8 @@ pub const CONFIG_BYTES_MAX: u64 = 1024 * 1024;
 pub struct Config {
     /// The name it asks to be accepted under.
     pub id: MinionId,
+    /// Whether no id is configured, so that `id` is made of the host's name. One that the data folder keeps goes before that.
+    pub id_is_hostname: bool,
     /// Masters to start from; the directory adds the others.
     pub masters: Vec<Address>,
     /// SHA-256 of the cluster CA's public key; what every master has to prove.
@@ -119,6 +121,7 @@ impl Config {
     pub fn new(id: MinionId) -> Self {
         Self {
             id,
+            id_is_hostname: false,
             masters: Vec::new(),
             ca_fingerprint: None,
             data_dir: PathBuf::from("/var/lib/saltern/minion"),

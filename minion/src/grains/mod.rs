@@ -14,6 +14,9 @@ use saltern_wire::{Map, MinionId, Value};
 use serde_json::json;
 use std::net::IpAddr;
 
+/// Grains that neither the configuration nor `grains.setval` may set.
+pub const FIXED: [&str; 2] = ["id", "saltern_version"];
+
 /// Lays the three layers over each other.
 pub fn merged(id: &MinionId, host: &Map, configured: &Map, set: &Map) -> Map {
     let mut all = host.clone();

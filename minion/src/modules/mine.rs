@@ -30,7 +30,7 @@ pub(super) const FUNCTIONS: &[Function] = &[
     },
     Function {
         name: "mine.update",
-        doc: "Runs the configured mine_functions and stores their values. Returns True once they are committed.",
+        doc: "Runs the configured mine_functions and stores their values. Returns True once they are committed; fails if one fails.",
         pure: false,
         body: Body::Agent,
     },

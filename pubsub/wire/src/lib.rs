@@ -5,6 +5,7 @@
 //!   target · job · key · mine · event     the nouns
 //!   access                                who may do what: roles, grants, tokens
 //!   agent                                 what a running minion says of itself; how clones are noticed
+//!   config                                lists of servers, and keys of Salt's files
 //!   trace                                 W3C trace context
 //!   function                              parameters of functions, and how typed words become arguments
 //!   value                                 how deep values may nest, and which letters are shown by number
@@ -37,6 +38,7 @@ pub mod api;
 pub mod archive;
 pub mod audit;
 pub mod codec;
+pub mod config;
 pub mod crypto;
 pub mod event;
 pub mod fanout;
