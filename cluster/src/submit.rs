@@ -12,9 +12,10 @@ mod rolling;
 
 use crate::pki::Credentials;
 use crate::replica::Replica;
-use crate::target::{ResolveError, resolve};
+use crate::target::{ResolveError, explain_unmatched, resolve};
 use crate::truth::{Lane, PROPOSE_TIMEOUT, ProposeError};
 use roaring::RoaringBitmap;
+use saltern_store::State;
 use saltern_store::command::{Command, JobCommand, Refused, Reply};
 use saltern_wire::access::{Actor, Denied, Role};
 use saltern_wire::api::{Failure, FailureCode, Submit, Submitted};
@@ -24,9 +25,10 @@ use saltern_wire::job::Job;
 use saltern_wire::level::LEVEL_ACCESS;
 use saltern_wire::limits::{FUNCTION_NAME_BYTES_MAX, JOB_BYTES_MAX, NAME_BYTES_MAX};
 use saltern_wire::rolling::{Rolling, WHOLE_MS};
+use saltern_wire::target::Target;
 use saltern_wire::trace::TraceParent;
 use saltern_wire::value::check_depth;
-use saltern_wire::{ClusterId, JobId, LogicalTime, MasterId, RequestId, Revision};
+use saltern_wire::{ClusterId, JobId, LogicalTime, MasterId, MinionId, Ordinal, RequestId, Revision};
 use std::sync::{Arc, Mutex, PoisonError};
 use std::time::Duration;
 
@@ -159,12 +161,12 @@ impl Jobs {
         if let Some(first) = self.recall(request)? {
             return Ok(first);
         }
-        let targets = match chosen {
-            Some(chosen) => chosen,
-            None => resolve(state, &submit.target).map_err(|error| match error {
-                ResolveError::Target(error) => Failure::new(FailureCode::Invalid, error.to_string()),
-                ResolveError::Store(error) => Failure::new(FailureCode::Internal, error.to_string()),
-            })?,
+        let (targets, unmatched) = match chosen {
+            Some(chosen) => (chosen, Vec::new()),
+            None => {
+                let unmatched = submit.target.unmatched(|id| state.ordinal_of(id).is_some());
+                (resolve_for(actor.as_ref(), state, &submit.target)?, unmatched)
+            }
         };
         if targets.is_empty() {
             return Err(no_match(actor.as_ref()));
@@ -193,6 +195,7 @@ impl Jobs {
             keywords: call.keywords,
             target: submit.target,
             targets,
+            unmatched,
             user: user.to_owned(),
             opened: LogicalTime::ZERO,
             // A batch is over when its last turn is; how long each of them is stands in its record.
@@ -220,7 +223,7 @@ impl Jobs {
         let answered = self.replica.state().answer_to(request);
         let answered = answered.map_err(|error| Failure::new(FailureCode::Internal, error.to_string()))?;
         Ok(answered.and_then(|(revision, applied)| match applied {
-            Ok(Reply::Opened { jid, minions }) => Some((Submitted { jid, targeted: minions }, revision)),
+            Ok(Reply::Opened { jid, minions }) => Some((submitted(self.replica.state(), jid, minions), revision)),
             Ok(Reply::Done | Reply::Keys(_) | Reply::Recorded(_) | Reply::Joined { .. } | Reply::Token { .. })
             | Err(_) => None,
         }))
@@ -251,7 +254,7 @@ impl Jobs {
         let committed = committed.map_err(failure_of)?;
         let failure = match committed.applied {
             Ok(Reply::Opened { jid, minions }) => {
-                return Ok(Some((Submitted { jid, targeted: minions }, committed.revision)));
+                return Ok(Some((submitted(self.replica.state(), jid, minions), committed.revision)));
             }
             Err(Refused::NoTargets) => return Err(Failure::new(FailureCode::NoMatch, NO_MATCH)),
             Err(Refused::Conflict(_)) => return Ok(None),
@@ -268,6 +271,27 @@ impl Jobs {
         };
         Err(failure)
     }
+}
+
+/// The minions that `target` means. Grains are matched only where the actor may read them: otherwise a refusal would tell the grains of
+/// the other minions, letter by letter.
+fn resolve_for(actor: Option<&Actor>, state: &State, target: &Target) -> Result<RoaringBitmap, Failure> {
+    let found = resolve(state, target).map_err(|error| match error {
+        ResolveError::Target(error) => Failure::new(FailureCode::Invalid, error.to_string()),
+        ResolveError::Store(error) => Failure::new(FailureCode::Internal, error.to_string()),
+    })?;
+    let token = actor.and_then(|actor| state.token(actor.token?));
+    let Some(token) = token.filter(|_| target.matcher().is_ok_and(|matcher| matcher.needs_grains())) else {
+        return Ok(found);
+    };
+    let sight = token.grant.sight();
+    Ok(found.iter().filter(|number| state.name_of(Ordinal(*number)).is_some_and(|id| sight.has(&id))).collect())
+}
+
+/// The answer for a job that was opened.
+pub(crate) fn submitted(state: &State, jid: JobId, targeted: Vec<MinionId>) -> Submitted {
+    let job = state.signed_job(&jid).ok().flatten().and_then(|signed| signed.peek().ok());
+    Submitted { jid, targeted, unmatched: explain_unmatched(state, &job.map(|job| job.unmatched).unwrap_or_default()) }
 }
 
 /// Nothing matches. Whoever is limited to some minions is told the same as if it had named others.
@@ -349,7 +373,6 @@ pub fn failure_of(error: ProposeError) -> Failure {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use saltern_wire::target::Target;
     use saltern_wire::{Map, Value};
 
     #[test]

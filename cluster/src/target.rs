@@ -4,6 +4,7 @@
 
 use roaring::RoaringBitmap;
 use saltern_store::{State, StoreError};
+use saltern_wire::api::Missing;
 use saltern_wire::mine::MineEntry;
 use saltern_wire::target::{Target, TargetError};
 use saltern_wire::{Map, MinionId};
@@ -68,6 +69,11 @@ pub fn gather_mine(
     }
     all.sort_unstable_by(|one, other| one.minion.cmp(&other.minion));
     Ok(Some(all))
+}
+
+/// Why these ids, which a target lists, are not among its minions.
+pub fn explain_unmatched(state: &State, ids: &[MinionId]) -> Vec<Missing> {
+    ids.iter().map(|id| Missing::unmatched(id.clone(), state.key(id).map(|key| key.state))).collect()
 }
 
 /// The accepted minions that `target` means, by ordinal. Empty if it means none.

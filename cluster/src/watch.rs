@@ -19,7 +19,7 @@ pub mod view;
 
 pub use events::id_of;
 pub use ring::Cursor;
-pub use view::{ViewError, job_view};
+pub use view::{Returns, ViewError, job_view};
 
 use crate::presence::Presence;
 use crate::replica::Replica;

@@ -3,7 +3,8 @@
 use super::event::stream;
 use super::{Answered, Api};
 use crate::http::{Client, Fresh, JsonBody, Operator, PathPart, Query, Refusal, RequestName};
-use crate::watch::{ViewError, job_view};
+use crate::submit::submitted;
+use crate::watch::{Returns, ViewError, job_view};
 use axum::Extension;
 use axum::extract::State as Shared;
 use axum::http::HeaderMap;
@@ -15,8 +16,10 @@ use saltern_store::State;
 use saltern_store::command::Reply;
 use saltern_store::view::JobSummary as Held;
 use saltern_wire::api::{FailureCode, JobEvent, JobPage, JobState, JobSummary, JobView, Submit, Submitted};
+use saltern_wire::limits::TARGET_GLOB_BYTES_MAX;
+use saltern_wire::target::Glob;
 use saltern_wire::trace::{TRACE_HEADER, TraceParent};
-use saltern_wire::{JobId, RequestId};
+use saltern_wire::{JobId, LogicalTime, Ordinal, RequestId};
 use serde::Deserialize;
 use std::sync::Arc;
 
@@ -45,6 +48,19 @@ pub struct Page {
     pub(crate) before: Option<JobId>,
     #[serde(default)]
     pub(crate) active: bool,
+    /// A glob of ids.
+    pub(crate) minion: Option<String>,
+    /// A glob of functions.
+    pub(crate) function: Option<String>,
+    pub(crate) user: Option<String>,
+    pub(crate) since: Option<LogicalTime>,
+    pub(crate) until: Option<LogicalTime>,
+}
+
+/// Which returns of a job are asked for.
+#[derive(Debug, Deserialize)]
+pub struct ReturnPage {
+    after: Option<Ordinal>,
 }
 
 /// `POST /v1/jobs`
@@ -70,7 +86,7 @@ pub async fn submit(
 /// What the submission of this name brought before: by now its target may mean something else, or nothing.
 pub(super) fn submitted_before(api: &Api, name: RequestId) -> Result<Option<Submitted>, Refusal> {
     Ok(match api.truth.state().answer_to(name)? {
-        Some((_, Ok(Reply::Opened { jid, minions }))) => Some(Submitted { jid, targeted: minions }),
+        Some((_, Ok(Reply::Opened { jid, minions }))) => Some(submitted(api.truth.state(), jid, minions)),
         // Anything else is settled by the truth, which is asked again.
         Some(_) | None => None,
     })
@@ -88,27 +104,40 @@ pub async fn list(
         let message = format!("a page of {limit} jobs: ask for 1 to {PAGE_MAX}, and for the rest with `before`");
         return Err(Refusal::new(FailureCode::Invalid, message));
     }
-    api.read(move |_, state| job_page(state, operator.seen(state).as_ref(), page.before, limit, page.active)).await
+    if [&page.minion, &page.function].into_iter().flatten().any(|glob| glob.len() > TARGET_GLOB_BYTES_MAX) {
+        let message =
+            format!("a glob of minions or functions may have {TARGET_GLOB_BYTES_MAX} bytes: give a shorter one");
+        return Err(Refusal::new(FailureCode::Invalid, message));
+    }
+    api.read(move |_, state| {
+        let named = page.minion.as_deref().map(Glob::new);
+        let named = named.map(|glob| state.ordinals_ever(|id| glob.matches(id.as_str()) && operator.sees(id)));
+        job_page(state, named.or_else(|| operator.seen(state)).as_ref(), &page, limit)
+    })
+    .await
 }
 
-/// The newest jobs below `before` that are for any of `seen` (for anybody without that): as many as asked for, and no more than
+/// The newest jobs that `page` asks for and that are for any of `seen`, if that is given: as many as asked for, and no more than
 /// fit. The page says where the next one begins.
-fn job_page(
-    state: &State,
-    seen: Option<&RoaringBitmap>,
-    before: Option<JobId>,
-    limit: usize,
-    active: bool,
-) -> Result<JobPage, Refusal> {
-    let (mut jobs, mut bytes, mut before, mut looked_at) = (Vec::new(), 0, before, 0);
+fn job_page(state: &State, seen: Option<&RoaringBitmap>, page: &Page, limit: usize) -> Result<JobPage, Refusal> {
+    let (mut jobs, mut bytes, mut before, mut looked_at) = (Vec::new(), 0, page.before, 0);
+    let function = page.function.as_deref().map(Glob::new);
     loop {
         let wanted = (limit - jobs.len()).min(PAGE_STEP);
-        let held = state.jobs(before, wanted + 1, active)?;
+        let held = state.jobs(before, wanted + 1, page.active)?;
         let more = held.len() > wanted;
         looked_at += wanted;
         for job in held.into_iter().take(wanted) {
             before = Some(job.jid);
-            if seen.is_some_and(|seen| seen.is_disjoint(&job.job.targets)) {
+            // Jobs are in the order of their jids, which is that of this time.
+            if page.since.is_some_and(|since| job.job.opened < since) {
+                return Ok(JobPage { jobs, next: None });
+            }
+            if seen.is_some_and(|seen| seen.is_disjoint(&job.job.targets))
+                || function.as_ref().is_some_and(|glob| !glob.matches(&job.job.function))
+                || page.user.as_ref().is_some_and(|user| *user != job.job.user)
+                || page.until.is_some_and(|until| job.job.opened > until)
+            {
                 continue;
             }
             let job = summary(job);
@@ -136,10 +165,22 @@ pub async fn show(
     Shared(api): Shared<Arc<Api>>,
     Extension(operator): Extension<Operator>,
     PathPart(jid): PathPart,
+    Query(page): Query<ReturnPage>,
+    fresh: Fresh,
+) -> Answered<JobView> {
+    view(&api, operator, &jid, page.after.map_or(Returns::All(VIEW_BYTES_MAX), Returns::After), fresh).await
+}
+
+/// What `operator` may read of a job.
+pub(crate) async fn view(
+    api: &Arc<Api>,
+    operator: Operator,
+    jid: &str,
+    wanted: Returns,
     _: Fresh,
 ) -> Answered<JobView> {
     let jid: JobId = jid.parse()?;
-    api.read(move |api, state| match job_view(state, &api.presence, jid, VIEW_BYTES_MAX) {
+    api.read(move |api, state| match job_view(state, &api.presence, jid, &wanted) {
         Ok(view) => operator.part_of(view.ok_or_else(|| no_such_job(jid))?),
         Err(ViewError::Store(error)) => Err(error.into()),
         Err(large @ ViewError::Large { .. }) => Err(Refusal::new(FailureCode::Invalid, large.to_string())),

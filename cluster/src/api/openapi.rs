@@ -230,7 +230,7 @@ mod tests {
         };
         fits("Submit", submit);
         let (jid, targeted) = ("20261123000630290128".parse().expect("a jid"), vec!["web-1".parse().expect("an id")]);
-        fits("Submitted", Submitted { jid, targeted });
+        fits("Submitted", Submitted { jid, targeted, unmatched: Vec::new() });
         let minion = MinionView {
             id: "web-1".parse().expect("an id"),
             ordinal: Ordinal(1),

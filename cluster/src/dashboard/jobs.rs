@@ -10,6 +10,7 @@ use super::session::{Posted, Viewer, redirect};
 use crate::api::job::Page as Asked;
 use crate::api::{Api, hold, job, story};
 use crate::http::{Fresh, Operator, PathPart, Query, Refusal, RequestName};
+use crate::watch::Returns;
 use axum::Extension;
 use axum::extract::State as Shared;
 use axum::response::Response;
@@ -47,7 +48,8 @@ pub async fn list(
     Query(wanted): Query<Wanted>,
     fresh: Fresh,
 ) -> Result<Response, Refusal> {
-    let asked = Query(Asked { limit: Some(JOBS_ON_PAGE), before: wanted.before, active: wanted.active });
+    let asked =
+        Query(Asked { limit: Some(JOBS_ON_PAGE), before: wanted.before, active: wanted.active, ..Asked::default() });
     let (freshness, jobs) = Freshness::of(job::list(Shared(Arc::clone(&api)), operator, asked, fresh).await?);
     let now = freshness.as_of.max(api.truth.now());
     let shown = Page {
@@ -154,7 +156,7 @@ pub async fn show(
     fresh: Fresh,
 ) -> Result<Response, Refusal> {
     let (freshness, view) =
-        Freshness::of(job::show(Shared(Arc::clone(&api)), operator.clone(), PathPart(jid), fresh).await?);
+        Freshness::of(job::view(&api, operator.0.clone(), &jid, Returns::Shortened(None), fresh).await?);
     let now = freshness.as_of.max(api.truth.now());
     let stream = Path::to("/ui/stream/jobs").part(view.summary.jid);
     let title = format!("Job {}", view.summary.jid);
@@ -213,25 +215,25 @@ fn controls(job: &JobSummary) -> Option<Element> {
 }
 
 fn missing(view: &JobView) -> Html {
-    if view.missing.is_empty() {
+    let count = view.unmatched.len() + view.missing.len();
+    if count == 0 {
         return Html::none();
     }
     let open = view.summary.state == JobState::Open;
     let title = if open { "Not answered yet" } else { "Never answered" };
-    let rows = view.missing.iter().take(ROWS_MAX).map(|missing| missing_row(view.summary.jid, missing));
-    let left = view.missing.len().saturating_sub(ROWS_MAX);
+    let unmatched = view.unmatched.iter().map(|missing| missing_row(el("span").text(&missing.minion), missing));
+    let targeted = view.missing.iter().map(|missing| missing_row(of(view.summary.jid, &missing.minion), missing));
+    let rows = unmatched.chain(targeted).take(ROWS_MAX);
+    let left = count.saturating_sub(ROWS_MAX);
     let more = (left > 0).then(|| el("p").text(format!("And {} more.", plural(left as u64, "minion"))));
     Html::from(el("h2").text(title))
         .and(partly_heard(view.coverage).map(|heard| el("p").child(heard)))
-        .and(table(&plural(view.missing.len() as u64, "minion"), &["Minion", "State", "Why"], rows))
+        .and(table(&plural(count as u64, "minion"), &["Minion", "State", "Why"], rows))
         .and(more)
 }
 
-fn missing_row(jid: JobId, missing: &Missing) -> Element {
-    el("tr")
-        .child(row_name(of(jid, &missing.minion)))
-        .child(cell(standing(missing.state)))
-        .child(cell(missing.reason.as_str()))
+fn missing_row(name: Element, missing: &Missing) -> Element {
+    el("tr").child(row_name(name)).child(cell(standing(missing.state))).child(cell(missing.reason.as_str()))
 }
 
 fn of(jid: JobId, minion: &MinionId) -> Element {
@@ -295,8 +297,9 @@ pub async fn part(
     fresh: Fresh,
 ) -> Result<Response, Refusal> {
     let minion = MinionId::new(minion)?;
-    let (freshness, view) =
-        Freshness::of(job::show(Shared(Arc::clone(&api)), operator.clone(), PathPart(jid), fresh).await?);
+    let (freshness, view) = Freshness::of(
+        job::view(&api, operator.0.clone(), &jid, Returns::Shortened(Some(minion.clone())), fresh).await?,
+    );
     if !view.minions.contains(&minion) {
         let message = format!("the job {} is not for {minion}: look at whom it is for", view.summary.jid);
         return Err(Refusal::new(FailureCode::NotFound, message));
@@ -382,7 +385,7 @@ pub async fn confirm(
     fresh: Fresh,
 ) -> Result<Response, Refusal> {
     let (freshness, view) =
-        Freshness::of(job::show(Shared(Arc::clone(&api)), operator.clone(), PathPart(jid), fresh).await?);
+        Freshness::of(job::view(&api, operator.0.clone(), &jid, Returns::Shortened(None), fresh).await?);
     let request = RequestId::from_bytes(draw(&*api.io.entropy));
     let title = match change.what {
         What::Kill => "End the job?",

@@ -178,6 +178,8 @@ fn job_view(text: &str) -> JobView {
         returns: BTreeMap::from([(web, returned)]),
         missing: vec![Missing { minion: db, state: Progress::Waiting, reason: text.to_owned() }],
         coverage: HEARD,
+        unmatched: Vec::new(),
+        next: None,
     }
 }
 

@@ -50,11 +50,13 @@ impl Operator {
         view.minions.retain(|minion| self.sees(minion));
         view.returns.retain(|minion, _| self.sees(minion));
         view.missing.retain(|missing| self.sees(&missing.minion));
+        view.unmatched.retain(|missing| self.sees(&missing.minion));
         if view.minions.is_empty() {
             return Err(self.unseen(&format!("the job {}, which is for others", view.summary.jid)));
         }
         let count = |number: usize| u32::try_from(number).unwrap_or(u32::MAX);
-        (view.summary.targeted, view.summary.returned) = (count(view.minions.len()), count(view.returns.len()));
+        (view.summary.targeted, view.summary.returned) =
+            (count(view.minions.len()), count(view.minions.len() - view.missing.len()));
         Ok(view)
     }
 

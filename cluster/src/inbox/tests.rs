@@ -50,6 +50,7 @@ impl Scene {
             ttl_ms: 60_000,
             trace: None,
             nested: Vec::new(),
+            unmatched: Vec::new(),
         };
         let command = Command::Job(JobCommand::Open { job: Signed::new(&job, &master_key(1)) });
         self.master

@@ -91,6 +91,7 @@ mod tests {
             ttl_ms: 5_000,
             trace: None,
             nested: Vec::new(),
+            unmatched: Vec::new(),
         };
         let job = Signed::new(&job, &Identity::from_seed([1; 32]));
         Arc::new(ToMinion::Offer(Offer { job, remaining_ms: 5_000 }))

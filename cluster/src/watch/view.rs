@@ -1,13 +1,15 @@
 //! One job, whole: who answered what, and for everybody else where the job is and why there is no answer.
 
 use crate::presence::{Presence, Whereabouts};
+use crate::target::explain_unmatched;
 use saltern_store::view::JobSummary as JobSummaryRecord;
 use saltern_store::{State, StoreError};
 use saltern_wire::api::{JobState, JobSummary, JobView, Missing, Presence as Presentness, ReturnView};
 use saltern_wire::job::{Outcome, OutcomeKind, Progress, ReturnRecord};
 use saltern_wire::key::CLONED;
 use saltern_wire::master::Directory;
-use saltern_wire::{JobId, LogicalTime, MasterId, MinionId};
+use saltern_wire::{JobId, LogicalTime, MasterId, MinionId, Ordinal};
+use std::borrow::Cow;
 use std::collections::BTreeMap;
 
 /// Why a job is not shown whole.
@@ -18,7 +20,7 @@ pub enum ViewError {
     Store(#[from] StoreError),
     /// Its returns are too long for one answer.
     #[error(
-        "the returns of {jid} are longer than {bytes_max} bytes together: read them one by one from /v1/jobs/{jid}/events"
+        "the returns of {jid} are longer than {bytes_max} bytes together: read them in pages, from /v1/jobs/{jid}?after=0"
     )]
     Large {
         /// Which job.
@@ -28,56 +30,89 @@ pub enum ViewError {
     },
 }
 
-/// Returns that are read at one time, of up to 16 MiB each.
-const RETURNS_STEP: usize = 4;
+/// Bytes of returns after which a page ends: a fraction of a second of a busy master.
+const PAGE_BYTES: usize = 2 * 1024 * 1024;
 
-/// The job `jid` as the truth has it here, with at most `bytes_max` of returns; `None` if it has none.
+/// Characters that are kept of a shortened return: more than the web page shows of one in a list.
+const SHORTENED_CHARS: usize = 8 * 1024;
+
+/// Which returns a view of a job holds.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub enum Returns {
+    /// All; it is an error if they have more bytes than this together.
+    All(usize),
+    /// One page, of the minions with higher numbers than this.
+    After(Ordinal),
+    /// All, with long ones cut to the beginning of their text, except that of this minion.
+    Shortened(Option<MinionId>),
+}
+
+/// The job `jid` as the truth has it here; `None` if it has none.
 pub fn job_view(
     state: &State,
     presence: &Presence,
     jid: JobId,
-    bytes_max: usize,
+    wanted: &Returns,
 ) -> Result<Option<JobView>, ViewError> {
     let Some(held) = state.job(&jid)? else { return Ok(None) };
     let directory = directory_of(state);
-    let mut returns: BTreeMap<MinionId, ReturnView> = BTreeMap::new();
-    let (mut bytes, mut after) = (0, None);
-    loop {
-        let records = state.returns_after(&jid, after, RETURNS_STEP)?;
-        let Some(last) = records.last().map(|record| record.ordinal) else { break };
-        after = Some(last);
-        for record in records {
-            let view = return_view(&record, directory.as_ref());
-            bytes += view.value.to_string().len();
-            returns.insert(record.minion, view);
-        }
-        if bytes > bytes_max {
-            return Err(ViewError::Large { jid, bytes_max });
-        }
-    }
+    // Before the returns: a minion that answers in between is then found in both, never in neither.
+    let progress = state.progress(&jid)?;
+    let (returns, next) = read_returns(state, jid, wanted, directory.as_ref())?;
     let mut minions = Vec::new();
     let mut absent = Vec::new();
-    for (_, minion, progress) in state.progress(&jid)? {
-        // Whoever returned between the two reads is not missing, whatever the other one said.
-        if !returns.contains_key(&minion) {
+    for (_, minion, progress) in progress {
+        let has_returned = matches!(progress, Progress::Returned | Progress::Failed | Progress::Interrupted);
+        let is_on_some_page = has_returned && matches!(wanted, Returns::After(_));
+        if !is_on_some_page && !returns.contains_key(&minion) {
             absent.push(missing(state, presence, minion.clone(), progress, held.opened));
         }
         minions.push(minion);
     }
+    let unmatched = explain_unmatched(state, &held.job.unmatched);
     minions.sort();
     absent.sort_by(|one, other| one.minion.cmp(&other.minion));
     let summary = summary(&JobSummaryRecord {
         jid,
         opened: held.opened,
         targeted: u32::try_from(held.expected.len()).unwrap_or(u32::MAX),
-        returned: u32::try_from(returns.len()).unwrap_or(u32::MAX),
+        returned: u32::try_from(minions.len() - absent.len()).unwrap_or(u32::MAX),
         done: held.done,
         batch: held.batch,
         job: held.job,
     });
     let master = master_name(summary.1, directory.as_ref());
     let coverage = Some(presence.coverage().into());
-    Ok(Some(JobView { summary: summary.0, master, minions, returns, missing: absent, coverage }))
+    Ok(Some(JobView { summary: summary.0, master, minions, returns, missing: absent, unmatched, next, coverage }))
+}
+
+/// The returns that are wanted, and where the next page begins if there may be one.
+fn read_returns(
+    state: &State,
+    jid: JobId,
+    wanted: &Returns,
+    directory: Option<&Directory>,
+) -> Result<(BTreeMap<MinionId, ReturnView>, Option<Ordinal>), ViewError> {
+    let (mut returns, mut bytes) = (BTreeMap::new(), 0);
+    let mut after = if let Returns::After(ordinal) = wanted { Some(*ordinal) } else { None };
+    while let Some(record) = state.returns_after(&jid, after, 1)?.pop() {
+        after = Some(record.ordinal);
+        let mut view = return_view(&record, directory);
+        let text = record.outcome.value.as_str().map_or_else(|| view.value.to_string().into(), Cow::Borrowed);
+        bytes += text.len();
+        if matches!(wanted, Returns::Shortened(except) if except.as_ref() != Some(&record.minion))
+            && text.len() > SHORTENED_CHARS
+        {
+            view.value = text.chars().take(SHORTENED_CHARS).collect::<String>().into();
+        }
+        returns.insert(record.minion, view);
+        match *wanted {
+            Returns::All(bytes_max) if bytes > bytes_max => return Err(ViewError::Large { jid, bytes_max }),
+            Returns::After(_) if bytes > PAGE_BYTES => return Ok((returns, after)),
+            Returns::All(_) | Returns::After(_) | Returns::Shortened(_) => {}
+        }
+    }
+    Ok((returns, None))
 }
 
 /// One job of a list, and the master that accepted it.

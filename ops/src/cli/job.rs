@@ -1,5 +1,6 @@
 //! `saltern job list|active|show|why|pause|resume|kill`.
 
+use super::lookup::{self, JobFilter};
 use super::target::shown as target_shown;
 use super::{CliError, Session, batch};
 use crate::client::query;
@@ -15,14 +16,15 @@ use serde_json::json;
 #[derive(Debug, clap::Subcommand)]
 pub enum JobCommand {
     /// List jobs, newest first
-    #[command(after_help = "Example:\n  saltern job list --limit 20 -o table")]
+    #[command(
+        after_help = "Examples:\n  saltern job list --limit 20 -o table\n  saltern job list --minion web-2 --since 12h"
+    )]
     List {
         /// How many at most
         #[arg(long, value_name = "N", default_value_t = 50, value_parser = clap::value_parser!(u32).range(1..=1000))]
         limit: u32,
-        /// Only jobs older than this one: the next page
-        #[arg(long, value_name = "JID")]
-        before: Option<JobId>,
+        #[command(flatten)]
+        filter: JobFilter,
     },
     /// List jobs that somebody still owes an answer for
     #[command(after_help = "Example:\n  saltern job active")]
@@ -64,16 +66,15 @@ pub enum JobCommand {
 /// Carries out a verb.
 pub async fn run(command: JobCommand, session: &mut Session) -> Result<u8, CliError> {
     match command {
-        JobCommand::List { limit, before } => {
-            let limit = limit.to_string();
-            let before = before.map(|jid| jid.to_string());
-            let mut parameters = vec![("limit", limit.as_str())];
-            parameters.extend(before.as_deref().map(|jid| ("before", jid)));
-            list(&query(&parameters), session).await
+        JobCommand::List { limit, filter } => {
+            list(lookup::jobs(&filter, |_| true, limit as usize, session).await?, session)
         }
-        JobCommand::Active => list(&query(&[("active", "true"), ("limit", "1000")]), session).await,
+        JobCommand::Active => {
+            let answer = session.client.get("/v1/jobs", &query(&[("active", "true"), ("limit", "1000")])).await?;
+            list(session.fresh(answer)?, session)
+        }
         JobCommand::Show { jid } => {
-            let view = job(jid, session).await?;
+            let view = lookup::job(jid, session).await?;
             session.screen.show(&Shown(view))?;
             Ok(0)
         }
@@ -89,18 +90,11 @@ pub async fn run(command: JobCommand, session: &mut Session) -> Result<u8, CliEr
     }
 }
 
-async fn job(jid: JobId, session: &mut Session) -> Result<JobView, CliError> {
-    let answer = session.client.get(&format!("/v1/jobs/{jid}"), "").await?;
-    session.fresh(answer)
-}
-
-async fn list(parameters: &str, session: &mut Session) -> Result<u8, CliError> {
-    let answer = session.client.get("/v1/jobs", parameters).await?;
-    let page: JobPage = session.fresh(answer)?;
+fn list(page: JobPage, session: &mut Session) -> Result<u8, CliError> {
     let next = page.next;
     session.screen.show(&Listed(page))?;
     if let Some(next) = next {
-        session.screen.note(&format!("There are older ones: saltern job list --before {next}"))?;
+        session.screen.note(&format!("For older ones add --before {next}"))?;
     }
     Ok(0)
 }
@@ -109,7 +103,8 @@ async fn why(jid: JobId, minion: Option<MinionId>, session: &mut Session) -> Res
     if let Some(minion) = minion {
         return super::story::run(jid, &minion, session).await;
     }
-    let view = job(jid, session).await?;
+    let mut view = lookup::outline(jid, session).await?;
+    view.missing.append(&mut view.unmatched);
     if view.missing.is_empty() {
         session.screen.note("Every targeted minion has answered.")?;
     } else if let Some(coverage) = view.coverage.filter(|coverage| !coverage.is_whole()) {
@@ -235,6 +230,7 @@ impl Page for Shown {
             .0
             .missing
             .iter()
+            .chain(&self.0.unmatched)
             .map(|missing| (missing.minion.to_string(), Value::from(missing.reason.as_str())))
             .collect();
         if !results.is_empty() {
@@ -261,7 +257,7 @@ impl Page for Shown {
                 view.value.as_str().map_or_else(|| view.value.to_string(), str::to_owned),
             ]);
         }
-        for missing in &self.0.missing {
+        for missing in self.0.missing.iter().chain(&self.0.unmatched) {
             table.row([
                 missing.minion.to_string(),
                 progress_word(missing.state).into(),
@@ -415,6 +411,8 @@ JID                   FUNCTION           TARGET       STATE  RETURNED  USER
             returns: [(minion("web-a"), view)].into(),
             missing: vec![missing.clone()],
             coverage: Some(Coverage { masters_heard: 2, masters_all: 3 }),
+            unmatched: Vec::new(),
+            next: None,
         };
         let shown = style::plain(&text(&Shown(job), Format::Nested));
         for part in [

@@ -1,7 +1,7 @@
 //! `saltern mine get`.
 
 use super::target::{TargetOptions, kind_name};
-use super::{CliError, EXIT_NO_MATCH, Session};
+use super::{CliError, EXIT_NO_MATCH, Session, lookup};
 use crate::client::query;
 use crate::output::table::Table;
 use crate::output::{Page, document, nested};
@@ -37,7 +37,8 @@ pub async fn run(command: MineCommand, session: &mut Session) -> Result<u8, CliE
     if !found {
         session.screen.note(&format!("No minion that {target} matches has published {function}."))?;
     }
-    Ok(if found { 0 } else { EXIT_NO_MATCH })
+    let code = lookup::report_unmatched(&lookup::unmatched(&target, session).await?, session)?;
+    Ok(if found { code } else { EXIT_NO_MATCH })
 }
 
 /// Values by minion.

@@ -25,6 +25,7 @@ pub(crate) mod follow;
 mod global;
 pub(crate) mod job;
 mod key;
+pub(crate) mod lookup;
 mod manual;
 mod mine;
 mod minion;

@@ -11,10 +11,10 @@ use super::duration::{milliseconds, parse as parse_duration};
 use super::follow::{Follow, Happened, PATIENCE_S_MAX};
 use super::tally::{Step, Tally};
 use super::target::TargetOptions;
-use super::{CliError, EXIT_NO_MATCH, Session, batch};
+use super::{CliError, EXIT_NO_MATCH, Session, batch, lookup};
 use crate::output::table::Table;
 use crate::output::{Format, Page, ndjson, nested};
-use saltern_wire::api::{FailureCode, JobView, Missing, Submit, Submitted};
+use saltern_wire::api::{FailureCode, Missing, Submit, Submitted};
 use saltern_wire::job::Progress;
 use saltern_wire::rolling::{Batch, BatchSize};
 use saltern_wire::{Map, MinionId, Value};
@@ -123,29 +123,37 @@ pub async fn run(arguments: RunArguments, session: &mut Session) -> Result<u8, C
     let answer = match session.client.post("/v1/jobs", &submit).await.map_err(CliError::from) {
         Err(error) if error.refusal() == Some(FailureCode::NoMatch) => {
             session.screen.note("No minions matched the target. No command was sent, no jid was assigned.")?;
+            lookup::report_unmatched(&lookup::unmatched(&submit.target, session).await?, session)?;
             session.screen.error("No return received")?;
             return Ok(EXIT_NO_MATCH);
         }
         outcome => outcome?,
     };
     let submitted: Submitted = session.fresh(answer)?;
+    let jid = submitted.jid;
+    let ended = attend(&arguments, submitted, session).await;
+    ended.inspect_err(|_| lookup::name_job(jid, "saltern job show", session))
+}
+
+/// Everything after the submission.
+async fn attend(arguments: &RunArguments, submitted: Submitted, session: &mut Session) -> Result<u8, CliError> {
     if arguments.no_wait {
-        session.screen.show(&Sent { function: &submit.function, submitted: &submitted })?;
-        return Ok(0);
+        session.screen.show(&Sent { function: &arguments.function, submitted: &submitted })?;
+        return lookup::report_unmatched(&submitted.unmatched, session);
     }
     if arguments.verbose {
         session.screen.note(&format!("Executing job with jid {}\n{}\n", submitted.jid, "-".repeat(43)))?;
     } else if arguments.show_jid {
         session.screen.note(&format!("jid: {}", submitted.jid))?;
     }
-    let mut tally = Tally::new(submit.function, submitted);
-    let end = follow(&arguments, &mut tally, session).await?;
+    let mut tally = Tally::new(arguments.function.clone(), submitted);
+    let end = follow(arguments, &mut tally, session).await?;
     if let End::Interrupted(code) = end {
         session.screen.note(&format!("\nThis job's jid is {}.\n{}", tally.jid, look_up(&tally)))?;
         return Ok(code);
     }
-    let lost = account(&arguments, &mut tally, session).await?;
-    report(&arguments, &tally, session)?;
+    let lost = account(arguments, &mut tally, session).await?;
+    report(arguments, &tally, session)?;
     match lost {
         Some(error) => Err(error),
         None => Ok(tally.exit_code()),
@@ -178,16 +186,14 @@ async fn account(
     if tally.is_settled() {
         return Ok(None);
     }
-    match session.client.get::<JobView>(&format!("/v1/jobs/{}", tally.jid), "").await {
-        Ok(answer) => {
-            let view = session.fresh(answer)?;
-            for minion in tally.handle_view(view) {
+    match lookup::catch_up(tally, session).await {
+        Ok(returned) => {
+            for minion in returned {
                 show_return(&minion, arguments, tally, session)?;
             }
             Ok(None)
         }
         Err(error) => {
-            let error = CliError::from(error);
             let first = error.to_string().lines().next().unwrap_or_default().trim_end_matches(':').to_owned();
             tally.handle_silence(&format!("not known: {first}"));
             Ok(Some(error))
@@ -350,7 +356,7 @@ impl Page for Sent<'_> {
 
     fn table(&self) -> Table {
         let mut table = Table::new(&["JID", "FUNCTION", "TARGETED"]);
-        let Submitted { jid, targeted } = self.submitted;
+        let Submitted { jid, targeted, .. } = self.submitted;
         table.row([jid.to_string(), self.function.to_owned(), targeted.len().to_string()]);
         table
     }

@@ -42,8 +42,10 @@ pub enum Step {
 impl Tally {
     /// A job of which nothing is known but for whom it is.
     pub fn new(function: String, submitted: Submitted) -> Self {
-        let targeted = submitted.targeted.into_iter().collect();
-        Self { jid: submitted.jid, function, targeted, returns: BTreeMap::new(), missing: BTreeMap::new(), batch: None }
+        let missing: BTreeMap<_, _> =
+            submitted.unmatched.into_iter().map(|missing| (missing.minion.clone(), missing)).collect();
+        let targeted = submitted.targeted.into_iter().chain(missing.keys().cloned()).collect();
+        Self { jid: submitted.jid, function, targeted, returns: BTreeMap::new(), missing, batch: None }
     }
 
     /// Takes in one event.
@@ -203,7 +205,10 @@ mod tests {
 
     fn tally() -> Tally {
         let jid = "20261123000630290107".parse().expect("a jid");
-        Tally::new("test.ping".into(), Submitted { jid, targeted: vec![id("web-a"), id("web-b")] })
+        Tally::new(
+            "test.ping".into(),
+            Submitted { jid, targeted: vec![id("web-a"), id("web-b")], unmatched: Vec::new() },
+        )
     }
 
     fn gone(minion: &str, reason: &str) -> JobEvent {

@@ -9,12 +9,13 @@ use super::{Common, Refused};
 use crate::cli::batch;
 use crate::cli::follow::{Follow, Happened, PATIENCE_S_MAX};
 use crate::cli::tally::{Step, Tally};
-use crate::cli::{CliError, EXIT_NO_MATCH, Session};
-use saltern_wire::api::{FailureCode, JobView, Missing, ReturnView, Submit, Submitted};
+use crate::cli::{CliError, EXIT_NO_MATCH, Session, lookup};
+use saltern_wire::api::{FailureCode, Missing, ReturnView, Submit, Submitted};
 use saltern_wire::job::Progress;
 use saltern_wire::rolling::{Batch, BatchSize};
 use saltern_wire::target::{Target, TargetKind};
 use saltern_wire::{JobId, Map, MinionId, Value};
+use serde_json::json;
 use std::collections::BTreeSet;
 use std::time::Duration;
 
@@ -184,18 +185,35 @@ impl Arguments {
         })
     }
 
+    /// Whether standard output is to be one JSON document and nothing else.
+    fn is_json(&self) -> bool {
+        self.common.out == Some(Outputter::Json)
+    }
+
+    /// Prints words for people: among the data as Salt does, unless that is JSON.
+    fn say(&self, words: &str, session: &mut Session) -> std::io::Result<()> {
+        if self.is_json() { session.screen.note(words) } else { session.screen.data(&format!("{words}\n")) }
+    }
+
+    /// Prints the JSON document, if one is wanted, of a command that has no returns.
+    fn document(&self, value: &Value, session: &mut Session) -> std::io::Result<()> {
+        if self.is_json() { session.screen.data(&self.common.form().value(value)) } else { Ok(()) }
+    }
+
     fn paper(&self) -> Paper {
         Paper { form: self.common.form(), batch: self.batch.is_some(), tells_missing: !self.hide_timeout }
     }
 }
 
 /// Carries it out.
-pub async fn run(arguments: Arguments, session: &mut Session) -> Result<u8, CliError> {
+pub async fn run(mut arguments: Arguments, session: &mut Session) -> Result<u8, CliError> {
+    arguments.at_end |= arguments.is_json();
     let submit = arguments.submit()?;
-    let patience = Duration::from_secs(arguments.timeout);
     let answer = match session.client.post("/v1/jobs", &submit).await.map_err(CliError::from) {
         Err(error) if error.refusal() == Some(FailureCode::NoMatch) => {
-            session.screen.data("No minions matched the target. No command was sent, no jid was assigned.\n")?;
+            arguments.say("No minions matched the target. No command was sent, no jid was assigned.", session)?;
+            arguments.document(&json!({}), session)?;
+            lookup::report_unmatched(&lookup::unmatched(&submit.target, session).await?, session)?;
             session.screen.error("No return received")?;
             return Ok(EXIT_NO_MATCH);
         }
@@ -203,25 +221,37 @@ pub async fn run(arguments: Arguments, session: &mut Session) -> Result<u8, CliE
     };
     let submitted: Submitted = session.fresh(answer)?;
     let jid = submitted.jid;
+    let ended = attend(&arguments, submitted, session).await;
+    ended.inspect_err(|_| lookup::name_job(jid, "salt-run jobs.lookup_jid", session))
+}
+
+/// Everything after the submission.
+async fn attend(arguments: &Arguments, submitted: Submitted, session: &mut Session) -> Result<u8, CliError> {
+    let jid = submitted.jid;
     if arguments.no_wait {
-        session.screen.data(&format!("Executed command with job ID: {jid}\n"))?;
-        return Ok(0);
+        arguments.say(&format!("Executed command with job ID: {jid}"), session)?;
+        arguments.document(&json!({ "jid": jid }), session)?;
+        return lookup::report_unmatched(&submitted.unmatched, session);
     }
     if arguments.verbose {
-        session.screen.data(&format!("Executing job with jid {jid}\n{}\n\n", "-".repeat(43)))?;
+        arguments.say(&format!("Executing job with jid {jid}\n{}\n", "-".repeat(43)), session)?;
     } else if arguments.show_jid {
-        session.screen.data(&format!("jid: {jid}\n"))?;
+        arguments.say(&format!("jid: {jid}"), session)?;
     }
-    let mut tally = Tally::new(submit.function, submitted);
-    if let Some(code) = follow(&arguments, patience, &mut tally, session).await? {
-        session.screen.note(&format!(
-            "\nExiting gracefully on Ctrl-c\nThis job's jid is: {jid}\nThe minions may not have all finished running and \
-             any remaining minions will return upon completion. To look up the return data for this job later, run the \
-             following command:\n\nsalt-run jobs.lookup_jid {jid}"
-        ))?;
-        return Ok(code);
+    let mut tally = Tally::new(arguments.function.clone(), submitted);
+    let followed = follow(arguments, Duration::from_secs(arguments.timeout), &mut tally, session).await;
+    let Some(broken_off) = followed.transpose() else { return report(arguments, &tally, session) };
+    if arguments.at_end {
+        tally.handle_silence("it was not waited for");
+        session.screen.data(&arguments.paper().together(&tally))?;
     }
-    report(&arguments, &tally, session)
+    let code = broken_off?;
+    session.screen.note(&format!(
+        "\nExiting gracefully on Ctrl-c\nThis job's jid is: {jid}\nThe minions may not have all finished running and \
+         any remaining minions will return upon completion. To look up the return data for this job later, run the \
+         following command:\n\nsalt-run jobs.lookup_jid {jid}"
+    ))?;
+    Ok(code)
 }
 
 /// Follows the job to its end, or until nobody who is missing runs it any more; the code to end with if it was not waited for.
@@ -278,9 +308,7 @@ fn is_running(missing: &Missing) -> bool {
 
 /// Asks for the whole job, and takes in and shows what no event has told.
 async fn look_up(arguments: &Arguments, tally: &mut Tally, session: &mut Session) -> Result<(), CliError> {
-    let answer = session.client.get::<JobView>(&format!("/v1/jobs/{}", tally.jid), "").await?;
-    let view = session.fresh(answer)?;
-    for minion in tally.handle_view(view) {
+    for minion in lookup::catch_up(tally, session).await? {
         show_return(&minion, arguments, tally, session)?;
     }
     Ok(())
@@ -292,15 +320,9 @@ async fn turns(
     tally: &Tally,
     session: &mut Session,
 ) -> Result<Vec<MinionId>, CliError> {
-    let answer = session.client.get::<JobView>(&format!("/v1/jobs/{}", tally.jid), "").await?;
-    let view = session.fresh(answer)?;
-    let held = |minion: &MinionId| {
-        view.missing.iter().any(|missing| {
-            missing.minion == *minion && matches!(missing.state, Progress::Held | Progress::Skipped | Progress::Killed)
-        })
-    };
-    let at_work = |minion: &&MinionId| !held(minion) && !view.returns.contains_key(*minion);
-    Ok(view.minions.iter().filter(at_work).filter(|minion| called.insert((*minion).clone())).cloned().collect())
+    let mut at_work = lookup::outline(tally.jid, session).await?.missing;
+    at_work.retain(|missing| !matches!(missing.state, Progress::Held | Progress::Skipped | Progress::Killed));
+    Ok(at_work.into_iter().map(|missing| missing.minion).filter(|minion| called.insert(minion.clone())).collect())
 }
 
 fn show_return(minion: &MinionId, arguments: &Arguments, tally: &Tally, session: &mut Session) -> Result<(), CliError> {

@@ -150,6 +150,7 @@ async fn a_job_whose_arguments_were_changed_does_not_verify_whoever_publishes_it
         ttl_ms: 60_000,
         trace: None,
         nested: Vec::new(),
+        unmatched: Vec::new(),
     };
     let genuine = Signed::new(&job, &identity(2));
     let packed = serde_json::to_string(&genuine).expect("json");

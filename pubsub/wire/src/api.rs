@@ -5,8 +5,8 @@
 //!   GET  /v1/keys                        Answer<Vec<KeyView>>
 //!   POST /v1/keys/{accept,reject,delete} KeyDecision            → Answer<KeyChanges>
 //!   POST /v1/jobs                        Submit                 → Answer<Submitted>
-//!   GET  /v1/jobs?limit=&before=&active= Answer<JobPage>
-//!   GET  /v1/jobs/{jid}                  Answer<JobView>
+//!   GET  /v1/jobs?limit=&before=&active=&minion=&function=&user=&since=&until=  Answer<JobPage>
+//!   GET  /v1/jobs/{jid}?after=           Answer<JobView>        (with `after`, from 0: its returns page by page)
 //!   GET  /v1/jobs/{jid}/story?minion=    Answer<JobStory>       (one minion's part, step by step)
 //!   GET  /v1/jobs/{jid}/events           server-sent events: JobEvent, until every targeted minion is settled
 //!   POST /v1/jobs/{jid}/{pause,resume}   Answer<BatchView>
@@ -196,6 +196,9 @@ pub struct Submitted {
     pub jid: JobId,
     /// For whom it is, sorted.
     pub targeted: Vec<MinionId>,
+    /// Ids that its target lists and that no accepted minion had: it is not for them.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub unmatched: Vec<Missing>,
 }
 
 /// A page of jobs, newest first.
@@ -278,6 +281,19 @@ pub struct Missing {
     pub reason: String,
 }
 
+impl Missing {
+    /// An id that was named and is no accepted minion's; `key` is the state of its key by now, if it has one.
+    pub fn unmatched(minion: MinionId, key: Option<KeyState>) -> Self {
+        let reason = match key {
+            None | Some(KeyState::Denied) => "no minion has this id",
+            Some(KeyState::Pending) => "its key is not accepted yet",
+            Some(KeyState::Rejected) => "its key is rejected",
+            Some(KeyState::Accepted) => "its key was accepted after the job was opened",
+        };
+        Self { minion, state: Progress::Unreachable, reason: reason.into() }
+    }
+}
+
 /// One job, whole.
 #[derive(Debug, Clone, PartialEq, Serialize, Deserialize)]
 pub struct JobView {
@@ -292,6 +308,12 @@ pub struct JobView {
     pub returns: BTreeMap<MinionId, ReturnView>,
     /// Who has not, and why.
     pub missing: Vec<Missing>,
+    /// Ids that its target lists and that no accepted minion had: it is not for them.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub unmatched: Vec<Missing>,
+    /// If `returns` is one page and more may follow: hand this back as `after`.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub next: Option<Ordinal>,
     /// How many masters the reasons go by; absent from masters that do not say.
     #[serde(flatten)]
     pub coverage: Option<Coverage>,

@@ -38,6 +38,9 @@ pub struct Job {
     /// What it was resolved to, once: ordinals of minions.
     #[serde(with = "bitmap")]
     pub targets: RoaringBitmap,
+    /// Ids that the target lists and that no accepted minion had then.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub unmatched: Vec<MinionId>,
     /// Who asked.
     pub user: String,
     /// When the master took it.

@@ -208,6 +208,22 @@ impl Target {
         };
         Ok(Matcher { needs_grains: root.needs_grains(), root })
     }
+
+    /// The ids that the target asks for by name, in a list or an `L@` that no `not` stands before, and that `is_accepted` denies.
+    pub fn unmatched(&self, is_accepted: impl Fn(&MinionId) -> bool) -> Vec<MinionId> {
+        let Ok(matcher) = self.matcher() else { return Vec::new() };
+        let (mut nodes, mut named) = (vec![&matcher.root], BTreeSet::new());
+        while let Some(node) = nodes.pop() {
+            match node {
+                Node::List(names) => named.extend(names.iter().filter_map(|name| MinionId::new(name.as_str()).ok())),
+                Node::All(inner) | Node::Any(inner) => nodes.extend(inner),
+                Node::Glob(_) | Node::Regex(_) | Node::Grain(_) | Node::Not(_) => {}
+            }
+        }
+        // An unknown machine has unknown grains, so they do not rule it out.
+        named.retain(|id| !is_accepted(id) && (matcher.needs_grains || matcher.matches(id, &Map::new())));
+        named.into_iter().collect()
+    }
 }
 
 impl fmt::Display for Target {

@@ -128,7 +128,8 @@ pub(crate) fn permit(
         Err(refused) => return Ok(Err(refused)),
     };
     let may_run = |job: &Job, ordinals: &RoaringBitmap| {
-        let names = || ordinals.iter().map(|ordinal| index.names.get(&Ordinal(ordinal)));
+        let names =
+            || ordinals.iter().map(|ordinal| index.names.get(&Ordinal(ordinal))).chain(job.unmatched.iter().map(Some));
         [job.invocation()].iter().chain(&job.nested).try_for_each(|call| granted.may_run(&actor.name, call, names()))
     };
     let admin = || granted.require(&actor.name, Role::Admin);

@@ -56,6 +56,12 @@ impl State {
         self.live().index.names.get(&ordinal).cloned()
     }
 
+    /// Every number that a minion with a `wanted` id has or had.
+    pub fn ordinals_ever(&self, wanted: impl Fn(&MinionId) -> bool) -> RoaringBitmap {
+        let names = self.live().index.names.clone();
+        names.iter().filter(|(_, id)| wanted(id)).map(|(ordinal, _)| ordinal.0).collect()
+    }
+
     /// The number of an accepted minion.
     pub fn ordinal_of(&self, minion: &MinionId) -> Option<Ordinal> {
         let live = self.live();

@@ -220,6 +220,7 @@ impl Cluster {
             ttl_ms: 3_600_000,
             trace: None,
             nested: Vec::new(),
+            unmatched: Vec::new(),
         };
         Job { nested: job.invocation().nested(), ..job }
     }

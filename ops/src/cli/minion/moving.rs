@@ -5,6 +5,7 @@
 //! ```
 
 use super::{CliError, Session};
+use crate::cli::lookup;
 use crate::client::ClientError;
 use crate::output::style::{self, BAD};
 use crate::output::table::Table;
@@ -12,6 +13,7 @@ use crate::output::{Page, document};
 use saltern_wire::api::moves::{MOVE_WITHIN_MS, MOVES_MAX, MoveAnswer, MoveRequest, Stayed};
 use saltern_wire::api::{Failure, FailureCode, MinionList, MinionView};
 use saltern_wire::target::glob::Glob;
+use saltern_wire::target::{Target, TargetKind};
 use saltern_wire::{MinionId, Value};
 use serde::Serialize;
 use std::collections::BTreeMap;
@@ -27,7 +29,11 @@ const LOOK_FOR: Duration = Duration::from_millis(MOVE_WITHIN_MS + 2_000);
 pub(super) async fn run(wanted: &[String], to: Option<String>, session: &mut Session) -> Result<u8, CliError> {
     let answer = session.client.get("/v1/minions", "").await?;
     let list: MinionList = session.fresh(answer)?;
-    let chosen = choose(&list.minions, wanted)?;
+    let ids: Vec<&str> = wanted.iter().map(String::as_str).filter(|word| MinionId::new(*word).is_ok()).collect();
+    let unmatched = lookup::unmatched(&Target { kind: TargetKind::List, expression: ids.join(",") }, session).await?;
+    let mut known = wanted.to_vec();
+    known.retain(|word| !unmatched.iter().any(|missing| missing.minion.as_str() == word));
+    let chosen = choose(&list.minions, if known.is_empty() { wanted } else { &known })?;
     let mut came = Came::default();
     for page in chosen.chunks(MOVES_MAX) {
         let from: BTreeMap<MinionId, String> =
@@ -46,9 +52,9 @@ pub(super) async fn run(wanted: &[String], to: Option<String>, session: &mut Ses
         }
         came.stayed.extend(pending.into_iter().map(|minion| late(minion, &from)));
     }
-    let exit = u8::from(!came.stayed.is_empty());
     session.screen.show(&came)?;
-    Ok(exit)
+    let code = lookup::report_unmatched(&unmatched, session)?;
+    Ok(if came.stayed.is_empty() { code } else { 1 })
 }
 
 /// The minions that are meant. Each of `wanted` has to name one, before anybody is asked.

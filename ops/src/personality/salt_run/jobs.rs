@@ -2,9 +2,11 @@
 
 use super::Given;
 use crate::cli::job::start_time;
+use crate::cli::lookup::{self, JobFilter};
 use crate::cli::{CliError, Session, target};
 use crate::client::query;
 use saltern_wire::api::{JobPage, JobSummary, JobView};
+use saltern_wire::config::list_items;
 use saltern_wire::job::Progress;
 use saltern_wire::target::glob::Glob;
 use saltern_wire::{JobId, Map, Value};
@@ -22,12 +24,7 @@ const ACTIVE_MAX: usize = 200;
 /// The value of a runner, and the exit code.
 pub async fn run(verb: &str, mut given: Given, session: &mut Session) -> Result<(Value, u8), CliError> {
     match verb {
-        "list_jobs" => {
-            let count = given.number("count")?.map_or(JOBS_MAX, |count| usize::try_from(count).unwrap_or(JOBS_MAX));
-            let function = given.named("search_function");
-            given.end()?;
-            Ok((list(function.as_deref(), count.min(JOBS_MAX), session).await?, 0))
-        }
+        "list_jobs" => Ok((list(given, session).await?, 0)),
         "active" => {
             given.end()?;
             Ok((active(session).await?, 0))
@@ -35,17 +32,16 @@ pub async fn run(verb: &str, mut given: Given, session: &mut Session) -> Result<
         "last_run" => {
             let function = given.take("function");
             given.end()?;
-            let glob = function.map(|function| Glob::new(&function));
-            let newest = newest(1, glob.as_ref(), session).await?;
-            match newest.first() {
-                Some(job) => Ok((print(&look_up(job.jid, session).await?), 0)),
+            let filter = JobFilter { function, ..JobFilter::default() };
+            match lookup::jobs(&filter, |_| true, 1, session).await?.jobs.first() {
+                Some(job) => Ok((print(&lookup::job(job.jid, session).await?), 0)),
                 None => Ok((json!({}), 0)),
             }
         }
         _ => {
             let jid = jid(&given.need("jid")?)?;
             given.end()?;
-            let view = look_up(jid, session).await?;
+            let view = lookup::job(jid, session).await?;
             Ok(match verb {
                 "lookup_jid" => (returns(&view), if view.returns.values().all(|view| view.success) { 0 } else { 1 }),
                 "exit_success" => (successes(&view), 0),
@@ -60,33 +56,24 @@ fn jid(text: &str) -> Result<JobId, CliError> {
     text.parse().map_err(|error| CliError::Usage(format!("{error}")))
 }
 
-async fn look_up(jid: JobId, session: &mut Session) -> Result<JobView, CliError> {
-    let answer = session.client.get(&format!("/v1/jobs/{jid}"), "").await?;
-    session.fresh(answer)
+/// The globs of one `search_` argument, which Salt takes as a list or separated by commas; all match if it is not given.
+fn search(given: &mut Given, name: &str) -> impl Fn(&str) -> bool + use<> {
+    let glob = |item: &str| Glob::new(item.trim_matches(['"', '\'']));
+    let globs = given.named(name).map(|text| {
+        let items = text.strip_prefix('[').and_then(|rest| rest.strip_suffix(']')).unwrap_or(&text);
+        list_items(items).map(glob).collect::<Vec<_>>()
+    });
+    move |text| globs.as_ref().is_none_or(|globs| globs.iter().any(|glob| glob.matches(text)))
 }
 
-/// The newest jobs, newest first; at most `count`.
-async fn newest(count: usize, function: Option<&Glob>, session: &mut Session) -> Result<Vec<JobSummary>, CliError> {
-    let (mut jobs, mut before) = (Vec::new(), None::<JobId>);
-    while jobs.len() < count {
-        let from = before.map(|jid| jid.to_string());
-        let mut parameters = vec![("limit", PAGE)];
-        parameters.extend(from.as_deref().map(|jid| ("before", jid)));
-        let answer = session.client.get("/v1/jobs", &query(&parameters)).await?;
-        let page: JobPage = session.fresh(answer)?;
-        jobs.extend(page.jobs.into_iter().filter(|job| function.is_none_or(|glob| glob.matches(&job.function))));
-        before = page.next;
-        if before.is_none() {
-            break;
-        }
-    }
-    jobs.truncate(count);
-    Ok(jobs)
-}
-
-async fn list(function: Option<&str>, count: usize, session: &mut Session) -> Result<Value, CliError> {
-    let glob = function.map(Glob::new);
-    let jobs = newest(count, glob.as_ref(), session).await?;
+async fn list(mut given: Given, session: &mut Session) -> Result<Value, CliError> {
+    let count = given.number("count")?.and_then(|count| usize::try_from(count).ok()).unwrap_or(JOBS_MAX);
+    let mut time = |name| given.named(name).map(|text| lookup::time(&text)).transpose().map_err(CliError::Usage);
+    let filter = JobFilter { since: time("start_time")?, until: time("end_time")?, ..JobFilter::default() };
+    let (function, target) = (search(&mut given, "search_function"), search(&mut given, "search_target"));
+    given.end()?;
+    let wanted = |job: &JobSummary| function(&job.function) && list_items(&job.target.expression).any(&target);
+    let jobs = lookup::jobs(&filter, wanted, count.min(JOBS_MAX), session).await?.jobs;
     if jobs.len() == JOBS_MAX {
         session.screen.note(&format!("the newest {JOBS_MAX} jobs; older ones: saltern job list --before JID"))?;
     }
@@ -120,7 +107,7 @@ async fn active(session: &mut Session) -> Result<Value, CliError> {
     }
     let mut out = Map::new();
     for job in page.jobs.iter().take(ACTIVE_MAX).rev() {
-        let view = look_up(job.jid, session).await?;
+        let view = lookup::job(job.jid, session).await?;
         let mut headings = headings(job);
         let running = view.missing.iter().filter(|missing| missing.state == Progress::Accepted);
         // Salt names the process beside the minion; which one that is only the minion knows.
@@ -139,7 +126,8 @@ fn returns(view: &JobView) -> Value {
 
 fn successes(view: &JobView) -> Value {
     let returned = view.returns.iter().map(|(minion, view)| (minion.to_string(), Value::Bool(view.success)));
-    let missing = view.missing.iter().map(|missing| (missing.minion.to_string(), Value::Bool(false)));
+    let missing =
+        view.missing.iter().chain(&view.unmatched).map(|missing| (missing.minion.to_string(), Value::Bool(false)));
     returned.chain(missing).collect::<Map>().into()
 }
 

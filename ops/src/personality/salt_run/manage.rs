@@ -3,11 +3,12 @@
 //! Presence is what masters know, so nobody is pinged. A minion whose master does not answer counts as down, and is named.
 
 use super::Given;
-use crate::cli::{CliError, EXIT_NO_MATCH, Session};
+use crate::cli::{CliError, EXIT_NO_MATCH, Session, lookup};
 use crate::client::query;
 use saltern_wire::api::{MinionList, MinionView, Presence};
 use saltern_wire::mine::MineEntry;
 use saltern_wire::target::glob::Glob;
+use saltern_wire::target::{Target, TargetKind};
 use saltern_wire::{Map, Value};
 use serde_json::json;
 
@@ -75,6 +76,7 @@ pub async fn mine(mut given: Given, session: &mut Session) -> Result<(Value, u8)
     let (target, function) = (given.need("tgt")?, given.need("fun")?);
     let kind = given.take("tgt_type").unwrap_or_else(|| "glob".into());
     given.end()?;
+    let named = Target { kind: TargetKind::named(&kind).unwrap_or_default(), expression: target.clone() };
     let kind = match kind.as_str() {
         "pcre" => "regex",
         other => other,
@@ -82,6 +84,7 @@ pub async fn mine(mut given: Given, session: &mut Session) -> Result<(Value, u8)
     let parameters = query(&[("kind", kind), ("target", &target), ("function", &function)]);
     let answer = session.client.get("/v1/mine", &parameters).await?;
     let entries: Vec<MineEntry> = session.fresh(answer)?;
-    let code = if entries.is_empty() { EXIT_NO_MATCH } else { 0 };
+    let code = lookup::report_unmatched(&lookup::unmatched(&named, session).await?, session)?;
+    let code = if entries.is_empty() { EXIT_NO_MATCH } else { code };
     Ok((entries.into_iter().map(|entry| (entry.minion.to_string(), entry.value)).collect::<Map>().into(), code))
 }

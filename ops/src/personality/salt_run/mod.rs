@@ -29,7 +29,7 @@ pub const RUNNERS: &[(&str, &str)] = &[
     ("jobs.exit_success", "JID: whether each minion returned success"),
     ("jobs.last_run", "[function=FUNCTION]: the newest job, whole"),
     ("jobs.list_job", "JID: one job, whole"),
-    ("jobs.list_jobs", "[search_function=GLOB] [count=N]: jobs, oldest first"),
+    ("jobs.list_jobs", "[search_function=] [search_target=] [start_time=] [end_time=] [count=]: jobs, oldest first"),
     ("jobs.lookup_jid", "JID: what a job returned"),
     ("jobs.print_job", "JID: one job, whole, under its jid"),
     ("manage.alived", "minions that are connected"),

@@ -21,7 +21,7 @@ pub(super) fn parse(text: &str) -> Result<Node, TargetError> {
     let node = parser.any()?;
     match parser.peek() {
         None => Ok(node),
-        Some(word) => Err(word.unexpected("'and', 'or' or the end")),
+        Some(word) => Err(word.unexpected("'and', 'or' or the end; for a blank inside a value write ?")),
     }
 }
 
