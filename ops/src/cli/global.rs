@@ -6,9 +6,11 @@ use crate::client::server::{SOCKET_DEFAULT, Server, ServerAddress, Token};
 use crate::client::tls::{self, Trust};
 use crate::output::{ColorWhen, Format};
 use saltern_wire::RequestId;
+use saltern_wire::config::list_items;
 use saltern_wire::crypto::Fingerprint;
 use saltern_wire::io::Entropy;
 use std::path::{Path, PathBuf};
+use std::str::FromStr;
 use std::sync::Arc;
 
 /// Longest token file, in bytes: a token is one short line.
@@ -36,16 +38,16 @@ pub struct Global {
     #[arg(long, global = true, value_enum, value_name = "WHEN", default_value = "auto")]
     pub color: ColorWhen,
     /// A master's API, repeatable: unix:///PATH or https://HOST[:4511]; tried in this order
-    #[arg(long, global = true, env = "SALTERN_SERVER", value_name = "URL", value_delimiter = ',', default_value = SOCKET_DEFAULT)]
-    pub server: Vec<ServerAddress>,
+    #[arg(long, global = true, env = unless_empty("SALTERN_SERVER"), value_name = "URL", default_value = SOCKET_DEFAULT)]
+    server: Vec<ServerList>,
     /// A file with the bearer token for https (or the variable SALTERN_TOKEN)
-    #[arg(long, global = true, env = "SALTERN_TOKEN_FILE", value_name = "FILE")]
+    #[arg(long, global = true, env = unless_empty("SALTERN_TOKEN_FILE"), value_name = "FILE")]
     pub token_file: Option<PathBuf>,
     /// Believe the masters of the cluster whose CA has this fingerprint
-    #[arg(long, global = true, env = "SALTERN_CA_FINGERPRINT", value_name = "HEX", conflicts_with = "ca_file")]
+    #[arg(long, global = true, env = unless_empty("SALTERN_CA_FINGERPRINT"), value_name = "HEX", conflicts_with = "ca_file")]
     pub ca_fingerprint: Option<Fingerprint>,
     /// Believe the CA certificates in this PEM file
-    #[arg(long, global = true, env = "SALTERN_CA_FILE", value_name = "FILE")]
+    #[arg(long, global = true, env = unless_empty("SALTERN_CA_FILE"), value_name = "FILE")]
     pub ca_file: Option<PathBuf>,
     /// Read only what a majority confirms to be current; without a quorum that fails (exit 75)
     #[arg(long, global = true)]
@@ -61,6 +63,23 @@ pub struct Global {
     pub request_id: Option<RequestId>,
 }
 
+/// One `--server`, or `SALTERN_SERVER`.
+#[derive(Debug, Clone)]
+struct ServerList(Vec<ServerAddress>);
+
+impl FromStr for ServerList {
+    type Err = <ServerAddress as FromStr>::Err;
+
+    fn from_str(text: &str) -> Result<Self, Self::Err> {
+        list_items(text).map(str::parse).collect::<Result<_, _>>().map(Self)
+    }
+}
+
+/// The name of a variable, unless it is set to nothing, as environment files leave them.
+fn unless_empty(name: &'static str) -> Option<&'static str> {
+    std::env::var_os(name).is_none_or(|value| !value.is_empty()).then_some(name)
+}
+
 impl Global {
     /// A client of the chosen masters. Reads the token and the CA file.
     pub fn client(&self, entropy: Arc<dyn Entropy>) -> Result<Client, CliError> {
@@ -71,13 +90,14 @@ impl Global {
 
     /// The chosen masters, each by itself. Reads the token and the CA file.
     pub fn servers(&self) -> Result<Vec<Server>, CliError> {
-        if self.server.is_empty() || self.server.len() > SERVERS_MAX {
-            let message = format!("{} servers are named; name 1 to {SERVERS_MAX} with --server", self.server.len());
+        let count = self.addresses().count();
+        if !(1..=SERVERS_MAX).contains(&count) {
+            let message = format!("{count} servers are named; name 1 to {SERVERS_MAX} with --server");
             return Err(CliError::Usage(message));
         }
         let mut https = None;
-        let mut servers = Vec::with_capacity(self.server.len());
-        for address in &self.server {
+        let mut servers = Vec::with_capacity(count);
+        for address in self.addresses() {
             servers.push(match address {
                 ServerAddress::Unix(path) => Server::Unix(path.clone()),
                 ServerAddress::Https(address) => {
@@ -99,11 +119,15 @@ impl Global {
 
     /// What may help a caller who was denied: the kernel vouches for callers of a socket, a token for everybody else.
     pub fn advice_when_denied(&self) -> &'static str {
-        if self.server.iter().any(|server| matches!(server, ServerAddress::Https(_))) {
+        if self.addresses().any(|server| matches!(server, ServerAddress::Https(_))) {
             "Over https a token proves who asks: --token-file FILE, or the variable SALTERN_TOKEN."
         } else {
             "On the unix socket, root and the user that the master runs as may ask."
         }
+    }
+
+    fn addresses(&self) -> impl Iterator<Item = &ServerAddress> {
+        self.server.iter().flat_map(|list| &list.0)
     }
 
     fn tls(&self) -> Result<rustls::ClientConfig, CliError> {
@@ -124,6 +148,7 @@ impl Global {
             return token_from(path).map(Some);
         }
         match std::env::var("SALTERN_TOKEN") {
+            Ok(text) if text.is_empty() => Ok(None),
             Ok(text) => match Token::new(&text) {
                 Some(token) => Ok(Some(token)),
                 None => Err(CliError::Usage("SALTERN_TOKEN holds no token: one word of visible ASCII".into())),

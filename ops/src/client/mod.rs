@@ -58,8 +58,10 @@ const ANSWER_TIMEOUT: Duration = Duration::from_secs(60);
 #[derive(Debug, thiserror::Error)]
 pub enum ClientError {
     /// No server answered.
-    #[error("no master is reachable:{}\nStart saltern-master on this machine, or name masters with --server or SALTERN_SERVER.", list(.tried))]
+    #[error("{}", unanswered(.tried, *.connected))]
     Unreachable {
+        /// Whether a master took the question, and then did not answer it.
+        connected: bool,
         /// Each server and what was wrong with it.
         tried: Vec<(String, String)>,
     },
@@ -92,7 +94,7 @@ fn list(tried: &[(String, String)]) -> String {
 }
 
 /// How one server failed one attempt.
-#[derive(Debug, PartialEq, Eq)]
+#[derive(Debug, Clone, PartialEq, Eq)]
 pub enum AttemptError {
     /// It was not reached, or it broke off.
     Unreachable {
@@ -308,7 +310,7 @@ impl Client {
         ask: &Ask,
         attempt: impl AsyncFn(&Server, &Ask) -> Result<R, AttemptError>,
     ) -> Result<R, ClientError> {
-        let mut unsure = false;
+        let mut unsure = Vec::new();
         let mut tried = Vec::new();
         for round in 0..ROUNDS_MAX {
             tokio::time::sleep(ROUND_PAUSE * round).await;
@@ -323,12 +325,19 @@ impl Client {
                 }
                 RoundEnd::Failed(errors) => tried = errors,
             }
-            unsure |= tried.iter().any(|(_, error)| error.is_unsure());
+            if tried.iter().any(|(_, error)| error.is_unsure()) {
+                unsure = tried.iter().filter(|(_, error)| error.is_unsure()).cloned().collect();
+            }
             if !tried.iter().any(|(_, error)| error.is_passing()) {
                 break;
             }
         }
-        Err(verdict(tried, ask.request.filter(|_| unsure)))
+        // That other attempts wrote nothing says nothing of those that may have.
+        Err(if ask.request.is_some() && !unsure.is_empty() {
+            verdict(unsure, ask.request)
+        } else {
+            verdict(tried, None)
+        })
     }
 
     /// Asks every server at most once. The next one is asked when the last one fails, or when it is silent for
@@ -420,7 +429,19 @@ fn verdict(tried: Vec<(String, AttemptError)>, unsure: Option<RequestId>) -> Cli
     if !tried.is_empty() && tried.iter().all(|(_, error)| forbidden(error)) {
         return ClientError::Forbidden { tried: causes };
     }
-    ClientError::Unreachable { tried: causes }
+    ClientError::Unreachable { connected: tried.iter().any(|(_, error)| error.is_unsure()), tried: causes }
+}
+
+fn unanswered(tried: &[(String, String)], connected: bool) -> String {
+    let tried = list(tried);
+    if connected {
+        return format!(
+            "no master answered:{tried}\nA master took the question and is busy, frozen or gone: ask again, or name others with --server or SALTERN_SERVER."
+        );
+    }
+    format!(
+        "no master is reachable:{tried}\nStart saltern-master on this machine, or name masters with --server or SALTERN_SERVER."
+    )
 }
 
 /// Reads why a master refused.
