@@ -142,6 +142,9 @@ pub enum ConfigError {
     /// The layers together make no configuration.
     #[error("configuration: {0}")]
     Contradiction(String),
+    /// Files have keys that mean nothing here: a line for each, with its place and what to do.
+    #[error("{}", .0.join("\n"))]
+    Keys(Vec<String>),
 }
 
 impl ConfigError {
@@ -162,8 +165,15 @@ impl Config {
         hostname: &str,
     ) -> Result<Self, ConfigError> {
         let mut layer = Layer::default();
+        let mut unknown = Vec::new();
         for path in files(flags)? {
-            layer = layer::from_file(&path)?.over(layer);
+            match layer::from_file(&path) {
+                Err(ConfigError::Keys(lines)) => unknown.extend(lines),
+                read => layer = read?.over(layer),
+            }
+        }
+        if !unknown.is_empty() {
+            return Err(ConfigError::Keys(unknown));
         }
         layer = layer::from_environment(environment)?.over(layer);
         layer = layer::from_flags(flags)?.over(layer);

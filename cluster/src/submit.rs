@@ -284,7 +284,7 @@ fn resolve_for(actor: Option<&Actor>, state: &State, target: &Target) -> Result<
     let Some(token) = token.filter(|_| target.matcher().is_ok_and(|matcher| matcher.needs_grains())) else {
         return Ok(found);
     };
-    let sight = token.grant.sight();
+    let sight = token.record.grant.sight();
     Ok(found.iter().filter(|number| state.name_of(Ordinal(*number)).is_some_and(|id| sight.has(&id))).collect())
 }
 

@@ -2,6 +2,7 @@
 
 use super::value::{Host, Interface, LogFormat, LogLevel, Name, Port, Reach};
 use super::{CONFIG_BYTES_MAX, ConfigError};
+use saltern_wire::config::{advice_on_salt_key, unknown_keys};
 use saltern_wire::profile::ProfileChoice;
 use serde::Deserialize;
 use std::io::Read;
@@ -218,6 +219,11 @@ pub fn from_yaml(path: &Path, text: &str) -> Result<Layer, ConfigError> {
     // PyYAML, which Salt reads with, takes 0644 for an octal number and yes for true.
     let options = serde_saphyr::options! { legacy_octal_numbers: true };
     serde_saphyr::from_str_with_options(text, options).map_err(|error| {
+        let complain = |(line, key): &(u64, String)| format!("{}:{line}: {}", path.display(), unknown_key(key));
+        let unknown: Vec<String> = unknown_keys(text, Layer::KEYS).iter().map(complain).collect();
+        if !unknown.is_empty() {
+            return ConfigError::Keys(unknown);
+        }
         let line = error.location().map_or(0, |location| location.line());
         ConfigError::File { path: path.into(), line, cause: one_line(&error) }
     })
@@ -227,7 +233,7 @@ pub fn from_yaml(path: &Path, text: &str) -> Result<Layer, ConfigError> {
 pub fn from_environment(variables: impl IntoIterator<Item = (String, String)>) -> Result<Layer, ConfigError> {
     let mut layer = Layer::default();
     for (name, text) in variables {
-        let Some(key) = name.strip_prefix(ENVIRONMENT_PREFIX) else { continue };
+        let Some(key) = name.strip_prefix(ENVIRONMENT_PREFIX).filter(|_| !text.is_empty()) else { continue };
         let refuse = |cause| ConfigError::Environment { name: name.clone(), cause };
         layer = from_pair(&key.to_lowercase(), &text).map_err(refuse)?.over(layer);
     }
@@ -277,6 +283,15 @@ fn one_line(error: &serde_saphyr::Error) -> String {
 fn known_keys(message: &str) -> String {
     let Some((_, rest)) = message.split_once("unknown field `") else { return message.into() };
     let Some((key, _)) = rest.split_once('`') else { return message.into() };
+    unknown_key(key)
+}
+
+/// What to do about a key that a master does not have.
+fn unknown_key(key: &str) -> String {
+    if let Some(advice) = advice_on_salt_key(key) {
+        return format!("`{key}` is a key of Salt that means nothing here; {advice}");
+    }
+    let key = &key.escape_debug().to_string();
     let nearest = Layer::KEYS.iter().map(|known| (distance(key, known), *known)).min();
     match nearest {
         Some((steps, known)) if steps <= 3 => format!("unknown key `{key}`; did you mean `{known}`?"),

@@ -124,11 +124,11 @@ fn about(minion: &MinionView) -> String {
         minion.master.as_ref().map(|master| if connected { master.clone() } else { format!("was at {master}") });
     let parts = [
         minion.cloned.map(|_| CLONED.to_owned()),
-        minion.trouble.as_deref().map(|trouble| style::paint(BAD, trouble)),
+        minion.trouble.as_deref().map(|trouble| style::paint(BAD, &style::clean(trouble))),
         master,
         minion.since.map(|since| format!("since {since}")),
         minion.round_trip_us.filter(|_| connected).map(milliseconds),
-        minion.version.as_ref().map(|version| format!("version {version}")),
+        minion.version.as_ref().map(|version| format!("version {}", style::clean(version))),
         minion.last_job.map(|jid| format!("last job {jid}")),
     ];
     parts.into_iter().flatten().collect::<Vec<_>>().join(", ")

@@ -34,17 +34,18 @@ fn fuzz_minion_yaml() {
     saltern_wire::keep!("minion_yaml", "large", LARGE.as_bytes());
     saltern_wire::fuzz!("minion_yaml", |bytes: &[u8]| {
         let Ok(text) = std::str::from_utf8(bytes) else { return false };
-        let read = parse(text);
-        assert_eq!(read, parse(text), "the same text has the same meaning");
-        match read {
+        let read = || parse(text, Path::new("minion.yaml"));
+        assert_eq!(read().ok(), read().ok(), "the same text has the same meaning");
+        match read() {
             Ok(layer) => check(layer, "host-1").is_ok(),
-            Err((line, cause)) => {
+            Err(ConfigError::Parse { line, cause, .. }) => {
                 assert!(!cause.contains('\n'), "one line: {cause:?}");
                 // YAML ends a line at a carriage return, too.
                 let breaks = text.bytes().filter(|byte| matches!(byte, b'\n' | b'\r')).count() as u64;
                 assert!(line <= breaks + 2, "line {line} is not in the file");
                 false
             }
+            Err(_) => false,
         }
     });
 }

@@ -121,7 +121,8 @@ impl Given {
 
     /// Refuses what nobody took.
     fn end(self) -> Result<(), CliError> {
-        let left = self.positional.iter().map(Value::to_string).chain(self.keywords.keys().cloned());
+        let left =
+            self.positional.iter().filter_map(Value::as_str).map(str::to_owned).chain(self.keywords.keys().cloned());
         let left: Vec<String> = left.collect();
         if left.is_empty() {
             return Ok(());
