@@ -3,16 +3,19 @@
 //! ```text
 //!   strangers   4505 and 4506, without any secret        rogues      with keys of their own, or as a minion gone bad
 //!   operators   4510 and 4511                            fleet       the jobs, sessions and memory that must not notice
+//!   rights      first of all: every route, function and call, by a stranger, a small operator and a hostile minion
 //! ```
 //!
 //! Each attack goes on from its own tasks for the whole run, from some ten thousand addresses, against every master.
-//! **It holds** if no process ends, no master grows by more than 64 MiB, every job completes, every session of the fleet
+//! **It holds** if no attacker gets what it has no right to, no process ends,
+//! no master grows by more than 64 MiB, every job completes, every session of the fleet
 //! stands from beginning to end, every attack struck, and whatever the masters have to end they ended in time.
 
 pub mod fleet;
 pub mod ground;
 pub mod operators;
 pub mod report;
+pub mod rights;
 pub mod rogues;
 pub mod strangers;
 pub mod thief;
@@ -54,12 +57,14 @@ pub struct Options {
 
 /// Brings a cluster of three masters up, attacks it, and tells what came of it.
 pub async fn run(options: Options) -> anyhow::Result<Report> {
+    anyhow::ensure!(options.minions >= 2, "an operator of one minion attacks another one: give --minions 2 or more");
     saltern_pubsub::zmq::raise_descriptor_limit()?;
     let mut world = World::up(3, options.minions).await?;
     let ca = world.cluster.ca_fingerprint.parse().context("the CA's fingerprint")?;
     let ground = Arc::new(Ground::new(&world.cluster.fleet, ca));
     let rogues = Arc::new(enrolled(&mut world, &ground, options.seed).await?);
     let speaker = Arc::new(Speaker::new(&ground)?);
+    let rights = rights::attack(&world, &ground, &speaker, &rogues, Dice::new(options.seed, 1)).await?;
 
     let clients = (0..3).map(|number| world.cluster.client(number)).collect();
     let working = tokio::spawn(fleet::work(clients, options.minions, ground.over.clone()));
@@ -98,6 +103,7 @@ pub async fn run(options: Options) -> anyhow::Result<Report> {
         seconds: options.time.as_secs(),
         strikes: ground.strikes(),
         kinds: kinds.collect(),
+        rights,
         jobs,
         memory,
         sessions: (before, after),

@@ -15,6 +15,9 @@ use tokio_rustls::{TlsConnector, rustls};
 /// How long a master may take to end a request that it does not want.
 const ENDED_WITHIN: Duration = Duration::from_secs(45);
 
+/// Silence after which a stream has told what it held.
+const STREAM_PAUSE: Duration = Duration::from_millis(500);
+
 /// What a stranger does there.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Operator {
@@ -72,6 +75,23 @@ impl Speaker {
         let stream = dice.connect(to).await.context("no connection")?;
         let name = ServerName::IpAddress(to.ip().into());
         Ok(tokio::time::timeout(Duration::from_secs(10), self.0.connect(name, stream)).await??)
+    }
+
+    /// Sends one request and gives status and text of the whole answer; of a stream, what comes until it pauses.
+    pub async fn ask(&self, to: SocketAddr, head: &str, body: &str, dice: &mut Dice) -> anyhow::Result<(u16, String)> {
+        let mut stream = self.call(to, dice).await?;
+        let own =
+            format!("Host: master\r\nOrigin: https://master\r\nConnection: close\r\nContent-Length: {}", body.len());
+        stream.write_all(format!("{head}\r\n{own}\r\n\r\n{body}").as_bytes()).await?;
+        let (mut answer, mut patience) = (Vec::with_capacity(64 * 1024), ENDED_WITHIN);
+        while let Ok(Ok(1..)) = tokio::time::timeout(patience, stream.read_buf(&mut answer)).await {
+            if String::from_utf8_lossy(&answer).contains("content-type: text/event-stream") {
+                patience = STREAM_PAUSE;
+            }
+        }
+        let answer = String::from_utf8_lossy(&answer).into_owned();
+        let status = answer.split(' ').nth(1).and_then(|status| status.parse().ok());
+        Ok((status.with_context(|| format!("no answer to {}", head.lines().next().unwrap_or_default()))?, answer))
     }
 
     /// Strikes once.

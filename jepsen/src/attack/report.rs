@@ -2,6 +2,7 @@
 
 use super::fleet::{Jobs, Memory, Sessions};
 use super::ground::Strikes;
+use super::rights::Tried;
 use std::collections::BTreeMap;
 use std::fmt;
 
@@ -17,6 +18,8 @@ pub struct Report {
     pub strikes: BTreeMap<&'static str, Strikes>,
     /// Kinds that should have struck.
     pub kinds: Vec<&'static str>,
+    /// Attempts at what the attacker has no right to.
+    pub rights: Tried,
     /// The fleet's jobs.
     pub jobs: Jobs,
     /// Each master's memory.
@@ -30,7 +33,7 @@ pub struct Report {
 impl Report {
     /// What did not hold; empty if everything did.
     pub fn faults(&self) -> Vec<String> {
-        let mut faults = Vec::new();
+        let mut faults = self.rights.breaches.clone();
         faults.extend(self.dead.iter().map(|dead| format!("a process ended: {dead}")));
         if self.jobs.asked == 0 || self.jobs.completed < self.jobs.asked {
             faults.push(format!("{} of {} jobs completed", self.jobs.completed, self.jobs.asked));
@@ -63,6 +66,12 @@ impl Report {
 
 impl fmt::Display for Report {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        writeln!(
+            f,
+            "{} requests and calls tried rights, {} got through",
+            self.rights.count,
+            self.rights.breaches.len()
+        )?;
         writeln!(f, "{} s of attacks", self.seconds)?;
         writeln!(f, "  {:<34} {:>8} {:>8} {:>6} {:>10}", "attack", "done", "cut", "kept", "unreached")?;
         for (kind, strikes) in &self.strikes {
@@ -104,6 +113,7 @@ mod tests {
             [("minion-1".to_owned(), ("master-1".to_owned(), LogicalTime::from_unix_micros(5)))].into();
         Report {
             seconds: 1,
+            rights: Tried::default(),
             strikes: [("silence", Strikes { cut: 3, ..Strikes::default() })].into(),
             kinds: vec!["silence"],
             jobs: Jobs { asked: 2, completed: 2, ..Jobs::default() },
@@ -122,6 +132,7 @@ mod tests {
             let faults = report.faults();
             assert!(faults.len() == 1 && faults[0].contains(says), "{says}: {faults:?}");
         };
+        check(&|report| report.rights.breaches.push("stranger: GET /metrics".into()), "GET /metrics");
         check(&|report| report.jobs.completed = 1, "1 of 2 jobs");
         check(&|report| report.memory[0].most = 20 + GROWTH_KIB_MAX, "grew by");
         check(&|report| report.sessions.1.clear(), "the session of minion-1");

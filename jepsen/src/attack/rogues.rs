@@ -10,7 +10,7 @@ use saltern_wire::crypto::Identity;
 use saltern_wire::crypto::handshake::{Expectation, Initiator};
 use saltern_wire::io::{Address, Link, Transport};
 use saltern_wire::level::LEVEL;
-use saltern_wire::session::{Attach, Grant, SessionRole, Standing, ToMaster, ToMinion};
+use saltern_wire::session::{Answer, Attach, Call, Grant, Refusal, SessionRole, Standing, ToMaster, ToMinion};
 use std::sync::Arc;
 use std::time::Duration;
 use tokio::sync::Mutex;
@@ -140,6 +140,21 @@ impl Rogues {
         });
         let grant = grant.await??;
         Ok((session, grant))
+    }
+
+    /// Makes these calls as an accepted minion, one after the other, and gives their answers.
+    pub async fn call(&self, target: Target, calls: Vec<Call>) -> anyhow::Result<Vec<Result<Answer, Refusal>>> {
+        let (mut session, _) = self.granted(target, &*self.accepted[0].lock().await).await?;
+        let mut answers = Vec::new();
+        for (sequence, call) in (0..).zip(calls) {
+            session.sender.send(&ToMaster::Call { sequence, deadline_ms: 60_000, call }).await?;
+            answers.push(loop {
+                if let ToMinion::Reply { result, .. } = session.receiver.recv().await? {
+                    break result;
+                }
+            });
+        }
+        Ok(answers)
     }
 
     /// Strikes once.

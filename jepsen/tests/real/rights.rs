@@ -2,19 +2,15 @@
 
 use crate::api::{saltern, text};
 use anyhow::{Context, ensure};
+use saltern_jepsen::attack::ground::{Dice, Ground};
+use saltern_jepsen::attack::operators::Speaker;
+use saltern_jepsen::attack::rights::between;
 use saltern_jepsen::real::{World, said};
-use saltern_ops::client::tls::{Trust, client};
 use saltern_ops::fleet::jobs;
 use saltern_wire::JobId;
 use saltern_wire::api::JobState;
 use saltern_wire::job::Progress;
-use std::sync::Arc;
 use std::time::Duration;
-use tokio::io::{AsyncReadExt, AsyncWriteExt};
-use tokio::net::TcpStream;
-use tokio_rustls::TlsConnector;
-use tokio_rustls::rustls::ClientConfig;
-use tokio_rustls::rustls::pki_types::ServerName;
 
 /// How long anything may take on a machine that does much else.
 const PATIENCE: Duration = Duration::from_secs(120);
@@ -82,30 +78,13 @@ async fn targets_bound_what_is_read_and_mine_values_have_readers() -> anyhow::Re
 }
 
 /// Sends `head` and `body` to the operators' port as any machine of the network can; the whole answer.
-async fn ask(world: &World, head: &str, body: &str) -> anyhow::Result<String> {
-    let fleet = &world.cluster.fleet;
-    let address = fleet.masters[0].address;
-    let config = client(&Trust::Fingerprint(world.cluster.ca_fingerprint.parse()?))?;
-    let stream = TcpStream::connect((address, fleet.ports().api)).await?;
-    let connector = TlsConnector::from(Arc::<ClientConfig>::new(config));
-    let mut stream = connector.connect(ServerName::IpAddress(address.into()), stream).await?;
-    let own =
-        format!("Host: master\r\nOrigin: https://master\r\nConnection: close\r\nContent-Length: {}\r\n", body.len());
-    stream.write_all(format!("{head}\r\n{own}\r\n{body}").as_bytes()).await?;
-    let mut answer = Vec::new();
-    // Some servers end a TLS connection without saying so.
-    let _ = tokio::time::timeout(PATIENCE, stream.read_to_end(&mut answer)).await?;
-    Ok(String::from_utf8_lossy(&answer).into_owned())
+pub async fn ask(world: &World, head: &str, body: &str) -> anyhow::Result<String> {
+    let ground = Ground::new(&world.cluster.fleet, world.cluster.ca_fingerprint.parse()?);
+    Ok(Speaker::new(&ground)?.ask(ground.targets[0].api, head, body, &mut Dice::new(1, 1)).await?.1)
 }
 
 fn status(answer: &str) -> &str {
     answer.split(' ').nth(1).unwrap_or_default()
-}
-
-/// What stands in `text` between these two.
-fn between<'a>(text: &'a str, before: &str, after: &str) -> anyhow::Result<&'a str> {
-    let (_, rest) = text.split_once(before).with_context(|| format!("no {before} in {text}"))?;
-    Ok(rest.split_once(after).context("it does not end")?.0)
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
