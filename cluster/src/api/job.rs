@@ -41,6 +41,9 @@ const PAGE_STEP: usize = 64;
 /// Jobs that are looked through for one page: somebody who sees few of them gets a short one that says where to go on.
 const LOOKED_AT_MAX: usize = 4 * PAGE_MAX;
 
+/// How long before its opening a job may have been named: far longer than a proposal lives.
+const MINTED_BEFORE_MAX: std::time::Duration = std::time::Duration::from_secs(600);
+
 /// What a list may be asked for.
 #[derive(Debug, Default, Deserialize)]
 pub struct Page {
@@ -129,14 +132,15 @@ fn job_page(state: &State, seen: Option<&RoaringBitmap>, page: &Page, limit: usi
         looked_at += wanted;
         for job in held.into_iter().take(wanted) {
             before = Some(job.jid);
-            // Jobs are in the order of their jids, which is that of this time.
-            if page.since.is_some_and(|since| job.job.opened < since) {
+            // Jobs are in the order of their jids, which are minted a moment before they are opened.
+            if page.since.is_some_and(|since| since.since(job.opened) > MINTED_BEFORE_MAX) {
                 return Ok(JobPage { jobs, next: None });
             }
             if seen.is_some_and(|seen| seen.is_disjoint(&job.job.targets))
                 || function.as_ref().is_some_and(|glob| !glob.matches(&job.job.function))
                 || page.user.as_ref().is_some_and(|user| *user != job.job.user)
-                || page.until.is_some_and(|until| job.job.opened > until)
+                || page.since.is_some_and(|since| job.opened < since)
+                || page.until.is_some_and(|until| job.opened > until)
             {
                 continue;
             }

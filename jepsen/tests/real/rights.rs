@@ -1,11 +1,12 @@
 //! What a small operator reads, what one minion reads of another, and that what was revoked or signed out of is over.
 
 use crate::api::{saltern, text};
+use crate::shell::{Shell, judge};
 use anyhow::{Context, ensure};
 use saltern_jepsen::attack::ground::{Dice, Ground};
 use saltern_jepsen::attack::operators::Speaker;
 use saltern_jepsen::attack::rights::between;
-use saltern_jepsen::real::{World, said};
+use saltern_jepsen::real::{Wish, World, said};
 use saltern_ops::fleet::jobs;
 use saltern_wire::JobId;
 use saltern_wire::api::JobState;
@@ -125,5 +126,72 @@ async fn what_was_revoked_or_signed_out_of_is_over() -> anyhow::Result<()> {
     let view = jobs::wait(&mut world.cluster.client(0), jid, PATIENCE).await?;
     assert_eq!((view.summary.state, view.missing[0].state), (JobState::Done, Progress::Killed), "{view:?}");
     ensure!(!mark.exists(), "the minion ran what a revoked token had asked for");
+    Ok(())
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_token_runs_a_function_with_the_arguments_that_it_was_given_only() -> anyhow::Result<()> {
+    let world = World::up(1, 1).await?;
+    let call = "{function: cmd.run, args: ['echo [a-z]+'], kwargs: {timeout: '[0-9]*'}}";
+    let bearer =
+        token(&world, &["ci", "--role", "operator", "--function", "mine.send", "--call", call, "--target", "*"])?;
+    let run = |words: &[&str]| saltern(&world, 0, &bearer, &[&["run", "-t", "120", "minion-1"], words].concat());
+    judge("allowed", &run(&["cmd.run", "echo hello", "timeout=100"])?, 0, &["hello"])?;
+    for words in
+        [&["cmd.run", "echo a; id"][..], &["cmd.run", "echo a", "shell=/bin/x"], &["mine.send", "cmd.run", "id"]]
+    {
+        judge(
+            "forbidden",
+            &run(words)?,
+            77,
+            &["with these arguments: it may run cmd.run(echo [a-z]+, timeout=[0-9]*)"],
+        )?;
+    }
+    Ok(())
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn the_deepest_value_and_hidden_letters_come_out_of_every_client_harmlessly() -> anyhow::Result<()> {
+    let world = World::up(1, 1).await?;
+    let shell = Shell::of(&world)?;
+    let deep = |depth: usize| format!("'{}\"in\\u009b\\u202eside\"{}'", "[".repeat(depth), "]".repeat(depth));
+    shell.says(&format!("salt minion-1 test.arg {}", deep(65)), 64, &["nests deeper than 64"])?;
+    let jid = shell.start(&format!("minion-1 grains.setval deep {}", deep(64)))?;
+    shell.until(&format!("salt-run jobs.exit_success {jid} | grep True"))?;
+    for read in ["job list", &format!("job show {jid}"), "minion show minion-1", "run -t 120 minion-1 grains.items"] {
+        for format in ["nested", "json", "ndjson", "yaml", "table"] {
+            let shown = shell.run(&format!("saltern {read} -o {format}"))?;
+            ensure!(
+                (format == "table" || shown.contains("side")) && !shown.contains(['\u{9b}', '\u{202e}']),
+                "{read}: {shown:?}"
+            );
+        }
+    }
+    Ok(())
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn the_audit_log_leaves_as_a_file_and_by_syslog_also_what_was_done_while_that_was_away() -> anyhow::Result<()> {
+    let folder = tempfile::tempdir()?;
+    let (file, socket) = (folder.path().join("audit.log").display().to_string(), folder.path().join("syslog"));
+    let master_extra = format!("audit_file: {file}\naudit_syslog: {}\n", socket.display());
+    let mut world = World::masters_of(Wish { masters: 1, master_extra, ..Wish::default() }).await?;
+    let shell = Shell::of(&world)?;
+    for name in ["first", "second"] {
+        token(&world, &[name, "--role", "viewer"])?;
+        shell.until(&format!("grep 'token.create.*{name}' {file}"))?;
+    }
+    world.kill_master(0)?;
+    shell.run(&format!("mv {file} {file}.1"))?;
+    let syslog = tokio::net::UnixDatagram::bind(&socket)?;
+    world.start_master(0)?;
+    shell.until("saltern config set job_ttl_ms 77777")?;
+    shell.until(&format!("grep 77777 {file} && ! grep first {file}"))?;
+    let (mut heard, mut bytes) = (String::new(), [0; 4096]);
+    while !heard.contains("77777") {
+        let len = tokio::time::timeout(PATIENCE, syslog.recv(&mut bytes)).await??;
+        heard += std::str::from_utf8(&bytes[..len])?;
+    }
+    ensure!(heard.starts_with("<85>saltern-audit: {") && heard.contains("first"), "{heard}");
     Ok(())
 }
