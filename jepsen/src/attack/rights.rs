@@ -123,8 +123,8 @@ impl Attack<'_> {
     async fn routes(&mut self, small: &Login, viewer: &Login) -> anyhow::Result<()> {
         let routes = ROUTERS.iter().flat_map(|source| source.split(".route(\"").skip(1));
         let routes: std::collections::BTreeSet<&str> = routes.filter_map(|rest| rest.split('"').next()).collect();
-        let query = format!("minion={VICTIM}&target=*&kind=glob&function=test.echo&from=1.0");
-        let form = format!("form_key={}&{query}&request={}&verb=kill", small.form_key, "7".repeat(32));
+        let query = format!("minion={VICTIM}&target=*&kind=glob&function=test.echo&what=kill&from=1.0");
+        let form = format!("form_key={}&{query}&request={}", small.form_key, "7".repeat(32));
         let submit = serde_json::to_string(&job(TargetKind::Glob, VICTIM, "test.ping", &[]))?;
         let mut telling = 0;
         for route in routes.into_iter().filter(|route| *route != JOIN) {

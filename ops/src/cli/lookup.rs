@@ -73,8 +73,8 @@ pub async fn jobs(
             ("minion", filter.minion.clone()),
             ("function", filter.function.clone()),
             ("user", filter.user.clone()),
-            ("since", filter.since.map(|time| time.to_string())),
-            ("until", filter.until.map(|time| time.to_string())),
+            ("since", filter.since.map(|time| time.unix_micros().to_string())),
+            ("until", filter.until.map(|time| time.unix_micros().to_string())),
         ];
         let given: Vec<_> = parameters.iter().filter_map(|(name, value)| Some((*name, value.as_deref()?))).collect();
         let answer = session.client.get("/v1/jobs", &query(&given)).await?;

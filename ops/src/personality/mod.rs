@@ -148,6 +148,21 @@ pub struct Common {
 }
 
 impl Common {
+    /// Whether standard output is to be one JSON document and nothing else.
+    fn is_json(&self) -> bool {
+        self.out == Some(Outputter::Json)
+    }
+
+    /// Prints words for people: among the data as Salt does, unless that is JSON.
+    fn say(&self, words: &str, session: &mut Session) -> std::io::Result<()> {
+        if self.is_json() { session.screen.note(words) } else { session.screen.data(&format!("{words}\n")) }
+    }
+
+    /// Prints the JSON document, if one is wanted, of a command that otherwise prints words only.
+    fn document(&self, value: &saltern_wire::Value, session: &mut Session) -> std::io::Result<()> {
+        if self.is_json() { session.screen.data(&self.form().value(value)) } else { Ok(()) }
+    }
+
     /// How values are written.
     pub fn form(&self) -> form::Form {
         form::Form { outputter: self.out.unwrap_or_default(), indent: self.out_indent }

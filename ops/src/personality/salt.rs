@@ -185,21 +185,6 @@ impl Arguments {
         })
     }
 
-    /// Whether standard output is to be one JSON document and nothing else.
-    fn is_json(&self) -> bool {
-        self.common.out == Some(Outputter::Json)
-    }
-
-    /// Prints words for people: among the data as Salt does, unless that is JSON.
-    fn say(&self, words: &str, session: &mut Session) -> std::io::Result<()> {
-        if self.is_json() { session.screen.note(words) } else { session.screen.data(&format!("{words}\n")) }
-    }
-
-    /// Prints the JSON document, if one is wanted, of a command that has no returns.
-    fn document(&self, value: &Value, session: &mut Session) -> std::io::Result<()> {
-        if self.is_json() { session.screen.data(&self.common.form().value(value)) } else { Ok(()) }
-    }
-
     fn paper(&self) -> Paper {
         Paper { form: self.common.form(), batch: self.batch.is_some(), tells_missing: !self.hide_timeout }
     }
@@ -207,12 +192,14 @@ impl Arguments {
 
 /// Carries it out.
 pub async fn run(mut arguments: Arguments, session: &mut Session) -> Result<u8, CliError> {
-    arguments.at_end |= arguments.is_json();
+    arguments.at_end |= arguments.common.is_json();
     let submit = arguments.submit()?;
     let answer = match session.client.post("/v1/jobs", &submit).await.map_err(CliError::from) {
         Err(error) if error.refusal() == Some(FailureCode::NoMatch) => {
-            arguments.say("No minions matched the target. No command was sent, no jid was assigned.", session)?;
-            arguments.document(&json!({}), session)?;
+            arguments
+                .common
+                .say("No minions matched the target. No command was sent, no jid was assigned.", session)?;
+            arguments.common.document(&json!({}), session)?;
             lookup::report_unmatched(&lookup::unmatched(&submit.target, session).await?, session)?;
             session.screen.error("No return received")?;
             return Ok(EXIT_NO_MATCH);
@@ -229,14 +216,14 @@ pub async fn run(mut arguments: Arguments, session: &mut Session) -> Result<u8, 
 async fn attend(arguments: &Arguments, submitted: Submitted, session: &mut Session) -> Result<u8, CliError> {
     let jid = submitted.jid;
     if arguments.no_wait {
-        arguments.say(&format!("Executed command with job ID: {jid}"), session)?;
-        arguments.document(&json!({ "jid": jid }), session)?;
+        arguments.common.say(&format!("Executed command with job ID: {jid}"), session)?;
+        arguments.common.document(&json!({ "jid": jid }), session)?;
         return lookup::report_unmatched(&submitted.unmatched, session);
     }
     if arguments.verbose {
-        arguments.say(&format!("Executing job with jid {jid}\n{}\n", "-".repeat(43)), session)?;
+        arguments.common.say(&format!("Executing job with jid {jid}\n{}\n", "-".repeat(43)), session)?;
     } else if arguments.show_jid {
-        arguments.say(&format!("jid: {jid}"), session)?;
+        arguments.common.say(&format!("jid: {jid}"), session)?;
     }
     let mut tally = Tally::new(arguments.function.clone(), submitted);
     let followed = follow(arguments, Duration::from_secs(arguments.timeout), &mut tally, session).await;

@@ -12,6 +12,7 @@ use saltern_wire::api::{FailureCode, KeyChanges, KeyDecision, KeySelection, KeyV
 use saltern_wire::key::KeyState;
 use saltern_wire::target::glob::Glob;
 use saltern_wire::{Map, Value};
+use serde_json::json;
 
 /// Salt's flags that mean nothing here.
 pub const REFUSED: &[Refused] = &[
@@ -228,6 +229,7 @@ fn list(arguments: &Arguments, keys: &[KeyView], session: &mut Session) -> Resul
     }
     if glob.is_some() && !found {
         session.screen.error(&no_match(arguments.finger.as_deref().unwrap_or_default(), "keys"))?;
+        arguments.common.document(&json!({}), session)?;
         return Ok(EXIT_NO_MATCH);
     }
     if !arguments.quiet {
@@ -268,16 +270,17 @@ async fn decide(verb: Verb, arguments: &Arguments, keys: &[KeyView], session: &m
         keys.iter().filter(|key| glob.matches(key.minion.as_str()) && includes(key.state)).collect();
     if taken.is_empty() {
         let what = if verb == Verb::Delete { "accepted, unaccepted or rejected keys" } else { "unaccepted keys" };
-        session.screen.data(&format!("{}\n", no_match(pattern, what)))?;
+        arguments.common.say(&no_match(pattern, what), session)?;
+        arguments.common.document(&json!({ verb.done(): [] }), session)?;
         return Ok(if pattern == "*" { 0 } else { EXIT_NO_MATCH });
     }
     if !arguments.quiet {
-        session.screen.data(&question(verb, &taken))?;
+        arguments.common.say(question(verb, &taken).trim_end(), session)?;
     }
     if !arguments.yes {
         session.confirm(&format!("{} keys would be {}.", taken.len(), verb.done()))?;
     }
-    let mut code = 0;
+    let (mut code, mut decided) = (0, Vec::new());
     for key in taken {
         if verb == Verb::Accept && keys.iter().filter(|other| other.minion == key.minion).count() > 1 {
             let id = &key.minion;
@@ -296,8 +299,9 @@ async fn decide(verb: Verb, arguments: &Arguments, keys: &[KeyView], session: &m
                 let changes: KeyChanges = session.fresh(answer)?;
                 for key in changes.changed.iter().filter(|_| !arguments.quiet) {
                     let minion = style::paint(KEY, key.minion.as_str());
-                    session.screen.data(&format!("Key for minion {minion} {}.\n", verb.done()))?;
+                    arguments.common.say(&format!("Key for minion {minion} {}.", verb.done()), session)?;
                 }
+                decided.extend(changes.changed.into_iter().map(|key| key.minion));
             }
             Err(error) if matches!(error.refusal(), Some(FailureCode::NotFound | FailureCode::Conflict)) => {
                 session.screen.error(&error.to_string())?;
@@ -306,6 +310,7 @@ async fn decide(verb: Verb, arguments: &Arguments, keys: &[KeyView], session: &m
             Err(error) => return Err(error),
         }
     }
+    arguments.common.document(&json!({ verb.done(): decided }), session)?;
     Ok(code)
 }
 
