@@ -10,6 +10,8 @@ use std::io::{self, Write};
 use std::os::unix::fs::OpenOptionsExt;
 use std::os::unix::net::UnixDatagram;
 use std::path::{Path, PathBuf};
+use std::sync::Arc;
+use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::Duration;
 
 /// Pause when there is nothing to send, or the destination is away.
@@ -39,7 +41,10 @@ impl Destination {
             Self::Syslog(_) => "audit-syslog.cursor",
         });
         let destination = self.clone();
-        let step = move || self.copy(truth.state(), disk.as_ref(), &cursor);
+        let kept = disk.read(&cursor, 32).ok().flatten().and_then(|bytes| String::from_utf8(bytes).ok()?.parse().ok());
+        // In memory too: a data folder without room must not make the same entries leave again and again.
+        let sent = Arc::new(AtomicU64::new(kept.unwrap_or(0)));
+        let step = move || self.copy(truth.state(), &sent, disk.as_ref(), &cursor);
         node.tasks().spawn(stop.run_until_cancelled_owned(async move {
             let mut is_away = false;
             while let Ok(copied) = tokio::task::spawn_blocking(step.clone()).await {
@@ -58,13 +63,20 @@ impl Destination {
         }));
     }
 
-    /// Sends the entries behind the one that `cursor` names; how many those were.
-    fn copy(&self, state: &State, disk: &dyn Disk, cursor: &Path) -> io::Result<usize> {
-        let sent = disk.read(cursor, 32)?.and_then(|bytes| String::from_utf8(bytes).ok()?.parse().ok());
-        let entries =
-            state.audit(Some(sent.unwrap_or(0)), None, ENTRIES_MAX, &|_| true).map_err(io::Error::other)?.entries;
+    /// Sends the entries behind number `sent`, and keeps the new number in `cursor`; how many those were.
+    fn copy(&self, state: &State, sent: &AtomicU64, disk: &dyn Disk, cursor: &Path) -> io::Result<usize> {
+        let after = sent.load(Ordering::Relaxed);
+        let entries = state.audit(Some(after), None, ENTRIES_MAX, &|_| true).map_err(io::Error::other)?.entries;
         let Some(last) = entries.last() else { return Ok(0) };
         self.send(&entries.iter().map(serde_json::to_string).collect::<Result<Vec<_>, _>>()?)?;
+        if after > 0 && entries[0].number > after + 1 {
+            tracing::error!(
+                after,
+                before = entries[0].number,
+                "entries of the audit log expired before they were copied"
+            );
+        }
+        sent.store(last.number, Ordering::Relaxed);
         disk.replace(cursor, last.number.to_string().as_bytes())?;
         Ok(entries.len())
     }

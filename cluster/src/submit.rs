@@ -163,10 +163,7 @@ impl Jobs {
         }
         let (targets, unmatched) = match chosen {
             Some(chosen) => (chosen, Vec::new()),
-            None => {
-                let unmatched = submit.target.unmatched(|id| state.ordinal_of(id).is_some());
-                (resolve_for(actor.as_ref(), state, &submit.target)?, unmatched)
-            }
+            None => resolve_for(actor.as_ref(), state, &submit.target)?,
         };
         if targets.is_empty() {
             return Err(no_match(actor.as_ref()));
@@ -273,19 +270,26 @@ impl Jobs {
     }
 }
 
-/// The minions that `target` means. Grains are matched only where the actor may read them: otherwise a refusal would tell the grains of
-/// the other minions, letter by letter.
-fn resolve_for(actor: Option<&Actor>, state: &State, target: &Target) -> Result<RoaringBitmap, Failure> {
+/// The minions that `target` means, and the ids that it lists in vain. Grains are matched only where the actor may read them:
+/// otherwise a refusal would tell the grains of the other minions, letter by letter.
+fn resolve_for(
+    actor: Option<&Actor>,
+    state: &State,
+    target: &Target,
+) -> Result<(RoaringBitmap, Vec<MinionId>), Failure> {
     let found = resolve(state, target).map_err(|error| match error {
         ResolveError::Target(error) => Failure::new(FailureCode::Invalid, error.to_string()),
         ResolveError::Store(error) => Failure::new(FailureCode::Internal, error.to_string()),
     })?;
     let token = actor.and_then(|actor| state.token(actor.token?));
-    let Some(token) = token.filter(|_| target.matcher().is_ok_and(|matcher| matcher.needs_grains())) else {
-        return Ok(found);
-    };
-    let sight = token.record.grant.sight();
-    Ok(found.iter().filter(|number| state.name_of(Ordinal(*number)).is_some_and(|id| sight.has(&id))).collect())
+    let sight = token.map(|token| token.record.grant.sight()).unwrap_or_default();
+    // Apply refuses a job that lists an id outside of the token's targets, whether a minion has that id or not.
+    let unmatched = target.unmatched(|id| state.ordinal_of(id).is_some() && sight.has(id));
+    if sight.is_whole() || !target.matcher().is_ok_and(|matcher| matcher.needs_grains()) {
+        return Ok((found, unmatched));
+    }
+    let is_seen = |number: &u32| state.name_of(Ordinal(*number)).is_some_and(|id| sight.has(&id));
+    Ok((found.iter().filter(is_seen).collect(), unmatched))
 }
 
 /// The answer for a job that was opened.

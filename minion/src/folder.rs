@@ -304,6 +304,7 @@ pub fn lock(root: &Path) -> Result<FolderLock, FolderError> {
         return Err(FolderError::Taken { path: root.into(), pid: pid.trim().to_owned() });
     }
     file.set_len(0).map_err(disk(&path))?;
-    file.write_all(std::process::id().to_string().as_bytes()).map_err(disk(&path))?;
+    // The pid is only for the message above, and a minion has to start on a full disk.
+    let _ = file.write_all(std::process::id().to_string().as_bytes());
     Ok(FolderLock(file))
 }

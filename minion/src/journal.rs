@@ -95,7 +95,7 @@ impl Journal {
             }
         };
         let mut journal = Self { disk, path, records, suspect: false };
-        if journal.is_long(&ledger) || health == Health::New {
+        if records == usize::MAX || health == Health::New {
             journal.rewrite(&ledger)?;
         }
         Ok((journal, ledger, health))
@@ -113,7 +113,7 @@ impl Journal {
     }
 
     fn write(&mut self, entries: &[Entry], ledger: &Ledger) -> Result<(), JournalError> {
-        if self.suspect || self.is_long(ledger) {
+        if self.suspect {
             return self.rewrite(ledger);
         }
         let mut bytes = Vec::new();
@@ -122,6 +122,13 @@ impl Journal {
         self.disk.append(&self.path, &bytes).map_err(|source| JournalError { path: self.path.clone(), source })?;
         self.suspect = false;
         self.records += entries.len();
+        // Both the long file and the short one hold the entries now. Want of room for the short one must not stop the job that makes room.
+        if self.is_long(ledger)
+            && let Err(error) = self.rewrite(ledger)
+        {
+            tracing::warn!(%error, "the journal was not shortened");
+            self.suspect = !crate::reserve::is_full(&error.source);
+        }
         Ok(())
     }
 

@@ -42,7 +42,11 @@ pub fn end_own(mark: &str) -> String {
     };
     let (own, name) = (getpid(), format!("{JOB_VARIABLE}={mark}"));
     let mut daemons = Vec::new();
-    for (pid, session) in processes.iter().filter(|(pid, _)| *pid != own && carries(*pid, &name)) {
+    // A supervisor leads a session that is its job's alone, whatever became of the mark in there.
+    let jobs_session = carries(own, &name).then(|| i64::from(own.as_raw_nonzero().get()));
+    let is_jobs =
+        |(pid, session): &&(Pid, i64)| *pid != own && (Some(*session) == jobs_session || carries(*pid, &name));
+    for (pid, session) in processes.iter().filter(is_jobs) {
         if !processes.contains(&(own, *session)) || kill_process(*pid, Signal::KILL) == Err(Errno::PERM) {
             let program = std::fs::read_to_string(format!("/proc/{}/comm", pid.as_raw_nonzero())).unwrap_or_default();
             daemons.push(format!("{} (pid {})", program.trim(), pid.as_raw_nonzero()));

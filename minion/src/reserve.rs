@@ -143,7 +143,8 @@ impl Disk for Reserve {
     }
 }
 
-fn is_full(error: &std::io::Error) -> bool {
+/// Whether a write failed for want of blocks, inodes or quota.
+pub(crate) fn is_full(error: &std::io::Error) -> bool {
     matches!(error.kind(), ErrorKind::StorageFull | ErrorKind::QuotaExceeded)
 }
 

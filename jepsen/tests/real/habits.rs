@@ -25,7 +25,7 @@ async fn what_a_job_leaves_running_lives_on_unless_the_job_is_killed_or_late() -
     shell.run("salt minion-1 cmd.run_bg 'exec sleep 300' | tail -1 | tr -d ' ' > $LAB/background")?;
     shell.says("salt minion-1 cmd.run_bg true timeout=1", 1, &["in the background has no stdin and no timeout"])?;
 
-    let script = r#"'sleep 300 & echo $! > child; setsid sh -c "echo \$\$ > daemon; exec sleep 300" >/dev/null 2>&1 & wait' cwd=$LAB"#;
+    let script = r#"'env -i timeout 300 sleep 300 & echo $! > child; setsid sh -c "echo \$\$ > daemon; exec sleep 300" >/dev/null 2>&1 & wait' cwd=$LAB"#;
     let ended_as_told = |told: String| {
         ensure!(told.contains(&format!("(pid {}).", shell.run("cat $LAB/daemon")?)), "{told}");
         shell.until(&format!("! {}", lives("child")))?;
@@ -64,13 +64,18 @@ async fn a_command_finds_the_surroundings_of_a_login_through_salt_and_salt_call(
         says("cmd.retcode '[ -d /nowhere ]'", 1, "    1")?;
         says("test.versions_report", 0, "kernel: Linux")?;
         says("cmd.run id runas=no-such-user", 1, "is not available: name one that `getent passwd` knows")?;
+        says("cmd.run name='echo id'", 1, "it has no parameter")?;
+        says("cmd.run id cwd=/nowhere", 1, "/nowhere")?;
         says("cmd.run id umask=9", 1, "umask has to be octal")?;
         says("cmd.run id 'env={a.b: c}'", 1, "is no name of a variable")?;
         says("cmd.run 'echo \"' python_shell=False", 1, "cmd has a quote that is not closed")?;
-        let (code, part) =
-            if rustix::process::geteuid().is_root() { (0, "nobody daemon nobody 0022 a") } else { (1, "runuser") };
+        let (code, part) = if rustix::process::geteuid().is_root() {
+            (0, "nobody daemon nogroup nobody 0022 a")
+        } else {
+            (1, "runuser")
+        };
         says(
-            "cmd.run 'echo $(id -un) $(id -Gn) $USER $(umask) $A' runas=nobody group=daemon 'env={A: a}'",
+            "cmd.run 'echo $(id -un) $(id -Gn) $USER $(umask) $A >/dev/stderr' runas=nobody group=daemon 'env={A: a}'",
             code,
             part,
         )?;

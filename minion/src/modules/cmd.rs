@@ -232,15 +232,17 @@ async fn write(stdin: Option<ChildStdin>, text: Option<&str>) {
 }
 
 /// A pipe: its reading end for us, its writing end for the command.
-fn open_pipe() -> Result<(pipe::Receiver, std::io::PipeWriter), Failure> {
+fn open_pipe(login: &Login) -> Result<(pipe::Receiver, std::io::PipeWriter), Failure> {
     let failed = |error: std::io::Error| Failure::Failed(format!("no pipe for the command: {error}"));
     let (reader, writer) = std::io::pipe().map_err(failed)?;
+    // Only its owner can open it anew, as `>/dev/stderr` does. A minion that may not give it away cannot change the user either.
+    let _ = std::os::unix::fs::fchown(&writer, login.uid, None);
     Ok((pipe::Receiver::from_owned_fd(reader.into()).map_err(failed)?, writer))
 }
 
 async fn run(context: Context, args: Args) -> Outcomes {
     let plan = Plan::read(&context, &args).await?;
-    let (reader, writer) = open_pipe()?;
+    let (reader, writer) = open_pipe(&plan.login)?;
     let mut command = plan.command();
     let both = writer.try_clone().map_err(|error| Failure::Failed(format!("no pipe for the command: {error}")))?;
     command.stdout(writer).stderr(both);
@@ -259,8 +261,8 @@ async fn run(context: Context, args: Args) -> Outcomes {
 
 async fn run_all(context: Context, args: Args) -> Outcomes {
     let plan = Plan::read(&context, &args).await?;
-    let (out, out_writer) = open_pipe()?;
-    let (err, err_writer) = open_pipe()?;
+    let (out, out_writer) = open_pipe(&plan.login)?;
+    let (err, err_writer) = open_pipe(&plan.login)?;
     let mut command = plan.command();
     command.stdout(out_writer).stderr(err_writer);
     let ended = execute(&plan, command, vec![out, err], context.output_bytes_max).await?;

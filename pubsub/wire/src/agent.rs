@@ -4,6 +4,7 @@
 //! the agents repeat what they were told. An agent that repeats a number ran after that number was drawn, however late its message
 //! arrives. So two agents that know each other ran at the same time, and no clock is needed to say so.
 
+use crate::value::is_hidden;
 use serde::{Deserialize, Serialize};
 
 /// Numbers of other agents that one agent remembers: the newest ones.
@@ -49,9 +50,12 @@ impl AgentReport {
         self.number != other.number && self.others.contains(&other.number) && other.others.contains(&self.number)
     }
 
-    /// As much of it as a master keeps.
+    /// As much of it as a master keeps and shows to operators.
     pub fn bounded(&self) -> Self {
-        let trouble = self.trouble.as_ref().map(|text| text.chars().take(TROUBLE_CHARS_MAX).collect());
+        let trouble = self
+            .trouble
+            .as_ref()
+            .map(|text| text.chars().filter(|letter| !is_hidden(*letter)).take(TROUBLE_CHARS_MAX).collect());
         Self { number: self.number, others: self.others.iter().copied().take(OTHERS_MAX).collect(), trouble }
     }
 }

@@ -135,10 +135,20 @@ fn keywords_among<'a>(words: &'a [String], parameters: &[Parameter]) -> Vec<Opti
     let mut spare: Vec<_> = forms.filter(|(form, _)| *form != Some(Form::Required)).collect();
     spare.sort_by_key(|(form, _)| form.is_some());
     let required = parameters.iter().filter(|parameter| parameter.form == Form::Required).count();
-    for (_, at) in spare.iter().take(required.saturating_sub(words.len() - spare.len())) {
+    let lacking = required.saturating_sub(words.len() - spare.len());
+    // A command would do harm, or nothing without a word: `name='echo reboot'` reboots, and `runas=www` succeeds.
+    let is_command = parameters.first().is_some_and(|first| first.name == "cmd");
+    spare.retain(|(_, at)| !is_command || !named[*at].is_some_and(is_meant_as_keyword));
+    for (_, at) in spare.iter().take(lacking) {
         named[*at] = None;
     }
     named
+}
+
+/// Whether a word in the place of a command is a mistaken keyword: a bare assignment, or a name that states use for the command.
+fn is_meant_as_keyword((name, text): (&str, &str)) -> bool {
+    !text.contains([';', '\n', '&', '|', '('])
+        && (matches!(name, "name" | "command") || !text.contains(char::is_whitespace))
 }
 
 /// Splits `name=value` where Salt would: a name of letters, digits, `_`, `-` and `.` that begins with a letter or `_`; not `a==b`.
@@ -170,6 +180,8 @@ mod tests {
         check(&["cmd.run", "env=1; echo $env"], json!([["env=1; echo $env"], {}]));
         check(&["cmd.run", "ls", "cdw=/tmp"], json!([["ls"], {"cdw": "/tmp"}]));
         check(&["cmd.run", "cwd=7", "cmd=true"], json!([[], {"cwd": "7", "cmd": "true"}]));
+        check(&["cmd.run", "A=1 env"], json!([["A=1 env"], {}]));
+        check(&["cmd.run", "name=echo reboot", "runas=www"], json!([[], {"name": "echo reboot", "runas": "www"}]));
         check(&["grains.setval", "dn", "cn=a,dc=b"], json!([["dn", "cn=a,dc=b"], {}]));
         check(&["status.diskusage", "a=b"], json!([["a=b"], {}]));
         check(
@@ -189,9 +201,9 @@ mod tests {
 
     proptest::proptest! {
         #[test]
-        fn any_text_for_a_parameter_that_takes_text_arrives_byte_for_byte(text in r#"(?s)([a-z]{1,3}=|env=|[\[{'"0-9])?.*[\]}'"]?"#) {
-            proptest::prop_assume!(!text.starts_with("cmd="));
-            assert_eq!(call(&["cmd.run", &text]).expect("arguments").arguments, [json!(text)]);
+        fn any_text_for_a_parameter_that_takes_text_arrives_byte_for_byte(text in r#"(?s)([a-z]{1,3}=|name=|[\[{'"0-9])?.*[\]}'"]?"#) {
+            proptest::prop_assume!(!text.starts_with("text="));
+            assert_eq!(call(&["test.echo", &text]).expect("arguments").arguments, [json!(text)]);
         }
     }
 }

@@ -138,7 +138,7 @@ pub(crate) fn permit(
             // What cannot be read is refused by whoever opens it.
             Err(_) => admin(),
             Ok(job) => match ends(read, &job)? {
-                Some(ended) => may_run(&ended, &job.targets),
+                Some(ended) => may_run(&Job { unmatched: job.unmatched, ..ended }, &job.targets),
                 None => may_run(&job, &job.targets),
             },
         },

@@ -1,11 +1,12 @@
 //! What a command finds when it starts: user, folder, mask and environment of a login, and nothing of the agent's own.
 //!
 //! ```text
-//!   [runuser -u USER -g GROUP --] sh -c 'umask …; export …; exec "$@"' sh PROGRAM…
+//!   [runuser -u USER -g GROUP --] sh -c 'cd …; umask …; export …; exec "$@"' sh FOLDER PROGRAM…
 //! ```
 //!
-//! `runuser` of util-linux changes the user, with the groups and the PAM limits of a login. The variables of `env=` take effect behind
-//! it, so that `LD_PRELOAD` does nothing to a program that is still root, and they stand on no command line.
+//! `runuser` of util-linux changes the user, with the groups and the PAM limits of a login. Folder and variables take effect behind it:
+//! the user enters the folder with its own rights, and no `PATH` or `LD_PRELOAD` steers a program that is still root. No value of a
+//! variable stands on a command line.
 
 use crate::modules::{Args, ArgumentError, Failure};
 use std::path::{Path, PathBuf};
@@ -22,12 +23,12 @@ const LOCALE: &str = "LANGUAGE LC_ADDRESS LC_COLLATE LC_CTYPE LC_IDENTIFICATION 
 pub(super) struct Login {
     /// `runuser` with its arguments; empty if the user stays.
     switch: Vec<String>,
+    /// The user that it changes to.
+    pub(super) uid: Option<u32>,
     pub(super) folder: PathBuf,
     umask: u32,
-    /// The host's and the user's variables.
-    inherited: Vec<(String, String)>,
-    /// Those of `env=`.
-    asked: Vec<(String, String)>,
+    /// The host's, the user's, the locale and those of `env=`; the later one wins.
+    variables: Vec<(String, String)>,
 }
 
 /// A row of the host's user database.
@@ -57,7 +58,12 @@ impl Login {
         let mut switch = Vec::new();
         if group.is_some() || user.uid != uid || (runas.is_some() && own.is_root()) {
             switch.extend(["runuser".into(), format!("--user={}", user.name)]);
-            switch.extend(group.map(|group| format!("--group={group}")));
+            if let Some(group) = group {
+                // With --group alone the user would lose its other groups.
+                let others = output_of("id", &["-Gnz", "--", &user.name]).await;
+                switch.push(format!("--group={group}"));
+                switch.extend(others.split_terminator('\0').map(|other| format!("--supp-group={other}")));
+            }
             switch.push("--".into());
         }
         let home = if Path::new(&user.home).is_dir() { &user.home } else { "/" };
@@ -69,30 +75,36 @@ impl Login {
         if let Some((name, _)) = asked.iter().find(|(name, _)| !is_variable(name)) {
             return Err(ArgumentError(format!("{name:?} is no name of a variable: use letters, digits and _")).into());
         }
-        let inherited = if args.flag("clean_env", false)? { Vec::new() } else { user.environment() };
-        Ok(Self { switch, folder, umask, inherited, asked })
+        let uid = user.uid.parse().ok().filter(|_| !switch.is_empty());
+        let mut variables = if args.flag("clean_env", false)? { Vec::new() } else { user.environment() };
+        variables.extend(LOCALE.split(' ').map(|name| (name.into(), "C".into())).chain(asked));
+        Ok(Self { switch, uid, folder, umask, variables })
     }
 
     /// Runs `program`, with its arguments, in these surroundings.
     pub(super) fn command(&self, program: &[String]) -> Command {
         let carrier = |number: usize| format!("SALTERN_ENV_{number}");
         let export = |name: String| format!("export \"${name}\"; unset {name}; ");
-        let exports: String = (0..self.asked.len()).map(carrier).map(export).collect();
-        let script = format!("umask {:03o}; {exports}exec \"$@\"", self.umask);
-        let words = [&self.switch[..], &["/bin/sh".into(), "-c".into(), script, "sh".into()], program].concat();
+        let exports: String = (0..self.variables.len()).map(carrier).map(export).collect();
+        let script = format!("cd \"$1\" || exit; shift; unset OLDPWD; umask {:03o}; {exports}exec \"$@\"", self.umask);
+        let words = [&self.switch[..], &["/bin/sh".into(), "-c".into(), script, "sh".into()]].concat();
         let mut command = Command::new(&words[0]);
-        command.args(&words[1..]).current_dir(&self.folder).env_clear().env("PATH", PATH).envs(self.inherited.clone());
-        command.envs(LOCALE.split(' ').map(|name| (name, "C")));
-        command.envs((0..).map(carrier).zip(self.asked.iter().map(|(name, value)| format!("{name}={value}"))));
+        command.args(&words[1..]).arg(&self.folder).args(program).current_dir("/").env_clear().env("PATH", PATH);
+        command.envs((0..).map(carrier).zip(self.variables.iter().map(|(name, value)| format!("{name}={value}"))));
         command
     }
+}
+
+/// What a program of the host prints; nothing if it cannot be run.
+async fn output_of(program: &str, arguments: &[&str]) -> String {
+    let output = Command::new(program).args(arguments).env("PATH", PATH).output().await;
+    output.map(|output| String::from_utf8_lossy(&output.stdout).into_owned()).unwrap_or_default()
 }
 
 impl User {
     /// By name or number, through the host's name service: users of a directory count.
     async fn find(user: &str) -> Option<Self> {
-        let found = Command::new("getent").args(["passwd", "--", user]).env("PATH", PATH).output().await.ok()?;
-        let row = String::from_utf8_lossy(&found.stdout);
+        let row = output_of("getent", &["passwd", "--", user]).await;
         let [name, _, uid, _, _, home, shell] = row.lines().next()?.split(':').collect::<Vec<_>>()[..] else {
             return None;
         };
