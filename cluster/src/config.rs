@@ -152,7 +152,7 @@ impl ConfigError {
     pub fn exit_code(&self) -> u8 {
         match self {
             Self::Flag { .. } => 64,
-            Self::Read { .. } | Self::File { .. } | Self::Environment { .. } | Self::Contradiction(_) => 78,
+            Self::Read { .. } | Self::File { .. } | Self::Environment { .. } | Self::Contradiction(_) | Self::Keys(_) => 78,
         }
     }
 }

@@ -176,7 +176,7 @@ fn a_remedy_repeats_the_flags_as_they_were_given() {
 
 #[test]
 fn keys_of_salt_are_named_all_at_once_each_with_what_to_do() {
-    let read = layer::from_yaml(std::path::Path::new("master.yaml"), "worker_threads: 8\nid: m1\npublisher_acl: {}\n");
+    let read = layer::from_yaml(Path::new("master.yaml"), "worker_threads: 8\nid: m1\npublisher_acl: {}\n");
     let text = read.expect_err("Salt's").to_string();
     let expect =
         ["master.yaml:1: `worker_threads` is a key of Salt", "master.yaml:3: `publisher_acl`", "saltern token create"];

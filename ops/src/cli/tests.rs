@@ -114,7 +114,7 @@ fn every_end_has_its_code() {
     let refused = |code| CliError::Client(ClientError::Refused { failure: Failure::new(code, "no") });
     for (error, code) in [
         (CliError::Usage("x".into()), 64),
-        (CliError::Client(ClientError::Unreachable { tried: vec![] }), 69),
+        (CliError::Client(ClientError::Unreachable { connected: false, tried: vec![] }), 69),
         (CliError::Client(ClientError::Forbidden { tried: vec![] }), 77),
         (refused(FailureCode::NoQuorum), 75),
         (refused(FailureCode::Unknown), 75),

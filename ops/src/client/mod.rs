@@ -482,7 +482,7 @@ mod tests {
     #[test]
     fn the_verdict_is_the_worst_that_is_certain() {
         let all_down = told(vec![unreachable(false), unreachable(false)], false);
-        assert!(matches!(&all_down, ClientError::Unreachable { tried } if tried.len() == 2), "{all_down}");
+        assert!(matches!(&all_down, ClientError::Unreachable { connected: _, tried } if tried.len() == 2), "{all_down}");
         assert!(all_down.to_string().contains("unix:///m1: connection refused"), "{all_down}");
 
         let no_quorum = told(vec![unreachable(false), refused(FailureCode::NoQuorum)], false);

@@ -54,7 +54,7 @@ impl Crew {
                 Err(error) => tried.push((server.to_string(), error.to_string())),
             }
         }
-        let Some(status) = found else { return Err(ClientError::Unreachable { tried }) };
+        let Some(status) = found else { return Err(ClientError::Unreachable { connected: false, tried }) };
         if let Some(token) = token
             && let Ok(tls) = tls::client(&Trust::Fingerprint(status.ca_fingerprint))
         {

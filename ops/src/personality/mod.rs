@@ -150,7 +150,7 @@ pub struct Common {
 impl Common {
     /// Whether standard output is to be one JSON document and nothing else.
     fn is_json(&self) -> bool {
-        self.out == Some(Outputter::Json)
+        self.out == Some(form::Outputter::Json)
     }
 
     /// Prints words for people: among the data as Salt does, unless that is JSON.

@@ -190,12 +190,12 @@ pub enum Denied {
 impl Grant {
     /// Everything.
     pub fn admin() -> Self {
-        Self { role: Role::Admin, functions: Vec::new(), targets: Vec::new() }
+        Self { role: Role::Admin, functions: Vec::new(), calls: Vec::new(), targets: Vec::new() }
     }
 
     /// Looking only.
     pub fn viewer() -> Self {
-        Self { role: Role::Viewer, functions: Vec::new(), targets: Vec::new() }
+        Self { role: Role::Viewer, functions: Vec::new(), calls: Vec::new(), targets: Vec::new() }
     }
 
     /// Refuses one that nobody can have meant.

@@ -1,6 +1,7 @@
 //! Fuzz target: what somebody may write into a minion's configuration.
 
-use super::{check, parse};
+use super::{ConfigError, check, parse};
+use std::path::Path;
 
 const SMALL: &str = "id: web-1\nmaster: 10.0.0.1\n";
 
