@@ -187,7 +187,17 @@ tests:
         values: '3+1x30'
       - series: 'saltern_keys_pending{job="saltern", instance="m1"}'
         values: '2x90'
+      - series: 'saltern_minions_cloned{job="saltern", instance="m1"}'
+        values: '1x10'
     alert_rule_test:
+      - eval_time: 4m
+        alertname: SalternMinionCloned
+        exp_alerts:
+          - exp_labels: { severity: warning, job: saltern }
+            exp_annotations:
+              summary: "Two machines worked under the key of one minion"
+              description: Its jobs wait until an operator decides. `saltern doctor` names the minion.
+              runbook: ops/runbook/suspicious-minion.md
       - eval_time: 4m
         alertname: SalternDiskFull
       - eval_time: 10m

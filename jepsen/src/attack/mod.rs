@@ -20,7 +20,7 @@ pub mod rogues;
 pub mod strangers;
 pub mod thief;
 
-use crate::real::World;
+use crate::real::{Wish, World};
 use anyhow::Context;
 use fleet::Memory;
 use ground::{Dice, Ground};
@@ -59,12 +59,15 @@ pub struct Options {
 pub async fn run(options: Options) -> anyhow::Result<Report> {
     anyhow::ensure!(options.minions >= 2, "an operator of one minion attacks another one: give --minions 2 or more");
     saltern_pubsub::zmq::raise_descriptor_limit()?;
-    let mut world = World::up(3, options.minions).await?;
+    // Left to choose, masters on a busy machine restart with a slower timing, which would count as sessions that did not stand.
+    let master_extra = "profile: geo\n".into();
+    let mut world = World::of(Wish { masters: 3, minions: options.minions, master_extra, ..Wish::default() }).await?;
     let ca = world.cluster.ca_fingerprint.parse().context("the CA's fingerprint")?;
     let ground = Arc::new(Ground::new(&world.cluster.fleet, ca));
     let rogues = Arc::new(enrolled(&mut world, &ground, options.seed).await?);
     let speaker = Arc::new(Speaker::new(&ground)?);
-    let rights = rights::attack(&world, &ground, &speaker, &rogues, Dice::new(options.seed, 1)).await?;
+    let rights = rights::attack(&world, &ground, &speaker, &rogues, Dice::new(options.seed, 1)).await;
+    let rights = rights.with_context(|| world.cluster.fleet.first_dead().unwrap_or_else(|| "trying rights".into()))?;
 
     let clients = (0..3).map(|number| world.cluster.client(number)).collect();
     let working = tokio::spawn(fleet::work(clients, options.minions, ground.over.clone()));

@@ -121,23 +121,24 @@ impl Attack<'_> {
     }
 
     async fn routes(&mut self, small: &Login, viewer: &Login) -> anyhow::Result<()> {
-        let routes = ROUTERS.iter().flat_map(|source| source.split(".route(\"").skip(1));
-        let routes: std::collections::BTreeSet<&str> = routes.filter_map(|rest| rest.split('"').next()).collect();
         let query = format!("minion={VICTIM}&target=*&kind=glob&function=test.echo&what=kill&from=1.0");
         let form = format!("form_key={}&{query}&request={}", small.form_key, "7".repeat(32));
         let submit = serde_json::to_string(&job(TargetKind::Glob, VICTIM, "test.ping", &[]))?;
         let mut telling = 0;
-        for route in routes.into_iter().filter(|route| *route != JOIN) {
+        for (route, handlers) in routes().filter(|(route, _)| *route != JOIN) {
             let path = route.replace("{jid}", &self.jid.to_string()).replace("{name}", "auto_accept");
             let path = path.replace("{id}", VICTIM).replace("{minion}", VICTIM);
             let body = if route.starts_with("/ui") { &form } else { &submit };
             for (method, query, body) in
                 [("GET", "", ""), ("GET", &query, ""), ("POST", "", body), ("PUT", "", "true"), ("DELETE", "", "")]
             {
+                if !handlers.contains(&format!("{}(", method.to_lowercase())) {
+                    continue;
+                }
                 let line = format!("{method} {path}?{query}");
                 let tells = |answer: &str| answer.contains(SECRET);
                 let (status, answer) = self.ask(&Login::default(), &line, body).await?;
-                let is_refused = matches!(status, 401 | 403 | 405) || answer.contains("location: /ui/login");
+                let is_refused = matches!(status, 401 | 403) || answer.contains("location: /ui/login");
                 self.expect(
                     (is_refused || OPEN.contains(&route)) && !tells(&answer),
                     format!("stranger: {line}: {status}"),
@@ -148,10 +149,7 @@ impl Attack<'_> {
                 let (status, answer) = self.ask(small, &line, body).await?;
                 let may = method == "GET" && !ADMINS_READ.contains(&route);
                 let names = status == 200 && answer.contains(VICTIM) && !line.contains(VICTIM);
-                self.expect(
-                    (may || matches!(status, 403 | 405)) && !tells(&answer) && !names,
-                    format!("operator: {line}: {status}"),
-                );
+                self.expect((may || status == 403) && !tells(&answer) && !names, format!("operator: {line}: {status}"));
                 telling += usize::from(method == "GET" && tells(&self.ask(viewer, &line, body).await?.1));
             }
         }
@@ -223,6 +221,12 @@ impl Attack<'_> {
         }
         Ok(())
     }
+}
+
+/// Each path, with the text that names its handlers: `get(…).post(…)`.
+fn routes() -> impl Iterator<Item = (&'static str, &'static str)> {
+    let calls = ROUTERS.iter().flat_map(|source| source.split(".route(").skip(1));
+    calls.filter_map(|call| call.split("))").next()?.trim_start().strip_prefix('"')?.split_once('"'))
 }
 
 fn job(kind: TargetKind, target: &str, function: &str, words: &[&str]) -> Submit {

@@ -62,6 +62,7 @@ async fn a_command_finds_the_surroundings_of_a_login_through_salt_and_salt_call(
         says(r#"cmd.run 'echo "a  b"; $HOME' python_shell=False"#, 0, "a  b; $HOME")?;
         says("cmd.run 'j=1; for i in a b; do echo $i$j; done'", 0, "b1")?;
         says("cmd.retcode '[ -d /nowhere ]'", 1, "    1")?;
+        says("test.arg a=1 a=2", 64, "is given twice; name it once")?;
         says("test.versions_report", 0, "kernel: Linux")?;
         says("cmd.run id runas=no-such-user", 1, "is not available: name one that `getent passwd` knows")?;
         says("cmd.run name='echo id'", 1, "it has no parameter")?;
@@ -98,7 +99,18 @@ async fn any_text_arrives_byte_for_byte_through_every_door() -> anyhow::Result<(
     let any = r#"([a-z]{1,3}=|[\[{'" -]|[0-9.]{1,20})?([ -~\n\t]|[^\x00\r]){0,12}[\]}'" \n]?"#;
     let mut runner = proptest::test_runner::TestRunner::default();
     let drawn = (0..16).map(|_| any.new_tree(&mut runner).expect("a pattern").current());
-    let known = ["", "3.10", "20261223055434290107", "[ -d /tmp ]", "{ echo a; }", "x=1; y", "'5'", "null", "--help"];
+    let known = [
+        "",
+        "3.10",
+        "20261223055434290107",
+        "[ -d /tmp ]",
+        "{ echo a; }",
+        "x=1; y",
+        "'5'",
+        "null",
+        "--help",
+        "\u{7f}\u{9b}\u{202e}",
+    ];
     for (number, text) in known.map(str::to_owned).into_iter().chain(drawn).enumerate() {
         if text.starts_with("text=") {
             continue;

@@ -137,7 +137,7 @@ fn functions_answer_in_salts_shapes() {
     let (addresses, _) = call(&["network.ip_addrs", "include_loopback=true", "cidr=127.0.0.0/8"]);
     assert_eq!(addresses, json!(["127.0.0.1"]));
     let (names, _) = call(&["sys.list_functions", "test"]);
-    assert!(names.as_array().is_some_and(|names| names.contains(&json!("test.ping")) && names.len() == 7), "{names}");
+    assert!(names.as_array().is_some_and(|names| names.contains(&json!("test.ping")) && names.len() == 8), "{names}");
     assert!(call(&["sys.doc", "cmd.run"]).0["cmd.run"].as_str().is_some_and(|doc| doc.contains("cmd.run(cmd")));
 }
 
@@ -153,17 +153,12 @@ fn commands_run_as_they_are_told() {
     assert_eq!(call(&["cmd.run", "cat", "stdin=typed"]).0, json!("typed"));
     assert_eq!(call(&["cmd.run", "cat"]).0, json!(""));
     assert_eq!(call(&["cmd.run", "echo $0", "shell=/bin/bash"]).0, json!("/bin/bash"));
-    assert_eq!(call(&["cmd.run", "[echo, 'a  b']"]).0, json!("a  b"));
+    assert_eq!(call(&["cmd.run", "echo 'a  b'", "python_shell=False"]).0, json!("a  b"));
     assert_eq!(call(&["cmd.run_all", "kill -9 $$"]).0["retcode"], json!(-9));
     let (text, code) = call(&["cmd.run", "ls", "cwd=/nowhere"]);
-    assert!(
-        code == 1 && text.to_string().contains("Unable to run ") && text.to_string().contains("/nowhere"),
-        "{text}"
-    );
-    for (words, says) in [("cmd=[]", "cmd is empty"), ("cmd=[\"a\\0b\"]", "cmd holds a zero byte")] {
-        let (text, code) = call(&["cmd.run", words]);
-        assert!(code == 1 && text.to_string().contains(says), "{words}: {text}");
-    }
+    assert!(code == 1 && text.to_string().contains("/nowhere"), "{text}");
+    let (text, code) = call(&["cmd.run", "", "python_shell=False"]);
+    assert!(code == 1 && text.to_string().contains("cmd is empty"), "{text}");
 }
 
 #[test]

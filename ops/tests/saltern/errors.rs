@@ -44,7 +44,6 @@ async fn what_cannot_be_used_is_named_with_the_remedy() {
         .says("give a PEM file with the cluster's CA certificate");
     let many = vec!["/a"; 65].join(",");
     saltern(&["--server", &many, "key", "list"]).await.is(64, "").says("servers are named; name 1 to");
-    saltern(&["run", "*", "test.ping", "a=1", "a=2"]).await.is(64, "").says("; name it once");
     let master = Master::start(folder.path(), "m1", |_| answer(json!({"job_ttl_ms": 1})));
     saltern(&[&master.server(), "config", "get", "jobttl"]).await.is(64, "").says("there is no setting");
     saltern(&[&master.server(), "key", "accept", "web-a", "--watch"])
@@ -93,7 +92,11 @@ async fn the_doctor_counts_what_is_wrong() {
         "cluster": "00".repeat(16), "ca_fingerprint": "ab".repeat(32), "quorum": false, "failure_tolerance": 0, "leader": null,
         "term": 2, "members": [member], "minions_accepted": 2, "minions_connected": 2, "jobs_open": 0, "directory": [1, 4],
     });
-    let master = Master::start(folder.path(), "m1", move |_| answer(status.clone()));
+    let minions = json!({"minions": [], "masters_heard": 1, "masters_all": 1});
+    let script = move |asked: &crate::master::Asked| {
+        answer(if asked.line.contains("/v1/minions") { &minions } else { &status }.clone())
+    };
+    let master = Master::start(folder.path(), "m1", script);
     let ended = saltern(&[&master.server(), "doctor", "--no-local"]).await;
     assert!(ended.code == 1 && ended.out.contains("WRONG quorum of cluster: quorum NO"), "{ended:?}");
     assert!(ended.out.contains("WRONG ports of m1: not reached from here"), "{ended:?}");

@@ -100,7 +100,7 @@ async fn a_job_is_not_forgotten_when_every_master_goes() {
     let document: serde_json::Value = serde_json::from_str(&ended.out).expect("what is known is printed");
     assert_eq!(document["jid"], JID);
     assert_eq!(document["returns"]["web-a"]["return"], true);
-    assert_eq!(document["missing"][0], json!({"minion": "web-b", "reason": "not known: no master is reachable"}));
+    assert_eq!(document["missing"][0], json!({"minion": "web-b", "reason": "not known: no master answered"}));
     ended.says(&format!("saltern job show {JID}"));
 }
 

@@ -52,7 +52,6 @@ async fn usage_errors_end_with_64_and_help_with_0() {
     saltern(&["key", "accept"]).await.is(64, "").says("--all");
     saltern(&["nonsense"]).await.is(64, "").says("nonsense");
     saltern(&["run", "-C", "web* and", "test.ping"]).await.is(64, "").says("ends after \"and\" at position 6");
-    saltern(&["run", "*", "test.ping", "a=1", "a=2"]).await.is(64, "").says("\"a\" is given twice");
     saltern(&["cluster", "status", "--server=https://m1"]).await.is(64, "").says("--ca-fingerprint");
     let help = saltern(&["run", "--help"]).await;
     assert_eq!((help.code, help.err.as_str()), (0, ""));

@@ -300,7 +300,7 @@ mod audit {
             );
             assert!(target.contains("test.ping on glob \"*\" (2 minions)"), "{target}");
             assert!(told[4].4.contains("may not run cmd.run"), "{:?}", told[4]);
-            assert_eq!((told[5].2.as_str(), told[5].3.as_str()), ("key.accept", "web1"));
+            assert_eq!((told[5].2.as_str(), told[5].3.as_str()), ("key.accept", "web1 (0e5c530194924b8a)"));
             assert_eq!((told[6].0.as_str(), told[6].2.as_str()), ("eve", "snapshot.save"));
             verify(&world);
             let expect = (digest(&world.state), all(&world));

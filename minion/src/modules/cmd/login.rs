@@ -25,7 +25,7 @@ pub(super) struct Login {
     switch: Vec<String>,
     /// The user that it changes to.
     pub(super) uid: Option<u32>,
-    pub(super) folder: PathBuf,
+    folder: PathBuf,
     umask: u32,
     /// The host's, the user's, the locale and those of `env=`; the later one wins.
     variables: Vec<(String, String)>,
