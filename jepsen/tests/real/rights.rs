@@ -158,6 +158,10 @@ async fn the_deepest_value_and_hidden_letters_come_out_of_every_client_harmlessl
     shell.says(&format!("salt minion-1 test.arg {}", deep(65)), 64, &["nests deeper than 64"])?;
     let jid = shell.start(&format!("minion-1 grains.setval deep {}", deep(64)))?;
     shell.until(&format!("salt-run jobs.exit_success {jid} | grep True"))?;
+    for format in ["nested", "json", "yaml", "txt", "raw", "newline_values_only"] {
+        let shown = shell.run(&format!("salt-run jobs.lookup_jid {jid} --out={format}"))?;
+        ensure!(shown.contains("side") && !shown.contains(['\u{9b}', '\u{202e}']), "{format}: {shown:?}");
+    }
     for read in ["job list", &format!("job show {jid}"), "minion show minion-1", "run -t 120 minion-1 grains.items"] {
         for format in ["nested", "json", "ndjson", "yaml", "table"] {
             let shown = shell.run(&format!("saltern {read} -o {format}"))?;

@@ -19,7 +19,7 @@ pub fn text(value: &Value) -> String {
 }
 
 /// A JSON text with every hidden letter but line ends, which stand between values only, as `\uXXXX`.
-pub(super) fn visible(json: &str) -> String {
+pub(crate) fn visible(json: &str) -> String {
     let mut out = String::with_capacity(json.len());
     for letter in json.chars() {
         if letter == '\n' || !is_hidden(letter) {

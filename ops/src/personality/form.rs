@@ -2,7 +2,9 @@
 //!
 //! Pure. `json` and `raw` follow Python, whose programs read them: `, ` and `: ` in one line, `True` and `None` in `raw`.
 
+use crate::output::json::visible;
 use crate::output::{nested, style, yaml};
+use saltern_wire::value::is_hidden;
 use saltern_wire::{Map, Value};
 use serde::Serialize;
 use serde_json::ser::{CompactFormatter, Formatter, PrettyFormatter};
@@ -84,7 +86,7 @@ pub fn json(value: &Value, indent: i32) -> String {
         Err(_) => value.serialize(&mut serde_json::Serializer::with_formatter(&mut bytes, Spaced)),
     };
     match written {
-        Ok(()) => String::from_utf8_lossy(&bytes).into_owned() + "\n",
+        Ok(()) => visible(&String::from_utf8_lossy(&bytes)) + "\n",
         // A Vec takes every byte and a Value has no unrepresentable part; the compact form cannot fail either.
         Err(_) => format!("{value}\n"),
     }
@@ -164,6 +166,7 @@ fn quoted(text: &str) -> String {
             '\t' => out.push_str("\\t"),
             c if c == quote => out.extend(['\\', c]),
             c if c.is_control() => out.push_str(&format!("\\x{:02x}", u32::from(c))),
+            c if is_hidden(c) => out.push_str(&format!("\\U{:08x}", u32::from(c))),
             c => out.push(c),
         }
     }
