@@ -15,6 +15,7 @@ use axum::extract::State as Shared;
 use axum::response::Response;
 use saltern_wire::access::Role;
 use saltern_wire::api::{FailureCode, MinionList, MinionView, Presence};
+use saltern_wire::key::CLONED;
 use saltern_wire::mine::MineEntry;
 use saltern_wire::target::Target;
 use saltern_wire::{LogicalTime, Map, MinionId};
@@ -142,7 +143,7 @@ fn row(minion: &MinionView, now: LogicalTime) -> Element {
     let job = minion.last_job.map(|jid| el("a").href(&Path::to("/ui/jobs").part(jid)).text(jid));
     el("tr")
         .child(row_name(link))
-        .child(cell(presence(minion.presence)))
+        .child(cell(condition(minion)))
         .child(cell(minion.master.as_deref().unwrap_or("–")))
         .child(cell(minion.since.map_or_else(|| Html::text("–"), |since| ago(since, now))))
         .child(wide(way(minion)).class("number"))
@@ -152,6 +153,12 @@ fn row(minion: &MinionView, now: LogicalTime) -> Element {
 
 fn way(minion: &MinionView) -> String {
     minion.round_trip_us.map_or_else(|| "–".to_owned(), |us| span(Duration::from_micros(us)))
+}
+
+/// Whether a minion is connected, and what is wrong with it.
+fn condition(minion: &MinionView) -> Html {
+    let wrong = minion.cloned.map(|_| CLONED).or(minion.trouble.as_deref());
+    Html::from(presence(minion.presence)).and(wrong.map(|text| el("p").class("alert warn").text(text)))
 }
 
 fn word(presence: Presence) -> &'static str {
@@ -235,7 +242,7 @@ pub(super) fn show_body(
     );
     let facts = el("dl")
         .class("facts")
-        .child(fact("Presence", Html::from(presence(minion.presence)).and(" ").and(partly_heard(minion.coverage))))
+        .child(fact("Presence", condition(minion).and(" ").and(partly_heard(minion.coverage))))
         .child(fact("Master", minion.master.as_deref().unwrap_or("–")))
         .child(fact("Since", minion.since.map_or_else(|| Html::text("–"), |since| ago(since, now))))
         .child(fact("Round trip", way(minion)))

@@ -122,3 +122,15 @@ async fn events_are_shown_once_across_masters() {
         .is(0, &format!("salt/job/1/new\t{stamp}\nsalt/job/1/ret/web-a\t{stamp}\n"))
         .says("going on at the next master");
 }
+
+#[tokio::test]
+async fn an_event_that_cannot_be_read_is_passed_over_with_a_warning() {
+    let folder = tempfile::tempdir().expect("a folder");
+    let event = |revision: u64, data| json!({"tag": "salt/key", "revision": revision, "time": 1, "data": data});
+    let master = Master::start(folder.path(), "m1", move |_| {
+        let deep = (0..200).fold(json!(1), |inner, _| serde_json::Value::Array(vec![inner]));
+        Reply::Events(vec![event(5, deep), event(6, json!({"id": "web-a"}))], Then::Silence)
+    });
+    let ended = saltern(&[&master.server(), "event", "watch", "--count", "1"]).await;
+    assert!(ended.code == 0 && ended.out.contains("web-a") && ended.err.contains("WARNING"), "{ended:?}");
+}
