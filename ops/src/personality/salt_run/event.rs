@@ -60,7 +60,13 @@ impl Listening {
             // Until the stream breaks: the next master goes on behind the last id.
             while let Ok(told) = events.next().await {
                 last = told.id.or(last);
-                let Ok(event) = serde_json::from_str::<Event>(&told.data) else { break };
+                let Ok(event) = serde_json::from_str::<Event>(&told.data) else {
+                    session.screen.warn(&format!(
+                        "passed over event {}, which cannot be read",
+                        last.as_deref().unwrap_or("without an id")
+                    ))?;
+                    continue;
+                };
                 if self.show(&event, session)? {
                     return Ok(0);
                 }
