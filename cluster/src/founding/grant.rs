@@ -293,17 +293,15 @@ pub(crate) fn check(joiner: &Joiner) -> Result<(), Refusal> {
     let Endpoints { fanout, session, mesh, api } = &joiner.endpoints;
     for address in [fanout, session, mesh, api] {
         Host::parse(address.host()).map_err(invalid)?;
-        // Such a name in its certificate would make it another master to the others (crate::pki::tls_name).
-        if address.host().to_ascii_lowercase().trim_end_matches('.').ends_with(".saltern") {
-            let host = address.host();
-            return Err(invalid(format!(
-                "{host} ends in .saltern, which masters call each other by: `advertise` another name"
-            )));
-        }
         let unspecified = address.host().parse::<std::net::IpAddr>().is_ok_and(|ip| ip.is_unspecified());
         if address.port() == 0 || unspecified {
             return Err(invalid(format!("nobody can reach {address}: set `advertise` to a real address and port")));
         }
+    }
+    if let Some(host) = joiner.endpoints.reserved_host() {
+        return Err(invalid(format!(
+            "{host} ends in .saltern, which masters call each other by: `advertise` another name"
+        )));
     }
     Ok(())
 }

@@ -43,6 +43,15 @@ pub struct Endpoints {
     pub api: Address,
 }
 
+impl Endpoints {
+    /// A host that ends in `.saltern`. Masters know each other by such names in TLS: with one in its certificate, a master would
+    /// pass for another.
+    pub fn reserved_host(&self) -> Option<&str> {
+        let mut hosts = [&self.fanout, &self.session, &self.mesh, &self.api].into_iter().map(Address::host);
+        hosts.find(|host| host.to_ascii_lowercase().trim_end_matches('.').ends_with(".saltern"))
+    }
+}
+
 /// Where a master stands in its life.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Hash, Serialize, Deserialize)]
 #[serde(rename_all = "snake_case")]

@@ -266,6 +266,7 @@ fn plan(tx: &mut Tx<'_>, next: &Directory) -> Result<Reply, Stop> {
     check(next, cluster)?;
     let (held, rows) = (held(tx)?, master::all(&tx.over)?);
     require_follows(next, &held, &rows)?;
+    require_same_identities(next, &held, &rows)?;
     match meta::plan(&tx.over)? {
         Some(planned) if planned.version > held.version && planned != *next => {
             let cause = format!("another directory of version {} waits to be signed; build it anew", planned.version);
@@ -296,6 +297,37 @@ fn require_follows(next: &Directory, held: &Directory, rows: &[(MasterId, Master
             "the id {} of the master {:?} was never given, or taken back",
             strange.id, strange.name
         )));
+    }
+    Ok(())
+}
+
+/// Refuses a directory by which one master would pass for another: the majority certifies the keys and hosts that stand in it.
+fn require_same_identities(next: &Directory, held: &Directory, rows: &[(MasterId, MasterRow)]) -> Result<(), Refused> {
+    for record in &next.masters {
+        let (id, before) = (record.id, held.master(record.id));
+        if !rows
+            .iter()
+            .any(|(known, row)| *known == id && row.public_key == record.public_key && row.name == record.name)
+        {
+            let cause = format!("the master {id} joined with another key or name: remove it, and let it join again");
+            return Err(Refused::Invalid(cause));
+        }
+        let moves = before.is_none_or(|before| before.endpoints != record.endpoints);
+        if moves && let Some(host) = record.endpoints.reserved_host() {
+            let cause = format!("{host} ends in .saltern, which masters call each other by: `advertise` another name");
+            return Err(Refused::Invalid(cause));
+        }
+        let serves = before.is_some_and(|before| before.state != MasterState::Joining);
+        if serves && (moves || record.state == MasterState::Joining) {
+            let cause = format!("the master {id} serves, and neither moves nor joins anew: remove it first");
+            return Err(Refused::Invalid(cause));
+        }
+    }
+    let made_up = next.retired.iter().any(|retired| held.signer(retired.id) != Some(&retired.public_key));
+    if made_up || next.succeeds != held.succeeds {
+        let cause =
+            format!("the directory {} names former masters or clusters that were none; build it anew", next.version);
+        return Err(Refused::Invalid(cause));
     }
     Ok(())
 }
