@@ -201,7 +201,9 @@ async fn the_audit_log_names_each_drill_once(world: &World) -> anyhow::Result<()
             "{entries:#?}"
         );
     }
-    let set = client.get::<AuditPage>("/v1/audit", &page("config.set")).await?.value.entries;
+    let mut set = client.get::<AuditPage>("/v1/audit", &page("config.set")).await?.value.entries;
+    // On a busy machine the leader may choose another timing.
+    set.retain(|entry| !entry.target.starts_with("timing"));
     assert_eq!(set.len(), 1, "drills were allowed once: {set:#?}");
     Ok(())
 }

@@ -18,7 +18,7 @@ use saltern_wire::access::{Actor, Role};
 use saltern_wire::audit::{AuditEntry, DONE, words};
 use saltern_wire::crypto::{Fingerprint, Signed};
 use saltern_wire::job::Job;
-use saltern_wire::master::Directory;
+use saltern_wire::master::{self, Directory, MasterRecord};
 use std::time::Duration;
 
 /// Entries that one tick forgets at most: a fraction of a millisecond.
@@ -27,9 +27,13 @@ const FORGOTTEN_MAX: u64 = 512;
 /// Keys that an entry names; how many there were in all stands behind them.
 const KEYS_NAMED_MAX: usize = 3;
 
-/// Notes what became of a proposal, if somebody asked for it.
+/// Notes what became of a proposal, unless it is a master's routine.
 pub(super) fn note(tx: &mut Tx<'_>, proposal: &Proposal, applied: &Applied) -> Result<(), StoreError> {
-    let Some(actor) = &proposal.actor else { return Ok(()) };
+    let actor = match &proposal.actor {
+        Some(actor) => actor,
+        None if is_routine(&proposal.command) => return Ok(()),
+        None => &Actor { name: format!("master {}", proposal.by), role: Role::Admin, token: None },
+    };
     let (action, target) = describe(tx.index, &proposal.command);
     let outcome = match (&proposal.command, applied) {
         (Command::Audit(AuditCommand::Note { outcome: Some(outcome), .. }), Ok(_)) => words(outcome),
@@ -37,6 +41,26 @@ pub(super) fn note(tx: &mut Tx<'_>, proposal: &Proposal, applied: &Applied) -> R
         (_, Err(refused)) => words(&refused.to_string()),
     };
     append(tx, actor, words(&action), words(&target), outcome)
+}
+
+/// Whether masters propose `command` by themselves, and it gives no right and starts no job. Every other command is noted even
+/// without an actor: a hostile master would leave the actor out.
+fn is_routine(command: &Command) -> bool {
+    match command {
+        Command::Tick
+        | Command::Key(KeyCommand::Submit { .. })
+        | Command::Minion(_)
+        | Command::Job(JobCommand::Accept { .. } | JobCommand::Record { .. } | JobCommand::Deliver { .. })
+        | Command::Mine(_)
+        | Command::Level { .. }
+        | Command::Access(AccessCommand::SignOut { .. })
+        | Command::Audit(_) => true,
+        // The first entry, and the second halves of `Plan` and `Share`.
+        Command::Master(MasterCommand::Found { .. } | MasterCommand::Directory { .. })
+        | Command::Secret(SecretCommand::Shared { .. }) => true,
+        Command::Settings(SettingsCommand::Set { name, .. }) => name == "drill_canary",
+        Command::Key(_) | Command::Job(_) | Command::Master(_) | Command::Secret(_) | Command::Access(_) => false,
+    }
 }
 
 /// What a master did without a command is noted by [`note`] alone.
@@ -127,7 +151,8 @@ pub(crate) fn describe(index: &Index, command: &Command) -> (String, String) {
         Command::Secret(SecretCommand::Want { epoch }) => ("secret.rotate", format!("the one after {epoch}")),
         Command::Secret(SecretCommand::Rotate { epoch, .. }) => ("secret.put", epoch.to_string()),
         Command::Secret(SecretCommand::Share { holders, .. }) => {
-            ("ca.share", format!("among {} masters", holders.len()))
+            let holders: Vec<String> = holders.iter().map(ToString::to_string).collect();
+            ("ca.share", format!("among the masters {}", holders.join(", ")))
         }
         Command::Secret(SecretCommand::Shared { holders }) => ("ca.shared", format!("sharing {}", holders.number)),
         Command::Access(AccessCommand::Create { id, name, grant, .. }) => {
@@ -175,6 +200,10 @@ fn job_of(job: &Signed<Job>) -> String {
 }
 
 fn members_of(directory: &Directory) -> String {
-    let names: Vec<&str> = directory.masters.iter().map(|master| master.name.as_str()).collect();
+    let name = |record: &MasterRecord| match record.role {
+        master::Role::Voter => record.name.clone(),
+        master::Role::Learner => format!("{} (learner)", record.name),
+    };
+    let names: Vec<String> = directory.masters.iter().map(name).collect();
     format!("directory {}.{}: {}", directory.generation, directory.version, names.join(", "))
 }
