@@ -104,7 +104,9 @@ async fn probe(truth: &Truth, credentials: &Credentials, id: MasterId) {
             ways,
             runs,
             secret,
+            lost_share,
         }) => {
+            truth.signer().handle_lost_share(id, lost_share);
             let round_trip = after.saturating_sub(before);
             // The answer was given about half a round trip ago.
             let middle = i128::try_from((before + round_trip / 2).as_micros()).unwrap_or(i128::MAX);

@@ -3,7 +3,7 @@
 use crate::ca::{sharing, signing};
 use crate::founding::grant;
 use crate::membership::{change, secrets, wiped};
-use crate::mesh::message::{Granted, Request, Response};
+use crate::mesh::message::{Granted, Proposed, Request, Response};
 use crate::mesh::server::{MeshService, Unfit};
 use crate::pki::Credentials;
 use crate::pki::ring::Hidden;
@@ -12,7 +12,9 @@ use crate::raft::service::RaftService;
 use crate::sessions::Sessions;
 use crate::truth::{Lane, RefusedJoiner, Truth};
 use crate::witness::{Queue, Reason};
+use saltern_store::command::{Command, MasterCommand, Refused, SecretCommand};
 use saltern_wire::MasterId;
+use saltern_wire::access::{Actor, Role};
 use saltern_wire::io::Link;
 use saltern_wire::master::MasterState;
 use std::collections::BTreeSet;
@@ -64,6 +66,26 @@ fn or_failed<T>(done: Result<T, String>, answer: impl FnOnce(T) -> Response) -> 
     done.map_or_else(Response::Failed, answer)
 }
 
+/// Commands that only the leader proposes, or that `restore` and `recover` write into their own log.
+fn is_never_forwarded(command: &Command) -> bool {
+    matches!(
+        command,
+        Command::Secret(SecretCommand::Share { .. } | SecretCommand::Shared { .. } | SecretCommand::Rotate { .. })
+            | Command::Master(MasterCommand::Refound { .. })
+            | Command::Level { .. }
+    )
+}
+
+/// Refuses such a command and notes it in the audit log. Its sender has just lost leadership, or is hostile.
+async fn refuse_forwarded(truth: &Truth, from: MasterId, command: &Command) -> Response {
+    let (action, target) = truth.state().describe(command);
+    let cause = format!("the leader takes {action} from no other master: if master {from} goes on asking, remove it");
+    let actor = Actor { name: format!("master {from}"), role: Role::Admin, token: None };
+    truth.note_denied(actor, action, target, cause.clone()).await;
+    let applied = Err(Refused::Denied(cause));
+    Response::Proposed(Ok(Proposed { revision: truth.revision(), time: truth.state().time(), applied }))
+}
+
 #[async_trait::async_trait]
 impl MeshService for MasterService {
     fn admits(&self, master: MasterId) -> bool {
@@ -94,7 +116,12 @@ impl MeshService for MasterService {
         };
         match request {
             Request::Raft(call) => self.raft.answer(from, call).await,
-            Request::Propose { proposal, bulk, deadline_ms } => {
+            Request::Propose { mut proposal, bulk, deadline_ms } => {
+                if is_never_forwarded(&proposal.command) {
+                    return refuse_forwarded(truth, from, &proposal.command).await;
+                }
+                // The audit log names the master that the connection proved.
+                proposal.by = from;
                 let lane = if bulk { Lane::Bulk } else { Lane::Control };
                 let within = Duration::from_millis(deadline_ms);
                 Response::Proposed(truth.propose_here(*proposal, lane, within).await)
@@ -112,6 +139,7 @@ impl MeshService for MasterService {
                 ways: truth.ways().own(),
                 runs: truth.profile(),
                 secret: truth.own_secret(),
+                lost_share: truth.signer().lost_share(truth.id()),
             },
             Request::Presence(update) => Response::Presence(presence.handle_update(from, update)),
             Request::Quarantined(cause) => {

@@ -14,7 +14,7 @@
 //! **It does not** take back what a master has read. Why: ADR 0012.
 
 use super::majority;
-use crate::ca::sharing::forget_old;
+use crate::ca::sharing::{check_own_share, forget_old};
 use crate::mesh::message::{Channel, Request, Response};
 use crate::pki::Credentials;
 use crate::pki::ring::{Hidden, check_of};
@@ -117,6 +117,7 @@ pub(crate) async fn keep_current(truth: Truth, credentials: Arc<Credentials>) {
     loop {
         tokio::time::sleep(CURRENT_EVERY).await;
         forget_old(&truth).await;
+        check_own_share(&truth);
         let Some((ca, epoch)) = read_off(&truth).await else { continue };
         if settled.as_ref() == Some(&ca.secret_check) {
             continue;

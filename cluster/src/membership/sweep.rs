@@ -86,8 +86,9 @@ async fn sweep(truth: &Truth, credentials: &Credentials, absences: &mut Absences
         tracing::warn!("{told}");
         return put(truth, &next).await;
     }
-    sharing::share_among(truth, &look.group.voters).await?;
-    secrets::rotate_if_wanted(truth, credentials).await
+    // A sharing that has to wait does not hold up a new state secret.
+    let shared = sharing::share_among(truth, &look.group.voters).await;
+    secrets::rotate_if_wanted(truth, credentials).await.and(shared)
 }
 
 /// Takes a step. What takes something from a master is decided anew upon everything that is committed: a new leader that has

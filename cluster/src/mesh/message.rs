@@ -263,6 +263,9 @@ pub enum Response {
         /// The number of the state secret in force, if it holds that one.
         #[serde(default)]
         secret: Option<u64>,
+        /// The number of the sharing of the CA's key in force, if it should hold a share of that and does not.
+        #[serde(default, skip_serializing_if = "Option::is_none")]
+        lost_share: Option<u64>,
     },
     /// Answer to presence.
     Presence(crate::presence::table::Heard),
@@ -356,6 +359,7 @@ mod tests {
             ways: Vec::new(),
             runs: None,
             secret: Some(4),
+            lost_share: None,
         };
         let bytes = encode(&Numbered { number: 1, deadline_ms: None, body });
         let read: Numbered<FirstResponse> = saltern_wire::decode(&bytes).expect("a later master's words");

@@ -14,6 +14,7 @@ use crate::table::{master, meta};
 use saltern_wire::MasterId;
 use saltern_wire::crypto::PublicKey;
 use saltern_wire::crypto::threshold::{Custody, Holders, Sharing};
+use saltern_wire::master::Role;
 use std::collections::BTreeSet;
 
 /// Longest check of a state secret: a few bytes, a nonce, a tag, and room for a format that follows.
@@ -80,6 +81,16 @@ fn share(tx: &mut Tx<'_>, dealers: &[MasterId], holders: &[MasterId]) -> Result<
         return Err(Refused::Invalid("the CA's key is held by masters of the directory only, each once".into()).into());
     }
     let threshold = u16::try_from(holders.len() / 2 + 1).unwrap_or(u16::MAX);
+    // Holders leave by a directory, which a majority signs and the audit log shows, and not on the leader's word alone.
+    let stays = |holder: MasterId| directory.master(holder).is_some_and(|record| record.role == Role::Voter);
+    let staying = held.holders.shares.iter().filter(|(holder, _)| stays(*holder)).count();
+    if usize::from(threshold) <= staying / 2 {
+        let cause = format!(
+            "{threshold} masters would sign with the CA's key while the directory lists {staying} of its holders as voters: \
+             remove or demote masters first"
+        );
+        return Err(Refused::Conflict(cause).into());
+    }
     let number = held.next_number();
     let sharing = Sharing { number, dealers: dealers.to_vec(), holders: holders.to_vec(), threshold };
     meta::put_ca_custody(&mut tx.over, &Custody { sharing: Some(sharing), ..held });

@@ -1,10 +1,13 @@
 //! The state secret's number: who asks for a new one, when it is in force, and what ends with the old one; and what a removed
 //! master may still do.
 
-use crate::world::{Bench, World, directory, found_at, job, public_key, sign};
+use crate::world::{Bench, World, ca, directory, found_at, job, public_key, sign};
 use saltern_store::command::{Applied, Command, JobCommand, MasterCommand, Refused, Reply, SecretCommand};
 use saltern_store::view::Secrets;
-use saltern_wire::level::LEVEL_MEMBERSHIP;
+use saltern_wire::crypto::threshold::Holders;
+use saltern_wire::io::Address;
+use saltern_wire::level::{LEVEL, LEVEL_MEMBERSHIP};
+use saltern_wire::master::{Directory, MasterState, Retired};
 use saltern_wire::{LogicalTime, MasterId};
 
 fn rotate(epoch: u64) -> Command {
@@ -81,4 +84,44 @@ fn below_its_level_nothing_of_it_happens() {
     put(&mut world, 3, &[(1, "alpha")]).unwrap();
     assert_eq!(world.state.secrets().unwrap(), Secrets { epoch: 0, wanted: 0 });
     assert!(matches!(world.run(rotate(1)), Err(Refused::Conflict(_))));
+}
+
+#[test]
+fn one_master_is_dealt_the_whole_key_only_after_the_directory_has_let_the_others_go() {
+    let mut world = pair(&Bench::memory(), LEVEL);
+    let share = |dealers: &[u64], holders: &[u64]| {
+        let ids = |ids: &[u64]| ids.iter().copied().map(MasterId).collect();
+        Command::Secret(SecretCommand::Share { dealers: ids(dealers), holders: ids(holders) })
+    };
+    world.run(share(&[1], &[1, 2])).unwrap();
+    // Two points of a constant polynomial.
+    let shares = [1, 2].map(|id| (MasterId(id), ca().public_key())).to_vec();
+    world.run(Command::Secret(SecretCommand::Shared { holders: Holders { number: 2, threshold: 2, shares } })).unwrap();
+    let refused = world.run(share(&[1, 2], &[2])).unwrap_err().to_string();
+    assert!(refused.contains("remove or demote masters first"), "{refused}");
+    put(&mut world, 3, &[(2, "beta")]).unwrap();
+    assert_eq!(world.run(share(&[1, 2], &[2])), Ok(Reply::Done));
+}
+
+#[test]
+fn no_directory_is_planned_by_which_one_master_passes_for_another() {
+    let mut world = pair(&Bench::memory(), LEVEL);
+    let honest = directory(1, 3, &[(1, "alpha"), (2, "beta")]).peek().unwrap();
+    let mut check = |forge: fn(&mut Directory), words: &str| {
+        let mut directory = honest.clone();
+        forge(&mut directory);
+        let refused = world.run(Command::Master(MasterCommand::Plan { directory })).unwrap_err().to_string();
+        assert!(refused.contains(words), "{refused}");
+    };
+    check(|next| next.masters[0].public_key = public_key("beta", 1), "joined with another key or name");
+    check(|next| next.masters[0].name = "gamma".into(), "joined with another key or name");
+    check(|next| next.masters[1].endpoints.api = Address::new("master-1.x.Saltern.", 1), "ends in .saltern");
+    check(|next| next.masters[0].endpoints.api = Address::new("elsewhere", 1), "neither moves nor joins anew");
+    check(|next| next.masters[0].state = MasterState::Joining, "neither moves nor joins anew");
+    check(|next| next.succeeds.push(next.cluster), "names former masters or clusters");
+    check(
+        |next| next.retired.push(Retired { id: MasterId(9), public_key: public_key("x", 0) }),
+        "names former masters",
+    );
+    assert_eq!(world.run(Command::Master(MasterCommand::Plan { directory: honest })), Ok(Reply::Done));
 }

@@ -38,6 +38,9 @@ pub enum ThresholdError {
     /// The protocol stopped: too few signers, or one that answered wrongly.
     #[error("the signers' answers do not make a signature: {0}")]
     Protocol(String),
+    /// A signer's part does not fit its share.
+    #[error("master {0} gave a wrong part of a signature: if that goes on, remove it")]
+    WrongPart(MasterId),
 }
 
 /// One master's share of a key, or the whole key if it is the only holder. Wiped from memory when dropped.
@@ -232,6 +235,13 @@ pub struct Commitment {
     binding: [u8; 32],
 }
 
+impl Commitment {
+    /// Whether signers can work with it. One that is malformed would make every other signer fail.
+    pub fn is_well_formed(&self) -> bool {
+        [self.hiding, self.binding].iter().all(|bytes| frost::round1::NonceCommitment::deserialize(bytes).is_ok())
+    }
+}
+
 /// The secret behind a [`Commitment`]. Signing takes it, because a second signature with it would give the share away.
 pub struct Nonces(frost::round1::SigningNonces);
 
@@ -297,7 +307,8 @@ impl Ceremony<'_> {
     pub fn aggregate(&self, parts: &BTreeMap<MasterId, PartialSignature>) -> Result<Signature, ThresholdError> {
         let mut read = BTreeMap::new();
         for (master, part) in parts {
-            read.insert(identifier(*master)?, frost::round2::SignatureShare::deserialize(&part.0).map_err(protocol)?);
+            let part = frost::round2::SignatureShare::deserialize(&part.0);
+            read.insert(identifier(*master)?, part.map_err(|_| ThresholdError::WrongPart(*master))?);
         }
         let mut verifying = BTreeMap::new();
         for (master, public) in &self.holders.shares {
@@ -306,7 +317,12 @@ impl Ceremony<'_> {
         }
         let threshold = Some(self.holders.threshold);
         let keys = frost::keys::PublicKeyPackage::new(verifying, self.verifying_key()?, threshold);
-        signature(&frost::aggregate(&self.package()?, &read, &keys).map_err(protocol)?)
+        let blame = |error: frost::Error| {
+            let culprits = error.culprits();
+            let culprit = parts.keys().find(|master| identifier(**master).is_ok_and(|id| culprits.contains(&id)));
+            culprit.map_or_else(|| protocol(error), |master| ThresholdError::WrongPart(*master))
+        };
+        signature(&frost::aggregate(&self.package()?, &read, &keys).map_err(blame)?)
     }
 }
 
