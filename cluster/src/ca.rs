@@ -69,6 +69,10 @@ impl Wanted {
                 if (newest.cluster, newest.directory) != (directory.cluster, held) {
                     return Err(format!("the newest directory is {}.{}", held.0, held.1));
                 }
+                let setting = state.settings().auth_max_stale_seconds;
+                if newest.age_seconds_max != setting {
+                    return Err(format!("auth_max_stale_seconds is {setting}, not {}", newest.age_seconds_max));
+                }
                 Ok(Signed::message(newest))
             }
         }

@@ -191,7 +191,8 @@ impl Publishing {
                 Effect::Key { record, deleted } => self.handle_key(record, *deleted),
                 Effect::Directory { directory } => {
                     let message = Arc::new(ToMinion::Directory(directory.clone()));
-                    for mailbox in self.sessions.roster().accepted() {
+                    // Standby sessions too: the minion's primary master may be the one that was removed.
+                    for mailbox in self.sessions.roster().everyone() {
                         mailbox.push(Arc::clone(&message));
                     }
                 }

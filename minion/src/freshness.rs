@@ -8,11 +8,11 @@ use saltern_wire::crypto::PublicKey;
 use saltern_wire::freshness::{FreshnessError, FreshnessProof, Newest, Nonce};
 use std::time::Duration;
 
-/// How long an answer counts: as long as masters serve minions without a majority by default (`auth_max_stale_seconds`).
-const COUNTS_FOR: Duration = Duration::from_secs(24 * 3600);
+/// An answer counts at least so long, whatever `auth_max_stale_seconds` says: there has to be time to ask again several times.
+const COUNTS_FOR_MIN: Duration = Duration::from_secs(300);
 
-/// After how long it is asked again, so that a majority that is away for some hours changes nothing.
-const AGAIN_AFTER: Duration = Duration::from_secs(6 * 3600);
+/// How often the minion asks within the time that an answer counts, so that a majority may be away for most of it.
+const RENEWALS: u32 = 4;
 
 /// Pause between two questions that nobody answers.
 const ASK_EVERY: Duration = Duration::from_secs(30);
@@ -20,41 +20,52 @@ const ASK_EVERY: Duration = Duration::from_secs(30);
 /// What a majority of the masters said last.
 #[derive(Debug, Default)]
 pub struct Freshness {
-    nonce: Option<Nonce>,
+    /// The open question, and when it was drawn.
+    nonce: Option<(Nonce, Duration)>,
     asked: Option<Duration>,
-    newest: Option<((u64, u64), Duration)>,
+    newest: Option<Answer>,
+}
+
+/// A proof that was verified.
+#[derive(Debug, Clone, Copy)]
+struct Answer {
+    nonce: Nonce,
+    directory: (u64, u64),
+    /// Its age counts from the drawing of the nonce: a master may hold a proof back until it has been removed.
+    drawn: Duration,
+    counts_for: Duration,
 }
 
 impl Freshness {
     /// What to ask the master of a session that begins, or of one that stands, if it is time to. `draw` gives random bytes.
     pub fn question(&mut self, begins: bool, now: Duration, draw: impl FnOnce() -> Nonce) -> Option<Nonce> {
-        let is_known = self.newest.is_some_and(|(_, at)| now.saturating_sub(at) < AGAIN_AFTER);
+        let is_known =
+            self.newest.is_some_and(|answer| now.saturating_sub(answer.drawn) < answer.counts_for / RENEWALS);
         let is_asked = self.asked.is_some_and(|at| now.saturating_sub(at) < ASK_EVERY);
         if is_known || (is_asked && !begins) {
             return None;
         }
         self.asked = Some(now);
-        Some(*self.nonce.get_or_insert_with(draw))
+        Some(self.nonce.get_or_insert_with(|| (draw(), now)).0)
     }
 
     /// Takes an answer in.
-    pub fn handle_proof(
-        &mut self,
-        ca: &PublicKey,
-        proof: &FreshnessProof,
-        now: Duration,
-    ) -> Result<(), FreshnessError> {
-        // One that comes after another master's is good for nothing any more.
-        let Some(nonce) = &self.nonce else { return Ok(()) };
-        let Newest { directory, .. } = proof.verify(ca, nonce)?;
-        self.nonce = None;
-        self.newest = Some((directory, now));
+    pub fn handle_proof(&mut self, ca: &PublicKey, proof: &FreshnessProof) -> Result<(), FreshnessError> {
+        // A question may be answered twice: the second proof adds nothing, and is no offence.
+        let Some((nonce, drawn)) = self.nonce else { return Ok(()) };
+        if self.newest.is_some_and(|answer| proof.verify(ca, &answer.nonce).is_ok()) {
+            return Ok(());
+        }
+        let Newest { directory, age_seconds_max, .. } = proof.verify(ca, &nonce)?;
+        let counts_for = Duration::from_secs(age_seconds_max).max(COUNTS_FOR_MIN);
+        *self = Self { nonce: None, asked: None, newest: Some(Answer { nonce, directory, drawn, counts_for }) };
         Ok(())
     }
 
     /// Whether `held`, a directory's generation and version, is known to be the newest, or was until lately.
     pub fn is_newest(&self, held: (u64, u64), now: Duration) -> bool {
-        self.newest.is_some_and(|(newest, at)| held >= newest && now.saturating_sub(at) < COUNTS_FOR)
+        self.newest
+            .is_some_and(|answer| held >= answer.directory && now.saturating_sub(answer.drawn) < answer.counts_for)
     }
 }
 
@@ -68,8 +79,12 @@ mod tests {
     const HOUR: Duration = Duration::from_secs(3600);
 
     fn proof(nonce: Nonce, directory: (u64, u64), ca: &Identity) -> FreshnessProof {
+        proof_for(24 * 3600, nonce, directory, ca)
+    }
+
+    fn proof_for(age_seconds_max: u64, nonce: Nonce, directory: (u64, u64), ca: &Identity) -> FreshnessProof {
         let nonces = NonceTree::new(&[nonce]).root();
-        let newest = Newest { cluster: ClusterId::from_bytes([7; 16]), directory, nonces };
+        let newest = Newest { cluster: ClusterId::from_bytes([7; 16]), directory, nonces, age_seconds_max };
         FreshnessProof { newest: Signed::new(&newest, ca), leaf: 0, beside: Vec::new() }
     }
 
@@ -81,12 +96,27 @@ mod tests {
         assert_eq!(freshness.question(false, HOUR, || [8; 32]), None, "it was asked a moment ago");
         assert_eq!(freshness.question(true, HOUR, || [8; 32]), Some(nonce), "another master is asked the same");
         let recorded = proof([5; 32], (1, 3), &ca);
-        assert_eq!(freshness.handle_proof(&ca.public_key(), &recorded, HOUR), Err(FreshnessError::Nonce));
-        freshness.handle_proof(&ca.public_key(), &proof(nonce, (1, 3), &ca), HOUR).expect("genuine");
+        assert_eq!(freshness.handle_proof(&ca.public_key(), &recorded), Err(FreshnessError::Nonce));
+        freshness.handle_proof(&ca.public_key(), &proof(nonce, (1, 3), &ca)).expect("genuine");
         assert!(freshness.is_newest((1, 3), HOUR) && freshness.is_newest((2, 1), HOUR));
         assert!(!freshness.is_newest((1, 2), HOUR), "it lists somebody who was removed");
         assert_eq!(freshness.question(true, HOUR * 2, || [7; 32]), None);
         assert_eq!(freshness.question(false, HOUR * 8, || [7; 32]), Some([7; 32]), "a fresh one, in good time");
         assert!(freshness.is_newest((1, 3), HOUR * 24) && !freshness.is_newest((1, 3), HOUR * 26));
+    }
+
+    #[test]
+    fn a_proof_counts_from_the_drawing_of_its_nonce_for_as_long_as_the_majority_says() {
+        let ca = Identity::from_seed([1; 32]);
+        for (setting, counts_for) in [(3600, HOUR), (72 * 3600, HOUR * 72), (0, COUNTS_FOR_MIN)] {
+            let (mut freshness, end) = (Freshness::default(), HOUR + counts_for);
+            let nonce = freshness.question(true, HOUR, || [9; 32]).expect("it has just started");
+            let (held_back, late) = (proof_for(setting, nonce, (1, 3), &ca), end - Duration::from_secs(1));
+            assert_eq!(freshness.question(true, late, || [8; 32]), Some(nonce));
+            freshness.handle_proof(&ca.public_key(), &held_back).expect("genuine");
+            assert_eq!(freshness.question(false, late, || [8; 32]), Some([8; 32]), "an old answer is renewed at once");
+            freshness.handle_proof(&ca.public_key(), &held_back).expect("a repetition");
+            assert!(freshness.is_newest((1, 3), late) && !freshness.is_newest((1, 3), end), "{setting}");
+        }
     }
 }

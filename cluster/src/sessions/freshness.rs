@@ -73,7 +73,8 @@ async fn sign(replica: &dyn Replica, tree: &NonceTree) -> Result<Signed<Newest>,
     let directory = replica.state().directory().ok_or("there is no cluster yet")?;
     let directory = directory.peek().map_err(|error| error.to_string())?;
     let (cluster, directory) = (directory.cluster, (directory.generation, directory.version));
-    let newest = Newest { cluster, directory, nonces: tree.root() };
+    let age_seconds_max = replica.state().settings().auth_max_stale_seconds;
+    let newest = Newest { cluster, directory, nonces: tree.root(), age_seconds_max };
     let signature = replica.sign(&Wanted::Newest(newest.clone())).await.map_err(|error| error.to_string())?;
     Ok(Signed::with(&newest, signature))
 }

@@ -133,7 +133,12 @@ impl Loot {
     fn forged(&self, nonce: Nonce) -> Option<ToMinion> {
         let (_, share) = self.credentials.shares.newest()?;
         let Directory { cluster, generation, version, .. } = self.directory;
-        let newest = Newest { cluster, directory: (generation, version), nonces: NonceTree::new(&[nonce]).root() };
+        let newest = Newest {
+            cluster,
+            directory: (generation, version),
+            nonces: NonceTree::new(&[nonce]).root(),
+            age_seconds_max: u64::MAX,
+        };
         let signature = Share::from_bytes(&share).ok()?.sign_alone(&Signed::message(&newest));
         let newest = Signed::with(&newest, signature);
         Some(ToMinion::Newest(FreshnessProof { newest, leaf: 0, beside: Vec::new() }))

@@ -21,6 +21,7 @@ use super::core::Core;
 use super::hear::{Fate, Wish};
 use super::run::{Loop, Missed, Phase, dialling};
 use crate::attach::{Pulse, Wanted, jittered};
+use crate::trust::Place;
 use futures::future::BoxFuture;
 use saltern_pubsub::call::Session;
 use saltern_wire::MasterId;
@@ -31,6 +32,9 @@ use std::time::Duration;
 
 /// How often it is looked at whether the session that waits is still with the right master: round trips change in minutes.
 const REVIEW_EVERY: Duration = Duration::from_secs(30);
+
+/// Why a master is left on a directory that the other session brought.
+const REMOVED: &str = "it was removed from the directory of masters";
 
 /// What the second session is for.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -173,10 +177,24 @@ impl Loop {
 
     /// The directory changed: what the second session is for may have changed with it.
     pub(super) fn review_beside(&mut self, now: Duration) {
+        if let Beside::Open { connection, .. } = &self.beside
+            && self.core.rules.trust.place(&connection.certificate) == Place::Absent
+        {
+            return self.leave_beside(REMOVED, Duration::ZERO, now);
+        }
         match &mut self.beside {
             Beside::Open { review, .. } => *review = now + self.core.standby_delay(),
             Beside::Waiting { at: at @ Some(_) } => *at = None,
             Beside::Waiting { at: None } | Beside::Dialling { .. } | Beside::Expected { .. } => {}
+        }
+    }
+
+    /// The second session brought a directory: a primary master that was removed may keep quiet about it.
+    fn review_primary(&mut self, now: Duration) {
+        if let Phase::Attached(connection) = &self.phase
+            && self.core.rules.trust.place(&connection.certificate) == Place::Absent
+        {
+            self.leave(REMOVED, None, MoveReason::Lost, now);
         }
     }
 
@@ -273,6 +291,7 @@ impl Loop {
             Purpose::Takeover { reason, .. } => Some(*reason),
             Purpose::Standby { .. } => None,
         };
+        let is_directory = matches!(&event, Event::Session(message) if matches!(**message, ToMinion::Directory(_)));
         let fate = match event {
             Event::Session(message) => match *message {
                 ToMinion::Promote { peer, slot_ms } => return self.handle_promote(peer, slot_ms, now),
@@ -313,6 +332,9 @@ impl Loop {
             Fate::Leave(reason) => self.leave_beside(&reason, Duration::ZERO, now),
             Fate::Bye(reason, retry_after) => self.leave_beside(&reason, retry_after, now),
             Fate::Move(wish) => self.handle_wish_of_standby(wish, now),
+        }
+        if is_directory {
+            self.review_primary(now);
         }
     }
 
@@ -399,7 +421,7 @@ impl Loop {
 
     /// The primary session is lost: the one that waits takes its place at once. Whether there was one.
     pub(super) fn promote(&mut self, reason: MoveReason, now: Duration) -> bool {
-        if self.beside.ready().is_none() {
+        if self.beside.ready().is_none() || !self.core.holds_newest(now) {
             return false;
         }
         let patience = self.core.patience();

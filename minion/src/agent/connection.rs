@@ -22,7 +22,10 @@ use tokio_util::task::TaskTracker;
 const OUTGOING_MAX: usize = 256;
 
 /// Messages held back until the master has shown that it is in the directory.
-const HELD_MAX: usize = 64;
+const HELD_MAX: usize = OFFERS_HELD_MAX + 64;
+
+/// With so many messages held back, further offers are dropped: a master offers a job again until the minion accepts it.
+const OFFERS_HELD_MAX: usize = 128;
 
 /// What happens on a connection.
 pub(super) enum Event {
@@ -100,7 +103,9 @@ impl Connection {
 
     /// Holds a message back until the master is admitted; `false` if that is too many.
     pub(super) fn hold(&mut self, message: ToMinion) -> bool {
-        self.held.push(message);
+        if self.held.len() < OFFERS_HELD_MAX || !matches!(message, ToMinion::Offer(_)) {
+            self.held.push(message);
+        }
         self.held.len() <= HELD_MAX
     }
 

@@ -94,7 +94,7 @@ impl Core {
         connection.vitals.handle_heard(now);
         match message {
             ToMinion::Directory(signed) => self.handle_directory(connection, &signed, now),
-            ToMinion::Newest(proof) => match self.freshness.handle_proof(&connection.ca, &proof, now) {
+            ToMinion::Newest(proof) => match self.freshness.handle_proof(&connection.ca, &proof) {
                 Ok(()) => self.admit(connection, now),
                 Err(error) => {
                     self.refusals.count("newest_directory_unproven", now);
@@ -112,7 +112,7 @@ impl Core {
                 if connection.hold(other) {
                     Fate::Stay
                 } else {
-                    Fate::Leave("it is not in the directory and says a lot".into())
+                    Fate::Leave("it says a lot before it has shown that it is in the newest directory".into())
                 }
             }
             ToMinion::Standing(standing) => {

@@ -179,8 +179,11 @@ impl Loop {
             }
             if let Some(question) = self.core.ask_newest(false, now) {
                 connection.send(question);
-            } else if connection.admit_by.is_none() && !self.core.holds_newest(now) {
-                leave = Some("no majority of the masters was heard of for a day".to_owned());
+            }
+            if connection.admit_by.is_none() && !self.core.holds_newest(now) {
+                leave = Some(
+                    "no majority of the masters has confirmed the directory within auth_max_stale_seconds".to_owned(),
+                );
             }
             match connection.vitals.poll(now) {
                 Pulse::Fine => {}
@@ -314,7 +317,7 @@ impl Loop {
     }
 
     /// Drops the connection; what was on its way waits again.
-    fn leave(&mut self, reason: &str, retry_after: Option<Duration>, why: MoveReason, now: Duration) {
+    pub(super) fn leave(&mut self, reason: &str, retry_after: Option<Duration>, why: MoveReason, now: Duration) {
         let Phase::Attached(connection) = std::mem::replace(&mut self.phase, Phase::Away { at: now }) else { return };
         self.subscribed = false;
         let lived = now.saturating_sub(connection.vitals.attached());

@@ -6,6 +6,7 @@ mod common;
 mod disk;
 mod killed;
 mod lame;
+mod queued;
 mod refused;
 mod standby;
 mod supervised;

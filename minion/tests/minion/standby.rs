@@ -288,3 +288,22 @@ async fn a_minion_survives_the_replacement_of_every_master_that_it_was_configure
     assert!(cluster.outcome(job.jid).await.success);
     minion.stop().await;
 }
+
+#[tokio::test(start_paused = true)]
+async fn a_removed_master_that_keeps_quiet_is_left_as_soon_as_the_other_session_tells() {
+    for primary_is_removed in [true, false] {
+        let cluster = Cluster::new(&[1, 2]);
+        let masters = [cluster.master(1).await, cluster.master(2).await];
+        let folder = tempfile::tempdir().expect("a folder");
+        let minion = cluster.minion(cluster.config(folder.path(), &[1, 2]));
+        let before = ready(&minion).await;
+        let stays = if primary_is_removed { standby_of(&before) } else { primary_of(&before) };
+        of(&masters, stays).tell(cluster.next_directory(&[stays.0]));
+        of(&masters, stays).tell_standbys(cluster.next_directory(&[stays.0]));
+        // The clock is paused: it moves once the minion has nothing left to do.
+        tokio::time::sleep(Duration::from_millis(50)).await;
+        let after = minion.status();
+        assert!(primary_of(&after) == stays && after.standby.is_none(), "{after:?}");
+        minion.stop().await;
+    }
+}

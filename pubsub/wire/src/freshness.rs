@@ -34,6 +34,13 @@ pub struct Newest {
     /// The root of the tree of nonces.
     #[serde(with = "serde_bytes")]
     pub nonces: [u8; HASH_BYTES],
+    /// For how long a minion relies on it, from the drawing of its nonce: the setting `auth_max_stale_seconds`.
+    #[serde(default = "default_age_seconds_max")]
+    pub age_seconds_max: u64,
+}
+
+fn default_age_seconds_max() -> u64 {
+    crate::settings::Settings::default().auth_max_stale_seconds
 }
 
 impl Encoded for Newest {
@@ -135,7 +142,12 @@ mod tests {
         for count in [1, 2, 3, 8, 13] {
             let nonces: Vec<Nonce> = (0..count).map(|number| [number; 32]).collect();
             let tree = NonceTree::new(&nonces);
-            let newest = Newest { cluster: ClusterId::from_bytes([7; 16]), directory: (2, 9), nonces: tree.root() };
+            let newest = Newest {
+                cluster: ClusterId::from_bytes([7; 16]),
+                directory: (2, 9),
+                nonces: tree.root(),
+                age_seconds_max: 600,
+            };
             let signed = Signed::new(&newest, &ca);
             for (place, nonce) in nonces.iter().enumerate() {
                 let leaf = u32::try_from(place).expect("few");
@@ -154,7 +166,12 @@ mod tests {
     fn a_node_of_the_tree_is_no_nonce() {
         let ca = Identity::from_seed([1; 32]);
         let tree = NonceTree::new(&[[1; 32], [2; 32], [3; 32], [4; 32]]);
-        let newest = Newest { cluster: ClusterId::from_bytes([7; 16]), directory: (1, 1), nonces: tree.root() };
+        let newest = Newest {
+            cluster: ClusterId::from_bytes([7; 16]),
+            directory: (1, 1),
+            nonces: tree.root(),
+            age_seconds_max: 600,
+        };
         let (inner, beside) = (tree.levels[1][0], tree.levels[1][1].to_vec());
         let proof = FreshnessProof { newest: Signed::new(&newest, &ca), leaf: 0, beside };
         assert_eq!(proof.verify(&ca.public_key(), &inner), Err(FreshnessError::Nonce));

@@ -146,6 +146,11 @@ impl Cluster {
         self.directory.send_replace(signed_directory(&self.ca, generation, version, masters, &self.roads));
     }
 
+    /// A later directory with these masters, which no master tells by itself.
+    pub fn next_directory(&self, masters: &[u64]) -> ToMinion {
+        ToMinion::Directory(signed_directory(&self.ca, 1, 2, masters, &self.roads))
+    }
+
     /// Starts master `id` on host `m<id>`, certified by the cluster's CA.
     pub async fn master(&self, id: u64) -> Master {
         self.master_certified_by(id, &self.ca.clone()).await
@@ -454,8 +459,10 @@ async fn serve_session(mut world: World, link: Link, mut says: broadcast::Receiv
                 Ok(ToMaster::AskNewest { nonce }) => {
                     let held = world.directory.borrow().peek().expect("whole");
                     let (cluster, directory) = (held.cluster, (held.generation, held.version));
-                    let newest = Newest { cluster, directory, nonces: NonceTree::new(&[nonce]).root() };
+                    let nonces = NonceTree::new(&[nonce]).root();
+                    let newest = Newest { cluster, directory, nonces, age_seconds_max: 24 * 3600 };
                     let newest = Signed::new(&newest, &world.ca);
+                    said.append(&mut world.truth.lock().expect("sound").before_proof);
                     said.push(ToMinion::Newest(FreshnessProof { newest, leaf: 0, beside: Vec::new() }));
                 }
                 Ok(ToMaster::Attach(_)) | Err(_) => return,

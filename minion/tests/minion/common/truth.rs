@@ -2,7 +2,7 @@
 
 use saltern_wire::job::Outcome;
 use saltern_wire::mine::MineStamp;
-use saltern_wire::session::{Refusal, SessionRole};
+use saltern_wire::session::{Refusal, SessionRole, ToMinion};
 use saltern_wire::slot::Slot;
 use saltern_wire::{JobId, Map, MasterId, Value};
 use std::collections::{BTreeMap, BTreeSet};
@@ -30,6 +30,8 @@ pub struct Truth {
     pub lame: BTreeMap<MasterId, Lame>,
     /// What masters with a queue tell the next ones who come, one each.
     pub slots: Vec<(MasterId, Slot)>,
+    /// What a master says before it proves that its directory is the newest.
+    pub before_proof: Vec<ToMinion>,
 }
 
 impl Default for Truth {
@@ -49,6 +51,7 @@ impl Default for Truth {
             level: saltern_wire::level::LEVEL,
             lame: BTreeMap::new(),
             slots: Vec::new(),
+            before_proof: Vec::new(),
         }
     }
 }

@@ -1,0 +1,23 @@
+//! A minion that starts is offered the jobs that waited for it before its master has proved that the directory is the newest.
+
+use crate::common::{Cluster, ORDINAL};
+use saltern_wire::crypto::Signed;
+use saltern_wire::fanout::Offer;
+use saltern_wire::session::{Standing, ToMinion};
+
+#[tokio::test(start_paused = true)]
+async fn a_starting_minion_stays_with_a_master_that_offers_hundreds_of_jobs() {
+    let mut cluster = Cluster::new(&[1]);
+    let master = cluster.master(1).await;
+    let (first, last) = (cluster.job("test.ping", vec![]), cluster.job("test.ping", vec![]));
+    let offer = |job| ToMinion::Offer(Offer { job: Signed::new(job, &master.identity), remaining_ms: 60_000 });
+    let accepted = ToMinion::Standing(Standing::Accepted { ordinal: ORDINAL });
+    cluster.truth().before_proof = [vec![accepted], vec![offer(&first); 300], vec![offer(&last)]].concat();
+    let folder = tempfile::tempdir().expect("a folder");
+    let minion = cluster.minion(cluster.config(folder.path(), &[1]));
+    assert!(cluster.outcome(first.jid).await.success);
+    master.offer(&last, &master.identity);
+    assert!(cluster.outcome(last.jid).await.success, "a dropped offer is taken when it comes again");
+    assert_eq!(cluster.truth().attaches, 1);
+    minion.stop().await;
+}
