@@ -110,6 +110,8 @@ pub(crate) struct Index {
     pub(crate) next_ordinal: u32,
     pub(crate) next_master: u64,
     pub(crate) orphans_bytes: u64,
+    /// How much of that each minion takes.
+    pub(crate) orphans_bytes_by: BTreeMap<Ordinal, u64>,
     pub(crate) newest_job: Option<JobId>,
     /// Keys that are not denied.
     pub(crate) keys: BTreeMap<MinionId, KeyRecord>,
@@ -152,6 +154,7 @@ impl Index {
             next_ordinal,
             next_master: count(meta::NEXT_MASTER, 1)?,
             orphans_bytes: count(meta::ORPHANS_BYTES, 0)?,
+            orphans_bytes_by: returns::orphans_bytes_by(kv)?,
             newest_job: meta::newest_job(kv)?,
             keys: BTreeMap::new(),
             pending: Shares::default(),

@@ -1,5 +1,6 @@
 //! What minions returned: whole answers, pieces of long ones, answers that contradict the first, answers to unknown jobs.
 
+use super::timeline::{self, Due};
 use crate::error::StoreError;
 use crate::kv::{Direction, Span, Table};
 use crate::overlay::{Overlay, Read};
@@ -8,6 +9,10 @@ use saltern_wire::codec::Encoded;
 use saltern_wire::job::{Outcome, ReturnRecord};
 use saltern_wire::{JobId, LogicalTime, MasterId, MinionId, Ordinal};
 use serde::{Deserialize, Serialize};
+use std::collections::BTreeMap;
+
+/// What an orphan costs beside its row: its places in the timeline and in the tables' own indexes.
+const ORPHAN_OVERHEAD: u64 = 256;
 
 /// A whole answer, or a piece of one that is kept as an orphan or a conflict.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
@@ -156,6 +161,25 @@ pub(crate) fn conflicts(read: &impl Read, jid: JobId, ordinal: Ordinal, limit: u
 /// How long the row of a piece in `table` (conflicts or orphans) is; `None` if there is none.
 pub(crate) fn piece_bytes(read: &impl Read, table: Table, subject: &[u8]) -> Result<Option<usize>, StoreError> {
     Ok(read.get(table, &super::key(&[subject]))?.map(|row| row.len()))
+}
+
+/// What an orphan takes, in bytes; nothing if it is not held.
+pub(crate) fn orphan_cost(read: &impl Read, subject: &[u8]) -> Result<u64, StoreError> {
+    Ok(piece_bytes(read, Table::Orphans, subject)?.map_or(0, |bytes| bytes as u64 + ORPHAN_OVERHEAD))
+}
+
+/// The minion that sent an orphan.
+pub(crate) fn orphan_sender(subject: &[u8]) -> Result<Ordinal, StoreError> {
+    super::job::ordinal_of(Table::Orphans, &super::key(&[subject]))
+}
+
+/// What the orphans of each minion take, in bytes.
+pub(crate) fn orphans_bytes_by(read: &impl Read) -> Result<BTreeMap<Ordinal, u64>, StoreError> {
+    let mut by = BTreeMap::new();
+    for (_, subject) in timeline::all(read, Due::Orphan)? {
+        *by.entry(orphan_sender(&subject)?).or_default() += orphan_cost(read, &subject)?;
+    }
+    Ok(by)
 }
 
 pub(crate) fn put_piece(over: &mut Overlay, table: Table, subject: &[u8], row: &ReturnRow) {

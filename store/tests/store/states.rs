@@ -393,21 +393,31 @@ fn one_address_leaves_places_for_the_keys_of_others() {
 
 /// A minion can make up as many as it likes, and each is on the disk of every master.
 #[test]
-fn made_up_returns_take_a_bounded_place() {
-    let mut world = World::new(&Bench::memory());
-    world.enrol(&["a"]);
-    let jid = |number| JobId::mint(LogicalTime::from_unix_micros(BEGIN + number * 1_000_000), 0);
-    let body = vec![7; RETURN_PART_BYTES_MAX];
+fn made_up_returns_take_a_bounded_place_and_leave_room_for_other_minions() {
+    let bench = Bench::memory();
+    let mut world = World::new(&bench);
+    world.enrol(&["hostile", "honest"]);
+    let jid = |number: u64| JobId::mint(LogicalTime::from_unix_micros(BEGIN + number * 1_000_000), 0);
+    let is_kept = |world: &mut World, ordinal, number| {
+        let body = vec![7; RETURN_PART_BYTES_MAX];
+        let part = ReturnPart { jid: jid(number), part: 0, parts: 2, digest: [1; 32], body };
+        assert_eq!(world.run(record(ordinal, vec![part])), Ok(Reply::Recorded(vec![Recorded::Orphan])));
+        !world.state.orphans(&jid(number), 1).unwrap().is_empty()
+    };
+    assert!(is_kept(&mut world, 2, 0));
     let all = (160 << 20) / RETURN_PART_BYTES_MAX as u64;
-    for number in 0..all {
-        let part = ReturnPart { jid: jid(number), part: 0, parts: 2, digest: [1; 32], body: body.clone() };
-        assert_eq!(world.run(record(1, vec![part])), Ok(Reply::Recorded(vec![Recorded::Orphan])));
-    }
-    let kept = (0..all).filter(|number| !world.state.orphans(&jid(*number), 1).unwrap().is_empty());
-    let kept: Vec<u64> = kept.collect();
-    let bytes = kept.len() * RETURN_PART_BYTES_MAX;
-    assert!((64 << 20..=128 << 20).contains(&bytes), "{} pieces", kept.len());
-    assert_eq!(kept.last(), Some(&(all - 1)), "the oldest go first");
+    let kept = (1..all).filter(|number| is_kept(&mut world, 1, *number)).count();
+    assert!((60 << 20..=65 << 20).contains(&(kept * RETURN_PART_BYTES_MAX)), "{kept} pieces");
+    assert_eq!(world.state.orphans(&jid(0), 1).unwrap().len(), 1, "the other minion's orphan was pushed out");
+
+    world.state.flush().unwrap();
+    let World { state, next, now } = world;
+    drop(state);
+    let mut world = World { state: bench.state(), next, now };
+    assert!(!is_kept(&mut world, 1, all) && is_kept(&mut world, 2, all), "a replica that starts anew decides alike");
+    world.pass(2 * 24 * 3600);
+    world.run(Command::Tick).unwrap();
+    assert!(is_kept(&mut world, 1, all + 1), "orphans that end give their place back");
 }
 
 #[test]
