@@ -14,6 +14,8 @@
 use super::RecoverError;
 use super::plan::open;
 use crate::config::Config;
+use crate::pki::credentials::CredentialsError;
+use crate::pki::ring::RING_FILE;
 use crate::pki::{Authority, Credentials};
 use crate::raft::StoredEntry;
 use crate::raft::refound;
@@ -30,6 +32,7 @@ use std::collections::BTreeSet;
 use std::fmt;
 use std::path::PathBuf;
 use std::sync::Arc;
+use zeroize::Zeroizing;
 
 /// Where the log is tried out, in the data folder. Left over by a crash, it is removed by the next run.
 const SCRATCH: &str = "recover-scratch";
@@ -96,7 +99,7 @@ pub fn apply(
     }
     // Alone under an older certificate: an earlier run wrote the log and was interrupted before the credentials.
     let generation = if alone { directory.generation } else { directory.generation + 1 };
-    let state_secret = credentials.ring.in_force(&ca).unwrap_or_else(|| credentials.state_secret.clone());
+    let state_secret = state_secret_of(&root_key, credentials.cluster, generation);
     let succession = Succession {
         cluster: credentials.cluster,
         succeeds: directory.succeeds,
@@ -116,10 +119,20 @@ pub fn apply(
         refound::carry_on(&stores.log, &stores.state, next.master, &next.endpoints.mesh, proposal)?;
     }
     drop(stores);
+    // Without the secrets of rotations that were cut short: the lost masters hold them too, and the next rotation would take one.
+    let ring = next.ring.store(disk, &config.data_dir);
+    ring.map_err(|source| CredentialsError::Io { path: config.data_dir.join(RING_FILE), source })?;
     next.store(disk, &config.data_dir)?;
     let kept = (!alone).then_some(extent.last);
     let Credentials { cluster, master, name, .. } = next;
     Ok(Recovered { cluster, generation, master, name, kept, data_dir: config.data_dir.clone() })
+}
+
+/// A state secret that the disks of the lost masters do not hold. It is derived and not drawn, so that a run which finishes an
+/// interrupted one comes to the secret whose check is in the log already.
+fn state_secret_of(root_key: &Share, cluster: ClusterId, generation: u64) -> Zeroizing<[u8; 32]> {
+    let purpose = format!("saltern state secret of {cluster} after the recovery to generation {generation}");
+    Zeroizing::new(blake3::keyed_hash(&root_key.to_bytes(), purpose.as_bytes()).into())
 }
 
 /// What the truth will be once every entry of the log is applied.

@@ -1,7 +1,7 @@
 //! The disk of one master was copied. Once that master is removed, the copy is worth nothing: not with the real masters away, not to a
-//! minion that was off since before, and not after the cluster was recovered from the loss of the others.
+//! minion that was off since before, and not after the cluster was recovered from the loss of the others, or restored.
 
-use crate::carried::master_command;
+use crate::carried::{master_command, restore, save};
 use anyhow::{Context, ensure};
 use saltern_jepsen::attack::thief::Thief;
 use saltern_jepsen::real::{SETTLE, World, said};
@@ -112,6 +112,29 @@ async fn a_copied_disk_from_before_a_recovery_gets_nothing() -> anyhow::Result<(
     let words: Vec<String> = words.into_iter().chain(world.cluster.fleet.root_key()).collect();
     let applied = master_command(&world, 0, &words.iter().map(String::as_str).collect::<Vec<_>>())?;
     ensure!(applied.status.success(), "{}", said(&applied));
+    world.start_master(0)?;
+    world.cluster.wait_for_serving(0, SETTLE).await?;
+    world.cluster.wait_for_connected(0, 1).await?;
+    heard(&world).await?;
+    let secret = |folder: &Path| std::fs::read(folder.join("state.secret"));
+    ensure!(secret(&loot)? != secret(&world.cluster.fleet.masters[0].data())?, "the thief has the state secret");
+    // It is the one in force: join tokens are derived from that.
+    world.cluster.join_token(1).await?;
+    gets_nothing(&mut world, &loot, &[0], 1).await
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_copied_disk_from_before_a_restore_gets_nothing() -> anyhow::Result<()> {
+    let mut world = World::up(3, 2).await?;
+    let loot = steal(&mut world).await?;
+    world.cluster.fleet.minions[1].process.take().context("it runs")?.kill();
+    let archive = world.folder.path().join("backup.archive");
+    save(&world, &[0], &archive)?;
+    for number in 0..3 {
+        world.kill_master(number)?;
+    }
+    std::fs::remove_dir_all(world.cluster.fleet.masters[0].data())?;
+    restore(&world, 0, &archive)?;
     world.start_master(0)?;
     world.cluster.wait_for_serving(0, SETTLE).await?;
     world.cluster.wait_for_connected(0, 1).await?;
