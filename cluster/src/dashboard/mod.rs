@@ -95,8 +95,10 @@ pub fn router(api: &Arc<Api>, patience: Patience) -> Router<Arc<Api>> {
         .merge(administering.route_layer(needs(Role::Admin)))
         .route_layer(from_fn_with_state(patience.clone(), crate::http::asking::deadline))
         .route_layer(from_fn_with_state(Arc::clone(api), explain));
-    let streams =
-        Router::new().route("/ui/stream/events", get(event::events)).route("/ui/stream/jobs/{jid}", get(job::events));
+    let streams = Router::new()
+        .route("/ui/stream/events", get(event::events))
+        .route("/ui/stream/jobs/{jid}", get(job::events))
+        .route_layer(from_fn_with_state(Arc::clone(api), session::end_with_session));
     let inside = pages
         .merge(streams)
         .route("/ui/logout", post(login::end))

@@ -24,6 +24,7 @@ use super::layout::respond;
 use super::login;
 use crate::api::Api;
 use crate::http::{Caller, Operator, Refusal};
+use axum::Extension;
 use axum::body::{Body, to_bytes};
 use axum::extract::{FromRequest, FromRequestParts, Request, State};
 use axum::http::request::Parts;
@@ -32,6 +33,7 @@ use axum::middleware::Next;
 use axum::response::{IntoResponse, Response};
 use base64::Engine;
 use base64::engine::general_purpose::URL_SAFE_NO_PAD;
+use futures::StreamExt;
 use saltern_store::command::{AccessCommand, Command};
 use saltern_wire::LogicalTime;
 use saltern_wire::access::Role;
@@ -46,6 +48,9 @@ use zeroize::Zeroizing;
 
 /// How long a session lasts, whatever its token allows: a shift, and the handing over.
 const SESSION_LASTS: Duration = Duration::from_secs(12 * 3600);
+
+/// How often a stream checks that its session lasts.
+const CHECK_EVERY: Duration = Duration::from_millis(500);
 
 /// What cookies are sealed for, and nothing else is.
 const SEALED_FOR: &str = "saltern page session";
@@ -100,6 +105,11 @@ impl Session {
     /// The command that ends it for every copy of its cookie.
     pub fn end(&self) -> Command {
         Command::Access(AccessCommand::SignOut { session: self.id(), until: self.until })
+    }
+
+    /// Whether it has neither run out nor been signed out of. A master that cannot read its tables counts it as over.
+    fn lasts(&self, api: &Api) -> bool {
+        api.truth.now() < self.until && api.truth.state().has_signed_out(&self.id(), self.until).is_ok_and(|out| !out)
     }
 
     /// What the cookie holds.
@@ -180,9 +190,7 @@ pub async fn enter(State(api): State<Arc<Api>>, request: Request, next: Next) ->
     let (mut parts, body) = request.into_parts();
     let is_tls = matches!(parts.extensions.get::<Caller>(), Some(Caller::Remote { .. }));
     let held = cookie(&parts.headers, is_tls).and_then(|text| Session::open(&sealer(&api)?, text, api.truth.now()));
-    // A copy that cannot be read shows no page either.
-    let held = held.filter(|held| api.truth.state().has_signed_out(&held.id(), held.until).is_ok_and(|out| !out));
-    let Some(session) = held else {
+    let Some(session) = held.filter(|held| held.lasts(&api)) else {
         let whole = parts.uri.path_and_query().map_or("/ui/", |path| path.as_str());
         // What a form was to do is not done after signing in: it is looked at again first.
         let back = if parts.method == Method::GET { whole } else { "/ui/" };
@@ -212,6 +220,21 @@ pub async fn enter(State(api): State<Arc<Api>>, request: Request, next: Next) ->
         leave.headers_mut().insert(header::SET_COOKIE, cookie);
     }
     leave
+}
+
+/// Ends a stream when the session that opened it ends.
+pub async fn end_with_session(
+    State(api): State<Arc<Api>>,
+    Extension(session): Extension<Session>,
+    request: Request,
+    next: Next,
+) -> Response {
+    let ended = async move {
+        while session.lasts(&api) {
+            tokio::time::sleep(CHECK_EVERY).await;
+        }
+    };
+    next.run(request).await.map(|body| Body::from_stream(body.into_data_stream().take_until(ended)))
 }
 
 /// Reads the form in which somebody signs in, and shows its token to whoever decides about it.
@@ -391,7 +414,7 @@ mod tests {
     #[tokio::test(start_paused = true)]
     async fn a_form_that_never_ends_is_given_up() {
         let begun = futures::stream::iter([Ok::<_, std::io::Error>("token=a")]);
-        let endless = Body::from_stream(futures::StreamExt::chain(begun, futures::stream::pending()));
+        let endless = Body::from_stream(begun.chain(futures::stream::pending()));
         let read = tokio::time::timeout(FORM_WITHIN * 2, form(endless)).await.expect("it is not waited for any longer");
         let Refusal(failure) = read.expect_err("half of a form");
         assert!(failure.message.contains("the form did not come to its end within 15 s"), "{failure:?}");
