@@ -323,7 +323,7 @@ pub enum SecretCommand {
         secret_check: Vec<u8>,
     },
     /// The CA's key is to be held by these masters from now on, a majority of which signs. Replaces a sharing that is under way.
-    /// Refused: dealers that do not make up the key, holders that are no masters.
+    /// Refused: dealers that do not make up the key, holders that are no masters, fewer holders than the directory calls for.
     Share {
         /// Holders whose shares make up the key, as many as have to sign together.
         dealers: Vec<MasterId>,
@@ -345,9 +345,8 @@ pub enum AccessCommand {
     Create {
         /// Which token.
         id: TokenId,
-        /// BLAKE3 of its secret.
-        #[serde(with = "serde_bytes")]
-        secret_hash: [u8; 32],
+        /// What checks it.
+        public_key: PublicKey,
         /// Its name.
         name: String,
         /// What it may.

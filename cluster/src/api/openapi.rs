@@ -170,7 +170,7 @@ mod tests {
         fits("TokenRecord", &record);
         fits("NewToken", NewToken { record, token: Some(token.text()) });
         fits("WhoAmI", WhoAmI { name: "ci".into(), grant, token: Some(token.id), expires: Some(time) });
-        let brought = Some(BroughtToken { id: token.id, secret_hash: token.hash() });
+        let brought = Some(BroughtToken { id: token.id, public_key: token.public_key() });
         let request = TokenRequest {
             name: "ci".into(),
             role: Role::Viewer,

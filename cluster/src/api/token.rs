@@ -41,12 +41,12 @@ pub async fn create(
         Some(_) => None,
         None => Some(ApiToken::from_random(draw(&*api.io.entropy))),
     };
-    let (id, secret_hash) = match (&request.brought, &drawn) {
-        (Some(brought), _) => (brought.id, brought.secret_hash),
-        (None, Some(drawn)) => (drawn.id, drawn.hash()),
+    let (id, public_key) = match (&request.brought, &drawn) {
+        (Some(brought), _) => (brought.id, brought.public_key),
+        (None, Some(drawn)) => (drawn.id, drawn.public_key()),
         (None, None) => return Err(Refusal::new(FailureCode::Internal, "no token was drawn: ask again")),
     };
-    let command = AccessCommand::Create { id, secret_hash, name: request.name.clone(), grant, ttl_ms: request.ttl_ms };
+    let command = AccessCommand::Create { id, public_key, name: request.name.clone(), grant, ttl_ms: request.ttl_ms };
     api.propose(&operator, Command::Access(command), name).await?.applied?;
     let Some(held) = api.truth.state().token(id) else {
         // This request made one before, and whoever asked did not hear of it: nobody has its secret.

@@ -11,6 +11,8 @@
 //! by a path stands where the path stands ([`crate::api::router`]); one that is too small is answered `forbidden`. What an
 //! operator's patterns allow is decided by the truth, from the [`Actor`] that goes with every command.
 //!
+//! A token is sent as a bearer token, or proved for one TLS connection ([`saltern_wire::crypto::token`]).
+//!
 //! Secrets are compared in constant time, and a wrong token is refused even for root: whoever shows one means it.
 
 use super::rate::Rates;
@@ -24,6 +26,8 @@ use axum::middleware::Next;
 use axum::response::{IntoResponse, Response};
 use saltern_wire::access::{Actor, ApiToken, Grant, Role, Sight, TOKEN_PREFIX, TokenId};
 use saltern_wire::api::FailureCode;
+use saltern_wire::crypto::PublicKey;
+use saltern_wire::crypto::token::{ChannelBinding, TokenProof, public_key_of};
 use saltern_wire::io::Clock;
 use std::net::SocketAddr;
 use std::sync::Arc;
@@ -123,8 +127,17 @@ impl Gatekeeper {
     }
 
     /// Decides about one request of somebody, who may have asked too often.
-    async fn admit_paced(&self, caller: Option<Caller>, headers: &HeaderMap) -> Result<Operator, Refusal> {
-        let admitted = self.admit(caller, headers).await;
+    async fn admit_paced(
+        &self,
+        caller: Option<Caller>,
+        binding: Option<ChannelBinding>,
+        headers: &HeaderMap,
+    ) -> Result<Operator, Refusal> {
+        let proof = headers.get(header::AUTHORIZATION).and_then(|shown| TokenProof::parse(shown.to_str().ok()?));
+        let admitted = match proof.zip(binding) {
+            Some((proof, binding)) => self.identify_proven(&proof, &binding).await,
+            None => self.admit(caller, headers).await,
+        };
         let Some(rates) = &self.rates else { return admitted };
         let operator = admitted.map_err(|refusal| rates.deny(caller, refusal))?;
         let limit = |replica: &Arc<dyn Replica>| replica.state().settings().api_requests_per_second;
@@ -163,24 +176,35 @@ impl Gatekeeper {
             return Ok(Operator::vouched(BOOTSTRAP_NAME));
         }
         let parsed = std::str::from_utf8(text).ok().filter(|text| text.starts_with(TOKEN_PREFIX));
-        let Some(token) = parsed.and_then(|text| text.parse::<ApiToken>().ok()) else {
-            return Err(denied(
-                "the bearer token is wrong: use one of `saltern token create`, or the one in this master's api_token_file",
-            ));
-        };
-        let Some(replica) = &self.replica else { return Err(unknown(token.id)) };
-        if replica.state().token(token.id).is_none()
+        let token = parsed.and_then(|text| text.parse::<ApiToken>().ok()).ok_or_else(wrong)?;
+        self.catch_up(token.id).await;
+        self.held(token.id, |key| token.public_key().0.ct_eq(&key.0).into())
+    }
+
+    /// Who proves a token on the connection with this `binding`.
+    async fn identify_proven(&self, proof: &TokenProof, binding: &ChannelBinding) -> Result<Operator, Refusal> {
+        if self.token.as_ref().is_some_and(|own| proof.proves(&public_key_of(own), binding)) {
+            return Ok(Operator::vouched(BOOTSTRAP_NAME));
+        }
+        let id = proof.id.ok_or_else(wrong)?;
+        self.catch_up(id).await;
+        self.held(id, |key| proof.proves(key, binding))
+    }
+
+    /// Asks a majority if the token `id` is not known here.
+    async fn catch_up(&self, id: TokenId) {
+        if let Some(replica) = &self.replica
+            && replica.state().token(id).is_none()
             && let Ok(_look) = self.looks.try_acquire()
         {
             // Whatever comes of it, what is known here decides.
             let _ = replica.confirm(LOOK_AGAIN_WITHIN).await;
         }
-        self.held(token.id, Some(&token))
     }
 
     /// Whether somebody who was let in may still come in, and with which role: its token may have ended since, or be revoked.
     pub fn renew(&self, operator: &Operator) -> Result<Operator, Refusal> {
-        operator.token.map_or_else(|| Ok(operator.clone()), |id| self.held(id, None))
+        operator.token.map_or_else(|| Ok(operator.clone()), |id| self.held(id, |_| true))
     }
 
     /// Waits until somebody who was let in may not come in any more; for ever, if this master itself vouches for it.
@@ -193,11 +217,11 @@ impl Gatekeeper {
         }
     }
 
-    /// The owner of the token `id`, which is `shown`, if it has to be shown.
-    fn held(&self, id: TokenId, shown: Option<&ApiToken>) -> Result<Operator, Refusal> {
+    /// The owner of the token `id`, if what the caller showed `fits` its public key.
+    fn held(&self, id: TokenId, fits: impl FnOnce(&PublicKey) -> bool) -> Result<Operator, Refusal> {
         let Some(replica) = &self.replica else { return Err(unknown(id)) };
         let Some(held) = replica.state().token(id) else { return Err(unknown(id)) };
-        if shown.is_some_and(|shown| !bool::from(shown.hash().ct_eq(&held.secret_hash))) {
+        if !fits(&held.public_key) {
             return Err(unknown(id));
         }
         let record = held.record;
@@ -215,6 +239,10 @@ fn denied(message: impl Into<String>) -> Refusal {
     Refusal::new(FailureCode::Denied, message)
 }
 
+fn wrong() -> Refusal {
+    denied("the bearer token is wrong: use one of `saltern token create`, or the one in this master's api_token_file")
+}
+
 /// The same whether there is no such token, or its secret is another one.
 fn unknown(id: TokenId) -> Refusal {
     denied(format!("the bearer token {id} is unknown, was revoked or has ended: ask an admin for another one"))
@@ -229,7 +257,8 @@ fn bearer(authorization: &[u8]) -> Option<&[u8]> {
 /// Puts the [`Operator`] into the request, or refuses it.
 pub async fn authorise(State(gatekeeper): State<Gatekeeper>, mut request: Request, next: Next) -> Response {
     let caller = request.extensions().get::<Caller>().copied();
-    match gatekeeper.admit_paced(caller, request.headers()).await {
+    let binding = request.extensions().get::<ChannelBinding>().copied();
+    match gatekeeper.admit_paced(caller, binding, request.headers()).await {
         Ok(operator) => {
             request.extensions_mut().insert(operator);
             next.run(request).await
@@ -285,8 +314,8 @@ mod tests {
     }
 
     fn make(master: &Together, grant: Grant, ttl_ms: u64) {
-        let (id, secret_hash) = (token().id, token().hash());
-        let create = AccessCommand::Create { id, secret_hash, name: "ci".into(), grant, ttl_ms };
+        let (id, public_key) = (token().id, token().public_key());
+        let create = AccessCommand::Create { id, public_key, name: "ci".into(), grant, ttl_ms };
         master.apply(Command::Access(create), None).applied.expect("made");
     }
 

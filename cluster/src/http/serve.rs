@@ -20,7 +20,9 @@ use hyper::service::service_fn;
 use hyper_util::rt::{TokioIo, TokioTimer};
 use saltern_pubsub::zmq::source;
 use saltern_wire::api::FailureCode;
+use saltern_wire::crypto::token::{ChannelBinding, EXPORTER_LABEL};
 use saltern_wire::limits::HANDSHAKE_TIMEOUT_MS;
+use std::net::SocketAddr;
 use std::sync::Arc;
 use std::time::Duration;
 use tokio::io::{AsyncRead, AsyncWrite};
@@ -98,7 +100,7 @@ pub async fn serve_unix(listener: UnixListener, door: Door, tasks: TaskTracker) 
                     _ = stream.try_write(TOO_MANY);
                     continue;
                 };
-                let connection = converse(stream, Caller::Local { uid: peer.uid() }, client, door.clone());
+                let connection = converse(stream, Caller::Local { uid: peer.uid() }, None, client, door.clone());
                 tasks.spawn(holding(place, connection));
             }
             Err(error) => {
@@ -119,7 +121,7 @@ pub async fn serve_tls(listener: TcpListener, tls: Arc<rustls::ServerConfig>, do
         };
         match accepted {
             Ok((stream, peer)) => {
-                let client = Client::Remote(source(peer.ip()));
+                let client = client_at(peer);
                 // Closed before any cryptography.
                 let Some(place) = door.enter(&client) else { continue };
                 prepare(&stream);
@@ -128,7 +130,11 @@ pub async fn serve_tls(listener: TcpListener, tls: Arc<rustls::ServerConfig>, do
                 let connection = async move {
                     let patience = Duration::from_millis(HANDSHAKE_TIMEOUT_MS);
                     match tokio::time::timeout(patience, handshake).await {
-                        Ok(Ok(stream)) => converse(stream, Caller::Remote { peer }, client, door).await,
+                        Ok(Ok(stream)) => {
+                            let exported = stream.get_ref().1.export_keying_material([0; 32], EXPORTER_LABEL, None);
+                            let binding = exported.ok().map(ChannelBinding);
+                            converse(stream, Caller::Remote { peer }, binding, client, door).await;
+                        }
                         Ok(Err(error)) => tracing::debug!(%peer, %error, "a TLS handshake on the API's port failed"),
                         Err(_) => tracing::debug!(%peer, "dropped a silent connection on the API's port"),
                     }
@@ -141,6 +147,11 @@ pub async fn serve_tls(listener: TcpListener, tls: Arc<rustls::ServerConfig>, do
             }
         }
     }
+}
+
+/// The client whose share a connection from `peer` counts against.
+fn client_at(peer: SocketAddr) -> Client {
+    Client::Remote(source(peer.ip()))
 }
 
 /// A failure here shows as one on the stream, soon: without keepalive a peer that is gone without a word is noticed by what
@@ -158,7 +169,7 @@ async fn holding(place: crate::room::Place<Client>, connection: impl Future<Outp
 }
 
 /// Carries the requests of one connection.
-async fn converse<S>(stream: S, caller: Caller, client: Client, door: Door)
+async fn converse<S>(stream: S, caller: Caller, binding: Option<ChannelBinding>, client: Client, door: Door)
 where
     S: AsyncRead + AsyncWrite + Unpin + Send + 'static,
 {
@@ -168,6 +179,9 @@ where
         let router = router.clone();
         let mut request = request.map(Body::new);
         request.extensions_mut().insert(caller);
+        if let Some(binding) = binding {
+            request.extensions_mut().insert(binding);
+        }
         request.extensions_mut().insert(asks.clone());
         async move { router.oneshot(request).await }
     });
@@ -208,4 +222,19 @@ pub async fn no_such_path(request: Request) -> Refusal {
 pub async fn no_such_method(request: Request) -> Refusal {
     let message = format!("{} does not take {}", request.uri().path(), request.method());
     Refusal::new(FailureCode::Invalid, message)
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use saltern_pubsub::clock::SystemClock;
+
+    #[test]
+    fn a_host_with_a_whole_ipv6_network_leaves_half_of_the_connections_to_others() {
+        let door = Door::new(Router::new(), Witness::new(Arc::new(SystemClock::new())), CancellationToken::new());
+        let enter = |peer: &str| door.enter(&client_at(peer.parse().expect("an address")));
+        let held: Vec<_> = (0..CONNECTIONS_MAX).filter_map(|host| enter(&format!("[2001:db8::{host:x}]:9"))).collect();
+        assert_eq!(held.len(), CONNECTIONS_MAX / 2);
+        assert!(enter("[2001:db8:0:1::1]:9").is_some() && enter("192.0.2.1:9").is_some());
+    }
 }

@@ -7,12 +7,14 @@ use saltern_ops::client::tls::{Trust, client};
 use saltern_ops::fleet::jobs;
 use saltern_wire::JobId;
 use saltern_wire::api::JobState;
+use saltern_wire::crypto::token::{ChannelBinding, EXPORTER_LABEL, TokenProof};
 use saltern_wire::job::Progress;
 use std::sync::Arc;
 use std::time::Duration;
 use tokio::io::{AsyncReadExt, AsyncWriteExt};
 use tokio::net::TcpStream;
 use tokio_rustls::TlsConnector;
+use tokio_rustls::client::TlsStream;
 use tokio_rustls::rustls::ClientConfig;
 use tokio_rustls::rustls::pki_types::ServerName;
 
@@ -83,6 +85,10 @@ async fn targets_bound_what_is_read_and_mine_values_have_readers() -> anyhow::Re
 
 /// Sends `head` and `body` to the operators' port as any machine of the network can; the whole answer.
 async fn ask(world: &World, head: &str, body: &str) -> anyhow::Result<String> {
+    rest_of(send(world, head, body).await?).await
+}
+
+async fn send(world: &World, head: &str, body: &str) -> anyhow::Result<TlsStream<TcpStream>> {
     let fleet = &world.cluster.fleet;
     let address = fleet.masters[0].address;
     let config = client(&Trust::Fingerprint(world.cluster.ca_fingerprint.parse()?))?;
@@ -92,6 +98,11 @@ async fn ask(world: &World, head: &str, body: &str) -> anyhow::Result<String> {
     let own =
         format!("Host: master\r\nOrigin: https://master\r\nConnection: close\r\nContent-Length: {}\r\n", body.len());
     stream.write_all(format!("{head}\r\n{own}\r\n{body}").as_bytes()).await?;
+    Ok(stream)
+}
+
+/// What the master still says until it closes the connection.
+async fn rest_of(mut stream: TlsStream<TcpStream>) -> anyhow::Result<String> {
     let mut answer = Vec::new();
     // Some servers end a TLS connection without saying so.
     let _ = tokio::time::timeout(PATIENCE, stream.read_to_end(&mut answer)).await?;
@@ -126,8 +137,13 @@ async fn what_was_revoked_or_signed_out_of_is_over() -> anyhow::Result<()> {
     assert_eq!(status(&page), "200");
     let form = between(&page, "action=\"/ui/logout\"", "</form>")?;
     let key = between(between(form, "name=\"form_key\"", ">")?, "value=\"", "\"")?;
+    let mut events = send(&world, &format!("GET /ui/stream/events HTTP/1.1\r\n{cookie}"), "").await?;
+    let mut begun = [0; 12];
+    events.read_exact(&mut begun).await?;
+    assert_eq!(&begun, b"HTTP/1.1 200");
     let left = ask(&world, &format!("POST /ui/logout HTTP/1.1\r\n{cookie}"), &format!("form_key={key}")).await?;
     assert_eq!(status(&left), "303", "{left}");
+    rest_of(events).await.context("the stream outlives the session")?;
     let again = ask(&world, &look, "").await?;
     ensure!(status(&again) == "303" && again.contains("/ui/login"), "the copy still opens the page: {again}");
 
@@ -146,5 +162,22 @@ async fn what_was_revoked_or_signed_out_of_is_over() -> anyhow::Result<()> {
     let view = jobs::wait(&mut world.cluster.client(0), jid, PATIENCE).await?;
     assert_eq!((view.summary.state, view.missing[0].state), (JobState::Done, Progress::Killed), "{view:?}");
     ensure!(!mark.exists(), "the minion ran what a revoked token had asked for");
+    Ok(())
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_token_is_proved_without_a_quorum_and_its_proof_opens_no_other_connection() -> anyhow::Result<()> {
+    let mut world = World::up(2, 0).await?;
+    let bootstrap = std::fs::read_to_string(world.cluster.fleet.masters[0].data().join("api.token"))?;
+    let made = token(&world, &["eve", "--role", "viewer"])?;
+    world.kill_master(1)?;
+    for token in [bootstrap.trim(), &made] {
+        let listed = saltern(&world, 0, token, &["key", "list"])?;
+        ensure!(listed.status.success(), "{}", said(&listed));
+        let other = send(&world, "GET /livez HTTP/1.1", "").await?;
+        let binding = ChannelBinding(other.get_ref().1.export_keying_material([0; 32], EXPORTER_LABEL, None)?);
+        let replayed = format!("GET /v1/keys HTTP/1.1\r\nAuthorization: {}", TokenProof::new(token, &binding));
+        assert_eq!(status(&ask(&world, &replayed, "").await?), "401");
+    }
     Ok(())
 }

@@ -55,7 +55,7 @@ pub async fn run(command: TokenCommand, session: &mut Session) -> Result<u8, Cli
         TokenCommand::Create { name, role, functions, targets, ttl } => {
             // Drawn here: the secret never travels, and asking several masters for it makes one token.
             let token = ApiToken::from_random(session.client.draw());
-            let brought = Some(BroughtToken { id: token.id, secret_hash: token.hash() });
+            let brought = Some(BroughtToken { id: token.id, public_key: token.public_key() });
             let body = TokenRequest { name, role, functions, targets, ttl_ms: milliseconds(ttl), brought };
             let answer = session.client.post("/v1/tokens", &body).await?;
             let made: NewToken = session.fresh(answer)?;

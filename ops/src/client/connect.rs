@@ -14,6 +14,7 @@ use hyper_util::rt::TokioIo;
 use rustls::pki_types::ServerName;
 use saltern_wire::RequestId;
 use saltern_wire::api::{DEADLINE_HEADER, REQUEST_HEADER};
+use saltern_wire::crypto::token::{ChannelBinding, EXPORTER_LABEL};
 use std::io;
 use std::time::Duration;
 use tokio::io::{AsyncRead, AsyncWrite};
@@ -103,8 +104,10 @@ pub async fn send(server: &Server, ask: &Ask) -> Result<Reply, AttemptError> {
                 connector.connect(name, stream).await
             };
             let stream = connected(open).await?;
-            let bearer = token.as_ref().map(|token| token.header());
-            exchange(stream, ask, &address.to_string(), bearer).await
+            let exported = stream.get_ref().1.export_keying_material([0; 32], EXPORTER_LABEL, None);
+            let binding = ChannelBinding(exported.map_err(|error| unreachable(error.to_string(), false))?);
+            let proof = token.as_ref().map(|token| token.header(&binding));
+            exchange(stream, ask, &address.to_string(), proof).await
         }
     }
 }
@@ -122,11 +125,11 @@ async fn connected<S>(open: impl Future<Output = io::Result<S>>) -> Result<S, At
     }
 }
 
-async fn exchange<S>(stream: S, ask: &Ask, host: &str, bearer: Option<String>) -> Result<Reply, AttemptError>
+async fn exchange<S>(stream: S, ask: &Ask, host: &str, proof: Option<String>) -> Result<Reply, AttemptError>
 where
     S: AsyncRead + AsyncWrite + Unpin + Send + 'static,
 {
-    let request = request(ask, host, bearer)?;
+    let request = request(ask, host, proof)?;
     let handshake = hyper::client::conn::http1::handshake(TokioIo::new(stream)).await;
     let (mut sender, connection) = handshake.map_err(|error| broken(&error, false))?;
     // The connection's own error comes back to the sender as well.
@@ -143,7 +146,7 @@ where
     }
 }
 
-fn request(ask: &Ask, host: &str, bearer: Option<String>) -> Result<Request<Full<Bytes>>, AttemptError> {
+fn request(ask: &Ask, host: &str, proof: Option<String>) -> Result<Request<Full<Bytes>>, AttemptError> {
     let mut builder = Request::builder().method(ask.method.clone()).uri(&ask.target).header(HOST, host);
     let accept = if ask.target.contains("/events") { "text/event-stream" } else { "application/json" };
     builder = builder.header(ACCEPT, accept);
@@ -159,8 +162,8 @@ fn request(ask: &Ask, host: &str, bearer: Option<String>) -> Result<Request<Full
     if let Some(last_event) = &ask.last_event {
         builder = builder.header("last-event-id", last_event);
     }
-    if let Some(bearer) = bearer {
-        let mut value = HeaderValue::try_from(bearer)
+    if let Some(proof) = proof {
+        let mut value = HeaderValue::try_from(proof)
             .map_err(|error| AttemptError::Malformed(format!("the token does not fit a header: {error}")))?;
         value.set_sensitive(true);
         builder = builder.header(AUTHORIZATION, value);

@@ -1,6 +1,7 @@
 //! Where a master's API is: a unix socket or `https`.
 
 use rustls::ClientConfig;
+use saltern_wire::crypto::token::{ChannelBinding, TokenProof};
 use saltern_wire::io::Address;
 use std::fmt;
 use std::path::PathBuf;
@@ -87,9 +88,9 @@ impl Token {
         fits.then(|| Self(text.to_owned()))
     }
 
-    /// The value of the `authorization` header.
-    pub(super) fn header(&self) -> String {
-        format!("Bearer {}", self.0)
+    /// The value of the `authorization` header on one connection. The token itself is not in it.
+    pub(super) fn header(&self, binding: &ChannelBinding) -> String {
+        TokenProof::new(&self.0, binding).to_string()
     }
 }
 
@@ -156,7 +157,8 @@ mod tests {
     #[test]
     fn tokens_fit_a_header_and_stay_hidden() {
         let token = Token::new(" abc-123\n").expect("a token");
-        assert_eq!(token.header(), "Bearer abc-123");
+        let binding = ChannelBinding([1; 32]);
+        assert_eq!(token.header(&binding), TokenProof::new("abc-123", &binding).to_string());
         assert_eq!(format!("{token:?}"), "Token(…)");
         assert!(Token::new(" \n").is_none() && Token::new("two words").is_none());
     }

@@ -1,10 +1,11 @@
-//! HTTPS: the cluster's CA is believed by its fingerprint or file, nobody else is, and the token goes to nobody else.
+//! HTTPS: the cluster's CA is believed by its fingerprint or file, nobody else is, and the token is sent to no server.
 
 use crate::master::{Play, answer};
 use crate::shell::{saltern, saltern_with};
 use rcgen::{BasicConstraints, CertificateParams, CertifiedIssuer, IsCa, KeyPair, PKCS_ED25519};
 use rustls::pki_types::{PrivateKeyDer, PrivatePkcs8KeyDer};
 use saltern_wire::crypto::PublicKey;
+use saltern_wire::crypto::token::TokenProof;
 use serde_json::json;
 use std::sync::Arc;
 use tokio_util::task::AbortOnDropHandle;
@@ -63,7 +64,7 @@ async fn https(ca: &Ca, name: &str) -> Https {
 const EMPTY: &str = "Accepted Keys:\nDenied Keys:\nUnaccepted Keys:\nRejected Keys:\n";
 
 #[tokio::test]
-async fn the_pinned_ca_is_believed_under_any_name_and_gets_the_token() {
+async fn the_pinned_ca_is_believed_under_any_name_and_gets_a_proof_instead_of_the_token() {
     let ca = Ca::new();
     let master = https(&ca, "master-1.cluster.saltern").await;
     let pin = format!("--ca-fingerprint={}", ca.fingerprint());
@@ -72,9 +73,10 @@ async fn the_pinned_ca_is_believed_under_any_name_and_gets_the_token() {
     std::fs::write(&file, "s3cret\n").expect("written");
     let token = format!("--token-file={}", file.display());
     saltern(&[&master.url, &pin, &token, "key", "list"]).await.is(0, EMPTY);
-    saltern_with(&[("SALTERN_TOKEN", "other")], &[&master.url, &pin, "key", "list"]).await.is(0, EMPTY);
+    saltern_with(&[("SALTERN_TOKEN", "s3cret")], &[&master.url, &pin, "key", "list"]).await.is(0, EMPTY);
     let bearers: Vec<_> = master.play.asked.lock().expect("fine").iter().map(|asked| asked.bearer.clone()).collect();
-    assert_eq!(bearers, [Some("Bearer s3cret".to_owned()), Some("Bearer other".to_owned())]);
+    let proofs: Vec<_> = bearers.iter().flatten().filter_map(|header| TokenProof::parse(header)).collect();
+    assert!(proofs.len() == 2 && proofs[0] != proofs[1], "one for each connection: {bearers:?}");
 }
 
 #[tokio::test]

@@ -1,7 +1,7 @@
 //! Who may do what: roles, what an operator is limited to, and API tokens as people carry them.
 //!
 //! ```text
-//!   slt_<16 digits: which token>_<64 digits: its secret>        the truth holds the first half and BLAKE3 of the second
+//!   slt_<16 digits: which token>_<64 digits: its secret>        the truth holds the first half and a public key derived from both
 //! ```
 //!
 //! | role | may |
@@ -14,6 +14,8 @@
 //! and a job for nobody is outside of every grant. What a job reaches is decided by the minions that it is for, one by one,
 //! never by comparing what the operator wrote with a pattern.
 
+use crate::crypto::PublicKey;
+use crate::crypto::token::public_key_of;
 use crate::limits::{FUNCTION_NAME_BYTES_MAX, MINION_ID_BYTES_MAX, NAME_BYTES_MAX};
 use crate::target::Glob;
 use crate::{LogicalTime, MinionId};
@@ -339,9 +341,9 @@ impl ApiToken {
         Self { id: TokenId(id), secret }
     }
 
-    /// What the truth holds of it: BLAKE3 of the secret's 32 bytes, which are random. A slow hash would add nothing to that.
-    pub fn hash(&self) -> [u8; 32] {
-        *blake3::hash(&self.secret).as_bytes()
+    /// What the truth holds of it. It checks the token and proofs of it ([`crate::crypto::token`]), and makes neither.
+    pub fn public_key(&self) -> PublicKey {
+        public_key_of(&self.text())
     }
 
     /// The text that its owner keeps.
@@ -424,7 +426,7 @@ mod tests {
         assert_eq!(text.len(), TOKEN_CHARS);
         assert_eq!(text.parse::<ApiToken>(), Ok(token.clone()));
         assert!(!format!("{token:?}").contains(&"ab".repeat(9)), "{token:?}");
-        assert_ne!(token.hash(), ApiToken::from_random([0xac; 40]).hash());
+        assert_ne!(token.public_key(), ApiToken::from_random([0xac; 40]).public_key());
         for wrong in
             ["", "slt_", "slt__", &text[1..], &text[..text.len() - 1], &format!("{text}0"), &text.to_uppercase()]
         {

@@ -36,11 +36,11 @@ const TTL_MS_MIN: u64 = 1000;
 
 pub(super) fn apply(tx: &mut Tx<'_>, command: &AccessCommand, actor: Option<&Actor>) -> Result<Reply, Stop> {
     match command {
-        AccessCommand::Create { id, secret_hash, name, grant, ttl_ms } => {
+        AccessCommand::Create { id, public_key, name, grant, ttl_ms } => {
             let expires = create(tx, *id, name, grant, *ttl_ms)?;
             let created_by = actor.map_or_else(|| format!("master {}", tx.by), |actor| actor.name.clone());
             let row = AccessRow {
-                secret_hash: *secret_hash,
+                public_key: *public_key,
                 name: name.clone(),
                 grant: grant.clone(),
                 created: tx.time,

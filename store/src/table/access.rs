@@ -7,6 +7,7 @@ use crate::overlay::{Overlay, Read};
 use saltern_wire::LogicalTime;
 use saltern_wire::access::{Grant, TokenId};
 use saltern_wire::codec::Encoded;
+use saltern_wire::crypto::PublicKey;
 use serde::{Deserialize, Serialize};
 
 /// What the keys begin with.
@@ -18,8 +19,7 @@ const SUBJECT_BYTES: usize = 9;
 /// A token, known by its id.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub(crate) struct AccessRow {
-    #[serde(with = "serde_bytes")]
-    pub(crate) secret_hash: [u8; 32],
+    pub(crate) public_key: PublicKey,
     pub(crate) name: String,
     pub(crate) grant: Grant,
     pub(crate) created: LogicalTime,

@@ -8,12 +8,13 @@ use crate::table::access::AccessRow;
 use crate::table::timeline::{self, Due};
 use saltern_wire::LogicalTime;
 use saltern_wire::access::{Actor, TokenId, TokenRecord};
+use saltern_wire::crypto::PublicKey;
 
 /// A token with what its secret is compared with.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct HeldToken {
-    /// BLAKE3 of its secret.
-    pub secret_hash: [u8; 32],
+    /// The public key that follows from its secret.
+    pub public_key: PublicKey,
     /// The rest of it.
     pub record: TokenRecord,
 }
@@ -23,7 +24,7 @@ impl State {
     pub fn token(&self, id: TokenId) -> Option<HeldToken> {
         let live = self.live();
         let row = live.index.access.get(&id)?;
-        Some(HeldToken { secret_hash: row.secret_hash, record: record(id, row) })
+        Some(HeldToken { public_key: row.public_key, record: record(id, row) })
     }
 
     /// Every token, by name.

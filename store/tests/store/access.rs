@@ -15,8 +15,8 @@ fn token(number: u8) -> ApiToken {
 
 fn create(number: u8, name: &str, grant: Grant, ttl_ms: u64) -> Command {
     let token = token(number);
-    let (id, secret_hash) = (token.id, token.hash());
-    Command::Access(AccessCommand::Create { id, secret_hash, name: name.into(), grant, ttl_ms })
+    let (id, public_key) = (token.id, token.public_key());
+    Command::Access(AccessCommand::Create { id, public_key, name: name.into(), grant, ttl_ms })
 }
 
 fn operator(functions: &[&str], targets: &[&str]) -> Grant {
@@ -227,7 +227,13 @@ fn tokens_are_bounded_named_once_and_of_a_life_that_ends() {
     let refused = loop {
         let number = u64::from(made + 100_u32);
         let (id, name) = (TokenId(number.to_be_bytes()), format!("t{number}"));
-        let create = AccessCommand::Create { id, secret_hash: [0; 32], name, grant: Grant::viewer(), ttl_ms: 60_000 };
+        let create = AccessCommand::Create {
+            id,
+            public_key: token(0).public_key(),
+            name,
+            grant: Grant::viewer(),
+            ttl_ms: 60_000,
+        };
         match world.run(Command::Access(create)) {
             Ok(_) => made += 1,
             Err(refused) => break refused,
@@ -289,9 +295,10 @@ mod audit {
             world.run(Command::Tick).unwrap();
             let told: Vec<_> = all(&world)
                 .into_iter()
+                .skip_while(|entry| entry.action == "key.accept")
                 .map(|entry| (entry.actor, entry.role, entry.action, entry.target, entry.outcome))
                 .collect();
-            assert_eq!(told.len(), 7, "what nobody asked for is not noted: {told:?}");
+            assert_eq!(told.len(), 7, "a tick is not noted: {told:?}");
             let (actor, role, action, target, outcome) = &told[3];
             assert_eq!(
                 (actor.as_str(), *role, action.as_str(), outcome.as_str()),
@@ -310,6 +317,22 @@ mod audit {
         }
     }
 
+    #[test]
+    fn a_master_that_names_no_actor_is_noted_under_its_own_number() {
+        let mut world = world(&Bench::memory());
+        let before = all(&world).len();
+        world.run(create(9, "hidden", Grant::admin(), 60_000)).unwrap();
+        world.enrol(&["web9"]);
+        world.run(set("job_ttl_ms", json!(7))).unwrap();
+        world.run(set("drill_canary", json!(7))).unwrap();
+        world.run(Command::Master(MasterCommand::Token { secret_hash: [1; 32], ttl_ms: 1, uses: 1 })).unwrap();
+        world.open(1, &[1]);
+        let noted = all(&world).split_off(before);
+        assert!(noted.iter().all(|entry| entry.actor == "master 1"), "{noted:?}");
+        let actions: Vec<_> = noted.iter().map(|entry| entry.action.as_str()).collect();
+        assert_eq!(actions, ["token.create", "key.accept", "config.set", "cluster.join-token", "job.start"]);
+    }
+
     /// Nobody writes an entry out of the log by writing others.
     #[test]
     fn entries_end_by_time_alone_and_the_chain_holds() {
@@ -317,7 +340,7 @@ mod audit {
         for slot in 0..2_000 {
             let _ = open(&mut world, bearer(1, "ci"), slot, "cmd.run", &[1]);
         }
-        assert_eq!((all(&world).len(), all(&world)[0].action.as_str()), (2_003, "token.create"));
+        assert_eq!((all(&world).len(), all(&world)[0].action.as_str()), (2_006, "key.accept"));
         verify(&world);
         world.run(set("audit_keep_seconds", json!(60))).unwrap();
         world.pass(50);
@@ -332,7 +355,7 @@ mod audit {
         assert_eq!(all(&world), []);
         verify(&world);
         world.run_as(root(), set("job_ttl_ms", json!(2))).unwrap();
-        assert_eq!(all(&world)[0].number, 2_005, "numbers go on");
+        assert_eq!(all(&world)[0].number, 2_009, "numbers go on");
         verify(&world);
     }
 
@@ -351,17 +374,17 @@ mod audit {
             let item = world.entry(saltern_store::Payload::Proposal(std::sync::Arc::new(proposal)));
             world.state.apply(&[item]).unwrap();
         }
-        assert_eq!(all(&world).len(), 4);
+        assert_eq!(all(&world).len(), 7);
         let page = |after, before, limit| world.state.audit(after, before, limit, &|_| true).unwrap();
         let numbers = |piece: &saltern_store::view::AuditPiece| {
             piece.entries.iter().map(|entry| entry.number).collect::<Vec<_>>()
         };
-        let newest = page(None, None, 3);
-        assert_eq!((numbers(&newest), newest.upto), (vec![4, 3, 2], Some(2)));
+        let newest = page(None, None, 6);
+        assert_eq!((numbers(&newest), newest.upto), (vec![7, 6, 5, 4, 3, 2], Some(2)));
         let rest = page(None, newest.upto, 3);
         assert_eq!((numbers(&rest), rest.upto), (vec![1], None));
-        let oldest = page(Some(0), None, 4);
-        assert_eq!((numbers(&oldest), oldest.upto), (vec![1, 2, 3, 4], None));
+        let oldest = page(Some(0), None, 7);
+        assert_eq!((numbers(&oldest), oldest.upto), (vec![1, 2, 3, 4, 5, 6, 7], None));
         let none = world.state.audit(None, None, 2, &|entry| entry.actor == "nobody").unwrap();
         assert_eq!((numbers(&none), none.upto), (vec![], None));
     }

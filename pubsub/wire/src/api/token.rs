@@ -1,6 +1,7 @@
 //! API tokens: the body that makes one, and what comes back.
 
 use crate::access::{Grant, Role, TokenId, TokenRecord};
+use crate::crypto::PublicKey;
 use crate::time::LogicalTime;
 use serde::{Deserialize, Serialize};
 
@@ -39,9 +40,8 @@ impl TokenRequest {
 pub struct BroughtToken {
     /// Its first half.
     pub id: TokenId,
-    /// BLAKE3 of the 32 bytes of its second half: 64 hexadecimal digits.
-    #[serde(with = "digits")]
-    pub secret_hash: [u8; 32],
+    /// Its public key ([`crate::access::ApiToken::public_key`]): 64 hexadecimal digits.
+    pub public_key: PublicKey,
 }
 
 /// A token that was made.
@@ -69,21 +69,4 @@ pub struct WhoAmI {
     /// When that token ends.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub expires: Option<LogicalTime>,
-}
-
-/// 32 bytes as 64 hexadecimal digits.
-mod digits {
-    use serde::de::Error;
-    use serde::{Deserialize, Deserializer, Serializer};
-
-    pub(super) fn serialize<S: Serializer>(bytes: &[u8; 32], serializer: S) -> Result<S::Ok, S::Error> {
-        serializer.serialize_str(&hex::encode(bytes))
-    }
-
-    pub(super) fn deserialize<'de, D: Deserializer<'de>>(deserializer: D) -> Result<[u8; 32], D::Error> {
-        let text = String::deserialize(deserializer)?;
-        let mut bytes = [0; 32];
-        hex::decode_to_slice(&text, &mut bytes).map_err(|_| D::Error::custom("a hash is 64 hexadecimal digits"))?;
-        Ok(bytes)
-    }
 }

@@ -10,5 +10,6 @@ pub mod identity;
 pub mod memo;
 pub mod seal;
 pub mod threshold;
+pub mod token;
 
 pub use identity::{Fingerprint, Identity, PublicKey, Signature, SignatureError, Signed, Verified};
