@@ -5,11 +5,11 @@
 //! trusted, 66 an input that cannot be read, 69 no master reachable, 70 a fault of the master, 71 the system, 74 the disk, 75 try
 //! again, 77 denied, 78 configuration.
 
-mod belonging;
 mod capacity;
 mod check;
 mod claim;
 mod drain;
+mod owner;
 mod recover;
 mod restore;
 mod root_key;
@@ -22,14 +22,16 @@ use crate::node::{Node, StartError};
 use crate::pki;
 use crate::quarantine::EXIT_CORRUPT;
 use crate::space::{DiskFault, EXIT_DISK};
-use belonging::{BelongingError, Belongings};
 use claim::{Claim, ClaimError};
 use clap::{Parser, Subcommand};
+use owner::{Inputs, Owner};
 use saltern_pubsub::clock::{SystemClock, SystemEntropy};
 use saltern_pubsub::disk::SystemDisk;
 use saltern_pubsub::terminal::ask_secret;
 use saltern_store::StoreError;
 use std::io::{BufRead, IsTerminal, Read};
+use std::os::unix::process::CommandExt;
+use std::process::ExitStatus;
 use zeroize::Zeroizing;
 
 /// Longest join token, in bytes: addresses of every master that there may be.
@@ -43,6 +45,9 @@ pub struct Arguments {
     command: MasterCommand,
     #[command(flatten)]
     flags: crate::config::Flags,
+    /// Root has opened the root key and the archive for this process
+    #[arg(long, hide = true)]
+    inputs_on_stdin: bool,
 }
 
 #[derive(Debug, Subcommand)]
@@ -115,6 +120,13 @@ enum MasterCommand {
     },
 }
 
+impl MasterCommand {
+    /// Opening log or tables counts as writing.
+    fn writes_data_folder(&self) -> bool {
+        !matches!(self, Self::RootKey(_) | Self::Drain { .. } | Self::Undrain | Self::Thaw { .. })
+    }
+}
+
 /// Why a command failed, with its exit code.
 #[derive(Debug, thiserror::Error)]
 enum Failed {
@@ -122,8 +134,10 @@ enum Failed {
     Config(#[from] ConfigError),
     #[error(transparent)]
     Claim(#[from] ClaimError),
-    #[error(transparent)]
-    Belonging(#[from] BelongingError),
+    #[error("cannot go on as the owner of {folder}: {source}; run this command as that user")]
+    Owner { folder: String, source: std::io::Error },
+    #[error("standard input did not bring the {0}: leave --inputs-on-stdin out")]
+    NoInput(&'static str),
     #[error(transparent)]
     Founding(#[from] FoundingError),
     #[error(transparent)]
@@ -184,9 +198,10 @@ impl Failed {
             Self::Recover(error) => error.exit_code(),
             Self::Passphrase(_) => 66,
             Self::RootKey(_) => 77,
-            Self::JoinToken(_) => 64,
+            Self::JoinToken(_) | Self::NoInput(_) => 64,
             Self::Founding(_) | Self::Credentials(_) | Self::Start(_) | Self::Listen(_) | Self::File { .. } => 78,
-            Self::Belonging(_) | Self::Newer(_) | Self::Needs(_) => 78,
+            Self::Owner { .. } => 71,
+            Self::Newer(_) | Self::Needs(_) => 78,
             Self::Quarantined { .. } => EXIT_CORRUPT,
             Self::Disk(_) | Self::Write { .. } => EXIT_DISK,
             Self::Unchecked(StoreError::Locked { .. }) => 75,
@@ -222,11 +237,48 @@ async fn carry_out(arguments: Arguments, beside: impl FnOnce(&Node)) -> Result<u
     }
     let uname = rustix::system::uname();
     let config = Config::load(&arguments.flags, std::env::vars(), &uname.nodename().to_string_lossy())?;
-    let belongings = Belongings::before(&config);
-    let done = work(arguments, config, beside).await;
-    // What half of a command wrote has to be readable as well. Why it failed is more to the point than that it is not.
-    let handed = belongings.hand_over();
-    done.and_then(|code| Ok(handed.map(|()| code)?))
+    let not_run = |source| Failed::Owner { folder: config.data_dir.display().to_string(), source };
+    if arguments.inputs_on_stdin {
+        let inputs = Inputs::receive(std::io::stdin()).map_err(not_run)?;
+        return work(arguments, config, inputs, beside).await;
+    }
+    let inputs = open_inputs(&arguments.command, &config)?;
+    let owner = Owner::of(&config.data_dir).filter(|_| arguments.command.writes_data_folder());
+    let as_owner = owner.map(|owner| owner.command(&inputs));
+    let MasterCommand::Init(new) = &arguments.command else {
+        return match as_owner {
+            Some(command) => Err(not_run(command.map_err(not_run)?.exec())),
+            None => work(arguments, config, inputs, beside).await,
+        };
+    };
+    // This process stays, to take the root key out of the safe again if no cluster comes to be.
+    let new = new.clone();
+    let exit_code = |status: ExitStatus| status.code().and_then(|code| u8::try_from(code).ok()).unwrap_or(70);
+    let done = match as_owner {
+        Some(command) => command.and_then(|mut command| command.status()).map(exit_code).map_err(not_run),
+        None => work(arguments, config.clone(), inputs, beside).await,
+    };
+    new.discard_unless_founded(&config);
+    done
+}
+
+/// Opens what a command needs from outside the data folder, with the rights of its caller.
+fn open_inputs(command: &MasterCommand, config: &Config) -> Result<Inputs, Failed> {
+    let root_key = match command {
+        MasterCommand::Restore(arguments) => return arguments.open(),
+        MasterCommand::Init(new) => Some(new.create(config)?),
+        MasterCommand::Recover(recover::RecoverCommand::Apply { root_key, .. }) => Some(root_key.open()?),
+        MasterCommand::Recover(recover::RecoverCommand::Plan { .. })
+        | MasterCommand::Join { .. }
+        | MasterCommand::Run
+        | MasterCommand::Rejoin { .. }
+        | MasterCommand::RootKey(_)
+        | MasterCommand::Drain { .. }
+        | MasterCommand::Undrain
+        | MasterCommand::Thaw { .. }
+        | MasterCommand::Check { .. } => None,
+    };
+    Ok(Inputs { root_key, archive: None })
 }
 
 /// The join token, from standard input if that is no terminal; one that was `shown` to everybody is refused.
@@ -245,10 +297,12 @@ fn join_token(shown: Option<String>) -> Result<Zeroizing<String>, Failed> {
     Ok(Zeroizing::new(line.trim().to_owned()))
 }
 
-async fn work(arguments: Arguments, config: Config, beside: impl FnOnce(&Node)) -> Result<u8, Failed> {
+async fn work(arguments: Arguments, config: Config, inputs: Inputs, beside: impl FnOnce(&Node)) -> Result<u8, Failed> {
     match arguments.command {
         MasterCommand::Init(arguments) => {
-            println!("{}", arguments.found(&config)?);
+            let root_key = inputs.root_key.ok_or(Failed::NoInput("root key"))?;
+            let founded = founding::init(&config, root_key, &SystemDisk, &SystemEntropy, &SystemClock::new())?;
+            println!("{founded}\n\n{}", arguments.advice());
             Ok(0)
         }
         MasterCommand::Join { token } => {
@@ -269,11 +323,11 @@ async fn work(arguments: Arguments, config: Config, beside: impl FnOnce(&Node)) 
         }
         MasterCommand::Restore(arguments) => {
             let _claim = Claim::take(&config.data_dir)?;
-            restore::run(config, arguments).await
+            restore::run(config, arguments, inputs).await
         }
         MasterCommand::Recover(command) => {
             let _claim = Claim::take(&config.data_dir)?;
-            recover::run(config, command).await
+            recover::run(config, command, inputs).await
         }
         MasterCommand::RootKey(command) => {
             println!("{}", root_key::run(&config, &command)?);

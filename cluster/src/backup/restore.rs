@@ -31,7 +31,7 @@ use saltern_wire::{ClusterId, LogicalTime, MasterId};
 use std::collections::BTreeMap;
 use std::fmt;
 use std::fs::File;
-use std::io::Read;
+use std::io::{Read, Seek};
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 use zeroize::Zeroizing;
@@ -50,10 +50,12 @@ const GENERATIONS_SKIPPED: u64 = 1000;
 const READ_BYTES: usize = 1024 * 1024;
 
 /// What is to be restored.
-#[derive(Debug, Clone)]
+#[derive(Debug)]
 pub struct RestoreRequest {
-    /// The archive.
+    /// The archive's name, for messages.
     pub archive: PathBuf,
+    /// The archive. This process may lack the right to open it by its name.
+    pub file: File,
     /// All of the CA's key, from the safe. Without it the cluster is for practice: it has a CA of its own.
     pub root_key: Option<Share>,
     /// Further clusters whose minions are to follow, beside the one in the archive and those it succeeds.
@@ -199,7 +201,7 @@ pub fn restore(
 ) -> Result<Restored, RestoreError> {
     let folder = &config.data_dir;
     let began = require_vacant(disk, folder)?;
-    let archive = verify(&request.archive)?;
+    let archive = verify(request)?;
     let other = request.root_key.as_ref().map(Share::public_key).filter(|public| *public != archive.head.ca);
     if let Some(other) = other {
         let (root_key, archive) = (other.fingerprint().to_string(), archive.head.ca.fingerprint().to_string());
@@ -210,7 +212,7 @@ pub fn restore(
         return Err(RestoreError::Generation { wanted: generation, held: archive.head.generation });
     }
     begin(disk, folder, began)?;
-    let state = import(&request.archive, Arc::clone(engine), &folder.join(STATE))?;
+    let state = import(request, Arc::clone(engine), &folder.join(STATE))?;
     let succession = succession(config, request, &state, &archive, generation, (entropy, clock))?;
     let (cluster, master) = (succession.cluster, succession.master);
     let (credentials, refound) = succession.prepare(config, entropy)?;
@@ -298,32 +300,33 @@ fn begin(disk: &dyn Disk, folder: &Path, began: bool) -> Result<(), RestoreError
 }
 
 /// Reads every byte of an archive, and every row in it.
-fn verify(path: &Path) -> Result<Verified, RestoreError> {
+fn verify(request: &RestoreRequest) -> Result<Verified, RestoreError> {
     let mut rows: BTreeMap<String, u64> = BTreeMap::new();
-    read(path, &mut |table, key, value| {
+    read(request, &mut |table, key, value| {
         *rows.entry(table.to_owned()).or_default() += 1;
         check_row(table, key, value)
     })
 }
 
-fn import(path: &Path, engine: Arc<dyn Engine>, dir: &Path) -> Result<Arc<State>, RestoreError> {
+fn import(request: &RestoreRequest, engine: Arc<dyn Engine>, dir: &Path) -> Result<Arc<State>, RestoreError> {
     let mut import = Import::begin(engine, dir)?;
     // Once more with its sums: it may be another file by now.
-    read(path, &mut |table, key, value| import.row(table, key, value))?;
+    read(request, &mut |table, key, value| import.row(table, key, value))?;
     Ok(import.finish()?)
 }
 
 fn read(
-    path: &Path,
+    request: &RestoreRequest,
     row: &mut dyn FnMut(&str, &[u8], &[u8]) -> Result<(), StoreError>,
 ) -> Result<Verified, RestoreError> {
+    let (path, mut file) = (request.archive.as_path(), &request.file);
     let wrong = |source| RestoreError::Archive { path: path.into(), source };
     let failed = |source| RestoreError::File { path: path.into(), source };
     let unreadable = |error: StoreError| match error {
         StoreError::Corrupt { .. } => RestoreError::Unreadable { path: path.into(), cause: error.to_string() },
         other => RestoreError::Store(other),
     };
-    let mut file = File::open(path).map_err(failed)?;
+    file.rewind().map_err(failed)?;
     let (mut reader, mut piece) = (Reader::new(), vec![0; READ_BYTES]);
     loop {
         let len = file.read(&mut piece).map_err(failed)?;

@@ -84,6 +84,11 @@ struct RootKeyFile {
 }
 
 impl RootKey {
+    /// That of a new cluster.
+    pub fn draw(entropy: &dyn Entropy) -> Self {
+        Self { cluster: ClusterId::from_bytes(draw(entropy)), key: Share::whole(&Zeroizing::new(draw(entropy))) }
+    }
+
     /// The key under `passphrase`, as a file's text. Takes a good part of a second of one core, on purpose.
     pub fn seal(&self, passphrase: &str, entropy: &dyn Entropy) -> Result<String, RootKeyError> {
         check_passphrase(passphrase)?;

@@ -6,7 +6,6 @@ use crate::config::Config;
 use crate::pki::ring::{Keyring, check_of};
 use crate::pki::{Authority, Credentials, certificate_from_pem};
 use saltern_store::command::{Command, MasterCommand, Proposal};
-use saltern_wire::crypto::threshold::Share;
 use saltern_wire::crypto::{Fingerprint, Identity};
 use saltern_wire::io::{Clock, Disk, Entropy, draw};
 use saltern_wire::master::{Directory, MasterRecord, MasterState};
@@ -61,19 +60,17 @@ impl fmt::Display for Founded {
     }
 }
 
-/// Makes the cluster's secrets and the founder's data folder, with the proposal that the first `run` carries into the log. `keep` puts
-/// the root key into the safe, before anything of the folder is written.
+/// Makes the cluster's secrets and the founder's data folder, with the proposal that the first `run` carries into the log. The caller
+/// has put `root_key` into the safe.
 pub fn init(
     config: &Config,
-    keep: &mut dyn FnMut(&RootKey) -> Result<(), FoundingError>,
+    root_key: RootKey,
     disk: &dyn Disk,
     entropy: &dyn Entropy,
     clock: &dyn Clock,
 ) -> Result<Founded, FoundingError> {
     super::require_vacant(disk, &config.data_dir)?;
-    let cluster = ClusterId::from_bytes(draw(entropy));
-    let root_key = RootKey { cluster, key: Share::whole(&Zeroizing::new(draw(entropy))) };
-    keep(&root_key)?;
+    let cluster = root_key.cluster;
     let authority = Authority::new(cluster, root_key.key);
     let state_secret: Zeroizing<[u8; 32]> = Zeroizing::new(draw(entropy));
     let identity = Identity::from_seed(*Zeroizing::new(draw(entropy)));

@@ -1,6 +1,7 @@
 //! A cluster is founded once in a folder, joined by whoever holds a token, and neither leaves anything behind when it fails.
 
 use super::*;
+use crate::ca::root_key::RootKey;
 use crate::config::Config;
 use crate::config::Layer;
 use saltern_pubsub::clock::{SystemClock, SystemEntropy};
@@ -23,7 +24,7 @@ fn config(data_dir: &Path) -> Config {
 }
 
 fn found(data_dir: &Path) -> Result<Founded, FoundingError> {
-    init(&config(data_dir), &mut |_| Ok(()), &SystemDisk, &SystemEntropy, &SystemClock::new())
+    init(&config(data_dir), RootKey::draw(&SystemEntropy), &SystemDisk, &SystemEntropy, &SystemClock::new())
 }
 
 fn names(folder: &Path) -> Vec<String> {
@@ -111,7 +112,7 @@ fn a_folder_that_cannot_be_made_leaves_no_trace() {
     let folder = home.path().join("master");
     let mut config = config(&folder);
     config.api_token_file = home.path().join("file/token");
-    let founded = init(&config, &mut |_| Ok(()), &SystemDisk, &SystemEntropy, &SystemClock::new());
+    let founded = init(&config, RootKey::draw(&SystemEntropy), &SystemDisk, &SystemEntropy, &SystemClock::new());
     let error = founded.expect_err("no token file").to_string();
     assert!(error.contains("file/token"), "{error}");
     assert_eq!(names(home.path()), ["file"]);

@@ -1,6 +1,7 @@
 //! `saltern-master recover plan` and `apply`.
 
 use super::Failed;
+use super::owner::Inputs;
 use super::root_key::HeldRootKey;
 use crate::config::Config;
 use crate::recover::{Plan, Report, apply, report};
@@ -36,7 +37,7 @@ pub enum RecoverCommand {
 }
 
 /// Carries out a step.
-pub async fn run(config: Config, command: RecoverCommand) -> Result<u8, Failed> {
+pub async fn run(config: Config, command: RecoverCommand, inputs: Inputs) -> Result<u8, Failed> {
     let work = move || {
         let engine: Arc<dyn Engine> = Arc::new(RocksEngine);
         match command {
@@ -49,8 +50,8 @@ pub async fn run(config: Config, command: RecoverCommand) -> Result<u8, Failed> 
                 text += &format!("{plan}\n\nreport {line}");
                 Ok(text)
             }
-            RecoverCommand::Apply { confirm, root_key } => {
-                let root_key = root_key.open()?;
+            RecoverCommand::Apply { confirm, .. } => {
+                let root_key = inputs.root_key.ok_or(Failed::NoInput("root key"))?.key;
                 let edges = (&SystemDisk as _, &SystemEntropy as _, &SystemClock::new() as _);
                 Ok(apply(&config, confirm, root_key, &engine, edges)?.to_string())
             }

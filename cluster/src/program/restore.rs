@@ -1,14 +1,16 @@
 //! `saltern-master restore`: arguments, the root key, and the work on a thread of its own.
 
 use super::Failed;
+use super::owner::Inputs;
 use super::root_key::HeldRootKey;
-use crate::backup::restore::{RestoreRequest, restore};
+use crate::backup::restore::{RestoreError, RestoreRequest, restore};
 use crate::config::Config;
 use saltern_pubsub::clock::{SystemClock, SystemEntropy};
 use saltern_pubsub::disk::SystemDisk;
 use saltern_store::kv::Engine;
 use saltern_store::kv::rocks::RocksEngine;
 use saltern_wire::ClusterId;
+use std::fs::File;
 use std::path::PathBuf;
 use std::sync::Arc;
 
@@ -34,12 +36,22 @@ pub struct RestoreArguments {
     generation: Option<u64>,
 }
 
+impl RestoreArguments {
+    /// Opens the root key and the archive.
+    pub fn open(&self) -> Result<Inputs, Failed> {
+        let passphrase_file = self.passphrase_file.clone();
+        let held = self.root_key.clone().map(|root_key| HeldRootKey { root_key, passphrase_file });
+        let root_key = held.map(|held| held.open()).transpose()?;
+        let unread = |source| RestoreError::File { path: self.archive.clone(), source };
+        Ok(Inputs { root_key, archive: Some(File::open(&self.archive).map_err(unread)?) })
+    }
+}
+
 /// Restores and says what was restored.
-pub async fn run(config: Config, arguments: RestoreArguments) -> Result<u8, Failed> {
-    let RestoreArguments { archive, root_key, passphrase_file, practice: _, succeeds, generation } = arguments;
-    let held = root_key.map(|root_key| HeldRootKey { root_key, passphrase_file });
-    let root_key = held.map(|held| held.open()).transpose()?;
-    let request = RestoreRequest { archive, root_key, succeeds, generation };
+pub async fn run(config: Config, arguments: RestoreArguments, inputs: Inputs) -> Result<u8, Failed> {
+    let RestoreArguments { archive, succeeds, generation, .. } = arguments;
+    let (file, root_key) = (inputs.archive.ok_or(Failed::NoInput("archive"))?, inputs.root_key.map(|root| root.key));
+    let request = RestoreRequest { archive, file, root_key, succeeds, generation };
     let work = move || {
         let engine: Arc<dyn Engine> = Arc::new(RocksEngine);
         restore(&config, &request, &engine, (&SystemDisk, &SystemEntropy, &SystemClock::new()))

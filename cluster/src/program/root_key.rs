@@ -5,7 +5,8 @@ use crate::ca::root_key::{FILE_BYTES_MAX, RootKey};
 use crate::config::Config;
 use crate::founding::{self, FoundingError};
 use crate::pki::Credentials;
-use saltern_pubsub::clock::{SystemClock, SystemEntropy};
+use crate::pki::credentials::MASTER_FILE;
+use saltern_pubsub::clock::SystemEntropy;
 use saltern_pubsub::disk::SystemDisk;
 use saltern_pubsub::terminal::ask_secret;
 use saltern_wire::MasterId;
@@ -24,7 +25,7 @@ const TEXT_BYTES_MAX: u64 = 16 * 1024;
 const PART: &str = "saltern-root-key-part";
 
 /// Where a root key is to be written, and under which passphrase.
-#[derive(Debug, clap::Args)]
+#[derive(Debug, Clone, clap::Args)]
 pub struct NewRootKey {
     /// The file for the root key, which must not exist. Keep it in a safe, on no master: restoring a backup and recovering from a
     /// lost majority need it
@@ -64,25 +65,27 @@ pub enum RootKeyCommand {
 }
 
 impl NewRootKey {
-    /// Founds a cluster whose root key goes there. Gives what the operator reads.
-    pub fn found(&self, config: &Config) -> Result<String, Failed> {
+    /// Draws the root key of a new cluster and writes it there, before anything of the data folder is written.
+    pub fn create(&self, config: &Config) -> Result<RootKey, Failed> {
         self.require_elsewhere(&config.data_dir)?;
         let passphrase = passphrase(self.passphrase_file.as_deref(), Asked::New)?;
-        let mut written = false;
-        let mut keep = |root_key: &RootKey| {
-            let kept = self.write(root_key, &passphrase);
-            written = kept.is_ok();
-            kept.map_err(|cause| FoundingError::RootKey { path: self.root_key.clone(), cause })
-        };
-        let founded = founding::init(config, &mut keep, &SystemDisk, &SystemEntropy, &SystemClock::new());
-        if founded.is_err() && written {
-            // Of a cluster that never came to be. The first error is the one to report.
-            let _ = std::fs::remove_file(&self.root_key);
-        }
-        Ok(format!("{}\n\n{}", founded?, self.advice()))
+        founding::require_vacant(&SystemDisk, &config.data_dir)?;
+        let root_key = RootKey::draw(&SystemEntropy);
+        let written = self.write(&root_key, &passphrase);
+        written.map_err(|cause| FoundingError::RootKey { path: self.root_key.clone(), cause })?;
+        Ok(root_key)
     }
 
-    fn advice(&self) -> String {
+    /// Removes the root key of a cluster that never came to be.
+    pub fn discard_unless_founded(&self, config: &Config) {
+        if !config.data_dir.join(MASTER_FILE).exists() {
+            // The first error is the one to report.
+            let _ = std::fs::remove_file(&self.root_key);
+        }
+    }
+
+    /// What the operator is to do with the file.
+    pub fn advice(&self) -> String {
         format!(
             "The root key is in {}. Keep it and its passphrase in a safe, on no master: restoring a backup and recovering from\n\
              a lost majority need it.",
@@ -127,7 +130,7 @@ impl NewRootKey {
 
 impl HeldRootKey {
     /// Opens it.
-    pub fn open(&self) -> Result<Share, Failed> {
+    pub fn open(&self) -> Result<RootKey, Failed> {
         let refuse =
             |cause: String| Failed::RootKey(format!("{}: {cause}; nothing was written", self.root_key.display()));
         let read =
@@ -135,7 +138,7 @@ impl HeldRootKey {
         let text = String::from_utf8(read.ok_or_else(|| refuse("there is no such file".into()))?);
         let text = text.map_err(|_| refuse("it is not text".into()))?;
         let passphrase = passphrase(self.passphrase_file.as_deref(), Asked::Held)?;
-        Ok(RootKey::open(&text, &passphrase).map_err(|error| refuse(error.to_string()))?.key)
+        RootKey::open(&text, &passphrase).map_err(|error| refuse(error.to_string()))
     }
 }
 

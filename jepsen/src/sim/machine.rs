@@ -13,6 +13,7 @@ use super::plan::Host;
 use super::shape::Shape;
 use super::socket::Connections;
 use futures::future::BoxFuture;
+use saltern_cluster::ca::root_key::RootKey;
 use saltern_cluster::config::{Config, Layer};
 use saltern_cluster::founding::{self, FoundingError};
 use saltern_cluster::mesh::message::RejoinRequest;
@@ -182,8 +183,9 @@ impl Master {
         let entropy = SimEntropy::new(self.common.seed, self.host.number(), u64::MAX);
         let mut config = self.config.clone();
         config.api_token_file = config.data_dir.join("api.token");
-        let founded = founding::init(&config, &mut |_| Ok(()), &self.disk, &entropy, &SimClock::new(self.wall.clone()))
-            .map_err(|error| error.to_string())?;
+        let founded =
+            founding::init(&config, RootKey::draw(&entropy), &self.disk, &entropy, &SimClock::new(self.wall.clone()))
+                .map_err(|error| error.to_string())?;
         Ok(founded.ca_fingerprint)
     }
 

@@ -1,6 +1,7 @@
 //! Joining for real: a founded master that serves its port with TLS, a machine that brings a token, a truth that decides.
 
 use super::{config, names};
+use crate::ca::root_key::RootKey;
 use crate::ca::{Unsigned, Wanted};
 use crate::config::Config;
 use crate::founding::{self, JoinError, Joined, grant, init, join, pending, token};
@@ -52,7 +53,7 @@ impl Founder {
     /// The same, with a configuration.
     pub(super) fn of(config: &Config) -> Arc<Self> {
         let folder = &config.data_dir;
-        init(config, &mut |_| Ok(()), &SystemDisk, &SystemEntropy, &SystemClock::new()).expect("founded");
+        init(config, RootKey::draw(&SystemEntropy), &SystemDisk, &SystemEntropy, &SystemClock::new()).expect("founded");
         let founder = Self {
             state: State::open(Arc::new(MemoryEngine::new()), Path::new("/state"), Soundness::new())
                 .expect("an empty disk"),
