@@ -97,3 +97,22 @@ async fn a_stranger_who_names_a_master_and_its_public_key_is_refused_everywhere_
     assert!(strange > 0, "nobody could read of it: {noted:?}");
     Ok(())
 }
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_stranger_with_a_huge_name_fills_neither_the_log_nor_the_audit_log() -> anyhow::Result<()> {
+    let world = World::up(1, 0).await?;
+    let ca = world.cluster.ca_fingerprint.parse()?;
+    let stranger = Stranger(TlsConnector::from(Arc::new(client(&Trust::Fingerprint(ca))?)));
+    let (master, port) = (&world.cluster.fleet.masters[0], world.cluster.fleet.ports().api);
+    let name = "x".repeat(900_000);
+    for forgery in forgeries(&name, PublicKey([1; 32]))? {
+        let (_, answer) = stranger.join((master.address, port).into(), &forgery).await?;
+        assert!(answer.starts_with("HTTP/1.1 4"), "{answer}");
+    }
+    let log = std::fs::read_to_string(master.folder.join("log"))?;
+    let noted = world.cluster.client(0).get::<Value>("/v1/audit", "action=cluster.join").await?.value.to_string();
+    for written in [log, noted] {
+        assert!(written.contains(&name[..20]) && !written.contains(&name[..2000]), "{} bytes", written.len());
+    }
+    Ok(())
+}
