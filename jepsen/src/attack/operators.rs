@@ -77,12 +77,24 @@ impl Speaker {
         Ok(tokio::time::timeout(Duration::from_secs(10), self.0.connect(name, stream)).await??)
     }
 
-    /// Sends one request and gives status and text of the whole answer; of a stream, what comes until it pauses.
-    pub async fn ask(&self, to: SocketAddr, head: &str, body: &str, dice: &mut Dice) -> anyhow::Result<(u16, String)> {
+    /// Sends one request; the answer is left to read.
+    pub async fn send(
+        &self,
+        to: SocketAddr,
+        head: &str,
+        body: &str,
+        dice: &mut Dice,
+    ) -> anyhow::Result<TlsStream<TcpStream>> {
         let mut stream = self.call(to, dice).await?;
         let own =
             format!("Host: master\r\nOrigin: https://master\r\nConnection: close\r\nContent-Length: {}", body.len());
         stream.write_all(format!("{head}\r\n{own}\r\n\r\n{body}").as_bytes()).await?;
+        Ok(stream)
+    }
+
+    /// Sends one request and gives status and text of the whole answer; of a stream, what comes until it pauses.
+    pub async fn ask(&self, to: SocketAddr, head: &str, body: &str, dice: &mut Dice) -> anyhow::Result<(u16, String)> {
+        let mut stream = self.send(to, head, body, dice).await?;
         let (mut answer, mut patience) = (Vec::with_capacity(64 * 1024), ENDED_WITHIN);
         while let Ok(Ok(1..)) = tokio::time::timeout(patience, stream.read_buf(&mut answer)).await {
             if String::from_utf8_lossy(&answer).contains("content-type: text/event-stream") {

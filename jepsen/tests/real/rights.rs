@@ -10,8 +10,12 @@ use saltern_jepsen::real::{Wish, World, said};
 use saltern_ops::fleet::jobs;
 use saltern_wire::JobId;
 use saltern_wire::api::JobState;
+use saltern_wire::crypto::token::{ChannelBinding, EXPORTER_LABEL, TokenProof};
 use saltern_wire::job::Progress;
 use std::time::Duration;
+use tokio::io::AsyncReadExt;
+use tokio::net::TcpStream;
+use tokio_rustls::client::TlsStream;
 
 /// How long anything may take on a machine that does much else.
 const PATIENCE: Duration = Duration::from_secs(120);
@@ -84,6 +88,19 @@ pub async fn ask(world: &World, head: &str, body: &str) -> anyhow::Result<String
     Ok(Speaker::new(&ground)?.ask(ground.targets[0].api, head, body, &mut Dice::new(1, 1)).await?.1)
 }
 
+async fn send(world: &World, head: &str, body: &str) -> anyhow::Result<TlsStream<TcpStream>> {
+    let ground = Ground::new(&world.cluster.fleet, world.cluster.ca_fingerprint.parse()?);
+    Speaker::new(&ground)?.send(ground.targets[0].api, head, body, &mut Dice::new(1, 1)).await
+}
+
+/// What the master still says until it closes the connection.
+async fn rest_of(mut stream: TlsStream<TcpStream>) -> anyhow::Result<String> {
+    let mut answer = Vec::new();
+    // Some servers end a TLS connection without saying so.
+    let _ = tokio::time::timeout(PATIENCE, stream.read_to_end(&mut answer)).await?;
+    Ok(String::from_utf8_lossy(&answer).into_owned())
+}
+
 fn status(answer: &str) -> &str {
     answer.split(' ').nth(1).unwrap_or_default()
 }
@@ -106,8 +123,13 @@ async fn what_was_revoked_or_signed_out_of_is_over() -> anyhow::Result<()> {
     assert_eq!(status(&page), "200");
     let form = between(&page, "action=\"/ui/logout\"", "</form>")?;
     let key = between(between(form, "name=\"form_key\"", ">")?, "value=\"", "\"")?;
+    let mut events = send(&world, &format!("GET /ui/stream/events HTTP/1.1\r\n{cookie}"), "").await?;
+    let mut begun = [0; 12];
+    events.read_exact(&mut begun).await?;
+    assert_eq!(&begun, b"HTTP/1.1 200");
     let left = ask(&world, &format!("POST /ui/logout HTTP/1.1\r\n{cookie}"), &format!("form_key={key}")).await?;
     assert_eq!(status(&left), "303", "{left}");
+    rest_of(events).await.context("the stream outlives the session")?;
     let again = ask(&world, &look, "").await?;
     ensure!(status(&again) == "303" && again.contains("/ui/login"), "the copy still opens the page: {again}");
 
@@ -197,5 +219,22 @@ async fn the_audit_log_leaves_as_a_file_and_by_syslog_also_what_was_done_while_t
         heard += std::str::from_utf8(&bytes[..len])?;
     }
     ensure!(heard.starts_with("<85>saltern-audit: {") && heard.contains("first"), "{heard}");
+    Ok(())
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_token_is_proved_without_a_quorum_and_its_proof_opens_no_other_connection() -> anyhow::Result<()> {
+    let mut world = World::up(2, 0).await?;
+    let bootstrap = std::fs::read_to_string(world.cluster.fleet.masters[0].data().join("api.token"))?;
+    let made = token(&world, &["eve", "--role", "viewer"])?;
+    world.kill_master(1)?;
+    for token in [bootstrap.trim(), &made] {
+        let listed = saltern(&world, 0, token, &["key", "list"])?;
+        ensure!(listed.status.success(), "{}", said(&listed));
+        let other = send(&world, "GET /livez HTTP/1.1", "").await?;
+        let binding = ChannelBinding(other.get_ref().1.export_keying_material([0; 32], EXPORTER_LABEL, None)?);
+        let replayed = format!("GET /v1/keys HTTP/1.1\r\nAuthorization: {}", TokenProof::new(token, &binding));
+        assert_eq!(status(&ask(&world, &replayed, "").await?), "401");
+    }
     Ok(())
 }

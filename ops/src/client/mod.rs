@@ -9,8 +9,8 @@
 //!
 //! **Invariants.** Every write carries one request id over all of its attempts, so asking the next master, or the same one
 //! again, finds the first answer instead of writing twice. Reads hand back the newest revision seen, so that another master
-//! never shows older state than the last one did. A token is sent to `https` servers only, after their certificate was
-//! verified.
+//! never shows older state than the last one did. A token is never sent: an `https` server whose certificate was verified gets
+//! a proof of it that is good on that connection only.
 //!
 //! **It refuses** plain `http`, unbounded answers, and to call an unknown outcome a failure: if a write may have happened and
 //! nobody could say so, the error is [`FailureCode::Unknown`] with the request id that finds out.
@@ -482,7 +482,10 @@ mod tests {
     #[test]
     fn the_verdict_is_the_worst_that_is_certain() {
         let all_down = told(vec![unreachable(false), unreachable(false)], false);
-        assert!(matches!(&all_down, ClientError::Unreachable { connected: _, tried } if tried.len() == 2), "{all_down}");
+        assert!(
+            matches!(&all_down, ClientError::Unreachable { connected: _, tried } if tried.len() == 2),
+            "{all_down}"
+        );
         assert!(all_down.to_string().contains("unix:///m1: connection refused"), "{all_down}");
 
         let no_quorum = told(vec![unreachable(false), refused(FailureCode::NoQuorum)], false);
