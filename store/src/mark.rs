@@ -15,7 +15,7 @@
 //! durably, before the log takes its first entry: a log with content and no mark has lost it.
 //!
 //! **It does not see** a log that lost no more than the groups that were synced and not yet marked when the machine died,
-//! and a log and a mark that were set back together: a data folder must never be restored from a copy.
+//! and a log and a mark that were set back together: only the other masters know better then (ADR 0039).
 //!
 //! **Caveat.** A file system that writes every block to a new place (btrfs, ZFS) needs room even to overwrite.
 

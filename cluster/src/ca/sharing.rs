@@ -13,7 +13,7 @@
 
 use super::signing::{custody, told};
 use crate::mesh::message::{Channel, Request, Response};
-use crate::pki::ring::Hidden;
+use crate::pki::ring::{Hidden, SHARES_FILE};
 use crate::truth::{Lane, Truth};
 use saltern_store::command::{Command, SecretCommand};
 use saltern_wire::MasterId;
@@ -154,6 +154,23 @@ async fn under_way(truth: &Truth, number: u64) -> Result<Sharing, String> {
     truth.confirm(CONFIRM_WITHIN).await.map_err(|error| error.to_string())?;
     let sharing = custody(truth)?.sharing.filter(|sharing| sharing.number == number);
     sharing.ok_or_else(|| format!("the sharing {number} of the CA's key is over, or was replaced by another one"))
+}
+
+/// Has this master go into quarantine if the truth counts on a share that it does not hold. A holder is listed only once its share is
+/// on disk, and erases it only for a newer one; no other master can give it back.
+pub(crate) fn require_own_share(truth: &Truth) {
+    // A master that replays its log meets sharings that are over.
+    if !truth.quorum().fresh {
+        return;
+    }
+    let Ok(Holders { number, shares, .. }) = custody(truth).map(|custody| custody.holders) else { return };
+    let is_listed = shares.iter().any(|(holder, _)| *holder == truth.id());
+    if is_listed && truth.signer().shares().newest().is_none_or(|(held, _)| held < number) {
+        let cause = format!(
+            "share {number} of the CA's key is gone: the data folder is an older copy, or has lost {SHARES_FILE}"
+        );
+        truth.state().differs(&cause);
+    }
 }
 
 /// Erases shares that are in force no more.

@@ -14,7 +14,7 @@
 //! **It does not** take back what a master has read. Why: ADR 0012.
 
 use super::majority;
-use crate::ca::sharing::forget_old;
+use crate::ca::sharing::{forget_old, require_own_share};
 use crate::mesh::message::{Channel, Request, Response};
 use crate::pki::Credentials;
 use crate::pki::ring::{Hidden, check_of};
@@ -116,6 +116,7 @@ pub(crate) async fn keep_current(truth: Truth, credentials: Arc<Credentials>) {
     let mut settled: Option<Vec<u8>> = None;
     loop {
         tokio::time::sleep(CURRENT_EVERY).await;
+        require_own_share(&truth);
         forget_old(&truth).await;
         let Some((ca, epoch)) = read_off(&truth).await else { continue };
         if settled.as_ref() == Some(&ca.secret_check) {

@@ -7,6 +7,7 @@ use crate::raft::log::RaftLog;
 use crate::raft::machine::Machine;
 use crate::raft::meters::Meters;
 use crate::raft::network::NetworkFactory;
+use crate::raft::restart::RestartGuard;
 use crate::raft::service::RaftService;
 use crate::raft::standing::{Leading, Standing};
 use crate::raft::types::{LogRecord, Logged, Raft, Types, Written};
@@ -160,13 +161,16 @@ impl Group {
     ) -> Result<(Self, Arc<RaftService>), GroupError> {
         let raft_config = raft_config(&config).validate().map_err(|error| GroupError::Config(error.to_string()))?;
         let meters = Arc::new(Meters::default());
-        let network = NetworkFactory::new(mesh, machine.clone(), Arc::clone(&clock), Arc::clone(&meters));
+        let network = NetworkFactory::new(Arc::clone(&mesh), machine.clone(), Arc::clone(&clock), Arc::clone(&meters));
         let raft = Raft::new(id.0, Arc::new(raft_config), network, RaftLog::new(log.clone()), machine.clone())
             .await
             .map_err(|error| GroupError::Stopped(error.to_string()))?;
-        let ear = Arc::new(Ear::new(config.lease(), clock));
+        let ear = Arc::new(Ear::new(config.lease(), Arc::clone(&clock)));
         let standing = Standing::follow(&raft);
-        let service = RaftService::new(raft.clone(), standing.clone(), &machine, Arc::clone(&meters), Arc::clone(&ear));
+        let guard = RestartGuard::start(&raft, standing.clone(), Arc::clone(&ear), mesh, clock).await;
+        let guard = guard.map_err(|error| GroupError::Stopped(error.to_string()))?;
+        let service =
+            RaftService::new(raft.clone(), standing.clone(), &machine, Arc::clone(&meters), Arc::clone(&ear), guard);
         let gatherer = Gatherer::start(raft.clone());
         Ok((Self { gatherer, raft, machine, log, meters, ear, standing, config: Arc::new(config) }, Arc::new(service)))
     }
@@ -340,6 +344,10 @@ fn raft_config(config: &GroupConfig) -> Config {
         heartbeat_interval: config.heartbeat_ms,
         election_timeout_min: config.election_ms_min,
         election_timeout_max: config.election_ms_max,
+        // The restart guard switches elections on.
+        enable_elect: false,
+        // A follower that was put back to an older copy gets its entries again; the restart guard holds its vote meanwhile.
+        allow_log_reversion: Some(true),
         enable_pre_vote: Some(true),
         // Without it a partial partition can leave the cluster without a leader.
         quorum_loss_probe_interval: Some(config.election_ms_max * 2),

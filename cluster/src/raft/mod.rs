@@ -22,6 +22,7 @@ pub mod machine;
 pub mod meters;
 pub mod network;
 pub mod refound;
+mod restart;
 pub mod runtime;
 pub mod service;
 mod shipping;

@@ -112,7 +112,7 @@ fn stream_error(error: RPCError<Types>) -> StreamingError<Types> {
     }
 }
 
-async fn call<A: Serialize + DeserializeOwned>(
+pub(super) async fn call<A: Serialize + DeserializeOwned>(
     mesh: &Arc<Mesh>,
     to: MasterId,
     call: RaftCall,

@@ -4,13 +4,14 @@ use crate::mesh::message::{RaftCall, Response};
 use crate::raft::ear::Ear;
 use crate::raft::machine::{DiskWork, Machine};
 use crate::raft::meters::Meters;
+use crate::raft::restart::RestartGuard;
 use crate::raft::standing::Standing;
 use crate::raft::types::{Raft, SnapshotMeta, Types, Vote, pack, unpack};
 use crate::space::{Level, Space};
 use bytes::Bytes;
 use futures::{FutureExt, StreamExt};
 use openraft::raft::{
-    AppendEntriesRequest, AppendEntriesResponse, StreamAppendResult, TransferLeaderRequest, VoteRequest,
+    AppendEntriesRequest, AppendEntriesResponse, StreamAppendResult, TransferLeaderRequest, VoteRequest, VoteResponse,
 };
 use openraft::storage::Snapshot;
 use saltern_store::{Manifest, Receiving, Snapshots, StoreError};
@@ -41,15 +42,23 @@ pub struct RaftService {
     receiving: Mutex<BTreeMap<MasterId, Arc<Receiving>>>,
     /// Told of every leader that is heard.
     ear: Arc<Ear>,
+    guard: Arc<RestartGuard>,
 }
 
 impl RaftService {
     /// For a running core.
-    pub(super) fn new(raft: Raft, standing: Standing, machine: &Machine, meters: Arc<Meters>, ear: Arc<Ear>) -> Self {
+    pub(super) fn new(
+        raft: Raft,
+        standing: Standing,
+        machine: &Machine,
+        meters: Arc<Meters>,
+        ear: Arc<Ear>,
+        guard: Arc<RestartGuard>,
+    ) -> Self {
         let (snapshots, disk_work) = (Arc::clone(machine.snapshots()), machine.disk_work().clone());
         let space = machine.space().clone();
         let receiving = Mutex::default();
-        Self { raft, standing, snapshots, disk_work, space, meters, receiving, ear }
+        Self { raft, standing, snapshots, disk_work, space, meters, receiving, ear, guard }
     }
 
     /// Refuses what would go onto a disk that is spent. Heartbeats are not concerned.
@@ -79,6 +88,7 @@ impl RaftService {
                 if !rpc.entries.is_empty() {
                     return Err("entries come in streams of their own".into());
                 }
+                self.guard.admit_leader(&rpc.vote, rpc.leader_commit.as_ref())?;
                 let word = self.ear.word(committed_of_its_own(&rpc));
                 let answer = self.take_heartbeat(rpc).await?;
                 if answer.is_success() {
@@ -88,20 +98,32 @@ impl RaftService {
             }
             RaftCall::Vote(bytes) => {
                 let rpc: VoteRequest<Types> = unpack(&bytes)?;
+                if !self.guard.may_elect(rpc.last_log_id.as_ref()) {
+                    return self.deny_vote(rpc).await;
+                }
                 reply(&self.raft.vote(rpc).await.map_err(text)?)
             }
             RaftCall::PreVote(bytes) => {
                 let rpc: VoteRequest<Types> = unpack(&bytes)?;
+                if !self.guard.may_elect(rpc.last_log_id.as_ref()) {
+                    return self.deny_vote(rpc).await;
+                }
                 reply(&self.raft.pre_vote(rpc).await.map_err(text)?)
             }
             RaftCall::TransferLeader(bytes) => {
                 let rpc: TransferLeaderRequest<Types> = unpack(&bytes)?;
+                self.guard.admit_leader(rpc.from_leader(), None)?;
                 reply(&self.raft.handle_transfer_leader(rpc).await.map_err(text)?)
             }
             RaftCall::SnapshotBegin(manifest) => self.begin(from, manifest).await,
             RaftCall::SnapshotChunk { file, offset, data } => self.chunk(from, file, offset, data).await,
             RaftCall::SnapshotFinish { vote, meta } => self.finish(from, &vote, &meta).await,
         }
+    }
+
+    /// Says no to a candidate, with this master's vote and the end of its log, which a pre-vote reads without changing them.
+    async fn deny_vote(&self, rpc: VoteRequest<Types>) -> Result<Response, String> {
+        reply(&VoteResponse { vote_granted: false, ..self.raft.pre_vote(rpc).await.map_err(text)? })
     }
 
     /// Answers a heartbeat once the core has taken it. The core's own answer comes when all entries before it are on this disk: while
@@ -167,6 +189,7 @@ impl RaftService {
 
     async fn finish(&self, from: MasterId, vote: &[u8], meta: &[u8]) -> Result<Response, String> {
         let vote: Vote = unpack(vote)?;
+        self.guard.admit_leader(&vote, None)?;
         let meta: SnapshotMeta = unpack(meta)?;
         let receiving = self.receiving().remove(&from).ok_or("no snapshot was announced")?;
         let snapshot = self.disk_work.run(move || receiving.finish()).await.map_err(text)?.map_err(text)?;
@@ -214,7 +237,7 @@ impl RaftService {
                         }
                         None => return,
                     },
-                    request = next_request(&mut receiver, &queue) => match request {
+                    request = next_request(&mut receiver, &queue, &self.guard) => match request {
                         Ok(_) if self.space.level() == Level::Spent => return tokio::time::sleep(SPENT_PAUSE).await,
                         Ok(committed) => words.push_back(self.ear.word(committed)),
                         Err(cause) => {
@@ -233,10 +256,12 @@ impl RaftService {
 async fn next_request(
     receiver: &mut Box<dyn LinkReceiver>,
     queue: &mpsc::Sender<AppendEntriesRequest<Types>>,
+    guard: &RestartGuard,
 ) -> Result<Option<u64>, String> {
     let room = queue.reserve().await.map_err(text)?;
     let message = receiver.recv().await.map_err(text)?;
-    let rpc = unpack(&message)?;
+    let rpc: AppendEntriesRequest<Types> = unpack(&message)?;
+    guard.admit_leader(&rpc.vote, rpc.leader_commit.as_ref())?;
     let committed = committed_of_its_own(&rpc);
     room.send(rpc);
     Ok(committed)

@@ -54,6 +54,7 @@ impl Standing {
         tokio::spawn(async move {
             while metrics.changed().await.is_ok() {
                 let newest = metrics.borrow_watched().clone();
+                warn_of_lost_entries(&copy.load(), &newest);
                 copy.store(Arc::new(newest));
                 tell.send_replace(());
             }
@@ -79,6 +80,21 @@ impl Standing {
     /// Who leads.
     pub(super) fn leading(&self) -> Leading {
         Leading::of(&self.copied.load())
+    }
+}
+
+/// Tells the operator of followers that hold less than they had acknowledged to this leader.
+fn warn_of_lost_entries(before: &Metrics, now: &Metrics) {
+    let (Some(earlier), Some(later)) = (&before.replication, &now.replication) else { return };
+    for (master, matched) in earlier.iter().filter(|_| before.vote == now.vote) {
+        if later.get(master).is_some_and(|held| held < matched) {
+            tracing::warn!(
+                master,
+                acknowledged = matched.as_ref().map(|last| last.index()),
+                "a follower has lost entries that it had acknowledged, and the leader sends them again: unless it was put back \
+                 to an older copy, its disk does not keep what it syncs"
+            );
+        }
     }
 }
 

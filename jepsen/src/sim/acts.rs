@@ -54,6 +54,8 @@ impl World {
             Act::Rot(host @ Host::Minion(_)) => self.rot_minion(host),
             Act::Rot(host) => self.damage(host, true)?,
             Act::Wipe(host) => self.damage(host, false)?,
+            Act::CopyDisk(host) => self.master(host).iter().for_each(|(_, master)| master.copy_disk()),
+            Act::PutBack(host) => self.master(host).iter().for_each(|(_, master)| master.put_back()),
             Act::FailDisk(host) => self.refuse(host, ErrorKind::Other),
             Act::FillDisk(host) => self.refuse(host, ErrorKind::StorageFull),
             Act::MendDisk(host) => self.minions_at(host).for_each(|minion| minion.disk.refuse(None)),

@@ -32,7 +32,7 @@ const fn hunt(bug: Planted, nemesis: Nemesis, faults: usize) -> Hunt {
 }
 
 /// How each of them is looked for.
-pub const HUNTS: [Hunt; 14] = [
+pub const HUNTS: [Hunt; 15] = [
     hunt(Planted::AcknowledgeBeforeFsync, Nemesis::Power, 12),
     hunt(Planted::VoteNotPersisted, Nemesis::Votes, 16),
     hunt(Planted::FollowerAcksDroppedAppend, Nemesis::Power, 12),
@@ -47,6 +47,7 @@ pub const HUNTS: [Hunt; 14] = [
     hunt(Planted::ReusedNodeId, Nemesis::Wipe, 8),
     hunt(Planted::RejectedKeyServed, Nemesis::Revocations, 4),
     hunt(Planted::WholeKeyEach, Nemesis::Full, 4),
+    hunt(Planted::OldCopyVotes, Nemesis::Rollback, 4),
 ];
 
 /// How a hunt ended. Its `Display` is a row of the table in RESULTS.md.

@@ -153,6 +153,8 @@ pub struct Master {
     pub fate: RefCell<Option<Fate>>,
     /// Its tables and its log.
     pub engine: MemoryEngine,
+    /// An older copy of them.
+    copy: RefCell<Option<MemoryEngine>>,
     common: Common,
 }
 
@@ -172,6 +174,7 @@ impl Master {
             switch: RefCell::default(),
             fate: RefCell::new(None),
             engine: MemoryEngine::new(),
+            copy: RefCell::new(None),
             wall: WallClock::ahead(wall_skew_micros),
             common,
         })
@@ -227,6 +230,18 @@ impl Master {
     /// Log, state, snapshots and mark are gone.
     pub fn wipe(&self) -> Result<(), StoreError> {
         self.engine.remove(&self.config.data_dir)
+    }
+
+    /// Keeps a copy of what is durable of log, state, snapshots and mark.
+    pub fn copy_disk(&self) {
+        *self.copy.borrow_mut() = Some(self.engine.copy());
+    }
+
+    /// Puts that copy in their place.
+    pub fn put_back(&self) {
+        if let Some(copy) = self.copy.take() {
+            self.engine.put_back(&self.config.data_dir, &copy);
+        }
     }
 
     /// Flips a bit in one of the newest entries of its log.

@@ -87,12 +87,15 @@ impl Shape {
             Nemesis::Full => Self::full(seed),
             Nemesis::Clocks => Self { mine: true, ..narrow },
             Nemesis::Snapshots => Self { stranger: true, snapshot_entries: 40, log_keep_entries: 5, ..narrow },
+            // Half of the older copies catch up from the log, the others by a snapshot.
+            Nemesis::Rollback if seed.is_multiple_of(2) => Self { log_keep_entries: 10_000, ..narrow },
             Nemesis::Revocations => Self { stranger: true, ..narrow },
             Nemesis::Power
             | Nemesis::Elections
             | Nemesis::Votes
             | Nemesis::Leaders
             | Nemesis::Minions
+            | Nemesis::Rollback
             | Nemesis::Rot
             | Nemesis::Wipe => narrow,
         }

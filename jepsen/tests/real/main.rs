@@ -29,6 +29,7 @@ mod rebalance;
 mod recover;
 mod regions;
 mod rights;
+mod rollback;
 mod rolling;
 mod snapshot;
 mod standby;

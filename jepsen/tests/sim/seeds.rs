@@ -61,6 +61,12 @@ fn seeds_that_found_something_keep_every_promise() {
 }
 
 #[test]
+fn a_master_that_is_put_back_to_an_older_copy_breaks_no_promise() {
+    let of_seed = |seed| Options { faults: FAULTS, ..Options::new(Nemesis::Rollback, seed) };
+    all_good(&run_all(&(1..=8).map(of_seed).collect::<Vec<_>>(), |_| ()));
+}
+
+#[test]
 fn the_same_seed_gives_the_same_bytes() {
     let classic = (1..=2).map(|seed| Options { faults: FAULTS, ..Options::new(Nemesis::Classic, seed) });
     let all: Vec<Options> = classic.chain(full(1, 3)).collect();

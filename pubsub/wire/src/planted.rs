@@ -1,4 +1,4 @@
-//! Planted bugs: fourteen mistakes, made on purpose, that the harness has to notice.
+//! Planted bugs: fifteen mistakes, made on purpose, that the harness has to notice.
 //!
 //! ```text
 //!   if planted::is(Planted::VoteNotPersisted) { return Ok(()) }      at the place where somebody might have made it
@@ -50,6 +50,8 @@ pub enum Planted {
     RejectedKeyServed,
     /// Whoever is to hold a share of the CA's key is given all of it.
     WholeKeyEach,
+    /// A master that starts votes and follows at once, although its disk may be an older copy.
+    OldCopyVotes,
 }
 
 /// Whether this bug is chosen: never, in this build.
@@ -73,7 +75,7 @@ mod chosen {
     use std::sync::OnceLock;
 
     /// All of them and their names.
-    pub const ALL: [(Planted, &str); 14] = [
+    pub const ALL: [(Planted, &str); 15] = [
         (Planted::AcknowledgeBeforeFsync, "acknowledge-before-fsync"),
         (Planted::VoteNotPersisted, "vote-not-persisted"),
         (Planted::FollowerAcksDroppedAppend, "follower-acks-dropped-append"),
@@ -88,6 +90,7 @@ mod chosen {
         (Planted::ReusedNodeId, "reused-node-id"),
         (Planted::RejectedKeyServed, "rejected-key-served"),
         (Planted::WholeKeyEach, "whole-key-each"),
+        (Planted::OldCopyVotes, "old-copy-votes"),
     ];
 
     /// What a process is told by.

@@ -104,6 +104,38 @@ impl Draft {
         }
     }
 
+    /// A master is put back to a copy of twelve seconds ago. A second one remembers what it acknowledged since; the third is
+    /// there, or goes away, or has missed all that and may take itself for the leader still.
+    pub(super) fn rollbacks(&mut self, faults: usize) {
+        for _ in 0..faults.div_ceil(4) {
+            self.wait(500..1_500);
+            let first = self.rng.random_range(0..3_u8);
+            let [copied, second, third] = [0, 1, 2].map(|place| Host::Master((first + place) % 3 + 1));
+            let (at_copy, at_return, later) = match self.rng.random_range(0..5_u8) {
+                0 => (vec![], vec![], vec![]),
+                1 => (vec![], vec![Act::Kill(third)], vec![Act::Start(third)]),
+                2 => (
+                    vec![Act::Cut(third, copied), Act::Cut(third, second)],
+                    vec![Act::Mend(third, copied)],
+                    vec![Act::Mend(third, second)],
+                ),
+                _ => (vec![Act::Kill(third)], vec![Act::Kill(second), Act::Start(second), Act::Start(third)], vec![]),
+            };
+            self.push(self.now, Act::CopyDisk(copied));
+            at_copy.into_iter().for_each(|act| self.push(self.now, act));
+            self.now += Duration::from_secs(12);
+            self.push(self.now, Act::Kill(copied));
+            self.push(self.now, Act::PutBack(copied));
+            // Long enough for an election: the master that goes away must not be the only one that remembers.
+            self.wait(1_500..2_000);
+            at_return.into_iter().for_each(|act| self.push(self.now, act));
+            self.push(self.now, Act::Start(copied));
+            self.wait(3_000..4_000);
+            later.into_iter().for_each(|act| self.push(self.now, act));
+            self.now += Duration::from_secs(2);
+        }
+    }
+
     /// One master lags, another one acknowledges without it and then has its disk damaged, the third dies: the first two must
     /// not agree on less than was acknowledged.
     pub(super) fn usurpers(&mut self, faults: usize, damage: fn(Host) -> Act) {

@@ -92,11 +92,13 @@ pub enum Nemesis {
     Revocations,
     /// All that `wide` does, rolling upgrades, masters that leave and join, and disks of minions that fail.
     Full,
+    /// A master is put back to an older copy of its disk, with and without another one away.
+    Rollback,
 }
 
 impl Nemesis {
     /// All of them and their names.
-    pub const ALL: [(Self, &'static str); 13] = [
+    pub const ALL: [(Self, &'static str); 14] = [
         (Self::Classic, "classic"),
         (Self::Wide, "wide"),
         (Self::Power, "power"),
@@ -110,6 +112,7 @@ impl Nemesis {
         (Self::Wipe, "wipe"),
         (Self::Revocations, "revocations"),
         (Self::Full, "full"),
+        (Self::Rollback, "rollback"),
     ];
 }
 
@@ -192,6 +195,10 @@ pub enum Act {
     Upgrade(Host),
     /// An operator removes a master. When it has ended of it, it joins as a new one.
     Remove(Host),
+    /// An operator copies what is durable of a master's log, tables and snapshots.
+    CopyDisk(Host),
+    /// An operator puts that copy back while the machine is down.
+    PutBack(Host),
 }
 
 impl fmt::Display for Act {
@@ -224,6 +231,8 @@ impl fmt::Display for Act {
             Self::MendDisk(host) => write!(f, "mend-disk {host}"),
             Self::Upgrade(host) => write!(f, "upgrade {host}"),
             Self::Remove(host) => write!(f, "remove {host}"),
+            Self::CopyDisk(host) => write!(f, "copy-disk {host}"),
+            Self::PutBack(host) => write!(f, "put-back {host}"),
         }
     }
 }
@@ -268,6 +277,7 @@ impl Plan {
             Nemesis::Wipe => draft.usurpers(faults, Act::Wipe),
             Nemesis::Revocations => draft.revocations(faults),
             Nemesis::Full => draft.full(faults),
+            Nemesis::Rollback => draft.rollbacks(faults),
         }
         let mut steps = draft.steps;
         // Stable: what happens at one moment happens as it was drawn, but for the classic plans, whose seeds are kept.

@@ -35,7 +35,9 @@ fn follow(plan: &Plan) -> Vec<Duration> {
                 assert!(a != b && broken.insert((a.min(b), a.max(b))), "{a} {b} is broken already");
             }
             Act::Mend(a, b) => assert!(broken.remove(&(a.min(b), a.max(b))), "{a} {b} is whole"),
-            Act::Rot(host) | Act::Wipe(host) | Act::Upgrade(host) => assert!(down.contains(&host), "{host} is up"),
+            Act::Rot(host) | Act::Wipe(host) | Act::Upgrade(host) | Act::PutBack(host) => {
+                assert!(down.contains(&host), "{host} is up")
+            }
             Act::FailDisk(host @ Host::Minion(_)) | Act::FillDisk(host @ Host::Minion(_)) => {
                 assert!(failing.insert(host), "the disk of {host} fails already");
             }
@@ -44,6 +46,7 @@ fn follow(plan: &Plan) -> Vec<Duration> {
             | Act::KillVoter(..)
             | Act::CutLeader(_)
             | Act::Ambush
+            | Act::CopyDisk(_)
             | Act::FailDisk(_)
             | Act::FillDisk(_)
             | Act::StepClock(..)
@@ -74,7 +77,9 @@ fn one_master_is_down_at_a_time_but_for_one_power_cut() {
             assert_eq!(crowded.len(), usize::from(Shape::of(nemesis, seed).masters) - 1, "seed {seed}");
             assert!(crowded.iter().all(|at| *at == crowded[0]), "seed {seed}: at one moment");
         }
-        for nemesis in [Nemesis::Power, Nemesis::Minions, Nemesis::Clocks, Nemesis::Snapshots, Nemesis::Rot] {
+        for nemesis in
+            [Nemesis::Power, Nemesis::Minions, Nemesis::Clocks, Nemesis::Snapshots, Nemesis::Rot, Nemesis::Rollback]
+        {
             follow(&plan(nemesis, seed, 12));
         }
     }
