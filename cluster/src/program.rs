@@ -10,6 +10,8 @@ mod capacity;
 mod check;
 mod claim;
 mod drain;
+mod enrolled;
+mod full_disk;
 mod recover;
 mod restore;
 mod root_key;
@@ -125,6 +127,8 @@ enum Failed {
     #[error(transparent)]
     Belonging(#[from] BelongingError),
     #[error(transparent)]
+    Mismatch(#[from] enrolled::Mismatch),
+    #[error(transparent)]
     Founding(#[from] FoundingError),
     #[error(transparent)]
     Join(#[from] JoinError),
@@ -185,8 +189,13 @@ impl Failed {
             Self::Passphrase(_) => 66,
             Self::RootKey(_) => 77,
             Self::JoinToken(_) => 64,
+            // The configuration is right, and systemd does not start a master again that ends with 78.
+            Self::Start(StartError::Store(StoreError::ReadOnly { .. })) => EXIT_DISK,
+            Self::Start(_) | Self::Founding(_) | Self::File { .. } if StoreError::says_full(&self.to_string()) => {
+                EXIT_DISK
+            }
             Self::Founding(_) | Self::Credentials(_) | Self::Start(_) | Self::Listen(_) | Self::File { .. } => 78,
-            Self::Belonging(_) | Self::Newer(_) | Self::Needs(_) => 78,
+            Self::Belonging(_) | Self::Mismatch(_) | Self::Newer(_) | Self::Needs(_) => 78,
             Self::Quarantined { .. } => EXIT_CORRUPT,
             Self::Disk(_) | Self::Write { .. } => EXIT_DISK,
             Self::Unchecked(StoreError::Locked { .. }) => 75,
@@ -259,10 +268,12 @@ async fn work(arguments: Arguments, config: Config, beside: impl FnOnce(&Node)) 
         MasterCommand::Run => {
             crate::drill::down::serve_out().await;
             let _claim = Claim::take(&config.data_dir)?;
+            enrolled::require_own_folder(&config)?;
             run::run(config, &arguments.flags.with_command("rejoin"), beside).await.map(|()| 0)
         }
         MasterCommand::Rejoin { force } => {
             let _claim = Claim::take(&config.data_dir)?;
+            enrolled::require_own_folder(&config)?;
             let (disk, entropy, clock) = (SystemDisk, SystemEntropy, SystemClock::new());
             println!("{}", founding::rejoin(&config, force, &disk, &entropy, &clock).await?);
             Ok(0)
@@ -273,6 +284,7 @@ async fn work(arguments: Arguments, config: Config, beside: impl FnOnce(&Node)) 
         }
         MasterCommand::Recover(command) => {
             let _claim = Claim::take(&config.data_dir)?;
+            enrolled::require_own_folder(&config)?;
             recover::run(config, command).await
         }
         MasterCommand::RootKey(command) => {
@@ -294,5 +306,21 @@ async fn work(arguments: Arguments, config: Config, beside: impl FnOnce(&Node)) 
             print!("{}", check::render(&report, &config.data_dir, output, &arguments.flags.with_command("rejoin")));
             Ok(check::exit_code(&report))
         }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::raft::GroupError;
+
+    #[test]
+    fn a_disk_that_fills_during_the_start_is_no_fault_of_the_configuration() {
+        let cause = "IO error: No space left on device".to_owned();
+        let opening = StoreError::Full { doing: "opening the database", path: "/d".into(), cause };
+        let replaying = GroupError::Stopped(opening.to_string());
+        assert_eq!(Failed::Start(opening.into()).exit_code(), EXIT_DISK);
+        assert_eq!(Failed::Start(replaying.into()).exit_code(), EXIT_DISK);
+        assert_eq!(Failed::Start(StoreError::Locked { path: "/d".into() }.into()).exit_code(), 78);
     }
 }

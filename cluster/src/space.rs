@@ -269,7 +269,8 @@ fn tell_change(before: Option<Level>, room: &Room) {
     }
 }
 
-fn look(watched: &Watched) -> std::io::Result<Room> {
+/// The room on the disk now.
+pub(crate) fn look(watched: &Watched) -> std::io::Result<Room> {
     let volume = rustix::fs::statvfs(&watched.folder)?;
     let (free_bytes, all) = (volume.f_bavail * volume.f_frsize, volume.f_blocks * volume.f_frsize);
     let share = (all / RESERVE_SHARE).clamp(RESERVE_BYTES_MIN, RESERVE_BYTES_MAX);

@@ -111,6 +111,11 @@ pub enum StoreError {
 }
 
 impl StoreError {
+    /// Whether a failure is that of a full disk. The engine and Raft hand the system's error on as text only.
+    pub fn says_full(cause: &str) -> bool {
+        cause.contains("No space left on device") || cause.contains("Disk quota exceeded")
+    }
+
     /// A file system error at `path`.
     pub(crate) fn file(doing: &'static str, path: &Path, source: &io::Error) -> Self {
         Self::engine(doing, path, source.to_string())
@@ -121,7 +126,7 @@ impl StoreError {
     pub(crate) fn engine(doing: &'static str, path: &Path, cause: String) -> Self {
         let path = path.to_path_buf();
         let says = |words: [&str; 2]| words.iter().any(|words| cause.contains(words));
-        if says(["No space left on device", "Disk quota exceeded"]) {
+        if Self::says_full(&cause) {
             Self::Full { doing, path, cause }
         } else if says(["Read-only file system", "read-only file system"]) {
             Self::ReadOnly { doing, path, cause }

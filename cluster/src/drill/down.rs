@@ -21,6 +21,9 @@ use tokio::io::AsyncReadExt;
 /// Tells a process that takes a crashed master's place how long it is to be nothing, in milliseconds.
 pub const DOWN_VARIABLE: &str = "SALTERN_DRILL_DOWN_MS";
 
+/// Tells a process that the master whose place it takes met a full disk.
+pub const FULL_VARIABLE: &str = "SALTERN_DISK_WAS_FULL";
+
 /// How often a process that is nothing tells systemd that it is alive.
 const SIGN_OF_LIFE_EVERY: Duration = Duration::from_millis(500);
 
@@ -35,17 +38,22 @@ const THAW_PAUSE: Duration = Duration::from_millis(300);
 
 /// The same program, arguments, environment and process id, in the place of this one. Returns only if that fails.
 pub fn exec_again(down: Option<Duration>) -> io::Error {
+    let mut command = same_program();
+    if let Some(down) = down {
+        command.env(DOWN_VARIABLE, down.as_millis().to_string());
+    }
+    command.exec()
+}
+
+/// This program with its arguments and environment, without what its predecessor told it.
+pub fn same_program() -> Command {
     let mut arguments = std::env::args_os();
     let mut command = Command::new("/proc/self/exe");
     if let Some(name) = arguments.next() {
         command.arg0(name);
     }
-    command.args(arguments);
-    match down {
-        Some(down) => command.env(DOWN_VARIABLE, down.as_millis().to_string()),
-        None => command.env_remove(DOWN_VARIABLE),
-    };
-    command.exec()
+    command.args(arguments).env_remove(DOWN_VARIABLE).env_remove(FULL_VARIABLE);
+    command
 }
 
 /// Waits for as long as a crash is to last, if this process takes the place of a master that crashed.

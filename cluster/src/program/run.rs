@@ -1,6 +1,6 @@
 //! `saltern-master run`: a master from its first file to its last.
 
-use super::{Failed, capacity, watchdog};
+use super::{Failed, capacity, enrolled, full_disk, watchdog};
 use crate::api::{Api, Gate};
 use crate::backup::schedule::Schedule;
 use crate::config::{Config, LogFormat, LogLevel};
@@ -19,8 +19,8 @@ use crate::space::require_writable;
 use saltern_pubsub::clock::{SystemClock, SystemEntropy};
 use saltern_pubsub::disk::SystemDisk;
 use saltern_pubsub::zmq::{GateLimits, Needs, Room, ZmqTransport};
-use saltern_store::FlushBy;
 use saltern_store::kv::rocks::RocksEngine;
+use saltern_store::{FlushBy, StoreError};
 use saltern_wire::LogicalTime;
 use saltern_wire::io::{Clock, Io};
 use saltern_wire::master::Endpoints;
@@ -73,6 +73,10 @@ pub async fn run(config: Config, remedy: &str, beside: impl FnOnce(&Node)) -> Re
     if let Some(quarantine) = doubted.map_err(|source| Failed::File { path: path(), source })? {
         let cause = format!("{} (since {})", quarantine.cause, quarantine.since);
         return Err(take_no_part(&config, &credentials, &cause, remedy).await);
+    }
+    enrolled::require_same_settings(&config, &credentials, remedy)?;
+    if full_disk::was_met() {
+        full_disk::wait_for_room(&config, &credentials).await;
     }
     let limits = gate_limits(&config)?;
     // Everything that follows writes; what the stores would say of a disk that takes nothing is harder to read.
@@ -128,6 +132,13 @@ pub async fn run(config: Config, remedy: &str, beside: impl FnOnce(&Node)) -> Re
         never = capacity::follow(&node.truth, config.minions_max) => match never {},
     };
     drop(api);
+    if let Some(Failure::Disk(cause) | Failure::Core(cause)) = &failure
+        && StoreError::says_full(cause)
+    {
+        tracing::warn!("a write met a full disk: this master starts anew by itself");
+        let error = full_disk::start_anew();
+        tracing::error!(%error, "this master cannot start anew");
+    }
     let _ = sd_notify::notify(&[sd_notify::NotifyState::Stopping]);
     if failure.is_none() {
         tokio::select! {

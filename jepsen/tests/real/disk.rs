@@ -1,11 +1,12 @@
 //! A disk that is full or takes no writes: named refusals, nothing lost, the others go on, and room alone brings it back.
 //!
-//! The first test needs no privileges: its reserve is larger than any disk. The second one mounts a small file system in a
-//! mount namespace of its own.
+//! The first test needs no privileges: its reserve is larger than any disk. The others mount a small file system in a
+//! mount namespace of their own.
 
 use crate::again;
 use anyhow::{Context, ensure};
 use saltern_jepsen::real::{Wish, World, said};
+use saltern_ops::fleet::jobs;
 use saltern_wire::Value;
 use std::path::{Path, PathBuf};
 use std::process::Command;
@@ -20,6 +21,9 @@ const VOLUME_MIB: u64 = 320;
 /// What is left of it when it is full, in bytes: below an eighth of the reserve of 32 MiB.
 const LEFT_BYTES: u64 = 3 * 1024 * 1024 / 2;
 
+/// How long a master stands still: its upkeep, which writes tables every 30 s, is due when it wakes.
+const FROZEN: Duration = Duration::from_secs(31);
+
 struct Story {
     world: World,
     value: u64,
@@ -28,7 +32,7 @@ struct Story {
 impl Story {
     async fn new() -> anyhow::Result<Self> {
         let master_extra = "disk_reserve_mib: 32\n".to_owned();
-        let world = World::masters_of(Wish { masters: 3, master_extra, ..Wish::default() }).await?;
+        let world = World::masters_of(Wish { masters: 3, minions: 1, master_extra, ..Wish::default() }).await?;
         Ok(Self { world, value: 60_000 })
     }
 
@@ -190,6 +194,19 @@ fn run(program: &str, arguments: &[&str]) -> anyhow::Result<()> {
     Ok(())
 }
 
+/// Moves the second master's data to a small disk of its own.
+async fn move_to_small_disk(story: &mut Story) -> anyhow::Result<Volume> {
+    story.world.kill_master(1)?;
+    let (data, kept) = (story.data(1), story.world.folder.path().join("kept"));
+    std::fs::rename(&data, &kept)?;
+    std::fs::create_dir(&data)?;
+    let volume = Volume::make(story.world.folder.path().join("volume.img"), data.clone())?;
+    run("cp", &["-a", &format!("{}/.", kept.display()), &data.display().to_string()])?;
+    story.world.start_master(1)?;
+    story.world.cluster.wait_for_voters(3).await?;
+    Ok(volume)
+}
+
 /// Runs this test again in a mount namespace of its own. `None`: this is that run.
 fn in_namespace(test: &str) -> anyhow::Result<Option<()>> {
     if again::is_inside() {
@@ -211,15 +228,7 @@ async fn a_full_disk_refuses_by_name_and_recovers_and_one_that_takes_nothing_end
     }
     let mut story = Story::new().await?;
     story.write(&[0, 1, 2], 5).await?;
-    // Its data moves to a small disk of its own.
-    story.world.kill_master(1)?;
-    let (data, kept) = (story.data(1), story.world.folder.path().join("kept"));
-    std::fs::rename(&data, &kept)?;
-    std::fs::create_dir(&data)?;
-    let volume = Volume::make(story.world.folder.path().join("volume.img"), data.clone())?;
-    run("cp", &["-a", &format!("{}/.", kept.display()), &data.display().to_string()])?;
-    story.world.start_master(1)?;
-    story.world.cluster.wait_for_voters(3).await?;
+    let volume = move_to_small_disk(&mut story).await?;
     story.let_lead(1).await?;
 
     let process = story.world.cluster.fleet.masters[1].process.as_ref().context("it runs")?.id();
@@ -256,4 +265,38 @@ async fn takes_nothing(story: &mut Story, volume: &Volume) -> anyhow::Result<()>
         story.holds(number).await?;
     }
     Ok(())
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_full_disk_under_a_frozen_master_needs_nothing_but_room() -> anyhow::Result<()> {
+    if in_namespace("disk::a_full_disk_under_a_frozen_master_needs_nothing_but_room")?.is_some() {
+        return Ok(());
+    }
+    let mut story = Story::new().await?;
+    // Upkeep writes the tables of jobs only.
+    story.world.cluster.add_minions(&mut |_| {}).await?;
+    let volume = move_to_small_disk(&mut story).await?;
+    jobs::run(&mut story.world.cluster.client(1), &jobs::for_all("test.ping", &[]), PATIENCE).await?;
+    let process = story.world.cluster.fleet.masters[1].process.take().context("it runs")?;
+    ensure!(process.freeze_whole(PATIENCE).await, "it does not stand still");
+    let ballast = volume.fill()?;
+    story.write(&[0, 2], 20).await?;
+    tokio::time::sleep(FROZEN).await;
+    // To the last byte, and last of all: the file system gives back room when it writes what it had delayed.
+    let mut rest = std::fs::File::options().append(true).open(&ballast)?;
+    while std::io::Write::write_all(&mut rest, &[1; 1024]).is_ok() {}
+    drop(rest);
+    process.thaw();
+    let noticed = async {
+        while !process.said().contains("is spent") {
+            tokio::time::sleep(Duration::from_millis(100)).await;
+        }
+    };
+    tokio::time::timeout(PATIENCE, noticed).await.with_context(|| process.said())?;
+    story.write(&[0, 2], 20).await?;
+    story.world.cluster.fleet.masters[1].process = Some(process);
+    std::fs::remove_file(ballast)?;
+    story.holds(1).await?;
+    story.write(&[1], 5).await?;
+    Ok(story.world.cluster.wait_for_voters(3).await?)
 }

@@ -44,7 +44,7 @@ impl Fixture {
         ensure!(unpacked.status.success(), "{}", said(&unpacked));
         let config = home.path().join("master.yaml");
         let text = std::fs::read_to_string(&config)?.replace("FOLDER", &home.path().display().to_string());
-        std::fs::write(&config, text.replace("127.201.7.1", address))?;
+        std::fs::write(&config, text.replace("127.201.7.1", address) + "advertise: 127.201.7.1\n")?;
         Ok(Self { binaries: Binaries::find()?, home, process: None })
     }
 

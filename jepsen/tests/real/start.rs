@@ -1,14 +1,17 @@
 //! A master that cannot start says why in one line, with the exit code for it, and leaves nothing behind.
 
-use saltern_jepsen::real::{Wish, World};
+use saltern_jepsen::real::{Wish, World, said};
 use saltern_ops::fleet::binaries::Binaries;
+use saltern_wire::api::ClusterStatus;
 use std::net::TcpListener;
 use std::path::Path;
 use std::process::{Command, Output};
 
 fn master(arguments: &[&str], config: &Path) -> Output {
     let binaries = Binaries::find().expect("the programs are built");
-    let mut command = Command::new(binaries.master);
+    // A master that starts although it should not fails the test, instead of holding it up.
+    let mut command = Command::new("timeout");
+    command.arg("60").arg(binaries.master);
     command.args(arguments).arg("-c").arg(config).env("SALTERN_LOG", "off");
     command.output().expect("it starts")
 }
@@ -76,4 +79,49 @@ async fn a_used_port_and_a_used_folder_are_named() -> anyhow::Result<()> {
     world.start_master(0)?;
     world.cluster.wait_for_voters(1).await?;
     Ok(())
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn changed_settings_are_refused_with_a_remedy_that_makes_them_take_effect() -> anyhow::Result<()> {
+    let mut world = World::masters_of(Wish { masters: 3, ..Wish::default() }).await?;
+    world.kill_master(2)?;
+    let (config, address) = (world.cluster.fleet.masters[2].config(), world.cluster.fleet.masters[2].address);
+    let moved = std::net::Ipv4Addr::from_bits(address.to_bits() + 10).to_string();
+    for (flag, value, key) in [
+        ("--interface", moved.as_str(), "`advertise: "),
+        ("--publish-port", "14505", "`publish_port: "),
+        ("--ret-port", "14506", "`ret_port: "),
+        ("--mesh-port", "14510", "`mesh_advertise: "),
+        ("--api-port", "14511", "`api_port: "),
+        ("--region", "south", "`region: local`"),
+        ("--zone", "cellar", "`zone: master-3`"),
+    ] {
+        let parts = ["the cluster knows this master with", key, value, "saltern-master rejoin", "--force"];
+        assert_refused(&master(&["run", flag, value], &config), 78, &parts);
+    }
+    let text = std::fs::read_to_string(&config)?.replace(&address.to_string(), &moved);
+    std::fs::write(&config, text.replace("zone: master-3", "zone: cellar"))?;
+    let rejoined = master(&["rejoin", "--force"], &config);
+    assert!(rejoined.status.success(), "{}", said(&rejoined));
+    world.start_master(2)?;
+    world.cluster.wait_for_voters(3).await?;
+    let has_moved = |status: &ClusterStatus| {
+        status.members.iter().any(|member| member.zone == "cellar" && member.endpoints.session.host() == moved)
+    };
+    world.cluster.wait(0, "the new address and zone", "/v1/cluster/status", has_moved).await?;
+    Ok(())
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn the_folder_of_another_master_is_refused_and_a_lone_master_is_not_sent_to_rejoin() -> anyhow::Result<()> {
+    let mut world = World::masters_of(Wish { masters: 1, ..Wish::default() }).await?;
+    world.kill_master(0)?;
+    let config = world.cluster.fleet.masters[0].config();
+    for command in [&["run"][..], &["rejoin", "--force"], &["recover", "plan"]] {
+        let refused = master(&[command, &["--id", "m2"]].concat(), &config);
+        assert_refused(&refused, 78, &["belongs to the master master-1", "configured as m2", "`data_dir`"]);
+    }
+    assert_refused(&master(&["run", "--zone", "cellar"], &config), 78, &["cellar", "join a new master"]);
+    world.start_master(0)?;
+    Ok(world.cluster.wait_for_voters(1).await?)
 }

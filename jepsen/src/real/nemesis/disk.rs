@@ -76,6 +76,10 @@ impl Nemesis for Full {
             ground.cluster.fleet.masters[number].process = None;
             return Ok(Some(format!("{name} ended: {:?}", ending.said.last())));
         }
+        let said = ground.cluster.fleet.masters[number].process.as_ref().map(|process| process.said());
+        if said.is_some_and(|said| said.lines().last().is_some_and(|line| line.contains("waits for room"))) {
+            return Ok(Some(format!("{name} waits for room")));
+        }
         let mut client = ground.cluster.client(number);
         let asked = client.put::<_, Value>("/v1/config/drain_spread_ms", &400);
         let refused = tokio::time::timeout(REFUSAL_TIMEOUT, asked).await.ok().and_then(Result::err);

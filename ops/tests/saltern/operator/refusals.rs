@@ -214,22 +214,23 @@ fn refused(world: &World, (line, headers, body, (status, code, part)): Case<'_>)
 /// A master whose ports another one has says which, and ends.
 fn one_port_serves_one_master(world: &World) -> anyhow::Result<()> {
     let (fleet, folder) = (&world.cluster.fleet, tempfile::tempdir()?);
+    let data = |api_port: u16| folder.path().join(format!("data-{api_port}"));
     let run = |api_port: u16| {
         let mut command = std::process::Command::new(&fleet.binaries().master);
-        command.arg("run").arg("-c").arg(fleet.masters[0].config()).arg("--data-dir").arg(folder.path().join("data"));
+        command.arg("run").arg("-c").arg(fleet.masters[0].config()).arg("--data-dir").arg(data(api_port));
         command.arg("--socket").arg(folder.path().join("sock")).arg(format!("--api-port={api_port}")).output()
     };
-    let (root_key, secret) = (folder.path().join("root.key"), fleet.root_key()[3].clone());
-    let mut init = std::process::Command::new(&fleet.binaries().master);
-    init.arg("init").arg("--root-key").arg(root_key).args(["--passphrase-file", &secret]);
-    init.arg("-c").arg(fleet.masters[0].config()).arg("--data-dir").arg(folder.path().join("data"));
-    let founded = init.output()?;
-    ensure!(founded.status.success(), "{}", super::said(&founded));
     let free = std::net::TcpListener::bind((fleet.masters[0].address, 0))?.local_addr()?.port();
     for (api_port, part) in [
         (fleet.ports().api, "; choose another api_port or interface"),
         (free, "; is another master running, or the port used by another program?"),
     ] {
+        let (root_key, secret) = (data(api_port).with_extension("root"), fleet.root_key()[3].clone());
+        let mut init = std::process::Command::new(&fleet.binaries().master);
+        init.arg("init").arg("--root-key").arg(root_key).args(["--passphrase-file", &secret]);
+        init.arg("-c").arg(fleet.masters[0].config()).arg("--data-dir").arg(data(api_port));
+        let founded = init.arg(format!("--api-port={api_port}")).output()?;
+        ensure!(founded.status.success(), "{}", super::said(&founded));
         // Threads that outlived the engine's globals ended one in ten by a signal.
         for _ in 0..15 {
             let ended = run(api_port)?;
