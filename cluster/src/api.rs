@@ -6,7 +6,7 @@
 //! ```
 //!
 //! **Invariants.** An answer's revision is never older than anything in it, so that a client that hands it back never reads
-//! back in time; unless writes come in faster than the tables are read, it is exact. Selections (which keys) are resolved
+//! back in time; a list shows exactly that revision, so that the events after it are all that it lacks. Selections (which keys) are resolved
 //! against local state into exact names before anything is proposed. A write that is retried under its request id finds the
 //! first answer.
 //!
@@ -90,8 +90,8 @@ const JOINS_MAX: usize = 16;
 /// Backups and exports of keys at one time: each reads the whole truth, or a good part of a second of one core.
 const BACKUPS_MAX: usize = 1;
 
-/// Readings of the tables before an answer's revision is allowed to be newer than its content.
-const EXACT_ATTEMPTS: u32 = 3;
+/// Requests for the status that probe the other masters at one time: probes share their connection with heartbeats.
+const PROBES_MAX: usize = 16;
 
 /// Everything that handlers need.
 pub struct Api {
@@ -131,6 +131,8 @@ pub struct Api {
     streams: Room<Client>,
     /// Turns for reading the tables.
     reads: Turns<Client>,
+    /// Places for requests that probe the other masters.
+    probes: Semaphore,
     /// Places for joins.
     pub(crate) joins: Room<Client>,
     /// Places for backups on their way out, and for exports of the keys.
@@ -173,6 +175,7 @@ impl Api {
             history: History::default(),
             streams: Room::new(STREAMS_MAX),
             reads: Turns::new(READS_MAX, READS_WAITING_MAX),
+            probes: Semaphore::new(PROBES_MAX),
             joins: Room::new(JOINS_MAX),
             backups: Arc::new(Semaphore::new(BACKUPS_MAX)),
             schedule,
@@ -244,26 +247,32 @@ impl Api {
         Json(Answer { revision, as_of, stale_ms, master: self.credentials.name.clone(), value })
     }
 
-    /// Reads the tables off the runtime's threads.
+    /// Reads the tables at one revision, which the answer names. Entries may have to wait meanwhile: [`State::at_one_revision`].
     pub(crate) async fn read<T, F>(self: &Arc<Self>, read: F) -> Answered<T>
     where
         T: Send + 'static,
         F: Fn(&Api, &State) -> Result<T, Refusal> + Send + 'static,
     {
+        let exact = self.read_in_steps(move |api, state| {
+            let (revision, (as_of, value)) = state.at_one_revision(|| (state.time(), read(api, state)));
+            Ok((revision, as_of, value?))
+        });
+        let Json(Answer { value: (revision, as_of, value), stale_ms, master, .. }) = exact.await?;
+        Ok(Json(Answer { revision, as_of, stale_ms, master, value }))
+    }
+
+    /// Reads off the runtime's threads while entries are applied, so the answer's revision may be newer than parts of it. For what
+    /// takes long or does not come from the tables, and is no list that a client follows events from.
+    pub(crate) async fn read_in_steps<T, F>(self: &Arc<Self>, read: F) -> Answered<T>
+    where
+        T: Send + 'static,
+        F: FnOnce(&Api, &State) -> Result<T, Refusal> + Send + 'static,
+    {
         let (api, asking) = (Arc::clone(self), asking());
         let _turn = self.turn_to_read().await?;
         let reading = tokio::task::spawn_blocking(move || {
-            let state = api.truth.state();
-            let mut attempts = 0;
-            loop {
-                let before = state.revision();
-                let value = read(&api, state)?;
-                attempts += 1;
-                // A revision that is too new is safe for the client (it reads no older later on), one too old is not.
-                if state.revision() == before || attempts == EXACT_ATTEMPTS {
-                    return Ok(api.answer_to(asking.as_ref(), value));
-                }
-            }
+            let value = read(&api, api.truth.state())?;
+            Ok(api.answer_to(asking.as_ref(), value))
         });
         reading.await.unwrap_or_else(|error| {
             tracing::error!(%error, "reading the tables ended early");

@@ -26,7 +26,7 @@ const PROBE_EVERY_FRESH: Duration = Duration::from_millis(100);
 const PROBES_FRESH: u32 = 20;
 
 /// A probe that takes longer says that the master is not reachable.
-const PROBE_TIMEOUT: Duration = Duration::from_secs(1);
+pub(crate) const PROBE_TIMEOUT: Duration = Duration::from_secs(1);
 
 /// Pause between two ticks while jobs are open: acceptance ends within so much of its deadline.
 const TICK_OPEN: Duration = Duration::from_secs(1);

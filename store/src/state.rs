@@ -82,6 +82,8 @@ pub struct State {
     engine: Arc<dyn Engine>,
     dir: PathBuf,
     live: RwLock<Live>,
+    /// Taken before `live` to change it; shared by readers that need one revision over several views.
+    advancing: RwLock<()>,
     /// Held while the live instance is copied, or another one takes its place.
     swapping: Mutex<()>,
     /// What `live` says of itself, for those who ask at every step and must not wait while entries are applied.
@@ -130,6 +132,7 @@ impl State {
             engine,
             dir: dir.to_path_buf(),
             live: RwLock::new(live),
+            advancing: RwLock::default(),
             swapping: Mutex::default(),
             newest,
             kv,
@@ -162,6 +165,7 @@ impl State {
     /// to stop; nothing of the call is on the disk then.
     pub fn apply(&self, items: &[Item]) -> Result<Vec<AppliedEntry>, StoreError> {
         fault_point!("apply.before");
+        let _advancing = self.advancing.write().unwrap_or_else(PoisonError::into_inner);
         let mut live = self.live.write().unwrap_or_else(PoisonError::into_inner);
         if live.broken || self.soundness.is_lost() {
             return Err(StoreError::Broken);
@@ -173,6 +177,18 @@ impl State {
         live.broken = false;
         self.newest.set(&live.index);
         Ok(done)
+    }
+
+    /// What `read` finds when all of its views see one revision, and that revision. If an entry is applied during the first
+    /// attempt, entries wait for the second one: `read` has to be bounded, and must not call this again.
+    pub fn at_one_revision<T>(&self, read: impl Fn() -> T) -> (Revision, T) {
+        let (before, found) = (self.revision(), read());
+        if self.revision() == before {
+            return (before, found);
+        }
+        drop(found);
+        let _held = self.advancing.read().unwrap_or_else(PoisonError::into_inner);
+        (self.revision(), read())
     }
 
     /// Notes that the command in entry `index`, whose bytes are what was written, does not decode: it is one of a newer build,
@@ -261,6 +277,7 @@ impl State {
             return self.soundness.noted(Err(StoreError::corrupt("the snapshot to be installed", cause)));
         }
         let _alone = self.swapping.lock().unwrap_or_else(PoisonError::into_inner);
+        let advancing = self.advancing.write().unwrap_or_else(PoisonError::into_inner);
         let mut live = self.live.write().unwrap_or_else(PoisonError::into_inner);
         fault_point!("snapshot.install.before", cause => {
             return Err(StoreError::Engine { doing: "installing a snapshot", path: folder, cause });
@@ -270,7 +287,7 @@ impl State {
         let old = std::mem::replace(&mut *live, next);
         *self.kv.write().unwrap_or_else(PoisonError::into_inner) = Arc::clone(&live.kv);
         self.newest.set(&live.index);
-        drop(live);
+        drop((live, advancing));
         let folder = self.dir.join(folder_name(old.number));
         drop(old);
         self.engine.remove(&folder)

@@ -1,8 +1,10 @@
 //! The cluster itself: its members, and how further masters come in.
 
 use super::{Answered, Api, master_name};
+use crate::duties::PROBE_TIMEOUT;
 use crate::founding::grant;
 use crate::http::{Client, Fresh, JsonBody, Operator, Refusal, RequestName};
+use crate::mesh::message::{Channel, Request, Response};
 use crate::truth::{RaftMember, RaftStatus, RefusedJoiner};
 use axum::Extension;
 use axum::extract::State as Shared;
@@ -19,12 +21,16 @@ const REFUSED_JOIN_PAUSE: Duration = Duration::from_secs(1);
 
 /// `GET /v1/cluster/status`
 pub async fn status(Shared(api): Shared<Arc<Api>>, _: Fresh) -> Answered<ClusterStatus> {
-    api.read(|api, state| {
+    let silent = silent_members(&api).await;
+    api.read_in_steps(move |api, state| {
         let Some(directory) = api.directory() else {
             let message = "this master has not caught up with its cluster yet: try again, or ask another one";
             return Err(Refusal::new(FailureCode::NoQuorum, message));
         };
-        let raft = api.truth.status();
+        let mut raft = api.truth.status();
+        for member in raft.members.iter_mut().filter(|member| silent.contains(&member.id)) {
+            (member.reachable, member.round_trip_us) = (false, None);
+        }
         let newest = raft.members.iter().filter_map(|member| member.last_log).chain([raft.last_log]).max();
         let members = directory.masters.iter().map(|record| member(api, &raft, newest, record)).collect();
         let counts = state.counts();
@@ -47,6 +53,19 @@ pub async fn status(Shared(api): Shared<Arc<Api>>, _: Fresh) -> Answered<Cluster
         })
     })
     .await
+}
+
+/// The members that answered their last probe and do not answer now. That probe may be two seconds old, and an operator decides by
+/// the status whether another master may be stopped.
+async fn silent_members(api: &Api) -> Vec<MasterId> {
+    // The semaphore is never closed.
+    let _place = api.probes.acquire().await;
+    let members = api.truth.status().members.into_iter();
+    let asked = members.filter(|member| member.reachable && member.id != api.truth.id()).map(|member| async move {
+        let answer = api.truth.mesh().ask(member.id, Channel::Control, &Request::Probe, PROBE_TIMEOUT).await;
+        (!matches!(answer, Ok(Response::Probe { .. }))).then_some(member.id)
+    });
+    futures::future::join_all(asked).await.into_iter().flatten().collect()
 }
 
 /// `POST /v1/cluster/join-token`

@@ -31,7 +31,7 @@ pub async fn keep(
     let verdict = report["verdict"].as_str().unwrap_or("no verdict");
     let (entry, target) = (shared_name(&["report", name.as_str(), verdict]), format!("{name}: {verdict}"));
     api.note_under(Some(entry), &operator, "drill.end", &target, None).await;
-    api.read(move |api, _| {
+    api.read_in_steps(move |api, _| {
         let failed = |error: std::io::Error| {
             Refusal::new(
                 FailureCode::Internal,
@@ -48,7 +48,7 @@ pub async fn keep(
 
 /// `GET /v1/drills`
 pub async fn list(Shared(api): Shared<Arc<Api>>, _: Fresh) -> Answered<Vec<ReportSummary>> {
-    api.read(|api, _| {
+    api.read_in_steps(|api, _| {
         let failed = |error: std::io::Error| {
             Refusal::new(FailureCode::Internal, format!("the reports of drills cannot be read: {error}; see the disk"))
         };
@@ -60,7 +60,7 @@ pub async fn list(Shared(api): Shared<Arc<Api>>, _: Fresh) -> Answered<Vec<Repor
 /// `GET /v1/drills/{name}`
 pub async fn show(Shared(api): Shared<Arc<Api>>, PathPart(name): PathPart, _: Fresh) -> Answered<Value> {
     let name = named(&name)?;
-    api.read(move |api, _| match api.reports.read(&name) {
+    api.read_in_steps(move |api, _| match api.reports.read(&name) {
         Ok(Some(report)) => Ok(report),
         Ok(None) => {
             let message =

@@ -18,6 +18,7 @@ mod frozen;
 mod jobs;
 mod join;
 mod keys;
+mod lists;
 mod members;
 mod minion_kill;
 mod minions;

@@ -3,7 +3,7 @@
 use saltern_jepsen::real::{Wish, World, said};
 use saltern_ops::fleet::jobs;
 use saltern_wire::Value;
-use saltern_wire::api::KeyView;
+use saltern_wire::api::{ClusterStatus, KeyView};
 use std::time::Duration;
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
@@ -39,10 +39,7 @@ async fn two_of_three_masters_gone_writes_are_refused_reads_say_they_are_stale_a
 
     let back = (left + 1) % 3;
     world.start_master(back)?;
-    world
-        .cluster
-        .wait(left, "a quorum", "/v1/cluster/status", |status: &saltern_wire::api::ClusterStatus| status.quorum)
-        .await?;
+    world.cluster.wait(left, "a quorum", "/v1/cluster/status", |status: &ClusterStatus| status.quorum).await?;
     world.cluster.wait_for_connected(left, 3).await?;
     let mut client = world.cluster.client_of(&[left, back]);
     let view = jobs::run(&mut client, &jobs::for_all("test.ping", &[]), Duration::from_secs(30)).await?;
@@ -75,5 +72,28 @@ async fn a_master_that_missed_more_than_the_retained_log_catches_up_by_snapshot(
     let view =
         jobs::run(&mut world.cluster.client(away), &jobs::for_all("test.ping", &[]), Duration::from_secs(30)).await?;
     assert_eq!(view.returns.len(), 1, "{:?}", view.missing);
+    Ok(())
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn the_first_status_after_the_loss_of_a_master_shows_no_tolerance() -> anyhow::Result<()> {
+    let mut world = World::masters_of(Wish { masters: 3, ..Wish::default() }).await?;
+    for (lost, freezes) in [(2, false), (1, true), (0, false)] {
+        world.cluster.wait_for_voters(3).await?;
+        let process = world.cluster.fleet.masters[lost].process.as_ref().expect("it runs");
+        if freezes {
+            assert!(process.freeze_whole(Duration::from_secs(30)).await);
+        } else {
+            world.kill_master(lost)?;
+        }
+        for asked in (0..3).filter(|asked| *asked != lost) {
+            let status = world.cluster.client(asked).get::<ClusterStatus>("/v1/cluster/status", "").await?.value;
+            assert_eq!((status.failure_tolerance, status.members[lost].reachable), (0, false), "{status:?}");
+        }
+        match &world.cluster.fleet.masters[lost].process {
+            Some(frozen) => frozen.thaw(),
+            None => world.start_master(lost)?,
+        }
+    }
     Ok(())
 }

@@ -1,8 +1,7 @@
 //! What can be read of the truth: methods of [`State`], answers by value.
 //!
 //! Each call sees a whole number of applied calls and delays applying while it runs, so that long lists are read in pages.
-//! Two calls may see different revisions; whoever needs to know asks for [`State::revision`] first (the answer is then at
-//! least as fresh).
+//! Two calls may see different revisions, unless both are made within [`State::at_one_revision`].
 
 mod access;
 mod audit;
