@@ -63,13 +63,14 @@ fn check_last(round: u64, operations: &[&Operation], found: &mut BTreeSet<Violat
     super::agree(&format!("the lists of round {round}"), &held, found);
 }
 
-/// A read shows every element that was acknowledged before it began.
+/// A read shows every element that was acknowledged before it began, or at the revision that it names or an earlier one.
 fn check_reads(round: u64, operations: &[&Operation], found: &mut BTreeSet<Violation>) {
     for read in operations.iter().filter(|operation| operation.ok) {
         let Deed::ReadLists { lists: shown, .. } = &read.deed else { continue };
         for append in operations.iter().filter(|operation| operation.ok) {
             let Deed::Append { element, lists, .. } = &append.deed else { continue };
-            let over = append.ended().is_some_and(|end| end < read.begun_ns);
+            let over =
+                append.ended().is_some_and(|end| end < read.begun_ns) || (1..=read.revision).contains(&append.revision);
             let is_missing = |list: &&String| !shown.get(*list).is_some_and(|elements| elements.contains(element));
             if over && let Some(list) = lists.iter().find(is_missing) {
                 let what = format!("the element {element} of the list {list} of round {round}");

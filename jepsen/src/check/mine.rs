@@ -26,6 +26,27 @@ pub(super) fn check(facts: &Facts<'_>, found: &mut BTreeSet<Violation>) {
         }
     }
     super::agree("the mine", &held, found);
+    check_revisions(facts, found);
+}
+
+/// A revision has one state: no read shows less than another one did at the same revision or an earlier one.
+fn check_revisions(facts: &Facts<'_>, found: &mut BTreeSet<Violation>) {
+    let mut reads = Vec::new();
+    for operation in facts.operations.iter().filter(|operation| operation.ok && operation.revision > 0) {
+        if let Deed::ReadMine { minion, counter, .. } = &operation.deed {
+            reads.push((operation, minion, counter.unwrap_or_default()));
+        }
+    }
+    reads.sort_by_key(|(read, _, value)| (read.revision, std::cmp::Reverse(*value)));
+    let mut newest: BTreeMap<&str, u64> = BTreeMap::new();
+    for (read, minion, value) in reads {
+        let held = newest.entry(minion).or_default();
+        if value < *held {
+            let cause = format!("{value}, and revision {}, which it names, has {held}", read.revision);
+            found.insert(Violation::Mine { minion: minion.clone(), at: super::place(read), cause });
+        }
+        *held = value.max(*held);
+    }
 }
 
 type Sends<'a> = Vec<(&'a Operation, u64)>;

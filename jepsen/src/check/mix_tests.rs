@@ -177,6 +177,33 @@ fn a_relaxed_read_that_is_older_than_it_may_be_is_found() {
 }
 
 #[test]
+fn a_relaxed_read_is_held_to_the_state_of_its_revision() {
+    assert_found(&added([read("local", ReadMode::Local, 0, 1, 20, 8)]), is_register("20, which it names, has 2"));
+    assert_found(&added([read("local", ReadMode::Local, 0, 2, 15, 8)]), is_register("15, which it names, has 2"));
+    for mode in [ReadMode::Local, ReadMode::Session] {
+        assert_found(&added([read("other", mode, 0, 7, 70, 70)]), is_register("which no client wrote"));
+    }
+}
+
+#[test]
+fn a_read_of_the_mine_is_held_to_the_state_of_its_revision() {
+    let send = operation("mine", Deed::MineSend { minion: "x".into(), counter: 1 }, 0, 70, 71);
+    let read = |process, counter, revision| {
+        operation(process, Deed::ReadMine { minion: "x".into(), consistent: false, counter }, revision, 72, 73)
+    };
+    assert_eq!(added([send.clone(), read("one", Some(1), 70), read("other", None, 69)]), []);
+    let found = added([send, read("one", Some(1), 70), read("other", None, 70)]);
+    assert_found(&found, |found| matches!(found, Violation::Mine { .. }));
+}
+
+#[test]
+fn a_list_is_held_to_the_state_of_its_revision() {
+    let deed = Deed::ReadLists { round: 9, lists: BTreeMap::from([("a".to_owned(), vec![60])]) };
+    assert_eq!(added([operation("reads", deed.clone(), 61, 52, 53)]), []);
+    assert_found(&added([operation("reads", deed, 62, 52, 53)]), |found| matches!(found, Violation::Lost { .. }));
+}
+
+#[test]
 fn a_value_from_the_future_is_found() {
     assert_found(&added([read("local", ReadMode::Local, 0, 2, 9, 3)]), is_register("whose write began later"));
     assert_found(

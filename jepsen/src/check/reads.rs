@@ -1,5 +1,6 @@
 //! P1, P6, P8: reads that no majority confirmed. They may show an older state, and these states only:
 //!
+//! * the one state of the revision that the answer names, with values that a client wrote;
 //! * one that is not older than the revision that the client handed in, whichever master answers;
 //! * within a session, none older than what the session has read;
 //! * if the master does not call it old, none older than [`FRESH_WITHIN`];
@@ -39,6 +40,13 @@ pub(super) fn check(facts: &Facts<'_>, found: &mut BTreeSet<Violation>) {
             let handed_in = shown.upto(read.at_least);
             if value < handed_in {
                 wrong(format!("and revision {}, which it handed in, has {handed_in}", read.at_least));
+            }
+            let (revision, held) = (read.operation.revision, shown.upto(read.operation.revision));
+            if value < held {
+                wrong(format!("and revision {revision}, which it names, has {held}"));
+            }
+            if value > 0 && !writes.contains_key(&value) {
+                wrong("which no client wrote".into());
             }
             if let Some(missed) = acknowledged.missed(read).filter(|missed| value < *missed) {
                 let seconds = FRESH_WITHIN.as_secs();
