@@ -9,6 +9,8 @@ mod capacity;
 mod check;
 mod claim;
 mod drain;
+mod enrolled;
+mod full_disk;
 mod owner;
 mod recover;
 mod restore;
@@ -139,6 +141,8 @@ enum Failed {
     #[error("standard input did not bring the {0}: leave --inputs-on-stdin out")]
     NoInput(&'static str),
     #[error(transparent)]
+    Mismatch(#[from] enrolled::Mismatch),
+    #[error(transparent)]
     Founding(#[from] FoundingError),
     #[error(transparent)]
     Join(#[from] JoinError),
@@ -199,9 +203,14 @@ impl Failed {
             Self::Passphrase(_) => 66,
             Self::RootKey(_) => 77,
             Self::JoinToken(_) | Self::NoInput(_) => 64,
-            Self::Founding(_) | Self::Credentials(_) | Self::Start(_) | Self::Listen(_) | Self::File { .. } => 78,
             Self::Owner { .. } => 71,
-            Self::Newer(_) | Self::Needs(_) => 78,
+            // The configuration is right, and systemd does not start a master again that ends with 78.
+            Self::Start(StartError::Store(StoreError::ReadOnly { .. })) => EXIT_DISK,
+            Self::Start(_) | Self::Founding(_) | Self::File { .. } if StoreError::says_full(&self.to_string()) => {
+                EXIT_DISK
+            }
+            Self::Founding(_) | Self::Credentials(_) | Self::Start(_) | Self::Listen(_) | Self::File { .. } => 78,
+            Self::Mismatch(_) | Self::Newer(_) | Self::Needs(_) => 78,
             Self::Quarantined { .. } => EXIT_CORRUPT,
             Self::Disk(_) | Self::Write { .. } => EXIT_DISK,
             Self::Unchecked(StoreError::Locked { .. }) => 75,
@@ -313,10 +322,12 @@ async fn work(arguments: Arguments, config: Config, inputs: Inputs, beside: impl
         MasterCommand::Run => {
             crate::drill::down::serve_out().await;
             let _claim = Claim::take(&config.data_dir)?;
+            enrolled::require_own_folder(&config)?;
             run::run(config, &arguments.flags.with_command("rejoin"), beside).await.map(|()| 0)
         }
         MasterCommand::Rejoin { force } => {
             let _claim = Claim::take(&config.data_dir)?;
+            enrolled::require_own_folder(&config)?;
             let (disk, entropy, clock) = (SystemDisk, SystemEntropy, SystemClock::new());
             println!("{}", founding::rejoin(&config, force, &disk, &entropy, &clock).await?);
             Ok(0)
@@ -327,6 +338,7 @@ async fn work(arguments: Arguments, config: Config, inputs: Inputs, beside: impl
         }
         MasterCommand::Recover(command) => {
             let _claim = Claim::take(&config.data_dir)?;
+            enrolled::require_own_folder(&config)?;
             recover::run(config, command, inputs).await
         }
         MasterCommand::RootKey(command) => {
@@ -348,5 +360,21 @@ async fn work(arguments: Arguments, config: Config, inputs: Inputs, beside: impl
             print!("{}", check::render(&report, &config.data_dir, output, &arguments.flags.with_command("rejoin")));
             Ok(check::exit_code(&report))
         }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::raft::GroupError;
+
+    #[test]
+    fn a_disk_that_fills_during_the_start_is_no_fault_of_the_configuration() {
+        let cause = "IO error: No space left on device".to_owned();
+        let opening = StoreError::Full { doing: "opening the database", path: "/d".into(), cause };
+        let replaying = GroupError::Stopped(opening.to_string());
+        assert_eq!(Failed::Start(opening.into()).exit_code(), EXIT_DISK);
+        assert_eq!(Failed::Start(replaying.into()).exit_code(), EXIT_DISK);
+        assert_eq!(Failed::Start(StoreError::Locked { path: "/d".into() }.into()).exit_code(), 78);
     }
 }

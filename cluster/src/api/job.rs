@@ -184,7 +184,7 @@ pub(crate) async fn view(
     _: Fresh,
 ) -> Answered<JobView> {
     let jid: JobId = jid.parse()?;
-    api.read(move |api, state| match job_view(state, &api.presence, jid, &wanted) {
+    api.read_in_steps(move |api, state| match job_view(state, &api.presence, jid, &wanted) {
         Ok(view) => operator.part_of(view.ok_or_else(|| no_such_job(jid))?),
         Err(ViewError::Store(error)) => Err(error.into()),
         Err(large @ ViewError::Large { .. }) => Err(Refusal::new(FailureCode::Invalid, large.to_string())),

@@ -19,7 +19,7 @@ fn credentials(world: &World, number: usize) -> anyhow::Result<Credentials> {
 }
 
 /// Waits until the shares in force on the disks of these masters make up the CA's key.
-async fn wait_for_key(world: &World, masters: &[usize]) -> anyhow::Result<()> {
+pub async fn wait_for_key(world: &World, masters: &[usize]) -> anyhow::Result<()> {
     let ca = credentials(world, 0)?.ca;
     // A master erases its older share once the newer one is in force.
     let only = |shares: &Keyring| {
