@@ -439,7 +439,9 @@ fn space(
 fn newest_directory(held: Option<Signed<Directory>>, credentials: &Credentials) -> Result<Directory, StartError> {
     let refuse = |error: &dyn std::fmt::Display| StartError::Directory(error.to_string());
     let given = credentials.directory.verify(&credentials.ca).map_err(|error| refuse(&error))?.into_inner();
-    let Some(held) = held else { return Ok(given) };
+    // Tables that were just restored for practice hold the former generation's, which another CA signed.
+    let is_former = |held: &Signed<Directory>| held.peek().is_ok_and(|held| held.generation < given.generation);
+    let Some(held) = held.filter(|held| !is_former(held)) else { return Ok(given) };
     let held = held.verify(&credentials.ca).map_err(|error| refuse(&error))?.into_inner();
     Ok(if given.replaces(&held) { given } else { held })
 }

@@ -75,7 +75,7 @@ pub async fn perform(watcher: &Watcher) -> Result<Note, String> {
     let restored = tokio::task::spawn_blocking(move || process::run(&program, &words, "")).await;
     restored.map_err(|error| error.to_string())?.map_err(|error| error.to_string())?;
     fleet.start_master(0).map_err(|error| error.to_string())?;
-    let scratch = serving(&fleet).await?;
+    let scratch = serving(&fleet).await.map_err(|error| fleet.first_dead().unwrap_or(error))?;
     let held = Content::of(&mut client_of(&fleet)).await?;
     drop(fleet);
     let (compared, mut differs) = compare(&before, &after, &held);
