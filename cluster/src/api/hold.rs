@@ -78,6 +78,9 @@ pub async fn kill(
     if before.is_empty() {
         return Err(no_such_job(jid));
     }
+    if !before.iter().any(|(_, minion, _)| operator.sees(minion)) {
+        operator.look_at_all(&format!("the job {jid}, which is for others"))?;
+    }
     let running = before.iter().filter(|(.., progress)| may_run(*progress, ended_before));
     let running: RoaringBitmap = running.map(|(ordinal, ..)| ordinal.0).collect();
     let untold = before.iter().filter(|(.., progress)| *progress == Progress::Held).count();
