@@ -69,7 +69,8 @@ pub async fn run(matches: &clap::ArgMatches) -> Result<u8, CliError> {
     }
     command.arg("--").arg(&arguments.function).args(&arguments.arguments);
     command.stdin(Stdio::null()).stdout(Stdio::piped()).stderr(Stdio::inherit());
-    let output = command.output().await.map_err(|error| {
+    // `output` would take stderr away from the operator.
+    let output = async { command.spawn()?.wait_with_output().await }.await.map_err(|error| {
         let cause = format!("{error}; salt-call needs the program saltern-minion (package saltern-minion)");
         CliError::Input { path: program.clone(), cause }
     })?;
