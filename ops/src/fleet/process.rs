@@ -78,6 +78,7 @@ impl Process {
             let err = out.try_clone()?;
             let mut command = Command::new(program);
             command.args(arguments).envs(environment).env(MEMBER_VARIABLE, name).env(FOLDER_VARIABLE, folder);
+            command.env("SALTERN_PASS_ENVIRONMENT", format!("{MEMBER_VARIABLE},{FOLDER_VARIABLE}"));
             let child = command.stdin(Stdio::null()).stdout(out).stderr(err).spawn()?;
             Ok((child, log_from))
         };

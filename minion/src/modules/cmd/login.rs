@@ -9,6 +9,7 @@
 //! variable stands on a command line.
 
 use crate::modules::{Args, ArgumentError, Failure};
+use saltern_wire::config::list_items;
 use std::path::{Path, PathBuf};
 use tokio::process::Command;
 
@@ -18,6 +19,9 @@ const PATH: &str = "/usr/local/sbin:/usr/local/bin:/usr/sbin:/usr/bin:/sbin:/bin
 /// What Salt sets to `C`, so that output can be parsed.
 const LOCALE: &str = "LANGUAGE LC_ADDRESS LC_COLLATE LC_CTYPE LC_IDENTIFICATION LC_MEASUREMENT LC_MESSAGES LC_MONETARY \
                       LC_NAME LC_NUMERIC LC_PAPER LC_TELEPHONE LC_TIME";
+
+/// The minion's variable that lists, with commas, which of its other variables commands get too: a container's proxy, for instance.
+const PASS_VARIABLE: &str = "SALTERN_PASS_ENVIRONMENT";
 
 /// The surroundings of one command.
 pub(super) struct Login {
@@ -113,6 +117,9 @@ impl User {
 
     fn environment(self) -> Vec<(String, String)> {
         let mut variables = variables_in(&std::fs::read_to_string("/etc/environment").unwrap_or_default());
+        let passed = std::env::var(PASS_VARIABLE).unwrap_or_default();
+        let passed = list_items(&passed).filter(|name| is_variable(name));
+        variables.extend(passed.filter_map(|name| Some((name.into(), std::env::var(name).ok()?))));
         let own = [("HOME", self.home), ("SHELL", self.shell), ("USER", self.name.clone()), ("LOGNAME", self.name)];
         variables.extend(own.map(|(name, value)| (name.into(), value)));
         variables
