@@ -57,7 +57,7 @@ pub async fn status(Shared(api): Shared<Arc<Api>>, _: Fresh) -> Answered<Cluster
 
 /// The members that answered their last probe and do not answer now. That probe may be two seconds old, and an operator decides by
 /// the status whether another master may be stopped.
-async fn silent_members(api: &Api) -> Vec<MasterId> {
+pub(super) async fn silent_members(api: &Api) -> Vec<MasterId> {
     // The semaphore is never closed.
     let _place = api.probes.acquire().await;
     let members = api.truth.status().members.into_iter();

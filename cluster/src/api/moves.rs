@@ -102,8 +102,10 @@ pub async fn ask(
     let message = "this master has not caught up with its cluster yet: try again, or ask another one";
     let directory = api.directory().ok_or_else(|| Refusal::new(FailureCode::NoQuorum, message))?;
     let own = api.truth.id();
+    let silent =
+        if request.ask && request.to.is_some() { super::cluster::silent_members(&api).await } else { Vec::new() };
     let answering = api.truth.answering();
-    let answers = |id| id == own || answering.contains(&id);
+    let answers = |id| id == own || (answering.contains(&id) && !silent.contains(&id));
     // Who only looks wants to know how it went, also if the other master has died meanwhile.
     let to = match &request.to {
         Some(wanted) if request.ask => Some(destination(&directory, wanted, answers)?),

@@ -32,7 +32,7 @@ enum Command {
     Sim(sim::Simulation),
     /// The same seeds twice: they have to give the same bytes
     Meta(meta::Meta),
-    /// Thirteen bugs on purpose: each has to be noticed
+    /// Bugs made on purpose: each has to be noticed
     Planted(planted::Planted),
     /// Three masters and eight minions as processes, killed at every fault point and at random while jobs run
     Crash(crash::CrashLoop),
