@@ -11,6 +11,12 @@ use tokio::sync::{mpsc, oneshot};
 /// Pause before a majority that did not sign is asked again.
 const AGAIN_AFTER: Duration = Duration::from_millis(250);
 
+/// So many questions for one signature mean that a fleet is starting.
+const CROWD: usize = 8;
+
+/// Pause after such a signature, in which more questions gather: each signature costs the masters as much as many handshakes.
+const GATHER: Duration = Duration::from_millis(250);
+
 /// A minion's question, and where the answer goes.
 type Asked = (Nonce, oneshot::Sender<FreshnessProof>);
 
@@ -55,11 +61,15 @@ async fn answer_all(replica: Arc<dyn Replica>, mut waiting: mpsc::Receiver<Asked
         let tree = NonceTree::new(&asked.iter().map(|(nonce, _)| *nonce).collect::<Vec<_>>());
         match sign(&*replica, &tree).await {
             Ok(newest) => {
+                let is_crowd = asked.len() >= CROWD;
                 for (place, (_, answer)) in asked.drain(..).enumerate() {
                     let leaf = u32::try_from(place).unwrap_or(u32::MAX);
                     let proof = FreshnessProof { newest: newest.clone(), leaf, beside: tree.beside(place) };
                     // It may have left in this moment.
                     let _ = answer.send(proof);
+                }
+                if is_crowd {
+                    tokio::time::sleep(GATHER).await;
                 }
             }
             Err(cause) => {
