@@ -118,15 +118,16 @@ impl Ways {
         self.told.get(&from)?.runs
     }
 
-    /// Every known way as `self_id` sees the world, by pair; of two that measured the same one, the slower says.
+    /// Every known way as `self_id` sees the world, by pair. Where both ends have measured, the slower figure counts,
+    /// unless only the other one has enough samples: a master that has just restarted must not hide what its peer knows.
     pub fn pairs(&self, self_id: MasterId) -> BTreeMap<(MasterId, MasterId), RoundTrip> {
         let own = self.own().into_iter().map(|way| (self_id, way));
         let told = self.told.iter().flat_map(|(from, told)| told.ways.iter().map(|way| (*from, *way)));
         let mut pairs: BTreeMap<(MasterId, MasterId), RoundTrip> = BTreeMap::new();
         for (from, way) in own.chain(told) {
             let pair = pair(from, way.to);
-            let slower = pairs.get(&pair).is_none_or(|held| held.p50_us < way.round_trip.p50_us);
-            if slower {
+            let rank = |round_trip: &RoundTrip| (round_trip.count >= SAMPLES_MIN, round_trip.p50_us);
+            if pairs.get(&pair).is_none_or(|held| rank(held) < rank(&way.round_trip)) {
                 pairs.insert(pair, way.round_trip);
             }
         }
@@ -146,6 +147,16 @@ mod tests {
     const US: MasterId = MasterId(1);
     const FAR: MasterId = MasterId(2);
     const THIRD: MasterId = MasterId(3);
+
+    #[test]
+    fn a_few_slow_probes_of_a_restarted_master_do_not_hide_a_full_measurement() {
+        let (own, peer) = (MasterId(1), MasterId(2));
+        let mut ways = Ways::default();
+        (0..=SAMPLES_MIN).for_each(|_| ways.handle_round_trip(peer, Some(100)));
+        let way = Way { to: own, round_trip: RoundTrip { p50_us: 101, p99_us: 101, count: 3 }, reachable: true };
+        ways.told.insert(peer, Told { ways: vec![way], runs: None });
+        assert_eq!(ways.pairs(own)[&(own, peer)].count, SAMPLES_MIN);
+    }
 
     #[test]
     fn one_hiccup_is_no_distance_and_two_are() {
