@@ -157,7 +157,7 @@ fn fuzz_api_body() {
         endpoints: Endpoints { fanout: address(4505), session: address(4506), mesh: address(4510), api: address(4511) },
         region: "eu".into(),
         zone: "a".into(),
-        level: saltern_wire::level::LEVEL_FIRST,
+        level: saltern_wire::level::LEVEL,
     };
     let join = JoinRequest::new(JoinSecret("00112233445566778899aabbccddeeff".into()), joiner, &identity);
     let join = [b"join\n".to_vec(), serde_json::to_vec(&join).expect("JSON")].concat();
@@ -263,7 +263,7 @@ fn fuzz_mesh_message() {
         ("vote", question(Request::Raft(RaftCall::Vote(vec![0x91, 1, 2])))),
         ("read_index", question(Request::ReadIndex)),
         ("dispatch", question(Request::Dispatch { minions: vec![Ordinal(1), Ordinal(70)], to: Some(MasterId(2)) })),
-        ("dispatched", answer(Response::Dispatched(vec![(Ordinal(1), Dispatch::Older("0.1.0".into()))]))),
+        ("dispatched", answer(Response::Dispatched(vec![(Ordinal(1), Dispatch::Absent)]))),
         ("proposed", answer(Response::Proposed(Ok(proposed)))),
         ("missing", answer(Response::SnapshotMissing(vec![("000012.sst".into(), 64)]))),
         ("hello", Channel::Work.hello().to_vec()),

@@ -23,14 +23,13 @@ use crate::truth::{Committed, Lane, ProposeError};
 use crate::witness::{Queue, Reason, Witness};
 use futures::StreamExt;
 use futures::stream::FuturesUnordered;
-use kind::{Accepts, Affirms, Delivered, Deliveries, Delivery, Kind};
+use kind::{Affirms, Delivered, Deliveries, Delivery, Kind};
 use pile::{Bounds, Pile};
 use roaring::RoaringBitmap;
 use saltern_store::StoreError;
 use saltern_store::command::{Command, MineAffirmation, MineCommand, Refused, Reply};
 use saltern_wire::io::Clock;
 use saltern_wire::job::{Recorded, ReturnPart};
-use saltern_wire::level::LEVEL_FLEET;
 use saltern_wire::limits::RETURN_BATCH_BYTES_MAX;
 use saltern_wire::mine::MineReport;
 use saltern_wire::planted::{self, Planted};
@@ -76,7 +75,6 @@ pub struct Inbox {
     clock: Arc<dyn Clock>,
     witness: Arc<Witness>,
     deliveries: mpsc::Sender<Waiting<Deliveries>>,
-    accepts: mpsc::Sender<Waiting<Accepts>>,
     affirms: mpsc::Sender<Waiting<Affirms>>,
     reports: Arc<Semaphore>,
     room: Room<u32>,
@@ -101,14 +99,12 @@ impl Inbox {
         cancel: &CancellationToken,
     ) -> Self {
         let (deliveries, deliveries_waiting) = mpsc::channel(QUEUE_MAX);
-        let (accepts, accepts_waiting) = mpsc::channel(QUEUE_MAX);
         let (affirms, affirms_waiting) = mpsc::channel(QUEUE_MAX);
         let carrier = Carrier { replica: Arc::clone(&replica), clock: Arc::clone(&clock) };
         tasks.spawn(run::<Deliveries>(carrier.clone(), deliveries_waiting, cancel.clone()));
-        tasks.spawn(run::<Accepts>(carrier.clone(), accepts_waiting, cancel.clone()));
         tasks.spawn(run::<Affirms>(carrier, affirms_waiting, cancel.clone()));
         let reports = Arc::new(Semaphore::new(ENTRIES_IN_FLIGHT_MAX));
-        Self { replica, clock, witness, deliveries, accepts, affirms, reports, room: Room::new(ROOM_BYTES) }
+        Self { replica, clock, witness, deliveries, affirms, reports, room: Room::new(ROOM_BYTES) }
     }
 
     /// Records parts of returns; one verdict a part, in order, and a revision that holds them all.
@@ -136,10 +132,6 @@ impl Inbox {
     /// Replicates that a minion has these jobs on its disk.
     pub async fn accept(&self, asker: Asker, jobs: Vec<JobId>) -> Result<Revision, Refusal> {
         let place = self.make_room(asker, jobs.len() * ITEM_OVERHEAD_BYTES)?;
-        if self.replica.state().level() < LEVEL_FLEET {
-            let items = jobs.into_iter().map(|jid| (jid, asker.ordinal));
-            return self.through(&self.accepts, asker, place, items).await.map(|(_, revision)| revision);
-        }
         let items = jobs.into_iter().map(|jid| Delivery::Accepted(jid, asker.ordinal));
         self.through(&self.deliveries, asker, place, items).await.map(|(_, revision)| revision)
     }

@@ -1,7 +1,7 @@
 //! Raises the cluster's feature level once every voter runs a build that knows the next one.
 //!
-//! Masters tell the newest level that they know with every answer to a probe; one that does not say so is of the first
-//! version. The leader proposes the highest level that every voter, and every learner that answers, knows.
+//! Masters tell the newest level that they know with every answer to a probe.
+//! The leader proposes the highest level that every voter, and every learner that answers, knows.
 //!
 //! **Invariants.** A voter that does not answer holds the level back: nobody knows what it runs. The level never falls, so a
 //! master that is put back to an older version afterwards refuses to start, and says so.

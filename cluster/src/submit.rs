@@ -22,7 +22,6 @@ use saltern_wire::api::{Failure, FailureCode, Submit, Submitted};
 use saltern_wire::crypto::{Identity, Signed};
 use saltern_wire::function::Invocation;
 use saltern_wire::job::Job;
-use saltern_wire::level::LEVEL_ACCESS;
 use saltern_wire::limits::{FUNCTION_NAME_BYTES_MAX, JOB_BYTES_MAX, NAME_BYTES_MAX};
 use saltern_wire::rolling::{Rolling, WHOLE_MS};
 use saltern_wire::target::Target;
@@ -197,8 +196,7 @@ impl Jobs {
             opened: LogicalTime::ZERO,
             // A batch is over when its last turn is; how long each of them is stands in its record.
             ttl_ms: if rolling.is_some() { WHOLE_MS } else { ttl_ms },
-            // A master of an older build would sign and show it all the same, but nobody is to rely on it before all know it.
-            trace: trace.filter(|_| state.level() >= LEVEL_ACCESS),
+            trace,
         };
         for attempt in 0..NAMING_ATTEMPTS {
             (job.jid, job.opened) = self.name(attempt);
@@ -244,9 +242,6 @@ impl Jobs {
             None => JobCommand::Open { job },
             Some(rolling) => JobCommand::Roll { job, rolling },
         });
-        // Said here: a refusal by the truth of a command that it does not know yet looks like a name that is taken.
-        let known = command.require_level(self.replica.state().level());
-        known.map_err(|refused| Failure::new(FailureCode::Conflict, refused.to_string()))?;
         let committed = self.replica.propose_as(actor, Lane::Control, command, Some(request), within).await;
         let committed = committed.map_err(failure_of)?;
         let failure = match committed.applied {

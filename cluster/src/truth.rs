@@ -48,7 +48,6 @@ use saltern_store::command::{Applied, Command, Proposal};
 use saltern_store::{AppliedEntry, Check, State};
 use saltern_wire::access::Actor;
 use saltern_wire::io::{Clock, Entropy, draw};
-use saltern_wire::level::LEVEL_ACCESS;
 use saltern_wire::profile::Profile;
 use saltern_wire::{LogicalTime, MasterId, RequestId, Revision};
 use std::collections::{BTreeMap, BTreeSet};
@@ -327,8 +326,6 @@ impl Truth {
         request: Option<RequestId>,
         within: Duration,
     ) -> Result<Committed, ProposeError> {
-        // Below that level every caller is an admin, and masters that read the log do not know of actors.
-        let actor = actor.filter(|_| self.state().level() >= LEVEL_ACCESS);
         if let Some(actor) = &actor
             && let Err(refused) = self.permit(actor, &command)
         {
@@ -367,9 +364,6 @@ impl Truth {
         let leading = self.0.group.leading();
         if !leading.is_self {
             return Err(ProposeRefusal::NotLeader(leading.leader));
-        }
-        if let Err(refused) = proposal.command.require_level(self.state().level()) {
-            return Ok(Proposed { revision: self.revision(), time: self.state().time(), applied: Err(refused) });
         }
         if let Some(Err(refused)) = proposal.actor.as_ref().map(|actor| self.permit(actor, &proposal.command)) {
             return Ok(Proposed { revision: self.revision(), time: self.state().time(), applied: Err(refused) });

@@ -9,8 +9,8 @@
 //! that any later command read, a defect of a machine, or builds that do not agree. What no command reads is read by the
 //! patrol ([`crate::machine`]'s ticks): so many rows a tick, in turn, go into the hash as well.
 //!
-//! **Invariants.** How entries are grouped into calls does not show. The hash begins with the entry that brings feature level 2,
-//! which all replicas apply; it stands in the state, in its snapshots and in what describes them, so that a replica that comes
+//! **Invariants.** How entries are grouped into calls does not show. The hash begins with the first entry.
+//! It stands in the state, in its snapshots and in what describes them, so that a replica that comes
 //! back goes on where the others are. Checks are kept for a while: whoever lags still has one that the others have.
 //!
 //! **It refuses** to decide who is wrong: that needs the other replicas.
@@ -22,9 +22,6 @@ use crate::state::{Live, State};
 use crate::table::meta;
 use std::collections::VecDeque;
 use std::sync::Arc;
-
-/// The level at which the hash begins.
-pub(crate) const LEVEL_CHAINED: u32 = 2;
 
 /// Entries between two checks, ticks aside.
 const CHECK_EVERY: u64 = 10_000;
@@ -51,7 +48,7 @@ pub struct Check {
 /// Where the chain stands.
 #[derive(Debug, Clone, Default, PartialEq)]
 pub(crate) struct Chain {
-    /// `None` below [`LEVEL_CHAINED`].
+    /// `None` before the first entry.
     pub(crate) hash: Option<[u8; 32]>,
     /// Oldest first.
     pub(crate) checks: VecDeque<Check>,
@@ -137,12 +134,6 @@ impl Trace {
         self.add(b'r', table, key, value);
     }
 
-    /// What was noted so far belongs to no entry.
-    pub(crate) fn forget(&mut self) {
-        self.gathered.clear();
-        self.hasher.reset();
-    }
-
     fn add(&mut self, what: u8, table: Table, key: &[u8], value: &[u8]) {
         self.gathered.push(what);
         for field in [table.name().as_bytes(), key, value] {
@@ -161,13 +152,14 @@ impl Trace {
         self.gathered.extend_from_slice(last);
         self.hasher.update(&self.gathered);
         let hash = *self.hasher.finalize().as_bytes();
-        self.forget();
+        self.gathered.clear();
+        self.hasher.reset();
         hash
     }
 }
 
 impl State {
-    /// The hash at some of the newest entries, oldest first: equal on replicas that are equal. Empty below feature level 2.
+    /// The hash at some of the newest entries, oldest first: equal on replicas that are equal.
     pub fn checks(&self) -> Vec<Check> {
         Self::checks_of(&self.live())
     }
@@ -181,7 +173,7 @@ impl State {
         live.index.chain.checks.iter().copied().collect()
     }
 
-    /// The newest applied entry and the hash there; no hash below feature level 2.
+    /// The newest applied entry and the hash there; no hash before the first entry.
     pub fn chained(&self) -> (u64, Option<[u8; 32]>) {
         let live = self.live();
         (live.index.applied, live.index.chain.hash)

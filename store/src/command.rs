@@ -29,7 +29,7 @@ pub struct Proposal {
     pub stamp: LogicalTime,
     /// What to change.
     pub command: Command,
-    /// On whose behalf. `None`: on the master's own, and in what was written below [`saltern_wire::level::LEVEL_ACCESS`].
+    /// On whose behalf. `None`: on the master's own.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub actor: Option<Actor>,
 }
@@ -231,8 +231,7 @@ pub enum MasterCommand {
         directory: Signed<Directory>,
         /// What YAML seeded.
         settings: Settings,
-        /// The founder's feature level, which is the cluster's from here on. Absent in what the first version wrote.
-        #[serde(default = "saltern_wire::level::first")]
+        /// The founder's feature level, which is the cluster's from here on.
         level: u32,
     },
     /// Makes a join token. The truth holds BLAKE3 of its secret only.

@@ -13,7 +13,6 @@
 //! **Durability.** The instance has no log of its own: after a power cut it stands where it was last flushed, and the
 //! replicated log, which is purged only up to a durable snapshot, is applied again from there.
 
-use crate::chain::LEVEL_CHAINED;
 use crate::command::{Applied, Command, Effect, Proposal, Reply};
 use crate::error::StoreError;
 use crate::index::Index;
@@ -483,12 +482,8 @@ fn apply_item(tx: &mut Tx<'_>, item: &Item) -> Result<AppliedEntry, StoreError> 
             (applied, std::mem::take(&mut tx.effects))
         }
     };
-    if tx.index.level >= LEVEL_CHAINED {
-        let is_tick = matches!(&item.payload, Payload::Proposal(proposal) if proposal.command == Command::Tick);
-        tx.index.chain.advance(item.index, &mut tx.over.trace, is_tick);
-    } else {
-        tx.over.trace.forget();
-    }
+    let is_tick = matches!(&item.payload, Payload::Proposal(proposal) if proposal.command == Command::Tick);
+    tx.index.chain.advance(item.index, &mut tx.over.trace, is_tick);
     tx.index.applied = item.index;
     tx.index.position = Some(item.position.clone());
     Ok(AppliedEntry { index: item.index, revision: Revision(item.index), time: tx.index.time, applied, effects })

@@ -9,7 +9,6 @@ use saltern_store::command::{AuditCommand, Command};
 use saltern_wire::RequestId;
 use saltern_wire::api::{AuditPage, FailureCode};
 use saltern_wire::audit::{AuditEntry, DONE};
-use saltern_wire::level::LEVEL_ACCESS;
 use saltern_wire::target::Glob;
 use serde::Deserialize;
 use std::sync::Arc;
@@ -97,9 +96,6 @@ impl Api {
         target: &str,
         outcome: Option<&str>,
     ) {
-        if self.truth.state().level() < LEVEL_ACCESS {
-            return;
-        }
         let outcome = outcome.map(str::to_owned);
         let note = AuditCommand::Note { action: action.to_owned(), target: target.to_owned(), outcome };
         let actor = Some(operator.actor());

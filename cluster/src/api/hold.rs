@@ -13,7 +13,6 @@ use roaring::RoaringBitmap;
 use saltern_store::command::{Command, JobCommand};
 use saltern_wire::api::{FailureCode, Killed};
 use saltern_wire::job::Progress;
-use saltern_wire::level::LEVEL_FLEET;
 use saltern_wire::rolling::BatchView;
 use saltern_wire::{JobId, RequestId};
 use std::sync::Arc;
@@ -87,7 +86,7 @@ pub async fn kill(
     if running.is_empty() && untold == 0 && !ended_before {
         return Err(Refusal::new(FailureCode::Conflict, format!("the job {jid} has ended on every minion")));
     }
-    if api.truth.state().level() >= LEVEL_FLEET && !ended_before {
+    if !ended_before {
         let command = Command::Job(JobCommand::End { jid, by: operator.name.clone() });
         api.propose(&operator, command, step_name(name, STEP_END)).await?.applied?;
     }

@@ -17,7 +17,6 @@ use axum::Extension;
 use axum::extract::State as Shared;
 use saltern_wire::api::moves::{MOVES_MAX, MoveAnswer, MoveRequest, Stayed};
 use saltern_wire::api::{FailureCode, Presence};
-use saltern_wire::level::LEVEL_FLEET;
 use saltern_wire::master::{Directory, MasterState};
 use saltern_wire::{MasterId, MinionId, Ordinal};
 use std::collections::BTreeMap;
@@ -33,11 +32,6 @@ const ASK_WITHIN: Duration = Duration::from_millis(1_500);
 enum MoveError {
     #[error("{0} minions are too many at once: at most {MOVES_MAX}")]
     TooMany(usize),
-    #[error(
-        "the cluster stands at feature level {0}, and moving minions needs {LEVEL_FLEET}: bring every master to this version, \
-         then it rises by itself"
-    )]
-    Level(u32),
     #[error("there is no master {wanted:?}; there are {known}")]
     NoSuchMaster { wanted: String, known: String },
     #[error("master {0} is still joining: it takes minions once `saltern cluster status` calls it active")]
@@ -59,7 +53,7 @@ impl MoveError {
         match self {
             Self::TooMany(_) => FailureCode::Invalid,
             Self::NoSuchMaster { .. } => FailureCode::NotFound,
-            Self::Level(_) | Self::Joining(_) | Self::Draining(_) | Self::Down(_) => FailureCode::Conflict,
+            Self::Joining(_) | Self::Draining(_) | Self::Down(_) => FailureCode::Conflict,
         }
     }
 }
@@ -94,10 +88,6 @@ pub async fn ask(
 ) -> Answered<MoveAnswer> {
     if request.minions.len() > MOVES_MAX {
         return Err(MoveError::TooMany(request.minions.len()).into());
-    }
-    let level = api.truth.state().level();
-    if level < LEVEL_FLEET {
-        return Err(MoveError::Level(level).into());
     }
     let message = "this master has not caught up with its cluster yet: try again, or ask another one";
     let directory = api.directory().ok_or_else(|| Refusal::new(FailureCode::NoQuorum, message))?;
@@ -202,9 +192,6 @@ async fn ask_at(
                 continue;
             }
             Ok(Some(Dispatch::Absent) | None) => format!("it has just left {name}: look where it is, and ask again"),
-            Ok(Some(Dispatch::Older(version))) => format!(
-                "its program ({version}) does not know how to move: update it, or restart it while {name} is draining"
-            ),
             Err(cause) => format!("its master, {name}, did not take the request: {cause}"),
         };
         answer.stayed.push(Stayed { minion, reason });

@@ -127,32 +127,6 @@ impl Kind for Deliveries {
     }
 }
 
-/// Acceptances of jobs by themselves, while the cluster stands below the level that takes them with returns.
-pub(super) enum Accepts {}
-
-impl Kind for Accepts {
-    type Item = (JobId, Ordinal);
-    type Verdict = ();
-    const BOUNDS: Bounds = Bounds {
-        items_max: ACCEPTS_PER_ENTRY_MAX,
-        bytes_max: usize::MAX,
-        in_flight_max: ENTRIES_IN_FLIGHT_MAX,
-        eager_max: ENTRIES_IN_FLIGHT_MAX,
-    };
-
-    fn weight(_: &Self::Item) -> usize {
-        ITEM_OVERHEAD_BYTES
-    }
-
-    fn command(accepted: Vec<Self::Item>) -> Command {
-        Command::Job(JobCommand::Accept { accepted })
-    }
-
-    fn verdicts(_: Reply, judged: &[bool]) -> Option<Vec<()>> {
-        Some(vec![(); judged.len()])
-    }
-}
-
 /// Mine values that have not changed, with what each weighs: applying one writes its value again.
 pub(super) enum Affirms {}
 

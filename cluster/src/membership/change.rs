@@ -17,7 +17,6 @@ use saltern_store::command::Refused;
 use saltern_wire::access::Actor;
 use saltern_wire::api::FailureCode;
 use saltern_wire::api::member::{MemberAnswer, MemberChange, MemberRequest, TransferAnswer, TransferRequest};
-use saltern_wire::level::LEVEL_MEMBERSHIP;
 use saltern_wire::master::{Directory, Role};
 use saltern_wire::{MasterId, RequestId};
 use std::time::Duration;
@@ -65,7 +64,6 @@ impl Office<'_> {
             );
             return Err(Refusal::new(FailureCode::Conflict, message));
         }
-        self.require_roles(next)?;
         self.put(next, name).await?;
         self.follow(plan).await
     }
@@ -158,19 +156,6 @@ impl Office<'_> {
         let message = "this master has not caught up with its cluster yet: try again, or ask another one";
         let signed = signed.ok_or_else(|| Refusal::new(FailureCode::NoQuorum, message))?;
         signed.peek().map_err(|error| Refusal::new(FailureCode::Internal, format!("the directory: {error}")))
-    }
-
-    /// A master of an older version would promote a learner again, were it to lead.
-    fn require_roles(&self, next: &Directory) -> Result<(), Refusal> {
-        let level = self.truth.state().level();
-        if level >= LEVEL_MEMBERSHIP || next.masters.iter().all(|master| master.role == Role::Voter) {
-            return Ok(());
-        }
-        let message = format!(
-            "a learner by choice needs feature level {LEVEL_MEMBERSHIP} and the cluster stands at {level}: it rises by itself \
-             once every voting master runs a version that knows it"
-        );
-        Err(Refusal::new(FailureCode::Conflict, message))
     }
 
     /// Puts the planned directory in place, or says who was quicker.

@@ -16,7 +16,6 @@ use crate::sessions::Sessions;
 use crate::sessions::roster::SessionId;
 use crate::truth::Truth;
 use saltern_wire::LogicalTime;
-use saltern_wire::level::LEVEL_FLEET;
 use saltern_wire::session::{MoveReason, ToMinion};
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
@@ -109,7 +108,7 @@ impl Asking {
             if self.asked.contains_key(&session.id) {
                 continue;
             }
-            if session.level >= LEVEL_FLEET && session.seat.is_some() {
+            if session.seat.is_some() {
                 self.asked.insert(session.id, now);
                 let wish = ToMinion::Move { to: None, reason: MoveReason::Drain, within_ms: MOVE_WITHIN_MS };
                 session.mailbox.push(Arc::new(wish));

@@ -7,7 +7,6 @@
 use super::Sessions;
 use super::roster::SessionId;
 use saltern_wire::api::moves::MOVE_WITHIN_MS;
-use saltern_wire::level::LEVEL_FLEET;
 use saltern_wire::session::{MoveReason, ToMinion};
 use saltern_wire::{MasterId, Ordinal};
 use serde::{Deserialize, Serialize};
@@ -22,8 +21,6 @@ pub enum Dispatch {
     Asked,
     /// It is not attached here, or not accepted.
     Absent,
-    /// Its program does not know how to move; its version.
-    Older(String),
 }
 
 /// Which sessions were lately asked to go where. Bounded by the sessions there are.
@@ -53,7 +50,6 @@ impl Sessions {
         let mut dispatched = self.shared.dispatched.lock().unwrap_or_else(PoisonError::into_inner);
         let mut ask = |ordinal| match self.shared.roster.seated(ordinal) {
             None => Dispatch::Absent,
-            Some(session) if session.level < LEVEL_FLEET => Dispatch::Older(session.version),
             Some(session) => {
                 if dispatched.is_new(session.id, to, now) {
                     session.mailbox.push(Arc::clone(&wish));

@@ -180,8 +180,6 @@ pub struct Session {
     pub public_key: PublicKey,
     /// The minion's program version.
     pub version: String,
-    /// The newest feature level that it knows.
-    pub level: u32,
     /// What its agent says of itself.
     pub agent: AgentReport,
     /// What it waits for, if it does.
@@ -424,7 +422,6 @@ mod tests {
             minion: MinionId::new("web-1").expect("an id"),
             public_key: PublicKey([key; 32]),
             version: "1".into(),
-            level: saltern_wire::level::LEVEL,
             agent: AgentReport::default(),
             standby: None,
             since: LogicalTime::ZERO,

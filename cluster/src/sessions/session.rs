@@ -81,7 +81,6 @@ pub(crate) async fn run(shared: Arc<Shared>, served: ServedSession, opening: Ope
         minion: minion.clone(),
         public_key,
         version: attach.version.clone(),
-        level: attach.level,
         agent: agent.clone(),
         standby: Standby::of(attach.role, &mailbox, shared.io.clock.monotonic()),
         since: shared.replica.now(),

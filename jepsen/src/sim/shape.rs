@@ -7,7 +7,7 @@ use super::plan::{Host, Nemesis};
 use rand::seq::IndexedRandom;
 use rand::{RngExt, SeedableRng};
 use rand_chacha::ChaCha8Rng;
-use saltern_wire::level::{LEVEL, LEVEL_FIRST};
+use saltern_wire::level::LEVEL;
 use saltern_wire::profile::Profile;
 use std::fmt;
 use std::time::Duration;
@@ -141,7 +141,7 @@ impl Shape {
     fn full(seed: u64) -> Self {
         let mut rng = ChaCha8Rng::seed_from_u64(seed);
         rng.set_stream(STREAM_OF_FULL);
-        let level = if rng.random_bool(0.5) { rng.random_range(LEVEL_FIRST..LEVEL) } else { LEVEL };
+        let level = if rng.random_bool(0.5) { rng.random_range(0..LEVEL) } else { LEVEL };
         Self { level, doubled: rng.random_bool(0.5), ..Self::wide(seed) }
     }
 

@@ -26,7 +26,6 @@ use futures::future::BoxFuture;
 use saltern_pubsub::call::Session;
 use saltern_wire::MasterId;
 use saltern_wire::io::{Address, draw};
-use saltern_wire::level::LEVEL_FLEET;
 use saltern_wire::session::{MoveReason, SessionRole, Standing, ToMaster, ToMinion};
 use std::time::Duration;
 
@@ -127,9 +126,8 @@ impl Loop {
     /// The master of the primary session, once a second one makes sense.
     fn ready_primary(&self) -> Option<MasterId> {
         let Phase::Attached(connection) = &self.phase else { return None };
-        let may = self.core.config.standby && self.core.level >= LEVEL_FLEET;
         let ready = self.subscribed && self.core.is_accepted() && connection.admit_by.is_none();
-        (may && ready).then_some(connection.certificate.master)
+        (self.core.config.standby && ready).then_some(connection.certificate.master)
     }
 
     fn poll_open(&mut self, primary: Option<MasterId>, now: Duration) {

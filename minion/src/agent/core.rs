@@ -33,7 +33,6 @@ use saltern_wire::crypto::Identity;
 use saltern_wire::fault_point;
 use saltern_wire::io::{Io, draw};
 use saltern_wire::job::{Job, Outcome, OutcomeKind, ReturnPart};
-use saltern_wire::level::LEVEL_FIRST;
 use saltern_wire::session::Standing;
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
@@ -109,8 +108,6 @@ pub(super) struct Core {
     /// How old what is read now may be.
     pub(super) standstill: Standstill,
     pub(super) standing: Option<Standing>,
-    /// The cluster's feature level, as its beacons say.
-    pub(super) level: u32,
     pub(super) work: FuturesUnordered<BoxFuture<'static, Done>>,
     pub(super) desk: Desk,
     pub(super) ended: mpsc::UnboundedSender<JobId>,
@@ -174,7 +171,6 @@ impl Core {
             next_check: now,
             standstill: Standstill::default(),
             standing: None,
-            level: LEVEL_FIRST,
             work: FuturesUnordered::new(),
             config,
             io,

@@ -274,7 +274,6 @@ impl Core {
             ));
         }
         connection.vitals.handle_beacon(beacon, now);
-        self.level = beacon.level;
         let actions = self.rules.handle_time(beacon.time);
         self.perform(actions);
         Fate::Stay

@@ -246,21 +246,6 @@ async fn a_minion_goes_home_when_its_own_master_says_so_and_not_from_where_it_wa
 }
 
 #[tokio::test(start_paused = true)]
-async fn a_cluster_that_does_not_know_of_second_sessions_is_asked_for_none() {
-    let cluster = Cluster::new(&[1, 2]);
-    cluster.truth().level = 2;
-    let _masters = [cluster.master(1).await, cluster.master(2).await];
-    let folder = tempfile::tempdir().expect("a folder");
-    let minion = cluster.minion(cluster.config(folder.path(), &[1, 2]));
-    minion.wait_for(|status| status.subscribed).await.expect("running");
-    tokio::time::sleep(Duration::from_secs(60)).await;
-    assert_eq!((cluster.truth().roles.len(), minion.status().standby), (1, None));
-    cluster.truth().level = 3;
-    ready(&minion).await;
-    minion.stop().await;
-}
-
-#[tokio::test(start_paused = true)]
 async fn a_minion_survives_the_replacement_of_every_master_that_it_was_configured_with() {
     let mut cluster = Cluster::new(&[1, 2]);
     let mut masters = vec![cluster.master(1).await, cluster.master(2).await];

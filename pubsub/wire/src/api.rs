@@ -455,7 +455,6 @@ pub struct ClusterStatus {
     /// Orders masters' directories.
     pub directory: (u64, u64),
     /// The cluster's feature level: it rises once every voter runs a version that knows the next one.
-    #[serde(default = "crate::level::first")]
     pub level: u32,
     /// What the scheduled backups of the answering master came to, if it makes any.
     #[serde(default, skip_serializing_if = "Option::is_none")]

@@ -47,7 +47,7 @@ pub struct Job {
     pub opened: LogicalTime,
     /// How long after `opened` a minion may still accept it, in milliseconds.
     pub ttl_ms: u64,
-    /// The trace that it is a part of, if whoever asked said so; from [`crate::level::LEVEL_ACCESS`] on.
+    /// The trace that it is a part of, if whoever asked said so.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub trace: Option<TraceParent>,
 }

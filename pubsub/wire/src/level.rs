@@ -8,37 +8,16 @@
 //! level N is written only while the cluster stands at N or above, so that a master of an older build never meets what it
 //! does not know while it may vote. A build below the cluster's level refuses to start and to join, in words that name both.
 //!
-//! Levels: 1 what the first version wrote, without a level of its own · 2 levels, the state's chain hash, membership and
-//! recovery by command, and the settings that go with them · 3 jobs that go to so many minions at a time, and may be paused and
-//! ended; what a fleet on the move needs · 4 callers with roles, and a record of what they did.
+//! Until the first release there is one level, and formats change freely.
 
 use serde::{Deserialize, Serialize};
 
-/// The level of builds and clusters that do not know of levels.
-pub const LEVEL_FIRST: u32 = 1;
-
-/// The level with which masters have a role, and the state secret is changed when one of them leaves.
-pub const LEVEL_MEMBERSHIP: u32 = 2;
-
-/// The level with which a job goes to so many minions at a time ([`crate::rolling`]), is paused, resumed and ended.
-pub const LEVEL_FLEET: u32 = 3;
-
-/// The level with which commands say on whose behalf they are, tokens have roles ([`crate::access`]) and everything is audited.
-pub const LEVEL_ACCESS: u32 = 4;
+/// The level of a state in which no cluster has been founded yet.
+pub const LEVEL_UNFOUNDED: u32 = 0;
 
 /// The newest level that this build understands. It rises by one with the first change after a release that an older build
 /// could not read or would not apply alike.
-pub const LEVEL: u32 = LEVEL_ACCESS;
-
-/// For fields that older builds do not write.
-pub fn first() -> u32 {
-    LEVEL_FIRST
-}
-
-/// For fields that are not written while they say nothing new.
-pub fn is_first(level: &u32) -> bool {
-    *level == LEVEL_FIRST
-}
+pub const LEVEL: u32 = 1;
 
 /// Something that came from a newer build than this one. Nothing is wrong with it, and nothing is lost.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, thiserror::Error)]

@@ -54,7 +54,7 @@ pub enum ToMaster {
         /// How many, about.
         bytes: u64,
     },
-    /// What this session is to the minion from now on. Said to masters of a cluster of [`crate::level::LEVEL_FLEET`] only.
+    /// What this session is to the minion from now on.
     Role(SessionRole),
     /// What the agent says of itself has changed since it attached.
     Report(AgentReport),
@@ -89,7 +89,6 @@ pub struct Attach {
     #[serde(default, skip_serializing_if = "SessionRole::is_ordinary")]
     pub role: SessionRole,
     /// The newest feature level that the minion's build knows: what it may be told.
-    #[serde(default = "crate::level::first", skip_serializing_if = "crate::level::is_first")]
     pub level: u32,
     /// What the agent says of itself.
     #[serde(default, skip_serializing_if = "AgentReport::is_empty")]
@@ -269,7 +268,7 @@ pub enum ToMinion {
         retry_after_ms: u64,
     },
     /// Said on a standby session: the master of the primary one does not answer the others. The minion asks that one once
-    /// more before it believes it. Only for minions of [`crate::level::LEVEL_FLEET`], as all that follows.
+    /// more before it believes it.
     Promote {
         /// Whom nobody hears.
         peer: MasterId,

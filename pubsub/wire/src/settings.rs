@@ -1,6 +1,5 @@
 //! Settings that the truth depends on. They are replicated; YAML only seeds them at `saltern-master init`.
 
-use crate::level::{LEVEL_ACCESS, LEVEL_FIRST, LEVEL_FLEET};
 use crate::profile::{Profile, ProfileChoice};
 use serde::{Deserialize, Serialize};
 
@@ -102,38 +101,6 @@ impl Default for Settings {
     }
 }
 
-/// Every setting in the order in which it is written, with the level that it came with. Append only: a setting that came with
-/// a later level is written only once it has another value than its default, which it cannot get before that level.
-const SINCE: &[(&str, u32)] = &[
-    ("keep_jobs_seconds", LEVEL_FIRST),
-    ("job_ttl_ms", LEVEL_FIRST),
-    ("pending_keys_max", LEVEL_FIRST),
-    ("pending_keys_seconds", LEVEL_FIRST),
-    ("open_jobs_max", LEVEL_FIRST),
-    ("return_bytes_max", LEVEL_FIRST),
-    ("beacon_interval_ms", LEVEL_FIRST),
-    ("auth_max_stale_seconds", LEVEL_FIRST),
-    ("auto_accept", LEVEL_FIRST),
-    ("snapshot_mib_per_second", 2),
-    ("profile", 2),
-    ("timing", 2),
-    ("preferred_region", 2),
-    ("preferred_region_seconds", 2),
-    ("auto_replace", 2),
-    ("auto_replace_seconds", 2),
-    ("min_voters", 2),
-    ("drain_spread_ms", 2),
-    ("offer_again_ms", 3),
-    ("attach_per_second", LEVEL_FLEET),
-    ("failback_seconds", LEVEL_FLEET),
-    ("failback_per_second", LEVEL_FLEET),
-    ("drills_allowed", LEVEL_ACCESS),
-    ("drill_canary", LEVEL_ACCESS),
-    ("audit_keep_seconds", LEVEL_ACCESS),
-    ("api_requests_per_second", LEVEL_ACCESS),
-    ("reconnect_window_ms_max", LEVEL_ACCESS),
-];
-
 /// Why a setting was not changed.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
 pub enum SettingError {
@@ -158,18 +125,6 @@ pub enum SettingError {
 }
 
 impl Settings {
-    /// The level that the setting `name` came with; the first for a name that there is not.
-    pub fn level_of(name: &str) -> u32 {
-        SINCE.iter().find(|(found, _)| *found == name).map_or(LEVEL_FIRST, |(_, since)| *since)
-    }
-
-    /// What is written of these settings, in order: an older build meets no name that it does not know.
-    pub fn written(&self) -> Result<Vec<(&'static str, crate::Value)>, serde_json::Error> {
-        let (all, defaults) = (serde_json::to_value(self)?, serde_json::to_value(Self::default())?);
-        let written = SINCE.iter().filter(|(name, since)| *since == LEVEL_FIRST || all[*name] != defaults[*name]);
-        Ok(written.map(|(name, _)| (*name, all[*name].clone())).collect())
-    }
-
     /// A copy with `name` set to `value`.
     pub fn with(&self, name: &str, value: &crate::Value) -> Result<Self, SettingError> {
         let refuse = |cause: &dyn std::fmt::Display| SettingError::Value {
@@ -207,24 +162,5 @@ mod tests {
         assert_eq!((auto.profile, auto.timing), (ProfileChoice::Auto, Profile::Geo), "until something is measured");
         let wrong = Settings::default().with("job_ttl_ms", &json!("soon")).expect_err("no number").to_string();
         assert!(wrong.contains("soon"), "{wrong}");
-    }
-
-    #[test]
-    fn every_setting_says_with_which_level_it_came() {
-        let all = serde_json::to_value(Settings::default()).expect("JSON");
-        let mut known: Vec<_> = SINCE.iter().map(|(name, _)| *name).collect();
-        for name in all.as_object().expect("an object").keys() {
-            let place = known.iter().position(|known| known == name);
-            known.remove(place.unwrap_or_else(|| panic!("{name} is missing in SINCE")));
-        }
-        assert!(known.is_empty(), "{known:?} are no settings");
-    }
-
-    #[test]
-    fn what_came_later_is_written_only_when_it_was_changed() {
-        for (name, since) in SINCE.iter().copied() {
-            let written = Settings::default().written().expect("JSON");
-            assert_eq!(written.iter().any(|(found, _)| *found == name), since == LEVEL_FIRST, "{name}");
-        }
     }
 }

@@ -8,7 +8,7 @@ use saltern_wire::crypto::{Fingerprint, Identity, PublicKey, Signed};
 use saltern_wire::fanout::{Beacon, Broadcast, FanoutKey, Offer};
 use saltern_wire::io::{Address, Capability};
 use saltern_wire::job::{Job, Outcome, OutcomeKind, Recorded, ReturnPart};
-use saltern_wire::level::{LEVEL_FIRST, LEVEL_FLEET};
+use saltern_wire::level::LEVEL;
 use saltern_wire::master::{Certificate, Directory, Endpoints, MasterRecord, MasterState};
 use saltern_wire::mine::{MineEntry, MineReport, MineStamp};
 use saltern_wire::session::{
@@ -70,7 +70,7 @@ fn beacon() -> Beacon {
         quorum: true,
         reconnect_window_ms: 1_000,
         next_ms: 5_000,
-        level: LEVEL_FIRST,
+        level: LEVEL,
     }
 }
 
@@ -181,7 +181,7 @@ fn fuzz_to_master() {
             facts_digest: [9; 32],
             credit,
             role,
-            level: LEVEL_FIRST,
+            level: LEVEL,
             agent: Default::default(),
         }
     };
@@ -189,7 +189,7 @@ fn fuzz_to_master() {
     keep!("to_master", "attach_credit", frozen("to_master-attach_credit", &ToMaster::Attach(attach(true))));
     keep!("to_master", "want", frozen("to_master-want", &ToMaster::Want { bytes: 3 << 20 }));
     let waits = SessionRole::Standby { primary: MasterId(2), preferred: true };
-    let standby = Attach { role: waits, level: LEVEL_FLEET, ..attach(false) };
+    let standby = Attach { role: waits, ..attach(false) };
     keep!("to_master", "standby", frozen("to_master-standby", &ToMaster::Attach(standby)));
     let works = SessionRole::Primary { moved: Some(MoveReason::Lost) };
     keep!("to_master", "role", frozen("to_master-role", &ToMaster::Role(works)));

@@ -25,7 +25,6 @@ use roaring::RoaringBitmap;
 use saltern_wire::access::TokenId;
 use saltern_wire::crypto::Signed;
 use saltern_wire::job::{Job, Progress};
-use saltern_wire::level::LEVEL_MEMBERSHIP;
 use saltern_wire::limits::{FUNCTION_NAME_BYTES_MAX, JOB_BYTES_MAX};
 use saltern_wire::rolling::{Rolling, Stand};
 use saltern_wire::{JobId, MinionId, Ordinal};
@@ -110,7 +109,7 @@ fn check(tx: &Tx<'_>, job: &Signed<Job>) -> Result<Job, Stop> {
         .into());
     }
     // A master that was removed takes nothing any more: minions would not believe it.
-    let is_founded = tx.index.ca.is_some() && tx.index.level >= LEVEL_MEMBERSHIP;
+    let is_founded = tx.index.ca.is_some();
     if is_founded && !master::is_known(&tx.over, intent.master)? {
         return Err(Refused::Limit(format!(
             "the master {}, which took the job {}, is not one of the cluster (any more): ask another one",
@@ -211,12 +210,6 @@ pub(super) fn close_if_done(tx: &mut Tx<'_>, jid: JobId) -> Result<(), StoreErro
     tx.closed.insert(jid, Some(Arc::new(open.expected)));
     tx.effects.push(Effect::JobDone { jid });
     Ok(())
-}
-
-/// Forgets a job that was done long enough ago. Used by ticks.
-pub(super) fn purge(tx: &mut Tx<'_>, jid: JobId) {
-    job::purge(&mut tx.over, jid);
-    tx.closed.insert(jid, None);
 }
 
 /// Who has to answer the job; `None` if the truth does not hold it.

@@ -12,7 +12,6 @@ use crate::table::master::{self, MasterRow, TokenRow};
 use crate::table::meta::{self, CaRow};
 use crate::table::timeline::{self, Due};
 use saltern_wire::crypto::{PublicKey, Signed};
-use saltern_wire::level::LEVEL_MEMBERSHIP;
 use saltern_wire::limits::{MASTERS_MAX, NAME_BYTES_MAX};
 use saltern_wire::master::{Directory, MasterState};
 use saltern_wire::{ClusterId, MasterId};
@@ -345,8 +344,7 @@ fn replace_directory(tx: &mut Tx<'_>, directory: &Signed<Directory>) -> Result<R
         removed |= !follows(gone.id);
         master::delete(&mut tx.over, gone.id);
     }
-    // Below that level the build of another replica would not do the same.
-    if removed && tx.index.level >= LEVEL_MEMBERSHIP {
+    if removed {
         super::secret::want_anew(tx)?;
     }
     put_directory(tx, directory);

@@ -40,7 +40,6 @@ use crate::table::request::{Answer, RequestRow};
 use crate::table::timeline::{self, Due};
 use crate::table::{self, meta};
 use roaring::RoaringBitmap;
-use saltern_wire::level::LEVEL_ACCESS;
 use saltern_wire::{JobId, LogicalTime, MasterId, MinionId, RequestId};
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -119,9 +118,7 @@ pub(crate) fn apply(tx: &mut Tx<'_>, entry: u64, proposal: &Proposal) -> Result<
         Err(Stop::Refused(refused)) => Err(refused),
         Err(Stop::Store(error)) => return Err(error),
     };
-    if tx.index.level >= LEVEL_ACCESS {
-        audit::note(tx, proposal, &applied)?;
-    }
+    audit::note(tx, proposal, &applied)?;
     if let Some(request) = proposal.request {
         remember(tx, request, &applied);
     }
@@ -143,7 +140,6 @@ pub(crate) fn finish(tx: &mut Tx<'_>) {
 
 fn carry_out(tx: &mut Tx<'_>, proposal: &Proposal) -> Result<Reply, Stop> {
     let command = &proposal.command;
-    command.require_level(tx.index.level)?;
     if let Some(actor) = &proposal.actor {
         access::permit(&tx.over, tx.index, tx.time, actor, command)??;
     }

@@ -5,7 +5,6 @@
 //! truth. It never takes a round back: rows that come into being behind it are read in the next one.
 
 use super::Tx;
-use crate::chain::LEVEL_CHAINED;
 use crate::error::StoreError;
 use crate::kv::{Direction, Span, Table};
 use crate::overlay::Read;
@@ -42,9 +41,6 @@ const ROUND: [Table; 16] = [
 
 /// Reads on from where the last tick stopped.
 pub(super) fn walk(tx: &mut Tx<'_>) -> Result<(), StoreError> {
-    if tx.index.level < LEVEL_CHAINED {
-        return Ok(());
-    }
     let (mut place, mut start) = position(tx)?;
     let (mut rows, mut bytes) = (0, 0);
     let mut read = Vec::new();

@@ -21,20 +21,18 @@ const REQUESTS_PER_TICK_MAX: usize = 4096;
 const PLACES_PER_TICK_MAX: usize = 4096;
 /// Minions that one tick settles of jobs with which another command did not come to an end, beyond the last of its steps.
 const STEPPED_PER_TICK_MAX: usize = 4096;
-/// The level from which on jobs go by buckets of time. Before it, one by one.
-const LEVEL_BUCKETS: u32 = 2;
 /// Minions that one tick settles as expired, over all jobs: each costs a row and an effect.
 const EXPIRED_PER_TICK_MAX: usize = 4096;
 
 pub(super) fn tick(tx: &mut Tx<'_>) -> Result<Reply, Stop> {
     let (mut expired, mut stepped) = (0, 0);
     for kind in Due::ALL {
-        if kind == Due::Retention && tx.index.level >= LEVEL_BUCKETS {
+        if kind == Due::Retention {
             retention::forget(tx, kept(tx.index, kind))?;
             continue;
         }
         let Some(end) = before(tx.time, kept(tx.index, kind)) else { continue };
-        for (time, subject) in timeline::upto(&tx.over, &tx.over.horizons, kind, end, due_max(tx.index, kind))? {
+        for (time, subject) in timeline::upto(&tx.over, &tx.over.horizons, kind, end, due_max(kind))? {
             if kind == Due::Acceptance {
                 expired += expire(tx, time, &subject, EXPIRED_PER_TICK_MAX.saturating_sub(expired))?;
                 continue;
@@ -67,15 +65,14 @@ fn look_ahead(tx: &mut Tx<'_>) -> Result<(), StoreError> {
 }
 
 /// How many things of this kind one tick ends.
-fn due_max(index: &Index, kind: Due) -> usize {
+fn due_max(kind: Due) -> usize {
     match kind {
-        Due::Request if index.level >= LEVEL_BUCKETS => REQUESTS_PER_TICK_MAX,
+        Due::Request => REQUESTS_PER_TICK_MAX,
         Due::Turn | Due::Rest => PLACES_PER_TICK_MAX,
         Due::PendingKey
         | Due::DeniedKey
         | Due::Acceptance
         | Due::Retention
-        | Due::Request
         | Due::Orphan
         | Due::Token
         | Due::More
@@ -107,7 +104,8 @@ fn finish(tx: &mut Tx<'_>, kind: Due, time: LogicalTime, subject: &[u8]) -> Resu
         Due::DeniedKey => key::expire_denied(tx, subject)?,
         // What stands in the timeline is all there is of a session that ended.
         Due::Acceptance | Due::Session => {}
-        Due::Retention => job::purge(tx, jid(subject)?),
+        // Jobs are forgotten by the bucket, in `retention::forget`.
+        Due::Retention => {}
         Due::Request => table::request::delete(&mut tx.over, subject),
         Due::Orphan => orphan::forget(tx, time, subject)?,
         Due::Token => master::forget_token(tx, time, subject),
@@ -149,7 +147,7 @@ pub(crate) fn next_due(read: &impl Read, index: &Index) -> Result<Option<Logical
     for kind in Due::ALL {
         for (time, _) in timeline::first(read, &index.horizons, kind, 1)? {
             let due = match kind {
-                Due::Retention if index.level >= LEVEL_BUCKETS => retention::due(time, kept(index, kind)),
+                Due::Retention => retention::due(time, kept(index, kind)),
                 _ => time.plus(kept(index, kind)),
             };
             next = Some(next.map_or(due, |next| next.min(due)));

@@ -149,16 +149,6 @@ pub(crate) fn purge_run(over: &mut Overlay, first: JobId, last: JobId) {
     }
 }
 
-/// Removes a job with all that was recorded for it.
-pub(crate) fn purge(over: &mut Overlay, jid: JobId) {
-    for table in [Table::Jobs, Table::OpenJobs, Table::JobEnds] {
-        over.delete(table, key(jid));
-    }
-    for table in [Table::Progress, Table::Returns, Table::Parts, Table::Conflicts] {
-        over.delete_range(table, Span::prefix(key(jid)));
-    }
-}
-
 /// A minion's place in a job, in the timeline.
 pub(crate) fn place_subject(jid: JobId, ordinal: Ordinal) -> Vec<u8> {
     [jid.to_bytes().as_slice(), &ordinal.0.to_be_bytes()].concat()

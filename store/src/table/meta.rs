@@ -61,15 +61,8 @@ impl Encoded for CaRow {
     const KIND: u8 = 72;
 }
 
-#[derive(Deserialize)]
+#[derive(Serialize, Deserialize)]
 struct SettingsRow(Settings);
-
-/// As much as every build of the cluster's level knows.
-impl Serialize for SettingsRow {
-    fn serialize<S: Serializer>(&self, serializer: S) -> Result<S::Ok, S::Error> {
-        serializer.collect_map(self.0.written().map_err(S::Error::custom)?)
-    }
-}
 
 impl Encoded for SettingsRow {
     const KIND: u8 = 73;

@@ -4,7 +4,7 @@ use crate::world::{Bench, World, accept, digest, found_at, id, job, set, sign, s
 use saltern_store::command::{AccessCommand, Applied, Command, JobCommand, MasterCommand, Refused, Reply};
 use saltern_wire::access::{Actor, ApiToken, Grant, Role, TokenId};
 use saltern_wire::job::Progress;
-use saltern_wire::level::{LEVEL, LEVEL_ACCESS, LEVEL_FLEET};
+use saltern_wire::level::LEVEL;
 use saltern_wire::{JobId, LogicalTime, Map, Ordinal, Value};
 use serde_json::json;
 use std::time::Duration;
@@ -257,14 +257,6 @@ fn tokens_and_join_tokens_do_not_meet() {
         assert_eq!(names, ["ann", "ci", "eve"].map(|name| (name.to_owned(), "root".to_owned())));
         assert_eq!(world.state.ordinal_of(&id("web1")).map(|ordinal| ordinal.0), Some(1));
     }
-}
-
-#[test]
-fn below_its_level_there_are_no_tokens() {
-    let mut world = World::new(&Bench::memory());
-    world.run(found_at(LEVEL_FLEET)).unwrap();
-    let refused = world.run(create(1, "ci", Grant::viewer(), 60_000)).unwrap_err().to_string();
-    assert!(refused.contains(&format!("feature level {LEVEL_ACCESS}")), "{refused}");
 }
 
 mod audit {

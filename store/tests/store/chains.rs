@@ -6,7 +6,7 @@ use crate::world::{
 use saltern_store::command::{Command, JobCommand};
 use saltern_store::kv::{Batch, Direction, Span, Table};
 use saltern_store::{Item, Payload, Snapshots, Soundness, State};
-use saltern_wire::level::{LEVEL, LEVEL_FIRST};
+use saltern_wire::level::LEVEL;
 use saltern_wire::{JobId, LogicalTime};
 use serde_json::json;
 
@@ -57,16 +57,13 @@ fn engine_grouping_and_restarts_do_not_show() {
 }
 
 #[test]
-fn below_its_level_there_is_no_hash_and_it_begins_where_the_level_rises() {
+fn a_tick_leaves_a_check() {
     let mut world = World::new(&Bench::memory());
-    world.run(found_at(LEVEL_FIRST)).unwrap();
-    world.run(Command::Tick).unwrap();
-    assert_eq!(world.state.checks(), []);
-    world.run(Command::Level { level: LEVEL }).unwrap();
+    world.run(found()).unwrap();
     world.run(Command::Tick).unwrap();
     let checks = world.state.checks();
     assert_eq!(world.state.checks_at_once().as_ref(), Some(&checks), "nobody is applying anything");
-    assert_eq!(checks.iter().map(|check| check.index).collect::<Vec<_>>(), [4]);
+    assert_eq!(checks.iter().map(|check| check.index).collect::<Vec<_>>(), [2]);
 }
 
 /// Changes one row of a state behind the machine's back, through the engine: every checksum fits.

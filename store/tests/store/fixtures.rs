@@ -1,4 +1,5 @@
-//! Frozen bytes: what a released version has written must be readable for ever. A fixture is never changed, only added.
+//! Frozen bytes: what a released version has written must be readable for ever. From the first release on a fixture is
+//! never changed, only added.
 //!
 //! `UPDATE_FIXTURES=1 cargo nextest run --workspace --test store` writes the ones that are missing.
 
@@ -8,7 +9,7 @@ use crate::world::{
 };
 use saltern_store::command::{Command, JobCommand, KeyCommand, MasterCommand, Proposal};
 use saltern_store::{Snapshots, Soundness};
-use saltern_wire::level::LEVEL_FIRST;
+use saltern_wire::level::LEVEL;
 use saltern_wire::{JobId, LogicalTime, MasterId, RequestId};
 use serde_json::json;
 
@@ -30,7 +31,7 @@ fn families() -> Vec<(&'static str, Command)> {
         ("job_deliver", deliver(jid, 1, 2)),
         ("mine_report", mine(2, "network.ip_addrs", Some(json!(["10.0.0.2"])), (7, 3))),
         ("mine_affirm", affirm(2, "network.ip_addrs", (7, 3), (7, 4))),
-        ("master_found", found_at(LEVEL_FIRST)),
+        ("master_found", found_at(LEVEL)),
         ("master_token", Command::Master(MasterCommand::Token { secret_hash, ttl_ms: 3_600_000, uses: 2 })),
         (
             "master_join",
@@ -59,7 +60,7 @@ fn families() -> Vec<(&'static str, Command)> {
                 ca_certificate_pem: "-----BEGIN CERTIFICATE-----".into(),
                 secret_check: vec![4, 5, 6],
                 ca: None,
-                level: 2,
+                level: LEVEL,
                 directory: directory(2, 1, &[(1, "alpha")]),
             }),
         ),
@@ -85,13 +86,13 @@ fn proposals_of_earlier_versions_are_read() {
 /// A state with a row in nearly every table.
 fn populated(bench: &Bench) -> World {
     let mut world = World::new(bench);
-    world.run(found_at(LEVEL_FIRST)).unwrap();
+    world.run(found_at(LEVEL)).unwrap();
     world.enrol(&["web1", "web2"]);
     world.run(submit("web3")).unwrap();
     world
         .run(Command::Key(KeyCommand::Submit { minion: id("web1"), public_key: public_key("web1", 1), source: None }))
         .unwrap();
-    // What came after the first version is not in its state.
+    // These would undo or repeat what the others do.
     let later = ["master_found", "master_rejoin", "mine_affirm", "master_refound", "job_deliver"];
     for (_, command) in families().into_iter().filter(|(name, _)| !later.contains(name)) {
         let item = world.item_as(Some(RequestId::from_bytes([world.next as u8; 16])), command);

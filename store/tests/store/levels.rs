@@ -1,11 +1,11 @@
-//! The feature level: what is above it is refused alike everywhere, and what a newer build wrote is not called corrupt.
+//! The feature level: it only rises, and what a newer build wrote is not called corrupt.
 
 use crate::entry::{Entry, OF_A_NEWER_BUILD, entries};
 use crate::world::{Bench, World, deliver, digest, found_at, outcome, parts, record, set, take};
 use saltern_store::command::{Command, Refused, Reply};
 use saltern_store::{FlushBy, Log, LogEntry, Soundness, State, StoreError, Verdict};
 use saltern_wire::job::{Progress, Recorded};
-use saltern_wire::level::{LEVEL, LEVEL_FIRST};
+use saltern_wire::level::{LEVEL, LEVEL_UNFOUNDED};
 use serde_json::json;
 use std::sync::mpsc;
 
@@ -13,10 +13,10 @@ use std::sync::mpsc;
 fn the_level_rises_and_never_falls() {
     for bench in Bench::both() {
         let mut world = World::new(&bench);
-        world.run(found_at(LEVEL_FIRST)).unwrap();
-        assert_eq!(world.state.level(), LEVEL_FIRST);
+        world.run(found_at(LEVEL_UNFOUNDED)).unwrap();
+        assert_eq!(world.state.level(), LEVEL_UNFOUNDED);
         world.run(Command::Level { level: LEVEL }).unwrap();
-        world.run(Command::Level { level: LEVEL_FIRST }).unwrap();
+        world.run(Command::Level { level: LEVEL_UNFOUNDED }).unwrap();
         assert_eq!(world.state.level(), LEVEL, "{}: an old proposal comes late", bench.name);
         world.state.flush().unwrap();
         drop(world);
@@ -32,34 +32,16 @@ fn a_founder_brings_its_own_level() {
 }
 
 #[test]
-fn a_setting_of_a_later_level_waits_for_it() {
-    let mut world = World::new(&Bench::memory());
-    world.run(found_at(LEVEL_FIRST)).unwrap();
-    let before = digest(&world.state);
-    let later = set("snapshot_mib_per_second", json!(5));
-    let Err(Refused::Conflict(cause)) = world.run(later.clone()) else { panic!("it is taken") };
-    assert!(cause.contains("feature level 2") && cause.contains("stands at 1"), "{cause}");
-    assert_ne!(digest(&world.state), before, "time has passed");
-    world.run(set("job_ttl_ms", json!(5))).unwrap();
-    world.run(Command::Level { level: LEVEL }).unwrap();
-    world.run(later).unwrap();
-    assert_eq!(world.state.settings().snapshot_mib_per_second, 5);
-    assert_eq!(world.state.settings().job_ttl_ms, 5);
-}
-
-#[test]
-fn acceptances_and_returns_of_one_entry_wait_for_their_level_and_mean_what_two_entries_mean() {
+fn acceptances_and_returns_of_one_entry_mean_what_two_entries_mean() {
     let [mut apart, mut together] = [Bench::memory(), Bench::memory()].map(|bench| World::new(&bench));
     let mut jids = Vec::new();
     for world in [&mut apart, &mut together] {
-        world.run(found_at(LEVEL_FIRST)).unwrap();
+        world.run(found_at(LEVEL_UNFOUNDED)).unwrap();
         world.enrol(&["web1", "web2"]);
         jids.push(world.open(1, &[1, 2]));
     }
     assert_eq!(jids[0], jids[1]);
     let jid = jids[0];
-    assert!(matches!(together.run(deliver(jid, 1, 2)), Err(Refused::Conflict(cause)) if cause.contains("level 3")));
-    together.run(Command::Level { level: LEVEL }).unwrap();
     apart.run(take(jid, 1)).unwrap();
     apart.run(record(2, parts(jid, &outcome("true", true)))).unwrap();
     assert_eq!(together.run(deliver(jid, 1, 2)).unwrap(), Reply::Recorded(vec![Recorded::Committed]));

@@ -6,7 +6,7 @@
 use crate::world::{Bench, World, accept, found, found_at, id, job, outcome, parts, sign, submit};
 use saltern_store::command::{Command, JobCommand};
 use saltern_store::{Item, Snapshots, Soundness, State};
-use saltern_wire::level::{LEVEL, LEVEL_FIRST};
+use saltern_wire::level::LEVEL;
 use saltern_wire::{JobId, LogicalTime, Ordinal};
 use serde_json::json;
 use std::path::Path;
@@ -207,28 +207,26 @@ fn a_job_that_is_held_splits_what_is_forgotten_and_stays_whole() {
 
 #[test]
 fn what_is_due_is_known_to_the_second_and_forgotten_by_the_bucket() {
-    for (level, expect_late) in [(LEVEL_FIRST, 0), (LEVEL, 3600)] {
-        let mut world = World::new(&Bench::memory());
-        world.run(found_at(level)).unwrap();
-        world.enrol(&["web1"]);
-        world.pass(3600);
-        let jid = world.open(1, &[1]);
-        world
-            .run(Command::Job(JobCommand::Record {
-                returns: vec![(Ordinal(1), parts(jid, &outcome("x", true)).remove(0))],
-            }))
-            .unwrap();
-        let due = world.state.next_due().unwrap().unwrap();
-        let done = world.state.job(&jid).unwrap().unwrap().done.unwrap();
-        let late = due.since(done.plus(Duration::from_secs(24 * 3600)));
-        assert!(late <= Duration::from_secs(expect_late), "level {level}: {late:?}");
-        world.now = LogicalTime::from_unix_micros(due.unix_micros() - 1_000);
-        world.run(Command::Tick).unwrap();
-        assert!(world.state.job(&jid).unwrap().is_some(), "level {level}: it goes too early");
-        world.now = due;
-        world.run(Command::Tick).unwrap();
-        assert!(world.state.job(&jid).unwrap().is_none(), "level {level}: it is due");
-    }
+    let mut world = World::new(&Bench::memory());
+    world.run(found()).unwrap();
+    world.enrol(&["web1"]);
+    world.pass(3600);
+    let jid = world.open(1, &[1]);
+    world
+        .run(Command::Job(JobCommand::Record {
+            returns: vec![(Ordinal(1), parts(jid, &outcome("x", true)).remove(0))],
+        }))
+        .unwrap();
+    let due = world.state.next_due().unwrap().unwrap();
+    let done = world.state.job(&jid).unwrap().unwrap().done.unwrap();
+    let late = due.since(done.plus(Duration::from_secs(24 * 3600)));
+    assert!(late <= Duration::from_secs(3600), "{late:?}");
+    world.now = LogicalTime::from_unix_micros(due.unix_micros() - 1_000);
+    world.run(Command::Tick).unwrap();
+    assert!(world.state.job(&jid).unwrap().is_some(), "it goes too early");
+    world.now = due;
+    world.run(Command::Tick).unwrap();
+    assert!(world.state.job(&jid).unwrap().is_none(), "it is due");
 }
 
 #[test]

@@ -11,7 +11,7 @@ use saltern_store::command::{Command, Effect, JobCommand, Refused};
 use saltern_wire::job::Progress::{
     self, Accepted, Expired, Failed, Held, Killed, Returned, Skipped, Unreachable, Waiting,
 };
-use saltern_wire::level::{LEVEL, LEVEL_FIRST};
+use saltern_wire::level::LEVEL;
 use saltern_wire::rolling::{BatchSize, Ending, Rolling, WHOLE_MS};
 use saltern_wire::{JobId, LogicalTime, Ordinal};
 
@@ -231,14 +231,11 @@ fn a_job_for_all_at_once_is_ended_but_not_paused() {
 }
 
 #[test]
-fn a_batch_waits_for_the_level_that_it_came_with() {
+fn a_batch_without_size_or_time_is_refused() {
     let mut world = World::new(&Bench::memory());
-    world.run(found_at(LEVEL_FIRST)).unwrap();
+    world.run(found_at(LEVEL)).unwrap();
     world.enrol(&NAMES);
     let (jid, command) = roll(world.now, 1, rolling("2"));
-    let Err(Refused::Conflict(cause)) = world.run(command.clone()) else { panic!("it is taken") };
-    assert!(cause.contains("feature level 3"), "{cause}");
-    world.run(Command::Level { level: LEVEL }).unwrap();
     world.run(command).unwrap();
     assert!(world.state.batch_of(&jid).is_some());
     for wrong in [

@@ -110,8 +110,10 @@ impl Stage {
                 format!("directory {}.{}: {}", listed.generation, listed.version, names.join(" "))
             }
             Effect::Settings { settings } => {
-                let written: Map = settings.written().unwrap().into_iter().map(|(k, v)| (k.to_owned(), v)).collect();
-                format!("settings {}", Value::from(written))
+                let default = serde_json::to_value(saltern_wire::settings::Settings::default()).unwrap();
+                let mut changed: Map = serde_json::from_value(serde_json::to_value(settings).unwrap()).unwrap();
+                changed.retain(|name, value| *value != default[name]);
+                format!("settings {}", Value::from(changed))
             }
             Effect::Replaced => "everything".into(),
         }

@@ -6,7 +6,7 @@ use saltern_store::command::{Applied, Command, JobCommand, MasterCommand, Refuse
 use saltern_store::view::Secrets;
 use saltern_wire::crypto::threshold::Holders;
 use saltern_wire::io::Address;
-use saltern_wire::level::{LEVEL, LEVEL_MEMBERSHIP};
+use saltern_wire::level::LEVEL;
 use saltern_wire::master::{Directory, MasterState, Retired};
 use saltern_wire::{LogicalTime, MasterId};
 
@@ -19,9 +19,9 @@ fn put(world: &mut World, version: u64, masters: &[(u64, &str)]) -> Applied {
 }
 
 /// Masters alpha and beta, and a join token with a use left.
-fn pair(bench: &Bench, level: u32) -> World {
+fn pair(bench: &Bench) -> World {
     let mut world = World::new(bench);
-    world.run(found_at(level)).unwrap();
+    world.run(found_at(LEVEL)).unwrap();
     let token = MasterCommand::Token { secret_hash: [5; 32], ttl_ms: 3_600_000, uses: 2 };
     world.run(Command::Master(token)).unwrap();
     let public_key = public_key("beta", 0);
@@ -34,7 +34,7 @@ fn pair(bench: &Bench, level: u32) -> World {
 #[test]
 fn a_master_that_leaves_asks_for_a_new_secret_and_tokens_end_with_the_old_one() {
     for bench in Bench::both() {
-        let mut world = pair(&bench, LEVEL_MEMBERSHIP);
+        let mut world = pair(&bench);
         assert_eq!(world.state.secrets().unwrap(), Secrets { epoch: 0, wanted: 0 });
         put(&mut world, 3, &[(1, "alpha")]).unwrap();
         assert_eq!(world.state.secrets().unwrap(), Secrets { epoch: 0, wanted: 1 });
@@ -50,7 +50,7 @@ fn a_master_that_leaves_asks_for_a_new_secret_and_tokens_end_with_the_old_one() 
 
 #[test]
 fn whoever_leaves_during_a_rotation_is_followed_by_another_one() {
-    let mut world = pair(&Bench::memory(), LEVEL_MEMBERSHIP);
+    let mut world = pair(&Bench::memory());
     let want = |epoch| Command::Secret(SecretCommand::Want { epoch });
     world.run(want(0)).unwrap();
     world.run(want(0)).unwrap();
@@ -64,7 +64,7 @@ fn whoever_leaves_during_a_rotation_is_followed_by_another_one() {
 
 #[test]
 fn a_removed_master_opens_no_job() {
-    let mut world = pair(&Bench::memory(), LEVEL_MEMBERSHIP);
+    let mut world = pair(&Bench::memory());
     world.enrol(&["web1"]);
     let open = |world: &mut World, slot: u64| {
         let now = LogicalTime::from_unix_micros(world.state.time().unix_micros() + 100 * slot);
@@ -79,16 +79,8 @@ fn a_removed_master_opens_no_job() {
 }
 
 #[test]
-fn below_its_level_nothing_of_it_happens() {
-    let mut world = pair(&Bench::memory(), 1);
-    put(&mut world, 3, &[(1, "alpha")]).unwrap();
-    assert_eq!(world.state.secrets().unwrap(), Secrets { epoch: 0, wanted: 0 });
-    assert!(matches!(world.run(rotate(1)), Err(Refused::Conflict(_))));
-}
-
-#[test]
 fn one_master_is_dealt_the_whole_key_only_after_the_directory_has_let_the_others_go() {
-    let mut world = pair(&Bench::memory(), LEVEL);
+    let mut world = pair(&Bench::memory());
     let share = |dealers: &[u64], holders: &[u64]| {
         let ids = |ids: &[u64]| ids.iter().copied().map(MasterId).collect();
         Command::Secret(SecretCommand::Share { dealers: ids(dealers), holders: ids(holders) })
@@ -105,7 +97,7 @@ fn one_master_is_dealt_the_whole_key_only_after_the_directory_has_let_the_others
 
 #[test]
 fn no_directory_is_planned_by_which_one_master_passes_for_another() {
-    let mut world = pair(&Bench::memory(), LEVEL);
+    let mut world = pair(&Bench::memory());
     let honest = directory(1, 3, &[(1, "alpha"), (2, "beta")]).peek().unwrap();
     let mut check = |forge: fn(&mut Directory), words: &str| {
         let mut directory = honest.clone();

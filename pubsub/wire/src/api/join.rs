@@ -68,7 +68,6 @@ pub struct Joiner {
     /// Zone label.
     pub zone: String,
     /// Its feature level.
-    #[serde(default = "crate::level::first")]
     pub level: u32,
 }
 
@@ -131,7 +130,6 @@ pub struct JoinGrant {
     /// The directory with it inside.
     pub directory: Signed<Directory>,
     /// The cluster's feature level: a joiner whose build does not know it goes no further.
-    #[serde(default = "crate::level::first")]
     pub level: u32,
 }
 
