@@ -4,7 +4,6 @@
 //!   sim      masters and minions in one thread under one seed: every fault repeats
 //!   real     whole clusters of real processes on this machine
 //!   attack   the attack list: strangers and rogues at every port while a fleet works
-//!   crash    the crash loop over them: every fault point, random kills, power loss, under load, and a checker of promises
 //!   history  what happened, one line an operation: the form that all of them write
 //!   check    what a history breaks: pure, one property a file
 //!   report   a run as a page that people can look at
@@ -16,7 +15,6 @@
 pub mod attack;
 pub mod check;
 pub mod command;
-pub mod crash;
 pub mod history;
 pub mod real;
 pub mod report;

@@ -15,7 +15,7 @@ fn write(at_ms: u64) -> Operation {
 
 fn strike(words: &str, victims: &[&str], at_ms: u64) -> Operation {
     let victims = victims.iter().map(|name| (*name).to_owned()).collect();
-    at(Deed::Strike { strike: words.into(), point: None, victims }, at_ms, at_ms)
+    at(Deed::Strike { strike: words.into(), victims }, at_ms, at_ms)
 }
 
 #[test]

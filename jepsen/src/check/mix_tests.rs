@@ -54,7 +54,7 @@ fn appended(jid: &str, revision: u64, begun_s: u64) -> Operation {
 /// A run in which everything went well. Doctored histories differ from it in one thing.
 fn good() -> Vec<Operation> {
     let victims = BTreeSet::from(["m3".to_owned()]);
-    let strike = Deed::Strike { strike: "isolate m3".into(), point: None, victims };
+    let strike = Deed::Strike { strike: "isolate m3".into(), victims };
     let mut history = vec![
         operation("nemesis", Deed::Phase { phase: "faults".into() }, 0, 0, 0),
         operation("nemesis", strike, 0, 8, 40),

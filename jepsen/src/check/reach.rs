@@ -88,7 +88,7 @@ mod tests {
 
     fn strike(victims: &[&str], begun_s: u64, ended_s: u64) -> Operation {
         let victims = victims.iter().map(|name| (*name).to_owned()).collect();
-        at("nemesis", Deed::Strike { strike: "kill somebody".into(), point: None, victims }, begun_s, ended_s)
+        at("nemesis", Deed::Strike { strike: "kill somebody".into(), victims }, begun_s, ended_s)
     }
 
     fn works(master: Option<&str>, at_s: u64) -> Operation {

@@ -13,20 +13,16 @@ const KIND_MIN: usize = 20;
 pub(super) fn check(facts: &Facts<'_>, found: &mut BTreeSet<Violation>) {
     check_phases(facts, found);
     check_kinds(facts, found);
-    let mut points: BTreeMap<&str, bool> = BTreeMap::new();
     let mut strikes = 0;
     for operation in facts.operations {
         if let Deed::Restart { member, cause: Some(cause) } = &operation.deed {
             found.insert(Violation::NotUp { member: member.clone(), cause: cause.clone() });
-        } else if let Deed::Strike { point, .. } = &operation.deed {
+        } else if let Deed::Strike { strike, .. } = &operation.deed {
             strikes += 1;
-            if let Some(point) = point {
-                *points.entry(point).or_default() |= operation.ok;
+            if !operation.ok {
+                found.insert(Violation::Empty(format!("the fault {strike:?} was asked for and never happened")));
             }
         }
-    }
-    for (point, _) in points.iter().filter(|(_, happened)| !**happened) {
-        found.insert(Violation::Empty(format!("the fault point {point} was asked for and never happened")));
     }
     if strikes == 0 {
         found.insert(Violation::Empty("nothing was struck".into()));
@@ -91,7 +87,7 @@ mod tests {
 
     /// A thousand registers were written, and of thirty reads of keys so many were answered.
     fn history(answered: u64) -> Vec<Operation> {
-        let strike = Deed::Strike { strike: "kill m1".into(), point: None, victims: BTreeSet::from(["m1".into()]) };
+        let strike = Deed::Strike { strike: "kill m1".into(), victims: BTreeSet::from(["m1".into()]) };
         let mut history = vec![at("nemesis", Deed::Phase { phase: "faults".into() }, true, 0)];
         history.push(at("nemesis", strike, true, 1));
         let set = |value| at("writer", Deed::SetRegister { register: "r".into(), value }, true, 10 * value);

@@ -46,7 +46,6 @@ fn read_mine(process: &str, consistent: bool, counter: u64, at: u64) -> Operatio
 fn good() -> Vec<Operation> {
     let strike = Deed::Strike {
         strike: "log.sync.after=abort@1 Running".into(),
-        point: Some("log.sync.after".into()),
         victims: BTreeSet::from(["master-2".to_owned()]),
     };
     let mut history = vec![
@@ -295,7 +294,7 @@ fn an_interruption_is_right_only_where_something_was_struck() {
     let mut history = good();
     history.iter_mut().for_each(interrupt);
     let victims = BTreeSet::from(["minion-1".to_owned()]);
-    let strike = Deed::Strike { strike: "machine of minion-1".into(), point: None, victims };
+    let strike = Deed::Strike { strike: "machine of minion-1".into(), victims };
     history.push(operation("nemesis", strike, 21, 22));
     assert_eq!(check(&history), []);
 }

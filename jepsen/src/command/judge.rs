@@ -94,7 +94,7 @@ mod tests {
         let keys = || Deed::FinalKeys { keys: BTreeMap::new() };
         vec![
             at("nemesis", Deed::Phase { phase: "faults".into() }, 1),
-            at("nemesis", Deed::Strike { strike: "kill m1".into(), point: None, victims }, 20),
+            at("nemesis", Deed::Strike { strike: "kill m1".into(), victims }, 20),
             at("writer", Deed::SetRegister { register: "r".into(), value: 1 }, 40),
             at("m1", keys(), 60),
             at("m2", keys(), 60),

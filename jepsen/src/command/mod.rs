@@ -3,7 +3,6 @@
 //! Exit codes: 0 everything held · 1 something did not, or nobody knows · 69 this machine cannot do what was asked for.
 
 mod attack;
-mod crash;
 mod judge;
 mod meta;
 mod planted;
@@ -34,8 +33,6 @@ enum Command {
     Meta(meta::Meta),
     /// Bugs made on purpose: each has to be noticed
     Planted(planted::Planted),
-    /// Three masters and eight minions as processes, killed at every fault point and at random while jobs run
-    Crash(crash::CrashLoop),
     /// Masters, minions and a swarm on hosts of their own: a mix of workloads and nemeses, judged by checkers
     Real(real::Real),
     /// Three masters and their minions as processes, attacked on every port while jobs run
@@ -53,7 +50,6 @@ impl Arguments {
             Command::Sim(simulation) => simulation.run(),
             Command::Meta(wanted) => Ok(wanted.run()),
             Command::Planted(wanted) => wanted.run(),
-            Command::Crash(wanted) => wanted.run(),
             Command::Attack(wanted) => wanted.run(),
             Command::Judge(wanted) => wanted.run(),
             Command::Results(wanted) => wanted.run(),
@@ -68,12 +64,6 @@ fn code_of(verdict: Verdict) -> ExitCode {
         Verdict::Pass => ExitCode::SUCCESS,
         Verdict::Fail | Verdict::Unknown => ExitCode::FAILURE,
     }
-}
-
-/// This machine cannot do it: says why.
-fn unavailable(error: &dyn std::error::Error) -> ExitCode {
-    eprintln!("saltern-jepsen: {error}");
-    ExitCode::from(EXIT_UNAVAILABLE)
 }
 
 /// A runtime for real processes: as many threads as the machines have on which this must work.

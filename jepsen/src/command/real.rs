@@ -4,9 +4,9 @@
 //! prints `skipped: REASON` and ends with 69: such a run did not pass. `--probe` asks for that beforehand, in a second.
 
 use crate::check::Verdict;
-use crate::crash::plan::Member;
-use crate::crash::power::Disks;
 use crate::history;
+use crate::real::disks::Disks;
+use crate::real::ground::Member;
 use crate::real::inside::{self, Absent};
 use crate::real::mix;
 use crate::real::run::{self, Options};

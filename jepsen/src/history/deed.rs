@@ -194,9 +194,6 @@ pub enum Deed {
         /// The strike, in words.
         #[serde(rename = "k")]
         strike: String,
-        /// The fault point, if it was one. Carried out: it was seen to happen.
-        #[serde(skip_serializing_if = "Option::is_none", default)]
-        point: Option<String>,
         /// Whose process died or was told of an error: what it had begun may be interrupted.
         #[serde(rename = "v")]
         victims: BTreeSet<String>,

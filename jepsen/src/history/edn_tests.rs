@@ -46,7 +46,7 @@ fn all() -> Vec<Operation> {
         Deed::Stream { master: text("m1"), lagged: false, jobs: vec![(3, text("2"))] },
         Deed::Works { minion: text("m"), master: None },
         Deed::Leads { master: text("m1"), term: 2 },
-        Deed::Strike { strike: text("kill {m1} [now]"), point: Some(text("log.sync.after")), victims: some(&["m1"]) },
+        Deed::Strike { strike: text("kill {m1} [now]"), victims: some(&["m1"]) },
         Deed::Restart { member: text("m1"), cause: None },
         Deed::Phase { phase: text("faults") },
         Deed::Started { token: text("t"), minion: text("m"), times: 1 },

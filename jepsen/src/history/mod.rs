@@ -1,4 +1,4 @@
-//! What happened, one line of JSON for every operation, in the order in which they ended. One form for the crash loop, the mixes
+//! What happened, one line of JSON for every operation, in the order in which they ended. One form for the mixes
 //! and the simulation.
 //!
 //! ```text

@@ -10,10 +10,9 @@
 
 use super::inside::Absent;
 use super::net::{self, Net, Wires};
-use crate::crash::plan::Member;
-use crate::crash::power::Disks;
-use crate::crash::site::{Outcome, Site};
 use crate::history::Deed;
+use crate::real::disks::Disks;
+use crate::real::site::{Outcome, Site};
 use anyhow::{Context, ensure};
 use futures::future::join_all;
 use rand::RngExt;
@@ -26,6 +25,7 @@ use saltern_ops::fleet::swarm::{Swarm, Wanted};
 use saltern_ops::fleet::{FOLDER_PLACEHOLDER, Master, Plan};
 use saltern_wire::api::{ClusterStatus, KeyChanges, KeyDecision, KeySelection};
 use std::collections::{BTreeMap, BTreeSet};
+use std::fmt;
 use std::path::{Path, PathBuf};
 use std::process::{Command, Output};
 use std::sync::Arc;
@@ -52,6 +52,24 @@ const RESERVE: &str = "disk_reserve_mib: 32\n";
 
 /// Environment variable that plants a bug.
 pub const PLANTED: &str = "SALTERN_PLANTED";
+
+/// A process that can be struck.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Hash, PartialOrd, Ord)]
+pub enum Member {
+    /// A master, from 0.
+    Master(usize),
+    /// A minion, from 0.
+    Minion(usize),
+}
+
+impl fmt::Display for Member {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        match self {
+            Self::Master(number) => write!(f, "master-{}", number + 1),
+            Self::Minion(number) => write!(f, "minion-{}", number + 1),
+        }
+    }
+}
 
 /// What the ground is to be.
 #[derive(Debug, Clone)]
@@ -332,6 +350,22 @@ impl Ground {
     pub fn start(&mut self, number: usize) -> anyhow::Result<()> {
         self.started.insert(number, self.site.now());
         Ok(self.cluster.fleet.start_master(number)?)
+    }
+
+    /// The process of a member; `None` while it is meant to be down.
+    pub fn process(&mut self, member: Member) -> &mut Option<Process> {
+        match member {
+            Member::Master(number) => &mut self.cluster.fleet.masters[number].process,
+            Member::Minion(number) => &mut self.cluster.fleet.minions[number].process,
+        }
+    }
+
+    /// Starts a master or a minion.
+    pub fn start_member(&mut self, member: Member) -> anyhow::Result<()> {
+        match member {
+            Member::Master(number) => self.start(number),
+            Member::Minion(number) => Ok(self.cluster.fleet.start_minion(number)?),
+        }
     }
 
     /// Stops a master, and waits until no code of it runs any more.

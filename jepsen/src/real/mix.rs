@@ -4,8 +4,9 @@ use super::nemesis::Nemesis;
 use super::nemesis::choreography::{Etcd, Nats};
 use super::nemesis::clock::Clock;
 use super::nemesis::corrupt::Corrupt;
+use super::nemesis::crash::Crash;
 use super::nemesis::disk::{Full, Slow};
-use super::nemesis::kill::{Kill, Who};
+use super::nemesis::kill::{Kill, KillMinion, Who};
 use super::nemesis::lead::Lead;
 use super::nemesis::member::Membership;
 use super::nemesis::partition::Partition;
@@ -91,6 +92,33 @@ pub fn all() -> Vec<Mix> {
                 let whom = [Who::Leader, Who::Follower, Who::Minority, Who::Majority, Who::All];
                 vec![Box::new(Kill::new(&whom, 200..1_500))]
             },
+            ..PLAIN
+        },
+        Mix {
+            name: "crashes",
+            about: "masters, minions and supervisors die at every fault point of the code, and at random",
+            workloads: &[Registers, Reads, Starts, Mine, Keys],
+            nemeses: || {
+                let mut nemeses: Vec<_> = Crash::everywhere(4 * SNAPSHOT_ENTRIES_LOW).collect();
+                nemeses.push(Box::new(KillMinion::new(false)));
+                nemeses.push(Box::new(KillMinion::new(true)));
+                nemeses.push(Box::new(Kill::new(&[Who::All, Who::Leader, Who::Majority], 0..500)));
+                nemeses
+            },
+            snapshot_entries: SNAPSHOT_ENTRIES_LOW,
+            calm_ms: 50..350,
+            ..PLAIN
+        },
+        Mix {
+            name: "blackouts",
+            about: "one master, a majority, all masters and a minion lose their power",
+            workloads: &[Registers, Reads, Starts, Mine, Keys],
+            nemeses: || {
+                let of = |who| Box::new(Power::of(&[who]));
+                vec![of(Who::Leader), of(Who::Majority), of(Who::All), Box::new(Power::of_a_minion())]
+            },
+            snapshot_entries: SNAPSHOT_ENTRIES_LOW,
+            disks: true,
             ..PLAIN
         },
         Mix {

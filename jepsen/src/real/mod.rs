@@ -5,6 +5,7 @@
 //! ([`faults`]).
 
 pub mod browser;
+pub mod disks;
 pub mod faults;
 mod figures;
 pub mod ground;
@@ -15,6 +16,7 @@ pub mod net;
 pub mod report;
 pub mod run;
 mod settle;
+pub mod site;
 pub mod swarm;
 pub mod workload;
 

@@ -17,9 +17,9 @@ use super::report::{Report, Struck};
 use super::settle;
 use super::workload::{Load, failover, reads, shown};
 use crate::check::{self, Verdict, Violation};
-use crate::crash::power::PowerError;
-use crate::crash::site::Outcome;
 use crate::history::{Deed, Operation};
+use crate::real::disks::PowerError;
+use crate::real::site::Outcome;
 use rand::RngExt;
 use std::collections::BTreeMap;
 use std::ops::Range;
@@ -266,7 +266,7 @@ async fn strike(nemesis: &mut dyn Nemesis, ground: &mut Ground, load: &Load) -> 
     ground.make_whole().await?;
     let observed = seen.is_some();
     let outcome = if observed { Outcome::Done(0) } else { Outcome::Refused };
-    site.record("nemesis", Deed::Strike { strike: words, point: None, victims }, outcome, begun);
+    site.record("nemesis", Deed::Strike { strike: words, victims }, outcome, begun);
     Ok(observed)
 }
 
@@ -323,7 +323,7 @@ mod tests {
         let read = Deed::ReadRegisters { mode, at_least: 0, stale: false, values: values.clone() };
         let mut history = vec![
             at("nemesis", Deed::Phase { phase: "faults".into() }, 1),
-            at("nemesis", Deed::Strike { strike: "kill m1".into(), point: None, victims }, 2),
+            at("nemesis", Deed::Strike { strike: "kill m1".into(), victims }, 2),
             at("register-1", Deed::SetRegister { register: "r".into(), value: 1 }, 4),
             at("reads-1", read, 6),
         ];

@@ -1,10 +1,10 @@
 //! The end of a run: waits until no job is open, and reads what every master and every minion's disk hold.
 
 use super::workload::{Load, append, keys, mine, registers};
-use crate::crash::site::Site;
-use crate::crash::workload::jobs;
-use crate::crash::workload::mine::FUNCTION;
 use crate::history::Deed;
+use crate::real::site::Site;
+use crate::real::workload::jobs;
+use crate::real::workload::mine::FUNCTION;
 use anyhow::{Context, ensure};
 use futures::{StreamExt, stream};
 use saltern_ops::client::{Client, ClientError};

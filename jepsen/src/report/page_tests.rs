@@ -18,7 +18,7 @@ fn set(value: u64, begun_ms: u64) -> Operation {
 fn history() -> Vec<Operation> {
     let strike = |words: &str, begun, ended| {
         let victims = BTreeSet::from(["m1".to_owned()]);
-        at("nemesis", Deed::Strike { strike: words.into(), point: None, victims }, begun, ended)
+        at("nemesis", Deed::Strike { strike: words.into(), victims }, begun, ended)
     };
     let works = |name: &str, master: Option<&str>, when| {
         at("watch", Deed::Works { minion: name.into(), master: master.map(str::to_owned) }, when, when)

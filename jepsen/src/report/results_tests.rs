@@ -6,7 +6,7 @@ const GOOD: &str = "seed 4: 1 operations in 1 simulated seconds, 0 violations\n1
 
 fn strike(begun_ns: u64) -> Operation {
     let victims = BTreeSet::from(["m1".to_owned()]);
-    let deed = Deed::Strike { strike: "kill m1".into(), point: None, victims };
+    let deed = Deed::Strike { strike: "kill m1".into(), victims };
     Operation { process: "nemesis".into(), deed, ok: true, revision: 0, begun_ns, ended_ns: begun_ns as i64 + 1 }
 }
 
@@ -101,7 +101,7 @@ fn eventful() -> Vec<Operation> {
     let at = |deed, ms: u64| Operation { deed, begun_ns: ms * 1_000_000, ended_ns: ms as i64 * 1_000_000, ..strike(0) };
     let struck = |words: &str, victims: &[&str]| {
         let victims = victims.iter().map(|name| (*name).to_owned()).collect();
-        Deed::Strike { strike: words.into(), point: None, victims }
+        Deed::Strike { strike: words.into(), victims }
     };
     let leads = |master: &str, term| Deed::Leads { master: master.into(), term };
     let works = |master: Option<&str>| Deed::Works { minion: "w".into(), master: master.map(str::to_owned) };

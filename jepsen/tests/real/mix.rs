@@ -1,4 +1,4 @@
-//! Six mixes of workloads and nemeses on hosts of their own, short: `saltern-jepsen real` is run as a person runs it. The long form
+//! Mixes of workloads and nemeses on hosts of their own, short: `saltern-jepsen real` is run as a person runs it. The long form
 //! is `ops/campaign`.
 //!
 //! A machine that allows no namespaces or mounts cannot run them, and then they fail with the reason: a test that returned would count
@@ -7,7 +7,7 @@
 use std::process::Command;
 
 /// How long the clients of one mix work, in seconds; bringing up and the last look come on top.
-const SECONDS: u32 = 40;
+const SECONDS: u32 = 30;
 
 /// How often a mix is run at the most. Only a run of which nobody knows whether anything broke is followed by another one.
 const RUNS_MAX: u32 = 2;
@@ -90,6 +90,16 @@ mod on_hosts_of_their_own {
     #[test]
     fn jobs_start_once_and_return_under_kills_and_power_loss() {
         holds("kills", 3, &["--power"]);
+    }
+
+    #[test]
+    fn a_crash_at_any_fault_point_loses_and_doubles_nothing() {
+        holds("crashes", 7, &["--masters", "3"]);
+    }
+
+    #[test]
+    fn power_loss_takes_nothing_that_was_acknowledged() {
+        holds("blackouts", 8, &["--masters", "3"]);
     }
 
     #[test]

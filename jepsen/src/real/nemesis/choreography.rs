@@ -7,9 +7,9 @@
 
 use super::member::{id_of, join_anew, remove};
 use super::partition::apply;
-use super::power::{lose, start};
+use super::power::lose;
 use super::{Made, Nemesis};
-use crate::crash::plan::Member;
+use crate::real::ground::Member;
 use crate::real::ground::{Ground, UP_TIMEOUT};
 use crate::real::net::grudge::Grudge;
 use async_trait::async_trait;
@@ -83,7 +83,7 @@ impl Nemesis for Nats {
         }
         tokio::time::sleep(STEP).await;
         if let Some(struck) = self.struck.take() {
-            start(ground, Member::Master(struck))?;
+            ground.start_member(Member::Master(struck))?;
         }
         tokio::time::sleep(STEP).await;
         Ok(ground.net.heal()?)

@@ -5,10 +5,10 @@
 //! finding (P9); one that served anything else that is not what was written would be caught by the checkers of everything else.
 
 use super::{Made, Nemesis};
-use crate::crash::site::Outcome;
 use crate::history::Deed;
 use crate::real::ground::{Ground, UP_TIMEOUT};
 use crate::real::said;
+use crate::real::site::Outcome;
 use anyhow::{Context, ensure};
 use async_trait::async_trait;
 use rand::RngExt;

@@ -1,8 +1,10 @@
-//! kill -9: the leader, a follower, as many as may die, or more.
+//! kill -9: the leader, a follower, as many as may die, or more; or a minion.
 
 use super::{Made, Nemesis};
 use crate::real::ground::Ground;
+use crate::real::ground::Member;
 use async_trait::async_trait;
+use saltern_ops::fleet::process::{Process, kill_all_of};
 use std::ops::Range;
 
 /// Who dies.
@@ -93,6 +95,43 @@ impl Nemesis for Kill {
         for number in std::mem::take(&mut self.dead) {
             ground.start(number)?;
         }
+        Ok(())
+    }
+}
+
+/// kill -9 of a minion.
+pub struct KillMinion {
+    with_jobs: bool,
+    died: bool,
+}
+
+impl KillMinion {
+    /// Kills the agent alone or, as when its machine dies, `with_jobs`.
+    pub fn new(with_jobs: bool) -> Self {
+        Self { with_jobs, died: false }
+    }
+}
+
+#[async_trait]
+impl Nemesis for KillMinion {
+    fn name(&self) -> &'static str {
+        if self.with_jobs { "minion's machine" } else { "minion's agent" }
+    }
+
+    async fn make(&mut self, ground: &mut Ground) -> anyhow::Result<Made> {
+        let victim = Member::Minion(ground.pick(0..ground.wanted.workers));
+        self.died = ground.process(victim).take().map(Process::kill).is_some();
+        if self.with_jobs {
+            kill_all_of(&ground.folder.join(victim.to_string()));
+        }
+        Ok(Made::new(format!("death of a {}: {victim}", self.name()), [victim.to_string()].into()))
+    }
+
+    async fn observed(&mut self, _ground: &mut Ground) -> anyhow::Result<Option<String>> {
+        Ok(self.died.then(|| "its process ended".into()))
+    }
+
+    async fn heal(&mut self, _ground: &mut Ground) -> anyhow::Result<()> {
         Ok(())
     }
 }

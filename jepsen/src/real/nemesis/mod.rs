@@ -8,6 +8,7 @@
 //! |---|---|---|
 //! | [`partition`] | grudges between hosts | packets that were dropped |
 //! | [`kill`] | kill -9 | the end of the process |
+//! | [`crash`] | an abort, a panic, an error or a stall at a fault point | the point's line in the log |
 //! | [`pause`] | SIGSTOP | no thread runs |
 //! | [`power`] | disks lose what was not synced | the file system takes no writes, and was mounted anew |
 //! | [`clock`] | wall clocks step, run fast, run slow | what the master writes into its log |
@@ -28,6 +29,7 @@
 pub mod choreography;
 pub mod clock;
 pub mod corrupt;
+pub mod crash;
 pub mod disk;
 pub mod kill;
 pub mod lead;

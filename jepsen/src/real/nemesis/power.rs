@@ -2,12 +2,12 @@
 
 use super::kill::Who;
 use super::{Made, Nemesis};
-use crate::crash::plan::Member;
 use crate::real::ground::Ground;
+use crate::real::ground::Member;
 use crate::real::inside::Absent;
 use anyhow::{Context, ensure};
 use async_trait::async_trait;
-use saltern_ops::fleet::process::{Process, kill_all_of};
+use saltern_ops::fleet::process::kill_all_of;
 use std::collections::BTreeSet;
 use std::ops::Range;
 use std::time::Duration;
@@ -79,24 +79,9 @@ impl Nemesis for Power {
 
     async fn heal(&mut self, ground: &mut Ground) -> anyhow::Result<()> {
         for member in std::mem::take(&mut self.lost) {
-            start(ground, member)?;
+            ground.start_member(member)?;
         }
         Ok(())
-    }
-}
-
-fn process(ground: &mut Ground, member: Member) -> &mut Option<Process> {
-    match member {
-        Member::Master(number) => &mut ground.cluster.fleet.masters[number].process,
-        Member::Minion(number) => &mut ground.cluster.fleet.minions[number].process,
-    }
-}
-
-/// Starts a member that has its power again.
-pub fn start(ground: &mut Ground, member: Member) -> anyhow::Result<()> {
-    match member {
-        Member::Master(number) => ground.start(number),
-        Member::Minion(number) => Ok(ground.cluster.fleet.start_minion(number)?),
     }
 }
 
@@ -110,7 +95,7 @@ pub async fn lose(ground: &mut Ground, victims: &[Member]) -> anyhow::Result<Vec
     ground.harm();
     // A machine without power says nothing more. A process that outlives its file system by a moment could.
     for member in victims {
-        if let Some(process) = process(ground, *member).as_ref() {
+        if let Some(process) = ground.process(*member).as_ref() {
             ensure!(process.freeze_whole(FREEZE_WITHIN).await, "{member} did not stop within {FREEZE_WITHIN:?}");
         }
     }
@@ -124,7 +109,7 @@ pub async fn lose(ground: &mut Ground, victims: &[Member]) -> anyhow::Result<Vec
         }
     }
     for member in victims {
-        if let Some(process) = process(ground, *member).take() {
+        if let Some(process) = ground.process(*member).take() {
             process.kill();
         }
         if let Member::Minion(_) = member {

@@ -9,8 +9,8 @@
 //! one, and is written down as refused.
 
 use super::{Load, jobs, stream};
-use crate::crash::site::{Outcome, Site, Written};
 use crate::history::Deed;
+use crate::real::site::{Outcome, Site, Written};
 use rand::RngExt;
 use rand::seq::IndexedRandom;
 use saltern_wire::LogicalTime;

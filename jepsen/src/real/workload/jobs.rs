@@ -1,14 +1,14 @@
 //! Jobs and their returns, for minions of the swarm: submitted, waited for, read again.
 
 use super::{Load, stream};
-use crate::crash::site::{Outcome, Written};
-use crate::crash::workload::jobs::seen;
-use crate::history::{Deed, JobAsked, digest};
+use crate::history::{Deed, JobAsked, JobSeen, digest};
+use crate::real::site::{Outcome, Written};
 use rand::RngExt;
 use rand::seq::IndexedRandom;
 use rand_chacha::ChaCha8Rng;
 use saltern_ops::client::ClientError;
 use saltern_wire::api::{FailureCode, JobView, Submit, Submitted};
+use saltern_wire::job::Progress;
 use saltern_wire::target::{Target, TargetKind};
 use saltern_wire::{JobId, Map, Value};
 use std::collections::BTreeSet;
@@ -124,4 +124,31 @@ pub(super) async fn read(load: &Load, process: &str, jid: JobId, rng: &mut ChaCh
             false
         }
     }
+}
+
+/// The submission that a job's arguments name, if it is one of ours.
+pub fn token_of(function: &str, arguments: &[Value]) -> Option<String> {
+    let text = arguments.first()?.as_str()?;
+    match function {
+        "test.echo" => Some(text.to_owned()),
+        "cmd.run" => Some(text.strip_prefix(": ")?.split_once(';')?.0.to_owned()),
+        _ => None,
+    }
+}
+
+/// A job as a master shows it, for the history.
+pub fn seen(view: &JobView) -> Option<JobSeen> {
+    let token = token_of(&view.summary.function, &view.summary.arguments)?;
+    let returned = |returned: &saltern_wire::api::ReturnView| (word(returned.state), digest(&returned.value));
+    Some(JobSeen {
+        token,
+        minions: view.minions.iter().map(ToString::to_string).collect(),
+        done: view.summary.state == saltern_wire::api::JobState::Done,
+        returns: view.returns.iter().map(|(minion, view)| (minion.to_string(), returned(view))).collect(),
+        missing: view.missing.iter().map(|missing| (missing.minion.to_string(), word(missing.state))).collect(),
+    })
+}
+
+fn word(state: Progress) -> String {
+    serde_json::to_value(state).ok().and_then(|value| value.as_str().map(str::to_owned)).unwrap_or_default()
 }

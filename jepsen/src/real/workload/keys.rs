@@ -1,8 +1,8 @@
 //! The life of a key: decisions on the guests' keys, one at a time, while the guests try to work; and readers who look.
 
 use super::{Load, stream};
-use crate::crash::site::{Outcome, Written};
 use crate::history::Deed;
+use crate::real::site::{Outcome, Written};
 use rand::RngExt;
 use rand::seq::IndexedRandom;
 use rand_chacha::ChaCha8Rng;

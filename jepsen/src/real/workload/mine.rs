@@ -2,9 +2,8 @@
 //! reports never falls, however late a job runs.
 
 use super::{Load, jobs, stream};
-use crate::crash::site::{Outcome, Site, Written};
-use crate::crash::workload::mine::FUNCTION;
 use crate::history::Deed;
+use crate::real::site::{Outcome, Site, Written};
 use rand::RngExt;
 use rand_chacha::ChaCha8Rng;
 use saltern_ops::client::Client;
@@ -14,6 +13,9 @@ use saltern_wire::{JobId, Value};
 use std::collections::{BTreeMap, BTreeSet};
 use std::path::Path;
 use std::time::Duration;
+
+/// The mine function under which the numbers stand.
+pub const FUNCTION: &str = "number";
 
 /// How long a send may take until its outcome no longer matters; the next one supersedes it.
 const WAIT: Duration = Duration::from_secs(4);

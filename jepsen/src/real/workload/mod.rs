@@ -35,7 +35,7 @@ pub mod starts;
 pub mod storms;
 
 use super::ground::{Apart, Ground};
-use crate::crash::site::Site;
+use crate::real::site::Site;
 use phantom::Phantoms;
 use saltern_wire::JobId;
 use std::net::SocketAddr;

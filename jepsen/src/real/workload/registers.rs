@@ -4,8 +4,8 @@
 //! revision of its acknowledgement.
 
 use super::{Load, stream};
-use crate::crash::site::{Outcome, Written};
 use crate::history::{Deed, ReadMode};
+use crate::real::site::{Outcome, Written};
 use rand::RngExt;
 use rand_chacha::ChaCha8Rng;
 use saltern_wire::Value;

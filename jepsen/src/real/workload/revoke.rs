@@ -2,8 +2,8 @@
 
 use super::phantom::Phantom;
 use super::{Load, keys, stream};
-use crate::crash::site::Outcome;
 use crate::history::Deed;
+use crate::real::site::Outcome;
 use rand::RngExt;
 use rand_chacha::ChaCha8Rng;
 use saltern_wire::session::Standing;

@@ -2,8 +2,8 @@
 //! committed. Whoever asked in vain asks again, so that the outcome is known.
 
 use super::{Load, keys, stream};
-use crate::crash::site::Outcome;
 use crate::history::Deed;
+use crate::real::site::Outcome;
 use rand::RngExt;
 use rand::seq::IndexedRandom;
 use std::time::Duration;

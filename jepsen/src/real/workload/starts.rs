@@ -33,9 +33,14 @@ pub(super) async fn run(load: Load, number: u64) {
         let minions: BTreeSet<String> = load.workers.sample(&mut rng, wanted).cloned().collect();
         let size = SIZES.choose(&mut rng).copied().unwrap_or_default();
         let takes = TAKES.choose(&mut rng).copied().unwrap_or("0");
-        let job = script(&site.folder, &token, size, takes, &minions);
-        let expect = digest(&Value::String(format!("{token} {}", "x".repeat(size))));
-        let asked = JobAsked { pure: false, minions, expect, ttl_ms: jobs::TTL_MS };
+        // A job that changes nothing is run again after a crash, instead of being reported as interrupted.
+        let pure = rng.random_bool(0.2);
+        let (job, returns) = if pure {
+            (jobs::of("test.echo", token.clone(), &minions), token.clone())
+        } else {
+            (script(&site.folder, &token, size, takes, &minions), format!("{token} {}", "x".repeat(size)))
+        };
+        let asked = JobAsked { pure, minions, expect: digest(&Value::String(returns)), ttl_ms: jobs::TTL_MS };
         if let Some(jid) = jobs::submit(&load, &process, &token, &job, asked, &mut rng).await {
             load.recent.add(jid);
             if rng.random_bool(0.3) {
@@ -58,7 +63,7 @@ fn script(folder: &Path, token: &str, size: usize, takes: &str, minions: &BTreeS
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::crash::workload::jobs::token_of;
+    use crate::real::workload::jobs::token_of;
 
     #[test]
     fn a_job_names_its_submission() {

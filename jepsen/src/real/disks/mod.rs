@@ -6,17 +6,17 @@
 //!                                                           mount_again: unmount, mount; ext4 replays its journal
 //! ```
 //!
-//! **Invariants.** Nothing is mounted outside of a namespace of its own ([`in_own_namespace`]), so nothing stays behind, however
+//! **Invariants.** Nothing is mounted outside of a namespace of its own ([`super::inside`]), so nothing stays behind, however
 //! the run ends. **It refuses** to go on when a file system is not remounted: a power failure that was not seen did not happen.
 
 mod shutdown;
 
-use super::plan::Member;
+use super::ground::Member;
 use std::collections::BTreeMap;
 use std::fs::{self, File};
 use std::os::unix::fs::PermissionsExt;
 use std::path::{Path, PathBuf};
-use std::process::{Command, ExitStatus};
+use std::process::Command;
 use std::time::Duration;
 
 /// Size of one disk, in bytes. Its file is sparse.
@@ -27,9 +27,6 @@ const UNMOUNT_TRIES: u32 = 200;
 
 /// Pause between two tries.
 const UNMOUNT_PAUSE: Duration = Duration::from_millis(10);
-
-/// Environment variable that marks a process in a namespace of its own.
-const MARK: &str = "SALTERN_CRASH_NAMESPACE";
 
 /// Why power cannot be made to fail here.
 #[derive(Debug, thiserror::Error)]
@@ -47,23 +44,6 @@ pub enum PowerError {
         /// What the system said.
         cause: String,
     },
-}
-
-/// Runs this program again, with the same arguments, in a mount namespace of its own, and gives how it ended. `None` if it is in
-/// one already.
-pub fn in_own_namespace() -> Result<Option<ExitStatus>, PowerError> {
-    if std::env::var_os(MARK).is_some() {
-        return Ok(None);
-    }
-    let absent = |error: std::io::Error| PowerError::Absent(format!("unshare: {error}"));
-    let possible = Command::new("unshare").args(["--mount", "--propagation", "private", "true"]).status();
-    if !possible.map_err(absent)?.success() {
-        return Err(PowerError::Absent("unshare --mount is refused".into()));
-    }
-    let program = std::env::current_exe().map_err(absent)?;
-    let mut command = Command::new("unshare");
-    command.args(["--mount", "--propagation", "private", "--"]).arg(program).args(std::env::args_os().skip(1));
-    command.env(MARK, "1").status().map(Some).map_err(absent)
 }
 
 struct Disk {

@@ -1,4 +1,4 @@
-//! What every client of the crash loop holds: the masters' addresses, the clock, the history, and the end.
+//! What every client of a run holds: the masters' addresses, the clock, the history, and the end.
 
 use crate::history::{Deed, History, NEVER, Operation, nanos};
 use rand::{RngExt, SeedableRng};
