@@ -8,7 +8,7 @@
 //!     folder · journal · outbox  what is on disk
 //!     book · grains              what it publishes of itself
 //!     executor · supervisor      where jobs run
-//!     remains · refusals         what a killed supervisor left; what was not taken, counted
+//!     refusals                   what was not taken, counted
 //!     modules                    what they can do
 //!     swarm                      thousands of them in a few processes, to size masters by
 //! ```
@@ -32,10 +32,8 @@ pub mod freshness;
 pub mod grains;
 pub mod journal;
 pub mod ledger;
-pub mod modules;
 pub mod outbox;
 pub mod refusals;
-pub mod remains;
 pub mod reserve;
 pub mod rules;
 pub mod supervisor;
@@ -50,3 +48,4 @@ mod testing;
 pub use agent::{Agent, AgentHandle, StartError, Status};
 pub use config::Config;
 pub use executor::{Executor, InProcess};
+pub use saltern_modules as modules;

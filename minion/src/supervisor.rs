@@ -11,13 +11,13 @@
 //!
 //! A disk that cannot be written takes no outcome from us: a supervisor whose mark is refused runs nothing and says why, and
 //! one whose outcome is refused keeps it in memory and tries again, until it is written or the data folder is gone. A
-//! supervisor that is killed leaves its command behind; the agent ends it (see [`crate::remains`]) before it reports the
+//! supervisor that is killed leaves its command behind; the agent ends it (see [`crate::modules::remains`]) before it reports the
 //! job as interrupted.
 
 use crate::executor::{Executor, Work, killed};
 use crate::folder::Folder;
+use crate::modules::remains::{self, JOB_VARIABLE};
 use crate::modules::{self, Context, Failure};
-use crate::remains::{self, JOB_VARIABLE};
 use crate::reserve::{Reserve, Trouble};
 use crate::{grains, outbox};
 use rustix::fs::{FlockOperation, flock};

@@ -7,9 +7,7 @@
 //! What changes by itself all the time (uptime, load, free memory) is not a grain: every difference is reported to the
 //! truth. Facts are read when the agent starts and on `saltutil.refresh_grains`, not at rest.
 
-pub mod interfaces;
-
-use interfaces::interfaces;
+use crate::modules::interfaces::interfaces;
 use saltern_wire::{Map, MinionId, Value};
 use serde_json::json;
 use std::net::IpAddr;

@@ -12,13 +12,15 @@ use std::path::{Path, PathBuf};
 const PART_MIN: usize = 8;
 
 /// Where messages are: everything that is installed, and what it stands on.
-const CODE: [&str; 6] = ["ops/src", "cluster/src", "minion/src", "store/src", "pubsub/src", "pubsub/wire/src"];
+const CODE: [&str; 7] =
+    ["ops/src", "cluster/src", "minion/src", "minion/modules/src", "store/src", "pubsub/src", "pubsub/wire/src"];
 
 /// Where tests are, beside those within the code.
-const TESTS: [&str; 7] = [
+const TESTS: [&str; 8] = [
     "ops/tests/saltern",
     "cluster/tests",
     "minion/tests",
+    "minion/modules/tests",
     "store/tests",
     "pubsub/tests",
     "pubsub/wire/tests",

@@ -293,26 +293,3 @@ async fn run_bg(context: Context, args: Args) -> Outcomes {
     let child = plan.command().stdout(Stdio::null()).stderr(Stdio::null()).spawn();
     Ok(json!({ "pid": child.map_err(|error| plan.failed_to_start(&error))?.id() }).into())
 }
-
-#[cfg(test)]
-mod tests {
-    use super::*;
-    use crate::modules::Invocation;
-    use std::sync::Arc;
-
-    #[tokio::test]
-    async fn what_only_the_api_can_send_runs_or_is_refused_in_words() {
-        let (id, clock) = ("web-1".parse().expect("an id"), Arc::new(saltern_pubsub::clock::SystemClock::new()));
-        let context = Context { id, job: None, grains: Arc::default(), clock, output_bytes_max: 1024 };
-        let too_long = json!("x".repeat(4 << 20));
-        for (cmd, says) in [
-            (json!(["echo", "a  $b"]), "a  $b"),
-            (json!("a\0b"), "cmd holds a zero byte"),
-            (too_long, "Unable to run "),
-        ] {
-            let call = Invocation { function: "cmd.run".into(), arguments: vec![cmd], ..Invocation::default() };
-            let said = crate::modules::run(context.clone(), call).await.value.to_string();
-            assert!(said.contains(says), "{said}");
-        }
-    }
-}

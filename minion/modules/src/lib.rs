@@ -13,9 +13,11 @@
 pub mod args;
 mod cmd;
 mod grains;
+pub mod interfaces;
 mod mine;
 mod network;
-pub(crate) mod output;
+mod output;
+pub mod remains;
 mod saltutil;
 mod status;
 mod sys;

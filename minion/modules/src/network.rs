@@ -1,7 +1,7 @@
 //! `network.*`: the host's interfaces and addresses.
 
 use super::{Args, ArgumentError, Body, Context, Function, Outcomes};
-use crate::grains::interfaces::{Interface, interfaces as read_interfaces};
+use crate::interfaces::{Interface, interfaces as read_interfaces};
 use saltern_wire::{Map, Value};
 use serde_json::json;
 use std::net::{IpAddr, Ipv4Addr};

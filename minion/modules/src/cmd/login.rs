@@ -8,7 +8,7 @@
 //! the user enters the folder with its own rights, and no `PATH` or `LD_PRELOAD` steers a program that is still root. No value of a
 //! variable stands on a command line.
 
-use crate::modules::{Args, ArgumentError, Failure};
+use crate::{Args, ArgumentError, Failure};
 use saltern_wire::config::list_items;
 use std::path::{Path, PathBuf};
 use tokio::process::Command;

@@ -1,0 +1,4 @@
+//! Execution and state functions, called as a minion calls them.
+
+mod cmd;
+mod common;
