@@ -1,16 +1,15 @@
 //! Fuzz targets: what strangers, operators, other masters and a slip of the hand may give to a master.
 
-use crate::api::key::{Decision, select};
-use crate::api::{job, mine};
-use crate::config::{Config, layer};
-use crate::founding::{grant, token};
-use crate::http::extract::Wanted;
-use crate::mesh::message::{Channel, Numbered, Proposed, RaftCall, Request, Response};
-use crate::presence::{PresenceUpdate, Seat};
-use crate::sessions::dispatch::Dispatch;
-use crate::submit;
-use crate::watch::Cursor;
 use axum::http::Uri;
+use saltern_api::routes::extract::Wanted;
+use saltern_api::routes::key::{Decision, select};
+use saltern_api::routes::{job, mine};
+use saltern_consensus::mesh::message::{Channel, Numbered, Proposed, RaftCall, Request, Response};
+use saltern_consensus::mesh::presence::{Dispatch, PresenceUpdate, Seat};
+use saltern_delivery::submit;
+use saltern_delivery::watch::Cursor;
+use saltern_members::config::{Config, layer};
+use saltern_members::founding::{grant, token};
 use saltern_store::command::{Command, KeyCommand, Proposal, Reply};
 use saltern_wire::access::{ApiToken, Role, check_name};
 use saltern_wire::api::moves::MoveRequest;

@@ -1,16 +1,16 @@
 //! Raft's messages that the library's defaults would leave unsent: leadership is handed over, and an isolated member disturbs
 //! nobody. And the lanes of a leader: control goes before bulk.
 
-use saltern_cluster::mesh::message::{Request, Response};
-use saltern_cluster::mesh::server::{MeshService, Unfit, serve};
-use saltern_cluster::mesh::tls::framed;
-use saltern_cluster::mesh::{Mesh, MeshListener, MeshTransport};
-use saltern_cluster::pki::ring::Keyring;
-use saltern_cluster::raft::machine::{DiskWork, Machine};
-use saltern_cluster::raft::service::RaftService;
-use saltern_cluster::raft::{Group, GroupConfig, GroupError, LeaderState};
-use saltern_cluster::space::Space;
-use saltern_cluster::truth::{Lane, ProposeError, Truth};
+use saltern_consensus::mesh::message::{Request, Response};
+use saltern_consensus::mesh::server::{MeshService, Unfit, serve};
+use saltern_consensus::mesh::tls::framed;
+use saltern_consensus::mesh::{Mesh, MeshListener, MeshTransport};
+use saltern_consensus::pki::ring::Keyring;
+use saltern_consensus::raft::machine::{DiskWork, Machine};
+use saltern_consensus::raft::service::RaftService;
+use saltern_consensus::raft::{Group, GroupConfig, GroupError, LeaderState};
+use saltern_consensus::space::Space;
+use saltern_consensus::truth::{Lane, ProposeError, Truth};
 use saltern_pubsub::clock::{SystemClock, SystemEntropy};
 use saltern_store::command::{Command, MineCommand, Proposal};
 use saltern_store::kv::memory::MemoryEngine;

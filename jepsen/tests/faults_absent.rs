@@ -4,7 +4,7 @@
 //! it: no crate of it asks for the features, they do not compile without debug assertions, and without them the macro and the
 //! question leave nothing behind. Each has a test, and each test a control that shows that it can fail.
 
-use saltern_ops::fleet::binaries::Binaries;
+use saltern_lab::fleet::binaries::Binaries;
 use saltern_wire::fault::{POINTS, Program};
 use saltern_wire::planted;
 use std::collections::{BTreeMap, BTreeSet};
@@ -35,7 +35,7 @@ fn features_of_wire(packages: &[&str]) -> String {
 
 #[test]
 fn no_package_of_a_release_asks_for_fault_points_or_planted_bugs() {
-    let release = ["saltern-cluster", "saltern-minion", "saltern-ops"];
+    let release = ["saltern-cluster", "saltern-minion", "saltern-ops", "saltern-swarm"];
     let mut trees: Vec<String> = release.iter().map(|package| features_of_wire(&[package])).collect();
     trees.push(features_of_wire(&release));
     let tests = features_of_wire(&["saltern-jepsen"]);

@@ -10,7 +10,6 @@
 //!     executor · supervisor      where jobs run
 //!     refusals                   what was not taken, counted
 //!     modules                    what they can do
-//!     swarm                      thousands of them in a few processes, to size masters by
 //! ```
 //!
 //! **Invariants.** A job starts at most once in the life of a data folder. An outcome leaves the disk only after the truth
@@ -37,7 +36,6 @@ pub mod refusals;
 pub mod reserve;
 pub mod rules;
 pub mod supervisor;
-pub mod swarm;
 pub mod trust;
 
 #[cfg(test)]

@@ -9,11 +9,10 @@
 //! masters refuse for good, or what the disk has damaged, is renamed aside for people, never deleted.
 
 use saltern_wire::codec::{decode, encode};
-use saltern_wire::fault_point;
 use saltern_wire::io::Disk;
 use saltern_wire::job::{Outcome, OutcomeKind, ReturnPart};
 use saltern_wire::limits::{RETURN_BYTES_MAX, RETURN_PART_BYTES_MAX};
-use saltern_wire::{JobId, Value};
+use saltern_wire::{JobId, Value, fault_point};
 use std::collections::BTreeMap;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;

@@ -6,8 +6,8 @@
 //! obeyed only with the signature of a master in the directory over the very bytes that are run.
 
 use crate::folder::KeptDirectory;
-use saltern_wire::crypto::handshake::Expectation;
 use saltern_wire::crypto::{Fingerprint, PublicKey, SignatureError, Signed, Verified};
+use saltern_wire::handshake::Expectation;
 use saltern_wire::job::Job;
 use saltern_wire::master::{Certificate, Directory, MasterRecord, MasterState};
 use saltern_wire::{ClusterId, MasterId};

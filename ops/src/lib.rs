@@ -4,7 +4,7 @@
 //!   main ─▶ cli/*      one noun a file: reads arguments, asks, decides the exit code
 //!             │ asks
 //!             ▼
-//!          client/*    HTTP + JSON + server-sent events over a unix socket or TLS; goes on to the next master by itself
+//!    saltern_client    HTTP + JSON + server-sent events over a unix socket or TLS; goes on to the next master by itself
 //!             │ answers of saltern_wire::api
 //!             ▼
 //!          output/*    one format a file: nested (Salt's), json, yaml, ndjson, table
@@ -15,20 +15,12 @@
 //!
 //! Called by the name of one of Salt's programs it has that program's flags and output: [`personality`].
 //!
-//! [`fleet`] starts real processes on this machine, [`relay`] puts them as far apart as regions are, and [`demo`] is the story
-//! told with them.
+//! [`demo`] tells its story on a cluster of [`saltern_lab`].
 //!
-//! **It refuses** to know about Raft, RocksDB or ZeroMQ: it speaks [`saltern_wire::api`] and nothing else. Time and random
-//! bytes come from [`edge`].
+//! **It refuses** to know about Raft, RocksDB or ZeroMQ: it speaks [`saltern_wire::api`] and nothing else.
 
-pub mod bench;
 pub mod cli;
-pub mod client;
 pub mod demo;
-pub mod drill;
-pub mod edge;
 pub mod ending;
-pub mod fleet;
 pub mod output;
 pub mod personality;
-pub mod relay;

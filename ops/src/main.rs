@@ -3,8 +3,8 @@
 
 use clap::Parser;
 use saltern_ops::cli::{Cli, EXIT_USAGE};
-use saltern_ops::edge::SystemEntropy;
-use saltern_ops::personality;
+use saltern_ops::personality::{self, Personality};
+use saltern_pubsub::clock::SystemEntropy;
 use std::process::ExitCode;
 use std::sync::Arc;
 
@@ -26,7 +26,8 @@ fn main() -> ExitCode {
             return ExitCode::from(if error.use_stderr() { EXIT_USAGE } else { 0 });
         }
     };
-    run(saltern_ops::cli::main(cli, Arc::new(SystemEntropy)))
+    let aliases = || Personality::ALL.map(Personality::command).into();
+    run(saltern_ops::cli::main(cli, aliases, Arc::new(SystemEntropy)))
 }
 
 fn run(work: impl Future<Output = u8>) -> ExitCode {

@@ -29,7 +29,7 @@ const FOLDERS: [&str; 6] = ["cluster", "jepsen", "minion", "ops", "pubsub", "sto
 
 /// Words of code and the only paths that may know them.
 const CONFINED: [(&str, &[&str]); 5] = [
-    ("openraft", &["cluster/src/raft/", "jepsen/"]),
+    ("openraft", &["cluster/consensus/src/raft/", "jepsen/"]),
     ("rocksdb", &["store/src/kv/rocks.rs", "store/tests/", "jepsen/"]),
     ("zeromq", &["pubsub/src/zmq/"]),
     ("Instant::now", &["pubsub/src/clock.rs"]),
@@ -154,8 +154,11 @@ fn strayed_words(files: &[File]) -> Vec<String> {
 #[test]
 fn confined_words_stay_at_home() {
     clean(strayed_words(&repository()));
-    let raft = File::made_up("cluster/src/truth.rs", "//! By openraft.\nfn f() { openraft::new(); }\n");
-    noticed(&strayed_words(&[raft]), &["cluster/src/truth.rs:2", "openraft", "cluster/src/raft/"]);
+    let raft = File::made_up("cluster/consensus/src/truth/mod.rs", "//! By openraft.\nfn f() { openraft::new(); }\n");
+    noticed(
+        &strayed_words(&[raft]),
+        &["cluster/consensus/src/truth/mod.rs:2", "openraft", "cluster/consensus/src/raft/"],
+    );
     let clock = File::made_up("minion/src/agent.rs", "//! x\nlet now = tokio::time::Instant::now();\n");
     noticed(&strayed_words(&[clock]), &["minion/src/agent.rs:2", "pubsub/src/clock.rs"]);
     let prose =
@@ -224,9 +227,9 @@ fn swollen(files: &[File]) -> Vec<String> {
 #[test]
 fn no_file_is_swollen() {
     clean(swollen(&repository()));
-    let file = File::made_up("cluster/src/node.rs", &"\n".repeat(LINES_MAX + 1));
-    noticed(&swollen(&[file]), &["cluster/src/node.rs", "601 lines"]);
-    clean(swollen(&[File::made_up("cluster/src/node.rs", &"\n".repeat(LINES_MAX))]));
+    let file = File::made_up("cluster/members/src/node.rs", &"\n".repeat(LINES_MAX + 1));
+    noticed(&swollen(&[file]), &["cluster/members/src/node.rs", "601 lines"]);
+    clean(swollen(&[File::made_up("cluster/members/src/node.rs", &"\n".repeat(LINES_MAX))]));
 }
 
 /// Work that was put off: macros and attributes in code, marks in any text.

@@ -5,7 +5,7 @@
 
 use saltern_wire::MasterId;
 use saltern_wire::crypto::Identity;
-use saltern_wire::crypto::seal::{FrameSealer, SealError};
+use saltern_wire::fanout::frame::{FrameSealer, SealError};
 use saltern_wire::fanout::{Broadcast, FanoutKey};
 use saltern_wire::io::{Address, Capability, Entropy, Fanout, draw};
 use std::sync::Arc;

@@ -4,7 +4,7 @@
 //! [`crate::subscriber::RefusedFrames`].
 
 use crate::channel::SessionError;
-use saltern_wire::crypto::handshake::HandshakeError;
+use saltern_wire::handshake::HandshakeError;
 use std::collections::BTreeMap;
 use std::sync::{Mutex, PoisonError};
 

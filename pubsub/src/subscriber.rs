@@ -5,7 +5,7 @@
 
 use bytes::Bytes;
 use saltern_wire::crypto::PublicKey;
-use saltern_wire::crypto::seal::{FrameOpener, OpenError};
+use saltern_wire::fanout::frame::{FrameOpener, OpenError};
 use saltern_wire::fanout::{Broadcast, FanoutKey};
 use saltern_wire::io::{Clock, LinkReceiver, Transport, TransportError};
 use saltern_wire::limits::FANOUT_FRAME_BYTES_MAX;

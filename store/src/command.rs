@@ -5,6 +5,7 @@
 
 use roaring::RoaringBitmap;
 use saltern_wire::access::{Actor, Grant, TokenId};
+use saltern_wire::api::{Failure, FailureCode};
 use saltern_wire::codec::Encoded;
 use saltern_wire::crypto::threshold::Holders;
 use saltern_wire::crypto::{Fingerprint, PublicKey, Signed};
@@ -548,4 +549,19 @@ pub enum Effect {
     /// A snapshot took the place of all tables: anything may have changed, and no other effect says what. Whoever follows
     /// effects reads the tables anew.
     Replaced,
+}
+
+impl From<Refused> for Failure {
+    fn from(refused: Refused) -> Self {
+        let code = match &refused {
+            Refused::Invalid(_) => FailureCode::Invalid,
+            Refused::NotFound(_) => FailureCode::NotFound,
+            Refused::NoTargets => FailureCode::NoMatch,
+            Refused::Conflict(_) => FailureCode::Conflict,
+            Refused::Limit(_) => FailureCode::Busy,
+            Refused::Token(_) => FailureCode::Denied,
+            Refused::Denied(_) => FailureCode::Forbidden,
+        };
+        Self::new(code, refused.to_string())
+    }
 }

@@ -4,14 +4,12 @@
 //! stands behind it has to be safe by itself. What is accepted means the same after it was written and read once more.
 
 use crate::command::Proposal;
-use crate::frame;
 use crate::kv::memory::MemoryEngine;
 use crate::kv::{Direction, Engine, Kind, Span, Table};
-use crate::log;
 use crate::mark::{self, MarkRow, SLOT_BYTES};
 use crate::snapshot::{FileEntry, Manifest};
 use crate::state::Standing;
-use crate::table;
+use crate::{frame, log, table};
 use saltern_wire::codec::Encoded;
 use std::ops::ControlFlow;
 use std::path::Path;

@@ -1,12 +1,12 @@
 //! What apply and the views need at every step, in memory: counters, keys, names, open jobs. Everything here is also on the
 //! disk and is rebuilt from it when the state is opened; the disk is the truth.
 
-use crate::chain::Chain;
 use crate::error::StoreError;
 use crate::kv::Kv;
 use crate::level;
 use crate::shares::Shares;
 use crate::table::access::{self, AccessRow};
+use crate::table::chain::Chain;
 use crate::table::meta::{self, CaRow};
 use crate::table::timeline::{self, Due, Horizons};
 use crate::table::{audit, job, key, minion, returns};

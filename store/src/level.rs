@@ -4,7 +4,6 @@ use crate::error::StoreError;
 use crate::kv::Kv;
 use crate::table::meta;
 use saltern_wire::level::{LEVEL, LEVEL_UNFOUNDED, Newer};
-use saltern_wire::settings::Settings;
 use std::sync::Arc;
 
 /// The level at which a state stands; an error if this build does not know it.

@@ -26,7 +26,6 @@
 //! job which changes meanwhile is seen at two points in time.
 
 pub mod archive;
-mod chain;
 pub mod check;
 pub mod command;
 pub mod error;
@@ -40,8 +39,6 @@ pub mod level;
 pub mod log;
 mod machine;
 mod mark;
-mod overlay;
-mod reclaim;
 mod shares;
 pub mod snapshot;
 mod sound;
@@ -50,7 +47,6 @@ mod table;
 mod urgent;
 pub mod view;
 
-pub use chain::Check;
 pub use check::{CheckItem, CheckReport, Verdict, check};
 pub use error::StoreError;
 pub use folder::Stores;
@@ -58,4 +54,5 @@ pub use log::{FlushBy, Log, LogEntry};
 pub use snapshot::{Manifest, Receiving, Snapshot, Snapshots};
 pub use sound::Soundness;
 pub use state::{AppliedEntry, Item, Payload, State};
+pub use table::chain::Check;
 pub use urgent::go_first;

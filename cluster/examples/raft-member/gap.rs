@@ -2,7 +2,7 @@
 
 use crate::load;
 use crate::question::{Bench, map};
-use saltern_cluster::truth::Lane;
+use saltern_consensus::truth::Lane;
 use serde_json::{Map, Value, json};
 use std::sync::{Arc, Mutex, PoisonError};
 use std::time::Duration;

@@ -3,10 +3,10 @@
 use crate::stock::Stock;
 use crate::{gap, load};
 use anyhow::Context;
-use saltern_cluster::inbox::Inbox;
-use saltern_cluster::node::Node;
-use saltern_cluster::replica::Replica;
-use saltern_cluster::truth::Truth;
+use saltern_consensus::replica::Replica;
+use saltern_consensus::truth::Truth;
+use saltern_delivery::inbox::Inbox;
+use saltern_members::node::Node;
 use saltern_wire::MasterId;
 use saltern_wire::io::Io;
 use serde::Deserialize;

@@ -1,7 +1,7 @@
 //! Answers that are still owed: jobs opened in advance, and who is next to return for them.
 
 use anyhow::Context;
-use saltern_cluster::submit::Jobs;
+use saltern_delivery::submit::Jobs;
 use saltern_wire::api::Submit;
 use saltern_wire::io::{Entropy, draw};
 use saltern_wire::job::{Outcome, OutcomeKind, ReturnPart};

@@ -8,7 +8,7 @@
 //! all masters at once. So it says what to change, at the start and when the fleet outgrows it, as an error: what is missing
 //! is missed when another master dies.
 
-use crate::truth::Truth;
+use saltern_consensus::truth::Truth;
 use saltern_pubsub::zmq::{Needs, Room};
 use saltern_wire::master::MasterState;
 use std::convert::Infallible;

@@ -3,10 +3,10 @@
 //! What the stores hold is the store's to verify ([`saltern_store::check`](fn@saltern_store::check)); this adds what stands
 //! beside them: the quarantine, the credentials, the directory of masters.
 
-use crate::pki::Credentials;
-use crate::pki::credentials::DIRECTORY_FILE;
-use crate::quarantine::{EXIT_CORRUPT, Quarantine};
-use crate::raft::StoredEntry;
+use saltern_consensus::pki::Credentials;
+use saltern_consensus::pki::credentials::DIRECTORY_FILE;
+use saltern_consensus::quarantine::{EXIT_CORRUPT, Quarantine};
+use saltern_consensus::raft::StoredEntry;
 use saltern_pubsub::disk::SystemDisk;
 use saltern_store::kv::rocks::RocksEngine;
 use saltern_store::{CheckItem, CheckReport, StoreError, Verdict, check};

@@ -1,10 +1,10 @@
 //! `saltern-master drain` and `undrain`: ask the master that runs on this machine, through its socket.
 
 use super::Failed;
-use crate::config::Config;
 use bytes::Bytes;
 use http_body_util::{BodyExt, Full, Limited};
 use hyper_util::rt::TokioIo;
+use saltern_members::config::Config;
 use saltern_wire::api::member::{MemberAnswer, MemberChange, MemberRequest};
 use saltern_wire::api::{Answer, Failure, FailureBody};
 use saltern_wire::limits::API_BODY_BYTES_MAX;

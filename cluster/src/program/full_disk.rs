@@ -1,13 +1,13 @@
 //! A master whose write met a full disk starts anew in the same process id, once there is room.
 //!
-//! The reserve ([`crate::space`]) cannot prevent such a write when another program fills the disk between two looks, or while the
+//! The reserve ([`saltern_consensus::space`]) cannot prevent such a write when another program fills the disk between two looks, or while the
 //! master is frozen. The engine remembers the failure, also that of its own work in the background, and only opening the stores
 //! again tells what reached the disk. The new program does the waiting, so that nothing is open meanwhile.
 
-use crate::config::Config;
-use crate::drill::down;
-use crate::pki::Credentials;
-use crate::space::{self, Level, Watched};
+use saltern_consensus::pki::Credentials;
+use saltern_consensus::space::{self, Level, Watched};
+use saltern_members::config::Config;
+use saltern_members::drill::down;
 use std::os::unix::process::CommandExt;
 use std::time::Duration;
 

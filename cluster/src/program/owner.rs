@@ -9,9 +9,11 @@
 //!
 //! **It refuses** to pass on the passphrase, root's groups, or variables that a master does not read.
 
-use crate::ca::root_key::RootKey;
-use rustix::net::{RecvAncillaryBuffer, RecvAncillaryMessage, RecvFlags, recvmsg};
-use rustix::net::{SendAncillaryBuffer, SendAncillaryMessage, SendFlags, sendmsg};
+use rustix::net::{
+    RecvAncillaryBuffer, RecvAncillaryMessage, RecvFlags, SendAncillaryBuffer, SendAncillaryMessage, SendFlags,
+    recvmsg, sendmsg,
+};
+use saltern_consensus::ca::root_key::RootKey;
 use saltern_wire::ClusterId;
 use saltern_wire::crypto::threshold::Share;
 use std::fs::File;

@@ -3,8 +3,8 @@
 use super::Failed;
 use super::owner::Inputs;
 use super::root_key::HeldRootKey;
-use crate::config::Config;
-use crate::recover::{Plan, Report, apply, report};
+use saltern_members::config::Config;
+use saltern_members::recover::{Plan, Report, apply, report};
 use saltern_pubsub::clock::{SystemClock, SystemEntropy};
 use saltern_pubsub::disk::SystemDisk;
 use saltern_store::kv::Engine;

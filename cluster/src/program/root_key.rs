@@ -1,11 +1,11 @@
 //! The root key on the command line: its file and its passphrase, and how a majority of the masters writes it anew.
 
 use super::Failed;
-use crate::ca::root_key::{FILE_BYTES_MAX, RootKey};
-use crate::config::Config;
-use crate::founding::{self, FoundingError};
-use crate::pki::Credentials;
-use crate::pki::credentials::MASTER_FILE;
+use saltern_consensus::ca::root_key::{FILE_BYTES_MAX, RootKey};
+use saltern_consensus::pki::Credentials;
+use saltern_consensus::pki::credentials::MASTER_FILE;
+use saltern_members::config::Config;
+use saltern_members::founding::{self, FoundingError};
 use saltern_pubsub::clock::SystemEntropy;
 use saltern_pubsub::disk::SystemDisk;
 use saltern_pubsub::terminal::ask_secret;

@@ -1,21 +1,22 @@
 //! `saltern-master run`: a master from its first file to its last.
 
 use super::{Failed, capacity, enrolled, full_disk, watchdog};
-use crate::api::{Api, Gate};
-use crate::backup::schedule::Schedule;
-use crate::config::{Config, LogFormat, LogLevel};
-use crate::drill::{Drill, GuardedClock, GuardedMesh, GuardedTransport, down};
-use crate::founding;
 use crate::isolation::Isolation;
-use crate::membership::{removed, wiped};
-use crate::mesh::Mesh;
-use crate::node::{DiskWatch, Edges, Failure, Node, NodeConfig, bind_address, removed_words};
-use crate::pki::{Credentials, page, tls};
-use crate::quarantine::{QUARANTINE_FILE, Quarantine, cause_of, tell_peers};
-use crate::raft::GroupConfig;
-use crate::raft::machine::DiskWork;
-use crate::regions::duty;
-use crate::space::require_writable;
+use saltern_api::routes::{Api, Gate};
+use saltern_consensus::mesh::Mesh;
+use saltern_consensus::mesh::tls::TlsMesh;
+use saltern_consensus::pki::{Credentials, page};
+use saltern_consensus::quarantine::{QUARANTINE_FILE, Quarantine, cause_of, tell_peers};
+use saltern_consensus::raft::GroupConfig;
+use saltern_consensus::raft::machine::DiskWork;
+use saltern_consensus::space::require_writable;
+use saltern_members::backup::schedule::Schedule;
+use saltern_members::config::{Config, LogFormat, LogLevel};
+use saltern_members::drill::{Drill, GuardedClock, GuardedMesh, GuardedTransport, down};
+use saltern_members::founding;
+use saltern_members::membership::{removed, wiped};
+use saltern_members::node::{DiskWatch, Edges, Failure, Node, NodeConfig, bind_address, removed_words};
+use saltern_members::regions::duty;
 use saltern_pubsub::clock::{SystemClock, SystemEntropy};
 use saltern_pubsub::disk::SystemDisk;
 use saltern_pubsub::zmq::{GateLimits, Needs, Room, ZmqTransport};
@@ -34,7 +35,7 @@ use tokio::signal::unix::{SignalKind, signal};
 fn directives(config: &Config) -> String {
     match config.log_level {
         LogLevel::Error | LogLevel::Warning | LogLevel::Info => {
-            format!("{},{}=error", config.log_level.directive(), crate::raft::LOG_TARGET)
+            format!("{},{}=error", config.log_level.directive(), saltern_consensus::raft::LOG_TARGET)
         }
         LogLevel::Debug | LogLevel::Trace => config.log_level.directive().into(),
     }
@@ -82,7 +83,7 @@ pub async fn run(config: Config, remedy: &str, beside: impl FnOnce(&Node)) -> Re
     // Everything that follows writes; what the stores would say of a disk that takes nothing is harder to read.
     require_writable(&config.data_dir)?;
     let founding = founding::pending(&SystemDisk, &config.data_dir)?;
-    let mesh = Mesh::new(Arc::new(tls::mesh(&credentials)?.from_interface(config.interface)));
+    let mesh = Mesh::new(Arc::new(TlsMesh::of(&credentials)?.from_interface(config.interface)));
     if let Some(directory) = removed::look(&credentials, &mesh).await {
         return Err(Failed::Removed(removed_words(&credentials, directory.generation, directory.version)));
     }
@@ -94,7 +95,7 @@ pub async fn run(config: Config, remedy: &str, beside: impl FnOnce(&Node)) -> Re
     let drill = Drill::new(Arc::new(SystemClock::new()));
     let (edges, gate) = edges(&config, &credentials, limits, &isolation, &drill)?;
     // The API's addresses are taken first: a second master with the same configuration ends here, before it touches a log.
-    let tcp = crate::http::bind_tcp(config.bind(config.api_port))?;
+    let tcp = saltern_api::http::bind_tcp(config.bind(config.api_port))?;
     let node = match Node::start(node_config(&config, &drill), edges, Arc::clone(&credentials), founding).await {
         Ok(node) => node,
         Err(error) => {
@@ -106,14 +107,17 @@ pub async fn run(config: Config, remedy: &str, beside: impl FnOnce(&Node)) -> Re
         }
     };
     founding::settle(&SystemDisk, &config.data_dir)?;
-    let unix = crate::http::bind_unix(&config.socket).await?;
+    let unix = saltern_api::http::bind_unix(&config.socket).await?;
     let token = founding::api_token(&SystemDisk, &config.api_token_file);
     let token = token.map_err(|source| Failed::File { path: config.api_token_file.display().to_string(), source })?;
     let schedule = config.backup.clone().map(|plan| Schedule::start(plan, &node));
-    config.audit_copies.iter().for_each(|destination| destination.clone().start(&node));
+    for destination in config.audit_copies.clone() {
+        let copy = destination.run(node.truth.clone(), Arc::clone(&node.io.disk), node.data_dir().into());
+        node.tasks().spawn(node.stopping().clone().run_until_cancelled_owned(copy));
+    }
     let api = Api::new(&node, token, Some(gate), schedule);
     let page = page::certificate(&SystemDisk, &config.data_dir, &page_hosts(&config))?;
-    api.serve(unix, tcp, page, &node)?;
+    saltern_api::server::serve(&api, unix, tcp, page, &node)?;
     beside(&node);
     // Outside systemd there is nobody to tell.
     let _ = sd_notify::notify(&[sd_notify::NotifyState::Ready]);
@@ -206,7 +210,7 @@ async fn take_no_part(config: &Config, credentials: &Credentials, cause: &str, r
     let status = format!("quarantined: {cause}; run `{remedy}`");
     // Outside systemd there is nobody to tell.
     let _ = sd_notify::notify(&[sd_notify::NotifyState::Status(&status)]);
-    match (tls::mesh(credentials), credentials.directory.verify(&credentials.ca)) {
+    match (TlsMesh::of(credentials), credentials.directory.verify(&credentials.ca)) {
         (Ok(transport), Ok(directory)) => {
             let mesh = Mesh::new(Arc::new(transport.from_interface(config.interface)));
             mesh.learn(&directory);
@@ -242,7 +246,7 @@ fn edges(
     isolation: &Isolation,
     drill: &Drill,
 ) -> Result<(Edges, Gate), Failed> {
-    let mesh = tls::mesh(credentials)?.from_interface(config.interface);
+    let mesh = TlsMesh::of(credentials)?.from_interface(config.interface);
     let connections_max = u64::try_from(limits.connections_max).unwrap_or(u64::MAX);
     let transport = ZmqTransport::new(limits)
         .map_err(|source| Failed::File { path: std::env::temp_dir().display().to_string(), source })?;

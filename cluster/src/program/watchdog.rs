@@ -8,7 +8,7 @@
 //! a question and the threads of the sessions have run something. A timer beside them would go on ticking in a master that does
 //! nothing any more. A master without a quorum, or with a full disk, is alive: restarting it would make things worse.
 
-use crate::api::Api;
+use saltern_api::routes::Api;
 use saltern_wire::LogicalTime;
 use sd_notify::NotifyState;
 use std::convert::Infallible;

@@ -1,8 +1,8 @@
 //! The fleet that works while it is attacked: its jobs, its sessions, and its masters' memory.
 
 use crate::real::World;
-use saltern_ops::client::{Client, ClientError};
-use saltern_ops::fleet::jobs;
+use saltern_client::{Client, ClientError};
+use saltern_lab::fleet::jobs;
 use saltern_wire::api::{JobView, MinionList, Presence, Submit};
 use saltern_wire::target::TargetKind;
 use saltern_wire::{LogicalTime, Value};

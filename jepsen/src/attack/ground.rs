@@ -2,7 +2,7 @@
 
 use rand::{RngExt, SeedableRng};
 use rand_chacha::ChaCha8Rng;
-use saltern_ops::fleet::Fleet;
+use saltern_lab::fleet::Fleet;
 use saltern_wire::crypto::Fingerprint;
 use std::collections::BTreeMap;
 use std::net::{Ipv4Addr, SocketAddr};

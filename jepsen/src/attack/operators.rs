@@ -2,7 +2,7 @@
 
 use super::ground::{Dice, Ground, Outcome, Target, strike, trickle};
 use anyhow::Context;
-use saltern_ops::client::tls::{Trust, client};
+use saltern_client::tls::{Trust, client};
 use std::net::SocketAddr;
 use std::sync::Arc;
 use std::time::Duration;

@@ -9,7 +9,7 @@ use super::operators::Speaker;
 use super::rogues::Rogues;
 use crate::real::{SETTLE, World, said};
 use anyhow::{Context, ensure};
-use saltern_ops::fleet::jobs;
+use saltern_lab::fleet::jobs;
 use saltern_wire::api::Submit;
 use saltern_wire::function::{KILL_JOB, MINE_SEND, signature};
 use saltern_wire::job::{Outcome, OutcomeKind, Recorded, ReturnPart};
@@ -24,7 +24,7 @@ const OWN: &str = "minion-1";
 const VICTIM: &str = "minion-2";
 
 const ROUTERS: [&str; 2] =
-    [include_str!("../../../cluster/src/api.rs"), include_str!("../../../cluster/src/dashboard/mod.rs")];
+    [include_str!("../../../cluster/api/src/routes/mod.rs"), include_str!("../../../cluster/api/src/dashboard/mod.rs")];
 
 /// What needs no token.
 const OPEN: [&str; 7] = ["/", "/ui", "/ui/login", "/ui/asset/{name}", "/livez", "/readyz", "/v1/openapi.json"];

@@ -7,7 +7,7 @@ use saltern_pubsub::clock::SystemEntropy;
 use saltern_pubsub::zmq::{GateLimits, ZmqTransport};
 use saltern_wire::MinionId;
 use saltern_wire::crypto::Identity;
-use saltern_wire::crypto::handshake::{Expectation, Initiator};
+use saltern_wire::handshake::{Expectation, Initiator};
 use saltern_wire::io::{Address, Link, Transport};
 use saltern_wire::level::LEVEL;
 use saltern_wire::session::{Answer, Attach, Call, Grant, Refusal, SessionRole, Standing, ToMaster, ToMinion};

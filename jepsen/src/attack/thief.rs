@@ -4,7 +4,7 @@
 //! listens where the master did. Each minion that comes is told that it is accepted and is to run a command, and, every other time,
 //! that a majority says so: signed with the share, which is all there is to sign with.
 
-use saltern_cluster::pki::Credentials;
+use saltern_consensus::pki::Credentials;
 use saltern_pubsub::clock::{SystemClock, SystemEntropy};
 use saltern_pubsub::disk::SystemDisk;
 use saltern_pubsub::serve::{MasterCredentials, ServedSession};

@@ -5,9 +5,9 @@
 //! later and on every master at the end; a refused one is in none; and all masters hold the same lists.
 
 use super::{Facts, Violation};
-use crate::history::{Deed, Operation};
 use adya::history::{Interner, Mop, Op, OpType, ReadValue, Scalar};
 use adya::{History, Opts, Valid, Workload};
+use saltern_history::{Deed, Operation};
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 

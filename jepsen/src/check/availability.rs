@@ -6,7 +6,7 @@
 //! the fault to the moment at which a minion that worked through a struck master, and left it before the next fault, works through
 //! one again. A fault begins with its harm (`t0` of its line), and not with the search for whom to harm.
 
-use crate::history::{Deed, Operation};
+use saltern_history::{Deed, Operation};
 use serde::{Deserialize, Serialize};
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
@@ -43,32 +43,6 @@ pub struct Availability {
     pub minions_left: BTreeMap<String, u64>,
     /// After all masters were killed, or lost their power, at once: from the start of the last one's process to the next write.
     pub whole_cluster_ms: Vec<u64>,
-}
-
-/// A distribution.
-#[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
-pub struct Spread {
-    /// So many.
-    pub count: usize,
-    /// Half of them are not above this.
-    pub p50: u64,
-    /// 90 % of them.
-    pub p90: u64,
-    /// 99 % of them.
-    pub p99: u64,
-    /// The largest.
-    pub max: u64,
-}
-
-impl Spread {
-    /// Of these values; nothing of none. Percentiles are values that occurred: the smallest with enough at or below it.
-    pub fn of(values: &[u64]) -> Option<Self> {
-        let mut values = values.to_vec();
-        values.sort_unstable();
-        let count = values.len();
-        let at = |percent: usize| values[(count * percent).div_ceil(100).max(1) - 1];
-        (count > 0).then(|| Self { count, p50: at(50), p90: at(90), p99: at(99), max: values[count - 1] })
-    }
 }
 
 impl Availability {
@@ -137,7 +111,7 @@ pub fn measure(operations: &[Operation]) -> Availability {
 }
 
 fn nanos(time: Duration) -> u64 {
-    crate::history::nanos(time)
+    saltern_history::nanos(time)
 }
 
 fn strikes_of(operations: &[Operation]) -> Vec<Strike<'_>> {
@@ -154,16 +128,14 @@ fn strikes_of(operations: &[Operation]) -> Vec<Strike<'_>> {
 /// The longest time without an acknowledgement that begins from `since` to `until`, in milliseconds. Where writes had gone on before
 /// the `next` fault, what that one stops is its own. Nothing if the run ended in it: it is not known how long it would have been.
 fn longest_gap(acknowledged: &[u64], since: u64, until: u64, next: u64) -> Option<u64> {
-    let (mut begun, mut longest) = (since, None);
+    let mut moments = vec![since];
     for at in &acknowledged[acknowledged.partition_point(|at| *at <= since)..] {
-        let end = if begun > since { next.min(*at) } else { *at };
-        longest = longest.max(Some(end - begun));
+        moments.push(if moments.len() > 1 { next.min(*at) } else { *at });
         if *at >= until.min(next) {
             break;
         }
-        begun = *at;
     }
-    longest.map(|ns| ns / 1_000_000)
+    saltern_lab::measure::longest_gap(&moments).map(|ns| ns / 1_000_000)
 }
 
 fn measure_leaders(

@@ -1,7 +1,8 @@
 //! Gaps are measured from the harm to the work after it, each for the fault that made it.
 
-use super::availability::{Spread, kind, measure};
-use crate::history::{Deed, Operation};
+use super::availability::{kind, measure};
+use saltern_history::{Deed, Operation};
+use saltern_lab::measure::Spread;
 use std::collections::BTreeMap;
 
 fn at(deed: Deed, begun_ms: u64, ended_ms: u64) -> Operation {

@@ -1,7 +1,7 @@
 //! P9: no master runs on data that is not what was written. Whoever damages a disk looks whether its master notices in time.
 
 use super::{Facts, Violation};
-use crate::history::Deed;
+use saltern_history::Deed;
 use std::collections::BTreeSet;
 
 pub(super) fn check(facts: &Facts<'_>, found: &mut BTreeSet<Violation>) {

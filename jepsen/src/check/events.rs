@@ -2,7 +2,7 @@
 //! streams; and unless a stream says that it left some out, nothing is missing between the first and the last job that it told.
 
 use super::{Facts, Violation};
-use crate::history::{Deed, Operation};
+use saltern_history::{Deed, Operation};
 use std::collections::{BTreeMap, BTreeSet};
 
 struct Told<'a> {

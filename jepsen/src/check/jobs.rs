@@ -4,7 +4,7 @@
 use super::reach::Reach;
 use super::starts::{Starts, starts_of};
 use super::{Facts, Violation};
-use crate::history::{Deed, JobAsked, JobSeen, Operation};
+use saltern_history::{Deed, JobAsked, JobSeen, Operation};
 use std::collections::{BTreeMap, BTreeSet};
 
 /// What a client knows of one submission.

@@ -6,7 +6,7 @@
 
 use super::linear::{Action, Call, judge};
 use super::{Facts, Violation};
-use crate::history::{Deed, Operation};
+use saltern_history::{Deed, Operation};
 use std::collections::{BTreeMap, BTreeSet};
 
 /// How a key stands.

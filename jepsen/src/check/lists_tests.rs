@@ -1,10 +1,10 @@
 //! Lists: planted anomalies are found by their names, and small random histories are judged as a search of all orders judges them.
 
 use super::{Violation, check};
-use crate::history::{Deed, NEVER, Operation};
 use rand::seq::IndexedRandom;
 use rand::{RngExt, SeedableRng};
 use rand_chacha::ChaCha8Rng;
+use saltern_history::{Deed, NEVER, Operation};
 use std::collections::{BTreeMap, BTreeSet};
 use todc_utils::linearizability::WGLChecker;
 use todc_utils::linearizability::history::{Action as Theirs, History};

@@ -1,7 +1,7 @@
 //! P6: the mine. Every minion's value is a number that one client lets rise, so older and newer compare.
 
 use super::{Facts, Violation};
-use crate::history::{Deed, Operation};
+use saltern_history::{Deed, Operation};
 use std::collections::{BTreeMap, BTreeSet};
 
 pub(super) fn check(facts: &Facts<'_>, found: &mut BTreeSet<Violation>) {

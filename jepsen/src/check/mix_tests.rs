@@ -2,7 +2,7 @@
 
 use super::sets::shape;
 use super::{FRESH_WITHIN, Violation, check};
-use crate::history::{Deed, NEVER, Operation, ReadMode};
+use saltern_history::{Deed, NEVER, Operation, ReadMode};
 use std::collections::{BTreeMap, BTreeSet};
 
 const MASTERS: [&str; 3] = ["m1", "m2", "m3"];

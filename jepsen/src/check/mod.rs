@@ -55,10 +55,10 @@ mod tests;
 pub use reads::FRESH_WITHIN;
 pub use run::phases;
 
-use crate::history::{Deed, Operation};
 use jobs::Jobs;
 use linear::{Action, Call};
 use revisions::Known;
+use saltern_history::{Deed, Operation};
 use std::collections::{BTreeMap, BTreeSet};
 use std::fmt;
 

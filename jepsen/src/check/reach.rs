@@ -5,7 +5,7 @@
 //! can say whom it hurt: it names nobody, or nothing tells where the minion worked.
 
 use super::{Facts, Violation};
-use crate::history::Deed;
+use saltern_history::Deed;
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
@@ -76,7 +76,7 @@ impl<'a> Reach<'a> {
 #[cfg(test)]
 mod tests {
     use super::super::{Verdict, Violation, check};
-    use crate::history::{Deed, JobAsked, JobSeen, Operation};
+    use saltern_history::{Deed, JobAsked, JobSeen, Operation};
     use std::collections::{BTreeMap, BTreeSet};
 
     const MASTERS: [&str; 3] = ["m1", "m2", "m3"];

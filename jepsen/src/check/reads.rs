@@ -9,7 +9,7 @@
 //! Every register has one writer whose values rise, so older and newer compare.
 
 use super::{Facts, Violation};
-use crate::history::{Deed, Operation, ReadMode};
+use saltern_history::{Deed, Operation, ReadMode};
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
@@ -126,7 +126,7 @@ impl Acknowledged {
     /// The newest value that a fresh answer has to show.
     fn missed(&self, read: &Read<'_>) -> Option<u64> {
         let within = if read.mode == ReadMode::Consistent { Duration::ZERO } else { FRESH_WITHIN };
-        let since = read.operation.begun_ns.checked_sub(crate::history::nanos(within))?;
+        let since = read.operation.begun_ns.checked_sub(saltern_history::nanos(within))?;
         newest(&self.0, |end| end < since).filter(|_| !read.stale)
     }
 }

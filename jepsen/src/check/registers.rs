@@ -5,7 +5,7 @@
 
 use super::linear::{Action, Call, judge};
 use super::{Facts, Violation};
-use crate::history::{Deed, Operation, ReadMode};
+use saltern_history::{Deed, Operation, ReadMode};
 use std::collections::{BTreeMap, BTreeSet};
 
 pub(super) fn check(facts: &Facts<'_>, found: &mut BTreeSet<Violation>) {

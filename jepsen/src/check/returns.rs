@@ -4,7 +4,7 @@
 
 use super::Violation;
 use super::jobs::{Asked, Jobs};
-use crate::history::JobSeen;
+use saltern_history::JobSeen;
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 

@@ -1,7 +1,7 @@
 //! P8: revisions rise with real time. What begins after something was acknowledged stands behind it in the log.
 
 use super::{Facts, Violation};
-use crate::history::{Deed, Operation, ReadMode};
+use saltern_history::{Deed, Operation, ReadMode};
 use std::collections::BTreeSet;
 
 /// The newest revision that anybody had heard of, at each moment. Every answer's revision is committed, and a later write's

@@ -8,7 +8,7 @@
 use super::keys::{Stand, decisions_of};
 use super::linear::{Action, Call, judge};
 use super::{Facts, Violation};
-use crate::history::{Deed, Operation};
+use saltern_history::{Deed, Operation};
 use std::collections::{BTreeMap, BTreeSet};
 
 pub(super) fn check(facts: &Facts<'_>, found: &mut BTreeSet<Violation>) {

@@ -1,7 +1,7 @@
 //! The run itself: whether it showed what it had to, and whether everybody came up again.
 
 use super::{Facts, Violation};
-use crate::history::{Deed, Operation};
+use saltern_history::{Deed, Operation};
 use std::collections::{BTreeMap, BTreeSet};
 
 /// Part of the operations of each phase, and of each kind, in percent, that must have been carried out for the run to say anything.
@@ -78,7 +78,7 @@ fn check_kinds(facts: &Facts<'_>, found: &mut BTreeSet<Violation>) {
 #[cfg(test)]
 mod tests {
     use super::super::{Verdict, Violation, check};
-    use crate::history::{Deed, Operation};
+    use saltern_history::{Deed, Operation};
     use std::collections::{BTreeMap, BTreeSet};
 
     fn at(process: &str, deed: Deed, ok: bool, begun_ns: u64) -> Operation {

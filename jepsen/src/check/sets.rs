@@ -3,7 +3,7 @@
 //! causes differ: a lost prefix (an old copy came back), a lost middle, a lost end, or a loss on one node only.
 
 use super::{Facts, Violation};
-use crate::history::{Deed, Operation};
+use saltern_history::{Deed, Operation};
 use std::collections::{BTreeMap, BTreeSet};
 
 /// Missing elements that are named; the rest are counted.

@@ -1,7 +1,7 @@
 //! P3: what minions' disks show. No minion starts a job more than once, and none starts what nobody asked it for.
 
 use super::{Facts, Violation};
-use crate::history::{Deed, JobAsked};
+use saltern_history::{Deed, JobAsked};
 use std::collections::{BTreeMap, BTreeSet};
 
 /// How often each minion started each submission's job.

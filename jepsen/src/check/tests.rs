@@ -1,7 +1,7 @@
 //! The checker finds what it is for: histories that are right pass, and each doctored one is found out.
 
 use super::{Verdict, Violation, check};
-use crate::history::{Deed, JobAsked, JobSeen, NEVER, Operation, read, to_bytes};
+use saltern_history::{Deed, JobAsked, JobSeen, NEVER, Operation, read, to_bytes};
 use std::collections::{BTreeMap, BTreeSet};
 
 const MASTERS: [&str; 3] = ["master-1", "master-2", "master-3"];

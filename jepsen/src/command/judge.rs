@@ -4,10 +4,10 @@
 //! shows whether they notice.
 
 use crate::check::{Verdict, check};
-use crate::history::{self, Operation, edn};
 use crate::report::{self, results};
 use anyhow::Context;
 use clap::Args;
+use saltern_history::{Operation, edn};
 use std::path::{Path, PathBuf};
 use std::process::ExitCode;
 
@@ -60,7 +60,7 @@ impl Judge {
         if self.history.extension().is_some_and(|extension| extension == "edn") {
             return edn::read(&text).with_context(name);
         }
-        history::read(&text).with_context(name)
+        saltern_history::read(&text).with_context(name)
     }
 }
 
@@ -82,7 +82,7 @@ fn write(path: &Path, text: &str) -> anyhow::Result<()> {
 mod tests {
     use super::*;
     use crate::command::results::Tables;
-    use crate::history::Deed;
+    use saltern_history::Deed;
     use std::collections::{BTreeMap, BTreeSet};
 
     fn history() -> Vec<Operation> {
@@ -124,14 +124,14 @@ mod tests {
     #[test]
     fn a_history_is_judged_shown_and_added_up() -> anyhow::Result<()> {
         let folder = tempfile::tempdir()?;
-        let (summary, passed) = judged(folder.path(), &history::to_bytes(&history()))?;
+        let (summary, passed) = judged(folder.path(), &saltern_history::to_bytes(&history()))?;
         assert!(
             passed && summary.contains("\"mix\":\"kills\"") && summary.contains("\"verdict\":\"pass\""),
             "{summary}"
         );
         let mut old = history();
         old[3].deed = Deed::FinalKeys { keys: BTreeMap::from([("a".to_owned(), "pending".to_owned())]) };
-        let (summary, passed) = judged(folder.path(), &history::to_bytes(&old))?;
+        let (summary, passed) = judged(folder.path(), &saltern_history::to_bytes(&old))?;
         assert!(!passed && summary.contains("\"verdict\":\"fail\""), "{summary}");
         Ok(())
     }

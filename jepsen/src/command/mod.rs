@@ -4,11 +4,8 @@
 
 mod attack;
 mod judge;
-mod meta;
-mod planted;
 mod real;
 mod results;
-mod sim;
 
 use crate::check::Verdict;
 use clap::{Parser, Subcommand};
@@ -27,12 +24,6 @@ pub struct Arguments {
 
 #[derive(Subcommand)]
 enum Command {
-    /// Whole clusters in one thread, each from one seed, broken in every way while jobs run
-    Sim(sim::Simulation),
-    /// The same seeds twice: they have to give the same bytes
-    Meta(meta::Meta),
-    /// Bugs made on purpose: each has to be noticed
-    Planted(planted::Planted),
     /// Masters, minions and a swarm on hosts of their own: a mix of workloads and nemeses, judged by checkers
     Real(real::Real),
     /// Three masters and their minions as processes, attacked on every port while jobs run
@@ -47,9 +38,6 @@ impl Arguments {
     /// Does what was asked for.
     pub fn run(self) -> anyhow::Result<ExitCode> {
         match self.command {
-            Command::Sim(simulation) => simulation.run(),
-            Command::Meta(wanted) => Ok(wanted.run()),
-            Command::Planted(wanted) => wanted.run(),
             Command::Attack(wanted) => wanted.run(),
             Command::Judge(wanted) => wanted.run(),
             Command::Results(wanted) => wanted.run(),

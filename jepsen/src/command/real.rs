@@ -4,7 +4,6 @@
 //! prints `skipped: REASON` and ends with 69: such a run did not pass. `--probe` asks for that beforehand, in a second.
 
 use crate::check::Verdict;
-use crate::history;
 use crate::real::disks::Disks;
 use crate::real::ground::Member;
 use crate::real::inside::{self, Absent};
@@ -93,7 +92,8 @@ impl Real {
             },
         };
         if let Some(path) = &self.history {
-            std::fs::write(path, history::to_bytes(&done.history)).with_context(|| path.display().to_string())?;
+            std::fs::write(path, saltern_history::to_bytes(&done.history))
+                .with_context(|| path.display().to_string())?;
         }
         let said = done.report.summary();
         if let Some(path) = &self.report {

@@ -10,7 +10,7 @@
 
 use anyhow::{Context, bail, ensure};
 use base64::Engine;
-use saltern_ops::edge::SystemClock;
+use saltern_pubsub::clock::SystemClock;
 use saltern_wire::Value;
 use saltern_wire::io::Clock;
 use serde_json::json;

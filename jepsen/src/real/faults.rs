@@ -9,7 +9,7 @@
 //! process did not acknowledge.
 
 use anyhow::{Context, ensure};
-use saltern_ops::fleet::{Environment, FOLDER_PLACEHOLDER};
+use saltern_lab::fleet::{Environment, FOLDER_PLACEHOLDER};
 use std::collections::BTreeMap;
 use std::io::{BufRead, BufReader, Write};
 use std::os::unix::net::UnixStream;

@@ -10,19 +10,19 @@
 
 use super::inside::Absent;
 use super::net::{self, Net, Wires};
-use crate::history::Deed;
 use crate::real::disks::Disks;
 use crate::real::site::{Outcome, Site};
 use anyhow::{Context, ensure};
 use futures::future::join_all;
 use rand::RngExt;
 use rand_chacha::ChaCha8Rng;
-use saltern_ops::client::Client;
-use saltern_ops::fleet::binaries::Binaries;
-use saltern_ops::fleet::bring_up::Cluster;
-use saltern_ops::fleet::process::Process;
-use saltern_ops::fleet::swarm::{Swarm, Wanted};
-use saltern_ops::fleet::{FOLDER_PLACEHOLDER, Master, Plan};
+use saltern_client::Client;
+use saltern_history::Deed;
+use saltern_lab::fleet::binaries::Binaries;
+use saltern_lab::fleet::bring_up::Cluster;
+use saltern_lab::fleet::process::Process;
+use saltern_lab::fleet::swarm::{Swarm, Wanted};
+use saltern_lab::fleet::{FOLDER_PLACEHOLDER, Master, Plan};
 use saltern_wire::api::{ClusterStatus, KeyChanges, KeyDecision, KeySelection};
 use std::collections::{BTreeMap, BTreeSet};
 use std::fmt;
@@ -165,6 +165,7 @@ impl Ground {
             cli: found.cli.clone(),
             master: net::starter(&starters, &found.master)?,
             minion: net::starter(&starters, &found.minion)?,
+            swarm: net::starter(&starters, &found.swarm)?,
         };
         let mut environment = super::faults::environment();
         if let Some(planted) = &wanted.planted {
@@ -236,7 +237,7 @@ impl Ground {
         let fleet = &self.cluster.fleet;
         let port = fleet.ports().session;
         let wanted = Wanted {
-            program: fleet.binaries().minion.clone(),
+            program: fleet.binaries().swarm.clone(),
             count: self.wanted.swarm,
             workers: Some(1),
             folder: self.folder.join("swarm"),

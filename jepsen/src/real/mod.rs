@@ -1,6 +1,6 @@
 //! Whole clusters of real processes, as tests want them: brought up in a folder of their own, with the words of a test.
 //!
-//! The processes are `ops`' [`Fleet`](saltern_ops::fleet::Fleet); this module adds what a test asks of them. Every wait is for a
+//! The processes are `ops`' [`Fleet`](saltern_lab::fleet::Fleet); this module adds what a test asks of them. Every wait is for a
 //! condition and has a deadline; every process dies with its [`World`]. Every process listens for faults
 //! ([`faults`]).
 
@@ -22,10 +22,10 @@ pub mod workload;
 
 use anyhow::Context;
 use faults::Control;
-use saltern_ops::fleet::Plan;
-use saltern_ops::fleet::bring_up::Cluster;
-use saltern_ops::fleet::burst::{Burst, Tally};
-use saltern_ops::relay::Distances;
+use saltern_lab::fleet::Plan;
+use saltern_lab::fleet::bring_up::Cluster;
+use saltern_lab::fleet::burst::{Burst, Tally};
+use saltern_lab::relay::Distances;
 use saltern_wire::api::{ClusterStatus, MinionList, Presence};
 use std::path::Path;
 use std::process::{Command, Output};

@@ -3,9 +3,10 @@
 use super::mix::Mix;
 use super::net::roads::Felt;
 use super::run::{Options, judge, replay};
-use crate::check::availability::{Availability, Spread, measure};
+use crate::check::availability::{Availability, measure};
 use crate::check::{self, Verdict, Violation};
-use crate::history::{Deed, Operation};
+use saltern_history::{Deed, Operation};
+use saltern_lab::measure::Spread;
 use serde_json::{Value, json};
 use std::collections::BTreeMap;
 use std::fmt;

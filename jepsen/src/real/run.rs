@@ -17,10 +17,10 @@ use super::report::{Report, Struck};
 use super::settle;
 use super::workload::{Load, failover, reads, shown};
 use crate::check::{self, Verdict, Violation};
-use crate::history::{Deed, Operation};
 use crate::real::disks::PowerError;
 use crate::real::site::Outcome;
 use rand::RngExt;
+use saltern_history::{Deed, Operation};
 use std::collections::BTreeMap;
 use std::ops::Range;
 use std::path::Path;
@@ -319,7 +319,7 @@ mod tests {
         };
         let victims = BTreeSet::from(["m1".to_owned()]);
         let values = BTreeMap::from([("r".to_owned(), 1)]);
-        let mode = crate::history::ReadMode::Consistent;
+        let mode = saltern_history::ReadMode::Consistent;
         let read = Deed::ReadRegisters { mode, at_least: 0, stale: false, values: values.clone() };
         let mut history = vec![
             at("nemesis", Deed::Phase { phase: "faults".into() }, 1),

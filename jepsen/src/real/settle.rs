@@ -1,13 +1,13 @@
 //! The end of a run: waits until no job is open, and reads what every master and every minion's disk hold.
 
 use super::workload::{Load, append, keys, mine, registers};
-use crate::history::Deed;
 use crate::real::site::Site;
 use crate::real::workload::jobs;
 use crate::real::workload::mine::FUNCTION;
 use anyhow::{Context, ensure};
 use futures::{StreamExt, stream};
-use saltern_ops::client::{Client, ClientError};
+use saltern_client::{Client, ClientError};
+use saltern_history::Deed;
 use saltern_wire::api::{FailureCode, JobPage, JobSummary, JobView, KeyView};
 use saltern_wire::mine::MineEntry;
 use saltern_wire::{JobId, Value};

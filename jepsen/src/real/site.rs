@@ -1,10 +1,10 @@
 //! What every client of a run holds: the masters' addresses, the clock, the history, and the end.
 
-use crate::history::{Deed, History, NEVER, Operation, nanos};
 use rand::{RngExt, SeedableRng};
 use rand_chacha::ChaCha8Rng;
-use saltern_ops::client::server::Server;
-use saltern_ops::client::{Client, ClientError};
+use saltern_client::server::Server;
+use saltern_client::{Client, ClientError};
+use saltern_history::{Deed, History, NEVER, Operation, nanos};
 use saltern_pubsub::clock::{SystemClock, SystemEntropy};
 use saltern_wire::RequestId;
 use saltern_wire::api::{Answer, FailureCode};

@@ -2,14 +2,14 @@
 
 use super::{SETTLE, World};
 use anyhow::ensure;
-use saltern_ops::fleet::swarm::{Swarm, Wanted};
+use saltern_lab::fleet::swarm::{Swarm, Wanted};
 
 /// Starts `count` minions in one worker process, which counts for all of them, accepts their keys, and waits until all work.
 pub async fn attach(world: &World, count: usize, extra: &str) -> anyhow::Result<Swarm> {
     let fleet = &world.cluster.fleet;
     let session = fleet.ports().session;
     let mut swarm = Swarm::start(&Wanted {
-        program: fleet.binaries().minion.clone(),
+        program: fleet.binaries().swarm.clone(),
         count,
         workers: Some(1),
         folder: world.folder.path().join("swarm"),

@@ -2,7 +2,7 @@
 //!
 //! **Invariant.** What was not measured is not kept: a campaign that is not whole yet does not hold, and says what it lacks.
 
-use crate::check::availability::Spread;
+use saltern_lab::measure::Spread;
 use std::fmt;
 
 /// Simulated seeds of a campaign.

@@ -8,17 +8,15 @@
 //!
 //! **It refuses** to judge: the verdict comes from [`crate::check`], and a page shows it as it is.
 
-mod draw;
 pub mod limits;
 pub mod results;
 pub mod series;
 
-use crate::check::availability::{self, Spread};
-use crate::check::{Verdict, Violation, place};
-use crate::history::Operation;
-use series::Series;
+use crate::check::{Verdict, Violation, availability, place};
+use saltern_history::{Deed, Operation};
+use saltern_lab::measure::Spread;
+use saltern_lab::timeline::{Series, draw, escape, put};
 use std::collections::BTreeMap;
-use std::fmt::Write as _;
 
 /// Violations that are shown one by one; the rest are counted.
 const VIOLATIONS_MAX: usize = 40;
@@ -51,7 +49,7 @@ pub fn page(run: &Run<'_>) -> String {
         Verdict::Fail => ("fail", "fail"),
         Verdict::Unknown => ("open", "unknown"),
     };
-    let series = Series::of(run.operations);
+    let series = series::of(run.operations);
     let mut text = String::with_capacity(256 * 1024);
     let title = escape(&run.title);
     let style = include_str!("style.css");
@@ -70,7 +68,7 @@ pub fn page(run: &Run<'_>) -> String {
         format_args!("<section class=\"wide\"><h2>Time line</h2>{}{}</section>\n", draw::time_line(&series), LEGEND),
     );
     anomalies(run, &mut text);
-    tables(run, &series, &mut text);
+    tables(run, &mut text);
     text.push_str("</main></body></html>\n");
     text
 }
@@ -78,27 +76,6 @@ pub fn page(run: &Run<'_>) -> String {
 const LEGEND: &str = "<p class=\"legend\"><i class=\"done\"></i>carried out <i class=\"refused\"></i>refused \
     <i class=\"unknown\"></i>unknown <i class=\"p50\"></i>p50 <i class=\"p99\"></i>p99 <i class=\"max\"></i>longest \
     <i class=\"fault\"></i>a fault</p>";
-
-fn put(text: &mut String, what: std::fmt::Arguments<'_>) {
-    let written = text.write_fmt(what);
-    debug_assert!(written.is_ok(), "writing into a text cannot fail");
-}
-
-/// Text as it may stand in HTML, between tags and in attributes.
-fn escape(text: &str) -> String {
-    let mut escaped = String::with_capacity(text.len());
-    for c in text.chars() {
-        match c {
-            '&' => escaped.push_str("&amp;"),
-            '<' => escaped.push_str("&lt;"),
-            '>' => escaped.push_str("&gt;"),
-            '"' => escaped.push_str("&quot;"),
-            '\'' => escaped.push_str("&#39;"),
-            c => escaped.push(c),
-        }
-    }
-    escaped
-}
 
 fn head(run: &Run<'_>, series: &Series, text: &mut String) {
     let clients = run.operations.iter().filter(|operation| operation.deed.is_of_a_client());
@@ -173,16 +150,23 @@ fn witnesses(violation: &Violation, lines: &[Line]) -> Vec<String> {
     more.into_iter().chain(lines).collect()
 }
 
-fn tables(run: &Run<'_>, series: &Series, text: &mut String) {
+fn tables(run: &Run<'_>, text: &mut String) {
     text.push_str("<section><h2>Operations</h2><table><tr><th>kind<th>carried out<th>refused<th>unknown<th>p50<th>p90<th>p99<th>longest</tr>\n");
     for (name, [done, refused, unknown], took) in series::kinds(run.operations) {
         let name = escape(&name);
         put(text, format_args!("<tr><td>{name}<td>{done}<td>{refused}<td>{unknown}{}</tr>\n", cells(took)));
     }
     text.push_str("</table></section>\n<section><h2>Faults</h2><table><tr><th>kind<th>times<th>seen</tr>\n");
-    for lane in &series.faults {
-        let (kind, times) = (escape(&lane.kind), lane.bands.len());
-        put(text, format_args!("<tr><td>{kind}<td>{times}<td>{}</tr>\n", times - lane.unseen));
+    let mut faults: BTreeMap<String, (usize, usize)> = BTreeMap::new();
+    for operation in run.operations {
+        if let Deed::Strike { strike, .. } = &operation.deed {
+            let (made, seen) = faults.entry(availability::kind(strike)).or_default();
+            *made += 1;
+            *seen += usize::from(operation.ok);
+        }
+    }
+    for (kind, (made, seen)) in faults {
+        put(text, format_args!("<tr><td>{}<td>{made}<td>{seen}</tr>\n", escape(&kind)));
     }
     text.push_str("</table></section>\n<section><h2>Availability</h2><table><tr><th>gap<th>times<th>p50<th>p90<th>p99<th>longest</tr>\n");
     let measured = availability::measure(run.operations);
@@ -219,5 +203,4 @@ fn told(ms: u64) -> String {
 }
 
 #[cfg(test)]
-#[path = "page_tests.rs"]
 mod tests;

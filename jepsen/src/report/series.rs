@@ -1,140 +1,45 @@
 //! What a history looks like over time. Pure: from operations to numbers that can be drawn.
 
-use crate::check::availability::{Spread, kind};
-use crate::history::{Deed, Operation};
+use crate::check::availability::kind;
+use saltern_history::{Deed, Operation};
+use saltern_lab::measure::Spread;
+use saltern_lab::timeline::{Band, Ended, Series, successive};
 use std::collections::{BTreeMap, BTreeSet};
-
-/// Points of a series: as many as can be told apart on a page.
-const POINTS_MAX: u64 = 240;
-
-/// The shortest step of a series, in milliseconds: below it, counts of a handful jump for no reason.
-const STEP_MS_MIN: u64 = 500;
-
-/// Lanes of faults; kinds beyond them share the last one.
-pub const LANES_MAX: usize = 14;
-
-/// What happened in one step of time.
-#[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
-pub struct Step {
-    /// Operations of clients that were carried out, by when they ended.
-    pub done: u64,
-    /// That were refused.
-    pub refused: u64,
-    /// Of which nobody heard, by when they began.
-    pub unknown: u64,
-    /// Milliseconds that those that were carried out took.
-    pub took_ms: Option<Spread>,
-}
-
-/// From one moment to another, in milliseconds since the beginning, with a name.
-#[derive(Debug, Clone, PartialEq, Eq)]
-pub struct Band {
-    /// The beginning.
-    pub from_ms: u64,
-    /// The end.
-    pub to_ms: u64,
-    /// What it is.
-    pub name: String,
-}
-
-/// One kind of fault.
-#[derive(Debug, Clone, PartialEq, Eq)]
-pub struct Lane {
-    /// The kind.
-    pub kind: String,
-    /// When it was there.
-    pub bands: Vec<Band>,
-    /// Asked for and never seen.
-    pub unseen: usize,
-}
-
-/// A run over time.
-#[derive(Debug, Clone, PartialEq, Eq)]
-pub struct Series {
-    /// How long it took.
-    pub length_ms: u64,
-    /// The length of a step.
-    pub step_ms: u64,
-    /// The steps.
-    pub steps: Vec<Step>,
-    /// Who led when, as far as somebody looked.
-    pub leaders: Vec<Band>,
-    /// How many minions worked through a master, from each moment on; empty if nobody looked.
-    pub minions: Vec<(u64, usize)>,
-    /// Faults by kind, in the order in which the kinds first came.
-    pub faults: Vec<Lane>,
-    /// Phases of the run.
-    pub phases: Vec<Band>,
-}
 
 fn ms(ns: u64) -> u64 {
     ns / 1_000_000
 }
 
-impl Series {
-    /// The series of a history.
-    pub fn of(operations: &[Operation]) -> Self {
-        let ends = operations.iter().map(|operation| operation.begun_ns.max(operation.ended().unwrap_or(0)));
-        let length_ms = ms(ends.max().unwrap_or_default()).max(1);
-        let step_ms = length_ms.div_ceil(POINTS_MAX).div_ceil(STEP_MS_MIN).max(1) * STEP_MS_MIN;
-        Self {
-            length_ms,
-            step_ms,
-            steps: steps_of(operations, length_ms, step_ms),
-            leaders: leaders_of(operations, length_ms),
-            minions: minions_of(operations),
-            faults: faults_of(operations, length_ms),
-            phases: phases_of(operations, length_ms),
-        }
-    }
-}
-
-fn steps_of(operations: &[Operation], length_ms: u64, step_ms: u64) -> Vec<Step> {
-    let count = usize::try_from(length_ms / step_ms + 1).unwrap_or(usize::MAX);
-    let (mut steps, mut took) = (vec![Step::default(); count], vec![Vec::new(); count]);
-    for operation in operations.iter().filter(|operation| operation.deed.is_of_a_client()) {
-        let at = operation.ended().unwrap_or(operation.begun_ns);
-        let place = usize::try_from(ms(at) / step_ms).unwrap_or(usize::MAX).min(count - 1);
-        if operation.ok {
-            steps[place].done += 1;
-            took[place].push(ms(at.saturating_sub(operation.begun_ns)));
-        } else if operation.is_refused() {
-            steps[place].refused += 1;
-        } else {
-            steps[place].unknown += 1;
-        }
-    }
-    for (step, took) in steps.iter_mut().zip(took) {
-        step.took_ms = Spread::of(&took);
-    }
-    steps
-}
-
-fn leaders_of(operations: &[Operation], length_ms: u64) -> Vec<Band> {
-    let mut seen: Vec<(u64, u64, &str)> = Vec::new();
+/// The series of a history.
+pub fn of(operations: &[Operation]) -> Series {
+    let end_ms = |operation: &Operation| ms(operation.begun_ns.max(operation.ended().unwrap_or(0)));
+    let length_ms = operations.iter().map(end_ms).max().unwrap_or_default().max(1);
+    let (mut ended, mut phases, mut leaders, mut faults) = (Vec::new(), Vec::new(), Vec::new(), Vec::new());
     for operation in operations {
-        if let Deed::Leads { master, term } = &operation.deed {
-            seen.push((ms(operation.begun_ns), *term, master));
-        }
-    }
-    seen.sort_unstable();
-    let mut bands: Vec<Band> = Vec::new();
-    for (at, _, master) in seen {
-        if let Some(last) = bands.last_mut() {
-            last.to_ms = at;
-            if last.name == master {
-                continue;
+        let (from_ms, to_ms) = (ms(operation.begun_ns), end_ms(operation));
+        match &operation.deed {
+            Deed::Phase { phase } => phases.push((from_ms, phase.as_str())),
+            Deed::Leads { master, .. } => leaders.push((from_ms, master.as_str())),
+            Deed::Strike { strike, .. } => {
+                faults.push(Band { from_ms, to_ms, name: kind(strike), title: strike.clone() })
             }
+            deed if !deed.is_of_a_client() => {}
+            _ if operation.ok => ended.push((to_ms, Ended::Done(to_ms - from_ms))),
+            _ if operation.is_refused() => ended.push((to_ms, Ended::Refused)),
+            _ => ended.push((to_ms, Ended::Unknown)),
         }
-        bands.push(Band { from_ms: at, to_ms: length_ms, name: master.to_owned() });
     }
-    if let Some(last) = bands.last_mut() {
-        last.to_ms = length_ms;
+    faults.sort_by_key(|band| band.from_ms);
+    Series {
+        phases: successive(phases.into_iter(), length_ms),
+        leaders: successive(leaders.into_iter(), length_ms),
+        faults,
+        minions: minions_of(operations),
+        ..Series::new(length_ms, ended.into_iter())
     }
-    bands
 }
 
-fn minions_of(operations: &[Operation]) -> Vec<(u64, usize)> {
+fn minions_of(operations: &[Operation]) -> Vec<(u64, u64)> {
     let mut changes: Vec<(u64, &str, bool)> = Vec::new();
     for operation in operations {
         if let Deed::Works { minion, master } = &operation.deed {
@@ -149,46 +54,9 @@ fn minions_of(operations: &[Operation]) -> Vec<(u64, usize)> {
         } else {
             working.remove(minion);
         }
-        counts.push((at, working.len()));
+        counts.push((at, working.len() as u64));
     }
     counts
-}
-
-fn faults_of(operations: &[Operation], length_ms: u64) -> Vec<Lane> {
-    let mut strikes: Vec<&Operation> =
-        operations.iter().filter(|operation| matches!(operation.deed, Deed::Strike { .. })).collect();
-    strikes.sort_by_key(|operation| operation.begun_ns);
-    let (mut lanes, mut places): (Vec<Lane>, BTreeMap<String, usize>) = (Vec::new(), BTreeMap::new());
-    for operation in strikes {
-        let Deed::Strike { strike, .. } = &operation.deed else { continue };
-        let kind = kind(strike);
-        let place = *places.entry(kind.clone()).or_insert_with(|| {
-            if lanes.len() < LANES_MAX {
-                lanes.push(Lane { kind, bands: Vec::new(), unseen: 0 });
-            } else if let Some(last) = lanes.last_mut() {
-                last.kind = "others".into();
-            }
-            lanes.len() - 1
-        });
-        let (from_ms, to_ms) = (ms(operation.begun_ns), operation.ended().map_or(length_ms, ms));
-        lanes[place].unseen += usize::from(!operation.ok);
-        lanes[place].bands.push(Band { from_ms, to_ms: to_ms.max(from_ms), name: strike.clone() });
-    }
-    lanes
-}
-
-fn phases_of(operations: &[Operation], length_ms: u64) -> Vec<Band> {
-    let mut bands: Vec<Band> = Vec::new();
-    for operation in operations {
-        if let Deed::Phase { phase } = &operation.deed {
-            bands.push(Band { from_ms: ms(operation.begun_ns), to_ms: length_ms, name: phase.clone() });
-        }
-    }
-    bands.sort_by_key(|band| band.from_ms);
-    for place in 1..bands.len() {
-        bands[place - 1].to_ms = bands[place].from_ms;
-    }
-    bands
 }
 
 /// What became of each kind of operation: name, carried out, refused, unknown, and how long those took that were carried out.

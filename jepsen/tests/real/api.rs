@@ -3,7 +3,7 @@
 
 use anyhow::{Context, ensure};
 use saltern_jepsen::real::{Wish, World, said};
-use saltern_ops::fleet::jobs;
+use saltern_lab::fleet::jobs;
 use saltern_wire::JobId;
 use saltern_wire::api::Submit;
 use saltern_wire::audit::DONE;

@@ -6,7 +6,7 @@ use crate::carried;
 use crate::carried::{Acknowledged, Writer, job_of, master_command, minions_obey_only, restore, save};
 use anyhow::{Context, ensure};
 use saltern_jepsen::real::{SETTLE, Wish, World, said};
-use saltern_ops::fleet::jobs;
+use saltern_lab::fleet::jobs;
 use saltern_wire::api::{ClusterStatus, JobPage, JobView, KeyView};
 use saltern_wire::job::Progress;
 use saltern_wire::mine::MineEntry;

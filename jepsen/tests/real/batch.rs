@@ -5,7 +5,7 @@
 
 use anyhow::{Context, ensure};
 use saltern_jepsen::real::{SETTLE, World, said};
-use saltern_ops::fleet::jobs;
+use saltern_lab::fleet::jobs;
 use saltern_wire::JobId;
 use saltern_wire::api::{JobPage, JobView};
 use std::path::Path;

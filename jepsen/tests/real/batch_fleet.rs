@@ -5,8 +5,8 @@
 
 use anyhow::{Context, ensure};
 use saltern_jepsen::real::{SETTLE, Wish, World, said, swarm};
-use saltern_ops::fleet::jobs;
-use saltern_ops::fleet::swarm::Swarm;
+use saltern_lab::fleet::jobs;
+use saltern_lab::fleet::swarm::Swarm;
 use saltern_wire::JobId;
 use saltern_wire::api::{JobPage, JobView};
 use saltern_wire::job::Progress;

@@ -4,10 +4,10 @@
 #![allow(dead_code, reason = "each story uses its part")]
 
 use anyhow::{Context, ensure};
+use saltern_client::Client;
 use saltern_jepsen::real::faults::FAULTS;
 use saltern_jepsen::real::{SETTLE, World, said};
-use saltern_ops::client::Client;
-use saltern_ops::fleet::jobs;
+use saltern_lab::fleet::jobs;
 use saltern_wire::api::{MinionList, Presence, Submit, Submitted};
 use saltern_wire::target::TargetKind;
 use saltern_wire::{JobId, Value};

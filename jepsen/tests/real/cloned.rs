@@ -3,7 +3,7 @@
 use crate::shell::Shell;
 use anyhow::{Context, ensure};
 use saltern_jepsen::real::World;
-use saltern_ops::fleet::process::Process;
+use saltern_lab::fleet::process::Process;
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_copy_is_noticed_and_jobs_wait_for_an_operator_while_a_restart_is_none() -> anyhow::Result<()> {

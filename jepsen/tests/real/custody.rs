@@ -1,10 +1,11 @@
 //! The shares of the CA's key: a listed master does not get the others', and a majority signs after masters or shares were lost.
 
 use anyhow::{Context, ensure};
-use saltern_cluster::mesh::Mesh;
-use saltern_cluster::mesh::message::{Channel, Request, Response};
-use saltern_cluster::pki::ring::{Keyring, SHARES_FILE};
-use saltern_cluster::pki::{Credentials, tls};
+use saltern_consensus::mesh::Mesh;
+use saltern_consensus::mesh::message::{Channel, Request, Response};
+use saltern_consensus::mesh::tls::TlsMesh;
+use saltern_consensus::pki::Credentials;
+use saltern_consensus::pki::ring::{Keyring, SHARES_FILE};
 use saltern_jepsen::real::{SETTLE, World, said};
 use saltern_pubsub::disk::SystemDisk;
 use saltern_store::command::{Applied, Command, MasterCommand, Proposal, SecretCommand, SettingsCommand};
@@ -48,7 +49,7 @@ async fn remove(world: &mut World, number: usize) -> anyhow::Result<()> {
 
 /// Forwards `command` to the leader with the key of `hostile`, in the name of master 1.
 async fn forward(hostile: &Credentials, command: Command) -> anyhow::Result<Applied> {
-    let mesh = Mesh::new(Arc::new(tls::mesh(hostile)?));
+    let mesh = Mesh::new(Arc::new(TlsMesh::of(hostile)?));
     mesh.learn(&hostile.directory.peek()?);
     let proposal =
         Box::new(Proposal { request: None, by: MasterId(1), stamp: LogicalTime::ZERO, command, actor: None });

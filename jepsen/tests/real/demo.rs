@@ -1,6 +1,6 @@
 //! The demo keeps its promises, and says so in numbers that a program can read.
 
-use saltern_ops::fleet::binaries::Binaries;
+use saltern_lab::fleet::binaries::Binaries;
 use std::process::{Command, Stdio};
 
 #[test]

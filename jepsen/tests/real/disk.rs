@@ -6,7 +6,7 @@
 use crate::again;
 use anyhow::{Context, ensure};
 use saltern_jepsen::real::{Wish, World, said};
-use saltern_ops::fleet::jobs;
+use saltern_lab::fleet::jobs;
 use saltern_wire::Value;
 use std::path::{Path, PathBuf};
 use std::process::Command;

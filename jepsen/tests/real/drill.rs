@@ -3,15 +3,15 @@
 
 use anyhow::{Context, ensure};
 use rustix::process::{Pid, Signal, kill_process};
+use saltern_client::server::Server;
+use saltern_drill::crew::Crew;
+use saltern_drill::probe::notes_file;
+use saltern_drill::scenario::{SHIPPED, Scenario, parse};
+use saltern_drill::undo;
 use saltern_jepsen::real::{Wish, World, faults, said};
-use saltern_ops::client::server::Server;
-use saltern_ops::drill::crew::Crew;
-use saltern_ops::drill::probe::notes_file;
-use saltern_ops::drill::scenario::{SHIPPED, Scenario, parse};
-use saltern_ops::drill::undo;
-use saltern_ops::edge::SystemEntropy;
-use saltern_ops::fleet::Plan;
-use saltern_ops::fleet::bring_up::Cluster;
+use saltern_lab::fleet::Plan;
+use saltern_lab::fleet::bring_up::Cluster;
+use saltern_pubsub::clock::SystemEntropy;
 use saltern_wire::Value;
 use saltern_wire::api::drill::{Debts, DrillRequest, DrillView, Undo};
 use saltern_wire::api::member::{MemberAnswer, MemberChange, MemberRequest, TransferAnswer, TransferRequest};
@@ -358,7 +358,7 @@ async fn however_the_coordinator_ends_everything_is_undone() -> anyhow::Result<(
 
 #[test]
 fn the_units_of_a_game_day_are_what_systemd_takes() -> anyhow::Result<()> {
-    let cli = saltern_ops::fleet::binaries::Binaries::find()?.cli;
+    let cli = saltern_lab::fleet::binaries::Binaries::find()?.cli;
     let folder = tempfile::tempdir()?;
     let write = folder.path().display().to_string();
     let words = ["drill", "schedule", "leader-crash", "--on-calendar", "Tue *-*-* 10:00", "--confirm", "4f1c2a90"];

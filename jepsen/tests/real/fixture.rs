@@ -5,7 +5,7 @@
 use anyhow::{Context, ensure};
 use saltern_jepsen::real::nemesis::clock;
 use saltern_jepsen::real::said;
-use saltern_ops::fleet::binaries::Binaries;
+use saltern_lab::fleet::binaries::Binaries;
 use saltern_store::kv::rocks::RocksEngine;
 use saltern_store::kv::{Batch, Engine, Table};
 use saltern_wire::Value;

@@ -1,9 +1,9 @@
 //! Who knows only what everybody can see of a cluster gets nothing at port 4511 and changes nothing there.
 
 use anyhow::Context;
+use saltern_client::tls::{Trust, client};
 use saltern_jepsen::real::World;
-use saltern_ops::client::tls::{Trust, client};
-use saltern_ops::fleet::jobs;
+use saltern_lab::fleet::jobs;
 use saltern_wire::api::{AuditPage, ClusterStatus, JoinRequest, JoinSecret, Joiner};
 use saltern_wire::crypto::{Identity, PublicKey};
 use saltern_wire::io::Address;

@@ -1,7 +1,7 @@
 //! Keys are one truth: decided anywhere, effective everywhere, and still so on a master that was away.
 
 use saltern_jepsen::real::{Wish, World, said};
-use saltern_ops::fleet::jobs;
+use saltern_lab::fleet::jobs;
 use saltern_wire::MinionId;
 use saltern_wire::api::{KeyChanges, KeyDecision, KeySelection, KeyView, MinionList};
 use saltern_wire::key::KeyState;
@@ -162,9 +162,9 @@ async fn a_decision_that_found_nothing_stays_refused_under_its_request_id() -> a
     let socket = world.cluster.fleet.masters[0].socket();
     let request = saltern_wire::RequestId::from_bytes([7; 16]);
     let again = || {
-        let server = saltern_ops::client::server::Server::Unix(socket.clone());
+        let server = saltern_client::server::Server::Unix(socket.clone());
         let entropy = std::sync::Arc::new(saltern_pubsub::clock::SystemEntropy);
-        saltern_ops::client::Client::new(vec![server], entropy, Some(request))
+        saltern_client::Client::new(vec![server], entropy, Some(request))
     };
     let first = again().post::<_, KeyChanges>("/v1/keys/accept", &of("minion-1")).await;
     let refused = first.expect_err("there is no such key yet").to_string();

@@ -2,7 +2,7 @@
 
 use anyhow::ensure;
 use saltern_jepsen::real::World;
-use saltern_ops::fleet::jobs;
+use saltern_lab::fleet::jobs;
 use saltern_wire::api::{JobPage, Submitted};
 use std::collections::BTreeSet;
 

@@ -5,12 +5,12 @@
 //! and masters are drained and stopped in the middle of a job that runs.
 
 use anyhow::{Context, ensure};
+use saltern_client::{Client, ClientError};
 use saltern_jepsen::real::{SETTLE, World, assert_exact, said};
-use saltern_ops::client::{Client, ClientError};
-use saltern_ops::fleet::bring_up::Cluster;
-use saltern_ops::fleet::burst::Burst;
-use saltern_ops::fleet::process::Ending;
-use saltern_ops::fleet::{Fleet, Plan, jobs};
+use saltern_lab::fleet::bring_up::Cluster;
+use saltern_lab::fleet::burst::Burst;
+use saltern_lab::fleet::process::Ending;
+use saltern_lab::fleet::{Fleet, Plan, jobs};
 use saltern_wire::JobId;
 use saltern_wire::api::member::{MemberAnswer, MemberChange, MemberRequest, SecretsView};
 use saltern_wire::api::{ClusterStatus, FailureCode, KeyView, MinionList, Presence};

@@ -7,9 +7,9 @@
 use anyhow::{Context, ensure};
 use saltern_jepsen::real::faults::seen;
 use saltern_jepsen::real::{SETTLE, Wish, World};
+use saltern_lab::fleet::jobs;
+use saltern_lab::fleet::process::kill_all_of;
 use saltern_minion::executor::Work;
-use saltern_ops::fleet::jobs;
-use saltern_ops::fleet::process::kill_all_of;
 use saltern_wire::api::{JobState, Submitted};
 use saltern_wire::job::Progress;
 use saltern_wire::job::Progress::{Failed, Interrupted, Returned};

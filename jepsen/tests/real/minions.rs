@@ -1,8 +1,8 @@
 //! What becomes of a minion's jobs and mine data when it, or its master, dies.
 
 use saltern_jepsen::real::{SETTLE, Wish, World, assert_exact};
-use saltern_ops::fleet::jobs;
-use saltern_ops::fleet::process::kill_all_of;
+use saltern_lab::fleet::jobs;
+use saltern_lab::fleet::process::kill_all_of;
 use saltern_wire::Value;
 use saltern_wire::job::Progress;
 use saltern_wire::mine::MineEntry;
@@ -50,7 +50,7 @@ async fn a_job_that_died_with_its_minion_is_interrupted_once_and_not_run_again()
     Ok(())
 }
 
-async fn wait_for_starts(burst: &saltern_ops::fleet::burst::Burst, count: usize) -> anyhow::Result<()> {
+async fn wait_for_starts(burst: &saltern_lab::fleet::burst::Burst, count: usize) -> anyhow::Result<()> {
     let started = async {
         while burst.starts().len() < count {
             tokio::time::sleep(Duration::from_millis(20)).await;

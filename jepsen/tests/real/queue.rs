@@ -1,7 +1,7 @@
 //! Minions that are away while jobs are submitted: each gets what is still its own when it comes back, and nothing else.
 
 use saltern_jepsen::real::{SETTLE, World, said};
-use saltern_ops::fleet::jobs;
+use saltern_lab::fleet::jobs;
 use saltern_wire::api::{JobState, KeyView};
 use saltern_wire::job::Progress;
 use saltern_wire::key::KeyState;

@@ -1,7 +1,7 @@
 //! Without a majority nothing is acknowledged, and everybody says so.
 
 use saltern_jepsen::real::{Wish, World, said};
-use saltern_ops::fleet::jobs;
+use saltern_lab::fleet::jobs;
 use saltern_wire::Value;
 use saltern_wire::api::{ClusterStatus, KeyView};
 use std::time::Duration;

@@ -6,9 +6,9 @@
 
 use anyhow::{Context, ensure};
 use saltern_jepsen::real::{SETTLE, World, faults, said, swarm};
-use saltern_ops::edge::SystemClock;
-use saltern_ops::fleet::bring_up::Cluster;
-use saltern_ops::fleet::{Fleet, Plan, jobs};
+use saltern_lab::fleet::bring_up::Cluster;
+use saltern_lab::fleet::{Fleet, Plan, jobs};
+use saltern_pubsub::clock::SystemClock;
 use saltern_wire::io::Clock;
 use std::time::Duration;
 

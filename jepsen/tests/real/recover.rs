@@ -5,7 +5,7 @@ use crate::carried::{Writer, job_of, master_command};
 use anyhow::{Context, ensure};
 use saltern_jepsen::real::faults::FAULTS;
 use saltern_jepsen::real::{SETTLE, World, said};
-use saltern_ops::fleet::jobs;
+use saltern_lab::fleet::jobs;
 use saltern_wire::Value;
 use saltern_wire::api::{ClusterStatus, KeyView};
 use std::path::Path;

@@ -3,10 +3,11 @@
 //! back.
 
 use saltern_jepsen::real::{Wish, World, said};
-use saltern_ops::demo::regions::{Watch, foretold, write};
-use saltern_ops::fleet::bring_up::Cluster;
-use saltern_ops::fleet::{Fleet, Plan, jobs};
-use saltern_ops::relay::Distances;
+use saltern_lab::fleet::bring_up::Cluster;
+use saltern_lab::fleet::{Fleet, Plan, jobs};
+use saltern_lab::probe::{WriteProbe, write};
+use saltern_lab::relay::Distances;
+use saltern_ops::demo::regions::foretold;
 use saltern_pubsub::clock::SystemClock;
 use saltern_wire::Value;
 use saltern_wire::api::{Answer, ClusterStatus, KeyView, MinionList};
@@ -108,7 +109,7 @@ async fn a_cluster_over_three_regions_does_what_was_foretold() -> anyhow::Result
     assert!(fitting.iter().any(|fitting| said(&refused).contains(fitting)), "{}", said(&refused));
 
     // Commits take a round trip, under load nobody is elected, and the load goes on while that is looked at.
-    let load = Watch::start(world.cluster.client(0), clock.clone());
+    let load = WriteProbe::start(world.cluster.client(0), clock.clone());
     let mut client = world.cluster.client(0);
     let mut commits = Vec::new();
     for _ in 0..15 {
@@ -131,7 +132,7 @@ async fn a_cluster_over_three_regions_does_what_was_foretold() -> anyhow::Result
     assert!(0 < least && least <= most, "{forecast:?}");
     let candidates: Vec<_> = forecast.after.candidates.iter().map(|one| one.name.as_str()).collect();
     assert_eq!(candidates, ["master-2", "master-3"]);
-    let watch = Watch::start(world.cluster.client_of(&[1, 2]), clock.clone());
+    let watch = WriteProbe::start(world.cluster.client_of(&[1, 2]), clock.clone());
     watch.has_written(3).await?;
     world.kill_master(0)?;
     watch.has_written(watch.written() + 10).await?;
@@ -233,8 +234,8 @@ async fn a_learner_in_a_further_site_takes_sessions_publishes_and_serves_reads()
     assert_eq!((keys.value.len(), keys.stale_ms), (1, None), "its reads are as fresh as any");
 
     // Without the voters its answers say how old they are.
-    cluster.fleet.masters[0].process.take().map(saltern_ops::fleet::process::Process::kill);
-    cluster.fleet.masters[1].process.take().map(saltern_ops::fleet::process::Process::kill);
+    cluster.fleet.masters[0].process.take().map(saltern_lab::fleet::process::Process::kill);
+    cluster.fleet.masters[1].process.take().map(saltern_lab::fleet::process::Process::kill);
     let stale = async {
         loop {
             if let Ok(keys) = cluster.client(2).get::<Vec<KeyView>>("/v1/keys", "").await

@@ -3,7 +3,7 @@
 
 use anyhow::{Context, ensure};
 use saltern_jepsen::real::{SETTLE, World, said};
-use saltern_ops::fleet::jobs;
+use saltern_lab::fleet::jobs;
 use saltern_wire::JobId;
 use std::path::PathBuf;
 use std::process::Command;

@@ -5,10 +5,10 @@
 
 use anyhow::{Context, ensure};
 use saltern_jepsen::real::{SETTLE, Wish, World, assert_exact, said};
-use saltern_ops::edge::SystemClock;
-use saltern_ops::fleet::burst::Burst;
-use saltern_ops::fleet::jobs;
-use saltern_ops::fleet::swarm::{Swarm, Wanted};
+use saltern_lab::fleet::burst::Burst;
+use saltern_lab::fleet::jobs;
+use saltern_lab::fleet::swarm::{Swarm, Wanted};
+use saltern_pubsub::clock::SystemClock;
 use saltern_wire::api::{ClusterStatus, MinionList, Presence, Submitted};
 use saltern_wire::io::Clock;
 use std::path::PathBuf;
@@ -70,7 +70,7 @@ async fn attach(world: &World, extra: String) -> anyhow::Result<Swarm> {
     let fleet = &world.cluster.fleet;
     let session = fleet.ports().session;
     let mut swarm = Swarm::start(&Wanted {
-        program: fleet.binaries().minion.clone(),
+        program: fleet.binaries().swarm.clone(),
         count: SWARM,
         workers: None,
         folder: world.folder.path().join("swarm"),
@@ -88,7 +88,7 @@ async fn attach(world: &World, extra: String) -> anyhow::Result<Swarm> {
 
 /// Jobs for everybody, until it is stopped. One that is not taken is a failure of the whole: the client asks every master by
 /// itself.
-async fn stream(mut client: saltern_ops::client::Client, stop: CancellationToken) -> anyhow::Result<Vec<Submitted>> {
+async fn stream(mut client: saltern_client::Client, stop: CancellationToken) -> anyhow::Result<Vec<Submitted>> {
     let mut submitted = Vec::new();
     while !stop.is_cancelled() {
         let sleep = jobs::for_all("test.sleep", &[serde_json::json!(0.2)]);
@@ -100,11 +100,7 @@ async fn stream(mut client: saltern_ops::client::Client, stop: CancellationToken
 }
 
 /// Jobs for the real minions that count their starts, until it is stopped.
-async fn mark(
-    mut burst: Burst,
-    mut client: saltern_ops::client::Client,
-    stop: CancellationToken,
-) -> anyhow::Result<Burst> {
+async fn mark(mut burst: Burst, mut client: saltern_client::Client, stop: CancellationToken) -> anyhow::Result<Burst> {
     while !stop.is_cancelled() {
         let taken = burst.submit_for(&mut client, "minion-[1-3]").await;
         taken.with_context(|| format!("job {} for real minions", burst.submitted.len()))?;

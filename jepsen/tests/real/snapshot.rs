@@ -3,7 +3,7 @@
 
 use anyhow::{Context, ensure};
 use saltern_jepsen::real::{Wish, World, said};
-use saltern_ops::fleet::jobs;
+use saltern_lab::fleet::jobs;
 use saltern_store::kv::rocks::RocksEngine;
 use saltern_store::kv::{Batch, Direction, Engine, Kv, Span, Table};
 use saltern_wire::api::{ClusterStatus, JobView};

@@ -3,9 +3,9 @@
 
 use anyhow::{Context, ensure};
 use saltern_jepsen::real::{SETTLE, Wish, World, assert_exact, said};
-use saltern_ops::edge::SystemClock;
-use saltern_ops::fleet::burst::Burst;
-use saltern_ops::fleet::jobs;
+use saltern_lab::fleet::burst::Burst;
+use saltern_lab::fleet::jobs;
+use saltern_pubsub::clock::SystemClock;
 use saltern_wire::api::{ClusterStatus, MinionList, Presence};
 use saltern_wire::io::Clock;
 use saltern_wire::target::TargetKind;
@@ -229,7 +229,7 @@ fn others_of(number: usize) -> [usize; 2] {
     [(number + 1) % 3, (number + 2) % 3]
 }
 
-fn process_of(world: &World, number: usize) -> anyhow::Result<&saltern_ops::fleet::process::Process> {
+fn process_of(world: &World, number: usize) -> anyhow::Result<&saltern_lab::fleet::process::Process> {
     world.cluster.fleet.masters[number].process.as_ref().context("it runs")
 }
 

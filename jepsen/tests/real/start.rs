@@ -1,7 +1,7 @@
 //! A master that cannot start says why in one line, with the exit code for it, and leaves nothing behind.
 
 use saltern_jepsen::real::{Wish, World, said};
-use saltern_ops::fleet::binaries::Binaries;
+use saltern_lab::fleet::binaries::Binaries;
 use saltern_wire::api::ClusterStatus;
 use std::net::TcpListener;
 use std::path::Path;

@@ -1,14 +1,14 @@
 //! Three hundred minions change masters and nobody notices: every job of a burst is answered by all of them, once, although the
 //! master with the most of them is killed in the middle.
 //!
-//! The minions are a swarm (`saltern-minion swarm`): real sessions, keys and journals in one process. It counts by itself how often
+//! The minions are a swarm (`saltern-swarm`): real sessions, keys and journals in one process. It counts by itself how often
 //! each job began on each minion. At last all masters die and start again at once.
 
 use anyhow::{Context, ensure};
 use saltern_jepsen::real::{SETTLE, Wish, World};
-use saltern_ops::edge::SystemClock;
-use saltern_ops::fleet::jobs;
-use saltern_ops::fleet::swarm::{Swarm, Wanted};
+use saltern_lab::fleet::jobs;
+use saltern_lab::fleet::swarm::{Swarm, Wanted};
+use saltern_pubsub::clock::SystemClock;
 use saltern_wire::api::JobView;
 use saltern_wire::io::Clock;
 use std::time::Duration;
@@ -125,7 +125,7 @@ async fn attach(world: &mut World, steps: &mut Steps) -> anyhow::Result<Swarm> {
     let fleet = &world.cluster.fleet;
     let session = fleet.ports().session;
     let mut swarm = Swarm::start(&Wanted {
-        program: fleet.binaries().minion.clone(),
+        program: fleet.binaries().swarm.clone(),
         count: MINIONS,
         workers: None,
         folder: world.folder.path().join("swarm"),
@@ -216,7 +216,7 @@ async fn a_swarm_storms_on_command() -> anyhow::Result<()> {
     let world = World::masters_of(Wish { masters: 1, ..Wish::default() }).await?;
     let fleet = &world.cluster.fleet;
     let wanted = Wanted {
-        program: fleet.binaries().minion.clone(),
+        program: fleet.binaries().swarm.clone(),
         count: FEW,
         workers: Some(2),
         folder: world.folder.path().join("swarm"),

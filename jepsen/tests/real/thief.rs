@@ -5,7 +5,7 @@ use crate::carried::{master_command, restore, save};
 use anyhow::{Context, ensure};
 use saltern_jepsen::attack::thief::Thief;
 use saltern_jepsen::real::{SETTLE, World, said};
-use saltern_ops::fleet::jobs;
+use saltern_lab::fleet::jobs;
 use saltern_pubsub::clock::SystemClock;
 use saltern_wire::api::ClusterStatus;
 use saltern_wire::io::{Address, Clock};

@@ -2,7 +2,7 @@
 
 use anyhow::{Context, ensure};
 use saltern_jepsen::real::{Wish, World};
-use saltern_ops::fleet::jobs;
+use saltern_lab::fleet::jobs;
 use saltern_wire::Value;
 use saltern_wire::api::drill::{DrillRequest, DrillView, Fault};
 use std::collections::{BTreeMap, BTreeSet};

@@ -6,10 +6,9 @@ use super::desk::{Ask, Desk};
 use crate::config::MineFunction;
 use crate::executor::Work;
 use crate::modules::{Args, ArgumentError, Context, Failure, Invocation, Outcomes, find, outcome, unavailable};
-use saltern_wire::function;
 use saltern_wire::job::Outcome;
 use saltern_wire::target::{Target, TargetKind};
-use saltern_wire::{JobId, Map, Value, mine};
+use saltern_wire::{JobId, Map, Value, function, mine};
 use serde_json::json;
 
 /// Why the loop could not do what it was asked, in words for the return.

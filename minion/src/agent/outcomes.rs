@@ -9,9 +9,8 @@ use crate::delivery::{Settled, Source};
 use crate::ledger::{Entry, Known};
 use crate::outbox::OutboxError;
 use crate::rules::interrupted;
-use saltern_wire::JobId;
-use saltern_wire::fault_point;
 use saltern_wire::job::{Outcome, Recorded};
+use saltern_wire::{JobId, fault_point};
 use std::time::Duration;
 
 /// Pause before a disk that refused to let go of committed outcomes is asked again.

@@ -5,7 +5,6 @@
 //! Every complaint is one line on standard error.
 
 mod nested;
-mod swarm;
 mod watchdog;
 
 use crate::agent::Agent;
@@ -82,8 +81,6 @@ enum Command {
         #[command(flatten)]
         settings: SettingsArgs,
     },
-    /// Runs many minions on this machine, to see what masters bear.
-    Swarm(swarm::SwarmArgs),
     /// Runs one job, which comes on standard input. The minion starts it; people do not.
     #[command(hide = true)]
     Supervise {
@@ -170,7 +167,6 @@ pub fn main(arguments: impl Iterator<Item = OsString>) -> ExitCode {
             settings.load().and_then(|config| call(&config, output, &function, &arguments))
         }
         Command::Fingerprint { settings } => settings.load().and_then(|config| fingerprint(&config)),
-        Command::Swarm(arguments) => swarm::run(arguments),
         Command::Supervise { folder } => supervise_here(folder),
     };
     match result {

@@ -161,16 +161,6 @@ fn commands_run_as_they_are_told() {
     assert!(code == 1 && text.to_string().contains("cmd is empty"), "{text}");
 }
 
-#[test]
-fn a_swarm_says_what_is_wrong_with_its_orders() {
-    let pin = "ab".repeat(32);
-    let arguments =
-        ["swarm", "--count", "1", "--folder", "/nowhere", "--master", "m1", "--ca-fingerprint", &pin, "--every", "0"];
-    let output = program().args(arguments).output().expect("ran");
-    let text = String::from_utf8_lossy(&output.stderr);
-    assert!(text.contains("--every 0: give 0.05 to 3600 seconds"), "{output:?}");
-}
-
 #[tokio::test]
 async fn a_timeout_ends_the_command_and_its_children() {
     let root = tempfile::tempdir().expect("a folder");

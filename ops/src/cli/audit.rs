@@ -2,9 +2,9 @@
 
 use super::duration::milliseconds;
 use super::{CliError, Session};
-use crate::client::query;
 use crate::output::table::Table;
 use crate::output::{Page, document, nested};
+use saltern_client::query;
 use saltern_wire::api::{AuditPage, ClusterStatus};
 use saltern_wire::audit::{AuditEntry, AuditHead, Chain};
 use saltern_wire::{Map, MasterId, Value};

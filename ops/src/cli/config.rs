@@ -1,9 +1,9 @@
 //! `saltern config get|set`: settings that are part of the truth.
 
 use super::{CliError, EXIT_USAGE, Session};
-use crate::client::segment;
 use crate::output::table::Table;
 use crate::output::{Page, nested};
+use saltern_client::segment;
 use saltern_wire::value::from_word;
 use saltern_wire::{Map, Value};
 

@@ -6,10 +6,10 @@
 //! or be missed.
 
 use super::{CliError, EXIT_UNREACHABLE, Session};
-use crate::client::ClientError;
 use crate::ending::asked_to_end;
 use crate::output::style::{self, KEY};
 use crate::output::{Format, document, json as json_format, ndjson, yaml};
+use saltern_client::ClientError;
 use saltern_wire::api::FailureCode;
 use saltern_wire::event::Event;
 use saltern_wire::target::glob::Glob;

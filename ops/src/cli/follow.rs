@@ -12,8 +12,8 @@
 
 use super::tally::{Step, Tally};
 use super::{CliError, Session};
-use crate::client::sse::Events;
 use crate::ending::{AskedToEnd, asked_to_end};
+use saltern_client::sse::Events;
 use saltern_wire::JobId;
 use saltern_wire::api::{FailureCode, JobEvent};
 use std::pin::Pin;

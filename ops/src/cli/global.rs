@@ -1,10 +1,10 @@
 //! Options that every command takes: which masters, who asks, and how it is shown.
 
 use super::CliError;
-use crate::client::Client;
-use crate::client::server::{SOCKET_DEFAULT, Server, ServerAddress, Token};
-use crate::client::tls::{self, Trust};
 use crate::output::{ColorWhen, Format};
+use saltern_client::Client;
+use saltern_client::server::{SOCKET_DEFAULT, Server, ServerAddress, Token};
+use saltern_client::tls::{self, Trust};
 use saltern_wire::RequestId;
 use saltern_wire::config::list_items;
 use saltern_wire::crypto::Fingerprint;

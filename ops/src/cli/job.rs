@@ -3,10 +3,10 @@
 use super::lookup::{self, JobFilter};
 use super::target::shown as target_shown;
 use super::{CliError, Session, batch};
-use crate::client::query;
 use crate::output::style::{self, KEY};
 use crate::output::table::Table;
 use crate::output::{Page, document, nested};
+use saltern_client::query;
 use saltern_wire::api::{JobPage, JobState, JobSummary, JobView, Killed, Missing};
 use saltern_wire::job::Progress;
 use saltern_wire::{JobId, LogicalTime, Map, MinionId, Value};

@@ -4,8 +4,8 @@
 
 use super::tally::Tally;
 use super::{CliError, EXIT_MISSING, Session, duration};
-use crate::client::query;
 use jiff::civil::DateTime;
+use saltern_client::query;
 use saltern_pubsub::clock::SystemClock;
 use saltern_wire::api::{JobPage, JobSummary, JobView, KeyView, Missing};
 use saltern_wire::io::Clock;

@@ -3,18 +3,16 @@
 //! One page a program: `saltern(1)` with every noun and verb, and `salt(1)`, `salt-key(1)`, `salt-run(1)`, `salt-call(1)`. The
 //! language is man(7), source: groff's `man` macros.
 
-use crate::personality::Personality;
 use clap::{Arg, ArgAction, Command};
 use std::fmt::Write as _;
 use std::io;
 use std::path::{Path, PathBuf};
 
-/// Writes every page into `folder`, which is made if it is not there; gives their paths.
-pub fn write(program: Command, folder: &Path) -> io::Result<Vec<PathBuf>> {
+/// Writes the page of each command into `folder`, which is made if it is not there; gives their paths.
+pub fn write(commands: &[Command], folder: &Path) -> io::Result<Vec<PathBuf>> {
     std::fs::create_dir_all(folder)?;
     let mut written = Vec::new();
-    let commands = [program].into_iter().chain(Personality::ALL.map(Personality::command));
-    for mut command in commands {
+    for mut command in commands.iter().cloned() {
         command.build();
         let path = folder.join(format!("{}.1", command.get_name()));
         std::fs::write(&path, page(&command))?;
@@ -144,6 +142,7 @@ fn escaped(text: &str) -> String {
 #[cfg(test)]
 mod tests {
     use super::*;
+    use crate::personality::Personality;
     use clap::CommandFactory;
 
     #[test]

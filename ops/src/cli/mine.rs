@@ -2,9 +2,9 @@
 
 use super::target::{TargetOptions, kind_name};
 use super::{CliError, EXIT_NO_MATCH, Session, lookup};
-use crate::client::query;
 use crate::output::table::Table;
 use crate::output::{Page, document, nested};
+use saltern_client::query;
 use saltern_wire::mine::MineEntry;
 use saltern_wire::{Map, Value};
 

@@ -42,9 +42,9 @@ mod watching;
 pub use global::Global;
 pub use session::Session;
 
-use crate::client::ClientError;
 use crate::output::Screen;
 use clap::{CommandFactory, Parser, Subcommand};
+use saltern_client::ClientError;
 use saltern_wire::api::{Failure, FailureCode};
 use saltern_wire::io::Entropy;
 use std::io;
@@ -239,8 +239,9 @@ impl CliError {
     }
 }
 
-/// Carries out a command line and gives the process's exit code.
-pub async fn main(cli: Cli, entropy: Arc<dyn Entropy>) -> u8 {
+/// Carries out a command line and gives the process's exit code. `aliases` gives the command lines that this program has under
+/// other names, for the manual.
+pub async fn main(cli: Cli, aliases: fn() -> Vec<clap::Command>, entropy: Arc<dyn Entropy>) -> u8 {
     let mut screen = Screen::standard(cli.global.output, cli.global.color);
     let advice = cli.global.advice_when_denied();
     let end = if let Command::Asks(command) = cli.command {
@@ -261,6 +262,8 @@ pub async fn main(cli: Cli, entropy: Arc<dyn Entropy>) -> u8 {
         }
     } else if cli.global.as_of {
         Err(CliError::Usage("--as-of is for commands that show one answer of a master: leave it out".into()))
+    } else if let (Command::Man { folder }, None) = (&cli.command, cli.global.watch) {
+        man(folder, aliases(), &mut screen)
     } else {
         match cli.global.watch {
             None => cli.command.run(&cli.global, &entropy, &mut screen).await,
@@ -286,14 +289,13 @@ impl Command {
         let entropy = Arc::clone(entropy);
         match self {
             Self::Completion { shell } => completion(shell, screen),
-            Self::Man { folder } => man(&folder, screen),
             Self::Demo(arguments) => crate::demo::run(arguments, global.output).await.map_err(CliError::Demo),
             Self::Doctor(arguments) => doctor::run(arguments, global, entropy, screen).await,
             Self::Debug(command) => debug::run(command, global, entropy, screen).await,
             Self::Snapshot(command) => snapshot::run(command, global, entropy, screen).await,
             Self::Drill(command) => drill::run(command, global, entropy, screen).await,
-            // Carried out above, with a client that every repetition shares.
-            Self::Asks(_) => Ok(0),
+            // `main` carries these out.
+            Self::Asks(_) | Self::Man { .. } => Ok(0),
         }
     }
 }
@@ -326,10 +328,10 @@ fn asked_again() -> Option<Asking> {
     Some(command)
 }
 
-fn man(folder: &std::path::Path, screen: &mut Screen) -> Result<u8, CliError> {
+fn man(folder: &std::path::Path, aliases: Vec<clap::Command>, screen: &mut Screen) -> Result<u8, CliError> {
     let named =
         |error: io::Error| CliError::Output(io::Error::new(error.kind(), format!("{}: {error}", folder.display())));
-    for path in manual::write(Cli::command(), folder).map_err(named)? {
+    for path in manual::write(&[vec![Cli::command()], aliases].concat(), folder).map_err(named)? {
         screen.data(&format!("{}\n", path.display()))?;
     }
     Ok(0)

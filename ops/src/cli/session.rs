@@ -1,8 +1,8 @@
 //! One command's way to the masters and to the terminal.
 
 use super::CliError;
-use crate::client::Client;
 use crate::output::Screen;
+use saltern_client::Client;
 use saltern_wire::api::Answer;
 use serde_json::json;
 use std::io::{BufRead, IsTerminal};

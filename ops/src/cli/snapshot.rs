@@ -6,11 +6,11 @@
 //! **Invariant.** A file has its name only once it is whole, checked and on the disk.
 
 use super::{CliError, Global};
-use crate::client::connect::Reply;
-use crate::client::{AttemptError, ClientError};
 use crate::ending::asked_to_end;
 use crate::output::table::Table;
 use crate::output::{Format, Page, Screen, document, nested};
+use saltern_client::connect::Reply;
+use saltern_client::{AttemptError, ClientError};
 use saltern_wire::Value;
 use saltern_wire::api::{Failure, FailureCode};
 use saltern_wire::archive::{ArchiveError, ArchiveHead, Part, Reader, Verified};

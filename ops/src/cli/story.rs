@@ -2,10 +2,10 @@
 
 use super::job::progress_word;
 use super::{CliError, EXIT_NO_MATCH, Session};
-use crate::client::query;
 use crate::output::style::{self, HEAD, KEY};
 use crate::output::table::Table;
 use crate::output::{Page, document};
+use saltern_client::query;
 use saltern_wire::api::{FailureCode, JobStory, StoryKind};
 use saltern_wire::{JobId, MinionId, Value};
 

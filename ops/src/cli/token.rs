@@ -2,9 +2,9 @@
 
 use super::duration::milliseconds;
 use super::{CliError, Session};
-use crate::client::segment;
 use crate::output::table::Table;
 use crate::output::{Format, Page, document, nested};
+use saltern_client::segment;
 use saltern_wire::Value;
 use saltern_wire::access::{ApiToken, CallPattern, Role, TokenRecord};
 use saltern_wire::api::{BroughtToken, NewToken, TokenRequest, WhoAmI};

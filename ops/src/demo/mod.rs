@@ -17,10 +17,10 @@ pub mod storm;
 pub mod story;
 
 use crate::ending::asked_to_end;
-use crate::fleet::Plan;
-use crate::fleet::bring_up::Cluster;
 use crate::output::Format;
 use report::Report;
+use saltern_lab::fleet::Plan;
+use saltern_lab::fleet::bring_up::Cluster;
 use saltern_pubsub::clock::SystemClock;
 use saltern_wire::io::Clock;
 use std::time::Duration;

@@ -1,9 +1,9 @@
 //! The web page of the demo's cluster: where it is, and proof that the login which is told lets one in.
 
-use crate::client::tls::{self, Trust};
-use crate::fleet::bring_up::Cluster;
 use anyhow::{Context, ensure};
 use rustls::pki_types::ServerName;
+use saltern_client::tls::{self, Trust};
+use saltern_lab::fleet::bring_up::Cluster;
 use std::sync::Arc;
 use std::time::Duration;
 use tokio::io::{AsyncReadExt, AsyncWriteExt};

@@ -8,30 +8,21 @@
 //! **It refuses** to call a forecast true that was not: the gap that was measured stands beside the one that was foretold.
 
 use super::Voice;
-use super::report::{load, percentile};
-use crate::client::{Client, query};
-use crate::fleet::bring_up::Cluster;
-use crate::relay::Distances;
 use anyhow::Context;
-use saltern_wire::Value;
+use saltern_client::query;
+use saltern_lab::fleet::bring_up::Cluster;
+use saltern_lab::measure::{load, percentile};
+use saltern_lab::probe::{WriteProbe, write};
+use saltern_lab::relay::Distances;
 use saltern_wire::api::{Answer, ClusterStatus, Forecast};
 use saltern_wire::io::Clock;
 use saltern_wire::profile::Profile;
-use saltern_wire::settings::Settings;
 use serde::Serialize;
 use std::collections::BTreeMap;
-use std::sync::Arc;
-use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
 
 /// Writes of a measurement: the middle of nine is not moved by two that met a busy moment.
 const WRITES: usize = 9;
-
-/// Pause between two writes of the watcher.
-const PAUSE: Duration = Duration::from_millis(10);
-
-/// How long writes may be away after a region was lost. An election over regions takes five seconds.
-const PATIENCE: Duration = Duration::from_secs(40);
 
 /// How long the masters may take to have measured every way.
 const MEASURED_WITHIN: Duration = Duration::from_secs(60);
@@ -143,7 +134,7 @@ pub async fn tell(
     let lost: Vec<usize> =
         all.iter().copied().filter(|number| cluster.fleet.masters[*number].region == leader).collect();
     let left: Vec<usize> = all.iter().copied().filter(|number| !lost.contains(number)).collect();
-    let watch = Watch::start(cluster.client_of(&left), clock.clone());
+    let watch = WriteProbe::start(cluster.client_of(&left), clock.clone());
     watch.has_written(1).await?;
     voice.say("");
     voice.say(&format!("The region {leader} is lost: kill -9 of {} masters", lost.len()));
@@ -235,61 +226,6 @@ async fn writes(
         by_region.insert(master.region.clone(), middle);
     }
     Ok(by_region)
-}
-
-/// Commits an entry that changes nothing.
-pub async fn write(client: &mut Client) -> anyhow::Result<()> {
-    let value = Settings::default().job_ttl_ms;
-    client.put::<_, Value>("/v1/config/job_ttl_ms", &serde_json::json!(value)).await?;
-    Ok(())
-}
-
-/// A writer that goes from master to master and notes when it was answered.
-pub struct Watch {
-    over: Arc<AtomicBool>,
-    acknowledged: tokio::sync::watch::Receiver<Vec<Duration>>,
-    writer: tokio::task::JoinHandle<()>,
-}
-
-impl Watch {
-    /// Starts to write through `client`.
-    pub fn start(mut client: Client, clock: impl Clock) -> Self {
-        let over = Arc::new(AtomicBool::new(false));
-        let (sender, acknowledged) = tokio::sync::watch::channel(Vec::new());
-        let until = Arc::clone(&over);
-        let writer = tokio::spawn(async move {
-            while !until.load(Ordering::Relaxed) {
-                if write(&mut client).await.is_ok() {
-                    sender.send_modify(|times: &mut Vec<Duration>| times.push(clock.monotonic()));
-                }
-                tokio::time::sleep(PAUSE).await;
-            }
-        });
-        Self { over, acknowledged, writer }
-    }
-
-    /// How many writes were acknowledged.
-    pub fn written(&self) -> usize {
-        self.acknowledged.borrow().len()
-    }
-
-    /// Waits until so many writes were acknowledged.
-    pub async fn has_written(&self, count: usize) -> anyhow::Result<()> {
-        let mut acknowledged = self.acknowledged.clone();
-        let wait = acknowledged.wait_for(|times| times.len() >= count);
-        let seen = tokio::time::timeout(PATIENCE, wait).await;
-        let seen = seen.with_context(|| format!("nothing could be written for {PATIENCE:?}"))?;
-        seen.map(drop).context("the writer ended")
-    }
-
-    /// Stops, and gives the longest time between two acknowledged writes.
-    pub async fn end(self) -> Duration {
-        self.over.store(true, Ordering::Relaxed);
-        // It ends with the write that it is at.
-        let _ = self.writer.await;
-        let times = self.acknowledged.borrow();
-        times.windows(2).map(|pair| pair[1].saturating_sub(pair[0])).max().unwrap_or(PATIENCE)
-    }
 }
 
 #[cfg(test)]

@@ -60,22 +60,10 @@ impl Report {
     }
 }
 
-/// The machine's load average over the last minute; NaN where the system does not tell it.
-pub fn load() -> f64 {
-    let text = std::fs::read_to_string("/proc/loadavg").unwrap_or_default();
-    text.split_whitespace().next().and_then(|first| first.parse().ok()).unwrap_or(f64::NAN)
-}
-
-/// The value below which `percent` of `values` lie (nearest rank); 0 for none.
-pub fn percentile(mut values: Vec<f64>, percent: usize) -> f64 {
-    values.sort_by(f64::total_cmp);
-    let rank = (values.len() * percent).div_ceil(100).saturating_sub(1);
-    values.get(rank).copied().unwrap_or(0.0)
-}
-
 #[cfg(test)]
 mod tests {
     use super::*;
+    use saltern_lab::measure::percentile;
 
     #[test]
     fn percentiles_are_nearest_ranks() {

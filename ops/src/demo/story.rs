@@ -1,9 +1,9 @@
 //! What a working cluster does, before anything dies.
 
 use super::Voice;
-use crate::fleet::bring_up::Cluster;
-use crate::fleet::jobs;
 use anyhow::Context;
+use saltern_lab::fleet::bring_up::Cluster;
+use saltern_lab::fleet::jobs;
 use saltern_wire::api::{JobView, KeyView};
 use saltern_wire::key::KeyState;
 use saltern_wire::mine::MineEntry;

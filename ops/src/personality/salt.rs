@@ -6,10 +6,9 @@
 
 use super::form::{Form, Outputter};
 use super::{Common, Refused};
-use crate::cli::batch;
 use crate::cli::follow::{Follow, Happened, PATIENCE_S_MAX};
 use crate::cli::tally::{Step, Tally};
-use crate::cli::{CliError, EXIT_NO_MATCH, Session, lookup};
+use crate::cli::{CliError, EXIT_NO_MATCH, Session, batch, lookup};
 use saltern_wire::api::{FailureCode, Missing, ReturnView, Submit, Submitted};
 use saltern_wire::job::Progress;
 use saltern_wire::rolling::{Batch, BatchSize};

@@ -2,8 +2,8 @@
 
 use super::*;
 use saltern_wire::MinionId;
-use saltern_wire::crypto::handshake::{Expectation, Initiator, Responder};
 use saltern_wire::crypto::{Identity, Signed};
+use saltern_wire::handshake::{Expectation, Initiator, Responder};
 use saltern_wire::io::Entropy;
 use saltern_wire::master::Certificate;
 use saltern_wire::session::ToMaster;

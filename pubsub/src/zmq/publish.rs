@@ -14,18 +14,18 @@
 //! does not drain fills its line, whose bound ends it, and nothing else.
 
 use super::crowd::Turnstile;
-use super::gate;
 use super::inner::PrivateFolder;
 use super::limits::GateLimits;
 use super::offence::{Logbook, count};
 use super::trunk::{self, Lines};
-use super::usher;
+use super::{gate, usher};
 use bytes::Bytes;
 use saltern_wire::io::{Address, Capability, Fanout, TransportError};
 use saltern_wire::limits::FANOUT_FRAME_BYTES_MAX;
 use std::collections::HashMap;
 use std::path::PathBuf;
-use std::sync::atomic::{AtomicU64, AtomicUsize, Ordering::Relaxed};
+use std::sync::atomic::Ordering::Relaxed;
+use std::sync::atomic::{AtomicU64, AtomicUsize};
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::thread::JoinHandle;
 use std::time::Duration;

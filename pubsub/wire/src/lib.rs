@@ -47,6 +47,7 @@ pub mod freshness;
 pub mod function;
 #[cfg(feature = "fuzzing")]
 pub mod fuzz;
+pub mod handshake;
 pub mod id;
 pub mod io;
 pub mod job;

@@ -184,6 +184,21 @@ impl Directory {
     }
 }
 
+/// Voters that the group grows to; further masters stay learners. More would make every write wait for more disks.
+pub const VOTERS_MAX: usize = 5;
+
+/// How many of `voters` have to answer.
+pub fn majority(voters: usize) -> usize {
+    voters / 2 + 1
+}
+
+/// A master's name, or its number if the directory does not have it.
+pub fn master_name(directory: Option<&Directory>, id: MasterId) -> String {
+    directory
+        .and_then(|directory| directory.master(id))
+        .map_or_else(|| format!("master {id}"), |record| record.name.clone())
+}
+
 #[cfg(test)]
 mod tests {
     use super::*;

@@ -13,7 +13,7 @@
 //! **Invariants.** A slot is shorter than every second message of a handshake, so the two are never mistaken for each other.
 //! A ticket is shown only to the address that gave it: masters that do not know of slots never meet one.
 
-use crate::crypto::handshake::SESSION_VERSION;
+use crate::handshake::SESSION_VERSION;
 
 /// Longest wait that a minion obeys, in milliseconds. A forged slot costs no more than that.
 pub const SLOT_WAIT_MS_MAX: u32 = 60_000;

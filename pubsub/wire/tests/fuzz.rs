@@ -3,8 +3,8 @@
 
 use roaring::RoaringBitmap;
 use saltern_wire::codec::{Encoded, decode, encode};
-use saltern_wire::crypto::seal::{FrameOpener, FrameSealer};
 use saltern_wire::crypto::{Fingerprint, Identity, PublicKey, Signed};
+use saltern_wire::fanout::frame::{FrameOpener, FrameSealer};
 use saltern_wire::fanout::{Beacon, Broadcast, FanoutKey, Offer};
 use saltern_wire::io::{Address, Capability};
 use saltern_wire::job::{Job, Outcome, OutcomeKind, Recorded, ReturnPart};

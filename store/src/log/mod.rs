@@ -26,11 +26,11 @@ mod size;
 mod writer;
 
 use crate::error::StoreError;
-use crate::frame;
 use crate::kv::{Direction, Engine, Kv, Pressure, Span, Table};
 use crate::mark::{self, Mark, MarkRow};
 use crate::sound::Soundness;
-use crate::table;
+use crate::table::{log_index, log_key};
+use crate::{frame, table};
 use saltern_wire::level::Newer;
 use saltern_wire::planted::{self, Planted};
 use size::Sizes;
@@ -224,7 +224,7 @@ impl<E: LogEntry> Log<E> {
     /// Reads `[start, end)` from the disk.
     /// `cuts`: how often the log had been truncated before the range was looked at.
     fn read_disk(&self, start: u64, end: u64, cuts: u64, taken: &mut Taken<E>) -> Result<(), StoreError> {
-        let span = Span::between(table::log_key(start), table::log_key(end));
+        let span = Span::between(log_key(start), log_key(end));
         let (mut next, mut wrong, mut full) = (start, None, false);
         // A purge or a truncation may have overtaken this read: then there is nothing to complain about.
         let is_gone = |index: u64| {
@@ -232,7 +232,7 @@ impl<E: LogEntry> Log<E> {
             queue.tail.cuts != cuts || queue.tail.purged.as_ref().is_some_and(|purged| purged.index >= index)
         };
         self.writer.kv().visit(Table::Log, &span, Direction::Forward, &mut |key, row| {
-            let read = table::log_index(key).and_then(|index| {
+            let read = log_index(key).and_then(|index| {
                 if index != next {
                     return if is_gone(next) { Ok(None) } else { Err(missing(next, index)) };
                 }
@@ -401,7 +401,7 @@ impl<E: LogEntry> Tail<E> {
         };
         let mut wrong = None;
         kv.visit(Table::Log, &Span::all(), Direction::Forward, &mut |key, row| {
-            let read = table::log_index(key).and_then(|index| Ok((index, decode::<E>(index, row)?)));
+            let read = log_index(key).and_then(|index| Ok((index, decode::<E>(index, row)?)));
             let checked = read.and_then(|(index, entry)| match tail.end() {
                 Some(end) if index != end + 1 => Err(missing(end + 1, index)),
                 Some(_) | None => Ok(entry),

@@ -5,7 +5,7 @@
 use super::{Log, LogEntry};
 use crate::error::StoreError;
 use crate::kv::{Span, Table};
-use crate::table;
+use crate::table::log_key;
 use std::collections::VecDeque;
 
 /// Bytes between two marks.
@@ -110,7 +110,7 @@ impl<E: LogEntry> Log<E> {
             if !queue.tail.sizes.take_reclaim() {
                 return Ok(false);
             }
-            Span::between(table::log_key(0), table::log_key(purged.saturating_add(1)))
+            Span::between(log_key(0), log_key(purged.saturating_add(1)))
         };
         self.writer.kv().compact(Table::Log, &span)?;
         Ok(true)

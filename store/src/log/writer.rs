@@ -4,12 +4,12 @@
 use super::marker::Marker;
 use super::{Done, FlushBy, LogEntry, Tail};
 use crate::error::StoreError;
-use crate::frame;
 use crate::kv::{Batch, Kv, Table};
 use crate::mark::{self, Mark, MarkRow};
 use crate::sound::Soundness;
-use crate::table;
+use crate::table::{log_end, log_key};
 use crate::urgent::go_first;
+use crate::{frame, table};
 use saltern_wire::fault_point;
 use saltern_wire::planted::{self, Planted};
 use std::path::{Path, PathBuf};
@@ -300,7 +300,7 @@ impl<E: LogEntry> Shared<E> {
         self.kv.write(batch)?;
         fault_point!("log.append.after");
         if let End::At(index) = end {
-            let row = self.kv.get(Table::Log, &table::log_key(index))?;
+            let row = self.kv.get(Table::Log, &log_key(index))?;
             standing.last = row.map(|row| (index, frame::checksum_of(&row)));
         }
         if let Some(earlier) = early {
@@ -380,14 +380,14 @@ fn add(batch: &mut Batch, op: Op) {
     match op {
         Op::Append(rows) => {
             for (index, row) in rows {
-                batch.put(Table::Log, table::log_key(index), row);
+                batch.put(Table::Log, log_key(index), row);
             }
         }
-        Op::Truncate { from } => batch.delete_range(Table::Log, table::log_key(from), table::log_end()),
+        Op::Truncate { from } => batch.delete_range(Table::Log, log_key(from), log_end()),
         Op::Purge { upto, position } => {
             let row = [&upto.to_be_bytes(), position.as_slice()].concat();
             batch.put(Table::LogMeta, meta_key(PURGED), frame::seal(&row));
-            batch.delete_range(Table::Log, table::log_key(0), table::log_key(upto.saturating_add(1)));
+            batch.delete_range(Table::Log, log_key(0), log_key(upto.saturating_add(1)));
         }
         Op::Vote(vote) => batch.put(Table::LogMeta, meta_key(VOTE), frame::seal(&vote)),
         Op::Committed(committed) => batch.put(Table::LogMeta, meta_key(COMMITTED), frame::seal(&committed)),

@@ -1,4 +1,4 @@
-//! Reads every row of the truth in turn, a few with every tick, so that the chain hash ([`crate::chain`]) also covers what
+//! Reads every row of the truth in turn, a few with every tick, so that the chain hash ([`crate::table::chain`]) also covers what
 //! no command reads: a row that is another one on one replica shows within one round.
 //!
 //! What is read depends on the state alone: every replica reads the same rows at the same entry. The position is a row of the
@@ -7,8 +7,8 @@
 use super::Tx;
 use crate::error::StoreError;
 use crate::kv::{Direction, Span, Table};
-use crate::overlay::Read;
 use crate::table::meta;
+use crate::table::overlay::Read;
 use std::ops::ControlFlow;
 
 /// Rows that one tick reads at most: a fraction of a millisecond when they are in memory, a few when they are not.

@@ -18,9 +18,8 @@ use super::Tx;
 use super::tick::before;
 use crate::error::StoreError;
 use crate::kv::{Direction, Table};
-use crate::overlay::Read;
-use crate::reclaim;
 use crate::table::job;
+use crate::table::overlay::Read;
 use crate::table::timeline::{self, Due};
 use saltern_wire::{JobId, LogicalTime};
 use std::ops::{Bound, ControlFlow};
@@ -67,7 +66,7 @@ pub(super) fn forget(tx: &mut Tx<'_>, kept: Duration) -> Result<(), StoreError> 
     }
     for (first, last) in runs(tx, jids)? {
         job::purge_run(&mut tx.over, first, last);
-        reclaim::widen(&mut tx.freed, (first, last));
+        job::widen(&mut tx.freed, (first, last));
     }
     Ok(())
 }

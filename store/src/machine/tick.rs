@@ -6,8 +6,8 @@ use super::{REQUEST_KEPT, Stop, Tx, access, audit, job, key, master, orphan, pat
 use crate::command::Reply;
 use crate::error::StoreError;
 use crate::index::Index;
-use crate::overlay::Read;
 use crate::table;
+use crate::table::overlay::Read;
 use crate::table::timeline::{self, Due};
 use saltern_wire::job::Progress;
 use saltern_wire::{JobId, LogicalTime, Ordinal};

@@ -3,7 +3,7 @@
 
 use crate::error::StoreError;
 use crate::kv::{Direction, Span, Table};
-use crate::overlay::{Overlay, Read};
+use crate::table::overlay::{Overlay, Read};
 use saltern_wire::LogicalTime;
 use saltern_wire::access::{Grant, TokenId};
 use saltern_wire::codec::Encoded;

@@ -4,7 +4,7 @@
 use super::meta;
 use crate::error::StoreError;
 use crate::kv::{Direction, Span, Table};
-use crate::overlay::{Overlay, Read};
+use crate::table::overlay::{Overlay, Read};
 use saltern_wire::audit::{AuditEntry, AuditHead};
 use std::ops::ControlFlow;
 

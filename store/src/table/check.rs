@@ -1,7 +1,6 @@
 //! Whether a row is one that this build can read: its key has its shape, its value decodes, and the two agree.
 
 use super::access::{self, AccessRow};
-use super::audit;
 use super::facts::FactsRow;
 use super::job::{self, EndRow, JobRow};
 use super::key::KeyRow;
@@ -11,7 +10,7 @@ use super::minion::MinionRow;
 use super::request::RequestRow;
 use super::returns::{AssemblyRow, ReturnRow};
 use super::timeline::Due;
-use super::{SHARD, bad_key, decode, key, meta, subject};
+use super::{SHARD, audit, bad_key, decode, key, meta, subject};
 use crate::error::StoreError;
 use crate::kv::Table;
 use saltern_wire::audit::AuditEntry;

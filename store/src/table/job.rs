@@ -2,7 +2,7 @@
 
 use crate::error::StoreError;
 use crate::kv::{Direction, Span, Table};
-use crate::overlay::{Overlay, Read};
+use crate::table::overlay::{Overlay, Read};
 use roaring::RoaringBitmap;
 use saltern_wire::access::TokenId;
 use saltern_wire::codec::Encoded;
@@ -224,6 +224,15 @@ fn decode_progress(code: u8) -> Option<Progress> {
         10 => Progress::Killed,
         _ => return None,
     })
+}
+
+/// Jobs that were forgotten: the first and the last of them.
+pub(crate) type Freed = Option<(JobId, JobId)>;
+
+/// `freed` with a further run of jobs.
+pub(crate) fn widen(freed: &mut Freed, run: (JobId, JobId)) {
+    let (first, last) = freed.unwrap_or(run);
+    *freed = Some((first.min(run.0), last.max(run.1)));
 }
 
 #[cfg(test)]

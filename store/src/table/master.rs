@@ -3,7 +3,7 @@
 use super::access;
 use crate::error::StoreError;
 use crate::kv::{Direction, Span, Table};
-use crate::overlay::{Overlay, Read};
+use crate::table::overlay::{Overlay, Read};
 use saltern_wire::codec::Encoded;
 use saltern_wire::crypto::PublicKey;
 use saltern_wire::{LogicalTime, MasterId};

@@ -1,9 +1,9 @@
 //! Single values: where apply stands, counters that never go back, settings, the cluster.
 
-use crate::chain;
 use crate::error::StoreError;
 use crate::kv::Table;
-use crate::overlay::{Overlay, Read};
+use crate::table::chain;
+use crate::table::overlay::{Overlay, Read};
 use saltern_wire::audit::AuditHead;
 use saltern_wire::codec::Encoded;
 use saltern_wire::crypto::threshold::Custody;
@@ -11,14 +11,13 @@ use saltern_wire::crypto::{PublicKey, Signed};
 use saltern_wire::master::Directory;
 use saltern_wire::settings::Settings;
 use saltern_wire::{ClusterId, JobId};
-use serde::ser::Error as _;
-use serde::{Deserialize, Serialize, Serializer};
+use serde::{Deserialize, Serialize};
 
 /// Last applied index, u64.
 pub(crate) const APPLIED: &str = "applied";
 /// The cluster's feature level, u64; absent at the first.
 pub(crate) const LEVEL: &str = "level";
-/// The state's chain hash, 32 bytes; see [`crate::chain`].
+/// The state's chain hash, 32 bytes; see [`crate::table::chain`].
 pub(crate) const CHAIN: &str = "chain";
 /// The hash at some of the newest entries.
 pub(crate) const CHECKS: &str = "checks";

@@ -2,7 +2,7 @@
 
 use crate::error::StoreError;
 use crate::kv::{Direction, Span, Table};
-use crate::overlay::{Overlay, Read};
+use crate::table::overlay::{Overlay, Read};
 use saltern_wire::codec::Encoded;
 use saltern_wire::mine::MineStamp;
 use saltern_wire::{Ordinal, Value};

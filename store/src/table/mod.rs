@@ -11,6 +11,7 @@
 
 pub(crate) mod access;
 pub(crate) mod audit;
+pub mod chain;
 mod check;
 pub(crate) mod facts;
 pub(crate) mod job;
@@ -19,6 +20,7 @@ pub(crate) mod master;
 pub(crate) mod meta;
 pub(crate) mod mine;
 pub(crate) mod minion;
+pub mod overlay;
 pub(crate) mod request;
 pub(crate) mod returns;
 pub(crate) mod timeline;
@@ -27,7 +29,7 @@ pub(crate) use check::check;
 
 use crate::error::StoreError;
 use crate::kv::Table;
-use crate::overlay::Read;
+use crate::table::overlay::Read;
 use saltern_wire::codec::Encoded;
 
 /// The only shard there is.
@@ -48,22 +50,6 @@ pub(crate) fn subject(key: &[u8]) -> &[u8] {
     key.get(SHARD.len()..).unwrap_or_default()
 }
 
-/// Key of a log entry.
-pub(crate) fn log_key(index: u64) -> Vec<u8> {
-    key(&[&index.to_be_bytes()])
-}
-
-/// Above every log entry.
-pub(crate) fn log_end() -> Vec<u8> {
-    key(&[&[u8::MAX; 9]])
-}
-
-/// The inverse of [`log_key`].
-pub(crate) fn log_index(key: &[u8]) -> Result<u64, StoreError> {
-    let bytes = subject(key).try_into().map_err(|_| StoreError::corrupt("the log", "it has a key that is no index"))?;
-    Ok(u64::from_be_bytes(bytes))
-}
-
 /// Reads and decodes one row.
 pub(crate) fn get<T: Encoded>(read: &impl Read, table: Table, key: &[u8]) -> Result<Option<T>, StoreError> {
     read.get(table, key)?.map(|row| decode(table, &row)).transpose()
@@ -78,4 +64,20 @@ pub(crate) fn decode<T: Encoded>(table: Table, row: &[u8]) -> Result<T, StoreErr
 /// A key of `table` that does not have its shape.
 pub(crate) fn bad_key(table: Table) -> StoreError {
     StoreError::corrupt(format!("a key of the table {}", table.name()), "it has the wrong shape")
+}
+
+/// Key of a log entry.
+pub(crate) fn log_key(index: u64) -> Vec<u8> {
+    key(&[&index.to_be_bytes()])
+}
+
+/// Above every log entry.
+pub(crate) fn log_end() -> Vec<u8> {
+    key(&[&[u8::MAX; 9]])
+}
+
+/// The inverse of [`log_key`].
+pub(crate) fn log_index(key: &[u8]) -> Result<u64, StoreError> {
+    let bytes = subject(key).try_into().map_err(|_| StoreError::corrupt("the log", "it has a key that is no index"))?;
+    Ok(u64::from_be_bytes(bytes))
 }

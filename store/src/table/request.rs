@@ -3,7 +3,7 @@
 use crate::command::Applied;
 use crate::error::StoreError;
 use crate::kv::Table;
-use crate::overlay::{Overlay, Read};
+use crate::table::overlay::{Overlay, Read};
 use saltern_wire::codec::Encoded;
 use saltern_wire::{JobId, RequestId};
 use serde::{Deserialize, Serialize};

@@ -3,7 +3,7 @@
 use super::timeline::{self, Due};
 use crate::error::StoreError;
 use crate::kv::{Direction, Span, Table};
-use crate::overlay::{Overlay, Read};
+use crate::table::overlay::{Overlay, Read};
 use roaring::RoaringBitmap;
 use saltern_wire::codec::Encoded;
 use saltern_wire::job::{Outcome, ReturnRecord};

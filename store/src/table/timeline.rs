@@ -6,7 +6,7 @@
 
 use crate::error::StoreError;
 use crate::kv::{Direction, Span, Table};
-use crate::overlay::{Overlay, Read};
+use crate::table::overlay::{Overlay, Read};
 use saltern_wire::LogicalTime;
 
 /// What is due. Codes are persisted: append only.

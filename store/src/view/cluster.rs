@@ -1,7 +1,6 @@
 //! The cluster itself: its id and CA, masters, settings, counts, first answers by request id.
 
-use crate::command::Applied;
-use crate::command::Reply;
+use crate::command::{Applied, Reply};
 use crate::error::StoreError;
 use crate::machine;
 use crate::state::State;

@@ -2,9 +2,8 @@
 
 use crate::command::Refused;
 use crate::error::StoreError;
-use crate::machine;
 use crate::state::State;
-use crate::table;
+use crate::{machine, table};
 use roaring::RoaringBitmap;
 use saltern_wire::key::KeyRecord;
 use saltern_wire::{LogicalTime, MinionId, Ordinal};

@@ -1,12 +1,9 @@
 //! The chain hash: the same on every replica whatever the engine and the grouping, and another one as soon as a row is.
 
-use crate::world::{
-    Bench, World, accept, digest, found, found_at, job, mine, outcome, parts, record, set, sign, submit, take,
-};
+use crate::world::{Bench, World, accept, digest, found, job, mine, outcome, parts, record, set, sign, submit, take};
 use saltern_store::command::{Command, JobCommand};
 use saltern_store::kv::{Batch, Direction, Span, Table};
 use saltern_store::{Item, Payload, Snapshots, Soundness, State};
-use saltern_wire::level::LEVEL;
 use saltern_wire::{JobId, LogicalTime};
 use serde_json::json;
 

@@ -1,12 +1,11 @@
 //! The feature level: it only rises, and what a newer build wrote is not called corrupt.
 
 use crate::entry::{Entry, OF_A_NEWER_BUILD, entries};
-use crate::world::{Bench, World, deliver, digest, found_at, outcome, parts, record, set, take};
-use saltern_store::command::{Command, Refused, Reply};
+use crate::world::{Bench, World, deliver, found_at, outcome, parts, record, take};
+use saltern_store::command::{Command, Reply};
 use saltern_store::{FlushBy, Log, LogEntry, Soundness, State, StoreError, Verdict};
 use saltern_wire::job::{Progress, Recorded};
 use saltern_wire::level::{LEVEL, LEVEL_UNFOUNDED};
-use serde_json::json;
 use std::sync::mpsc;
 
 #[test]

@@ -3,10 +3,9 @@
 //! The short form runs with the suite; `RETENTION_RETURNS=1000000 cargo nextest run -p saltern-store --no-capture retention` writes as many
 //! returns as one likes and prints its figures; `RETENTION_BYTES=1000` makes each of them longer.
 
-use crate::world::{Bench, World, accept, found, found_at, id, job, outcome, parts, sign, submit};
+use crate::world::{Bench, World, accept, found, id, job, outcome, parts, sign, submit};
 use saltern_store::command::{Command, JobCommand};
 use saltern_store::{Item, Snapshots, Soundness, State};
-use saltern_wire::level::LEVEL;
 use saltern_wire::{JobId, LogicalTime, Ordinal};
 use serde_json::json;
 use std::path::Path;

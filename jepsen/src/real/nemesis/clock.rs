@@ -8,7 +8,7 @@ use crate::real::ground::Ground;
 use crate::real::inside::Absent;
 use anyhow::Context;
 use async_trait::async_trait;
-use saltern_ops::fleet::Environment;
+use saltern_lab::fleet::Environment;
 use saltern_pubsub::clock::SystemClock;
 use saltern_wire::Value;
 use saltern_wire::io::Clock as _;

@@ -5,7 +5,6 @@
 //! finding (P9); one that served anything else that is not what was written would be caught by the checkers of everything else.
 
 use super::{Made, Nemesis};
-use crate::history::Deed;
 use crate::real::ground::{Ground, UP_TIMEOUT};
 use crate::real::said;
 use crate::real::site::Outcome;
@@ -13,6 +12,7 @@ use anyhow::{Context, ensure};
 use async_trait::async_trait;
 use rand::RngExt;
 use rand_chacha::ChaCha8Rng;
+use saltern_history::Deed;
 use std::fs;
 use std::ops::Range;
 use std::path::{Path, PathBuf};

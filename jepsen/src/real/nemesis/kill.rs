@@ -1,10 +1,9 @@
 //! kill -9: the leader, a follower, as many as may die, or more; or a minion.
 
 use super::{Made, Nemesis};
-use crate::real::ground::Ground;
-use crate::real::ground::Member;
+use crate::real::ground::{Ground, Member};
 use async_trait::async_trait;
-use saltern_ops::fleet::process::{Process, kill_all_of};
+use saltern_lab::fleet::process::{Process, kill_all_of};
 use std::ops::Range;
 
 /// Who dies.

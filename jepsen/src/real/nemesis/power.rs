@@ -2,12 +2,11 @@
 
 use super::kill::Who;
 use super::{Made, Nemesis};
-use crate::real::ground::Ground;
-use crate::real::ground::Member;
+use crate::real::ground::{Ground, Member};
 use crate::real::inside::Absent;
 use anyhow::{Context, ensure};
 use async_trait::async_trait;
-use saltern_ops::fleet::process::kill_all_of;
+use saltern_lab::fleet::process::kill_all_of;
 use std::collections::BTreeSet;
 use std::ops::Range;
 use std::time::Duration;

@@ -25,7 +25,7 @@ mod tun;
 use super::inside::{Absent, tool};
 use grudge::Grudge;
 use roads::Weather;
-use saltern_ops::fleet::process::MEMBER_VARIABLE;
+use saltern_lab::fleet::process::MEMBER_VARIABLE;
 use std::collections::BTreeSet;
 use std::io::Write;
 use std::net::Ipv4Addr;

@@ -9,10 +9,10 @@
 //! one, and is written down as refused.
 
 use super::{Load, jobs, stream};
-use crate::history::Deed;
 use crate::real::site::{Outcome, Site, Written};
 use rand::RngExt;
 use rand::seq::IndexedRandom;
+use saltern_history::Deed;
 use saltern_wire::LogicalTime;
 use saltern_wire::api::{JobPage, JobSummary, Submitted};
 use std::collections::{BTreeMap, BTreeSet};

@@ -1,8 +1,8 @@
 //! Streams of events: one listener a master, which writes down what each stream told of new jobs, from its beginning to its end.
 
 use super::Load;
-use crate::history::Deed;
 use crate::real::site::Outcome;
+use saltern_history::Deed;
 use saltern_wire::event::Event;
 use std::time::Duration;
 

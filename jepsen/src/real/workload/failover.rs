@@ -1,9 +1,9 @@
 //! Who leads and where minions work, over time: what gaps are measured by, and what the page of a run draws.
 
 use super::Load;
-use crate::history::Deed;
 use crate::real::ground::leader_of;
-use saltern_ops::fleet::swarm::Swarm;
+use saltern_history::Deed;
+use saltern_lab::fleet::swarm::Swarm;
 use saltern_pubsub::clock::SystemClock;
 use saltern_wire::io::Clock;
 use std::collections::BTreeMap;

@@ -1,12 +1,12 @@
 //! Jobs and their returns, for minions of the swarm: submitted, waited for, read again.
 
 use super::{Load, stream};
-use crate::history::{Deed, JobAsked, JobSeen, digest};
 use crate::real::site::{Outcome, Written};
 use rand::RngExt;
 use rand::seq::IndexedRandom;
 use rand_chacha::ChaCha8Rng;
-use saltern_ops::client::ClientError;
+use saltern_client::ClientError;
+use saltern_history::{Deed, JobAsked, JobSeen, digest};
 use saltern_wire::api::{FailureCode, JobView, Submit, Submitted};
 use saltern_wire::job::Progress;
 use saltern_wire::target::{Target, TargetKind};

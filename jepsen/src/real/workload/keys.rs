@@ -1,11 +1,11 @@
 //! The life of a key: decisions on the guests' keys, one at a time, while the guests try to work; and readers who look.
 
 use super::{Load, stream};
-use crate::history::Deed;
 use crate::real::site::{Outcome, Written};
 use rand::RngExt;
 use rand::seq::IndexedRandom;
 use rand_chacha::ChaCha8Rng;
+use saltern_history::Deed;
 use saltern_wire::api::{KeyChanges, KeyDecision, KeySelection, KeyView};
 use std::collections::BTreeMap;
 

@@ -2,11 +2,11 @@
 //! reports never falls, however late a job runs.
 
 use super::{Load, jobs, stream};
-use crate::history::Deed;
 use crate::real::site::{Outcome, Site, Written};
 use rand::RngExt;
 use rand_chacha::ChaCha8Rng;
-use saltern_ops::client::Client;
+use saltern_client::Client;
+use saltern_history::Deed;
 use saltern_wire::api::{JobState, JobView, Submitted};
 use saltern_wire::mine::MineEntry;
 use saltern_wire::{JobId, Value};

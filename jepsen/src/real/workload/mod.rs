@@ -147,7 +147,7 @@ impl Load {
     pub fn new(ground: &Ground) -> anyhow::Result<Self> {
         let fleet = &ground.cluster.fleet;
         let session = fleet.ports().session;
-        let port = |master: &saltern_ops::fleet::Master| Port {
+        let port = |master: &saltern_lab::fleet::Master| Port {
             master: master.name.clone(),
             session: SocketAddr::from((master.address, session)),
         };

@@ -1,9 +1,9 @@
 //! Readers of the registers, in every mode of consistency, and of jobs.
 
 use super::{Load, jobs, registers, stream};
-use crate::history::ReadMode;
 use rand::RngExt;
 use rand::seq::IndexedRandom;
+use saltern_history::ReadMode;
 
 /// How many of them, unless somebody asks for more.
 pub const CLIENTS: u64 = 6;

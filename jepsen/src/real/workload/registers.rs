@@ -4,10 +4,10 @@
 //! revision of its acknowledgement.
 
 use super::{Load, stream};
-use crate::history::{Deed, ReadMode};
 use crate::real::site::{Outcome, Written};
 use rand::RngExt;
 use rand_chacha::ChaCha8Rng;
+use saltern_history::{Deed, ReadMode};
 use saltern_wire::Value;
 use std::collections::BTreeMap;
 

@@ -2,10 +2,10 @@
 
 use super::phantom::Phantom;
 use super::{Load, keys, stream};
-use crate::history::Deed;
 use crate::real::site::Outcome;
 use rand::RngExt;
 use rand_chacha::ChaCha8Rng;
+use saltern_history::Deed;
 use saltern_wire::session::Standing;
 use std::time::Duration;
 
@@ -39,7 +39,7 @@ pub(super) async fn run(load: Load, number: u64) {
         }
         decision = if decision == "accept" { "reject" } else { "accept" };
         drop(turn);
-        // A master lets one key attach so many times a second (cluster/src/sessions/limits.rs).
+        // A master lets one key attach so many times a second (cluster/delivery/src/sessions/limits.rs).
         site.rest(&mut rng, 300..900).await;
     }
 }

@@ -2,10 +2,10 @@
 //! committed. Whoever asked in vain asks again, so that the outcome is known.
 
 use super::{Load, keys, stream};
-use crate::history::Deed;
 use crate::real::site::Outcome;
 use rand::RngExt;
 use rand::seq::IndexedRandom;
+use saltern_history::Deed;
 use std::time::Duration;
 
 /// Clients that add.

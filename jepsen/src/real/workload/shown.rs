@@ -2,7 +2,7 @@
 //! registers alone make nine operations of ten.
 
 use super::Workload;
-use crate::history::{Deed, Operation};
+use saltern_history::{Deed, Operation};
 
 impl Workload {
     /// Whether this line shows that the workload did its work: a write that was carried out, or a job whose minions returned.
@@ -41,7 +41,7 @@ pub fn missing(workloads: &[Workload], history: &[Operation]) -> Vec<Workload> {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::history::{JobSeen, ReadMode};
+    use saltern_history::{JobSeen, ReadMode};
     use std::collections::{BTreeMap, BTreeSet};
 
     fn at(process: &str, deed: Deed) -> Operation {

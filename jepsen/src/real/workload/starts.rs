@@ -2,10 +2,10 @@
 //! something ran is known from the disk, whatever anybody says.
 
 use super::{Load, jobs, stream};
-use crate::history::{JobAsked, digest};
 use rand::RngExt;
 use rand::seq::IndexedRandom;
-use saltern_ops::fleet::process::MEMBER_VARIABLE;
+use saltern_history::{JobAsked, digest};
+use saltern_lab::fleet::process::MEMBER_VARIABLE;
 use saltern_wire::Value;
 use saltern_wire::api::Submit;
 use std::collections::BTreeSet;

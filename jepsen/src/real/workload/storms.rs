@@ -1,8 +1,8 @@
 //! Bursts: many jobs for the whole swarm at one moment, while everything else goes on.
 
 use super::{Load, jobs, stream};
-use crate::history::{JobAsked, digest};
 use futures::future::join_all;
+use saltern_history::{JobAsked, digest};
 use saltern_wire::Value;
 use std::collections::BTreeSet;
 

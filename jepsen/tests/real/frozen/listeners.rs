@@ -1,7 +1,7 @@
 //! Somebody who listens where a master did, accepts every connection, and never says what a master would.
 
 use anyhow::Context;
-use saltern_ops::fleet::ports::Ports;
+use saltern_lab::fleet::ports::Ports;
 use std::net::Ipv4Addr;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicUsize, Ordering};

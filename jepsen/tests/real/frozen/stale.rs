@@ -2,10 +2,10 @@
 //! committed while it was frozen.
 
 use anyhow::{Context, ensure};
+use saltern_client::Client;
+use saltern_client::server::Server;
 use saltern_jepsen::real::World;
-use saltern_ops::client::Client;
-use saltern_ops::client::server::Server;
-use saltern_ops::edge::{SystemClock, SystemEntropy};
+use saltern_pubsub::clock::{SystemClock, SystemEntropy};
 use saltern_wire::JobId;
 use saltern_wire::api::{Answer, JobPage, KeyView};
 use saltern_wire::io::Clock;

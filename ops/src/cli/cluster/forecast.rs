@@ -1,10 +1,10 @@
 //! `saltern cluster forecast --lose …`: what would happen, before it does.
 
 use super::{CliError, Session};
-use crate::client::query;
 use crate::output::style::{self, BAD, HEAD, TEXT};
 use crate::output::table::Table;
 use crate::output::{Page, document, nested};
+use saltern_client::query;
 use saltern_wire::api::{Candidate, Forecast, Outlook};
 use saltern_wire::{Map, Value};
 use serde_json::json;

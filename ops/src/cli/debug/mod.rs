@@ -13,11 +13,11 @@ mod tar;
 
 use super::doctor::{self, DoctorArguments};
 use super::{CliError, Global};
-use crate::client::Client;
-use crate::edge::SystemClock;
 use crate::output::table::Table;
 use crate::output::{Page, Screen, document, json as json_format, nested};
 use redact::{redact_text, redact_value};
+use saltern_client::Client;
+use saltern_pubsub::clock::SystemClock;
 use saltern_wire::api::{ClusterStatus, JobPage, MinionList, Presence};
 use saltern_wire::io::{Clock, Entropy};
 use saltern_wire::{LogicalTime, Map, Value};

@@ -1,9 +1,9 @@
 //! Looks at masters and at this machine; judges nothing.
 
 use super::judge::{Local, Reached};
-use crate::client::tls::{self, Trust};
-use crate::edge::SystemClock;
 use rustls::pki_types::ServerName;
+use saltern_client::tls::{self, Trust};
+use saltern_pubsub::clock::SystemClock;
 use saltern_wire::api::{ClusterStatus, MemberStatus};
 use saltern_wire::crypto::Fingerprint;
 use saltern_wire::io::{Address, Clock};

@@ -1,12 +1,13 @@
 //! Drills as every format shows them.
 
-use crate::drill::judge::Verdict;
-use crate::drill::plan::Plan;
-use crate::drill::report::{Report, page::time};
-use crate::drill::scenario::Scenario;
 use crate::output::style::{self, BAD, HEAD, TEXT, WARN};
 use crate::output::table::Table;
 use crate::output::{Page, document};
+use saltern_drill::judge::Verdict;
+use saltern_drill::plan::Plan;
+use saltern_drill::report::Report;
+use saltern_drill::report::page::time;
+use saltern_drill::scenario::Scenario;
 use saltern_wire::Value;
 use saltern_wire::api::Forecast;
 use serde_json::json;

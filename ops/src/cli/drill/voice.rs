@@ -2,8 +2,8 @@
 //!
 //! **Invariant.** A drill goes on when nobody listens any more: a terminal that was closed, or a pipe, ends no undo.
 
-use crate::drill::conduct::Voice;
-use crate::drill::note::{Note, Phase};
+use saltern_drill::conduct::Voice;
+use saltern_drill::note::{Note, Phase};
 use std::collections::{BTreeMap, BTreeSet};
 use std::fmt::Write as _;
 use std::io::Write as _;
@@ -157,7 +157,7 @@ impl Going {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::drill::note::End;
+    use saltern_drill::note::End;
 
     #[test]
     fn the_line_says_what_matters_in_an_outage() {

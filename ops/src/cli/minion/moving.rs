@@ -6,10 +6,10 @@
 
 use super::{CliError, Session};
 use crate::cli::lookup;
-use crate::client::ClientError;
 use crate::output::style::{self, BAD};
 use crate::output::table::Table;
 use crate::output::{Page, document};
+use saltern_client::ClientError;
 use saltern_wire::api::moves::{MOVE_WITHIN_MS, MOVES_MAX, MoveAnswer, MoveRequest, Stayed};
 use saltern_wire::api::{Failure, FailureCode, MinionList, MinionView};
 use saltern_wire::target::glob::Glob;

@@ -12,9 +12,9 @@ mod frame;
 mod terminal;
 
 use super::{CliError, Session};
-use crate::edge::SystemClock;
 use crate::ending::asked_to_end;
 use frame::{Rate, Sight};
+use saltern_pubsub::clock::SystemClock;
 use saltern_wire::api::{ClusterStatus, JobPage};
 use saltern_wire::io::Clock;
 use std::io::IsTerminal;

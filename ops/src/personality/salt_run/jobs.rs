@@ -4,7 +4,7 @@ use super::Given;
 use crate::cli::job::start_time;
 use crate::cli::lookup::{self, JobFilter};
 use crate::cli::{CliError, Session, target};
-use crate::client::query;
+use saltern_client::query;
 use saltern_wire::api::{JobPage, JobSummary, JobView};
 use saltern_wire::config::list_items;
 use saltern_wire::job::Progress;

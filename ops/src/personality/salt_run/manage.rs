@@ -4,7 +4,7 @@
 
 use super::Given;
 use crate::cli::{CliError, EXIT_NO_MATCH, Session, lookup};
-use crate::client::query;
+use saltern_client::query;
 use saltern_wire::api::{MinionList, MinionView, Presence};
 use saltern_wire::mine::MineEntry;
 use saltern_wire::target::glob::Glob;

@@ -8,8 +8,8 @@ mod runbooks;
 mod schema;
 
 use anyhow::{Context, bail};
-use saltern_ops::fleet::Plan;
-use saltern_ops::fleet::bring_up::Cluster;
+use saltern_lab::fleet::Plan;
+use saltern_lab::fleet::bring_up::Cluster;
 use schema::{Schema, fits};
 use serde_json::Value;
 use std::path::Path;

@@ -4,7 +4,7 @@
 //! Only the line that builds is left out: what is built stands where that line would have put it.
 
 use anyhow::{Context, ensure};
-use saltern_ops::fleet::binaries::Binaries;
+use saltern_lab::fleet::binaries::Binaries;
 use std::path::Path;
 use std::process::{Command, Output};
 

@@ -5,8 +5,8 @@
 
 use super::root;
 use clap::{CommandFactory, Parser};
+use saltern_lab::fleet::binaries::Binaries;
 use saltern_ops::cli::Cli;
-use saltern_ops::fleet::binaries::Binaries;
 use saltern_ops::personality;
 use std::path::{Path, PathBuf};
 

@@ -2,7 +2,7 @@
 //! everything lands where Debian wants it.
 
 use super::{path, root, run, said};
-use saltern_ops::fleet::binaries::Binaries;
+use saltern_lab::fleet::binaries::Binaries;
 use std::collections::BTreeMap;
 use std::os::unix::fs::{MetadataExt, PermissionsExt};
 use std::os::unix::process::CommandExt;

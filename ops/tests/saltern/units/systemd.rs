@@ -16,7 +16,7 @@ fn values<'a>(unit: &'a str, name: &str) -> Vec<&'a str> {
 
 #[test]
 fn units_name_programs_that_are_built_and_commands_that_they_have() {
-    let built = saltern_ops::fleet::binaries::Binaries::find().expect("cargo build --workspace --bins");
+    let built = saltern_lab::fleet::binaries::Binaries::find().expect("cargo build --workspace --bins");
     for (name, program) in [("saltern-master.service", &built.master), ("saltern-minion.service", &built.minion)] {
         let text = unit(name);
         let start = values(&text, "ExecStart");

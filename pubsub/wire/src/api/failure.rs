@@ -1,5 +1,6 @@
 //! Failures: one shape for all of them, with a code, a sentence and a remedy.
 
+use crate::id::IdError;
 use serde::{Deserialize, Serialize};
 
 /// What kind of failure it was; decides HTTP status and exit code.
@@ -101,4 +102,10 @@ impl Failure {
 pub struct FailureBody {
     /// The failure.
     pub error: Failure,
+}
+
+impl From<IdError> for Failure {
+    fn from(error: IdError) -> Self {
+        Self::new(FailureCode::Invalid, error.to_string())
+    }
 }

@@ -1,0 +1,117 @@
+//! Who did what: read it, and note what is no command.
+
+use super::{Answered, Api};
+use crate::http::{Operator, Query, Refusal};
+use crate::routes::extract::Fresh;
+use axum::Extension;
+use axum::extract::State as Shared;
+use saltern_consensus::truth::Lane;
+use saltern_store::command::{AuditCommand, Command};
+use saltern_wire::RequestId;
+use saltern_wire::api::{AuditPage, FailureCode};
+use saltern_wire::audit::{AuditEntry, DONE};
+use saltern_wire::target::Glob;
+use serde::Deserialize;
+use std::sync::Arc;
+use std::time::Duration;
+
+/// Entries in a page when the query does not say.
+const PAGE_DEFAULT: usize = 100;
+
+/// Most entries in a page: some hundred kilobytes.
+const PAGE_MAX: usize = 1000;
+
+/// Longest pattern of an action.
+const PATTERN_BYTES_MAX: usize = 256;
+
+/// How long a note may take: what was done does not wait for it any longer.
+const NOTE_WITHIN: Duration = Duration::from_secs(3);
+
+/// What the log may be asked for.
+#[derive(Debug, Default, Deserialize)]
+pub struct Wanted {
+    limit: Option<usize>,
+    before: Option<u64>,
+    after: Option<u64>,
+    actor: Option<String>,
+    action: Option<String>,
+    /// The number of a master: only what that one took.
+    via: Option<u64>,
+    /// Only what was done in the last so many milliseconds.
+    within_ms: Option<u64>,
+    #[serde(default)]
+    refused: bool,
+}
+
+/// `GET /v1/audit`
+pub async fn list(
+    Shared(api): Shared<Arc<Api>>,
+    Extension(operator): Extension<Operator>,
+    Query(wanted): Query<Wanted>,
+    _: Fresh,
+) -> Answered<AuditPage> {
+    operator.look_at_all("the audit log")?;
+    let invalid = |message: String| Err(Refusal::new(FailureCode::Invalid, message));
+    let limit = wanted.limit.unwrap_or(PAGE_DEFAULT);
+    if !(1..=PAGE_MAX).contains(&limit) {
+        return invalid(format!("a page of {limit} entries: ask for 1 to {PAGE_MAX}, and for the rest with `before`"));
+    }
+    if wanted.before.is_some() && wanted.after.is_some() {
+        return invalid("`before` goes back and `after` goes on: give one of them".into());
+    }
+    if let Some(action) = wanted.action.as_ref().filter(|action| action.len() > PATTERN_BYTES_MAX) {
+        return invalid(format!(
+            "the pattern of an action has {} bytes, the limit is {PATTERN_BYTES_MAX}",
+            action.len()
+        ));
+    }
+    let action = wanted.action.as_deref().map(Glob::new);
+    api.read(move |api, state| {
+        let now = api.truth.now().max(state.time());
+        let fits = |entry: &AuditEntry| {
+            wanted.actor.as_ref().is_none_or(|actor| entry.actor == *actor)
+                && action.as_ref().is_none_or(|action| action.matches(&entry.action))
+                && wanted.via.is_none_or(|via| entry.via.0 == via)
+                && wanted.within_ms.is_none_or(|within| now.since(entry.time) <= Duration::from_millis(within))
+                && (!wanted.refused || entry.outcome != DONE)
+        };
+        let piece = state.audit(wanted.after, wanted.before, limit, &fits)?;
+        Ok(AuditPage { entries: piece.entries, next: piece.upto, head: piece.head })
+    })
+    .await
+}
+
+impl Api {
+    /// Puts what `operator` did, or tried to, into the audit log, where no command of its own does that. It is done whether it
+    /// can be noted or not: who looks after a cluster without a quorum is not to be stopped by a log that cannot be written.
+    pub(crate) async fn note(&self, operator: &Operator, action: &str, target: &str, outcome: Option<&str>) {
+        self.note_under(None, operator, action, target, outcome).await;
+    }
+
+    /// The same for what several masters are told at one time: under one name it is one entry.
+    pub(crate) async fn note_under(
+        &self,
+        name: Option<RequestId>,
+        operator: &Operator,
+        action: &str,
+        target: &str,
+        outcome: Option<&str>,
+    ) {
+        let outcome = outcome.map(str::to_owned);
+        let note = AuditCommand::Note { action: action.to_owned(), target: target.to_owned(), outcome };
+        let actor = Some(operator.actor());
+        let noted = self.truth.propose_as(actor, Lane::Control, Command::Audit(note), name, NOTE_WITHIN).await;
+        let cause = match noted.map(|committed| committed.applied) {
+            Ok(Ok(_)) => return,
+            Ok(Err(refused)) => refused.to_string(),
+            Err(error) => error.to_string(),
+        };
+        tracing::warn!(
+            operator = operator.name,
+            action,
+            target,
+            cause,
+            "what was done stands here and not in the audit log"
+        );
+    }
+}

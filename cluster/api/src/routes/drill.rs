@@ -1,0 +1,206 @@
+//! `GET` and `POST /v1/drill`: what a drill's coordinator asks of this master.
+//!
+//! Every request is for this master alone. Whoever asks must be allowed to administer, and the replicated setting
+//! `drills_allowed` must be on; to end what was begun, neither setting nor quorum is needed.
+
+use crate::http::{JsonBody, Operator, Refusal};
+use crate::routes::extract::{Fresh, RequestName};
+use crate::routes::{Answered, Api};
+use axum::Extension;
+use axum::extract::State as Shared;
+use saltern_consensus::truth::Lane;
+use saltern_members::drill::desk::Suffered;
+use saltern_members::drill::{Drill, down, shared_name};
+use saltern_store::command::{Command, SettingsCommand};
+use saltern_wire::api::FailureCode;
+use saltern_wire::api::drill::{DrillRequest, DrillView, Fault, FaultView, LeaseView};
+use saltern_wire::{MasterId, MinionId, Ordinal, Revision};
+use serde_json::json;
+use std::sync::Arc;
+use std::time::Duration;
+
+/// The setting that allows drills.
+const ALLOWS: &str = "drills_allowed";
+
+/// How long a master that is to be gone answers first, so that the coordinator hears that it was struck.
+const ANSWER_FIRST: Duration = Duration::from_millis(50);
+
+/// `GET /v1/drill`
+pub async fn show(Shared(api): Shared<Arc<Api>>, _: Fresh) -> Answered<DrillView> {
+    let drill = of(&api)?.clone();
+    api.read(move |api, _| Ok(view(api, &drill, None))).await
+}
+
+/// `POST /v1/drill`
+pub async fn ask(
+    Shared(api): Shared<Arc<Api>>,
+    Extension(operator): Extension<Operator>,
+    RequestName(name): RequestName,
+    JsonBody(request): JsonBody<DrillRequest>,
+) -> Answered<DrillView> {
+    let drill = of(&api)?.clone();
+    let mut committed = None;
+    match request {
+        DrillRequest::Begin { drill: id, title, lease_ms } => {
+            require_allowed(&api)?;
+            drill.with(|desk, now| desk.begin(&id, &title, lease_ms, now))?;
+            tracing::warn!(drill = id, title, operator = operator.name, "this master takes part in a drill");
+            let name = shared_name(&["begin", &id]);
+            api.note_under(Some(name), &operator, "drill.begin", &format!("{title} ({id})"), None).await;
+        }
+        DrillRequest::Renew { drill: id, title, lease_ms, debts } => {
+            require_allowed(&api)?;
+            drill.with(|desk, now| desk.renew(&id, &title, lease_ms, debts, now))?;
+        }
+        DrillRequest::Strike { drill: id, fault, lasts_ms } => {
+            require_allowed(&api)?;
+            let peers = peers(&api, &fault)?;
+            drill.with(|desk, now| desk.strike(&id, fault.clone(), peers, lasts_ms, now))?;
+            tracing::warn!(
+                drill = id,
+                fault = fault.name(),
+                lasts_ms,
+                operator = operator.name,
+                "a drill strikes this master"
+            );
+            perform(&api, &drill, &fault);
+        }
+        DrillRequest::Revert { drill: id } => {
+            drill.with(|desk, now| desk.revert(&id, now))?;
+            tracing::warn!(drill = id, operator = operator.name, "a drill's faults are reverted here");
+        }
+        DrillRequest::End { drill: id } => {
+            drill.with(|desk, now| desk.end(&id, now));
+            tracing::warn!(drill = id, operator = operator.name, "a drill is over here");
+        }
+        DrillRequest::Canary { drill: id, value } => {
+            drill.with(|desk, now| desk.require(&id, now))?;
+            let command = Command::Settings(SettingsCommand::Set { name: "drill_canary".into(), value: json!(value) });
+            // In nobody's name: the audit log has room for what people do, and an hour of canary writes would fill it.
+            let entry = api.truth.propose_as(None, Lane::Control, command, Some(name), api.left()).await?;
+            entry.applied?;
+            committed = Some(entry.revision);
+        }
+    }
+    Ok(api.answer(view(&api, &drill, committed)))
+}
+
+fn of(api: &Api) -> Result<&Drill, Refusal> {
+    let message = "this master is not one that drills can be made with: it runs inside another program";
+    api.drill.as_ref().ok_or_else(|| Refusal::new(FailureCode::Conflict, message))
+}
+
+fn require_allowed(api: &Api) -> Result<(), Refusal> {
+    if api.truth.state().settings().drills_allowed {
+        return Ok(());
+    }
+    let message =
+        format!("this cluster allows no drills: `saltern config set {ALLOWS} true`, and false when you are done");
+    Err(Refusal::new(FailureCode::Denied, message))
+}
+
+/// The masters that a fault names.
+fn peers(api: &Api, fault: &Fault) -> Result<Vec<MasterId>, Refusal> {
+    let names = match fault {
+        Fault::Cut { peers, .. } | Fault::Slow { peers, .. } => peers,
+        Fault::Crash { .. } | Fault::Freeze { .. } | Fault::Restart {} | Fault::Disk { .. } | Fault::Clock { .. } => {
+            return Ok(Vec::new());
+        }
+    };
+    let directory = api.directory().ok_or_else(|| {
+        let message = "this master has not caught up with its cluster yet: try again, or ask another one";
+        Refusal::new(FailureCode::NoQuorum, message)
+    })?;
+    let find = |name: &String| {
+        let found = directory.masters.iter().find(|master| master.name == *name);
+        found.map(|master| master.id).filter(|id| *id != api.truth.id()).ok_or_else(|| {
+            let known: Vec<&str> = directory.masters.iter().map(|master| master.name.as_str()).collect();
+            let message = format!("{name:?} is no other master of this cluster: there are {}", known.join(", "));
+            Refusal::new(FailureCode::NotFound, message)
+        })
+    };
+    names.iter().map(find).collect()
+}
+
+/// Does to the process what a fault does to it. The roads follow the desk by themselves.
+fn perform(api: &Arc<Api>, drill: &Drill, fault: &Fault) {
+    let fault = match fault {
+        Fault::Crash { .. } | Fault::Freeze { .. } | Fault::Restart {} => fault.clone(),
+        Fault::Cut { .. } | Fault::Slow { .. } | Fault::Disk { .. } | Fault::Clock { .. } => return,
+    };
+    let (api, drill) = (Arc::clone(api), drill.clone());
+    let tasks = api.tasks.clone();
+    tasks.spawn(async move {
+        tokio::time::sleep(ANSWER_FIRST).await;
+        match fault {
+            Fault::Crash { down_ms } => {
+                let error = down::exec_again(Some(Duration::from_millis(down_ms)));
+                tracing::error!(%error, "a drill was to crash this master, and it goes on");
+            }
+            Fault::Freeze { lasts_ms } => match down::freeze(Duration::from_millis(lasts_ms)).await {
+                Ok(()) => tracing::warn!(lasts_ms, "this master was frozen by a drill, and goes on"),
+                Err(error) => tracing::error!(%error, "a drill was to freeze this master, and it goes on"),
+            },
+            Fault::Restart {} => {
+                drill.start_anew();
+                api.leave.cancel();
+            }
+            Fault::Cut { .. } | Fault::Slow { .. } | Fault::Disk { .. } | Fault::Clock { .. } => {}
+        }
+    });
+}
+
+fn view(api: &Api, drill: &Drill, committed: Option<Revision>) -> DrillView {
+    let settings = api.truth.state().settings();
+    let room = api.truth.space().room();
+    let left =
+        |until: Duration, now: Duration| u64::try_from(until.saturating_sub(now).as_millis()).unwrap_or(u64::MAX);
+    let (lease, faults, owes, reverted_alone) = drill.with(|desk, now| {
+        desk.handle_time(now);
+        let lease = desk.lease().map(|lease| LeaseView {
+            drill: lease.drill.clone(),
+            title: lease.title.clone(),
+            left_ms: left(lease.until, now),
+        });
+        let shown =
+            |suffered: &Suffered| FaultView { fault: suffered.fault.clone(), left_ms: left(suffered.until, now) };
+        (lease, desk.suffered().iter().map(shown).collect(), desk.owes(), desk.reverted_alone())
+    });
+    DrillView {
+        allowed: settings.drills_allowed,
+        life: drill.life(),
+        lease,
+        faults,
+        owes,
+        strays: strays(api),
+        reverted_alone,
+        checks: api.truth.own_checks(),
+        canary: settings.drill_canary,
+        committed,
+        room_percent: percent(room.free_bytes, room.reserve_bytes),
+        digest: digest(api),
+    }
+}
+
+/// Minions that have a seat at this master and are not accepted, as its own tables have it.
+fn strays(api: &Api) -> Vec<MinionId> {
+    let strays = api.sessions.roster().ordinals() - api.truth.state().accepted_ordinals();
+    strays.iter().filter_map(|ordinal| api.truth.state().name_of(Ordinal(ordinal))).collect()
+}
+
+/// `free` in hundredths of `reserve`.
+fn percent(free: u64, reserve: u64) -> u64 {
+    let hundredths = u128::from(free) * 100 / u128::from(reserve.max(1));
+    u64::try_from(hundredths).unwrap_or(u64::MAX)
+}
+
+/// A digest of the replicated settings and of the directory's number.
+fn digest(api: &Api) -> String {
+    let mut settings = serde_json::to_value(api.truth.state().settings()).unwrap_or_default();
+    if let Some(settings) = settings.as_object_mut() {
+        settings.remove("drill_canary");
+    }
+    let directory = api.directory().map(|directory| (directory.generation, directory.version));
+    let text = json!({ "settings": settings, "directory": directory }).to_string();
+    blake3::hash(text.as_bytes()).to_hex()[..16].to_owned()
+}

@@ -1,0 +1,102 @@
+//! What handlers take out of a request with the master's help: the name of a write, and the freshness that a read asks for.
+
+use crate::http::Query;
+use crate::http::asking::asking;
+use crate::http::refusal::Refusal;
+use crate::routes::Api;
+use axum::extract::FromRequestParts;
+use axum::http::request::Parts;
+use saltern_consensus::truth::ProposeError;
+use saltern_wire::api::{FailureCode, REQUEST_HEADER};
+use saltern_wire::io::draw;
+use saltern_wire::{RequestId, Revision};
+use serde::Deserialize;
+use std::sync::Arc;
+use std::time::Duration;
+
+/// How long a query waits for the revision or the confirmation that it asks for.
+pub const FRESH_TIMEOUT: Duration = Duration::from_secs(5);
+
+/// How long it waits for a confirmation if there is no quorum contact to begin with: a master that just woke finds it at
+/// once, one that is cut off should say so soon.
+const CUT_OFF_TIMEOUT: Duration = Duration::from_secs(1);
+
+/// The name of a write, from its header. Without one a name is drawn, and a retry is another write.
+pub struct RequestName(pub RequestId);
+
+impl FromRequestParts<Arc<Api>> for RequestName {
+    type Rejection = Refusal;
+
+    async fn from_request_parts(parts: &mut Parts, api: &Arc<Api>) -> Result<Self, Refusal> {
+        let Some(value) = parts.headers.get(REQUEST_HEADER) else {
+            return Ok(Self(RequestId::from_bytes(draw(&*api.io.entropy))));
+        };
+        let text = value.to_str().unwrap_or("(not text)");
+        Ok(Self(text.parse::<RequestId>()?))
+    }
+}
+
+/// Proof that this master's copy is as new as the query asked for with `revision=N` and `consistent=true`.
+pub struct Fresh(());
+
+impl Fresh {
+    /// For a further look of one request, whose first look was as fresh as it asked for.
+    pub(crate) fn whatever() -> Self {
+        Self(())
+    }
+}
+
+/// What a query may ask for.
+#[derive(Debug, Default, Deserialize)]
+pub struct Wanted {
+    revision: Option<u64>,
+    #[serde(default)]
+    consistent: bool,
+}
+
+impl FromRequestParts<Arc<Api>> for Fresh {
+    type Rejection = Refusal;
+
+    async fn from_request_parts(parts: &mut Parts, api: &Arc<Api>) -> Result<Self, Refusal> {
+        let Query(wanted) = Query::<Wanted>::from_request_parts(parts, api).await?;
+        if wanted.consistent {
+            let within = if api.truth.quorum().contact { FRESH_TIMEOUT } else { CUT_OFF_TIMEOUT }.min(api.left());
+            api.truth.confirm(within).await.map_err(unconfirmed)?;
+            if let Some(asking) = asking() {
+                asking.confirm();
+            }
+        }
+        if let Some(revision) = wanted.revision {
+            match api.truth.reach(Revision(revision), FRESH_TIMEOUT.min(api.left())).await {
+                Ok(()) => {}
+                Err(ProposeError::Unknown | ProposeError::NoQuorum | ProposeError::Busy | ProposeError::NoRoom(_)) => {
+                    return Err(behind(api, revision));
+                }
+                Err(stopped @ ProposeError::Stopped) => return Err(stopped.into()),
+            }
+        }
+        Ok(Self(()))
+    }
+}
+
+/// Nobody could say that this master's copy is current.
+fn unconfirmed(error: ProposeError) -> Refusal {
+    match error {
+        ProposeError::Stopped => error.into(),
+        ProposeError::NoQuorum | ProposeError::Unknown | ProposeError::Busy | ProposeError::NoRoom(_) => Refusal::new(
+            FailureCode::NoQuorum,
+            "no quorum: no majority confirms that this master is current; ask without `consistent`, or another master",
+        ),
+    }
+}
+
+/// This master has not applied `revision` in time.
+fn behind(api: &Api, revision: u64) -> Refusal {
+    let code = if api.truth.quorum().fresh { FailureCode::Busy } else { FailureCode::NoQuorum };
+    let message = format!(
+        "this master has applied revision {}, not {revision}, and waited {} s: try again, or ask another master",
+        api.truth.revision(),
+        FRESH_TIMEOUT.as_secs()
+    );
+    Refusal::new(code, message)
+}

@@ -1,0 +1,129 @@
+//! Jobs on hold: pause and resume one that goes to so many minions at a time, and end any.
+//!
+//! Ending a job has two halves. Whoever has not accepted it is not offered it any more: that is the truth's to decide, and
+//! holds once it is answered. Whoever has it may be running it, and only the minion can stop that: a second job asks it to,
+//! and what it says is in that job's returns.
+
+use super::job::{no_such_job, submitted_before};
+use super::{Answered, Api, step_name};
+use crate::http::{Operator, PathPart, Refusal};
+use crate::routes::extract::RequestName;
+use axum::Extension;
+use axum::extract::State as Shared;
+use roaring::RoaringBitmap;
+use saltern_store::command::{Command, JobCommand};
+use saltern_wire::api::{FailureCode, Killed};
+use saltern_wire::job::Progress;
+use saltern_wire::rolling::BatchView;
+use saltern_wire::{JobId, RequestId};
+use std::sync::Arc;
+
+/// The step of a kill that holds turns back while it is looked up who has it.
+const STEP_HOLD: u32 = 2;
+
+/// The step of a kill that ends the job for those who have not accepted it. Its other step has the request's own name.
+const STEP_END: u32 = 1;
+
+/// `POST /v1/jobs/{jid}/pause`
+pub async fn pause(
+    Shared(api): Shared<Arc<Api>>,
+    Extension(operator): Extension<Operator>,
+    PathPart(jid): PathPart,
+    RequestName(name): RequestName,
+) -> Answered<BatchView> {
+    hold(&api, jid.parse()?, true, &operator, name).await
+}
+
+/// `POST /v1/jobs/{jid}/resume`
+pub async fn resume(
+    Shared(api): Shared<Arc<Api>>,
+    Extension(operator): Extension<Operator>,
+    PathPart(jid): PathPart,
+    RequestName(name): RequestName,
+) -> Answered<BatchView> {
+    hold(&api, jid.parse()?, false, &operator, name).await
+}
+
+async fn hold(api: &Arc<Api>, jid: JobId, paused: bool, operator: &Operator, name: RequestId) -> Answered<BatchView> {
+    let by = operator.name.clone();
+    let committed = api.propose(operator, Command::Job(JobCommand::Pause { jid, paused, by }), name).await?;
+    committed.applied?;
+    let held = api.truth.state().job(&jid)?.ok_or_else(|| no_such_job(jid))?;
+    let batch = held.batch.ok_or_else(|| {
+        Refusal::new(FailureCode::Conflict, format!("the job {jid} went to all of its minions at once"))
+    })?;
+    Ok(api.answer(batch))
+}
+
+/// `POST /v1/jobs/{jid}/kill`
+pub async fn kill(
+    Shared(api): Shared<Arc<Api>>,
+    Extension(operator): Extension<Operator>,
+    PathPart(jid): PathPart,
+    RequestName(name): RequestName,
+) -> Answered<Killed> {
+    let jid: JobId = jid.parse()?;
+    if let Some(submitted) = submitted_before(&api, name)? {
+        let spared = spared(&api, jid)?;
+        return Ok(api.answer(Killed { killed: jid, spared, jid: Some(submitted.jid), targeted: submitted.targeted }));
+    }
+    let ended_before = api.truth.state().answer_to(step_name(name, STEP_END))?.is_some();
+    if api.truth.state().batch_of(&jid).is_some_and(|batch| batch.stand.ending.is_none()) && !ended_before {
+        // Whose turn came between the look and the end would run it, and nobody would ask it to stop. It may be refused: then
+        // the job has ended meanwhile, and nobody's turn comes any more.
+        let hold = Command::Job(JobCommand::Pause { jid, paused: true, by: operator.name.clone() });
+        let _ = api.propose(&operator, hold, step_name(name, STEP_HOLD)).await?;
+    }
+    let before = api.truth.state().progress(&jid)?;
+    if before.is_empty() {
+        return Err(no_such_job(jid));
+    }
+    if !before.iter().any(|(_, minion, _)| operator.sees(minion)) {
+        operator.look_at_all(&format!("the job {jid}, which is for others"))?;
+    }
+    let running = before.iter().filter(|(.., progress)| may_run(*progress, ended_before));
+    let running: RoaringBitmap = running.map(|(ordinal, ..)| ordinal.0).collect();
+    let untold = before.iter().filter(|(.., progress)| *progress == Progress::Held).count();
+    if running.is_empty() && untold == 0 && !ended_before {
+        return Err(Refusal::new(FailureCode::Conflict, format!("the job {jid} has ended on every minion")));
+    }
+    if !ended_before {
+        let command = Command::Job(JobCommand::End { jid, by: operator.name.clone() });
+        api.propose(&operator, command, step_name(name, STEP_END)).await?.applied?;
+    }
+    let spared = spared(&api, jid)?;
+    if running.is_empty() {
+        return Ok(api.answer(Killed { killed: jid, spared, jid: None, targeted: Vec::new() }));
+    }
+    let (submitted, _) = api.jobs.kill(jid, running, operator.actor(), name, api.left()).await?;
+    Ok(api.answer(Killed { killed: jid, spared, jid: Some(submitted.jid), targeted: submitted.targeted }))
+}
+
+/// Whether a minion may run a job that stands so with it. One that was not heard to accept it may all the same: pure functions are
+/// not accepted, and the word may be on its way. Where nothing runs, the kill says so. If an earlier attempt at this very kill
+/// ended the job and came no further, those who were waiting then count as killed by now, and nobody has asked them to stop.
+fn may_run(progress: Progress, ended_before: bool) -> bool {
+    matches!(progress, Progress::Waiting | Progress::Accepted) || (ended_before && progress == Progress::Killed)
+}
+
+/// How many are not offered the job any more: those for whom it was ended, and those of whom the next ticks do that.
+fn spared(api: &Api, jid: JobId) -> Result<u32, Refusal> {
+    let standing = api.truth.state().progress(&jid)?;
+    let spared = standing.iter().filter(|(_, _, progress)| matches!(progress, Progress::Killed | Progress::Held));
+    Ok(u32::try_from(spared.count()).unwrap_or(u32::MAX))
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_kill_that_is_asked_again_reaches_those_who_were_waiting_the_first_time() {
+        for progress in [Progress::Waiting, Progress::Accepted] {
+            assert!(may_run(progress, false) && may_run(progress, true), "{progress:?}");
+        }
+        assert!(!may_run(Progress::Killed, false), "another kill has asked them");
+        assert!(may_run(Progress::Killed, true), "it ended the job, and then its master died");
+        assert!(!may_run(Progress::Held, true) && !may_run(Progress::Returned, true));
+    }
+}

@@ -1,0 +1,384 @@
+//! The operators' API: what can be asked of a master, one file per noun. Paths and types: [`saltern_wire::api`].
+//!
+//! ```text
+//!   request ─ http (who? how long?) ─▶ handler ─▶ Fresh (revision, consistent) ─▶ read the tables ─▶ Answer
+//!                                         └─▶ truth.propose · Jobs::submit ─▶ applied here ──────────▶ Answer
+//! ```
+//!
+//! **Invariants.** An answer's revision is never older than anything in it, so that a client that hands it back never reads
+//! back in time; a list shows exactly that revision, so that the events after it are all that it lacks. Selections (which keys) are resolved
+//! against local state into exact names before anything is proposed. A write that is retried under its request id finds the
+//! first answer.
+//!
+//! **It refuses** to hold a list in a stream: pages are bounded, streams are counted and end with the master.
+
+pub mod audit;
+pub mod cluster;
+pub mod config;
+pub mod drill;
+pub mod drills;
+pub mod event;
+pub mod extract;
+pub mod health;
+pub mod hold;
+pub mod job;
+pub mod key;
+pub mod member;
+pub mod metrics;
+pub mod mine;
+pub mod minion;
+pub mod moves;
+pub mod openapi;
+pub mod region;
+pub mod snapshot;
+pub mod story;
+pub mod token;
+
+use crate::http::asking::{self, Asking, Patience, asking, deadline};
+use crate::http::serve::{REQUEST_TIMEOUT, no_such_method, no_such_path};
+use crate::http::{Gatekeeper, Operator, Refusal, authorise};
+use crate::reports::Reports;
+use axum::middleware::from_fn_with_state;
+use axum::routing::{delete, get, post, put};
+use axum::{Json, Router};
+use metrics::Metrics;
+use saltern_consensus::admission::Client;
+use saltern_consensus::admission::budget::{Place, Room};
+use saltern_consensus::admission::rejections::{Queue, Reason, Witness};
+use saltern_consensus::admission::semaphore::Turns;
+use saltern_consensus::pki::Credentials;
+use saltern_consensus::replica::Replica;
+use saltern_consensus::truth::{Committed, Lane, Truth};
+use saltern_delivery::presence::Presence;
+use saltern_delivery::presence::history::History;
+use saltern_delivery::sessions::Sessions;
+use saltern_delivery::submit::Jobs;
+use saltern_delivery::watch::Watch;
+use saltern_members::backup::schedule::Schedule;
+use saltern_members::drill::Drill;
+use saltern_members::node::Node;
+use saltern_pubsub::zmq::{GateCounters, Offences};
+use saltern_store::State;
+use saltern_store::command::Command;
+use saltern_wire::RequestId;
+use saltern_wire::access::Role;
+use saltern_wire::api::{Answer, FailureCode};
+use saltern_wire::io::Io;
+use saltern_wire::master::Directory;
+use std::sync::Arc;
+use std::time::Duration;
+use tokio::sync::Semaphore;
+use tokio_util::sync::CancellationToken;
+use tokio_util::task::TaskTracker;
+use zeroize::Zeroizing;
+
+/// Event streams at one time: each holds a place in every broadcast, and a connection. One client has as many as it leaves
+/// free.
+const STREAMS_MAX: usize = 256;
+
+/// Readings of the tables at one time: they are the processor's work, and each holds its answer in memory.
+const READS_MAX: usize = 8;
+
+/// Readings of one client that wait for their turn; about as many as it may have connections.
+const READS_WAITING_MAX: usize = 1024;
+
+/// Joins at one time, of which one client has half at most: their path is open to everybody, and a token that is not known here costs a
+/// question to a majority.
+const JOINS_MAX: usize = 16;
+
+/// Backups and exports of keys at one time: each reads the whole truth, or a good part of a second of one core.
+const BACKUPS_MAX: usize = 1;
+
+/// Requests for the status that probe the other masters at one time: probes share their connection with heartbeats.
+const PROBES_MAX: usize = 16;
+
+/// Everything that handlers need.
+pub struct Api {
+    /// The replicated truth.
+    pub truth: Truth,
+    /// Who this master is.
+    pub credentials: Arc<Credentials>,
+    /// Who is attached where.
+    pub presence: Presence,
+    /// The sessions of this master.
+    pub sessions: Sessions,
+    /// What guards the ports for minions, if there is one.
+    pub(crate) gate: Option<Gate>,
+    /// Streams of jobs and events.
+    pub watch: Watch,
+    /// Takes jobs.
+    pub jobs: Arc<Jobs>,
+    /// The edges.
+    pub io: Io,
+    /// What is counted.
+    pub metrics: Metrics,
+    /// Ends streams.
+    pub stop: CancellationToken,
+    /// Tasks of the master that requests start.
+    pub(crate) tasks: TaskTracker,
+    /// Asks this master to end in order.
+    pub(crate) leave: CancellationToken,
+    /// Its part in drills, if it can have any.
+    pub(crate) drill: Option<Drill>,
+    /// Reports of drills that were sent here.
+    pub(crate) reports: Reports,
+    /// Where minions were, for the page.
+    pub(crate) history: History,
+    /// Who may ask.
+    gatekeeper: Gatekeeper,
+    /// Places for streams.
+    streams: Room<Client>,
+    /// Turns for reading the tables.
+    reads: Turns<Client>,
+    /// Places for requests that probe the other masters.
+    probes: Semaphore,
+    /// Places for joins.
+    pub(crate) joins: Room<Client>,
+    /// Places for backups on their way out, and for exports of the keys.
+    pub(crate) backups: Arc<Semaphore>,
+    /// What the scheduled backups of this master came to, if it makes any.
+    pub(crate) schedule: Option<Schedule>,
+}
+
+/// What every handler answers.
+pub type Answered<T> = Result<Json<Answer<T>>, Refusal>;
+
+impl Api {
+    /// The API of a running master. `token` is what lets callers in who are not root or this process's own user; `gate` is
+    /// what guards its ports for minions.
+    pub fn new(
+        node: &Node,
+        token: Option<Zeroizing<String>>,
+        gate: Option<Gate>,
+        schedule: Option<Schedule>,
+    ) -> Arc<Self> {
+        let own_uid = rustix::process::geteuid().as_raw();
+        Arc::new(Self {
+            truth: node.truth.clone(),
+            credentials: Arc::clone(&node.credentials),
+            presence: node.presence.clone(),
+            sessions: node.sessions.clone(),
+            gate,
+            watch: node.watch.clone(),
+            jobs: Arc::clone(&node.jobs),
+            io: node.io.clone(),
+            metrics: Metrics::new(),
+            stop: node.stopping().clone(),
+            tasks: node.tasks().clone(),
+            leave: node.asked_to_leave().clone(),
+            drill: node.drill.clone(),
+            gatekeeper: Gatekeeper::new(token, own_uid)
+                .over(Arc::new(node.truth.clone()))
+                .paced(Arc::clone(&node.io.clock)),
+            reports: Reports::in_folder(Arc::clone(&node.io.disk), node.data_dir()),
+            history: History::default(),
+            streams: Room::new(STREAMS_MAX),
+            reads: Turns::new(READS_MAX, READS_WAITING_MAX),
+            probes: Semaphore::new(PROBES_MAX),
+            joins: Room::new(JOINS_MAX),
+            backups: Arc::new(Semaphore::new(BACKUPS_MAX)),
+            schedule,
+        })
+    }
+
+    /// Who decides about callers.
+    pub(crate) fn gatekeeper(&self) -> &Gatekeeper {
+        &self.gatekeeper
+    }
+
+    /// Counts what is refused, and tells who asked for it.
+    pub(crate) fn witness(&self) -> &Arc<Witness> {
+        self.truth.witness()
+    }
+
+    /// How long the client of the request that is served here still waits.
+    pub(crate) fn left(&self) -> Duration {
+        let deadline = asking().map(|asking| asking.deadline);
+        deadline.map_or(REQUEST_TIMEOUT, |deadline| deadline.saturating_sub(self.io.clock.monotonic()))
+    }
+
+    /// Carries a command of `operator` into the log as long as that one waits.
+    pub(crate) async fn propose(
+        &self,
+        operator: &Operator,
+        command: Command,
+        name: RequestId,
+    ) -> Result<Committed, Refusal> {
+        let actor = Some(operator.actor());
+        Ok(self.truth.propose_as(actor, Lane::Control, command, Some(name), self.left()).await?)
+    }
+
+    /// Wraps what a write brought, which this master has applied.
+    pub fn answer<T>(&self, value: T) -> Json<Answer<T>> {
+        self.answer_to(asking().as_ref(), value)
+    }
+
+    /// The same for a request that is served elsewhere than in its task.
+    fn answer_to<T>(&self, asking: Option<&Asking>, value: T) -> Json<Answer<T>> {
+        let state = self.truth.state();
+        // Time first: it never claims to be later than the revision beside it.
+        let (as_of, revision) = (state.time(), state.revision());
+        // What a majority confirmed for this very request is not old, whatever became of its leader since.
+        let confirmed = asking.is_some_and(Asking::is_confirmed);
+        let stale_ms = if confirmed { None } else { self.truth.quorum().stale_ms };
+        Json(Answer { revision, as_of, stale_ms, master: self.credentials.name.clone(), value })
+    }
+
+    /// Reads the tables at one revision, which the answer names. Entries may have to wait meanwhile: [`State::at_one_revision`].
+    pub async fn read<T, F>(self: &Arc<Self>, read: F) -> Answered<T>
+    where
+        T: Send + 'static,
+        F: Fn(&Api, &State) -> Result<T, Refusal> + Send + 'static,
+    {
+        let exact = self.read_in_steps(move |api, state| {
+            let (revision, (as_of, value)) = state.at_one_revision(|| (state.time(), read(api, state)));
+            Ok((revision, as_of, value?))
+        });
+        let Json(Answer { value: (revision, as_of, value), stale_ms, master, .. }) = exact.await?;
+        Ok(Json(Answer { revision, as_of, stale_ms, master, value }))
+    }
+
+    /// Reads off the runtime's threads while entries are applied, so the answer's revision may be newer than parts of it. For what
+    /// takes long or does not come from the tables, and is no list that a client follows events from.
+    pub(crate) async fn read_in_steps<T, F>(self: &Arc<Self>, read: F) -> Answered<T>
+    where
+        T: Send + 'static,
+        F: FnOnce(&Api, &State) -> Result<T, Refusal> + Send + 'static,
+    {
+        let (api, asking) = (Arc::clone(self), asking());
+        let _turn = self.turn_to_read().await?;
+        let reading = tokio::task::spawn_blocking(move || {
+            let value = read(&api, api.truth.state())?;
+            Ok(api.answer_to(asking.as_ref(), value))
+        });
+        reading.await.unwrap_or_else(|error| {
+            tracing::error!(%error, "reading the tables ended early");
+            Err(Refusal::new(FailureCode::Internal, "this master could not read its data: see its log"))
+        })
+    }
+
+    /// The newest directory; `None` before the cluster was founded.
+    pub fn directory(&self) -> Option<Directory> {
+        let signed = self.truth.state().directory()?;
+        signed.peek().inspect_err(|error| tracing::error!(%error, "the directory cannot be read")).ok()
+    }
+
+    /// Waits for a turn to read the tables, as long as the client does.
+    async fn turn_to_read(&self) -> Result<saltern_consensus::admission::semaphore::Place<Client>, Refusal> {
+        let client = asking().map_or(Client::Nobody, |asking| asking.client);
+        let within = self.left();
+        match tokio::time::timeout(within, self.reads.enter(client.clone())).await {
+            Ok(Ok(place)) => Ok(place),
+            Ok(Err(full)) => {
+                self.witness().refuse_of(Reason::ApiClient, &client.to_string());
+                Err(Refusal::new(FailureCode::Busy, format!("{full}: ask for less at once")))
+            }
+            Err(_) => {
+                self.witness().expire(Queue::Api);
+                Err(asking::late(within, true))
+            }
+        }
+    }
+
+    /// A place for one more stream of `client`, given back when it is dropped.
+    pub(crate) fn stream_place(&self, client: &Client) -> Result<Place<Client>, Refusal> {
+        self.streams.take(client.clone(), 1).ok_or_else(|| {
+            self.witness().refuse_of(Reason::ApiClient, &client.to_string());
+            let message = "this client watches as many streams as it may, or this master serves as many as it can: \
+                           end some, or ask another master";
+            Refusal::new(FailureCode::Busy, message)
+        })
+    }
+}
+
+/// What guards the ports for minions, as far as operators hear of it.
+#[derive(Clone)]
+pub struct Gate {
+    /// What it did, by reason.
+    pub counters: Arc<GateCounters>,
+    /// To whom.
+    pub offences: Arc<Offences>,
+}
+
+/// Every path, with who may ask and how long it may take. `pages` adds those of the web page.
+pub fn router(api: Arc<Api>, pages: fn(&Arc<Api>, Patience) -> Router<Arc<Api>>) -> Router {
+    let patience = Patience { clock: Arc::clone(&api.io.clock), witness: Arc::clone(api.witness()) };
+    let viewing = Router::new()
+        .route("/v1/whoami", get(token::whoami))
+        .route("/v1/audit", get(audit::list))
+        .route("/v1/keys", get(key::list))
+        .route("/v1/jobs", get(job::list))
+        .route("/v1/jobs/{jid}", get(job::show))
+        .route("/v1/jobs/{jid}/story", get(story::tell))
+        .route("/v1/mine", get(mine::list))
+        .route("/v1/minions", get(minion::list))
+        .route("/v1/minions/{id}", get(minion::show))
+        .route("/v1/cluster/status", get(cluster::status))
+        .route("/v1/cluster/forecast", get(region::foretell))
+        .route("/v1/cluster/secrets", get(member::secrets))
+        .route("/v1/drill", get(drill::show))
+        .route("/v1/drills", get(drills::list))
+        .route("/v1/drills/{name}", get(drills::show))
+        .route("/v1/config", get(config::list))
+        .route("/metrics", get(health::metrics));
+    // What exactly an operator may is for the truth to say, job by job.
+    let operating = Router::new()
+        .route("/v1/jobs", post(job::submit))
+        .route("/v1/jobs/{jid}/pause", post(hold::pause))
+        .route("/v1/jobs/{jid}/resume", post(hold::resume))
+        .route("/v1/jobs/{jid}/kill", post(hold::kill));
+    let administering = Router::new()
+        .route("/v1/keys/accept", post(key::accept))
+        .route("/v1/keys/reject", post(key::reject))
+        .route("/v1/keys/delete", post(key::delete))
+        .route("/v1/moves", post(moves::ask))
+        .route("/v1/cluster/join-token", post(cluster::join_token))
+        .route("/v1/cluster/members", post(member::change))
+        .route("/v1/cluster/transfer-leader", post(member::transfer))
+        .route("/v1/drill", post(drill::ask))
+        .route("/v1/drills/{name}", post(drills::keep))
+        .route("/v1/cluster/rotate-secrets", post(member::rotate))
+        .route("/v1/master/stop", post(member::stop))
+        .route("/v1/config/{name}", put(config::set))
+        .route("/v1/tokens", get(token::list).post(token::create))
+        .route("/v1/tokens/{id}", delete(token::revoke));
+    let needs = |role: Role| from_fn_with_state((role, api.truth.clone()), authorise::require);
+    let guarded = viewing
+        .route_layer(needs(Role::Viewer))
+        .merge(operating.route_layer(needs(Role::Operator)))
+        .merge(administering.route_layer(needs(Role::Admin)))
+        .route_layer(from_fn_with_state(patience.clone(), deadline));
+    let streams = Router::new()
+        .route("/v1/jobs/{jid}/events", get(job::events))
+        .route("/v1/events", get(event::events))
+        .route_layer(needs(Role::Viewer))
+        .merge(Router::new().route("/v1/snapshot", get(snapshot::save)).route_layer(needs(Role::Admin)));
+    let open = Router::new()
+        .route("/v1/openapi.json", get(openapi::document))
+        .route("/v1/cluster/join", post(cluster::join))
+        .route("/readyz", get(health::readyz))
+        .route_layer(from_fn_with_state(patience.clone(), deadline));
+    guarded
+        .merge(streams)
+        .route_layer(from_fn_with_state(api.gatekeeper.clone(), authorise::authorise))
+        .merge(open)
+        .merge(pages(&api, patience))
+        .route("/livez", get(health::livez))
+        .fallback(no_such_path)
+        .method_not_allowed_fallback(no_such_method)
+        .layer(from_fn_with_state(Arc::clone(&api), health::count))
+        .with_state(api)
+}
+
+/// The name of step `step` of the write `request`: the first bears its own name, further ones derived names, the same for
+/// every retry.
+pub(crate) fn step_name(request: RequestId, step: u32) -> RequestId {
+    if step == 0 {
+        return request;
+    }
+    let mut hasher = blake3::Hasher::new_derive_key("saltern 2026 request step");
+    hasher.update(request.as_bytes()).update(&step.to_be_bytes());
+    let mut bytes = [0; 16];
+    hasher.finalize_xof().fill(&mut bytes);
+    RequestId::from_bytes(bytes)
+}

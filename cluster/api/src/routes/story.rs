@@ -1,0 +1,46 @@
+//! One minion's part of a job: `GET /v1/jobs/{jid}/story?minion=`.
+
+use super::job::no_such_job;
+use super::{Answered, Api};
+use crate::http::{Operator, PathPart, Query, Refusal};
+use crate::routes::extract::Fresh;
+use axum::Extension;
+use axum::extract::State as Shared;
+use saltern_delivery::watch::story::{known, story};
+use saltern_delivery::watch::view::directory_of;
+use saltern_wire::api::{FailureCode, JobStory};
+use saltern_wire::{JobId, MinionId};
+use serde::Deserialize;
+use std::sync::Arc;
+
+/// Whose part.
+#[derive(Debug, Deserialize)]
+pub struct Part {
+    pub(crate) minion: MinionId,
+}
+
+/// `GET /v1/jobs/{jid}/story?minion=`
+pub async fn tell(
+    Shared(api): Shared<Arc<Api>>,
+    Extension(operator): Extension<Operator>,
+    PathPart(jid): PathPart,
+    Query(part): Query<Part>,
+    _: Fresh,
+) -> Answered<JobStory> {
+    let jid: JobId = jid.parse()?;
+    let minion = part.minion;
+    operator.look_at(&minion)?;
+    api.read(move |api, state| {
+        let directory = directory_of(state);
+        let whereabouts = api.presence.where_is(&minion);
+        match known(state, whereabouts, directory.as_ref(), jid, &minion)? {
+            Some(known) => Ok(story(&known)),
+            None if state.job(&jid)?.is_none() => Err(no_such_job(jid)),
+            None => {
+                let message = format!("{minion} was not among the targets of {jid}: saltern job show {jid} names them");
+                Err(Refusal::new(FailureCode::NoMatch, message))
+            }
+        }
+    })
+    .await
+}

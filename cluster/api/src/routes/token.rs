@@ -1,0 +1,87 @@
+//! Tokens: who asks, and make, list and revoke them.
+
+use super::{Answered, Api};
+use crate::http::{JsonBody, Operator, PathPart, Refusal};
+use crate::routes::extract::{Fresh, RequestName};
+use axum::Extension;
+use axum::extract::State as Shared;
+use saltern_store::State;
+use saltern_store::command::{AccessCommand, Command};
+use saltern_wire::access::{ApiToken, Grant, TokenId, TokenRecord};
+use saltern_wire::api::{FailureCode, NewToken, TokenRequest, WhoAmI};
+use saltern_wire::io::draw;
+use std::sync::Arc;
+
+/// `GET /v1/whoami`
+pub async fn whoami(
+    Shared(api): Shared<Arc<Api>>,
+    Extension(operator): Extension<Operator>,
+    _: Fresh,
+) -> Answered<WhoAmI> {
+    let held = operator.token.and_then(|id| api.truth.state().token(id));
+    let grant = held.as_ref().map(|held| held.record.grant.clone());
+    let grant =
+        grant.unwrap_or(Grant { role: operator.role, functions: Vec::new(), targets: Vec::new(), calls: Vec::new() });
+    let expires = held.map(|held| held.record.expires);
+    Ok(api.answer(WhoAmI { name: operator.name, grant, token: operator.token, expires }))
+}
+
+/// `GET /v1/tokens`
+pub async fn list(Shared(api): Shared<Arc<Api>>, _: Fresh) -> Answered<Vec<TokenRecord>> {
+    api.read(|_, state| Ok(state.tokens())).await
+}
+
+/// `POST /v1/tokens`
+pub async fn create(
+    Shared(api): Shared<Arc<Api>>,
+    Extension(operator): Extension<Operator>,
+    RequestName(name): RequestName,
+    JsonBody(request): JsonBody<TokenRequest>,
+) -> Answered<NewToken> {
+    let grant = request.grant();
+    let drawn = match &request.brought {
+        Some(_) => None,
+        None => Some(ApiToken::from_random(draw(&*api.io.entropy))),
+    };
+    let (id, public_key) = match (&request.brought, &drawn) {
+        (Some(brought), _) => (brought.id, brought.public_key),
+        (None, Some(drawn)) => (drawn.id, drawn.public_key()),
+        (None, None) => return Err(Refusal::new(FailureCode::Internal, "no token was drawn: ask again")),
+    };
+    let command = AccessCommand::Create { id, public_key, name: request.name.clone(), grant, ttl_ms: request.ttl_ms };
+    api.propose(&operator, Command::Access(command), name).await?.applied?;
+    let Some(held) = api.truth.state().token(id) else {
+        // This request made one before, and whoever asked did not hear of it: nobody has its secret.
+        let message = format!(
+            "this request made the token {:?} before, and its secret is lost: revoke that one, and ask under a new request id",
+            request.name
+        );
+        return Err(Refusal::new(FailureCode::Conflict, message));
+    };
+    tracing::info!(token = %id, name = request.name, role = %request.role, operator = operator.name, "made an API token");
+    Ok(api.answer(NewToken { record: held.record, token: drawn.map(|drawn| drawn.text()) }))
+}
+
+/// `DELETE /v1/tokens/{id or name}`
+pub async fn revoke(
+    Shared(api): Shared<Arc<Api>>,
+    Extension(operator): Extension<Operator>,
+    PathPart(which): PathPart,
+    RequestName(name): RequestName,
+) -> Answered<TokenRecord> {
+    let record = find(api.truth.state(), &which)?;
+    api.propose(&operator, Command::Access(AccessCommand::Revoke { id: record.id }), name).await?.applied?;
+    tracing::info!(token = %record.id, name = record.name, operator = operator.name, "revoked an API token");
+    Ok(api.answer(record))
+}
+
+/// The token that is meant by its id or its name.
+fn find(state: &State, which: &str) -> Result<TokenRecord, Refusal> {
+    let id = which.parse::<TokenId>().ok();
+    let found = state.tokens().into_iter().find(|record| Some(record.id) == id || record.name == which);
+    found.ok_or_else(|| {
+        let which: String = which.chars().take(80).collect();
+        let message = format!("there is no token {which:?}: `saltern token list` shows those there are");
+        Refusal::new(FailureCode::NotFound, message)
+    })
+}

@@ -1,0 +1,167 @@
+//! This master's part in signatures with the CA's key: its shares, what it has committed to, and what it agrees to sign.
+
+use super::Bearer;
+use super::ring::Keyring;
+use saltern_store::State;
+use saltern_wire::MasterId;
+use saltern_wire::crypto::threshold::{Commitment, Nonces, Share};
+use saltern_wire::crypto::{PublicKey, Signed};
+use saltern_wire::freshness::Newest;
+use saltern_wire::master::{Certificate, Directory};
+use serde::{Deserialize, Serialize};
+use std::collections::BTreeMap;
+use std::sync::{Arc, Mutex, PoisonError};
+
+/// Signatures that one master has begun here and not finished. If it begins more, it loses its own oldest.
+const BEGUN_MAX: usize = 256;
+
+/// This master's part in signatures.
+pub struct Signer {
+    shares: Arc<Keyring>,
+    begun: Mutex<Begun>,
+    /// Masters that have lost their share, this one included, with the number of its sharing.
+    lost: Mutex<BTreeMap<MasterId, u64>>,
+}
+
+/// What was committed to, by asking master and number.
+#[derive(Default)]
+struct Begun {
+    next: u64,
+    open: BTreeMap<MasterId, BTreeMap<u64, Nonces>>,
+}
+
+/// A signer is ready.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
+pub struct Began {
+    /// What to name when the signature is finished.
+    pub number: u64,
+    /// What the signer committed to.
+    pub commitment: Commitment,
+}
+
+/// Asks a signer for its part.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+pub struct Finish {
+    /// What the signer called it.
+    pub number: u64,
+    /// What to sign.
+    pub wanted: Wanted,
+    /// All signers, with what they committed to.
+    pub commitments: BTreeMap<MasterId, Commitment>,
+}
+
+impl Signer {
+    /// With the shares that this master holds.
+    pub fn new(shares: Arc<Keyring>) -> Self {
+        Self { shares, begun: Mutex::default(), lost: Mutex::default() }
+    }
+
+    /// The sharing whose share `master` has lost, as it said last.
+    pub fn lost_share(&self, master: MasterId) -> Option<u64> {
+        self.lost.lock().unwrap_or_else(PoisonError::into_inner).get(&master).copied()
+    }
+
+    /// Takes in what `master` says of its share.
+    pub fn handle_lost_share(&self, master: MasterId, sharing: Option<u64>) {
+        let mut lost = self.lost.lock().unwrap_or_else(PoisonError::into_inner);
+        match sharing {
+            Some(number) => lost.insert(master, number),
+            None => lost.remove(&master),
+        };
+    }
+
+    /// The shares that this master holds.
+    pub fn shares(&self) -> &Arc<Keyring> {
+        &self.shares
+    }
+
+    /// This master's share of the sharing `number`.
+    pub fn share(&self, number: u64) -> Result<Share, String> {
+        let held = self.shares.candidate(number);
+        let held = held.ok_or_else(|| format!("this master holds no share of the sharing {number}"))?;
+        Share::from_bytes(&held).map_err(|error| error.to_string())
+    }
+
+    /// Keeps what this master committed to for `asker`, under the number that is returned.
+    pub(crate) fn keep_nonces(&self, asker: MasterId, nonces: Nonces) -> u64 {
+        let mut begun = self.begun.lock().unwrap_or_else(PoisonError::into_inner);
+        begun.next += 1;
+        let number = begun.next;
+        let open = begun.open.entry(asker).or_default();
+        open.insert(number, nonces);
+        if open.len() > BEGUN_MAX {
+            open.pop_first();
+        }
+        number
+    }
+
+    pub(crate) fn take_nonces(&self, asker: MasterId, number: u64) -> Option<Nonces> {
+        self.begun.lock().unwrap_or_else(PoisonError::into_inner).open.get_mut(&asker)?.remove(&number)
+    }
+}
+
+/// What the masters sign together.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+pub enum Wanted {
+    /// The certificate that a master shows in sessions. It has an id, and may be on its way into the directory.
+    Certificate(MasterId),
+    /// The X.509 certificate of a master of the directory.
+    Tls(MasterId),
+    /// The directory that was decided on, by its generation and version.
+    Directory(u64, u64),
+    /// That the directory in place is the newest one, for minions that asked.
+    Newest(Newest),
+}
+
+impl Wanted {
+    /// The bytes to sign, as `state` has them. An error says why this truth wants no such signature.
+    pub fn message(&self, state: &State) -> Result<Vec<u8>, String> {
+        match self {
+            Self::Certificate(master) => Ok(Signed::message(&certificate_of(state, *master)?)),
+            Self::Tls(master) => {
+                let (directory, ca) = (in_place(state)?, ca_of(state)?);
+                let record =
+                    directory.master(*master).ok_or_else(|| format!("the directory does not name {master}"))?;
+                let (cluster, public_key, endpoints) = (directory.cluster, &record.public_key, &record.endpoints);
+                let bearer = Bearer { cluster, master: *master, public_key, endpoints };
+                bearer.tls_message(&ca).map_err(|error| error.to_string())
+            }
+            Self::Directory(generation, version) => {
+                let planned = state.planned_directory().map_err(|error| error.to_string())?;
+                let wanted = planned.filter(|next| (next.generation, next.version) == (*generation, *version));
+                let missing = || format!("no directory {generation}.{version} waits to be signed");
+                wanted.map(|next| Signed::message(&next)).ok_or_else(missing)
+            }
+            Self::Newest(newest) => {
+                let directory = in_place(state)?;
+                let held = (directory.generation, directory.version);
+                if (newest.cluster, newest.directory) != (directory.cluster, held) {
+                    return Err(format!("the newest directory is {}.{}", held.0, held.1));
+                }
+                let setting = state.settings().auth_max_stale_seconds;
+                if newest.age_seconds_max != setting {
+                    return Err(format!("auth_max_stale_seconds is {setting}, not {}", newest.age_seconds_max));
+                }
+                Ok(Signed::message(newest))
+            }
+        }
+    }
+}
+
+/// The certificate of a master that was given an id.
+pub fn certificate_of(state: &State, master: MasterId) -> Result<Certificate, String> {
+    let directory = in_place(state)?;
+    let joined = state.masters().map_err(|error| error.to_string())?.into_iter().find(|row| row.master == master);
+    let row = joined.ok_or_else(|| format!("no master has the id {master}"))?;
+    let (cluster, generation) = (directory.cluster, directory.generation);
+    Ok(Certificate { cluster, master, name: row.name, public_key: row.public_key, generation })
+}
+
+pub(crate) fn in_place(state: &State) -> Result<Directory, String> {
+    let signed = state.directory().ok_or("there is no cluster yet")?;
+    signed.peek().map_err(|error| format!("the directory: {error}"))
+}
+
+pub(crate) fn ca_of(state: &State) -> Result<PublicKey, String> {
+    Ok(state.ca().ok_or("there is no cluster yet")?.public_key)
+}

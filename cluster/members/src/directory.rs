@@ -1,0 +1,74 @@
+//! A new directory of masters: decided on, signed by a majority, put in place.
+//!
+//! **Invariants.** A directory that was decided on is signed and put in place by whoever comes first: the master that wanted it, or
+//! the leader's next sweep if that one died on the way. Until then no other one can be decided on.
+
+use saltern_consensus::ca::Unsigned;
+use saltern_consensus::pki::signer::Wanted;
+use saltern_consensus::replica::Replica;
+use saltern_consensus::truth::{Lane, PROPOSE_TIMEOUT, ProposeError};
+use saltern_store::StoreError;
+use saltern_store::command::{Command, MasterCommand, Refused};
+use saltern_wire::RequestId;
+use saltern_wire::access::Actor;
+use saltern_wire::api::Failure;
+use saltern_wire::master::Directory;
+
+/// Why a directory is not in place.
+#[derive(Debug, thiserror::Error)]
+pub(crate) enum PlaceError {
+    /// The truth does not take it. Of two at one time, one is a conflict.
+    #[error(transparent)]
+    Refused(#[from] Refused),
+    /// It may be decided on or not.
+    #[error(transparent)]
+    Proposal(#[from] ProposeError),
+    /// It is decided on. The leader's sweep goes on trying.
+    #[error(transparent)]
+    Unsigned(#[from] Unsigned),
+    /// The tables cannot be read.
+    #[error(transparent)]
+    Store(#[from] StoreError),
+}
+
+impl From<PlaceError> for Failure {
+    fn from(error: PlaceError) -> Self {
+        match error {
+            PlaceError::Refused(refused) => refused.into(),
+            PlaceError::Proposal(error) => error.into(),
+            PlaceError::Store(error) => error.into(),
+            PlaceError::Unsigned(error) => error.into(),
+        }
+    }
+}
+
+/// Decides on `next` on behalf of `actor`, and puts it in place. `name` names the decision.
+pub(crate) async fn place(
+    replica: &dyn Replica,
+    actor: Option<Actor>,
+    next: &Directory,
+    name: Option<RequestId>,
+) -> Result<(), PlaceError> {
+    let plan = Command::Master(MasterCommand::Plan { directory: next.clone() });
+    replica.propose_as(actor, Lane::Control, plan, name, PROPOSE_TIMEOUT).await?.applied?;
+    settle(replica).await
+}
+
+/// Has the directory signed that was decided on, if one waits for it, and puts it in place.
+pub(crate) async fn settle(replica: &dyn Replica) -> Result<(), PlaceError> {
+    let Some(planned) = replica.state().planned_directory()? else { return Ok(()) };
+    let is_over = || Ok::<_, PlaceError>(replica.state().planned_directory()?.as_ref() != Some(&planned));
+    let signature = match replica.sign(&Wanted::Directory(planned.generation, planned.version)).await {
+        Ok(signature) => signature,
+        // Somebody else has put it in place.
+        Err(_) if is_over()? => return Ok(()),
+        Err(error) => return Err(error.into()),
+    };
+    let directory = saltern_wire::crypto::Signed::with(&planned, signature);
+    let command = Command::Master(MasterCommand::Directory { directory });
+    match replica.propose(Lane::Control, command, None).await?.applied {
+        Ok(_) => Ok(()),
+        Err(Refused::Conflict(_)) if is_over()? => Ok(()),
+        Err(refused) => Err(refused.into()),
+    }
+}

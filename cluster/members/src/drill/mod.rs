@@ -1,0 +1,169 @@
+//! Drills, the master's side: faults that an operator asks for on a real cluster, without being root, and that end by
+//! themselves.
+//!
+//! ```text
+//!   operator ── POST /v1/drill ──▶ api ──▶ Desk (pure: one drill, its faults, their ends)
+//!                                             │ what they come to, watched
+//!        mesh to other masters ◀── road ◀─────┤      messages held back or late, either direction
+//!        sessions, fan-out     ◀── road ◀─────┤      minions cut off
+//!        room on the disk      ◀── Quota ◀────┤      what it seems to have
+//!        wall clock            ◀── edges ◀────┤      how wrong it is
+//!        the process itself    ◀── down  ◀────┤      ended at once, frozen, started anew
+//!        the truth             ◀── undo  ◀────┘      what a vanished coordinator would have undone for the whole cluster
+//! ```
+//!
+//! **Invariants.** Nothing happens unless the replicated setting `drills_allowed` is on and an operator who may administer asks.
+//! The API is never cut off: whoever struck can revert. The dead-man timer runs here and needs nobody: a fault ends with its
+//! coordinator's lease or at its own time, whichever comes first. While no fault lasts, the whole of it costs one load of a
+//! flag a message.
+//!
+//! **It refuses** to lose or change a message that was sent: what a cut holds back arrives when it ends, or the connection
+//! breaks, as with TCP through a network that drops packets. It never touches a file.
+
+pub mod desk;
+pub mod down;
+mod edges;
+mod road;
+pub(crate) mod undo;
+
+pub use edges::{GuardedClock, GuardedTransport};
+pub use road::GuardedMesh;
+
+use desk::{Desk, Suffering};
+use saltern_consensus::space::Quota;
+use saltern_wire::io::Clock;
+use saltern_wire::{MasterId, RequestId};
+use std::fmt;
+use std::sync::atomic::{AtomicBool, AtomicI64, AtomicU64, Ordering};
+use std::sync::{Arc, Mutex, PoisonError};
+use std::time::Duration;
+use tokio::sync::watch;
+use tokio_util::sync::CancellationToken;
+
+/// How often it is looked whether something is over. A dead coordinator is missed no later than this after its lease.
+const LOOK_EVERY: Duration = Duration::from_millis(200);
+
+/// What all masters call one write of a drill, so that it is one entry of the log whoever of them makes it.
+pub fn shared_name(parts: &[&str]) -> RequestId {
+    let mut hasher = blake3::Hasher::new_derive_key("saltern 2026 drill write");
+    for part in parts {
+        hasher.update(&(part.len() as u64).to_be_bytes()).update(part.as_bytes());
+    }
+    let mut bytes = [0; 16];
+    hasher.finalize_xof().fill(&mut bytes);
+    RequestId::from_bytes(bytes)
+}
+
+/// This master's part in drills. Cheap to clone.
+#[derive(Clone)]
+pub struct Drill(Arc<Inner>);
+
+struct Inner {
+    desk: Mutex<Desk>,
+    /// What the faults come to; changed under the desk's lock.
+    shown: watch::Sender<Arc<Suffering>>,
+    /// Whether any road is not as it should be: looked at for every message.
+    busy: AtomicBool,
+    clock_offset_us: AtomicI64,
+    room: Quota,
+    clock: Arc<dyn Clock>,
+    /// To start anew once it has ended in order.
+    anew: AtomicBool,
+    life: u64,
+}
+
+impl fmt::Debug for Drill {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.debug_tuple("Drill").field(&*self.0.shown.borrow()).finish()
+    }
+}
+
+impl Drill {
+    /// Takes part in nothing yet. `clock` is the machine's own.
+    pub fn new(clock: Arc<dyn Clock>) -> Self {
+        Self(Arc::new(Inner {
+            desk: Mutex::default(),
+            shown: watch::Sender::new(Arc::default()),
+            busy: AtomicBool::new(false),
+            clock_offset_us: AtomicI64::new(0),
+            room: Quota(Arc::new(AtomicU64::new(u64::MAX))),
+            life: clock.wall_unix_micros(),
+            clock,
+            anew: AtomicBool::new(false),
+        }))
+    }
+
+    /// What the disk seems to have.
+    pub fn quota(&self) -> Quota {
+        self.0.room.clone()
+    }
+
+    /// Ends what is over, until `stop`.
+    pub async fn follow(self, stop: CancellationToken) {
+        loop {
+            tokio::select! {
+                () = tokio::time::sleep(LOOK_EVERY) => {}
+                () = stop.cancelled() => return,
+            }
+            let ended = self.with(|desk, now| desk.handle_time(now));
+            if ended {
+                tracing::warn!("a drill's fault was reverted here: its time is over, or its coordinator is silent");
+            }
+        }
+    }
+
+    /// When this process began to be a master, by its own wall clock.
+    pub fn life(&self) -> u64 {
+        self.0.life
+    }
+
+    /// Has the process start anew once it has ended in order.
+    pub fn start_anew(&self) {
+        self.0.anew.store(true, Ordering::Relaxed);
+    }
+
+    /// Whether it is to.
+    pub fn is_to_start_anew(&self) -> bool {
+        self.0.anew.load(Ordering::Relaxed)
+    }
+
+    /// Works on the desk, and lets everybody know what came of it.
+    pub fn with<T>(&self, work: impl FnOnce(&mut Desk, Duration) -> T) -> T {
+        let mut desk = self.0.desk.lock().unwrap_or_else(PoisonError::into_inner);
+        let result = work(&mut desk, self.0.clock.monotonic());
+        let suffering = desk.suffering();
+        if **self.0.shown.borrow() != suffering {
+            self.0.busy.store(!suffering.roads.is_empty() || suffering.cuts_minions, Ordering::Relaxed);
+            self.0.clock_offset_us.store(suffering.clock_offset_us, Ordering::Relaxed);
+            self.0.room.0.store(suffering.room_sixteenths.unwrap_or(u64::MAX), Ordering::Relaxed);
+            self.0.shown.send_replace(Arc::new(suffering));
+        }
+        result
+    }
+
+    fn is_busy(&self) -> bool {
+        self.0.busy.load(Ordering::Relaxed)
+    }
+
+    /// Waits until what `holds` looks for is over.
+    async fn pass(&self, holds: impl Fn(&Suffering) -> bool) {
+        if !self.is_busy() {
+            return;
+        }
+        let mut shown = self.0.shown.subscribe();
+        // The sender lives as long as this handle does.
+        let _ = shown.wait_for(|suffering| !holds(suffering)).await;
+    }
+
+    /// How late what is said to `peer` arrives.
+    fn delay_to(&self, peer: MasterId) -> Duration {
+        if !self.is_busy() {
+            return Duration::ZERO;
+        }
+        self.0.shown.borrow().roads.get(&peer).map_or(Duration::ZERO, |road| road.delay)
+    }
+
+    fn now(&self) -> Duration {
+        self.0.clock.monotonic()
+    }
+}

@@ -1,0 +1,103 @@
+//! What a drill did to the whole cluster and nobody undid: a key is still rejected, a master still drained, and whoever did it
+//! is gone. Every master that took part undoes it.
+//!
+//! **Invariants.** Nothing is undone that is not so any more, and only what the drill named: this key, that master. All masters
+//! name their attempts alike, so that together they make one entry of the log. An attempt that fails is made again for as long as
+//! this master runs: without a quorum nobody can do better.
+
+use super::{Drill, shared_name};
+use crate::membership::change::Office;
+use saltern_consensus::truth::{Lane, Truth};
+use saltern_delivery::presence::Presence;
+use saltern_store::command::{Command, KeyCommand};
+use saltern_wire::RequestId;
+use saltern_wire::access::{Actor, Role};
+use saltern_wire::api::drill::Undo;
+use saltern_wire::api::member::{MemberChange, MemberRequest};
+use saltern_wire::key::KeyState;
+use std::collections::VecDeque;
+use std::time::Duration;
+use tokio_util::sync::CancellationToken;
+
+/// Pause between two looks at the desk, and between two attempts.
+const LOOK_EVERY: Duration = Duration::from_secs(1);
+
+/// How long one attempt may take.
+const ATTEMPT_WITHIN: Duration = Duration::from_secs(5);
+
+/// Who undoes it.
+pub(crate) struct Heir {
+    pub(crate) truth: Truth,
+    pub(crate) presence: Presence,
+}
+
+/// One thing that is left to do.
+struct Left {
+    drill: String,
+    undo: Undo,
+    attempts: u32,
+}
+
+/// Undoes what falls to this master, until `stop`.
+pub async fn follow(drill: Drill, heir: Heir, stop: CancellationToken) {
+    let mut left: VecDeque<Left> = VecDeque::new();
+    loop {
+        tokio::select! {
+            () = tokio::time::sleep(LOOK_EVERY) => {}
+            () = stop.cancelled() => return,
+        }
+        for (drill, undos) in drill.with(super::desk::Desk::take_due) {
+            tracing::warn!(
+                drill,
+                count = undos.len(),
+                "a drill's coordinator is gone: what it left undone falls to the masters"
+            );
+            left.extend(undos.into_iter().map(|undo| Left { drill: drill.clone(), undo, attempts: 0 }));
+        }
+        let Some(mut next) = left.pop_front() else { continue };
+        let Some(undone) = stop.run_until_cancelled(heir.undo(&next)).await else { return };
+        match undone {
+            Ok(()) => tracing::warn!(drill = next.drill, undo = %next.undo, "undone in the place of a drill"),
+            Err(cause) => {
+                tracing::warn!(drill = next.drill, undo = %next.undo, cause, "not undone yet");
+                next.attempts += 1;
+                left.push_back(next);
+            }
+        }
+    }
+}
+
+impl Heir {
+    async fn undo(&self, left: &Left) -> Result<(), String> {
+        let actor = Actor { name: format!("drill {}", left.drill), role: Role::Admin, token: None };
+        match &left.undo {
+            Undo::Undrain { master } => {
+                let (truth, presence) = (&self.truth, &self.presence);
+                let office = Office { truth, presence, actor: Some(actor) };
+                let change = MemberChange::Undrain;
+                let request = MemberRequest { change, master: master.clone(), directory: None, dry_run: false };
+                office.change(&request, left.name()).await.map(drop).map_err(|failure| failure.message)
+            }
+            Undo::Accept { minion, fingerprint } => {
+                // What was decided a moment ago, at whichever master, counts.
+                self.truth.confirm(ATTEMPT_WITHIN).await.map_err(|error| error.to_string())?;
+                let held = self.truth.state().key(minion);
+                if held.is_none_or(|key| key.fingerprint() != *fingerprint || key.state != KeyState::Rejected) {
+                    return Ok(());
+                }
+                let (keys, by) = (vec![(minion.clone(), *fingerprint)], actor.name.clone());
+                let (actor, command) = (Some(actor), Command::Key(KeyCommand::Accept { keys, by }));
+                let proposed =
+                    self.truth.propose_as(actor, Lane::Control, command, Some(left.name()), ATTEMPT_WITHIN).await;
+                proposed.map_err(|error| error.to_string())?.applied.map(drop).map_err(|refused| refused.to_string())
+            }
+        }
+    }
+}
+
+impl Left {
+    /// The name of this attempt.
+    fn name(&self) -> RequestId {
+        shared_name(&["undo", &self.drill, &self.undo.to_string(), &self.attempts.to_string()])
+    }
+}

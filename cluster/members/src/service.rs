@@ -1,0 +1,209 @@
+//! What a master answers to other masters: one place that sends each question to whoever knows.
+
+use crate::founding::grant;
+use crate::membership::{change, secrets, wiped};
+use saltern_consensus::admission::rejections::{Queue, Reason};
+use saltern_consensus::ca::{sharing, signing};
+use saltern_consensus::mesh::message::{Granted, Proposed, Request, Response};
+use saltern_consensus::mesh::server::{MeshService, Unfit};
+use saltern_consensus::pki::Credentials;
+use saltern_consensus::pki::ring::Hidden;
+use saltern_consensus::raft::service::RaftService;
+use saltern_consensus::truth::{Lane, RefusedJoiner, Truth};
+use saltern_delivery::presence::Presence;
+use saltern_delivery::sessions::Sessions;
+use saltern_store::command::{Command, MasterCommand, Refused, SecretCommand};
+use saltern_wire::MasterId;
+use saltern_wire::access::{Actor, Role};
+use saltern_wire::io::Link;
+use saltern_wire::master::MasterState;
+use std::collections::BTreeSet;
+use std::sync::{Arc, OnceLock, PoisonError, RwLock};
+use std::time::Duration;
+
+/// Answers for one master. The truth and presence arrive a little later than the mesh: they stand on it.
+pub struct MasterService {
+    raft: Arc<RaftService>,
+    /// Masters of the newest directory. They and the members of the group may speak to this one.
+    admitted: RwLock<BTreeSet<MasterId>>,
+    above: OnceLock<Above>,
+    /// The sessions of this master, once it has any.
+    sessions: OnceLock<Sessions>,
+}
+
+/// What stands on the mesh, and answers most of what comes over it.
+struct Above {
+    truth: Truth,
+    presence: Presence,
+    credentials: Arc<Credentials>,
+}
+
+impl MasterService {
+    /// Serves Raft only, until [`MasterService::complete`].
+    pub fn new(raft: Arc<RaftService>) -> Self {
+        Self { raft, admitted: RwLock::default(), above: OnceLock::new(), sessions: OnceLock::new() }
+    }
+
+    /// Serves everything from now on.
+    pub fn complete(&self, truth: Truth, presence: Presence, credentials: Arc<Credentials>) {
+        // A second completion would be the same truth: there is one a process.
+        let _ = self.above.set(Above { truth, presence, credentials });
+    }
+
+    /// Minions may attach from now on.
+    pub fn open(&self, sessions: Sessions) {
+        // There is one set of sessions a process.
+        let _ = self.sessions.set(sessions);
+    }
+
+    /// Takes a new directory: whoever is neither in it nor in the group is refused from now on.
+    pub fn admit(&self, masters: BTreeSet<MasterId>) {
+        *self.admitted.write().unwrap_or_else(PoisonError::into_inner) = masters;
+    }
+}
+
+fn or_failed<T>(done: Result<T, String>, answer: impl FnOnce(T) -> Response) -> Response {
+    done.map_or_else(Response::Failed, answer)
+}
+
+/// Commands that only the leader proposes, or that `restore` and `recover` write into their own log.
+fn is_never_forwarded(command: &Command) -> bool {
+    matches!(
+        command,
+        Command::Secret(SecretCommand::Share { .. } | SecretCommand::Shared { .. } | SecretCommand::Rotate { .. })
+            | Command::Master(MasterCommand::Refound { .. })
+            | Command::Level { .. }
+    )
+}
+
+/// Refuses such a command and notes it in the audit log. Its sender has just lost leadership, or is hostile.
+async fn refuse_forwarded(truth: &Truth, from: MasterId, command: &Command) -> Response {
+    let (action, target) = truth.state().describe(command);
+    let cause = format!("the leader takes {action} from no other master: if master {from} goes on asking, remove it");
+    let actor = Actor { name: format!("master {from}"), role: Role::Admin, token: None };
+    truth.note_denied(actor, action, target, cause.clone()).await;
+    let applied = Err(Refused::Denied(cause));
+    Response::Proposed(Ok(Proposed { revision: truth.revision(), time: truth.state().time(), applied }))
+}
+
+#[async_trait::async_trait]
+impl MeshService for MasterService {
+    fn admits(&self, master: MasterId) -> bool {
+        self.admitted.read().unwrap_or_else(PoisonError::into_inner).contains(&master) || self.raft.is_member(master)
+    }
+
+    fn hears_out(&self, master: MasterId) -> bool {
+        let Some(above) = self.above.get() else { return false };
+        let masters = above.truth.state().masters().unwrap_or_default();
+        // Its successor may have missed the answer; once that one serves, the old key is nobody's.
+        let joining = Some(MasterState::Joining);
+        masters.iter().any(|joined| joined.replaces == Some(master) && joined.state == joining)
+    }
+
+    async fn answer(&self, from: MasterId, request: Request) -> Response {
+        // Asked again for every message: a link may be older than the directory that took its master out.
+        if !self.admits(from) && !matches!(request, Request::Rejoin(_)) {
+            tracing::warn!(%from, "refused a message of a master that is not in the directory any more");
+            return self
+                .expelled(from)
+                .unwrap_or_else(|| Response::Failed("you are not in the directory of masters".into()));
+        }
+        if let Request::Raft(call) = request {
+            return self.raft.answer(from, call).await;
+        }
+        let Some(Above { truth, presence, credentials }) = self.above.get() else {
+            return Response::Failed("this master is starting".into());
+        };
+        match request {
+            Request::Raft(call) => self.raft.answer(from, call).await,
+            Request::Propose { mut proposal, bulk, deadline_ms } => {
+                if is_never_forwarded(&proposal.command) {
+                    return refuse_forwarded(truth, from, &proposal.command).await;
+                }
+                // The audit log names the master that the connection proved.
+                proposal.by = from;
+                let lane = if bulk { Lane::Bulk } else { Lane::Control };
+                let within = Duration::from_millis(deadline_ms);
+                Response::Proposed(truth.propose_here(*proposal, lane, within).await)
+            }
+            Request::ReadIndex => Response::ReadIndex(truth.read_index_here().await),
+            Request::Probe => Response::Probe {
+                wall_unix_micros: truth.clock().wall_unix_micros(),
+                sessions: presence.sessions_of(truth.id()).unwrap_or(0),
+                version: env!("CARGO_PKG_VERSION").into(),
+                applied: truth.revision(),
+                time: truth.group().leading().is_self.then(|| truth.now()),
+                room: Some(Box::new(truth.space().room())),
+                level: truth.level(),
+                checks: truth.own_checks(),
+                ways: truth.ways().own(),
+                runs: truth.profile(),
+                secret: truth.own_secret(),
+                lost_share: truth.signer().lost_share(truth.id()),
+            },
+            Request::Presence(update) => Response::Presence(presence.handle_update(from, update)),
+            Request::Quarantined(cause) => {
+                truth.quarantines().handle_told(from, cause, truth.clock().monotonic());
+                Response::Done
+            }
+            Request::Rejoin(request) => {
+                let granted = match grant::examine_rejoin(truth, from, &request) {
+                    Ok(applicant) => grant::issue(truth, credentials, &applicant, None).await,
+                    Err(refusal) => {
+                        truth.note_refused_joiner(RefusedJoiner::Master(from), &request.joiner.name, &refusal).await;
+                        Err(refusal)
+                    }
+                };
+                Response::Rejoined(granted.map(|(grant, _)| Granted(Box::new(grant))))
+            }
+            Request::Known { master } => Response::Known(wiped::known(truth, master).await),
+            Request::HandOver { to } => Response::HandingOver(change::hand_over_here(truth, to).await),
+            Request::KeepSecret { epoch, secret } => match secrets::keep(truth, credentials, epoch, &secret.0).await {
+                Ok(()) => Response::Done,
+                Err(cause) => Response::Failed(cause),
+            },
+            Request::Dispatch { minions, to } => match self.sessions.get() {
+                Some(sessions) => Response::Dispatched(sessions.dispatch(&minions, to)),
+                None => Response::Failed("this master is starting".into()),
+            },
+            Request::StateSecret => Response::StateSecret(secrets::give(truth, credentials, from).await),
+            Request::BeginSignature => or_failed(signing::begin_here(truth, from), Response::SignatureBegun),
+            Request::FinishSignature(finish) => {
+                or_failed(signing::finish_here(truth, from, &finish).await, Response::SignaturePart)
+            }
+            Request::FormShare { number } => or_failed(sharing::form_here(truth, number).await, Response::ShareFormed),
+            Request::DealPart { number } => {
+                let part = sharing::deal_here(truth, from, number).await;
+                or_failed(part, |part| Response::Part(Hidden(part.to_bytes())))
+            }
+        }
+    }
+
+    fn expelled(&self, from: MasterId) -> Option<Response> {
+        let Above { truth, .. } = self.above.get()?;
+        let signed = truth.state().directory()?;
+        // One that this master has not heard of yet may be new.
+        let named = signed.peek().ok()?.master(from).is_some();
+        (!named && !self.raft.is_member(from)).then(|| Response::Expelled(Box::new(signed)))
+    }
+
+    async fn replicate(&self, from: MasterId, link: Link) {
+        self.raft.replicate(from, link).await;
+    }
+
+    fn note_expired(&self) {
+        if let Some(Above { truth, .. }) = self.above.get() {
+            truth.witness().expire(Queue::Mesh);
+        }
+    }
+
+    fn note_refused(&self, from: MasterId, why: Unfit) {
+        let reason = match why {
+            Unfit::Stranger => Reason::MeshStranger,
+            Unfit::Malformed => Reason::MeshMalformed,
+        };
+        if let Some(Above { truth, .. }) = self.above.get() {
+            truth.witness().refuse_of(reason, &format!("master {from}"));
+        }
+    }
+}

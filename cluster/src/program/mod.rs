@@ -1,0 +1,380 @@
+//! The commands of `saltern-master`: `init`, `join`, `run`, `drain`, `undrain`, `rejoin`, `restore`, `recover`, `root-key`,
+//! `check`, and their exit codes.
+//!
+//! A command that fails says so in one line on stderr. Exit codes are those of sysexits.h: 64 usage, 65 data that cannot be
+//! trusted, 66 an input that cannot be read, 69 no master reachable, 70 a fault of the master, 71 the system, 74 the disk, 75 try
+//! again, 77 denied, 78 configuration.
+
+mod capacity;
+mod check;
+mod claim;
+mod drain;
+mod enrolled;
+mod full_disk;
+mod owner;
+mod recover;
+mod restore;
+mod root_key;
+mod run;
+mod watchdog;
+
+use claim::{Claim, ClaimError};
+use clap::{Parser, Subcommand};
+use owner::{Inputs, Owner};
+use saltern_consensus::pki;
+use saltern_consensus::quarantine::EXIT_CORRUPT;
+use saltern_consensus::space::{DiskFault, EXIT_DISK};
+use saltern_members::config::{Config, ConfigError};
+use saltern_members::founding::{self, FoundingError, JoinError, RejoinError};
+use saltern_members::node::{Node, StartError};
+use saltern_pubsub::clock::{SystemClock, SystemEntropy};
+use saltern_pubsub::disk::SystemDisk;
+use saltern_pubsub::terminal::ask_secret;
+use saltern_store::StoreError;
+use std::io::{BufRead, IsTerminal, Read};
+use std::os::unix::process::CommandExt;
+use std::process::ExitStatus;
+use zeroize::Zeroizing;
+
+/// Longest join token, in bytes: addresses of every master that there may be.
+const JOIN_TOKEN_BYTES_MAX: u64 = 64 * 1024;
+
+/// One master of a Saltern cluster.
+#[derive(Debug, Parser)]
+#[command(name = "saltern-master", version, about, disable_help_subcommand = true)]
+pub struct Arguments {
+    #[command(subcommand)]
+    command: MasterCommand,
+    #[command(flatten)]
+    flags: saltern_members::config::Flags,
+    /// Root has opened the root key and the archive for this process
+    #[arg(long, hide = true)]
+    inputs_on_stdin: bool,
+}
+
+#[derive(Debug, Subcommand)]
+enum MasterCommand {
+    /// Make a new cluster, of which this is the first master, and its root key for the safe
+    #[command(after_help = "Example:\n  saltern-master init --root-key /media/safe/saltern.root")]
+    Init(root_key::NewRootKey),
+    /// Become a master of an existing cluster, with the token that `saltern cluster join-token` prints on one of its masters
+    #[command(
+        after_help = "The token is read from standard input, or asked for: what stands on a command line is seen by every user of the\n\
+        machine.\n\nExample:\n  ssh m1 saltern cluster join-token --ttl 10m | saltern-master join"
+    )]
+    Join {
+        #[arg(hide = true)]
+        token: Option<String>,
+    },
+    /// Run this master until SIGTERM
+    Run,
+    /// Come back under a fresh id after this master's data was found corrupt; needs no token
+    #[command(
+        after_help = "The other masters give this one a fresh id, on the word of its old certificate. Everything that was\n\
+        doubted is moved into DATA_DIR/quarantined-TIME. Running it again after any failure is harmless."
+    )]
+    Rejoin {
+        /// Although nothing was found wrong with the data
+        #[arg(long)]
+        force: bool,
+    },
+    /// Make a new cluster out of an archive and the root key, with this machine as its first master
+    #[command(
+        after_help = "The archive comes from `saltern snapshot save`, the root key from `saltern-master init`. Nothing is\n\
+        written before every byte of both was checked. Minions follow the new cluster without enrolling again; jobs that\n\
+        were open are cancelled. Run it on one machine only: the others join it."
+    )]
+    Restore(restore::RestoreArguments),
+    /// After a majority of the masters was lost for good: show what this one holds, or let it carry on alone
+    #[command(subcommand)]
+    Recover(recover::RecoverCommand),
+    /// Write the root key anew after it was lost, with the help of a majority of the masters
+    #[command(subcommand)]
+    RootKey(root_key::RootKeyCommand),
+    /// Move this machine's minions and leadership to other masters, then end the running master with exit code 0
+    #[command(
+        after_help = "Minions are asked to move one after the other, over the setting drain_spread_ms. A job that runs on them goes\n\
+        on, and reports through another master. Once started again, the master takes no minions until `undrain`."
+    )]
+    Drain {
+        /// Leave it running, as a member without minions
+        #[arg(long)]
+        stay: bool,
+        /// How long that may take, in seconds; what is under way goes on
+        #[arg(long, value_name = "SECONDS", default_value_t = 600)]
+        timeout: u64,
+    },
+    /// Let this machine's master take minions again
+    Undrain,
+    /// End a freeze of a drill: sent by the frozen master to itself
+    #[command(hide = true)]
+    Thaw {
+        /// The frozen master's process id
+        parent: i32,
+        /// When, in milliseconds
+        after_ms: u64,
+    },
+    /// Verify the data folder of a master that is not running; changes nothing. Exit 0: sound, 65: not, 75: in use
+    Check {
+        /// How the report is written
+        #[arg(long, short = 'o', value_enum, default_value = "table")]
+        output: check::Format,
+    },
+}
+
+impl MasterCommand {
+    /// Opening log or tables counts as writing.
+    fn writes_data_folder(&self) -> bool {
+        !matches!(self, Self::RootKey(_) | Self::Drain { .. } | Self::Undrain | Self::Thaw { .. })
+    }
+}
+
+/// Why a command failed, with its exit code.
+#[derive(Debug, thiserror::Error)]
+enum Failed {
+    #[error(transparent)]
+    Config(#[from] ConfigError),
+    #[error(transparent)]
+    Claim(#[from] ClaimError),
+    #[error("cannot go on as the owner of {folder}: {source}; run this command as that user")]
+    Owner { folder: String, source: std::io::Error },
+    #[error("standard input did not bring the {0}: leave --inputs-on-stdin out")]
+    NoInput(&'static str),
+    #[error(transparent)]
+    Mismatch(#[from] enrolled::Mismatch),
+    #[error(transparent)]
+    Founding(#[from] FoundingError),
+    #[error(transparent)]
+    Join(#[from] JoinError),
+    #[error(transparent)]
+    Rejoin(#[from] RejoinError),
+    #[error(transparent)]
+    Restore(#[from] saltern_members::backup::restore::RestoreError),
+    #[error(transparent)]
+    Recover(#[from] saltern_members::recover::RecoverError),
+    #[error("{0}")]
+    Passphrase(String),
+    #[error("{0}")]
+    RootKey(String),
+    #[error("{0}")]
+    JoinToken(String),
+    #[error(transparent)]
+    Credentials(#[from] pki::credentials::CredentialsError),
+    #[error(transparent)]
+    Start(#[from] StartError),
+    #[error(transparent)]
+    Listen(#[from] saltern_api::http::ListenError),
+    #[error("TLS cannot be set up: {0}")]
+    Pki(#[from] pki::PkiError),
+    #[error("the data folder cannot be checked: {0}")]
+    Unchecked(StoreError),
+    #[error(transparent)]
+    Disk(#[from] DiskFault),
+    #[error("this master stopped because a write to {folder} failed: {cause}. Nothing that it acknowledged is lost")]
+    Write { folder: String, cause: String },
+    #[error(transparent)]
+    Needs(#[from] saltern_pubsub::zmq::Shortage),
+    #[error("{path}: {source}")]
+    File { path: String, source: std::io::Error },
+    #[error(
+        "this master is quarantined: {cause}. It does not vote, serve or replicate; what it holds stays as it is. Bring it \
+         back from the other masters, under a fresh id, with: {remedy}"
+    )]
+    Quarantined { cause: String, remedy: String },
+    #[error("this master stopped: {0}")]
+    Newer(String),
+    #[error(transparent)]
+    Drain(#[from] drain::DrainError),
+    #[error("{0}")]
+    Removed(String),
+    #[error("{0}")]
+    Core(String),
+}
+
+impl Failed {
+    fn exit_code(&self) -> u8 {
+        match self {
+            Self::Config(error) => error.exit_code(),
+            Self::Claim(error) => error.exit_code(),
+            Self::Join(error) => error.exit_code(),
+            Self::Rejoin(error) => error.exit_code(),
+            Self::Restore(error) => error.exit_code(),
+            Self::Recover(error) => error.exit_code(),
+            Self::Passphrase(_) => 66,
+            Self::RootKey(_) => 77,
+            Self::JoinToken(_) | Self::NoInput(_) => 64,
+            Self::Owner { .. } => 71,
+            // The configuration is right, and systemd does not start a master again that ends with 78.
+            Self::Start(StartError::Store(StoreError::ReadOnly { .. })) => EXIT_DISK,
+            Self::Start(_) | Self::Founding(_) | Self::File { .. } if StoreError::says_full(&self.to_string()) => {
+                EXIT_DISK
+            }
+            Self::Founding(_) | Self::Credentials(_) | Self::Start(_) | Self::Listen(_) | Self::File { .. } => 78,
+            Self::Mismatch(_) | Self::Newer(_) | Self::Needs(_) => 78,
+            Self::Quarantined { .. } => EXIT_CORRUPT,
+            Self::Disk(_) | Self::Write { .. } => EXIT_DISK,
+            Self::Unchecked(StoreError::Locked { .. }) => 75,
+            Self::Unchecked(_) => 78,
+            Self::Drain(error) => error.exit_code(),
+            Self::Removed(_) => 77,
+            Self::Pki(_) | Self::Core(_) => 70,
+        }
+    }
+}
+
+/// Runs one command to its end and gives its exit code.
+pub async fn main_of(arguments: Arguments) -> u8 {
+    main_beside(arguments, |_| ()).await
+}
+
+/// The same, with something that begins beside a master that `run` has started: the load of a benchmark, which would measure
+/// its own way to the master if it came from outside.
+pub async fn main_beside(arguments: Arguments, beside: impl FnOnce(&Node)) -> u8 {
+    match carry_out(arguments, beside).await {
+        Ok(code) => code,
+        Err(error) => {
+            eprintln!("saltern-master: {error}");
+            error.exit_code()
+        }
+    }
+}
+
+async fn carry_out(arguments: Arguments, beside: impl FnOnce(&Node)) -> Result<u8, Failed> {
+    if let MasterCommand::Thaw { parent, after_ms } = arguments.command {
+        let thawed = saltern_members::drill::down::thaw(parent, std::time::Duration::from_millis(after_ms)).await;
+        return thawed.map(|()| 0).map_err(|error| Failed::Core(format!("process {parent} cannot be thawed: {error}")));
+    }
+    let uname = rustix::system::uname();
+    let config = Config::load(&arguments.flags, std::env::vars(), &uname.nodename().to_string_lossy())?;
+    let not_run = |source| Failed::Owner { folder: config.data_dir.display().to_string(), source };
+    if arguments.inputs_on_stdin {
+        let inputs = Inputs::receive(std::io::stdin()).map_err(not_run)?;
+        return work(arguments, config, inputs, beside).await;
+    }
+    let inputs = open_inputs(&arguments.command, &config)?;
+    let owner = Owner::of(&config.data_dir).filter(|_| arguments.command.writes_data_folder());
+    let as_owner = owner.map(|owner| owner.command(&inputs));
+    let MasterCommand::Init(new) = &arguments.command else {
+        return match as_owner {
+            Some(command) => Err(not_run(command.map_err(not_run)?.exec())),
+            None => work(arguments, config, inputs, beside).await,
+        };
+    };
+    // This process stays, to take the root key out of the safe again if no cluster comes to be.
+    let new = new.clone();
+    let exit_code = |status: ExitStatus| status.code().and_then(|code| u8::try_from(code).ok()).unwrap_or(70);
+    let done = match as_owner {
+        Some(command) => command.and_then(|mut command| command.status()).map(exit_code).map_err(not_run),
+        None => work(arguments, config.clone(), inputs, beside).await,
+    };
+    new.discard_unless_founded(&config);
+    done
+}
+
+/// Opens what a command needs from outside the data folder, with the rights of its caller.
+fn open_inputs(command: &MasterCommand, config: &Config) -> Result<Inputs, Failed> {
+    let root_key = match command {
+        MasterCommand::Restore(arguments) => return arguments.open(),
+        MasterCommand::Init(new) => Some(new.create(config)?),
+        MasterCommand::Recover(recover::RecoverCommand::Apply { root_key, .. }) => Some(root_key.open()?),
+        MasterCommand::Recover(recover::RecoverCommand::Plan { .. })
+        | MasterCommand::Join { .. }
+        | MasterCommand::Run
+        | MasterCommand::Rejoin { .. }
+        | MasterCommand::RootKey(_)
+        | MasterCommand::Drain { .. }
+        | MasterCommand::Undrain
+        | MasterCommand::Thaw { .. }
+        | MasterCommand::Check { .. } => None,
+    };
+    Ok(Inputs { root_key, archive: None })
+}
+
+/// The join token, from standard input if that is no terminal; one that was `shown` to everybody is refused.
+fn join_token(shown: Option<String>) -> Result<Zeroizing<String>, Failed> {
+    if shown.is_some() {
+        let cause = "every user of this machine sees a token on the command line: make another one, and pipe it in \
+                     (saltern cluster join-token | saltern-master join)";
+        return Err(Failed::JoinToken(cause.into()));
+    }
+    let unread = |error: std::io::Error| Failed::JoinToken(format!("no token: {error}"));
+    if std::io::stdin().is_terminal() {
+        return ask_secret("Join token: ").map_err(unread);
+    }
+    let mut line = Zeroizing::new(String::new());
+    std::io::stdin().lock().take(JOIN_TOKEN_BYTES_MAX).read_line(&mut line).map_err(unread)?;
+    Ok(Zeroizing::new(line.trim().to_owned()))
+}
+
+async fn work(arguments: Arguments, config: Config, inputs: Inputs, beside: impl FnOnce(&Node)) -> Result<u8, Failed> {
+    match arguments.command {
+        MasterCommand::Init(arguments) => {
+            let root_key = inputs.root_key.ok_or(Failed::NoInput("root key"))?;
+            let founded = founding::init(&config, root_key, &SystemDisk, &SystemEntropy, &SystemClock::new())?;
+            println!("{founded}\n\n{}", arguments.advice());
+            Ok(0)
+        }
+        MasterCommand::Join { token } => {
+            let token = join_token(token)?;
+            println!("{}", founding::join(&config, &token, &SystemDisk, &SystemEntropy).await?);
+            Ok(0)
+        }
+        MasterCommand::Run => {
+            saltern_members::drill::down::serve_out().await;
+            let _claim = Claim::take(&config.data_dir)?;
+            enrolled::require_own_folder(&config)?;
+            run::run(config, &arguments.flags.with_command("rejoin"), beside).await.map(|()| 0)
+        }
+        MasterCommand::Rejoin { force } => {
+            let _claim = Claim::take(&config.data_dir)?;
+            enrolled::require_own_folder(&config)?;
+            let (disk, entropy, clock) = (SystemDisk, SystemEntropy, SystemClock::new());
+            println!("{}", founding::rejoin(&config, force, &disk, &entropy, &clock).await?);
+            Ok(0)
+        }
+        MasterCommand::Restore(arguments) => {
+            let _claim = Claim::take(&config.data_dir)?;
+            restore::run(config, arguments, inputs).await
+        }
+        MasterCommand::Recover(command) => {
+            let _claim = Claim::take(&config.data_dir)?;
+            enrolled::require_own_folder(&config)?;
+            recover::run(config, command, inputs).await
+        }
+        MasterCommand::RootKey(command) => {
+            println!("{}", root_key::run(&config, &command)?);
+            Ok(0)
+        }
+        MasterCommand::Drain { stay, timeout } => {
+            drain::drain(&config, stay, std::time::Duration::from_secs(timeout)).await.map(|()| 0)
+        }
+        // Carried out above, without a configuration.
+        MasterCommand::Thaw { .. } => Ok(0),
+        MasterCommand::Undrain => drain::undrain(&config).await.map(|()| 0),
+        MasterCommand::Check { output } => {
+            let _claim = Claim::take(&config.data_dir)?;
+            let folder = config.data_dir.clone();
+            let looked = tokio::task::spawn_blocking(move || check::look(&folder)).await;
+            let report = looked.map_err(|error| Failed::Core(format!("the check ended early: {error}")))?;
+            let report = report.map_err(Failed::Unchecked)?;
+            print!("{}", check::render(&report, &config.data_dir, output, &arguments.flags.with_command("rejoin")));
+            Ok(check::exit_code(&report))
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use saltern_consensus::raft::GroupError;
+
+    #[test]
+    fn a_disk_that_fills_during_the_start_is_no_fault_of_the_configuration() {
+        let cause = "IO error: No space left on device".to_owned();
+        let opening = StoreError::Full { doing: "opening the database", path: "/d".into(), cause };
+        let replaying = GroupError::Stopped(opening.to_string());
+        assert_eq!(Failed::Start(opening.into()).exit_code(), EXIT_DISK);
+        assert_eq!(Failed::Start(replaying.into()).exit_code(), EXIT_DISK);
+        assert_eq!(Failed::Start(StoreError::Locked { path: "/d".into() }.into()).exit_code(), 78);
+    }
+}

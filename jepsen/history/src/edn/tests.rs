@@ -1,0 +1,121 @@
+//! EDN: every kind of operation comes back from it, and a checker that knows Jepsen only reads it.
+
+use super::{read, write};
+use crate::{Deed, JobAsked, JobSeen, NEVER, Operation, ReadMode};
+use adya::{History, Opts, Valid, Workload};
+use std::collections::{BTreeMap, BTreeSet};
+
+fn operation(process: &str, deed: Deed, begun_ns: u64, ended_ns: i64) -> Operation {
+    Operation { process: process.into(), deed, ok: ended_ns != NEVER, revision: begun_ns + 7, begun_ns, ended_ns }
+}
+
+fn some(of: &[&str]) -> BTreeSet<String> {
+    of.iter().map(|name| (*name).to_owned()).collect()
+}
+
+fn all() -> Vec<Operation> {
+    let seen = JobSeen {
+        token: "t\"1\\".into(),
+        minions: some(&["a", ":b", "7"]),
+        done: true,
+        returns: BTreeMap::from([("minion-1.x".to_owned(), ("returned".to_owned(), "ü\n".to_owned()))]),
+        missing: vec![("b".into(), "expired".into())],
+    };
+    let job = JobAsked { pure: true, minions: some(&["a"]), expect: "00".into(), ttl_ms: 1 };
+    let text = String::from;
+    let deeds = [
+        Deed::Submit { token: text("t"), job, jid: None },
+        Deed::Decide { minion: text("m"), decision: text("accept"), changed: true },
+        Deed::MineSend { minion: text("m"), counter: 3 },
+        Deed::ReadJob { jid: text("1"), job: Some(seen.clone()) },
+        Deed::ReadKeys { keys: BTreeMap::from([(text("m"), text("pending"))]) },
+        Deed::ReadMine { minion: text("m"), consistent: false, counter: Some(u64::MAX) },
+        Deed::Enrol { minion: text("m"), master: text("m1") },
+        Deed::Authenticate { minion: text("m"), master: text("m1"), apart: true, accepted: false },
+        Deed::SetRegister { register: text("r"), value: 9 },
+        Deed::ReadRegisters {
+            mode: ReadMode::Session,
+            at_least: 4,
+            stale: true,
+            values: BTreeMap::from([(text("r"), 9)]),
+        },
+        Deed::FinalRegisters { values: BTreeMap::new() },
+        Deed::Append { round: 1, element: 5, lists: some(&["a", "b"]), jid: Some(text("2")) },
+        Deed::ReadLists { round: 1, lists: BTreeMap::from([(text("a"), vec![5])]) },
+        Deed::FinalLists { round: 1, lists: BTreeMap::from([(text("a"), vec![5])]) },
+        Deed::Stream { master: text("m1"), lagged: false, jobs: vec![(3, text("2"))] },
+        Deed::Works { minion: text("m"), master: None },
+        Deed::Leads { master: text("m1"), term: 2 },
+        Deed::Strike { strike: text("kill {m1} [now]"), victims: some(&["m1"]) },
+        Deed::Restart { member: text("m1"), cause: None },
+        Deed::Phase { phase: text("faults") },
+        Deed::Started { token: text("t"), minion: text("m"), times: 1 },
+        Deed::FinalJob { jid: text("1"), job: Some(seen) },
+        Deed::FinalKeys { keys: BTreeMap::new() },
+        Deed::FinalMine { counters: BTreeMap::from([(text("m"), 3)]) },
+    ];
+    let mut history = Vec::new();
+    for (number, deed) in deeds.into_iter().enumerate() {
+        let at = number as u64 * 10;
+        let process = if matches!(deed, Deed::Strike { .. } | Deed::Phase { .. }) { "nemesis" } else { "someone" };
+        // One is refused, one is never heard of, and all overlap their neighbours.
+        let mut operation = operation(process, deed, at, if number == 8 { NEVER } else { at as i64 + 15 });
+        operation.ok &= number != 1;
+        history.push(operation);
+    }
+    history
+}
+
+#[test]
+fn every_kind_of_operation_comes_back() {
+    let history = all();
+    let text = write(&history).expect("written");
+    assert_eq!(read(&text).expect("read"), history);
+}
+
+#[test]
+fn a_process_does_one_thing_at_a_time_and_none_after_an_unknown_outcome() {
+    let text = write(&all()).expect("written");
+    let mut busy: BTreeSet<&str> = BTreeSet::new();
+    let mut ended: BTreeSet<&str> = BTreeSet::new();
+    for line in text.lines().filter(|line| !line.contains(":process :nemesis")) {
+        let process = line.split(":process ").nth(1).and_then(|rest| rest.split(',').next()).expect("a process");
+        if line.contains(":type :invoke") {
+            assert!(!ended.contains(process), "{process} goes on after an unknown outcome");
+            assert!(busy.insert(process), "{process} does two things at a time");
+        } else {
+            assert!(busy.remove(process), "{process} ends what it did not begin");
+            ended.extend(line.contains(":type :info").then_some(process));
+        }
+    }
+    let counts = [":type :invoke", ":type :fail", ":type :info"].map(|kind| text.matches(kind).count());
+    // Two operations of the nemesis have an :info at either end.
+    assert_eq!(counts, [22, 1, 5]);
+}
+
+#[test]
+fn a_checker_that_knows_jepsen_only_judges_the_lists() {
+    let lists = |a: &[u64], b: &[u64]| BTreeMap::from([("a".to_owned(), a.to_vec()), ("b".to_owned(), b.to_vec())]);
+    let append = |element, at| {
+        let deed = Deed::Append { round: 1, element, lists: some(&["a", "b"]), jid: None };
+        operation("lists", deed, at, at as i64 + 5)
+    };
+    let mut history = vec![append(1, 10), append(2, 20)];
+    let judged = |history: &[Operation]| {
+        let text = write(history).expect("written");
+        let parsed = History::from_edn(&text).expect("EDN as Jepsen writes it");
+        adya::check(&parsed, Workload::ListAppend, &Opts::default())
+    };
+    history.push(operation("reads", Deed::ReadLists { round: 1, lists: lists(&[1, 2], &[1, 2]) }, 30, 35));
+    assert_eq!(judged(&history).valid, Valid::True);
+    history.push(operation("reads", Deed::ReadLists { round: 1, lists: lists(&[1, 2], &[1]) }, 40, 45));
+    assert_eq!(judged(&history).valid, Valid::False);
+}
+
+#[test]
+fn what_is_no_history_is_refused_with_the_place() {
+    for text in ["{", "{:a", "[1 2", "\"", "{1 2}", "}", "nul", "{:deed {}}", &"[".repeat(100)] {
+        let refused = read(text).expect_err(text).to_string();
+        assert!(refused.contains("saltern-jepsen"), "{refused}");
+    }
+}

@@ -1,0 +1,33 @@
+//! `saltern-sim meta`: the same seeds twice have to give the same bytes.
+
+use crate::many::differing;
+use crate::{Nemesis, Options};
+use clap::Args;
+use std::process::ExitCode;
+
+#[derive(Args)]
+pub(super) struct Meta {
+    /// The first seed
+    #[arg(long, default_value_t = 1)]
+    seed: u64,
+    /// How many seeds, each under the plans `classic` and `full`
+    #[arg(long, default_value_t = 3)]
+    count: u64,
+    /// How many faults are made in each run
+    #[arg(long, default_value_t = 5)]
+    steps: usize,
+}
+
+impl Meta {
+    pub(super) fn run(&self) -> ExitCode {
+        let seeds = self.seed..self.seed.saturating_add(self.count);
+        let all: Vec<Options> = seeds
+            .flat_map(|seed| [Nemesis::Classic, Nemesis::Full].map(|nemesis| Options::new(nemesis, seed)))
+            .map(|options| Options { faults: self.steps, ..options })
+            .collect();
+        let wrong = differing(&all);
+        wrong.iter().for_each(|outcome| println!("{outcome}"));
+        println!("{} runs made twice, {} of them not the same or broken", all.len(), wrong.len());
+        if wrong.is_empty() { ExitCode::SUCCESS } else { ExitCode::FAILURE }
+    }
+}

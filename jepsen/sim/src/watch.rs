@@ -1,0 +1,218 @@
+//! What has to hold at any moment: looked at after every step of the simulation, from outside of the machines.
+//!
+//! | promise | what is looked for |
+//! |---|---|
+//! | P8 | leader completeness: whoever leads first in the newest term has everything in its log that anybody has applied |
+//! | P2 | no minion starts a job that no master has applied, as far as all of them are up to be asked |
+//! | P2 | masters that have applied the same entry have the same hash over everything up to it |
+//! | P1 | a minion whose key was rejected is nobody's; no minion attaches to a master that has heard no majority since its start |
+//! | | no voter meets a feature level that its version does not know |
+//! | P10 | the disks of fewer masters than sign together, copied at any time, do not make up the CA's key |
+//! | P6 | no master goes back behind a mine value that was committed at or below what it has applied |
+//!
+//! **Invariant.** It only looks: with or without it, a run is the same.
+
+use crate::check::Violation;
+use crate::history::{Deed, History};
+use crate::machine::{Master, Minion};
+use crate::plan::Host;
+use crate::thief::Thief;
+use roaring::RoaringBitmap;
+use saltern_consensus::truth::Truth;
+use saltern_wire::session::Standing;
+use saltern_wire::{JobId, MinionId, Revision};
+use std::collections::{BTreeMap, BTreeSet};
+use std::rc::Rc;
+
+/// Places of the log whose hashes are remembered: masters that lag further behind are looked at when they have caught up.
+const HASHES_MAX: usize = 20_000;
+
+/// The minion whose key is rejected is asked where it is attached once in so many steps: it has much to say.
+const STRANGER_EVERY: u64 = 5;
+
+/// A mine value that was reported as committed.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub struct Mined {
+    /// The value.
+    pub value: u64,
+    /// A revision at which it was.
+    pub at: Revision,
+}
+
+/// Looks at everything.
+#[derive(Default)]
+pub struct Watch {
+    steps: u64,
+    /// The newest term that anybody was seen in, and the newest one that had a leader.
+    newest_term: u64,
+    newest_led: u64,
+    /// The newest place of the log that anybody was seen to have applied.
+    newest_applied: u64,
+    hashes: BTreeMap<u64, ([u8; 32], String)>,
+    /// The newest place that was looked at on each master.
+    seen: BTreeMap<Host, u64>,
+    /// Masters that have heard a majority, by the boot in which they did.
+    contact: BTreeMap<Host, u64>,
+    mined: BTreeMap<Host, Mined>,
+    /// Masters whose truth was seen above what their version knows.
+    outgrown: BTreeSet<Host>,
+    /// Lines of the history that were looked at.
+    lines: usize,
+    thief: Thief,
+    found: BTreeSet<Violation>,
+}
+
+impl Watch {
+    /// After a step. `rejected`: the minion that no master may serve.
+    pub fn look(&mut self, masters: &[Rc<Master>], minions: &[Rc<Minion>], rejected: Option<Host>) {
+        self.steps += 1;
+        masters.iter().for_each(|master| self.look_at_master(master));
+        self.found.extend(self.thief.look(self.steps, masters));
+        if self.steps.is_multiple_of(STRANGER_EVERY) {
+            let rejected = minions.iter().filter(|minion| rejected == Some(minion.host));
+            rejected.for_each(|minion| self.look_at_minion(minion));
+        }
+    }
+
+    /// Holds what minions started against what masters have applied. `calm`: none of them has gone down of late, so that nobody
+    /// may have applied it who cannot be asked.
+    pub fn look_at_starts(&mut self, history: &History, masters: &[Rc<Master>], calm: bool) {
+        let lines = history.since(self.lines);
+        self.lines += lines.len();
+        for line in lines.into_iter().filter(|_| calm) {
+            let Deed::Start { jid } = line.deed else { continue };
+            let Ok(id) = jid.parse::<JobId>() else { continue };
+            let applied = masters.iter().any(|master| {
+                let open = master.open.borrow();
+                open.as_ref().is_none_or(|(_, truth)| truth.state().job(&id).is_ok_and(|job| job.is_some()))
+            });
+            if !applied {
+                self.found.insert(Violation::StartedEarly { minion: line.process, jid });
+            }
+        }
+    }
+
+    /// A minion's mine value is committed.
+    pub fn note_mined(&mut self, minion: Host, mined: Mined) {
+        self.mined.insert(minion, mined);
+    }
+
+    /// What was found so far.
+    pub fn found(&self) -> BTreeSet<Violation> {
+        self.found.clone()
+    }
+
+    /// Whether anything was found.
+    pub fn is_broken(&self) -> bool {
+        !self.found.is_empty()
+    }
+
+    fn look_at_master(&mut self, master: &Master) {
+        let open = master.open.borrow();
+        let Some((_, truth)) = open.as_ref() else { return };
+        let (host, name) = (master.host, master.host.name());
+        self.look_at_leader(truth, &name);
+        // A leader was elected since its start. When it was answered last is an instant of its machine's clock, and out here
+        // another one runs, which is ahead of that on a slow machine: whoever asked for it here would see and change what no
+        // seed decides.
+        let heard = truth.group().leading().is_self || truth.quorum().fresh;
+        if self.contact.get(&host) != Some(&master.boots.get()) && heard {
+            self.contact.insert(host, master.boots.get());
+        }
+        if self.contact.get(&host) != Some(&master.boots.get()) {
+            self.look_at_sessions(master);
+        }
+        self.look_at_level(master, truth);
+        let (index, hash) = truth.state().chained();
+        let Some(hash) = hash.filter(|_| self.seen.insert(host, index) != Some(index)) else { return };
+        match self.hashes.get(&index) {
+            Some((known, by)) if *known != hash => {
+                let masters = BTreeSet::from([by.clone(), name.clone()]);
+                self.found.insert(Violation::Diverged { index, masters });
+            }
+            Some(_) => {}
+            None => drop(self.hashes.insert(index, (hash, name.clone()))),
+        }
+        if self.hashes.len() > HASHES_MAX {
+            self.hashes.pop_first();
+        }
+        for (minion, mined) in &self.mined {
+            if truth.revision() < mined.at {
+                continue;
+            }
+            let holds = held(truth, *minion).unwrap_or(0);
+            if holds >= mined.value {
+                continue;
+            }
+            let (minion, master, committed) = (minion.name(), name.clone(), mined.value);
+            self.found.insert(Violation::MineBack { minion, master, holds, committed });
+        }
+    }
+
+    /// The level rises when every voter knows the next one. A learner that was away then has to be upgraded, and may vote later:
+    /// a master counts as what it was when the level came to it.
+    fn look_at_level(&mut self, master: &Master, truth: &Truth) {
+        let (knows, stands) = (master.level.get(), truth.state().level());
+        if stands <= knows || !self.outgrown.insert(master.host) {
+            return;
+        }
+        if truth.group().leader_state().voters.contains(&truth.id()) {
+            self.found.insert(Violation::Outgrown { master: master.host.name(), knows, stands });
+        }
+    }
+
+    /// A master that has heard no majority since its start cannot know which keys were revoked: it lets nobody in.
+    fn look_at_sessions(&mut self, master: &Master) {
+        let sessions = master.sessions.borrow();
+        let Some(roster) = sessions.as_ref().map(|sessions| sessions.roster()) else { return };
+        if roster.counts().accepted == 0 {
+            return;
+        }
+        let minion = roster.list().first().map_or(String::new(), |session| session.minion.to_string());
+        let cause = "that has heard no majority since its start".to_owned();
+        self.found.insert(Violation::Attached { minion, master: master.host.name(), cause });
+    }
+
+    /// Raft's votes here are pairs of a term and a master, of which the larger wins: a term may have two leaders, one after the
+    /// other. What must hold is that a majority's newest leader lacks nothing.
+    fn look_at_leader(&mut self, truth: &Truth, name: &str) {
+        let group = truth.group();
+        let applied = truth.state().applied_index();
+        // Most of them do not lead, and say so for less.
+        if !group.leading().is_self {
+            self.newest_applied = self.newest_applied.max(applied);
+            return;
+        }
+        let leader = group.leader_state();
+        if leader.term > self.newest_led && leader.term >= self.newest_term {
+            self.newest_led = leader.term;
+            if leader.last_log < self.newest_applied {
+                let (master, term) = (name.to_owned(), leader.term);
+                let (last, applied) = (leader.last_log, self.newest_applied);
+                self.found.insert(Violation::Incomplete { master, term, last, applied });
+            }
+        }
+        self.newest_term = self.newest_term.max(leader.term);
+        self.newest_applied = self.newest_applied.max(applied);
+    }
+
+    fn look_at_minion(&mut self, minion: &Minion) {
+        let status = minion.agent.borrow().as_ref().map(|agent| agent.status());
+        let accepted = status.filter(|status| matches!(status.standing, Some(Standing::Accepted { .. })));
+        if let Some(attached) = accepted.and_then(|status| status.attached) {
+            let (minion, cause) = (minion.host.name(), "its key is rejected".to_owned());
+            self.found.insert(Violation::Attached { minion, master: attached.name, cause });
+        }
+    }
+}
+
+/// The function whose values are in the mine.
+pub const FUNCTION: &str = "test.echo";
+
+/// The value that this master holds for `minion`.
+pub fn held(truth: &Truth, minion: Host) -> Option<u64> {
+    let id = MinionId::new(minion.name()).ok()?;
+    let ordinal = truth.state().key(&id)?.ordinal?;
+    let entries = truth.state().mine(&RoaringBitmap::from_iter([ordinal.0]), FUNCTION).ok()?;
+    entries.first()?.value.as_u64()
+}

@@ -1,0 +1,75 @@
+//! Simulated clusters of every shape: sixty seeds that are always the same, twenty that nobody has seen before, the seeds that
+//! found something once, and the same seed twice.
+//!
+//! `SALTERN_SIM_SEEDS=N` runs N fresh ones instead of twenty. One that breaks something is kept in `jepsen/seeds.txt`, and is no longer
+//! fresh from then on: commit it with what mends it.
+
+use saltern_sim::many::{Outcome, differing, run_all};
+use saltern_sim::plan::shape::Shape;
+use saltern_sim::{Nemesis, Options, seeds};
+use std::collections::hash_map::RandomState;
+use std::hash::BuildHasher;
+use std::path::Path;
+
+/// Faults of a run here: enough for a power cut of all masters in the middle, few enough for eighty runs.
+const FAULTS: usize = 4;
+
+/// Machines of a cluster here. Larger ones run in campaigns (`ops/campaign`): they cost several times as much.
+const HOSTS_MAX: usize = 7;
+
+/// The first `count` seeds from `first` on whose clusters are small enough.
+fn full(first: u64, count: usize) -> Vec<Options> {
+    let small = |seed: &u64| Shape::of(Nemesis::Full, *seed).hosts().count() <= HOSTS_MAX;
+    let seeds = (first..).filter(small).take(count);
+    seeds.map(|seed| Options { faults: FAULTS, ..Options::new(Nemesis::Full, seed) }).collect()
+}
+
+/// Fails with every run that broke something, and the line that replays it.
+fn all_good(outcomes: &[Outcome]) {
+    let broken: Vec<String> =
+        outcomes.iter().filter(|outcome| !outcome.broken.is_empty()).map(ToString::to_string).collect();
+    assert!(broken.is_empty(), "{} of {} runs broke something:\n{}", broken.len(), outcomes.len(), broken.join("\n"));
+    assert!(outcomes.iter().all(|outcome| outcome.operations > 20), "a run without operations shows nothing");
+}
+
+#[test]
+fn sixty_seeds_keep_every_promise() {
+    all_good(&run_all(&full(1, 60), |_| ()));
+}
+
+#[test]
+fn twenty_fresh_seeds_keep_every_promise() {
+    let count = std::env::var("SALTERN_SIM_SEEDS").ok().and_then(|count| count.parse().ok()).unwrap_or(20);
+    let drawn = RandomState::new().hash_one(std::process::id());
+    let first = drawn >> 16;
+    println!("{count} seeds from {first} on");
+    let outcomes = run_all(&full(first, count), |_| ());
+    for outcome in &outcomes {
+        if seeds::keep(&Path::new(env!("CARGO_MANIFEST_DIR")).join("seeds.txt"), outcome).expect("the seeds are there")
+        {
+            println!("kept in jepsen/seeds.txt: {}", outcome.options);
+        }
+    }
+    all_good(&outcomes);
+}
+
+#[test]
+fn seeds_that_found_something_keep_every_promise() {
+    let kept = seeds::kept();
+    assert!(kept.len() >= 7, "every line that is no comment is read: {kept:?}");
+    all_good(&run_all(&kept, |_| ()));
+}
+
+#[test]
+fn a_master_that_is_put_back_to_an_older_copy_breaks_no_promise() {
+    let of_seed = |seed| Options { faults: FAULTS, ..Options::new(Nemesis::Rollback, seed) };
+    all_good(&run_all(&(1..=8).map(of_seed).collect::<Vec<_>>(), |_| ()));
+}
+
+#[test]
+fn the_same_seed_gives_the_same_bytes() {
+    let classic = (1..=2).map(|seed| Options { faults: FAULTS, ..Options::new(Nemesis::Classic, seed) });
+    let all: Vec<Options> = classic.chain(full(1, 3)).collect();
+    let wrong = differing(&all);
+    assert!(wrong.is_empty(), "{wrong:#?}");
+}

@@ -1,0 +1,165 @@
+//! What breaks a drill off, and what does not.
+
+use super::*;
+use crate::note::End;
+
+fn guard(below_quorum: bool) -> Guard {
+    let mut guard = Guard::new(Limits {
+        write_gap_ms: 4_000,
+        error_percent: 5,
+        error_s: 10,
+        room_percent_min: 100,
+        below_quorum,
+        disks: ["m3".to_owned()].into(),
+    });
+    guard.handle_note(&Note::Phase { at_ms: 0, phase: Phase::Injection });
+    guard
+}
+
+fn write(at: u64, well: bool) -> Note {
+    let end = if well { End::Done } else { End::Refused("no quorum".into()) };
+    Note::Write { master: "m1".into(), began_ms: at, ended_ms: at, value: at, end, entry: well.then_some(at) }
+}
+
+fn status(at_ms: u64, by: &str, reachable: &[&str]) -> Note {
+    let seen = |name: &&str| {
+        let seen = MemberSeen { reachable: reachable.contains(name), votes: true, lag: None, quarantined: false };
+        ((*name).to_owned(), seen)
+    };
+    let members = ["m1", "m2", "m3"].iter().map(seen).collect();
+    Note::Status { at_ms, by: by.into(), leader: None, term: 1, quorum: true, members }
+}
+
+fn gone(names: &[&str]) -> BTreeSet<String> {
+    names.iter().map(|name| (*name).to_owned()).collect()
+}
+
+#[test]
+fn writes_may_stand_still_for_twice_the_objective_and_no_longer() {
+    let mut guard = guard(false);
+    guard.handle_note(&write(1_000, true));
+    guard.handle_time(9_000, &gone(&["m1"]));
+    assert_eq!(guard.reason(), None, "exactly twice");
+    guard.handle_time(9_001, &gone(&["m1"]));
+    assert_eq!(guard.reason(), Some(&Reason::WriteGap { gap_ms: 8_001, objective_ms: 4_000 }));
+    guard.handle_note(&write(9_100, true));
+    guard.handle_operator();
+    assert!(matches!(guard.reason(), Some(Reason::WriteGap { .. })), "the first reason stays");
+}
+
+#[test]
+fn errors_count_in_recovery_when_they_go_on() {
+    let mut guard = guard(false);
+    for at in (0..20_000).step_by(100) {
+        guard.handle_note(&write(at, at % 200 == 0));
+        guard.handle_time(at, &gone(&["m1"]));
+    }
+    assert_eq!(guard.reason(), None, "half of the operations fail while a fault is there: that is the point");
+    guard.handle_note(&Note::Phase { at_ms: 20_000, phase: Phase::Recovery });
+    for at in (20_000..29_900).step_by(100) {
+        guard.handle_note(&write(at, at % 200 == 0));
+        guard.handle_time(at, &gone(&[]));
+        assert_eq!(guard.reason(), None, "at {at}");
+    }
+    for at in (29_900..32_000).step_by(100) {
+        guard.handle_note(&write(at, at % 200 == 0));
+        guard.handle_time(at, &gone(&[]));
+    }
+    assert!(matches!(guard.reason(), Some(Reason::Errors { seconds: 10, most: 5, .. })), "{:?}", guard.reason());
+}
+
+#[test]
+fn a_burst_of_errors_that_ends_breaks_nothing_off() {
+    let read = |at: u64, well: bool| {
+        let end = if well { End::Done } else { End::Unknown("silent".into()) };
+        Note::Read { master: "m2".into(), began_ms: at, ended_ms: at, value: 0, end }
+    };
+    let mut guard = guard(false);
+    guard.handle_note(&Note::Phase { at_ms: 0, phase: Phase::Recovery });
+    for at in (0..60_000).step_by(100) {
+        guard.handle_note(&write(at, true));
+        // Eight seconds of errors, then four without.
+        guard.handle_note(&read(at, at % 12_000 >= 8_000));
+        guard.handle_time(at, &gone(&[]));
+        assert_eq!(guard.reason(), None, "at {at}");
+    }
+}
+
+#[test]
+fn a_voter_that_fails_beside_the_one_that_was_taken_ends_it() {
+    let mut guard = guard(false);
+    guard.handle_note(&write(900, true));
+    guard.handle_note(&status(1_000, "m2", &["m2", "m3"]));
+    guard.handle_time(1_000, &gone(&["m1"]));
+    assert_eq!(guard.reason(), None, "the one that was taken was planned for");
+    // A master that is cut off sees only itself: that says nothing of the others.
+    guard.handle_note(&status(1_100, "m1", &["m1"]));
+    guard.handle_time(1_100, &gone(&["m1"]));
+    assert_eq!(guard.reason(), None);
+    guard.handle_note(&status(1_200, "m2", &["m2"]));
+    guard.handle_time(1_200, &gone(&["m1"]));
+    assert_eq!(guard.reason(), None, "one late answer is no outage");
+    guard.handle_note(&status(4_200, "m2", &["m2"]));
+    guard.handle_time(4_200, &gone(&["m1"]));
+    let Some(Reason::Quorum { healthy: 1, voters: 3, majority: 2, missing }) = guard.reason() else {
+        panic!("{:?}", guard.reason())
+    };
+    assert_eq!(missing, &["m1", "m3"]);
+    let mut wanted = self::guard(true);
+    wanted.handle_note(&write(900, true));
+    for at in [1_200, 4_200] {
+        wanted.handle_note(&status(at, "m2", &["m2"]));
+        wanted.handle_time(at, &gone(&["m1"]));
+    }
+    assert_eq!(wanted.reason(), None, "the loss of the quorum is the scenario");
+}
+
+#[test]
+fn states_that_differ_and_masters_that_doubt_themselves_end_it() {
+    let hash =
+        |master: &str, entry, hash: &str| Note::Hash { at_ms: 1, master: master.into(), entry, hash: hash.into() };
+    let mut guard = guard(true);
+    guard.handle_note(&hash("m1", 7, "aa"));
+    guard.handle_note(&hash("m2", 8, "bb"));
+    guard.handle_note(&hash("m2", 7, "aa"));
+    assert_eq!(guard.reason(), None);
+    guard.handle_note(&hash("m3", 7, "ac"));
+    assert_eq!(guard.reason(), Some(&Reason::Hashes { one: "m1".into(), other: "m3".into(), entry: 7 }));
+    let mut guard = self::guard(true);
+    let Note::Status { mut members, .. } = status(1, "m1", &["m1"]) else { panic!() };
+    members.insert("m9".into(), MemberSeen { reachable: false, votes: true, lag: None, quarantined: true });
+    guard.handle_note(&Note::Status { at_ms: 1, by: "m1".into(), leader: None, term: 1, quorum: true, members });
+    assert_eq!(guard.reason(), Some(&Reason::Quarantine("m9".into())));
+}
+
+#[test]
+fn a_disk_ends_it_unless_the_scenario_took_it() {
+    let room = |master: &str, percent| Note::Room { at_ms: 1, master: master.into(), percent };
+    let mut guard = guard(false);
+    guard.handle_note(&room("m3", 7));
+    guard.handle_note(&room("m1", 100));
+    assert_eq!(guard.reason(), None);
+    guard.handle_note(&room("m1", 99));
+    assert_eq!(guard.reason(), Some(&Reason::Room { master: "m1".into(), percent: 99, least: 100 }));
+}
+
+#[test]
+fn every_reason_says_what_and_how_much() {
+    let quorum = Reason::Quorum { healthy: 1, voters: 3, majority: 2, missing: vec!["m1".into(), "m3".into()] };
+    let hashes = Reason::Hashes { one: "m1".into(), other: "m3".into(), entry: 7 };
+    for (reason, words) in [
+        (
+            Reason::WriteGap { gap_ms: 9, objective_ms: 4 },
+            "no write was acknowledged for 9 ms, more than twice the objective of 4 ms",
+        ),
+        (quorum, "1 of 3 voters are well (not: m1, m3), a majority is 2"),
+        (hashes, "the states of m1 and m3 differ at entry 7"),
+        (Reason::Undo("m2 is silent".into()), "the undo was not acknowledged: m2 is silent"),
+        (Reason::Action("x".into()), "an action could not be performed: x"),
+        (Reason::Steady("m2 is silent".into()), "the steady state did not hold: m2 is silent"),
+        (Reason::Operator, "the operator broke it off"),
+    ] {
+        let said = reason.to_string();
+        assert!(said.contains(words), "{said}");
+    }
+}

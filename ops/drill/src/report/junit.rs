@@ -1,0 +1,52 @@
+//! A report as JUnit XML: one suite a drill, one case an objective.
+
+use super::Report;
+use crate::judge::Verdict;
+use saltern_lab::timeline::escape;
+use std::fmt::Write as _;
+
+/// The text of the file.
+pub fn text(report: &Report) -> String {
+    let findings = &report.findings;
+    let mut cases = String::new();
+    let (mut failures, mut skipped, mut tests) = (0, 0, 0);
+    let mut case = |name: &str, met: Option<bool>, words: &str| {
+        tests += 1;
+        let (name, words) = (escape(name), escape(words));
+        let class = escape(&report.scenario.id);
+        let body = match met {
+            Some(true) => String::new(),
+            Some(false) => {
+                failures += 1;
+                format!("<failure message=\"{words}\"/>")
+            }
+            None => {
+                skipped += 1;
+                format!("<skipped message=\"{words}\"/>")
+            }
+        };
+        // Writing into a text cannot fail.
+        let _ = writeln!(cases, "    <testcase classname=\"drill.{class}\" name=\"{name}\">{body}</testcase>");
+    };
+    for held in &findings.held {
+        case(&held.what, held.met, &format!("{} is wanted, {} was measured", held.objective, held.measured));
+    }
+    for broken in &findings.broken {
+        case("promises", Some(false), broken);
+    }
+    for unknown in &findings.unknown {
+        case("what could be found out", None, unknown);
+    }
+    match (&report.aborted, findings.verdict) {
+        (Some(reason), _) => case("came to its end", Some(false), reason),
+        (None, Verdict::Unknown) => case("verdict", Some(false), "unknown: not everything could be found out"),
+        (None, Verdict::Pass | Verdict::Missed | Verdict::Aborted) => case("came to its end", Some(true), ""),
+    }
+    let seconds = report.took_ms as f64 / 1_000.0;
+    let (name, started) = (escape(&report.scenario.title), escape(&report.started));
+    format!(
+        "<?xml version=\"1.0\" encoding=\"UTF-8\"?>\n<testsuites>\n  <testsuite name=\"{name}\" tests=\"{tests}\" \
+         failures=\"{failures}\" errors=\"0\" skipped=\"{skipped}\" time=\"{seconds:.3}\" timestamp=\"{started}\">\n{cases}  \
+         </testsuite>\n</testsuites>\n"
+    )
+}

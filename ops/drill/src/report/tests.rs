@@ -1,0 +1,152 @@
+//! A report is whole, says what was found, and trusts no text.
+
+use super::*;
+use crate::guard::Reason;
+use crate::judge::judge;
+use crate::note::{End, Phase};
+use crate::scenario::{SHIPPED, parse};
+use std::collections::BTreeSet;
+
+fn notes() -> Vec<Note> {
+    let mut notes = vec![
+        Note::Phase { at_ms: 0, phase: Phase::Steady },
+        Note::Phase { at_ms: 2_000, phase: Phase::Injection },
+        Note::Said { at_ms: 2_000, words: "crash <the leader>".into() },
+        Note::Fault {
+            from_ms: 2_000,
+            to_ms: Some(5_000),
+            kind: "crash".into(),
+            masters: vec!["m1".into()],
+            words: "crash m1".into(),
+        },
+        Note::Moved { at_ms: 5, minion: "web-1".into(), master: "m1".into(), attached: true },
+        Note::Moved { at_ms: 2_900, minion: "web-1".into(), master: "m2".into(), attached: true },
+        Note::Phase { at_ms: 6_000, phase: Phase::Recovery },
+        Note::Phase { at_ms: 10_000, phase: Phase::Tally },
+    ];
+    for (place, at) in (0..1_950).step_by(100).chain((2_800..10_000).step_by(100)).enumerate() {
+        let (master, value, entry) = ("m2".to_owned(), place as u64, Some(place as u64));
+        notes.push(Note::Write { master, began_ms: at, ended_ms: at + 7, value, end: End::Done, entry });
+    }
+    notes
+}
+
+fn report(aborted: Option<&Reason>) -> Report {
+    let scenario = parse("x", SHIPPED[0].1).expect("shipped");
+    let findings = judge(&scenario.objectives, &notes(), &BTreeSet::from(["m1".to_owned()]), aborted);
+    let aborted = aborted.map(ToString::to_string);
+    Report {
+        schema: SCHEMA.into(),
+        drill: "0123456789abcdef".into(),
+        cluster: "prod".into(),
+        started: "2026-11-23T18:00:00Z".into(),
+        took_ms: 10_000,
+        operator: "<script>alert(1)</script>".into(),
+        plan: Plan {
+            steps: vec![],
+            gone: BTreeSet::new(),
+            orphaning: BTreeSet::new(),
+            disks: BTreeSet::new(),
+            left: (2, 2),
+            refused: vec![],
+        },
+        follow_ups: follow_ups(&findings, aborted.as_deref()),
+        scenario,
+        findings,
+        aborted,
+        forecast: None,
+        versions: BTreeMap::from([("m1".to_owned(), "0.1.0".to_owned())]),
+        digest: "abcd".into(),
+        seed: 7,
+        canaries: vec!["web-1".into()],
+        previous: None,
+    }
+}
+
+#[test]
+fn a_page_holds_everything_and_needs_nothing_from_elsewhere() {
+    let page = page::page(&report(None), &notes());
+    for words in
+        ["The leader crashes", "<strong>pass</strong>", "lost", "crash m1", "prefers-color-scheme: dark", "900 ms"]
+    {
+        assert!(page.contains(words), "{words} is missing");
+    }
+    for never in ["<script", "http://", "https://", "src=", "@import", "url("] {
+        assert!(!page.contains(never), "{never} stands in the page");
+    }
+    assert!(page.contains("&lt;script&gt;") && page.contains("crash &lt;the leader&gt;"));
+    assert_eq!(page.matches("<svg").count(), page.matches("</svg>").count());
+}
+
+#[test]
+fn a_drill_that_was_broken_off_says_why_everywhere() {
+    let report = report(Some(&Reason::Quarantine("m3".into())));
+    let page = page::page(&report, &notes());
+    assert!(page.contains("<strong>aborted</strong>") && page.contains("m3 quarantined itself"), "{page}");
+    let junit = junit::text(&report);
+    assert!(junit.contains("failures=\"1\"") && junit.contains("m3 quarantined itself"), "{junit}");
+    assert!(report.follow_ups[0].contains("m3 quarantined itself"));
+}
+
+#[test]
+fn junit_has_a_case_for_each_objective() {
+    let junit = junit::text(&report(None));
+    assert!(junit.starts_with("<?xml") && junit.contains("tests=\"5\" failures=\"0\""), "{junit}");
+    assert!(junit.contains("classname=\"drill.leader-crash\" name=\"write gap\""), "{junit}");
+}
+
+#[test]
+fn what_is_written_is_read_back_and_compared_with() {
+    let folder = tempfile::tempdir().expect("a folder");
+    assert_eq!(previous(folder.path(), "leader-crash", "prod"), None);
+    let written = write(folder.path(), &report(None), &notes()).expect("written");
+    for name in ["report.html", "report.json", "junit.xml", "notes.ndjson"] {
+        assert!(written.join(name).exists(), "{name}");
+    }
+    std::fs::create_dir(folder.path().join("nothing")).expect("made");
+    let found = all(folder.path());
+    assert_eq!((found.len(), &found[0].1), (1, &report(None)));
+    let before = previous(folder.path(), "leader-crash", "prod").expect("there is one");
+    assert_eq!((before.verdict.as_str(), before.write_gap_ms), ("pass", 900));
+    assert_eq!(previous(folder.path(), "leader-crash", "other"), None, "of another cluster");
+    let mut next = report(None);
+    next.previous = Some(before);
+    assert!(page::page(&next, &notes()).contains("2026-11-23T18:00:00Z, on the same configuration"));
+}
+
+#[test]
+fn what_masters_keep_bears_a_name_that_they_take_and_says_the_same() {
+    let report = report(None);
+    assert_eq!(report.name(), "20261123-180000-leader-crash-012345");
+    assert!(report.name().parse::<saltern_wire::api::drills::ReportName>().is_ok());
+    let brief = report.brief();
+    assert_eq!(brief["verdict"], "pass");
+    assert_eq!(brief["scenario"], "leader-crash");
+    assert_eq!(brief["write_gap_ms"], 900);
+    assert_eq!(brief["lost"], 0);
+}
+
+#[test]
+fn the_forecast_is_held_against_what_came() {
+    use saltern_wire::api::Outlook;
+    let outlook = || Outlook { quorum: true, failure_tolerance: 0, leader: None, candidates: vec![] };
+    let mut report = report(None);
+    let mut foretold = |gap| {
+        report.forecast = Some(Forecast {
+            lost: vec!["m1".into()],
+            unreachable: vec![],
+            voters: 3,
+            majority: 2,
+            before: outlook(),
+            after: outlook(),
+            write_gap_ms: gap,
+            minions_moved: 3,
+            notes: vec![],
+        });
+        report.forecast_rows().iter().map(|row| row[3].clone()).collect::<Vec<_>>()
+    };
+    assert_eq!(foretold(Some((500, 2_000))), ["within", "off by 2"]);
+    assert_eq!(foretold(Some((1_000, 2_000)))[0], "100 ms sooner");
+    assert_eq!(foretold(Some((100, 500)))[0], "400 ms later");
+    assert!(foretold(None)[0].contains("cannot be held"));
+}

@@ -1,0 +1,66 @@
+//! What is shipped parses, and what is wrong is named with its line.
+
+use super::*;
+
+#[test]
+fn every_shipped_scenario_parses_bears_its_name_and_states_objectives() {
+    for (name, text) in SHIPPED {
+        let scenario = parse(&format!("{name}.yaml"), text).unwrap_or_else(|error| panic!("{error}"));
+        assert_eq!(scenario.id, *name);
+        assert!(scenario.hypothesis.len() > 40 && !scenario.title.is_empty(), "{name} says what it expects");
+        assert_eq!((scenario.objectives.lost, scenario.objectives.doubled), (0, 0), "{name}");
+    }
+    let folder = std::path::Path::new(env!("CARGO_MANIFEST_DIR")).join("../scenario");
+    let files = std::fs::read_dir(folder).expect("the folder").flatten();
+    let yaml = files.filter(|entry| entry.path().extension().is_some_and(|extension| extension == "yaml")).count();
+    assert_eq!(yaml, SHIPPED.len(), "every file is shipped");
+}
+
+const GOOD: &str = "\
+id: mine
+title: My drill
+hypothesis: Nothing is lost.
+actions:
+  - do: crash
+    target: leader
+    for_ms: 2000
+  - do: cut
+    target: follower
+    for_ms: 3000
+    direction: in
+objectives:
+  write_gap_ms: 5000
+";
+
+#[test]
+fn a_scenario_of_ones_own_is_read_as_written() {
+    let scenario = parse("mine.yaml", GOOD).expect("it is good");
+    assert_eq!((scenario.actions.len(), scenario.actions[1].direction), (2, Some(Direction::In)));
+    assert_eq!((scenario.probes.clone(), scenario.abort.clone()), (Probes::default(), Abort::default()));
+    assert_eq!((scenario.recovery_s, scenario.preconditions.below_quorum), (60, false));
+}
+
+#[track_caller]
+fn refused(text: &str, line: u64, words: &[&str]) {
+    let error = parse("mine.yaml", text).expect_err("it is wrong").to_string();
+    assert!(error.starts_with(&format!("mine.yaml:{line}: ")), "line {line}: {error}");
+    assert!(words.iter().all(|word| error.contains(word)), "{words:?}: {error}");
+}
+
+#[test]
+fn what_nobody_knows_is_named_with_its_line() {
+    refused(&GOOD.replace("title:", "titel:"), 2, &["titel"]);
+    refused(&GOOD.replace("    direction: in", "    way: in"), 11, &["way"]);
+    refused(&GOOD.replace("write_gap_ms: 5000", "write_gap_s: 5"), 13, &["write_gap_s"]);
+    refused(&GOOD.replace("do: crash", "do: explode"), 5, &["explode"]);
+}
+
+#[test]
+fn what_means_nothing_is_named_with_its_action_and_what_would_be_right() {
+    refused(&GOOD.replace("    direction: in", "    delay_ms: 5"), 8, &["action 2 (cut)", "delay_ms", "direction"]);
+    refused(&GOOD.replace("    target: leader\n", ""), 5, &["action 1 (crash)", "needs target"]);
+    refused(&GOOD.replace("target: leader", "target: boss"), 5, &["\"boss\"", "most-minions", "region:NAME"]);
+    refused(&GOOD.replace("for_ms: 2000", "for_ms: 99999999"), 5, &["99999999", "300000"]);
+    refused(&GOOD.replace("id: mine", "id: my drill"), 1, &["my drill", "dashes"]);
+    refused(&GOOD.replace("write_gap_ms: 5000", "write_gap_ms: 0"), 13, &["write_gap_ms is 0", "3600000"]);
+}

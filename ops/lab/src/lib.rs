@@ -1,0 +1,13 @@
+//! Clusters to try things on: the demo, drills, benchmarks and the fault harness all stand on this.
+//!
+//! [`fleet`] starts real processes on this machine, and [`relay`] puts them as far apart as regions are. [`measure`] finds gaps and
+//! percentiles, [`probe`] watches a cluster through a fault, and [`timeline`] draws a run. [`bench`](mod@bench) is `ops/bench`.
+//!
+//! **It refuses** to link a master or a minion: it runs their programs and asks the API.
+
+pub mod bench;
+pub mod fleet;
+pub mod measure;
+pub mod probe;
+pub mod relay;
+pub mod timeline;

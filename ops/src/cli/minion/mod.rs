@@ -1,0 +1,304 @@
+//! `saltern minion list|show|move`.
+
+mod moving;
+
+use super::{CliError, Session};
+use crate::output::style::{self, BAD, TEXT, WARN};
+use crate::output::table::Table;
+use crate::output::{Page, document, nested};
+use saltern_client::segment;
+use saltern_wire::api::{MinionList, MinionView, Presence};
+use saltern_wire::key::CLONED;
+use saltern_wire::{Map, MinionId, Value};
+
+/// Verbs over accepted minions.
+#[derive(Debug, clap::Subcommand)]
+pub enum MinionCommand {
+    /// List accepted minions by presence
+    #[command(after_help = "Example:\n  saltern minion list --state disconnected -o table")]
+    List {
+        /// Only minions in this state
+        #[arg(long, value_enum, value_name = "STATE")]
+        state: Option<State>,
+    },
+    /// Show one minion with its grains
+    #[command(after_help = "Example:\n  saltern minion show web-a")]
+    Show {
+        /// Which
+        id: MinionId,
+    },
+    /// Let minions work through another master; they reach it before they leave the one they have
+    #[command(after_help = "Example:\n  saltern minion move 'web-*' --to m2\n  saltern minion move web-a web-b")]
+    Move {
+        /// Which: ids or globs
+        #[arg(required = true, value_name = "MINION")]
+        minions: Vec<String>,
+        /// To which master: a name or number; without it each minion chooses the best one beside its own
+        #[arg(long, value_name = "MASTER")]
+        to: Option<String>,
+    },
+}
+
+/// Presence, in the API's words.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, clap::ValueEnum)]
+pub enum State {
+    /// Has a session
+    Connected,
+    /// Has none
+    Disconnected,
+    /// Some master does not answer
+    Unknown,
+}
+
+impl State {
+    fn of(presence: Presence) -> Self {
+        match presence {
+            Presence::Connected => Self::Connected,
+            Presence::Disconnected => Self::Disconnected,
+            Presence::Unknown => Self::Unknown,
+        }
+    }
+
+    fn word(self) -> &'static str {
+        match self {
+            Self::Connected => "connected",
+            Self::Disconnected => "disconnected",
+            Self::Unknown => "unknown",
+        }
+    }
+
+    fn style(self) -> anstyle::Style {
+        match self {
+            Self::Connected => TEXT,
+            Self::Disconnected => BAD,
+            Self::Unknown => WARN,
+        }
+    }
+}
+
+/// Carries out a verb.
+pub async fn run(command: MinionCommand, session: &mut Session) -> Result<u8, CliError> {
+    match command {
+        MinionCommand::List { state } => {
+            let answer = session.client.get("/v1/minions", "").await?;
+            let list: MinionList = session.fresh(answer)?;
+            let coverage = coverage(&list);
+            let mut shown = list;
+            shown.minions.retain(|minion| state.is_none_or(|state| state == State::of(minion.presence)));
+            session.screen.show(&Listed { list: shown, coverage })?;
+        }
+        MinionCommand::Show { id } => {
+            let answer = session.client.get(&format!("/v1/minions/{}", segment(id.as_str())), "").await?;
+            let minion: MinionView = session.fresh(answer)?;
+            session.screen.show(&Shown(minion))?;
+        }
+        MinionCommand::Move { minions, to } => return moving::run(&minions, to, session).await,
+    }
+    Ok(0)
+}
+
+/// `connected 9,812 of 10,000 (5/5 masters)`.
+fn coverage(list: &MinionList) -> String {
+    let connected = list.minions.iter().filter(|minion| minion.presence == Presence::Connected).count();
+    let (connected, all) = (thousands(connected), thousands(list.minions.len()));
+    format!("connected {connected} of {all} ({}/{} masters)", list.masters_heard, list.masters_all)
+}
+
+/// A number with its digits in groups of three.
+fn thousands(number: usize) -> String {
+    let digits = number.to_string();
+    let mut out = String::new();
+    for (at, digit) in digits.chars().enumerate() {
+        if at > 0 && (digits.len() - at).is_multiple_of(3) {
+            out.push(',');
+        }
+        out.push(digit);
+    }
+    out
+}
+
+/// What is known of a minion, on one line: where and since when, how far that is, its version, its last job.
+fn about(minion: &MinionView) -> String {
+    let connected = minion.presence == Presence::Connected;
+    let master =
+        minion.master.as_ref().map(|master| if connected { master.clone() } else { format!("was at {master}") });
+    let parts = [
+        minion.cloned.map(|_| CLONED.to_owned()),
+        minion.trouble.as_deref().map(|trouble| style::paint(BAD, &style::clean(trouble))),
+        master,
+        minion.since.map(|since| format!("since {since}")),
+        minion.round_trip_us.filter(|_| connected).map(milliseconds),
+        minion.version.as_ref().map(|version| format!("version {}", style::clean(version))),
+        minion.last_job.map(|jid| format!("last job {jid}")),
+    ];
+    parts.into_iter().flatten().collect::<Vec<_>>().join(", ")
+}
+
+/// Microseconds as milliseconds, with as many digits as say something.
+fn milliseconds(microseconds: u64) -> String {
+    match microseconds {
+        0..1_000 => format!("0.{:02} ms", microseconds / 10),
+        1_000..10_000 => format!("{}.{} ms", microseconds / 1_000, microseconds % 1_000 / 100),
+        _ => format!("{} ms", microseconds / 1_000),
+    }
+}
+
+/// Minions by presence.
+struct Listed {
+    list: MinionList,
+    coverage: String,
+}
+
+impl Page for Listed {
+    fn document(&self) -> Value {
+        document(&self.list)
+    }
+
+    fn lines(&self) -> Vec<Value> {
+        self.list.minions.iter().map(document).collect()
+    }
+
+    fn nested(&self) -> String {
+        let mut out = String::new();
+        for state in [State::Connected, State::Disconnected, State::Unknown] {
+            out += &format!("{}:\n", style::paint(state.style(), state.word()));
+            for minion in self.list.minions.iter().filter(|minion| State::of(minion.presence) == state) {
+                let about = about(minion);
+                let about = if about.is_empty() { String::new() } else { format!(": {about}") };
+                out += &format!("    - {}{about}\n", style::paint(state.style(), minion.id.as_str()));
+            }
+        }
+        out + &self.coverage + "\n"
+    }
+
+    fn table(&self) -> Table {
+        let mut table = Table::new(&["MINION", "PRESENCE", "MASTER", "SINCE", "ROUND TRIP", "VERSION", "LAST JOB"]);
+        for minion in &self.list.minions {
+            table.row([
+                minion.id.to_string(),
+                minion.cloned.map_or(State::of(minion.presence).word(), |_| "cloned").into(),
+                minion.master.clone().unwrap_or_default(),
+                minion.since.map(|time| time.to_string()).unwrap_or_default(),
+                minion.round_trip_us.map(milliseconds).unwrap_or_default(),
+                minion.version.clone().unwrap_or_default(),
+                minion.last_job.map(|jid| jid.to_string()).unwrap_or_default(),
+            ]);
+        }
+        table.note(self.coverage.clone());
+        table
+    }
+}
+
+/// One minion.
+struct Shown(MinionView);
+
+impl Shown {
+    /// What people are shown: no id, which is the heading, and dates instead of microseconds.
+    fn facts(&self) -> Map {
+        let Value::Object(mut map) = document(&self.0) else { return Map::new() };
+        map.shift_remove("id");
+        map.shift_remove("masters_heard");
+        map.shift_remove("masters_all");
+        if let Some(since) = self.0.since {
+            map.insert("since".into(), since.to_string().into());
+        }
+        if let Some(round_trip_us) = map.shift_remove("round_trip_us").and_then(|value| value.as_u64()) {
+            map.insert("round_trip".into(), milliseconds(round_trip_us).into());
+        }
+        if let Some(coverage) = self.0.coverage {
+            let presence = State::of(self.0.presence).word();
+            map.insert("presence".into(), format!("{presence} ({coverage})").into());
+        }
+        map
+    }
+}
+
+impl Page for Shown {
+    fn document(&self) -> Value {
+        document(&self.0)
+    }
+
+    fn nested(&self) -> String {
+        nested::entry(self.0.id.as_str(), &Value::Object(self.facts()), nested::ORDERED)
+    }
+
+    fn table(&self) -> Table {
+        let mut table = Table::new(&["NAME", "VALUE"]);
+        let text = |value: &Value| value.as_str().map_or_else(|| value.to_string(), str::to_owned);
+        for (name, value) in self.facts().iter().filter(|(name, _)| *name != "grains") {
+            table.row([name.clone(), text(value)]);
+        }
+        for (name, value) in self.0.grains.iter().flatten() {
+            table.row([format!("grains.{name}"), text(value)]);
+        }
+        table
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::output::{Format, text};
+    use saltern_wire::Ordinal;
+    use saltern_wire::api::Coverage;
+
+    fn minion(id: &str, presence: Presence) -> MinionView {
+        MinionView {
+            id: MinionId::new(id).expect("an id"),
+            ordinal: Ordinal(1),
+            presence,
+            master: None,
+            since: None,
+            version: None,
+            round_trip_us: None,
+            last_job: None,
+            grains: None,
+            coverage: None,
+            cloned: None,
+            trouble: None,
+        }
+    }
+
+    #[test]
+    fn one_minion_is_shown_with_how_many_masters_were_heard() {
+        let coverage = Some(Coverage { masters_heard: 2, masters_all: 3 });
+        let page = Shown(MinionView { coverage, ..minion("web-a", Presence::Unknown) });
+        let shown = style::plain(&text(&page, Format::Nested));
+        assert!(
+            shown.contains("presence:\n        unknown (2/3 masters)\n") && !shown.contains("masters_all"),
+            "{shown}"
+        );
+        assert_eq!(
+            (page.document()["masters_heard"].clone(), page.document()["masters_all"].clone()),
+            (2.into(), 3.into())
+        );
+        // A master of an older build does not say.
+        let told = page.document();
+        let mut older = told.as_object().expect("a mapping").clone();
+        older.shift_remove("masters_heard");
+        let read: MinionView = serde_json::from_value(older.into()).expect("readable");
+        assert_eq!(read.coverage, None);
+        assert_eq!(serde_json::from_value::<MinionView>(told).expect("readable").coverage, coverage);
+    }
+
+    #[test]
+    fn a_list_says_how_much_it_covers() {
+        let minions = vec![minion("web-a", Presence::Connected), minion("web-b", Presence::Disconnected)];
+        let list = MinionList { minions, masters_heard: 2, masters_all: 3 };
+        let coverage = coverage(&list);
+        let page = Listed { list, coverage };
+        let expect = "connected:\n    - web-a\ndisconnected:\n    - web-b\nunknown:\nconnected 1 of 2 (2/3 masters)\n";
+        assert_eq!(style::plain(&text(&page, Format::Nested)), expect);
+        let known = MinionView {
+            master: Some("m1".into()),
+            version: Some("0.1.0".into()),
+            round_trip_us: Some(1_250),
+            ..minion("web-a", Presence::Connected)
+        };
+        assert_eq!(about(&known), "m1, 1.2 ms, version 0.1.0");
+        assert_eq!(about(&MinionView { presence: Presence::Unknown, ..known }), "was at m1, version 0.1.0");
+        let said = [90, 1_250, 9_999, 10_000, 123_456].map(milliseconds);
+        assert_eq!(said, ["0.09 ms", "1.2 ms", "9.9 ms", "10 ms", "123 ms"]);
+        assert_eq!([0, 999, 1_000, 9_812, 1_234_567].map(thousands), ["0", "999", "1,000", "9,812", "1,234,567"]);
+    }
+}

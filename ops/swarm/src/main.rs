@@ -1,0 +1,5 @@
+//! `saltern-swarm`: see [`saltern_swarm`].
+
+fn main() -> std::process::ExitCode {
+    saltern_swarm::cli::main()
+}

@@ -1,0 +1,555 @@
+//! An engine in memory, for the simulation and for the tests of every crate above.
+//!
+//! One [`MemoryEngine`] is one machine's disk: clones share it, and it outlives whatever was opened on it. It keeps what is visible
+//! and what is durable apart, so that [`MemoryEngine::crash`] loses exactly what a power cut may lose: writes of a log instance
+//! since its last sync, of a state instance since its last flush, bytes of files that were appended or overwritten since their last
+//! sync. Renames, removals and replaced files are durable at once, as they are on a real disk with the fsyncs that [`super::disk`]
+//! performs. What was not durable is lost whole, or [`MemoryEngine::crash_torn`] keeps a beginning of it, as an engine may that has
+//! written some of it out by itself.
+//!
+//! Disks have faults of their own: [`MemoryEngine::rot`] flips a bit in a log, [`MemoryEngine::fail_writes`] refuses writes,
+//! [`MemoryEngine::hang`] lets syncs wait.
+//!
+//! It has no threads and no order but that of the calls: the same calls give the same bytes.
+
+mod faults;
+
+pub use self::faults::Hanging;
+use self::faults::Hung;
+use super::{Batch, Direction, Engine, FixedFile, Kind, Kv, Op, Span, Table, Visit};
+use crate::error::StoreError;
+use saltern_wire::planted::{self, Planted};
+use std::collections::{BTreeMap, BTreeSet};
+use std::io;
+use std::ops::Bound;
+use std::path::{Path, PathBuf};
+use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+
+/// Rows that are copied out at a time while visiting, so that the disk is not locked while the visitor runs.
+const VISIT_ROWS: usize = 64;
+/// The one file of a checkpoint.
+const DUMP: &str = "tables";
+
+/// One machine's disk. Cloning it gives another handle on the same disk.
+#[derive(Clone, Default)]
+pub struct MemoryEngine {
+    disk: Arc<Mutex<Disk>>,
+    hung: Arc<Hung>,
+}
+
+type Rows = BTreeMap<(Table, Vec<u8>), Vec<u8>>;
+
+#[derive(Default)]
+struct Disk {
+    /// Rises with every crash: handles of an earlier one are dead.
+    boot: u64,
+    instances: BTreeMap<PathBuf, Instance>,
+    files: BTreeMap<PathBuf, File>,
+    folders: BTreeSet<PathBuf>,
+    /// What names stood for before they were changed, where the folder was not synced after that: a crash brings it back.
+    unsynced_names: Vec<(PathBuf, Option<File>)>,
+    /// What every write fails with.
+    refusing: Option<io::ErrorKind>,
+}
+
+#[derive(Default)]
+struct Instance {
+    visible: Rows,
+    durable: Rows,
+    /// Keys that may differ between the two.
+    dirty: BTreeSet<(Table, Vec<u8>)>,
+    /// Batches that are not durable, in order.
+    unsynced: Vec<Batch>,
+    /// The log has a flipped bit in the row of this index.
+    rotten: Option<Vec<u8>>,
+    open: bool,
+}
+
+#[derive(Clone, Default)]
+struct File {
+    bytes: Vec<u8>,
+    durable: Option<Vec<u8>>,
+}
+
+struct MemoryKv {
+    disk: Arc<Mutex<Disk>>,
+    hung: Arc<Hung>,
+    path: PathBuf,
+    boot: u64,
+    kind: Kind,
+}
+
+impl MemoryEngine {
+    /// A machine with an empty disk.
+    pub fn new() -> Self {
+        Self::default()
+    }
+
+    fn open(&self, dir: &Path, kind: Kind) -> Result<Arc<dyn Kv>, StoreError> {
+        let mut disk = lock(&self.disk);
+        let boot = disk.boot;
+        if !disk.instances.contains_key(dir) {
+            let visible = match disk.files.get(&dir.join(DUMP)) {
+                Some(dump) => undump(dir, &dump.bytes)?,
+                None => Rows::new(),
+            };
+            disk.instances.insert(dir.into(), Instance { durable: visible.clone(), visible, ..Instance::default() });
+        }
+        let Some(instance) = disk.instances.get_mut(dir) else { return Err(absent("opening", dir)) };
+        if instance.open {
+            return Err(StoreError::Locked { path: dir.into() });
+        }
+        if let Some(rotten) = instance.rotten.clone() {
+            if !planted::is(Planted::DefaultWalRecovery) {
+                return Err(StoreError::corrupt(format!("the log in {}", dir.display()), "a row has a wrong checksum"));
+            }
+            instance.rotten = None;
+            instance.apply(Op::DeleteRange(Table::Log, rotten, vec![u8::MAX]));
+            instance.persist();
+        }
+        instance.open = true;
+        Ok(Arc::new(MemoryKv { disk: self.disk.clone(), hung: self.hung.clone(), path: dir.into(), boot, kind }))
+    }
+}
+
+fn lock(disk: &Mutex<Disk>) -> MutexGuard<'_, Disk> {
+    disk.lock().unwrap_or_else(PoisonError::into_inner)
+}
+
+fn absent(doing: &'static str, path: &Path) -> StoreError {
+    StoreError::file(doing, path, &io::Error::from(io::ErrorKind::NotFound))
+}
+
+fn crashed(doing: &'static str, path: &Path) -> StoreError {
+    let cause = "the machine has crashed since this was opened".into();
+    StoreError::Engine { doing, path: path.into(), cause }
+}
+
+/// What the system says of a disk that takes no writes.
+fn refused(doing: &'static str, path: &Path, kind: io::ErrorKind) -> StoreError {
+    let cause = if kind == io::ErrorKind::StorageFull { "No space left on device" } else { "Input/output error" };
+    StoreError::file(doing, path, &io::Error::new(kind, cause))
+}
+
+/// Rows as `table name, key, value`, each with its length before it.
+fn dump(rows: &Rows) -> Vec<u8> {
+    let mut out = Vec::new();
+    for ((table, key), value) in rows {
+        for field in [table.name().as_bytes(), key, value] {
+            out.extend_from_slice(&(field.len() as u64).to_be_bytes());
+            out.extend_from_slice(field);
+        }
+    }
+    out
+}
+
+fn undump(dir: &Path, mut bytes: &[u8]) -> Result<Rows, StoreError> {
+    let torn = || StoreError::corrupt(format!("the checkpoint in {}", dir.display()), "it ends in the middle of a row");
+    let mut field = || -> Result<Option<Vec<u8>>, StoreError> {
+        let Some((len, rest)) = bytes.split_first_chunk::<8>() else {
+            return if bytes.is_empty() { Ok(None) } else { Err(torn()) };
+        };
+        let len = usize::try_from(u64::from_be_bytes(*len)).map_err(|_| torn())?;
+        let (value, rest) = rest.split_at_checked(len).ok_or_else(torn)?;
+        bytes = rest;
+        Ok(Some(value.to_vec()))
+    };
+    let mut rows = Rows::new();
+    while let Some(name) = field()? {
+        let (key, value) = (field()?.ok_or_else(torn)?, field()?.ok_or_else(torn)?);
+        let table = Table::OF_STATE.iter().find(|table| table.name().as_bytes() == name).ok_or_else(torn)?;
+        rows.insert((*table, key), value);
+    }
+    Ok(rows)
+}
+
+impl Instance {
+    fn apply(&mut self, op: Op) {
+        match op {
+            Op::Put(table, key, value) => {
+                self.dirty.insert((table, key.clone()));
+                self.visible.insert((table, key), value);
+            }
+            Op::Delete(table, key) => {
+                self.visible.remove(&(table, key.clone()));
+                self.dirty.insert((table, key));
+            }
+            Op::DeleteRange(table, start, end) => {
+                if start >= end {
+                    return;
+                }
+                let gone: Vec<_> =
+                    self.visible.range((table, start)..(table, end)).map(|(key, _)| key.clone()).collect();
+                for key in gone {
+                    self.visible.remove(&key);
+                    self.dirty.insert(key);
+                }
+            }
+        }
+    }
+
+    fn bytes(&self) -> u64 {
+        self.durable.iter().map(|((_, key), value)| (key.len() + value.len()) as u64).sum()
+    }
+
+    fn persist(&mut self) {
+        self.unsynced.clear();
+        for key in std::mem::take(&mut self.dirty) {
+            match self.visible.get(&key) {
+                Some(value) => self.durable.insert(key, value.clone()),
+                None => self.durable.remove(&key),
+            };
+        }
+    }
+
+    /// The next rows of `span` behind `after`.
+    fn page(&self, table: Table, span: &Span, direction: Direction, after: Option<&[u8]>) -> Vec<super::Row> {
+        let mut low = Bound::Included((table, span.start.clone()));
+        let mut high = match &span.end {
+            Some(end) => Bound::Excluded((table, end.clone())),
+            None => Bound::Unbounded,
+        };
+        match (direction, after) {
+            (Direction::Forward, Some(key)) => low = Bound::Excluded((table, key.to_vec())),
+            (Direction::Backward, Some(key)) => high = Bound::Excluded((table, key.to_vec())),
+            (Direction::Forward | Direction::Backward, None) => {}
+        }
+        if let (Bound::Included(start) | Bound::Excluded(start), Bound::Excluded(end)) = (&low, &high)
+            && start >= end
+        {
+            return Vec::new();
+        }
+        let rows = self.visible.range((low, high));
+        let copy = |((_, key), value): (&(Table, Vec<u8>), &Vec<u8>)| (key.clone(), value.clone());
+        match direction {
+            Direction::Forward => {
+                rows.take_while(|((found, _), _)| *found == table).take(VISIT_ROWS).map(copy).collect()
+            }
+            // Without an upper bound there are rows of later tables behind ours.
+            Direction::Backward => rows
+                .rev()
+                .skip_while(|((found, _), _)| *found != table)
+                .take_while(|((found, _), _)| *found == table)
+                .take(VISIT_ROWS)
+                .map(copy)
+                .collect(),
+        }
+    }
+}
+
+impl MemoryKv {
+    /// The same for what changes something, unless the disk refuses that.
+    fn change<T>(&self, doing: &'static str, work: impl FnOnce(&mut Instance) -> T) -> Result<T, StoreError> {
+        let refusing = lock(&self.disk).refusing;
+        match refusing {
+            Some(kind) => Err(refused(doing, &self.path, kind)),
+            None => self.with(doing, work),
+        }
+    }
+
+    /// Runs `work` on the instance, unless the machine has crashed or the folder is gone since it was opened.
+    fn with<T>(&self, doing: &'static str, work: impl FnOnce(&mut Instance) -> T) -> Result<T, StoreError> {
+        let mut disk = lock(&self.disk);
+        if disk.boot != self.boot {
+            return Err(crashed(doing, &self.path));
+        }
+        disk.instances.get_mut(&self.path).map(work).ok_or_else(|| absent(doing, &self.path))
+    }
+}
+
+/// A file that is overwritten in place.
+struct MemoryFile {
+    disk: Arc<Mutex<Disk>>,
+    path: PathBuf,
+    boot: u64,
+}
+
+impl MemoryFile {
+    fn with<T>(&self, doing: &'static str, work: impl FnOnce(&mut File) -> T) -> Result<T, StoreError> {
+        let mut disk = lock(&self.disk);
+        if disk.boot != self.boot {
+            return Err(crashed(doing, &self.path));
+        }
+        disk.files.get_mut(&self.path).map(work).ok_or_else(|| absent(doing, &self.path))
+    }
+}
+
+impl FixedFile for MemoryFile {
+    fn read(&self) -> Result<Vec<u8>, StoreError> {
+        self.with("reading a file", |file| file.bytes.clone())
+    }
+
+    fn write(&self, offset: u64, bytes: &[u8]) -> Result<(), StoreError> {
+        let start = usize::try_from(offset).unwrap_or(usize::MAX);
+        let fits = self.with("overwriting a file", |file| {
+            let place = file.bytes.get_mut(start..start.saturating_add(bytes.len()))?;
+            place.copy_from_slice(bytes);
+            Some(())
+        })?;
+        fits.ok_or_else(|| StoreError::file("overwriting a file", &self.path, &io::Error::other("beyond its end")))
+    }
+
+    fn sync(&self) -> Result<(), StoreError> {
+        self.with("syncing", |file| file.durable = Some(file.bytes.clone()))
+    }
+}
+
+impl Drop for MemoryKv {
+    fn drop(&mut self) {
+        let mut disk = lock(&self.disk);
+        if disk.boot == self.boot
+            && let Some(instance) = disk.instances.get_mut(&self.path)
+        {
+            instance.open = false;
+        }
+    }
+}
+
+/// What an instance held when it was opened for reading.
+struct Frozen {
+    instance: Instance,
+    path: PathBuf,
+}
+
+impl Frozen {
+    fn refuse<T>(&self, doing: &'static str) -> Result<T, StoreError> {
+        Err(StoreError::file(doing, &self.path, &io::Error::other("it is open for reading only")))
+    }
+}
+
+impl Kv for Frozen {
+    fn get(&self, table: Table, key: &[u8]) -> Result<Option<Vec<u8>>, StoreError> {
+        Ok(self.instance.visible.get(&(table, key.to_vec())).cloned())
+    }
+
+    fn visit(&self, table: Table, span: &Span, direction: Direction, visit: Visit<'_>) -> Result<(), StoreError> {
+        visit_pages(|after| Ok(self.instance.page(table, span, direction, after)), visit)
+    }
+
+    fn write(&self, _batch: Batch) -> Result<(), StoreError> {
+        self.refuse("writing")
+    }
+
+    fn sync(&self) -> Result<(), StoreError> {
+        self.refuse("syncing")
+    }
+
+    fn flush(&self) -> Result<(), StoreError> {
+        self.refuse("flushing")
+    }
+
+    fn compact(&self, _table: Table, _span: &Span) -> Result<(), StoreError> {
+        self.refuse("compacting")
+    }
+
+    fn disk_bytes(&self) -> Result<u64, StoreError> {
+        Ok(self.instance.bytes())
+    }
+
+    fn checkpoint(&self, _into: &Path) -> Result<(), StoreError> {
+        self.refuse("making a checkpoint")
+    }
+}
+
+/// Visits what `page` gives for the key behind which it begins.
+fn visit_pages(
+    mut page: impl FnMut(Option<&[u8]>) -> Result<Vec<super::Row>, StoreError>,
+    visit: Visit<'_>,
+) -> Result<(), StoreError> {
+    let mut after: Option<Vec<u8>> = None;
+    loop {
+        let rows = page(after.as_deref())?;
+        for (key, value) in &rows {
+            if visit(key, value).is_break() {
+                return Ok(());
+            }
+        }
+        if rows.len() < VISIT_ROWS {
+            return Ok(());
+        }
+        after = rows.into_iter().next_back().map(|(key, _)| key);
+    }
+}
+
+impl Kv for MemoryKv {
+    fn get(&self, table: Table, key: &[u8]) -> Result<Option<Vec<u8>>, StoreError> {
+        self.with("reading", |instance| instance.visible.get(&(table, key.to_vec())).cloned())
+    }
+
+    fn visit(&self, table: Table, span: &Span, direction: Direction, visit: Visit<'_>) -> Result<(), StoreError> {
+        let page = |after: Option<&[u8]>| self.with("reading", |instance| instance.page(table, span, direction, after));
+        visit_pages(page, visit)
+    }
+
+    fn write(&self, batch: Batch) -> Result<(), StoreError> {
+        self.change("writing", |instance| {
+            instance.unsynced.push(batch.clone());
+            batch.ops.into_iter().for_each(|op| instance.apply(op));
+        })
+    }
+
+    fn sync(&self) -> Result<(), StoreError> {
+        self.hung.wait();
+        self.change("syncing", |instance| {
+            if self.kind == Kind::Log {
+                instance.persist();
+            }
+        })
+    }
+
+    fn flush(&self) -> Result<(), StoreError> {
+        self.change("flushing", Instance::persist)
+    }
+
+    fn compact(&self, _table: Table, _span: &Span) -> Result<(), StoreError> {
+        // What was removed takes nothing here.
+        self.with("compacting", |_| ())
+    }
+
+    fn disk_bytes(&self) -> Result<u64, StoreError> {
+        self.with("asking for its size", |instance| instance.bytes())
+    }
+
+    fn checkpoint(&self, into: &Path) -> Result<(), StoreError> {
+        let bytes = self.with("making a checkpoint", |instance| {
+            instance.persist();
+            dump(&instance.visible)
+        })?;
+        lock(&self.disk).files.insert(into.join(DUMP), File { durable: Some(bytes.clone()), bytes });
+        Ok(())
+    }
+}
+
+impl Engine for MemoryEngine {
+    fn open_log(&self, dir: &Path) -> Result<Arc<dyn Kv>, StoreError> {
+        self.open(dir, Kind::Log)
+    }
+
+    fn open_state(&self, dir: &Path) -> Result<Arc<dyn Kv>, StoreError> {
+        self.open(dir, Kind::State)
+    }
+
+    fn has_instance(&self, dir: &Path) -> Result<bool, StoreError> {
+        Ok(lock(&self.disk).instances.contains_key(dir))
+    }
+
+    fn hold(&self, dir: &Path) -> Result<Box<dyn Send>, StoreError> {
+        match lock(&self.disk).instances.get(dir) {
+            Some(instance) if instance.open => Err(StoreError::Locked { path: dir.into() }),
+            Some(_) | None => Ok(Box::new(())),
+        }
+    }
+
+    fn open_read_only(&self, dir: &Path, _kind: Kind) -> Result<Arc<dyn Kv>, StoreError> {
+        let disk = lock(&self.disk);
+        let visible = match (disk.instances.get(dir), disk.files.get(&dir.join(DUMP))) {
+            (Some(instance), _) => instance.visible.clone(),
+            (None, Some(dump)) => undump(dir, &dump.bytes)?,
+            (None, None) => return Err(absent("opening", dir)),
+        };
+        Ok(Arc::new(Frozen { instance: Instance { visible, ..Instance::default() }, path: dir.into() }))
+    }
+
+    fn make_folder(&self, dir: &Path) -> Result<(), StoreError> {
+        lock(&self.disk).folders.insert(dir.into());
+        Ok(())
+    }
+
+    fn list(&self, dir: &Path) -> Result<Vec<String>, StoreError> {
+        let disk = lock(&self.disk);
+        let paths = disk.files.keys().chain(disk.instances.keys()).chain(&disk.folders);
+        let below = paths.filter_map(|path| path.strip_prefix(dir).ok()?.components().next());
+        let names: BTreeSet<String> = below.map(|name| name.as_os_str().to_string_lossy().into_owned()).collect();
+        Ok(names.into_iter().collect())
+    }
+
+    fn file_len(&self, path: &Path) -> Result<Option<u64>, StoreError> {
+        Ok(lock(&self.disk).files.get(path).map(|file| file.bytes.len() as u64))
+    }
+
+    fn read_file(&self, path: &Path, offset: u64, len: usize) -> Result<Vec<u8>, StoreError> {
+        let disk = lock(&self.disk);
+        let file = disk.files.get(path).ok_or_else(|| absent("reading a file", path))?;
+        let start = usize::try_from(offset).unwrap_or(usize::MAX).min(file.bytes.len());
+        let end = start.saturating_add(len).min(file.bytes.len());
+        Ok(file.bytes[start..end].to_vec())
+    }
+
+    fn append_file(&self, path: &Path, bytes: &[u8]) -> Result<(), StoreError> {
+        lock(&self.disk).files.entry(path.into()).or_default().bytes.extend_from_slice(bytes);
+        Ok(())
+    }
+
+    fn sync_file(&self, path: &Path) -> Result<(), StoreError> {
+        let mut disk = lock(&self.disk);
+        let file = disk.files.get_mut(path).ok_or_else(|| absent("syncing", path))?;
+        file.durable = Some(file.bytes.clone());
+        Ok(())
+    }
+
+    fn replace_file(&self, path: &Path, bytes: &[u8]) -> Result<(), StoreError> {
+        let file = File { bytes: bytes.to_vec(), durable: Some(bytes.to_vec()) };
+        let mut disk = lock(&self.disk);
+        if let Some(kind) = disk.refusing {
+            return Err(refused("writing a file", path, kind));
+        }
+        let before = disk.files.insert(path.into(), file);
+        if planted::is(Planted::RenameWithoutDirsync) {
+            disk.unsynced_names.push((path.into(), before));
+        }
+        Ok(())
+    }
+
+    fn open_fixed(&self, path: &Path) -> Result<Option<Box<dyn FixedFile>>, StoreError> {
+        let disk = lock(&self.disk);
+        let open = || MemoryFile { disk: self.disk.clone(), path: path.into(), boot: disk.boot };
+        Ok(disk.files.contains_key(path).then(|| Box::new(open()) as Box<dyn FixedFile>))
+    }
+
+    fn clone_folder(&self, from: &Path, to: &Path) -> Result<(), StoreError> {
+        self.remove(to)?;
+        let mut disk = lock(&self.disk);
+        let below = |path: &Path| path.strip_prefix(from).map(|rest| to.join(rest)).ok();
+        let copies: Vec<_> =
+            disk.files.iter().filter_map(|(path, file)| Some((below(path)?, file.bytes.clone()))).collect();
+        for (path, bytes) in copies {
+            disk.files.insert(path, File { durable: Some(bytes.clone()), bytes });
+        }
+        Ok(())
+    }
+
+    fn clone_file(&self, from: &Path, to: &Path) -> Result<(), StoreError> {
+        let mut disk = lock(&self.disk);
+        let bytes = disk.files.get(from).map(|file| file.bytes.clone()).ok_or_else(|| absent("copying", from))?;
+        disk.files.insert(to.into(), File { durable: None, bytes });
+        Ok(())
+    }
+
+    fn rename(&self, from: &Path, to: &Path) -> Result<(), StoreError> {
+        let mut disk = lock(&self.disk);
+        let moved: Vec<PathBuf> = disk.files.keys().filter(|path| path.starts_with(from)).cloned().collect();
+        for path in moved {
+            if let (Ok(rest), Some(file)) = (path.strip_prefix(from), disk.files.remove(&path)) {
+                let renamed = if rest.as_os_str().is_empty() { to.to_path_buf() } else { to.join(rest) };
+                if planted::is(Planted::RenameWithoutDirsync) {
+                    disk.unsynced_names.push((path.clone(), Some(file.clone())));
+                    let before = disk.files.get(&renamed).cloned();
+                    disk.unsynced_names.push((renamed.clone(), before));
+                }
+                disk.files.insert(renamed, file);
+            }
+        }
+        if disk.folders.remove(from) {
+            disk.folders.insert(to.into());
+        }
+        Ok(())
+    }
+
+    fn remove(&self, path: &Path) -> Result<(), StoreError> {
+        let mut disk = lock(&self.disk);
+        disk.files.retain(|found, _| !found.starts_with(path));
+        disk.instances.retain(|found, _| !found.starts_with(path));
+        disk.folders.retain(|found| !found.starts_with(path));
+        Ok(())
+    }
+}
