@@ -1,7 +1,7 @@
 //! Fuzz targets: what strangers, operators, other masters and a slip of the hand may give to a master.
 
 use axum::http::Uri;
-use saltern_api::routes::extract::Wanted;
+use saltern_api::routes::extract::FreshnessQuery;
 use saltern_api::routes::key::{Decision, select};
 use saltern_api::routes::{job, mine};
 use saltern_consensus::mesh::message::{Channel, Numbered, Proposed, RaftCall, Request, Response};
@@ -208,10 +208,12 @@ fn fuzz_api_query() {
         fn read<T: DeserializeOwned>(uri: &Uri) -> Option<T> {
             axum::extract::Query::<T>::try_from_uri(uri).ok().map(|query| query.0)
         }
-        let fresh = read::<Wanted>(&uri).is_some();
+        let fresh = read::<FreshnessQuery>(&uri).is_some();
         match uri.path() {
             "/v1/jobs" => fresh && read::<job::Page>(&uri).is_some(),
-            "/v1/mine" => fresh && read::<mine::Wanted>(&uri).is_some_and(|wanted| wanted.target().matcher().is_ok()),
+            "/v1/mine" => {
+                fresh && read::<mine::MineQuery>(&uri).is_some_and(|wanted| wanted.target().matcher().is_ok())
+            }
             _ => fresh,
         }
     });

@@ -18,7 +18,7 @@ use saltern_wire::limits::RETURN_WINDOW_BYTES;
 
 /// What a call was charged to.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub enum Charge {
+pub enum InFlight {
     /// So many bytes of the window, until it is over.
     Window(usize),
     /// Credit, which is spent, or nothing.
@@ -60,21 +60,21 @@ impl Credit {
     }
 
     /// A call of so many bytes goes: from the window if they fit.
-    pub fn charge(&mut self, bytes: usize) -> Charge {
+    pub fn charge(&mut self, bytes: usize) -> InFlight {
         if self.giving == Giving::No {
-            return Charge::Spent;
+            return InFlight::Spent;
         }
         if bytes <= self.window() {
             self.used += bytes;
-            return Charge::Window(bytes);
+            return InFlight::Window(bytes);
         }
         self.given = self.given.saturating_sub(bytes);
-        Charge::Spent
+        InFlight::Spent
     }
 
     /// A call is over: answered, refused or given up.
-    pub fn handle_over(&mut self, charge: Charge) {
-        if let Charge::Window(bytes) = charge {
+    pub fn handle_over(&mut self, charge: InFlight) {
+        if let InFlight::Window(bytes) = charge {
             self.used = self.used.saturating_sub(bytes);
         }
     }
@@ -112,7 +112,7 @@ mod tests {
         let mut credit = Credit::default();
         credit.handle_grant();
         assert_eq!(credit.room(), usize::MAX);
-        assert_eq!(credit.charge(1 << 20), Charge::Spent);
+        assert_eq!(credit.charge(1 << 20), InFlight::Spent);
         assert_eq!((credit.room(), credit.want(1)), (usize::MAX, None));
     }
 
@@ -152,7 +152,7 @@ mod tests {
         credit.handle_over(large);
         assert_eq!(credit.room(), 100_000);
         let small = credit.charge(500);
-        assert_eq!((small, credit.room()), (Charge::Window(500), 100_000));
+        assert_eq!((small, credit.room()), (InFlight::Window(500), 100_000));
         assert_eq!(credit.want(4_100_000), Some(4_100_000));
         credit.handle_credit(700_000);
         assert_eq!(credit.room(), 700_000, "a new credit takes the place of the old one");

@@ -1,11 +1,11 @@
 //! Fuzz targets: whatever may stand in a minion's data folder, and whatever order of things may happen to its decisions.
 
-use crate::book::MineFile;
 use crate::delivery::{Delivery, Loaded, Settled, Source};
 use crate::executor::Work;
 use crate::folder::{Born, Folder, KeptDirectory, ReportedFacts};
 use crate::journal::{Health, Journal};
 use crate::ledger::{Entry, Ledger};
+use crate::mine::MineFile;
 use crate::outbox::{self, Outbox};
 use crate::rules::{Action, Room, Rules, interrupted};
 use crate::testing::{self, MemoryDisk};

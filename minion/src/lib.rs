@@ -20,7 +20,6 @@
 
 pub mod agent;
 pub mod attach;
-pub mod book;
 pub mod cli;
 pub mod config;
 pub mod credit;
@@ -31,6 +30,7 @@ pub mod freshness;
 pub mod grains;
 pub mod journal;
 pub mod ledger;
+pub mod mine;
 pub mod outbox;
 pub mod refusals;
 pub mod reserve;

@@ -121,7 +121,7 @@ fn no_crate_imports_upward() {
     noticed(&upward_imports(&[sideways]), &["minion/src/agent.rs:2", "saltern-cluster", "floor 3"]);
     let manifest = File::made_up("pubsub/wire/Cargo.toml", "[dependencies]\nsaltern-store.workspace = true\n");
     noticed(&upward_imports(&[manifest]), &["pubsub/wire/Cargo.toml", "saltern-store"]);
-    let down = File::made_up("cluster/src/a.rs", "//! x\nuse saltern_store::State; // saltern_ops::Cli\n");
+    let down = File::made_up("cluster/src/a.rs", "//! x\nuse saltern_store::Tables; // saltern_ops::Cli\n");
     clean(upward_imports(&[down]));
 }
 

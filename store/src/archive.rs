@@ -13,7 +13,7 @@ use crate::error::StoreError;
 use crate::index::Index;
 use crate::kv::{Batch, Direction, Engine, Kind, Kv, Span, Table};
 use crate::sound::Soundness;
-use crate::state::{CURRENT, FIRST, State, current_text, folder_name};
+use crate::state::{CURRENT, FIRST, Tables, current_text, folder_name};
 use crate::table;
 use saltern_wire::crypto::Signed;
 use saltern_wire::key::KeyState;
@@ -39,13 +39,13 @@ pub struct Export {
 
 impl Export {
     /// Takes the state as it is now, into `folder`, which is this export's own: what is there is removed.
-    pub fn begin(engine: Arc<dyn Engine>, state: &State, folder: &Path) -> Result<Self, StoreError> {
+    pub fn begin(engine: Arc<dyn Engine>, state: &Tables, folder: &Path) -> Result<Self, StoreError> {
         let soundness = state.soundness().clone();
         let (index, kv) = soundness.noted(Self::open(engine.as_ref(), state, folder))?;
         Ok(Self { engine, folder: folder.into(), kv: Some(kv), index, soundness })
     }
 
-    fn open(engine: &dyn Engine, state: &State, folder: &Path) -> Result<(Index, Arc<dyn Kv>), StoreError> {
+    fn open(engine: &dyn Engine, state: &Tables, folder: &Path) -> Result<(Index, Arc<dyn Kv>), StoreError> {
         remove(engine, folder)?;
         if let Some(parent) = folder.parent() {
             engine.make_folder(parent)?;
@@ -131,12 +131,12 @@ fn remove(engine: &dyn Engine, folder: &Path) -> Result<(), StoreError> {
 }
 
 /// A copy of `state` in `dir`, which is the copy's own, to try out what entries would do. Whoever made it removes the folder.
-pub fn scratch(engine: Arc<dyn Engine>, state: &State, dir: &Path) -> Result<Arc<State>, StoreError> {
+pub fn scratch(engine: Arc<dyn Engine>, state: &Tables, dir: &Path) -> Result<Arc<Tables>, StoreError> {
     engine.remove(dir)?;
     engine.make_folder(dir)?;
     state.checkpoint(&dir.join(folder_name(FIRST)))?;
     engine.replace_file(&dir.join(CURRENT), current_text(FIRST).as_bytes())?;
-    State::open(engine, dir, Soundness::new())
+    Tables::open(engine, dir, Soundness::new())
 }
 
 /// A state on its way in.
@@ -175,13 +175,13 @@ impl Import {
     }
 
     /// Makes everything durable and a state, and opens that.
-    pub fn finish(mut self) -> Result<Arc<State>, StoreError> {
+    pub fn finish(mut self) -> Result<Arc<Tables>, StoreError> {
         self.write()?;
         let Self { engine, dir, kv, .. } = self;
         kv.flush()?;
         drop(kv);
         engine.replace_file(&dir.join(CURRENT), current_text(FIRST).as_bytes())?;
-        State::open(engine, &dir, Soundness::new())
+        Tables::open(engine, &dir, Soundness::new())
     }
 }
 

@@ -18,7 +18,7 @@ use crate::kv::Engine;
 use crate::log::{FlushBy, Log, LogEntry};
 use crate::snapshot::Snapshots;
 use crate::sound::Soundness;
-use crate::state::State;
+use crate::state::Tables;
 use std::path::Path;
 use std::sync::Arc;
 
@@ -34,7 +34,7 @@ pub struct Stores<E: LogEntry> {
     /// The replicated log.
     pub log: Log<E>,
     /// What applying it has made.
-    pub state: Arc<State>,
+    pub state: Arc<Tables>,
     /// Snapshots of it.
     pub snapshots: Snapshots,
     /// What is known against them.
@@ -46,7 +46,7 @@ impl<E: LogEntry> Stores<E> {
     pub fn open(engine: Arc<dyn Engine>, data_dir: &Path, flush: FlushBy) -> Result<Self, StoreError> {
         let soundness = Soundness::new();
         let log = Log::open(&*engine, &data_dir.join(LOG), flush, soundness.clone())?;
-        let state = State::open(Arc::clone(&engine), &data_dir.join(STATE), soundness.clone())?;
+        let state = Tables::open(Arc::clone(&engine), &data_dir.join(STATE), soundness.clone())?;
         let snapshots = Snapshots::open(engine, &data_dir.join(SNAPSHOTS), soundness.clone())?;
         let ends = Ends {
             log_is_empty: log.last_index().is_none() && log.purged().is_none() && log.vote().is_none(),

@@ -8,7 +8,7 @@ use crate::kv::memory::MemoryEngine;
 use crate::kv::{Direction, Engine, Kind, Span, Table};
 use crate::mark::{self, MarkRow, SLOT_BYTES};
 use crate::snapshot::{FileEntry, Manifest};
-use crate::state::Standing;
+use crate::state::Position;
 use crate::{frame, log, table};
 use saltern_wire::codec::Encoded;
 use std::ops::ControlFlow;
@@ -132,7 +132,7 @@ fn fuzz_durable_mark() {
 #[test]
 fn fuzz_snapshot_manifest() {
     let file = |name: &str| FileEntry { name: name.into(), len: 4096, digest: [7; 32] };
-    let at = |applied, membership| Standing { applied, position: Some(vec![1; 30]), membership, chain: None };
+    let at = |applied, membership| Position { applied, position: Some(vec![1; 30]), membership, chain: None };
     let one = Manifest::new(at(42, None), vec![file("000017.sst")]);
     let files = vec![file("CURRENT"), file("MANIFEST-000005"), file("000017.sst"), file("OPTIONS-000009")];
     let four = Manifest::new(at(9000, Some(vec![2; 90])), files);
@@ -143,7 +143,7 @@ fn fuzz_snapshot_manifest() {
         // Whoever sends a manifest can give it any checksum and any id.
         if let Ok(claimed) = saltern_wire::decode::<Manifest>(body) {
             let standing =
-                Standing { applied: claimed.applied, position: None, membership: None, chain: claimed.chain };
+                Position { applied: claimed.applied, position: None, membership: None, chain: claimed.chain };
             drop(Manifest::decode(&Manifest::new(standing, claimed.files).encode()));
         }
         let Ok(manifest) = Manifest::decode(&frame::seal(body)) else { return false };

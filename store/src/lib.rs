@@ -53,6 +53,6 @@ pub use folder::Stores;
 pub use log::{FlushBy, Log, LogEntry};
 pub use snapshot::{Manifest, Receiving, Snapshot, Snapshots};
 pub use sound::Soundness;
-pub use state::{AppliedEntry, Item, Payload, State};
+pub use state::{AppliedEntry, Item, Payload, Tables};
 pub use table::chain::Check;
 pub use urgent::go_first;

@@ -48,7 +48,7 @@ pub async fn compare_all(truth: Truth) {
     loop {
         tokio::time::sleep(COMPARE_EVERY).await;
         let voters = truth.group().leader_state().voters;
-        let own = truth.state().checks();
+        let own = truth.tables().checks();
         match find(truth.id(), &own, &truth.checks_of_others(), &voters) {
             Finding::Agrees => {}
             Finding::Odd { index, majority } => {
@@ -57,7 +57,7 @@ pub async fn compare_all(truth: Truth) {
                     "its hash at entry {index} differs from the one on which a majority agrees (masters {})",
                     names.join(", ")
                 );
-                return truth.state().differs(&cause);
+                return truth.tables().differs(&cause);
             }
             Finding::Split { index, others } if told != Some(index) => {
                 told = Some(index);

@@ -18,10 +18,10 @@ pub async fn raise_all(truth: Truth) {
     loop {
         tokio::time::sleep(LOOK_EVERY).await;
         let status = truth.status();
-        if !status.quorum.fresh || status.quorum.leader != Some(truth.id()) || truth.state().cluster().is_none() {
+        if !status.quorum.fresh || status.quorum.leader != Some(truth.id()) || truth.tables().cluster().is_none() {
             continue;
         }
-        let (stands, common) = (truth.state().level(), common(&status.members));
+        let (stands, common) = (truth.tables().level(), common(&status.members));
         let Some(level) = common.filter(|level| *level > stands) else { continue };
         match truth.propose(Lane::Control, Command::Level { level }, None).await {
             Ok(_) => tracing::info!(from = stands, to = level, "every voter knows it: the feature level has risen"),

@@ -102,12 +102,12 @@ pub async fn tell_peers(mesh: &Arc<Mesh>, directory: &Directory, own: MasterId, 
 /// What other masters told of themselves. In memory: a restart forgets it, and that master shows as unreachable then.
 #[derive(Debug)]
 pub struct Quarantines {
-    told: Mutex<BTreeMap<MasterId, Told>>,
+    told: Mutex<BTreeMap<MasterId, Reported>>,
     news: broadcast::Sender<(MasterId, String)>,
 }
 
 #[derive(Debug, Clone)]
-struct Told {
+struct Reported {
     cause: String,
     /// Monotonic time.
     at: Duration,
@@ -124,7 +124,7 @@ impl Quarantines {
     pub fn handle_told(&self, master: MasterId, cause: String, now: Duration) {
         let cause = cause_of(&cause);
         tracing::error!(%master, cause, "a master has quarantined itself: bring it back with `saltern-master rejoin` there");
-        let told = Told { cause: cause.clone(), at: now };
+        let told = Reported { cause: cause.clone(), at: now };
         self.told.lock().unwrap_or_else(PoisonError::into_inner).insert(master, told);
         // Nobody may be watching.
         let _ = self.news.send((master, cause));

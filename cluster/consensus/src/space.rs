@@ -116,7 +116,7 @@ pub fn bears(command: &Command) -> Level {
 
 /// What one master knows of its disk.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
-pub struct Room {
+pub struct DiskSpace {
     /// Which master.
     pub master: MasterId,
     /// Its name.
@@ -129,14 +129,14 @@ pub struct Room {
     pub reserve_bytes: u64,
 }
 
-impl Room {
+impl DiskSpace {
     /// How much that is.
     pub fn level(&self) -> Level {
         Level::of(self.free_bytes, self.reserve_bytes)
     }
 }
 
-impl fmt::Display for Room {
+impl fmt::Display for DiskSpace {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         let mib = |bytes: u64| bytes / (1024 * 1024);
         write!(
@@ -153,10 +153,10 @@ impl fmt::Display for Room {
 
 /// The room that decides over a proposal: the worse of the leader's own and the worst of the roomiest majority of the
 /// voters, `None` for one that does not answer. Without an answering majority the disk is not what is wrong.
-pub fn deciding(own: Room, voters: Vec<Option<Room>>) -> Room {
+pub fn deciding(own: DiskSpace, voters: Vec<Option<DiskSpace>>) -> DiskSpace {
     let majority = voters.len() / 2;
-    let mut answering: Vec<Room> = voters.into_iter().flatten().collect();
-    answering.sort_by_key(Room::level);
+    let mut answering: Vec<DiskSpace> = voters.into_iter().flatten().collect();
+    answering.sort_by_key(DiskSpace::level);
     match answering.into_iter().nth(majority) {
         Some(room) if room.level() > own.level() => room,
         Some(_) | None => own,
@@ -166,7 +166,7 @@ pub fn deciding(own: Room, voters: Vec<Option<Room>>) -> Room {
 /// Follows the room of this master. Cheap to clone.
 #[derive(Clone)]
 pub struct Space {
-    room: watch::Receiver<Room>,
+    room: watch::Receiver<DiskSpace>,
     refusals: Arc<AtomicU64>,
 }
 
@@ -189,7 +189,7 @@ impl Space {
     /// A disk that never ends: for simulations, whose disks have no size.
     pub fn endless(master: MasterId) -> Self {
         let (free_bytes, reserve_bytes) = (u64::MAX, 0);
-        let room = Room { master, name: String::new(), folder: String::new(), free_bytes, reserve_bytes };
+        let room = DiskSpace { master, name: String::new(), folder: String::new(), free_bytes, reserve_bytes };
         Self { room: watch::Sender::new(room).subscribe(), refusals: Arc::default() }
     }
 
@@ -205,7 +205,7 @@ impl Space {
     }
 
     /// What is known now.
-    pub fn room(&self) -> Room {
+    pub fn room(&self) -> DiskSpace {
         self.room.borrow().clone()
     }
 
@@ -234,7 +234,7 @@ impl Space {
     }
 }
 
-async fn follow(watched: Watched, sender: watch::Sender<Room>, stop: CancellationToken) {
+async fn follow(watched: Watched, sender: watch::Sender<DiskSpace>, stop: CancellationToken) {
     let watched = Arc::new(watched);
     loop {
         tokio::select! {
@@ -256,7 +256,7 @@ async fn follow(watched: Watched, sender: watch::Sender<Room>, stop: Cancellatio
     }
 }
 
-fn tell_change(before: Option<Level>, room: &Room) {
+fn tell_change(before: Option<Level>, room: &DiskSpace) {
     let level = room.level();
     if level == before.unwrap_or(Level::Roomy) {
         return;
@@ -269,14 +269,14 @@ fn tell_change(before: Option<Level>, room: &Room) {
 }
 
 /// The room on the disk now.
-pub fn look(watched: &Watched) -> std::io::Result<Room> {
+pub fn look(watched: &Watched) -> std::io::Result<DiskSpace> {
     let volume = rustix::fs::statvfs(&watched.folder)?;
     let (free_bytes, all) = (volume.f_bavail * volume.f_frsize, volume.f_blocks * volume.f_frsize);
     let share = (all / RESERVE_SHARE).clamp(RESERVE_BYTES_MIN, RESERVE_BYTES_MAX);
     let (name, folder) = (watched.name.clone(), watched.folder.display().to_string());
     let reserve_bytes = watched.reserve_bytes.unwrap_or(share);
     let free_bytes = watched.quota.as_ref().map_or(free_bytes, |quota| quota.free(free_bytes, reserve_bytes));
-    Ok(Room { master: watched.master, name, folder, free_bytes, reserve_bytes })
+    Ok(DiskSpace { master: watched.master, name, folder, free_bytes, reserve_bytes })
 }
 
 /// A disk that takes nothing.
@@ -340,9 +340,9 @@ impl Quota {
 mod tests {
     use super::*;
 
-    fn room(master: u64, free_bytes: u64) -> Room {
+    fn room(master: u64, free_bytes: u64) -> DiskSpace {
         let (name, folder) = (format!("m{master}"), "/data".to_owned());
-        Room { master: MasterId(master), name, folder, free_bytes, reserve_bytes: 800 }
+        DiskSpace { master: MasterId(master), name, folder, free_bytes, reserve_bytes: 800 }
     }
 
     #[test]

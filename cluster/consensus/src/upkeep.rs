@@ -43,14 +43,14 @@ pub async fn reclaim_all(truth: Truth) {
 
 async fn reclaim(truth: &Truth) -> Result<(), StoreError> {
     let machine = truth.group().machine();
-    let state = std::sync::Arc::clone(machine.state());
+    let state = std::sync::Arc::clone(machine.tables());
     let reclaimed = machine.disk_work().run(move || state.reclaim()).await.unwrap_or(Ok(false))?;
     if reclaimed {
         tracing::debug!("what forgotten jobs took was given back to the disk");
     }
     truth.group().reclaim_log().await?;
     let held = machine.snapshots().bytes();
-    if held > machine.state().disk_bytes()?.saturating_mul(SNAPSHOT_TIMES_MAX).saturating_add(SNAPSHOT_BYTES_SPARE) {
+    if held > machine.tables().disk_bytes()?.saturating_mul(SNAPSHOT_TIMES_MAX).saturating_add(SNAPSHOT_BYTES_SPARE) {
         // Two are kept, so that this is done twice; a state that has not moved gives the same one.
         if let Err(error) = truth.group().snapshot().await {
             tracing::debug!(%error, "no snapshot takes the place of larger ones yet; trying again");

@@ -3,7 +3,7 @@
 //! The answer is a set of numbers and says nothing of who is attached: a minion that is away still owes its answer.
 
 use roaring::RoaringBitmap;
-use saltern_store::{State, StoreError};
+use saltern_store::{StoreError, Tables};
 use saltern_wire::api::Missing;
 use saltern_wire::mine::MineEntry;
 use saltern_wire::target::{Target, TargetError};
@@ -46,7 +46,7 @@ impl Reader<'_> {
 /// The mine values of these minions, by id, as far as `reader` may read them (an operator may read all); `None` if they are longer
 /// than `bytes_max` together. No more than that and a few values is held in memory.
 pub fn gather_mine(
-    state: &State,
+    state: &Tables,
     of: &RoaringBitmap,
     function: &str,
     reader: Option<&Reader<'_>>,
@@ -72,12 +72,12 @@ pub fn gather_mine(
 }
 
 /// Why these ids, which a target lists, are not among its minions.
-pub fn explain_unmatched(state: &State, ids: &[MinionId]) -> Vec<Missing> {
+pub fn explain_unmatched(state: &Tables, ids: &[MinionId]) -> Vec<Missing> {
     ids.iter().map(|id| Missing::unmatched(id.clone(), state.key(id).map(|key| key.state))).collect()
 }
 
 /// The accepted minions that `target` means, by ordinal. Empty if it means none.
-pub fn resolve(state: &State, target: &Target) -> Result<RoaringBitmap, ResolveError> {
+pub fn resolve(state: &Tables, target: &Target) -> Result<RoaringBitmap, ResolveError> {
     let matcher = target.matcher()?;
     let mut found = RoaringBitmap::new();
     let none = Map::new();

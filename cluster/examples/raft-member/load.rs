@@ -79,7 +79,7 @@ pub async fn prepare(bench: &Bench, wanted: u32) -> anyhow::Result<Map<String, V
 }
 
 fn accepted(bench: &Bench) -> u32 {
-    u32::try_from(bench.truth.state().accepted_ordinals().len()).unwrap_or(u32::MAX)
+    u32::try_from(bench.truth.tables().accepted_ordinals().len()).unwrap_or(u32::MAX)
 }
 
 /// Entries of one write each.
@@ -161,7 +161,7 @@ pub async fn revoke(bench: &Bench, within: Duration, large: bool) -> anyhow::Res
         }
     }
     // Not one of the first, who send: what a minion without a key sends is refused.
-    let victim = bench.truth.state().keys().into_iter().next_back().context("there is a key: prepare first")?;
+    let victim = bench.truth.tables().keys().into_iter().next_back().context("there is a key: prepare first")?;
     let target = (victim.minion.clone(), victim.fingerprint());
     let mut reject = true;
     let tally = {

@@ -64,8 +64,8 @@ impl Bench {
     pub fn new(node: &Node) -> Self {
         let replica: Arc<dyn Replica> = Arc::new(node.truth.clone());
         let clock = Arc::clone(&node.io.clock);
-        let witness = Arc::clone(node.truth.witness());
-        let inbox = Inbox::start(replica, clock, witness, node.tasks(), node.stopping());
+        let rejections = Arc::clone(node.truth.rejections());
+        let inbox = Inbox::start(replica, clock, rejections, node.tasks(), node.stopping());
         let stock = Arc::new(Stock::new(Arc::clone(&node.jobs), Arc::clone(&node.io.entropy)));
         Self { truth: node.truth.clone(), inbox, io: node.io.clone(), stock }
     }

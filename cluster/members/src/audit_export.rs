@@ -4,7 +4,7 @@
 //! it. A destination that is away holds up no write; it gets what it missed, as far as `audit_keep_seconds` reaches.
 
 use saltern_consensus::truth::Truth;
-use saltern_store::State;
+use saltern_store::Tables;
 use saltern_wire::io::Disk;
 use std::io::{self, Write};
 use std::os::unix::fs::OpenOptionsExt;
@@ -43,7 +43,7 @@ impl Destination {
         let kept = disk.read(&cursor, 32).ok().flatten().and_then(|bytes| String::from_utf8(bytes).ok()?.parse().ok());
         // In memory too: a data folder without room must not make the same entries leave again and again.
         let sent = Arc::new(AtomicU64::new(kept.unwrap_or(0)));
-        let step = move || self.copy(truth.state(), &sent, disk.as_ref(), &cursor);
+        let step = move || self.copy(truth.tables(), &sent, disk.as_ref(), &cursor);
         let mut is_away = false;
         while let Ok(copied) = tokio::task::spawn_blocking(step.clone()).await {
             match &copied {
@@ -61,7 +61,7 @@ impl Destination {
     }
 
     /// Sends the entries behind number `sent`, and keeps the new number in `cursor`; how many those were.
-    fn copy(&self, state: &State, sent: &AtomicU64, disk: &dyn Disk, cursor: &Path) -> io::Result<usize> {
+    fn copy(&self, state: &Tables, sent: &AtomicU64, disk: &dyn Disk, cursor: &Path) -> io::Result<usize> {
         let after = sent.load(Ordering::Relaxed);
         let entries = state.audit(Some(after), None, ENTRIES_MAX, &|_| true).map_err(io::Error::other)?.entries;
         let Some(last) = entries.last() else { return Ok(0) };

@@ -4,7 +4,7 @@
 //! the leader's next sweep if that one died on the way. Until then no other one can be decided on.
 
 use saltern_consensus::ca::Unsigned;
-use saltern_consensus::pki::signer::Wanted;
+use saltern_consensus::pki::signer::Signable;
 use saltern_consensus::replica::Replica;
 use saltern_consensus::truth::{Lane, PROPOSE_TIMEOUT, ProposeError};
 use saltern_store::StoreError;
@@ -56,9 +56,9 @@ pub(crate) async fn place(
 
 /// Has the directory signed that was decided on, if one waits for it, and puts it in place.
 pub(crate) async fn settle(replica: &dyn Replica) -> Result<(), PlaceError> {
-    let Some(planned) = replica.state().planned_directory()? else { return Ok(()) };
-    let is_over = || Ok::<_, PlaceError>(replica.state().planned_directory()?.as_ref() != Some(&planned));
-    let signature = match replica.sign(&Wanted::Directory(planned.generation, planned.version)).await {
+    let Some(planned) = replica.tables().planned_directory()? else { return Ok(()) };
+    let is_over = || Ok::<_, PlaceError>(replica.tables().planned_directory()?.as_ref() != Some(&planned));
+    let signature = match replica.sign(&Signable::Directory(planned.generation, planned.version)).await {
         Ok(signature) => signature,
         // Somebody else has put it in place.
         Err(_) if is_over()? => return Ok(()),

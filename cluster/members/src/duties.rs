@@ -80,7 +80,7 @@ async fn rest(truth: &Truth) {
     for _ in 0..slices {
         tokio::time::sleep(PROBE_EVERY_FRESH).await;
         let others = truth.mesh().listed();
-        if others.into_iter().any(|id| id != truth.id() && truth.ways().is_new(id)) {
+        if others.into_iter().any(|id| id != truth.id() && truth.latencies().is_new(id)) {
             return;
         }
     }
@@ -101,7 +101,7 @@ async fn probe(truth: &Truth, credentials: &Credentials, id: MasterId) {
             room,
             level,
             checks,
-            ways,
+            latencies,
             runs,
             secret,
             lost_share,
@@ -121,7 +121,7 @@ async fn probe(truth: &Truth, credentials: &Credentials, id: MasterId) {
                 room: room.map(|room| *room),
                 level: Some(level),
                 checks: checks.into_iter().map(|(index, hash)| Check { index, hash }).collect(),
-                ways,
+                latencies,
                 runs,
                 secret,
             }
@@ -141,7 +141,7 @@ async fn tick_all(truth: Truth) {
     loop {
         tokio::time::sleep(TICK_OPEN).await;
         sweep = sweep.wrapping_add(1);
-        let due = truth.state().counts().open_jobs > 0 || sweep.is_multiple_of(TICK_IDLE_SWEEPS);
+        let due = truth.tables().counts().open_jobs > 0 || sweep.is_multiple_of(TICK_IDLE_SWEEPS);
         if leads(&truth) && (due || is_overdue(&truth)) {
             if let Err(error) = truth.propose(Lane::Control, Command::Tick, None).await {
                 tracing::debug!(%error, "a tick was not committed; the next one will do");
@@ -153,6 +153,6 @@ async fn tick_all(truth: Truth) {
 /// Whether something should have ended by now: more was due than one tick ends.
 fn is_overdue(truth: &Truth) -> bool {
     // Corrupt rows end this master elsewhere.
-    let due = truth.state().next_due().ok().flatten();
+    let due = truth.tables().next_due().ok().flatten();
     due.is_some_and(|due| due.plus(OVERDUE) <= truth.now())
 }

@@ -8,9 +8,9 @@
 //! Everything that differs between production, a test and the simulation comes in as [`Edges`].
 
 use crate::drill::Drill;
-use crate::drill::undo::{self, Heir};
+use crate::drill::undo::{self, Cleanup};
 use crate::duties;
-use crate::membership::change::Office;
+use crate::membership::change::MemberAdmin;
 use crate::membership::drain;
 use crate::service::MasterService;
 use saltern_consensus::mesh::message::{Channel, Request, Response};
@@ -214,7 +214,7 @@ impl Node {
         let presence = Presence::new(Arc::clone(&replica), io.clone());
         credentials.keep_in(&io.disk, &config.data_dir);
         service.complete(truth.clone(), presence.clone(), Arc::clone(&credentials));
-        let keeping = Keeping { disk: Arc::clone(&io.disk), folder: config.data_dir.clone() };
+        let keeping = DirectoryFile { disk: Arc::clone(&io.disk), folder: config.data_dir.clone() };
         let following =
             follow_directory(truth.clone(), Arc::clone(&service), Arc::clone(&credentials), keeping, stop.clone());
         tasks.spawn(following);
@@ -230,14 +230,14 @@ impl Node {
         carried_on(&truth, &credentials).await?;
         if let Some(drill) = config.drill.clone() {
             let (truth, presence) = (truth.clone(), presence.clone());
-            tasks.spawn(undo::follow(drill, Heir { truth, presence }, stop.clone()));
+            tasks.spawn(undo::follow(drill, Cleanup { truth, presence }, stop.clone()));
         }
 
-        presence.start(Arc::new(PresenceRoad(Arc::clone(&mesh))), &tasks, stop.clone());
+        presence.start(Arc::new(PresenceOverMesh(Arc::clone(&mesh))), &tasks, stop.clone());
         let inbox = inbox::Inbox::start(
             Arc::clone(&replica),
             Arc::clone(&io.clock),
-            Arc::clone(truth.witness()),
+            Arc::clone(truth.rejections()),
             &tasks,
             &stop,
         );
@@ -257,7 +257,7 @@ impl Node {
             },
             presence: presence.clone(),
             inbox,
-            witness: Arc::clone(truth.witness()),
+            rejections: Arc::clone(truth.rejections()),
             connections_max,
         };
         let sessions = {
@@ -271,7 +271,7 @@ impl Node {
         tasks.spawn(drain::follow(truth.clone(), sessions.clone(), stop.clone()));
         tasks.spawn(promote::follow(truth.clone(), sessions.clone(), stop.clone()));
         let jobs = Arc::new(Jobs::new(Arc::clone(&replica), &credentials));
-        let (watch, keeping) = Watch::new(replica, presence.clone(), Arc::clone(truth.witness()));
+        let (watch, keeping) = Watch::new(replica, presence.clone(), Arc::clone(truth.rejections()));
         let stopping = stop.clone();
         tasks.spawn(async move { stopping.run_until_cancelled(keeping).await });
         tracing::info!(master = %credentials.master, name = credentials.name, "this master is running");
@@ -322,12 +322,12 @@ impl Node {
         request: &MemberRequest,
         name: RequestId,
     ) -> Result<MemberAnswer, saltern_wire::api::Failure> {
-        Office { truth: &self.truth, presence: &self.presence, actor: None }.change(request, name).await
+        MemberAdmin { truth: &self.truth, presence: &self.presence, actor: None }.change(request, name).await
     }
 
     /// Has another master lead, as the API does for an operator who does not say which.
     pub async fn hand_over(&self) -> Result<TransferAnswer, saltern_wire::api::Failure> {
-        Office { truth: &self.truth, presence: &self.presence, actor: None }
+        MemberAdmin { truth: &self.truth, presence: &self.presence, actor: None }
             .transfer(&TransferRequest { to: None, dry_run: false })
             .await
     }
@@ -406,8 +406,8 @@ async fn start_group(
     let machine = Machine::new(state, snapshots, edges.disk_work.clone(), space(config, credentials, tasks, stop)?);
     let clock = Arc::clone(&edges.io.clock);
     let mut group = config.group.clone();
-    if config.follows_profile && machine.state().cluster().is_some() {
-        group.follow(machine.state().settings().timing.timing());
+    if config.follows_profile && machine.tables().cluster().is_some() {
+        group.follow(machine.tables().settings().timing.timing());
     }
     let started = Group::start(credentials.master, group, Arc::clone(&mesh), log, machine, clock).await;
     let (group, raft) = match (started, soundness.cause()) {
@@ -452,7 +452,7 @@ fn newest_directory(held: Option<Signed<Directory>>, credentials: &Credentials) 
 
 /// Makes this master the first of its cluster and commits the founding command. Both are harmless to repeat.
 async fn found(truth: &Truth, mesh: &Address, founding: Proposal) -> Result<(), StartError> {
-    if truth.state().cluster().is_some() {
+    if truth.tables().cluster().is_some() {
         return Ok(());
     }
     truth.group().found(truth.id(), mesh).await?;
@@ -473,7 +473,7 @@ async fn carried_on(truth: &Truth, credentials: &Credentials) -> Result<(), Star
         return Ok(());
     }
     let reached = || {
-        let held = truth.state().directory().and_then(|signed| signed.peek().ok());
+        let held = truth.tables().directory().and_then(|signed| signed.peek().ok());
         held.is_some_and(|held| !given.replaces(&held))
     };
     let mut applied = truth.applied();
@@ -488,12 +488,12 @@ async fn carried_on(truth: &Truth, credentials: &Credentials) -> Result<(), Star
 }
 
 /// Where the newest directory is kept outside of the truth: a master whose tables cannot be read finds its peers by it.
-struct Keeping {
+struct DirectoryFile {
     disk: Arc<dyn Disk>,
     folder: PathBuf,
 }
 
-impl Keeping {
+impl DirectoryFile {
     async fn keep(&self, truth: &Truth, directory: Signed<Directory>) {
         let (disk, folder) = (Arc::clone(&self.disk), self.folder.clone());
         let keep = move || Credentials::keep_directory(&*disk, &folder, &directory);
@@ -511,12 +511,12 @@ async fn follow_directory(
     truth: Truth,
     service: Arc<MasterService>,
     credentials: Arc<Credentials>,
-    keeping: Keeping,
+    keeping: DirectoryFile,
     stop: CancellationToken,
 ) {
     let mut effects = truth.subscribe();
     let mut known: Option<Directory> = None;
-    let mut newest = truth.state().directory();
+    let mut newest = truth.tables().directory();
     loop {
         let signed = newest.take();
         match newest_directory(signed.clone(), &credentials) {
@@ -541,10 +541,10 @@ async fn follow_directory(
             newest = match entry {
                 Ok(entry) => entry.effects.iter().rev().find_map(|effect| match effect {
                     Effect::Directory { directory } => Some(directory.clone()),
-                    Effect::Replaced => truth.state().directory(),
+                    Effect::Replaced => truth.tables().directory(),
                     _ => None,
                 }),
-                Err(tokio::sync::broadcast::error::RecvError::Lagged(_)) => truth.state().directory(),
+                Err(tokio::sync::broadcast::error::RecvError::Lagged(_)) => truth.tables().directory(),
                 Err(tokio::sync::broadcast::error::RecvError::Closed) => return,
             };
         }
@@ -586,10 +586,10 @@ async fn watch_core(truth: Truth, stop: CancellationToken) {
 }
 
 /// Presence over the mesh.
-struct PresenceRoad(Arc<Mesh>);
+struct PresenceOverMesh(Arc<Mesh>);
 
 #[async_trait::async_trait]
-impl PeerChannel for PresenceRoad {
+impl PeerChannel for PresenceOverMesh {
     async fn send_presence(&self, to: MasterId, update: PresenceUpdate) -> Option<Heard> {
         match self.0.ask(to, Channel::Work, &Request::Presence(update), SEND_WITHIN).await {
             Ok(Response::Presence(heard)) => Some(heard),

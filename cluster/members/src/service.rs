@@ -78,12 +78,12 @@ fn is_never_forwarded(command: &Command) -> bool {
 
 /// Refuses such a command and notes it in the audit log. Its sender has just lost leadership, or is hostile.
 async fn refuse_forwarded(truth: &Truth, from: MasterId, command: &Command) -> Response {
-    let (action, target) = truth.state().describe(command);
+    let (action, target) = truth.tables().describe(command);
     let cause = format!("the leader takes {action} from no other master: if master {from} goes on asking, remove it");
     let actor = Actor { name: format!("master {from}"), role: Role::Admin, token: None };
     truth.note_denied(actor, action, target, cause.clone()).await;
     let applied = Err(Refused::Denied(cause));
-    Response::Proposed(Ok(Proposed { revision: truth.revision(), time: truth.state().time(), applied }))
+    Response::Proposed(Ok(Proposed { revision: truth.revision(), time: truth.tables().time(), applied }))
 }
 
 #[async_trait::async_trait]
@@ -94,7 +94,7 @@ impl MeshService for MasterService {
 
     fn hears_out(&self, master: MasterId) -> bool {
         let Some(above) = self.above.get() else { return false };
-        let masters = above.truth.state().masters().unwrap_or_default();
+        let masters = above.truth.tables().masters().unwrap_or_default();
         // Its successor may have missed the answer; once that one serves, the old key is nobody's.
         let joining = Some(MasterState::Joining);
         masters.iter().any(|joined| joined.replaces == Some(master) && joined.state == joining)
@@ -136,7 +136,7 @@ impl MeshService for MasterService {
                 room: Some(Box::new(truth.space().room())),
                 level: truth.level(),
                 checks: truth.own_checks(),
-                ways: truth.ways().own(),
+                latencies: truth.latencies().own(),
                 runs: truth.profile(),
                 secret: truth.own_secret(),
                 lost_share: truth.signer().lost_share(truth.id()),
@@ -181,7 +181,7 @@ impl MeshService for MasterService {
 
     fn expelled(&self, from: MasterId) -> Option<Response> {
         let Above { truth, .. } = self.above.get()?;
-        let signed = truth.state().directory()?;
+        let signed = truth.tables().directory()?;
         // One that this master has not heard of yet may be new.
         let named = signed.peek().ok()?.master(from).is_some();
         (!named && !self.raft.is_member(from)).then(|| Response::Expelled(Box::new(signed)))
@@ -193,7 +193,7 @@ impl MeshService for MasterService {
 
     fn note_expired(&self) {
         if let Some(Above { truth, .. }) = self.above.get() {
-            truth.witness().expire(Queue::Mesh);
+            truth.rejections().expire(Queue::Mesh);
         }
     }
 
@@ -203,7 +203,7 @@ impl MeshService for MasterService {
             Unfit::Malformed => Reason::MeshMalformed,
         };
         if let Some(Above { truth, .. }) = self.above.get() {
-            truth.witness().refuse_of(reason, &format!("master {from}"));
+            truth.rejections().refuse_of(reason, &format!("master {from}"));
         }
     }
 }

@@ -21,11 +21,11 @@ const LOOK_EVERY: Duration = Duration::from_secs(60);
 pub(super) async fn follow(truth: &Truth, minions_max: Option<u64>) -> Infallible {
     let mut said = false;
     loop {
-        let directory = truth.state().directory().and_then(|signed| signed.peek().ok());
+        let directory = truth.tables().directory().and_then(|signed| signed.peek().ok());
         let active = directory.map_or(0, |directory| {
             directory.masters.iter().filter(|master| master.state == MasterState::Active).count()
         });
-        let accepted = truth.state().counts().accepted;
+        let accepted = truth.tables().counts().accepted;
         let part = part(accepted, u64::try_from(active).unwrap_or(u64::MAX));
         let remedies = remedies(part, minions_max, &Room::read());
         if !remedies.is_empty() && !said {

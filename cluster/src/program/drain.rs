@@ -60,8 +60,8 @@ impl DrainError {
 
 /// Moves the minions and the leadership of this machine's master away, at most `within`, and ends it unless it is to `stay`.
 pub async fn drain(config: &Config, stay: bool, within: Duration) -> Result<(), Failed> {
-    let road = Road { socket: &config.socket };
-    let mut answer = road.change(config, MemberChange::Drain, false).await?;
+    let api = LocalApi { socket: &config.socket };
+    let mut answer = api.change(config, MemberChange::Drain, false).await?;
     for step in &answer.plan.steps {
         println!("{step}");
     }
@@ -73,7 +73,7 @@ pub async fn drain(config: &Config, stay: bool, within: Duration) -> Result<(), 
                 println!("{}", told.as_deref().unwrap_or("under way"));
             }
             tokio::time::sleep(LOOK_EVERY).await;
-            answer = road.change(config, MemberChange::Drain, true).await?;
+            answer = api.change(config, MemberChange::Drain, true).await?;
         }
         Ok::<_, DrainError>(())
     };
@@ -88,7 +88,7 @@ pub async fn drain(config: &Config, stay: bool, within: Duration) -> Result<(), 
         println!("{} is drained and goes on as a member; take it back with: saltern-master undrain", config.id);
         return Ok(());
     }
-    road.ask::<_, ()>("/v1/master/stop", &()).await?;
+    api.ask::<_, ()>("/v1/master/stop", &()).await?;
     let ended = async {
         while UnixStream::connect(&config.socket).await.is_ok() {
             tokio::time::sleep(LOOK_EVERY / 5).await;
@@ -102,7 +102,7 @@ pub async fn drain(config: &Config, stay: bool, within: Duration) -> Result<(), 
 
 /// Lets this machine's master take minions again.
 pub async fn undrain(config: &Config) -> Result<(), Failed> {
-    let answer = Road { socket: &config.socket }.change(config, MemberChange::Undrain, false).await?;
+    let answer = LocalApi { socket: &config.socket }.change(config, MemberChange::Undrain, false).await?;
     match answer.plan.steps.first() {
         Some(step) => println!("{step}"),
         None => println!("{} is not draining: nothing to do", config.id),
@@ -111,11 +111,11 @@ pub async fn undrain(config: &Config) -> Result<(), Failed> {
 }
 
 /// The way to the running master.
-struct Road<'a> {
+struct LocalApi<'a> {
     socket: &'a Path,
 }
 
-impl Road<'_> {
+impl LocalApi<'_> {
     async fn change(&self, config: &Config, change: MemberChange, dry_run: bool) -> Result<MemberAnswer, DrainError> {
         let request = MemberRequest { change, master: config.id.clone(), directory: None, dry_run };
         self.ask("/v1/cluster/members", &request).await

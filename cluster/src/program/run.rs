@@ -10,7 +10,7 @@ use saltern_consensus::quarantine::{QUARANTINE_FILE, Quarantine, cause_of, tell_
 use saltern_consensus::raft::GroupConfig;
 use saltern_consensus::raft::machine::DiskWork;
 use saltern_consensus::space::require_writable;
-use saltern_members::backup::schedule::Schedule;
+use saltern_members::backup::schedule::BackupSchedule;
 use saltern_members::config::{Config, LogFormat, LogLevel};
 use saltern_members::drill::{Drill, GuardedClock, GuardedMesh, GuardedTransport, down};
 use saltern_members::founding;
@@ -110,7 +110,7 @@ pub async fn run(config: Config, remedy: &str, beside: impl FnOnce(&Node)) -> Re
     let unix = saltern_api::http::bind_unix(&config.socket).await?;
     let token = founding::api_token(&SystemDisk, &config.api_token_file);
     let token = token.map_err(|source| Failed::File { path: config.api_token_file.display().to_string(), source })?;
-    let schedule = config.backup.clone().map(|plan| Schedule::start(plan, &node));
+    let schedule = config.backup.clone().map(|plan| BackupSchedule::start(plan, &node));
     for destination in config.audit_copies.clone() {
         let copy = destination.run(node.truth.clone(), Arc::clone(&node.io.disk), node.data_dir().into());
         node.tasks().spawn(node.stopping().clone().run_until_cancelled_owned(copy));
@@ -250,7 +250,7 @@ fn edges(
     let connections_max = u64::try_from(limits.connections_max).unwrap_or(u64::MAX);
     let transport = ZmqTransport::new(limits)
         .map_err(|source| Failed::File { path: std::env::temp_dir().display().to_string(), source })?;
-    let gate = Gate { counters: transport.counters(), offences: transport.offences() };
+    let gate = Gate { counters: transport.counters(), violations: transport.violations() };
     let entropy = Arc::new(SystemEntropy);
     let transport = Arc::new(GuardedTransport::new(Arc::new(transport), drill.clone()));
     let clock = Arc::new(GuardedClock::new(Arc::new(SystemClock::new()), drill.clone()));

@@ -42,7 +42,7 @@ pub(super) async fn feed(api: &Api, sessions: Option<Handle>) -> Infallible {
                 tokio::time::sleep(every).await;
             }
             Err(_) => {
-                let since: LogicalTime = *mute.get_or_insert_with(|| api.truth.state().time());
+                let since: LogicalTime = *mute.get_or_insert_with(|| api.truth.tables().time());
                 tracing::warn!(%since, within_ms = every.as_millis(), "a loop of this master does not answer: systemd is not told that it is alive");
             }
         }

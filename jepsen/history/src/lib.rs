@@ -13,10 +13,10 @@
 //!
 //! **It refuses** to guess: what was not heard stays unknown, and whoever judges decides what follows.
 
-mod deed;
 pub mod edn;
+mod op;
 
-pub use deed::{Deed, JobAsked, JobSeen, ReadMode, digest};
+pub use op::{JobAsked, JobSeen, Op, ReadMode, digest};
 
 use serde::de::DeserializeOwned;
 use serde::{Deserialize, Serialize};
@@ -29,13 +29,13 @@ pub const NEVER: i64 = -1;
 
 /// One line.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
-pub struct Operation<D = Deed> {
+pub struct Operation<D = Op> {
     /// Who did it: a client, a master for a final read, `nemesis`, `disk`.
     #[serde(rename = "p")]
     pub process: String,
     /// What was done.
     #[serde(flatten)]
-    pub deed: D,
+    pub op: D,
     /// Whether it was carried out. False with an end is a refusal, false without one is unknown.
     pub ok: bool,
     /// The revision of the answer, 0 where there is none.
@@ -68,7 +68,7 @@ impl<D> Operation<D> {
 
 /// A history that is being written. Clones write the same one.
 #[derive(Debug, Clone)]
-pub struct History<D = Deed> {
+pub struct History<D = Op> {
     operations: Arc<Mutex<Vec<Operation<D>>>>,
 }
 
@@ -95,17 +95,17 @@ impl<D: Clone> History<D> {
     }
 
     /// Adds something that happened at one moment and needs no answer.
-    pub fn note(&self, process: impl Into<String>, deed: D, revision: u64, at: Duration) {
+    pub fn note(&self, process: impl Into<String>, op: D, revision: u64, at: Duration) {
         let begun_ns = nanos(at);
         let ended_ns = i64::try_from(begun_ns).unwrap_or(i64::MAX);
-        self.push(Operation { process: process.into(), deed, ok: true, revision, begun_ns, ended_ns });
+        self.push(Operation { process: process.into(), op, ok: true, revision, begun_ns, ended_ns });
     }
 
     /// Adds something that was to happen at one moment, and whether it did.
-    pub fn mark(&self, process: impl Into<String>, deed: D, ok: bool, at: Duration) {
+    pub fn mark(&self, process: impl Into<String>, op: D, ok: bool, at: Duration) {
         let begun_ns = nanos(at);
         let ended_ns = i64::try_from(begun_ns).unwrap_or(i64::MAX);
-        self.push(Operation { process: process.into(), deed, ok, revision: 0, begun_ns, ended_ns });
+        self.push(Operation { process: process.into(), op, ok, revision: 0, begun_ns, ended_ns });
     }
 
     /// The lines behind the first `from`.
@@ -151,13 +151,13 @@ mod tests {
         let history = History::default();
         history.push(Operation {
             process: "keys".into(),
-            deed: Deed::Decide { minion: "a".into(), decision: "accept".into(), changed: false },
+            op: Op::Decide { minion: "a".into(), decision: "accept".into(), changed: false },
             ok: false,
             revision: 0,
             begun_ns: 5,
             ended_ns: NEVER,
         });
-        let phase = Deed::Phase { phase: "faults".into() };
+        let phase = Op::Phase { phase: "faults".into() };
         history.mark("nemesis", phase, true, Duration::from_nanos(7));
         let bytes = to_bytes(&history.operations());
         let text = String::from_utf8(bytes).expect("text");
@@ -166,6 +166,6 @@ mod tests {
             "{\"p\":\"keys\",\"f\":\"decide\",\"k\":\"a\",\"v\":\"accept\",\"r\":false,\"ok\":false,\"ver\":0,\"t0\":5,\"t1\":-1}\n\
              {\"p\":\"nemesis\",\"f\":\"phase\",\"k\":\"faults\",\"ok\":true,\"ver\":0,\"t0\":7,\"t1\":7}\n"
         );
-        assert_eq!(read::<Deed>(&text).expect("reads"), history.operations());
+        assert_eq!(read::<Op>(&text).expect("reads"), history.operations());
     }
 }

@@ -7,15 +7,15 @@ use serde::{Deserialize, Serialize};
 use std::collections::{BTreeMap, BTreeSet};
 
 /// One line of a simulation.
-pub type Operation = saltern_history::Operation<Deed>;
+pub type Operation = saltern_history::Operation<Op>;
 
 /// The history of a simulation.
-pub type History = saltern_history::History<Deed>;
+pub type History = saltern_history::History<Op>;
 
 /// What an operation did.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(tag = "f", rename_all = "snake_case")]
-pub enum Deed {
+pub enum Op {
     /// The run began, with these masters.
     Begin {
         /// All masters.
@@ -140,13 +140,13 @@ mod tests {
         let history = History::default();
         history.push(Operation {
             process: "operator-1".into(),
-            deed: Deed::Submit { request: "ab".into(), minions: BTreeSet::from(["a".into()]), jid: None },
+            op: Op::Submit { request: "ab".into(), minions: BTreeSet::from(["a".into()]), jid: None },
             ok: false,
             revision: 0,
             begun_ns: 5,
             ended_ns: NEVER,
         });
-        history.note("nemesis", Deed::Fault { fault: "crash m1".into() }, 0, Duration::from_nanos(7));
+        history.note("nemesis", Op::Fault { fault: "crash m1".into() }, 0, Duration::from_nanos(7));
         let bytes = to_bytes(&history.operations());
         let text = String::from_utf8(bytes).expect("text");
         assert_eq!(
@@ -154,6 +154,6 @@ mod tests {
             "{\"p\":\"operator-1\",\"f\":\"submit\",\"k\":\"ab\",\"v\":[\"a\"],\"r\":null,\"ok\":false,\"ver\":0,\"t0\":5,\"t1\":-1}\n\
              {\"p\":\"nemesis\",\"f\":\"fault\",\"k\":\"crash m1\",\"ok\":true,\"ver\":0,\"t0\":7,\"t1\":7}\n"
         );
-        assert_eq!(read::<Deed>(&text).expect("reads"), history.operations());
+        assert_eq!(read::<Op>(&text).expect("reads"), history.operations());
     }
 }

@@ -20,7 +20,6 @@
 
 pub mod check;
 pub mod command;
-pub mod desk;
 pub mod edges;
 pub mod history;
 pub mod hunt;
@@ -32,6 +31,7 @@ pub mod operator;
 pub mod plan;
 pub mod process;
 pub mod reads;
+pub mod requests;
 pub mod seeds;
 pub mod socket;
 pub mod thief;

@@ -1,10 +1,10 @@
 //! Writes mine values, one after the other: each is larger than the one before and is asked for when that one is settled, so
 //! that whatever a master holds later has to be at least as large.
 
-use crate::desk::{Ask, Desk, Ticket, Told};
-use crate::history::{Deed, History};
+use crate::history::{History, Op};
 use crate::machine::Master;
 use crate::plan::Host;
+use crate::requests::{Answered, Ask, Requests, Ticket};
 use crate::watch::{FUNCTION, Mined};
 use rand::seq::IndexedRandom;
 use rand::{Rng, RngExt};
@@ -21,7 +21,7 @@ const PATIENCE: Duration = Duration::from_secs(25);
 
 enum Phase {
     Idle { until: Duration },
-    Asked { desk: Rc<Desk>, master: usize, boot: u64, ticket: Ticket, since: Duration },
+    Asked { requests: Rc<Requests>, master: usize, boot: u64, ticket: Ticket, since: Duration },
     Pause { until: Duration },
     Running { jid: JobId },
 }
@@ -63,7 +63,7 @@ impl Miner {
                 self.ask(now, masters);
             }
             Phase::Pause { .. } => self.ask(now, masters),
-            Phase::Asked { desk, master, boot, ticket, since } => match desk.answer(*ticket) {
+            Phase::Asked { requests, master, boot, ticket, since } => match requests.answer(*ticket) {
                 Some(told) => self.hear(told, now),
                 None if masters[*master].boots.get() != *boot || now.saturating_sub(*since) > PATIENCE => {
                     self.pause(now)
@@ -78,7 +78,7 @@ impl Miner {
     fn ask(&mut self, now: Duration, masters: &[Rc<Master>]) {
         let living: Vec<usize> = (0..masters.len()).filter(|at| masters[*at].open.borrow().is_some()).collect();
         let Some(master) = living.choose(&mut self.rng).copied() else { return self.pause(now) };
-        let Some(desk) = masters[master].open.borrow().as_ref().map(|(desk, _)| Rc::clone(desk)) else {
+        let Some(requests) = masters[master].open.borrow().as_ref().map(|(requests, _)| Rc::clone(requests)) else {
             return self.pause(now);
         };
         let submit = Submit {
@@ -92,23 +92,29 @@ impl Miner {
             words: Vec::new(),
         };
         let request = self.request;
-        let ticket = desk.ask(Ask::Submit { submit: Box::new(submit), user: request.to_string(), request });
-        self.phase = Phase::Asked { desk, master, boot: masters[master].boots.get(), ticket, since: now };
+        let ticket = requests.ask(Ask::Submit { submit: Box::new(submit), user: request.to_string(), request });
+        self.phase = Phase::Asked { requests, master, boot: masters[master].boots.get(), ticket, since: now };
     }
 
     fn pause(&mut self, now: Duration) {
         self.phase = Phase::Pause { until: now + Duration::from_millis(self.rng.random_range(20..500)) };
     }
 
-    fn hear(&mut self, told: Told, now: Duration) {
+    fn hear(&mut self, told: Answered, now: Duration) {
         match told {
-            Told::Written(_, Some(jid)) => self.phase = Phase::Running { jid },
-            Told::Failed(failure) if failure.code == FailureCode::Conflict || failure.code == FailureCode::Invalid => {
+            Answered::Written(_, Some(jid)) => self.phase = Phase::Running { jid },
+            Answered::Failed(failure)
+                if failure.code == FailureCode::Conflict || failure.code == FailureCode::Invalid =>
+            {
                 tracing::error!(%failure, "a mine value was refused for good");
                 self.phase = Phase::Idle { until: Duration::MAX };
             }
             // Asked again under the same id, so that no older value comes after a newer one.
-            Told::Failed(_) | Told::Written(_, None) | Told::Token(_) | Told::Joined(_) | Told::Done => self.pause(now),
+            Answered::Failed(_)
+            | Answered::Written(_, None)
+            | Answered::Token(_)
+            | Answered::Joined(_)
+            | Answered::Done => self.pause(now),
         }
     }
 
@@ -118,9 +124,9 @@ impl Miner {
         for master in masters {
             let open = master.open.borrow();
             let Some((_, truth)) = open.as_ref() else { continue };
-            let done = truth.state().job(&jid).ok().flatten().is_some_and(|record| record.done.is_some());
+            let done = truth.tables().job(&jid).ok().flatten().is_some_and(|record| record.done.is_some());
             if done {
-                let returns = truth.state().returns(&jid).unwrap_or_default();
+                let returns = truth.tables().returns(&jid).unwrap_or_default();
                 let worked =
                     |outcome: &saltern_wire::job::Outcome| outcome.kind == OutcomeKind::Finished && outcome.success;
                 settled = Some((returns.iter().any(|held| worked(&held.outcome)), truth.revision()));
@@ -133,7 +139,7 @@ impl Miner {
             return None;
         }
         let (value, minion) = (self.value, self.minion);
-        self.history.note("miner", Deed::Mine { minion: minion.name(), value }, at.0, now);
+        self.history.note("miner", Op::Mine { minion: minion.name(), value }, at.0, now);
         Some((minion, Mined { value, at }))
     }
 }

@@ -1,9 +1,9 @@
 //! The simulated operators: each wants one thing at a time, asks whichever master lives, and asks again under the same
 //! request id for as long as the outcome is open. In some clusters they ask two masters for the same at once, now and then.
 
-use crate::desk::{Ask, Desk, Ticket, Told};
-use crate::history::{Deed, History, NEVER, Operation, nanos};
+use crate::history::{History, NEVER, Op, Operation, nanos};
 use crate::machine::Master;
+use crate::requests::{Answered, Ask, Requests, Ticket};
 use rand::seq::IndexedRandom;
 use rand::{Rng, RngExt};
 use rand_chacha::ChaCha8Rng;
@@ -34,7 +34,7 @@ struct Wish {
     request: RequestId,
     ask: Ask,
     /// The line for the history; a job's name is filled in.
-    deed: Deed,
+    op: Op,
     begun: Duration,
     /// Whether some attempt may have been carried out without anybody hearing of it.
     open: bool,
@@ -42,14 +42,14 @@ struct Wish {
 
 enum Phase {
     Idle { until: Duration },
-    Asked { wish: Box<Wish>, desk: Rc<Desk>, master: usize, boot: u64, ticket: Ticket, since: Duration },
+    Asked { wish: Box<Wish>, requests: Rc<Requests>, master: usize, boot: u64, ticket: Ticket, since: Duration },
     Pause { wish: Box<Wish>, until: Duration },
 }
 
 /// The same wish at another master, asked at the same time: whatever that one says has to fit what the first one says.
 struct Echo {
     wish: Wish,
-    desk: Rc<Desk>,
+    requests: Rc<Requests>,
     ticket: Ticket,
 }
 
@@ -104,13 +104,13 @@ impl Operator {
             },
             Phase::Pause { wish, until } if now < until => Phase::Pause { wish, until },
             Phase::Pause { wish, .. } => self.ask(wish, now, masters),
-            Phase::Asked { mut wish, desk, master, boot, ticket, since } => match desk.answer(ticket) {
+            Phase::Asked { mut wish, requests, master, boot, ticket, since } => match requests.answer(ticket) {
                 Some(told) => self.hear(wish, told, now),
                 None if masters[master].boots.get() != boot || now.saturating_sub(since) > PATIENCE => {
                     wish.open = true;
                     self.pause(wish, now)
                 }
-                None => Phase::Asked { wish, desk, master, boot, ticket, since },
+                None => Phase::Asked { wish, requests, master, boot, ticket, since },
             },
         };
     }
@@ -131,12 +131,12 @@ impl Operator {
         };
         if let Some((minion, accepts)) = self.keys.last().cloned() {
             let (request, name) = (request(&mut self.rng, &mut bytes), minion.to_string());
-            let (ask, deed) = if accepts {
-                (Ask::AcceptKey { minion, request }, Deed::Accept { minion: name })
+            let (ask, op) = if accepts {
+                (Ask::AcceptKey { minion, request }, Op::Accept { minion: name })
             } else {
-                (Ask::RejectKey { minion, request }, Deed::Reject { minion: name })
+                (Ask::RejectKey { minion, request }, Op::Reject { minion: name })
             };
-            return Some(Box::new(Wish { request, ask, deed, begun: now, open: false }));
+            return Some(Box::new(Wish { request, ask, op, begun: now, open: false }));
         }
         if !submitting {
             return None;
@@ -168,20 +168,20 @@ impl Operator {
             words: Vec::new(),
         };
         let ask = Ask::Submit { submit: Box::new(submit), user: request.to_string(), request };
-        let deed = Deed::Submit { request: request.to_string(), minions, jid: None };
-        Some(Box::new(Wish { request, ask, deed, begun: now, open: false }))
+        let op = Op::Submit { request: request.to_string(), minions, jid: None };
+        Some(Box::new(Wish { request, ask, op, begun: now, open: false }))
     }
 
     /// Asks a master that lives; later, if none does.
     fn ask(&mut self, mut wish: Box<Wish>, now: Duration, masters: &[Rc<Master>]) -> Phase {
         let living: Vec<usize> = (0..masters.len()).filter(|at| masters[*at].open.borrow().is_some()).collect();
         let Some(master) = living.choose(&mut self.rng).copied() else { return self.pause(wish, now) };
-        let Some(desk) = masters[master].open.borrow().as_ref().map(|(desk, _)| Rc::clone(desk)) else {
+        let Some(requests) = masters[master].open.borrow().as_ref().map(|(requests, _)| Rc::clone(requests)) else {
             return self.pause(wish, now);
         };
         self.ask_twice(&mut wish, master, &living, masters);
-        let (ticket, boot) = (desk.ask(wish.ask.clone()), masters[master].boots.get());
-        Phase::Asked { wish, desk, master, boot, ticket, since: now }
+        let (ticket, boot) = (requests.ask(wish.ask.clone()), masters[master].boots.get());
+        Phase::Asked { wish, requests, master, boot, ticket, since: now }
     }
 
     /// Asks another master for the same, perhaps. What the first one refuses may be done all the same then.
@@ -192,22 +192,22 @@ impl Operator {
         let others: Vec<usize> = living.iter().copied().filter(|at| *at != first).collect();
         let other =
             others.choose(&mut self.rng).and_then(|at| Some(Rc::clone(&masters[*at].open.borrow().as_ref()?.0)));
-        let Some(desk) = other else { return };
+        let Some(requests) = other else { return };
         wish.open = true;
-        let ticket = desk.ask(wish.ask.clone());
-        self.echoes.push(Echo { wish: wish.clone(), desk, ticket });
+        let ticket = requests.ask(wish.ask.clone());
+        self.echoes.push(Echo { wish: wish.clone(), requests, ticket });
     }
 
     /// Writes down what was written elsewhere. Whatever else is said there, the first one will say.
     fn hear_echoes(&mut self, now: Duration) {
         let ended = i64::try_from(nanos(now)).unwrap_or(i64::MAX);
-        for Echo { wish, desk, ticket } in std::mem::take(&mut self.echoes) {
-            match desk.answer(ticket) {
-                Some(Told::Written(revision, job)) => self.write(named(wish, job), true, revision, ended),
-                Some(Told::Token(_) | Told::Joined(_) | Told::Done | Told::Failed(_)) => {}
+        for Echo { wish, requests, ticket } in std::mem::take(&mut self.echoes) {
+            match requests.answer(ticket) {
+                Some(Answered::Written(revision, job)) => self.write(named(wish, job), true, revision, ended),
+                Some(Answered::Token(_) | Answered::Joined(_) | Answered::Done | Answered::Failed(_)) => {}
                 // Nobody answers at the desk of a machine that is gone.
                 None if now.saturating_sub(wish.begun) > PATIENCE => {}
-                None => self.echoes.push(Echo { wish, desk, ticket }),
+                None => self.echoes.push(Echo { wish, requests, ticket }),
             }
         }
     }
@@ -217,17 +217,17 @@ impl Operator {
         Phase::Pause { wish, until }
     }
 
-    fn hear(&mut self, mut wish: Box<Wish>, told: Told, now: Duration) -> Phase {
+    fn hear(&mut self, mut wish: Box<Wish>, told: Answered, now: Duration) -> Phase {
         let ended = i64::try_from(nanos(now)).unwrap_or(i64::MAX);
         match told {
-            Told::Written(revision, job) => {
-                if matches!(wish.deed, Deed::Accept { .. } | Deed::Reject { .. }) {
+            Answered::Written(revision, job) => {
+                if matches!(wish.op, Op::Accept { .. } | Op::Reject { .. }) {
                     self.keys.pop();
                 }
                 self.write(named(*wish, job), true, revision, ended);
             }
-            Told::Token(_) | Told::Joined(_) | Told::Done => {}
-            Told::Failed(failure) => match failure.code {
+            Answered::Token(_) | Answered::Joined(_) | Answered::Done => {}
+            Answered::Failed(failure) => match failure.code {
                 FailureCode::Unknown => {
                     wish.open = true;
                     return self.pause(wish, now);
@@ -256,13 +256,13 @@ impl Operator {
 
     /// Keys have to be accepted for anything to happen; of jobs there are many.
     fn may_give_up(&mut self, wish: &Wish) -> bool {
-        matches!(wish.deed, Deed::Submit { .. }) && self.rng.random_bool(0.1)
+        matches!(wish.op, Op::Submit { .. }) && self.rng.random_bool(0.1)
     }
 
     fn write(&self, wish: Wish, ok: bool, revision: Revision, ended_ns: i64) {
         self.history.push(Operation {
             process: self.name.clone(),
-            deed: wish.deed,
+            op: wish.op,
             ok,
             revision: revision.0,
             begun_ns: nanos(wish.begun),
@@ -273,7 +273,7 @@ impl Operator {
 
 /// The wish with the name of the job that came of it.
 fn named(mut wish: Wish, job: Option<JobId>) -> Wish {
-    if let Deed::Submit { jid, .. } = &mut wish.deed {
+    if let Op::Submit { jid, .. } = &mut wish.op {
         *jid = job.map(|job| job.to_string());
     }
     wish

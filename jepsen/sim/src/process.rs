@@ -21,7 +21,7 @@ const SIGABRT: i32 = 6;
 
 /// An outcome without what was asked for: the other process knows that.
 #[derive(Debug, Serialize, Deserialize)]
-struct Told {
+struct Summary {
     broken: Vec<String>,
     is_empty: bool,
     operations: usize,
@@ -32,7 +32,7 @@ struct Told {
 /// An outcome as the line that [`outcome`] reads.
 pub fn line(outcome: &Outcome) -> String {
     let Outcome { options: _, broken, is_empty, operations, digest, simulated } = outcome.clone();
-    serde_json::json!(Told { broken, is_empty, operations, digest, simulated }).to_string()
+    serde_json::json!(Summary { broken, is_empty, operations, digest, simulated }).to_string()
 }
 
 /// Runs one in a process of its own; `program` is `saltern-jepsen`.
@@ -53,7 +53,7 @@ fn read(options: Options, output: &Output) -> Result<Outcome> {
     let said = String::from_utf8_lossy(&output.stderr);
     eprint!("{said}");
     if let Ok(told) = serde_json::from_slice(&output.stdout) {
-        let Told { broken, is_empty, operations, digest, simulated } = told;
+        let Summary { broken, is_empty, operations, digest, simulated } = told;
         return Ok(Outcome { options, broken, is_empty, operations, digest, simulated });
     }
     if output.status.signal() != Some(SIGABRT) {

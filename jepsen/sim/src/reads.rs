@@ -1,9 +1,9 @@
 //! Reads everything that one master holds, at the end of a run.
 
-use crate::history::{Deed, History, JobSeen};
+use crate::history::{History, JobSeen, Op};
 use crate::operator::TTL_MS;
 use saltern_store::view::JobSummary;
-use saltern_store::{State, StoreError};
+use saltern_store::{StoreError, Tables};
 use saltern_wire::Ordinal;
 use std::collections::BTreeMap;
 use std::time::Duration;
@@ -12,18 +12,18 @@ use std::time::Duration;
 const JOBS_MAX: usize = 100_000;
 
 /// Writes down every job, every key and a digest of every row of `state`, which the master `name` holds.
-pub fn read_all(state: &State, name: &str, at: Duration, history: &History) -> Result<(), StoreError> {
+pub fn read_all(state: &Tables, name: &str, at: Duration, history: &History) -> Result<(), StoreError> {
     let revision = state.revision().0;
     for summary in state.jobs(None, JOBS_MAX, false)?.into_iter().rev() {
         let jid = summary.jid.to_string();
         if let Some(job) = job_seen(state, &summary)? {
-            history.note(name, Deed::ReadJob { jid, job }, revision, at);
+            history.note(name, Op::ReadJob { jid, job }, revision, at);
         }
     }
     let keys = state.keys().into_iter().map(|key| (key.minion.to_string(), word(&key.state))).collect();
-    history.note(name, Deed::ReadKeys { keys }, revision, at);
+    history.note(name, Op::ReadKeys { keys }, revision, at);
     let digest = hex::encode(state.digest()?);
-    history.note(name, Deed::ReadDigest { digest }, revision, at);
+    history.note(name, Op::ReadDigest { digest }, revision, at);
     Ok(())
 }
 
@@ -37,7 +37,7 @@ fn word(value: &impl serde::Serialize) -> String {
 }
 
 /// A job as this master holds it.
-fn job_seen(state: &State, summary: &JobSummary) -> Result<Option<JobSeen>, StoreError> {
+fn job_seen(state: &Tables, summary: &JobSummary) -> Result<Option<JobSeen>, StoreError> {
     let Some(record) = state.job(&summary.jid)? else { return Ok(None) };
     let name = |ordinal: u32| state.name_of(Ordinal(ordinal)).map_or(ordinal.to_string(), |id| id.to_string());
     let progress =

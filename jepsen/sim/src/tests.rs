@@ -1,6 +1,6 @@
 //! Whole runs of the first sort of plans. More of them, and the seeds that found something once: `jepsen/sim/tests/sim/seeds.rs`.
 
-use crate::history::{Deed, to_bytes};
+use crate::history::{Op, to_bytes};
 use crate::plan::{FAULTS_DEFAULT, Nemesis};
 use crate::world::{Options, Run, run};
 
@@ -29,7 +29,7 @@ fn the_same_seed_gives_the_same_bytes() {
 fn different_seeds_keep_every_promise() {
     for seed in [2, 5, 7] {
         let run = good(Nemesis::Classic, seed);
-        let faults = run.history.iter().filter(|operation| matches!(operation.deed, Deed::Fault { .. })).count();
+        let faults = run.history.iter().filter(|operation| matches!(operation.op, Op::Fault { .. })).count();
         assert!(faults >= FAULTS_DEFAULT, "seed {seed}: {faults} faults were made");
     }
 }

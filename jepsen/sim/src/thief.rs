@@ -33,7 +33,7 @@ impl Thief {
         let (key, custody) = {
             let open = master.open.borrow();
             let (_, truth) = open.as_ref()?;
-            (truth.state().ca()?.public_key, truth.state().ca_custody().ok()??)
+            (truth.tables().ca()?.public_key, truth.tables().ca_custody().ok()??)
         };
         let Custody { holders, sharing } = custody;
         let under_way = sharing.map(|sharing| (sharing.number, sharing.threshold));

@@ -13,13 +13,13 @@
 //! **Invariant.** It only looks: with or without it, a run is the same.
 
 use crate::check::Violation;
-use crate::history::{Deed, History};
+use crate::history::{History, Op};
 use crate::machine::{Master, Minion};
 use crate::plan::Host;
 use crate::thief::Thief;
 use roaring::RoaringBitmap;
 use saltern_consensus::truth::Truth;
-use saltern_wire::session::Standing;
+use saltern_wire::session::KeyStatus;
 use saltern_wire::{JobId, MinionId, Revision};
 use std::collections::{BTreeMap, BTreeSet};
 use std::rc::Rc;
@@ -80,11 +80,11 @@ impl Watch {
         let lines = history.since(self.lines);
         self.lines += lines.len();
         for line in lines.into_iter().filter(|_| calm) {
-            let Deed::Start { jid } = line.deed else { continue };
+            let Op::Start { jid } = line.op else { continue };
             let Ok(id) = jid.parse::<JobId>() else { continue };
             let applied = masters.iter().any(|master| {
                 let open = master.open.borrow();
-                open.as_ref().is_none_or(|(_, truth)| truth.state().job(&id).is_ok_and(|job| job.is_some()))
+                open.as_ref().is_none_or(|(_, truth)| truth.tables().job(&id).is_ok_and(|job| job.is_some()))
             });
             if !applied {
                 self.found.insert(Violation::StartedEarly { minion: line.process, jid });
@@ -123,7 +123,7 @@ impl Watch {
             self.look_at_sessions(master);
         }
         self.look_at_level(master, truth);
-        let (index, hash) = truth.state().chained();
+        let (index, hash) = truth.tables().chained();
         let Some(hash) = hash.filter(|_| self.seen.insert(host, index) != Some(index)) else { return };
         match self.hashes.get(&index) {
             Some((known, by)) if *known != hash => {
@@ -152,7 +152,7 @@ impl Watch {
     /// The level rises when every voter knows the next one. A learner that was away then has to be upgraded, and may vote later:
     /// a master counts as what it was when the level came to it.
     fn look_at_level(&mut self, master: &Master, truth: &Truth) {
-        let (knows, stands) = (master.level.get(), truth.state().level());
+        let (knows, stands) = (master.level.get(), truth.tables().level());
         if stands <= knows || !self.outgrown.insert(master.host) {
             return;
         }
@@ -177,7 +177,7 @@ impl Watch {
     /// other. What must hold is that a majority's newest leader lacks nothing.
     fn look_at_leader(&mut self, truth: &Truth, name: &str) {
         let group = truth.group();
-        let applied = truth.state().applied_index();
+        let applied = truth.tables().applied_index();
         // Most of them do not lead, and say so for less.
         if !group.leading().is_self {
             self.newest_applied = self.newest_applied.max(applied);
@@ -198,7 +198,7 @@ impl Watch {
 
     fn look_at_minion(&mut self, minion: &Minion) {
         let status = minion.agent.borrow().as_ref().map(|agent| agent.status());
-        let accepted = status.filter(|status| matches!(status.standing, Some(Standing::Accepted { .. })));
+        let accepted = status.filter(|status| matches!(status.standing, Some(KeyStatus::Accepted { .. })));
         if let Some(attached) = accepted.and_then(|status| status.attached) {
             let (minion, cause) = (minion.host.name(), "its key is rejected".to_owned());
             self.found.insert(Violation::Attached { minion, master: attached.name, cause });
@@ -212,7 +212,7 @@ pub const FUNCTION: &str = "test.echo";
 /// The value that this master holds for `minion`.
 pub fn held(truth: &Truth, minion: Host) -> Option<u64> {
     let id = MinionId::new(minion.name()).ok()?;
-    let ordinal = truth.state().key(&id)?.ordinal?;
-    let entries = truth.state().mine(&RoaringBitmap::from_iter([ordinal.0]), FUNCTION).ok()?;
+    let ordinal = truth.tables().key(&id)?.ordinal?;
+    let entries = truth.tables().mine(&RoaringBitmap::from_iter([ordinal.0]), FUNCTION).ok()?;
     entries.first()?.value.as_u64()
 }

@@ -12,18 +12,17 @@
 //! stands from beginning to end, every attack struck, and whatever the masters have to end they ended in time.
 
 pub mod fleet;
-pub mod ground;
 pub mod operators;
 pub mod report;
 pub mod rights;
 pub mod rogues;
 pub mod strangers;
+pub mod testbed;
 pub mod thief;
 
 use crate::real::{Wish, World};
 use anyhow::Context;
 use fleet::Memory;
-use ground::{Dice, Ground};
 use operators::{OPERATORS, Speaker};
 use report::Report;
 use rogues::{ROGUES, Rogue, Rogues};
@@ -32,6 +31,7 @@ use saltern_wire::key::KeyState;
 use std::sync::Arc;
 use std::time::Duration;
 use strangers::{STRANGERS, Stranger};
+use testbed::{Dice, Testbed};
 use tokio::task::JoinSet;
 
 /// Tasks of each attack that waits for the master; those that strike quickly have fewer.
@@ -63,14 +63,14 @@ pub async fn run(options: Options) -> anyhow::Result<Report> {
     let master_extra = "profile: geo\n".into();
     let mut world = World::of(Wish { masters: 3, minions: options.minions, master_extra, ..Wish::default() }).await?;
     let ca = world.cluster.ca_fingerprint.parse().context("the CA's fingerprint")?;
-    let ground = Arc::new(Ground::new(&world.cluster.fleet, ca));
-    let rogues = Arc::new(enrolled(&mut world, &ground, options.seed).await?);
-    let speaker = Arc::new(Speaker::new(&ground)?);
-    let rights = rights::attack(&world, &ground, &speaker, &rogues, Dice::new(options.seed, 1)).await;
+    let testbed = Arc::new(Testbed::new(&world.cluster.fleet, ca));
+    let rogues = Arc::new(enrolled(&mut world, &testbed, options.seed).await?);
+    let speaker = Arc::new(Speaker::new(&testbed)?);
+    let rights = rights::attack(&world, &testbed, &speaker, &rogues, Dice::new(options.seed, 1)).await;
     let rights = rights.with_context(|| world.cluster.fleet.first_dead().unwrap_or_else(|| "trying rights".into()))?;
 
     let clients = (0..3).map(|number| world.cluster.client(number)).collect();
-    let working = tokio::spawn(fleet::work(clients, options.minions, ground.over.clone()));
+    let working = tokio::spawn(fleet::work(clients, options.minions, testbed.over.clone()));
     // The first jobs warm every path up; what they take is no growth.
     tokio::time::sleep(Duration::from_secs(2)).await;
     let before = fleet::sessions(&world).await?;
@@ -79,7 +79,7 @@ pub async fn run(options: Options) -> anyhow::Result<Report> {
     let mut memory: Vec<_> = memory_before.iter().map(|kib| Memory { before: *kib, most: *kib, after: 0 }).collect();
 
     let mut attackers = JoinSet::new();
-    spawn(&mut attackers, &ground, &rogues, &speaker, options.seed);
+    spawn(&mut attackers, &testbed, &rogues, &speaker, options.seed);
     let attack = async {
         loop {
             tokio::time::sleep(MEMORY_PAUSE).await;
@@ -90,7 +90,7 @@ pub async fn run(options: Options) -> anyhow::Result<Report> {
     };
     // It goes on until the time is over.
     let _ = tokio::time::timeout(options.time, attack).await;
-    ground.over.cancel();
+    testbed.over.cancel();
     while let Some(attacker) = attackers.join_next().await {
         attacker.context("an attacker")?;
     }
@@ -104,7 +104,7 @@ pub async fn run(options: Options) -> anyhow::Result<Report> {
     let kinds = strangers.chain(ROGUES.iter().map(|(_, name)| *name)).chain(OPERATORS.iter().map(|(_, name)| *name));
     Ok(Report {
         seconds: options.time.as_secs(),
-        strikes: ground.strikes(),
+        strikes: testbed.strikes(),
         kinds: kinds.collect(),
         rights,
         jobs,
@@ -115,9 +115,9 @@ pub async fn run(options: Options) -> anyhow::Result<Report> {
 }
 
 /// Rogues whose keys an operator has accepted.
-async fn enrolled(world: &mut World, ground: &Ground, seed: u64) -> anyhow::Result<Rogues> {
-    let rogues = Rogues::new(ground, &mut Dice::new(seed, 0))?;
-    rogues.enrol(ground).await?;
+async fn enrolled(world: &mut World, testbed: &Testbed, seed: u64) -> anyhow::Result<Rogues> {
+    let rogues = Rogues::new(testbed, &mut Dice::new(seed, 0))?;
+    rogues.enrol(testbed).await?;
     world
         .cluster
         .wait(0, "the rogues' keys", "/v1/keys", |keys: &Vec<KeyView>| {
@@ -129,7 +129,7 @@ async fn enrolled(world: &mut World, ground: &Ground, seed: u64) -> anyhow::Resu
 }
 
 /// Starts every attacker. They end when the run is over.
-fn spawn(attackers: &mut JoinSet<()>, ground: &Arc<Ground>, rogues: &Arc<Rogues>, speaker: &Arc<Speaker>, seed: u64) {
+fn spawn(attackers: &mut JoinSet<()>, testbed: &Arc<Testbed>, rogues: &Arc<Rogues>, speaker: &Arc<Speaker>, seed: u64) {
     let mut number = 1;
     let mut next = move || {
         number += 1;
@@ -138,10 +138,10 @@ fn spawn(attackers: &mut JoinSet<()>, ground: &Arc<Ground>, rogues: &Arc<Rogues>
     for (stranger, name) in STRANGERS {
         let quick = matches!(stranger, Stranger::Flood | Stranger::Resets);
         for _ in 0..if quick { 1 } else { WORKERS } {
-            let (ground, mut dice) = (Arc::clone(ground), next());
+            let (testbed, mut dice) = (Arc::clone(testbed), next());
             attackers.spawn(async move {
-                while ground.pause(PAUSE).await {
-                    ground.note(name, strangers::attack(stranger, &ground, &mut dice).await);
+                while testbed.pause(PAUSE).await {
+                    testbed.note(name, strangers::attack(stranger, &testbed, &mut dice).await);
                 }
             });
         }
@@ -150,20 +150,20 @@ fn spawn(attackers: &mut JoinSet<()>, ground: &Arc<Ground>, rogues: &Arc<Rogues>
         // The accepted ones take turns anyway.
         let workers = if matches!(rogue, Rogue::UnknownKey | Rogue::RubbishAfter | Rogue::Replay) { 2 } else { 1 };
         for _ in 0..workers {
-            let (ground, rogues, mut dice) = (Arc::clone(ground), Arc::clone(rogues), next());
+            let (testbed, rogues, mut dice) = (Arc::clone(testbed), Arc::clone(rogues), next());
             attackers.spawn(async move {
-                while ground.pause(PAUSE).await {
-                    ground.note(name, rogues.attack(rogue, &ground, &mut dice).await);
+                while testbed.pause(PAUSE).await {
+                    testbed.note(name, rogues.attack(rogue, &testbed, &mut dice).await);
                 }
             });
         }
     }
     for (operator, name) in OPERATORS {
         for _ in 0..WORKERS {
-            let (ground, speaker, mut dice) = (Arc::clone(ground), Arc::clone(speaker), next());
+            let (testbed, speaker, mut dice) = (Arc::clone(testbed), Arc::clone(speaker), next());
             attackers.spawn(async move {
-                while ground.pause(PAUSE).await {
-                    ground.note(name, speaker.attack(operator, &ground, &mut dice).await);
+                while testbed.pause(PAUSE).await {
+                    testbed.note(name, speaker.attack(operator, &testbed, &mut dice).await);
                 }
             });
         }

@@ -1,6 +1,6 @@
 //! Strangers at the ports of masters (4510) and of operators (4511).
 
-use super::ground::{Dice, Ground, Outcome, Target, strike, trickle};
+use super::testbed::{Dice, Outcome, Target, Testbed, strike, trickle};
 use anyhow::Context;
 use saltern_client::tls::{Trust, client};
 use std::net::SocketAddr;
@@ -66,8 +66,8 @@ pub struct Speaker(TlsConnector);
 
 impl Speaker {
     /// For the cluster under attack.
-    pub fn new(ground: &Ground) -> anyhow::Result<Self> {
-        let config = client(&Trust::Fingerprint(ground.ca))?;
+    pub fn new(testbed: &Testbed) -> anyhow::Result<Self> {
+        let config = client(&Trust::Fingerprint(testbed.ca))?;
         Ok(Self(TlsConnector::from(Arc::<rustls::ClientConfig>::new(config))))
     }
 
@@ -107,22 +107,22 @@ impl Speaker {
     }
 
     /// Strikes once.
-    pub async fn attack(&self, operator: Operator, ground: &Ground, dice: &mut Dice) -> Outcome {
-        let target = dice.one(&ground.targets);
+    pub async fn attack(&self, operator: Operator, testbed: &Testbed, dice: &mut Dice) -> Outcome {
+        let target = dice.one(&testbed.targets);
         let either = dice.one(&[target.mesh, target.api]);
         match operator {
             Operator::Rubbish => {
                 let len = dice.number(5..5000);
-                strike(ground, dice.connect(either).await, &dice.rubbish(len)).await
+                strike(testbed, dice.connect(either).await, &dice.rubbish(len)).await
             }
             Operator::Plain => {
                 let request = b"POST /v1/jobs HTTP/1.1\r\nHost: x\r\nContent-Length: 2\r\n\r\n{}";
-                strike(ground, dice.connect(either).await, request).await
+                strike(testbed, dice.connect(either).await, request).await
             }
             Operator::SlowTls => {
-                trickle(ground, dice.connect(either).await, &tls_beginning(), Duration::from_millis(200)).await
+                trickle(testbed, dice.connect(either).await, &tls_beginning(), Duration::from_millis(200)).await
             }
-            Operator::Silent => strike(ground, dice.connect(either).await, &[]).await,
+            Operator::Silent => strike(testbed, dice.connect(either).await, &[]).await,
             Operator::NoCertificate
             | Operator::HugeHead
             | Operator::HugeBody
@@ -130,7 +130,7 @@ impl Speaker {
             | Operator::SlowBody => {
                 let spoken = tokio::select! {
                     spoken = self.speak(operator, target, dice) => spoken,
-                    () = ground.over.cancelled() => return Outcome::Over,
+                    () = testbed.over.cancelled() => return Outcome::Over,
                 };
                 spoken.unwrap_or(Outcome::Unreached)
             }

@@ -1,8 +1,8 @@
 //! What an attack did, and whether everything held.
 
 use super::fleet::{Jobs, Memory, Sessions};
-use super::ground::Strikes;
 use super::rights::Tried;
+use super::testbed::Strikes;
 use std::collections::BTreeMap;
 use std::fmt;
 

@@ -4,9 +4,9 @@
 //! Routes are read from the routers' source and functions from their table, so a new one is attacked without being listed here; what an
 //! attacker may have is listed here, so a new one is closed until a person says otherwise.
 
-use super::ground::{Dice, Ground};
 use super::operators::Speaker;
 use super::rogues::Rogues;
+use super::testbed::{Dice, Testbed};
 use crate::real::{SETTLE, World, said};
 use anyhow::{Context, ensure};
 use saltern_lab::fleet::jobs;
@@ -55,7 +55,7 @@ struct Login {
 }
 
 struct Attack<'a> {
-    ground: &'a Ground,
+    testbed: &'a Testbed,
     speaker: &'a Speaker,
     dice: Dice,
     /// The victim's job with the secret.
@@ -66,7 +66,7 @@ struct Attack<'a> {
 /// Plants the secret and attacks. An error means that the attack could not be made, or could not have found anything.
 pub async fn attack(
     world: &World,
-    ground: &Ground,
+    testbed: &Testbed,
     speaker: &Speaker,
     rogues: &Rogues,
     dice: Dice,
@@ -80,7 +80,7 @@ pub async fn attack(
     plant("grains.setval", &["vault", SECRET]).await?;
     plant(MINE_SEND, &["test.echo", SECRET, &format!("allow_tgt={VICTIM}")]).await?;
     let jid = plant("test.echo", &[SECRET]).await?;
-    let mut attack = Attack { ground, speaker, dice, jid, tried: Tried::default() };
+    let mut attack = Attack { testbed, speaker, dice, jid, tried: Tried::default() };
     let functions = GRANTED.map(|function| format!("--function {function}")).join(" ");
     let small = attack.sign_in(world, &format!("small --role operator --target {OWN} {functions}")).await?;
     let viewer = attack.sign_in(world, "viewer --role viewer").await?;
@@ -100,7 +100,7 @@ impl Attack<'_> {
     async fn ask(&mut self, login: &Login, line: &str, body: &str) -> anyhow::Result<(u16, String)> {
         let head = format!("{line} HTTP/1.1\r\nContent-Type: application/json{}", login.headers);
         for _ in 0..100 {
-            match self.speaker.ask(self.ground.targets[0].api, &head, body, &mut self.dice).await? {
+            match self.speaker.ask(self.testbed.targets[0].api, &head, body, &mut self.dice).await? {
                 (429 | 503 | 504, _) => tokio::time::sleep(super::PAUSE).await,
                 answer => return Ok(answer),
             }
@@ -214,7 +214,7 @@ impl Attack<'_> {
             ),
         ];
         let answers =
-            rogues.call(self.ground.targets[0], calls.iter().map(|(_, call, _)| call.clone()).collect()).await?;
+            rogues.call(self.testbed.targets[0], calls.iter().map(|(_, call, _)| call.clone()).collect()).await?;
         for ((what, _, expected), answer) in calls.into_iter().zip(answers) {
             let held = expected.map_or(matches!(answer, Err(Refusal::Invalid(_))), |expected| answer == Ok(expected));
             self.expect(held, format!("minion: {what}: {answer:?}"));

@@ -1,7 +1,7 @@
 //! Peers with keys: a stranger with a key of its own, and a minion that was accepted and has gone bad.
 
-use super::ground::{Dice, Ground, Outcome, Target};
 use super::strangers::{deaf, frame, hello};
+use super::testbed::{Dice, Outcome, Target, Testbed};
 use saltern_pubsub::call::{MinionCredentials, Session};
 use saltern_pubsub::clock::SystemEntropy;
 use saltern_pubsub::zmq::{GateLimits, ZmqTransport};
@@ -10,7 +10,7 @@ use saltern_wire::crypto::Identity;
 use saltern_wire::handshake::{Expectation, Initiator};
 use saltern_wire::io::{Address, Link, Transport};
 use saltern_wire::level::LEVEL;
-use saltern_wire::session::{Answer, Attach, Call, Grant, Refusal, SessionRole, Standing, ToMaster, ToMinion};
+use saltern_wire::session::{Answer, Attach, Call, Grant, KeyStatus, Refusal, SessionRole, ToMaster, ToMinion};
 use std::sync::Arc;
 use std::time::Duration;
 use tokio::sync::Mutex;
@@ -66,20 +66,20 @@ pub const ROGUES: [(Rogue, &str); 8] = [
 /// Rogues that have to be accepted before the attack.
 pub const ACCEPTED: usize = 4;
 
-fn credentials(ground: &Ground, name: &str, seed: [u8; 32]) -> anyhow::Result<MinionCredentials> {
+fn credentials(testbed: &Testbed, name: &str, seed: [u8; 32]) -> anyhow::Result<MinionCredentials> {
     Ok(MinionCredentials {
         identity: Identity::from_seed(seed),
         minion: MinionId::new(name)?,
-        expectation: Expectation { ca: ground.ca, cluster: None, generation_min: 0 },
+        expectation: Expectation { ca: testbed.ca, cluster: None, generation_min: 0 },
     })
 }
 
 impl Rogues {
     /// Makes the keys of those that are to be accepted.
-    pub fn new(ground: &Ground, dice: &mut Dice) -> anyhow::Result<Self> {
+    pub fn new(testbed: &Testbed, dice: &mut Dice) -> anyhow::Result<Self> {
         let transport = ZmqTransport::new(GateLimits::default())?;
         let accepted = (0..ACCEPTED).map(|number| {
-            let credentials = credentials(ground, &format!("rogue-{number}"), dice.bytes())?;
+            let credentials = credentials(testbed, &format!("rogue-{number}"), dice.bytes())?;
             anyhow::Ok(Arc::new(Mutex::new(credentials)))
         });
         let accepted = accepted.collect::<anyhow::Result<_>>()?;
@@ -87,11 +87,11 @@ impl Rogues {
     }
 
     /// Attaches each of those that are to be accepted once, so that an operator sees its key.
-    pub async fn enrol(&self, ground: &Ground) -> anyhow::Result<()> {
+    pub async fn enrol(&self, testbed: &Testbed) -> anyhow::Result<()> {
         for rogue in &self.accepted {
             let credentials = rogue.lock().await;
-            let (session, standing) = self.attach(ground.targets[0], &credentials).await?;
-            anyhow::ensure!(matches!(standing, Standing::Pending | Standing::Accepted { .. }), "{standing:?}");
+            let (session, standing) = self.attach(testbed.targets[0], &credentials).await?;
+            anyhow::ensure!(matches!(standing, KeyStatus::Pending | KeyStatus::Accepted { .. }), "{standing:?}");
             drop(session);
         }
         Ok(())
@@ -103,7 +103,7 @@ impl Rogues {
     }
 
     /// A session, and what the master thinks of its key.
-    async fn attach(&self, target: Target, rogue: &MinionCredentials) -> anyhow::Result<(Session, Standing)> {
+    async fn attach(&self, target: Target, rogue: &MinionCredentials) -> anyhow::Result<(Session, KeyStatus)> {
         let link = self.dial(target).await?;
         let mut session = Session::open(link, rogue, &SystemEntropy, PATIENCE).await?;
         let attach = Attach {
@@ -119,7 +119,7 @@ impl Rogues {
         session.sender.send(&ToMaster::Attach(attach)).await?;
         let standing = tokio::time::timeout(PATIENCE, async {
             loop {
-                if let ToMinion::Standing(standing) = session.receiver.recv().await? {
+                if let ToMinion::KeyStatus(standing) = session.receiver.recv().await? {
                     return anyhow::Ok(standing);
                 }
             }
@@ -158,11 +158,11 @@ impl Rogues {
     }
 
     /// Strikes once.
-    pub async fn attack(&self, rogue: Rogue, ground: &Ground, dice: &mut Dice) -> Outcome {
-        let target = dice.one(&ground.targets);
+    pub async fn attack(&self, rogue: Rogue, testbed: &Testbed, dice: &mut Dice) -> Outcome {
+        let target = dice.one(&testbed.targets);
         let struck = tokio::select! {
-            struck = self.strike(rogue, ground, target, dice) => struck,
-            () = ground.over.cancelled() => return Outcome::Over,
+            struck = self.strike(rogue, testbed, target, dice) => struck,
+            () = testbed.over.cancelled() => return Outcome::Over,
         };
         match struck {
             Ok(outcome) => outcome,
@@ -173,18 +173,24 @@ impl Rogues {
         }
     }
 
-    async fn strike(&self, rogue: Rogue, ground: &Ground, target: Target, dice: &mut Dice) -> anyhow::Result<Outcome> {
+    async fn strike(
+        &self,
+        rogue: Rogue,
+        testbed: &Testbed,
+        target: Target,
+        dice: &mut Dice,
+    ) -> anyhow::Result<Outcome> {
         match rogue {
             Rogue::UnknownKey => {
                 let name = format!("stranger-{}", hex::encode(dice.bytes::<4>()));
-                self.attach(target, &credentials(ground, &name, dice.bytes())?).await?;
+                self.attach(target, &credentials(testbed, &name, dice.bytes())?).await?;
                 Ok(Outcome::Done)
             }
-            Rogue::RubbishAfter => self.rubbish_after(ground, target, dice).await,
-            Rogue::Replay => self.replay(ground, target, dice).await,
+            Rogue::RubbishAfter => self.rubbish_after(testbed, target, dice).await,
+            Rogue::Replay => self.replay(testbed, target, dice).await,
             Rogue::Abort => {
                 let mut link = self.dial(target).await?;
-                let mut initiator = initiator(ground, dice)?;
+                let mut initiator = initiator(testbed, dice)?;
                 link.sender.send(initiator.hello()?.into()).await?;
                 link.receiver.recv().await?;
                 Ok(Outcome::Done)
@@ -202,8 +208,8 @@ impl Rogues {
                 let (_session, grant) = self.granted(target, &rogue).await?;
                 let subscription = frame(0, &[&[1], &grant.capability.0[..]].concat());
                 let bytes = [hello("SUB", b""), subscription].concat();
-                deaf(ground, target.fanout, &bytes, dice, Duration::from_secs(30)).await;
-                // Beacons and jobs are small: what the sockets between take may be all there is.
+                deaf(testbed, target.fanout, &bytes, dice, Duration::from_secs(30)).await;
+                // Keepalives and jobs are small: what the sockets between take may be all there is.
                 Ok(Outcome::Done)
             }
             Rogue::DeafSession => {
@@ -228,9 +234,9 @@ impl Rogues {
     }
 
     /// A good handshake and then bytes that no key has sealed; of what it said, a recording is kept.
-    async fn rubbish_after(&self, ground: &Ground, target: Target, dice: &mut Dice) -> anyhow::Result<Outcome> {
+    async fn rubbish_after(&self, testbed: &Testbed, target: Target, dice: &mut Dice) -> anyhow::Result<Outcome> {
         let mut link = self.dial(target).await?;
-        let mut initiator = initiator(ground, dice)?;
+        let mut initiator = initiator(testbed, dice)?;
         let hello = initiator.hello()?;
         link.sender.send(hello.clone().into()).await?;
         let answer = link.receiver.recv().await?;
@@ -242,10 +248,10 @@ impl Rogues {
         Ok(ending(&mut link).await)
     }
 
-    async fn replay(&self, ground: &Ground, target: Target, dice: &mut Dice) -> anyhow::Result<Outcome> {
+    async fn replay(&self, testbed: &Testbed, target: Target, dice: &mut Dice) -> anyhow::Result<Outcome> {
         let recording = self.recording.lock().await.clone();
         let Some(recording) = recording else {
-            return self.rubbish_after(ground, target, dice).await;
+            return self.rubbish_after(testbed, target, dice).await;
         };
         let mut link = self.dial(target).await?;
         for message in recording {
@@ -257,8 +263,8 @@ impl Rogues {
     }
 }
 
-fn initiator(ground: &Ground, dice: &mut Dice) -> anyhow::Result<Initiator> {
-    let who = credentials(ground, "stranger-0", dice.bytes())?;
+fn initiator(testbed: &Testbed, dice: &mut Dice) -> anyhow::Result<Initiator> {
+    let who = credentials(testbed, "stranger-0", dice.bytes())?;
     Ok(Initiator::new(who.identity, who.minion, who.expectation, &SystemEntropy))
 }
 

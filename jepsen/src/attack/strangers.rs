@@ -1,6 +1,6 @@
 //! Strangers at the ZeroMQ ports: bytes without any secret.
 
-use super::ground::{Dice, Ground, Outcome, Target, strike, trickle, until_cut};
+use super::testbed::{Dice, Outcome, Target, Testbed, strike, trickle, until_cut};
 use std::net::SocketAddr;
 use std::time::Duration;
 use tokio::io::AsyncWriteExt;
@@ -100,57 +100,57 @@ pub const STRANGERS: [(Stranger, &str); 17] = [
 ];
 
 /// Strikes once.
-pub async fn attack(stranger: Stranger, ground: &Ground, dice: &mut Dice) -> Outcome {
-    let target = dice.one(&ground.targets);
+pub async fn attack(stranger: Stranger, testbed: &Testbed, dice: &mut Dice) -> Outcome {
+    let target = dice.one(&testbed.targets);
     let (to, socket) = dice.one(&[(target.session, "DEALER"), (target.fanout, "SUB")]);
     match stranger {
         Stranger::HugeFrame => {
             let len = 1_u64 << dice.one(&[35, 40, 62]);
             let bytes = [greeting(), vec![2], len.to_be_bytes().to_vec()].concat();
-            strike(ground, dice.connect(to).await, &bytes).await
+            strike(testbed, dice.connect(to).await, &bytes).await
         }
         Stranger::RubbishBefore => {
             let len = dice.number(64..5000);
-            strike(ground, dice.connect(to).await, &dice.rubbish(len)).await
+            strike(testbed, dice.connect(to).await, &dice.rubbish(len)).await
         }
         Stranger::RubbishAfter => {
             let len = dice.number(10..5000);
             let bytes = [greeting(), dice.rubbish(len)].concat();
-            strike(ground, dice.connect(to).await, &bytes).await
+            strike(testbed, dice.connect(to).await, &bytes).await
         }
-        Stranger::Silent => strike(ground, dice.connect(to).await, &[]).await,
-        Stranger::Trickle => trickle(ground, dice.connect(to).await, &greeting(), Duration::from_millis(300)).await,
-        Stranger::GreetOnly => strike(ground, dice.connect(to).await, &greeting()).await,
-        Stranger::HalfOpen => strike(ground, dice.connect(to).await, &hello(socket, b"")).await,
+        Stranger::Silent => strike(testbed, dice.connect(to).await, &[]).await,
+        Stranger::Trickle => trickle(testbed, dice.connect(to).await, &greeting(), Duration::from_millis(300)).await,
+        Stranger::GreetOnly => strike(testbed, dice.connect(to).await, &greeting()).await,
+        Stranger::HalfOpen => strike(testbed, dice.connect(to).await, &hello(socket, b"")).await,
         Stranger::Flood => flood(to, dice, false).await,
         Stranger::Resets => flood(to, dice, true).await,
         Stranger::NoCapability | Stranger::WrongCapability | Stranger::Subscriptions => {
-            subscribe(stranger, ground, target, dice).await
+            subscribe(stranger, testbed, target, dice).await
         }
         Stranger::Multipart => {
             let mut bytes = hello("DEALER", b"");
             for _ in 0..200 {
                 bytes.extend_from_slice(&frame(1, &[7; 4000]));
             }
-            strike(ground, dice.connect(target.session).await, &bytes).await
+            strike(testbed, dice.connect(target.session).await, &bytes).await
         }
-        Stranger::Named => strike(ground, dice.connect(to).await, &hello(socket, &dice.bytes::<9>())).await,
+        Stranger::Named => strike(testbed, dice.connect(to).await, &hello(socket, &dice.bytes::<9>())).await,
         Stranger::Pings => {
             let bytes = [hello("DEALER", b""), b"\x04\x0b\x04PING\x00\x64abcd".repeat(5000)].concat();
-            strike(ground, dice.connect(target.session).await, &bytes).await
+            strike(testbed, dice.connect(target.session).await, &bytes).await
         }
         Stranger::Commands => {
             let bytes = [hello(socket, b""), b"\x04\x06\x05HELLO".repeat(1000)].concat();
-            strike(ground, dice.connect(to).await, &bytes).await
+            strike(testbed, dice.connect(to).await, &bytes).await
         }
         Stranger::LargeUnproven => {
             let bytes = [hello("DEALER", b""), frame(0, &[7; 65_535])].concat();
-            strike(ground, dice.connect(target.session).await, &bytes).await
+            strike(testbed, dice.connect(target.session).await, &bytes).await
         }
     }
 }
 
-async fn subscribe(stranger: Stranger, ground: &Ground, target: Target, dice: &mut Dice) -> Outcome {
+async fn subscribe(stranger: Stranger, testbed: &Testbed, target: Target, dice: &mut Dice) -> Outcome {
     let mut bytes = hello("SUB", b"");
     match stranger {
         Stranger::WrongCapability => bytes.extend_from_slice(&frame(0, &[&[1], &dice.bytes::<16>()[..]].concat())),
@@ -161,7 +161,7 @@ async fn subscribe(stranger: Stranger, ground: &Ground, target: Target, dice: &m
         }
         _ => bytes.extend_from_slice(&frame(0, &[1])),
     }
-    strike(ground, dice.connect(target.fanout).await, &bytes).await
+    strike(testbed, dice.connect(target.fanout).await, &bytes).await
 }
 
 /// Opens many connections and lets go of them at once.
@@ -181,14 +181,14 @@ async fn flood(to: SocketAddr, dice: &mut Dice, reset: bool) -> Outcome {
 }
 
 /// Writes `bytes` and waits for the cut, on a stream that reads next to nothing.
-pub async fn deaf(ground: &Ground, to: SocketAddr, bytes: &[u8], dice: &mut Dice, hold: Duration) -> Outcome {
+pub async fn deaf(testbed: &Testbed, to: SocketAddr, bytes: &[u8], dice: &mut Dice, hold: Duration) -> Outcome {
     let Some(mut stream) = dice.connect_deaf(to).await else { return Outcome::Unreached };
     if stream.write_all(bytes).await.is_err() {
         return Outcome::Cut;
     }
-    if !ground.pause(hold).await {
+    if !testbed.pause(hold).await {
         return Outcome::Over;
     }
     // It has been cut by now, or what waits for it is bounded; either shows in the master's memory.
-    until_cut(ground, stream).await
+    until_cut(testbed, stream).await
 }

@@ -17,7 +17,7 @@ use saltern_wire::id::Ordinal;
 use saltern_wire::io::{Address, Clock, Link, Transport};
 use saltern_wire::job::Job;
 use saltern_wire::master::Directory;
-use saltern_wire::session::{Standing, ToMaster, ToMinion};
+use saltern_wire::session::{KeyStatus, ToMaster, ToMinion};
 use saltern_wire::target::Target;
 use saltern_wire::{JobId, LogicalTime, Map, MinionId, Value};
 use std::collections::BTreeMap;
@@ -88,10 +88,10 @@ impl Loot {
             *count += 1;
             *count
         };
-        let standing = Standing::Accepted { ordinal: Ordinal(1) };
+        let standing = KeyStatus::Accepted { ordinal: Ordinal(1) };
         let mut words = vec![
             ToMinion::Directory(self.credentials.directory.clone()),
-            ToMinion::Standing(standing),
+            ToMinion::KeyStatus(standing),
             ToMinion::Offer(Offer { job: self.job(), remaining_ms: 600_000 }),
         ];
         loop {

@@ -5,9 +5,9 @@
 //! later and on every master at the end; a refused one is in none; and all masters hold the same lists.
 
 use super::{Facts, Violation};
-use adya::history::{Interner, Mop, Op, OpType, ReadValue, Scalar};
+use adya::history::{Interner, Mop, Op as AdyaOp, OpType, ReadValue, Scalar};
 use adya::{History, Opts, Valid, Workload};
-use saltern_history::{Deed, Operation};
+use saltern_history::{Op, Operation};
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
@@ -21,9 +21,7 @@ const TOLD_MAX: usize = 3;
 pub(super) fn check(facts: &Facts<'_>, found: &mut BTreeSet<Violation>) {
     let mut rounds: BTreeMap<u64, Vec<&Operation>> = BTreeMap::new();
     for operation in facts.operations {
-        if let Deed::Append { round, .. } | Deed::ReadLists { round, .. } | Deed::FinalLists { round, .. } =
-            &operation.deed
-        {
+        if let Op::Append { round, .. } | Op::ReadLists { round, .. } | Op::FinalLists { round, .. } = &operation.op {
             rounds.entry(*round).or_default().push(operation);
         }
     }
@@ -38,12 +36,12 @@ pub(super) fn check(facts: &Facts<'_>, found: &mut BTreeSet<Violation>) {
 fn check_last(round: u64, operations: &[&Operation], found: &mut BTreeSet<Violation>) {
     let mut held: BTreeMap<&str, &BTreeMap<String, Vec<u64>>> = BTreeMap::new();
     for operation in operations {
-        if let Deed::FinalLists { lists, .. } = &operation.deed {
+        if let Op::FinalLists { lists, .. } = &operation.op {
             held.insert(&operation.process, lists);
         }
     }
     for operation in operations {
-        let Deed::Append { element, lists, .. } = &operation.deed else { continue };
+        let Op::Append { element, lists, .. } = &operation.op else { continue };
         for (master, all) in &held {
             let shown = all.iter().filter(|(_, elements)| elements.contains(element)).map(|(list, _)| list.clone());
             let shown: BTreeSet<String> = shown.collect();
@@ -66,9 +64,9 @@ fn check_last(round: u64, operations: &[&Operation], found: &mut BTreeSet<Violat
 /// A read shows every element that was acknowledged before it began, or at the revision that it names or an earlier one.
 fn check_reads(round: u64, operations: &[&Operation], found: &mut BTreeSet<Violation>) {
     for read in operations.iter().filter(|operation| operation.ok) {
-        let Deed::ReadLists { lists: shown, .. } = &read.deed else { continue };
+        let Op::ReadLists { lists: shown, .. } = &read.op else { continue };
         for append in operations.iter().filter(|operation| operation.ok) {
-            let Deed::Append { element, lists, .. } = &append.deed else { continue };
+            let Op::Append { element, lists, .. } = &append.op else { continue };
             let over =
                 append.ended().is_some_and(|end| end < read.begun_ns) || (1..=read.revision).contains(&append.revision);
             let is_missing = |list: &&String| !shown.get(*list).is_some_and(|elements| elements.contains(element));
@@ -81,8 +79,8 @@ fn check_reads(round: u64, operations: &[&Operation], found: &mut BTreeSet<Viola
 }
 
 fn check_order(round: u64, operations: &[&Operation], found: &mut BTreeSet<Violation>) {
-    let reads = operations.iter().any(|operation| operation.ok && !matches!(operation.deed, Deed::Append { .. }));
-    let appends = operations.iter().any(|operation| matches!(operation.deed, Deed::Append { .. }));
+    let reads = operations.iter().any(|operation| operation.ok && !matches!(operation.op, Op::Append { .. }));
+    let appends = operations.iter().any(|operation| matches!(operation.op, Op::Append { .. }));
     if !(reads && appends) {
         return;
     }
@@ -113,7 +111,7 @@ fn history_of(operations: &[&Operation]) -> History {
     let lists = lists_of(operations);
     let mut moments: Vec<Moment> = Vec::new();
     for (number, operation) in operations.iter().enumerate() {
-        if !operation.ok && !matches!(operation.deed, Deed::Append { .. }) {
+        if !operation.ok && !matches!(operation.op, Op::Append { .. }) {
             continue;
         }
         moments.push((operation.begun_ns, false, number));
@@ -134,7 +132,7 @@ fn history_of(operations: &[&Operation]) -> History {
         // Every operation is a process of its own: the order of a client's operations is that of real time anyway.
         let process = i64::try_from(number).ok();
         let value = steps(operation, &lists, end, &mut interner);
-        ops.push(Op { index: index as u64, kind, process, value, time: i64::try_from(at).ok() });
+        ops.push(AdyaOp { index: index as u64, kind, process, value, time: i64::try_from(at).ok() });
     }
     History::from_ops(ops, interner)
 }
@@ -143,9 +141,9 @@ fn history_of(operations: &[&Operation]) -> History {
 fn lists_of<'a>(operations: &[&'a Operation]) -> BTreeSet<&'a str> {
     let mut all: BTreeSet<&str> = BTreeSet::new();
     for operation in operations {
-        if let Deed::Append { lists, .. } = &operation.deed {
+        if let Op::Append { lists, .. } = &operation.op {
             all.extend(lists.iter().map(String::as_str));
-        } else if let Deed::ReadLists { lists, .. } | Deed::FinalLists { lists, .. } = &operation.deed {
+        } else if let Op::ReadLists { lists, .. } | Op::FinalLists { lists, .. } = &operation.op {
             all.extend(lists.keys().map(String::as_str));
         }
     }
@@ -154,13 +152,13 @@ fn lists_of<'a>(operations: &[&'a Operation]) -> BTreeSet<&'a str> {
 
 fn steps(operation: &Operation, all: &BTreeSet<&str>, end: bool, interner: &mut Interner) -> Vec<Mop> {
     let number = |element: u64| Scalar::Int(i64::try_from(element).unwrap_or(i64::MAX));
-    if let Deed::Append { element, lists, .. } = &operation.deed {
+    if let Op::Append { element, lists, .. } = &operation.op {
         let mut append = |list: &String| Mop::Append {
             key: interner.intern(Scalar::Str(list.clone())),
             value: interner.intern(number(*element)),
         };
         lists.iter().map(&mut append).collect()
-    } else if let Deed::ReadLists { lists, .. } | Deed::FinalLists { lists, .. } = &operation.deed {
+    } else if let Op::ReadLists { lists, .. } | Op::FinalLists { lists, .. } = &operation.op {
         let mut read = |list: &&str| {
             let found = lists.get(*list).into_iter().flatten().map(|element| interner.intern(number(*element)));
             let value = if end { ReadValue::List(found.collect()) } else { ReadValue::Nil };

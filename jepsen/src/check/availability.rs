@@ -6,7 +6,7 @@
 //! the fault to the moment at which a minion that worked through a struck master, and left it before the next fault, works through
 //! one again. A fault begins with its harm (`t0` of its line), and not with the search for whom to harm.
 
-use saltern_history::{Deed, Operation};
+use saltern_history::{Op, Operation};
 use serde::{Deserialize, Serialize};
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
@@ -90,7 +90,7 @@ pub fn measure(operations: &[Operation]) -> Availability {
     let strikes = strikes_of(operations);
     let mut acknowledged: Vec<u64> = operations
         .iter()
-        .filter(|operation| operation.ok && operation.deed.is_a_write())
+        .filter(|operation| operation.ok && operation.op.is_a_write())
         .filter_map(Operation::ended)
         .collect();
     acknowledged.sort_unstable();
@@ -117,7 +117,7 @@ fn nanos(time: Duration) -> u64 {
 fn strikes_of(operations: &[Operation]) -> Vec<Strike<'_>> {
     let mut strikes = Vec::new();
     for operation in operations.iter().filter(|operation| operation.ok) {
-        if let Deed::Strike { strike, victims, .. } = &operation.deed {
+        if let Op::Strike { strike, victims, .. } = &operation.op {
             strikes.push(Strike { kind: kind(strike), at_ns: operation.begun_ns, victims });
         }
     }
@@ -146,7 +146,7 @@ fn measure_leaders(
 ) {
     let mut seen: Vec<(u64, u64, &str)> = Vec::new();
     for operation in operations {
-        if let Deed::Leads { master, term } = &operation.deed {
+        if let Op::Leads { master, term } = &operation.op {
             seen.push((operation.begun_ns, *term, master));
         }
     }
@@ -169,7 +169,7 @@ fn measure_leaders(
 fn measure_minions(operations: &[Operation], strikes: &[Strike<'_>], measured: &mut Availability) {
     let mut changes: BTreeMap<&str, Vec<(u64, Option<&str>)>> = BTreeMap::new();
     for operation in operations {
-        if let Deed::Works { minion, master } = &operation.deed {
+        if let Op::Works { minion, master } = &operation.op {
             changes.entry(minion).or_default().push((operation.begun_ns, master.as_deref()));
         }
     }
@@ -209,7 +209,7 @@ fn measure_whole_cluster(
 ) {
     let masters: BTreeSet<&str> = operations
         .iter()
-        .filter(|operation| matches!(operation.deed, Deed::FinalKeys { .. }))
+        .filter(|operation| matches!(operation.op, Op::FinalKeys { .. }))
         .map(|operation| operation.process.as_str())
         .collect();
     let whole = |strike: &&Strike<'_>| {
@@ -220,7 +220,7 @@ fn measure_whole_cluster(
         // A restart begins with the start of the process.
         let mut started: BTreeMap<&str, u64> = BTreeMap::new();
         for operation in operations.iter().filter(|operation| operation.begun_ns >= strike.at_ns) {
-            if let Deed::Restart { member, cause: None } = &operation.deed
+            if let Op::Restart { member, cause: None } = &operation.op
                 && masters.contains(member.as_str())
             {
                 started.entry(member).or_insert(operation.begun_ns);

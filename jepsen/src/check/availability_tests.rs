@@ -1,22 +1,22 @@
 //! Gaps are measured from the harm to the work after it, each for the fault that made it.
 
 use super::availability::{kind, measure};
-use saltern_history::{Deed, Operation};
+use saltern_history::{Op, Operation};
 use saltern_lab::measure::Spread;
 use std::collections::BTreeMap;
 
-fn at(deed: Deed, begun_ms: u64, ended_ms: u64) -> Operation {
+fn at(op: Op, begun_ms: u64, ended_ms: u64) -> Operation {
     let (begun_ns, ended_ns) = (begun_ms * 1_000_000, ended_ms as i64 * 1_000_000);
-    Operation { process: "somebody".into(), deed, ok: true, revision: 1, begun_ns, ended_ns }
+    Operation { process: "somebody".into(), op, ok: true, revision: 1, begun_ns, ended_ns }
 }
 
 fn write(at_ms: u64) -> Operation {
-    at(Deed::SetRegister { register: "a".into(), value: at_ms }, at_ms - 1, at_ms)
+    at(Op::SetRegister { register: "a".into(), value: at_ms }, at_ms - 1, at_ms)
 }
 
 fn strike(words: &str, victims: &[&str], at_ms: u64) -> Operation {
     let victims = victims.iter().map(|name| (*name).to_owned()).collect();
-    at(Deed::Strike { strike: words.into(), victims }, at_ms, at_ms)
+    at(Op::Strike { strike: words.into(), victims }, at_ms, at_ms)
 }
 
 #[test]
@@ -40,10 +40,9 @@ fn a_kind_is_what_is_said_before_somebody_is_named() {
 
 #[test]
 fn gaps_run_from_a_fault_to_the_work_after_it() {
-    let leads = |name: &str, term, at_ms| at(Deed::Leads { master: name.into(), term }, at_ms, at_ms);
-    let works = |name: Option<&str>, at_ms| {
-        at(Deed::Works { minion: "m".into(), master: name.map(str::to_owned) }, at_ms, at_ms)
-    };
+    let leads = |name: &str, term, at_ms| at(Op::Leads { master: name.into(), term }, at_ms, at_ms);
+    let works =
+        |name: Option<&str>, at_ms| at(Op::Works { minion: "m".into(), master: name.map(str::to_owned) }, at_ms, at_ms);
     let mut history = vec![leads("master-1", 1, 0), works(Some("master-1"), 5), works(None, 1_300)];
     history.extend([works(Some("master-2"), 1_900), strike("kill master-1", &["master-1"], 1_000)]);
     history.push(leads("master-2", 2, 1_650));
@@ -58,9 +57,8 @@ fn gaps_run_from_a_fault_to_the_work_after_it() {
 
 #[test]
 fn a_minion_that_leaves_after_the_next_fault_was_not_hurt_by_the_first() {
-    let works = |name: Option<&str>, at_ms| {
-        at(Deed::Works { minion: "m".into(), master: name.map(str::to_owned) }, at_ms, at_ms)
-    };
+    let works =
+        |name: Option<&str>, at_ms| at(Op::Works { minion: "m".into(), master: name.map(str::to_owned) }, at_ms, at_ms);
     let mut history = vec![works(Some("master-1"), 5), works(None, 9_100), works(Some("master-2"), 9_400)];
     history.extend([strike("clock", &["master-1"], 1_000), strike("kill", &["master-1"], 9_000)]);
     assert_eq!(measure(&history).minion_gaps_ms, BTreeMap::from([("kill".to_owned(), vec![400])]));
@@ -80,10 +78,9 @@ fn what_a_fault_stops_is_not_of_the_one_before() {
 #[test]
 fn a_leader_that_is_killed_alone_is_told_from_everything_that_ends_it_as_well() {
     let masters = ["m1", "m2", "m3"];
-    let leads = |name: &str, term, at_ms| at(Deed::Leads { master: name.into(), term }, at_ms, at_ms);
-    let works = |name: Option<&str>, at_ms| {
-        at(Deed::Works { minion: "m".into(), master: name.map(str::to_owned) }, at_ms, at_ms)
-    };
+    let leads = |name: &str, term, at_ms| at(Op::Leads { master: name.into(), term }, at_ms, at_ms);
+    let works =
+        |name: Option<&str>, at_ms| at(Op::Works { minion: "m".into(), master: name.map(str::to_owned) }, at_ms, at_ms);
     // Registers are written all the time but after each strike, until somebody leads again.
     let led = [1..=1_000_u64, 1_500..=20_000, 28_000..=40_000, 44_000..=60_000];
     let mut history: Vec<Operation> = led.into_iter().flat_map(|span| span.step_by(10).map(write)).collect();
@@ -107,8 +104,8 @@ fn the_first_write_after_everybody_was_started_is_measured() {
         let mut history = vec![write(199), strike(words, &masters, 200), write(1_500), write(3_000)];
         for (place, master) in masters.into_iter().enumerate() {
             let started = 900 + 500 * place as u64;
-            history.push(at(Deed::Restart { member: master.into(), cause: None }, started, 5_000));
-            let keys = Deed::FinalKeys { keys: BTreeMap::new() };
+            history.push(at(Op::Restart { member: master.into(), cause: None }, started, 5_000));
+            let keys = Op::FinalKeys { keys: BTreeMap::new() };
             history.push(Operation { process: master.into(), ..at(keys, 9_000, 9_000) });
         }
         measure(&history).whole_cluster_ms

@@ -1,12 +1,12 @@
 //! P9: no master runs on data that is not what was written. Whoever damages a disk looks whether its master notices in time.
 
 use super::{Facts, Violation};
-use saltern_history::Deed;
+use saltern_history::Op;
 use std::collections::BTreeSet;
 
 pub(super) fn check(facts: &Facts<'_>, found: &mut BTreeSet<Violation>) {
     for operation in facts.operations {
-        if let Deed::RanCorrupt { master, cause } = &operation.deed {
+        if let Op::RanCorrupt { master, cause } = &operation.op {
             found.insert(Violation::RanCorrupt { master: master.clone(), cause: cause.clone() });
         }
     }

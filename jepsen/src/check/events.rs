@@ -2,10 +2,10 @@
 //! streams; and unless a stream says that it left some out, nothing is missing between the first and the last job that it told.
 
 use super::{Facts, Violation};
-use saltern_history::{Deed, Operation};
+use saltern_history::{Op, Operation};
 use std::collections::{BTreeMap, BTreeSet};
 
-struct Told<'a> {
+struct Streamed<'a> {
     /// The stream, for people.
     at: String,
     lagged: bool,
@@ -13,11 +13,11 @@ struct Told<'a> {
 }
 
 pub(super) fn check(facts: &Facts<'_>, found: &mut BTreeSet<Violation>) {
-    let mut streams: Vec<Told<'_>> = Vec::new();
+    let mut streams: Vec<Streamed<'_>> = Vec::new();
     for operation in facts.operations {
-        if let Deed::Stream { master, lagged, jobs } = &operation.deed {
+        if let Op::Stream { master, lagged, jobs } = &operation.op {
             let at = format!("the stream of {master} from {} ms", operation.begun_ns / 1_000_000);
-            streams.push(Told { at, lagged: *lagged, jobs });
+            streams.push(Streamed { at, lagged: *lagged, jobs });
         }
     }
     let mut revisions: BTreeMap<&str, (u64, &str)> = BTreeMap::new();
@@ -36,11 +36,11 @@ pub(super) fn check(facts: &Facts<'_>, found: &mut BTreeSet<Violation>) {
     }
 }
 
-fn violation(stream: &Told<'_>, jid: &str, cause: String) -> Violation {
+fn violation(stream: &Streamed<'_>, jid: &str, cause: String) -> Violation {
     Violation::Event { jid: jid.to_owned(), at: stream.at.clone(), cause }
 }
 
-fn check_order(stream: &Told<'_>, found: &mut BTreeSet<Violation>) {
+fn check_order(stream: &Streamed<'_>, found: &mut BTreeSet<Violation>) {
     let mut seen = BTreeSet::new();
     let mut newest = 0;
     for (revision, jid) in stream.jobs {
@@ -57,7 +57,7 @@ fn check_order(stream: &Told<'_>, found: &mut BTreeSet<Violation>) {
 /// Whatever another stream told, or a client was told, in this stream's range is told by it.
 fn check_gaps(
     facts: &Facts<'_>,
-    stream: &Told<'_>,
+    stream: &Streamed<'_>,
     revisions: &BTreeMap<&str, (u64, &str)>,
     found: &mut BTreeSet<Violation>,
 ) {
@@ -83,6 +83,6 @@ fn check_gaps(
 
 /// The job that an operation opened, if its client was told.
 fn jid_of(operation: &Operation) -> Option<&str> {
-    let (Deed::Submit { jid, .. } | Deed::Append { jid, .. }) = &operation.deed else { return None };
+    let (Op::Submit { jid, .. } | Op::Append { jid, .. }) = &operation.op else { return None };
     jid.as_deref()
 }

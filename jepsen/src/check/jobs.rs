@@ -4,7 +4,7 @@
 use super::reach::Reach;
 use super::starts::{Starts, starts_of};
 use super::{Facts, Violation};
-use saltern_history::{Deed, JobAsked, JobSeen, Operation};
+use saltern_history::{JobAsked, JobSeen, Op, Operation};
 use std::collections::{BTreeMap, BTreeSet};
 
 /// What a client knows of one submission.
@@ -40,9 +40,9 @@ impl<'a> Jobs<'a> {
         let started = starts_of(facts);
         let mut jobs = Self { facts, asked: BTreeMap::new(), started, reach: Reach::of(facts), held: BTreeMap::new() };
         for operation in facts.operations {
-            if let Deed::Submit { token, job, jid } = &operation.deed {
+            if let Op::Submit { token, job, jid } = &operation.op {
                 jobs.asked.insert(token, Asked { operation, job, jid: jid.as_deref() });
-            } else if let Deed::FinalJob { jid, job } = &operation.deed {
+            } else if let Op::FinalJob { jid, job } = &operation.op {
                 jobs.held.entry(jid).or_default().insert(&operation.process, job.as_ref());
             }
         }
@@ -55,7 +55,7 @@ impl<'a> Jobs<'a> {
             self.asked.values().filter_map(|asked| Some((asked.jid?, asked))).collect();
         let reads = self.facts.operations.iter().filter(|operation| operation.ok);
         let read = reads.filter_map(|operation| {
-            let Deed::ReadJob { jid, job } = &operation.deed else { return None };
+            let Op::ReadJob { jid, job } = &operation.op else { return None };
             Some((operation, jid.as_str(), job.as_ref(), *by_jid.get(jid.as_str())?))
         });
         read.collect()

@@ -6,7 +6,7 @@
 
 use super::linear::{Action, Call, judge};
 use super::{Facts, Violation};
-use saltern_history::{Deed, Operation};
+use saltern_history::{Op, Operation};
 use std::collections::{BTreeMap, BTreeSet};
 
 /// How a key stands.
@@ -77,7 +77,7 @@ pub(super) fn decisions_of<'a>(
 ) -> BTreeMap<&'a str, Vec<Call<Stand>>> {
     let mut decisions: BTreeMap<&str, Vec<Call<Stand>>> = BTreeMap::new();
     for operation in facts.operations {
-        let Deed::Decide { minion, decision, changed } = &operation.deed else { continue };
+        let Op::Decide { minion, decision, changed } = &operation.op else { continue };
         if operation.is_unknown() {
             found.insert(Violation::Unresolved(format!("the decision to {decision} {minion}")));
         }
@@ -92,7 +92,7 @@ pub(super) fn decisions_of<'a>(
 /// Consistent reads of the keys, and what masters hold at the end.
 fn reads_of<'a>(facts: &Facts<'a>) -> impl Iterator<Item = (&'a Operation, &'a BTreeMap<String, String>)> {
     facts.operations.iter().filter(|operation| operation.ok).filter_map(|operation| {
-        let (Deed::ReadKeys { keys } | Deed::FinalKeys { keys }) = &operation.deed else { return None };
+        let (Op::ReadKeys { keys } | Op::FinalKeys { keys }) = &operation.op else { return None };
         Some((operation, keys))
     })
 }
@@ -100,7 +100,7 @@ fn reads_of<'a>(facts: &Facts<'a>) -> impl Iterator<Item = (&'a Operation, &'a B
 fn check_agreement(facts: &Facts<'_>, found: &mut BTreeSet<Violation>) {
     let mut held: BTreeMap<&str, &BTreeMap<String, String>> = BTreeMap::new();
     for operation in facts.operations {
-        if let Deed::FinalKeys { keys } = &operation.deed {
+        if let Op::FinalKeys { keys } = &operation.op {
             held.insert(&operation.process, keys);
         }
     }

@@ -4,7 +4,7 @@ use super::{Violation, check};
 use rand::seq::IndexedRandom;
 use rand::{RngExt, SeedableRng};
 use rand_chacha::ChaCha8Rng;
-use saltern_history::{Deed, NEVER, Operation};
+use saltern_history::{NEVER, Op, Operation};
 use std::collections::{BTreeMap, BTreeSet};
 use todc_utils::linearizability::WGLChecker;
 use todc_utils::linearizability::history::{Action as Theirs, History};
@@ -21,18 +21,18 @@ fn lists(of: &[(&str, &[u64])]) -> Lists {
 
 fn append(element: u64, to: &[&str], begun_ns: u64, ended_ns: i64) -> Operation {
     let lists = to.iter().map(|list| (*list).to_owned()).collect();
-    let deed = Deed::Append { round: 1, element, lists, jid: None };
-    Operation { process: "lists".into(), deed, ok: ended_ns != NEVER, revision: 0, begun_ns, ended_ns }
+    let op = Op::Append { round: 1, element, lists, jid: None };
+    Operation { process: "lists".into(), op, ok: ended_ns != NEVER, revision: 0, begun_ns, ended_ns }
 }
 
 fn read(found: Lists, begun_ns: u64, ended_ns: i64) -> Operation {
-    let deed = Deed::ReadLists { round: 1, lists: found };
-    Operation { process: "reads".into(), deed, ok: true, revision: 0, begun_ns, ended_ns }
+    let op = Op::ReadLists { round: 1, lists: found };
+    Operation { process: "reads".into(), op, ok: true, revision: 0, begun_ns, ended_ns }
 }
 
 fn last(master: &str, found: Lists) -> Operation {
-    let deed = Deed::FinalLists { round: 1, lists: found };
-    Operation { process: master.into(), deed, ok: true, revision: 0, begun_ns: 1_000_000, ended_ns: 1_000_000 }
+    let op = Op::FinalLists { round: 1, lists: found };
+    Operation { process: master.into(), op, ok: true, revision: 0, begun_ns: 1_000_000, ended_ns: 1_000_000 }
 }
 
 /// What is found about lists, and about nothing else: these histories have no faults, no keys and no phases.
@@ -191,9 +191,9 @@ fn random(rng: &mut ChaCha8Rng) -> Vec<Operation> {
 /// Changes one read: an element is missing, or two have changed places.
 fn spoil(history: &mut [Operation], rng: &mut ChaCha8Rng) {
     let reads: Vec<usize> =
-        (0..history.len()).filter(|number| matches!(history[*number].deed, Deed::ReadLists { .. })).collect();
+        (0..history.len()).filter(|number| matches!(history[*number].op, Op::ReadLists { .. })).collect();
     let Some(number) = reads.choose(rng) else { return };
-    let Deed::ReadLists { lists, .. } = &mut history[*number].deed else { return };
+    let Op::ReadLists { lists, .. } = &mut history[*number].op else { return };
     let names: Vec<String> = lists.keys().cloned().collect();
     let Some(list) = names.choose(rng) else { return };
     let Some(elements) = lists.get_mut(list) else { return };
@@ -211,9 +211,9 @@ fn spoil(history: &mut [Operation], rng: &mut ChaCha8Rng) {
 fn their_verdict(history: &[Operation]) -> bool {
     let mut moments = Vec::new();
     for (number, operation) in history.iter().enumerate() {
-        let action = match &operation.deed {
-            Deed::Append { element, lists, .. } => OnLists::Append(*element, lists.clone()),
-            Deed::ReadLists { lists, .. } => OnLists::Read(lists.clone()),
+        let action = match &operation.op {
+            Op::Append { element, lists, .. } => OnLists::Append(*element, lists.clone()),
+            Op::ReadLists { lists, .. } => OnLists::Read(lists.clone()),
             other => panic!("{other:?} is not made here"),
         };
         moments.push((operation.begun_ns, false, number, action.clone()));

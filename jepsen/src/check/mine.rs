@@ -1,7 +1,7 @@
 //! P6: the mine. Every minion's value is a number that one client lets rise, so older and newer compare.
 
 use super::{Facts, Violation};
-use saltern_history::{Deed, Operation};
+use saltern_history::{Op, Operation};
 use std::collections::{BTreeMap, BTreeSet};
 
 pub(super) fn check(facts: &Facts<'_>, found: &mut BTreeSet<Violation>) {
@@ -9,14 +9,14 @@ pub(super) fn check(facts: &Facts<'_>, found: &mut BTreeSet<Violation>) {
     let mut sessions: BTreeMap<(&str, &str), u64> = BTreeMap::new();
     let mut held: BTreeMap<&str, &BTreeMap<String, u64>> = BTreeMap::new();
     for operation in facts.operations.iter().filter(|operation| operation.ok) {
-        if let Deed::ReadMine { minion, consistent, counter } = &operation.deed {
+        if let Op::ReadMine { minion, consistent, counter } = &operation.op {
             let at = super::place(operation);
             let (least, most) = bounds(sends.get(minion.as_str()), operation);
             let before = sessions.entry((&operation.process, minion)).or_default();
             let least = if *consistent { least } else { *before };
             check_value(minion, &at, counter.unwrap_or_default(), least, most, found);
             *before = (*before).max(counter.unwrap_or_default());
-        } else if let Deed::FinalMine { counters } = &operation.deed {
+        } else if let Op::FinalMine { counters } = &operation.op {
             held.insert(&operation.process, counters);
             for (minion, sends) in &sends {
                 let (least, most) = bounds(Some(sends), operation);
@@ -33,7 +33,7 @@ pub(super) fn check(facts: &Facts<'_>, found: &mut BTreeSet<Violation>) {
 fn check_revisions(facts: &Facts<'_>, found: &mut BTreeSet<Violation>) {
     let mut reads = Vec::new();
     for operation in facts.operations.iter().filter(|operation| operation.ok && operation.revision > 0) {
-        if let Deed::ReadMine { minion, counter, .. } = &operation.deed {
+        if let Op::ReadMine { minion, counter, .. } = &operation.op {
             reads.push((operation, minion, counter.unwrap_or_default()));
         }
     }
@@ -54,7 +54,7 @@ type Sends<'a> = Vec<(&'a Operation, u64)>;
 fn sends_of<'a>(facts: &Facts<'a>) -> BTreeMap<&'a str, Sends<'a>> {
     let mut sends: BTreeMap<&str, Sends<'_>> = BTreeMap::new();
     for operation in facts.operations {
-        if let Deed::MineSend { minion, counter } = &operation.deed {
+        if let Op::MineSend { minion, counter } = &operation.op {
             sends.entry(minion).or_default().push((operation, *counter));
         }
     }

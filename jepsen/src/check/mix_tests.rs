@@ -2,7 +2,7 @@
 
 use super::sets::shape;
 use super::{FRESH_WITHIN, Violation, check};
-use saltern_history::{Deed, NEVER, Operation, ReadMode};
+use saltern_history::{NEVER, Op, Operation, ReadMode};
 use std::collections::{BTreeMap, BTreeSet};
 
 const MASTERS: [&str; 3] = ["m1", "m2", "m3"];
@@ -10,53 +10,52 @@ const MASTERS: [&str; 3] = ["m1", "m2", "m3"];
 /// A second, in the nanoseconds of a history: these are slow enough for what is called fresh.
 const SECOND: u64 = 1_000_000_000;
 
-fn operation(process: &str, deed: Deed, revision: u64, begun_s: u64, ended_s: u64) -> Operation {
+fn operation(process: &str, op: Op, revision: u64, begun_s: u64, ended_s: u64) -> Operation {
     let (begun_ns, ended_ns) = (begun_s * SECOND, (ended_s * SECOND) as i64);
-    Operation { process: process.into(), deed, ok: true, revision, begun_ns, ended_ns }
+    Operation { process: process.into(), op, ok: true, revision, begun_ns, ended_ns }
 }
 
 fn set(value: u64, revision: u64, begun_s: u64) -> Operation {
-    operation("writer", Deed::SetRegister { register: "r".into(), value }, revision, begun_s, begun_s + 1)
+    operation("writer", Op::SetRegister { register: "r".into(), value }, revision, begun_s, begun_s + 1)
 }
 
 fn read(process: &str, mode: ReadMode, at_least: u64, value: u64, revision: u64, begun_s: u64) -> Operation {
     let values = BTreeMap::from([("r".to_owned(), value)]);
-    let deed = Deed::ReadRegisters { mode, at_least, stale: false, values };
-    operation(process, deed, revision, begun_s, begun_s + 1)
+    let op = Op::ReadRegisters { mode, at_least, stale: false, values };
+    operation(process, op, revision, begun_s, begun_s + 1)
 }
 
 fn decide(minion: &str, decision: &str, revision: u64, begun_s: u64) -> Operation {
-    let deed = Deed::Decide { minion: minion.into(), decision: decision.into(), changed: true };
-    operation("keys", deed, revision, begun_s, begun_s + 1)
+    let op = Op::Decide { minion: minion.into(), decision: decision.into(), changed: true };
+    operation("keys", op, revision, begun_s, begun_s + 1)
 }
 
 fn authenticate(minion: &str, master: &str, apart: bool, accepted: bool, begun_s: u64) -> Operation {
-    let deed = Deed::Authenticate { minion: minion.into(), master: master.into(), apart, accepted };
-    operation("prover", deed, 0, begun_s, begun_s + 1)
+    let op = Op::Authenticate { minion: minion.into(), master: master.into(), apart, accepted };
+    operation("prover", op, 0, begun_s, begun_s + 1)
 }
 
 fn enrol(minion: &str, begun_s: u64) -> Operation {
-    let deed = Deed::Enrol { minion: minion.into(), master: "m1".into() };
-    operation("enroller", deed, 0, begun_s, begun_s + 1)
+    let op = Op::Enrol { minion: minion.into(), master: "m1".into() };
+    operation("enroller", op, 0, begun_s, begun_s + 1)
 }
 
 fn stream(master: &str, jobs: &[(u64, &str)]) -> Operation {
     let jobs = jobs.iter().map(|(revision, jid)| (*revision, (*jid).to_owned())).collect();
-    operation("watcher", Deed::Stream { master: master.into(), lagged: false, jobs }, 0, 1, 90)
+    operation("watcher", Op::Stream { master: master.into(), lagged: false, jobs }, 0, 1, 90)
 }
 
 fn appended(jid: &str, revision: u64, begun_s: u64) -> Operation {
-    let deed =
-        Deed::Append { round: 9, element: revision, lists: BTreeSet::from(["a".into()]), jid: Some(jid.to_owned()) };
-    operation("lists", deed, revision, begun_s, begun_s + 1)
+    let op = Op::Append { round: 9, element: revision, lists: BTreeSet::from(["a".into()]), jid: Some(jid.to_owned()) };
+    operation("lists", op, revision, begun_s, begun_s + 1)
 }
 
 /// A run in which everything went well. Doctored histories differ from it in one thing.
 fn good() -> Vec<Operation> {
     let victims = BTreeSet::from(["m3".to_owned()]);
-    let strike = Deed::Strike { strike: "isolate m3".into(), victims };
+    let strike = Op::Strike { strike: "isolate m3".into(), victims };
     let mut history = vec![
-        operation("nemesis", Deed::Phase { phase: "faults".into() }, 0, 0, 0),
+        operation("nemesis", Op::Phase { phase: "faults".into() }, 0, 0, 0),
         operation("nemesis", strike, 0, 8, 40),
         set(1, 10, 2),
         read("checked", ReadMode::Consistent, 0, 1, 11, 4),
@@ -74,8 +73,8 @@ fn good() -> Vec<Operation> {
         enrol("e1", 30),
         enrol("e2", 32),
         enrol("e3", 34),
-        operation("reads", Deed::ReadKeys { keys: keys(&["x", "e1"]) }, 50, 32, 33),
-        operation("reads", Deed::ReadKeys { keys: keys(&["x", "e1", "e2", "e3"]) }, 51, 36, 37),
+        operation("reads", Op::ReadKeys { keys: keys(&["x", "e1"]) }, 50, 32, 33),
+        operation("reads", Op::ReadKeys { keys: keys(&["x", "e1", "e2", "e3"]) }, 51, 36, 37),
         appended("j1", 60, 50),
         appended("j2", 62, 52),
         appended("j3", 64, 54),
@@ -83,11 +82,11 @@ fn good() -> Vec<Operation> {
         stream("m2", &[(62, "j2"), (64, "j3")]),
     ];
     for master in MASTERS {
-        history.push(operation(master, Deed::FinalKeys { keys: keys(&["x", "e1", "e2", "e3"]) }, 0, 100, 100));
+        history.push(operation(master, Op::FinalKeys { keys: keys(&["x", "e1", "e2", "e3"]) }, 0, 100, 100));
         let values = BTreeMap::from([("r".to_owned(), 2)]);
-        history.push(operation(master, Deed::FinalRegisters { values }, 0, 100, 100));
+        history.push(operation(master, Op::FinalRegisters { values }, 0, 100, 100));
         let lists = BTreeMap::from([("a".to_owned(), vec![60, 62, 64])]);
-        history.push(operation(master, Deed::FinalLists { round: 9, lists }, 0, 100, 100));
+        history.push(operation(master, Op::FinalLists { round: 9, lists }, 0, 100, 100));
     }
     history
 }
@@ -130,7 +129,7 @@ fn a_consistent_read_of_an_old_value_is_found() {
     let found = added([read("checked", ReadMode::Consistent, 0, 1, 23, 14)]);
     assert_found(&found, is_register("may be {2} only"));
     let mut old = read("checked", ReadMode::Consistent, 0, 2, 23, 14);
-    if let Deed::ReadRegisters { stale, .. } = &mut old.deed {
+    if let Op::ReadRegisters { stale, .. } = &mut old.op {
         *stale = true;
     }
     assert_found(&added([old]), is_register("was called old"));
@@ -143,7 +142,7 @@ fn a_write_that_nobody_heard_of_may_show_or_not_but_not_both() {
     let finals = |value: u64| {
         let mut history = good();
         for operation in &mut history {
-            if let Deed::FinalRegisters { values } = &mut operation.deed {
+            if let Op::FinalRegisters { values } = &mut operation.op {
                 values.insert("r".into(), value);
             }
         }
@@ -170,7 +169,7 @@ fn a_relaxed_read_that_is_older_than_it_may_be_is_found() {
     assert_found(&added([read("local", ReadMode::Local, 0, 1, 15, late)]), is_register("it is not called old"));
     assert_eq!(added([read("local", ReadMode::Local, 0, 1, 15, late - 2)]), [], "it is not that old");
     let mut told = read("local", ReadMode::Local, 0, 1, 15, late);
-    if let Deed::ReadRegisters { stale, .. } = &mut told.deed {
+    if let Op::ReadRegisters { stale, .. } = &mut told.op {
         *stale = true;
     }
     assert_eq!(added([told]), [], "it says itself that it is old");
@@ -187,9 +186,9 @@ fn a_relaxed_read_is_held_to_the_state_of_its_revision() {
 
 #[test]
 fn a_read_of_the_mine_is_held_to_the_state_of_its_revision() {
-    let send = operation("mine", Deed::MineSend { minion: "x".into(), counter: 1 }, 0, 70, 71);
+    let send = operation("mine", Op::MineSend { minion: "x".into(), counter: 1 }, 0, 70, 71);
     let read = |process, counter, revision| {
-        operation(process, Deed::ReadMine { minion: "x".into(), consistent: false, counter }, revision, 72, 73)
+        operation(process, Op::ReadMine { minion: "x".into(), consistent: false, counter }, revision, 72, 73)
     };
     assert_eq!(added([send.clone(), read("one", Some(1), 70), read("other", None, 69)]), []);
     let found = added([send, read("one", Some(1), 70), read("other", None, 70)]);
@@ -198,9 +197,9 @@ fn a_read_of_the_mine_is_held_to_the_state_of_its_revision() {
 
 #[test]
 fn a_list_is_held_to_the_state_of_its_revision() {
-    let deed = Deed::ReadLists { round: 9, lists: BTreeMap::from([("a".to_owned(), vec![60])]) };
-    assert_eq!(added([operation("reads", deed.clone(), 61, 52, 53)]), []);
-    assert_found(&added([operation("reads", deed, 62, 52, 53)]), |found| matches!(found, Violation::Lost { .. }));
+    let op = Op::ReadLists { round: 9, lists: BTreeMap::from([("a".to_owned(), vec![60])]) };
+    assert_eq!(added([operation("reads", op.clone(), 61, 52, 53)]), []);
+    assert_found(&added([operation("reads", op, 62, 52, 53)]), |found| matches!(found, Violation::Lost { .. }));
 }
 
 #[test]
@@ -225,7 +224,7 @@ fn a_session_after_a_reject_and_none_after_an_accept_are_found() {
 fn an_enrolment_that_is_lost_is_found_with_its_shape() {
     let lost = |minion: &'static str, master: &'static str| {
         doctored(move |operation| {
-            if let Deed::FinalKeys { keys } = &mut operation.deed
+            if let Op::FinalKeys { keys } = &mut operation.op
                 && (master == "all" || operation.process == master)
             {
                 keys.remove(minion);
@@ -236,7 +235,7 @@ fn an_enrolment_that_is_lost_is_found_with_its_shape() {
     assert_found(&lost("e1", "all"), is("a lost prefix, on 3 of 3"));
     assert_found(&lost("e2", "m2"), is("a lost middle, on 1 of 3"));
     assert_found(&lost("e3", "m2"), is("a lost end, on 1 of 3"));
-    let read = operation("reads", Deed::ReadKeys { keys: keys(&["x", "e2", "e3"]) }, 52, 38, 39);
+    let read = operation("reads", Op::ReadKeys { keys: keys(&["x", "e2", "e3"]) }, 52, 38, 39);
     assert_found(&added([read]), is("the enrolment of e1, acknowledged before"));
     assert_eq!(
         [shape(&[0, 2], 3), shape(&[0, 1, 2], 3), shape(&[], 3)],
@@ -253,22 +252,22 @@ fn a_stream_with_a_gap_a_repetition_or_a_wrong_order_is_found() {
     assert_found(&with(&[(62, "j2"), (60, "j1")]), is("revision 60 is told after 62"));
     assert_found(&with(&[(60, "j1"), (63, "j2")]), is("told at revision 63, and at 62"));
     let mut told = stream("m3", &[(60, "j1"), (64, "j3")]);
-    if let Deed::Stream { lagged, .. } = &mut told.deed {
+    if let Op::Stream { lagged, .. } = &mut told.op {
         *lagged = true;
     }
     assert_eq!(added([told]), [], "it says itself that it left some out");
     // An acknowledged job that no stream told.
     let history: Vec<Operation> =
-        good().into_iter().filter(|operation| !matches!(operation.deed, Deed::Stream { .. })).collect();
+        good().into_iter().filter(|operation| !matches!(operation.op, Op::Stream { .. })).collect();
     let gap = history.into_iter().chain([stream("m1", &[(60, "j1"), (64, "j3")])]).collect::<Vec<_>>();
     assert_found(&check(&gap), is("it was acknowledged at revision 62"));
 }
 
 #[test]
 fn masters_that_end_with_different_registers_or_lists_are_found() {
-    let found = doctored(|operation| match &mut operation.deed {
-        Deed::FinalRegisters { values } if operation.process == "m3" => drop(values.insert("r".into(), 1)),
-        Deed::FinalLists { lists, .. } if operation.process == "m3" => drop(lists.remove("a")),
+    let found = doctored(|operation| match &mut operation.op {
+        Op::FinalRegisters { values } if operation.process == "m3" => drop(values.insert("r".into(), 1)),
+        Op::FinalLists { lists, .. } if operation.process == "m3" => drop(lists.remove("a")),
         _ => {}
     });
     assert_found(&found, |found| matches!(found, Violation::Differs { what, .. } if what == "the registers"));

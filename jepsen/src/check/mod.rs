@@ -58,7 +58,7 @@ pub use run::phases;
 use jobs::Jobs;
 use linear::{Action, Call};
 use revisions::Known;
-use saltern_history::{Deed, Operation};
+use saltern_history::{Op, Operation};
 use std::collections::{BTreeMap, BTreeSet};
 use std::fmt;
 
@@ -306,9 +306,9 @@ impl<'a> Facts<'a> {
         let known = Known::of(operations);
         let mut facts = Self { operations, masters: BTreeSet::new(), hurt: BTreeMap::new(), known };
         for operation in operations {
-            if let Deed::FinalKeys { .. } = &operation.deed {
+            if let Op::FinalKeys { .. } = &operation.op {
                 facts.masters.insert(&operation.process);
-            } else if let Deed::Strike { victims, .. } = &operation.deed {
+            } else if let Op::Strike { victims, .. } = &operation.op {
                 for victim in victims {
                     facts.hurt.entry(victim).or_default().push(operation.ended().unwrap_or(u64::MAX));
                 }
@@ -332,7 +332,7 @@ impl<'a> Facts<'a> {
 
 /// Where something was seen, for people.
 pub(crate) fn place(operation: &Operation) -> String {
-    if operation.deed.is_of_a_client() {
+    if operation.op.is_of_a_client() {
         format!("a read of {} at {} ms", operation.process, operation.begun_ns / 1_000_000)
     } else {
         format!("{}, at the end", operation.process)

@@ -5,7 +5,7 @@
 //! can say whom it hurt: it names nobody, or nothing tells where the minion worked.
 
 use super::{Facts, Violation};
-use saltern_history::Deed;
+use saltern_history::Op;
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
@@ -38,9 +38,9 @@ impl<'a> Reach<'a> {
     pub(super) fn of(facts: &Facts<'a>) -> Self {
         let mut reach = Self { strikes: Vec::new(), works: BTreeMap::new() };
         for operation in facts.operations {
-            if let Deed::Works { minion, master } = &operation.deed {
+            if let Op::Works { minion, master } = &operation.op {
                 reach.works.entry(minion).or_default().push((operation.begun_ns, master.as_deref()));
-            } else if let Deed::Strike { victims, .. } = &operation.deed {
+            } else if let Op::Strike { victims, .. } = &operation.op {
                 let masters = facts.masters.iter().filter(|master| victims.contains(**master)).count();
                 let everybody = victims.is_empty() || 2 * masters >= facts.masters.len();
                 let ended_ns = operation.ended().unwrap_or(u64::MAX);
@@ -76,34 +76,34 @@ impl<'a> Reach<'a> {
 #[cfg(test)]
 mod tests {
     use super::super::{Verdict, Violation, check};
-    use saltern_history::{Deed, JobAsked, JobSeen, Operation};
+    use saltern_history::{JobAsked, JobSeen, Op, Operation};
     use std::collections::{BTreeMap, BTreeSet};
 
     const MASTERS: [&str; 3] = ["m1", "m2", "m3"];
 
-    fn at(process: &str, deed: Deed, begun_s: u64, ended_s: u64) -> Operation {
+    fn at(process: &str, op: Op, begun_s: u64, ended_s: u64) -> Operation {
         let (begun_ns, ended_ns) = (begun_s * 1_000_000_000, ended_s as i64 * 1_000_000_000);
-        Operation { process: process.into(), deed, ok: true, revision: begun_s, begun_ns, ended_ns }
+        Operation { process: process.into(), op, ok: true, revision: begun_s, begun_ns, ended_ns }
     }
 
     fn strike(victims: &[&str], begun_s: u64, ended_s: u64) -> Operation {
         let victims = victims.iter().map(|name| (*name).to_owned()).collect();
-        at("nemesis", Deed::Strike { strike: "kill somebody".into(), victims }, begun_s, ended_s)
+        at("nemesis", Op::Strike { strike: "kill somebody".into(), victims }, begun_s, ended_s)
     }
 
     fn works(master: Option<&str>, at_s: u64) -> Operation {
-        at("swarm", Deed::Works { minion: "a".into(), master: master.map(str::to_owned) }, at_s, at_s)
+        at("swarm", Op::Works { minion: "a".into(), master: master.map(str::to_owned) }, at_s, at_s)
     }
 
     /// A pure job for one minion, submitted after 10 s with a minute to live, that ended so.
     fn history(expired: bool, more: impl IntoIterator<Item = Operation>) -> Vec<Operation> {
         let minions = BTreeSet::from(["a".to_owned()]);
         let job = JobAsked { pure: true, minions: minions.clone(), expect: "x".into(), ttl_ms: 60_000 };
-        let submitted = Deed::Submit { token: "t".into(), job, jid: Some("7".into()) };
-        let mut history = vec![at("nemesis", Deed::Phase { phase: "faults".into() }, 0, 0), works(Some("m1"), 1)];
+        let submitted = Op::Submit { token: "t".into(), job, jid: Some("7".into()) };
+        let mut history = vec![at("nemesis", Op::Phase { phase: "faults".into() }, 0, 0), works(Some("m1"), 1)];
         history.extend([at("jobs-1", submitted, 10, 11)].into_iter().chain(more));
         for master in MASTERS {
-            history.push(at(master, Deed::FinalKeys { keys: BTreeMap::new() }, 100, 100));
+            history.push(at(master, Op::FinalKeys { keys: BTreeMap::new() }, 100, 100));
             let (mut returns, mut missing) = (BTreeMap::new(), Vec::new());
             if expired {
                 missing.push(("a".to_owned(), "expired".to_owned()));
@@ -111,7 +111,7 @@ mod tests {
                 returns.insert("a".to_owned(), ("returned".to_owned(), "x".to_owned()));
             }
             let job = JobSeen { token: "t".into(), minions: minions.clone(), done: true, returns, missing };
-            history.push(at(master, Deed::FinalJob { jid: "7".into(), job: Some(job) }, 100, 100));
+            history.push(at(master, Op::FinalJob { jid: "7".into(), job: Some(job) }, 100, 100));
         }
         history
     }

@@ -9,7 +9,7 @@
 //! Every register has one writer whose values rise, so older and newer compare.
 
 use super::{Facts, Violation};
-use saltern_history::{Deed, Operation, ReadMode};
+use saltern_history::{Op, Operation, ReadMode};
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
@@ -66,7 +66,7 @@ type Writes<'a> = BTreeMap<u64, &'a Operation>;
 fn writes_of<'a>(facts: &Facts<'a>) -> BTreeMap<&'a str, Writes<'a>> {
     let mut writes: BTreeMap<&str, Writes<'_>> = BTreeMap::new();
     for operation in facts.operations {
-        if let Deed::SetRegister { register, value } = &operation.deed {
+        if let Op::SetRegister { register, value } = &operation.op {
             writes.entry(register).or_default().insert(*value, operation);
         }
     }
@@ -75,7 +75,7 @@ fn writes_of<'a>(facts: &Facts<'a>) -> BTreeMap<&'a str, Writes<'a>> {
 
 fn reads_of<'a>(facts: &Facts<'a>) -> Vec<Read<'a>> {
     let read = |operation: &'a Operation| {
-        let Deed::ReadRegisters { mode, at_least, stale, values } = &operation.deed else { return None };
+        let Op::ReadRegisters { mode, at_least, stale, values } = &operation.op else { return None };
         Some(Read { operation, mode: *mode, at_least: *at_least, stale: *stale, values })
     };
     facts.operations.iter().filter(|operation| operation.ok).filter_map(read).collect()

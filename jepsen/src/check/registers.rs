@@ -5,26 +5,26 @@
 
 use super::linear::{Action, Call, judge};
 use super::{Facts, Violation};
-use saltern_history::{Deed, Operation, ReadMode};
+use saltern_history::{Op, Operation, ReadMode};
 use std::collections::{BTreeMap, BTreeSet};
 
 pub(super) fn check(facts: &Facts<'_>, found: &mut BTreeSet<Violation>) {
     let mut registers: BTreeMap<&str, Vec<Call<u64>>> = BTreeMap::new();
     for operation in facts.operations.iter().filter(|operation| !operation.is_refused()) {
-        if let Deed::SetRegister { register, value } = &operation.deed {
+        if let Op::SetRegister { register, value } = &operation.op {
             registers.entry(register).or_default().push(facts.call(operation, Action::Write(*value)));
         }
     }
     let mut held: BTreeMap<&str, &BTreeMap<String, u64>> = BTreeMap::new();
     let mut reads: Vec<(&Operation, &BTreeMap<String, u64>)> = Vec::new();
     for operation in facts.operations.iter().filter(|operation| operation.ok) {
-        if let Deed::ReadRegisters { mode: ReadMode::Consistent, stale, values, .. } = &operation.deed {
+        if let Op::ReadRegisters { mode: ReadMode::Consistent, stale, values, .. } = &operation.op {
             reads.push((operation, values));
             if *stale {
                 let cause = "a consistent read was called old".to_owned();
                 found.insert(Violation::Register { register: "all".into(), at: super::place(operation), cause });
             }
-        } else if let Deed::FinalRegisters { values } = &operation.deed {
+        } else if let Op::FinalRegisters { values } = &operation.op {
             reads.push((operation, values));
             held.insert(&operation.process, values);
         }

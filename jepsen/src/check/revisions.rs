@@ -1,7 +1,7 @@
 //! P8: revisions rise with real time. What begins after something was acknowledged stands behind it in the log.
 
 use super::{Facts, Violation};
-use saltern_history::{Deed, Operation, ReadMode};
+use saltern_history::{Op, Operation, ReadMode};
 use std::collections::BTreeSet;
 
 /// The newest revision that anybody had heard of, at each moment. Every answer's revision is committed, and a later write's
@@ -35,7 +35,7 @@ impl Known {
 /// Writes and consistent reads answer with a revision that is not older than what was known when they began.
 pub(super) fn check(facts: &Facts<'_>, found: &mut BTreeSet<Violation>) {
     let told = |operation: &Operation| {
-        let what = serde_json::to_string(&operation.deed).unwrap_or_default();
+        let what = serde_json::to_string(&operation.op).unwrap_or_default();
         let what: String = what.chars().take(120).collect();
         format!("{what} at revision {}", operation.revision)
     };
@@ -58,11 +58,11 @@ pub(super) fn check(facts: &Facts<'_>, found: &mut BTreeSet<Violation>) {
 
 /// Whether an answer's revision has to be the newest. A relaxed read may show an older state.
 fn counts(operation: &Operation) -> bool {
-    let relaxed = match &operation.deed {
-        Deed::ReadMine { consistent, .. } => !consistent,
-        Deed::ReadRegisters { mode, .. } => *mode != ReadMode::Consistent,
-        Deed::MineSend { .. } => true,
-        deed => !deed.is_of_a_client(),
+    let relaxed = match &operation.op {
+        Op::ReadMine { consistent, .. } => !consistent,
+        Op::ReadRegisters { mode, .. } => *mode != ReadMode::Consistent,
+        Op::MineSend { .. } => true,
+        op => !op.is_of_a_client(),
     };
     operation.ok && operation.revision > 0 && !relaxed
 }

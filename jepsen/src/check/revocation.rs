@@ -8,7 +8,7 @@
 use super::keys::{Stand, decisions_of};
 use super::linear::{Action, Call, judge};
 use super::{Facts, Violation};
-use saltern_history::{Deed, Operation};
+use saltern_history::{Op, Operation};
 use std::collections::{BTreeMap, BTreeSet};
 
 pub(super) fn check(facts: &Facts<'_>, found: &mut BTreeSet<Violation>) {
@@ -16,7 +16,7 @@ pub(super) fn check(facts: &Facts<'_>, found: &mut BTreeSet<Violation>) {
     let decisions = decisions_of(facts, &mut BTreeSet::new());
     let mut asked: BTreeMap<&str, Vec<(&Operation, bool, bool)>> = BTreeMap::new();
     for operation in facts.operations.iter().filter(|operation| operation.ok) {
-        if let Deed::Authenticate { minion, apart, accepted, .. } = &operation.deed {
+        if let Op::Authenticate { minion, apart, accepted, .. } = &operation.op {
             asked.entry(minion).or_default().push((operation, *apart, *accepted));
         }
     }

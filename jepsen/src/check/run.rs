@@ -1,7 +1,7 @@
 //! The run itself: whether it showed what it had to, and whether everybody came up again.
 
 use super::{Facts, Violation};
-use saltern_history::{Deed, Operation};
+use saltern_history::{Op, Operation};
 use std::collections::{BTreeMap, BTreeSet};
 
 /// Part of the operations of each phase, and of each kind, in percent, that must have been carried out for the run to say anything.
@@ -15,9 +15,9 @@ pub(super) fn check(facts: &Facts<'_>, found: &mut BTreeSet<Violation>) {
     check_kinds(facts, found);
     let mut strikes = 0;
     for operation in facts.operations {
-        if let Deed::Restart { member, cause: Some(cause) } = &operation.deed {
+        if let Op::Restart { member, cause: Some(cause) } = &operation.op {
             found.insert(Violation::NotUp { member: member.clone(), cause: cause.clone() });
-        } else if let Deed::Strike { strike, .. } = &operation.deed {
+        } else if let Op::Strike { strike, .. } = &operation.op {
             strikes += 1;
             if !operation.ok {
                 found.insert(Violation::Empty(format!("the fault {strike:?} was asked for and never happened")));
@@ -36,11 +36,11 @@ pub(super) fn check(facts: &Facts<'_>, found: &mut BTreeSet<Violation>) {
 pub fn phases(operations: &[Operation]) -> Vec<(String, usize, usize)> {
     let mut phases: Vec<(u64, String, usize, usize)> = Vec::new();
     for operation in operations {
-        if let Deed::Phase { phase } = &operation.deed {
+        if let Op::Phase { phase } = &operation.op {
             phases.push((operation.begun_ns, phase.clone(), 0, 0));
         }
     }
-    for operation in operations.iter().filter(|operation| operation.deed.is_of_a_client()) {
+    for operation in operations.iter().filter(|operation| operation.op.is_of_a_client()) {
         if let Some((_, _, done, all)) = phases.iter_mut().rev().find(|(begun, ..)| *begun <= operation.begun_ns) {
             *done += usize::from(operation.ok);
             *all += 1;
@@ -64,8 +64,8 @@ fn check_phases(facts: &Facts<'_>, found: &mut BTreeSet<Violation>) {
 /// Each kind for itself: the clients that are busiest would hide that another kind was never carried out.
 fn check_kinds(facts: &Facts<'_>, found: &mut BTreeSet<Violation>) {
     let mut kinds: BTreeMap<String, (usize, usize)> = BTreeMap::new();
-    for operation in facts.operations.iter().filter(|operation| operation.deed.is_of_a_client()) {
-        let (done, all) = kinds.entry(operation.deed.name()).or_default();
+    for operation in facts.operations.iter().filter(|operation| operation.op.is_of_a_client()) {
+        let (done, all) = kinds.entry(operation.op.name()).or_default();
         (*done, *all) = (*done + usize::from(operation.ok), *all + 1);
     }
     for (kind, (done, all)) in kinds {
@@ -78,23 +78,23 @@ fn check_kinds(facts: &Facts<'_>, found: &mut BTreeSet<Violation>) {
 #[cfg(test)]
 mod tests {
     use super::super::{Verdict, Violation, check};
-    use saltern_history::{Deed, Operation};
+    use saltern_history::{Op, Operation};
     use std::collections::{BTreeMap, BTreeSet};
 
-    fn at(process: &str, deed: Deed, ok: bool, begun_ns: u64) -> Operation {
-        Operation { process: process.into(), deed, ok, revision: begun_ns, begun_ns, ended_ns: begun_ns as i64 + 1 }
+    fn at(process: &str, op: Op, ok: bool, begun_ns: u64) -> Operation {
+        Operation { process: process.into(), op, ok, revision: begun_ns, begun_ns, ended_ns: begun_ns as i64 + 1 }
     }
 
     /// A thousand registers were written, and of thirty reads of keys so many were answered.
     fn history(answered: u64) -> Vec<Operation> {
-        let strike = Deed::Strike { strike: "kill m1".into(), victims: BTreeSet::from(["m1".into()]) };
-        let mut history = vec![at("nemesis", Deed::Phase { phase: "faults".into() }, true, 0)];
+        let strike = Op::Strike { strike: "kill m1".into(), victims: BTreeSet::from(["m1".into()]) };
+        let mut history = vec![at("nemesis", Op::Phase { phase: "faults".into() }, true, 0)];
         history.push(at("nemesis", strike, true, 1));
-        let set = |value| at("writer", Deed::SetRegister { register: "r".into(), value }, true, 10 * value);
+        let set = |value| at("writer", Op::SetRegister { register: "r".into(), value }, true, 10 * value);
         history.extend((1..=1_000).map(set));
-        let read = |number| at("reads", Deed::ReadKeys { keys: BTreeMap::new() }, number < answered, 10 * number);
+        let read = |number| at("reads", Op::ReadKeys { keys: BTreeMap::new() }, number < answered, 10 * number);
         history.extend((0..30).map(read));
-        history.extend(["m1", "m2"].map(|master| at(master, Deed::FinalKeys { keys: BTreeMap::new() }, true, 20_000)));
+        history.extend(["m1", "m2"].map(|master| at(master, Op::FinalKeys { keys: BTreeMap::new() }, true, 20_000)));
         history
     }
 

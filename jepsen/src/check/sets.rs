@@ -3,7 +3,7 @@
 //! causes differ: a lost prefix (an old copy came back), a lost middle, a lost end, or a loss on one node only.
 
 use super::{Facts, Violation};
-use saltern_history::{Deed, Operation};
+use saltern_history::{Op, Operation};
 use std::collections::{BTreeMap, BTreeSet};
 
 /// Missing elements that are named; the rest are counted.
@@ -135,9 +135,9 @@ pub(super) fn check(facts: &Facts<'_>, found: &mut BTreeSet<Violation>) {
     let mut reads: Vec<Found> = Vec::new();
     let mut last: BTreeMap<&str, Vec<usize>> = BTreeMap::new();
     for operation in facts.operations.iter().filter(|operation| operation.ok) {
-        let (Deed::ReadKeys { keys } | Deed::FinalKeys { keys }) = &operation.deed else { continue };
+        let (Op::ReadKeys { keys } | Op::FinalKeys { keys }) = &operation.op else { continue };
         let has: Vec<bool> = members.iter().map(|(name, _)| keys.contains_key(*name)).collect();
-        if operation.deed.is_of_a_client() {
+        if operation.op.is_of_a_client() {
             let (begun_ns, ended_ns) = (operation.begun_ns, operation.ended().unwrap_or(u64::MAX));
             reads.push(Found { begun_ns, ended_ns, has });
             read.push(operation);
@@ -162,11 +162,11 @@ fn members_of<'a>(facts: &Facts<'a>) -> Vec<(&'a str, Added)> {
     let mut deleted: BTreeSet<&str> = BTreeSet::new();
     let mut enrolled: BTreeMap<&str, Added> = BTreeMap::new();
     for operation in facts.operations {
-        if let Deed::Decide { minion, decision, .. } = &operation.deed
+        if let Op::Decide { minion, decision, .. } = &operation.op
             && !matches!(decision.as_str(), "accept" | "reject")
         {
             deleted.insert(minion);
-        } else if let Deed::Enrol { minion, .. } = &operation.deed {
+        } else if let Op::Enrol { minion, .. } = &operation.op {
             // Who was not told may be enrolled nevertheless. Whoever asks again began with the first time.
             let ended_ns = operation.ended().filter(|_| operation.ok);
             let begun_ns = operation.begun_ns;

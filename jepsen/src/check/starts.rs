@@ -1,7 +1,7 @@
 //! P3: what minions' disks show. No minion starts a job more than once, and none starts what nobody asked it for.
 
 use super::{Facts, Violation};
-use saltern_history::{Deed, JobAsked};
+use saltern_history::{JobAsked, Op};
 use std::collections::{BTreeMap, BTreeSet};
 
 /// How often each minion started each submission's job.
@@ -10,7 +10,7 @@ pub(super) type Starts<'a> = BTreeMap<(&'a str, &'a str), u64>;
 pub(super) fn starts_of<'a>(facts: &Facts<'a>) -> Starts<'a> {
     let mut starts = Starts::new();
     for operation in facts.operations {
-        if let Deed::Started { token, minion, times } = &operation.deed {
+        if let Op::Started { token, minion, times } = &operation.op {
             *starts.entry((token, minion)).or_insert(0) += times;
         }
     }
@@ -20,7 +20,7 @@ pub(super) fn starts_of<'a>(facts: &Facts<'a>) -> Starts<'a> {
 pub(super) fn check(facts: &Facts<'_>, found: &mut BTreeSet<Violation>) {
     let mut asked: BTreeMap<&str, &JobAsked> = BTreeMap::new();
     for operation in facts.operations {
-        if let Deed::Submit { token, job, .. } = &operation.deed {
+        if let Op::Submit { token, job, .. } = &operation.op {
             asked.insert(token, job);
         }
     }

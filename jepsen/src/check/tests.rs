@@ -1,19 +1,19 @@
 //! The checker finds what it is for: histories that are right pass, and each doctored one is found out.
 
 use super::{Verdict, Violation, check};
-use saltern_history::{Deed, JobAsked, JobSeen, NEVER, Operation, read, to_bytes};
+use saltern_history::{JobAsked, JobSeen, NEVER, Op, Operation, read, to_bytes};
 use std::collections::{BTreeMap, BTreeSet};
 
 const MASTERS: [&str; 3] = ["master-1", "master-2", "master-3"];
 
-fn operation(process: &str, deed: Deed, begun_ns: u64, ended_ns: i64) -> Operation {
-    Operation { process: process.into(), deed, ok: true, revision: begun_ns, begun_ns, ended_ns }
+fn operation(process: &str, op: Op, begun_ns: u64, ended_ns: i64) -> Operation {
+    Operation { process: process.into(), op, ok: true, revision: begun_ns, begun_ns, ended_ns }
 }
 
 fn submit(token: &str, jid: &str, at: u64) -> Operation {
     let minions = BTreeSet::from(["minion-1".to_owned(), "minion-2".to_owned()]);
     let job = JobAsked { pure: false, minions, expect: format!("what {token} returns"), ttl_ms: 60_000 };
-    operation("jobs-1", Deed::Submit { token: token.into(), job, jid: Some(jid.into()) }, at, at as i64 + 2)
+    operation("jobs-1", Op::Submit { token: token.into(), job, jid: Some(jid.into()) }, at, at as i64 + 2)
 }
 
 fn seen(token: &str) -> JobSeen {
@@ -29,8 +29,8 @@ fn seen(token: &str) -> JobSeen {
 }
 
 fn decide(decision: &str, at: u64) -> Operation {
-    let deed = Deed::Decide { minion: "minion-7".into(), decision: decision.into(), changed: true };
-    operation("keys", deed, at, at as i64 + 2)
+    let op = Op::Decide { minion: "minion-7".into(), decision: decision.into(), changed: true };
+    operation("keys", op, at, at as i64 + 2)
 }
 
 fn keys(state: &str) -> BTreeMap<String, String> {
@@ -38,45 +38,45 @@ fn keys(state: &str) -> BTreeMap<String, String> {
 }
 
 fn read_mine(process: &str, consistent: bool, counter: u64, at: u64) -> Operation {
-    let deed = Deed::ReadMine { minion: "minion-1".into(), consistent, counter: Some(counter) };
-    operation(process, deed, at, at as i64 + 1)
+    let op = Op::ReadMine { minion: "minion-1".into(), consistent, counter: Some(counter) };
+    operation(process, op, at, at as i64 + 1)
 }
 
 /// A run in which everything went well. Doctored histories differ from it in one thing.
 fn good() -> Vec<Operation> {
-    let strike = Deed::Strike {
+    let strike = Op::Strike {
         strike: "log.sync.after=abort@1 Running".into(),
         victims: BTreeSet::from(["master-2".to_owned()]),
     };
     let mut history = vec![
-        operation("nemesis", Deed::Phase { phase: "faults".into() }, 1, 1),
+        operation("nemesis", Op::Phase { phase: "faults".into() }, 1, 1),
         submit("jobs-1-1", "10", 10),
         operation("nemesis", strike, 12, 14),
-        operation("nemesis", Deed::Restart { member: "master-2".into(), cause: None }, 15, 16),
+        operation("nemesis", Op::Restart { member: "master-2".into(), cause: None }, 15, 16),
         submit("jobs-1-2", "20", 20),
-        operation("reads", Deed::ReadJob { jid: "10".into(), job: Some(seen("jobs-1-1")) }, 25, 26),
+        operation("reads", Op::ReadJob { jid: "10".into(), job: Some(seen("jobs-1-1")) }, 25, 26),
         decide("accept", 30),
-        operation("reads", Deed::ReadKeys { keys: keys("accepted") }, 33, 34),
+        operation("reads", Op::ReadKeys { keys: keys("accepted") }, 33, 34),
         decide("reject", 36),
-        operation("mine", Deed::MineSend { minion: "minion-1".into(), counter: 1 }, 40, 42),
-        operation("mine", Deed::MineSend { minion: "minion-1".into(), counter: 2 }, 43, 45),
+        operation("mine", Op::MineSend { minion: "minion-1".into(), counter: 1 }, 40, 42),
+        operation("mine", Op::MineSend { minion: "minion-1".into(), counter: 2 }, 43, 45),
         read_mine("session", false, 1, 44),
         read_mine("session", false, 2, 46),
         read_mine("reads", true, 2, 47),
     ];
     for token in ["jobs-1-1", "jobs-1-2"] {
         for minion in ["minion-1", "minion-2"] {
-            let deed = Deed::Started { token: token.into(), minion: minion.into(), times: 1 };
-            history.push(operation("disk", deed, 100, 100));
+            let op = Op::Started { token: token.into(), minion: minion.into(), times: 1 };
+            history.push(operation("disk", op, 100, 100));
         }
     }
     for master in MASTERS {
-        history.push(operation(master, Deed::FinalKeys { keys: keys("rejected") }, 100, 100));
+        history.push(operation(master, Op::FinalKeys { keys: keys("rejected") }, 100, 100));
         let counters = BTreeMap::from([("minion-1".to_owned(), 2)]);
-        history.push(operation(master, Deed::FinalMine { counters }, 100, 100));
+        history.push(operation(master, Op::FinalMine { counters }, 100, 100));
         for (jid, token) in [("10", "jobs-1-1"), ("20", "jobs-1-2")] {
-            let deed = Deed::FinalJob { jid: jid.into(), job: Some(seen(token)) };
-            history.push(operation(master, deed, 100, 100));
+            let op = Op::FinalJob { jid: jid.into(), job: Some(seen(token)) };
+            history.push(operation(master, op, 100, 100));
         }
     }
     history
@@ -97,15 +97,15 @@ fn assert_found(found: &[Violation], wanted: impl Fn(&Violation) -> bool) {
 
 /// What the last master shows of the job `jid`.
 fn last_view<'a>(operation: &'a mut Operation, wanted: &str) -> Option<&'a mut Option<JobSeen>> {
-    match &mut operation.deed {
-        Deed::FinalJob { jid, job } if jid == wanted && operation.process == "master-3" => Some(job),
+    match &mut operation.op {
+        Op::FinalJob { jid, job } if jid == wanted && operation.process == "master-3" => Some(job),
         _ => None,
     }
 }
 
 fn views<'a>(operation: &'a mut Operation, wanted: &str) -> Option<&'a mut JobSeen> {
-    match &mut operation.deed {
-        Deed::FinalJob { jid, job } if jid == wanted => job.as_mut(),
+    match &mut operation.op {
+        Op::FinalJob { jid, job } if jid == wanted => job.as_mut(),
         _ => None,
     }
 }
@@ -114,7 +114,7 @@ fn views<'a>(operation: &'a mut Operation, wanted: &str) -> Option<&'a mut JobSe
 fn a_good_history_passes_also_after_a_journey_through_a_file() {
     assert_eq!(check(&good()), []);
     let text = String::from_utf8(to_bytes(&good())).expect("text");
-    assert_eq!(read::<Deed>(&text).expect("read"), good());
+    assert_eq!(read::<Op>(&text).expect("read"), good());
     assert_eq!(Verdict::of(&[]), Verdict::Pass);
 }
 
@@ -132,7 +132,7 @@ fn a_job_lost_on_one_master_is_found() {
 #[test]
 fn a_job_missing_at_a_consistent_read_is_found() {
     let found = doctored(|operation| {
-        if let Deed::ReadJob { job, .. } = &mut operation.deed {
+        if let Op::ReadJob { job, .. } = &mut operation.op {
             *job = None;
         }
     });
@@ -142,7 +142,7 @@ fn a_job_missing_at_a_consistent_read_is_found() {
 #[test]
 fn a_doubled_start_and_a_start_that_nobody_asked_for_are_found() {
     let found = doctored(|operation| {
-        if let Deed::Started { token, minion, times } = &mut operation.deed
+        if let Op::Started { token, minion, times } = &mut operation.op
             && (token.as_str(), minion.as_str()) == ("jobs-1-2", "minion-1")
         {
             *times = 2;
@@ -150,7 +150,7 @@ fn a_doubled_start_and_a_start_that_nobody_asked_for_are_found() {
     });
     assert_found(&found, |violation| matches!(violation, Violation::StartedTwice { times: 2, .. }));
     let found = doctored(|operation| {
-        if let Deed::Started { token, .. } = &mut operation.deed {
+        if let Op::Started { token, .. } = &mut operation.op {
             *token = "jobs-9-9".into();
         }
     });
@@ -161,8 +161,8 @@ fn a_doubled_start_and_a_start_that_nobody_asked_for_are_found() {
 fn one_submission_with_two_jobs_is_found() {
     let mut history = good();
     for master in MASTERS {
-        let deed = Deed::FinalJob { jid: "21".into(), job: Some(seen("jobs-1-2")) };
-        history.push(operation(master, deed, 100, 100));
+        let op = Op::FinalJob { jid: "21".into(), job: Some(seen("jobs-1-2")) };
+        history.push(operation(master, op, 100, 100));
     }
     assert_found(
         &check(&history),
@@ -173,7 +173,7 @@ fn one_submission_with_two_jobs_is_found() {
 #[test]
 fn a_refused_submission_that_ran_is_found() {
     let found = doctored(|operation| {
-        if let Deed::Submit { token, jid, .. } = &mut operation.deed
+        if let Op::Submit { token, jid, .. } = &mut operation.op
             && token == "jobs-1-2"
         {
             *jid = None;
@@ -187,7 +187,7 @@ fn a_refused_submission_that_ran_is_found() {
 #[test]
 fn an_outcome_that_nobody_could_find_out_is_no_pass() {
     let found = doctored(|operation| {
-        if let Deed::Submit { token, jid, .. } = &mut operation.deed
+        if let Op::Submit { token, jid, .. } = &mut operation.op
             && token == "jobs-1-2"
         {
             *jid = None;
@@ -202,13 +202,13 @@ fn an_outcome_that_nobody_could_find_out_is_no_pass() {
 #[test]
 fn a_flipped_key_is_found_at_a_read_and_at_the_end() {
     let found = doctored(|operation| {
-        if let Deed::ReadKeys { keys: read } = &mut operation.deed {
+        if let Op::ReadKeys { keys: read } = &mut operation.op {
             *read = keys("pending");
         }
     });
     assert_found(&found, |violation| matches!(violation, Violation::Key { at, .. } if at.contains("reads")));
     let found = doctored(|operation| {
-        if let Deed::FinalKeys { keys: read } = &mut operation.deed {
+        if let Op::FinalKeys { keys: read } = &mut operation.op {
             *read = keys("accepted");
         }
     });
@@ -219,11 +219,11 @@ fn a_flipped_key_is_found_at_a_read_and_at_the_end() {
 fn a_read_beside_a_decision_may_show_either_side_of_it() {
     for state in ["accepted", "rejected"] {
         let mut history = good();
-        history.push(operation("reads", Deed::ReadKeys { keys: keys(state) }, 37, 39));
+        history.push(operation("reads", Op::ReadKeys { keys: keys(state) }, 37, 39));
         assert_eq!(check(&history), [], "{state}");
     }
     let mut history = good();
-    history.push(operation("reads", Deed::ReadKeys { keys: keys("accepted") }, 39, 40));
+    history.push(operation("reads", Op::ReadKeys { keys: keys("accepted") }, 39, 40));
     assert_found(&check(&history), |violation| matches!(violation, Violation::Key { .. }));
 }
 
@@ -294,7 +294,7 @@ fn an_interruption_is_right_only_where_something_was_struck() {
     let mut history = good();
     history.iter_mut().for_each(interrupt);
     let victims = BTreeSet::from(["minion-1".to_owned()]);
-    let strike = Deed::Strike { strike: "machine of minion-1".into(), victims };
+    let strike = Op::Strike { strike: "machine of minion-1".into(), victims };
     history.push(operation("nemesis", strike, 21, 22));
     assert_eq!(check(&history), []);
 }
@@ -307,7 +307,7 @@ fn a_mine_that_goes_back_is_found() {
         assert_found(&check(&history), |violation| matches!(violation, Violation::Mine { .. }));
     }
     let found = doctored(|operation| {
-        if let Deed::FinalMine { counters } = &mut operation.deed {
+        if let Op::FinalMine { counters } = &mut operation.op {
             counters.clear();
         }
     });
@@ -317,7 +317,7 @@ fn a_mine_that_goes_back_is_found() {
 #[test]
 fn a_log_out_of_order_is_found() {
     let found = doctored(|operation| {
-        if let Deed::Submit { token, .. } = &operation.deed
+        if let Op::Submit { token, .. } = &operation.op
             && token == "jobs-1-2"
         {
             operation.revision = 5;
@@ -329,7 +329,7 @@ fn a_log_out_of_order_is_found() {
 #[test]
 fn who_does_not_come_up_is_found() {
     let found = doctored(|operation| {
-        if let Deed::Restart { cause, .. } = &mut operation.deed {
+        if let Op::Restart { cause, .. } = &mut operation.op {
             *cause = Some("exit status: 78: the log is torn".into());
         }
     });
@@ -340,7 +340,7 @@ fn who_does_not_come_up_is_found() {
 fn a_master_that_runs_on_corrupt_data_is_found() {
     let mut history = good();
     let (master, cause) = ("master-2".to_owned(), "the durable mark is gone".to_owned());
-    history.push(operation("nemesis", Deed::RanCorrupt { master: master.clone(), cause: cause.clone() }, 15, 16));
+    history.push(operation("nemesis", Op::RanCorrupt { master: master.clone(), cause: cause.clone() }, 15, 16));
     assert_eq!(check(&history), [Violation::RanCorrupt { master, cause }]);
     assert_eq!(Verdict::of(&check(&history)), Verdict::Fail);
 }
@@ -350,15 +350,15 @@ fn a_run_that_shows_too_little_is_no_pass() {
     for doctor in [
         // A fault that was asked for and never seen.
         (|operation: &mut Operation| {
-            if let Deed::Strike { .. } = &operation.deed {
+            if let Op::Strike { .. } = &operation.op {
                 operation.ok = false;
             }
         }) as fn(&mut Operation),
         // Hardly anything carried out.
         |operation| {
             if matches!(
-                operation.deed,
-                Deed::ReadMine { .. } | Deed::ReadKeys { .. } | Deed::ReadJob { .. } | Deed::MineSend { .. }
+                operation.op,
+                Op::ReadMine { .. } | Op::ReadKeys { .. } | Op::ReadJob { .. } | Op::MineSend { .. }
             ) {
                 operation.ok = false;
                 operation.ended_ns = NEVER;
@@ -368,7 +368,7 @@ fn a_run_that_shows_too_little_is_no_pass() {
         let mut history = good();
         history.iter_mut().for_each(doctor);
         history.extend((0..20).map(|at| {
-            let mut refused = operation("reads", Deed::ReadKeys { keys: keys("rejected") }, 60 + at, 61);
+            let mut refused = operation("reads", Op::ReadKeys { keys: keys("rejected") }, 60 + at, 61);
             refused.ok = false;
             refused
         }));

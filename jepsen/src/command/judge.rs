@@ -82,20 +82,20 @@ fn write(path: &Path, text: &str) -> anyhow::Result<()> {
 mod tests {
     use super::*;
     use crate::command::results::Tables;
-    use saltern_history::Deed;
+    use saltern_history::Op;
     use std::collections::{BTreeMap, BTreeSet};
 
     fn history() -> Vec<Operation> {
-        let at = |process: &str, deed: Deed, begun_ns: u64| {
+        let at = |process: &str, op: Op, begun_ns: u64| {
             let ended_ns = begun_ns as i64 + 10;
-            Operation { process: process.into(), deed, ok: true, revision: begun_ns, begun_ns, ended_ns }
+            Operation { process: process.into(), op, ok: true, revision: begun_ns, begun_ns, ended_ns }
         };
         let victims = BTreeSet::from(["m1".to_owned()]);
-        let keys = || Deed::FinalKeys { keys: BTreeMap::new() };
+        let keys = || Op::FinalKeys { keys: BTreeMap::new() };
         vec![
-            at("nemesis", Deed::Phase { phase: "faults".into() }, 1),
-            at("nemesis", Deed::Strike { strike: "kill m1".into(), victims }, 20),
-            at("writer", Deed::SetRegister { register: "r".into(), value: 1 }, 40),
+            at("nemesis", Op::Phase { phase: "faults".into() }, 1),
+            at("nemesis", Op::Strike { strike: "kill m1".into(), victims }, 20),
+            at("writer", Op::SetRegister { register: "r".into(), value: 1 }, 40),
             at("m1", keys(), 60),
             at("m2", keys(), 60),
         ]
@@ -130,7 +130,7 @@ mod tests {
             "{summary}"
         );
         let mut old = history();
-        old[3].deed = Deed::FinalKeys { keys: BTreeMap::from([("a".to_owned(), "pending".to_owned())]) };
+        old[3].op = Op::FinalKeys { keys: BTreeMap::from([("a".to_owned(), "pending".to_owned())]) };
         let (summary, passed) = judged(folder.path(), &saltern_history::to_bytes(&old))?;
         assert!(!passed && summary.contains("\"verdict\":\"fail\""), "{summary}");
         Ok(())

@@ -5,10 +5,10 @@
 
 use crate::check::Verdict;
 use crate::real::disks::Disks;
-use crate::real::ground::Member;
 use crate::real::inside::{self, Absent};
 use crate::real::mix;
 use crate::real::run::{self, Options};
+use crate::real::testbed::Member;
 use crate::real::workload::reads;
 use crate::report::{self, results};
 use anyhow::{Context, ensure};

@@ -19,7 +19,7 @@ use super::nemesis::storm::Storm;
 use super::nemesis::usurp::Usurp;
 use super::net::Wires;
 use super::net::grudge::Shape;
-use super::net::roads::Weather;
+use super::net::impairments::Weather;
 use super::workload::Workload::{
     self, Append, Events, Jobs, Keys, Mine, Reads, Registers, Revoke, Set, Starts, Storms,
 };

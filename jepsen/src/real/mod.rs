@@ -8,7 +8,6 @@ pub mod browser;
 pub mod disks;
 pub mod faults;
 mod figures;
-pub mod ground;
 pub mod inside;
 pub mod mix;
 pub mod nemesis;
@@ -18,6 +17,7 @@ pub mod run;
 mod settle;
 pub mod site;
 pub mod swarm;
+pub mod testbed;
 pub mod workload;
 
 use anyhow::Context;

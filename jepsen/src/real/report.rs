@@ -1,11 +1,11 @@
 //! What a run did and found: for people, and as one line of JSON for whoever adds up many runs.
 
 use super::mix::Mix;
-use super::net::roads::Felt;
+use super::net::impairments::Felt;
 use super::run::{Options, judge, replay};
 use crate::check::availability::{Availability, measure};
 use crate::check::{self, Verdict, Violation};
-use saltern_history::{Deed, Operation};
+use saltern_history::{Op, Operation};
 use saltern_lab::measure::Spread;
 use serde_json::{Value, json};
 use std::collections::BTreeMap;
@@ -77,13 +77,13 @@ impl Report {
         took: Duration,
     ) -> Self {
         let mut kinds: BTreeMap<String, (usize, usize)> = BTreeMap::new();
-        for operation in history.iter().filter(|operation| operation.deed.is_of_a_client()) {
-            let kind = kinds.entry(kind_of(&operation.deed)).or_default();
+        for operation in history.iter().filter(|operation| operation.op.is_of_a_client()) {
+            let kind = kinds.entry(kind_of(&operation.op)).or_default();
             kind.0 += usize::from(operation.ok);
             kind.1 += 1;
         }
         let operations = kinds.values().fold((0, 0), |all, kind| (all.0 + kind.0, all.1 + kind.1));
-        let led = history.iter().filter(|operation| matches!(operation.deed, Deed::Leads { .. })).count();
+        let led = history.iter().filter(|operation| matches!(operation.op, Op::Leads { .. })).count();
         Self {
             mix: mix.name,
             options: options.clone(),
@@ -154,8 +154,8 @@ fn word(verdict: Verdict) -> &'static str {
 }
 
 /// What a deed is called in its line.
-fn kind_of(deed: &Deed) -> String {
-    let value = serde_json::to_value(deed).unwrap_or_default();
+fn kind_of(op: &Op) -> String {
+    let value = serde_json::to_value(op).unwrap_or_default();
     value["f"].as_str().unwrap_or("?").to_owned()
 }
 

@@ -9,18 +9,18 @@
 //! the seed decides is the plan; processes, disks and networks take their own time, so a second run of one seed is another run of the
 //! same plan.
 
-use super::ground::{Down, Ground, Layout};
 use super::inside::Absent;
 use super::mix::Mix;
 use super::nemesis::{Made, Nemesis};
 use super::report::{Report, Struck};
 use super::settle;
+use super::testbed::{Down, Layout, Testbed};
 use super::workload::{Load, failover, reads, shown};
 use crate::check::{self, Verdict, Violation};
 use crate::real::disks::PowerError;
 use crate::real::site::Outcome;
 use rand::RngExt;
-use saltern_history::{Deed, Operation};
+use saltern_history::{Op, Operation};
 use std::collections::BTreeMap;
 use std::ops::Range;
 use std::path::Path;
@@ -140,42 +140,42 @@ async fn run_in(mix: &Mix, options: &Options, folder: &Path) -> anyhow::Result<D
         planted: options.planted.clone(),
         seed: options.seed,
     };
-    let mut ground = Ground::lay(wanted, folder).await?;
-    let load = Load::new(&ground)?;
+    let mut testbed = Testbed::lay(wanted, folder).await?;
+    let load = Load::new(&testbed)?;
     for minion in &load.guests[..] {
         // Bringing everything up has accepted all of them.
-        let deed = Deed::Decide { minion: minion.clone(), decision: "accept".into(), changed: true };
-        load.site.history.note("setup", deed, 0, load.site.now());
+        let op = Op::Decide { minion: minion.clone(), decision: "accept".into(), changed: true };
+        load.site.history.note("setup", op, 0, load.site.now());
     }
     let came_up = load.site.now();
     tracing::info!(ms = came_up.as_millis(), "everything is up");
-    let (struck, skipped) = match under_load(mix, options, &mut ground, &load).await {
+    let (struck, skipped) = match under_load(mix, options, &mut testbed, &load).await {
         // What was written down so far is judged: it says who does not come up.
-        Err(error) if error.is::<Down>() => return Ok(ended_early(mix, options, &ground, &load)),
+        Err(error) if error.is::<Down>() => return Ok(ended_early(mix, options, &testbed, &load)),
         ended => ended?,
     };
-    if let Some(swarm) = &mut ground.swarm {
+    if let Some(swarm) = &mut testbed.swarm {
         failover::wait_for_all(&load, swarm, ATTACHED_WITHIN).await;
     }
     // Guests enrol anew whenever their keys are gone, which is no decision; they end before the last look.
-    for guest in &mut ground.cluster.fleet.minions[WORKERS..] {
+    for guest in &mut testbed.cluster.fleet.minions[WORKERS..] {
         guest.process = None;
     }
     settle::wait_until_settled(&load.site).await;
     settle::read_all(&load).await?;
     let history = load.site.history.operations();
-    let weather = ground.net.weather();
-    let report = Report::new(mix, options, &history, struck, skipped, ground.power_cycles, weather, load.site.now());
-    drop(ground);
+    let weather = testbed.net.weather();
+    let report = Report::new(mix, options, &history, struck, skipped, testbed.power_cycles, weather, load.site.now());
+    drop(testbed);
     Ok(Done { history, report })
 }
 
 /// The report of a run in which somebody does not come up any more: nobody is waited for, and nobody read.
-fn ended_early(mix: &Mix, options: &Options, ground: &Ground, load: &Load) -> Done {
+fn ended_early(mix: &Mix, options: &Options, testbed: &Testbed, load: &Load) -> Done {
     let history = load.site.history.operations();
-    let (weather, now) = (ground.net.weather(), load.site.now());
+    let (weather, now) = (testbed.net.weather(), load.site.now());
     let struck = BTreeMap::new();
-    let report = Report::new(mix, options, &history, struck, Vec::new(), ground.power_cycles, weather, now);
+    let report = Report::new(mix, options, &history, struck, Vec::new(), testbed.power_cycles, weather, now);
     Done { history, report }
 }
 
@@ -183,13 +183,13 @@ fn ended_early(mix: &Mix, options: &Options, ground: &Ground, load: &Load) -> Do
 async fn under_load(
     mix: &Mix,
     options: &Options,
-    ground: &mut Ground,
+    testbed: &mut Testbed,
     load: &Load,
 ) -> anyhow::Result<(BTreeMap<String, Struck>, Vec<String>)> {
     let mut nemeses = Vec::new();
     let mut skipped = Vec::new();
     for nemesis in mix.nemeses(options.power) {
-        match nemesis.possible(ground) {
+        match nemesis.possible(testbed) {
             Ok(()) => nemeses.push(nemesis),
             Err(absent) => skipped.push(absent.0),
         }
@@ -211,17 +211,17 @@ async fn under_load(
         let count = nemeses.len();
         let nemesis = &mut nemeses[next % count];
         next += 1;
-        let seen = strike(nemesis.as_mut(), ground, load).await?;
+        let seen = strike(nemesis.as_mut(), testbed, load).await?;
         let row = struck.entry(nemesis.name().to_owned()).or_default();
         row.made += 1;
         row.observed += u32::from(seen);
-        if let Some(swarm) = &mut ground.swarm {
+        if let Some(swarm) = &mut testbed.swarm {
             failover::write_down(load, swarm);
         }
-        pause(ground, &mix.calm_ms).await;
+        pause(testbed, &mix.calm_ms).await;
     }
     phase(load, "healed");
-    ground.make_whole().await?;
+    testbed.make_whole().await?;
     tokio::time::sleep(quiet).await;
     load.site.stop.cancel();
     let ended = async {
@@ -234,50 +234,50 @@ async fn under_load(
         Ok(ended) => ended?,
         Err(_) => anyhow::bail!("clients go on {} s after their end", CLIENTS_END.as_secs()),
     }
-    ground.make_whole().await?;
+    testbed.make_whole().await?;
     Ok((struck, skipped))
 }
 
 /// One fault from beginning to end. Gives whether it was observed.
-async fn strike(nemesis: &mut dyn Nemesis, ground: &mut Ground, load: &Load) -> anyhow::Result<bool> {
+async fn strike(nemesis: &mut dyn Nemesis, testbed: &mut Testbed, load: &Load) -> anyhow::Result<bool> {
     let site = &load.site;
     let asked = site.now();
-    ground.harmed = None;
-    let made = nemesis.make(ground).await;
+    testbed.harmed = None;
+    let made = nemesis.make(testbed).await;
     let Made { words, victims } = match made {
         Ok(made) => made,
         Err(error) => return Err(error.context(format!("making the fault {:?}", nemesis.name()))),
     };
     // Before it may stand a long search for who leads.
-    let begun = ground.harmed.take().unwrap_or(asked);
+    let begun = testbed.harmed.take().unwrap_or(asked);
     tracing::info!(at_ms = begun.as_millis(), "{words}");
-    pause(ground, &nemesis.hold_ms()).await;
+    pause(testbed, &nemesis.hold_ms()).await;
     let end = site.now() + OBSERVE;
-    let mut seen = nemesis.observed(ground).await?;
+    let mut seen = nemesis.observed(testbed).await?;
     while seen.is_none() && site.now() < end {
         tokio::time::sleep(LOOK).await;
-        seen = nemesis.observed(ground).await?;
+        seen = nemesis.observed(testbed).await?;
     }
-    if let Err(error) = nemesis.heal(ground).await {
+    if let Err(error) = nemesis.heal(testbed).await {
         // A fault that does not heal is a finding of its own, and the run goes on for what else it may show.
-        ground.not_up(nemesis.name(), format!("{words}: {error:#}"));
+        testbed.not_up(nemesis.name(), format!("{words}: {error:#}"));
     }
     tracing::info!(at_ms = site.now().as_millis(), seen, "healed");
-    ground.make_whole().await?;
+    testbed.make_whole().await?;
     let observed = seen.is_some();
     let outcome = if observed { Outcome::Done(0) } else { Outcome::Refused };
-    site.record("nemesis", Deed::Strike { strike: words, victims }, outcome, begun);
+    site.record("nemesis", Op::Strike { strike: words, victims }, outcome, begun);
     Ok(observed)
 }
 
-async fn pause(ground: &mut Ground, ms: &Range<u64>) {
-    let pause = Duration::from_millis(ground.rng.random_range(ms.clone()));
+async fn pause(testbed: &mut Testbed, ms: &Range<u64>) {
+    let pause = Duration::from_millis(testbed.rng.random_range(ms.clone()));
     tokio::time::sleep(pause).await;
 }
 
 fn phase(load: &Load, phase: &str) {
     tracing::info!(at_ms = load.site.now().as_millis(), "phase {phase}");
-    load.site.record("nemesis", Deed::Phase { phase: phase.to_owned() }, Outcome::Done(0), load.site.now());
+    load.site.record("nemesis", Op::Phase { phase: phase.to_owned() }, Outcome::Done(0), load.site.now());
 }
 
 /// Everything that a history breaks, and everything that a run of a mix left open: faults that were not observed or cannot be made
@@ -313,23 +313,23 @@ mod tests {
     #[test]
     fn a_fault_that_cannot_be_made_here_and_a_workload_of_which_nothing_came_are_no_pass() {
         let mix = super::super::mix::named("failover").expect("it is there");
-        let at = |process: &str, deed: Deed, begun_ns: u64| {
+        let at = |process: &str, op: Op, begun_ns: u64| {
             let ended_ns = begun_ns as i64 + 1;
-            Operation { process: process.into(), deed, ok: true, revision: begun_ns, begun_ns, ended_ns }
+            Operation { process: process.into(), op, ok: true, revision: begun_ns, begun_ns, ended_ns }
         };
         let victims = BTreeSet::from(["m1".to_owned()]);
         let values = BTreeMap::from([("r".to_owned(), 1)]);
         let mode = saltern_history::ReadMode::Consistent;
-        let read = Deed::ReadRegisters { mode, at_least: 0, stale: false, values: values.clone() };
+        let read = Op::ReadRegisters { mode, at_least: 0, stale: false, values: values.clone() };
         let mut history = vec![
-            at("nemesis", Deed::Phase { phase: "faults".into() }, 1),
-            at("nemesis", Deed::Strike { strike: "kill m1".into(), victims }, 2),
-            at("register-1", Deed::SetRegister { register: "r".into(), value: 1 }, 4),
+            at("nemesis", Op::Phase { phase: "faults".into() }, 1),
+            at("nemesis", Op::Strike { strike: "kill m1".into(), victims }, 2),
+            at("register-1", Op::SetRegister { register: "r".into(), value: 1 }, 4),
             at("reads-1", read, 6),
         ];
         for master in ["m1", "m2"] {
-            history.push(at(master, Deed::FinalKeys { keys: BTreeMap::new() }, 8));
-            history.push(at(master, Deed::FinalRegisters { values: values.clone() }, 8));
+            history.push(at(master, Op::FinalKeys { keys: BTreeMap::new() }, 8));
+            history.push(at(master, Op::FinalRegisters { values: values.clone() }, 8));
         }
         let struck = |observed| BTreeMap::from([("kill".to_owned(), Struck { made: 1, observed })]);
         assert_eq!(judge(&mix, &history, &struck(1), &[]), []);

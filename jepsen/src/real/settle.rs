@@ -7,7 +7,7 @@ use crate::real::workload::mine::FUNCTION;
 use anyhow::{Context, ensure};
 use futures::{StreamExt, stream};
 use saltern_client::{Client, ClientError};
-use saltern_history::Deed;
+use saltern_history::Op;
 use saltern_wire::api::{FailureCode, JobPage, JobSummary, JobView, KeyView};
 use saltern_wire::mine::MineEntry;
 use saltern_wire::{JobId, Value};
@@ -50,7 +50,7 @@ pub async fn read_all(load: &Load) -> anyhow::Result<()> {
     let site = &load.site;
     let mut jids = BTreeSet::new();
     for operation in site.history.operations() {
-        if let Deed::Submit { jid: Some(jid), .. } = operation.deed {
+        if let Op::Submit { jid: Some(jid), .. } = operation.op {
             jids.insert(jid.parse::<JobId>()?);
         }
     }
@@ -66,7 +66,7 @@ pub async fn read_all(load: &Load) -> anyhow::Result<()> {
         let at = site.now();
         for round in &rounds {
             let lists = listed[number].get(round).cloned().unwrap_or_default();
-            site.history.note(&port.master, Deed::FinalLists { round: *round, lists }, 0, at);
+            site.history.note(&port.master, Op::FinalLists { round: *round, lists }, 0, at);
         }
         read_master(load, number, &jids).await.with_context(|| format!("what {} holds", port.master))?;
     }
@@ -99,21 +99,21 @@ async fn read_master(load: &Load, number: usize, jids: &BTreeSet<JobId>) -> anyh
     let client = || -> Client { site.client_of(number) };
     let keys = again(|| async { client().get::<Vec<KeyView>>("/v1/keys", "consistent=true").await }).await?.value;
     let at = site.now();
-    site.history.note(master, Deed::FinalKeys { keys: keys::states(&keys) }, 0, at);
+    site.history.note(master, Op::FinalKeys { keys: keys::states(&keys) }, 0, at);
     let settings = again(|| async { client().get::<Value>("/v1/config", "consistent=true").await }).await?.value;
-    site.history.note(master, Deed::FinalRegisters { values: registers::values(&settings) }, 0, site.now());
+    site.history.note(master, Op::FinalRegisters { values: registers::values(&settings) }, 0, site.now());
     let path = format!("/v1/mine?kind=glob&target=*&function={FUNCTION}");
     let entries = again(|| async { client().get::<Vec<MineEntry>>(&path, "consistent=true").await }).await?.value;
     let mut counters: BTreeMap<String, u64> = mine::numbers(&entries);
     counters.retain(|minion, _| load.workers.contains(minion));
-    site.history.note(master, Deed::FinalMine { counters }, 0, site.now());
+    site.history.note(master, Op::FinalMine { counters }, 0, site.now());
     let reads = stream::iter(jids.iter().copied().map(|jid| read_job(site, number, jid)));
     let mut reads = reads.buffer_unordered(READERS);
     while let Some(read) = reads.next().await {
         let (jid, view) = read?;
         let seen = view.as_ref().map(jobs::seen);
         ensure!(seen != Some(None), "{master} shows another job as {jid}: {view:?}");
-        site.history.note(master, Deed::FinalJob { jid: jid.to_string(), job: seen.flatten() }, 0, at);
+        site.history.note(master, Op::FinalJob { jid: jid.to_string(), job: seen.flatten() }, 0, at);
     }
     Ok(())
 }
@@ -165,7 +165,7 @@ fn read_marks(site: &Site) -> anyhow::Result<()> {
         let times = std::fs::read_to_string(entry.path())?.lines().count();
         let times = u64::try_from(times).unwrap_or(u64::MAX);
         let (token, minion) = (token.to_owned(), minion.to_owned());
-        site.history.note("disk", Deed::Started { token, minion, times }, 0, at);
+        site.history.note("disk", Op::Started { token, minion, times }, 0, at);
     }
     Ok(())
 }

@@ -4,7 +4,7 @@ use rand::{RngExt, SeedableRng};
 use rand_chacha::ChaCha8Rng;
 use saltern_client::server::Server;
 use saltern_client::{Client, ClientError};
-use saltern_history::{Deed, History, NEVER, Operation, nanos};
+use saltern_history::{History, NEVER, Op, Operation, nanos};
 use saltern_pubsub::clock::{SystemClock, SystemEntropy};
 use saltern_wire::RequestId;
 use saltern_wire::api::{Answer, FailureCode};
@@ -179,7 +179,7 @@ impl Site {
     }
 
     /// Writes down what a client did since `begun`.
-    pub fn record(&self, process: &str, deed: Deed, outcome: Outcome, begun: Duration) {
+    pub fn record(&self, process: &str, op: Op, outcome: Outcome, begun: Duration) {
         let now = i64::try_from(nanos(self.now())).unwrap_or(i64::MAX);
         let (ok, revision, ended_ns) = match outcome {
             Outcome::Done(revision) => (true, revision, now),
@@ -187,7 +187,7 @@ impl Site {
             Outcome::Unknown => (false, 0, NEVER),
         };
         let process = process.to_owned();
-        self.history.push(Operation { process, deed, ok, revision, begun_ns: nanos(begun), ended_ns });
+        self.history.push(Operation { process, op, ok, revision, begun_ns: nanos(begun), ended_ns });
     }
 }
 

@@ -2,13 +2,13 @@
 
 use super::{SETTLE, World};
 use anyhow::ensure;
-use saltern_lab::fleet::swarm::{Swarm, Wanted};
+use saltern_lab::fleet::swarm::{Swarm, SwarmPlan};
 
 /// Starts `count` minions in one worker process, which counts for all of them, accepts their keys, and waits until all work.
 pub async fn attach(world: &World, count: usize, extra: &str) -> anyhow::Result<Swarm> {
     let fleet = &world.cluster.fleet;
     let session = fleet.ports().session;
-    let mut swarm = Swarm::start(&Wanted {
+    let mut swarm = Swarm::start(&SwarmPlan {
         program: fleet.binaries().swarm.clone(),
         count,
         workers: Some(1),

@@ -13,7 +13,7 @@ pub mod results;
 pub mod series;
 
 use crate::check::{Verdict, Violation, availability, place};
-use saltern_history::{Deed, Operation};
+use saltern_history::{Op, Operation};
 use saltern_lab::measure::Spread;
 use saltern_lab::timeline::{Series, draw, escape, put};
 use std::collections::BTreeMap;
@@ -78,7 +78,7 @@ const LEGEND: &str = "<p class=\"legend\"><i class=\"done\"></i>carried out <i c
     <i class=\"fault\"></i>a fault</p>";
 
 fn head(run: &Run<'_>, series: &Series, text: &mut String) {
-    let clients = run.operations.iter().filter(|operation| operation.deed.is_of_a_client());
+    let clients = run.operations.iter().filter(|operation| operation.op.is_of_a_client());
     let (all, done) = clients.fold((0, 0), |(all, done), operation| (all + 1, done + u64::from(operation.ok)));
     text.push_str("<dl>");
     let length = format!("{:.1} s", series.length_ms as f64 / 1_000.0);
@@ -159,7 +159,7 @@ fn tables(run: &Run<'_>, text: &mut String) {
     text.push_str("</table></section>\n<section><h2>Faults</h2><table><tr><th>kind<th>times<th>seen</tr>\n");
     let mut faults: BTreeMap<String, (usize, usize)> = BTreeMap::new();
     for operation in run.operations {
-        if let Deed::Strike { strike, .. } = &operation.deed {
+        if let Op::Strike { strike, .. } = &operation.op {
             let (made, seen) = faults.entry(availability::kind(strike)).or_default();
             *made += 1;
             *seen += usize::from(operation.ok);

@@ -1,7 +1,7 @@
 //! What a history looks like over time. Pure: from operations to numbers that can be drawn.
 
 use crate::check::availability::kind;
-use saltern_history::{Deed, Operation};
+use saltern_history::{Op, Operation};
 use saltern_lab::measure::Spread;
 use saltern_lab::timeline::{Band, Ended, Series, successive};
 use std::collections::{BTreeMap, BTreeSet};
@@ -17,13 +17,13 @@ pub fn of(operations: &[Operation]) -> Series {
     let (mut ended, mut phases, mut leaders, mut faults) = (Vec::new(), Vec::new(), Vec::new(), Vec::new());
     for operation in operations {
         let (from_ms, to_ms) = (ms(operation.begun_ns), end_ms(operation));
-        match &operation.deed {
-            Deed::Phase { phase } => phases.push((from_ms, phase.as_str())),
-            Deed::Leads { master, .. } => leaders.push((from_ms, master.as_str())),
-            Deed::Strike { strike, .. } => {
+        match &operation.op {
+            Op::Phase { phase } => phases.push((from_ms, phase.as_str())),
+            Op::Leads { master, .. } => leaders.push((from_ms, master.as_str())),
+            Op::Strike { strike, .. } => {
                 faults.push(Band { from_ms, to_ms, name: kind(strike), title: strike.clone() })
             }
-            deed if !deed.is_of_a_client() => {}
+            op if !op.is_of_a_client() => {}
             _ if operation.ok => ended.push((to_ms, Ended::Done(to_ms - from_ms))),
             _ if operation.is_refused() => ended.push((to_ms, Ended::Refused)),
             _ => ended.push((to_ms, Ended::Unknown)),
@@ -42,7 +42,7 @@ pub fn of(operations: &[Operation]) -> Series {
 fn minions_of(operations: &[Operation]) -> Vec<(u64, u64)> {
     let mut changes: Vec<(u64, &str, bool)> = Vec::new();
     for operation in operations {
-        if let Deed::Works { minion, master } = &operation.deed {
+        if let Op::Works { minion, master } = &operation.op {
             changes.push((ms(operation.begun_ns), minion, master.is_some()));
         }
     }
@@ -62,8 +62,8 @@ fn minions_of(operations: &[Operation]) -> Vec<(u64, u64)> {
 /// What became of each kind of operation: name, carried out, refused, unknown, and how long those took that were carried out.
 pub fn kinds(operations: &[Operation]) -> Vec<(String, [u64; 3], Option<Spread>)> {
     let mut kinds: BTreeMap<String, ([u64; 3], Vec<u64>)> = BTreeMap::new();
-    for operation in operations.iter().filter(|operation| operation.deed.is_of_a_client()) {
-        let (counts, took) = kinds.entry(operation.deed.name()).or_default();
+    for operation in operations.iter().filter(|operation| operation.op.is_of_a_client()) {
+        let (counts, took) = kinds.entry(operation.op.name()).or_default();
         counts[if operation.ok { 0 } else { 1 + usize::from(operation.is_unknown()) }] += 1;
         took.extend(operation.ended().filter(|_| operation.ok).map(|end| ms(end.saturating_sub(operation.begun_ns))));
     }

@@ -3,35 +3,35 @@
 use super::series::{self, kinds};
 use super::{Run, page};
 use crate::check::{Violation, check};
-use saltern_history::{Deed, NEVER, Operation};
+use saltern_history::{NEVER, Op, Operation};
 use saltern_lab::timeline::Band;
 use std::collections::BTreeSet;
 
-fn at(process: &str, deed: Deed, begun_ms: u64, ended_ms: u64) -> Operation {
+fn at(process: &str, op: Op, begun_ms: u64, ended_ms: u64) -> Operation {
     let (begun_ns, ended_ns) = (begun_ms * 1_000_000, (ended_ms * 1_000_000) as i64);
-    Operation { process: process.into(), deed, ok: true, revision: begun_ms, begun_ns, ended_ns }
+    Operation { process: process.into(), op, ok: true, revision: begun_ms, begun_ns, ended_ns }
 }
 
 fn set(value: u64, begun_ms: u64) -> Operation {
-    at("writer", Deed::SetRegister { register: "<r&1>".into(), value }, begun_ms, begun_ms + 10)
+    at("writer", Op::SetRegister { register: "<r&1>".into(), value }, begun_ms, begun_ms + 10)
 }
 
 fn history() -> Vec<Operation> {
     let strike = |words: &str, begun, ended| {
         let victims = BTreeSet::from(["m1".to_owned()]);
-        at("nemesis", Deed::Strike { strike: words.into(), victims }, begun, ended)
+        at("nemesis", Op::Strike { strike: words.into(), victims }, begun, ended)
     };
     let works = |name: &str, master: Option<&str>, when| {
-        at("watch", Deed::Works { minion: name.into(), master: master.map(str::to_owned) }, when, when)
+        at("watch", Op::Works { minion: name.into(), master: master.map(str::to_owned) }, when, when)
     };
     let mut history: Vec<Operation> = (1..=400).map(|number| set(number, number * 50)).collect();
     history.extend([
-        at("nemesis", Deed::Phase { phase: "quiet".into() }, 0, 0),
-        at("nemesis", Deed::Phase { phase: "faults".into() }, 4_000, 4_000),
+        at("nemesis", Op::Phase { phase: "quiet".into() }, 0, 0),
+        at("nemesis", Op::Phase { phase: "faults".into() }, 4_000, 4_000),
         strike("kill m1 <now>", 5_000, 6_000),
         strike("partition halves", 9_000, 12_000),
-        at("watch", Deed::Leads { master: "m1".into(), term: 1 }, 100, 100),
-        at("watch", Deed::Leads { master: "m2".into(), term: 2 }, 5_400, 5_400),
+        at("watch", Op::Leads { master: "m1".into(), term: 1 }, 100, 100),
+        at("watch", Op::Leads { master: "m2".into(), term: 2 }, 5_400, 5_400),
         works("a", Some("m1"), 200),
         works("b", Some("m1"), 300),
         works("a", None, 5_100),

@@ -4,7 +4,7 @@
 use anyhow::{Context, ensure};
 use rustix::process::{Pid, Signal, kill_process};
 use saltern_client::server::Server;
-use saltern_drill::crew::Crew;
+use saltern_drill::clients::Clients;
 use saltern_drill::probe::notes_file;
 use saltern_drill::scenario::{SHIPPED, Scenario, parse};
 use saltern_drill::undo;
@@ -323,11 +323,11 @@ async fn however_the_coordinator_ends_everything_is_undone() -> anyhow::Result<(
 
     // An undo that was done already, perhaps by an answer that got lost, is done. One that cannot be is not.
     let servers = world.cluster.fleet.masters.iter().map(|master| Server::Unix(master.socket())).collect();
-    let crew = Crew::muster(servers, None, Arc::new(SystemEntropy)).await?.crew;
+    let clients = Clients::discover(servers, None, Arc::new(SystemEntropy)).await?.clients;
     let accept = Undo::Accept { minion: key.minion, fingerprint: key.fingerprint };
-    undo::perform(&accept, &crew, Duration::from_secs(20)).await?;
+    undo::perform(&accept, &clients, Duration::from_secs(20)).await?;
     let unknown = Undo::Undrain { master: "nobody".into() };
-    assert!(undo::perform(&unknown, &crew, Duration::from_secs(2)).await.is_err(), "there is no such master");
+    assert!(undo::perform(&unknown, &clients, Duration::from_secs(2)).await.is_err(), "there is no such master");
 
     // It dies without a word. Beside the key, a master is drained.
     let (mut child, _) = rejecting(&world, &cluster).await?;

@@ -74,7 +74,7 @@ const CROWD: Ipv4Addr = Ipv4Addr::new(127, 203, 0, 72);
 const RUBBISH: Ipv4Addr = Ipv4Addr::new(127, 203, 0, 73);
 
 /// What offenders did, and whether they may.
-struct Ground {
+struct Testbed {
     session: SocketAddr,
     attack: watch::Receiver<bool>,
     returns: AtomicU64,
@@ -82,7 +82,7 @@ struct Ground {
     rubbish: AtomicU64,
 }
 
-impl Ground {
+impl Testbed {
     /// Waits until it is the offenders' turn.
     async fn turn(&self) {
         // The test ends with its offenders.
@@ -128,7 +128,7 @@ async fn rogue(world: &World, name: &str) -> anyhow::Result<Session> {
 }
 
 /// Sends returns without end and reads what is said to it.
-async fn flood(ground: Arc<Ground>, session: Session) {
+async fn flood(testbed: Arc<Testbed>, session: Session) {
     let Session { mut sender, mut receiver, .. } = session;
     let reading = async { while receiver.recv().await.is_ok() {} };
     let writing = async {
@@ -140,7 +140,7 @@ async fn flood(ground: Arc<Ground>, session: Session) {
             duration_ms: 1,
         };
         for sequence in 1..u64::MAX {
-            ground.turn_of(&mut sender).await;
+            testbed.turn_of(&mut sender).await;
             let jids = (0..500).map(|number| {
                 let time = LogicalTime::from_unix_micros(1_795_392_390_000_000 + (sequence * 500 + number) * 100);
                 JobId::mint(time, 7)
@@ -150,7 +150,7 @@ async fn flood(ground: Arc<Ground>, session: Session) {
             if sender.send(&call).await.is_err() {
                 return;
             }
-            ground.returns.fetch_add(500, Relaxed);
+            testbed.returns.fetch_add(500, Relaxed);
         }
     };
     tokio::select! {
@@ -160,9 +160,9 @@ async fn flood(ground: Arc<Ground>, session: Session) {
 }
 
 /// Asks without end and reads nothing.
-async fn deaf(ground: Arc<Ground>, mut session: Session) {
+async fn deaf(testbed: Arc<Testbed>, mut session: Session) {
     for sequence in 1..u64::MAX {
-        ground.turn_of(&mut session.sender).await;
+        testbed.turn_of(&mut session.sender).await;
         if session.sender.send(&ToMaster::Ping { sequence, round_trip_us: None }).await.is_err() {
             return;
         }
@@ -176,13 +176,13 @@ async fn connect_from(from: Ipv4Addr, to: SocketAddr) -> Option<TcpStream> {
 }
 
 /// Opens a thousand connections and keeps them, as far as it may; again and again.
-async fn crowd(ground: Arc<Ground>) {
+async fn crowd(testbed: Arc<Testbed>) {
     loop {
         let mut held = Vec::new();
         for _ in 0..1000 {
-            ground.turn().await;
-            held.extend(connect_from(CROWD, ground.session).await);
-            ground.connections.fetch_add(1, Relaxed);
+            testbed.turn().await;
+            held.extend(connect_from(CROWD, testbed.session).await);
+            testbed.connections.fetch_add(1, Relaxed);
             tokio::time::sleep(Duration::from_millis(1)).await;
         }
         // Until the master has cut the last of them: whoever hangs up by itself has done nothing worth a name.
@@ -193,13 +193,13 @@ async fn crowd(ground: Arc<Ground>) {
 }
 
 /// Sends rubbish where a greeting should be.
-async fn rubbish(ground: Arc<Ground>) {
+async fn rubbish(testbed: Arc<Testbed>) {
     loop {
-        ground.turn().await;
-        if let Some(mut stream) = connect_from(RUBBISH, ground.session).await {
+        testbed.turn().await;
+        if let Some(mut stream) = connect_from(RUBBISH, testbed.session).await {
             // It may have been cut already.
             let _ = stream.write_all(&[0x55; 300]).await;
-            ground.rubbish.fetch_add(1, Relaxed);
+            testbed.rubbish.fetch_add(1, Relaxed);
         }
         tokio::time::sleep(Duration::from_millis(5)).await;
     }
@@ -335,7 +335,7 @@ async fn neighbours_of_five_offenders_notice_nothing_and_each_offender_is_named(
         (0..3).map(|master| watch_events(&world, master, &notices(&world, master))).collect::<anyhow::Result<_>>()?;
     let session = SocketAddr::from((world.cluster.fleet.masters[0].address, world.cluster.fleet.ports().session));
     let (lead, attack) = watch::channel(false);
-    let ground = Arc::new(Ground {
+    let testbed = Arc::new(Testbed {
         session,
         attack,
         returns: AtomicU64::new(0),
@@ -343,10 +343,10 @@ async fn neighbours_of_five_offenders_notice_nothing_and_each_offender_is_named(
         rubbish: AtomicU64::new(0),
     });
     let mut offenders = JoinSet::new();
-    offenders.spawn(flood(Arc::clone(&ground), loud));
-    offenders.spawn(deaf(Arc::clone(&ground), mute));
-    offenders.spawn(crowd(Arc::clone(&ground)));
-    offenders.spawn(rubbish(Arc::clone(&ground)));
+    offenders.spawn(flood(Arc::clone(&testbed), loud));
+    offenders.spawn(deaf(Arc::clone(&testbed), mute));
+    offenders.spawn(crowd(Arc::clone(&testbed)));
+    offenders.spawn(rubbish(Arc::clone(&testbed)));
     // The first jobs warm every path up.
     round(&world, 0).await?;
     let before = memory(&world);
@@ -370,23 +370,23 @@ async fn neighbours_of_five_offenders_notice_nothing_and_each_offender_is_named(
             }
         }
         let fair = quiet.iter().zip(&busy).all(|(quiet, busy)| is_fair(quiet, busy));
-        if number + 1 >= ROUNDS_MIN && fair && ground.did_their_worst() {
+        if number + 1 >= ROUNDS_MIN && fair && testbed.did_their_worst() {
             break;
         }
     }
     let after = memory(&world);
     println!(
         "{} returns, {} connections and {} pieces of rubbish meanwhile; masters had {before:?} KiB and have {after:?}",
-        ground.returns.load(Relaxed),
-        ground.connections.load(Relaxed),
-        ground.rubbish.load(Relaxed)
+        testbed.returns.load(Relaxed),
+        testbed.connections.load(Relaxed),
+        testbed.rubbish.load(Relaxed)
     );
     for (what, quiet, busy) in [("one neighbour", &quiet[0], &busy[0]), ("all neighbours", &quiet[1], &busy[1])] {
         let (usual, beside) = (median(quiet.clone()), median(busy.clone()));
         println!("p99 of a job to {what}: {usual:?} usually {quiet:?}, {beside:?} beside offenders {busy:?}");
         ensure!(is_fair(quiet, busy), "jobs to {what} took {beside:?}, and {usual:?} before");
     }
-    ensure!(ground.did_their_worst(), "offenders did less than {WORST:?}");
+    ensure!(testbed.did_their_worst(), "offenders did less than {WORST:?}");
     for (before, after) in before.iter().zip(&after) {
         ensure!(after.saturating_sub(*before) <= GROWTH_KIB, "a master grew from {before} to {after} KiB");
     }

@@ -3,9 +3,9 @@
 use crate::api::{saltern, text};
 use crate::shell::{Shell, judge};
 use anyhow::{Context, ensure};
-use saltern_jepsen::attack::ground::{Dice, Ground};
 use saltern_jepsen::attack::operators::Speaker;
 use saltern_jepsen::attack::rights::between;
+use saltern_jepsen::attack::testbed::{Dice, Testbed};
 use saltern_jepsen::real::{Wish, World, said};
 use saltern_lab::fleet::jobs;
 use saltern_wire::JobId;
@@ -84,13 +84,13 @@ async fn targets_bound_what_is_read_and_mine_values_have_readers() -> anyhow::Re
 
 /// Sends `head` and `body` to the operators' port as any machine of the network can; the whole answer.
 pub async fn ask(world: &World, head: &str, body: &str) -> anyhow::Result<String> {
-    let ground = Ground::new(&world.cluster.fleet, world.cluster.ca_fingerprint.parse()?);
-    Ok(Speaker::new(&ground)?.ask(ground.targets[0].api, head, body, &mut Dice::new(1, 1)).await?.1)
+    let testbed = Testbed::new(&world.cluster.fleet, world.cluster.ca_fingerprint.parse()?);
+    Ok(Speaker::new(&testbed)?.ask(testbed.targets[0].api, head, body, &mut Dice::new(1, 1)).await?.1)
 }
 
 async fn send(world: &World, head: &str, body: &str) -> anyhow::Result<TlsStream<TcpStream>> {
-    let ground = Ground::new(&world.cluster.fleet, world.cluster.ca_fingerprint.parse()?);
-    Speaker::new(&ground)?.send(ground.targets[0].api, head, body, &mut Dice::new(1, 1)).await
+    let testbed = Testbed::new(&world.cluster.fleet, world.cluster.ca_fingerprint.parse()?);
+    Speaker::new(&testbed)?.send(testbed.targets[0].api, head, body, &mut Dice::new(1, 1)).await
 }
 
 /// What the master still says until it closes the connection.

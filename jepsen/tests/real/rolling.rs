@@ -7,7 +7,7 @@ use anyhow::{Context, ensure};
 use saltern_jepsen::real::{SETTLE, Wish, World, assert_exact, said};
 use saltern_lab::fleet::burst::Burst;
 use saltern_lab::fleet::jobs;
-use saltern_lab::fleet::swarm::{Swarm, Wanted};
+use saltern_lab::fleet::swarm::{Swarm, SwarmPlan};
 use saltern_pubsub::clock::SystemClock;
 use saltern_wire::api::{ClusterStatus, MinionList, Presence, Submitted};
 use saltern_wire::io::Clock;
@@ -69,7 +69,7 @@ async fn every_master_is_restarted_in_turn_and_no_job_of_a_constant_stream_notic
 async fn attach(world: &World, extra: String) -> anyhow::Result<Swarm> {
     let fleet = &world.cluster.fleet;
     let session = fleet.ports().session;
-    let mut swarm = Swarm::start(&Wanted {
+    let mut swarm = Swarm::start(&SwarmPlan {
         program: fleet.binaries().swarm.clone(),
         count: SWARM,
         workers: None,

@@ -7,7 +7,7 @@
 use anyhow::{Context, ensure};
 use saltern_jepsen::real::{SETTLE, Wish, World};
 use saltern_lab::fleet::jobs;
-use saltern_lab::fleet::swarm::{Swarm, Wanted};
+use saltern_lab::fleet::swarm::{Swarm, SwarmPlan};
 use saltern_pubsub::clock::SystemClock;
 use saltern_wire::api::JobView;
 use saltern_wire::io::Clock;
@@ -124,7 +124,7 @@ fn is_whole(view: &JobView) -> bool {
 async fn attach(world: &mut World, steps: &mut Steps) -> anyhow::Result<Swarm> {
     let fleet = &world.cluster.fleet;
     let session = fleet.ports().session;
-    let mut swarm = Swarm::start(&Wanted {
+    let mut swarm = Swarm::start(&SwarmPlan {
         program: fleet.binaries().swarm.clone(),
         count: MINIONS,
         workers: None,
@@ -215,7 +215,7 @@ async fn a_swarm_storms_on_command() -> anyhow::Result<()> {
     const FEW: usize = 24;
     let world = World::masters_of(Wish { masters: 1, ..Wish::default() }).await?;
     let fleet = &world.cluster.fleet;
-    let wanted = Wanted {
+    let wanted = SwarmPlan {
         program: fleet.binaries().swarm.clone(),
         count: FEW,
         workers: Some(2),

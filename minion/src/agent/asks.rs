@@ -1,7 +1,7 @@
 //! What functions of the agent ask of its state, and the answers.
 
 use super::core::Core;
-use super::desk::Ask;
+use super::loop_handle::Ask;
 use crate::executor::Work;
 use saltern_wire::JobId;
 use saltern_wire::planted::{self, Planted};

@@ -6,12 +6,12 @@
 use super::core::Core;
 use super::inside::Failed;
 use crate::attach::jittered;
-use crate::credit::{Charge, Credit};
+use crate::credit::{Credit, InFlight};
 use crate::delivery::{Flight, Loaded};
 use saltern_wire::io::draw;
 use saltern_wire::limits::{RETURN_PART_BYTES_MAX, RETURN_PART_OVERHEAD_BYTES};
 use saltern_wire::mine::{MineEntry, MineReport, MineStamp};
-use saltern_wire::session::{Answer, Call, Refusal, Standing, ToMaster};
+use saltern_wire::session::{Answer, Call, KeyStatus, Refusal, ToMaster};
 use saltern_wire::target::Target;
 use saltern_wire::{JobId, fault_point};
 use std::collections::{BTreeMap, VecDeque};
@@ -48,7 +48,7 @@ type MineReply = oneshot::Sender<Result<Vec<MineEntry>, Failed>>;
 /// What a call is about.
 enum Purpose {
     Accept(Vec<JobId>),
-    Return(Flight, Charge),
+    Return(Flight, InFlight),
     Facts([u8; 32]),
     Mine(Vec<(String, MineStamp)>),
     MineGet(MineGet),
@@ -111,7 +111,7 @@ impl Core {
     /// The calls that may go now. Call it only while attached to a master that is obeyed.
     pub(super) fn next_calls(&mut self, now: Duration) -> Vec<ToMaster> {
         let mut messages = Vec::new();
-        let Some(Standing::Accepted { ordinal }) = self.standing else { return messages };
+        let Some(KeyStatus::Accepted { ordinal }) = self.standing else { return messages };
         if now < self.calls.not_before {
             return messages;
         }
@@ -303,7 +303,7 @@ impl Core {
                 self.settle(settled);
             }
             (Purpose::Facts(digest), Answer::Done) => {
-                if let Some(Standing::Accepted { ordinal }) = self.standing {
+                if let Some(KeyStatus::Accepted { ordinal }) = self.standing {
                     self.facts.handle_done(ordinal, digest);
                 } else {
                     self.facts.handle_failed();

@@ -4,13 +4,12 @@
 //! loop. Disk calls block for the time of an fsync; a minion journals a handful of jobs a second.
 
 use super::calls::Calls;
-use super::desk::{Ask, Desk};
 use super::facts::Facts;
+use super::loop_handle::{Ask, LoopHandle};
 use super::outcomes::Settling;
 use super::standstill::Standstill;
 use super::{StartError, inside};
 use crate::attach::{Candidates, Home, NO_QUORUM_PATIENCE, NO_QUORUM_SPREAD, Patience, jittered};
-use crate::book::MineBook;
 use crate::config::Config;
 use crate::delivery::{Delivery, Source};
 use crate::executor::{Executor, Work, killed};
@@ -18,6 +17,7 @@ use crate::folder::Folder;
 use crate::freshness::Freshness;
 use crate::journal::{Health, Journal};
 use crate::ledger::Known;
+use crate::mine::MineValues;
 use crate::modules::{self, Context};
 use crate::outbox::Outbox;
 use crate::refusals::{Frames, Refusals, reason_of_job};
@@ -31,7 +31,7 @@ use saltern_wire::agent::AgentReport;
 use saltern_wire::crypto::Identity;
 use saltern_wire::io::{Io, draw};
 use saltern_wire::job::{Job, Outcome, OutcomeKind, ReturnPart};
-use saltern_wire::session::Standing;
+use saltern_wire::session::KeyStatus;
 use saltern_wire::{JobId, fault_point};
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
@@ -97,7 +97,7 @@ pub(super) struct Core {
     pub(super) to_accept: BTreeSet<JobId>,
     pub(super) candidates: Candidates,
     pub(super) calls: Calls,
-    pub(super) mine: MineBook,
+    pub(super) mine: MineValues,
     mine_due: Option<Duration>,
     pub(super) facts: Facts,
     pub(super) running: BTreeMap<JobId, Running>,
@@ -106,9 +106,9 @@ pub(super) struct Core {
     next_check: Duration,
     /// How old what is read now may be.
     pub(super) standstill: Standstill,
-    pub(super) standing: Option<Standing>,
+    pub(super) standing: Option<KeyStatus>,
     pub(super) work: FuturesUnordered<BoxFuture<'static, Done>>,
-    pub(super) desk: Desk,
+    pub(super) loop_handle: LoopHandle,
     pub(super) ended: mpsc::UnboundedSender<JobId>,
 }
 
@@ -138,7 +138,7 @@ impl Core {
         }
         let mut rules = Rules::new(trust, ledger);
         if health == Health::Damaged || (health == Health::New && !just_born) {
-            tracing::error!("the journal is damaged or gone; jobs opened before the next beacon are not run");
+            tracing::error!("the journal is damaged or gone; jobs opened before the next keepalive are not run");
             born = folder.be_born(Some(born), io.clock.as_ref(), io.entropy.as_ref())?;
             let entries = rules.handle_journal_lost();
             journal.append(&entries, rules.ledger())?;
@@ -152,9 +152,9 @@ impl Core {
         let now = io.clock.monotonic();
         let mut core = Self {
             outbox: Outbox::open(io.disk.clone(), folder.outbox())?,
-            mine: MineBook::open(folder.clone(), born.incarnation)?,
+            mine: MineValues::open(folder.clone(), born.incarnation)?,
             facts: Facts::open(folder.clone(), config.id.clone(), config.grains.clone(), executor.facts())?,
-            desk: Desk { asks, executor: executor.clone(), mine_functions },
+            loop_handle: LoopHandle { asks, executor: executor.clone(), mine_functions },
             mine_due: (!config.mine_functions.is_empty()).then_some(now),
             incarnation: born.incarnation,
             report: AgentReport { number: u64::from_be_bytes(draw(io.entropy.as_ref())), ..AgentReport::default() },
@@ -225,10 +225,10 @@ impl Core {
         let interval = self.config.ping_interval;
         Patience {
             no_quorum: NO_QUORUM_PATIENCE + jittered(NO_QUORUM_SPREAD, random),
-            // All minions of a master hear its beacons at one moment, and are not to ping it at one as well.
+            // All minions of a master hear its keepalives at one moment, and are not to ping it at one as well.
             ping_interval: interval - jittered(interval / PING_SPREAD, random.rotate_left(32)),
             ping_timeout: self.config.ping_timeout,
-            beacon_silence_max: self.config.beacon_silence_max,
+            keepalive_silence_max: self.config.keepalive_silence_max,
         }
     }
 
@@ -347,7 +347,7 @@ impl Core {
         work.pid = std::process::id();
         let (token, jid, call) = (CancellationToken::new(), job.jid, work.invocation());
         let function = call.function.clone();
-        let future = inside::carry_out(self.desk.clone(), self.context(), call);
+        let future = inside::carry_out(self.loop_handle.clone(), self.context(), call);
         let running = Running { work: Some(work), token: Some(token.clone()), ..Running::default() };
         self.running.insert(jid, running);
         self.work.push(
@@ -373,7 +373,7 @@ impl Core {
         let call = job.invocation();
         let inside = modules::find(&call.function).is_some_and(|function| function.is_agents());
         let outcome = if inside {
-            inside::carry_out(self.desk.clone(), self.context(), call).boxed()
+            inside::carry_out(self.loop_handle.clone(), self.context(), call).boxed()
         } else {
             self.executor.call(self.context(), call)
         };
@@ -419,7 +419,7 @@ impl Core {
         }
         if self.is_accepted() && self.mine_due.is_some_and(|due| now >= due) {
             self.mine_due = self.config.mine_interval.map(|interval| now + interval);
-            let update = inside::update_by_itself(self.desk.clone(), self.context());
+            let update = inside::update_by_itself(self.loop_handle.clone(), self.context());
             self.work.push(update.map(|()| Done::Nothing).boxed());
         }
     }
@@ -433,6 +433,6 @@ impl Core {
 
     /// Whether the minion's key is accepted, as far as it knows.
     pub(super) fn is_accepted(&self) -> bool {
-        matches!(self.standing, Some(Standing::Accepted { .. }))
+        matches!(self.standing, Some(KeyStatus::Accepted { .. }))
     }
 }

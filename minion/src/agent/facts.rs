@@ -1,9 +1,9 @@
 //! The agent's grains: their layers, and which of them the truth has.
 
 use super::inside::Failed;
-use crate::book::facts_len;
 use crate::folder::{Folder, FolderError, ReportedFacts};
 use crate::grains;
+use crate::mine::facts_len;
 use saltern_wire::id::Ordinal;
 use saltern_wire::limits::FACTS_BYTES_MAX;
 use saltern_wire::{Map, MinionId, Value};

@@ -6,12 +6,12 @@ use crate::refusals::reason_of_directory;
 use crate::trust::Place;
 use saltern_wire::MasterId;
 use saltern_wire::crypto::Signed;
-use saltern_wire::fanout::{Beacon, Broadcast, Offer};
+use saltern_wire::fanout::{Broadcast, Keepalive, Offer};
 use saltern_wire::io::draw;
 use saltern_wire::key::remedy_for_clone;
 use saltern_wire::level::LEVEL;
 use saltern_wire::master::Directory;
-use saltern_wire::session::{Attach, MoveReason, SessionRole, Standing, ToMaster, ToMinion};
+use saltern_wire::session::{Attach, KeyStatus, MoveReason, SessionRole, ToMaster, ToMinion};
 use std::time::Duration;
 
 /// How long a proven master has to show that it is in the newest directory.
@@ -122,9 +122,9 @@ impl Core {
                     Fate::Leave("it says a lot before it has shown that it is in the newest directory".into())
                 }
             }
-            ToMinion::Standing(standing) => {
-                connection.vitals.handle_standing(matches!(standing, Standing::Accepted { .. }), now);
-                self.handle_standing(standing)
+            ToMinion::KeyStatus(standing) => {
+                connection.vitals.handle_key_status(matches!(standing, KeyStatus::Accepted { .. }), now);
+                self.handle_key_status(standing)
             }
             ToMinion::Grant(grant) if grant.key.master != connection.certificate.master => {
                 self.refusals.count("grant_of_other_master", now);
@@ -217,32 +217,34 @@ impl Core {
         Fate::Stay
     }
 
-    fn handle_standing(&mut self, standing: Standing) -> Fate {
+    fn handle_key_status(&mut self, standing: KeyStatus) -> Fate {
         let before = self.standing.replace(standing);
         let fingerprint = self.identity.public_key().fingerprint();
         let id = &self.config.id;
         let ordinal = match standing {
-            Standing::Accepted { ordinal } => Some(ordinal),
-            Standing::Pending | Standing::Rejected | Standing::Denied | Standing::Cloned | Standing::Deleted => None,
+            KeyStatus::Accepted { ordinal } => Some(ordinal),
+            KeyStatus::Pending | KeyStatus::Rejected | KeyStatus::Denied | KeyStatus::Cloned | KeyStatus::Deleted => {
+                None
+            }
         };
         self.rules.handle_ordinal(ordinal);
         if before == Some(standing) {
             return Fate::Stay;
         }
         match standing {
-            Standing::Accepted { ordinal } => tracing::info!(%ordinal, "the key of {id} is accepted"),
-            Standing::Pending => tracing::warn!(
+            KeyStatus::Accepted { ordinal } => tracing::info!(%ordinal, "the key of {id} is accepted"),
+            KeyStatus::Pending => tracing::warn!(
                 %fingerprint,
                 "the key of {id} is pending; compare the fingerprint and accept it with: saltern key accept {id}"
             ),
-            Standing::Rejected => tracing::error!(%fingerprint, "the key of {id} is rejected"),
-            Standing::Denied => {
+            KeyStatus::Rejected => tracing::error!(%fingerprint, "the key of {id} is rejected"),
+            KeyStatus::Denied => {
                 tracing::error!(%fingerprint, "the id {id} belongs to another key; delete that one or choose another id");
             }
-            Standing::Cloned => {
+            KeyStatus::Cloned => {
                 tracing::error!(%fingerprint, "another machine has the key of {id}; {}", remedy_for_clone(id));
             }
-            Standing::Deleted => tracing::warn!(%fingerprint, "the key of {id} was deleted; enrolling again"),
+            KeyStatus::Deleted => tracing::warn!(%fingerprint, "the key of {id} was deleted; enrolling again"),
         }
         Fate::Stay
     }
@@ -256,25 +258,25 @@ impl Core {
     ) -> Fate {
         match broadcast {
             Broadcast::Job(offer) => self.handle_offer(offer, now),
-            Broadcast::Beacon(beacon) => self.handle_beacon(connection, &beacon, now),
+            Broadcast::Keepalive(keepalive) => self.handle_keepalive(connection, &keepalive, now),
         }
     }
 
-    fn handle_beacon(&mut self, connection: &mut Connection, beacon: &Beacon, now: Duration) -> Fate {
-        if beacon.cluster != connection.certificate.cluster {
-            self.refusals.count("beacon_of_other_cluster", now);
-            return Fate::Leave(format!("its beacon is of cluster {}", beacon.cluster));
+    fn handle_keepalive(&mut self, connection: &mut Connection, keepalive: &Keepalive, now: Duration) -> Fate {
+        if keepalive.cluster != connection.certificate.cluster {
+            self.refusals.count("keepalive_of_other_cluster", now);
+            return Fate::Leave(format!("its keepalive is of cluster {}", keepalive.cluster));
         }
         let generation = self.rules.trust.generation();
-        if beacon.directory.0 < generation {
-            self.refusals.count("beacon_of_old_generation", now);
+        if keepalive.directory.0 < generation {
+            self.refusals.count("keepalive_of_old_generation", now);
             return Fate::Leave(format!(
                 "it is of generation {}, which generation {generation} fenced",
-                beacon.directory.0
+                keepalive.directory.0
             ));
         }
-        connection.vitals.handle_beacon(beacon, now);
-        let actions = self.rules.handle_time(beacon.time);
+        connection.vitals.handle_keepalive(keepalive, now);
+        let actions = self.rules.handle_time(keepalive.time);
         self.perform(actions);
         Fate::Stay
     }

@@ -1,8 +1,8 @@
 //! The functions that the agent carries out itself: `mine.*`, `saltutil.*` and the setting of grains.
 //!
-//! Each is a small conversation with the agent's loop over the [`Desk`]; none touches its state.
+//! Each is a small conversation with the agent's loop over the [`LoopHandle`]; none touches its state.
 
-use super::desk::{Ask, Desk};
+use super::loop_handle::{Ask, LoopHandle};
 use crate::config::MineFunction;
 use crate::executor::Work;
 use crate::modules::{Args, ArgumentError, Context, Failure, Invocation, Outcomes, find, outcome, unavailable};
@@ -15,39 +15,39 @@ use serde_json::json;
 pub(super) type Failed = String;
 
 /// Carries out one call of a function of the agent.
-pub(super) async fn carry_out(desk: Desk, context: Context, call: Invocation) -> Outcome {
+pub(super) async fn carry_out(loop_handle: LoopHandle, context: Context, call: Invocation) -> Outcome {
     let clock = context.clock.clone();
     let began = clock.monotonic();
     let Some(function) = find(&call.function) else { return unavailable(&call.function) };
     let result = match function.bind(&call.arguments, &call.keywords) {
-        Ok(args) => dispatch(function.name, &desk, &context, &call, &args).await,
+        Ok(args) => dispatch(function.name, &loop_handle, &context, &call, &args).await,
         Err(failure) => Err(failure),
     };
     let took = clock.monotonic().saturating_sub(began);
     outcome(function.name, result, u64::try_from(took.as_millis()).unwrap_or(u64::MAX))
 }
 
-async fn dispatch(name: &str, desk: &Desk, context: &Context, call: &Invocation, args: &Args) -> Outcomes {
+async fn dispatch(name: &str, loop_handle: &LoopHandle, context: &Context, call: &Invocation, args: &Args) -> Outcomes {
     match name {
-        function::MINE_SEND => mine_send(desk, context, call, args).await,
-        "mine.update" => mine_update(desk, context, args).await,
-        "mine.delete" => mine_delete(desk, args).await,
-        "mine.flush" => mine_flush(desk).await,
-        "mine.get" => mine_get(desk, args).await,
-        "mine.valid" => Ok(mine_valid(desk).into()),
-        "saltutil.running" => running(desk).await,
-        "status.refusals" => Ok(Value::Object(desk.ask(Ask::Refusals).await?).into()),
-        "saltutil.find_job" => find_job(desk, args).await,
-        function::KILL_JOB => kill_job(desk, call).await,
-        "saltutil.refresh_grains" => refresh_grains(desk).await,
-        "grains.setval" => set_grain(desk, args, true).await,
-        "grains.delval" => set_grain(desk, args, false).await,
+        function::MINE_SEND => mine_send(loop_handle, context, call, args).await,
+        "mine.update" => mine_update(loop_handle, context, args).await,
+        "mine.delete" => mine_delete(loop_handle, args).await,
+        "mine.flush" => mine_flush(loop_handle).await,
+        "mine.get" => mine_get(loop_handle, args).await,
+        "mine.valid" => Ok(mine_valid(loop_handle).into()),
+        "saltutil.running" => running(loop_handle).await,
+        "status.refusals" => Ok(Value::Object(loop_handle.ask(Ask::Refusals).await?).into()),
+        "saltutil.find_job" => find_job(loop_handle, args).await,
+        function::KILL_JOB => kill_job(loop_handle, call).await,
+        "saltutil.refresh_grains" => refresh_grains(loop_handle).await,
+        "grains.setval" => set_grain(loop_handle, args, true).await,
+        "grains.delval" => set_grain(loop_handle, args, false).await,
         other => Err(Failure::Failed(format!("{other} is in the table of functions, but nothing carries it out"))),
     }
 }
 
 /// Runs one mine function.
-async fn evaluate(desk: &Desk, context: &Context, entry: &MineFunction) -> Result<Value, Failure> {
+async fn evaluate(loop_handle: &LoopHandle, context: &Context, entry: &MineFunction) -> Result<Value, Failure> {
     if find(&entry.function).is_none_or(|function| function.is_agents()) {
         return Err(Failure::Failed(format!("'{}' is not available for the mine.", entry.function)));
     }
@@ -56,7 +56,7 @@ async fn evaluate(desk: &Desk, context: &Context, entry: &MineFunction) -> Resul
         arguments: entry.arguments.clone(),
         keywords: entry.keywords.clone(),
     };
-    let outcome = desk.executor.call(context.clone(), call).await;
+    let outcome = loop_handle.executor.call(context.clone(), call).await;
     if outcome.success {
         Ok(match &entry.readers {
             Some(readers) => mine::restrict(outcome.value, readers),
@@ -68,10 +68,10 @@ async fn evaluate(desk: &Desk, context: &Context, entry: &MineFunction) -> Resul
 }
 
 /// Runs all configured functions: the values of those that worked, and a line for each that failed.
-async fn evaluate_all(desk: &Desk, context: &Context) -> (Vec<(String, Option<Value>)>, Vec<String>) {
+async fn evaluate_all(loop_handle: &LoopHandle, context: &Context) -> (Vec<(String, Option<Value>)>, Vec<String>) {
     let (mut values, mut failures) = (Vec::new(), Vec::new());
-    for entry in desk.mine_functions.iter() {
-        match evaluate(desk, context, entry).await {
+    for entry in loop_handle.mine_functions.iter() {
+        match evaluate(loop_handle, context, entry).await {
             Ok(value) => values.push((entry.name.clone(), Some(value))),
             Err(Failure::Failed(cause) | Failure::Arguments(ArgumentError(cause))) => {
                 tracing::warn!(function = %entry.name, cause, "a mine function failed");
@@ -83,73 +83,73 @@ async fn evaluate_all(desk: &Desk, context: &Context) -> (Vec<(String, Option<Va
 }
 
 /// The report of the mine that is due by the clock.
-pub(super) async fn update_by_itself(desk: Desk, context: Context) {
-    let (values, _) = evaluate_all(&desk, &context).await;
+pub(super) async fn update_by_itself(loop_handle: LoopHandle, context: Context) {
+    let (values, _) = evaluate_all(&loop_handle, &context).await;
     // A loop that is gone needs no report.
-    let _ = desk.tell(Ask::ReportChanged(values)).await;
+    let _ = loop_handle.tell(Ask::ReportChanged(values)).await;
 }
 
-async fn report(desk: &Desk, values: Vec<(String, Option<Value>)>) -> Outcomes {
-    match desk.ask(|reply| Ask::Report(values, reply)).await? {
+async fn report(loop_handle: &LoopHandle, values: Vec<(String, Option<Value>)>) -> Outcomes {
+    match loop_handle.ask(|reply| Ask::Report(values, reply)).await? {
         Ok(()) => Ok(json!(true).into()),
         Err(error) => Err(Failure::Failed(error.to_string())),
     }
 }
 
-async fn mine_send(desk: &Desk, context: &Context, call: &Invocation, args: &Args) -> Outcomes {
+async fn mine_send(loop_handle: &LoopHandle, context: &Context, call: &Invocation, args: &Args) -> Outcomes {
     let name = args.required_text("name")?;
     let Invocation { function, arguments, keywords } =
         call.sent_to_mine().ok_or_else(|| ArgumentError("mine_function is no name of a function".into()))?;
     let readers = MineFunction::take_readers(&mut args.keywords().clone()).map_err(ArgumentError)?;
     let entry = MineFunction { name: name.clone(), function, arguments, keywords, readers };
-    let value = evaluate(desk, context, &entry).await?;
-    report(desk, vec![(name, Some(value))]).await
+    let value = evaluate(loop_handle, context, &entry).await?;
+    report(loop_handle, vec![(name, Some(value))]).await
 }
 
-async fn mine_update(desk: &Desk, context: &Context, args: &Args) -> Outcomes {
-    let (mut values, failures) = evaluate_all(desk, context).await;
+async fn mine_update(loop_handle: &LoopHandle, context: &Context, args: &Args) -> Outcomes {
+    let (mut values, failures) = evaluate_all(loop_handle, context).await;
     if args.flag("clear", false)? {
-        let names = desk.ask(Ask::MineNames).await?;
-        let gone = names.into_iter().filter(|name| !desk.mine_functions.iter().any(|entry| entry.name == *name));
+        let names = loop_handle.ask(Ask::MineNames).await?;
+        let gone = names.into_iter().filter(|name| !loop_handle.mine_functions.iter().any(|entry| entry.name == *name));
         let gone: Vec<(String, Option<Value>)> = gone.map(|name| (name, None)).collect();
         values.extend(gone);
     }
-    let reported = report(desk, values).await?;
+    let reported = report(loop_handle, values).await?;
     if failures.is_empty() {
         return Ok(reported);
     }
     Err(Failure::Failed(format!("These mine functions failed and keep their former values:\n{}", failures.join("\n"))))
 }
 
-async fn mine_delete(desk: &Desk, args: &Args) -> Outcomes {
-    report(desk, vec![(args.required_text("fun")?, None)]).await
+async fn mine_delete(loop_handle: &LoopHandle, args: &Args) -> Outcomes {
+    report(loop_handle, vec![(args.required_text("fun")?, None)]).await
 }
 
-async fn mine_flush(desk: &Desk) -> Outcomes {
-    let names = desk.ask(Ask::MineNames).await?;
-    report(desk, names.into_iter().map(|name| (name, None)).collect()).await
+async fn mine_flush(loop_handle: &LoopHandle) -> Outcomes {
+    let names = loop_handle.ask(Ask::MineNames).await?;
+    report(loop_handle, names.into_iter().map(|name| (name, None)).collect()).await
 }
 
-async fn mine_get(desk: &Desk, args: &Args) -> Outcomes {
+async fn mine_get(loop_handle: &LoopHandle, args: &Args) -> Outcomes {
     let (expression, function) = (args.required_text("tgt")?, args.required_text("fun")?);
     let named = args.text("tgt_type")?;
     let kind = named.as_deref().map_or(Some(TargetKind::Glob), TargetKind::named).ok_or_else(|| {
         ArgumentError(format!("tgt_type {:?} is none of glob, pcre, list, grain, compound", named.unwrap_or_default()))
     })?;
-    let entries = desk.ask(|reply| Ask::MineGet(Target { kind, expression }, function, reply)).await?;
+    let entries = loop_handle.ask(|reply| Ask::MineGet(Target { kind, expression }, function, reply)).await?;
     let entries = entries.map_err(Failure::Failed)?;
     let values: Map = entries.into_iter().map(|entry| (entry.minion.to_string(), entry.value)).collect();
     Ok(Value::Object(values).into())
 }
 
-fn mine_valid(desk: &Desk) -> Value {
+fn mine_valid(loop_handle: &LoopHandle) -> Value {
     let entry = |entry: &MineFunction| {
         let mut described = Map::new();
         described.insert(entry.function.clone(), json!({"args": entry.arguments, "kwargs": entry.keywords}));
         (entry.name.clone(), Value::Object(described))
     };
     let known = |entry: &&MineFunction| find(&entry.function).is_some_and(|function| !function.is_agents());
-    Value::Object(desk.mine_functions.iter().filter(known).map(entry).collect())
+    Value::Object(loop_handle.mine_functions.iter().filter(known).map(entry).collect())
 }
 
 /// What Salt shows of a running job.
@@ -173,41 +173,41 @@ fn jid(args: &Args) -> Result<JobId, Failure> {
     args.required_text("jid")?.parse().map_err(|error| ArgumentError(format!("{error}")).into())
 }
 
-async fn running(desk: &Desk) -> Outcomes {
-    let works = desk.ask(Ask::Running).await?;
+async fn running(loop_handle: &LoopHandle) -> Outcomes {
+    let works = loop_handle.ask(Ask::Running).await?;
     Ok(Value::Array(works.iter().map(describe).collect()).into())
 }
 
-async fn find_job(desk: &Desk, args: &Args) -> Outcomes {
+async fn find_job(loop_handle: &LoopHandle, args: &Args) -> Outcomes {
     let wanted = jid(args)?;
-    let works = desk.ask(Ask::Running).await?;
+    let works = loop_handle.ask(Ask::Running).await?;
     let found = works.iter().find(|work| work.jid == wanted);
     Ok(found.map_or_else(|| json!({}), describe).into())
 }
 
-async fn kill_job(desk: &Desk, call: &Invocation) -> Outcomes {
+async fn kill_job(loop_handle: &LoopHandle, call: &Invocation) -> Outcomes {
     let wanted = call.killed_job().unwrap_or_default();
     let wanted: JobId = wanted.parse().map_err(|error| ArgumentError(format!("{error}")))?;
-    match desk.ask(|reply| Ask::Kill(wanted, reply)).await? {
+    match loop_handle.ask(|reply| Ask::Kill(wanted, reply)).await? {
         Ok(Some(pid)) => Ok(json!(format!("Signal 15 sent to job {wanted} at pid {pid}")).into()),
         Ok(None) => Ok(json!(format!("Job {wanted} does not run here")).into()),
         Err(failed) => Err(Failure::Failed(failed)),
     }
 }
 
-async fn refresh_grains(desk: &Desk) -> Outcomes {
-    let facts = desk.executor.facts();
-    desk.ask(|reply| Ask::NewFacts(facts, reply)).await?.map_err(Failure::Failed)?;
+async fn refresh_grains(loop_handle: &LoopHandle) -> Outcomes {
+    let facts = loop_handle.executor.facts();
+    loop_handle.ask(|reply| Ask::NewFacts(facts, reply)).await?.map_err(Failure::Failed)?;
     Ok(json!(true).into())
 }
 
-async fn set_grain(desk: &Desk, args: &Args, set: bool) -> Outcomes {
+async fn set_grain(loop_handle: &LoopHandle, args: &Args, set: bool) -> Outcomes {
     let key = args.required_text("key")?;
     if key.is_empty() || crate::grains::FIXED.contains(&key.as_str()) {
         return Err(ArgumentError(format!("the grain {key:?} cannot be set")).into());
     }
     let value = if set { Some(args.get("val").cloned().unwrap_or_default()) } else { None };
-    desk.ask(|reply| Ask::SetGrain(key.clone(), value.clone(), reply)).await?.map_err(Failure::Failed)?;
+    loop_handle.ask(|reply| Ask::SetGrain(key.clone(), value.clone(), reply)).await?.map_err(Failure::Failed)?;
     let mut shown = Map::new();
     shown.insert(key, value.unwrap_or_default());
     Ok(Value::Object(shown).into())

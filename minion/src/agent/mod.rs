@@ -17,16 +17,16 @@
 //! **It refuses** to obey a master that is not in the directory, and to forget an outcome that is not committed.
 
 mod asks;
-mod beside;
 mod calls;
 mod connection;
 mod core;
-mod desk;
 mod facts;
 mod hear;
 mod inside;
+mod loop_handle;
 mod outcomes;
 mod run;
+mod standby;
 mod standstill;
 
 use crate::config::Config;
@@ -39,7 +39,7 @@ use futures::future::BoxFuture;
 use saltern_wire::MasterId;
 use saltern_wire::crypto::Fingerprint;
 use saltern_wire::io::{Address, Io};
-use saltern_wire::session::Standing;
+use saltern_wire::session::KeyStatus;
 use std::sync::Arc;
 use tokio::sync::watch;
 use tokio_util::sync::CancellationToken;
@@ -75,7 +75,7 @@ pub struct Status {
     /// The master that it is attached to and obeys.
     pub attached: Option<Attached>,
     /// What the truth thinks of its key, as far as it has heard.
-    pub standing: Option<Standing>,
+    pub standing: Option<KeyStatus>,
     /// Whether it listens to its master's fan-out.
     pub subscribed: bool,
     /// The master with which a second session waits.
@@ -127,18 +127,18 @@ impl Agent {
             running: core.running.len(),
             waiting: core.delivery.len(),
         });
-        let desk = core.desk.clone();
+        let loop_handle = core.loop_handle.clone();
         let (token, tasks) = (CancellationToken::new(), TaskTracker::new());
         tasks.spawn(inside(run::run(core, inlets, tell, token.clone(), tasks.clone()).boxed()));
         tasks.close();
-        Ok(AgentHandle { status, desk, token, tasks })
+        Ok(AgentHandle { status, loop_handle, token, tasks })
     }
 }
 
 /// A running agent. Dropping it does not stop the agent; [`AgentHandle::stop`] does.
 pub struct AgentHandle {
     status: watch::Receiver<Status>,
-    desk: desk::Desk,
+    loop_handle: loop_handle::LoopHandle,
     token: CancellationToken,
     tasks: TaskTracker,
 }
@@ -151,7 +151,7 @@ impl AgentHandle {
 
     /// Waits until the loop has answered; for ever if it does not any more.
     pub async fn pulse(&self) {
-        if self.desk.ask(desk::Ask::Pulse).await.is_err() {
+        if self.loop_handle.ask(loop_handle::Ask::Pulse).await.is_err() {
             std::future::pending::<()>().await;
         }
     }

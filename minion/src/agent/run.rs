@@ -1,11 +1,11 @@
 //! The loop: chooses a master, attaches, listens to everything at once, and moves on when the master is gone: to the session
-//! that waits beside ([`super::beside`]), or to the next master.
+//! that waits beside ([`super::standby`]), or to the next master.
 
-use super::beside::{Beside, BesideEvent, next_beside};
 use super::connection::{Connection, Event};
 use super::core::{Core, Inlets};
-use super::desk::Ask;
 use super::hear::Fate;
+use super::loop_handle::Ask;
+use super::standby::{Standby, StandbyEvent, next_standby};
 use super::{Attached, Status};
 use crate::attach::{Pulse, jittered};
 use futures::future::BoxFuture;
@@ -13,7 +13,7 @@ use futures::{FutureExt, StreamExt};
 use saltern_pubsub::call::{MinionCredentials, Session};
 use saltern_pubsub::channel::SessionError;
 use saltern_wire::io::{Address, draw};
-use saltern_wire::session::{MoveReason, SessionRole, Standing, ToMaster, ToMinion};
+use saltern_wire::session::{KeyStatus, MoveReason, SessionRole, ToMaster, ToMinion};
 use saltern_wire::slot::Slot;
 use std::time::Duration;
 use tokio::sync::watch;
@@ -42,7 +42,7 @@ enum Wake {
     Clock,
     Dialled(Box<Result<Session, Missed>>),
     Connection(Event),
-    Beside(BesideEvent),
+    Standby(StandbyEvent),
     Ended(saltern_wire::JobId),
     Asked(Ask),
     Done(super::core::Done),
@@ -65,7 +65,7 @@ impl Missed {
 pub(super) struct Loop {
     pub(super) core: Core,
     pub(super) phase: Phase,
-    pub(super) beside: Beside,
+    pub(super) standby: Standby,
     pub(super) subscribed: bool,
     /// An operator sent this minion to the master that it works through: it looks for no better one.
     pub(super) stay: bool,
@@ -75,7 +75,7 @@ pub(super) struct Loop {
     /// Why the next master is attached to in the place of one before.
     moved: Option<MoveReason>,
     /// What the session that takes over has been given for returns.
-    pub(super) credit_beside: Option<u64>,
+    pub(super) credit_standby: Option<u64>,
     /// How often a master was dialled to work through.
     pub(super) attempts: u64,
 }
@@ -92,13 +92,13 @@ pub(super) async fn run(
     let mut this = Loop {
         core,
         phase,
-        beside: Beside::none(),
+        standby: Standby::none(),
         subscribed: false,
         stay: false,
         tasks,
         pause_until: Duration::ZERO,
         moved: None,
-        credit_beside: None,
+        credit_standby: None,
         attempts: 0,
     };
     let mut now = this.core.io.clock.monotonic();
@@ -114,8 +114,8 @@ pub(super) async fn run(
             Wake::Clock => {}
             Wake::Dialled(result) => this.handle_dialled(*result),
             Wake::Connection(event) => this.handle_event(event),
-            Wake::Beside(BesideEvent::Dialled(result)) => this.handle_dialled_beside(*result),
-            Wake::Beside(BesideEvent::Connection(event)) => this.handle_event_beside(event),
+            Wake::Standby(StandbyEvent::Dialled(result)) => this.handle_dialled_standby(*result),
+            Wake::Standby(StandbyEvent::Connection(event)) => this.handle_event_standby(event),
             Wake::Ended(jid) => this.core.look_after(jid),
             Wake::Asked(ask) => this.core.handle_ask(ask),
             Wake::Done(done) => this.core.handle_done(done),
@@ -146,7 +146,7 @@ impl Loop {
                 Phase::Attached(connection) => Wake::Connection(connection.next().await),
             }
         };
-        let (work, beside) = (&mut self.core.work, &mut self.beside);
+        let (work, standby) = (&mut self.core.work, &mut self.standby);
         tokio::select! {
             biased;
             () = token.cancelled() => Wake::Stop,
@@ -154,7 +154,7 @@ impl Loop {
             Some(ask) = inlets.asks.recv() => Wake::Asked(ask),
             Some(done) = work.next() => Wake::Done(done),
             wake = master => wake,
-            event = next_beside(beside) => Wake::Beside(event),
+            event = next_standby(standby) => Wake::Standby(event),
             () = tokio::time::sleep(wait) => Wake::Clock,
         }
     }
@@ -203,7 +203,7 @@ impl Loop {
             }
             if let Some(reason) = useless {
                 // One that says that it has a quorum is better than one that is only not known to have none.
-                let waits = self.beside.ready().is_some_and(|standby| standby.vitals.has_quorum());
+                let waits = self.standby.ready().is_some_and(|standby| standby.vitals.has_quorum());
                 if self.core.candidates.handle_useless(&connection.address, now) || waits {
                     (why, leave) = (MoveReason::Useless, Some(reason));
                 }
@@ -220,7 +220,7 @@ impl Loop {
                 self.leave(&reason, None, why, now);
             }
         }
-        self.poll_beside(now);
+        self.poll_standby(now);
     }
 
     /// When [`Loop::poll`] has something to do again.
@@ -232,7 +232,7 @@ impl Loop {
                 connection.admit_by.map_or(connection.vitals.deadline(), |by| by.min(connection.vitals.deadline())),
             ),
         };
-        let deadlines = [master, self.deadline_beside(), self.core.deadline(), self.core.calls.deadline(now)];
+        let deadlines = [master, self.deadline_standby(), self.core.deadline(), self.core.calls.deadline(now)];
         deadlines.into_iter().flatten().min().unwrap_or(now + TICK_MAX)
     }
 
@@ -306,7 +306,7 @@ impl Loop {
             self.core.frames_refused.handle_current(connection.frames_refused());
         }
         if is_directory {
-            self.review_beside(now);
+            self.review_standby(now);
         }
         match fate {
             Fate::Stay => {}
@@ -330,12 +330,12 @@ impl Loop {
         self.core.handle_session_over();
         match self.core.standing {
             // The truth has spoken: asking every other master at once would change nothing.
-            Some(Standing::Rejected | Standing::Denied | Standing::Cloned) => {
+            Some(KeyStatus::Rejected | KeyStatus::Denied | KeyStatus::Cloned) => {
                 self.pause_until = now + REFUSED_PAUSE;
-                self.beside = Beside::none();
+                self.standby = Standby::none();
             }
-            Some(Standing::Pending | Standing::Deleted) | None => self.beside = Beside::none(),
-            Some(Standing::Accepted { .. }) => {}
+            Some(KeyStatus::Pending | KeyStatus::Deleted) | None => self.standby = Standby::none(),
+            Some(KeyStatus::Accepted { .. }) => {}
         }
         match retry_after {
             None => self.fail(&address, lived, now),
@@ -378,7 +378,7 @@ impl Loop {
             attached,
             standing: self.core.standing,
             subscribed: self.subscribed,
-            standby: self.beside.ready().map(name_of),
+            standby: self.standby.ready().map(name_of),
             attempts: self.attempts,
             running: self.core.running.len(),
             waiting: self.core.delivery.len(),

@@ -82,7 +82,7 @@ pub struct Choice {
 
 /// Where the standby session is to wait.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub struct Wanted {
+pub struct StandbyTarget {
     /// Where.
     pub address: Address,
     /// Which master that is.
@@ -159,7 +159,7 @@ impl Candidates {
 
     /// Where the standby session of a minion that works through `primary` is to wait: with a better master if there is one
     /// (unless the minion is to `stay` where it is), else in another failure domain. `None` while there is nobody.
-    pub fn standby(&self, primary: MasterId, stay: bool, now: Duration) -> Option<Wanted> {
+    pub fn standby(&self, primary: MasterId, stay: bool, now: Duration) -> Option<StandbyTarget> {
         // One that is not listed any more is on its way out: everybody is better.
         let own = self.listed().find(|(_, place, _)| place.master == primary);
         let free = |address: &Address| {
@@ -173,7 +173,7 @@ impl Candidates {
             let preferred = !stay && is_better;
             // One that is better is where this minion goes: how far it is from the present one does not matter.
             let distance = own.as_ref().filter(|_| !preferred).map_or(Apart::Zones, |(_, own, _)| apart(own, place));
-            let wanted = Wanted { address: address.clone(), master: place.master, preferred };
+            let wanted = StandbyTarget { address: address.clone(), master: place.master, preferred };
             ((!preferred, distance, merit.rank(shortest)), wanted)
         };
         let others = self.listed().filter(|(address, place, _)| place.master != primary && free(address).is_some());
@@ -181,10 +181,10 @@ impl Candidates {
     }
 
     /// The best master but `primary`, whatever is held against it: for a minion that has to leave.
-    pub fn elsewhere(&self, primary: MasterId) -> Option<Wanted> {
+    pub fn elsewhere(&self, primary: MasterId) -> Option<StandbyTarget> {
         let others = self.listed().filter(|(_, place, _)| place.master != primary);
         let (address, place, _) = others.min_by_key(|(_, _, merit)| merit.rank(self.shortest()))?;
-        Some(Wanted { address: address.clone(), master: place.master, preferred: true })
+        Some(StandbyTarget { address: address.clone(), master: place.master, preferred: true })
     }
 
     /// When a master may be asked for a standby session that may not be now, if there is one.

@@ -3,7 +3,7 @@
 //! ```text
 //!   candidates   configured addresses + active masters of the directory: whom to dial, and where the standby session waits
 //!   choice       what makes one master better than another: how near it is, how fast, and this minion's own order
-//!   vitals       one attached master's signs of life: pongs on the session, beacons on the fan-out, quorum
+//!   vitals       one attached master's signs of life: pongs on the session, keepalives on the fan-out, quorum
 //! ```
 //!
 //! **Invariants.** The first failure of a master costs no waiting: the next one is tried at once. Only a master that fails
@@ -15,7 +15,7 @@ mod candidates;
 mod choice;
 mod vitals;
 
-pub use candidates::{BACKOFF_MAX, Candidates, Choice, Wanted};
+pub use candidates::{BACKOFF_MAX, Candidates, Choice, StandbyTarget};
 pub use choice::{Apart, Home, Place, Tier, apart};
 pub use vitals::{NO_QUORUM_PATIENCE, NO_QUORUM_SPREAD, Patience, Pulse, Vitals};
 

@@ -1,9 +1,9 @@
 //! Stories about choosing a master and noticing that it is gone.
 
-use super::vitals::{STANDING_WITHIN, SUBSCRIBE_WITHIN, WINDOW_MAX};
+use super::vitals::{KEY_STATUS_WITHIN, SUBSCRIBE_WITHIN, WINDOW_MAX};
 use super::*;
 use saltern_wire::crypto::{Identity, Signed};
-use saltern_wire::fanout::Beacon;
+use saltern_wire::fanout::Keepalive;
 use saltern_wire::io::Address;
 use saltern_wire::master::{Certificate, Endpoints, MasterRecord, MasterState, Role};
 use saltern_wire::slot::{Slot, Ticket};
@@ -13,7 +13,7 @@ use std::collections::BTreeMap;
 const PATIENCE: Patience = Patience {
     ping_interval: Duration::from_secs(2),
     ping_timeout: Duration::from_secs(6),
-    beacon_silence_max: Duration::from_secs(12),
+    keepalive_silence_max: Duration::from_secs(12),
     no_quorum: Duration::from_secs(7),
 };
 
@@ -29,8 +29,8 @@ fn candidates(minion: &str) -> Candidates {
     Candidates::new(MinionId::new(minion).expect("an id"), Home::default(), &addresses())
 }
 
-fn beacon(next_ms: u64, quorum: bool) -> Beacon {
-    Beacon {
+fn keepalive(next_ms: u64, quorum: bool) -> Keepalive {
+    Keepalive {
         cluster: ClusterId::from_bytes([7; 16]),
         sequence: 1,
         newest_job: None,
@@ -288,7 +288,7 @@ fn the_directory_adds_and_removes_but_the_configured_stay() {
 /// An attached master that owes nothing any more.
 fn vitals() -> Vitals {
     let mut vitals = Vitals::new(PATIENCE, seconds(0));
-    vitals.handle_standing(false, seconds(0));
+    vitals.handle_key_status(false, seconds(0));
     vitals
 }
 
@@ -305,9 +305,9 @@ fn gone_at(mut vitals: Vitals) -> Option<Duration> {
 
 #[test]
 fn a_master_that_answers_pings_and_gives_nothing_else_is_left() {
-    assert_eq!(gone_at(Vitals::new(PATIENCE, seconds(0))), Some(STANDING_WITHIN), "it says nothing of our key");
+    assert_eq!(gone_at(Vitals::new(PATIENCE, seconds(0))), Some(KEY_STATUS_WITHIN), "it says nothing of our key");
     let mut accepted = Vitals::new(PATIENCE, seconds(0));
-    accepted.handle_standing(true, seconds(1));
+    accepted.handle_key_status(true, seconds(1));
     assert_eq!(gone_at(accepted), Some(seconds(1) + SUBSCRIBE_WITHIN), "it does not let us listen");
     assert_eq!(gone_at(vitals()), None, "a key that waits for an operator is owed nothing");
 }
@@ -359,7 +359,7 @@ fn a_minion_that_slept_does_not_blame_its_master() {
     let mut vitals = vitals();
     vitals.handle_subscribed(seconds(0));
     assert_eq!(vitals.poll(seconds(2)), Pulse::Ping(1));
-    // Frozen for a minute; pong and beacons wait in its queues.
+    // Frozen for a minute; pong and keepalives wait in its queues.
     assert!(!matches!(vitals.poll(seconds(62)), Pulse::Gone(_)));
     vitals.handle_pong(1, true, seconds(62));
     assert!(!matches!(vitals.poll(seconds(63)), Pulse::Gone(_)));
@@ -375,7 +375,7 @@ fn a_silent_fanout_is_noticed_after_three_of_its_intervals() {
     for (next_ms, gone_after) in [(2_000, 6), (100, 1), (60_000, 12)] {
         let mut vitals = vitals();
         vitals.handle_subscribed(seconds(0));
-        vitals.handle_beacon(&beacon(next_ms, true), seconds(0));
+        vitals.handle_keepalive(&keepalive(next_ms, true), seconds(0));
         let gone = (0..200).map(|tenths| Duration::from_millis(tenths * 100)).find(|now| {
             let pulse = vitals.poll(*now);
             if let Pulse::Ping(sequence) = pulse {
@@ -404,15 +404,15 @@ fn whoever_works_pings_now_and_then() {
 }
 
 #[test]
-fn pings_wait_for_beacons_but_not_for_ever() {
-    let pings = |beacon_every: u64, ping_interval: Duration| {
+fn pings_wait_for_keepalives_but_not_for_ever() {
+    let pings = |keepalive_every: u64, ping_interval: Duration| {
         let mut vitals = Vitals::new(Patience { ping_interval, ..PATIENCE }, seconds(0));
         vitals.handle_subscribed(seconds(0));
         let mut pings = Vec::new();
         for tenths in 0..=300 {
             let now = Duration::from_millis(tenths * 100);
-            if tenths % (beacon_every * 10) == 0 {
-                vitals.handle_beacon(&beacon(5_000, true), now);
+            if tenths % (keepalive_every * 10) == 0 {
+                vitals.handle_keepalive(&keepalive(5_000, true), now);
             }
             if let Pulse::Ping(sequence) = vitals.poll(now) {
                 vitals.handle_pong(sequence, true, now);
@@ -432,7 +432,7 @@ fn a_master_without_quorum_is_left_for_one_that_may_have_it() {
     vitals.handle_subscribed(seconds(0));
     let mut asked = None;
     for at in 0..30 {
-        vitals.handle_beacon(&beacon(5_000, false), seconds(at));
+        vitals.handle_keepalive(&keepalive(5_000, false), seconds(at));
         match vitals.poll(seconds(at)) {
             Pulse::Ping(sequence) => drop(vitals.handle_pong(sequence, false, seconds(at))),
             Pulse::NoQuorum(_) => asked = asked.or(Some(at)),
@@ -480,10 +480,10 @@ fn a_slot_is_waited_for_and_held_against_nobody() {
 fn a_master_says_while_it_lives_how_its_minions_spread_when_it_dies() {
     let mut vitals = Vitals::new(PATIENCE, seconds(0));
     assert_eq!(vitals.window(), Duration::ZERO, "nothing unless it says so");
-    vitals.handle_beacon(&Beacon { reconnect_window_ms: 1_500, ..beacon(5_000, true) }, seconds(1));
+    vitals.handle_keepalive(&Keepalive { reconnect_window_ms: 1_500, ..keepalive(5_000, true) }, seconds(1));
     assert_eq!(vitals.window(), Duration::from_millis(1_500));
-    vitals.handle_beacon(&Beacon { reconnect_window_ms: u64::MAX, ..beacon(5_000, true) }, seconds(2));
+    vitals.handle_keepalive(&Keepalive { reconnect_window_ms: u64::MAX, ..keepalive(5_000, true) }, seconds(2));
     assert_eq!(vitals.window(), WINDOW_MAX, "a mistake costs no more");
-    vitals.handle_beacon(&beacon(5_000, true), seconds(3));
+    vitals.handle_keepalive(&keepalive(5_000, true), seconds(3));
     assert_eq!(vitals.window(), Duration::ZERO, "the newest word counts");
 }

@@ -1,7 +1,7 @@
 //! The signs of life of one attached master, and when their absence means that it is gone. Pure.
 
 use super::STABLE;
-use saltern_wire::fanout::Beacon;
+use saltern_wire::fanout::Keepalive;
 use std::time::Duration;
 
 /// How long a master without quorum is kept at least: an election is over long before.
@@ -11,7 +11,7 @@ pub const NO_QUORUM_PATIENCE: Duration = Duration::from_secs(5);
 pub const NO_QUORUM_SPREAD: Duration = Duration::from_secs(5);
 
 /// How long a master may take to say what it thinks of our key. It answers from memory, or proposes a new key first.
-pub(super) const STANDING_WITHIN: Duration = Duration::from_secs(15);
+pub(super) const KEY_STATUS_WITHIN: Duration = Duration::from_secs(15);
 
 /// How long it may take from there until the fan-out stands: a grant and a connection, in the middle of a herd.
 pub(super) const SUBSCRIBE_WITHIN: Duration = Duration::from_secs(12);
@@ -38,7 +38,7 @@ const WORKING_PING_FACTOR: u32 = 4;
 /// But every session at least so often: a master drops one that says nothing for 20 s.
 const PING_WITHIN: Duration = Duration::from_secs(15);
 
-/// A beacon shows life as a ping's answer does, and costs nobody anything: pings wait for it, so many intervals at most, because
+/// A keepalive shows life as a ping's answer does, and costs nobody anything: pings wait for it, so many intervals at most, because
 /// the session is another connection than the fan-out.
 const PING_PUT_OFF_MAX: u32 = 2;
 
@@ -50,7 +50,7 @@ pub struct Patience {
     /// A ping unanswered for this long, and nothing else heard on the session, means that the master is gone.
     pub ping_timeout: Duration,
     /// The fan-out silent for this long, or for three of its own intervals, means that the master is gone.
-    pub beacon_silence_max: Duration,
+    pub keepalive_silence_max: Duration,
     /// A master without quorum is kept for this long: [`NO_QUORUM_PATIENCE`], and this minion's part of the spread.
     pub no_quorum: Duration,
 }
@@ -93,7 +93,7 @@ pub struct Vitals {
     /// When the oldest unanswered ping went.
     waiting_since: Option<Duration>,
     next_ping: Duration,
-    beacon_due: Option<(Duration, Duration)>,
+    keepalive_due: Option<(Duration, Duration)>,
     no_quorum_since: Option<Duration>,
     /// What the master owes us, and until when.
     owes: Option<(Duration, &'static str)>,
@@ -113,9 +113,9 @@ impl Vitals {
             window: Duration::ZERO,
             waiting_since: None,
             next_ping: now + patience.ping_interval,
-            beacon_due: None,
+            keepalive_due: None,
             no_quorum_since: None,
-            owes: Some((now + STANDING_WITHIN, "it did not say what it thinks of our key")),
+            owes: Some((now + KEY_STATUS_WITHIN, "it did not say what it thinks of our key")),
             stable: false,
         }
     }
@@ -196,26 +196,26 @@ impl Vitals {
     }
 
     /// The master said what it thinks of our key. An accepted minion is owed the fan-out.
-    pub fn handle_standing(&mut self, accepted: bool, now: Duration) {
-        let is_owed = accepted && self.beacon_due.is_none();
+    pub fn handle_key_status(&mut self, accepted: bool, now: Duration) {
+        let is_owed = accepted && self.keepalive_due.is_none();
         self.owes = is_owed.then_some((now + SUBSCRIBE_WITHIN, "it did not let us listen to its fan-out"));
     }
 
-    /// The subscription stands: beacons are expected from now on.
+    /// The subscription stands: keepalives are expected from now on.
     pub fn handle_subscribed(&mut self, now: Duration) {
         self.owes = None;
-        self.beacon_due = Some((now + self.patience.beacon_silence_max, self.patience.beacon_silence_max));
+        self.keepalive_due = Some((now + self.patience.keepalive_silence_max, self.patience.keepalive_silence_max));
     }
 
-    /// A genuine beacon.
-    pub fn handle_beacon(&mut self, beacon: &Beacon, now: Duration) {
+    /// A genuine keepalive.
+    pub fn handle_keepalive(&mut self, keepalive: &Keepalive, now: Duration) {
         // Three intervals, but never below a second: a busy master's timer may be late by that.
-        let patience = Duration::from_millis(beacon.next_ms.saturating_mul(3)).max(Duration::from_secs(1));
-        let patience = patience.min(self.patience.beacon_silence_max);
-        self.beacon_due = Some((now + patience, patience));
-        self.window = Duration::from_millis(beacon.reconnect_window_ms).min(WINDOW_MAX);
+        let patience = Duration::from_millis(keepalive.next_ms.saturating_mul(3)).max(Duration::from_secs(1));
+        let patience = patience.min(self.patience.keepalive_silence_max);
+        self.keepalive_due = Some((now + patience, patience));
+        self.window = Duration::from_millis(keepalive.reconnect_window_ms).min(WINDOW_MAX);
         self.put_off_ping(self.patience.ping_interval * PING_PUT_OFF_MAX, now);
-        self.handle_quorum(beacon.quorum, now);
+        self.handle_quorum(keepalive.quorum, now);
     }
 
     fn handle_quorum(&mut self, quorum: bool, now: Duration) {
@@ -241,10 +241,10 @@ impl Vitals {
         {
             return Pulse::Gone("it did not answer when it was asked whether it lives".to_owned());
         }
-        if let Some((due, patience)) = self.beacon_due
+        if let Some((due, patience)) = self.keepalive_due
             && now >= due
         {
-            return Pulse::Gone(format!("no beacon for {} ms", patience.as_millis()));
+            return Pulse::Gone(format!("no keepalive for {} ms", patience.as_millis()));
         }
         if let Some((due, what)) = self.owes
             && now >= due
@@ -276,7 +276,7 @@ impl Vitals {
             return;
         }
         self.waiting_since = self.waiting_since.map(|since| since + late);
-        self.beacon_due = self.beacon_due.map(|(due, patience)| (due + late, patience));
+        self.keepalive_due = self.keepalive_due.map(|(due, patience)| (due + late, patience));
         self.owes = self.owes.map(|(due, what)| (due + late, what));
         self.doubted = self.doubted.map(|(asked, due)| (asked, due + late));
     }
@@ -287,8 +287,8 @@ impl Vitals {
         if let Some(since) = self.waiting_since {
             due = due.min(since + self.ping_timeout());
         }
-        if let Some((beacon_due, _)) = self.beacon_due {
-            due = due.min(beacon_due);
+        if let Some((keepalive_due, _)) = self.keepalive_due {
+            due = due.min(keepalive_due);
         }
         if let Some((owed, _)) = self.owes {
             due = due.min(owed);

@@ -4,7 +4,7 @@
 //! whatever else the process still does. A minion without a master is alive, and starting it anew would not find one.
 
 use crate::agent::{AgentHandle, Status};
-use saltern_wire::session::Standing;
+use saltern_wire::session::KeyStatus;
 use sd_notify::NotifyState;
 use std::convert::Infallible;
 use std::time::Duration;
@@ -32,7 +32,7 @@ pub(super) async fn feed(agent: &AgentHandle) -> Infallible {
 fn line(status: &Status) -> String {
     let place = match (&status.attached, status.standing) {
         (None, _) => "looking for a master".to_owned(),
-        (Some(master), Some(Standing::Accepted { .. })) => format!("works through {}", master.name),
+        (Some(master), Some(KeyStatus::Accepted { .. })) => format!("works through {}", master.name),
         (Some(master), _) => format!("at {}, its key is not accepted; fingerprint {}", master.name, status.fingerprint),
     };
     format!("{place}; {} jobs running, {} results to be sent", status.running, status.waiting)

@@ -35,7 +35,7 @@ pub struct Layer {
     /// Milliseconds a ping may stay unanswered.
     pub ping_timeout_ms: Option<u64>,
     /// Milliseconds of silence on the fan-out, at most.
-    pub beacon_silence_ms_max: Option<u64>,
+    pub keepalive_silence_ms_max: Option<u64>,
     /// Milliseconds for opening a session.
     pub dial_timeout_ms: Option<u64>,
     /// Bytes of unsent returns.
@@ -113,7 +113,7 @@ impl Layer {
             "mine_interval" => self.mine_interval = number()?,
             "ping_interval_ms" => self.ping_interval_ms = number()?,
             "ping_timeout_ms" => self.ping_timeout_ms = number()?,
-            "beacon_silence_ms_max" => self.beacon_silence_ms_max = number()?,
+            "keepalive_silence_ms_max" => self.keepalive_silence_ms_max = number()?,
             "dial_timeout_ms" => self.dial_timeout_ms = number()?,
             "outbox_bytes_max" => self.outbox_bytes_max = number()?,
             "outbox_age_seconds_max" => self.outbox_age_seconds_max = number()?,
@@ -143,7 +143,7 @@ impl Layer {
         put(&mut self.standby_delay_ms_max, over.standby_delay_ms_max);
         put(&mut self.ping_interval_ms, over.ping_interval_ms);
         put(&mut self.ping_timeout_ms, over.ping_timeout_ms);
-        put(&mut self.beacon_silence_ms_max, over.beacon_silence_ms_max);
+        put(&mut self.keepalive_silence_ms_max, over.keepalive_silence_ms_max);
         put(&mut self.dial_timeout_ms, over.dial_timeout_ms);
         put(&mut self.outbox_bytes_max, over.outbox_bytes_max);
         put(&mut self.outbox_age_seconds_max, over.outbox_age_seconds_max);

@@ -63,7 +63,7 @@ pub struct Config {
     /// How long a ping may stay unanswered before the master counts as gone.
     pub ping_timeout: Duration,
     /// How long the fan-out may be silent before the master counts as gone, at most.
-    pub beacon_silence_max: Duration,
+    pub keepalive_silence_max: Duration,
     /// How long opening a session may take.
     pub dial_timeout: Duration,
     /// Bytes of returns that may wait on disk before new jobs are refused.
@@ -134,7 +134,7 @@ impl Config {
             standby_delay_max: Duration::from_secs(10),
             ping_interval: Duration::from_secs(3),
             ping_timeout: Duration::from_secs(6),
-            beacon_silence_max: Duration::from_secs(12),
+            keepalive_silence_max: Duration::from_secs(12),
             dial_timeout: Duration::from_secs(5),
             outbox_bytes_max: 256 * 1024 * 1024,
             outbox_age_max: Duration::from_secs(7 * 24 * 3600),

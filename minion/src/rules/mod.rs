@@ -69,7 +69,7 @@ pub enum Ignored {
     #[error("it is too old to tell whether it ran here before")]
     TooOld,
     /// The journal is damaged, and from when on it is whole again is not known yet.
-    #[error("the journal was damaged, and no beacon has said what time it is")]
+    #[error("the journal was damaged, and no keepalive has said what time it is")]
     JournalLost,
     /// Too many pure jobs run.
     #[error("{0} jobs run at this moment; it will be offered again")]
@@ -125,7 +125,7 @@ impl Rules {
         self.ordinal = ordinal;
     }
 
-    /// The truth's time, from a genuine beacon. Says from when on a damaged journal is whole again, and forgets what
+    /// The truth's time, from a genuine keepalive. Says from when on a damaged journal is whole again, and forgets what
     /// nobody can offer any more.
     pub fn handle_time(&mut self, time: LogicalTime) -> Vec<Action> {
         self.time = self.time.max(time);
@@ -250,7 +250,7 @@ impl Rules {
         entries
     }
 
-    /// Marks the journal as incomplete: nothing starts before a beacon says what time it is.
+    /// Marks the journal as incomplete: nothing starts before a keepalive says what time it is.
     pub fn handle_journal_lost(&mut self) -> Vec<Entry> {
         self.ledger.apply(&Entry::Lost);
         vec![Entry::Lost]

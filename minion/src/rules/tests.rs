@@ -162,7 +162,7 @@ fn a_job_that_did_not_reach_the_disk_is_refused_for_good_and_the_reason_is_told(
 }
 
 #[test]
-fn a_lost_journal_runs_nothing_older_than_the_next_beacon() {
+fn a_lost_journal_runs_nothing_older_than_the_next_keepalive() {
     let mut rules = rules();
     rules.handle_journal_lost();
     let old = offer(&job(10, "cmd.run"), &master(1));

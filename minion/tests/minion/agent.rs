@@ -5,32 +5,32 @@ use saltern_minion::Status;
 use saltern_minion::config::MineFunction;
 use saltern_wire::crypto::Identity;
 use saltern_wire::job::OutcomeKind;
-use saltern_wire::session::{Refusal, Standing, ToMinion};
+use saltern_wire::session::{KeyStatus, Refusal, ToMinion};
 use saltern_wire::{ClusterId, Map, MasterId};
 use serde_json::json;
 use std::time::Duration;
 
 async fn ready(minion: &saltern_minion::AgentHandle) -> Status {
     let wait =
-        minion.wait_for(|status| status.subscribed && matches!(status.standing, Some(Standing::Accepted { .. })));
+        minion.wait_for(|status| status.subscribed && matches!(status.standing, Some(KeyStatus::Accepted { .. })));
     tokio::time::timeout(Duration::from_secs(60), wait).await.expect("in time").expect("running")
 }
 
 #[tokio::test(start_paused = true)]
 async fn a_pending_key_waits_in_its_session_and_works_once_accepted() {
     let mut cluster = Cluster::new(&[1]);
-    cluster.standing.send_replace(Standing::Pending);
+    cluster.standing.send_replace(KeyStatus::Pending);
     let master = cluster.master(1).await;
     let folder = tempfile::tempdir().expect("a folder");
     let minion = cluster.minion(cluster.config(folder.path(), &[1]));
-    let status = minion.wait_for(|status| status.standing == Some(Standing::Pending)).await.expect("running");
+    let status = minion.wait_for(|status| status.standing == Some(KeyStatus::Pending)).await.expect("running");
     assert!(status.attached.is_some() && !status.subscribed);
     let job = cluster.job("test.ping", vec![]);
     master.offer(&job, &master.identity);
     tokio::time::sleep(Duration::from_secs(20)).await;
     assert_eq!(cluster.truth().attaches, 1, "it stays");
     assert!(cluster.truth().returns.is_empty(), "nothing runs before the key is accepted");
-    cluster.standing.send_replace(Standing::Accepted { ordinal: ORDINAL });
+    cluster.standing.send_replace(KeyStatus::Accepted { ordinal: ORDINAL });
     ready(&minion).await;
     master.offer(&job, &master.identity);
     assert_eq!(cluster.outcome(job.jid).await.value, json!(true));
@@ -259,15 +259,15 @@ async fn a_rejected_key_keeps_away_and_a_deleted_one_enrols_again() {
     let folder = tempfile::tempdir().expect("a folder");
     let minion = cluster.minion(cluster.config(folder.path(), &[1]));
     ready(&minion).await;
-    cluster.standing.send_replace(Standing::Rejected);
-    minion.wait_for(|status| status.standing == Some(Standing::Rejected)).await.expect("running");
+    cluster.standing.send_replace(KeyStatus::Rejected);
+    minion.wait_for(|status| status.standing == Some(KeyStatus::Rejected)).await.expect("running");
     master.tell(ToMinion::Bye { reason: "the key was rejected".into(), retry_after_ms: 0 });
     minion.wait_for(|status| status.attached.is_none()).await.expect("running");
     let before = cluster.truth().attaches;
     tokio::time::sleep(Duration::from_secs(9)).await;
     assert_eq!(cluster.truth().attaches, before, "it does not hammer");
-    cluster.standing.send_replace(Standing::Pending);
-    minion.wait_for(|status| status.standing == Some(Standing::Pending)).await.expect("running");
+    cluster.standing.send_replace(KeyStatus::Pending);
+    minion.wait_for(|status| status.standing == Some(KeyStatus::Pending)).await.expect("running");
     minion.stop().await;
 }
 

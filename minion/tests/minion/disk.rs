@@ -10,7 +10,7 @@ use saltern_minion::{Agent, AgentHandle, Executor};
 use saltern_pubsub::disk::SystemDisk;
 use saltern_wire::io::Disk;
 use saltern_wire::job::OutcomeKind;
-use saltern_wire::session::Standing;
+use saltern_wire::session::KeyStatus;
 use serde_json::json;
 use std::io::{Error, ErrorKind, Result};
 use std::path::Path;
@@ -72,7 +72,7 @@ impl Disk for Moody {
 }
 
 async fn ready(minion: &AgentHandle) {
-    let accepted = Some(Standing::Accepted { ordinal: ORDINAL });
+    let accepted = Some(KeyStatus::Accepted { ordinal: ORDINAL });
     let wait = minion.wait_for(|status| status.subscribed && status.standing == accepted);
     tokio::time::timeout(Duration::from_secs(60), wait).await.expect("in time").expect("running");
 }

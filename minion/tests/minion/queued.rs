@@ -3,7 +3,7 @@
 use crate::common::{Cluster, ORDINAL};
 use saltern_wire::crypto::Signed;
 use saltern_wire::fanout::Offer;
-use saltern_wire::session::{Standing, ToMinion};
+use saltern_wire::session::{KeyStatus, ToMinion};
 
 #[tokio::test(start_paused = true)]
 async fn a_starting_minion_stays_with_a_master_that_offers_hundreds_of_jobs() {
@@ -11,7 +11,7 @@ async fn a_starting_minion_stays_with_a_master_that_offers_hundreds_of_jobs() {
     let master = cluster.master(1).await;
     let (first, last) = (cluster.job("test.ping", vec![]), cluster.job("test.ping", vec![]));
     let offer = |job| ToMinion::Offer(Offer { job: Signed::new(job, &master.identity), remaining_ms: 60_000 });
-    let accepted = ToMinion::Standing(Standing::Accepted { ordinal: ORDINAL });
+    let accepted = ToMinion::KeyStatus(KeyStatus::Accepted { ordinal: ORDINAL });
     cluster.truth().before_proof = [vec![accepted], vec![offer(&first); 300], vec![offer(&last)]].concat();
     let folder = tempfile::tempdir().expect("a folder");
     let minion = cluster.minion(cluster.config(folder.path(), &[1]));

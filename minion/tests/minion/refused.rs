@@ -5,14 +5,14 @@ use saltern_minion::AgentHandle;
 use saltern_wire::crypto::{Identity, Signed};
 use saltern_wire::fanout::Offer;
 use saltern_wire::job::Job;
-use saltern_wire::session::{Standing, ToMinion};
+use saltern_wire::session::{KeyStatus, ToMinion};
 use saltern_wire::{ClusterId, MasterId, Value};
 use serde_json::json;
 use std::time::Duration;
 
 async fn ready(minion: &AgentHandle) {
     let wait =
-        minion.wait_for(|status| status.subscribed && matches!(status.standing, Some(Standing::Accepted { .. })));
+        minion.wait_for(|status| status.subscribed && matches!(status.standing, Some(KeyStatus::Accepted { .. })));
     tokio::time::timeout(Duration::from_secs(60), wait).await.expect("in time").expect("running");
 }
 

@@ -4,14 +4,14 @@
 use crate::common::{Cluster, Lame, Master};
 use saltern_minion::{AgentHandle, Status};
 use saltern_wire::MasterId;
-use saltern_wire::session::{MoveReason, SessionRole, Standing, ToMinion};
+use saltern_wire::session::{KeyStatus, MoveReason, SessionRole, ToMinion};
 use saltern_wire::slot::{Slot, Ticket};
 use serde_json::json;
 use std::time::Duration;
 
 /// Waits until the minion works and its second session waits.
 async fn ready(minion: &AgentHandle) -> Status {
-    let accepted = |status: &Status| matches!(status.standing, Some(Standing::Accepted { .. }));
+    let accepted = |status: &Status| matches!(status.standing, Some(KeyStatus::Accepted { .. }));
     let wait = minion.wait_for(|status| status.subscribed && accepted(status) && status.standby.is_some());
     tokio::time::timeout(Duration::from_secs(60), wait).await.expect("in time").expect("running")
 }

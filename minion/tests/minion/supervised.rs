@@ -9,7 +9,7 @@ use saltern_minion::{Agent, AgentHandle, Config, Executor};
 use saltern_pubsub::disk::SystemDisk;
 use saltern_wire::io::Disk;
 use saltern_wire::job::{Job, OutcomeKind};
-use saltern_wire::session::Standing;
+use saltern_wire::session::KeyStatus;
 use saltern_wire::{JobId, MinionId, decode, encode};
 use serde_json::json;
 use std::io::Write;
@@ -40,7 +40,7 @@ fn folder(root: &Path) -> Folder {
 async fn minion(cluster: &Cluster, config: Config) -> AgentHandle {
     let executor: Arc<dyn Executor> = Arc::new(Supervised::new(PROGRAM, folder(&config.data_dir)));
     let minion = Agent::start(config, cluster.io(), executor).expect("starts");
-    let accepted = Some(Standing::Accepted { ordinal: ORDINAL });
+    let accepted = Some(KeyStatus::Accepted { ordinal: ORDINAL });
     minion.wait_for(|status| status.subscribed && status.standing == accepted).await.expect("running");
     minion
 }

@@ -3,13 +3,13 @@
 //! **Invariants.** No master is taken away while others are that leave too few without it, whatever the plan foresaw. Masters know
 //! what undoes a change of the whole cluster before it is made.
 
-use crate::crew::{ANSWER_WITHIN, within};
+use crate::clients::{ANSWER_WITHIN, within};
 use crate::guard::Reason;
 use crate::note::{JobKind, Note};
 use crate::plan::{Floor, Step};
 use crate::probe::{self, Watcher};
 use crate::restore;
-use crate::scenario::Deed;
+use crate::scenario::ActionKind;
 use crate::undo::{self, Owed};
 use saltern_client::{ClientError, segment};
 use saltern_lab::fleet::jobs;
@@ -88,19 +88,21 @@ impl Act {
     async fn step(&self, step: &Step, lasting: &mut JoinSet<()>) -> Result<(), ClientError> {
         let lasts = Duration::from_millis(step.for_ms);
         match step.deed {
-            Deed::Crash | Deed::Freeze => self.take_away(step, lasting).await,
-            Deed::Cut | Deed::Slow | Deed::Disk | Deed::Clock => self.strike(step, lasting).await,
-            Deed::Restart => self.restart(step).await,
-            Deed::Transfer => self.transfer(step).await,
-            Deed::Drain => self.drain(step, lasts).await,
-            Deed::RotateSecret => self.rotate(step).await,
-            Deed::Revoke => self.revoke(step, lasts).await,
-            Deed::Restore => {
+            ActionKind::Crash | ActionKind::Freeze => self.take_away(step, lasting).await,
+            ActionKind::Cut | ActionKind::Slow | ActionKind::Disk | ActionKind::Clock => {
+                self.strike(step, lasting).await
+            }
+            ActionKind::Restart => self.restart(step).await,
+            ActionKind::Transfer => self.transfer(step).await,
+            ActionKind::Drain => self.drain(step, lasts).await,
+            ActionKind::RotateSecret => self.rotate(step).await,
+            ActionKind::Revoke => self.revoke(step, lasts).await,
+            ActionKind::Restore => {
                 let note = restore::perform(&self.watcher).await.map_err(refused)?;
                 self.watcher.note(note).await;
                 Ok(())
             }
-            Deed::Wait => {
+            ActionKind::Wait => {
                 tokio::time::sleep(lasts).await;
                 Ok(())
             }
@@ -129,8 +131,8 @@ impl Act {
         let from_ms = self.watcher.now();
         self.begins(from_ms, step).await;
         let strikes = step.faults.iter().map(|(name, fault)| async move {
-            let before = self.watcher.crew.view(name).await?.life;
-            self.watcher.crew.ask(name, &self.request(fault, step.for_ms)).await?;
+            let before = self.watcher.clients.view(name).await?.life;
+            self.watcher.clients.ask(name, &self.request(fault, step.for_ms)).await?;
             Ok::<_, ClientError>((name.clone(), before))
         });
         for struck in futures::future::join_all(strikes).await {
@@ -138,7 +140,7 @@ impl Act {
             let (watcher, gone, step) = (self.watcher.clone(), self.gone.clone(), step.clone());
             lasting.spawn(async move {
                 tokio::time::sleep(Duration::from_millis(step.for_ms)).await;
-                let to_ms = is_back(&watcher, &name, (step.deed == Deed::Crash).then_some(before)).await;
+                let to_ms = is_back(&watcher, &name, (step.deed == ActionKind::Crash).then_some(before)).await;
                 gone.give_back(std::slice::from_ref(&name));
                 let back = match to_ms {
                     Some(_) => format!("{name} is back"),
@@ -154,16 +156,15 @@ impl Act {
 
     /// Faults that masters suffer while they go on.
     async fn strike(&self, step: &Step, lasting: &mut JoinSet<()>) -> Result<(), ClientError> {
-        let is_cut = step.deed == Deed::Cut;
+        let is_cut = step.deed == ActionKind::Cut;
         if is_cut {
             self.take(&step.masters)?;
         }
         let from_ms = self.watcher.now();
         self.begins(from_ms, step).await;
-        let strikes = step
-            .faults
-            .iter()
-            .map(|(name, fault)| async move { self.watcher.crew.ask(name, &self.request(fault, step.for_ms)).await });
+        let strikes = step.faults.iter().map(|(name, fault)| async move {
+            self.watcher.clients.ask(name, &self.request(fault, step.for_ms)).await
+        });
         for struck in futures::future::join_all(strikes).await {
             drop(struck?);
         }
@@ -174,7 +175,7 @@ impl Act {
             let over = async {
                 for (name, fault) in &step.faults {
                     while !watcher
-                        .crew
+                        .clients
                         .view(name)
                         .await
                         .is_ok_and(|view| view.faults.iter().all(|held| held.fault != *fault))
@@ -198,9 +199,9 @@ impl Act {
     async fn restart(&self, step: &Step) -> Result<(), ClientError> {
         for (name, fault) in &step.faults {
             let from_ms = self.watcher.now();
-            let before = self.watcher.crew.view(name).await?.life;
+            let before = self.watcher.clients.view(name).await?.life;
             self.take(std::slice::from_ref(name))?;
-            self.watcher.crew.ask(name, &self.request(fault, 1)).await?;
+            self.watcher.clients.ask(name, &self.request(fault, 1)).await?;
             let to_ms = is_back(&self.watcher, name, Some(before)).await;
             self.gone.give_back(std::slice::from_ref(name));
             let (kind, masters) = ("restart".to_owned(), vec![name.clone()]);
@@ -215,7 +216,7 @@ impl Act {
             }
             self.watcher.say(words).await;
             // The next one goes when this one is one of them again.
-            if let Err(cause) = crate::well::wait(&self.watcher.crew, BACK_WITHIN, None).await {
+            if let Err(cause) = crate::well::wait(&self.watcher.clients, BACK_WITHIN, None).await {
                 return Err(refused(format!("after the restart of {name} the cluster is not well: {cause}")));
             }
         }
@@ -225,7 +226,7 @@ impl Act {
     async fn transfer(&self, step: &Step) -> Result<(), ClientError> {
         let request = TransferRequest { to: step.masters.first().cloned(), dry_run: false };
         let from_ms = self.watcher.now();
-        let mut client = self.watcher.crew.anybody();
+        let mut client = self.watcher.clients.any();
         let answer =
             within(ANSWER_WITHIN * 3, client.post::<_, TransferAnswer>("/v1/cluster/transfer-leader", &request))
                 .await?;
@@ -251,14 +252,14 @@ impl Act {
         self.owed.add(undo);
         let (away, word) = (self.gone.now(), self.owed.word());
         // Whoever is away hears it with the next word.
-        let there: Vec<String> = self.watcher.crew.names().into_iter().filter(|name| !away.contains(name)).collect();
-        let told = there.iter().map(|name| self.watcher.crew.ask(name, &word));
+        let there: Vec<String> = self.watcher.clients.names().into_iter().filter(|name| !away.contains(name)).collect();
+        let told = there.iter().map(|name| self.watcher.clients.ask(name, &word));
         futures::future::try_join_all(told).await.map(drop)
     }
 
     /// Undoes something at its time, so that the end need not.
     async fn undo(&self, undo: &Undo) -> Result<(), ClientError> {
-        undo::perform(undo, &self.watcher.crew, SETTLE_WITHIN).await?;
+        undo::perform(undo, &self.watcher.clients, SETTLE_WITHIN).await?;
         self.owed.settle(undo);
         Ok(())
     }
@@ -267,7 +268,7 @@ impl Act {
         let from_ms = self.watcher.now();
         for master in &step.masters {
             self.owe(Undo::Undrain { master: master.clone() }).await?;
-            let mut client = self.watcher.crew.anybody();
+            let mut client = self.watcher.clients.any();
             let (change, master) = (MemberChange::Drain, master.clone());
             let request = MemberRequest { change, master, directory: None, dry_run: false };
             within(ANSWER_WITHIN * 3, client.post::<_, MemberAnswer>("/v1/cluster/members", &request)).await?;
@@ -282,13 +283,13 @@ impl Act {
 
     async fn rotate(&self, step: &Step) -> Result<(), ClientError> {
         let from_ms = self.watcher.now();
-        let mut client = self.watcher.crew.anybody();
+        let mut client = self.watcher.clients.any();
         let nothing = serde_json::json!({});
         let asked = client.post::<_, SecretsView>("/v1/cluster/rotate-secrets", &nothing);
         let wanted = within(ANSWER_WITHIN * 4, asked).await?.value.wanted;
         let held = async {
             loop {
-                let mut client = self.watcher.crew.anybody();
+                let mut client = self.watcher.clients.any();
                 if let Ok(view) = within(ANSWER_WITHIN, client.get::<SecretsView>("/v1/cluster/secrets", "")).await
                     && view.value.epoch >= wanted
                     && view.value.missing.is_empty()
@@ -311,7 +312,7 @@ impl Act {
     async fn revoke(&self, step: &Step, lasts: Duration) -> Result<(), ClientError> {
         let Some(minion) = self.sacrifice.clone() else { return Err(refused("no minion is given up".into())) };
         let from_ms = self.watcher.now();
-        let mut client = self.watcher.crew.anybody();
+        let mut client = self.watcher.clients.any();
         let keys = within(ANSWER_WITHIN * 3, client.get::<Vec<KeyView>>("/v1/keys", "")).await?.value;
         let held = keys.into_iter().find(|key| key.minion.as_str() == minion && key.state == KeyState::Accepted);
         let Some(key) = held else { return Err(refused(format!("the key of {minion} is not accepted"))) };
@@ -340,10 +341,10 @@ impl Act {
             let path = &path;
             async move {
                 loop {
-                    let mut client = self.watcher.crew.client(master);
+                    let mut client = self.watcher.clients.client(master);
                     let (shown, view) = tokio::join!(
                         within(ANSWER_WITHIN, client.get::<MinionView>(path, "")),
-                        self.watcher.crew.view(master)
+                        self.watcher.clients.view(master)
                     );
                     let is_shown = shown.is_ok_and(|answer| {
                         answer.value.presence == Presence::Connected
@@ -377,7 +378,7 @@ impl Act {
 async fn is_back(watcher: &Watcher, name: &str, former: Option<u64>) -> Option<u64> {
     let look = async {
         loop {
-            if let Ok(view) = watcher.crew.view(name).await
+            if let Ok(view) = watcher.clients.view(name).await
                 && Some(view.life) != former
             {
                 return watcher.now();

@@ -9,7 +9,7 @@
 //! process dies, the masters' leases run out and they revert and undo by themselves. An undo that a master did not acknowledge is said.
 
 use crate::act::{Act, Gone};
-use crate::crew::Crew;
+use crate::clients::Clients;
 use crate::guard::{Guard, Limits, Reason};
 use crate::note::{Note, Phase};
 use crate::plan::{Floor, Plan};
@@ -57,7 +57,7 @@ pub trait Voice: Send {
 /// A drill that may begin.
 pub struct Conduct {
     /// The masters.
-    pub crew: Crew,
+    pub clients: Clients,
     /// Its id.
     pub drill: String,
     /// What it is.
@@ -90,7 +90,7 @@ impl Conduct {
     /// Takes a lease at every master. An error means that none is held.
     pub async fn begin(&self) -> Result<(), ClientError> {
         let (drill, title) = (self.drill.clone(), self.scenario.title.clone());
-        let answers = self.crew.ask_all(&DrillRequest::Begin { drill, title, lease_ms: LEASE_MS }).await;
+        let answers = self.clients.ask_all(&DrillRequest::Begin { drill, title, lease_ms: LEASE_MS }).await;
         for (_, answer) in answers {
             if let Err(error) = answer {
                 self.end().await;
@@ -102,7 +102,7 @@ impl Conduct {
 
     /// Gives the leases back; whoever does not hear it lets them run out.
     pub async fn end(&self) {
-        drop(self.crew.ask_all(&DrillRequest::End { drill: self.drill.clone() }).await);
+        drop(self.clients.ask_all(&DrillRequest::End { drill: self.drill.clone() }).await);
     }
 
     /// Runs it. [`Conduct::begin`] came before. `interrupted` is cancelled when the operator wants it to end.
@@ -110,7 +110,7 @@ impl Conduct {
         let (sender, mut heard) = mpsc::channel(NOTES_MAX);
         let (watching, renewing) = (CancellationToken::new(), CancellationToken::new());
         let watcher = Watcher {
-            crew: self.crew.clone(),
+            clients: self.clients.clone(),
             drill: self.drill.clone(),
             notes: sender,
             clock: Arc::clone(&self.clock),
@@ -121,7 +121,7 @@ impl Conduct {
         let mut watchers = JoinSet::new();
         probe::start(&watcher, &self.scenario.probes, &self.canaries, &mut watchers);
         let (mut beside, owed) = (JoinSet::new(), Owed::new(&self.drill, &self.scenario.title));
-        beside.spawn(renew(self.crew.clone(), owed.clone(), renewing.clone()));
+        beside.spawn(renew(self.clients.clone(), owed.clone(), renewing.clone()));
 
         let (gone, broken_off) = (Gone::default(), CancellationToken::new());
         let act = Act {
@@ -130,7 +130,7 @@ impl Conduct {
             floor: self.floor.clone(),
             owed: owed.clone(),
             sacrifice: self.sacrifice.clone(),
-            masters: self.crew.names(),
+            masters: self.clients.names(),
             failure: Mutex::default(),
         };
         let mut ledger = Ledger { guard: Guard::new(self.limits()), notes: Vec::new(), voice };
@@ -192,7 +192,7 @@ impl Conduct {
         watcher.note(Note::Phase { at_ms: watcher.now(), phase: Phase::Steady }).await;
         let steady = async {
             tokio::time::sleep(Duration::from_secs(self.scenario.probes.steady_s)).await;
-            well::wait(&self.crew, STEADY_WITHIN, None).await
+            well::wait(&self.clients, STEADY_WITHIN, None).await
         };
         let seen = tokio::select! {
             seen = steady => seen,
@@ -222,7 +222,7 @@ impl Conduct {
         let unacknowledged = self.undo(watcher, owed).await;
         watcher.note(Note::Phase { at_ms: watcher.now(), phase: Phase::Recovery }).await;
         let patience = Duration::from_secs(self.scenario.recovery_s);
-        if let Err(words) = well::wait(&self.crew, patience, Some(self.minions)).await {
+        if let Err(words) = well::wait(&self.clients, patience, Some(self.minions)).await {
             watcher.note(Note::Unwell { at_ms: watcher.now(), words }).await;
         }
         if !broken_off.is_cancelled() {
@@ -240,21 +240,21 @@ impl Conduct {
 
     /// Reads what became of every job of `outcome`, from the masters and from the canaries.
     pub async fn tally(&self, outcome: &mut Outcome) {
-        let notes = tally::read(&self.crew, &self.drill, &outcome.notes, &self.canaries).await;
+        let notes = tally::read(&self.clients, &self.drill, &outcome.notes, &self.canaries).await;
         outcome.notes.extend(notes);
     }
 
     async fn undo(&self, watcher: &Watcher, owed: &Owed) -> Option<String> {
-        let mut left: BTreeSet<String> = self.crew.names().into_iter().collect();
+        let mut left: BTreeSet<String> = self.clients.names().into_iter().collect();
         let mut cause = String::new();
         let asked = async {
             while !left.is_empty() {
                 for name in left.clone() {
                     // A master that lost its lease by a restart takes it up again with the next word, and reverts nothing.
-                    match self.crew.ask(&name, &DrillRequest::Revert { drill: self.drill.clone() }).await {
+                    match self.clients.ask(&name, &DrillRequest::Revert { drill: self.drill.clone() }).await {
                         Ok(view) if view.faults.is_empty() => drop(left.remove(&name)),
                         Ok(_) => cause = format!("{name} still suffers a fault"),
-                        Err(error) => match self.crew.view(&name).await {
+                        Err(error) => match self.clients.view(&name).await {
                             Ok(view) if view.faults.is_empty() => drop(left.remove(&name)),
                             Ok(_) | Err(_) => cause = format!("{name}: {error}"),
                         },
@@ -270,7 +270,7 @@ impl Conduct {
         }
         let mut failed: Vec<String> = left.into_iter().map(|name| format!("{name} ({cause})")).collect();
         for due in owed.left() {
-            match undo::perform(&due, &self.crew, UNDO_WITHIN).await {
+            match undo::perform(&due, &self.clients, UNDO_WITHIN).await {
                 Ok(()) => owed.settle(&due),
                 // The masters go on trying once the drill is over for them.
                 Err(error) => failed.push(format!("{due}: {error}")),
@@ -315,13 +315,13 @@ impl Ledger<'_> {
 }
 
 /// Keeps the leases. A master that lost its by a restart takes part again.
-async fn renew(crew: Crew, owed: Owed, stop: CancellationToken) {
+async fn renew(clients: Clients, owed: Owed, stop: CancellationToken) {
     loop {
         let (request, mut asked) = (owed.word(), JoinSet::new());
-        for name in crew.names() {
-            let (crew, request) = (crew.clone(), request.clone());
+        for name in clients.names() {
+            let (clients, request) = (clients.clone(), request.clone());
             // A silent master holds up nobody's word but its own.
-            asked.spawn(async move { drop(crew.ask(&name, &request).await) });
+            asked.spawn(async move { drop(clients.ask(&name, &request).await) });
         }
         tokio::select! {
             () = tokio::time::sleep(RENEW_EVERY) => {}

@@ -19,8 +19,8 @@
 //! out, and to believe the masters about what their minions ran.
 
 pub mod act;
+pub mod clients;
 pub mod conduct;
-pub mod crew;
 pub mod guard;
 pub mod judge;
 pub mod note;

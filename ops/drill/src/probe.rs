@@ -3,7 +3,7 @@
 //! **Invariants.** No two canary writes have the same value. Every wait has a deadline, so that a silent master is a note and
 //! not a hole. A watcher ends when it is told to, with what it is at.
 
-use crate::crew::{Crew, within};
+use crate::clients::{Clients, within};
 use crate::note::{End, JobKind, MemberSeen, Note};
 use crate::scenario::Probes;
 use saltern_client::ClientError;
@@ -49,7 +49,7 @@ const JOB_TTL_MS: u64 = 10_000;
 #[derive(Clone)]
 pub struct Watcher {
     /// The masters.
-    pub crew: Crew,
+    pub clients: Clients,
     /// The drill's id.
     pub drill: String,
     /// Where notes go. Bounded; whoever reads them does nothing else.
@@ -99,7 +99,7 @@ impl Watcher {
 
 /// Starts all watchers.
 pub fn start(watcher: &Watcher, probes: &Probes, canaries: &[String], tasks: &mut JoinSet<()>) {
-    for name in watcher.crew.names() {
+    for name in watcher.clients.names() {
         tasks.spawn(write(watcher.clone(), name.clone(), Duration::from_millis(probes.write_every_ms)));
         tasks.spawn(read(watcher.clone(), name.clone(), Duration::from_millis(probes.read_every_ms)));
         tasks.spawn(status(watcher.clone(), name.clone()));
@@ -130,7 +130,7 @@ async fn write(watcher: Watcher, master: String, every: Duration) {
         let began_ms = watcher.now();
         let value = watcher.value.fetch_add(1, Ordering::Relaxed) + 1;
         let request = DrillRequest::Canary { drill: watcher.drill.clone(), value };
-        let mut client = watcher.crew.client(&master);
+        let mut client = watcher.clients.client(&master);
         let answer = within(OPERATION_WITHIN, client.post::<_, DrillView>("/v1/drill", &request)).await;
         let (end, entry) = match &answer {
             Ok(answer) => (End::Done, answer.value.committed.map(|revision| revision.0)),
@@ -148,7 +148,7 @@ async fn read(watcher: Watcher, master: String, every: Duration) {
     let mut told: Option<u64> = None;
     loop {
         let began_ms = watcher.now();
-        let mut client = watcher.crew.client(&master);
+        let mut client = watcher.clients.client(&master);
         let answer = within(OPERATION_WITHIN, client.get::<DrillView>("/v1/drill", "consistent=true")).await;
         let ended_ms = watcher.now();
         match answer {
@@ -178,7 +178,7 @@ async fn read(watcher: Watcher, master: String, every: Duration) {
 async fn status(watcher: Watcher, master: String) {
     loop {
         let began_ms = watcher.now();
-        let mut client = watcher.crew.client(&master);
+        let mut client = watcher.clients.client(&master);
         let answer = within(LOOK_WITHIN, client.get::<ClusterStatus>("/v1/cluster/status", "")).await;
         let at_ms = watcher.now();
         let note = match answer {
@@ -218,7 +218,7 @@ async fn minions(watcher: Watcher, master: String) {
     let mut known: BTreeSet<String> = BTreeSet::new();
     loop {
         let began_ms = watcher.now();
-        let mut client = watcher.crew.client(&master);
+        let mut client = watcher.clients.client(&master);
         let answer = within(LOOK_WITHIN, client.get::<MinionList>("/v1/minions", "")).await;
         let at_ms = watcher.now();
         let mut count = 0;
@@ -246,7 +246,7 @@ async fn minions(watcher: Watcher, master: String) {
 }
 
 async fn ping(watcher: Watcher, canaries: Vec<String>, every: Duration) {
-    let masters = watcher.crew.names();
+    let masters = watcher.clients.names();
     let mut under_way = JoinSet::new();
     for turn in 0_usize.. {
         let began_ms = watcher.now();
@@ -263,7 +263,7 @@ async fn ping(watcher: Watcher, canaries: Vec<String>, every: Duration) {
 }
 
 async fn mark(watcher: Watcher, canaries: Vec<String>, probes: Probes) {
-    let masters = watcher.crew.names();
+    let masters = watcher.clients.names();
     let mut under_way = JoinSet::new();
     for turn in 0_usize.. {
         let began_ms = watcher.now();
@@ -291,7 +291,7 @@ pub fn notes_file(drill: &str, minion: &str) -> String {
 /// Submits a job through one master, and follows it until everybody answered, through whoever knows.
 pub async fn follow(watcher: Watcher, kind: JobKind, master: String, job: Submit) {
     let began_ms = watcher.now();
-    let mut client = watcher.crew.client(&master);
+    let mut client = watcher.clients.client(&master);
     let submitted = within(OPERATION_WITHIN, client.post::<_, Submitted>("/v1/jobs", &job)).await;
     let acked_ms = watcher.now();
     let (jid, end, targeted) = match submitted {
@@ -314,7 +314,7 @@ async fn settle(watcher: &Watcher, master: &str, jid: JobId) -> bool {
     let look = async {
         loop {
             // A client a look: one that has seen newer revisions would wait for them at a master that is behind.
-            let mut client = watcher.crew.client_from(master);
+            let mut client = watcher.clients.client_from(master);
             let view = within(LOOK_WITHIN, client.get::<JobView>(&format!("/v1/jobs/{jid}"), "")).await;
             if let Ok(view) = view
                 && view.value.summary.state == JobState::Done

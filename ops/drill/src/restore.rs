@@ -3,7 +3,7 @@
 //! The scratch cluster is one master on an address of loopback, in a temporary folder. It is restored for practice, without the
 //! root key: its CA is its own, so that no minion would follow it.
 
-use crate::crew::within;
+use crate::clients::within;
 use crate::note::Note;
 use crate::probe::Watcher;
 use saltern_client::Client;
@@ -55,11 +55,11 @@ impl Content {
 pub async fn perform(watcher: &Watcher) -> Result<Note, String> {
     let began = watcher.now();
     let folder = tempfile::Builder::new().prefix("saltern-scratch-").tempdir().map_err(|error| error.to_string())?;
-    let before = Content::of(&mut watcher.crew.anybody()).await?;
+    let before = Content::of(&mut watcher.clients.any()).await?;
     let archive = folder.path().join("archive");
-    let bytes = download(&mut watcher.crew.anybody(), &archive).await?;
+    let bytes = download(&mut watcher.clients.any(), &archive).await?;
     watcher.say(format!("the backup has {bytes} bytes")).await;
-    let after = Content::of(&mut watcher.crew.anybody()).await?;
+    let after = Content::of(&mut watcher.clients.any()).await?;
 
     let plan = Plan { masters: 1, folder: folder.path().join("scratch"), ..Plan::default() };
     let mut fleet = Fleet::lay_out(plan).map_err(|error| error.to_string())?;

@@ -1,6 +1,6 @@
 //! What became of every job, from two sides that do not know of each other: the masters' tables, and the canaries' own notes.
 
-use crate::crew::{Crew, within};
+use crate::clients::{Clients, within};
 use crate::note::Note;
 use crate::probe::notes_file;
 use saltern_client::{Client, ClientError};
@@ -21,7 +21,7 @@ const NOTES_WITHIN: Duration = Duration::from_secs(40);
 const ATTEMPTS: u32 = 3;
 
 /// Reads what the masters hold of every acknowledged job, and what the canaries noted down.
-pub async fn read(crew: &Crew, drill: &str, notes: &[Note], canaries: &[String]) -> Vec<Note> {
+pub async fn read(clients: &Clients, drill: &str, notes: &[Note], canaries: &[String]) -> Vec<Note> {
     let jids: Vec<&String> = notes
         .iter()
         .filter_map(|note| {
@@ -29,27 +29,27 @@ pub async fn read(crew: &Crew, drill: &str, notes: &[Note], canaries: &[String])
             jid.as_ref()
         })
         .collect();
-    let by_master = crew.names().into_iter().map(|master| {
+    let by_master = clients.names().into_iter().map(|master| {
         let jids = &jids;
         async move {
             let mut told = Vec::new();
             for jid in jids {
-                told.extend(truth(crew, &master, jid).await);
+                told.extend(truth(clients, &master, jid).await);
             }
             told
         }
     });
     let mut told: Vec<Note> = futures::future::join_all(by_master).await.into_iter().flatten().collect();
     for minion in canaries {
-        told.push(ran(crew, drill, minion).await);
+        told.push(ran(clients, drill, minion).await);
     }
     told
 }
 
 /// What one master holds of a job; nothing if it does not say.
-async fn truth(crew: &Crew, master: &str, jid: &str) -> Option<Note> {
+async fn truth(clients: &Clients, master: &str, jid: &str) -> Option<Note> {
     for _ in 0..ATTEMPTS {
-        let mut client = crew.client(master);
+        let mut client = clients.client(master);
         let answer = within(ANSWER_WITHIN, client.get::<JobView>(&format!("/v1/jobs/{jid}"), "consistent=true")).await;
         let (jid, master) = (jid.to_owned(), master.to_owned());
         match answer {
@@ -69,14 +69,14 @@ async fn truth(crew: &Crew, master: &str, jid: &str) -> Option<Note> {
 }
 
 /// Has a canary hand in its notes, and throw them away.
-async fn ran(crew: &Crew, drill: &str, minion: &str) -> Note {
+async fn ran(clients: &Clients, drill: &str, minion: &str) -> Note {
     let file = notes_file(drill, minion);
     // One that ran nothing has no notes, and says so with an empty text.
     let script = format!("if [ -e '{file}' ]; then sort '{file}' | uniq -c; fi");
-    let handed_in = shell(&mut crew.anybody(), minion, script).await;
+    let handed_in = shell(&mut clients.any(), minion, script).await;
     if handed_in.is_ok() {
         // Notes that stay behind are in nobody's way.
-        let _ = shell(&mut crew.anybody(), minion, format!("rm -f '{file}'")).await;
+        let _ = shell(&mut clients.any(), minion, format!("rm -f '{file}'")).await;
     }
     let minion = minion.to_owned();
     match handed_in {

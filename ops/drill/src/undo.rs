@@ -6,7 +6,7 @@
 //!
 //! **Invariant.** Nothing is settled that was not seen to be undone.
 
-use crate::crew::{ANSWER_WITHIN, Crew, within};
+use crate::clients::{ANSWER_WITHIN, Clients, within};
 use saltern_client::{Client, ClientError};
 use saltern_wire::api::drill::{Debts, DrillRequest, Undo};
 use saltern_wire::api::member::{MemberAnswer, MemberChange, MemberRequest};
@@ -67,10 +67,10 @@ impl Owed {
 }
 
 /// Undoes something, again and again for as long as `patience`.
-pub async fn perform(undo: &Undo, crew: &Crew, patience: Duration) -> Result<(), ClientError> {
+pub async fn perform(undo: &Undo, clients: &Clients, patience: Duration) -> Result<(), ClientError> {
     let mut last = None;
     let attempts = async {
-        while let Err(error) = once(undo, crew).await {
+        while let Err(error) = once(undo, clients).await {
             last = Some(error);
             tokio::time::sleep(AGAIN_EVERY).await;
         }
@@ -82,8 +82,8 @@ pub async fn perform(undo: &Undo, crew: &Crew, patience: Duration) -> Result<(),
     })
 }
 
-async fn once(undo: &Undo, crew: &Crew) -> Result<(), ClientError> {
-    let mut client = crew.anybody();
+async fn once(undo: &Undo, clients: &Clients) -> Result<(), ClientError> {
+    let mut client = clients.any();
     match undo {
         Undo::Undrain { master } => {
             let request = MemberRequest {

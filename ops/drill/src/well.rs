@@ -1,6 +1,6 @@
 //! Whether a cluster is well: every voter answers, everybody names the same leader, nobody is far behind.
 
-use crate::crew::{Crew, within};
+use crate::clients::{Clients, within};
 use saltern_wire::api::ClusterStatus;
 use std::collections::BTreeSet;
 use std::time::Duration;
@@ -15,10 +15,10 @@ const LOOK_EVERY: Duration = Duration::from_millis(250);
 const ANSWER_WITHIN: Duration = Duration::from_secs(2);
 
 /// Looks once. An error says what is not as it should be. `minions` are those that have to be connected at least.
-pub async fn look(crew: &Crew, minions: Option<u64>) -> Result<(), String> {
+pub async fn look(clients: &Clients, minions: Option<u64>) -> Result<(), String> {
     let mut leaders = BTreeSet::new();
-    for name in crew.names() {
-        let mut client = crew.client(&name);
+    for name in clients.names() {
+        let mut client = clients.client(&name);
         let answer = within(ANSWER_WITHIN, client.get::<ClusterStatus>("/v1/cluster/status", "")).await;
         let status = answer.map_err(|error| format!("{name} does not answer: {error}"))?.value;
         if !status.quorum {
@@ -47,10 +47,10 @@ pub async fn look(crew: &Crew, minions: Option<u64>) -> Result<(), String> {
 
 /// Waits until it is well. An error says what was not as it should be in the end. `minions` are those that have to be connected
 /// at least.
-pub async fn wait(crew: &Crew, patience: Duration, minions: Option<u64>) -> Result<(), String> {
+pub async fn wait(clients: &Clients, patience: Duration, minions: Option<u64>) -> Result<(), String> {
     let mut last = "nobody looked".to_owned();
     let looks = async {
-        while let Err(cause) = look(crew, minions).await {
+        while let Err(cause) = look(clients, minions).await {
             last = cause;
             tokio::time::sleep(LOOK_EVERY).await;
         }

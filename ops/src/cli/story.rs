@@ -20,14 +20,14 @@ pub(super) async fn run(jid: JobId, minion: &MinionId, session: &mut Session) ->
         outcome => outcome?,
     };
     let story: JobStory = session.fresh(answer)?;
-    session.screen.show(&Told(story))?;
+    session.screen.show(&StoryPage(story))?;
     Ok(0)
 }
 
 /// A story as people read it: one line a step, times in front.
-struct Told(JobStory);
+struct StoryPage(JobStory);
 
-impl Page for Told {
+impl Page for StoryPage {
     fn document(&self) -> Value {
         document(&self.0)
     }
@@ -96,6 +96,6 @@ mod tests {
     now                          presence   web-b is ?away
 What to do: look at it
 ";
-        assert_eq!(style::plain(&text(&Told(story), Format::Nested)), expect);
+        assert_eq!(style::plain(&text(&StoryPage(story), Format::Nested)), expect);
     }
 }

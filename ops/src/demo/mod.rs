@@ -135,14 +135,14 @@ pub async fn run(arguments: DemoArguments, format: Format) -> anyhow::Result<u8>
 /// What came of it.
 #[derive(Debug, serde::Serialize)]
 #[serde(untagged)]
-enum Told {
+enum Outcome {
     /// The death of a leader.
     Storm(Report),
     /// The loss of a region.
     Regions(regions::RegionsReport),
 }
 
-impl Told {
+impl Outcome {
     fn tell(&self, voice: &mut Voice) {
         match self {
             Self::Storm(report) => report.tell(voice),
@@ -167,7 +167,7 @@ async fn show(
     folder: &std::path::Path,
     clock: &SystemClock,
     voice: &mut Voice,
-) -> anyhow::Result<(Told, Cluster)> {
+) -> anyhow::Result<(Outcome, Cluster)> {
     let started = clock.monotonic();
     let masters = usize::from(arguments.masters);
     let far = match arguments.rtt.as_slice() {
@@ -191,9 +191,9 @@ async fn show(
     voice.say(&format!("It is up after {:.1} s.", up.as_secs_f64()));
     if far.is_some() {
         let report = regions::tell(&mut cluster, clock, voice).await?;
-        return Ok((Told::Regions(report), cluster));
+        return Ok((Outcome::Regions(report), cluster));
     }
     story::tell(&mut cluster, voice).await?;
     let report = storm::rage(&mut cluster, clock, voice).await?;
-    Ok((Told::Storm(report), cluster))
+    Ok((Outcome::Storm(report), cluster))
 }

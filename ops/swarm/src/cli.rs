@@ -1,6 +1,6 @@
 //! `saltern-swarm`: many minions in a few processes.
 
-use crate::{Plan, crew, worker, workers_needed};
+use crate::{Plan, supervisor, worker, workers_needed};
 use anyhow::{Context, ensure};
 use clap::Parser;
 use saltern_minion::agent::StartError;
@@ -165,7 +165,7 @@ fn run(plan: Plan, arguments: SwarmArgs) -> anyhow::Result<()> {
         None => {
             let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build()?;
             let words: Vec<_> = std::env::args_os().skip(1).collect();
-            let result = runtime.block_on(crew::run(plan, "/proc/self/exe".as_ref(), &words, arguments.control));
+            let result = runtime.block_on(supervisor::run(plan, "/proc/self/exe".as_ref(), &words, arguments.control));
             // Standard input may never end.
             runtime.shutdown_background();
             result?;

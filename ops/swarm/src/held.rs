@@ -72,12 +72,12 @@ pub struct Dials {
     pub tried: AtomicU64,
     /// Those that did not come about, whether nobody was there or the first words did not come.
     pub failed: AtomicU64,
-    turns: Arc<Semaphore>,
+    call_scheduler: Arc<Semaphore>,
 }
 
 impl Default for Dials {
     fn default() -> Self {
-        Self { tried: AtomicU64::new(0), failed: AtomicU64::new(0), turns: Arc::new(Semaphore::new(TURNS)) }
+        Self { tried: AtomicU64::new(0), failed: AtomicU64::new(0), call_scheduler: Arc::new(Semaphore::new(TURNS)) }
     }
 }
 
@@ -88,11 +88,11 @@ impl Dials {
 
     /// Waits in line.
     async fn turn(&self) -> Turn {
-        let (turns, (give, given)) = (self.turns.clone(), oneshot::channel());
+        let (call_scheduler, (give, given)) = (self.call_scheduler.clone(), oneshot::channel());
         // Whoever stands still in line is not polled, and neither takes its turn nor gives it back.
         tokio::spawn(async move {
             // Refused only by a semaphore that is closed, which this one never is.
-            let turn = Arc::new(Mutex::new(turns.acquire_owned().await.ok()));
+            let turn = Arc::new(Mutex::new(call_scheduler.acquire_owned().await.ok()));
             let held = Arc::downgrade(&turn);
             if give.send(Turn { _permit: Some(turn) }).is_err() {
                 return;
@@ -294,12 +294,12 @@ mod tests {
     #[tokio::test(start_paused = true)]
     async fn whoever_stands_still_in_line_holds_up_nobody_for_longer_than_a_turn() {
         let dials = Arc::new(Dials::default());
-        let turns = futures::future::join_all((0..TURNS).map(|_| dials.turn())).await;
+        let call_scheduler = futures::future::join_all((0..TURNS).map(|_| dials.turn())).await;
         let mut frozen: Vec<_> = (0..TURNS).map(|_| Box::pin(dials.turn())).collect();
         for waiting in &mut frozen {
             assert!(futures::poll!(waiting).is_pending(), "it is in line");
         }
-        drop(turns);
+        drop(call_scheduler);
         let turn = || tokio::time::timeout(TURN_MAX * 2 / 3, dials.turn());
         assert!(turn().await.is_err(), "they took their turns, and do nothing with them");
         assert!(turn().await.is_ok(), "their turns are over");

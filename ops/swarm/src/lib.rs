@@ -14,7 +14,7 @@
 //! worker's minions stand in one log that is synced for all who wait at one time ([`pool`]), as one disk does for one host;
 //! and because in a real fleet they have processors of their own, a signature that one minion of a worker has found genuine is
 //! not checked again by its neighbours ([`saltern_wire::crypto::memo`]), and none begins with a call while others still hear of it
-//! ([`turns`]).
+//! ([`call_scheduler`]).
 //!
 //! **Invariants.** A minion of a swarm keeps key, journal and outbox over restarts of the swarm; a second swarm in the same
 //! folder is refused. A worker that ends by itself ends the swarm with an error: figures never describe half of it.
@@ -23,14 +23,14 @@
 //! (`connections_per_address_max`). Workers take processor time from masters on the same machine: figures of both together are a
 //! lower bound of what masters do alone.
 
-pub mod board;
+pub mod call_scheduler;
 pub mod cli;
-pub mod crew;
 pub mod held;
 pub mod members;
 pub mod orders;
 pub mod pool;
-pub mod turns;
+pub mod status_table;
+pub mod supervisor;
 pub mod work;
 pub mod worker;
 

@@ -1,9 +1,9 @@
 //! The minions of one worker: their agents, started, stopped, frozen and cut.
 
 use crate::Plan;
-use crate::board::{Board, follow};
+use crate::call_scheduler::CallScheduler;
 use crate::held::{CutTransport, Dials, Held, LINE_MAX, polled_while_free};
-use crate::turns::Turns;
+use crate::status_table::{StatusTable, follow};
 use crate::work::{Harmless, Tally};
 use futures::FutureExt;
 use saltern_minion::agent::{Agent, AgentHandle, StartError};
@@ -30,19 +30,19 @@ pub struct Shared {
     /// Facts of the host, the same for all.
     pub facts: Map,
     /// Who works.
-    pub board: Arc<Board>,
+    pub status_table: Arc<StatusTable>,
     /// What was done.
     pub tally: Arc<Tally>,
     /// Sessions that were dialled.
     pub dials: Arc<Dials>,
     /// When calls begin.
-    pub turns: Arc<Turns>,
+    pub call_scheduler: Arc<CallScheduler>,
     followers: TaskTracker,
 }
 
 impl Shared {
     /// What the minions of a worker of `plan` share.
-    pub fn new(plan: &Plan, io: Io, board: Arc<Board>) -> Self {
+    pub fn new(plan: &Plan, io: Io, status_table: Arc<StatusTable>) -> Self {
         let facts = json!({
             "os": "Swarm",
             "os_family": "Swarm",
@@ -52,8 +52,8 @@ impl Shared {
         });
         let facts = facts.as_object().cloned().unwrap_or_default();
         let (tally, dials, followers) = (Arc::default(), Arc::default(), TaskTracker::new());
-        let turns = Arc::new(Turns::new(&followers));
-        Self { io, config: plan.config.clone(), facts, board, tally, dials, turns, followers }
+        let call_scheduler = Arc::new(CallScheduler::new(&followers));
+        Self { io, config: plan.config.clone(), facts, status_table, tally, dials, call_scheduler, followers }
     }
 }
 
@@ -95,7 +95,7 @@ impl Members {
                 let (shared, number) = (self.shared.clone(), *number);
                 let member = &self.members[number];
                 let (id, held) = (member.id.clone(), member.hold.subscribe());
-                self.shared.board.tell_away(number, false);
+                self.shared.status_table.tell_away(number, false);
                 starting.spawn(async move { (number, start(&shared, number, id, held)) });
             }
             while let Some(started) = starting.join_next().await {
@@ -104,7 +104,7 @@ impl Members {
                 match started {
                     Ok(agent) => self.members[number].agent = Some(agent),
                     Err(error) => {
-                        self.shared.board.tell_away(number, true);
+                        self.shared.status_table.tell_away(number, true);
                         return Err(error);
                     }
                 }
@@ -120,7 +120,7 @@ impl Members {
         for number in &numbers {
             let Some(agent) = self.members[*number].agent.take() else { continue };
             self.thaw_one(*number);
-            self.shared.board.tell_away(*number, true);
+            self.shared.status_table.tell_away(*number, true);
             stopping.spawn(agent.stop());
         }
         stopping.join_all().await;
@@ -147,7 +147,7 @@ impl Members {
     pub fn freeze(&self, count: usize) -> usize {
         let numbers = self.numbers(count, |member| member.agent.is_some() && !member.hold.borrow().frozen);
         for number in &numbers {
-            self.shared.board.tell_frozen(*number, true);
+            self.shared.status_table.tell_frozen(*number, true);
             self.members[*number].hold.send_modify(|held| held.frozen = true);
         }
         numbers.len()
@@ -161,7 +161,7 @@ impl Members {
     }
 
     fn thaw_one(&self, number: usize) {
-        self.shared.board.tell_frozen(number, false);
+        self.shared.status_table.tell_frozen(number, false);
         self.members[number].hold.send_modify(|held| held.frozen = false);
     }
 }
@@ -177,11 +177,11 @@ fn start(
     let config = Config { data_dir: id.as_str().into(), id, dial_timeout: LINE_MAX, ..shared.config.clone() };
     let disk: Arc<dyn Disk> = shared.io.disk.clone();
     let outbox = Folder::at(disk.clone(), &config.data_dir).outbox();
-    let (tally, turns) = (shared.tally.clone(), shared.turns.clone());
-    let executor = Harmless::new(disk, outbox, shared.facts.clone(), tally, turns, number);
+    let (tally, call_scheduler) = (shared.tally.clone(), shared.call_scheduler.clone());
+    let executor = Harmless::new(disk, outbox, shared.facts.clone(), tally, call_scheduler, number);
     let transport = CutTransport::new(shared.io.transport.clone(), held.clone(), shared.dials.clone());
     let io = Io { transport: Arc::new(transport), ..shared.io.clone() };
     let agent = Agent::start_inside(config, io, Arc::new(executor), |agent| polled_while_free(agent, held).boxed())?;
-    shared.followers.spawn(follow(shared.board.clone(), number, agent.watch()));
+    shared.followers.spawn(follow(shared.status_table.clone(), number, agent.watch()));
     Ok(agent)
 }

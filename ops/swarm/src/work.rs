@@ -4,8 +4,8 @@
 //! nor `test.*` nor carried out by the agent itself is answered with a failure that says so. A journalled job that began twice
 //! on one minion is counted, for as far back as [`STARTS_MAX`] reaches.
 
+use crate::call_scheduler::CallScheduler;
 use crate::orders::MARK_LETTERS_MAX;
-use crate::turns::Turns;
 use futures::FutureExt;
 use futures::future::BoxFuture;
 use saltern_minion::executor::{Executor, InProcess, Work};
@@ -43,11 +43,11 @@ pub struct Tally {
     pub jobs: AtomicU64,
     /// Journalled jobs that began twice on one minion.
     pub doubled: AtomicU64,
-    book: Mutex<Book>,
+    starts: Mutex<Starts>,
 }
 
 #[derive(Default)]
-struct Book {
+struct Starts {
     starts: BTreeSet<(JobId, usize)>,
     marks: BTreeMap<String, Mark>,
     /// Journalled jobs, and how many run each at present.
@@ -55,29 +55,29 @@ struct Book {
 }
 
 impl Tally {
-    fn book(&self) -> MutexGuard<'_, Book> {
-        self.book.lock().unwrap_or_else(PoisonError::into_inner)
+    fn starts(&self) -> MutexGuard<'_, Starts> {
+        self.starts.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
     /// Who ran the call that is marked `name`.
     pub fn mark(&self, name: &str) -> Mark {
-        self.book().marks.get(name).copied().unwrap_or_default()
+        self.starts().marks.get(name).copied().unwrap_or_default()
     }
 
     /// Who ran the journalled job `jid`.
     pub fn job(&self, jid: JobId) -> Mark {
-        self.book().jobs.get(&jid).map(|(mark, _)| *mark).unwrap_or_default()
+        self.starts().jobs.get(&jid).map(|(mark, _)| *mark).unwrap_or_default()
     }
 
     fn note_call(&self, call: &Invocation, clock: &dyn Clock) {
         self.executed.fetch_add(1, Relaxed);
         let marked = call.arguments.first().and_then(|text| text.as_str()?.strip_prefix(MARK_PREFIX));
         let Some(name) = marked.filter(|name| name.len() <= MARK_LETTERS_MAX) else { return };
-        let mut book = self.book();
-        if book.marks.len() >= MARKS_MAX && !book.marks.contains_key(name) {
-            book.marks.pop_first();
+        let mut starts = self.starts();
+        if starts.marks.len() >= MARKS_MAX && !starts.marks.contains_key(name) {
+            starts.marks.pop_first();
         }
-        book.marks.entry(name.to_owned()).or_default().note(clock.wall_unix_micros());
+        starts.marks.entry(name.to_owned()).or_default().note(clock.wall_unix_micros());
     }
 
     fn note_outcome(&self, outcome: &Outcome) {
@@ -87,19 +87,19 @@ impl Tally {
     fn note_start(&self, jid: JobId, minion: usize, clock: &dyn Clock) {
         self.executed.fetch_add(1, Relaxed);
         self.jobs.fetch_add(1, Relaxed);
-        let mut book = self.book();
-        if book.jobs.len() >= MARKS_MAX && !book.jobs.contains_key(&jid) {
-            book.jobs.pop_first();
+        let mut starts = self.starts();
+        if starts.jobs.len() >= MARKS_MAX && !starts.jobs.contains_key(&jid) {
+            starts.jobs.pop_first();
         }
-        let (mark, running) = book.jobs.entry(jid).or_default();
+        let (mark, running) = starts.jobs.entry(jid).or_default();
         *running += 1;
         mark.note(clock.wall_unix_micros());
         mark.most = mark.most.max(*running);
-        if !book.starts.insert((jid, minion)) {
+        if !starts.starts.insert((jid, minion)) {
             self.doubled.fetch_add(1, Relaxed);
         }
-        if book.starts.len() > STARTS_MAX {
-            book.starts.pop_first();
+        if starts.starts.len() > STARTS_MAX {
+            starts.starts.pop_first();
         }
     }
 }
@@ -107,7 +107,7 @@ impl Tally {
 impl Tally {
     /// A journalled job has its outcome, which nobody has been told yet.
     fn note_end(&self, jid: JobId) {
-        if let Some((_, running)) = self.book().jobs.get_mut(&jid) {
+        if let Some((_, running)) = self.starts().jobs.get_mut(&jid) {
             *running = running.saturating_sub(1);
         }
     }
@@ -119,7 +119,7 @@ pub struct Harmless {
     disk: Arc<dyn Disk>,
     outbox: PathBuf,
     tally: Arc<Tally>,
-    turns: Arc<Turns>,
+    call_scheduler: Arc<CallScheduler>,
     /// One for each job that runs: it notes the end before anybody hears of it.
     ends: TaskTracker,
     /// The minion's number in its worker.
@@ -133,7 +133,7 @@ impl Harmless {
         outbox: PathBuf,
         facts: Map,
         tally: Arc<Tally>,
-        turns: Arc<Turns>,
+        call_scheduler: Arc<CallScheduler>,
         minion: usize,
     ) -> Self {
         Self {
@@ -141,7 +141,7 @@ impl Harmless {
             disk,
             outbox,
             tally,
-            turns,
+            call_scheduler,
             ends: TaskTracker::new(),
             minion,
         }
@@ -160,7 +160,7 @@ impl Executor for Harmless {
     fn call(&self, context: Context, call: Invocation) -> BoxFuture<'static, Outcome> {
         self.tally.note_call(&call, context.clock.as_ref());
         let tally = self.tally.clone();
-        let run = self.turns.wait(self.minion).then(move |()| modules::run(context, call));
+        let run = self.call_scheduler.wait(self.minion).then(move |()| modules::run(context, call));
         run.inspect(move |outcome| tally.note_outcome(outcome)).boxed()
     }
 

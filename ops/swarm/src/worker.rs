@@ -4,10 +4,10 @@
 //! end of the worker: a swarm whose parent died leaves nothing behind.
 
 use crate::Plan;
-use crate::board::Board;
 use crate::members::{Members, Shared};
 use crate::orders::{HowMany, Order};
 use crate::pool::Pool;
+use crate::status_table::StatusTable;
 use saltern_minion::agent::StartError;
 use saltern_pubsub::clock::{SystemClock, SystemEntropy};
 use saltern_pubsub::zmq::{GateLimits, ZmqTransport};
@@ -45,7 +45,7 @@ pub enum WorkerError {
 
 /// What figures are made of.
 struct Sources {
-    board: Arc<Board>,
+    status_table: Arc<StatusTable>,
     tally: Arc<crate::work::Tally>,
     dials: Arc<crate::held::Dials>,
     pool: Arc<Pool>,
@@ -63,7 +63,7 @@ impl Sources {
             syncs: self.pool.syncs(),
             resident_kib: resident_kib(),
             processor_us: processor_us().unwrap_or(0),
-            ..self.board.figures()
+            ..self.status_table.figures()
         }
     }
 }
@@ -101,9 +101,9 @@ pub async fn run(plan: Plan, number: usize) -> Result<(), WorkerError> {
     };
     let (lines, written) = mpsc::unbounded_channel();
     let names = ids.iter().map(ToString::to_string);
-    let board = Arc::new(Board::new(names, clock.clone(), plan.events.then(|| lines.clone())));
-    let shared = Shared::new(&plan, io, board.clone());
-    let sources = Arc::new(Sources { board, tally: shared.tally.clone(), dials: shared.dials.clone(), pool });
+    let status_table = Arc::new(StatusTable::new(names, clock.clone(), plan.events.then(|| lines.clone())));
+    let shared = Shared::new(&plan, io, status_table.clone());
+    let sources = Arc::new(Sources { status_table, tally: shared.tally.clone(), dials: shared.dials.clone(), pool });
     let tasks = TaskTracker::new();
     tasks.spawn(write(written));
     tasks.spawn(tell_figures(plan.every, sources.clone(), lines.clone()));

@@ -3,11 +3,11 @@
 use super::frame::READY_BYTES_MAX;
 use super::gate::{self, Called};
 use super::limits::GateLimits;
-use super::offence::{CutReason, Logbook};
+use super::mux::Number;
 use super::relay::{Connection, Flow, Inbox, LinkGuard, Streams, relay};
 use super::shared::{Dealer, Shared, Sockets};
-use super::stem::Number;
 use super::stream::{FrameReader, shake_hands};
+use super::violation::{CutReason, ViolationLog};
 use bytes::Bytes;
 use saltern_wire::io::{Address, Link, LinkSender, TransportError};
 use std::sync::Arc;
@@ -16,18 +16,18 @@ use std::sync::Arc;
 pub(super) async fn dial(
     address: &Address,
     limits: &GateLimits,
-    logbook: Logbook,
+    violation_log: ViolationLog,
     sockets: &Sockets,
 ) -> Result<Link, TransportError> {
     let called = Called::default();
-    let opening = open(address, limits, &logbook, sockets, &called);
-    gate::in_time(address, limits.handshake_timeout, &logbook, &called, opening).await
+    let opening = open(address, limits, &violation_log, sockets, &called);
+    gate::in_time(address, limits.handshake_timeout, &violation_log, &called, opening).await
 }
 
 async fn open(
     address: &Address,
     limits: &GateLimits,
-    logbook: &Logbook,
+    violation_log: &ViolationLog,
     sockets: &Sockets,
     called: &Called,
 ) -> Result<Link, TransportError> {
@@ -38,19 +38,19 @@ async fn open(
     let mut reader = FrameReader::new(&outer, READY_BYTES_MAX);
     if let Err(error) = shake_hands(&mut reader, "DEALER", &[], "ROUTER").await {
         let reason = CutReason::from(error);
-        logbook.ended(called.ip(), called.port(), &reason);
+        violation_log.ended(called.ip(), called.port(), &reason);
         return Err(closed(reason.to_string()));
     }
     let outer_ahead = reader.into_buffer();
     let socket = sockets.dealer().await.map_err(closed)?;
     let (number, queue) = socket.connection();
     let flow = Flow::new(peer.clone());
-    let streams = Streams { outer, outer_ahead, behind: socket.stem.branch(number) };
+    let streams = Streams { outer, outer_ahead, behind: socket.mux.channel(number) };
     let (flow_here, limits) = (flow.clone(), limits.clone());
     let connection = Connection { flow: flow_here, place: None, peer: called, port: called.port(), limits };
-    let (standing, needed, logbook) = (socket.clone(), flow.clone(), logbook.clone());
+    let (standing, needed, violation_log) = (socket.clone(), flow.clone(), violation_log.clone());
     tokio::spawn(async move {
-        relay(streams, connection, logbook).await;
+        relay(streams, connection, violation_log).await;
         // The last messages are on their way through the socket.
         needed.dropped().await;
         drop(standing);

@@ -9,9 +9,9 @@
 //!
 //! **Invariants.** Running out of file descriptors slows accepting down and ends nothing.
 
-use super::crowd::{Place, Turnstile};
+use super::limiter::{ConnectionLimiter, Permit};
 use super::limits::UNACKNOWLEDGED_MS_MAX;
-use super::offence::{CutReason, Logbook, count};
+use super::violation::{CutReason, ViolationLog, count};
 use saltern_wire::io::{Address, TransportError};
 use socket2::{Domain, Protocol, SockRef, Socket, TcpKeepalive, Type};
 use std::net::SocketAddr;
@@ -50,9 +50,9 @@ fn bind_socket(address: SocketAddr) -> std::io::Result<std::net::TcpListener> {
 /// Accepts connections until `closing`, and hands each with its place to `serve`.
 pub(super) async fn accept(
     listener: TcpListener,
-    turnstile: Arc<Turnstile>,
+    limiter: Arc<ConnectionLimiter>,
     closing: CancellationToken,
-    serve: impl Fn(TcpStream, SocketAddr, Place),
+    serve: impl Fn(TcpStream, SocketAddr, Permit),
 ) {
     loop {
         let accepted = tokio::select! {
@@ -61,14 +61,14 @@ pub(super) async fn accept(
         };
         match accepted {
             Ok((stream, address)) => {
-                count(&turnstile.logbook.counters.accepted);
-                if let Some(place) = turnstile.enter(address.ip()) {
+                count(&limiter.violation_log.counters.accepted);
+                if let Some(place) = limiter.enter(address.ip()) {
                     serve(stream, address, place);
                 }
             }
-            Err(error) if is_of_one_connection(&error) => count(&turnstile.logbook.counters.closed),
+            Err(error) if is_of_one_connection(&error) => count(&limiter.violation_log.counters.closed),
             Err(error) => {
-                count(&turnstile.logbook.counters.accept_failed);
+                count(&limiter.violation_log.counters.accept_failed);
                 tracing::warn!(%error, "accepting connections rests for {} ms", ACCEPT_REST.as_millis());
                 tokio::time::sleep(ACCEPT_REST).await;
             }
@@ -139,7 +139,7 @@ impl Called {
 pub(super) async fn in_time<T>(
     address: &Address,
     within: Duration,
-    logbook: &Logbook,
+    violation_log: &ViolationLog,
     called: &Called,
     call: impl Future<Output = Result<T, TransportError>>,
 ) -> Result<T, TransportError> {
@@ -147,7 +147,7 @@ pub(super) async fn in_time<T>(
         return outcome;
     }
     if let Some(peer) = called.0.get() {
-        logbook.ended(peer.ip(), peer.port(), &CutReason::TimedOut(within.as_millis()));
+        violation_log.ended(peer.ip(), peer.port(), &CutReason::TimedOut(within.as_millis()));
     }
     let after_ms = u64::try_from(within.as_millis()).unwrap_or(u64::MAX);
     Err(TransportError::TimedOut { peer: address.to_string(), after_ms })

@@ -18,42 +18,42 @@
 //! **Caveats.** One more copy of a session's bytes each way. A connection costs one descriptor, because all of a port, or of a minion,
 //! share one stream behind the gate.
 
-mod crowd;
 mod dial;
 mod frame;
 #[cfg(test)]
 mod fuzz;
 mod gate;
 mod inner;
+mod limiter;
 mod limits;
+mod mux;
 mod needs;
-mod offence;
+mod pub_reader;
 mod publish;
 mod relay;
 mod request;
 mod shared;
-mod stem;
 mod stream;
 mod subscribe;
-mod trunk;
-mod usher;
+mod subscriber_task;
+mod violation;
 
-pub use crowd::source;
+pub use limiter::source;
 pub use limits::{GateLimits, raise_descriptor_limit};
 pub use needs::{Needs, Room, Shortage};
-pub use offence::{GateCounters, News, OFFENDERS_MAX, Offence, Offences};
+pub use violation::{GateCounters, News, OFFENDERS_MAX, Violation, Violations};
 
 use inner::PrivateFolder;
-use offence::Logbook;
 use saltern_wire::io::{Address, Capability, Fanout, Link, LinkReceiver, Listener, Transport, TransportError};
 use shared::Sockets;
 use std::sync::Arc;
+use violation::ViolationLog;
 
 /// The transport over ZeroMQ. Cheap to clone; clones share their folder of private sockets and their counters.
 #[derive(Clone)]
 pub struct ZmqTransport {
     limits: GateLimits,
-    logbook: Logbook,
+    violation_log: ViolationLog,
     folder: Arc<PrivateFolder>,
     sockets: Arc<Sockets>,
 }
@@ -63,28 +63,28 @@ impl ZmqTransport {
     pub fn new(limits: GateLimits) -> std::io::Result<Self> {
         let folder = Arc::new(PrivateFolder::make()?);
         let sockets = Arc::new(Sockets::new(folder.clone()));
-        Ok(Self { limits, logbook: Logbook::default(), folder, sockets })
+        Ok(Self { limits, violation_log: ViolationLog::default(), folder, sockets })
     }
 
     /// What the gate did, by reason.
     pub fn counters(&self) -> Arc<GateCounters> {
-        self.logbook.counters.clone()
+        self.violation_log.counters.clone()
     }
 
     /// Who was refused or cut, and why. On a minion: which masters' addresses behaved like no master.
-    pub fn offences(&self) -> Arc<Offences> {
-        self.logbook.offences.clone()
+    pub fn violations(&self) -> Arc<Violations> {
+        self.violation_log.violations.clone()
     }
 }
 
 #[async_trait::async_trait]
 impl Transport for ZmqTransport {
     async fn dial(&self, address: &Address) -> Result<Link, TransportError> {
-        dial::dial(address, &self.limits, self.logbook.clone(), &self.sockets).await
+        dial::dial(address, &self.limits, self.violation_log.clone(), &self.sockets).await
     }
 
     async fn listen(&self, bind: &Address) -> Result<Box<dyn Listener>, TransportError> {
-        request::listen(bind, self.limits.clone(), self.logbook.clone(), self.folder.clone()).await
+        request::listen(bind, self.limits.clone(), self.violation_log.clone(), self.folder.clone()).await
     }
 
     async fn subscribe(
@@ -92,10 +92,10 @@ impl Transport for ZmqTransport {
         address: &Address,
         capability: Capability,
     ) -> Result<Box<dyn LinkReceiver>, TransportError> {
-        subscribe::subscribe(address, capability, &self.limits, self.logbook.clone(), &self.sockets).await
+        subscribe::subscribe(address, capability, &self.limits, self.violation_log.clone(), &self.sockets).await
     }
 
     async fn fanout(&self, bind: &Address) -> Result<Arc<dyn Fanout>, TransportError> {
-        publish::fanout(bind, self.limits.clone(), self.logbook.clone(), self.folder.clone()).await
+        publish::fanout(bind, self.limits.clone(), self.violation_log.clone(), self.folder.clone()).await
     }
 }

@@ -13,12 +13,12 @@
 //! number of bytes be under way between PUB and the trunk, which always reads: so PUB's own queue stays short, and a peer that
 //! does not drain fills its line, whose bound ends it, and nothing else.
 
-use super::crowd::Turnstile;
 use super::inner::PrivateFolder;
+use super::limiter::ConnectionLimiter;
 use super::limits::GateLimits;
-use super::offence::{Logbook, count};
-use super::trunk::{self, Lines};
-use super::{gate, usher};
+use super::pub_reader::{self, Subscribers};
+use super::violation::{ViolationLog, count};
+use super::{gate, subscriber_task};
 use bytes::Bytes;
 use saltern_wire::io::{Address, Capability, Fanout, TransportError};
 use saltern_wire::limits::FANOUT_FRAME_BYTES_MAX;
@@ -54,7 +54,7 @@ const PROBE_INTERVAL: Duration = Duration::from_millis(2);
 const TAKEN_INTERVAL: Duration = Duration::from_millis(5);
 
 /// Pause before the trunk is laid anew.
-const TRUNK_AGAIN: Duration = Duration::from_millis(100);
+const RECONNECT_AFTER: Duration = Duration::from_millis(100);
 
 /// What a capability is good for.
 enum Right {
@@ -67,12 +67,12 @@ enum Right {
 /// What the owner, the conductor and the ushers share.
 pub(super) struct Hub {
     pub(super) limits: GateLimits,
-    pub(super) logbook: Logbook,
+    pub(super) violation_log: ViolationLog,
     pub(super) port: u16,
     pub(super) publisher: PathBuf,
     rights: Mutex<HashMap<Capability, Right>>,
     /// Those that were welcomed, and what waits for them.
-    pub(super) lines: Lines,
+    pub(super) lines: Subscribers,
     /// Whether the trunk gets every frame that PUB is given.
     pub(super) in_force: watch::Sender<bool>,
     /// Bytes under way between PUB and the trunk.
@@ -109,7 +109,7 @@ impl Hub {
     }
 
     /// There is no trunk; nothing is under way.
-    pub(super) fn handle_trunk_lost(&self) {
+    pub(super) fn handle_pub_lost(&self) {
         self.in_force.send_replace(false);
         self.under_way_bytes.store(0, Relaxed);
         self.taken.notify_one();
@@ -142,7 +142,7 @@ impl Fanout for ZmqFanout {
     fn publish(&self, frame: Bytes) {
         let len = frame.len();
         if len > FANOUT_FRAME_BYTES_MAX || frame.is_empty() {
-            count(&self.hub.logbook.counters.unpublished);
+            count(&self.hub.violation_log.counters.unpublished);
             tracing::error!(bytes = len, "a frame was not published: its length is no frame's");
             return;
         }
@@ -150,7 +150,7 @@ impl Fanout for ZmqFanout {
         if queued > QUEUE_BYTES_MAX || self.queue.send(frame).is_err() {
             self.hub.queued_bytes.fetch_sub(len, Relaxed);
             self.hub.left_out.fetch_add(1, Relaxed);
-            count(&self.hub.logbook.counters.unpublished);
+            count(&self.hub.violation_log.counters.unpublished);
             tracing::error!(bytes = len, "a frame was not published: too many are waiting");
         }
     }
@@ -194,7 +194,7 @@ impl Drop for ZmqFanout {
 pub(super) async fn fanout(
     bind: &Address,
     limits: GateLimits,
-    logbook: Logbook,
+    violation_log: ViolationLog,
     folder: Arc<PrivateFolder>,
 ) -> Result<Arc<dyn Fanout>, TransportError> {
     let refuse = |source| TransportError::Address { address: bind.clone(), source };
@@ -203,11 +203,11 @@ pub(super) async fn fanout(
     let (private, publisher) = folder.listen().map_err(refuse)?;
     let hub = Arc::new(Hub {
         limits,
-        logbook,
+        violation_log,
         port: address.port(),
         publisher,
         rights: Mutex::default(),
-        lines: Lines::default(),
+        lines: Subscribers::default(),
         in_force: watch::Sender::new(false),
         under_way_bytes: AtomicUsize::new(0),
         taken: Notify::new(),
@@ -257,27 +257,27 @@ impl Stage {
             }
         };
         let _ = started.send(Ok(()));
-        let turnstile = Turnstile::new(hub.limits.clone(), hub.logbook.clone(), hub.port);
+        let limiter = ConnectionLimiter::new(hub.limits.clone(), hub.violation_log.clone(), hub.port);
         let entrance = hub.clone();
-        let accepting = gate::accept(listener, turnstile, stop.clone(), move |outer, peer, place| {
+        let accepting = gate::accept(listener, limiter, stop.clone(), move |outer, peer, place| {
             // Ends with its connection, or with the runtime.
-            tokio::spawn(usher::serve(entrance.clone(), outer, peer, place));
+            tokio::spawn(subscriber_task::serve(entrance.clone(), outer, peer, place));
         });
         tokio::select! {
             () = accepting => {}
             () = conduct(&hub, socket, frames) => {}
-            () = keep_trunk(&hub) => {}
+            () = keep_reading(&hub) => {}
             () = stop.cancelled() => {}
         }
     }
 }
 
 /// Lays the trunk, anew if it is lost.
-async fn keep_trunk(hub: &Hub) {
+async fn keep_reading(hub: &Hub) {
     loop {
-        let error = trunk::carry(hub).await;
+        let error = pub_reader::carry(hub).await;
         tracing::error!(%error, "the fan-out lost its connection to its own socket: every subscriber is cut, and it is laid anew");
-        tokio::time::sleep(TRUNK_AGAIN).await;
+        tokio::time::sleep(RECONNECT_AFTER).await;
     }
 }
 

@@ -3,18 +3,18 @@
 //! ```text
 //!   LinkSender ─ window ─▶ zeromq ─▶ unix ─▶ relay ─▶ TCP        window opens as bytes are written to TCP
 //!   LinkReceiver ◀ window ─ zeromq ◀─ unix ◀─ relay ◀─ TCP       window opens as messages are taken
-//!                                       └ all sessions share one stream ([`super::stem`])
+//!                                       └ all sessions share one stream ([`super::mux`])
 //! ```
 //!
 //! **Invariants.** Both windows are counted in bytes and cover everything between the ends, so zeromq's unbounded queues
 //! never hold more than a window. The socket behind learns of the end by a control message that comes after every message.
 
-use super::crowd::Place;
 use super::frame::{FrameError, control, pong};
+use super::limiter::Permit;
 use super::limits::GateLimits;
-use super::offence::{CutReason, Logbook, count};
-use super::stem::{Branch, BranchSender, Outgoing};
+use super::mux::{MuxChannel, MuxSender, Outgoing};
 use super::stream::{FrameReader, StreamError, write_all};
+use super::violation::{CutReason, ViolationLog, count};
 use bytes::{Bytes, BytesMut};
 use saltern_wire::io::{LinkReceiver, TransportError};
 use saltern_wire::limits::NOISE_MESSAGE_BYTES_MAX;
@@ -149,14 +149,14 @@ impl LinkReceiver for Inbox {
 pub(super) struct Streams {
     pub(super) outer: TcpStream,
     pub(super) outer_ahead: BytesMut,
-    pub(super) behind: Branch,
+    pub(super) behind: MuxChannel,
 }
 
 /// What a relay serves.
 pub(super) struct Connection {
     pub(super) flow: Arc<Flow>,
     /// Its place at the master's gate; a minion's own connection has none.
-    pub(super) place: Option<Place>,
+    pub(super) place: Option<Permit>,
     /// The other side, and the port of the master.
     pub(super) peer: SocketAddr,
     pub(super) port: u16,
@@ -164,12 +164,12 @@ pub(super) struct Connection {
 }
 
 /// Relays until either side is done, and tells the socket behind.
-pub(super) async fn relay(streams: Streams, connection: Connection, logbook: Logbook) {
+pub(super) async fn relay(streams: Streams, connection: Connection, violation_log: ViolationLog) {
     let Streams { outer, outer_ahead, mut behind } = streams;
     let (inward, outward) = behind.split();
     let Connection { flow, place, peer, port, limits } = connection;
     let (heartbeats, answers) = mpsc::channel(HEARTBEATS_WAITING_MAX);
-    let cut = place.as_ref().map(Place::cut);
+    let cut = place.as_ref().map(Permit::cut);
     let first_bytes_max = if place.is_some() { limits.unproven_frame_bytes_max } else { NOISE_MESSAGE_BYTES_MAX };
     if place.is_none() {
         flow.proven.cancel();
@@ -177,7 +177,7 @@ pub(super) async fn relay(streams: Streams, connection: Connection, logbook: Log
     let reason = {
         let outer_reader = FrameReader::resume(&outer, outer_ahead, first_bytes_max);
         let stall_timeout = limits.stall_timeout;
-        let ways_out = WayOut { outer: &outer, place, flow: &flow, stall_timeout, logbook: &logbook };
+        let ways_out = WayOut { outer: &outer, place, flow: &flow, stall_timeout, violation_log: &violation_log };
         tokio::select! {
             reason = inbound(outer_reader, inward, (&flow, limits.handshake_timeout), heartbeats) => reason,
             reason = outbound(outward, ways_out, answers) => reason,
@@ -186,11 +186,11 @@ pub(super) async fn relay(streams: Streams, connection: Connection, logbook: Log
         }
     };
     drop(outer);
-    logbook.ended(peer.ip(), port, &reason);
+    violation_log.ended(peer.ip(), port, &reason);
     tracing::debug!(peer = %flow.peer, %reason, "a session link ended");
     flow.end(&reason);
     if inward.send(control(CLOSED)).is_err() && !flow.dropped.is_cancelled() {
-        count(&logbook.counters.failed);
+        count(&violation_log.counters.failed);
     }
 }
 
@@ -201,7 +201,7 @@ pub(super) async fn relay(streams: Streams, connection: Connection, logbook: Log
 /// when `patience` is over, and never read.
 async fn inbound(
     mut reader: FrameReader<'_, TcpStream>,
-    inward: BranchSender<'_>,
+    inward: MuxSender<'_>,
     (flow, patience): (&Flow, Duration),
     heartbeats: mpsc::Sender<Bytes>,
 ) -> CutReason {
@@ -253,10 +253,10 @@ async fn inbound(
 /// What the way out of the socket behind needs.
 struct WayOut<'a> {
     outer: &'a TcpStream,
-    place: Option<Place>,
+    place: Option<Permit>,
     flow: &'a Flow,
     stall_timeout: Duration,
-    logbook: &'a Logbook,
+    violation_log: &'a ViolationLog,
 }
 
 /// From the socket behind to TCP, with answers to heartbeats between the messages.
@@ -276,7 +276,7 @@ async fn outbound(
                 if let Err(reason) = way.write(&mut answer).await {
                     return reason;
                 }
-                count(&way.logbook.counters.heartbeats);
+                count(&way.violation_log.counters.heartbeats);
                 continue;
             }
         };

@@ -1,17 +1,17 @@
 //! Sessions (4506), the master's side: one ROUTER behind the gate.
 //!
-//! The gate gives every connection a number, which stands in front of each message between gate and ROUTER ([`super::stem`]): one
+//! The gate gives every connection a number, which stands in front of each message between gate and ROUTER ([`super::mux`]): one
 //! TCP connection is one number is one [`Link`]; none is ever used again. A control message from the gate opens and closes it.
 
-use super::crowd::{Place, Turnstile};
 use super::frame::READY_BYTES_MAX;
 use super::gate;
 use super::inner::{self, PrivateFolder};
+use super::limiter::{ConnectionLimiter, Permit};
 use super::limits::GateLimits;
-use super::offence::{CutReason, Logbook};
+use super::mux::{Mux, Number, own};
 use super::relay::{CLOSED, Connection, Flow, Inbox, LinkGuard, OPENED, Streams, relay};
-use super::stem::{Number, Stem, own};
 use super::stream::{FrameReader, shake_hands};
+use super::violation::{CutReason, ViolationLog};
 use bytes::Bytes;
 use saltern_wire::io::{Address, Link, LinkSender, Listener, TransportError};
 use std::collections::BTreeMap;
@@ -28,7 +28,7 @@ const GATE: &[u8] = b"gate";
 
 /// The address of a connection as the ROUTER sees it: the gate, and the connection's number.
 #[derive(Clone)]
-struct Postal {
+struct RoutingId {
     gate: Bytes,
     number: Bytes,
 }
@@ -41,9 +41,9 @@ fn number(frame: &[u8]) -> Option<Number> {
 struct Entrance {
     /// Kept for as long as the ROUTER is bound in it.
     _folder: Arc<PrivateFolder>,
-    stem: Stem,
+    mux: Mux,
     limits: GateLimits,
-    logbook: Logbook,
+    violation_log: ViolationLog,
     port: u16,
     numbers: AtomicU64,
     /// Connections that are through the gate and not yet seen by the ROUTER's loop.
@@ -56,7 +56,7 @@ impl Entrance {
     }
 
     /// One connection, from accept to end.
-    async fn serve(self: Arc<Self>, outer: TcpStream, peer: SocketAddr, place: Place) {
+    async fn serve(self: Arc<Self>, outer: TcpStream, peer: SocketAddr, place: Permit) {
         let number = self.numbers.fetch_add(1, Relaxed);
         let within = self.limits.handshake_timeout;
         let cut = place.cut();
@@ -69,7 +69,7 @@ impl Entrance {
         let streams = match ready {
             Ok(streams) => streams,
             Err(reason) => {
-                self.logbook.ended(peer.ip(), self.port, &reason);
+                self.violation_log.ended(peer.ip(), self.port, &reason);
                 tracing::debug!(%peer, %reason, "a session connection was refused");
                 return;
             }
@@ -78,7 +78,7 @@ impl Entrance {
         self.arriving().insert(number, flow.clone());
         let (port, limits) = (self.port, self.limits.clone());
         let connection = Connection { flow, place: Some(place), peer, port, limits };
-        relay(streams, connection, self.logbook.clone()).await;
+        relay(streams, connection, self.violation_log.clone()).await;
         self.arriving().remove(&number);
     }
 
@@ -88,7 +88,7 @@ impl Entrance {
         let mut reader = FrameReader::new(&outer, READY_BYTES_MAX);
         shake_hands(&mut reader, "ROUTER", &[], "DEALER").await?;
         let outer_ahead = reader.into_buffer();
-        Ok(Streams { outer, outer_ahead, behind: self.stem.branch(number) })
+        Ok(Streams { outer, outer_ahead, behind: self.mux.channel(number) })
     }
 }
 
@@ -123,7 +123,7 @@ impl Drop for SessionListener {
 pub(super) async fn listen(
     bind: &Address,
     limits: GateLimits,
-    logbook: Logbook,
+    violation_log: ViolationLog,
     folder: Arc<PrivateFolder>,
 ) -> Result<Box<dyn Listener>, TransportError> {
     let refuse = |source| TransportError::Address { address: bind.clone(), source };
@@ -135,15 +135,15 @@ pub(super) async fn listen(
     // It ends with the ROUTER, which ends with its last link.
     let entered = inner::enter(&router, "DEALER", GATE, "ROUTER").await;
     let (stream, ahead) = entered.map_err(|error| refuse(std::io::Error::other(error.to_string())))?;
-    let stem = Stem::new(stream, ahead);
+    let mux = Mux::new(stream, ahead);
     let closing = CancellationToken::new();
     let (accepted, links) = mpsc::channel(limits.connections_max.clamp(1, 1 << 16));
-    let turnstile = Turnstile::new(limits.clone(), logbook.clone(), address.port());
+    let limiter = ConnectionLimiter::new(limits.clone(), violation_log.clone(), address.port());
     let entrance = Arc::new(Entrance {
         _folder: folder,
-        stem,
+        mux,
         limits,
-        logbook,
+        violation_log,
         port: address.port(),
         numbers: AtomicU64::new(0),
         arriving: Mutex::default(),
@@ -151,7 +151,7 @@ pub(super) async fn listen(
     let (sender, receiver) = socket.split();
     tokio::spawn(route(sender, receiver, entrance.clone(), accepted, closing.clone()));
     let serving = closing.clone();
-    tokio::spawn(gate::accept(listener, turnstile, closing.clone(), move |outer, peer, place| {
+    tokio::spawn(gate::accept(listener, limiter, closing.clone(), move |outer, peer, place| {
         tokio::spawn(entrance.clone().serve(outer, peer, place));
     }));
     Ok(Box::new(SessionListener { address, links, port, _closing: serving.drop_guard() }))
@@ -192,8 +192,12 @@ async fn route(
                 if **sign == [OPENED] {
                     let Some(flow) = entrance.arriving().remove(&number) else { continue };
                     let (messages, queue) = mpsc::unbounded_channel();
-                    let link =
-                        routed_link(flow, Postal { gate: gate.clone(), number: from.clone() }, sender.clone(), queue);
+                    let link = routed_link(
+                        flow,
+                        RoutingId { gate: gate.clone(), number: from.clone() },
+                        sender.clone(),
+                        queue,
+                    );
                     if accepted.try_send(link).is_ok() {
                         links.insert(number, messages);
                     }
@@ -207,10 +211,15 @@ async fn route(
 }
 
 /// The master's end of a link.
-fn routed_link(flow: Arc<Flow>, postal: Postal, router: RouterSendHalf, queue: mpsc::UnboundedReceiver<Bytes>) -> Link {
+fn routed_link(
+    flow: Arc<Flow>,
+    routing_id: RoutingId,
+    router: RouterSendHalf,
+    queue: mpsc::UnboundedReceiver<Bytes>,
+) -> Link {
     let guard = Arc::new(LinkGuard(flow.clone()));
     Link {
-        sender: Box::new(RoutedSender { flow: flow.clone(), postal, router, _guard: guard.clone() }),
+        sender: Box::new(RoutedSender { flow: flow.clone(), routing_id, router, _guard: guard.clone() }),
         receiver: Box::new(Inbox { flow: flow.clone(), queue, _guard: guard }),
         peer: flow.peer.clone(),
     }
@@ -218,7 +227,7 @@ fn routed_link(flow: Arc<Flow>, postal: Postal, router: RouterSendHalf, queue: m
 
 struct RoutedSender {
     flow: Arc<Flow>,
-    postal: Postal,
+    routing_id: RoutingId,
     router: RouterSendHalf,
     _guard: Arc<LinkGuard>,
 }
@@ -227,8 +236,8 @@ struct RoutedSender {
 impl LinkSender for RoutedSender {
     async fn send(&mut self, message: Bytes) -> Result<(), TransportError> {
         self.flow.reserve(message.len()).await?;
-        let mut addressed = ZmqMessage::from(self.postal.gate.clone());
-        addressed.push_back(self.postal.number.clone());
+        let mut addressed = ZmqMessage::from(self.routing_id.gate.clone());
+        addressed.push_back(self.routing_id.number.clone());
         addressed.push_back(message);
         self.router.send(addressed).await.map_err(|_| self.flow.closed())
     }

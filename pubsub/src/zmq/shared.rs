@@ -1,15 +1,15 @@
 //! The sockets of whoever dials: one DEALER for all its sessions, and one SUB for all its subscriptions.
 //!
 //! A minion has three connections, and a swarm thousands in one process. They are numbered as a master's are, and share the way to
-//! their socket ([`super::stem`]): what comes for many at one time is read and written at once.
+//! their socket ([`super::mux`]): what comes for many at one time is read and written at once.
 //!
 //! **Invariants.** A socket stands from the first connection that needs it, and ends with the transport and its last connection. One
 //! that broke ends its connections; the next one gets a new socket. What waits for a connection is bounded by its own window.
 
 use super::frame::{READY_BYTES_MAX, control};
 use super::inner::{self, PrivateFolder};
+use super::mux::{Mux, Number, own};
 use super::relay::{CLOSED, OPENED};
-use super::stem::{Number, Stem, own};
 use super::stream::{FrameReader, write_all};
 use bytes::Bytes;
 use futures::FutureExt;
@@ -52,7 +52,7 @@ impl Inboxes {
 /// A socket, and everybody who uses it.
 pub(super) struct Shared<S> {
     /// The way to it.
-    pub(super) stem: Stem,
+    pub(super) mux: Mux,
     sender: S,
     numbers: AtomicU64,
     inboxes: Arc<Inboxes>,
@@ -61,11 +61,11 @@ pub(super) struct Shared<S> {
 
 impl<S> Shared<S> {
     /// Serves `receiver`, to which `stem` leads, until this is dropped or the way is over.
-    fn new(stem: Stem, sender: S, receiver: impl SocketRecv + Send + 'static) -> Arc<Self> {
+    fn new(mux: Mux, sender: S, receiver: impl SocketRecv + Send + 'static) -> Arc<Self> {
         let (end, inboxes) = (CancellationToken::new(), Arc::new(Inboxes::default()));
-        let served = Served { inboxes: inboxes.clone(), over: stem.over().clone() };
+        let served = Served { inboxes: inboxes.clone(), over: mux.over().clone() };
         tokio::spawn(serve(receiver, served, end.clone()));
-        Arc::new(Self { stem, sender, numbers: AtomicU64::new(0), inboxes, _end: end.drop_guard() })
+        Arc::new(Self { mux, sender, numbers: AtomicU64::new(0), inboxes, _end: end.drop_guard() })
     }
 
     /// A new connection, and what will come for it.
@@ -74,7 +74,7 @@ impl<S> Shared<S> {
         let (inbox, queue) = mpsc::unbounded_channel();
         let mut inboxes = self.inboxes.lock();
         // One that comes after the end is over at once.
-        if !self.stem.over().is_cancelled() {
+        if !self.mux.over().is_cancelled() {
             inboxes.insert(number, inbox);
         }
         drop(inboxes);
@@ -142,19 +142,19 @@ impl Shared<Dealer> {
 type Opening<S> = Awaited<BoxFuture<'static, Result<Arc<Shared<S>>, String>>>;
 
 /// A socket that is opened when it is needed.
-type Place<S> = Mutex<Option<Opening<S>>>;
+type Permit<S> = Mutex<Option<Opening<S>>>;
 
 /// The sockets of one transport.
 pub(super) struct Sockets {
     folder: Arc<PrivateFolder>,
-    dealer: Place<Dealer>,
-    subscriber: Place<()>,
+    dealer: Permit<Dealer>,
+    subscriber: Permit<()>,
 }
 
 impl Sockets {
     /// None yet; they will be bound in `folder`.
     pub(super) fn new(folder: Arc<PrivateFolder>) -> Self {
-        Self { folder, dealer: Place::default(), subscriber: Place::default() }
+        Self { folder, dealer: Permit::default(), subscriber: Permit::default() }
     }
 
     /// The DEALER.
@@ -168,14 +168,14 @@ impl Sockets {
     }
 }
 
-fn standing<S, F>(place: &Place<S>, open: impl FnOnce() -> F) -> Opening<S>
+fn standing<S, F>(place: &Permit<S>, open: impl FnOnce() -> F) -> Opening<S>
 where
     S: Send + Sync + 'static,
     F: Future<Output = std::io::Result<Arc<Shared<S>>>> + Send + 'static,
 {
     let mut place = place.lock().unwrap_or_else(PoisonError::into_inner);
     let is_over =
-        |opened: &Result<Arc<Shared<S>>, _>| opened.as_ref().map_or(true, |socket| socket.stem.over().is_cancelled());
+        |opened: &Result<Arc<Shared<S>>, _>| opened.as_ref().map_or(true, |socket| socket.mux.over().is_cancelled());
     match &*place {
         Some(opening) if !opening.peek().is_some_and(is_over) => opening.clone(),
         _ => {
@@ -195,10 +195,10 @@ async fn open_dealer(folder: Arc<PrivateFolder>) -> std::io::Result<Arc<Shared<D
     write_all(&stream, &mut control(OPENED)).await.map_err(Error::other)?;
     socket.recv().await.map_err(Error::other)?;
     socket.unbind_all().await;
-    let stem = Stem::new(stream, ahead);
+    let mux = Mux::new(stream, ahead);
     let (sender, receiver) = socket.split();
-    let dealer = Dealer::new(sender, stem.over().clone());
-    Ok(Shared::new(stem, dealer, receiver))
+    let dealer = Dealer::new(sender, mux.over().clone());
+    Ok(Shared::new(mux, dealer, receiver))
 }
 
 async fn open_subscriber(folder: Arc<PrivateFolder>) -> std::io::Result<Arc<Shared<()>>> {
@@ -212,8 +212,8 @@ async fn open_subscriber(folder: Arc<PrivateFolder>) -> std::io::Result<Arc<Shar
     reader.next().await.map_err(Error::other)?;
     let ahead = reader.into_buffer();
     socket.unbind_all().await;
-    let stem = Stem::new(stream, ahead);
-    Ok(Shared::new(stem, (), socket))
+    let mux = Mux::new(stream, ahead);
+    Ok(Shared::new(mux, (), socket))
 }
 
 #[cfg(test)]
@@ -234,10 +234,10 @@ mod tests {
         assert!(Arc::ptr_eq(&socket, &sockets.subscriber().await.expect("the same")));
         let ((one, mut first), (other, mut second)) = (socket.connection(), socket.connection());
         for (number, body) in [(one, "a"), (other, "b"), (one, "c")] {
-            socket.stem.sender(number).send(message(body.as_bytes())).expect("it is carried");
+            socket.mux.sender(number).send(message(body.as_bytes())).expect("it is carried");
         }
-        socket.stem.sender(one).send(control(CLOSED)).expect("it is carried");
-        socket.stem.sender(one).send(message(b"late")).expect("it is carried");
+        socket.mux.sender(one).send(control(CLOSED)).expect("it is carried");
+        socket.mux.sender(one).send(message(b"late")).expect("it is carried");
         assert_eq!(next(&mut first).await.as_deref(), Some(b"a".as_slice()));
         assert_eq!(next(&mut first).await.as_deref(), Some(b"c".as_slice()));
         assert_eq!(next(&mut first).await, None, "nothing comes after its end");
@@ -249,11 +249,11 @@ mod tests {
         let sockets = Sockets::new(Arc::new(PrivateFolder::make().expect("a folder")));
         let socket = sockets.dealer().await.expect("a socket");
         let (_, mut queue) = socket.connection();
-        socket.stem.over().cancel();
+        socket.mux.over().cancel();
         assert_eq!(next(&mut queue).await, None);
         let (_, mut late) = socket.connection();
         assert_eq!(next(&mut late).await, None, "one that comes after the end is over at once");
         let new = sockets.dealer().await.expect("a new one");
-        assert!(!Arc::ptr_eq(&socket, &new) && !new.stem.over().is_cancelled());
+        assert!(!Arc::ptr_eq(&socket, &new) && !new.mux.over().is_cancelled());
     }
 }

@@ -6,11 +6,11 @@
 use super::frame::{FrameError, READY_BYTES_MAX, control, message};
 use super::gate::{self, Called};
 use super::limits::GateLimits;
-use super::offence::{CutReason, Logbook};
+use super::mux::{MuxSender, Number};
 use super::relay::{CLOSED, Flow, Inbox, LinkGuard};
 use super::shared::{Shared, Sockets};
-use super::stem::{BranchSender, Number};
 use super::stream::{FrameReader, StreamError, shake_hands, write_all};
+use super::violation::{CutReason, ViolationLog};
 use bytes::BytesMut;
 use saltern_wire::io::{Address, Capability, LinkReceiver, TransportError};
 use saltern_wire::limits::FANOUT_FRAME_BYTES_MAX;
@@ -27,18 +27,18 @@ pub(super) async fn subscribe(
     address: &Address,
     capability: Capability,
     limits: &GateLimits,
-    logbook: Logbook,
+    violation_log: ViolationLog,
     sockets: &Sockets,
 ) -> Result<Box<dyn LinkReceiver>, TransportError> {
     let called = Called::default();
-    let opening = open(address, capability, &logbook, sockets, &called, limits.handshake_timeout);
-    gate::in_time(address, limits.handshake_timeout, &logbook, &called, opening).await
+    let opening = open(address, capability, &violation_log, sockets, &called, limits.handshake_timeout);
+    gate::in_time(address, limits.handshake_timeout, &violation_log, &called, opening).await
 }
 
 async fn open(
     address: &Address,
     capability: Capability,
-    logbook: &Logbook,
+    violation_log: &ViolationLog,
     sockets: &Sockets,
     called: &Called,
     within: Duration,
@@ -49,7 +49,7 @@ async fn open(
     let outer = gate::connect(address, within).await?;
     let master = called.reached(&outer)?;
     let blame = |error: StreamError| {
-        logbook.ended(master.ip(), master.port(), &error.into());
+        violation_log.ended(master.ip(), master.port(), &error.into());
     };
     let mut reader = FrameReader::new(&outer, READY_BYTES_MAX);
     if let Err(error) = shake_hands(&mut reader, "SUB", &[], "PUB").await {
@@ -78,7 +78,7 @@ async fn open(
     let socket = sockets.subscriber().await.map_err(|error| closed(&error))?;
     let (number, queue) = socket.connection();
     let flow = Flow::new(peer.clone());
-    tokio::spawn(relay((outer, outer_ahead), (socket, number), flow.clone(), logbook.clone(), master));
+    tokio::spawn(relay((outer, outer_ahead), (socket, number), flow.clone(), violation_log.clone(), master));
     let guard = Arc::new(LinkGuard(flow.clone()));
     Ok(Box::new(Inbox { flow, queue, _guard: guard }))
 }
@@ -89,16 +89,16 @@ async fn relay(
     (outer, ahead): (TcpStream, BytesMut),
     (socket, number): (Arc<Shared<()>>, Number),
     flow: Arc<Flow>,
-    logbook: Logbook,
+    violation_log: ViolationLog,
     master: SocketAddr,
 ) {
-    let inward = socket.stem.sender(number);
+    let inward = socket.mux.sender(number);
     let reason = tokio::select! {
         reason = carry(FrameReader::resume(&outer, ahead, FANOUT_FRAME_BYTES_MAX), inward, &flow) => reason,
         () = flow.dropped() => CutReason::Dropped,
     };
     drop(outer);
-    logbook.ended(master.ip(), master.port(), &reason);
+    violation_log.ended(master.ip(), master.port(), &reason);
     flow.end(&reason);
     // It fails if the socket behind is gone, which is no loss.
     let _ = inward.send(control(CLOSED));
@@ -106,7 +106,7 @@ async fn relay(
     flow.dropped().await;
 }
 
-async fn carry(mut frames: FrameReader<'_, TcpStream>, inward: BranchSender<'_>, flow: &Flow) -> CutReason {
+async fn carry(mut frames: FrameReader<'_, TcpStream>, inward: MuxSender<'_>, flow: &Flow) -> CutReason {
     loop {
         let frame = match frames.next().await {
             Ok(frame) => frame,

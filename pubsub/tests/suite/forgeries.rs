@@ -12,7 +12,7 @@ use saltern_pubsub::serve::{MasterCredentials, ServedSession};
 use saltern_pubsub::subscriber::{RefusedFrames, Subscriber};
 use saltern_wire::crypto::{Identity, Signed};
 use saltern_wire::fanout::frame::FrameSealer;
-use saltern_wire::fanout::{Beacon, Broadcast, FanoutKey, Offer};
+use saltern_wire::fanout::{Broadcast, FanoutKey, Keepalive, Offer};
 use saltern_wire::handshake::Expectation;
 use saltern_wire::io::{Capability, Clock, Fanout, Link, Transport};
 use saltern_wire::job::Job;
@@ -34,8 +34,8 @@ fn key(master: u64, epoch: u32) -> FanoutKey {
     FanoutKey { master: MasterId(master), epoch, stream: 9, key: [u8::try_from(epoch).expect("small"); 32] }
 }
 
-fn beacon(sequence: u64) -> Broadcast {
-    Broadcast::Beacon(Beacon {
+fn keepalive(sequence: u64) -> Broadcast {
+    Broadcast::Keepalive(Keepalive {
         cluster: ClusterId::from_bytes([5; 16]),
         sequence,
         newest_job: None,
@@ -80,28 +80,28 @@ async fn frames_that_are_replayed_moved_or_made_up_are_counted_and_nothing_else_
     for (name, transport) in transports() {
         let (wire, mut minion) = listening(&*transport, Arc::new(SystemClock::new())).await;
         let mut master = FrameSealer::new(key(1, 1), identity(2));
-        let [first, second, third, fourth] = [1, 2, 3, 4].map(|number| master.seal(&beacon(number)).expect("short"));
+        let [first, second, third, fourth] = [1, 2, 3, 4].map(|number| master.seal(&keepalive(number)).expect("short"));
         wire.publish(first.clone());
-        assert_eq!(heard(&mut minion).await, beacon(1), "{name}");
+        assert_eq!(heard(&mut minion).await, keepalive(1), "{name}");
         // Again; then the third before the second.
         wire.publish(first);
         wire.publish(third);
         wire.publish(second);
-        assert_eq!(heard(&mut minion).await, beacon(3), "{name}");
+        assert_eq!(heard(&mut minion).await, keepalive(3), "{name}");
         // Another master of the cluster that holds the key; one of another cluster; one that was removed, under its own name.
         for (seed, named) in [(3, 1), (66, 1), (4, 9)] {
             let mut impostor = FrameSealer::new(key(named, 1), identity(seed));
-            wire.publish(impostor.seal(&beacon(666)).expect("short"));
+            wire.publish(impostor.seal(&keepalive(666)).expect("short"));
         }
         // A key of another boot that never came, and a frame of which one bit is another.
         let mut earlier = FrameSealer::new(FanoutKey { stream: 8, ..key(1, 1) }, identity(2));
-        wire.publish(earlier.seal(&beacon(667)).expect("short"));
+        wire.publish(earlier.seal(&keepalive(667)).expect("short"));
         let mut bent = fourth.to_vec();
         bent[60] ^= 1;
         wire.publish(bent.into());
         wire.publish(Bytes::from_static(b"rubbish"));
         wire.publish(fourth);
-        assert_eq!(heard(&mut minion).await, beacon(4), "{name}");
+        assert_eq!(heard(&mut minion).await, keepalive(4), "{name}");
         let expected = RefusedFrames { malformed: 1, wrong_master: 1, forged: 3, unknown_epoch: 1, replayed: 2 };
         assert_eq!(minion.refused(), expected, "{name}");
     }
@@ -116,18 +116,18 @@ async fn an_old_epoch_is_good_for_thirty_seconds_and_then_refused() {
     let mut new = FrameSealer::new(key(1, 2), identity(2));
     minion.rekey(key(1, 2));
     clock.0.store(29, Relaxed);
-    wire.publish(old.seal(&beacon(1)).expect("short"));
-    assert_eq!(heard(&mut minion).await, beacon(1));
+    wire.publish(old.seal(&keepalive(1)).expect("short"));
+    assert_eq!(heard(&mut minion).await, keepalive(1));
     clock.0.store(30, Relaxed);
-    wire.publish(old.seal(&beacon(2)).expect("short"));
-    wire.publish(new.seal(&beacon(3)).expect("short"));
-    assert_eq!(heard(&mut minion).await, beacon(3));
+    wire.publish(old.seal(&keepalive(2)).expect("short"));
+    wire.publish(new.seal(&keepalive(3)).expect("short"));
+    assert_eq!(heard(&mut minion).await, keepalive(3));
     assert_eq!(minion.refused(), RefusedFrames { unknown_epoch: 1, ..RefusedFrames::default() });
     // The key before does not come back by being offered again.
     minion.rekey(key(1, 1));
-    wire.publish(old.seal(&beacon(4)).expect("short"));
-    wire.publish(new.seal(&beacon(5)).expect("short"));
-    assert_eq!(heard(&mut minion).await, beacon(5));
+    wire.publish(old.seal(&keepalive(4)).expect("short"));
+    wire.publish(new.seal(&keepalive(5)).expect("short"));
+    assert_eq!(heard(&mut minion).await, keepalive(5));
     assert_eq!(minion.refused().unknown_epoch, 2);
 }
 

@@ -106,13 +106,14 @@ async fn who_behaves_is_answered_while_others_do_their_worst() {
     let busy = asked(&mut neighbour).await;
     assert!(busy <= quiet.max(NOISE) * STARVED, "99 of 100 answers came within {quiet:?} before and {busy:?} during");
     until("the deaf one is cut", || count(&counters.evicted) > 0).await;
-    let offences = master.transport.offences().top();
+    let violations = master.transport.violations().top();
     for (last, reasons) in
         [(71, vec!["evicted"]), (72, vec!["refused_rate", "refused_address"]), (73, vec!["bad_greeting"])]
     {
         let address = IpAddr::from([127, 0, 0, last]);
-        let named = offences.iter().any(|offence| offence.address == address && reasons.contains(&offence.reason));
-        assert!(named, "{address} for {reasons:?}: {offences:?}");
+        let named =
+            violations.iter().any(|violation| violation.address == address && reasons.contains(&violation.reason));
+        assert!(named, "{address} for {reasons:?}: {violations:?}");
     }
 }
 

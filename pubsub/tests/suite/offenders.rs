@@ -2,7 +2,7 @@
 
 use crate::attacks::{Master, announce, attack, count, greeting, ready};
 use crate::support::{quick, soon, until, zmq};
-use saltern_pubsub::zmq::{GateLimits, Offence};
+use saltern_pubsub::zmq::{GateLimits, Violation};
 use saltern_wire::io::{Address, Capability, Transport, TransportError};
 use std::net::{IpAddr, Ipv4Addr};
 use std::time::Duration;
@@ -30,19 +30,19 @@ async fn offenders_are_named_with_address_port_and_reason() {
     far.write_all(&[0; 64]).await.expect("write");
     until("all are counted", || count(&master.counters.bad_greeting) == 1 && count(&master.counters.oversized) == 4)
         .await;
-    let offence = |last, port, reason, count| Offence {
+    let violation = |last, port, reason, count| Violation {
         address: IpAddr::V4(Ipv4Addr::new(127, 0, 0, last)),
         port,
         reason,
         count,
     };
-    let offences = master.transport.offences();
-    let top = offences.top();
-    assert_eq!(top[0], offence(1, session.port(), "oversized", 3));
-    assert!(top.contains(&offence(1, fanout.port(), "oversized", 1)), "{top:?}");
-    assert!(top.contains(&offence(77, session.port(), "bad_greeting", 1)), "{top:?}");
-    assert_eq!(offences.take().offences, top, "all of them are news");
-    assert_eq!(offences.take().offences, [], "once");
+    let violations = master.transport.violations();
+    let top = violations.top();
+    assert_eq!(top[0], violation(1, session.port(), "oversized", 3));
+    assert!(top.contains(&violation(1, fanout.port(), "oversized", 1)), "{top:?}");
+    assert!(top.contains(&violation(77, session.port(), "bad_greeting", 1)), "{top:?}");
+    assert_eq!(violations.take().violations, top, "all of them are news");
+    assert_eq!(violations.take().violations, [], "once");
     master.still_serves().await;
 }
 
@@ -64,11 +64,13 @@ async fn one_address_does_not_take_what_others_need() {
     let counters = master.counters.clone();
     until("what is too many is refused", || count(&counters.refused_address) > 0 && count(&counters.refused_rate) > 0)
         .await;
-    let offences = master.transport.offences().top();
+    let violations = master.transport.violations().top();
     let named = |reason| {
-        offences.iter().any(|offence| offence.reason == reason && offence.address == IpAddr::from([127, 0, 0, 66]))
+        violations
+            .iter()
+            .any(|violation| violation.reason == reason && violation.address == IpAddr::from([127, 0, 0, 66]))
     };
-    assert!(named("refused_address") && named("refused_rate"), "{offences:?}");
+    assert!(named("refused_address") && named("refused_rate"), "{violations:?}");
     master.still_serves().await;
 }
 
@@ -140,8 +142,8 @@ async fn a_minion_is_not_hurt_by_what_is_no_master() {
         let dialled = soon(what, transport.dial(&address)).await;
         let subscribed = soon(what, transport.subscribe(&address, Capability([1; 16]))).await;
         assert!(dialled.is_err() && subscribed.is_err(), "{what}");
-        let noted = transport.offences().top().into_iter().find(|offence| offence.port == address.port());
-        let noted = noted.map(|offence| (offence.reason, offence.count));
+        let noted = transport.violations().top().into_iter().find(|violation| violation.port == address.port());
+        let noted = noted.map(|violation| (violation.reason, violation.count));
         assert_eq!(noted, Some((reason, 2)), "{what}");
     }
     // After the handshake: whoever dialled learns that it is over, and nothing grows.
@@ -158,7 +160,7 @@ async fn a_minion_is_not_hurt_by_what_is_no_master() {
             }
             Err(error) => assert!(matches!(error, TransportError::Closed { .. }), "{what}: {error}"),
         }
-        until(what, || transport.offences().top().iter().any(|offence| offence.port == address.port())).await;
+        until(what, || transport.violations().top().iter().any(|violation| violation.port == address.port())).await;
     }
     for (what, after) in [
         ("a frame of a terabyte", huge(&publisher)),
@@ -167,6 +169,6 @@ async fn a_minion_is_not_hurt_by_what_is_no_master() {
     ] {
         let address = impostor(vec![after], Duration::ZERO).await;
         assert!(soon(what, transport.subscribe(&address, Capability([1; 16]))).await.is_err(), "{what}");
-        assert!(transport.offences().top().iter().any(|offence| offence.port == address.port()), "{what}");
+        assert!(transport.violations().top().iter().any(|violation| violation.port == address.port()), "{what}");
     }
 }

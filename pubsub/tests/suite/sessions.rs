@@ -9,7 +9,7 @@ use saltern_pubsub::publisher::Publisher;
 use saltern_pubsub::serve::{Caller, MasterCredentials, ServedSession};
 use saltern_pubsub::subscriber::Subscriber;
 use saltern_wire::crypto::{Identity, Signed};
-use saltern_wire::fanout::{Beacon, Broadcast};
+use saltern_wire::fanout::{Broadcast, Keepalive};
 use saltern_wire::handshake::{Expectation, HandshakeError};
 use saltern_wire::io::{Listener, Transport, TransportError};
 use saltern_wire::limits::SESSION_MESSAGE_BYTES_MAX;
@@ -169,8 +169,8 @@ async fn rubbish_silence_and_changed_bytes_end_a_session() {
     }
 }
 
-fn beacon(sequence: u64) -> Broadcast {
-    Broadcast::Beacon(Beacon {
+fn keepalive(sequence: u64) -> Broadcast {
+    Broadcast::Keepalive(Keepalive {
         cluster: cluster(),
         sequence,
         newest_job: None,
@@ -193,25 +193,25 @@ async fn broadcasts_are_sealed_rekeyed_and_refused_when_forged() {
         let clock = Arc::new(SystemClock::new());
         let opened = Subscriber::open(&*transport, &grant, master.public_key(), clock.clone()).await;
         let mut subscriber = opened.expect(name);
-        publisher.publish(&beacon(1)).expect(name);
-        assert_eq!(soon(name, subscriber.recv()).await.expect(name), beacon(1));
+        publisher.publish(&keepalive(1)).expect(name);
+        assert_eq!(soon(name, subscriber.recv()).await.expect(name), keepalive(1));
 
         fanout.publish(Bytes::from_static(b"rubbish"));
         let mut insider = Publisher::new(fanout.clone(), MasterId(1), identity(66), Arc::new(SystemEntropy));
-        insider.publish(&beacon(666)).expect(name);
-        publisher.publish(&beacon(2)).expect(name);
-        assert_eq!(soon(name, subscriber.recv()).await.expect(name), beacon(2));
+        insider.publish(&keepalive(666)).expect(name);
+        publisher.publish(&keepalive(2)).expect(name);
+        assert_eq!(soon(name, subscriber.recv()).await.expect(name), keepalive(2));
         let refused = subscriber.refused();
         assert_eq!((refused.malformed, refused.forged, refused.total()), (1, 1, 2), "{name}");
 
         let key = publisher.rekey();
-        publisher.publish(&beacon(3)).expect(name);
-        publisher.publish(&beacon(4)).expect(name);
+        publisher.publish(&keepalive(3)).expect(name);
+        publisher.publish(&keepalive(4)).expect(name);
         let early = tokio::time::timeout(Duration::from_millis(200), subscriber.recv()).await;
         assert!(early.is_err(), "{name}: {early:?} opened without its key");
         subscriber.rekey(key);
-        assert_eq!(soon(name, subscriber.recv()).await.expect(name), beacon(3));
-        assert_eq!(soon(name, subscriber.recv()).await.expect(name), beacon(4));
+        assert_eq!(soon(name, subscriber.recv()).await.expect(name), keepalive(3));
+        assert_eq!(soon(name, subscriber.recv()).await.expect(name), keepalive(4));
         assert_eq!(subscriber.refused().total(), 2, "{name}: frames that waited are not refused");
 
         publisher.revoke(grant.capability);

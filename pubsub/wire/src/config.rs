@@ -33,7 +33,7 @@ const SALT_KEYS: &[(&str, &str)] = &[
     ("include default_include", "remove it: the files of the `.d` folder beside this one are read"),
     (
         "file_* fileserver_* gitfs_* pillar* ext_pillar* saltenv environment state_* startup_states top_file* renderer jinja_* \
-         schedule beacons reactor* engines nodegroups",
+         schedule keepalives reactor* engines nodegroups",
         "remove it: this version has no files, pillar, states, schedules, reactors or node groups",
     ),
     (

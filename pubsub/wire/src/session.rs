@@ -222,7 +222,7 @@ pub enum Refusal {
 #[derive(Debug, Clone, PartialEq, Serialize, Deserialize)]
 pub enum ToMinion {
     /// What the truth thinks of the minion's key. Sent first and whenever it changes.
-    Standing(Standing),
+    KeyStatus(KeyStatus),
     /// The newest directory, when the minion's is older.
     Directory(Signed<Directory>),
     /// Which directory is the newest, as a majority of the masters says. The directory itself is sent before it.
@@ -293,7 +293,7 @@ impl Encoded for ToMinion {
 
 /// What the truth thinks of a minion's key.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
-pub enum Standing {
+pub enum KeyStatus {
     /// Waits for an operator. The session stays open and hears of the decision.
     Pending,
     /// May work.

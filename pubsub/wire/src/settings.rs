@@ -19,8 +19,8 @@ pub struct Settings {
     pub open_jobs_max: u32,
     /// Largest return over all parts, in bytes.
     pub return_bytes_max: u64,
-    /// Milliseconds between two beacons of a master.
-    pub beacon_interval_ms: u64,
+    /// Milliseconds between two keepalives of a master.
+    pub keepalive_interval_ms: u64,
     /// How long a master without quorum contact still lets minions attach, in seconds.
     pub auth_max_stale_seconds: u64,
     /// Whether new keys are accepted without an operator. For test beds.
@@ -74,7 +74,7 @@ impl Default for Settings {
             pending_keys_seconds: 7 * 24 * 3600,
             open_jobs_max: crate::limits::OPEN_JOBS_MAX,
             return_bytes_max: crate::limits::RETURN_BYTES_MAX as u64,
-            beacon_interval_ms: 5_000,
+            keepalive_interval_ms: 5_000,
             auth_max_stale_seconds: 24 * 3600,
             auto_accept: false,
             // Half of what a gigabit network carries: the rest belongs to entries, jobs and heartbeats.

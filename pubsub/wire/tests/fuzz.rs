@@ -5,14 +5,14 @@ use roaring::RoaringBitmap;
 use saltern_wire::codec::{Encoded, decode, encode};
 use saltern_wire::crypto::{Fingerprint, Identity, PublicKey, Signed};
 use saltern_wire::fanout::frame::{FrameOpener, FrameSealer};
-use saltern_wire::fanout::{Beacon, Broadcast, FanoutKey, Offer};
+use saltern_wire::fanout::{Broadcast, FanoutKey, Keepalive, Offer};
 use saltern_wire::io::{Address, Capability};
 use saltern_wire::job::{Job, Outcome, OutcomeKind, Recorded, ReturnPart};
 use saltern_wire::level::LEVEL;
 use saltern_wire::master::{Certificate, Directory, Endpoints, MasterRecord, MasterState};
 use saltern_wire::mine::{MineEntry, MineReport, MineStamp};
 use saltern_wire::session::{
-    Answer, Attach, Call, Grant, MoveReason, Refusal, SessionRole, Standing, ToMaster, ToMinion,
+    Answer, Attach, Call, Grant, KeyStatus, MoveReason, Refusal, SessionRole, ToMaster, ToMinion,
 };
 use saltern_wire::target::{Target, TargetKind};
 use saltern_wire::{
@@ -60,8 +60,8 @@ fn offer() -> Offer {
     Offer { job: Signed::new(&job(), &master()), remaining_ms: 5_000 }
 }
 
-fn beacon() -> Beacon {
-    Beacon {
+fn keepalive() -> Keepalive {
+    Keepalive {
         cluster: ClusterId::from_bytes([5; 16]),
         sequence: 3,
         newest_job: Some(jid()),
@@ -141,7 +141,7 @@ fn decodes<T: Encoded + PartialEq + Debug>(bytes: &[u8]) -> bool {
 #[test]
 fn fuzz_broadcast() {
     keep!("broadcast", "job", frozen("broadcast-job", &Broadcast::Job(offer())));
-    keep!("broadcast", "beacon", frozen("broadcast-beacon", &Broadcast::Beacon(beacon())));
+    keep!("broadcast", "keepalive", frozen("broadcast-keepalive", &Broadcast::Keepalive(keepalive())));
     fuzz!("broadcast", decodes::<Broadcast>);
 }
 
@@ -220,7 +220,7 @@ fn fuzz_to_minion() {
     let entry = MineEntry { minion, function: "x.y".into(), value: Value::Null, stamp, readers: None };
     let reply = |result| ToMinion::Reply { sequence: 1, revision: Revision(9), result };
     for (name, message) in [
-        ("standing", ToMinion::Standing(Standing::Accepted { ordinal: Ordinal(4) })),
+        ("standing", ToMinion::KeyStatus(KeyStatus::Accepted { ordinal: Ordinal(4) })),
         ("directory", ToMinion::Directory(Signed::new(&directory(), &master()))),
         ("grant", ToMinion::Grant(grant)),
         ("rekey", ToMinion::Rekey(key(2))),
@@ -244,8 +244,9 @@ fn fuzz_to_minion() {
 fn fuzz_fanout_frame() {
     const NOW: Duration = Duration::from_secs(100);
     let mut sealer = FrameSealer::new(key(1), master());
-    let genuine = [Broadcast::Beacon(beacon()), Broadcast::Job(offer())].map(|said| sealer.seal(&said).expect("short"));
-    keep!("fanout_frame", "beacon", genuine[0]);
+    let genuine =
+        [Broadcast::Keepalive(keepalive()), Broadcast::Job(offer())].map(|said| sealer.seal(&said).expect("short"));
+    keep!("fanout_frame", "keepalive", genuine[0]);
     keep!("fanout_frame", "job", genuine[1]);
     let public_key = master().public_key();
     fuzz!("fanout_frame", |bytes: &[u8]| {

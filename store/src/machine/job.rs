@@ -240,7 +240,7 @@ pub(super) fn note_partial(tx: &mut Tx<'_>, jid: JobId, ordinal: Ordinal, is_par
 
 /// How a minion stands to a job that somebody returns for.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub(super) enum Standing {
+pub(super) enum Involvement {
     /// The truth does not hold the job.
     NoJob,
     /// It is not among those who have to answer.
@@ -251,19 +251,19 @@ pub(super) enum Standing {
     Settled,
 }
 
-pub(super) fn standing(tx: &mut Tx<'_>, jid: JobId, ordinal: Ordinal) -> Result<Standing, StoreError> {
+pub(super) fn standing(tx: &mut Tx<'_>, jid: JobId, ordinal: Ordinal) -> Result<Involvement, StoreError> {
     if let Some(open) = tx.index.open.get(&jid) {
         return Ok(match (open.is_owed_by(ordinal), open.expected.contains(ordinal.0)) {
-            (true, _) => Standing::Owing,
-            (false, true) => Standing::Settled,
-            (false, false) => Standing::Untargeted,
+            (true, _) => Involvement::Owing,
+            (false, true) => Involvement::Settled,
+            (false, false) => Involvement::Untargeted,
         });
     }
     let expected = expected(tx, jid)?;
     let standing = match &expected {
-        None => Standing::NoJob,
-        Some(expected) if expected.contains(ordinal.0) => Standing::Settled,
-        Some(_) => Standing::Untargeted,
+        None => Involvement::NoJob,
+        Some(expected) if expected.contains(ordinal.0) => Involvement::Settled,
+        Some(_) => Involvement::Untargeted,
     };
     // A batch of late returns is often about one job: its record is read once.
     tx.closed.insert(jid, expected);

@@ -8,7 +8,7 @@
 //! A return that cannot be read, or whose pieces do not fit their digest, is settled as failed with the reason as its value:
 //! refusing it would refuse the returns of other minions in the same entry, and dropping it would leave the job open.
 
-use super::job::{self, Standing};
+use super::job::{self, Involvement};
 use super::{Stop, Tx, orphan};
 use crate::command::{Effect, Reply};
 use crate::error::StoreError;
@@ -35,10 +35,10 @@ pub(super) fn record(tx: &mut Tx<'_>, parts: &[(Ordinal, ReturnPart)]) -> Result
 
 fn record_part(tx: &mut Tx<'_>, ordinal: Ordinal, part: &ReturnPart) -> Result<Recorded, StoreError> {
     match job::standing(tx, part.jid, ordinal)? {
-        Standing::NoJob => return orphan::keep(tx, ordinal, part),
-        Standing::Untargeted => return Ok(Recorded::Untargeted),
-        Standing::Owing => {}
-        Standing::Settled => {
+        Involvement::NoJob => return orphan::keep(tx, ordinal, part),
+        Involvement::Untargeted => return Ok(Recorded::Untargeted),
+        Involvement::Owing => {}
+        Involvement::Settled => {
             if let Some(held) = returns::get(&tx.over, part.jid, ordinal)? {
                 let refused = [is_refusal(held.parts, &held.body), is_refusal(part.parts, &part.body)];
                 match refused {

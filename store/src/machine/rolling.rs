@@ -17,7 +17,7 @@
 //!
 //! **It refuses** to pause a job that went to everybody at once: there is nothing to hold back.
 
-use super::job::{self, Standing};
+use super::job::{self, Involvement};
 use super::{Stop, Tx};
 use crate::command::{Effect, Refused, Reply};
 use crate::error::StoreError;
@@ -237,10 +237,10 @@ pub(super) fn owing(tx: &Tx<'_>, subject: &[u8]) -> Result<usize, StoreError> {
 fn held<'a>(tx: &'a mut Tx<'_>, jid: JobId) -> Result<&'a OpenJob, Stop> {
     if !tx.index.open.contains_key(&jid) {
         return Err(match job::standing(tx, jid, Ordinal(0))? {
-            Standing::NoJob => {
+            Involvement::NoJob => {
                 Refused::NotFound(format!("there is no job {jid}: it was never opened, or its record has been purged"))
             }
-            Standing::Untargeted | Standing::Owing | Standing::Settled => {
+            Involvement::Untargeted | Involvement::Owing | Involvement::Settled => {
                 Refused::Conflict(format!("the job {jid} has ended on every minion"))
             }
         }

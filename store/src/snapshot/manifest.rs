@@ -4,7 +4,7 @@ use super::MANIFEST_BYTES_MAX;
 use crate::error::StoreError;
 use crate::frame;
 use crate::kv::Engine;
-use crate::state::Standing;
+use crate::state::Position;
 use saltern_wire::codec::Encoded;
 use serde::{Deserialize, Serialize};
 use std::collections::BTreeSet;
@@ -53,9 +53,9 @@ impl Encoded for Manifest {
 
 impl Manifest {
     /// Describes files that are whole.
-    pub(crate) fn new(standing: Standing, mut files: Vec<FileEntry>) -> Self {
+    pub(crate) fn new(standing: Position, mut files: Vec<FileEntry>) -> Self {
         files.sort_unstable_by(|a, b| a.name.cmp(&b.name));
-        let Standing { applied, position, membership, chain } = standing;
+        let Position { applied, position, membership, chain } = standing;
         let mut manifest = Self { id: String::new(), applied, position, membership, chain, files };
         manifest.id = manifest.name();
         manifest
@@ -132,7 +132,7 @@ mod tests {
 
     fn manifest(name: &str) -> Manifest {
         let file = FileEntry { name: name.into(), len: 3, digest: [7; 32] };
-        let standing = Standing { applied: 42, position: Some(vec![1]), membership: None, chain: None };
+        let standing = Position { applied: 42, position: Some(vec![1]), membership: None, chain: None };
         Manifest::new(standing, vec![file])
     }
 

@@ -22,7 +22,7 @@ use crate::archive::Export;
 use crate::error::StoreError;
 use crate::kv::{Engine, Kind};
 use crate::sound::Soundness;
-use crate::state::{self, Standing, State};
+use crate::state::{self, Position, Tables};
 use saltern_wire::fault_point;
 use std::collections::BTreeMap;
 use std::path::{Path, PathBuf};
@@ -139,7 +139,7 @@ impl Snapshots {
     /// Makes a snapshot of `state` as it is now; it becomes the current one. Reads and decodes every row of the checkpoint
     /// before it digests the files, so that a digest never vouches for a bit that has flipped on the disk: seconds for a
     /// large state. If the current one stands at the same entry already, that is the answer.
-    pub fn create(&self, state: &State) -> Result<Snapshot, StoreError> {
+    pub fn create(&self, state: &Tables) -> Result<Snapshot, StoreError> {
         let _alone = self.shared.making.lock().unwrap_or_else(PoisonError::into_inner);
         if let Some(current) = self.current()
             && current.manifest.position == state.position()
@@ -164,7 +164,7 @@ impl Snapshots {
     }
 
     /// The state as it is now, to be read row by row while entries are applied.
-    pub fn export(&self, state: &State) -> Result<Export, StoreError> {
+    pub fn export(&self, state: &Tables) -> Result<Export, StoreError> {
         let number = self.shared.exports.fetch_add(1, Ordering::Relaxed);
         let folder = self.shared.dir.with_file_name(EXPORTS).join(number.to_string());
         Export::begin(Arc::clone(&self.shared.engine), state, &folder)
@@ -216,13 +216,13 @@ impl Snapshots {
 
     /// Replaces the whole state by `snapshot`, which must be the current one. A crash at any point leaves the old state or
     /// the new one. Nothing may be applied meanwhile.
-    pub fn install(&self, state: &State, snapshot: &Snapshot) -> Result<(), StoreError> {
+    pub fn install(&self, state: &Tables, snapshot: &Snapshot) -> Result<(), StoreError> {
         let Manifest { id, applied, position, membership, chain, .. } = &snapshot.manifest;
         if self.current().as_ref() != Some(snapshot) {
             return Err(StoreError::Snapshot { id: id.clone(), cause: "it is not the current one any more".into() });
         }
         let (position, membership) = (position.clone(), membership.clone());
-        let standing = Standing { applied: *applied, position, membership, chain: *chain };
+        let standing = Position { applied: *applied, position, membership, chain: *chain };
         state.install(&self.path(id), &standing)
     }
 

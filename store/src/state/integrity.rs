@@ -1,10 +1,10 @@
 //! What a replica tells of its chain hash, and how it is told that it differs from the others.
 
-use super::{Live, State};
+use super::{Live, Tables};
 use crate::error::StoreError;
 use crate::table::chain::Check;
 
-impl State {
+impl Tables {
     /// The hash at some of the newest entries, oldest first: equal on replicas that are equal.
     pub fn checks(&self) -> Vec<Check> {
         Self::checks_of(&self.live())

@@ -1,4 +1,4 @@
-//! The truth on this machine: what applying the log up to [`State::position`] has made.
+//! The truth on this machine: what applying the log up to [`Tables::position`] has made.
 //!
 //! ```text
 //!   <dir>/CURRENT          names the live folder, with a checksum
@@ -6,9 +6,9 @@
 //!   <dir>/state-8/         left over from an install that did not get to its end: removed at open
 //! ```
 //!
-//! **Invariants.** All effects of one call of [`State::apply`] and the position behind them are one batch. A reader sees a
+//! **Invariants.** All effects of one call of [`Tables::apply`] and the position behind them are one batch. A reader sees a
 //! whole number of calls. What is in memory ([`crate::index`]) equals what is on the disk. After a failed write nothing more
-//! is applied. [`State::install`] changes CURRENT in one step: a crash leaves the old state or the new one.
+//! is applied. [`Tables::install`] changes CURRENT in one step: a crash leaves the old state or the new one.
 //!
 //! **Durability.** The instance has no log of its own: after a power cut it stands where it was last flushed, and the
 //! replicated log, which is purged only up to a durable snapshot, is applied again from there.
@@ -47,7 +47,7 @@ pub(crate) const FIRST: u64 = 1;
 pub struct Item {
     /// Its place in the log.
     pub index: u64,
-    /// Its whole position, as the caller encodes it. Handed back by [`State::position`], never looked into.
+    /// Its whole position, as the caller encodes it. Handed back by [`Tables::position`], never looked into.
     pub position: Vec<u8>,
     /// What it says.
     pub payload: Payload,
@@ -58,7 +58,7 @@ pub struct Item {
 pub enum Payload {
     /// Nothing.
     Blank,
-    /// New members, as the caller encodes them. Handed back by [`State::membership`], never looked into.
+    /// New members, as the caller encodes them. Handed back by [`Tables::membership`], never looked into.
     Membership(Vec<u8>),
     /// A change of the truth.
     Proposal(Arc<Proposal>),
@@ -80,7 +80,7 @@ pub struct AppliedEntry {
 }
 
 /// The replicated truth on this machine. Reads: [`crate::view`].
-pub struct State {
+pub struct Tables {
     engine: Arc<dyn Engine>,
     dir: PathBuf,
     live: RwLock<Live>,
@@ -122,7 +122,7 @@ pub(crate) struct Live {
     broken: bool,
 }
 
-impl State {
+impl Tables {
     /// Opens (or makes) the state in `dir`, and removes what an interrupted install has left. What turns out to be corrupt,
     /// now or later, is noted in `soundness`.
     pub fn open(engine: Arc<dyn Engine>, dir: &Path, soundness: Soundness) -> Result<Arc<Self>, StoreError> {
@@ -262,7 +262,7 @@ impl State {
     }
 
     /// Replaces the whole state by the checkpoint in `from`, which stands at `expected`.
-    pub(crate) fn install(&self, from: &Path, expected: &Standing) -> Result<(), StoreError> {
+    pub(crate) fn install(&self, from: &Path, expected: &Position) -> Result<(), StoreError> {
         let number = self.live().number + 1;
         let folder = self.dir.join(folder_name(number));
         self.engine.clone_folder(from, &folder)?;
@@ -332,7 +332,7 @@ impl State {
 
 /// Where a state stands.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub(crate) struct Standing {
+pub(crate) struct Position {
     pub(crate) applied: u64,
     pub(crate) position: Option<Vec<u8>>,
     pub(crate) membership: Option<Vec<u8>>,
@@ -340,7 +340,7 @@ pub(crate) struct Standing {
     pub(crate) chain: Option<[u8; 32]>,
 }
 
-impl Standing {
+impl Position {
     fn of(index: &Index) -> Self {
         let Index { applied, position, membership, chain, .. } = index;
         Self { applied: *applied, position: position.clone(), membership: membership.clone(), chain: chain.hash }
@@ -379,8 +379,8 @@ impl Live {
         Ok(done)
     }
 
-    fn standing(&self) -> Standing {
-        Standing::of(&self.index)
+    fn standing(&self) -> Position {
+        Position::of(&self.index)
     }
 }
 
@@ -429,8 +429,8 @@ fn begin(engine: &dyn Engine, dir: &Path) -> Result<u64, StoreError> {
 }
 
 /// Where the state in `kv` stands.
-pub(crate) fn standing_of(kv: &Arc<dyn Kv>) -> Result<Standing, StoreError> {
-    Ok(Standing::of(&Index::load(kv)?))
+pub(crate) fn standing_of(kv: &Arc<dyn Kv>) -> Result<Position, StoreError> {
+    Ok(Position::of(&Index::load(kv)?))
 }
 
 /// Reads and decodes every row that the files of a state hold, which was opened for reading only: how many there are.

@@ -6,7 +6,7 @@
 
 use crate::error::StoreError;
 use crate::kv::{Direction, Kv, Span, Table};
-use crate::state::State;
+use crate::state::Tables;
 use crate::table::job::{self, Freed, UNDER_JID, widen};
 use crate::table::{self, timeline};
 use std::ops::ControlFlow;
@@ -38,7 +38,7 @@ impl Freeing {
     }
 }
 
-impl State {
+impl Tables {
     /// Gives back what jobs took that were forgotten since the last call. The first call after a start looks at what the process
     /// before has left. Takes seconds if that was much: not for a thread that must not wait.
     /// Whether there was anything to give back.

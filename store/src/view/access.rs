@@ -3,7 +3,7 @@
 use crate::command::{Command, Refused};
 use crate::error::StoreError;
 use crate::machine::access;
-use crate::state::State;
+use crate::state::Tables;
 use crate::table::access::AccessRow;
 use crate::table::timeline::{self, Due};
 use saltern_wire::LogicalTime;
@@ -19,7 +19,7 @@ pub struct HeldToken {
     pub record: TokenRecord,
 }
 
-impl State {
+impl Tables {
     /// The token `id`, if there is one. It may have ended: nothing but a tick forgets it.
     pub fn token(&self, id: TokenId) -> Option<HeldToken> {
         let live = self.live();

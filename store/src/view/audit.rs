@@ -4,7 +4,7 @@ use crate::command::Command;
 use crate::error::StoreError;
 use crate::kv::Direction;
 use crate::machine::audit::describe;
-use crate::state::State;
+use crate::state::Tables;
 use crate::table::audit;
 use saltern_wire::audit::{AuditEntry, AuditHead};
 use std::ops::ControlFlow;
@@ -23,7 +23,7 @@ pub struct AuditPiece {
     pub head: AuditHead,
 }
 
-impl State {
+impl Tables {
     /// What `command` is called in the audit log, and what it is about.
     pub fn describe(&self, command: &Command) -> (String, String) {
         describe(&self.live().index, command)

@@ -3,7 +3,7 @@
 use crate::command::{Applied, Reply};
 use crate::error::StoreError;
 use crate::machine;
-use crate::state::State;
+use crate::state::Tables;
 use crate::table::request::Answer;
 use crate::table::{job, master, meta, request};
 use saltern_wire::crypto::threshold::Custody;
@@ -69,7 +69,7 @@ pub struct Counts {
     pub open_jobs: u64,
 }
 
-impl State {
+impl Tables {
     /// The settings in force.
     pub fn settings(&self) -> Settings {
         self.live().index.settings.clone()

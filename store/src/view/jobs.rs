@@ -3,7 +3,7 @@
 use crate::error::StoreError;
 use crate::index::Index;
 use crate::kv::{Kv, Table};
-use crate::state::State;
+use crate::state::Tables;
 use crate::table::{job, returns};
 use crate::view::rolling;
 use roaring::RoaringBitmap;
@@ -96,7 +96,7 @@ pub struct OrphanPart {
     pub recorded: LogicalTime,
 }
 
-impl State {
+impl Tables {
     /// One job, with where everybody stands.
     pub fn job(&self, jid: &JobId) -> Result<Option<JobRecord>, StoreError> {
         self.reading(|live| {

@@ -2,13 +2,13 @@
 
 use crate::command::Refused;
 use crate::error::StoreError;
-use crate::state::State;
+use crate::state::Tables;
 use crate::{machine, table};
 use roaring::RoaringBitmap;
 use saltern_wire::key::KeyRecord;
 use saltern_wire::{LogicalTime, MinionId, Ordinal};
 
-impl State {
+impl Tables {
     /// Every key that is not denied, by id: accepted, pending and rejected ones.
     pub fn keys(&self) -> Vec<KeyRecord> {
         self.live().index.keys.values().cloned().collect()

@@ -1,7 +1,7 @@
 //! Grains and mine data.
 
 use crate::error::StoreError;
-use crate::state::State;
+use crate::state::Tables;
 use crate::table::{facts, mine};
 use roaring::RoaringBitmap;
 use saltern_wire::mine::{MineEntry, MineStamp};
@@ -33,7 +33,7 @@ impl From<facts::FactsRow> for FactsRecord {
     }
 }
 
-impl State {
+impl Tables {
     /// What an accepted minion last said about itself; `None` if it is not accepted or has said nothing yet.
     pub fn facts(&self, minion: &MinionId) -> Result<Option<FactsRecord>, StoreError> {
         let Some(ordinal) = self.ordinal_of(minion) else { return Ok(None) };
@@ -42,7 +42,7 @@ impl State {
     }
 
     /// Calls `visit` with each accepted minion by number, with its grains if it has reported any. Reads in pages: entries
-    /// are applied in between. For targets that do not look at grains, [`State::accepted`] is a hundred times cheaper.
+    /// are applied in between. For targets that do not look at grains, [`Tables::accepted`] is a hundred times cheaper.
     pub fn each_facts(
         &self,
         visit: &mut dyn FnMut(Ordinal, &MinionId, Option<&FactsRecord>),

@@ -1,7 +1,7 @@
-//! What can be read of the truth: methods of [`State`], answers by value.
+//! What can be read of the truth: methods of [`Tables`], answers by value.
 //!
 //! Each call sees a whole number of applied calls and delays applying while it runs, so that long lists are read in pages.
-//! Two calls may see different revisions, unless both are made within [`State::at_one_revision`].
+//! Two calls may see different revisions, unless both are made within [`Tables::at_one_revision`].
 
 mod access;
 mod audit;
@@ -18,10 +18,10 @@ pub use jobs::{JobRecord, JobSummary, OrphanPart, Owed};
 pub use minions::FactsRecord;
 pub use rolling::Offers;
 
-use crate::state::State;
+use crate::state::Tables;
 use saltern_wire::Revision;
 
-impl State {
+impl Tables {
     /// The index of the last applied entry, as clients see it.
     pub fn revision(&self) -> Revision {
         Revision(self.applied_index())

@@ -3,7 +3,7 @@
 use crate::error::StoreError;
 use crate::index::{Index, OpenJob};
 use crate::kv::Kv;
-use crate::state::State;
+use crate::state::Tables;
 use crate::table::job::{self, JobRow};
 use roaring::RoaringBitmap;
 use saltern_wire::rolling::{BatchView, Stand, TURN_CLOSES_MS};
@@ -23,7 +23,7 @@ pub struct Offers {
     pub groups: Vec<(LogicalTime, RoaringBitmap)>,
 }
 
-impl State {
+impl Tables {
     /// Who may be offered an open job, and until when; `None` if it is not open.
     pub fn offers_of(&self, jid: &JobId) -> Option<Offers> {
         let live = self.live();

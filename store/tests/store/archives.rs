@@ -32,7 +32,7 @@ fn lived_in(bench: &Bench) -> (World, JobId, JobId) {
     (world, done, open)
 }
 
-fn copy(export: &Export, bench: &Bench, name: &str) -> std::sync::Arc<saltern_store::State> {
+fn copy(export: &Export, bench: &Bench, name: &str) -> std::sync::Arc<saltern_store::Tables> {
     let mut import = Import::begin(bench.engine.clone(), &bench.dir(name)).unwrap();
     let counts = export.rows(&mut |table, key, value| {
         import.row(table, key, value).unwrap();

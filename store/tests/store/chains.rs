@@ -3,7 +3,7 @@
 use crate::world::{Bench, World, accept, digest, found, job, mine, outcome, parts, record, set, sign, submit, take};
 use saltern_store::command::{Command, JobCommand};
 use saltern_store::kv::{Batch, Direction, Span, Table};
-use saltern_store::{Item, Payload, Snapshots, Soundness, State};
+use saltern_store::{Item, Payload, Snapshots, Soundness, Tables};
 use saltern_wire::{JobId, LogicalTime};
 use serde_json::json;
 
@@ -36,7 +36,7 @@ fn engine_grouping_and_restarts_do_not_show() {
         let items = life(&mut writer);
         for group in [1, 7, items.len()] {
             let dir = bench.dir(&format!("grouped-{group}"));
-            let open = || State::open(bench.engine.clone(), &dir, Soundness::new()).unwrap();
+            let open = || Tables::open(bench.engine.clone(), &dir, Soundness::new()).unwrap();
             let mut state = open();
             for (number, items) in items.chunks(group).enumerate() {
                 state.apply(items).unwrap();
@@ -93,9 +93,9 @@ fn a_row_that_no_command_reads_shows_within_one_round_of_the_patrol() {
             }
             let [bent, sound] = &mut worlds;
             let soundness = Soundness::new();
-            bent.state = State::open(Bench::memory().engine, &bench.dir("elsewhere"), soundness.clone()).unwrap();
+            bent.state = Tables::open(Bench::memory().engine, &bench.dir("elsewhere"), soundness.clone()).unwrap();
             bend(&bench, table, number);
-            bent.state = State::open(bench.engine.clone(), &bench.dir("state"), soundness.clone()).unwrap();
+            bent.state = Tables::open(bench.engine.clone(), &bench.dir("state"), soundness.clone()).unwrap();
             let mut differ = false;
             for _ in 0..4 {
                 for world in [&mut *bent, &mut *sound] {

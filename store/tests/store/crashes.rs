@@ -5,7 +5,7 @@ use crate::world::{BEGIN, Bench, World, digest, outcome, parts, record};
 use saltern_store::command::Command;
 use saltern_store::kv::memory::MemoryEngine;
 use saltern_store::kv::{Engine, FixedFile, Kind, Kv};
-use saltern_store::{Manifest, Snapshots, Soundness, State, StoreError};
+use saltern_store::{Manifest, Snapshots, Soundness, StoreError, Tables};
 use saltern_wire::LogicalTime;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
@@ -116,14 +116,14 @@ impl Machine {
         Arc::new(Failing { disk: self.disk.clone(), left: AtomicU64::new(steps) })
     }
 
-    fn state(&self, engine: &Arc<dyn Engine>) -> Arc<State> {
-        State::open(engine.clone(), &at("state"), Soundness::new()).unwrap()
+    fn state(&self, engine: &Arc<dyn Engine>) -> Arc<Tables> {
+        Tables::open(engine.clone(), &at("state"), Soundness::new()).unwrap()
     }
 }
 
 /// Receives and installs everything; stops at the first error.
 fn take_over(engine: &Arc<dyn Engine>, from: &Snapshots, manifest: &Manifest) -> Result<(), StoreError> {
-    let state = State::open(engine.clone(), &at("state"), Soundness::new())?;
+    let state = Tables::open(engine.clone(), &at("state"), Soundness::new())?;
     let snapshots = Snapshots::open(engine.clone(), &at("snapshots"), Soundness::new())?;
     let whole = snapshots.current().filter(|current| current.manifest == *manifest);
     let snapshot = match whole {

@@ -3,7 +3,7 @@
 use crate::entry::{Entry, OF_A_NEWER_BUILD, entries};
 use crate::world::{Bench, World, deliver, found_at, outcome, parts, record, take};
 use saltern_store::command::{Command, Reply};
-use saltern_store::{FlushBy, Log, LogEntry, Soundness, State, StoreError, Verdict};
+use saltern_store::{FlushBy, Log, LogEntry, Soundness, StoreError, Tables, Verdict};
 use saltern_wire::job::{Progress, Recorded};
 use saltern_wire::level::{LEVEL, LEVEL_UNFOUNDED};
 use std::sync::mpsc;
@@ -61,7 +61,7 @@ fn a_level_that_this_build_does_not_know_stops_it_and_is_not_corruption() {
         world.state.flush().unwrap();
         world.state = {
             drop(world.state);
-            State::open(bench.engine.clone(), &bench.dir("state"), soundness.clone()).unwrap()
+            Tables::open(bench.engine.clone(), &bench.dir("state"), soundness.clone()).unwrap()
         };
         let item = world.item(Command::Level { level: LEVEL + 1 });
         let refused = world.state.apply(&[item]).unwrap_err();

@@ -5,7 +5,7 @@
 
 use crate::world::{Bench, World, accept, found, id, job, outcome, parts, sign, submit};
 use saltern_store::command::{Command, JobCommand};
-use saltern_store::{Item, Snapshots, Soundness, State};
+use saltern_store::{Item, Snapshots, Soundness, Tables};
 use saltern_wire::{JobId, LogicalTime, Ordinal};
 use serde_json::json;
 use std::path::Path;
@@ -72,7 +72,7 @@ fn answered(world: &mut World, slot: u64) -> JobId {
 }
 
 /// How long the first page of jobs, a job and a tenth of a page of its returns take together.
-fn reading(state: &State, jid: &JobId) -> Duration {
+fn reading(state: &Tables, jid: &JobId) -> Duration {
     let begin = now();
     state.jobs(None, 100, false).unwrap();
     state.job(jid).unwrap();

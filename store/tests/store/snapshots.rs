@@ -4,7 +4,7 @@ use crate::world::{Bench, World, current, digest, outcome, parts, record};
 use saltern_store::command::Command;
 use saltern_store::kv::Engine;
 use saltern_store::kv::memory::MemoryEngine;
-use saltern_store::{Manifest, Receiving, Snapshot, Snapshots, Soundness, State, StoreError};
+use saltern_store::{Manifest, Receiving, Snapshot, Snapshots, Soundness, StoreError, Tables};
 use saltern_wire::LogicalTime;
 use std::path::Path;
 use std::sync::Arc;
@@ -222,7 +222,7 @@ fn a_power_cut_after_an_install_leaves_the_installed_state() {
     let made = sending.create(&from.state).unwrap();
     let disk = MemoryEngine::new();
     let engine: Arc<dyn Engine> = Arc::new(disk.clone());
-    let open = || State::open(engine.clone(), Path::new("m/state"), Soundness::new()).unwrap();
+    let open = || Tables::open(engine.clone(), Path::new("m/state"), Soundness::new()).unwrap();
     let folder = || Snapshots::open(engine.clone(), Path::new("m/snapshots"), Soundness::new()).unwrap();
     let receiving = folder();
     let half = receiving.receive(made.manifest.clone()).unwrap();

@@ -7,7 +7,7 @@ use saltern_store::command::{
 use saltern_store::kv::Engine;
 use saltern_store::kv::memory::MemoryEngine;
 use saltern_store::kv::rocks::RocksEngine;
-use saltern_store::{AppliedEntry, Item, Payload, Soundness, State};
+use saltern_store::{AppliedEntry, Item, Payload, Soundness, Tables};
 use saltern_wire::access::Actor;
 use saltern_wire::crypto::{Fingerprint, Identity, PublicKey, Signed};
 use saltern_wire::io::Address;
@@ -44,14 +44,14 @@ impl Bench {
         self.folder.path().join(name)
     }
 
-    pub fn state(&self) -> Arc<State> {
-        State::open(self.engine.clone(), &self.dir("state"), Soundness::new()).unwrap()
+    pub fn state(&self) -> Arc<Tables> {
+        Tables::open(self.engine.clone(), &self.dir("state"), Soundness::new()).unwrap()
     }
 }
 
 /// A state and the next place in its log.
 pub struct World {
-    pub state: Arc<State>,
+    pub state: Arc<Tables>,
     pub next: u64,
     pub now: LogicalTime,
 }
@@ -284,7 +284,7 @@ pub fn current(number: u64) -> Vec<u8> {
 }
 
 /// Every row of a folder that a state was opened in, for comparisons: its digest.
-pub fn digest(state: &State) -> [u8; 32] {
+pub fn digest(state: &Tables) -> [u8; 32] {
     state.digest().unwrap()
 }
 

@@ -2,7 +2,7 @@
 
 use super::html::{Element, Html, Path, el};
 use super::layout::{
-    Fresh as Freshness, Mood, Page, Place, badge, cell, fact, live, page, partly_heard, plural, row_name, span, table,
+    Fresh as Freshness, Mood, Page, Tab, badge, cell, fact, live, page, partly_heard, plural, row_name, span, table,
     wide,
 };
 use super::session::Viewer;
@@ -38,10 +38,10 @@ pub async fn show(Shared(api): Shared<Arc<Api>>, viewer: Viewer, fresh: Fresh) -
             }
         }
     }
-    let pending = api.truth.state().counts().pending;
+    let pending = api.truth.tables().counts().pending;
     let shown = Page {
         title: "Cluster",
-        place: Place::Cluster,
+        place: Tab::Cluster,
         fresh: Some(freshness),
         stream: Some(Path::to("/ui/stream/events")),
         body: body(&status, &foretold, pending),

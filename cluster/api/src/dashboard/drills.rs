@@ -4,7 +4,7 @@
 
 use super::html::{Element, Html, Path, el};
 use super::json;
-use super::layout::{Fresh as Freshness, Mood, Page, Place, badge, cell, fact, page, row_name, table};
+use super::layout::{Fresh as Freshness, Mood, Page, Tab, badge, cell, fact, page, row_name, table};
 use super::session::Viewer;
 use crate::http::{PathPart, Refusal};
 use crate::routes::extract::Fresh;
@@ -27,7 +27,7 @@ const ROWS_MAX: usize = 500;
 /// `GET /ui/drills`
 pub async fn list(Shared(api): Shared<Arc<Api>>, viewer: Viewer, fresh: Fresh) -> Result<Response, Refusal> {
     let (_, reports) = Freshness::of(drills::list(Shared(Arc::clone(&api)), fresh).await?);
-    let shown = Page { title: "Drills", place: Place::Drills, fresh: None, stream: None, body: list_body(&reports) };
+    let shown = Page { title: "Drills", place: Tab::Drills, fresh: None, stream: None, body: list_body(&reports) };
     Ok(page(&api, &viewer, shown))
 }
 
@@ -70,7 +70,7 @@ pub async fn show(
 ) -> Result<Response, Refusal> {
     let (_, report) = Freshness::of(drills::show(Shared(Arc::clone(&api)), PathPart(name.clone()), fresh).await?);
     let title = format!("Drill {name}");
-    let shown = Page { title: &title, place: Place::Drills, fresh: None, stream: None, body: show_body(&report) };
+    let shown = Page { title: &title, place: Tab::Drills, fresh: None, stream: None, body: show_body(&report) };
     Ok(page(&api, &viewer, shown))
 }
 

@@ -1,7 +1,7 @@
 //! Events: everything that happens, as it happens. The script adds a row for each; without it the page says how else to watch.
 
 use super::html::{Html, Path, el};
-use super::layout::{Page, Place, page};
+use super::layout::{Page, Tab, page};
 use super::minions::labelled;
 use super::session::Viewer;
 use crate::routes::Api;
@@ -13,7 +13,7 @@ use std::sync::Arc;
 pub async fn show(Shared(api): Shared<Arc<Api>>, viewer: Viewer) -> Response {
     let shown = Page {
         title: "Events",
-        place: Place::Events,
+        place: Tab::Events,
         fresh: None,
         stream: Some(Path::to("/ui/stream/events")),
         body: body(),

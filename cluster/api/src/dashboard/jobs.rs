@@ -3,7 +3,7 @@
 use super::html::{Element, Html, Path, el};
 use super::json;
 use super::layout::{
-    Fresh as Freshness, Mood, Page, Place, ago, badge, cell, fact, form, live, page, partly_heard, plural, row_name,
+    Fresh as Freshness, Mood, Page, Tab, ago, badge, cell, fact, form, live, page, partly_heard, plural, row_name,
     short, span, table, time, wide,
 };
 use super::session::{Posted, Viewer, redirect};
@@ -35,7 +35,7 @@ const ARGUMENTS_SHOWN: usize = 80;
 
 /// Which jobs.
 #[derive(Debug, Default, Deserialize)]
-pub struct Wanted {
+pub struct Parameters {
     #[serde(default)]
     active: bool,
     before: Option<JobId>,
@@ -46,7 +46,7 @@ pub async fn list(
     Shared(api): Shared<Arc<Api>>,
     viewer: Viewer,
     operator: Extension<Operator>,
-    Query(wanted): Query<Wanted>,
+    Query(wanted): Query<Parameters>,
     fresh: Fresh,
 ) -> Result<Response, Refusal> {
     let asked =
@@ -55,7 +55,7 @@ pub async fn list(
     let now = freshness.as_of.max(api.truth.now());
     let shown = Page {
         title: "Jobs",
-        place: Place::Jobs,
+        place: Tab::Jobs,
         fresh: Some(freshness),
         stream: Some(Path::to("/ui/stream/events")),
         body: list_body(&viewer, &jobs, &wanted, now),
@@ -64,7 +64,7 @@ pub async fn list(
 }
 
 /// What the list says.
-pub(super) fn list_body(viewer: &Viewer, jobs: &JobPage, wanted: &Wanted, now: LogicalTime) -> Html {
+pub(super) fn list_body(viewer: &Viewer, jobs: &JobPage, wanted: &Parameters, now: LogicalTime) -> Html {
     let choice = |active: bool, name: &str| {
         let path = if active { Path::to("/ui/jobs").ask("active", "true") } else { Path::to("/ui/jobs") };
         el("li")
@@ -163,7 +163,7 @@ pub async fn show(
     let title = format!("Job {}", view.summary.jid);
     let page_of = Page {
         title: &title,
-        place: Place::Jobs,
+        place: Tab::Jobs,
         fresh: Some(freshness),
         stream: (view.summary.state == JobState::Open).then_some(stream),
         body: show_body(&viewer, &view, &shown, now),
@@ -318,7 +318,7 @@ pub async fn part(
     let title = format!("{minion} in job {}", view.summary.jid);
     let shown = Page {
         title: &title,
-        place: Place::Jobs,
+        place: Tab::Jobs,
         fresh: Some(freshness),
         stream: (!view.returns.contains_key(&minion)).then_some(stream),
         body: part_body(&view, &minion, &told),
@@ -395,7 +395,7 @@ pub async fn confirm(
     };
     let shown = Page {
         title,
-        place: Place::Jobs,
+        place: Tab::Jobs,
         fresh: Some(freshness),
         stream: None,
         body: confirm_body(&viewer, &view.summary, change.what, request),

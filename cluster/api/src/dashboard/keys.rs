@@ -5,7 +5,7 @@
 
 use super::html::{Element, Html, Path, el};
 use super::layout::{
-    Fresh as Freshness, Mood, Page, Place, ago, badge, cell, form, live, page, plural, row_name, table, wide,
+    Fresh as Freshness, Mood, Page, Tab, ago, badge, cell, form, live, page, plural, row_name, table, wide,
 };
 use super::minions::labelled;
 use super::session::{Posted, Viewer, redirect};
@@ -36,7 +36,7 @@ const BETWEEN: char = ':';
 
 /// What is looked for, and what was just done.
 #[derive(Debug, Default, Deserialize)]
-pub struct Wanted {
+pub struct Parameters {
     #[serde(default)]
     id: String,
     #[serde(default)]
@@ -50,14 +50,14 @@ pub async fn list(
     Shared(api): Shared<Arc<Api>>,
     viewer: Viewer,
     operator: Extension<Operator>,
-    Query(wanted): Query<Wanted>,
+    Query(wanted): Query<Parameters>,
     fresh: Fresh,
 ) -> Result<Response, Refusal> {
     let (freshness, keys) = Freshness::of(key::list(Shared(Arc::clone(&api)), operator, fresh).await?);
     let now = freshness.as_of.max(api.truth.now());
     let shown = Page {
         title: "Keys",
-        place: Place::Keys,
+        place: Tab::Keys,
         fresh: Some(freshness),
         stream: Some(Path::to("/ui/stream/events")),
         body: list_body(&viewer, &keys, &wanted, now)?,
@@ -66,7 +66,12 @@ pub async fn list(
 }
 
 /// What the list says.
-pub(super) fn list_body(viewer: &Viewer, keys: &[KeyView], wanted: &Wanted, now: LogicalTime) -> Result<Html, Refusal> {
+pub(super) fn list_body(
+    viewer: &Viewer,
+    keys: &[KeyView],
+    wanted: &Parameters,
+    now: LogicalTime,
+) -> Result<Html, Refusal> {
     let pattern = if wanted.id.is_empty() { "*" } else { &wanted.id };
     let matcher =
         Target::glob(pattern).matcher().map_err(|error| Refusal::new(FailureCode::Invalid, error.to_string()))?;
@@ -98,7 +103,7 @@ pub(super) fn list_body(viewer: &Viewer, keys: &[KeyView], wanted: &Wanted, now:
 }
 
 /// What was just done, once.
-fn done(wanted: &Wanted) -> Option<Element> {
+fn done(wanted: &Parameters) -> Option<Element> {
     let what = match wanted.done.as_str() {
         "accept" => "accepted",
         "reject" => "rejected",
@@ -199,7 +204,7 @@ pub async fn confirm(
     let request = RequestId::from_bytes(draw(&*api.io.entropy));
     let shown = Page {
         title: decision_title(decision),
-        place: Place::Keys,
+        place: Tab::Keys,
         fresh: Some(freshness),
         stream: None,
         body: confirm_body(&viewer, decision, &chosen, request),

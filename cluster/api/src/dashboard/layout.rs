@@ -19,20 +19,20 @@ use saltern_wire::io::Address;
 use std::time::Duration;
 
 /// The pages, as the navigation names them.
-const PAGES: [(Place, &str, &str); 8] = [
-    (Place::Cluster, "/ui/", "Cluster"),
-    (Place::Minions, "/ui/minions", "Minions"),
-    (Place::Keys, "/ui/keys", "Keys"),
-    (Place::Jobs, "/ui/jobs", "Jobs"),
-    (Place::Run, "/ui/run", "Run"),
-    (Place::Mine, "/ui/mine", "Mine"),
-    (Place::Events, "/ui/events", "Events"),
-    (Place::Drills, "/ui/drills", "Drills"),
+const PAGES: [(Tab, &str, &str); 8] = [
+    (Tab::Cluster, "/ui/", "Cluster"),
+    (Tab::Minions, "/ui/minions", "Minions"),
+    (Tab::Keys, "/ui/keys", "Keys"),
+    (Tab::Jobs, "/ui/jobs", "Jobs"),
+    (Tab::Run, "/ui/run", "Run"),
+    (Tab::Mine, "/ui/mine", "Mine"),
+    (Tab::Events, "/ui/events", "Events"),
+    (Tab::Drills, "/ui/drills", "Drills"),
 ];
 
 /// Which of the pages one is on.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub enum Place {
+pub enum Tab {
     /// Members, quorum, leader.
     Cluster,
     /// Who is where.
@@ -79,7 +79,7 @@ pub struct Page<'a> {
     /// Its heading and title.
     pub title: &'a str,
     /// Where it stands in the navigation.
-    pub place: Place,
+    pub place: Tab,
     /// How fresh it is; `None` for pages that show nothing of the truth.
     pub fresh: Option<Fresh>,
     /// What tells the script that the page is no longer what it was.
@@ -140,13 +140,13 @@ fn skip() -> Element {
     el("a").class("skip").href(&Path::to("#main")).text("Skip to the content")
 }
 
-fn banner(viewer: &Viewer, place: Place) -> Html {
-    let entry = |(held, path, name): (Place, &'static str, &'static str)| {
+fn banner(viewer: &Viewer, place: Tab) -> Html {
+    let entry = |(held, path, name): (Tab, &'static str, &'static str)| {
         let link = el("a").href(&Path::to(path)).attr_if("aria-current", (held == place).then_some("page")).text(name);
         el("li").child(link)
     };
     let may_run = viewer.may(Role::Operator);
-    let pages = PAGES.into_iter().filter(|(place, ..)| *place != Place::Run || may_run);
+    let pages = PAGES.into_iter().filter(|(place, ..)| *place != Tab::Run || may_run);
     let nav = el("nav").attr("aria-label", "Pages").child(el("ul").children(pages.map(entry)));
     let leave = form(viewer, &Path::to("/ui/logout")).class("leave").child(
         el("span")
@@ -345,7 +345,7 @@ mod tests {
     fn a_page_that_may_be_old_says_so_first() {
         let fresh = Fresh { master: "m-1".into(), as_of: LogicalTime::ZERO, revision: 9, stale_ms: Some(65_000) };
         let others = vec![("m-2".to_owned(), Address::new("10.0.0.2", 4511))];
-        let page = Page { title: "Keys", place: Place::Keys, fresh: Some(fresh), stream: None, body: Html::none() };
+        let page = Page { title: "Keys", place: Tab::Keys, fresh: Some(fresh), stream: None, body: Html::none() };
         let sent = render(None, &others, page).into_string();
         let (alert, heading) = (sent.find("no majority of the masters for 65 s"), sent.find("<h1>Keys</h1>"));
         assert!(alert.is_some() && alert < heading, "{sent}");

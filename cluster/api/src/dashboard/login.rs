@@ -1,7 +1,7 @@
 //! Signing in with a token of the API, and out again.
 
 use super::html::{Html, Path, el};
-use super::layout::{Others, Page, Place, render, respond};
+use super::layout::{Others, Page, Tab, render, respond};
 use super::minions::labelled;
 use super::session::{Posted, Session, cookie_of, no_cookie, redirect};
 use crate::http::{Caller, Operator, Query, Refusal};
@@ -23,13 +23,13 @@ const SIGN_OUT_WITHIN: Duration = Duration::from_secs(5);
 
 /// Where to go on, and what went wrong before.
 #[derive(Debug, Default, Deserialize)]
-pub struct Wanted {
+pub struct Parameters {
     #[serde(default)]
     to: String,
 }
 
 /// `GET /ui/login`
-pub async fn show(Shared(api): Shared<Arc<Api>>, Query(wanted): Query<Wanted>) -> Response {
+pub async fn show(Shared(api): Shared<Arc<Api>>, Query(wanted): Query<Parameters>) -> Response {
     respond(StatusCode::OK, page(&api, &wanted.to, None))
 }
 
@@ -39,7 +39,7 @@ pub(super) fn page(api: &Api, to: &str, wrong: Option<&str>) -> Html {
     let others = Others::new();
     let shown = Page {
         title: "Sign in",
-        place: Place::None,
+        place: Tab::None,
         fresh: None,
         stream: None,
         body: body(&api.credentials.name, to, wrong),

@@ -2,7 +2,7 @@
 
 use super::html::{Element, Html, Path, el};
 use super::json;
-use super::layout::{Fresh as Freshness, Page, Place, cell, page, plural, row_name, table};
+use super::layout::{Fresh as Freshness, Page, Tab, cell, page, plural, row_name, table};
 use super::minions::labelled;
 use super::session::Viewer;
 use crate::http::{Operator, Query, Refusal};
@@ -21,7 +21,7 @@ const ROWS_MAX: usize = 200;
 
 /// What is looked for.
 #[derive(Debug, Default, Deserialize)]
-pub struct Wanted {
+pub struct Parameters {
     #[serde(default)]
     target: String,
     #[serde(default)]
@@ -33,21 +33,21 @@ pub async fn show(
     Shared(api): Shared<Arc<Api>>,
     viewer: Viewer,
     operator: Extension<Operator>,
-    Query(wanted): Query<Wanted>,
+    Query(wanted): Query<Parameters>,
     fresh: Fresh,
 ) -> Result<Response, Refusal> {
     let (freshness, entries) = if wanted.function.is_empty() {
         (None, None)
     } else {
         let target = if wanted.target.is_empty() { "*".to_owned() } else { wanted.target.clone() };
-        let asked = mine::Wanted { kind: TargetKind::Glob, target, function: wanted.function.clone() };
+        let asked = mine::MineQuery { kind: TargetKind::Glob, target, function: wanted.function.clone() };
         let (freshness, entries) =
             Freshness::of(mine::list(Shared(Arc::clone(&api)), operator, Query(asked), fresh).await?);
         (Some(freshness), Some(entries))
     };
     let shown = Page {
         title: "Mine",
-        place: Place::Mine,
+        place: Tab::Mine,
         fresh: freshness,
         stream: None,
         body: body(&wanted, entries.as_deref()),
@@ -56,7 +56,7 @@ pub async fn show(
 }
 
 /// What the page says.
-pub(super) fn body(wanted: &Wanted, entries: Option<&[MineEntry]>) -> Html {
+pub(super) fn body(wanted: &Parameters, entries: Option<&[MineEntry]>) -> Html {
     let form = Html::from(search(wanted));
     match entries {
         None => form.and(el("p").text("The newest value that each minion published under a function's name.")),
@@ -77,7 +77,7 @@ fn row(entry: &MineEntry) -> Element {
     el("tr").child(row_name(link)).child(cell(json::value(&entry.value)))
 }
 
-fn search(wanted: &Wanted) -> Element {
+fn search(wanted: &Parameters) -> Element {
     let field = |id: &'static str, value: &str, hint: &str| {
         el("input")
             .attr("name", id)

@@ -3,7 +3,7 @@
 use super::html::{Element, Html, Path, el};
 use super::json;
 use super::layout::{
-    Fresh as Freshness, Mood, Page, Place, ago, badge, cell, fact, live, page, partly_heard, plural, row_name, span,
+    Fresh as Freshness, Mood, Page, Tab, ago, badge, cell, fact, live, page, partly_heard, plural, row_name, span,
     table, time, wide,
 };
 use super::session::Viewer;
@@ -30,7 +30,7 @@ const ROWS_MAX: usize = 200;
 
 /// What is looked for.
 #[derive(Debug, Default, Deserialize)]
-pub struct Wanted {
+pub struct Parameters {
     #[serde(default)]
     id: String,
     #[serde(default)]
@@ -46,14 +46,14 @@ pub async fn list(
     Shared(api): Shared<Arc<Api>>,
     viewer: Viewer,
     operator: Extension<Operator>,
-    Query(wanted): Query<Wanted>,
+    Query(wanted): Query<Parameters>,
     fresh: Fresh,
 ) -> Result<Response, Refusal> {
     let (freshness, minions) = Freshness::of(minion::list(Shared(Arc::clone(&api)), operator, fresh).await?);
     let now = freshness.as_of.max(api.truth.now());
     let shown = Page {
         title: "Minions",
-        place: Place::Minions,
+        place: Tab::Minions,
         fresh: Some(freshness),
         stream: Some(Path::to("/ui/stream/events")),
         body: list_body(&minions, &wanted, now)?,
@@ -62,7 +62,7 @@ pub async fn list(
 }
 
 /// What the list says.
-pub(super) fn list_body(list: &MinionList, wanted: &Wanted, now: LogicalTime) -> Result<Html, Refusal> {
+pub(super) fn list_body(list: &MinionList, wanted: &Parameters, now: LogicalTime) -> Result<Html, Refusal> {
     let pattern = if wanted.id.is_empty() { "*" } else { &wanted.id };
     let matcher =
         Target::glob(pattern).matcher().map_err(|error| Refusal::new(FailureCode::Invalid, error.to_string()))?;
@@ -102,11 +102,11 @@ pub(super) fn list_body(list: &MinionList, wanted: &Wanted, now: LogicalTime) ->
     Ok(Html::from(search(wanted, list)).and(live("minions", body)))
 }
 
-fn path(wanted: &Wanted) -> Path {
+fn path(wanted: &Parameters) -> Path {
     Path::to("/ui/minions").ask("id", &wanted.id).ask("presence", &wanted.presence).ask("master", &wanted.master)
 }
 
-fn search(wanted: &Wanted, list: &MinionList) -> Element {
+fn search(wanted: &Parameters, list: &MinionList) -> Element {
     let choice = |value: &str, held: &str, name: &str| {
         el("option").attr("value", value).flag("selected", value == held).text(name)
     };
@@ -198,11 +198,11 @@ pub async fn show(
         .into_iter()
         .map(|past| Step::of(past, |id| master_name(directory.as_ref(), id)))
         .collect();
-    let mine = api.truth.state().mine_of(&minion.id)?;
+    let mine = api.truth.tables().mine_of(&minion.id)?;
     let now = freshness.as_of.max(api.truth.now());
     let shown = Page {
         title: minion.id.as_str(),
-        place: Place::Minions,
+        place: Tab::Minions,
         fresh: Some(freshness),
         stream: Some(Path::to("/ui/stream/events")),
         body: show_body(&viewer, &minion, &past, &mine, now),

@@ -40,7 +40,7 @@ use axum::middleware::{Next, from_fn, from_fn_with_state};
 use axum::response::Response;
 use axum::routing::{get, post};
 use html::{Html, Path, el};
-use layout::{Page, Place};
+use layout::{Page, Tab};
 use saltern_wire::access::Role;
 use saltern_wire::api::{Failure, FailureBody, FailureCode};
 use session::Viewer;
@@ -102,12 +102,12 @@ pub fn router(api: &Arc<Api>, patience: Patience) -> Router<Arc<Api>> {
     let inside = pages
         .merge(streams)
         .route("/ui/logout", post(login::end))
-        .route_layer(from_fn_with_state(api.gatekeeper().clone(), authorise))
+        .route_layer(from_fn_with_state(api.authenticator().clone(), authorise))
         .route_layer(from_fn_with_state(Arc::clone(api), session::enter));
     let signing_in = Router::new()
         .route("/ui/login", post(login::begin))
         .route_layer(from_fn_with_state(patience, crate::http::asking::deadline))
-        .route_layer(from_fn_with_state(api.gatekeeper().clone(), authorise))
+        .route_layer(from_fn_with_state(api.authenticator().clone(), authorise))
         .route_layer(from_fn_with_state(Arc::clone(api), session::present));
     let open = Router::new().route("/ui/login", get(login::show)).route("/ui/asset/{name}", get(asset::show));
     inside
@@ -164,8 +164,7 @@ async fn put_in_words(api: &Api, viewer: Option<&Viewer>, response: Response) ->
         |_| Failure::new(FailureCode::Internal, "this master has failed, and cannot say how: see its log"),
         |body| body.error,
     );
-    let page =
-        Page { title: title(failure.code), place: Place::None, fresh: None, stream: None, body: words(&failure) };
+    let page = Page { title: title(failure.code), place: Tab::None, fresh: None, stream: None, body: words(&failure) };
     let others = viewer.map(|_| layout::others(api)).unwrap_or_default();
     layout::respond(status, layout::render(viewer, &others, page))
 }

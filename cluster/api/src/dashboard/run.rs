@@ -1,7 +1,7 @@
 //! Running something: first whom it would be for, then the job.
 
 use super::html::{Element, Html, Path, el};
-use super::layout::{Fresh as Freshness, Page, Place, fact, form, page, plural};
+use super::layout::{Fresh as Freshness, Page, Tab, fact, form, page, plural};
 use super::minions::labelled;
 use super::session::{Posted, Viewer, redirect};
 use crate::http::{JsonBody, Operator, Query, Refusal};
@@ -36,7 +36,7 @@ const UNSPLIT: &str = "none";
 
 /// What was filled in.
 #[derive(Debug, Clone, Default, Deserialize)]
-pub struct Wanted {
+pub struct Parameters {
     #[serde(default)]
     kind: String,
     #[serde(default)]
@@ -54,7 +54,7 @@ pub async fn show(
     Shared(api): Shared<Arc<Api>>,
     viewer: Viewer,
     Extension(operator): Extension<Operator>,
-    Query(wanted): Query<Wanted>,
+    Query(wanted): Query<Parameters>,
     _: Fresh,
 ) -> Result<Response, Refusal> {
     let filled = !wanted.target.is_empty() && !wanted.function.is_empty();
@@ -77,7 +77,7 @@ pub async fn show(
     let (freshness, minions) = Freshness::of(answer);
     let shown = Page {
         title: if filled { "Run this?" } else { "Run" },
-        place: Place::Run,
+        place: Tab::Run,
         fresh: Some(freshness),
         stream: None,
         body: if filled { confirm_body(&viewer, &wanted, &minions, request) } else { form_body(&wanted) },
@@ -96,7 +96,7 @@ pub(super) fn kind(word: &str) -> Result<TargetKind, Refusal> {
 }
 
 /// The form.
-pub(super) fn form_body(wanted: &Wanted) -> Html {
+pub(super) fn form_body(wanted: &Parameters) -> Html {
     let option = |(value, name, _): (&'static str, &'static str, TargetKind)| {
         el("option").attr("value", value).flag("selected", value == wanted.kind).text(name)
     };
@@ -145,7 +145,7 @@ pub(super) fn form_body(wanted: &Wanted) -> Html {
 }
 
 /// Whom it would be for, and the question.
-pub(super) fn confirm_body(viewer: &Viewer, wanted: &Wanted, minions: &[MinionId], request: RequestId) -> Html {
+pub(super) fn confirm_body(viewer: &Viewer, wanted: &Parameters, minions: &[MinionId], request: RequestId) -> Html {
     let back = Path::to("/ui/run")
         .ask("kind", &wanted.kind)
         .ask("target", "")

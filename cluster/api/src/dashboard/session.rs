@@ -109,7 +109,7 @@ impl Session {
 
     /// Whether it has neither run out nor been signed out of. A master that cannot read its tables counts it as over.
     fn lasts(&self, api: &Api) -> bool {
-        api.truth.now() < self.until && api.truth.state().has_signed_out(&self.id(), self.until).is_ok_and(|out| !out)
+        api.truth.now() < self.until && api.truth.tables().has_signed_out(&self.id(), self.until).is_ok_and(|out| !out)
     }
 
     /// What the cookie holds.
@@ -180,7 +180,7 @@ impl<S: Send + Sync> FromRequestParts<S> for Viewer {
 
 /// The key that seals cookies: of the state secret in force, which every master holds and a rotation changes.
 fn sealer(api: &Api) -> Option<Sealer> {
-    let secret = api.credentials.ring.in_force(&api.truth.state().ca()?)?;
+    let secret = api.credentials.ring.in_force(&api.truth.tables().ca()?)?;
     Some(Sealer::new(blake3::derive_key("saltern 2026 page session", secret.as_slice())))
 }
 

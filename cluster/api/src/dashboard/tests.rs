@@ -1,7 +1,7 @@
 //! Whatever minions and operators say, a page has the same elements with the same attributes; and what they say stands in it.
 
 use super::html::Html;
-use super::layout::{Fresh as Freshness, Page, Place, render};
+use super::layout::{Fresh as Freshness, Page, Tab, render};
 use super::minions::Step;
 use super::session::Viewer;
 use super::*;
@@ -208,7 +208,7 @@ fn pages(text: &str) -> Vec<(&'static str, String)> {
     let keys = [key(text, KeyState::Pending), key(text, KeyState::Accepted)];
     let chosen: Vec<&KeyView> = keys.iter().collect();
     let list = MinionList { minions: vec![minion_view(text)], masters_heard: 1, masters_all: 2 };
-    let wanted = minions::Wanted::default();
+    let wanted = minions::Parameters::default();
     let entry = MineEntry {
         minion: minion("web-1"),
         function: text.to_owned(),
@@ -217,7 +217,7 @@ fn pages(text: &str) -> Vec<(&'static str, String)> {
         readers: None,
     };
     let past = [Step::new(NOW, Some(text.to_owned()), None), Step::new(NOW, None, Some(text.to_owned()))];
-    let asked: run::Wanted = serde_json::from_value(serde_json::json!({
+    let asked: run::Parameters = serde_json::from_value(serde_json::json!({
         "target": text, "function": text, "arguments": format!("{text}.")
     }))
     .expect("a form");
@@ -227,14 +227,14 @@ fn pages(text: &str) -> Vec<(&'static str, String)> {
         ("cluster", cluster::body(&status(text), &[], 3)),
         ("minions", minions::list_body(&list, &wanted, NOW).expect("a page")),
         ("minion", minions::show_body(&by, &minion_view(text), &past, std::slice::from_ref(&entry), NOW)),
-        ("keys", keys::list_body(&by, &keys, &keys::Wanted::default(), NOW).expect("a page")),
+        ("keys", keys::list_body(&by, &keys, &keys::Parameters::default(), NOW).expect("a page")),
         ("key", keys::confirm_body(&by, Decision::Accept, &chosen, request)),
-        ("jobs", jobs::list_body(&by, &jobs, &jobs::Wanted::default(), NOW)),
+        ("jobs", jobs::list_body(&by, &jobs, &jobs::Parameters::default(), NOW)),
         ("job", jobs::show_body(&by, &view, &jobs::Shown::default(), NOW)),
         ("part", jobs::part_body(&view, &minion("web-1"), &story(text))),
         ("run", run::form_body(&asked)),
         ("run?", run::confirm_body(&by, &asked, &[minion("web-1")], request)),
-        ("mine", mine::body(&mine::Wanted::default(), Some(&[entry]))),
+        ("mine", mine::body(&mine::Parameters::default(), Some(&[entry]))),
         ("drills", drills::list_body(&[summary_of(text)])),
         ("drill", drills::show_body(&report(text))),
         ("failure", words(&Failure::new(FailureCode::Invalid, text))),
@@ -242,7 +242,7 @@ fn pages(text: &str) -> Vec<(&'static str, String)> {
     ];
     let whole = |body: Html| {
         let fresh = Freshness { master: text.to_owned(), as_of: NOW, revision: 1, stale_ms: Some(5) };
-        let page = Page { title: text, place: Place::Jobs, fresh: Some(fresh), stream: None, body };
+        let page = Page { title: text, place: Tab::Jobs, fresh: Some(fresh), stream: None, body };
         render(Some(&by), &vec![(text.to_owned(), Address::new("10.0.0.2", 4511))], page).into_string()
     };
     bodies.map(|(name, body)| (name, whole(body))).to_vec()
@@ -346,7 +346,7 @@ fn every_page_can_be_read_without_eyes() {
 fn machines_that_share_a_key_are_chosen_one_by_one() {
     let of = |id: &str| KeyView { minion: minion(id), ..key("x", KeyState::Pending) };
     let keys = [of("web-1"), of("web-2")];
-    let html = keys::list_body(&viewer("x"), &keys, &keys::Wanted::default(), NOW).expect("a page").into_string();
+    let html = keys::list_body(&viewer("x"), &keys, &keys::Parameters::default(), NOW).expect("a page").into_string();
     let boxes: Vec<&str> = html.split("<input").filter(|part| part.contains("type=\"checkbox\"")).collect();
     let attribute = |part: &str, name: &str| {
         let (_, rest) = part.split_once(&format!(" {name}=\"")).expect(name);
@@ -389,7 +389,7 @@ fn whoever_may_only_look_is_offered_nothing_else() {
     let viewer = |role| Viewer { role, ..viewer("somebody") };
     let keys = [key("x", KeyState::Pending)];
     let list =
-        |role| keys::list_body(&viewer(role), &keys, &keys::Wanted::default(), NOW).expect("a page").into_string();
+        |role| keys::list_body(&viewer(role), &keys, &keys::Parameters::default(), NOW).expect("a page").into_string();
     assert!(list(Role::Admin).contains("Accept…") && list(Role::Admin).contains("checkbox"));
     for role in [Role::Viewer, Role::Operator] {
         let html = list(role);
@@ -398,7 +398,7 @@ fn whoever_may_only_look_is_offered_nothing_else() {
     let job = |role| jobs::show_body(&viewer(role), &job_view("x"), &jobs::Shown::default(), NOW).into_string();
     assert!(job(Role::Operator).contains("End it…") && !job(Role::Viewer).contains("End it…"));
     let navigation = |role| {
-        let page = Page { title: "x", place: Place::None, fresh: None, stream: None, body: Html::none() };
+        let page = Page { title: "x", place: Tab::None, fresh: None, stream: None, body: Html::none() };
         render(Some(&viewer(role)), &Vec::new(), page).into_string()
     };
     assert!(navigation(Role::Operator).contains("/ui/run") && !navigation(Role::Viewer).contains("/ui/run"));

@@ -11,7 +11,7 @@ use axum::http::{HeaderMap, Method};
 use axum::middleware::Next;
 use axum::response::{IntoResponse, Response};
 use saltern_consensus::admission::Client;
-use saltern_consensus::admission::rejections::{Queue, Witness};
+use saltern_consensus::admission::rejections::{Queue, RejectionLog};
 use saltern_wire::api::{DEADLINE_HEADER, FailureCode};
 use saltern_wire::io::Clock;
 use std::sync::Arc;
@@ -64,7 +64,7 @@ pub struct Patience {
     /// This master's clock.
     pub clock: Arc<dyn Clock>,
     /// Counts what ran out of time.
-    pub witness: Arc<Witness>,
+    pub rejections: Arc<RejectionLog>,
 }
 
 /// Gives a request its deadline and ends it when that has passed. Not for streams, which take as long as they are watched.
@@ -80,7 +80,7 @@ pub async fn deadline(State(patience): State<Patience>, request: Request, next: 
     match tokio::time::timeout(within + GRACE, work).await {
         Ok(response) => response,
         Err(_) => {
-            patience.witness.expire(Queue::Api);
+            patience.rejections.expire(Queue::Api);
             late(within, reads).into_response()
         }
     }

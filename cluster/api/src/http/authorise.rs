@@ -96,7 +96,7 @@ impl Operator {
 
 /// Lets operators through. Cloning is cheap.
 #[derive(Clone)]
-pub struct Gatekeeper {
+pub struct Authenticator {
     token: Option<Arc<Zeroizing<String>>>,
     own_uid: u32,
     replica: Option<Arc<dyn Replica>>,
@@ -104,7 +104,7 @@ pub struct Gatekeeper {
     rates: Option<Arc<Rates>>,
 }
 
-impl Gatekeeper {
+impl Authenticator {
     /// Accepts the bootstrap token `token`, if there is one, and processes of root and of `own_uid`.
     pub fn new(token: Option<Zeroizing<String>>, own_uid: u32) -> Self {
         Self {
@@ -140,7 +140,7 @@ impl Gatekeeper {
         };
         let Some(rates) = &self.rates else { return admitted };
         let operator = admitted.map_err(|refusal| rates.deny(caller, refusal))?;
-        let limit = |replica: &Arc<dyn Replica>| replica.state().settings().api_requests_per_second;
+        let limit = |replica: &Arc<dyn Replica>| replica.tables().settings().api_requests_per_second;
         if matches!(caller, Some(Caller::Remote { .. })) {
             rates.admit(caller, &operator, self.replica.as_ref().map_or(0, limit))?;
         }
@@ -194,7 +194,7 @@ impl Gatekeeper {
     /// Asks a majority if the token `id` is not known here.
     async fn catch_up(&self, id: TokenId) {
         if let Some(replica) = &self.replica
-            && replica.state().token(id).is_none()
+            && replica.tables().token(id).is_none()
             && let Ok(_look) = self.looks.try_acquire()
         {
             // Whatever comes of it, what is known here decides.
@@ -220,13 +220,13 @@ impl Gatekeeper {
     /// The owner of the token `id`, if what the caller showed `fits` its public key.
     fn held(&self, id: TokenId, fits: impl FnOnce(&PublicKey) -> bool) -> Result<Operator, Refusal> {
         let Some(replica) = &self.replica else { return Err(unknown(id)) };
-        let Some(held) = replica.state().token(id) else { return Err(unknown(id)) };
+        let Some(held) = replica.tables().token(id) else { return Err(unknown(id)) };
         if !fits(&held.public_key) {
             return Err(unknown(id));
         }
         let record = held.record;
         // The newest of what is known of time: an idle truth stands still, and this master may lag.
-        if replica.now().max(replica.state().time()) >= record.expires {
+        if replica.now().max(replica.tables().time()) >= record.expires {
             let message =
                 format!("the token {id} ({}) ended at {}: ask an admin for another one", record.name, record.expires);
             return Err(denied(message));
@@ -255,10 +255,10 @@ fn bearer(authorization: &[u8]) -> Option<&[u8]> {
 }
 
 /// Puts the [`Operator`] into the request, or refuses it.
-pub async fn authorise(State(gatekeeper): State<Gatekeeper>, mut request: Request, next: Next) -> Response {
+pub async fn authorise(State(authenticator): State<Authenticator>, mut request: Request, next: Next) -> Response {
     let caller = request.extensions().get::<Caller>().copied();
     let binding = request.extensions().get::<ChannelBinding>().copied();
-    match gatekeeper.admit_paced(caller, binding, request.headers()).await {
+    match authenticator.admit_paced(caller, binding, request.headers()).await {
         Ok(operator) => {
             request.extensions_mut().insert(operator);
             next.run(request).await
@@ -306,14 +306,14 @@ fn user_name(uid: u32) -> String {
 mod tests {
     use super::*;
     use axum::http::HeaderValue;
-    use saltern_consensus::replica::memory::Together;
+    use saltern_consensus::replica::memory::MemoryReplica;
     use saltern_store::command::{AccessCommand, Command};
 
     fn token() -> ApiToken {
         ApiToken::from_random([7; 40])
     }
 
-    fn make(master: &Together, grant: Grant, ttl_ms: u64) {
+    fn make(master: &MemoryReplica, grant: Grant, ttl_ms: u64) {
         let (id, public_key) = (token().id, token().public_key());
         let create = AccessCommand::Create { id, public_key, name: "ci".into(), grant, ttl_ms };
         master.apply(Command::Access(create), None).applied.expect("made");
@@ -324,30 +324,30 @@ mod tests {
         HeaderMap::from_iter([(header::AUTHORIZATION, value)])
     }
 
-    async fn ask(gatekeeper: &Gatekeeper, text: &str) -> Result<Operator, FailureCode> {
-        gatekeeper.admit(None, &bearer(text)).await.map_err(|Refusal(failure)| failure.code)
+    async fn ask(authenticator: &Authenticator, text: &str) -> Result<Operator, FailureCode> {
+        authenticator.admit(None, &bearer(text)).await.map_err(|Refusal(failure)| failure.code)
     }
 
     #[tokio::test]
     async fn a_token_of_the_truth_says_who_asks_until_it_ends() {
-        let masters = Together::found(2);
-        let gatekeeper = Gatekeeper::new(None, 990).over(masters[1].replica());
+        let masters = MemoryReplica::found(2);
+        let authenticator = Authenticator::new(None, 990).over(masters[1].replica());
         let text = token().text();
-        assert_eq!(ask(&gatekeeper, &text).await, Err(FailureCode::Denied), "nobody has made it yet");
+        assert_eq!(ask(&authenticator, &text).await, Err(FailureCode::Denied), "nobody has made it yet");
         // This master has not applied it: it asks a majority before it says that there is none.
         masters[1].hold();
         make(&masters[0], Grant::viewer(), 1_000_000);
-        let who = ask(&gatekeeper, &text).await.expect("it was made");
+        let who = ask(&authenticator, &text).await.expect("it was made");
         assert_eq!((who.name.as_str(), who.role, who.token), ("ci", Role::Viewer, Some(token().id)));
-        assert_eq!(gatekeeper.renew(&who), Ok(who.clone()));
+        assert_eq!(authenticator.renew(&who), Ok(who.clone()));
         for stays in [who.clone(), Operator::vouched("root")] {
-            let ended = tokio::time::timeout(Duration::from_millis(50), gatekeeper.until_ended(stays)).await;
+            let ended = tokio::time::timeout(Duration::from_millis(50), authenticator.until_ended(stays)).await;
             assert!(ended.is_err(), "a stream goes on as long as its token is good");
         }
         let other = format!("{}0", &text[..text.len() - 1]);
         assert_ne!(other, text);
         for wrong in [other.as_str(), "slt_", &text[1..], &token().id.to_string()] {
-            assert_eq!(ask(&gatekeeper, wrong).await, Err(FailureCode::Denied), "{wrong}");
+            assert_eq!(ask(&authenticator, wrong).await, Err(FailureCode::Denied), "{wrong}");
         }
         let forbidden = who.require(Role::Admin).expect_err("it looks");
         assert_eq!(forbidden.0.code, FailureCode::Forbidden);
@@ -355,22 +355,22 @@ mod tests {
         assert_eq!(who.require(Role::Viewer), Ok(()));
 
         masters[0].apply(Command::Access(AccessCommand::Revoke { id: token().id }), None).applied.expect("revoked");
-        assert_eq!(ask(&gatekeeper, &text).await, Err(FailureCode::Denied));
-        assert!(gatekeeper.renew(&who).is_err(), "a session ends with its token");
-        tokio::time::timeout(Duration::from_secs(60), gatekeeper.until_ended(who)).await.expect("so does a stream");
+        assert_eq!(ask(&authenticator, &text).await, Err(FailureCode::Denied));
+        assert!(authenticator.renew(&who).is_err(), "a session ends with its token");
+        tokio::time::timeout(Duration::from_secs(60), authenticator.until_ended(who)).await.expect("so does a stream");
     }
 
     #[tokio::test]
     async fn a_token_ends_by_itself_although_nothing_is_written() {
-        let masters = Together::found(1);
-        let gatekeeper = Gatekeeper::new(None, 990).over(masters[0].replica());
+        let masters = MemoryReplica::found(1);
+        let authenticator = Authenticator::new(None, 990).over(masters[0].replica());
         make(&masters[0], Grant::admin(), 1_000);
         let ended = async {
-            while ask(&gatekeeper, &token().text()).await.is_ok() {
+            while ask(&authenticator, &token().text()).await.is_ok() {
                 tokio::time::sleep(Duration::from_millis(20)).await;
             }
         };
         tokio::time::timeout(Duration::from_secs(60), ended).await.expect("its second is over");
-        assert!(masters[0].replica().state().token(token().id).is_some(), "no tick has forgotten it");
+        assert!(masters[0].replica().tables().token(token().id).is_some(), "no tick has forgotten it");
     }
 }

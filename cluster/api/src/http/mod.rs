@@ -26,11 +26,11 @@ pub mod sight;
 pub mod stall;
 
 pub use asking::{Patience, asking};
-pub use authorise::{Caller, Gatekeeper, Operator};
+pub use authorise::{Authenticator, Caller, Operator};
 pub use extract::{JsonBody, PathPart, Query};
 pub use listen::{ListenError, bind_tcp, bind_unix};
 pub use refusal::Refusal;
-pub use serve::{Door, serve_tls, serve_unix};
+pub use serve::{ConnectionContext, serve_tls, serve_unix};
 
 #[cfg(test)]
 mod tests;

@@ -16,8 +16,8 @@ use hyper::body::Incoming;
 use hyper::service::service_fn;
 use hyper_util::rt::{TokioIo, TokioTimer};
 use saltern_consensus::admission::Client;
-use saltern_consensus::admission::budget::Room;
-use saltern_consensus::admission::rejections::{Reason, Witness};
+use saltern_consensus::admission::budget::FairBudget;
+use saltern_consensus::admission::rejections::{Reason, RejectionLog};
 use saltern_pubsub::zmq::source;
 use saltern_wire::access::proof::{ChannelBinding, EXPORTER_LABEL};
 use saltern_wire::api::FailureCode;
@@ -56,24 +56,24 @@ const ACCEPT_PAUSE: Duration = Duration::from_millis(100);
 
 /// What every connection of a listener shares.
 #[derive(Clone)]
-pub struct Door {
+pub struct ConnectionContext {
     router: Router,
-    places: Room<Client>,
-    witness: Arc<Witness>,
+    places: FairBudget<Client>,
+    rejections: Arc<RejectionLog>,
     cancel: CancellationToken,
 }
 
-impl Door {
+impl ConnectionContext {
     /// Leads to `router` until `cancel`.
-    pub fn new(router: Router, witness: Arc<Witness>, cancel: CancellationToken) -> Self {
-        Self { router, places: Room::new(CONNECTIONS_MAX), witness, cancel }
+    pub fn new(router: Router, rejections: Arc<RejectionLog>, cancel: CancellationToken) -> Self {
+        Self { router, places: FairBudget::new(CONNECTIONS_MAX), rejections, cancel }
     }
 
     /// A place for one more connection of `client`, if it has its share.
-    fn enter(&self, client: &Client) -> Option<saltern_consensus::admission::budget::Place<Client>> {
+    fn enter(&self, client: &Client) -> Option<saltern_consensus::admission::budget::Reservation<Client>> {
         let place = self.places.take(client.clone(), 1);
         if place.is_none() {
-            self.witness.refuse_of(Reason::ApiClient, &client.to_string());
+            self.rejections.refuse_of(Reason::ApiClient, &client.to_string());
         }
         place
     }
@@ -86,21 +86,21 @@ const TOO_MANY: &[u8] = b"HTTP/1.1 429 Too Many Requests\r\ncontent-type: applic
     \"remedy\":\"wait for the seconds in Retry-After and ask again, or ask another master\"}}";
 
 /// Serves the unix socket until the door closes.
-pub async fn serve_unix(listener: UnixListener, door: Door, tasks: TaskTracker) {
+pub async fn serve_unix(listener: UnixListener, context: ConnectionContext, tasks: TaskTracker) {
     loop {
         let accepted = tokio::select! {
             accepted = listener.accept() => accepted,
-            () = door.cancel.cancelled() => return,
+            () = context.cancel.cancelled() => return,
         };
         match accepted.and_then(|(stream, _)| stream.peer_cred().map(|peer| (stream, peer))) {
             Ok((stream, peer)) => {
                 let client = Client::Local { uid: peer.uid() };
-                let Some(place) = door.enter(&client) else {
+                let Some(place) = context.enter(&client) else {
                     // It has not asked yet; what fits into its socket's buffer it will read.
                     _ = stream.try_write(TOO_MANY);
                     continue;
                 };
-                let connection = converse(stream, Caller::Local { uid: peer.uid() }, None, client, door.clone());
+                let connection = converse(stream, Caller::Local { uid: peer.uid() }, None, client, context.clone());
                 tasks.spawn(holding(place, connection));
             }
             Err(error) => {
@@ -112,28 +112,33 @@ pub async fn serve_unix(listener: UnixListener, door: Door, tasks: TaskTracker) 
 }
 
 /// Serves HTTPS until the door closes.
-pub async fn serve_tls(listener: TcpListener, tls: Arc<rustls::ServerConfig>, door: Door, tasks: TaskTracker) {
+pub async fn serve_tls(
+    listener: TcpListener,
+    tls: Arc<rustls::ServerConfig>,
+    context: ConnectionContext,
+    tasks: TaskTracker,
+) {
     let acceptor = TlsAcceptor::from(tls);
     loop {
         let accepted = tokio::select! {
             accepted = listener.accept() => accepted,
-            () = door.cancel.cancelled() => return,
+            () = context.cancel.cancelled() => return,
         };
         match accepted {
             Ok((stream, peer)) => {
                 let client = client_at(peer);
                 // Closed before any cryptography.
-                let Some(place) = door.enter(&client) else { continue };
+                let Some(place) = context.enter(&client) else { continue };
                 prepare(&stream);
                 let handshake = acceptor.accept(stream);
-                let door = door.clone();
+                let context = context.clone();
                 let connection = async move {
                     let patience = Duration::from_millis(HANDSHAKE_TIMEOUT_MS);
                     match tokio::time::timeout(patience, handshake).await {
                         Ok(Ok(stream)) => {
                             let exported = stream.get_ref().1.export_keying_material([0; 32], EXPORTER_LABEL, None);
                             let binding = exported.ok().map(ChannelBinding);
-                            converse(stream, Caller::Remote { peer }, binding, client, door).await;
+                            converse(stream, Caller::Remote { peer }, binding, client, context).await;
                         }
                         Ok(Err(error)) => tracing::debug!(%peer, %error, "a TLS handshake on the API's port failed"),
                         Err(_) => tracing::debug!(%peer, "dropped a silent connection on the API's port"),
@@ -163,17 +168,25 @@ fn prepare(stream: &TcpStream) {
 }
 
 /// Gives the place back when the connection is over.
-async fn holding(place: saltern_consensus::admission::budget::Place<Client>, connection: impl Future<Output = ()>) {
+async fn holding(
+    place: saltern_consensus::admission::budget::Reservation<Client>,
+    connection: impl Future<Output = ()>,
+) {
     connection.await;
     drop(place);
 }
 
 /// Carries the requests of one connection.
-async fn converse<S>(stream: S, caller: Caller, binding: Option<ChannelBinding>, client: Client, door: Door)
-where
+async fn converse<S>(
+    stream: S,
+    caller: Caller,
+    binding: Option<ChannelBinding>,
+    client: Client,
+    context: ConnectionContext,
+) where
     S: AsyncRead + AsyncWrite + Unpin + Send + 'static,
 {
-    let Door { router, witness, cancel, places: _ } = door;
+    let ConnectionContext { router, rejections, cancel, places: _ } = context;
     let asks = client.clone();
     let service = service_fn(move |request: hyper::Request<Incoming>| {
         let router = router.clone();
@@ -200,7 +213,7 @@ where
     };
     if let Err(error) = ended {
         if stalled(&error) {
-            witness.refuse_of(Reason::ApiSlowReader, &client.to_string());
+            rejections.refuse_of(Reason::ApiSlowReader, &client.to_string());
         }
         tracing::debug!(?caller, %error, "an API connection ended early");
     }
@@ -231,8 +244,12 @@ mod tests {
 
     #[test]
     fn a_host_with_a_whole_ipv6_network_leaves_half_of_the_connections_to_others() {
-        let door = Door::new(Router::new(), Witness::new(Arc::new(SystemClock::new())), CancellationToken::new());
-        let enter = |peer: &str| door.enter(&client_at(peer.parse().expect("an address")));
+        let context = ConnectionContext::new(
+            Router::new(),
+            RejectionLog::new(Arc::new(SystemClock::new())),
+            CancellationToken::new(),
+        );
+        let enter = |peer: &str| context.enter(&client_at(peer.parse().expect("an address")));
         let held: Vec<_> = (0..CONNECTIONS_MAX).filter_map(|host| enter(&format!("[2001:db8::{host:x}]:9"))).collect();
         assert_eq!(held.len(), CONNECTIONS_MAX / 2);
         assert!(enter("[2001:db8:0:1::1]:9").is_some() && enter("192.0.2.1:9").is_some());

@@ -6,7 +6,7 @@
 use super::authorise::Operator;
 use super::refusal::Refusal;
 use roaring::RoaringBitmap;
-use saltern_store::State;
+use saltern_store::Tables;
 use saltern_wire::api::{FailureCode, JobEvent, JobView};
 use saltern_wire::event::Event;
 use saltern_wire::{MinionId, Value};
@@ -37,7 +37,7 @@ impl Operator {
     }
 
     /// Numbers of the accepted minions that it sees; `None` for all.
-    pub fn seen(&self, state: &State) -> Option<RoaringBitmap> {
+    pub fn seen(&self, state: &Tables) -> Option<RoaringBitmap> {
         let numbers = || state.accepted().into_iter().filter(|(_, id)| self.sees(id)).map(|(ordinal, _)| ordinal.0);
         (!self.sight.is_whole()).then(|| numbers().collect())
     }

@@ -11,8 +11,8 @@ use axum::middleware::from_fn_with_state;
 use axum::response::IntoResponse;
 use axum::routing::{get, post};
 use axum::{Extension, Router};
-use saltern_consensus::admission::rejections::Witness;
-use saltern_consensus::space::Room;
+use saltern_consensus::admission::rejections::RejectionLog;
+use saltern_consensus::space::DiskSpace;
 use saltern_consensus::truth::{ProposeError, Quorum, RaftStatus};
 use saltern_pubsub::clock::SystemClock;
 use saltern_store::command::Refused;
@@ -32,8 +32,8 @@ use zeroize::Zeroizing;
 const TOKEN: &str = "0123456789abcdef";
 const OWN_UID: u32 = 990;
 
-fn gatekeeper() -> Gatekeeper {
-    Gatekeeper::new(Some(Zeroizing::new(TOKEN.into())), OWN_UID)
+fn authenticator() -> Authenticator {
+    Authenticator::new(Some(Zeroizing::new(TOKEN.into())), OWN_UID)
 }
 
 fn bearer(text: &str) -> HeaderMap {
@@ -63,7 +63,7 @@ async fn callers_are_known_by_the_kernel_or_by_the_token() {
         (remote, &bearer("Bearer "), None),
         (remote, &bearer(""), None),
     ] {
-        let admitted = gatekeeper().admit(caller, headers).await;
+        let admitted = authenticator().admit(caller, headers).await;
         match expect {
             Some(name) => assert_eq!(admitted, Ok(Operator::vouched(name)), "{caller:?} {headers:?}"),
             None => {
@@ -73,15 +73,15 @@ async fn callers_are_known_by_the_kernel_or_by_the_token() {
             }
         }
     }
-    let Refusal(failure) = gatekeeper().admit(local(12_345), &none).await.expect_err("neither root nor the master");
+    let Refusal(failure) = authenticator().admit(local(12_345), &none).await.expect_err("neither root nor the master");
     assert!(failure.message.contains("may not use this socket: run as root or as user 990"), "{failure}");
-    let without = Gatekeeper::new(None, OWN_UID);
+    let without = Authenticator::new(None, OWN_UID);
     assert!(without.admit(remote, &bearer("Bearer ")).await.is_err(), "no token is not an empty one");
 }
 
 fn patience() -> Patience {
     let clock: Arc<dyn Clock> = Arc::new(SystemClock::new());
-    Patience { witness: Witness::new(Arc::clone(&clock)), clock }
+    Patience { rejections: RejectionLog::new(Arc::clone(&clock)), clock }
 }
 
 /// A router with every layer of the real one, over handlers that need no truth.
@@ -96,7 +96,7 @@ fn router() -> Router {
         .route("/submit", post(echo))
         .route("/slow", get(slow).post(slow))
         .route_layer(from_fn_with_state(patience(), deadline))
-        .route_layer(from_fn_with_state(gatekeeper(), authorise))
+        .route_layer(from_fn_with_state(authenticator(), authorise))
         .route("/livez", get(health::livez))
         .fallback(no_such_path)
         .method_not_allowed_fallback(no_such_method)
@@ -190,7 +190,7 @@ fn readiness_names_what_is_missing() {
         last_log,
         applied,
     };
-    let room = |free_bytes| Room {
+    let room = |free_bytes| DiskSpace {
         master: saltern_wire::MasterId(1),
         name: "m1".into(),
         folder: "/var/lib/saltern".into(),
@@ -251,9 +251,9 @@ async fn one_client_gets_no_more_connections_than_it_leaves_to_others() {
     let path = home.path().join("master.sock");
     let unix = bind_unix(&path).await.expect("made");
     let (tasks, stop) = (TaskTracker::new(), CancellationToken::new());
-    let witness = patience().witness;
+    let rejections = patience().rejections;
     let router = Router::new().route("/livez", get(health::livez));
-    tasks.spawn(serve_unix(unix, Door::new(router, Arc::clone(&witness), stop.clone()), tasks.clone()));
+    tasks.spawn(serve_unix(unix, ConnectionContext::new(router, Arc::clone(&rejections), stop.clone()), tasks.clone()));
     let mut held = Vec::new();
     let refused = loop {
         let mut stream = UnixStream::connect(&path).await.expect("connected");
@@ -272,7 +272,7 @@ async fn one_client_gets_no_more_connections_than_it_leaves_to_others() {
     assert!(head.starts_with("HTTP/1.1 429") && head.contains(&format!("content-length: {}", body.len())), "{head}");
     let body: FailureBody = serde_json::from_str(body).expect(body);
     assert_eq!(body.error.code, FailureCode::Busy);
-    assert_eq!(witness.refused(saltern_consensus::admission::rejections::Reason::ApiClient), 1);
+    assert_eq!(rejections.refused(saltern_consensus::admission::rejections::Reason::ApiClient), 1);
     held.clear();
     let freed = async {
         loop {
@@ -296,10 +296,14 @@ async fn the_socket_serves_its_own_user_and_stops_when_told() {
     let path = home.path().join("master.sock");
     let listener = bind_unix(&path).await.expect("made");
     let (tasks, stop) = (TaskTracker::new(), CancellationToken::new());
-    let own = Gatekeeper::new(None, rustix::process::geteuid().as_raw());
+    let own = Authenticator::new(None, rustix::process::geteuid().as_raw());
     let who = |Extension(Operator { name, .. }): Extension<Operator>| async move { name };
     let router = Router::new().route("/who", get(who)).route_layer(from_fn_with_state(own, authorise));
-    tasks.spawn(serve_unix(listener, Door::new(router, patience().witness, stop.clone()), tasks.clone()));
+    tasks.spawn(serve_unix(
+        listener,
+        ConnectionContext::new(router, patience().rejections, stop.clone()),
+        tasks.clone(),
+    ));
 
     let mut stream = UnixStream::connect(&path).await.expect("connected");
     stream.write_all(b"GET /who HTTP/1.1\r\nhost: x\r\n\r\n").await.expect("sent");

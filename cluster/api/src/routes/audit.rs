@@ -29,7 +29,7 @@ const NOTE_WITHIN: Duration = Duration::from_secs(3);
 
 /// What the log may be asked for.
 #[derive(Debug, Default, Deserialize)]
-pub struct Wanted {
+pub struct AuditQuery {
     limit: Option<usize>,
     before: Option<u64>,
     after: Option<u64>,
@@ -47,7 +47,7 @@ pub struct Wanted {
 pub async fn list(
     Shared(api): Shared<Arc<Api>>,
     Extension(operator): Extension<Operator>,
-    Query(wanted): Query<Wanted>,
+    Query(wanted): Query<AuditQuery>,
     _: Fresh,
 ) -> Answered<AuditPage> {
     operator.look_at_all("the audit log")?;

@@ -131,7 +131,7 @@ fn member(api: &Api, raft: &RaftStatus, newest: Option<u64>, record: &MasterReco
         last_log,
         lag: newest.zip(last_log).map(|(newest, last)| newest.saturating_sub(last)),
         round_trip_us: held.and_then(|member| member.round_trip_us),
-        round_trip: api.truth.ways().to(record.id),
+        round_trip: api.truth.latencies().to(record.id),
         minions: held.filter(|member| member.reachable).and_then(|_| api.presence.sessions_of(record.id)),
         version: held.and_then(|member| member.version.clone()),
         level: held.and_then(|member| member.level),

@@ -28,7 +28,7 @@ pub async fn set(
     JsonBody(value): JsonBody<Value>,
 ) -> Answered<Settings> {
     // What is plainly wrong is said without writing; the truth checks again.
-    api.truth.state().settings().with(&setting, &value).map_err(|error| refusal(&error))?;
+    api.truth.tables().settings().with(&setting, &value).map_err(|error| refusal(&error))?;
     let follow_up = suits(&api, &setting, &value)?;
     let command = Command::Settings(SettingsCommand::Set { name: setting.clone(), value: value.clone() });
     let committed = api.propose(&operator, command, name).await?;
@@ -38,7 +38,7 @@ pub async fn set(
         api.propose(&operator, command, step_name(name, 1)).await?.applied?;
     }
     tracing::info!(setting, %value, operator = operator.name, "changed a setting");
-    Ok(api.answer(api.truth.state().settings()))
+    Ok(api.answer(api.truth.tables().settings()))
 }
 
 /// Holds what would be set against what this master knows of the cluster, and gives the setting that follows from it.
@@ -48,7 +48,7 @@ fn suits(api: &Api, setting: &str, value: &Value) -> Result<Option<(&'static str
     match setting {
         "timing" => invalid("the timing follows the setting profile: set that to auto, lan, metro or geo".into()),
         "profile" => {
-            let changed = api.truth.state().settings().with(setting, value).map_err(|error| refusal(&error))?;
+            let changed = api.truth.tables().settings().with(setting, value).map_err(|error| refusal(&error))?;
             match changed.profile.fixed() {
                 Some(profile) => match duty::check_profile(&api.truth, &directory, profile) {
                     Ok(()) => Ok(None),

@@ -9,7 +9,7 @@ use crate::routes::{Answered, Api};
 use axum::Extension;
 use axum::extract::State as Shared;
 use saltern_consensus::truth::Lane;
-use saltern_members::drill::desk::Suffered;
+use saltern_members::drill::active_faults::Suffered;
 use saltern_members::drill::{Drill, down, shared_name};
 use saltern_store::command::{Command, SettingsCommand};
 use saltern_wire::api::FailureCode;
@@ -43,19 +43,19 @@ pub async fn ask(
     match request {
         DrillRequest::Begin { drill: id, title, lease_ms } => {
             require_allowed(&api)?;
-            drill.with(|desk, now| desk.begin(&id, &title, lease_ms, now))?;
+            drill.with(|active_faults, now| active_faults.begin(&id, &title, lease_ms, now))?;
             tracing::warn!(drill = id, title, operator = operator.name, "this master takes part in a drill");
             let name = shared_name(&["begin", &id]);
             api.note_under(Some(name), &operator, "drill.begin", &format!("{title} ({id})"), None).await;
         }
         DrillRequest::Renew { drill: id, title, lease_ms, debts } => {
             require_allowed(&api)?;
-            drill.with(|desk, now| desk.renew(&id, &title, lease_ms, debts, now))?;
+            drill.with(|active_faults, now| active_faults.renew(&id, &title, lease_ms, debts, now))?;
         }
         DrillRequest::Strike { drill: id, fault, lasts_ms } => {
             require_allowed(&api)?;
             let peers = peers(&api, &fault)?;
-            drill.with(|desk, now| desk.strike(&id, fault.clone(), peers, lasts_ms, now))?;
+            drill.with(|active_faults, now| active_faults.strike(&id, fault.clone(), peers, lasts_ms, now))?;
             tracing::warn!(
                 drill = id,
                 fault = fault.name(),
@@ -66,15 +66,15 @@ pub async fn ask(
             perform(&api, &drill, &fault);
         }
         DrillRequest::Revert { drill: id } => {
-            drill.with(|desk, now| desk.revert(&id, now))?;
+            drill.with(|active_faults, now| active_faults.revert(&id, now))?;
             tracing::warn!(drill = id, operator = operator.name, "a drill's faults are reverted here");
         }
         DrillRequest::End { drill: id } => {
-            drill.with(|desk, now| desk.end(&id, now));
+            drill.with(|active_faults, now| active_faults.end(&id, now));
             tracing::warn!(drill = id, operator = operator.name, "a drill is over here");
         }
         DrillRequest::Canary { drill: id, value } => {
-            drill.with(|desk, now| desk.require(&id, now))?;
+            drill.with(|active_faults, now| active_faults.require(&id, now))?;
             let command = Command::Settings(SettingsCommand::Set { name: "drill_canary".into(), value: json!(value) });
             // In nobody's name: the audit log has room for what people do, and an hour of canary writes would fill it.
             let entry = api.truth.propose_as(None, Lane::Control, command, Some(name), api.left()).await?;
@@ -91,7 +91,7 @@ fn of(api: &Api) -> Result<&Drill, Refusal> {
 }
 
 fn require_allowed(api: &Api) -> Result<(), Refusal> {
-    if api.truth.state().settings().drills_allowed {
+    if api.truth.tables().settings().drills_allowed {
         return Ok(());
     }
     let message =
@@ -151,20 +151,25 @@ fn perform(api: &Arc<Api>, drill: &Drill, fault: &Fault) {
 }
 
 fn view(api: &Api, drill: &Drill, committed: Option<Revision>) -> DrillView {
-    let settings = api.truth.state().settings();
+    let settings = api.truth.tables().settings();
     let room = api.truth.space().room();
     let left =
         |until: Duration, now: Duration| u64::try_from(until.saturating_sub(now).as_millis()).unwrap_or(u64::MAX);
-    let (lease, faults, owes, reverted_alone) = drill.with(|desk, now| {
-        desk.handle_time(now);
-        let lease = desk.lease().map(|lease| LeaseView {
+    let (lease, faults, owes, reverted_alone) = drill.with(|active_faults, now| {
+        active_faults.handle_time(now);
+        let lease = active_faults.lease().map(|lease| LeaseView {
             drill: lease.drill.clone(),
             title: lease.title.clone(),
             left_ms: left(lease.until, now),
         });
         let shown =
             |suffered: &Suffered| FaultView { fault: suffered.fault.clone(), left_ms: left(suffered.until, now) };
-        (lease, desk.suffered().iter().map(shown).collect(), desk.owes(), desk.reverted_alone())
+        (
+            lease,
+            active_faults.suffered().iter().map(shown).collect(),
+            active_faults.owes(),
+            active_faults.reverted_alone(),
+        )
     });
     DrillView {
         allowed: settings.drills_allowed,
@@ -184,8 +189,8 @@ fn view(api: &Api, drill: &Drill, committed: Option<Revision>) -> DrillView {
 
 /// Minions that have a seat at this master and are not accepted, as its own tables have it.
 fn strays(api: &Api) -> Vec<MinionId> {
-    let strays = api.sessions.roster().ordinals() - api.truth.state().accepted_ordinals();
-    strays.iter().filter_map(|ordinal| api.truth.state().name_of(Ordinal(ordinal))).collect()
+    let strays = api.sessions.roster().ordinals() - api.truth.tables().accepted_ordinals();
+    strays.iter().filter_map(|ordinal| api.truth.tables().name_of(Ordinal(ordinal))).collect()
 }
 
 /// `free` in hundredths of `reserve`.
@@ -196,7 +201,7 @@ fn percent(free: u64, reserve: u64) -> u64 {
 
 /// A digest of the replicated settings and of the directory's number.
 fn digest(api: &Api) -> String {
-    let mut settings = serde_json::to_value(api.truth.state().settings()).unwrap_or_default();
+    let mut settings = serde_json::to_value(api.truth.tables().settings()).unwrap_or_default();
     if let Some(settings) = settings.as_object_mut() {
         settings.remove("drill_canary");
     }

@@ -10,7 +10,7 @@ use axum::response::sse::{Event as SentEvent, KeepAlive, Sse};
 use axum::response::{IntoResponse, Response};
 use futures::{Stream, StreamExt};
 use saltern_consensus::admission::Client;
-use saltern_consensus::admission::budget::Place;
+use saltern_consensus::admission::budget::Reservation;
 use saltern_delivery::watch::{Cursor, id_of};
 use saltern_wire::Revision;
 use saltern_wire::api::{EVENTS_KEEPALIVE_MS, FailureCode};
@@ -77,18 +77,18 @@ fn begin(headers: &HeaderMap, from: Option<String>) -> Result<Option<Cursor>, Re
 /// Sends a stream with signs of life until it ends, the client leaves, the token that opened it ends or the master stops.
 pub(super) fn stream<S>(
     api: &Api,
-    place: Place<Client>,
+    place: Reservation<Client>,
     operator: Operator,
     events: S,
 ) -> Sse<impl Stream<Item = Result<SentEvent, axum::Error>> + use<S>>
 where
     S: Stream<Item = Result<SentEvent, axum::Error>> + Send + 'static,
 {
-    let (stop, gatekeeper) = (api.stop.clone(), api.gatekeeper.clone());
+    let (stop, authenticator) = (api.stop.clone(), api.authenticator.clone());
     let over = async move {
         tokio::select! {
             () = stop.cancelled() => {}
-            () = gatekeeper.until_ended(operator) => {}
+            () = authenticator.until_ended(operator) => {}
         }
     };
     let events = events.take_until(Box::pin(over)).map(move |event| {

@@ -48,7 +48,7 @@ impl Fresh {
 
 /// What a query may ask for.
 #[derive(Debug, Default, Deserialize)]
-pub struct Wanted {
+pub struct FreshnessQuery {
     revision: Option<u64>,
     #[serde(default)]
     consistent: bool,
@@ -58,7 +58,7 @@ impl FromRequestParts<Arc<Api>> for Fresh {
     type Rejection = Refusal;
 
     async fn from_request_parts(parts: &mut Parts, api: &Arc<Api>) -> Result<Self, Refusal> {
-        let Query(wanted) = Query::<Wanted>::from_request_parts(parts, api).await?;
+        let Query(wanted) = Query::<FreshnessQuery>::from_request_parts(parts, api).await?;
         if wanted.consistent {
             let within = if api.truth.quorum().contact { FRESH_TIMEOUT } else { CUT_OFF_TIMEOUT }.min(api.left());
             api.truth.confirm(within).await.map_err(unconfirmed)?;

@@ -9,7 +9,7 @@ use axum::extract::{Request, State};
 use axum::http::{StatusCode, Uri, header};
 use axum::middleware::Next;
 use axum::response::{IntoResponse, Response};
-use saltern_consensus::space::{Level, Room};
+use saltern_consensus::space::{DiskSpace, Level};
 use saltern_consensus::truth::RaftStatus;
 use saltern_wire::api::FailureCode;
 use saltern_wire::master::MasterState;
@@ -55,7 +55,7 @@ pub async fn readyz(State(api): State<Arc<Api>>, uri: Uri) -> Response {
 }
 
 /// Everything that readiness depends on. `own` is this master's state in the directory, `room` what its disk has left.
-pub fn checks(raft: &RaftStatus, own: Option<MasterState>, room: &Room) -> Vec<Check> {
+pub fn checks(raft: &RaftStatus, own: Option<MasterState>, room: &DiskSpace) -> Vec<Check> {
     let quorum = (!raft.quorum.fresh).then(|| match raft.quorum.stale_ms {
         Some(ms) => format!("no contact to a majority of the masters for {ms} ms"),
         None => "no contact to a majority of the masters".into(),

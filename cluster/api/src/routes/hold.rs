@@ -48,7 +48,7 @@ async fn hold(api: &Arc<Api>, jid: JobId, paused: bool, operator: &Operator, nam
     let by = operator.name.clone();
     let committed = api.propose(operator, Command::Job(JobCommand::Pause { jid, paused, by }), name).await?;
     committed.applied?;
-    let held = api.truth.state().job(&jid)?.ok_or_else(|| no_such_job(jid))?;
+    let held = api.truth.tables().job(&jid)?.ok_or_else(|| no_such_job(jid))?;
     let batch = held.batch.ok_or_else(|| {
         Refusal::new(FailureCode::Conflict, format!("the job {jid} went to all of its minions at once"))
     })?;
@@ -67,14 +67,14 @@ pub async fn kill(
         let spared = spared(&api, jid)?;
         return Ok(api.answer(Killed { killed: jid, spared, jid: Some(submitted.jid), targeted: submitted.targeted }));
     }
-    let ended_before = api.truth.state().answer_to(step_name(name, STEP_END))?.is_some();
-    if api.truth.state().batch_of(&jid).is_some_and(|batch| batch.stand.ending.is_none()) && !ended_before {
+    let ended_before = api.truth.tables().answer_to(step_name(name, STEP_END))?.is_some();
+    if api.truth.tables().batch_of(&jid).is_some_and(|batch| batch.stand.ending.is_none()) && !ended_before {
         // Whose turn came between the look and the end would run it, and nobody would ask it to stop. It may be refused: then
         // the job has ended meanwhile, and nobody's turn comes any more.
         let hold = Command::Job(JobCommand::Pause { jid, paused: true, by: operator.name.clone() });
         let _ = api.propose(&operator, hold, step_name(name, STEP_HOLD)).await?;
     }
-    let before = api.truth.state().progress(&jid)?;
+    let before = api.truth.tables().progress(&jid)?;
     if before.is_empty() {
         return Err(no_such_job(jid));
     }
@@ -108,7 +108,7 @@ fn may_run(progress: Progress, ended_before: bool) -> bool {
 
 /// How many are not offered the job any more: those for whom it was ended, and those of whom the next ticks do that.
 fn spared(api: &Api, jid: JobId) -> Result<u32, Refusal> {
-    let standing = api.truth.state().progress(&jid)?;
+    let standing = api.truth.tables().progress(&jid)?;
     let spared = standing.iter().filter(|(_, _, progress)| matches!(progress, Progress::Killed | Progress::Held));
     Ok(u32::try_from(spared.count()).unwrap_or(u32::MAX))
 }

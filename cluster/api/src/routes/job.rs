@@ -14,7 +14,7 @@ use roaring::RoaringBitmap;
 use saltern_consensus::admission::Client;
 use saltern_delivery::submit::submitted;
 use saltern_delivery::watch::{Returns, ViewError, job_view};
-use saltern_store::State;
+use saltern_store::Tables;
 use saltern_store::command::Reply;
 use saltern_store::view::JobSummary as Held;
 use saltern_wire::api::{FailureCode, JobEvent, JobPage, JobState, JobSummary, JobView, Submit, Submitted};
@@ -90,8 +90,8 @@ pub async fn submit(
 
 /// What the submission of this name brought before: by now its target may mean something else, or nothing.
 pub(super) fn submitted_before(api: &Api, name: RequestId) -> Result<Option<Submitted>, Refusal> {
-    Ok(match api.truth.state().answer_to(name)? {
-        Some((_, Ok(Reply::Opened { jid, minions }))) => Some(submitted(api.truth.state(), jid, minions)),
+    Ok(match api.truth.tables().answer_to(name)? {
+        Some((_, Ok(Reply::Opened { jid, minions }))) => Some(submitted(api.truth.tables(), jid, minions)),
         // Anything else is settled by the truth, which is asked again.
         Some(_) | None => None,
     })
@@ -124,7 +124,7 @@ pub async fn list(
 
 /// The newest jobs that `page` asks for and that are for any of `seen`, if that is given: as many as asked for, and no more than
 /// fit. The page says where the next one begins.
-fn job_page(state: &State, seen: Option<&RoaringBitmap>, page: &Page, limit: usize) -> Result<JobPage, Refusal> {
+fn job_page(state: &Tables, seen: Option<&RoaringBitmap>, page: &Page, limit: usize) -> Result<JobPage, Refusal> {
     let (mut jobs, mut bytes, mut before, mut looked_at) = (Vec::new(), 0, page.before, 0);
     let function = page.function.as_deref().map(Glob::new);
     loop {
@@ -205,7 +205,7 @@ pub async fn events(
     let jid: JobId = jid.parse()?;
     let place = api.stream_place(&client)?;
     let events = api.watch.job(jid)?.ok_or_else(|| no_such_job(jid))?;
-    if let (Some(seen), Some(job)) = (operator.seen(api.truth.state()), api.truth.state().job(&jid)?)
+    if let (Some(seen), Some(job)) = (operator.seen(api.truth.tables()), api.truth.tables().job(&jid)?)
         && seen.is_disjoint(&job.expected)
     {
         return Err(no_such_job(jid));

@@ -8,7 +8,7 @@ use crate::http::{JsonBody, Operator, Refusal};
 use crate::routes::extract::{Fresh, RequestName};
 use axum::Extension;
 use axum::extract::State as Shared;
-use saltern_store::State;
+use saltern_store::Tables;
 use saltern_store::command::{Command, KeyCommand, Reply};
 use saltern_wire::api::{FailureCode, KeyChanges, KeyDecision, KeySelection, KeyView};
 use saltern_wire::crypto::Fingerprint;
@@ -117,7 +117,7 @@ async fn decide(
     let mut changed = Vec::new();
     // A retry first finds what the steps of the first attempt did: the selection would mean something else by now.
     let mut step = 0;
-    while let Some((_, applied)) = api.truth.state().answer_to(step_name(name, step))? {
+    while let Some((_, applied)) = api.truth.tables().answer_to(step_name(name, step))? {
         let keys = changed_keys(applied?)?;
         let last = keys.len() < KEYS_PER_ENTRY_MAX;
         changed.extend(keys);
@@ -125,12 +125,12 @@ async fn decide(
         if last {
             if changed.is_empty() {
                 // The first attempt found nothing to decide. If that is still so, it is said in the same words.
-                select(&all_keys(api.truth.state())?, decision, wanted)?;
+                select(&all_keys(api.truth.tables())?, decision, wanted)?;
             }
             return Ok(api.answer(KeyChanges { changed: changed.iter().map(view).collect(), contested: Vec::new() }));
         }
     }
-    let Selected { keys: selected, contested } = match choose(&all_keys(api.truth.state())?, decision, wanted) {
+    let Selected { keys: selected, contested } = match choose(&all_keys(api.truth.tables())?, decision, wanted) {
         Ok(selected) => selected,
         Err(refusal) if refusal.0.code == FailureCode::Invalid => return Err(refusal),
         Err(refusal) => {
@@ -165,7 +165,7 @@ fn changed_keys(reply: Reply) -> Result<Vec<KeyRecord>, Refusal> {
 }
 
 /// Every key, denied ones included, by id.
-fn all_keys(state: &State) -> Result<Vec<KeyRecord>, Refusal> {
+fn all_keys(state: &Tables) -> Result<Vec<KeyRecord>, Refusal> {
     let mut keys = state.keys();
     keys.extend(state.denied()?);
     keys.sort_by(|one, other| {

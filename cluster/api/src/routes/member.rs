@@ -5,7 +5,7 @@ use crate::http::{JsonBody, Operator, Refusal};
 use crate::routes::extract::{Fresh, RequestName};
 use axum::Extension;
 use axum::extract::State as Shared;
-use saltern_members::membership::change::Office;
+use saltern_members::membership::change::MemberAdmin;
 use saltern_store::command::{Command, SecretCommand};
 use saltern_wire::api::FailureCode;
 use saltern_wire::api::member::{MemberAnswer, MemberRequest, SecretsView, TransferAnswer, TransferRequest};
@@ -19,9 +19,9 @@ const ROTATE_WITHIN: Duration = Duration::from_secs(7);
 /// Pause between two looks at it.
 const LOOK_EVERY: Duration = Duration::from_millis(50);
 
-fn office<'a>(api: &'a Api, operator: &Operator) -> Office<'a> {
+fn admin<'a>(api: &'a Api, operator: &Operator) -> MemberAdmin<'a> {
     let actor = Some(operator.actor());
-    Office { truth: &api.truth, presence: &api.presence, actor }
+    MemberAdmin { truth: &api.truth, presence: &api.presence, actor }
 }
 
 /// `POST /v1/cluster/members`
@@ -31,7 +31,7 @@ pub async fn change(
     RequestName(name): RequestName,
     JsonBody(request): JsonBody<MemberRequest>,
 ) -> Answered<MemberAnswer> {
-    let answer = office(&api, &operator).change(&request, name).await?;
+    let answer = admin(&api, &operator).change(&request, name).await?;
     if !request.dry_run {
         let (change, master) = (request.change, &answer.plan.name);
         tracing::info!(%change, master, complete = answer.complete, operator = operator.name, "a change of the masters");
@@ -45,7 +45,7 @@ pub async fn transfer(
     Extension(operator): Extension<Operator>,
     JsonBody(request): JsonBody<TransferRequest>,
 ) -> Answered<TransferAnswer> {
-    let answer = office(&api, &operator).transfer(&request).await?;
+    let answer = admin(&api, &operator).transfer(&request).await?;
     if answer.changed {
         api.note(&operator, "cluster.transfer-leader", &format!("{} to {}", answer.from, answer.to), None).await;
         tracing::info!(from = answer.from, to = answer.to, operator = operator.name, "leadership went over");
@@ -64,13 +64,13 @@ pub async fn rotate(
     Extension(operator): Extension<Operator>,
     RequestName(name): RequestName,
 ) -> Answered<SecretsView> {
-    let before = api.truth.state().secrets()?;
+    let before = api.truth.tables().secrets()?;
     let committed = api.propose(&operator, Command::Secret(SecretCommand::Want { epoch: before.epoch }), name).await?;
     committed.applied?;
     tracing::info!(epoch = before.epoch, operator = operator.name, "the state secret is to be changed");
     let deadline = api.io.clock.monotonic() + ROTATE_WITHIN.min(api.left());
     loop {
-        let now = api.truth.state().secrets()?;
+        let now = api.truth.tables().secrets()?;
         if now.epoch >= now.wanted || api.io.clock.monotonic() >= deadline {
             return Ok(api.answer(secrets_view(&api)?));
         }
@@ -89,7 +89,7 @@ pub async fn stop(Shared(api): Shared<Arc<Api>>, Extension(operator): Extension<
 fn secrets_view(api: &Api) -> Result<SecretsView, Refusal> {
     let message = "this master has not caught up with its cluster yet: try again, or ask another one";
     let directory = api.directory().ok_or_else(|| Refusal::new(FailureCode::NoQuorum, message))?;
-    let secrets = api.truth.state().secrets()?;
+    let secrets = api.truth.tables().secrets()?;
     let own = api.truth.own_secret();
     let holds = |id| if id == api.truth.id() { own } else { api.truth.secret_of(id) } == Some(secrets.epoch);
     let (holders, missing): (Vec<_>, Vec<_>) =

@@ -18,14 +18,14 @@ const MINE_BYTES_MAX: usize = 64 * 1024 * 1024;
 
 /// Whose values, and which.
 #[derive(Debug, Deserialize)]
-pub struct Wanted {
+pub struct MineQuery {
     #[serde(default)]
     pub(crate) kind: TargetKind,
     pub(crate) target: String,
     pub(crate) function: String,
 }
 
-impl Wanted {
+impl MineQuery {
     /// Whose.
     pub fn target(&self) -> Target {
         Target { kind: self.kind, expression: self.target.clone() }
@@ -36,7 +36,7 @@ impl Wanted {
 pub async fn list(
     Shared(api): Shared<Arc<Api>>,
     Extension(operator): Extension<Operator>,
-    Query(wanted): Query<Wanted>,
+    Query(wanted): Query<MineQuery>,
     _: Fresh,
 ) -> Answered<Vec<MineEntry>> {
     if wanted.function.is_empty() || wanted.function.len() > FUNCTION_NAME_BYTES_MAX {

@@ -71,7 +71,7 @@ pub async fn show(
 fn view(api: &Api, directory: Option<&Directory>, ordinal: Ordinal, id: MinionId) -> MinionView {
     let whereabouts = api.presence.where_is(&id);
     MinionView {
-        cloned: api.truth.state().cloned_since(&id),
+        cloned: api.truth.tables().cloned_since(&id),
         trouble: whereabouts.trouble,
         id,
         ordinal,

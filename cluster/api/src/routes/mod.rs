@@ -36,16 +36,16 @@ pub mod token;
 
 use crate::http::asking::{self, Asking, Patience, asking, deadline};
 use crate::http::serve::{REQUEST_TIMEOUT, no_such_method, no_such_path};
-use crate::http::{Gatekeeper, Operator, Refusal, authorise};
+use crate::http::{Authenticator, Operator, Refusal, authorise};
 use crate::reports::Reports;
 use axum::middleware::from_fn_with_state;
 use axum::routing::{delete, get, post, put};
 use axum::{Json, Router};
 use metrics::Metrics;
 use saltern_consensus::admission::Client;
-use saltern_consensus::admission::budget::{Place, Room};
-use saltern_consensus::admission::rejections::{Queue, Reason, Witness};
-use saltern_consensus::admission::semaphore::Turns;
+use saltern_consensus::admission::budget::{FairBudget, Reservation};
+use saltern_consensus::admission::rejections::{Queue, Reason, RejectionLog};
+use saltern_consensus::admission::semaphore::FairSemaphore;
 use saltern_consensus::pki::Credentials;
 use saltern_consensus::replica::Replica;
 use saltern_consensus::truth::{Committed, Lane, Truth};
@@ -54,11 +54,11 @@ use saltern_delivery::presence::history::History;
 use saltern_delivery::sessions::Sessions;
 use saltern_delivery::submit::Jobs;
 use saltern_delivery::watch::Watch;
-use saltern_members::backup::schedule::Schedule;
+use saltern_members::backup::schedule::BackupSchedule;
 use saltern_members::drill::Drill;
 use saltern_members::node::Node;
-use saltern_pubsub::zmq::{GateCounters, Offences};
-use saltern_store::State;
+use saltern_pubsub::zmq::{GateCounters, Violations};
+use saltern_store::Tables;
 use saltern_store::command::Command;
 use saltern_wire::RequestId;
 use saltern_wire::access::Role;
@@ -125,19 +125,19 @@ pub struct Api {
     /// Where minions were, for the page.
     pub(crate) history: History,
     /// Who may ask.
-    gatekeeper: Gatekeeper,
+    authenticator: Authenticator,
     /// Places for streams.
-    streams: Room<Client>,
-    /// Turns for reading the tables.
-    reads: Turns<Client>,
+    streams: FairBudget<Client>,
+    /// FairSemaphore for reading the tables.
+    reads: FairSemaphore<Client>,
     /// Places for requests that probe the other masters.
     probes: Semaphore,
     /// Places for joins.
-    pub(crate) joins: Room<Client>,
+    pub(crate) joins: FairBudget<Client>,
     /// Places for backups on their way out, and for exports of the keys.
     pub(crate) backups: Arc<Semaphore>,
     /// What the scheduled backups of this master came to, if it makes any.
-    pub(crate) schedule: Option<Schedule>,
+    pub(crate) schedule: Option<BackupSchedule>,
 }
 
 /// What every handler answers.
@@ -150,7 +150,7 @@ impl Api {
         node: &Node,
         token: Option<Zeroizing<String>>,
         gate: Option<Gate>,
-        schedule: Option<Schedule>,
+        schedule: Option<BackupSchedule>,
     ) -> Arc<Self> {
         let own_uid = rustix::process::geteuid().as_raw();
         Arc::new(Self {
@@ -167,28 +167,28 @@ impl Api {
             tasks: node.tasks().clone(),
             leave: node.asked_to_leave().clone(),
             drill: node.drill.clone(),
-            gatekeeper: Gatekeeper::new(token, own_uid)
+            authenticator: Authenticator::new(token, own_uid)
                 .over(Arc::new(node.truth.clone()))
                 .paced(Arc::clone(&node.io.clock)),
             reports: Reports::in_folder(Arc::clone(&node.io.disk), node.data_dir()),
             history: History::default(),
-            streams: Room::new(STREAMS_MAX),
-            reads: Turns::new(READS_MAX, READS_WAITING_MAX),
+            streams: FairBudget::new(STREAMS_MAX),
+            reads: FairSemaphore::new(READS_MAX, READS_WAITING_MAX),
             probes: Semaphore::new(PROBES_MAX),
-            joins: Room::new(JOINS_MAX),
+            joins: FairBudget::new(JOINS_MAX),
             backups: Arc::new(Semaphore::new(BACKUPS_MAX)),
             schedule,
         })
     }
 
     /// Who decides about callers.
-    pub(crate) fn gatekeeper(&self) -> &Gatekeeper {
-        &self.gatekeeper
+    pub(crate) fn authenticator(&self) -> &Authenticator {
+        &self.authenticator
     }
 
     /// Counts what is refused, and tells who asked for it.
-    pub(crate) fn witness(&self) -> &Arc<Witness> {
-        self.truth.witness()
+    pub(crate) fn rejections(&self) -> &Arc<RejectionLog> {
+        self.truth.rejections()
     }
 
     /// How long the client of the request that is served here still waits.
@@ -215,7 +215,7 @@ impl Api {
 
     /// The same for a request that is served elsewhere than in its task.
     fn answer_to<T>(&self, asking: Option<&Asking>, value: T) -> Json<Answer<T>> {
-        let state = self.truth.state();
+        let state = self.truth.tables();
         // Time first: it never claims to be later than the revision beside it.
         let (as_of, revision) = (state.time(), state.revision());
         // What a majority confirmed for this very request is not old, whatever became of its leader since.
@@ -224,11 +224,11 @@ impl Api {
         Json(Answer { revision, as_of, stale_ms, master: self.credentials.name.clone(), value })
     }
 
-    /// Reads the tables at one revision, which the answer names. Entries may have to wait meanwhile: [`State::at_one_revision`].
+    /// Reads the tables at one revision, which the answer names. Entries may have to wait meanwhile: [`Tables::at_one_revision`].
     pub async fn read<T, F>(self: &Arc<Self>, read: F) -> Answered<T>
     where
         T: Send + 'static,
-        F: Fn(&Api, &State) -> Result<T, Refusal> + Send + 'static,
+        F: Fn(&Api, &Tables) -> Result<T, Refusal> + Send + 'static,
     {
         let exact = self.read_in_steps(move |api, state| {
             let (revision, (as_of, value)) = state.at_one_revision(|| (state.time(), read(api, state)));
@@ -243,12 +243,12 @@ impl Api {
     pub(crate) async fn read_in_steps<T, F>(self: &Arc<Self>, read: F) -> Answered<T>
     where
         T: Send + 'static,
-        F: FnOnce(&Api, &State) -> Result<T, Refusal> + Send + 'static,
+        F: FnOnce(&Api, &Tables) -> Result<T, Refusal> + Send + 'static,
     {
         let (api, asking) = (Arc::clone(self), asking());
         let _turn = self.turn_to_read().await?;
         let reading = tokio::task::spawn_blocking(move || {
-            let value = read(&api, api.truth.state())?;
+            let value = read(&api, api.truth.tables())?;
             Ok(api.answer_to(asking.as_ref(), value))
         });
         reading.await.unwrap_or_else(|error| {
@@ -259,31 +259,31 @@ impl Api {
 
     /// The newest directory; `None` before the cluster was founded.
     pub fn directory(&self) -> Option<Directory> {
-        let signed = self.truth.state().directory()?;
+        let signed = self.truth.tables().directory()?;
         signed.peek().inspect_err(|error| tracing::error!(%error, "the directory cannot be read")).ok()
     }
 
     /// Waits for a turn to read the tables, as long as the client does.
-    async fn turn_to_read(&self) -> Result<saltern_consensus::admission::semaphore::Place<Client>, Refusal> {
+    async fn turn_to_read(&self) -> Result<saltern_consensus::admission::semaphore::Permit<Client>, Refusal> {
         let client = asking().map_or(Client::Nobody, |asking| asking.client);
         let within = self.left();
         match tokio::time::timeout(within, self.reads.enter(client.clone())).await {
             Ok(Ok(place)) => Ok(place),
             Ok(Err(full)) => {
-                self.witness().refuse_of(Reason::ApiClient, &client.to_string());
+                self.rejections().refuse_of(Reason::ApiClient, &client.to_string());
                 Err(Refusal::new(FailureCode::Busy, format!("{full}: ask for less at once")))
             }
             Err(_) => {
-                self.witness().expire(Queue::Api);
+                self.rejections().expire(Queue::Api);
                 Err(asking::late(within, true))
             }
         }
     }
 
     /// A place for one more stream of `client`, given back when it is dropped.
-    pub(crate) fn stream_place(&self, client: &Client) -> Result<Place<Client>, Refusal> {
+    pub(crate) fn stream_place(&self, client: &Client) -> Result<Reservation<Client>, Refusal> {
         self.streams.take(client.clone(), 1).ok_or_else(|| {
-            self.witness().refuse_of(Reason::ApiClient, &client.to_string());
+            self.rejections().refuse_of(Reason::ApiClient, &client.to_string());
             let message = "this client watches as many streams as it may, or this master serves as many as it can: \
                            end some, or ask another master";
             Refusal::new(FailureCode::Busy, message)
@@ -297,12 +297,12 @@ pub struct Gate {
     /// What it did, by reason.
     pub counters: Arc<GateCounters>,
     /// To whom.
-    pub offences: Arc<Offences>,
+    pub violations: Arc<Violations>,
 }
 
 /// Every path, with who may ask and how long it may take. `pages` adds those of the web page.
 pub fn router(api: Arc<Api>, pages: fn(&Arc<Api>, Patience) -> Router<Arc<Api>>) -> Router {
-    let patience = Patience { clock: Arc::clone(&api.io.clock), witness: Arc::clone(api.witness()) };
+    let patience = Patience { clock: Arc::clone(&api.io.clock), rejections: Arc::clone(api.rejections()) };
     let viewing = Router::new()
         .route("/v1/whoami", get(token::whoami))
         .route("/v1/audit", get(audit::list))
@@ -360,7 +360,7 @@ pub fn router(api: Arc<Api>, pages: fn(&Arc<Api>, Patience) -> Router<Arc<Api>>)
         .route_layer(from_fn_with_state(patience.clone(), deadline));
     guarded
         .merge(streams)
-        .route_layer(from_fn_with_state(api.gatekeeper.clone(), authorise::authorise))
+        .route_layer(from_fn_with_state(api.authenticator.clone(), authorise::authorise))
         .merge(open)
         .merge(pages(&api, patience))
         .route("/livez", get(health::livez))

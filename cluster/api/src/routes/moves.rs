@@ -139,7 +139,7 @@ enum Found {
 }
 
 fn look(api: &Api, directory: &Directory, minion: &MinionId, from: &str, to: Option<MasterId>) -> Found {
-    let Some(ordinal) = api.truth.state().ordinal_of(minion) else {
+    let Some(ordinal) = api.truth.tables().ordinal_of(minion) else {
         return Found::Stays("no minion of this name is accepted".into());
     };
     let whereabouts = api.presence.where_is(minion);
@@ -202,11 +202,11 @@ async fn ask_at(
 #[cfg(test)]
 mod tests {
     use super::*;
-    use saltern_consensus::replica::memory::Together;
+    use saltern_consensus::replica::memory::MemoryReplica;
 
     #[test]
     fn a_destination_that_takes_no_minions_is_refused_with_its_name_and_a_way_out() {
-        let state = Arc::clone(Together::found(3)[0].replica().state());
+        let state = Arc::clone(MemoryReplica::found(3)[0].replica().tables());
         let signed = state.directory().expect("a directory");
         let mut directory = signed.peek().expect("a directory");
         directory.masters[1].state = MasterState::Draining;

@@ -30,7 +30,7 @@ pub async fn foretell(Shared(api): Shared<Arc<Api>>, _: Fresh, Query(asked): Que
         let cluster = Cluster {
             members: &members,
             leader: api.truth.quorum().leader,
-            ways: &duty::pairs(&api.truth),
+            latencies: &duty::pairs(&api.truth),
             timing: api.truth.timing(),
             preferred_region: &state.settings().preferred_region,
         };

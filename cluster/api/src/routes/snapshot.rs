@@ -53,7 +53,7 @@ fn send(api: &Api, sender: &mpsc::Sender<io::Result<Bytes>>, _place: OwnedSemaph
         let sent = !stopping && sender.blocking_send(Ok(Bytes::from(piece))).is_ok();
         if sent { ControlFlow::Continue(()) } else { ControlFlow::Break(()) }
     };
-    match write(machine.state(), machine.snapshots(), &api.credentials, &mut sink) {
+    match write(machine.tables(), machine.snapshots(), &api.credentials, &mut sink) {
         Ok(written) => tracing::info!(revision = %written.revision, bytes = written.bytes, "wrote an archive"),
         Err(ArchiveWriteError::Unwanted) => tracing::info!("nobody takes the archive any more"),
         Err(error @ (ArchiveWriteError::Store(_) | ArchiveWriteError::Unfounded)) => {

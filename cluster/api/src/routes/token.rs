@@ -5,7 +5,7 @@ use crate::http::{JsonBody, Operator, PathPart, Refusal};
 use crate::routes::extract::{Fresh, RequestName};
 use axum::Extension;
 use axum::extract::State as Shared;
-use saltern_store::State;
+use saltern_store::Tables;
 use saltern_store::command::{AccessCommand, Command};
 use saltern_wire::access::{ApiToken, Grant, TokenId, TokenRecord};
 use saltern_wire::api::{FailureCode, NewToken, TokenRequest, WhoAmI};
@@ -18,7 +18,7 @@ pub async fn whoami(
     Extension(operator): Extension<Operator>,
     _: Fresh,
 ) -> Answered<WhoAmI> {
-    let held = operator.token.and_then(|id| api.truth.state().token(id));
+    let held = operator.token.and_then(|id| api.truth.tables().token(id));
     let grant = held.as_ref().map(|held| held.record.grant.clone());
     let grant =
         grant.unwrap_or(Grant { role: operator.role, functions: Vec::new(), targets: Vec::new(), calls: Vec::new() });
@@ -50,7 +50,7 @@ pub async fn create(
     };
     let command = AccessCommand::Create { id, public_key, name: request.name.clone(), grant, ttl_ms: request.ttl_ms };
     api.propose(&operator, Command::Access(command), name).await?.applied?;
-    let Some(held) = api.truth.state().token(id) else {
+    let Some(held) = api.truth.tables().token(id) else {
         // This request made one before, and whoever asked did not hear of it: nobody has its secret.
         let message = format!(
             "this request made the token {:?} before, and its secret is lost: revoke that one, and ask under a new request id",
@@ -69,14 +69,14 @@ pub async fn revoke(
     PathPart(which): PathPart,
     RequestName(name): RequestName,
 ) -> Answered<TokenRecord> {
-    let record = find(api.truth.state(), &which)?;
+    let record = find(api.truth.tables(), &which)?;
     api.propose(&operator, Command::Access(AccessCommand::Revoke { id: record.id }), name).await?.applied?;
     tracing::info!(token = %record.id, name = record.name, operator = operator.name, "revoked an API token");
     Ok(api.answer(record))
 }
 
 /// The token that is meant by its id or its name.
-fn find(state: &State, which: &str) -> Result<TokenRecord, Refusal> {
+fn find(state: &Tables, which: &str) -> Result<TokenRecord, Refusal> {
     let id = which.parse::<TokenId>().ok();
     let found = state.tokens().into_iter().find(|record| Some(record.id) == id || record.name == which);
     found.ok_or_else(|| {

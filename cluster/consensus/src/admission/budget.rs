@@ -11,36 +11,36 @@ use std::sync::{Arc, Mutex, PoisonError};
 
 /// The room. Cheap to clone.
 #[derive(Debug)]
-pub struct Room<K: Ord>(Arc<Mutex<Held<K>>>);
+pub struct FairBudget<K: Ord>(Arc<Mutex<Usage<K>>>);
 
 #[derive(Debug)]
-struct Held<K> {
+struct Usage<K> {
     free: usize,
     by_sender: BTreeMap<K, usize>,
 }
 
 /// A place for so much.
 #[derive(Debug)]
-pub struct Place<K: Ord> {
-    room: Room<K>,
+pub struct Reservation<K: Ord> {
+    room: FairBudget<K>,
     sender: K,
     bytes: usize,
 }
 
-impl<K: Ord> Clone for Room<K> {
+impl<K: Ord> Clone for FairBudget<K> {
     fn clone(&self) -> Self {
         Self(Arc::clone(&self.0))
     }
 }
 
-impl<K: Ord + Clone> Room<K> {
+impl<K: Ord + Clone> FairBudget<K> {
     /// Room for so much: bytes, or whatever is counted.
     pub fn new(bytes: usize) -> Self {
-        Self(Arc::new(Mutex::new(Held { free: bytes, by_sender: BTreeMap::new() })))
+        Self(Arc::new(Mutex::new(Usage { free: bytes, by_sender: BTreeMap::new() })))
     }
 
     /// A place for so much of `sender`, if its share allows it.
-    pub fn take(&self, sender: K, bytes: usize) -> Option<Place<K>> {
+    pub fn take(&self, sender: K, bytes: usize) -> Option<Reservation<K>> {
         let mut held = self.0.lock().unwrap_or_else(PoisonError::into_inner);
         let free = held.free.checked_sub(bytes)?;
         let own = held.by_sender.get(&sender).copied().unwrap_or(0) + bytes;
@@ -49,7 +49,7 @@ impl<K: Ord + Clone> Room<K> {
         }
         held.free = free;
         held.by_sender.insert(sender.clone(), own);
-        Some(Place { room: self.clone(), sender, bytes })
+        Some(Reservation { room: self.clone(), sender, bytes })
     }
 
     /// How much is not held.
@@ -58,7 +58,7 @@ impl<K: Ord + Clone> Room<K> {
     }
 }
 
-impl<K: Ord> Drop for Place<K> {
+impl<K: Ord> Drop for Reservation<K> {
     fn drop(&mut self) {
         let mut held = self.room.0.lock().unwrap_or_else(PoisonError::into_inner);
         held.free += self.bytes;
@@ -77,11 +77,11 @@ mod tests {
     #[test]
     fn one_gets_half_and_many_leave_a_share_for_the_next() {
         for floods in 1..=20_u32 {
-            let room = Room::new(64_000);
+            let room = FairBudget::new(64_000);
             let mut places = Vec::new();
             // All of them take what they get, in turn, until nobody gets any more.
             loop {
-                let taken: Vec<Place<u32>> = (0..floods).filter_map(|sender| room.take(sender, 10)).collect();
+                let taken: Vec<Reservation<u32>> = (0..floods).filter_map(|sender| room.take(sender, 10)).collect();
                 if taken.is_empty() {
                     break;
                 }
@@ -98,7 +98,7 @@ mod tests {
 
     #[test]
     fn what_does_not_fit_is_refused_and_changes_nothing() {
-        let room = Room::new(100);
+        let room = FairBudget::new(100);
         assert!(room.take(1, 101).is_none());
         assert!(room.take(1, usize::MAX).is_none());
         let place = room.take(1, 50).expect("half");

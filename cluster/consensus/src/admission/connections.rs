@@ -15,7 +15,7 @@ use tokio_util::sync::CancellationToken;
 
 /// What a door lets in.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub struct DoorLimits {
+pub struct ConnectionLimits {
     /// Most visitors at one time.
     pub places: usize,
     /// Most visitors of one address.
@@ -24,28 +24,28 @@ pub struct DoorLimits {
 
 /// The door of one port. Clones share it.
 #[derive(Clone)]
-pub struct Door {
-    limits: DoorLimits,
-    inside: Arc<Mutex<VecDeque<Inside>>>,
+pub struct ConnectionLimiter {
+    limits: ConnectionLimits,
+    inside: Arc<Mutex<VecDeque<Connections>>>,
     refused: Arc<AtomicU64>,
     cut: Arc<AtomicU64>,
 }
 
-struct Inside {
+struct Connections {
     number: u64,
     address: IpAddr,
     cut: CancellationToken,
 }
 
-impl Door {
+impl ConnectionLimiter {
     /// A door with nobody behind it.
-    pub fn new(limits: DoorLimits) -> Self {
+    pub fn new(limits: ConnectionLimits) -> Self {
         Self { limits, inside: Arc::default(), refused: Arc::default(), cut: Arc::default() }
     }
 
     /// Lets a connection from `address` in, or refuses it because its address has all of its places. If every place is
     /// taken, the visitor who came first is cut.
-    pub fn enter(&self, address: IpAddr) -> Option<Visitor> {
+    pub fn enter(&self, address: IpAddr) -> Option<Unproven> {
         let mut inside = self.lock();
         if inside.iter().filter(|visitor| visitor.address == address).count() >= self.limits.per_address {
             self.refused.fetch_add(1, Relaxed);
@@ -59,8 +59,8 @@ impl Door {
         }
         let number = inside.back().map_or(0, |newest| newest.number + 1);
         let cut = CancellationToken::new();
-        inside.push_back(Inside { number, address, cut: cut.clone() });
-        Some(Visitor { door: self.clone(), number, cut })
+        inside.push_back(Connections { number, address, cut: cut.clone() });
+        Some(Unproven { limiter: self.clone(), number, cut })
     }
 
     /// Refused for their address's sake, and cut for a newcomer's, since the start.
@@ -68,29 +68,29 @@ impl Door {
         (self.refused.load(Relaxed), self.cut.load(Relaxed))
     }
 
-    fn lock(&self) -> MutexGuard<'_, VecDeque<Inside>> {
+    fn lock(&self) -> MutexGuard<'_, VecDeque<Connections>> {
         // A list of places; none is left half changed by a panic.
         self.inside.lock().unwrap_or_else(PoisonError::into_inner)
     }
 }
 
 /// A connection's place until it has proved itself. Drop it then.
-pub struct Visitor {
-    door: Door,
+pub struct Unproven {
+    limiter: ConnectionLimiter,
     number: u64,
     cut: CancellationToken,
 }
 
-impl Visitor {
+impl Unproven {
     /// Ends when the place is needed for somebody else.
     pub async fn cut(&self) {
         self.cut.cancelled().await;
     }
 }
 
-impl Drop for Visitor {
+impl Drop for Unproven {
     fn drop(&mut self) {
-        self.door.lock().retain(|visitor| visitor.number != self.number);
+        self.limiter.lock().retain(|visitor| visitor.number != self.number);
     }
 }
 
@@ -104,27 +104,27 @@ mod tests {
 
     #[test]
     fn whoever_sits_longest_makes_room_for_a_newcomer() {
-        let door = Door::new(DoorLimits { places: 2, per_address: 2 });
-        let first = door.enter(address(1)).expect("room");
-        let second = door.enter(address(2)).expect("room");
-        let third = door.enter(address(3)).expect("room, at the cost of the first");
+        let limiter = ConnectionLimiter::new(ConnectionLimits { places: 2, per_address: 2 });
+        let first = limiter.enter(address(1)).expect("room");
+        let second = limiter.enter(address(2)).expect("room");
+        let third = limiter.enter(address(3)).expect("room, at the cost of the first");
         assert!(first.cut.is_cancelled() && !second.cut.is_cancelled() && !third.cut.is_cancelled());
         drop(first);
         drop(second);
-        let fourth = door.enter(address(4)).expect("room");
+        let fourth = limiter.enter(address(4)).expect("room");
         assert!(!third.cut.is_cancelled() && !fourth.cut.is_cancelled());
-        assert_eq!(door.turned_away(), (0, 1));
+        assert_eq!(limiter.turned_away(), (0, 1));
     }
 
     #[test]
     fn one_address_takes_its_share_and_costs_nobody_else_a_place() {
-        let door = Door::new(DoorLimits { places: 3, per_address: 1 });
-        let honest = door.enter(address(1)).expect("room");
-        let stranger = door.enter(address(2)).expect("room");
-        assert!((0..100).all(|_| door.enter(address(2)).is_none()));
+        let limiter = ConnectionLimiter::new(ConnectionLimits { places: 3, per_address: 1 });
+        let honest = limiter.enter(address(1)).expect("room");
+        let stranger = limiter.enter(address(2)).expect("room");
+        assert!((0..100).all(|_| limiter.enter(address(2)).is_none()));
         assert!(!honest.cut.is_cancelled());
         drop(stranger);
-        assert!(door.enter(address(2)).is_some());
-        assert_eq!(door.turned_away(), (100, 0));
+        assert!(limiter.enter(address(2)).is_some());
+        assert_eq!(limiter.turned_away(), (100, 0));
     }
 }

@@ -183,23 +183,23 @@ pub struct Notice {
 }
 
 /// Counts and tells. Shared by every part of a master.
-pub struct Witness {
+pub struct RejectionLog {
     clock: Arc<dyn Clock>,
     refused: [AtomicU64; Reason::ALL.len()],
     expired: [AtomicU64; Queue::ALL.len()],
     frames: AtomicU64,
     frames_failed: AtomicU64,
-    told: Mutex<Told>,
+    told: Mutex<Reported>,
     notices: broadcast::Sender<Notice>,
 }
 
-struct Told {
+struct Reported {
     bucket: Bucket,
     /// When an offence was last told, and how often it was suppressed since.
     offenders: BTreeMap<(&'static str, String), (Duration, u64)>,
 }
 
-impl Witness {
+impl RejectionLog {
     /// Nothing noticed yet.
     pub fn new(clock: Arc<dyn Clock>) -> Arc<Self> {
         let bucket = Bucket::new(TOLD_PER_SECOND, TOLD_BURST, clock.monotonic());
@@ -209,7 +209,7 @@ impl Witness {
             expired: [const { AtomicU64::new(0) }; Queue::ALL.len()],
             frames: AtomicU64::new(0),
             frames_failed: AtomicU64::new(0),
-            told: Mutex::new(Told { bucket, offenders: BTreeMap::new() }),
+            told: Mutex::new(Reported { bucket, offenders: BTreeMap::new() }),
             notices: broadcast::Sender::new(NOTICES_WAITING_MAX),
         })
     }
@@ -294,7 +294,7 @@ impl Witness {
     }
 }
 
-impl Told {
+impl Reported {
     /// Remembers that this was told now; answers how often it was not since the last time.
     fn remember(&mut self, kind: &'static str, who: &str, now: Duration) -> u64 {
         if self.offenders.len() >= OFFENDERS_MAX {
@@ -329,31 +329,31 @@ mod tests {
 
     #[test]
     fn every_reason_counts_for_itself() {
-        let witness = Witness::new(Arc::new(Turned::default()));
+        let rejections = RejectionLog::new(Arc::new(Turned::default()));
         for (times, reason) in Reason::ALL.into_iter().enumerate() {
-            (0..times).for_each(|_| witness.refuse(reason));
+            (0..times).for_each(|_| rejections.refuse(reason));
         }
         for (times, reason) in Reason::ALL.into_iter().enumerate() {
-            assert_eq!(witness.refused(reason), times as u64, "{}", reason.name());
+            assert_eq!(rejections.refused(reason), times as u64, "{}", reason.name());
         }
-        witness.expire(Queue::Mesh);
-        assert_eq!(Queue::ALL.map(|queue| witness.expired(queue)), [0, 0, 1, 0]);
+        rejections.expire(Queue::Mesh);
+        assert_eq!(Queue::ALL.map(|queue| rejections.expired(queue)), [0, 0, 1, 0]);
     }
 
     #[test]
     fn one_offender_is_told_once_a_while_and_another_one_all_the_same() {
         let clock = Arc::new(Turned::default());
-        let witness = Witness::new(Arc::clone(&clock) as Arc<dyn Clock>);
-        let mut heard = witness.subscribe();
+        let rejections = RejectionLog::new(Arc::clone(&clock) as Arc<dyn Clock>);
+        let mut heard = rejections.subscribe();
         for _ in 0..100 {
-            witness.refuse_of(Reason::SessionRate, "web-1");
+            rejections.refuse_of(Reason::SessionRate, "web-1");
         }
-        witness.refuse_of(Reason::SessionRate, "web-2");
+        rejections.refuse_of(Reason::SessionRate, "web-2");
         assert_eq!(heard.try_recv().expect("told").data["who"], "web-1");
         assert_eq!(heard.try_recv().expect("told").data["who"], "web-2");
         assert!(heard.try_recv().is_err());
         clock.0.store(60_001, Ordering::Relaxed);
-        witness.refuse_of(Reason::SessionRate, "web-1");
+        rejections.refuse_of(Reason::SessionRate, "web-1");
         let again = heard.try_recv().expect("told again");
         assert_eq!((again.tag.as_str(), &again.data["suppressed"]), ("saltern/notice/session_rate", &json!(99)));
     }
@@ -361,10 +361,10 @@ mod tests {
     #[test]
     fn a_flood_of_offenders_is_told_slowly_and_costs_bounded_memory() {
         let clock = Arc::new(Turned::default());
-        let witness = Witness::new(Arc::clone(&clock) as Arc<dyn Clock>);
-        let mut heard = witness.subscribe();
+        let rejections = RejectionLog::new(Arc::clone(&clock) as Arc<dyn Clock>);
+        let mut heard = rejections.subscribe();
         for number in 0..3 * OFFENDERS_MAX {
-            witness.refuse_of(Reason::Handshakes, &format!("192.0.2.{number}"));
+            rejections.refuse_of(Reason::Handshakes, &format!("192.0.2.{number}"));
         }
         let mut told = 0;
         while heard.try_recv().is_ok() {
@@ -374,9 +374,9 @@ mod tests {
         for second in 1..2000 {
             clock.0.store(second * 1000, Ordering::Relaxed);
             for number in 0..10 {
-                witness.refuse_of(Reason::Handshakes, &format!("{second}.{number}"));
+                rejections.refuse_of(Reason::Handshakes, &format!("{second}.{number}"));
             }
         }
-        assert!(witness.told.lock().expect("whole").offenders.len() <= OFFENDERS_MAX);
+        assert!(rejections.told.lock().expect("whole").offenders.len() <= OFFENDERS_MAX);
     }
 }

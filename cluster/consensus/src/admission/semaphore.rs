@@ -9,80 +9,80 @@ use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use tokio::sync::oneshot;
 
 /// The places. Cheap to clone.
-pub struct Turns<K: Ord + Clone>(Arc<Mutex<Book<K>>>);
+pub struct FairSemaphore<K: Ord + Clone>(Arc<Mutex<Waiters<K>>>);
 
-struct Book<K: Ord + Clone> {
+struct Waiters<K: Ord + Clone> {
     free: usize,
-    lines: BTreeMap<K, VecDeque<oneshot::Sender<Place<K>>>>,
+    lines: BTreeMap<K, VecDeque<oneshot::Sender<Permit<K>>>>,
     /// Clients with a line, in the order of their turns.
     order: VecDeque<K>,
     line_max: usize,
 }
 
 /// A place; given back when it is dropped.
-pub struct Place<K: Ord + Clone>(Option<Turns<K>>);
+pub struct Permit<K: Ord + Clone>(Option<FairSemaphore<K>>);
 
 /// The client has as many waiting as it may.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, thiserror::Error)]
 #[error("too many requests of this client wait already")]
-pub struct LineFull;
+pub struct QueueFull;
 
-impl<K: Ord + Clone> Clone for Turns<K> {
+impl<K: Ord + Clone> Clone for FairSemaphore<K> {
     fn clone(&self) -> Self {
         Self(Arc::clone(&self.0))
     }
 }
 
-impl<K: Ord + Clone> Turns<K> {
+impl<K: Ord + Clone> FairSemaphore<K> {
     /// So many places; of each client at most `line_max` wait.
     pub fn new(places: usize, line_max: usize) -> Self {
-        let book = Book { free: places, lines: BTreeMap::new(), order: VecDeque::new(), line_max };
-        Self(Arc::new(Mutex::new(book)))
+        let waiters = Waiters { free: places, lines: BTreeMap::new(), order: VecDeque::new(), line_max };
+        Self(Arc::new(Mutex::new(waiters)))
     }
 
     /// Waits for a place. Cancel safe.
-    pub async fn enter(&self, client: K) -> Result<Place<K>, LineFull> {
+    pub async fn enter(&self, client: K) -> Result<Permit<K>, QueueFull> {
         let waiting = {
-            let mut book = self.lock();
-            if book.free > 0 {
-                book.free -= 1;
+            let mut waiters = self.lock();
+            if waiters.free > 0 {
+                waiters.free -= 1;
                 return Ok(self.place());
             }
-            let line_max = book.line_max;
-            if book.lines.get(&client).is_none_or(VecDeque::is_empty) {
-                book.order.push_back(client.clone());
+            let line_max = waiters.line_max;
+            if waiters.lines.get(&client).is_none_or(VecDeque::is_empty) {
+                waiters.order.push_back(client.clone());
             }
-            let line = book.lines.entry(client).or_default();
+            let line = waiters.lines.entry(client).or_default();
             line.retain(|waiting| !waiting.is_closed());
             if line.len() >= line_max {
-                return Err(LineFull);
+                return Err(QueueFull);
             }
             let (turn, waiting) = oneshot::channel();
             line.push_back(turn);
             waiting
         };
         // The sender stands in a line until its turn comes: this never fails while the places live, and they live here.
-        waiting.await.map_err(|_| LineFull)
+        waiting.await.map_err(|_| QueueFull)
     }
 
-    fn place(&self) -> Place<K> {
-        Place(Some(self.clone()))
+    fn place(&self) -> Permit<K> {
+        Permit(Some(self.clone()))
     }
 
-    fn lock(&self) -> MutexGuard<'_, Book<K>> {
+    fn lock(&self) -> MutexGuard<'_, Waiters<K>> {
         self.0.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
     /// Hands a place that became free to whoever is next.
     fn leave(&self) {
-        let mut book = self.lock();
-        while let Some(client) = book.order.pop_front() {
-            let Some(line) = book.lines.get_mut(&client) else { continue };
+        let mut waiters = self.lock();
+        while let Some(client) = waiters.order.pop_front() {
+            let Some(line) = waiters.lines.get_mut(&client) else { continue };
             let next = line.pop_front();
             if line.is_empty() {
-                book.lines.remove(&client);
+                waiters.lines.remove(&client);
             } else {
-                book.order.push_back(client);
+                waiters.order.push_back(client);
             }
             let Some(next) = next else { continue };
             // One who waits no longer gives the place back without coming here again: the lock is held.
@@ -91,11 +91,11 @@ impl<K: Ord + Clone> Turns<K> {
                 Err(mut unwanted) => _ = unwanted.0.take(),
             }
         }
-        book.free += 1;
+        waiters.free += 1;
     }
 }
 
-impl<K: Ord + Clone> Drop for Place<K> {
+impl<K: Ord + Clone> Drop for Permit<K> {
     fn drop(&mut self) {
         if let Some(turns) = self.0.take() {
             turns.leave();
@@ -109,7 +109,7 @@ mod tests {
 
     #[tokio::test]
     async fn a_client_with_many_requests_waits_behind_itself() {
-        let turns = Turns::new(2, 1000);
+        let turns = FairSemaphore::new(2, 1000);
         let served = Arc::new(Mutex::new(Vec::new()));
         let held = (turns.enter(0).await.expect("free"), turns.enter(0).await.expect("free"));
         let mut tasks = Vec::new();
@@ -136,13 +136,13 @@ mod tests {
 
     #[tokio::test]
     async fn a_line_is_bounded_and_whoever_leaves_it_costs_nothing() {
-        let turns = Turns::new(1, 2);
+        let turns = FairSemaphore::new(1, 2);
         let held = turns.enter("a").await.expect("free");
         let mut waiting: Vec<_> = (0..2).map(|_| Box::pin(turns.enter("a"))).collect();
         for waiting in &mut waiting {
             assert!(futures::poll!(waiting).is_pending());
         }
-        assert_eq!(turns.enter("a").await.err(), Some(LineFull));
+        assert_eq!(turns.enter("a").await.err(), Some(QueueFull));
         waiting.pop();
         let mut again = Box::pin(turns.enter("a"));
         assert!(futures::poll!(&mut again).is_pending(), "there is room in the line again");

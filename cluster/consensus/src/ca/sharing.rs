@@ -57,7 +57,7 @@ fn is_called_for(holders: &[MasterId], voters: &BTreeSet<MasterId>, listed: &BTr
 
 /// Has exactly those of `voters` hold shares that are in the directory, as far as they answer. Call it at the leader.
 pub async fn share_among(truth: &Truth, voters: &BTreeSet<MasterId>) -> Result<(), String> {
-    let (reachable, directory) = (truth.reachable(), in_place(truth.state())?);
+    let (reachable, directory) = (truth.reachable(), in_place(truth.tables())?);
     let wanted: BTreeSet<MasterId> = voters.iter().copied().filter(|id| directory.master(*id).is_some()).collect();
     let lost = |held: &Holders| -> BTreeSet<MasterId> {
         reachable.iter().copied().filter(|id| truth.signer().lost_share(*id) == Some(held.number)).collect()
@@ -166,7 +166,7 @@ pub async fn deal_here(truth: &Truth, holder: MasterId, number: u64) -> Result<S
     if !sharing.dealers.contains(&truth.id()) || !sharing.holders.contains(&holder) {
         return Err(format!("the sharing {number} is not between this master and {holder}"));
     }
-    let masters = in_place(truth.state())?.masters;
+    let masters = in_place(truth.tables())?.masters;
     let listed = masters.iter().filter(|record| record.role == Role::Voter).map(|record| record.id).collect();
     if !is_called_for(&sharing.holders, &truth.group().leader_state().voters, &listed) {
         return Err(format!("the holders of the sharing {number} are not the voters that this master knows"));

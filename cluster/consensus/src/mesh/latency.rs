@@ -18,7 +18,7 @@ const SAMPLES_NEW: usize = 5;
 
 /// What one master measured of the way to another.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
-pub struct Way {
+pub struct Latency {
     /// To whom.
     pub to: MasterId,
     /// How long a round trip takes.
@@ -29,15 +29,15 @@ pub struct Way {
 
 /// Every way that one master knows: its own, measured, and what the others say of theirs.
 #[derive(Debug, Clone, Default)]
-pub struct Ways {
+pub struct Latencies {
     own: BTreeMap<MasterId, Samples>,
-    told: BTreeMap<MasterId, Told>,
+    told: BTreeMap<MasterId, PeerReport>,
 }
 
 /// What another master said of itself.
 #[derive(Debug, Clone, Default)]
-struct Told {
-    ways: Vec<Way>,
+struct PeerReport {
+    latencies: Vec<Latency>,
     runs: Option<Profile>,
 }
 
@@ -59,10 +59,10 @@ impl Samples {
     }
 }
 
-impl Ways {
+impl Latencies {
     /// What `from` says of its own round trips, and the profile that it runs with.
-    pub(crate) fn handle_report(&mut self, from: MasterId, ways: Vec<Way>, runs: Option<Profile>) {
-        self.told.insert(from, Told { ways, runs });
+    pub(crate) fn handle_report(&mut self, from: MasterId, latencies: Vec<Latency>, runs: Option<Profile>) {
+        self.told.insert(from, PeerReport { latencies, runs });
     }
 
     /// A probe of `to` came back after so many microseconds, or not at all. The first one after a silence had to dial, and
@@ -86,9 +86,9 @@ impl Ways {
     }
 
     /// This master's own ways, for the others.
-    pub fn own(&self) -> Vec<Way> {
+    pub fn own(&self) -> Vec<Latency> {
         let way = |(to, samples): (&MasterId, &Samples)| {
-            Some(Way { to: *to, round_trip: samples.figures()?, reachable: samples.reachable })
+            Some(Latency { to: *to, round_trip: samples.figures()?, reachable: samples.reachable })
         };
         self.own.iter().filter_map(way).collect()
     }
@@ -105,8 +105,8 @@ impl Ways {
     }
 
     /// What `from` says of its ways.
-    pub fn of(&self, from: MasterId) -> &[Way] {
-        self.told.get(&from).map_or(&[], |told| told.ways.as_slice())
+    pub fn of(&self, from: MasterId) -> &[Latency] {
+        self.told.get(&from).map_or(&[], |told| told.latencies.as_slice())
     }
 
     /// The profile that `from` runs with; `None` if it has a timing of its own, or never said.
@@ -118,7 +118,7 @@ impl Ways {
     /// unless only the other one has enough samples: a master that has just restarted must not hide what its peer knows.
     pub fn pairs(&self, self_id: MasterId) -> BTreeMap<(MasterId, MasterId), RoundTrip> {
         let own = self.own().into_iter().map(|way| (self_id, way));
-        let told = self.told.iter().flat_map(|(from, told)| told.ways.iter().map(|way| (*from, *way)));
+        let told = self.told.iter().flat_map(|(from, told)| told.latencies.iter().map(|way| (*from, *way)));
         let mut pairs: BTreeMap<(MasterId, MasterId), RoundTrip> = BTreeMap::new();
         for (from, way) in own.chain(told) {
             let pair = pair(from, way.to);
@@ -147,19 +147,19 @@ mod tests {
     #[test]
     fn a_few_slow_probes_of_a_restarted_master_do_not_hide_a_full_measurement() {
         let (own, peer) = (MasterId(1), MasterId(2));
-        let mut ways = Ways::default();
-        (0..=SAMPLES_MIN).for_each(|_| ways.handle_round_trip(peer, Some(100)));
-        let way = Way { to: own, round_trip: RoundTrip { p50_us: 101, p99_us: 101, count: 3 }, reachable: true };
-        ways.told.insert(peer, Told { ways: vec![way], runs: None });
-        assert_eq!(ways.pairs(own)[&(own, peer)].count, SAMPLES_MIN);
+        let mut latencies = Latencies::default();
+        (0..=SAMPLES_MIN).for_each(|_| latencies.handle_round_trip(peer, Some(100)));
+        let way = Latency { to: own, round_trip: RoundTrip { p50_us: 101, p99_us: 101, count: 3 }, reachable: true };
+        latencies.told.insert(peer, PeerReport { latencies: vec![way], runs: None });
+        assert_eq!(latencies.pairs(own)[&(own, peer)].count, SAMPLES_MIN);
     }
 
     #[test]
     fn one_hiccup_is_no_distance_and_two_are() {
-        let mut ways = Ways::default();
+        let mut latencies = Latencies::default();
         let mut p99_after = |round_trips_us: &[u64]| {
-            round_trips_us.iter().for_each(|us| ways.handle_round_trip(FAR, Some(*us)));
-            ways.to(FAR).expect("measured").p99_us
+            round_trips_us.iter().for_each(|us| latencies.handle_round_trip(FAR, Some(*us)));
+            latencies.to(FAR).expect("measured").p99_us
         };
         assert_eq!(p99_after(&[0, 668_000, 100, 100]), 668_000, "of three, nobody knows which one is the hiccup");
         assert_eq!(p99_after(&[100; 20]), 100);
@@ -168,29 +168,32 @@ mod tests {
 
     #[test]
     fn figures_are_ranks_over_what_was_seen_lately() {
-        let mut ways = Ways::default();
-        assert_eq!(ways.to(FAR), None);
-        ways.handle_round_trip(FAR, Some(300));
-        (1..=100).for_each(|us| ways.handle_round_trip(FAR, Some(us)));
-        assert_eq!(ways.to(FAR), Some(RoundTrip { p50_us: 50, p99_us: 99, count: 100 }));
-        (0..SAMPLES_MAX).for_each(|_| ways.handle_round_trip(FAR, Some(7)));
-        assert_eq!(ways.to(FAR).map(|way| (way.p50_us, way.p99_us)), Some((7, 7)), "the road has changed");
-        ways.handle_round_trip(FAR, None);
-        assert!(!ways.own()[0].reachable && ways.own()[0].round_trip.p50_us == 7, "silent now, as far as before");
+        let mut latencies = Latencies::default();
+        assert_eq!(latencies.to(FAR), None);
+        latencies.handle_round_trip(FAR, Some(300));
+        (1..=100).for_each(|us| latencies.handle_round_trip(FAR, Some(us)));
+        assert_eq!(latencies.to(FAR), Some(RoundTrip { p50_us: 50, p99_us: 99, count: 100 }));
+        (0..SAMPLES_MAX).for_each(|_| latencies.handle_round_trip(FAR, Some(7)));
+        assert_eq!(latencies.to(FAR).map(|way| (way.p50_us, way.p99_us)), Some((7, 7)), "the road has changed");
+        latencies.handle_round_trip(FAR, None);
+        assert!(
+            !latencies.own()[0].reachable && latencies.own()[0].round_trip.p50_us == 7,
+            "silent now, as far as before"
+        );
     }
 
     #[test]
     fn a_pair_has_one_figure_whoever_measured_it() {
         let told =
-            |to, p50_us| Way { to, round_trip: RoundTrip { p50_us, p99_us: p50_us, count: 20 }, reachable: true };
-        let mut ways = Ways::default();
-        ways.handle_round_trip(FAR, Some(300));
-        ways.handle_round_trip(FAR, Some(80));
-        ways.told.insert(FAR, Told { ways: vec![told(US, 90), told(THIRD, 220)], runs: None });
-        let pairs = ways.pairs(US);
+            |to, p50_us| Latency { to, round_trip: RoundTrip { p50_us, p99_us: p50_us, count: 20 }, reachable: true };
+        let mut latencies = Latencies::default();
+        latencies.handle_round_trip(FAR, Some(300));
+        latencies.handle_round_trip(FAR, Some(80));
+        latencies.told.insert(FAR, PeerReport { latencies: vec![told(US, 90), told(THIRD, 220)], runs: None });
+        let pairs = latencies.pairs(US);
         assert_eq!(pairs[&(US, FAR)].p50_us, 90);
         assert_eq!(pairs[&(FAR, THIRD)].p50_us, 220);
-        ways.retain(&[THIRD].into());
-        assert!(ways.pairs(US).is_empty());
+        latencies.retain(&[THIRD].into());
+        assert!(latencies.pairs(US).is_empty());
     }
 }

@@ -1,10 +1,10 @@
 //! What masters say to each other. Raft's messages travel packed by [`crate::raft::types::pack`]: this file need not know them.
 
-use crate::mesh::latency::Way;
+use crate::mesh::latency::Latency;
 use crate::mesh::presence::Dispatch;
 use crate::pki::ring::Hidden;
 use crate::pki::signer::{Began, Finish};
-use crate::space::Room;
+use crate::space::DiskSpace;
 use bytes::Bytes;
 use saltern_store::command::{Applied, Proposal};
 use saltern_wire::api::{Failure, JoinGrant, Joiner};
@@ -246,7 +246,7 @@ pub enum Response {
         time: Option<LogicalTime>,
         /// The room on its disk.
         #[serde(default)]
-        room: Option<Box<Room>>,
+        room: Option<Box<DiskSpace>>,
         /// The newest feature level that its build knows.
         level: u32,
         /// The hash of its state at some of its newest entries: entry and hash, oldest first.
@@ -254,7 +254,7 @@ pub enum Response {
         checks: Vec<(u64, u64)>,
         /// What it measured of its ways to the other masters.
         #[serde(default)]
-        ways: Vec<Way>,
+        latencies: Vec<Latency>,
         /// The profile that it runs with; absent if it has a timing of its own.
         #[serde(default)]
         runs: Option<Profile>,
@@ -314,5 +314,5 @@ pub enum ProposeRefusal {
     /// Too much waits already. Nothing was written.
     Busy,
     /// This disk is short of room. Nothing was written.
-    NoRoom(Box<Room>),
+    NoRoom(Box<DiskSpace>),
 }

@@ -3,7 +3,7 @@
 //! Both sides show a certificate of the cluster CA, which names the master it was issued to; a dialler refuses an answer
 //! from anybody but the master it meant. Certificates: [`crate::pki`]. A master with an `interface` of its own dials from it.
 
-use crate::admission::connections::{Door, DoorLimits};
+use crate::admission::connections::{ConnectionLimiter, ConnectionLimits};
 use crate::mesh::{MeshListener, MeshTransport};
 use crate::pki::{self, Credentials, PkiError};
 use bytes::Bytes;
@@ -146,7 +146,8 @@ async fn handshake_all(
     accepted: mpsc::Sender<(MasterId, Link)>,
     stop: CancellationToken,
 ) {
-    let door = Door::new(DoorLimits { places: HANDSHAKES_MAX, per_address: HANDSHAKES_PER_ADDRESS_MAX });
+    let limiter =
+        ConnectionLimiter::new(ConnectionLimits { places: HANDSHAKES_MAX, per_address: HANDSHAKES_PER_ADDRESS_MAX });
     let failed = Failed::default();
     loop {
         let connection = tokio::select! {
@@ -162,7 +163,7 @@ async fn handshake_all(
                 continue;
             }
         };
-        let Some(visitor) = door.enter(from.ip()) else { continue };
+        let Some(visitor) = limiter.enter(from.ip()) else { continue };
         let (mesh, accepted, failed) = (mesh.clone(), accepted.clone(), failed.clone());
         tokio::spawn(async move {
             let patience = Duration::from_millis(HANDSHAKE_TIMEOUT_MS);

@@ -2,7 +2,7 @@
 
 use super::Bearer;
 use super::ring::Keyring;
-use saltern_store::State;
+use saltern_store::Tables;
 use saltern_wire::MasterId;
 use saltern_wire::crypto::threshold::{Commitment, Nonces, Share};
 use saltern_wire::crypto::{PublicKey, Signed};
@@ -45,7 +45,7 @@ pub struct Finish {
     /// What the signer called it.
     pub number: u64,
     /// What to sign.
-    pub wanted: Wanted,
+    pub wanted: Signable,
     /// All signers, with what they committed to.
     pub commitments: BTreeMap<MasterId, Commitment>,
 }
@@ -102,7 +102,7 @@ impl Signer {
 
 /// What the masters sign together.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
-pub enum Wanted {
+pub enum Signable {
     /// The certificate that a master shows in sessions. It has an id, and may be on its way into the directory.
     Certificate(MasterId),
     /// The X.509 certificate of a master of the directory.
@@ -113,9 +113,9 @@ pub enum Wanted {
     Newest(Newest),
 }
 
-impl Wanted {
+impl Signable {
     /// The bytes to sign, as `state` has them. An error says why this truth wants no such signature.
-    pub fn message(&self, state: &State) -> Result<Vec<u8>, String> {
+    pub fn message(&self, state: &Tables) -> Result<Vec<u8>, String> {
         match self {
             Self::Certificate(master) => Ok(Signed::message(&certificate_of(state, *master)?)),
             Self::Tls(master) => {
@@ -149,7 +149,7 @@ impl Wanted {
 }
 
 /// The certificate of a master that was given an id.
-pub fn certificate_of(state: &State, master: MasterId) -> Result<Certificate, String> {
+pub fn certificate_of(state: &Tables, master: MasterId) -> Result<Certificate, String> {
     let directory = in_place(state)?;
     let joined = state.masters().map_err(|error| error.to_string())?.into_iter().find(|row| row.master == master);
     let row = joined.ok_or_else(|| format!("no master has the id {master}"))?;
@@ -157,11 +157,11 @@ pub fn certificate_of(state: &State, master: MasterId) -> Result<Certificate, St
     Ok(Certificate { cluster, master, name: row.name, public_key: row.public_key, generation })
 }
 
-pub(crate) fn in_place(state: &State) -> Result<Directory, String> {
+pub(crate) fn in_place(state: &Tables) -> Result<Directory, String> {
     let signed = state.directory().ok_or("there is no cluster yet")?;
     signed.peek().map_err(|error| format!("the directory: {error}"))
 }
 
-pub(crate) fn ca_of(state: &State) -> Result<PublicKey, String> {
+pub(crate) fn ca_of(state: &Tables) -> Result<PublicKey, String> {
     Ok(state.ca().ok_or("there is no cluster yet")?.public_key)
 }

@@ -1,15 +1,15 @@
 //! A running member of the Raft group, in our own nouns.
 
 use crate::mesh::Mesh;
-use crate::raft::ear::{Ear, Heard};
-use crate::raft::gather::Gatherer;
+use crate::raft::batch::ProposalBatcher;
+use crate::raft::leader_contact::{Heard, LeaderContact};
 use crate::raft::log::RaftLog;
 use crate::raft::machine::Machine;
 use crate::raft::meters::Meters;
+use crate::raft::metrics_view::{Leading, MetricsView};
 use crate::raft::network::NetworkFactory;
 use crate::raft::restart::RestartGuard;
 use crate::raft::service::RaftService;
-use crate::raft::standing::{Leading, Standing};
 use crate::raft::types::{LogRecord, Logged, Raft, Types, Written};
 use openraft::error::{LinearizableReadError, RaftError};
 use openraft::raft::ReadPolicy;
@@ -140,12 +140,12 @@ pub struct LeaderState {
 #[derive(Clone)]
 pub struct Group {
     pub(super) raft: Raft,
-    gatherer: Gatherer,
+    batcher: ProposalBatcher,
     pub(super) machine: Machine,
     pub(super) log: Log<LogRecord>,
     meters: Arc<Meters>,
-    ear: Arc<Ear>,
-    standing: Standing,
+    leader_contact: Arc<LeaderContact>,
+    metrics_view: MetricsView,
     pub(super) config: Arc<GroupConfig>,
 }
 
@@ -165,14 +165,23 @@ impl Group {
         let raft = Raft::new(id.0, Arc::new(raft_config), network, RaftLog::new(log.clone()), machine.clone())
             .await
             .map_err(|error| GroupError::Stopped(error.to_string()))?;
-        let ear = Arc::new(Ear::new(config.lease(), Arc::clone(&clock)));
-        let standing = Standing::follow(&raft);
-        let guard = RestartGuard::start(&raft, standing.clone(), Arc::clone(&ear), mesh, clock).await;
+        let leader_contact = Arc::new(LeaderContact::new(config.lease(), Arc::clone(&clock)));
+        let metrics_view = MetricsView::follow(&raft);
+        let guard = RestartGuard::start(&raft, metrics_view.clone(), Arc::clone(&leader_contact), mesh, clock).await;
         let guard = guard.map_err(|error| GroupError::Stopped(error.to_string()))?;
-        let service =
-            RaftService::new(raft.clone(), standing.clone(), &machine, Arc::clone(&meters), Arc::clone(&ear), guard);
-        let gatherer = Gatherer::start(raft.clone());
-        Ok((Self { gatherer, raft, machine, log, meters, ear, standing, config: Arc::new(config) }, Arc::new(service)))
+        let service = RaftService::new(
+            raft.clone(),
+            metrics_view.clone(),
+            &machine,
+            Arc::clone(&meters),
+            Arc::clone(&leader_contact),
+            guard,
+        );
+        let batcher = ProposalBatcher::start(raft.clone());
+        Ok((
+            Self { batcher, raft, machine, log, meters, leader_contact, metrics_view, config: Arc::new(config) },
+            Arc::new(service),
+        ))
     }
 
     /// Makes this member the first of a new group. Harmless on a member of a group.
@@ -189,7 +198,7 @@ impl Group {
         if planted::is(Planted::FanOutBeforeCommit) && self.leading().is_self {
             self.machine.announce(&proposal);
         }
-        self.gatherer.write(Logged::new(proposal), bulk).await
+        self.batcher.write(Logged::new(proposal), bulk).await
     }
 
     /// Waits until the loop that owns the group has answered; a question without a meaning, for whoever watches over it.
@@ -256,17 +265,17 @@ impl Group {
 
     /// Who leads now, in short: what every proposal and every ping asks, so it waits for nobody and nobody waits for it.
     pub fn leading(&self) -> Leading {
-        self.standing.leading()
+        self.metrics_view.leading()
     }
 
     /// Why the core has stopped, once it has.
     pub fn stopped(&self) -> Option<String> {
-        self.standing.metrics().running_state.as_ref().err().map(ToString::to_string)
+        self.metrics_view.metrics().running_state.as_ref().err().map(ToString::to_string)
     }
 
     /// Who leads now, and how the group stands.
     pub fn leader_state(&self) -> LeaderState {
-        let metrics = self.standing.metrics();
+        let metrics = self.metrics_view.metrics();
         let Leading { leader, is_self, term, quorum_age, .. } = Leading::of(&metrics);
         let membership = metrics.membership_config.membership();
         let ids = |ids: Vec<u64>| ids.into_iter().map(MasterId).collect::<BTreeSet<_>>();
@@ -277,7 +286,7 @@ impl Group {
             term,
             quorum_age,
             last_log: metrics.last_log_index.unwrap_or(0),
-            applied: self.machine.state().applied_index(),
+            applied: self.machine.tables().applied_index(),
             voters: ids(membership.voter_ids().collect()),
             learners: ids(membership.learner_ids().collect()),
             joint: membership.get_joint_config().len() > 1,
@@ -288,7 +297,7 @@ impl Group {
 
     /// Waits until something about [`Group::leader_state`] changed, at most `within` and at least [`REST`].
     pub async fn changed(&self, within: Duration) {
-        let changed = self.standing.changed();
+        let changed = self.metrics_view.changed();
         let rest = REST.min(within);
         tokio::time::sleep(rest).await;
         let _ = tokio::time::timeout(within.saturating_sub(rest), changed).await;
@@ -296,18 +305,18 @@ impl Group {
 
     /// When a leader was heard.
     pub fn heard(&self) -> Heard {
-        self.ear.heard()
+        self.leader_contact.heard()
     }
 
     /// Since when a leader has been heard without a gap; zero if none ever was. Changes with the end of each gap.
     pub fn heard_since(&self) -> watch::Receiver<Duration> {
-        self.ear.since()
+        self.leader_contact.since()
     }
 
     /// Until when this member's copy was current at least, by what its leader says and what is applied here; `None` while no
     /// leader has said so since the last gap.
     pub fn current(&self) -> Option<Duration> {
-        self.ear.current(self.machine.state().applied_index())
+        self.leader_contact.current(self.machine.tables().applied_index())
     }
 
     /// What its traffic is measured by.
@@ -322,7 +331,7 @@ impl Group {
 
     /// How the log and the tables keep up with what is written to them.
     pub fn pressures(&self) -> [(&'static str, Pressure); 2] {
-        [("log", self.log.pressure()), ("state", self.machine.state().pressure())]
+        [("log", self.log.pressure()), ("state", self.machine.tables().pressure())]
     }
 
     /// The configuration it runs with.

@@ -1,4 +1,4 @@
-//! openraft's view of [`saltern_store::State`]: applies what is committed, and builds and installs snapshots.
+//! openraft's view of [`saltern_store::Tables`]: applies what is committed, and builds and installs snapshots.
 
 use crate::raft::types::{Entry, LogId, Membership, SnapshotMeta, Types, Written, pack, unpack};
 use crate::space::{Level, Space};
@@ -7,7 +7,7 @@ use openraft::alias::SnapshotOf;
 use openraft::storage::{ApplyResponder, EntryResponder, RaftSnapshotBuilder, RaftStateMachine, Snapshot};
 use openraft::{EntryPayload, OptionalSend};
 use saltern_store::command::{Command, Effect, JobCommand, Proposal, Reply};
-use saltern_store::{AppliedEntry, Item, Payload, Snapshot as Files, Snapshots, State, StoreError};
+use saltern_store::{AppliedEntry, Item, Payload, Snapshot as Files, Snapshots, StoreError, Tables};
 use saltern_wire::Revision;
 use std::io;
 use std::sync::Arc;
@@ -54,7 +54,7 @@ impl DiskWork {
 /// The state of this master, as openraft drives it.
 #[derive(Clone)]
 pub struct Machine {
-    state: Arc<State>,
+    state: Arc<Tables>,
     snapshots: Arc<Snapshots>,
     disk_work: DiskWork,
     space: Space,
@@ -69,7 +69,7 @@ const EFFECTS_QUEUE: usize = 8192;
 
 impl Machine {
     /// Over an open state.
-    pub fn new(state: Arc<State>, snapshots: Arc<Snapshots>, disk_work: DiskWork, space: Space) -> Self {
+    pub fn new(state: Arc<Tables>, snapshots: Arc<Snapshots>, disk_work: DiskWork, space: Space) -> Self {
         let applied = watch::Sender::new(state.applied_index());
         Self { state, snapshots, disk_work, space, effects: broadcast::Sender::new(EFFECTS_QUEUE), applied }
     }
@@ -85,7 +85,7 @@ impl Machine {
     }
 
     /// The tables.
-    pub fn state(&self) -> &Arc<State> {
+    pub fn tables(&self) -> &Arc<Tables> {
         &self.state
     }
 
@@ -151,7 +151,7 @@ impl Machine {
 
 /// A log entry as the store wants it. Its bytes are what was written (the log checks that), so that a command which does
 /// not decode is one of a newer build: this master stops until it is upgraded.
-pub(super) fn item(state: &State, entry: &Entry) -> io::Result<Item> {
+pub(super) fn item(state: &Tables, entry: &Entry) -> io::Result<Item> {
     let index = entry.log_id.index();
     let payload = match &entry.payload {
         EntryPayload::Blank => Payload::Blank,

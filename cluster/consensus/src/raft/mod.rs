@@ -13,20 +13,20 @@
 //!
 //! **Caveat.** openraft is an alpha, pinned exactly; `jepsen/` is the gate for every update of it.
 
+mod batch;
 pub mod compaction;
-mod ear;
-mod gather;
 pub mod group;
+mod leader_contact;
 pub mod log;
 pub mod machine;
 pub mod meters;
+mod metrics_view;
 pub mod network;
 pub mod refound;
 mod restart;
 pub mod runtime;
 pub mod service;
 mod shipping;
-mod standing;
 pub mod types;
 
 /// The target under which the library below writes its own log lines.
@@ -35,6 +35,6 @@ pub const LOG_TARGET: &str = "openraft";
 /// An entry as it stands in the log, for whoever reads a log without running it.
 pub type StoredEntry = types::LogRecord;
 
-pub use ear::Heard;
 pub use group::{Group, GroupConfig, GroupError, LeaderState};
-pub use standing::Leading;
+pub use leader_contact::Heard;
+pub use metrics_view::Leading;

@@ -20,7 +20,7 @@ use openraft::entry::RaftEntry;
 use openraft::vote::RaftLeaderId;
 use saltern_store::command::Proposal;
 use saltern_store::log::Done;
-use saltern_store::{Log, State};
+use saltern_store::{Log, Tables};
 use saltern_wire::io::Address;
 use saltern_wire::{LogicalTime, MasterId};
 use std::collections::{BTreeMap, BTreeSet};
@@ -70,7 +70,7 @@ pub struct Extent {
 }
 
 /// Reads how far they have come.
-pub fn extent(log: &Log<LogRecord>, state: &State) -> Result<Extent, RefoundError> {
+pub fn extent(log: &Log<LogRecord>, state: &Tables) -> Result<Extent, RefoundError> {
     let unreadable = |what: &str| {
         let what = what.to_owned();
         move |cause: String| RefoundError::Unreadable { what, cause }
@@ -108,7 +108,7 @@ pub fn extent(log: &Log<LogRecord>, state: &State) -> Result<Extent, RefoundErro
 }
 
 /// Position of the last entry that the log or the state holds.
-fn end(log: &Log<LogRecord>, state: &State) -> Result<Option<LogId>, RefoundError> {
+fn end(log: &Log<LogRecord>, state: &Tables) -> Result<Option<LogId>, RefoundError> {
     let unreadable = |cause| RefoundError::Unreadable { what: "the log's beginning".into(), cause };
     let last = log.last()?.map(|record| record.0.log_id);
     let purged = log.purged().map(|purged| unpack(&purged.position)).transpose().map_err(unreadable)?;
@@ -135,7 +135,7 @@ fn each(
 
 /// Applies every entry of the log that `copy` has not applied, committed or not: what the log will have made once it is
 /// carried on.
-pub fn replay(log: &Log<LogRecord>, copy: &State) -> Result<(), RefoundError> {
+pub fn replay(log: &Log<LogRecord>, copy: &Tables) -> Result<(), RefoundError> {
     each(log, copy.applied_index() + 1, |entry| {
         copy.apply(&[item(copy, entry)?])?;
         Ok(())
@@ -143,7 +143,7 @@ pub fn replay(log: &Log<LogRecord>, copy: &State) -> Result<(), RefoundError> {
 }
 
 /// Begins a log behind what `state` holds, in a folder that has none.
-pub fn begin(log: &Log<LogRecord>, state: &State) -> Result<(), RefoundError> {
+pub fn begin(log: &Log<LogRecord>, state: &Tables) -> Result<(), RefoundError> {
     let position = state.position().ok_or_else(|| RefoundError::Unreadable {
         what: "the position of the state".into(),
         cause: "it has none".into(),
@@ -154,7 +154,7 @@ pub fn begin(log: &Log<LogRecord>, state: &State) -> Result<(), RefoundError> {
 /// Writes that `alone`, reached at `mesh`, is the only voter from here on, and behind it `refound`. The index of the latter.
 pub fn carry_on(
     log: &Log<LogRecord>,
-    state: &State,
+    state: &Tables,
     alone: MasterId,
     mesh: &Address,
     refound: Proposal,

@@ -15,9 +15,9 @@
 
 use crate::mesh::Mesh;
 use crate::mesh::message::RaftCall;
-use crate::raft::ear::Ear;
+use crate::raft::leader_contact::LeaderContact;
+use crate::raft::metrics_view::MetricsView;
 use crate::raft::network::call;
-use crate::raft::standing::Standing;
 use crate::raft::types::{LogId, Raft, Types, Vote, pack};
 use openraft::raft::{VoteRequest, VoteResponse};
 use saltern_wire::MasterId;
@@ -71,12 +71,12 @@ impl RestartGuard {
     /// Guards a core that was started with its elections switched off, and switches them on when this master may stand.
     pub(super) async fn start(
         raft: &Raft,
-        standing: Standing,
-        ear: Arc<Ear>,
+        metrics_view: MetricsView,
+        leader_contact: Arc<LeaderContact>,
         mesh: Arc<Mesh>,
         clock: Arc<dyn Clock>,
     ) -> Result<Arc<Self>, openraft::error::Fatal<Types>> {
-        let own = standing.metrics().id;
+        let own = metrics_view.metrics().id;
         let members = raft.with_raft_state(|state| Arc::clone(state.membership_state.effective())).await?;
         let voters: BTreeSet<MasterId> = members.voter_ids().filter(|id| *id != own).map(MasterId).collect();
         if voters.is_empty() || planted::is(Planted::OldCopyVotes) {
@@ -93,7 +93,7 @@ impl RestartGuard {
             let asking = voters.iter().map(|voter| running.ask(&mesh, *voter, &question));
             tokio::select! {
                 _ = futures::future::join_all(asking) => {}
-                () = running.catch_up(&raft, &standing, &ear, &question) => {}
+                () = running.catch_up(&raft, &metrics_view, &leader_contact, &question) => {}
             }
         });
         Ok(guard)
@@ -130,10 +130,16 @@ impl RestartGuard {
     }
 
     /// Holds this master's own candidacy to the rules, until it has applied what a leader committed in its own term.
-    async fn catch_up(&self, raft: &Raft, standing: &Standing, ear: &Ear, question: &VoteRequest<Types>) {
+    async fn catch_up(
+        &self,
+        raft: &Raft,
+        metrics_view: &MetricsView,
+        leader_contact: &LeaderContact,
+        question: &VoteRequest<Types>,
+    ) {
         while let Ok(own) = raft.pre_vote(question.clone()).await {
-            let applied = standing.metrics().last_applied.as_ref().map_or(0, |last| last.index());
-            if standing.leading().is_settled || ear.current(applied).is_some() {
+            let applied = metrics_view.metrics().last_applied.as_ref().map_or(0, |last| last.index());
+            if metrics_view.leading().is_settled || leader_contact.current(applied).is_some() {
                 *self.peers() = None;
                 return raft.runtime_config().elect(true);
             }

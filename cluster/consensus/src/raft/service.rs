@@ -1,11 +1,11 @@
 //! The receiving side of Raft's messages.
 
 use crate::mesh::message::{RaftCall, Response};
-use crate::raft::ear::Ear;
+use crate::raft::leader_contact::LeaderContact;
 use crate::raft::machine::{DiskWork, Machine};
 use crate::raft::meters::Meters;
+use crate::raft::metrics_view::MetricsView;
 use crate::raft::restart::RestartGuard;
-use crate::raft::standing::Standing;
 use crate::raft::types::{Raft, SnapshotMeta, Types, Vote, pack, unpack};
 use crate::space::{Level, Space};
 use bytes::Bytes;
@@ -33,7 +33,7 @@ const SPENT_PAUSE: Duration = Duration::from_secs(1);
 /// Answers other masters' Raft messages.
 pub struct RaftService {
     raft: Raft,
-    standing: Standing,
+    metrics_view: MetricsView,
     snapshots: Arc<Snapshots>,
     disk_work: DiskWork,
     space: Space,
@@ -41,7 +41,7 @@ pub struct RaftService {
     /// Snapshots on their way here, by sender. A leader sends one at a time.
     receiving: Mutex<BTreeMap<MasterId, Arc<Receiving>>>,
     /// Told of every leader that is heard.
-    ear: Arc<Ear>,
+    leader_contact: Arc<LeaderContact>,
     guard: Arc<RestartGuard>,
 }
 
@@ -49,16 +49,16 @@ impl RaftService {
     /// For a running core.
     pub(super) fn new(
         raft: Raft,
-        standing: Standing,
+        metrics_view: MetricsView,
         machine: &Machine,
         meters: Arc<Meters>,
-        ear: Arc<Ear>,
+        leader_contact: Arc<LeaderContact>,
         guard: Arc<RestartGuard>,
     ) -> Self {
         let (snapshots, disk_work) = (Arc::clone(machine.snapshots()), machine.disk_work().clone());
         let space = machine.space().clone();
         let receiving = Mutex::default();
-        Self { raft, standing, snapshots, disk_work, space, meters, receiving, ear, guard }
+        Self { raft, metrics_view, snapshots, disk_work, space, meters, receiving, leader_contact, guard }
     }
 
     /// Refuses what would go onto a disk that is spent. Heartbeats are not concerned.
@@ -70,7 +70,7 @@ impl RaftService {
     /// Whether `master` is a member of the group, as far as this member's log says. The log knows its members from the first
     /// moment on, when the truth, which is applied later, may not know them yet.
     pub fn is_member(&self, master: MasterId) -> bool {
-        self.standing.metrics().membership_config.membership().get_node(&master.0).is_some()
+        self.metrics_view.metrics().membership_config.membership().get_node(&master.0).is_some()
     }
 
     /// Answers one message.
@@ -89,10 +89,10 @@ impl RaftService {
                     return Err("entries come in streams of their own".into());
                 }
                 self.guard.admit_leader(&rpc.vote, rpc.leader_commit.as_ref())?;
-                let word = self.ear.word(committed_of_its_own(&rpc));
+                let word = self.leader_contact.word(committed_of_its_own(&rpc));
                 let answer = self.take_heartbeat(rpc).await?;
                 if answer.is_success() {
-                    self.ear.hear(word);
+                    self.leader_contact.hear(word);
                 }
                 reply(&answer)
             }
@@ -179,7 +179,7 @@ impl RaftService {
         let write = move || receiving.write_chunk(&file, offset, &data);
         self.disk_work.run(write).await.map_err(text)?.map_err(text)?;
         self.meters.received(len);
-        self.ear.hear(self.ear.word(None));
+        self.leader_contact.hear(self.leader_contact.word(None));
         Ok(Response::Done)
     }
 
@@ -194,7 +194,7 @@ impl RaftService {
         let receiving = self.receiving().remove(&from).ok_or("no snapshot was announced")?;
         let snapshot = self.disk_work.run(move || receiving.finish()).await.map_err(text)?.map_err(text)?;
         let answer = self.raft.install_full_snapshot(vote, Snapshot { meta, snapshot }).await.map_err(text)?;
-        self.ear.hear(self.ear.word(None));
+        self.leader_contact.hear(self.leader_contact.word(None));
         reply(&answer.vote)
     }
 
@@ -222,7 +222,7 @@ impl RaftService {
                             if let Some(word) = words.pop_front()
                                 && !refused
                             {
-                                self.ear.hear(word);
+                                self.leader_contact.hear(word);
                             }
                             if sender.send(Bytes::from(pack::<StreamAppendResult<Types>>(&result))).await.is_err() {
                                 return;
@@ -239,7 +239,7 @@ impl RaftService {
                     },
                     request = next_request(&mut receiver, &queue, &self.guard) => match request {
                         Ok(_) if self.space.level() == Level::Spent => return tokio::time::sleep(SPENT_PAUSE).await,
-                        Ok(committed) => words.push_back(self.ear.word(committed)),
+                        Ok(committed) => words.push_back(self.leader_contact.word(committed)),
                         Err(cause) => {
                             tracing::debug!(%from, cause, "an append stream ended");
                             return;

@@ -109,7 +109,7 @@ impl Shipment<'_> {
     /// Waits until `bytes` more may go.
     async fn keep_pace(&self, bytes: u64) {
         loop {
-            let rate = self.machine.state().settings().snapshot_mib_per_second.saturating_mul(MIB);
+            let rate = self.machine.tables().settings().snapshot_mib_per_second.saturating_mul(MIB);
             let now = self.clock.monotonic();
             let pause = self.pace.lock().unwrap_or_else(PoisonError::into_inner).take(now, rate, bytes);
             let Some(pause) = pause else { return };

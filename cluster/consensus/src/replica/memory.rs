@@ -3,12 +3,12 @@
 
 use super::Replica;
 use crate::ca::Unsigned;
-use crate::pki::signer::Wanted;
+use crate::pki::signer::Signable;
 use crate::truth::{Committed, Lane, ProposeError, Quorum};
 use saltern_pubsub::clock::SystemClock;
 use saltern_store::command::{Applied, Command, KeyCommand, MasterCommand, Proposal};
 use saltern_store::kv::memory::MemoryEngine;
-use saltern_store::{AppliedEntry, Item, Payload, Soundness, State};
+use saltern_store::{AppliedEntry, Item, Payload, Soundness, Tables};
 use saltern_wire::access::Actor;
 use saltern_wire::crypto::{Fingerprint, Identity, Signature, Signed};
 use saltern_wire::io::{Address, Clock};
@@ -74,7 +74,7 @@ fn directory(version: u64, masters: u64) -> Signed<Directory> {
 
 /// What a test may switch, for all masters together.
 struct Shared {
-    members: Vec<(Arc<State>, broadcast::Sender<Arc<AppliedEntry>>)>,
+    members: Vec<(Arc<Tables>, broadcast::Sender<Arc<AppliedEntry>>)>,
     log: Vec<Item>,
     fail: Option<ProposeError>,
     /// Whether proposals wait.
@@ -87,16 +87,16 @@ struct Shared {
 
 /// One master of a cluster without Raft.
 #[derive(Clone)]
-pub struct Together {
+pub struct MemoryReplica {
     id: MasterId,
-    state: Arc<State>,
+    state: Arc<Tables>,
     effects: broadcast::Sender<Arc<AppliedEntry>>,
     shared: Arc<Mutex<Shared>>,
     clock: SystemClock,
     quorum: Arc<Mutex<Quorum>>,
 }
 
-impl Together {
+impl MemoryReplica {
     /// So many founded masters, with ids from 1.
     pub fn found(masters: u64) -> Vec<Self> {
         Self::found_with(masters, Settings::default())
@@ -107,7 +107,7 @@ impl Together {
         let clock = SystemClock::new();
         let mut members = Vec::new();
         for _ in 0..masters {
-            let state = State::open(Arc::new(MemoryEngine::new()), Path::new("/state"), Soundness::new())
+            let state = Tables::open(Arc::new(MemoryEngine::new()), Path::new("/state"), Soundness::new())
                 .expect("an empty disk");
             members.push((state, broadcast::Sender::new(1024)));
         }
@@ -120,7 +120,7 @@ impl Together {
             held: BTreeMap::new(),
         };
         let shared = Arc::new(Mutex::new(shared));
-        let member = |(id, (state, effects)): (u64, (Arc<State>, broadcast::Sender<_>))| Self {
+        let member = |(id, (state, effects)): (u64, (Arc<Tables>, broadcast::Sender<_>))| Self {
             id: MasterId(id),
             state,
             effects,
@@ -255,12 +255,12 @@ impl Together {
 }
 
 #[async_trait::async_trait]
-impl Replica for Together {
+impl Replica for MemoryReplica {
     fn id(&self) -> MasterId {
         self.id
     }
 
-    fn state(&self) -> &Arc<State> {
+    fn tables(&self) -> &Arc<Tables> {
         &self.state
     }
 
@@ -280,7 +280,7 @@ impl Replica for Together {
         LogicalTime::from_unix_micros(BEGIN_MICROS).plus(self.clock.monotonic())
     }
 
-    async fn sign(&self, wanted: &Wanted) -> Result<Signature, Unsigned> {
+    async fn sign(&self, wanted: &Signable) -> Result<Signature, Unsigned> {
         // Without a majority nobody signs, as with a real one.
         self.confirm(Duration::ZERO).await.map_err(|error| Unsigned(error.to_string()))?;
         Ok(ca().sign_message(&wanted.message(&self.state).map_err(Unsigned)?))
@@ -320,7 +320,7 @@ impl Replica for Together {
     }
 }
 
-impl Together {
+impl MemoryReplica {
     async fn carry(
         &self,
         actor: Option<Actor>,
@@ -344,7 +344,7 @@ impl Together {
 
 #[test]
 fn a_write_at_one_master_is_there_at_all() {
-    let masters = Together::found(3);
+    let masters = MemoryReplica::found(3);
     let minion = MinionId::new("web-1").expect("an id");
     let ordinal = masters[1].enrol(&minion, &Identity::from_seed([50; 32]));
     for master in &masters {

@@ -7,10 +7,10 @@
 pub mod memory;
 
 use crate::ca::Unsigned;
-use crate::pki::signer::Wanted;
+use crate::pki::signer::Signable;
 use crate::truth::{Committed, Lane, ProposeError, Quorum, Truth};
 use saltern_store::command::Command;
-use saltern_store::{AppliedEntry, State};
+use saltern_store::{AppliedEntry, Tables};
 use saltern_wire::access::Actor;
 use saltern_wire::crypto::Signature;
 use saltern_wire::{LogicalTime, MasterId, RequestId, Revision};
@@ -24,7 +24,7 @@ pub trait Replica: Send + Sync + 'static {
     /// Which master this is.
     fn id(&self) -> MasterId;
     /// What is applied here.
-    fn state(&self) -> &Arc<State>;
+    fn tables(&self) -> &Arc<Tables>;
     /// Every entry as it is applied. Whoever lags repairs from the tables.
     fn subscribe(&self) -> broadcast::Receiver<Arc<AppliedEntry>>;
     /// The newest applied entry.
@@ -38,7 +38,7 @@ pub trait Replica: Send + Sync + 'static {
         None
     }
     /// Has a majority of the masters sign with the CA's key.
-    async fn sign(&self, wanted: &Wanted) -> Result<Signature, Unsigned>;
+    async fn sign(&self, wanted: &Signable) -> Result<Signature, Unsigned>;
     /// Waits, at most `within`, until everything that was acknowledged anywhere before the call is applied here.
     async fn confirm(&self, within: Duration) -> Result<Revision, ProposeError>;
     /// Changes the truth; returns after this master has applied the change.
@@ -75,8 +75,8 @@ impl Replica for Truth {
         Truth::id(self)
     }
 
-    fn state(&self) -> &Arc<State> {
-        Truth::state(self)
+    fn tables(&self) -> &Arc<Tables> {
+        Truth::tables(self)
     }
 
     fn subscribe(&self) -> broadcast::Receiver<Arc<AppliedEntry>> {
@@ -99,7 +99,7 @@ impl Replica for Truth {
         Some(self.quarantines().subscribe())
     }
 
-    async fn sign(&self, wanted: &Wanted) -> Result<Signature, Unsigned> {
+    async fn sign(&self, wanted: &Signable) -> Result<Signature, Unsigned> {
         crate::ca::signing::sign(self, wanted).await
     }
 

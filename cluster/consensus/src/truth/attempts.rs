@@ -53,7 +53,7 @@ impl Attempts<'_> {
                 Err(ProposeRefusal::NoQuorum | ProposeRefusal::NotLeader(_)) => {}
             }
             if self.truth.is_lost() {
-                inner.witness.refuse(Reason::NoQuorum);
+                inner.rejections.refuse(Reason::NoQuorum);
                 return Err(if handed_over { ProposeError::Unknown } else { ProposeError::NoQuorum });
             }
             inner.group.changed(LEADER_POLL.min(left)).await;
@@ -65,7 +65,7 @@ impl Attempts<'_> {
         if handed_over {
             return ProposeError::Unknown;
         }
-        self.truth.0.witness.expire(Queue::Lane);
+        self.truth.0.rejections.expire(Queue::Lane);
         if led { ProposeError::Busy } else { ProposeError::NoQuorum }
     }
 

@@ -97,6 +97,6 @@ impl Truth {
     /// Whether `actor` may have `command` carried out, as far as is known here. A copy that cannot be read decides nothing: apply
     /// does.
     pub(super) fn permit(&self, actor: &Actor, command: &Command) -> Result<(), Refused> {
-        self.state().permit(actor, command, self.now()).unwrap_or(Ok(()))
+        self.tables().permit(actor, command, self.now()).unwrap_or(Ok(()))
     }
 }

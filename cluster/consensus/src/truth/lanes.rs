@@ -61,7 +61,7 @@ impl Truth {
     pub(super) async fn turn(&self, lane: Lane, within: Duration) -> Result<SemaphorePermit<'_>, ProposeRefusal> {
         let lanes = &self.0.lanes;
         let busy = |reason| {
-            self.0.witness.refuse(reason);
+            self.0.rejections.refuse(reason);
             ProposeRefusal::Busy
         };
         match lane {
@@ -72,7 +72,7 @@ impl Truth {
                 match tokio::time::timeout(within, lanes.bulk.acquire()).await {
                     Ok(turn) => turn.map_err(|_| ProposeRefusal::Busy),
                     Err(_) => {
-                        self.0.witness.expire(Queue::Lane);
+                        self.0.rejections.expire(Queue::Lane);
                         Err(ProposeRefusal::Busy)
                     }
                 }

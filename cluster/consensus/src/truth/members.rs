@@ -67,7 +67,7 @@ impl Truth {
         else {
             return tracing::warn!("a directory of masters was shown that the cluster's CA did not sign");
         };
-        let held = self.state().directory().and_then(|held| held.peek().ok());
+        let held = self.tables().directory().and_then(|held| held.peek().ok());
         // A follower that has not caught up shows one from before this master joined.
         let is_new = !given.replaces(&shown) && held.is_none_or(|held| !held.replaces(&shown));
         if is_new && shown.master(self.id()).is_none() {
@@ -100,7 +100,7 @@ impl Truth {
 
     /// Which part of the group this master is to take.
     pub fn wanted_role(&self) -> Option<Role> {
-        Some(self.state().directory()?.peek().ok()?.master(self.id())?.role)
+        Some(self.tables().directory()?.peek().ok()?.master(self.id())?.role)
     }
 
     /// Whether this master gives its minions away.

@@ -20,20 +20,20 @@ mod confirm;
 mod contact;
 mod denials;
 mod lanes;
+mod latencies;
 mod members;
 mod room;
 mod sameness;
-mod ways;
 
-use crate::admission::rejections::Witness;
+use crate::admission::rejections::RejectionLog;
 use crate::mesh::Mesh;
-use crate::mesh::latency::{Way, Ways};
+use crate::mesh::latency::{Latencies, Latency};
 use crate::mesh::message::{ProposeRefusal, Proposed};
 use crate::pki::ring::Keyring;
 use crate::pki::signer::Signer;
 use crate::quarantine::Quarantines;
 use crate::raft::{Group, GroupError, Leading};
-use crate::space::{Level, Room, Space};
+use crate::space::{DiskSpace, Level, Space};
 use crate::stamper::{Stamper, median};
 use attempts::Attempts;
 use confirm::Confirmations;
@@ -45,7 +45,7 @@ pub use members::Expelled;
 use members::Membership;
 use room::DecidingLevel;
 use saltern_store::command::{Applied, Command, Proposal};
-use saltern_store::{AppliedEntry, Check, State};
+use saltern_store::{AppliedEntry, Check, Tables};
 use saltern_wire::access::Actor;
 use saltern_wire::io::{Clock, Entropy, draw};
 use saltern_wire::profile::Profile;
@@ -99,7 +99,7 @@ pub enum ProposeError {
     Busy,
     /// A disk runs out of room. Nothing was written.
     #[error("{0}")]
-    NoRoom(Box<Room>),
+    NoRoom(Box<DiskSpace>),
     /// This master is stopping.
     #[error("this master is stopping")]
     Stopped,
@@ -176,9 +176,9 @@ pub struct Probed {
     /// The truth's time, if it leads.
     pub time: Option<LogicalTime>,
     /// The room on its disk.
-    pub room: Option<Room>,
+    pub room: Option<DiskSpace>,
     /// What it measured of its own ways.
-    pub ways: Vec<Way>,
+    pub latencies: Vec<Latency>,
     /// The profile that it runs with.
     pub runs: Option<Profile>,
     /// The number of the state secret in force, if it holds that one.
@@ -196,13 +196,13 @@ struct Inner {
     contact: Mutex<Contact>,
     stamper: Mutex<Stamper>,
     probes: Mutex<BTreeMap<MasterId, Probed>>,
-    ways: Mutex<Ways>,
+    latencies: Mutex<Latencies>,
     quarantines: Quarantines,
     lanes: Lanes,
     room: Mutex<DecidingLevel>,
     confirmations: Confirmations,
     membership: Membership,
-    witness: Arc<Witness>,
+    rejections: Arc<RejectionLog>,
     /// This master's part in signatures with the CA's key.
     signer: Signer,
     /// How many refusals are noted.
@@ -227,8 +227,8 @@ impl Truth {
         level: u32,
     ) -> Self {
         let started = clock.monotonic();
-        let witness = Witness::new(Arc::clone(&clock));
-        let stamper = Stamper::new(group.machine().state().time(), started);
+        let rejections = RejectionLog::new(Arc::clone(&clock));
+        let stamper = Stamper::new(group.machine().tables().time(), started);
         Self(Arc::new(Inner {
             id,
             level,
@@ -240,13 +240,13 @@ impl Truth {
             contact: Mutex::new(Contact::new(started)),
             stamper: Mutex::new(stamper),
             probes: Mutex::default(),
-            ways: Mutex::default(),
+            latencies: Mutex::default(),
             quarantines: Quarantines::default(),
             lanes: Lanes::default(),
             room: Mutex::default(),
             confirmations: Confirmations::default(),
             membership: Membership::default(),
-            witness,
+            rejections,
             signer: Signer::new(shares),
             denials: Mutex::new(Denials::new(started)),
             split: AtomicU64::new(0),
@@ -264,8 +264,8 @@ impl Truth {
     }
 
     /// The tables, as far as they are applied here.
-    pub fn state(&self) -> &Arc<State> {
-        self.0.group.machine().state()
+    pub fn tables(&self) -> &Arc<Tables> {
+        self.0.group.machine().tables()
     }
 
     /// The group member below.
@@ -274,8 +274,8 @@ impl Truth {
     }
 
     /// Counts what is refused, and tells who asked for it.
-    pub fn witness(&self) -> &Arc<Witness> {
-        &self.0.witness
+    pub fn rejections(&self) -> &Arc<RejectionLog> {
+        &self.0.rejections
     }
 
     /// The other masters.
@@ -289,7 +289,7 @@ impl Truth {
     }
 
     /// The room on the disk of another master, if it answered the last probe.
-    pub fn room_of(&self, master: MasterId) -> Option<Room> {
+    pub fn room_of(&self, master: MasterId) -> Option<DiskSpace> {
         let probes = self.0.probes.lock().unwrap_or_else(PoisonError::into_inner);
         probes.get(&master).filter(|probed| probed.reachable)?.room.clone()
     }
@@ -335,9 +335,9 @@ impl Truth {
         if let Some(actor) = &actor
             && let Err(refused) = self.permit(actor, &command)
         {
-            let (action, target) = self.state().describe(&command);
+            let (action, target) = self.tables().describe(&command);
             Box::pin(self.note_denied(actor.clone(), action, target, refused.to_string())).await;
-            return Ok(Committed { revision: self.revision(), time: self.state().time(), applied: Err(refused) });
+            return Ok(Committed { revision: self.revision(), time: self.tables().time(), applied: Err(refused) });
         }
         let _under_way = self.0.membership.begin();
         let request = match (lane, request) {
@@ -372,7 +372,7 @@ impl Truth {
             return Err(ProposeRefusal::NotLeader(leading.leader));
         }
         if let Some(Err(refused)) = proposal.actor.as_ref().map(|actor| self.permit(actor, &proposal.command)) {
-            return Ok(Proposed { revision: self.revision(), time: self.state().time(), applied: Err(refused) });
+            return Ok(Proposed { revision: self.revision(), time: self.tables().time(), applied: Err(refused) });
         }
         self.require_room(&proposal.command)?;
         let deadline = self.0.clock.monotonic() + within.min(PROPOSE_TIMEOUT);
@@ -383,7 +383,7 @@ impl Truth {
         self.settle_clock().await;
         let left = deadline.saturating_sub(self.0.clock.monotonic());
         if left.is_zero() {
-            self.0.witness.expire(crate::admission::rejections::Queue::Lane);
+            self.0.rejections.expire(crate::admission::rejections::Queue::Lane);
             return Err(ProposeRefusal::Busy);
         }
         proposal.stamp = self.now();
@@ -427,7 +427,7 @@ impl Truth {
 
     /// The newest entry applied here.
     pub fn revision(&self) -> Revision {
-        Revision(self.state().applied_index())
+        Revision(self.tables().applied_index())
     }
 
     /// Waits until `revision` is applied here. `Unknown` if that does not happen within `within`.
@@ -519,7 +519,7 @@ impl Truth {
     pub fn now(&self) -> LogicalTime {
         let now = self.0.clock.monotonic();
         let mut stamper = self.stamper();
-        stamper.handle_applied(self.state().time(), now);
+        stamper.handle_applied(self.tables().time(), now);
         stamper.estimate(now)
     }
 
@@ -560,16 +560,16 @@ impl Truth {
         if probed.reachable {
             self.0.quarantines.handle_heard(of, self.0.clock.monotonic());
         }
-        self.ways().handle_round_trip(of, probed.round_trip_us.filter(|_| probed.reachable));
+        self.latencies().handle_round_trip(of, probed.round_trip_us.filter(|_| probed.reachable));
         if probed.reachable {
-            self.ways().handle_report(of, probed.ways.clone(), probed.runs);
+            self.latencies().handle_report(of, probed.latencies.clone(), probed.runs);
         }
         self.0.probes.lock().unwrap_or_else(PoisonError::into_inner).insert(of, probed);
     }
 
     /// Forgets what was probed of masters that are gone: their clocks count no more.
     pub fn retain_probes(&self, masters: &BTreeSet<MasterId>) {
-        self.ways().retain(masters);
+        self.latencies().retain(masters);
         self.0.probes.lock().unwrap_or_else(PoisonError::into_inner).retain(|id, _| masters.contains(id));
     }
 

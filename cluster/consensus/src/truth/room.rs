@@ -2,7 +2,7 @@
 
 use super::Truth;
 use crate::mesh::message::ProposeRefusal;
-use crate::space::{Level, Room, bears, deciding};
+use crate::space::{DiskSpace, Level, bears, deciding};
 use saltern_store::command::Command;
 use std::sync::PoisonError;
 use std::time::Duration;
@@ -44,7 +44,7 @@ impl Truth {
         }
     }
 
-    fn deciding_room(&self) -> Room {
+    fn deciding_room(&self) -> DiskSpace {
         let leader = self.0.group.leader_state();
         let own = self.space().room();
         let room = |id: &_| if *id == self.0.id { Some(own.clone()) } else { self.room_of(*id) };

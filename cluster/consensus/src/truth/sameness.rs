@@ -11,7 +11,7 @@ impl Truth {
     /// The hash of this master's state at some of its newest entries, as a probe is answered with: at once, and without any while
     /// entries are being applied.
     pub fn own_checks(&self) -> Vec<(u64, u64)> {
-        self.state().checks_at_once().unwrap_or_default().into_iter().map(|check| (check.index, check.hash)).collect()
+        self.tables().checks_at_once().unwrap_or_default().into_iter().map(|check| (check.index, check.hash)).collect()
     }
 
     /// What every other master that answered its last probe said of its own.

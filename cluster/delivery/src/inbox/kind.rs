@@ -1,6 +1,6 @@
 //! What is batched on its way into the log: acceptances with parts of returns, mine values that have not changed.
 
-use super::pile::Bounds;
+use super::batch_queue::Bounds;
 use super::{EAGER_ENTRIES_MAX, ENTRIES_IN_FLIGHT_MAX, ITEM_OVERHEAD_BYTES};
 use saltern_store::command::{Command, JobCommand, MineAffirmation, MineCommand, Reply};
 use saltern_wire::job::{Recorded, ReturnPart};

@@ -5,7 +5,7 @@
 //!            ── report ──────────▶ room ──▶ unchanged: the stamp alone, the same way · changed: one proposal a minion
 //! ```
 //!
-//! * [`saltern_consensus::admission::budget`] bounds what all of them and each of them hold, [`pile`] decides whose turn it is, [`kind`] says what is batched.
+//! * [`saltern_consensus::admission::budget`] bounds what all of them and each of them hold, [`batch_queue`] decides whose turn it is, [`kind`] says what is batched.
 //!
 //! **Invariants.** Every waiter is answered exactly once: with its own verdict if its entry was applied, with a refusal
 //! otherwise. A call whose deadline passes while all of it still waits is dropped before it is proposed and refused as busy;
@@ -14,16 +14,16 @@
 //!
 //! **It refuses** to hold more than [`ROOM_BYTES`] of what minions sent: they keep it on their disks and come back.
 
+pub mod batch_queue;
 mod kind;
-pub mod pile;
 
+use batch_queue::{BatchQueue, Bounds};
 use futures::StreamExt;
 use futures::stream::FuturesUnordered;
 use kind::{Affirms, Delivered, Deliveries, Delivery, Kind};
-use pile::{Bounds, Pile};
 use roaring::RoaringBitmap;
-use saltern_consensus::admission::budget::{Place, Room};
-use saltern_consensus::admission::rejections::{Queue, Reason, Witness};
+use saltern_consensus::admission::budget::{FairBudget, Reservation};
+use saltern_consensus::admission::rejections::{Queue, Reason, RejectionLog};
 use saltern_consensus::replica::Replica;
 use saltern_consensus::truth::{Committed, Lane, ProposeError};
 use saltern_store::StoreError;
@@ -73,11 +73,11 @@ const AFFIRM_ATTEMPTS: u32 = 3;
 pub struct Inbox {
     replica: Arc<dyn Replica>,
     clock: Arc<dyn Clock>,
-    witness: Arc<Witness>,
+    rejections: Arc<RejectionLog>,
     deliveries: mpsc::Sender<Waiting<Deliveries>>,
     affirms: mpsc::Sender<Waiting<Affirms>>,
     reports: Arc<Semaphore>,
-    room: Room<u32>,
+    room: FairBudget<u32>,
 }
 
 /// Who asks, and how long it waits.
@@ -94,17 +94,17 @@ impl Inbox {
     pub fn start(
         replica: Arc<dyn Replica>,
         clock: Arc<dyn Clock>,
-        witness: Arc<Witness>,
+        rejections: Arc<RejectionLog>,
         tasks: &TaskTracker,
         cancel: &CancellationToken,
     ) -> Self {
         let (deliveries, deliveries_waiting) = mpsc::channel(QUEUE_MAX);
         let (affirms, affirms_waiting) = mpsc::channel(QUEUE_MAX);
-        let carrier = Carrier { replica: Arc::clone(&replica), clock: Arc::clone(&clock) };
-        tasks.spawn(run::<Deliveries>(carrier.clone(), deliveries_waiting, cancel.clone()));
-        tasks.spawn(run::<Affirms>(carrier, affirms_waiting, cancel.clone()));
+        let proposer = Proposer { replica: Arc::clone(&replica), clock: Arc::clone(&clock) };
+        tasks.spawn(run::<Deliveries>(proposer.clone(), deliveries_waiting, cancel.clone()));
+        tasks.spawn(run::<Affirms>(proposer, affirms_waiting, cancel.clone()));
         let reports = Arc::new(Semaphore::new(ENTRIES_IN_FLIGHT_MAX));
-        Self { replica, clock, witness, deliveries, affirms, reports, room: Room::new(ROOM_BYTES) }
+        Self { replica, clock, rejections, deliveries, affirms, reports, room: FairBudget::new(ROOM_BYTES) }
     }
 
     /// Records parts of returns; one verdict a part, in order, and a revision that holds them all.
@@ -166,21 +166,21 @@ impl Inbox {
     }
 
     async fn propose_news(&self, asker: Asker, reports: Vec<MineReport>) -> Result<Revision, Refusal> {
-        let mut pile = Pile::new(REPORT_BOUNDS);
+        let mut batch_queue = BatchQueue::new(REPORT_BOUNDS);
         for report in reports {
             let weight = weight_of(&report);
-            pile.push(asker.ordinal.0, report, weight);
+            batch_queue.push(asker.ordinal.0, report, weight);
         }
         let mut revision = Revision(0);
-        while let Some(reports) = pile.poll_batch() {
+        while let Some(reports) = batch_queue.poll_batch() {
             let Ok(turn) = tokio::time::timeout(self.left(asker), self.reports.acquire()).await else {
-                return Err(late(&self.witness));
+                return Err(late(&self.rejections));
             };
             let _turn = turn.map_err(|_| Refusal::Unknown)?;
             let command = Command::Mine(MineCommand::Report { minion: asker.ordinal, reports });
             let proposed = self.replica.propose_within(Lane::Bulk, command, None, self.left(asker)).await;
             revision = settle(proposed)?.1;
-            pile.handle_landed();
+            batch_queue.handle_landed();
         }
         Ok(revision)
     }
@@ -188,7 +188,7 @@ impl Inbox {
     /// How a report stands to what the truth holds here.
     fn compare(&self, ordinal: Ordinal, report: &MineReport) -> Result<Compared, Refusal> {
         let whose = RoaringBitmap::from_iter([ordinal.0]);
-        let held = self.replica.state().mine(&whose, &report.function).map_err(|error| unreadable(&error))?;
+        let held = self.replica.tables().mine(&whose, &report.function).map_err(|error| unreadable(&error))?;
         // A tombstone is not listed: taking a value away twice is an entry, and harmless.
         let Some(held) = held.first() else { return Ok(Compared::News) };
         Ok(match Some(&held.value) == report.value.as_ref() {
@@ -203,9 +203,9 @@ impl Inbox {
         })
     }
 
-    fn make_room(&self, asker: Asker, bytes: usize) -> Result<Arc<Place<u32>>, Refusal> {
+    fn make_room(&self, asker: Asker, bytes: usize) -> Result<Arc<Reservation<u32>>, Refusal> {
         self.room.take(asker.ordinal.0, bytes).map(Arc::new).ok_or_else(|| {
-            self.witness.refuse(Reason::InboxRoom);
+            self.rejections.refuse(Reason::InboxRoom);
             Refusal::Busy { retry_after_ms: RETRY_AFTER_MS }
         })
     }
@@ -224,7 +224,7 @@ impl Inbox {
         &self,
         queue: &mpsc::Sender<Waiting<K>>,
         asker: Asker,
-        place: Arc<Place<u32>>,
+        place: Arc<Reservation<u32>>,
         items: impl Iterator<Item = K::Item>,
     ) -> Result<(Vec<K::Verdict>, Revision), Refusal> {
         let claim = Claim::new();
@@ -248,15 +248,15 @@ impl Inbox {
         };
         match tokio::time::timeout(self.left(asker), verdicts).await {
             Ok(outcome) => outcome,
-            Err(_) if claim.give_up() => Err(late(&self.witness)),
+            Err(_) if claim.give_up() => Err(late(&self.rejections)),
             Err(_) => Err(Refusal::Unknown),
         }
     }
 }
 
 /// Nobody waits any more, and nothing was written.
-pub fn late(witness: &Witness) -> Refusal {
-    witness.expire(Queue::Inbox);
+pub fn late(rejections: &RejectionLog) -> Refusal {
+    rejections.expire(Queue::Inbox);
     Refusal::Busy { retry_after_ms: RETRY_AFTER_MS }
 }
 
@@ -325,20 +325,20 @@ struct Waiting<K: Kind> {
     asker: Asker,
     claim: SharedClaim,
     /// Held until the item is settled, even if nobody waits for it any more.
-    _place: Arc<Place<u32>>,
+    _place: Arc<Reservation<u32>>,
     answer: oneshot::Sender<Result<(K::Verdict, Revision), Refusal>>,
 }
 
 /// What carries batches.
 #[derive(Clone)]
-struct Carrier {
+struct Proposer {
     replica: Arc<dyn Replica>,
     clock: Arc<dyn Clock>,
 }
 
 /// The loop of one kind: gathers, proposes, answers.
-async fn run<K: Kind>(carrier: Carrier, mut queue: mpsc::Receiver<Waiting<K>>, cancel: CancellationToken) {
-    let mut pile: Pile<Waiting<K>> = Pile::new(K::BOUNDS);
+async fn run<K: Kind>(proposer: Proposer, mut queue: mpsc::Receiver<Waiting<K>>, cancel: CancellationToken) {
+    let mut batch_queue: BatchQueue<Waiting<K>> = BatchQueue::new(K::BOUNDS);
     let mut under_way = FuturesUnordered::new();
     let mut fresh = Vec::new();
     loop {
@@ -353,23 +353,23 @@ async fn run<K: Kind>(carrier: Carrier, mut queue: mpsc::Receiver<Waiting<K>>, c
                 }
                 for waiting in fresh.drain(..) {
                     let weight = K::weight(&waiting.item);
-                    pile.push(waiting.asker.ordinal.0, waiting, weight);
+                    batch_queue.push(waiting.asker.ordinal.0, waiting, weight);
                 }
             }
-            Some(()) = under_way.next() => pile.handle_landed(),
+            Some(()) = under_way.next() => batch_queue.handle_landed(),
         }
-        while let Some(mut batch) = pile.poll_batch() {
+        while let Some(mut batch) = batch_queue.poll_batch() {
             batch.retain(|waiting| waiting.claim.take());
             if batch.is_empty() {
-                pile.handle_landed();
+                batch_queue.handle_landed();
                 continue;
             }
-            under_way.push(carrier.carry(batch));
+            under_way.push(proposer.carry(batch));
         }
     }
 }
 
-impl Carrier {
+impl Proposer {
     /// Carries one batch through the log and answers everyone in it.
     async fn carry<K: Kind>(&self, batch: Vec<Waiting<K>>) {
         let items: Vec<K::Item> = batch.iter().map(|waiting| waiting.item.clone()).collect();

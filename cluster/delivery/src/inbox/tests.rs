@@ -1,7 +1,7 @@
 //! Everyone is answered once, with its own verdict, and entries keep their bounds, whatever comes in whatever order.
 
 use super::*;
-use saltern_consensus::replica::memory::{CLUSTER, Together, master_key};
+use saltern_consensus::replica::memory::{CLUSTER, MemoryReplica, master_key};
 use saltern_store::command::JobCommand;
 use saltern_wire::crypto::{Identity, Signed};
 use saltern_wire::job::{Job, Outcome, OutcomeKind};
@@ -11,19 +11,19 @@ use saltern_wire::target::Target;
 use saltern_wire::{LogicalTime, Map, MasterId, MinionId, RequestId, Value};
 
 struct Scene {
-    master: Together,
+    master: MemoryReplica,
     inbox: Inbox,
-    witness: Arc<Witness>,
+    rejections: Arc<RejectionLog>,
     _stop: tokio_util::sync::DropGuard,
 }
 
 fn scene() -> Scene {
-    let master = Together::found(1).remove(0);
+    let master = MemoryReplica::found(1).remove(0);
     let stop = CancellationToken::new();
     let clock: Arc<dyn Clock> = Arc::new(master.clock());
-    let witness = Witness::new(Arc::clone(&clock));
-    let inbox = Inbox::start(master.replica(), clock, Arc::clone(&witness), &TaskTracker::new(), &stop);
-    Scene { master, inbox, witness, _stop: stop.drop_guard() }
+    let rejections = RejectionLog::new(Arc::clone(&clock));
+    let inbox = Inbox::start(master.replica(), clock, Arc::clone(&rejections), &TaskTracker::new(), &stop);
+    Scene { master, inbox, rejections, _stop: stop.drop_guard() }
 }
 
 impl Scene {
@@ -140,7 +140,7 @@ async fn everyone_gets_its_own_verdict_and_entries_keep_their_bounds() {
     }
     assert!(entries.len() * 2 < total, "{} entries for {total} parts are no batches", entries.len());
     for jid in &jobs {
-        assert!(scene.master.replica().state().job(jid).expect("readable").expect("held").done.is_some());
+        assert!(scene.master.replica().tables().job(jid).expect("readable").expect("held").done.is_some());
     }
 }
 
@@ -163,7 +163,7 @@ async fn a_failure_reaches_everyone_in_the_entry_and_the_next_one_works() {
     }
     scene.master.fail(None);
     scene.inbox.accept(asker(ordinal), vec![jid]).await.expect("accepted");
-    assert!(scene.master.replica().state().job(&jid).expect("readable").expect("held").accepted.contains(ordinal.0));
+    assert!(scene.master.replica().tables().job(&jid).expect("readable").expect("held").accepted.contains(ordinal.0));
     let (recorded, _) = scene.inbox.record(asker(ordinal), returned(jid, "x")).await.expect("recorded");
     assert_eq!(recorded, [Recorded::Committed]);
 }
@@ -208,7 +208,7 @@ async fn of_mine_values_that_did_not_change_only_the_stamp_is_proposed() {
         let mine = |command: &Command| matches!(command, Command::Mine(_));
         assert_eq!(scene.master.asked().iter().filter(|command| mine(command)).count(), proposals, "{shown}");
         let whose = RoaringBitmap::from_iter([ordinal.0]);
-        let held = scene.master.replica().state().mine(&whose, "network.ip_addrs").expect("readable");
+        let held = scene.master.replica().tables().mine(&whose, "network.ip_addrs").expect("readable");
         assert_eq!(
             held.first().map(|entry| entry.value.clone()),
             expect.map(|text| Value::String(text.into())),
@@ -221,14 +221,14 @@ async fn of_mine_values_that_did_not_change_only_the_stamp_is_proposed() {
 /// stamp that was raised for that keeps it out. And a value that another master wrote meanwhile is not blessed by it.
 #[tokio::test(start_paused = true)]
 async fn an_old_mine_value_never_takes_the_place_of_a_newer_one_that_was_reported_again() {
-    let masters = Together::found(2);
+    let masters = MemoryReplica::found(2);
     let stop = CancellationToken::new();
     let inboxes: Vec<Inbox> = masters
         .iter()
         .map(|master| {
             let clock: Arc<dyn Clock> = Arc::new(master.clock());
-            let witness = Witness::new(Arc::clone(&clock));
-            Inbox::start(master.replica(), clock, witness, &TaskTracker::new(), &stop)
+            let rejections = RejectionLog::new(Arc::clone(&clock));
+            Inbox::start(master.replica(), clock, rejections, &TaskTracker::new(), &stop)
         })
         .collect();
     let ordinal = masters[0].enrol(&MinionId::new("web-1").expect("an id"), &Identity::from_seed([50; 32]));
@@ -238,7 +238,7 @@ async fn an_old_mine_value_never_takes_the_place_of_a_newer_one_that_was_reporte
         stamp: MineStamp { incarnation: 1, counter },
     };
     let held = |place: usize| {
-        let held = masters[place].replica().state().mine(&RoaringBitmap::from_iter([ordinal.0]), "f");
+        let held = masters[place].replica().tables().mine(&RoaringBitmap::from_iter([ordinal.0]), "f");
         let held = held.expect("readable").remove(0);
         (held.stamp.counter, held.value.as_str().expect("text").to_owned())
     };
@@ -285,7 +285,7 @@ async fn work_that_nobody_waits_for_any_more_is_not_proposed_and_is_refused_not_
     let under_way: usize = scene.entries().iter().map(|(items, _)| items).sum();
     assert!(under_way > 0 && unknown == under_way, "{unknown} unknown, {under_way} under way");
     assert_eq!(refused, jobs.len() - under_way);
-    assert_eq!(scene.witness.expired(Queue::Inbox), u64::try_from(refused).expect("few"));
+    assert_eq!(scene.rejections.expired(Queue::Inbox), u64::try_from(refused).expect("few"));
     scene.master.flow();
     for jid in &jobs {
         scene.inbox.record(asker(ordinal), returned(*jid, "x")).await.expect("recorded now");
@@ -312,7 +312,7 @@ async fn a_flood_of_one_minion_does_not_hold_up_the_others() {
         }
     }
     assert!(scene.inbox.held_bytes() <= ROOM_BYTES / 2 && refused > 0, "{} bytes held", scene.inbox.held_bytes());
-    assert_eq!(scene.witness.refused(Reason::InboxRoom), refused);
+    assert_eq!(scene.rejections.refused(Reason::InboxRoom), refused);
     let others = minions[1..].iter().map(|ordinal| scene.inbox.record(asker(*ordinal), returned(jid, "x")));
     let others = futures::future::join_all(others);
     let mut others = std::pin::pin!(others);
@@ -331,7 +331,7 @@ async fn a_flood_of_one_minion_does_not_hold_up_the_others() {
 
 #[tokio::test(start_paused = true)]
 async fn a_master_that_stops_answers_unknown() {
-    let Scene { master, inbox, witness: _, _stop } = scene();
+    let Scene { master, inbox, rejections: _, _stop } = scene();
     let ordinal = master.enrol(&MinionId::new("web-1").expect("an id"), &Identity::from_seed([50; 32]));
     drop(_stop);
     let jid = JobId::mint(LogicalTime::ZERO, 0);
@@ -365,7 +365,7 @@ async fn acceptances_travel_with_returns_and_not_beside_their_own() {
     };
     tokio::join!(early, late);
     let state = scene.master.replica();
-    let held = state.state().job(&job).expect("readable").expect("held");
+    let held = state.tables().job(&job).expect("readable").expect("held");
     assert_eq!((held.accepted.len(), held.answered.len()), (30, 70));
     let carried: Vec<(usize, usize)> = scene.master.asked().iter().filter_map(carried).collect();
     assert_eq!(carried.iter().map(|(_, returns)| returns).sum::<usize>(), 70);

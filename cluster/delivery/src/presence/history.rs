@@ -64,7 +64,7 @@ impl History {
             };
             match heard {
                 Ok(change) => {
-                    let (at, state) = (replica.now(), Arc::clone(replica.state()));
+                    let (at, state) = (replica.now(), Arc::clone(replica.tables()));
                     let mut steps = self.lock();
                     steps.note(&change, at);
                     if steps.0.len() as u64 > state.counts().accepted {

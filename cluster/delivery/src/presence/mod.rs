@@ -242,12 +242,12 @@ impl Presence {
             table.poll_lost(now, at)
         };
         self.announce(change);
-        let state = self.shared.replica.state();
+        let state = self.shared.replica.tables();
         self.lock().forget(|minion| state.ordinal_of(minion).is_some());
     }
 
     fn learn_peers(&self) {
-        let signed = self.shared.replica.state().directory();
+        let signed = self.shared.replica.tables().directory();
         let Some(directory) = signed.and_then(|signed| signed.peek().ok()) else { return };
         let serving = directory.masters.iter().filter(|master| master.state != MasterState::Joining);
         let masters = serving.map(|master| master.id).collect();

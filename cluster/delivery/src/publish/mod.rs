@@ -1,11 +1,11 @@
-//! Brings what the truth decides to the minions attached here: jobs, revocations, directories, beacons.
+//! Brings what the truth decides to the minions attached here: jobs, revocations, directories, keepalives.
 //!
 //! ```text
 //!   applied entries ─▶ JobOpened  ─▶ one sealed frame to all, or an offer down each targeted session
 //!                   ─▶ Key        ─▶ evict, withdraw the capability, rekey  ·  or have the session look again
 //!                   ─▶ Directory  ─▶ every session
 //!   seated minions  ─▶ the open jobs that they have not accepted
-//!   timers          ─▶ beacons, the sweep, the hourly key
+//!   timers          ─▶ keepalives, the sweep, the hourly key
 //! ```
 //!
 //! **Invariants.** Nothing is published before it is applied here, and no job whose time to live is over. A revoked session
@@ -18,19 +18,19 @@ pub mod ledger;
 
 use crate::sessions::session::last_words;
 use crate::sessions::{Sessions, SharedPublisher};
-use ledger::{Due, Ledger, Road, Round, road};
+use ledger::{Due, Ledger, Round, Route, route};
 use roaring::RoaringBitmap;
 use saltern_consensus::replica::Replica;
 use saltern_store::command::Effect;
 use saltern_store::{AppliedEntry, StoreError};
 use saltern_wire::crypto::Signed;
 use saltern_wire::fanout::frame::SealError;
-use saltern_wire::fanout::{Beacon, Broadcast, Offer};
+use saltern_wire::fanout::{Broadcast, Keepalive, Offer};
 use saltern_wire::io::{Clock, Entropy, Io, draw};
 use saltern_wire::job::Job;
 use saltern_wire::key::{KeyRecord, KeyState};
 use saltern_wire::planted::{self, Planted};
-use saltern_wire::session::{Standing, ToMinion};
+use saltern_wire::session::{KeyStatus, ToMinion};
 use saltern_wire::{JobId, LogicalTime, Ordinal, fault_point};
 use std::pin::pin;
 use std::sync::Arc;
@@ -121,7 +121,7 @@ impl Publishing {
         let mut quorum = ticks(QUORUM_EVERY);
         let mut rekey = ticks(REKEY_EVERY);
         rekey.reset();
-        let mut beacon = pin!(tokio::time::sleep(Duration::ZERO));
+        let mut keepalive = pin!(tokio::time::sleep(Duration::ZERO));
         loop {
             tokio::select! {
                 biased;
@@ -132,10 +132,10 @@ impl Publishing {
                     }
                 }
                 Some(ordinal) = seated.recv() => self.handle_seated(ordinal, &mut seated),
-                () = &mut beacon => beacon.set(tokio::time::sleep(self.beacon())),
+                () = &mut keepalive => keepalive.set(tokio::time::sleep(self.keepalive())),
                 _ = quorum.tick() => {
                     if self.quorum_changed() {
-                        beacon.set(tokio::time::sleep(self.beacon()));
+                        keepalive.set(tokio::time::sleep(self.keepalive()));
                     }
                 }
                 _ = sweep.tick() => self.sweep(),
@@ -191,8 +191,8 @@ impl Publishing {
                 Effect::Directory { directory } => {
                     let message = Arc::new(ToMinion::Directory(directory.clone()));
                     // Standby sessions too: the minion's primary master may be the one that was removed.
-                    for mailbox in self.sessions.roster().everyone() {
-                        mailbox.push(Arc::clone(&message));
+                    for send_queue in self.sessions.roster().everyone() {
+                        send_queue.push(Arc::clone(&message));
                     }
                 }
                 Effect::Replaced => {
@@ -209,11 +209,11 @@ impl Publishing {
     /// A key changed: whoever must not stay leaves now, whoever may looks again.
     fn handle_key(&mut self, record: &KeyRecord, deleted: bool) {
         let standing = match record.state {
-            _ if deleted => Standing::Deleted,
+            _ if deleted => KeyStatus::Deleted,
             KeyState::Rejected if planted::is(Planted::RejectedKeyServed) => return,
-            KeyState::Rejected => Standing::Rejected,
-            KeyState::Denied => Standing::Denied,
-            KeyState::Accepted if record.cloned.is_some() => Standing::Cloned,
+            KeyState::Rejected => KeyStatus::Rejected,
+            KeyState::Denied => KeyStatus::Denied,
+            KeyState::Accepted if record.cloned.is_some() => KeyStatus::Cloned,
             KeyState::Accepted | KeyState::Pending => return self.sessions.recheck(&record.public_key),
         };
         if self.sessions.evict(&record.public_key, last_words(standing)) {
@@ -226,14 +226,14 @@ impl Publishing {
     fn handle_opened(&mut self, jid: JobId, signed: &Signed<Job>, opened: LogicalTime) {
         // The truth may be ahead of this effect: whoever has accepted meanwhile, through another master, is left out.
         let early = || signed.peek().ok().filter(|_| planted::is(Planted::FanOutBeforeCommit));
-        let waiting = self.replica.state().waiting_for(&jid).or_else(|| early().map(|job| job.targets.clone()));
+        let waiting = self.replica.tables().waiting_for(&jid).or_else(|| early().map(|job| job.targets.clone()));
         let Some(waiting) = waiting else { return };
         let job = match signed.peek() {
             Ok(job) => job,
             Err(error) => return tracing::error!(%jid, %error, "a job in the log cannot be read"),
         };
         self.newest_job = self.newest_job.max(Some(jid));
-        if self.replica.state().batch_of(&jid).is_some() {
+        if self.replica.tables().batch_of(&jid).is_some() {
             // Its minions are told as their turns come.
             return;
         }
@@ -242,15 +242,15 @@ impl Publishing {
         let Some(offer) = self.offer_of(signed, job.expires()) else { return };
         fault_point!("publish.before");
         let roster = self.sessions.roster();
-        let road = road(roster.count_of(&waiting), roster.counts().accepted);
-        let sent = road == Road::Fanout && self.publish(&Broadcast::Job(offer.clone()));
+        let route = route(roster.count_of(&waiting), roster.counts().accepted);
+        let sent = route == Route::Fanout && self.publish(&Broadcast::Job(offer.clone()));
         let roster = self.sessions.roster();
         // A frame reaches whoever has subscribed. Nobody else is looked up: there are thousands of them.
         let whom = if sent { waiting & roster.seated_since(now.saturating_sub(SUBSCRIBING)) } else { waiting };
         let message = Arc::new(ToMinion::Offer(offer));
-        for (seat, mailbox) in roster.targeted(&whom) {
+        for (seat, send_queue) in roster.targeted(&whom) {
             if seat.enrolled <= opened {
-                mailbox.offer(Arc::clone(&message), now);
+                send_queue.offer(Arc::clone(&message), now);
             }
         }
         fault_point!("publish.after");
@@ -258,7 +258,7 @@ impl Publishing {
 
     /// Minions whose turn in a rolling job has come. Never over the fan-out: everybody would hear it.
     fn handle_released(&mut self, jid: JobId, ordinals: &RoaringBitmap) {
-        let Some(offers) = self.replica.state().offers_of(&jid) else { return };
+        let Some(offers) = self.replica.tables().offers_of(&jid) else { return };
         let waiting = offers.groups.iter().fold(RoaringBitmap::new(), |all, (_, group)| all | group);
         let whom = ordinals & waiting;
         let due = self.clock.monotonic() + self.patience();
@@ -275,19 +275,19 @@ impl Publishing {
 
     /// Offers a job again, down the sessions: those who lack it are few, or were missed by the fan-out.
     fn offer(&self, due: &Due) {
-        let signed = match self.replica.state().signed_job(&due.jid) {
+        let signed = match self.replica.tables().signed_job(&due.jid) {
             Ok(Some(signed)) => signed,
             Ok(None) => return,
             Err(error) => return tracing::error!(jid = %due.jid, %error, "an open job cannot be read"),
         };
-        let Some(offers) = self.replica.state().offers_of(&due.jid) else { return };
+        let Some(offers) = self.replica.tables().offers_of(&due.jid) else { return };
         let now = self.clock.monotonic();
         for (until, group) in offers.groups {
             let Some(offer) = self.offer_of(&signed, until) else { continue };
             let message = Arc::new(ToMinion::Offer(offer));
-            for (seat, mailbox) in self.sessions.roster().targeted(&(group & &due.whom)) {
+            for (seat, send_queue) in self.sessions.roster().targeted(&(group & &due.whom)) {
                 if seat.enrolled <= due.opened {
-                    mailbox.offer(Arc::clone(&message), now);
+                    send_queue.offer(Arc::clone(&message), now);
                 }
             }
         }
@@ -313,7 +313,7 @@ impl Publishing {
     }
 
     fn patience(&self) -> Duration {
-        Duration::from_millis(self.replica.state().settings().offer_again_ms.max(OFFER_AGAIN_MS_MIN))
+        Duration::from_millis(self.replica.tables().settings().offer_again_ms.max(OFFER_AGAIN_MS_MIN))
     }
 
     fn round(&self) -> Round {
@@ -356,7 +356,7 @@ impl Publishing {
     }
 
     fn read_ledger(&mut self) -> Result<Ledger, StoreError> {
-        let state = self.replica.state();
+        let state = self.replica.tables();
         let mut ledger = Ledger::default();
         for jid in state.open_jobs() {
             let (Some(held), Some(waiting)) = (state.job(&jid)?, state.waiting_for(&jid)) else { continue };
@@ -378,30 +378,30 @@ impl Publishing {
         changed
     }
 
-    /// Tells operators, and every minion in its session: the beacon that follows reaches those that listen to the fan-out.
+    /// Tells operators, and every minion in its session: the keepalive that follows reaches those that listen to the fan-out.
     fn tell_quorum(&self, fresh: bool) {
         let master = format!("master {}", self.replica.id());
         let kind = if fresh { "quorum_regained" } else { "quorum_lost" };
-        self.sessions.witness().proclaim(kind, &master, serde_json::json!({}));
+        self.sessions.rejections().proclaim(kind, &master, serde_json::json!({}));
         // The answer to no ping: its number is below every one that a minion sends.
         let pong = Arc::new(ToMinion::Pong { sequence: 0, quorum: fresh });
-        for mailbox in self.sessions.roster().everyone() {
-            mailbox.push(Arc::clone(&pong));
+        for send_queue in self.sessions.roster().everyone() {
+            send_queue.push(Arc::clone(&pong));
         }
     }
 
-    /// Publishes a beacon; answers how long it is to the next.
-    fn beacon(&mut self) -> Duration {
-        let state = self.replica.state();
-        let interval = Duration::from_millis(state.settings().beacon_interval_ms.max(1));
-        // Before the cluster is known here, there is nothing that a minion could check a beacon against.
+    /// Publishes a keepalive; answers how long it is to the next.
+    fn keepalive(&mut self) -> Duration {
+        let state = self.replica.tables();
+        let interval = Duration::from_millis(state.settings().keepalive_interval_ms.max(1));
+        // Before the cluster is known here, there is nothing that a minion could check a keepalive against.
         let Some(cluster) = state.cluster() else { return interval };
         let held = state.directory().and_then(|signed| signed.peek().ok());
         let directory = held.map_or((0, 0), |held| (held.generation, held.version));
         let window = self.sessions.reconnect_window();
         let window_ms = u64::try_from(window.as_millis()).unwrap_or(u64::MAX);
         self.sequence += 1;
-        let beacon = Beacon {
+        let keepalive = Keepalive {
             cluster,
             sequence: self.sequence,
             newest_job: self.newest_job,
@@ -412,7 +412,7 @@ impl Publishing {
             next_ms: u64::try_from(interval.as_millis()).unwrap_or(u64::MAX),
             level: state.level(),
         };
-        self.publish(&Broadcast::Beacon(beacon));
+        self.publish(&Broadcast::Keepalive(keepalive));
         interval
     }
 
@@ -429,7 +429,7 @@ impl Publishing {
         if let Err(error) = &outcome {
             tracing::error!(%error, "a frame was not published");
         }
-        self.sessions.witness().frame(outcome.is_ok());
+        self.sessions.rejections().frame(outcome.is_ok());
         outcome.is_ok()
     }
 
@@ -437,8 +437,8 @@ impl Publishing {
     fn rekey(&mut self) {
         let key = self.publisher.lock().rekey();
         let message = Arc::new(ToMinion::Rekey(key));
-        for mailbox in self.sessions.roster().accepted() {
-            mailbox.push(Arc::clone(&message));
+        for send_queue in self.sessions.roster().accepted() {
+            send_queue.push(Arc::clone(&message));
         }
     }
 }

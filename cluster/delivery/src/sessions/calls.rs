@@ -74,7 +74,7 @@ const STRAY_UNITS: usize = 8;
 
 /// What returns cost besides, because nobody waits for them.
 pub(crate) fn cost_of_strays(shared: &Shared, parts: &[ReturnPart]) -> u32 {
-    let strays = shared.replica.state().count_closed(parts.iter().map(|part| &part.jid));
+    let strays = shared.replica.tables().count_closed(parts.iter().map(|part| &part.jid));
     u32::try_from(strays * STRAY_UNITS).unwrap_or(u32::MAX)
 }
 
@@ -83,7 +83,7 @@ const UNIT_MINIONS: u64 = 50;
 
 /// What resolving a target costs here: every accepted minion is looked at.
 pub(crate) fn cost_of_target(shared: &Shared) -> u32 {
-    u32::try_from(shared.replica.state().counts().accepted / UNIT_MINIONS).unwrap_or(u32::MAX)
+    u32::try_from(shared.replica.tables().counts().accepted / UNIT_MINIONS).unwrap_or(u32::MAX)
 }
 
 /// Carries out one call; the answer goes with a revision at which it holds.
@@ -170,7 +170,7 @@ fn check_facts(facts: &Map) -> Result<(), Refusal> {
 pub(crate) async fn report_facts(shared: &Shared, caller: &Caller<'_>, facts: Map) -> Result<Revision, Refusal> {
     check_facts(&facts)?;
     let revision = shared.replica.revision();
-    let held = shared.replica.state().facts(caller.minion).map_err(|error| unreadable(&error))?;
+    let held = shared.replica.tables().facts(caller.minion).map_err(|error| unreadable(&error))?;
     let same = held.is_some_and(|held| {
         held.incarnation == caller.incarnation && held.version == caller.version && held.facts == facts
     });
@@ -179,7 +179,7 @@ pub(crate) async fn report_facts(shared: &Shared, caller: &Caller<'_>, facts: Ma
     }
     let left = || caller.deadline.saturating_sub(shared.io.clock.monotonic());
     let Ok(turn) = tokio::time::timeout(left(), shared.facts.acquire()).await else {
-        return Err(late(&shared.witness));
+        return Err(late(&shared.rejections));
     };
     let _turn = turn.map_err(|_| Refusal::Unknown)?;
     let command = Command::Minion(MinionCommand::Facts {
@@ -192,7 +192,7 @@ pub(crate) async fn report_facts(shared: &Shared, caller: &Caller<'_>, facts: Ma
 }
 
 fn mine_get(shared: &Shared, minion: &MinionId, target: &Target, function: &str) -> Result<Vec<MineEntry>, Refusal> {
-    let state = shared.replica.state();
+    let state = shared.replica.tables();
     let whose = resolve(state, target).map_err(|error| Refusal::Invalid(error.to_string()))?;
     let grains = state.facts(minion).map_err(|error| unreadable(&error))?.map(|held| held.facts).unwrap_or_default();
     let reader = Reader { minion, grains };

@@ -3,7 +3,7 @@
 //! Presence only says which agents to compare; the evidence is what the two agents said. So stale presence may delay a finding, and
 //! cannot make one up.
 
-use super::roster::Mailbox;
+use super::roster::SendQueue;
 use crate::inbox::settle;
 use saltern_consensus::replica::Replica;
 use saltern_consensus::truth::Lane;
@@ -18,12 +18,12 @@ use std::sync::Arc;
 pub(super) fn compare<'a>(
     agent: &AgentReport,
     others: impl Iterator<Item = &'a AgentReport>,
-    mailbox: &Mailbox,
+    send_queue: &SendQueue,
 ) -> bool {
     let mut is_cloned = false;
     for other in others.filter(|other| !other.is_empty()) {
         if agent.is_unaware_of(other) {
-            mailbox.push(Arc::new(ToMinion::OtherAgent { number: other.number }));
+            send_queue.push(Arc::new(ToMinion::OtherAgent { number: other.number }));
         }
         is_cloned |= agent.ran_beside(other);
     }

@@ -43,7 +43,7 @@ impl Sessions {
             None => Dispatch::Absent,
             Some(session) => {
                 if dispatched.is_new(session.id, to, now) {
-                    session.mailbox.push(Arc::clone(&wish));
+                    session.send_queue.push(Arc::clone(&wish));
                 }
                 Dispatch::Asked
             }

@@ -1,6 +1,6 @@
 //! Proves to minions which directory of masters is the newest one: a majority signs that, for all who ask at one time together.
 
-use saltern_consensus::pki::signer::Wanted;
+use saltern_consensus::pki::signer::Signable;
 use saltern_consensus::replica::Replica;
 use saltern_wire::crypto::Signed;
 use saltern_wire::freshness::{FreshnessProof, NONCES_MAX, Newest, Nonce, NonceTree};
@@ -80,11 +80,11 @@ async fn answer_all(replica: Arc<dyn Replica>, mut waiting: mpsc::Receiver<Asked
 }
 
 async fn sign(replica: &dyn Replica, tree: &NonceTree) -> Result<Signed<Newest>, String> {
-    let directory = replica.state().directory().ok_or("there is no cluster yet")?;
+    let directory = replica.tables().directory().ok_or("there is no cluster yet")?;
     let directory = directory.peek().map_err(|error| error.to_string())?;
     let (cluster, directory) = (directory.cluster, (directory.generation, directory.version));
-    let age_seconds_max = replica.state().settings().auth_max_stale_seconds;
+    let age_seconds_max = replica.tables().settings().auth_max_stale_seconds;
     let newest = Newest { cluster, directory, nonces: tree.root(), age_seconds_max };
-    let signature = replica.sign(&Wanted::Newest(newest.clone())).await.map_err(|error| error.to_string())?;
+    let signature = replica.sign(&Signable::Newest(newest.clone())).await.map_err(|error| error.to_string())?;
     Ok(Signed::with(&newest, signature))
 }

@@ -5,7 +5,7 @@
 
 use saltern_consensus::admission::Client;
 use saltern_consensus::admission::rate::{Bucket, Buckets};
-use saltern_consensus::admission::rejections::{Reason, Witness};
+use saltern_consensus::admission::rejections::{Reason, RejectionLog};
 use saltern_consensus::replica::Replica;
 use saltern_pubsub::zmq::source;
 use saltern_wire::MinionId;
@@ -92,7 +92,7 @@ impl Limits {
 /// Why a key that the truth does not hold is not shown to it; `None` if it is. What the truth would refuse anyway is refused
 /// here: each refusal of its own is an entry of the log, and strangers draw keys for nothing.
 pub fn full(replica: &dyn Replica, minion: &MinionId, network: Option<&String>) -> Option<String> {
-    let state = replica.state();
+    let state = replica.tables();
     if state.key(minion).is_some() {
         let denied = state.denied_of(minion).map_or(0, |denied| denied.len());
         return (denied >= DENIED_KEYS_PER_ID_MAX)
@@ -134,28 +134,34 @@ impl Share {
     }
 
     /// Takes the price of what was asked; answers how long nothing more is read from this session.
-    pub fn spend(&mut self, units: u32, minion: &MinionId, witness: &Witness, now: Duration) -> Duration {
+    pub fn spend(&mut self, units: u32, minion: &MinionId, rejections: &RejectionLog, now: Duration) -> Duration {
         let pause = self.units.spend(units, now);
         if !pause.is_zero() {
-            witness.refuse(Reason::SessionRate);
+            rejections.refuse(Reason::SessionRate);
             self.slowed += pause;
             if self.slowed >= FLOOD_AFTER {
                 self.slowed = Duration::ZERO;
-                witness.tell(Reason::SessionRate.name(), minion.as_str(), serde_json::json!({}));
+                rejections.tell(Reason::SessionRate.name(), minion.as_str(), serde_json::json!({}));
             }
         }
         pause
     }
 
     /// Whether this call may be carried out as far as its own rate goes.
-    pub fn admit(&mut self, call: &Call, minion: &MinionId, witness: &Witness, now: Duration) -> Result<(), Refusal> {
+    pub fn admit(
+        &mut self,
+        call: &Call,
+        minion: &MinionId,
+        rejections: &RejectionLog,
+        now: Duration,
+    ) -> Result<(), Refusal> {
         let Call::MineReport(reports) = call else { return Ok(()) };
         // More than the burst is never there at once; what a call may carry is bounded by its parser.
         let count = u32::try_from(reports.len()).unwrap_or(u32::MAX).clamp(1, MINE_BURST);
         if self.mine.take_many(count, now) {
             return Ok(());
         }
-        witness.refuse_of(Reason::MineRate, minion.as_str());
+        rejections.refuse_of(Reason::MineRate, minion.as_str());
         Err(Refusal::Busy { retry_after_ms: MINE_RETRY_AFTER_MS })
     }
 }

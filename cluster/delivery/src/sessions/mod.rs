@@ -13,7 +13,7 @@
 //! * [`clones`] notices two agents under one key.
 //! * [`standby`] sessions wait until their minion's own master is gone: [`promote`] tells them, [`moves`] counts who came.
 //! * [`dispatch`] sends those to another master whom an operator wants there.
-//! * [`roster`] knows them all; [`standing`] is what the truth thinks of a key; [`calls`] answers questions; [`limits`] says
+//! * [`roster`] knows them all; [`key_status`] is what the truth thinks of a key; [`calls`] answers questions; [`limits`] says
 //!   how much one of them may ask.
 //!
 //! **Invariants.** The identity of a session is what its handshake proved. Attaching writes nothing to the log unless the
@@ -29,20 +29,20 @@
 mod calls;
 mod clones;
 pub mod dispatch;
+mod failover_priority;
 pub mod flow_control;
 mod freshness;
+pub mod key_status;
 pub mod limits;
 pub mod moves;
+pub mod outbound;
 mod pace;
-pub mod parcel;
 pub mod promote;
 mod queue;
 pub mod roster;
-mod rush;
 pub mod session;
 mod slots;
 pub mod standby;
-pub mod standing;
 mod writer;
 
 pub use queue::QueueState;
@@ -55,7 +55,7 @@ use crate::sessions::flow_control::Credit;
 use crate::sessions::limits::Limits;
 use crate::sessions::queue::Queue;
 use crate::sessions::roster::Session;
-use saltern_consensus::admission::rejections::{Reason, Witness};
+use saltern_consensus::admission::rejections::{Reason, RejectionLog};
 use saltern_consensus::replica::Replica;
 use saltern_pubsub::publisher::Publisher;
 use saltern_pubsub::serve::{Caller, MasterCredentials, ServedSession};
@@ -64,7 +64,7 @@ use saltern_wire::crypto::PublicKey;
 use saltern_wire::io::{Address, Io, Link, Listener, TransportError};
 use saltern_wire::limits::HANDSHAKE_TIMEOUT_MS;
 use saltern_wire::planted::{self, Planted};
-use saltern_wire::session::{Attach, Standing, ToMaster, ToMinion};
+use saltern_wire::session::{Attach, KeyStatus, ToMaster, ToMinion};
 use saltern_wire::{MasterId, MinionId, Ordinal};
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
@@ -125,7 +125,7 @@ pub struct Parts {
     /// The way of returns into the log.
     pub inbox: Inbox,
     /// Counts what is refused, and tells who asked for it.
-    pub witness: Arc<Witness>,
+    pub rejections: Arc<RejectionLog>,
     /// Connections that the transport lets in at the sessions' port.
     pub connections_max: u64,
 }
@@ -156,7 +156,7 @@ pub struct Shared {
     pub(crate) inbox: Inbox,
     pub(crate) credit: Credit,
     pub(crate) roster: Roster,
-    pub(crate) witness: Arc<Witness>,
+    pub(crate) rejections: Arc<RejectionLog>,
     pub(crate) limits: Mutex<Limits>,
     queue: Arc<Queue>,
     pub(crate) facts: Semaphore,
@@ -171,7 +171,7 @@ pub struct Shared {
     /// Minions that came from other masters.
     pub(crate) moves: moves::Moves,
     /// Whether minions of a dead master change over to this one.
-    pub(crate) rush: rush::Rush,
+    pub(crate) failover_priority: failover_priority::FailoverPriority,
     /// Proves to minions which directory is the newest.
     prover: freshness::Prover,
     /// Whom an operator lately wanted elsewhere.
@@ -192,12 +192,12 @@ pub struct Sessions {
 impl Sessions {
     /// Accepts minions on `listener` until `cancel`, which also ends every session. Tasks are tracked by `tasks`.
     pub fn start(parts: Parts, listener: Box<dyn Listener>, tasks: &TaskTracker, cancel: CancellationToken) -> Self {
-        let Parts { replica, io, publisher, credentials, presence, inbox, witness, connections_max } = parts;
+        let Parts { replica, io, publisher, credentials, presence, inbox, rejections, connections_max } = parts;
         let (seated, seated_waiting) = mpsc::channel(SEATED_MAX);
         let (confirmations, confirmations_waiting) = mpsc::channel(HANDSHAKES_MAX);
         tasks.spawn(confirm(Arc::clone(&replica), confirmations_waiting, cancel.clone()));
         let limits = Mutex::new(Limits::new(io.clock.monotonic()));
-        let queue = Arc::new(Queue::open(&io, &credentials, Arc::clone(&witness)));
+        let queue = Arc::new(Queue::open(&io, &credentials, Arc::clone(&rejections)));
         tasks.spawn(Arc::clone(&queue).keep_pace(Arc::clone(&replica), presence.clone(), cancel.clone()));
         let (prover, proving) = freshness::Prover::new(Arc::clone(&replica));
         let stopping = cancel.clone();
@@ -214,7 +214,7 @@ impl Sessions {
             inbox,
             credit,
             roster: Roster::default(),
-            witness,
+            rejections,
             limits,
             queue,
             facts: Semaphore::new(FACTS_IN_FLIGHT_MAX),
@@ -223,7 +223,7 @@ impl Sessions {
             credentials,
             next: AtomicU64::new(1),
             moves: moves::Moves::default(),
-            rush: rush::Rush::default(),
+            failover_priority: failover_priority::FailoverPriority::default(),
             prover,
             dispatched: Mutex::default(),
             places: connections_max.min(SESSIONS_MAX),
@@ -259,7 +259,7 @@ impl Sessions {
     pub fn reconnect_window(&self) -> Duration {
         let others = self.shared.presence.room_of_others();
         let room = if others.rate == 0 { self.queue().room() } else { others };
-        let longest = Duration::from_millis(self.shared.replica.state().settings().reconnect_window_ms_max);
+        let longest = Duration::from_millis(self.shared.replica.tables().settings().reconnect_window_ms_max);
         pace::reconnect_window(self.shared.roster.counts().accepted, room, longest)
     }
 
@@ -274,8 +274,8 @@ impl Sessions {
     }
 
     /// Counts what is refused, and tells who asked for it.
-    pub fn witness(&self) -> &Arc<Witness> {
-        &self.shared.witness
+    pub fn rejections(&self) -> &Arc<RejectionLog> {
+        &self.shared.rejections
     }
 
     /// Numbers of accepted minions that have just been seated and are to be offered their open jobs. For one taker.
@@ -305,25 +305,25 @@ impl Sessions {
     /// The standing of `key` may have changed.
     pub fn recheck(&self, key: &PublicKey) {
         if let Some(session) = self.shared.roster.get(key) {
-            session.mailbox.recheck().notify_one();
+            session.send_queue.recheck().notify_one();
         }
     }
 
     /// Holds every session against the truth: whoever must not stay is evicted before this returns, the others look again.
     pub fn verify_all(&self) {
         for session in self.shared.roster.list() {
-            let standing = match self.shared.standing(&session.minion, &session.public_key) {
-                Ok(standing) => standing,
+            let key_status = match self.shared.key_status(&session.minion, &session.public_key) {
+                Ok(key_status) => key_status,
                 Err(error) => {
                     tracing::error!(minion = %session.minion, %error, "a key cannot be read");
                     continue;
                 }
             };
             // A key that the truth does not hold may be on its way there, unless it was accepted before.
-            let missing = session.seat.map(|_| Standing::Deleted);
-            match standing.or(missing).filter(|standing| standing::farewell(*standing).is_some()) {
-                Some(standing) => _ = self.evict(&session.public_key, session::last_words(standing)),
-                None => session.mailbox.recheck().notify_one(),
+            let missing = session.seat.map(|_| KeyStatus::Deleted);
+            match key_status.or(missing).filter(|key_status| key_status::farewell(*key_status).is_some()) {
+                Some(key_status) => _ = self.evict(&session.public_key, session::last_words(key_status)),
+                None => session.send_queue.recheck().notify_one(),
             }
         }
     }
@@ -331,12 +331,12 @@ impl Sessions {
 
 impl Shared {
     /// What the truth thinks of `key` under the id `minion`; `None` if it has never seen it there.
-    pub fn standing(&self, minion: &MinionId, key: &PublicKey) -> Result<Option<Standing>, StoreError> {
-        let state = self.replica.state();
-        if let Some(standing) = state.key(minion).and_then(|record| standing::judge(&[record], key)) {
-            return Ok(Some(standing));
+    pub fn key_status(&self, minion: &MinionId, key: &PublicKey) -> Result<Option<KeyStatus>, StoreError> {
+        let state = self.replica.tables();
+        if let Some(key_status) = state.key(minion).and_then(|record| key_status::judge(&[record], key)) {
+            return Ok(Some(key_status));
         }
-        Ok(standing::judge(&state.denied_of(minion)?, key))
+        Ok(key_status::judge(&state.denied_of(minion)?, key))
     }
 
     /// Takes back what a session held that is no longer in the roster.
@@ -351,7 +351,7 @@ impl Shared {
 
     /// Where minions find this master's fan-out: as the directory says, which is what the operator named.
     fn fanout_address(&self) -> Address {
-        let directory = self.replica.state().directory().and_then(|signed| signed.peek().ok());
+        let directory = self.replica.tables().directory().and_then(|signed| signed.peek().ok());
         let own = directory.as_ref().and_then(|directory| directory.master(self.replica.id()));
         own.map_or_else(|| self.publisher.lock().address(), |master| master.endpoints.fanout.clone())
     }
@@ -366,10 +366,11 @@ impl Shared {
     fn admit(&self, served: &ServedSession, attach: &Attach, peer: &str) -> Result<(), &'static str> {
         let now = self.io.clock.monotonic();
         if !self.limits().attach(served.public_key, now) {
-            self.witness.refuse_of(Reason::AttachRate, served.minion.as_str());
+            self.rejections.refuse_of(Reason::AttachRate, served.minion.as_str());
             return Err("this minion attaches too often");
         }
-        let accepted = matches!(self.standing(&served.minion, &served.public_key), Ok(Some(Standing::Accepted { .. })));
+        let accepted =
+            matches!(self.key_status(&served.minion, &served.public_key), Ok(Some(KeyStatus::Accepted { .. })));
         let counts = self.roster.counts();
         if attach.role.is_standby() {
             if !accepted {
@@ -379,7 +380,7 @@ impl Shared {
         }
         let strangers = counts.attached.saturating_sub(counts.accepted).saturating_sub(counts.standby);
         if !accepted && strangers >= STRANGER_SESSIONS_MAX {
-            self.witness.refuse_of(Reason::StrangerSessions, limits::source_of(peer));
+            self.rejections.refuse_of(Reason::StrangerSessions, limits::source_of(peer));
             return Err("too many minions wait for their acceptance");
         }
         Ok(())
@@ -416,7 +417,7 @@ impl Shared {
         } else if !self.contact.load(Ordering::Relaxed) {
             return Some("this master has had no contact to a majority since its start".into());
         }
-        let limit_s = self.replica.state().settings().auth_max_stale_seconds;
+        let limit_s = self.replica.tables().settings().auth_max_stale_seconds;
         let stale_ms = quorum.stale_ms.unwrap_or(0);
         if stale_ms > limit_s.saturating_mul(1000) {
             return Some(format!(
@@ -470,7 +471,7 @@ async fn accept(shared: Arc<Shared>, mut listener: Box<dyn Listener>, tasks: Tas
         };
         let Ok(permit) = Arc::clone(&handshakes).try_acquire_owned() else {
             // Dropped before any cryptography; the minion's back-off brings it again.
-            shared.witness.refuse_of(Reason::Handshakes, limits::source_of(&link.peer));
+            shared.rejections.refuse_of(Reason::Handshakes, limits::source_of(&link.peer));
             continue;
         };
         tasks.spawn(attend(Arc::clone(&shared), link, permit, cancel.child_token()));
@@ -536,8 +537,8 @@ async fn open(shared: &Shared, link: Link) -> Result<Option<(ServedSession, Atta
     // Whoever was let in is worth some patience: to begin anew costs both sides more than to wait.
     let served = caller.serve(&shared.credentials, entropy, clock, within * PATIENCE).await;
     let took = served.as_ref().ok().map(|served| {
-        let standing = shared.standing(&served.minion, &served.public_key);
-        let is_accepted = matches!(standing, Ok(Some(Standing::Accepted { .. })));
+        let key_status = shared.key_status(&served.minion, &served.public_key);
+        let is_accepted = matches!(key_status, Ok(Some(KeyStatus::Accepted { .. })));
         (served.worked, is_accepted.then_some(served.waited))
     });
     shared.queue.handle_over(source, took);

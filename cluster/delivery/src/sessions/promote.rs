@@ -144,11 +144,11 @@ async fn answers(truth: &Truth, id: MasterId) -> bool {
 fn tell(sessions: &Sessions, peer: MasterId, now: Duration) {
     let meant = sessions.roster().standbys(|standby| standby.primary == peer);
     let count = meant.len();
-    sessions.shared.rush.begin(count, now);
+    sessions.shared.failover_priority.begin(count, now);
     for (place, (_, standby)) in meant.into_iter().enumerate() {
         let slot = standby::slot(place, PROMOTIONS_PER_SECOND);
         let slot_ms = u64::try_from(slot.as_millis()).unwrap_or(u64::MAX);
-        standby.mailbox.push(Arc::new(ToMinion::Promote { peer, slot_ms }));
+        standby.send_queue.push(Arc::new(ToMinion::Promote { peer, slot_ms }));
     }
     if count > 0 {
         tracing::warn!(%peer, minions = count, "a master does not answer: its minions that wait here are told");
@@ -163,7 +163,7 @@ async fn call_home(truth: &Truth, sessions: &Sessions) {
     loop {
         tokio::time::sleep(LOOK_EVERY).await;
         let now = truth.clock().monotonic();
-        let settings = truth.state().settings();
+        let settings = truth.tables().settings();
         let per_second = f64::from(settings.failback_per_second);
         // What was not used is not saved up for more than a second.
         budget = (budget + per_second * now.saturating_sub(last).as_secs_f64()).min(per_second);
@@ -180,7 +180,7 @@ async fn call_home(truth: &Truth, sessions: &Sessions) {
         let due = standby::homecoming(&standbys, &asked, after, budget as usize, now);
         for (key, standby) in standbys.iter().filter(|(key, _)| due.contains(key)) {
             let (to, reason) = (Some(truth.id()), MoveReason::Failback);
-            standby.mailbox.push(Arc::new(ToMinion::Move { to, reason, within_ms: HOME_WITHIN_MS }));
+            standby.send_queue.push(Arc::new(ToMinion::Move { to, reason, within_ms: HOME_WITHIN_MS }));
             asked.insert(*key, now);
             budget -= 1.0;
         }

@@ -6,7 +6,7 @@
 use super::pace::Pace;
 use super::slots::{SlotCounts, Slots, Verdict};
 use crate::presence::Presence;
-use saltern_consensus::admission::rejections::{Reason, Witness};
+use saltern_consensus::admission::rejections::{Reason, RejectionLog};
 use saltern_consensus::mesh::presence::AttachRoom;
 use saltern_consensus::replica::Replica;
 use saltern_pubsub::serve::MasterCredentials;
@@ -25,7 +25,7 @@ const LOOK_EVERY: Duration = Duration::from_millis(100);
 /// Handshakes that are tried at the start: the first of them find nothing in the caches. A few milliseconds.
 const TRIES: usize = 6;
 
-/// What the queue is like, for metrics and for the beacon.
+/// What the queue is like, for metrics and for the keepalive.
 #[derive(Debug, Clone, Copy, Default, PartialEq)]
 pub struct QueueState {
     /// How many a second may attach.
@@ -55,7 +55,7 @@ impl QueueState {
 /// The queue.
 pub struct Queue {
     io: Io,
-    witness: Arc<Witness>,
+    rejections: Arc<RejectionLog>,
     state: Mutex<State>,
 }
 
@@ -67,12 +67,12 @@ struct State {
 
 impl Queue {
     /// Tries what a handshake costs, and opens.
-    pub fn open(io: &Io, credentials: &MasterCredentials, witness: Arc<Witness>) -> Self {
+    pub fn open(io: &Io, credentials: &MasterCredentials, rejections: Arc<RejectionLog>) -> Self {
         let cores = std::thread::available_parallelism().map_or(1, usize::from);
         let pace = Pace::new(try_handshakes(io, credentials), cores);
         let (rate, burst) = pace.rate(0);
         let slots = Slots::new(rate, burst, io.clock.monotonic());
-        Self { io: io.clone(), witness, state: Mutex::new(State { slots, pace, burst }) }
+        Self { io: io.clone(), rejections, state: Mutex::new(State { slots, pace, burst }) }
     }
 
     /// Somebody from `source` has said its first word. `Some` is what it is told instead of a second one.
@@ -83,7 +83,7 @@ impl Queue {
             Verdict::Enter => None,
             Verdict::Wait(slot) => Some(slot),
             Verdict::Refuse(slot) => {
-                self.witness.refuse_of(Reason::SlotsWasted, source);
+                self.rejections.refuse_of(Reason::SlotsWasted, source);
                 Some(slot)
             }
         }
@@ -121,7 +121,7 @@ impl Queue {
                 () = tokio::time::sleep(LOOK_EVERY) => {}
             }
             let now = self.io.clock.monotonic();
-            let highest = replica.state().settings().attach_per_second;
+            let highest = replica.tables().settings().attach_per_second;
             self.look(now, now.saturating_sub(before + LOOK_EVERY), highest);
             presence.set_room(self.read().room());
         }

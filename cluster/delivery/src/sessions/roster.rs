@@ -9,7 +9,7 @@
 //!
 //! One lock, held for the length of one decision and never across an await.
 
-use crate::sessions::parcel::Parcel;
+use crate::sessions::outbound::Outbound;
 use crate::sessions::standby::Standby;
 use roaring::RoaringBitmap;
 use saltern_wire::agent::AgentReport;
@@ -43,28 +43,28 @@ pub const RECENT_MAX: Duration = Duration::from_secs(60);
 pub struct SessionId(pub u64);
 
 /// A message that waits, with the bytes that it counts for.
-type Waiting = (Parcel, usize);
+type Waiting = (Outbound, usize);
 
 /// The end of a mailbox that a session's writer drains.
-pub struct Drain {
+pub struct QueueReceiver {
     queue: mpsc::Receiver<Waiting>,
     bytes: Arc<AtomicUsize>,
 }
 
-impl Drain {
+impl QueueReceiver {
     /// The next message; `None` if nobody can queue any more. Cancel safe.
-    pub async fn recv(&mut self) -> Option<Parcel> {
-        let (parcel, bytes) = self.queue.recv().await?;
+    pub async fn recv(&mut self) -> Option<Outbound> {
+        let (outbound, bytes) = self.queue.recv().await?;
         self.bytes.fetch_sub(bytes, Ordering::Relaxed);
-        Some(parcel)
+        Some(outbound)
     }
 }
 
 /// How others reach a session's task. Cheap to clone and small to keep: many hold one of every minion.
 #[derive(Clone)]
-pub struct Mailbox(Arc<Post>);
+pub struct SendQueue(Arc<QueueStatus>);
 
-struct Post {
+struct QueueStatus {
     queue: mpsc::Sender<Waiting>,
     /// Bytes that wait.
     bytes: Arc<AtomicUsize>,
@@ -75,14 +75,14 @@ struct Post {
     farewell: OnceLock<Vec<ToMinion>>,
 }
 
-impl Mailbox {
+impl SendQueue {
     /// A mailbox and the end that the session's writer drains. `ended` is cancelled when the session is to end.
-    pub fn new(ended: CancellationToken) -> (Self, Drain) {
+    pub fn new(ended: CancellationToken) -> (Self, QueueReceiver) {
         let (queue, drain) = mpsc::channel(QUEUE_MAX);
         let bytes: Arc<AtomicUsize> = Arc::default();
-        let drain = Drain { queue: drain, bytes: Arc::clone(&bytes) };
+        let drain = QueueReceiver { queue: drain, bytes: Arc::clone(&bytes) };
         let (overflowed, recheck, farewell) = (AtomicBool::new(false), Notify::new(), OnceLock::new());
-        (Self(Arc::new(Post { queue, bytes, overflowed, recheck, ended, farewell })), drain)
+        (Self(Arc::new(QueueStatus { queue, bytes, overflowed, recheck, ended, farewell })), drain)
     }
 
     /// Told when the minion's standing may have changed: look again.
@@ -95,7 +95,7 @@ impl Mailbox {
         if self.0.ended.is_cancelled() {
             return;
         }
-        if !self.queue(Parcel { message, since: None }, QUEUE_BYTES_MAX) {
+        if !self.queue(Outbound { message, since: None }, QUEUE_BYTES_MAX) {
             self.note_unread();
             self.end(vec![ToMinion::Bye {
                 reason: "the minion does not read what it is sent".into(),
@@ -108,16 +108,16 @@ impl Mailbox {
     /// its time is as of `now`, monotonic.
     pub fn offer(&self, offer: Arc<ToMinion>, now: Duration) -> bool {
         let room = self.0.queue.capacity() > QUEUE_RESERVE && !self.0.ended.is_cancelled();
-        room && self.queue(Parcel { message: offer, since: Some(now) }, QUEUE_BYTES_MAX / 4 * 3)
+        room && self.queue(Outbound { message: offer, since: Some(now) }, QUEUE_BYTES_MAX / 4 * 3)
     }
 
     /// Queues a message, unless the places are taken or more than `bytes_max` would wait. A message that nothing waits in front of
     /// always fits.
-    fn queue(&self, parcel: Parcel, bytes_max: usize) -> bool {
-        let bytes = parcel.weight();
+    fn queue(&self, outbound: Outbound, bytes_max: usize) -> bool {
+        let bytes = outbound.weight();
         let before = self.0.bytes.fetch_add(bytes, Ordering::Relaxed);
         let fits = before == 0 || before + bytes <= bytes_max;
-        let queued = fits && self.0.queue.try_send((parcel, bytes)).is_ok();
+        let queued = fits && self.0.queue.try_send((outbound, bytes)).is_ok();
         if !queued {
             self.0.bytes.fetch_sub(bytes, Ordering::Relaxed);
         }
@@ -191,11 +191,11 @@ pub struct Session {
     /// Whether presence shows a seat for this key: its own, or one that it took over.
     pub shown: bool,
     /// The way to its task.
-    pub mailbox: Mailbox,
+    pub send_queue: SendQueue,
 }
 
 #[derive(Default)]
-struct Book {
+struct SessionTable {
     by_key: BTreeMap<PublicKey, Session>,
     accepted: BTreeMap<u32, PublicKey>,
     ordinals: RoaringBitmap,
@@ -219,7 +219,7 @@ pub struct Counts {
 /// All sessions of this master. Cheap to clone.
 #[derive(Clone, Default)]
 pub struct Roster {
-    book: Arc<Mutex<Book>>,
+    table: Arc<Mutex<SessionTable>>,
 }
 
 impl Roster {
@@ -227,8 +227,8 @@ impl Roster {
     /// still holds. Its place in presence goes over to the new one, so that a minion that attaches anew is never away; not to
     /// one that waits, whose minion is elsewhere.
     pub fn insert(&self, mut session: Session, retry_after_ms: u64) -> Option<Session> {
-        let mut book = self.lock();
-        let mut replaced = book.take(&session.public_key);
+        let mut table = self.lock();
+        let mut replaced = table.take(&session.public_key);
         if let Some(old) = &mut replaced {
             if session.standby.is_none() {
                 session.shown = std::mem::take(&mut old.shown);
@@ -236,42 +236,42 @@ impl Roster {
             let reason = format!("{} attached again: the newer session stays", old.minion);
             let other = ToMinion::OtherAgent { number: session.agent.number };
             let other = old.agent.is_unaware_of(&session.agent).then_some(other);
-            old.mailbox.end(other.into_iter().chain([ToMinion::Bye { reason, retry_after_ms }]).collect());
+            old.send_queue.end(other.into_iter().chain([ToMinion::Bye { reason, retry_after_ms }]).collect());
         }
         if session.standby.is_some() {
-            book.standbys.insert(session.public_key);
+            table.standbys.insert(session.public_key);
         }
-        book.by_key.insert(session.public_key, session);
+        table.by_key.insert(session.public_key, session);
         replaced
     }
 
     /// The session is accepted from now on; false if it is no longer the one of its key, or has been ended.
     pub fn accept(&self, key: &PublicKey, id: SessionId, seat: Seat) -> bool {
-        let mut book = self.lock();
-        let Some(session) = book.by_key.get_mut(key).filter(|session| session.id == id) else { return false };
-        if session.mailbox.is_ended() {
+        let mut table = self.lock();
+        let Some(session) = table.by_key.get_mut(key).filter(|session| session.id == id) else { return false };
+        if session.send_queue.is_ended() {
             return false;
         }
         session.seat = Some(seat);
         session.shown = true;
-        book.accepted.insert(seat.ordinal.0, *key);
-        book.ordinals.insert(seat.ordinal.0);
-        book.recent.push_back((seat.given, seat.ordinal.0));
-        book.forget_seats(seat.given.saturating_sub(RECENT_MAX));
+        table.accepted.insert(seat.ordinal.0, *key);
+        table.ordinals.insert(seat.ordinal.0);
+        table.recent.push_back((seat.given, seat.ordinal.0));
+        table.forget_seats(seat.given.saturating_sub(RECENT_MAX));
         true
     }
 
     /// What the session waits for from now on, if it is still the one of its key. Since when it does stays as it was.
     pub fn set_standby(&self, key: &PublicKey, id: SessionId, standby: Option<Standby>) {
-        let mut book = self.lock();
-        let Some(session) = book.by_key.get_mut(key).filter(|session| session.id == id) else { return };
+        let mut table = self.lock();
+        let Some(session) = table.by_key.get_mut(key).filter(|session| session.id == id) else { return };
         let since = session.standby.as_ref().map(|before| before.since);
         let waits = standby.is_some();
         session.standby = standby.map(|standby| Standby { since: since.unwrap_or(standby.since), ..standby });
         if waits {
-            book.standbys.insert(*key);
+            table.standbys.insert(*key);
         } else {
-            book.standbys.remove(key);
+            table.standbys.remove(key);
         }
     }
 
@@ -284,12 +284,12 @@ impl Roster {
 
     /// The sessions that wait, and are `wanted`.
     pub fn standbys(&self, wanted: impl Fn(&Standby) -> bool) -> Vec<(PublicKey, Standby)> {
-        let book = self.lock();
+        let table = self.lock();
         let session = |key: &PublicKey| {
-            let standby = book.by_key.get(key)?.standby.as_ref().filter(|standby| wanted(standby))?;
+            let standby = table.by_key.get(key)?.standby.as_ref().filter(|standby| wanted(standby))?;
             Some((*key, standby.clone()))
         };
-        book.standbys.iter().filter_map(session).collect()
+        table.standbys.iter().filter_map(session).collect()
     }
 
     /// Ends up to `count` sessions that wait, those of minions that work through `spared` last.
@@ -304,21 +304,21 @@ impl Roster {
             // Taken out at once, so that the next one that comes does not count it again.
             self.lock().standbys.remove(&key);
             let reason = "its place is needed for minions that work through this master".into();
-            standby.mailbox.end(vec![ToMinion::Bye { reason, retry_after_ms }]);
+            standby.send_queue.end(vec![ToMinion::Bye { reason, retry_after_ms }]);
         }
     }
 
     /// The session is over; `None` if it is no longer the one of its key.
     pub fn remove(&self, key: &PublicKey, id: SessionId) -> Option<Session> {
-        let mut book = self.lock();
-        book.by_key.get(key).filter(|session| session.id == id)?;
-        book.take(key)
+        let mut table = self.lock();
+        table.by_key.get(key).filter(|session| session.id == id)?;
+        table.take(key)
     }
 
     /// Ends the session of `key` with these last words and forgets it at once.
     pub fn evict(&self, key: &PublicKey, last: Vec<ToMinion>) -> Option<Session> {
         let session = self.lock().take(key)?;
-        session.mailbox.end(last);
+        session.send_queue.end(last);
         Some(session)
     }
 
@@ -340,36 +340,36 @@ impl Roster {
     /// The numbers of minions whose seat was given at `since` or later, by the monotonic clock; at most [`RECENT_MAX`] back.
     /// Some of them may have left.
     pub fn seated_since(&self, since: Duration) -> RoaringBitmap {
-        let mut book = self.lock();
-        book.forget_seats(since);
-        book.recent.iter().map(|(_, ordinal)| *ordinal).collect()
+        let mut table = self.lock();
+        table.forget_seats(since);
+        table.recent.iter().map(|(_, ordinal)| *ordinal).collect()
     }
 
     /// The accepted sessions among `targets`, with their seats.
-    pub fn targeted(&self, targets: &RoaringBitmap) -> Vec<(Seat, Mailbox)> {
-        let book = self.lock();
-        let both = targets & &book.ordinals;
-        let session = |ordinal| book.accepted.get(&ordinal).and_then(|key| book.by_key.get(key));
+    pub fn targeted(&self, targets: &RoaringBitmap) -> Vec<(Seat, SendQueue)> {
+        let table = self.lock();
+        let both = targets & &table.ordinals;
+        let session = |ordinal| table.accepted.get(&ordinal).and_then(|key| table.by_key.get(key));
         let seated = both.iter().filter_map(session);
-        seated.filter_map(|session| session.seat.map(|seat| (seat, session.mailbox.clone()))).collect()
+        seated.filter_map(|session| session.seat.map(|seat| (seat, session.send_queue.clone()))).collect()
     }
 
     /// The accepted session of the minion with this number.
     pub fn seated(&self, ordinal: Ordinal) -> Option<Session> {
-        let book = self.lock();
-        book.by_key.get(book.accepted.get(&ordinal.0)?).cloned()
+        let table = self.lock();
+        table.by_key.get(table.accepted.get(&ordinal.0)?).cloned()
     }
 
     /// The mailboxes of all accepted sessions.
-    pub fn accepted(&self) -> Vec<Mailbox> {
-        let book = self.lock();
-        let sessions = book.accepted.values().filter_map(|key| book.by_key.get(key));
-        sessions.map(|session| session.mailbox.clone()).collect()
+    pub fn accepted(&self) -> Vec<SendQueue> {
+        let table = self.lock();
+        let sessions = table.accepted.values().filter_map(|key| table.by_key.get(key));
+        sessions.map(|session| session.send_queue.clone()).collect()
     }
 
     /// The mailboxes of all sessions.
-    pub fn everyone(&self) -> Vec<Mailbox> {
-        self.lock().by_key.values().map(|session| session.mailbox.clone()).collect()
+    pub fn everyone(&self) -> Vec<SendQueue> {
+        self.lock().by_key.values().map(|session| session.send_queue.clone()).collect()
     }
 
     /// All sessions, by key.
@@ -379,18 +379,18 @@ impl Roster {
 
     /// How many there are.
     pub fn counts(&self) -> Counts {
-        let book = self.lock();
+        let table = self.lock();
         let count = |len: usize| u64::try_from(len).unwrap_or(u64::MAX);
-        let (attached, accepted) = (count(book.by_key.len()), count(book.accepted.len()));
-        Counts { attached, accepted, standby: count(book.standbys.len()) }
+        let (attached, accepted) = (count(table.by_key.len()), count(table.accepted.len()));
+        Counts { attached, accepted, standby: count(table.standbys.len()) }
     }
 
-    fn lock(&self) -> MutexGuard<'_, Book> {
-        self.book.lock().unwrap_or_else(PoisonError::into_inner)
+    fn lock(&self) -> MutexGuard<'_, SessionTable> {
+        self.table.lock().unwrap_or_else(PoisonError::into_inner)
     }
 }
 
-impl Book {
+impl SessionTable {
     fn forget_seats(&mut self, before: Duration) {
         while self.recent.pop_front_if(|(given, _)| *given < before).is_some() {}
     }
@@ -415,8 +415,8 @@ mod tests {
     use saltern_wire::mine::{MineEntry, MineStamp};
     use saltern_wire::session::Answer;
 
-    fn session(key: u8, id: u64) -> (Session, Drain) {
-        let (mailbox, drain) = Mailbox::new(CancellationToken::new());
+    fn session(key: u8, id: u64) -> (Session, QueueReceiver) {
+        let (send_queue, drain) = SendQueue::new(CancellationToken::new());
         let session = Session {
             id: SessionId(id),
             minion: MinionId::new("web-1").expect("an id"),
@@ -427,7 +427,7 @@ mod tests {
             since: LogicalTime::ZERO,
             seat: None,
             shown: false,
-            mailbox,
+            send_queue,
         };
         (session, drain)
     }
@@ -445,7 +445,7 @@ mod tests {
     fn the_newer_session_of_a_key_stays_and_the_older_one_cannot_undo_it() {
         let roster = Roster::default();
         let (first, _drain) = session(1, 1);
-        let old = first.mailbox.clone();
+        let old = first.send_queue.clone();
         assert!(roster.insert(first, 0).is_none());
         assert!(roster.accept(&PublicKey([1; 32]), SessionId(1), seat(7)));
         let (second, _drain) = session(1, 2);
@@ -463,11 +463,11 @@ mod tests {
     fn a_stranger_with_the_same_id_meets_nobody() {
         let roster = Roster::default();
         let (real, _drain) = session(1, 1);
-        let mailbox = real.mailbox.clone();
+        let send_queue = real.send_queue.clone();
         roster.insert(real, 0);
         let (stranger, _drain) = session(2, 2);
         assert!(roster.insert(stranger, 0).is_none());
-        assert!(!mailbox.is_ended());
+        assert!(!send_queue.is_ended());
     }
 
     #[test]
@@ -475,14 +475,14 @@ mod tests {
         let (session, _drain) = session(1, 1);
         let message = Arc::new(ToMinion::Pong { sequence: 1, quorum: true });
         let offered =
-            (0..QUEUE_MAX * 2).filter(|_| session.mailbox.offer(Arc::clone(&message), Duration::ZERO)).count();
+            (0..QUEUE_MAX * 2).filter(|_| session.send_queue.offer(Arc::clone(&message), Duration::ZERO)).count();
         assert_eq!(offered, QUEUE_MAX - QUEUE_RESERVE);
         for _ in 0..QUEUE_RESERVE {
-            session.mailbox.push(Arc::clone(&message));
+            session.send_queue.push(Arc::clone(&message));
         }
-        assert!(!session.mailbox.is_ended());
-        session.mailbox.push(message);
-        assert!(session.mailbox.is_ended());
+        assert!(!session.send_queue.is_ended());
+        session.send_queue.push(message);
+        assert!(session.send_queue.is_ended());
     }
 
     #[tokio::test]
@@ -495,20 +495,20 @@ mod tests {
             Arc::new(ToMinion::Reply { sequence: 1, revision: Revision(1), result })
         };
         let (session, mut drain) = session(1, 1);
-        session.mailbox.push(large(QUEUE_BYTES_MAX));
-        assert!(!session.mailbox.is_ended(), "one that nothing waits in front of always fits");
-        assert!(!session.mailbox.offer(large(1), Duration::ZERO), "an offer waits for room");
+        session.send_queue.push(large(QUEUE_BYTES_MAX));
+        assert!(!session.send_queue.is_ended(), "one that nothing waits in front of always fits");
+        assert!(!session.send_queue.offer(large(1), Duration::ZERO), "an offer waits for room");
         drain.recv().await.expect("the large one");
         for _ in 0..3 {
-            session.mailbox.push(large(QUEUE_BYTES_MAX / 4));
+            session.send_queue.push(large(QUEUE_BYTES_MAX / 4));
         }
-        assert!(!session.mailbox.is_ended() && !session.mailbox.is_unread());
-        session.mailbox.push(large(QUEUE_BYTES_MAX / 2));
-        assert!(session.mailbox.is_ended() && session.mailbox.is_unread());
+        assert!(!session.send_queue.is_ended() && !session.send_queue.is_unread());
+        session.send_queue.push(large(QUEUE_BYTES_MAX / 2));
+        assert!(session.send_queue.is_ended() && session.send_queue.is_unread());
         for _ in 0..3 {
             drain.recv().await.expect("what was queued");
         }
-        assert_eq!(session.mailbox.0.bytes.load(Ordering::Relaxed), 0);
+        assert_eq!(session.send_queue.0.bytes.load(Ordering::Relaxed), 0);
     }
 
     #[test]
@@ -535,7 +535,7 @@ mod tests {
     fn an_ended_session_is_not_accepted_any_more() {
         let roster = Roster::default();
         let (first, _drain) = session(1, 1);
-        first.mailbox.end(Vec::new());
+        first.send_queue.end(Vec::new());
         roster.insert(first, 0);
         assert!(!roster.accept(&PublicKey([1; 32]), SessionId(1), seat(7)));
         assert!(roster.targeted(&RoaringBitmap::from_iter([7])).is_empty());

@@ -13,11 +13,11 @@
 
 use crate::inbox::{late, settle, unreadable};
 use crate::sessions::calls::{Caller, carry_out, cost_of, cost_of_strays, cost_of_target, report_facts};
-use crate::sessions::flow_control::Purse;
+use crate::sessions::flow_control::ReturnWindow;
+use crate::sessions::key_status::farewell;
 use crate::sessions::limits::{PROOF_COST, Share, full, network_of, source_of};
-use crate::sessions::roster::{Mailbox, Seat, Session, SessionId};
+use crate::sessions::roster::{Seat, SendQueue, Session, SessionId};
 use crate::sessions::standby::{Standby, silence_max};
-use crate::sessions::standing::farewell;
 use crate::sessions::writer::write;
 use crate::sessions::{RETRY_AFTER_MS, Shared, clones};
 use futures::future::BoxFuture;
@@ -31,7 +31,7 @@ use saltern_wire::agent::AgentReport;
 use saltern_wire::crypto::PublicKey;
 use saltern_wire::freshness::Nonce;
 use saltern_wire::session::{
-    Answer, Attach, Call, Grant, MoveReason, Refusal, SessionRole, Standing, ToMaster, ToMinion,
+    Answer, Attach, Call, Grant, KeyStatus, MoveReason, Refusal, SessionRole, ToMaster, ToMinion,
 };
 use saltern_wire::{LogicalTime, MasterId, MinionId, Ordinal, Revision};
 use std::pin::pin;
@@ -75,25 +75,25 @@ pub(crate) async fn run(shared: Arc<Shared>, served: ServedSession, opening: Ope
     let ServedSession { minion, public_key, sender, receiver, worked: _, waited: _ } = served;
     let Opening { mut attach, id, peer } = opening;
     let agent = std::mem::take(&mut attach.agent).bounded();
-    let (mailbox, drain) = Mailbox::new(ended);
+    let (send_queue, drain) = SendQueue::new(ended);
     let session = Session {
         id,
         minion: minion.clone(),
         public_key,
         version: attach.version.clone(),
         agent: agent.clone(),
-        standby: Standby::of(attach.role, &mailbox, shared.io.clock.monotonic()),
+        standby: Standby::of(attach.role, &send_queue, shared.io.clock.monotonic()),
         since: shared.replica.now(),
         seat: None,
         shown: false,
-        mailbox: mailbox.clone(),
+        send_queue: send_queue.clone(),
     };
     let replaced = shared.roster.insert(session, REPLACED_RETRY_AFTER_MS).inspect(|replaced| shared.release(replaced));
     let replaced = replaced.map(|replaced| replaced.agent);
     let role = attach.role;
     tracing::debug!(%minion, ?role, "a minion attached");
     let own_entries = Semaphore::new(1);
-    let who = Who { minion, public_key, id, peer, attach, mailbox, shown: AtomicBool::new(false), own_entries };
+    let who = Who { minion, public_key, id, peer, attach, send_queue, shown: AtomicBool::new(false), own_entries };
     let who = Arc::new(who);
     let reader = Reader {
         shared: &shared,
@@ -112,11 +112,11 @@ pub(crate) async fn run(shared: Arc<Shared>, served: ServedSession, opening: Ope
         proving: false,
         work: FuturesUnordered::new(),
         share: Share::new(shared.io.clock.monotonic()),
-        purse: Purse::new(shared.credit.clone(), id),
+        window: ReturnWindow::new(shared.credit.clone(), id),
     };
-    tokio::join!(write(&shared, sender, drain, &who.mailbox), reader.run(receiver));
-    if who.mailbox.is_unread() {
-        shared.witness.refuse_of(Reason::SessionUnread, who.minion.as_str());
+    tokio::join!(write(&shared, sender, drain, &who.send_queue), reader.run(receiver));
+    if who.send_queue.is_unread() {
+        shared.rejections.refuse_of(Reason::SessionUnread, who.minion.as_str());
     }
     match shared.roster.remove(&who.public_key, id) {
         Some(session) => shared.release(&session),
@@ -139,7 +139,7 @@ struct Who {
     /// Where it comes from.
     peer: String,
     attach: Attach,
-    mailbox: Mailbox,
+    send_queue: SendQueue,
     /// One of its writes at a time that is an entry of its own: grains and mine values. So whoever has many waits behind
     /// itself for the few places that all minions share.
     own_entries: Semaphore,
@@ -166,7 +166,7 @@ struct Reader<'a> {
     shared: &'a Arc<Shared>,
     who: &'a Arc<Who>,
     /// The standing that the minion was last told.
-    told: Option<Standing>,
+    told: Option<KeyStatus>,
     /// What its agent says of itself.
     agent: AgentReport,
     /// What the agent said whose session this one replaced.
@@ -187,7 +187,7 @@ struct Reader<'a> {
     /// What it has asked for, beside what it may.
     share: Share,
     /// Its returns under way.
-    purse: Purse,
+    window: ReturnWindow,
 }
 
 impl Reader<'_> {
@@ -201,8 +201,8 @@ impl Reader<'_> {
         loop {
             tokio::select! {
                 biased;
-                () = self.who.mailbox.ended() => return,
-                () = self.who.mailbox.recheck().notified() => self.look(),
+                () = self.who.send_queue.ended() => return,
+                () = self.who.send_queue.recheck().notified() => self.look(),
                 Some(done) = self.work.next() => self.handle_done(done),
                 received = receiver.recv(), if pause.is_elapsed() && !gives_way => match received {
                     Ok(message) => {
@@ -210,21 +210,21 @@ impl Reader<'_> {
                         self.handle_message(message);
                         silence.set(tokio::time::sleep(silence_max(self.role)));
                         let now = self.shared.io.clock.monotonic();
-                        gives_way = patient && self.shared.rush.is_on(now);
-                        let wait = self.share.spend(cost, &self.who.minion, &self.shared.witness, now);
+                        gives_way = patient && self.shared.failover_priority.is_on(now);
+                        let wait = self.share.spend(cost, &self.who.minion, &self.shared.rejections, now);
                         if !wait.is_zero() {
                             pause.set(tokio::time::sleep(wait.min(PAUSE_MAX)));
                         }
                     }
                     Err(error) => {
                         tracing::debug!(minion = %self.who.minion, %error, "a session is over");
-                        return self.who.mailbox.end(Vec::new());
+                        return self.who.send_queue.end(Vec::new());
                     }
                 },
                 () = &mut pause, if !pause.is_elapsed() => {}
-                () = self.shared.rush.over(), if gives_way => gives_way = false,
+                () = self.shared.failover_priority.over(), if gives_way => gives_way = false,
                 () = &mut silence => {
-                    self.shared.witness.refuse_of(Reason::SessionSilent, self.who.minion.as_str());
+                    self.shared.rejections.refuse_of(Reason::SessionSilent, self.who.minion.as_str());
                     return self.end("silent for too long", 0);
                 }
             }
@@ -247,33 +247,33 @@ impl Reader<'_> {
     }
 
     fn end(&self, reason: &str, retry_after_ms: u64) {
-        self.who.mailbox.end(vec![ToMinion::Bye { reason: reason.into(), retry_after_ms }]);
+        self.who.send_queue.end(vec![ToMinion::Bye { reason: reason.into(), retry_after_ms }]);
     }
 
     /// Decides the standing anew, tells it if it changed, and starts what follows from it.
     fn look(&mut self) {
-        let standing = match self.shared.standing(&self.who.minion, &self.who.public_key) {
-            Ok(standing) => standing,
+        let key_status = match self.shared.key_status(&self.who.minion, &self.who.public_key) {
+            Ok(key_status) => key_status,
             Err(error) => {
                 tracing::error!(minion = %self.who.minion, %error, "a key cannot be read");
                 return self.end("this master cannot read its tables", RETRY_AFTER_MS);
             }
         };
-        let Some(standing) = standing else {
+        let Some(key_status) = key_status else {
             return if self.told.is_some() || self.role.is_standby() {
-                self.dismiss(Standing::Deleted)
+                self.dismiss(KeyStatus::Deleted)
             } else {
                 self.submit()
             };
         };
-        if farewell(standing).is_some() {
-            return self.dismiss(standing);
+        if farewell(key_status).is_some() {
+            return self.dismiss(key_status);
         }
-        if self.told != Some(standing) {
-            self.told = Some(standing);
-            self.who.mailbox.push(Arc::new(ToMinion::Standing(standing)));
+        if self.told != Some(key_status) {
+            self.told = Some(key_status);
+            self.who.send_queue.push(Arc::new(ToMinion::KeyStatus(key_status)));
         }
-        if let Standing::Accepted { ordinal } = standing
+        if let KeyStatus::Accepted { ordinal } = key_status
             && !self.seating
             && !self.role.is_standby()
         {
@@ -283,9 +283,9 @@ impl Reader<'_> {
         }
     }
 
-    fn dismiss(&self, standing: Standing) {
-        tracing::info!(minion = %self.who.minion, peer = self.who.peer, ?standing, "a session ends with its key");
-        leave(self.shared, self.who, standing);
+    fn dismiss(&self, key_status: KeyStatus) {
+        tracing::info!(minion = %self.who.minion, peer = self.who.peer, ?key_status, "a session ends with its key");
+        leave(self.shared, self.who, key_status);
     }
 
     /// Shows the truth a key that it does not hold.
@@ -293,11 +293,11 @@ impl Reader<'_> {
         let now = self.shared.io.clock.monotonic();
         let (source, network) = (source_of(&self.who.peer), network_of(&self.who.peer));
         if let Some(reason) = full(self.shared.replica.as_ref(), &self.who.minion, network.as_ref()) {
-            self.shared.witness.refuse_of(Reason::PendingKeys, source);
+            self.shared.rejections.refuse_of(Reason::PendingKeys, source);
             return self.end(&reason, FULL_RETRY_AFTER_MS);
         }
         if !self.shared.limits().submit(network.as_deref().unwrap_or(source), now) {
-            self.shared.witness.refuse_of(Reason::StrangerRate, source);
+            self.shared.rejections.refuse_of(Reason::StrangerRate, source);
             return self.end("too many new keys at once", RETRY_AFTER_MS);
         }
         let (shared, who) = (Arc::clone(self.shared), Arc::clone(self.who));
@@ -316,7 +316,7 @@ impl Reader<'_> {
             Done::ReportedClone => self.reporting_clone = false,
             Done::Submitted(Ok(())) => {
                 // Only now is it held that the truth knows the key: not finding it from here on means that it was deleted.
-                self.told = self.told.or(Some(Standing::Deleted));
+                self.told = self.told.or(Some(KeyStatus::Deleted));
                 self.look();
             }
             Done::Submitted(Err(refusal)) => {
@@ -325,7 +325,7 @@ impl Reader<'_> {
             Done::Seated(Ok(())) => {
                 self.compare_agents();
                 if self.left.is_some() {
-                    self.shared.rush.handle_seated();
+                    self.shared.failover_priority.handle_seated();
                 }
                 if let Some((reason, said)) = self.moved.take() {
                     let took = self.shared.io.clock.monotonic().saturating_sub(said);
@@ -336,10 +336,10 @@ impl Reader<'_> {
             Done::Seated(Err(refusal)) => {
                 tracing::debug!(minion = %self.who.minion, %refusal, "an accepted minion waits for its seat");
                 self.seating = false;
-                let mailbox = self.who.mailbox.clone();
+                let send_queue = self.who.send_queue.clone();
                 let again = async move {
                     tokio::time::sleep(AGAIN_AFTER).await;
-                    mailbox.recheck().notify_one();
+                    send_queue.recheck().notify_one();
                     Done::Called
                 };
                 self.work.push(again.boxed());
@@ -356,7 +356,7 @@ impl Reader<'_> {
                     self.shared.presence.note_round_trip(&self.who.minion, round_trip_us);
                 }
                 let quorum = self.shared.replica.quorum().fresh;
-                self.who.mailbox.push(Arc::new(ToMinion::Pong { sequence, quorum }));
+                self.who.send_queue.push(Arc::new(ToMinion::Pong { sequence, quorum }));
                 self.compare_agents();
             }
             ToMaster::Report(agent) => {
@@ -365,7 +365,7 @@ impl Reader<'_> {
                 self.compare_agents();
             }
             ToMaster::Call { sequence, deadline_ms, call } => self.handle_call(sequence, deadline_ms, call),
-            ToMaster::Want { bytes } => self.purse.want(bytes, &self.who.mailbox),
+            ToMaster::Want { bytes } => self.window.want(bytes, &self.who.send_queue),
             ToMaster::Role(role) => self.handle_role(role),
             ToMaster::AskNewest { nonce } => self.prove(nonce),
             ToMaster::Attach(_) => self.end("a session attaches once", RETRY_AFTER_MS),
@@ -374,15 +374,15 @@ impl Reader<'_> {
 
     /// Shows this agent to the other masters, and compares it with those that they and this one have seen under its key.
     fn compare_agents(&mut self) {
-        let Who { minion, public_key, mailbox, shown, .. } = self.who.as_ref();
-        if !matches!(self.told, Some(Standing::Accepted { .. })) || mailbox.is_ended() || self.reporting_clone {
+        let Who { minion, public_key, send_queue, shown, .. } = self.who.as_ref();
+        if !matches!(self.told, Some(KeyStatus::Accepted { .. })) || send_queue.is_ended() || self.reporting_clone {
             return;
         }
         if shown.load(Ordering::Relaxed) {
             self.shared.presence.note_agent(minion, &self.agent);
         }
         let others = self.shared.presence.agents_elsewhere(minion);
-        if clones::compare(&self.agent, others.iter().chain(&self.replaced), mailbox) {
+        if clones::compare(&self.agent, others.iter().chain(&self.replaced), send_queue) {
             self.reporting_clone = true;
             let report = clones::report(Arc::clone(&self.shared.replica), minion.clone(), *public_key);
             self.work.push(report.map(|()| Done::ReportedClone).boxed());
@@ -398,7 +398,7 @@ impl Reader<'_> {
         let prove = async move {
             if let Some(proof) = shared.prover.prove(nonce).await {
                 tell_directory(&shared, &who);
-                who.mailbox.push(Arc::new(ToMinion::Newest(proof)));
+                who.send_queue.push(Arc::new(ToMinion::Newest(proof)));
             }
             Done::Proved
         };
@@ -428,29 +428,29 @@ impl Reader<'_> {
 
     /// Lets the others know whether this session waits.
     fn note_role(&self) {
-        let standby = Standby::of(self.role, &self.who.mailbox, self.shared.io.clock.monotonic());
+        let standby = Standby::of(self.role, &self.who.send_queue, self.shared.io.clock.monotonic());
         self.shared.roster.set_standby(&self.who.public_key, self.who.id, standby);
     }
 
     fn handle_call(&mut self, sequence: u64, deadline_ms: u64, call: Call) {
         let revision = self.shared.replica.revision();
         let refuse = |refusal| {
-            self.who.mailbox.push(Arc::new(ToMinion::Reply { sequence, revision, result: Err(refusal) }));
+            self.who.send_queue.push(Arc::new(ToMinion::Reply { sequence, revision, result: Err(refusal) }));
         };
         let works = self.told.filter(|_| !self.role.is_standby());
-        let Some(Standing::Accepted { ordinal }) = works else {
-            self.shared.witness.refuse(Reason::NotAccepted);
+        let Some(KeyStatus::Accepted { ordinal }) = works else {
+            self.shared.rejections.refuse(Reason::NotAccepted);
             return refuse(Refusal::NotAccepted);
         };
         if self.work.len() >= CALLS_IN_FLIGHT_MAX {
-            self.shared.witness.refuse(Reason::SessionCalls);
+            self.shared.rejections.refuse(Reason::SessionCalls);
             return refuse(Refusal::Busy { retry_after_ms: RETRY_AFTER_MS });
         }
         let now = self.shared.io.clock.monotonic();
-        if let Err(refusal) = self.share.admit(&call, &self.who.minion, &self.shared.witness, now) {
+        if let Err(refusal) = self.share.admit(&call, &self.who.minion, &self.shared.rejections, now) {
             return refuse(refusal);
         }
-        let charge = if let Call::Return(parts) = &call { Some(self.purse.charge(parts)) } else { None };
+        let charge = if let Call::Return(parts) = &call { Some(self.window.charge(parts)) } else { None };
         let (shared, who) = (Arc::clone(self.shared), Arc::clone(self.who));
         let deadline = now + Duration::from_millis(deadline_ms.min(CALL_DEADLINE_MS_MAX));
         let answer = async move {
@@ -458,7 +458,7 @@ impl Reader<'_> {
                 Ok((answer, revision)) => (Ok(answer), revision),
                 Err(refusal) => (Err(refusal), shared.replica.revision()),
             };
-            who.mailbox.push(Arc::new(ToMinion::Reply { sequence, revision, result }));
+            who.send_queue.push(Arc::new(ToMinion::Reply { sequence, revision, result }));
             drop(charge);
             Done::Called
         };
@@ -484,12 +484,12 @@ async fn answer(
     let _turn = match &call {
         Call::Facts(_) | Call::MineReport(_) => match tokio::time::timeout(left(), who.own_entries.acquire()).await {
             Ok(turn) => Some(turn.map_err(|_| Refusal::Unknown)?),
-            Err(_) => return Err(late(&shared.witness)),
+            Err(_) => return Err(late(&shared.rejections)),
         },
         Call::Accept(_) | Call::Return(_) | Call::MineGet { .. } => None,
     };
     if left().is_zero() {
-        return Err(late(&shared.witness));
+        return Err(late(&shared.rejections));
     }
     let incarnation = who.attach.incarnation;
     let caller = Caller { minion: &who.minion, ordinal, incarnation, version: &who.attach.version, deadline };
@@ -497,17 +497,17 @@ async fn answer(
 }
 
 /// Ends the session for its key's sake, and takes its seat at once.
-fn leave(shared: &Shared, who: &Who, standing: Standing) {
-    who.mailbox.end(last_words(standing));
+fn leave(shared: &Shared, who: &Who, key_status: KeyStatus) {
+    who.send_queue.end(last_words(key_status));
     if let Some(session) = shared.roster.remove(&who.public_key, who.id) {
         shared.release(&session);
     }
 }
 
 /// What a session with this standing hears last.
-pub(crate) fn last_words(standing: Standing) -> Vec<ToMinion> {
-    let reason = farewell(standing).unwrap_or("the session is over").to_owned();
-    vec![ToMinion::Standing(standing), ToMinion::Bye { reason, retry_after_ms: RETRY_AFTER_MS }]
+pub(crate) fn last_words(key_status: KeyStatus) -> Vec<ToMinion> {
+    let reason = farewell(key_status).unwrap_or("the session is over").to_owned();
+    vec![ToMinion::KeyStatus(key_status), ToMinion::Bye { reason, retry_after_ms: RETRY_AFTER_MS }]
 }
 
 /// Gives an accepted minion everything that it works with. One that waited here while it worked through the master `left`
@@ -516,7 +516,7 @@ async fn seat(shared: &Shared, who: &Who, ordinal: Ordinal, left: Option<MasterI
     if left.is_some() {
         shared.confirm().await;
         if let Some(reason) = shared.closed() {
-            who.mailbox.end(vec![ToMinion::Bye { reason, retry_after_ms: RETRY_AFTER_MS }]);
+            who.send_queue.end(vec![ToMinion::Bye { reason, retry_after_ms: RETRY_AFTER_MS }]);
             return Ok(());
         }
     }
@@ -530,9 +530,9 @@ async fn seat(shared: &Shared, who: &Who, ordinal: Ordinal, left: Option<MasterI
         shared.publisher.lock().revoke(capability);
         return Ok(());
     }
-    let standing = shared.standing(&who.minion, &who.public_key).map_err(|error| unreadable(&error))?;
-    if standing != Some(Standing::Accepted { ordinal }) {
-        leave(shared, who, standing.unwrap_or(Standing::Deleted));
+    let key_status = shared.key_status(&who.minion, &who.public_key).map_err(|error| unreadable(&error))?;
+    if key_status != Some(KeyStatus::Accepted { ordinal }) {
+        leave(shared, who, key_status.unwrap_or(KeyStatus::Deleted));
         return Ok(());
     }
     who.shown.store(true, Ordering::Relaxed);
@@ -548,9 +548,9 @@ async fn seat(shared: &Shared, who: &Who, ordinal: Ordinal, left: Option<MasterI
     let address = shared.fanout_address();
     let key = shared.publisher.lock().key();
     if who.attach.credit {
-        shared.credit.open(&who.mailbox);
+        shared.credit.open(&who.send_queue);
     }
-    who.mailbox.push(Arc::new(ToMinion::Grant(Grant { address, capability, key })));
+    who.send_queue.push(Arc::new(ToMinion::Grant(Grant { address, capability, key })));
     // Publishing knows the open jobs. If too many are being seated at once, its sweep finds this one a moment later.
     let _ = shared.seated.try_send(ordinal);
     Ok(())
@@ -558,7 +558,7 @@ async fn seat(shared: &Shared, who: &Who, ordinal: Ordinal, left: Option<MasterI
 
 /// Makes sure that the truth knows this incarnation of the minion. A new one is offered only jobs opened after that.
 async fn settle_incarnation(shared: &Shared, who: &Who, ordinal: Ordinal) -> Result<LogicalTime, Refusal> {
-    let held = || shared.replica.state().facts(&who.minion).map_err(|error| unreadable(&error));
+    let held = || shared.replica.tables().facts(&who.minion).map_err(|error| unreadable(&error));
     let before = held()?;
     if let Some(facts) = before.as_ref().filter(|facts| facts.incarnation == who.attach.incarnation) {
         return Ok(facts.enrolled);
@@ -573,9 +573,9 @@ async fn settle_incarnation(shared: &Shared, who: &Who, ordinal: Ordinal) -> Res
 
 /// Sends the directory if the minion's is older.
 fn tell_directory(shared: &Shared, who: &Who) {
-    let Some(held) = shared.replica.state().directory() else { return };
+    let Some(held) = shared.replica.tables().directory() else { return };
     let Ok(directory) = held.peek() else { return };
     if who.attach.directory.is_none_or(|minions| minions < (directory.generation, directory.version)) {
-        who.mailbox.push(Arc::new(ToMinion::Directory(held)));
+        who.send_queue.push(Arc::new(ToMinion::Directory(held)));
     }
 }

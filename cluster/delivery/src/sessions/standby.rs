@@ -8,7 +8,7 @@
 //! **Invariants.** A session that waits never takes the room of one that works: it is let in while a quarter of the places
 //! is free, and the first to go when they run short. It is in nobody's presence.
 
-use crate::sessions::roster::{Counts, Mailbox};
+use crate::sessions::roster::{Counts, SendQueue};
 use saltern_wire::MasterId;
 use saltern_wire::session::SessionRole;
 use std::collections::BTreeMap;
@@ -44,16 +44,16 @@ pub struct Standby {
     /// Since when it waits, monotonic.
     pub since: Duration,
     /// The way to its task.
-    pub mailbox: Mailbox,
+    pub send_queue: SendQueue,
 }
 
 impl Standby {
     /// What a session with this role waits for since `now`, if it does.
-    pub(super) fn of(role: SessionRole, mailbox: &Mailbox, now: Duration) -> Option<Self> {
+    pub(super) fn of(role: SessionRole, send_queue: &SendQueue, now: Duration) -> Option<Self> {
         match role {
             SessionRole::Primary { .. } => None,
             SessionRole::Standby { primary, preferred } => {
-                Some(Self { primary, preferred, since: now, mailbox: mailbox.clone() })
+                Some(Self { primary, preferred, since: now, send_queue: send_queue.clone() })
             }
         }
     }
@@ -128,8 +128,8 @@ mod tests {
     fn minions_come_home_after_a_time_a_few_at_once_and_only_those_who_want() {
         let second = Duration::from_secs(1);
         let standby = |since: u32, preferred| {
-            let (mailbox, _) = Mailbox::new(CancellationToken::new());
-            Standby { primary: MasterId(2), preferred, since: second * since, mailbox }
+            let (send_queue, _) = SendQueue::new(CancellationToken::new());
+            Standby { primary: MasterId(2), preferred, since: second * since, send_queue }
         };
         let standbys: Vec<(u32, Standby)> =
             vec![(1, standby(5, true)), (2, standby(0, true)), (3, standby(0, false)), (4, standby(90, true))];

@@ -1,6 +1,6 @@
 //! The sending half of a session. A minion that does not read holds it up for a bounded time.
 
-use super::roster::{Drain, Mailbox};
+use super::roster::{QueueReceiver, SendQueue};
 use super::{RETRY_AFTER_MS, Shared};
 use saltern_pubsub::serve::{ServedSender, ServedSession};
 use saltern_wire::fault_point;
@@ -21,16 +21,16 @@ pub(super) async fn dismiss(mut served: ServedSession, reason: String) {
 }
 
 /// Sends what is queued, then the last words.
-pub(super) async fn write(shared: &Shared, mut sender: ServedSender, mut drain: Drain, mailbox: &Mailbox) {
+pub(super) async fn write(shared: &Shared, mut sender: ServedSender, mut drain: QueueReceiver, send_queue: &SendQueue) {
     loop {
-        let parcel = tokio::select! {
+        let outbound = tokio::select! {
             biased;
-            () = mailbox.ended() => break,
-            parcel = drain.recv() => parcel,
+            () = send_queue.ended() => break,
+            outbound = drain.recv() => outbound,
         };
-        let Some(parcel) = parcel else { break };
+        let Some(outbound) = outbound else { break };
         let quorum = || shared.replica.quorum().fresh;
-        let Some(message) = parcel.open(shared.io.clock.monotonic(), quorum) else { continue };
+        let Some(message) = outbound.open(shared.io.clock.monotonic(), quorum) else { continue };
         match tokio::time::timeout(SEND_WITHIN, sender.send(&message)).await {
             Ok(Ok(())) => {
                 if let ToMinion::Reply { result: Ok(Answer::Recorded(_)), .. } = &*message {
@@ -41,18 +41,18 @@ pub(super) async fn write(shared: &Shared, mut sender: ServedSender, mut drain: 
                 tracing::error!(peer = sender.peer(), len, max, "a message is too long for a session and was not sent");
             }
             Ok(Err(_)) => {
-                mailbox.end(Vec::new());
+                send_queue.end(Vec::new());
                 return;
             }
             Err(_) => {
-                mailbox.note_unread();
-                mailbox.end(Vec::new());
+                send_queue.note_unread();
+                send_queue.end(Vec::new());
                 return;
             }
         }
     }
     let stopping = [ToMinion::Bye { reason: "this master ends the session".into(), retry_after_ms: RETRY_AFTER_MS }];
-    let last = match mailbox.last_words() {
+    let last = match send_queue.last_words() {
         [] => &stopping,
         chosen => chosen,
     };

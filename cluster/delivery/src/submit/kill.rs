@@ -23,7 +23,7 @@ impl Jobs {
         request: RequestId,
         within: Duration,
     ) -> Result<(Submitted, Revision), Failure> {
-        let held = self.replica.state().job(&jid);
+        let held = self.replica.tables().job(&jid);
         let held = held.map_err(|error| Failure::new(FailureCode::Internal, error.to_string()))?;
         let Some(held) = held else {
             return Err(Failure::new(FailureCode::NotFound, format!("the record of the job {jid} has been purged")));
@@ -47,7 +47,7 @@ impl Jobs {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use saltern_consensus::replica::memory::{CLUSTER, Together, master_key};
+    use saltern_consensus::replica::memory::{CLUSTER, MemoryReplica, master_key};
     use saltern_consensus::truth::PROPOSE_TIMEOUT;
     use saltern_wire::MinionId;
     use saltern_wire::access::Role;
@@ -57,7 +57,7 @@ mod tests {
 
     #[tokio::test(start_paused = true)]
     async fn a_job_that_runs_on_thousands_of_minions_can_be_ended() {
-        let truth = Together::found(1).remove(0);
+        let truth = MemoryReplica::found(1).remove(0);
         let jobs = Jobs::signing_with(truth.replica(), CLUSTER, Arc::new(master_key(1)));
         // Longer together than the longest target and the longest job.
         let mut running = RoaringBitmap::new();
@@ -84,7 +84,7 @@ mod tests {
         let request = RequestId::from_bytes([2; 16]);
         let killed = jobs.kill(opened.jid, running.clone(), actor, request, PROPOSE_TIMEOUT).await;
         let killed = killed.expect("however many there are").0;
-        let asked = truth.replica().state().job(&killed.jid).expect("readable").expect("open").job;
+        let asked = truth.replica().tables().job(&killed.jid).expect("readable").expect("open").job;
         assert_eq!(
             (asked.function.as_str(), asked.targets),
             (KILL_FUNCTION, running),

@@ -15,7 +15,7 @@ use roaring::RoaringBitmap;
 use saltern_consensus::pki::Credentials;
 use saltern_consensus::replica::Replica;
 use saltern_consensus::truth::{Lane, PROPOSE_TIMEOUT, ProposeError};
-use saltern_store::State;
+use saltern_store::Tables;
 use saltern_store::command::{Command, JobCommand, Refused, Reply};
 use saltern_wire::access::{Actor, Denied, Role};
 use saltern_wire::api::{Failure, FailureCode, Submit, Submitted};
@@ -149,7 +149,7 @@ impl Jobs {
     ) -> Result<(Submitted, Revision), Failure> {
         check(&submit, user)?;
         let call = invocation(&submit)?;
-        let state = self.replica.state();
+        let state = self.replica.tables();
         // What was acknowledged at any master before this call is in the targets: a copy may be older than it seems.
         let quorum = self.replica.quorum();
         let cut_off = Duration::from_millis(quorum.stale_ms.unwrap_or(0));
@@ -215,17 +215,17 @@ impl Jobs {
 
     /// The first answer to this request, if this master has applied it: a retry finds it even if the target has changed.
     fn recall(&self, request: RequestId) -> Result<Option<(Submitted, Revision)>, Failure> {
-        let answered = self.replica.state().answer_to(request);
+        let answered = self.replica.tables().answer_to(request);
         let answered = answered.map_err(|error| Failure::new(FailureCode::Internal, error.to_string()))?;
         Ok(answered.and_then(|(revision, applied)| match applied {
-            Ok(Reply::Opened { jid, minions }) => Some((submitted(self.replica.state(), jid, minions), revision)),
+            Ok(Reply::Opened { jid, minions }) => Some((submitted(self.replica.tables(), jid, minions), revision)),
             Ok(Reply::Done | Reply::Keys(_) | Reply::Recorded(_) | Reply::Joined { .. } | Reply::Token { .. })
             | Err(_) => None,
         }))
     }
 
     fn name(&self, attempt: u8) -> (JobId, LogicalTime) {
-        let now = self.replica.now().max(self.replica.state().time());
+        let now = self.replica.now().max(self.replica.tables().time());
         let mut mint = self.mint.lock().unwrap_or_else(PoisonError::into_inner);
         mint.skip(u64::from(attempt) * NAMING_STEP_TICKS);
         mint.mint(now)
@@ -246,7 +246,7 @@ impl Jobs {
         let committed = committed.map_err(failure_of)?;
         let failure = match committed.applied {
             Ok(Reply::Opened { jid, minions }) => {
-                return Ok(Some((submitted(self.replica.state(), jid, minions), committed.revision)));
+                return Ok(Some((submitted(self.replica.tables(), jid, minions), committed.revision)));
             }
             Err(Refused::NoTargets) => return Err(Failure::new(FailureCode::NoMatch, NO_MATCH)),
             Err(Refused::Conflict(_)) => return Ok(None),
@@ -269,7 +269,7 @@ impl Jobs {
 /// otherwise a refusal would tell the grains of the other minions, letter by letter.
 fn resolve_for(
     actor: Option<&Actor>,
-    state: &State,
+    state: &Tables,
     target: &Target,
 ) -> Result<(RoaringBitmap, Vec<MinionId>), Failure> {
     let found = resolve(state, target).map_err(|error| match error {
@@ -288,7 +288,7 @@ fn resolve_for(
 }
 
 /// The answer for a job that was opened.
-pub fn submitted(state: &State, jid: JobId, targeted: Vec<MinionId>) -> Submitted {
+pub fn submitted(state: &Tables, jid: JobId, targeted: Vec<MinionId>) -> Submitted {
     let job = state.signed_job(&jid).ok().flatten().and_then(|signed| signed.peek().ok());
     Submitted { jid, targeted, unmatched: explain_unmatched(state, &job.map(|job| job.unmatched).unwrap_or_default()) }
 }

@@ -9,10 +9,10 @@ use crate::watch::presence::of_change;
 use crate::watch::ring::{Cursor, Gap, Ring};
 use futures::Stream;
 use roaring::RoaringBitmap;
-use saltern_consensus::admission::rejections::{Notice, Witness};
+use saltern_consensus::admission::rejections::{Notice, RejectionLog};
 use saltern_consensus::replica::Replica;
 use saltern_store::command::Effect;
-use saltern_store::{AppliedEntry, State};
+use saltern_store::{AppliedEntry, Tables};
 use saltern_wire::crypto::Signed;
 use saltern_wire::event::Event;
 use saltern_wire::job::{Job, OutcomeKind, ReturnRecord};
@@ -89,11 +89,11 @@ pub fn events(
     replica: Arc<dyn Replica>,
     newest: Newest,
     presence: &Presence,
-    witness: &Witness,
+    rejections: &RejectionLog,
     from: Option<Cursor>,
 ) -> impl Stream<Item = Event> + Send + 'static {
     let pushed = newest.pushed.subscribe();
-    let (changes, notices) = (presence.subscribe(), witness.subscribe());
+    let (changes, notices) = (presence.subscribe(), rejections.subscribe());
     let quarantined = replica.quarantined();
     let cursor = from.unwrap_or_else(|| Cursor::behind(newest.ring().newest()));
     let source = Source { replica, newest, cursor, pushed, changes, notices, quarantined, queue: VecDeque::new() };
@@ -120,12 +120,12 @@ impl Source {
                     Err(RecvError::Closed) => return None,
                 },
                 change = self.changes.recv() => match change {
-                    Ok(change) => self.queue.extend(of_change(&change, self.replica.state(), self.replica.now())),
+                    Ok(change) => self.queue.extend(of_change(&change, self.replica.tables(), self.replica.now())),
                     Err(RecvError::Lagged(missed)) => self.queue.push_back(lag(missed, now)),
                     Err(RecvError::Closed) => return None,
                 },
                 (master, cause) = next_quarantined(&mut self.quarantined) => {
-                    self.queue.extend(of_quarantined(master, &cause, self.replica.state(), self.replica.now()));
+                    self.queue.extend(of_quarantined(master, &cause, self.replica.tables(), self.replica.now()));
                 }
             }
         }
@@ -140,7 +140,7 @@ impl Source {
                 for entry in page {
                     let seen = self.cursor;
                     let unseen = |event: &Event| Cursor { revision: entry.index, position: event.position } > seen;
-                    self.queue.extend(of_entry(&entry, self.replica.state()).into_iter().filter(unseen));
+                    self.queue.extend(of_entry(&entry, self.replica.tables()).into_iter().filter(unseen));
                     self.cursor = Cursor::behind(entry.index);
                 }
                 true
@@ -187,7 +187,7 @@ async fn next_quarantined(told: &mut Option<broadcast::Receiver<(MasterId, Strin
 }
 
 /// The event of a master that quarantined itself, as this master was told.
-fn of_quarantined(master: MasterId, cause: &str, state: &State, time: LogicalTime) -> Option<Event> {
+fn of_quarantined(master: MasterId, cause: &str, state: &Tables, time: LogicalTime) -> Option<Event> {
     let directory = state.directory()?.peek().ok()?;
     let name = &directory.master(master)?.name;
     let data = json!({ "id": master, "name": name, "quarantined": cause, "_stamp": time });
@@ -204,7 +204,7 @@ fn of_notice(notice: Notice, time: LogicalTime) -> Event {
 }
 
 /// The events of one applied entry. `state` gives what an effect only names: functions, operators, ids.
-pub fn of_entry(entry: &AppliedEntry, state: &State) -> Vec<Event> {
+pub fn of_entry(entry: &AppliedEntry, state: &Tables) -> Vec<Event> {
     let mut events = Vec::new();
     let mut event = |tag: String, mut data: Value| {
         if let Value::Object(fields) = &mut data {
@@ -277,7 +277,7 @@ fn key_data(record: &KeyRecord, deleted: bool) -> Value {
     })
 }
 
-fn new_data(job: &Job, state: &State) -> Value {
+fn new_data(job: &Job, state: &Tables) -> Value {
     let mut minions: Vec<MinionId> = job.targets.iter().filter_map(|ordinal| state.name_of(Ordinal(ordinal))).collect();
     minions.sort();
     let mut data = json!({
@@ -302,7 +302,7 @@ fn put_trace(data: &mut Value, job: &Job) {
     }
 }
 
-fn job_of(jid: JobId, state: &State) -> Option<Job> {
+fn job_of(jid: JobId, state: &Tables) -> Option<Job> {
     state.signed_job(&jid).ok().flatten().and_then(|signed| signed.peek().ok())
 }
 
@@ -329,7 +329,7 @@ fn return_data(record: &ReturnRecord, job: Option<&Job>) -> Value {
 }
 
 /// Whose turn has come, and how far the job is now.
-fn batch_data(jid: JobId, ordinals: &RoaringBitmap, state: &State) -> Value {
+fn batch_data(jid: JobId, ordinals: &RoaringBitmap, state: &Tables) -> Value {
     let mut minions: Vec<MinionId> = ordinals.iter().filter_map(|ordinal| state.name_of(Ordinal(ordinal))).collect();
     minions.sort();
     let stands = state.batch_of(&jid);

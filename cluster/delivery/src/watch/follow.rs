@@ -21,7 +21,7 @@ use tokio::sync::broadcast::error::RecvError;
 
 /// What a watcher was told of one minion.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-enum Told {
+enum Sent {
     Missing,
     Returned,
 }
@@ -41,7 +41,7 @@ struct Follower {
     directory: Option<Directory>,
     effects: broadcast::Receiver<Arc<AppliedEntry>>,
     names: BTreeMap<Ordinal, MinionId>,
-    told: BTreeMap<Ordinal, Told>,
+    told: BTreeMap<Ordinal, Sent>,
     queue: VecDeque<Telling>,
     done: bool,
 }
@@ -77,7 +77,7 @@ impl Follower {
         loop {
             match self.queue.pop_front() {
                 Some(Telling::Event(event)) => return Some(event),
-                Some(Telling::Recorded(ordinal)) => match self.replica.state().return_of(&self.jid, ordinal) {
+                Some(Telling::Recorded(ordinal)) => match self.replica.tables().return_of(&self.jid, ordinal) {
                     Ok(Some(record)) => {
                         let view = return_view(&record, self.directory.as_ref());
                         return Some(JobEvent::Return { minion: record.minion, view });
@@ -114,7 +114,7 @@ impl Follower {
 
     /// Tells what the tables hold and was not told yet. False if the job is not there.
     fn replay(&mut self) -> Result<bool, StoreError> {
-        let state = Arc::clone(self.replica.state());
+        let state = Arc::clone(self.replica.tables());
         let revision = self.replica.revision();
         // Read first: whatever is recorded once the job is done is in the answers read after it.
         let Some(held) = state.job(&self.jid)? else { return Ok(false) };
@@ -123,7 +123,7 @@ impl Follower {
         let standing = state.progress(&self.jid)?;
         for (ordinal, minion, progress) in standing {
             let recorded = matches!(progress, Progress::Returned | Progress::Failed | Progress::Interrupted);
-            if recorded && self.told.insert(ordinal, Told::Returned) != Some(Told::Returned) {
+            if recorded && self.told.insert(ordinal, Sent::Returned) != Some(Sent::Returned) {
                 self.queue.push_back(Telling::Recorded(ordinal));
             }
             self.names.insert(ordinal, minion);
@@ -167,7 +167,7 @@ impl Follower {
     }
 
     fn handle_return(&mut self, record: &ReturnRecord) {
-        if self.told.insert(record.ordinal, Told::Returned) != Some(Told::Returned) {
+        if self.told.insert(record.ordinal, Sent::Returned) != Some(Sent::Returned) {
             let view = return_view(record, self.directory.as_ref());
             self.queue.push_back(Telling::Event(JobEvent::Return { minion: record.minion.clone(), view }));
         }
@@ -182,15 +182,15 @@ impl Follower {
         }
         let Some(minion) = self.names.get(&ordinal) else { return };
         if let Entry::Vacant(untold) = self.told.entry(ordinal) {
-            untold.insert(Told::Missing);
-            let missing = missing(self.replica.state(), &self.presence, minion.clone(), progress, self.opened);
+            untold.insert(Sent::Missing);
+            let missing = missing(self.replica.tables(), &self.presence, minion.clone(), progress, self.opened);
             self.queue.push_back(Telling::Event(JobEvent::Missing(missing)));
         }
     }
 
     /// Says how far a rolling job is. What waits to be told of that already is told newer: a reader that is slow hears the last.
     fn handle_batch(&mut self) {
-        let Some(batch) = self.replica.state().batch_of(&self.jid) else { return };
+        let Some(batch) = self.replica.tables().batch_of(&self.jid) else { return };
         if let Some(Telling::Event(JobEvent::Batch(last))) = self.queue.back_mut() {
             *last = batch;
             return;

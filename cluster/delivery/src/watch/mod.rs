@@ -24,7 +24,7 @@ pub use view::{Returns, ViewError, job_view};
 use crate::presence::Presence;
 use crate::watch::events::Newest;
 use futures::Stream;
-use saltern_consensus::admission::rejections::Witness;
+use saltern_consensus::admission::rejections::RejectionLog;
 use saltern_consensus::replica::Replica;
 use saltern_store::StoreError;
 use saltern_wire::JobId;
@@ -37,7 +37,7 @@ use std::sync::Arc;
 pub struct Watch {
     replica: Arc<dyn Replica>,
     presence: Presence,
-    witness: Arc<Witness>,
+    rejections: Arc<RejectionLog>,
     newest: Newest,
 }
 
@@ -47,10 +47,10 @@ impl Watch {
     pub fn new(
         replica: Arc<dyn Replica>,
         presence: Presence,
-        witness: Arc<Witness>,
+        rejections: Arc<RejectionLog>,
     ) -> (Self, impl Future<Output = ()> + Send + use<>) {
         let (newest, keeping) = Newest::of(&replica);
-        (Self { replica, presence, witness, newest }, keeping)
+        (Self { replica, presence, rejections, newest }, keeping)
     }
 
     /// The answers to a job: first those that are recorded, then each as it comes, `Done` at the end. `None` if there is no
@@ -61,6 +61,6 @@ impl Watch {
 
     /// Everything that happens behind `from`; from now on without it.
     pub fn events(&self, from: Option<Cursor>) -> impl Stream<Item = Event> + Send + 'static {
-        events::events(Arc::clone(&self.replica), self.newest.clone(), &self.presence, &self.witness, from)
+        events::events(Arc::clone(&self.replica), self.newest.clone(), &self.presence, &self.rejections, from)
     }
 }

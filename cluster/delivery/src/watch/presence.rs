@@ -12,7 +12,7 @@
 //! moment ([`crate::presence`]), so a fleet that moves in a second is told in some ten steps, of a few events each.
 
 use crate::presence::Change;
-use saltern_store::State;
+use saltern_store::Tables;
 use saltern_wire::event::Event;
 use saltern_wire::master::master_name;
 use saltern_wire::{LogicalTime, MasterId, MinionId, Revision, Value};
@@ -27,7 +27,7 @@ const NAMED_MAX: usize = 500;
 const STARTS_MAX: usize = 100;
 
 /// The events of a change of presence.
-pub(super) fn of_change(change: &Change, state: &State, time: LogicalTime) -> Vec<Event> {
+pub(super) fn of_change(change: &Change, state: &Tables, time: LogicalTime) -> Vec<Event> {
     let directory = state.directory().and_then(|signed| signed.peek().ok());
     let name = |master| master_name(directory.as_ref(), master);
     let event = |tag: &str, data: Value| Event { tag: tag.to_owned(), revision: Revision(0), position: 0, time, data };
@@ -67,7 +67,7 @@ pub(super) fn of_change(change: &Change, state: &State, time: LogicalTime) -> Ve
 #[cfg(test)]
 mod tests {
     use super::*;
-    use saltern_consensus::replica::memory::Together;
+    use saltern_consensus::replica::memory::MemoryReplica;
     use std::collections::{BTreeMap, BTreeSet};
 
     fn change(steps: impl Iterator<Item = (usize, Option<u64>, Option<u64>)>) -> Change {
@@ -80,8 +80,8 @@ mod tests {
     }
 
     fn events(change: &Change) -> Vec<Event> {
-        let truth = Together::found(1).remove(0);
-        of_change(change, truth.replica().state(), LogicalTime::ZERO)
+        let truth = MemoryReplica::found(1).remove(0);
+        of_change(change, truth.replica().tables(), LogicalTime::ZERO)
     }
 
     fn tags(events: &[Event]) -> BTreeMap<&str, usize> {

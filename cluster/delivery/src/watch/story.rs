@@ -4,7 +4,7 @@
 //! time of an acceptance is gone once the result is there; the story then says how long the function ran instead.
 
 use crate::presence::Whereabouts;
-use saltern_store::{State, StoreError};
+use saltern_store::{StoreError, Tables};
 use saltern_wire::api::{JobStory, Presence as Presentness, StoryKind, StoryStep};
 use saltern_wire::job::{Progress, ReturnRecord};
 use saltern_wire::key::{CLONED, remedy_for_clone};
@@ -54,7 +54,7 @@ pub struct Known {
 
 /// What this master's tables and presence know; `None` if the job is not here or not for the minion.
 pub fn known(
-    state: &State,
+    state: &Tables,
     whereabouts: Whereabouts,
     directory: Option<&Directory>,
     jid: JobId,

@@ -3,7 +3,7 @@
 use crate::presence::{Presence, Whereabouts};
 use crate::target::explain_unmatched;
 use saltern_store::view::JobSummary as JobSummaryRecord;
-use saltern_store::{State, StoreError};
+use saltern_store::{StoreError, Tables};
 use saltern_wire::api::{JobState, JobSummary, JobView, Missing, Presence as Presentness, ReturnView};
 use saltern_wire::job::{Outcome, OutcomeKind, Progress, ReturnRecord};
 use saltern_wire::key::CLONED;
@@ -49,7 +49,7 @@ pub enum Returns {
 
 /// The job `jid` as the truth has it here; `None` if it has none.
 pub fn job_view(
-    state: &State,
+    state: &Tables,
     presence: &Presence,
     jid: JobId,
     wanted: &Returns,
@@ -88,7 +88,7 @@ pub fn job_view(
 
 /// The returns that are wanted, and where the next page begins if there may be one.
 fn read_returns(
-    state: &State,
+    state: &Tables,
     jid: JobId,
     wanted: &Returns,
     directory: Option<&Directory>,
@@ -135,7 +135,7 @@ pub fn summary(record: &JobSummaryRecord) -> (JobSummary, MasterId) {
 }
 
 /// The directory in place, opened; `None` before the cluster was founded.
-pub fn directory_of(state: &State) -> Option<Directory> {
+pub fn directory_of(state: &Tables) -> Option<Directory> {
     state.directory().and_then(|signed| signed.peek().ok())
 }
 
@@ -179,7 +179,7 @@ pub fn return_view(record: &ReturnRecord, directory: Option<&Directory>) -> Retu
 
 /// A minion that has not answered the job opened at `opened`, as people see it.
 pub fn missing(
-    state: &State,
+    state: &Tables,
     presence: &Presence,
     minion: MinionId,
     progress: Progress,

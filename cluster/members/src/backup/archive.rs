@@ -1,7 +1,7 @@
 //! Writes the truth of this master as an archive, piece by piece.
 
 use saltern_consensus::pki::Credentials;
-use saltern_store::{Snapshots, State, StoreError};
+use saltern_store::{Snapshots, StoreError, Tables};
 use saltern_wire::archive::{ArchiveHead, ArchiveMember, FORMAT, Writer};
 use saltern_wire::crypto::Signed;
 use saltern_wire::master::MasterRecord;
@@ -36,7 +36,7 @@ pub struct Written {
 /// Writes the truth as it is now to `sink`, a section at a time, and stops when `sink` says so. Blocks for as long as it
 /// takes; entries are applied meanwhile.
 pub fn write(
-    state: &State,
+    state: &Tables,
     snapshots: &Snapshots,
     credentials: &Credentials,
     sink: &mut dyn FnMut(Vec<u8>) -> ControlFlow<()>,

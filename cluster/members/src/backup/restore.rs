@@ -22,7 +22,7 @@ use saltern_consensus::raft::refound::{self, RefoundError};
 use saltern_store::archive::{Import, check_row};
 use saltern_store::folder::{LOG, SNAPSHOTS, STATE};
 use saltern_store::kv::Engine;
-use saltern_store::{FlushBy, Log, Soundness, State, StoreError};
+use saltern_store::{FlushBy, Log, Soundness, StoreError, Tables};
 use saltern_wire::archive::{ArchiveError, Part, Reader, Verified};
 use saltern_wire::crypto::Identity;
 use saltern_wire::crypto::threshold::Share;
@@ -240,7 +240,7 @@ pub fn restore(
 fn succession(
     config: &Config,
     request: &RestoreRequest,
-    state: &State,
+    state: &Tables,
     archive: &Verified,
     generation: u64,
     (entropy, clock): (&dyn Entropy, &dyn Clock),
@@ -308,7 +308,7 @@ fn verify(request: &RestoreRequest) -> Result<Verified, RestoreError> {
     })
 }
 
-fn import(request: &RestoreRequest, engine: Arc<dyn Engine>, dir: &Path) -> Result<Arc<State>, RestoreError> {
+fn import(request: &RestoreRequest, engine: Arc<dyn Engine>, dir: &Path) -> Result<Arc<Tables>, RestoreError> {
     let mut import = Import::begin(engine, dir)?;
     // Once more with its sums: it may be another file by now.
     read(request, &mut |table, key, value| import.row(table, key, value))?;

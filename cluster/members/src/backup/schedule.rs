@@ -52,7 +52,7 @@ enum BackupError {
 
 /// The backups of this master. Clones share what they came to.
 #[derive(Clone)]
-pub struct Schedule {
+pub struct BackupSchedule {
     plan: BackupPlan,
     clock: Arc<dyn Clock>,
     came_to: Arc<Mutex<CameTo>>,
@@ -68,7 +68,7 @@ struct CameTo {
     failed: u64,
 }
 
-impl Schedule {
+impl BackupSchedule {
     /// Makes backups as `plan` says until the node stops.
     pub fn start(plan: BackupPlan, node: &Node) -> Self {
         let schedule = Self { plan, clock: Arc::clone(&node.io.clock), came_to: Arc::default() };
@@ -168,13 +168,14 @@ fn make_one(plan: &BackupPlan, truth: &Truth, credentials: &Credentials) -> Resu
     let mut file = options.open(&part).map_err(at(&part))?;
     let mut failed = None;
     let machine = truth.group().machine();
-    let written = write(machine.state(), machine.snapshots(), credentials, &mut |piece| match file.write_all(&piece) {
-        Ok(()) => ControlFlow::Continue(()),
-        Err(error) => {
-            failed = Some(error);
-            ControlFlow::Break(())
-        }
-    });
+    let written =
+        write(machine.tables(), machine.snapshots(), credentials, &mut |piece| match file.write_all(&piece) {
+            Ok(()) => ControlFlow::Continue(()),
+            Err(error) => {
+                failed = Some(error);
+                ControlFlow::Break(())
+            }
+        });
     if let Some(error) = failed {
         // What is there of it is of no use; the next one overwrites it if it stays.
         let _ = std::fs::remove_file(&part);

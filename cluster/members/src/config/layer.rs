@@ -103,7 +103,7 @@ layer! {
     /// Seeds the setting of that name.
     job_ttl_ms: u64,
     /// Seeds the setting of that name.
-    beacon_interval_ms: u64,
+    keepalive_interval_ms: u64,
     /// Seeds the setting of that name.
     auto_accept: bool,
 }

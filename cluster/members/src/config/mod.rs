@@ -274,7 +274,7 @@ impl Config {
             seeds: Settings {
                 keep_jobs_seconds: layer.keep_jobs_seconds.unwrap_or(defaults.keep_jobs_seconds),
                 job_ttl_ms: layer.job_ttl_ms.unwrap_or(defaults.job_ttl_ms),
-                beacon_interval_ms: layer.beacon_interval_ms.unwrap_or(defaults.beacon_interval_ms),
+                keepalive_interval_ms: layer.keepalive_interval_ms.unwrap_or(defaults.keepalive_interval_ms),
                 auto_accept: layer.auto_accept.unwrap_or(defaults.auto_accept),
                 profile,
                 timing: profile.fixed().unwrap_or_default(),

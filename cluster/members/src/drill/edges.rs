@@ -13,7 +13,7 @@ use std::sync::atomic::Ordering;
 use std::sync::{Arc, Mutex, PoisonError};
 use std::time::Duration;
 
-/// Frames that are held for subscribers that are cut off: some minutes of beacons, or a burst of jobs.
+/// Frames that are held for subscribers that are cut off: some minutes of keepalives, or a burst of jobs.
 const FRAMES_HELD_MAX: usize = 1024;
 
 /// A wall clock that a drill may set wrong.

@@ -20,16 +20,16 @@
 //! **It refuses** to lose or change a message that was sent: what a cut holds back arrives when it ends, or the connection
 //! breaks, as with TCP through a network that drops packets. It never touches a file.
 
-pub mod desk;
+pub mod active_faults;
 pub mod down;
 mod edges;
-mod road;
+mod link_faults;
 pub(crate) mod undo;
 
 pub use edges::{GuardedClock, GuardedTransport};
-pub use road::GuardedMesh;
+pub use link_faults::GuardedMesh;
 
-use desk::{Desk, Suffering};
+use active_faults::{ActiveFaults, Suffering};
 use saltern_consensus::space::Quota;
 use saltern_wire::io::Clock;
 use saltern_wire::{MasterId, RequestId};
@@ -59,7 +59,7 @@ pub fn shared_name(parts: &[&str]) -> RequestId {
 pub struct Drill(Arc<Inner>);
 
 struct Inner {
-    desk: Mutex<Desk>,
+    active_faults: Mutex<ActiveFaults>,
     /// What the faults come to; changed under the desk's lock.
     shown: watch::Sender<Arc<Suffering>>,
     /// Whether any road is not as it should be: looked at for every message.
@@ -82,7 +82,7 @@ impl Drill {
     /// Takes part in nothing yet. `clock` is the machine's own.
     pub fn new(clock: Arc<dyn Clock>) -> Self {
         Self(Arc::new(Inner {
-            desk: Mutex::default(),
+            active_faults: Mutex::default(),
             shown: watch::Sender::new(Arc::default()),
             busy: AtomicBool::new(false),
             clock_offset_us: AtomicI64::new(0),
@@ -105,7 +105,7 @@ impl Drill {
                 () = tokio::time::sleep(LOOK_EVERY) => {}
                 () = stop.cancelled() => return,
             }
-            let ended = self.with(|desk, now| desk.handle_time(now));
+            let ended = self.with(|active_faults, now| active_faults.handle_time(now));
             if ended {
                 tracing::warn!("a drill's fault was reverted here: its time is over, or its coordinator is silent");
             }
@@ -128,10 +128,10 @@ impl Drill {
     }
 
     /// Works on the desk, and lets everybody know what came of it.
-    pub fn with<T>(&self, work: impl FnOnce(&mut Desk, Duration) -> T) -> T {
-        let mut desk = self.0.desk.lock().unwrap_or_else(PoisonError::into_inner);
-        let result = work(&mut desk, self.0.clock.monotonic());
-        let suffering = desk.suffering();
+    pub fn with<T>(&self, work: impl FnOnce(&mut ActiveFaults, Duration) -> T) -> T {
+        let mut active_faults = self.0.active_faults.lock().unwrap_or_else(PoisonError::into_inner);
+        let result = work(&mut active_faults, self.0.clock.monotonic());
+        let suffering = active_faults.suffering();
         if **self.0.shown.borrow() != suffering {
             self.0.busy.store(!suffering.roads.is_empty() || suffering.cuts_minions, Ordering::Relaxed);
             self.0.clock_offset_us.store(suffering.clock_offset_us, Ordering::Relaxed);
@@ -160,7 +160,7 @@ impl Drill {
         if !self.is_busy() {
             return Duration::ZERO;
         }
-        self.0.shown.borrow().roads.get(&peer).map_or(Duration::ZERO, |road| road.delay)
+        self.0.shown.borrow().roads.get(&peer).map_or(Duration::ZERO, |link_faults| link_faults.delay)
     }
 
     fn now(&self) -> Duration {

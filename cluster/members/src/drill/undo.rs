@@ -6,7 +6,7 @@
 //! this master runs: without a quorum nobody can do better.
 
 use super::{Drill, shared_name};
-use crate::membership::change::Office;
+use crate::membership::change::MemberAdmin;
 use saltern_consensus::truth::{Lane, Truth};
 use saltern_delivery::presence::Presence;
 use saltern_store::command::{Command, KeyCommand};
@@ -26,7 +26,7 @@ const LOOK_EVERY: Duration = Duration::from_secs(1);
 const ATTEMPT_WITHIN: Duration = Duration::from_secs(5);
 
 /// Who undoes it.
-pub(crate) struct Heir {
+pub(crate) struct Cleanup {
     pub(crate) truth: Truth,
     pub(crate) presence: Presence,
 }
@@ -39,14 +39,14 @@ struct Left {
 }
 
 /// Undoes what falls to this master, until `stop`.
-pub async fn follow(drill: Drill, heir: Heir, stop: CancellationToken) {
+pub async fn follow(drill: Drill, heir: Cleanup, stop: CancellationToken) {
     let mut left: VecDeque<Left> = VecDeque::new();
     loop {
         tokio::select! {
             () = tokio::time::sleep(LOOK_EVERY) => {}
             () = stop.cancelled() => return,
         }
-        for (drill, undos) in drill.with(super::desk::Desk::take_due) {
+        for (drill, undos) in drill.with(super::active_faults::ActiveFaults::take_due) {
             tracing::warn!(
                 drill,
                 count = undos.len(),
@@ -67,21 +67,21 @@ pub async fn follow(drill: Drill, heir: Heir, stop: CancellationToken) {
     }
 }
 
-impl Heir {
+impl Cleanup {
     async fn undo(&self, left: &Left) -> Result<(), String> {
         let actor = Actor { name: format!("drill {}", left.drill), role: Role::Admin, token: None };
         match &left.undo {
             Undo::Undrain { master } => {
                 let (truth, presence) = (&self.truth, &self.presence);
-                let office = Office { truth, presence, actor: Some(actor) };
+                let admin = MemberAdmin { truth, presence, actor: Some(actor) };
                 let change = MemberChange::Undrain;
                 let request = MemberRequest { change, master: master.clone(), directory: None, dry_run: false };
-                office.change(&request, left.name()).await.map(drop).map_err(|failure| failure.message)
+                admin.change(&request, left.name()).await.map(drop).map_err(|failure| failure.message)
             }
             Undo::Accept { minion, fingerprint } => {
                 // What was decided a moment ago, at whichever master, counts.
                 self.truth.confirm(ATTEMPT_WITHIN).await.map_err(|error| error.to_string())?;
-                let held = self.truth.state().key(minion);
+                let held = self.truth.tables().key(minion);
                 if held.is_none_or(|key| key.fingerprint() != *fingerprint || key.state != KeyState::Rejected) {
                     return Ok(());
                 }

@@ -17,7 +17,7 @@ use super::token;
 use crate::config::{Host, Name};
 use crate::directory::{PlaceError, place, settle};
 use saltern_consensus::mesh::message::RejoinRequest;
-use saltern_consensus::pki::signer::{Wanted, certificate_of};
+use saltern_consensus::pki::signer::{Signable, certificate_of};
 use saltern_consensus::pki::{Bearer, Credentials};
 use saltern_consensus::replica::Replica;
 use saltern_consensus::truth::{Lane, PROPOSE_TIMEOUT};
@@ -64,7 +64,7 @@ pub async fn create_token(
         replica.propose_as(actor, Lane::Control, Command::Master(command), Some(name), PROPOSE_TIMEOUT).await?;
     let Reply::Token { expires } = committed.applied? else { return Err(unexpected()) };
     // A retry after the state secret was changed: what the first one made has ended, and its secret is another one.
-    if replica.state().token_ends(&token::secret_hash(&secret))?.is_none() {
+    if replica.tables().token_ends(&token::secret_hash(&secret))?.is_none() {
         let message =
             "the token that this request made has ended, because the state secret was changed: draw a new one";
         return Err(Failure::new(FailureCode::Conflict, message));
@@ -112,7 +112,7 @@ pub fn examine_rejoin<'a>(
     let again = |joined: &JoinedMaster| {
         joined.replaces == Some(gone) && joined.public_key == joiner.public_key && !joined.serves()
     };
-    if directory(replica)?.master(gone).is_none() && !replica.state().masters()?.iter().any(again) {
+    if directory(replica)?.master(gone).is_none() && !replica.tables().masters()?.iter().any(again) {
         let message = format!("the master {gone} is not in the directory (any more): join again with a token");
         return Err(Failure::new(FailureCode::Denied, message));
     }
@@ -160,9 +160,9 @@ async fn admit(
     master: MasterId,
     joined: Revision,
 ) -> Result<(JoinGrant, Revision), Failure> {
-    let state = replica.state();
+    let state = replica.tables();
     let busy = |cause: String| Failure::new(FailureCode::Busy, cause);
-    let signature = replica.sign(&Wanted::Certificate(master)).await?;
+    let signature = replica.sign(&Signable::Certificate(master)).await?;
     let certificate = Signed::with(&certificate_of(state, master).map_err(busy)?, signature);
     let record = MasterRecord {
         id: master,
@@ -177,7 +177,7 @@ async fn admit(
         role: saltern_wire::master::Role::Voter,
     };
     let (directory, revision) = enter(replica, record, gone, joined).await?;
-    let signature = replica.sign(&Wanted::Tls(master)).await?;
+    let signature = replica.sign(&Signable::Tls(master)).await?;
     let (public_key, endpoints) = (&newcomer.public_key, &newcomer.endpoints);
     let bearer = Bearer { cluster: credentials.cluster, master, public_key, endpoints };
     let pki = |error: saltern_consensus::pki::PkiError| Failure::new(FailureCode::Internal, error.to_string());
@@ -192,14 +192,14 @@ async fn admit(
         certificate,
         state_secret: hex::encode(state_secret(replica, credentials)?.as_slice()),
         directory,
-        level: replica.state().level(),
+        level: replica.tables().level(),
     };
     Ok((grant, revision))
 }
 
 /// Refuses a machine whose program does not know what this cluster writes: it would stop at the first entry of that sort.
 fn require_level(replica: &dyn Replica, joiner: &Joiner) -> Result<(), Failure> {
-    let needs = replica.state().level();
+    let needs = replica.tables().level();
     let level = joiner.level;
     if level >= needs {
         return Ok(());
@@ -216,7 +216,7 @@ fn require_level(replica: &dyn Replica, joiner: &Joiner) -> Result<(), Failure> 
 /// not make the log grow. Apply decides all the same. A joiner that was given its id under this token may ask again until it
 /// serves.
 async fn require_token(replica: &dyn Replica, secret_hash: &[u8; 32], joiner: &Joiner) -> Result<(), Failure> {
-    let state = replica.state();
+    let state = replica.tables();
     let good = || -> Result<bool, Failure> {
         let known = |joined: &JoinedMaster| {
             let same = joined.public_key == joiner.public_key && joined.name == joiner.name;
@@ -309,7 +309,7 @@ pub fn check(joiner: &Joiner) -> Result<(), Failure> {
 
 /// The newest directory, as it is signed and as it reads.
 fn signed_directory(replica: &dyn Replica) -> Result<(Signed<Directory>, Directory), Failure> {
-    let signed = replica.state().directory().ok_or_else(unfounded)?;
+    let signed = replica.tables().directory().ok_or_else(unfounded)?;
     let malformed = |error| Failure::new(FailureCode::Internal, format!("the directory: {error}"));
     let read = signed.peek().map_err(malformed)?;
     Ok((signed, read))
@@ -322,7 +322,7 @@ fn directory(replica: &dyn Replica) -> Result<Directory, Failure> {
 
 /// The state secret in force.
 fn state_secret(replica: &dyn Replica, credentials: &Credentials) -> Result<Zeroizing<[u8; 32]>, Failure> {
-    let Some(ca) = replica.state().ca() else { return Err(unfounded()) };
+    let Some(ca) = replica.tables().ca() else { return Err(unfounded()) };
     let message = "this master has not been given the newest state secret yet: try again, or ask another one";
     credentials.ring.in_force(&ca).ok_or_else(|| Failure::new(FailureCode::Busy, message))
 }

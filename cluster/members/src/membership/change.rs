@@ -7,7 +7,7 @@
 //! **Invariants.** The plan is made upon everything that is committed. A change that has been made already is answered as done,
 //! whoever made it. Somebody else's change in between is a conflict that names both versions, and nothing is written.
 
-use super::plan::{Ground, Plan};
+use super::plan::{Plan, Situation};
 use crate::directory::{self, PlaceError};
 use saltern_consensus::mesh::message::{Channel, Request, Response};
 use saltern_consensus::truth::Truth;
@@ -33,7 +33,7 @@ const LOOK_EVERY: Duration = Duration::from_millis(25);
 const LEAD_WITHIN: Duration = Duration::from_secs(5);
 
 /// Who is asked, and what it knows.
-pub struct Office<'a> {
+pub struct MemberAdmin<'a> {
     /// Where the change is proposed.
     pub truth: &'a Truth,
     /// Which minions a change would move.
@@ -42,7 +42,7 @@ pub struct Office<'a> {
     pub actor: Option<Actor>,
 }
 
-impl Office<'_> {
+impl MemberAdmin<'_> {
     /// Works a change out, and makes it unless only the plan was asked for.
     pub async fn change(&self, request: &MemberRequest, name: RequestId) -> Result<MemberAnswer, Failure> {
         self.truth.confirm(CONFIRM_WITHIN).await?;
@@ -113,7 +113,7 @@ impl Office<'_> {
     }
 
     fn fit_to_lead(&self, directory: &Directory, wanted: &str) -> Result<MasterId, Failure> {
-        let record = self.ground(directory).find(wanted).cloned();
+        let record = self.situation(directory).find(wanted).cloned();
         let record = record.map_err(|error| Failure::new(FailureCode::NotFound, error.to_string()))?;
         let refuse =
             |cause: &str| Err(Failure::new(FailureCode::Conflict, format!("{} cannot lead: {cause}", record.name)));
@@ -130,11 +130,11 @@ impl Office<'_> {
     }
 
     fn plan(&self, directory: &Directory, request: &MemberRequest) -> Result<Plan, Failure> {
-        let planned = self.ground(directory).plan(request.change, &request.master);
+        let planned = self.situation(directory).plan(request.change, &request.master);
         planned.map_err(|error| Failure::new(FailureCode::NotFound, error.to_string()))
     }
 
-    fn ground<'a>(&self, directory: &'a Directory) -> Ground<'a> {
+    fn situation<'a>(&self, directory: &'a Directory) -> Situation<'a> {
         let (status, group) = (self.truth.status(), self.truth.group().leader_state());
         let newest = status.members.iter().filter_map(|member| member.last_log).chain([status.last_log]).max();
         let lag = |member: &saltern_consensus::truth::RaftMember| {
@@ -142,7 +142,7 @@ impl Office<'_> {
         };
         let minions =
             directory.masters.iter().filter_map(|master| Some((master.id, self.presence.sessions_of(master.id)?)));
-        Ground {
+        Situation {
             directory,
             voters: group.voters,
             reachable: self.truth.reachable(),
@@ -153,7 +153,7 @@ impl Office<'_> {
     }
 
     fn directory(&self) -> Result<Directory, Failure> {
-        let signed = self.truth.state().directory();
+        let signed = self.truth.tables().directory();
         let message = "this master has not caught up with its cluster yet: try again, or ask another one";
         let signed = signed.ok_or_else(|| Failure::new(FailureCode::NoQuorum, message))?;
         signed.peek().map_err(|error| Failure::new(FailureCode::Internal, format!("the directory: {error}")))
@@ -203,7 +203,7 @@ impl Office<'_> {
         match view.change {
             MemberChange::Promote if votes && role == Some(Role::Voter) => None,
             MemberChange::Promote => {
-                let lag = self.ground(directory).lag.get(&id).copied();
+                let lag = self.situation(directory).lag.get(&id).copied();
                 Some(match lag {
                     Some(lag) if lag > super::LAG_MAX => format!("{name} lacks {lag} entries"),
                     Some(_) | None => format!("{name} does not vote yet"),
@@ -229,7 +229,7 @@ impl Office<'_> {
     }
 
     fn waits_for_secret(&self) -> Option<String> {
-        let secrets = self.truth.state().secrets().ok()?;
+        let secrets = self.truth.tables().secrets().ok()?;
         (secrets.wanted > secrets.epoch)
             .then(|| format!("the state secret {} is not in force yet, {} is", secrets.wanted, secrets.epoch))
     }

@@ -101,7 +101,7 @@ impl Asking {
         let to_move = |since: LogicalTime| since <= began || time.since(since) >= CAME_BACK;
         self.asked.retain(|_, at| now.saturating_sub(*at) < ASK_AGAIN);
         let mut count = 0;
-        for session in all.iter().filter(|session| !session.mailbox.is_ended() && to_move(session.since)) {
+        for session in all.iter().filter(|session| !session.send_queue.is_ended() && to_move(session.since)) {
             if count == due {
                 break;
             }
@@ -111,10 +111,10 @@ impl Asking {
             if session.seat.is_some() {
                 self.asked.insert(session.id, now);
                 let wish = ToMinion::Move { to: None, reason: MoveReason::Drain, within_ms: MOVE_WITHIN_MS };
-                session.mailbox.push(Arc::new(wish));
+                session.send_queue.push(Arc::new(wish));
             } else {
                 let bye = ToMinion::Bye { reason: self.reason.into(), retry_after_ms: STAY_AWAY_MS };
-                session.mailbox.end(vec![bye]);
+                session.send_queue.end(vec![bye]);
             }
             count += 1;
         }
@@ -145,7 +145,7 @@ pub async fn follow(truth: Truth, sessions: Sessions, stop: CancellationToken) {
             tracing::info!(minions = all, "this master is draining: its minions are asked to move");
             Drain { since: now, all, count: 0, asking: Asking::new(truth.now(), "this master is draining") }
         });
-        let spread = spread(drain.all, Duration::from_millis(truth.state().settings().drain_spread_ms));
+        let spread = spread(drain.all, Duration::from_millis(truth.tables().settings().drain_spread_ms));
         let due = share(drain.all, now.saturating_sub(drain.since), spread).saturating_sub(drain.count);
         drain.count += drain.asking.ask(&sessions, due, truth.now(), now);
         if drain.count >= drain.all {
@@ -198,7 +198,7 @@ async fn hand_over(truth: &Truth) {
 
 /// Who is to lead instead of this master, which leads.
 pub(crate) fn choose_heir(truth: &Truth) -> Option<saltern_wire::MasterId> {
-    let directory = truth.state().directory()?.peek().ok()?;
+    let directory = truth.tables().directory()?.peek().ok()?;
     let (group, reachable) = (truth.group().leader_state(), truth.reachable());
     heir(&View { own: truth.id(), directory: &directory, group: &group, reachable: &reachable, far: &BTreeSet::new() })
 }

@@ -39,7 +39,7 @@ const CURRENT_EVERY: Duration = Duration::from_millis(500);
 
 /// Changes the secret if that is wanted. Call it at the leader.
 pub(crate) async fn rotate_if_wanted(truth: &Truth, credentials: &Credentials) -> Result<(), String> {
-    let state = Arc::clone(truth.state());
+    let state = Arc::clone(truth.tables());
     let held =
         truth.group().machine().disk_work().run(move || state.secrets()).await.map_err(|error| error.to_string())?;
     let held = held.map_err(|error| error.to_string())?;
@@ -47,7 +47,7 @@ pub(crate) async fn rotate_if_wanted(truth: &Truth, credentials: &Credentials) -
         return Ok(());
     }
     truth.confirm(CONFIRM_WITHIN).await.map_err(|error| error.to_string())?;
-    let held = truth.state().secrets().map_err(|error| error.to_string())?;
+    let held = truth.tables().secrets().map_err(|error| error.to_string())?;
     let Some(directory) = directory(truth) else { return Ok(()) };
     if held.wanted <= held.epoch {
         return Ok(());
@@ -105,8 +105,8 @@ pub async fn keep(
 pub async fn give(truth: &Truth, credentials: &Credentials, asker: MasterId) -> Option<(u64, Hidden)> {
     truth.confirm(CONFIRM_WITHIN).await.ok()?;
     directory(truth)?.master(asker)?;
-    let epoch = truth.state().secrets().ok()?.epoch;
-    let secret = credentials.ring.in_force(&truth.state().ca()?)?;
+    let epoch = truth.tables().secrets().ok()?.epoch;
+    let secret = credentials.ring.in_force(&truth.tables().ca()?)?;
     Some((epoch, Hidden(secret)))
 }
 
@@ -143,7 +143,7 @@ pub(crate) async fn keep_current(truth: Truth, credentials: Arc<Credentials>) {
 
 /// The CA and the number of the secret that seals it, read where waiting for the tables keeps nobody else waiting.
 async fn read_off(truth: &Truth) -> Option<(CertificateAuthority, u64)> {
-    let state = Arc::clone(truth.state());
+    let state = Arc::clone(truth.tables());
     let read = move || Some((state.ca()?, state.secrets().ok()?.epoch));
     truth.group().machine().disk_work().run(read).await.ok().flatten()
 }
@@ -156,12 +156,12 @@ async fn ask_all(truth: &Truth, credentials: &Credentials) {
         if let Err(cause) = keep(truth, credentials, epoch, &secret.0).await {
             return tracing::warn!(cause, "trying again");
         }
-        if truth.state().ca().is_some_and(|ca| credentials.ring.in_force(&ca).is_some()) {
+        if truth.tables().ca().is_some_and(|ca| credentials.ring.in_force(&ca).is_some()) {
             return tracing::info!(from = %other, epoch, "was given the state secret in force");
         }
     }
 }
 
 fn directory(truth: &Truth) -> Option<Directory> {
-    truth.state().directory()?.peek().ok()
+    truth.tables().directory()?.peek().ok()
 }

@@ -12,7 +12,7 @@ use saltern_consensus::ca::{sharing, signing};
 use saltern_consensus::mesh::message::{Channel, Request};
 use saltern_consensus::pki::Credentials;
 use saltern_consensus::raft::LeaderState;
-use saltern_consensus::space::{Level, Room};
+use saltern_consensus::space::{DiskSpace, Level};
 use saltern_consensus::truth::Truth;
 use saltern_wire::MasterId;
 use saltern_wire::master::{Directory, MasterState, majority};
@@ -60,7 +60,7 @@ struct Look {
 impl Look {
     /// `None` before the cluster was founded.
     fn at(truth: &Truth) -> Result<Option<Self>, String> {
-        let Some(signed) = truth.state().directory() else { return Ok(None) };
+        let Some(signed) = truth.tables().directory() else { return Ok(None) };
         let directory = signed.peek().map_err(|error| error.to_string())?;
         let members = truth.status().members.into_iter().filter(|member| member.reachable);
         let reachable = members.map(|member| member.id).collect();
@@ -83,7 +83,7 @@ async fn sweep(truth: &Truth, credentials: &Credentials, absences: &mut Absences
     if let Some(step) = reconcile::next(&look.view(truth.id()))? {
         return take(truth, step).await;
     }
-    if let Some((next, told)) = replacement(&look.view(truth.id()), &truth.state().settings(), absences, now) {
+    if let Some((next, told)) = replacement(&look.view(truth.id()), &truth.tables().settings(), absences, now) {
         tracing::warn!("{told}");
         return put(truth, &next).await;
     }
@@ -182,7 +182,7 @@ async fn relieve(truth: &Truth) {
     let keeps_up =
         |id: &MasterId| group.matched.get(id).copied().flatten().is_some_and(|index| index + LAG_MAX >= group.last_log);
     let rooms = group.voters.iter().filter(|id| keeps_up(id)).filter_map(|id| truth.room_of(*id));
-    let Some(heir) = rooms.filter(|room| room.level() < own.level()).min_by_key(Room::level) else { return };
+    let Some(heir) = rooms.filter(|room| room.level() < own.level()).min_by_key(DiskSpace::level) else { return };
     tracing::warn!(heir = heir.name, reason = %own, "handing leadership over");
     if let Err(error) = truth.group().transfer(heir.master).await {
         tracing::warn!(%error, "leadership was not handed over; trying again");

@@ -87,7 +87,7 @@ pub async fn known(truth: &Truth, master: MasterId) -> Option<bool> {
         };
     }
     truth.confirm(PASS_WITHIN).await.ok()?;
-    let directory = truth.state().directory()?.peek().ok()?;
+    let directory = truth.tables().directory()?.peek().ok()?;
     let group = truth.group().leader_state();
     let was_sent = group.matched.get(&master).copied().flatten().is_some_and(|index| index > 0);
     let serves = directory.master(master).is_some_and(|record| record.state != MasterState::Joining);

@@ -32,7 +32,7 @@ pub async fn lead_all(truth: Truth) {
     let mut preference = Preference::default();
     loop {
         tokio::time::sleep(LOOK_EVERY).await;
-        let settings = truth.state().settings();
+        let settings = truth.tables().settings();
         let Some(directory) = directory(&truth) else { continue };
         let quorum = truth.quorum();
         if !quorum.fresh || quorum.leader != Some(truth.id()) {
@@ -45,7 +45,7 @@ pub async fn lead_all(truth: Truth) {
 }
 
 fn directory(truth: &Truth) -> Option<Directory> {
-    truth.state().directory()?.peek().ok()
+    truth.tables().directory()?.peek().ok()
 }
 
 /// How long a master of the preferred region has to be well.
@@ -59,7 +59,7 @@ async fn choose_timing(truth: &Truth, settings: &Settings, directory: &Directory
     if settings.profile != ProfileChoice::Auto {
         return;
     }
-    let measured = timing::measured(&truth.ways().pairs(truth.id()), &electorate(truth, directory));
+    let measured = timing::measured(&truth.latencies().pairs(truth.id()), &electorate(truth, directory));
     let Some(slower) = measured.filter(|measured| *measured > settings.timing) else { return };
     let command = SettingsCommand::Set { name: "timing".into(), value: serde_json::json!(slower) };
     match truth.propose(Lane::Control, Command::Settings(command), None).await {
@@ -89,7 +89,7 @@ fn electorate(truth: &Truth, directory: &Directory) -> BTreeSet<MasterId> {
 
 /// Whether a learner that has caught up is near enough to vote. Asked by the leader before it promotes one.
 pub fn may_vote(truth: &Truth, id: MasterId) -> bool {
-    let (pairs, voters) = (truth.ways().pairs(truth.id()), truth.group().leader_state().voters);
+    let (pairs, voters) = (truth.latencies().pairs(truth.id()), truth.group().leader_state().voters);
     timing::near_enough(truth.timing(), &pairs, truth.id(), id, &voters)
 }
 
@@ -124,17 +124,17 @@ fn voter(
     let caught_up = group.matched.get(&id).copied().flatten().is_some_and(|index| index + LAG_MAX >= group.last_log);
     let roomy = truth.room_of(id).is_some_and(|room| room.level() == Level::Roomy);
     let active = directory.master(id).is_some_and(|record| record.state == MasterState::Active);
-    let ways = truth.ways();
-    let own_row = ways.of(id);
+    let latencies = truth.latencies();
+    let own_row = latencies.of(id);
     let heard = own_row.iter().filter(|way| way.reachable && voters.contains(&way.to)).count();
     let majority = 1 + heard > voters.len() / 2;
-    let in_time = ways.runs(id).is_none_or(|runs| runs == settings.timing);
+    let in_time = latencies.runs(id).is_none_or(|runs| runs == settings.timing);
     let mut trips: Vec<u64> =
         own_row.iter().filter(|way| voters.contains(&way.to)).map(|way| way.round_trip.p50_us).collect();
     trips.sort_unstable();
     let needed = voters.len() / 2;
     let commit_us = if needed == 0 { Some(0) } else { trips.get(needed - 1).copied() };
-    let reachable = ways.to(id).is_some() && truth.room_of(id).is_some();
+    let reachable = latencies.to(id).is_some() && truth.room_of(id).is_some();
     Voter { id, fit: reachable && caught_up && roomy && active && majority && in_time, commit_us }
 }
 
@@ -147,7 +147,7 @@ pub async fn turn_to_start(truth: &Truth) -> Profile {
             Turn::Wait => looks = 0,
             // Looked at again: what one probe said may be the state of a second ago.
             Turn::Start | Turn::HandOver(_) if looks < LOOKS_BEFORE_TURN => looks += 1,
-            Turn::Start => return truth.state().settings().timing,
+            Turn::Start => return truth.tables().settings().timing,
             Turn::HandOver(heir) => {
                 looks = 0;
                 tracing::info!(%heir, "handing leadership over before starting anew with another profile");
@@ -162,18 +162,18 @@ pub async fn turn_to_start(truth: &Truth) -> Profile {
 
 /// What a master whose timing is not the cluster's is to do now.
 fn own_turn(truth: &Truth) -> Turn {
-    let settings = truth.state().settings();
-    let Some(runs) = truth.profile().filter(|_| truth.state().cluster().is_some()) else { return Turn::Wait };
+    let settings = truth.tables().settings();
+    let Some(runs) = truth.profile().filter(|_| truth.tables().cluster().is_some()) else { return Turn::Wait };
     let status = truth.status();
     if !status.quorum.fresh {
         return Turn::Wait;
     }
-    let ways = truth.ways();
+    let latencies = truth.latencies();
     let seen = |member: &saltern_consensus::truth::RaftMember| Seen {
         id: member.id,
         votes: member.voter,
         reachable: member.reachable,
-        runs: if member.id == truth.id() { Some(runs) } else { ways.runs(member.id) },
+        runs: if member.id == truth.id() { Some(runs) } else { latencies.runs(member.id) },
     };
     let members: Vec<Seen> = status.members.iter().map(seen).collect();
     turn(truth.id(), runs, settings.timing, status.quorum.leader, &members)
@@ -181,15 +181,15 @@ fn own_turn(truth: &Truth) -> Turn {
 
 /// The group's timing, as this master knows it.
 pub fn status(truth: &Truth, directory: &Directory) -> TimingStatus {
-    let settings = truth.state().settings();
+    let settings = truth.tables().settings();
     let name = |id: MasterId| saltern_wire::master::master_name(Some(directory), id);
-    let ways = truth.ways();
-    let runs = |id: MasterId| if id == truth.id() { truth.profile() } else { ways.runs(id) };
+    let latencies = truth.latencies();
+    let runs = |id: MasterId| if id == truth.id() { truth.profile() } else { latencies.runs(id) };
     // One that never answered does not say what it runs with.
-    let known = |id: MasterId| id == truth.id() || ways.to(id).is_some();
+    let known = |id: MasterId| id == truth.id() || latencies.to(id).is_some();
     let ids = directory.masters.iter().map(|master| master.id);
     let other = ids.filter(|id| known(*id) && runs(*id) != Some(settings.timing)).map(name).collect();
-    let pairs = ways.pairs(truth.id());
+    let pairs = latencies.pairs(truth.id());
     let voters = truth.group().leader_state().voters;
     let unfit = timing::fits(settings.timing, &pairs, &voters, name).err().map(|unfit| unfit.to_string());
     TimingStatus {
@@ -204,13 +204,13 @@ pub fn status(truth: &Truth, directory: &Directory) -> TimingStatus {
 /// Refuses a profile that does not fit what is measured between the masters of `directory`, or is faster and not known to.
 pub fn check_profile(truth: &Truth, directory: &Directory, profile: Profile) -> Result<(), timing::Unfit> {
     let name = |id: MasterId| saltern_wire::master::master_name(Some(directory), id);
-    let (pairs, current) = (truth.ways().pairs(truth.id()), truth.state().settings().timing);
+    let (pairs, current) = (truth.latencies().pairs(truth.id()), truth.tables().settings().timing);
     timing::may_follow(profile, current, &pairs, &electorate(truth, directory), name)
 }
 
 /// The fastest profile that fits, for an operator who leaves it to measuring.
 pub fn measured_profile(truth: &Truth, directory: &Directory) -> Option<Profile> {
-    let measured = timing::measured(&truth.ways().pairs(truth.id()), &electorate(truth, directory))?;
+    let measured = timing::measured(&truth.latencies().pairs(truth.id()), &electorate(truth, directory))?;
     check_profile(truth, directory, measured).is_ok().then_some(measured)
 }
 
@@ -232,5 +232,5 @@ pub fn members(truth: &Truth, directory: &Directory, minions: impl Fn(MasterId) 
 
 /// Every known way, by pair.
 pub fn pairs(truth: &Truth) -> BTreeMap<(MasterId, MasterId), RoundTrip> {
-    truth.ways().pairs(truth.id())
+    truth.latencies().pairs(truth.id())
 }

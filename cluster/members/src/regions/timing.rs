@@ -119,8 +119,8 @@ pub fn may_follow(
         return Ok(());
     }
     let measured = |ends: (MasterId, MasterId)| pairs.get(&ends).is_some_and(|way| way.count >= SAMPLES_MIN);
-    let ways = members.iter().flat_map(|one| members.range(one..).skip(1).map(move |other| (*one, *other)));
-    match ways.into_iter().find(|ends| !measured(*ends)) {
+    let latencies = members.iter().flat_map(|one| members.range(one..).skip(1).map(move |other| (*one, *other)));
+    match latencies.into_iter().find(|ends| !measured(*ends)) {
         Some((one, other)) => Err(Unfit::Unmeasured { profile, one: name(one), other: name(other) }),
         None => Ok(()),
     }
@@ -158,8 +158,8 @@ mod tests {
         RoundTrip { p50_us: ms * 1_000, p99_us: p99_ms * 1_000, count: 100 }
     }
 
-    fn world(ways: &[(u64, u64, RoundTrip)]) -> BTreeMap<(MasterId, MasterId), RoundTrip> {
-        ways.iter().map(|(one, other, way)| (pair(MasterId(*one), MasterId(*other)), *way)).collect()
+    fn world(latencies: &[(u64, u64, RoundTrip)]) -> BTreeMap<(MasterId, MasterId), RoundTrip> {
+        latencies.iter().map(|(one, other, way)| (pair(MasterId(*one), MasterId(*other)), *way)).collect()
     }
 
     fn members(ids: &[u64]) -> BTreeSet<MasterId> {
@@ -215,8 +215,8 @@ mod tests {
 
     #[test]
     fn who_is_too_far_does_not_vote_and_who_was_not_measured_does_not_yet() {
-        let near = |ways: &[(u64, u64, RoundTrip)], profile: Profile| {
-            near_enough(profile.timing(), &world(ways), MasterId(1), MasterId(3), &members(&[1, 2]))
+        let near = |latencies: &[(u64, u64, RoundTrip)], profile: Profile| {
+            near_enough(profile.timing(), &world(latencies), MasterId(1), MasterId(3), &members(&[1, 2]))
         };
         assert!(near(&[(1, 3, way(1, 90)), (2, 3, way(1, 2))], Profile::Lan), "a busy moment is no distance");
         assert!(!near(&[(1, 3, way(100, 101))], Profile::Lan));

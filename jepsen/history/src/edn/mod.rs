@@ -13,7 +13,7 @@
 //!   form, `:f :txn, :value [[:append "1/a" 5] [:r "1/b" [1 2]]]`, so that its list-append checker reads the file as it is.
 //! * Whatever else Saltern's line has stands under keys of its own ([`OWN`]), so that [`read`] gives back the same history.
 
-use crate::{Deed, NEVER, Operation};
+use crate::{NEVER, Op, Operation};
 use serde_json::{Map, Value, json};
 use std::collections::BTreeMap;
 use std::fmt::Write as _;
@@ -44,7 +44,7 @@ pub enum EdnError {
     },
     /// A deed that cannot be written.
     #[error("an operation cannot be written: {0}")]
-    Deed(#[from] serde_json::Error),
+    Op(#[from] serde_json::Error),
 }
 
 /// One begin or end, in the order of time. Begins come before ends of the same moment.
@@ -116,9 +116,9 @@ fn entry(index: usize, moment: &Moment<'_>, process: u64) -> Result<Map<String, 
         (_, true, false, false) => ":fail",
     };
     let process = if nemesis { json!(":nemesis") } else { json!(process) };
-    let mut deed = serde_json::to_value(&operation.deed)?;
-    let name = deed.get("f").and_then(Value::as_str).unwrap_or_default().to_owned();
-    let (f, value) = shown(&operation.deed, &deed, *end);
+    let mut op = serde_json::to_value(&operation.op)?;
+    let name = op.get("f").and_then(Value::as_str).unwrap_or_default().to_owned();
+    let (f, value) = shown(&operation.op, &op, *end);
     let f = f.map_or(format!(":{}", name.replace('_', "-")), str::to_owned);
     let mut map = Map::new();
     map.insert("index".into(), json!(index));
@@ -126,7 +126,7 @@ fn entry(index: usize, moment: &Moment<'_>, process: u64) -> Result<Map<String, 
     map.insert("process".into(), process);
     map.insert("f".into(), json!(f));
     map.insert("value".into(), value);
-    if let Some(key) = deed.get("k") {
+    if let Some(key) = op.get("k") {
         map.insert("key".into(), key.clone());
     }
     map.insert("time".into(), json!(at_ns));
@@ -137,19 +137,19 @@ fn entry(index: usize, moment: &Moment<'_>, process: u64) -> Result<Map<String, 
         map.insert("begun".into(), json!(operation.begun_ns));
         map.insert("unheard".into(), json!(operation.ended_ns == NEVER));
         map.insert("done".into(), json!(operation.ok));
-        map.insert("deed".into(), std::mem::take(&mut deed));
+        map.insert("deed".into(), std::mem::take(&mut op));
     }
     Ok(map)
 }
 
 /// A function's name, if Jepsen has one for it, and the value that it looks for.
-fn shown(deed: &Deed, json: &Value, end: bool) -> (Option<&'static str>, Value) {
+fn shown(op: &Op, json: &Value, end: bool) -> (Option<&'static str>, Value) {
     let list = |round: &u64, list: &String| json!(format!("{round}/{list}"));
-    if let Deed::Append { round, element, lists, .. } = deed {
+    if let Op::Append { round, element, lists, .. } = op {
         let steps = lists.iter().map(|name| json!([":append", list(round, name), element]));
         return (Some(":txn"), steps.collect());
     }
-    if let Deed::ReadLists { round, lists } | Deed::FinalLists { round, lists } = deed {
+    if let Op::ReadLists { round, lists } | Op::FinalLists { round, lists } = op {
         let steps = lists.iter().map(|(name, found)| {
             let found = if end { json!(found) } else { Value::Null };
             json!([":r", list(round, name), found])
@@ -219,8 +219,8 @@ fn operation(entry: &Value) -> Result<Operation, String> {
     let field = |name: &str| entry.get(name).ok_or_else(|| format!("no :{name}"));
     let unheard = field("unheard")?.as_bool().unwrap_or_default();
     let mut line = Map::new();
-    if let Value::Object(deed) = field("deed")? {
-        line.extend(deed.clone());
+    if let Value::Object(op) = field("deed")? {
+        line.extend(op.clone());
     }
     line.insert("p".into(), field("client")?.clone());
     line.insert("ok".into(), field("done")?.clone());

@@ -1,12 +1,12 @@
 //! EDN: every kind of operation comes back from it, and a checker that knows Jepsen only reads it.
 
 use super::{read, write};
-use crate::{Deed, JobAsked, JobSeen, NEVER, Operation, ReadMode};
+use crate::{JobAsked, JobSeen, NEVER, Op, Operation, ReadMode};
 use adya::{History, Opts, Valid, Workload};
 use std::collections::{BTreeMap, BTreeSet};
 
-fn operation(process: &str, deed: Deed, begun_ns: u64, ended_ns: i64) -> Operation {
-    Operation { process: process.into(), deed, ok: ended_ns != NEVER, revision: begun_ns + 7, begun_ns, ended_ns }
+fn operation(process: &str, op: Op, begun_ns: u64, ended_ns: i64) -> Operation {
+    Operation { process: process.into(), op, ok: ended_ns != NEVER, revision: begun_ns + 7, begun_ns, ended_ns }
 }
 
 fn some(of: &[&str]) -> BTreeSet<String> {
@@ -24,42 +24,42 @@ fn all() -> Vec<Operation> {
     let job = JobAsked { pure: true, minions: some(&["a"]), expect: "00".into(), ttl_ms: 1 };
     let text = String::from;
     let deeds = [
-        Deed::Submit { token: text("t"), job, jid: None },
-        Deed::Decide { minion: text("m"), decision: text("accept"), changed: true },
-        Deed::MineSend { minion: text("m"), counter: 3 },
-        Deed::ReadJob { jid: text("1"), job: Some(seen.clone()) },
-        Deed::ReadKeys { keys: BTreeMap::from([(text("m"), text("pending"))]) },
-        Deed::ReadMine { minion: text("m"), consistent: false, counter: Some(u64::MAX) },
-        Deed::Enrol { minion: text("m"), master: text("m1") },
-        Deed::Authenticate { minion: text("m"), master: text("m1"), apart: true, accepted: false },
-        Deed::SetRegister { register: text("r"), value: 9 },
-        Deed::ReadRegisters {
+        Op::Submit { token: text("t"), job, jid: None },
+        Op::Decide { minion: text("m"), decision: text("accept"), changed: true },
+        Op::MineSend { minion: text("m"), counter: 3 },
+        Op::ReadJob { jid: text("1"), job: Some(seen.clone()) },
+        Op::ReadKeys { keys: BTreeMap::from([(text("m"), text("pending"))]) },
+        Op::ReadMine { minion: text("m"), consistent: false, counter: Some(u64::MAX) },
+        Op::Enrol { minion: text("m"), master: text("m1") },
+        Op::Authenticate { minion: text("m"), master: text("m1"), apart: true, accepted: false },
+        Op::SetRegister { register: text("r"), value: 9 },
+        Op::ReadRegisters {
             mode: ReadMode::Session,
             at_least: 4,
             stale: true,
             values: BTreeMap::from([(text("r"), 9)]),
         },
-        Deed::FinalRegisters { values: BTreeMap::new() },
-        Deed::Append { round: 1, element: 5, lists: some(&["a", "b"]), jid: Some(text("2")) },
-        Deed::ReadLists { round: 1, lists: BTreeMap::from([(text("a"), vec![5])]) },
-        Deed::FinalLists { round: 1, lists: BTreeMap::from([(text("a"), vec![5])]) },
-        Deed::Stream { master: text("m1"), lagged: false, jobs: vec![(3, text("2"))] },
-        Deed::Works { minion: text("m"), master: None },
-        Deed::Leads { master: text("m1"), term: 2 },
-        Deed::Strike { strike: text("kill {m1} [now]"), victims: some(&["m1"]) },
-        Deed::Restart { member: text("m1"), cause: None },
-        Deed::Phase { phase: text("faults") },
-        Deed::Started { token: text("t"), minion: text("m"), times: 1 },
-        Deed::FinalJob { jid: text("1"), job: Some(seen) },
-        Deed::FinalKeys { keys: BTreeMap::new() },
-        Deed::FinalMine { counters: BTreeMap::from([(text("m"), 3)]) },
+        Op::FinalRegisters { values: BTreeMap::new() },
+        Op::Append { round: 1, element: 5, lists: some(&["a", "b"]), jid: Some(text("2")) },
+        Op::ReadLists { round: 1, lists: BTreeMap::from([(text("a"), vec![5])]) },
+        Op::FinalLists { round: 1, lists: BTreeMap::from([(text("a"), vec![5])]) },
+        Op::Stream { master: text("m1"), lagged: false, jobs: vec![(3, text("2"))] },
+        Op::Works { minion: text("m"), master: None },
+        Op::Leads { master: text("m1"), term: 2 },
+        Op::Strike { strike: text("kill {m1} [now]"), victims: some(&["m1"]) },
+        Op::Restart { member: text("m1"), cause: None },
+        Op::Phase { phase: text("faults") },
+        Op::Started { token: text("t"), minion: text("m"), times: 1 },
+        Op::FinalJob { jid: text("1"), job: Some(seen) },
+        Op::FinalKeys { keys: BTreeMap::new() },
+        Op::FinalMine { counters: BTreeMap::from([(text("m"), 3)]) },
     ];
     let mut history = Vec::new();
-    for (number, deed) in deeds.into_iter().enumerate() {
+    for (number, op) in deeds.into_iter().enumerate() {
         let at = number as u64 * 10;
-        let process = if matches!(deed, Deed::Strike { .. } | Deed::Phase { .. }) { "nemesis" } else { "someone" };
+        let process = if matches!(op, Op::Strike { .. } | Op::Phase { .. }) { "nemesis" } else { "someone" };
         // One is refused, one is never heard of, and all overlap their neighbours.
-        let mut operation = operation(process, deed, at, if number == 8 { NEVER } else { at as i64 + 15 });
+        let mut operation = operation(process, op, at, if number == 8 { NEVER } else { at as i64 + 15 });
         operation.ok &= number != 1;
         history.push(operation);
     }
@@ -97,8 +97,8 @@ fn a_process_does_one_thing_at_a_time_and_none_after_an_unknown_outcome() {
 fn a_checker_that_knows_jepsen_only_judges_the_lists() {
     let lists = |a: &[u64], b: &[u64]| BTreeMap::from([("a".to_owned(), a.to_vec()), ("b".to_owned(), b.to_vec())]);
     let append = |element, at| {
-        let deed = Deed::Append { round: 1, element, lists: some(&["a", "b"]), jid: None };
-        operation("lists", deed, at, at as i64 + 5)
+        let op = Op::Append { round: 1, element, lists: some(&["a", "b"]), jid: None };
+        operation("lists", op, at, at as i64 + 5)
     };
     let mut history = vec![append(1, 10), append(2, 20)];
     let judged = |history: &[Operation]| {
@@ -106,9 +106,9 @@ fn a_checker_that_knows_jepsen_only_judges_the_lists() {
         let parsed = History::from_edn(&text).expect("EDN as Jepsen writes it");
         adya::check(&parsed, Workload::ListAppend, &Opts::default())
     };
-    history.push(operation("reads", Deed::ReadLists { round: 1, lists: lists(&[1, 2], &[1, 2]) }, 30, 35));
+    history.push(operation("reads", Op::ReadLists { round: 1, lists: lists(&[1, 2], &[1, 2]) }, 30, 35));
     assert_eq!(judged(&history).valid, Valid::True);
-    history.push(operation("reads", Deed::ReadLists { round: 1, lists: lists(&[1, 2], &[1]) }, 40, 45));
+    history.push(operation("reads", Op::ReadLists { round: 1, lists: lists(&[1, 2], &[1]) }, 40, 45));
     assert_eq!(judged(&history).valid, Valid::False);
 }
 

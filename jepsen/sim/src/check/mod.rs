@@ -14,7 +14,7 @@
 //! A run that showed nothing is not a run that went well: [`check`] also complains when no fault was made, when nobody
 //! ever led, or when fewer than 30 % of the submissions were acknowledged.
 
-use crate::history::{Deed, JobSeen, NEVER, Operation};
+use crate::history::{JobSeen, NEVER, Op, Operation};
 use std::collections::{BTreeMap, BTreeSet};
 use std::fmt;
 
@@ -203,31 +203,27 @@ impl<'a> Facts<'a> {
         let mut facts = Self::default();
         for operation in history {
             let process = &operation.process;
-            match &operation.deed {
-                Deed::Accept { minion } if operation.ok => drop(facts.accepted.insert(minion)),
+            match &operation.op {
+                Op::Accept { minion } if operation.ok => drop(facts.accepted.insert(minion)),
                 // A key is rejected once and for all here, some of them after they were accepted.
-                Deed::Reject { minion } if operation.ok => {
+                Op::Reject { minion } if operation.ok => {
                     facts.accepted.remove(minion);
                     facts.rejected.insert(minion);
                 }
-                Deed::Begin { masters } => facts.masters.clone_from(masters),
-                Deed::Accept { .. }
-                | Deed::Reject { .. }
-                | Deed::Phase { .. }
-                | Deed::Rejoin { .. }
-                | Deed::Mine { .. } => {}
-                Deed::Submit { request, minions, jid } => {
+                Op::Begin { masters } => facts.masters.clone_from(masters),
+                Op::Accept { .. } | Op::Reject { .. } | Op::Phase { .. } | Op::Rejoin { .. } | Op::Mine { .. } => {}
+                Op::Submit { request, minions, jid } => {
                     facts.submits.push((operation, request, minions, jid.as_ref()));
                 }
-                Deed::Start { jid } => *facts.starts.entry((process, jid)).or_default() += 1,
-                Deed::Fault { fault } => {
+                Op::Start { jid } => *facts.starts.entry((process, jid)).or_default() += 1,
+                Op::Fault { fault } => {
                     facts.faults += 1;
                     facts.rotten.extend(fault.strip_prefix("rot "));
                 }
-                Deed::Lead { master } => drop(facts.leaders.insert(master)),
-                Deed::ReadJob { jid, job } => drop(facts.jobs.entry(jid).or_default().insert(process, job)),
-                Deed::ReadKeys { keys } => drop(facts.keys.insert(process, keys)),
-                Deed::ReadDigest { digest } => drop(facts.digests.insert(process, digest)),
+                Op::Lead { master } => drop(facts.leaders.insert(master)),
+                Op::ReadJob { jid, job } => drop(facts.jobs.entry(jid).or_default().insert(process, job)),
+                Op::ReadKeys { keys } => drop(facts.keys.insert(process, keys)),
+                Op::ReadDigest { digest } => drop(facts.digests.insert(process, digest)),
             }
         }
         facts
@@ -306,13 +302,13 @@ fn check_submits(facts: &Facts<'_>, found: &mut BTreeSet<Violation>) {
 /// Of two acknowledged writes, the one that began after the other had ended has the higher revision.
 fn check_order(history: &[Operation], found: &mut BTreeSet<Violation>) {
     let write = |operation: &&Operation| {
-        operation.ok && operation.revision > 0 && matches!(operation.deed, Deed::Submit { .. } | Deed::Accept { .. })
+        operation.ok && operation.revision > 0 && matches!(operation.op, Op::Submit { .. } | Op::Accept { .. })
     };
     let mut by_begin: Vec<&Operation> = history.iter().filter(write).collect();
     let mut by_end = by_begin.clone();
     by_begin.sort_by_key(|operation| operation.begun_ns);
     by_end.sort_by_key(|operation| operation.ended_ns);
-    let name = |operation: &Operation| format!("{:?} at revision {}", operation.deed, operation.revision);
+    let name = |operation: &Operation| format!("{:?} at revision {}", operation.op, operation.revision);
     let (mut ended, mut newest): (_, Option<&Operation>) = (by_end.into_iter().peekable(), None);
     for later in by_begin {
         while let Some(earlier) =
@@ -367,7 +363,7 @@ fn check_outcomes(facts: &Facts<'_>, found: &mut BTreeSet<Violation>) {
                     "expired" if job.may_expire && !started && !returned => {}
                     // Whoever forgot what it had taken is a new incarnation: nobody asks it for what the old one owed.
                     "unreachable" if facts.rotten.contains(minion.as_str()) => {}
-                    // And whoever lost its journal takes no job of the time before a beacon told it what time it is: such a job
+                    // And whoever lost its journal takes no job of the time before a keepalive told it what time it is: such a job
                     // waits until its time to live is over.
                     "waiting" if facts.rotten.contains(minion.as_str()) => {}
                     // Its place in a batch is taken as long.

@@ -26,27 +26,27 @@ fn job(request: &str) -> JobSeen {
 
 fn submit(request: &str, jid: Option<&str>, revision: u64, begun_ns: u64, ended_ns: i64) -> Operation {
     let minions = names(&["minion-1", "minion-2"]);
-    let deed = Deed::Submit { request: request.into(), minions, jid: jid.map(str::to_owned) };
-    Operation { process: "operator-1".into(), deed, ok: jid.is_some(), revision, begun_ns, ended_ns }
+    let op = Op::Submit { request: request.into(), minions, jid: jid.map(str::to_owned) };
+    Operation { process: "operator-1".into(), op, ok: jid.is_some(), revision, begun_ns, ended_ns }
 }
 
 /// One job, done by two minions, read on three masters.
 fn good() -> Vec<Operation> {
     let history = History::default();
     let at = Duration::from_nanos;
-    history.note("simulation", Deed::Begin { masters: names(&["m1", "m2", "m3"]) }, 0, at(0));
-    history.note("m1", Deed::Lead { master: "m1".into() }, 0, at(1));
-    history.note("operator-1", Deed::Accept { minion: "minion-1".into() }, 3, at(2));
+    history.note("simulation", Op::Begin { masters: names(&["m1", "m2", "m3"]) }, 0, at(0));
+    history.note("m1", Op::Lead { master: "m1".into() }, 0, at(1));
+    history.note("operator-1", Op::Accept { minion: "minion-1".into() }, 3, at(2));
     history.push(submit("r1", Some(JID), 5, 10, 20));
-    history.note("nemesis", Deed::Fault { fault: "crash m1".into() }, 0, at(21));
+    history.note("nemesis", Op::Fault { fault: "crash m1".into() }, 0, at(21));
     for minion in ["minion-1", "minion-2"] {
-        history.note(minion, Deed::Start { jid: JID.into() }, 0, at(22));
+        history.note(minion, Op::Start { jid: JID.into() }, 0, at(22));
     }
     for master in ["m1", "m2", "m3"].map(str::to_owned) {
-        history.note(master.clone(), Deed::ReadJob { jid: JID.into(), job: job("r1") }, 9, at(90));
+        history.note(master.clone(), Op::ReadJob { jid: JID.into(), job: job("r1") }, 9, at(90));
         let keys = BTreeMap::from([("minion-1".to_owned(), "accepted".to_owned())]);
-        history.note(master.clone(), Deed::ReadKeys { keys }, 9, at(91));
-        history.note(master, Deed::ReadDigest { digest: "ab".into() }, 9, at(92));
+        history.note(master.clone(), Op::ReadKeys { keys }, 9, at(91));
+        history.note(master, Op::ReadDigest { digest: "ab".into() }, 9, at(92));
     }
     history.operations()
 }
@@ -61,14 +61,14 @@ fn expect(words: &str, change: impl FnOnce(&mut Vec<Operation>)) {
 
 fn each_job(history: &mut [Operation], mut change: impl FnMut(&mut JobSeen)) {
     for operation in history {
-        if let Deed::ReadJob { job, .. } = &mut operation.deed {
+        if let Op::ReadJob { job, .. } = &mut operation.op {
             change(job);
         }
     }
 }
 
-fn position(history: &[Operation], is: impl Fn(&Deed) -> bool) -> usize {
-    history.iter().position(|operation| is(&operation.deed)).expect("it is there")
+fn position(history: &[Operation], is: impl Fn(&Op) -> bool) -> usize {
+    history.iter().position(|operation| is(&operation.op)).expect("it is there")
 }
 
 #[test]
@@ -79,10 +79,10 @@ fn a_good_history_passes() {
 #[test]
 fn a_lost_job_is_found() {
     expect("is missing on m1", |history| {
-        history.remove(position(history, |deed| matches!(deed, Deed::ReadJob { .. })));
+        history.remove(position(history, |op| matches!(op, Op::ReadJob { .. })));
     });
     expect("disagree about the job", |history| {
-        history.remove(position(history, |deed| matches!(deed, Deed::ReadJob { .. })));
+        history.remove(position(history, |op| matches!(op, Op::ReadJob { .. })));
     });
 }
 
@@ -90,7 +90,7 @@ fn a_lost_job_is_found() {
 fn a_lost_acceptance_is_found() {
     expect("the acceptance of minion-1 was acknowledged and is missing on m2", |history| {
         for operation in history.iter_mut().filter(|operation| operation.process == "m2") {
-            if let Deed::ReadKeys { keys } = &mut operation.deed {
+            if let Op::ReadKeys { keys } = &mut operation.op {
                 keys.insert("minion-1".into(), "pending".into());
             }
         }
@@ -100,12 +100,11 @@ fn a_lost_acceptance_is_found() {
 #[test]
 fn a_second_start_is_found() {
     expect("minion-1 started 20261123000000000101 twice", |history| {
-        history.push(history[position(history, |deed| matches!(deed, Deed::Start { .. }))].clone());
+        history.push(history[position(history, |op| matches!(op, Op::Start { .. }))].clone());
     });
     expect("which no master holds", |history| {
-        let deed = Deed::Start { jid: "20261123000000000201".into() };
-        history
-            .push(Operation { deed, ..history[position(history, |deed| matches!(deed, Deed::Start { .. }))].clone() });
+        let op = Op::Start { jid: "20261123000000000201".into() };
+        history.push(Operation { op, ..history[position(history, |op| matches!(op, Op::Start { .. }))].clone() });
     });
 }
 
@@ -114,9 +113,9 @@ fn a_request_with_two_jobs_is_found() {
     expect("the request r1 has the jobs", |history| {
         let second = "20261123000000000201";
         for operation in history.clone() {
-            if let Deed::ReadJob { job, .. } = &operation.deed {
-                let deed = Deed::ReadJob { jid: second.into(), job: job.clone() };
-                history.push(Operation { deed, ..operation });
+            if let Op::ReadJob { job, .. } = &operation.op {
+                let op = Op::ReadJob { jid: second.into(), job: job.clone() };
+                history.push(Operation { op, ..operation });
             }
         }
     });
@@ -128,7 +127,7 @@ fn a_request_with_two_jobs_is_found() {
 #[test]
 fn a_refused_job_that_ran_is_found_and_an_unknown_one_may_run() {
     expect("was refused and has the job", |history| {
-        let at = position(history, |deed| matches!(deed, Deed::Submit { .. }));
+        let at = position(history, |op| matches!(op, Op::Submit { .. }));
         history[at].ok = false;
     });
     let mut history = good();
@@ -146,7 +145,7 @@ fn an_outcome_that_does_not_fit_is_found() {
     expect("without a return", |history| each_job(history, |job| drop(job.returns.remove("minion-2"))));
     expect("contradict", |history| each_job(history, |job| job.conflicts = 1));
     expect("is not done", |history| each_job(history, |job| job.done = false));
-    expect("never started", |history| history.retain(|operation| !matches!(operation.deed, Deed::Start { .. })));
+    expect("never started", |history| history.retain(|operation| !matches!(operation.op, Op::Start { .. })));
     let expired = |history: &mut Vec<Operation>, may_expire| {
         each_job(history, |job| {
             job.may_expire = may_expire;
@@ -177,12 +176,12 @@ fn only_a_minion_whose_disk_rotted_may_forget_what_it_owes() {
     expect("contradict the recorded ones", forgets);
     let mut rotten = good();
     forgets(&mut rotten);
-    let fault = position(&rotten, |deed| matches!(deed, Deed::Fault { .. }));
-    rotten[fault].deed = Deed::Fault { fault: "rot minion-1".into() };
+    let fault = position(&rotten, |op| matches!(op, Op::Fault { .. }));
+    rotten[fault].op = Op::Fault { fault: "rot minion-1".into() };
     assert!(matches!(check(&rotten).as_slice(), [Violation::Outcome { minion, .. }] if minion == "minion-2"));
-    rotten[fault].deed = Deed::Fault { fault: "rot minion-2".into() };
+    rotten[fault].op = Op::Fault { fault: "rot minion-2".into() };
     assert_eq!(check(&rotten), []);
-    let start = position(&rotten, |deed| matches!(deed, Deed::Start { .. }));
+    let start = position(&rotten, |op| matches!(op, Op::Start { .. }));
     rotten.push(rotten[start].clone());
     assert!(matches!(check(&rotten).as_slice(), [Violation::StartedTwice { .. }]), "which nobody may, rotten or not");
 }
@@ -190,18 +189,18 @@ fn only_a_minion_whose_disk_rotted_may_forget_what_it_owes() {
 #[test]
 fn masters_that_disagree_are_found() {
     expect("disagree about the job", |history| {
-        let at = position(history, |deed| matches!(deed, Deed::ReadJob { .. }));
-        if let Deed::ReadJob { job, .. } = &mut history[at].deed {
+        let at = position(history, |op| matches!(op, Op::ReadJob { .. }));
+        if let Op::ReadJob { job, .. } = &mut history[at].op {
             job.returns.insert("minion-1".into(), "finished false".into());
         }
     });
     expect("disagree about their rows", |history| {
-        let at = position(history, |deed| matches!(deed, Deed::ReadDigest { .. }));
-        history[at].deed = Deed::ReadDigest { digest: "cd".into() };
+        let at = position(history, |op| matches!(op, Op::ReadDigest { .. }));
+        history[at].op = Op::ReadDigest { digest: "cd".into() };
     });
     expect("disagree about keys", |history| {
-        let at = position(history, |deed| matches!(deed, Deed::ReadKeys { .. }));
-        history[at].deed = Deed::ReadKeys { keys: BTreeMap::new() };
+        let at = position(history, |op| matches!(op, Op::ReadKeys { .. }));
+        history[at].op = Op::ReadKeys { keys: BTreeMap::new() };
     });
 }
 
@@ -211,15 +210,15 @@ fn writes_out_of_order_are_found() {
     let second = "20261123000000000201";
     history.push(submit("r2", Some(second), 7, 30, 40));
     for operation in history.clone() {
-        if let Deed::ReadJob { .. } = &operation.deed {
-            let deed = Deed::ReadJob { jid: second.into(), job: job("r2") };
-            history.push(Operation { deed, ..operation });
+        if let Op::ReadJob { .. } = &operation.op {
+            let op = Op::ReadJob { jid: second.into(), job: job("r2") };
+            history.push(Operation { op, ..operation });
         }
     }
     for minion in ["minion-1", "minion-2"] {
-        let started = position(&history, |deed| matches!(deed, Deed::Start { .. }));
-        let deed = Deed::Start { jid: second.into() };
-        history.push(Operation { process: minion.into(), deed, ..history[started].clone() });
+        let started = position(&history, |op| matches!(op, Op::Start { .. }));
+        let op = Op::Start { jid: second.into() };
+        history.push(Operation { process: minion.into(), op, ..history[started].clone() });
     }
     assert_eq!(check(&history), []);
     let at = history.iter().position(|operation| operation.revision == 7).expect("it is there");
@@ -233,9 +232,9 @@ fn writes_out_of_order_are_found() {
 #[test]
 fn a_run_that_shows_nothing_is_no_success() {
     assert!(check(&[]).len() >= 3);
-    expect("no fault was made", |history| history.retain(|operation| !matches!(operation.deed, Deed::Fault { .. })));
+    expect("no fault was made", |history| history.retain(|operation| !matches!(operation.op, Op::Fault { .. })));
     expect("of 2 submissions", |history| {
-        let at = position(history, |deed| matches!(deed, Deed::Submit { .. }));
+        let at = position(history, |op| matches!(op, Op::Submit { .. }));
         history.remove(at);
         history.push(submit("r2", None, 0, 30, NEVER));
         history.push(submit("r3", None, 0, 30, NEVER));
@@ -245,12 +244,12 @@ fn a_run_that_shows_nothing_is_no_success() {
 #[test]
 fn a_forgotten_rejection_is_found() {
     let reject = |history: &mut Vec<Operation>, state: Option<&str>| {
-        let at = position(history, |deed| matches!(deed, Deed::Accept { .. }));
+        let at = position(history, |op| matches!(op, Op::Accept { .. }));
         let mut rejected = history[at].clone();
-        rejected.deed = Deed::Reject { minion: "stranger".into() };
+        rejected.op = Op::Reject { minion: "stranger".into() };
         history.insert(at, rejected);
         for operation in history {
-            if let (Deed::ReadKeys { keys }, Some(state)) = (&mut operation.deed, state) {
+            if let (Op::ReadKeys { keys }, Some(state)) = (&mut operation.op, state) {
                 keys.insert("stranger".into(), state.into());
             }
         }
@@ -265,7 +264,7 @@ fn a_forgotten_rejection_is_found() {
 #[test]
 fn a_master_that_was_not_read_is_found() {
     expect("the keys of 3 of 4 masters were read", |history| {
-        let begin = position(history, |deed| matches!(deed, Deed::Begin { .. }));
-        history[begin].deed = Deed::Begin { masters: names(&["m1", "m2", "m3", "m4"]) };
+        let begin = position(history, |op| matches!(op, Op::Begin { .. }));
+        history[begin].op = Op::Begin { masters: names(&["m1", "m2", "m3", "m4"]) };
     });
 }

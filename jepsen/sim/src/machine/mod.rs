@@ -4,15 +4,15 @@
 //! boots. Everything else belongs to one boot and goes with it. [`Master::crash`] is called after the machine's runtime is
 //! gone: it loses what was not synced.
 
-pub(crate) mod clerk;
+pub(crate) mod joining;
 
-use crate::desk::{Ask, Desk, serve};
 use crate::edges::{SimClock, SimDisk, SimEntropy, WallClock};
-use crate::history::{Deed, History};
-use crate::machine::clerk::Fresh;
+use crate::history::{History, Op};
+use crate::machine::joining::Fresh;
 use crate::net::SimTransport;
 use crate::plan::Host;
 use crate::plan::shape::Shape;
+use crate::requests::{Ask, Requests, serve};
 use crate::socket::Connections;
 use futures::future::BoxFuture;
 use saltern_consensus::ca::root_key::RootKey;
@@ -145,7 +145,7 @@ pub struct Master {
     /// The id under which it started last; 0 if it never did.
     pub id: Cell<MasterId>,
     /// The desk and the truth of the boot that runs, once it does.
-    pub open: RefCell<Option<(Rc<Desk>, Truth)>>,
+    pub open: RefCell<Option<(Rc<Requests>, Truth)>>,
     /// The sessions of the boot that runs, once it does.
     pub sessions: RefCell<Option<Sessions>>,
     /// The switch of the boot that runs.
@@ -310,11 +310,11 @@ impl Master {
             }
         };
         founding::settle(&self.disk, &self.config.data_dir)?;
-        let desk = Rc::new(Desk::default());
-        *self.open.borrow_mut() = Some((Rc::clone(&desk), node.truth.clone()));
+        let requests = Rc::new(Requests::default());
+        *self.open.borrow_mut() = Some((Rc::clone(&requests), node.truth.clone()));
         *self.sessions.borrow_mut() = Some(node.sessions.clone());
         tokio::select! {
-            () = serve(desk, Rc::clone(&node)) => Ok(()),
+            () = serve(requests, Rc::clone(&node)) => Ok(()),
             cause = node.failed() => self.end(match cause {
                 Failure::Corrupt(cause) => Fate::Corrupt(cause),
                 Failure::Removed(cause) => Fate::Removed(cause),
@@ -475,7 +475,7 @@ impl Executor for Counting {
 
     fn start(&self, work: Work, context: Context, ended: UnboundedSender<JobId>) -> std::io::Result<()> {
         let at = turmoil::sim_elapsed().unwrap_or_default();
-        self.history.note(self.process.clone(), Deed::Start { jid: work.jid.to_string() }, 0, at);
+        self.history.note(self.process.clone(), Op::Start { jid: work.jid.to_string() }, 0, at);
         self.inner.start(work, context, ended)
     }
 

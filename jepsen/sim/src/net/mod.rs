@@ -111,12 +111,12 @@ impl Transport for SimTransport {
 
     async fn fanout(&self, bind: &Address) -> Result<Arc<dyn Fanout>, TransportError> {
         let listener = bind_port(bind).await?;
-        let doors = Doors::default();
-        let shared = doors.clone();
+        let subscribers = Subscribers::default();
+        let shared = subscribers.clone();
         let task = accept_all(listener, self.connections.clone(), move |socket, from| {
             serve_subscriber(socket, from, shared.clone())
         });
-        Ok(Arc::new(SimFanout { doors, address: bind.clone(), _task: task }))
+        Ok(Arc::new(SimFanout { subscribers, address: bind.clone(), _task: task }))
     }
 }
 
@@ -135,16 +135,16 @@ impl LinkReceiver for Subscription {
 
 /// Who may subscribe and who has.
 #[derive(Clone, Default)]
-struct Doors(Arc<Mutex<DoorState>>);
+struct Subscribers(Arc<Mutex<SubscriberTable>>);
 
 #[derive(Default)]
-struct DoorState {
+struct SubscriberTable {
     admitted: BTreeSet<Capability>,
     subscribers: BTreeMap<Capability, mpsc::Sender<Bytes>>,
 }
 
-impl Doors {
-    fn lock(&self) -> MutexGuard<'_, DoorState> {
+impl Subscribers {
+    fn lock(&self) -> MutexGuard<'_, SubscriberTable> {
         lock(&self.0)
     }
 
@@ -166,7 +166,7 @@ impl Doors {
 
 /// A master's fan-out.
 struct SimFanout {
-    doors: Doors,
+    subscribers: Subscribers,
     address: Address,
     _task: DropGuard,
 }
@@ -174,21 +174,21 @@ struct SimFanout {
 impl Fanout for SimFanout {
     fn publish(&self, frame: Bytes) {
         // Whoever does not drain is dropped, and with it its queue, its task and its connection.
-        self.doors.lock().subscribers.retain(|_, queue| queue.try_send(frame.clone()).is_ok());
+        self.subscribers.lock().subscribers.retain(|_, queue| queue.try_send(frame.clone()).is_ok());
     }
 
     fn admit(&self, capability: Capability) {
-        self.doors.lock().admitted.insert(capability);
+        self.subscribers.lock().admitted.insert(capability);
     }
 
     fn revoke(&self, capability: Capability) {
-        let mut state = self.doors.lock();
+        let mut state = self.subscribers.lock();
         state.admitted.remove(&capability);
         state.subscribers.remove(&capability);
     }
 
     fn subscribers(&self) -> usize {
-        self.doors.lock().subscribers.len()
+        self.subscribers.lock().subscribers.len()
     }
 
     fn address(&self) -> Address {
@@ -197,12 +197,12 @@ impl Fanout for SimFanout {
 }
 
 /// One subscriber, from its capability to its end.
-async fn serve_subscriber(socket: Arc<Socket>, from: String, doors: Doors) {
+async fn serve_subscriber(socket: Arc<Socket>, from: String, subscribers: Subscribers) {
     let (mut writer, mut reader) = halves(&socket, &from, FANOUT_FRAME_BYTES_MAX);
     let Ok(Ok(hello)) = tokio::time::timeout(HELLO_TIMEOUT, reader.recv()).await else { return };
     let Ok(bytes) = <[u8; 16]>::try_from(hello.as_ref()) else { return };
     let capability = Capability(bytes);
-    let Some(mut queue) = doors.enter(capability) else { return };
+    let Some(mut queue) = subscribers.enter(capability) else { return };
     let send = async {
         let mut next = Some(Bytes::new());
         while let Some(frame) = next {
@@ -218,7 +218,7 @@ async fn serve_subscriber(socket: Arc<Socket>, from: String, doors: Doors) {
         // A subscriber says nothing after its capability: this ends when its connection does.
         _ = reader.recv() => {}
     }
-    doors.leave(capability);
+    subscribers.leave(capability);
 }
 
 #[async_trait::async_trait]

@@ -38,7 +38,7 @@ impl Draft {
     pub(super) fn votes(&mut self, faults: usize) {
         for _ in 0..faults.div_ceil(4) {
             self.wait(1_000..2_000);
-            self.push(self.now, Act::Ambush);
+            self.push(self.now, Act::Trigger);
             // An election, and twice the time in which one of the two leaders acknowledges something.
             self.now += Duration::from_millis(9_000);
         }

@@ -164,7 +164,7 @@ pub enum Act {
     /// Whoever leads then is cut off from all other masters, not from its minions, for so many milliseconds.
     CutLeader(u16),
     /// Whoever leads is cut off, and whoever votes for somebody else loses power at once: see `crate::world::ambush`.
-    Ambush,
+    Trigger,
     /// A bit flips on the disk of a machine that is down: in a master's log, which brings it back under a fresh id, or in what a
     /// minion remembers.
     Rot(Host),
@@ -216,7 +216,7 @@ impl fmt::Display for Act {
             Self::KillLeader(ms) => write!(f, "kill-leader {ms} ms"),
             Self::KillVoter(host, ms) => write!(f, "kill-voter {host} {ms} ms"),
             Self::CutLeader(ms) => write!(f, "cut-leader {ms} ms"),
-            Self::Ambush => write!(f, "ambush"),
+            Self::Trigger => write!(f, "ambush"),
             Self::Rot(host) => write!(f, "rot {host}"),
             Self::Wipe(host) => write!(f, "wipe {host}"),
             Self::FailDisk(host) => write!(f, "fail-disk {host}"),

@@ -45,7 +45,7 @@ fn follow(plan: &Plan) -> Vec<Duration> {
             Act::KillLeader(_)
             | Act::KillVoter(..)
             | Act::CutLeader(_)
-            | Act::Ambush
+            | Act::Trigger
             | Act::CopyDisk(_)
             | Act::FailDisk(_)
             | Act::FillDisk(_)

@@ -1,14 +1,14 @@
 //! Makes and mends faults between two steps of simulated time.
 //!
 //! **Invariants.** Whoever goes down is down once, and whoever is up is not started. A disk is damaged only while every master is
-//! whole: then the others hold what it held. What an operator wants is carried by a [`Clerk`](crate::machine::clerk::Clerk), which asks
+//! whole: then the others hold what it held. What an operator wants is carried by a [`Joining`](crate::machine::joining::Joining), which asks
 //! until it has an answer.
 
-use crate::desk::Ask;
-use crate::history::Deed;
-use crate::machine::clerk::Errand;
+use crate::history::Op;
+use crate::machine::joining::Errand;
 use crate::machine::{Fate, Master, Minion};
 use crate::plan::{Act, Host};
+use crate::requests::Ask;
 use crate::world::{RunError, World};
 use rand::RngExt;
 use saltern_wire::MasterId;
@@ -33,7 +33,7 @@ const ROT_BACK_MAX: usize = 12;
 impl World {
     pub(crate) fn act(&mut self, act: Act) -> Result<(), RunError> {
         tracing::info!(at = ?self.now(), %act, "a fault");
-        self.history.note("nemesis", Deed::Fault { fault: act.to_string() }, 0, self.now());
+        self.history.note("nemesis", Op::Fault { fault: act.to_string() }, 0, self.now());
         match act {
             Act::Kill(host) => self.kill(host)?,
             Act::PowerOff(host) => self.power_off(host),
@@ -50,7 +50,7 @@ impl World {
                 self.voter = Some((host, self.now() + Duration::from_millis(u64::from(ms))));
             }
             Act::CutLeader(ms) => self.cut_leader(u64::from(ms)),
-            Act::Ambush => self.lie_in_wait(),
+            Act::Trigger => self.lie_in_wait(),
             Act::Rot(host @ Host::Minion(_)) => self.rot_minion(host),
             Act::Rot(host) => self.damage(host, true)?,
             Act::Wipe(host) => self.damage(host, false)?,
@@ -61,7 +61,7 @@ impl World {
             Act::MendDisk(host) => self.minions_at(host).for_each(|minion| minion.disk.refuse(None)),
             Act::StepClock(host, ms) => self.clock(host, |wall, _| wall.step(i64::from(ms) * 1_000)),
             Act::DriftClock(host, permille) => self.clock(host, |wall, now| wall.drift(now, i64::from(permille))),
-            Act::HandOver => self.clerk.take(Errand::Ask(Box::new(|_| Ask::HandOver))),
+            Act::HandOver => self.joining.take(Errand::Ask(Box::new(|_| Ask::HandOver))),
             Act::Reject(host) => self.reject(host),
             Act::Drain(host) => self.change(host, MemberChange::Drain),
             Act::Undrain(host) => self.change(host, MemberChange::Undrain),
@@ -101,18 +101,18 @@ impl World {
             }
         }
         self.kill_voter()?;
-        self.ambush();
-        let fresh = self.clerk_of_rejoins.poll(now, &self.masters);
+        self.trigger();
+        let fresh = self.serve_rejoins.poll(now, &self.masters);
         if let Some(fresh) = fresh {
             let master = Rc::clone(&self.masters[fresh.at]);
             master.come_back(fresh).map_err(|cause| RunError::Setup { seed: self.seed, cause })?;
             let name = master.host.name();
-            self.history.note(name.clone(), Deed::Rejoin { master: name }, 0, now);
+            self.history.note(name.clone(), Op::Rejoin { master: name }, 0, now);
             self.lost.remove(&master.host);
             self.down.insert(master.host);
             self.start(master.host);
         }
-        self.clerk.poll(now, &self.masters);
+        self.joining.poll(now, &self.masters);
         Ok(())
     }
 
@@ -144,17 +144,17 @@ impl World {
         let seed = self.seed;
         let credentials = self.masters[at].credentials();
         let gone = credentials.map_err(|error| RunError::Setup { seed, cause: error.to_string() })?.master;
-        let identity = Box::new(self.clerk_of_rejoins.identity());
+        let identity = Box::new(self.serve_rejoins.identity());
         self.lost.insert(self.masters[at].host);
-        self.clerk_of_rejoins.take(Errand::Rejoin { at, gone, identity });
+        self.serve_rejoins.take(Errand::Rejoin { at, gone, identity });
         Ok(())
     }
 
     /// The machine of a master that was removed joins as a new one.
     fn ask_to_join(&mut self, at: usize) {
-        let identity = Box::new(self.clerk_of_rejoins.identity());
+        let identity = Box::new(self.serve_rejoins.identity());
         self.lost.insert(self.masters[at].host);
-        self.clerk_of_rejoins.take(Errand::Join { at, identity, token: None });
+        self.serve_rejoins.take(Errand::Join { at, identity, token: None });
     }
 
     fn change(&mut self, host: Host, change: MemberChange) {
@@ -162,7 +162,7 @@ impl World {
             change: MemberRequest { change, master: host.name(), directory: None, dry_run: false },
             request,
         };
-        self.clerk.take(Errand::Ask(Box::new(ask)));
+        self.joining.take(Errand::Ask(Box::new(ask)));
     }
 
     fn clock(&self, host: Host, change: impl Fn(&crate::edges::WallClock, Duration)) {
@@ -288,7 +288,7 @@ impl World {
             let open = master.open.borrow();
             let (_, truth) = open.as_ref()?;
             let listed: BTreeSet<_> = {
-                let directory = truth.state().directory()?;
+                let directory = truth.tables().directory()?;
                 let directory = directory.peek().ok()?;
                 directory
                     .masters

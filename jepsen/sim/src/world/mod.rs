@@ -9,20 +9,20 @@
 //! says what is missing.
 
 pub(crate) mod acts;
-pub(crate) mod ambush;
+pub(crate) mod trigger;
 
 use crate::check::{Violation, check};
-use crate::desk::{Ask, Told};
-use crate::history::{Deed, History, Operation};
-use crate::machine::clerk::Clerk;
+use crate::history::{History, Op, Operation};
+use crate::machine::joining::Joining;
 use crate::machine::{Common, Master, Minion};
 use crate::miner::Miner;
 use crate::operator::{Load, Operator};
 use crate::plan::shape::Shape;
 use crate::plan::{Act, FAULTS_DEFAULT, Host, Nemesis, Plan};
 use crate::reads::read_all;
+use crate::requests::{Answered, Ask};
 use crate::watch::Watch;
-use crate::world::ambush::Ambush;
+use crate::world::trigger::Trigger;
 use rand::{Rng, SeedableRng};
 use rand_chacha::ChaCha8Rng;
 use saltern_consensus::raft::runtime::seed_elections;
@@ -30,7 +30,7 @@ use saltern_members::founding;
 use saltern_wire::crypto::Identity;
 use saltern_wire::master::{MasterState, VOTERS_MAX};
 use saltern_wire::planted::{self, Planted};
-use saltern_wire::session::Standing;
+use saltern_wire::session::KeyStatus;
 use saltern_wire::{RequestId, Revision};
 use std::cell::Cell;
 use std::collections::{BTreeMap, BTreeSet};
@@ -193,7 +193,7 @@ pub fn run(options: Options) -> Result<Run, RunError> {
     }
     world.begin("healed");
     world.need("the end of every fault", |world| {
-        world.pending.is_empty() && world.down.is_empty() && world.ambush.is_none()
+        world.pending.is_empty() && world.down.is_empty() && world.trigger.is_none()
     })?;
     world.pass(QUIET)?;
     world.begin("settling");
@@ -218,8 +218,8 @@ pub(super) struct World {
     pub(super) minions: Vec<Rc<Minion>>,
     operators: Vec<Operator>,
     miner: Option<Miner>,
-    pub(super) clerk: Clerk,
-    pub(super) clerk_of_rejoins: Clerk,
+    pub(super) joining: Joining,
+    pub(super) serve_rejoins: Joining,
     watch: Watch,
     /// The minion that no master may serve, from when on that is so.
     rejected: Option<Host>,
@@ -242,7 +242,7 @@ pub(super) struct World {
     /// The newest term in which a master that is lain in wait for was seen.
     pub(super) voted: BTreeMap<Host, u64>,
     /// The vote that is lain in wait for.
-    pub(super) ambush: Option<Ambush>,
+    pub(super) trigger: Option<Trigger>,
     /// When a machine went down last.
     pub(super) crashed: Duration,
     settled: Duration,
@@ -307,7 +307,7 @@ impl World {
         let operators = operators.collect();
         let miner = shape.mine.then(|| Miner::new(stream(100), shape.minions().collect(), history.clone()));
         let names = shape.masters().map(Host::name).collect();
-        history.note("simulation", Deed::Begin { masters: names }, 0, Duration::ZERO);
+        history.note("simulation", Op::Begin { masters: names }, 0, Duration::ZERO);
         Ok(Self {
             seed,
             shape,
@@ -317,8 +317,8 @@ impl World {
             minions,
             operators,
             miner,
-            clerk: Clerk::new(stream(101)),
-            clerk_of_rejoins: Clerk::new(stream(102)),
+            joining: Joining::new(stream(101)),
+            serve_rejoins: Joining::new(stream(102)),
             watch: Watch::default(),
             rejected,
             submitting: false,
@@ -330,7 +330,7 @@ impl World {
             pending: BTreeSet::new(),
             voter: None,
             voted: BTreeMap::new(),
-            ambush: None,
+            trigger: None,
             crashed: Duration::ZERO,
             settled: Duration::ZERO,
             newest_term: 0,
@@ -356,7 +356,7 @@ impl World {
         self.submitting = matches!(phase, "quiet" | "faults" | "healed");
         let losses = if phase == "faults" { self.shape.losses_per_10_000 } else { 0 };
         self.sim.set_fail_rate(f64::from(losses) / 10_000.0);
-        self.history.note("simulation", Deed::Phase { phase: phase.into() }, 0, self.now());
+        self.history.note("simulation", Op::Phase { phase: phase.into() }, 0, self.now());
     }
 
     /// One step of simulated time, and what the operators do behind it.
@@ -429,7 +429,7 @@ impl World {
             ?leaving,
             ?tampered,
             ?roads,
-            errands = !self.clerk.is_idle(),
+            errands = !self.joining.is_idle(),
             "stuck"
         );
         Err(RunError::Stuck { seed, what, within })
@@ -438,7 +438,7 @@ impl World {
     /// Waits until every master is back. What gets lost here is never sent again, and a leader waits for ten minutes for the word that a
     /// snapshot is installed. A kernel sends it again, or ends the connection within seconds, as the leader's restart does.
     fn become_whole(&mut self) -> Result<(), RunError> {
-        let is_whole = |world: &Self| world.clerk.is_idle() && world.is_whole();
+        let is_whole = |world: &Self| world.joining.is_idle() && world.is_whole();
         if self.until(FORMING_MAX, is_whole)? {
             return Ok(());
         }
@@ -493,17 +493,18 @@ impl World {
         join[0] ^= 0xff;
         let identity = Identity::from_seed(secret);
         let config = self.masters[at].config.clone();
-        let first = self.masters[0].open.borrow().as_ref().map(|(desk, truth)| (Rc::clone(desk), truth.clone()));
-        let Some((desk, truth)) = first else { return Err(setup("the first master is gone".into())) };
+        let first =
+            self.masters[0].open.borrow().as_ref().map(|(requests, truth)| (Rc::clone(requests), truth.clone()));
+        let Some((requests, truth)) = first else { return Err(setup("the first master is gone".into())) };
         let request = RequestId::from_bytes(request);
-        let mut ticket = desk.ask(Ask::Token { request });
+        let mut ticket = requests.ask(Ask::Token { request });
         let end = self.now() + FORMING_MAX;
         let grant = loop {
-            match desk.answer(ticket) {
-                Some(Told::Token(secret)) => {
-                    ticket = desk.ask(self.masters[at].join(&identity, secret, RequestId::from_bytes(join)));
+            match requests.answer(ticket) {
+                Some(Answered::Token(secret)) => {
+                    ticket = requests.ask(self.masters[at].join(&identity, secret, RequestId::from_bytes(join)));
                 }
-                Some(Told::Joined(grant)) => break grant,
+                Some(Answered::Joined(grant)) => break grant,
                 Some(other) => return Err(setup(format!("{} may not join: {other:?}", config.id))),
                 None if self.now() >= end => {
                     return Err(RunError::Stuck { seed, what: "the answer to a join", within: FORMING_MAX });
@@ -511,7 +512,7 @@ impl World {
                 None => self.advance()?,
             }
         };
-        let pinned = truth.state().ca().map(|ca| ca.public_key.fingerprint());
+        let pinned = truth.tables().ca().map(|ca| ca.public_key.fingerprint());
         let pinned = pinned.ok_or_else(|| setup("the first master knows no CA".into()))?;
         let credentials = founding::accept(&config, identity, *grant, pinned).map_err(setup)?;
         let disk = &self.masters[at].disk;
@@ -522,7 +523,7 @@ impl World {
         self.masters.iter().all(|master| {
             let open = master.open.borrow();
             let Some((_, truth)) = open.as_ref() else { return false };
-            let directory = truth.state().directory().and_then(|signed| signed.peek().ok());
+            let directory = truth.tables().directory().and_then(|signed| signed.peek().ok());
             let active = directory.map_or(0, |directory| {
                 directory.masters.iter().filter(|master| master.state == MasterState::Active).count()
             });
@@ -544,16 +545,16 @@ impl World {
             // A deposed leader that has not heard of it yet does not count.
             if state.is_self && self.newest_term < state.term {
                 self.newest_term = state.term;
-                let deed = Deed::Lead { master: master.host.name() };
-                self.history.note(master.host.name(), deed, state.term, self.sim.elapsed());
+                let op = Op::Lead { master: master.host.name() };
+                self.history.note(master.host.name(), op, state.term, self.sim.elapsed());
             }
         }
     }
 
     fn all_done(&self) -> bool {
-        self.masters
-            .iter()
-            .all(|master| master.open.borrow().as_ref().is_some_and(|(_, truth)| truth.state().counts().open_jobs == 0))
+        self.masters.iter().all(|master| {
+            master.open.borrow().as_ref().is_some_and(|(_, truth)| truth.tables().counts().open_jobs == 0)
+        })
     }
 
     /// Whether every master has applied the same entries.
@@ -566,7 +567,7 @@ impl World {
     /// Whether the cluster stands at the newest feature level that all of its masters know.
     fn is_risen(&self) -> bool {
         let known = self.masters.iter().map(|master| master.level.get()).min();
-        let stands = |master: &Rc<Master>| master.open.borrow().as_ref().map(|(_, truth)| truth.state().level());
+        let stands = |master: &Rc<Master>| master.open.borrow().as_ref().map(|(_, truth)| truth.tables().level());
         self.masters.iter().all(|master| stands(master) >= known)
     }
 
@@ -574,7 +575,7 @@ impl World {
         for master in &self.masters {
             let name = master.host.name();
             let Some(truth) = master.open.borrow().as_ref().map(|(_, truth)| truth.clone()) else { continue };
-            read_all(truth.state(), &name, self.now(), &self.history).map_err(|error| RunError::Read {
+            read_all(truth.tables(), &name, self.now(), &self.history).map_err(|error| RunError::Read {
                 seed: self.seed,
                 master: name,
                 cause: error.to_string(),
@@ -587,6 +588,6 @@ impl World {
 fn is_attached(minion: &Minion) -> bool {
     minion.agent.borrow().as_ref().is_some_and(|agent| {
         let status = agent.status();
-        status.subscribed && matches!(status.standing, Some(Standing::Accepted { .. }))
+        status.subscribed && matches!(status.standing, Some(KeyStatus::Accepted { .. }))
     })
 }

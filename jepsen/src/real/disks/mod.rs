@@ -11,7 +11,7 @@
 
 mod shutdown;
 
-use super::ground::Member;
+use super::testbed::Member;
 use std::collections::BTreeMap;
 use std::fs::{self, File};
 use std::os::unix::fs::PermissionsExt;

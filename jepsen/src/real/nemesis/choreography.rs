@@ -9,8 +9,8 @@ use super::member::{id_of, join_anew, remove};
 use super::partition::apply;
 use super::power::lose;
 use super::{Made, Nemesis};
-use crate::real::ground::{Ground, Member, UP_TIMEOUT};
 use crate::real::net::grudge::Grudge;
+use crate::real::testbed::{Member, Testbed, UP_TIMEOUT};
 use async_trait::async_trait;
 use std::ops::Range;
 use std::time::Duration;
@@ -37,55 +37,55 @@ impl Nemesis for Nats {
         800..2_000
     }
 
-    async fn make(&mut self, ground: &mut Ground) -> anyhow::Result<Made> {
-        ground.leader_soon().await?;
-        let drawn = ground.draw(3, true).await;
+    async fn make(&mut self, testbed: &mut Testbed) -> anyhow::Result<Made> {
+        testbed.leader_soon().await?;
+        let drawn = testbed.draw(3, true).await;
         let (leader, paused, cut) = (drawn[0], drawn[1], drawn[2]);
-        self.dropped_before = ground.net.dropped()?;
+        self.dropped_before = testbed.net.dropped()?;
         let rest: Vec<usize> =
-            (0..ground.masters()).filter(|number| *number != cut).chain(ground.net.others()).collect();
+            (0..testbed.masters()).filter(|number| *number != cut).chain(testbed.net.others()).collect();
         // The pause first: what is written from here on is not known to the one who sleeps.
-        self.asleep = ground.freeze(paused).await?;
+        self.asleep = testbed.freeze(paused).await?;
         self.paused = Some(paused);
         tokio::time::sleep(STEP).await;
-        apply(ground, &Grudge::apart(&[cut], &rest))?;
+        apply(testbed, &Grudge::apart(&[cut], &rest))?;
         // With three of five gone there is no majority.
-        ground.apart.mark(0..ground.masters());
+        testbed.apart.mark(0..testbed.masters());
         tokio::time::sleep(STEP).await;
-        if ground.disks.is_some() {
-            lose(ground, &[Member::Master(leader)]).await?;
+        if testbed.disks.is_some() {
+            lose(testbed, &[Member::Master(leader)]).await?;
         } else {
-            ground.kill(leader);
+            testbed.kill(leader);
         }
         self.struck = Some(leader);
-        let (power, names) = (ground.disks.is_some(), ground.names(&drawn));
+        let (power, names) = (testbed.disks.is_some(), testbed.names(&drawn));
         let word = if power { "lost its power" } else { "was killed" };
         let words = format!(
             "nats: {} is paused, {} is cut off, {}, who led, {word}",
-            ground.name(paused),
-            ground.name(cut),
-            ground.name(leader)
+            testbed.name(paused),
+            testbed.name(cut),
+            testbed.name(leader)
         );
         Ok(Made::new(words, names))
     }
 
-    async fn observed(&mut self, ground: &mut Ground) -> anyhow::Result<Option<String>> {
-        let dropped = ground.net.dropped()?.saturating_sub(self.dropped_before);
+    async fn observed(&mut self, testbed: &mut Testbed) -> anyhow::Result<Option<String>> {
+        let dropped = testbed.net.dropped()?.saturating_sub(self.dropped_before);
         let all = dropped > 0 && self.asleep && self.struck.is_some();
         Ok(all.then(|| format!("{dropped} packets dropped, one asleep, one gone")))
     }
 
-    async fn heal(&mut self, ground: &mut Ground) -> anyhow::Result<()> {
+    async fn heal(&mut self, testbed: &mut Testbed) -> anyhow::Result<()> {
         // Whoever slept wakes up first, and votes for those that are there.
         if let Some(paused) = self.paused.take() {
-            ground.thaw(paused);
+            testbed.thaw(paused);
         }
         tokio::time::sleep(STEP).await;
         if let Some(struck) = self.struck.take() {
-            ground.start_member(Member::Master(struck))?;
+            testbed.start_member(Member::Master(struck))?;
         }
         tokio::time::sleep(STEP).await;
-        Ok(ground.net.heal()?)
+        Ok(testbed.net.heal()?)
     }
 }
 
@@ -106,39 +106,39 @@ impl Nemesis for Etcd {
         200..800
     }
 
-    async fn make(&mut self, ground: &mut Ground) -> anyhow::Result<Made> {
-        let leader = ground.leader_soon().await?;
-        let gone = ground.follower().await;
-        let before = id_of(ground, gone).await?;
-        let names = ground.names(&[leader, gone]);
+    async fn make(&mut self, testbed: &mut Testbed) -> anyhow::Result<Made> {
+        let leader = testbed.leader_soon().await?;
+        let gone = testbed.follower().await;
+        let before = id_of(testbed, gone).await?;
+        let names = testbed.names(&[leader, gone]);
         let words = format!(
             "etcd: {} is removed and joins anew while {}, who led, is killed",
-            ground.name(gone),
-            ground.name(leader)
+            testbed.name(gone),
+            testbed.name(leader)
         );
-        ground.harm();
-        let removed = remove(ground, gone).await?;
+        testbed.harm();
+        let removed = remove(testbed, gone).await?;
         self.gone = Some(gone);
         // One who joins takes a while to vote: the leader dies in the middle of it.
-        join_anew(ground, gone).await?;
-        let killed = ground.kill(leader);
+        join_anew(testbed, gone).await?;
+        let killed = testbed.kill(leader);
         tokio::time::sleep(STEP).await;
-        ground.start(leader)?;
-        ground.cluster.wait_for_serving(leader, UP_TIMEOUT).await?;
-        ground.cluster.wait_for_serving(gone, UP_TIMEOUT).await?;
-        let after = id_of(ground, gone).await?;
+        testbed.start(leader)?;
+        testbed.cluster.wait_for_serving(leader, UP_TIMEOUT).await?;
+        testbed.cluster.wait_for_serving(gone, UP_TIMEOUT).await?;
+        let after = id_of(testbed, gone).await?;
         let all = removed.filter(|_| killed && after != before);
         self.seen = all.map(|removed| format!("{removed}; it is {after} and was {before}; the leader's process ended"));
         Ok(Made::new(words, names))
     }
 
-    async fn observed(&mut self, _ground: &mut Ground) -> anyhow::Result<Option<String>> {
+    async fn observed(&mut self, _ground: &mut Testbed) -> anyhow::Result<Option<String>> {
         Ok(self.seen.clone())
     }
 
-    async fn heal(&mut self, ground: &mut Ground) -> anyhow::Result<()> {
+    async fn heal(&mut self, testbed: &mut Testbed) -> anyhow::Result<()> {
         self.gone = None;
         self.seen = None;
-        ground.wait_for_voters().await
+        testbed.wait_for_voters().await
     }
 }

@@ -4,8 +4,8 @@
 //! What shows it is what the master itself writes: the time at the head of the lines of its log.
 
 use super::{Made, Nemesis};
-use crate::real::ground::Ground;
 use crate::real::inside::Absent;
+use crate::real::testbed::Testbed;
 use anyhow::Context;
 use async_trait::async_trait;
 use saltern_lab::fleet::Environment;
@@ -79,9 +79,9 @@ impl Nemesis for Clock {
         "clock"
     }
 
-    fn possible(&self, ground: &Ground) -> Result<(), Absent> {
+    fn possible(&self, testbed: &Testbed) -> Result<(), Absent> {
         library()?;
-        if ground.wanted.clocks {
+        if testbed.wanted.clocks {
             Ok(())
         } else {
             Err(Absent("clock: the masters were started with clocks of their own".into()))
@@ -92,31 +92,31 @@ impl Nemesis for Clock {
         2_000..5_000
     }
 
-    async fn make(&mut self, ground: &mut Ground) -> anyhow::Result<Made> {
+    async fn make(&mut self, testbed: &mut Testbed) -> anyhow::Result<Made> {
         let (word, turn) = TURNS[self.next % TURNS.len()];
         // The leader's clock, which stamps, every other time; a minority of clocks at the most.
         let with_leader = self.next.is_multiple_of(2);
-        let count = 1 + ground.pick(0..(ground.masters() - 1) / 2);
+        let count = 1 + testbed.pick(0..(testbed.masters() - 1) / 2);
         self.next += 1;
-        self.turned = ground.draw(count, with_leader).await;
-        ground.harm();
+        self.turned = testbed.draw(count, with_leader).await;
+        testbed.harm();
         for number in &self.turned {
-            set(&ground.cluster.fleet.masters[*number].folder, turn)?;
+            set(&testbed.cluster.fleet.masters[*number].folder, turn)?;
         }
-        let names = ground.names(&self.turned);
+        let names = testbed.names(&self.turned);
         Ok(Made::new(format!("clock {word}: {names:?}"), names))
     }
 
-    async fn observed(&mut self, ground: &mut Ground) -> anyhow::Result<Option<String>> {
+    async fn observed(&mut self, testbed: &mut Testbed) -> anyhow::Result<Option<String>> {
         let Some(victim) = self.turned.first().copied() else { return Ok(None) };
         // Whoever changes a setting says so in its log.
-        let mut client = ground.cluster.client(victim);
-        let value = ground.pick(0..1_000) + 300;
+        let mut client = testbed.cluster.client(victim);
+        let value = testbed.pick(0..1_000) + 300;
         let written = client.put::<_, Value>("/v1/config/drain_spread_ms", &value).await;
         if written.is_err() {
             return Ok(None);
         }
-        let process = ground.cluster.fleet.masters[victim].process.as_ref().context("it runs")?;
+        let process = testbed.cluster.fleet.masters[victim].process.as_ref().context("it runs")?;
         let said = process.said();
         let Some(told) = said.lines().rev().filter(|line| line.contains("changed a setting")).find_map(seconds_of)
         else {
@@ -124,13 +124,13 @@ impl Nemesis for Clock {
         };
         let now = i64::try_from(self.clock.wall_unix_micros() / 1_000_000).unwrap_or(i64::MAX);
         let off = told - now;
-        let name = ground.name(victim);
+        let name = testbed.name(victim);
         Ok((off.abs() >= OFF_MIN).then(|| format!("{name} writes times that are {off} s off")))
     }
 
-    async fn heal(&mut self, ground: &mut Ground) -> anyhow::Result<()> {
+    async fn heal(&mut self, testbed: &mut Testbed) -> anyhow::Result<()> {
         for number in std::mem::take(&mut self.turned) {
-            set(&ground.cluster.fleet.masters[number].folder, TRUE)?;
+            set(&testbed.cluster.fleet.masters[number].folder, TRUE)?;
         }
         Ok(())
     }

@@ -5,14 +5,14 @@
 //! finding (P9); one that served anything else that is not what was written would be caught by the checkers of everything else.
 
 use super::{Made, Nemesis};
-use crate::real::ground::{Ground, UP_TIMEOUT};
 use crate::real::said;
 use crate::real::site::Outcome;
+use crate::real::testbed::{Testbed, UP_TIMEOUT};
 use anyhow::{Context, ensure};
 use async_trait::async_trait;
 use rand::RngExt;
 use rand_chacha::ChaCha8Rng;
-use saltern_history::Deed;
+use saltern_history::Op;
 use std::fs;
 use std::ops::Range;
 use std::path::{Path, PathBuf};
@@ -126,49 +126,49 @@ impl Nemesis for Corrupt {
         100..500
     }
 
-    async fn make(&mut self, ground: &mut Ground) -> anyhow::Result<Made> {
+    async fn make(&mut self, testbed: &mut Testbed) -> anyhow::Result<Made> {
         if self.next == 0 {
-            self.next = ground.pick(0..self.harms.len());
+            self.next = testbed.pick(0..self.harms.len());
         }
         let with_leader = self.next.is_multiple_of(2);
-        let number = ground.draw(1, with_leader).await[0];
-        ground.kill(number);
-        let data = ground.cluster.fleet.masters[number].data();
+        let number = testbed.draw(1, with_leader).await[0];
+        testbed.kill(number);
+        let data = testbed.cluster.fleet.masters[number].data();
         let (mut done, mut checked) = (Vec::new(), Checked::default());
         // A snapshot may not have been made yet, a table not have been written out; and what was hit may be what nobody reads, like
         // a byte behind the last record of a file. Then something else is harmed as well, until there is something to find.
         for _ in 0..self.harms.len() {
             let harm = self.harms[self.next % self.harms.len()];
             self.next += 1;
-            let Some(words) = harm.apply(&data, &mut ground.rng).with_context(|| format!("{harm:?}"))? else {
+            let Some(words) = harm.apply(&data, &mut testbed.rng).with_context(|| format!("{harm:?}"))? else {
                 continue;
             };
             done.push(words);
-            checked = check(ground, number)?;
+            checked = check(testbed, number)?;
             if checked.found {
                 break;
             }
         }
-        ensure!(!done.is_empty(), "there is nothing on the disk of {}", ground.name(number));
+        ensure!(!done.is_empty(), "there is nothing on the disk of {}", testbed.name(number));
         let done = done.join("; ");
-        let name = ground.name(number);
+        let name = testbed.name(number);
         self.struck = Some((number, done.clone(), checked));
-        Ok(Made::new(format!("corrupt: {name}: {done}"), ground.names(&[number])))
+        Ok(Made::new(format!("corrupt: {name}: {done}"), testbed.names(&[number])))
     }
 
-    async fn observed(&mut self, _ground: &mut Ground) -> anyhow::Result<Option<String>> {
+    async fn observed(&mut self, _ground: &mut Testbed) -> anyhow::Result<Option<String>> {
         let checked = self.struck.as_ref().map(|(_, _, checked)| checked).filter(|checked| checked.found);
         Ok(checked.map(|checked| format!("check: {}", checked.said.trim())))
     }
 
-    async fn heal(&mut self, ground: &mut Ground) -> anyhow::Result<()> {
+    async fn heal(&mut self, testbed: &mut Testbed) -> anyhow::Result<()> {
         let Some((number, done, checked)) = self.struck.take() else { return Ok(()) };
         if !checked.found {
             // It may be that nothing reads that byte. Then it serves, and the checkers look at what.
-            return ground.start(number);
+            return testbed.start(number);
         }
-        ground.start(number)?;
-        rejoin(ground, number, &checked, &done).await
+        testbed.start(number)?;
+        rejoin(testbed, number, &checked, &done).await
     }
 }
 
@@ -196,8 +196,8 @@ impl Checked {
 }
 
 /// Looks at the data of a master that does not run.
-pub(super) fn check(ground: &Ground, number: usize) -> anyhow::Result<Checked> {
-    let checked = ground.command(number, &["check"])?;
+pub(super) fn check(testbed: &Testbed, number: usize) -> anyhow::Result<Checked> {
+    let checked = testbed.command(number, &["check"])?;
     let found = checked.status.code() == Some(EXIT_DATA);
     let printed = String::from_utf8_lossy(&checked.stdout).into_owned();
     let printed = if printed.is_empty() { said(&checked) } else { printed };
@@ -206,35 +206,35 @@ pub(super) fn check(ground: &Ground, number: usize) -> anyhow::Result<Checked> {
 
 /// A master that was started on data that is not what was written has to refuse, and comes back under a number that nobody had. One
 /// that answers all the same, though it has read what is wrong, breaks a promise.
-pub(super) async fn rejoin(ground: &mut Ground, number: usize, checked: &Checked, done: &str) -> anyhow::Result<()> {
-    let (name, begun) = (ground.name(number), ground.site.now());
-    let process = ground.cluster.fleet.masters[number].process.as_mut().context("it was started")?;
+pub(super) async fn rejoin(testbed: &mut Testbed, number: usize, checked: &Checked, done: &str) -> anyhow::Result<()> {
+    let (name, begun) = (testbed.name(number), testbed.site.now());
+    let process = testbed.cluster.fleet.masters[number].process.as_mut().context("it was started")?;
     let ending = process.wait(REFUSE_WITHIN).await;
     if let Some(ending) = &ending {
         ensure!(ending.status.code() == Some(EXIT_DATA), "{name} ended with {:?}: {:?}", ending.status, ending.said);
     } else {
-        if checked.at_once && ground.status(number).await.is_some() {
+        if checked.at_once && testbed.status(number).await.is_some() {
             let cause = format!("{done}; check: {}", checked.said.trim());
-            let deed = Deed::RanCorrupt { master: name.clone(), cause };
-            ground.site.record("nemesis", deed, Outcome::Done(0), begun);
+            let op = Op::RanCorrupt { master: name.clone(), cause };
+            testbed.site.record("nemesis", op, Outcome::Done(0), begun);
         }
         // What is wrong may be in a file that it has not read yet: a snapshot that it does not need. It stops when it does; now it is
         // made new all the same.
-        ground.kill(number);
+        testbed.kill(number);
     }
-    ground.cluster.fleet.masters[number].process = None;
-    let end = ground.site.now() + UP_TIMEOUT;
+    testbed.cluster.fleet.masters[number].process = None;
+    let end = testbed.site.now() + UP_TIMEOUT;
     loop {
-        let rejoined = ground.command(number, &["rejoin", "--force"])?;
+        let rejoined = testbed.command(number, &["rejoin", "--force"])?;
         if rejoined.status.success() {
             break;
         }
-        ensure!(ground.site.now() < end, "{name} does not rejoin: {}", said(&rejoined));
+        ensure!(testbed.site.now() < end, "{name} does not rejoin: {}", said(&rejoined));
         tokio::time::sleep(Duration::from_millis(200)).await;
     }
-    ground.start(number)?;
-    ground.cluster.wait_for_serving(number, UP_TIMEOUT).await?;
-    ground.wait_for_voters().await
+    testbed.start(number)?;
+    testbed.cluster.wait_for_serving(number, UP_TIMEOUT).await?;
+    testbed.wait_for_voters().await
 }
 
 /// The newest file in `folder` whose name ends so.

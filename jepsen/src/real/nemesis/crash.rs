@@ -7,7 +7,7 @@
 
 use super::{Made, Nemesis};
 use crate::real::faults::{self, Control};
-use crate::real::ground::{Ground, Member};
+use crate::real::testbed::{Member, Testbed};
 use async_trait::async_trait;
 use rand::RngExt;
 use saltern_lab::fleet::Environment;
@@ -59,93 +59,93 @@ impl Crash {
         POINTS.iter().map(move |point| Box::new(Self { point, purged_after, hit: None }) as Box<dyn Nemesis>)
     }
 
-    fn draw_action(&self, ground: &mut Ground) -> String {
-        match ground.pick(0..10) {
+    fn draw_action(&self, testbed: &mut Testbed) -> String {
+        match testbed.pick(0..10) {
             0 => "panic".into(),
             1 if self.point.fallible => "error".into(),
-            2 => format!("sleep:{}", ground.pick(100..1_200)),
+            2 => format!("sleep:{}", testbed.pick(100..1_200)),
             _ => "abort".into(),
         }
     }
 
     /// The trigger, and at which hit after arming the fault happens: one that a busy process reaches within about a second.
-    fn draw_trigger(&self, ground: &mut Ground) -> (Trigger, usize) {
+    fn draw_trigger(&self, testbed: &mut Testbed) -> (Trigger, usize) {
         let Point { name, program, .. } = *self.point;
-        let at_start = ground.rng.random_bool(0.25);
+        let at_start = testbed.rng.random_bool(0.25);
         match (program, name.split('.').next().unwrap_or_default()) {
             (_, "vote") => (Trigger::AtElection, 1),
             _ if name.starts_with("snapshot.install") => (Trigger::Behind, 1),
             (_, "snapshot") => (Trigger::Running, 1),
             (_, "log" | "mark" | "apply") | (Program::Minion, _) if at_start => (Trigger::AtStart, 1),
-            (_, "log" | "apply") => (Trigger::Running, ground.pick(1..41)),
-            _ => (Trigger::Running, ground.pick(1..4)),
+            (_, "log" | "apply") => (Trigger::Running, testbed.pick(1..41)),
+            _ => (Trigger::Running, testbed.pick(1..4)),
         }
     }
 
-    async fn draw_victim(&self, ground: &mut Ground, trigger: Trigger) -> Member {
+    async fn draw_victim(&self, testbed: &mut Testbed, trigger: Trigger) -> Member {
         if self.point.program != Program::Master {
-            return Member::Minion(ground.pick(0..ground.wanted.workers));
+            return Member::Minion(testbed.pick(0..testbed.wanted.workers));
         }
         if trigger == Trigger::AtElection {
-            return Member::Master(ground.follower().await);
+            return Member::Master(testbed.follower().await);
         }
         // Only masters with minions pass the points of returns.
         let passes = |member: &Member| {
-            let hits = control(ground, *member).hits().unwrap_or_default();
+            let hits = control(testbed, *member).hits().unwrap_or_default();
             hits.get(self.point.name).is_some_and(|hits| *hits > 0)
         };
-        let passing: Vec<Member> = (0..ground.masters()).map(Member::Master).filter(passes).collect();
+        let passing: Vec<Member> = (0..testbed.masters()).map(Member::Master).filter(passes).collect();
         match passing.len() {
-            0 => Member::Master(ground.pick(0..ground.masters())),
-            count => passing[ground.pick(0..count)],
+            0 => Member::Master(testbed.pick(0..testbed.masters())),
+            count => passing[testbed.pick(0..count)],
         }
     }
 
     /// One try. Gives the process in which the fault happened; adds every process that it touched to `victims`.
     async fn attempt(
         &self,
-        ground: &mut Ground,
+        testbed: &mut Testbed,
         action: &str,
         victims: &mut BTreeSet<String>,
     ) -> anyhow::Result<Option<Member>> {
-        let (trigger, hit) = self.draw_trigger(ground);
-        let victim = self.draw_victim(ground, trigger).await;
+        let (trigger, hit) = self.draw_trigger(testbed);
+        let victim = self.draw_victim(testbed, trigger).await;
         let fault = format!("{}={action}@{hit}", self.point.name);
         victims.insert(victim.to_string());
-        ground.harm();
+        testbed.harm();
         let mut before = 0;
         if matches!(trigger, Trigger::Running | Trigger::AtElection) {
-            before = self.lines(ground, victim);
-            arm(ground, victim, &fault).await?;
+            before = self.lines(testbed, victim);
+            arm(testbed, victim, &fault).await?;
         } else {
-            kill(ground, victim);
+            kill(testbed, victim);
             if trigger == Trigger::Behind {
-                self.fall_behind(ground).await;
+                self.fall_behind(testbed).await;
             }
-            environment(ground, victim).insert(faults::FAULTS.into(), fault);
-            ground.start_member(victim)?;
-            environment(ground, victim).remove(faults::FAULTS);
+            environment(testbed, victim).insert(faults::FAULTS.into(), fault);
+            testbed.start_member(victim)?;
+            environment(testbed, victim).remove(faults::FAULTS);
         }
         if trigger == Trigger::AtElection
-            && let Some(leader) = ground.leader().await
+            && let Some(leader) = testbed.leader().await
         {
-            ground.apart.mark(0..ground.masters());
-            ground.kill(leader);
-            victims.insert(ground.name(leader));
+            testbed.apart.mark(0..testbed.masters());
+            testbed.kill(leader);
+            victims.insert(testbed.name(leader));
         }
-        let end = ground.site.now() + REACHED_WITHIN;
+        let end = testbed.site.now() + REACHED_WITHIN;
         loop {
             // In this order: once a process has ended, its log is whole.
-            let ended = ground.process(victim).as_mut().is_none_or(|process| process.ending().is_some());
-            if self.lines(ground, victim) > before {
+            let ended = testbed.process(victim).as_mut().is_none_or(|process| process.ending().is_some());
+            if self.lines(testbed, victim) > before {
                 return Ok(Some(victim));
             }
             if ended {
                 // Of another cause, which `make_whole` reports.
                 return Ok(None);
             }
-            if ground.site.now() > end {
-                kill(ground, victim);
+            if testbed.site.now() > end {
+                kill(testbed, victim);
                 return Ok(None);
             }
             tokio::time::sleep(POLL).await;
@@ -153,34 +153,34 @@ impl Crash {
     }
 
     /// How often the point has fired in the present life of `member`.
-    fn lines(&self, ground: &mut Ground, member: Member) -> usize {
-        faults::seen(&ground.process(member).as_ref().map(Process::said).unwrap_or_default(), self.point.name)
+    fn lines(&self, testbed: &mut Testbed, member: Member) -> usize {
+        faults::seen(&testbed.process(member).as_ref().map(Process::said).unwrap_or_default(), self.point.name)
     }
 
     /// Waits until the masters that run have purged what a master that is down lacks.
-    async fn fall_behind(&self, ground: &Ground) {
+    async fn fall_behind(&self, testbed: &Testbed) {
         let last_log = async || {
-            let status = ground.status(*ground.running().first()?).await?;
+            let status = testbed.status(*testbed.running().first()?).await?;
             status.members.iter().filter_map(|member| member.last_log).max()
         };
-        let (wanted, end) = (last_log().await.map(|from| from + self.purged_after), ground.site.now() + PATIENCE);
-        while last_log().await < wanted && ground.site.now() < end {
+        let (wanted, end) = (last_log().await.map(|from| from + self.purged_after), testbed.site.now() + PATIENCE);
+        while last_log().await < wanted && testbed.site.now() < end {
             tokio::time::sleep(10 * POLL).await;
         }
     }
 
     /// Sees the victim end. One that may go on is killed after a while, so that a late end is not taken for a fault of its own.
-    async fn await_end(&self, ground: &mut Ground, victim: Member, action: &str) {
+    async fn await_end(&self, testbed: &mut Testbed, victim: Member, action: &str) {
         let deadly = matches!(action, "abort" | "panic");
         // A supervisor's fault ends the supervisor, which is a child of the victim.
         let must_end = deadly && self.point.program != Program::Supervisor;
-        let Some(process) = ground.process(victim) else { return };
+        let Some(process) = testbed.process(victim) else { return };
         let ended = process.wait(if must_end { PATIENCE } else { MAY_END_WITHIN }).await.is_some();
         if must_end && !ended {
-            ground.not_up(&victim.to_string(), format!("it went on after a {action} at {}", self.point.name));
+            testbed.not_up(&victim.to_string(), format!("it went on after a {action} at {}", self.point.name));
         }
         if deadly || action == "error" {
-            kill(ground, victim);
+            kill(testbed, victim);
         }
     }
 }
@@ -195,56 +195,56 @@ impl Nemesis for Crash {
         0..500
     }
 
-    async fn make(&mut self, ground: &mut Ground) -> anyhow::Result<Made> {
-        let (action, mut victims) = (self.draw_action(ground), BTreeSet::new());
+    async fn make(&mut self, testbed: &mut Testbed) -> anyhow::Result<Made> {
+        let (action, mut victims) = (self.draw_action(testbed), BTreeSet::new());
         for _ in 0..TRIES_MAX {
-            self.hit = self.attempt(ground, &action, &mut victims).await?;
+            self.hit = self.attempt(testbed, &action, &mut victims).await?;
             if let Some(victim) = self.hit {
-                self.await_end(ground, victim, &action).await;
+                self.await_end(testbed, victim, &action).await;
                 break;
             }
-            ground.make_whole().await?;
+            testbed.make_whole().await?;
         }
         Ok(Made::new(format!("crash: {action} at {} in {victims:?}", self.point.name), victims))
     }
 
-    async fn observed(&mut self, _ground: &mut Ground) -> anyhow::Result<Option<String>> {
+    async fn observed(&mut self, _ground: &mut Testbed) -> anyhow::Result<Option<String>> {
         Ok(self.hit.map(|victim| format!("the log of {victim} names the point")))
     }
 
-    async fn heal(&mut self, ground: &mut Ground) -> anyhow::Result<()> {
+    async fn heal(&mut self, testbed: &mut Testbed) -> anyhow::Result<()> {
         let Some(victim) = self.hit.take() else { return Ok(()) };
-        if ground.process(victim).is_none() && ground.rng.random_bool(0.12) {
-            ground.start_member(victim)?;
-            tokio::time::sleep(Duration::from_millis(ground.rng.random_range(5..400))).await;
-            kill(ground, victim);
+        if testbed.process(victim).is_none() && testbed.rng.random_bool(0.12) {
+            testbed.start_member(victim)?;
+            tokio::time::sleep(Duration::from_millis(testbed.rng.random_range(5..400))).await;
+            kill(testbed, victim);
         }
         Ok(())
     }
 }
 
-fn control(ground: &Ground, member: Member) -> Control {
-    Control::of(&ground.folder.join(member.to_string()))
+fn control(testbed: &Testbed, member: Member) -> Control {
+    Control::of(&testbed.folder.join(member.to_string()))
 }
 
 /// Arms `fault` in a process, which may have been started a moment ago.
-async fn arm(ground: &Ground, member: Member, fault: &str) -> anyhow::Result<()> {
-    let (control, end) = (control(ground, member), ground.site.now() + PATIENCE);
-    while control.hits().is_err() && ground.site.now() < end {
+async fn arm(testbed: &Testbed, member: Member, fault: &str) -> anyhow::Result<()> {
+    let (control, end) = (control(testbed, member), testbed.site.now() + PATIENCE);
+    while control.hits().is_err() && testbed.site.now() < end {
         tokio::time::sleep(POLL).await;
     }
     control.arm(fault)
 }
 
-fn kill(ground: &mut Ground, member: Member) {
-    if let Some(process) = ground.process(member).take() {
+fn kill(testbed: &mut Testbed, member: Member) {
+    if let Some(process) = testbed.process(member).take() {
         process.kill();
     }
 }
 
-fn environment(ground: &mut Ground, member: Member) -> &mut Environment {
+fn environment(testbed: &mut Testbed, member: Member) -> &mut Environment {
     match member {
-        Member::Master(number) => &mut ground.cluster.fleet.masters[number].environment,
-        Member::Minion(number) => &mut ground.cluster.fleet.minions[number].environment,
+        Member::Master(number) => &mut testbed.cluster.fleet.masters[number].environment,
+        Member::Minion(number) => &mut testbed.cluster.fleet.minions[number].environment,
     }
 }

@@ -4,9 +4,9 @@
 //! control group of its master's process (cgroup v1, `blkio`), which is entered when the process starts.
 
 use super::{Made, Nemesis};
-use crate::real::ground::Ground;
 use crate::real::inside::Absent;
 use crate::real::net::GROUP_VARIABLE;
+use crate::real::testbed::Testbed;
 use anyhow::Context;
 use async_trait::async_trait;
 use rustix::fs::{FallocateFlags, fallocate, major, minor, stat, statvfs};
@@ -47,47 +47,51 @@ impl Nemesis for Full {
         "full disk"
     }
 
-    fn possible(&self, ground: &Ground) -> Result<(), Absent> {
-        if ground.disks.is_some() { Ok(()) } else { Err(Absent("full disk: no disks of their own in this run".into())) }
+    fn possible(&self, testbed: &Testbed) -> Result<(), Absent> {
+        if testbed.disks.is_some() {
+            Ok(())
+        } else {
+            Err(Absent("full disk: no disks of their own in this run".into()))
+        }
     }
 
     fn hold_ms(&self) -> Range<u64> {
         2_500..4_500
     }
 
-    async fn make(&mut self, ground: &mut Ground) -> anyhow::Result<Made> {
+    async fn make(&mut self, testbed: &mut Testbed) -> anyhow::Result<Made> {
         let with_leader = self.next.is_multiple_of(2);
         self.next += 1;
-        let number = ground.draw(1, with_leader).await[0];
-        let data = ground.cluster.fleet.masters[number].data();
+        let number = testbed.draw(1, with_leader).await[0];
+        let data = testbed.cluster.fleet.masters[number].data();
         let ballast = data.join("ballast.tmp~");
-        ground.harm();
+        testbed.harm();
         fill(&data, &ballast)?;
         self.ballast = Some((number, ballast));
-        Ok(Made::new(format!("full disk: {}", ground.name(number)), ground.names(&[number])))
+        Ok(Made::new(format!("full disk: {}", testbed.name(number)), testbed.names(&[number])))
     }
 
-    async fn observed(&mut self, ground: &mut Ground) -> anyhow::Result<Option<String>> {
+    async fn observed(&mut self, testbed: &mut Testbed) -> anyhow::Result<Option<String>> {
         let Some((number, _)) = &self.ballast else { return Ok(None) };
-        let (number, name) = (*number, ground.name(*number));
-        if let Some(process) = &mut ground.cluster.fleet.masters[number].process
+        let (number, name) = (*number, testbed.name(*number));
+        if let Some(process) = &mut testbed.cluster.fleet.masters[number].process
             && let Some(ending) = process.ending()
         {
-            ground.cluster.fleet.masters[number].process = None;
+            testbed.cluster.fleet.masters[number].process = None;
             return Ok(Some(format!("{name} ended: {:?}", ending.said.last())));
         }
-        let said = ground.cluster.fleet.masters[number].process.as_ref().map(|process| process.said());
+        let said = testbed.cluster.fleet.masters[number].process.as_ref().map(|process| process.said());
         if said.is_some_and(|said| said.lines().last().is_some_and(|line| line.contains("waits for room"))) {
             return Ok(Some(format!("{name} waits for room")));
         }
-        let mut client = ground.cluster.client(number);
+        let mut client = testbed.cluster.client(number);
         let asked = client.put::<_, Value>("/v1/config/drain_spread_ms", &400);
         let refused = tokio::time::timeout(REFUSAL_TIMEOUT, asked).await.ok().and_then(Result::err);
         let words = refused.map(|error| error.to_string()).unwrap_or_default();
         Ok(words.contains("is spent").then(|| format!("{name} refused: {}", words.lines().next().unwrap_or_default())))
     }
 
-    async fn heal(&mut self, _ground: &mut Ground) -> anyhow::Result<()> {
+    async fn heal(&mut self, _ground: &mut Testbed) -> anyhow::Result<()> {
         if let Some((_, ballast)) = self.ballast.take() {
             fs::remove_file(&ballast).with_context(|| ballast.display().to_string())?;
         }
@@ -123,37 +127,41 @@ impl Nemesis for Slow {
         "slow disk"
     }
 
-    fn possible(&self, ground: &Ground) -> Result<(), Absent> {
+    fn possible(&self, testbed: &Testbed) -> Result<(), Absent> {
         if !Path::new(CONTROLLER).join("blkio.throttle.write_iops_device").exists() {
             return Err(Absent(format!("slow disk: {CONTROLLER} has no throttle (cgroup v1, blkio)")));
         }
-        if ground.disks.is_some() { Ok(()) } else { Err(Absent("slow disk: no disks of their own in this run".into())) }
+        if testbed.disks.is_some() {
+            Ok(())
+        } else {
+            Err(Absent("slow disk: no disks of their own in this run".into()))
+        }
     }
 
     fn hold_ms(&self) -> Range<u64> {
         2_000..4_000
     }
 
-    async fn make(&mut self, ground: &mut Ground) -> anyhow::Result<Made> {
-        let number = ground.draw(1, true).await[0];
-        let name = ground.name(number);
+    async fn make(&mut self, testbed: &mut Testbed) -> anyhow::Result<Made> {
+        let number = testbed.draw(1, true).await[0];
+        let name = testbed.name(number);
         let group = Path::new(CONTROLLER).join(format!("saltern-jepsen-{}-{name}", std::process::id()));
         fs::create_dir_all(&group).with_context(|| group.display().to_string())?;
-        let device = stat(&ground.cluster.fleet.masters[number].data())?.st_dev;
+        let device = stat(&testbed.cluster.fleet.masters[number].data())?.st_dev;
         let device = format!("{}:{}", major(device), minor(device));
         self.throttled = Some((number, group.clone(), device.clone()));
-        ground.harm();
+        testbed.harm();
         throttle(&group, &device, SLOW_IOPS)?;
-        let process = ground.cluster.fleet.masters[number].process.as_ref().context("it runs")?;
+        let process = testbed.cluster.fleet.masters[number].process.as_ref().context("it runs")?;
         fs::write(group.join("cgroup.procs"), process.id().to_string())?;
-        let variables = &mut ground.cluster.fleet.masters[number].environment;
+        let variables = &mut testbed.cluster.fleet.masters[number].environment;
         variables.insert(GROUP_VARIABLE.into(), group.display().to_string());
-        Ok(Made::new(format!("slow disk: {name}, {SLOW_IOPS} writes a second"), ground.names(&[number])))
+        Ok(Made::new(format!("slow disk: {name}, {SLOW_IOPS} writes a second"), testbed.names(&[number])))
     }
 
-    async fn observed(&mut self, ground: &mut Ground) -> anyhow::Result<Option<String>> {
+    async fn observed(&mut self, testbed: &mut Testbed) -> anyhow::Result<Option<String>> {
         let Some((number, group, _)) = &self.throttled else { return Ok(None) };
-        let probe = ground.cluster.fleet.masters[*number].data().join("probe.tmp~");
+        let probe = testbed.cluster.fleet.masters[*number].data().join("probe.tmp~");
         let script = format!(
             "echo $$ >'{}/cgroup.procs'; dd if=/dev/zero of='{}' bs=4096 count=4 oflag=dsync 2>/dev/null; rm -f '{}'",
             group.display(),
@@ -167,10 +175,10 @@ impl Nemesis for Slow {
         Ok(seen.then(|| format!("four synced blocks took {} ms", took.as_millis())))
     }
 
-    async fn heal(&mut self, ground: &mut Ground) -> anyhow::Result<()> {
+    async fn heal(&mut self, testbed: &mut Testbed) -> anyhow::Result<()> {
         let Some((number, group, device)) = self.throttled.take() else { return Ok(()) };
         throttle(&group, &device, 0)?;
-        let master = &mut ground.cluster.fleet.masters[number];
+        let master = &mut testbed.cluster.fleet.masters[number];
         master.environment.remove(GROUP_VARIABLE);
         if let Some(process) = &master.process {
             fs::write(Path::new(CONTROLLER).join("cgroup.procs"), process.id().to_string())?;

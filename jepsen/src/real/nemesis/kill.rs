@@ -1,7 +1,7 @@
 //! kill -9: the leader, a follower, as many as may die, or more; or a minion.
 
 use super::{Made, Nemesis};
-use crate::real::ground::{Ground, Member};
+use crate::real::testbed::{Member, Testbed};
 use async_trait::async_trait;
 use saltern_lab::fleet::process::{Process, kill_all_of};
 use std::ops::Range;
@@ -70,29 +70,29 @@ impl Nemesis for Kill {
         self.hold_ms.clone()
     }
 
-    async fn make(&mut self, ground: &mut Ground) -> anyhow::Result<Made> {
+    async fn make(&mut self, testbed: &mut Testbed) -> anyhow::Result<Made> {
         let who = self.whom[self.next % self.whom.len()];
         self.next += 1;
-        let (count, with_leader) = who.of(ground.masters());
+        let (count, with_leader) = who.of(testbed.masters());
         // Whoever is called the leader has to be it: gaps after the death of leaders have limits of their own.
-        let leader = if with_leader { Some(ground.leader_soon().await?) } else { ground.leader().await };
-        let victims = ground.draw_beside(leader, count, with_leader);
-        if 2 * victims.len() >= ground.masters() {
-            ground.apart.mark(0..ground.masters());
+        let leader = if with_leader { Some(testbed.leader_soon().await?) } else { testbed.leader().await };
+        let victims = testbed.draw_beside(leader, count, with_leader);
+        if 2 * victims.len() >= testbed.masters() {
+            testbed.apart.mark(0..testbed.masters());
         }
         // A death counts when the process was there and was waited for.
-        self.dead = victims.iter().copied().filter(|number| ground.kill(*number)).collect();
-        let names = ground.names(&victims);
+        self.dead = victims.iter().copied().filter(|number| testbed.kill(*number)).collect();
+        let names = testbed.names(&victims);
         Ok(Made::new(format!("kill {}: {names:?}", who.word()), names))
     }
 
-    async fn observed(&mut self, _ground: &mut Ground) -> anyhow::Result<Option<String>> {
+    async fn observed(&mut self, _ground: &mut Testbed) -> anyhow::Result<Option<String>> {
         Ok((!self.dead.is_empty()).then(|| format!("{} processes ended", self.dead.len())))
     }
 
-    async fn heal(&mut self, ground: &mut Ground) -> anyhow::Result<()> {
+    async fn heal(&mut self, testbed: &mut Testbed) -> anyhow::Result<()> {
         for number in std::mem::take(&mut self.dead) {
-            ground.start(number)?;
+            testbed.start(number)?;
         }
         Ok(())
     }
@@ -117,20 +117,20 @@ impl Nemesis for KillMinion {
         if self.with_jobs { "minion's machine" } else { "minion's agent" }
     }
 
-    async fn make(&mut self, ground: &mut Ground) -> anyhow::Result<Made> {
-        let victim = Member::Minion(ground.pick(0..ground.wanted.workers));
-        self.died = ground.process(victim).take().map(Process::kill).is_some();
+    async fn make(&mut self, testbed: &mut Testbed) -> anyhow::Result<Made> {
+        let victim = Member::Minion(testbed.pick(0..testbed.wanted.workers));
+        self.died = testbed.process(victim).take().map(Process::kill).is_some();
         if self.with_jobs {
-            kill_all_of(&ground.folder.join(victim.to_string()));
+            kill_all_of(&testbed.folder.join(victim.to_string()));
         }
         Ok(Made::new(format!("death of a {}: {victim}", self.name()), [victim.to_string()].into()))
     }
 
-    async fn observed(&mut self, _ground: &mut Ground) -> anyhow::Result<Option<String>> {
+    async fn observed(&mut self, _ground: &mut Testbed) -> anyhow::Result<Option<String>> {
         Ok(self.died.then(|| "its process ended".into()))
     }
 
-    async fn heal(&mut self, _ground: &mut Ground) -> anyhow::Result<()> {
+    async fn heal(&mut self, _ground: &mut Testbed) -> anyhow::Result<()> {
         Ok(())
     }
 }

@@ -1,7 +1,7 @@
 //! Leadership is handed over on request, under load.
 
 use super::{Made, Nemesis};
-use crate::real::ground::{CHANGE_TIMEOUT, Ground};
+use crate::real::testbed::{CHANGE_TIMEOUT, Testbed};
 use anyhow::Context;
 use async_trait::async_trait;
 use saltern_wire::api::member::{TransferAnswer, TransferRequest};
@@ -31,20 +31,20 @@ impl Nemesis for Lead {
         100..800
     }
 
-    async fn make(&mut self, ground: &mut Ground) -> anyhow::Result<Made> {
+    async fn make(&mut self, testbed: &mut Testbed) -> anyhow::Result<Made> {
         let mut last = None;
         for _ in 0..TRIES {
-            let from = ground.leader_soon().await?;
-            let to = ground.follower().await;
-            let name = ground.name(to);
+            let from = testbed.leader_soon().await?;
+            let to = testbed.follower().await;
+            let name = testbed.name(to);
             let request = TransferRequest { to: Some(name.clone()), dry_run: false };
-            ground.harm();
-            let mut client = ground.client();
+            testbed.harm();
+            let mut client = testbed.client();
             let asked = client.post::<_, TransferAnswer>("/v1/cluster/transfer-leader", &request);
             let answer = tokio::time::timeout(CHANGE_TIMEOUT, asked).await.ok().and_then(Result::ok);
             (self.from, self.answer) = (Some(from), answer.map(|answer| answer.value));
-            let words = format!("leadership handed over: from {} to {name}", ground.name(from));
-            last = Some(Made::new(words, ground.names(&[from])));
+            let words = format!("leadership handed over: from {} to {name}", testbed.name(from));
+            last = Some(Made::new(words, testbed.names(&[from])));
             if self.answer.as_ref().is_some_and(|answer| answer.changed) {
                 break;
             }
@@ -54,17 +54,17 @@ impl Nemesis for Lead {
         last.context("it was asked for at least once")
     }
 
-    async fn observed(&mut self, ground: &mut Ground) -> anyhow::Result<Option<String>> {
-        let leader = ground.leader().await;
+    async fn observed(&mut self, testbed: &mut Testbed) -> anyhow::Result<Option<String>> {
+        let leader = testbed.leader().await;
         let told = self.answer.as_ref().filter(|answer| answer.changed);
         let Some(leader) = leader.filter(|leader| Some(*leader) != self.from || told.is_some()) else {
             return Ok(None);
         };
         let took = told.map(|told| format!(", {} ms", told.took_ms)).unwrap_or_default();
-        Ok(Some(format!("{} leads{took}", ground.name(leader))))
+        Ok(Some(format!("{} leads{took}", testbed.name(leader))))
     }
 
-    async fn heal(&mut self, _ground: &mut Ground) -> anyhow::Result<()> {
+    async fn heal(&mut self, _ground: &mut Testbed) -> anyhow::Result<()> {
         Ok(())
     }
 }

@@ -2,7 +2,7 @@
 
 use super::roll::change;
 use super::{Made, Nemesis};
-use crate::real::ground::{Ground, UP_TIMEOUT};
+use crate::real::testbed::{Testbed, UP_TIMEOUT};
 use anyhow::{Context, ensure};
 use async_trait::async_trait;
 use saltern_wire::MasterId;
@@ -38,59 +38,59 @@ impl Nemesis for Membership {
         300..1_500
     }
 
-    async fn make(&mut self, ground: &mut Ground) -> anyhow::Result<Made> {
+    async fn make(&mut self, testbed: &mut Testbed) -> anyhow::Result<Made> {
         let removed = self.next.is_multiple_of(2);
         // The leader is removed every fourth time.
         let with_leader = self.next % 4 == 2;
         self.next += 1;
-        let number = ground.draw(1, with_leader).await[0];
-        let id = id_of(ground, number).await?;
-        ground.harm();
-        let seen = if removed { remove(ground, number).await? } else { demote(ground, number).await? };
+        let number = testbed.draw(1, with_leader).await[0];
+        let id = id_of(testbed, number).await?;
+        testbed.harm();
+        let seen = if removed { remove(testbed, number).await? } else { demote(testbed, number).await? };
         self.struck = Some(Struck { number, removed, id, seen });
         let word = if removed { "removed" } else { "demoted" };
-        Ok(Made::new(format!("member {word}: {}", ground.name(number)), ground.names(&[number])))
+        Ok(Made::new(format!("member {word}: {}", testbed.name(number)), testbed.names(&[number])))
     }
 
-    async fn observed(&mut self, _ground: &mut Ground) -> anyhow::Result<Option<String>> {
+    async fn observed(&mut self, _ground: &mut Testbed) -> anyhow::Result<Option<String>> {
         Ok(self.struck.as_ref().and_then(|struck| struck.seen.clone()))
     }
 
-    async fn heal(&mut self, ground: &mut Ground) -> anyhow::Result<()> {
+    async fn heal(&mut self, testbed: &mut Testbed) -> anyhow::Result<()> {
         let Some(Struck { number, removed, id, .. }) = self.struck.take() else { return Ok(()) };
         if !removed {
-            return change(ground, MemberChange::Promote, number).await;
+            return change(testbed, MemberChange::Promote, number).await;
         }
-        join_anew(ground, number).await?;
-        ground.cluster.wait_for_serving(number, UP_TIMEOUT).await?;
-        ground.wait_for_voters().await?;
-        let fresh = id_of(ground, number).await?;
-        ensure!(fresh != id, "{} came back under the number {id} that it had", ground.name(number));
+        join_anew(testbed, number).await?;
+        testbed.cluster.wait_for_serving(number, UP_TIMEOUT).await?;
+        testbed.wait_for_voters().await?;
+        let fresh = id_of(testbed, number).await?;
+        ensure!(fresh != id, "{} came back under the number {id} that it had", testbed.name(number));
         Ok(())
     }
 }
 
 /// The number of a master, as another one sees it.
-pub async fn id_of(ground: &Ground, number: usize) -> anyhow::Result<MasterId> {
-    let name = ground.name(number);
-    let end = ground.site.now() + UP_TIMEOUT;
+pub async fn id_of(testbed: &Testbed, number: usize) -> anyhow::Result<MasterId> {
+    let name = testbed.name(number);
+    let end = testbed.site.now() + UP_TIMEOUT;
     loop {
-        for asked in ground.running() {
-            let status = ground.status(asked).await.filter(|status| status.quorum);
+        for asked in testbed.running() {
+            let status = testbed.status(asked).await.filter(|status| status.quorum);
             let member = status.and_then(|status| status.members.into_iter().find(|member| member.name == name));
             if let Some(member) = member {
                 return Ok(member.id);
             }
         }
-        ensure!(ground.site.now() < end, "nobody lists {name}");
+        ensure!(testbed.site.now() < end, "nobody lists {name}");
     }
 }
 
-async fn demote(ground: &mut Ground, number: usize) -> anyhow::Result<Option<String>> {
-    change(ground, MemberChange::Demote, number).await?;
-    let name = ground.name(number);
-    let asked = ground.running().into_iter().find(|other| *other != number).context("another one runs")?;
-    let status = ground.status(asked).await;
+async fn demote(testbed: &mut Testbed, number: usize) -> anyhow::Result<Option<String>> {
+    change(testbed, MemberChange::Demote, number).await?;
+    let name = testbed.name(number);
+    let asked = testbed.running().into_iter().find(|other| *other != number).context("another one runs")?;
+    let status = testbed.status(asked).await;
     let role = status
         .and_then(|status| status.members.into_iter().find(|member| member.name == name))
         .map(|member| member.role);
@@ -98,33 +98,33 @@ async fn demote(ground: &mut Ground, number: usize) -> anyhow::Result<Option<Str
 }
 
 /// Removes a master that runs, and waits for its own end.
-pub async fn remove(ground: &mut Ground, number: usize) -> anyhow::Result<Option<String>> {
-    change(ground, MemberChange::Remove, number).await?;
-    let name = ground.name(number);
-    let process = ground.cluster.fleet.masters[number].process.as_mut().context("it ran")?;
+pub async fn remove(testbed: &mut Testbed, number: usize) -> anyhow::Result<Option<String>> {
+    change(testbed, MemberChange::Remove, number).await?;
+    let name = testbed.name(number);
+    let process = testbed.cluster.fleet.masters[number].process.as_mut().context("it ran")?;
     let ending = process.wait(UP_TIMEOUT).await.with_context(|| format!("{name} was removed and goes on"))?;
-    ground.cluster.fleet.masters[number].process = None;
+    testbed.cluster.fleet.masters[number].process = None;
     let code = ending.status.code();
     Ok((code == Some(EXIT_REMOVED)).then(|| format!("{name} ended with {EXIT_REMOVED} by itself")))
 }
 
 /// Empties a master's disk, joins it as a new one under its name and starts it.
-pub async fn join_anew(ground: &mut Ground, number: usize) -> anyhow::Result<()> {
-    empty(&ground.cluster.fleet.masters[number].data())?;
-    let token = token(ground).await?;
-    ground.cluster.fleet.join(number, &token)?;
-    ground.start(number)
+pub async fn join_anew(testbed: &mut Testbed, number: usize) -> anyhow::Result<()> {
+    empty(&testbed.cluster.fleet.masters[number].data())?;
+    let token = token(testbed).await?;
+    testbed.cluster.fleet.join(number, &token)?;
+    testbed.start(number)
 }
 
 /// A token for one master, from whoever gives one.
-async fn token(ground: &Ground) -> anyhow::Result<String> {
+async fn token(testbed: &Testbed) -> anyhow::Result<String> {
     use saltern_wire::api::{JoinTokenRequest, JoinTokenView};
     let request = JoinTokenRequest { ttl_ms: 600_000, uses: 1 };
-    let end = ground.site.now() + UP_TIMEOUT;
+    let end = testbed.site.now() + UP_TIMEOUT;
     loop {
-        match ground.client().post::<_, JoinTokenView>("/v1/cluster/join-token", &request).await {
+        match testbed.client().post::<_, JoinTokenView>("/v1/cluster/join-token", &request).await {
             Ok(answer) => return Ok(answer.value.token),
-            Err(error) => ensure!(ground.site.now() < end, "no token: {error}"),
+            Err(error) => ensure!(testbed.site.now() < end, "no token: {error}"),
         }
     }
 }

@@ -43,8 +43,8 @@ pub mod snapshot;
 pub mod storm;
 pub mod usurp;
 
-use super::ground::Ground;
 use super::inside::Absent;
+use super::testbed::Testbed;
 use async_trait::async_trait;
 use std::collections::BTreeSet;
 use std::ops::Range;
@@ -72,7 +72,7 @@ pub trait Nemesis: Send {
     fn name(&self) -> &'static str;
 
     /// What this machine lacks for it, if anything.
-    fn possible(&self, _ground: &Ground) -> Result<(), Absent> {
+    fn possible(&self, _ground: &Testbed) -> Result<(), Absent> {
         Ok(())
     }
 
@@ -82,11 +82,11 @@ pub trait Nemesis: Send {
     }
 
     /// Makes the fault.
-    async fn make(&mut self, ground: &mut Ground) -> anyhow::Result<Made>;
+    async fn make(&mut self, testbed: &mut Testbed) -> anyhow::Result<Made>;
 
     /// What shows that it was there, in words; nothing if nothing does (yet).
-    async fn observed(&mut self, ground: &mut Ground) -> anyhow::Result<Option<String>>;
+    async fn observed(&mut self, testbed: &mut Testbed) -> anyhow::Result<Option<String>>;
 
     /// Takes it back. Masters that do not run are started by whoever asked for the fault.
-    async fn heal(&mut self, ground: &mut Ground) -> anyhow::Result<()>;
+    async fn heal(&mut self, testbed: &mut Testbed) -> anyhow::Result<()>;
 }

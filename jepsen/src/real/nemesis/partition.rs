@@ -1,8 +1,8 @@
 //! Partitions: packets between hosts are dropped, lost by chance or answered with resets, until healed.
 
 use super::{Made, Nemesis};
-use crate::real::ground::Ground;
 use crate::real::net::grudge::{Grudge, Shape};
+use crate::real::testbed::Testbed;
 use async_trait::async_trait;
 use std::ops::Range;
 
@@ -36,48 +36,48 @@ impl Nemesis for Partition {
         self.hold_ms.clone()
     }
 
-    async fn make(&mut self, ground: &mut Ground) -> anyhow::Result<Made> {
+    async fn make(&mut self, testbed: &mut Testbed) -> anyhow::Result<Made> {
         // The first of the seed is drawn, so that short runs of different seeds begin differently.
         if self.next == 0 {
-            self.next = ground.pick(0..self.shapes.len());
+            self.next = testbed.pick(0..self.shapes.len());
         }
         let shape = self.shapes[self.next % self.shapes.len()];
         self.next += 1;
-        let leader = ground.leader_soon().await?;
-        let masters: Vec<usize> = (0..ground.masters()).collect();
-        let others = ground.net.others();
-        let mut grudge = shape.grudge(&masters, leader, &others, &mut ground.rng);
+        let leader = testbed.leader_soon().await?;
+        let masters: Vec<usize> = (0..testbed.masters()).collect();
+        let others = testbed.net.others();
+        let mut grudge = shape.grudge(&masters, leader, &others, &mut testbed.rng);
         if grudge.is_none() {
             // Three masters have no ring.
-            grudge = Shape::Alone.grudge(&masters, leader, &others, &mut ground.rng);
+            grudge = Shape::Alone.grudge(&masters, leader, &others, &mut testbed.rng);
         }
-        self.dropped_before = ground.net.dropped()?;
-        let lonely = apply(ground, &grudge)?;
+        self.dropped_before = testbed.net.dropped()?;
+        let lonely = apply(testbed, &grudge)?;
         let words = format!(
             "partition {}: {} leads, kept from a majority {:?}",
             shape.word(),
-            ground.name(leader),
-            ground.names(&lonely)
+            testbed.name(leader),
+            testbed.names(&lonely)
         );
-        Ok(Made::new(words, ground.names(&lonely)))
+        Ok(Made::new(words, testbed.names(&lonely)))
     }
 
-    async fn observed(&mut self, ground: &mut Ground) -> anyhow::Result<Option<String>> {
-        let dropped = ground.net.dropped()?.saturating_sub(self.dropped_before);
+    async fn observed(&mut self, testbed: &mut Testbed) -> anyhow::Result<Option<String>> {
+        let dropped = testbed.net.dropped()?.saturating_sub(self.dropped_before);
         Ok((dropped > 0).then(|| format!("{dropped} packets were kept from their receivers")))
     }
 
-    async fn heal(&mut self, ground: &mut Ground) -> anyhow::Result<()> {
-        Ok(ground.net.heal()?)
+    async fn heal(&mut self, testbed: &mut Testbed) -> anyhow::Result<()> {
+        Ok(testbed.net.heal()?)
     }
 }
 
 /// Makes a grudge the only one; gives the masters that it may keep from a leader with a
 /// majority, who are marked first.
-pub fn apply(ground: &mut Ground, grudge: &Grudge) -> anyhow::Result<Vec<usize>> {
-    let lonely: Vec<usize> = ground.net.doubtful(grudge).into_iter().collect();
-    ground.apart.mark(lonely.iter().copied());
-    ground.harm();
-    ground.net.apply(grudge)?;
+pub fn apply(testbed: &mut Testbed, grudge: &Grudge) -> anyhow::Result<Vec<usize>> {
+    let lonely: Vec<usize> = testbed.net.doubtful(grudge).into_iter().collect();
+    testbed.apart.mark(lonely.iter().copied());
+    testbed.harm();
+    testbed.net.apply(grudge)?;
     Ok(lonely)
 }

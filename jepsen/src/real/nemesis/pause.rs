@@ -2,7 +2,7 @@
 
 use super::kill::Who;
 use super::{Made, Nemesis};
-use crate::real::ground::Ground;
+use crate::real::testbed::Testbed;
 use async_trait::async_trait;
 use std::ops::Range;
 
@@ -32,30 +32,30 @@ impl Nemesis for Pause {
         self.hold_ms.clone()
     }
 
-    async fn make(&mut self, ground: &mut Ground) -> anyhow::Result<Made> {
+    async fn make(&mut self, testbed: &mut Testbed) -> anyhow::Result<Made> {
         let who = self.whom[self.next % self.whom.len()];
         self.next += 1;
-        let (count, with_leader) = who.of(ground.masters());
-        let victims = ground.draw(count, with_leader).await;
-        if 2 * victims.len() >= ground.masters() {
-            ground.apart.mark(0..ground.masters());
+        let (count, with_leader) = who.of(testbed.masters());
+        let victims = testbed.draw(count, with_leader).await;
+        if 2 * victims.len() >= testbed.masters() {
+            testbed.apart.mark(0..testbed.masters());
         }
         (self.asleep, self.stopped) = (0, victims.clone());
         for number in &victims {
-            self.asleep += usize::from(ground.freeze(*number).await?);
+            self.asleep += usize::from(testbed.freeze(*number).await?);
         }
-        let names = ground.names(&victims);
+        let names = testbed.names(&victims);
         Ok(Made::new(format!("pause {}: {names:?}", who.word()), names))
     }
 
-    async fn observed(&mut self, _ground: &mut Ground) -> anyhow::Result<Option<String>> {
+    async fn observed(&mut self, _ground: &mut Testbed) -> anyhow::Result<Option<String>> {
         let all = self.asleep == self.stopped.len();
         Ok(all.then(|| format!("no thread of {} processes ran", self.asleep)))
     }
 
-    async fn heal(&mut self, ground: &mut Ground) -> anyhow::Result<()> {
+    async fn heal(&mut self, testbed: &mut Testbed) -> anyhow::Result<()> {
         for number in std::mem::take(&mut self.stopped) {
-            ground.thaw(number);
+            testbed.thaw(number);
         }
         Ok(())
     }

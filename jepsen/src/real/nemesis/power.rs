@@ -2,8 +2,8 @@
 
 use super::kill::Who;
 use super::{Made, Nemesis};
-use crate::real::ground::{Ground, Member};
 use crate::real::inside::Absent;
+use crate::real::testbed::{Member, Testbed};
 use anyhow::{Context, ensure};
 use async_trait::async_trait;
 use saltern_lab::fleet::process::kill_all_of;
@@ -45,40 +45,40 @@ impl Nemesis for Power {
         "power"
     }
 
-    fn possible(&self, ground: &Ground) -> Result<(), Absent> {
-        if ground.disks.is_some() { Ok(()) } else { Err(Absent("no disks of their own in this run".into())) }
+    fn possible(&self, testbed: &Testbed) -> Result<(), Absent> {
+        if testbed.disks.is_some() { Ok(()) } else { Err(Absent("no disks of their own in this run".into())) }
     }
 
     fn hold_ms(&self) -> Range<u64> {
         50..900
     }
 
-    async fn make(&mut self, ground: &mut Ground) -> anyhow::Result<Made> {
+    async fn make(&mut self, testbed: &mut Testbed) -> anyhow::Result<Made> {
         if self.next == 0 {
-            self.next = ground.pick(0..self.whom.len());
+            self.next = testbed.pick(0..self.whom.len());
         }
         let who = self.whom[self.next % self.whom.len()];
         self.next += 1;
         let victims: Vec<Member> = match who {
             Some(who) => {
-                let (count, with_leader) = who.of(ground.masters());
-                ground.draw(count, with_leader).await.into_iter().map(Member::Master).collect()
+                let (count, with_leader) = who.of(testbed.masters());
+                testbed.draw(count, with_leader).await.into_iter().map(Member::Master).collect()
             }
             None => vec![Member::Minion(0)],
         };
-        self.lost = lose(ground, &victims).await?;
+        self.lost = lose(testbed, &victims).await?;
         let names: BTreeSet<String> = victims.iter().map(ToString::to_string).collect();
         Ok(Made::new(format!("power loss of {}: {names:?}", who.map_or("a minion", Who::word)), names))
     }
 
-    async fn observed(&mut self, _ground: &mut Ground) -> anyhow::Result<Option<String>> {
+    async fn observed(&mut self, _ground: &mut Testbed) -> anyhow::Result<Option<String>> {
         let count = self.lost.len();
         Ok((count > 0).then(|| format!("{count} file systems took no writes and were mounted anew")))
     }
 
-    async fn heal(&mut self, ground: &mut Ground) -> anyhow::Result<()> {
+    async fn heal(&mut self, testbed: &mut Testbed) -> anyhow::Result<()> {
         for member in std::mem::take(&mut self.lost) {
-            ground.start_member(member)?;
+            testbed.start_member(member)?;
         }
         Ok(())
     }
@@ -86,37 +86,37 @@ impl Nemesis for Power {
 
 /// The power of these fails, all at one moment. Gives those whose disks took no writes afterwards and were mounted anew; they do
 /// not run.
-pub async fn lose(ground: &mut Ground, victims: &[Member]) -> anyhow::Result<Vec<Member>> {
+pub async fn lose(testbed: &mut Testbed, victims: &[Member]) -> anyhow::Result<Vec<Member>> {
     let masters = victims.iter().filter(|member| matches!(member, Member::Master(_))).count();
-    if 2 * masters >= ground.masters() {
-        ground.apart.mark(0..ground.masters());
+    if 2 * masters >= testbed.masters() {
+        testbed.apart.mark(0..testbed.masters());
     }
-    ground.harm();
+    testbed.harm();
     // A machine without power says nothing more. A process that outlives its file system by a moment could.
     for member in victims {
-        if let Some(process) = ground.process(*member).as_ref() {
+        if let Some(process) = testbed.process(*member).as_ref() {
             ensure!(process.freeze_whole(FREEZE_WITHIN).await, "{member} did not stop within {FREEZE_WITHIN:?}");
         }
     }
     let mut lost = Vec::new();
     for member in victims {
-        ground.disks.as_ref().context("no disks of their own")?.cut(*member)?;
-        let data = ground.folder.join(member.to_string()).join("data");
+        testbed.disks.as_ref().context("no disks of their own")?.cut(*member)?;
+        let data = testbed.folder.join(member.to_string()).join("data");
         // A file system that still takes a write has its power.
         if std::fs::write(data.join("power.tmp~"), "on").is_err() {
             lost.push(*member);
         }
     }
     for member in victims {
-        if let Some(process) = ground.process(*member).take() {
+        if let Some(process) = testbed.process(*member).take() {
             process.kill();
         }
         if let Member::Minion(_) = member {
-            kill_all_of(&ground.folder.join(member.to_string()));
+            kill_all_of(&testbed.folder.join(member.to_string()));
         }
-        ground.disks.as_ref().context("no disks of their own")?.mount_again(*member)?;
+        testbed.disks.as_ref().context("no disks of their own")?.mount_again(*member)?;
     }
-    ground.power_cycles += u32::try_from(lost.len()).unwrap_or(u32::MAX);
+    testbed.power_cycles += u32::try_from(lost.len()).unwrap_or(u32::MAX);
     ensure!(
         lost.len() == victims.len(),
         "the disks of {} of {victims:?} went on taking writes",

@@ -6,8 +6,8 @@
 
 use super::member::{empty, join_anew};
 use super::{Made, Nemesis};
-use crate::real::ground::{Ground, UP_TIMEOUT};
 use crate::real::said;
+use crate::real::testbed::{Testbed, UP_TIMEOUT};
 use anyhow::{Context, ensure};
 use async_trait::async_trait;
 use saltern_wire::Value;
@@ -34,72 +34,72 @@ impl Nemesis for Quorum {
         50..200
     }
 
-    async fn make(&mut self, ground: &mut Ground) -> anyhow::Result<Made> {
-        let survivor = ground.follower().await;
+    async fn make(&mut self, testbed: &mut Testbed) -> anyhow::Result<Made> {
+        let survivor = testbed.follower().await;
         self.survivor = Some(survivor);
-        ground.apart.mark(0..ground.masters());
-        let rest = ground.site.rest_all(REST_TIMEOUT).await;
+        testbed.apart.mark(0..testbed.masters());
+        let rest = testbed.site.rest_all(REST_TIMEOUT).await;
         ensure!(rest.is_some(), "clients do not come to rest");
-        holds_everything(ground, survivor).await?;
-        let lost: Vec<usize> = (0..ground.masters()).filter(|number| *number != survivor).collect();
-        for number in 0..ground.masters() {
-            ground.kill(number);
+        holds_everything(testbed, survivor).await?;
+        let lost: Vec<usize> = (0..testbed.masters()).filter(|number| *number != survivor).collect();
+        for number in 0..testbed.masters() {
+            testbed.kill(number);
         }
         for number in &lost {
-            empty(&ground.cluster.fleet.masters[*number].data())?;
+            empty(&testbed.cluster.fleet.masters[*number].data())?;
         }
-        let planned = ground.command(survivor, &["recover", "plan"])?;
+        let planned = testbed.command(survivor, &["recover", "plan"])?;
         ensure!(planned.status.success(), "{}", said(&planned));
         let plan = String::from_utf8_lossy(&planned.stdout).into_owned();
         let report = plan.lines().find_map(|line| line.strip_prefix("report ")).context("there is a report")?;
         let report: Value = serde_json::from_str(report)?;
         let cluster = report["cluster"].as_str().context("it names the cluster")?.to_owned();
-        let root_key = ground.cluster.fleet.root_key();
+        let root_key = testbed.cluster.fleet.root_key();
         let words = ["recover", "apply", "--confirm", &cluster].into_iter().chain(root_key.iter().map(String::as_str));
-        let applied = ground.command(survivor, &words.collect::<Vec<_>>())?;
+        let applied = testbed.command(survivor, &words.collect::<Vec<_>>())?;
         ensure!(applied.status.success(), "{}", said(&applied));
-        ground.start(survivor)?;
-        let status = ground.cluster.wait_for_serving(survivor, UP_TIMEOUT).await?;
+        testbed.start(survivor)?;
+        let status = testbed.cluster.wait_for_serving(survivor, UP_TIMEOUT).await?;
         let generation = status.directory.0;
         self.seen =
-            (generation > 1).then(|| format!("{} serves alone in generation {generation}", ground.name(survivor)));
+            (generation > 1).then(|| format!("{} serves alone in generation {generation}", testbed.name(survivor)));
         drop(rest);
-        let words = format!("quorum lost: {} disks are gone, {} recovers", lost.len(), ground.name(survivor));
-        Ok(Made::new(words, ground.names(&(0..ground.masters()).collect::<Vec<_>>())))
+        let words = format!("quorum lost: {} disks are gone, {} recovers", lost.len(), testbed.name(survivor));
+        Ok(Made::new(words, testbed.names(&(0..testbed.masters()).collect::<Vec<_>>())))
     }
 
-    async fn observed(&mut self, _ground: &mut Ground) -> anyhow::Result<Option<String>> {
+    async fn observed(&mut self, _ground: &mut Testbed) -> anyhow::Result<Option<String>> {
         Ok(self.seen.clone())
     }
 
-    async fn heal(&mut self, ground: &mut Ground) -> anyhow::Result<()> {
+    async fn heal(&mut self, testbed: &mut Testbed) -> anyhow::Result<()> {
         let Some(survivor) = self.survivor.take() else { return Ok(()) };
-        for number in (0..ground.masters()).filter(|number| *number != survivor) {
-            if ground.cluster.fleet.masters[number].process.is_none() {
-                join_anew(ground, number).await.with_context(|| ground.name(number))?;
-                ground.cluster.wait_for_serving(number, UP_TIMEOUT).await?;
+        for number in (0..testbed.masters()).filter(|number| *number != survivor) {
+            if testbed.cluster.fleet.masters[number].process.is_none() {
+                join_anew(testbed, number).await.with_context(|| testbed.name(number))?;
+                testbed.cluster.wait_for_serving(number, UP_TIMEOUT).await?;
             }
         }
-        ground.wait_for_voters().await
+        testbed.wait_for_voters().await
     }
 }
 
 /// Waits until one master has applied what all of them have.
-async fn holds_everything(ground: &Ground, survivor: usize) -> anyhow::Result<()> {
-    let end = ground.site.now() + REST_TIMEOUT;
+async fn holds_everything(testbed: &Testbed, survivor: usize) -> anyhow::Result<()> {
+    let end = testbed.site.now() + REST_TIMEOUT;
     loop {
         let mut newest = 0;
-        for number in ground.running() {
-            let mut client = ground.cluster.client(number);
+        for number in testbed.running() {
+            let mut client = testbed.cluster.client(number);
             let answer = client.get::<Value>("/v1/config", "consistent=true").await;
             newest = answer.map_or(newest, |answer| answer.revision.0.max(newest));
         }
-        let mut client = ground.cluster.client(survivor);
+        let mut client = testbed.cluster.client(survivor);
         let held = client.get::<Value>("/v1/config", "").await.map_or(0, |answer| answer.revision.0);
         if newest > 0 && held >= newest {
             return Ok(());
         }
-        ensure!(ground.site.now() < end, "{} holds {held} of {newest} entries", ground.name(survivor));
+        ensure!(testbed.site.now() < end, "{} holds {held} of {newest} entries", testbed.name(survivor));
         tokio::time::sleep(Duration::from_millis(50)).await;
     }
 }

@@ -1,7 +1,7 @@
 //! A rolling restart: one master after the other is drained, asked to end, started, and takes minions again.
 
 use super::{Made, Nemesis};
-use crate::real::ground::{CHANGE_TIMEOUT, Ground, UP_TIMEOUT};
+use crate::real::testbed::{CHANGE_TIMEOUT, Testbed, UP_TIMEOUT};
 use anyhow::Context;
 use async_trait::async_trait;
 use saltern_wire::api::member::{MemberAnswer, MemberChange, MemberRequest};
@@ -29,41 +29,41 @@ impl Nemesis for Roll {
         50..300
     }
 
-    async fn make(&mut self, ground: &mut Ground) -> anyhow::Result<Made> {
-        let number = self.next % ground.masters();
+    async fn make(&mut self, testbed: &mut Testbed) -> anyhow::Result<Made> {
+        let number = self.next % testbed.masters();
         self.next += 1;
-        ground.harm();
-        change(ground, MemberChange::Drain, number).await?;
-        let process = ground.cluster.fleet.masters[number].process.as_mut().context("it runs")?;
+        testbed.harm();
+        change(testbed, MemberChange::Drain, number).await?;
+        let process = testbed.cluster.fleet.masters[number].process.as_mut().context("it runs")?;
         process.terminate();
         let ending = process.wait(UP_TIMEOUT).await;
-        ground.cluster.fleet.masters[number].process = None;
+        testbed.cluster.fleet.masters[number].process = None;
         self.ended = Some((number, ending.and_then(|ending| ending.status.code())));
-        let names = ground.names(&[number]);
-        Ok(Made::new(format!("drained and restarted: {}", ground.name(number)), names))
+        let names = testbed.names(&[number]);
+        Ok(Made::new(format!("drained and restarted: {}", testbed.name(number)), names))
     }
 
-    async fn observed(&mut self, _ground: &mut Ground) -> anyhow::Result<Option<String>> {
+    async fn observed(&mut self, _ground: &mut Testbed) -> anyhow::Result<Option<String>> {
         Ok(self.ended.filter(|(_, code)| *code == Some(0)).map(|_| "it was drained and ended with 0".into()))
     }
 
-    async fn heal(&mut self, ground: &mut Ground) -> anyhow::Result<()> {
+    async fn heal(&mut self, testbed: &mut Testbed) -> anyhow::Result<()> {
         let Some((number, _)) = self.ended.take() else { return Ok(()) };
-        ground.start(number)?;
-        ground.cluster.wait_for_serving(number, UP_TIMEOUT).await?;
-        change(ground, MemberChange::Undrain, number).await
+        testbed.start(number)?;
+        testbed.cluster.wait_for_serving(number, UP_TIMEOUT).await?;
+        change(testbed, MemberChange::Undrain, number).await
     }
 }
 
 /// Asks for a change of one master, again and again until the group has followed.
-pub async fn change(ground: &Ground, change: MemberChange, number: usize) -> anyhow::Result<()> {
-    let name = ground.name(number);
+pub async fn change(testbed: &Testbed, change: MemberChange, number: usize) -> anyhow::Result<()> {
+    let name = testbed.name(number);
     let request = MemberRequest { change, master: name.clone(), directory: None, dry_run: false };
-    let end = ground.site.now() + 2 * UP_TIMEOUT;
+    let end = testbed.site.now() + 2 * UP_TIMEOUT;
     let mut last = String::from("nothing");
-    while ground.site.now() < end {
+    while testbed.site.now() < end {
         // Whoever is to go is not asked.
-        let mut client = ground.client_without(&[number]);
+        let mut client = testbed.client_without(&[number]);
         let asked = client.post::<_, MemberAnswer>("/v1/cluster/members", &request);
         match tokio::time::timeout(CHANGE_TIMEOUT, asked).await {
             Ok(Ok(answer)) if answer.value.complete => return Ok(()),

@@ -1,7 +1,7 @@
 //! Snapshots under load: a master is away until the others have purged what it lacks, so that only a snapshot brings it back.
 
 use super::{Made, Nemesis};
-use crate::real::ground::{Ground, UP_TIMEOUT};
+use crate::real::testbed::{Testbed, UP_TIMEOUT};
 use async_trait::async_trait;
 use std::ops::Range;
 use std::time::Duration;
@@ -37,47 +37,47 @@ impl Nemesis for Behind {
         50..200
     }
 
-    async fn make(&mut self, ground: &mut Ground) -> anyhow::Result<Made> {
-        let number = ground.follower().await;
-        ground.kill(number);
+    async fn make(&mut self, testbed: &mut Testbed) -> anyhow::Result<Made> {
+        let number = testbed.follower().await;
+        testbed.kill(number);
         self.away = Some(number);
-        let from = last_log(ground).await;
-        let end = ground.site.now() + BEHIND_TIMEOUT;
-        while ground.site.now() < end && last_log(ground).await < from + self.entries {
+        let from = last_log(testbed).await;
+        let end = testbed.site.now() + BEHIND_TIMEOUT;
+        while testbed.site.now() < end && last_log(testbed).await < from + self.entries {
             tokio::time::sleep(Duration::from_millis(60)).await;
         }
         // It comes back while the load goes on, and the one who leads may change in the middle.
-        ground.start(number)?;
+        testbed.start(number)?;
         (self.away, self.back) = (None, Some(number));
         // A master that does not come up is a finding of whoever makes everybody whole.
-        let _ = ground.cluster.wait_for_serving(number, UP_TIMEOUT).await;
+        let _ = testbed.cluster.wait_for_serving(number, UP_TIMEOUT).await;
         Ok(Made::new(
-            format!("snapshot needed: {} was away for {} entries", ground.name(number), self.entries),
-            ground.names(&[number]),
+            format!("snapshot needed: {} was away for {} entries", testbed.name(number), self.entries),
+            testbed.names(&[number]),
         ))
     }
 
-    async fn observed(&mut self, ground: &mut Ground) -> anyhow::Result<Option<String>> {
+    async fn observed(&mut self, testbed: &mut Testbed) -> anyhow::Result<Option<String>> {
         let Some(number) = self.back else { return Ok(None) };
-        let process = ground.cluster.fleet.masters[number].process.as_ref();
+        let process = testbed.cluster.fleet.masters[number].process.as_ref();
         let installed = process.is_some_and(|process| process.said().contains(INSTALLED));
-        Ok(installed.then(|| format!("{} {INSTALLED}", ground.name(number))))
+        Ok(installed.then(|| format!("{} {INSTALLED}", testbed.name(number))))
     }
 
-    async fn heal(&mut self, ground: &mut Ground) -> anyhow::Result<()> {
+    async fn heal(&mut self, testbed: &mut Testbed) -> anyhow::Result<()> {
         self.back = None;
         if let Some(number) = self.away.take() {
-            ground.start(number)?;
+            testbed.start(number)?;
         }
         Ok(())
     }
 }
 
 /// The newest entry that anybody is known to have.
-async fn last_log(ground: &Ground) -> u64 {
+async fn last_log(testbed: &Testbed) -> u64 {
     let mut newest = 0;
-    for number in ground.running() {
-        let status = ground.status(number).await;
+    for number in testbed.running() {
+        let status = testbed.status(number).await;
         let logs = status.iter().flat_map(|status| status.members.iter().filter_map(|member| member.last_log));
         newest = logs.max().unwrap_or(0).max(newest);
     }

@@ -1,8 +1,8 @@
 //! Storms: all minions of the swarm at once, cut off or started anew, so that every master is stormed.
 
 use super::{Made, Nemesis};
-use crate::real::ground::Ground;
 use crate::real::inside::Absent;
+use crate::real::testbed::Testbed;
 use anyhow::Context;
 use async_trait::async_trait;
 use saltern_wire::swarm::Figures;
@@ -24,31 +24,31 @@ impl Nemesis for Storm {
         "storm"
     }
 
-    fn possible(&self, ground: &Ground) -> Result<(), Absent> {
-        if ground.swarm.is_some() { Ok(()) } else { Err(Absent("storm: no swarm in this run".into())) }
+    fn possible(&self, testbed: &Testbed) -> Result<(), Absent> {
+        if testbed.swarm.is_some() { Ok(()) } else { Err(Absent("storm: no swarm in this run".into())) }
     }
 
     fn hold_ms(&self) -> Range<u64> {
         1_000..2_500
     }
 
-    async fn make(&mut self, ground: &mut Ground) -> anyhow::Result<Made> {
+    async fn make(&mut self, testbed: &mut Testbed) -> anyhow::Result<Made> {
         let order = ORDERS[self.next % ORDERS.len()];
         self.next += 1;
-        ground.harm();
-        let swarm = ground.swarm.as_mut().context("there is a swarm")?;
+        testbed.harm();
+        let swarm = testbed.swarm.as_mut().context("there is a swarm")?;
         self.before = swarm.figures().await?;
         let done = swarm.order(order).await?;
         Ok(Made::new(format!("storm: {order}, {} minions", done.minions), Default::default()))
     }
 
-    async fn observed(&mut self, ground: &mut Ground) -> anyhow::Result<Option<String>> {
-        let now = ground.swarm.as_mut().context("there is a swarm")?.figures().await?;
+    async fn observed(&mut self, testbed: &mut Testbed) -> anyhow::Result<Option<String>> {
+        let now = testbed.swarm.as_mut().context("there is a swarm")?.figures().await?;
         let dialled = now.dials.saturating_sub(self.before.dials);
         Ok((dialled > 0).then(|| format!("{dialled} sessions were dialled anew")))
     }
 
-    async fn heal(&mut self, _ground: &mut Ground) -> anyhow::Result<()> {
+    async fn heal(&mut self, _ground: &mut Testbed) -> anyhow::Result<()> {
         Ok(())
     }
 }

@@ -13,8 +13,8 @@
 use super::corrupt::{Checked, Harm, check, rejoin};
 use super::partition::apply;
 use super::{Made, Nemesis};
-use crate::real::ground::Ground;
 use crate::real::net::grudge::Grudge;
+use crate::real::testbed::Testbed;
 use async_trait::async_trait;
 use std::ops::Range;
 use std::time::Duration;
@@ -43,48 +43,48 @@ impl Nemesis for Usurp {
         3_000..5_000
     }
 
-    async fn make(&mut self, ground: &mut Ground) -> anyhow::Result<Made> {
-        ground.leader_soon().await?;
+    async fn make(&mut self, testbed: &mut Testbed) -> anyhow::Result<Made> {
+        testbed.leader_soon().await?;
         // The leader first: it is among those that die.
-        let all = ground.draw(ground.masters(), true).await;
+        let all = testbed.draw(testbed.masters(), true).await;
         let half = (all.len() - 1) / 2;
         let (dying, rest) = all.split_at(half);
         let (damaged, lagging) = (rest[0], &rest[1..]);
-        let others: Vec<usize> = dying.iter().copied().chain([damaged]).chain(ground.net.others()).collect();
-        self.dropped_before = ground.net.dropped()?;
-        apply(ground, &Grudge::apart(lagging, &others))?;
+        let others: Vec<usize> = dying.iter().copied().chain([damaged]).chain(testbed.net.others()).collect();
+        self.dropped_before = testbed.net.dropped()?;
+        apply(testbed, &Grudge::apart(lagging, &others))?;
         tokio::time::sleep(LAG).await;
-        ground.apart.mark(0..ground.masters());
+        testbed.apart.mark(0..testbed.masters());
         for number in dying.iter().chain([&damaged]) {
-            ground.kill(*number);
+            testbed.kill(*number);
         }
         self.dead = dying.to_vec();
-        let data = ground.cluster.fleet.masters[damaged].data();
-        let done = Harm::LogBit.apply(&data, &mut ground.rng)?.unwrap_or_else(|| "nothing to damage".into());
-        self.damaged = Some((damaged, done.clone(), check(ground, damaged)?));
-        ground.net.heal()?;
-        ground.start(damaged)?;
-        let words = format!("usurp: {}: {done}; {:?} lag", ground.name(damaged), ground.names(lagging));
-        let names = ground.names(&all[..=half]);
+        let data = testbed.cluster.fleet.masters[damaged].data();
+        let done = Harm::LogBit.apply(&data, &mut testbed.rng)?.unwrap_or_else(|| "nothing to damage".into());
+        self.damaged = Some((damaged, done.clone(), check(testbed, damaged)?));
+        testbed.net.heal()?;
+        testbed.start(damaged)?;
+        let words = format!("usurp: {}: {done}; {:?} lag", testbed.name(damaged), testbed.names(lagging));
+        let names = testbed.names(&all[..=half]);
         Ok(Made::new(words, names))
     }
 
-    async fn observed(&mut self, ground: &mut Ground) -> anyhow::Result<Option<String>> {
-        let dropped = ground.net.dropped()?.saturating_sub(self.dropped_before);
+    async fn observed(&mut self, testbed: &mut Testbed) -> anyhow::Result<Option<String>> {
+        let dropped = testbed.net.dropped()?.saturating_sub(self.dropped_before);
         let Some((_, _, Checked { found, said, .. })) = &self.damaged else { return Ok(None) };
         // A program with a bug planted in it may find nothing: the damage was done all the same.
-        let seen = dropped > 0 && (*found || ground.wanted.planted.is_some());
+        let seen = dropped > 0 && (*found || testbed.wanted.planted.is_some());
         Ok(seen.then(|| format!("{dropped} packets dropped; check: {}", said.trim())))
     }
 
-    async fn heal(&mut self, ground: &mut Ground) -> anyhow::Result<()> {
-        ground.net.heal()?;
+    async fn heal(&mut self, testbed: &mut Testbed) -> anyhow::Result<()> {
+        testbed.net.heal()?;
         for number in std::mem::take(&mut self.dead) {
-            ground.start(number)?;
+            testbed.start(number)?;
         }
         tokio::time::sleep(STEP).await;
         match self.damaged.take() {
-            Some((number, done, checked)) if checked.found => rejoin(ground, number, &checked, &done).await,
+            Some((number, done, checked)) if checked.found => rejoin(testbed, number, &checked, &done).await,
             // It serves what it could read, and the checkers look at what.
             Some(_) | None => Ok(()),
         }

@@ -18,13 +18,13 @@
 
 mod bridge;
 pub mod grudge;
-pub mod roads;
+pub mod impairments;
 mod switch;
 mod tun;
 
 use super::inside::{Absent, tool};
 use grudge::Grudge;
-use roads::Weather;
+use impairments::Weather;
 use saltern_lab::fleet::process::MEMBER_VARIABLE;
 use std::collections::BTreeSet;
 use std::io::Write;
@@ -156,7 +156,7 @@ impl Net {
     }
 
     /// What the weather did to packets: lost, doubled and overtaken. Nothing on a bridge.
-    pub fn weather(&self) -> Option<roads::Felt> {
+    pub fn weather(&self) -> Option<impairments::Felt> {
         match &self.link {
             Link::Bridge { .. } => None,
             Link::Switch(switch) => Some(switch.felt()),

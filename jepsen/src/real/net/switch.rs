@@ -4,11 +4,11 @@
 //!   host ─ tun0 ─▶ reader (a task a host) ─▶ Roads::send ─▶ heap by arrival ─▶ carrier (one task) ─ tun0 ─▶ host
 //! ```
 //!
-//! **Invariants.** What becomes of a packet is decided by [`Roads`](super::roads::Roads) alone. The heap is bounded: what finds it
+//! **Invariants.** What becomes of a packet is decided by [`Impairments`](super::impairments::Impairments) alone. The heap is bounded: what finds it
 //! full is lost, as in a router. The switch has a thread of its own, so that busy clients do not make the weather.
 
 use super::grudge::{Grudge, Pair};
-use super::roads::{Felt, Roads, Weather};
+use super::impairments::{Felt, Impairments, Weather};
 use super::{Host, NetError, tun};
 use crate::real::inside::tool;
 use saltern_pubsub::clock::SystemClock;
@@ -34,7 +34,7 @@ const UNDER_WAY_MAX: usize = 8_192;
 type Travelling = Reverse<(Duration, u64, usize, Vec<u8>)>;
 
 struct State {
-    roads: Roads,
+    impairments: Impairments,
     under_way: BinaryHeap<Travelling>,
     count: u64,
 }
@@ -61,7 +61,7 @@ impl Shared {
         };
         let now = self.clock.monotonic();
         let mut state = self.lock();
-        for at in state.roads.send((from, to) as Pair, now) {
+        for at in state.impairments.send((from, to) as Pair, now) {
             if state.under_way.len() < UNDER_WAY_MAX {
                 state.count += 1;
                 let number = state.count;
@@ -120,8 +120,8 @@ impl Switch {
             );
             tool("sh", &["-s"], &script).map_err(NetError::Lay)?;
         }
-        let roads = Roads::new(weather, seed);
-        let state = Mutex::new(State { roads, under_way: BinaryHeap::new(), count: 0 });
+        let impairments = Impairments::new(weather, seed);
+        let state = Mutex::new(State { impairments, under_way: BinaryHeap::new(), count: 0 });
         let addresses = hosts.iter().map(|host| host.address).collect();
         let shared = Arc::new(Shared { state, sent: Notify::new(), clock: SystemClock::new(), addresses });
         let stop = CancellationToken::new();
@@ -139,7 +139,7 @@ impl Switch {
     }
 
     pub(super) fn apply(&self, grudge: &Grudge) {
-        self.shared.lock().roads.apply(grudge);
+        self.shared.lock().impairments.apply(grudge);
     }
 
     pub(super) fn dropped(&self) -> u64 {
@@ -147,7 +147,7 @@ impl Switch {
     }
 
     pub(super) fn felt(&self) -> Felt {
-        self.shared.lock().roads.felt()
+        self.shared.lock().impairments.felt()
     }
 }
 

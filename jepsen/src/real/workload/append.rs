@@ -12,7 +12,7 @@ use super::{Load, jobs, stream};
 use crate::real::site::{Outcome, Site, Written};
 use rand::RngExt;
 use rand::seq::IndexedRandom;
-use saltern_history::Deed;
+use saltern_history::Op;
 use saltern_wire::LogicalTime;
 use saltern_wire::api::{JobPage, JobSummary, Submitted};
 use std::collections::{BTreeMap, BTreeSet};
@@ -111,7 +111,7 @@ async fn append(load: Load, number: u64, round: Shared) {
                 Written::Refused | Written::Denied => (Outcome::Refused, None),
                 Written::Unknown => (Outcome::Unknown, None),
             };
-            site.record(&process, Deed::Append { round, element, lists, jid }, outcome, begun);
+            site.record(&process, Op::Append { round, element, lists, jid }, outcome, begun);
         }
         drop(turn);
         site.rest(&mut rng, 60..250).await;
@@ -137,7 +137,7 @@ async fn read(load: Load, number: u64, round: Shared) {
             let outcome = whole.as_ref().map_or(Outcome::Refused, |answer| Outcome::Done(answer.revision.0));
             let lists =
                 whole.map(|answer| of(&answer.value.jobs).remove(&round).unwrap_or_default()).unwrap_or_default();
-            site.record(&process, Deed::ReadLists { round, lists }, outcome, begun);
+            site.record(&process, Op::ReadLists { round, lists }, outcome, begun);
         }
         drop(turn);
         site.rest(&mut rng, 150..400).await;

@@ -2,7 +2,7 @@
 
 use super::Load;
 use crate::real::site::Outcome;
-use saltern_history::Deed;
+use saltern_history::Op;
 use saltern_wire::event::Event;
 use std::time::Duration;
 
@@ -44,13 +44,13 @@ pub(super) async fn run(load: Load, number: usize) {
                 jobs.push((event.revision.0, jid.to_owned()));
             }
             if jobs.len() >= JOBS_MAX {
-                let deed =
-                    Deed::Stream { master: load.ports[number].master.clone(), lagged, jobs: std::mem::take(&mut jobs) };
-                site.record(&process, deed, Outcome::Done(0), begun);
+                let op =
+                    Op::Stream { master: load.ports[number].master.clone(), lagged, jobs: std::mem::take(&mut jobs) };
+                site.record(&process, op, Outcome::Done(0), begun);
                 begun = site.now();
             }
         }
-        let deed = Deed::Stream { master: load.ports[number].master.clone(), lagged, jobs };
-        site.record(&process, deed, Outcome::Done(0), begun);
+        let op = Op::Stream { master: load.ports[number].master.clone(), lagged, jobs };
+        site.record(&process, op, Outcome::Done(0), begun);
     }
 }

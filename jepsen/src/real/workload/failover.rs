@@ -1,8 +1,8 @@
 //! Who leads and where minions work, over time: what gaps are measured by, and what the page of a run draws.
 
 use super::Load;
-use crate::real::ground::leader_of;
-use saltern_history::Deed;
+use crate::real::testbed::leader_of;
+use saltern_history::Op;
 use saltern_lab::fleet::swarm::Swarm;
 use saltern_pubsub::clock::SystemClock;
 use saltern_wire::io::Clock;
@@ -20,7 +20,7 @@ pub(super) async fn watch(load: Load) {
         if let Some((master, term)) = leader_of(site).await
             && last.as_ref().is_none_or(|(before, newest)| *before != master && term > *newest)
         {
-            site.history.note("watch", Deed::Leads { master: master.clone(), term }, 0, site.now());
+            site.history.note("watch", Op::Leads { master: master.clone(), term }, 0, site.now());
             last = Some((master, term));
         }
         tokio::select! {
@@ -37,8 +37,8 @@ pub fn write_down(load: &Load, swarm: &mut Swarm) {
     let now = load.site.now();
     for event in swarm.events() {
         let ago = Duration::from_micros(wall.saturating_sub(event.at_us));
-        let deed = Deed::Works { minion: event.minion, master: event.master };
-        load.site.history.note("swarm", deed, 0, now.saturating_sub(ago));
+        let op = Op::Works { minion: event.minion, master: event.master };
+        load.site.history.note("swarm", op, 0, now.saturating_sub(ago));
     }
 }
 
@@ -54,7 +54,7 @@ pub async fn wait_for_all(load: &Load, swarm: &mut Swarm, within: Duration) {
         let fresh = site.history.since(read);
         read += fresh.len();
         for operation in fresh {
-            if let Deed::Works { minion, master } = operation.deed {
+            if let Op::Works { minion, master } = operation.op {
                 works.insert(minion, Some(master.is_some()));
             }
         }
@@ -67,6 +67,6 @@ pub async fn wait_for_all(load: &Load, swarm: &mut Swarm, within: Duration) {
         tokio::time::sleep(LOOK).await;
     }
     for (minion, _) in works.into_iter().filter(|(_, works)| works.is_none()) {
-        site.history.note("swarm", Deed::Works { minion, master: None }, 0, site.now());
+        site.history.note("swarm", Op::Works { minion, master: None }, 0, site.now());
     }
 }

@@ -6,7 +6,7 @@ use rand::RngExt;
 use rand::seq::IndexedRandom;
 use rand_chacha::ChaCha8Rng;
 use saltern_client::ClientError;
-use saltern_history::{Deed, JobAsked, JobSeen, digest};
+use saltern_history::{JobAsked, JobSeen, Op, digest};
 use saltern_wire::api::{FailureCode, JobView, Submit, Submitted};
 use saltern_wire::job::Progress;
 use saltern_wire::target::{Target, TargetKind};
@@ -82,8 +82,8 @@ pub(super) async fn submit(
         Written::Refused | Written::Denied => (Outcome::Refused, None),
         Written::Unknown => (Outcome::Unknown, None),
     };
-    let deed = Deed::Submit { token: token.into(), job: asked, jid: jid.map(|jid| jid.to_string()) };
-    site.record(process, deed, outcome, begun);
+    let op = Op::Submit { token: token.into(), job: asked, jid: jid.map(|jid| jid.to_string()) };
+    site.record(process, op, outcome, begun);
     jid
 }
 
@@ -105,21 +105,21 @@ pub(super) async fn read(load: &Load, process: &str, jid: JobId, rng: &mut ChaCh
     let mut client = site.client_of(rng.random_range(0..site.masters()));
     let path = format!("/v1/jobs/{jid}");
     let asked = tokio::time::timeout(WAIT, client.get::<JobView>(&path, "consistent=true")).await;
-    let deed = |job| Deed::ReadJob { jid: jid.to_string(), job };
+    let op = |job| Op::ReadJob { jid: jid.to_string(), job };
     match asked {
         Ok(Ok(answer)) => {
             let job = seen(&answer.value);
             let done = job.as_ref().is_some_and(|job| job.done);
-            site.record(process, deed(job), Outcome::Done(answer.revision.0), begun);
+            site.record(process, op(job), Outcome::Done(answer.revision.0), begun);
             done
         }
         // A master that answers that there is no such job has answered.
         Ok(Err(ClientError::Refused { failure })) if failure.code == FailureCode::NotFound => {
-            site.record(process, deed(None), Outcome::Done(0), begun);
+            site.record(process, op(None), Outcome::Done(0), begun);
             false
         }
         Ok(Err(_)) | Err(_) => {
-            site.record(process, deed(None), Outcome::Refused, begun);
+            site.record(process, op(None), Outcome::Refused, begun);
             site.rest(rng, 40..80).await;
             false
         }

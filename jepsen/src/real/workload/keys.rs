@@ -5,7 +5,7 @@ use crate::real::site::{Outcome, Written};
 use rand::RngExt;
 use rand::seq::IndexedRandom;
 use rand_chacha::ChaCha8Rng;
-use saltern_history::Deed;
+use saltern_history::Op;
 use saltern_wire::api::{KeyChanges, KeyDecision, KeySelection, KeyView};
 use std::collections::BTreeMap;
 
@@ -43,8 +43,8 @@ pub(super) async fn decide(load: &Load, process: &str, minion: &str, decision: &
         Written::Unknown => (Outcome::Unknown, false),
     };
     let known = matches!(outcome, Outcome::Done(_));
-    let deed = Deed::Decide { minion: minion.to_owned(), decision: decision.into(), changed };
-    site.record(process, deed, outcome, begun);
+    let op = Op::Decide { minion: minion.to_owned(), decision: decision.into(), changed };
+    site.record(process, op, outcome, begun);
     known
 }
 
@@ -56,7 +56,7 @@ pub(super) async fn read(load: &Load, process: &str, master: usize) {
     let answer = site.read(client.get::<Vec<KeyView>>("/v1/keys", "consistent=true")).await;
     let outcome = answer.as_ref().map_or(Outcome::Refused, |answer| Outcome::Done(answer.revision.0));
     let keys = answer.map(|answer| states(&answer.value)).unwrap_or_default();
-    site.record(process, Deed::ReadKeys { keys }, outcome, begun);
+    site.record(process, Op::ReadKeys { keys }, outcome, begun);
 }
 
 /// The keys by minion.

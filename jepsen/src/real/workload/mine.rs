@@ -6,7 +6,7 @@ use crate::real::site::{Outcome, Site, Written};
 use rand::RngExt;
 use rand_chacha::ChaCha8Rng;
 use saltern_client::Client;
-use saltern_history::Deed;
+use saltern_history::Op;
 use saltern_wire::api::{JobState, JobView, Submitted};
 use saltern_wire::mine::MineEntry;
 use saltern_wire::{JobId, Value};
@@ -33,7 +33,7 @@ pub(super) async fn run(load: Load) {
         let (minion, counter) = (&load.workers[number], counters[number]);
         let begun = site.now();
         let outcome = send(site, minion, counter, &mut rng).await;
-        site.record("mine", Deed::MineSend { minion: minion.clone(), counter }, outcome, begun);
+        site.record("mine", Op::MineSend { minion: minion.clone(), counter }, outcome, begun);
         for _ in 0..3 {
             let minion = &load.workers[rng.random_range(0..load.workers.len())];
             if rng.random_bool(0.5) {
@@ -92,8 +92,8 @@ async fn read(site: &Site, process: &str, minion: &str, consistent: bool, client
     let answer = site.read(client.get::<Vec<MineEntry>>(&path, parameters)).await;
     let outcome = answer.as_ref().map_or(Outcome::Refused, |answer| Outcome::Done(answer.revision.0));
     let counter = answer.as_ref().and_then(|answer| numbers(&answer.value).remove(minion));
-    let deed = Deed::ReadMine { minion: minion.to_owned(), consistent, counter };
-    site.record(process, deed, outcome, begun);
+    let op = Op::ReadMine { minion: minion.to_owned(), consistent, counter };
+    site.record(process, op, outcome, begun);
     if answer.is_none() {
         tokio::time::sleep(Duration::from_millis(50)).await;
     }

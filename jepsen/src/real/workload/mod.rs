@@ -34,7 +34,7 @@ pub mod shown;
 pub mod starts;
 pub mod storms;
 
-use super::ground::{Apart, Ground};
+use super::testbed::{Apart, Testbed};
 use crate::real::site::Site;
 use phantom::Phantoms;
 use saltern_wire::JobId;
@@ -144,24 +144,24 @@ pub struct Load {
 
 impl Load {
     /// The load of a ground.
-    pub fn new(ground: &Ground) -> anyhow::Result<Self> {
-        let fleet = &ground.cluster.fleet;
+    pub fn new(testbed: &Testbed) -> anyhow::Result<Self> {
+        let fleet = &testbed.cluster.fleet;
         let session = fleet.ports().session;
         let port = |master: &saltern_lab::fleet::Master| Port {
             master: master.name.clone(),
             session: SocketAddr::from((master.address, session)),
         };
         let ids: Vec<String> = fleet.minions.iter().map(|minion| minion.id.clone()).collect();
-        let (workers, guests) = ids.split_at(ground.wanted.workers.min(ids.len()));
-        let swarm = (1..=ground.wanted.swarm).map(|number| format!("{SWARM_PREFIX}-{number}")).collect();
+        let (workers, guests) = ids.split_at(testbed.wanted.workers.min(ids.len()));
+        let swarm = (1..=testbed.wanted.swarm).map(|number| format!("{SWARM_PREFIX}-{number}")).collect();
         Ok(Self {
-            site: ground.site.clone(),
-            apart: ground.apart.clone(),
+            site: testbed.site.clone(),
+            apart: testbed.apart.clone(),
             workers: Arc::new(workers.to_vec()),
             guests: Arc::new(guests.to_vec()),
             swarm: Arc::new(swarm),
             ports: Arc::new(fleet.masters.iter().map(port).collect()),
-            phantoms: Arc::new(Phantoms::new(ground.cluster.ca_fingerprint.parse()?)?),
+            phantoms: Arc::new(Phantoms::new(testbed.cluster.ca_fingerprint.parse()?)?),
             recent: Recent::default(),
         })
     }

@@ -12,7 +12,7 @@ use saltern_wire::crypto::{Fingerprint, Identity};
 use saltern_wire::handshake::Expectation;
 use saltern_wire::io::{Address, Transport};
 use saltern_wire::level::LEVEL;
-use saltern_wire::session::{Attach, SessionRole, Standing, ToMaster, ToMinion};
+use saltern_wire::session::{Attach, KeyStatus, SessionRole, ToMaster, ToMinion};
 use std::time::Duration;
 
 /// How long a master may take to say how a key stands, on a busy machine.
@@ -49,7 +49,7 @@ impl Phantoms {
     }
 
     /// Shows a key to a master and hears how it stands. The session ends with that.
-    pub async fn ask(&self, phantom: &Phantom, port: &Port) -> anyhow::Result<Standing> {
+    pub async fn ask(&self, phantom: &Phantom, port: &Port) -> anyhow::Result<KeyStatus> {
         let standing = async {
             let address = Address::new(port.session.ip().to_string(), port.session.port());
             let link = self.transport.dial(&address).await?;
@@ -66,7 +66,7 @@ impl Phantoms {
             };
             session.sender.send(&ToMaster::Attach(attach)).await?;
             loop {
-                if let ToMinion::Standing(standing) = session.receiver.recv().await? {
+                if let ToMinion::KeyStatus(standing) = session.receiver.recv().await? {
                     return anyhow::Ok(standing);
                 }
             }

@@ -7,7 +7,7 @@ use super::{Load, stream};
 use crate::real::site::{Outcome, Written};
 use rand::RngExt;
 use rand_chacha::ChaCha8Rng;
-use saltern_history::{Deed, ReadMode};
+use saltern_history::{Op, ReadMode};
 use saltern_wire::Value;
 use std::collections::BTreeMap;
 
@@ -43,7 +43,7 @@ pub(super) async fn run(load: Load, number: usize) {
             Written::Refused | Written::Denied => (Outcome::Refused, 0),
             Written::Unknown => (Outcome::Unknown, 0),
         };
-        site.record(&process, Deed::SetRegister { register: name.into(), value }, outcome, begun);
+        site.record(&process, Op::SetRegister { register: name.into(), value }, outcome, begun);
         if revision > 0 && value.is_multiple_of(READ_BACK_EVERY) {
             let master = rng.random_range(0..site.masters());
             read(&load, &process, master, ReadMode::Session, revision, &mut rng).await;
@@ -75,7 +75,7 @@ pub(super) async fn read(
         Some(answer) => (Outcome::Done(answer.revision.0), answer.stale_ms.is_some(), values(&answer.value)),
         None => (Outcome::Refused, false, BTreeMap::new()),
     };
-    site.record(process, Deed::ReadRegisters { mode, at_least, stale, values }, outcome, begun);
+    site.record(process, Op::ReadRegisters { mode, at_least, stale, values }, outcome, begun);
     if answer.is_none() {
         site.rest(rng, 40..80).await;
     }

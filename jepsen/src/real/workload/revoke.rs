@@ -5,8 +5,8 @@ use super::{Load, keys, stream};
 use crate::real::site::Outcome;
 use rand::RngExt;
 use rand_chacha::ChaCha8Rng;
-use saltern_history::Deed;
-use saltern_wire::session::Standing;
+use saltern_history::Op;
+use saltern_wire::session::KeyStatus;
 use std::time::Duration;
 
 /// Clients, with a key each.
@@ -57,8 +57,8 @@ async fn prove(load: &Load, process: &str, phantom: &Phantom, rng: &mut ChaCha8R
     let before = load.apart.is(number);
     let standing = load.phantoms.ask(phantom, &load.ports[number]).await;
     let apart = before || load.apart.is(number);
-    let accepted = matches!(standing, Ok(Standing::Accepted { .. }));
+    let accepted = matches!(standing, Ok(KeyStatus::Accepted { .. }));
     let outcome = if standing.is_ok() { Outcome::Done(0) } else { Outcome::Refused };
     let (minion, master) = (phantom.id.clone(), load.ports[number].master.clone());
-    site.record(process, Deed::Authenticate { minion, master, apart, accepted }, outcome, begun);
+    site.record(process, Op::Authenticate { minion, master, apart, accepted }, outcome, begun);
 }

@@ -5,7 +5,7 @@ use super::{Load, keys, stream};
 use crate::real::site::Outcome;
 use rand::RngExt;
 use rand::seq::IndexedRandom;
-use saltern_history::Deed;
+use saltern_history::Op;
 use std::time::Duration;
 
 /// Clients that add.
@@ -43,7 +43,7 @@ pub(super) async fn run(load: Load, number: u64) {
             tokio::time::sleep(Duration::from_millis(rng.random_range(50..200))).await;
         }
         let minion = phantom.id.clone();
-        site.record(&process, Deed::Enrol { minion, master }, outcome, begun);
+        site.record(&process, Op::Enrol { minion, master }, outcome, begun);
         drop(turn);
         site.rest(&mut rng, 100..400).await;
     }

@@ -2,24 +2,24 @@
 //! registers alone make nine operations of ten.
 
 use super::Workload;
-use saltern_history::{Deed, Operation};
+use saltern_history::{Op, Operation};
 
 impl Workload {
     /// Whether this line shows that the workload did its work: a write that was carried out, or a job whose minions returned.
     fn is_shown_by(self, operation: &Operation) -> bool {
         let by = |prefix: &str| operation.process.starts_with(prefix);
-        let shown = match (self, &operation.deed) {
-            (Self::Registers, Deed::SetRegister { .. })
-            | (Self::Set, Deed::Enrol { .. })
-            | (Self::Mine, Deed::MineSend { .. })
-            | (Self::Append, Deed::Append { .. }) => true,
-            (Self::Reads, Deed::ReadRegisters { .. }) => by("reads-") || by("session-"),
-            (Self::Keys, Deed::Decide { changed, .. }) => *changed && by("keys"),
-            (Self::Revoke, Deed::Authenticate { .. }) => by("revoke-"),
-            (Self::Events, Deed::Stream { jobs, .. }) => !jobs.is_empty(),
-            (Self::Jobs, deed) => has_returned(deed, "jobs-"),
-            (Self::Starts, deed) => has_returned(deed, "starts-"),
-            (Self::Storms, deed) => has_returned(deed, "storm-"),
+        let shown = match (self, &operation.op) {
+            (Self::Registers, Op::SetRegister { .. })
+            | (Self::Set, Op::Enrol { .. })
+            | (Self::Mine, Op::MineSend { .. })
+            | (Self::Append, Op::Append { .. }) => true,
+            (Self::Reads, Op::ReadRegisters { .. }) => by("reads-") || by("session-"),
+            (Self::Keys, Op::Decide { changed, .. }) => *changed && by("keys"),
+            (Self::Revoke, Op::Authenticate { .. }) => by("revoke-"),
+            (Self::Events, Op::Stream { jobs, .. }) => !jobs.is_empty(),
+            (Self::Jobs, op) => has_returned(op, "jobs-"),
+            (Self::Starts, op) => has_returned(op, "starts-"),
+            (Self::Storms, op) => has_returned(op, "storm-"),
             _ => false,
         };
         shown && operation.ok
@@ -27,8 +27,8 @@ impl Workload {
 }
 
 /// A job of such a submission that somebody returned, as a master holds it at the end.
-fn has_returned(deed: &Deed, prefix: &str) -> bool {
-    let Deed::FinalJob { job: Some(job), .. } = deed else { return false };
+fn has_returned(op: &Op, prefix: &str) -> bool {
+    let Op::FinalJob { job: Some(job), .. } = op else { return false };
     job.token.starts_with(prefix) && job.returns.values().any(|(state, _)| state == "returned")
 }
 
@@ -44,34 +44,33 @@ mod tests {
     use saltern_history::{JobSeen, ReadMode};
     use std::collections::{BTreeMap, BTreeSet};
 
-    fn at(process: &str, deed: Deed) -> Operation {
-        Operation { process: process.into(), deed, ok: true, revision: 1, begun_ns: 1, ended_ns: 2 }
+    fn at(process: &str, op: Op) -> Operation {
+        Operation { process: process.into(), op, ok: true, revision: 1, begun_ns: 1, ended_ns: 2 }
     }
 
     fn job(token: &str, state: &str) -> Operation {
         let returns = BTreeMap::from([("a".to_owned(), (state.to_owned(), String::new()))]);
         let (minions, missing) = (BTreeSet::from(["a".to_owned()]), Vec::new());
         let job = Some(JobSeen { token: token.into(), minions, done: true, returns, missing });
-        at("m1", Deed::FinalJob { jid: "1".into(), job })
+        at("m1", Op::FinalJob { jid: "1".into(), job })
     }
 
     /// One line for each workload.
     fn shown() -> Vec<(Workload, Operation)> {
         let (a, m) = (|| "a".to_owned(), || "m1".to_owned());
-        let registers =
-            Deed::ReadRegisters { mode: ReadMode::Local, at_least: 0, stale: false, values: BTreeMap::new() };
-        let decided = Deed::Decide { minion: a(), decision: "accept".into(), changed: true };
-        let proved = Deed::Authenticate { minion: a(), master: m(), apart: false, accepted: false };
-        let appended = Deed::Append { round: 1, element: 1, lists: BTreeSet::new(), jid: None };
-        let told = Deed::Stream { master: m(), lagged: false, jobs: vec![(1, "1".into())] };
+        let registers = Op::ReadRegisters { mode: ReadMode::Local, at_least: 0, stale: false, values: BTreeMap::new() };
+        let decided = Op::Decide { minion: a(), decision: "accept".into(), changed: true };
+        let proved = Op::Authenticate { minion: a(), master: m(), apart: false, accepted: false };
+        let appended = Op::Append { round: 1, element: 1, lists: BTreeSet::new(), jid: None };
+        let told = Op::Stream { master: m(), lagged: false, jobs: vec![(1, "1".into())] };
         vec![
-            (Workload::Registers, at("register-1", Deed::SetRegister { register: "r".into(), value: 1 })),
+            (Workload::Registers, at("register-1", Op::SetRegister { register: "r".into(), value: 1 })),
             (Workload::Reads, at("reads-1", registers)),
             (Workload::Keys, at("keys", decided)),
-            (Workload::Set, at("set-1", Deed::Enrol { minion: a(), master: m() })),
+            (Workload::Set, at("set-1", Op::Enrol { minion: a(), master: m() })),
             (Workload::Jobs, job("jobs-1-1", "returned")),
             (Workload::Starts, job("starts-1-1", "returned")),
-            (Workload::Mine, at("mine", Deed::MineSend { minion: a(), counter: 1 })),
+            (Workload::Mine, at("mine", Op::MineSend { minion: a(), counter: 1 })),
             (Workload::Append, at("append-1", appended)),
             (Workload::Events, at("events-1", told)),
             (Workload::Revoke, at("revoke-1", proved)),

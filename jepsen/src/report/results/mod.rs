@@ -9,7 +9,7 @@
 use super::limits::{Figures, Limit, limits};
 use crate::check::availability::{Availability, measure};
 use crate::check::{Verdict, Violation};
-use saltern_history::{Deed, Operation};
+use saltern_history::{Op, Operation};
 use saltern_lab::measure::Spread;
 use saltern_wire::planted::ALL;
 use serde::{Deserialize, Serialize};
@@ -50,11 +50,11 @@ pub fn summary(said: &Value, operations: &[Operation], violations: &[Violation])
     let mut faults: BTreeMap<String, [u64; 2]> = BTreeMap::new();
     let (mut all, mut carried_out) = (0, 0);
     for operation in operations {
-        if let Deed::Strike { strike, .. } = &operation.deed {
+        if let Op::Strike { strike, .. } = &operation.op {
             let counts = faults.entry(crate::check::availability::kind(strike)).or_default();
             counts[0] += 1;
             counts[1] += u64::from(operation.ok);
-        } else if operation.deed.is_of_a_client() {
+        } else if operation.op.is_of_a_client() {
             all += 1;
             carried_out += u64::from(operation.ok);
         }

@@ -6,14 +6,14 @@ const GOOD: &str = "seed 4: 1 operations in 1 simulated seconds, 0 violations\n1
 
 fn strike(begun_ns: u64) -> Operation {
     let victims = BTreeSet::from(["m1".to_owned()]);
-    let deed = Deed::Strike { strike: "kill m1".into(), victims };
-    Operation { process: "nemesis".into(), deed, ok: true, revision: 0, begun_ns, ended_ns: begun_ns as i64 + 1 }
+    let op = Op::Strike { strike: "kill m1".into(), victims };
+    Operation { process: "nemesis".into(), op, ok: true, revision: 0, begun_ns, ended_ns: begun_ns as i64 + 1 }
 }
 
 fn write(at_ms: u64) -> Operation {
-    let deed = Deed::SetRegister { register: "r".into(), value: at_ms };
+    let op = Op::SetRegister { register: "r".into(), value: at_ms };
     let begun_ns = at_ms * 1_000_000;
-    Operation { process: "w".into(), deed, ok: true, revision: at_ms, begun_ns, ended_ns: begun_ns as i64 }
+    Operation { process: "w".into(), op, ok: true, revision: at_ms, begun_ns, ended_ns: begun_ns as i64 }
 }
 
 fn said(mix: &str, planted: Option<&str>, verdict: &str) -> Value {
@@ -98,13 +98,13 @@ fn a_log_that_ends_early_is_no_good_log() {
 
 /// Twenty leaders die a second after each other, and all masters lose their power at last. Somebody writes ten times a second.
 fn eventful() -> Vec<Operation> {
-    let at = |deed, ms: u64| Operation { deed, begun_ns: ms * 1_000_000, ended_ns: ms as i64 * 1_000_000, ..strike(0) };
+    let at = |op, ms: u64| Operation { op, begun_ns: ms * 1_000_000, ended_ns: ms as i64 * 1_000_000, ..strike(0) };
     let struck = |words: &str, victims: &[&str]| {
         let victims = victims.iter().map(|name| (*name).to_owned()).collect();
-        Deed::Strike { strike: words.into(), victims }
+        Op::Strike { strike: words.into(), victims }
     };
-    let leads = |master: &str, term| Deed::Leads { master: master.into(), term };
-    let works = |master: Option<&str>| Deed::Works { minion: "w".into(), master: master.map(str::to_owned) };
+    let leads = |master: &str, term| Op::Leads { master: master.into(), term };
+    let works = |master: Option<&str>| Op::Works { minion: "w".into(), master: master.map(str::to_owned) };
     let mut history: Vec<Operation> = (1..=600).map(|step| write(step * 100)).collect();
     for (number, (master, other)) in (1..=20_u64).zip([("m1", "m2"), ("m2", "m1")].into_iter().cycle()) {
         let begun = number * 1_000;
@@ -117,8 +117,8 @@ fn eventful() -> Vec<Operation> {
     }
     history.push(at(struck("power loss of all", &["m1", "m2"]), 50_010));
     for master in ["m1", "m2"] {
-        history.push(at(Deed::Restart { member: master.into(), cause: None }, 50_050));
-        let keys = Deed::FinalKeys { keys: BTreeMap::new() };
+        history.push(at(Op::Restart { member: master.into(), cause: None }, 50_050));
+        let keys = Op::FinalKeys { keys: BTreeMap::new() };
         history.push(Operation { process: master.into(), ..at(keys, 60_000) });
     }
     history

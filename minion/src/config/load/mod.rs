@@ -225,7 +225,7 @@ fn check(layer: Layer, hostname: &str) -> Result<Config, ConfigError> {
     let spans = [
         ("ping_interval_ms", layer.ping_interval_ms, &mut config.ping_interval),
         ("ping_timeout_ms", layer.ping_timeout_ms, &mut config.ping_timeout),
-        ("beacon_silence_ms_max", layer.beacon_silence_ms_max, &mut config.beacon_silence_max),
+        ("keepalive_silence_ms_max", layer.keepalive_silence_ms_max, &mut config.keepalive_silence_max),
         ("dial_timeout_ms", layer.dial_timeout_ms, &mut config.dial_timeout),
         ("standby_delay_ms_max", layer.standby_delay_ms_max, &mut config.standby_delay_max),
     ];

@@ -14,7 +14,7 @@ use saltern_pubsub::publisher::Publisher;
 use saltern_pubsub::serve::{Caller, MasterCredentials};
 use saltern_pubsub::zmq::{GateLimits, ZmqTransport};
 use saltern_wire::crypto::{Identity, Signed};
-use saltern_wire::fanout::{Beacon, Broadcast, Offer};
+use saltern_wire::fanout::{Broadcast, Keepalive, Offer};
 use saltern_wire::freshness::{FreshnessProof, Newest, NonceTree};
 use saltern_wire::id::{Ordinal, Revision};
 use saltern_wire::io::{Address, Disk, Io, Link, Transport};
@@ -22,7 +22,7 @@ use saltern_wire::job::{Job, Outcome, Recorded};
 use saltern_wire::limits::{RETURN_PART_OVERHEAD_BYTES, RETURN_WINDOW_BYTES};
 use saltern_wire::master::{Certificate, Directory, Endpoints, MasterRecord, MasterState};
 use saltern_wire::mine::{MineEntry, MineStamp};
-use saltern_wire::session::{Answer, Call, Grant, Refusal, Standing, ToMaster, ToMinion};
+use saltern_wire::session::{Answer, Call, Grant, KeyStatus, Refusal, ToMaster, ToMinion};
 use saltern_wire::slot::Slot;
 use saltern_wire::target::{Target, TargetKind};
 use saltern_wire::{ClusterId, JobId, LogicalTime, Map, MasterId, MinionId, Value, decode};
@@ -40,7 +40,7 @@ pub const ORDINAL: Ordinal = Ordinal(5);
 pub struct Cluster {
     pub network: MemoryNetwork,
     pub truth: Arc<Mutex<Truth>>,
-    pub standing: watch::Sender<Standing>,
+    pub standing: watch::Sender<KeyStatus>,
     pub directory: watch::Sender<Signed<Directory>>,
     ca: Identity,
     token: CancellationToken,
@@ -128,7 +128,7 @@ impl Cluster {
             roads,
             network,
             truth: Arc::default(),
-            standing: watch::channel(Standing::Accepted { ordinal: ORDINAL }).0,
+            standing: watch::channel(KeyStatus::Accepted { ordinal: ORDINAL }).0,
             directory: watch::channel(directory).0,
             ca,
             token: CancellationToken::new(),
@@ -346,7 +346,7 @@ impl Master {
 #[derive(Clone)]
 struct World {
     truth: Arc<Mutex<Truth>>,
-    standing: watch::Receiver<Standing>,
+    standing: watch::Receiver<KeyStatus>,
     directory: watch::Receiver<Signed<Directory>>,
     ca: Identity,
     publisher: Arc<Mutex<Publisher>>,
@@ -409,8 +409,8 @@ async fn serve_session(mut world: World, link: Link, mut says: broadcast::Receiv
             }
             Ok(()) = world.standing.changed(), if world.lame() != Some(Lame::Mute) => {
                 let standing = *world.standing.borrow_and_update();
-                said.push(ToMinion::Standing(standing));
-                if matches!(standing, Standing::Accepted { .. }) && works && !granted && world.lame() != Some(Lame::NoGrant) {
+                said.push(ToMinion::KeyStatus(standing));
+                if matches!(standing, KeyStatus::Accepted { .. }) && works && !granted && world.lame() != Some(Lame::NoGrant) {
                     granted = true;
                     let publisher = world.publisher.lock().expect("sound");
                     let grant = Grant { address: world.grant_address.clone(), capability: publisher.admit(), key: publisher.key() };
@@ -528,7 +528,7 @@ fn handle_call(world: &World, call: Call) -> Result<Answer, Refusal> {
     Ok(Answer::Done)
 }
 
-/// Beacons, and what the test publishes.
+/// Keepalives, and what the test publishes.
 async fn run_fanout(
     (truth, id): (Arc<Mutex<Truth>>, MasterId),
     publisher: Arc<Mutex<Publisher>>,
@@ -549,7 +549,7 @@ async fn run_fanout(
                     let truth = truth.lock().expect("sound");
                     (truth.lame.get(&id) != Some(&Lame::NoQuorum), truth.level)
                 };
-                Broadcast::Beacon(Beacon {
+                Broadcast::Keepalive(Keepalive {
                     cluster: CLUSTER,
                     sequence,
                     newest_job: None,

@@ -3,7 +3,7 @@
 //! **Invariants.** A plan names masters, never roles: whoever leads later is nobody's target. What is taken away at one time is
 //! worked out over the whole time line, so that two harmless actions that overlap are seen for what they are.
 
-use crate::scenario::{Action, Deed, Holder, Scenario, Target};
+use crate::scenario::{Action, ActionKind, Holder, Scenario, Target};
 use saltern_wire::api::ClusterStatus;
 use saltern_wire::api::drill::{Direction, Fault};
 use serde::{Deserialize, Serialize};
@@ -95,7 +95,7 @@ impl Scene {
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Step {
     /// What.
-    pub deed: Deed,
+    pub deed: ActionKind,
     /// When, in milliseconds since the first step; as soon as the one before is done if it is not set.
     pub at_ms: Option<u64>,
     /// How long, in milliseconds.
@@ -173,25 +173,29 @@ pub fn plan(scenario: &Scenario, scene: &Scene) -> Plan {
         let at = action.at_ms.unwrap_or(0).max(cursor_ms);
         cursor_ms = at;
         match action.deed {
-            Deed::Crash | Deed::Freeze | Deed::Cut => {
+            ActionKind::Crash | ActionKind::Freeze | ActionKind::Cut => {
                 // What comes back needs a moment to be one of the others again.
                 away.extend(masters.iter().map(|name| (at, at + for_ms, name.clone())));
                 orphaning.extend(masters.iter().cloned());
             }
-            Deed::Restart => {
+            ActionKind::Restart => {
                 for name in &masters {
                     away.push((cursor_ms, cursor_ms + RESTART_MS, name.clone()));
                     cursor_ms += RESTART_MS;
                 }
                 orphaning.extend(masters.iter().cloned());
             }
-            Deed::Disk => disks.extend(masters.iter().cloned()),
-            Deed::Drain => {
+            ActionKind::Disk => disks.extend(masters.iter().cloned()),
+            ActionKind::Drain => {
                 orphaning.extend(masters.iter().cloned());
                 cursor_ms += for_ms;
             }
-            Deed::Revoke | Deed::Wait => cursor_ms += for_ms,
-            Deed::Slow | Deed::Clock | Deed::Transfer | Deed::RotateSecret | Deed::Restore => {}
+            ActionKind::Revoke | ActionKind::Wait => cursor_ms += for_ms,
+            ActionKind::Slow
+            | ActionKind::Clock
+            | ActionKind::Transfer
+            | ActionKind::RotateSecret
+            | ActionKind::Restore => {}
         }
         let faults = faults(action, &masters, scene);
         let words = words(action, &masters, scene);
@@ -254,7 +258,7 @@ fn preconditions(scenario: &Scenario, scene: &Scene) -> Vec<String> {
 }
 
 fn resolve(action: &Action, scene: &Scene) -> Result<Vec<String>, String> {
-    if action.deed == Deed::Revoke {
+    if action.deed == ActionKind::Revoke {
         let message = "name an accepted minion that can be spared: --sacrifice MINION";
         return scene.sacrifice.as_ref().map(|_| Vec::new()).ok_or_else(|| message.to_owned());
     }
@@ -318,19 +322,19 @@ fn faults(action: &Action, masters: &[String], scene: &Scene) -> Vec<(String, Fa
     let for_ms = action.for_ms.unwrap_or(0);
     let each = |fault: Fault| masters.iter().map(|name| (name.clone(), fault.clone())).collect::<Vec<_>>();
     match action.deed {
-        Deed::Crash => each(Fault::Crash { down_ms: for_ms }),
-        Deed::Freeze => each(Fault::Freeze { lasts_ms: for_ms }),
-        Deed::Restart => each(Fault::Restart {}),
-        Deed::Slow => masters
+        ActionKind::Crash => each(Fault::Crash { down_ms: for_ms }),
+        ActionKind::Freeze => each(Fault::Freeze { lasts_ms: for_ms }),
+        ActionKind::Restart => each(Fault::Restart {}),
+        ActionKind::Slow => masters
             .iter()
             .map(|name| {
                 let peers = others(std::slice::from_ref(name));
                 (name.clone(), Fault::Slow { peers, delay_ms: action.delay_ms.unwrap_or(0) })
             })
             .collect(),
-        Deed::Disk => action.level.map(|level| each(Fault::Disk { level })).unwrap_or_default(),
-        Deed::Clock => each(Fault::Clock { offset_ms: action.offset_ms.unwrap_or(0) }),
-        Deed::Cut => {
+        ActionKind::Disk => action.level.map(|level| each(Fault::Disk { level })).unwrap_or_default(),
+        ActionKind::Clock => each(Fault::Clock { offset_ms: action.offset_ms.unwrap_or(0) }),
+        ActionKind::Cut => {
             let (direction, minions) = (action.direction.unwrap_or_default(), action.minions.unwrap_or(false));
             match action.held_by.unwrap_or_default() {
                 Holder::Target => each(Fault::Cut { peers: others(masters), direction, minions }),
@@ -351,7 +355,12 @@ fn faults(action: &Action, masters: &[String], scene: &Scene) -> Vec<(String, Fa
                 }
             }
         }
-        Deed::Transfer | Deed::Drain | Deed::RotateSecret | Deed::Revoke | Deed::Restore | Deed::Wait => Vec::new(),
+        ActionKind::Transfer
+        | ActionKind::Drain
+        | ActionKind::RotateSecret
+        | ActionKind::Revoke
+        | ActionKind::Restore
+        | ActionKind::Wait => Vec::new(),
     }
 }
 
@@ -363,10 +372,10 @@ fn words(action: &Action, masters: &[String], scene: &Scene) -> String {
     let seconds = action.for_ms.unwrap_or(0) as f64 / 1_000.0;
     let minions = if action.minions == Some(true) { " and from its minions" } else { "" };
     match action.deed {
-        Deed::Crash => format!("crash {who}; back after {seconds} s"),
-        Deed::Freeze => format!("freeze {who} for {seconds} s"),
-        Deed::Restart => format!("restart {who} in order, one after the other"),
-        Deed::Cut => {
+        ActionKind::Crash => format!("crash {who}; back after {seconds} s"),
+        ActionKind::Freeze => format!("freeze {who} for {seconds} s"),
+        ActionKind::Restart => format!("restart {who} in order, one after the other"),
+        ActionKind::Cut => {
             let way = match action.direction.unwrap_or_default() {
                 Direction::Both => "from the others",
                 Direction::Out => "from the others: it hears and is not heard,",
@@ -374,26 +383,26 @@ fn words(action: &Action, masters: &[String], scene: &Scene) -> String {
             };
             format!("cut {who} off {way}{minions} for {seconds} s")
         }
-        Deed::Slow => {
+        ActionKind::Slow => {
             format!("what {who} says to the others is {} ms late for {seconds} s", action.delay_ms.unwrap_or(0))
         }
-        Deed::Disk => {
+        ActionKind::Disk => {
             let level = action.level.map(|level| format!("{level:?}").to_lowercase()).unwrap_or_default();
             format!("the disk of {who} seems {level} for {seconds} s")
         }
-        Deed::Clock => {
+        ActionKind::Clock => {
             format!("the wall clock of {who} is wrong by {} s for {seconds} s", action.offset_ms.unwrap_or(0) / 1_000)
         }
-        Deed::Transfer if masters.is_empty() => "hand the leadership over".into(),
-        Deed::Transfer => format!("hand the leadership over to {who}"),
-        Deed::Drain => format!("drain {who}, and let it take minions again after {seconds} s"),
-        Deed::RotateSecret => "replace the state secret".into(),
-        Deed::Revoke => {
+        ActionKind::Transfer if masters.is_empty() => "hand the leadership over".into(),
+        ActionKind::Transfer => format!("hand the leadership over to {who}"),
+        ActionKind::Drain => format!("drain {who}, and let it take minions again after {seconds} s"),
+        ActionKind::RotateSecret => "replace the state secret".into(),
+        ActionKind::Revoke => {
             let minion = scene.sacrifice.as_deref().unwrap_or("?");
             format!("reject the key of {minion}, and accept it again after {seconds} s")
         }
-        Deed::Restore => "restore a backup into an empty cluster on this machine, and compare".into(),
-        Deed::Wait => format!("wait for {seconds} s"),
+        ActionKind::Restore => "restore a backup into an empty cluster on this machine, and compare".into(),
+        ActionKind::Wait => format!("wait for {seconds} s"),
     }
 }
 

@@ -140,7 +140,7 @@ impl Default for Abort {
 /// What is done.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "snake_case")]
-pub enum Deed {
+pub enum ActionKind {
     /// The process ends at once and comes back.
     Crash,
     /// The process stands still for a while.
@@ -169,7 +169,7 @@ pub enum Deed {
     Wait,
 }
 
-impl Deed {
+impl ActionKind {
     /// As it is written.
     pub fn name(self) -> &'static str {
         match self {
@@ -196,7 +196,7 @@ impl Deed {
 pub struct Action {
     /// What.
     #[serde(rename = "do")]
-    pub deed: Deed,
+    pub deed: ActionKind,
     /// When, in milliseconds since the first one; as soon as the one before is done if it is not set.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub at_ms: Option<u64>,
@@ -310,17 +310,17 @@ fn check_head(scenario: &Scenario) -> Result<(), (&'static str, String)> {
 }
 
 /// Which keys an action needs, and which it may have beside `at_ms`.
-fn keys_of(deed: Deed) -> (&'static [&'static str], &'static [&'static str]) {
+fn keys_of(deed: ActionKind) -> (&'static [&'static str], &'static [&'static str]) {
     match deed {
-        Deed::Crash | Deed::Freeze | Deed::Drain => (&["target", "for_ms"], &[]),
-        Deed::Restart => (&["target"], &[]),
-        Deed::Cut => (&["target", "for_ms"], &["direction", "held_by", "minions"]),
-        Deed::Slow => (&["target", "for_ms", "delay_ms"], &[]),
-        Deed::Disk => (&["target", "for_ms", "level"], &[]),
-        Deed::Clock => (&["target", "for_ms", "offset_ms"], &[]),
-        Deed::Transfer => (&[], &["target"]),
-        Deed::RotateSecret | Deed::Restore => (&[], &[]),
-        Deed::Revoke | Deed::Wait => (&["for_ms"], &[]),
+        ActionKind::Crash | ActionKind::Freeze | ActionKind::Drain => (&["target", "for_ms"], &[]),
+        ActionKind::Restart => (&["target"], &[]),
+        ActionKind::Cut => (&["target", "for_ms"], &["direction", "held_by", "minions"]),
+        ActionKind::Slow => (&["target", "for_ms", "delay_ms"], &[]),
+        ActionKind::Disk => (&["target", "for_ms", "level"], &[]),
+        ActionKind::Clock => (&["target", "for_ms", "offset_ms"], &[]),
+        ActionKind::Transfer => (&[], &["target"]),
+        ActionKind::RotateSecret | ActionKind::Restore => (&[], &[]),
+        ActionKind::Revoke | ActionKind::Wait => (&["for_ms"], &[]),
     }
 }
 
@@ -349,7 +349,7 @@ fn check_action(action: &Action) -> Result<(), String> {
     if let Some(target) = &action.target {
         Target::parse(target)?;
     }
-    let most = if matches!(action.deed, Deed::Crash | Deed::Freeze) { DOWN_MS_MAX } else { FAULT_MS_MAX };
+    let most = if matches!(action.deed, ActionKind::Crash | ActionKind::Freeze) { DOWN_MS_MAX } else { FAULT_MS_MAX };
     match action.for_ms {
         Some(for_ms) if !(1..=most).contains(&for_ms) => Err(format!("for_ms is {for_ms}: it must be 1 to {most}")),
         _ if action.delay_ms.is_some_and(|delay| !(1..=DELAY_MS_MAX).contains(&delay)) => {

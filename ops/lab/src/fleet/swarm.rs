@@ -57,7 +57,7 @@ pub enum SwarmError {
 
 /// What a swarm is to be.
 #[derive(Debug, Clone)]
-pub struct Wanted {
+pub struct SwarmPlan {
     /// `saltern-minion`.
     pub program: PathBuf,
     /// Minions.
@@ -88,7 +88,7 @@ pub struct Swarm {
 
 impl Swarm {
     /// Starts it. Nothing is waited for.
-    pub fn start(wanted: &Wanted) -> Result<Self, SwarmError> {
+    pub fn start(wanted: &SwarmPlan) -> Result<Self, SwarmError> {
         std::fs::create_dir_all(&wanted.folder)?;
         let config = wanted.folder.join("minion.yaml");
         std::fs::write(&config, &wanted.extra)?;

@@ -22,13 +22,13 @@
 
 mod distances;
 mod line;
-mod road;
+mod link;
 
 pub use distances::{Distances, DistancesError};
 pub use line::Jitter;
 
 use line::Line;
-use road::Road;
+use link::Link;
 use saltern_pubsub::clock::SystemClock;
 use std::collections::BTreeMap;
 use std::net::{IpAddr, SocketAddr, TcpListener};
@@ -200,7 +200,7 @@ async fn accept_all(
         };
         shared.counters.connections.fetch_add(1, Ordering::Relaxed);
         number += 1;
-        let road = Road {
+        let link = Link {
             here: place.clone(),
             there: site.place.clone(),
             distances: shared.distances.clone(),
@@ -209,7 +209,7 @@ async fn accept_all(
         };
         // Seeds differ by direction, by connection and by site: the pieces of two of them do not wait alike.
         let seed = |direction: u64| shared.jitter.seeded(u64::from(site.relayed.port()) ^ (number << 17) ^ direction);
-        tasks.spawn(road::relay(stream, site.listens, road, Line::new(seed(0)), Line::new(seed(1))));
+        tasks.spawn(link::relay(stream, site.listens, link, Line::new(seed(0)), Line::new(seed(1))));
     }
 }
 

@@ -15,13 +15,13 @@ pub(super) async fn run(lose: &[String], session: &mut Session) -> Result<u8, Cl
     let answer = session.client.get("/v1/cluster/forecast", &parameters).await?;
     let forecast: Forecast = session.fresh(answer)?;
     let goes_on = forecast.after.quorum;
-    session.screen.show(&Told(forecast))?;
+    session.screen.show(&ForecastPage(forecast))?;
     Ok(if goes_on { 0 } else { 1 })
 }
 
-struct Told(Forecast);
+struct ForecastPage(Forecast);
 
-impl Told {
+impl ForecastPage {
     /// What people want to know first.
     fn lead(&self) -> String {
         let forecast = &self.0;
@@ -73,7 +73,7 @@ fn facts(outlook: &Outlook) -> Value {
     })
 }
 
-impl Page for Told {
+impl Page for ForecastPage {
     fn document(&self) -> Value {
         document(&self.0)
     }
@@ -123,7 +123,7 @@ mod tests {
     use super::*;
     use crate::output::{Format, text};
 
-    fn told() -> Told {
+    fn told() -> ForecastPage {
         let candidate =
             |name: &str, region: &str, us| Candidate { name: name.into(), region: region.into(), commit_us: Some(us) };
         let before = Outlook {
@@ -138,7 +138,7 @@ mod tests {
             leader: None,
             candidates: vec![candidate("m2", "us", 220_000), candidate("m3", "ap", 220_000)],
         };
-        Told(Forecast {
+        ForecastPage(Forecast {
             lost: vec!["m1".into()],
             unreachable: vec![],
             voters: 3,

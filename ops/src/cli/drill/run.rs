@@ -1,13 +1,13 @@
 //! `saltern drill plan` and `saltern drill run`.
 
-use super::voice::{Told, say};
+use super::voice::{Narrator, say};
 use super::{EXIT_GUARDRAIL, load, reports_folder, shown};
 use crate::cli::{CliError, Global};
 use crate::ending::{AskedToEnd, asked_to_end};
 use crate::output::Screen;
 use saltern_client::query;
+use saltern_drill::clients::{ANSWER_WITHIN, Clients, Discovery, within};
 use saltern_drill::conduct::{Conduct, Outcome};
-use saltern_drill::crew::{ANSWER_WITHIN, Crew, Muster, within};
 use saltern_drill::judge::judge;
 use saltern_drill::note::Note;
 use saltern_drill::plan::{Floor, Plan, Scene, plan};
@@ -53,7 +53,7 @@ pub struct RunArguments {
 
 /// What was found before anything is done.
 struct Prepared {
-    crew: Crew,
+    clients: Clients,
     status: ClusterStatus,
     scenario: Scenario,
     plan: Plan,
@@ -105,11 +105,11 @@ async fn prepare(
     entropy: Arc<dyn Entropy>,
 ) -> Result<Prepared, CliError> {
     let seed = arguments.seed.unwrap_or_else(|| u64::from_be_bytes(draw(&*entropy)) >> 12);
-    let Muster { crew, status } = Crew::muster(global.servers()?, global.token_if_any()?, entropy).await?;
+    let Discovery { clients, status } = Clients::discover(global.servers()?, global.token_if_any()?, entropy).await?;
     let mut scene = Scene::of(&status);
     let mut digest = String::new();
-    for name in crew.names() {
-        if let Ok(view) = crew.view(&name).await {
+    for name in clients.names() {
+        if let Ok(view) = clients.view(&name).await {
             scene.allowed |= view.allowed;
             digest = view.digest;
             if let Some(lease) = view.lease {
@@ -118,7 +118,7 @@ async fn prepare(
             scene.reached.insert(name);
         }
     }
-    let minions = crew.anybody().get::<MinionList>("/v1/minions", "").await?.value;
+    let minions = clients.any().get::<MinionList>("/v1/minions", "").await?.value;
     let connected: Vec<String> = minions
         .minions
         .iter()
@@ -137,7 +137,7 @@ async fn prepare(
     } else {
         let lose = plan.gone.iter().cloned().collect::<Vec<_>>().join(",");
         let parameters = query(&[("lose", &lose)]);
-        crew.anybody().get::<Forecast>("/v1/cluster/forecast", &parameters).await.ok().map(|answer| answer.value)
+        clients.any().get::<Forecast>("/v1/cluster/forecast", &parameters).await.ok().map(|answer| answer.value)
     };
     let mut versions: BTreeMap<String, String> = status
         .members
@@ -145,7 +145,7 @@ async fn prepare(
         .map(|member| (member.name.clone(), member.version.clone().unwrap_or_else(|| "?".into())))
         .collect();
     versions.insert("saltern".into(), env!("CARGO_PKG_VERSION").into());
-    Ok(Prepared { crew, status, scenario, plan, floor, forecast, canaries, versions, digest, seed })
+    Ok(Prepared { clients, status, scenario, plan, floor, forecast, canaries, versions, digest, seed })
 }
 
 /// The named ones, or some that are drawn.
@@ -214,7 +214,7 @@ async fn perform(
     let id: String = draw::<8>(&*entropy).iter().map(|byte| format!("{byte:02x}")).collect();
     let wall_us = clock.wall_unix_micros();
     let conduct = Conduct {
-        crew: prepared.crew.clone(),
+        clients: prepared.clients.clone(),
         drill: id.clone(),
         scenario: prepared.scenario.clone(),
         plan: prepared.plan.clone(),
@@ -229,7 +229,7 @@ async fn perform(
     // From here on no signal ends this program before everything is undone.
     let listening = tokio::spawn(listen(asked_to_end(), interrupted.clone()));
     conduct.begin().await?;
-    let mut told = Told::new();
+    let mut told = Narrator::new();
     let mut outcome = conduct.run(interrupted, &mut told).await;
     told.hush();
     // Nobody may read it any more: the report is made all the same.
@@ -261,15 +261,15 @@ async fn perform(
         canaries: prepared.canaries,
     };
     // The masters first: they are there when this machine's disk or terminal is not.
-    hand_in(&prepared.crew, &report, screen).await;
+    hand_in(&prepared.clients, &report, screen).await;
     finish(&report, &notes, reports, screen)
 }
 
 /// Has every master keep the report, so that it is read where people look. What a master does not take is in the folder.
-async fn hand_in(crew: &Crew, report: &Report, screen: &mut Screen) {
+async fn hand_in(clients: &Clients, report: &Report, screen: &mut Screen) {
     let (path, brief) = (format!("/v1/drills/{}", report.name()), report.brief());
-    for name in crew.names() {
-        let mut client = crew.client(&name);
+    for name in clients.names() {
+        let mut client = clients.client(&name);
         if let Err(error) = within(ANSWER_WITHIN, client.post::<_, ReportSummary>(&path, &brief)).await {
             // Said if anybody reads it.
             let _ = screen.warn(&format!("{name} does not keep the report: {error}"));

@@ -25,7 +25,7 @@ pub(super) fn say(line: &str) {
 }
 
 /// Tells on stderr.
-pub(super) struct Told {
+pub(super) struct Narrator {
     spinner: indicatif::ProgressBar,
     now_ms: u64,
     line_ms: u64,
@@ -43,7 +43,7 @@ struct Going {
     silent: BTreeSet<String>,
 }
 
-impl Told {
+impl Narrator {
     pub(super) fn new() -> Self {
         let spinner = indicatif::ProgressBar::new_spinner();
         spinner.enable_steady_tick(Duration::from_millis(120));
@@ -65,7 +65,7 @@ impl Told {
     }
 }
 
-impl Voice for Told {
+impl Voice for Narrator {
     fn say(&mut self, at_ms: u64, words: &str) {
         self.line(at_ms, words);
     }

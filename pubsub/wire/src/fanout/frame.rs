@@ -334,7 +334,7 @@ impl fmt::Debug for FrameOpener {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::fanout::Beacon;
+    use crate::fanout::Keepalive;
     use crate::id::ClusterId;
     use crate::time::LogicalTime;
 
@@ -344,8 +344,8 @@ mod tests {
         FanoutKey { master: MasterId(7), epoch, stream: 99, key: [u8::try_from(epoch).expect("small"); 32] }
     }
 
-    fn beacon(sequence: u64) -> Broadcast {
-        Broadcast::Beacon(Beacon {
+    fn keepalive(sequence: u64) -> Broadcast {
+        Broadcast::Keepalive(Keepalive {
             cluster: ClusterId::from_bytes([4; 16]),
             sequence,
             newest_job: None,
@@ -368,39 +368,39 @@ mod tests {
     fn a_frame_under_another_key_of_the_same_name_does_not_open() {
         let (_, mut opener) = pair();
         let mut sealer = FrameSealer::new(FanoutKey { key: [9; 32], ..key(1) }, Identity::from_seed([1; 32]));
-        let frame = sealer.seal(&beacon(1)).expect("seal");
+        let frame = sealer.seal(&keepalive(1)).expect("seal");
         assert_eq!(opener.open(&frame, NOW), Err(OpenError::Sealed { epoch: 1 }));
     }
 
     #[test]
     fn frames_open_in_order_and_never_twice() {
         let (mut sealer, mut opener) = pair();
-        let first = sealer.seal(&beacon(1)).expect("seal");
-        let second = sealer.seal(&beacon(2)).expect("seal");
-        assert_eq!(opener.open(&first, NOW), Ok(beacon(1)));
+        let first = sealer.seal(&keepalive(1)).expect("seal");
+        let second = sealer.seal(&keepalive(2)).expect("seal");
+        assert_eq!(opener.open(&first, NOW), Ok(keepalive(1)));
         assert_eq!(opener.open(&first, NOW), Err(OpenError::Replayed { counter: 0, expected: 1 }));
-        assert_eq!(opener.open(&second, NOW), Ok(beacon(2)));
+        assert_eq!(opener.open(&second, NOW), Ok(keepalive(2)));
         assert_eq!(opener.open(&first, NOW), Err(OpenError::Replayed { counter: 0, expected: 2 }));
     }
 
     #[test]
     fn every_changed_byte_is_refused() {
         let (mut sealer, mut opener) = pair();
-        let frame = sealer.seal(&beacon(1)).expect("seal");
+        let frame = sealer.seal(&keepalive(1)).expect("seal");
         for at in 0..frame.len() {
             let mut bent = frame.to_vec();
             bent[at] ^= 1;
             assert!(opener.open(&bent, NOW).is_err(), "byte {at}");
             assert!(opener.open(&frame[..at], NOW).is_err(), "cut at {at}");
         }
-        assert_eq!(opener.open(&frame, NOW), Ok(beacon(1)), "refused frames leave no trace");
+        assert_eq!(opener.open(&frame, NOW), Ok(keepalive(1)), "refused frames leave no trace");
     }
 
     #[test]
     fn an_accepted_minion_that_knows_the_key_cannot_forge() {
         let (_, mut opener) = pair();
         let mut insider = FrameSealer::new(key(1), Identity::from_seed([66; 32]));
-        let forged = insider.seal(&beacon(1)).expect("seal");
+        let forged = insider.seal(&keepalive(1)).expect("seal");
         assert_eq!(opener.open(&forged, NOW), Err(OpenError::Forged { master: MasterId(7) }));
     }
 
@@ -408,7 +408,7 @@ mod tests {
     fn another_masters_frame_is_named() {
         let (_, mut opener) = pair();
         let other = FanoutKey { master: MasterId(8), ..key(1).clone() };
-        let frame = FrameSealer::new(other, Identity::from_seed([1; 32])).seal(&beacon(1)).expect("seal");
+        let frame = FrameSealer::new(other, Identity::from_seed([1; 32])).seal(&keepalive(1)).expect("seal");
         let expect = OpenError::WrongMaster { found: MasterId(8), expected: MasterId(7) };
         assert_eq!(opener.open(&frame, NOW), Err(expect));
     }
@@ -417,14 +417,14 @@ mod tests {
     fn the_previous_key_is_good_for_thirty_seconds() {
         let (mut old, mut opener) = pair();
         let mut new = FrameSealer::new(key(2), Identity::from_seed([1; 32]));
-        let early = new.seal(&beacon(10)).expect("seal");
+        let early = new.seal(&keepalive(10)).expect("seal");
         assert_eq!(opener.open(&early, NOW), Err(OpenError::UnknownEpoch { epoch: 2, newest: 1 }));
         opener.rekey(key(2), NOW);
-        assert_eq!(opener.open(&early, NOW), Ok(beacon(10)));
-        let late = old.seal(&beacon(2)).expect("seal");
-        assert_eq!(opener.open(&late, NOW + Duration::from_secs(29)), Ok(beacon(2)));
+        assert_eq!(opener.open(&early, NOW), Ok(keepalive(10)));
+        let late = old.seal(&keepalive(2)).expect("seal");
+        assert_eq!(opener.open(&late, NOW + Duration::from_secs(29)), Ok(keepalive(2)));
         assert_eq!(opener.open(&late, NOW).err(), Some(OpenError::Replayed { counter: 0, expected: 1 }));
-        let later = old.seal(&beacon(3)).expect("seal");
+        let later = old.seal(&keepalive(3)).expect("seal");
         let expect = OpenError::UnknownEpoch { epoch: 1, newest: 2 };
         assert_eq!(opener.open(&later, NOW + Duration::from_secs(30)), Err(expect));
     }
@@ -434,16 +434,16 @@ mod tests {
         let (_, mut opener) = pair();
         opener.rekey(key(3), NOW);
         opener.rekey(key(2), NOW);
-        let frame = FrameSealer::new(key(3), Identity::from_seed([1; 32])).seal(&beacon(1)).expect("seal");
-        assert_eq!(opener.open(&frame, NOW), Ok(beacon(1)));
+        let frame = FrameSealer::new(key(3), Identity::from_seed([1; 32])).seal(&keepalive(1)).expect("seal");
+        assert_eq!(opener.open(&frame, NOW), Ok(keepalive(1)));
     }
 
     #[test]
     fn a_used_up_key_refuses() {
         let (mut sealer, _) = pair();
         sealer.counter = FRAMES_PER_KEY_MAX - 1;
-        assert!(sealer.seal(&beacon(1)).is_ok());
-        assert_eq!(sealer.seal(&beacon(2)), Err(SealError::Exhausted { epoch: 1 }));
+        assert!(sealer.seal(&keepalive(1)).is_ok());
+        assert_eq!(sealer.seal(&keepalive(2)), Err(SealError::Exhausted { epoch: 1 }));
     }
 
     #[test]

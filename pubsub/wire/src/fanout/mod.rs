@@ -51,7 +51,7 @@ pub enum Broadcast {
     /// A job for the minions in its target set.
     Job(Offer),
     /// The master lives.
-    Beacon(Beacon),
+    Keepalive(Keepalive),
 }
 
 impl Encoded for Broadcast {
@@ -69,10 +69,10 @@ pub struct Offer {
 
 /// Sent every few seconds, and at once when something in it changes.
 #[derive(Debug, Clone, PartialEq, Serialize, Deserialize)]
-pub struct Beacon {
+pub struct Keepalive {
     /// Which cluster.
     pub cluster: ClusterId,
-    /// Rises by one with each beacon of a boot: a gap shows that frames were lost.
+    /// Rises by one with each keepalive of a boot: a gap shows that frames were lost.
     pub sequence: u64,
     /// Newest job this master has published; a minion that lacks it asks by attaching anew.
     pub newest_job: Option<JobId>,
@@ -84,7 +84,7 @@ pub struct Beacon {
     pub quorum: bool,
     /// Milliseconds over which minions spread when this master dies.
     pub reconnect_window_ms: u64,
-    /// Milliseconds until the next beacon at the latest.
+    /// Milliseconds until the next keepalive at the latest.
     pub next_ms: u64,
     /// The cluster's feature level: what every master may be told.
     pub level: u32,

@@ -116,8 +116,8 @@ fn raft(registry: &mut Registry, api: &Api) {
     count(registry, "raft_term", "Raft term", quorum.term);
     count(registry, "raft_last_log_index", "Newest entry in this master's log", status.last_log);
     count(registry, "raft_applied_index", "Newest entry that this master has applied", status.applied);
-    count(registry, "feature_level", "What every voter is known to understand", u64::from(api.truth.state().level()));
-    let checked = api.truth.state().checks().last().map_or(0, |check| check.index);
+    count(registry, "feature_level", "What every voter is known to understand", u64::from(api.truth.tables().level()));
+    let checked = api.truth.tables().checks().last().map_or(0, |check| check.index);
     count(registry, "state_checked_index", "Newest entry at which the states of masters are compared", checked);
     let help = "Newest entry at which states of masters differ and no majority tells which is right; 0 for none";
     count(registry, "state_split_index", help, api.truth.split());
@@ -142,9 +142,9 @@ fn raft(registry: &mut Registry, api: &Api) {
 
 /// Minions, keys and jobs.
 fn fleet(registry: &mut Registry, api: &Api) {
-    let counts = api.truth.state().counts();
+    let counts = api.truth.tables().counts();
     count(registry, "minions_accepted", "Minions whose key is accepted", counts.accepted);
-    count(registry, "minions_cloned", "Minions under whose key two agents worked", api.truth.state().count_cloned());
+    count(registry, "minions_cloned", "Minions under whose key two agents worked", api.truth.tables().count_cloned());
     count(registry, "keys_pending", "Keys that wait for an operator", counts.pending);
     count(registry, "jobs_open", "Jobs that somebody owes an answer for", counts.open_jobs);
     let connected = api.presence.all().len() as u64;

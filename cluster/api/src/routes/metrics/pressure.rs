@@ -40,10 +40,10 @@ struct Event {
 }
 
 pub(super) fn register(registry: &mut Registry, api: &Api) {
-    let witness = api.witness();
+    let rejections = api.rejections();
     let refused: Family<Refused, Counter> = Family::default();
     for reason in Reason::ALL {
-        refused.get_or_create(&Refused { reason: reason.name() }).inc_by(witness.refused(reason));
+        refused.get_or_create(&Refused { reason: reason.name() }).inc_by(rejections.refused(reason));
     }
     registry.register(
         "refusals",
@@ -52,10 +52,10 @@ pub(super) fn register(registry: &mut Registry, api: &Api) {
     );
     let expired: Family<Waited, Counter> = Family::default();
     for queue in Queue::ALL {
-        expired.get_or_create(&Waited { queue: queue.name() }).inc_by(witness.expired(queue));
+        expired.get_or_create(&Waited { queue: queue.name() }).inc_by(rejections.expired(queue));
     }
     registry.register("expired", "Work that was dropped because nobody waited for it any more, by queue", expired);
-    let (published, failed) = witness.frames();
+    let (published, failed) = rejections.frames();
     counter(registry, "fanout_frames", "Frames that were handed to the fan-out", published);
     counter(registry, "fanout_frames_failed", "Frames that could not be handed to the fan-out", failed);
     let counts = api.sessions.roster().counts();

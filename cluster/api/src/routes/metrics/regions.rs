@@ -16,7 +16,7 @@ pub(super) fn register(registry: &mut Registry, api: &Api) {
     let half: Family<Peer, Gauge<f64, AtomicU64>> = Family::default();
     let most: Family<Peer, Gauge<f64, AtomicU64>> = Family::default();
     for master in directory.masters.iter().filter(|master| master.id != api.truth.id()) {
-        let Some(way) = api.truth.ways().to(master.id) else { continue };
+        let Some(way) = api.truth.latencies().to(master.id) else { continue };
         let label = Peer { peer: master_name(Some(&directory), master.id) };
         half.get_or_create(&label).set(Duration::from_micros(way.p50_us).as_secs_f64());
         most.get_or_create(&label).set(Duration::from_micros(way.p99_us).as_secs_f64());

@@ -30,7 +30,7 @@ pub(super) fn register(registry: &mut Registry, api: &Api) {
         gauge(machine.snapshots().bytes()),
     );
     // One that cannot be asked is on its way to its end.
-    if let Ok(state) = machine.state().disk_bytes() {
+    if let Ok(state) = machine.tables().disk_bytes() {
         registry.register_with_unit("state", "Tables of the truth on the disk", bytes(), gauge(state));
     }
     let index = machine.snapshots().current().map_or(0, |snapshot| snapshot.manifest.applied);

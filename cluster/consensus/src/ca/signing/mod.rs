@@ -10,7 +10,7 @@
 
 use super::Unsigned;
 use crate::mesh::message::{Channel, Request, Response};
-use crate::pki::signer::{Began, Finish, Wanted, ca_of};
+use crate::pki::signer::{Began, Finish, Signable, ca_of};
 use crate::truth::Truth;
 use futures::StreamExt;
 use futures::stream::FuturesUnordered;
@@ -38,7 +38,7 @@ const DELAY_PER_FAILURE: Duration = Duration::from_millis(300);
 
 /// Who holds the CA's key.
 pub fn custody(truth: &Truth) -> Result<Custody, String> {
-    let held = truth.state().ca_custody().map_err(|error| error.to_string())?;
+    let held = truth.tables().ca_custody().map_err(|error| error.to_string())?;
     held.ok_or_else(|| "there is no cluster yet".into())
 }
 
@@ -54,8 +54,8 @@ pub fn begin_here(truth: &Truth, asker: MasterId) -> Result<Began, String> {
 pub async fn finish_here(truth: &Truth, asker: MasterId, finish: &Finish) -> Result<PartialSignature, String> {
     let nonces = truth.signer().take_nonces(asker, finish.number).ok_or("no such signature was begun here")?;
     truth.confirm(CONFIRM_WITHIN).await.map_err(|error| error.to_string())?;
-    let message = finish.wanted.message(truth.state())?;
-    let (custody, key) = (custody(truth)?, ca_of(truth.state())?);
+    let message = finish.wanted.message(truth.tables())?;
+    let (custody, key) = (custody(truth)?, ca_of(truth.tables())?);
     let share = truth.signer().share(custody.holders.number)?;
     let Finish { commitments, .. } = finish;
     let ceremony = Ceremony { key: &key, holders: &custody.holders, commitments, message: &message };
@@ -63,7 +63,7 @@ pub async fn finish_here(truth: &Truth, asker: MasterId, finish: &Finish) -> Res
 }
 
 /// Has a majority sign. Tried again until it does, for a while; an error at once if this master's truth wants no such signature.
-pub async fn sign(truth: &Truth, wanted: &Wanted) -> Result<Signature, Unsigned> {
+pub async fn sign(truth: &Truth, wanted: &Signable) -> Result<Signature, Unsigned> {
     let deadline = truth.clock().monotonic() + SIGN_WITHIN;
     let mut coordinator = Coordinator { rounds: truth, wanted, failures: BTreeMap::new() };
     loop {
@@ -72,8 +72,8 @@ pub async fn sign(truth: &Truth, wanted: &Wanted) -> Result<Signature, Unsigned>
             Err(error) => Some(error.to_string()),
         };
         if cause.is_none() {
-            let message = wanted.message(truth.state()).map_err(Unsigned)?;
-            let (custody, key) = (custody(truth).map_err(Unsigned)?, ca_of(truth.state()).map_err(Unsigned)?);
+            let message = wanted.message(truth.tables()).map_err(Unsigned)?;
+            let (custody, key) = (custody(truth).map_err(Unsigned)?, ca_of(truth.tables()).map_err(Unsigned)?);
             match coordinator.attempt(&key, &custody.holders, &message).await {
                 Ok(signature) => return Ok(signature),
                 Err(failed) => cause = Some(failed),
@@ -96,7 +96,7 @@ trait Rounds: Sync {
 /// Collects one signature, over as many attempts as it takes.
 struct Coordinator<'a> {
     rounds: &'a dyn Rounds,
-    wanted: &'a Wanted,
+    wanted: &'a Signable,
     /// How many attempts each signer has spoilt.
     failures: BTreeMap<MasterId, u32>,
 }

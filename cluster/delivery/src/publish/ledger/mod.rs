@@ -260,7 +260,7 @@ impl Ledger {
 
 /// How a job reaches the minions that are attached here.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub enum Road {
+pub enum Route {
     /// In one sealed frame to all.
     Fanout,
     /// Down each targeted session.
@@ -274,8 +274,12 @@ const FANOUT_MIN: u64 = 16;
 const FANOUT_SHARE: u64 = 5;
 
 /// Chooses the road for a job that targets `targeted` of the `attached` accepted minions here.
-pub fn road(targeted: u64, attached: u64) -> Road {
-    if targeted > FANOUT_MIN && targeted.saturating_mul(FANOUT_SHARE) > attached { Road::Fanout } else { Road::Direct }
+pub fn route(targeted: u64, attached: u64) -> Route {
+    if targeted > FANOUT_MIN && targeted.saturating_mul(FANOUT_SHARE) > attached {
+        Route::Fanout
+    } else {
+        Route::Direct
+    }
 }
 
 #[cfg(test)]

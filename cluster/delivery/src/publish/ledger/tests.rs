@@ -211,14 +211,14 @@ fn a_ledger_that_takes_the_place_of_another_forgets_nobody_who_came() {
 #[test]
 fn narrow_jobs_go_down_sessions_and_wide_ones_over_the_fanout() {
     for (targeted, attached, expect) in [
-        (0, 0, Road::Direct),
-        (16, 16, Road::Direct),
-        (17, 17, Road::Fanout),
-        (17, 84, Road::Fanout),
-        (17, 85, Road::Direct),
-        (2000, 10_000, Road::Direct),
-        (2001, 10_000, Road::Fanout),
+        (0, 0, Route::Direct),
+        (16, 16, Route::Direct),
+        (17, 17, Route::Fanout),
+        (17, 84, Route::Fanout),
+        (17, 85, Route::Direct),
+        (2000, 10_000, Route::Direct),
+        (2001, 10_000, Route::Fanout),
     ] {
-        assert_eq!(road(targeted, attached), expect, "{targeted} of {attached}");
+        assert_eq!(route(targeted, attached), expect, "{targeted} of {attached}");
     }
 }

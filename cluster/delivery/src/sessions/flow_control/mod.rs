@@ -15,7 +15,7 @@
 pub mod credits;
 
 use crate::inbox::{Inbox, ROOM_BYTES};
-use crate::sessions::roster::{Mailbox, SessionId};
+use crate::sessions::roster::{SendQueue, SessionId};
 use credits::Credits;
 use saltern_consensus::replica::Replica;
 use saltern_wire::io::Clock;
@@ -42,20 +42,20 @@ struct Shared {
     replica: Arc<dyn Replica>,
     clock: Arc<dyn Clock>,
     inbox: Inbox,
-    book: Mutex<Book>,
+    accounts: Mutex<Accounts>,
 }
 
-struct Book {
+struct Accounts {
     credits: Credits,
     /// The ways to those who wait.
-    mailboxes: BTreeMap<SessionId, Mailbox>,
+    mailboxes: BTreeMap<SessionId, SendQueue>,
 }
 
 impl Credit {
     /// Of a master with this inbox. [`Credit::run`] has to run beside it.
     pub fn new(replica: Arc<dyn Replica>, clock: Arc<dyn Clock>, inbox: Inbox) -> Self {
-        let book = Book { credits: Credits::new(CREDIT_BYTES_MAX), mailboxes: BTreeMap::new() };
-        Self(Arc::new(Shared { replica, clock, inbox, book: Mutex::new(book) }))
+        let accounts = Accounts { credits: Credits::new(CREDIT_BYTES_MAX), mailboxes: BTreeMap::new() };
+        Self(Arc::new(Shared { replica, clock, inbox, accounts: Mutex::new(accounts) }))
     }
 
     /// Gives what a quorum that came back, room in the inbox or unused credit allow, until `cancel`.
@@ -72,16 +72,16 @@ impl Credit {
     }
 
     /// A session begins whose minion sends by credit.
-    pub fn open(&self, mailbox: &Mailbox) {
-        mailbox.push(Arc::new(ToMinion::Credit { bytes: 0 }));
+    pub fn open(&self, send_queue: &SendQueue) {
+        send_queue.push(Arc::new(ToMinion::Credit { bytes: 0 }));
     }
 
     /// The session wants to send so many bytes.
-    pub fn want(&self, session: SessionId, bytes: u64, mailbox: &Mailbox) {
+    pub fn want(&self, session: SessionId, bytes: u64, send_queue: &SendQueue) {
         {
-            let mut book = self.lock();
-            book.credits.want(session, bytes);
-            book.mailboxes.insert(session, mailbox.clone());
+            let mut accounts = self.lock();
+            accounts.credits.want(session, bytes);
+            accounts.mailboxes.insert(session, send_queue.clone());
         }
         self.give();
     }
@@ -89,17 +89,17 @@ impl Credit {
     /// The session is over.
     pub fn end(&self, session: SessionId) {
         {
-            let mut book = self.lock();
-            book.mailboxes.remove(&session);
-            book.credits.end(session);
+            let mut accounts = self.lock();
+            accounts.mailboxes.remove(&session);
+            accounts.credits.end(session);
         }
         self.give();
     }
 
     /// Bytes that are given and not answered, and sessions that wait for their turn.
     pub fn figures(&self) -> (u64, usize) {
-        let book = self.lock();
-        (book.credits.held(), book.credits.waiting())
+        let accounts = self.lock();
+        (accounts.credits.held(), accounts.credits.waiting())
     }
 
     fn spend(&self, session: SessionId, bytes: usize) {
@@ -113,72 +113,75 @@ impl Credit {
 
     /// Gives what may be given now.
     fn give(&self) {
-        let given: Vec<(Mailbox, u64)> = {
-            let mut book = self.lock();
+        let given: Vec<(SendQueue, u64)> = {
+            let mut accounts = self.lock();
             // Without a majority they wait, and so they do while the log takes less than comes. What was given and is not
             // here yet needs its room as well.
-            let fresh = book.credits.waiting() > 0 && self.0.replica.quorum().fresh;
+            let fresh = accounts.credits.waiting() > 0 && self.0.replica.quorum().fresh;
             let free = ROOM_BYTES.saturating_sub(self.0.inbox.held_bytes()) as u64;
-            let room = if fresh { (free / 2).saturating_sub(book.credits.held()) } else { 0 };
-            let given = book.credits.poll(self.0.clock.monotonic(), room);
-            given.into_iter().filter_map(|(session, bytes)| Some((book.mailboxes.remove(&session)?, bytes))).collect()
+            let room = if fresh { (free / 2).saturating_sub(accounts.credits.held()) } else { 0 };
+            let given = accounts.credits.poll(self.0.clock.monotonic(), room);
+            given
+                .into_iter()
+                .filter_map(|(session, bytes)| Some((accounts.mailboxes.remove(&session)?, bytes)))
+                .collect()
         };
-        for (mailbox, bytes) in given {
-            mailbox.push(Arc::new(ToMinion::Credit { bytes }));
+        for (send_queue, bytes) in given {
+            send_queue.push(Arc::new(ToMinion::Credit { bytes }));
         }
     }
 
-    fn lock(&self) -> MutexGuard<'_, Book> {
-        self.0.book.lock().unwrap_or_else(PoisonError::into_inner)
+    fn lock(&self) -> MutexGuard<'_, Accounts> {
+        self.0.accounts.lock().unwrap_or_else(PoisonError::into_inner)
     }
 }
 
 /// What the returns of one session weigh that are under way. Its end is the session's.
-pub struct Purse {
+pub struct ReturnWindow {
     credit: Credit,
     session: SessionId,
     /// Bytes of the window that are in use.
     used: Arc<AtomicUsize>,
 }
 
-impl Purse {
+impl ReturnWindow {
     /// Of a session that has sent nothing.
     pub fn new(credit: Credit, session: SessionId) -> Self {
         Self { credit, session, used: Arc::default() }
     }
 
     /// Counts a call with these parts until what comes of this is dropped.
-    pub fn charge(&self, parts: &[ReturnPart]) -> Charge {
+    pub fn charge(&self, parts: &[ReturnPart]) -> InFlight {
         let bytes = parts.iter().map(|part| part.body.len() + RETURN_PART_OVERHEAD_BYTES).sum();
         // Only its session's reader charges a purse: nobody takes the room between the look and the addition.
         if self.used.load(Ordering::Relaxed) + bytes <= RETURN_WINDOW_BYTES {
             self.used.fetch_add(bytes, Ordering::Relaxed);
-            return Charge { bytes, window: Some(Arc::clone(&self.used)), credit: None };
+            return InFlight { bytes, window: Some(Arc::clone(&self.used)), credit: None };
         }
         self.credit.spend(self.session, bytes);
-        Charge { bytes, window: None, credit: Some((self.credit.clone(), self.session)) }
+        InFlight { bytes, window: None, credit: Some((self.credit.clone(), self.session)) }
     }
 
     /// It wants to send so many bytes more.
-    pub fn want(&self, bytes: u64, mailbox: &Mailbox) {
-        self.credit.want(self.session, bytes, mailbox);
+    pub fn want(&self, bytes: u64, send_queue: &SendQueue) {
+        self.credit.want(self.session, bytes, send_queue);
     }
 }
 
-impl Drop for Purse {
+impl Drop for ReturnWindow {
     fn drop(&mut self) {
         self.credit.end(self.session);
     }
 }
 
 /// A call under way.
-pub struct Charge {
+pub struct InFlight {
     bytes: usize,
     window: Option<Arc<AtomicUsize>>,
     credit: Option<(Credit, SessionId)>,
 }
 
-impl Drop for Charge {
+impl Drop for InFlight {
     fn drop(&mut self) {
         if let Some(used) = &self.window {
             used.fetch_sub(self.bytes, Ordering::Relaxed);

@@ -23,12 +23,12 @@ async fn a_minion_hears_of_a_batch_when_its_turn_has_come() {
     second.granted().await;
     assert!(second.quiet(Duration::from_secs(5), is_offer).await, "nor when it attaches");
     let state = scene.masters[0].truth.replica();
-    let standing: Vec<Progress> =
-        state.state().progress(&jid).expect("readable").into_iter().map(|(.., progress)| progress).collect();
-    assert_eq!(standing, [Progress::Waiting, Progress::Held]);
+    let key_status: Vec<Progress> =
+        state.tables().progress(&jid).expect("readable").into_iter().map(|(.., progress)| progress).collect();
+    assert_eq!(key_status, [Progress::Waiting, Progress::Held]);
     assert_eq!(give_back(&mut first, jid).await, Recorded::Committed);
     let peeked = second.offered().await.job.peek().expect("a job");
     assert_eq!(peeked.jid, jid);
     assert_eq!(give_back(&mut second, jid).await, Recorded::Committed);
-    assert!(state.state().job(&jid).expect("readable").expect("held").done.is_some());
+    assert!(state.tables().job(&jid).expect("readable").expect("held").done.is_some());
 }

@@ -13,7 +13,7 @@ const HOUR: Duration = Duration::from_secs(3600);
 const DAY_MS: u64 = 24 * 3600 * 1000;
 
 fn progress(scene: &Scene, jid: JobId, ordinal: Ordinal) -> Progress {
-    let record = scene.masters[0].truth.replica().state().progress_of(&jid, ordinal);
+    let record = scene.masters[0].truth.replica().tables().progress_of(&jid, ordinal);
     record.expect("readable").map_or(Progress::Waiting, |(progress, _)| progress)
 }
 
@@ -45,7 +45,7 @@ async fn frames_that_are_lost_are_made_good_within_seconds_and_each_minion_gets_
         assert_eq!(give_back(minion, jid).await, Recorded::Committed);
     }
     let state = scene.masters[0].truth.replica();
-    assert_eq!(state.state().job(&jid).expect("readable").expect("held").answered.len(), 40);
+    assert_eq!(state.tables().job(&jid).expect("readable").expect("held").answered.len(), 40);
     scene.masters[0].lossy.store(false, Ordering::Relaxed);
     let (minion, subscriber) = &mut minions[7];
     assert!(minion.quiet(Duration::from_secs(15), is_offer).await, "what was answered is not offered any more");
@@ -89,7 +89,7 @@ async fn who_comes_after_the_time_to_live_has_let_the_job_expire_and_who_was_del
     let truth = &scene.masters[0].truth;
     let delete = |keys| KeyCommand::Delete { keys, by: "root".into() };
     truth.decide(delete, &id("gone"), &key_of("gone")).expect("it is there");
-    let numbers = |name: &str| scene.masters[0].truth.replica().state().ordinal_of(&id(name));
+    let numbers = |name: &str| scene.masters[0].truth.replica().tables().ordinal_of(&id(name));
     assert_eq!(numbers("gone"), None);
     tokio::time::sleep(HOUR).await;
     tick(&scene);

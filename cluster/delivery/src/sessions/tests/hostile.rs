@@ -18,11 +18,11 @@ async fn strangers_beyond_the_cap_cost_no_entry_and_accepted_minions_notice_noth
     let scene = Scene::with(1, Settings { pending_keys_max: 3, ..Settings::default() }).await;
     let (mut works, _) = scene.join(0, "works").await;
     let master = &scene.masters[0];
-    let mut notices = master.witness.subscribe();
+    let mut notices = master.rejections.subscribe();
     let mut waiting = Vec::new();
     for number in 0..3 {
         let mut minion = scene.attach(0, &format!("stranger-{number}")).await;
-        assert_eq!(minion.standing().await, Standing::Pending);
+        assert_eq!(minion.key_status().await, KeyStatus::Pending);
         waiting.push(minion);
     }
     let before = submitted(master);
@@ -32,7 +32,7 @@ async fn strangers_beyond_the_cap_cost_no_entry_and_accepted_minions_notice_noth
         assert!(reason.contains("3 keys are pending"), "{reason}");
     }
     assert_eq!(submitted(master), before, "what the truth would refuse is not an entry of the log");
-    assert_eq!(master.witness.refused(Reason::PendingKeys), 17);
+    assert_eq!(master.rejections.refused(Reason::PendingKeys), 17);
     let notice = notices.try_recv().expect("told");
     assert_eq!(
         (notice.tag.as_str(), notice.data["kind"].as_str()),
@@ -53,7 +53,7 @@ async fn impersonators_without_number_cost_a_bounded_number_of_entries() {
         assert!(reason.contains("belongs to another key"), "{reason}");
     }
     assert_eq!(submitted(&scene.masters[0]) - before, saltern_wire::limits::DENIED_KEYS_PER_ID_MAX);
-    assert!(scene.masters[0].truth.replica().state().ordinal_of(&id("web-1")).is_some());
+    assert!(scene.masters[0].truth.replica().tables().ordinal_of(&id("web-1")).is_some());
 }
 
 #[tokio::test(start_paused = true)]
@@ -61,7 +61,7 @@ async fn a_minion_that_attaches_without_end_is_sent_away_and_named() {
     let scene = Scene::new(1).await;
     scene.join(0, "fast").await;
     let master = &scene.masters[0];
-    let mut notices = master.witness.subscribe();
+    let mut notices = master.rejections.subscribe();
     let mut refused = 0;
     for _ in 0..60 {
         let mut minion = scene.attach(0, "fast").await;
@@ -69,7 +69,7 @@ async fn a_minion_that_attaches_without_end_is_sent_away_and_named() {
         refused += u64::from(matches!(first, ToMinion::Bye { reason, .. } if reason.contains("too often")));
     }
     assert!((20..=40).contains(&refused), "{refused} of 60");
-    assert_eq!(master.witness.refused(Reason::AttachRate), refused);
+    assert_eq!(master.rejections.refused(Reason::AttachRate), refused);
     assert_eq!(notices.try_recv().expect("told").data["who"], "fast");
     let (mut other, _) = scene.join(0, "other").await;
     assert!(other.ping().await);
@@ -95,7 +95,7 @@ async fn mine_reports_have_a_rate_of_their_own() {
         }
     }
     assert!(busy >= 20, "{busy}");
-    assert_eq!(scene.masters[0].witness.refused(Reason::MineRate), busy);
+    assert_eq!(scene.masters[0].rejections.refused(Reason::MineRate), busy);
     assert_eq!(calm.call(Call::MineReport(vec![report(1)])).await.1, Ok(Answer::Done));
 }
 
@@ -112,9 +112,9 @@ async fn a_return_under_anothers_name_is_recorded_for_nobody() {
     let (_, recorded) = liar.call(Call::Return(parts)).await;
     assert_eq!(recorded, Ok(Answer::Recorded(vec![Recorded::Untargeted])));
     let state = scene.masters[0].truth.replica();
-    assert!(state.state().returns(&jid).expect("readable").is_empty());
-    let victim: Ordinal = state.state().ordinal_of(&id("victim")).expect("accepted");
-    assert!(state.state().job(&jid).expect("readable").expect("held").expected.contains(victim.0));
+    assert!(state.tables().returns(&jid).expect("readable").is_empty());
+    let victim: Ordinal = state.tables().ordinal_of(&id("victim")).expect("accepted");
+    assert!(state.tables().job(&jid).expect("readable").expect("held").expected.contains(victim.0));
 }
 
 /// A call that nobody waits for any more is answered as what it is: refused, because nothing was written.
@@ -135,6 +135,6 @@ async fn a_call_without_time_is_refused_and_not_unknown() {
         .await;
     assert!(matches!(answer, Err(Refusal::Busy { .. })), "{answer:?}");
     let held = scene.masters[0].truth.replica();
-    assert!(held.state().job(&jid).expect("readable").expect("held").accepted.is_empty());
-    assert_eq!(scene.masters[0].witness.expired(saltern_consensus::admission::rejections::Queue::Inbox), 1);
+    assert!(held.tables().job(&jid).expect("readable").expect("held").accepted.is_empty());
+    assert_eq!(scene.masters[0].rejections.expired(saltern_consensus::admission::rejections::Queue::Inbox), 1);
 }

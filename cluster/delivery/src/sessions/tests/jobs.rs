@@ -56,7 +56,7 @@ async fn a_job_reaches_the_minions_of_every_master_and_its_watchers_hear_all() {
     let late: Vec<JobEvent> = scene.masters[0].watch.job(jid).expect("readable").expect("held").collect().await;
     assert_eq!(late.len(), 4, "who comes late hears the same");
     let view = crate::watch::job_view(
-        scene.masters[0].truth.replica().state(),
+        scene.masters[0].truth.replica().tables(),
         &scene.masters[0].presence,
         jid,
         &crate::watch::Returns::All(1 << 20),
@@ -76,7 +76,7 @@ async fn an_offer_is_repeated_until_it_is_accepted() {
     }
     minion.call(Call::Accept(vec![jid])).await.1.expect("accepted");
     assert!(minion.quiet(Duration::from_secs(10), is_offer).await, "it has it on its disk");
-    let record = scene.masters[0].truth.replica().state().progress_of(&jid, Ordinal(1));
+    let record = scene.masters[0].truth.replica().tables().progress_of(&jid, Ordinal(1));
     assert_eq!(record.expect("readable").map(|(progress, _)| progress), Some(Progress::Accepted));
 }
 
@@ -110,7 +110,7 @@ async fn a_reinstalled_minion_is_not_offered_what_its_predecessor_may_have_run()
     assert!(second.quiet(Duration::from_secs(10), is_offer).await, "its predecessor may have run it");
     let master = &scene.masters[0];
     let view = crate::watch::job_view(
-        master.truth.replica().state(),
+        master.truth.replica().tables(),
         &master.presence,
         jid,
         &crate::watch::Returns::All(1 << 20),
@@ -123,7 +123,7 @@ async fn a_reinstalled_minion_is_not_offered_what_its_predecessor_may_have_run()
 }
 
 #[tokio::test(start_paused = true)]
-async fn a_wide_job_goes_over_the_fanout_and_beacons_tell_of_it() {
+async fn a_wide_job_goes_over_the_fanout_and_keepalives_tell_of_it() {
     let scene = Scene::new(1).await;
     let mut minions = Vec::new();
     for number in 0..20 {
@@ -139,7 +139,9 @@ async fn a_wide_job_goes_over_the_fanout_and_beacons_tell_of_it() {
         let job = loop {
             match subscriber.recv().await.expect("subscribed") {
                 Broadcast::Job(offer) => break offer,
-                Broadcast::Beacon(beacon) => assert!(beacon.quorum && beacon.cluster == CLUSTER, "{beacon:?}"),
+                Broadcast::Keepalive(keepalive) => {
+                    assert!(keepalive.quorum && keepalive.cluster == CLUSTER, "{keepalive:?}")
+                }
             }
         };
         assert_eq!(job.job.peek().expect("readable").jid, jid);
@@ -148,8 +150,8 @@ async fn a_wide_job_goes_over_the_fanout_and_beacons_tell_of_it() {
     let (minion, subscriber) = &mut minions[0];
     assert!(minion.quiet(Duration::from_millis(500), is_offer).await, "one frame was enough");
     let newest = loop {
-        if let Broadcast::Beacon(beacon) = subscriber.recv().await.expect("subscribed") {
-            break beacon.newest_job;
+        if let Broadcast::Keepalive(keepalive) = subscriber.recv().await.expect("subscribed") {
+            break keepalive.newest_job;
         }
     };
     assert_eq!(newest, Some(jid));
@@ -170,7 +172,7 @@ async fn a_retried_submission_finds_the_first_job_and_an_empty_target_is_refused
     let other = RequestId::from_bytes([201; 16]);
     let second = scene.masters[1].jobs.submit(submission("*", None), "root", other).await.expect("a new one");
     assert!(second.0.jid != first.0.jid && second.0.targeted.len() == 2);
-    assert_eq!(scene.masters[0].truth.replica().state().open_jobs().len(), 2);
+    assert_eq!(scene.masters[0].truth.replica().tables().open_jobs().len(), 2);
 }
 
 #[tokio::test(start_paused = true)]

@@ -21,16 +21,16 @@ fn delete(keys: Vec<(MinionId, saltern_wire::crypto::Fingerprint)>) -> KeyComman
 async fn a_stranger_waits_and_hears_of_its_acceptance_at_another_master() {
     let scene = Scene::new(2).await;
     let mut minion = scene.attach(0, "web-1").await;
-    assert_eq!(minion.standing().await, Standing::Pending);
-    let record = scene.masters[1].truth.replica().state().key(&id("web-1")).expect("submitted");
+    assert_eq!(minion.key_status().await, KeyStatus::Pending);
+    let record = scene.masters[1].truth.replica().tables().key(&id("web-1")).expect("submitted");
     assert_eq!((record.state, record.public_key), (KeyState::Pending, key_of("web-1").public_key()));
     assert!(minion.ping().await, "it may ping");
     assert_eq!(minion.call(Call::Facts(saltern_wire::Map::new())).await.1, Err(Refusal::NotAccepted));
     assert_eq!(scene.presence_of("web-1")[0].1, None, "who waits is not shown");
 
     scene.masters[1].truth.decide(accept, &id("web-1"), &key_of("web-1")).expect("accepted");
-    let Standing::Accepted { ordinal } = minion.standing().await else { panic!("it is accepted") };
-    assert_eq!(scene.masters[0].truth.replica().state().ordinal_of(&id("web-1")), Some(ordinal));
+    let KeyStatus::Accepted { ordinal } = minion.key_status().await else { panic!("it is accepted") };
+    assert_eq!(scene.masters[0].truth.replica().tables().ordinal_of(&id("web-1")), Some(ordinal));
     let Some(ToMinion::Directory(directory)) = minion.next().await else { panic!("the directory comes first") };
     assert_eq!(directory.verify(&ca().public_key()).expect("signed by the CA").masters.len(), 2);
     let grant = minion.granted().await;
@@ -50,21 +50,21 @@ async fn a_deleted_minion_is_out_at_once_and_the_others_get_a_new_key() {
     let mut subscribed = scene.subscribe(0, "gone", &grant).await;
     scene.masters[1].truth.decide(delete, &id("gone"), &key_of("gone")).expect("deleted");
     // Nothing but its last words: above all not the key that follows.
-    assert_eq!(gone.next().await, Some(ToMinion::Standing(Standing::Deleted)));
+    assert_eq!(gone.next().await, Some(ToMinion::KeyStatus(KeyStatus::Deleted)));
     assert!(matches!(gone.next().await, Some(ToMinion::Bye { reason, .. }) if reason.contains("deleted")));
     assert_eq!(gone.next().await, None);
     let rekey = |message| if let ToMinion::Rekey(key) = message { Some(key) } else { None };
     let key = stays.until(rekey).await;
     assert!(key.epoch > grant.key.epoch && key.key != grant.key.key);
     assert!(other.until(rekey).await.epoch > first.key.epoch, "at every master");
-    // Its subscription is cut: it ends, instead of bringing beacons for ever.
+    // Its subscription is cut: it ends, instead of bringing keepalives for ever.
     let cut = async { while subscribed.recv().await.is_ok() {} };
     tokio::time::timeout(Duration::from_secs(60), cut).await.expect("the fan-out is closed to it");
     eventually("it is shown nowhere", || scene.presence_of("gone").iter().all(|at| at.0 == Presentness::Disconnected))
         .await;
     // It may enrol again, and waits.
     let mut again = scene.attach(1, "gone").await;
-    assert_eq!(again.standing().await, Standing::Pending);
+    assert_eq!(again.key_status().await, KeyStatus::Pending);
 }
 
 #[tokio::test(start_paused = true)]
@@ -72,11 +72,11 @@ async fn a_rejected_key_gets_nowhere() {
     let scene = Scene::new(2).await;
     let (mut minion, _) = scene.join(0, "web-1").await;
     scene.masters[1].truth.decide(reject, &id("web-1"), &key_of("web-1")).expect("rejected");
-    assert_eq!(minion.standing().await, Standing::Rejected);
+    assert_eq!(minion.key_status().await, KeyStatus::Rejected);
     assert!(minion.dismissed().await.contains("rejected"));
     for place in 0..2 {
         let mut again = scene.attach(place, "web-1").await;
-        assert_eq!(again.standing().await, Standing::Rejected);
+        assert_eq!(again.key_status().await, KeyStatus::Rejected);
         assert!(again.dismissed().await.contains("rejected"));
         assert!(again.next().await.is_none());
     }
@@ -89,9 +89,9 @@ async fn a_master_that_lags_gives_a_revoked_key_no_session() {
     scene.masters[1].truth.hold();
     scene.masters[0].truth.decide(delete, &id("web-1"), &key_of("web-1")).expect("deleted");
     let lagging = scene.masters[1].truth.replica();
-    assert!(lagging.state().ordinal_of(&id("web-1")).is_some(), "it does not know yet");
+    assert!(lagging.tables().ordinal_of(&id("web-1")).is_some(), "it does not know yet");
     let mut again = scene.attach(1, "web-1").await;
-    assert_eq!(again.standing().await, Standing::Pending, "deleted and enrolled anew, not accepted");
+    assert_eq!(again.key_status().await, KeyStatus::Pending, "deleted and enrolled anew, not accepted");
 }
 
 #[tokio::test(start_paused = true)]
@@ -102,7 +102,7 @@ async fn a_master_that_wakes_up_asks_before_it_lets_anybody_in() {
     scene.masters[1].truth.wake();
     scene.masters[0].truth.decide(delete, &id("web-1"), &key_of("web-1")).expect("deleted while it slept");
     let mut again = scene.attach(1, "web-1").await;
-    assert_eq!(again.standing().await, Standing::Pending, "deleted and enrolled anew, not accepted");
+    assert_eq!(again.key_status().await, KeyStatus::Pending, "deleted and enrolled anew, not accepted");
 }
 
 #[tokio::test(start_paused = true)]
@@ -110,12 +110,12 @@ async fn an_impersonator_is_denied_and_the_real_one_notices_nothing() {
     let scene = Scene::new(1).await;
     let (mut real, _) = scene.join(0, "web-1").await;
     let mut false_one = Minion::attach(&scene.network, 0, "web-1", key_of("mallory"), 1).await;
-    assert_eq!(false_one.standing().await, Standing::Denied);
+    assert_eq!(false_one.key_status().await, KeyStatus::Denied);
     assert!(false_one.dismissed().await.contains("another key"));
     assert!(false_one.next().await.is_none());
     assert!(real.ping().await);
     assert_eq!(scene.presence_of("web-1"), [(Presentness::Connected, Some(MasterId(1)))]);
-    let denied = scene.masters[0].truth.replica().state().denied_of(&id("web-1")).expect("readable");
+    let denied = scene.masters[0].truth.replica().tables().denied_of(&id("web-1")).expect("readable");
     assert_eq!(denied.iter().map(|record| record.public_key).collect::<Vec<_>>(), [key_of("mallory").public_key()]);
 }
 
@@ -178,7 +178,7 @@ async fn facts_are_proposed_once_and_again_when_they_change() {
     for (os, expect) in [("Debian", 1), ("Debian", 1), ("Fedora", 2)] {
         assert_eq!(minion.call(Call::Facts(facts(os))).await.1, Ok(Answer::Done));
         assert_eq!(proposed() - before, expect, "{os}");
-        let held = scene.masters[0].truth.replica().state().facts(&id("web-1")).expect("readable").expect("reported");
+        let held = scene.masters[0].truth.replica().tables().facts(&id("web-1")).expect("readable").expect("reported");
         assert_eq!((held.facts, held.incarnation), (facts(os), 1));
     }
     let (mut again, _) = scene.join(0, "web-1").await;

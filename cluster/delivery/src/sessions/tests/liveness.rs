@@ -45,14 +45,14 @@ async fn a_stopped_master_says_bye_and_its_minions_are_unknown_until_they_turn_u
 
 #[tokio::test(start_paused = true)]
 async fn a_change_of_quorum_is_told_at_once() {
-    let scene = Scene::with(1, Settings { beacon_interval_ms: 3_600_000, ..Settings::default() }).await;
+    let scene = Scene::with(1, Settings { keepalive_interval_ms: 3_600_000, ..Settings::default() }).await;
     let (_minion, grant) = scene.join(0, "web-1").await;
     let mut subscriber = scene.subscribe(0, "web-1", &grant).await;
     scene.masters[0].truth.set_quorum(false, Duration::from_secs(1));
     let within = Duration::from_secs(5);
-    let told = tokio::time::timeout(within, subscriber.recv()).await.expect("long before the next beacon");
-    let Ok(saltern_wire::fanout::Broadcast::Beacon(beacon)) = told else { panic!("a beacon, not {told:?}") };
-    assert!(!beacon.quorum);
+    let told = tokio::time::timeout(within, subscriber.recv()).await.expect("long before the next keepalive");
+    let Ok(saltern_wire::fanout::Broadcast::Keepalive(keepalive)) = told else { panic!("a keepalive, not {told:?}") };
+    assert!(!keepalive.quorum);
 }
 
 #[tokio::test(start_paused = true)]
@@ -72,7 +72,7 @@ async fn every_missing_answer_has_its_reason() {
     let reasons = || {
         let master = &scene.masters[0];
         let view = crate::watch::job_view(
-            master.truth.replica().state(),
+            master.truth.replica().tables(),
             &master.presence,
             jid,
             &crate::watch::Returns::All(1 << 20),

@@ -16,7 +16,7 @@ use crate::publish;
 use crate::submit::Jobs;
 use crate::watch::Watch;
 use saltern_consensus::mesh::presence::{Heard, PresenceUpdate};
-use saltern_consensus::replica::memory::{CLUSTER, Together, ca, certificate, master_key};
+use saltern_consensus::replica::memory::{CLUSTER, MemoryReplica, ca, certificate, master_key};
 use saltern_pubsub::call::{MinionCredentials, Session as Dialled};
 use saltern_pubsub::clock::SystemEntropy;
 use saltern_pubsub::disk::SystemDisk;
@@ -36,12 +36,12 @@ use tokio_util::sync::DropGuard;
 
 /// A master without Raft, mesh and API.
 pub(super) struct Master {
-    pub(super) truth: Together,
+    pub(super) truth: MemoryReplica,
     pub(super) sessions: Sessions,
     pub(super) presence: Presence,
     pub(super) jobs: Jobs,
     pub(super) watch: Watch,
-    pub(super) witness: Arc<Witness>,
+    pub(super) rejections: Arc<RejectionLog>,
     /// Whether what it publishes is lost on the way.
     pub(super) lossy: Arc<AtomicBool>,
     stop: DropGuard,
@@ -107,7 +107,7 @@ impl Scene {
     /// Masters whose gates let in so many connections.
     pub(super) async fn behind(masters: u64, settings: Settings, connections_max: u64) -> Self {
         let network = MemoryNetwork::new();
-        let truths = Together::found_with(masters, settings);
+        let truths = MemoryReplica::found_with(masters, settings);
         let road = Arc::default();
         let mut started = Vec::new();
         for truth in truths {
@@ -131,7 +131,7 @@ impl Scene {
 
     /// The same, accepted by an operator before, up to its grant.
     pub(super) async fn join(&self, place: usize, name: &str) -> (Minion, Grant) {
-        if self.masters[0].truth.replica().state().ordinal_of(&id(name)).is_none() {
+        if self.masters[0].truth.replica().tables().ordinal_of(&id(name)).is_none() {
             self.masters[0].truth.enrol(&id(name), &key_of(name));
         }
         let mut minion = self.attach(place, name).await;
@@ -156,7 +156,7 @@ impl Scene {
 
 async fn start(
     network: &MemoryNetwork,
-    truth: Together,
+    truth: MemoryReplica,
     road: &Arc<Mutex<BTreeMap<MasterId, Presence>>>,
     connections_max: u64,
 ) -> Master {
@@ -172,8 +172,8 @@ async fn start(
     let presence = Presence::new(Arc::clone(&replica), io.clone());
     road.lock().expect("whole").insert(MasterId(number), presence.clone());
     presence.start(Arc::new(Direct(Arc::clone(road), MasterId(number))), &tasks, cancel.clone());
-    let witness = Witness::new(Arc::clone(&io.clock));
-    let inbox = Inbox::start(Arc::clone(&replica), Arc::clone(&io.clock), Arc::clone(&witness), &tasks, &cancel);
+    let rejections = RejectionLog::new(Arc::clone(&io.clock));
+    let inbox = Inbox::start(Arc::clone(&replica), Arc::clone(&io.clock), Arc::clone(&rejections), &tasks, &cancel);
     let inner = io.transport.fanout(&Address::new(format!("m{number}"), 4505)).await.expect("a free port");
     let lossy = Arc::new(AtomicBool::new(false));
     let fanout = Arc::new(Lossy { inner, losing: Arc::clone(&lossy) });
@@ -191,16 +191,16 @@ async fn start(
         },
         presence: presence.clone(),
         inbox,
-        witness: Arc::clone(&witness),
+        rejections: Arc::clone(&rejections),
         connections_max,
     };
     let sessions = Sessions::start(parts, listener, &tasks, cancel.clone());
     publish::start(Arc::clone(&replica), io, publisher, sessions.clone(), &tasks, cancel.clone());
     let jobs = Jobs::signing_with(Arc::clone(&replica), CLUSTER, Arc::new(master_key(number)));
-    let (watch, keeping) = Watch::new(replica, presence.clone(), Arc::clone(&witness));
+    let (watch, keeping) = Watch::new(replica, presence.clone(), Arc::clone(&rejections));
     let stopping = cancel.clone();
     tasks.spawn(async move { stopping.run_until_cancelled(keeping).await });
-    Master { truth, sessions, presence, jobs, watch, witness, lossy, stop: cancel.drop_guard() }
+    Master { truth, sessions, presence, jobs, watch, rejections, lossy, stop: cancel.drop_guard() }
 }
 
 impl Master {
@@ -298,8 +298,8 @@ impl Minion {
         }
     }
 
-    pub(super) async fn standing(&mut self) -> Standing {
-        self.until(|message| if let ToMinion::Standing(standing) = message { Some(standing) } else { None }).await
+    pub(super) async fn key_status(&mut self) -> KeyStatus {
+        self.until(|message| if let ToMinion::KeyStatus(key_status) = message { Some(key_status) } else { None }).await
     }
 
     pub(super) async fn granted(&mut self) -> Grant {

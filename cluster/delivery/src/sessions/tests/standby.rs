@@ -22,7 +22,7 @@ async fn a_session_that_waits_gets_nothing_and_is_nobodys_presence_until_it_is_n
     let scene = Scene::new(2).await;
     let (works, _) = scene.join(0, "web-1").await;
     let mut waits = scene.wait_beside(1, "web-1", 1).await;
-    assert!(matches!(waits.standing().await, Standing::Accepted { .. }));
+    assert!(matches!(waits.key_status().await, KeyStatus::Accepted { .. }));
     let jid = scene.submit(0, "*", 60_000).await;
     assert!(waits.quiet(Duration::from_secs(10), is_work).await);
     assert!(waits.ping().await);
@@ -51,7 +51,7 @@ async fn a_session_that_waits_does_not_keep_the_seat_of_a_dead_one_that_it_repla
     let (_dead, _) = scene.join(0, "web-1").await;
     let (_works, _) = scene.join(1, "web-1").await;
     let mut waits = scene.wait_beside(0, "web-1", 2).await;
-    waits.standing().await;
+    waits.key_status().await;
     let there = (saltern_wire::api::Presence::Connected, Some(MasterId(2)));
     eventually("it is seen where it works, by all", || scene.presence_of("web-1") == [there, there]).await;
     assert_eq!(scene.masters[0].sessions.roster().counts(), Counts { attached: 1, accepted: 0, standby: 1 });
@@ -62,7 +62,7 @@ async fn a_revoked_key_loses_the_session_that_waits_too() {
     let scene = Scene::new(2).await;
     let (_works, _) = scene.join(0, "web-1").await;
     let mut waits = scene.wait_beside(1, "web-1", 1).await;
-    waits.standing().await;
+    waits.key_status().await;
     let delete = |keys| saltern_store::command::KeyCommand::Delete { keys, by: "root".into() };
     scene.masters[0].truth.decide(delete, &id("web-1"), &key_of("web-1")).expect("deleted");
     assert!(waits.dismissed().await.contains("deleted"));
@@ -74,7 +74,7 @@ async fn a_stranger_has_no_second_session_and_submits_no_key_by_it() {
     let scene = Scene::new(2).await;
     let mut stranger = scene.wait_beside(1, "nobody", 1).await;
     assert!(stranger.dismissed().await.contains("only an accepted minion"));
-    assert!(scene.masters[0].truth.replica().state().key(&id("nobody")).is_none());
+    assert!(scene.masters[0].truth.replica().tables().key(&id("nobody")).is_none());
 }
 
 #[tokio::test(start_paused = true)]
@@ -96,7 +96,7 @@ async fn sessions_that_wait_leave_room_behind_the_gate_that_the_operator_chose()
     let mut waits = Vec::new();
     for number in 0..8 {
         let mut minion = scene.wait_beside(1, &format!("web-{number}"), 1).await;
-        minion.standing().await;
+        minion.key_status().await;
         waits.push(minion);
     }
     let mut late = scene.wait_beside(1, "web-8", 1).await;
@@ -122,7 +122,7 @@ async fn who_is_sent_elsewhere_is_asked_once_and_the_move_is_told_as_one() {
     let scene = Scene::new(2).await;
     let mut events = Box::pin(scene.masters[0].watch.events(None));
     let (mut minion, _) = scene.join(0, "web-1").await;
-    let ordinal = scene.masters[0].truth.replica().state().ordinal_of(&id("web-1")).expect("accepted");
+    let ordinal = scene.masters[0].truth.replica().tables().ordinal_of(&id("web-1")).expect("accepted");
     let stranger = Ordinal(99);
     let to = Some(MasterId(2));
     let verdicts = scene.masters[0].sessions.dispatch(&[ordinal, stranger], to);
@@ -172,7 +172,7 @@ async fn while_the_minions_of_a_dead_master_change_over_answers_give_way_and_pin
     let jid = scene.submit(0, "busy", 60_000).await;
     busy.offered().await;
     let shared = &scene.masters[0].sessions.shared;
-    shared.rush.begin(1_000, shared.io.clock.monotonic());
+    shared.failover_priority.begin(1_000, shared.io.clock.monotonic());
     let (_, accepted) = busy.call(Call::Accept(vec![jid])).await;
     accepted.expect("what was on its way is answered");
     busy.tell(ToMaster::Ping { sequence: 99, round_trip_us: None }).await;
@@ -180,7 +180,7 @@ async fn while_the_minions_of_a_dead_master_change_over_answers_give_way_and_pin
     assert!(busy.quiet(Duration::from_millis(500), pong).await, "nothing more is read from it");
     idle.ping().await;
     for _ in 0..1_000 {
-        shared.rush.handle_seated();
+        shared.failover_priority.handle_seated();
     }
     assert!(!busy.quiet(Duration::from_millis(500), pong).await, "all are seated: it goes on");
 }

@@ -107,7 +107,7 @@ async fn who_takes_slots_for_nothing_is_named_and_keeps_nobody_waiting() {
     let master = &scene.masters[0];
     master.truth.enrol(&id("web-1"), &key_of("web-1"));
     tokio::time::sleep(Duration::from_secs(1)).await;
-    let mut notices = master.witness.subscribe();
+    let mut notices = master.rejections.subscribe();
     // One host that comes again and again, says its first word, and leaves.
     for _ in 0..1_500 {
         let mut link = scene.network.host("rogue").dial(&Address::new("m1", 4506)).await.expect("it listens");

@@ -12,7 +12,7 @@ use hyper_util::rt::TokioIo;
 use hyper_util::service::TowerToHyperService;
 use saltern_consensus::ca::Unsigned;
 use saltern_consensus::ca::root_key::RootKey;
-use saltern_consensus::pki::signer::Wanted;
+use saltern_consensus::pki::signer::Signable;
 use saltern_consensus::pki::{Authority, Credentials, tls};
 use saltern_consensus::replica::Replica;
 use saltern_consensus::truth::{Committed, Lane, ProposeError, Quorum};
@@ -20,7 +20,7 @@ use saltern_pubsub::clock::{SystemClock, SystemEntropy};
 use saltern_pubsub::disk::SystemDisk;
 use saltern_store::command::{Command, MasterCommand, Proposal};
 use saltern_store::kv::memory::MemoryEngine;
-use saltern_store::{AppliedEntry, Item, Payload, Soundness, State};
+use saltern_store::{AppliedEntry, Item, Payload, Soundness, Tables};
 use saltern_wire::access::Actor;
 use saltern_wire::api::{
     Answer, Failure, FailureBody, FailureCode, JoinGrant, JoinRequest, JoinSecret, JoinTokenRequest, Joiner,
@@ -40,7 +40,7 @@ use tokio_util::task::TaskTracker;
 
 /// A cluster of one master without Raft: every proposal is applied at once.
 pub(super) struct Founder {
-    pub(super) state: Arc<State>,
+    pub(super) state: Arc<Tables>,
     pub(super) credentials: Credentials,
     next: Mutex<u64>,
     /// Applied just before the next directory that is proposed: another change that came first.
@@ -59,7 +59,7 @@ impl Founder {
         let folder = &config.data_dir;
         init(config, RootKey::draw(&SystemEntropy), &SystemDisk, &SystemEntropy, &SystemClock::new()).expect("founded");
         let founder = Self {
-            state: State::open(Arc::new(MemoryEngine::new()), Path::new("/state"), Soundness::new())
+            state: Tables::open(Arc::new(MemoryEngine::new()), Path::new("/state"), Soundness::new())
                 .expect("an empty disk"),
             credentials: Credentials::load(&SystemDisk, folder).expect("loaded"),
             next: Mutex::new(1),
@@ -114,7 +114,7 @@ impl Replica for Founder {
     fn id(&self) -> MasterId {
         self.credentials.master
     }
-    fn state(&self) -> &Arc<State> {
+    fn tables(&self) -> &Arc<Tables> {
         &self.state
     }
     fn subscribe(&self) -> broadcast::Receiver<Arc<AppliedEntry>> {
@@ -129,7 +129,7 @@ impl Replica for Founder {
     fn now(&self) -> LogicalTime {
         self.state.time()
     }
-    async fn sign(&self, wanted: &Wanted) -> Result<Signature, Unsigned> {
+    async fn sign(&self, wanted: &Signable) -> Result<Signature, Unsigned> {
         Ok(self.ca_key().sign_alone(&wanted.message(&self.state).map_err(Unsigned)?))
     }
     async fn confirm(&self, _: Duration) -> Result<Revision, ProposeError> {

@@ -9,7 +9,7 @@ use std::collections::{BTreeMap, BTreeSet};
 
 /// What stands now.
 #[derive(Debug, Clone)]
-pub struct Ground<'a> {
+pub struct Situation<'a> {
     /// What is wanted so far.
     pub directory: &'a Directory,
     /// Who votes.
@@ -41,7 +41,7 @@ pub struct NoSuchMaster {
     known: String,
 }
 
-impl Ground<'_> {
+impl Situation<'_> {
     /// The master of this name or number.
     pub fn find(&self, wanted: &str) -> Result<&MasterRecord, NoSuchMaster> {
         let named = self.directory.masters.iter().find(|master| master.name == wanted);
@@ -109,7 +109,7 @@ impl Ground<'_> {
 
 /// A plan in the making.
 struct Draft<'a> {
-    ground: &'a Ground<'a>,
+    situation: &'a Situation<'a>,
     subject: &'a MasterRecord,
     change: MemberChange,
     after: BTreeSet<MasterId>,
@@ -120,18 +120,18 @@ struct Draft<'a> {
 }
 
 impl<'a> Draft<'a> {
-    fn of(ground: &'a Ground<'a>, change: MemberChange, subject: &'a MasterRecord) -> Self {
-        let (after, steps, warnings) = (ground.decided(), Vec::new(), Vec::new());
-        Self { ground, subject, change, after, next: None, steps, warnings, refused: None }
+    fn of(situation: &'a Situation<'a>, change: MemberChange, subject: &'a MasterRecord) -> Self {
+        let (after, steps, warnings) = (situation.decided(), Vec::new(), Vec::new());
+        Self { situation, subject, change, after, next: None, steps, warnings, refused: None }
     }
 
     fn promote(&mut self) {
         let (subject, name) = (self.subject, &self.subject.name);
-        let votes = self.ground.voters.contains(&subject.id);
+        let votes = self.situation.voters.contains(&subject.id);
         if subject.role == Role::Voter && votes {
             return;
         }
-        let wanted = self.ground.directory.masters.iter().filter(|master| master.role == Role::Voter);
+        let wanted = self.situation.directory.masters.iter().filter(|master| master.role == Role::Voter);
         let others = wanted.filter(|master| master.id != subject.id).count();
         if others >= VOTERS_MAX {
             let cause = format!(
@@ -140,7 +140,7 @@ impl<'a> Draft<'a> {
             );
             return self.refuse(cause);
         }
-        if !self.ground.reachable.contains(&subject.id) {
+        if !self.situation.reachable.contains(&subject.id) {
             let before = self.tolerance_before();
             let cause = format!(
                 "{name} does not answer, and a voter that does not answer makes the majority larger without helping to \
@@ -150,7 +150,7 @@ impl<'a> Draft<'a> {
             return self.refuse(cause);
         }
         self.after.insert(subject.id);
-        match self.ground.lag.get(&subject.id) {
+        match self.situation.lag.get(&subject.id) {
             Some(lag) if *lag <= LAG_MAX => {}
             Some(lag) => self.steps.push(format!("{name} catches up: it lacks {lag} entries")),
             None => self.steps.push(format!("{name} catches up; how far it is, is not known yet")),
@@ -169,7 +169,7 @@ impl<'a> Draft<'a> {
 
     fn demote(&mut self) {
         let (subject, name) = (self.subject, &self.subject.name);
-        if subject.role == Role::Learner && !self.ground.voters.contains(&subject.id) {
+        if subject.role == Role::Learner && !self.situation.voters.contains(&subject.id) {
             return;
         }
         self.after.remove(&subject.id);
@@ -188,7 +188,7 @@ impl<'a> Draft<'a> {
     fn remove(&mut self) {
         let (subject, name) = (self.subject, &self.subject.name);
         self.after.remove(&subject.id);
-        if self.ground.directory.masters.len() == 1 {
+        if self.situation.directory.masters.len() == 1 {
             return self.refuse(format!(
                 "{name} is the only master: without it there is no cluster. Let another one join first"
             ));
@@ -199,11 +199,11 @@ impl<'a> Draft<'a> {
         self.hand_over();
         self.steps
             .push(format!("the directory that minions obey no longer names {name}: nobody takes its word any more"));
-        if self.ground.voters.contains(&subject.id) {
+        if self.situation.voters.contains(&subject.id) {
             self.steps.push(format!("{name} leaves the voters"));
         }
-        if self.ground.reachable.contains(&subject.id) {
-            let minions = self.ground.minions.get(&subject.id).copied().unwrap_or(0);
+        if self.situation.reachable.contains(&subject.id) {
+            let minions = self.situation.minions.get(&subject.id).copied().unwrap_or(0);
             self.steps.push(format!("{name} ends by itself; its {minions} minions go to other masters"));
             if minions > 0 && subject.state != MasterState::Draining {
                 self.warnings
@@ -229,9 +229,11 @@ impl<'a> Draft<'a> {
             MasterState::Active => {}
         }
         let takes = |record: &&MasterRecord| {
-            record.id != subject.id && record.state == MasterState::Active && self.ground.reachable.contains(&record.id)
+            record.id != subject.id
+                && record.state == MasterState::Active
+                && self.situation.reachable.contains(&record.id)
         };
-        if !self.ground.directory.masters.iter().any(|record| takes(&record)) {
+        if !self.situation.directory.masters.iter().any(|record| takes(&record)) {
             let cause = format!(
                 "no other master is active and answers: the minions of {name} would have nowhere to go. Start another one, \
                  or undrain one"
@@ -239,7 +241,7 @@ impl<'a> Draft<'a> {
             return self.refuse(cause);
         }
         self.hand_over();
-        let minions = self.ground.minions.get(&subject.id).copied().unwrap_or(0);
+        let minions = self.situation.minions.get(&subject.id).copied().unwrap_or(0);
         self.steps.push(format!(
             "{name} asks its {minions} minions to move, one after the other; new ones prefer other masters"
         ));
@@ -262,7 +264,7 @@ impl<'a> Draft<'a> {
     fn bears(&mut self, what: &str) -> bool {
         let name = &self.subject.name;
         let (all, need) = (self.after.len(), majority(self.after.len()));
-        let answer = self.after.intersection(&self.ground.reachable).count();
+        let answer = self.after.intersection(&self.situation.reachable).count();
         if all == 0 {
             self.refuse(format!(
                 "{name} is the only voter: without it nobody decides. Promote another master first, or let one join"
@@ -270,8 +272,8 @@ impl<'a> Draft<'a> {
             return false;
         }
         if answer < need {
-            let dead = self.after.difference(&self.ground.reachable).copied();
-            let silent = self.ground.names(dead).join(", ");
+            let dead = self.after.difference(&self.situation.reachable).copied();
+            let silent = self.situation.names(dead).join(", ");
             let remedy = if self.change == MemberChange::Remove { "remove" } else { "remove or demote" };
             self.refuse(format!(
                 "with {name} {what}, {answer} of {all} voters answer and {need} are needed: writes would stop. Bring {silent} \
@@ -287,13 +289,13 @@ impl<'a> Draft<'a> {
     }
 
     fn hand_over(&mut self) {
-        if self.ground.leader == Some(self.subject.id) {
+        if self.situation.leader == Some(self.subject.id) {
             self.steps.push(format!("{} leads now: it hands leadership over first", self.subject.name));
         }
     }
 
     fn successor(&self) -> Directory {
-        let mut next = self.ground.directory.clone();
+        let mut next = self.situation.directory.clone();
         next.version += 1;
         next
     }
@@ -309,26 +311,26 @@ impl<'a> Draft<'a> {
     }
 
     fn tolerance_before(&self) -> u32 {
-        self.ground.tolerance(&self.ground.decided())
+        self.situation.tolerance(&self.situation.decided())
     }
 
     fn tolerance_after(&self) -> u32 {
-        self.ground.tolerance(&self.after)
+        self.situation.tolerance(&self.after)
     }
 
     fn finish(self) -> Plan {
-        let before = self.ground.names(self.ground.decided());
+        let before = self.situation.names(self.situation.decided());
         let tolerance = (self.tolerance_before(), self.tolerance_after());
         let (steps, next) = if self.refused.is_some() { (Vec::new(), None) } else { (self.steps, self.next) };
         let view = MemberPlan {
             change: self.change,
             master: self.subject.id,
             name: self.subject.name.clone(),
-            directory: (self.ground.directory.generation, self.ground.directory.version),
+            directory: (self.situation.directory.generation, self.situation.directory.version),
             steps,
             warnings: self.warnings,
             refused: self.refused,
-            voters: (before, self.ground.names(self.after)),
+            voters: (before, self.situation.names(self.after)),
             tolerance,
         };
         Plan { view, next }

@@ -38,7 +38,7 @@ pub struct Cluster<'a> {
     /// Who leads.
     pub leader: Option<MasterId>,
     /// How far they are from each other.
-    pub ways: &'a BTreeMap<(MasterId, MasterId), RoundTrip>,
+    pub latencies: &'a BTreeMap<(MasterId, MasterId), RoundTrip>,
     /// Raft's timing.
     pub timing: Timing,
     /// The region that is to lead; empty for none.
@@ -218,12 +218,12 @@ impl Cluster<'_> {
     /// Round trips of a commit by `leader`: to the farthest of the nearest voters that make a majority with it.
     fn commit_us(&self, leader: MasterId, alive: &[&Member], majority: usize) -> Option<u64> {
         let others = alive.iter().filter(|member| member.id != leader);
-        let way = |member: &&Member| self.ways.get(&pair(leader, member.id)).map(|way| way.p50_us);
-        let mut ways: Vec<u64> = others.filter_map(way).collect();
-        ways.sort_unstable();
+        let way = |member: &&Member| self.latencies.get(&pair(leader, member.id)).map(|way| way.p50_us);
+        let mut latencies: Vec<u64> = others.filter_map(way).collect();
+        latencies.sort_unstable();
         match majority.saturating_sub(1) {
             0 => Some(0),
-            needed => ways.get(needed - 1).copied(),
+            needed => latencies.get(needed - 1).copied(),
         }
     }
 

@@ -21,29 +21,29 @@ fn members(text: &str) -> Vec<Member> {
 }
 
 /// Every pair by the distance of its regions.
-fn ways(members: &[Member]) -> BTreeMap<(MasterId, MasterId), RoundTrip> {
+fn latencies(members: &[Member]) -> BTreeMap<(MasterId, MasterId), RoundTrip> {
     let far = |one: &str, other: &str| match (one.min(other), one.max(other)) {
         ("eu", "us") => 80,
         ("ap", "eu") => 150,
         ("ap", "us") => 220,
         _ => 1,
     };
-    let mut ways = BTreeMap::new();
+    let mut latencies = BTreeMap::new();
     for one in members {
         for other in members.iter().filter(|other| other.id > one.id) {
             let us = far(&one.region, &other.region) * 1_000;
-            ways.insert(pair(one.id, other.id), RoundTrip { p50_us: us, p99_us: us, count: 100 });
+            latencies.insert(pair(one.id, other.id), RoundTrip { p50_us: us, p99_us: us, count: 100 });
         }
     }
-    ways
+    latencies
 }
 
 fn told(text: &str, leader: &str, preferred_region: &str, lose: &str) -> Result<Forecast, LossError> {
     let members = members(text);
     let leader = members.iter().find(|member| member.name == leader).map(|member| member.id);
-    let ways = ways(&members);
+    let latencies = latencies(&members);
     let timing = Profile::Geo.timing();
-    let cluster = Cluster { members: &members, leader, ways: &ways, timing, preferred_region };
+    let cluster = Cluster { members: &members, leader, latencies: &latencies, timing, preferred_region };
     forecast(&cluster, &Loss::parse_all(lose)?)
 }
 
@@ -112,8 +112,8 @@ fn learners_neither_help_nor_hurt() {
 #[test]
 fn what_was_not_measured_is_not_made_up() {
     let members = members(THREE);
-    let (leader, ways, timing) = (Some(MasterId(1)), BTreeMap::new(), Profile::Geo.timing());
-    let cluster = Cluster { members: &members, leader, ways: &ways, timing, preferred_region: "" };
+    let (leader, latencies, timing) = (Some(MasterId(1)), BTreeMap::new(), Profile::Geo.timing());
+    let cluster = Cluster { members: &members, leader, latencies: &latencies, timing, preferred_region: "" };
     let forecast = forecast(&cluster, &[Loss::Region("eu".into())]).expect("known");
     assert!(forecast.after.candidates.iter().all(|candidate| candidate.commit_us.is_none()));
     assert!(forecast.notes.iter().any(|note| note.contains("ask again")), "{:?}", forecast.notes);

@@ -7,7 +7,7 @@
 //! A fault comes while every minion runs a job that changes something, which ends and is returned meanwhile. A round counts only
 //! if that one and a later one came back from every minion, once.
 
-use super::ground::{Ground, MASTERS, Moved, PATIENCE};
+use super::testbed::{MASTERS, Moved, PATIENCE, Testbed};
 use super::{Arguments, hole};
 use crate::fleet::jobs;
 use crate::measure::percentile;
@@ -53,38 +53,38 @@ impl Fault {
 }
 
 /// Rounds of one fault at the master with the most minions.
-pub async fn measure(arguments: &Arguments, ground: &mut Ground, fault: Fault) -> anyhow::Result<()> {
+pub async fn measure(arguments: &Arguments, testbed: &mut Testbed, fault: Fault) -> anyhow::Result<()> {
     let (mut gaps, mut lasts, mut drains) = (Vec::new(), Vec::new(), Vec::new());
     let mut orphans = 0;
     let mut tried = 0.0_f64;
     for round in 1..=arguments.rounds() {
-        ground.spread().await?;
-        let figures = ground.swarm.figures().await?;
+        testbed.spread().await?;
+        let figures = testbed.swarm.figures().await?;
         let (name, _) = figures.masters.iter().max_by_key(|(_, count)| **count).context("attached somewhere")?;
-        let number = ground.number_of(name)?;
+        let number = testbed.number_of(name)?;
         eprintln!("… {} of {name}, round {round}", fault.name());
         let before = figures.attempts;
-        let job = submit(ground, Some(number), RUNS).await?;
-        until_running(ground, job).await?;
+        let job = submit(testbed, Some(number), RUNS).await?;
+        until_running(testbed, job).await?;
         // Now, not before: one may have gone home meanwhile.
-        let own = ground.minions_of(name);
+        let own = testbed.minions_of(name);
         orphans = own.len();
-        let struck_us = ground.wall_us();
-        let drained = strike(ground, fault, number).await?;
-        let moved = until_moved(ground, name, &own).await?;
+        let struck_us = testbed.wall_us();
+        let drained = strike(testbed, fault, number).await?;
+        let moved = until_moved(testbed, name, &own).await?;
         let found = gaps_of(&moved, name, &own, struck_us, fault);
         ensure!(found.len() == own.len(), "{} of {} minions came back", found.len(), own.len());
         lasts.push(percentile(found.clone(), 100));
         gaps.extend(found);
         drains.extend(drained);
-        let after = ground.swarm.figures().await?;
+        let after = testbed.swarm.figures().await?;
         tried = tried.max((after.attempts - before) as f64 / orphans.max(1) as f64);
-        let later = submit(ground, Some(number), RUNS_LATER).await?;
+        let later = submit(testbed, Some(number), RUNS_LATER).await?;
         for jid in [job, later] {
-            settled(ground, jid, number).await?;
+            settled(testbed, jid, number).await?;
         }
         ensure!(after.doubled == 0, "{} jobs began twice on a minion", after.doubled);
-        mend(ground, fault, number).await?;
+        mend(testbed, fault, number).await?;
     }
     let name = fault.name();
     for (suffix, percent) in [("p50", 50), ("p99", 99), ("max", 100)] {
@@ -102,59 +102,59 @@ pub async fn measure(arguments: &Arguments, ground: &mut Ground, fault: Fault) -
 }
 
 /// A job for everybody that counts as changing something, and runs for `seconds`, through a master other than `not`.
-async fn submit(ground: &Ground, not: Option<usize>, seconds: f64) -> anyhow::Result<JobId> {
+async fn submit(testbed: &Testbed, not: Option<usize>, seconds: f64) -> anyhow::Result<JobId> {
     let others: Vec<usize> = (0..MASTERS).filter(|number| Some(*number) != not).collect();
     let job = jobs::for_all("test.sleep", &[serde_json::json!(seconds)]);
-    Ok(jobs::submit(&mut ground.cluster.client_of(&others), &job).await?.jid)
+    Ok(jobs::submit(&mut testbed.cluster.client_of(&others), &job).await?.jid)
 }
 
 /// Waits until every minion has begun it.
-async fn until_running(ground: &mut Ground, jid: JobId) -> anyhow::Result<()> {
-    let began = ground.clock.monotonic();
+async fn until_running(testbed: &mut Testbed, jid: JobId) -> anyhow::Result<()> {
+    let began = testbed.clock.monotonic();
     loop {
-        let mark = ground.swarm.order(&format!("job {jid}")).await?.mark.unwrap_or_default();
-        if mark.count >= ground.minions as u64 {
+        let mark = testbed.swarm.order(&format!("job {jid}")).await?.mark.unwrap_or_default();
+        if mark.count >= testbed.minions as u64 {
             return Ok(());
         }
         ensure!(
-            ground.clock.monotonic().saturating_sub(began) < PATIENCE,
+            testbed.clock.monotonic().saturating_sub(began) < PATIENCE,
             "{jid} runs on {} of {} minions",
             mark.count,
-            ground.minions
+            testbed.minions
         );
         tokio::time::sleep(LOOK).await;
     }
 }
 
 /// Every minion returned it.
-async fn settled(ground: &Ground, jid: JobId, not: usize) -> anyhow::Result<()> {
+async fn settled(testbed: &Testbed, jid: JobId, not: usize) -> anyhow::Result<()> {
     let others: Vec<usize> = (0..MASTERS).filter(|number| *number != not).collect();
-    let view = jobs::wait(&mut ground.cluster.client_of(&others), jid, PATIENCE).await?;
+    let view = jobs::wait(&mut testbed.cluster.client_of(&others), jid, PATIENCE).await?;
     let lost: Vec<_> = view.missing.iter().take(3).collect();
-    ensure!(view.returns.len() == ground.minions, "{jid}: {} returned, lost {lost:?} …", view.returns.len());
+    ensure!(view.returns.len() == testbed.minions, "{jid}: {} returned, lost {lost:?} …", view.returns.len());
     Ok(())
 }
 
 /// Does it. For a drain: how many seconds it took.
-async fn strike(ground: &mut Ground, fault: Fault, number: usize) -> anyhow::Result<Option<f64>> {
+async fn strike(testbed: &mut Testbed, fault: Fault, number: usize) -> anyhow::Result<Option<f64>> {
     match fault {
-        Fault::Kill => ground.cluster.fleet.masters[number].process.take().context("it runs")?.kill(),
-        Fault::Stop => ground.cluster.fleet.masters[number].process.as_ref().context("it runs")?.freeze(),
-        Fault::Blackhole => hole::cut(ground, number).await?,
+        Fault::Kill => testbed.cluster.fleet.masters[number].process.take().context("it runs")?.kill(),
+        Fault::Stop => testbed.cluster.fleet.masters[number].process.as_ref().context("it runs")?.freeze(),
+        Fault::Blackhole => hole::cut(testbed, number).await?,
         Fault::Drain => {
-            let began = ground.clock.monotonic();
-            change(ground, MemberChange::Drain, number).await?;
-            return Ok(Some(ground.clock.monotonic().saturating_sub(began).as_secs_f64()));
+            let began = testbed.clock.monotonic();
+            change(testbed, MemberChange::Drain, number).await?;
+            return Ok(Some(testbed.clock.monotonic().saturating_sub(began).as_secs_f64()));
         }
     }
     Ok(None)
 }
 
 /// Asks for a change and waits until the group has followed.
-async fn change(ground: &Ground, change: MemberChange, number: usize) -> anyhow::Result<()> {
-    let master = ground.cluster.fleet.masters[number].name.clone();
+async fn change(testbed: &Testbed, change: MemberChange, number: usize) -> anyhow::Result<()> {
+    let master = testbed.cluster.fleet.masters[number].name.clone();
     let request = |dry_run| MemberRequest { change, master: master.clone(), directory: None, dry_run };
-    let mut client = ground.client();
+    let mut client = testbed.client();
     let mut answer = client.post::<_, MemberAnswer>("/v1/cluster/members", &request(false)).await?.value;
     let waited = async {
         while !answer.complete {
@@ -167,24 +167,24 @@ async fn change(ground: &Ground, change: MemberChange, number: usize) -> anyhow:
 }
 
 /// Everything back as it was before.
-async fn mend(ground: &mut Ground, fault: Fault, number: usize) -> anyhow::Result<()> {
+async fn mend(testbed: &mut Testbed, fault: Fault, number: usize) -> anyhow::Result<()> {
     match fault {
-        Fault::Kill => ground.cluster.fleet.start_master(number)?,
-        Fault::Stop => ground.cluster.fleet.masters[number].process.as_ref().context("it was frozen")?.thaw(),
-        Fault::Blackhole => hole::heal(ground, number).await?,
-        Fault::Drain => change(ground, MemberChange::Undrain, number).await?,
+        Fault::Kill => testbed.cluster.fleet.start_master(number)?,
+        Fault::Stop => testbed.cluster.fleet.masters[number].process.as_ref().context("it was frozen")?.thaw(),
+        Fault::Blackhole => hole::heal(testbed, number).await?,
+        Fault::Drain => change(testbed, MemberChange::Undrain, number).await?,
     }
-    ground.cluster.wait_for_serving(number, BACK).await?;
-    ground.cluster.wait_for_voters(MASTERS).await?;
-    ground.wait_for_all("the fleet to be whole again").await?;
+    testbed.cluster.wait_for_serving(number, BACK).await?;
+    testbed.cluster.wait_for_voters(MASTERS).await?;
+    testbed.wait_for_all("the fleet to be whole again").await?;
     Ok(())
 }
 
 /// Waits until all of `own` work through another master than `name`, and gives what happened meanwhile.
-async fn until_moved(ground: &mut Ground, name: &str, own: &[String]) -> anyhow::Result<Vec<Moved>> {
-    let (mut all, began) = (Vec::new(), ground.clock.monotonic());
+async fn until_moved(testbed: &mut Testbed, name: &str, own: &[String]) -> anyhow::Result<Vec<Moved>> {
+    let (mut all, began) = (Vec::new(), testbed.clock.monotonic());
     loop {
-        all.extend(ground.moved());
+        all.extend(testbed.moved());
         let mut now: BTreeMap<&str, Option<&str>> = BTreeMap::new();
         for moved in &all {
             now.insert(&moved.minion, moved.master.as_deref());
@@ -195,7 +195,7 @@ async fn until_moved(ground: &mut Ground, name: &str, own: &[String]) -> anyhow:
         if missing == 0 {
             return Ok(all);
         }
-        let waited = ground.clock.monotonic().saturating_sub(began);
+        let waited = testbed.clock.monotonic().saturating_sub(began);
         ensure!(waited < BACK, "{missing} of {} minions of {name} are away after {} s", own.len(), waited.as_secs());
         tokio::time::sleep(Duration::from_millis(50)).await;
     }
@@ -225,33 +225,33 @@ fn gaps_of(moved: &[Moved], name: &str, own: &[String], struck_us: u64, fault: F
 }
 
 /// All masters die and start again at once: how long until everybody works.
-pub async fn restart_all(arguments: &Arguments, ground: &mut Ground) -> anyhow::Result<()> {
+pub async fn restart_all(arguments: &Arguments, testbed: &mut Testbed) -> anyhow::Result<()> {
     eprintln!("… all masters are killed and start again");
-    ground.moved();
-    for master in &mut ground.cluster.fleet.masters {
+    testbed.moved();
+    for master in &mut testbed.cluster.fleet.masters {
         master.process.take().context("it runs")?.kill();
     }
-    let struck_us = ground.wall_us();
+    let struck_us = testbed.wall_us();
     for number in 0..MASTERS {
-        ground.cluster.fleet.start_master(number)?;
+        testbed.cluster.fleet.start_master(number)?;
     }
     // Those that have not noticed yet still say that they work.
     let mut back: BTreeMap<String, Option<u64>> = BTreeMap::new();
-    let began = ground.clock.monotonic();
-    while back.values().flatten().count() < ground.minions {
-        for moved in ground.moved() {
+    let began = testbed.clock.monotonic();
+    while back.values().flatten().count() < testbed.minions {
+        for moved in testbed.moved() {
             let at = moved.master.is_some().then_some(moved.at_us);
             if at.is_none() || back.contains_key(&moved.minion) {
                 back.insert(moved.minion, at);
             }
         }
-        let waited = ground.clock.monotonic().saturating_sub(began);
-        ensure!(waited < PATIENCE, "{} of {} are back", back.values().flatten().count(), ground.minions);
+        let waited = testbed.clock.monotonic().saturating_sub(began);
+        ensure!(waited < PATIENCE, "{} of {} are back", back.values().flatten().count(), testbed.minions);
         tokio::time::sleep(Duration::from_millis(50)).await;
     }
     let last = back.values().flatten().max().copied().unwrap_or(struck_us);
-    arguments.put("restart_all_s", last.saturating_sub(struck_us) as f64 / 1e6, "s", ground.minions);
-    ground.cluster.wait_for_voters(MASTERS).await?;
+    arguments.put("restart_all_s", last.saturating_sub(struck_us) as f64 / 1e6, "s", testbed.minions);
+    testbed.cluster.wait_for_voters(MASTERS).await?;
     Ok(())
 }
 

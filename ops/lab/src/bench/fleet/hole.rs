@@ -1,7 +1,7 @@
 //! A master that hears nobody and is heard by nobody, and no connection tells: a drill holds back every message between it and the
 //! others, its minions among them. That takes no administrator of the machine, and it ends with the drill's lease at the latest.
 
-use super::ground::{Ground, MASTERS};
+use super::testbed::{MASTERS, Testbed};
 use anyhow::Context;
 use saltern_wire::Value;
 use saltern_wire::api::drill::{Direction, DrillRequest, DrillView, Fault, LEASE_MS_MAX};
@@ -10,23 +10,23 @@ use saltern_wire::api::drill::{Direction, DrillRequest, DrillView, Fault, LEASE_
 const DRILL: &str = "bench";
 
 /// Cuts the master `number` off.
-pub async fn cut(ground: &Ground, number: usize) -> anyhow::Result<()> {
-    ground.cluster.client(number).put::<_, Value>("/v1/config/drills_allowed", &serde_json::json!(true)).await?;
+pub async fn cut(testbed: &Testbed, number: usize) -> anyhow::Result<()> {
+    testbed.cluster.client(number).put::<_, Value>("/v1/config/drills_allowed", &serde_json::json!(true)).await?;
     let others = (0..MASTERS).filter(|other| *other != number);
-    let peers = others.map(|other| ground.cluster.fleet.masters[other].name.clone()).collect();
+    let peers = others.map(|other| testbed.cluster.fleet.masters[other].name.clone()).collect();
     let fault = Fault::Cut { peers, direction: Direction::Both, minions: true };
     let (drill, title) = (DRILL.to_owned(), "a master that nobody hears".to_owned());
-    ask(ground, number, &DrillRequest::Begin { drill: drill.clone(), title, lease_ms: LEASE_MS_MAX }).await?;
-    ask(ground, number, &DrillRequest::Strike { drill, fault, lasts_ms: LEASE_MS_MAX }).await
+    ask(testbed, number, &DrillRequest::Begin { drill: drill.clone(), title, lease_ms: LEASE_MS_MAX }).await?;
+    ask(testbed, number, &DrillRequest::Strike { drill, fault, lasts_ms: LEASE_MS_MAX }).await
 }
 
 /// Lets everything through again.
-pub async fn heal(ground: &Ground, number: usize) -> anyhow::Result<()> {
-    ask(ground, number, &DrillRequest::End { drill: DRILL.to_owned() }).await
+pub async fn heal(testbed: &Testbed, number: usize) -> anyhow::Result<()> {
+    ask(testbed, number, &DrillRequest::End { drill: DRILL.to_owned() }).await
 }
 
-async fn ask(ground: &Ground, number: usize, request: &DrillRequest) -> anyhow::Result<()> {
-    let mut client = ground.cluster.client(number);
+async fn ask(testbed: &Testbed, number: usize, request: &DrillRequest) -> anyhow::Result<()> {
+    let mut client = testbed.cluster.client(number);
     client.post::<_, DrillView>("/v1/drill", request).await.context("the master takes no part in a drill")?;
     Ok(())
 }

@@ -15,18 +15,18 @@
 
 mod aim;
 mod gaps;
-mod ground;
 mod hole;
 mod salt;
 mod small;
+mod testbed;
 mod work;
 
 use super::Output;
 use super::figure::Figure;
 use gaps::Fault;
-use ground::Ground;
 use salt::Salt;
 use std::path::PathBuf;
+use testbed::Testbed;
 
 /// What is measured.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, clap::ValueEnum)]
@@ -140,9 +140,9 @@ pub async fn run(arguments: &Arguments) -> anyhow::Result<()> {
     }
     let folder = tempfile::Builder::new().prefix("saltern-bench-").tempdir_in(arguments.folder())?;
     if ALL.iter().any(|part| *part != Part::Small && arguments.wants(*part)) {
-        let mut ground = Ground::lay(arguments, &folder.path().join("fleet")).await?;
-        large(arguments, &mut ground).await?;
-        ground.swarm.quit().await?;
+        let mut testbed = Testbed::lay(arguments, &folder.path().join("fleet")).await?;
+        large(arguments, &mut testbed).await?;
+        testbed.swarm.quit().await?;
     }
     if arguments.wants(Part::Small) {
         let ours = small::measure(arguments, &folder.path().join("small")).await?;
@@ -154,23 +154,23 @@ pub async fn run(arguments: &Arguments) -> anyhow::Result<()> {
 }
 
 /// Everything with the swarm.
-async fn large(arguments: &Arguments, ground: &mut Ground) -> anyhow::Result<()> {
-    work::memory_of_new(arguments, ground).await?;
+async fn large(arguments: &Arguments, testbed: &mut Testbed) -> anyhow::Result<()> {
+    work::memory_of_new(arguments, testbed).await?;
     if arguments.wants(Part::Memory) {
-        work::memory(arguments, ground).await?;
+        work::memory(arguments, testbed).await?;
     }
     if arguments.wants(Part::Attach) {
-        work::attach(arguments, ground).await?;
+        work::attach(arguments, testbed).await?;
     }
     if arguments.wants(Part::Ping) {
-        work::ping(arguments, ground).await?;
+        work::ping(arguments, testbed).await?;
     }
     if arguments.wants(Part::Publish) {
-        work::publish(arguments, ground).await?;
+        work::publish(arguments, testbed).await?;
     }
     if arguments.wants(Part::Jobs) {
-        work::jobs_to_one(arguments, ground).await?;
-        work::jobs_to_all(arguments, ground).await?;
+        work::jobs_to_one(arguments, testbed).await?;
+        work::jobs_to_all(arguments, testbed).await?;
     }
     for (part, fault) in [
         (Part::Kill, Fault::Kill),
@@ -179,11 +179,11 @@ async fn large(arguments: &Arguments, ground: &mut Ground) -> anyhow::Result<()>
         (Part::Drain, Fault::Drain),
     ] {
         if arguments.wants(part) {
-            gaps::measure(arguments, ground, fault).await?;
+            gaps::measure(arguments, testbed, fault).await?;
         }
     }
     if arguments.wants(Part::Restart) {
-        gaps::restart_all(arguments, ground).await?;
+        gaps::restart_all(arguments, testbed).await?;
     }
     Ok(())
 }

@@ -1,7 +1,7 @@
 //! Real minions, as many as a peer bears on this machine: how long one takes to start, what it holds, and what the command line
 //! takes, start of the program included.
 
-use super::ground::metric;
+use super::testbed::metric;
 use super::{Arguments, work};
 use crate::fleet::bring_up::Cluster;
 use crate::fleet::{Plan, jobs};

@@ -5,7 +5,7 @@
 //! is busy with other things.
 
 use super::Arguments;
-use super::ground::{Ground, MASTERS, PATIENCE};
+use super::testbed::{MASTERS, PATIENCE, Testbed};
 use crate::fleet::bring_up::Cluster;
 use crate::fleet::jobs;
 use crate::measure::percentile;
@@ -47,108 +47,108 @@ struct Calm {
 }
 
 impl Calm {
-    async fn begin(ground: &mut Ground) -> anyhow::Result<Self> {
-        let leader = ground.leader().await?;
-        let term = ground.metric(leader, "saltern_raft_term")?;
-        let entries = ground.metric(leader, "saltern_raft_applied_index")?;
-        let swarm_us = ground.swarm.figures().await?.processor_us;
-        Ok(Self { leader, term, entries, used_us: ground.processor_us(), swarm_us })
+    async fn begin(testbed: &mut Testbed) -> anyhow::Result<Self> {
+        let leader = testbed.leader().await?;
+        let term = testbed.metric(leader, "saltern_raft_term")?;
+        let entries = testbed.metric(leader, "saltern_raft_applied_index")?;
+        let swarm_us = testbed.swarm.figures().await?.processor_us;
+        Ok(Self { leader, term, entries, used_us: testbed.processor_us(), swarm_us })
     }
 
     /// Elections since, the longest heartbeat, and what each of `count` things cost all masters' processors together.
-    async fn end(self, arguments: &Arguments, ground: &mut Ground, burst: &str, count: usize) -> anyhow::Result<()> {
-        let used_us = ground.processor_us() - self.used_us;
-        let swarm_us = ground.swarm.figures().await?.processor_us.saturating_sub(self.swarm_us);
-        arguments.put(format!("{burst}_swarm_cpu_us"), swarm_us as f64 / count.max(1) as f64, "µs", ground.minions);
-        arguments.put(format!("{burst}_masters_cpu_us"), used_us / count.max(1) as f64, "µs", ground.minions);
-        let entries = ground.metric(self.leader, "saltern_raft_applied_index")? - self.entries;
-        arguments.put(format!("{burst}_entries"), entries, "entries", ground.minions);
-        let elections = ground.metric(self.leader, "saltern_raft_term")? - self.term;
-        let longest = ground.metric(self.leader, "saltern_heartbeat_longest_seconds")?;
-        let limit = ground.metric(self.leader, "saltern_heartbeat_limit_seconds")?;
-        arguments.put(format!("{burst}_elections"), elections, "elections", ground.minions);
-        arguments.put(format!("{burst}_heartbeat_ms_max"), longest * 1e3, "ms", ground.minions);
-        arguments.put(format!("{burst}_heartbeat_ms_limit"), limit * 1e3, "ms", ground.minions);
+    async fn end(self, arguments: &Arguments, testbed: &mut Testbed, burst: &str, count: usize) -> anyhow::Result<()> {
+        let used_us = testbed.processor_us() - self.used_us;
+        let swarm_us = testbed.swarm.figures().await?.processor_us.saturating_sub(self.swarm_us);
+        arguments.put(format!("{burst}_swarm_cpu_us"), swarm_us as f64 / count.max(1) as f64, "µs", testbed.minions);
+        arguments.put(format!("{burst}_masters_cpu_us"), used_us / count.max(1) as f64, "µs", testbed.minions);
+        let entries = testbed.metric(self.leader, "saltern_raft_applied_index")? - self.entries;
+        arguments.put(format!("{burst}_entries"), entries, "entries", testbed.minions);
+        let elections = testbed.metric(self.leader, "saltern_raft_term")? - self.term;
+        let longest = testbed.metric(self.leader, "saltern_heartbeat_longest_seconds")?;
+        let limit = testbed.metric(self.leader, "saltern_heartbeat_limit_seconds")?;
+        arguments.put(format!("{burst}_elections"), elections, "elections", testbed.minions);
+        arguments.put(format!("{burst}_heartbeat_ms_max"), longest * 1e3, "ms", testbed.minions);
+        arguments.put(format!("{burst}_heartbeat_ms_limit"), limit * 1e3, "ms", testbed.minions);
         Ok(())
     }
 }
 
 /// What masters grew by for each minion since before they knew any of them: its key, its facts, what its first coming left behind in
 /// caches, and its sessions. And what the swarm's own processes hold.
-pub async fn memory_of_new(arguments: &Arguments, ground: &mut Ground) -> anyhow::Result<()> {
-    ground.settle().await?;
+pub async fn memory_of_new(arguments: &Arguments, testbed: &mut Testbed) -> anyhow::Result<()> {
+    testbed.settle().await?;
     tokio::time::sleep(REST).await;
-    let more = ground.masters_kib().saturating_sub(ground.masters_alone_kib);
-    arguments.put("kib_per_new_minion", more as f64 / ground.minions as f64, "KiB", ground.minions);
-    let figures = ground.swarm.figures().await?;
-    let each = figures.resident_kib as f64 / ground.minions as f64;
-    arguments.put("swarm_kib_per_minion", each, "KiB", ground.minions);
+    let more = testbed.masters_kib().saturating_sub(testbed.masters_alone_kib);
+    arguments.put("kib_per_new_minion", more as f64 / testbed.minions as f64, "KiB", testbed.minions);
+    let figures = testbed.swarm.figures().await?;
+    let each = figures.resident_kib as f64 / testbed.minions as f64;
+    arguments.put("swarm_kib_per_minion", each, "KiB", testbed.minions);
     Ok(())
 }
 
 /// What masters hold for each minion that is attached and idle, its second session included: all three masters together, with the
 /// fleet and without it. They start anew in between, and know the fleet either way.
-pub async fn memory(arguments: &Arguments, ground: &mut Ground) -> anyhow::Result<()> {
+pub async fn memory(arguments: &Arguments, testbed: &mut Testbed) -> anyhow::Result<()> {
     eprintln!("… what masters hold for an idle minion");
-    ground.swarm.order("stop all").await?;
-    for master in &mut ground.cluster.fleet.masters {
+    testbed.swarm.order("stop all").await?;
+    for master in &mut testbed.cluster.fleet.masters {
         master.process.take().context("it runs")?.kill();
     }
     for number in 0..MASTERS {
-        ground.cluster.fleet.start_master(number)?;
+        testbed.cluster.fleet.start_master(number)?;
     }
-    ground.cluster.wait_for_voters(MASTERS).await?;
+    testbed.cluster.wait_for_voters(MASTERS).await?;
     tokio::time::sleep(REST).await;
-    let without = ground.masters_kib();
-    ground.swarm.order("start").await?;
-    ground.wait_for_all("everybody to be attached").await?;
-    ground.settle().await?;
+    let without = testbed.masters_kib();
+    testbed.swarm.order("start").await?;
+    testbed.wait_for_all("everybody to be attached").await?;
+    testbed.settle().await?;
     tokio::time::sleep(REST).await;
-    let more = ground.masters_kib().saturating_sub(without);
-    arguments.put("kib_per_minion", more as f64 / ground.minions as f64, "KiB", ground.minions);
-    ground.moved();
+    let more = testbed.masters_kib().saturating_sub(without);
+    arguments.put("kib_per_minion", more as f64 / testbed.minions as f64, "KiB", testbed.minions);
+    testbed.moved();
     Ok(())
 }
 
 /// The whole fleet comes at once to three masters that know it.
-pub async fn attach(arguments: &Arguments, ground: &mut Ground) -> anyhow::Result<()> {
-    eprintln!("… {} minions attach at once", ground.minions);
-    ground.swarm.order("stop all").await?;
-    ground.moved();
-    let calm = Calm::begin(ground).await?;
-    let before = ground.swarm.figures().await?;
-    let began_us = ground.wall_us();
-    ground.swarm.order("start").await?;
-    let figures = ground.wait_for_all("everybody to be attached").await?;
-    let took = last_us(ground).context("nobody attached")?.saturating_sub(began_us) as f64 / 1e6;
-    arguments.put("attach_per_s", ground.minions as f64 / took, "minions/s", ground.minions);
-    arguments.put("attach_all_s", took, "s", ground.minions);
+pub async fn attach(arguments: &Arguments, testbed: &mut Testbed) -> anyhow::Result<()> {
+    eprintln!("… {} minions attach at once", testbed.minions);
+    testbed.swarm.order("stop all").await?;
+    testbed.moved();
+    let calm = Calm::begin(testbed).await?;
+    let before = testbed.swarm.figures().await?;
+    let began_us = testbed.wall_us();
+    testbed.swarm.order("start").await?;
+    let figures = testbed.wait_for_all("everybody to be attached").await?;
+    let took = last_us(testbed).context("nobody attached")?.saturating_sub(began_us) as f64 / 1e6;
+    arguments.put("attach_per_s", testbed.minions as f64 / took, "minions/s", testbed.minions);
+    arguments.put("attach_all_s", took, "s", testbed.minions);
     let failed = figures.dials_failed.saturating_sub(before.dials_failed);
-    arguments.put("attach_dials_failed", failed as f64, "dials", ground.minions);
-    calm.end(arguments, ground, "attach", ground.minions).await
+    arguments.put("attach_dials_failed", failed as f64, "dials", testbed.minions);
+    calm.end(arguments, testbed, "attach", testbed.minions).await
 }
 
 /// When the last minion began to work, among those that moved since the last look.
-fn last_us(ground: &mut Ground) -> Option<u64> {
-    ground.moved().into_iter().filter(|moved| moved.master.is_some()).map(|moved| moved.at_us).max()
+fn last_us(testbed: &mut Testbed) -> Option<u64> {
+    testbed.moved().into_iter().filter(|moved| moved.master.is_some()).map(|moved| moved.at_us).max()
 }
 
 /// `test.ping` to all: from the submission until every return is committed.
-pub async fn ping(arguments: &Arguments, ground: &mut Ground) -> anyhow::Result<()> {
-    eprintln!("… test.ping to {} minions", ground.minions);
-    ground.settle().await?;
-    let calm = Calm::begin(ground).await?;
-    let (mut client, mut walls) = (ground.client(), Vec::new());
+pub async fn ping(arguments: &Arguments, testbed: &mut Testbed) -> anyhow::Result<()> {
+    eprintln!("… test.ping to {} minions", testbed.minions);
+    testbed.settle().await?;
+    let calm = Calm::begin(testbed).await?;
+    let (mut client, mut walls) = (testbed.client(), Vec::new());
     for _ in 0..arguments.repeats() {
-        let began = ground.clock.monotonic();
+        let began = testbed.clock.monotonic();
         let jid = jobs::submit(&mut client, &jobs::for_all("test.ping", &[])).await?.jid;
         until_done(&mut client, jid).await?;
-        walls.push(ground.clock.monotonic().saturating_sub(began).as_secs_f64());
+        walls.push(testbed.clock.monotonic().saturating_sub(began).as_secs_f64());
     }
     tell_each(&walls);
-    arguments.put("ping_fleet_s_p50", percentile(walls.clone(), 50), "s", ground.minions);
-    arguments.put("ping_fleet_s_p99", percentile(walls, 99), "s", ground.minions);
-    calm.end(arguments, ground, "ping", ground.minions * arguments.repeats() as usize).await
+    arguments.put("ping_fleet_s_p50", percentile(walls.clone(), 50), "s", testbed.minions);
+    arguments.put("ping_fleet_s_p99", percentile(walls, 99), "s", testbed.minions);
+    calm.end(arguments, testbed, "ping", testbed.minions * arguments.repeats() as usize).await
 }
 
 /// Every round in its order: a long one among short ones has another cause than a run that slows down.
@@ -178,47 +178,47 @@ async fn until_done(client: &mut Client, jid: JobId) -> anyhow::Result<()> {
 }
 
 /// From the submission of a job for all until the last minion runs it.
-pub async fn publish(arguments: &Arguments, ground: &mut Ground) -> anyhow::Result<()> {
-    eprintln!("… publishing to {} minions", ground.minions);
-    let (mut client, mut walls) = (ground.client(), Vec::new());
+pub async fn publish(arguments: &Arguments, testbed: &mut Testbed) -> anyhow::Result<()> {
+    eprintln!("… publishing to {} minions", testbed.minions);
+    let (mut client, mut walls) = (testbed.client(), Vec::new());
     for round in 0..arguments.repeats() {
         let name = format!("publish-{round}");
         let job = jobs::for_all("test.echo", &[serde_json::json!(format!("mark:{name}"))]);
-        let began_us = ground.wall_us();
+        let began_us = testbed.wall_us();
         let jid = jobs::submit(&mut client, &job).await?.jid;
         until_done(&mut client, jid).await?;
-        let mark = ground.swarm.order(&format!("mark {name}")).await?.mark.unwrap_or_default();
-        ensure!(mark.count == ground.minions as u64, "{jid}: it ran {} times on {}", mark.count, ground.minions);
+        let mark = testbed.swarm.order(&format!("mark {name}")).await?.mark.unwrap_or_default();
+        ensure!(mark.count == testbed.minions as u64, "{jid}: it ran {} times on {}", mark.count, testbed.minions);
         walls.push(mark.last_us.saturating_sub(began_us) as f64 / 1e6);
     }
     tell_each(&walls);
-    arguments.put("publish_fleet_s_p50", percentile(walls.clone(), 50), "s", ground.minions);
-    arguments.put("publish_fleet_s_p99", percentile(walls.clone(), 99), "s", ground.minions);
-    arguments.put("publish_fleet_s_max", percentile(walls, 100), "s", ground.minions);
+    arguments.put("publish_fleet_s_p50", percentile(walls.clone(), 50), "s", testbed.minions);
+    arguments.put("publish_fleet_s_p99", percentile(walls.clone(), 99), "s", testbed.minions);
+    arguments.put("publish_fleet_s_max", percentile(walls, 100), "s", testbed.minions);
     Ok(())
 }
 
 /// Jobs to one minion, one after the other by several submitters, each until its return is committed.
-pub async fn jobs_to_one(arguments: &Arguments, ground: &mut Ground) -> anyhow::Result<()> {
+pub async fn jobs_to_one(arguments: &Arguments, testbed: &mut Testbed) -> anyhow::Result<()> {
     eprintln!("… jobs to one minion");
     let count = if arguments.quick { JOBS_TO_ONE / 10 } else { JOBS_TO_ONE };
     let job = jobs::job(TargetKind::List, "web-1", "test.ping", &[]);
-    let calm = Calm::begin(ground).await?;
-    let took = submit_and_wait(&ground.cluster, &ground.clock, &job, count).await?;
-    arguments.put("jobs_per_s_one", count as f64 / took, "jobs/s", ground.minions);
-    calm.end(arguments, ground, "jobs_to_one", count).await
+    let calm = Calm::begin(testbed).await?;
+    let took = submit_and_wait(&testbed.cluster, &testbed.clock, &job, count).await?;
+    arguments.put("jobs_per_s_one", count as f64 / took, "jobs/s", testbed.minions);
+    calm.end(arguments, testbed, "jobs_to_one", count).await
 }
 
 /// Jobs to all, many at one time: how many a second, and how many returns are committed a second.
-pub async fn jobs_to_all(arguments: &Arguments, ground: &mut Ground) -> anyhow::Result<()> {
+pub async fn jobs_to_all(arguments: &Arguments, testbed: &mut Testbed) -> anyhow::Result<()> {
     let returns = if arguments.quick { RETURNS / 10 } else { RETURNS };
-    let count = (returns / ground.minions).clamp(2, JOBS_TO_ALL_MAX);
+    let count = (returns / testbed.minions).clamp(2, JOBS_TO_ALL_MAX);
     eprintln!("… {count} jobs to all");
-    let calm = Calm::begin(ground).await?;
-    let took = submit_and_wait(&ground.cluster, &ground.clock, &jobs::for_all("test.ping", &[]), count).await?;
-    arguments.put("jobs_per_s_all", count as f64 / took, "jobs/s", ground.minions);
-    arguments.put("returns_acked_per_s", (count * ground.minions) as f64 / took, "returns/s", ground.minions);
-    calm.end(arguments, ground, "jobs_to_all", count * ground.minions).await
+    let calm = Calm::begin(testbed).await?;
+    let took = submit_and_wait(&testbed.cluster, &testbed.clock, &jobs::for_all("test.ping", &[]), count).await?;
+    arguments.put("jobs_per_s_all", count as f64 / took, "jobs/s", testbed.minions);
+    arguments.put("returns_acked_per_s", (count * testbed.minions) as f64 / took, "returns/s", testbed.minions);
+    calm.end(arguments, testbed, "jobs_to_all", count * testbed.minions).await
 }
 
 /// Submits `count` times and waits until all is committed; how many seconds that took.

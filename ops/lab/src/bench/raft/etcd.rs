@@ -3,7 +3,7 @@
 //! Two clients are tried, so that no client is what is measured: `etcdctl check perf`, etcd's own, and one here that speaks to
 //! the leader's HTTP gateway over connections that stay open.
 
-use super::crowd::{Writer, rate};
+use super::writers::{Writer, rate};
 use anyhow::Context;
 use saltern_wire::io::Clock;
 use serde_json::{Value, json};

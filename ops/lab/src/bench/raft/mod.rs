@@ -14,7 +14,6 @@
 //! **Invariants.** A figure is what was measured in this run. A peer's figure has its name in `peer`, and in `ratio` how many
 //! times as much ours is. Whatever was started ends with the run, and its folder goes.
 
-mod crowd;
 pub mod etcd;
 pub mod gaps;
 pub mod group;
@@ -22,6 +21,7 @@ pub mod limit;
 pub mod member;
 pub mod nats;
 pub mod snapshot;
+mod writers;
 
 use super::Output;
 use super::figure::Figure;

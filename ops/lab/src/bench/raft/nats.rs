@@ -5,7 +5,7 @@
 //! after two minutes (`sync_interval`, nats.io's documentation of JetStream's configuration). Versions from 2.10 know
 //! `sync_interval: always`, which is asked for where it is understood: the figure's name says which of the two was measured.
 
-use super::crowd::{Writer, rate};
+use super::writers::{Writer, rate};
 use anyhow::Context;
 use saltern_wire::io::Clock;
 use serde_json::{Value, json};

@@ -1,0 +1,119 @@
+//! What the core says of itself, copied for those who ask: every proposal and every session's ping does.
+//!
+//! The core publishes behind a lock. Whoever reads there and has to wait for a core of the machine, lock in hand, holds up the group with
+//! everything that hangs on it. So one task of the group's own reads, and everybody else reads the copy, which has no lock.
+//!
+//! **Invariants.** The copy is the core's word, a moment later. What only grows (the time of the last quorum) looks older for it, never
+//! younger.
+
+use crate::raft::types::{Raft, Types};
+use arc_swap::ArcSwap;
+use openraft::async_runtime::WatchReceiver;
+use openraft::{Instant as _, RaftMetrics};
+use saltern_wire::MasterId;
+use std::sync::Arc;
+use std::time::Duration;
+use tokio::sync::watch;
+
+/// Who leads, in short.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub struct Leading {
+    /// The leader, if there is one.
+    pub leader: Option<MasterId>,
+    /// The term.
+    pub term: u64,
+    /// Whether it is this member.
+    pub is_self: bool,
+    /// If this member leads: how long ago a majority last answered.
+    pub quorum_age: Option<Duration>,
+    /// If this member leads: whether it has applied an entry of its own term. Until then its predecessor may have acknowledged
+    /// what is not applied here.
+    pub is_settled: bool,
+    /// Whether the core has stopped.
+    pub is_stopped: bool,
+}
+
+/// What the core says of itself.
+pub(super) type Metrics = RaftMetrics<Types>;
+
+/// The copy. Cheap to clone.
+#[derive(Clone)]
+pub(super) struct MetricsView {
+    copied: Arc<ArcSwap<Metrics>>,
+    /// Told after each copy.
+    changed: watch::Receiver<()>,
+}
+
+impl MetricsView {
+    /// Copies what the core says, now and each time that changes, as long as it lives.
+    pub(super) fn follow(raft: &Raft) -> Self {
+        let mut metrics = raft.metrics();
+        let copied = Arc::new(ArcSwap::from_pointee(metrics.borrow_watched().clone()));
+        let (copy, (tell, changed)) = (Arc::clone(&copied), watch::channel(()));
+        // Ends with the core.
+        tokio::spawn(async move {
+            while metrics.changed().await.is_ok() {
+                let newest = metrics.borrow_watched().clone();
+                warn_of_lost_entries(&copy.load(), &newest);
+                copy.store(Arc::new(newest));
+                tell.send_replace(());
+            }
+        });
+        Self { copied, changed }
+    }
+
+    /// The newest copy.
+    pub(super) fn metrics(&self) -> Arc<Metrics> {
+        self.copied.load_full()
+    }
+
+    /// Waits until there is a newer copy than at the call. Returns at once when the core is gone.
+    pub(super) fn changed(&self) -> impl Future<Output = ()> + use<> {
+        let mut changed = self.changed.clone();
+        changed.mark_unchanged();
+        async move {
+            // An error is the end of the core, which the copy tells.
+            let _ = changed.changed().await;
+        }
+    }
+
+    /// Who leads.
+    pub(super) fn leading(&self) -> Leading {
+        Leading::of(&self.copied.load())
+    }
+}
+
+/// Tells the operator of followers that hold less than they had acknowledged to this leader.
+fn warn_of_lost_entries(before: &Metrics, now: &Metrics) {
+    let (Some(earlier), Some(later)) = (&before.replication, &now.replication) else { return };
+    for (master, matched) in earlier.iter().filter(|_| before.vote == now.vote) {
+        if later.get(master).is_some_and(|held| held < matched) {
+            tracing::warn!(
+                master,
+                acknowledged = matched.as_ref().map(|last| last.index()),
+                "a follower has lost entries that it had acknowledged, and the leader sends them again: unless it was put back \
+                 to an older copy, its disk does not keep what it syncs"
+            );
+        }
+    }
+}
+
+impl Leading {
+    /// What one copy says.
+    pub(super) fn of(metrics: &Metrics) -> Self {
+        let is_self = metrics.current_leader == Some(metrics.id) && metrics.state.is_leader();
+        let mut sets = metrics.membership_config.membership().get_joint_config().iter();
+        // The only voter is its own majority at any time; nobody acknowledges its heartbeats, because it sends none.
+        let alone = is_self && sets.all(|voters| voters.len() == 1 && voters.contains(&metrics.id));
+        let acknowledged = metrics.last_quorum_acked.as_ref().map(|at| at.elapsed());
+        let applied = metrics.last_applied.is_some_and(|last| last.committed_leader_id().term == metrics.current_term);
+        Self {
+            leader: metrics.current_leader.map(MasterId),
+            term: metrics.current_term,
+            is_self,
+            quorum_age: if alone { Some(Duration::ZERO) } else { acknowledged },
+            is_settled: is_self && applied,
+            is_stopped: metrics.running_state.is_err(),
+        }
+    }
+}

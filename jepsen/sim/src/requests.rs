@@ -1,0 +1,207 @@
+//! The desk of one simulated master: where the operators, who stand outside the simulated network, hand in what they want.
+//!
+//! ```text
+//!   operator ── Ask ──▶ Desk ──▶ a task on the master's machine ──▶ the same calls that its API makes
+//!            ◀─ Told ──            gone with the machine when it crashes: then nobody is told
+//! ```
+
+use saltern_consensus::mesh::message::RejoinRequest;
+use saltern_consensus::truth::{Lane, ProposeError, Truth};
+use saltern_members::founding::grant::{create_token, examine_join, examine_rejoin, issue};
+use saltern_members::founding::token;
+use saltern_members::node::Node;
+use saltern_store::command::{Command, KeyCommand};
+use saltern_wire::api::member::MemberRequest;
+use saltern_wire::api::{Failure, FailureCode, JoinGrant, JoinRequest, JoinSecret, JoinTokenRequest, Submit};
+use saltern_wire::{JobId, MasterId, MinionId, RequestId, Revision};
+use std::cell::RefCell;
+use std::collections::{BTreeMap, VecDeque};
+use std::rc::Rc;
+use tokio::sync::Notify;
+
+/// How long a join token lives: longer than the beginning of any simulation.
+const TOKEN_TTL_MS: u64 = 600_000;
+
+/// Something that an operator wants.
+#[derive(Debug, Clone)]
+pub enum Ask {
+    /// A join token.
+    Token {
+        /// Names it.
+        request: RequestId,
+    },
+    /// Become a master.
+    Join {
+        /// What the joiner sends.
+        join: Box<JoinRequest>,
+        /// Names the write.
+        request: RequestId,
+    },
+    /// Accept the key of a minion.
+    AcceptKey {
+        /// Which.
+        minion: MinionId,
+        /// Names the write.
+        request: RequestId,
+    },
+    /// Reject the key of a minion.
+    RejectKey {
+        /// Which.
+        minion: MinionId,
+        /// Names the write.
+        request: RequestId,
+    },
+    /// A fresh id for a master whose disk was damaged.
+    Rejoin {
+        /// Its former id.
+        gone: MasterId,
+        /// Who it is.
+        rejoin: Box<RejoinRequest>,
+    },
+    /// Change what a master is for.
+    Change {
+        /// How.
+        change: MemberRequest,
+        /// Names the write.
+        request: RequestId,
+    },
+    /// Have another master lead.
+    HandOver,
+    /// Open a job.
+    Submit {
+        /// The job.
+        submit: Box<Submit>,
+        /// Who asks.
+        user: String,
+        /// Names the write.
+        request: RequestId,
+    },
+}
+
+/// What an operator is told.
+#[derive(Debug, Clone)]
+pub enum Answered {
+    /// The secret of a join token.
+    Token(JoinSecret),
+    /// The joiner's papers.
+    Joined(Box<JoinGrant>),
+    /// It is as was asked for.
+    Done,
+    /// It is written; a job has a name.
+    Written(Revision, Option<JobId>),
+    /// It is not, or nobody knows.
+    Failed(Failure),
+}
+
+/// One answer that is waited for.
+pub type Ticket = u64;
+
+/// Asks and answers of one boot of one master.
+#[derive(Default)]
+pub struct Requests {
+    inner: RefCell<Inner>,
+    rung: Notify,
+}
+
+#[derive(Default)]
+struct Inner {
+    next: Ticket,
+    asks: VecDeque<(Ticket, Ask)>,
+    answers: BTreeMap<Ticket, Answered>,
+}
+
+impl Requests {
+    /// Hands something in.
+    pub fn ask(&self, ask: Ask) -> Ticket {
+        let mut inner = self.inner.borrow_mut();
+        inner.next += 1;
+        let ticket = inner.next;
+        inner.asks.push_back((ticket, ask));
+        self.rung.notify_one();
+        ticket
+    }
+
+    /// The answer, if there is one by now.
+    pub fn answer(&self, ticket: Ticket) -> Option<Answered> {
+        self.inner.borrow_mut().answers.remove(&ticket)
+    }
+
+    async fn next(&self) -> (Ticket, Ask) {
+        loop {
+            if let Some(asked) = self.inner.borrow_mut().asks.pop_front() {
+                return asked;
+            }
+            self.rung.notified().await;
+        }
+    }
+}
+
+/// Serves a desk for as long as its machine runs.
+pub async fn serve(requests: Rc<Requests>, node: Rc<Node>) {
+    loop {
+        let (ticket, ask) = requests.next().await;
+        let (requests, node) = (Rc::clone(&requests), Rc::clone(&node));
+        tokio::task::spawn_local(async move {
+            let told = answer(&node, ask).await.unwrap_or_else(Answered::Failed);
+            requests.inner.borrow_mut().answers.insert(ticket, told);
+        });
+    }
+}
+
+async fn answer(node: &Node, ask: Ask) -> Result<Answered, Failure> {
+    match ask {
+        Ask::Token { request } => {
+            let wanted = JoinTokenRequest { ttl_ms: TOKEN_TTL_MS, uses: 1 };
+            let (view, _) = create_token(&node.truth, None, &node.credentials, &wanted, request).await?;
+            let token = token::read(&view.token)
+                .map_err(|error| Failure::new(FailureCode::Internal, format!("its own token: {error}")))?;
+            Ok(Answered::Token(token.secret))
+        }
+        Ask::Join { join, request } => {
+            let applicant = examine_join(&node.truth, &join).await?;
+            let (grant, _) = issue(&node.truth, &node.credentials, &applicant, Some(request)).await?;
+            Ok(Answered::Joined(Box::new(grant)))
+        }
+        Ask::Rejoin { gone, rejoin } => {
+            let applicant = examine_rejoin(&node.truth, gone, &rejoin)?;
+            let (grant, _) = issue(&node.truth, &node.credentials, &applicant, None).await?;
+            Ok(Answered::Joined(Box::new(grant)))
+        }
+        Ask::Change { change, request } => {
+            node.change_members(&change, request).await?;
+            Ok(Answered::Done)
+        }
+        Ask::HandOver => {
+            node.hand_over().await?;
+            Ok(Answered::Done)
+        }
+        Ask::AcceptKey { minion, request } => decide_key(&node.truth, minion, request, true).await,
+        Ask::RejectKey { minion, request } => decide_key(&node.truth, minion, request, false).await,
+        Ask::Submit { submit, user, request } => {
+            let (submitted, revision) = node.jobs.submit(*submit, &user, request).await?;
+            Ok(Answered::Written(revision, Some(submitted.jid)))
+        }
+    }
+}
+
+async fn decide_key(truth: &Truth, minion: MinionId, request: RequestId, accept: bool) -> Result<Answered, Failure> {
+    let Some(key) = truth.tables().key(&minion) else {
+        return Err(Failure::new(FailureCode::NotFound, format!("{minion} has shown no key")));
+    };
+    let (keys, by) = (vec![(minion, key.fingerprint())], "operator".to_owned());
+    let command = if accept { KeyCommand::Accept { keys, by } } else { KeyCommand::Reject { keys, by } };
+    let committed = truth.propose(Lane::Control, Command::Key(command), Some(request)).await.map_err(proposed)?;
+    match committed.applied {
+        Ok(_) => Ok(Answered::Written(committed.revision, None)),
+        Err(refused) => Err(Failure::new(FailureCode::Conflict, refused.to_string())),
+    }
+}
+
+fn proposed(error: ProposeError) -> Failure {
+    let code = match &error {
+        ProposeError::NoQuorum => FailureCode::NoQuorum,
+        ProposeError::Unknown | ProposeError::Stopped => FailureCode::Unknown,
+        ProposeError::Busy | ProposeError::NoRoom(_) => FailureCode::Busy,
+    };
+    Failure::new(code, error.to_string())
+}

@@ -1,0 +1,280 @@
+//! The one connection between PUB and the gate of the fan-out, and the queue of every subscriber behind it.
+//!
+//! ```text
+//!   PUB ─ unix ─▶ trunk ─┬─▶ line ─▶ usher ─▶ TCP
+//!                        ├─▶ line ─▶ usher ─▶ TCP        a frame is held once, however many lines it waits in
+//!                        └─▶ …
+//! ```
+//!
+//! **Invariants.** Whoever has a line gets every frame that the trunk reads from then on, in order, or is told to end. The trunk
+//! always reads: a line that is not drained meets its bound and ends, and nothing else waits for it. What waits for all lines
+//! together is bounded, too.
+
+use super::frame::message;
+use super::inner;
+use super::limits::GateLimits;
+use super::publish::{DATA, Hub, PROBE, read_header};
+use super::stream::{FrameReader, StreamError, write_all};
+use super::subscribe::SUBSCRIBE;
+use bytes::{Buf, Bytes};
+use saltern_wire::limits::FANOUT_FRAME_BYTES_MAX;
+use std::collections::{HashMap, VecDeque};
+use std::io::{ErrorKind, IoSlice};
+use std::sync::atomic::{AtomicU64, AtomicUsize, Ordering::Relaxed};
+use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use tokio::net::TcpStream;
+use tokio::sync::Notify;
+
+/// Most bytes that wait for all subscribers together. Above it, whoever holds more than an equal part is cut: a thousand
+/// stuck subscribers must not take the memory of a master. Counted as if each held its own copy, so it is never too little.
+const WAITING_BYTES_MAX: usize = 512 * FANOUT_FRAME_BYTES_MAX;
+
+/// Frames that one write takes from a line.
+const WRITE_SLICES: usize = 16;
+
+/// Shorter frames are copied out of the buffer that they were read into, which they would keep whole.
+const FRAME_COPIED_BYTES: usize = 2048;
+
+/// Why a line is over, as the trunk sees it.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub(super) enum QueueEnd {
+    /// It was not drained.
+    Evicted,
+    /// A frame is missing.
+    Gapped,
+}
+
+/// What waits for one subscriber.
+#[derive(Debug, Default)]
+struct Queue {
+    frames: VecDeque<Bytes>,
+    bytes: usize,
+    /// Bytes that the connection has taken so far.
+    written: u64,
+    end: Option<QueueEnd>,
+}
+
+/// One subscriber, between the trunk and its usher.
+#[derive(Debug, Default)]
+pub(super) struct SubscriberQueue {
+    queue: Mutex<Queue>,
+    /// Rung when something came to wait, or when the line is over.
+    bell: Notify,
+}
+
+/// How a line stands after a write.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub(super) struct WriteStatus {
+    /// Whether anything waits.
+    pub(super) waits: bool,
+    /// Bytes that the connection has taken so far.
+    pub(super) written: u64,
+    /// Whether it is over.
+    pub(super) end: Option<QueueEnd>,
+}
+
+impl SubscriberQueue {
+    fn queue(&self) -> MutexGuard<'_, Queue> {
+        self.queue.lock().unwrap_or_else(PoisonError::into_inner)
+    }
+
+    /// Waits until something came to wait, or the line is over.
+    pub(super) async fn rung(&self) {
+        self.bell.notified().await;
+    }
+
+    /// How it stands.
+    pub(super) fn standing(&self) -> WriteStatus {
+        let queue = self.queue();
+        WriteStatus { waits: !queue.frames.is_empty(), written: queue.written, end: queue.end }
+    }
+}
+
+/// All lines.
+#[derive(Debug, Default)]
+pub(super) struct Subscribers {
+    standing: Mutex<HashMap<u64, Arc<SubscriberQueue>>>,
+    next: AtomicU64,
+    /// Bytes that wait in all of them.
+    waiting_bytes: AtomicUsize,
+}
+
+impl Subscribers {
+    fn standing(&self) -> MutexGuard<'_, HashMap<u64, Arc<SubscriberQueue>>> {
+        self.standing.lock().unwrap_or_else(PoisonError::into_inner)
+    }
+
+    /// How many there are.
+    pub(super) fn count(&self) -> usize {
+        self.standing().len()
+    }
+
+    /// A new one, in which an empty message waits: whoever reads it has missed nothing since.
+    pub(super) fn join(hub: &Arc<Hub>) -> Registration {
+        let line = Arc::new(SubscriberQueue::default());
+        let welcome = message(&[]);
+        hub.lines.waiting_bytes.fetch_add(welcome.len(), Relaxed);
+        {
+            let mut queue = line.queue();
+            queue.bytes = welcome.len();
+            queue.frames.push_back(welcome);
+        }
+        let number = hub.lines.next.fetch_add(1, Relaxed);
+        hub.lines.standing().insert(number, line.clone());
+        Registration { hub: hub.clone(), number, line }
+    }
+
+    /// A frame for everybody.
+    fn distribute(&self, frame: &Bytes, limits: &GateLimits) {
+        let standing = self.standing();
+        let share = WAITING_BYTES_MAX / standing.len().max(1);
+        for line in standing.values() {
+            let mut queue = line.queue();
+            if queue.end.is_some() {
+                continue;
+            }
+            queue.bytes += frame.len();
+            queue.frames.push_back(frame.clone());
+            let all = self.waiting_bytes.fetch_add(frame.len(), Relaxed) + frame.len();
+            let crowded = all > WAITING_BYTES_MAX && queue.bytes > share;
+            if crowded || queue.bytes > limits.subscriber_queue_bytes_max {
+                self.end(&mut queue, QueueEnd::Evicted);
+            }
+            drop(queue);
+            line.bell.notify_one();
+        }
+    }
+
+    /// A frame is missing, or nobody knows: everybody is better off asking its session.
+    fn cut_all(&self) {
+        for line in self.standing().values() {
+            let mut queue = line.queue();
+            if queue.end.is_none() {
+                self.end(&mut queue, QueueEnd::Gapped);
+            }
+            drop(queue);
+            line.bell.notify_one();
+        }
+    }
+
+    /// What waited is let go at once, not when the usher comes to look.
+    fn end(&self, queue: &mut Queue, end: QueueEnd) {
+        self.waiting_bytes.fetch_sub(queue.bytes, Relaxed);
+        (queue.frames, queue.bytes, queue.end) = (VecDeque::new(), 0, Some(end));
+    }
+}
+
+/// A subscriber's place among the lines; given up when dropped.
+pub(super) struct Registration {
+    hub: Arc<Hub>,
+    number: u64,
+    line: Arc<SubscriberQueue>,
+}
+
+impl Registration {
+    /// Its line.
+    pub(super) fn line(&self) -> &SubscriberQueue {
+        &self.line
+    }
+
+    /// Writes what the connection takes now.
+    pub(super) fn flush(&self, outer: &TcpStream) -> Result<WriteStatus, StreamError> {
+        let mut queue = self.line.queue();
+        if queue.frames.is_empty() {
+            return Ok(WriteStatus { waits: false, written: queue.written, end: queue.end });
+        }
+        let slices: Vec<_> = queue.frames.iter().take(WRITE_SLICES).map(|frame| IoSlice::new(frame)).collect();
+        let written = match outer.try_write_vectored(&slices) {
+            Ok(written) => written,
+            Err(error) if error.kind() == ErrorKind::WouldBlock => 0,
+            Err(error) => return Err(error.into()),
+        };
+        self.hub.lines.waiting_bytes.fetch_sub(written, Relaxed);
+        queue.bytes -= written;
+        queue.written += written as u64;
+        let mut left = written;
+        while let Some(frame) = queue.frames.front_mut() {
+            if left < frame.len() {
+                frame.advance(left);
+                break;
+            }
+            left -= frame.len();
+            queue.frames.pop_front();
+        }
+        if queue.frames.is_empty() {
+            queue.frames = VecDeque::new();
+        }
+        Ok(WriteStatus { waits: !queue.frames.is_empty(), written: queue.written, end: queue.end })
+    }
+}
+
+impl Drop for Registration {
+    fn drop(&mut self) {
+        self.hub.lines.standing().remove(&self.number);
+        let bytes = self.line.queue().bytes;
+        self.hub.lines.waiting_bytes.fetch_sub(bytes, Relaxed);
+    }
+}
+
+/// Connects to PUB, and carries frames to the lines until that connection ends, which it does with this process.
+pub(super) async fn carry(hub: &Hub) -> StreamError {
+    let error = match enter(hub).await {
+        Ok((stream, ahead, newest)) => {
+            let mut frames = FrameReader::resume(&stream, ahead, FANOUT_FRAME_BYTES_MAX).greedy();
+            hub.handle_in_force();
+            distribute(hub, &mut frames, newest).await
+        }
+        Err(error) => error,
+    };
+    hub.handle_pub_lost();
+    hub.lines.cut_all();
+    error
+}
+
+/// The subscription to everything, in force: PUB takes subscriptions in order, so whoever hears a probe hears every frame after
+/// it. Gives the number of the newest frame before it.
+async fn enter(hub: &Hub) -> Result<(tokio::net::UnixStream, bytes::BytesMut, u64), StreamError> {
+    let (stream, ahead) = inner::enter(&hub.publisher, "SUB", &[], "PUB").await?;
+    for topic in [DATA, PROBE] {
+        write_all(&stream, &mut message(&[SUBSCRIBE, topic])).await?;
+    }
+    let mut frames = FrameReader::resume(&stream, ahead, FANOUT_FRAME_BYTES_MAX);
+    let newest = loop {
+        let frame = frames.next().await?;
+        if frame.more {
+            let header = read_header(frame.body());
+            let frame = frames.next().await?;
+            if header.is_some_and(|(kind, _)| kind == DATA) {
+                hub.handle_taken(frame.body().len());
+            }
+        } else if let Some((PROBE, number)) = read_header(frame.body()) {
+            break number;
+        }
+    };
+    let ahead = frames.into_buffer();
+    Ok((stream, ahead, newest))
+}
+
+/// Carries frames until something ends it.
+async fn distribute(hub: &Hub, frames: &mut FrameReader<'_, tokio::net::UnixStream>, mut newest: u64) -> StreamError {
+    let mut header = None;
+    loop {
+        let frame = match frames.next().await {
+            Ok(frame) => frame,
+            Err(error) => return error,
+        };
+        if frame.more {
+            header = read_header(frame.body());
+            continue;
+        }
+        // A probe that was under way when it was no longer wanted has no header.
+        let Some((DATA, number)) = header.take() else { continue };
+        hub.handle_taken(frame.body().len());
+        if number != newest + 1 {
+            hub.lines.cut_all();
+        }
+        newest = number;
+        let raw = if frame.raw.len() < FRAME_COPIED_BYTES { Bytes::copy_from_slice(&frame.raw) } else { frame.raw };
+        hub.lines.distribute(&raw, &hub.limits);
+    }
+}
