@@ -23,6 +23,7 @@ const SECRET: &str = "hunter2";
 const OWN: &str = "minion-1";
 const VICTIM: &str = "minion-2";
 
+const TABLE: &str = include_str!("../../../cluster/api/src/routes/table.rs");
 const ROUTERS: [&str; 2] =
     [include_str!("../../../cluster/api/src/routes/mod.rs"), include_str!("../../../cluster/api/src/dashboard/mod.rs")];
 
@@ -226,7 +227,8 @@ impl Attack<'_> {
 /// Each path, with the text that names its handlers: `get(…).post(…)`.
 fn routes() -> impl Iterator<Item = (&'static str, &'static str)> {
     let calls = ROUTERS.iter().flat_map(|source| source.split(".route(").skip(1));
-    calls.filter_map(|call| call.split("))").next()?.trim_start().strip_prefix('"')?.split_once('"'))
+    let rows = TABLE.split("Route::").skip(1).filter_map(|row| Some((row.split('"').nth(1)?, row.split('"').next()?)));
+    rows.chain(calls.filter_map(|call| call.split("))").next()?.trim_start().strip_prefix('"')?.split_once('"')))
 }
 
 fn job(kind: TargetKind, target: &str, function: &str, words: &[&str]) -> Submit {

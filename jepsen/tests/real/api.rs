@@ -20,8 +20,17 @@ const PATIENCE: Duration = Duration::from_secs(120);
 const CASES: &str = "3";
 
 /// Operations that would end the master, keep a connection for ever, or change who the masters are.
-const NOT_TRIED: [&str; 9] =
-    ["stop", "transfer", "members", "rotate", "drill_ask", "events", "job_events", "snapshot", "join"];
+const NOT_TRIED: [&str; 9] = [
+    "post_master_stop",
+    "post_cluster_transfer_leader",
+    "post_cluster_members",
+    "post_cluster_rotate_secrets",
+    "post_drill",
+    "get_events",
+    "get_jobs_jid_events",
+    "get_snapshot",
+    "post_cluster_join",
+];
 
 /// A process that ends with the test.
 struct Running(Child);

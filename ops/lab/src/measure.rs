@@ -1,5 +1,6 @@
 //! Gaps and percentiles, the same way in every report. Pure.
 
+use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 use std::ops::Sub;
 
@@ -22,7 +23,7 @@ pub fn load() -> f64 {
 }
 
 /// A distribution.
-#[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 pub struct Spread {
     /// So many.
     pub count: usize,

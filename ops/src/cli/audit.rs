@@ -8,6 +8,8 @@ use saltern_client::query;
 use saltern_wire::api::{AuditPage, ClusterStatus};
 use saltern_wire::audit::{AuditEntry, AuditHead, Chain};
 use saltern_wire::{Map, MasterId, Value};
+use schemars::JsonSchema;
+use serde::Serialize;
 use serde_json::json;
 use std::time::Duration;
 
@@ -182,15 +184,18 @@ impl Page for Entries {
 }
 
 /// What came of reading everything. The hash is what to keep elsewhere: it notices any later change of what was read.
-struct Verdict {
+#[derive(Serialize, JsonSchema)]
+pub(in crate::cli) struct Verdict {
     whole: bool,
+    #[serde(rename = "entries")]
     read: u64,
+    #[serde(flatten)]
     head: AuditHead,
 }
 
 impl Page for Verdict {
     fn document(&self) -> Value {
-        json!({ "whole": self.whole, "entries": self.read, "first": self.head.first, "last": self.head.last, "hash": self.head.hash })
+        crate::output::document(self)
     }
 
     fn nested(&self) -> String {

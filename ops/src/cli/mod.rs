@@ -30,6 +30,7 @@ mod manual;
 mod mine;
 mod minion;
 mod run;
+mod schema;
 mod session;
 mod snapshot;
 mod story;
@@ -122,6 +123,12 @@ enum Command {
     Completion {
         /// Which shell
         shell: clap_complete::Shell,
+    },
+    /// Write JSON Schemas of what -o json and -o ndjson print
+    #[command(after_help = "Example:\n  saltern schemas ./schema")]
+    Schemas {
+        /// Where to; made if it is not there
+        folder: std::path::PathBuf,
     },
     /// Write manual pages of this program, and of Salt's names for it
     #[command(after_help = "Example:\n  saltern man /usr/local/share/man/man1")]
@@ -263,7 +270,7 @@ pub async fn main(cli: Cli, aliases: fn() -> Vec<clap::Command>, entropy: Arc<dy
     } else if cli.global.as_of {
         Err(CliError::Usage("--as-of is for commands that show one answer of a master: leave it out".into()))
     } else if let (Command::Man { folder }, None) = (&cli.command, cli.global.watch) {
-        man(folder, aliases(), &mut screen)
+        list_written(manual::write(&[vec![Cli::command()], aliases()].concat(), folder), folder, &mut screen)
     } else {
         match cli.global.watch {
             None => cli.command.run(&cli.global, &entropy, &mut screen).await,
@@ -289,6 +296,7 @@ impl Command {
         let entropy = Arc::clone(entropy);
         match self {
             Self::Completion { shell } => completion(shell, screen),
+            Self::Schemas { folder } => list_written(schema::write(&folder), &folder, screen),
             Self::Demo(arguments) => crate::demo::run(arguments, global.output).await.map_err(CliError::Demo),
             Self::Doctor(arguments) => doctor::run(arguments, global, entropy, screen).await,
             Self::Debug(command) => debug::run(command, global, entropy, screen).await,
@@ -328,10 +336,14 @@ fn asked_again() -> Option<Asking> {
     Some(command)
 }
 
-fn man(folder: &std::path::Path, aliases: Vec<clap::Command>, screen: &mut Screen) -> Result<u8, CliError> {
+fn list_written(
+    files: io::Result<Vec<std::path::PathBuf>>,
+    folder: &std::path::Path,
+    screen: &mut Screen,
+) -> Result<u8, CliError> {
     let named =
         |error: io::Error| CliError::Output(io::Error::new(error.kind(), format!("{}: {error}", folder.display())));
-    for path in manual::write(&[vec![Cli::command()], aliases].concat(), folder).map_err(named)? {
+    for path in files.map_err(named)? {
         screen.data(&format!("{}\n", path.display()))?;
     }
     Ok(0)

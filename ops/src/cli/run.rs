@@ -299,7 +299,7 @@ fn look_up(tally: &Tally) -> String {
 }
 
 fn missing_line(missing: &Missing) -> Value {
-    json!({"minion": missing.minion, "missing": missing.reason})
+    json!(super::tally::RunLine::Missing { minion: &missing.minion, missing: &missing.reason })
 }
 
 /// The whole result.

@@ -11,11 +11,15 @@ use crate::output::table::Table;
 use crate::output::{Format, Page, Screen, document, nested};
 use saltern_client::connect::Reply;
 use saltern_client::{AttemptError, ClientError};
-use saltern_wire::Value;
 use saltern_wire::api::{Failure, FailureCode};
-use saltern_wire::archive::{ArchiveError, ArchiveHead, Part, Reader, Verified};
+use saltern_wire::archive::{ArchiveError, ArchiveHead, ArchiveMember, Part, Reader, Verified};
+use saltern_wire::crypto::Fingerprint;
 use saltern_wire::io::Entropy;
+use saltern_wire::{ClusterId, LogicalTime, Revision, Value};
+use schemars::JsonSchema;
+use serde::Serialize;
 use serde_json::json;
+use std::collections::BTreeMap;
 use std::fs::{File, OpenOptions};
 use std::io::{self, Read, Write};
 use std::os::unix::fs::OpenOptionsExt;
@@ -177,25 +181,44 @@ struct Inspected {
     verified: Verified,
 }
 
+/// What an archive holds.
+#[derive(Serialize, JsonSchema)]
+pub(super) struct ArchiveFacts<'a> {
+    file: String,
+    cluster: &'a ClusterId,
+    generation: &'a u64,
+    revision: &'a Revision,
+    time: &'a LogicalTime,
+    written_by: &'a str,
+    ca_fingerprint: Fingerprint,
+    format: &'a u32,
+    version: &'a str,
+    bytes: &'a u64,
+    sections: &'a u64,
+    members: &'a [ArchiveMember],
+    counts: &'a BTreeMap<String, u64>,
+    rows: &'a BTreeMap<String, u64>,
+}
+
 impl Inspected {
     fn facts(&self) -> Value {
         let Verified { head, end, bytes, sections, written_by } = &self.verified;
         let ArchiveHead { format, version, cluster, generation, ca, revision, time, members, .. } = head;
-        json!({
-            "file": self.file.display().to_string(),
-            "cluster": cluster,
-            "generation": generation,
-            "revision": revision,
-            "time": time,
-            "written_by": written_by,
-            "ca_fingerprint": ca.fingerprint(),
-            "format": format,
-            "version": version,
-            "bytes": bytes,
-            "sections": sections,
-            "members": members.iter().map(document).collect::<Vec<_>>(),
-            "counts": end.counts,
-            "rows": end.rows,
+        document(&ArchiveFacts {
+            file: self.file.display().to_string(),
+            cluster,
+            generation,
+            revision,
+            time,
+            written_by,
+            ca_fingerprint: ca.fingerprint(),
+            format,
+            version,
+            bytes,
+            sections,
+            members,
+            counts: &end.counts,
+            rows: &end.rows,
         })
     }
 }

@@ -4,11 +4,13 @@
 //! returns again; each minion counts once, and the first return stays.
 
 use super::EXIT_MISSING;
+use crate::output::document;
 use saltern_wire::api::{JobEvent, JobView, Missing, ReturnView, Submitted};
 use saltern_wire::job::Progress;
 use saltern_wire::rolling::BatchView;
 use saltern_wire::{JobId, MinionId, Value};
-use serde_json::json;
+use schemars::JsonSchema;
+use serde::Serialize;
 use std::collections::{BTreeMap, BTreeSet};
 
 /// One job's returns so far.
@@ -148,28 +150,22 @@ impl Tally {
 
     /// The one document of `run -o json`.
     pub fn document(&self) -> Value {
-        let returns: serde_json::Map<String, Value> =
-            self.returns.iter().map(|(minion, view)| (minion.to_string(), return_document(view))).collect();
-        let missing: Vec<Value> = self
-            .missing()
-            .into_iter()
-            .map(|missing| json!({"minion": missing.minion, "reason": missing.reason}))
-            .collect();
-        json!({
-            "jid": self.jid, "fun": self.function, "targeted": self.targeted,
-            "returns": returns, "missing": missing,
+        document(&RunDocument {
+            jid: self.jid,
+            fun: &self.function,
+            targeted: self.targeted.iter().collect(),
+            returns: self.returns.iter().map(|(minion, view)| (minion, view.into())).collect(),
+            missing: self
+                .missing()
+                .into_iter()
+                .map(|Missing { minion, reason, .. }| Absent { minion, reason })
+                .collect(),
         })
     }
 
     /// One line of `run -o ndjson`; `None` if the minion has not returned.
     pub fn line(&self, minion: &MinionId) -> Option<Value> {
-        let mut line = json!({ "minion": minion });
-        let (Value::Object(line_map), Value::Object(view)) = (&mut line, return_document(self.returns.get(minion)?))
-        else {
-            return None;
-        };
-        line_map.extend(view);
-        Some(line)
+        Some(document(&RunLine::Returned { minion, returned: self.returns.get(minion)?.into() }))
     }
 
     /// Salt's `--summary`.
@@ -185,14 +181,56 @@ impl Tally {
     }
 }
 
-fn return_document(view: &ReturnView) -> Value {
-    json!({"return": view.value, "retcode": view.retcode, "success": view.success, "master": view.master})
+/// A job with its returns.
+#[derive(Serialize, JsonSchema)]
+pub(super) struct RunDocument<'a> {
+    jid: JobId,
+    fun: &'a str,
+    targeted: Vec<&'a MinionId>,
+    returns: BTreeMap<&'a MinionId, Return<'a>>,
+    missing: Vec<Absent>,
+}
+
+/// One minion's return, or why it has none.
+#[derive(Serialize, JsonSchema)]
+#[serde(untagged)]
+pub(super) enum RunLine<'a> {
+    Returned {
+        minion: &'a MinionId,
+        #[serde(flatten)]
+        returned: Return<'a>,
+    },
+    Missing {
+        minion: &'a MinionId,
+        missing: &'a str,
+    },
+}
+
+#[derive(Serialize, JsonSchema)]
+struct Absent {
+    minion: MinionId,
+    reason: String,
+}
+
+#[derive(Serialize, JsonSchema)]
+pub(super) struct Return<'a> {
+    r#return: &'a Value,
+    retcode: i32,
+    success: bool,
+    master: &'a str,
+}
+
+impl<'a> From<&'a ReturnView> for Return<'a> {
+    fn from(view: &'a ReturnView) -> Self {
+        Self { r#return: &view.value, retcode: view.retcode, success: view.success, master: &view.master }
+    }
 }
 
 #[cfg(test)]
 mod tests {
     use super::*;
     use saltern_wire::Revision;
+    use serde_json::json;
 
     fn id(text: &str) -> MinionId {
         MinionId::new(text).expect("an id")

@@ -11,6 +11,7 @@
 use crate::access::{Role, TokenId};
 use crate::codec::Encoded;
 use crate::{LogicalTime, MasterId, Revision};
+use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 use std::fmt;
 
@@ -21,7 +22,8 @@ pub const WORDS_BYTES_MAX: usize = 256;
 pub const DONE: &str = "done";
 
 /// A link of the chain: 32 bytes, 64 hexadecimal digits in JSON.
-#[derive(Clone, Copy, Default, PartialEq, Eq)]
+#[derive(Clone, Copy, Default, PartialEq, Eq, JsonSchema)]
+#[schemars(with = "String", extend("pattern" = "^[0-9a-f]{64}$"))]
 pub struct Link(pub [u8; 32]);
 
 impl fmt::Display for Link {
@@ -53,7 +55,7 @@ impl<'de> Deserialize<'de> for Link {
 }
 
 /// One thing that somebody did, or tried to.
-#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 pub struct AuditEntry {
     /// Its place, from 1 on, without a gap.
     pub number: u64,
@@ -102,7 +104,7 @@ impl AuditEntry {
 }
 
 /// Where the log of audits begins and ends.
-#[derive(Debug, Clone, Copy, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Debug, Clone, Copy, Default, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 pub struct AuditHead {
     /// The oldest entry that is left; above `last` if none is.
     pub first: u64,

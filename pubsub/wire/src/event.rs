@@ -4,10 +4,11 @@
 use crate::Value;
 use crate::id::Revision;
 use crate::time::LogicalTime;
+use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 
 /// One event.
-#[derive(Debug, Clone, PartialEq, Serialize, Deserialize)]
+#[derive(Debug, Clone, PartialEq, Serialize, Deserialize, JsonSchema)]
 pub struct Event {
     /// `salt/job/<jid>/new`, `salt/job/<jid>/ret/<id>`, `salt/job/<jid>/done`, `salt/key`, `salt/minion/<id>/start`,
     /// `salt/minion/<id>/refresh`, `salt/presence/change`, `salt/minion/connected|disconnected|moved`, `salt/mine/<id>`,

@@ -2,6 +2,7 @@
 
 use crate::limits::MINION_ID_BYTES_MAX;
 use crate::time::LogicalTime;
+use schemars::JsonSchema;
 use serde::{Deserialize, Deserializer, Serialize};
 use std::fmt;
 use std::str::FromStr;
@@ -24,8 +25,9 @@ pub enum IdError {
 }
 
 /// The name of a minion, `[a-z0-9._-]{1,253}`, neither `.` nor `..`. Never used as a path.
-#[derive(Clone, PartialEq, Eq, Hash, PartialOrd, Ord, Serialize)]
+#[derive(Clone, PartialEq, Eq, Hash, PartialOrd, Ord, Serialize, JsonSchema)]
 #[serde(transparent)]
+#[schemars(extend("pattern" = "^[a-z0-9._-]{1,253}$"))]
 pub struct MinionId(String);
 
 impl MinionId {
@@ -74,7 +76,8 @@ impl<'de> Deserialize<'de> for MinionId {
 
 /// A job id: 20 digits, `YYYYMMDDhhmmssffffff` in UTC, sortable as text. The last two digits are the slot of the master
 /// that minted it, so that two masters never mint the same.
-#[derive(Clone, Copy, PartialEq, Eq, Hash, PartialOrd, Ord)]
+#[derive(Clone, Copy, PartialEq, Eq, Hash, PartialOrd, Ord, JsonSchema)]
+#[schemars(with = "String", extend("pattern" = "^[0-9]{20}$"))]
 pub struct JobId(u128);
 
 /// Largest jid: 20 digits.
@@ -143,7 +146,8 @@ impl<'de> Deserialize<'de> for JobId {
 macro_rules! hex_id {
     ($(#[$doc:meta])* $name:ident, $error:ident) => {
         $(#[$doc])*
-        #[derive(Clone, Copy, PartialEq, Eq, Hash, PartialOrd, Ord)]
+        #[derive(Clone, Copy, PartialEq, Eq, Hash, PartialOrd, Ord, JsonSchema)]
+        #[schemars(with = "String", extend("pattern" = "^[0-9a-f]{32}$"))]
         pub struct $name([u8; 16]);
 
         impl $name {
@@ -208,7 +212,7 @@ hex_id! {
 macro_rules! number_id {
     ($(#[$doc:meta])* $name:ident, $repr:ty) => {
         $(#[$doc])*
-        #[derive(Clone, Copy, Default, PartialEq, Eq, Hash, PartialOrd, Ord, Serialize, Deserialize)]
+        #[derive(Clone, Copy, Default, PartialEq, Eq, Hash, PartialOrd, Ord, Serialize, Deserialize, JsonSchema)]
         #[serde(transparent)]
         pub struct $name(pub $repr);
 

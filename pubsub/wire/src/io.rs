@@ -4,6 +4,7 @@
 //! bytes, sending and storing go through these traits and nothing else.
 
 use bytes::Bytes;
+use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 use std::fmt;
 use std::path::Path;
@@ -73,7 +74,8 @@ pub trait Disk: Send + Sync + 'static {
 }
 
 /// `host:port`, the host a name or an address, IPv6 in brackets.
-#[derive(Clone, PartialEq, Eq, Hash, PartialOrd, Ord)]
+#[derive(Clone, PartialEq, Eq, Hash, PartialOrd, Ord, JsonSchema)]
+#[schemars(with = "String")]
 pub struct Address {
     host: String,
     port: u16,

@@ -9,6 +9,7 @@ use crate::time::LogicalTime;
 use crate::trace::TraceParent;
 use crate::{Map, Value};
 use roaring::RoaringBitmap;
+use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 
 /// What a master was asked to do and stands for with its signature: everything that a minion acts on is inside.
@@ -199,7 +200,7 @@ pub enum Recorded {
 }
 
 /// Where one targeted minion stands. It is in exactly one of these at any time.
-#[derive(Debug, Clone, Copy, PartialEq, Eq, Hash, PartialOrd, Ord, Serialize, Deserialize)]
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Hash, PartialOrd, Ord, Serialize, Deserialize, JsonSchema)]
 #[serde(rename_all = "snake_case")]
 pub enum Progress {
     /// May accept it, and has not yet.

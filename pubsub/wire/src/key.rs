@@ -3,6 +3,7 @@
 use crate::crypto::{Fingerprint, PublicKey};
 use crate::id::{MinionId, Ordinal};
 use crate::time::LogicalTime;
+use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 
 /// What operators read of a cloned minion.
@@ -17,7 +18,7 @@ pub fn remedy_for_clone(minion: &MinionId) -> String {
 }
 
 /// What was decided about a key. The names on the wire are Salt's.
-#[derive(Debug, Clone, Copy, PartialEq, Eq, Hash, PartialOrd, Ord, Serialize, Deserialize)]
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Hash, PartialOrd, Ord, Serialize, Deserialize, JsonSchema)]
 #[serde(rename_all = "snake_case")]
 pub enum KeyState {
     /// The minion may work.

@@ -5,6 +5,7 @@ use crate::crypto::identity::Statement;
 use crate::crypto::{PublicKey, Signed};
 use crate::id::{ClusterId, MasterId};
 use crate::io::Address;
+use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 
 /// Says that a key belongs to a master of a cluster; signed by the cluster CA.
@@ -31,7 +32,7 @@ impl Statement for Certificate {
 }
 
 /// Where a master is reached.
-#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 pub struct Endpoints {
     /// The fan-out, by default port 4505.
     pub fanout: Address,
@@ -53,7 +54,7 @@ impl Endpoints {
 }
 
 /// Where a master stands in its life.
-#[derive(Debug, Clone, Copy, PartialEq, Eq, Hash, Serialize, Deserialize)]
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Hash, Serialize, Deserialize, JsonSchema)]
 #[serde(rename_all = "snake_case")]
 pub enum MasterState {
     /// Has a certificate and catches up.

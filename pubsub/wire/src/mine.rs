@@ -3,6 +3,7 @@
 use crate::id::MinionId;
 use crate::target::{Target, TargetKind};
 use crate::{Map, Value};
+use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 
 /// What marks a value in the mine that only some minions may read, and where the value itself stands in it. Salt's minions write
@@ -53,7 +54,7 @@ fn readers(map: &Map) -> Option<Target> {
 }
 
 /// Orders the reports of one minion: whichever master carries it, a lower stamp never replaces a higher one.
-#[derive(Debug, Clone, Copy, Default, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]
+#[derive(Debug, Clone, Copy, Default, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize, JsonSchema)]
 pub struct MineStamp {
     /// The minion's incarnation: rises with every start of a minion that lost its counter, drawn from its disk.
     pub incarnation: u64,
@@ -73,7 +74,7 @@ pub struct MineReport {
 }
 
 /// One newest committed value.
-#[derive(Debug, Clone, PartialEq, Serialize, Deserialize)]
+#[derive(Debug, Clone, PartialEq, Serialize, Deserialize, JsonSchema)]
 pub struct MineEntry {
     /// Who reported it.
     pub minion: MinionId,

@@ -3,6 +3,7 @@
 //! The interval of heartbeats is also the limit of an append and of a heartbeat's answer, of which three quarters can be used:
 //! it has to be twice the round trip that is not exceeded in ninety-nine of a hundred cases.
 
+use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 use std::fmt;
 
@@ -18,7 +19,7 @@ pub struct Timing {
 }
 
 /// How far apart the masters are, from near to far.
-#[derive(Debug, Clone, Copy, Default, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]
+#[derive(Debug, Clone, Copy, Default, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize, JsonSchema)]
 #[serde(rename_all = "snake_case")]
 pub enum Profile {
     /// One site: round trips up to 25 ms, and next to none in practice.
@@ -31,7 +32,7 @@ pub enum Profile {
 }
 
 /// What an operator sets.
-#[derive(Debug, Clone, Copy, Default, PartialEq, Eq, Hash, Serialize, Deserialize)]
+#[derive(Debug, Clone, Copy, Default, PartialEq, Eq, Hash, Serialize, Deserialize, JsonSchema)]
 #[serde(rename_all = "snake_case")]
 pub enum ProfileChoice {
     /// The fastest that fits what is measured; it becomes slower by itself when a master is far, and never faster.

@@ -11,6 +11,7 @@
 //!     └──(job kill)──▶ killed
 //! ```
 
+use schemars::JsonSchema;
 use serde::{Deserialize, Deserializer, Serialize, Serializer};
 use std::fmt;
 use std::str::FromStr;
@@ -31,7 +32,8 @@ pub const TURN_CLOSES_MS: u64 = 10_000;
 const WHOLE: u32 = 100 * 100;
 
 /// How many minions may have the job at one time: a number, or a part of all that it is for.
-#[derive(Debug, Clone, Copy, PartialEq, Eq, Hash)]
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Hash, JsonSchema)]
+#[schemars(with = "String", extend("pattern" = "^[0-9.]+%?$"))]
 pub enum BatchSize {
     /// So many, at least 1.
     Minions(u32),
@@ -111,7 +113,7 @@ impl<'de> Deserialize<'de> for BatchSize {
 }
 
 /// How a submission asks for it.
-#[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[serde(deny_unknown_fields)]
 pub struct Batch {
     /// How many minions may have the job at one time.
@@ -125,7 +127,7 @@ pub struct Batch {
 }
 
 /// How a job goes round.
-#[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 pub struct Rolling {
     /// How many minions may have it at one time.
     pub size: BatchSize,
@@ -141,7 +143,7 @@ pub struct Rolling {
 }
 
 /// Why a job goes to nobody else.
-#[derive(Debug, Clone, Copy, PartialEq, Eq, Hash, Serialize, Deserialize)]
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Hash, Serialize, Deserialize, JsonSchema)]
 #[serde(rename_all = "snake_case")]
 pub enum Ending {
     /// A minion failed, and the job was to end there.
@@ -151,7 +153,7 @@ pub enum Ending {
 }
 
 /// What an operator or the job's own rule has decided since it was opened.
-#[derive(Debug, Clone, Copy, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Debug, Clone, Copy, Default, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 pub struct Stand {
     /// Nobody's turn comes while this holds.
     #[serde(default)]
@@ -162,7 +164,7 @@ pub struct Stand {
 }
 
 /// Where a rolling job stands.
-#[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 pub struct BatchView {
     /// What was asked for.
     #[serde(flatten)]

@@ -1,10 +1,11 @@
 //! Settings that the truth depends on. They are replicated; YAML only seeds them at `saltern-master init`.
 
 use crate::profile::{Profile, ProfileChoice};
+use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 
 /// All replicated settings with their defaults. `saltern config set NAME VALUE` changes one.
-#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[serde(default, deny_unknown_fields)]
 pub struct Settings {
     /// How long results are kept after their job ended, in seconds of logical time.

@@ -1,12 +1,13 @@
 //! Time as the cluster agrees on it. Durations on the wire are whole milliseconds, named `…_ms`.
 
+use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 use std::fmt;
 use std::time::Duration;
 
 /// Logical time of the truth: microseconds since 1970-01-01 UTC, stamped by the leader and strictly rising from one log
 /// entry to the next. It follows the masters' wall clocks slowly; nothing compares clocks of two machines.
-#[derive(Clone, Copy, Default, PartialEq, Eq, Hash, PartialOrd, Ord, Serialize, Deserialize)]
+#[derive(Clone, Copy, Default, PartialEq, Eq, Hash, PartialOrd, Ord, Serialize, Deserialize, JsonSchema)]
 #[serde(transparent)]
 pub struct LogicalTime(u64);
 

@@ -11,6 +11,7 @@ use saltern_wire::RequestId;
 use saltern_wire::api::{AuditPage, FailureCode};
 use saltern_wire::audit::{AuditEntry, DONE};
 use saltern_wire::target::Glob;
+use schemars::JsonSchema;
 use serde::Deserialize;
 use std::sync::Arc;
 use std::time::Duration;
@@ -28,7 +29,7 @@ const PATTERN_BYTES_MAX: usize = 256;
 const NOTE_WITHIN: Duration = Duration::from_secs(3);
 
 /// What the log may be asked for.
-#[derive(Debug, Default, Deserialize)]
+#[derive(Debug, Default, Deserialize, JsonSchema)]
 pub struct AuditQuery {
     limit: Option<usize>,
     before: Option<u64>,

@@ -14,6 +14,7 @@ use saltern_consensus::admission::budget::Reservation;
 use saltern_delivery::watch::{Cursor, id_of};
 use saltern_wire::Revision;
 use saltern_wire::api::{EVENTS_KEEPALIVE_MS, FailureCode};
+use schemars::JsonSchema;
 use serde::Deserialize;
 use std::sync::Arc;
 use std::time::Duration;
@@ -25,7 +26,7 @@ const LAST_EVENT_HEADER: &str = "last-event-id";
 const CATCH_UP_WITHIN: Duration = Duration::from_secs(5);
 
 /// Where a stream begins, for clients that cannot send the header.
-#[derive(Debug, Default, Deserialize)]
+#[derive(Debug, Default, Deserialize, JsonSchema)]
 pub struct Begin {
     from: Option<String>,
 }

@@ -10,6 +10,7 @@ use saltern_consensus::truth::ProposeError;
 use saltern_wire::api::{FailureCode, REQUEST_HEADER};
 use saltern_wire::io::draw;
 use saltern_wire::{RequestId, Revision};
+use schemars::JsonSchema;
 use serde::Deserialize;
 use std::sync::Arc;
 use std::time::Duration;
@@ -47,9 +48,11 @@ impl Fresh {
 }
 
 /// What a query may ask for.
-#[derive(Debug, Default, Deserialize)]
+#[derive(Debug, Default, Deserialize, JsonSchema)]
 pub struct FreshnessQuery {
+    /// Answer from a copy that has applied at least this revision.
     revision: Option<u64>,
+    /// Answer only what a majority confirms to be current.
     #[serde(default)]
     consistent: bool,
 }

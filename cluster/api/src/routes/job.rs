@@ -22,6 +22,7 @@ use saltern_wire::limits::TARGET_GLOB_BYTES_MAX;
 use saltern_wire::target::Glob;
 use saltern_wire::trace::{TRACE_HEADER, TraceParent};
 use saltern_wire::{JobId, LogicalTime, Ordinal, RequestId};
+use schemars::JsonSchema;
 use serde::Deserialize;
 use std::sync::Arc;
 
@@ -47,7 +48,7 @@ const LOOKED_AT_MAX: usize = 4 * PAGE_MAX;
 const MINTED_BEFORE_MAX: std::time::Duration = std::time::Duration::from_secs(600);
 
 /// What a list may be asked for.
-#[derive(Debug, Default, Deserialize)]
+#[derive(Debug, Default, Deserialize, JsonSchema)]
 pub struct Page {
     pub(crate) limit: Option<usize>,
     pub(crate) before: Option<JobId>,
@@ -63,7 +64,7 @@ pub struct Page {
 }
 
 /// Which returns of a job are asked for.
-#[derive(Debug, Deserialize)]
+#[derive(Debug, Deserialize, JsonSchema)]
 pub struct ReturnPage {
     after: Option<Ordinal>,
 }

@@ -10,6 +10,7 @@ use saltern_wire::api::FailureCode;
 use saltern_wire::limits::FUNCTION_NAME_BYTES_MAX;
 use saltern_wire::mine::MineEntry;
 use saltern_wire::target::{Target, TargetKind};
+use schemars::JsonSchema;
 use serde::Deserialize;
 use std::sync::Arc;
 
@@ -17,7 +18,7 @@ use std::sync::Arc;
 const MINE_BYTES_MAX: usize = 64 * 1024 * 1024;
 
 /// Whose values, and which.
-#[derive(Debug, Deserialize)]
+#[derive(Debug, Deserialize, JsonSchema)]
 pub struct MineQuery {
     #[serde(default)]
     pub(crate) kind: TargetKind,

@@ -1,4 +1,4 @@
-//! The operators' API: what can be asked of a master, one file per noun. Paths and types: [`saltern_wire::api`].
+//! The operators' API: what can be asked of a master, one file per noun. Paths: `table.rs`. Types: [`saltern_wire::api`].
 //!
 //! ```text
 //!   request ─ http (who? how long?) ─▶ handler ─▶ Fresh (revision, consistent) ─▶ read the tables ─▶ Answer
@@ -28,10 +28,11 @@ pub mod metrics;
 pub mod mine;
 pub mod minion;
 pub mod moves;
-pub mod openapi;
+mod openapi;
 pub mod region;
 pub mod snapshot;
 pub mod story;
+mod table;
 pub mod token;
 
 use crate::http::asking::{self, Asking, Patience, asking, deadline};
@@ -39,7 +40,7 @@ use crate::http::serve::{REQUEST_TIMEOUT, no_such_method, no_such_path};
 use crate::http::{Authenticator, Operator, Refusal, authorise};
 use crate::reports::Reports;
 use axum::middleware::from_fn_with_state;
-use axum::routing::{delete, get, post, put};
+use axum::routing::{MethodRouter, get};
 use axum::{Json, Router};
 use metrics::Metrics;
 use saltern_consensus::admission::Client;
@@ -303,65 +304,26 @@ pub struct Gate {
 /// Every path, with who may ask and how long it may take. `pages` adds those of the web page.
 pub fn router(api: Arc<Api>, pages: fn(&Arc<Api>, Patience) -> Router<Arc<Api>>) -> Router {
     let patience = Patience { clock: Arc::clone(&api.io.clock), rejections: Arc::clone(api.rejections()) };
-    let viewing = Router::new()
-        .route("/v1/whoami", get(token::whoami))
-        .route("/v1/audit", get(audit::list))
-        .route("/v1/keys", get(key::list))
-        .route("/v1/jobs", get(job::list))
-        .route("/v1/jobs/{jid}", get(job::show))
-        .route("/v1/jobs/{jid}/story", get(story::tell))
-        .route("/v1/mine", get(mine::list))
-        .route("/v1/minions", get(minion::list))
-        .route("/v1/minions/{id}", get(minion::show))
-        .route("/v1/cluster/status", get(cluster::status))
-        .route("/v1/cluster/forecast", get(region::foretell))
-        .route("/v1/cluster/secrets", get(member::secrets))
-        .route("/v1/drill", get(drill::show))
-        .route("/v1/drills", get(drills::list))
-        .route("/v1/drills/{name}", get(drills::show))
-        .route("/v1/config", get(config::list))
-        .route("/metrics", get(health::metrics));
-    // What exactly an operator may is for the truth to say, job by job.
-    let operating = Router::new()
-        .route("/v1/jobs", post(job::submit))
-        .route("/v1/jobs/{jid}/pause", post(hold::pause))
-        .route("/v1/jobs/{jid}/resume", post(hold::resume))
-        .route("/v1/jobs/{jid}/kill", post(hold::kill));
-    let administering = Router::new()
-        .route("/v1/keys/accept", post(key::accept))
-        .route("/v1/keys/reject", post(key::reject))
-        .route("/v1/keys/delete", post(key::delete))
-        .route("/v1/moves", post(moves::ask))
-        .route("/v1/cluster/join-token", post(cluster::join_token))
-        .route("/v1/cluster/members", post(member::change))
-        .route("/v1/cluster/transfer-leader", post(member::transfer))
-        .route("/v1/drill", post(drill::ask))
-        .route("/v1/drills/{name}", post(drills::keep))
-        .route("/v1/cluster/rotate-secrets", post(member::rotate))
-        .route("/v1/master/stop", post(member::stop))
-        .route("/v1/config/{name}", put(config::set))
-        .route("/v1/tokens", get(token::list).post(token::create))
-        .route("/v1/tokens/{id}", delete(token::revoke));
-    let needs = |role: Role| from_fn_with_state((role, api.truth.clone()), authorise::require);
-    let guarded = viewing
-        .route_layer(needs(Role::Viewer))
-        .merge(operating.route_layer(needs(Role::Operator)))
-        .merge(administering.route_layer(needs(Role::Admin)))
-        .route_layer(from_fn_with_state(patience.clone(), deadline));
-    let streams = Router::new()
-        .route("/v1/jobs/{jid}/events", get(job::events))
-        .route("/v1/events", get(event::events))
-        .route_layer(needs(Role::Viewer))
-        .merge(Router::new().route("/v1/snapshot", get(snapshot::save)).route_layer(needs(Role::Admin)));
-    let open = Router::new()
-        .route("/v1/openapi.json", get(openapi::document))
-        .route("/v1/cluster/join", post(cluster::join))
-        .route("/readyz", get(health::readyz))
-        .route_layer(from_fn_with_state(patience.clone(), deadline));
-    guarded
-        .merge(streams)
-        .route_layer(from_fn_with_state(api.authenticator.clone(), authorise::authorise))
-        .merge(open)
+    let guard = |mut handler: MethodRouter<Arc<Api>>, role: Option<Role>, has_deadline: bool| {
+        // From the inside out: the caller is known before its deadline runs, and that before its role is looked at.
+        if let Some(role) = role {
+            handler = handler.route_layer(from_fn_with_state((role, api.truth.clone()), authorise::require));
+        }
+        if has_deadline {
+            handler = handler.route_layer(from_fn_with_state(patience.clone(), deadline));
+        }
+        if role.is_some() {
+            handler = handler.route_layer(from_fn_with_state(api.authenticator.clone(), authorise::authorise));
+        }
+        handler
+    };
+    let mut router = Router::new();
+    for route in table::routes() {
+        router = router.route(route.path, guard(route.handler, route.role, route.stream.is_none()));
+    }
+    router
+        .route("/metrics", guard(get(health::metrics), Some(Role::Viewer), true))
+        .route("/readyz", guard(get(health::readyz), None, true))
         .merge(pages(&api, patience))
         .route("/livez", get(health::livez))
         .fallback(no_such_path)

@@ -7,11 +7,12 @@ use axum::extract::State as Shared;
 use saltern_members::regions::duty;
 use saltern_members::regions::forecast::{Cluster, Loss, forecast};
 use saltern_wire::api::{FailureCode, Forecast};
+use schemars::JsonSchema;
 use serde::Deserialize;
 use std::sync::Arc;
 
 /// What is asked for.
-#[derive(Debug, Deserialize)]
+#[derive(Debug, Deserialize, JsonSchema)]
 pub struct Asked {
     /// `region:NAME`, `zone:NAME` or names of masters, comma separated.
     #[serde(default)]

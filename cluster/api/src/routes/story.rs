@@ -10,11 +10,12 @@ use saltern_delivery::watch::story::{known, story};
 use saltern_delivery::watch::view::directory_of;
 use saltern_wire::api::{FailureCode, JobStory};
 use saltern_wire::{JobId, MinionId};
+use schemars::JsonSchema;
 use serde::Deserialize;
 use std::sync::Arc;
 
 /// Whose part.
-#[derive(Debug, Deserialize)]
+#[derive(Debug, Deserialize, JsonSchema)]
 pub struct Part {
     pub(crate) minion: MinionId,
 }

@@ -18,6 +18,7 @@ use crate::scenario::Objectives;
 use gaps::{minion_gaps, recovery, write_gaps};
 use lost::{Examples, count, lost_jobs, lost_writes};
 use saltern_lab::measure::Spread;
+use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -25,7 +26,7 @@ use std::collections::{BTreeMap, BTreeSet};
 const EXAMPLES_MAX: usize = 10;
 
 /// How it ended.
-#[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[serde(rename_all = "snake_case")]
 pub enum Verdict {
     /// Every objective was met.
@@ -60,7 +61,7 @@ impl Verdict {
 }
 
 /// One objective and what was measured.
-#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 pub struct Held {
     /// What, e.g. `write gap`.
     pub what: String,
@@ -73,7 +74,7 @@ pub struct Held {
 }
 
 /// How the cluster came back after the first fault that struck its leader, in milliseconds from the fault on.
-#[derive(Debug, Clone, Copy, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Debug, Clone, Copy, Default, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 pub struct Recovery {
     /// Until nobody who could be asked named the struck leader any more.
     pub detect_ms: Option<u64>,
@@ -86,7 +87,7 @@ pub struct Recovery {
 }
 
 /// What was counted of operations.
-#[derive(Debug, Clone, Copy, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Debug, Clone, Copy, Default, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 pub struct Counts {
     /// Canary writes that were acknowledged.
     pub writes: u64,
@@ -107,7 +108,7 @@ pub struct Counts {
 }
 
 /// What a drill came to.
-#[derive(Debug, Clone, PartialEq, Serialize, Deserialize)]
+#[derive(Debug, Clone, PartialEq, Serialize, Deserialize, JsonSchema)]
 pub struct Findings {
     /// How it ended.
     pub verdict: Verdict,

@@ -6,6 +6,7 @@
 use crate::scenario::{Action, ActionKind, Holder, Scenario, Target};
 use saltern_wire::api::ClusterStatus;
 use saltern_wire::api::drill::{Direction, Fault};
+use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 use std::cmp::Reverse;
 use std::collections::{BTreeMap, BTreeSet};
@@ -92,7 +93,7 @@ impl Scene {
 }
 
 /// One step of a plan.
-#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 pub struct Step {
     /// What.
     pub deed: ActionKind,
@@ -109,7 +110,7 @@ pub struct Step {
 }
 
 /// What will be done, and why it may not be.
-#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 pub struct Plan {
     /// The steps, in order.
     pub steps: Vec<Step>,

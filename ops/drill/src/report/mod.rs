@@ -18,6 +18,7 @@ use crate::plan::Plan;
 use crate::scenario::Scenario;
 use saltern_wire::Value;
 use saltern_wire::api::Forecast;
+use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 use serde_json::json;
 use std::collections::BTreeMap;
@@ -31,7 +32,7 @@ pub const SCHEMA: &str = "saltern.drill.report/1";
 const DOCUMENT_BYTES_MAX: u64 = 16 * 1024 * 1024;
 
 /// Everything that is said of a run but its notes.
-#[derive(Debug, Clone, PartialEq, Serialize, Deserialize)]
+#[derive(Debug, Clone, PartialEq, Serialize, Deserialize, JsonSchema)]
 pub struct Report {
     /// [`SCHEMA`].
     pub schema: String,
@@ -73,7 +74,7 @@ pub struct Report {
 }
 
 /// An earlier run, as far as it is compared.
-#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 pub struct Previous {
     /// Its id.
     pub drill: String,

@@ -4,6 +4,7 @@
 //! its action: what is written is what is done. Every figure has a bound.
 
 use saltern_wire::api::drill::{DELAY_MS_MAX, DOWN_MS_MAX, Direction, FAULT_MS_MAX, Shortage};
+use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 use serde_saphyr::Spanned;
 
@@ -14,7 +15,7 @@ const ACTIONS_MAX: usize = 32;
 pub const FILE_BYTES_MAX: u64 = 64 * 1024;
 
 /// A drill, written down.
-#[derive(Debug, Clone, PartialEq, Serialize, Deserialize)]
+#[derive(Debug, Clone, PartialEq, Serialize, Deserialize, JsonSchema)]
 #[serde(deny_unknown_fields)]
 pub struct Scenario {
     /// Its name: letters, digits and dashes.
@@ -49,7 +50,7 @@ fn recovery_seconds() -> u64 {
 }
 
 /// What is watched, and how often.
-#[derive(Debug, Clone, PartialEq, Serialize, Deserialize)]
+#[derive(Debug, Clone, PartialEq, Serialize, Deserialize, JsonSchema)]
 #[serde(deny_unknown_fields, default)]
 pub struct Probes {
     /// How long everything must be well before the first action, in seconds.
@@ -83,7 +84,7 @@ impl Default for Probes {
 }
 
 /// What must be so before anything is done.
-#[derive(Debug, Clone, Default, PartialEq, Serialize, Deserialize)]
+#[derive(Debug, Clone, Default, PartialEq, Serialize, Deserialize, JsonSchema)]
 #[serde(deny_unknown_fields, default)]
 pub struct Preconditions {
     /// Whether the loss of the quorum is what is drilled.
@@ -100,7 +101,7 @@ pub struct Preconditions {
 }
 
 /// What the report is held against.
-#[derive(Debug, Clone, PartialEq, Serialize, Deserialize)]
+#[derive(Debug, Clone, PartialEq, Serialize, Deserialize, JsonSchema)]
 #[serde(deny_unknown_fields)]
 pub struct Objectives {
     /// Longest time without an acknowledged write, through whichever master, in milliseconds.
@@ -120,7 +121,7 @@ pub struct Objectives {
 }
 
 /// When a drill is broken off.
-#[derive(Debug, Clone, PartialEq, Serialize, Deserialize)]
+#[derive(Debug, Clone, PartialEq, Serialize, Deserialize, JsonSchema)]
 #[serde(deny_unknown_fields, default)]
 pub struct Abort {
     /// Share of canary operations that may fail outside the injection, in hundredths.
@@ -138,7 +139,7 @@ impl Default for Abort {
 }
 
 /// What is done.
-#[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[serde(rename_all = "snake_case")]
 pub enum ActionKind {
     /// The process ends at once and comes back.
@@ -191,7 +192,7 @@ impl ActionKind {
 }
 
 /// One action. Which keys mean something depends on what is done.
-#[derive(Debug, Clone, PartialEq, Serialize, Deserialize)]
+#[derive(Debug, Clone, PartialEq, Serialize, Deserialize, JsonSchema)]
 #[serde(deny_unknown_fields)]
 pub struct Action {
     /// What.
@@ -227,7 +228,7 @@ pub struct Action {
 }
 
 /// Who performs a cut.
-#[derive(Debug, Clone, Copy, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Debug, Clone, Copy, Default, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[serde(rename_all = "snake_case")]
 pub enum Holder {
     /// The target holds back what it says and hears.

@@ -9,6 +9,8 @@ use crate::output::{Page, document};
 use saltern_wire::Value;
 use saltern_wire::api::FailureCode;
 use saltern_wire::api::member::{MemberAnswer, MemberChange, MemberPlan, MemberRequest};
+use schemars::JsonSchema;
+use serde::Serialize;
 use std::fmt::Write as _;
 use std::time::Duration;
 
@@ -174,7 +176,9 @@ fn text_of(plan: &MemberPlan) -> String {
 }
 
 /// A change, planned or made.
-struct Change {
+#[derive(Serialize, JsonSchema)]
+pub(in crate::cli) struct Change {
+    #[serde(flatten)]
     answer: MemberAnswer,
     dry_run: bool,
 }
@@ -196,11 +200,7 @@ impl Change {
 
 impl Page for Change {
     fn document(&self) -> Value {
-        let mut document = document(&self.answer);
-        if let Value::Object(map) = &mut document {
-            map.insert("dry_run".into(), self.dry_run.into());
-        }
-        document
+        crate::output::document(self)
     }
 
     fn nested(&self) -> String {

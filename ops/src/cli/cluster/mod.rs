@@ -2,9 +2,9 @@
 
 mod forecast;
 mod lead;
-mod member;
+pub(super) mod member;
 mod secret;
-mod status;
+pub(super) mod status;
 mod token;
 
 use super::duration::parse as parse_duration;

@@ -7,6 +7,8 @@ use crate::output::{Page, document, nested};
 use saltern_wire::Value;
 use saltern_wire::api::{BackupStatus, ClusterStatus, MemberStatus, TimingStatus};
 use saltern_wire::master::MasterState;
+use schemars::JsonSchema;
+use serde::Serialize;
 use serde_json::json;
 
 /// Asks a master and shows its answer.
@@ -23,8 +25,11 @@ pub(super) async fn run(session: &mut Session) -> Result<u8, CliError> {
 }
 
 /// The cluster as one master sees it.
-struct Status {
+#[derive(Serialize, JsonSchema)]
+pub(in crate::cli) struct Status {
+    #[serde(flatten)]
     status: ClusterStatus,
+    #[serde(rename = "answered_by")]
     master: String,
 }
 
@@ -63,11 +68,7 @@ fn round_trip(member: &MemberStatus) -> String {
 
 impl Page for Status {
     fn document(&self) -> Value {
-        let mut document = document(&self.status);
-        if let Value::Object(map) = &mut document {
-            map.insert("answered_by".into(), self.master.as_str().into());
-        }
-        document
+        crate::output::document(self)
     }
 
     fn nested(&self) -> String {

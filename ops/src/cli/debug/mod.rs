@@ -21,6 +21,8 @@ use saltern_pubsub::clock::SystemClock;
 use saltern_wire::api::{ClusterStatus, JobPage, MinionList, Presence};
 use saltern_wire::io::{Clock, Entropy};
 use saltern_wire::{LogicalTime, Map, Value};
+use schemars::JsonSchema;
+use serde::Serialize;
 use serde_json::json;
 use std::io::Write;
 use std::os::unix::fs::OpenOptionsExt;
@@ -170,7 +172,8 @@ fn write(file: &std::path::Path, bytes: &[u8]) -> std::io::Result<()> {
 }
 
 /// What was written.
-struct Bundled {
+#[derive(Serialize, JsonSchema)]
+pub(in crate::cli) struct Bundled {
     file: PathBuf,
     bytes: usize,
     parts: Vec<String>,
@@ -178,7 +181,7 @@ struct Bundled {
 
 impl Page for Bundled {
     fn document(&self) -> Value {
-        json!({ "file": self.file.display().to_string(), "bytes": self.bytes, "parts": self.parts })
+        crate::output::document(self)
     }
 
     fn nested(&self) -> String {

@@ -17,6 +17,7 @@ use crate::output::table::Table;
 use crate::output::{Page, Screen, document};
 use saltern_wire::Value;
 use saltern_wire::io::Entropy;
+use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 use std::path::PathBuf;
 use std::sync::Arc;
@@ -45,7 +46,7 @@ impl DoctorArguments {
 }
 
 /// How one thing is.
-#[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
+#[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize, JsonSchema)]
 #[serde(rename_all = "snake_case")]
 pub enum Verdict {
     /// As it should be.
@@ -57,7 +58,7 @@ pub enum Verdict {
 }
 
 /// One thing that was looked at.
-#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 pub struct Finding {
     /// What: quorum, members, clock, disk, limits, ports, certificates, versions, round_trips, backups, minions.
     pub check: String,

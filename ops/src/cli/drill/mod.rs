@@ -5,7 +5,7 @@
 
 mod run;
 mod schedule;
-mod shown;
+pub(super) mod shown;
 mod voice;
 
 use super::{CliError, Global};

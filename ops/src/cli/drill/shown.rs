@@ -10,6 +10,8 @@ use saltern_drill::report::page::time;
 use saltern_drill::scenario::Scenario;
 use saltern_wire::Value;
 use saltern_wire::api::Forecast;
+use schemars::JsonSchema;
+use serde::Serialize;
 use serde_json::json;
 use std::fmt::Write as _;
 use std::path::PathBuf;
@@ -47,7 +49,8 @@ impl Page for Listed {
 }
 
 /// A plan.
-pub(super) struct Planned {
+#[derive(Serialize, JsonSchema)]
+pub(in crate::cli) struct Planned {
     pub scenario: Scenario,
     pub plan: Plan,
     pub forecast: Option<Forecast>,
@@ -107,10 +110,7 @@ impl Planned {
 
 impl Page for Planned {
     fn document(&self) -> Value {
-        json!({
-            "cluster": self.cluster, "scenario": self.scenario, "plan": self.plan, "forecast": self.forecast,
-            "canaries": self.canaries, "allowed": self.plan.refused.is_empty(),
-        })
+        document(&PlanDocument { planned: self, allowed: self.plan.refused.is_empty() })
     }
 
     fn nested(&self) -> String {
@@ -222,11 +222,16 @@ impl Page for Runs {
 
     fn lines(&self) -> Vec<Value> {
         let line = |(path, report): &(PathBuf, Report)| {
-            json!({
-                "drill": report.drill, "scenario": report.scenario.id, "started": report.started,
-                "verdict": report.findings.verdict, "write_gap_ms": report.findings.write_gap_ms,
-                "minion_gap_p99_ms": report.findings.minion_gaps_ms.map(|spread| spread.p99),
-                "lost": report.findings.lost.0, "doubled": report.findings.doubled.0, "folder": path,
+            document(&RunLine {
+                drill: &report.drill.to_string(),
+                scenario: &report.scenario.id,
+                started: &report.started,
+                verdict: report.findings.verdict,
+                write_gap_ms: report.findings.write_gap_ms,
+                minion_gap_p99_ms: report.findings.minion_gaps_ms.map(|spread| spread.p99),
+                lost: report.findings.lost.0,
+                doubled: report.findings.doubled.0,
+                folder: path,
             })
         };
         self.0.iter().map(line).collect()
@@ -254,4 +259,26 @@ impl Page for Runs {
         }
         table
     }
+}
+
+/// What a drill would do, and whether it may.
+#[derive(Serialize, JsonSchema)]
+pub(in crate::cli) struct PlanDocument<'a> {
+    #[serde(flatten)]
+    planned: &'a Planned,
+    allowed: bool,
+}
+
+/// One drill that was run.
+#[derive(Serialize, JsonSchema)]
+pub(in crate::cli) struct RunLine<'a> {
+    drill: &'a str,
+    scenario: &'a str,
+    started: &'a str,
+    verdict: saltern_drill::judge::Verdict,
+    write_gap_ms: u64,
+    minion_gap_p99_ms: Option<u64>,
+    lost: u64,
+    doubled: u64,
+    folder: &'a PathBuf,
 }

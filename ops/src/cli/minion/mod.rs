@@ -1,6 +1,6 @@
 //! `saltern minion list|show|move`.
 
-mod moving;
+pub(super) mod moving;
 
 use super::{CliError, Session};
 use crate::output::style::{self, BAD, TEXT, WARN};

@@ -15,6 +15,7 @@ use saltern_wire::api::{Failure, FailureCode, MinionList, MinionView};
 use saltern_wire::target::glob::Glob;
 use saltern_wire::target::{Target, TargetKind};
 use saltern_wire::{MinionId, Value};
+use schemars::JsonSchema;
 use serde::Serialize;
 use std::collections::BTreeMap;
 use std::time::Duration;
@@ -83,8 +84,8 @@ fn late(minion: MinionId, from: &BTreeMap<MinionId, String>) -> Stayed {
 }
 
 /// How it went.
-#[derive(Debug, Default, Serialize)]
-struct Came {
+#[derive(Debug, Default, Serialize, JsonSchema)]
+pub(in crate::cli) struct Came {
     /// Who works through another master now: from which to which.
     moved: BTreeMap<MinionId, Way>,
     /// Who was there before.
@@ -93,7 +94,7 @@ struct Came {
     stayed: Vec<Stayed>,
 }
 
-#[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord, Serialize)]
+#[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord, Serialize, JsonSchema)]
 struct Way {
     from: String,
     to: String,

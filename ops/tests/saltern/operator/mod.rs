@@ -10,7 +10,6 @@ mod schema;
 use anyhow::{Context, bail};
 use saltern_lab::fleet::Plan;
 use saltern_lab::fleet::bring_up::Cluster;
-use schema::{Schema, fits};
 use serde_json::Value;
 use std::path::Path;
 use std::process::{Command, Output};
@@ -80,7 +79,8 @@ fn json(output: &Output) -> anyhow::Result<Value> {
 
 /// Every read, in both of its forms for programs. Gives a job's id.
 fn reads_fit_their_schemas(world: &World) -> anyhow::Result<String> {
-    let folder = Path::new(env!("CARGO_MANIFEST_DIR")).join("schema");
+    let folder = world.cluster.fleet.masters[0].folder.join("schema");
+    run(world, 0, &["schemas", &folder.display().to_string()])?;
     let ran = json(&run(world, 0, &["run", "*", "test.arg", "5", "name=value", "-o", "json"])?)?;
     let jid = ran["jid"].as_str().context("a jid")?.to_owned();
     let bundle = world.cluster.fleet.masters[0].folder.join("bundle.tar");
@@ -130,19 +130,17 @@ fn reads_fit_their_schemas(world: &World) -> anyhow::Result<String> {
         _ => 0,
     };
     for (name, words) in &reads {
-        let schema = Schema::read(&folder.join(format!("{name}.json")))?;
+        let schema = folder.join(format!("{name}.json"));
         let document = json(&run(world, code(name), &[words.as_slice(), &["-o", "json"]].concat())?)?;
-        fits(&schema, &document).with_context(|| format!("{name}: {document:#}"))?;
+        schema::fit(&schema, &[document])?;
         if *name == "debug-bundle" {
             continue;
         }
         let line = folder.join(format!("{name}.line.json"));
-        let line = if line.exists() { Schema::read(&line)? } else { schema };
+        let line = if line.exists() { line } else { schema };
         let output = run(world, code(name), &[words.as_slice(), &["-o", "ndjson"]].concat())?;
-        for text in String::from_utf8(output.stdout)?.lines() {
-            let document: Value = serde_json::from_str(text)?;
-            fits(&line, &document).with_context(|| format!("a line of {name}: {document:#}"))?;
-        }
+        let lines = String::from_utf8(output.stdout)?;
+        schema::fit(&line, &lines.lines().map(serde_json::from_str).collect::<Result<Vec<_>, _>>()?)?;
         // The other two forms of the same answer.
         run(world, code(name), &[words.as_slice(), &["-o", "yaml"]].concat())?;
         run(world, code(name), &[words.as_slice(), &["-o", "table"]].concat())?;
@@ -150,7 +148,7 @@ fn reads_fit_their_schemas(world: &World) -> anyhow::Result<String> {
     for schema in std::fs::read_dir(&folder)?.collect::<Result<Vec<_>, _>>()? {
         let name = schema.file_name().to_string_lossy().into_owned();
         let is_read = reads.iter().any(|(read, _)| name.split('.').next() == Some(read));
-        anyhow::ensure!(is_read || name == "README.md", "no answer was held against {name}");
+        anyhow::ensure!(is_read, "no answer was held against {name}");
     }
     let stamped = json(&run(world, 0, &["key", "list", "-o", "json", "--as-of"])?)?;
     assert!(stamped["revision"].is_u64() && stamped["value"].is_array(), "{stamped:#}");
@@ -168,11 +166,11 @@ fn a_drill_was_run(world: &World, schemas: &Path) -> anyhow::Result<String> {
     let status = json(&run(world, 0, &["cluster", "status", "-o", "json"])?)?;
     let cluster = status["cluster"].as_str().context("a cluster")?;
     run(world, 0, &["config", "set", "drills_allowed", "true"])?;
-    let schema = Schema::read(&schemas.join("drill-run.json"))?;
+    let schema = schemas.join("drill-run.json");
     for place in 0..2 {
         let words = ["--server", &servers, "drill", "run", &scenario, "--confirm", cluster, "--sacrifice", "minion-2"];
         let report = json(&run(world, 0, &[&words[..], &["--reports", &reports, "-o", "json"]].concat())?)?;
-        fits(&schema, &report).with_context(|| format!("drill-run: {report:#}"))?;
+        schema::fit(&schema, std::slice::from_ref(&report))?;
         let whole = ["forecast", "previous"].map(|part| report[part].is_object());
         anyhow::ensure!(whole == [true, place == 1] && report["findings"]["revoked_ms"].is_u64(), "{report:#}");
     }

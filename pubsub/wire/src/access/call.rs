@@ -9,6 +9,7 @@ use crate::function::{Invocation, signature};
 use crate::limits::FUNCTION_NAME_BYTES_MAX;
 use crate::target::Glob;
 use regex::{Regex, RegexBuilder};
+use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 use std::collections::BTreeMap;
 use std::fmt;
@@ -18,7 +19,7 @@ const REGEX_BYTES_MAX: usize = 1024 * 1024;
 
 /// Functions that an operator may run with certain arguments only. An argument counts the same by position and by name; one that is left
 /// out counts as empty text, and one that is no text as its JSON.
-#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[serde(deny_unknown_fields)]
 pub struct CallPattern {
     /// A glob of functions.

@@ -25,6 +25,7 @@ use crate::function::Invocation;
 use crate::limits::{FUNCTION_NAME_BYTES_MAX, MINION_ID_BYTES_MAX, NAME_BYTES_MAX};
 use crate::target::Glob;
 use crate::{LogicalTime, MinionId};
+use schemars::JsonSchema;
 use serde::{Deserialize, Deserializer, Serialize, Serializer};
 use std::fmt;
 use std::str::FromStr;
@@ -42,7 +43,7 @@ pub const TOKEN_PREFIX: &str = "slt_";
 pub const TOKEN_CHARS: usize = TOKEN_PREFIX.len() + 16 + 1 + 64;
 
 /// What a caller may do, in general. Ordered: who may more is larger.
-#[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]
+#[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize, JsonSchema)]
 #[serde(rename_all = "snake_case")]
 pub enum Role {
     /// Looks.
@@ -117,7 +118,7 @@ fn shown(text: &str) -> String {
 }
 
 /// What a caller was given.
-#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 pub struct Grant {
     /// In general.
     pub role: Role,
@@ -330,7 +331,8 @@ fn list(patterns: &[String]) -> String {
 }
 
 /// Which token: 16 hexadecimal digits. No secret.
-#[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash)]
+#[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash, JsonSchema)]
+#[schemars(with = "String", extend("pattern" = "^[0-9a-f]{16}$"))]
 pub struct TokenId(pub [u8; 8]);
 
 impl fmt::Display for TokenId {
@@ -443,7 +445,7 @@ pub struct Actor {
 }
 
 /// A token as the truth holds it, without its hash.
-#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 pub struct TokenRecord {
     /// Which one.
     pub id: TokenId,

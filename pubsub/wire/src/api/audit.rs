@@ -1,10 +1,11 @@
 //! Who did what: a page of it.
 
 use crate::audit::{AuditEntry, AuditHead};
+use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 
 /// A page of the audit log.
-#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 pub struct AuditPage {
     /// The entries that fit the filters: newest first, or oldest first if `after` was asked for.
     pub entries: Vec<AuditEntry>,

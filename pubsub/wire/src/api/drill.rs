@@ -14,6 +14,7 @@
 
 use crate::crypto::Fingerprint;
 use crate::id::{MinionId, Revision};
+use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 use std::collections::BTreeSet;
 use std::fmt;
@@ -40,7 +41,7 @@ pub const NAME_BYTES_MAX: usize = 128;
 pub const DEBTS_MAX: usize = 64;
 
 /// Which messages a cut holds back, as the struck master sees it.
-#[derive(Debug, Clone, Copy, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Debug, Clone, Copy, Default, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[serde(rename_all = "snake_case")]
 pub enum Direction {
     /// Both.
@@ -53,7 +54,7 @@ pub enum Direction {
 }
 
 /// How little room the disk is to seem to have.
-#[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[serde(rename_all = "snake_case")]
 pub enum Shortage {
     /// The reserve is touched: returns and mine values are refused.
@@ -67,7 +68,7 @@ pub enum Shortage {
 }
 
 /// What is done to a master.
-#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[serde(tag = "kind", rename_all = "snake_case", deny_unknown_fields)]
 pub enum Fault {
     /// Its process ends at once, in the middle of whatever it does, and comes back after `down_ms`.
@@ -133,7 +134,7 @@ impl Fault {
 }
 
 /// What brings something back that was done to the whole cluster.
-#[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
+#[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize, JsonSchema)]
 #[serde(tag = "kind", rename_all = "snake_case", deny_unknown_fields)]
 pub enum Undo {
     /// A master takes minions again.
@@ -161,7 +162,7 @@ impl fmt::Display for Undo {
 }
 
 /// What a drill has to undo for the whole cluster, as its coordinator knows it.
-#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[serde(deny_unknown_fields)]
 pub struct Debts {
     /// Rises with every change: words of a coordinator overtake each other.
@@ -178,7 +179,7 @@ impl Debts {
 }
 
 /// What a drill asks. Every request names the drill by the id that its coordinator drew.
-#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[serde(tag = "ask", rename_all = "snake_case", deny_unknown_fields)]
 pub enum DrillRequest {
     /// Take part in this drill, and in no other.
@@ -231,7 +232,7 @@ pub enum DrillRequest {
 }
 
 /// A drill that a master takes part in.
-#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 pub struct LeaseView {
     /// Its id.
     pub drill: String,
@@ -242,7 +243,7 @@ pub struct LeaseView {
 }
 
 /// A fault that lasts.
-#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 pub struct FaultView {
     /// What.
     pub fault: Fault,
@@ -251,7 +252,7 @@ pub struct FaultView {
 }
 
 /// What a master says of drills, and of itself.
-#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 pub struct DrillView {
     /// Whether the cluster allows drills at all.
     pub allowed: bool,

@@ -6,6 +6,7 @@
 //!   GET  /v1/drills/{name}                              → Answer<Value>
 //! ```
 
+use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 use std::fmt;
 use std::str::FromStr;
@@ -17,7 +18,7 @@ pub const REPORT_BYTES_MAX: u64 = crate::limits::API_BODY_BYTES_MAX as u64;
 const NAME_BYTES_MAX: usize = 96;
 
 /// The name of a report, `[a-z0-9][a-z0-9._-]*`, best `YYYYMMDD-hhmmss-scenario`: they are sorted by it, and the oldest go first.
-#[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
+#[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize, JsonSchema)]
 #[serde(try_from = "String", into = "String")]
 pub struct ReportName(String);
 
@@ -70,7 +71,7 @@ impl fmt::Display for ReportName {
 }
 
 /// A report in short: what of it is text, as it says itself.
-#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 pub struct ReportSummary {
     /// Its name.
     pub name: ReportName,

@@ -1,10 +1,11 @@
 //! Failures: one shape for all of them, with a code, a sentence and a remedy.
 
 use crate::id::IdError;
+use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 
 /// What kind of failure it was; decides HTTP status and exit code.
-#[derive(Debug, Clone, Copy, PartialEq, Eq, Hash, Serialize, Deserialize)]
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Hash, Serialize, Deserialize, JsonSchema)]
 #[serde(rename_all = "snake_case")]
 pub enum FailureCode {
     /// The request is wrong and stays wrong. Exit 64.
@@ -78,7 +79,7 @@ impl FailureCode {
 }
 
 /// The body of every unsuccessful response, under the key `error`.
-#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, thiserror::Error)]
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, thiserror::Error, JsonSchema)]
 #[error("{message}")]
 pub struct Failure {
     /// What kind it was.
@@ -98,7 +99,7 @@ impl Failure {
 }
 
 /// `{"error": …}`.
-#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 pub struct FailureBody {
     /// The failure.
     pub error: Failure,
@@ -107,5 +108,22 @@ pub struct FailureBody {
 impl From<IdError> for Failure {
     fn from(error: IdError) -> Self {
         Self::new(FailureCode::Invalid, error.to_string())
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::FailureCode::{
+        Busy, Conflict, Denied, Forbidden, Internal, Invalid, NoMatch, NoQuorum, NotFound, Unknown,
+    };
+    use super::*;
+
+    #[test]
+    fn every_failure_has_a_status_and_a_remedy_of_its_own() {
+        let mut remedies = std::collections::BTreeSet::new();
+        for code in [Invalid, NotFound, NoMatch, NoQuorum, Unknown, Busy, Denied, Forbidden, Conflict, Internal] {
+            let Failure { remedy, .. } = Failure::new(code, "what it was");
+            assert!(remedy.len() > 20 && remedies.insert(remedy) && (400..600).contains(&code.status()), "{code:?}");
+        }
     }
 }

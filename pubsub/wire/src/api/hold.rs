@@ -1,10 +1,11 @@
 //! Pausing, resuming and ending jobs.
 
 use crate::id::{JobId, MinionId};
+use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 
 /// What ending a job came to: nobody else is offered it, and those who may be running it were asked to stop.
-#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 pub struct Killed {
     /// The job that was ended.
     pub killed: JobId,

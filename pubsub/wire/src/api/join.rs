@@ -6,10 +6,11 @@ use crate::id::{ClusterId, MasterId};
 use crate::io::Address;
 use crate::master::{Certificate, Directory, Endpoints};
 use crate::time::LogicalTime;
+use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 
 /// The body of a request for a join token.
-#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[serde(deny_unknown_fields)]
 pub struct JoinTokenRequest {
     /// How long it is good for, in milliseconds; at most 7 days.
@@ -19,7 +20,7 @@ pub struct JoinTokenRequest {
 }
 
 /// A join token.
-#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 pub struct JoinTokenView {
     /// Give this to `saltern-master join`. Shown once.
     pub token: String,
@@ -39,7 +40,7 @@ pub struct JoinToken {
 }
 
 /// The secret half of a join token: 32 hexadecimal digits, never printed by `Debug`.
-#[derive(Clone, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Clone, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[serde(transparent)]
 pub struct JoinSecret(pub String);
 
@@ -54,7 +55,7 @@ impl crate::codec::Encoded for JoinToken {
 }
 
 /// A machine that wants to become a master, as it describes itself.
-#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[serde(deny_unknown_fields)]
 pub struct Joiner {
     /// Its name.
@@ -76,7 +77,7 @@ impl crate::codec::Encoded for Joiner {
 }
 
 /// The body of a join.
-#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[serde(deny_unknown_fields)]
 pub struct JoinRequest {
     /// The token's secret.
@@ -111,7 +112,7 @@ fn statement(secret: &JoinSecret, joiner: &Joiner) -> Vec<u8> {
 }
 
 /// What a joiner gets.
-#[derive(Debug, Clone, PartialEq, Serialize, Deserialize)]
+#[derive(Debug, Clone, PartialEq, Serialize, Deserialize, JsonSchema)]
 pub struct JoinGrant {
     /// Which cluster.
     pub cluster: ClusterId,

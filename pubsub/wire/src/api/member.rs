@@ -11,11 +11,12 @@
 //! made upon: if the masters changed meanwhile it is refused, and the operator looks again.
 
 use crate::id::MasterId;
+use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 use std::fmt;
 
 /// A change of one master.
-#[derive(Debug, Clone, Copy, PartialEq, Eq, Hash, Serialize, Deserialize)]
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Hash, Serialize, Deserialize, JsonSchema)]
 #[serde(rename_all = "snake_case")]
 pub enum MemberChange {
     /// It is to vote.
@@ -43,7 +44,7 @@ impl fmt::Display for MemberChange {
 }
 
 /// The body of a request to change a master.
-#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[serde(deny_unknown_fields)]
 pub struct MemberRequest {
     /// What is to be done.
@@ -59,7 +60,7 @@ pub struct MemberRequest {
 }
 
 /// What a change does, worked out before it is done.
-#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 pub struct MemberPlan {
     /// What is asked for.
     pub change: MemberChange,
@@ -84,7 +85,7 @@ pub struct MemberPlan {
 }
 
 /// How a change went.
-#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 pub struct MemberAnswer {
     /// What it does.
     pub plan: MemberPlan,
@@ -96,7 +97,7 @@ pub struct MemberAnswer {
 }
 
 /// The body of a request to hand leadership over.
-#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[serde(deny_unknown_fields)]
 pub struct TransferRequest {
     /// To whom: a name or a number. Without one the leader chooses.
@@ -108,7 +109,7 @@ pub struct TransferRequest {
 }
 
 /// How leadership went over.
-#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 pub struct TransferAnswer {
     /// Who led.
     pub from: String,
@@ -121,7 +122,7 @@ pub struct TransferAnswer {
 }
 
 /// The state secret, which seals every secret value of the truth. Says nothing of the secret itself.
-#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 pub struct SecretsView {
     /// How often it was changed: the number of the one in force.
     pub epoch: u64,

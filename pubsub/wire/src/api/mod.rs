@@ -1,34 +1,6 @@
 //! The operator's API: JSON over HTTPS (port 4511) and over the unix socket, the same on both.
 //!
-//! ```text
-//!   GET  /livez  /readyz?verbose  /metrics
-//!   GET  /v1/keys                        Answer<Vec<KeyView>>
-//!   POST /v1/keys/{accept,reject,delete} KeyDecision            → Answer<KeyChanges>
-//!   POST /v1/jobs                        Submit                 → Answer<Submitted>
-//!   GET  /v1/jobs?limit=&before=&active=&minion=&function=&user=&since=&until=  Answer<JobPage>
-//!   GET  /v1/jobs/{jid}?after=           Answer<JobView>        (with `after`, from 0: its returns page by page)
-//!   GET  /v1/jobs/{jid}/story?minion=    Answer<JobStory>       (one minion's part, step by step)
-//!   GET  /v1/jobs/{jid}/events           server-sent events: JobEvent, until every targeted minion is settled
-//!   POST /v1/jobs/{jid}/{pause,resume}   Answer<BatchView>
-//!   POST /v1/jobs/{jid}/kill             Answer<Killed>         (nobody else gets it, and a saltutil.kill_job for those that may run it)
-//!   GET  /v1/mine?kind=&target=&function= Answer<Vec<MineEntry>>
-//!   GET  /v1/minions  /v1/minions/{id}   Answer<MinionList>, Answer<MinionView>
-//!   POST /v1/moves                       MoveRequest            → Answer<MoveAnswer>  (minions to another master)
-//!   GET  /v1/cluster/status              Answer<ClusterStatus>
-//!   GET  /v1/cluster/forecast?lose=      Answer<Forecast>       (region:R, zone:Z or a name, comma separated)
-//!   POST /v1/cluster/join-token          JoinTokenRequest       → Answer<JoinTokenView>
-//!   POST /v1/cluster/join                JoinRequest            → Answer<JoinGrant>   (no bearer token: the join token proves)
-//!   GET  /v1/snapshot                    an archive (crate::archive), as bytes
-//!   GET  /v1/config   PUT /v1/config/{name}  Answer<Settings>
-//!   GET  /v1/drills   GET, POST /v1/drills/{name}   reports of drills (drills)
-//!   GET  /v1/events                      server-sent events: Event
-//!   GET  /v1/audit?before=&after=&limit=&actor=&action=&refused=  Answer<AuditPage>
-//!   GET  /v1/openapi.json                this, for programs
-//!   GET  /v1/whoami                      Answer<WhoAmI>
-//!   GET  /v1/tokens                      Answer<Vec<TokenRecord>>
-//!   POST /v1/tokens                      TokenRequest           → Answer<NewToken>
-//!   DELETE /v1/tokens/{id or name}       Answer<TokenRecord>
-//! ```
+//! The routes stand in `cluster/api/src/routes/table.rs`; a master describes them at `/v1/openapi.json`.
 //!
 //! Every query takes `revision=N` (read at least that far) and every answer carries one. Errors are `{"error": Failure}` with
 //! the HTTP status of [`FailureCode::status`]. Writes take the header `saltern-request` (a [`crate::RequestId`]): a retry
@@ -65,6 +37,7 @@ use crate::rolling::{Batch, BatchView};
 use crate::target::Target;
 use crate::time::LogicalTime;
 use crate::{Map, Value};
+use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 use std::collections::BTreeMap;
 
@@ -79,7 +52,8 @@ pub const DEADLINE_HEADER: &str = "saltern-deadline-ms";
 pub const EVENTS_KEEPALIVE_MS: u64 = 3_000;
 
 /// Any answer: what was asked for, and how fresh it is.
-#[derive(Debug, Clone, PartialEq, Serialize, Deserialize)]
+#[derive(Debug, Clone, PartialEq, Serialize, Deserialize, JsonSchema)]
+#[schemars(rename = "Answer_{T}")]
 pub struct Answer<T> {
     /// What the answering master had applied.
     pub revision: Revision,
@@ -95,7 +69,7 @@ pub struct Answer<T> {
 }
 
 /// One key.
-#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 pub struct KeyView {
     /// Whose it says it is.
     pub minion: MinionId,
@@ -120,7 +94,7 @@ pub struct KeyView {
 }
 
 /// Which keys a decision is about.
-#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[serde(rename_all = "snake_case")]
 pub enum KeySelection {
     /// Every key to which the decision applies.
@@ -139,7 +113,7 @@ pub enum KeySelection {
 }
 
 /// The body of accept, reject and delete.
-#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[serde(deny_unknown_fields)]
 pub struct KeyDecision {
     /// Which keys.
@@ -151,7 +125,7 @@ pub struct KeyDecision {
 }
 
 /// Which keys changed.
-#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 pub struct KeyChanges {
     /// The keys as they are now (as they were, for delete).
     pub changed: Vec<KeyView>,
@@ -161,7 +135,7 @@ pub struct KeyChanges {
 }
 
 /// The body of a submission.
-#[derive(Debug, Clone, PartialEq, Serialize, Deserialize)]
+#[derive(Debug, Clone, PartialEq, Serialize, Deserialize, JsonSchema)]
 #[serde(deny_unknown_fields)]
 pub struct Submit {
     /// For whom.
@@ -190,7 +164,7 @@ pub struct Submit {
 }
 
 /// A submitted job.
-#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 pub struct Submitted {
     /// Its name.
     pub jid: JobId,
@@ -202,7 +176,7 @@ pub struct Submitted {
 }
 
 /// A page of jobs, newest first.
-#[derive(Debug, Clone, PartialEq, Serialize, Deserialize)]
+#[derive(Debug, Clone, PartialEq, Serialize, Deserialize, JsonSchema)]
 pub struct JobPage {
     /// The jobs.
     pub jobs: Vec<JobSummary>,
@@ -212,7 +186,7 @@ pub struct JobPage {
 }
 
 /// Whether a job still waits for somebody.
-#[derive(Debug, Clone, Copy, PartialEq, Eq, Hash, Serialize, Deserialize)]
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Hash, Serialize, Deserialize, JsonSchema)]
 #[serde(rename_all = "snake_case")]
 pub enum JobState {
     /// Somebody owes an answer.
@@ -222,7 +196,7 @@ pub enum JobState {
 }
 
 /// One job in a list.
-#[derive(Debug, Clone, PartialEq, Serialize, Deserialize)]
+#[derive(Debug, Clone, PartialEq, Serialize, Deserialize, JsonSchema)]
 pub struct JobSummary {
     /// Its name.
     pub jid: JobId,
@@ -252,7 +226,7 @@ pub struct JobSummary {
 }
 
 /// One minion's return.
-#[derive(Debug, Clone, PartialEq, Serialize, Deserialize)]
+#[derive(Debug, Clone, PartialEq, Serialize, Deserialize, JsonSchema)]
 pub struct ReturnView {
     /// What the function returned.
     #[serde(rename = "return")]
@@ -270,7 +244,7 @@ pub struct ReturnView {
 }
 
 /// Why a targeted minion has not answered.
-#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 pub struct Missing {
     /// Which minion.
     pub minion: MinionId,
@@ -295,7 +269,7 @@ impl Missing {
 }
 
 /// One job, whole.
-#[derive(Debug, Clone, PartialEq, Serialize, Deserialize)]
+#[derive(Debug, Clone, PartialEq, Serialize, Deserialize, JsonSchema)]
 pub struct JobView {
     /// What a list shows.
     #[serde(flatten)]
@@ -343,7 +317,7 @@ pub enum JobEvent {
 }
 
 /// How many masters told of their sessions. What an answer says of who is connected covers no more than these.
-#[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 pub struct Coverage {
     /// Masters whose sessions are counted.
     pub masters_heard: u32,
@@ -366,7 +340,7 @@ impl std::fmt::Display for Coverage {
 }
 
 /// Minions and how much of the cluster the list covers.
-#[derive(Debug, Clone, PartialEq, Serialize, Deserialize)]
+#[derive(Debug, Clone, PartialEq, Serialize, Deserialize, JsonSchema)]
 pub struct MinionList {
     /// Accepted minions by id.
     pub minions: Vec<MinionView>,
@@ -377,7 +351,7 @@ pub struct MinionList {
 }
 
 /// Whether a minion has a session somewhere.
-#[derive(Debug, Clone, Copy, PartialEq, Eq, Hash, Serialize, Deserialize)]
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Hash, Serialize, Deserialize, JsonSchema)]
 #[serde(rename_all = "snake_case")]
 pub enum Presence {
     /// Attached to a master that answers.
@@ -389,7 +363,7 @@ pub enum Presence {
 }
 
 /// One minion.
-#[derive(Debug, Clone, PartialEq, Serialize, Deserialize)]
+#[derive(Debug, Clone, PartialEq, Serialize, Deserialize, JsonSchema)]
 pub struct MinionView {
     /// Its name.
     pub id: MinionId,
@@ -427,7 +401,7 @@ pub struct MinionView {
 }
 
 /// The cluster as one master sees it.
-#[derive(Debug, Clone, PartialEq, Serialize, Deserialize)]
+#[derive(Debug, Clone, PartialEq, Serialize, Deserialize, JsonSchema)]
 pub struct ClusterStatus {
     /// Which cluster.
     pub cluster: ClusterId,
@@ -465,7 +439,7 @@ pub struct ClusterStatus {
 }
 
 /// One member.
-#[derive(Debug, Clone, PartialEq, Serialize, Deserialize)]
+#[derive(Debug, Clone, PartialEq, Serialize, Deserialize, JsonSchema)]
 pub struct MemberStatus {
     /// Its number.
     pub id: MasterId,

@@ -8,6 +8,7 @@
 //! may be repeated. It is answered at once; the one who asked looks again until everybody has moved or the time is over.
 
 use crate::id::MinionId;
+use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 use std::collections::BTreeMap;
 
@@ -20,7 +21,7 @@ pub const MOVES_MAX: usize = 500;
 pub const MOVE_WITHIN_MS: u64 = 10_000;
 
 /// The body of a request to move minions.
-#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[serde(deny_unknown_fields)]
 pub struct MoveRequest {
     /// Which minions, and the name of the master that each is to leave; at most [`MOVES_MAX`].
@@ -33,7 +34,7 @@ pub struct MoveRequest {
 }
 
 /// How far minions are that were asked to move.
-#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 pub struct MoveAnswer {
     /// They work through another master now, by its name: the one that was named, or any but the one before.
     pub moved: BTreeMap<MinionId, String>,
@@ -44,7 +45,7 @@ pub struct MoveAnswer {
 }
 
 /// A minion that does not move.
-#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 pub struct Stayed {
     /// Which.
     pub minion: MinionId,

@@ -1,10 +1,11 @@
 //! What masters say about regions: distances, timing, and what the loss of some of them would mean.
 
 use crate::profile::{Profile, ProfileChoice};
+use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 
 /// The group's timing, as the answering master knows it.
-#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 pub struct TimingStatus {
     /// What the operator set.
     pub profile: ProfileChoice,
@@ -22,7 +23,7 @@ pub struct TimingStatus {
 }
 
 /// What is measured of the way between two masters, in microseconds.
-#[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 pub struct RoundTrip {
     /// Half of the round trips took no longer.
     pub p50_us: u64,
@@ -33,7 +34,7 @@ pub struct RoundTrip {
 }
 
 /// What would happen if some masters were lost at once.
-#[derive(Debug, Clone, PartialEq, Serialize, Deserialize)]
+#[derive(Debug, Clone, PartialEq, Serialize, Deserialize, JsonSchema)]
 pub struct Forecast {
     /// Masters that would be lost, by name.
     pub lost: Vec<String>,
@@ -57,7 +58,7 @@ pub struct Forecast {
 }
 
 /// A cluster with some of its masters.
-#[derive(Debug, Clone, PartialEq, Serialize, Deserialize)]
+#[derive(Debug, Clone, PartialEq, Serialize, Deserialize, JsonSchema)]
 pub struct Outlook {
     /// Whether a majority of the voters answers.
     pub quorum: bool,
@@ -70,7 +71,7 @@ pub struct Outlook {
 }
 
 /// A master that may lead.
-#[derive(Debug, Clone, PartialEq, Serialize, Deserialize)]
+#[derive(Debug, Clone, PartialEq, Serialize, Deserialize, JsonSchema)]
 pub struct Candidate {
     /// Its name.
     pub name: String,

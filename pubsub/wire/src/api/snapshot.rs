@@ -2,10 +2,11 @@
 
 use crate::id::Revision;
 use crate::time::LogicalTime;
+use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 
 /// What the scheduled backups of a master came to.
-#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 pub struct BackupStatus {
     /// Where to.
     pub folder: String,

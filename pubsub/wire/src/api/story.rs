@@ -3,10 +3,11 @@
 use crate::id::{JobId, MinionId};
 use crate::job::Progress;
 use crate::time::LogicalTime;
+use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 
 /// One minion's part of a job, from its opening to its end or to what it waits for.
-#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 pub struct JobStory {
     /// Which job.
     pub jid: JobId,
@@ -22,7 +23,7 @@ pub struct JobStory {
 }
 
 /// One step of a story.
-#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 pub struct StoryStep {
     /// When, in the truth's time; nothing for what is so now.
     #[serde(default, skip_serializing_if = "Option::is_none")]
@@ -34,7 +35,7 @@ pub struct StoryStep {
 }
 
 /// What kind of step it is.
-#[derive(Debug, Clone, Copy, PartialEq, Eq, Hash, Serialize, Deserialize)]
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Hash, Serialize, Deserialize, JsonSchema)]
 #[serde(rename_all = "snake_case")]
 pub enum StoryKind {
     /// A master took the job and a majority had it on disk.

@@ -3,10 +3,11 @@
 use crate::access::{CallPattern, Grant, Role, TokenId, TokenRecord};
 use crate::crypto::PublicKey;
 use crate::time::LogicalTime;
+use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 
 /// The body of a request for an API token.
-#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[serde(deny_unknown_fields)]
 pub struct TokenRequest {
     /// Its name, which stands in the audit log; no two tokens have the same.
@@ -43,7 +44,7 @@ impl TokenRequest {
 }
 
 /// What the truth has to know of a token whose secret stays where it was drawn.
-#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[serde(deny_unknown_fields)]
 pub struct BroughtToken {
     /// Its first half.
@@ -53,7 +54,7 @@ pub struct BroughtToken {
 }
 
 /// A token that was made.
-#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 pub struct NewToken {
     /// What the truth holds of it.
     #[serde(flatten)]
@@ -64,7 +65,7 @@ pub struct NewToken {
 }
 
 /// Who asks, as the answering master sees it.
-#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 pub struct WhoAmI {
     /// The name that stands in the audit log.
     pub name: String,

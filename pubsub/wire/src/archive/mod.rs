@@ -30,6 +30,7 @@ use crate::crypto::{PublicKey, Signed};
 use crate::id::{ClusterId, MasterId, Revision};
 use crate::master::Certificate;
 use crate::time::LogicalTime;
+use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 use std::collections::BTreeMap;
 
@@ -89,7 +90,7 @@ impl Encoded for ArchiveHead {
 }
 
 /// A master of the cluster, when the archive was written.
-#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 pub struct ArchiveMember {
     /// Its number.
     pub id: MasterId,

@@ -6,6 +6,7 @@
 use super::memo;
 use crate::codec::{CodecError, Encoded, decode, encode};
 use ed25519_dalek::{Signer, SigningKey, VerifyingKey};
+use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 use sha2::{Digest, Sha256};
 use std::fmt;
@@ -60,7 +61,8 @@ fn framed(context: &str, message: &[u8]) -> Vec<u8> {
 }
 
 /// The public half of an identity.
-#[derive(Clone, Copy, PartialEq, Eq, Hash, PartialOrd, Ord)]
+#[derive(Clone, Copy, PartialEq, Eq, Hash, PartialOrd, Ord, JsonSchema)]
+#[schemars(with = "String", extend("pattern" = "^[0-9a-f]{64}$"))]
 pub struct PublicKey(pub [u8; 32]);
 
 impl PublicKey {
@@ -141,12 +143,14 @@ pub struct HexError {
 hex_bytes!(PublicKey, 32);
 
 /// SHA-256 of a public key, 64 hexadecimal digits.
-#[derive(Clone, Copy, PartialEq, Eq, Hash, PartialOrd, Ord)]
+#[derive(Clone, Copy, PartialEq, Eq, Hash, PartialOrd, Ord, JsonSchema)]
+#[schemars(with = "String", extend("pattern" = "^[0-9a-f]{64}$"))]
 pub struct Fingerprint(pub [u8; 32]);
 hex_bytes!(Fingerprint, 32);
 
 /// An ed25519 signature.
-#[derive(Clone, Copy, PartialEq, Eq)]
+#[derive(Clone, Copy, PartialEq, Eq, JsonSchema)]
+#[schemars(with = "String", extend("pattern" = "^[0-9a-f]{128}$"))]
 pub struct Signature(pub [u8; 64]);
 hex_bytes!(Signature, 64);
 
@@ -171,10 +175,11 @@ pub trait Statement: Encoded {
 }
 
 /// A value as it travels: bytes and a signature that nobody has checked. There is no way to the value but [`Signed::verify`].
-#[derive(Serialize, Deserialize)]
+#[derive(Serialize, Deserialize, JsonSchema)]
 #[serde(bound = "")]
 pub struct Signed<T> {
     #[serde(with = "serde_bytes")]
+    #[schemars(with = "Vec<u8>")]
     body: Vec<u8>,
     signature: Signature,
     #[serde(skip)]

@@ -1,0 +1,114 @@
+//! Every route of the API. The router and the OpenAPI document are both made of this table.
+
+use super::openapi::Route;
+use super::{
+    audit, cluster, config, drill, drills, event, hold, job, key, member, mine, minion, moves, region, snapshot, story,
+    token,
+};
+use axum::Json;
+use saltern_wire::Value;
+use saltern_wire::access::Role::{Operator, Viewer};
+use saltern_wire::trace::TRACE_HEADER;
+use std::sync::LazyLock;
+
+/// A route is for admins unless its row says otherwise. Which jobs an operator may start, the truth decides job by job.
+pub(super) fn routes() -> Vec<Route> {
+    vec![
+        Route::get("/v1/openapi.json", openapi, "This document").open(),
+        Route::get("/v1/whoami", token::whoami, "The caller and its rights").role(Viewer),
+        Route::get("/v1/audit", audit::list, "Who did what").role(Viewer),
+        Route::get("/v1/keys", key::list, "Every key").role(Viewer),
+        Route::post("/v1/keys/accept", key::accept, "Accept keys"),
+        Route::post("/v1/keys/reject", key::reject, "Reject keys"),
+        Route::post("/v1/keys/delete", key::delete, "Delete keys"),
+        Route::get("/v1/jobs", job::list, "Jobs, newest first").role(Viewer),
+        Route::post("/v1/jobs", job::submit, "Start a job").role(Operator).header(TRACE_HEADER, "W3C trace context"),
+        Route::get("/v1/jobs/{jid}", job::show, "One job, whole").role(Viewer),
+        Route::get("/v1/jobs/{jid}/events", job::events, "A job's answers as they come")
+            .role(Viewer)
+            .streams("text/event-stream"),
+        Route::get("/v1/jobs/{jid}/story", story::tell, "One minion's part of a job, step by step").role(Viewer),
+        Route::post("/v1/jobs/{jid}/pause", hold::pause, "Pause a batched job").role(Operator),
+        Route::post("/v1/jobs/{jid}/resume", hold::resume, "Resume a batched job").role(Operator),
+        Route::post("/v1/jobs/{jid}/kill", hold::kill, "End a job").role(Operator),
+        Route::get("/v1/mine", mine::list, "What minions publish for each other").role(Viewer),
+        Route::get("/v1/minions", minion::list, "Accepted minions, and where they are").role(Viewer),
+        Route::get("/v1/minions/{id}", minion::show, "One minion with its grains").role(Viewer),
+        Route::post("/v1/moves", moves::ask, "Have minions work through another master"),
+        Route::get("/v1/cluster/status", cluster::status, "The cluster as this master sees it").role(Viewer),
+        Route::get("/v1/cluster/forecast", region::foretell, "What the loss of some masters would mean").role(Viewer),
+        Route::get("/v1/cluster/secrets", member::secrets, "Which state secret is in force, and who holds it")
+            .role(Viewer),
+        Route::post("/v1/cluster/join-token", cluster::join_token, "Make a join token for new masters"),
+        Route::post(
+            "/v1/cluster/join",
+            cluster::join,
+            "Become a master: the join token in the body proves the right to",
+        )
+        .open(),
+        Route::post("/v1/cluster/members", member::change, "Change what a master is"),
+        Route::post("/v1/cluster/transfer-leader", member::transfer, "Have another master lead"),
+        Route::post(
+            "/v1/cluster/rotate-secrets",
+            member::rotate,
+            "Put a new state secret in the place of the one in force",
+        ),
+        Route::post("/v1/master/stop", member::stop, "Have this master end in order"),
+        Route::get("/v1/config", config::list, "Every replicated setting").role(Viewer),
+        Route::put("/v1/config/{name}", config::set, "Change a setting on every master"),
+        Route::get("/v1/drill", drill::show, "What this master says of drills").role(Viewer),
+        Route::post("/v1/drill", drill::ask, "Take part in a drill"),
+        Route::get("/v1/drills", drills::list, "Reports of drills that this master holds").role(Viewer),
+        Route::get("/v1/drills/{name}", drills::show, "One report of a drill").role(Viewer),
+        Route::post("/v1/drills/{name}", drills::keep, "Leave the report of a drill here"),
+        Route::get("/v1/tokens", token::list, "Tokens, without their secrets"),
+        Route::post("/v1/tokens", token::create, "Make a token"),
+        Route::delete("/v1/tokens/{id}", token::revoke, "End a token at once, by its id or name"),
+        Route::get("/v1/events", event::events, "Everything that happens, in one order at every master")
+            .role(Viewer)
+            .streams("text/event-stream")
+            .header("last-event-id", "The id of the last event that the client has"),
+        Route::get("/v1/snapshot", snapshot::save, "An archive of everything the cluster knows")
+            .streams("application/octet-stream"),
+    ]
+}
+
+async fn openapi() -> Json<&'static Value> {
+    static DOCUMENT: LazyLock<Value> = LazyLock::new(|| super::openapi::document(&routes()));
+    Json(&DOCUMENT)
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use serde_json::json;
+    use std::collections::BTreeSet;
+
+    #[tokio::test]
+    async fn an_operation_is_described_as_its_handler_is_written() {
+        let Json(document) = openapi().await;
+        let names = |operation: &Value| {
+            Value::from_iter(operation["parameters"].as_array().expect("a list").iter().map(|one| one["name"].clone()))
+        };
+        let story = &document["paths"]["/v1/jobs/{jid}/story"]["get"];
+        assert_eq!(names(story), json!(["jid", "saltern-deadline-ms", "minion", "revision", "consistent"]));
+        assert_eq!((&story["operationId"], &story["x-saltern-role"]), (&json!("get_jobs_jid_story"), &json!("viewer")));
+        let body = &document["paths"]["/v1/jobs"]["post"]["requestBody"]["content"]["application/json"];
+        assert_eq!(body["schema"]["$ref"], "#/components/schemas/Submit");
+    }
+
+    #[tokio::test]
+    async fn every_reference_leads_somewhere() {
+        let Json(document) = openapi().await;
+        for rest in document.to_string().split("\"$ref\":\"#").skip(1) {
+            let pointer = rest.split('"').next().expect("it ends");
+            assert!(document.pointer(pointer).is_some(), "{pointer} leads nowhere");
+        }
+    }
+
+    #[test]
+    fn only_the_description_and_joining_need_no_token() {
+        let open: BTreeSet<_> = routes().iter().filter(|route| route.role.is_none()).map(|route| route.path).collect();
+        assert_eq!(open, ["/v1/cluster/join", "/v1/openapi.json"].into());
+    }
+}

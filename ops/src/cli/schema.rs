@@ -1,0 +1,80 @@
+//! `saltern schemas DIR`: what `-o json` and `-o ndjson` print, as JSON Schema (draft 2020-12), out of the types that are printed.
+//!
+//! `NOUN-VERB.json` describes the document, and `NOUN-VERB.line.json` one line of ndjson where that is another thing.
+
+use super::{audit, cluster, debug, doctor, drill, minion, snapshot, tally};
+use saltern_drill::report::Report;
+use saltern_drill::scenario::Scenario;
+use saltern_wire::Map;
+use saltern_wire::access::TokenRecord;
+use saltern_wire::api::member::SecretsView;
+use saltern_wire::api::{
+    Forecast, JobPage, JobStory, JobSummary, JobView, JoinTokenView, KeyView, MinionList, MinionView, Missing,
+    StoryStep, WhoAmI,
+};
+use saltern_wire::audit::AuditEntry;
+use saltern_wire::event::Event;
+use saltern_wire::mine::MineEntry;
+use saltern_wire::settings::Settings;
+use schemars::generate::SchemaSettings;
+use schemars::{JsonSchema, Schema};
+use std::io;
+use std::path::{Path, PathBuf};
+
+/// Writes every schema into `folder`, which is made if it is not there; gives their paths.
+pub(super) fn write(folder: &Path) -> io::Result<Vec<PathBuf>> {
+    let commands = [
+        ("audit", list::<AuditEntry>()),
+        ("audit-verify", one::<audit::Verdict>()),
+        ("cluster-change", one::<cluster::member::Change>()),
+        ("cluster-forecast", one::<Forecast>()),
+        ("cluster-join-token", one::<JoinTokenView>()),
+        ("cluster-secrets", one::<SecretsView>()),
+        ("cluster-status", one::<cluster::status::Status>()),
+        ("config-get", one::<Settings>()),
+        ("debug-bundle", one::<debug::Bundled>()),
+        ("doctor", list::<doctor::Finding>()),
+        ("drill-list", list::<Scenario>()),
+        ("drill-plan", one::<drill::shown::PlanDocument>()),
+        ("drill-report", list::<drill::shown::RunLine>()),
+        ("drill-run", one::<Report>()),
+        ("event-watch", one::<Event>()),
+        ("job-active", lines::<JobPage, JobSummary>()),
+        ("job-list", lines::<JobPage, JobSummary>()),
+        ("job-show", one::<JobView>()),
+        ("job-why", list::<Missing>()),
+        ("job-why-minion", lines::<JobStory, StoryStep>()),
+        ("key-list", list::<KeyView>()),
+        ("key-show", list::<KeyView>()),
+        ("mine-get", lines::<Map, MineEntry>()),
+        ("minion-list", lines::<MinionList, MinionView>()),
+        ("minion-move", one::<minion::moving::Came>()),
+        ("minion-show", one::<MinionView>()),
+        ("run", lines::<tally::RunDocument, tally::RunLine>()),
+        ("snapshot-inspect", one::<snapshot::ArchiveFacts>()),
+        ("token-list", list::<TokenRecord>()),
+        ("token-whoami", one::<WhoAmI>()),
+    ];
+    std::fs::create_dir_all(folder)?;
+    let mut written = Vec::new();
+    for (name, schemas) in commands {
+        for (extension, schema) in ["json", "line.json"].into_iter().zip(schemas) {
+            let path = folder.join(name).with_extension(extension);
+            std::fs::write(&path, format!("{:#}\n", schema.as_value()))?;
+            written.push(path);
+        }
+    }
+    Ok(written)
+}
+
+fn one<Document: JsonSchema>() -> Vec<Schema> {
+    vec![SchemaSettings::draft2020_12().for_serialize().into_generator().into_root_schema_for::<Document>()]
+}
+
+fn lines<Document: JsonSchema, Line: JsonSchema>() -> Vec<Schema> {
+    [one::<Document>(), one::<Line>()].concat()
+}
+
+fn list<Item: JsonSchema>() -> Vec<Schema> {
+    lines::<Vec<Item>, Item>()
+}
