@@ -10,7 +10,7 @@ use saltern_wire::codec::Encoded;
 use saltern_wire::crypto::threshold::Holders;
 use saltern_wire::crypto::{Fingerprint, PublicKey, Signed};
 use saltern_wire::job::{Job, ReturnPart};
-use saltern_wire::master::{Certificate, Directory, Endpoints, MasterState};
+use saltern_wire::master::Directory;
 use saltern_wire::mine::{MineReport, MineStamp};
 use saltern_wire::rolling::{Rolling, Stand};
 use saltern_wire::settings::Settings;
@@ -388,25 +388,6 @@ pub enum AuditCommand {
         /// Why not, or how it went; `None` if it was done.
         outcome: Option<String>,
     },
-}
-
-/// What a directory entry is made from, before it has an id. Kept here so that `init` and `join` build the same thing.
-#[derive(Debug, Clone, PartialEq, Serialize, Deserialize)]
-pub struct MasterDraft {
-    /// Its name.
-    pub name: String,
-    /// Where it is reached.
-    pub endpoints: Endpoints,
-    /// Region label.
-    pub region: String,
-    /// Zone label.
-    pub zone: String,
-    /// Its certificate.
-    pub certificate: Signed<Certificate>,
-    /// Its key.
-    pub public_key: PublicKey,
-    /// Where it stands.
-    pub state: MasterState,
 }
 
 /// What apply answers. The same on every replica.

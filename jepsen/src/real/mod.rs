@@ -113,11 +113,6 @@ impl World {
         Ok(self.cluster.fleet.start_master(number)?)
     }
 
-    /// The faults of a running master.
-    pub fn faults_of_master(&self, number: usize) -> Control {
-        Control::of(&self.cluster.fleet.masters[number].folder)
-    }
-
     /// The faults of a running minion, and of the supervisors that it starts.
     pub fn faults_of_minion(&self, number: usize) -> Control {
         Control::of(&self.cluster.fleet.minions[number].folder)

@@ -195,7 +195,7 @@ pub(in crate::cli) struct Verdict {
 
 impl Page for Verdict {
     fn document(&self) -> Value {
-        crate::output::document(self)
+        document(self)
     }
 
     fn nested(&self) -> String {

@@ -18,7 +18,6 @@ use saltern_wire::io::Entropy;
 use saltern_wire::{ClusterId, LogicalTime, Revision, Value};
 use schemars::JsonSchema;
 use serde::Serialize;
-use serde_json::json;
 use std::collections::BTreeMap;
 use std::fs::{File, OpenOptions};
 use std::io::{self, Read, Write};

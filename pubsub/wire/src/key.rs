@@ -31,12 +31,7 @@ pub enum KeyState {
     Rejected,
 }
 
-impl KeyState {
-    /// Whether a minion with a key in this state may receive jobs and return.
-    pub fn may_work(self) -> bool {
-        matches!(self, Self::Accepted)
-    }
-}
+impl KeyState {}
 
 /// One key as the truth holds it. An id has at most one key that is not denied.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]

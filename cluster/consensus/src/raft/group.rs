@@ -10,7 +10,7 @@ use crate::raft::metrics_view::{Leading, MetricsView};
 use crate::raft::network::NetworkFactory;
 use crate::raft::restart::RestartGuard;
 use crate::raft::service::RaftService;
-use crate::raft::types::{LogRecord, Logged, Raft, Types, Written};
+use crate::raft::types::{LogRecord, Logged, Raft, Written};
 use openraft::error::{LinearizableReadError, RaftError};
 use openraft::raft::ReadPolicy;
 use openraft::{ChangeMembers, Config, SnapshotPolicy};
@@ -377,6 +377,3 @@ fn raft_config(config: &GroupConfig) -> Config {
         ..Config::default()
     }
 }
-
-/// openraft's type parameters, for signatures outside this folder that must not name it.
-pub type RaftTypes = Types;

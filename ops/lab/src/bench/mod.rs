@@ -13,6 +13,7 @@
 pub mod figure;
 pub mod fleet;
 pub mod gaps;
+pub mod peer;
 pub mod raft;
 pub mod work;
 

@@ -179,11 +179,6 @@ impl Swarm {
         events
     }
 
-    /// The next event; `None` if it does not come within `within`.
-    pub async fn next_event(&mut self, within: Duration) -> Option<Event> {
-        tokio::time::timeout(within, self.events.recv()).await.ok().flatten()
-    }
-
     /// Asks it to end, and waits for that.
     pub async fn quit(mut self) -> Result<(), SwarmError> {
         drop(self.stdin.take());

@@ -4,8 +4,8 @@
 //! masters: then nothing is done, and the message says so. Every verb can be repeated: what is so already is left alone.
 
 use super::{CliError, Session};
+use crate::output::Page;
 use crate::output::table::Table;
-use crate::output::{Page, document};
 use saltern_wire::Value;
 use saltern_wire::api::FailureCode;
 use saltern_wire::api::member::{MemberAnswer, MemberChange, MemberPlan, MemberRequest};

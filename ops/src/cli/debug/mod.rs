@@ -181,7 +181,7 @@ pub(in crate::cli) struct Bundled {
 
 impl Page for Bundled {
     fn document(&self) -> Value {
-        crate::output::document(self)
+        document(self)
     }
 
     fn nested(&self) -> String {

@@ -12,7 +12,6 @@ use saltern_wire::Value;
 use saltern_wire::api::Forecast;
 use schemars::JsonSchema;
 use serde::Serialize;
-use serde_json::json;
 use std::fmt::Write as _;
 use std::path::PathBuf;
 
@@ -275,7 +274,7 @@ pub(in crate::cli) struct RunLine<'a> {
     drill: &'a str,
     scenario: &'a str,
     started: &'a str,
-    verdict: saltern_drill::judge::Verdict,
+    verdict: Verdict,
     write_gap_ms: u64,
     minion_gap_p99_ms: Option<u64>,
     lost: u64,

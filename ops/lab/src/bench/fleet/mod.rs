@@ -24,7 +24,6 @@ mod work;
 use super::Output;
 use super::figure::Figure;
 use gaps::Fault;
-use salt::Salt;
 use std::path::PathBuf;
 use testbed::Testbed;
 
@@ -135,9 +134,6 @@ impl Arguments {
 
 /// Measures what was asked for, writing each figure as it is known.
 pub async fn run(arguments: &Arguments) -> anyhow::Result<()> {
-    if arguments.peers {
-        Salt::install().unwrap_or_else(|error| eprintln!("… no peer: {error:#}"));
-    }
     let folder = tempfile::Builder::new().prefix("saltern-bench-").tempdir_in(arguments.folder())?;
     if ALL.iter().any(|part| *part != Part::Small && arguments.wants(*part)) {
         let mut testbed = Testbed::lay(arguments, &folder.path().join("fleet")).await?;
@@ -146,8 +142,8 @@ pub async fn run(arguments: &Arguments) -> anyhow::Result<()> {
     }
     if arguments.wants(Part::Small) {
         let ours = small::measure(arguments, &folder.path().join("small")).await?;
-        if arguments.peers && Salt::is_installed() {
-            salt::compare(arguments, &folder.path().join("salt"), &ours).await?;
+        if arguments.peers {
+            salt::compare(arguments, &folder.path().join("salt"), &ours)?;
         }
     }
     Ok(())

@@ -4,12 +4,12 @@
 //! the leader's HTTP gateway over connections that stay open.
 
 use super::writers::{Writer, rate};
+use crate::bench::peer::Peer;
 use anyhow::Context;
 use saltern_wire::io::Clock;
 use serde_json::{Value, json};
-use std::net::TcpListener;
 use std::path::Path;
-use std::process::{Child, Command, Stdio};
+use std::process::Stdio;
 use std::time::Duration;
 use tokio::io::{AsyncBufReadExt, AsyncReadExt, AsyncWriteExt, BufReader};
 use tokio::net::TcpStream;
@@ -19,9 +19,6 @@ pub const NAME: &str = "etcd";
 
 /// Its name in figures that its own load generator told.
 pub const CHECKED_NAME: &str = "etcdctl check perf";
-
-/// Members.
-const MEMBERS: usize = 3;
 
 /// How long they may take to elect a leader.
 const LEADER_PATIENCE: Duration = Duration::from_secs(60);
@@ -37,52 +34,22 @@ const POLL: Duration = Duration::from_millis(100);
 
 /// Three members.
 pub struct Etcd {
-    members: Vec<Child>,
-    clients: Vec<u16>,
+    peer: Peer,
     leader: u16,
 }
 
 impl Etcd {
-    /// Whether it is installed.
-    pub fn is_installed() -> bool {
-        let runs = |program: &str, argument: &str| {
-            let status = Command::new(program).arg(argument).stdout(Stdio::null()).stderr(Stdio::null()).status();
-            status.is_ok_and(|status| status.success())
-        };
-        runs("etcd", "--version") && runs("etcdctl", "version")
-    }
-
-    /// Starts the members in folders below `folder`, and waits for a leader.
-    pub async fn start(folder: &Path) -> anyhow::Result<Self> {
-        // Each listener holds its port until all are known.
-        let held = (0..MEMBERS * 2).map(|_| TcpListener::bind("127.0.0.1:0")).collect::<Result<Vec<_>, _>>()?;
-        let ports = held.iter().map(|held| Ok(held.local_addr()?.port())).collect::<std::io::Result<Vec<_>>>()?;
-        drop(held);
-        let (clients, peers) = ports.split_at(MEMBERS);
-        let url = |port: &u16| format!("http://127.0.0.1:{port}");
-        let all: Vec<String> =
-            peers.iter().enumerate().map(|(number, port)| format!("etcd-{number}={}", url(port))).collect();
-        let mut etcd = Self { members: Vec::new(), clients: clients.to_vec(), leader: 0 };
-        for number in 0..MEMBERS {
-            let name = format!("etcd-{number}");
-            let mut command = Command::new("etcd");
-            command.args(["--name", &name, "--data-dir", &folder.join(&name).display().to_string()]);
-            command.args(["--listen-client-urls", &url(&clients[number])]);
-            command.args(["--advertise-client-urls", &url(&clients[number])]);
-            command.args(["--listen-peer-urls", &url(&peers[number])]);
-            command.args(["--initial-advertise-peer-urls", &url(&peers[number])]);
-            command.args(["--initial-cluster", &all.join(","), "--initial-cluster-state", "new"]);
-            command.args(["--log-level", "error"]);
-            command.stdin(Stdio::null()).stdout(Stdio::null()).stderr(Stdio::null());
-            etcd.members.push(command.spawn().context("etcd cannot be started")?);
-        }
+    /// Starts the members in `folder` and waits for a leader; `None` if etcd is not installed.
+    pub async fn start(folder: &Path) -> anyhow::Result<Option<Self>> {
+        let Some(peer) = Peer::start(NAME, folder)? else { return Ok(None) };
+        let mut etcd = Self { peer, leader: 0 };
         etcd.leader = tokio::time::timeout(LEADER_PATIENCE, etcd.find_leader()).await.context("etcd has no leader")?;
-        Ok(etcd)
+        Ok(Some(etcd))
     }
 
     async fn find_leader(&self) -> u16 {
         loop {
-            for port in &self.clients {
+            for port in &self.peer.ports {
                 if let Ok(status) = ask_once(*port, "/v3/maintenance/status", &json!({})).await
                     && status["leader"].is_string()
                     && status["leader"] == status["header"]["member_id"]
@@ -119,16 +86,6 @@ impl Etcd {
         let output = tokio::time::timeout(CHECK_PATIENCE, command.output()).await.context("it takes too long")??;
         let said = String::from_utf8_lossy(&output.stdout).into_owned();
         throughput_in(&said).with_context(|| format!("etcdctl check perf told no throughput: {said}"))
-    }
-}
-
-impl Drop for Etcd {
-    fn drop(&mut self) {
-        for member in &mut self.members {
-            // It may have ended by itself.
-            let _ = member.kill();
-            let _ = member.wait();
-        }
     }
 }
 

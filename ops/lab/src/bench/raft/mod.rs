@@ -160,16 +160,8 @@ pub async fn run(arguments: &Arguments) -> anyhow::Result<()> {
     let folder = tempfile::Builder::new().prefix("saltern-bench-").tempdir_in(arguments.folder())?;
     let mut run = Run { arguments, clock: SystemClock::new(), etcd: None, nats: None };
     if arguments.peers && arguments.wants(Part::Writes) {
-        if Etcd::is_installed() {
-            run.etcd = Some(Etcd::start(folder.path()).await?);
-        } else {
-            eprintln!("… no etcd here: `apt-get install etcd-server etcd-client` brings it");
-        }
-        if Nats::is_installed() {
-            run.nats = Some(Nats::start(folder.path()).await?);
-        } else {
-            eprintln!("… no NATS here: `apt-get install nats-server` brings it");
-        }
+        run.etcd = Etcd::start(folder.path()).await?;
+        run.nats = Nats::start(folder.path()).await?;
     }
     let near = [Part::Writes, Part::Batched, Part::Returns, Part::Revoke, Part::Kill, Part::Transfer];
     if near.iter().any(|part| arguments.wants(*part)) {

@@ -6,18 +6,14 @@
 //! `sync_interval: always`, which is asked for where it is understood: the figure's name says which of the two was measured.
 
 use super::writers::{Writer, rate};
+use crate::bench::peer::{MEMBERS, Peer};
 use anyhow::Context;
 use saltern_wire::io::Clock;
 use serde_json::{Value, json};
-use std::net::TcpListener;
 use std::path::Path;
-use std::process::{Child, Command, Stdio};
 use std::time::Duration;
 use tokio::io::{AsyncBufReadExt, AsyncReadExt, AsyncWriteExt, BufReader};
 use tokio::net::TcpStream;
-
-/// Members.
-const MEMBERS: usize = 3;
 
 /// How long they may take until a stream can be made.
 const START_PATIENCE: Duration = Duration::from_secs(60);
@@ -39,52 +35,21 @@ const INBOX: &str = "_INBOX.saltern";
 
 /// Three members with one stream.
 pub struct Nats {
-    members: Vec<Child>,
+    peer: Peer,
     port: u16,
-    syncs_always: bool,
 }
 
 impl Nats {
-    /// Whether it is installed.
-    pub fn is_installed() -> bool {
-        version().is_some()
-    }
-
-    /// Starts the members in `folder` and makes the stream.
-    pub async fn start(folder: &Path) -> anyhow::Result<Self> {
-        let syncs_always = version().is_some_and(|version| version >= (2, 10));
-        // Each listener holds its port until all are known.
-        let held = (0..MEMBERS * 2).map(|_| TcpListener::bind("127.0.0.1:0")).collect::<Result<Vec<_>, _>>()?;
-        let ports = held.iter().map(|held| Ok(held.local_addr()?.port())).collect::<std::io::Result<Vec<_>>>()?;
-        drop(held);
-        let (clients, routes) = ports.split_at(MEMBERS);
-        let all: Vec<String> = routes.iter().map(|port| format!("\"nats://127.0.0.1:{port}\"")).collect();
-        let mut nats = Self { members: Vec::new(), port: clients[0], syncs_always };
-        for number in 0..MEMBERS {
-            let name = format!("nats-{number}");
-            let (store, file) = (folder.join(&name), folder.join(format!("{name}.conf")));
-            let sync = if syncs_always { "sync_interval: always" } else { "" };
-            let text = format!(
-                "server_name: {name}\nlisten: 127.0.0.1:{}\njetstream {{ store_dir: \"{}\"\n {sync} }}\n\
-                 cluster {{ name: bench, listen: 127.0.0.1:{}, routes: [{}] }}\n",
-                clients[number],
-                store.display(),
-                routes[number],
-                all.join(", ")
-            );
-            std::fs::write(&file, text)?;
-            let mut command = Command::new("nats-server");
-            command.arg("-c").arg(&file).stdin(Stdio::null()).stdout(Stdio::null()).stderr(Stdio::null());
-            nats.members.push(command.spawn().context("nats-server cannot be started")?);
-        }
-        let made = tokio::time::timeout(START_PATIENCE, make_stream(clients)).await;
-        nats.port = made.context("no stream can be made: the members do not find each other")?;
-        Ok(nats)
+    /// Starts the members in `folder` and makes the stream; `None` if NATS is not installed.
+    pub async fn start(folder: &Path) -> anyhow::Result<Option<Self>> {
+        let Some(peer) = Peer::start("nats", folder)? else { return Ok(None) };
+        let made = tokio::time::timeout(START_PATIENCE, make_stream(&peer.ports)).await;
+        Ok(Some(Self { peer, port: made.context("no stream can be made: the members do not find each other")? }))
     }
 
     /// Its name in figures.
     pub fn name(&self) -> &'static str {
-        if self.syncs_always { "nats" } else { "nats without syncs" }
+        self.peer.name
     }
 
     /// Messages per second by `writers`, each waiting for the acknowledgement of its last one.
@@ -116,28 +81,6 @@ impl Writer for Publishing {
         anyhow::ensure!(answer["seq"].is_number(), "a message was not taken: {answer}");
         Ok(())
     }
-}
-
-impl Drop for Nats {
-    fn drop(&mut self) {
-        for member in &mut self.members {
-            // It may have ended by itself.
-            let _ = member.kill();
-            let _ = member.wait();
-        }
-    }
-}
-
-/// The installed version, major and minor.
-fn version() -> Option<(u32, u32)> {
-    let output = Command::new("nats-server").arg("--version").output().ok()?;
-    version_in(&String::from_utf8_lossy(&output.stdout))
-}
-
-fn version_in(said: &str) -> Option<(u32, u32)> {
-    let (_, number) = said.trim().rsplit_once('v')?;
-    let mut parts = number.split('.').map(|part| part.parse().ok());
-    Some((parts.next()??, parts.next()??))
 }
 
 /// Makes the stream and finds the member that leads it: a client elsewhere would measure one more hop.
@@ -207,17 +150,5 @@ impl Connection {
             self.stream.read_exact(&mut body).await?;
             return Ok(serde_json::from_slice(&body[..len])?);
         }
-    }
-}
-
-#[cfg(test)]
-mod tests {
-    use super::*;
-
-    #[test]
-    fn versions_are_read_as_the_program_prints_them() {
-        assert_eq!(version_in("nats-server: v2.9.10\n"), Some((2, 9)));
-        assert_eq!(version_in("nats-server: v2.10.27"), Some((2, 10)));
-        assert_eq!(version_in("command not found"), None);
     }
 }
