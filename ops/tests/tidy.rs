@@ -6,6 +6,7 @@
 mod tidy {
     pub mod manifest;
     pub mod source;
+    mod structure;
 }
 
 use std::collections::{BTreeMap, BTreeSet};
@@ -13,15 +14,25 @@ use tidy::manifest::{Manifest, workspace_dependencies};
 use tidy::source::{File, code, names, repository, top_folders};
 
 /// Crates, their folders and their floors. A crate uses what stands on lower floors only.
-const FLOORS: [(&str, &str, u8); 8] = [
+const FLOORS: &[(&str, &str, u8)] = &[
     ("saltern-wire", "pubsub/wire", 1),
     ("saltern-store", "store", 2),
     ("saltern-pubsub", "pubsub", 2),
     ("saltern-modules", "minion/modules", 2),
-    ("saltern-cluster", "cluster", 3),
+    ("saltern-history", "jepsen/history", 2),
+    ("saltern-consensus", "cluster/consensus", 3),
     ("saltern-minion", "minion", 3),
-    ("saltern-ops", "ops", 4),
-    ("saltern-jepsen", "jepsen", 5),
+    ("saltern-client", "ops/client", 3),
+    ("saltern-delivery", "cluster/delivery", 4),
+    ("saltern-lab", "ops/lab", 4),
+    ("saltern-swarm", "ops/swarm", 4),
+    ("saltern-members", "cluster/members", 5),
+    ("saltern-drill", "ops/drill", 5),
+    ("saltern-api", "cluster/api", 6),
+    ("saltern-ops", "ops", 6),
+    ("saltern-cluster", "cluster", 7),
+    ("saltern-sim", "jepsen/sim", 8),
+    ("saltern-jepsen", "jepsen", 8),
 ];
 
 /// The folders at the top. There is no seventh: a new concern goes where its owner is.
@@ -38,16 +49,17 @@ const CONFINED: [(&str, &[&str]); 5] = [
 
 /// Third-party crates and the only crates of ours that may depend on them.
 const CONFINED_DEPENDENCIES: [(&str, &[&str]); 3] = [
-    ("openraft", &["saltern-cluster", "saltern-jepsen"]),
+    ("openraft", &["saltern-consensus"]),
     ("rocksdb", &["saltern-store", "saltern-jepsen"]),
     ("zeromq", &["saltern-pubsub"]),
 ];
 
 /// Programs that stay small, and what they must not link even through other crates of ours.
-const UNLINKED: [(&str, &[&str]); 3] = [
+const UNLINKED: [(&str, &[&str]); 4] = [
     ("saltern-wire", &["tokio", "socket2", "getrandom", "openraft", "rocksdb", "zeromq"]),
     ("saltern-minion", &["openraft", "rocksdb"]),
-    ("saltern-ops", &["openraft", "rocksdb"]),
+    ("saltern-ops", &["openraft", "rocksdb", "saltern-minion"]),
+    ("saltern-cluster", &["saltern-minion", "saltern-modules", "saltern-client"]),
 ];
 
 /// A file that is longer is two files.
@@ -121,7 +133,7 @@ fn no_crate_imports_upward() {
     noticed(&upward_imports(&[sideways]), &["minion/src/agent.rs:2", "saltern-cluster", "floor 3"]);
     let manifest = File::made_up("pubsub/wire/Cargo.toml", "[dependencies]\nsaltern-store.workspace = true\n");
     noticed(&upward_imports(&[manifest]), &["pubsub/wire/Cargo.toml", "saltern-store"]);
-    let down = File::made_up("cluster/src/a.rs", "//! x\nuse saltern_store::Tables; // saltern_ops::Cli\n");
+    let down = File::made_up("cluster/src/a.rs", "//! x\nuse saltern_store::Tables; // saltern_jepsen::real\n");
     clean(upward_imports(&[down]));
 }
 
@@ -406,7 +418,15 @@ fn dead_links(files: &[File]) -> Vec<String> {
                 if target.is_empty() || target.contains("://") {
                     continue;
                 }
-                let path = if folder.is_empty() { target.to_owned() } else { format!("{folder}/{target}") };
+                let mut parts: Vec<&str> = folder.split_terminator('/').collect();
+                for part in target.split('/') {
+                    if part == ".." {
+                        parts.pop();
+                    } else {
+                        parts.push(part);
+                    }
+                }
+                let path = parts.join("/");
                 if !exists(&path) {
                     complaints.push(format!("{}:{at}: the link to {target} leads nowhere", file.path));
                 }
@@ -420,7 +440,10 @@ fn dead_links(files: &[File]) -> Vec<String> {
 fn phantom_paths(files: &[File]) -> Vec<String> {
     let exists = |path: &str| files.iter().any(|file| file.path == path || file.path.starts_with(&format!("{path}/")));
     let mut complaints = Vec::new();
-    for file in files.iter().filter(|file| ["README.md", "ARCHITECTURE.md", "CONTRIBUTING.md"].contains(&&*file.path)) {
+    for file in files
+        .iter()
+        .filter(|file| ["README.md", "ARCHITECTURE.md", "CONTRIBUTING.md", "jepsen/PROMISES.md"].contains(&&*file.path))
+    {
         for (at, line) in file.lines() {
             for word in line.split('`').skip(1).step_by(2) {
                 let path = word.trim_end_matches('/');

@@ -35,10 +35,8 @@ const SAYS: [(&str, &[&str]); 9] = [
 
 /// The stages under "By hand, in five minutes".
 fn stages() -> anyhow::Result<Vec<String>> {
-    let text = std::fs::read_to_string(Path::new(env!("CARGO_MANIFEST_DIR")).join("../README.md"))?;
-    let (_, chapter) = text.split_once("\n## By hand").context("the README has no such chapter any more")?;
-    let chapter = chapter.split("\n## ").next().unwrap_or_default();
-    let pieces = chapter.split("\n```sh\n").skip(1);
+    let text = std::fs::read_to_string(Path::new(env!("CARGO_MANIFEST_DIR")).join("quickstart.md"))?;
+    let pieces = text.split("\n```sh\n").skip(1);
     pieces.map(|piece| Ok(piece.split("\n```").next().context("a stage has no end")?.to_owned())).collect()
 }
 

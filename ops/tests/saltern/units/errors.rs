@@ -12,8 +12,23 @@ use std::path::{Path, PathBuf};
 const PART_MIN: usize = 8;
 
 /// Where messages are: everything that is installed, and what it stands on.
-const CODE: [&str; 7] =
-    ["ops/src", "cluster/src", "minion/src", "minion/modules/src", "store/src", "pubsub/src", "pubsub/wire/src"];
+const CODE: [&str; 15] = [
+    "ops/src",
+    "ops/client/src",
+    "ops/drill/src",
+    "ops/lab/src",
+    "ops/swarm/src",
+    "cluster/src",
+    "cluster/api/src",
+    "cluster/consensus/src",
+    "cluster/delivery/src",
+    "cluster/members/src",
+    "minion/src",
+    "minion/modules/src",
+    "store/src",
+    "pubsub/src",
+    "pubsub/wire/src",
+];
 
 /// Where tests are, beside those within the code.
 const TESTS: [&str; 8] = [

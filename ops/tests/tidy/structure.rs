@@ -1,0 +1,126 @@
+//! The inside of each crate: no cycle between its modules, a bounded size, and comments that name who acts.
+
+use super::source::{File, code, is_word, names, repository};
+use crate::{FLOORS, clean, noticed};
+use std::collections::{BTreeMap, BTreeSet};
+
+/// A crate with more lines of product code, comments included, is two crates.
+const CRATE_LINES_MAX: usize = 15_000;
+
+/// Documents that are read first, with the lines that they may have.
+const SHORT: [(&str, usize); 2] = [("README.md", 120), ("ARCHITECTURE.md", 300)];
+
+/// Words that hide who acts.
+const VAGUE: [&str; 5] = ["whoever", "nobody", "somebody", "everybody", "anybody"];
+
+/// The files of the crate in `folder` without their tests: the path of each module, and its text.
+fn product<'a>(files: &'a [File], folder: &'a str) -> impl Iterator<Item = (Vec<&'a str>, &'a str)> {
+    files.iter().filter_map(move |file| {
+        let path = file.path.strip_prefix(folder)?.strip_prefix("/src/")?.strip_suffix(".rs")?;
+        let module: Vec<&str> = path.split('/').filter(|part| *part != "mod").collect();
+        let is_test = module.iter().any(|part| part.ends_with("tests") || *part == "fuzz");
+        (!is_test).then_some((module, file.text.split("#[cfg(test)]\nmod tests {").next()?))
+    })
+}
+
+/// The names that follow `root` in `code`: `a` and `c` of `crate::{a::b, c}`.
+fn named_after(code: &str, root: &str) -> Vec<String> {
+    let word = |text: &str| text.trim_start().chars().take_while(|c| is_word(*c)).collect();
+    let mut found = Vec::new();
+    for rest in code.split(root).skip(1) {
+        found.push(word(rest));
+        let mut depth = 0;
+        for (at, c) in rest.char_indices() {
+            depth += i32::from(c == '{') - i32::from(c == '}');
+            match (depth, c) {
+                (0, _) => break,
+                (1, '{' | ',') => found.push(word(&rest[at + 1..])),
+                _ => {}
+            }
+        }
+    }
+    found
+}
+
+/// Top-level modules of one crate that import each other in a circle.
+fn cycles(files: &[File]) -> Vec<String> {
+    let mut complaints = Vec::new();
+    for (name, folder, _) in FLOORS {
+        let mut imports: BTreeMap<&str, BTreeSet<String>> = BTreeMap::new();
+        for (module, text) in product(files, folder) {
+            let code = code(text);
+            let used = [named_after(&code, "crate::"), named_after(&code, &"super::".repeat(module.len()))].concat();
+            imports.entry(module[0]).or_default().extend(used.into_iter().filter(|used| used != module[0]));
+        }
+        // A module that imports none of those that are left, or that none of them imports, is in no cycle.
+        while let Some(free) = imports.keys().copied().find(|module| {
+            !imports[module].iter().any(|used| imports.contains_key(used.as_str()))
+                || !imports.values().any(|used| used.contains(*module))
+        }) {
+            imports.remove(free);
+        }
+        if !imports.is_empty() {
+            complaints.push(format!(
+                "{name}: {:?} import each other in a circle; move what they share below them",
+                imports.keys()
+            ));
+        }
+    }
+    complaints
+}
+
+#[test]
+fn no_modules_import_each_other_in_a_circle() {
+    clean(cycles(&repository()));
+    let with = |last| {
+        [
+            File::made_up("store/src/a.rs", "use crate::{d::{X, Y}, b::B};"),
+            File::made_up("store/src/b/inner.rs", "use super::super::c::C;"),
+            File::made_up("store/src/c/mod.rs", last),
+            File::made_up("store/src/d.rs", ""),
+        ]
+    };
+    noticed(&cycles(&with("fn f() { crate::a::f() }")), &[r#"["a", "b", "c"]"#]);
+    clean(cycles(&with("// crate::a\n#[cfg(test)]\nmod tests { use crate::a; }")));
+}
+
+/// Crates and documents that have outgrown their limit.
+fn oversized(files: &[File]) -> Vec<String> {
+    let crates = FLOORS.iter().map(|(name, folder, _)| {
+        (*name, product(files, folder).map(|(_, text)| text.lines().count()).sum(), CRATE_LINES_MAX)
+    });
+    let documents = SHORT
+        .into_iter()
+        .filter_map(|(path, max)| Some((path, files.iter().find(|file| file.path == path)?.text.lines().count(), max)));
+    let over = crates.chain(documents).filter(|(_, lines, max)| lines > max);
+    over.map(|(name, lines, max)| format!("{name}: {lines} lines, {max} is the limit")).collect()
+}
+
+#[test]
+fn crates_and_the_first_documents_stay_small() {
+    clean(oversized(&repository()));
+    let long = |path| [File::made_up(path, &"\n".repeat(CRATE_LINES_MAX + 1))];
+    noticed(&oversized(&long("store/src/a.rs")), &["saltern-store", "15001"]);
+    noticed(&oversized(&long("README.md")), &["README.md", "120"]);
+    clean(oversized(&long("store/src/a/tests.rs")));
+}
+
+/// Comments that do not name who acts. A word in backquotes is a name, such as the user `nobody`.
+fn vague(files: &[File]) -> Vec<String> {
+    let mut complaints = Vec::new();
+    for file in files.iter().filter(|file| file.is_rust()) {
+        for (at, line) in file.lines().filter(|(_, line)| line.trim_start().starts_with("//")) {
+            let prose = line.split('`').step_by(2).collect::<String>().to_lowercase();
+            let found = VAGUE.iter().filter(|word| names(&prose, word));
+            complaints
+                .extend(found.map(|word| format!("{}:{at}: `{word}`: name the client, minion, leader …", file.path)));
+        }
+    }
+    complaints
+}
+
+#[test]
+fn comments_name_who_acts() {
+    clean(vague(&repository()));
+    noticed(&vague(&[File::made_up("store/src/a.rs", "// Whoever waits runs as `nobody`.")]), &["a.rs:1", "whoever"]);
+}
