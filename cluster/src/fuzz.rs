@@ -1,4 +1,4 @@
-//! Fuzz targets: what strangers, operators, other masters and a slip of the hand may give to a master.
+//! Fuzz targets: what strangers, operators, other masters and typos may give to a master.
 
 use axum::http::Uri;
 use saltern_api::routes::extract::FreshnessQuery;
@@ -325,7 +325,7 @@ fn fuzz_api_header() {
     });
 }
 
-/// The body of a request for a token: a grant that is taken allows nobody, and nothing outside of its patterns.
+/// The body of a request for a token: an operator's grant allows no empty target set, and judges each minion by itself.
 #[test]
 fn fuzz_token_request() {
     let made = br#"{"name":"ci","role":"operator","functions":["test.*","[a-c]x"],"targets":["web-*"],"ttl_ms":60000}"#;

@@ -1,16 +1,16 @@
 //! The runtimes that a master runs on. A burst of handshakes, or of jobs to thousands of minions, takes its own threads' time.
 //!
 //! ```text
-//!   saltern-group    the Raft core, entries and heartbeats to and from other masters     before everybody
+//!   saltern-group    the Raft core, entries and heartbeats to and from other masters     highest priority
 //!   saltern-common   HTTP, the inbox of returns, what is applied, everything else
-//!   saltern-session  handshakes, sessions, publishing                                    after the others
+//!   saltern-session  handshakes, sessions, publishing                                    lowest priority
 //! ```
 //!
 //! Where cores are short the operating system goes by these priorities: a late session is a late answer, a late heartbeat is an
 //! election. The fan-out's socket has a thread of its own beside them (`saltern_pubsub::zmq`).
 //!
 //! **Invariants.** What runs on the group's threads takes moments; long work goes to the process's own. The threads are named, so that
-//! whoever looks at a busy master sees which part of it is busy.
+//! an operator who looks at a busy master sees which part of it is busy.
 
 use std::io;
 use std::time::Duration;
@@ -25,12 +25,12 @@ pub const END_WITHIN: Duration = Duration::from_millis(500);
 /// Threads of the group: one may send a long entry while the other one carries a heartbeat.
 const GROUP_THREADS: usize = 2;
 
-/// Starts the process's own runtime. A thread begins with the priority of whoever starts it, and any of them starts one for long work:
+/// Starts the process's own runtime. A thread begins with the priority of its parent, and any of them starts one for long work:
 /// here all have the one that the process began with.
 pub fn common() -> io::Result<Runtime> {
     let nice = rustix::process::getpriority_process(None)?;
     let begin_even = move || {
-        // Being nicer takes no leave, and being less so only where others were given theirs.
+        // Lowering a thread's priority needs no privilege. Raising it does; without it the thread keeps what it inherited.
         let _ = rustix::process::setpriority_process(None, nice);
     };
     start("saltern-common", begin_even, &mut Builder::new_multi_thread())
@@ -93,7 +93,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn each_kind_of_work_has_its_priority_whoever_asks_for_it() {
+    fn each_kind_of_work_has_its_priority_whichever_thread_asks_for_it() {
         let nice = || rustix::process::getpriority_process(None).expect("one's own");
         let (own, common, isolation) = (nice(), common().expect("threads"), Isolation::start().expect("threads"));
         let (group, sessions) = (isolation.group().expect("it runs"), isolation.sessions().expect("it runs"));
@@ -101,7 +101,7 @@ mod tests {
         let found = common.block_on(async {
             let [group, sessions] = [group, sessions].map(|runtime| {
                 let long = long.clone();
-                // A thread for long work is started by whoever asks for it first.
+                // A thread for long work is started by the thread that asks for it first.
                 runtime.spawn(async move { (nice(), long.spawn_blocking(nice).await.expect("it runs")) })
             });
             (group.await.expect("it runs"), sessions.await.expect("it runs"))
@@ -109,7 +109,7 @@ mod tests {
         let ((first, long_of_group), (last, long_of_sessions)) = found;
         assert!(first <= own && last == own + SESSION_NICE, "{first} {own} {last}");
         assert_eq!(long_of_group, own);
-        // Without leave to be less nice than whoever started it, it stays as it is.
+        // Without the privilege to raise its priority, it keeps the one that it inherited.
         assert!(long_of_sessions == own || first == own, "{long_of_sessions} {own}");
     }
 }

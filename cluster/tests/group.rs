@@ -1,5 +1,5 @@
 //! Raft's messages that the library's defaults would leave unsent: leadership is handed over, and an isolated member disturbs
-//! nobody. And the lanes of a leader: control goes before bulk.
+//! no leader. And the lanes of a leader: control goes before bulk.
 
 use saltern_consensus::mesh::message::{Request, Response};
 use saltern_consensus::mesh::server::{MeshService, Unfit, serve};
@@ -31,13 +31,13 @@ use tokio_util::task::TaskTracker;
 /// How long a condition may take. A busy machine needs a fraction of it.
 const PATIENCE: Duration = Duration::from_secs(30);
 
-/// Who listens where, who is cut off, and everybody's disk.
+/// Who listens where, who is cut off, and each member's disk.
 #[derive(Default)]
 struct Net {
     listeners: Mutex<BTreeMap<Address, (MasterId, mpsc::Sender<(MasterId, Link)>)>>,
     cut: Mutex<BTreeSet<MasterId>>,
     disks: Mutex<BTreeMap<MasterId, MemoryEngine>>,
-    /// Dials that were refused because somebody is cut off.
+    /// Dials that were refused because one end is cut off.
     refused: AtomicUsize,
 }
 
@@ -64,7 +64,7 @@ impl MeshTransport for LocalMesh {
     async fn dial(&self, _master: MasterId, address: &Address) -> Result<Link, TransportError> {
         let (to, listener) = {
             let listeners = self.net.listeners.lock().expect("no panic");
-            listeners.get(address).cloned().ok_or_else(|| closed("nobody listens"))?
+            listeners.get(address).cloned().ok_or_else(|| closed("no listener"))?
         };
         if self.net.is_cut(self.id) || self.net.is_cut(to) {
             self.net.refused.fetch_add(1, Ordering::Relaxed);
@@ -269,7 +269,7 @@ async fn follow(group: &Group, beats: usize) -> Option<Duration> {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn disks_that_hang_cost_no_leader_its_office() {
+async fn disks_that_hang_depose_no_leader() {
     let (net, tasks) = (Arc::new(Net::default()), TaskTracker::new());
     let groups = three(&net, &tasks).await;
     let before = groups[0].leader_state();
@@ -277,7 +277,7 @@ async fn disks_that_hang_cost_no_leader_its_office() {
     let leader = groups[0].clone();
     let written = tokio::spawn(async move { write(&leader).await });
     until(&groups[1], "an entry that its disk does not take", |state| state.last_log > before.last_log).await;
-    // In that time two leaders are elected where nobody is heard.
+    // In that time two leaders are elected if heartbeats go unheard.
     follow(&groups[1], 15).await;
     let answers = |state: &LeaderState| state.quorum_age.is_some_and(|age| age < Duration::from_millis(500));
     until(&groups[0], "a majority that answers", answers).await;
@@ -285,7 +285,7 @@ async fn disks_that_hang_cost_no_leader_its_office() {
     drop(hanging);
     written.await.expect("it is written in the end");
     follow(&groups[2], 5).await;
-    assert!(groups.iter().all(|group| group.leader_state().term == before.term), "nobody else was elected");
+    assert!(groups.iter().all(|group| group.leader_state().term == before.term), "there was no election");
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
@@ -301,7 +301,7 @@ async fn a_follower_of_an_idle_group_stays_current_and_one_that_is_cut_off_does_
     let stopped = groups[2].current();
     write(&groups[0]).await;
     follow(&groups[1], 5).await;
-    assert!(groups[2].current() <= stopped, "nobody tells it anything");
+    assert!(groups[2].current() <= stopped, "no leader tells it anything");
 }
 
 /// Proposals of the flood below: many times what may be under way at one time.

@@ -8,7 +8,7 @@
 //!   command  the subcommands of `saltern-jepsen`
 //! ```
 //!
-//! **It refuses** to call a run good that showed nothing, and an outcome known that nobody heard of.
+//! **It refuses** to pass a run that showed nothing, or to guess an outcome that the client never learned.
 
 pub mod attack;
 pub mod check;

@@ -8,10 +8,10 @@
 //! A fleet that comes back with full outboxes would otherwise send a thousand times what its masters can take, to be told to
 //! come back later. So what does not fit the window is asked for, and the master gives in turn.
 //!
-//! A master that gives credit says so before it grants its fan-out. Until then nobody knows, and the window is all there is: a
-//! minion that comes back sends its outbox to no master that has not asked for it.
+//! A master that gives credit says so before it grants its fan-out. Until then the minion cannot tell and uses only the window, so it
+//! never floods a master with its outbox on reconnecting.
 //!
-//! **Invariants.** A master that gives no credit is sent everything. At most one wish is open. What was charged to the
+//! **Invariants.** A master that gives no credit is sent everything. At most one `Want` is open. What was charged to the
 //! window is given back when its call is over, whatever became of it; credit is spent once.
 
 use saltern_wire::limits::RETURN_WINDOW_BYTES;

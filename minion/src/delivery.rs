@@ -105,7 +105,7 @@ impl Delivery {
         self.is_short
     }
 
-    /// The next call, of at most `room` bytes: oldest outcomes first, as many as fit; one that does not fit holds up nobody.
+    /// The next call, of at most `room` bytes: oldest outcomes first, as many as fit; one that does not fit blocks no others.
     /// `load` reads an outcome's parts from the outbox, unless the first has more bytes than it is told. `None` if nothing
     /// waits that fits.
     pub fn next_call(
@@ -261,7 +261,7 @@ mod tests {
     }
 
     #[test]
-    fn what_does_not_fit_the_room_waits_and_holds_up_nobody() {
+    fn what_does_not_fit_the_room_waits_and_blocks_no_others() {
         let mut delivery = filled(&[10, 100_000, 10]);
         delivery.add(jid(7), Source::Disk);
         let mut asked = Vec::new();
@@ -286,7 +286,7 @@ mod tests {
     }
 
     #[test]
-    fn an_outcome_without_parts_holds_up_nobody() {
+    fn an_outcome_without_parts_blocks_no_others() {
         let mut delivery = filled(&[10]);
         delivery.add(jid(7), Source::Memory(Arc::default()));
         let (_, flight) = delivery.next_call(usize::MAX, none).expect("one waits");

@@ -1,7 +1,7 @@
 //! Where functions run. Production gives each job a process of its own; tests and the simulation run jobs in the process.
 //!
 //! **The contract.** [`Executor::start`] is called once for a jid in the life of a data folder, after its journal entry is
-//! on disk. Whoever runs the job writes its outcome into the outbox before it says that the job ended. Once
+//! on disk. The executor writes the job's outcome into the outbox before it says that the job ended. Once
 //! [`Executor::is_living`] has said no, the job runs nowhere and never will: the agent may report it as interrupted.
 
 use crate::modules::{self, Context, Invocation};
@@ -23,7 +23,7 @@ use tokio::sync::mpsc::UnboundedSender;
 use tokio_util::sync::CancellationToken;
 use tokio_util::task::TaskTracker;
 
-/// One job as it is handed to whoever runs it.
+/// One job as it is handed to the executor.
 #[derive(Debug, Clone, PartialEq, Serialize, Deserialize)]
 pub struct Work {
     /// Which job.

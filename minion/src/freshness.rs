@@ -1,8 +1,8 @@
 //! Whether the directory of masters that this minion holds is known to be the newest one. Pure: time comes in.
 //!
-//! A minion that was off does not know who was removed meanwhile, and whoever was has a certificate and a directory that say
-//! otherwise. So a minion that starts asks which directory is the newest, and obeys nobody in an older one. The answer is signed by
-//! a majority of the masters ([`saltern_wire::freshness`]), whoever passes it on.
+//! A minion that was off does not know which masters were removed meanwhile, and a removed master still has its certificate and a
+//! directory that lists it. So a starting minion asks which directory is the newest, and does not trust an older one. A majority of the
+//! masters signs the answer ([`saltern_wire::freshness`]), so any master may relay it.
 
 use saltern_wire::crypto::PublicKey;
 use saltern_wire::freshness::{FreshnessError, FreshnessProof, Newest, Nonce};
@@ -14,7 +14,7 @@ const COUNTS_FOR_MIN: Duration = Duration::from_secs(300);
 /// How often the minion asks within the time that an answer counts, so that a majority may be away for most of it.
 const RENEWALS: u32 = 4;
 
-/// Pause between two questions that nobody answers.
+/// Pause before an unanswered question is repeated.
 const ASK_EVERY: Duration = Duration::from_secs(30);
 
 /// What a majority of the masters said last.
@@ -51,7 +51,7 @@ impl Freshness {
 
     /// Takes an answer in.
     pub fn handle_proof(&mut self, ca: &PublicKey, proof: &FreshnessProof) -> Result<(), FreshnessError> {
-        // A question may be answered twice: the second proof adds nothing, and is no offence.
+        // A question may be answered twice: the second proof adds nothing, and is not an error.
         let Some((nonce, drawn)) = self.nonce else { return Ok(()) };
         if self.newest.is_some_and(|answer| proof.verify(ca, &answer.nonce).is_ok()) {
             return Ok(());
@@ -89,7 +89,7 @@ mod tests {
     }
 
     #[test]
-    fn nobody_is_believed_before_a_majority_has_spoken_and_an_answer_wears_out() {
+    fn a_directory_needs_a_proof_from_a_majority_and_the_proof_expires() {
         let (ca, mut freshness) = (Identity::from_seed([1; 32]), Freshness::default());
         assert!(!freshness.is_newest((1, 3), HOUR));
         let nonce = freshness.question(true, HOUR, || [9; 32]).expect("it has just started");
@@ -99,7 +99,7 @@ mod tests {
         assert_eq!(freshness.handle_proof(&ca.public_key(), &recorded), Err(FreshnessError::Nonce));
         freshness.handle_proof(&ca.public_key(), &proof(nonce, (1, 3), &ca)).expect("genuine");
         assert!(freshness.is_newest((1, 3), HOUR) && freshness.is_newest((2, 1), HOUR));
-        assert!(!freshness.is_newest((1, 2), HOUR), "it lists somebody who was removed");
+        assert!(!freshness.is_newest((1, 2), HOUR), "it lists a removed master");
         assert_eq!(freshness.question(true, HOUR * 2, || [7; 32]), None);
         assert_eq!(freshness.question(false, HOUR * 8, || [7; 32]), Some([7; 32]), "a fresh one, in good time");
         assert!(freshness.is_newest((1, 3), HOUR * 24) && !freshness.is_newest((1, 3), HOUR * 26));

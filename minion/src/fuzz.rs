@@ -1,4 +1,4 @@
-//! Fuzz targets: whatever may stand in a minion's data folder, and whatever order of things may happen to its decisions.
+//! Fuzz targets: arbitrary contents of a minion's data folder, and arbitrary orders of the events that it decides on.
 
 use crate::delivery::{Delivery, Loaded, Settled, Source};
 use crate::executor::Work;

@@ -11,7 +11,7 @@
 //! refuse whatever was opened before. An end that no torn write leaves, such as a whole record with a wrong checksum, is
 //! damage too.
 //!
-//! After a failed write nobody knows what is on the disk: the whole file is written anew before anything else is.
+//! After a failed write the file's contents are unknown: the whole file is written anew before anything else is.
 
 use crate::ledger::{Entry, Ledger};
 use saltern_wire::codec::{Encoded, decode, encode};
@@ -126,7 +126,7 @@ impl Journal {
         if self.is_long(ledger)
             && let Err(error) = self.rewrite(ledger)
         {
-            tracing::warn!(%error, "the journal was not shortened");
+            tracing::warn!(%error, "the journal could not be compacted");
             self.suspect = !crate::reserve::is_full(&error.source);
         }
         Ok(())

@@ -1,6 +1,6 @@
 //! What a minion knows about the jobs it took: the journal's contents, without its file.
 //!
-//! **Invariants.** A jid that was taken is in [`Ledger::jobs`] until the truth's time says that nobody can offer it any
+//! **Invariants.** A jid that was taken is in [`Ledger::jobs`] until the truth's time says that no master can offer it any
 //! more; from then on [`Ledger::floor`] refuses it. So `known or below the floor` is the whole question of "may this
 //! start?", and no order of offers, restarts and compactions starts a job twice.
 
@@ -162,7 +162,7 @@ impl Ledger {
         self.jobs.is_empty()
     }
 
-    /// Forgets settled and refused jobs that nobody can offer any more at the truth's `time`, and the ones that expire
+    /// Forgets settled and refused jobs that no master can offer any more at the truth's `time`, and the ones that expire
     /// first beyond [`JOBS_MAX`]; raises the floor over them. How many went.
     pub fn forget(&mut self, time: LogicalTime) -> usize {
         let before = self.jobs.len();

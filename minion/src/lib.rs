@@ -1,4 +1,4 @@
-//! The minion: attaches to any master of a cluster, runs jobs at most once, and brings their outcomes home.
+//! The minion: attaches to any master of a cluster, runs jobs at most once, and delivers their outcomes.
 //!
 //! ```text
 //!   main · cli · config          what an operator types and writes
@@ -6,7 +6,7 @@
 //!     trust · rules · ledger     whom to obey, what to run            pure
 //!     attach · delivery          where to attach, what to send        pure
 //!     folder · journal · outbox  what is on disk
-//!     book · grains              what it publishes of itself
+//!     mine · grains              what it publishes of itself
 //!     executor · supervisor      where jobs run
 //!     refusals                   what was not taken, counted
 //!     modules                    what they can do
@@ -15,8 +15,8 @@
 //! **Invariants.** A job starts at most once in the life of a data folder. An outcome leaves the disk only after the truth
 //! has it. Only masters of the newest verified directory are obeyed. The end of the agent is not the end of its jobs.
 //!
-//! **It refuses** Raft and RocksDB, a first use that trusts whoever answers, and to guess: what a crash took is reported
-//! as interrupted, what does not fit is refused with the reason.
+//! **It refuses** Raft and RocksDB, trust on first use, and to guess: a job lost in a crash is reported as interrupted, and what
+//! exceeds a limit is refused with the reason.
 
 pub mod agent;
 pub mod attach;

@@ -2,7 +2,7 @@
 //!
 //! **Invariants.** A stamp is never given twice and never goes back: counters are reserved on disk in blocks before they
 //! are used, so a crash skips numbers and repeats none. A newer report of a function takes the place of an older one that
-//! is still waiting. An asker is answered when a report at least as new as its own is committed.
+//! is still waiting. A caller is answered when a report at least as new as its own is committed.
 
 use crate::folder::{Folder, FolderError};
 use saltern_wire::codec::Encoded;
@@ -19,7 +19,7 @@ const COUNTER_BLOCK: u64 = 1_000;
 /// Most bytes of reports in one call; the largest single value always fits.
 const CALL_BYTES_MAX: usize = 2 * MINE_VALUE_BYTES_MAX;
 
-/// Most functions whose values wait to be committed: far more than anybody configures.
+/// Most functions whose values wait to be committed: far more than an operator configures.
 const PENDING_MAX: usize = 1_000;
 
 /// What stands in the file.
@@ -232,7 +232,7 @@ impl MineValues {
         };
         for (wanted, waiter) in std::mem::take(&mut self.waiters) {
             if hit(&wanted) {
-                // Nobody may be waiting any more.
+                // The caller may have stopped waiting.
                 let _ = waiter.send(Err(MineError::Refused(reason.to_owned())));
             } else {
                 self.waiters.push((wanted, waiter));
@@ -244,7 +244,7 @@ impl MineValues {
     fn answer(&mut self) {
         for (wanted, waiter) in std::mem::take(&mut self.waiters) {
             if wanted.is_empty() {
-                // Nobody may be waiting any more.
+                // The caller may have stopped waiting.
                 let _ = waiter.send(Ok(()));
             } else if !waiter.is_closed() {
                 self.waiters.push((wanted, waiter));

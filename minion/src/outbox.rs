@@ -4,7 +4,7 @@
 //!   outbox/JID = BLAKE3(body) 32 bytes · body: the encoded outcome           temporary name, fsync, rename, fsync folder
 //! ```
 //!
-//! **Invariants.** A file is written once, by whoever ran the job (the supervisor process or the agent), and removed only
+//! **Invariants.** A file is written once, by the process that ran the job (the supervisor or the agent), and removed only
 //! after the truth has it and the journal says so. A full outbox refuses new jobs; it never drops an outcome. What the
 //! masters refuse for good, or what the disk has damaged, is renamed aside for people, never deleted.
 
@@ -137,7 +137,7 @@ impl Outbox {
         Ok(())
     }
 
-    /// Renames an outcome so that people find it and nobody sends it.
+    /// Renames an outcome so that an operator can find it and the agent no longer sends it.
     pub fn set_aside(&mut self, jid: JobId) -> Result<(), OutboxError> {
         let path = self.folder.join(jid.to_string());
         let aside = self.folder.join(format!("{jid}.aside"));

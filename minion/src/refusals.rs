@@ -86,7 +86,7 @@ pub struct Frames {
 }
 
 impl Frames {
-    /// What the standing subscription has refused so far.
+    /// What the current subscription has refused so far.
     pub fn handle_current(&mut self, refused: RefusedFrames) {
         self.current = refused;
     }

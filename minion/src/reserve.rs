@@ -1,4 +1,4 @@
-//! Room that a minion holds on its disk, so that on a full one a job that makes room can start and say how it went.
+//! Disk space that a minion reserves, so that on a full disk a cleanup job can still start and report its outcome.
 //!
 //! The reserve is a folder of small files. A write that fails for want of blocks, inodes or quota removes one of them and tries again;
 //! the agent puts them back when it can.

@@ -5,14 +5,13 @@
 //!                                        → run the function → outbox/JID on disk → exit
 //! ```
 //!
-//! **Invariants.** The lock is held by the living supervisor and by nobody else, whatever pids are reused. `started` is on
-//! disk before the function runs, and whoever finds it there never runs the job. An agent that gets the lock writes
+//! **Invariants.** The lock is held only by the living supervisor, whatever pids are reused. `started` is on
+//! disk before the function runs, and a supervisor that finds it there never runs the job. An agent that gets the lock writes
 //! `started` itself before it reports the job as interrupted, so that a supervisor that comes late does nothing.
 //!
-//! A disk that cannot be written takes no outcome from us: a supervisor whose mark is refused runs nothing and says why, and
-//! one whose outcome is refused keeps it in memory and tries again, until it is written or the data folder is gone. A
-//! supervisor that is killed leaves its command behind; the agent ends it (see [`crate::modules::remains`]) before it reports the
-//! job as interrupted.
+//! An unwritable disk loses no outcome. A supervisor that cannot write `started` runs nothing and says why; one that cannot write its
+//! outcome keeps it in memory and retries, until it succeeds or the data folder is gone. A killed supervisor leaves its command behind;
+//! the agent ends it (see [`crate::modules::remains`]) before it reports the job as interrupted.
 
 use crate::executor::{Executor, Work, killed};
 use crate::folder::Folder;
@@ -61,7 +60,7 @@ impl Supervised {
         Self { program: program.into(), folder, tasks: TaskTracker::new() }
     }
 
-    /// The lock of a job, if nobody holds it.
+    /// The lock of a job, if no process holds it.
     fn free_lock(&self, jid: JobId) -> io::Result<Option<File>> {
         try_lock(&self.folder, jid)
     }
@@ -105,7 +104,7 @@ impl Executor for Supervised {
         let Some(lock) = self.free_lock(jid)? else { return Ok(true) };
         let path = self.folder.job_started(jid);
         if self.folder.disk().read(&path, WORK_BYTES_MAX as u64)?.is_none() {
-            // Not a work: whoever reads it knows only that the job must not start any more.
+            // Not an encoded `Work`: the file only says that the job must not start any more.
             self.folder.disk().replace(&path, b"void")?;
         }
         drop(lock);
@@ -219,8 +218,7 @@ pub async fn supervise(folder: Folder, clock: Arc<dyn Clock>) -> Result<(), Supe
     Ok(())
 }
 
-/// Writes the outcome, however long the disk refuses it. Only a data folder that is gone ends the waiting: then nobody will
-/// ever look for it.
+/// Writes the outcome, retrying while the disk refuses it. Gives up only if the data folder is gone: no agent will look for it then.
 async fn keep(folder: &Folder, jid: JobId, outcome: &Outcome) -> Result<(), SuperviseError> {
     let mut pause = KEEP_AGAIN_FIRST;
     loop {

@@ -1,4 +1,4 @@
-//! Whom a minion obeys: masters in the newest directory that it verified under the pinned CA, and nobody else.
+//! A minion obeys only the masters in the newest directory that it verified under the pinned CA.
 //!
 //! **Invariants.** The pin never changes while the process lives. A directory replaces another of the same cluster only if
 //! (generation, version) is higher, and that of another cluster only if it names ours as the one that it was restored from
@@ -39,7 +39,7 @@ pub enum DirectoryError {
 /// Why a job is not obeyed.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
 pub enum JobRefusal {
-    /// No directory yet: nobody is obeyed.
+    /// No directory yet: no master is obeyed.
     #[error("the directory of masters is not known yet")]
     NoDirectory,
     /// The job's bytes are no job.

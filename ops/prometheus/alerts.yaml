@@ -1,4 +1,4 @@
-# Alerts of Saltern. `critical` wakes somebody: something is refused or lost now, or the next failure would stop writes.
+# Alerts of Saltern. `critical` wakes an operator: something is refused or lost now, or the next failure would stop writes.
 # `warning` can wait for the morning. Nothing alerts on a single master's word where another one knows better.
 groups:
   - name: saltern
@@ -79,7 +79,7 @@ groups:
           severity: warning
         annotations:
           summary: "{{ $labels.instance }}: {{ $value }} entries behind"
-          description: Its answers are old. Its disk, or the road to it, does not keep up with the writes.
+          description: Its answers are old. Its disk, or the link to it, does not keep up with the writes.
           runbook: ops/runbook/master-died.md
 
       - alert: SalternHeartbeatsLate
@@ -169,7 +169,7 @@ groups:
           severity: warning
         annotations:
           summary: "{{ $labels.instance }}: refuses {{ $value | humanize }} requests a second ({{ $labels.reason }})"
-          description: Somebody asks for more than one share. `saltern event watch --tag 'salt/master/*'` names who.
+          description: A peer or client exceeds its share. `saltern event watch --tag 'salt/master/*'` names it.
           runbook: ops/runbook/suspicious-minion.md
 
       - alert: SalternMinionCloned

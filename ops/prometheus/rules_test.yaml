@@ -1,4 +1,4 @@
-# `promtool test rules ops/prometheus/rules_test.yaml`: what wakes somebody, and what must not.
+# `promtool test rules ops/prometheus/rules_test.yaml`: what wakes an operator, and what must not.
 rule_files:
   - recording.yaml
   - alerts.yaml
@@ -11,7 +11,7 @@ group_eval_order:
   - saltern
 
 tests:
-  - name: a leader dies and a follower takes over, nobody is woken
+  - name: a leader dies and a follower takes over, no operator is woken
     interval: 15s
     input_series:
       - series: 'saltern_quorum_contact{job="saltern", instance="m1"}'
@@ -63,7 +63,7 @@ tests:
               description: The others carry on, and its minions attach to them.
               runbook: ops/runbook/master-died.md
 
-  - name: one master alone has no tolerance, and nobody expects any
+  - name: one master alone has no tolerance, and none is expected
     interval: 15s
     input_series:
       - series: 'saltern_failure_tolerance{job="saltern", instance="m1"}'
@@ -138,7 +138,7 @@ tests:
           - exp_labels: { severity: warning, job: saltern, instance: m1 }
             exp_annotations:
               summary: "m1: 48000 entries behind"
-              description: Its answers are old. Its disk, or the road to it, does not keep up with the writes.
+              description: Its answers are old. Its disk, or the link to it, does not keep up with the writes.
               runbook: ops/runbook/master-died.md
 
   - name: a fleet that moves to other masters is no fleet that is away
@@ -308,7 +308,7 @@ tests:
           - exp_labels: { severity: warning, job: saltern, instance: m1, reason: api_client }
             exp_annotations:
               summary: "m1: refuses 20 requests a second (api_client)"
-              description: Somebody asks for more than one share. `saltern event watch --tag 'salt/master/*'` names who.
+              description: A peer or client exceeds its share. `saltern event watch --tag 'salt/master/*'` names it.
               runbook: ops/runbook/suspicious-minion.md
       - eval_time: 15m
         alertname: SalternFanoutFails

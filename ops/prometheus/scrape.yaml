@@ -5,7 +5,7 @@ rule_files:
   - alerts.yaml
 
 scrape_configs:
-  # One job for each master: its certificate bears a name of its own, and a token is sent to nobody else.
+  # One job for each master: its certificate bears a name of its own, and a token is sent to no other server.
   - job_name: saltern-1
     scheme: https
     metrics_path: /metrics

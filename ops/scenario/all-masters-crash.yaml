@@ -3,7 +3,7 @@ id: all-masters-crash
 drill: D13
 title: All masters crash at once
 hypothesis: >-
-  While nobody runs, nothing is acknowledged. When they are back they elect a leader by themselves, hold everything that was
+  While no master runs, nothing is acknowledged. When they are back they elect a leader by themselves, hold everything that was
   acknowledged, and minions deliver what they finished meanwhile.
 preconditions: { below_quorum: true }
 actions:

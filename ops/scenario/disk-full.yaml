@@ -3,7 +3,7 @@ id: disk-full
 drill: D8
 title: The leader's disk fills
 hypothesis: >-
-  A master that runs out of room says so early and gives the leadership to one that has some. One full disk stops nobody, and when
+  A master that runs out of room says so early and gives the leadership to one that has some. One full disk does not stop the cluster, and when
   there is room again it goes on by itself.
 preconditions: { masters_min: 3 }
 actions:

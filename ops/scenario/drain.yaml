@@ -3,7 +3,7 @@ id: drain
 title: The leader is drained
 hypothesis: >-
   Minions are asked to move one after the other and have a new master before they leave the old one; leadership is handed over;
-  nobody who waits for a job notices.
+  no client that waits for a job notices.
 preconditions: { masters_min: 2 }
 actions:
   - { do: drain, target: leader, for_ms: 45000 }

@@ -3,7 +3,7 @@ id: one-way-cut
 drill: D5
 title: The leader hears and is not heard
 hypothesis: >-
-  A leader that nobody hears is replaced although it hears everybody, and steps down because no majority answers it.
+  A leader that no follower hears is replaced although it hears them all, and steps down because no majority answers it.
 preconditions: { masters_min: 3 }
 actions:
   - { do: cut, target: leader, direction: out, for_ms: 20000 }

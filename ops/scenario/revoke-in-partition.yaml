@@ -3,7 +3,7 @@ id: revoke-in-partition
 drill: D14
 title: A key is revoked during a partition
 hypothesis: >-
-  A master that starts while it is cut off cannot know which keys are still accepted, and lets nobody in. The revoked minion finds
+  A master that starts while it is cut off cannot know which keys are still accepted, and lets no minion in. The revoked minion finds
   no master that serves it.
 preconditions: { masters_min: 3 }
 actions:

@@ -3,7 +3,7 @@ id: rolling-restart
 drill: D6
 title: Rolling restart
 hypothesis: >-
-  Leadership is handed over before it is missed, minions move before their master ends, and nobody who waits for a job notices.
+  Leadership is handed over before it is missed, minions move before their master ends, and no client that waits for a job notices.
 preconditions: { masters_min: 3 }
 actions:
   - { do: restart, target: each }

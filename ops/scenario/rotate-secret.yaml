@@ -1,4 +1,4 @@
-# The state secret is replaced while everybody works.
+# The state secret is replaced while the cluster works.
 id: rotate-secret
 drill: D17
 title: The state secret rotates under load

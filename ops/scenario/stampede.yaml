@@ -3,7 +3,7 @@ id: stampede
 drill: D15
 title: The master with the most minions crashes
 hypothesis: >-
-  The others let the orphaned minions in at the pace that they can bear; jobs and writes of everybody else go on meanwhile.
+  The others let the orphaned minions in at the pace that they can bear; other jobs and writes go on meanwhile.
 preconditions: { masters_min: 3, minions_min: 1 }
 actions:
   - { do: crash, target: most-minions, for_ms: 30000 }

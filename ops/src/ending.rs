@@ -1,6 +1,6 @@
-//! Being asked to end: Ctrl-C, SIGTERM from whoever stops programs, and SIGHUP when the terminal goes away.
+//! Being asked to end: Ctrl-C, SIGTERM from `kill` or a service manager, and SIGHUP when the terminal goes away.
 //!
-//! What holds nothing simply dies of any. What holds something (a job that goes on, a terminal, processes, half a file, the faults of
+//! By default each kills the process. A command that holds something (a running job, a terminal, processes, half a file, the faults of
 //! a drill) waits for [`asked_to_end`] beside its work, and drops what it holds. A program that was told to outlive its terminal
 //! (`nohup`) does.
 
@@ -25,7 +25,7 @@ pub fn asked_to_end() -> AskedToEnd {
     let listening = (signal(SignalKind::interrupt()), signal(SignalKind::terminate()));
     Box::pin(async move {
         let (Ok(mut interrupt), Ok(mut terminate)) = listening else {
-            // The signals end the process as if nobody listened.
+            // The signals end the process by their default action.
             return std::future::pending().await;
         };
         tokio::select! {
@@ -36,7 +36,7 @@ pub fn asked_to_end() -> AskedToEnd {
     })
 }
 
-/// Waits for a signal; for ever if nobody listens to it.
+/// Waits for a signal; for ever if it has no handler.
 async fn came(signal: Option<Signal>) {
     match signal {
         Some(mut signal) => _ = signal.recv().await,
@@ -44,7 +44,7 @@ async fn came(signal: Option<Signal>) {
     }
 }
 
-/// Whether whoever started this process had it ignore SIGHUP. To listen would undo that.
+/// Whether the parent had this process ignore SIGHUP. To listen would undo that.
 fn outlives_its_terminal() -> bool {
     std::fs::read_to_string("/proc/self/status").is_ok_and(|status| ignores_hangup(&status))
 }

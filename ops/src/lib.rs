@@ -1,4 +1,4 @@
-//! What an operator holds: the program `saltern`.
+//! The operator's command line: the program `saltern`.
 //!
 //! ```text
 //!   main ─▶ cli/*      one noun a file: reads arguments, asks, decides the exit code

@@ -63,8 +63,8 @@ impl Disk for SystemDisk {
 
     fn replace_after(&self, path: &Path, bytes: &[u8], before_rename: &mut dyn FnMut() -> Result<()>) -> Result<()> {
         let temporary = temporary(path);
-        // What an interrupted write left goes. The file is made anew and no link is followed: whoever owns this folder may be less than
-        // whoever writes here, and must not have another file overwritten.
+        // Remove what an interrupted write left. The file is created anew and no link is followed: the folder's owner may have fewer
+        // privileges than this process, and must not be able to make it overwrite another file.
         match std::fs::remove_file(&temporary) {
             Err(error) if error.kind() != ErrorKind::NotFound => return Err(at(&temporary)(error)),
             Ok(()) | Err(_) => {}

@@ -1,4 +1,4 @@
-//! How it travels: sessions between minions and masters (port 4506) and each master's fan-out (port 4505).
+//! The transport: sessions between minions and masters (port 4506) and each master's fan-out (port 4505).
 //!
 //! ```text
 //!   minion                                          master

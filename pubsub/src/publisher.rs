@@ -1,7 +1,7 @@
 //! A master's fan-out: seals every broadcast once and hands it to the transport for all subscribers.
 //!
 //! **Invariants.** The key is random, lives in memory only, and is new on every boot. A frame is sealed under the newest
-//! key at once; whoever still holds the old one hears of the new one in its session.
+//! key at once; a minion that still holds the old one gets the new one in its session.
 
 use saltern_wire::MasterId;
 use saltern_wire::crypto::Identity;

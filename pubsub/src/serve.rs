@@ -1,7 +1,7 @@
 //! The master's end of a session: proves the master, and learns which minion is there.
 //!
 //! What comes out is an identity that was proven, not one that is accepted: that is for the truth to say. A [`Caller`] is
-//! somebody who has proved nothing yet and may still be sent away with a slot, before any cryptography.
+//! a peer that has proved nothing yet and may still be sent away with a slot, before any cryptography.
 
 use crate::channel::{MessageReceiver, MessageSender, SessionError};
 use crate::clock::SystemClock;
@@ -50,7 +50,7 @@ pub struct ServedSession {
     pub receiver: ServedReceiver,
     /// How long this side's cryptography took.
     pub worked: Duration,
-    /// How long the minion took to answer: the road there and back, its cryptography, and whatever else it has to do.
+    /// How long the minion took to answer: the round trip, its cryptography, and whatever else it has to do.
     pub waited: Duration,
 }
 
@@ -126,7 +126,7 @@ impl Caller {
 }
 
 impl ServedSession {
-    /// Answers a minion's handshake over `link` within `timeout`, whoever else waits.
+    /// Answers a minion's handshake over `link` within `timeout`, without queueing it.
     pub async fn accept(
         link: Link,
         credentials: &MasterCredentials,

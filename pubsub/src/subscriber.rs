@@ -118,7 +118,7 @@ impl Subscriber {
             OpenError::Forged { .. } | OpenError::Sealed { .. } => self.refused.forged += 1,
             OpenError::Replayed { .. } => self.refused.replayed += 1,
         }
-        // Every one is counted; somebody on the road who sends many gets few lines for them.
+        // Every refusal is counted but few are logged, so that an attacker cannot flood the log.
         let total = self.refused.total();
         if total.is_power_of_two() {
             tracing::warn!(master = %self.opener.master(), %error, total, "a fan-out frame was refused");

@@ -70,7 +70,7 @@ async fn connect(address: &Address, bytes: &[u8]) -> TcpStream {
     stream
 }
 
-/// What a fleet costs: whoever computes from it how many minions fit ([`saltern_pubsub::zmq::Needs`]) is right.
+/// Checks the cost per connection from which [`saltern_pubsub::zmq::Needs`] computes how many minions fit.
 #[tokio::test]
 async fn a_connection_costs_a_master_one_descriptor() {
     const EACH: usize = 40;
@@ -156,16 +156,16 @@ async fn descriptors_come_back_and_their_lack_is_survived() {
     // Room for some connections, and not for all who come: the client's end of each counts as well.
     let was = rustix::process::getrlimit(rustix::process::Resource::Nofile);
     let tight = rustix::process::Rlimit { current: Some(before as u64 + 40), ..was };
-    let mut crowd = Vec::new();
+    let mut flood = Vec::new();
     // Sockets are made while there is room and connected when there is none.
     for _ in 0..60 {
         let socket = tokio::net::TcpSocket::new_v4().expect("socket");
-        crowd.push(socket);
+        flood.push(socket);
     }
     rustix::process::setrlimit(rustix::process::Resource::Nofile, tight).expect("a lower limit");
     let address = format!("127.0.0.1:{}", listener.address().port()).parse().expect("address");
     let mut connected = Vec::new();
-    for socket in crowd {
+    for socket in flood {
         connected.push(socket.connect(address).await.expect("the kernel completes it"));
     }
     let counters = transport.counters();
@@ -174,5 +174,5 @@ async fn descriptors_come_back_and_their_lack_is_survived() {
     drop(connected);
     rustix::process::setrlimit(rustix::process::Resource::Nofile, was).expect("the old limit");
     serve_one(&transport, &mut *listener).await;
-    assert!(settled().await <= before, "the crowd left descriptors behind");
+    assert!(settled().await <= before, "the flood left descriptors behind");
 }

@@ -45,7 +45,7 @@ fn append(bencher: Bencher<'_, '_>, engine: &str) {
         let entries = (next..next + GROUP).map(|index| Entry { index, text: text.clone() }).collect();
         next += GROUP;
         let (done, durable) = mpsc::channel();
-        log.append(entries, Box::new(move |result| done.send(result).expect("somebody waits")));
+        log.append(entries, Box::new(move |result| done.send(result).expect("the bench waits")));
         durable.recv().expect("it is called back").expect("it is written");
     });
 }

@@ -1,8 +1,8 @@
-//! A whole state as rows: out of a running master, and into a folder that has none yet. What backups are made of.
+//! Exports the state of a running master as rows, and imports rows into an empty folder. Backups are made of these.
 //!
 //! ```text
-//!   State ─ checkpoint ─▶ Export ─ row by row, each one checked ─▶ (archive) ─ row by row ─▶ Import ─▶ a folder for State::open
-//!                            └─▶ scratch: a copy to try out what entries would do
+//!   Tables ─ checkpoint ─▶ Export ─ row by row, each one checked ─▶ (archive) ─ row by row ─▶ Import ─▶ a folder for Tables::open
+//!                             └─▶ scratch: a copy to try out what entries would do
 //! ```
 //!
 //! **Invariants.** An export is the state at one entry, whatever is applied meanwhile; its folder goes with it. Every row is
@@ -119,7 +119,7 @@ impl Drop for Export {
     fn drop(&mut self) {
         self.kv = None;
         if let Err(error) = remove(self.engine.as_ref(), &self.folder) {
-            tracing::warn!(%error, "what a backup was read from is left over; the next one removes it");
+            tracing::warn!(%error, "cannot remove a backup's checkpoint; the next backup removes it");
         }
     }
 }
@@ -130,7 +130,7 @@ fn remove(engine: &dyn Engine, folder: &Path) -> Result<(), StoreError> {
     engine.remove(&folder.with_extension("tmp"))
 }
 
-/// A copy of `state` in `dir`, which is the copy's own, to try out what entries would do. Whoever made it removes the folder.
+/// A copy of `state` in `dir`, which is the copy's own, to try out what entries would do. The caller removes the folder.
 pub fn scratch(engine: Arc<dyn Engine>, state: &Tables, dir: &Path) -> Result<Arc<Tables>, StoreError> {
     engine.remove(dir)?;
     engine.make_folder(dir)?;

@@ -66,7 +66,7 @@ pub enum Command {
     Secret(SecretCommand),
     /// Tokens of the operators' API.
     Access(AccessCommand),
-    /// What somebody did without a command.
+    /// An operator's action that has no command of its own.
     Audit(AuditCommand),
 }
 
@@ -164,7 +164,7 @@ pub enum JobCommand {
         /// How it goes round.
         rolling: Rolling,
     },
-    /// Lets nobody's turn come in a rolling job, or lets turns come again. Repeating it changes nothing.
+    /// Pauses a rolling job, so that no new turn begins, or resumes it. Repeating it changes nothing.
     Pause {
         /// Which job.
         jid: JobId,
@@ -173,7 +173,7 @@ pub enum JobCommand {
         /// Which operator.
         by: String,
     },
-    /// Ends an open job for everybody who has not accepted it. Who has goes on: only the minion itself can stop what it runs.
+    /// Ends an open job for the minions that have not accepted it. The others go on: only a minion can stop what it runs.
     /// Repeating it changes nothing.
     End {
         /// Which job.
@@ -258,7 +258,7 @@ pub enum MasterCommand {
     },
     /// Decides on a new directory. A majority of the masters signs nothing but what stands here, and the signed one follows with
     /// [`MasterCommand::Directory`]. Refused unless its version is exactly one above the held one of its generation, or if another
-    /// one waits to be signed: whoever lost the race builds it anew.
+    /// one waits to be signed: the master that lost the race builds it anew.
     Plan {
         /// The new directory.
         directory: Directory,
@@ -361,12 +361,12 @@ pub enum AccessCommand {
         /// How long it is good for, in milliseconds.
         ttl_ms: u64,
     },
-    /// Ends a token at once, and the jobs that were opened under it for everybody who has not accepted them. Refused if there is none.
+    /// Ends a token at once, and the jobs that were opened under it for minions that have not accepted them. Refused if there is none.
     Revoke {
         /// Which token.
         id: TokenId,
     },
-    /// Somebody signed out of the page: the session's cookie is good no more, whoever has a copy.
+    /// An operator signed out of the web page: every copy of the session's cookie is invalid.
     SignOut {
         /// Which session.
         #[serde(with = "serde_bytes")]
@@ -376,7 +376,7 @@ pub enum AccessCommand {
     },
 }
 
-/// What somebody did, or tried to, without a command. Which commands somebody asked for is noted by itself.
+/// What an operator did, or tried to do, without a command. Operators' commands are audited automatically.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub enum AuditCommand {
     /// Puts one entry into the audit log; the proposal's actor is who did it. Without one, nothing is noted.
@@ -442,12 +442,12 @@ pub enum Refused {
     /// The join token is unknown, used up or expired.
     #[error("{0}")]
     Token(String),
-    /// Whoever asked may not.
+    /// The actor lacks the permission.
     #[error("{0}")]
     Denied(String),
 }
 
-/// What a command did that somebody may want to hear of. Effects are hints: tables are facts, a lost effect is repaired by a
+/// What a command did that subscribers may want to know. Effects are hints: tables are facts, a lost effect is repaired by a
 /// sweep and a repeated one is harmless.
 #[derive(Debug, Clone, PartialEq)]
 pub enum Effect {
@@ -527,7 +527,7 @@ pub enum Effect {
         /// All of them now.
         settings: Settings,
     },
-    /// A snapshot took the place of all tables: anything may have changed, and no other effect says what. Whoever follows
+    /// A snapshot took the place of all tables: anything may have changed, and no other effect says what. A subscriber to
     /// effects reads the tables anew.
     Replaced,
 }

@@ -3,7 +3,7 @@
 //! ```text
 //!   <data folder>/log/         the replicated log            <data folder>/mark    how far it had come
 //!   <data folder>/state/       what applying it has made
-//!   <data folder>/snapshots/   what the log was purged for
+//!   <data folder>/snapshots/   what replaces purged entries
 //! ```
 //!
 //! **Invariants.** Every entry that is not in the log is in the state or in the newest snapshot: one of the two reaches at

@@ -140,7 +140,7 @@ fn fuzz_snapshot_manifest() {
     saltern_wire::keep!("snapshot_manifest", "four", saltern_wire::encode(&four));
     saltern_wire::fuzz!("snapshot_manifest", |body: &[u8]| {
         drop(Manifest::decode(body));
-        // Whoever sends a manifest can give it any checksum and any id.
+        // A peer that sends a manifest can give it any checksum and any id.
         if let Ok(claimed) = saltern_wire::decode::<Manifest>(body) {
             let standing =
                 Position { applied: claimed.applied, position: None, membership: None, chain: claimed.chain };

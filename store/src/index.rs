@@ -24,7 +24,7 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::time::Duration;
 
-/// A job that somebody owes an answer for.
+/// A job that at least one minion owes an answer for.
 #[derive(Debug, Clone, PartialEq)]
 pub(crate) struct OpenJob {
     pub(crate) opened: LogicalTime,
@@ -40,7 +40,7 @@ pub(crate) struct OpenJob {
     pub(crate) partial: RoaringBitmap,
     /// Minions with a result.
     pub(crate) returned: u32,
-    /// Their turn has not come. Nobody, unless the job is a rolling one.
+    /// Their turn has not come. Empty, unless the job is a rolling one.
     pub(crate) held: RoaringBitmap,
     pub(crate) stand: Stand,
     /// Where the next tick is told to go on with it.
@@ -77,12 +77,12 @@ impl OpenJob {
         [&self.waiting, &self.accepted, &self.held].iter().any(|whom| whom.contains(ordinal.0))
     }
 
-    /// Whether everybody is settled.
+    /// Whether every minion is settled.
     pub(crate) fn is_done(&self) -> bool {
         self.waiting.is_empty() && self.accepted.is_empty() && self.held.is_empty()
     }
 
-    /// Whether an operator ended it: nobody is offered it any more.
+    /// Whether an operator ended it: no minion is offered it any more.
     pub(crate) fn is_killed(&self) -> bool {
         self.stand.ending == Some(Ending::Killed)
     }

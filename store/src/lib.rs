@@ -1,17 +1,17 @@
-//! What is written: the replicated log of this master, and the truth that applying it makes.
+//! Storage: the replicated log of this master, and the truth that applying it makes.
 //!
 //! ```text
-//!                    cluster (Raft glue)    
+//!                  consensus (Raft glue)    
 //!          append, read │          │ apply                    create, stream, install
 //!                       ▼          ▼                                    ▼
-//!                   log::Log   state::State ── view (reads)      snapshot::Snapshots
+//!                   log::Log   state::Tables ─ view (reads)      snapshot::Snapshots
 //!                       │          │
 //!                       │          └─ machine: the only place where truth changes
 //!                       │               └─ table: rows · overlay: changes of one call · index: what is hot, in memory
 //!                       └────┬─────┘
 //!                            kv: rocks (the real one) | memory (the simulation)
 //!
-//!   archive: a state as rows, out and in · folder: the three opened together · mark: how far the log had come · sound: what is doubted · check: offline
+//!   archive: a state as rows, out and in · folder: the three opened together · mark: how far the log had come · sound: corruption seen · check: offline
 //! ```
 //!
 //! **Invariants.** [`machine`] is deterministic: equal logs make equal rows, on either engine. Effects of a call and the
@@ -19,7 +19,7 @@
 //! checksum, of ours or of the engine's blocks; what cannot be read is noted in [`Soundness`] and stops this master instead of
 //! being served, voted on or sent. What this crate cannot see is a data folder that was put back as a whole.
 //!
-//! **It refuses** to know about tokio, sockets, Raft or the wall clock. Calls block; whoever must not block calls from a
+//! **It refuses** to know about tokio, sockets, Raft or the wall clock. Calls block; a caller that must not block uses a
 //! thread of its own.
 //!
 //! **Caveats.** Names behind ordinals are kept for ever (some 60 bytes each). A list of returns is read in pages, so that a

@@ -1,11 +1,11 @@
-//! A limit that many askers share: whoever takes most leaves as much for the others as it has.
+//! A limit that many clients share: each must leave at least as many places free as it holds.
 //!
-//! One asker alone gets half of the places, two that take all they can a third each, and so on: there always is one left for
-//! somebody new. (In switches this is known as dynamic thresholds: Choudhury and Hahne, 1998.)
+//! One client alone gets half of the places, two that take all they can a third each, and so on: there always is one left for
+//! a new client. (In switches this is known as dynamic thresholds: Choudhury and Hahne, 1998.)
 
 use std::collections::BTreeMap;
 
-/// How many places of one limit are taken, and by whom. What nobody in particular took counts in the sum only.
+/// How many places of one limit are taken, and by whom. Places without an owner count in the sum only.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub(crate) struct Shares<K> {
     taken: u32,
@@ -33,7 +33,7 @@ impl<K: Ord + Clone> Shares<K> {
         self.taken
     }
 
-    /// Whether one of `max` places is left for `whose`. Whoever is nobody in particular gets the last one, too.
+    /// Whether one of `max` places is left for `whose`. A request without an owner may take the last one, too.
     pub(crate) fn check(&self, whose: Option<&K>, max: u32) -> Result<(), Full> {
         let free = max.saturating_sub(self.taken);
         if free == 0 {
@@ -69,7 +69,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn whoever_takes_all_it_can_leaves_something_for_everybody_else() {
+    fn a_greedy_client_leaves_places_for_the_others() {
         let mut shares = Shares::default();
         let mut fill = |whose: Option<&'static str>| {
             let mut got = 0;
@@ -80,7 +80,7 @@ mod tests {
             got
         };
         assert_eq!(["a", "b", "a", "c"].map(|whose| fill(Some(whose))), [30, 15, 0, 8]);
-        assert_eq!(fill(None), 7, "nobody in particular is not held back");
+        assert_eq!(fill(None), 7, "a request without an owner is not held back");
         assert_eq!(shares.check(Some(&"d"), 60), Err(Full::All));
         shares.give_back(Some(&"a"));
         assert_eq!((shares.check(Some(&"a"), 60), shares.check(Some(&"d"), 60)), (Err(Full::Own(29)), Ok(())));

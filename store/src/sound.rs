@@ -1,8 +1,8 @@
-//! Whether this copy can still be trusted, and whether its disk still takes writes: noted by whoever meets the opposite, read
-//! by whoever runs the master, who ends it for either.
+//! Whether this copy can still be trusted, and whether its disk still takes writes. The code that meets corruption or a failed write
+//! records it here; the master watches for either and stops.
 //!
 //! **Invariants.** The first cause stays. It is noted before the error that brings it is returned. From then on the log takes
-//! no vote and no entry and the state applies nothing: what is doubted is not voted on, served or replicated while the
+//! no vote and no entry and the state applies nothing: suspect data is not voted on, served or replicated while the
 //! process is on its way to its end.
 
 use crate::error::StoreError;
@@ -37,7 +37,7 @@ impl Soundness {
         }
     }
 
-    /// Notes that a write or sync failed, so that nobody knows what is on the disk. The first one stays. If it failed because
+    /// Notes that a write or sync failed, so that the disk's content is unknown. The first one stays. If it failed because
     /// of corrupt bytes, they are the cause.
     pub fn fail(&self, error: &StoreError) {
         if matches!(error, StoreError::Corrupt { .. }) {

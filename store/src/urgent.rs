@@ -1,4 +1,4 @@
-//! Threads that go before others: those that heartbeats and commits wait for.
+//! Raises the priority of the threads that heartbeats and commits wait for.
 
 /// How nice they are: ten steps before the others, nine times their weight. It takes leave, which `LimitNICE=` of the unit gives.
 const NICE: i32 = -10;
@@ -7,6 +7,6 @@ const NICE: i32 = -10;
 pub fn go_first() {
     // On Linux a priority is a thread's.
     if let Err(error) = rustix::process::setpriority_process(None, NICE) {
-        tracing::debug!(%error, thread = std::thread::current().name(), "this thread runs with the priority of all others");
+        tracing::debug!(%error, thread = std::thread::current().name(), "cannot raise the priority of this thread");
     }
 }

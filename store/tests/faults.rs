@@ -90,7 +90,7 @@ fn an_install_that_fails_leaves_the_old_state_and_can_be_repeated() {
     }
 }
 
-/// Votes and entries are refused after a failed mark as after a failed log: nobody knows what the disk still takes.
+/// Votes and entries are refused after a failed mark as after a failed log: the disk can no longer be trusted.
 #[test]
 fn a_mark_that_cannot_be_written_ends_the_log() {
     for flush in [FlushBy::Caller, FlushBy::Thread] {
@@ -117,7 +117,7 @@ fn a_mark_that_cannot_be_written_ends_the_log() {
 }
 
 #[test]
-fn a_thread_whose_write_fails_tells_everybody_and_ends() {
+fn a_thread_whose_write_fails_tells_every_caller_and_ends() {
     for point in ["log.append.before", "log.sync.before"] {
         let _alone = armed(&format!("{point}=error@2"));
         let bench = Bench::rocks();

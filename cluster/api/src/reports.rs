@@ -1,10 +1,9 @@
-//! Reports of drills, as this master keeps them: files that whoever ran a drill sends to every master, and that anybody reads at
-//! any of them afterwards.
+//! Drill reports on this master: files that the drill's coordinator sends to every master, so that operators can read them at any.
 //!
-//! **Invariants.** A report is a JSON object under a name that begins with its date; the newest are kept, so many at most. It is no
+//! **Invariants.** A report is a JSON object under a name that begins with its date; only the newest are kept. It is no
 //! part of the truth: what counts of a drill is its line in the audit log. A report that a master missed is missing there.
 //!
-//! **It refuses** names that could be paths, and anything that is no object.
+//! **It refuses** names that could be paths, and anything that is not a JSON object.
 
 use saltern_wire::Value;
 use saltern_wire::api::drills::{REPORT_BYTES_MAX, ReportName, ReportSummary};

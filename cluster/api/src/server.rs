@@ -38,7 +38,7 @@ pub fn serve(
     Ok(())
 }
 
-/// Tells the events of the gate: whom it refused or cut, and why, as far as the witness tells anything.
+/// Passes the gate's violations to the rejection log: which peers it refused or disconnected, and why.
 async fn report_violations(violations: Arc<Violations>, rejections: Arc<RejectionLog>, stop: CancellationToken) {
     loop {
         tokio::select! {

@@ -3,7 +3,7 @@
 //! ```text
 //!   probe ─▶ the other's checks (entry, hash) ─▶ same entry, same hash?  yes ─▶ nothing
 //!                                                no, and a majority of the voters agrees on another one ─▶ this master stops
-//!                                                no, and there is no majority ─▶ nobody stops, everybody says so, loudly
+//!                                                no, and there is no majority ─▶ no master stops, each logs an error
 //! ```
 //!
 //! **Invariants.** A master judges itself only. It stops only if more than half of the voters hold one and the same other hash
@@ -33,7 +33,7 @@ pub enum Finding {
         /// Who agrees on it.
         majority: Vec<MasterId>,
     },
-    /// Somebody holds another hash, and no majority tells who is right.
+    /// A peer holds another hash, and no majority tells which is right.
     Split {
         /// At which entry.
         index: u64,
@@ -65,7 +65,7 @@ pub async fn compare_all(truth: Truth) {
                 tracing::error!(
                     entry = index,
                     others = others.join(", "),
-                    "the states of masters differ and no majority tells which one is right: nobody stops. Save a snapshot, \
+                    "the states of masters differ and no majority tells which one is right: no master stops. Save a snapshot, \
                      and have one of them rejoin (`saltern-master rejoin --force`) once you know which"
                 );
                 truth.note_split(index);
@@ -120,7 +120,7 @@ mod tests {
     }
 
     #[test]
-    fn the_odd_one_out_finds_itself_and_nobody_else() {
+    fn only_the_odd_one_out_finds_itself_wrong() {
         let odd = Finding::Odd { index: 9, majority: vec![MasterId(2), MasterId(3)] };
         assert_eq!(finds(&[(9, 5)], &[&[(9, 5)], &[(9, 5)]], 3), Finding::Agrees);
         assert_eq!(finds(&[(9, 6)], &[&[(9, 5)], &[(9, 5)]], 3), odd);
@@ -130,7 +130,7 @@ mod tests {
     }
 
     #[test]
-    fn without_a_majority_nobody_stops_and_it_is_told() {
+    fn without_a_majority_no_master_stops_and_the_split_is_reported() {
         let split =
             |index, others: &[u64]| Finding::Split { index, others: others.iter().map(|id| MasterId(*id)).collect() };
         assert_eq!(finds(&[(9, 6)], &[&[(9, 5)]], 2), split(9, &[2]), "two masters");
@@ -140,7 +140,7 @@ mod tests {
     }
 
     #[test]
-    fn whoever_does_not_vote_does_not_count_but_finds_itself() {
+    fn a_learner_does_not_count_but_finds_itself() {
         assert_eq!(finds(&[(9, 6)], &[&[(9, 6)], &[(9, 6)], &[(9, 5)]], 3), Finding::Agrees, "a learner differs");
         let others = [(MasterId(2), checks(&[(9, 5)])), (MasterId(3), checks(&[(9, 5)]))].into_iter().collect();
         let found = find(MasterId(1), &checks(&[(9, 6)]), &others, &[MasterId(2), MasterId(3)].into_iter().collect());

@@ -3,7 +3,7 @@
 //! Masters tell the newest level that they know with every answer to a probe.
 //! The leader proposes the highest level that every voter, and every learner that answers, knows.
 //!
-//! **Invariants.** A voter that does not answer holds the level back: nobody knows what it runs. The level never falls, so a
+//! **Invariants.** A voter that does not answer holds the level back: the leader cannot know what it runs. The level never falls, so a
 //! master that is put back to an older version afterwards refuses to start, and says so.
 
 use crate::truth::{Lane, RaftMember, Truth};
@@ -13,7 +13,7 @@ use std::time::Duration;
 /// Pause between two looks. An upgrade takes minutes.
 const LOOK_EVERY: Duration = Duration::from_millis(500);
 
-/// The duty. Ends with whoever drops it.
+/// The duty. Runs until its future is dropped.
 pub async fn raise_all(truth: Truth) {
     loop {
         tokio::time::sleep(LOOK_EVERY).await;
@@ -70,7 +70,7 @@ mod tests {
             "one is away: it may come back with the old version"
         );
         assert_eq!(group(&[Some(3), Some(3), Some(3)], Some(2)), Some(2), "a learner would stop");
-        assert_eq!(group(&[Some(3), Some(3), Some(3)], None), Some(3), "a learner that is gone holds nobody up");
+        assert_eq!(group(&[Some(3), Some(3), Some(3)], None), Some(3), "a learner that is gone does not hold the level back");
         assert_eq!(common(&[]), None);
     }
 }

@@ -6,7 +6,7 @@
 //!   `saltern-master rejoin`             ─▶ everything that was doubted is moved aside, a fresh id, the file goes last
 //! ```
 //!
-//! **Invariants.** The file is the master's own word against itself: one that cannot be read counts as one. Nothing that is
+//! **Invariants.** A quarantine file that cannot be read still quarantines the master. Nothing that is
 //! corrupt is deleted. A master that cannot even write the file ends all the same. What the peers are told is for people; no
 //! decision of the cluster rests on it, and they forget it when they hear that master again.
 
@@ -126,7 +126,7 @@ impl Quarantines {
         tracing::error!(%master, cause, "a master has quarantined itself: bring it back with `saltern-master rejoin` there");
         let told = Reported { cause: cause.clone(), at: now };
         self.told.lock().unwrap_or_else(PoisonError::into_inner).insert(master, told);
-        // Nobody may be watching.
+        // There may be no subscriber.
         let _ = self.news.send((master, cause));
     }
 

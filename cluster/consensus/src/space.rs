@@ -1,15 +1,15 @@
-//! Room on the disk: a master that runs out of it says so early, gives its duties to others, and never meets the end.
+//! Disk space: a master that runs low says so early, hands its duties to others, and stops writing before the disk is full.
 //!
 //! ```text
 //!   free ≥ reserve        roomy    everything
 //!        < reserve        short    no returns, no mine values (minions keep theirs); another master is to lead
 //!        < reserve / 2    scarce   no jobs either, no snapshots
-//!        < reserve / 4    full     nothing but the end of trust in a key, and what mends the cluster
+//!        < reserve / 4    full     nothing but the revocation of a key, and what mends the cluster
 //!        < reserve / 8    spent    nothing; this master takes no more entries from its leader until there is room
 //! ```
 //!
 //! **Invariants.** What is refused was handed to no log. The level of a proposal is that of the leader and of the roomiest
-//! majority of the voters, whichever is worse: one full disk of three stops nobody once another master leads. A master that
+//! majority of the voters, whichever is worse: one full disk of three stops no write once another master leads. A master that
 //! is spent still answers heartbeats and votes, so that a full disk is never an election; it goes on where it stopped when
 //! there is room, without a restart. Refusals name the master, the folder, what is free and what to do.
 //!
@@ -46,7 +46,7 @@ pub const EXIT_DISK: u8 = 74;
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]
 #[serde(rename_all = "snake_case")]
 pub enum Level {
-    /// As much as anybody wants.
+    /// The reserve is untouched.
     Roomy,
     /// The reserve is touched.
     Short,
@@ -181,7 +181,7 @@ pub struct Watched {
     pub folder: PathBuf,
     /// What is to be kept free, in bytes; a share of the file system if not set.
     pub reserve_bytes: Option<u64>,
-    /// What it is to seem to have, while a drill says so.
+    /// What to report while a drill simulates a full disk.
     pub quota: Option<Quota>,
 }
 
@@ -227,7 +227,7 @@ impl Space {
     /// Waits until the level is at most `level`.
     pub async fn wait_for(&self, level: Level) {
         let mut room = self.room.clone();
-        // An error means that nobody looks any more: the master is stopping, and what waits ends with it.
+        // An error means that the disk is no longer watched: the master is stopping, and what waits ends with it.
         if room.wait_for(|room| room.level() <= level).await.is_err() && self.level() > level {
             std::future::pending::<()>().await;
         }
@@ -262,7 +262,7 @@ fn tell_change(before: Option<Level>, room: &DiskSpace) {
         return;
     }
     if level == Level::Roomy {
-        tracing::info!(free_bytes = room.free_bytes, "there is room on the disk again: everything is taken");
+        tracing::info!(free_bytes = room.free_bytes, "there is room on the disk again: writes are accepted");
     } else {
         tracing::warn!(level = level.name(), reason = %room, "room on the disk runs out");
     }
@@ -370,7 +370,7 @@ mod tests {
             let room = deciding(room(1, own), voters.collect());
             (room.master.0, room.level())
         };
-        assert_eq!(decides(900, &[Some(900), Some(0)]), (1, Level::Roomy), "one full disk of three stops nobody");
+        assert_eq!(decides(900, &[Some(900), Some(0)]), (1, Level::Roomy), "one full disk of three stops no write");
         assert_eq!(decides(0, &[Some(900), Some(900)]), (1, Level::Spent), "but the leader's own does");
         assert_eq!(
             decides(900, &[Some(150), Some(0)]),

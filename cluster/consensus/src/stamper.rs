@@ -45,7 +45,7 @@ impl Stamper {
         self.told = true;
     }
 
-    /// The masters' clocks say `median`: slews toward it, or, if nobody has told the time yet, jumps forward to it.
+    /// The masters' clocks say `median`: slews toward it, or, if the time has not been set yet, jumps forward to it.
     pub fn handle_median(&mut self, median: LogicalTime, now: Duration) {
         let estimate = self.estimate(now);
         let ahead = median.unix_micros().saturating_sub(estimate.unix_micros());

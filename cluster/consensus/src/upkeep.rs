@@ -1,5 +1,5 @@
-//! What a master does for its own disk: forgotten jobs and purged entries give back what they took, the log stays short by its
-//! bytes, and snapshots do not keep what the state has long forgotten.
+//! A master's upkeep of its own disk: it reclaims the space of forgotten jobs and purged entries, bounds the log in
+//! bytes, and replaces snapshots that hold what the tables have long forgotten.
 //!
 //! Every step is a sweep: it looks at what is and does what is due. Nothing of it is in the truth, and no two masters need to do
 //! it at the same time.
@@ -36,7 +36,7 @@ pub async fn reclaim_all(truth: Truth) {
     loop {
         tokio::time::sleep(RECLAIM_EVERY).await;
         if let Err(error) = reclaim(&truth).await {
-            tracing::warn!(%error, "the disk was not given back what is not needed any more; trying again");
+            tracing::warn!(%error, "unused disk space was not reclaimed; trying again");
         }
     }
 }
@@ -46,7 +46,7 @@ async fn reclaim(truth: &Truth) -> Result<(), StoreError> {
     let state = std::sync::Arc::clone(machine.tables());
     let reclaimed = machine.disk_work().run(move || state.reclaim()).await.unwrap_or(Ok(false))?;
     if reclaimed {
-        tracing::debug!("what forgotten jobs took was given back to the disk");
+        tracing::debug!("reclaimed the disk space of forgotten jobs");
     }
     truth.group().reclaim_log().await?;
     let held = machine.snapshots().bytes();

@@ -1,6 +1,6 @@
-//! Whom a job is for: a target, resolved once against the replicated facts of the accepted minions.
+//! Resolves a job's target, once, against the replicated facts of the accepted minions.
 //!
-//! The answer is a set of numbers and says nothing of who is attached: a minion that is away still owes its answer.
+//! The result is a set of ordinals, whether attached or not: a minion that is away still owes its answer.
 
 use roaring::RoaringBitmap;
 use saltern_store::{StoreError, Tables};

@@ -1,4 +1,4 @@
-//! How long nobody's write is acknowledged while something happens to the leader.
+//! How long no write is acknowledged while something happens to the leader.
 
 use crate::load;
 use crate::question::{Bench, map};
@@ -32,7 +32,7 @@ pub async fn longest(bench: &Bench, within: Duration) -> anyhow::Result<Map<Stri
         writers.spawn(async move {
             while clock.monotonic() < end {
                 let write = bench.truth.propose(Lane::Control, load::note(&bench, number), None);
-                // Whoever waits longer than the measurement waits for nothing that counts.
+                // A write that outlasts the measurement does not count.
                 let left = end.saturating_sub(clock.monotonic());
                 match tokio::time::timeout(left, write).await {
                     Ok(Ok(_)) => {

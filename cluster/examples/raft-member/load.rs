@@ -92,7 +92,7 @@ pub async fn single(bench: &Bench, writers: u32, within: Duration) -> anyhow::Re
             Err(error) => Err(error.into()),
         }
     };
-    crowd(bench, writers, within, write).await
+    run_writers(bench, writers, within, write).await
 }
 
 /// Returns through the inbox, each by a minion that waits for its verdict.
@@ -105,7 +105,7 @@ pub async fn batched(bench: &Bench, writers: u32, within: Duration) -> anyhow::R
             give_back(&bench, ordinal, for_job(&small, jid)).await.map(|refused| refused == 0)
         }
     };
-    crowd(bench, writers, within, write).await
+    run_writers(bench, writers, within, write).await
 }
 
 /// Every minion returns for one job, all at once.
@@ -203,7 +203,7 @@ async fn send_large(bench: &Bench, huge: &[ReturnPart], sent: &AtomicU64) -> any
 }
 
 /// So many writers, each making its next write when the last one is acknowledged. A write answers whether it was taken.
-async fn crowd<F, W>(bench: &Bench, writers: u32, within: Duration, write: F) -> anyhow::Result<Map<String, Value>>
+async fn run_writers<F, W>(bench: &Bench, writers: u32, within: Duration, write: F) -> anyhow::Result<Map<String, Value>>
 where
     F: Fn(Bench, u32) -> W + Clone + Send + 'static,
     W: Future<Output = anyhow::Result<bool>> + Send,
@@ -211,10 +211,10 @@ where
     let clock = Arc::clone(&bench.io.clock);
     let started = clock.monotonic();
     let end = started + within;
-    let mut crowd = JoinSet::new();
+    let mut tasks = JoinSet::new();
     for writer in 0..writers {
         let (bench, clock, write) = (bench.clone(), Arc::clone(&clock), write.clone());
-        crowd.spawn(async move {
+        tasks.spawn(async move {
             let mut tally = Tally::default();
             loop {
                 let begun = clock.monotonic();
@@ -231,7 +231,7 @@ where
         });
     }
     let mut all = Tally::default();
-    while let Some(tally) = crowd.join_next().await {
+    while let Some(tally) = tasks.join_next().await {
         all.add(tally??);
     }
     Ok(all.answer(clock.monotonic().saturating_sub(started)))

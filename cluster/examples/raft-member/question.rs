@@ -72,7 +72,7 @@ impl Bench {
 
     async fn answer(&self, question: Question) -> anyhow::Result<Map<String, Value>> {
         match question {
-            Question::Where => Ok(self.standing()),
+            Question::Where => Ok(self.position()),
             Question::Prepare { minions } => load::prepare(self, minions).await,
             Question::Single { writers, millis } => load::single(self, writers, Duration::from_millis(millis)).await,
             Question::LayIn { returns } => {
@@ -92,7 +92,7 @@ impl Bench {
         }
     }
 
-    fn standing(&self) -> Map<String, Value> {
+    fn position(&self) -> Map<String, Value> {
         let state = self.truth.group().leader_state();
         map(json!({
             "id": self.truth.id().0,

@@ -1,4 +1,4 @@
-//! Answers that are still owed: jobs opened in advance, and who is next to return for them.
+//! A stock of outstanding returns: jobs opened in advance, and which minion is next to return for them.
 
 use anyhow::Context;
 use saltern_delivery::submit::Jobs;

@@ -48,7 +48,7 @@ impl Destination {
         while let Ok(copied) = tokio::task::spawn_blocking(step.clone()).await {
             match &copied {
                 Err(error) if !is_away => {
-                    tracing::error!(?destination, %error, "the audit log is not copied; trying on")
+                    tracing::error!(?destination, %error, "the audit log is not copied; trying again")
                 }
                 Ok(_) if is_away => tracing::info!(?destination, "the audit log is copied again"),
                 Ok(_) | Err(_) => {}

@@ -1,6 +1,6 @@
 //! A new directory of masters: decided on, signed by a majority, put in place.
 //!
-//! **Invariants.** A directory that was decided on is signed and put in place by whoever comes first: the master that wanted it, or
+//! **Invariants.** A directory that was decided on is signed and put in place by whichever comes first: the master that wanted it, or
 //! the leader's next sweep if that one died on the way. Until then no other one can be decided on.
 
 use saltern_consensus::ca::Unsigned;
@@ -60,7 +60,7 @@ pub(crate) async fn settle(replica: &dyn Replica) -> Result<(), PlaceError> {
     let is_over = || Ok::<_, PlaceError>(replica.tables().planned_directory()?.as_ref() != Some(&planned));
     let signature = match replica.sign(&Signable::Directory(planned.generation, planned.version)).await {
         Ok(signature) => signature,
-        // Somebody else has put it in place.
+        // Another master has put it in place.
         Err(_) if is_over()? => return Ok(()),
         Err(error) => return Err(error.into()),
     };

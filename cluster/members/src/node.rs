@@ -155,7 +155,7 @@ pub enum Failure {
     /// Something came that only a newer build understands.
     #[error("{0}")]
     Newer(String),
-    /// A write failed: nobody knows what is on the disk.
+    /// A write failed: it is unknown what is on the disk.
     #[error("{0}")]
     Disk(String),
     /// It was removed from its cluster.
@@ -332,12 +332,12 @@ impl Node {
             .await
     }
 
-    /// A token that is cancelled when somebody asks this master to end in order.
+    /// A token that is cancelled when this master is asked to end in order.
     pub fn asked_to_leave(&self) -> &CancellationToken {
         &self.leave
     }
 
-    /// Makes ready to end: another master leads, the minions are elsewhere, and whoever waits for a write has an answer. Bounded.
+    /// Makes ready to end: another master leads, the minions are elsewhere, and every pending write has an answer. Bounded.
     pub async fn leave(&self) {
         drain::leave(&self.truth, &self.sessions).await;
     }
@@ -373,7 +373,7 @@ impl Node {
 pub fn removed_words(credentials: &Credentials, generation: u64, version: u64) -> String {
     format!(
         "this master, {} ({}), was removed from its cluster: the directory of masters (generation {generation}, version \
-         {version}) does not name it. Nobody takes its word any more. To bring this machine back, empty its data folder and \
+         {version}) does not name it. It is no longer trusted. To bring this machine back, empty its data folder and \
          join again with a token: saltern-master join",
         credentials.name, credentials.master
     )
@@ -465,7 +465,7 @@ async fn found(truth: &Truth, mesh: &Address, founding: Proposal) -> Result<(), 
     committed.applied.map(drop).map_err(|refused| StartError::Refused(refused.to_string()))
 }
 
-/// A master that carries a truth on alone (after a restore or a recovery) serves nobody before its log has said so: until then
+/// A master that carries a truth on alone (after a restore or a recovery) serves no client before its log has said so: until then
 /// jobs that are to be cancelled are open, and the directory is that of masters that are to be fenced.
 async fn carried_on(truth: &Truth, credentials: &Credentials) -> Result<(), StartError> {
     let Ok(given) = credentials.directory.verify(&credentials.ca) else { return Ok(()) };
@@ -505,8 +505,8 @@ impl DirectoryFile {
 }
 
 /// Keeps the mesh's addresses and the set of admitted masters those of the newest directory. What the log replays at the
-/// start was applied before anybody listened, so the table is read first. An older directory than the known one is passed
-/// over: whoever replays a long log must go on speaking to the masters that send it.
+/// start was applied before this task subscribed, so the table is read first. An older directory than the known one is passed
+/// over: a master that replays a long log must go on speaking to the masters that send it.
 async fn follow_directory(
     truth: Truth,
     service: Arc<MasterService>,
@@ -531,7 +531,7 @@ async fn follow_directory(
                 known = Some(directory);
             }
             Ok(_) => {}
-            Err(error) => tracing::error!(%error, "a directory of masters was passed over"),
+            Err(error) => tracing::error!(%error, "a directory of masters was ignored"),
         }
         while newest.is_none() {
             let entry = tokio::select! {
@@ -552,7 +552,7 @@ async fn follow_directory(
 }
 
 /// Says who leads whenever that changes, when contact to a majority is lost and found, and when the Raft core has stopped;
-/// whoever runs the node ends the process for the last.
+/// the node's owner ends the process for the last.
 async fn watch_core(truth: Truth, stop: CancellationToken) {
     let mut before = None;
     loop {

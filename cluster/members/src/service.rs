@@ -1,4 +1,4 @@
-//! What a master answers to other masters: one place that sends each question to whoever knows.
+//! What a master answers to other masters: one place that routes each request to the module that handles it.
 
 use crate::founding::grant;
 use crate::membership::{change, secrets, wiped};
@@ -56,7 +56,7 @@ impl MasterService {
         let _ = self.sessions.set(sessions);
     }
 
-    /// Takes a new directory: whoever is neither in it nor in the group is refused from now on.
+    /// Takes a new directory: a peer that is neither in it nor in the group is refused from now on.
     pub fn admit(&self, masters: BTreeSet<MasterId>) {
         *self.admitted.write().unwrap_or_else(PoisonError::into_inner) = masters;
     }
@@ -95,7 +95,7 @@ impl MeshService for MasterService {
     fn hears_out(&self, master: MasterId) -> bool {
         let Some(above) = self.above.get() else { return false };
         let masters = above.truth.tables().masters().unwrap_or_default();
-        // Its successor may have missed the answer; once that one serves, the old key is nobody's.
+        // Its successor may have missed the answer; once that one serves, the old key is refused.
         let joining = Some(MasterState::Joining);
         masters.iter().any(|joined| joined.replaces == Some(master) && joined.state == joining)
     }

@@ -1,12 +1,12 @@
 //! Whether this master has room for its part of the fleet that the truth has accepted.
 //!
-//! `minions_max` is what an operator promises, and is checked before anything is opened ([`saltern_pubsub::zmq::Needs`]): nobody
+//! `minions_max` is what an operator promises, and is checked before anything is opened ([`saltern_pubsub::zmq::Needs`]): no minion
 //! depends on a master that never ran. How many minions there are is known only from the open state, and fleets grow.
 //!
-//! **It refuses** nobody the start. A master with too little room serves as many minions as fit, has a vote and holds the truth;
+//! **It never refuses** to start. A master with too little room serves as many minions as fit, has a vote and holds the truth;
 //! one that ended for it would take all of that away, at a restart that had nothing to do with it, and after an upgrade perhaps
-//! all masters at once. So it says what to change, at the start and when the fleet outgrows it, as an error: what is missing
-//! is missed when another master dies.
+//! all masters at once. So it says what to change, at the start and when the fleet outgrows it, as an error: the shortage
+//! only shows when another master dies.
 
 use saltern_consensus::truth::Truth;
 use saltern_pubsub::zmq::{Needs, Room};
@@ -83,7 +83,7 @@ mod tests {
     fn whatever_is_too_small_for_the_fleet_is_named_with_what_it_has_to_be() {
         assert!(remedies(10_000, None, &PLENTY).is_empty());
         assert!(remedies(10_000, Some(10_000), &PLENTY).is_empty());
-        // Nobody set minions_max: the limit of open files counts all the same.
+        // minions_max is not set: the limit of open files counts all the same.
         let narrow = Room { descriptors: 20_000, backlog: 128, socket_bytes: 1 << 20 };
         let named = remedies(10_000, None, &narrow).join(", ");
         for words in ["LimitNOFILE=24048 in the unit (it is 20000)", "net.core.somaxconn=4096", "tcp_mem"] {

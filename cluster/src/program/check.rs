@@ -28,7 +28,7 @@ pub fn look(folder: &Path) -> Result<CheckReport, StoreError> {
     let mut report = check::<StoredEntry>(&RocksEngine, folder)?;
     let item = |what: &str, verdict, detail: String| CheckItem { what: what.into(), verdict, detail };
     let quarantine = match Quarantine::read(&SystemDisk, folder) {
-        Ok(None) => item("the quarantine", Verdict::Absent, "this master was never doubted, or has rejoined".into()),
+        Ok(None) => item("the quarantine", Verdict::Absent, "it was never quarantined, or has rejoined".into()),
         Ok(Some(held)) => item("the quarantine", Verdict::Corrupt, format!("since {}: {}", held.since, held.cause)),
         Err(error) => item("the quarantine", Verdict::Unreadable, error.to_string()),
     };

@@ -26,7 +26,7 @@ const END_WITHIN: Duration = Duration::from_secs(15);
 /// Why this machine's master was not drained.
 #[derive(Debug, thiserror::Error)]
 pub enum DrainError {
-    /// Nobody answers on the socket.
+    /// No master answers on the socket.
     #[error("no master answers on {socket}: {cause}; is saltern-master running, with this configuration?")]
     Unreached {
         /// Which socket.
@@ -48,7 +48,7 @@ pub enum DrainError {
 }
 
 impl DrainError {
-    /// sysexits.h: 69 if nobody answers, 75 if it goes on, else the refusal's own.
+    /// sysexits.h: 69 if no master answers, 75 if it goes on, else the refusal's own.
     pub fn exit_code(&self) -> u8 {
         match self {
             Self::Unreached { .. } => 69,
@@ -110,7 +110,7 @@ pub async fn undrain(config: &Config) -> Result<(), Failed> {
     Ok(())
 }
 
-/// The way to the running master.
+/// The API of the running master.
 struct LocalApi<'a> {
     socket: &'a Path,
 }

@@ -70,8 +70,8 @@ enum MasterCommand {
     Run,
     /// Come back under a fresh id after this master's data was found corrupt; needs no token
     #[command(
-        after_help = "The other masters give this one a fresh id, on the word of its old certificate. Everything that was\n\
-        doubted is moved into DATA_DIR/quarantined-TIME. Running it again after any failure is harmless."
+        after_help = "The other masters give this one a fresh id, on proof of its old certificate. All of the suspect\n\
+        data is moved into DATA_DIR/quarantined-TIME. Running it again after any failure is harmless."
     )]
     Rejoin {
         /// Although nothing was found wrong with the data
@@ -290,7 +290,7 @@ fn open_inputs(command: &MasterCommand, config: &Config) -> Result<Inputs, Faile
     Ok(Inputs { root_key, archive: None })
 }
 
-/// The join token, from standard input if that is no terminal; one that was `shown` to everybody is refused.
+/// The join token, from standard input if that is no terminal; one that was `shown` on the command line is refused.
 fn join_token(shown: Option<String>) -> Result<Zeroizing<String>, Failed> {
     if shown.is_some() {
         let cause = "every user of this machine sees a token on the command line: make another one, and pipe it in \

@@ -52,7 +52,7 @@ pub struct HeldRootKey {
 pub enum RootKeyCommand {
     /// Print this master's part of the root key: a line to carry to `root-key write`
     #[command(
-        after_help = "Whoever has the parts of a majority of the masters has the cluster: carry them as you would the root key.\n\
+        after_help = "The parts of a majority of the masters give control of the cluster: carry them as you would the root key.\n\
         Parts fit together as long as no master comes or goes meanwhile."
     )]
     Part,
@@ -103,7 +103,7 @@ impl NewRootKey {
         if folder(parent).starts_with(folder(data_dir)) {
             let file = self.root_key.display();
             let cause =
-                format!("{file} is in the data folder of this master: whoever copies that disk would have the cluster");
+                format!("{file} is in the data folder of this master: a copy of that disk would control the cluster");
             return Err(Failed::RootKey(cause));
         }
         Ok(())
@@ -186,7 +186,7 @@ fn combine(text: &str) -> Result<Share, String> {
             hex::decode_to_slice(words.next()?, bytes.as_mut_slice()).ok()?;
             Some((MasterId(master), Share::from_bytes(&bytes).ok()?))
         };
-        let part = read().ok_or("a line on standard input is none that `saltern-master root-key part` printed")?;
+        let part = read().ok_or("a line on standard input was not printed by `saltern-master root-key part`")?;
         if parts.iter().all(|(master, _)| *master != part.0) {
             parts.push(part);
         }

@@ -1,4 +1,4 @@
-//! `saltern-master run`: a master from its first file to its last.
+//! `saltern-master run`: starts a master, serves, and shuts it down.
 
 use super::{Failed, capacity, enrolled, full_disk, watchdog};
 use crate::isolation::Isolation;
@@ -54,7 +54,7 @@ fn start_logging(config: &Config) {
 }
 
 /// A panic anywhere ends the process, after its message. A master that lost a task or a thread would go on answering and do
-/// half of its work, a writer of the log perhaps; about a dead one everybody knows what to do.
+/// half of its work, a writer of the log perhaps; peers and the supervisor know how to handle a dead one.
 fn end_on_panic() {
     let say = std::panic::take_hook();
     std::panic::set_hook(Box::new(move |panic| {
@@ -119,14 +119,14 @@ pub async fn run(config: Config, remedy: &str, beside: impl FnOnce(&Node)) -> Re
     let page = page::certificate(&SystemDisk, &config.data_dir, &page_hosts(&config))?;
     saltern_api::server::serve(&api, unix, tcp, page, &node)?;
     beside(&node);
-    // Outside systemd there is nobody to tell.
+    // Outside systemd this does nothing.
     let _ = sd_notify::notify(&[sd_notify::NotifyState::Ready]);
     let failure = tokio::select! {
         failure = node.failed() => Some(failure),
         () = asked_to_stop() => None,
         profile = duty::turn_to_start(&node.truth) => {
             tracing::info!(%profile, "the cluster has another profile: this process starts anew to run with it");
-            // Whoever holds the tables keeps them from being closed, and what is not closed is not written: the next process
+            // The API holds the tables and keeps them from being closed, and what is not closed is not written: the next process
             // would find the former profile, and start anew without end.
             drop(api);
             node.stop().await;
@@ -148,7 +148,7 @@ pub async fn run(config: Config, remedy: &str, beside: impl FnOnce(&Node)) -> Re
     if failure.is_none() {
         tokio::select! {
             () = node.leave() => {}
-            // Whoever asks twice is in a hurry.
+            // A second signal cuts the orderly leave short.
             () = asked_to_stop() => {}
         }
     }
@@ -182,8 +182,8 @@ fn page_hosts(config: &Config) -> Vec<String> {
     hosts
 }
 
-/// Puts a new process in the place of this one: the same program, arguments, environment and process id, so that whoever
-/// watches over it notices nothing. Everything that was open is closed by it. Returns only if that fails.
+/// Puts a new process in the place of this one: the same program, arguments, environment and process id, so that the
+/// supervisor notices nothing. Everything that was open is closed by it. Returns only if that fails.
 fn start_anew() -> Failed {
     let error = down::exec_again(None);
     Failed::Core(format!("this master stopped in order to start anew, and does not start again by itself: {error}"))
@@ -204,11 +204,11 @@ async fn quarantine(config: &Config, credentials: &Credentials, cause: &str, rem
     take_no_part(config, credentials, &quarantine.cause, remedy).await
 }
 
-/// Tells everybody who may want to know, and gives what this process ends with.
+/// Tells the log, systemd and the other masters, and gives what this process ends with.
 async fn take_no_part(config: &Config, credentials: &Credentials, cause: &str, remedy: &str) -> Failed {
     tracing::error!(master = %credentials.master, cause, remedy, "this master is quarantined and takes no part");
     let status = format!("quarantined: {cause}; run `{remedy}`");
-    // Outside systemd there is nobody to tell.
+    // Outside systemd this does nothing.
     let _ = sd_notify::notify(&[sd_notify::NotifyState::Status(&status)]);
     match (TlsMesh::of(credentials), credentials.directory.verify(&credentials.ca)) {
         (Ok(transport), Ok(directory)) => {

@@ -4,7 +4,7 @@
 //!   asked in turn: the Raft core ─▶ the sessions' runtime ─▶ this loop ──▶ WATCHDOG=1, STATUS=…
 //! ```
 //!
-//! **Invariants.** The sign of life is given by what would hang: it goes out only after the loop that owns the group has answered
+//! **Invariants.** The sign of life comes from what could hang: it goes out only after the loop that owns the group has answered
 //! a question and the threads of the sessions have run something. A timer beside them would go on ticking in a master that does
 //! nothing any more. A master without a quorum, or with a full disk, is alive: restarting it would make things worse.
 
@@ -15,10 +15,10 @@ use std::convert::Infallible;
 use std::time::Duration;
 use tokio::runtime::Handle;
 
-/// How often the line is renewed where nobody watches the process.
+/// How often the line is renewed where systemd's watchdog is off.
 const STATUS_EVERY: Duration = Duration::from_secs(10);
 
-/// Tells systemd for as long as this master runs; waits for ever where there is nobody to tell.
+/// Tells systemd for as long as this master runs; waits for ever outside systemd.
 pub(super) async fn feed(api: &Api, sessions: Option<Handle>) -> Infallible {
     if std::env::var_os("NOTIFY_SOCKET").is_none() {
         return std::future::pending().await;
@@ -37,7 +37,7 @@ pub(super) async fn feed(api: &Api, sessions: Option<Handle>) -> Infallible {
                 tokio::time::sleep(every).await;
             }
             Ok(Err(cause)) => {
-                // Whoever owns the core ends this process in a moment.
+                // `run` ends this process in a moment.
                 tracing::debug!(cause, "no sign of life");
                 tokio::time::sleep(every).await;
             }

@@ -6,12 +6,12 @@
 //!    "ok": true|false, "ver": revision, "t0": ns, "t1": ns or -1}
 //! ```
 //!
-//! `t1 = -1` marks an operation whose outcome nobody heard. Times count from the beginning of the run on one monotonic clock
+//! `t1 = -1` marks an operation whose outcome the client never learned. Times count from the beginning of the run on one monotonic clock
 //! (the machine's, or the simulated one), so they compare. Nothing else in a line is of the machine that wrote it.
 //!
-//! The same as Jepsen's EDN, for tools of others: [`edn`].
+//! The same as Jepsen's EDN, for third-party tools: [`edn`].
 //!
-//! **It refuses** to guess: what was not heard stays unknown, and whoever judges decides what follows.
+//! **It refuses** to guess: what was not heard stays unknown, and the checker decides what follows.
 
 pub mod edn;
 mod op;
@@ -24,7 +24,7 @@ use std::io::Write;
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
 
-/// When an operation ended, if nobody heard of it.
+/// The end time of an operation that got no answer.
 pub const NEVER: i64 = -1;
 
 /// One line.
@@ -50,7 +50,7 @@ pub struct Operation<D = Op> {
 }
 
 impl<D> Operation<D> {
-    /// The end, if somebody heard of it.
+    /// The end time, if the client got an answer.
     pub fn ended(&self) -> Option<u64> {
         u64::try_from(self.ended_ns).ok()
     }
@@ -60,7 +60,7 @@ impl<D> Operation<D> {
         !self.ok && self.ended_ns != NEVER
     }
 
-    /// Whether nobody heard what became of it.
+    /// Whether the client never learned the outcome.
     pub fn is_unknown(&self) -> bool {
         !self.ok && self.ended_ns == NEVER
     }

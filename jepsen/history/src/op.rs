@@ -1,7 +1,7 @@
-//! What an operation may be: one variant for each thing that clients, faults and the last look of a run do.
+//! What an operation may be: one variant for each thing that clients, faults and the final reads of a run do.
 //!
 //! A variant's fields stand in the line under `k` (about what), `v` and `v2` (arguments) and `r` (what was observed), so that a
-//! checker of somebody else's finds its way without knowing Saltern.
+//! third-party checker can read it without knowing Saltern.
 
 use saltern_wire::Value;
 use serde::{Deserialize, Serialize};
@@ -180,7 +180,7 @@ pub enum Op {
         #[serde(rename = "r")]
         master: Option<String>,
     },
-    /// Somebody leads: seen by the one who watches the masters.
+    /// A master leads, as seen by the client that watches the masters.
     Leads {
         /// Who.
         #[serde(rename = "k")]

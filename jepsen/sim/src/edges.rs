@@ -17,7 +17,7 @@ use std::time::Duration;
 /// What the right clocks show when a simulation begins: 2026-11-23 00:00:00 UTC.
 const WALL_MICROS_FIRST: u64 = 1_795_392_000_000_000;
 
-/// How long a disk takes to write out by itself what nobody synced.
+/// How long a disk takes to write out by itself what was never synced.
 const WRITE_BACK: Duration = Duration::from_secs(5);
 
 /// The wall clock of one machine, which may be wrong, step and drift. Clones are the same one; it outlives every boot.
@@ -105,7 +105,7 @@ fn nanos(time: Duration) -> u64 {
 }
 
 impl Clock for SimClock {
-    /// Counts from the boot, as a process's clock does: whoever compares readings of two boots is wrong and shows here.
+    /// Counts from the boot, as a process's clock does: code that compares readings of two boots is wrong and shows here.
     fn monotonic(&self) -> Duration {
         self.now().saturating_sub(self.booted)
     }
@@ -142,8 +142,8 @@ impl Entropy for SimEntropy {
 ///
 /// Every operation of [`Disk`] is durable when it returns, and in one thread no crash falls into the middle of one: what
 /// was written is what survives. With a planted bug that leaves out a sync, it is durable [`WRITE_BACK`] later, and until then
-/// [`SimDisk::power_off`] undoes it. A disk that refuses writes ([`SimDisk::refuse`]) keeps half of what was to be appended: nobody
-/// knows what is on it after an error. One that rots ([`SimDisk::rot`]) says nothing.
+/// [`SimDisk::power_off`] undoes it. A disk that refuses writes ([`SimDisk::refuse`]) keeps half of what was to be appended: its
+/// contents are undefined after an error. One that rots ([`SimDisk::rot`]) says nothing.
 #[derive(Debug, Clone, Default)]
 pub struct SimDisk {
     files: Arc<Mutex<BTreeMap<PathBuf, Vec<u8>>>>,
@@ -327,7 +327,7 @@ mod tests {
             wall.drift(turmoil::sim_elapsed().unwrap_or_default(), 100);
             tokio::time::sleep(Duration::from_millis(100)).await;
             assert_eq!(clock.wall_unix_micros(), WALL_MICROS_FIRST + 850_000 - 700_000 + 10_000);
-            assert_eq!(clock.monotonic(), Duration::from_millis(350), "which nobody steps");
+            assert_eq!(clock.monotonic(), Duration::from_millis(350), "it never steps");
             Ok(())
         });
         sim.run().expect("runs");

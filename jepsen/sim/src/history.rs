@@ -1,4 +1,4 @@
-//! The deeds of the simulation, in the one form of [`saltern_history`]. Times are simulated nanoseconds since the beginning.
+//! The operations of the simulation, in the one form of [`saltern_history`]. Times are simulated nanoseconds since the beginning.
 //! Nothing in a line depends on the machine that ran the simulation: the same seed gives the same bytes.
 
 pub use saltern_history::{NEVER, nanos, read, to_bytes, write};

@@ -3,7 +3,7 @@
 //! **Invariants.** A bug counts as caught only if the same seed without it breaks nothing: what was found is the bug's doing. Every
 //! run has a process of its own, because some bugs end theirs.
 //!
-//! **It refuses** to hunt what the simulated disk does not have: the engine's own recovery is modelled, the engine is not.
+//! **It refuses** to hunt bugs in the storage engine: the simulation models the engine's recovery but does not run the engine.
 
 use crate::plan::Nemesis;
 use crate::process::outcome;

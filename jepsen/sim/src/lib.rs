@@ -2,7 +2,7 @@
 //!
 //! ```text
 //!   shape, plan (pure) ──▶ world ── steps turmoil; acts makes and mends faults ──▶ machine: real masters and minions
-//!                            ├── operator, miner, clerk ── ask at a master's desk       on net and edges
+//!                            ├── operator, miner, joining ── send requests to masters   on net and edges
 //!                            ├── watch ── looks at everything after each step ──▶ violations
 //!                            └── history ── lines ──▶ check (pure) ──▶ violations
 //! ```
@@ -13,10 +13,9 @@
 //! **Caveats.** RocksDB, ZeroMQ, TLS, child processes and HTTP stay outside: their place is taken by the in-memory engine,
 //! turmoil's TCP, an id that is believed, tasks, and the calls that the API makes. An operation on a small file is never torn,
 //! because one thread is not interrupted in it; of what a log or a state has not synced, a crash keeps a beginning. Machines die
-//! between two steps of a millisecond, or of a few in a crowd, which is between any two awaits that wait for a message or for time.
-//! Nothing duplicates a message: the transport is TCP, and what comes twice is what was asked twice, of one master after another or
-//! of two at once. All machines run one build: an older version is this one that knows a lower feature level, and what it would do
-//! otherwise is not seen.
+//! between two steps of a millisecond, or of a few in a large cluster, which is between any two awaits that wait for a message or for
+//! time. Nothing duplicates a message: the transport is TCP, and what comes twice is what was asked twice, of one master after another or
+//! of two at once. All machines run one build: an upgrade only raises the feature level that a master claims to know.
 
 pub mod check;
 pub mod command;

@@ -1,7 +1,7 @@
-//! Many runs, beside each other: each on a thread of its own, so that none sees another one's random numbers.
+//! Many runs in parallel: each on a thread of its own, so that none sees another one's random numbers.
 //!
 //! **Invariant.** A panic is a result like others: the run says what panicked *first*. A runtime that shuts down drops its tasks,
-//! and some of those panic after it, which hides what it began with.
+//! and some of those panic after it, which hides the cause.
 
 use crate::check::Violation;
 use crate::history::to_bytes;
@@ -86,7 +86,7 @@ pub fn run_apart(options: Options) -> Result<Run, RunError> {
     let panicked = |(at, cause): (Duration, Option<String>)| RunError::Panicked {
         seed: options.seed,
         at,
-        cause: cause.unwrap_or_else(|| "panicked, and nobody knows where".into()),
+        cause: cause.unwrap_or_else(|| "panicked at an unknown location".into()),
     };
     let thread = std::thread::spawn(move || {
         IS_RUN.set(true);

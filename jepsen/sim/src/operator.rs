@@ -36,7 +36,7 @@ struct Wish {
     /// The line for the history; a job's name is filled in.
     op: Op,
     begun: Duration,
-    /// Whether some attempt may have been carried out without anybody hearing of it.
+    /// Whether some attempt may have been carried out without the operator hearing of it.
     open: bool,
 }
 
@@ -205,7 +205,7 @@ impl Operator {
             match requests.answer(ticket) {
                 Some(Answered::Written(revision, job)) => self.write(named(wish, job), true, revision, ended),
                 Some(Answered::Token(_) | Answered::Joined(_) | Answered::Done | Answered::Failed(_)) => {}
-                // Nobody answers at the desk of a machine that is gone.
+                // A crashed master never answers.
                 None if now.saturating_sub(wish.begun) > PATIENCE => {}
                 None => self.echoes.push(Echo { wish, requests, ticket }),
             }

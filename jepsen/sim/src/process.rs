@@ -1,11 +1,11 @@
-//! One run in a process of its own: what a panic in the middle of another one does to a process ends that run, and nothing else.
+//! One run in a process of its own, so that a double panic, which aborts the process, ends only that run.
 //!
 //! ```text
 //!   saltern-sim run --count 25      ── one process a seed ──▶ saltern-sim run --seed N --outcome
 //!   saltern-sim planted             ── one process a run  ──▶   one line of JSON, or an abort, which is a finding
 //! ```
 //!
-//! **It refuses** to call a process broken by its run that somebody else ended: only an abort is the run's own doing.
+//! **It refuses** to count a process that was killed from outside as a finding: only an abort is the run's own doing.
 
 use crate::many::Outcome;
 use crate::world::Options;

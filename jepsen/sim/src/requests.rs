@@ -1,8 +1,8 @@
-//! The desk of one simulated master: where the operators, who stand outside the simulated network, hand in what they want.
+//! The request queue of one simulated master, for the operators, who stand outside the simulated network.
 //!
 //! ```text
-//!   operator ── Ask ──▶ Desk ──▶ a task on the master's machine ──▶ the same calls that its API makes
-//!            ◀─ Told ──            gone with the machine when it crashes: then nobody is told
+//!   operator ──── Ask ────▶ Requests ──▶ a task on the master's machine ──▶ the same calls that its API makes
+//!            ◀─ Answered ──              gone with the machine when it crashes: then no answer comes
 //! ```
 
 use saltern_consensus::mesh::message::RejoinRequest;
@@ -89,7 +89,7 @@ pub enum Answered {
     Done,
     /// It is written; a job has a name.
     Written(Revision, Option<JobId>),
-    /// It is not, or nobody knows.
+    /// It is not, or the outcome is unknown.
     Failed(Failure),
 }
 
@@ -136,7 +136,7 @@ impl Requests {
     }
 }
 
-/// Serves a desk for as long as its machine runs.
+/// Serves a master's requests for as long as its machine runs.
 pub async fn serve(requests: Rc<Requests>, node: Rc<Node>) {
     loop {
         let (ticket, ask) = requests.next().await;

@@ -1,4 +1,4 @@
-//! The seeds that found something once (`jepsen/seeds.txt`): read by every run of the tests, and written by whoever finds another.
+//! The seeds that found something once (`jepsen/seeds.txt`): read by every run of the tests, and extended by a run that finds another.
 //!
 //! **Invariant.** A run is kept once, on a line of its own that nothing else is written into.
 

@@ -5,7 +5,7 @@
 //!
 //! **Caveats.** turmoil drops what a partition meets and never sends it again: a connection that lost one segment is
 //! silent for ever, like a half-open one. Writers give up after [`SEND_TIMEOUT`], as TCP_USER_TIMEOUT does; readers have to
-//! notice silence themselves. Whoever dials a dead host hears nothing until [`CONNECT_TIMEOUT`].
+//! notice silence themselves. A caller that dials a dead host hears nothing until [`CONNECT_TIMEOUT`].
 
 use bytes::{Buf, BufMut, Bytes, BytesMut};
 use saltern_wire::io::{Address, Link, LinkReceiver, LinkSender, TransportError};
@@ -72,7 +72,7 @@ impl Connections {
     }
 }
 
-/// One connection. Each half belongs to one reader or writer, or to nobody any more.
+/// One connection. Each half belongs to one reader or writer, or has been dropped.
 pub(super) struct Socket {
     read: Mutex<Option<OwnedReadHalf>>,
     write: Mutex<Option<OwnedWriteHalf>>,

@@ -1,4 +1,4 @@
-//! Whole runs of the first sort of plans. More of them, and the seeds that found something once: `jepsen/sim/tests/sim/seeds.rs`.
+//! Whole runs of the plan `classic`. More of them, and the seeds that found something once: `jepsen/sim/tests/sim/seeds.rs`.
 
 use crate::history::{Op, to_bytes};
 use crate::plan::{FAULTS_DEFAULT, Nemesis};

@@ -1,7 +1,7 @@
-//! A thief who copies disks of masters now and then, and never those of as many as sign together with the CA's key.
+//! A thief who copies masters' disks now and then, always fewer than the signing threshold of the CA's key.
 //!
-//! Masters come, go and come back under other ids meanwhile, and each time the key is shared out anew. Whatever disks the thief has
-//! gathered over time, of masters that are still ones or not: none of them together may make up the key.
+//! Meanwhile masters join, leave and rejoin under other ids, and each time the key is shared out anew. No combination of the copied
+//! disks, of current or former masters, may reconstruct the key.
 //!
 //! **Invariant.** It only reads: with or without it, a run is the same.
 

@@ -2,12 +2,12 @@
 //!
 //! | promise | what is looked for |
 //! |---|---|
-//! | P8 | leader completeness: whoever leads first in the newest term has everything in its log that anybody has applied |
+//! | P8 | leader completeness: the first leader of the newest term has everything in its log that any master has applied |
 //! | P2 | no minion starts a job that no master has applied, as far as all of them are up to be asked |
 //! | P2 | masters that have applied the same entry have the same hash over everything up to it |
-//! | P1 | a minion whose key was rejected is nobody's; no minion attaches to a master that has heard no majority since its start |
+//! | P1 | a minion whose key was rejected has no session; no minion attaches to a master that has heard no majority since its start |
 //! | | no voter meets a feature level that its version does not know |
-//! | P10 | the disks of fewer masters than sign together, copied at any time, do not make up the CA's key |
+//! | P10 | the disks of fewer masters than the signing threshold, copied at any time, do not make up the CA's key |
 //! | P6 | no master goes back behind a mine value that was committed at or below what it has applied |
 //!
 //! **Invariant.** It only looks: with or without it, a run is the same.
@@ -43,10 +43,10 @@ pub struct Mined {
 #[derive(Default)]
 pub struct Watch {
     steps: u64,
-    /// The newest term that anybody was seen in, and the newest one that had a leader.
+    /// The newest term that any master was seen in, and the newest one that had a leader.
     newest_term: u64,
     newest_led: u64,
-    /// The newest place of the log that anybody was seen to have applied.
+    /// The newest place of the log that any master was seen to have applied.
     newest_applied: u64,
     hashes: BTreeMap<u64, ([u8; 32], String)>,
     /// The newest place that was looked at on each master.
@@ -74,8 +74,8 @@ impl Watch {
         }
     }
 
-    /// Holds what minions started against what masters have applied. `calm`: none of them has gone down of late, so that nobody
-    /// may have applied it who cannot be asked.
+    /// Compares what minions started with what masters have applied. `calm`: no master went down recently, so every master that may
+    /// have applied a job can be asked.
     pub fn look_at_starts(&mut self, history: &History, masters: &[Rc<Master>], calm: bool) {
         let lines = history.since(self.lines);
         self.lines += lines.len();
@@ -112,9 +112,8 @@ impl Watch {
         let Some((_, truth)) = open.as_ref() else { return };
         let (host, name) = (master.host, master.host.name());
         self.look_at_leader(truth, &name);
-        // A leader was elected since its start. When it was answered last is an instant of its machine's clock, and out here
-        // another one runs, which is ahead of that on a slow machine: whoever asked for it here would see and change what no
-        // seed decides.
+        // A master that leads was elected since its start, so it has heard a majority. Do not ask for its last contact: that is an
+        // instant of the simulated clock, and out here the real one runs, which would make the run depend on the machine's speed.
         let heard = truth.group().leading().is_self || truth.quorum().fresh;
         if self.contact.get(&host) != Some(&master.boots.get()) && heard {
             self.contact.insert(host, master.boots.get());
@@ -161,7 +160,7 @@ impl Watch {
         }
     }
 
-    /// A master that has heard no majority since its start cannot know which keys were revoked: it lets nobody in.
+    /// A master that has heard no majority since its start cannot know which keys were revoked: it lets no minion in.
     fn look_at_sessions(&mut self, master: &Master) {
         let sessions = master.sessions.borrow();
         let Some(roster) = sessions.as_ref().map(|sessions| sessions.roster()) else { return };

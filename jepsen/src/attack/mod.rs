@@ -1,4 +1,4 @@
-//! The attack list: everything that somebody with a socket can do to a running cluster, while its fleet works.
+//! The attack list: everything that an attacker with a socket can do to a running cluster, while its fleet works.
 //!
 //! ```text
 //!   strangers   4505 and 4506, without any secret        rogues      with keys of their own, or as a minion gone bad
@@ -9,7 +9,7 @@
 //! Each attack goes on from its own tasks for the whole run, from some ten thousand addresses, against every master.
 //! **It holds** if no attacker gets what it has no right to, no process ends,
 //! no master grows by more than 64 MiB, every job completes, every session of the fleet
-//! stands from beginning to end, every attack struck, and whatever the masters have to end they ended in time.
+//! stands from beginning to end, every attack struck, and the masters closed in time the connections that they have to close.
 
 pub mod fleet;
 pub mod operators;
@@ -38,7 +38,7 @@ use tokio::task::JoinSet;
 const WORKERS: u64 = 12;
 
 /// Pause of a task between two strikes: some hundred a second of all kinds together, which leaves the fleet its share of a
-/// small machine. What is refused at the door by rate has tests of its own.
+/// small machine. Refusal by the connection limiter has tests of its own.
 const PAUSE: Duration = Duration::from_millis(100);
 
 /// Pause between two looks at the masters' memory.

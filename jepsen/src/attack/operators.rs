@@ -61,7 +61,7 @@ fn tls_beginning() -> Vec<u8> {
     bytes
 }
 
-/// Speaks TLS as somebody without a certificate.
+/// Speaks TLS as a client without a certificate.
 pub struct Speaker(TlsConnector);
 
 impl Speaker {

@@ -33,7 +33,7 @@ pub struct Rogues {
 /// What a rogue does.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Rogue {
-    /// A valid handshake by a key that nobody has seen.
+    /// A valid handshake by a key that no master has seen.
     UnknownKey,
     /// A valid handshake, then rubbish in place of messages.
     RubbishAfter,

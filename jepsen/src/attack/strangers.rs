@@ -62,7 +62,7 @@ pub enum Stranger {
     Resets,
     /// Subscriptions to everything without a capability.
     NoCapability,
-    /// A capability that nobody gave.
+    /// A capability that no master gave.
     WrongCapability,
     /// Thousands of subscriptions.
     Subscriptions,
@@ -72,7 +72,7 @@ pub enum Stranger {
     Named,
     /// Heartbeats without end.
     Pings,
-    /// Commands that nobody knows.
+    /// Unknown commands.
     Commands,
     /// The largest frames that sessions have, before anything is proved.
     LargeUnproven,

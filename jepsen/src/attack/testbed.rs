@@ -1,4 +1,4 @@
-//! What every attack needs: whom to strike, from where, by chance, and where it is written down.
+//! What every attack needs: its targets, source addresses, random numbers, and a record of its strikes.
 
 use rand::{RngExt, SeedableRng};
 use rand_chacha::ChaCha8Rng;
@@ -57,7 +57,7 @@ pub struct Strikes {
     pub unreached: u64,
 }
 
-/// The ground of one run.
+/// The testbed of one run.
 pub struct Testbed {
     /// The masters.
     pub targets: Vec<Target>,

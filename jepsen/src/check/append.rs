@@ -1,7 +1,7 @@
 //! P2, P8: commands that append to several lists at once. All of them and all reads fit one order that agrees with real time
 //! (strict serializability), as Adya's graph of dependencies has it: searched by the crate `adya`, as Elle would search it.
 //!
-//! Beside it, in words that need no graph: an acknowledged element is in every list that it was appended to, at every read that began
+//! Also checked, without a graph: an acknowledged element is in every list that it was appended to, at every read that began
 //! later and on every master at the end; a refused one is in none; and all masters hold the same lists.
 
 use super::{Facts, Violation};
@@ -103,7 +103,7 @@ fn check_order(round: u64, operations: &[&Operation], found: &mut BTreeSet<Viola
     }
 }
 
-/// A begin or an end, in the order of time. Begins come before ends of the same moment: nobody knows, so they overlap.
+/// A begin or an end, in the order of time. Begins come before ends of the same moment: their order is unknown, so they overlap.
 type Moment = (u64, bool, usize);
 
 /// The operations as transactions.
@@ -115,7 +115,7 @@ fn history_of(operations: &[&Operation]) -> History {
             continue;
         }
         moments.push((operation.begun_ns, false, number));
-        // Whatever nobody heard of may take effect until the end.
+        // An operation with an unknown outcome may take effect until the end.
         moments.push((operation.ended().unwrap_or(u64::MAX).max(operation.begun_ns), true, number));
     }
     moments.sort_unstable();
@@ -137,7 +137,7 @@ fn history_of(operations: &[&Operation]) -> History {
     History::from_ops(ops, interner)
 }
 
-/// Every list that anybody named.
+/// Every list that any operation named.
 fn lists_of<'a>(operations: &[&'a Operation]) -> BTreeSet<&'a str> {
     let mut all: BTreeSet<&str> = BTreeSet::new();
     for operation in operations {

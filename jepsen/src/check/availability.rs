@@ -1,5 +1,5 @@
 //! P7, and the figures beside the promises: how long nothing could be written after a fault, how long minions had no master, and how
-//! long the first write took after every master had lost its power. No verdict: whoever asks for limits holds these against them.
+//! long the first write took after every master had lost its power. No verdict: `report::limits` compares these with the limits.
 //!
 //! A *write gap* is the longest time without an acknowledged write that begins between a fault and the next one. It is as fine as
 //! the writers are busy: with an acknowledgement every 20 ms, a gap of 20 ms says that there was none. A *minion gap* runs from
@@ -14,10 +14,10 @@ use std::time::Duration;
 /// A gap that begins later than this after a fault is not of it: two elections of the slowest timing, and a restart.
 const WINDOW: Duration = Duration::from_secs(15);
 
-/// A change of leader is noticed so much later at the most: whoever looks asks all masters one after another.
+/// A change of leader is noticed so much later at the most: the watching client asks all masters one after another.
 const NOTICED_WITHIN: Duration = Duration::from_secs(3);
 
-/// The kind of fault that kills one master, who leads, and nobody else.
+/// The kind of fault that kills only the leader.
 const LEADER_KILLED: &str = "kill the leader";
 
 /// How kinds end that strike all masters at one moment and leave them their disks.
@@ -31,9 +31,9 @@ pub struct Availability {
     pub write_gaps_ms: BTreeMap<String, Vec<u64>>,
     /// Write gaps around each change of the leader that a fault forced: its leader was struck.
     pub failover_gaps_ms: Vec<u64>,
-    /// Write gaps after the leader, and nobody else, was killed. These are part of [`write_gaps_ms`](Self::write_gaps_ms).
+    /// Write gaps after only the leader was killed. These are part of [`write_gaps_ms`](Self::write_gaps_ms).
     pub leader_killed_write_gaps_ms: Vec<u64>,
-    /// Minion gaps after one master, whether it led or not, and nobody else was killed.
+    /// Minion gaps after exactly one master, leader or not, was killed.
     pub master_killed_minion_gaps_ms: Vec<u64>,
     /// All changes of the leader, also the polite ones.
     pub leaders: u64,
@@ -65,7 +65,7 @@ impl Availability {
     }
 }
 
-/// What kind of fault a strike is: its words up to the first that names somebody, which is one with a digit.
+/// What kind of fault a strike is: its words up to the first that names a host, which is one with a digit.
 pub fn kind(strike: &str) -> String {
     let words = strike.split([':', '=']).next().unwrap_or(strike).split_whitespace();
     let words: Vec<&str> = words.take_while(|word| !word.contains(|c: char| c.is_ascii_digit())).collect();
@@ -183,8 +183,8 @@ fn measure_minions(operations: &[Operation], strikes: &[Strike<'_>], measured: &
             if !at.is_some_and(|master| strike.victims.contains(master)) {
                 continue;
             }
-            // Who leaves later leaves for something else: a clock that steps cuts nobody off. And who works through another one first
-            // had left before, or moved without a gap.
+            // A minion that leaves after the next fault leaves because of that one: a clock step cuts no minion off. One whose first
+            // change is to another master had left before, or moved without a gap.
             let left = changes.get(place).filter(|(left, master)| master.is_none() && *left < until);
             let Some((left, _)) = left else { continue };
             match changes.iter().find(|(at, master)| at >= left && master.is_some()) {

@@ -7,7 +7,7 @@ use std::collections::BTreeMap;
 
 fn at(op: Op, begun_ms: u64, ended_ms: u64) -> Operation {
     let (begun_ns, ended_ns) = (begun_ms * 1_000_000, ended_ms as i64 * 1_000_000);
-    Operation { process: "somebody".into(), op, ok: true, revision: 1, begun_ns, ended_ns }
+    Operation { process: "client".into(), op, ok: true, revision: 1, begun_ns, ended_ns }
 }
 
 fn write(at_ms: u64) -> Operation {
@@ -28,7 +28,7 @@ fn a_spread_is_of_values_that_occurred() {
 }
 
 #[test]
-fn a_kind_is_what_is_said_before_somebody_is_named() {
+fn a_kind_is_the_words_before_the_first_host_name() {
     for (words, wanted) in [
         ("kill master-1", "kill"),
         ("log.sync.after=abort@1 Running", "log.sync.after"),
@@ -81,7 +81,7 @@ fn a_leader_that_is_killed_alone_is_told_from_everything_that_ends_it_as_well() 
     let leads = |name: &str, term, at_ms| at(Op::Leads { master: name.into(), term }, at_ms, at_ms);
     let works =
         |name: Option<&str>, at_ms| at(Op::Works { minion: "m".into(), master: name.map(str::to_owned) }, at_ms, at_ms);
-    // Registers are written all the time but after each strike, until somebody leads again.
+    // Registers are written all the time but after each strike, until a master leads again.
     let led = [1..=1_000_u64, 1_500..=20_000, 28_000..=40_000, 44_000..=60_000];
     let mut history: Vec<Operation> = led.into_iter().flat_map(|span| span.step_by(10).map(write)).collect();
     history.extend([leads("m1", 1, 0), leads("m2", 2, 1_500), leads("m3", 3, 28_000), leads("m2", 4, 44_000)]);
@@ -97,7 +97,7 @@ fn a_leader_that_is_killed_alone_is_told_from_everything_that_ends_it_as_well() 
 }
 
 #[test]
-fn the_first_write_after_everybody_was_started_is_measured() {
+fn the_first_write_after_every_master_was_started_is_measured() {
     let masters = ["master-1", "master-2", "master-3"];
     let lost = |words: &str| {
         // One write was acknowledged while the first masters came back, and one by the last moment before the harm.

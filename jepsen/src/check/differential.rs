@@ -1,4 +1,4 @@
-//! The checker is checked: against somebody else's checker of linearizability (Wing, Gong and Lowe's search, in `todc-utils`), on
+//! The checker is checked: against an independent checker of linearizability (Wing, Gong and Lowe's search, in `todc-utils`), on
 //! thousands of small histories, some of which are what a correct cluster can show and some of which are spoilt.
 //!
 //! A correct history is made by simulation: clients overlap, every operation takes effect at one moment between its begin and its
@@ -191,7 +191,7 @@ fn our_verdict(calls: &[Call<u64>]) -> bool {
 }
 
 #[test]
-fn registers_are_judged_as_somebody_else_judges_them() {
+fn registers_are_judged_as_an_independent_checker_judges_them() {
     let (mut possible, mut impossible) = (0, 0);
     for seed in 0..HISTORIES {
         let mut rng = ChaCha8Rng::seed_from_u64(seed);
@@ -215,7 +215,7 @@ fn registers_are_judged_as_somebody_else_judges_them() {
 }
 
 #[test]
-fn sets_are_judged_as_somebody_else_judges_them() {
+fn sets_are_judged_as_an_independent_checker_judges_them() {
     let mut impossible = 0;
     for seed in 0..HISTORIES {
         let mut rng = ChaCha8Rng::seed_from_u64(1_000_000 + seed);

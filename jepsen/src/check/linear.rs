@@ -3,7 +3,7 @@
 //! Time runs from call to return. Between two returns nothing is decided; when an operation returns it must have taken effect, so
 //! each configuration (which of the open operations have taken effect, and the value that came of it) is carried on by every
 //! order of open writes that brings it in just then (Lowe's just-in-time linearization). Reads change nothing, so one that fits is
-//! brought in at once. A write whose outcome nobody heard stays open for ever.
+//! brought in at once. A write whose outcome is unknown stays open for ever.
 //!
 //! It is brought in only where a read needs it, because it may as well come later; and of two configurations that differ in such a
 //! write only, the one that has it still to come is kept.
@@ -16,7 +16,7 @@
 
 use std::collections::BTreeSet;
 
-/// Configurations at one moment. A dozen clients on one register make hundreds; far above that nobody waits for the end.
+/// Configurations at one moment. A dozen clients on one register make hundreds; far above that the search takes too long.
 pub const CONFIGURATIONS_MAX: usize = 20_000;
 
 /// Operations that are open at one time: one bit each.
@@ -38,7 +38,7 @@ pub struct Call<V> {
     pub action: Action<V>,
     /// When it began.
     pub begun_ns: u64,
-    /// When it ended; nothing for a write whose outcome nobody heard.
+    /// When it ended; nothing for a write whose outcome is unknown.
     pub ended_ns: Option<u64>,
     /// Its entry, or the state that it read, is at least this: for a write, above it.
     pub above: u64,
@@ -107,7 +107,7 @@ pub fn judge<V: Clone + Ord>(calls: &[Call<V>], initial: V) -> Judged<V> {
     judged
 }
 
-/// Begins and ends in the order of time. Where both fall on one moment the begin comes first: nobody knows, so the two overlap.
+/// Begins and ends in the order of time. Where both fall on one moment the begin comes first: their order is unknown, so the two overlap.
 fn moments<V>(calls: &[Call<V>]) -> Vec<(u64, bool, usize)> {
     let mut moments = Vec::with_capacity(2 * calls.len());
     for (number, call) in calls.iter().enumerate() {
@@ -153,7 +153,7 @@ impl<V: Clone + Ord> Search<'_, V> {
         open.swap_remove(place);
         self.free |= bit;
         if next.is_empty() {
-            // Whoever comes next is judged as if this one had not been.
+            // The next call is judged as if this one had not been.
             return Ok(Some(self.configurations.iter().map(|(_, value)| value.clone()).collect()));
         }
         self.configurations = self.without_the_worse(next);

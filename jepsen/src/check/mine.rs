@@ -62,7 +62,7 @@ fn sends_of<'a>(facts: &Facts<'a>) -> BTreeMap<&'a str, Sends<'a>> {
 }
 
 /// The smallest and the largest value that `read` may show: the newest that was committed before it began, and the newest
-/// that anybody had begun to send when it ended.
+/// that the client had begun to send when it ended.
 fn bounds(sends: Option<&Sends<'_>>, read: &Operation) -> (u64, u64) {
     let sends = || sends.into_iter().flatten();
     let over = |send: &Operation| send.ok && send.ended().is_some_and(|end| end <= read.begun_ns);

@@ -69,7 +69,7 @@ fn good() -> Vec<Operation> {
         decide("x", "reject", 40, 24),
         authenticate("x", "m2", false, false, 26),
         authenticate("x", "m3", true, true, 26),
-        authenticate("nobody", "m3", true, false, 26),
+        authenticate("ghost", "m3", true, false, 26),
         enrol("e1", 30),
         enrol("e2", 32),
         enrol("e3", 34),
@@ -91,7 +91,7 @@ fn good() -> Vec<Operation> {
     history
 }
 
-/// Everybody waits for a decision, but `x`, whose key is rejected.
+/// Every minion waits for a decision, but `x`, whose key is rejected.
 fn keys(minions: &[&str]) -> BTreeMap<String, String> {
     let state = |minion: &str| if minion == "x" { "rejected" } else { "pending" };
     let read = minions.iter().map(|minion| ((*minion).to_owned(), state(minion).to_owned()));
@@ -136,7 +136,7 @@ fn a_consistent_read_of_an_old_value_is_found() {
 }
 
 #[test]
-fn a_write_that_nobody_heard_of_may_show_or_not_but_not_both() {
+fn a_write_with_an_unknown_outcome_may_show_or_not_but_not_both() {
     let mut unheard = set(3, 0, 60);
     (unheard.ok, unheard.ended_ns) = (false, NEVER);
     let finals = |value: u64| {
@@ -216,7 +216,7 @@ fn a_session_after_a_reject_and_none_after_an_accept_are_found() {
     let is = |words: &'static str| move |found: &Violation| matches!(found, Violation::Authenticated { cause, .. } if cause.contains(words));
     assert_found(&added([authenticate("x", "m1", false, true, 28)]), is("was let in"));
     assert_found(&added([authenticate("x", "m1", false, false, 22)]), is("was turned away"));
-    assert_found(&added([authenticate("nobody", "m3", true, true, 28)]), is("nobody ever accepted"));
+    assert_found(&added([authenticate("ghost", "m3", true, true, 28)]), is("was never accepted"));
     assert_eq!(added([authenticate("x", "m1", false, true, 24)]), [], "beside the decision it may be either");
 }
 

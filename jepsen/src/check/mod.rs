@@ -1,16 +1,16 @@
-//! Judges a history of real processes. Pure: whoever has the lines can judge them again.
+//! Judges a history of real processes. Pure: a saved history can be judged again.
 //!
 //! | promise | file | what is looked for |
 //! |---|---|---|
 //! | P1 | `keys` | decisions on a key, consistent reads of it, and every master at the end fit one order |
-//! | P1, P10 | `revocation` | masters with a majority let in whoever is accepted, and nobody else |
+//! | P1, P10 | `revocation` | masters with a majority let in exactly the accepted minions |
 //! | P1, P8 | `registers` | writes, consistent reads and every master at the end fit one order, register by register |
 //! | P1, P6, P8 | `reads` | relaxed reads: not older than what was handed in, than the session, than fresh may be; never too new |
 //! | P1, P8 | `sets` | enrolments: no prefix, middle or end is lost, and nothing on one master only |
 //! | P2 | `jobs` | an acknowledged job is at every later consistent read and on every master; a refused one ran nowhere |
 //! | P2, P8 | `append` | commands over several lists and reads of them fit one order that agrees with real time |
 //! | P2, P8 | `events` | streams tell each job once, in the order of the log, with no gap that is not told |
-//! | P3 | `starts` | no minion's disk shows more than one start of a job, or a start of one that nobody asked for |
+//! | P3 | `starts` | no minion's disk shows more than one start of a job, or a start of one that no client asked for |
 //! | P4, P5 | `returns` | what was shown once stays; every targeted minion is in one state that fits what happened |
 //! | P6 | `mine` | nothing older than what was acknowledged, and no step back within a session |
 //! | P7 | `reach` | at the end every minion works through a master |
@@ -21,7 +21,7 @@
 //!
 //! Orders are searched for by [`linear`]; everything that masters hold at the end is compared between them.
 //!
-//! What nobody could find out is [`Violation::Unresolved`], and a run that showed nothing is [`Violation::Empty`]; neither is
+//! An outcome that stayed unknown is [`Violation::Unresolved`], and a run that showed nothing is [`Violation::Empty`]; neither is
 //! a pass.
 
 mod append;
@@ -95,7 +95,7 @@ pub enum Violation {
         /// How often.
         times: u64,
     },
-    /// A minion started what nobody asked it for.
+    /// A minion started a job that no client submitted for it.
     StartedUnasked {
         /// The submission.
         token: String,
@@ -122,7 +122,7 @@ pub enum Violation {
         /// What was read and what was allowed.
         cause: String,
     },
-    /// The mine went back, or shows what nobody sent.
+    /// The mine went back, or shows what no client sent.
     Mine {
         /// The minion.
         minion: String,
@@ -215,7 +215,7 @@ impl fmt::Display for Violation {
             Self::SubmittedTwice { token, jids } => write!(f, "the submission {token} has the jobs {jids:?}"),
             Self::RefusedRan { token, at } => write!(f, "the submission {token} was refused and was seen at {at}"),
             Self::StartedTwice { token, minion, times } => write!(f, "{minion} started {token} {times} times"),
-            Self::StartedUnasked { token, minion } => write!(f, "{minion} started {token}, which nobody asked it for"),
+            Self::StartedUnasked { token, minion } => write!(f, "{minion} started {token}, which was not meant for it"),
             Self::Outcome { jid, minion, at, cause } => write!(f, "{minion} in {jid} at {at}: {cause}"),
             Self::Key { minion, at, cause } => write!(f, "the key of {minion} at {at}: {cause}"),
             Self::Mine { minion, at, cause } => write!(f, "the mine of {minion} at {at}: {cause}"),
@@ -230,7 +230,7 @@ impl fmt::Display for Violation {
             Self::OutOfOrder { earlier, later } => write!(f, "{later} began after {earlier} was acknowledged"),
             Self::RanCorrupt { master, cause } => write!(f, "{master} went on running on corrupt data: {cause}"),
             Self::NotUp { member, cause } => write!(f, "{member} did not come up: {cause}"),
-            Self::Unresolved(what) => write!(f, "nobody could find out the outcome of {what}"),
+            Self::Unresolved(what) => write!(f, "the outcome of {what} stayed unknown"),
             Self::Empty(cause) => write!(f, "the run shows too little: {cause}"),
         }
     }
@@ -251,7 +251,7 @@ impl Violation {
             Self::Register { register, .. } => vec![register],
             Self::Event { jid, .. } => vec![jid],
             Self::RanCorrupt { master: member, .. } | Self::NotUp { member, .. } => vec![member],
-            // These say in words what they are about: whatever in them is somebody's name is found.
+            // These describe their subject in free text: pick the names out of it.
             Self::Lost { what, .. } | Self::Differs { what, .. } | Self::Unresolved(what) => names_in(what),
             Self::OutOfOrder { earlier, later } => names_in(earlier).into_iter().chain(names_in(later)).collect(),
             Self::Lists { cause, .. } => names_in(cause),

@@ -1,8 +1,8 @@
 //! P7, and what P5 asks of it: whom faults kept away from whom, and when. At the end, when everything has healed, every minion that
 //! ever worked works through a master again.
 //!
-//! A strike concerns a minion if it names the minion or the master that it worked through, if it took the majority, or if nobody
-//! can say whom it hurt: it names nobody, or nothing tells where the minion worked.
+//! A strike concerns a minion if it names the minion or the master that it worked through, if it took the majority, or if its effect is
+//! unknown: it names no victim, or the history does not tell where the minion worked.
 
 use super::{Facts, Violation};
 use saltern_history::Op;
@@ -13,7 +13,7 @@ struct Strike<'a> {
     begun_ns: u64,
     ended_ns: u64,
     victims: &'a BTreeSet<String>,
-    everybody: bool,
+    hits_all: bool,
 }
 
 /// Strikes, and the masters that minions worked through.
@@ -42,9 +42,9 @@ impl<'a> Reach<'a> {
                 reach.works.entry(minion).or_default().push((operation.begun_ns, master.as_deref()));
             } else if let Op::Strike { victims, .. } = &operation.op {
                 let masters = facts.masters.iter().filter(|master| victims.contains(**master)).count();
-                let everybody = victims.is_empty() || 2 * masters >= facts.masters.len();
+                let hits_all = victims.is_empty() || 2 * masters >= facts.masters.len();
                 let ended_ns = operation.ended().unwrap_or(u64::MAX);
-                reach.strikes.push(Strike { begun_ns: operation.begun_ns, ended_ns, victims, everybody });
+                reach.strikes.push(Strike { begun_ns: operation.begun_ns, ended_ns, victims, hits_all });
             }
         }
         reach.strikes.sort_by_key(|strike| strike.begun_ns);
@@ -64,7 +64,7 @@ impl<'a> Reach<'a> {
     }
 
     fn concerns(&self, strike: &Strike<'_>, minion: &str) -> bool {
-        if strike.everybody || strike.victims.contains(minion) {
+        if strike.hits_all || strike.victims.contains(minion) {
             return true;
         }
         let Some(changes) = self.works.get(minion) else { return true };
@@ -88,7 +88,7 @@ mod tests {
 
     fn strike(victims: &[&str], begun_s: u64, ended_s: u64) -> Operation {
         let victims = victims.iter().map(|name| (*name).to_owned()).collect();
-        at("nemesis", Op::Strike { strike: "kill somebody".into(), victims }, begun_s, ended_s)
+        at("nemesis", Op::Strike { strike: "kill a host".into(), victims }, begun_s, ended_s)
     }
 
     fn works(master: Option<&str>, at_s: u64) -> Operation {

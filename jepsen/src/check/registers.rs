@@ -1,5 +1,5 @@
 //! P1, P8: registers, which are replicated settings. Consistent reads, writes and what every master holds at the end fit one
-//! order, register by register; whoever calls an answer consistent does not call it old.
+//! order, register by register; a master never marks a consistent answer as stale.
 //!
 //! What relaxed reads may show is in [`super::reads`].
 
@@ -35,7 +35,7 @@ pub(super) fn check(facts: &Facts<'_>, found: &mut BTreeSet<Violation>) {
     super::agree("the registers", &held, found);
 }
 
-/// What a register stands at before anybody sets it: the one value that was read and that nobody wrote.
+/// A register's value before the first write: the one value that was read and that no client wrote.
 fn initial(register: &str, calls: &[Call<u64>], reads: &[(&Operation, &BTreeMap<String, u64>)]) -> u64 {
     let written: BTreeSet<&Action<u64>> = calls.iter().map(|call| &call.action).collect();
     let mut values = reads.iter().filter_map(|(_, values)| values.get(register).copied());

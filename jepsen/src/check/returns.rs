@@ -32,7 +32,7 @@ impl Jobs<'_> {
         };
         self.check_states(jid, master, seen, asked, found);
         if !seen.done {
-            wrong(found, jid, "everybody", master, "the job is open at the end");
+            wrong(found, jid, "all minions", master, "the job is open at the end");
         }
         for (minion, state) in &seen.missing {
             let times = self.started.get(&(seen.token.as_str(), minion.as_str())).copied().unwrap_or_default();
@@ -61,7 +61,7 @@ impl Jobs<'_> {
     /// Every targeted minion is in exactly one state; what has returned is right.
     fn check_states(&self, jid: &str, at: &str, seen: &JobSeen, asked: &Asked<'_>, found: &mut BTreeSet<Violation>) {
         if seen.minions != asked.job.minions {
-            wrong(found, jid, "everybody", at, &format!("it is for {:?}, not as asked", seen.minions));
+            wrong(found, jid, "all minions", at, &format!("it is for {:?}, not as asked", seen.minions));
         }
         let mut times: BTreeMap<&String, u32> = asked.job.minions.iter().map(|minion| (minion, 0)).collect();
         for minion in seen.returns.keys().chain(seen.missing.iter().map(|(minion, _)| minion)) {

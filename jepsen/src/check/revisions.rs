@@ -4,7 +4,7 @@ use super::{Facts, Violation};
 use saltern_history::{Op, Operation, ReadMode};
 use std::collections::BTreeSet;
 
-/// The newest revision that anybody had heard of, at each moment. Every answer's revision is committed, and a later write's
+/// The newest revision that any client had heard of, at each moment. Every answer's revision is committed, and a later write's
 /// entry stands above everything that is.
 #[derive(Debug, Default)]
 pub(super) struct Known {

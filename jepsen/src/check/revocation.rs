@@ -2,8 +2,8 @@
 //! key is accepted in an order that fits every acknowledged decision: no session after an acknowledged reject or delete, and a
 //! session after an acknowledged accept.
 //!
-//! A master that was cut off may let in whom it knew last, and says so; those answers are not held against decisions, but a
-//! minion whose key nobody ever tried to accept gets in nowhere.
+//! A master that was cut off may let in the minions that it last knew as accepted, and says so; those answers are not held against
+//! decisions, but a minion whose key no client ever tried to accept gets in nowhere.
 
 use super::keys::{Stand, decisions_of};
 use super::linear::{Action, Call, judge};
@@ -25,7 +25,7 @@ pub(super) fn check(facts: &Facts<'_>, found: &mut BTreeSet<Violation>) {
         let ever = calls.iter().any(|call| call.action == Action::Write(Stand::Accepted));
         let writes = calls.len();
         for (operation, ..) in asked.iter().filter(|(_, _, accepted)| *accepted && !ever) {
-            let cause = "was let in, and nobody ever accepted its key".to_owned();
+            let cause = "was let in, but its key was never accepted".to_owned();
             found.insert(violation(minion, operation, cause));
         }
         let fresh: Vec<_> = asked.into_iter().filter(|(_, apart, _)| !apart).collect();

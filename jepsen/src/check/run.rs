@@ -1,4 +1,4 @@
-//! The run itself: whether it showed what it had to, and whether everybody came up again.
+//! The run itself: whether it showed what it had to, and whether every process came up again.
 
 use super::{Facts, Violation};
 use saltern_history::{Op, Operation};

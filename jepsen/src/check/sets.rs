@@ -1,4 +1,4 @@
-//! P1, P8: the set of keys. A minion that was told how its key stands finds it in every consistent read that begins later, and on
+//! P1, P8: the set of keys. A minion that was told its key's status finds the key in every consistent read that begins later, and on
 //! every master at the end; all reads and enrolments fit one order. What is missing at the end is named by its shape, because the
 //! causes differ: a lost prefix (an old copy came back), a lost middle, a lost end, or a loss on one node only.
 
@@ -14,7 +14,7 @@ const NAMED_MAX: usize = 5;
 pub struct Added {
     /// The beginning.
     pub begun_ns: u64,
-    /// The end; nothing if nobody heard of it.
+    /// The end; nothing if the outcome is unknown.
     pub ended_ns: Option<u64>,
 }
 
@@ -34,7 +34,7 @@ pub struct Found {
 pub enum Flaw {
     /// It lacks an element that was acknowledged before it began.
     Lost(usize),
-    /// It shows an element that nobody had begun to add.
+    /// It shows an element that no client had begun to add.
     Early(usize),
     /// It lacks an element that an earlier read showed.
     Gone(usize),
@@ -58,7 +58,7 @@ impl Flaw {
     fn words(self) -> &'static str {
         match self {
             Self::Lost(_) => "acknowledged before",
-            Self::Early(_) => "shown before anybody began it:",
+            Self::Early(_) => "shown before any client began it:",
             Self::Gone(_) => "shown by an earlier read",
             Self::Skipped(..) => "acknowledged before one that is shown was begun",
             Self::Crossed(_) => "shown by another read, which lacks one that is shown here",
@@ -157,7 +157,7 @@ pub(super) fn check(facts: &Facts<'_>, found: &mut BTreeSet<Violation>) {
     check_last(&members, &last, found);
 }
 
-/// Minions that enrolled and whose keys nobody can have deleted, in the order of their acknowledgements.
+/// Minions that enrolled and whose keys no client can have deleted, in the order of their acknowledgements.
 fn members_of<'a>(facts: &Facts<'a>) -> Vec<(&'a str, Added)> {
     let mut deleted: BTreeSet<&str> = BTreeSet::new();
     let mut enrolled: BTreeMap<&str, Added> = BTreeMap::new();
@@ -167,7 +167,7 @@ fn members_of<'a>(facts: &Facts<'a>) -> Vec<(&'a str, Added)> {
         {
             deleted.insert(minion);
         } else if let Op::Enrol { minion, .. } = &operation.op {
-            // Who was not told may be enrolled nevertheless. Whoever asks again began with the first time.
+            // A minion that got no answer may be enrolled nevertheless. A retried enrolment begins with its first attempt.
             let ended_ns = operation.ended().filter(|_| operation.ok);
             let begun_ns = operation.begun_ns;
             let added = enrolled.entry(minion).or_insert(Added { begun_ns, ended_ns });

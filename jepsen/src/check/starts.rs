@@ -1,4 +1,4 @@
-//! P3: what minions' disks show. No minion starts a job more than once, and none starts what nobody asked it for.
+//! P3: what minions' disks show. No minion starts a job more than once, and none starts a job that was not meant for it.
 
 use super::{Facts, Violation};
 use saltern_history::{JobAsked, Op};

@@ -140,7 +140,7 @@ fn a_job_missing_at_a_consistent_read_is_found() {
 }
 
 #[test]
-fn a_doubled_start_and_a_start_that_nobody_asked_for_are_found() {
+fn a_doubled_start_and_a_start_that_no_client_asked_for_are_found() {
     let found = doctored(|operation| {
         if let Op::Started { token, minion, times } = &mut operation.op
             && (token.as_str(), minion.as_str()) == ("jobs-1-2", "minion-1")
@@ -185,7 +185,7 @@ fn a_refused_submission_that_ran_is_found() {
 }
 
 #[test]
-fn an_outcome_that_nobody_could_find_out_is_no_pass() {
+fn an_outcome_that_stayed_unknown_is_no_pass() {
     let found = doctored(|operation| {
         if let Op::Submit { token, jid, .. } = &mut operation.op
             && token == "jobs-1-2"

@@ -1,4 +1,4 @@
-//! `saltern-jepsen judge`: a history that somebody wrote earlier, judged again, and shown.
+//! `saltern-jepsen judge`: judges a saved history again, and shows it.
 //!
 //! Checkers are pure, so a history of last month can be held against the checkers of today, and one that a stranger changed by hand
 //! shows whether they notice.

@@ -1,6 +1,6 @@
 //! The subcommands of `saltern-jepsen`, one a file: arguments, the call, and what the exit code says.
 //!
-//! Exit codes: 0 everything held · 1 something did not, or nobody knows · 69 this machine cannot do what was asked for.
+//! Exit codes: 0 everything held · 1 something did not, or the verdict is unknown · 69 this machine cannot do what was asked for.
 
 mod attack;
 mod judge;
@@ -46,7 +46,7 @@ impl Arguments {
     }
 }
 
-/// The exit code of a judgement: what nobody knows is no success.
+/// The exit code of a judgement: an unknown verdict is no success.
 fn code_of(verdict: Verdict) -> ExitCode {
     match verdict {
         Verdict::Pass => ExitCode::SUCCESS,

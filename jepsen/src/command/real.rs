@@ -111,7 +111,7 @@ impl Real {
     }
 }
 
-/// Hosts can be made here, or nobody would be inside: what is left are disks of their own.
+/// This runs inside the namespaces, so hosts can be made: only disks are left to try.
 fn probe() -> anyhow::Result<ExitCode> {
     let folder = tempfile::tempdir()?;
     match Disks::make(folder.path(), [Member::Master(0)]) {

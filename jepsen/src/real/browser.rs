@@ -232,7 +232,7 @@ impl Browser {
         for _ in 0..TABS_MAX {
             if self.value(&has)? == json!(true) {
                 let ring = "getComputedStyle(document.activeElement).outlineStyle";
-                ensure!(self.value(ring)? != json!("none"), "{selector} has the focus and nobody sees it");
+                ensure!(self.value(ring)? != json!("none"), "{selector} has the focus but no focus ring");
                 return Ok(());
             }
             self.press("Tab")?;

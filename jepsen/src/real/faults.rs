@@ -2,7 +2,7 @@
 //!
 //! ```text
 //!   World ── SALTERN_FAULT_SOCKET=folder/faults.sock ─▶ process      Control::of(folder).arm("log.sync.after=abort@3")
-//!         ── environment.insert(FAULTS, "…") ─────────▶ its next start, for what happens before anybody can connect
+//!         ── environment.insert(FAULTS, "…") ─────────▶ its next start, for what happens before a test can connect
 //! ```
 //!
 //! What a process says when a fault happens, [`seen`] finds in its log. **It refuses** to take a fault for armed that the

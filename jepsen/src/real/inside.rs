@@ -6,7 +6,7 @@
 //!
 //! **Invariants.** Nothing that a run mounts, links or starts is seen outside or stays behind: the first process of the process
 //! namespace ends with the run, and the kernel ends everything else with it. That first process is a shell and not the run
-//! itself, because somebody has to wait for the children that others leave behind.
+//! itself, because process 1 has to reap orphans.
 //!
 //! **It refuses** to begin where the machine does not allow it: [`Absent`] says what is missing, and a run that could not be
 //! made is no run that passed.
@@ -33,7 +33,7 @@ pub fn enter() -> Result<Option<ExitStatus>, Absent> {
     }
     let absent = |error: std::io::Error| Absent(format!("unshare cannot be run: {error}"));
     let mut trial = Command::new("unshare");
-    // What a run does first, tried where it harms nobody.
+    // What a run does first, tried where it does no harm.
     let script = "ip link set lo up && ip link add name trial0 type bridge && nft list ruleset";
     trial.args(UNSHARE).args(["sh", "-c", script]).stdin(Stdio::null());
     let tried = with_tools(&mut trial).output().map_err(absent)?;

@@ -28,7 +28,7 @@ use std::ops::Range;
 /// Log entries between two snapshots where they are not the point: a few of them in each run.
 const SNAPSHOT_ENTRIES: u64 = 2_000;
 
-/// The same where they are: one every second or two of the load. Whoever lags by two of them is sent one, and the log is gone one
+/// The same where they are: one every second or two of the load. A master that lags by two of them is sent one, and the log is gone one
 /// and two remainders later.
 const SNAPSHOT_ENTRIES_LOW: u64 = 120;
 
@@ -50,7 +50,7 @@ pub struct Mix {
     pub disks: bool,
     /// Whether the masters' clocks can be turned.
     pub clocks: bool,
-    /// How long everybody is left alone between two strikes, in milliseconds; drawn from here.
+    /// How long the cluster is left alone between two strikes, in milliseconds; drawn from here.
     pub calm_ms: Range<u64>,
 }
 

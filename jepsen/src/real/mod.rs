@@ -1,6 +1,6 @@
-//! Whole clusters of real processes, as tests want them: brought up in a folder of their own, with the words of a test.
+//! Whole clusters of real processes, as tests want them: brought up in a folder of their own, with helpers for tests.
 //!
-//! The processes are `ops`' [`Fleet`](saltern_lab::fleet::Fleet); this module adds what a test asks of them. Every wait is for a
+//! The processes are `ops/lab`'s [`Fleet`](saltern_lab::fleet::Fleet); this module adds what a test asks of them. Every wait is for a
 //! condition and has a deadline; every process dies with its [`World`]. Every process listens for faults
 //! ([`faults`]).
 
@@ -85,7 +85,7 @@ impl World {
     /// The number of the master that leads, as master `asked` sees it.
     pub async fn leader(&self, asked: usize) -> anyhow::Result<usize> {
         let status = self.cluster.client(asked).get::<ClusterStatus>("/v1/cluster/status", "").await?;
-        let leader = status.value.leader.context("nobody leads")?;
+        let leader = status.value.leader.context("no master leads")?;
         let number = self.cluster.fleet.masters.iter().position(|master| master.name == leader);
         number.context("the leader is one of ours")
     }

@@ -1,4 +1,4 @@
-//! What a run did and found: for people, and as one line of JSON for whoever adds up many runs.
+//! What a run did and found: for people, and as one line of JSON for `saltern-jepsen results`.
 
 use super::mix::Mix;
 use super::net::impairments::Felt;
@@ -108,7 +108,7 @@ impl Report {
         Verdict::of(&self.violations)
     }
 
-    /// The run in one line, for whoever adds up many.
+    /// The run in one line, for `saltern-jepsen results`.
     pub fn summary(&self) -> Value {
         let short = |violation: &Violation| violation.to_string().chars().take(LETTERS_MAX).collect::<String>();
         let struck =
@@ -153,7 +153,7 @@ fn word(verdict: Verdict) -> &'static str {
     }
 }
 
-/// What a deed is called in its line.
+/// What an operation is called in its line.
 fn kind_of(op: &Op) -> String {
     let value = serde_json::to_value(op).unwrap_or_default();
     value["f"].as_str().unwrap_or("?").to_owned()

@@ -170,7 +170,7 @@ async fn run_in(mix: &Mix, options: &Options, folder: &Path) -> anyhow::Result<D
     Ok(Done { history, report })
 }
 
-/// The report of a run in which somebody does not come up any more: nobody is waited for, and nobody read.
+/// The report of a run in which a process no longer comes up: there is no settling and there are no final reads.
 fn ended_early(mix: &Mix, options: &Options, testbed: &Testbed, load: &Load) -> Done {
     let history = load.site.history.operations();
     let (weather, now) = (testbed.net.weather(), load.site.now());

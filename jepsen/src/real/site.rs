@@ -59,7 +59,7 @@ pub enum Written<T> {
     Refused,
     /// A master said that there is nothing to do, or that it will not do it: its answer under this request id.
     Denied,
-    /// Nobody could say in time.
+    /// No master could say in time.
     Unknown,
 }
 
@@ -92,7 +92,7 @@ impl Site {
         self.clock.monotonic()
     }
 
-    /// Random numbers of one client: the seed's, and nobody else's.
+    /// Random numbers of one client: drawn from the seed, in a stream of its own.
     pub fn rng(&self, stream: u64) -> ChaCha8Rng {
         let mut rng = ChaCha8Rng::seed_from_u64(self.seed);
         rng.set_stream(stream);
@@ -198,7 +198,7 @@ pub enum Outcome {
     Done(u64),
     /// Not carried out.
     Refused,
-    /// Nobody knows.
+    /// The outcome is unknown.
     Unknown,
 }
 

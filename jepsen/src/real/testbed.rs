@@ -1,12 +1,12 @@
-//! The ground of one run: hosts, disks, masters, minions and a swarm on them, and what every nemesis does to them.
+//! The testbed of one run: hosts, disks, masters, minions and a swarm on them, and what every nemesis does to them.
 //!
 //! ```text
-//!   Ground { net, disks, cluster, swarm, site }     nemeses strike it, one after the other; clients hold its Site
+//!   Testbed { net, disks, cluster, swarm, site }     nemeses strike it, one after the other; clients hold its Site
 //! ```
 //!
-//! **Invariants.** Whoever is killed is waited for: a death that was not seen did not happen. Whoever is started must come up and
-//! serve; if it does not, the history says so, with its last words. Masters that may be without a majority are marked
-//! ([`Apart`]) before they are cut off and until everybody serves again.
+//! **Invariants.** A killed process is waited for: a death that was not seen did not happen. A started one must come up and serve; if
+//! it does not, the history says so, with the end of its log. Masters that may be without a majority are marked ([`Apart`]) before they
+//! are cut off and until every master serves again.
 
 use super::inside::Absent;
 use super::net::{self, Net, Wires};
@@ -71,7 +71,7 @@ impl fmt::Display for Member {
     }
 }
 
-/// What the ground is to be.
+/// What the testbed is to be.
 #[derive(Debug, Clone)]
 pub struct Layout {
     /// Masters.
@@ -107,7 +107,7 @@ impl Apart {
         self.0.fetch_or(bits, Ordering::SeqCst);
     }
 
-    /// Everybody has a majority again.
+    /// Every master has a majority again.
     pub fn clear(&self) {
         self.0.store(0, Ordering::SeqCst);
     }
@@ -123,7 +123,7 @@ impl Apart {
 #[error("{0} does not serve, and did not when it was started once more")]
 pub struct Down(pub String);
 
-/// The ground.
+/// The testbed.
 pub struct Testbed {
     /// Masters and minions. Declared first, so that its processes end before their disks and hosts go.
     pub cluster: Cluster,
@@ -147,7 +147,7 @@ pub struct Testbed {
     pub power_cycles: u32,
     /// When the fault that is being made began to hurt.
     pub harmed: Option<Duration>,
-    /// When masters were started whose return nobody has written down yet.
+    /// When masters were started whose return is not in the history yet.
     started: BTreeMap<usize, Duration>,
 }
 
@@ -289,7 +289,7 @@ impl Testbed {
             if let Some(leader) = self.leader().await {
                 return Ok(leader);
             }
-            ensure!(self.site.now() < end, "nobody leads for {} s", UP_TIMEOUT.as_secs());
+            ensure!(self.site.now() < end, "no master leads for {} s", UP_TIMEOUT.as_secs());
             tokio::time::sleep(Duration::from_millis(50)).await;
         }
     }
@@ -300,7 +300,7 @@ impl Testbed {
         self.draw_beside(leader, count, with_leader)
     }
 
-    /// The same for who knows whether anybody leads.
+    /// The same, for a caller that has looked up the leader already.
     pub fn draw_beside(&mut self, leader: Option<usize>, count: usize, with_leader: bool) -> Vec<usize> {
         use rand::seq::SliceRandom;
         let mut all: Vec<usize> = (0..self.masters()).filter(|number| Some(*number) != leader).collect();
@@ -399,7 +399,7 @@ impl Testbed {
         self.site.record("nemesis", op, Outcome::Refused, self.site.now());
     }
 
-    /// Starts whoever does not run and waits until every master serves: the end of a fault. Whoever ended by itself, or does not
+    /// Starts the masters that do not run and waits until every master serves: the end of a fault. One that ended by itself, or does not
     /// serve, is a finding.
     pub async fn make_whole(&mut self) -> anyhow::Result<()> {
         for number in 0..self.masters() {

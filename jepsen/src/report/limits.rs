@@ -1,6 +1,6 @@
 //! What a campaign has to show: its volumes and its limits, each beside what was measured. Pure.
 //!
-//! **Invariant.** What was not measured is not kept: a campaign that is not whole yet does not hold, and says what it lacks.
+//! **Invariant.** A limit that was not measured counts as missed: an incomplete campaign fails, and says what it lacks.
 
 use saltern_lab::measure::Spread;
 use std::fmt;

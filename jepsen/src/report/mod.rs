@@ -100,7 +100,7 @@ fn anomalies(run: &Run<'_>, text: &mut String) {
         lines.sort_unstable_by_key(|line| line.begun_ns);
     }
     for violation in run.violations.iter().take(VIOLATIONS_MAX) {
-        let shown = witnesses(violation, &lines);
+        let shown = evidence(violation, &lines);
         put(text, format_args!("<details><summary>{}</summary>", escape(&violation.to_string())));
         if shown.is_empty() {
             text.push_str("<p>It is about the run as a whole.</p>");
@@ -135,7 +135,7 @@ impl Line {
 }
 
 /// The lines that name what a violation is about, or that it names, of all lines, oldest first.
-fn witnesses(violation: &Violation, lines: &[Line]) -> Vec<String> {
+fn evidence(violation: &Violation, lines: &[Line]) -> Vec<String> {
     let names: Vec<String> = violation.about().iter().map(|name| format!("\"{name}\"")).collect();
     let words = violation.to_string();
     let is_named = |line: &&Line| words.contains(&line.place) || names.iter().any(|name| line.text.contains(name));

@@ -1,5 +1,5 @@
-//! The operators' API of real masters: it is what its document says, whoever has a token may do what that says and no more, who
-//! did what is on record, and a stream of events goes on at another master where it broke off.
+//! The operators' API of real masters: it matches its document, a token grants its rights and no more, actions are audited, and a
+//! stream of events resumes at another master where it broke off.
 
 use anyhow::{Context, ensure};
 use saltern_jepsen::real::{Wish, World, said};
@@ -16,7 +16,7 @@ use std::time::Duration;
 /// How long anything may take on a machine that does much else.
 const PATIENCE: Duration = Duration::from_secs(120);
 
-/// Cases a fuzzed operation, always the same ones: what a person finds with others is a finding, and no reason to stop everybody.
+/// Cases per fuzzed operation, always the same ones: a chance finding should not fail an unrelated change.
 const CASES: &str = "3";
 
 /// Operations that would end the master, keep a connection for ever, or change who the masters are.
@@ -129,7 +129,7 @@ async fn a_token_allows_what_it_says_at_every_master_until_it_is_revoked_and_all
         (2, &ci, &["run", "minion-2", "test.ping"], 77, "may not reach minion-2"),
         (2, &ci, &["run", "*", "test.ping"], 77, "may not reach minion-2"),
         (0, &ci, &["run", "minion-1", "cmd.run", "true"], 77, "may not run cmd.run"),
-        (0, &ci, &["run", "nobody", "test.ping"], 77, "for nobody"),
+        (0, &ci, &["run", "absent", "test.ping"], 77, "empty target set"),
         (1, &ci, &["config", "set", "job_ttl_ms", "5"], 77, "needs the role admin"),
         (1, &ci, &["snapshot", "save", &archive], 77, "needs the role admin"),
         (1, &wrong, &["token", "whoami"], 77, "unknown"),
@@ -138,7 +138,7 @@ async fn a_token_allows_what_it_says_at_every_master_until_it_is_revoked_and_all
         let told = said(&output);
         ensure!(output.status.code() == Some(exit) && told.contains(words), "{arguments:?}: {told}");
     }
-    // Whoever watches with it watches no longer than it is good.
+    // A watch ends when its token is no longer valid.
     let told = world.folder.path().join("told");
     let mut command = Command::new(&world.cluster.fleet.binaries().cli);
     command
@@ -285,7 +285,7 @@ async fn a_stream_goes_on_at_another_master_without_a_hole_or_a_double() -> anyh
             assert_eq!(count.get(tag.as_str()), Some(&1), "{tag}, the last job is {last}");
         }
     }
-    // Whoever comes later reads the same, from where it likes, at any master that is left.
+    // A client that comes later reads the same, from where it likes, at any master that is left.
     let ((revision, position), tag) = events.iter().rev().nth(20).context("many events")?;
     let from = format!("{revision}.{position}");
     let expect: Vec<String> = events.iter().rev().take(20).rev().map(|(_, tag)| tag.clone()).collect();

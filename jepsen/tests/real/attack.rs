@@ -1,4 +1,4 @@
-//! A cluster is attacked on all of its ports while its fleet works, and nobody of the fleet notices.
+//! A cluster is attacked on all of its ports while its fleet works, and no minion notices.
 //!
 //! The short form; `saltern-jepsen attack --seconds 300` is the long one.
 

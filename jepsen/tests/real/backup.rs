@@ -1,5 +1,5 @@
 //! A backup taken under load is the truth at one point of the log, a cluster made of it is that and nothing else, and
-//! minions that have met it obey nobody of the former one.
+//! minions that have met it obey no master of the former one.
 
 use crate::carried;
 
@@ -73,7 +73,7 @@ async fn a_backup_taken_under_load_is_restored_on_fresh_folders_and_minions_foll
         send
     };
     jobs::run(&mut client, &send, SETTLE).await?;
-    // A job that its minion has not heard of: nobody may run it after the restore.
+    // A job that its minion has not heard of: it must not run after the restore.
     world.cluster.fleet.minions[1].process.take().context("it runs")?.kill();
     let mark = world.folder.path().join("mark");
     let open =

@@ -1,7 +1,7 @@
 //! A rolling command outlives the terminal that started it and the master that led: `-b 10%` goes on to its end, never on more
 //! than a tenth of its minions at one time, and each runs it once.
 //!
-//! When it began and ended where is written by the command itself, on the machines that run it.
+//! The command itself records when it began and ended, on each machine that runs it.
 
 use anyhow::{Context, ensure};
 use saltern_jepsen::real::{SETTLE, World, said};
@@ -78,7 +78,7 @@ async fn a_batch_goes_on_to_its_end_without_its_leader_and_without_its_terminal(
     let survivors: Vec<usize> = (0..3).filter(|number| *number != leader).collect();
     ensure!(begun < MINIONS, "it was over before its leader died");
 
-    // Another master leads, and what was begun goes on. A pause holds it back, whoever leads.
+    // Another master leads, and what was begun goes on. A pause holds it back, whichever master leads.
     let mut client = world.cluster.client_of(&survivors);
     until("it to go on", async || Ok(figures(&file)?.0 >= begun + WIDTH)).await?;
     let paused = world.saltern(&survivors, &["job", "pause", &jid.to_string()])?;
@@ -104,7 +104,7 @@ async fn a_batch_goes_on_to_its_end_without_its_leader_and_without_its_terminal(
     ensure!(begun == MINIONS, "it began {begun} times on {MINIONS} minions");
     ensure!(most <= i32::try_from(WIDTH)?, "{most} ran it at one time, {WIDTH} may");
 
-    // One that fails ends it for those whose turn has not come, and everybody's state says why.
+    // One that fails ends it for those whose turn has not come, and each minion's state says why.
     let failing =
         world.saltern(&survivors, &["run", "*", "-b", "2", "--failhard", "cmd.run", "exit 3", "-o", "json"])?;
     ensure!(failing.status.code() == Some(1), "{}", said(&failing));

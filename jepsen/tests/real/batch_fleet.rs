@@ -1,4 +1,4 @@
-//! Rolling jobs over three hundred minions, through the deaths of whoever leads and of the terminal that started them.
+//! Rolling jobs over three hundred minions, through the deaths of the leader and of the terminal that started them.
 //!
 //! How many ran a job at one time is counted by the minions themselves, where they run it: all of them are in one process, which
 //! notes a beginning before the job begins and an end before any master hears of it. What masters say of turns is not believed.
@@ -44,7 +44,7 @@ impl Stage {
         tokio::time::timeout(SETTLE, look).await.with_context(|| format!("waited for {count} to begin {jid}"))?
     }
 
-    /// Kills whoever leads, as soon as `met` by the job at every master that is left; starts it again and waits until it serves.
+    /// Kills the leader, as soon as `met` by the job at every master that is left; starts it again and waits until it serves.
     async fn kill_leader(&mut self) -> anyhow::Result<usize> {
         let leader = self.world.leader(0).await?;
         self.world.kill_master(leader)?;
@@ -73,7 +73,7 @@ impl Stage {
     ) -> anyhow::Result<BatchView> {
         let look = async {
             loop {
-                // Between two leaders nobody may answer.
+                // Between two leaders the request may fail.
                 if let Ok(view) = self.view(killed, jid).await
                     && let Some(batch) = view.summary.batch.filter(|batch| met(batch))
                 {
@@ -85,7 +85,7 @@ impl Stage {
         tokio::time::timeout(SETTLE, look).await.with_context(|| format!("waited for {jid} to be {what}"))
     }
 
-    /// Waits until everybody is settled at a master that was not killed.
+    /// Waits until every minion is settled at a master that was not killed.
     async fn done(&self, killed: usize, jid: JobId) -> anyhow::Result<JobView> {
         let survivor = (killed + 1) % 3;
         Ok(jobs::wait(&mut self.world.cluster.client(survivor), jid, SETTLE).await?)
@@ -99,8 +99,8 @@ impl Stage {
     }
 }
 
-/// Nobody is killed.
-const NOBODY: usize = usize::MAX - 1;
+/// No master is killed.
+const NONE_KILLED: usize = usize::MAX - 1;
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn batches_over_three_hundred_minions_outlive_leaders_and_terminals() -> anyhow::Result<()> {
@@ -192,16 +192,16 @@ async fn what_operators_decide_outlives_the_leader(stage: &mut Stage) -> anyhow:
     let jid = jobs::submit(&mut stage.world.cluster.client(0), &job).await?.jid;
     let name = jid.to_string();
     stage.begun(jid, WIDTH + 1).await?;
-    stage.saltern(NOBODY, &["job", "pause", &name])?;
+    stage.saltern(NONE_KILLED, &["job", "pause", &name])?;
     let killed = stage.kill_leader().await?;
     let batch = stage.stands(killed, jid, "paused and at rest", |batch| batch.running == 0).await?;
     ensure!(batch.stand.paused && batch.held > 0, "it was over before it was paused: {batch:?}");
     let begun = stage.mark(jid).await?.count;
     ensure!(begun + u64::from(batch.held) == MINIONS as u64, "{begun} began, {batch:?}");
     stage.start(killed).await?;
-    ensure!(stage.mark(jid).await?.count == begun, "somebody's turn came in a pause");
+    ensure!(stage.mark(jid).await?.count == begun, "a minion's turn came in a pause");
 
-    stage.saltern(NOBODY, &["job", "resume", &name])?;
+    stage.saltern(NONE_KILLED, &["job", "resume", &name])?;
     let killed = stage.kill_leader().await?;
     stage.begun(jid, begun + 1).await?;
     stage.saltern(killed, &["job", "kill", &name])?;

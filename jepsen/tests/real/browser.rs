@@ -19,8 +19,8 @@ const MINIONS: usize = 3;
 const PAGES: [&str; 8] =
     ["/ui/", "/ui/minions", "/ui/keys", "/ui/jobs", "/ui/run", "/ui/mine", "/ui/events", "/ui/drills"];
 
-/// A cluster and somebody before the page of one of its masters.
-struct Desk {
+/// A cluster and a browser on the page of one of its masters.
+struct Visit {
     world: World,
     browser: Browser,
     /// The master whose page it is.
@@ -29,7 +29,7 @@ struct Desk {
     report: ReportSummary,
 }
 
-impl Desk {
+impl Visit {
     fn address_of(&self, number: usize, path: &str) -> String {
         let fleet = &self.world.cluster.fleet;
         format!("https://{}:{}{path}", fleet.masters[number].address, fleet.ports().api)
@@ -74,7 +74,7 @@ impl Desk {
         browser.wait_for("1 key accepted.")
     }
 
-    /// Starts a job that takes a while, on everybody.
+    /// Starts a job that takes a while, on every minion.
     fn run(&mut self) -> anyhow::Result<()> {
         self.open("/ui/run")?;
         let browser = &mut self.browser;
@@ -166,41 +166,41 @@ async fn a_key_is_accepted_and_a_job_watched_through_the_leaders_death_by_keyboa
     // A browser is asked in steps that wait: they are this test's own thread's.
     tokio::task::block_in_place(|| {
         let browser = Browser::start()?;
-        let mut desk = Desk { world, browser, own, report };
-        desk.sign_in()?;
-        desk.browser.wait_for("minion-4")?;
-        desk.accept("minion-4")?;
+        let mut visit = Visit { world, browser, own, report };
+        visit.sign_in()?;
+        visit.browser.wait_for("minion-4")?;
+        visit.accept("minion-4")?;
         // The page hears of it by itself.
-        desk.open("/ui/minions")?;
-        desk.browser.wait_for("Connected: 4 of 4 minions")?;
-        desk.run()?;
-        desk.world.kill_master(leader)?;
+        visit.open("/ui/minions")?;
+        visit.browser.wait_for("Connected: 4 of 4 minions")?;
+        visit.run()?;
+        visit.world.kill_master(leader)?;
         // Nothing is loaded by hand from here on.
-        desk.browser.wait_for("4 of 4")?;
-        desk.browser.wait_for("The job is done.")?;
-        let text = desk.browser.text()?;
+        visit.browser.wait_for("4 of 4")?;
+        visit.browser.wait_for("The job is done.")?;
+        let text = visit.browser.text()?;
         ensure!(text.matches("done-by-hand").count() >= 4, "{text}");
-        desk.require_no_complaints()?;
-        desk.open("/ui/")?;
-        let name = desk.world.cluster.fleet.masters[leader].name.clone();
-        desk.browser.wait_for(&format!("{name} does not answer."))?;
-        desk.browser.wait_for("One more failure of a voting master stops writes.")?;
-        desk.read_the_report()?;
-        desk.open("/ui/jobs")?;
-        desk.look_at_every_page()?;
-        desk.require_no_complaints()?;
-        sees_its_master_die(&mut desk)?;
-        desk.require_no_complaints()
+        visit.require_no_complaints()?;
+        visit.open("/ui/")?;
+        let name = visit.world.cluster.fleet.masters[leader].name.clone();
+        visit.browser.wait_for(&format!("{name} does not answer."))?;
+        visit.browser.wait_for("One more failure of a voting master stops writes.")?;
+        visit.read_the_report()?;
+        visit.open("/ui/jobs")?;
+        visit.look_at_every_page()?;
+        visit.require_no_complaints()?;
+        sees_its_master_die(&mut visit)?;
+        visit.require_no_complaints()
     })
 }
 
 /// The page's own master is killed: it says since when it shows old things, and where to go.
-fn sees_its_master_die(desk: &mut Desk) -> anyhow::Result<()> {
-    desk.open("/ui/")?;
-    desk.browser.wait_for("This page updates itself.")?;
-    desk.world.kill_master(desk.own)?;
-    desk.browser.wait_for("This master has not answered since")?;
-    let links = desk.browser.value("document.querySelectorAll('#silent a').length")?;
+fn sees_its_master_die(visit: &mut Visit) -> anyhow::Result<()> {
+    visit.open("/ui/")?;
+    visit.browser.wait_for("This page updates itself.")?;
+    visit.world.kill_master(visit.own)?;
+    visit.browser.wait_for("This master has not answered since")?;
+    let links = visit.browser.value("document.querySelectorAll('#silent a').length")?;
     ensure!(links == json!(2), "{links} other masters are named");
     Ok(())
 }

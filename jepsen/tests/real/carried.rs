@@ -177,7 +177,7 @@ pub async fn minions_obey_only(world: &mut World, minions: usize) -> anyhow::Res
                 tokio::time::sleep(Duration::from_millis(20)).await;
             }
         };
-        tokio::time::timeout(SETTLE, told).await.with_context(|| format!("minion {number} refuses nobody"))??;
+        tokio::time::timeout(SETTLE, told).await.with_context(|| format!("minion {number} refuses no master"))??;
     }
     let list = world.cluster.client(0).get::<MinionList>("/v1/minions", "").await?.value;
     let connected = list.minions.iter().filter(|minion| minion.presence == Presence::Connected).count();

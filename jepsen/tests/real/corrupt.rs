@@ -1,4 +1,4 @@
-//! Whatever of a master's data is not what was written, that master takes no part, the others go on, and it comes back.
+//! A master with corrupt data takes no part, the others go on, and it comes back.
 //!
 //! For each fault: the master refuses to start (65), names the cause and the command, and is shown as quarantined; what was
 //! acknowledged is there; `rejoin` brings it back under a fresh id as the third voter, with everything.
@@ -220,7 +220,7 @@ async fn damaged_tables_a_log_from_yesterday_and_a_founder_are_no_exception() ->
     story.suffers("the MANIFEST of the tables", 1, |data| flip(&manifest(&tables(data)?)?, 500)).await?;
     story.suffers("a bit in a table file", 2, |data| flip(&newest(&tables(data)?, ".sst")?, 300)).await?;
 
-    // The founder's credentials name nobody else; it finds its peers by the directory that it kept.
+    // The founder's credentials name no other master; it finds its peers by the directory that it kept.
     story.write(&[0, 1, 2], 10).await?;
     story.holds(0).await?;
     story.world.kill_master(0)?;

@@ -5,7 +5,7 @@ use saltern_wire::api::ClusterStatus;
 use std::time::Duration;
 
 /// A leader that died may have sent entries that are not in its own log. Leading on in its old term it would give their
-/// positions to other entries, and the masters would hold different truths: the crash loop found jobs that one master lacked.
+/// positions to other entries, and the masters would hold different truths: the mix `crashes` found jobs that one master lacked.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_leader_that_comes_back_does_not_lead_on_in_its_old_term() -> anyhow::Result<()> {
     let mut world = World::up(3, 0).await?;

@@ -1,4 +1,4 @@
-//! A disk that is full or takes no writes: named refusals, nothing lost, the others go on, and room alone brings it back.
+//! A disk that is full or takes no writes: named refusals, nothing lost, the others go on, and free space alone brings it back.
 //!
 //! The first test needs no privileges: its reserve is larger than any disk. The others mount a small file system in a
 //! mount namespace of their own.

@@ -282,7 +282,7 @@ async fn a_drill_fails_on_masters_that_serve_a_rejected_key() -> anyhow::Result<
     Ok(())
 }
 
-/// A drill that rejects the key of `minion-2` for longer than anybody waits, once it has done so. Gives the key.
+/// A drill that rejects the key of `minion-2` for longer than the test waits, once it has done so. Gives the key.
 async fn rejecting(world: &World, cluster: &str) -> anyhow::Result<(tokio::process::Child, KeyView)> {
     let mut endless = short("key-compromised")?;
     endless.actions[0].for_ms = Some(600_000);
@@ -310,7 +310,7 @@ async fn however_the_coordinator_ends_everything_is_undone() -> anyhow::Result<(
     let mut world = World::up(3, 2).await?;
     let cluster = allowed(&mut world).await?;
 
-    // The terminal goes away, and with it whoever read stderr.
+    // The terminal goes away, and with it the reader of stderr.
     let (mut child, key) = rejecting(&world, &cluster).await?;
     drop(child.stderr.take());
     let id = i32::try_from(child.id().context("it runs")?)?;
@@ -326,7 +326,7 @@ async fn however_the_coordinator_ends_everything_is_undone() -> anyhow::Result<(
     let clients = Clients::discover(servers, None, Arc::new(SystemEntropy)).await?.clients;
     let accept = Undo::Accept { minion: key.minion, fingerprint: key.fingerprint };
     undo::perform(&accept, &clients, Duration::from_secs(20)).await?;
-    let unknown = Undo::Undrain { master: "nobody".into() };
+    let unknown = Undo::Undrain { master: "absent".into() };
     assert!(undo::perform(&unknown, &clients, Duration::from_secs(2)).await.is_err(), "there is no such master");
 
     // It dies without a word. Beside the key, a master is drained.
@@ -351,7 +351,7 @@ async fn however_the_coordinator_ends_everything_is_undone() -> anyhow::Result<(
     };
     world.cluster.wait(0, "the master to take minions again", "/v1/cluster/status", undrained).await?;
     world.cluster.wait_for_connected(0, 2).await?;
-    // Nobody asked the canary for its notes.
+    // The canary was not asked for its notes.
     std::fs::remove_file(&notes).with_context(|| notes)?;
     Ok(())
 }

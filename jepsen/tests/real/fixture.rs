@@ -1,4 +1,4 @@
-//! Data folders that earlier versions wrote: this version starts on them, serves what they held, and goes on.
+//! Data folders kept as fixtures: this version starts on them, serves what they held, and goes on.
 //!
 //! A fixture is made once for every released feature level, by `store/tests/fixtures/make-master`, and never changed.
 

@@ -85,7 +85,7 @@ async fn a_command_finds_the_surroundings_of_a_login_through_salt_and_salt_call(
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn any_text_arrives_byte_for_byte_through_every_door() -> anyhow::Result<()> {
+async fn any_text_arrives_byte_for_byte_through_every_interface() -> anyhow::Result<()> {
     let world = World::up(1, 1).await?;
     let (shell, mut client) = (Shell::of(&world)?, world.cluster.client(0));
     let token = shell.run("saltern token create page --role admin")?;

@@ -1,4 +1,4 @@
-//! Who knows only what everybody can see of a cluster gets nothing at port 4511 and changes nothing there.
+//! A client with only public knowledge of a cluster gets nothing at port 4511 and changes nothing there.
 
 use anyhow::Context;
 use saltern_client::tls::{Trust, client};
@@ -21,7 +21,7 @@ use tokio_rustls::rustls::pki_types::ServerName;
 /// What stands before the 32 bytes of an ed25519 key in a certificate (RFC 8410).
 const ED25519_KEY: [u8; 12] = [0x30, 0x2a, 0x30, 0x05, 0x06, 0x03, 0x2b, 0x65, 0x70, 0x03, 0x21, 0x00];
 
-/// Somebody with the network and nothing else.
+/// A client with network access and no credentials.
 struct Stranger(TlsConnector);
 
 impl Stranger {
@@ -94,7 +94,7 @@ async fn a_stranger_who_names_a_master_and_its_public_key_is_refused_everywhere_
 
     let noted = client.get::<AuditPage>("/v1/audit", "action=cluster.join&refused=true&limit=1000").await?.value;
     let strange = noted.entries.iter().filter(|entry| entry.actor.starts_with("127.")).count();
-    assert!(strange > 0, "nobody could read of it: {noted:?}");
+    assert!(strange > 0, "it was not recorded: {noted:?}");
     Ok(())
 }
 

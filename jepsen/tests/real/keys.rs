@@ -24,7 +24,7 @@ async fn wait_for_key(world: &mut World, asked: usize, minion: &str, state: Opti
 }
 
 /// Waits until master `asked` does not trust `minion` any more. One that was attaching when its key was deleted may have shown it once
-/// more since: then it waits, as everybody does who enrols.
+/// more since: then it waits, like every minion that enrols.
 async fn wait_until_forgotten(world: &mut World, asked: usize, minion: &str) -> anyhow::Result<()> {
     let id = MinionId::new(minion)?;
     let met = move |keys: &Vec<KeyView>| keys.iter().all(|key| key.minion != id || key.state == KeyState::Pending);

@@ -1,4 +1,4 @@
-//! What other users of a master's machine get: not root's rights by a link, not a join token, not every place at the socket.
+//! What other users of a master's machine get: not root's rights by a link, not a join token, not every connection slot of the socket.
 
 use crate::carried::{master_command, save};
 use anyhow::{Context, ensure};
@@ -107,7 +107,7 @@ async fn all_processes_of_one_user_have_one_share_of_the_socket() -> anyhow::Res
         (publish(&world, &world.cluster.fleet.binaries().cli)?, world.cluster.fleet.masters[0].socket());
     let ask = |user| Command::new(&cli).args(["key", "list"]).env("SALTERN_SERVER", &socket).uid(user).output();
     // Repeated, because a master closes idle connections and this machine may be slow.
-    let crowd = async {
+    let hog = async {
         loop {
             let mut held = Vec::new();
             for _ in 0..600 {
@@ -119,7 +119,7 @@ async fn all_processes_of_one_user_have_one_share_of_the_socket() -> anyhow::Res
             }
         }
     };
-    let other = tokio::time::timeout(SETTLE, crowd).await.context("each process has a share of its own")??;
+    let other = tokio::time::timeout(SETTLE, hog).await.context("each process has a share of its own")??;
     ensure!(other.contains(&format!("user {USER} may not")), "the master did not hear the other user: {other}");
     Ok(())
 }

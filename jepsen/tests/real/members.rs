@@ -140,7 +140,7 @@ impl Story {
         self.world.start_master(number)?;
         let again = self.ends(number).await?;
         require_removed(&again)?;
-        // Whoever repeats it has what he wants.
+        // Repeating the removal succeeds and changes nothing.
         let said = self.cluster(&["remove", &name, "--yes"])?;
         ensure!(said.contains("nothing to do"), "{said}");
         self.voters(self.members.len()).await
@@ -260,7 +260,7 @@ async fn two_operators_at_once(story: &mut Story) -> anyhow::Result<()> {
     let (winner, message) = match (&first, &second) {
         (Ok(_), lost_it) => (0, lost(lost_it)),
         (lost_it, Ok(_)) => (1, lost(lost_it)),
-        (Err(first), Err(second)) => anyhow::bail!("nobody won: {first}; {second}"),
+        (Err(first), Err(second)) => anyhow::bail!("neither won: {first}; {second}"),
     };
     let message = message.with_context(|| format!("both won: {first:?}, {second:?}"))?;
     ensure!(message.contains("ask again"), "{message}");
@@ -296,7 +296,7 @@ async fn wiped_under_its_old_id(story: &mut Story, number: usize) -> anyhow::Res
     story.voters(story.members.len()).await
 }
 
-/// It does not know that it was removed: nobody lets it vote, publish or read, it hears why, and ends.
+/// It does not know that it was removed: no master lets it vote, publish or read, it hears why, and ends.
 async fn removed_while_dead(story: &mut Story, number: usize) -> anyhow::Result<()> {
     story.world.kill_master(number)?;
     story.members.retain(|member| *member != number);

@@ -64,14 +64,14 @@ const DEATHS: [Death; 13] = [
     death(Way::Agent("outbox.remove.before"), &[Returned], &[1]),
 ];
 
-/// How long a job runs that is killed by pid, in seconds: longer than the round takes, should nobody end it.
+/// How long a job runs that is killed by pid, in seconds: longer than the round takes, unless it is killed.
 const LONG_SECONDS: u32 = 4;
 
 /// A round: whether the masters are within reach while the minions are down.
 const ROUNDS: [bool; 3] = [true, false, true];
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn whoever_dies_at_whichever_step_a_job_runs_once_at_most_and_has_one_outcome_everywhere() -> anyhow::Result<()> {
+async fn after_any_kill_at_any_step_a_job_runs_once_at_most_and_has_one_outcome_everywhere() -> anyhow::Result<()> {
     let mut world = World::of(Wish { masters: 3, minions: DEATHS.len(), ..Wish::default() }).await?;
     for (round, reachable) in ROUNDS.into_iter().enumerate() {
         let marks = world.folder.path().join(format!("round-{round}"));
@@ -139,7 +139,7 @@ fn mark_of(marks: &Path, number: usize) -> PathBuf {
     marks.join(format!("minion-{number}"))
 }
 
-/// Waits until whoever is to die has died, or kills it. A minion that is down afterwards has no process.
+/// Waits until the victim has died, or kills it. A minion that is down afterwards has no process.
 async fn die(world: &mut World, number: usize, way: Way, jid: JobId, marks: &Path) -> anyhow::Result<()> {
     let minion = &mut world.cluster.fleet.minions[number];
     match way {

@@ -9,7 +9,7 @@ use std::process::Command;
 /// How long the clients of one mix work, in seconds; bringing up and the last look come on top.
 const SECONDS: u32 = 30;
 
-/// How often a mix is run at the most. Only a run of which nobody knows whether anything broke is followed by another one.
+/// How often a mix is run at the most. Only a run with an unknown verdict is followed by another one.
 const RUNS_MAX: u32 = 2;
 
 /// How `saltern-jepsen` ends where the machine cannot do it (sysexits.h: unavailable).
@@ -50,7 +50,7 @@ fn holds(mix: &str, seed: u32, more: &[&str]) {
         let (out, err) = (String::from_utf8_lossy(&output.stdout), String::from_utf8_lossy(&output.stderr));
         match came(output.status.code(), &out) {
             Came::Passed => return println!("{out}"),
-            Came::Unknown if run < RUNS_MAX => eprintln!("{mix}, run {run}: nobody knows; once more\n{out}"),
+            Came::Unknown if run < RUNS_MAX => eprintln!("{mix}, run {run}: no verdict; once more\n{out}"),
             came => panic!("{mix}, run {run}: {came:?}\n{out}\n{err}"),
         }
     }

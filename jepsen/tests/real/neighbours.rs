@@ -1,4 +1,4 @@
-//! Three hundred minions beside those that do their worst: one that stands still, one that reads nothing, one that floods returns,
+//! Three hundred minions and five bad neighbours: one that stands still, one that reads nothing, one that floods returns,
 //! one that opens a thousand connections and one that sends rubbish. The fleet's jobs are answered as before, masters do
 //! not grow, and each of the five is named in an event and counted in a metric. What the one that stood still was offered meanwhile
 //! is over when it goes on: it does not run it.
@@ -49,7 +49,7 @@ const WORST: (u64, u64) = (2_000, 1_000);
 /// Jobs of a round: each to one neighbour, and every so many to all of them.
 const JOBS: usize = 40;
 
-/// One of so many jobs is for everybody.
+/// One of so many jobs is for the whole fleet.
 const WIDE_EVERY: usize = 10;
 
 /// Below this, what is measured is the machine: masters, fleet and offenders share two cores with whatever else runs.
@@ -68,7 +68,7 @@ const CALM: &str = "heartbeat_ms: 200\nelection_ms_min: 1000\nelection_ms_max: 1
 const GROWTH_KIB: u64 = 64 * 1024;
 
 /// Who opens a thousand connections.
-const CROWD: Ipv4Addr = Ipv4Addr::new(127, 203, 0, 72);
+const HOG: Ipv4Addr = Ipv4Addr::new(127, 203, 0, 72);
 
 /// Who sends rubbish.
 const RUBBISH: Ipv4Addr = Ipv4Addr::new(127, 203, 0, 73);
@@ -176,16 +176,16 @@ async fn connect_from(from: Ipv4Addr, to: SocketAddr) -> Option<TcpStream> {
 }
 
 /// Opens a thousand connections and keeps them, as far as it may; again and again.
-async fn crowd(testbed: Arc<Testbed>) {
+async fn hog(testbed: Arc<Testbed>) {
     loop {
         let mut held = Vec::new();
         for _ in 0..1000 {
             testbed.turn().await;
-            held.extend(connect_from(CROWD, testbed.session).await);
+            held.extend(connect_from(HOG, testbed.session).await);
             testbed.connections.fetch_add(1, Relaxed);
             tokio::time::sleep(Duration::from_millis(1)).await;
         }
-        // Until the master has cut the last of them: whoever hangs up by itself has done nothing worth a name.
+        // Until the master has cut the last of them: a peer that hangs up by itself is not reported.
         if let Some(last) = held.last_mut() {
             let _ = tokio::time::timeout(SETTLE, last.read_to_end(&mut Vec::new())).await;
         }
@@ -205,7 +205,7 @@ async fn rubbish(testbed: Arc<Testbed>) {
     }
 }
 
-/// How long a job takes until everybody's answer is committed.
+/// How long a job takes until every minion's answer is committed.
 async fn time(world: &World, master: usize, job: &Submit, minions: usize) -> anyhow::Result<Duration> {
     let (clock, mut client) = (SystemClock::new(), world.cluster.client(master));
     let mut returned = 0;
@@ -345,7 +345,7 @@ async fn neighbours_of_five_offenders_notice_nothing_and_each_offender_is_named(
     let mut offenders = JoinSet::new();
     offenders.spawn(flood(Arc::clone(&testbed), loud));
     offenders.spawn(deaf(Arc::clone(&testbed), mute));
-    offenders.spawn(crowd(Arc::clone(&testbed)));
+    offenders.spawn(hog(Arc::clone(&testbed)));
     offenders.spawn(rubbish(Arc::clone(&testbed)));
     // The first jobs warm every path up.
     round(&world, 0).await?;
@@ -390,12 +390,12 @@ async fn neighbours_of_five_offenders_notice_nothing_and_each_offender_is_named(
     for (before, after) in before.iter().zip(&after) {
         ensure!(after.saturating_sub(*before) <= GROWTH_KIB, "a master grew from {before} to {after} KiB");
     }
-    let (crowd, rubbish) = (CROWD.to_string(), RUBBISH.to_string());
+    let (hog, rubbish) = (HOG.to_string(), RUBBISH.to_string());
     // Four of them are at the first master. The fifth is where it went when it came, which is not for the test to say.
     for (masters, who, labels) in [
         (&[0][..], "rogue-flood", vec!["session_rate"]),
         (&[0], "rogue-deaf", vec!["session_unread", "session_rate"]),
-        (&[0], crowd.as_str(), vec!["refused_rate", "refused_address", "refused_unproven", "timed_out"]),
+        (&[0], hog.as_str(), vec!["refused_rate", "refused_address", "refused_unproven", "timed_out"]),
         (&[0], rubbish.as_str(), vec!["bad_greeting"]),
         (&[0, 1, 2], stuck.as_str(), vec!["session_silent"]),
     ] {

@@ -52,6 +52,6 @@ async fn minions_that_were_away_get_what_is_queued_for_them_once_and_nothing_tha
     let starts = std::fs::read_to_string(&marks)?;
     assert_eq!(starts.lines().count(), 2, "each of the two started it once");
     let view = jobs::look_up(&mut client, short).await?;
-    assert!(view.returns.is_empty(), "nobody ran what had expired: {view:?}");
+    assert!(view.returns.is_empty(), "no minion ran what had expired: {view:?}");
     Ok(())
 }

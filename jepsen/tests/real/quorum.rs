@@ -1,4 +1,4 @@
-//! Without a majority nothing is acknowledged, and everybody says so.
+//! Without a majority nothing is acknowledged, and clients are told why.
 
 use saltern_jepsen::real::{Wish, World, said};
 use saltern_lab::fleet::jobs;

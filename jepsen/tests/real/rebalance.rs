@@ -1,5 +1,5 @@
 //! A fourth master joins three that work, and about a quarter of the fleet comes to work through it by itself, while one job after the
-//! other runs on everybody: none of their returns is lost, and none comes twice.
+//! other runs on every minion: none of their returns is lost, and none comes twice.
 //!
 //! The minions are a swarm, which counts by itself how often each job began on each minion. They are told of three masters; of the
 //! fourth one they hear from the directory.
@@ -22,7 +22,7 @@ const PART: std::ops::RangeInclusive<usize> = 3..=31;
 /// Pause between two jobs.
 const JOB_EVERY: Duration = Duration::from_millis(500);
 
-/// Nobody moved for so many jobs: it is over. A master calls its minions home ten times a second.
+/// No minion moved for so many jobs: it is over. A master calls its minions home ten times a second.
 const STILL_JOBS: usize = 6;
 
 /// Timing that a busy machine keeps: masters that choose another one start anew, and their minions are elsewhere meanwhile.
@@ -38,7 +38,7 @@ async fn about_a_quarter_of_the_minions_come_to_a_master_that_joins_and_nothing_
     let output = world.saltern(&[0], &["config", "set", "failback_seconds", "1"])?;
     ensure!(output.status.code() == Some(0), "{}", said(&output));
     let mut swarm = swarm::attach(&world, MINIONS, "standby_delay_ms_max: 500\n").await?;
-    swarm.wait("a second session of everybody", SETTLE, |figures| figures.standby == MINIONS).await?;
+    swarm.wait("all standby sessions", SETTLE, |figures| figures.standby == MINIONS).await?;
 
     world.cluster.fleet.masters.push(fourth);
     let token = world.cluster.join_token(1).await?;
@@ -64,7 +64,7 @@ async fn about_a_quarter_of_the_minions_come_to_a_master_that_joins_and_nothing_
     );
     ensure!(PART.contains(&here), "{here} of {MINIONS} minions are no quarter");
     let called = world.figure(3, "saltern_minion_moves_total{reason=\"failback\"}")?;
-    // Somebody may have come because its master was lost to it: that happens on a busy machine.
+    // A minion may have come because its master was lost to it: that happens on a busy machine.
     ensure!(called > 0.0, "{here} minions came to {name}, and it called none of them");
 
     for jid in &jids {

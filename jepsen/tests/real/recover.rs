@@ -1,5 +1,5 @@
-//! Two of three disks are gone for good: the survivor says what it holds and what nobody can know, carries on alone with every
-//! entry that it held, and its minions come back. Whoever was lost and returns is refused.
+//! Two of three disks are gone for good: the survivor says what it holds and what it cannot know, carries on alone with every
+//! entry that it held, and its minions come back. A lost master that returns is refused.
 
 use crate::carried::{Writer, job_of, master_command};
 use anyhow::{Context, ensure};
@@ -77,7 +77,7 @@ async fn a_lost_quorum_is_recovered_with_every_entry_that_the_survivor_held() ->
     let lost: Vec<usize> = (0..3).filter(|number| *number != survivor).collect();
     let keys = world.cluster.client(survivor).get::<Vec<KeyView>>("/v1/keys", "").await?.value;
 
-    // One more write reaches the survivor's disk and no other: nobody ever hears what became of it.
+    // One more write reaches the survivor's disk and no other: the client never hears what became of it.
     for number in &lost {
         world.cluster.fleet.masters[*number].process.as_ref().context("it runs")?.freeze();
     }
@@ -92,7 +92,7 @@ async fn a_lost_quorum_is_recovered_with_every_entry_that_the_survivor_held() ->
         std::fs::rename(&data, data.with_file_name("returns"))?;
     }
 
-    // The plan: not while it runs; then what is held, what is brought back, what nobody can know.
+    // The plan: not while it runs; then what is held, what is brought back, what the survivor cannot know.
     let running = master_command(&world, survivor, &["recover", "plan"])?;
     ensure!(running.status.code() == Some(75), "{}", said(&running));
     world.kill_master(survivor)?;
@@ -148,7 +148,7 @@ async fn a_lost_quorum_is_recovered_with_every_entry_that_the_survivor_held() ->
     ensure!(status.cluster.to_string() == cluster && status.ca_fingerprint.to_string() == world.cluster.ca_fingerprint);
     let mut client = world.cluster.client(survivor);
     let settings = client.get::<Value>("/v1/config", "").await?.value;
-    ensure!(settings["job_ttl_ms"] == last, "the write that nobody heard of is gone: {settings}");
+    ensure!(settings["job_ttl_ms"] == last, "the unacknowledged write is gone: {settings}");
     for write in &acknowledged.jobs {
         jobs::look_up(&mut client, write.what).await.with_context(|| format!("{write:?} is lost"))?;
     }
@@ -160,7 +160,7 @@ async fn a_lost_quorum_is_recovered_with_every_entry_that_the_survivor_held() ->
 
     returns_in_vain(&mut world, survivor, &lost).await?;
 
-    // New ones join, under ids that nobody had.
+    // New ones join, under fresh ids.
     let known = world.cluster.client(survivor).get::<ClusterStatus>("/v1/cluster/status", "").await?.value;
     ensure!(known.members.len() == 1, "{known:?}");
     let token = world.saltern(&[survivor], &["cluster", "join-token", "--uses", "2"])?;
@@ -176,7 +176,7 @@ async fn a_lost_quorum_is_recovered_with_every_entry_that_the_survivor_held() ->
     Ok(())
 }
 
-/// A lost master comes back with its old disk: the survivor does not speak to it, it serves nobody, and it does not get a
+/// A lost master comes back with its old disk: the survivor does not speak to it, it serves no minion, and it does not get a
 /// new id for its old name. When a whole majority of them does, minions that have met the survivor do not obey them.
 async fn returns_in_vain(world: &mut World, survivor: usize, lost: &[usize]) -> anyhow::Result<()> {
     for number in lost {
@@ -188,7 +188,7 @@ async fn returns_in_vain(world: &mut World, survivor: usize, lost: &[usize]) -> 
     let data = world.cluster.fleet.masters[lost[0]].data();
     std::fs::remove_dir_all(&data)?;
     copy(&data.with_file_name("returns"), &data)?;
-    // The survivor stands still: nobody tells the lost ones that they are of the past, and only minions can know it.
+    // The survivor stands still: no master tells the lost ones that they are of the past, and only minions can know it.
     world.cluster.fleet.masters[survivor].process.as_ref().context("it runs")?.freeze();
     for number in lost {
         world.start_master(*number)?;

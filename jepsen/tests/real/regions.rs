@@ -1,4 +1,4 @@
-//! Three masters, 100 ms from each other: how long a commit takes, that nobody is elected without need, that a profile which
+//! Three masters, 100 ms from each other: how long a commit takes, that no leader is elected without need, that a profile which
 //! does not fit is refused, that the forecast of a loss comes true, and that the region which is to lead gets the leadership
 //! back.
 
@@ -79,7 +79,7 @@ fn is_measured(status: &ClusterStatus) -> bool {
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_cluster_over_three_regions_does_what_was_foretold() -> anyhow::Result<()> {
     let clock = SystemClock::new();
-    // Nobody says anything about distance: the first master begins as in one site, and all of them start anew, one after the
+    // The configuration says nothing about distance: the first master begins as in one site, and all of them start anew, one after the
     // other, once it is known how far they are apart.
     let mut world = far_apart("preferred_region: eu\n").await?;
     let relayed = world.cluster.fleet.relay.as_ref().map_or(0, |relay| relay.connections());
@@ -88,14 +88,14 @@ async fn a_cluster_over_three_regions_does_what_was_foretold() -> anyhow::Result
     let patience = Duration::from_secs(90);
     for asked in 1..3 {
         let slower = until(&world, asked, "every master to run with the profile geo", patience, runs_geo).await?;
-        // Whether one in a hundred probes is late says something of this machine while everybody starts, nothing of the ways.
+        // Whether one in a hundred probes is late says something of this machine while the masters start, nothing of the links.
         assert_eq!(voters(&slower), 3);
     }
     // The last one handed over before it started anew; its region gets the leadership back.
     let settled = |status: &ClusterStatus| runs_geo(status) && is_measured(status) && leads_in(status, "eu");
     let before = until(&world, 0, "every way to be measured, and eu to lead", patience, settled).await?;
 
-    // Nobody is nearer than the relay lets it be; how much longer a way is says how busy this machine is.
+    // No peer is nearer than the relay lets it be; how much longer a round trip is says how busy this machine is.
     for member in before.members.iter().filter(|member| member.round_trip.is_some()) {
         let way = member.round_trip.expect("filtered");
         assert!(way.p50_us >= 100_000, "{}: {way:?}", member.name);
@@ -108,7 +108,7 @@ async fn a_cluster_over_three_regions_does_what_was_foretold() -> anyhow::Result
     let fitting = ["set the profile geo", "no profile bears more than 250 ms"];
     assert!(fitting.iter().any(|fitting| said(&refused).contains(fitting)), "{}", said(&refused));
 
-    // Commits take a round trip, under load nobody is elected, and the load goes on while that is looked at.
+    // Commits take a round trip, under load there is no election, and the load goes on while that is looked at.
     let load = WriteProbe::start(world.cluster.client(0), clock.clone());
     let mut client = world.cluster.client(0);
     let mut commits = Vec::new();
@@ -143,7 +143,7 @@ async fn a_cluster_over_three_regions_does_what_was_foretold() -> anyhow::Result
     tokio::time::sleep(Duration::from_secs(6)).await;
     let rested = world.cluster.client(2).get::<ClusterStatus>("/v1/cluster/status", "consistent=true").await?.value;
     assert_eq!((rested.term, &rested.leader), (led.term, &led.leader), "no election without need");
-    assert!(candidates.contains(&led.leader.as_deref().unwrap_or("nobody")), "{:?}", led.leader);
+    assert!(candidates.contains(&led.leader.as_deref().unwrap_or("(none)")), "{:?}", led.leader);
 
     // Without the dead master a second loss would be too much, and the forecast says so.
     let lose: Answer<saltern_wire::api::Forecast> =
@@ -160,7 +160,7 @@ async fn a_cluster_over_three_regions_does_what_was_foretold() -> anyhow::Result
     assert_eq!(
         Settings::default().preferred_region,
         "",
-        "nobody leads because of its region unless an operator says so"
+        "no master leads because of its region unless an operator says so"
     );
     Ok(())
 }

@@ -1,4 +1,4 @@
-//! What a small operator reads, what one minion reads of another, and that what was revoked or signed out of is over.
+//! What a limited operator reads, what one minion reads of another, and that revoking and signing out end access.
 
 use crate::api::{saltern, text};
 use crate::shell::{Shell, judge};
@@ -47,7 +47,7 @@ async fn targets_bound_what_is_read_and_mine_values_have_readers() -> anyhow::Re
     let jid = jid_in(&jid)?.to_string();
     jobs::wait(&mut world.cluster.client(0), jid.parse()?, PATIENCE).await?;
     root(&["run", "minion-2", "mine.send", "api_key", SECRET, "mine_function=test.echo", "allow_tgt=minion-2"])?;
-    root(&["run", "minion-2", "mine.send", "open", "for-everybody", "mine_function=test.echo"])?;
+    root(&["run", "minion-2", "mine.send", "open", "for-all-minions", "mine_function=test.echo"])?;
 
     let operator = ["ci", "--role", "operator", "--function", "test.*", "--target", "minion-1"];
     let viewer = ["eve", "--role", "viewer", "--target", "minion-1"];
@@ -76,8 +76,8 @@ async fn targets_bound_what_is_read_and_mine_values_have_readers() -> anyhow::Re
     // One minion reads what another lets it read.
     let read = |minion: &str, name: &str| root(&["run", minion, "mine.get", "*", name, "-o", "json"]);
     ensure!(read("minion-2", "api_key")?.contains(SECRET), "its own reader does");
-    ensure!(!read("minion-1", "api_key")?.contains(SECRET), "nobody else does");
-    ensure!(read("minion-1", "open")?.contains("for-everybody"), "without readers, all do");
+    ensure!(!read("minion-1", "api_key")?.contains(SECRET), "no other minion does");
+    ensure!(read("minion-1", "open")?.contains("for-all-minions"), "without readers, all do");
     ensure!(root(&["mine", "get", "*", "api_key", "-o", "json"])?.contains(SECRET), "operators do");
     Ok(())
 }
@@ -112,9 +112,9 @@ async fn what_was_revoked_or_signed_out_of_is_over() -> anyhow::Result<()> {
 
     let with = |token: &str| format!("GET /metrics HTTP/1.1\r\nAuthorization: Bearer {token}");
     assert_eq!(status(&ask(&world, "GET /metrics HTTP/1.1", "").await?), "401");
-    ensure!(ask(&world, &with(&bearer), "").await?.contains("# EOF"), "whoever has a token reads them");
+    ensure!(ask(&world, &with(&bearer), "").await?.contains("# EOF"), "any token holder reads them");
 
-    // Somebody signs in, a thief copies the cookie, and the owner signs out.
+    // An operator signs in, a thief copies the cookie, and the owner signs out.
     let signed_in = ask(&world, "POST /ui/login HTTP/1.1", &format!("token={bearer}")).await?;
     assert_eq!(status(&signed_in), "303", "{signed_in}");
     let cookie = format!("Cookie: __Host-saltern={}", between(&signed_in, "__Host-saltern=", ";")?);

@@ -1,5 +1,5 @@
 //! A rolling restart under load: every master is drained, ended, started again and given minions again, one after the other, while
-//! jobs are submitted all the time. No job fails, no return is lost, nothing starts twice, and nobody has to hurry.
+//! jobs are submitted all the time. No job fails, no return is lost, and nothing starts twice.
 //!
 //! Most minions are a swarm, which counts its own starts; a few are real processes, whose jobs leave their marks on the disk.
 
@@ -42,11 +42,11 @@ async fn every_master_is_restarted_in_turn_and_no_job_of_a_constant_stream_notic
         let took = restart(&mut world, number, &clock).await.with_context(|| format!("master {}", number + 1))?;
         println!("master {} drained and ended within {:.1} s", number + 1, took.as_secs_f64());
     }
-    // Another moment of work with everybody there.
+    // Another moment of work with every master there.
     tokio::time::sleep(4 * EVERY).await;
     stop.cancel();
     let (submitted, marks) = (stream.await??, marking.await??);
-    println!("{} jobs for everybody, {} for real minions", submitted.len(), marks.submitted.len());
+    println!("{} jobs for all minions, {} for real minions", submitted.len(), marks.submitted.len());
     ensure!(submitted.len() >= 6 && marks.submitted.len() >= 6, "there was no stream");
     settle(&world, &mut swarm, &submitted).await?;
     let figures = swarm.figures().await?;
@@ -86,7 +86,7 @@ async fn attach(world: &World, extra: String) -> anyhow::Result<Swarm> {
     Ok(swarm)
 }
 
-/// Jobs for everybody, until it is stopped. One that is not taken is a failure of the whole: the client asks every master by
+/// Jobs for all minions, until it is stopped. One that is not taken is a failure of the whole: the client asks every master by
 /// itself.
 async fn stream(mut client: saltern_client::Client, stop: CancellationToken) -> anyhow::Result<Vec<Submitted>> {
     let mut submitted = Vec::new();
@@ -153,7 +153,7 @@ async fn cli(world: &World, masters: &[usize], arguments: &[&str]) -> anyhow::Re
     Ok(output.await??)
 }
 
-/// Every job of the stream is answered by everybody, with success, the same at every master; and ran once.
+/// Every job of the stream is answered by every minion, with success, the same at every master; and ran once.
 async fn settle(world: &World, swarm: &mut Swarm, submitted: &[Submitted]) -> anyhow::Result<()> {
     for job in submitted {
         let mut first = None;

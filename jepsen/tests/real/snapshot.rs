@@ -1,4 +1,4 @@
-//! A master that was away for so long that the log has gone on without it comes back by a snapshot, and nobody else notices;
+//! A master that was away for so long that the log has gone on without it comes back by a snapshot, and the others work on;
 //! one whose state is not that of the others notices by itself.
 
 use anyhow::{Context, ensure};
@@ -147,7 +147,7 @@ async fn a_master_that_was_away_comes_back_by_a_snapshot_that_is_interrupted_whi
     let limit = figure(&world, leader, "saltern_heartbeat_limit_seconds")?;
     let late = figure(&world, leader, "saltern_heartbeats_unanswered_total")? - unanswered;
     println!("the longest heartbeat took {:.1} ms, {:.0} ms are allowed; {late} came late", longest * 1e3, limit * 1e3);
-    // Where the machine let heartbeats be in time, nobody had a reason to elect anybody.
+    // Where the machine let heartbeats be in time, there was no reason for an election.
     let same = (after.term, &after.leader) == (status.term, &status.leader);
     ensure!(same || late > 0.0 || longest >= limit, "an election without a reason: {after:?}");
     Ok(())
@@ -208,7 +208,7 @@ async fn a_master_whose_state_is_not_that_of_the_others_stops_and_comes_back() -
     let checked = command(&world, odd, &["check"])?;
     ensure!(checked.status.code() == Some(0), "nothing by itself tells: {}", said(&checked));
 
-    // Somebody who owes an answer lets time pass: every tick compares.
+    // A minion that owes an answer lets time pass: every tick compares.
     world.cluster.fleet.minions[0].process.take().context("it runs")?.kill();
     jobs::submit(&mut world.cluster.client_of(&others), &job).await?;
     world.start_master(odd)?;

@@ -1,4 +1,4 @@
-//! Minions that hold a second session with another master: their master is killed or frozen in the middle of jobs, or an operator
+//! Minions that hold a standby session with another master: their master is killed or frozen in the middle of jobs, or an operator
 //! sends them elsewhere, and every one of them works again, with nothing lost and nothing started twice.
 
 use anyhow::{Context, ensure};
@@ -49,12 +49,12 @@ enum Fault {
 async fn suffer(world: &mut World, fault: Fault) -> anyhow::Result<()> {
     let number = match fault {
         Fault::Killed => busiest(world).await?,
-        // The others have to find a leader before they can let anybody in.
+        // The others have to find a leader before they can let a minion in.
         Fault::Frozen => world.leader(0).await?,
     };
     let others = others_of(number);
     let name = world.cluster.fleet.masters[number].name.clone();
-    // One that has just started hears within seconds where everybody is.
+    // One that has just started hears within seconds where every minion is.
     let known = |list: &MinionList| list.minions.iter().all(|view| view.presence == Presence::Connected);
     world.cluster.wait(others[0], "every minion to be known", "/v1/minions", known).await?;
     let output = world.saltern(&others, &["minion", "move", "minion-[1-3]", "--to", &name])?;
@@ -90,11 +90,11 @@ async fn suffer(world: &mut World, fault: Fault) -> anyhow::Result<()> {
         Fault::Frozen => {
             let told = world.cluster.fleet.minions.iter().filter(|minion| {
                 let log = std::fs::read_to_string(minion.folder.join("log")).unwrap_or_default();
-                log.contains("others say that it does not answer")
+                log.contains("other masters report this master as down")
             });
             let told = told.count();
             println!("{told} minions were told by others");
-            ensure!(told > 0, "nobody was told: they all noticed by themselves");
+            ensure!(told > 0, "no minion was told: they all noticed by themselves");
             process_of(world, number)?.thaw();
         }
     }
@@ -121,7 +121,7 @@ async fn an_operator_sends_minions_elsewhere_in_the_middle_of_jobs_and_hears_who
     started(&burst).await?;
     let watching = watch(&world, number)?;
 
-    // Everybody, those who are there already included.
+    // All minions, those that are there already included.
     let there = attached_to(&world, number, number).await?.len();
     let output = world.saltern(&[0, 1, 2], &["minion", "move", "minion-*", "--to", &to])?;
     ensure!(output.status.code() == Some(0), "{}", said(&output));
@@ -133,7 +133,7 @@ async fn an_operator_sends_minions_elsewhere_in_the_middle_of_jobs_and_hears_who
     let event: serde_json::Value = serde_json::from_slice(&event.stdout)?;
     ensure!(event["data"]["minions"][0]["to"] == to.as_str(), "{event}");
 
-    // Back, without a word where to: each chooses, and nobody stays. Who asks twice asks for what is so already.
+    // Back, without a destination: each minion chooses one, and none stays. Repeating the request changes nothing.
     burst.submit(&mut world.cluster.client(0)).await?;
     let output = world.saltern(&[1], &["minion", "move", "minion-1", "minion-2"])?;
     ensure!(output.status.code() == Some(0), "{}", said(&output));
@@ -162,7 +162,7 @@ async fn an_operator_sends_minions_elsewhere_in_the_middle_of_jobs_and_hears_who
     columns(&mut world, others[0]).await
 }
 
-/// Whoever cannot take minions is named, with what to do.
+/// A master that cannot take minions is named, with what to do.
 async fn refused(world: &mut World, number: usize, others: [usize; 2]) -> anyhow::Result<()> {
     let name = |world: &World, number: usize| world.cluster.fleet.masters[number].name.clone();
     let (draining, dead) = (name(world, others[1]), name(world, number));
@@ -173,7 +173,7 @@ async fn refused(world: &mut World, number: usize, others: [usize; 2]) -> anyhow
         ensure!(parts.iter().all(|part| words.contains(part)), "{arguments:?}: {words}");
         Ok(())
     };
-    check(world, &["minion", "move", "mail-*"], 2, &["no accepted minion matches \"mail-*\"", "nobody was moved"])?;
+    check(world, &["minion", "move", "mail-*"], 2, &["no accepted minion matches \"mail-*\"", "was moved"])?;
     let known = ["there is no master \"m9\"", &draining, &dead];
     check(world, &["minion", "move", "minion-1", "--to", "m9"], 1, &known)?;
     let output = world.saltern(&[others[0]], &["cluster", "drain", &draining, "--yes"])?;

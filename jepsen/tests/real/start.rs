@@ -68,7 +68,7 @@ async fn a_used_port_and_a_used_folder_are_named() -> anyhow::Result<()> {
     assert_refused(&master(&["run"], &second), 75, &["data", "in use"]);
     assert!(world.cluster.fleet.first_dead().is_none(), "the first master goes on");
 
-    // The same ports, after the first master has ended: somebody else listens on each in turn.
+    // The same ports, after the first master has ended: another program listens on each in turn.
     let address = world.cluster.fleet.masters[0].address;
     world.kill_master(0)?;
     for port in [ports.publish, ports.session, ports.mesh, ports.api] {

@@ -1,4 +1,4 @@
-//! Three hundred minions change masters and nobody notices: every job of a burst is answered by all of them, once, although the
+//! Three hundred minions change masters without a loss: every job of a burst is answered by all of them, once, although the
 //! master with the most of them is killed in the middle.
 //!
 //! The minions are a swarm (`saltern-swarm`): real sessions, keys and journals in one process. It counts by itself how often
@@ -29,8 +29,8 @@ async fn three_hundred_minions_change_masters_and_nothing_is_lost_or_doubled() -
     let mut swarm = attach(&mut world, &mut steps).await?;
     ping(&world, &mut steps).await?;
 
-    let figures = swarm.wait("a second session of everybody", SETTLE, |figures| figures.standby == MINIONS).await?;
-    steps.end("everybody has a second session");
+    let figures = swarm.wait("all standby sessions", SETTLE, |figures| figures.standby == MINIONS).await?;
+    steps.end("every minion has a standby session");
     let attempts = figures.attempts;
     let (name, orphans) = figures.masters.iter().max_by_key(|(_, count)| **count).context("attached somewhere")?;
     let number = world.cluster.fleet.masters.iter().position(|master| master.name == *name).context("one of ours")?;
@@ -52,7 +52,7 @@ async fn three_hundred_minions_change_masters_and_nothing_is_lost_or_doubled() -
     let moved =
         |figures: &saltern_wire::swarm::Figures| figures.ready == MINIONS && !figures.masters.contains_key(name);
     swarm.wait("every minion to work through a survivor", SETTLE, moved).await?;
-    steps.end("a master is killed in the middle of jobs, and everybody works through a survivor");
+    steps.end("a master is killed in the middle of jobs, and every minion works through a survivor");
     // Those of the dead master had a second session; one attempt each would be fair, none is better.
     let attempts = swarm.figures().await?.attempts - attempts;
     ensure!(attempts <= *orphans as u64, "{attempts} attempts of {orphans} minions to find another master");
@@ -93,12 +93,12 @@ async fn three_hundred_minions_change_masters_and_nothing_is_lost_or_doubled() -
     Ok(())
 }
 
-/// All masters die while a job runs on everybody, and start again at once.
+/// All masters die while a job runs on every minion, and start again at once.
 async fn restart_all(world: &mut World, swarm: &mut Swarm, steps: &mut Steps) -> anyhow::Result<()> {
     let sleep = jobs::for_all("test.sleep", &[serde_json::json!(0.5)]);
     let jid = jobs::submit(&mut world.cluster.client(0), &sleep).await?.jid;
-    swarm.wait("everybody to have begun it", SETTLE, |figures| figures.jobs == ((JOBS + 1) * MINIONS) as u64).await?;
-    steps.end("a job runs on everybody");
+    swarm.wait("every minion to begin it", SETTLE, |figures| figures.jobs == ((JOBS + 1) * MINIONS) as u64).await?;
+    steps.end("a job runs on every minion");
     let lost = swarm.figures().await?.lost;
     for number in 0..3 {
         world.kill_master(number)?;
@@ -107,9 +107,9 @@ async fn restart_all(world: &mut World, swarm: &mut Swarm, steps: &mut Steps) ->
         world.start_master(number)?;
     }
     let all = MINIONS as u64;
-    swarm.wait("everybody to have noticed", SETTLE, |figures| figures.lost >= lost + all).await?;
-    swarm.wait("everybody to be back", SETTLE, |figures| figures.ready == MINIONS).await?;
-    steps.end("all masters are killed and started, and everybody is back");
+    swarm.wait("every minion to have noticed", SETTLE, |figures| figures.lost >= lost + all).await?;
+    swarm.wait("every minion to be back", SETTLE, |figures| figures.ready == MINIONS).await?;
+    steps.end("all masters are killed and started, and every minion is back");
     let view = jobs::wait(&mut world.cluster.client(0), jid, SETTLE).await?;
     steps.end("the job that ran meanwhile is answered by all");
     ensure!(is_whole(&view), "{jid}: {:?}", view.missing.iter().take(3).collect::<Vec<_>>());
@@ -143,13 +143,13 @@ async fn attach(world: &mut World, steps: &mut Steps) -> anyhow::Result<Swarm> {
     Ok(swarm)
 }
 
-/// Everybody answers a ping, and the group does not notice: no election comes of it while heartbeats are in time.
+/// Every minion answers a ping, and the group does not notice: no election comes of it while heartbeats are in time.
 async fn ping(world: &World, steps: &mut Steps) -> anyhow::Result<()> {
     for _ in 0..RESTLESS_MAX {
         let before = Group::look(world)?;
         let view = jobs::run(&mut world.cluster.client(0), &jobs::for_all("test.ping", &[]), SETTLE).await?;
         ensure!(is_whole(&view), "missing: {:?}", view.missing.iter().take(3).collect::<Vec<_>>());
-        steps.end("everybody has answered a ping, and all of it is committed");
+        steps.end("every minion has answered a ping, and all of it is committed");
         let after = Group::look(world)?;
         let (elections, unanswered) = (after.term - before.term, after.unanswered - before.unanswered);
         println!(
@@ -188,8 +188,8 @@ impl Group {
     }
 }
 
-/// Says how long each step took. Their bounds are far away, so that a busy machine fails none of them; whoever reads the figures
-/// sees what has become slow.
+/// Says how long each step took. Their bounds are far away, so that a busy machine fails none of them; the figures
+/// show what has become slow.
 struct Steps {
     clock: SystemClock,
     began: Duration,
@@ -262,7 +262,7 @@ async fn a_swarm_storms_on_command() -> anyhow::Result<()> {
     let error = swarm.order("melt").await.expect_err("there is no such order").to_string();
     ensure!(error.contains("is no order"), "{error}");
     swarm.quit().await?;
-    // The same folder, the same keys: nobody has to be accepted again.
+    // The same folder, the same keys: no minion has to be accepted again.
     let mut swarm = Swarm::start(&wanted)?;
     let figures = swarm.wait("every minion to work again", SETTLE, |figures| figures.ready == FEW).await?;
     ensure!(figures.pending == 0);

@@ -42,7 +42,7 @@ async fn heard(world: &World) -> anyhow::Result<()> {
 
 /// With every real master away, the thief comes up where the stolen one was. Both minions come to it, the one that ran all the time
 /// and the one that starts now (`visitors`: unless a higher generation has the first one refuse it at once); neither obeys. Then the
-/// masters `back` return, and everybody works for them.
+/// masters `back` return, and both minions work for them.
 async fn gets_nothing(world: &mut World, loot: &Path, back: &[usize], visitors: usize) -> anyhow::Result<()> {
     for number in back {
         world.kill_master(*number)?;

@@ -1,4 +1,4 @@
-//! What those hear who watch over real processes: Prometheus, systemd, and whoever reads logs.
+//! What real processes tell Prometheus, systemd and their logs.
 
 use anyhow::{Context, ensure};
 use saltern_jepsen::real::{Wish, World};

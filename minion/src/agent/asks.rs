@@ -1,4 +1,4 @@
-//! What functions of the agent ask of its state, and the answers.
+//! Answers the requests that the agent's own functions make of its state.
 
 use super::core::Core;
 use super::loop_handle::Ask;

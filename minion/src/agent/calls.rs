@@ -1,7 +1,7 @@
 //! Calls to the master: what is asked next, what is on its way, and what an answer means.
 //!
-//! **Invariants.** What a call carries waits again when the call has no answer, was refused for now, or its session ended;
-//! every call is harmless to repeat. Between refusals the minion waits, longer each time, with full jitter.
+//! **Invariants.** A call's payload is queued again if the call gets no answer, is refused for now, or loses its session; every call is
+//! idempotent. After a refusal the minion backs off, longer each time, with full jitter.
 
 use super::core::Core;
 use super::inside::Failed;
@@ -321,7 +321,7 @@ impl Core {
     fn handle_invalid(&mut self, purpose: Purpose, reason: &str) {
         match purpose {
             Purpose::Accept(jids) => {
-                tracing::warn!(reason, "the master does not want to hear that jobs were accepted");
+                tracing::warn!(reason, "the master refused the report of accepted jobs");
                 self.to_accept.retain(|jid| !jids.contains(jid));
             }
             Purpose::Return(flight, charge) => {

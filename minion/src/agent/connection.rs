@@ -148,7 +148,7 @@ impl Connection {
         }
     }
 
-    /// Frames of the standing subscription that were refused.
+    /// Frames of the current subscription that were refused.
     pub(super) fn frames_refused(&self) -> RefusedFrames {
         match &self.fanout {
             FanoutState::Open(subscriber) => subscriber.refused(),

@@ -112,7 +112,7 @@ pub(super) struct Core {
     pub(super) ended: mpsc::UnboundedSender<JobId>,
 }
 
-/// What the loop listens to besides.
+/// The loop's other inputs.
 pub(super) struct Inlets {
     pub(super) asks: mpsc::Receiver<Ask>,
     pub(super) ended: mpsc::UnboundedReceiver<JobId>,

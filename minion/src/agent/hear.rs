@@ -1,4 +1,4 @@
-//! What a master says, and what follows.
+//! Handles the messages that a master sends.
 
 use super::connection::Connection;
 use super::core::Core;
@@ -88,7 +88,7 @@ impl Core {
         match self.rules.trust.place(&connection.certificate) {
             Place::Absent => "it is not in the directory of masters and brought no newer one".into(),
             Place::FirstContact => "it brought no directory of masters".into(),
-            Place::Listed => "no majority of the masters said through it which directory is the newest".into(),
+            Place::Listed => "it brought no proof from a majority that its directory is the newest".into(),
         }
     }
 
@@ -119,7 +119,7 @@ impl Core {
                 if connection.hold(other) {
                     Fate::Stay
                 } else {
-                    Fate::Leave("it says a lot before it has shown that it is in the newest directory".into())
+                    Fate::Leave("it sent too many messages before proving that it is in the newest directory".into())
                 }
             }
             ToMinion::KeyStatus(standing) => {
@@ -178,7 +178,7 @@ impl Core {
             }
             Ok(Some(kept)) => {
                 if let Err(error) = self.folder.keep_directory(&kept) {
-                    tracing::error!(%error, "the directory of masters is not kept over a restart");
+                    tracing::error!(%error, "the directory of masters could not be saved");
                 }
                 if self.rules.trust.generation() != generation {
                     self.facts.handle_generation();

@@ -1,4 +1,4 @@
-//! How functions that the agent carries out itself ask the agent's loop for what only it has.
+//! The handle through which the agent's own functions send requests to its loop.
 
 use super::inside::Failed;
 use crate::config::MineFunction;
@@ -15,7 +15,7 @@ use tokio::sync::{mpsc, oneshot};
 pub(super) enum Ask {
     /// Report these mine values; told when they are committed.
     Report(Vec<(String, Option<Value>)>, Waiter),
-    /// Report these mine values as far as they changed; nobody waits.
+    /// Report those of these mine values that changed; the caller does not wait for the commit.
     ReportChanged(Vec<(String, Option<Value>)>),
     /// Which functions have values in the mine.
     MineNames(oneshot::Sender<Vec<String>>),

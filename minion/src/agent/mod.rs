@@ -1,14 +1,14 @@
-//! The agent: one loop that keeps a minion attached to a master, takes jobs, and brings their outcomes home.
+//! The agent: one loop that keeps a minion attached to a master, takes jobs, and delivers their outcomes.
 //!
 //! ```text
 //!              ┌────────────────────────── run: the loop ──────────────────────────┐
 //!   master ◀──▶│ connection   session + fan-out of one attached master             │
-//!  another ◀──▶│ beside       the session that waits, and moves                    │
+//!  another ◀──▶│ standby      the standby session, and moves                       │
 //!              │ core         rules, journal, outbox, delivery: what is decided    │──▶ executor (supervisors)
 //!              │ outcomes     what is over: to the disk, and off it once committed │
 //!              │ calls        what is asked of the master, and its answers         │
 //!              │ hear         what the master says; standstill: how old that may be│
-//!              └── desk ◀── inside: mine.*, saltutil.*, grains.setval ─────────────┘
+//!              └── loop_handle ◀── inside: mine.*, saltutil.*, grains.setval ──────┘
 //! ```
 //!
 //! **Invariants.** One task owns all state; nothing is shared. What was decided is on disk before it is done, and what was

@@ -61,7 +61,7 @@ impl Core {
             self.put(jid, *outcome);
             return;
         }
-        // A job with an outcome is over, whoever still holds its lock. One without is looked at in this order: living first,
+        // A job with an outcome is over, even if its lock is still held. One without is looked at in this order: living first,
         // outcome second, because a supervisor writes the outcome and dies, never the other way round.
         if self.notice(jid) {
             return;
@@ -74,7 +74,7 @@ impl Core {
         }
     }
 
-    /// Takes up the outcome that somebody wrote, if there is one. Whether there is nothing more to do now.
+    /// Picks up the job's outcome from the outbox, if there is one. True if there is nothing more to do now.
     fn notice(&mut self, jid: JobId) -> bool {
         match self.outbox.notice(jid) {
             Ok(false) => false,
@@ -164,7 +164,7 @@ impl Core {
         if matches!(self.rules.ledger().get(jid), Some(Known::Settled { .. }))
             && let Err(error) = self.folder.forget_job(jid)
         {
-            tracing::warn!(%jid, %error, "the marks of a job stay");
+            tracing::warn!(%jid, %error, "the marker files of a job could not be removed");
         }
         Ok(())
     }

@@ -1,5 +1,5 @@
-//! The loop: chooses a master, attaches, listens to everything at once, and moves on when the master is gone: to the session
-//! that waits beside ([`super::standby`]), or to the next master.
+//! The loop: chooses a master, attaches, listens to everything at once, and moves on when the master is gone: to the standby
+//! session ([`super::standby`]), or to the next master.
 
 use super::connection::{Connection, Event};
 use super::core::{Core, Inlets};
@@ -122,7 +122,7 @@ pub(super) async fn run(
         }
     }
     if let Err(error) = this.core.journal.rewrite(this.core.rules.ledger()) {
-        tracing::warn!(%error, "the journal was not shortened");
+        tracing::warn!(%error, "the journal could not be compacted");
     }
     tracing::info!(running = this.core.running.len(), "stopped; supervised jobs go on");
 }
@@ -132,7 +132,7 @@ impl Loop {
     fn note_time(&mut self, due: Duration) -> Duration {
         let now = self.core.io.clock.monotonic();
         if let Some(lasted) = self.core.standstill.handle_awake(due, now) {
-            tracing::warn!(lasted_ms = lasted.as_millis(), "stood still: what was offered meanwhile may be over");
+            tracing::warn!(lasted_ms = lasted.as_millis(), "the process stood still: offers sent meanwhile may have expired");
         }
         now
     }
@@ -399,7 +399,7 @@ fn name_of(connection: &Connection) -> Attached {
     }
 }
 
-/// Opens a session with whoever answers at `address`. A name is looked up anew each time.
+/// Opens a session with the master at `address`. A name is looked up anew each time.
 pub(super) fn dialling(core: &mut Core, address: &Address) -> BoxFuture<'static, Result<Session, Missed>> {
     let credentials = MinionCredentials {
         identity: core.identity.clone(),
@@ -415,7 +415,7 @@ pub(super) fn dialling(core: &mut Core, address: &Address) -> BoxFuture<'static,
                 return Err(Missed::Failed(format!("{address}: no connection within {} ms", timeout.as_millis())));
             }
         };
-        // It has answered, and may have a fleet at its door: to begin anew costs both sides more than to wait.
+        // The master has answered and may be busy with a whole fleet: starting over costs both sides more than waiting.
         let session = Session::open_at_slot(link, &credentials, ticket, io.entropy.as_ref(), timeout * 2).await;
         session.map_err(|error| match error {
             SessionError::Slot { slot, .. } => Missed::Slot(slot),

@@ -1,4 +1,4 @@
-//! The second session of a minion, beside the one that it works through.
+//! A minion's standby session: a second one, with another master, ready to replace the primary session.
 //!
 //! ```text
 //!   Waiting ─▶ Dialling ─▶ Open, standby ──────── primary lost, or called dead and silent ─▶ it is the primary one, at once
@@ -9,12 +9,11 @@
 //!      └── lost, refused, no longer the one that is wanted
 //! ```
 //!
-//! **Invariants.** The session that waits gets nothing and says nothing but pings, until it is needed. A move reaches the new
-//! master before it leaves the old one: until the new fan-out stands, the minion works through the old one, and if the new one
-//! does not come to be, it stays. What a dead master's peers say is believed only once that master was asked again.
+//! **Invariants.** The standby session carries only pings until it is needed. A move connects before it disconnects: the minion works
+//! through the old master until the new fan-out is up, and stays there if that fails. When other masters report a master as dead, the
+//! minion pings it once more before believing them.
 //!
-//! **It refuses** a second session with a master that it works through, under whatever name, and one that is not in the
-//! directory.
+//! **It refuses** a standby session with the primary session's master, under any address, or with a master outside the directory.
 
 use super::connection::{Connection, Event};
 use super::core::Core;
@@ -94,7 +93,7 @@ impl Loop {
         }
         let Some(primary) = self.ready_primary() else {
             match &self.standby {
-                // One that waits for a primary session that is none any more is good for nothing.
+                // Drop a standby whose primary session is gone.
                 Standby::Open { purpose: Purpose::Standby { .. }, .. } => self.standby = Standby::none(),
                 Standby::Open { purpose: Purpose::Takeover { .. }, .. } => self.poll_open(None, now),
                 Standby::Waiting { .. } | Standby::Dialling { .. } | Standby::Expected { .. } => {}
@@ -162,8 +161,8 @@ impl Loop {
                         let purpose = Purpose::Standby { preferred: wanted.preferred };
                         return self.dial_standby(wanted, purpose);
                     }
-                    // Nobody else is left, and this one is no master any more.
-                    None => over = Some("it is not to hold sessions".to_owned()),
+                    // No other master is left, and this one is no longer a master.
+                    None => over = Some("it no longer takes sessions".to_owned()),
                 }
             }
             (Purpose::Takeover { .. } | Purpose::Standby { .. }, _) => {}
@@ -241,7 +240,7 @@ impl Loop {
                 return;
             }
             Err(Missed::Failed(error)) => {
-                tracing::debug!(master = %wanted.address, %error, "no second session came to be");
+                tracing::debug!(master = %wanted.address, %error, "could not open a second session");
                 return self.refuse_standby(&wanted.address, Duration::ZERO, now);
             }
         };
@@ -310,12 +309,12 @@ impl Loop {
                     self.credit_standby = Some(bytes);
                     Fate::Stay
                 }
-                ToMinion::Credit { .. } => Fate::Leave("it gives credit to a session that waits".into()),
+                ToMinion::Credit { .. } => Fate::Leave("it gave credit to a standby session".into()),
                 message @ (ToMinion::Grant(_) | ToMinion::Rekey(_) | ToMinion::Offer(_) | ToMinion::Reply { .. }) => {
                     if takes_over.is_some() {
                         self.core.handle_message(connection, message, now)
                     } else {
-                        Fate::Leave("it says what only the master of a primary session says".into())
+                        Fate::Leave("it sent a message that belongs on a primary session".into())
                     }
                 }
             },
@@ -337,12 +336,12 @@ impl Loop {
         }
     }
 
-    /// Others say that `peer` does not answer. If this minion works through it, it asks once more; whoever does not answer then
-    /// is left for the session that waits.
+    /// Other masters report that `peer` does not answer. If it is this minion's primary master, the minion pings it once more, and
+    /// switches to the standby session if no answer comes.
     fn handle_promote(&mut self, peer: MasterId, slot_ms: u64, now: Duration) {
         let Phase::Attached(primary) = &mut self.phase else { return };
         if primary.certificate.master == peer {
-            tracing::info!(master = %peer, slot_ms, "others say that it does not answer: asking it once more");
+            tracing::info!(master = %peer, slot_ms, "other masters report this master as down: pinging it once more");
             primary.vitals.handle_doubt(Duration::from_millis(slot_ms), now);
         }
     }
@@ -386,7 +385,7 @@ impl Loop {
         if let Standby::Expected { wanted, reason, by, .. } = &mut self.standby
             && wish.to.is_none_or(|to| to == wanted.master)
         {
-            // On its way there already: whoever comes before its slot begins anew.
+            // Already moving there: dialling before the slot would lose the place in the queue.
             (*reason, *by) = (wish.reason, wish.by);
             return;
         }
@@ -455,8 +454,8 @@ impl Loop {
 }
 
 impl Core {
-    /// How long to wait before a second session is looked for. The first half belongs to those who look for a first one: whoever has
-    /// just attached, or lost its second one, is seldom the only one.
+    /// How long to wait before opening a standby session. The first half of the range is left to minions that need a primary session: a
+    /// minion that has just attached, or lost its standby, is seldom the only one.
     fn standby_delay(&self) -> Duration {
         let half = self.config.standby_delay_max / 2;
         half + jittered(half, self.random())

@@ -1,7 +1,7 @@
-//! How long this process stood still: stopped by somebody, or its machine had no time for it. Pure.
+//! How long this process stood still: stopped by a signal, or starved of CPU. Pure.
 //!
-//! What masters say lies in buffers meanwhile. An offer says how long it may still be taken, counted from when it was sent, so
-//! what is read after a standstill may be over without saying so.
+//! Meanwhile the masters' messages wait in buffers. An offer's time to live counts from when it was sent, so an offer that is read
+//! after a standstill may already have expired.
 //!
 //! **Invariant.** What is read within [`DRAINED`] of a standstill counts as sent before it. An offer that was sent afterwards loses
 //! as much of its time, and the master offers it again.
@@ -10,7 +10,7 @@
 
 use std::time::Duration;
 
-/// Lateness from which on it is one: what a busy machine does to everybody is shorter, most of the time.
+/// The delay that counts as a standstill: scheduling delays on a busy machine are usually shorter.
 const NOTICED: Duration = Duration::from_secs(2);
 
 /// How long what lay in the buffers takes to be read.

@@ -19,7 +19,7 @@ const BACKOFF_FIRST: Duration = Duration::from_millis(250);
 /// How long it is remembered that a master was of no use: had no quorum, or refused every call.
 const USELESS_MEMORY: Duration = Duration::from_secs(60);
 
-/// A slot that is no further away is waited for; meanwhile nobody else is asked, who would reserve a second place.
+/// The minion waits for a slot that is at most this far away, and dials no other master, which would reserve a second slot.
 const SLOT_WORTH_WAITING: Duration = Duration::from_secs(8);
 
 /// Those whom a full queue sent away without a slot come again spread over so long.
@@ -28,8 +28,8 @@ const FULL_SPREAD: Duration = Duration::from_secs(5);
 /// Longest obeyed `retry_after`.
 const STAY_AWAY_MAX: Duration = Duration::from_secs(600);
 
-/// How long a master that could not hold a standby session is not asked for one again, at least; half of it more is drawn. Nobody
-/// waits for it, so a restarted master is spared its standby sessions while its minions come back.
+/// Least pause before a master that failed to hold a standby session is asked again; jitter adds up to half. A standby session is not
+/// urgent, so a restarted master is spared them while its minions come back.
 const STANDBY_AGAIN: Duration = Duration::from_secs(15);
 
 /// Round trips that are remembered of a master: the shortest of them is how far it is away, the others say how busy it was.
@@ -38,7 +38,7 @@ const ROUND_TRIPS_MAX: usize = 8;
 /// Fewer of them say only how busy it was: a master has most to do when its minions come.
 const ROUND_TRIPS_MIN: usize = 3;
 
-/// For how long they are remembered. Nobody pings a master that seems far away, so it would seem so for ever.
+/// For how long they are remembered. A minion never pings a master that seems far away, so it would seem so for ever.
 const ROUND_TRIP_MEMORY: Duration = Duration::from_secs(600);
 
 #[derive(Debug, Clone, Default)]
@@ -158,9 +158,9 @@ impl Candidates {
     }
 
     /// Where the standby session of a minion that works through `primary` is to wait: with a better master if there is one
-    /// (unless the minion is to `stay` where it is), else in another failure domain. `None` while there is nobody.
+    /// (unless the minion is to `stay` where it is), else in another failure domain. `None` while there is no candidate.
     pub fn standby(&self, primary: MasterId, stay: bool, now: Duration) -> Option<StandbyTarget> {
-        // One that is not listed any more is on its way out: everybody is better.
+        // A primary master that is no longer listed is leaving: any other master is better.
         let own = self.listed().find(|(_, place, _)| place.master == primary);
         let free = |address: &Address| {
             let mark = self.marks.get(address)?;

@@ -7,7 +7,7 @@
 //! Rendezvous hashing gives each minion an order of masters of its own. All orders together share minions out by weight, and a
 //! master that comes or goes moves only the minions that it takes or had.
 //!
-//! **Invariants.** Of two masters at most one is better than the other, so that nobody is sent back and forth. A round trip
+//! **Invariants.** Of two masters at most one is better than the other, so that no minion is sent back and forth. A round trip
 //! counts only where labels say nothing, and only if it is better by [`MARGIN`] and by a third: what lies between is noise.
 
 use saltern_wire::MasterId;
@@ -17,7 +17,7 @@ use std::time::Duration;
 /// A master elsewhere is nearer than another one only if its round trip is shorter by this.
 const MARGIN: Duration = Duration::from_millis(10);
 
-/// Where this minion stands, as its configuration says. Empty labels are like nobody's.
+/// Where this minion is, according to its configuration. An empty label matches nothing.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
 pub struct Home {
     /// A failure domain of the size of a country.
@@ -35,7 +35,7 @@ pub struct Place {
     pub region: String,
     /// Its zone.
     pub zone: String,
-    /// Its share of minions beside others of its tier; 100 is ordinary.
+    /// Its share of minions relative to others of its tier; 100 is ordinary.
     pub weight: u32,
 }
 
@@ -46,7 +46,7 @@ pub enum Tier {
     Zone,
     /// In its region.
     Region,
-    /// Anywhere else, or nobody said where.
+    /// Anywhere else, or without labels.
     Elsewhere,
 }
 
@@ -57,7 +57,7 @@ pub enum Apart {
     Zones,
     /// They stand in two regions.
     Regions,
-    /// They are two masters, as far as anybody knows in one place.
+    /// They are different masters, not known to be in different places.
     Masters,
 }
 
@@ -65,7 +65,7 @@ impl Home {
     /// How near `place` is.
     pub fn tier(&self, place: &Place) -> Tier {
         let is_region = !self.region.is_empty() && self.region == place.region;
-        // Zones are named within their region; where nobody names regions, a zone's name is enough.
+        // Zones are named within their region; where no regions are configured, a zone's name is enough.
         let is_zone = !self.zone.is_empty() && self.zone == place.zone && self.region == place.region;
         match (is_zone, is_region) {
             (true, _) => Tier::Zone,

@@ -111,7 +111,7 @@ fn a_standby_session_waits_in_another_failure_domain() {
 }
 
 #[test]
-fn whoever_holds_no_standby_session_is_passed_over_for_a_while() {
+fn a_master_that_fails_as_standby_is_passed_over_for_a_while() {
     let mut candidates = at_home("web-1");
     let own = if candidates.choose(seconds(1)).expect("five").address.host() == "m1" { 1 } else { 2 };
     let third = Address::new("m3", 4506);
@@ -138,7 +138,7 @@ fn where_labels_say_nothing_the_shortest_round_trip_does() {
     measure(&mut candidates, 3, 45);
     assert_eq!(candidates.choose(seconds(1)).map(|choice| choice.address.host().to_owned()), Some("m2".into()));
     assert_eq!(standby(&candidates, 1, 1), Some((2, true)));
-    assert!(!standby(&candidates, 2, 1).expect("another").1, "nobody is better than the nearest");
+    assert!(!standby(&candidates, 2, 1).expect("another").1, "no master is better than the nearest");
     // What is 5 ms better is noise: this minion's own order decides, and the better one stays the better one.
     measure(&mut candidates, 3, 25);
     let (one, other) = (standby(&candidates, 2, 1), standby(&candidates, 3, 1));
@@ -169,7 +169,7 @@ fn a_master_that_was_busy_once_is_not_far_away_for_ever() {
 }
 
 #[test]
-fn nobody_is_sent_back_and_forth() {
+fn no_minion_is_sent_back_and_forth() {
     for number in 0..200 {
         let candidates = at_home(&format!("web-{number}"));
         let (mut primary, mut moves) = (1 + number % 5, 0);
@@ -343,7 +343,7 @@ fn a_master_that_says_other_things_lives() {
 }
 
 #[test]
-fn a_slow_road_is_not_a_dead_one() {
+fn a_slow_link_is_not_a_dead_one() {
     let mut vitals = vitals();
     for at in 1..60 {
         match vitals.poll(seconds(at)) {
@@ -388,7 +388,7 @@ fn a_silent_fanout_is_noticed_after_three_of_its_intervals() {
 }
 
 #[test]
-fn whoever_works_pings_now_and_then() {
+fn a_busy_minion_pings_now_and_then() {
     let mut vitals = vitals();
     vitals.set_hasty(true);
     let mut pings = Vec::new();
@@ -450,7 +450,7 @@ fn a_master_without_quorum_is_left_for_one_that_may_have_it() {
 }
 
 #[test]
-fn a_slot_is_waited_for_and_held_against_nobody() {
+fn a_slot_is_waited_for_and_is_no_failure_of_the_master() {
     let mut candidates = candidates("web-1");
     let at = Duration::from_millis;
     let first = candidates.choose(at(0)).expect("one").address;
@@ -459,7 +459,7 @@ fn a_slot_is_waited_for_and_held_against_nobody() {
     assert_eq!(
         candidates.choose(at(10)),
         Some(Choice { address: first.clone(), at: at(1_500) }),
-        "nobody else is asked"
+        "no other master is asked"
     );
     assert_eq!(candidates.take_ticket(&first), Some(ticket));
     assert_eq!(candidates.take_ticket(&first), None, "it is good once");

@@ -22,8 +22,8 @@ pub(super) const WINDOW_MAX: Duration = Duration::from_secs(30);
 /// A poll that is later than this was late by the minion's own fault.
 const OWN_LATENESS_MAX: Duration = Duration::from_millis(1_500);
 
-/// How long a master that others call dead may take to say that it is not: the longest round trip between regions, several
-/// times, and a busy machine. Whoever is called dead wrongly loses minions that lose nothing.
+/// How long a master that is reported dead has to answer a ping: several of the longest round trips between regions, plus slack for a
+/// busy machine. If this is too short, its minions only switch masters and lose nothing.
 const DENY_WITHIN: Duration = Duration::from_millis(1_000);
 
 /// How much sooner an unanswered ping counts with a second session at hand: by a third. A wrong guess costs nothing then.
@@ -38,8 +38,8 @@ const WORKING_PING_FACTOR: u32 = 4;
 /// But every session at least so often: a master drops one that says nothing for 20 s.
 const PING_WITHIN: Duration = Duration::from_secs(15);
 
-/// A keepalive shows life as a ping's answer does, and costs nobody anything: pings wait for it, so many intervals at most, because
-/// the session is another connection than the fan-out.
+/// A keepalive proves life as a pong does, at no extra cost, so it postpones the next ping. By this many intervals at most, because the
+/// session and the fan-out are separate connections.
 const PING_PUT_OFF_MAX: u32 = 2;
 
 /// How patient to be with an attached master.
@@ -84,7 +84,7 @@ pub struct Vitals {
     sequence: u64,
     /// When the newest ping went.
     pinged: Duration,
-    /// Somebody said that the master is gone: it has to answer a ping of at least this number until then.
+    /// Another master reported this one as gone: it has to answer a ping of at least this number until then.
     doubted: Option<(u64, Duration)>,
     /// Over how long its minions spread when it dies, as it said itself while it lived.
     window: Duration,
@@ -115,7 +115,7 @@ impl Vitals {
             next_ping: now + patience.ping_interval,
             keepalive_due: None,
             no_quorum_since: None,
-            owes: Some((now + KEY_STATUS_WITHIN, "it did not say what it thinks of our key")),
+            owes: Some((now + KEY_STATUS_WITHIN, "it did not send the status of this minion's key")),
             stable: false,
         }
     }
@@ -125,9 +125,9 @@ impl Vitals {
         self.attached
     }
 
-    /// The master said something on the session: it lives, and its answer to a ping may be far back in a long queue. Whoever works
-    /// has no need of pings; the round trip is measured now and then all the same. Without a second session it asks as often as ever,
-    /// because it takes longer to give a silent master up.
+    /// The master sent something on the session: it is alive, though its pong may be far back in a long queue. A busy session needs
+    /// pings only now and then, to measure the round trip. Without a standby session the minion keeps its usual ping rate, because it
+    /// then takes longer to give up on a silent master.
     pub fn handle_heard(&mut self, now: Duration) {
         self.waiting_since = self.waiting_since.map(|_| now);
         if self.hasty {
@@ -152,7 +152,7 @@ impl Vitals {
             self.handle_heard(now);
             return None;
         }
-        // An older ping's answer shows life just now; the younger ones may still be on a long road.
+        // An older ping's answer shows life just now; the younger ones may still be in flight on a slow link.
         self.waiting_since = (sequence < self.sequence).then_some(now);
         self.doubted = self.doubted.filter(|(asked, _)| sequence < *asked);
         (sequence == self.sequence).then(|| now.saturating_sub(self.pinged))
@@ -239,7 +239,7 @@ impl Vitals {
         if let Some((_, due)) = self.doubted
             && now >= due
         {
-            return Pulse::Gone("it did not answer when it was asked whether it lives".to_owned());
+            return Pulse::Gone("it was reported as down and did not answer a ping".to_owned());
         }
         if let Some((due, patience)) = self.keepalive_due
             && now >= due

@@ -1,8 +1,8 @@
 //! The command line of `saltern-minion`.
 //!
-//! Exit codes: 0 well · 1 a function failed · 64 the command line is wrong · 70 a fault of the minion itself ·
+//! Exit codes: 0 success · 1 a function failed · 64 the command line is wrong · 70 a fault of the minion itself ·
 //! 75 the host has no name yet · 78 the configuration or the data folder is wrong.
-//! Every complaint is one line on standard error.
+//! Every error is one line on standard error.
 
 mod nested;
 mod watchdog;
@@ -172,7 +172,7 @@ pub fn main(arguments: impl Iterator<Item = OsString>) -> ExitCode {
     match result {
         Ok(code) => code,
         Err(failed) => {
-            // A supervisor's standard error may be a pipe that nobody reads any more.
+            // A supervisor's standard error may be a pipe whose reader is gone.
             let _ = writeln!(std::io::stderr(), "saltern-minion: {}", failed.line);
             ExitCode::from(failed.code)
         }
@@ -189,7 +189,7 @@ fn runtime() -> Result<tokio::runtime::Runtime, Failed> {
 fn start_logging(level: &str, format: &str) -> Result<(), Failed> {
     use std::io::IsTerminal;
     let filter = EnvFilter::try_new(level)
-        .map_err(|error| Failed::config(format!("log_level {level:?} is no level and no filter: {error}")))?;
+        .map_err(|error| Failed::config(format!("log_level {level:?} is neither a level nor a filter: {error}")))?;
     let subscriber = tracing_subscriber::fmt().with_env_filter(filter).with_writer(std::io::stderr);
     let subscriber = subscriber.with_target(false);
     match format {
@@ -216,7 +216,7 @@ fn settle_id(config: &Config) -> Result<MinionId, Failed> {
     let kept = if config.id_is_hostname { folder.id().map_err(Failed::config)? } else { None };
     let id = kept.unwrap_or_else(|| config.id.clone());
     if is_placeholder(&id) {
-        let line = format!("{id} is the name of every host that has none: give this host a name, or set `id`");
+        let line = format!("{id} is the default name of an unnamed host: give this host a name, or set `id`");
         // The host's name may only be late, so systemd is to try again.
         return Err(Failed { line, code: if config.id_is_hostname { EXIT_TEMPORARY } else { EXIT_CONFIG } });
     }
@@ -262,12 +262,12 @@ async fn serve(config: Config) -> Result<ExitCode, Failed> {
         _ = term.recv() => {}
         _ = interrupt.recv() => {}
         never = watchdog::feed(&agent) => match never {},
-        // A process without its loop would look alive and take no job; whoever started it starts it again.
+        // A process without its loop would look alive and take no job; exit, so that the service manager restarts it.
         () = agent.ended() => {
-            return Err(Failed { line: "the agent's loop has ended by a fault of its own".into(), code: EXIT_SOFTWARE });
+            return Err(Failed { line: "the agent's loop ended with an internal error".into(), code: EXIT_SOFTWARE });
         }
     }
-    // Outside systemd there is nobody to tell.
+    // Outside systemd this does nothing.
     let _ = sd_notify::notify(&[sd_notify::NotifyState::Stopping]);
     agent.stop().await;
     Ok(ExitCode::SUCCESS)
@@ -277,7 +277,7 @@ fn call(config: &Config, output: Output, function: &str, arguments: &[String]) -
     let call = Invocation::from_words(function, arguments);
     let call = call.map_err(|error| Failed { line: error.to_string(), code: EXIT_USAGE })?;
     let folder = Folder::at(Arc::new(SystemDisk), &config.data_dir);
-    // Whoever may not read the data folder sees the grains without those set by hand.
+    // A user who may not read the data folder sees the grains without those set by hand.
     let set = folder.grains().unwrap_or_default();
     let id = folder.id().ok().flatten().filter(|_| config.id_is_hostname).unwrap_or_else(|| config.id.clone());
     let grains = grains::merged(&id, &grains::host_facts(), &config.grains, &set);

@@ -1,4 +1,4 @@
-//! What systemd hears while a minion runs: a line about how it is, and that it is alive.
+//! Notifies systemd while a minion runs: a status line, and watchdog pings.
 //!
 //! **Invariants.** The sign of life goes out only after the agent's loop has answered a question: a loop that hangs gives none,
 //! whatever else the process still does. A minion without a master is alive, and starting it anew would not find one.
@@ -9,10 +9,10 @@ use sd_notify::NotifyState;
 use std::convert::Infallible;
 use std::time::Duration;
 
-/// How often the line is renewed where nobody watches the process.
+/// How often the status line is renewed when no watchdog is configured.
 const STATUS_EVERY: Duration = Duration::from_secs(10);
 
-/// Tells systemd for as long as the agent runs; waits for ever where there is nobody to tell.
+/// Notifies systemd for as long as the agent runs; outside systemd it waits for ever.
 pub(super) async fn feed(agent: &AgentHandle) -> Infallible {
     if std::env::var_os("NOTIFY_SOCKET").is_none() {
         return std::future::pending().await;

@@ -5,7 +5,7 @@
 //! ```
 //!
 //! Key names are Salt's where they mean the same. [`file`] holds the keys as written, [`load`] merges the layers; this
-//! module holds the result. **It refuses** unknown keys, addresses that are none, and a `run` without a pinned CA: a
+//! module holds the result. **It refuses** unknown keys, invalid addresses, and a `run` without a pinned CA: a
 //! minion never trusts a master on first use.
 
 pub mod file;
@@ -49,8 +49,8 @@ pub struct Config {
     pub mine_interval: Option<Duration>,
     /// Grains set by the operator; they win over host facts.
     pub grains: Map,
-    /// The region that it stands in, in the words of the masters' regions; empty if nobody says. Masters of its own zone, then
-    /// of its own region, come first.
+    /// Its region, named as the masters name theirs; empty if not configured. Masters of its own zone, then of its own region, come
+    /// first.
     pub region: String,
     /// The zone that it stands in, likewise.
     pub zone: String,

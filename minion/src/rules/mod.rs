@@ -43,7 +43,7 @@ pub enum Action {
     Accept(JobId),
     /// Send an outcome that is kept in memory only.
     Answer(JobId, Box<Outcome>),
-    /// The job is not obeyed; somebody should know.
+    /// The job is not obeyed; the agent reports why.
     Ignore(Option<JobId>, Ignored),
 }
 
@@ -126,7 +126,7 @@ impl Rules {
     }
 
     /// The truth's time, from a genuine keepalive. Says from when on a damaged journal is whole again, and forgets what
-    /// nobody can offer any more.
+    /// no master can offer any more.
     pub fn handle_time(&mut self, time: LogicalTime) -> Vec<Action> {
         self.time = self.time.max(time);
         if self.ledger.is_lost() {

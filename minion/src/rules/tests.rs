@@ -122,7 +122,7 @@ fn a_restored_cluster_is_followed_and_the_former_one_is_left_for_good() {
     let actions = rules.handle_offer(&offer(&job(1, "cmd.run"), &master(1)), &Room::default());
     assert_eq!(ignored(&actions), Some(&Ignored::Refused(JobRefusal::Signer(MasterId(1)))));
     let back = rules.trust.handle_directory(ca().public_key(), &directory(99, 9, &[1, 2]));
-    assert!(back.is_err(), "nobody is led back: {back:?}");
+    assert!(back.is_err(), "a minion never goes back: {back:?}");
 }
 
 #[test]

@@ -141,7 +141,7 @@ async fn an_outbox_that_cannot_be_written_loses_nothing_and_settles_without_a_re
     [&inside, &outside].iter().for_each(|job| master.offer(job, &master.identity));
     assert!(cluster.outcome(outside.jid).await.success);
     tokio::time::sleep(Duration::from_secs(20)).await;
-    assert!(!cluster.truth().returns.contains_key(&inside.jid), "it is not on disk, so nobody hears of it");
+    assert!(!cluster.truth().returns.contains_key(&inside.jid), "it is not on disk, so no master hears of it");
     assert_eq!(minion.status().running, 1, "it is kept");
     disk.heal();
     assert_eq!(cluster.outcome(inside.jid).await.value, json!({"role": "web"}));

@@ -138,7 +138,7 @@ const fn death(point: &'static str, kinds: &'static [OutcomeKind], runs: &'stati
 async fn a_minion_or_supervisor_that_dies_at_any_step_of_a_job_starts_it_once_at_most_and_says_what_became_of_it() {
     use OutcomeKind::{Finished, Interrupted};
     let deaths = [
-        // Nobody knows of the job yet: it is offered again and runs.
+        // The job is not in the journal yet: it is offered again and runs.
         death("journal.append.before", &[Finished], &[1]),
         death("journal.append.after", &[Interrupted], &[0]),
         death("job.start.before", &[Interrupted], &[0]),

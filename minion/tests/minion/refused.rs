@@ -1,4 +1,4 @@
-//! Stories of what a minion refuses: it is counted by reason, and whoever asks is told.
+//! Stories of what a minion refuses: it is counted by reason, and reported on request.
 
 use crate::common::Cluster;
 use saltern_minion::AgentHandle;
@@ -24,7 +24,7 @@ async fn what_is_forged_foreign_old_or_changed_is_counted_and_does_not_run() {
     let minion = cluster.minion(cluster.config(folder.path(), &[1, 2]));
     ready(&minion).await;
     cluster.publish_directory(2, 5, &[1, 2]);
-    // Time goes on once nobody has anything left to do: the minion knows the directory before the first offer.
+    // Time goes on once every task is idle: the minion knows the directory before the first offer.
     tokio::time::sleep(Duration::from_secs(1)).await;
     let stranger = Identity::from_seed([99; 32]);
     let mut make = |change: &dyn Fn(&mut Job)| {
@@ -64,7 +64,7 @@ async fn what_is_forged_foreign_old_or_changed_is_counted_and_does_not_run() {
         ("job_expired", 3),
         ("directory_older", 1),
     ];
-    // The two masters speak on roads of their own: the answer through one says nothing of what the other one still carries.
+    // The two masters use separate links: the answer through one says nothing of what the other one still carries.
     let mut counts = Value::Null;
     let count = |counts: &Value, reason: &str| counts.get(reason).and_then(Value::as_u64).unwrap_or(0);
     for _ in 0..200 {

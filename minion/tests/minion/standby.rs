@@ -263,7 +263,7 @@ async fn a_minion_survives_the_replacement_of_every_master_that_it_was_configure
         tokio::time::timeout(Duration::from_secs(60), wait).await.expect("in time").expect("running");
     }
     minion.stop().await;
-    // Started again with a configuration that names nobody who lives.
+    // Started again with a configuration that names no running master.
     let minion = cluster.minion(config);
     let status = ready(&minion).await;
     assert!([3, 4].contains(&primary_of(&status).0) && [3, 4].contains(&standby_of(&status).0), "{status:?}");

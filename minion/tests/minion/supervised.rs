@@ -115,7 +115,7 @@ async fn a_job_outlives_its_agent_and_the_next_one_brings_the_result_home() {
 }
 
 #[tokio::test]
-async fn kill_9_of_whoever_started_it_does_not_end_a_job() {
+async fn kill_9_of_its_parent_does_not_end_a_job() {
     let mut cluster = Cluster::new(&[1]);
     let root = tempfile::tempdir().expect("a folder");
     let folder = folder(root.path());
@@ -214,7 +214,7 @@ async fn what_a_killed_supervisor_leaves_running_is_ended_before_the_job_is_call
         let minion = if let Some(first) = first {
             first
         } else {
-            until("a beat without anybody", || {
+            until("a beat of the orphaned command", || {
                 let before = std::fs::metadata(&beats).ok()?.len();
                 std::thread::sleep(Duration::from_millis(100));
                 (std::fs::metadata(&beats).ok()?.len() > before).then_some(())

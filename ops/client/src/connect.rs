@@ -41,7 +41,7 @@ pub struct Ask {
     pub request: Option<RequestId>,
     /// The last event seen, when a stream goes on.
     pub last_event: Option<String>,
-    /// How long the answer is waited for, if the operator said so; a master does not begin what nobody waits for.
+    /// How long the answer is waited for, if the operator said so; a master does not begin a request that the client gave up.
     pub patience: Option<Duration>,
 }
 
@@ -169,7 +169,7 @@ fn request(ask: &Ask, host: &str, proof: Option<String>) -> Result<Request<Full<
         builder = builder.header(AUTHORIZATION, value);
     }
     let body = Full::new(ask.body.clone().unwrap_or_default());
-    builder.body(body).map_err(|error| AttemptError::Malformed(format!("{:?} is no request: {error}", ask.target)))
+    builder.body(body).map_err(|error| AttemptError::Malformed(format!("{:?} is malformed: {error}", ask.target)))
 }
 
 fn unreachable(cause: String, sent: bool) -> AttemptError {

@@ -5,7 +5,7 @@
 //!          ── events ───────▶ walk ─▶ Events: server-sent events until the stream breaks; the caller asks again
 //! ```
 //!
-//! A server that is silent for a while is not given up: the next one is asked beside it, and the first answer counts.
+//! A server that is silent for a while is not given up: the next one is asked in parallel, and the first answer counts.
 //!
 //! **Invariants.** Every write carries one request id over all of its attempts, so asking the next master, or the same one
 //! again, finds the first answer instead of writing twice. Reads hand back the newest revision seen, so that another master
@@ -13,7 +13,7 @@
 //! a proof of it that is good on that connection only.
 //!
 //! **It refuses** plain `http`, unbounded answers, and to call an unknown outcome a failure: if a write may have happened and
-//! nobody could say so, the error is [`FailureCode::Unknown`] with the request id that finds out.
+//! no master confirmed it, the error is [`FailureCode::Unknown`] with the request id that finds out.
 
 pub mod connect;
 mod escape;
@@ -112,7 +112,7 @@ pub enum AttemptError {
 }
 
 impl AttemptError {
-    /// Whether asking everybody again soon may do better.
+    /// Whether asking all servers again soon may do better.
     fn is_passing(&self) -> bool {
         matches!(self, Self::Refused(Failure { code: FailureCode::Unknown | FailureCode::Busy, .. }))
     }
@@ -223,7 +223,7 @@ impl Client {
         self.write(Method::DELETE, path, &()).await
     }
 
-    /// Bytes that nobody can guess, for a secret that stays with the operator.
+    /// Unpredictable bytes, for a secret that stays with the operator.
     pub fn draw<const N: usize>(&self) -> [u8; N] {
         draw(self.entropy.as_ref())
     }
@@ -394,7 +394,7 @@ enum RoundEnd<R> {
     Failed(Vec<(String, AttemptError)>),
 }
 
-/// What to tell the operator when nobody answered. `unsure` names a write that may have happened.
+/// What to tell the operator when no master answered. `unsure` names a write that may have happened.
 fn verdict(tried: Vec<(String, AttemptError)>, unsure: Option<RequestId>) -> ClientError {
     let causes: Vec<(String, String)> = tried
         .iter()

@@ -33,7 +33,7 @@ pub enum ServerError {
     #[error("{0:?}: the socket's path must begin with '/'; write unix:///PATH")]
     Relative(String),
     /// A path or query behind the host.
-    #[error("{0:?}: nothing may stand behind the port; write https://HOST:{API_PORT}")]
+    #[error("{0:?}: nothing may follow the port; write https://HOST:{API_PORT}")]
     Behind(String),
     /// The host or port is wrong.
     #[error(transparent)]
@@ -145,7 +145,7 @@ mod tests {
         for (text, part) in [
             ("http://m1", "TLS"),
             ("unix://run/x", "unix:///PATH"),
-            ("https://m1/v1", "behind the port"),
+            ("https://m1/v1", "follow the port"),
             ("m1:notaport", "port"),
             ("", "host"),
         ] {

@@ -1,8 +1,8 @@
-//! Whom the operator's program believes over `https`: the cluster's CA, by fingerprint or by file.
+//! What the client trusts over `https`: the cluster's CA, by fingerprint or by file.
 //!
-//! With a fingerprint the host name does not matter: the CA signs masters and nobody else, and any master may answer. With a
+//! With a fingerprint the host name does not matter: the CA signs only masters, and any master may answer. With a
 //! file, the certificate must also name the host. TLS 1.3 only, *ring* only. Certificates are checked at a fixed instant,
-//! because theirs never end and a wrong clock should not lock the operator out.
+//! because they never expire and a wrong clock should not lock the operator out.
 
 use rustls::client::danger::{HandshakeSignatureValid, ServerCertVerified, ServerCertVerifier};
 use rustls::crypto::{CryptoProvider, ring};

@@ -1,6 +1,6 @@
 //! The actions of a drill, performed.
 //!
-//! **Invariants.** No master is taken away while others are that leave too few without it, whatever the plan foresaw. Masters know
+//! **Invariants.** No master is taken down if, with those already down, too few would be left, whatever the plan foresaw. Masters know
 //! what undoes a change of the whole cluster before it is made.
 
 use crate::clients::{ANSWER_WITHIN, within};
@@ -235,7 +235,7 @@ impl Act {
         Ok(())
     }
 
-    /// A fault whose end nobody knows yet.
+    /// A fault whose end is not known yet.
     async fn begins(&self, from_ms: u64, step: &Step) {
         let (kind, masters, words) = (step.deed.name().to_owned(), step.masters.clone(), step.words.clone());
         self.watcher.note(Note::Fault { from_ms, to_ms: None, kind, masters, words }).await;
@@ -246,12 +246,12 @@ impl Act {
         self.watcher.note(Note::Fault { from_ms, to_ms, kind, masters, words }).await;
     }
 
-    /// Something is about to be done to the whole cluster. Masters that are there hear first what undoes it: should this program
-    /// end, nobody else would.
+    /// Before a cluster-wide change, tells the reachable masters how to undo it, so that they can do so
+    /// if this program dies.
     async fn owe(&self, undo: Undo) -> Result<(), ClientError> {
         self.owed.add(undo);
         let (away, word) = (self.gone.now(), self.owed.word());
-        // Whoever is away hears it with the next word.
+        // A master that is down learns it with the next lease renewal.
         let there: Vec<String> = self.watcher.clients.names().into_iter().filter(|name| !away.contains(name)).collect();
         let told = there.iter().map(|name| self.watcher.clients.ask(name, &word));
         futures::future::try_join_all(told).await.map(drop)

@@ -1,4 +1,4 @@
-//! The masters of a drill, each by itself: a drill must reach this one, not whichever answers.
+//! One client per master: a drill must reach a particular master, not whichever answers.
 
 use saltern_client::server::{Server, Token};
 use saltern_client::tls::{self, Trust};
@@ -30,7 +30,7 @@ pub struct Discovery {
 
 impl Clients {
     /// Asks every one of `servers` who it is, and looks for the other masters where the directory says they are, over https
-    /// with `token`. An error means that nobody answers.
+    /// with `token`. An error means that no server answers.
     pub async fn discover(
         servers: Vec<Server>,
         token: Option<Token>,
@@ -87,7 +87,7 @@ impl Clients {
         self.servers.keys().cloned().collect()
     }
 
-    /// A client of this one only; of nobody if it is unknown.
+    /// A client for this master only; it has no server if the name is unknown.
     pub fn client(&self, name: &str) -> Client {
         self.client_of(self.servers.get(name).cloned().into_iter().collect())
     }
@@ -126,7 +126,7 @@ impl Clients {
     }
 }
 
-/// An answer in time, or none: nobody knows then what became of the question.
+/// Waits for an answer until a deadline; after that the request's outcome is unknown.
 pub async fn within<T>(
     patience: Duration,
     asked: impl Future<Output = Result<T, ClientError>>,
@@ -147,7 +147,7 @@ mod tests {
     #[tokio::test]
     async fn what_is_not_answered_in_time_is_unknown() {
         let late = within(Duration::from_millis(1), std::future::pending::<Result<(), ClientError>>()).await;
-        let error = late.expect_err("nobody answers");
+        let error = late.expect_err("no master answers");
         assert!(error.to_string().contains("no answer within 1 ms"), "{error}");
         assert!(matches!(error, ClientError::Refused { failure } if failure.code == FailureCode::Unknown));
     }

@@ -6,7 +6,7 @@
 //! ```
 //!
 //! **Invariants.** One loop owns the notes and the guard. From the first lease on there is no way out but by the undo; if this
-//! process dies, the masters' leases run out and they revert and undo by themselves. An undo that a master did not acknowledge is said.
+//! process dies, the masters' leases run out and they revert and undo by themselves. An unacknowledged undo is reported.
 
 use crate::act::{Act, Gone};
 use crate::clients::Clients;
@@ -100,7 +100,7 @@ impl Conduct {
         Ok(())
     }
 
-    /// Gives the leases back; whoever does not hear it lets them run out.
+    /// Releases the leases; at a master that misses this, the lease expires.
     pub async fn end(&self) {
         drop(self.clients.ask_all(&DrillRequest::End { drill: self.drill.clone() }).await);
     }
@@ -320,13 +320,13 @@ async fn renew(clients: Clients, owed: Owed, stop: CancellationToken) {
         let (request, mut asked) = (owed.word(), JoinSet::new());
         for name in clients.names() {
             let (clients, request) = (clients.clone(), request.clone());
-            // A silent master holds up nobody's word but its own.
+            // A silent master delays only its own renewal.
             asked.spawn(async move { drop(clients.ask(&name, &request).await) });
         }
         tokio::select! {
             () = tokio::time::sleep(RENEW_EVERY) => {}
             () = stop.cancelled() => {
-                // A word that arrives behind the end would take a lease that nobody gives back.
+                // A renewal that arrived after the end would take a lease that is never released.
                 while asked.join_next().await.is_some() {}
                 return;
             }

@@ -13,7 +13,7 @@
 //! written from the notes alone.
 //!
 //! **Invariants.** No fault without a lease at every master; whatever was done is undone, however the drill ends, and the
-//! masters undo it by themselves when nobody comes. A verdict names only what was looked for and found.
+//! masters undo it by themselves when the lease expires. A verdict names only what was looked for and found.
 //!
 //! **It refuses** to go below a quorum that the scenario does not give up, to call something *passed* that could not be found
 //! out, and to believe the masters about what their minions ran.

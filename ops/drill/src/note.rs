@@ -13,7 +13,7 @@ pub enum End {
     Done,
     /// It was refused: nothing happened. Why.
     Refused(String),
-    /// Nobody knows. Why.
+    /// The outcome is unknown, and why.
     Unknown(String),
 }
 
@@ -32,7 +32,7 @@ pub enum JobKind {
     Ping,
     /// One that its minion notes down for itself.
     Mark,
-    /// `test.ping` to the minion whose key was revoked: nobody may answer.
+    /// `test.ping` to the minion whose key was revoked: it must not answer.
     Revoked,
 }
 

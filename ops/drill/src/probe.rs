@@ -1,7 +1,7 @@
 //! The watchers: each looks at one thing, over and over, and writes down what it sees.
 //!
 //! **Invariants.** No two canary writes have the same value. Every wait has a deadline, so that a silent master is a note and
-//! not a hole. A watcher ends when it is told to, with what it is at.
+//! not a hole. A watcher ends when it is told to.
 
 use crate::clients::{Clients, within};
 use crate::note::{End, JobKind, MemberSeen, Note};
@@ -52,7 +52,7 @@ pub struct Watcher {
     pub clients: Clients,
     /// The drill's id.
     pub drill: String,
-    /// Where notes go. Bounded; whoever reads them does nothing else.
+    /// Where notes go. Bounded; the receiver does nothing else.
     pub notes: mpsc::Sender<Note>,
     /// Tells the time.
     pub clock: Arc<dyn Clock>,
@@ -73,11 +73,11 @@ impl Watcher {
 
     /// Writes down what was seen.
     pub async fn note(&self, note: Note) {
-        // Nobody reads it any more: the drill is over.
+        // The receiver is gone: the drill is over.
         let _ = self.notes.send(note).await;
     }
 
-    /// Says something to whoever reads the report.
+    /// Adds a remark to the report.
     pub async fn say(&self, words: impl Into<String>) {
         self.note(Note::Said { at_ms: self.now(), words: words.into() }).await;
     }
@@ -118,7 +118,7 @@ pub fn end_of(error: &ClientError) -> End {
             End::Refused(failure.message.clone())
         }
         ClientError::Forbidden { .. } => End::Refused(error.to_string()),
-        // A master that was never reached may have been: the client says only that nobody answered.
+        // The request may have arrived all the same: the client knows only that no master answered.
         ClientError::Refused { .. } | ClientError::Unreachable { .. } | ClientError::Malformed { .. } => {
             End::Unknown(error.to_string())
         }
@@ -213,7 +213,7 @@ pub fn status_note(at_ms: u64, by: &str, status: &ClusterStatus) -> Note {
     }
 }
 
-/// Asks each master about its own minions: nobody knows that sooner.
+/// Asks each master about its own minions: it is the first to know.
 async fn minions(watcher: Watcher, master: String) {
     let mut known: BTreeSet<String> = BTreeSet::new();
     loop {
@@ -230,7 +230,7 @@ async fn minions(watcher: Watcher, master: String) {
                 });
                 own.map(|minion| minion.id.to_string()).collect()
             }
-            // Whoever is with a master that does not answer is with nobody, until somebody says otherwise.
+            // The minions of a silent master count as disconnected until a master reports them.
             Err(_) => BTreeSet::new(),
         };
         for minion in known.symmetric_difference(&now) {
@@ -288,7 +288,7 @@ pub fn notes_file(drill: &str, minion: &str) -> String {
     format!("/tmp/saltern-drill-{}-{}.notes", plain(drill), plain(minion))
 }
 
-/// Submits a job through one master, and follows it until everybody answered, through whoever knows.
+/// Submits a job through one master, and follows it until all targets answered, through any master that knows it.
 pub async fn follow(watcher: Watcher, kind: JobKind, master: String, job: Submit) {
     let began_ms = watcher.now();
     let mut client = watcher.clients.client(&master);
@@ -309,7 +309,7 @@ pub async fn follow(watcher: Watcher, kind: JobKind, master: String, job: Submit
     watcher.note(Note::Job { kind, master, began_ms, acked_ms, jid, end, targeted, settled_ms }).await;
 }
 
-/// Whether everybody answered in time.
+/// Whether all targets answered in time.
 async fn settle(watcher: &Watcher, master: &str, jid: JobId) -> bool {
     let look = async {
         loop {

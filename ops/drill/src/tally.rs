@@ -75,7 +75,7 @@ async fn ran(clients: &Clients, drill: &str, minion: &str) -> Note {
     let script = format!("if [ -e '{file}' ]; then sort '{file}' | uniq -c; fi");
     let handed_in = shell(&mut clients.any(), minion, script).await;
     if handed_in.is_ok() {
-        // Notes that stay behind are in nobody's way.
+        // A leftover file does no harm.
         let _ = shell(&mut clients.any(), minion, format!("rm -f '{file}'")).await;
     }
     let minion = minion.to_owned();

@@ -4,7 +4,7 @@
 //!   owe (every master knows it) ─▶ do it ─▶ perform ─▶ settle        and where this program ends in between, masters perform it
 //! ```
 //!
-//! **Invariant.** Nothing is settled that was not seen to be undone.
+//! **Invariant.** An undo is settled only after its effect was seen.
 
 use crate::clients::{ANSWER_WITHIN, Clients, within};
 use saltern_client::{Client, ClientError};
@@ -99,7 +99,7 @@ async fn once(undo: &Undo, clients: &Clients) -> Result<(), ClientError> {
             let decision = KeyDecision { select, include_decided: true };
             match within(ANSWER_WITHIN, client.post::<_, KeyChanges>("/v1/keys/accept", &decision)).await {
                 Ok(answer) if !answer.value.changed.is_empty() => Ok(()),
-                // Nothing changed: because it is accepted already, by an answer that got lost or by somebody else?
+                // Nothing changed: because it is accepted already, by an answer that got lost or by an operator?
                 Ok(_) => require_accepted(&mut client, fingerprint, "nothing was accepted").await,
                 Err(ClientError::Refused { failure }) if failure.code == FailureCode::Conflict => {
                     require_accepted(&mut client, fingerprint, &failure.message).await

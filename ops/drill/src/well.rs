@@ -1,4 +1,4 @@
-//! Whether a cluster is well: every voter answers, everybody names the same leader, nobody is far behind.
+//! Whether a cluster is well: every voter answers, all name the same leader, none is far behind.
 
 use crate::clients::{Clients, within};
 use saltern_wire::api::ClusterStatus;
@@ -48,7 +48,7 @@ pub async fn look(clients: &Clients, minions: Option<u64>) -> Result<(), String>
 /// Waits until it is well. An error says what was not as it should be in the end. `minions` are those that have to be connected
 /// at least.
 pub async fn wait(clients: &Clients, patience: Duration, minions: Option<u64>) -> Result<(), String> {
-    let mut last = "nobody looked".to_owned();
+    let mut last = "not checked yet".to_owned();
     let looks = async {
         while let Err(cause) = look(clients, minions).await {
             last = cause;

@@ -26,7 +26,7 @@ const EXIT_BROKEN: u8 = super::EXIT_DATA;
                         saltern audit --verify"
 )]
 pub struct AuditArguments {
-    /// Only what this one did
+    /// Only what this caller did
     #[arg(long, value_name = "NAME")]
     actor: Option<String>,
     /// Only actions that match this glob, for example 'job.*'

@@ -9,7 +9,7 @@ const DAYS_MAX: u64 = 366;
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
 pub enum DurationError {
     /// No number and unit.
-    #[error("{0:?} is no span of time: write a number and ms, s, m, h, d or w, for example 90s or 7d")]
+    #[error("{0:?} is not a span of time: write a number and ms, s, m, h, d or w, for example 90s or 7d")]
     Form(String),
     /// Too long.
     #[error("{0:?} is longer than {DAYS_MAX} days")]

@@ -1,4 +1,4 @@
-//! Following one job from whichever master tells its events: the stream, the masters that break off, and the patience.
+//! Follows one job's events through any master, with failover and a timeout.
 //!
 //! ```text
 //!   next() ─▶ Step      something was told, and the tally has it
@@ -7,8 +7,8 @@
 //!          ─▶ Interrupted   Ctrl-C or SIGTERM
 //! ```
 //!
-//! **Invariant.** Patience begins anew with every return. While a batch has turns to come it is a day: the next return may be
-//! a turn away, and the job goes on without whoever looks at it.
+//! **Invariant.** The timeout restarts with every return. While a batch has turns to come it is a day: the next return may be
+//! a turn away, and the job goes on without this client.
 
 use super::tally::{Step, Tally};
 use super::{CliError, Session};
@@ -107,7 +107,7 @@ impl Follow {
         };
         match serde_json::from_str::<JobEvent>(&event.data) {
             Ok(event) => Ok(Happened::Step(self.take(event, tally))),
-            Err(error) => Ok(self.broken(format!("it sent what is no event: {error}"), session)),
+            Err(error) => Ok(self.broken(format!("it sent a malformed event: {error}"), session)),
         }
     }
 

@@ -43,19 +43,19 @@ pub struct Global {
     /// A file with the bearer token for https (or the variable SALTERN_TOKEN)
     #[arg(long, global = true, env = unless_empty("SALTERN_TOKEN_FILE"), value_name = "FILE")]
     pub token_file: Option<PathBuf>,
-    /// Believe the masters of the cluster whose CA has this fingerprint
+    /// Trust the masters of the cluster whose CA has this fingerprint
     #[arg(long, global = true, env = unless_empty("SALTERN_CA_FINGERPRINT"), value_name = "HEX", conflicts_with = "ca_file")]
     pub ca_fingerprint: Option<Fingerprint>,
-    /// Believe the CA certificates in this PEM file
+    /// Trust the CA certificates in this PEM file
     #[arg(long, global = true, env = unless_empty("SALTERN_CA_FILE"), value_name = "FILE")]
     pub ca_file: Option<PathBuf>,
     /// Read only what a majority confirms to be current; without a quorum that fails (exit 75)
     #[arg(long, global = true)]
     pub consistent: bool,
-    /// Show of when an answer is: json and yaml are wrapped in what the API says of it, the rest gets a line on stderr
+    /// Show how current an answer is: json and yaml are wrapped in the API's metadata, the rest gets a line on stderr
     #[arg(long, global = true)]
     pub as_of: bool,
-    /// Repeat what only reads until Ctrl-C, every so often (2 s unless it is said)
+    /// Repeat a read-only command until Ctrl-C, at this interval (2 s by default)
     #[arg(long, global = true, value_name = "SPAN", num_args = 0..=1, require_equals = true, default_missing_value = "2s", value_parser = super::duration::parse)]
     pub watch: Option<std::time::Duration>,
     /// Repeat a write whose outcome was unknown: finds the first answer instead of writing twice
@@ -117,7 +117,7 @@ impl Global {
         self.token()
     }
 
-    /// What may help a caller who was denied: the kernel vouches for callers of a socket, a token for everybody else.
+    /// What may help a caller who was denied: the kernel vouches for callers of a socket, a token for those over https.
     pub fn advice_when_denied(&self) -> &'static str {
         if self.addresses().any(|server| matches!(server, ServerAddress::Https(_))) {
             "Over https a token proves who asks: --token-file FILE, or the variable SALTERN_TOKEN."

@@ -26,7 +26,7 @@ pub enum JobCommand {
         #[command(flatten)]
         filter: JobFilter,
     },
-    /// List jobs that somebody still owes an answer for
+    /// List jobs that a minion still owes an answer for
     #[command(after_help = "Example:\n  saltern job active")]
     Active,
     /// Show a job with everything it returned
@@ -40,22 +40,22 @@ pub enum JobCommand {
     Why {
         /// The job
         jid: JobId,
-        /// Whose part is told from the job's opening to its result
+        /// The minion to trace, from the job's opening to its result
         minion: Option<MinionId>,
     },
-    /// Let nobody's turn come in a job that was started with --batch; who has it goes on
+    /// Pause a job that was started with --batch; minions that already have it go on
     #[command(after_help = "Example:\n  saltern job pause 20261123000630290107")]
     Pause {
         /// The job
         jid: JobId,
     },
-    /// Let turns come again in a job that was paused
+    /// Resume a paused job
     #[command(after_help = "Example:\n  saltern job resume 20261123000630290107")]
     Resume {
         /// The job
         jid: JobId,
     },
-    /// Give a job to nobody else, and ask the minions that may run it to stop
+    /// Give a job to no further minion, and ask the minions that may run it to stop
     #[command(after_help = "Example:\n  saltern job kill 20261123000630290107")]
     Kill {
         /// The job
@@ -324,7 +324,7 @@ impl Page for Killing {
                 "Asked {} to stop {shown}. Whether they did: saltern job show {jid}\n",
                 minions(targeted.len())
             )),
-            None => text.push_str("Nobody runs it.\n"),
+            None => text.push_str("No minion runs it.\n"),
         }
         text
     }

@@ -92,7 +92,7 @@ pub struct Selection {
     #[arg(long, conflicts_with_all = ["glob", "fingerprint"])]
     all: bool,
     /// The key with this fingerprint, or the only one that begins with these (at least 8) digits; among those of one id, if an id
-    /// stands beside it
+    /// is given too
     #[arg(long, value_name = "HEX")]
     fingerprint: Option<String>,
 }
@@ -102,7 +102,7 @@ impl Selection {
         Ok(match (&self.glob, self.digits()) {
             (Some(id), Some(fingerprint)) => {
                 let minion = id.parse::<MinionId>().map_err(|error| {
-                    CliError::Usage(format!("{error}: beside --fingerprint stands the id of one minion"))
+                    CliError::Usage(format!("{error}: with --fingerprint, give the id of one minion"))
                 })?;
                 KeySelection::Key { minion, fingerprint }
             }

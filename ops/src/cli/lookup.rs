@@ -55,7 +55,7 @@ pub fn time(text: &str) -> Result<LogicalTime, String> {
         text.parse::<jiff::Timestamp>().ok().or_else(in_utc).and_then(|time| u64::try_from(time.as_microsecond()).ok());
     micros
         .map(LogicalTime::from_unix_micros)
-        .ok_or_else(|| format!("{text:?} is no time: write 12h, 2026-11-23 or '2026-11-23 18:00'"))
+        .ok_or_else(|| format!("{text:?} is not a time: write 12h, 2026-11-23 or '2026-11-23 18:00'"))
 }
 
 /// The newest `count` jobs that pass `filter`, which the master applies, and are `wanted`.
@@ -165,6 +165,6 @@ mod tests {
             assert_eq!(time(text), Ok(LogicalTime::from_unix_micros(1_795_392_000_000_000)), "{text}");
         }
         assert!(time("2h").expect("a span") < time("1h").expect("a span"));
-        assert!(time("last night").is_err_and(|error| error.contains("is no time")));
+        assert!(time("last night").is_err_and(|error| error.contains("is not a time")));
     }
 }

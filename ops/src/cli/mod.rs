@@ -69,7 +69,7 @@ pub const EXIT_DENIED: u8 = 77;
 pub const EXIT_OUTPUT: u8 = 74;
 /// A fault that is not the caller's.
 pub const EXIT_INTERNAL: u8 = 70;
-/// Whoever read stdout has gone; what a shell shows for SIGPIPE.
+/// Stdout was closed by its reader; what a shell shows for SIGPIPE.
 pub const EXIT_PIPE: u8 = 141;
 
 const EXIT_CODES: &str = "\
@@ -110,10 +110,10 @@ enum Command {
     Snapshot(snapshot::SnapshotCommand),
     /// Look at the cluster and at this machine, and say what to change
     Doctor(doctor::DoctorArguments),
-    /// Gather what helps others to help
+    /// Collect diagnostics for a bug report
     #[command(subcommand)]
     Debug(debug::DebugCommand),
-    /// Make faults on purpose, and see what the cluster is worth
+    /// Inject faults, and measure how the cluster copes
     #[command(subcommand)]
     Drill(drill::DrillCommand),
     /// Start a whole cluster on this machine and show what it survives

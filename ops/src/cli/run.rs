@@ -36,7 +36,7 @@ Examples:
   saltern run 'laptop-*' --queue 7d cmd.run 'apt-get -y upgrade'
   saltern run 'web-*' -b 10% --failhard cmd.run 'systemctl restart nginx'
 
-Exit codes: 0 everybody returned, 1 somebody failed, 2 nothing matched, 3 somebody did not return"
+Exit codes: 0 all minions returned, 1 some failed, 2 nothing matched, 3 some did not return"
 )]
 pub struct RunArguments {
     /// For whom: a glob over minion ids, or as -E -L -G -C say
@@ -108,7 +108,7 @@ impl RunArguments {
 
 /// Why the waiting ended.
 enum End {
-    /// Everybody is settled.
+    /// Every target is settled.
     Settled,
     /// Nothing new came for as long as the operator wants to wait.
     Quiet,
@@ -177,7 +177,7 @@ async fn follow(arguments: &RunArguments, tally: &mut Tally, session: &mut Sessi
     }
 }
 
-/// Asks for the whole job if somebody is not accounted for. The error if nobody could be asked.
+/// Asks for the whole job if a minion is not accounted for. The error if no master could be asked.
 async fn account(
     arguments: &RunArguments,
     tally: &mut Tally,

@@ -1,4 +1,4 @@
-//! One command's way to the masters and to the terminal.
+//! One command's access to the masters and to the terminal.
 
 use super::CliError;
 use crate::output::Screen;
@@ -59,11 +59,11 @@ impl Session {
         Ok(answer.value)
     }
 
-    /// Asks the operator to confirm `question`. Refuses where nobody can answer.
+    /// Asks the operator to confirm `question`. Refuses if stdin is not a terminal.
     pub fn confirm(&mut self, question: &str) -> Result<(), CliError> {
         let stdin = std::io::stdin();
         if !stdin.is_terminal() {
-            let message = format!("{question} Nobody can be asked, stdin is no terminal: add --yes to go ahead");
+            let message = format!("{question} Cannot ask, stdin is not a terminal: add --yes to go ahead");
             return Err(CliError::Usage(message));
         }
         self.screen.ask(&format!("{question} Proceed? [y/N] "))?;

@@ -1,6 +1,6 @@
-//! `saltern snapshot …`: the whole truth in one file, and what such a file is worth.
+//! `saltern snapshot …`: the whole truth in one file, and checks of such a file.
 //!
-//! `save` asks a master and checks every section while it is written; `inspect` and `verify` ask nobody: they read the file,
+//! `save` asks a master and checks every section while it is written; `inspect` and `verify` ask no master: they read the file,
 //! here, on any machine. Making a cluster out of one is `saltern-master restore`.
 //!
 //! **Invariant.** A file has its name only once it is whole, checked and on the disk.
@@ -43,17 +43,17 @@ pub enum SnapshotCommand {
     Save {
         /// The file
         file: PathBuf,
-        /// Although there is one of that name
+        /// Overwrite an existing file
         #[arg(long)]
         force: bool,
     },
-    /// Show what an archive is: its cluster, its point in the log, how much it holds. Reads the file, asks nobody
+    /// Show what an archive is: its cluster, its point in the log, how much it holds. Reads the file, asks no master
     #[command(after_help = "Example:\n  saltern snapshot inspect /media/safe/saltern.snapshot")]
     Inspect {
         /// The file
         file: PathBuf,
     },
-    /// Check every byte of an archive, and say which are wrong. Reads the file, asks nobody. Exit 0: whole, 65: not
+    /// Check every byte of an archive, and say which are wrong. Reads the file, asks no master. Exit 0: whole, 65: not
     #[command(after_help = "Example:\n  saltern snapshot verify /media/safe/saltern.snapshot")]
     Verify {
         /// The file

@@ -37,7 +37,7 @@ pub enum Step {
     GivenUp(MinionId),
     /// Known already, or about a minion that was not targeted.
     Nothing,
-    /// Everybody is settled.
+    /// Every target is settled.
     Done,
 }
 
@@ -115,7 +115,7 @@ impl Tally {
         self.targeted.iter().filter(|minion| self.owes(minion)).cloned().collect()
     }
 
-    /// Whether something is known of everybody.
+    /// Whether something is known of every target.
     pub fn is_settled(&self) -> bool {
         self.targeted.iter().all(|minion| self.returns.contains_key(minion) || self.missing.contains_key(minion))
     }
@@ -139,7 +139,7 @@ impl Tally {
         self.returns.values().filter(|view| !view.success).count()
     }
 
-    /// 0 if everybody returned success, 1 if somebody failed, 3 if somebody did not return.
+    /// 0 if every minion returned success, 1 if one failed, 3 if one did not return.
     pub fn exit_code(&self) -> u8 {
         match (self.failures(), self.owed().is_empty()) {
             (0, true) => 0,
@@ -283,7 +283,7 @@ mod tests {
     }
 
     #[test]
-    fn the_document_holds_everybody() {
+    fn the_document_holds_every_minion() {
         let mut tally = tally();
         tally.handle_event(returned("web-a", json!(true), 0));
         tally.handle_event(gone("web-b", "expired"));
@@ -299,7 +299,7 @@ mod tests {
     }
 
     #[test]
-    fn nobody_is_silently_missing() {
+    fn no_minion_is_silently_missing() {
         let mut tally = tally();
         tally.handle_silence("no master is reachable");
         let reasons: Vec<String> = tally.missing().into_iter().map(|missing| missing.reason).collect();

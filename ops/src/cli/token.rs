@@ -21,7 +21,7 @@ pub enum TokenCommand {
     Create {
         /// Its name, which stands in the audit log
         name: String,
-        /// What it may: viewer, operator or admin
+        /// Its role: viewer, operator or admin
         #[arg(long)]
         role: Role,
         /// Of an operator: a glob of functions that it may run; repeatable
@@ -48,7 +48,7 @@ pub enum TokenCommand {
         /// Its name or id
         token: String,
     },
-    /// Show who asks, and what that one may
+    /// Show the caller's identity and permissions
     #[command(after_help = "Example:\n  saltern token whoami")]
     Whoami,
 }
@@ -80,7 +80,7 @@ pub async fn run(command: TokenCommand, session: &mut Session) -> Result<u8, Cli
         TokenCommand::Revoke { token } => {
             let answer = session.client.delete(&format!("/v1/tokens/{}", segment(&token))).await?;
             let gone: TokenRecord = session.fresh(answer)?;
-            session.screen.note(&format!("The token {} ({}) does nothing any more.", gone.name, gone.id))?;
+            session.screen.note(&format!("The token {} ({}) is no longer valid.", gone.name, gone.id))?;
             session.screen.show(&Tokens(vec![gone]))?;
         }
         TokenCommand::Whoami => {

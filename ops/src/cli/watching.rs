@@ -115,7 +115,7 @@ async fn repeat<S: AsMut<Screen>>(
             Ok(Some(code)) => code,
             Ok(None) => break,
             Err(error @ CliError::Client(_)) => {
-                // Masters go and come; whoever watches wants to see both.
+                // Masters go and come; the operator wants to see both.
                 to.as_mut().error(&error.to_string())?;
                 error.exit_code()
             }

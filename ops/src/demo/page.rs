@@ -1,4 +1,4 @@
-//! The web page of the demo's cluster: where it is, and proof that the login which is told lets one in.
+//! The web page of the demo's cluster: where it is, and a check that the printed token signs in.
 
 use anyhow::{Context, ensure};
 use rustls::pki_types::ServerName;
@@ -16,7 +16,7 @@ const PATIENCE: Duration = Duration::from_secs(15);
 /// Longest page that is read, in bytes.
 const PAGE_BYTES_MAX: u64 = 1024 * 1024;
 
-/// A page that somebody was let in to.
+/// A page at which signing in succeeded.
 #[derive(Debug, Clone, serde::Serialize)]
 pub struct Shown {
     /// Its address.

@@ -105,7 +105,7 @@ pub async fn tell(
     clock: &(impl Clock + Clone),
     voice: &mut Voice,
 ) -> anyhow::Result<RegionsReport> {
-    voice.wait("waiting until every way is measured");
+    voice.wait("waiting until every link is measured");
     let status = measured(cluster).await?;
     let profile = status.timing.as_ref().map(|timing| timing.timing).context("the masters tell their timing")?;
     let leader = region_of_leader(cluster, &status)?;

@@ -34,7 +34,7 @@ pub async fn rage(cluster: &mut Cluster, clock: &(impl Clock + Clone), voice: &m
     let count = RETURNS_MIN.div_ceil(minions).max(4);
     let leader = leader_of(cluster).await?;
     let survivors: Vec<usize> = (0..cluster.fleet.masters.len()).filter(|number| *number != leader).collect();
-    anyhow::ensure!(!survivors.is_empty(), "with one master there is nobody to survive it; start at least three");
+    anyhow::ensure!(!survivors.is_empty(), "a single master leaves no survivor; start at least three");
     let orphaned = attached_to(cluster, survivors[0], leader).await?;
     let mut burst = Burst::new(&cluster.fleet.masters[leader].folder.with_file_name("starts"), JOB_SECONDS)?;
 

@@ -1,4 +1,4 @@
-//! One JSON document, indented by four as Salt's. Letters that cannot be seen are written by number, as JSON allows: programs read the
+//! One JSON document, indented by four as Salt's. Invisible characters are escaped, as JSON allows: programs read the
 //! same text, and no terminal obeys them.
 
 use saltern_wire::Value;

@@ -1,7 +1,7 @@
 //! `salt TARGET FUNCTION …`: flags and words of Salt's own program; [`super::form`] writes the values.
 //!
-//! A job is submitted, followed and accounted for as [`crate::cli`] does it. Only who has not answered at the end of
-//! `--timeout`, and may still be running it, is waited for on: Salt asks those minions with `saltutil.find_job`, the truth
+//! A job is submitted, followed and accounted for as [`crate::cli`] does it. Only a minion that has not answered at the end of
+//! `--timeout`, and may still be running it, is waited for longer: Salt asks those minions with `saltutil.find_job`, the truth
 //! knows it without asking.
 
 use super::form::{Form, Outputter};
@@ -170,7 +170,7 @@ impl Arguments {
     fn submit(&self) -> Result<Submit, CliError> {
         let wait_s = self.batch_wait.unwrap_or(0.0);
         let wait = Duration::try_from_secs_f64(wait_s)
-            .map_err(|_| CliError::Usage(format!("--batch-wait {wait_s} is no time: give seconds, 0 or more")))?;
+            .map_err(|_| CliError::Usage(format!("--batch-wait {wait_s} is not a time: give seconds, 0 or more")))?;
         let wait_ms = u64::try_from(wait.as_millis()).unwrap_or(u64::MAX);
         Ok(Submit {
             target: self.target()?,
@@ -240,7 +240,7 @@ async fn attend(arguments: &Arguments, submitted: Submitted, session: &mut Sessi
     Ok(code)
 }
 
-/// Follows the job to its end, or until nobody who is missing runs it any more; the code to end with if it was not waited for.
+/// Follows the job to its end, or until no missing minion runs it any more; the code to end with if it was not waited for.
 async fn follow(
     arguments: &Arguments,
     patience: Duration,

@@ -80,7 +80,7 @@ pub async fn run(matches: &clap::ArgMatches) -> Result<u8, CliError> {
         // It has said on stderr what is wrong.
         Err(_) if code != 0 => {}
         Err(error) => {
-            let cause = format!("it printed what is no JSON ({error}): it and salt-call need the same version");
+            let cause = format!("it printed invalid JSON ({error}): it and salt-call need the same version");
             return Err(CliError::Input { path: program, cause });
         }
     }

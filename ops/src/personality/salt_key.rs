@@ -1,6 +1,6 @@
 //! `salt-key`: Salt's flags over the keys of the cluster. A decision made here holds on every master.
 //!
-//! A decision first says which keys it is about and asks, as Salt's does; where nobody can be asked it is refused without
+//! A decision first says which keys it is about and asks, as Salt's does; if stdin is not a terminal it is refused without
 //! `--yes`, where Salt would read the end of its input as a yes.
 
 use super::form::Outputter;
@@ -35,7 +35,7 @@ pub const REFUSED: &[Refused] = &[
     },
     Refused {
         flags: &["--preserve-minions", "--rotate-aes-key"],
-        instead: "whoever loses its key loses its sessions at once",
+        instead: "a minion that loses its key loses its sessions at once",
     },
     Refused { flags: &["-u", "--user"], instead: "who asks is proved by the socket or a token" },
     Refused { flags: &["--finger-hash", "--hash-type"], instead: "fingerprints are SHA-256" },
@@ -291,7 +291,7 @@ async fn decide(verb: Verb, arguments: &Arguments, keys: &[KeyView], session: &m
             code = 1;
             continue;
         }
-        // One by one by id and fingerprint: what was shown is what is decided, whoever enrols meanwhile.
+        // One by one by id and fingerprint: what was shown is what is decided, whichever minion enrols meanwhile.
         let select = KeySelection::Key { minion: key.minion.clone(), fingerprint: key.fingerprint.to_string() };
         let body = KeyDecision { select, include_decided: verb != Verb::Delete && key.state != KeyState::Pending };
         match session.client.post(verb.path(), &body).await.map_err(CliError::from) {

@@ -1,10 +1,10 @@
-//! Whose turn it is: what a job tells everybody goes before what anybody says about it.
+//! Holds calls back, so that all minions of a worker receive a job before they run it.
 //!
 //! On machines of their own all minions hear of a job at the same moment. Here they share a few threads: the first ones would have run
-//! it and returned it, each return at the cost of the last one's hearing of it. So the calls of a burst wait until it is over.
+//! it and returned it, and each return would delay its delivery to the last ones. So the calls of a burst wait until it is over.
 //!
 //! **Invariants.** The first call after a pause waits for nothing, nor does a minion that is called again: jobs that follow each other
-//! are no burst. Nobody waits longer than [`PATIENCE`].
+//! are no burst. No call waits longer than [`PATIENCE`].
 
 use std::collections::HashSet;
 use std::time::Duration;
@@ -28,14 +28,14 @@ impl CallScheduler {
     /// Its loop is one of `tasks`, and ends with it.
     pub fn new(tasks: &TaskTracker) -> Self {
         let (sender, waiting) = unbounded_channel();
-        tasks.spawn(usher(waiting));
+        tasks.spawn(release_calls(waiting));
         Self(sender)
     }
 
     /// Waits for the turn of a call that came to `minion` now.
     pub fn wait(&self, minion: usize) -> impl Future<Output = ()> + Send + 'static {
         let (go, told) = oneshot::channel();
-        // Without an usher the worker is at its end, and everybody may go.
+        // If the loop has ended, the worker is stopping and no call waits.
         let _ = self.0.send((minion, go));
         async move {
             let _ = told.await;
@@ -43,13 +43,13 @@ impl CallScheduler {
     }
 }
 
-async fn usher(mut calls: UnboundedReceiver<Caller>) {
+async fn release_calls(mut calls: UnboundedReceiver<Caller>) {
     let (mut called, mut ready) = (HashSet::new(), Vec::new());
     while let Some((minion, go)) = calls.recv().await {
         // A call that was given up waits no more.
         let _ = go.send(());
         called.insert(minion);
-        // Whoever patience runs out for goes as well.
+        // After the timeout the calls collected so far are released too.
         let _ = tokio::time::timeout(PATIENCE, gather(&mut calls, &mut called, &mut ready)).await;
         for go in ready.drain(..) {
             let _ = go.send(());
@@ -58,7 +58,7 @@ async fn usher(mut calls: UnboundedReceiver<Caller>) {
     }
 }
 
-/// Adds everybody who comes, until nobody does or somebody comes again.
+/// Collects calls until none comes for [`QUIET`], or a minion is called a second time.
 async fn gather(
     calls: &mut UnboundedReceiver<Caller>,
     called: &mut HashSet<usize>,
@@ -107,7 +107,7 @@ mod tests {
     }
 
     #[tokio::test(start_paused = true)]
-    async fn nobody_waits_for_ever() {
+    async fn no_call_waits_for_ever() {
         let call_scheduler = CallScheduler::new(&TaskTracker::new());
         let clock = SystemClock::new();
         let first = [call_scheduler.wait(1), call_scheduler.wait(2)].map(tokio::spawn);

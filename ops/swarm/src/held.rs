@@ -1,6 +1,6 @@
-//! What a swarm does to one of its minions from outside: stands it still, cuts its connections, and lets it wait its turn.
+//! What a swarm does to one of its minions from outside: freezes it, cuts its connections, and lets it wait its turn.
 //!
-//! A minion that stands still is not polled: its sessions stay open, nothing is read, said or noticed, as with a process that
+//! A frozen minion is not polled: its sessions stay open, nothing is read, said or noticed, as with a process that
 //! was stopped. A cut ends every link of a minion at both ends, as a fault of the network does; the minion decides by itself
 //! what then.
 //!
@@ -19,7 +19,7 @@ use std::sync::{Arc, Mutex, PoisonError};
 use std::time::Duration;
 use tokio::sync::{OwnedSemaphorePermit, Semaphore, oneshot, watch};
 
-/// Minions of one worker that connect at one time: enough for a road of a third of a second, and done within a second by a slow
+/// Minions of one worker that connect at one time: enough for a latency of a third of a second, and done within a second by a slow
 /// processor.
 const TURNS: usize = 64;
 
@@ -52,7 +52,7 @@ pub async fn polled_while_free(inner: BoxFuture<'static, ()>, mut held: watch::R
             continue;
         }
         let frozen = async {
-            // A swarm that is gone freezes nobody any more.
+            // A swarm that is gone freezes no minion any more.
             if held.wait_for(|held| held.frozen).await.is_err() {
                 std::future::pending().await
             }
@@ -70,7 +70,7 @@ pub async fn polled_while_free(inner: BoxFuture<'static, ()>, mut held: watch::R
 pub struct Dials {
     /// All.
     pub tried: AtomicU64,
-    /// Those that did not come about, whether nobody was there or the first words did not come.
+    /// Failed attempts: no master listened, or its greeting did not come.
     pub failed: AtomicU64,
     call_scheduler: Arc<Semaphore>,
 }
@@ -89,7 +89,7 @@ impl Dials {
     /// Waits in line.
     async fn turn(&self) -> Turn {
         let (call_scheduler, (give, given)) = (self.call_scheduler.clone(), oneshot::channel());
-        // Whoever stands still in line is not polled, and neither takes its turn nor gives it back.
+        // A minion frozen in the queue is not polled, and neither takes its turn nor gives it back.
         tokio::spawn(async move {
             // Refused only by a semaphore that is closed, which this one never is.
             let turn = Arc::new(Mutex::new(call_scheduler.acquire_owned().await.ok()));
@@ -230,7 +230,7 @@ impl Transport for CutTransport {
         address: &Address,
         capability: Capability,
     ) -> Result<Box<dyn LinkReceiver>, TransportError> {
-        // The end of a road that was begun in its turn: behind all others in line, its master would wait for nothing.
+        // Takes no turn: this completes an attach that had one, and queueing again would keep its master waiting.
         let cut = self.cut();
         let inner = self.inner.subscribe(address, capability).await?;
         Ok(Box::new(CutReceiver { inner, cut, turn: None, dials: Arc::clone(&self.dials) }))
@@ -268,7 +268,7 @@ mod tests {
     }
 
     #[tokio::test]
-    async fn so_many_connect_at_one_time_and_whoever_stands_makes_room() {
+    async fn so_many_connect_at_one_time_and_a_connected_minion_makes_room() {
         let (network, address) = (MemoryNetwork::new(), Address::new("master", 4506));
         let (_hold, held) = watch::channel(Held::default());
         let dials = Arc::new(Dials::default());
@@ -279,8 +279,8 @@ mod tests {
             links.push(transport.dial(&address).await.expect("its turn"));
         }
         let one_more = transport.dial(&address);
-        assert!(tokio::time::timeout(Duration::from_millis(20), one_more).await.is_err(), "nobody's turn is over");
-        assert_eq!(dials.tried.load(Relaxed), TURNS as u64, "whoever gave up in line has tried nothing");
+        assert!(tokio::time::timeout(Duration::from_millis(20), one_more).await.is_err(), "no turn is over");
+        assert_eq!(dials.tried.load(Relaxed), TURNS as u64, "a minion that gave up in line has tried nothing");
         let mut master = listener.accept().await.expect("the first");
         for _ in 0..FIRST_WORDS {
             master.sender.send(Bytes::from_static(b"word")).await.expect("it leaves");
@@ -292,7 +292,7 @@ mod tests {
     }
 
     #[tokio::test(start_paused = true)]
-    async fn whoever_stands_still_in_line_holds_up_nobody_for_longer_than_a_turn() {
+    async fn a_minion_frozen_in_the_queue_delays_others_by_one_turn_at_most() {
         let dials = Arc::new(Dials::default());
         let call_scheduler = futures::future::join_all((0..TURNS).map(|_| dials.turn())).await;
         let mut frozen: Vec<_> = (0..TURNS).map(|_| Box::pin(dials.turn())).collect();
@@ -314,7 +314,7 @@ mod tests {
         let _listener = network.host("master").listen(&address).await.expect("it listens");
         let mut link = transport.dial(&address).await.expect("it is there");
         assert_eq!(dials.failed.load(Relaxed), 0);
-        link.receiver.recv().await.expect_err("nobody speaks");
+        link.receiver.recv().await.expect_err("the peer is silent");
         assert_eq!((dials.tried.load(Relaxed), dials.failed.load(Relaxed)), (1, 1));
     }
 }

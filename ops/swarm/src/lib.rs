@@ -1,16 +1,16 @@
 //! A swarm: as many minions as a fleet has, in a few processes on one machine, to size masters by and to break them with.
 //!
 //! ```text
-//!   saltern-swarm                        orders (stdin, --control) ──▶ crew ──▶ figures, events, answers (stdout)
+//!   saltern-swarm                  orders (stdin, --control) ──▶ supervisor ──▶ figures, events, answers (stdout)
 //!        │ one process a worker                                        │ lines of JSON
 //!        ▼                                                             ▼
-//!   worker: board (who works) · members (agents, started, stopped, frozen, cut) · one transport · one pool
+//!   worker: status table · members (agents, started, stopped, frozen, cut) · one transport · one pool
 //!                                      │
 //!                                      ▼  each its own key, id, sessions, subscription, ledger
 //!                                    Agent (saltern_minion::agent), the one that production runs
 //! ```
 //!
-//! Everything is real but four things: functions run inside the worker and harm nobody ([`work`]); the small files of a
+//! Everything is real but four things: functions run inside the worker and are harmless ([`work`]); the small files of a
 //! worker's minions stand in one log that is synced for all who wait at one time ([`pool`]), as one disk does for one host;
 //! and because in a real fleet they have processors of their own, a signature that one minion of a worker has found genuine is
 //! not checked again by its neighbours ([`saltern_wire::crypto::memo`]), and none begins with a call while others still hear of it
@@ -81,7 +81,7 @@ pub enum PlanError {
         "--count {0}: a swarm has 1 to {MINIONS_MAX} minions; start a second one with a folder and a prefix of its own"
     )]
     Count(usize),
-    /// That many processes help nobody.
+    /// The number of workers is out of range.
     #[error("--workers {0}: give 1 to {WORKERS_MAX}")]
     Workers(usize),
     /// The processes may not open that many files.

@@ -166,7 +166,7 @@ impl Members {
     }
 }
 
-/// Starts one agent, and somebody who follows how it is doing.
+/// Starts one agent, and a task that follows its status.
 fn start(
     shared: &Arc<Shared>,
     number: usize,

@@ -58,7 +58,7 @@ impl fmt::Display for HowMany {
 pub enum Order {
     /// Sessions end, and their minions stay away.
     Stop(HowMany),
-    /// Whoever is away comes back.
+    /// Stopped minions start again.
     Start,
     /// Away and back.
     Restart(HowMany),

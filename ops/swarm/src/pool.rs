@@ -5,10 +5,10 @@
 //!   body   = kind u8 (1 put, 2 append, 3 remove) · length of the path u16 · path · bytes
 //! ```
 //!
-//! **Invariants.** A change is reported as done after the log that holds it was synced. Whoever waits while somebody else
-//! syncs is in the next sync, so N minions that write at one time pay for two syncs and not for N. What a crash tore at the
+//! **Invariants.** A change is reported as done after the log that holds it was synced. A change made during
+//! a sync joins the next one, so N minions that write at one time pay for two syncs and not for N. What a crash tore at the
 //! end was never reported and is cut off; damage anywhere else is an error, because a swarm's folder holds nothing that
-//! cannot be made anew. After a failed write nobody knows what is in the file: the whole is written anew before anything else.
+//! cannot be made anew. After a failed write the file's content is unknown: the whole is written anew before anything else.
 //!
 //! **It refuses** large files: everything stands in memory as well.
 

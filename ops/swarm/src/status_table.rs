@@ -1,4 +1,4 @@
-//! Who of a worker's minions works: kept up to date by what their agents say, read for figures.
+//! Which of a worker's minions work: kept up to date by what their agents say, read for figures.
 
 use saltern_minion::agent::Status;
 use saltern_wire::io::Clock;
@@ -38,7 +38,7 @@ struct Rows {
 pub struct StatusTable {
     rows: Mutex<Rows>,
     clock: Arc<dyn Clock>,
-    /// Where changes are told, if anybody wants them. What waits there is bounded by what changes.
+    /// Where changes are sent, if events were asked for. What waits there is bounded by what changes.
     events: Option<UnboundedSender<Line>>,
 }
 

@@ -29,7 +29,7 @@ const FAREWELL: Duration = Duration::from_secs(12);
 /// Lines that wait to be read here. Workers wait when it is full.
 const LINES_MAX: usize = 4096;
 
-/// Orders that wait. Whoever gives them waits when it is full.
+/// Orders that wait. The sender waits when it is full.
 const ORDERS_MAX: usize = 64;
 
 /// Why a swarm ends. One line each.
@@ -118,7 +118,7 @@ pub async fn run(
     tasks.spawn(take(BufReader::new(tokio::io::stdin()), give.clone()));
     if let Some(path) = control {
         let failed = |source| CrewError::Control { path: path.clone(), source };
-        // One that is left of a swarm that was killed: nobody answers there.
+        // A socket left by a killed swarm refuses connections.
         if UnixStream::connect(&path).await.is_err() && path.exists() {
             std::fs::remove_file(&path).map_err(failed)?;
         }
@@ -160,7 +160,7 @@ pub async fn run(
             }
         }
     };
-    // Whoever takes longer is killed with this process's end of it.
+    // A worker that takes longer is killed.
     let _ = tokio::time::timeout(FAREWELL, farewell).await;
     Ok(())
 }
@@ -232,7 +232,7 @@ impl Supervisor {
 
 fn say(line: &Line) {
     use std::io::Write;
-    // Nobody may be reading any more; what the swarm does goes on.
+    // Stdout may be closed; the swarm goes on.
     let _ = writeln!(std::io::stdout(), "{}", serde_json::to_string(line).unwrap_or_default());
 }
 
@@ -246,10 +246,10 @@ async fn listen(number: usize, mut child: Child, stdout: ChildStdout, tell: mpsc
                     return;
                 }
             }
-            Err(error) => tracing::error!(number, %error, "a worker said something that is no line of a swarm"),
+            Err(error) => tracing::error!(number, %error, "a worker printed a line that cannot be parsed"),
         }
     }
-    // The crew may have ended.
+    // The supervisor may have ended.
     let _ = tell.send(Heard::Ended(number, child.wait().await)).await;
 }
 

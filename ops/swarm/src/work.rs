@@ -1,4 +1,4 @@
-//! What the minions of a swarm do: functions that harm nobody, inside the worker, counted.
+//! What the minions of a swarm do: harmless functions, inside the worker, counted.
 //!
 //! **Invariants.** Nothing that thousands of minions would do to the one host under them is done: whatever is neither pure
 //! nor `test.*` nor carried out by the agent itself is answered with a failure that says so. A journalled job that began twice
@@ -105,7 +105,7 @@ impl Tally {
 }
 
 impl Tally {
-    /// A journalled job has its outcome, which nobody has been told yet.
+    /// A journalled job has its outcome, which the agent has not been told yet.
     fn note_end(&self, jid: JobId) {
         if let Some((_, running)) = self.starts().jobs.get_mut(&jid) {
             *running = running.saturating_sub(1);
@@ -120,7 +120,7 @@ pub struct Harmless {
     outbox: PathBuf,
     tally: Arc<Tally>,
     call_scheduler: Arc<CallScheduler>,
-    /// One for each job that runs: it notes the end before anybody hears of it.
+    /// One for each job that runs: it notes the end before the agent hears of it.
     ends: TaskTracker,
     /// The minion's number in its worker.
     minion: usize,

@@ -109,12 +109,12 @@ pub async fn run(plan: Plan, number: usize) -> Result<(), WorkerError> {
     tasks.spawn(tell_figures(plan.every, sources.clone(), lines.clone()));
     let mut members = Members::new(shared, ids);
     obey(&plan, &mut members, &sources, &lines, clock.as_ref()).await?;
-    // What was asked for last is still on its way out; whoever reads may be gone.
+    // What was asked for last is still on its way out; the supervisor may be gone.
     let _ = tokio::time::timeout(FAREWELL, members.stop(usize::MAX)).await;
     Ok(())
 }
 
-/// Starts everybody, and carries out what comes in.
+/// Starts all minions, and carries out what comes in.
 async fn obey(
     plan: &Plan,
     members: &mut Members,
@@ -152,7 +152,7 @@ async fn obey(
     Ok(())
 }
 
-/// The crew has made it a number.
+/// The supervisor has made it a number.
 fn number_of(how_many: HowMany) -> usize {
     how_many.of(crate::MINIONS_MAX)
 }

@@ -1,4 +1,4 @@
-//! What watches a cluster names only what there is: Grafana's board and Prometheus' rules speak of metrics that a master shows, of
+//! What watches a cluster names only what there is: Grafana's dashboard and Prometheus' rules speak of metrics that a master shows, of
 //! records that a rule makes and of runbooks that stand in the repository; and `promtool` finds nothing wrong.
 //!
 //! `ops/prometheus/metrics.txt` says what there is. `jepsen/tests/real/watching.rs` compares it with a running master.
@@ -50,7 +50,7 @@ fn unknown(text: &str, metrics: &BTreeSet<String>, records: &BTreeSet<String>) -
 }
 
 #[test]
-fn boards_and_rules_name_only_what_there_is() {
+fn dashboards_and_rules_name_only_what_there_is() {
     let (metrics, records) = (metrics(), records());
     assert!(metrics.len() > 50 && records.len() > 5, "{metrics:?} {records:?}");
     for path in
@@ -65,9 +65,9 @@ fn boards_and_rules_name_only_what_there_is() {
 }
 
 #[test]
-fn the_board_is_whole() {
-    let board: serde_json::Value = serde_json::from_str(&read("grafana/saltern.json")).expect("JSON");
-    let panels = board["panels"].as_array().expect("panels");
+fn the_dashboard_is_whole() {
+    let dashboard: serde_json::Value = serde_json::from_str(&read("grafana/saltern.json")).expect("JSON");
+    let panels = dashboard["panels"].as_array().expect("panels");
     let mut ids = BTreeSet::new();
     for panel in panels {
         let title = panel["title"].as_str().expect("a title");
@@ -76,7 +76,7 @@ fn the_board_is_whole() {
         assert!(targets.iter().all(|target| target["expr"].as_str().is_some_and(|text| !text.is_empty())), "{title}");
         let place = &panel["gridPos"];
         let (x, w) = (place["x"].as_u64(), place["w"].as_u64());
-        assert!(x.zip(w).is_some_and(|(x, w)| x + w <= 24), "{title} stands outside of the board");
+        assert!(x.zip(w).is_some_and(|(x, w)| x + w <= 24), "{title} stands outside of the dashboard");
     }
     assert!(panels.len() > 10);
 }

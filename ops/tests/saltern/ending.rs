@@ -89,7 +89,7 @@ async fn what_is_watched_ends_well() {
     }
 }
 
-/// `nohup` is a wish: the terminal goes, and the program stays until somebody asks it to end.
+/// `nohup` is a wish: the terminal goes, and the program stays until a signal asks it to end.
 #[tokio::test]
 async fn what_was_told_to_outlive_its_terminal_does() {
     let folder = tempfile::tempdir().expect("a folder");
@@ -133,7 +133,7 @@ async fn half_an_archive_is_taken_away() {
     assert!(!part.exists() && !file.exists(), "something is left");
 }
 
-/// Whoever read the answer has gone: a code of its own, and not a word.
+/// Stdout is closed: a code of its own, and not a word.
 #[tokio::test]
 async fn a_reader_who_has_gone_is_no_error_to_talk_about() {
     let folder = tempfile::tempdir().expect("a folder");

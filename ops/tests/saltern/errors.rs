@@ -103,7 +103,7 @@ async fn the_doctor_counts_what_is_wrong() {
     ended.says("ERROR: 2 things are wrong");
 }
 
-/// Every answer anew, one document after the other, until whoever reads it has gone.
+/// Every answer anew, one document after the other, until stdout is closed.
 #[tokio::test]
 async fn a_watched_read_is_repeated() {
     use tokio::io::{AsyncBufReadExt, BufReader};

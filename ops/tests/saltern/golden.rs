@@ -145,7 +145,7 @@ fn script(command: String, output: String) -> impl Fn(&Asked) -> Reply + Send + 
         "GET /v1/cluster/status" => status(),
         "GET /v1/jobs" if asked.line.contains("active=true") => answer(json!({"jobs": []})),
         "GET /v1/jobs" => answer(json!({"jobs": listed(&output)})),
-        "POST /v1/jobs" if asked.body["target"]["expression"] == "nope*" => refuse("no_match", "nobody"),
+        "POST /v1/jobs" if asked.body["target"]["expression"] == "nope*" => refuse("no_match", "absent"),
         "POST /v1/jobs" => {
             let all = asked.body["target"]["expression"] == "*";
             answer(json!({"jid": jid, "targeted": if all { vec!["web-a", "web-b"] } else { vec!["web-a"] }}))
@@ -272,7 +272,7 @@ async fn every_transcript_is_met_or_replaced() {
     assert!(replaced.is_empty(), "DIFFERENCES.md replaces what is in no transcript: {:?}", replaced.keys());
 }
 
-/// Decisions name the keys and ask; where nobody can be asked they are refused.
+/// Decisions name the keys and ask; without a terminal they are refused.
 #[tokio::test]
 async fn salt_key_says_what_it_would_do_and_decides_by_id_and_fingerprint() {
     let folder = tempfile::tempdir().expect("a folder");
@@ -296,9 +296,9 @@ async fn salt_key_says_what_it_would_do_and_decides_by_id_and_fingerprint() {
     assert_eq!(asked[1], ("POST /v1/keys/accept".to_owned(), body));
 
     let got = transcript(folder.path(), &master.path, &words("salt-key -a web*")).await;
-    assert!(got.starts_with(meant) && got.contains("stdin is no terminal") && got.ends_with("[rc=64]\n"), "{got}");
-    let got = transcript(folder.path(), &master.path, &words("salt-key -y -d nobody")).await;
-    assert_eq!(got, "The key glob 'nobody' does not match any accepted, unaccepted or rejected keys.\n[rc=2]\n");
+    assert!(got.starts_with(meant) && got.contains("stdin is not a terminal") && got.ends_with("[rc=64]\n"), "{got}");
+    let got = transcript(folder.path(), &master.path, &words("salt-key -y -d absent")).await;
+    assert_eq!(got, "The key glob 'absent' does not match any accepted, unaccepted or rejected keys.\n[rc=2]\n");
     let got = transcript(folder.path(), &master.path, &words("salt-key -l pre --out=json")).await;
     assert_eq!(got, "{\n    \"minions_pre\": [\n        \"web-a\",\n        \"db\"\n    ]\n}\n[rc=0]\n");
     let got = transcript(folder.path(), &master.path, &words("salt-key -f db")).await;
@@ -315,23 +315,23 @@ async fn what_salts_programs_refuse_is_named_with_what_to_do() {
         ("salt -N group * test.ping", 64, "does not take -N here: target by glob"),
         ("salt * test.ping -c /etc/other", 64, "SALTERN_SERVER"),
         ("salt * test.ping --out=fancy", 64, "newline_values_only"),
-        ("salt * test.ping --batch-wait=-1 -b 1", 64, "--batch-wait -1 is no time"),
+        ("salt * test.ping --batch-wait=-1 -b 1", 64, "--batch-wait -1 is not a time"),
         ("salt -C web*\u{20}and test.ping", 64, "position"),
         ("salt-run no.such", 64, "'no.such' is not available; salt-run --help lists what is"),
         ("salt-run jobs.lookup_jid", 64, "jobs.lookup_jid needs jid"),
         ("salt-run jobs.lookup_jid 12", 64, "20 digits"),
-        ("salt-run jobs.list_jobs count=many", 64, "count=many is no number"),
+        ("salt-run jobs.list_jobs count=many", 64, "count=many is not a number"),
         ("salt-run jobs.list_jobs 1 2", 64, "does not take 1, 2"),
         ("salt-run manage.status tgt=* tgt_type=grain", 64, "takes tgt as a glob, not as grain"),
         ("salt-run mine.get *", 64, "mine.get needs fun"),
-        ("salt-key -f nobody", 2, "The key glob 'nobody' does not match any keys."),
+        ("salt-key -f absent", 2, "The key glob 'absent' does not match any keys."),
     ] {
         let words: Vec<String> =
             line.replace("web* and", "web*\u{1}and").split(' ').map(|word| word.replace('\u{1}', " ")).collect();
         let got = transcript(folder.path(), &master.path, &words).await;
         assert!(got.ends_with(&format!("[rc={code}]\n")) && got.contains(part), "{line}:\n{got}");
     }
-    let nobody = folder.path().join("nobody");
-    let got = transcript(folder.path(), &nobody, &["salt".into(), "*".into(), "test.ping".into()]).await;
+    let absent = folder.path().join("absent");
+    let got = transcript(folder.path(), &absent, &["salt".into(), "*".into(), "test.ping".into()]).await;
     assert!(got.contains("no master is reachable") && got.ends_with("[rc=69]\n"), "{got}");
 }

@@ -71,7 +71,7 @@ async fn decisions_say_what_they_changed() {
     saltern(&[&server, "key", "accept", "web-*", "--fingerprint", "abababab"])
         .await
         .is(64, "")
-        .says("beside --fingerprint stands the id of one minion");
+        .says("with --fingerprint, give the id of one minion");
     let asked: Vec<(String, Value)> = master.asked().into_iter().map(|asked| (asked.line, asked.body)).collect();
     let line = |verb: &str| format!("POST /v1/keys/{verb}");
     assert_eq!(
@@ -95,7 +95,7 @@ async fn every_key_is_not_thrown_away_without_a_word() {
     let master = Master::start(folder.path(), "m1", |_| answer(json!({"changed": [key("web-a", "accepted")]})));
     let server = master.server();
     for words in [["delete", "--all"], ["reject", "--all"], ["delete", "*"]] {
-        saltern(&[&server, "key", words[0], words[1]]).await.is(64, "").says("stdin is no terminal").says("--yes");
+        saltern(&[&server, "key", words[0], words[1]]).await.is(64, "").says("stdin is not a terminal").says("--yes");
     }
     assert!(master.asked().is_empty(), "a master was asked: {:?}", master.asked());
     saltern(&[&server, "key", "delete", "--all", "--yes"]).await.is(0, "Key for minion web-a deleted.\n");
@@ -111,7 +111,7 @@ async fn refusals_have_their_exit_codes_and_stale_answers_say_so() {
             .is(exit, "")
             .says("ERROR: the reason and the remedy");
     }
-    let denied = Master::start(folder.path(), "nobody", |_| refuse("denied", "uid 1000 may not ask"));
+    let denied = Master::start(folder.path(), "denier", |_| refuse("denied", "uid 1000 may not ask"));
     saltern(&[&denied.server(), "key", "list"]).await.is(77, "").says("uid 1000 may not ask\nOn the unix socket, ");
     let odd = Master::start(folder.path(), "odd", |_| crate::master::Reply::Json(200, json!("hello")));
     saltern(&[&odd.server(), "key", "list"]).await.is(70, "").says("does not answer as a saltern-master does");

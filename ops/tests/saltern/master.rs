@@ -81,7 +81,7 @@ impl Master {
 
     /// What it was asked so far.
     pub fn asked(&self) -> Vec<Asked> {
-        self.asked.lock().expect("nobody panicked").clone()
+        self.asked.lock().expect("no task panicked").clone()
     }
 }
 
@@ -113,7 +113,7 @@ impl Play {
         let body = request.into_body().collect().await.map_err(io::Error::other)?.to_bytes();
         let body = if body.is_empty() { Value::Null } else { serde_json::from_slice(&body).expect("JSON") };
         let asked = Asked { line, request: named, bearer, body };
-        self.asked.lock().expect("nobody panicked").push(asked.clone());
+        self.asked.lock().expect("no task panicked").push(asked.clone());
         match (self.script)(&asked) {
             Reply::Json(status, value) => {
                 let body = Full::new(Bytes::from(value.to_string())).map_err(|never| match never {}).boxed_unsync();

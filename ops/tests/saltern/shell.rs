@@ -1,4 +1,4 @@
-//! Runs the built program as a shell would, with nobody at its stdin and nothing of this machine in its environment.
+//! Runs the built program as a shell would, with no terminal at its stdin and nothing of this machine in its environment.
 
 use std::process::Stdio;
 use std::time::Duration;

@@ -1,4 +1,4 @@
-//! HTTPS: the cluster's CA is believed by its fingerprint or file, nobody else is, and the token is sent to no server.
+//! HTTPS: the cluster's CA is trusted by its fingerprint or file, no other CA is, and the token is sent to no server.
 
 use crate::master::{Play, answer};
 use crate::shell::{saltern, saltern_with};

@@ -9,10 +9,10 @@ use saltern_wire::master::Certificate;
 use saltern_wire::session::ToMaster;
 
 /// A link on which nothing comes: the target hands the chunks over itself.
-struct Nobody;
+struct NoLink;
 
 #[async_trait::async_trait]
-impl LinkReceiver for Nobody {
+impl LinkReceiver for NoLink {
     async fn recv(&mut self) -> Result<Bytes, TransportError> {
         std::future::pending().await
     }
@@ -39,7 +39,7 @@ fn receiver() -> MessageReceiver<ToMaster> {
     let answer = responder.handle_hello(&initiator.hello().expect("hello")).expect("answer");
     let (proof, _) = initiator.handle_answer(&answer).expect("proof");
     let established = responder.handle_proof(&proof).expect("a session");
-    MessageReceiver::new(Box::new(Nobody), established.receiver, "somebody".into())
+    MessageReceiver::new(Box::new(NoLink), established.receiver, "peer".into())
 }
 
 /// Chunks as the target reads them: each begins with its length.

@@ -23,7 +23,7 @@ pub enum SessionError {
     /// The link failed.
     #[error(transparent)]
     Transport(#[from] TransportError),
-    /// The master has too much to do and gave a slot. No error: whoever comes at the slot is served.
+    /// The master is busy and gave a slot. Not a failure: the minion is served if it comes back at that time.
     #[error("{peer} has a queue: to come again in {} ms", slot.wait_ms)]
     Slot {
         /// The other end's address.

@@ -5,9 +5,9 @@
 //!        └─ partition · heal · freeze · thaw · drop_links
 //! ```
 //!
-//! A partition behaves as TCP does: what was sent waits and flows on when the road is open again, unless somebody gave up
-//! before that. A frozen host is one whose every road is blocked. Bounds are those of the real transport, so a peer that
-//! does not drain is cut off here as well.
+//! A partition behaves as TCP does: what was sent waits, and flows again when the route reopens, unless either end gave up before. A
+//! frozen host has all its routes blocked. Bounds are those of the real transport, so a peer that does not drain is cut off here as
+//! well.
 //!
 //! **Invariants.** No task is started, no clock is read and no random number drawn: under a seeded single-threaded runtime
 //! the same calls give the same order.
@@ -30,7 +30,7 @@ const BACKLOG_MAX: usize = 4096;
 const EPHEMERAL_PORT_FIRST: u16 = 49_152;
 
 /// A name and a port.
-type Door = (String, u16);
+type Endpoint = (String, u16);
 
 /// One fan-out as the network sees it.
 #[derive(Default)]
@@ -42,8 +42,8 @@ struct Fan {
 /// Everything that is connected to everything.
 #[derive(Default)]
 struct State {
-    listeners: BTreeMap<Door, mpsc::Sender<Link>>,
-    fans: BTreeMap<Door, Fan>,
+    listeners: BTreeMap<Endpoint, mpsc::Sender<Link>>,
+    fans: BTreeMap<Endpoint, Fan>,
     pipes: Vec<Weak<Pipe>>,
     blocked: BTreeSet<(String, String)>,
     frozen: BTreeSet<String>,
@@ -65,13 +65,13 @@ impl State {
         self.pipes.push(Arc::downgrade(pipe));
     }
 
-    /// A port that nobody on `host` listens on.
+    /// A port of `host` that has no listener.
     fn free_port(&mut self, host: &str) -> u16 {
         loop {
             let port = EPHEMERAL_PORT_FIRST + self.ports;
             self.ports = (self.ports + 1) % (u16::MAX - EPHEMERAL_PORT_FIRST);
-            let door = (host.to_owned(), port);
-            if !self.listeners.contains_key(&door) && !self.fans.contains_key(&door) {
+            let endpoint = (host.to_owned(), port);
+            if !self.listeners.contains_key(&endpoint) && !self.fans.contains_key(&endpoint) {
                 return port;
             }
         }
@@ -81,7 +81,7 @@ impl State {
 /// What all hosts of one network share.
 struct Shared {
     state: Mutex<State>,
-    /// Rung when a road opens or closes, or a door.
+    /// Notified when a route or an endpoint opens or closes.
     changed: Notify,
 }
 
@@ -95,7 +95,7 @@ impl Shared {
         self.state().flows(from, to)
     }
 
-    /// Wakes everyone who waits for a road.
+    /// Wakes every task that waits for a route.
     fn ring(&self) {
         let pipes: Vec<_> = self.state().pipes.iter().filter_map(Weak::upgrade).collect();
         for pipe in pipes {
@@ -128,7 +128,7 @@ impl MemoryNetwork {
         MemoryTransport::new(self.shared.clone(), name.into())
     }
 
-    /// Blocks the roads between two hosts, both ways.
+    /// Blocks the routes between two hosts, both ways.
     pub fn partition(&self, a: &str, b: &str) {
         self.partition_one_way(a, b);
         self.partition_one_way(b, a);
@@ -140,7 +140,7 @@ impl MemoryNetwork {
         self.shared.ring();
     }
 
-    /// Opens the roads between two hosts, both ways.
+    /// Opens the routes between two hosts, both ways.
     pub fn heal(&self, a: &str, b: &str) {
         {
             let mut state = self.shared.state();
@@ -150,13 +150,13 @@ impl MemoryNetwork {
         self.shared.ring();
     }
 
-    /// Opens every road. Frozen hosts stay frozen.
+    /// Opens every route. Frozen hosts stay frozen.
     pub fn heal_all(&self) {
         self.shared.state().blocked.clear();
         self.shared.ring();
     }
 
-    /// Blocks every road from and to a host, as if its machine stood still: connections stay open and nothing moves.
+    /// Blocks every route from and to a host, as if its machine stood still: connections stay open and nothing moves.
     pub fn freeze(&self, host: &str) {
         self.shared.state().frozen.insert(host.to_owned());
         self.shared.ring();
@@ -186,7 +186,7 @@ fn fits(peer: &str, len: usize, max: usize) -> Result<(), saltern_wire::io::Tran
     Err(saltern_wire::io::TransportError::Protocol { peer: peer.to_owned(), cause })
 }
 
-/// Names a door for people.
-fn named(door: &Door) -> String {
-    Address::new(door.0.clone(), door.1).to_string()
+/// Formats an endpoint for messages.
+fn named(endpoint: &Endpoint) -> String {
+    Address::new(endpoint.0.clone(), endpoint.1).to_string()
 }

@@ -1,4 +1,4 @@
-//! One direction of a connection: a bounded queue of whole messages over a road that may be blocked.
+//! One direction of a connection: a bounded queue of whole messages over a route that may be blocked.
 
 use super::Shared;
 use bytes::Bytes;
@@ -17,7 +17,7 @@ struct Queue {
     ended: Option<String>,
     /// Set when the connection is gone; what is queued is lost.
     cut: Option<String>,
-    /// Set when the receiver is gone. The sender hears of it when the road back is open, as with TCP's reset.
+    /// Set when the receiver is gone. The sender hears of it when the route back is open, as with TCP's reset.
     abandoned: Option<String>,
 }
 
@@ -99,7 +99,7 @@ impl Pipe {
         }
     }
 
-    /// The next message, once the road is open. Cancel safe.
+    /// The next message, once the route is open. Cancel safe.
     pub(super) async fn recv(&self) -> Result<Bytes, String> {
         loop {
             let changed = self.changed.notified();

@@ -1,7 +1,7 @@
 //! One host's access to the network in memory.
 
 use super::pipe::{Offered, Pipe};
-use super::{BACKLOG_MAX, Door, Fan, Shared, fits, named};
+use super::{BACKLOG_MAX, Endpoint, Fan, Shared, fits, named};
 use bytes::Bytes;
 use saltern_wire::io::{
     Address, Capability, Fanout, Link, LinkReceiver, LinkSender, Listener, Transport, TransportError,
@@ -31,7 +31,7 @@ impl MemoryTransport {
     }
 
     /// The host that an address means, seen from here.
-    fn resolve(&self, address: &Address) -> Door {
+    fn resolve(&self, address: &Address) -> Endpoint {
         let host = match address.host() {
             "localhost" | "127.0.0.1" | "::1" => &self.name,
             other => other,
@@ -39,8 +39,8 @@ impl MemoryTransport {
         (host.to_owned(), address.port())
     }
 
-    /// The own door that `bind` asks for, with a port of its own.
-    fn door(&self, bind: &Address) -> Result<Door, TransportError> {
+    /// The local endpoint that `bind` asks for, with a port of its own.
+    fn endpoint(&self, bind: &Address) -> Result<Endpoint, TransportError> {
         let refuse = |kind| TransportError::Address { address: bind.clone(), source: Error::from(kind) };
         let any = matches!(bind.host(), "0.0.0.0" | "::" | "localhost" | "127.0.0.1" | "::1");
         if !any && bind.host() != self.name {
@@ -48,36 +48,36 @@ impl MemoryTransport {
         }
         let mut state = self.network.state();
         let port = if bind.port() == 0 { state.free_port(&self.name) } else { bind.port() };
-        let door = (self.name.clone(), port);
-        if state.listeners.contains_key(&door) || state.fans.contains_key(&door) {
+        let endpoint = (self.name.clone(), port);
+        if state.listeners.contains_key(&endpoint) || state.fans.contains_key(&endpoint) {
             return Err(refuse(ErrorKind::AddrInUse));
         }
-        Ok(door)
+        Ok(endpoint)
     }
 
-    /// Waits until both roads to `door` are open, as the handshake of a connection would.
-    async fn reach(&self, door: &Door) -> Result<(), TransportError> {
+    /// Waits until both routes to `endpoint` are open, as the handshake of a connection would.
+    async fn reach(&self, endpoint: &Endpoint) -> Result<(), TransportError> {
         let open = async {
             loop {
                 let changed = self.network.changed.notified();
                 tokio::pin!(changed);
                 changed.as_mut().enable();
-                if self.network.flows(&self.name, &door.0) && self.network.flows(&door.0, &self.name) {
+                if self.network.flows(&self.name, &endpoint.0) && self.network.flows(&endpoint.0, &self.name) {
                     return;
                 }
                 changed.await;
             }
         };
         let within = Duration::from_millis(HANDSHAKE_TIMEOUT_MS);
-        let timed_out = |_| TransportError::TimedOut { peer: named(door), after_ms: HANDSHAKE_TIMEOUT_MS };
+        let timed_out = |_| TransportError::TimedOut { peer: named(endpoint), after_ms: HANDSHAKE_TIMEOUT_MS };
         tokio::time::timeout(within, open).await.map_err(timed_out)
     }
 
     /// Both ends of a new connection.
-    fn connect(&self, door: &Door) -> (Link, Link) {
-        let there = Pipe::new(self.network.clone(), &self.name, &door.0, LINK_WINDOW_BYTES);
-        let back = Pipe::new(self.network.clone(), &door.0, &self.name, LINK_WINDOW_BYTES);
-        (end(there.clone(), back.clone(), named(door)), end(back, there, self.name.clone()))
+    fn connect(&self, endpoint: &Endpoint) -> (Link, Link) {
+        let there = Pipe::new(self.network.clone(), &self.name, &endpoint.0, LINK_WINDOW_BYTES);
+        let back = Pipe::new(self.network.clone(), &endpoint.0, &self.name, LINK_WINDOW_BYTES);
+        (end(there.clone(), back.clone(), named(endpoint)), end(back, there, self.name.clone()))
     }
 }
 
@@ -128,32 +128,32 @@ impl LinkReceiver for MemoryReceiver {
 
 struct MemoryListener {
     network: Arc<Shared>,
-    door: Door,
+    endpoint: Endpoint,
     links: mpsc::Receiver<Link>,
 }
 
 #[async_trait::async_trait]
 impl Listener for MemoryListener {
     async fn accept(&mut self) -> Result<Link, TransportError> {
-        let gone = || TransportError::Closed { peer: named(&self.door), cause: "the listener is gone".into() };
+        let gone = || TransportError::Closed { peer: named(&self.endpoint), cause: "the listener is gone".into() };
         self.links.recv().await.ok_or_else(gone)
     }
 
     fn address(&self) -> Address {
-        Address::new(self.door.0.clone(), self.door.1)
+        Address::new(self.endpoint.0.clone(), self.endpoint.1)
     }
 }
 
 impl Drop for MemoryListener {
     fn drop(&mut self) {
-        self.network.state().listeners.remove(&self.door);
+        self.network.state().listeners.remove(&self.endpoint);
         self.network.changed.notify_waiters();
     }
 }
 
 struct MemoryFanout {
     network: Arc<Shared>,
-    door: Door,
+    endpoint: Endpoint,
 }
 
 impl MemoryFanout {
@@ -162,7 +162,7 @@ impl MemoryFanout {
         let gone: Vec<_> = self.pipes().into_iter().filter(|pipe| pipe.is_gone()).collect();
         let cut = {
             let mut state = self.network.state();
-            let Some(fan) = state.fans.get_mut(&self.door) else { return };
+            let Some(fan) = state.fans.get_mut(&self.endpoint) else { return };
             fan.subscribers.retain(|(_, pipe)| !gone.iter().any(|gone| Arc::ptr_eq(gone, pipe)));
             change(fan)
         };
@@ -173,7 +173,7 @@ impl MemoryFanout {
 
     fn pipes(&self) -> Vec<Arc<Pipe>> {
         let state = self.network.state();
-        let fan = state.fans.get(&self.door);
+        let fan = state.fans.get(&self.endpoint);
         fan.map(|fan| fan.subscribers.iter().map(|(_, pipe)| pipe.clone()).collect()).unwrap_or_default()
     }
 }
@@ -216,14 +216,14 @@ impl Fanout for MemoryFanout {
     }
 
     fn address(&self) -> Address {
-        Address::new(self.door.0.clone(), self.door.1)
+        Address::new(self.endpoint.0.clone(), self.endpoint.1)
     }
 }
 
 impl Drop for MemoryFanout {
     fn drop(&mut self) {
         let pipes = self.pipes();
-        self.network.state().fans.remove(&self.door);
+        self.network.state().fans.remove(&self.endpoint);
         for pipe in pipes {
             pipe.end("the fan-out closed");
         }
@@ -254,21 +254,21 @@ impl Drop for MemorySubscription {
 #[async_trait::async_trait]
 impl Transport for MemoryTransport {
     async fn dial(&self, address: &Address) -> Result<Link, TransportError> {
-        let door = self.resolve(address);
-        self.reach(&door).await?;
+        let endpoint = self.resolve(address);
+        self.reach(&endpoint).await?;
         let closed = |cause: &str| TransportError::Closed { peer: address.to_string(), cause: cause.into() };
-        let backlog = self.network.state().listeners.get(&door).cloned();
+        let backlog = self.network.state().listeners.get(&endpoint).cloned();
         let backlog = backlog.ok_or_else(|| closed("connection refused"))?;
-        let (ours, theirs) = self.connect(&door);
+        let (ours, theirs) = self.connect(&endpoint);
         backlog.try_send(theirs).map_err(|_| closed("connection refused"))?;
         Ok(ours)
     }
 
     async fn listen(&self, bind: &Address) -> Result<Box<dyn Listener>, TransportError> {
-        let door = self.door(bind)?;
+        let endpoint = self.endpoint(bind)?;
         let (sender, links) = mpsc::channel(BACKLOG_MAX);
-        self.network.state().listeners.insert(door.clone(), sender);
-        Ok(Box::new(MemoryListener { network: self.network.clone(), door, links }))
+        self.network.state().listeners.insert(endpoint.clone(), sender);
+        Ok(Box::new(MemoryListener { network: self.network.clone(), endpoint, links }))
     }
 
     async fn subscribe(
@@ -276,12 +276,12 @@ impl Transport for MemoryTransport {
         address: &Address,
         capability: Capability,
     ) -> Result<Box<dyn LinkReceiver>, TransportError> {
-        let door = self.resolve(address);
-        self.reach(&door).await?;
+        let endpoint = self.resolve(address);
+        self.reach(&endpoint).await?;
         let closed = |cause: &str| TransportError::Closed { peer: address.to_string(), cause: cause.into() };
-        let pipe = Pipe::new(self.network.clone(), &door.0, &self.name, SUBSCRIBER_QUEUE_BYTES_MAX);
+        let pipe = Pipe::new(self.network.clone(), &endpoint.0, &self.name, SUBSCRIBER_QUEUE_BYTES_MAX);
         let mut state = self.network.state();
-        let fan = state.fans.get_mut(&door).ok_or_else(|| closed("connection refused"))?;
+        let fan = state.fans.get_mut(&endpoint).ok_or_else(|| closed("connection refused"))?;
         if !fan.admitted.remove(&capability) {
             return Err(closed("the capability is unknown or used"));
         }
@@ -291,8 +291,8 @@ impl Transport for MemoryTransport {
     }
 
     async fn fanout(&self, bind: &Address) -> Result<Arc<dyn Fanout>, TransportError> {
-        let door = self.door(bind)?;
-        self.network.state().fans.insert(door.clone(), Fan::default());
-        Ok(Arc::new(MemoryFanout { network: self.network.clone(), door }))
+        let endpoint = self.endpoint(bind)?;
+        self.network.state().fans.insert(endpoint.clone(), Fan::default());
+        Ok(Arc::new(MemoryFanout { network: self.network.clone(), endpoint }))
     }
 }

@@ -10,7 +10,7 @@
 //! they came, so that it is passed on without being built again.
 //!
 //! **It refuses** every mechanism but NULL, ZMTP 2, reserved flags, commands with "more", and malformed properties. Heartbeats are
-//! answered where messages go both ways, although nobody of ours sends any.
+//! answered where messages go both ways, although Saltern itself sends none.
 
 use bytes::{Buf, Bytes, BytesMut};
 
@@ -36,7 +36,7 @@ pub enum FrameError {
     /// The first 64 bytes are no greeting that is spoken here.
     #[error("its greeting {0}")]
     Greeting(&'static str),
-    /// A frame announces more bytes than its place allows.
+    /// A frame announces more bytes than are allowed at this point.
     #[error("a frame of {len} bytes, the limit here is {max}")]
     Large {
         /// The announced length, in bytes.
@@ -247,8 +247,8 @@ pub(super) fn number_frame(number: u64) -> Bytes {
     frame.into()
 }
 
-/// A message of two frames, an empty one and one with `sign`: said by the gate to the socket behind it, and by nobody else,
-/// because a message of several frames never passes.
+/// A message of two frames, an empty one and one with `sign`, from the gate to the socket behind it. A peer cannot forge it, because
+/// the gate lets no multi-frame message through.
 pub(super) fn control(sign: u8) -> Bytes {
     Bytes::copy_from_slice(&[MORE, 0, 0, 1, sign])
 }

@@ -1,7 +1,7 @@
 //! The gate's TCP: how ports are opened, connections accepted and made, and how their sockets are set up.
 //!
 //! ```text
-//!   TCP ── crowd (limits) ── greet, READY ── [capability] ── relay ── private unix socket ── zeromq
+//!   TCP ── limiter ── greet, READY ── [capability] ── relay ── private unix socket ── zeromq
 //! ```
 //!
 //! The zeromq crate believes lengths it reads, keeps unbounded queues and has no time-outs; nothing reaches it that did not
@@ -47,7 +47,7 @@ fn bind_socket(address: SocketAddr) -> std::io::Result<std::net::TcpListener> {
     Ok(socket.into())
 }
 
-/// Accepts connections until `closing`, and hands each with its place to `serve`.
+/// Accepts connections until `closing`, and hands each with its permit to `serve`.
 pub(super) async fn accept(
     listener: TcpListener,
     limiter: Arc<ConnectionLimiter>,
@@ -69,7 +69,7 @@ pub(super) async fn accept(
             Err(error) if is_of_one_connection(&error) => count(&limiter.violation_log.counters.closed),
             Err(error) => {
                 count(&limiter.violation_log.counters.accept_failed);
-                tracing::warn!(%error, "accepting connections rests for {} ms", ACCEPT_REST.as_millis());
+                tracing::warn!(%error, "accepting connections is paused for {} ms", ACCEPT_REST.as_millis());
                 tokio::time::sleep(ACCEPT_REST).await;
             }
         }
@@ -122,7 +122,7 @@ pub(super) async fn connect(address: &Address, within: Duration) -> Result<TcpSt
     Err(failure)
 }
 
-/// Whom a call has reached, for the logbook if it then takes too long.
+/// The address that a dial reached, for the violation log if it then times out.
 #[derive(Default)]
 pub(super) struct Called(OnceLock<SocketAddr>);
 

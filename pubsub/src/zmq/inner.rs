@@ -72,7 +72,7 @@ impl PrivateFolder {
     }
 }
 
-/// Removes the folders of processes that died without a farewell: ours, and with a lock that nobody holds. What cannot be
+/// Removes the folders of processes that died without cleaning up: ours, and with a lock that no process holds. What cannot be
 /// removed is left; the next start tries again.
 fn remove_stale(place: &Path) {
     let Ok(entries) = std::fs::read_dir(place) else { return };
@@ -112,7 +112,7 @@ pub(super) async fn enter(
 mod tests {
     use super::*;
 
-    /// Makes a folder as a process that was killed leaves it: its lock is held by nobody.
+    /// Makes a folder as a process that was killed leaves it: its lock is free.
     fn stale(place: &Path, name: &str) -> PathBuf {
         let path = place.join(name);
         std::fs::create_dir(&path).expect("new");
@@ -125,7 +125,7 @@ mod tests {
     fn what_a_killed_process_left_is_removed_and_what_is_in_use_is_not() {
         let place = tempfile::tempdir().expect("a folder");
         let dead = stale(place.path(), "saltern-gate-dead01");
-        let foreign = stale(place.path(), "somebody-elses");
+        let foreign = stale(place.path(), "another-program");
         let used = stale(place.path(), "saltern-gate-used01");
         let held = File::open(used.join(LOCK)).expect("a lock");
         flock(&held, FlockOperation::LockExclusive).expect("free");

@@ -1,15 +1,15 @@
-//! Who may come in: places of one port, counted overall, per source and before anything is proved.
+//! The connection limiter of one port: it bounds all connections, those of each source, and the unproven (unauthenticated) ones.
 //!
 //! ```text
-//!   come ─▶ rate of the source ─▶ all ─▶ of the source ─▶ unproven ─▶ Place
-//!                                                           │ full: whoever has had its time, or whose source holds
-//!                                                           ▼ more than the newcomer's, gives way
+//!   peer ─▶ rate of the source ─▶ all ─▶ of the source ─▶ unproven ─▶ Permit
+//!                                                           │ full: a connection that has had its time, or whose source
+//!                                                           ▼ holds more than the newcomer's, is displaced
 //! ```
 //!
 //! A source is an IPv4 address, or the /64 network of an IPv6 one, whose owner has all of it.
 //!
 //! **Invariants.** A connection counts from the accept to its last byte, whatever becomes of it. A refusal costs one accepted
-//! socket and no memory. A crowd from few sources does not keep the others out: among those who have proved nothing, a
+//! socket and no memory. A flood from few sources does not keep the others out: among unproven connections, a
 //! newcomer displaces the oldest of the source that has the most.
 
 use super::limits::GateLimits;
@@ -22,7 +22,7 @@ use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
 use tokio_util::sync::CancellationToken;
 
-/// Time that a connection is left to prove something when others wait for its place: a handshake takes milliseconds, and a
+/// Time that a connection has to authenticate when others wait for its permit: a handshake takes milliseconds, and a
 /// few round trips around the earth fit.
 const PATIENCE: Duration = Duration::from_secs(1);
 
@@ -37,7 +37,7 @@ pub fn source(address: IpAddr) -> IpAddr {
     }
 }
 
-/// One source's share of the crowd.
+/// One source's share of the connections.
 #[derive(Default)]
 struct Source {
     all: usize,
@@ -62,7 +62,7 @@ struct Occupancy {
     sources: BTreeMap<IpAddr, Source>,
 }
 
-/// The crowd of one port.
+/// Limits the connections of one port.
 pub(super) struct ConnectionLimiter {
     limits: GateLimits,
     pub(super) violation_log: ViolationLog,
@@ -81,7 +81,7 @@ impl ConnectionLimiter {
         self.occupancy.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
-    /// A place for a connection from `address`, unless a limit is reached.
+    /// A permit for a connection from `address`, unless a limit is reached.
     pub(super) fn enter(self: &Arc<Self>, address: IpAddr) -> Option<Permit> {
         self.enter_at(address, self.clock.monotonic())
     }
@@ -137,7 +137,7 @@ impl Occupancy {
             return Err(Refused::Source);
         }
         let own = source.unproven.len();
-        // Whoever has proved nothing gives way also where all places are taken: for a moment there is one more.
+        // An unproven connection is displaced at the overall limit too: for a moment there is one connection too many.
         if self.all >= limits.connections_max && !self.displace(own, now) {
             return Err(Refused::Full);
         }
@@ -173,7 +173,7 @@ impl Occupancy {
     }
 }
 
-/// One connection's place in the crowd.
+/// One connection's permit from the limiter.
 pub(super) struct Permit {
     limiter: Arc<ConnectionLimiter>,
     pub(super) address: IpAddr,
@@ -254,11 +254,11 @@ mod tests {
     }
 
     #[test]
-    fn a_crowd_of_one_source_gives_way_to_others() {
+    fn a_flood_from_one_source_gives_way_to_others() {
         let limiter = limiter(GateLimits { unproven_max: 4, ..limits() });
         let now = Duration::from_secs(100);
         let occupancy: Vec<_> = (0..4).map(|_| limiter.enter_at(NEAR, now).expect("room")).collect();
-        assert!(limiter.enter_at(NEAR, now).is_none(), "one's own crowd is in the way");
+        assert!(limiter.enter_at(NEAR, now).is_none(), "its source is at the limit");
         let mut far = limiter.enter_at(FAR, now).expect("another source");
         let cut = |place: &Permit| place.cut().is_cancelled();
         assert_eq!(occupancy.iter().map(cut).collect::<Vec<_>>(), [true, false, false, false], "the oldest");
@@ -273,14 +273,14 @@ mod tests {
     }
 
     #[test]
-    fn whoever_has_proved_nothing_gives_way_where_all_places_are_taken() {
+    fn an_unproven_connection_is_displaced_at_the_overall_limit() {
         let limiter = limiter(GateLimits { connections_max: 4, ..limits() });
         let now = Duration::from_secs(100);
         let mut fleet = limiter.enter_at(FAR, now).expect("room");
         fleet.prove();
         let occupancy: Vec<_> = (0..3).map(|_| limiter.enter_at(NEAR, now).expect("room")).collect();
-        assert!(limiter.enter_at(NEAR, now).is_none(), "its own crowd is in the way");
-        let _other = limiter.enter_at(FAR, now).expect("the crowd makes room");
+        assert!(limiter.enter_at(NEAR, now).is_none(), "it cannot displace its own source");
+        let _other = limiter.enter_at(FAR, now).expect("an unproven one is displaced");
         assert!(occupancy[0].cut().is_cancelled() && !fleet.cut().is_cancelled());
     }
 

@@ -20,7 +20,7 @@ pub struct GateLimits {
     /// Most connections at one time.
     pub connections_max: usize,
     /// Most connections from one source: an IPv4 address, or the /64 network of an IPv6 one. Loopback is no exception:
-    /// whoever keeps a fleet on one host, or behind one address, sets it to that fleet's size.
+    /// for a fleet on one host, or behind one address, set it to that fleet's size.
     pub connections_per_address_max: usize,
     /// New connections from one source, a second, once its burst is used up.
     pub arrivals_per_address_per_second: u32,
@@ -42,8 +42,8 @@ pub struct GateLimits {
 }
 
 impl GateLimits {
-    /// Most connections that have not proved anything: what a fleet's return needs at one time, and some tens of MiB. Whoever
-    /// bounds handshakes behind the gate leaves room for so many, so that the gate is who decides.
+    /// Most unauthenticated connections: what a reconnecting fleet needs at one time, and some tens of MiB. Any limit on handshakes
+    /// behind the gate must allow this many, so that the gate is what decides.
     pub const UNPROVEN_MAX: usize = 4096;
 
     /// Most connections that have not proved anything, of so many in all. They give way to others when all are taken.

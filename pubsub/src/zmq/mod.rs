@@ -2,15 +2,15 @@
 //!
 //! ```text
 //!   minion                                              master
-//!   DEALER ─ unix ─ gate ══ TCP 4506 ══ gate ─ unix ─ ROUTER      dial.rs, request.rs; relay.rs (one each), stem.rs (one for all)
-//!   SUB    ─ unix ─ gate ══ TCP 4505 ══ gate ─ unix ─ PUB         subscribe.rs, publish.rs; usher.rs (one each), trunk.rs (one for all)
+//!   DEALER ─ unix ─ gate ══ TCP 4506 ══ gate ─ unix ─ ROUTER   dial, request; relay (one each), mux (one for all)
+//!   SUB    ─ unix ─ gate ══ TCP 4505 ══ gate ─ unix ─ PUB      subscribe, publish; subscriber_task (one each), pub_reader (one for all)
 //! ```
 //!
 //! The zeromq crate is fast, and unfit to face a network: it believes lengths, keeps unbounded queues, spins on a lack of
 //! descriptors, and waits for ever. So its sockets are bound to private unix sockets only, and `gate.rs` owns every TCP
 //! connection on both ends, speaks ZMTP with the outside itself, and passes on clean frames.
 //!
-//! `crowd.rs` says who may come in, `offence.rs` what became of whom, `stream.rs` and `frame.rs` are ZMTP.
+//! `limiter.rs` limits connections, `violation.rs` records which peers were refused or cut, `stream.rs` and `frame.rs` are ZMTP.
 //!
 //! **Invariants.** `zeromq` is named in this folder only. One TCP connection is one link or one subscription; nothing
 //! reconnects. Every queue between two ends is bounded in bytes. The fan-out runs on a thread of its own.

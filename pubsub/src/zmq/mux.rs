@@ -1,4 +1,4 @@
-//! The way between the gate and a zeromq socket: one unix stream for all connections.
+//! The multiplexer between the gate and a zeromq socket: one unix stream for all connections.
 //!
 //! ```text
 //!   relay ─▶ ┐                                ┌─▶ link
@@ -6,13 +6,12 @@
 //!   relay ◀─ ┴─ number · message ◀─ unix ─────┴─◀ link
 //! ```
 //!
-//! A stream for each connection cost two descriptors and a peer of the socket each, and its messages were read and written one by one.
-//! Here every message has its connection's number in a frame in front of it, both ways. The socket sees one peer, and the gate stays
-//! who knows connections.
+//! A stream per connection would cost two descriptors and a socket peer each, and messages could not be batched. Here a frame with the
+//! connection's number precedes every message, in both directions. The socket sees one peer; only the gate tracks connections.
 //!
 //! **Invariants.** Messages of one connection keep their order. What waits here is bounded by the windows of the sessions
-//! ([`super::relay`]), each for itself. Nobody who is slow holds up others: both ends of the stream are always read, into queues that
-//! their session's window bounds. A stem that breaks ends every session on it.
+//! ([`super::relay`]), each for itself. A slow session holds up no other: both ends of the stream are always read, into queues that
+//! their session's window bounds. A mux that breaks ends every session on it.
 
 use super::frame::{FrameError, number_frame};
 use super::stream::{FrameReader, StreamError, write_some};
@@ -42,13 +41,13 @@ pub(super) struct Mux(Arc<Shared>);
 
 struct Shared {
     queue: mpsc::UnboundedSender<(Number, Bytes)>,
-    branches: Mutex<BTreeMap<Number, mpsc::UnboundedSender<Outgoing>>>,
+    channels: Mutex<BTreeMap<Number, mpsc::UnboundedSender<Outgoing>>>,
     over: CancellationToken,
 }
 
 impl Shared {
-    fn branches(&self) -> MutexGuard<'_, BTreeMap<Number, mpsc::UnboundedSender<Outgoing>>> {
-        self.branches.lock().unwrap_or_else(PoisonError::into_inner)
+    fn channels(&self) -> MutexGuard<'_, BTreeMap<Number, mpsc::UnboundedSender<Outgoing>>> {
+        self.channels.lock().unwrap_or_else(PoisonError::into_inner)
     }
 }
 
@@ -58,7 +57,7 @@ struct Carried(Arc<Shared>);
 impl Drop for Carried {
     fn drop(&mut self) {
         self.0.over.cancel();
-        self.0.branches().clear();
+        self.0.channels().clear();
     }
 }
 
@@ -66,14 +65,14 @@ impl Mux {
     /// Takes over a connection to the socket behind, and what was read ahead of it. A task carries messages until the socket is gone.
     pub(super) fn new(stream: UnixStream, ahead: BytesMut) -> Self {
         let (queue, waiting) = mpsc::unbounded_channel();
-        let shared = Arc::new(Shared { queue, branches: Mutex::default(), over: CancellationToken::new() });
+        let shared = Arc::new(Shared { queue, channels: Mutex::default(), over: CancellationToken::new() });
         let carried = Carried(shared.clone());
         tokio::spawn(async move {
             let reason = tokio::select! {
                 reason = inward(&stream, waiting) => reason,
                 reason = outward(FrameReader::resume(&stream, ahead, NOISE_MESSAGE_BYTES_MAX).greedy(), &carried.0) => reason,
             };
-            tracing::debug!(%reason, "the way to a socket is over");
+            tracing::debug!(%reason, "the stream to a zeromq socket ended");
         });
         Self(shared)
     }
@@ -83,25 +82,25 @@ impl Mux {
         &self.0.over
     }
 
-    /// A branch for the connection `number`, until it is dropped.
+    /// A channel for the connection `number`, until it is dropped.
     pub(super) fn channel(&self, number: Number) -> MuxChannel {
         let (tell, messages) = mpsc::unbounded_channel();
-        let mut branches = self.0.branches();
+        let mut channels = self.0.channels();
         // One that comes after the end is over at once.
         if !self.0.over.is_cancelled() {
-            branches.insert(number, tell);
+            channels.insert(number, tell);
         }
-        drop(branches);
+        drop(channels);
         MuxChannel { mux: self.clone(), number, messages }
     }
 
-    /// The way in for the connection `number`, to which the socket behind says nothing.
+    /// A sender for the connection `number`, to which the socket behind says nothing.
     pub(super) fn sender(&self, number: Number) -> MuxSender<'_> {
         MuxSender { mux: self, number }
     }
 }
 
-/// One connection's part of a stem.
+/// One connection's part of a mux.
 pub(super) struct MuxChannel {
     mux: Mux,
     number: Number,
@@ -117,7 +116,7 @@ impl MuxChannel {
 
 impl Drop for MuxChannel {
     fn drop(&mut self) {
-        self.mux.0.branches().remove(&self.number);
+        self.mux.0.channels().remove(&self.number);
     }
 }
 
@@ -162,8 +161,8 @@ async fn outward(mut reader: FrameReader<'_, UnixStream>, shared: &Shared) -> St
             Ok(addressed) => addressed,
             Err(error) => return error,
         };
-        // Nobody waits for what comes after the end of a connection.
-        if let Some(channel) = shared.branches().get(&number) {
+        // Messages for a connection that has ended are dropped.
+        if let Some(channel) = shared.channels().get(&number) {
             let _ = channel.send(message);
         }
     }
@@ -179,7 +178,7 @@ async fn addressed(reader: &mut FrameReader<'_, UnixStream>) -> Result<(Number, 
     Ok((number, (own(&message.raw), message.body().len())))
 }
 
-/// `message` for whoever may keep it for a while, without the rest of the buffer that many were read into.
+/// `message` for a receiver that may keep it for a while, detached from the shared read buffer.
 pub(super) fn own(message: &Bytes) -> Bytes {
     if message.len() < MESSAGE_COPIED_BYTES { Bytes::copy_from_slice(message) } else { message.clone() }
 }

@@ -1,4 +1,4 @@
-//! What a number of minions needs of the system: file descriptors, places in front of the accept loop, memory for sockets.
+//! What a number of minions needs of the system: file descriptors, listen backlog, memory for sockets.
 //! Computed before anything is opened, so that a master that cannot serve its fleet says so at its start, and not in a storm.
 //!
 //! **Invariants.** [`Needs`] and what they are compared with are figures; only [`Room::read`] asks the system.
@@ -10,8 +10,7 @@ use std::str::FromStr;
 /// Ports for minions: each minion has a connection at both.
 const PORTS: u64 = 2;
 
-/// Places beside those of the fleet, at most: for strangers, and for minions that come before their old connection is known to be
-/// dead.
+/// Most connections beyond the fleet's: for strangers, and for minions that reconnect before their old connection is known to be dead.
 const STRANGERS_MAX: u64 = 1024;
 
 /// Memory of the kernel that a connection needs to move at all, in bytes: the least buffers of both directions, a page each.

@@ -1,14 +1,13 @@
 //! The one connection between PUB and the gate of the fan-out, and the queue of every subscriber behind it.
 //!
 //! ```text
-//!   PUB ─ unix ─▶ trunk ─┬─▶ line ─▶ usher ─▶ TCP
-//!                        ├─▶ line ─▶ usher ─▶ TCP        a frame is held once, however many lines it waits in
-//!                        └─▶ …
+//!   PUB ─ unix ─▶ reader ─┬─▶ queue ─▶ subscriber task ─▶ TCP
+//!                         ├─▶ queue ─▶ subscriber task ─▶ TCP        a frame is held once, however many queues it waits in
+//!                         └─▶ …
 //! ```
 //!
-//! **Invariants.** Whoever has a line gets every frame that the trunk reads from then on, in order, or is told to end. The trunk
-//! always reads: a line that is not drained meets its bound and ends, and nothing else waits for it. What waits for all lines
-//! together is bounded, too.
+//! **Invariants.** A registered subscriber gets every frame that the PUB reader reads from then on, in order, or is disconnected. The
+//! reader never waits: a queue that is not drained reaches its bound and is closed. The total of all queues is bounded, too.
 
 use super::frame::message;
 use super::inner;
@@ -25,17 +24,17 @@ use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use tokio::net::TcpStream;
 use tokio::sync::Notify;
 
-/// Most bytes that wait for all subscribers together. Above it, whoever holds more than an equal part is cut: a thousand
+/// Most bytes that wait for all subscribers together. Above it, a subscriber with more than an equal share is cut: a thousand
 /// stuck subscribers must not take the memory of a master. Counted as if each held its own copy, so it is never too little.
 const WAITING_BYTES_MAX: usize = 512 * FANOUT_FRAME_BYTES_MAX;
 
-/// Frames that one write takes from a line.
+/// Frames that one write takes from a queue.
 const WRITE_SLICES: usize = 16;
 
 /// Shorter frames are copied out of the buffer that they were read into, which they would keep whole.
 const FRAME_COPIED_BYTES: usize = 2048;
 
-/// Why a line is over, as the trunk sees it.
+/// Why the PUB reader closed a queue.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(super) enum QueueEnd {
     /// It was not drained.
@@ -54,15 +53,15 @@ struct Queue {
     end: Option<QueueEnd>,
 }
 
-/// One subscriber, between the trunk and its usher.
+/// One subscriber's queue, between the PUB reader and its subscriber task.
 #[derive(Debug, Default)]
 pub(super) struct SubscriberQueue {
     queue: Mutex<Queue>,
-    /// Rung when something came to wait, or when the line is over.
+    /// Notified when a frame is queued or the queue is closed.
     bell: Notify,
 }
 
-/// How a line stands after a write.
+/// The state of a queue after a write.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(super) struct WriteStatus {
     /// Whether anything waits.
@@ -78,58 +77,58 @@ impl SubscriberQueue {
         self.queue.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
-    /// Waits until something came to wait, or the line is over.
+    /// Waits until a frame is queued or the queue is closed.
     pub(super) async fn rung(&self) {
         self.bell.notified().await;
     }
 
-    /// How it stands.
-    pub(super) fn standing(&self) -> WriteStatus {
+    /// Its current state.
+    pub(super) fn status(&self) -> WriteStatus {
         let queue = self.queue();
         WriteStatus { waits: !queue.frames.is_empty(), written: queue.written, end: queue.end }
     }
 }
 
-/// All lines.
+/// The queues of all subscribers.
 #[derive(Debug, Default)]
 pub(super) struct Subscribers {
-    standing: Mutex<HashMap<u64, Arc<SubscriberQueue>>>,
+    queues: Mutex<HashMap<u64, Arc<SubscriberQueue>>>,
     next: AtomicU64,
     /// Bytes that wait in all of them.
     waiting_bytes: AtomicUsize,
 }
 
 impl Subscribers {
-    fn standing(&self) -> MutexGuard<'_, HashMap<u64, Arc<SubscriberQueue>>> {
-        self.standing.lock().unwrap_or_else(PoisonError::into_inner)
+    fn queues(&self) -> MutexGuard<'_, HashMap<u64, Arc<SubscriberQueue>>> {
+        self.queues.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
     /// How many there are.
     pub(super) fn count(&self) -> usize {
-        self.standing().len()
+        self.queues().len()
     }
 
-    /// A new one, in which an empty message waits: whoever reads it has missed nothing since.
+    /// Registers a new queue that starts with an empty message: a subscriber that reads it has missed nothing since.
     pub(super) fn join(hub: &Arc<Hub>) -> Registration {
-        let line = Arc::new(SubscriberQueue::default());
+        let subscriber = Arc::new(SubscriberQueue::default());
         let welcome = message(&[]);
-        hub.lines.waiting_bytes.fetch_add(welcome.len(), Relaxed);
+        hub.subscribers.waiting_bytes.fetch_add(welcome.len(), Relaxed);
         {
-            let mut queue = line.queue();
+            let mut queue = subscriber.queue();
             queue.bytes = welcome.len();
             queue.frames.push_back(welcome);
         }
-        let number = hub.lines.next.fetch_add(1, Relaxed);
-        hub.lines.standing().insert(number, line.clone());
-        Registration { hub: hub.clone(), number, line }
+        let number = hub.subscribers.next.fetch_add(1, Relaxed);
+        hub.subscribers.queues().insert(number, subscriber.clone());
+        Registration { hub: hub.clone(), number, subscriber }
     }
 
-    /// A frame for everybody.
+    /// Queues a frame for every subscriber.
     fn distribute(&self, frame: &Bytes, limits: &GateLimits) {
-        let standing = self.standing();
-        let share = WAITING_BYTES_MAX / standing.len().max(1);
-        for line in standing.values() {
-            let mut queue = line.queue();
+        let queues = self.queues();
+        let share = WAITING_BYTES_MAX / queues.len().max(1);
+        for subscriber in queues.values() {
+            let mut queue = subscriber.queue();
             if queue.end.is_some() {
                 continue;
             }
@@ -141,45 +140,45 @@ impl Subscribers {
                 self.end(&mut queue, QueueEnd::Evicted);
             }
             drop(queue);
-            line.bell.notify_one();
+            subscriber.bell.notify_one();
         }
     }
 
-    /// A frame is missing, or nobody knows: everybody is better off asking its session.
+    /// A frame is or may be missing: disconnects all subscribers, so that they catch up over their sessions.
     fn cut_all(&self) {
-        for line in self.standing().values() {
-            let mut queue = line.queue();
+        for subscriber in self.queues().values() {
+            let mut queue = subscriber.queue();
             if queue.end.is_none() {
                 self.end(&mut queue, QueueEnd::Gapped);
             }
             drop(queue);
-            line.bell.notify_one();
+            subscriber.bell.notify_one();
         }
     }
 
-    /// What waited is let go at once, not when the usher comes to look.
+    /// Frees the queued frames at once, without waiting for the subscriber task.
     fn end(&self, queue: &mut Queue, end: QueueEnd) {
         self.waiting_bytes.fetch_sub(queue.bytes, Relaxed);
         (queue.frames, queue.bytes, queue.end) = (VecDeque::new(), 0, Some(end));
     }
 }
 
-/// A subscriber's place among the lines; given up when dropped.
+/// A subscriber's registration; removed when dropped.
 pub(super) struct Registration {
     hub: Arc<Hub>,
     number: u64,
-    line: Arc<SubscriberQueue>,
+    subscriber: Arc<SubscriberQueue>,
 }
 
 impl Registration {
-    /// Its line.
-    pub(super) fn line(&self) -> &SubscriberQueue {
-        &self.line
+    /// Its queue.
+    pub(super) fn queue(&self) -> &SubscriberQueue {
+        &self.subscriber
     }
 
     /// Writes what the connection takes now.
     pub(super) fn flush(&self, outer: &TcpStream) -> Result<WriteStatus, StreamError> {
-        let mut queue = self.line.queue();
+        let mut queue = self.subscriber.queue();
         if queue.frames.is_empty() {
             return Ok(WriteStatus { waits: false, written: queue.written, end: queue.end });
         }
@@ -189,7 +188,7 @@ impl Registration {
             Err(error) if error.kind() == ErrorKind::WouldBlock => 0,
             Err(error) => return Err(error.into()),
         };
-        self.hub.lines.waiting_bytes.fetch_sub(written, Relaxed);
+        self.hub.subscribers.waiting_bytes.fetch_sub(written, Relaxed);
         queue.bytes -= written;
         queue.written += written as u64;
         let mut left = written;
@@ -210,13 +209,13 @@ impl Registration {
 
 impl Drop for Registration {
     fn drop(&mut self) {
-        self.hub.lines.standing().remove(&self.number);
-        let bytes = self.line.queue().bytes;
-        self.hub.lines.waiting_bytes.fetch_sub(bytes, Relaxed);
+        self.hub.subscribers.queues().remove(&self.number);
+        let bytes = self.subscriber.queue().bytes;
+        self.hub.subscribers.waiting_bytes.fetch_sub(bytes, Relaxed);
     }
 }
 
-/// Connects to PUB, and carries frames to the lines until that connection ends, which it does with this process.
+/// Connects to PUB, and carries frames to the queues until that connection ends, which it does with this process.
 pub(super) async fn carry(hub: &Hub) -> StreamError {
     let error = match enter(hub).await {
         Ok((stream, ahead, newest)) => {
@@ -227,12 +226,12 @@ pub(super) async fn carry(hub: &Hub) -> StreamError {
         Err(error) => error,
     };
     hub.handle_pub_lost();
-    hub.lines.cut_all();
+    hub.subscribers.cut_all();
     error
 }
 
-/// The subscription to everything, in force: PUB takes subscriptions in order, so whoever hears a probe hears every frame after
-/// it. Gives the number of the newest frame before it.
+/// Subscribes to everything and waits for that to take effect: PUB handles subscriptions in order, so after a probe the reader gets
+/// every frame. Returns the number of the newest frame before the probe.
 async fn enter(hub: &Hub) -> Result<(tokio::net::UnixStream, bytes::BytesMut, u64), StreamError> {
     let (stream, ahead) = inner::enter(&hub.publisher, "SUB", &[], "PUB").await?;
     for topic in [DATA, PROBE] {
@@ -271,10 +270,10 @@ async fn distribute(hub: &Hub, frames: &mut FrameReader<'_, tokio::net::UnixStre
         let Some((DATA, number)) = header.take() else { continue };
         hub.handle_taken(frame.body().len());
         if number != newest + 1 {
-            hub.lines.cut_all();
+            hub.subscribers.cut_all();
         }
         newest = number;
         let raw = if frame.raw.len() < FRAME_COPIED_BYTES { Bytes::copy_from_slice(&frame.raw) } else { frame.raw };
-        hub.lines.distribute(&raw, &hub.limits);
+        hub.subscribers.distribute(&raw, &hub.limits);
     }
 }

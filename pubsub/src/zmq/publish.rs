@@ -2,16 +2,16 @@
 //! thousands of subscribers delays nothing else.
 //!
 //! ```text
-//!   publish() ─ queue ─▶ conductor ─▶ PUB ─ unix ─▶ trunk ─▶ line, bounded ─▶ usher ─▶ TCP     (a line and an usher a connection)
+//!   publish() ─ queue ─▶ conductor ─▶ PUB ─ unix ─▶ PUB reader ─▶ bounded queue ─▶ subscriber task ─▶ TCP   (last three per peer)
 //! ```
 //!
-//! PUB has one subscriber, the trunk. Behind the gate every frame goes out as two: a header of our own (`D` and the frame's
-//! number, or `P` for a probe), and the frame. The trunk strips the header. The number tells it that nothing was missed; a probe
+//! PUB has one subscriber, the PUB reader. Behind the gate every frame goes out as two: a header of our own (`D` and the frame's
+//! number, or `P` for a probe), and the frame. The PUB reader strips the header. The number tells it that nothing was missed; a probe
 //! tells it that its subscription has come into force, because PUB itself never says so.
 //!
-//! **Invariants.** Whoever was welcomed gets every frame from then on, in order, or is cut. The conductor lets only a bounded
-//! number of bytes be under way between PUB and the trunk, which always reads: so PUB's own queue stays short, and a peer that
-//! does not drain fills its line, whose bound ends it, and nothing else.
+//! **Invariants.** An admitted subscriber gets every frame from then on, in order, or is cut. The conductor bounds the bytes in flight
+//! between PUB and the PUB reader, which always reads: so PUB's own queue stays short, and a peer that does not drain fills only its
+//! own queue and is cut at that queue's bound.
 
 use super::inner::PrivateFolder;
 use super::limiter::ConnectionLimiter;
@@ -44,16 +44,16 @@ pub(super) const PROBE: u8 = b'P';
 /// every subscriber is cut, so that each asks its session what it missed.
 const QUEUE_BYTES_MAX: usize = 128 * FANOUT_FRAME_BYTES_MAX;
 
-/// Bytes under way between PUB and the trunk; a frame that is longer goes alone.
+/// Bytes under way between PUB and the PUB reader; a frame that is longer goes alone.
 const UNDER_WAY_BYTES_MAX: usize = 4 * FANOUT_FRAME_BYTES_MAX;
 
-/// Time between two probes while the trunk waits for one.
+/// Time between two probes while the PUB reader waits for one.
 const PROBE_INTERVAL: Duration = Duration::from_millis(2);
 
 /// How long the conductor waits for frames to be taken before it looks again.
 const TAKEN_INTERVAL: Duration = Duration::from_millis(5);
 
-/// Pause before the trunk is laid anew.
+/// Pause before the PUB reader reconnects.
 const RECONNECT_AFTER: Duration = Duration::from_millis(100);
 
 /// What a capability is good for.
@@ -64,7 +64,7 @@ enum Right {
     Used(CancellationToken),
 }
 
-/// What the owner, the conductor and the ushers share.
+/// What the owner, the conductor and the subscriber tasks share.
 pub(super) struct Hub {
     pub(super) limits: GateLimits,
     pub(super) violation_log: ViolationLog,
@@ -72,10 +72,10 @@ pub(super) struct Hub {
     pub(super) publisher: PathBuf,
     rights: Mutex<HashMap<Capability, Right>>,
     /// Those that were welcomed, and what waits for them.
-    pub(super) lines: Subscribers,
-    /// Whether the trunk gets every frame that PUB is given.
+    pub(super) subscribers: Subscribers,
+    /// Whether the PUB reader gets every frame that PUB is given.
     pub(super) in_force: watch::Sender<bool>,
-    /// Bytes under way between PUB and the trunk.
+    /// Bytes under way between PUB and the PUB reader.
     under_way_bytes: AtomicUsize,
     /// Rung when some were taken.
     taken: Notify,
@@ -103,19 +103,19 @@ impl Hub {
         }
     }
 
-    /// The trunk gets every frame from now on.
+    /// The PUB reader gets every frame from now on.
     pub(super) fn handle_in_force(&self) {
         self.in_force.send_replace(true);
     }
 
-    /// There is no trunk; nothing is under way.
+    /// The PUB reader is disconnected; nothing is under way.
     pub(super) fn handle_pub_lost(&self) {
         self.in_force.send_replace(false);
         self.under_way_bytes.store(0, Relaxed);
         self.taken.notify_one();
     }
 
-    /// The trunk read a frame of so many bytes.
+    /// The PUB reader read a frame of so many bytes.
     pub(super) fn handle_taken(&self, bytes: usize) {
         let before = self.under_way_bytes.load(Relaxed);
         self.under_way_bytes.store(before.saturating_sub(bytes), Relaxed);
@@ -143,7 +143,7 @@ impl Fanout for ZmqFanout {
         let len = frame.len();
         if len > FANOUT_FRAME_BYTES_MAX || frame.is_empty() {
             count(&self.hub.violation_log.counters.unpublished);
-            tracing::error!(bytes = len, "a frame was not published: its length is no frame's");
+            tracing::error!(bytes = len, "a frame was not published: allowed are 1 to {FANOUT_FRAME_BYTES_MAX} bytes");
             return;
         }
         let queued = self.hub.queued_bytes.fetch_add(len, Relaxed) + len;
@@ -168,7 +168,7 @@ impl Fanout for ZmqFanout {
     }
 
     fn subscribers(&self) -> usize {
-        self.hub.lines.count()
+        self.hub.subscribers.count()
     }
 
     fn address(&self) -> Address {
@@ -207,7 +207,7 @@ pub(super) async fn fanout(
         port: address.port(),
         publisher,
         rights: Mutex::default(),
-        lines: Subscribers::default(),
+        subscribers: Subscribers::default(),
         in_force: watch::Sender::new(false),
         under_way_bytes: AtomicUsize::new(0),
         taken: Notify::new(),
@@ -251,7 +251,7 @@ impl Stage {
         let listener = match listener {
             Ok(listener) => listener,
             Err(error) => {
-                // Nobody waits if the opening was given up.
+                // The caller may have stopped waiting.
                 let _ = started.send(Err(error));
                 return;
             }
@@ -272,16 +272,16 @@ impl Stage {
     }
 }
 
-/// Lays the trunk, anew if it is lost.
+/// Runs the PUB reader, and reconnects it if its connection is lost.
 async fn keep_reading(hub: &Hub) {
     loop {
         let error = pub_reader::carry(hub).await;
-        tracing::error!(%error, "the fan-out lost its connection to its own socket: every subscriber is cut, and it is laid anew");
+        tracing::error!(%error, "the fan-out lost its connection to its own socket: disconnecting all subscribers and reconnecting");
         tokio::time::sleep(RECONNECT_AFTER).await;
     }
 }
 
-/// Numbers frames and gives them to PUB, no faster than the trunk takes them; probes while the trunk waits.
+/// Numbers frames and gives them to PUB, no faster than the PUB reader takes them; probes while the PUB reader waits.
 async fn conduct(hub: &Hub, mut socket: PubSocket, mut frames: mpsc::UnboundedReceiver<Bytes>) {
     let mut probing = tokio::time::interval(PROBE_INTERVAL);
     probing.set_missed_tick_behavior(tokio::time::MissedTickBehavior::Delay);

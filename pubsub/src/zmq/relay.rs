@@ -38,7 +38,7 @@ const LINGER: Duration = Duration::from_secs(2);
 /// Messages that a master sends before its minion has proved itself: its answer in the handshake.
 const SENT_UNPROVEN: u32 = 1;
 
-/// Heartbeats that wait for their answer. Whoever sends more before it reads gets no answer to the rest.
+/// Heartbeats that wait for their answer. A peer that sends more before it reads gets no answer to the rest.
 const HEARTBEATS_WAITING_MAX: usize = 4;
 
 /// Control: the connection stands.
@@ -106,7 +106,7 @@ impl Flow {
         self.dropped.cancelled().await;
     }
 
-    /// It is over, for `reason` if nobody gave another one before.
+    /// Ends the session, for `reason` unless an earlier one is recorded.
     pub(super) fn end(&self, reason: &CutReason) {
         self.cause.get_or_init(|| reason.to_string());
         self.over.cancel();
@@ -155,7 +155,7 @@ pub(super) struct Streams {
 /// What a relay serves.
 pub(super) struct Connection {
     pub(super) flow: Arc<Flow>,
-    /// Its place at the master's gate; a minion's own connection has none.
+    /// Its permit at the master's gate; a minion's own connection has none.
     pub(super) place: Option<Permit>,
     /// The other side, and the port of the master.
     pub(super) peer: SocketAddr,

@@ -97,7 +97,7 @@ struct SessionListener {
     address: Address,
     links: mpsc::Receiver<Link>,
     port: std::net::TcpListener,
-    /// Ends accepting. The tasks that serve standing links end with these.
+    /// Ends accepting. The tasks that serve open links end with these.
     _closing: DropGuard,
 }
 
@@ -184,7 +184,7 @@ async fn route(
         match frames.as_slice() {
             [_, from, body] => {
                 let link = number(from).and_then(|number| links.get(&number));
-                // A link whose receiver is dropped is about to be closed; nobody waits for its messages.
+                // A link whose receiver is dropped is about to be closed; its messages are discarded.
                 let _ = link.map(|link| link.send(own(body)));
             }
             [gate, from, _, sign] => {

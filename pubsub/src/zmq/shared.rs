@@ -1,9 +1,9 @@
-//! The sockets of whoever dials: one DEALER for all its sessions, and one SUB for all its subscriptions.
+//! The sockets of the dialling side: one DEALER for all its sessions, and one SUB for all its subscriptions.
 //!
-//! A minion has three connections, and a swarm thousands in one process. They are numbered as a master's are, and share the way to
+//! A minion has three connections, and a swarm thousands in one process. They are numbered as a master's are, and share one stream to
 //! their socket ([`super::mux`]): what comes for many at one time is read and written at once.
 //!
-//! **Invariants.** A socket stands from the first connection that needs it, and ends with the transport and its last connection. One
+//! **Invariants.** A socket is opened for the first connection that needs it, and ends with the transport and its last connection. One
 //! that broke ends its connections; the next one gets a new socket. What waits for a connection is bounded by its own window.
 
 use super::frame::{READY_BYTES_MAX, control};
@@ -37,7 +37,7 @@ impl Inboxes {
         match frames {
             [from, message] => {
                 if let Some(inbox) = number(from).and_then(|number| self.lock().get(&number).cloned()) {
-                    // Nobody waits for the messages of a link that was dropped.
+                    // Messages for a dropped link are discarded.
                     let _ = inbox.send(own(message));
                 }
             }
@@ -49,9 +49,9 @@ impl Inboxes {
     }
 }
 
-/// A socket, and everybody who uses it.
+/// A socket, and the connections that use it.
 pub(super) struct Shared<S> {
-    /// The way to it.
+    /// The stream to it.
     pub(super) mux: Mux,
     sender: S,
     numbers: AtomicU64,
@@ -60,7 +60,7 @@ pub(super) struct Shared<S> {
 }
 
 impl<S> Shared<S> {
-    /// Serves `receiver`, to which `stem` leads, until this is dropped or the way is over.
+    /// Serves `receiver`, to which `mux` leads, until this is dropped or the mux ends.
     fn new(mux: Mux, sender: S, receiver: impl SocketRecv + Send + 'static) -> Arc<Self> {
         let (end, inboxes) = (CancellationToken::new(), Arc::new(Inboxes::default()));
         let served = Served { inboxes: inboxes.clone(), over: mux.over().clone() };
@@ -82,7 +82,7 @@ impl<S> Shared<S> {
     }
 }
 
-/// Tells everybody that a socket is not served any more, also if its task ends in another way than by returning.
+/// Tells all connections that a socket is not served any more, also if its task ends in another way than by returning.
 struct Served {
     inboxes: Arc<Inboxes>,
     over: CancellationToken,
@@ -90,7 +90,7 @@ struct Served {
 
 impl Drop for Served {
     fn drop(&mut self) {
-        // Whoever comes from now on finds the way closed.
+        // Later connections find the mux closed.
         self.over.cancel();
         self.inboxes.lock().clear();
     }
@@ -110,8 +110,8 @@ async fn serve(mut receiver: impl SocketRecv, served: Served, end: CancellationT
     }
 }
 
-/// The way to the DEALER's sending half, which a task of its own holds: a lock would be handed to whoever is next in line, and a swarm's
-/// frozen minion would never give it back. What waits is bounded by the windows of the sessions.
+/// A queue to the task that owns the DEALER's sending half. A lock would pass to the next waiter, and a swarm's frozen minion would
+/// never release it. The windows of the sessions bound the queue.
 pub(super) struct Dealer(mpsc::UnboundedSender<ZmqMessage>);
 
 impl Dealer {
@@ -138,37 +138,37 @@ impl Shared<Dealer> {
     }
 }
 
-/// A socket, or why there is none. Opened by a task of its own: whoever waits for it may stand still or give up.
+/// A socket, or why there is none. Opened by a task of its own: the caller may be frozen or give up.
 type Opening<S> = Awaited<BoxFuture<'static, Result<Arc<Shared<S>>, String>>>;
 
 /// A socket that is opened when it is needed.
-type Permit<S> = Mutex<Option<Opening<S>>>;
+type LazySocket<S> = Mutex<Option<Opening<S>>>;
 
 /// The sockets of one transport.
 pub(super) struct Sockets {
     folder: Arc<PrivateFolder>,
-    dealer: Permit<Dealer>,
-    subscriber: Permit<()>,
+    dealer: LazySocket<Dealer>,
+    subscriber: LazySocket<()>,
 }
 
 impl Sockets {
     /// None yet; they will be bound in `folder`.
     pub(super) fn new(folder: Arc<PrivateFolder>) -> Self {
-        Self { folder, dealer: Permit::default(), subscriber: Permit::default() }
+        Self { folder, dealer: LazySocket::default(), subscriber: LazySocket::default() }
     }
 
     /// The DEALER.
     pub(super) async fn dealer(&self) -> Result<Arc<Shared<Dealer>>, String> {
-        standing(&self.dealer, || open_dealer(self.folder.clone())).await
+        get_or_open(&self.dealer, || open_dealer(self.folder.clone())).await
     }
 
     /// The SUB.
     pub(super) async fn subscriber(&self) -> Result<Arc<Shared<()>>, String> {
-        standing(&self.subscriber, || open_subscriber(self.folder.clone())).await
+        get_or_open(&self.subscriber, || open_subscriber(self.folder.clone())).await
     }
 }
 
-fn standing<S, F>(place: &Permit<S>, open: impl FnOnce() -> F) -> Opening<S>
+fn get_or_open<S, F>(place: &LazySocket<S>, open: impl FnOnce() -> F) -> Opening<S>
 where
     S: Send + Sync + 'static,
     F: Future<Output = std::io::Result<Arc<Shared<S>>>> + Send + 'static,

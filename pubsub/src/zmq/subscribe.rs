@@ -1,7 +1,7 @@
 //! A subscription (4505), the minion's side: all of them over one SUB ([`super::shared`]), each a connection of its own behind the gate.
 //!
 //! The SUB subscribes to everything; the gate keeps that to itself and shows the master the capability instead. The
-//! subscription stands when the master's gate says so with an empty frame.
+//! subscription is established when the master's gate says so with an empty frame.
 
 use super::frame::{FrameError, READY_BYTES_MAX, control, message};
 use super::gate::{self, Called};

@@ -1,4 +1,4 @@
-//! One subscriber's connection at the fan-out's gate: lets it in on a capability, and carries frames to it from its line.
+//! One subscriber's connection at the fan-out's gate: lets it in on a capability, and carries frames to it from its queue.
 
 use super::frame::{FrameError, READY_BYTES_MAX};
 use super::gate;
@@ -40,7 +40,7 @@ pub(super) async fn serve(hub: Arc<Hub>, outer: TcpStream, peer: SocketAddr, mut
 struct Admitted {
     _ticket: Ticket,
     revoked: CancellationToken,
-    seat: Registration,
+    registration: Registration,
 }
 
 /// A capability in use; forgotten with its connection.
@@ -55,7 +55,7 @@ impl Drop for Ticket {
     }
 }
 
-/// Handshake, capability, and a line of its own once the trunk stands.
+/// Handshake, capability, and a queue of its own once the PUB reader is connected.
 async fn admit(hub: &Arc<Hub>, outer: &TcpStream) -> Result<Admitted, CutReason> {
     gate::tune(outer).map_err(|error| CutReason::Failed(error.into()))?;
     let mut reader = FrameReader::new(outer, READY_BYTES_MAX);
@@ -72,19 +72,19 @@ async fn admit(hub: &Arc<Hub>, outer: &TcpStream) -> Result<Admitted, CutReason>
     if in_force.wait_for(|in_force| *in_force).await.is_err() {
         return Err(CutReason::Dropped);
     }
-    Ok(Admitted { _ticket: ticket, revoked, seat: Subscribers::join(hub) })
+    Ok(Admitted { _ticket: ticket, revoked, registration: Subscribers::join(hub) })
 }
 
 /// Carries frames until the connection ends.
 async fn attend(hub: &Hub, outer: &TcpStream, admitted: Admitted) -> CutReason {
-    let Admitted { _ticket, revoked, seat } = admitted;
+    let Admitted { _ticket, revoked, registration } = admitted;
     // A peer that takes nothing is cut after one to two of these, however little waits for it.
     let mut looks = tokio::time::interval(hub.limits.stall_timeout);
     looks.reset();
     let mut stuck = None;
     loop {
         tokio::task::consume_budget().await;
-        let now = match seat.flush(outer) {
+        let now = match registration.flush(outer) {
             Ok(now) => now,
             Err(error) => return error.into(),
         };
@@ -96,15 +96,15 @@ async fn attend(hub: &Hub, outer: &TcpStream, admitted: Admitted) -> CutReason {
         tokio::select! {
             biased;
             () = revoked.cancelled() => return CutReason::Revoked,
-            // A line may be over while its connection takes nothing.
-            () = seat.line().rung() => {}
+            // The queue may be closed while the connection accepts no bytes.
+            () = registration.queue().rung() => {}
             writable = outer.writable(), if now.waits => {
                 if let Err(error) = writable {
                     return StreamError::from(error).into();
                 }
             }
             _ = looks.tick() => {
-                let now = seat.line().standing();
+                let now = registration.queue().status();
                 let written = now.waits.then_some(now.written);
                 if written.is_some() && written == stuck {
                     return CutReason::Evicted;

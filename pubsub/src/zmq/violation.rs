@@ -1,7 +1,7 @@
-//! What the gate did to whom: counters by reason, and a small table that names the offenders.
+//! Connections that the gate refused or cut: counters by reason, and a small table that names the offenders.
 //!
 //! **Invariants.** Whatever strangers do, this costs a fixed amount of memory and a few log lines a second: the table has
-//! [`OFFENDERS_MAX`] rows, and a new offender takes the place of the one with the fewest offences, so that those who matter
+//! [`OFFENDERS_MAX`] rows, and a new offender takes the place of the one with the fewest violations, so that those who matter
 //! stay. What has no row is still counted among the others.
 
 use super::frame::FrameError;
@@ -12,10 +12,10 @@ use std::net::IpAddr;
 use std::sync::atomic::{AtomicU64, Ordering::Relaxed};
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 
-/// Rows of the table: more than an operator reads, few enough to be looked through for every offence.
+/// Rows of the table: more than an operator reads, few enough to be looked through for every violation.
 pub const OFFENDERS_MAX: usize = 64;
 
-/// Log lines about offences in one second.
+/// Log lines about violations in one second.
 const LINES_PER_SECOND: u32 = 3;
 
 /// Declares counters with their names.
@@ -89,7 +89,7 @@ pub(super) enum CutReason {
     Stream(StreamError),
     #[error("it did not finish its handshake within {0} ms")]
     TimedOut(u128),
-    #[error("too many connections prove nothing, and it is one of the oldest")]
+    #[error("too many connections are unauthenticated, and it is one of the oldest")]
     Crowded,
     #[error("its capability is unknown or used")]
     Capability,
@@ -157,14 +157,14 @@ impl ViolationLog {
         }
     }
 
-    /// Counts a connection that was refused at the door.
+    /// Counts a connection that the limiter refused.
     pub(super) fn refused(&self, peer: IpAddr, port: u16, counter: &AtomicU64, reason: &'static str) {
         count(counter);
         self.violations.note(peer, port, reason);
     }
 }
 
-/// Somebody who was refused or cut, and how often for one reason.
+/// A peer that was refused or cut, and how often for one reason.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Violation {
     /// Where it came from; on a minion, the master's address.
@@ -177,12 +177,12 @@ pub struct Violation {
     pub count: u64,
 }
 
-/// Those who offended since somebody last asked.
+/// The violations since the last report.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
 pub struct News {
     /// By address, port and reason; the most frequent first, [`OFFENDERS_MAX`] at most.
     pub violations: Vec<Violation>,
-    /// Offences of those who have no row.
+    /// Violations by peers that have no row.
     pub others: u64,
 }
 
@@ -201,7 +201,7 @@ struct Table {
     /// The second of the newest log line, and how many it had.
     second: u64,
     lines: u32,
-    /// Offences without a line since the last line.
+    /// Violations not logged since the last log line.
     unsaid: u64,
 }
 
@@ -217,7 +217,7 @@ impl Violations {
         self.table.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
-    /// Notes one offence of `address` at `port`. `reason` is one of a fixed few words: it becomes a label of metrics.
+    /// Notes one violation of `address` at `port`. `reason` is one of a fixed few words: it becomes a label of metrics.
     pub fn note(&self, address: IpAddr, port: u16, reason: &'static str) {
         let second = self.clock.monotonic().as_secs();
         let mut table = self.table();

@@ -237,7 +237,7 @@ async fn a_subscriber_that_speaks_after_its_welcome_is_cut() {
 }
 
 #[tokio::test]
-async fn too_many_are_refused_at_the_door_and_the_rest_are_served() {
+async fn too_many_are_refused_by_the_limiter_and_the_rest_are_served() {
     let limits = GateLimits { unproven_max: 8, ..quick() };
     let mut master = Master::start(limits).await;
     let [session, _] = master.ports();
@@ -250,12 +250,12 @@ async fn too_many_are_refused_at_the_door_and_the_rest_are_served() {
         let received = soon("proof", master.session.0.receiver.recv()).await;
         assert_eq!(received.expect("recv"), pattern(number, 10));
     }
-    let mut crowd = Vec::new();
+    let mut flood = Vec::new();
     for _ in 0..20 {
-        crowd.push(TcpStream::connect((session.host(), session.port())).await.expect("connect"));
+        flood.push(TcpStream::connect((session.host(), session.port())).await.expect("connect"));
     }
-    until("the crowd is refused", || count(&master.counters.refused_unproven) == 12).await;
-    drop(crowd);
-    until("the crowd is gone", || count(&master.counters.closed) >= 8).await;
+    until("the flood is refused", || count(&master.counters.refused_unproven) == 12).await;
+    drop(flood);
+    until("the flood is gone", || count(&master.counters.closed) >= 8).await;
     master.still_serves().await;
 }

@@ -132,7 +132,7 @@ async fn an_old_epoch_is_good_for_thirty_seconds_and_then_refused() {
 }
 
 #[tokio::test]
-async fn a_job_whose_arguments_were_changed_does_not_verify_whoever_publishes_it() {
+async fn a_job_whose_arguments_were_changed_does_not_verify_from_any_publisher() {
     let transport = MemoryNetwork::new().host("127.0.0.1");
     let (wire, mut minion) = listening(&transport, Arc::new(SystemClock::new())).await;
     let job = Job {
@@ -190,11 +190,11 @@ fn minion_credentials(name: &str, seed: u8) -> MinionCredentials {
     MinionCredentials { identity: identity(seed), minion: MinionId::new(name).expect("valid"), expectation }
 }
 
-/// What somebody on the road does to the messages from minion to master that come after the handshake's two.
-type OnTheRoad = fn(&mut Vec<Bytes>);
+/// What a man in the middle does to the messages from minion to master that come after the handshake's two.
+type Tampering = fn(&mut Vec<Bytes>);
 
-/// A link whose messages pass somebody: those after the second go up only when three of them are there.
-fn tapped(minion: Link, master: Link, meddle: OnTheRoad) {
+/// A link whose messages pass a man in the middle: those after the second go up only when three of them are there.
+fn tapped(minion: Link, master: Link, meddle: Tampering) {
     let (mut from_minion, mut to_minion) = (minion.receiver, minion.sender);
     let (mut from_master, mut to_master) = (master.receiver, master.sender);
     tokio::spawn(async move {
@@ -227,7 +227,7 @@ fn tapped(minion: Link, master: Link, meddle: OnTheRoad) {
 #[tokio::test]
 async fn messages_of_a_session_that_are_repeated_moved_or_changed_end_it_and_are_counted() {
     let refusals = Refusals::default();
-    let cases: [(&str, OnTheRoad, u64); 4] = [
+    let cases: [(&str, Tampering, u64); 4] = [
         ("untouched", |_| {}, 3),
         ("repeated", |held| held.insert(1, held[0].clone()), 1),
         ("moved", |held| held.swap(1, 2), 1),
@@ -245,9 +245,9 @@ async fn messages_of_a_session_that_are_repeated_moved_or_changed_end_it_and_are
         let transport = MemoryNetwork::new().host("127.0.0.1");
         let mut near = transport.listen(&anywhere()).await.expect("listen");
         let mut far = transport.listen(&anywhere()).await.expect("listen");
-        let (minion, road_near) = connected(&transport, &mut *near).await;
-        let (road_far, master) = connected(&transport, &mut *far).await;
-        tapped(road_near, road_far, meddle);
+        let (minion, tap_near) = connected(&transport, &mut *near).await;
+        let (tap_far, master) = connected(&transport, &mut *far).await;
+        tapped(tap_near, tap_far, meddle);
         let (minion_side, master_side) = (minion_credentials("web-1", 3), master_credentials(1, 5, 3));
         let (session, served) = soon(case, async {
             tokio::join!(

@@ -1,4 +1,4 @@
-//! One who opens a thousand connections, one who sends rubbish, one who floods and one who reads nothing: those who behave are
+//! Four hostile peers: one opens a thousand connections, one sends rubbish, one floods, one reads nothing. Well-behaved peers are
 //! answered as before, and each of the four is named.
 
 use crate::attacks::{Master, count, greeting, ready};
@@ -102,7 +102,7 @@ async fn who_behaves_is_answered_while_others_do_their_worst() {
         }
     });
     let counters = master.counters.clone();
-    until("the offences began", || count(&counters.refused_rate) > 0 && count(&counters.bad_greeting) > 20).await;
+    until("violations began", || count(&counters.refused_rate) > 0 && count(&counters.bad_greeting) > 20).await;
     let busy = asked(&mut neighbour).await;
     assert!(busy <= quiet.max(NOISE) * STARVED, "99 of 100 answers came within {quiet:?} before and {busy:?} during");
     until("the deaf one is cut", || count(&counters.evicted) > 0).await;
@@ -117,7 +117,7 @@ async fn who_behaves_is_answered_while_others_do_their_worst() {
     }
 }
 
-/// Two thousand connections in the same second, each sent away at once: nobody is dropped unheard, nobody waits.
+/// Two thousand connections in the same second, each sent away at once: none is dropped without an answer, none waits.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn thousands_at_once_each_hear_a_word() {
     const FLEET: usize = 600;

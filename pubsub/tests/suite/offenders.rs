@@ -1,4 +1,4 @@
-//! Who did what: the gate counts offences by address, on both ports and on the minion's side as well.
+//! The gate counts violations by address, on both ports and on the minion's side as well.
 
 use crate::attacks::{Master, announce, attack, count, greeting, ready};
 use crate::support::{quick, soon, until, zmq};
@@ -56,9 +56,9 @@ async fn one_address_does_not_take_what_others_need() {
     };
     let mut master = Master::start(limits).await;
     for address in master.ports() {
-        let mut crowd = Vec::new();
+        let mut flood = Vec::new();
         for _ in 0..80 {
-            crowd.push(connect_from(66, &address).await);
+            flood.push(connect_from(66, &address).await);
         }
     }
     let counters = master.counters.clone();
@@ -75,27 +75,27 @@ async fn one_address_does_not_take_what_others_need() {
 }
 
 #[tokio::test]
-async fn a_crowd_that_proves_nothing_gives_way() {
+async fn a_flood_that_proves_nothing_gives_way() {
     let limits = GateLimits { unproven_max: 8, handshake_timeout: Duration::from_secs(15), ..quick() };
     let mut master = Master::start(limits).await;
     let [session, fanout] = master.ports();
-    let mut crowd = Vec::new();
+    let mut flood = Vec::new();
     for address in [&session, &fanout] {
         for _ in 0..30 {
-            crowd.push(connect_from(66, address).await);
+            flood.push(connect_from(66, address).await);
         }
     }
-    until("the crowd is inside", || count(&master.counters.accepted) >= 60).await;
-    // Well before the handshakes of the crowd time out.
+    until("the flood is inside", || count(&master.counters.accepted) >= 60).await;
+    // Well before the handshakes of the flood time out.
     master.still_serves().await;
     let capability = Capability([9; 16]);
     master.fanout.admit(capability);
     soon("subscribe", master.transport.subscribe(&fanout, capability)).await.expect("a place");
     assert_eq!(count(&master.counters.timed_out), 0);
-    drop(crowd);
+    drop(flood);
 }
 
-/// A port that does this to whoever connects, for ever.
+/// A port that does this to every client, for ever.
 async fn impostor(speech: Vec<Vec<u8>>, pause: Duration) -> Address {
     let listener = TcpListener::bind("127.0.0.1:0").await.expect("bind");
     let address = Address::new("127.0.0.1", listener.local_addr().expect("address").port());
@@ -146,7 +146,7 @@ async fn a_minion_is_not_hurt_by_what_is_no_master() {
         let noted = noted.map(|violation| (violation.reason, violation.count));
         assert_eq!(noted, Some((reason, 2)), "{what}");
     }
-    // After the handshake: whoever dialled learns that it is over, and nothing grows.
+    // After the handshake: the dialling side learns that it is over, and nothing grows.
     for (what, after) in [
         ("a frame of a terabyte", huge(&router)),
         ("a message of two frames", [&router[..], b"\x01\x00\x00\x00"].concat()),

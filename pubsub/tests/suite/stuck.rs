@@ -1,4 +1,4 @@
-//! Peers that take nothing, hold on to nothing, or will not end: each is cut in time, and nobody else notices.
+//! Peers that take nothing, hold on to nothing, or will not end: each is cut in time, and no other peer notices.
 
 use crate::attacks::{Master, announce, attack, count, greeting, ready};
 use crate::support::{connected, pattern, quick, soon, until};
@@ -62,7 +62,7 @@ async fn a_minion_that_stops_reading_its_session_is_cut_and_what_waits_is_bounde
     })
     .await;
     assert!(matches!(ended, TransportError::Closed { .. }), "{ended}");
-    assert!(sent < 100, "{sent} messages of 60 kB were taken for somebody who reads none");
+    assert!(sent < 100, "{sent} messages of 60 kB were taken for a peer that reads none");
     assert_eq!(count(&master.counters.evicted), 1);
     master.still_serves().await;
 }
@@ -76,7 +76,7 @@ async fn a_stranger_is_not_believed_a_large_frame_before_it_has_proved_itself() 
     until("it is cut", || count(&master.counters.oversized) == 1).await;
     // Its link may have been there for a moment.
     drop(tokio::time::timeout(Duration::from_millis(200), master.listener.accept()).await);
-    // Whoever has had an answer and a second message is believed the largest.
+    // A peer that has been sent an answer and a second message may send frames of full size.
     let (mut minion, mut served) = connected(&master.transport, &mut *master.listener).await;
     for number in 0..2 {
         served.sender.send(pattern(number, 100)).await.expect("send");
@@ -110,7 +110,7 @@ async fn a_large_frame_that_comes_before_the_proof_waits_for_it() {
 }
 
 #[tokio::test]
-async fn heartbeats_are_answered_and_a_flood_of_them_hurts_nobody() {
+async fn heartbeats_are_answered_and_a_flood_of_them_hurts_no_other_peer() {
     let mut master = Master::start(quick()).await;
     let [session, _] = master.ports();
     let mut stream = TcpStream::connect((session.host(), session.port())).await.expect("connect");
@@ -125,7 +125,7 @@ async fn heartbeats_are_answered_and_a_flood_of_them_hurts_nobody() {
     })
     .await;
     let _link = soon("accept", master.listener.accept()).await.expect("accept");
-    // Nobody reads the answers from here on.
+    // The client stops reading the answers here.
     let flood = b"\x04\x0b\x04PING\x00\x64abcd".repeat(1000);
     for _ in 0..200 {
         if tokio::time::timeout(Duration::from_millis(200), stream.write_all(&flood)).await.is_err() {

@@ -107,7 +107,7 @@ async fn a_sender_waits_for_a_receiver_that_does_not_take() {
                 sent += 1;
             }
         });
-        assert!(stuck.await.is_err(), "{name}: {sent} messages were taken by nobody");
+        assert!(stuck.await.is_err(), "{name}: {sent} messages were taken but not read");
         for number in 0..sent {
             assert_eq!(soon(name, master.receiver.recv()).await.expect(name), pattern(number, len), "{name}");
         }
@@ -160,7 +160,7 @@ async fn two_hundred_sessions_at_once_do_not_mix() {
 }
 
 #[tokio::test]
-async fn nobody_there_is_noticed_at_once_and_a_used_port_is_named() {
+async fn a_missing_listener_is_noticed_at_once_and_a_used_port_is_named() {
     for (name, transport) in transports() {
         let listener = transport.listen(&anywhere()).await.expect(name);
         let address = listener.address();
@@ -192,7 +192,7 @@ async fn a_fan_out_reaches_every_subscriber_with_every_frame() {
             let capability = Capability([number; 16]);
             fanout.admit(capability);
             subscribers.push(soon(name, transport.subscribe(&address, capability)).await.expect(name));
-            // Published while others come: whoever is in gets it.
+            // Published while others subscribe: every admitted subscriber gets it.
             fanout.publish(pattern(usize::from(number), 50));
         }
         assert_eq!(fanout.subscribers(), 30, "{name}");

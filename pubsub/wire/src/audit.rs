@@ -1,12 +1,12 @@
-//! Who did what: one entry a change that somebody asked for, each one bound to the one before it.
+//! The audit log: one entry per requested change, each chained to the one before it.
 //!
 //! ```text
 //!   hash(n) = BLAKE3( number · revision · time · via · actor · role · token · action · target · outcome · hash(n - 1) )
 //! ```
 //!
-//! **Invariants.** The hash is over the fields, each with its length before it, and not over an encoding: whoever reads the
-//! entries as JSON works out the same. Entries end after their time, the oldest first; the first one that is left still says
-//! which hash it followed. Whoever keeps the newest hash somewhere else notices any change before it.
+//! **Invariants.** The hash covers the length-prefixed fields, not an encoding, so a client that reads the entries as JSON computes the
+//! same hash. Entries expire oldest first; the first one left still names the hash that it followed. An operator who keeps the newest
+//! hash elsewhere can detect any change before it.
 
 use crate::access::{Role, TokenId};
 use crate::codec::Encoded;
@@ -54,7 +54,7 @@ impl<'de> Deserialize<'de> for Link {
     }
 }
 
-/// One thing that somebody did, or tried to.
+/// One thing that an actor did, or tried to.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 pub struct AuditEntry {
     /// Its place, from 1 on, without a gap.

@@ -259,7 +259,7 @@ mod armed {
         }
         let Some(action) = due(place) else { return Ok(()) };
         let name = POINTS[place].name;
-        // Whoever armed it looks for this line: a fault that was not seen did not happen.
+        // The test that armed it looks for this line: a fault that was not seen did not happen.
         eprintln!("fault point {name}: {action:?} at hit {hit}");
         match action {
             Action::Panic => panic!("the fault point {name}"),
@@ -288,7 +288,7 @@ mod armed {
         Some(action)
     }
 
-    /// Takes what the environment asks for, once. A wrong wish ends the process: whoever wrote it relies on it.
+    /// Takes what the environment asks for, once. An invalid spec ends the process: the test relies on it.
     pub fn start() {
         static STARTED: OnceLock<()> = OnceLock::new();
         STARTED.get_or_init(|| {

@@ -1,8 +1,8 @@
-//! That a directory of masters is the newest one: what a minion wants to know before it obeys anybody in it.
+//! The proof that a directory of masters is the newest one, which a minion needs before it obeys any master in it.
 //!
 //! ```text
 //!   minion ── a nonce ─▶ master ─ those of many minions, as one hash ─▶ a majority of the masters signs it with the CA's key,
-//!          ◀─ proof ───┘                                               beside the version of the directory that is in place
+//!          ◀─ proof ───┘                                               with the version of the directory that is in place
 //! ```
 //!
 //! A master that was removed has its certificate and an old directory that names it. What it cannot have is the signature of a
@@ -58,7 +58,7 @@ pub struct FreshnessProof {
     pub newest: Signed<Newest>,
     /// Which leaf the minion's nonce is.
     pub leaf: u32,
-    /// The hashes beside the way from that leaf to the root, 32 bytes each.
+    /// The sibling hashes on the path from that leaf to the root, 32 bytes each.
     #[serde(with = "serde_bytes")]
     pub beside: Vec<u8>,
 }
@@ -115,7 +115,7 @@ impl NonceTree {
         self.levels.last().and_then(|level| level.first()).copied().unwrap_or_default()
     }
 
-    /// The hashes beside the way from the nonce `place` to the root.
+    /// The sibling hashes on the path from the nonce `place` to the root.
     pub fn beside(&self, place: usize) -> Vec<u8> {
         let below_root = self.levels.iter().take(self.levels.len() - 1).enumerate();
         below_root.flat_map(|(height, level)| level[(place >> height) ^ 1]).collect()
@@ -137,7 +137,7 @@ mod tests {
     use crate::crypto::Identity;
 
     #[test]
-    fn one_signature_answers_each_minion_that_asked_and_nobody_else() {
+    fn one_signature_answers_each_minion_that_asked_and_no_other() {
         let ca = Identity::from_seed([1; 32]);
         for count in [1, 2, 3, 8, 13] {
             let nonces: Vec<Nonce> = (0..count).map(|number| [number; 32]).collect();

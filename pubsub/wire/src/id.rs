@@ -1,4 +1,4 @@
-//! Names: validated when they are made, so that whoever holds one need not look again.
+//! Names: validated when they are made, so that code that holds one need not check it again.
 
 use crate::limits::MINION_ID_BYTES_MAX;
 use crate::time::LogicalTime;
@@ -204,7 +204,7 @@ hex_id! {
 }
 
 hex_id! {
-    /// The name of one write, drawn by whoever asks for it. A retry under the same id finds the first answer.
+    /// The name of one write, drawn by the client. A retry under the same id finds the first answer.
     RequestId, Request
 }
 
@@ -250,7 +250,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn minion_ids_are_checked_at_the_door() {
+    fn minion_ids_are_checked_when_they_are_made() {
         for good in ["a", "web-1.example.org", "0", "a_b", &"x".repeat(253)] {
             assert!(MinionId::new(good).is_ok(), "{good}");
         }

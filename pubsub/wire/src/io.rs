@@ -1,6 +1,6 @@
 //! The edges: everything that differs between production, a test and the simulation comes in as one [`Io`].
 //!
-//! Sleeping is tokio's business on the floors above (its clock can be paused and seeded); *reading* time, drawing random
+//! Sleeping is tokio's business in the crates above (its clock can be paused and seeded); *reading* time, drawing random
 //! bytes, sending and storing go through these traits and nothing else.
 
 use bytes::Bytes;
@@ -176,7 +176,7 @@ impl<'de> Deserialize<'de> for Address {
 /// Why nothing travelled.
 #[derive(Debug, thiserror::Error)]
 pub enum TransportError {
-    /// The other end, or the road to it, is gone. A new link may work.
+    /// The other end, or the route to it, is gone. A new link may work.
     #[error("the link to {peer} is closed: {cause}")]
     Closed {
         /// Who it was.

@@ -48,7 +48,7 @@ pub struct Job {
     pub opened: LogicalTime,
     /// How long after `opened` a minion may still accept it, in milliseconds.
     pub ttl_ms: u64,
-    /// The trace that it is a part of, if whoever asked said so.
+    /// The trace that it is a part of, if the client named one.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub trace: Option<TraceParent>,
 }
@@ -217,7 +217,7 @@ pub enum Progress {
     Expired,
     /// Its key was deleted or rejected while it owed an answer.
     Unreachable,
-    /// The cluster was restored from a backup or recovered while it owed an answer: nobody offers it the job any more.
+    /// The cluster was restored from a backup or recovered while it owed an answer: no master offers it the job any more.
     Cancelled,
     /// Its turn has not come: the job goes to so many minions at a time.
     Held,

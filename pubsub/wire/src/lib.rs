@@ -1,4 +1,4 @@
-//! What may be said: every message, record and name that crosses a process boundary in Saltern.
+//! Every message, record and name that crosses a process boundary in Saltern.
 //!
 //! ```text
 //!            ids, time, limits            the words
@@ -30,7 +30,7 @@
 //! random number: callers bring all of that as arguments. Whatever parses bytes from outside bounds them by [`limits`] first and
 //! returns an error that names the offending value. A type whose name ends in `Id` is valid once it exists.
 //!
-//! **It refuses** to know about tokio, sockets, RocksDB or Raft. If a type needs one of those, it lives on a higher floor.
+//! **It refuses** to know about tokio, sockets, RocksDB or Raft. If a type needs one of those, it lives in a crate above.
 
 pub mod access;
 pub mod agent;

@@ -77,7 +77,7 @@ pub enum Role {
 }
 
 impl Role {
-    /// Whether it is the part that every master takes unless somebody wants otherwise.
+    /// Whether it is the part that every master takes unless an operator decides otherwise.
     fn is_ordinary(&self) -> bool {
         *self == Self::Voter
     }
@@ -98,7 +98,7 @@ pub struct MasterRecord {
     pub region: String,
     /// A failure domain of the size of a building.
     pub zone: String,
-    /// Its share of minions beside others of its tier; 100 is ordinary.
+    /// Its share of minions relative to others of its tier; 100 is ordinary.
     pub weight: u32,
     /// Its certificate.
     pub certificate: Signed<Certificate>,
@@ -124,7 +124,7 @@ pub struct Directory {
     /// generation is higher than theirs.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub succeeds: Vec<ClusterId>,
-    /// Masters that left: jobs that they took before are run, although nobody takes their word any more. The newest last.
+    /// Masters that left: jobs that they took before are run, although minions no longer obey them. The newest last.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub retired: Vec<Retired>,
 }
@@ -156,11 +156,8 @@ impl Directory {
         self.masters.iter().find(|master| master.id == id)
     }
 
-    /// Whether this directory replaces `other` on a minion that holds it: it is a newer one of the same cluster, or the one
-    /// of a cluster that was restored from it. A cluster is left for its successor only, and only for a higher generation, so
-    /// that nobody is ever led back.
-    /// The key that signed the jobs which the master `id` took, whether or not it is still one. Nothing but a job that the truth
-    /// holds may be believed on the word of a retired one.
+    /// The key that signed the jobs which the master `id` took, whether or not it is still a master. A retired master's signature
+    /// counts only for a job that the truth holds.
     pub fn signer(&self, id: MasterId) -> Option<&PublicKey> {
         let retired = || self.retired.iter().find(|retired| retired.id == id).map(|retired| &retired.public_key);
         self.master(id).map(|master| &master.public_key).or_else(retired)
@@ -176,7 +173,8 @@ impl Directory {
         Some(gone)
     }
 
-    /// Whether this directory replaces `other` on a minion that holds it.
+    /// Whether this directory replaces `other` on a minion that holds it: it is a newer one of the same cluster, or that of a cluster
+    /// restored from it. A minion leaves a cluster only for a successor of a higher generation, so it can never be led back.
     pub fn replaces(&self, other: &Self) -> bool {
         if self.cluster == other.cluster {
             return (self.generation, self.version) > (other.generation, other.version);

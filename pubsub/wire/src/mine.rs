@@ -38,7 +38,7 @@ pub fn open(held: Value) -> (Value, Option<Target>) {
     }
 }
 
-/// Who is named by [`ALLOW`]. Where that cannot be understood it is nobody: the expression is empty, which is no target.
+/// The minions that [`ALLOW`] names. If that is malformed, none: the expression is empty, which is not a valid target.
 fn readers(map: &Map) -> Option<Target> {
     let kind = match map.get(ALLOW_KIND) {
         None | Some(Value::Null) => Some(TargetKind::Glob),
@@ -49,8 +49,8 @@ fn readers(map: &Map) -> Option<Target> {
         Some(Value::Array(ids)) => ids.iter().filter_map(Value::as_str).collect::<Vec<_>>().join(","),
         Some(expression) => expression.as_str().unwrap_or_default().to_owned(),
     };
-    let nobody = Target { kind: TargetKind::List, expression: String::new() };
-    Some(kind.map_or(nobody, |kind| Target { kind, expression }))
+    let no_minions = Target { kind: TargetKind::List, expression: String::new() };
+    Some(kind.map_or(no_minions, |kind| Target { kind, expression }))
 }
 
 /// Orders the reports of one minion: whichever master carries it, a lower stamp never replaces a higher one.
@@ -108,7 +108,7 @@ mod tests {
         assert_eq!(held(json!({})), (json!(7), None));
         assert_eq!(held(json!({ ALLOW: "web-*" })).1, Some(Target::glob("web-*")));
         for unclear in [json!({ ALLOW: "web-*", ALLOW_KIND: "pillar" }), json!({ ALLOW: 5 })] {
-            let readers = held(unclear.clone()).1.expect("somebody is meant");
+            let readers = held(unclear.clone()).1.expect("readers are limited");
             assert!(readers.matcher().is_err(), "{unclear}: {readers:?}");
         }
     }

@@ -1,7 +1,7 @@
 //! Planted bugs: fifteen mistakes, made on purpose, that the harness has to notice.
 //!
 //! ```text
-//!   if planted::is(Planted::VoteNotPersisted) { return Ok(()) }      at the place where somebody might have made it
+//!   if planted::is(Planted::VoteNotPersisted) { return Ok(()) }      at the place where a programmer might have made it
 //!
 //!   SALTERN_PLANTED=vote-not-persisted     a process that has it, from its start
 //!   planted::choose(Some(bug))             this thread has it, for as long as what is returned lives: the simulation
@@ -11,7 +11,7 @@
 //! the program does not compile without debug assertions: no release can contain one. At most one is chosen at a time. What a
 //! thread chose goes before what the process has, and touches no other thread.
 //!
-//! **It refuses** a name that is none of the list: the process ends, because whoever asked relies on it.
+//! **It refuses** a name that is not in the list: the process ends, because the test relies on the bug being there.
 
 #[cfg(all(feature = "planted", not(debug_assertions)))]
 compile_error!(
@@ -34,7 +34,7 @@ pub enum Planted {
     JournalNotFsynced,
     /// Files are put in place by a rename, and the folder that names them is not synced.
     RenameWithoutDirsync,
-    /// The engine opens the log as it does by default, dropping everything behind a flipped bit, and nobody asks the mark.
+    /// The engine opens the log as it does by default, dropping everything behind a flipped bit, and the mark is not checked.
     DefaultWalRecovery,
     /// A minion is told that its return is committed as soon as the return waits in the inbox.
     ReturnAckedBeforeCommit,
@@ -48,7 +48,7 @@ pub enum Planted {
     ReusedNodeId,
     /// A master goes on serving a minion whose key is rejected, and lets it come back.
     RejectedKeyServed,
-    /// Whoever is to hold a share of the CA's key is given all of it.
+    /// Every master that is to hold a share of the CA's key is given all of it.
     WholeKeyEach,
     /// A master that starts votes and follows at once, although its disk may be an older copy.
     OldCopyVotes,
@@ -156,7 +156,7 @@ mod chosen {
             let asked = std::env::var(VARIABLE).ok().filter(|name| !name.is_empty())?;
             match by_name(&asked) {
                 Ok(bug) => {
-                    // Whoever planted it looks for this line: a bug that is not there proves nothing.
+                    // The test that planted it looks for this line: a bug that is not there proves nothing.
                     eprintln!("planted on purpose: {asked}");
                     Some(bug)
                 }

@@ -1,7 +1,7 @@
 //! How far apart masters may be: Raft's timing by profile, and which one fits a measured round trip.
 //!
 //! The interval of heartbeats is also the limit of an append and of a heartbeat's answer, of which three quarters can be used:
-//! it has to be twice the round trip that is not exceeded in ninety-nine of a hundred cases.
+//! it has to be twice the 99th percentile of the round trip.
 
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};

@@ -1,4 +1,4 @@
-//! A job that goes to so many minions at a time.
+//! Rolling jobs: a job that goes to a limited number of minions at a time.
 //!
 //! What the operator wrote is part of the job's record, not of the job that the minions see: a minion is offered the job when
 //! its turn has come, and to it the job is like any other. Whose turn it is stands in the truth, so that no master, and no
@@ -7,7 +7,7 @@
 //! ```text
 //!   held ──(a place is free)──▶ waiting ──▶ accepted ──▶ returned …      the turn ends, and `wait` later its place is free
 //!     │                            └──(not accepted within the turn)──▶ expired
-//!     ├──(failhard, somebody failed)──▶ skipped
+//!     ├──(failhard, a minion failed)──▶ skipped
 //!     └──(job kill)──▶ killed
 //! ```
 
@@ -142,7 +142,7 @@ pub struct Rolling {
     pub turn_ms: u64,
 }
 
-/// Why a job goes to nobody else.
+/// Why a job goes to no more minions.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Hash, Serialize, Deserialize, JsonSchema)]
 #[serde(rename_all = "snake_case")]
 pub enum Ending {
@@ -155,10 +155,10 @@ pub enum Ending {
 /// What an operator or the job's own rule has decided since it was opened.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 pub struct Stand {
-    /// Nobody's turn comes while this holds.
+    /// No minion's turn comes while this holds.
     #[serde(default)]
     pub paused: bool,
-    /// Nobody's turn comes any more.
+    /// No minion's turn comes any more.
     #[serde(default)]
     pub ending: Option<Ending>,
 }
@@ -208,7 +208,7 @@ mod tests {
     }
 
     #[test]
-    fn a_part_is_never_more_than_it_says_and_never_nobody() {
+    fn a_part_is_never_more_than_it_says_and_never_zero() {
         for (text, all, expect) in
             [("10%", 300, 30), ("10%", 309, 30), ("10%", 9, 1), ("100%", 7, 7), ("0.01%", 6000, 1), ("25", 3, 25)]
         {

@@ -2,8 +2,8 @@
 //!
 //! ```text
 //!   minion ── Attach ──────────────▶ master        once, first
-//!          ── AskNewest / ◀── Newest              after its start the minion obeys nobody before
-//!          ◀── Standing, Directory, Grant, Offer…  pushed whenever they change
+//!          ── AskNewest / ◀── Newest               a minion that has just started obeys no master before this
+//!          ◀── KeyStatus, Directory, Grant, Offer… pushed whenever they change
 //!          ── Ping / ◀── Pong                      both sides drop a session that is silent for too long
 //!          ── Role / ◀── Promote, Move             which of a minion's two sessions it works through
 //!          ── Call(sequence, deadline, …) ──▶      a question with exactly one Reply of the same sequence
@@ -270,7 +270,7 @@ pub enum ToMinion {
     /// Said on a standby session: the master of the primary one does not answer the others. The minion asks that one once
     /// more before it believes it.
     Promote {
-        /// Whom nobody hears.
+        /// The master that does not answer.
         peer: MasterId,
         /// When it is this minion's turn, in milliseconds: those of one dead master do not all come at once.
         slot_ms: u64,

@@ -40,7 +40,7 @@ pub struct Settings {
     pub auto_replace: bool,
     /// How long a voter must have been out of reach before it is replaced, in seconds of the leader's own clock.
     pub auto_replace_seconds: u64,
-    /// Voters that must answer after a replacement: with fewer, nobody is replaced without an operator.
+    /// Voters that must answer after a replacement: with fewer, no master is replaced without an operator.
     pub min_voters: u32,
     /// How long a draining master takes to ask its minions to move, one after the other, in milliseconds.
     pub drain_spread_ms: u64,

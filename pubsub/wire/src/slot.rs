@@ -1,17 +1,17 @@
-//! A place in the queue of those who want to attach: what a master says instead of a handshake when too many come at once.
+//! A place in the queue of minions that want to attach: what a master says instead of a handshake when too many come at once.
 //!
 //! ```text
 //!   minion ── hello ─────────────▶ master     over its rate: before any cryptography
 //!          ◀── slot: in N ms, ticket ──       and the connection is over
 //!          …  N ms …
-//!          ── hello · ticket ────▶            at its slot it goes before everybody who has none
+//!          ── hello · ticket ────▶            at its slot it goes before minions without a ticket
 //! ```
 //!
 //! A slot is no error: a minion that holds one has been counted, and comes back once. What travels here is not encrypted and
-//! proves nothing; a stolen ticket opens one handshake, which whoever stole it could have asked for.
+//! proves nothing; a stolen ticket opens one handshake, which the thief could have asked for anyway.
 //!
 //! **Invariants.** A slot is shorter than every second message of a handshake, so the two are never mistaken for each other.
-//! A ticket is shown only to the address that gave it: masters that do not know of slots never meet one.
+//! A ticket is shown only to the address that gave it.
 
 use crate::handshake::SESSION_VERSION;
 
@@ -35,7 +35,7 @@ const EPHEMERAL_BYTES: usize = 32;
 pub struct Ticket {
     /// The place's number; 0 is none.
     pub number: u64,
-    /// Random, so that nobody guesses the places of others.
+    /// Random, so that a peer cannot guess another's ticket.
     pub secret: [u8; 16],
 }
 
@@ -44,7 +44,7 @@ pub struct Ticket {
 pub struct Slot {
     /// In so many milliseconds.
     pub wait_ms: u32,
-    /// To be shown then. Without one, nothing was reserved: the queue is full, and whoever comes again begins anew.
+    /// To be shown then. Without one, nothing was reserved: the queue is full, and the minion starts over next time.
     pub ticket: Option<Ticket>,
 }
 

@@ -1,4 +1,4 @@
-//! W3C trace context: under which trace a job runs, from whoever asked for it down to the minion.
+//! W3C trace context: under which trace a job runs, from the client that submitted it down to the minion.
 
 use serde::{Deserialize, Deserializer, Serialize};
 use std::fmt;
@@ -10,7 +10,7 @@ pub const TRACE_HEADER: &str = "traceparent";
 /// Length of the text: version, 32 digits of the trace, 16 of the parent, flags.
 const CHARS: usize = 2 + 1 + 32 + 1 + 16 + 1 + 2;
 
-/// A text that is none. Whoever meets one goes on without a trace, as the W3C's recommendation says.
+/// An invalid traceparent. The receiver goes on without a trace, as the W3C recommends.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
 #[error(
     "this is no traceparent: write 00-TRACE-PARENT-FLAGS with 32, 16 and 2 lower-case hexadecimal digits, not all zero"

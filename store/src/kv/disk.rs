@@ -98,7 +98,7 @@ pub(crate) fn replace_file(path: &Path, bytes: &[u8]) -> Result<(), StoreError> 
 }
 
 /// Takes the lock that RocksDB keeps on the file `path` while it has `dir` open; it is free again when the file is dropped.
-/// `None` if there is no such file, or nobody can have locked it, because it cannot be opened for writing.
+/// `None` if there is no such file, or no process can have locked it, because it cannot be opened for writing.
 ///
 /// The lock belongs to the process: dropped in the process that has `dir` open itself, it would be gone for both.
 pub(crate) fn hold(dir: &Path, path: &Path) -> Result<Option<File>, StoreError> {

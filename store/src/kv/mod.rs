@@ -1,10 +1,10 @@
 //! Ordered tables of bytes, and the engines that keep them.
 //!
 //! ```text
-//!   Log, State, Snapshots ──▶ Engine (opens instances, keeps snapshot files)
-//!                               └─▶ Kv (get · visit · write a batch · sync · flush · checkpoint)
-//!                                     ├─ rocks   the real one
-//!                                     └─ memory  for the simulation: models what a crash loses
+//!   Log, Tables, Snapshots ──▶ Engine (opens instances, keeps snapshot files)
+//!                                └─▶ Kv (get · visit · write a batch · sync · flush · checkpoint)
+//!                                      ├─ rocks   the real one
+//!                                      └─ memory  for the simulation: models what a crash loses
 //! ```
 //!
 //! **Invariants.** A [`Batch`] is applied whole or not at all. Rows come in the order of their keys' bytes. A *log* instance
@@ -39,7 +39,7 @@ pub enum Table {
     Facts,
     /// Jid → the job as it was opened.
     Jobs,
-    /// Jid of every job that somebody owes an answer for.
+    /// Jid of every job that at least one minion owes an answer for.
     OpenJobs,
     /// Jid → when it was done and how many have returned.
     JobEnds,
@@ -322,8 +322,8 @@ pub trait Engine: Send + Sync + 'static {
     /// Whether an instance was ever made in `dir`.
     fn has_instance(&self, dir: &Path) -> Result<bool, StoreError>;
 
-    /// Keeps everybody from opening the instance in `dir` for writing, until what this returns is dropped. Refused as
-    /// [`StoreError::Locked`] if somebody has it open; nothing to keep if there is none.
+    /// Prevents opening the instance in `dir` for writing, until what this returns is dropped. Refused as
+    /// [`StoreError::Locked`] if it is already open; does nothing if there is no instance.
     fn hold(&self, dir: &Path) -> Result<Box<dyn Send>, StoreError>;
 
     /// Opens what is in `dir` for reading, as opening it for writing would find it; nothing is changed. Writing fails.

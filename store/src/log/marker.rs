@@ -1,7 +1,7 @@
-//! Writes the durable mark behind the log: beside its next group on a thread of its own, at once where nothing follows, and
-//! in place where there are no threads.
+//! Writes the durable mark after the log: on its own thread in parallel with the next group, at once if no group follows, and inline
+//! if there are no threads.
 //!
-//! **Invariant.** What is marked never goes back: whoever has the file writes only what is newer.
+//! **Invariant.** The mark never goes back: the thread that holds the file writes only a newer one.
 
 use super::FlushBy;
 use crate::error::StoreError;

@@ -17,9 +17,9 @@
 //! comes back behind its mark is corrupt. A group is not begun before the one two places earlier is marked: so far, and as
 //! long as one mark takes to be written, may the mark lag.
 //!
-//! **It refuses** to go on after a failed write or sync, because nobody can know what is on the disk after that, and once
-//! anything of this copy is doubted ([`Soundness`]): every callback gets an error from then on, and whoever runs the master
-//! ends it. A process that has not ended seconds after a failed write is aborted.
+//! **It refuses** to go on after a failed write or sync, because the disk's content is then unknown, or once any of this copy is
+//! suspect ([`Soundness`]): every callback gets an error from then on, and the master stops. A process that has not ended seconds
+//! after a failed write is aborted.
 
 mod marker;
 mod size;
@@ -63,7 +63,7 @@ pub trait LogEntry: Clone + Send + Sync + 'static {
 pub enum FlushBy {
     /// One thread of the log's own, which takes what is waiting as one group.
     Thread,
-    /// Whoever calls, before the call returns. For the simulation: no threads, no order but that of the calls.
+    /// The calling thread, before the call returns. For the simulation: no threads, no order but that of the calls.
     Caller,
 }
 

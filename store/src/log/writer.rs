@@ -1,4 +1,4 @@
-//! The one that writes: a queue of operations, taken in groups, each group one batch and at most one sync. It keeps what the
+//! The log's writer: a queue of operations, taken in groups, each group one batch and at most one sync. It keeps what the
 //! durable mark will say next, and hands it over when a group is synced.
 
 use super::marker::Marker;
@@ -53,7 +53,7 @@ struct Queued {
 }
 
 impl Queued {
-    /// Whether somebody waits for it; the committed position is worth no group of its own.
+    /// Whether a caller waits for it; the committed position is worth no group of its own.
     fn is_work(&self) -> bool {
         self.synced || self.done.is_some()
     }
@@ -78,7 +78,7 @@ impl<E> Queue<E> {
         self.number + 1
     }
 
-    /// Whether anything waits that somebody waits for.
+    /// Whether a caller waits for any queued operation.
     fn has_work(&self) -> bool {
         self.waiting.iter().any(Queued::is_work)
     }
@@ -88,7 +88,7 @@ struct Shared<E> {
     kv: Arc<dyn Kv>,
     dir: PathBuf,
     soundness: Soundness,
-    /// What the mark will say when the next group is synced; whoever writes a group holds it.
+    /// What the mark will say when the next group is synced; the thread that writes a group holds it.
     standing: Mutex<MarkRow>,
     marker: Marker,
     queue: Mutex<Queue<E>>,
@@ -162,7 +162,7 @@ impl<E: LogEntry> Writer<E> {
         let is_work = queued.is_work();
         queue.waiting.push(queued);
         if self.thread.is_some() {
-            // What nobody waits for goes with the next group; a thread that is at work looks again by itself.
+            // What no caller waits for goes with the next group; a thread that is at work looks again by itself.
             let wakes = is_work && std::mem::take(&mut queue.sleeping);
             drop(queue);
             if wakes {
@@ -215,7 +215,7 @@ impl<E: LogEntry> Shared<E> {
         }
     }
 
-    /// The end of the thread after a failed write. Everybody who waits or comes is told, so that the Raft core stops and the
+    /// The end of the thread after a failed write. All waiting and later callers get the error, so that the Raft core stops and the
     /// process ends in its ordinary way, with its message and exit code. Only a process that goes on without a log is killed
     /// here, and says why first. `exit` is no choice: it runs the engine's destructors while other threads use it.
     fn end(&self, error: &StoreError) {

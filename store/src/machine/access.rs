@@ -1,10 +1,10 @@
 //! Who may do what, and the tokens that say so.
 //!
-//! **Invariants.** What a command may is decided here once more, at its place in the log, by the grant that the truth holds at
-//! that place: a token that was revoked in an earlier entry does nothing any more, whatever the master thought that took the
-//! command, and every replica refuses alike. Without a grant nothing is allowed. Nobody but admins changes anything but jobs.
+//! **Invariants.** A command's permission is checked again here, against the grant that the truth holds at its position in the log. A
+//! token revoked in an earlier entry has no effect, even if the master that took the command allowed it, and every replica refuses
+//! alike. Without a grant nothing is allowed. Only admins change anything other than jobs.
 //!
-//! **It refuses** to look at who a command says it is from (a job's user) to decide anything: only at the actor beside it.
+//! **It refuses** to trust the sender that a command names (a job's user): only the proposal's actor counts.
 
 use super::{Stop, Tx, rolling};
 use crate::command::{AccessCommand, Command, JobCommand, Refused, Reply};
@@ -24,10 +24,10 @@ use std::time::Duration;
 /// Most tokens at a time: all of them stand in memory.
 const TOKENS_MAX: usize = 1024;
 
-/// Longest life of a token, in milliseconds: a year and a day. One that is good for ever is one that nobody looks after.
+/// Longest life of a token, in milliseconds: a year and a day. Tokens that never expire get forgotten.
 pub(crate) const TTL_MS_MAX: u64 = 366 * 24 * 3600 * 1000;
 
-/// Longest time that a session of the page is remembered for after somebody signed out of it.
+/// Longest time that a session of the page is remembered for after its operator signed out of it.
 const SESSION_MAX: Duration = Duration::from_secs(24 * 3600);
 
 /// Shortest life of a token, in milliseconds: logical time is a second off at worst.
@@ -91,7 +91,7 @@ fn create(tx: &Tx<'_>, id: TokenId, name: &str, grant: &Grant, ttl_ms: u64) -> R
         )));
     }
     if tx.index.access.len() >= TOKENS_MAX {
-        return Err(Refused::Limit(format!("there are {TOKENS_MAX} tokens: revoke some that nobody needs")));
+        return Err(Refused::Limit(format!("there are {TOKENS_MAX} tokens: revoke some that are unused")));
     }
     Ok(tx.time.plus(Duration::from_millis(ttl_ms)))
 }
@@ -114,8 +114,8 @@ pub(super) fn drop_all(tx: &mut Tx<'_>) {
     all.into_iter().for_each(|id| forget(tx, id));
 }
 
-/// Whether `actor` may have `command` carried out at `time`. Of a job every function counts that it runs; whoever may run a job may end
-/// it. The outer error is this machine's, the inner one the truth's.
+/// Whether `actor` may have `command` carried out at `time`. Every function that a job runs is checked; an actor that may run a job
+/// may end it. The outer error is this machine's, the inner one the truth's.
 pub(crate) fn permit(
     read: &impl Read,
     index: &Index,
@@ -135,7 +135,7 @@ pub(crate) fn permit(
     let admin = || granted.require(&actor.name, Role::Admin);
     let verdict = match command {
         Command::Job(JobCommand::Open { job } | JobCommand::Roll { job, .. }) => match job.peek() {
-            // What cannot be read is refused by whoever opens it.
+            // An unreadable job is refused when it is opened.
             Err(_) => admin(),
             Ok(job) => match ends(read, &job)? {
                 Some(ended) => may_run(&Job { unmatched: job.unmatched, ..ended }, &job.targets),
@@ -157,7 +157,7 @@ pub(crate) fn permit(
         | Command::Level { .. }
         | Command::Secret(_)
         | Command::Access(_) => admin(),
-        // The master says what somebody did or tried: that is noted of anybody.
+        // The master reports what an actor did or tried: that is recorded whatever the actor's role.
         Command::Audit(_) => Ok(()),
     };
     Ok(verdict.map_err(|denied: Denied| Refused::Denied(denied.to_string())))

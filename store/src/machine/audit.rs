@@ -1,4 +1,4 @@
-//! Notes who did what: every command that somebody asked for, with what became of it, and what masters did without a command.
+//! Notes who did what: every command that an actor asked for, with what became of it, and what masters did without a command.
 //!
 //! **Invariants.** A command of an actor leaves exactly one entry, in the log entry that carries it, also when it was refused;
 //! a repeated one leaves none. Entries are numbered without a gap and bound to each other ([`saltern_wire::audit`]). Each is kept

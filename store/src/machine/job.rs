@@ -196,7 +196,7 @@ pub(super) fn put_result(tx: &mut Tx<'_>, jid: JobId, ordinal: Ordinal, progress
     Ok(())
 }
 
-/// Somebody was settled: lets the next turns come, and closes the job if everybody is settled.
+/// After a minion was settled: starts the next turns, and closes the job if every minion is settled.
 pub(super) fn close_if_done(tx: &mut Tx<'_>, jid: JobId) -> Result<(), StoreError> {
     rolling::go_on(tx, jid)?;
     if !tx.index.open.get(&jid).is_some_and(OpenJob::is_done) {
@@ -238,7 +238,7 @@ pub(super) fn note_partial(tx: &mut Tx<'_>, jid: JobId, ordinal: Ordinal, is_par
     }
 }
 
-/// How a minion stands to a job that somebody returns for.
+/// A minion's involvement in a job for which a return arrives.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(super) enum Involvement {
     /// The truth does not hold the job.

@@ -269,7 +269,7 @@ fn take_denied(tx: &mut Tx<'_>, minion: &MinionId, fingerprint: &Fingerprint) ->
     Ok(Some(record))
 }
 
-/// What a minion whose number is gone leaves behind: no grains, no mine, and nobody waits for it.
+/// Cleans up after a minion that lost its ordinal: drops its grains and mine, and no job waits for it.
 fn forget_minion(tx: &mut Tx<'_>, ordinal: Option<Ordinal>) -> Result<(), StoreError> {
     let Some(ordinal) = ordinal else { return Ok(()) };
     facts::delete(&mut tx.over, ordinal);

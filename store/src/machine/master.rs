@@ -238,7 +238,7 @@ fn check_name(name: &str) -> Result<(), Refused> {
     Ok(())
 }
 
-/// The next id, which nobody had before.
+/// The next id; ids are never reused.
 fn give_id(tx: &mut Tx<'_>, row: &MasterRow) -> MasterId {
     let id = MasterId(tx.index.next_master.max(FOUNDER.0));
     put_next_master(tx, id.0 + 1);

@@ -19,7 +19,7 @@ pub(super) fn apply(tx: &mut Tx<'_>, command: &MineCommand) -> Result<Reply, Sto
     }
 }
 
-/// Raises the stamps of values that have not changed. One that was written meanwhile is left alone: whoever proposed this
+/// Raises the stamps of values that have not changed. One that was written meanwhile is left alone: the master that proposed this
 /// sees it and reports the value.
 fn affirm(tx: &mut Tx<'_>, affirmed: &[MineAffirmation]) -> Result<Reply, Stop> {
     for MineAffirmation { minion, function, held, stamp } in affirmed {

@@ -1,6 +1,6 @@
 //! What minions say about themselves.
 //!
-//! A report with another incarnation than the held one means that the minion was reinstalled: its journal is gone, so nobody
+//! A report with another incarnation than the held one means that the minion was reinstalled: its journal is gone, so no master
 //! can say whether it ran what it had accepted, and it must not be offered anything opened before. Whatever the old
 //! incarnation owes is therefore settled as unreachable; should it still return (it was two machines, then), the result
 //! counts.

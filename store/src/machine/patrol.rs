@@ -1,8 +1,8 @@
 //! Reads every row of the truth in turn, a few with every tick, so that the chain hash ([`crate::table::chain`]) also covers what
-//! no command reads: a row that is another one on one replica shows within one round.
+//! no command reads: a row that differs on one replica shows within one round.
 //!
 //! What is read depends on the state alone: every replica reads the same rows at the same entry. The position is a row of the
-//! truth. It never takes a round back: rows that come into being behind it are read in the next one.
+//! truth. Rows that are created behind that position are read in the next round.
 
 use super::Tx;
 use crate::error::StoreError;

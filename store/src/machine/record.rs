@@ -150,7 +150,7 @@ fn finish(
         // An incomplete answer that was begun before has lost.
         drop_assembly(tx, jid, ordinal)?;
     }
-    // Whoever owes an answer has given none; of the others, those who refused had.
+    // A minion that owes an answer has no return on record; otherwise, a return on record here can only be an earlier refusal.
     let had_refused = !job::is_owed(tx, jid, ordinal) && returns::get(&tx.over, jid, ordinal)?.is_some();
     let row = ReturnRow { digest: part.digest, parts: part.parts, body, via: tx.by, recorded: tx.time };
     returns::put(&mut tx.over, jid, ordinal, &row);
@@ -159,7 +159,7 @@ fn finish(
     } else {
         job::put_result(tx, jid, ordinal, progress_of(&outcome))?;
     }
-    // Whoever is expected has a number, and a number has a name.
+    // Every expected minion has an ordinal, and every ordinal has a name.
     if let Some(minion) = tx.name(ordinal) {
         let record = ReturnRecord { jid, minion, ordinal, outcome, via: tx.by, recorded: tx.time };
         tx.effects.push(Effect::Returned { record: Box::new(record) });

@@ -38,7 +38,7 @@ pub(super) fn apply(tx: &mut Tx<'_>, cluster: ClusterId, ca: CaRow, directory: &
     cancel_jobs(tx)?;
     drop_tokens(tx)?;
     if cluster != ca.cluster {
-        // A backup may be older than a revocation; whoever restored it gives out tokens anew.
+        // A backup may be older than a revocation; the operator who restored it gives out tokens anew.
         super::access::drop_all(tx);
     }
     for (id, _) in master::all(&tx.over)? {
@@ -67,7 +67,7 @@ pub(crate) fn fresh_id(next_master: u64) -> MasterId {
     MasterId(next_master.saturating_add(IDS_SKIPPED))
 }
 
-/// Nobody will offer them any more. An answer that is on its way is recorded all the same when it comes.
+/// No master will offer them any more. An answer that is on its way is recorded all the same when it comes.
 fn cancel_jobs(tx: &mut Tx<'_>) -> Result<(), StoreError> {
     let open: Vec<JobId> = tx.index.open.keys().copied().collect();
     for jid in open {

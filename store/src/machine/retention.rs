@@ -37,7 +37,7 @@ const BUCKETS: u64 = 24;
 /// Shortest bucket: removals of ranges are not made more often.
 const BUCKET_MIN: Duration = Duration::from_secs(1);
 
-/// Longest bucket: nobody wonders for longer where the room is that a job was to give back.
+/// Longest bucket, and so the longest that bucketing keeps a job past its retention.
 const BUCKET_MAX: Duration = Duration::from_secs(3600);
 
 /// Length of a bucket, in microseconds.

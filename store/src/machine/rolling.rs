@@ -1,21 +1,21 @@
-//! Jobs that go to so many minions at a time: whose turn it is, when a place is free again, and what pauses and ends a job.
+//! Rolling jobs (Salt's batches): whose turn it is, when a place is free again, and what pauses and ends a job.
 //!
 //! ```text
 //!   Roll ─▶ fill ─▶ Released: up to `width` minions may be offered it
 //!              ▲
-//!   a minion with a place is settled ─▶ (rest of wait_ms) ─┤      whoever leads lets time pass; nothing else drives a round
+//!   a minion with a place is settled ─▶ (rest of wait_ms) ─┤      the leader proposes ticks; nothing else drives a round
 //!   Tick: a turn was not taken, a rest is over ────────────┤
 //!   Pause { paused: false } ───────────────────────────────┘
-//!   a failure with failhard · End ─▶ whoever is held is skipped · killed
+//!   a failure with failhard · End ─▶ held minions are skipped · killed
 //! ```
 //!
 //! **Invariants.** Never more than `width` minions are waiting, accepted or resting. A place is free again when its minion is
 //! settled: by an answer, by the end of its turn if it has not accepted, by the loss of its key; a minion that has accepted
 //! keeps its place until it answers, however long it is away, because it may be running. While the log stands still, turns
-//! stand still with it: whoever has accepted meanwhile could not say so. The lowest numbers come first. Work per command is
+//! stand still with it: a minion that accepted meanwhile could not say so. The lowest numbers come first. Work per command is
 //! bounded: what is left goes on with the next tick.
 //!
-//! **It refuses** to pause a job that went to everybody at once: there is nothing to hold back.
+//! **It refuses** to pause a job that went to all its minions at once: there is nothing to hold back.
 
 use super::job::{self, Involvement};
 use super::{Stop, Tx};
@@ -34,12 +34,11 @@ use std::time::Duration;
 /// Minions whose turn comes, or that are settled without one, by one command: each costs two rows and a part of an effect.
 const STEP_MAX: usize = 4096;
 
-/// A log without an entry for so long stood still: while a job is open, whoever leads lets time pass every second.
+/// A log without an entry for so long stood still: while a job is open, the leader proposes a tick every second.
 const STOOD_STILL: Duration = Duration::from_secs(5);
 
-/// Time passed from `before` to that of the present command. If nobody led meanwhile, or no majority was in reach, minions have
-/// taken what they were offered and nothing of it is in the log: whoever has its turn has a whole one from now on. As many
-/// rows as places are on offer, once after an outage.
+/// Time passed from `before` to that of the present command. Without a leader or a quorum meanwhile, minions may have accepted offers
+/// that the log does not show, so every current turn starts again in full. Writes one row per place on offer, once after an outage.
 pub(super) fn handle_passed(tx: &mut Tx<'_>, before: LogicalTime) {
     let time = tx.time;
     if time.since(before) < STOOD_STILL {
@@ -196,7 +195,7 @@ pub(super) fn pause(tx: &mut Tx<'_>, jid: JobId, paused: bool, by: &str) -> Resu
         .into());
     }
     if open.stand.ending.is_some() {
-        return Err(Refused::Conflict(format!("the job {jid} goes to nobody else any more: it was ended")).into());
+        return Err(Refused::Conflict(format!("the job {jid} goes to no further minion: it was ended")).into());
     }
     let stand = Stand { paused, ..open.stand };
     if stand != open.stand {
@@ -216,7 +215,7 @@ pub(super) fn end(tx: &mut Tx<'_>, jid: JobId, by: &str) -> Result<Reply, Stop> 
     Ok(Reply::Done)
 }
 
-/// Ends an open job whose token was revoked: nobody is offered it from here on, and ticks settle those who were to have it. A token
+/// Ends an open job whose token was revoked: no minion is offered it from here on, and ticks settle those who were to have it. A token
 /// may have thousands of them.
 pub(super) fn revoke(tx: &mut Tx<'_>, jid: JobId, by: &str) {
     let time = tx.time;

@@ -1,4 +1,4 @@
-//! The state secret: that a new one is wanted, and that one is in force. And who holds the CA's key.
+//! Rotation of the state secret, and which masters hold the CA's key.
 //!
 //! The truth holds numbers and what is sealed, never a secret. `wanted` is above `epoch` while a rotation is due or under way.
 //! A master that leaves raises `wanted` by one, whatever it is: a secret that was handed out before, and may have reached
@@ -121,7 +121,7 @@ pub(super) fn want_anew(tx: &mut Tx<'_>) -> Result<(), Stop> {
     Ok(())
 }
 
-/// The secrets of join tokens are derived from the state secret: whoever left could work out those that are still good.
+/// The secrets of join tokens are derived from the state secret: a master that left could work out those that are still good.
 fn end_tokens(tx: &mut Tx<'_>) -> Result<(), Stop> {
     for (secret_hash, expires) in master::all_tokens(&tx.over)? {
         super::master::forget_token(tx, expires, &secret_hash);

@@ -68,14 +68,14 @@ struct Shared {
     making: Mutex<()>,
     /// Held while a piece is added to a file.
     pub(super) writing: Mutex<()>,
-    /// Snapshots that somebody reads, and how many do.
+    /// Snapshots that are being read, with the number of readers.
     held: Mutex<BTreeMap<String, usize>>,
     /// Exports so far: each has a folder of its own.
     exports: AtomicU64,
     soundness: Soundness,
 }
 
-/// Keeps a snapshot that somebody reads.
+/// Keeps a snapshot from being removed while it is read.
 pub struct Held {
     shared: Arc<Shared>,
     id: String,

@@ -27,7 +27,7 @@ pub struct MissingPiece {
 
 impl Receiving {
     pub(super) fn begin(snapshots: Snapshots, manifest: Manifest) -> Result<Self, StoreError> {
-        // Whoever calls this with a manifest that did not come through `decode` gets the same checks.
+        // A manifest that did not come through `decode` gets the same checks.
         let manifest = Manifest::decode(&manifest.encode())?;
         let name = format!("{RECEIVING}{}", manifest.id);
         let described = snapshots.path(&format!("{name}{MANIFEST}"));

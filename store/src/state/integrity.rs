@@ -1,4 +1,4 @@
-//! What a replica tells of its chain hash, and how it is told that it differs from the others.
+//! Reports this replica's chain hash, and records that it differs from the other replicas'.
 
 use super::{Live, Tables};
 use crate::error::StoreError;
@@ -10,7 +10,7 @@ impl Tables {
         Self::checks_of(&self.live())
     }
 
-    /// The same for somebody who cannot wait; `None` while entries are being applied.
+    /// The same for a caller that cannot wait; `None` while entries are being applied.
     pub fn checks_at_once(&self) -> Option<Vec<Check>> {
         self.try_live().as_deref().map(Self::checks_of)
     }

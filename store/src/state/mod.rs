@@ -75,7 +75,7 @@ pub struct AppliedEntry {
     pub time: LogicalTime,
     /// The answer.
     pub applied: Applied,
-    /// What somebody may want to hear of, in order.
+    /// The effects for subscribers, in order.
     pub effects: Vec<Effect>,
 }
 
@@ -320,7 +320,7 @@ impl Tables {
         self.live.read().unwrap_or_else(PoisonError::into_inner)
     }
 
-    /// The same, if nobody is changing it.
+    /// The same, unless another thread is changing it.
     pub(crate) fn try_live(&self) -> Option<RwLockReadGuard<'_, Live>> {
         match self.live.try_read() {
             Ok(live) => Some(live),

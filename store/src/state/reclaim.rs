@@ -1,7 +1,7 @@
-//! Gives the disk back what forgotten jobs have taken.
+//! Frees the disk space of purged jobs.
 //!
 //! Removing a range ([`crate::machine`]'s retention) only says that its rows are gone: their bytes stay in table files until
-//! those are written anew. That is left to a call of its own, because it is nothing of the truth: it happens when a replica
+//! those are written anew. That is left to a call of its own, because it is not part of the truth: it happens when a replica
 //! has the time, and no reader sees it.
 
 use crate::error::StoreError;

@@ -1,5 +1,4 @@
-//! Tokens of the operators' API. They share a table with join tokens and are told apart by the length of their keys: a table of
-//! their own would be one that no checkpoint of an earlier build has, and no such build would open.
+//! Tokens of the operators' API. They share a table with join tokens and are told apart by the length of their keys.
 
 use crate::error::StoreError;
 use crate::kv::{Direction, Span, Table};

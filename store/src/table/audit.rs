@@ -1,5 +1,4 @@
-//! Who did what, by its number. The entries share a table with first answers to requests and are told apart by the length of
-//! their keys: a table of their own would be one that no checkpoint of an earlier build has, and no such build would open.
+//! Audit entries, by number. They share a table with first answers to requests and are told apart by the length of their keys.
 
 use super::meta;
 use crate::error::StoreError;

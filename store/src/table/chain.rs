@@ -11,7 +11,7 @@
 //!
 //! **Invariants.** How entries are grouped into calls does not show. The hash begins with the first entry.
 //! It stands in the state, in its snapshots and in what describes them, so that a replica that comes
-//! back goes on where the others are. Checks are kept for a while: whoever lags still has one that the others have.
+//! back goes on where the others are. Checks are kept for a while: a lagging replica still has one that the others have.
 //!
 //! **It refuses** to decide who is wrong: that needs the other replicas.
 

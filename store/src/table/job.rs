@@ -50,7 +50,7 @@ impl Encoded for StandRow {
     const KIND: u8 = 67;
 }
 
-/// A job that nobody owes an answer for any more.
+/// A job that no minion owes an answer for any more.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
 pub(crate) struct EndRow {
     pub(crate) done: LogicalTime,

@@ -1,8 +1,8 @@
 //! What is due when: one row per thing that ends by itself, ordered by kind and time, so that a tick finds what is due
 //! without looking at anything else.
 //!
-//! What was deleted stays in the storage engine's files for a while, and whoever looks for the first thing of a kind would step
-//! over all of it each time. [`Horizons`] remember from where on there is something.
+//! What was deleted stays in the storage engine's files for a while, and a seek to the first row of a kind would step
+//! over all of it each time. [`Horizons`] remember where the live rows begin.
 
 use crate::error::StoreError;
 use crate::kv::{Direction, Span, Table};
@@ -34,7 +34,7 @@ pub(crate) enum Due {
     More,
     /// The end of an API token. Subject: its id.
     Access,
-    /// When a session of the page would have ended that somebody signed out of before. Subject: its id.
+    /// When a signed-out session of the web page would have ended. Subject: its id.
     Session,
 }
 

@@ -1,4 +1,4 @@
-//! Tokens of the operators' API, and whether somebody may do something.
+//! Tokens of the operators' API, and whether an actor may do something.
 
 use crate::command::{Command, Refused};
 use crate::error::StoreError;
@@ -35,7 +35,7 @@ impl Tables {
         all
     }
 
-    /// Whether somebody has signed out of the session that would have lasted `until`.
+    /// Whether the operator has signed out of the session that would have lasted `until`.
     pub fn has_signed_out(&self, session: &[u8; 16], until: LogicalTime) -> Result<bool, StoreError> {
         self.reading(|live| timeline::has(&live.kv, Due::Session, until, session))
     }

@@ -39,7 +39,7 @@ pub struct JobRecord {
     pub accepted: RoaringBitmap,
     /// Who has answered with a result, good or bad.
     pub answered: RoaringBitmap,
-    /// When the last of them was settled; `None` while somebody owes an answer.
+    /// When the last of them was settled; `None` while a minion owes an answer.
     pub done: Option<LogicalTime>,
     /// Where it stands, if it goes to so many of them at a time.
     pub batch: Option<BatchView>,
@@ -58,7 +58,7 @@ pub struct JobSummary {
     pub targeted: u32,
     /// How many have answered with a result.
     pub returned: u32,
-    /// When the last of them was settled; `None` while somebody owes an answer.
+    /// When the last of them was settled; `None` while a minion owes an answer.
     pub done: Option<LogicalTime>,
     /// Where it stands, if it goes to so many of them at a time.
     pub batch: Option<BatchView>,
@@ -97,7 +97,7 @@ pub struct OrphanPart {
 }
 
 impl Tables {
-    /// One job, with where everybody stands.
+    /// One job, with the progress of every minion.
     pub fn job(&self, jid: &JobId) -> Result<Option<JobRecord>, StoreError> {
         self.reading(|live| {
             let Some(row) = job::get(&live.kv, *jid)? else { return Ok(None) };
@@ -249,7 +249,7 @@ impl Tables {
         Ok(found)
     }
 
-    /// Jids of jobs that somebody owes an answer for, oldest first.
+    /// Jids of jobs that at least one minion owes an answer for, oldest first.
     pub fn open_jobs(&self) -> Vec<JobId> {
         self.live().index.open.keys().copied().collect()
     }

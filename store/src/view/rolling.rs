@@ -12,12 +12,12 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::time::Duration;
 
-/// Who may accept an open job and has not yet. Nobody whose turn has not come is among them.
+/// The minions that may accept an open job and have not yet, without those whose turn has not come.
 #[derive(Debug, Clone, PartialEq)]
 pub struct Offers {
     /// When the job was opened.
     pub opened: LogicalTime,
-    /// When the job ends for everybody who has not accepted it.
+    /// When the job ends for the minions that have not accepted it.
     pub expires: LogicalTime,
     /// By the time until which they may be offered it: one group, but for a job that goes to so many at a time.
     pub groups: Vec<(LogicalTime, RoaringBitmap)>,

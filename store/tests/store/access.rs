@@ -24,7 +24,7 @@ fn operator(functions: &[&str], targets: &[&str]) -> Grant {
     Grant { role: Role::Operator, functions: texts(functions), targets: texts(targets), calls: Vec::new() }
 }
 
-/// Whoever shows token `number`. What it says of itself is more than any has: it must not count.
+/// An actor with token `number`. It claims more rights than any token has: the claim must not count.
 fn bearer(number: u8, name: &str) -> Actor {
     Actor { name: name.into(), role: Role::Admin, token: Some(token(number).id) }
 }
@@ -65,7 +65,7 @@ fn an_operator_runs_what_its_patterns_name_on_whom_they_name_and_nothing_else() 
         assert!(matches!(open(&mut world, ci(), 1, "test.ping", &[1, 2]), Ok(Reply::Opened { .. })));
         denied(open(&mut world, ci(), 2, "cmd.run", &[1]), "may not run cmd.run");
         denied(open(&mut world, ci(), 3, "test.ping", &[1, 3]), "may not reach db1");
-        denied(open(&mut world, ci(), 4, "test.ping", &[]), "for nobody");
+        denied(open(&mut world, ci(), 4, "test.ping", &[]), "empty target set");
         denied(open(&mut world, ci(), 5, "test.ping", &[1, 77]), "a minion without a name");
         denied(world.run_as(ci(), accept("web1")), "needs the role admin");
         denied(world.run_as(ci(), set("keep_jobs_seconds", json!(1))), "needs the role admin");
@@ -79,7 +79,7 @@ fn an_operator_runs_what_its_patterns_name_on_whom_they_name_and_nothing_else() 
 }
 
 #[test]
-fn whoever_may_run_a_job_may_hold_and_end_it_and_nobody_else() {
+fn only_an_actor_that_may_run_a_job_may_hold_and_end_it() {
     let mut world = world(&Bench::memory());
     let jid = |world: &World, slot| JobId::mint(world.now, slot);
     open(&mut world, root(), 1, "test.ping", &[1, 2]).unwrap();
@@ -109,7 +109,7 @@ fn whoever_may_run_a_job_may_hold_and_end_it_and_nobody_else() {
 
 /// `mine.send` runs a function, and its value can be read by others.
 #[test]
-fn whoever_may_send_to_the_mine_may_send_what_a_function_says_that_it_may_run() {
+fn an_actor_may_send_to_the_mine_only_functions_that_it_may_run() {
     let mut world = world(&Bench::memory());
     world.run_as(root(), create(9, "miner", operator(&["mine.*", "test.*"], &["*"]), 3_600_000)).unwrap();
     let mut send = |slot, arguments: &[&str], keywords: &[(&str, &str)]| {
@@ -150,7 +150,7 @@ fn a_token_that_was_revoked_or_has_ended_does_nothing_from_that_entry_on() {
 
 /// Whatever it opened for minions that are away would otherwise run when they come back, as root.
 #[test]
-fn revoking_a_token_ends_its_jobs_for_everybody_who_has_not_accepted_them() {
+fn revoking_a_token_ends_its_jobs_for_minions_that_have_not_accepted_them() {
     for bench in Bench::both() {
         let mut world = world(&bench);
         for slot in 1..=3 {
@@ -190,7 +190,7 @@ fn one_operator_leaves_places_for_the_jobs_of_others() {
 }
 
 #[test]
-fn a_session_that_somebody_signed_out_of_is_known_until_it_would_have_ended() {
+fn a_signed_out_session_is_known_until_it_would_have_ended() {
     let mut world = world(&Bench::memory());
     let until = |seconds| world_time(&world, seconds);
     let (end, beyond) = (until(3600), until(48 * 3600));
@@ -326,7 +326,7 @@ mod audit {
         assert_eq!(actions, ["token.create", "key.accept", "config.set", "cluster.join-token", "job.start"]);
     }
 
-    /// Nobody writes an entry out of the log by writing others.
+    /// An actor cannot push an entry out of the audit log by writing others.
     #[test]
     fn entries_end_by_time_alone_and_the_chain_holds() {
         let mut world = world(&Bench::memory());
@@ -378,7 +378,7 @@ mod audit {
         assert_eq!((numbers(&rest), rest.upto), (vec![1], None));
         let oldest = page(Some(0), None, 7);
         assert_eq!((numbers(&oldest), oldest.upto), (vec![1, 2, 3, 4, 5, 6, 7], None));
-        let none = world.state.audit(None, None, 2, &|entry| entry.actor == "nobody").unwrap();
+        let none = world.state.audit(None, None, 2, &|entry| entry.actor == "absent").unwrap();
         assert_eq!((numbers(&none), none.upto), (vec![], None));
     }
 }

@@ -1,4 +1,4 @@
-//! The chain hash: the same on every replica whatever the engine and the grouping, and another one as soon as a row is.
+//! The chain hash: the same on every replica whatever the engine and the grouping, and different as soon as a row differs.
 
 use crate::world::{Bench, World, accept, digest, found, job, mine, outcome, parts, record, set, sign, submit, take};
 use saltern_store::command::{Command, JobCommand};
@@ -59,7 +59,7 @@ fn a_tick_leaves_a_check() {
     world.run(found()).unwrap();
     world.run(Command::Tick).unwrap();
     let checks = world.state.checks();
-    assert_eq!(world.state.checks_at_once().as_ref(), Some(&checks), "nobody is applying anything");
+    assert_eq!(world.state.checks_at_once().as_ref(), Some(&checks), "nothing is being applied");
     assert_eq!(checks.iter().map(|check| check.index).collect::<Vec<_>>(), [2]);
 }
 

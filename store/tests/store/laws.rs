@@ -139,9 +139,9 @@ fn every_targeted_minion_is_in_exactly_one_state_and_moves_only_forward() {
             for slot in 0..6 {
                 let Some(job) = world.state.job(&jid(slot)).unwrap() else { continue };
                 let standing = world.state.progress(&jid(slot)).unwrap();
-                assert!(standing.iter().map(|(ordinal, ..)| ordinal.0).eq(&job.expected), "everybody, once");
+                assert!(standing.iter().map(|(ordinal, ..)| ordinal.0).eq(&job.expected), "each minion once");
                 let owing = standing.iter().filter(|(.., progress)| owes(*progress)).count();
-                assert_eq!(owing == 0, job.done.is_some(), "done when nobody owes an answer: {standing:?}");
+                assert_eq!(owing == 0, job.done.is_some(), "done when no minion owes an answer: {standing:?}");
                 assert_eq!(world.state.open_jobs().contains(&jid(slot)), job.done.is_none());
                 for (ordinal, _, progress) in standing {
                     let returned = world.state.return_of(&jid(slot), ordinal).unwrap();

@@ -56,8 +56,8 @@ fn noise(slot: u64, number: u32) -> String {
 
 /// One job that every minion answers.
 fn answered(world: &mut World, slot: u64) -> JobId {
-    let everybody: Vec<u32> = (1..=MINIONS).collect();
-    let intent = job(world.now, slot, &everybody, 60_000);
+    let ordinals: Vec<u32> = (1..=MINIONS).collect();
+    let intent = job(world.now, slot, &ordinals, 60_000);
     let opening = world.item(Command::Job(JobCommand::Open { job: sign(&intent) }));
     // No two alike: what is alike is stored as next to nothing.
     let answer = |number: u32| {
@@ -65,7 +65,7 @@ fn answered(world: &mut World, slot: u64) -> JobId {
         let answer = outcome(&format!("Linux web{number} 6.12.0 #1 SMP x86_64 {word}"), true);
         (Ordinal(number), parts(intent.jid, &answer).remove(0))
     };
-    let returns = everybody.iter().map(|number| answer(*number)).collect();
+    let returns = ordinals.iter().map(|number| answer(*number)).collect();
     let recording = world.item(Command::Job(JobCommand::Record { returns }));
     world.state.apply(&[opening, recording]).unwrap();
     intent.jid

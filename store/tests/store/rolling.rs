@@ -1,4 +1,4 @@
-//! Jobs that go to so many minions at a time, on both engines: never more than their width, to the end, whatever happens to
+//! Rolling jobs, on both engines: never more than their width, to the end, whatever happens to
 //! minions, and the same after the state was opened anew.
 
 use crate::world::{
@@ -57,7 +57,7 @@ fn standing(world: &World, jid: JobId) -> Vec<Progress> {
     world.state.progress(&jid).unwrap().into_iter().map(|(.., progress)| progress).collect()
 }
 
-/// Time passes as it does while somebody leads: no longer than a few seconds without a tick. Whose turn came meanwhile.
+/// Lets time pass as under a leader, with a tick every few seconds. Returns the minions whose turn came.
 fn idle(world: &mut World, seconds: u64) -> Vec<u32> {
     let mut turns = Vec::new();
     for second in 1..=seconds {
@@ -119,7 +119,7 @@ fn turns_come_as_places_become_free() {
     }
 }
 
-/// Turns end by the log's time, and what minions take while nobody leads is in no log: without a break, the first tick after it
+/// Turns end by the log's time, and what minions take without a leader is in no log: without a break, the first tick after it
 /// would give their places to others while they are at work.
 #[test]
 fn turns_stand_still_while_the_log_does() {
@@ -167,7 +167,7 @@ fn a_place_rests_for_as_long_as_was_asked() {
 }
 
 #[test]
-fn failhard_ends_it_at_the_first_failure_and_says_so_of_everybody() {
+fn failhard_ends_it_at_the_first_failure_and_says_so_of_every_minion() {
     for bench in Bench::both() {
         let mut world = begin(&bench);
         let jid = open(&mut world, Rolling { failhard: true, ..rolling("2") });
@@ -393,13 +393,13 @@ fn never_more_than_its_width_and_never_stuck() {
             let mut offered: Vec<u32> = offered.collect();
             offered.sort_unstable();
             let waiting = (1..).zip(&all).filter(|(_, progress)| **progress == Waiting).map(|(number, _)| number);
-            assert_eq!(offered, waiting.collect::<Vec<u32>>(), "nobody but those whose turn it is");
+            assert_eq!(offered, waiting.collect::<Vec<u32>>(), "only the minions whose turn it is");
             for number in (1..).zip(&all).filter(|(_, progress)| **progress == Held).map(|(number, _)| number) {
                 assert!(world.state.open_jobs_for(Ordinal(number)).is_empty(), "{number} is held");
             }
         }
         assert_eq!(digest(&world.state), digest(&other.state));
-        // Whoever is left takes it in turn, and it comes to its end.
+        // The remaining minions take it in turn, and the job ends.
         let _ = world.run(pause(jid, false));
         for _ in 0..40 {
             for (number, progress) in (1..).zip(standing(&world, jid)) {

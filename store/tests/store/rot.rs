@@ -197,7 +197,7 @@ pub fn judge(dir: &Path, truth: &Truth, harm: &str) -> Outcome {
             Outcome::Refused
         }
     };
-    // The check may find more: a master does not read an older snapshot, or a row that nobody asks for.
+    // The check may find more: a master does not read an older snapshot, or a row that is never asked for.
     assert!(outcome == Outcome::Same || !report.is_sound(), "{harm}: the check finds {report:#?}");
     outcome
 }

@@ -239,7 +239,7 @@ fn a_folder_that_is_open_is_not_checked() {
     assert!(output.status.success(), "{output:?}");
     drop(stores);
     assert!(verify(data.dir.path()).is_sound());
-    // And nobody opens it while it is checked.
+    // And it cannot be opened while it is checked.
     let held = RocksEngine.hold(&data.dir.path().join("log")).unwrap();
     let refused = RocksEngine.hold(&data.dir.path().join("nowhere"));
     assert!(refused.is_ok());
@@ -262,7 +262,7 @@ fn an_empty_folder_is_sound_and_says_so() {
     assert!(check::<Entry>(&*memory, at).unwrap().is_sound());
 }
 
-/// Entries that nobody has in memory are read again when a follower needs them: then it shows.
+/// Entries that are no longer in memory are read again when a follower needs them: then it shows.
 #[test]
 fn a_bit_of_an_old_log_entry_is_found_when_it_is_read_for_a_follower() {
     const LARGE: usize = 400_000;

@@ -49,7 +49,7 @@ fn a_master_that_leaves_asks_for_a_new_secret_and_tokens_end_with_the_old_one() 
 }
 
 #[test]
-fn whoever_leaves_during_a_rotation_is_followed_by_another_one() {
+fn a_master_that_leaves_during_a_rotation_causes_another_one() {
     let mut world = pair(&Bench::memory());
     let want = |epoch| Command::Secret(SecretCommand::Want { epoch });
     world.run(want(0)).unwrap();

@@ -166,7 +166,7 @@ fn a_torn_snapshot_is_not_served() {
 }
 
 /// On both engines: what the interruptions leave is laid out by hand. All points of interruption: [`crashes`](crate::crashes).
-/// A leader may send a snapshot while this master makes one of its own: the crash loop met a checkpoint of which a file was gone.
+/// A leader may send a snapshot while this master makes one of its own: the mix `crashes` met a checkpoint of which a file was gone.
 #[test]
 fn beginning_to_receive_leaves_a_checkpoint_under_way_alone() {
     let (source, target) = (Bench::rocks(), Bench::rocks());
@@ -244,7 +244,7 @@ fn a_power_cut_after_an_install_leaves_the_installed_state() {
 }
 
 #[test]
-fn a_snapshot_that_somebody_reads_stays_however_many_newer_ones_are_made() {
+fn a_snapshot_that_is_being_read_stays_however_many_newer_ones_are_made() {
     for bench in Bench::both() {
         let mut world = filled(&bench, 2);
         let snapshots = snapshots(&bench);

@@ -443,6 +443,6 @@ fn limits_of_the_truth_are_refusals() {
     let second = job(world.now, 0, &[1], 1000);
     let refused = world.run(Command::Job(JobCommand::Open { job: sign(&second) })).unwrap_err();
     assert!(matches!(&refused, Refused::Limit(text) if text.contains("open_jobs_max")), "{refused}");
-    let nobody = job(world.now, 0, &[77], 1000);
-    assert_eq!(world.run(Command::Job(JobCommand::Open { job: sign(&nobody) })), Err(Refused::NoTargets));
+    let unknown = job(world.now, 0, &[77], 1000);
+    assert_eq!(world.run(Command::Job(JobCommand::Open { job: sign(&unknown) })), Err(Refused::NoTargets));
 }

@@ -1,4 +1,4 @@
-//! A small cluster's worth of words: engines in temporary folders, proposals, and a state to apply them to.
+//! Test helpers: engines in temporary folders, proposals, and a state to apply them to.
 
 use saltern_store::command::{
     Applied, Command, JobCommand, KeyCommand, MasterCommand, MineAffirmation, MineCommand, MinionCommand, Proposal,

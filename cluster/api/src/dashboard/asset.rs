@@ -1,4 +1,4 @@
-//! What pages load: one style, one script, one icon. They are part of the program, and asked for under the sum of their content, so
+//! What pages load: one style, one script, one icon. They are part of the program, and asked for under a hash of their content, so
 //! that a browser keeps them and an upgrade is seen at once.
 
 use super::html::Path;

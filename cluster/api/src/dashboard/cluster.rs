@@ -59,7 +59,7 @@ pub(super) fn body(status: &ClusterStatus, foretold: &[(String, Forecast)], keys
     html.and(live("cluster-rest", rest(status)))
 }
 
-/// What somebody should do something about, the worst first.
+/// Problems that need an operator, the worst first.
 fn troubles(status: &ClusterStatus, keys_pending: u64) -> Element {
     let mut bad = Vec::new();
     let mut warn: Vec<Html> = Vec::new();
@@ -204,7 +204,7 @@ fn forecast(foretold: &[(String, Forecast)]) -> Html {
     };
     let heads = ["Lost region", "~Masters lost", "Writes go on", "Tolerance then", "Leader then", "Minions that move"];
     Html::from(el("h2").text("If a region were lost")).and(table(
-        "Foretold from what the masters measure now",
+        "Forecast from what the masters measure now",
         &heads,
         foretold.iter().map(row),
     ))

@@ -1,6 +1,6 @@
 //! Drills: what was rehearsed, what it came to, and the whole report of each.
 //!
-//! A report is shown as it is, whatever its version says: what is known of it first, everything else by the names that it has.
+//! A report of any version is shown in full: known fields first, the others under their own names.
 
 use super::html::{Element, Html, Path, el};
 use super::json;

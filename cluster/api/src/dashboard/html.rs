@@ -1,4 +1,4 @@
-//! Markup as a value: what is written between tags cannot become one.
+//! Markup as a value: text between tags can never become a tag.
 //!
 //! ```text
 //!   el("td").class("number").text(minion)  ──▶  <td class="number">&lt;b&gt;</td>
@@ -6,7 +6,7 @@
 //!
 //! **Invariants.** Names of elements and attributes are literals of this program. Everything else is text, and is escaped where it
 //! is written: in content and in quoted attributes, so that nothing that a minion, a grain or an operator says leaves its place.
-//! What changes the direction of writing, or cannot be seen, is shown by its number: a value never looks like another one.
+//! Invisible and bidirectional control characters are shown as code points: a value never looks like another one.
 //! A link leads to a page of this master ([`Path`]), or to the address of another one.
 //!
 //! **It refuses** markup from outside: there is no way to make [`Html`] of a text but escaping it. Scripts and styles stand in files

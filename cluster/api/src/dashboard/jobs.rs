@@ -1,4 +1,4 @@
-//! Jobs: what was asked, how far it is, what came back, and why somebody has not answered.
+//! Jobs: what was asked, how far it is, what came back, and why a minion has not answered.
 
 use super::html::{Element, Html, Path, el};
 use super::json;
@@ -105,7 +105,7 @@ fn row(job: &JobSummary, now: LogicalTime) -> Element {
         .child(cell(progress(job)))
 }
 
-/// A job as somebody would type it.
+/// A job as an operator would type it.
 fn call(job: &JobSummary) -> String {
     let mut call = job.function.clone();
     for argument in &job.arguments {
@@ -262,7 +262,7 @@ fn standing(progress: Progress) -> Element {
 fn returns(view: &JobView, shown: &Shown) -> Html {
     let title = el("h2").text("Returned");
     if view.returns.is_empty() {
-        return Html::from(title).and(el("p").class("empty").text("Nobody has returned yet."));
+        return Html::from(title).and(el("p").class("empty").text("No minion has returned yet."));
     }
     let mut held: Vec<(&MinionId, &ReturnView)> = view.returns.iter().collect();
     held.sort_by_key(|(id, view)| (view.success, *id));
@@ -362,9 +362,9 @@ pub(super) fn part_body(view: &JobView, minion: &MinionId, told: &JobStory) -> H
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Deserialize)]
 #[serde(rename_all = "snake_case")]
 pub enum What {
-    /// Nobody else gets it, and whoever runs it is asked to stop.
+    /// No further minion gets it, and those that run it are asked to stop.
     Kill,
-    /// Nobody else's turn comes for now.
+    /// No further minion's turn comes for now.
     Pause,
     /// Turns come again.
     Resume,
@@ -408,11 +408,11 @@ fn confirm_body(viewer: &Viewer, job: &JobSummary, what: What, request: RequestI
         What::Kill => (
             "kill",
             "End it",
-            "Nobody else is offered it. Those who may be running it are asked to stop it; what it has done until then stays \
+            "No further minion gets it. Those that may be running it are asked to stop it; what it has done until then stays \
              done.",
         ),
-        What::Pause => ("pause", "Pause it", "Nobody else's turn comes until it is resumed. Whoever has it goes on."),
-        What::Resume => ("resume", "Resume it", "Turns come again, so many minions at a time as before."),
+        What::Pause => ("pause", "Pause it", "No new turns begin until it is resumed. Minions that have it go on."),
+        What::Resume => ("resume", "Resume it", "Turns come again, with the same batch size as before."),
     };
     let hidden =
         |name: &'static str, value: String| el("input").attr("type", "hidden").attr("name", name).attr("value", value);

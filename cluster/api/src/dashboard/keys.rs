@@ -1,6 +1,6 @@
-//! Keys: who asks to work here, and what was decided.
+//! Keys: which minions ask to be accepted, and what was decided.
 //!
-//! A decision takes two looks: the list, then a page that names every key with its fingerprint and says what will happen. What is
+//! A decision takes two steps: the list, then a page that names every key with its fingerprint and says what will happen. What is
 //! decided then are these keys and no others, however many have come meanwhile.
 
 use super::html::{Element, Html, Path, el};
@@ -124,7 +124,7 @@ fn chooser(may: bool, state: KeyState, keys: &[&KeyView], now: LogicalTime) -> E
     };
     let heads = ["Choose", "Minion", "Fingerprint", "~First seen", "~Decided"];
     if !may {
-        // Whoever only looks is offered nothing to choose.
+        // An operator who may not decide gets no checkboxes.
         return table(&caption, &heads[1..], shown.iter().map(|key| row(None, key, now)));
     }
     let offered: &[(&str, &str)] = match state {

@@ -2,8 +2,8 @@
 //!
 //! **Invariants.** A page can be read without scripts, styles or colours: landmarks, one heading of the first level, tables with
 //! captions and headings, states in words. A page that is older than the lease says so before anything else. What may
-//! change while it is looked at stands in sections that the script replaces ([`live`]) by what this master says then: there is one
-//! way in which a thing looks.
+//! change while the page is open is in sections ([`live`]) that the script replaces with fresh HTML from this master, so there is only
+//! one renderer.
 
 use super::asset;
 use super::html::{Element, Html, Path, document, el};
@@ -98,7 +98,7 @@ pub fn others(api: &Api) -> Others {
     elsewhere.map(|master| (master.name.clone(), master.endpoints.api.clone())).collect()
 }
 
-/// Sends a page to somebody who is signed in.
+/// Sends a page to a signed-in operator.
 pub fn page(api: &Api, viewer: &Viewer, page: Page<'_>) -> Response {
     respond(StatusCode::OK, render(Some(viewer), &others(api), page))
 }
@@ -135,7 +135,7 @@ pub fn render(viewer: Option<&Viewer>, others: &Others, page: Page<'_>) -> Html 
     document(head, body)
 }
 
-/// For whoever goes by keyboard: past the navigation.
+/// A link that lets keyboard users skip the navigation.
 fn skip() -> Element {
     el("a").class("skip").href(&Path::to("#main")).text("Skip to the content")
 }
@@ -158,7 +158,7 @@ fn banner(viewer: &Viewer, place: Tab) -> Html {
     Html::none().and(el("p").class("brand").child(el("a").href(&Path::to("/ui/")).text("Saltern"))).and(nav).and(leave)
 }
 
-/// What everybody has to know first: that all of this may be old.
+/// The warning at the top of the page that its content may be stale.
 fn stale(fresh: Option<&Fresh>, others: &Others) -> Option<Element> {
     let ms = fresh?.stale_ms?;
     let text = format!(

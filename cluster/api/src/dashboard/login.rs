@@ -18,7 +18,7 @@ use serde::Deserialize;
 use std::sync::Arc;
 use std::time::Duration;
 
-/// How long somebody who signs out waits until the cluster knows it.
+/// How long signing out waits for its commit.
 const SIGN_OUT_WITHIN: Duration = Duration::from_secs(5);
 
 /// Where to go on, and what went wrong before.
@@ -35,7 +35,7 @@ pub async fn show(Shared(api): Shared<Arc<Api>>, Query(wanted): Query<Parameters
 
 /// The page, with what was wrong the last time.
 pub(super) fn page(api: &Api, to: &str, wrong: Option<&str>) -> Html {
-    // Whoever is not signed in hears nothing of the others.
+    // The other masters are not revealed before sign-in.
     let others = Others::new();
     let shown = Page {
         title: "Sign in",
@@ -74,13 +74,13 @@ pub(super) fn body(master: &str, to: &str, wrong: Option<&str>) -> Html {
     Html::from(whose).and(alert).and(form).and(hint)
 }
 
-/// A page of this master, or its first one: nobody is led elsewhere by a link to the sign-in.
+/// A page of this master, or its first one: a link to the sign-in cannot redirect to another site.
 fn local(to: &str) -> &str {
     let plain = to.bytes().all(|byte| byte.is_ascii_graphic() && byte != b'\\');
     if to.starts_with("/ui/") && !to.starts_with("/ui//") && plain { to } else { "/ui/" }
 }
 
-/// `POST /ui/login`: whoever comes here has shown a token that is good.
+/// `POST /ui/login`: reached only with a valid token.
 pub async fn begin(
     Shared(api): Shared<Arc<Api>>,
     Extension(operator): Extension<Operator>,
@@ -93,13 +93,13 @@ pub async fn begin(
         let message = "this master has not caught up with its cluster yet: try again, or sign in at another one";
         Refusal::new(FailureCode::NoQuorum, message)
     })?;
-    tracing::info!(operator = operator.name, role = %operator.role, "somebody signed in at the page");
+    tracing::info!(operator = operator.name, role = %operator.role, "an operator signed in at the page");
     let mut response = redirect(&Path::here(local(posted.field("to"))));
     response.headers_mut().insert(header::SET_COOKIE, cookie);
     Ok(response)
 }
 
-/// `POST /ui/logout`: ends the session at every master, for whoever has a copy of its cookie. The browser forgets it in any case.
+/// `POST /ui/logout`: ends the session at every master, for every copy of its cookie. The browser forgets it in any case.
 pub async fn end(
     Shared(api): Shared<Arc<Api>>,
     Extension(session): Extension<Session>,
@@ -117,7 +117,7 @@ pub async fn end(
         None => redirect(&Path::to("/ui/login")),
         Some(cause) => {
             let message = format!(
-                "this browser is signed out, and the cluster could not note it ({cause}): a copy of the session, if anybody has \
+                "this browser is signed out, and the cluster could not note it ({cause}): a copy of the session, if there is \
                  one, is good for up to 12 hours, or until its token is revoked"
             );
             Refusal::new(FailureCode::NoQuorum, message).into_response()

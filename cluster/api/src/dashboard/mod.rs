@@ -3,10 +3,10 @@
 //! ```text
 //!   GET  /ui/…  ─ session::enter (cookie ▶ token) ─ http::authorise ─ deadline ─ page ─▶ api handler ─▶ html ─▶ layout
 //!   POST /ui/…  ─ the same, and the form key ───────────────────────────────── page ─▶ api handler ─▶ 303 to a page
-//!   GET  /ui/stream/…  the API's own streams, by cookie                 /ui/login, /ui/asset/…  open to everybody
+//!   GET  /ui/stream/…  the API's own streams, by cookie                 /ui/login, /ui/asset/…  need no sign-in
 //! ```
 //!
-//! **Invariants.** A page asks the API's own handlers and does nothing that they do not: whoever may not do a thing by the API
+//! **Invariants.** A page asks the API's own handlers and does nothing that they do not: an operator who may not do a thing by the API
 //! may not do it here. Nothing changes by GET, and nothing at all without a question that names what will happen. Every page is
 //! whole without its script, and none holds a script, a style or an event handler inside ([`POLICY`]). What minions and
 //! operators say is text ([`html`]).
@@ -56,7 +56,7 @@ const HEADERS: [(HeaderName, HeaderValue); 7] = [
     (header::CONTENT_SECURITY_POLICY, HeaderValue::from_static(POLICY)),
     (header::X_CONTENT_TYPE_OPTIONS, HeaderValue::from_static("nosniff")),
     (header::X_FRAME_OPTIONS, HeaderValue::from_static("DENY")),
-    // Forms have to say where they come from; nobody else has to know.
+    // Forms have to say where they come from; other sites get no referrer.
     (header::REFERRER_POLICY, HeaderValue::from_static("same-origin")),
     (HeaderName::from_static("cross-origin-opener-policy"), HeaderValue::from_static("same-origin")),
     (HeaderName::from_static("cross-origin-resource-policy"), HeaderValue::from_static("same-origin")),
@@ -84,7 +84,7 @@ pub fn router(api: &Arc<Api>, patience: Patience) -> Router<Arc<Api>> {
         .route("/ui/events", get(events::show))
         .route("/ui/drills", get(drills::list))
         .route("/ui/drills/{name}", get(drills::show));
-    // The question needs what the answer needs: nobody is asked for what they may not do.
+    // A confirmation page needs the same role as the action that it confirms.
     let operating = Router::new()
         .route("/ui/run", get(run::show).post(run::submit))
         .route("/ui/jobs/{jid}/change", get(jobs::confirm).post(jobs::change));
@@ -115,7 +115,7 @@ pub fn router(api: &Arc<Api>, patience: Patience) -> Router<Arc<Api>> {
         .merge(open)
         .route("/", get(home))
         .route("/ui", get(home))
-        .layer(from_fn_with_state(Arc::clone(api), explain_to_anybody))
+        .layer(from_fn_with_state(Arc::clone(api), explain_anonymous))
         .layer(from_fn(guard))
 }
 
@@ -137,14 +137,14 @@ async fn guard(request: Request, next: Next) -> Response {
     response
 }
 
-/// Turns a failure of the API into a page for whoever is signed in.
+/// Turns a failure of the API into a page for a signed-in operator.
 async fn explain(State(api): State<Arc<Api>>, viewer: Viewer, request: Request, next: Next) -> Response {
     let response = next.run(request).await;
     put_in_words(&api, Some(&viewer), response).await
 }
 
-/// The same for whoever is not, or not yet known.
-async fn explain_to_anybody(State(api): State<Arc<Api>>, request: Request, next: Next) -> Response {
+/// The same for a client that is not signed in, or not authenticated yet.
+async fn explain_anonymous(State(api): State<Arc<Api>>, request: Request, next: Next) -> Response {
     let response = next.run(request).await;
     put_in_words(&api, None, response).await
 }

@@ -30,7 +30,7 @@
 
   const clock = (at) => new Date(at).toLocaleTimeString([], { hour12: false });
 
-  // What nobody can see is shown by its number.
+  // Invisible characters are shown as code points.
   const plain = (text) =>
     text.replace(HIDDEN, (letter) => "[U+" + letter.codePointAt(0).toString(16).toUpperCase().padStart(4, "0") + "]");
 
@@ -52,7 +52,7 @@
     silent.hidden = false;
   };
 
-  // Whether somebody is in the middle of choosing or typing there.
+  // Whether the user is in the middle of choosing or typing there.
   const isHeld = (section) => {
     const active = document.activeElement;
     const types = active && section.contains(active) && active.matches("input:not([type=checkbox]), select, textarea");
@@ -104,7 +104,7 @@
     request.send();
   };
 
-  // Not while nobody looks, not while an answer is under way, and not so often that asking is all that a master does.
+  // Not while the page is hidden, not while an answer is under way, and not so often that asking is all that a master does.
   const soon = () => {
     wanted = true;
     if (asking || waiting !== null || document.hidden) return;
@@ -169,7 +169,7 @@
   source.addEventListener("open", () => {
     answered(true);
     say(rows ? "Listening." : "This page updates itself.");
-    // What happened before anybody listened.
+    // Catch up on what happened before the stream was open.
     if (!rows) soon();
   });
   source.addEventListener("error", () => {

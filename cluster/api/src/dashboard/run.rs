@@ -1,4 +1,4 @@
-//! Running something: first whom it would be for, then the job.
+//! Running a job: first a preview of the matching minions, then the submission.
 
 use super::html::{Element, Html, Path, el};
 use super::layout::{Fresh as Freshness, Page, Tab, fact, form, page, plural};

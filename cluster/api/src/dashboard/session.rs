@@ -8,10 +8,9 @@
 //!
 //! **Invariants.** A session is worth what its token is worth now: it is looked at again for every page, so a token that was
 //! revoked, has expired or lost a role ends or shrinks every session that stands on it, at every master. Any master opens the
-//! cookie of any other one (behind one name they share it), and none remembers it: a restart signs nobody out. That somebody signed
-//! out is in the truth until the session would have ended: a copy of its cookie opens nothing. What the browser
-//! sends as `Authorization` is not believed here, and neither is the user of a socket: a page is asked for by whoever can
-//! make a browser ask, so only the cookie counts.
+//! cookie of any other one (behind one name they share it), and none stores it, so sessions survive a restart. A sign-out stays in the
+//! truth until the session would have ended: a copy of its cookie opens nothing. The browser's `Authorization` header and the socket's
+//! user are ignored, because any site can make a browser send a request: only the cookie counts.
 //!
 //! Whatever changes something is a form sent by POST. It comes from a page of this master, by the browser's word (`Origin`, which no
 //! script can forge) and by the form key, which only a page of this session holds.
@@ -58,8 +57,8 @@ const SEALED_FOR: &str = "saltern page session";
 /// Longest form, in bytes: a job's arguments, or a hundred fingerprints.
 const FORM_BYTES_MAX: usize = 256 * 1024;
 
-/// How long a form may be on its way: nobody types it meanwhile. Nothing else bounds it, as whoever sends it is not known yet, and
-/// forms without an end would hold every connection that there is.
+/// Timeout for reading a form's body. No other deadline applies before the client is authenticated, and unfinished forms could
+/// otherwise hold every connection.
 const FORM_WITHIN: Duration = Duration::from_secs(15);
 
 /// Fields of one form: a hundred fingerprints, and what goes with them.
@@ -71,7 +70,7 @@ const COOKIE_BYTES_MAX: usize = 4096;
 /// The field of a form that holds the form key.
 pub const FORM_KEY: &str = "form_key";
 
-/// Somebody who is signed in. Never printed: it holds a token.
+/// The session of a signed-in operator. Never printed: it holds a token.
 #[derive(Clone, Serialize, Deserialize)]
 pub struct Session {
     token: String,
@@ -86,13 +85,12 @@ impl Drop for Session {
 }
 
 impl Session {
-    /// Begins one for whoever showed `token`.
+    /// Begins one for the client that showed `token`.
     pub fn begin(token: &str, form_key: [u8; 16], now: LogicalTime) -> Self {
         Self { token: token.to_owned(), form_key: hex::encode(form_key), until: now.plus(SESSION_LASTS) }
     }
 
-    /// What it is called in the truth once somebody has signed out of it. The form key is this session's alone, and nobody can work it
-    /// out from that.
+    /// The id under which the truth records a sign-out. Derived from the session's unique form key, which it does not reveal.
     fn id(&self) -> [u8; 16] {
         let mut id = [0; 16];
         blake3::Hasher::new_derive_key("saltern 2026 ended session")
@@ -173,7 +171,7 @@ impl<S: Send + Sync> FromRequestParts<S> for Viewer {
             (Some(session), Some(operator)) => {
                 Ok(Self { name: operator.name.clone(), role: operator.role, form_key: session.form_key.clone() })
             }
-            _ => Err(Refusal::new(FailureCode::Denied, "nobody is signed in: sign in at /ui/login")),
+            _ => Err(Refusal::new(FailureCode::Denied, "you are not signed in: sign in at /ui/login")),
         }
     }
 }
@@ -184,8 +182,8 @@ fn sealer(api: &Api) -> Option<Sealer> {
     Some(Sealer::new(blake3::derive_key("saltern 2026 page session", secret.as_slice())))
 }
 
-/// Lets those in who are signed in, in the name of their token; shows everybody else where to do so. A form is read here and held
-/// against its key before anything else looks at it.
+/// Admits signed-in clients under their token, and points the others to the sign-in. A form is read and its key checked here, before
+/// any handler sees it.
 pub async fn enter(State(api): State<Arc<Api>>, request: Request, next: Next) -> Response {
     let (mut parts, body) = request.into_parts();
     let is_tls = matches!(parts.extensions.get::<Caller>(), Some(Caller::Remote { .. }));
@@ -237,7 +235,7 @@ pub async fn end_with_session(
     next.run(request).await.map(|body| Body::from_stream(body.into_data_stream().take_until(ended)))
 }
 
-/// Reads the form in which somebody signs in, and shows its token to whoever decides about it.
+/// Reads the sign-in form and passes its token on to the authenticator.
 pub async fn present(State(api): State<Arc<Api>>, request: Request, next: Next) -> Response {
     let (mut parts, body) = request.into_parts();
     let posted = match same_origin(&parts.headers) {
@@ -252,7 +250,7 @@ pub async fn present(State(api): State<Arc<Api>>, request: Request, next: Next) 
     let again = |wrong| respond(StatusCode::FORBIDDEN, login::page(&api, &to, Some(wrong)));
     match bearer(posted.field("token").trim()) {
         Some(value) => parts.headers.insert(header::AUTHORIZATION, value),
-        None => return again("The token is empty, or holds what no token holds: paste it as it was given."),
+        None => return again("The token is empty, or has invalid characters: paste it as it was given."),
     };
     parts.extensions.insert(posted);
     let response = next.run(Request::from_parts(parts, Body::empty())).await;
@@ -410,7 +408,7 @@ mod tests {
         }
     }
 
-    /// Whoever signs in is not known yet: without an end of its own, a form that never ends would hold its connection for ever.
+    /// The client is not authenticated yet: without this timeout, an unfinished form would hold its connection for ever.
     #[tokio::test(start_paused = true)]
     async fn a_form_that_never_ends_is_given_up() {
         let begun = futures::stream::iter([Ok::<_, std::io::Error>("token=a")]);
@@ -423,7 +421,7 @@ mod tests {
     }
 
     #[test]
-    fn the_cookie_of_another_road_is_not_taken() {
+    fn the_cookie_of_another_scheme_is_not_taken() {
         let both = headers(&[("cookie", "a=1; saltern=plain; __Host-saltern=tls; b=2")]);
         assert_eq!((cookie(&both, true), cookie(&both, false)), (Some("tls"), Some("plain")));
         assert_eq!(cookie(&headers(&[("cookie", "xsaltern=1")]), false), None);

@@ -202,7 +202,7 @@ fn story(text: &str) -> JobStory {
     JobStory { jid: job_id(), minion, state, steps: vec![step], remedy }
 }
 
-/// Every page, with `text` wherever somebody other than this program decides what stands there.
+/// Every page, with `text` wherever the content comes from outside this program.
 fn pages(text: &str) -> Vec<(&'static str, String)> {
     let (by, view) = (viewer(text), job_view(text));
     let keys = [key(text, KeyState::Pending), key(text, KeyState::Accepted)];
@@ -317,7 +317,7 @@ fn a_page_that_lets_markup_through_would_be_noticed() {
     assert_ne!(skeleton(&format!("<a title=\"{}\">", "x\" onclick=\"y")), skeleton("<a title=\"xxxxxxxxxxxxx\">"));
 }
 
-/// A page is read with ears and by keyboard as well: one first heading, named tables, fields with labels, nothing inside that the
+/// A page works with screen reader and keyboard: one first heading, named tables, fields with labels, nothing inside that the
 /// policy would stop.
 #[test]
 fn every_page_can_be_read_without_eyes() {
@@ -363,7 +363,7 @@ fn machines_that_share_a_key_are_chosen_one_by_one() {
     assert!(keys::exactly(&keys[0].fingerprint.to_string()).is_err(), "a fingerprint alone names two");
 }
 
-/// Nobody reads these who goes where the page leads; whoever wrote the address by hand does.
+/// The pages' own links do not lead to these messages; hand-written URLs do.
 #[test]
 fn what_a_page_cannot_do_it_says() {
     let keys = [key("x", KeyState::Pending)];
@@ -385,8 +385,8 @@ fn what_a_page_cannot_do_it_says() {
 }
 
 #[test]
-fn whoever_may_only_look_is_offered_nothing_else() {
-    let viewer = |role| Viewer { role, ..viewer("somebody") };
+fn a_viewer_is_offered_no_actions() {
+    let viewer = |role| Viewer { role, ..viewer("alice") };
     let keys = [key("x", KeyState::Pending)];
     let list =
         |role| keys::list_body(&viewer(role), &keys, &keys::Parameters::default(), NOW).expect("a page").into_string();

@@ -1,8 +1,8 @@
-//! Who asks, and how long it waits: known to everything that is done for one request, without being handed through.
+//! The client and deadline of the current request, in a task-local so that they need not be passed down.
 //!
 //! **Invariants.** A request has a deadline from the moment on at which its head was read: the client's own
-//! ([`DEADLINE_HEADER`]), or [`REQUEST_TIMEOUT`]. What is done for it keeps that: a proposal is not written any more, a read
-//! is not begun any more once it is over. A write that ran out of time without a word of its own is *unknown*, never refused.
+//! ([`DEADLINE_HEADER`]), or [`REQUEST_TIMEOUT`]. After it, no proposal is written and no read begins. A write that times out without
+//! a result from its handler is *unknown*, never refused.
 
 use super::refusal::Refusal;
 use super::serve::REQUEST_TIMEOUT;
@@ -18,7 +18,7 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
 
-/// How much longer than its deadline a request is waited for, so that whoever knows what has become of it can say so.
+/// How much longer than its deadline a request is waited for, so that its handler can report the outcome.
 const GRACE: Duration = Duration::from_millis(250);
 
 tokio::task_local! {
@@ -37,7 +37,7 @@ pub struct Asking {
 }
 
 impl Asking {
-    /// A request of `client` that waits until `deadline`, and for which nobody was asked yet.
+    /// A request of `client` that waits until `deadline`, not yet confirmed by a majority.
     fn new(client: Client, deadline: Duration) -> Self {
         Self { client, deadline, confirmed: Arc::default() }
     }
@@ -115,7 +115,7 @@ mod tests {
     use super::*;
 
     #[tokio::test]
-    async fn what_a_majority_confirmed_for_a_request_is_known_to_whoever_answers_it_and_to_no_other_request() {
+    async fn what_a_majority_confirmed_for_a_request_is_known_to_its_handler_and_to_no_other_request() {
         let served = |confirm: bool| {
             ASKING.scope(Asking::new(Client::Nobody, Duration::from_secs(1)), async move {
                 // The answer is made on another thread, which has no task.

@@ -1,19 +1,19 @@
-//! Who calls, and whether they may.
+//! Authentication and authorisation of callers.
 //!
 //! | came by | is |
 //! |---|---|
 //! | unix socket, as root or as the master's own user | admin, by the name of that user |
-//! | either road, with a token of the truth (`slt_…`) | what that token's grant says, by its name |
-//! | either road, with this master's bootstrap token (`api_token_file`) | admin, by the name `token` |
-//! | anything else | nobody: the open paths only; answered with a failure of code `denied` |
+//! | either listener, with a token of the truth (`slt_…`) | what that token's grant says, by its name |
+//! | either listener, with this master's bootstrap token (`api_token_file`) | admin, by the name `token` |
+//! | anything else | anonymous: the open paths only; answered with a failure of code `denied` |
 //!
-//! What a handler asks for is [`Operator`]: the name, the role and the token of whoever is behind the request. The role needed
+//! What a handler asks for is [`Operator`]: the name, the role and the token of the caller. The role needed
 //! by a path stands where the path stands ([`crate::routes::router`]); one that is too small is answered `forbidden`. What an
 //! operator's patterns allow is decided by the truth, from the [`Actor`] that goes with every command.
 //!
 //! A token is sent as a bearer token, or proved for one TLS connection ([`saltern_wire::access::proof`]).
 //!
-//! Secrets are compared in constant time, and a wrong token is refused even for root: whoever shows one means it.
+//! Secrets are compared in constant time, and a wrong token is refused even for root: a token overrides the socket's user.
 
 use super::rate::Rates;
 use super::refusal::Refusal;
@@ -36,7 +36,7 @@ use subtle::ConstantTimeEq;
 use tokio::sync::Semaphore;
 use zeroize::Zeroizing;
 
-/// The name of whoever shows this master's bootstrap token.
+/// The name of a caller that shows this master's bootstrap token.
 const BOOTSTRAP_NAME: &str = "token";
 
 /// How long a majority is asked whether a token that is not known here was just made elsewhere.
@@ -48,7 +48,7 @@ const RENEW_EVERY: Duration = Duration::from_millis(500);
 /// How many such questions wait at one time: guessing tokens costs the group nothing beyond it.
 const LOOKS_MAX: usize = 2;
 
-/// The road that a request came by; put into every request by the connection it came on.
+/// The listener that a request came by; put into every request by the connection it came on.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Caller {
     /// By the unix socket, from a process of this user, as the kernel says.
@@ -77,7 +77,7 @@ pub struct Operator {
 }
 
 impl Operator {
-    /// Somebody for whom this master itself vouches.
+    /// An operator for whom this master itself vouches.
     pub fn vouched(name: impl Into<String>) -> Self {
         Self { name: name.into(), role: Role::Admin, token: None, sight: Sight::default() }
     }
@@ -121,12 +121,12 @@ impl Authenticator {
         Self { replica: Some(replica), ..self }
     }
 
-    /// Also counts how often somebody asks over the network.
+    /// Also limits the rate of requests over the network.
     pub fn paced(self, clock: Arc<dyn Clock>) -> Self {
         Self { rates: Some(Arc::new(Rates::new(clock))), ..self }
     }
 
-    /// Decides about one request of somebody, who may have asked too often.
+    /// Authenticates one request and applies the rate limit.
     async fn admit_paced(
         &self,
         caller: Option<Caller>,
@@ -202,12 +202,12 @@ impl Authenticator {
         }
     }
 
-    /// Whether somebody who was let in may still come in, and with which role: its token may have ended since, or be revoked.
+    /// Whether an admitted operator still has access, and with which role: its token may have expired or been revoked since.
     pub fn renew(&self, operator: &Operator) -> Result<Operator, Refusal> {
         operator.token.map_or_else(|| Ok(operator.clone()), |id| self.held(id, |_| true))
     }
 
-    /// Waits until somebody who was let in may not come in any more; for ever, if this master itself vouches for it.
+    /// Waits until an admitted operator loses access; for ever, if this master itself vouches for it.
     pub async fn until_ended(&self, operator: Operator) {
         if operator.token.is_none() {
             std::future::pending::<()>().await;
@@ -263,7 +263,7 @@ pub async fn authorise(State(authenticator): State<Authenticator>, mut request: 
             request.extensions_mut().insert(operator);
             next.run(request).await
         }
-        // Whoever asks too often is not to fill the log as well.
+        // A rate-limited client must not fill the log as well.
         Err(refusal) if refusal.0.code == FailureCode::Busy => refusal.into_response(),
         Err(refusal) => {
             tracing::warn!(?caller, path = request.uri().path(), reason = refusal.0.message, "refused a request");
@@ -272,7 +272,7 @@ pub async fn authorise(State(authenticator): State<Authenticator>, mut request: 
     }
 }
 
-/// Refuses whoever has less than the role that is needed, and notes that it tried.
+/// Refuses a caller with less than the role that is needed, and notes that it tried.
 pub async fn require(
     State((needs, truth)): State<(Role, Truth)>,
     Extension(operator): Extension<Operator>,
@@ -333,7 +333,7 @@ mod tests {
         let masters = MemoryReplica::found(2);
         let authenticator = Authenticator::new(None, 990).over(masters[1].replica());
         let text = token().text();
-        assert_eq!(ask(&authenticator, &text).await, Err(FailureCode::Denied), "nobody has made it yet");
+        assert_eq!(ask(&authenticator, &text).await, Err(FailureCode::Denied), "it does not exist yet");
         // This master has not applied it: it asks a majority before it says that there is none.
         masters[1].hold();
         make(&masters[0], Grant::viewer(), 1_000_000);

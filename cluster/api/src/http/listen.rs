@@ -51,8 +51,8 @@ pub fn bind_tcp(address: SocketAddr) -> Result<TcpListener, ListenError> {
     socket.listen(BACKLOG).map_err(refuse)
 }
 
-/// Makes the unix socket, replacing a file that a dead process left. Everybody may connect: who may do what is decided by
-/// the kernel's word for who they are, so that whoever may not is told so.
+/// Makes the unix socket, replacing a file that a dead process left. Any local user may connect: access is decided from the peer
+/// credentials, so a user without it gets an explanation.
 pub async fn bind_unix(path: &Path) -> Result<UnixListener, ListenError> {
     let refuse = |source| ListenError::Socket { path: path.into(), source };
     if let Some(folder) = path.parent() {

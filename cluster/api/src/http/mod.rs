@@ -1,10 +1,10 @@
-//! The road of the operators' API: HTTP/1.1 with JSON on a unix socket and on HTTPS, the same router on both.
+//! The transport of the operators' API: HTTP/1.1 with JSON on a unix socket and on HTTPS, the same router on both.
 //!
 //! ```text
 //!   unix socket ── peer credentials ──┐
-//!                                     ├─ connection ── Caller ── authorise ── role ── deadline ── api::router
+//!                                     ├─ connection ── Caller ── authorise ── role ── deadline ── routes::router
 //!   TCP ── TLS 1.3 ── bearer token ───┘                  │
-//!                                                        └─ open to everybody: /livez /readyz /v1/cluster/join
+//!                                                        └─ unauthenticated: /livez /readyz /v1/cluster/join
 //! ```
 //!
 //! **Invariants.** Connections are bounded in number, handshakes and headers in time, bodies in bytes; a request is bounded

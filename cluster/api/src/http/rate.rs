@@ -1,8 +1,8 @@
-//! How often somebody may ask over the network: each token, and each address, has so many requests a second.
+//! Rate limits for requests over the network, per token and per address.
 //!
-//! **Invariants.** Whoever comes by the unix socket is not limited here: the kernel vouches for it, and a cluster in trouble is
+//! **Invariants.** A client on the unix socket is not limited here: the kernel vouches for it, and a cluster in trouble is
 //! looked after from there. Wrong tokens have a limit of their own for each address, so that guessing fills neither logs nor
-//! processors. What is remembered of askers is bounded.
+//! processors. The number of clients tracked is bounded.
 
 use super::authorise::{Caller, Operator};
 use super::refusal::Refusal;
@@ -42,7 +42,7 @@ pub struct Rates {
 }
 
 impl Rates {
-    /// Nobody has asked yet.
+    /// Starts with no requests counted.
     pub fn new(clock: Arc<dyn Clock>) -> Self {
         let shares = Shares {
             per_second: 0,
@@ -52,7 +52,7 @@ impl Rates {
         Self { clock, shares: Mutex::new(shares) }
     }
 
-    /// Takes a request of somebody who was let in, if there is one left. `per_second` is the setting, 0 for no limit.
+    /// Counts a request of an authenticated caller against its limit. `per_second` is the setting, 0 for no limit.
     pub fn admit(&self, caller: Option<Caller>, operator: &Operator, per_second: u32) -> Result<(), Refusal> {
         let Some(Caller::Remote { peer }) = caller else { return Ok(()) };
         if per_second == 0 {

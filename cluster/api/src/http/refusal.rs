@@ -5,7 +5,7 @@ use axum::http::{HeaderValue, StatusCode, header};
 use axum::response::{IntoResponse, Response};
 use saltern_wire::api::{Failure, FailureBody, FailureCode};
 
-/// When whoever asks too much, or asked a master that has too much to do, may ask again.
+/// When a client may retry after it hit a rate limit or a busy master.
 const RETRY_AFTER_SECONDS: &str = "1";
 
 /// A request that was not carried out.

@@ -85,7 +85,7 @@ const TOO_MANY: &[u8] = b"HTTP/1.1 429 Too Many Requests\r\ncontent-type: applic
     {\"error\":{\"code\":\"busy\",\"message\":\"this client has too many connections already: close some\",\
     \"remedy\":\"wait for the seconds in Retry-After and ask again, or ask another master\"}}";
 
-/// Serves the unix socket until the door closes.
+/// Serves the unix socket until cancelled.
 pub async fn serve_unix(listener: UnixListener, context: ConnectionContext, tasks: TaskTracker) {
     loop {
         let accepted = tokio::select! {
@@ -111,7 +111,7 @@ pub async fn serve_unix(listener: UnixListener, context: ConnectionContext, task
     }
 }
 
-/// Serves HTTPS until the door closes.
+/// Serves HTTPS until cancelled.
 pub async fn serve_tls(
     listener: TcpListener,
     tls: Arc<rustls::ServerConfig>,
@@ -225,7 +225,7 @@ fn stalled(error: &hyper::Error) -> bool {
     cause.is_some_and(|cause| cause.kind() == std::io::ErrorKind::TimedOut)
 }
 
-/// The answer for a path that is none.
+/// 404 for an unknown path.
 pub async fn no_such_path(request: Request) -> Refusal {
     let message = format!("there is no {} {} in this API", request.method(), request.uri().path());
     Refusal::new(FailureCode::NotFound, message)

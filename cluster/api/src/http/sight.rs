@@ -1,7 +1,7 @@
-//! Whose data an operator may read: the same minions that it may reach, wherever something names them.
+//! Which minions' data an operator may read: those that it may target, in every answer that names minions.
 //!
-//! **Invariants.** A job is read by whoever sees one of its minions, and shows no other one; what one of them was sent, all were.
-//! What is about the cluster and not about a minion is read by everybody who may read at all.
+//! **Invariants.** An operator that sees one of a job's minions may read the job (all of them were sent the same), without the minions
+//! that it does not see. Every operator with read access may read what is about the cluster and not about a minion.
 
 use super::authorise::Operator;
 use super::refusal::Refusal;
@@ -42,7 +42,7 @@ impl Operator {
         (!self.sight.is_whole()).then(|| numbers().collect())
     }
 
-    /// What it may read of a job; refused if that is for nobody whom it sees.
+    /// What it may read of a job; refused if it sees none of the job's minions.
     pub fn part_of(&self, mut view: JobView) -> Result<JobView, Refusal> {
         if self.sight.is_whole() {
             return Ok(view);
@@ -70,7 +70,7 @@ impl Operator {
     }
 
     /// What it may read of an event; `None` if that names minions and none that it sees. What a master noticed may be about
-    /// anybody.
+    /// any minion.
     pub fn part_of_event(&self, mut event: Event) -> Option<Event> {
         if self.sight.is_whole() {
             return Some(event);
@@ -110,7 +110,7 @@ mod tests {
     }
 
     #[test]
-    fn an_event_shows_nobody_whom_its_watcher_does_not_see() {
+    fn an_event_shows_no_minion_that_its_watcher_does_not_see() {
         let read = |targets: &[&str], tag: &str, data: Value| {
             let event = Event { tag: tag.into(), revision: Revision(1), position: 0, time: LogicalTime::ZERO, data };
             operator(targets).part_of_event(event).map(|event| event.data)

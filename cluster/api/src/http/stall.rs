@@ -1,7 +1,7 @@
 //! A connection that ends when its peer does not take what it asked for.
 //!
 //! **Invariants.** While something waits to be written and nothing of it leaves for [`STALL_MAX`], writing fails: so neither
-//! an answer nor an event stream holds a place and its memory for somebody who does not read. Reading has limits elsewhere.
+//! an answer nor an event stream holds a place and its memory for a client that does not read. Reading has limits elsewhere.
 
 use std::io;
 use std::pin::Pin;
@@ -88,7 +88,7 @@ mod tests {
         let (near, mut far) = tokio::io::duplex(1024);
         let mut draining = Draining::new(near);
         draining.write_all(&[0; 1024]).await.expect("room");
-        let wrote = draining.write_all(&[0; 1]).await.expect_err("nobody reads");
+        let wrote = draining.write_all(&[0; 1]).await.expect_err("the peer is stalled");
         assert_eq!(wrote.kind(), io::ErrorKind::TimedOut);
         drop(draining);
         let mut rest = Vec::new();

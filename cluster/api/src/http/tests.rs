@@ -157,7 +157,7 @@ async fn every_refusal_has_the_same_body() {
     assert_eq!(status, StatusCode::UNAUTHORIZED);
     assert_eq!(headers.get(header::WWW_AUTHENTICATE), Some(&HeaderValue::from_static("Bearer")));
     let (status, _, body) = ask(request("GET", "/livez", "")).await;
-    assert_eq!((status, body.as_str()), (StatusCode::OK, "ok\n"), "open to everybody");
+    assert_eq!((status, body.as_str()), (StatusCode::OK, "ok\n"), "needs no token");
 }
 
 #[test]
@@ -197,7 +197,7 @@ fn readiness_names_what_is_missing() {
         free_bytes,
         reserve_bytes: 1 << 30,
     };
-    // Without room for returns they wait on the minions; without room for jobs it is no master to send anybody to.
+    // Without room for returns they wait on the minions; without room for jobs the master is not ready.
     for (free_bytes, expect) in [(4 << 30, 0), (900 << 20, 0), (300 << 20, 1), (1, 1)] {
         let found = checks(&raft(true, 10, 10), Some(MasterState::Active), &room(free_bytes));
         let failed: Vec<_> = found.iter().filter(|check| check.fault.is_some()).map(|check| check.name).collect();
@@ -222,7 +222,7 @@ async fn a_stale_socket_is_replaced_and_a_live_one_is_not() {
     let home = tempfile::tempdir().expect("a folder");
     let path = home.path().join("run/master.sock");
     let first = bind_unix(&path).await.expect("made, with its folder");
-    let taken = bind_unix(&path).await.expect_err("somebody listens").to_string();
+    let taken = bind_unix(&path).await.expect_err("it is in use").to_string();
     assert!(taken.contains("another process"), "{taken}");
     drop(first);
     assert!(path.exists(), "a dead process leaves its file");

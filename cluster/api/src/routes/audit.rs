@@ -1,4 +1,4 @@
-//! Who did what: read it, and note what is no command.
+//! The audit log: reading it, and recording actions that are not commands.
 
 use super::{Answered, Api};
 use crate::http::{Operator, Query, Refusal};

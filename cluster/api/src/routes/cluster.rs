@@ -82,7 +82,7 @@ pub async fn join_token(
     Ok(api.answer(view))
 }
 
-/// `POST /v1/cluster/join`. Open to everybody: the join token inside proves the right to join, the signature who joins.
+/// `POST /v1/cluster/join`. Needs no API token: the join token inside proves the right to join, the signature who joins.
 pub async fn join(
     Shared(api): Shared<Arc<Api>>,
     Extension(client): Extension<Client>,

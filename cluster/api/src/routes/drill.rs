@@ -1,6 +1,6 @@
 //! `GET` and `POST /v1/drill`: what a drill's coordinator asks of this master.
 //!
-//! Every request is for this master alone. Whoever asks must be allowed to administer, and the replicated setting
+//! Every request is for this master alone. The caller must be an admin, and the replicated setting
 //! `drills_allowed` must be on; to end what was begun, neither setting nor quorum is needed.
 
 use crate::http::{JsonBody, Operator, Refusal};
@@ -76,7 +76,7 @@ pub async fn ask(
         DrillRequest::Canary { drill: id, value } => {
             drill.with(|active_faults, now| active_faults.require(&id, now))?;
             let command = Command::Settings(SettingsCommand::Set { name: "drill_canary".into(), value: json!(value) });
-            // In nobody's name: the audit log has room for what people do, and an hour of canary writes would fill it.
+            // Without an actor: the audit log has room for what people do, and an hour of canary writes would fill it.
             let entry = api.truth.propose_as(None, Lane::Control, command, Some(name), api.left()).await?;
             entry.applied?;
             committed = Some(entry.revision);
@@ -122,7 +122,7 @@ fn peers(api: &Api, fault: &Fault) -> Result<Vec<MasterId>, Refusal> {
     names.iter().map(find).collect()
 }
 
-/// Does to the process what a fault does to it. The roads follow the desk by themselves.
+/// Applies a fault to the process. Links read the active faults themselves.
 fn perform(api: &Arc<Api>, drill: &Drill, fault: &Fault) {
     let fault = match fault {
         Fault::Crash { .. } | Fault::Freeze { .. } | Fault::Restart {} => fault.clone(),
@@ -135,11 +135,11 @@ fn perform(api: &Arc<Api>, drill: &Drill, fault: &Fault) {
         match fault {
             Fault::Crash { down_ms } => {
                 let error = down::exec_again(Some(Duration::from_millis(down_ms)));
-                tracing::error!(%error, "a drill was to crash this master, and it goes on");
+                tracing::error!(%error, "a drill failed to crash this master");
             }
             Fault::Freeze { lasts_ms } => match down::freeze(Duration::from_millis(lasts_ms)).await {
                 Ok(()) => tracing::warn!(lasts_ms, "this master was frozen by a drill, and goes on"),
-                Err(error) => tracing::error!(%error, "a drill was to freeze this master, and it goes on"),
+                Err(error) => tracing::error!(%error, "a drill failed to freeze this master"),
             },
             Fault::Restart {} => {
                 drill.start_anew();

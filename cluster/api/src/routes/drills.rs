@@ -1,4 +1,4 @@
-//! Reports of drills: kept by each master that is sent one, read by everybody. Their verdicts stand in the audit log, once each.
+//! Reports of drills: kept by each master that is sent one, read by any viewer. Their verdicts stand in the audit log, once each.
 
 use super::{Answered, Api};
 use crate::http::{JsonBody, Operator, PathPart, Refusal};

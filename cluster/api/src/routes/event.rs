@@ -65,7 +65,7 @@ pub async fn events(
     Ok(stream(&api, place, operator, sent).into_response())
 }
 
-/// What a client has seen: the header counts more, because whoever reconnects by itself sends that.
+/// The client's last event. The header takes precedence, because a client that reconnects automatically sends it.
 fn begin(headers: &HeaderMap, from: Option<String>) -> Result<Option<Cursor>, Refusal> {
     let text = match headers.get(LAST_EVENT_HEADER) {
         Some(value) => Some(String::from_utf8_lossy(value.as_bytes()).into_owned()),

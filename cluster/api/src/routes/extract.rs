@@ -1,4 +1,4 @@
-//! What handlers take out of a request with the master's help: the name of a write, and the freshness that a read asks for.
+//! Extractors that need the master's state: the request id of a write, and the freshness that a read asks for.
 
 use crate::http::Query;
 use crate::http::asking::asking;
@@ -82,7 +82,7 @@ impl FromRequestParts<Arc<Api>> for Fresh {
     }
 }
 
-/// Nobody could say that this master's copy is current.
+/// No majority confirmed that this master's copy is current.
 fn unconfirmed(error: ProposeError) -> Refusal {
     match error {
         ProposeError::Stopped => error.into(),

@@ -1,4 +1,4 @@
-//! What machines ask: is it alive, is it ready, what does it count.
+//! Liveness, readiness and metrics, for probes and scrapers.
 //!
 //! `/livez` says that the process answers and depends on nothing else: restarting a master that has lost its quorum would
 //! make things worse. `/readyz` says whether this master is one to send operators and minions to.

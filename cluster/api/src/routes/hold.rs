@@ -1,8 +1,8 @@
-//! Jobs on hold: pause and resume one that goes to so many minions at a time, and end any.
+//! Pausing and resuming a rolling job, and killing any job.
 //!
-//! Ending a job has two halves. Whoever has not accepted it is not offered it any more: that is the truth's to decide, and
-//! holds once it is answered. Whoever has it may be running it, and only the minion can stop that: a second job asks it to,
-//! and what it says is in that job's returns.
+//! A kill has two halves. Minions that have not accepted the job are no longer offered it: the truth decides that, and it holds once
+//! the request is answered. Minions that have it may be running it, and only they can stop it: a second job asks them to, and its
+//! returns give the outcome.
 
 use super::job::{no_such_job, submitted_before};
 use super::{Answered, Api, step_name};
@@ -69,8 +69,8 @@ pub async fn kill(
     }
     let ended_before = api.truth.tables().answer_to(step_name(name, STEP_END))?.is_some();
     if api.truth.tables().batch_of(&jid).is_some_and(|batch| batch.stand.ending.is_none()) && !ended_before {
-        // Whose turn came between the look and the end would run it, and nobody would ask it to stop. It may be refused: then
-        // the job has ended meanwhile, and nobody's turn comes any more.
+        // Pause first: a minion whose turn came between the read and the kill would run the job and not be asked to stop. If the pause
+        // is refused, the job has ended meanwhile and no more turns come.
         let hold = Command::Job(JobCommand::Pause { jid, paused: true, by: operator.name.clone() });
         let _ = api.propose(&operator, hold, step_name(name, STEP_HOLD)).await?;
     }
@@ -101,7 +101,7 @@ pub async fn kill(
 
 /// Whether a minion may run a job that stands so with it. One that was not heard to accept it may all the same: pure functions are
 /// not accepted, and the word may be on its way. Where nothing runs, the kill says so. If an earlier attempt at this very kill
-/// ended the job and came no further, those who were waiting then count as killed by now, and nobody has asked them to stop.
+/// ended the job and came no further, those who were waiting then count as killed by now, and have not been asked to stop.
 fn may_run(progress: Progress, ended_before: bool) -> bool {
     matches!(progress, Progress::Waiting | Progress::Accepted) || (ended_before && progress == Progress::Killed)
 }

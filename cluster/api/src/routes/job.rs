@@ -41,7 +41,7 @@ const PAGE_BYTES_MAX: usize = 4 * 1024 * 1024;
 /// Jobs that are read at one time for a page: with the longest arguments they are what memory bears.
 const PAGE_STEP: usize = 64;
 
-/// Jobs that are looked through for one page: somebody who sees few of them gets a short one that says where to go on.
+/// Jobs that are looked through for one page: an operator who sees few of them gets a short one that says where to go on.
 const LOOKED_AT_MAX: usize = 4 * PAGE_MAX;
 
 /// How long before its opening a job may have been named: far longer than a proposal lives.

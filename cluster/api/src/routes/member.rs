@@ -13,7 +13,7 @@ use saltern_wire::master::master_name;
 use std::sync::Arc;
 use std::time::Duration;
 
-/// How long a rotation is waited for; whoever asked may ask again.
+/// How long a rotation is waited for; the client may ask again.
 const ROTATE_WITHIN: Duration = Duration::from_secs(7);
 
 /// Pause between two looks at it.

@@ -83,7 +83,7 @@ const READS_MAX: usize = 8;
 /// Readings of one client that wait for their turn; about as many as it may have connections.
 const READS_WAITING_MAX: usize = 1024;
 
-/// Joins at one time, of which one client has half at most: their path is open to everybody, and a token that is not known here costs a
+/// Joins at one time, of which one client has half at most: their path needs no API token, and a token that is not known here costs a
 /// question to a majority.
 const JOINS_MAX: usize = 16;
 

@@ -4,8 +4,8 @@
 //!   MoveRequest ─▶ destination (is there one, does it take minions?) ─▶ where is each? ─▶ ask the master that has it ─▶ MoveAnswer
 //! ```
 //!
-//! What a minion does with it is its own affair: it reaches the other master first, and stays where it is if it reaches none.
-//! So this is answered once everybody was asked, and whoever asked looks again.
+//! The minion decides: it connects to the other master first, and stays where it is if it reaches none.
+//! So the request is answered once every minion was asked, and the client polls for the result.
 //!
 //! **Invariants.** Nothing is written. A minion that is not where the request says has moved, and is not asked again.
 
@@ -24,10 +24,10 @@ use std::sync::Arc;
 use std::time::Duration;
 
 /// How long another master may take to ask its minions: two of the longest round trips, and less than a client is silent before
-/// it asks somebody else.
+/// it asks another master.
 const ASK_WITHIN: Duration = Duration::from_millis(1_500);
 
-/// Why nobody is moved.
+/// Why no minion is moved.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
 enum MoveError {
     #[error("{0} minions are too many at once: at most {MOVES_MAX}")]
@@ -42,7 +42,7 @@ enum MoveError {
     )]
     Draining(String),
     #[error(
-        "master {0} does not answer: choose another one, or leave --to away and each minion chooses; what is wrong with it says \
+        "master {0} does not answer: choose another one, or leave --to away and each minion chooses; for the cause, see \
          `saltern cluster status`"
     )]
     Down(String),
@@ -154,7 +154,7 @@ fn look(api: &Api, directory: &Directory, minion: &MinionId, from: &str, to: Opt
         }
         (Presence::Unknown, Some(master)) => Found::Stays(format!("its master, {}, does not answer", name(master))),
         (Presence::Unknown, None) => Found::Stays(
-            "nobody has said where it is: a master does not answer, or this one has just started; ask again in a moment".into(),
+            "its location is unknown: a master does not answer, or this one has just started; ask again in a moment".into(),
         ),
         (Presence::Connected | Presence::Disconnected, _) => match whereabouts.since {
             Some(since) => Found::Stays(format!("it is disconnected since {since}")),

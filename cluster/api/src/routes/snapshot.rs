@@ -1,4 +1,4 @@
-//! Backups on their way to an operator.
+//! Streams a backup to an operator.
 
 use super::Api;
 use crate::http::{Operator, Refusal};
@@ -37,7 +37,7 @@ pub async fn save(
     let working = Arc::clone(&api);
     // Ends with its receiver, which is the answer's body, or with the master.
     api.tasks.spawn(async move {
-        // Whoever cannot be told any more knows by the missing end.
+        // If the error cannot be sent, the client notices that the archive has no end.
         let _ = disk_work.run(move || send(&working, &sender, place)).await;
     });
     let sections = futures::stream::unfold(receiver, |mut receiver| async { Some((receiver.recv().await?, receiver)) });
@@ -55,7 +55,7 @@ fn send(api: &Api, sender: &mpsc::Sender<io::Result<Bytes>>, _place: OwnedSemaph
     };
     match write(machine.tables(), machine.snapshots(), &api.credentials, &mut sink) {
         Ok(written) => tracing::info!(revision = %written.revision, bytes = written.bytes, "wrote an archive"),
-        Err(ArchiveWriteError::Unwanted) => tracing::info!("nobody takes the archive any more"),
+        Err(ArchiveWriteError::Unwanted) => tracing::info!("the client stopped reading the archive"),
         Err(error @ (ArchiveWriteError::Store(_) | ArchiveWriteError::Unfounded)) => {
             tracing::error!(%error, "an archive was not written to its end");
             // The client may be gone as well.

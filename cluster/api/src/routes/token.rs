@@ -51,7 +51,7 @@ pub async fn create(
     let command = AccessCommand::Create { id, public_key, name: request.name.clone(), grant, ttl_ms: request.ttl_ms };
     api.propose(&operator, Command::Access(command), name).await?.applied?;
     let Some(held) = api.truth.tables().token(id) else {
-        // This request made one before, and whoever asked did not hear of it: nobody has its secret.
+        // This request already made a token, but the client missed the answer: the secret is lost.
         let message = format!(
             "this request made the token {:?} before, and its secret is lost: revoke that one, and ask under a new request id",
             request.name

@@ -1,10 +1,10 @@
-//! Room that many share: so much in all, and never the most of it for one of them.
+//! A budget that many senders share: bounded in total, and no sender gets most of it.
 //!
 //! A sender may hold as much as is still free after it has taken its share (dynamic thresholds, Choudhury and Hahne 1998). Alone
-//! it gets half of the room; N that take what they can leave 1/(N+1) of it free, and whoever holds nothing finds a place in
-//! that.
+//! it gets half of the budget; N greedy senders leave 1/(N+1) of it free, so that a sender which holds nothing still finds
+//! room.
 //!
-//! **Invariants.** What is held never exceeds the room. A place is given back when it is dropped.
+//! **Invariants.** Usage never exceeds the budget. A reservation is released when it is dropped.
 
 use std::collections::BTreeMap;
 use std::sync::{Arc, Mutex, PoisonError};
@@ -79,7 +79,7 @@ mod tests {
         for floods in 1..=20_u32 {
             let room = FairBudget::new(64_000);
             let mut places = Vec::new();
-            // All of them take what they get, in turn, until nobody gets any more.
+            // All of them take what they get, in turn, until no sender gets any more.
             loop {
                 let taken: Vec<Reservation<u32>> = (0..floods).filter_map(|sender| room.take(sender, 10)).collect();
                 if taken.is_empty() {

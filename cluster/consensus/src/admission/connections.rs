@@ -1,11 +1,11 @@
-//! Connections that have proved nothing yet, on a port that strangers reach.
+//! Limits the unauthenticated connections on a port that strangers reach.
 //!
-//! A place before the proof is what a stranger can take for nothing, so there are few, and nobody keeps one: when all are
-//! taken, the one who has waited longest goes. Whoever means it proves itself in milliseconds; whoever only sits there is
-//! the oldest soon, and an honest newcomer never waits behind it.
+//! Such a connection costs an attacker nothing, so there are few places, and no connection keeps one: when all are taken,
+//! the oldest connection is cut. An honest peer authenticates in milliseconds; an idle connection is soon the oldest,
+//! so a newcomer never waits behind it.
 //!
-//! **Invariants.** At most `places` visitors at one time, at most `per_address` of one address. A visitor leaves when it is
-//! dropped: proved, failed or cut.
+//! **Invariants.** At most `places` connections at one time, at most `per_address` of one address. An [`Unproven`] frees its place
+//! when it is dropped: authenticated, failed or cut.
 
 use std::collections::VecDeque;
 use std::net::IpAddr;
@@ -13,16 +13,16 @@ use std::sync::atomic::{AtomicU64, Ordering::Relaxed};
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use tokio_util::sync::CancellationToken;
 
-/// What a door lets in.
+/// What a limiter admits.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct ConnectionLimits {
-    /// Most visitors at one time.
+    /// Most unauthenticated connections at one time.
     pub places: usize,
-    /// Most visitors of one address.
+    /// Most of them from one address.
     pub per_address: usize,
 }
 
-/// The door of one port. Clones share it.
+/// The limiter of one port. Clones share it.
 #[derive(Clone)]
 pub struct ConnectionLimiter {
     limits: ConnectionLimits,
@@ -38,16 +38,16 @@ struct Connections {
 }
 
 impl ConnectionLimiter {
-    /// A door with nobody behind it.
+    /// A limiter without connections.
     pub fn new(limits: ConnectionLimits) -> Self {
         Self { limits, inside: Arc::default(), refused: Arc::default(), cut: Arc::default() }
     }
 
     /// Lets a connection from `address` in, or refuses it because its address has all of its places. If every place is
-    /// taken, the visitor who came first is cut.
+    /// taken, the oldest connection is cut.
     pub fn enter(&self, address: IpAddr) -> Option<Unproven> {
         let mut inside = self.lock();
-        if inside.iter().filter(|visitor| visitor.address == address).count() >= self.limits.per_address {
+        if inside.iter().filter(|held| held.address == address).count() >= self.limits.per_address {
             self.refused.fetch_add(1, Relaxed);
             return None;
         }
@@ -82,7 +82,7 @@ pub struct Unproven {
 }
 
 impl Unproven {
-    /// Ends when the place is needed for somebody else.
+    /// Ends when the place is needed for a newer connection.
     pub async fn cut(&self) {
         self.cut.cancelled().await;
     }
@@ -90,7 +90,7 @@ impl Unproven {
 
 impl Drop for Unproven {
     fn drop(&mut self) {
-        self.limiter.lock().retain(|visitor| visitor.number != self.number);
+        self.limiter.lock().retain(|held| held.number != self.number);
     }
 }
 
@@ -103,7 +103,7 @@ mod tests {
     }
 
     #[test]
-    fn whoever_sits_longest_makes_room_for_a_newcomer() {
+    fn the_oldest_connection_makes_room_for_a_newcomer() {
         let limiter = ConnectionLimiter::new(ConnectionLimits { places: 2, per_address: 2 });
         let first = limiter.enter(address(1)).expect("room");
         let second = limiter.enter(address(2)).expect("room");
@@ -117,7 +117,7 @@ mod tests {
     }
 
     #[test]
-    fn one_address_takes_its_share_and_costs_nobody_else_a_place() {
+    fn one_address_takes_its_share_and_costs_no_other_address_a_place() {
         let limiter = ConnectionLimiter::new(ConnectionLimits { places: 3, per_address: 1 });
         let honest = limiter.enter(address(1)).expect("room");
         let stranger = limiter.enter(address(2)).expect("room");

@@ -18,7 +18,7 @@ pub mod semaphore;
 use std::fmt;
 use std::net::IpAddr;
 
-/// One client, as far as places and turns go: those of one never depend on another's.
+/// The unit of fairness: the limits of one client never depend on another's.
 #[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord)]
 pub enum Client {
     /// A user of this machine, with all of its processes.
@@ -28,7 +28,7 @@ pub enum Client {
     },
     /// A machine: an IPv4 address, or the /64 network of an IPv6 one, whose owner has all of it.
     Remote(IpAddr),
-    /// Nobody said.
+    /// The request's origin is not known.
     Nobody,
 }
 
@@ -38,7 +38,7 @@ impl fmt::Display for Client {
             Self::Local { uid } => write!(out, "user {uid}"),
             Self::Remote(IpAddr::V6(network)) => write!(out, "{network}/64"),
             Self::Remote(address) => write!(out, "{address}"),
-            Self::Nobody => out.write_str("nobody"),
+            Self::Nobody => out.write_str("an unknown client"),
         }
     }
 }

@@ -1,4 +1,4 @@
-//! Token buckets over monotonic time: how often somebody may do something.
+//! Token buckets over monotonic time: how often a peer may do something.
 
 use std::collections::BTreeMap;
 use std::time::Duration;
@@ -45,7 +45,7 @@ impl Bucket {
         if self.tokens >= 0.0 {
             return Duration::ZERO;
         }
-        // Whoever allows nothing a second is asked again after as long as one a second would take.
+        // At a rate of zero the caller waits as long as it would at one token a second.
         let per_second = if self.per_second > 0.0 { self.per_second } else { 1.0 };
         Duration::from_secs_f64(-self.tokens / per_second)
     }
@@ -65,14 +65,14 @@ impl Bucket {
 /// A bucket for each of many, as long as they do anything: a full bucket is the same as none.
 #[derive(Debug)]
 pub struct Buckets<K> {
-    /// What everybody begins with.
+    /// What every key begins with.
     full: Bucket,
     held_max: usize,
     held: BTreeMap<K, Bucket>,
 }
 
 impl<K: Ord> Buckets<K> {
-    /// At most `held_max` of them are remembered; when all of those are in use, nobody else gets a token.
+    /// At most `held_max` of them are remembered; when all of those are in use, a new key gets no token.
     pub fn new(per_second: u32, burst: u32, held_max: usize) -> Self {
         Self::of(Bucket::new(per_second, burst, Duration::ZERO), held_max)
     }

@@ -1,13 +1,13 @@
-//! What a master notices of those who ask too much of it: counted for metrics, and told as events that name the offender.
+//! Requests that a master rejects for exceeding a limit: counted for metrics, and reported as events that name the offender.
 //!
 //! ```text
 //!   sessions, inbox, lanes, mesh, API ── refuse(reason), expire(queue) ──▶ counters ──▶ /metrics, by reason, no names
 //!                                     ── tell(kind, who, data) ─ limited ─▶ events ───▶ /v1/events, with the name
 //! ```
 //!
-//! **Invariants.** Counting costs one atomic addition and never fails. One offender is told once in [`TELL_AGAIN_AFTER`] for
-//! one kind of offence, with how often it was suppressed meanwhile, and all of them together no faster than
-//! [`TOLD_PER_SECOND`]: whoever floods a master cannot flood its event stream as well.
+//! **Invariants.** Counting costs one atomic addition and never fails. One offender is reported once in [`TELL_AGAIN_AFTER`] for
+//! one kind of violation, with how often it was suppressed meanwhile, and all of them together no faster than
+//! [`TOLD_PER_SECOND`]: a peer that floods a master cannot flood its event stream as well.
 //!
 //! **It refuses** names as labels of metrics, and to remember more than [`OFFENDERS_MAX`] offenders.
 
@@ -21,13 +21,13 @@ use std::sync::{Arc, Mutex, PoisonError};
 use std::time::Duration;
 use tokio::sync::broadcast;
 
-/// How long the same offence of the same offender is not told again.
+/// How long the same violation by the same offender is not reported again.
 const TELL_AGAIN_AFTER: Duration = Duration::from_secs(60);
 
-/// Offences told a second, over all offenders.
+/// Violations reported a second, over all offenders.
 const TOLD_PER_SECOND: u32 = 5;
 
-/// Offences that may be told at once.
+/// Violations that may be reported at once.
 const TOLD_BURST: u32 = 50;
 
 /// Offenders that are remembered. Further ones are told under the overall limit only.
@@ -145,7 +145,7 @@ impl Reason {
     }
 }
 
-/// Where work waited until nobody wanted it any more.
+/// Where work waited until its deadline had passed.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
 pub enum Queue {
     /// What minions sent, in front of the log.
@@ -195,7 +195,7 @@ pub struct RejectionLog {
 
 struct Reported {
     bucket: Bucket,
-    /// When an offence was last told, and how often it was suppressed since.
+    /// When a violation was last reported, and how often it was suppressed since.
     offenders: BTreeMap<(&'static str, String), (Duration, u64)>,
 }
 
@@ -289,7 +289,7 @@ impl RejectionLog {
                 fields.insert("suppressed".into(), json!(suppressed));
             }
         }
-        // Nobody watching is not an error.
+        // Having no subscriber is not an error.
         let _ = self.notices.send(Notice { tag: format!("saltern/notice/{kind}"), data });
     }
 }

@@ -1,8 +1,8 @@
-//! Places that many share in turn: a semaphore whose queue has a line for each client.
+//! A fair semaphore: each client waits in a queue of its own.
 //!
-//! **Invariants.** No more than `places` are taken at a time. Whoever waits is served round robin over the clients, first in,
-//! first out within one: somebody with a thousand requests waits behind itself, and everybody else for one turn. Waiting
-//! costs no place, and whoever stops waiting leaves its line.
+//! **Invariants.** No more than `places` are taken at a time. Waiters are served round robin over the clients, first in,
+//! first out within one: a client with a thousand requests waits behind itself, and every other client for one turn. Waiting
+//! costs no permit, and a cancelled waiter leaves its queue.
 
 use std::collections::{BTreeMap, VecDeque};
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
@@ -14,7 +14,7 @@ pub struct FairSemaphore<K: Ord + Clone>(Arc<Mutex<Waiters<K>>>);
 struct Waiters<K: Ord + Clone> {
     free: usize,
     lines: BTreeMap<K, VecDeque<oneshot::Sender<Permit<K>>>>,
-    /// Clients with a line, in the order of their turns.
+    /// Clients with a queue, in the order of their turns.
     order: VecDeque<K>,
     line_max: usize,
 }
@@ -73,7 +73,7 @@ impl<K: Ord + Clone> FairSemaphore<K> {
         self.0.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
-    /// Hands a place that became free to whoever is next.
+    /// Hands a released permit to the next waiter.
     fn leave(&self) {
         let mut waiters = self.lock();
         while let Some(client) = waiters.order.pop_front() {
@@ -135,7 +135,7 @@ mod tests {
     }
 
     #[tokio::test]
-    async fn a_line_is_bounded_and_whoever_leaves_it_costs_nothing() {
+    async fn a_queue_is_bounded_and_a_cancelled_waiter_costs_nothing() {
         let turns = FairSemaphore::new(1, 2);
         let held = turns.enter("a").await.expect("free");
         let mut waiting: Vec<_> = (0..2).map(|_| Box::pin(turns.enter("a"))).collect();

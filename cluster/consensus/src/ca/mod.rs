@@ -3,15 +3,15 @@
 //! ```text
 //!   something is to be signed ─▶ each signer works out the bytes from its own truth ─▶ one signature        (signing)
 //!   the voters change ─▶ each new holder asks each dealer for its part ─▶ its share is on its disk            (sharing)
-//!   a new directory   ─▶ decided on: Plan ─▶ signed ─▶ in place: Directory                                    (directory)
+//!   a new directory   ─▶ decided on: Plan ─▶ signed ─▶ in place: Directory                                    (saltern_members)
 //! ```
 //!
-//! The key is shared out among the voters ([`saltern_wire::crypto::threshold`]). Whole it stands in one file, the root key, which
+//! The key is shared out among the voters ([`saltern_wire::crypto::threshold`]). It is whole only in one file, the root key, which
 //! `init` writes for the safe, and with the only master of a cluster of one.
 //!
 //! **Invariants.** A master signs what the log has decided, never bytes that it is sent: one that was broken into gets a signature
 //! for nothing that the others did not take into the truth. Before it signs, it makes sure that it knows everything that was
-//! acknowledged anywhere. The disks of fewer masters than a majority sign nothing, whether or not those masters are still ones.
+//! acknowledged anywhere. The disks of fewer masters than a majority sign nothing, whether or not those masters are still members.
 
 pub mod root_key;
 pub mod sharing;

@@ -61,7 +61,7 @@ pub enum RootKeyError {
         found: usize,
     },
     /// It is none.
-    #[error("this is no root key that `saltern-master init` wrote: {0}")]
+    #[error("this is not a root key that `saltern-master init` wrote: {0}")]
     Malformed(String),
     /// The passphrase is another one, or the bytes were changed.
     #[error("the root key does not open: the passphrase is wrong, or the file was changed")]

@@ -1,10 +1,10 @@
-//! Brings the shares of the CA's key to those who vote.
+//! Deals shares of the CA's key to the voters.
 //!
 //! ```text
 //!   leader ─ Share { dealers, holders } is committed
 //!          ─ FormShare ─▶ each new holder ─ DealPart ─▶ each dealer      its part, over mutual TLS
 //!                                         ─ adds up, keeps its share on disk ─▶ its public half
-//!          ─ Shared { holders } is committed ─▶ everybody erases older shares
+//!          ─ Shared { holders } is committed ─▶ every master erases older shares
 //! ```
 //!
 //! **Invariants.** Who deals to whom is read in the log, not in a message. Before a sharing is in force, as many of its holders as
@@ -75,7 +75,7 @@ pub async fn share_among(truth: &Truth, voters: &BTreeSet<MasterId>) -> Result<(
     let need = usize::from(held.threshold);
     let mut dealers: Vec<MasterId> = held.shares.iter().map(|(holder, _)| *holder).collect();
     dealers.retain(|holder| reachable.contains(holder) && !lost.contains(holder));
-    // Those who stay first: whoever leaves may be gone in a moment.
+    // Prefer dealers that stay: a leaving master may be gone in a moment.
     dealers.sort_by_key(|dealer| (!wanted.contains(dealer), *dealer));
     dealers.truncate(need);
     if dealers.len() < need {
@@ -86,7 +86,7 @@ pub async fn share_among(truth: &Truth, voters: &BTreeSet<MasterId>) -> Result<(
         let sharing = custody(truth)?.sharing;
         Ok(sharing.filter(|sharing| sharing.dealers == dealers && sharing.holders == holders))
     };
-    // One that was cut short goes on: whoever has its share by now gives the same answer.
+    // An interrupted sharing is resumed: a holder that already has its share gives the same answer.
     if under_way()?.is_none() {
         propose(truth, SecretCommand::Share { dealers: dealers.clone(), holders: holders.clone() }).await?;
     }
@@ -213,7 +213,7 @@ mod tests {
     }
 
     #[test]
-    fn shares_follow_those_who_vote_and_wait_for_nobody_who_is_away() {
+    fn shares_follow_the_voters_and_wait_for_no_absent_master() {
         let shares = [1, 2].map(|id| (MasterId(id), PublicKey([0; 32]))).to_vec();
         let held = Holders { number: 1, threshold: 2, shares };
         for (wanted, reachable, due) in [

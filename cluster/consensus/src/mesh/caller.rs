@@ -1,4 +1,4 @@
-//! Questions to one master over one channel: many at a time on one connection, dialled when first needed and dropped when it
+//! Calls to one master over one channel: many at a time on one connection, dialled when first needed and dropped when it
 //! is silent for as long as a call may take.
 
 use crate::mesh::message::{Channel, Numbered, Request, Response};
@@ -19,7 +19,7 @@ use tokio_util::sync::{CancellationToken, DropGuard};
 /// Questions that may wait to be sent on one connection. More means that the peer does not read.
 const QUEUE_MAX: usize = 4096;
 
-/// How long a silence gives a connection up: two round trips of the longest way that a profile bears, and some more.
+/// The silence after which a connection is dropped: two round trips at the highest latency that a profile allows, plus a margin.
 const SILENT_MS_MAX: u64 = 600;
 
 /// Asks one master over one channel.
@@ -29,7 +29,7 @@ pub struct Caller {
     slot: tokio::sync::Mutex<Slot>,
 }
 
-/// The connection, and the dialling of the next one. Dialling goes on while nobody waits for it: over a long way it takes
+/// The connection, and the dialling of the next one. Dialling goes on while no caller waits for it: over a slow link it takes
 /// longer than a heartbeat may, and would never come to an end if every heartbeat began it anew.
 #[derive(Default)]
 struct Slot {
@@ -84,7 +84,7 @@ impl Caller {
                 connection.forget(number);
                 // Nothing at all came back in the time of a whole call: frozen, or cut off without a reset. TCP would go on
                 // for minutes; a new connection finds out at once when the peer is back. One short call says nothing,
-                // because the way may be longer than it.
+                // because the round trip may be longer than it.
                 if connection.heard.load(Ordering::Relaxed) == heard_before {
                     let waited = u64::try_from(within.as_millis()).unwrap_or(u64::MAX);
                     if connection.silent_ms.fetch_add(waited, Ordering::Relaxed).saturating_add(waited) >= SILENT_MS_MAX {
@@ -105,7 +105,7 @@ impl Caller {
         let place = mesh.place(self.channel);
         let dialling = slot.dialling.get_or_insert_with(|| {
             let (mesh, to, channel) = (Arc::clone(mesh), self.to, self.channel);
-            // It ends by itself, whether or not somebody still waits.
+            // It ends by itself, whether or not a caller still waits.
             place.spawn(async move { mesh.open(to, channel, within.max(DIAL_WITHIN)).await })
         });
         let dialled = dialling.await;
@@ -163,7 +163,7 @@ impl Connection {
         }
     }
 
-    /// Wakes everybody who waits; nobody waits from here on.
+    /// Wakes all waiting callers and refuses new ones.
     fn close(&self) {
         let mut waiting = self.waiting.lock().unwrap_or_else(PoisonError::into_inner);
         waiting.over = true;

@@ -1,4 +1,4 @@
-//! What is measured of the ways between masters. Pure: round trips come in, figures go out.
+//! Measured latencies between masters. Pure: round trips come in, figures go out.
 
 use saltern_wire::MasterId;
 use saltern_wire::api::RoundTrip;
@@ -7,16 +7,16 @@ use serde::{Deserialize, Serialize};
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
 
 /// Probes that figures are made of: four minutes of them, long enough for a rank of one in a hundred to mean something and
-/// short enough that a road which has changed is seen.
+/// short enough that a change of latency is seen.
 const SAMPLES_MAX: usize = 256;
 
 /// Probes without which nothing is concluded: a fresh process or a busy start says little about a distance.
 pub const SAMPLES_MIN: u32 = 20;
 
-/// Probes below which a way is new.
+/// Probes below which a link is new.
 const SAMPLES_NEW: usize = 5;
 
-/// What one master measured of the way to another.
+/// What one master measured of the link to another.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Latency {
     /// To whom.
@@ -27,7 +27,7 @@ pub struct Latency {
     pub reachable: bool,
 }
 
-/// Every way that one master knows: its own, measured, and what the others say of theirs.
+/// Every latency that one master knows: its own, measured, and what the others say of theirs.
 #[derive(Debug, Clone, Default)]
 pub struct Latencies {
     own: BTreeMap<MasterId, Samples>,
@@ -85,26 +85,26 @@ impl Latencies {
         self.told.retain(|id, _| masters.contains(id));
     }
 
-    /// This master's own ways, for the others.
+    /// This master's own latencies, for the others.
     pub fn own(&self) -> Vec<Latency> {
-        let way = |(to, samples): (&MasterId, &Samples)| {
+        let link = |(to, samples): (&MasterId, &Samples)| {
             Some(Latency { to: *to, round_trip: samples.figures()?, reachable: samples.reachable })
         };
-        self.own.iter().filter_map(way).collect()
+        self.own.iter().filter_map(link).collect()
     }
 
-    /// Whether the way to `to` was never looked at, or is open and hardly measured.
+    /// Whether the link to `to` was never looked at, or is open and hardly measured.
     pub fn is_new(&self, to: MasterId) -> bool {
         let few = |samples: &Samples| samples.reachable && samples.round_trips_us.len() < SAMPLES_NEW;
         self.own.get(&to).is_none_or(few)
     }
 
-    /// What this master measured of the way to `to`.
+    /// What this master measured of the link to `to`.
     pub fn to(&self, to: MasterId) -> Option<RoundTrip> {
         self.own.get(&to)?.figures()
     }
 
-    /// What `from` says of its ways.
+    /// What `from` says of its latencies.
     pub fn of(&self, from: MasterId) -> &[Latency] {
         self.told.get(&from).map_or(&[], |told| told.latencies.as_slice())
     }
@@ -114,24 +114,24 @@ impl Latencies {
         self.told.get(&from)?.runs
     }
 
-    /// Every known way as `self_id` sees the world, by pair. Where both ends have measured, the slower figure counts,
+    /// Every known latency as `self_id` sees the world, by pair. Where both ends have measured, the slower figure counts,
     /// unless only the other one has enough samples: a master that has just restarted must not hide what its peer knows.
     pub fn pairs(&self, self_id: MasterId) -> BTreeMap<(MasterId, MasterId), RoundTrip> {
-        let own = self.own().into_iter().map(|way| (self_id, way));
-        let told = self.told.iter().flat_map(|(from, told)| told.latencies.iter().map(|way| (*from, *way)));
+        let own = self.own().into_iter().map(|link| (self_id, link));
+        let told = self.told.iter().flat_map(|(from, told)| told.latencies.iter().map(|link| (*from, *link)));
         let mut pairs: BTreeMap<(MasterId, MasterId), RoundTrip> = BTreeMap::new();
-        for (from, way) in own.chain(told) {
-            let pair = pair(from, way.to);
+        for (from, link) in own.chain(told) {
+            let pair = pair(from, link.to);
             let rank = |round_trip: &RoundTrip| (round_trip.count >= SAMPLES_MIN, round_trip.p50_us);
-            if pairs.get(&pair).is_none_or(|held| rank(held) < rank(&way.round_trip)) {
-                pairs.insert(pair, way.round_trip);
+            if pairs.get(&pair).is_none_or(|held| rank(held) < rank(&link.round_trip)) {
+                pairs.insert(pair, link.round_trip);
             }
         }
         pairs
     }
 }
 
-/// A pair is the same whoever is named first.
+/// A pair is the same whichever master is named first.
 pub fn pair(one: MasterId, other: MasterId) -> (MasterId, MasterId) {
     if one <= other { (one, other) } else { (other, one) }
 }
@@ -149,8 +149,8 @@ mod tests {
         let (own, peer) = (MasterId(1), MasterId(2));
         let mut latencies = Latencies::default();
         (0..=SAMPLES_MIN).for_each(|_| latencies.handle_round_trip(peer, Some(100)));
-        let way = Latency { to: own, round_trip: RoundTrip { p50_us: 101, p99_us: 101, count: 3 }, reachable: true };
-        latencies.told.insert(peer, PeerReport { latencies: vec![way], runs: None });
+        let link = Latency { to: own, round_trip: RoundTrip { p50_us: 101, p99_us: 101, count: 3 }, reachable: true };
+        latencies.told.insert(peer, PeerReport { latencies: vec![link], runs: None });
         assert_eq!(latencies.pairs(own)[&(own, peer)].count, SAMPLES_MIN);
     }
 
@@ -161,7 +161,7 @@ mod tests {
             round_trips_us.iter().for_each(|us| latencies.handle_round_trip(FAR, Some(*us)));
             latencies.to(FAR).expect("measured").p99_us
         };
-        assert_eq!(p99_after(&[0, 668_000, 100, 100]), 668_000, "of three, nobody knows which one is the hiccup");
+        assert_eq!(p99_after(&[0, 668_000, 100, 100]), 668_000, "of three, it is not known which one is the hiccup");
         assert_eq!(p99_after(&[100; 20]), 100);
         assert_eq!(p99_after(&[700_000]), 668_000);
     }
@@ -174,7 +174,7 @@ mod tests {
         (1..=100).for_each(|us| latencies.handle_round_trip(FAR, Some(us)));
         assert_eq!(latencies.to(FAR), Some(RoundTrip { p50_us: 50, p99_us: 99, count: 100 }));
         (0..SAMPLES_MAX).for_each(|_| latencies.handle_round_trip(FAR, Some(7)));
-        assert_eq!(latencies.to(FAR).map(|way| (way.p50_us, way.p99_us)), Some((7, 7)), "the road has changed");
+        assert_eq!(latencies.to(FAR).map(|link| (link.p50_us, link.p99_us)), Some((7, 7)), "the latency has changed");
         latencies.handle_round_trip(FAR, None);
         assert!(
             !latencies.own()[0].reachable && latencies.own()[0].round_trip.p50_us == 7,
@@ -183,7 +183,7 @@ mod tests {
     }
 
     #[test]
-    fn a_pair_has_one_figure_whoever_measured_it() {
+    fn a_pair_has_one_figure_whichever_end_measured_it() {
         let told =
             |to, p50_us| Latency { to, round_trip: RoundTrip { p50_us, p99_us: p50_us, count: 20 }, reachable: true };
         let mut latencies = Latencies::default();

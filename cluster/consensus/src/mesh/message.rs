@@ -106,7 +106,7 @@ pub enum Request {
     },
     /// Asks the leader to hand leadership over. Replied by [`Response::HandingOver`].
     HandOver {
-        /// To whom; the leader chooses if nobody is named.
+        /// To whom; the leader chooses if no master is named.
         to: Option<MasterId>,
     },
     /// Keep this state secret: it is about to be in force. Asked by the leader; replied by [`Response::Done`] once on disk.
@@ -252,7 +252,7 @@ pub enum Response {
         /// The hash of its state at some of its newest entries: entry and hash, oldest first.
         #[serde(default)]
         checks: Vec<(u64, u64)>,
-        /// What it measured of its ways to the other masters.
+        /// What it measured of its links to the other masters.
         #[serde(default)]
         latencies: Vec<Latency>,
         /// The profile that it runs with; absent if it has a timing of its own.
@@ -271,7 +271,7 @@ pub enum Response {
     Rejoined(Result<Granted, Failure>),
     /// Whether the cluster counts on what the master in question holds; `None` if there is no leader to say so.
     Known(Option<bool>),
-    /// Who is going to lead, or why nobody else can.
+    /// Who is going to lead, or why no other master can.
     HandingOver(Result<MasterId, String>),
     /// The state secret in force and its number; `None` if the answering master does not hold it, or does not give it.
     StateSecret(Option<(u64, Hidden)>),

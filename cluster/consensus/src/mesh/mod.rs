@@ -33,7 +33,7 @@ use std::time::Duration;
 use tokio::runtime::Handle;
 
 /// How long dialling may take at least. TCP's and TLS's handshakes are two round trips; the longest that a profile bears are
-/// 250 ms each, and a processor's share comes on top. Longer would be felt when a road that was cut is whole again.
+/// 250 ms each, and a processor's share comes on top. Longer would be felt when a link that was cut comes back.
 pub const DIAL_WITHIN: Duration = Duration::from_millis(700);
 
 /// How masters reach each other: TLS over TCP in production, simulated TCP in the simulation.
@@ -76,7 +76,7 @@ pub enum MeshError {
     },
 }
 
-/// Where the tasks of connections run, if not where somebody first asked over them.
+/// Where the tasks of connections run, if not on the runtime of their first caller.
 #[derive(Debug, Clone)]
 pub struct Places {
     /// Those of [`Channel::Control`].
@@ -96,7 +96,7 @@ pub struct Mesh {
 }
 
 impl Mesh {
-    /// A mesh that knows nobody yet.
+    /// A mesh that knows no peer yet.
     pub fn new(transport: Arc<dyn MeshTransport>) -> Arc<Self> {
         Self::at(transport, None)
     }
@@ -124,7 +124,7 @@ impl Mesh {
         let mut callers = self.callers.lock().unwrap_or_else(PoisonError::into_inner);
         callers.retain(|(id, _), _| fresh.get(id) == addresses.get(id));
         let before = std::mem::replace(&mut *addresses, fresh);
-        // Whoever left the directory may be a member of the group for a moment, whose share of the CA's key is needed.
+        // A master that left the directory may stay in the group for a moment, and its share of the CA's key is needed.
         let gone = before.into_iter().filter(|(id, _)| !addresses.contains_key(id));
         self.members.lock().unwrap_or_else(PoisonError::into_inner).extend(gone);
     }

@@ -34,7 +34,7 @@ pub enum Unfit {
     Malformed,
 }
 
-/// Whoever answers the other masters.
+/// Answers the other masters.
 #[async_trait::async_trait]
 pub trait MeshService: Send + Sync + 'static {
     /// Whether links from `master` are served at all (it is in the directory).
@@ -127,7 +127,7 @@ async fn say_farewell(mut link: Link, word: Response) {
         let asked = saltern_wire::codec::decode_bounded::<Numbered<Request>>(&question, PEER_MESSAGE_BYTES_MAX).ok()?;
         let reply = Numbered { number: asked.number, deadline_ms: None, body: word };
         link.sender.send(saltern_wire::encode(&reply).into()).await.ok()?;
-        // Whoever reads it closes the link; closing it first might cost the answer.
+        // The peer closes the link once it has read this; closing it first might cost the answer.
         link.receiver.recv().await.ok().map(drop)
     };
     // Whether it hears is its own affair.
@@ -211,9 +211,9 @@ async fn answer_all(from: MasterId, link: Link, service: Arc<dyn MeshService>, o
                 Ok(Ok(permit)) => permit,
                 Ok(Err(_)) => return,
                 Err(_) => {
-                    // Nobody waits for the answer any more, and nothing was done: the asker may say so.
+                    // The caller's deadline has passed and nothing was done, so the caller may report a definite failure.
                     service.note_expired();
-                    let late = Response::Failed("it waited longer for its turn than anybody for the answer".into());
+                    let late = Response::Failed("the request was still queued when its deadline passed".into());
                     let late = Numbered { number, deadline_ms: None, body: late };
                     let _ = replies.try_send(saltern_wire::encode(&late).into());
                     continue;

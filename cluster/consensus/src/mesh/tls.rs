@@ -1,7 +1,7 @@
 //! The mesh over TCP and mutual TLS 1.3, in length-delimited messages.
 //!
 //! Both sides show a certificate of the cluster CA, which names the master it was issued to; a dialler refuses an answer
-//! from anybody but the master it meant. Certificates: [`crate::pki`]. A master with an `interface` of its own dials from it.
+//! from any master but the one it meant. Certificates: [`crate::pki`]. A master with an `interface` of its own dials from it.
 
 use crate::admission::connections::{ConnectionLimiter, ConnectionLimits};
 use crate::mesh::{MeshListener, MeshTransport};
@@ -163,15 +163,15 @@ async fn handshake_all(
                 continue;
             }
         };
-        let Some(visitor) = limiter.enter(from.ip()) else { continue };
+        let Some(unproven) = limiter.enter(from.ip()) else { continue };
         let (mesh, accepted, failed) = (mesh.clone(), accepted.clone(), failed.clone());
         tokio::spawn(async move {
             let patience = Duration::from_millis(HANDSHAKE_TIMEOUT_MS);
             let shaken = tokio::select! {
                 shaken = tokio::time::timeout(patience, handshake(&mesh, stream, from)) => shaken,
-                () = visitor.cut() => return,
+                () = unproven.cut() => return,
             };
-            drop(visitor);
+            drop(unproven);
             match shaken {
                 Ok(Ok(link)) => {
                     let _ = accepted.send(link).await;

@@ -1,4 +1,4 @@
-//! What a master is and knows before it has spoken to anybody: the small files in its data folder.
+//! A master's identity, and what it knows before it reaches a peer: the small files in its data folder.
 //!
 //! | file | holds |
 //! |---|---|
@@ -10,7 +10,7 @@
 //! | `master.json` | everything public: cluster, id, name, endpoints, certificate, directory. Written last |
 //! | `directory.json` | the newest directory that this master has applied, for the day on which its tables cannot be read |
 //!
-//! **Invariant.** A folder without `master.json` belongs to nobody: whoever is killed half way through writing leaves a
+//! **Invariant.** A folder without `master.json` belongs to no master: a process that is killed half way through writing leaves a
 //! folder that counts as empty. With it, every file is there and fits the others, or [`Credentials::load`] says which does
 //! not. Files have mode 0600 and the folder 0700, which is the business of [`Disk`].
 
@@ -85,7 +85,7 @@ pub struct Credentials {
 /// Why a data folder gives no credentials.
 #[derive(Debug, thiserror::Error)]
 pub enum CredentialsError {
-    /// Nobody founded or joined here.
+    /// Neither `init` nor `join` has completed here.
     #[error("{folder} holds no master: run `saltern-master init` for a new cluster or `saltern-master join`")]
     Absent {
         /// The data folder.
@@ -172,7 +172,7 @@ impl Credentials {
         credentials.check().map_err(|(name, cause)| malformed(folder, name, cause))?;
         match credentials.kept_directory(disk, folder) {
             Ok(kept) => credentials.directory = kept.unwrap_or(credentials.directory),
-            Err(cause) => tracing::warn!(cause, "the kept directory of masters is passed over"),
+            Err(cause) => tracing::warn!(cause, "the saved directory of masters is ignored"),
         }
         Ok(credentials)
     }

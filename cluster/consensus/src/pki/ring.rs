@@ -10,9 +10,9 @@
 //! | `state.secrets` | every one, a line each: its number, then 64 hexadecimal digits; the newest last |
 //! | `ca.shares` | in the same form: the share of the CA's key, and the one that is about to replace it |
 //!
-//! **Invariants.** A secret is on disk before anybody hears that this master holds it. The one in force is never dropped. Older
-//! state secrets are kept, bounded: what was sealed before (a backup) can be opened, and keeping them gives nothing to whoever
-//! steals a disk that holds the newest. Older shares are not: whoever steals disks of several days must not gather a majority.
+//! **Invariants.** A secret is on disk before any peer hears that this master holds it. The one in force is never dropped. Older
+//! state secrets are kept, bounded: what was sealed before (a backup) can be opened, and keeping them gives nothing to a thief who
+//! steals a disk that holds the newest. Older shares are not: a thief who steals disks on different days must not gather a majority.
 
 use saltern_store::view::CertificateAuthority;
 use saltern_wire::crypto::seal::Sealer;
@@ -273,7 +273,7 @@ mod tests {
     }
 
     #[test]
-    fn whoever_is_killed_anywhere_finds_every_secret_again() {
+    fn a_master_killed_at_any_step_finds_every_secret_again() {
         let folder = tempfile::tempdir().expect("a folder");
         let disk: Arc<dyn Disk> = Arc::new(saltern_pubsub::disk::SystemDisk);
         disk.replace(&folder.path().join(SECRET_FILE), format!("{}\n", hex::encode([1; 32])).as_bytes())

@@ -131,7 +131,7 @@ async fn masters_under_another_ca_are_refused_by_both_sides() {
 }
 
 #[tokio::test]
-async fn nobody_enters_the_mesh_without_a_certificate() {
+async fn no_peer_enters_the_mesh_without_a_certificate() {
     let ours = credentials(&authority(1), 1);
     let mut client = tls::pinned_client(ours.ca_fingerprint()).expect("client");
     client.alpn_protocols = vec![tls::ALPN_MESH.to_vec()];
@@ -281,7 +281,7 @@ async fn strangers_who_say_nothing_keep_no_master_out() {
         silent.push(socket.connect(([127, 0, 0, 1], port).into()).await.expect("accepted by the kernel"));
     }
     let dialled = mesh_of(2);
-    // Whoever had to wait for a stranger would wait until that one's time is over.
+    // A master that had to wait behind a stranger would wait until the stranger's handshake times out.
     let strangers_time = std::time::Duration::from_millis(saltern_wire::limits::HANDSHAKE_TIMEOUT_MS);
     let both = async { tokio::join!(dialled.dial(MasterId(1), &address), listener.accept()) };
     let (dialled, accepted) = tokio::time::timeout(strangers_time, both).await.expect("in before a stranger left");

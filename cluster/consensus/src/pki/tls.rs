@@ -34,7 +34,7 @@ pub const ALPN_MESH: &[u8] = b"saltern-mesh/1";
 /// The API speaks HTTP/1.1 only: one connection carries one request, so the connection limit bounds the requests.
 pub const ALPN_API: &[u8] = b"http/1.1";
 
-/// Accepts other masters of the cluster, and nobody else. Which one it is: [`super::peer_master_id`].
+/// Accepts only other masters of the cluster. Which one it is: [`super::peer_master_id`].
 pub fn mesh_server(credentials: &Credentials) -> Result<ServerConfig, PkiError> {
     let provider = provider();
     let roots = roots(&credentials.ca_certificate)?;

@@ -1,15 +1,15 @@
-//! Proposals on their way into the core: what waits goes together.
+//! Batches proposals on their way into the Raft core.
 //!
 //! ```text
 //!   write ──▶ control ─┐  one batch: control first, up to a bound in bytes       landed, in order
-//!   write ──▶ bulk ────┴─▶ Gatherer ──▶ openraft ──▶ log, peers ──▶ applied ──▶ each waiter its own answer
+//!   write ──▶ bulk ────┴─▶ batcher ───▶ openraft ──▶ log, peers ──▶ applied ──▶ each waiter its own answer
 //!                             ▲            │ on this master's disk
 //!                             └────────────┘ only then the next batch
 //! ```
 //!
 //! The core takes what it is given at once: a thousand writers that come one by one are as many appends, messages to each peer
-//! and wake-ups of the thread that syncs. While a batch is synced here others gather, and cost one of each. Nobody waits for
-//! others to come: on an idle master a proposal goes at once. Commits are not waited for, so a long road to the majority holds
+//! and wake-ups of the thread that syncs. While a batch is synced here others gather, and cost one of each. No proposal waits for
+//! others to come: on an idle master a proposal goes at once. Commits are not waited for, so a slow link to the majority holds
 //! nothing up.
 //!
 //! **Invariants.** Every proposal stays an entry of its own. Each waiter is answered once; one that has gone before its
@@ -59,7 +59,7 @@ impl ProposalBatcher {
     pub(super) async fn write(&self, logged: Logged, bulk: bool) -> Result<Written, GroupError> {
         let (answer, answered) = oneshot::channel();
         let queue = if bulk { &self.bulk } else { &self.control };
-        let stopped = || GroupError::Stopped("nobody takes proposals any more".into());
+        let stopped = || GroupError::Stopped("the proposal batcher has stopped".into());
         queue.send(Waiting { logged, answer }).await.map_err(|_| stopped())?;
         answered.await.map_err(|_| stopped())?
     }
@@ -72,7 +72,7 @@ struct Queues {
 }
 
 impl Queues {
-    /// The next batch, as soon as there is anything; `None` once nobody can write any more.
+    /// The next batch, as soon as there is anything; `None` once every sender is dropped.
     async fn next(&mut self) -> Option<Vec<Waiting>> {
         let (mut batch, mut rest) = (Vec::new(), Vec::new());
         tokio::select! {
@@ -89,13 +89,13 @@ impl Queues {
             }
         }
         batch.append(&mut rest);
-        // Whoever has gone was told that nothing is known of it; nothing has to come of it.
+        // A caller that gave up was told that the outcome is unknown, so its proposal may be dropped.
         batch.retain(|waiting| !waiting.answer.is_closed());
         Some(batch)
     }
 }
 
-/// Hands over one batch after the other, until nobody can write any more.
+/// Hands over one batch after the other, until every sender is dropped.
 async fn run(raft: Raft, mut queues: Queues) {
     let mut landing = FuturesUnordered::new();
     let mut under_way: Option<oneshot::Receiver<()>> = None;
@@ -134,9 +134,9 @@ async fn synced(under_way: &mut Option<oneshot::Receiver<()>>) {
     }
 }
 
-/// Answers everyone of a batch, in order, as its entries are applied.
+/// Answers every waiter of a batch, in order, as its entries are applied.
 ///
-/// A core that stops says so once and ends the stream there, whoever else waits: the rest hear that nothing is known. The stream
+/// A core that stops says so once and ends the stream there, however many still wait: the rest hear that nothing is known. The stream
 /// is fused, since openraft's panics when it is asked again after its end.
 async fn land(
     results: BoxStream<'static, Result<WriteResult<Types>, Fatal<Types>>>,
@@ -158,7 +158,7 @@ async fn land(
             }
             Some(Err(fatal)) => Err(GroupError::Stopped(fatal.to_string())),
         };
-        // Whoever waited may have gone.
+        // The caller may have gone.
         let _ = answer.send(outcome);
     }
 }

@@ -1,8 +1,8 @@
 //! Keeps the log short by its bytes.
 //!
-//! openraft makes a snapshot every so many entries and purges behind it, leaving so many: an entry may have half a megabyte, so
-//! that neither bounds the disk. This does: a snapshot is due when the entries since the last one have so many bytes, and what
-//! stays below a snapshot has no more than so many.
+//! openraft snapshots and purges by numbers of entries. An entry may have half a megabyte, so that does not bound the disk.
+//! This module adds two limits in bytes: one on the entries since the last snapshot, which makes the next one due, and one on
+//! the entries that are kept below a snapshot.
 
 use super::group::{Group, GroupError};
 use saltern_store::StoreError;

@@ -1,4 +1,4 @@
-//! A running member of the Raft group, in our own nouns.
+//! A running member of the Raft group, behind an interface without openraft's types.
 
 use crate::mesh::Mesh;
 use crate::raft::batch::ProposalBatcher;
@@ -35,7 +35,7 @@ const LOG_COMPACT_BYTES: u64 = 256 * 1024 * 1024;
 /// Bytes that a snapshot leaves in the log at most: minutes of an ordinary load.
 const LOG_KEEP_BYTES: u64 = 64 * 1024 * 1024;
 
-/// Shortest wait for a change. Every write that the core refuses changes its metrics as well: whoever tries again on every
+/// Shortest wait for a change. Every write that the core refuses changes its metrics as well: a caller that retries on every
 /// change would never rest while there is no quorum.
 const REST: Duration = Duration::from_millis(2);
 
@@ -201,7 +201,7 @@ impl Group {
         self.batcher.write(Logged::new(proposal), bulk).await
     }
 
-    /// Waits until the loop that owns the group has answered; a question without a meaning, for whoever watches over it.
+    /// A no-op round trip through the Raft core, as a health check.
     pub async fn pulse(&self) -> Result<(), GroupError> {
         self.raft.with_raft_state(|_| ()).await.map_err(|error| GroupError::Stopped(error.to_string()))
     }
@@ -224,7 +224,7 @@ impl Group {
         added.map(drop).map_err(|error| GroupError::Membership(error.to_string()))
     }
 
-    /// Makes exactly `voters` vote, in one step; whoever voted before stays as a learner. Each new one must be a learner.
+    /// Makes exactly `voters` vote, in one step; any other former voter stays as a learner. Each new one must be a learner.
     pub async fn set_voters(&self, voters: BTreeSet<MasterId>) -> Result<(), GroupError> {
         let change = ChangeMembers::ReplaceAllVoters(voters.into_iter().map(|id| id.0).collect());
         let changed = self.raft.change_membership(change, true).await;
@@ -263,7 +263,7 @@ impl Group {
         self.raft.trigger().snapshot().await.map_err(|error| GroupError::Stopped(error.to_string()))
     }
 
-    /// Who leads now, in short: what every proposal and every ping asks, so it waits for nobody and nobody waits for it.
+    /// Who leads now, in short: every proposal and every ping asks this, so it takes no lock.
     pub fn leading(&self) -> Leading {
         self.metrics_view.leading()
     }
@@ -367,7 +367,7 @@ fn raft_config(config: &GroupConfig) -> Config {
         replication_lag_threshold: config.snapshot_entries * 2,
         max_payload_entries: 256,
         // A leader sends entries while it writes them. One that died in between and led on in its old term would give the
-        // same positions to other entries than its followers hold, and nobody could tell: it has to win a new term.
+        // same positions to other entries than its followers hold, and no member could tell: it has to win a new term.
         enable_leader_restore: Some(false),
         // The core waits where there is no room, and hears no heartbeat meanwhile. A word to the state is a few dozen bytes: the entries
         // stay in the log.

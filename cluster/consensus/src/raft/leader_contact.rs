@@ -1,4 +1,4 @@
-//! What this member hears of its leader: that it lives, and how far the truth was when it said so.
+//! What this member hears of its leader: that it lives, and what it had committed when it said so.
 //!
 //! ```text
 //!   heartbeat at t, "committed up to c" ──▶ (c, t) ──▶ applied ≥ c: this copy was current at t
@@ -23,7 +23,7 @@ const NOTES_MAX: usize = 64;
 
 /// When a leader was heard, in this process's monotonic time; zero if never.
 ///
-/// What is heard may be old: a frozen process reads what was sent to it before, and a road that was cut gives back what it
+/// What is heard may be old: a frozen process reads what was sent to it before, and a link that was cut delivers what it
 /// kept. Without a gap nothing is older than the silence that makes one.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
 pub struct Heard {
@@ -41,9 +41,9 @@ pub(super) struct Word {
     at: Duration,
 }
 
-/// Hears the leader. Told by the receiving side of Raft's messages, asked by every session.
+/// Tracks contact with the leader. Updated by the receiving side of Raft's messages, asked by every session.
 ///
-/// Whoever tells never waits for those who ask, except at the end of a gap.
+/// The writer never waits for readers, except at the end of a gap.
 pub struct LeaderContact {
     /// [`Heard::at`], in nanoseconds.
     at: AtomicU64,
@@ -56,7 +56,7 @@ pub struct LeaderContact {
 }
 
 impl LeaderContact {
-    /// Nobody was heard yet.
+    /// No leader was heard yet.
     pub(super) fn new(silence_max: Duration, clock: Arc<dyn Clock>) -> Self {
         Self { at: AtomicU64::new(0), since: watch::Sender::default(), told: Mutex::default(), silence_max, clock }
     }
@@ -69,14 +69,14 @@ impl LeaderContact {
     /// A leader is heard.
     pub(super) fn hear(&self, word: Word) {
         let now = self.clock.monotonic();
-        // A note that is dropped because somebody reads them makes the copy look older for a moment.
+        // A note that is dropped because a reader holds the lock makes the copy look older for a moment.
         let mut told = self.told.try_lock().ok();
         if self.is_gap(now) {
             let told = told.get_or_insert_with(|| self.told.lock().unwrap_or_else(PoisonError::into_inner));
             // Another stream may have ended it meanwhile.
             if self.is_gap(now) {
                 told.forget();
-                // Before the time: whoever sees this one takes nothing for fresh that was read before the gap.
+                // Before the time: a reader that sees the new time takes nothing for fresh that was read before the gap.
                 self.since.send_replace(now);
             }
         }
@@ -86,7 +86,7 @@ impl LeaderContact {
         }
     }
 
-    /// Whether whoever is heard at `now` was not heard for too long before.
+    /// Whether a message from a leader at `now` ends too long a silence.
     fn is_gap(&self, now: Duration) -> bool {
         let at = self.at();
         at.is_zero() || now.saturating_sub(at) >= self.silence_max
@@ -167,7 +167,7 @@ mod tests {
     #[test]
     fn a_copy_is_as_young_as_the_newest_words_that_it_has_applied() {
         let mut told = CommitNotes::default();
-        assert_eq!(told.current(7), None, "nobody said anything");
+        assert_eq!(told.current(7), None, "no leader was heard");
         told.note(10, at(100), APART);
         told.note(20, at(150), APART);
         told.note(30, at(200), APART);
@@ -213,17 +213,17 @@ mod tests {
     }
 
     #[tokio::test(start_paused = true)]
-    async fn a_silence_that_is_too_long_begins_anew_and_readers_hold_nobody_up() {
+    async fn a_silence_that_is_too_long_begins_anew_and_readers_do_not_block_the_writer() {
         let leader_contact = LeaderContact::new(at(100), Arc::new(SystemClock::new()));
         assert_eq!(leader_contact.heard(), Heard::default());
         tokio::time::sleep(at(10)).await;
         leader_contact.hear(leader_contact.word(Some(5)));
         tokio::time::sleep(at(60)).await;
-        let reader = leader_contact.told.lock().expect("nobody panicked");
+        let reader = leader_contact.told.lock().expect("no thread panicked");
         leader_contact.hear(leader_contact.word(Some(5)));
         drop(reader);
         assert_eq!(leader_contact.heard(), Heard { at: at(70), since: at(10) });
-        assert_eq!(leader_contact.current(5), Some(at(10)), "what nobody could note makes nothing younger");
+        assert_eq!(leader_contact.current(5), Some(at(10)), "a dropped note makes nothing younger");
         tokio::time::sleep(at(100)).await;
         leader_contact.hear(leader_contact.word(None));
         assert_eq!(leader_contact.heard(), Heard { at: at(170), since: at(170) });

@@ -62,7 +62,7 @@ fn read_packed<T: serde::Serialize + serde::de::DeserializeOwned>(bytes: Option<
 async fn synced(write: impl FnOnce(Done)) -> io::Result<()> {
     let (sender, receiver) = tokio::sync::oneshot::channel();
     write(Box::new(move |result| {
-        // Nobody waits any more: the core is stopping.
+        // The receiver may be gone: the core is stopping.
         let _ = sender.send(result);
     }));
     receiver.await.map_err(|_| fatal("the log stopped"))?
@@ -87,7 +87,7 @@ impl RaftLogReader<Types> for RaftLog {
                 return Ok(None);
             }
             let piece = log.read(start..end, Some(READ_BYTES_MAX))?;
-            // Whoever reads finds less than was asked for, and stops.
+            // The reader finds less than was asked for, and stops.
             let next = piece.last().map_or(end, |entry| entry.log_id.index() + 1);
             Ok::<_, io::Error>(Some((futures::stream::iter(piece.into_iter().map(Ok)), (log, next))))
         });

@@ -58,7 +58,7 @@ pub struct Machine {
     snapshots: Arc<Snapshots>,
     disk_work: DiskWork,
     space: Space,
-    /// Every applied entry with its effects, for whoever listens.
+    /// Every applied entry with its effects, for subscribers.
     effects: broadcast::Sender<Arc<AppliedEntry>>,
     /// Index of the newest applied entry.
     applied: watch::Sender<u64>,
@@ -109,7 +109,7 @@ impl Machine {
         let items = entries.iter().map(|entry| item(&self.state, entry)).collect::<io::Result<Vec<_>>>()?;
         let applied = self.state.apply(&items).map_err(io::Error::other)?;
         let Some(last) = applied.last().map(|entry| entry.index) else { return Ok(()) };
-        // Before anybody is answered: whoever wrote finds its write applied and need not wait for it.
+        // Before any answer is sent: a writer finds its write applied and need not wait for it.
         self.applied.send_replace(last);
         for ((entry, responder), applied) in entries.iter().zip(responders).zip(applied) {
             if let Some(responder) = responder {
@@ -117,20 +117,20 @@ impl Machine {
                 let answer = held.then(|| applied.applied.clone());
                 responder.send(Written { revision: Revision(applied.index), time: applied.time, applied: answer });
             }
-            // Nobody listening is fine: effects are hints.
+            // Having no subscriber is fine: effects are hints.
             let _ = self.effects.send(Arc::new(applied));
         }
         Ok(())
     }
 
-    /// Says that a job is open which nobody has committed. Only for who publishes too early on purpose.
+    /// Announces a job as open before it is committed. Only for the planted bug that publishes too early.
     pub(super) fn announce(&self, proposal: &Proposal) {
         let Command::Job(JobCommand::Open { job }) = &proposal.command else { return };
         let Ok(jid) = job.peek().map(|job| job.jid) else { return };
         let (revision, time) = (self.state.revision(), self.state.time());
         let effects = vec![Effect::JobOpened { job: job.clone(), jid }];
         let entry = AppliedEntry { index: revision.0, revision, time, applied: Ok(Reply::Done), effects };
-        // Nobody may be listening yet.
+        // There may be no subscriber yet.
         let _ = self.effects.send(Arc::new(entry));
     }
 
@@ -221,7 +221,7 @@ impl RaftStateMachine<Types> for Machine {
         self.applied.send_replace(self.state.applied_index());
         let (revision, time) = (self.state.revision(), self.state.time());
         let effects = vec![Effect::Replaced];
-        // Nobody may be listening yet.
+        // There may be no subscriber yet.
         let _ = self.effects.send(Arc::new(AppliedEntry {
             index: revision.0,
             revision,

@@ -1,6 +1,6 @@
-//! What the group's traffic is measured by: heartbeats, and snapshots on their way.
+//! Metrics of the group's traffic: heartbeats, and snapshots on their way.
 //!
-//! Heartbeats are what elections hang on: one that is not answered within three quarters of its interval is as good as lost.
+//! Elections depend on heartbeats: one that is not answered within three quarters of its interval is as good as lost.
 //! Whatever else a master does (a snapshot made, sent, received, installed) must not show here.
 
 use std::sync::atomic::{AtomicU64, Ordering};
@@ -10,7 +10,7 @@ use std::time::Duration;
 /// The longest heartbeat is that of this window and the one before it.
 const WINDOW: Duration = Duration::from_secs(30);
 
-/// Counts since the start. Shared by whoever sends and whoever receives.
+/// Counts since the start. Shared by the sending and the receiving side.
 #[derive(Debug, Default)]
 pub struct Meters {
     longest: Mutex<Longest>,

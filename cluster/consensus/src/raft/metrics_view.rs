@@ -1,9 +1,9 @@
-//! What the core says of itself, copied for those who ask: every proposal and every session's ping does.
+//! A copy of the Raft core's metrics, which every proposal and every session's ping reads.
 //!
-//! The core publishes behind a lock. Whoever reads there and has to wait for a core of the machine, lock in hand, holds up the group with
-//! everything that hangs on it. So one task of the group's own reads, and everybody else reads the copy, which has no lock.
+//! The core publishes its metrics behind a lock. A reader that is preempted while it holds that lock stalls the whole group.
+//! So one task on the group's runtime reads them, and all other tasks read the copy, which has no lock.
 //!
-//! **Invariants.** The copy is the core's word, a moment later. What only grows (the time of the last quorum) looks older for it, never
+//! **Invariants.** The copy lags the core by a moment. What only grows (the time of the last quorum) looks older for it, never
 //! younger.
 
 use crate::raft::types::{Raft, Types};
@@ -103,7 +103,7 @@ impl Leading {
     pub(super) fn of(metrics: &Metrics) -> Self {
         let is_self = metrics.current_leader == Some(metrics.id) && metrics.state.is_leader();
         let mut sets = metrics.membership_config.membership().get_joint_config().iter();
-        // The only voter is its own majority at any time; nobody acknowledges its heartbeats, because it sends none.
+        // The only voter is its own majority at any time; no peer acknowledges its heartbeats, because it sends none.
         let alone = is_self && sets.all(|voters| voters.len() == 1 && voters.contains(&metrics.id));
         let acknowledged = metrics.last_quorum_acked.as_ref().map(|at| at.elapsed());
         let applied = metrics.last_applied.is_some_and(|last| last.committed_leader_id().term == metrics.current_term);

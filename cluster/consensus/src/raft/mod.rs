@@ -2,7 +2,7 @@
 //!
 //! ```text
 //!   truth ──propose──▶ Group ──▶ openraft core ──▶ log      (store::Log, group commit)
-//!                        ▲   gather   │      └───▶ machine  (store::State, one batch an apply)
+//!                        ▲   batch    │      └───▶ machine  (store::Tables, one batch an apply)
 //!                        │            ▼
 //!   other masters ◀── network / service: append streams, heartbeats and votes, snapshots
 //! ```
@@ -32,7 +32,7 @@ pub mod types;
 /// The target under which the library below writes its own log lines.
 pub const LOG_TARGET: &str = "openraft";
 
-/// An entry as it stands in the log, for whoever reads a log without running it.
+/// An entry as it stands in the log, for tools that read a log without running it.
 pub type StoredEntry = types::LogRecord;
 
 pub use group::{Group, GroupConfig, GroupError, LeaderState};

@@ -28,7 +28,7 @@ use std::io;
 use std::sync::{Arc, Mutex, PoisonError};
 use std::time::Duration;
 
-/// Appends that are on their way at one time. Enough to keep a 200 ms road busy with full messages.
+/// Appends that are on their way at one time. Enough to keep a 200 ms link busy with full messages.
 const APPENDS_IN_FLIGHT_MAX: usize = 64;
 
 /// Pause before an unreachable master is tried again.
@@ -63,7 +63,7 @@ impl RaftNetworkFactory<Types> for NetworkFactory {
         let to = MasterId(target);
         match node.addr.parse() {
             Ok(address) => self.mesh.learn_member(to, address),
-            Err(error) => tracing::warn!(%to, %error, "the group holds an address that is none"),
+            Err(error) => tracing::warn!(%to, %error, "the group holds an invalid address"),
         }
         let Self { mesh, machine, clock, meters } = self.clone();
         Network { to, mesh, machine, clock, meters, is_heartbeat: false, stream: Mutex::new(None) }
@@ -74,7 +74,7 @@ impl RaftNetworkFactory<Types> for NetworkFactory {
     }
 }
 
-/// The road to one other master.
+/// The link to one other master.
 pub struct Network {
     to: MasterId,
     mesh: Arc<Mesh>,
@@ -143,7 +143,7 @@ impl Network {
         let (mesh, to, clock, meters) =
             (Arc::clone(&self.mesh), self.to, Arc::clone(&self.clock), Arc::clone(&self.meters));
         let matching = rpc.prev_log_id.clone();
-        // Whoever gives it up does not end what measures it.
+        // A task of its own, so that the heartbeat is still measured if openraft cancels the call.
         let beat = tokio::spawn(async move {
             let sent = clock.monotonic();
             let answer = call(&mesh, to, RaftCall::Append(pack(&rpc)), interval * BEAT_INTERVALS).await;
@@ -209,8 +209,8 @@ impl RaftNetworkV2<Types> for Network {
                 let stream: BoxStream<'s, _> = Box::pin(pipeline(slot, input));
                 return Ok(stream);
             }
-            // openraft waits out its back-off inside the stream of requests, before the first: whoever dials without asking
-            // for one calls a master that refuses connections again and again without any pause.
+            // openraft waits out its back-off inside the stream of requests, before the first: dialling without waiting
+            // for one would call a master that refuses connections again and again without any pause.
             let Some(first) = input.next().await else {
                 let nothing: BoxStream<'s, _> = Box::pin(futures::stream::empty());
                 return Ok(nothing);
@@ -268,7 +268,7 @@ impl RaftNetworkV2<Types> for Network {
 
 /// Sends requests as they come, up to a bound, and yields their results in order. The connection is put back for the next
 /// stream unless it broke, or requests were still on their way when one was refused or the stream was given up: their results would
-/// answer nothing that anybody waits for.
+/// be taken for those of the next stream.
 fn pipeline<'s, S>(
     slot: &'s mut Option<Link>,
     input: S,

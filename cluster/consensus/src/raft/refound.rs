@@ -1,12 +1,12 @@
-//! A log and a state on which no core runs, for a master that is to carry them on alone.
+//! Prepares the log of a stopped master so that it continues as the only voter.
 //!
 //! ```text
 //!   … entries as they were │ the only voter: this master │ Refound: the new generation
-//!                          └──────── written together, under a term that nobody had ────────┘
+//!                          └──────── written together, under a new, higher term ────────────┘
 //! ```
 //!
 //! The next start of the core finds itself the only voter, wins an election of one, and with its first entry commits
-//! everything before it: also what the log held and nobody knows to have been committed.
+//! everything before it: also entries that the log held and that are not known to have been committed.
 //!
 //! **Invariants.** Nothing of the log is removed or rewritten; the two entries go through [`Log::append`] in one call, so that
 //! both are there after a crash or neither, and the durable mark knows of them. The term is above every one that this

@@ -127,12 +127,12 @@ impl RaftService {
     }
 
     /// Answers a heartbeat once the core has taken it. The core's own answer comes when all entries before it are on this disk: while
-    /// the disks of a majority are slow, nobody would seem to follow the leader any more, and it would lose its office for nothing.
+    /// the disks of a majority are slow, no follower would seem to follow the leader any more, and it would be deposed for nothing.
     async fn take_heartbeat(&self, rpc: AppendEntriesRequest<Types>) -> Result<AppendEntriesResponse<Types>, String> {
         let vote = rpc.vote.clone();
         let answer = self.raft.append_entries(rpc);
         let (tell, told) = oneshot::channel();
-        // If the disk was faster, nobody listens any more.
+        // If the disk was faster, the receiver is gone.
         let look = self.raft.external_request(move |state| {
             let _ = tell.send(*state.vote_ref() == vote);
         });

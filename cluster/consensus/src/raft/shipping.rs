@@ -1,4 +1,4 @@
-//! Sends a snapshot to one other master: what it has already does not travel again, and what travels does so at a pace.
+//! Sends a snapshot to one other master: only what that master lacks, at a limited rate.
 //!
 //! ```text
 //!   SnapshotBegin (its description) ─▶ what is missing ─▶ up to four files at a time, piece after piece ─▶ SnapshotFinish
@@ -32,7 +32,7 @@ const BEGIN_TIMEOUT: Duration = Duration::from_secs(60);
 /// How long installing a received snapshot may take.
 const INSTALL_TIMEOUT: Duration = Duration::from_secs(600);
 
-/// Files that travel at one time. Each has one piece on its way: together they fill a road of 100 ms with 40 MiB/s, and hold
+/// Files that travel at one time. Each has one piece on its way: together they fill a link of 100 ms with 40 MiB/s, and hold
 /// 8 MiB in memory at both ends.
 const FILES_AT_ONCE: usize = 4;
 
@@ -45,7 +45,7 @@ const PAUSE_MAX: Duration = Duration::from_secs(1);
 /// Why a snapshot did not arrive. It is sent again.
 #[derive(Debug, thiserror::Error)]
 pub(super) enum ShipError {
-    /// The road to the other master.
+    /// The link to the other master failed.
     #[error(transparent)]
     Mesh(#[from] MeshError),
     /// The other master says no.

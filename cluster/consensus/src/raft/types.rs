@@ -42,7 +42,7 @@ pub struct Logged(Arc<LoggedInner>);
 struct LoggedInner {
     bytes: Vec<u8>,
     proposal: OnceLock<Result<Arc<Proposal>, CodecError>>,
-    /// Told when the entry is on this master's disk, if somebody asked.
+    /// Told when the entry is on this master's disk, if a caller asked.
     synced: Mutex<Option<oneshot::Sender<()>>>,
 }
 
@@ -66,14 +66,14 @@ impl Logged {
         self.0.proposal.get_or_init(|| saltern_wire::decode(&self.0.bytes).map(Arc::new)).clone()
     }
 
-    /// Hears when the entry is on this master's disk; an error if it is dropped before. Whoever asks last hears.
+    /// Hears when the entry is on this master's disk; an error if it is dropped before. Only the latest caller hears.
     pub(super) fn mark(&self) -> oneshot::Receiver<()> {
         let (synced, hears) = oneshot::channel();
         *self.0.synced.lock().unwrap_or_else(PoisonError::into_inner) = Some(synced);
         hears
     }
 
-    /// Takes the mark, if there is one, to tell whoever made it.
+    /// Takes the mark, if there is one, to tell the caller that made it.
     pub(super) fn take_mark(&self) -> Option<oneshot::Sender<()>> {
         self.0.synced.lock().unwrap_or_else(PoisonError::into_inner).take()
     }

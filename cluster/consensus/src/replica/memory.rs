@@ -238,7 +238,7 @@ impl MemoryReplica {
         *quorum = Quorum { fresh, contact: fresh, stale_ms, ..quorum.clone() };
     }
 
-    /// This master wakes up: a majority can be asked, and nobody has been heard of yet.
+    /// This master wakes up: a majority can be asked, and no peer has been heard yet.
     pub fn wake(&self) {
         self.quorum.lock().expect("no test panics with it").contact = false;
     }
@@ -281,7 +281,7 @@ impl Replica for MemoryReplica {
     }
 
     async fn sign(&self, wanted: &Signable) -> Result<Signature, Unsigned> {
-        // Without a majority nobody signs, as with a real one.
+        // Without a majority nothing is signed, as with a real one.
         self.confirm(Duration::ZERO).await.map_err(|error| Unsigned(error.to_string()))?;
         Ok(ca().sign_message(&wanted.message(&self.state).map_err(Unsigned)?))
     }

@@ -25,7 +25,7 @@ pub trait Replica: Send + Sync + 'static {
     fn id(&self) -> MasterId;
     /// What is applied here.
     fn tables(&self) -> &Arc<Tables>;
-    /// Every entry as it is applied. Whoever lags repairs from the tables.
+    /// Every entry as it is applied. A subscriber that lags repairs from the tables.
     fn subscribe(&self) -> broadcast::Receiver<Arc<AppliedEntry>>;
     /// The newest applied entry.
     fn revision(&self) -> Revision;
@@ -48,7 +48,7 @@ pub trait Replica: Send + Sync + 'static {
         command: Command,
         request: Option<RequestId>,
     ) -> Result<Committed, ProposeError>;
-    /// The same, for somebody who waits for `within` and no longer.
+    /// The same, for a caller that waits for `within` and no longer.
     async fn propose_within(
         &self,
         lane: Lane,

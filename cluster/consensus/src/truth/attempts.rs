@@ -1,4 +1,4 @@
-//! One proposal on its way into the log: at the leader, whoever that is, again and again until its deadline.
+//! One proposal on its way into the log: sent to the current leader, and retried until its deadline.
 //!
 //! **Invariants.** What was never handed to a log is refused ([`ProposeError::NoQuorum`], [`ProposeError::Busy`]); what may be
 //! in one is *unknown*. A proposal whose deadline has passed is not handed to any log any more.
@@ -91,7 +91,7 @@ impl Attempts<'_> {
         let channel = if bulk { Channel::Bulk } else { Channel::Work };
         match inner.mesh.ask(leader, channel, &request, within).await {
             Ok(Response::Proposed(outcome)) => outcome,
-            // It was dropped before anybody looked at it.
+            // The leader dropped it unprocessed.
             Ok(Response::Failed(cause)) => {
                 tracing::debug!(%leader, cause, "the leader did not take a proposal");
                 Err(ProposeRefusal::NotLeader(None))

@@ -1,4 +1,4 @@
-//! ReadIndex for many at once: whoever wants to know that this master's copy is current asks here.
+//! Batched ReadIndex: confirms for many callers at once that this master's copy is current.
 //!
 //! **Invariants.** A question is answered by a ReadIndex that began after it was asked. What is asked while one is under way
 //! waits for the next, together: a herd costs a few round trips, not one each. Every question has its own deadline.
@@ -12,7 +12,7 @@ use std::sync::{Mutex, PoisonError};
 use std::time::Duration;
 use tokio::sync::{mpsc, oneshot};
 
-/// Questions that wait. More are refused: whoever asks so often is not read any faster.
+/// Questions that wait. More are refused: a longer queue would not be served any faster.
 const WAITING_MAX: usize = 8192;
 
 /// Questions that go together.
@@ -27,7 +27,7 @@ struct Question {
     answer: oneshot::Sender<Result<Revision, ProposeError>>,
 }
 
-/// The way to the duty that asks.
+/// The handle of the duty that asks.
 pub(super) struct Confirmations {
     questions: mpsc::Sender<Question>,
     waiting: Mutex<Option<mpsc::Receiver<Question>>>,
@@ -51,7 +51,7 @@ impl Truth {
         match tokio::time::timeout(within, answered).await {
             Ok(Ok(outcome)) => {
                 if outcome.is_ok() {
-                    // Whoever asked, everybody here knows it now.
+                    // The confirmation holds for every reader on this master, not only for this caller.
                     self.contact().handle_confirmed(asked);
                 }
                 outcome
@@ -61,7 +61,7 @@ impl Truth {
         }
     }
 
-    /// Answers whoever asks. A duty; it is started once.
+    /// Answers the queued questions. A duty; it is started once.
     pub async fn confirm_all(self) {
         let waiting = self.0.confirmations.waiting.lock().unwrap_or_else(PoisonError::into_inner).take();
         let Some(mut waiting) = waiting else {
@@ -90,7 +90,7 @@ impl Truth {
         let deadline = questions.iter().map(|question| question.deadline).max().unwrap_or(now);
         let outcome = self.ask_until(deadline).await;
         for question in questions {
-            // Whoever does not wait any more has told its caller so.
+            // A waiter that is gone has already reported its timeout.
             let _ = question.answer.send(outcome.clone());
         }
     }

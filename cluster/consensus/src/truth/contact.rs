@@ -44,7 +44,7 @@ pub(super) enum Sound {
 }
 
 impl Contact {
-    /// A master that starts at `now` and has heard of nobody.
+    /// A master that starts at `now` and has heard no peer yet.
     pub(super) fn new(now: Duration) -> Self {
         Self { confirmed: Duration::ZERO, current: now }
     }

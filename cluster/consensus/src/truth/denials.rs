@@ -1,4 +1,4 @@
-//! What callers are denied: found out before anything is written, and noted in the audit log, each sort with a bound of its own.
+//! Denied requests: detected before anything is written, and noted in the audit log, each kind under a rate limit of its own.
 
 use super::{Lane, Truth};
 use crate::admission::Client;
@@ -14,7 +14,7 @@ use std::time::Duration;
 /// Refusals of one operator that a master notes in the audit log at once; from then on, one in [`DENIAL_EVERY`].
 const DENIALS_BURST: u32 = 20;
 
-/// An entry stays for its time, however many there are: at this pace, whoever tries everything puts 1,440 a day there.
+/// An entry stays for its time, however many there are: at this pace, a caller that keeps trying puts 1,440 a day there.
 const DENIAL_EVERY: Duration = Duration::from_secs(60);
 
 /// Operators whose refusals are counted: as many as there may be tokens.
@@ -23,10 +23,10 @@ const OPERATORS_MAX: usize = 1024;
 /// Machines that one master notes at once because they were not let in as masters; from then on, one in [`STRANGER_EVERY`].
 const STRANGERS_BURST: u32 = 20;
 
-/// Anybody may ask to join: at this pace, strangers put 1,440 entries a day into the audit log through one master.
+/// Any machine may ask to join: at this pace, strangers put 1,440 entries a day into the audit log through one master.
 const STRANGER_EVERY: Duration = Duration::from_secs(60);
 
-/// How long the note of a refusal may take: whoever is refused waits for it.
+/// How long the note of a refusal may take: the refused caller waits for it.
 const DENIAL_WITHIN: Duration = Duration::from_secs(2);
 
 /// How often one master notes what it refused.
@@ -38,7 +38,7 @@ pub(super) struct Denials {
 
 /// Who was not let in as a master.
 pub enum RefusedJoiner {
-    /// A machine that may be anybody's.
+    /// An unauthenticated machine.
     Stranger(Client),
     /// One that was this master.
     Master(MasterId),
@@ -54,7 +54,7 @@ impl Denials {
 }
 
 impl Truth {
-    /// Puts what `actor` was denied into the audit log, unless that happens too often: whoever tries everything is not to fill it.
+    /// Puts what `actor` was denied into the audit log, unless that happens too often: a caller that keeps trying must not fill it.
     pub async fn note_denied(&self, actor: Actor, action: String, target: String, cause: String) {
         let now = self.0.clock.monotonic();
         if self.0.denials.lock().unwrap_or_else(PoisonError::into_inner).operators.take(actor.name.clone(), now) {
@@ -62,7 +62,7 @@ impl Truth {
         }
     }
 
-    /// Puts into the log of this master and into the audit log that somebody was not let in as the master `name`, unless that happens
+    /// Puts into the log of this master and into the audit log that a machine was not let in as the master `name`, unless that happens
     /// too often. A refusal that has its cause in this master says nothing about the joiner, and is not noted.
     pub async fn note_refused_joiner(&self, refused: RefusedJoiner, name: &str, failure: &Failure) {
         if !matches!(failure.code, FailureCode::Denied | FailureCode::Conflict | FailureCode::Invalid) {
@@ -88,7 +88,7 @@ impl Truth {
 
     async fn note_refusal(&self, actor: Actor, action: String, target: String, cause: String) {
         let note = Command::Audit(AuditCommand::Note { action, target, outcome: Some(cause) });
-        // It was refused in any case; that it is not noted is said by whoever looks for it in vain.
+        // If the audit write fails we only log it: the request was refused anyway.
         if let Err(error) = self.propose_as(Some(actor), Lane::Control, note, None, DENIAL_WITHIN).await {
             tracing::warn!(%error, "a refusal is not in the audit log");
         }

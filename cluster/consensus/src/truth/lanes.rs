@@ -6,7 +6,7 @@
 //! ```
 //!
 //! **Invariants.** Control never waits for bulk: no more than [`BULK_IN_FLIGHT_MAX`] bulk entries, each bounded in bytes, are in
-//! the log's way at one time. While the engine lets writes wait, bulk is refused as busy: minions keep what they have. What waits
+//! flight at one time. While the engine lets writes wait, bulk is refused as busy: minions keep what they have. What waits
 //! is bounded, and by its own deadline.
 
 use super::{Lane, Truth};
@@ -26,8 +26,8 @@ const CONTROL_IN_FLIGHT_MAX: usize = 2048;
 /// Bulk proposals that may wait for their turn; more are refused as busy.
 const BULK_WAITING_MAX: usize = 1024;
 
-/// Bulk proposals that one master has on their way to the leader at one time: as many as keep a long road busy. They have a
-/// connection of their own, and share the road with control.
+/// Bulk proposals that one master has on their way to the leader at one time: as many as keep a slow link busy. They have a
+/// connection of their own, and share the link with control.
 const BULK_FORWARDED_MAX: usize = 32;
 
 /// How long a look at the engines counts: they need a mutex of theirs for it.
@@ -81,7 +81,7 @@ impl Truth {
     }
 
     /// Whether writes to this master's log or tables wait until the engine has caught up. What waits behind them would wait
-    /// for as long as nobody knows; control, which is little, still goes.
+    /// for an unknown time; control, which is little, still goes.
     fn is_stalled(&self) -> bool {
         let now = self.0.clock.monotonic();
         let mut known = self.0.lanes.stalled.lock().unwrap_or_else(PoisonError::into_inner);

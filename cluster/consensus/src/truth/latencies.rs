@@ -1,4 +1,4 @@
-//! What this master knows of the ways between masters, and of the timing that each of them runs with.
+//! What this master knows of the latencies between masters, and of the timing that each of them runs with.
 
 use super::Truth;
 use crate::mesh::latency::Latencies;
@@ -6,7 +6,7 @@ use saltern_wire::profile::{Profile, Timing};
 use std::sync::{MutexGuard, PoisonError};
 
 impl Truth {
-    /// The ways between masters, as far as they are measured.
+    /// The latencies between masters, as far as they are measured.
     pub fn latencies(&self) -> MutexGuard<'_, Latencies> {
         self.0.latencies.lock().unwrap_or_else(PoisonError::into_inner)
     }

@@ -1,4 +1,4 @@
-//! What this master knows of its own place among the members, and that it has lost it.
+//! What this master knows of its own membership, and whether it was removed.
 
 use super::Truth;
 use crate::pki::Credentials;
@@ -47,7 +47,7 @@ impl Drop for UnderWay<'_> {
 }
 
 impl Truth {
-    /// Proposals of this master that somebody still waits for.
+    /// Proposals of this master that a caller still waits for.
     pub fn under_way(&self) -> usize {
         self.0.membership.under_way.load(Ordering::Relaxed)
     }

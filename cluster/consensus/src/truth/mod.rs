@@ -177,7 +177,7 @@ pub struct Probed {
     pub time: Option<LogicalTime>,
     /// The room on its disk.
     pub room: Option<DiskSpace>,
-    /// What it measured of its own ways.
+    /// What it measured of its own links.
     pub latencies: Vec<Latency>,
     /// The profile that it runs with.
     pub runs: Option<Profile>,
@@ -310,7 +310,7 @@ impl Truth {
         self.propose_within(lane, command, request, PROPOSE_TIMEOUT).await
     }
 
-    /// The same, for somebody who waits for `within` and no longer, nor longer than [`PROPOSE_TIMEOUT`]. Once that time is
+    /// The same, for a caller that waits for `within` and no longer, nor longer than [`PROPOSE_TIMEOUT`]. Once that time is
     /// over nothing is written any more; what may have been is unknown.
     pub async fn propose_within(
         &self,
@@ -523,7 +523,7 @@ impl Truth {
         stamper.estimate(now)
     }
 
-    /// Before its first stamp a leader whose time nobody has told hears a majority's clocks; bounded, so that a master whose
+    /// Before its first stamp a leader whose time has not been set hears a majority's clocks; bounded, so that a master whose
     /// peers cannot be probed goes on from what its disk says.
     async fn settle_clock(&self) {
         for _ in 0..CLOCK_SETTLE_POLLS {

@@ -1,4 +1,4 @@
-//! The room that decides over what a leader takes, looked at as often as it can change and not with every proposal.
+//! The disk space that decides which proposals a leader accepts: cached, not computed for every proposal.
 
 use super::Truth;
 use crate::mesh::message::ProposeRefusal;

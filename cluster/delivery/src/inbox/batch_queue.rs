@@ -1,15 +1,15 @@
-//! What waits for a place in the log, and when it goes: the pure half of the inbox.
+//! Queues items for the log and decides when a batch is proposed: the pure half of the inbox.
 //!
 //! There is no linger. While fewer than `eager_max` entries are under way, whatever waits goes into the next one at once; while
 //! fewer than `in_flight_max` are, it goes once it fills half an entry; otherwise it piles up and the next entry is the larger
 //! for it. So a lone return pays no delay, what trickles in does not become an entry each, and a burst pays one fsync for
 //! hundreds.
 //!
-//! Every sender has a line of its own, and lines are served in turn, [`QUANTUM_BYTES`] each (deficit round robin, Shreedhar
-//! and Varghese 1995): a minion that sends without end waits behind itself, not before everybody else.
+//! Every sender has a queue of its own, and queues are served in turn, [`QUANTUM_BYTES`] each (deficit round robin, Shreedhar
+//! and Varghese 1995): a minion that sends without end delays only itself.
 //!
-//! **Invariants.** First in, first out within a line. A batch is never empty and within both bounds, unless its one item alone
-//! is larger. While others wait, no line gets more than a quantum and one item ahead of them.
+//! **Invariants.** First in, first out within a queue. A batch is never empty and within both bounds, unless its one item alone
+//! is larger. While others wait, no queue gets more than a quantum and one item ahead of them.
 
 use std::collections::{BTreeMap, VecDeque};
 
@@ -53,7 +53,7 @@ struct Line<T> {
 }
 
 impl<T> BatchQueue<T> {
-    /// An empty pile.
+    /// An empty queue.
     pub fn new(bounds: Bounds) -> Self {
         Self { bounds, lines: BTreeMap::new(), turns: VecDeque::new(), given: false, len: 0, bytes: 0, in_flight: 0 }
     }
@@ -221,7 +221,7 @@ mod tests {
             batches.push(batch);
         }
         let first: Vec<_> = batches[0].iter().filter(|(sender, _)| *sender >= 10).collect();
-        assert_eq!(first.len(), 30, "everybody who sends little is in the first entry");
+        assert_eq!(first.len(), 30, "every minion that sends little is in the first entry");
         let all: usize = batches.iter().map(Vec::len).sum();
         assert_eq!(all, 100 + 10_000 + 30, "nothing is lost");
         // While both floods wait they get the same number of bytes, within an item.

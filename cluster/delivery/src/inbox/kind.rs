@@ -107,7 +107,7 @@ impl Kind for Deliveries {
         Command::Job(JobCommand::Deliver { accepted, returns })
     }
 
-    /// Called once a batch is committed, before anybody hears of it.
+    /// Called once a batch is committed, before any caller is answered.
     fn verdicts(reply: Reply, judged: &[bool]) -> Option<Vec<Delivered>> {
         let mut recorded = match reply {
             Reply::Recorded(verdicts) => {

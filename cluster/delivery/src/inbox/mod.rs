@@ -1,16 +1,16 @@
 //! Returns, acceptances and mine values on their way from all sessions into the log, in batches.
 //!
 //! ```text
-//!   sessions ── accept, record ──▶ room ──▶ Pile, a line a minion ──▶ one proposal for hundreds ──▶ each waiter its own verdict
-//!            ── report ──────────▶ room ──▶ unchanged: the stamp alone, the same way · changed: one proposal a minion
+//!   sessions ── accept, record ──▶ budget ──▶ BatchQueue, fair by minion ──▶ one proposal for hundreds ──▶ each waiter its own verdict
+//!            ── report ──────────▶ budget ──▶ unchanged: the stamp alone, the same way · changed: one proposal a minion
 //! ```
 //!
-//! * [`saltern_consensus::admission::budget`] bounds what all of them and each of them hold, [`batch_queue`] decides whose turn it is, [`kind`] says what is batched.
+//! * [`saltern_consensus::admission::budget`] bounds the bytes held, [`batch_queue`] decides the order, [`kind`] what is batched.
 //!
 //! **Invariants.** Every waiter is answered exactly once: with its own verdict if its entry was applied, with a refusal
 //! otherwise. A call whose deadline passes while all of it still waits is dropped before it is proposed and refused as busy;
 //! once part of it may be in a log its outcome is *unknown*. Every call here is harmless to repeat. If the truth refuses a
-//! batch of many, each item is proposed alone, so that one wrong item never stands for the others.
+//! batch of many, each item is proposed alone, so that one wrong item does not fail the others.
 //!
 //! **It refuses** to hold more than [`ROOM_BYTES`] of what minions sent: they keep it on their disks and come back.
 
@@ -46,7 +46,7 @@ use tokio_util::task::TaskTracker;
 /// the log takes in a second.
 pub const ROOM_BYTES: usize = 64 * 1024 * 1024;
 
-/// Items on the way to a pile, which takes all that comes: what they weigh is bounded by [`ROOM_BYTES`].
+/// Items on their way to a batch queue, which accepts all of them: their size is bounded by [`ROOM_BYTES`].
 const QUEUE_MAX: usize = 16 * 1024;
 
 /// Most entries under way at one time: enough to keep the log's fsyncs and one round trip busy, few enough for batches to
@@ -63,7 +63,7 @@ const ITEM_OVERHEAD_BYTES: usize = 128;
 /// When a minion may come back to a full inbox, in milliseconds.
 const RETRY_AFTER_MS: u64 = 250;
 
-/// When a minion may come back to a cluster whose disks run out of room, in milliseconds: somebody has to make some first.
+/// When a minion may come back to a cluster whose disks run out of room, in milliseconds: an operator has to free some first.
 const NO_ROOM_RETRY_AFTER_MS: u64 = 5_000;
 /// Times that a mine value is looked at again because another master wrote it meanwhile.
 const AFFIRM_ATTEMPTS: u32 = 3;
@@ -254,7 +254,7 @@ impl Inbox {
     }
 }
 
-/// Nobody waits any more, and nothing was written.
+/// The refusal for a call whose deadline passed before anything was written.
 pub fn late(rejections: &RejectionLog) -> Refusal {
     rejections.expire(Queue::Inbox);
     Refusal::Busy { retry_after_ms: RETRY_AFTER_MS }
@@ -279,8 +279,8 @@ fn weight_of(report: &MineReport) -> usize {
     report.function.len() + value + ITEM_OVERHEAD_BYTES
 }
 
-/// Whether a call is still waited for, or some of it may be in a log: one of the two, whoever is first. Whoever waits gives
-/// up when it is dropped: the work of a session that is over is not done.
+/// Either the caller gives up first or the batcher takes an item first, never both. Dropping the caller gives up, so the work of a
+/// session that has ended is not done.
 struct Claim(Arc<AtomicU8>);
 
 const WAITING: u8 = 0;
@@ -296,7 +296,7 @@ impl Claim {
         SharedClaim(Arc::clone(&self.0))
     }
 
-    /// Nobody waits any more; false if some of it may be in a log.
+    /// The caller stops waiting; false if part of the call may be in a log.
     fn give_up(&self) -> bool {
         self.0.compare_exchange(WAITING, GIVEN_UP, Ordering::AcqRel, Ordering::Acquire).is_ok()
     }
@@ -312,7 +312,7 @@ impl Drop for Claim {
 struct SharedClaim(Arc<AtomicU8>);
 
 impl SharedClaim {
-    /// It is about to be proposed; false if nobody waits for it.
+    /// It is about to be proposed; false if the caller has given up.
     fn take(&self) -> bool {
         let taken = self.0.compare_exchange(WAITING, TAKEN, Ordering::AcqRel, Ordering::Acquire);
         taken.is_ok() || taken == Err(TAKEN)
@@ -324,7 +324,7 @@ struct Waiting<K: Kind> {
     item: K::Item,
     asker: Asker,
     claim: SharedClaim,
-    /// Held until the item is settled, even if nobody waits for it any more.
+    /// Held until the item is settled, even if the caller has given up.
     _place: Arc<Reservation<u32>>,
     answer: oneshot::Sender<Result<(K::Verdict, Revision), Refusal>>,
 }
@@ -345,8 +345,8 @@ async fn run<K: Kind>(proposer: Proposer, mut queue: mpsc::Receiver<Waiting<K>>,
         tokio::select! {
             biased;
             () = cancel.cancelled() => return,
-            // First of all everybody gets into its line: turns are given to those who are in one. What comes is bounded by
-            // the room, and so by what lands.
+            // Enqueue new items first: only queued senders get a turn. This cannot starve the other branches: the budget bounds
+            // arrivals until batches complete.
             came = queue.recv_many(&mut fresh, QUEUE_MAX) => {
                 if came == 0 {
                     return;
@@ -374,7 +374,7 @@ impl Proposer {
     async fn carry<K: Kind>(&self, batch: Vec<Waiting<K>>) {
         let items: Vec<K::Item> = batch.iter().map(|waiting| waiting.item.clone()).collect();
         let alone = items.len() == 1;
-        // As long as the most patient one waits: what comes of it is everybody's.
+        // The latest deadline in the batch: all callers share the outcome.
         let deadline = batch.iter().map(|waiting| waiting.asker.deadline).max().unwrap_or_default();
         match self.propose::<K>(items, deadline).await {
             Ok((verdicts, revision)) => {

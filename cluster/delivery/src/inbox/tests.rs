@@ -1,4 +1,4 @@
-//! Everyone is answered once, with its own verdict, and entries keep their bounds, whatever comes in whatever order.
+//! Every caller is answered once, with its own verdict, and entries keep their bounds, whatever comes in whatever order.
 
 use super::*;
 use saltern_consensus::replica::memory::{CLUSTER, MemoryReplica, master_key};
@@ -79,7 +79,7 @@ impl Scene {
     }
 }
 
-/// Somebody who waits for as long as it takes.
+/// A caller that waits for as long as it takes.
 fn asker(ordinal: Ordinal) -> Asker {
     Asker { ordinal, deadline: Duration::MAX }
 }
@@ -265,7 +265,7 @@ async fn an_old_mine_value_never_takes_the_place_of_a_newer_one_that_was_reporte
 }
 
 #[tokio::test(start_paused = true)]
-async fn work_that_nobody_waits_for_any_more_is_not_proposed_and_is_refused_not_unknown() {
+async fn abandoned_work_is_not_proposed_and_is_refused_not_unknown() {
     let scene = scene();
     let ordinal = scene.enrol(1);
     let jobs: Vec<JobId> = (0..20).map(|number| scene.open(number, &[ordinal])).collect();

@@ -1,7 +1,7 @@
 //! Where each minion was, as this master noticed it since it started: a few steps for each, the newest kept.
 //!
-//! **It refuses** to be a record: it is made of presence, which is in memory and may miss what happens while nobody listens. Whoever
-//! needs to know keeps the event stream.
+//! **It refuses** to be a complete record: it is built from presence, which is in memory, and may miss changes. A client that needs a
+//! record stores the event stream.
 
 use super::{Change, Presence, Step};
 use saltern_consensus::replica::Replica;
@@ -71,7 +71,7 @@ impl History {
                         steps.forget(|minion| state.ordinal_of(minion).is_some());
                     }
                 }
-                // What was missed stands in nobody's history; what comes next does.
+                // Missed changes are absent from the history; later ones are recorded.
                 Err(RecvError::Lagged(_)) => {}
                 Err(RecvError::Closed) => return,
             }

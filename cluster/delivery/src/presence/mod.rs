@@ -1,4 +1,4 @@
-//! Who is attached where: in memory, shared between the masters in batched deltas, never in Raft.
+//! Which minion is attached where: in memory, shared between the masters in batched deltas, never in Raft.
 //!
 //! ```text
 //!   sessions ── attach, detach ──▶ Table ── PresenceUpdate ──▶ PeerChannel ──▶ every other master
@@ -8,7 +8,7 @@
 //! [`table`] decides, this file locks it for the length of one decision and carries its messages. What it says is as good
 //! as the last message of each master, so every answer goes with its [`Coverage`].
 //!
-//! **It refuses** to be a fact: nothing that must be right is derived from presence, only what people are told.
+//! **It refuses** to be authoritative: presence informs operators, and nothing that must be correct is derived from it.
 
 pub mod history;
 pub mod table;
@@ -155,8 +155,7 @@ impl Presence {
         self.shared.wake.notify_one();
     }
 
-    /// A minion that is attached here measured a round trip to this master. Told to the others with whatever comes next: nobody
-    /// is woken for it.
+    /// Records the round trip that an attached minion measured to this master. Peers get it with the next update; it triggers none.
     pub fn note_round_trip(&self, minion: &MinionId, round_trip_us: u64) {
         self.lock().note_round_trip(minion, round_trip_us);
     }
@@ -266,7 +265,7 @@ impl Presence {
     fn tell_changes(&self) {
         let change = std::mem::take(&mut *self.shared.untold.lock().unwrap_or_else(PoisonError::into_inner));
         if !change.is_empty() {
-            // Nobody watching is not an error.
+            // Having no subscribers is not an error.
             let _ = self.shared.changes.send(change);
         }
     }

@@ -10,7 +10,7 @@
 //!
 //! **Invariants.** Nothing is published before it is applied here, and no job whose time to live is over. A revoked session
 //! is ended before the next fan-out key is drawn, and that key goes to the remaining ones only. Effects are for speed: when
-//! some were missed, the tables are read again, and the sweep offers what nobody has accepted.
+//! some were missed, the tables are read again, and the sweep offers each job to the minions that have not accepted it.
 //!
 //! **It refuses** to know what became of an offer: acceptance is in the truth.
 
@@ -206,7 +206,7 @@ impl Publishing {
         }
     }
 
-    /// A key changed: whoever must not stay leaves now, whoever may looks again.
+    /// A key changed: evicts its session if the key is no longer allowed, and otherwise has the session check it again.
     fn handle_key(&mut self, record: &KeyRecord, deleted: bool) {
         let standing = match record.state {
             _ if deleted => KeyStatus::Deleted,
@@ -224,7 +224,7 @@ impl Publishing {
     }
 
     fn handle_opened(&mut self, jid: JobId, signed: &Signed<Job>, opened: LogicalTime) {
-        // The truth may be ahead of this effect: whoever has accepted meanwhile, through another master, is left out.
+        // The truth may be ahead of this effect: a minion that has accepted meanwhile, through another master, is left out.
         let early = || signed.peek().ok().filter(|_| planted::is(Planted::FanOutBeforeCommit));
         let waiting = self.replica.tables().waiting_for(&jid).or_else(|| early().map(|job| job.targets.clone()));
         let Some(waiting) = waiting else { return };
@@ -245,7 +245,7 @@ impl Publishing {
         let route = route(roster.count_of(&waiting), roster.counts().accepted);
         let sent = route == Route::Fanout && self.publish(&Broadcast::Job(offer.clone()));
         let roster = self.sessions.roster();
-        // A frame reaches whoever has subscribed. Nobody else is looked up: there are thousands of them.
+        // A frame reaches all subscribers. Only minions that may not have subscribed yet also get an offer.
         let whom = if sent { waiting & roster.seated_since(now.saturating_sub(SUBSCRIBING)) } else { waiting };
         let message = Arc::new(ToMinion::Offer(offer));
         for (seat, send_queue) in roster.targeted(&whom) {
@@ -256,7 +256,7 @@ impl Publishing {
         fault_point!("publish.after");
     }
 
-    /// Minions whose turn in a rolling job has come. Never over the fan-out: everybody would hear it.
+    /// Minions whose turn in a rolling job has come. Never over the fan-out: every minion would receive it.
     fn handle_released(&mut self, jid: JobId, ordinals: &RoaringBitmap) {
         let Some(offers) = self.replica.tables().offers_of(&jid) else { return };
         let waiting = offers.groups.iter().fold(RoaringBitmap::new(), |all, (_, group)| all | group);
@@ -329,7 +329,7 @@ impl Publishing {
 
     fn sweep(&mut self) {
         let attached = self.sessions.roster().ordinals();
-        // Whoever came while too many did was not told of.
+        // Catches up on minions whose seating was not announced because the channel was full.
         for ordinal in &attached - &self.known {
             self.ledger.seat(Ordinal(ordinal));
         }

@@ -68,11 +68,11 @@ const UNIT_BYTES: usize = 32 * 1024;
 /// What a part of a return costs besides its body: it is a row of its own, however short. A session may bring 16,000 a second.
 const RETURN_COST_BYTES: usize = 4 * 1024;
 
-/// Units that a return costs whose job is not open. They are rare, from outboxes that were away for long, and anybody can make them
+/// Units that a return costs whose job is not open. They are rare, from outboxes that were away for long, and any minion can make them
 /// up: a session may bring 250 a second.
 const STRAY_UNITS: usize = 8;
 
-/// What returns cost besides, because nobody waits for them.
+/// The extra cost of returns whose job is not open.
 pub(crate) fn cost_of_strays(shared: &Shared, parts: &[ReturnPart]) -> u32 {
     let strays = shared.replica.tables().count_closed(parts.iter().map(|part| &part.jid));
     u32::try_from(strays * STRAY_UNITS).unwrap_or(u32::MAX)

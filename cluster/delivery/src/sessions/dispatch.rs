@@ -1,8 +1,7 @@
 //! Minions that an operator sends to another master: asked here, where they are attached.
 //!
-//! **Invariants.** A minion is asked to move and not sent away: it works through this master until it works through the other
-//! one, and stays here if it reaches none. What asks twice within a moment (a client that asks two masters, a message that is
-//! repeated) asks it once.
+//! **Invariants.** A minion is asked to move, not disconnected: it uses this master until it has switched to the other one, and stays
+//! if it reaches none. Duplicate requests within a moment (a client that asks two masters, a repeated message) reach it once.
 
 use super::Sessions;
 use super::roster::SessionId;

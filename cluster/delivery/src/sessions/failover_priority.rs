@@ -1,24 +1,24 @@
-//! Seats before returns: when another master dies, its minions that wait here change over first.
+//! Failover priority: when another master dies, standby sessions here are promoted before more returns are read.
 //!
-//! A thousand minions that change to this master at once, in the middle of a job to all, would each wait behind everybody's
-//! acceptances and returns at every step of their way, for seconds. Those lose nothing by waiting: they are in their minions'
-//! outboxes until they are committed. So while a rush lasts, whoever has brought one is not read further.
+//! If a thousand minions fail over to this master during a job to all, each step of their failover would wait for seconds behind the
+//! fleet's acceptances and returns. Those can wait: they stay in the minions' outboxes until they are committed. So while the priority
+//! lasts, a session that has sent one is not read further.
 //!
-//! **Invariants.** A rush ends when as many were seated as were told, and after [`PRIORITY_MAX`] at the latest: less than a minion
-//! waits for a pong. The next one begins no sooner than [`CALM`] after the last: a road that comes and goes, or a master that is
-//! suspected again and again, stops nobody's returns for more than a twentieth of the time.
+//! **Invariants.** The priority ends when as many minions are seated as were told to fail over, and after [`PRIORITY_MAX`] at the
+//! latest: less than a minion waits for a pong. It begins at most once per [`CALM`], so a flapping link or a repeatedly suspected
+//! master holds returns back for at most a twentieth of the time.
 
 use std::sync::{Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
 use tokio::sync::watch;
 
-/// How long a rush lasts at most. Like the pause of a session that asks too much, less than its minion waits for a pong.
+/// How long the priority lasts at most. Like the pause of a session that asks too much, less than its minion waits for a pong.
 const PRIORITY_MAX: Duration = Duration::from_secs(2);
 
-/// How long after the begin of one rush there is no other.
+/// Least time between the starts of two periods of priority.
 const CALM: Duration = Duration::from_secs(40);
 
-/// A rush for so few is none.
+/// With fewer moving minions than this, returns are not held back.
 const WORTH: usize = 50;
 
 #[derive(Debug, Default)]
@@ -74,7 +74,7 @@ impl FailoverPriority {
     /// Waits for the end of it.
     pub async fn over(&self) {
         let mut on = self.on.subscribe();
-        // The sender is this very value: it is there as long as somebody waits.
+        // `self` owns the sender, so it outlives every waiter.
         if tokio::time::timeout(PRIORITY_MAX, on.wait_for(|on| !on)).await.is_err() {
             self.on.send_if_modified(|on| std::mem::take(on));
         }
@@ -106,7 +106,7 @@ mod tests {
     }
 
     #[tokio::test(start_paused = true)]
-    async fn nobody_waits_longer_for_those_who_never_come() {
+    async fn the_priority_ends_even_if_minions_never_come() {
         let failover_priority = FailoverPriority::default();
         failover_priority.over().await;
         failover_priority.begin(1_000, Duration::ZERO);

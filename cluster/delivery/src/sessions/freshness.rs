@@ -1,4 +1,4 @@
-//! Proves to minions which directory of masters is the newest one: a majority signs that, for all who ask at one time together.
+//! Proves to minions which directory of masters is the newest: a majority signs once for a whole batch of requests.
 
 use saltern_consensus::pki::signer::Signable;
 use saltern_consensus::replica::Replica;
@@ -12,7 +12,7 @@ use tokio::sync::{mpsc, oneshot};
 const AGAIN_AFTER: Duration = Duration::from_millis(250);
 
 /// So many questions for one signature mean that a fleet is starting.
-const CROWD: usize = 8;
+const LARGE_BATCH: usize = 8;
 
 /// Pause after such a signature, in which more questions gather: each signature costs the masters as much as many handshakes.
 const GATHER: Duration = Duration::from_millis(250);
@@ -53,7 +53,7 @@ async fn answer_all(replica: Arc<dyn Replica>, mut waiting: mpsc::Receiver<Asked
                 asked.push(more);
             }
         }
-        // Whoever has left meanwhile asks another master.
+        // A minion that has left meanwhile asks another master.
         asked.retain(|(_, answer)| !answer.is_closed());
         if asked.is_empty() {
             continue;
@@ -61,14 +61,14 @@ async fn answer_all(replica: Arc<dyn Replica>, mut waiting: mpsc::Receiver<Asked
         let tree = NonceTree::new(&asked.iter().map(|(nonce, _)| *nonce).collect::<Vec<_>>());
         match sign(&*replica, &tree).await {
             Ok(newest) => {
-                let is_crowd = asked.len() >= CROWD;
+                let is_large = asked.len() >= LARGE_BATCH;
                 for (place, (_, answer)) in asked.drain(..).enumerate() {
                     let leaf = u32::try_from(place).unwrap_or(u32::MAX);
                     let proof = FreshnessProof { newest: newest.clone(), leaf, beside: tree.beside(place) };
                     // It may have left in this moment.
                     let _ = answer.send(proof);
                 }
-                if is_crowd {
+                if is_large {
                     tokio::time::sleep(GATHER).await;
                 }
             }

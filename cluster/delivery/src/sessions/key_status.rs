@@ -1,4 +1,4 @@
-//! What the truth thinks of a key that a handshake has proved.
+//! The status, in the truth, of the key that a handshake has proved.
 
 use saltern_wire::crypto::PublicKey;
 use saltern_wire::key::{KeyRecord, KeyState};

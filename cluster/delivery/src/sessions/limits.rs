@@ -1,4 +1,4 @@
-//! How much one minion, one stranger and one source of strangers may ask of a master.
+//! Rate limits per minion, per stranger (a minion whose key is not accepted) and per source of strangers.
 //!
 //! **Invariants.** What one of them is refused never depends on what another one does, with one exception: strangers share
 //! [`STRANGERS_PER_SECOND`], because each of them is an entry of the log, whatever name and address it comes under.
@@ -69,7 +69,7 @@ pub struct Limits {
 pub const PROOF_COST: u32 = 16;
 
 impl Limits {
-    /// Nobody has asked yet.
+    /// Starts with no requests counted.
     pub fn new(now: Duration) -> Self {
         Self {
             strangers: Bucket::new(STRANGERS_PER_SECOND, STRANGERS_BURST, now),

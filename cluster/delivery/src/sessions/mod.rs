@@ -1,29 +1,29 @@
-//! The minions attached to this master, from their handshake to their last word.
+//! The minions attached to this master, from their handshake to the end of their session.
 //!
 //! ```text
 //!   Listener ─▶ slot? ─▶ handshake (so many at a time) ─▶ Attach ─▶ session task ──▶ Roster, Presence
 //!                                                            │  ▲
-//!     publishing ── evict, recheck, offer, rekey ── mailbox ─┘  └─ standing, grant, offers, replies ─▶ minion
+//!     publishing ── evict, recheck, offer, rekey ─ SendQueue ┘  └─ key status, grant, offers, replies ─▶ minion
 //!     calls ──▶ Inbox, proposals, local reads
 //! ```
 //!
-//! * [`queue`] has those come later who are too many at once: [`slots`] says when, [`pace`] how many a second.
+//! * [`queue`] defers minions when too many attach at once: [`slots`] says until when, [`pace`] how many may attach per second.
 //! * [`freshness`] proves to minions that start which directory of masters is the newest.
 //! * [`session`] is one session: a reader that decides and a [`writer`] that drains a bounded queue.
 //! * [`clones`] notices two agents under one key.
 //! * [`standby`] sessions wait until their minion's own master is gone: [`promote`] tells them, [`moves`] counts who came.
-//! * [`dispatch`] sends those to another master whom an operator wants there.
-//! * [`roster`] knows them all; [`key_status`] is what the truth thinks of a key; [`calls`] answers questions; [`limits`] says
-//!   how much one of them may ask.
+//! * [`dispatch`] asks minions to move to another master at an operator's request.
+//! * [`roster`] holds all sessions; [`key_status`] looks up a key in the truth; [`calls`] answers requests; [`limits`] says
+//!   how much one minion may ask.
 //!
 //! **Invariants.** The identity of a session is what its handshake proved. Attaching writes nothing to the log unless the
 //! key is unknown or the minion is a new incarnation. A session begins after a majority has confirmed that what is applied
 //! here is the newest, if there is one; from then on publishing ends it as soon as its revocation is applied, before the
 //! fan-out gets its next key.
 //!
-//! Whoever asks too much is read more slowly, refused or sent away ([`limits`]), counted and named.
+//! A minion that asks too much is read more slowly, refused or sent away ([`limits`]), counted and named.
 //!
-//! **It refuses** whoever comes while this master has had no contact to a majority since its start, or none for longer
+//! **It refuses** new sessions while this master has had no contact to a majority since its start, or none for longer
 //! than the setting `auth_max_stale_seconds`: it could not know of a revocation.
 
 mod calls;
@@ -85,13 +85,13 @@ const HANDSHAKES_MAX: usize = 4200;
 const SESSIONS_MAX: u64 = 20_000;
 
 /// Sessions of minions whose key is not accepted: a rack or two that wait for an operator. Accepted minions have the rest to
-/// themselves, whoever else comes.
+/// themselves, however many strangers come.
 const STRANGER_SESSIONS_MAX: u64 = 4_000;
 
 /// Grains and incarnations proposed at one time: each is an entry of its own, of up to 256 KiB.
 const FACTS_IN_FLIGHT_MAX: usize = 8;
 
-/// Minions seated and not yet looked at by publishing. Whoever finds no place is found by its sweep.
+/// Minions seated and not yet looked at by publishing. Its sweep finds those that did not fit.
 const SEATED_MAX: usize = 4096;
 
 /// How long a majority may take to confirm what is applied here: two of the longest round trips, generously.
@@ -165,7 +165,7 @@ pub struct Shared {
     credentials: MasterCredentials,
     confirmations: mpsc::Sender<oneshot::Sender<()>>,
     contact: AtomicBool,
-    /// This master is about to end: nobody attaches any more.
+    /// This master is about to end: no minion attaches any more.
     closed: AtomicBool,
     next: AtomicU64,
     /// Minions that came from other masters.
@@ -283,12 +283,12 @@ impl Sessions {
         self.seated.lock().unwrap_or_else(PoisonError::into_inner).take()
     }
 
-    /// Remembers that this master has contact to a majority: without any since its start, nobody may attach.
+    /// Remembers that this master has contact to a majority: without any since its start, no minion may attach.
     pub fn note_contact(&self) {
         self.shared.contact.store(true, Ordering::Relaxed);
     }
 
-    /// Lets nobody attach any more: this master is about to end.
+    /// Refuses new sessions from now on: this master is about to end.
     pub fn close(&self) {
         self.shared.closed.store(true, Ordering::Relaxed);
     }
@@ -309,7 +309,7 @@ impl Sessions {
         }
     }
 
-    /// Holds every session against the truth: whoever must not stay is evicted before this returns, the others look again.
+    /// Checks every session against the truth: those no longer allowed are evicted before this returns, the others check again.
     pub fn verify_all(&self) {
         for session in self.shared.roster.list() {
             let key_status = match self.shared.key_status(&session.minion, &session.public_key) {
@@ -361,7 +361,7 @@ impl Shared {
         self.limits.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
-    /// Whether a minion may try to attach now. One that comes again and again takes its time from nobody else; strangers have
+    /// Whether a minion may try to attach now. One that keeps reconnecting delays no other minion; strangers have
     /// a part of the sessions, and never the accepted minions' part.
     fn admit(&self, served: &ServedSession, attach: &Attach, peer: &str) -> Result<(), &'static str> {
         let now = self.io.clock.monotonic();
@@ -394,7 +394,7 @@ impl Shared {
 
     /// Waits until whatever was acknowledged before is applied here, so that a decision about a key counts for every session
     /// that begins after it. A master without contact asks as well, for a shorter time: one that wakes up has none for a moment,
-    /// and a majority that it only has to ask. Where nobody answers, [`Shared::closed`] decides.
+    /// and a majority that it only has to ask. If no majority answers, [`Shared::closed`] decides.
     async fn confirm(&self) {
         if planted::is(Planted::AuthenticateFromStaleFollower) {
             return;
@@ -406,7 +406,7 @@ impl Shared {
         }
     }
 
-    /// Why nobody may attach now, for people; `None` if minions may.
+    /// Why minions may not attach now, as a message; `None` if they may.
     fn closed(&self) -> Option<String> {
         if self.closed.load(Ordering::Relaxed) {
             return Some("this master is about to end".into());
@@ -534,7 +534,7 @@ async fn open(shared: &Shared, link: Link) -> Result<Option<(ServedSession, Atta
         return Ok(None);
     }
     let (entropy, clock) = (shared.io.entropy.as_ref(), shared.io.clock.as_ref());
-    // Whoever was let in is worth some patience: to begin anew costs both sides more than to wait.
+    // An admitted minion gets a longer timeout: starting again costs both sides more than waiting.
     let served = caller.serve(&shared.credentials, entropy, clock, within * PATIENCE).await;
     let took = served.as_ref().ok().map(|served| {
         let key_status = shared.key_status(&served.minion, &served.public_key);

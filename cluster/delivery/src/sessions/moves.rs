@@ -1,4 +1,4 @@
-//! What is counted of minions that change masters.
+//! Counters of minions that change masters.
 
 use prometheus_client::metrics::histogram::Histogram;
 use saltern_wire::session::MoveReason;

@@ -1,4 +1,4 @@
-//! What waits in a session's queue, and what is said of it when it leaves.
+//! Outbound messages in a session's queue, and how they are completed when they are sent.
 //!
 //! **Invariant.** A message says how things are when it leaves, not when it was queued: between the two its minion may have
 //! read slowly, or this process may have been frozen. An offer whose time ran out meanwhile does not leave at all.

@@ -6,10 +6,10 @@
 //!          back in steps of a tenth
 //! ```
 //!
-//! What is measured is wall time, of which the shortest of the newest few counts: the others were interrupted by something else.
-//! Whether there is too much of that is the ease's to say.
+//! Handshakes are measured in wall time, and the shortest of the newest few counts: the others were preempted.
+//! The factor `ease` accounts for that contention.
 //!
-//! Minions answer late when too many were let in: their hosts or the road to them are busy, with each other's handshakes in the
+//! Minions answer late when too many were let in: their hosts or the links to them are busy, with each other's handshakes in the
 //! worst case. Without that sign a fleet behind one host would try, run out of time and try again, for ever.
 //!
 //! **Invariants.** The rate never leaves what [`Pace::rate`] is given as its highest, and never falls below [`RATE_MIN`]. Peers
@@ -30,7 +30,7 @@ const RATE_MIN: f64 = 50.0;
 /// Highest rate, a second: beyond it, other things than cryptography decide.
 const RATE_MAX: f64 = 5_000.0;
 
-/// Part of a second's rate that may enter at once: whatever attaches within that time keeps nobody waiting.
+/// Part of a second's rate that may enter at once: a burst of that size delays no other minion.
 const BURST: f64 = 0.25;
 
 /// Least burst: a small fleet never meets a queue.
@@ -39,7 +39,7 @@ const BURST_MIN: f64 = 128.0;
 /// Lateness that means that there is too much to do: a twentieth of the time that a handshake has. Heartbeats run elsewhere.
 const LATE: Duration = Duration::from_millis(250);
 
-/// A minion's answer that takes so long means the same: the longest road there and back takes less than half of it.
+/// A minion's answer that takes so long means the same: the longest round trip takes less than half of it.
 const ANSWERED_LATE: Duration = Duration::from_millis(750);
 
 /// Looks without a handshake after which the answers before them say nothing any more.
@@ -74,8 +74,8 @@ impl Pace {
         Self { cores, costs: VecDeque::from([cost]), waits: VecDeque::new(), ease: 1.0, worked: 0, idle: 0 }
     }
 
-    /// A handshake's cryptography took so long, and an accepted minion so long to answer. How late others are tells nothing: anybody
-    /// can make a key.
+    /// Records how long a handshake's cryptography took, and how long an accepted minion took to answer. The delays of strangers are
+    /// ignored: any peer can make a key.
     pub fn handle_worked(&mut self, took: Duration, waited: Option<Duration>) {
         self.worked = self.worked.saturating_add(1);
         for (kept, newest) in [(&mut self.costs, Some(took)), (&mut self.waits, waited)] {
@@ -160,7 +160,7 @@ mod tests {
         }
         assert_eq!(rate(&pace), 1024);
         pace.handle_lateness(LATE);
-        assert_eq!(rate(&pace), 1024, "nobody attached: it is late for another reason");
+        assert_eq!(rate(&pace), 1024, "no minion attached: it is late for another reason");
         (0..20).for_each(|_| pace.handle_lateness(Duration::ZERO));
         assert_eq!(rate(&pace), 2000);
         for _ in 0..100 {
@@ -181,9 +181,9 @@ mod tests {
         let mut mixed = [ANSWERED_LATE; COSTS_KEPT];
         assert_eq!(look(&mixed[1..]), 2000, "too few to tell");
         assert_eq!(look(&mixed), 1600);
-        assert_eq!(look(&[]), 1600, "nobody finished: no reason to let in more");
+        assert_eq!(look(&[]), 1600, "no minion finished: no reason to let in more");
         mixed[3] = COST;
-        assert_eq!(look(&mixed), 1760, "whoever answers late on purpose is not all of them");
+        assert_eq!(look(&mixed), 1760, "only some minions answer late");
         assert_eq!(look(&[ANSWERED_LATE; COSTS_KEPT]), 1408);
         let after = (0..20).map(|_| look(&[])).last();
         assert_eq!(after, Some(2000), "what was long ago says nothing");
@@ -199,7 +199,7 @@ mod tests {
         assert_eq!(
             reconnect_window(100, AttachRoom::default(), longest),
             longest,
-            "nobody who could take them is known"
+            "no master that could take them is known"
         );
         assert_eq!(
             reconnect_window(6_000, room, Duration::from_secs(2)).as_millis(),

@@ -1,12 +1,12 @@
-//! Which other masters are dead or frozen, for the sessions that wait here; and the minions that come home.
+//! Detects dead or frozen masters and promotes the standby sessions of their minions; asks minions to fail back.
 //!
 //! ```text
 //!   a peer misses a probe ─▶ doubted: asked once more ─▶ gone ─▶ Promote to every session here whose minion works through it
-//!   a session waits for `failback_seconds`, and its minion would rather be here ─▶ Move, so many a second
+//!   a standby is `failback_seconds` old, and its minion prefers this master ─▶ Move, at a limited rate
 //! ```
 //!
-//! [`Peers`] decides, [`follow`] asks and tells. A minion asks its master once more before it believes a word of this, so to be
-//! wrong costs a ping.
+//! [`Peers`] decides, [`follow`] probes and sends. A minion pings its master once more before it fails over, so a false alarm costs
+//! one ping.
 //!
 //! **Invariants.** A master that has no contact to a majority says nothing of others: it is probably the one that is cut off.
 
@@ -151,7 +151,7 @@ fn tell(sessions: &Sessions, peer: MasterId, now: Duration) {
         standby.send_queue.push(Arc::new(ToMinion::Promote { peer, slot_ms }));
     }
     if count > 0 {
-        tracing::warn!(%peer, minions = count, "a master does not answer: its minions that wait here are told");
+        tracing::warn!(%peer, minions = count, "a master does not answer: notifying its minions on standby here");
     }
 }
 
@@ -187,7 +187,7 @@ async fn call_home(truth: &Truth, sessions: &Sessions) {
         // One line for a fleet that comes home, not one for each look.
         called += due.len();
         if due.is_empty() && called > 0 {
-            tracing::info!(minions = std::mem::take(&mut called), "called minions home that would rather be here");
+            tracing::info!(minions = std::mem::take(&mut called), "asked minions to fail back to this master");
         }
     }
 }

@@ -1,4 +1,4 @@
-//! The queue of those who want to attach, as the sessions share it: [`Slots`], whose rate follows from the [`Pace`].
+//! The queue of minions that want to attach, as the sessions share it: [`Slots`], whose rate follows from the [`Pace`].
 //!
 //! One task looks ten times a second whether the runtime of the sessions keeps up, and sets the rate. At the start a few
 //! handshakes are tried against ourselves, so that the first storm after a restart meets a measured rate.
@@ -75,7 +75,7 @@ impl Queue {
         Self { io: io.clone(), rejections, state: Mutex::new(State { slots, pace, burst }) }
     }
 
-    /// Somebody from `source` has said its first word. `Some` is what it is told instead of a second one.
+    /// A peer from `source` has begun a handshake. `Some` is the slot that it is sent instead of the handshake's reply.
     pub(crate) fn arrive(&self, source: &str, ticket: Option<Ticket>) -> Option<Slot> {
         let secret = draw(self.io.entropy.as_ref());
         let now = self.io.clock.monotonic();

@@ -4,7 +4,7 @@
 //! never meets that minion's session.
 //!
 //! **Invariants.** At most one session a key: a second one ends the first. A capability and a place among the accepted are
-//! given together and taken together. A session that has been ended is sent nothing but its farewell, so that whoever was
+//! given together and taken together. A session that has been ended is sent nothing but its farewell, so that a minion that was
 //! revoked never receives the fan-out key that follows: *end, then rekey* is the order in which publishing calls.
 //!
 //! One lock, held for the length of one decision and never across an await.
@@ -45,14 +45,14 @@ pub struct SessionId(pub u64);
 /// A message that waits, with the bytes that it counts for.
 type Waiting = (Outbound, usize);
 
-/// The end of a mailbox that a session's writer drains.
+/// The end of a send queue that a session's writer drains.
 pub struct QueueReceiver {
     queue: mpsc::Receiver<Waiting>,
     bytes: Arc<AtomicUsize>,
 }
 
 impl QueueReceiver {
-    /// The next message; `None` if nobody can queue any more. Cancel safe.
+    /// The next message; `None` once all senders are gone. Cancel safe.
     pub async fn recv(&mut self) -> Option<Outbound> {
         let (outbound, bytes) = self.queue.recv().await?;
         self.bytes.fetch_sub(bytes, Ordering::Relaxed);
@@ -76,7 +76,7 @@ struct QueueStatus {
 }
 
 impl SendQueue {
-    /// A mailbox and the end that the session's writer drains. `ended` is cancelled when the session is to end.
+    /// A send queue and the end that the session's writer drains. `ended` is cancelled when the session is to end.
     pub fn new(ended: CancellationToken) -> (Self, QueueReceiver) {
         let (queue, drain) = mpsc::channel(QUEUE_MAX);
         let bytes: Arc<AtomicUsize> = Arc::default();
@@ -150,7 +150,7 @@ impl SendQueue {
         self.0.ended.cancelled().await;
     }
 
-    /// The last words, if somebody chose them.
+    /// The messages to send before the session closes, if any were set.
     pub fn last_words(&self) -> &[ToMinion] {
         self.0.farewell.get().map_or(&[], Vec::as_slice)
     }
@@ -360,14 +360,14 @@ impl Roster {
         table.by_key.get(table.accepted.get(&ordinal.0)?).cloned()
     }
 
-    /// The mailboxes of all accepted sessions.
+    /// The send queues of all accepted sessions.
     pub fn accepted(&self) -> Vec<SendQueue> {
         let table = self.lock();
         let sessions = table.accepted.values().filter_map(|key| table.by_key.get(key));
         sessions.map(|session| session.send_queue.clone()).collect()
     }
 
-    /// The mailboxes of all sessions.
+    /// The send queues of all sessions.
     pub fn everyone(&self) -> Vec<SendQueue> {
         self.lock().by_key.values().map(|session| session.send_queue.clone()).collect()
     }
@@ -460,7 +460,7 @@ mod tests {
     }
 
     #[test]
-    fn a_stranger_with_the_same_id_meets_nobody() {
+    fn a_stranger_with_the_same_id_displaces_no_session() {
         let roster = Roster::default();
         let (real, _drain) = session(1, 1);
         let send_queue = real.send_queue.clone();

@@ -7,9 +7,9 @@
 //!        ─▶ rejected, denied, deleted ─▶ last words
 //! ```
 //!
-//! **Invariants.** The reader alone decides the standing, from the truth, whenever somebody says that it may have changed.
-//! The grant follows a second look after the seat was taken: whoever is revoked in between is either seen by that look or
-//! found in the roster by the one who revokes. A minion that is not accepted gets answers to pings and nothing else.
+//! **Invariants.** Only the reader decides the key status, from the truth, whenever it is told to check again. It checks a second time
+//! between seating and the grant: a revocation in between is either seen by that check or finds the session in the roster. A minion
+//! that is not accepted gets answers to pings and nothing else.
 
 use crate::inbox::{late, settle, unreadable};
 use crate::sessions::calls::{Caller, carry_out, cost_of, cost_of_strays, cost_of_target, report_facts};
@@ -140,8 +140,8 @@ struct Who {
     peer: String,
     attach: Attach,
     send_queue: SendQueue,
-    /// One of its writes at a time that is an entry of its own: grains and mine values. So whoever has many waits behind
-    /// itself for the few places that all minions share.
+    /// Allows one unbatched write (grains, mine values) at a time, so a minion with many of them cannot take the few permits that all
+    /// minions share.
     own_entries: Semaphore,
     /// Whether presence was told of this session.
     shown: AtomicBool,
@@ -184,7 +184,7 @@ struct Reader<'a> {
     /// Whether a majority is being asked which directory is the newest.
     proving: bool,
     work: FuturesUnordered<BoxFuture<'static, Done>>,
-    /// What it has asked for, beside what it may.
+    /// Its requests, counted against its limit.
     share: Share,
     /// Its returns under way.
     window: ReturnWindow,
@@ -471,8 +471,8 @@ fn is_patient(message: &ToMaster) -> bool {
     matches!(message, ToMaster::Call { call: Call::Accept(_) | Call::Return(_), .. })
 }
 
-/// Carries out a call within its time; one that is an entry of its own takes its turn among those of this session. What a
-/// call that ran out of time has come to is said by whoever had it: refused while it waited, unknown afterwards.
+/// Carries out a call before its deadline; unbatched writes of a session go one at a time. A call that times out is refused if it was
+/// still queued, and unknown otherwise.
 async fn answer(
     shared: &Shared,
     who: &Who,
@@ -526,7 +526,7 @@ async fn seat(shared: &Shared, who: &Who, ordinal: Ordinal, left: Option<MasterI
     let given = shared.io.clock.monotonic();
     let seat = Seat { ordinal, capability, given, enrolled };
     if !shared.roster.accept(&who.public_key, who.id, seat) {
-        // Replaced or ended meanwhile: nobody will use it.
+        // Replaced or ended meanwhile: the capability will not be used.
         shared.publisher.lock().revoke(capability);
         return Ok(());
     }

@@ -1,12 +1,12 @@
-//! Sessions that wait: what they may take of a master's room, and who of them goes home when. Pure.
+//! Standby sessions: how much of a master's capacity they may take, and which minions fail back when. Pure.
 //!
 //! ```text
 //!   minion ── Attach(standby of m1) ──▶ m2     pinged, nothing else: no seat, no offers, no fan-out
 //!          ── Role(primary) ──────────▶ m2     the minion works through it from now on
 //! ```
 //!
-//! **Invariants.** A session that waits never takes the room of one that works: it is let in while a quarter of the places
-//! is free, and the first to go when they run short. It is in nobody's presence.
+//! **Invariants.** A standby session never displaces a primary one: it is admitted while a quarter of the places is free, and is ended
+//! first when they run short. It does not appear in presence.
 
 use crate::sessions::roster::{Counts, SendQueue};
 use saltern_wire::MasterId;
@@ -14,7 +14,7 @@ use saltern_wire::session::SessionRole;
 use std::collections::BTreeMap;
 use std::time::Duration;
 
-/// A minion that says nothing for so long is gone: everybody pings within 15 s.
+/// A minion that says nothing for so long is gone: every minion pings within 15 s.
 const SILENCE_MAX: Duration = Duration::from_secs(20);
 
 /// The same for one that only waits here, which says something every 15 s.
@@ -59,7 +59,7 @@ impl Standby {
     }
 }
 
-/// Whether one more session may wait beside those that there are, of `places` in all.
+/// Whether one more standby session fits, with `places` sessions allowed in all.
 pub fn fits(counts: Counts, places: u64) -> bool {
     counts.attached.saturating_mul(100) < places.saturating_mul(FILL_PERCENT)
 }
@@ -76,8 +76,8 @@ pub fn slot(place: usize, per_second: u64) -> Duration {
     Duration::from_millis(place.saturating_mul(1000) / per_second.max(1))
 }
 
-/// Who of those that wait comes home: whoever would rather be here and has waited for `after`, which is how long this master
-/// has been well. One that was `asked` lately is left alone. At most `budget`, those who have waited longest first.
+/// The minions to fail back: those that prefer this master and have been on standby for `after`, which shows that it has been healthy
+/// for that long. Skips those `asked` lately. At most `budget`, the longest waiting first.
 pub fn homecoming<K: Ord + Clone>(
     standbys: &[(K, Standby)],
     asked: &BTreeMap<K, Duration>,

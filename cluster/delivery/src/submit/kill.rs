@@ -1,7 +1,7 @@
 //! The job that ends another one on the minions that may run it.
 //!
 //! **Invariant.** It goes to these minions by their numbers, never by their names: thousands of names do not fit a job, and a
-//! wide job is the one that somebody has to be able to stop. People read the target of the job that it ends.
+//! wide job is the one that an operator most needs to stop. The target shown is that of the job being killed.
 
 use super::{Asker, Jobs};
 use roaring::RoaringBitmap;

@@ -5,7 +5,7 @@
 //! share a tick of 100 µs, so no two share a jid. A retry under the same request id finds the first job, because the truth keeps
 //! the answer of the first.
 //!
-//! **It refuses** to sign what does not fit a fan-out frame, and functions whose name cannot be one.
+//! **It refuses** to sign what does not fit a fan-out frame, and invalid function names.
 
 mod kill;
 mod rolling;
@@ -126,7 +126,7 @@ impl Jobs {
         self.submit_for(Asker { actor: None, trace: None, user, chosen: None }, submit, request, PROPOSE_TIMEOUT).await
     }
 
-    /// Opens a job on behalf of `actor` and as a part of `trace`, for somebody who waits for `within` and no longer.
+    /// Opens a job on behalf of `actor` and as a part of `trace`, for a client that waits for `within` and no longer.
     pub async fn submit_as(
         &self,
         actor: Actor,
@@ -293,11 +293,11 @@ pub fn submitted(state: &Tables, jid: JobId, targeted: Vec<MinionId>) -> Submitt
     Submitted { jid, targeted, unmatched: explain_unmatched(state, &job.map(|job| job.unmatched).unwrap_or_default()) }
 }
 
-/// Nothing matches. Whoever is limited to some minions is told the same as if it had named others.
+/// Nothing matches. An operator that is limited to some minions is told the same as if it had named others.
 fn no_match(actor: Option<&Actor>) -> Failure {
     match actor {
         Some(actor) if actor.role != Role::Admin => {
-            let denied = Denied::Nobody { who: actor.name.clone() };
+            let denied = Denied::NoTargets { who: actor.name.clone() };
             Failure::new(FailureCode::Forbidden, denied.to_string())
         }
         Some(_) | None => Failure::new(FailureCode::NoMatch, NO_MATCH),

@@ -1,6 +1,6 @@
 //! What a submission says about batches and subsets.
 //!
-//! **Invariant.** A subset is drawn by the request's name, which whoever asks has drawn at random: a retry of the request at
+//! **Invariant.** A subset is drawn by the request id, which the client has drawn at random: a retry of the request at
 //! another master means the same minions.
 
 use roaring::RoaringBitmap;
@@ -12,7 +12,7 @@ use saltern_wire::rolling::{Batch, Rolling, TURN_CLOSES_MS, WAIT_MS_MAX, WHOLE_M
 pub(super) fn check(submit: &Submit) -> Result<(), Failure> {
     let refuse = |message: String| Err(Failure::new(FailureCode::Invalid, message));
     if submit.subset == Some(0) {
-        return refuse("a subset of 0 minions is nobody: give at least 1".into());
+        return refuse("a subset of 0 minions is empty: give at least 1".into());
     }
     match submit.batch {
         Some(batch) if !batch.size.is_valid() => refuse(format!("{:?} is no size of a batch", batch.size)),

@@ -2,7 +2,7 @@
 //!
 //! An event's revision is the index of the entry that caused it, the same at every master. Presence never enters the log: its
 //! events have revision zero and are what this master noticed, where they happen to fall among the others. So have its notices of
-//! those who ask too much of it.
+//! clients and minions that ask too much of it.
 
 use crate::presence::{Change, Presence};
 use crate::watch::presence::of_change;
@@ -198,7 +198,7 @@ fn lag(missed: u64, time: LogicalTime) -> Event {
     Event { tag: "salt/lag".into(), revision: Revision(0), position: 0, time, data: json!({ "missed": missed }) }
 }
 
-/// The event of something that this master noticed about somebody who asks too much, or about itself.
+/// The event of something that this master noticed about a client or minion that asks too much, or about itself.
 fn of_notice(notice: Notice, time: LogicalTime) -> Event {
     Event { tag: notice.tag, revision: Revision(0), position: 0, time, data: notice.data }
 }

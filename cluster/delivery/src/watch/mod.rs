@@ -1,4 +1,4 @@
-//! What people see of jobs: one job whole, with a reason for everybody who has not answered; its answers as they come; and
+//! What people see of jobs: one job whole, with a reason for every minion that has not answered; its answers as they come; and
 //! everything that happens, in Salt's tags.
 //!
 //! * [`view`] puts a job's records and presence together.

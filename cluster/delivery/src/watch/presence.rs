@@ -8,7 +8,7 @@
 //!   salt/minion/moved           {"minions": [{"id", "from", "to"}]}
 //! ```
 //!
-//! **Invariants.** Nobody is left out: what does not fit into one event goes into the next. Presence gathers what changes for a
+//! **Invariants.** No minion is left out: what does not fit into one event goes into the next. Presence gathers what changes for a
 //! moment ([`crate::presence`]), so a fleet that moves in a second is told in some ten steps, of a few events each.
 
 use crate::presence::Change;
@@ -32,7 +32,7 @@ pub(super) fn of_change(change: &Change, state: &Tables, time: LogicalTime) -> V
     let name = |master| master_name(directory.as_ref(), master);
     let event = |tag: &str, data: Value| Event { tag: tag.to_owned(), revision: Revision(0), position: 0, time, data };
     let mut events = Vec::new();
-    // Salt's event knows of nobody who moves.
+    // Salt's event does not report moves.
     let turned: Vec<(&MinionId, bool)> = {
         let (new, lost) = (change.new().map(|(id, _)| (id, true)), change.lost().map(|(id, _)| (id, false)));
         new.chain(lost).collect()
@@ -107,7 +107,7 @@ mod tests {
     }
 
     #[test]
-    fn a_fleet_that_moves_is_a_few_events_that_leave_nobody_out() {
+    fn a_fleet_that_moves_is_a_few_events_that_leave_no_minion_out() {
         let fleet = events(&change((0..2_000).map(|number| (number, Some(1), Some(2)))));
         assert_eq!(tags(&fleet), BTreeMap::from([("salt/minion/moved", 4)]));
         let named = fleet.iter().flat_map(|event| event.data["minions"].as_array().expect("a list"));

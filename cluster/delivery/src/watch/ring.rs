@@ -1,4 +1,4 @@
-//! The newest entries of the log that anybody may want to hear of, for those who come back and go on where they stopped.
+//! The newest log entries that produce events, kept so that clients can resume a stream where they stopped.
 //!
 //! ```text
 //!        gone │ floor < … entries … ≤ newest │ not applied yet
@@ -6,11 +6,11 @@
 //! ```
 //!
 //! Every master applies the same entries in the same order, so that a place in the log ([`Cursor`]: an entry, and an event in it)
-//! means the same at each of them. A reader holds nothing here but its place: one that is slow costs nothing, and loses what
-//! has gone meanwhile, with a word about it.
+//! means the same at each of them. A reader holds only its cursor: a slow one costs nothing, and is told when entries were dropped
+//! before it read them.
 //!
-//! **Invariants.** Whoever reads on from a cursor gets every event behind it once and in order, or a [`Gap`]. What is held is
-//! bounded in entries and in bytes. Nothing is rendered before somebody reads it.
+//! **Invariants.** A reader that resumes at a cursor gets every event after it once and in order, or a [`Gap`]. What is held is
+//! bounded in entries and in bytes. Nothing is rendered before a client reads it.
 
 use saltern_store::AppliedEntry;
 use saltern_store::command::Effect;

@@ -1,4 +1,4 @@
-//! One minion's part of a job, step by step: out of the truth what was decided and when, out of presence where the minion is.
+//! One minion's part of a job, step by step: decisions and their times come from the truth, the minion's location from presence.
 //!
 //! Pure: [`Known`] goes in, a [`JobStory`] comes out. The truth keeps one row a minion, where it stands and since when, so the
 //! time of an acceptance is gone once the result is there; the story then says how long the function ran instead.
@@ -127,10 +127,10 @@ fn turn(known: &Known) -> Option<StoryStep> {
     }
     match known.progress {
         (Progress::Held, _) => {
-            Some(step(None, StoryKind::Turn, "it goes to so many minions at a time, and its turn has not come"))
+            Some(step(None, StoryKind::Turn, "the job runs in batches of minions, and its turn has not come"))
         }
         (Progress::Waiting, since) => Some(step(Some(since), StoryKind::Turn, "its turn in the batch came")),
-        _ => Some(step(None, StoryKind::Turn, "it went to so many minions at a time, and its turn came")),
+        _ => Some(step(None, StoryKind::Turn, "the job ran in batches of minions, and its turn came")),
     }
 }
 
@@ -145,7 +145,7 @@ fn presence(known: &Known) -> StoryStep {
         (Presentness::Unknown, _) => step(
             None,
             StoryKind::Presence,
-            format!("{minion} was at {at}, which does not answer: nobody knows where it is"),
+            format!("{minion} was at {at}, which does not answer: its location is unknown"),
         ),
         (Presentness::Disconnected, Some(since)) => step(
             Some(since),
@@ -193,13 +193,13 @@ fn middle(known: &Known) -> Vec<StoryStep> {
         ],
         Progress::Expired => {
             let text = format!(
-                "expired: nobody heard within {} ms that {minion} had accepted it; a result that comes later still counts",
+                "expired: the cluster did not hear within {} ms that {minion} had accepted it; a result that comes later still counts",
                 known.ttl_ms
             );
             vec![presence(known), step(Some(since), StoryKind::Ended, text)]
         }
         Progress::Unreachable if known.enrolled.is_some_and(|enrolled| enrolled > known.opened) => {
-            let text = format!("{minion} was installed anew after the job was opened: nobody knows whether it ran");
+            let text = format!("{minion} was installed anew after the job was opened: it is unknown whether it ran");
             vec![step(known.enrolled, StoryKind::Ended, text)]
         }
         Progress::Unreachable => {
@@ -213,7 +213,7 @@ fn middle(known: &Known) -> Vec<StoryStep> {
             vec![step(
                 Some(since),
                 StoryKind::Ended,
-                "the cluster was restored or recovered: nobody offers the job any more",
+                "the cluster was restored or recovered: no master offers the job any more",
             )]
         }
         Progress::Skipped => {

@@ -1,4 +1,4 @@
-//! One job, whole: who answered what, and for everybody else where the job is and why there is no answer.
+//! One job, whole: the returns so far and, for every other minion, its progress and why it has not answered.
 
 use crate::presence::{Presence, Whereabouts};
 use crate::target::explain_unmatched;
@@ -188,7 +188,7 @@ pub fn missing(
     let facts = (progress == Progress::Unreachable).then(|| state.facts(&minion).ok().flatten()).flatten();
     let reinstalled = facts.is_some_and(|facts| facts.enrolled > opened);
     let reason = if reinstalled {
-        "reinstalled: nobody knows whether it ran".into()
+        "reinstalled: unknown whether it ran".into()
     } else if matches!(progress, Progress::Waiting | Progress::Accepted | Progress::Expired)
         && state.cloned_since(&minion).is_some()
     {
@@ -210,7 +210,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn everybody_missing_has_a_reason() {
+    fn every_missing_minion_has_a_reason() {
         use Presentness::{Connected, Disconnected, Unknown};
         let since = LogicalTime::from_unix_micros(1_795_392_390_290_128);
         for (progress, presence, since, expect) in [

@@ -17,8 +17,8 @@ pub enum ArchiveWriteError {
     /// There is nothing to back up.
     #[error("this master has not caught up with its cluster yet: try again, or ask another one")]
     Unfounded,
-    /// Whoever was to take it stopped taking.
-    #[error("nobody takes the archive any more")]
+    /// The receiver stopped reading.
+    #[error("the archive's receiver has gone away")]
     Unwanted,
 }
 

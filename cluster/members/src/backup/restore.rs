@@ -102,7 +102,7 @@ pub enum RestoreError {
         /// The archive's CA.
         archive: String,
     },
-    /// A generation that fences nobody.
+    /// A generation that fences no former master.
     #[error("generation {wanted} is not above {held}, the one in the archive: minions would not follow")]
     Generation {
         /// What was asked for.

@@ -1,4 +1,4 @@
-//! Which drill this master takes part in, what it suffers, and until when. Pure: time is an argument.
+//! Which drill this master takes part in, which faults are active, and until when. Pure: time is an argument.
 //!
 //! **Invariants.** At most one drill at a time. A fault ends by the earliest of: its coordinator says so, its own time, the end
 //! of the coordinator's lease. No path leaves a fault behind without a drill. What a drill owes the whole cluster falls to this
@@ -92,11 +92,11 @@ pub struct LinkFault {
 /// Everything that the faults come to.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
 pub struct Suffering {
-    /// The roads to other masters that are not as they should be.
-    pub roads: BTreeMap<MasterId, LinkFault>,
+    /// The faults on links to other masters.
+    pub links: BTreeMap<MasterId, LinkFault>,
     /// Whether minions are cut off.
     pub cuts_minions: bool,
-    /// What the disk is to seem to have, as a share of the reserve in 16ths; nothing for what it has.
+    /// The free space to report while a drill simulates a full disk, in 16ths of the reserve; `None` for the real value.
     pub room_sixteenths: Option<u64>,
     /// How wrong the wall clock is, in microseconds.
     pub clock_offset_us: i64,
@@ -220,7 +220,7 @@ impl ActiveFaults {
         due.map(|left| (left.drill, left.debts.undos)).collect()
     }
 
-    /// What would fall to this master if nobody were heard any more.
+    /// What would fall to this master if the coordinator were never heard again.
     pub fn owes(&self) -> Vec<Undo> {
         let left = self.abandoned.iter().flat_map(|left| &left.debts.undos);
         self.debts.undos.iter().chain(left).cloned().collect()
@@ -272,7 +272,7 @@ impl ActiveFaults {
             match fault {
                 Fault::Cut { direction, minions, .. } => {
                     for peer in peers {
-                        let link_faults = all.roads.entry(*peer).or_default();
+                        let link_faults = all.links.entry(*peer).or_default();
                         link_faults.holds_out |= matches!(direction, Direction::Both | Direction::Out);
                         link_faults.holds_in |= matches!(direction, Direction::Both | Direction::In);
                     }
@@ -280,7 +280,7 @@ impl ActiveFaults {
                 }
                 Fault::Slow { delay_ms, .. } => {
                     for peer in peers {
-                        all.roads.entry(*peer).or_default().delay += Duration::from_millis(*delay_ms);
+                        all.links.entry(*peer).or_default().delay += Duration::from_millis(*delay_ms);
                     }
                 }
                 Fault::Disk { level } => {
@@ -331,7 +331,7 @@ mod tests {
 
     fn struck() -> ActiveFaults {
         let mut active_faults = ActiveFaults::default();
-        active_faults.begin("d1", "a cut", 10_000, S(0)).expect("nobody else");
+        active_faults.begin("d1", "a cut", 10_000, S(0)).expect("no other drill");
         active_faults.strike("d1", cut(Direction::Both), vec![MasterId(2)], 60_000, S(1)).expect("it has the lease");
         active_faults
     }
@@ -423,14 +423,14 @@ mod tests {
         active_faults.strike("d1", Fault::Disk { level: Shortage::Full }, vec![], 60_000, S(2)).expect("fits");
         active_faults.strike("d1", Fault::Clock { offset_ms: -3_600_000 }, vec![], 60_000, S(2)).expect("fits");
         let all = active_faults.suffering();
-        assert_eq!(all.roads[&MasterId(2)], LinkFault { holds_out: true, holds_in: true, delay: Duration::ZERO });
-        assert_eq!(all.roads[&MasterId(3)].delay, Duration::from_millis(80));
+        assert_eq!(all.links[&MasterId(2)], LinkFault { holds_out: true, holds_in: true, delay: Duration::ZERO });
+        assert_eq!(all.links[&MasterId(3)].delay, Duration::from_millis(80));
         assert_eq!((all.room_sixteenths, all.clock_offset_us), (Some(3), -3_600_000_000));
         active_faults.revert("d1", S(3)).expect("all of it");
         assert_eq!(active_faults.suffering(), Suffering::default());
         active_faults.strike("d1", cut(Direction::Out), vec![MasterId(2)], 60_000, S(3)).expect("fits");
         assert_eq!(
-            active_faults.suffering().roads[&MasterId(2)],
+            active_faults.suffering().links[&MasterId(2)],
             LinkFault { holds_out: true, ..LinkFault::default() }
         );
     }

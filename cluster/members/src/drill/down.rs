@@ -1,13 +1,13 @@
-//! A master that is gone for a while, by its own hand: ended at once, frozen, or started anew in order.
+//! A master takes itself down for a while: by a crash, a freeze, or an orderly restart.
 //!
 //! ```text
 //!   crash    exec of the same program: every thread stops between two instructions, every socket closes, no destructor
-//!            runs. What it becomes waits (SALTERN_DRILL_DOWN_MS) with nothing in its hands, and then starts as a master
+//!            runs. The new program waits (SALTERN_DRILL_DOWN_MS) with nothing open, and then starts as a master
 //!   freeze   a child is started and ready ▶ systemd's watchdog is asked to bear it ▶ SIGSTOP to itself ▶ the child sends SIGCONT
 //!            when the time is over ▶ the watchdog is as it was
 //! ```
 //!
-//! **Invariants.** Whoever watches over the process (systemd, a container, a shell) notices nothing: its id stays, and a freeze
+//! **Invariants.** The supervisor (systemd, a container, a shell) notices nothing: its id stays, and a freeze
 //! lasts as long as it was asked to. The way back exists before the first step is made. For the other masters, minions and
 //! operators there is no difference to `kill -9` and to `kill -STOP`.
 
@@ -18,7 +18,7 @@ use std::process::{Command, Stdio};
 use std::time::Duration;
 use tokio::io::AsyncReadExt;
 
-/// Tells a process that takes a crashed master's place how long it is to be nothing, in milliseconds.
+/// How long the stand-in process of a simulated crash sleeps before it starts the master again, in milliseconds.
 pub const DOWN_VARIABLE: &str = "SALTERN_DRILL_DOWN_MS";
 
 /// Tells a process that the master whose place it takes met a full disk.
@@ -62,7 +62,7 @@ pub async fn serve_out() {
     let mut left = Duration::from_millis(down_ms.min(saltern_wire::api::drill::DOWN_MS_MAX));
     eprintln!("saltern-master: a drill has this master down for {} ms", left.as_millis());
     while left > Duration::ZERO {
-        // Outside systemd there is nobody to tell.
+        // Outside systemd this does nothing.
         let _ = sd_notify::notify(&[
             sd_notify::NotifyState::Watchdog,
             sd_notify::NotifyState::Status("down: a drill crashed this master, it comes back by itself"),
@@ -92,7 +92,7 @@ pub async fn freeze(lasts: Duration) -> io::Result<()> {
         Ok(Ok(_)) => {}
         Ok(Err(error)) => return Err(error),
         Err(_) => {
-            // Nobody would end the freeze: it does not begin.
+            // No process would end the freeze: it does not begin.
             let _ = child.kill().await;
             return Err(io::Error::other("the child that is to end the freeze is not ready"));
         }
@@ -110,7 +110,7 @@ pub async fn freeze(lasts: Duration) -> io::Result<()> {
 fn be_patient(patience: Option<Duration>) {
     let Some(patience) = patience else { return };
     let usec = u32::try_from(patience.as_micros()).unwrap_or(u32::MAX);
-    // Outside systemd there is nobody to tell.
+    // Outside systemd this does nothing.
     let _ = sd_notify::notify(&[sd_notify::NotifyState::WatchdogUsec(usec), sd_notify::NotifyState::Watchdog]);
 }
 

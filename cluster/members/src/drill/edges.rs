@@ -1,4 +1,4 @@
-//! The edges to minions and to the wall clock, with a guard before them.
+//! Wraps the transport to minions and the wall clock, so that drills can inject faults into them.
 //!
 //! A master whose minions are cut off goes on publishing into the void: frames are held as a network holds them, and when that
 //! is too long, every subscriber's right is withdrawn, as a connection that does not drain is cut.
@@ -39,7 +39,7 @@ impl Clock for GuardedClock {
     }
 }
 
-/// A way to minions that drills may cut.
+/// A transport to minions that drills may cut.
 pub struct GuardedTransport {
     inner: Arc<dyn Transport>,
     drill: Drill,

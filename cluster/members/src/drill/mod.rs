@@ -2,10 +2,10 @@
 //! themselves.
 //!
 //! ```text
-//!   operator ── POST /v1/drill ──▶ api ──▶ Desk (pure: one drill, its faults, their ends)
-//!                                             │ what they come to, watched
-//!        mesh to other masters ◀── road ◀─────┤      messages held back or late, either direction
-//!        sessions, fan-out     ◀── road ◀─────┤      minions cut off
+//!   operator ── POST /v1/drill ──▶ api ──▶ ActiveFaults (pure: one drill, its faults, their ends)
+//!                                             │ their combined effect, watched
+//!        mesh to other masters ◀─ link_faults ┤      messages held back or late, either direction
+//!        sessions, fan-out     ◀── edges ◀────┤      minions cut off
 //!        room on the disk      ◀── Quota ◀────┤      what it seems to have
 //!        wall clock            ◀── edges ◀────┤      how wrong it is
 //!        the process itself    ◀── down  ◀────┤      ended at once, frozen, started anew
@@ -13,7 +13,7 @@
 //! ```
 //!
 //! **Invariants.** Nothing happens unless the replicated setting `drills_allowed` is on and an operator who may administer asks.
-//! The API is never cut off: whoever struck can revert. The dead-man timer runs here and needs nobody: a fault ends with its
+//! The API is never cut off: the coordinator can always revert. The dead-man timer runs here and needs no peer: a fault ends with its
 //! coordinator's lease or at its own time, whichever comes first. While no fault lasts, the whole of it costs one load of a
 //! flag a message.
 //!
@@ -43,7 +43,7 @@ use tokio_util::sync::CancellationToken;
 /// How often it is looked whether something is over. A dead coordinator is missed no later than this after its lease.
 const LOOK_EVERY: Duration = Duration::from_millis(200);
 
-/// What all masters call one write of a drill, so that it is one entry of the log whoever of them makes it.
+/// The request id that all masters give one write of a drill, so that it is one log entry whichever of them proposes it.
 pub fn shared_name(parts: &[&str]) -> RequestId {
     let mut hasher = blake3::Hasher::new_derive_key("saltern 2026 drill write");
     for part in parts {
@@ -60,9 +60,9 @@ pub struct Drill(Arc<Inner>);
 
 struct Inner {
     active_faults: Mutex<ActiveFaults>,
-    /// What the faults come to; changed under the desk's lock.
+    /// What the faults come to; changed under the lock of the active faults.
     shown: watch::Sender<Arc<Suffering>>,
-    /// Whether any road is not as it should be: looked at for every message.
+    /// Whether any link has a fault: looked at for every message.
     busy: AtomicBool,
     clock_offset_us: AtomicI64,
     room: Quota,
@@ -127,13 +127,13 @@ impl Drill {
         self.0.anew.load(Ordering::Relaxed)
     }
 
-    /// Works on the desk, and lets everybody know what came of it.
+    /// Changes the active faults, and publishes their combined effect.
     pub fn with<T>(&self, work: impl FnOnce(&mut ActiveFaults, Duration) -> T) -> T {
         let mut active_faults = self.0.active_faults.lock().unwrap_or_else(PoisonError::into_inner);
         let result = work(&mut active_faults, self.0.clock.monotonic());
         let suffering = active_faults.suffering();
         if **self.0.shown.borrow() != suffering {
-            self.0.busy.store(!suffering.roads.is_empty() || suffering.cuts_minions, Ordering::Relaxed);
+            self.0.busy.store(!suffering.links.is_empty() || suffering.cuts_minions, Ordering::Relaxed);
             self.0.clock_offset_us.store(suffering.clock_offset_us, Ordering::Relaxed);
             self.0.room.0.store(suffering.room_sixteenths.unwrap_or(u64::MAX), Ordering::Relaxed);
             self.0.shown.send_replace(Arc::new(suffering));
@@ -160,7 +160,7 @@ impl Drill {
         if !self.is_busy() {
             return Duration::ZERO;
         }
-        self.0.shown.borrow().roads.get(&peer).map_or(Duration::ZERO, |link_faults| link_faults.delay)
+        self.0.shown.borrow().links.get(&peer).map_or(Duration::ZERO, |link_faults| link_faults.delay)
     }
 
     fn now(&self) -> Duration {

@@ -1,9 +1,9 @@
-//! What a drill did to the whole cluster and nobody undid: a key is still rejected, a master still drained, and whoever did it
-//! is gone. Every master that took part undoes it.
+//! Cleans up after a drill whose coordinator is gone and has left a cluster-wide change behind: a key still rejected, a master
+//! still drained. Every master that took part undoes it.
 //!
 //! **Invariants.** Nothing is undone that is not so any more, and only what the drill named: this key, that master. All masters
 //! name their attempts alike, so that together they make one entry of the log. An attempt that fails is made again for as long as
-//! this master runs: without a quorum nobody can do better.
+//! this master runs: without a quorum no master can do better.
 
 use super::{Drill, shared_name};
 use crate::membership::change::MemberAdmin;
@@ -19,7 +19,7 @@ use std::collections::VecDeque;
 use std::time::Duration;
 use tokio_util::sync::CancellationToken;
 
-/// Pause between two looks at the desk, and between two attempts.
+/// Pause between two looks at the active faults, and between two attempts.
 const LOOK_EVERY: Duration = Duration::from_secs(1);
 
 /// How long one attempt may take.
@@ -39,7 +39,7 @@ struct Left {
 }
 
 /// Undoes what falls to this master, until `stop`.
-pub async fn follow(drill: Drill, heir: Cleanup, stop: CancellationToken) {
+pub async fn follow(drill: Drill, cleanup: Cleanup, stop: CancellationToken) {
     let mut left: VecDeque<Left> = VecDeque::new();
     loop {
         tokio::select! {
@@ -50,14 +50,14 @@ pub async fn follow(drill: Drill, heir: Cleanup, stop: CancellationToken) {
             tracing::warn!(
                 drill,
                 count = undos.len(),
-                "a drill's coordinator is gone: what it left undone falls to the masters"
+                "a drill's coordinator is gone: the masters undo the changes that it left"
             );
             left.extend(undos.into_iter().map(|undo| Left { drill: drill.clone(), undo, attempts: 0 }));
         }
         let Some(mut next) = left.pop_front() else { continue };
-        let Some(undone) = stop.run_until_cancelled(heir.undo(&next)).await else { return };
+        let Some(undone) = stop.run_until_cancelled(cleanup.undo(&next)).await else { return };
         match undone {
-            Ok(()) => tracing::warn!(drill = next.drill, undo = %next.undo, "undone in the place of a drill"),
+            Ok(()) => tracing::warn!(drill = next.drill, undo = %next.undo, "undid a change that a drill left"),
             Err(cause) => {
                 tracing::warn!(drill = next.drill, undo = %next.undo, cause, "not undone yet");
                 next.attempts += 1;

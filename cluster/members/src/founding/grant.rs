@@ -1,12 +1,12 @@
-//! The other half of joining, at a master of the cluster: makes join tokens, answers those who bring one, and those who were
-//! a master before they lost their data.
+//! The other half of joining, at a master of the cluster: makes join tokens, answers machines that bring one, and masters
+//! that rejoin after losing their data.
 //!
 //! ```text
 //!   Join (token's hash, name, key) ─▶ id ─▶ a certificate, signed by a majority ─▶ Directory + 1 ─▶ one for TLS ─▶ grant
 //!   Rejoin (proved id, name, key)  ─▶ id ─▶ the same; the new id stands where the proved one stood
 //! ```
 //!
-//! **Invariants.** Only who proved by a signature that it holds the key it names is given anything: names, keys and addresses are
+//! **Invariants.** Only a joiner that signed with the key it names is given anything: names, keys and addresses are
 //! public. The truth decides whether a token is good, and gives out the id, before anything is signed. Every step is harmless to
 //! repeat: the same key gets the same id under the same token, and a directory that names the joiner already is left alone.
 //!
@@ -88,7 +88,7 @@ enum Right {
     Was(MasterId),
 }
 
-/// Lets through who holds its key and brings a good token. Anybody may ask: nothing is written here, so that strangers do not
+/// Admits a joiner that holds its key and brings a good token. Any machine may ask: nothing is written here, so that strangers do not
 /// make the log grow.
 pub async fn examine_join<'a>(replica: &dyn Replica, request: &'a JoinRequest) -> Result<Applicant<'a>, Failure> {
     check(&request.joiner)?;
@@ -212,7 +212,7 @@ fn require_level(replica: &dyn Replica, joiner: &Joiner) -> Result<(), Failure> 
     Err(Failure::new(FailureCode::Conflict, message))
 }
 
-/// Refuses a token that nobody made, or that is over, without a proposal: the path is open to everybody, and strangers must
+/// Refuses a token that is unknown or expired, without a proposal: the path needs no authentication, and strangers must
 /// not make the log grow. Apply decides all the same. A joiner that was given its id under this token may ask again until it
 /// serves.
 async fn require_token(replica: &dyn Replica, secret_hash: &[u8; 32], joiner: &Joiner) -> Result<(), Failure> {
@@ -277,7 +277,7 @@ async fn enter(
         match place(replica, None, &next, None).await {
             // The next round finds it, in place and signed.
             Ok(()) => {}
-            // Somebody else changed it meanwhile, and this master has applied that by now.
+            // Another request changed it meanwhile, and this master has applied that by now.
             Err(PlaceError::Refused(Refused::Conflict(_))) => {}
             Err(error) => return Err(error.into()),
         }
@@ -296,7 +296,7 @@ pub fn check(joiner: &Joiner) -> Result<(), Failure> {
         Host::parse(address.host()).map_err(invalid)?;
         let unspecified = address.host().parse::<std::net::IpAddr>().is_ok_and(|ip| ip.is_unspecified());
         if address.port() == 0 || unspecified {
-            return Err(invalid(format!("nobody can reach {address}: set `advertise` to a real address and port")));
+            return Err(invalid(format!("no peer can reach {address}: set `advertise` to a real address and port")));
         }
     }
     if let Some(host) = joiner.endpoints.reserved_host() {

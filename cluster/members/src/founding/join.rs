@@ -61,7 +61,7 @@ pub enum JoinError {
 }
 
 impl JoinError {
-    /// sysexits.h: 64 for a token that is none, 69 if nobody answered, 75 if the same token may work later, 77 if refused,
+    /// sysexits.h: 64 for a malformed token, 69 if no master answered, 75 if the same token may work later, 77 if refused,
     /// 78 for a folder that cannot be used.
     pub fn exit_code(&self) -> u8 {
         match self {
@@ -198,9 +198,9 @@ pub fn accept(
 
 /// Why one master gave no grant.
 enum Ask {
-    /// Another one may.
+    /// Another master may grant it.
     Elsewhere(String),
-    /// None will.
+    /// Every master would refuse this request: do not ask another one.
     Refused(Failure),
 }
 

@@ -7,8 +7,8 @@
 //!   rejoin: the old certificate, over the mesh, at any other master ─▶ grant ─▶ the old data aside, the new credentials in place
 //! ```
 //!
-//! **Invariants.** `init` and `join` write into a folder that holds nothing yet, and `master.json` last: whoever is killed half way
-//! through leaves a folder that still counts as empty, and whoever fails leaves nothing. A joiner believes nobody but the CA
+//! **Invariants.** `init` and `join` write into a folder that holds nothing yet, and `master.json` last: a command killed half way
+//! through leaves a folder that still counts as empty, and one that fails leaves nothing. A joiner trusts only the CA
 //! whose fingerprint is in its token.
 //!
 //! **It refuses** to found or join over another master's files. A wiped master joins again, a damaged one rejoins; both get a
@@ -163,7 +163,7 @@ pub(crate) fn prepare(
             let _ = disk.remove(&path);
         }
         if !existed {
-            // Fails, as it should, if somebody else put something there meanwhile.
+            // Fails, as it should, if another process put something there meanwhile.
             let _ = std::fs::remove_dir(folder);
         }
     }

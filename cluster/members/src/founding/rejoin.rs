@@ -6,12 +6,12 @@
 //!       ─▶ the file `quarantine` moved there ─▶ next/ removed
 //! ```
 //!
-//! **Invariants.** Each step is durable before the next one, and each is harmless to repeat: whoever is killed anywhere runs
-//! the same command again. The fresh key is kept before anybody is asked, so that an answer that was lost is found again
+//! **Invariants.** Each step is durable before the next one, and each is harmless to repeat: after a crash the operator runs
+//! the same command again. The fresh key is kept before any peer is asked, so that an answer that was lost is found again
 //! and no second id is given. The file `quarantine` goes last, so that `run` refuses until everything is in place. Nothing
-//! that was doubted is deleted: it stands in `quarantined-T/`, T being the time of the quarantine.
+//! is deleted: the suspect data is moved to `quarantined-T/`, T being the time of the quarantine.
 //!
-//! **It refuses** to ask while a master runs on the folder, when there is no other master, and when no doubt was noted.
+//! **It refuses** to ask while a master runs on the folder, when there is no other master, and when the folder is not quarantined.
 
 use super::{FOUNDING_FILE, FoundingError, accept, joiner};
 use crate::config::Config;
@@ -52,7 +52,7 @@ const PUBLIC_BYTES_MAX: u64 = 1024 * 1024;
 /// Why a master did not rejoin. What was moved so far stays moved; the same command goes on from there.
 #[derive(Debug, thiserror::Error)]
 pub enum RejoinError {
-    /// Nobody doubts this folder.
+    /// This folder is not quarantined.
     #[error(
         "{folder} is not quarantined: `saltern-master check` verifies it, and `--force` gives this master a fresh id all \
          the same; what it holds now would be moved aside"
@@ -78,7 +78,7 @@ pub enum RejoinError {
         /// What is wrong.
         cause: String,
     },
-    /// There is nobody to rejoin from.
+    /// There is no other master to rejoin from.
     #[error(
         "{name} is the only master that its directory names: there is no other copy to come back from. Restore a backup, or \
          found a new cluster in another folder; {folder} stays as it is"
@@ -120,7 +120,7 @@ pub enum RejoinError {
 }
 
 impl RejoinError {
-    /// sysexits.h: 64 if there is nothing to do, 69 if nobody answered or there is nobody, 74 for the disk, 75 if it may work
+    /// sysexits.h: 64 if there is nothing to do, 69 if no peer answered or there is none, 74 for the disk, 75 if it may work
     /// later, 78 for a folder that cannot be used.
     pub fn exit_code(&self) -> u8 {
         match self {
@@ -162,7 +162,7 @@ impl fmt::Display for Rejoined {
     }
 }
 
-/// Brings the master of this folder back under a fresh id. `force`: although nobody doubts its data.
+/// Brings the master of this folder back under a fresh id. `force`: even if it is not quarantined.
 pub async fn rejoin(
     config: &Config,
     force: bool,
@@ -246,7 +246,7 @@ async fn obtain(
     Ok((fresh, by))
 }
 
-/// Asks all peers at once and takes the first grant: the truth gives one key one id, whoever is asked. Without a grant, what
+/// Asks all peers at once and takes the first grant: the truth gives one key one id, whichever peer is asked. Without a grant, what
 /// a master said counts more than that another one was silent.
 async fn ask_all(
     mesh: &Arc<Mesh>,
@@ -288,7 +288,7 @@ fn settle(folder: &Path, aside: &Path, fresh: &Credentials, disk: &dyn Disk) -> 
     for name in DOUBTED {
         shift(&folder.join(name), &aside.join(name))?;
     }
-    // Who it was, for whoever looks into the old data. The old key is not kept: no master listens to it any more.
+    // Who it was, for an operator who looks into the old data. The old key is not kept: no master listens to it any more.
     let (held, copy) = (folder.join(MASTER_FILE), aside.join(MASTER_FILE));
     if !copy.exists()
         && let Some(public) = disk.read(&held, PUBLIC_BYTES_MAX).map_err(at(&held))?

@@ -1,4 +1,4 @@
-//! Join tokens as people carry them: base64url of the encoded [`JoinToken`] and four bytes that notice a slip of the hand.
+//! Join tokens as people carry them: base64url of the encoded [`JoinToken`] and a checksum of four bytes against typos.
 //!
 //! ```text
 //!   token = base64url( version · kind · MessagePack … · first 4 bytes of BLAKE3 of everything before )

@@ -5,7 +5,7 @@
 //! ```
 //!
 //! **Invariants.** The plan is made upon everything that is committed. A change that has been made already is answered as done,
-//! whoever made it. Somebody else's change in between is a conflict that names both versions, and nothing is written.
+//! whichever request made it. Another change in between is a conflict that names both versions, and nothing is written.
 
 use super::plan::{Plan, Situation};
 use crate::directory::{self, PlaceError};
@@ -74,7 +74,7 @@ impl MemberAdmin<'_> {
         self.truth.confirm(CONFIRM_WITHIN).await?;
         let directory = self.directory()?;
         let began = self.truth.clock().monotonic();
-        let from = self.truth.quorum().leader.ok_or_else(|| no_leader("nobody leads at the moment"))?;
+        let from = self.truth.quorum().leader.ok_or_else(|| no_leader("no master leads at the moment"))?;
         let to = match &request.to {
             Some(wanted) => Some(self.fit_to_lead(&directory, wanted)?),
             None => None,
@@ -84,11 +84,11 @@ impl MemberAdmin<'_> {
             let to = to.map_or_else(|| "a voter that keeps up".into(), name);
             return Ok(TransferAnswer { from: name(from), to, changed: false, took_ms: 0 });
         }
-        let heir = if from == self.truth.id() {
+        let successor = if from == self.truth.id() {
             hand_over_here(self.truth, to).await.map_err(|cause| no_leader(&cause))?
         } else {
             match self.truth.mesh().ask(from, Channel::Work, &Request::HandOver { to }, LEAD_WITHIN).await {
-                Ok(Response::HandingOver(Ok(heir))) => heir,
+                Ok(Response::HandingOver(Ok(successor))) => successor,
                 Ok(Response::HandingOver(Err(cause)) | Response::Failed(cause)) => return Err(no_leader(&cause)),
                 Ok(_) => {
                     return Err(no_leader("the leader answered with something else; do all masters run one version?"));
@@ -103,10 +103,10 @@ impl MemberAdmin<'_> {
         };
         if tokio::time::timeout(LEAD_WITHIN, led).await.is_err() {
             let message =
-                format!("{} was asked to lead and does not yet: look at `saltern cluster status`", name(heir));
+                format!("{} was asked to lead and does not yet: look at `saltern cluster status`", name(successor));
             return Err(Failure::new(FailureCode::Unknown, message));
         }
-        let leader = self.truth.quorum().leader.unwrap_or(heir);
+        let leader = self.truth.quorum().leader.unwrap_or(successor);
         let took = self.truth.clock().monotonic().saturating_sub(began);
         let took_ms = u64::try_from(took.as_millis()).unwrap_or(u64::MAX);
         Ok(TransferAnswer { from: name(from), to: name(leader), changed: leader != from, took_ms })
@@ -163,7 +163,7 @@ impl MemberAdmin<'_> {
     async fn put(&self, next: &Directory, name: RequestId) -> Result<(), Failure> {
         match directory::place(self.truth, self.actor.clone(), next, Some(name)).await {
             Ok(()) => Ok(()),
-            // It is decided on. The leader has it signed, and whoever waits for it is told what is missing.
+            // It is decided on. The leader has it signed, and the waiting operator is told what is missing.
             Err(PlaceError::Unsigned(error)) => {
                 tracing::warn!(%error, "a directory of masters that was decided on waits to be signed");
                 Ok(())
@@ -240,11 +240,11 @@ pub(crate) async fn hand_over_here(truth: &Truth, to: Option<MasterId>) -> Resul
     if !truth.group().leader_state().is_self {
         return Err("this master does not lead (any more): try again".into());
     }
-    let nobody = "no other voter keeps up, answers and stays: look at `saltern cluster status`";
-    let heir = to.or_else(|| super::drain::choose_heir(truth)).ok_or(nobody)?;
-    tracing::info!(%heir, "handing leadership over, as an operator asked");
-    truth.group().transfer(heir).await.map_err(|error| error.to_string())?;
-    Ok(heir)
+    let none_fits = "no other voter keeps up, answers and stays: look at `saltern cluster status`";
+    let successor = to.or_else(|| super::drain::choose_successor(truth)).ok_or(none_fits)?;
+    tracing::info!(%successor, "handing leadership over, as an operator asked");
+    truth.group().transfer(successor).await.map_err(|error| error.to_string())?;
+    Ok(successor)
 }
 
 fn no_leader(cause: &str) -> Failure {

@@ -1,17 +1,17 @@
-//! How a master leaves without anybody noticing: its minions are asked to move, one after the other.
+//! How a master leaves without interrupting service: its minions are asked to move, one after the other.
 //!
-//! Two reasons, one way. A master whose directory entry says *draining* moves its minions over `drain_spread_ms` and goes on as a
+//! There are two cases. A master whose directory entry says *draining* moves its minions over `drain_spread_ms` and goes on as a
 //! member ([`follow`]); one that was asked to end moves them within about a second ([`leave`]), hands leadership over, and waits for
-//! the proposals that somebody waits for. A minion that is asked to move attaches to another master and asks again
+//! the proposals that callers wait for. A minion that is asked to move attaches to another master and asks again
 //! there for whatever had no answer; its jobs run in processes of their own and hear nothing.
 //!
-//! A minion that understands it is asked to *move*: it reaches the other master before it leaves this one, and stays if it
-//! reaches none. An older one is sent away, and finds another one by itself.
+//! An accepted minion is asked to *move*: it reaches the other master before it leaves this one, and stays if it
+//! reaches none. One that still waits for acceptance is sent away, and finds another master by itself.
 //!
 //! **Invariants.** A minion is asked once, and left alone for a while if it is still, or again, here: it knows no other master
-//! that it reaches. Nobody is asked while no other master answers. Few minions do not take the time of many.
+//! that it reaches. No minion is asked while no other master answers. A small fleet moves in less than the full time.
 
-use super::reconcile::{View, heir};
+use super::reconcile::{View, successor};
 use saltern_consensus::truth::Truth;
 use saltern_delivery::sessions::Sessions;
 use saltern_delivery::sessions::roster::SessionId;
@@ -25,7 +25,7 @@ use tokio_util::sync::CancellationToken;
 /// Pause between two looks.
 const LOOK_EVERY: Duration = Duration::from_millis(100);
 
-/// How long a minion that was asked to move stays away, in milliseconds; then it may come back if it finds nobody else.
+/// How long a minion that was asked to move stays away, in milliseconds; then it may come back if it finds no other master.
 const STAY_AWAY_MS: u64 = 10_000;
 
 /// Time for each minion of a drain, until all of them together take as long as `drain_spread_ms` says: a thousand minions and
@@ -41,7 +41,7 @@ const ASK_AGAIN: Duration = Duration::from_secs(15);
 /// How long a master that ends waits for minions that are on their way.
 const MOVED_WITHIN: Duration = Duration::from_secs(2);
 
-/// How long a minion that came meanwhile is left alone: one that reaches nobody else works here for as long. Most of them had not
+/// How long a minion that came meanwhile is left alone: one that reaches no other master works here for as long. Most of them had not
 /// heard of the drain yet, and are what the end of it waits for.
 const CAME_BACK: Duration = Duration::from_secs(15);
 
@@ -51,7 +51,7 @@ const LEAVE_SPREAD_MAX: Duration = Duration::from_secs(1);
 /// How long a master that ends waits until another one leads.
 const HAND_OVER_WITHIN: Duration = Duration::from_millis(1_500);
 
-/// How long a master that ends waits for the proposals that somebody waits for.
+/// How long a master that ends waits for the proposals that callers wait for.
 const FINISH_WITHIN: Duration = Duration::from_secs(2);
 
 /// How many of `all` minions are to have been asked after `elapsed` of `spread`. Pure.
@@ -155,8 +155,8 @@ pub async fn follow(truth: Truth, sessions: Sessions, stop: CancellationToken) {
     }
 }
 
-/// Makes this master ready to end: another one leads, its minions are elsewhere, and whoever waits for a write has an answer. Each
-/// under a bound: what is not done by then is what a crash would leave, which harms nobody.
+/// Makes this master ready to end: another one leads, its minions are elsewhere, and every pending write has an answer. Each
+/// under a bound: what is not done by then is what a crash would leave, which is safe.
 pub async fn leave(truth: &Truth, sessions: &Sessions) {
     sessions.close();
     tokio::join!(hand_over(truth), move_all(truth, sessions));
@@ -175,10 +175,10 @@ async fn hand_over(truth: &Truth) {
     if !group.is_self || group.voters.len() < 2 {
         return;
     }
-    match choose_heir(truth) {
-        Some(heir) => {
-            tracing::info!(%heir, "handing leadership over before ending");
-            if let Err(error) = truth.group().transfer(heir).await {
+    match choose_successor(truth) {
+        Some(successor) => {
+            tracing::info!(%successor, "handing leadership over before ending");
+            if let Err(error) = truth.group().transfer(successor).await {
                 return tracing::warn!(%error, "leadership was not handed over");
             }
             let handed = async {
@@ -197,10 +197,10 @@ async fn hand_over(truth: &Truth) {
 }
 
 /// Who is to lead instead of this master, which leads.
-pub(crate) fn choose_heir(truth: &Truth) -> Option<saltern_wire::MasterId> {
+pub(crate) fn choose_successor(truth: &Truth) -> Option<saltern_wire::MasterId> {
     let directory = truth.tables().directory()?.peek().ok()?;
     let (group, reachable) = (truth.group().leader_state(), truth.reachable());
-    heir(&View { own: truth.id(), directory: &directory, group: &group, reachable: &reachable, far: &BTreeSet::new() })
+    successor(&View { own: truth.id(), directory: &directory, group: &group, reachable: &reachable, far: &BTreeSet::new() })
 }
 
 async fn move_all(truth: &Truth, sessions: &Sessions) {
@@ -220,7 +220,7 @@ async fn move_all(truth: &Truth, sessions: &Sessions) {
         asked += due;
         tokio::time::sleep(Duration::from_millis(5)).await;
     }
-    // Whoever is on its way to another master works through this one until it is there.
+    // A minion on its way to another master works through this one until it is there.
     let moved = async {
         while sessions.roster().counts().accepted > 0 {
             tokio::time::sleep(Duration::from_millis(5)).await;

@@ -1,7 +1,7 @@
 //! A master that starts although its own directory does not name it.
 //!
 //! It was removed. Perhaps the group has not let it go yet, and needs its vote to do so: with two voters, the one that leaves is
-//! half of the majority that decides it. So it asks the others first. Whoever still takes it for a member lets it start; whoever
+//! half of the majority that decides it. So it asks the others first. A peer that still counts it as a member lets it start; one that
 //! does not shows the directory that says so, and it ends. A running master hears the same by its probes
 //! ([`saltern_consensus::truth::Truth::handle_shown`]).
 
@@ -15,7 +15,7 @@ use std::time::Duration;
 /// How long one peer may take.
 const ASK_WITHIN: Duration = Duration::from_secs(2);
 
-/// Pause before everybody is asked again.
+/// Pause before every peer is asked again.
 const AGAIN_AFTER: Duration = Duration::from_millis(500);
 
 /// The directory by which this master was removed, if it was and the group has let it go. Asks the others only if the newest

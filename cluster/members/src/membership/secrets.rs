@@ -1,13 +1,13 @@
-//! Changing the state secret, without a moment in which it is nowhere, or in the log.
+//! Rotates the state secret. The secret in force is always on the disks of a majority, and never in the log.
 //!
 //! ```text
 //!   wanted > epoch ─▶ leader draws a secret, keeps it ─▶ every master of the directory keeps it (mesh, mutual TLS, on disk)
 //!      ─ a majority of the voters did ─▶ Rotate { epoch + 1, a check that it opens } is committed: in force
-//!      ─ whoever missed it ─▶ asks any other master, which first makes sure that the asker is still one of the cluster
+//!      ─ a master that missed it ─▶ asks any other master, which first makes sure that the asker is still one of the cluster
 //! ```
 //!
 //! **Invariants.** A secret is on the disks of a majority of the voters before anything is sealed with it alone, and travels
-//! only inside mutual TLS, to masters of the newest directory. Whoever is killed at any step holds what it kept: a rotation
+//! only inside mutual TLS, to masters of the newest directory. A master killed at any step holds what it kept: a rotation
 //! that was cut short is begun again by the next sweep, with the same secret if this leader drew one. A master that was removed
 //! while a rotation was under way is followed by another rotation (`saltern_store`'s machine raises `wanted` once more).
 //!
@@ -141,7 +141,7 @@ pub(crate) async fn keep_current(truth: Truth, credentials: Arc<Credentials>) {
     }
 }
 
-/// The CA and the number of the secret that seals it, read where waiting for the tables keeps nobody else waiting.
+/// The CA and the number of the secret that seals it, read where waiting for the tables blocks no other task.
 async fn read_off(truth: &Truth) -> Option<(CertificateAuthority, u64)> {
     let state = Arc::clone(truth.tables());
     let read = move || Some((state.ca()?, state.secrets().ok()?.epoch));

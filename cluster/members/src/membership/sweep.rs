@@ -119,9 +119,9 @@ async fn take(truth: &Truth, step: Step) -> Result<(), String> {
             tracing::info!("finishing a change of the voters that was left half done");
             group.settle_voters().await.map_err(told)
         }
-        Step::HandOver { heir, why } => {
-            tracing::info!(%heir, why, "this master hands leadership over");
-            group.transfer(heir).await.map_err(told)?;
+        Step::HandOver { successor, why } => {
+            tracing::info!(%successor, why, "this master hands leadership over");
+            group.transfer(successor).await.map_err(told)?;
             tokio::time::sleep(HANDED_OVER).await;
             Ok(())
         }
@@ -182,9 +182,9 @@ async fn relieve(truth: &Truth) {
     let keeps_up =
         |id: &MasterId| group.matched.get(id).copied().flatten().is_some_and(|index| index + LAG_MAX >= group.last_log);
     let rooms = group.voters.iter().filter(|id| keeps_up(id)).filter_map(|id| truth.room_of(*id));
-    let Some(heir) = rooms.filter(|room| room.level() < own.level()).min_by_key(DiskSpace::level) else { return };
-    tracing::warn!(heir = heir.name, reason = %own, "handing leadership over");
-    if let Err(error) = truth.group().transfer(heir.master).await {
+    let Some(successor) = rooms.filter(|room| room.level() < own.level()).min_by_key(DiskSpace::level) else { return };
+    tracing::warn!(successor = successor.name, reason = %own, "handing leadership over");
+    if let Err(error) = truth.group().transfer(successor.master).await {
         tracing::warn!(%error, "leadership was not handed over; trying again");
     }
     tokio::time::sleep(HANDED_OVER).await;

@@ -41,7 +41,7 @@ pub(super) fn directory(voters: &[u64], learners: &[u64]) -> Directory {
     }
 }
 
-/// A group that master 1 leads and in which everybody has everything.
+/// A group that master 1 leads and in which every member has caught up.
 pub(super) fn group(voters: &[u64], learners: &[u64]) -> LeaderState {
     let matched = voters.iter().chain(learners).map(|id| (MasterId(*id), Some(10_000)));
     LeaderState {

@@ -29,7 +29,7 @@ const ASK_WITHIN: Duration = Duration::from_secs(3);
 /// How long the answer of the leader to a follower that passes the question on may take.
 const PASS_WITHIN: Duration = Duration::from_secs(2);
 
-/// Pause before everybody is asked again.
+/// Pause before every peer is asked again.
 const AGAIN_AFTER: Duration = Duration::from_millis(500);
 
 /// What a wiped master is quarantined for.

@@ -2,7 +2,7 @@
 //!
 //! ```text
 //!   on each survivor:  recover plan                     what it holds, as text and as one line to carry to the others
-//!   anywhere:          recover plan --report LINE …     which one to choose, what is kept, what nobody here can know
+//!   anywhere:          recover plan --report LINE …     which one to choose, what is kept, what no survivor can know
 //!   on the chosen one: recover apply --confirm CLUSTER --root-key FILE    carries the truth on alone, under a higher generation
 //! ```
 //!

@@ -182,7 +182,7 @@ impl fmt::Display for Plan {
         writeln!(f, "survivors   {here} of {} voters are here, {} make a majority", best.voters.len(), self.majority)?;
         if self.is_majority() {
             writeln!(f, "not needed  they elect a leader by themselves: start them with `saltern-master run`")?;
-            return write!(f, "            whoever is lost for good is taken out later, by an operator of the cluster");
+            return write!(f, "            an operator can later remove the masters that are lost for good");
         }
         let (name, last, time) = (&best.name, best.last, best.last_time);
         writeln!(f, "choose      {name}: no other survivor named here holds a newer log")?;
@@ -208,12 +208,12 @@ impl fmt::Display for Plan {
         }
         writeln!(
             f,
-            "not known   what {} acknowledged among themselves behind entry {last}, after {time}, is lost; nobody here can \
+            "not known   what {} acknowledged among themselves beyond entry {last}, after {time}, is lost; no survivor can \
              say how much it is. If {name} was in contact with its leader until the others died, it is at most what was on \
              its way at that moment; if it was cut off before, it is everything since",
             missing.join(" and ")
         )?;
-        writeln!(f, "cancelled   jobs that are open in it: nobody may run what a lost master signed")?;
+        writeln!(f, "cancelled   jobs that are open in it: no minion may run what a lost master signed")?;
         writeln!(
             f,
             "fenced      generation {}: minions that have seen it obey no master of an older one, and {} are refused if \

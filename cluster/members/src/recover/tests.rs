@@ -1,4 +1,4 @@
-//! Plans are judged by Raft's order and by who is missing; they say what nobody can know.
+//! Plans are judged by Raft's order and by who is missing; they say what no survivor can know.
 
 use super::*;
 use saltern_wire::{LogicalTime, MasterId};

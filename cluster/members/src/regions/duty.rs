@@ -27,7 +27,7 @@ const HANDED_OVER_REST: Duration = Duration::from_secs(5);
 /// Looks at which a master's turn has to have come before it takes it: longer than a probe is old.
 const LOOKS_BEFORE_TURN: u32 = 3;
 
-/// The duty of a leader. Ends with whoever drops it.
+/// The duty of a leader. Runs until its future is dropped.
 pub async fn lead_all(truth: Truth) {
     let mut preference = Preference::default();
     loop {
@@ -104,9 +104,9 @@ async fn prefer(truth: &Truth, settings: &Settings, directory: &Directory, prefe
     let group = truth.group().leader_state();
     let of_region = group.voters.iter().filter(|id| region(**id) == Some(wanted));
     let voters: Vec<Voter> = of_region.map(|id| voter(truth, settings, directory, *id, &group.voters)).collect();
-    let Some(heir) = preference.handle_look(&voters, stable(settings), now) else { return };
-    tracing::info!(%heir, region = wanted, "handing leadership over to the region that is to lead");
-    if let Err(error) = truth.group().transfer(heir).await {
+    let Some(successor) = preference.handle_look(&voters, stable(settings), now) else { return };
+    tracing::info!(%successor, region = wanted, "handing leadership over to the region that is to lead");
+    if let Err(error) = truth.group().transfer(successor).await {
         tracing::warn!(%error, "leadership was not handed over; trying again later");
     }
     tokio::time::sleep(HANDED_OVER_REST).await;
@@ -126,11 +126,11 @@ fn voter(
     let active = directory.master(id).is_some_and(|record| record.state == MasterState::Active);
     let latencies = truth.latencies();
     let own_row = latencies.of(id);
-    let heard = own_row.iter().filter(|way| way.reachable && voters.contains(&way.to)).count();
+    let heard = own_row.iter().filter(|link| link.reachable && voters.contains(&link.to)).count();
     let majority = 1 + heard > voters.len() / 2;
     let in_time = latencies.runs(id).is_none_or(|runs| runs == settings.timing);
     let mut trips: Vec<u64> =
-        own_row.iter().filter(|way| voters.contains(&way.to)).map(|way| way.round_trip.p50_us).collect();
+        own_row.iter().filter(|link| voters.contains(&link.to)).map(|link| link.round_trip.p50_us).collect();
     trips.sort_unstable();
     let needed = voters.len() / 2;
     let commit_us = if needed == 0 { Some(0) } else { trips.get(needed - 1).copied() };
@@ -148,10 +148,10 @@ pub async fn turn_to_start(truth: &Truth) -> Profile {
             // Looked at again: what one probe said may be the state of a second ago.
             Turn::Start | Turn::HandOver(_) if looks < LOOKS_BEFORE_TURN => looks += 1,
             Turn::Start => return truth.tables().settings().timing,
-            Turn::HandOver(heir) => {
+            Turn::HandOver(successor) => {
                 looks = 0;
-                tracing::info!(%heir, "handing leadership over before starting anew with another profile");
-                if let Err(error) = truth.group().transfer(heir).await {
+                tracing::info!(%successor, "handing leadership over before starting anew with another profile");
+                if let Err(error) = truth.group().transfer(successor).await {
                     tracing::warn!(%error, "leadership was not handed over; trying again");
                 }
                 tokio::time::sleep(HANDED_OVER_REST).await;
@@ -230,7 +230,7 @@ pub fn members(truth: &Truth, directory: &Directory, minions: impl Fn(MasterId) 
     directory.masters.iter().map(member).collect()
 }
 
-/// Every known way, by pair.
+/// Every known latency, by pair.
 pub fn pairs(truth: &Truth) -> BTreeMap<(MasterId, MasterId), RoundTrip> {
     truth.latencies().pairs(truth.id())
 }

@@ -1,8 +1,8 @@
-//! When a leader hands over to the region that is to lead. Pure: what is seen and the time come in, an heir comes out.
+//! When a leader hands over to the region that is to lead. Pure: what is seen and the time come in, a successor comes out.
 //!
 //! **Hysteresis.** A master of the region has to be fit without a break for the set time. A handover that did not last
 //! doubles the wait, up to [`PATIENCE_MAX`]; leadership that stayed in the region for as long makes it short again. So a
-//! master that is well for half a minute and then is not costs an election ever more seldom.
+//! master that is healthy for only half a minute at a time causes ever fewer elections.
 
 use saltern_wire::MasterId;
 use std::collections::BTreeMap;

@@ -39,7 +39,7 @@ pub fn turn(own: MasterId, runs: Profile, wanted: Profile, leader: Option<Master
     }
     let voters = || members.iter().filter(|member| member.votes);
     if !voters().any(|voter| voter.id == own) {
-        // Nobody waits for it; but it has to be somebody's, or it knows too little.
+        // A learner may restart at any time, once it finds itself in the member list.
         return if members.iter().any(|member| member.id == own) { Turn::Start } else { Turn::Wait };
     }
     let others = || voters().filter(|voter| voter.id != own);
@@ -51,9 +51,9 @@ pub fn turn(own: MasterId, runs: Profile, wanted: Profile, leader: Option<Master
         if others().any(|voter| behind(&voter)) {
             return Turn::Wait;
         }
-        // Whoever runs with the new timing leads on; a master alone has nobody to hand over to.
-        let heir = others().find(|voter| voter.runs == Some(wanted)).or_else(|| others().next());
-        return heir.map_or(Turn::Start, |heir| Turn::HandOver(heir.id));
+        // Prefer a successor that already runs with the new timing; a sole voter has none.
+        let successor = others().find(|voter| voter.runs == Some(wanted)).or_else(|| others().next());
+        return successor.map_or(Turn::Start, |successor| Turn::HandOver(successor.id));
     }
     let first = others().filter(behind).filter(|voter| Some(voter.id) != leader).map(|voter| voter.id).min();
     if first.is_none_or(|first| own < first) { Turn::Start } else { Turn::Wait }
@@ -100,7 +100,7 @@ mod tests {
     }
 
     #[test]
-    fn learners_wait_for_nobody_and_nobody_for_them() {
+    fn learners_neither_wait_nor_are_waited_for() {
         check(4, 1, "v1 lan, v2 lan, v3 lan!, l4 lan", Turn::Start);
         check(2, 1, "v1 lan, v2 lan, v3 lan, l4 lan!", Turn::Start);
     }
@@ -113,7 +113,7 @@ mod tests {
     }
 
     #[test]
-    fn a_master_with_a_timing_of_its_own_is_waited_for_by_nobody() {
+    fn a_master_with_a_timing_of_its_own_is_not_waited_for() {
         check(1, 1, "v1 lan, v2 geo, v3 -", Turn::HandOver(MasterId(2)));
         check(3, 1, "v1 lan, v2 -, v3 lan", Turn::Start);
     }

@@ -5,8 +5,8 @@
 //!   {:index 1, :type :ok,     :process 0, :f :set_register, :value 7, :key "r", :time 9, …}
 //! ```
 //!
-//! * `:type` is `:ok`, `:fail` for a refusal (it did not happen) and `:info` for an outcome that nobody heard of. Those stand at the
-//!   end, where they may still happen.
+//! * `:type` is `:ok`, `:fail` for a refusal (it did not happen) and `:info` for an outcome that the client never learned. Those stand
+//! at the   end, where they may still happen.
 //! * `:process` is a number. A client gets a new one after an unknown outcome and wherever its operations overlap, so that every
 //!   process does one thing after another. Faults and phases are of the process `:nemesis`.
 //! * `:value` is the argument at the begin and what was observed at the end. Appends and reads of lists are transactions in Elle's
@@ -18,7 +18,7 @@ use serde_json::{Map, Value, json};
 use std::collections::BTreeMap;
 use std::fmt::Write as _;
 
-/// Keys that Jepsen does not know: the line's number, the client's name, and the deed as it stands in JSON lines.
+/// Keys that Jepsen does not know: the line's number, the client's name, and the operation as it stands in JSON lines.
 pub const OWN: [&str; 5] = ["line", "client", "deed", "ver", "begun"];
 
 /// Why a text is no history.
@@ -42,7 +42,7 @@ pub enum EdnError {
         /// What is missing.
         cause: String,
     },
-    /// A deed that cannot be written.
+    /// An operation that cannot be written.
     #[error("an operation cannot be written: {0}")]
     Op(#[from] serde_json::Error),
 }

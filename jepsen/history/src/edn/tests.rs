@@ -23,7 +23,7 @@ fn all() -> Vec<Operation> {
     };
     let job = JobAsked { pure: true, minions: some(&["a"]), expect: "00".into(), ttl_ms: 1 };
     let text = String::from;
-    let deeds = [
+    let kinds = [
         Op::Submit { token: text("t"), job, jid: None },
         Op::Decide { minion: text("m"), decision: text("accept"), changed: true },
         Op::MineSend { minion: text("m"), counter: 3 },
@@ -55,7 +55,7 @@ fn all() -> Vec<Operation> {
         Op::FinalMine { counters: BTreeMap::from([(text("m"), 3)]) },
     ];
     let mut history = Vec::new();
-    for (number, op) in deeds.into_iter().enumerate() {
+    for (number, op) in kinds.into_iter().enumerate() {
         let at = number as u64 * 10;
         let process = if matches!(op, Op::Strike { .. } | Op::Phase { .. }) { "nemesis" } else { "someone" };
         // One is refused, one is never heard of, and all overlap their neighbours.

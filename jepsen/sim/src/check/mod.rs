@@ -1,4 +1,4 @@
-//! Judges a history. Pure: whoever has the lines can judge them again.
+//! Judges a history. Pure: a saved history can be judged again.
 //!
 //! | promise | what is looked for |
 //! |---|---|
@@ -11,7 +11,7 @@
 //!
 //! What has to hold at any moment, and not only at the end, is looked at by [`crate::watch`].
 //!
-//! A run that showed nothing is not a run that went well: [`check`] also complains when no fault was made, when nobody
+//! A run that showed nothing is not a run that went well: [`check`] also complains when no fault was made, when no master
 //! ever led, or when fewer than 30 % of the submissions were acknowledged.
 
 use crate::history::{JobSeen, NEVER, Op, Operation};
@@ -254,7 +254,7 @@ fn check_worth(facts: &Facts<'_>, found: &mut BTreeSet<Violation>) {
         found.insert(Violation::Empty("no fault was made".into()));
     }
     if facts.leaders.is_empty() {
-        found.insert(Violation::Empty("nobody ever led".into()));
+        found.insert(Violation::Empty("no master ever led".into()));
     }
     for (what, read) in [("keys", facts.keys.len()), ("digest", facts.digests.len())] {
         let masters = facts.masters.len();
@@ -359,11 +359,11 @@ fn check_outcomes(facts: &Facts<'_>, found: &mut BTreeSet<Violation>) {
                     "returned" if !started && !job.pure => wrong(minion, "it returned and never started".into()),
                     "interrupted" if !returned => wrong(minion, "it is interrupted without a return".into()),
                     "returned" | "failed" | "interrupted" => {}
-                    // Whoever started it had accepted it, and its answer replaces whatever the truth thought meanwhile.
+                    // A minion that started it had accepted it, and its answer replaces whatever the truth thought meanwhile.
                     "expired" if job.may_expire && !started && !returned => {}
-                    // Whoever forgot what it had taken is a new incarnation: nobody asks it for what the old one owed.
+                    // A minion that lost its journal is a new incarnation: masters do not ask it for what the old one owed.
                     "unreachable" if facts.rotten.contains(minion.as_str()) => {}
-                    // And whoever lost its journal takes no job of the time before a keepalive told it what time it is: such a job
+                    // It also takes no job from before the first keepalive that told it the time: such a job
                     // waits until its time to live is over.
                     "waiting" if facts.rotten.contains(minion.as_str()) => {}
                     // Its place in a batch is taken as long.

@@ -133,7 +133,7 @@ fn a_refused_job_that_ran_is_found_and_an_unknown_one_may_run() {
     let mut history = good();
     let unknown = submit("r9", None, 0, 30, NEVER);
     history.push(unknown);
-    assert_eq!(check(&history), [], "nobody knows what became of it, and that is allowed");
+    assert_eq!(check(&history), [], "its outcome is unknown, and that is allowed");
 }
 
 #[test]
@@ -159,7 +159,7 @@ fn an_outcome_that_does_not_fit_is_found() {
     expired(&mut unstarted, false);
     assert_eq!(check(&unstarted).len(), 1, "its time has not ended");
     expired(&mut unstarted, true);
-    assert_eq!(check(&unstarted), [], "nobody offered it in time");
+    assert_eq!(check(&unstarted), [], "no master offered it in time");
     expect("which has", |history| each_job(history, |job| job.expected.retain(|minion| minion != "minion-2")));
 }
 
@@ -183,7 +183,7 @@ fn only_a_minion_whose_disk_rotted_may_forget_what_it_owes() {
     assert_eq!(check(&rotten), []);
     let start = position(&rotten, |op| matches!(op, Op::Start { .. }));
     rotten.push(rotten[start].clone());
-    assert!(matches!(check(&rotten).as_slice(), [Violation::StartedTwice { .. }]), "which nobody may, rotten or not");
+    assert!(matches!(check(&rotten).as_slice(), [Violation::StartedTwice { .. }]), "not even with a rotten journal");
 }
 
 #[test]

@@ -1,6 +1,6 @@
 //! `saltern-sim planted`: breaks the product on purpose and looks whether the simulation notices.
 //!
-//! The last line says how many bugs were hunted: without it somebody ended the command before its end.
+//! The last line says how many bugs were hunted: without it the command was interrupted.
 
 use crate::hunt::{HUNTS, Hunt, SEEDS_MAX};
 use anyhow::Context;

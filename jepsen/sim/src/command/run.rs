@@ -1,6 +1,6 @@
 //! `saltern-sim run`: simulations, one seed after another, each of many in a process of its own.
 //!
-//! The last line says how many seeds were run: without it somebody ended the command before its end. A seed that breaks something is
+//! The last line says how many seeds were run: without it the command was interrupted. A seed that breaks something is
 //! kept in `jepsen/seeds.txt`, where that file is there, and run by the tests for ever.
 
 use crate::many::{Outcome, outcome_of, run_apart};
@@ -79,7 +79,7 @@ impl Simulation {
         Ok(first)
     }
 
-    /// One of many has a process of its own, so that an abort ends no other; but nobody hands a history over from there.
+    /// With several seeds each runs in its own process, so that an abort ends no other; a child process returns no history.
     fn once(&self, options: Options) -> anyhow::Result<Outcome> {
         if self.count > 1 && self.history.is_none() {
             let program = std::env::current_exe().context("where this program is")?;
@@ -92,7 +92,7 @@ impl Simulation {
         Ok(outcome_of(options, &done))
     }
 
-    /// Prints what came of a seed. One that broke something is kept, and said how to see again.
+    /// Prints what came of a seed. One that broke something is kept, and the command that repeats it is printed.
     fn tell(&self, outcome: &Outcome) -> anyhow::Result<()> {
         let Outcome { options, operations, broken, .. } = outcome;
         let (shape, seconds) = (Shape::of(options.nemesis, options.seed), outcome.simulated.as_secs());

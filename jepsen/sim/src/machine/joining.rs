@@ -1,5 +1,5 @@
-//! Carries errands to whichever master lives, again and again until they are done or refused for good: changes of the members,
-//! and fresh ids for masters whose disks were damaged.
+//! Retries requests at any live master until they succeed or are refused for good: membership changes, and fresh ids for masters whose
+//! disks were damaged.
 
 use crate::machine::Master;
 use crate::requests::{Answered, Ask, Requests, Ticket};
@@ -18,7 +18,7 @@ const PATIENCE: Duration = Duration::from_secs(25);
 
 /// What is to be done.
 pub enum Errand {
-    /// Whatever a desk does; its answer does not matter once there is one.
+    /// Any request to a master; its answer does not matter once there is one.
     Ask(Box<dyn Fn(RequestId) -> Ask>),
     /// The master at this place, whose id was this, needs a fresh one.
     Rejoin {
@@ -83,7 +83,7 @@ impl Joining {
         self.errands.push_back((draw(&mut self.rng), errand));
     }
 
-    /// A key that nobody had before.
+    /// A fresh key.
     pub fn identity(&mut self) -> Identity {
         let mut seed = [0; 32];
         self.rng.fill_bytes(&mut seed);

@@ -144,7 +144,7 @@ pub struct Master {
     pub level: Cell<u32>,
     /// The id under which it started last; 0 if it never did.
     pub id: Cell<MasterId>,
-    /// The desk and the truth of the boot that runs, once it does.
+    /// The request queue and the truth of the boot that runs, once it does.
     pub open: RefCell<Option<(Rc<Requests>, Truth)>>,
     /// The sessions of the boot that runs, once it does.
     pub sessions: RefCell<Option<Sessions>>,
@@ -152,7 +152,7 @@ pub struct Master {
     pub switch: RefCell<Rc<Switch>>,
     /// Its wall clock.
     pub wall: WallClock,
-    /// How its software ended by itself, until somebody has seen it.
+    /// How its software ended by itself, until the world has seen it.
     pub fate: RefCell<Option<Fate>>,
     /// Its tables and its log.
     pub engine: MemoryEngine,
@@ -332,7 +332,7 @@ impl Master {
         Ok(founding)
     }
 
-    /// The end of the process; the machine is crashed by whoever sees it, after the step in which it comes.
+    /// The end of the process; the world crashes the machine after the current step.
     async fn end(&self, fate: Fate) -> Ended {
         self.let_go();
         *self.fate.borrow_mut() = Some(fate);
@@ -439,7 +439,7 @@ impl Minion {
             let io = io(&self.common, self.host, boot, &self.wall, &self.disk, switch);
             match Agent::start(config.clone(), io, Arc::new(executor)) {
                 Ok(agent) => break agent,
-                // Whoever supervises it starts it again until its disk is well.
+                // Its service manager starts it again until its disk is well.
                 Err(error) if self.disk.is_refusing() => {
                     tracing::info!(minion = %self.id, %error, "a minion does not start");
                     tokio::time::sleep(MINION_RESTART).await;

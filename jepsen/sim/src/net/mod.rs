@@ -86,7 +86,7 @@ impl Transport for SimTransport {
         let task = accept_all(listener, self.connections.clone(), move |socket, from| {
             let sender = sender.clone();
             async move {
-                // Nobody takes it: the connection closes with the link.
+                // If the listener is gone, the link is dropped and the connection closes.
                 let _ = sender.send(link(&socket, &from, NOISE_MESSAGE_BYTES_MAX)).await;
             }
         });
@@ -173,7 +173,7 @@ struct SimFanout {
 
 impl Fanout for SimFanout {
     fn publish(&self, frame: Bytes) {
-        // Whoever does not drain is dropped, and with it its queue, its task and its connection.
+        // A subscriber that does not drain is dropped, and with it its queue, its task and its connection.
         self.subscribers.lock().subscribers.retain(|_, queue| queue.try_send(frame.clone()).is_ok());
     }
 
@@ -249,7 +249,7 @@ impl MeshTransport for SimTransport {
                 let Ok(Ok(hello)) = tokio::time::timeout(HELLO_TIMEOUT, link.receiver.recv()).await else { return };
                 let Ok(bytes) = <[u8; 8]>::try_from(hello.as_ref()) else { return };
                 if link.sender.send(Bytes::copy_from_slice(&own.to_be_bytes())).await.is_ok() {
-                    // Nobody takes it: the connection closes with the link.
+                    // If the listener is gone, the link is dropped and the connection closes.
                     let _ = sender.send((MasterId(u64::from_be_bytes(bytes)), link)).await;
                 }
             }

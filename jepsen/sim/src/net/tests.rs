@@ -97,7 +97,7 @@ fn a_subscriber_hears_everything_until_it_is_revoked() {
     };
     run(server, async move {
         let transport = host(None);
-        assert!(transport.subscribe(&at(4505), Capability([2; 16])).await.is_err(), "nobody gave that right");
+        assert!(transport.subscribe(&at(4505), Capability([2; 16])).await.is_err(), "an unknown capability");
         let mut frames = transport.subscribe(&at(4505), right).await.expect("subscribed");
         assert!(transport.subscribe(&at(4505), right).await.is_err(), "it is good for one connection");
         for number in 0..10 {
@@ -133,7 +133,7 @@ fn a_subscriber_that_does_not_drain_is_cut_off() {
 }
 
 #[test]
-fn whoever_dials_into_a_partition_hears_of_it_in_time() {
+fn dialling_into_a_partition_fails_in_time() {
     let server = || async {
         let mut listener = Transport::listen(&host(None), &any(4506)).await.expect("listens");
         while listener.accept().await.is_ok() {}
@@ -144,7 +144,7 @@ fn whoever_dials_into_a_partition_hears_of_it_in_time() {
         assert!(matches!(dialled.err(), Some(TransportError::TimedOut { .. })));
         turmoil::repair("client", "server");
         assert!(Transport::dial(&host(None), &at(4506)).await.is_ok());
-        assert!(Transport::dial(&host(None), &at(9)).await.is_err(), "nobody listens there");
+        assert!(Transport::dial(&host(None), &at(9)).await.is_err(), "that port is closed");
     });
 }
 

@@ -1,4 +1,4 @@
-//! Short pieces that broke others, over and over: one sort of fault a plan, so that what it finds has a name.
+//! Short fault sequences that broke other systems, repeated. Each plan has one sort of fault, so a finding points to its cause.
 
 use super::{Act, Draft, Host, Subject};
 use rand::RngExt;
@@ -44,7 +44,7 @@ impl Draft {
         }
     }
 
-    /// Whoever leads is killed, or cut off from the other masters while minions still hear it.
+    /// The leader is killed, or cut off from the other masters while minions still hear it.
     pub(super) fn leaders(&mut self, faults: usize) {
         for _ in 0..faults {
             self.wait(300..1_500);

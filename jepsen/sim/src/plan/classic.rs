@@ -1,4 +1,4 @@
-//! The first sort of plans: kills, power cuts and broken roads. Seeds that found something are kept, so what is drawn, and in
+//! The plan `classic`: kills, power cuts and broken links. Seeds that found something are kept, so what is drawn, and in
 //! which order, stays as it is.
 
 use super::{Act, Draft, Host, Subject};
@@ -42,17 +42,17 @@ impl Draft {
                         break b;
                     }
                 };
-                self.road(a, b);
+                self.link(a, b);
             }
             _ => {
                 let (a, b) = (self.master(), Host::Minion(self.minion()));
-                self.road(a, b);
+                self.link(a, b);
             }
         }
     }
 
-    fn road(&mut self, a: Host, b: Host) {
-        let (begin, end) = self.hold(Subject::Road(a.min(b), a.max(b)), 6_000);
+    fn link(&mut self, a: Host, b: Host) {
+        let (begin, end) = self.hold(Subject::Link(a.min(b), a.max(b)), 6_000);
         let act = match self.rng.random_range(0..4_u8) {
             0 | 1 => Act::Cut(a, b),
             2 => Act::Stall(a, b),

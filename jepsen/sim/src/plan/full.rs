@@ -1,4 +1,4 @@
-//! The fullest sort of plans: what `wide` does, and what takes an operator or a disk of a minion.
+//! The plan `full`: the faults of `wide`, plus operator actions and failing minion disks.
 
 use super::wide::SORTS;
 use super::{Act, Draft, Host, Subject};
@@ -6,7 +6,7 @@ use rand::RngExt;
 use saltern_wire::level::LEVEL;
 use std::time::Duration;
 
-/// How long a master may take to leave and to join again; nobody else goes down meanwhile.
+/// How long a master may take to leave and to join again; no other master goes down meanwhile.
 const REPLACEMENT: Duration = Duration::from_secs(8);
 
 /// How long an upgraded master has until the next one goes down.

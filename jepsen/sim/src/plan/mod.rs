@@ -1,13 +1,13 @@
 //! What goes wrong, and when: drawn from the seed before the simulation begins. Pure.
 //!
 //! * [`classic`] kills, cuts and stalls three masters and four minions; [`wide`] does more to a cluster of any shape; [`full`] does
-//!   all of that, upgrades masters, replaces them, and has the disks of minions fail; [`choreography`] repeats one short piece that
-//!   broke others.
+//!   all of that, upgrades masters, replaces them, and has the disks of minions fail; [`choreography`] repeats one short sequence that
+//!   broke other systems.
 //!
 //! Seeds that found something are kept for ever, and mean what they meant: what a sort of plan draws, and in which order, stays as
 //! it is. New faults come with a new sort, or into the newest one while no seed of it is kept.
 //!
-//! **Invariants.** At most one master is down at a time, except when all lose power together. A road has at most one fault at a
+//! **Invariants.** At most one master is down at a time, except when all lose power together. A link has at most one fault at a
 //! time. Everything is mended by the end of the plan.
 
 mod choreography;
@@ -66,18 +66,18 @@ impl fmt::Display for Host {
 /// Which sort of plan.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq, PartialOrd, Ord)]
 pub enum Nemesis {
-    /// Kills, power cuts and broken roads, on three masters and four minions.
+    /// Kills, power cuts and broken links, on three masters and four minions.
     #[default]
     Classic,
     /// Everything, on any shape.
     Wide,
     /// All masters lose power, over and over.
     Power,
-    /// Whoever votes is killed at once, comes back at once, and is asked by the other one.
+    /// A master that votes is killed at once, comes back at once, and is asked by the other one.
     Elections,
-    /// Whoever has just voted loses power, and hears of the old leader before it hears of the new one.
+    /// A master that has just voted loses power, and hears of the old leader before it hears of the new one.
     Votes,
-    /// Whoever leads is killed, or cut off with its minions.
+    /// The leader is killed, or cut off with its minions.
     Leaders,
     /// Minions lose power.
     Minions,
@@ -89,7 +89,7 @@ pub enum Nemesis {
     Rot,
     /// The same, but the disk is empty.
     Wipe,
-    /// An operator rejects the key of a minion that was welcome, and whoever leads is killed or cut off.
+    /// An operator rejects the key of a minion that was welcome, and the leader is killed or cut off.
     Revocations,
     /// All that `wide` does, rolling upgrades, masters that leave and join, and disks of minions that fail.
     Full,
@@ -143,7 +143,7 @@ impl FromStr for Nemesis {
 pub enum Act {
     /// The process is killed: what it had not synced is gone, and the kernel closes its connections.
     Kill(Host),
-    /// The machine loses power: what was not synced is gone, and nobody hears of it.
+    /// The machine loses power: what was not synced is gone, and its peers are not told.
     PowerOff(Host),
     /// The software starts again.
     Start(Host),
@@ -155,15 +155,15 @@ pub enum Act {
     CutOneWay(Host, Host),
     /// What is sent between the two takes up to so many milliseconds.
     Slow(Host, Host, u16),
-    /// The road between the two is whole again; what waited goes on.
+    /// The link between the two is whole again; what waited goes on.
     Mend(Host, Host),
-    /// The process of whoever leads then is killed, and starts again after so many milliseconds.
+    /// The process of the current leader is killed, and starts again after so many milliseconds.
     KillLeader(u16),
     /// For so many milliseconds, this master is killed whenever it has voted and knows of no leader yet, and starts at once.
     KillVoter(Host, u16),
-    /// Whoever leads then is cut off from all other masters, not from its minions, for so many milliseconds.
+    /// The current leader is cut off from all other masters, not from its minions, for so many milliseconds.
     CutLeader(u16),
-    /// Whoever leads is cut off, and whoever votes for somebody else loses power at once: see `crate::world::ambush`.
+    /// The leader is cut off, and the master that votes for a successor loses power at once: see `crate::world::trigger`.
     Trigger,
     /// A bit flips on the disk of a machine that is down: in a master's log, which brings it back under a fresh id, or in what a
     /// minion remembers.
@@ -216,7 +216,7 @@ impl fmt::Display for Act {
             Self::KillLeader(ms) => write!(f, "kill-leader {ms} ms"),
             Self::KillVoter(host, ms) => write!(f, "kill-voter {host} {ms} ms"),
             Self::CutLeader(ms) => write!(f, "cut-leader {ms} ms"),
-            Self::Trigger => write!(f, "ambush"),
+            Self::Trigger => write!(f, "trigger"),
             Self::Rot(host) => write!(f, "rot {host}"),
             Self::Wipe(host) => write!(f, "wipe {host}"),
             Self::FailDisk(host) => write!(f, "fail-disk {host}"),
@@ -311,7 +311,7 @@ fn skew(rng: &mut ChaCha8Rng) -> i64 {
 enum Subject {
     Masters,
     Minion(u8),
-    Road(Host, Host),
+    Link(Host, Host),
     Members,
 }
 

@@ -21,7 +21,7 @@ const STREAM_OF_FULL: u64 = 1_001;
 /// Simulated time of one step in a small cluster. turmoil counts in milliseconds.
 const STEP: Duration = Duration::from_millis(1);
 
-/// For every so many machines a step is that much longer: it looks at each pair of them, and a crowd would take minutes.
+/// For every so many machines a step is that much longer: it looks at each pair of them, and a large cluster would take minutes.
 const STEP_MACHINES: usize = 16;
 
 /// A simulated cluster.
@@ -49,7 +49,7 @@ pub struct Shape {
     pub mine: bool,
     /// Whether a disk that loses power may keep a beginning of what was not synced.
     pub torn: bool,
-    /// Of ten thousand messages, how many have their road lost for a moment, while faults are made.
+    /// Of ten thousand messages, how many have their link lost for a moment, while faults are made.
     pub losses_per_10_000: u16,
     /// The newest feature level that the masters know at the beginning: below [`LEVEL`] they are to be upgraded.
     pub level: u32,
@@ -165,7 +165,7 @@ impl Shape {
         self.hosts().step_by(STEP_MACHINES).map(|_| STEP).sum()
     }
 
-    /// The longest time that a message takes on a road that is as it should be.
+    /// The longest time that a message takes on a link that is as it should be.
     pub fn latency_max(&self) -> Duration {
         self.step().max(Duration::from_millis(self.latency_ms_max))
     }

@@ -1,11 +1,11 @@
-//! A wide sort of plans: whatever goes wrong with masters, roads and clocks, on a cluster of any shape. Seeds of it are kept, so what is
+//! The plan `wide`: whatever goes wrong with masters, links and clocks, on a cluster of any shape. Seeds of it are kept, so what is
 //! drawn, and in which order, stays as it is.
 
 use super::{Act, Draft, Host, Subject};
 use rand::RngExt;
 use std::time::Duration;
 
-/// How long a master whose disk was damaged may take until it votes again; nobody else goes down meanwhile.
+/// How long a master whose disk was damaged may take until it votes again; no other master goes down meanwhile.
 const RECOVERY: Duration = Duration::from_secs(6);
 
 /// Sorts of faults that [`Draft::one_of_wide`] knows.
@@ -76,7 +76,7 @@ impl Draft {
                     // A bridge: only one hears both sides.
                     _ => i != middle && j != middle && (i < middle) != (j < middle),
                 };
-                let subject = Subject::Road(*a.min(b), *a.max(b));
+                let subject = Subject::Link(*a.min(b), *a.max(b));
                 if !cut || self.busy.get(&subject).is_some_and(|busy| *busy > self.now) {
                     continue;
                 }
@@ -87,12 +87,12 @@ impl Draft {
         }
     }
 
-    /// A road becomes long.
+    /// A link becomes slow.
     fn slow(&mut self) {
         let (a, b) = (self.master(), Host::Minion(self.minion()));
         let other = self.master();
         let (a, b) = if other == a || self.rng.random_bool(0.3) { (a, b) } else { (a.min(other), a.max(other)) };
-        let (begin, end) = self.hold(Subject::Road(a.min(b), a.max(b)), 6_000);
+        let (begin, end) = self.hold(Subject::Link(a.min(b), a.max(b)), 6_000);
         let ms = self.rng.random_range(50..400_u16);
         self.push(begin, Act::Slow(a, b, ms));
         self.push(end, Act::Mend(a, b));

@@ -1,7 +1,7 @@
 //! Makes and mends faults between two steps of simulated time.
 //!
-//! **Invariants.** Whoever goes down is down once, and whoever is up is not started. A disk is damaged only while every master is
-//! whole: then the others hold what it held. What an operator wants is carried by a [`Joining`](crate::machine::joining::Joining), which asks
+//! **Invariants.** A host that is down is not stopped again, and one that is up is not started. A disk is damaged only while every
+//! master is whole: then the others hold what it held. [`Joining`](crate::machine::joining::Joining) retries an operator's request
 //! until it has an answer.
 
 use crate::history::Op;
@@ -175,7 +175,7 @@ impl World {
         self.masters.iter().position(|master| master.host == host).map(|at| (at, Rc::clone(&self.masters[at])))
     }
 
-    /// Whoever leads in the newest term.
+    /// The master that leads in the newest term.
     pub(crate) fn leader(&self) -> Option<Host> {
         let leading = self.masters.iter().filter_map(|master| {
             let state = master.open.borrow().as_ref()?.1.group().leader_state();
@@ -200,13 +200,13 @@ impl World {
         if !risen {
             return Ok(());
         }
-        // Whoever led before is heard first when it is back; whoever got the vote, a while later.
+        // After its restart the voter hears the old leader first, and the candidate that it voted for a while later.
         let leader = self.leader();
         self.kill(host)?;
         self.later(1, Act::Start(host));
         for other in self.shape.masters().filter(|other| *other != host && Some(*other) != leader) {
             let (a, b) = (host.min(other), host.max(other));
-            if leader.is_some() && !self.roads.contains_key(&(a, b)) {
+            if leader.is_some() && !self.links.contains_key(&(a, b)) {
                 self.cut(a, b, Act::Cut(a, b));
                 self.later(VOTE_AWAY_MS, Act::Mend(a, b));
             }
@@ -219,7 +219,7 @@ impl World {
         let others: Vec<Host> = self.shape.masters().filter(|other| *other != leader).collect();
         for other in others {
             let (a, b) = (leader.min(other), leader.max(other));
-            if !self.roads.contains_key(&(a, b)) {
+            if !self.links.contains_key(&(a, b)) {
                 self.cut(a, b, Act::Cut(a, b));
                 self.later(ms, Act::Mend(a, b));
             }
@@ -265,8 +265,8 @@ impl World {
         if planted::is(Planted::ReusedNodeId) { Ok(()) } else { self.ask_for_fresh_id(at) }
     }
 
-    /// Whether the voters are a majority without this one, by whoever has applied most; of a cluster that is down, the third of
-    /// three is one that can be spared.
+    /// Whether the voters are a majority without this one, according to the master that has applied most; of a cluster that is down,
+    /// the third of three is one that can be spared.
     fn can_spare(&self, id: MasterId) -> bool {
         let newest = self.masters.iter().filter_map(|master| {
             let open = master.open.borrow();
@@ -301,20 +301,20 @@ impl World {
             let members: BTreeSet<_> = group.voters.union(&group.learners).copied().collect();
             Some((truth.revision(), listed == ids && members == ids))
         });
-        // Of a cluster that is down as a whole, nobody says anything; what it was before counts.
+        // When every master is down there is none to ask; what the cluster was before counts.
         newest.max().is_none_or(|(_, whole)| whole)
     }
 
-    /// Gives a road a fault. One that it has already is mended first: mending undoes the newest one only.
+    /// Gives a link a fault. One that it has already is mended first: mending undoes the newest one only.
     pub(crate) fn cut(&mut self, a: Host, b: Host, act: Act) {
         self.mend(a, b);
-        self.roads.insert((a.min(b), a.max(b)), act);
-        self.break_road(act);
+        self.links.insert((a.min(b), a.max(b)), act);
+        self.break_link(act);
     }
 
     pub(crate) fn mend(&mut self, a: Host, b: Host) {
         let usual = self.shape.latency_max();
-        match self.roads.remove(&(a.min(b), a.max(b))) {
+        match self.links.remove(&(a.min(b), a.max(b))) {
             Some(Act::Stall(..)) => self.sim.release(a.name(), b.name()),
             Some(Act::Slow(..)) => self.sim.set_link_max_message_latency(a.name(), b.name(), usual),
             Some(_) => self.sim.repair(a.name(), b.name()),
@@ -322,7 +322,7 @@ impl World {
         }
     }
 
-    fn break_road(&self, act: Act) {
+    fn break_link(&self, act: Act) {
         match act {
             Act::Cut(a, b) => self.sim.partition(a.name(), b.name()),
             Act::Stall(a, b) => self.sim.hold(a.name(), b.name()),
@@ -335,7 +335,7 @@ impl World {
     }
 
     fn start(&mut self, host: Host) {
-        // Whoever waits for a fresh id is started when it has one.
+        // A master that waits for a fresh id is started when it has one.
         if !self.lost.contains(&host) && self.down.remove(&host) {
             self.sim.bounce(host.name());
         }
@@ -374,8 +374,8 @@ impl World {
         self.minions.iter().filter(|minion| minion.host == host).for_each(|minion| minion.power_off(now));
         for other in self.shape.hosts().filter(|other| *other != host) {
             self.sim.repair(host.name(), other.name());
-            if let Some(fault) = self.roads.get(&(host.min(other), host.max(other))) {
-                self.break_road(*fault);
+            if let Some(fault) = self.links.get(&(host.min(other), host.max(other))) {
+                self.break_link(*fault);
             }
         }
     }

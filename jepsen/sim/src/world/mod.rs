@@ -61,7 +61,7 @@ const AGREEMENT_MAX: Duration = Duration::from_secs(30);
 /// How long after the last crash every master that is up has applied what was published before it.
 const CALM_AFTER: Duration = Duration::from_secs(3);
 
-/// How often a kernel writes out what nobody synced. Only planted bugs leave anything.
+/// How often a kernel writes out what was never synced. Only planted bugs leave anything.
 const WRITE_BACK_EVERY: Duration = Duration::from_secs(5);
 
 /// Segments under way in one direction of a connection, and connections that wait to be accepted: turmoil panics above.
@@ -225,8 +225,8 @@ pub(super) struct World {
     rejected: Option<Host>,
     /// Whether operators submit new jobs.
     submitting: bool,
-    /// Roads that have a fault now, and which.
-    pub(super) roads: BTreeMap<(Host, Host), Act>,
+    /// Links that have a fault now, and which.
+    pub(super) links: BTreeMap<(Host, Host), Act>,
     /// Machines that are switched off.
     pub(super) down: BTreeSet<Host>,
     /// Masters that wait for a fresh id.
@@ -322,7 +322,7 @@ impl World {
             watch: Watch::default(),
             rejected,
             submitting: false,
-            roads: BTreeMap::new(),
+            links: BTreeMap::new(),
             down: BTreeSet::new(),
             lost: BTreeSet::new(),
             leaving: BTreeSet::new(),
@@ -390,7 +390,7 @@ impl World {
         self.catch_up()
     }
 
-    /// Whether nobody waits for an answer to a submission.
+    /// Whether no operator waits for an answer to a submission.
     fn is_quiet(&self) -> bool {
         self.operators.iter().all(Operator::is_idle) && self.miner.as_ref().is_none_or(Miner::is_idle)
     }
@@ -420,7 +420,7 @@ impl World {
         if self.until(within, done)? {
             return Ok(());
         }
-        let Self { pending, down, lost, leaving, tampered, roads, .. } = self;
+        let Self { pending, down, lost, leaving, tampered, links, .. } = self;
         tracing::error!(
             what,
             ?pending,
@@ -428,7 +428,7 @@ impl World {
             ?lost,
             ?leaving,
             ?tampered,
-            ?roads,
+            ?links,
             errands = !self.joining.is_idle(),
             "stuck"
         );

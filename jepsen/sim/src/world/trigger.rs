@@ -1,4 +1,4 @@
-//! Lies in wait for a voter: the choreography that tells a vote on disk from one in memory.
+//! Cuts a voter's power right after its vote: the fault sequence that tells a vote on disk from one in memory.
 //!
 //! ```text
 //!   1  leader ╳ the other two                     one of them stands, and asks the other one
@@ -10,7 +10,7 @@
 //! A voter that wrote its vote down refuses whatever the old leader sends, and cannot be elected in the same term. One that did
 //! not is in two majorities: two logs are acknowledged for the same places.
 //!
-//! **Invariant.** Whatever it cuts it mends, and whom it switches off it starts: an ambush that fails ends like one that does not.
+//! **Invariant.** It mends every link that it cuts and starts every master that it switches off, even when it gives up.
 
 use crate::machine::Master;
 use crate::plan::{Act, Host};
@@ -18,7 +18,7 @@ use crate::world::World;
 use std::rc::Rc;
 use std::time::Duration;
 
-/// An ambush ends unfinished when it takes so long: the others elected somebody before anybody looked.
+/// A trigger gives up after this long: the election was over before it saw the vote.
 const PATIENCE: Duration = Duration::from_secs(6);
 
 /// How long the voter is without power: longer than what the candidate sent is on its way.
@@ -30,7 +30,7 @@ const APART_MS: u64 = 2_500;
 /// How long the voter hears the candidate only.
 const TOGETHER_MS: u64 = 2_000;
 
-/// How far an ambush has come.
+/// How far a trigger has come.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(crate) struct Trigger {
     /// Who led, and does not hear of the election.
@@ -57,10 +57,10 @@ fn seen(master: &Master) -> Option<Seen> {
 }
 
 impl World {
-    /// Cuts off whoever leads three masters that are well, and waits for the others to elect somebody.
+    /// Cuts off the leader of three healthy masters, and waits for the other two to hold an election.
     pub(crate) fn lie_in_wait(&mut self) {
         let Some(leader) = self.leader() else { return };
-        if self.trigger.is_some() || !self.roads.is_empty() || !self.down.is_empty() || self.masters.len() != 3 {
+        if self.trigger.is_some() || !self.links.is_empty() || !self.down.is_empty() || self.masters.len() != 3 {
             return;
         }
         let Some(term) = self.masters.iter().find(|m| m.host == leader).and_then(|m| seen(m)).map(|seen| seen.term)
@@ -73,7 +73,7 @@ impl World {
         self.trigger = Some(Trigger { leader, term, seen: None, until: self.now() + PATIENCE });
     }
 
-    /// After every step: goes on with the ambush, if there is one.
+    /// After every step: goes on with the trigger, if there is one.
     pub(crate) fn trigger(&mut self) {
         let Some(trigger) = self.trigger else { return };
         if self.now() >= trigger.until {
@@ -85,7 +85,7 @@ impl World {
         }
     }
 
-    /// Whoever's term rises first stands; whoever's rises after that has given its vote.
+    /// The master whose term rises first is the candidate; the one whose term rises next has voted.
     fn watch_votes(&mut self, trigger: Trigger) {
         let others: Vec<Rc<Master>> = self.masters.iter().filter(|m| m.host != trigger.leader).cloned().collect();
         let risen: Vec<Host> = others
@@ -101,7 +101,7 @@ impl World {
                 // From here on the voter hears requests for votes only by what is on its way.
                 self.trigger = Some(Trigger { seen: Some((candidate, voter)), ..trigger });
             }
-            // Both at once, or somebody leads already: nobody can say who voted for whom.
+            // Both terms rose at once, or one of them leads already: voter and candidate cannot be told apart.
             _ => self.give_up(trigger),
         }
     }
@@ -114,7 +114,7 @@ impl World {
             return self.give_up(trigger);
         }
         let (a, b) = (candidate.min(voter), candidate.max(voter));
-        if votes.term > trigger.term && !self.roads.contains_key(&(a, b)) {
+        if votes.term > trigger.term && !self.links.contains_key(&(a, b)) {
             self.cut(a, b, Act::CutOneWay(candidate, voter));
         }
         if !stands.leads {

@@ -1,8 +1,8 @@
-//! Simulated clusters of every shape: sixty seeds that are always the same, twenty that nobody has seen before, the seeds that
+//! Simulated clusters of every shape: sixty seeds that are always the same, twenty fresh ones, the seeds that
 //! found something once, and the same seed twice.
 //!
 //! `SALTERN_SIM_SEEDS=N` runs N fresh ones instead of twenty. One that breaks something is kept in `jepsen/seeds.txt`, and is no longer
-//! fresh from then on: commit it with what mends it.
+//! fresh from then on: commit it with the fix.
 
 use saltern_sim::many::{Outcome, differing, run_all};
 use saltern_sim::plan::shape::Shape;

@@ -1,4 +1,4 @@
-//! What broke others: faults of several kinds at one time, in the order in which they hurt.
+//! What broke other systems: faults of several kinds at one time, in the order in which they hurt.
 //!
 //! - NATS JetStream 2.12 (Jepsen, 2025): the power of one fails while another is cut off and a third stands still. Here: one follower
 //!   is cut off, one is paused, the leader loses its power or is killed; then the paused one, who knows least, wakes up among those
@@ -76,7 +76,7 @@ impl Nemesis for Nats {
     }
 
     async fn heal(&mut self, testbed: &mut Testbed) -> anyhow::Result<()> {
-        // Whoever slept wakes up first, and votes for those that are there.
+        // The paused master wakes up first, and votes for those that are there.
         if let Some(paused) = self.paused.take() {
             testbed.thaw(paused);
         }
@@ -132,7 +132,7 @@ impl Nemesis for Etcd {
         Ok(Made::new(words, names))
     }
 
-    async fn observed(&mut self, _ground: &mut Testbed) -> anyhow::Result<Option<String>> {
+    async fn observed(&mut self, _testbed: &mut Testbed) -> anyhow::Result<Option<String>> {
         Ok(self.seen.clone())
     }
 

@@ -109,7 +109,7 @@ impl Nemesis for Clock {
 
     async fn observed(&mut self, testbed: &mut Testbed) -> anyhow::Result<Option<String>> {
         let Some(victim) = self.turned.first().copied() else { return Ok(None) };
-        // Whoever changes a setting says so in its log.
+        // A master that changes a setting says so in its log.
         let mut client = testbed.cluster.client(victim);
         let value = testbed.pick(0..1_000) + 300;
         let written = client.put::<_, Value>("/v1/config/drain_spread_ms", &value).await;

@@ -1,7 +1,7 @@
 //! Bit flips and truncation while a master is down: of its log, its tables, a snapshot, a MANIFEST and the durable mark.
 //!
 //! What shows the fault is `saltern-master check`, which must find it; then the master must refuse to run, and comes back by
-//! `saltern-master rejoin` under a number that nobody had. A master that runs on a log or a mark that `check` calls corrupt is a
+//! `saltern-master rejoin` under a fresh id. A master that runs on a log or a mark that `check` calls corrupt is a
 //! finding (P9); one that served anything else that is not what was written would be caught by the checkers of everything else.
 
 use super::{Made, Nemesis};
@@ -93,7 +93,7 @@ impl Harm {
             return Ok(Some(format!("{name} was cut from {length} to {kept} bytes")));
         }
         let mut bytes = fs::read(&path)?;
-        // In the first two thirds: behind them may be nothing that anybody reads.
+        // In the first two thirds: behind them may be nothing that the master reads.
         let place = usize::try_from(length)? * rng.random_range(50..650) / 1_000;
         bytes[place] ^= 1 << rng.random_range(0..8);
         fs::write(&path, bytes)?;
@@ -135,7 +135,7 @@ impl Nemesis for Corrupt {
         testbed.kill(number);
         let data = testbed.cluster.fleet.masters[number].data();
         let (mut done, mut checked) = (Vec::new(), Checked::default());
-        // A snapshot may not have been made yet, a table not have been written out; and what was hit may be what nobody reads, like
+        // A snapshot may not have been made yet, a table not have been written out; and what was hit may be never read, like
         // a byte behind the last record of a file. Then something else is harmed as well, until there is something to find.
         for _ in 0..self.harms.len() {
             let harm = self.harms[self.next % self.harms.len()];
@@ -156,7 +156,7 @@ impl Nemesis for Corrupt {
         Ok(Made::new(format!("corrupt: {name}: {done}"), testbed.names(&[number])))
     }
 
-    async fn observed(&mut self, _ground: &mut Testbed) -> anyhow::Result<Option<String>> {
+    async fn observed(&mut self, _testbed: &mut Testbed) -> anyhow::Result<Option<String>> {
         let checked = self.struck.as_ref().map(|(_, _, checked)| checked).filter(|checked| checked.found);
         Ok(checked.map(|checked| format!("check: {}", checked.said.trim())))
     }
@@ -204,7 +204,7 @@ pub(super) fn check(testbed: &Testbed, number: usize) -> anyhow::Result<Checked>
     Ok(Checked::of(found, &printed))
 }
 
-/// A master that was started on data that is not what was written has to refuse, and comes back under a number that nobody had. One
+/// A master that was started on data that is not what was written has to refuse, and comes back under a fresh id. One
 /// that answers all the same, though it has read what is wrong, breaks a promise.
 pub(super) async fn rejoin(testbed: &mut Testbed, number: usize, checked: &Checked, done: &str) -> anyhow::Result<()> {
     let (name, begun) = (testbed.name(number), testbed.site.now());

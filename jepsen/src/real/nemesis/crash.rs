@@ -208,7 +208,7 @@ impl Nemesis for Crash {
         Ok(Made::new(format!("crash: {action} at {} in {victims:?}", self.point.name), victims))
     }
 
-    async fn observed(&mut self, _ground: &mut Testbed) -> anyhow::Result<Option<String>> {
+    async fn observed(&mut self, _testbed: &mut Testbed) -> anyhow::Result<Option<String>> {
         Ok(self.hit.map(|victim| format!("the log of {victim} names the point")))
     }
 

@@ -1,6 +1,6 @@
 //! Disks that are full, and disks that are slow.
 //!
-//! A full one is filled to the last blocks by a file that somebody else may have written there. A slow one is throttled by the
+//! A full one is filled to the last blocks by a file that another program may have written there. A slow one is throttled by the
 //! control group of its master's process (cgroup v1, `blkio`), which is entered when the process starts.
 
 use super::{Made, Nemesis};
@@ -91,7 +91,7 @@ impl Nemesis for Full {
         Ok(words.contains("is spent").then(|| format!("{name} refused: {}", words.lines().next().unwrap_or_default())))
     }
 
-    async fn heal(&mut self, _ground: &mut Testbed) -> anyhow::Result<()> {
+    async fn heal(&mut self, _testbed: &mut Testbed) -> anyhow::Result<()> {
         if let Some((_, ballast)) = self.ballast.take() {
             fs::remove_file(&ballast).with_context(|| ballast.display().to_string())?;
         }
@@ -183,7 +183,7 @@ impl Nemesis for Slow {
         if let Some(process) = &master.process {
             fs::write(Path::new(CONTROLLER).join("cgroup.procs"), process.id().to_string())?;
         }
-        // Whoever else is in it keeps it; it harms nobody.
+        // Removal fails while a process is still in the group; leaving it does no harm.
         let _ = fs::remove_dir(&group);
         Ok(())
     }

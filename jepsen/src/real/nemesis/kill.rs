@@ -17,7 +17,7 @@ pub enum Who {
     Minority,
     /// A majority, the leader among them.
     Majority,
-    /// Everybody.
+    /// Every master.
     All,
 }
 
@@ -74,7 +74,7 @@ impl Nemesis for Kill {
         let who = self.whom[self.next % self.whom.len()];
         self.next += 1;
         let (count, with_leader) = who.of(testbed.masters());
-        // Whoever is called the leader has to be it: gaps after the death of leaders have limits of their own.
+        // The victim must really be the leader: gaps after the death of leaders have limits of their own.
         let leader = if with_leader { Some(testbed.leader_soon().await?) } else { testbed.leader().await };
         let victims = testbed.draw_beside(leader, count, with_leader);
         if 2 * victims.len() >= testbed.masters() {
@@ -86,7 +86,7 @@ impl Nemesis for Kill {
         Ok(Made::new(format!("kill {}: {names:?}", who.word()), names))
     }
 
-    async fn observed(&mut self, _ground: &mut Testbed) -> anyhow::Result<Option<String>> {
+    async fn observed(&mut self, _testbed: &mut Testbed) -> anyhow::Result<Option<String>> {
         Ok((!self.dead.is_empty()).then(|| format!("{} processes ended", self.dead.len())))
     }
 
@@ -126,11 +126,11 @@ impl Nemesis for KillMinion {
         Ok(Made::new(format!("death of a {}: {victim}", self.name()), [victim.to_string()].into()))
     }
 
-    async fn observed(&mut self, _ground: &mut Testbed) -> anyhow::Result<Option<String>> {
+    async fn observed(&mut self, _testbed: &mut Testbed) -> anyhow::Result<Option<String>> {
         Ok(self.died.then(|| "its process ended".into()))
     }
 
-    async fn heal(&mut self, _ground: &mut Testbed) -> anyhow::Result<()> {
+    async fn heal(&mut self, _testbed: &mut Testbed) -> anyhow::Result<()> {
         Ok(())
     }
 }

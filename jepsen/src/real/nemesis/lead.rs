@@ -8,7 +8,7 @@ use saltern_wire::api::member::{TransferAnswer, TransferRequest};
 use std::ops::Range;
 use std::time::Duration;
 
-/// How often it is asked for until somebody takes over.
+/// How often it is asked for until another master takes over.
 const TRIES: usize = 5;
 
 /// Pause between two of them.
@@ -64,7 +64,7 @@ impl Nemesis for Lead {
         Ok(Some(format!("{} leads{took}", testbed.name(leader))))
     }
 
-    async fn heal(&mut self, _ground: &mut Testbed) -> anyhow::Result<()> {
+    async fn heal(&mut self, _testbed: &mut Testbed) -> anyhow::Result<()> {
         Ok(())
     }
 }

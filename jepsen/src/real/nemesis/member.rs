@@ -52,7 +52,7 @@ impl Nemesis for Membership {
         Ok(Made::new(format!("member {word}: {}", testbed.name(number)), testbed.names(&[number])))
     }
 
-    async fn observed(&mut self, _ground: &mut Testbed) -> anyhow::Result<Option<String>> {
+    async fn observed(&mut self, _testbed: &mut Testbed) -> anyhow::Result<Option<String>> {
         Ok(self.struck.as_ref().and_then(|struck| struck.seen.clone()))
     }
 
@@ -82,7 +82,7 @@ pub async fn id_of(testbed: &Testbed, number: usize) -> anyhow::Result<MasterId>
                 return Ok(member.id);
             }
         }
-        ensure!(testbed.site.now() < end, "nobody lists {name}");
+        ensure!(testbed.site.now() < end, "no master lists {name}");
     }
 }
 
@@ -116,7 +116,7 @@ pub async fn join_anew(testbed: &mut Testbed, number: usize) -> anyhow::Result<(
     testbed.start(number)
 }
 
-/// A token for one master, from whoever gives one.
+/// A token for one master, from any master that gives one.
 async fn token(testbed: &Testbed) -> anyhow::Result<String> {
     use saltern_wire::api::{JoinTokenRequest, JoinTokenView};
     let request = JoinTokenRequest { ttl_ms: 600_000, uses: 1 };

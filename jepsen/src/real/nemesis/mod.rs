@@ -1,7 +1,7 @@
 //! Nemeses: each makes one kind of fault, says what showed that it was there, and heals it. One a file.
 //!
 //! ```text
-//!   make ─▶ held for a while, under load ─▶ observed? ─▶ heal ─▶ everybody serves again ─▶ next
+//!   make ─▶ held for a while, under load ─▶ observed? ─▶ heal ─▶ every master serves again ─▶ next
 //! ```
 //!
 //! | file | what it does | what shows it |
@@ -21,7 +21,7 @@
 //! | [`quorum`] | a majority of the disks is gone for good; a survivor recovers | a higher generation |
 //! | [`storm`] | minions all at once: cut off, restarted | the swarm counts who was lost |
 //! | [`usurp`] | a bit flips in the log of one of those that acknowledged; the rest of them die | `check` complains; packets that were dropped |
-//! | [`choreography`] | what broke others: several of these at one time | all of them |
+//! | [`choreography`] | what broke other systems: several of these at one time | all of them |
 //!
 //! **Invariants.** A strike that was not observed fails the run: it showed nothing. Whatever a nemesis made, it heals, also when it
 //! saw nothing. **It refuses** to strike where the machine cannot: [`Nemesis::possible`] names what is missing, and the run says so.
@@ -72,7 +72,7 @@ pub trait Nemesis: Send {
     fn name(&self) -> &'static str;
 
     /// What this machine lacks for it, if anything.
-    fn possible(&self, _ground: &Testbed) -> Result<(), Absent> {
+    fn possible(&self, _testbed: &Testbed) -> Result<(), Absent> {
         Ok(())
     }
 
@@ -87,6 +87,6 @@ pub trait Nemesis: Send {
     /// What shows that it was there, in words; nothing if nothing does (yet).
     async fn observed(&mut self, testbed: &mut Testbed) -> anyhow::Result<Option<String>>;
 
-    /// Takes it back. Masters that do not run are started by whoever asked for the fault.
+    /// Takes it back. Masters that do not run are started by the caller.
     async fn heal(&mut self, testbed: &mut Testbed) -> anyhow::Result<()>;
 }

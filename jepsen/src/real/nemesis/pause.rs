@@ -48,7 +48,7 @@ impl Nemesis for Pause {
         Ok(Made::new(format!("pause {}: {names:?}", who.word()), names))
     }
 
-    async fn observed(&mut self, _ground: &mut Testbed) -> anyhow::Result<Option<String>> {
+    async fn observed(&mut self, _testbed: &mut Testbed) -> anyhow::Result<Option<String>> {
         let all = self.asleep == self.stopped.len();
         Ok(all.then(|| format!("no thread of {} processes ran", self.asleep)))
     }

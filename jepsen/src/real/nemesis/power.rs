@@ -71,7 +71,7 @@ impl Nemesis for Power {
         Ok(Made::new(format!("power loss of {}: {names:?}", who.map_or("a minion", Who::word)), names))
     }
 
-    async fn observed(&mut self, _ground: &mut Testbed) -> anyhow::Result<Option<String>> {
+    async fn observed(&mut self, _testbed: &mut Testbed) -> anyhow::Result<Option<String>> {
         let count = self.lost.len();
         Ok((count > 0).then(|| format!("{count} file systems took no writes and were mounted anew")))
     }

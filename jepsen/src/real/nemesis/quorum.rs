@@ -1,8 +1,8 @@
-//! Quorum loss with recovery: the disks of a majority are gone for good, a survivor carries on alone, and everybody else joins
+//! Quorum loss with recovery: the disks of a majority are gone for good, a survivor carries on alone, and the other masters join
 //! anew.
 //!
-//! What only the lost disks held is lost with them, which no design changes, and `recover plan` says so. So that what was
-//! acknowledged can be held against what is left, clients rest until the survivor holds everything before the disks go.
+//! What only the lost disks held is lost with them, and `recover plan` says so. Before the disks go, clients therefore pause until the
+//! survivor holds everything: then every acknowledged write must survive.
 
 use super::member::{empty, join_anew};
 use super::{Made, Nemesis};
@@ -68,7 +68,7 @@ impl Nemesis for Quorum {
         Ok(Made::new(words, testbed.names(&(0..testbed.masters()).collect::<Vec<_>>())))
     }
 
-    async fn observed(&mut self, _ground: &mut Testbed) -> anyhow::Result<Option<String>> {
+    async fn observed(&mut self, _testbed: &mut Testbed) -> anyhow::Result<Option<String>> {
         Ok(self.seen.clone())
     }
 

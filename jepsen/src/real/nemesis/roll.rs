@@ -43,7 +43,7 @@ impl Nemesis for Roll {
         Ok(Made::new(format!("drained and restarted: {}", testbed.name(number)), names))
     }
 
-    async fn observed(&mut self, _ground: &mut Testbed) -> anyhow::Result<Option<String>> {
+    async fn observed(&mut self, _testbed: &mut Testbed) -> anyhow::Result<Option<String>> {
         Ok(self.ended.filter(|(_, code)| *code == Some(0)).map(|_| "it was drained and ended with 0".into()))
     }
 
@@ -62,7 +62,7 @@ pub async fn change(testbed: &Testbed, change: MemberChange, number: usize) -> a
     let end = testbed.site.now() + 2 * UP_TIMEOUT;
     let mut last = String::from("nothing");
     while testbed.site.now() < end {
-        // Whoever is to go is not asked.
+        // The master that is to go is not asked.
         let mut client = testbed.client_without(&[number]);
         let asked = client.post::<_, MemberAnswer>("/v1/cluster/members", &request);
         match tokio::time::timeout(CHANGE_TIMEOUT, asked).await {

@@ -49,7 +49,7 @@ impl Nemesis for Behind {
         // It comes back while the load goes on, and the one who leads may change in the middle.
         testbed.start(number)?;
         (self.away, self.back) = (None, Some(number));
-        // A master that does not come up is a finding of whoever makes everybody whole.
+        // A master that does not come up is reported by `Testbed::make_whole`.
         let _ = testbed.cluster.wait_for_serving(number, UP_TIMEOUT).await;
         Ok(Made::new(
             format!("snapshot needed: {} was away for {} entries", testbed.name(number), self.entries),
@@ -73,7 +73,7 @@ impl Nemesis for Behind {
     }
 }
 
-/// The newest entry that anybody is known to have.
+/// The newest entry that any master is known to have.
 async fn last_log(testbed: &Testbed) -> u64 {
     let mut newest = 0;
     for number in testbed.running() {

@@ -48,7 +48,7 @@ impl Nemesis for Storm {
         Ok((dialled > 0).then(|| format!("{dialled} sessions were dialled anew")))
     }
 
-    async fn heal(&mut self, _ground: &mut Testbed) -> anyhow::Result<()> {
+    async fn heal(&mut self, _testbed: &mut Testbed) -> anyhow::Result<()> {
         Ok(())
     }
 }

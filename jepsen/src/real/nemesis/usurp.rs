@@ -3,11 +3,11 @@
 //! ```text
 //!   1  those that lag │ the damaged one, the leader's half     writes are acknowledged without those that lag
 //!   2  the damaged one and the leader's half die; a bit flips in the damaged one's log
-//!   3  those that lag ─ the damaged one                        a majority, in which nobody holds what was acknowledged
+//!   3  those that lag ─ the damaged one                        a majority, in which no master holds what was acknowledged
 //!   4  the leader's half comes back
 //! ```
 //!
-//! In step 3 the damaged one has to refuse, so that nobody leads. One that takes the end of what it can read for the end of its log
+//! In step 3 the damaged one has to refuse, so that no master leads. One that takes the end of what it can read for the end of its log
 //! elects a leader that writes other entries over the acknowledged ones.
 
 use super::corrupt::{Checked, Harm, check, rejoin};

@@ -1,9 +1,9 @@
 //! Who does not hear whom: grudges, and the shapes of partitions. Pure.
 //!
 //! ```text
-//!   halves      1 2 | 3 4 5          one way     1 hears nobody, everybody hears 1
+//!   halves      1 2 | 3 4 5          one way     1 hears no host, all hosts hear 1
 //!   bridge      1 2 ─ 3 ─ 4 5        ring        each hears a majority, no two the same one
-//!   flaky       packets get lost     alone       the leader | everybody else
+//!   flaky       packets get lost     alone       the leader | all other hosts
 //! ```
 //!
 //! A pair is (sender, receiver): what the first sends does not reach the second. Hosts are numbers; who they are, the caller
@@ -44,8 +44,8 @@ impl Grudge {
     }
 
     /// The hosts among `all` that may be kept from a leader with a majority: those without a majority, and, where the rest do not
-    /// all talk with each other, those of the rest that lack somebody. A leader on the other side of a bridge is as far away as
-    /// one that is dead, and as long as it leads nobody else does.
+    /// all talk with each other, those of the rest that cannot reach a peer. A leader on the other side of a bridge is as far away as
+    /// one that is dead, and as long as it leads no other master does.
     pub fn doubtful(&self, all: &[usize]) -> BTreeSet<usize> {
         let mut doubtful = self.without_majority(all);
         let rest: Vec<usize> = all.iter().copied().filter(|one| !doubtful.contains(one)).collect();
@@ -78,7 +78,7 @@ pub enum Shape {
     Ring,
     /// Packets get lost between all of them.
     Flaky,
-    /// The leader talks with nobody.
+    /// The leader talks with no other host.
     Alone,
     /// The leader's connections are refused rather than lost.
     Refused,
@@ -171,7 +171,7 @@ mod tests {
     }
 
     #[test]
-    fn behind_a_bridge_and_in_a_ring_nobody_but_the_middle_is_sure_of_a_leader() {
+    fn behind_a_bridge_and_in_a_ring_only_the_middle_is_sure_of_a_leader() {
         for (shape, doubtful) in
             [(Shape::Halves, 2), (Shape::OneWay, 1), (Shape::Bridge, 4), (Shape::Ring, 5), (Shape::Flaky, 0)]
         {

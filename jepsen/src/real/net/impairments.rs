@@ -1,11 +1,11 @@
-//! What the weather does to a packet: later, never, twice, or before those that were sent earlier. Pure: a seed decides.
+//! Network impairments: a packet is delayed, lost, duplicated or reordered. Pure: a seed decides.
 
 use super::grudge::{Grudge, LOSS_PERCENT, Pair};
 use rand::{RngExt, SeedableRng};
 use rand_chacha::ChaCha8Rng;
 use std::time::Duration;
 
-/// How the roads between hosts are.
+/// How the links between hosts are.
 #[derive(Debug, Clone, Copy, PartialEq)]
 pub struct Weather {
     /// How long a packet travels, one way.
@@ -48,7 +48,7 @@ pub struct Felt {
     pub dropped: u64,
 }
 
-/// The roads of one run.
+/// The impairments of one run.
 #[derive(Debug)]
 pub struct Impairments {
     weather: Weather,
@@ -60,7 +60,7 @@ pub struct Impairments {
 }
 
 impl Impairments {
-    /// Roads in this weather.
+    /// Impairments in this weather.
     pub fn new(weather: Weather, seed: u64) -> Self {
         let rng = ChaCha8Rng::seed_from_u64(seed);
         Self { weather, grudge: Grudge::default(), rng, felt: Felt::default(), last: std::collections::BTreeMap::new() }
@@ -112,7 +112,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn the_same_seed_makes_the_same_roads_and_bad_weather_is_felt() {
+    fn the_same_seed_makes_the_same_impairments_and_bad_weather_is_felt() {
         let travel = |seed: u64| {
             let mut impairments = Impairments::new(Weather::BAD, seed);
             let at = |step: u64| Duration::from_micros(100 * step);
@@ -129,7 +129,7 @@ mod tests {
     }
 
     #[test]
-    fn clear_roads_carry_everything_at_once_and_a_grudge_stops_it_one_way() {
+    fn clear_links_carry_everything_at_once_and_a_grudge_stops_it_one_way() {
         let mut impairments = Impairments::new(Weather::CLEAR, 1);
         let now = Duration::from_secs(1);
         assert_eq!(impairments.send((0, 1), now), [now]);

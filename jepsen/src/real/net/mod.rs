@@ -10,10 +10,10 @@
 //! | `master-1` … | 10.77.0.1 … |
 //! | `minion-1` … | 10.77.0.101 … |
 //! | `swarm` | 10.77.0.200 |
-//! | the run itself, who is an operator and a minion's liar at times | 10.77.0.250 |
+//! | the run itself, which acts as an operator and at times poses as a minion | 10.77.0.250 |
 //!
 //! **Invariants.** A grudge replaces the one before it, whole. What it kept from its receivers is counted: a partition in which no
-//! packet was dropped was none. The APIs of the masters are unix sockets, which no grudge reaches: clients see every master as it
+//! packet was dropped does not count. The APIs of the masters are unix sockets, which no grudge reaches: clients see every master as it
 //! is, as operators on the masters' own hosts do.
 
 mod bridge;

@@ -1,11 +1,11 @@
 //! The switch: one TUN device in every host's namespace, all held by this process, and a heap of packets that are under way.
 //!
 //! ```text
-//!   host ─ tun0 ─▶ reader (a task a host) ─▶ Roads::send ─▶ heap by arrival ─▶ carrier (one task) ─ tun0 ─▶ host
+//!   host ─ tun0 ─▶ reader (a task a host) ─▶ Impairments::send ─▶ heap by arrival ─▶ carrier (one task) ─ tun0 ─▶ host
 //! ```
 //!
 //! **Invariants.** What becomes of a packet is decided by [`Impairments`](super::impairments::Impairments) alone. The heap is bounded: what finds it
-//! full is lost, as in a router. The switch has a thread of its own, so that busy clients do not make the weather.
+//! full is lost, as in a router. The switch has a thread of its own, so that busy clients do not delay packets.
 
 use super::grudge::{Grudge, Pair};
 use super::impairments::{Felt, Impairments, Weather};

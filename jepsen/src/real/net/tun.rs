@@ -1,4 +1,4 @@
-//! A TUN device: a network interface whose packets this process reads and writes. With `crash/power/shutdown.rs` the only code
+//! A TUN device: a network interface whose packets this process reads and writes. With `disks/shutdown.rs` the only code
 //! here that is not memory-safe by construction.
 
 use rustix::ioctl::{Opcode, Setter, ioctl};

@@ -5,8 +5,8 @@
 //! (The other command that changes several objects, accepting many keys at a time, changes registers and not lists: it is part of
 //! how the swarm comes up.)
 //!
-//! Rounds keep lists short: of [`ELEMENTS_MAX`] elements. A read that does not reach back to the beginning of its round is not
-//! one, and is written down as refused.
+//! Rounds keep lists short: of [`ELEMENTS_MAX`] elements. A read that does not reach back to the beginning of its round is incomplete,
+//! and is recorded as refused.
 
 use super::{Load, jobs, stream};
 use crate::real::site::{Outcome, Site, Written};
@@ -31,7 +31,7 @@ const ELEMENTS_MAX: u64 = 60;
 /// Lists.
 const LISTS: usize = 6;
 
-/// Jobs of one read. It must hold all jobs of a round, with those of everybody else, and of the time before.
+/// Jobs of one read. It must hold all jobs of a round, with those of the other clients, and of the time before.
 const PAGE: usize = 600;
 
 /// How much older than its round the oldest job of a read must be: masters mint jids by the truth's time that each has, which may

@@ -12,7 +12,7 @@
 //! | [`append`] | one command that appends to several lists | P2 |
 //! | [`events`] | listen to every master's stream of events | P2 |
 //! | [`revoke`] | decide on a key and prove it to masters at the same time | P1, P10 |
-//! | [`storms`] | bursts of jobs for everybody | P2, P5 |
+//! | [`storms`] | bursts of jobs for the whole swarm | P2, P5 |
 //! | [`failover`] | watch who leads, and through whom every minion of the swarm works | P7 |
 //!
 //! **Invariants.** A key, a register and a mine value have one writer each, so what a read may show is known. A write is asked for
@@ -143,7 +143,7 @@ pub struct Load {
 }
 
 impl Load {
-    /// The load of a ground.
+    /// The load of a testbed.
     pub fn new(testbed: &Testbed) -> anyhow::Result<Self> {
         let fleet = &testbed.cluster.fleet;
         let session = fleet.ports().session;

@@ -1,4 +1,4 @@
-//! Phantoms: minions that are nothing but a key. They open a session with a master, say who they are, and hear how they stand.
+//! Phantoms: minions that are nothing but a key. They open a session with a master, say who they are, and hear their key's status.
 
 use super::Port;
 use anyhow::Context;

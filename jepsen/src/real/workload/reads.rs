@@ -5,7 +5,7 @@ use rand::RngExt;
 use rand::seq::IndexedRandom;
 use saltern_history::ReadMode;
 
-/// How many of them, unless somebody asks for more.
+/// How many of them, unless the command line asks for more.
 pub const CLIENTS: u64 = 6;
 
 pub(super) async fn run(load: Load, number: u64) {

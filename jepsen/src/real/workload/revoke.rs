@@ -15,7 +15,7 @@ pub const CLIENTS: u64 = 3;
 /// Proofs after each decision.
 const PROOFS: std::ops::Range<u32> = 2..5;
 
-/// How long a key may take to be known to somebody.
+/// How long a key may take to be known to a master.
 const ENROL_TIMEOUT: Duration = Duration::from_secs(60);
 
 pub(super) async fn run(load: Load, number: u64) {

@@ -1,5 +1,5 @@
-//! A set of keys that only grows: each key is shown once by its own minion, and a master says how it stands only when it is
-//! committed. Whoever asked in vain asks again, so that the outcome is known.
+//! A set of keys that only grows: each key is shown once by its own minion, and a master reports its status only when it is committed.
+//! A minion that got no answer asks again, so that the outcome is known.
 
 use super::{Load, keys, stream};
 use crate::real::site::Outcome;

@@ -1,5 +1,5 @@
-//! What shows that a workload did what it is there for. A mix in which one of them fails whole looks well in a sum: the writers of
-//! registers alone make nine operations of ten.
+//! Evidence that each workload did its job. Totals would hide a workload that fails completely: the writers of registers alone make
+//! nine operations of ten.
 
 use super::Workload;
 use saltern_history::{Op, Operation};
@@ -26,7 +26,7 @@ impl Workload {
     }
 }
 
-/// A job of such a submission that somebody returned, as a master holds it at the end.
+/// A job of such a submission that a minion returned, as a master holds it at the end.
 fn has_returned(op: &Op, prefix: &str) -> bool {
     let Op::FinalJob { job: Some(job), .. } = op else { return false };
     job.token.starts_with(prefix) && job.returns.values().any(|(state, _)| state == "returned")
@@ -94,7 +94,7 @@ mod tests {
     }
 
     #[test]
-    fn jobs_that_nobody_returned_show_nothing() {
+    fn jobs_that_no_minion_returned_show_nothing() {
         assert_eq!(missing(&[Workload::Jobs], &[job("jobs-1-1", "interrupted")]), [Workload::Jobs]);
     }
 }

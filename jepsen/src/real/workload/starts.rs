@@ -1,5 +1,5 @@
 //! The oracle of starts: jobs for minions that are processes of their own, each of whose starts appends a line to a file. How often
-//! something ran is known from the disk, whatever anybody says.
+//! something ran is known from the disk, whatever masters and minions report.
 
 use super::{Load, jobs, stream};
 use rand::RngExt;

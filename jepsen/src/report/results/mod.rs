@@ -130,7 +130,7 @@ pub struct Results {
     skipped: Vec<String>,
     /// Seeds of the simulation: operations, simulated seconds, violations. One that did not come to its end broke something.
     seeds: BTreeMap<u64, [u64; 3]>,
-    /// Logs of the simulation that end before their last line: nobody knows of the seeds behind.
+    /// Logs of the simulation that end before their last line: the remaining seeds have no result.
     unfinished: u64,
     /// Rows about bugs that were planted in the simulation, by bug, and whether it was caught.
     hunted: BTreeMap<String, (String, bool)>,
@@ -223,7 +223,7 @@ impl Results {
             power_cycles: sum("power_cycles"),
             mixes: mixes(true).intersection(&mixes(false)).count() as u64,
             planted: [ALL.iter().filter(|(_, name)| is_caught(name)).count() as u64, ALL.len() as u64],
-            // Of all faults only the death of one process counts: whoever is slow, or far away, may be worked with for longer.
+            // Of all faults only the death of one process counts: a slow or distant master may stay in use for longer.
             leader_kills_ms: availability.leader_killed_write_gaps_ms,
             minions_ms: availability.master_killed_minion_gaps_ms,
             whole_cluster_ms: availability.whole_cluster_ms,

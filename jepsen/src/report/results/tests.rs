@@ -76,7 +76,7 @@ fn what_this_machine_may_not_do_is_no_pass() {
 }
 
 #[test]
-fn seeds_that_end_early_and_bugs_that_nobody_hunts_down_do_not_hold() {
+fn seeds_that_end_early_and_bugs_that_are_not_caught_do_not_hold() {
     let mut results = Results::default();
     results.add_simulation("seed 4, after 3s: a master ended");
     assert!(!results.is_unbroken() && results.to_string().contains("| violations in simulations | 1 |"));
@@ -92,11 +92,11 @@ fn seeds_that_end_early_and_bugs_that_nobody_hunts_down_do_not_hold() {
 fn a_log_that_ends_early_is_no_good_log() {
     let mut results = Results::default();
     results.add_simulation("seed 4: 1 operations in 1 simulated seconds, 0 violations\nthread 'x' panicked at y");
-    assert!(!results.is_unbroken(), "nobody knows of seed 5");
+    assert!(!results.is_unbroken(), "seed 5 has no result");
     assert!(results.to_string().contains("end before their last line: 1."), "{results}");
 }
 
-/// Twenty leaders die a second after each other, and all masters lose their power at last. Somebody writes ten times a second.
+/// Twenty leaders die a second after each other, and all masters lose their power at last. A client writes ten times a second.
 fn eventful() -> Vec<Operation> {
     let at = |op, ms: u64| Operation { op, begun_ns: ms * 1_000_000, ended_ns: ms as i64 * 1_000_000, ..strike(0) };
     let struck = |words: &str, victims: &[&str]| {

@@ -1,4 +1,4 @@
-//! Somebody who listens where a master did, accepts every connection, and never says what a master would.
+//! A listener at a master's address that accepts every connection and never answers as a master would.
 
 use anyhow::Context;
 use saltern_lab::fleet::ports::Ports;

@@ -1,9 +1,9 @@
-//! Masters that stop without dying: frozen, silently cut off in one direction or both, or replaced by somebody who accepts
+//! Masters that stop without dying: frozen, silently cut off in one direction or both, or replaced by a listener that accepts
 //! connections and never speaks. Their minions work through another master, nothing is lost or doubled, and a
 //! master that wakes up calls nothing fresh that is not.
 //!
 //! The whole fleet lives in a network namespace of its own, which this program enters by starting itself again under
-//! `unshare`. Packets are dropped there by address and port, on arrival, so that nobody is told anything.
+//! `unshare`. Packets are dropped there by address and port, on arrival, so that the sender gets no error.
 
 mod listeners;
 mod namespace;
@@ -108,7 +108,7 @@ async fn suffer(world: &mut World, fault: Fault, number: usize) -> anyhow::Resul
         }
         Fault::Replaced(_) => {
             let accepted = mute.as_ref().map_or(0, Mute::accepted);
-            ensure!(accepted > 0, "nobody dialled the listener that never speaks: the fault was not there");
+            ensure!(accepted > 0, "no minion dialled the listener that never speaks: the fault was not there");
             drop(mute);
             world.start_master(number)?;
         }
@@ -212,7 +212,7 @@ async fn attached_to(world: &World, number: usize) -> anyhow::Result<Vec<String>
             tokio::time::sleep(Duration::from_millis(100)).await;
         }
     };
-    tokio::time::timeout(SETTLE, look).await.context("nobody is attached")?
+    tokio::time::timeout(SETTLE, look).await.context("no minion is attached")?
 }
 
 /// Gives every minion a job through the other masters, and waits until each has returned it through one of them: how long

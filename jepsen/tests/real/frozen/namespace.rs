@@ -23,7 +23,7 @@ pub enum Direction {
 
 /// Runs the test `name` of this program in a new namespace.
 pub fn run_inside(name: &str) -> anyhow::Result<()> {
-    // Whoever is not root is root of a user namespace.
+    // An unprivileged user becomes root of a user namespace.
     let is_root = Command::new("id").arg("-u").output()?.stdout.trim_ascii() == b"0";
     again::run_inside(if is_root { "-n" } else { "-rn" }, name)
 }

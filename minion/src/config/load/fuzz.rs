@@ -1,4 +1,4 @@
-//! Fuzz target: what somebody may write into a minion's configuration.
+//! Fuzz target: arbitrary text in a minion's configuration.
 
 use super::{ConfigError, check, parse};
 use std::path::Path;

@@ -1,5 +1,4 @@
-//! Merges the layers of configuration and checks the result. Every complaint is one line that names the place and the
-//! remedy.
+//! Merges the layers of configuration and checks the result. Every error is one line that names the place and the remedy.
 
 use super::file::{Layer, SetError};
 use super::{CONFIG_BYTES_MAX, CONFIG_PATH_DEFAULT, Config, MineFunction, SESSION_PORT_DEFAULT};
@@ -420,7 +419,7 @@ mod tests {
         assert_eq!((functions[2].name.as_str(), functions[2].function.as_str()), ("addr", "network.ip_addrs"));
         assert_eq!(functions[2].arguments, [json!("eth1")]);
         assert_eq!(functions[2].keywords.get("cidr"), Some(&json!("10.0.0.0/8")));
-        assert!(functions.iter().all(|function| function.readers.is_none()), "everybody may read them");
+        assert!(functions.iter().all(|function| function.readers.is_none()), "every minion may read them");
     }
 
     #[test]

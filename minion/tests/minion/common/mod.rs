@@ -46,18 +46,18 @@ pub struct Cluster {
     token: CancellationToken,
     clock: SystemClock,
     counter: u64,
-    roads: Roads,
+    wiring: Wiring,
 }
 
 /// What the messages travel on.
 #[derive(Clone)]
-enum Roads {
+enum Wiring {
     Memory(MemoryNetwork),
     /// ZeroMQ on loopback; the session and fan-out ports of each master.
     Loopback(ZmqTransport, BTreeMap<u64, (u16, u16)>),
 }
 
-impl Roads {
+impl Wiring {
     fn transport(&self, host: &str) -> Arc<dyn Transport> {
         match self {
             Self::Memory(network) => Arc::new(network.host(host)),
@@ -110,7 +110,7 @@ fn host(id: u64) -> String {
 impl Cluster {
     pub fn new(masters: &[u64]) -> Self {
         let network = MemoryNetwork::new();
-        Self::on(Roads::Memory(network.clone()), network, masters)
+        Self::on(Wiring::Memory(network.clone()), network, masters)
     }
 
     /// A cluster that real minions can attach to.
@@ -118,14 +118,14 @@ impl Cluster {
         let free = || std::net::TcpListener::bind("127.0.0.1:0").expect("a port").local_addr().expect("bound").port();
         let ports = masters.iter().map(|id| (*id, (free(), free()))).collect();
         let transport = ZmqTransport::new(GateLimits::default()).expect("a transport");
-        Self::on(Roads::Loopback(transport, ports), MemoryNetwork::new(), masters)
+        Self::on(Wiring::Loopback(transport, ports), MemoryNetwork::new(), masters)
     }
 
-    fn on(roads: Roads, network: MemoryNetwork, masters: &[u64]) -> Self {
+    fn on(wiring: Wiring, network: MemoryNetwork, masters: &[u64]) -> Self {
         let ca = Identity::from_seed([1; 32]);
-        let directory = signed_directory(&ca, 1, 1, masters, &roads);
+        let directory = signed_directory(&ca, 1, 1, masters, &wiring);
         Self {
-            roads,
+            wiring,
             network,
             truth: Arc::default(),
             standing: watch::channel(KeyStatus::Accepted { ordinal: ORDINAL }).0,
@@ -143,12 +143,12 @@ impl Cluster {
 
     /// Publishes a directory with these masters.
     pub fn publish_directory(&self, generation: u64, version: u64, masters: &[u64]) {
-        self.directory.send_replace(signed_directory(&self.ca, generation, version, masters, &self.roads));
+        self.directory.send_replace(signed_directory(&self.ca, generation, version, masters, &self.wiring));
     }
 
     /// A later directory with these masters, which no master tells by itself.
     pub fn next_directory(&self, masters: &[u64]) -> ToMinion {
-        ToMinion::Directory(signed_directory(&self.ca, 1, 2, masters, &self.roads))
+        ToMinion::Directory(signed_directory(&self.ca, 1, 2, masters, &self.wiring))
     }
 
     /// Starts master `id` on host `m<id>`, certified by the cluster's CA.
@@ -166,8 +166,8 @@ impl Cluster {
             certificate: Signed::new(&certificate, ca),
             ca: ca.public_key(),
         };
-        let transport = self.roads.transport(&host(id));
-        let (session_address, fanout_address) = self.roads.addresses(id);
+        let transport = self.wiring.transport(&host(id));
+        let (session_address, fanout_address) = self.wiring.addresses(id);
         let mut listener = transport.listen(&session_address).await.expect("listens");
         let fanout = transport.fanout(&fanout_address).await.expect("publishes");
         // A master that listens everywhere does not know under which name it was reached.
@@ -206,7 +206,7 @@ impl Cluster {
         Master { id: master, identity, say, token }
     }
 
-    /// A job for the minion, signed by nobody yet.
+    /// A job for the minion, not signed yet.
     pub fn job(&mut self, function: &str, arguments: Vec<Value>) -> Job {
         self.counter += 1;
         let opened = LogicalTime::from_unix_micros(1_795_392_390_000_000 + self.counter * 1000);
@@ -233,7 +233,7 @@ impl Cluster {
     /// A configuration for a minion that knows these masters.
     pub fn config(&self, folder: &std::path::Path, masters: &[u64]) -> Config {
         let mut config = Config::new(MinionId::new("web-1").expect("an id"));
-        config.masters = masters.iter().map(|id| self.roads.addresses(*id).0).collect();
+        config.masters = masters.iter().map(|id| self.wiring.addresses(*id).0).collect();
         config.ca_fingerprint = Some(self.ca.public_key().fingerprint());
         config.data_dir = folder.into();
         config
@@ -245,7 +245,7 @@ impl Cluster {
 
     pub fn io_on(&self, disk: Arc<dyn Disk>) -> Io {
         Io {
-            transport: self.roads.transport("web-1"),
+            transport: self.wiring.transport("web-1"),
             clock: Arc::new(self.clock.clone()),
             entropy: Arc::new(SystemEntropy),
             disk,
@@ -284,11 +284,11 @@ impl Cluster {
     }
 }
 
-fn signed_directory(ca: &Identity, generation: u64, version: u64, masters: &[u64], roads: &Roads) -> Signed<Directory> {
+fn signed_directory(ca: &Identity, generation: u64, version: u64, masters: &[u64], wiring: &Wiring) -> Signed<Directory> {
     let record = |id: &u64| {
         let (master, name, public_key) = (MasterId(*id), host(*id), identity_of(*id).public_key());
         let certificate = Certificate { cluster: CLUSTER, master, name: name.clone(), public_key, generation };
-        let (session, fanout) = roads.addresses(*id);
+        let (session, fanout) = wiring.addresses(*id);
         let other = |port| Address::new(host(*id), port);
         MasterRecord {
             id: master,
@@ -360,7 +360,7 @@ impl World {
         self.truth.lock().expect("sound").lame.get(&self.id).copied()
     }
 
-    /// What whoever comes now is told, if this master has a queue.
+    /// The slot for a minion that connects now, if this master has a queue.
     fn slot(&self) -> Option<Slot> {
         let slots = &mut self.truth.lock().expect("sound").slots;
         let place = slots.iter().position(|(master, _)| *master == self.id)?;

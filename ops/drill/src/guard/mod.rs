@@ -78,7 +78,7 @@ pub enum Reason {
     /// It was not well to begin with.
     #[error("the steady state did not hold: {0}")]
     Steady(String),
-    /// Somebody said so.
+    /// The operator interrupted it.
     #[error("the operator broke it off")]
     Operator,
 }
@@ -252,7 +252,7 @@ impl Guard {
         }
     }
 
-    /// Of what the others see, the best counts: a master that is cut off sees nobody.
+    /// Of what the others see, the best counts: a master that is cut off sees no peer.
     fn look_at_voters(&mut self, now_ms: u64, gone: &BTreeSet<String>) {
         let fresh = self.members.values().filter(|(at, _)| at.saturating_add(SIGHT_MS) >= now_ms);
         let best =

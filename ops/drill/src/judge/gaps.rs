@@ -1,4 +1,4 @@
-//! How long something was not there. Pure.
+//! The length of outages. Pure.
 
 use super::Recovery;
 use crate::note::Note;

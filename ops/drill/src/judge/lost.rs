@@ -147,7 +147,7 @@ pub(super) fn lost_jobs(
         counts.jobs += 1;
         counts.returns_due += targeted.len() as u64;
         let Some(told) = truths.get(jid.as_str()) else {
-            unknown.push(format!("nobody could be asked about the job {jid}"));
+            unknown.push(format!("no master could be asked about the job {jid}"));
             continue;
         };
         for (master, ..) in told.iter().filter(|(_, known, ..)| !known) {

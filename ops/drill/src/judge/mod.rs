@@ -1,8 +1,8 @@
-//! What a drill came to: from notes to a verdict. Pure; the same notes always come to the same.
+//! From a drill's notes to its verdict. Pure: the same notes always give the same verdict.
 //!
 //! **What counts as lost** is looked for, never assumed:
-//! - a canary write that was acknowledged, and whose entry another write has, or behind which the log was when a later write
-//!   was asked for, or which a confirmed read that began later does not show;
+//! - an acknowledged canary write, if another write has its log index, if a later write found the log behind that index,
+//!   or if a confirmed read that began later does not show it;
 //! - a job that was acknowledged and that a master does not know in the end;
 //! - a return: a canary ran the job (its own notes say so), and the truth does not have what it returned.
 //!
@@ -76,7 +76,7 @@ pub struct Held {
 /// How the cluster came back after the first fault that struck its leader, in milliseconds from the fault on.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 pub struct Recovery {
-    /// Until nobody who could be asked named the struck leader any more.
+    /// Until no reachable master named the struck leader any more.
     pub detect_ms: Option<u64>,
     /// Until another one was named.
     pub elect_ms: Option<u64>,
@@ -93,7 +93,7 @@ pub struct Counts {
     pub writes: u64,
     /// That were refused.
     pub writes_refused: u64,
-    /// Of which nobody knows.
+    /// Writes whose outcome is unknown.
     pub writes_unknown: u64,
     /// Confirmed reads.
     pub reads: u64,

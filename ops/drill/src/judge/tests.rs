@@ -222,7 +222,7 @@ fn a_drill_that_was_broken_off_is_aborted_unless_it_lost_something() {
 }
 
 #[test]
-fn a_revoked_key_is_served_as_long_as_somebody_saw_it() {
+fn a_revoked_key_is_served_as_long_as_a_probe_saw_it() {
     let revoked = Note::Revoked { at_ms: 10_000, minion: "web-1".into(), until_ms: Some(20_000) };
     let served = |at_ms| Note::Served { at_ms, master: "m3".into(), minion: "web-1".into() };
     let wanted = Objectives { revoked_ms: Some(5_000), ..objectives() };

@@ -1,6 +1,6 @@
 //! What a scenario means for this cluster, now: who is struck with what, and whether that may be. Pure.
 //!
-//! **Invariants.** A plan names masters, never roles: whoever leads later is nobody's target. What is taken away at one time is
+//! **Invariants.** A plan names masters, never roles: a later leader is not struck. What is taken away at one time is
 //! worked out over the whole time line, so that two harmless actions that overlap are seen for what they are.
 
 use crate::scenario::{Action, ActionKind, Holder, Scenario, Target};
@@ -55,7 +55,7 @@ pub struct Scene {
 }
 
 impl Scene {
-    /// What `status` says; the rest is filled in by whoever asked.
+    /// What `status` says; the rest is filled in by the caller.
     pub fn of(status: &ClusterStatus) -> Self {
         let mut masters: Vec<MasterSeen> = status
             .members
@@ -265,7 +265,7 @@ fn resolve(action: &Action, scene: &Scene) -> Result<Vec<String>, String> {
     }
     let Some(text) = &action.target else { return Ok(Vec::new()) };
     let target = Target::parse(text)?;
-    let leader = scene.leader.as_deref().ok_or("nobody leads")?;
+    let leader = scene.leader.as_deref().ok_or("no master leads")?;
     let names = |wanted: &dyn Fn(&MasterSeen) -> bool| -> Vec<String> {
         scene.masters.iter().filter(|master| wanted(master)).map(|master| master.name.clone()).collect()
     };

@@ -69,8 +69,8 @@ fn targets_become_names() {
             "{target}"
         );
     }
-    let nobody = plan(&scenario("  - { do: crash, target: 'region:mars', for_ms: 1 }\n", ""), &scene);
-    assert!(nobody.refused[0].contains("\"region:mars\"") && nobody.refused[0].contains("m1, m2"), "{nobody:?}");
+    let absent = plan(&scenario("  - { do: crash, target: 'region:mars', for_ms: 1 }\n", ""), &scene);
+    assert!(absent.refused[0].contains("\"region:mars\"") && absent.refused[0].contains("m1, m2"), "{absent:?}");
 }
 
 #[test]
@@ -112,7 +112,7 @@ fn the_worst_moment_is_the_one_with_the_fewest_voters() {
     let cut = |name: &str, at: u64| format!("  - {{ do: cut, target: 'master:{name}', at_ms: {at}, for_ms: 1000 }}\n");
     let learners = [cut("m4", 0), cut("m5", 0), cut("m6", 0)].concat();
     let harmless = plan(&scenario(&learners, ""), &scene);
-    assert_eq!((harmless.refused, harmless.left), (vec![], (3, 2)), "learners are nobody's majority");
+    assert_eq!((harmless.refused, harmless.left), (vec![], (3, 2)), "learners do not count towards a majority");
     let voters = [cut("m2", 5000), cut("m3", 5000)].concat();
     let refused = plan(&scenario(&format!("{learners}{voters}"), ""), &scene);
     assert_eq!((refused.gone, refused.left), (names(&["m2", "m3"]), (1, 2)));

@@ -235,7 +235,7 @@ pub fn previous(reports: &Path, scenario: &str, cluster: &str) -> Option<Previou
     runs.last().map(|(_, report)| report.as_previous())
 }
 
-/// What somebody should do about `findings`.
+/// What the operator should do about `findings`.
 pub fn follow_ups(findings: &Findings, aborted: Option<&str>) -> Vec<String> {
     let mut todo = Vec::new();
     if findings.lost.0 > 0 || findings.doubled.0 > 0 {
@@ -252,7 +252,7 @@ pub fn follow_ups(findings: &Findings, aborted: Option<&str>) -> Vec<String> {
         findings.held.iter().filter(|held| held.met == Some(false) && held.what != "lost" && held.what != "doubled")
     {
         todo.push(format!(
-            "{}: {} was measured, {} is wanted. Mend it, or change the objective knowingly.",
+            "{}: {} was measured, {} is wanted. Fix it, or change the objective knowingly.",
             held.what, held.measured, held.objective
         ));
     }

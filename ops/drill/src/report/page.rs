@@ -10,7 +10,7 @@ const SAID_MAX: usize = 200;
 
 const LEGEND: &str = "<p class=\"legend\"><span><i class=\"fault\"></i>a fault (shaded below)</span> \
     <span><i class=\"done\"></i>acknowledged</span> <span><i class=\"refused\"></i>refused</span> \
-    <span><i class=\"unknown\"></i>nobody knows</span> <span><i class=\"p50\"></i>p50</span> <span><i class=\"p99\"></i>p99</span> \
+    <span><i class=\"unknown\"></i>unknown</span> <span><i class=\"p50\"></i>p50</span> <span><i class=\"p99\"></i>p99</span> \
     <span><i class=\"max\"></i>longest</span></p>";
 
 /// Milliseconds as people read them.
@@ -113,7 +113,7 @@ fn recovery(report: &Report, text: &mut String) {
     let recovery = findings.recovery;
     text.push_str("<section><h2>Recovery, from the first fault on</h2><div class=\"pair\"><table>");
     for (what, ms) in [
-        ("noticed: nobody else named the former leader", recovery.detect_ms),
+        ("noticed: no other master named the former leader", recovery.detect_ms),
         ("elected: another leader was named", recovery.elect_ms),
         ("first write that was asked for afterwards", recovery.first_write_ms),
         ("all minions with a master again", recovery.minions_back_ms),
@@ -166,7 +166,7 @@ fn checked(report: &Report, text: &mut String) {
             "<section><h2>Lost and doubled: {} and {}</h2><p>Counted, not assumed: {} acknowledged writes were held against {} \
              confirmed reads and against their places in the log; {} acknowledged jobs were looked up at every master, and held \
              against what the canaries wrote down on their own disks ({} of {} returns are there, {} never ran and say why). {} \
-             writes were refused, of {} nobody knows.</p>",
+             writes were refused, {} have an unknown outcome.</p>",
             findings.lost.0,
             findings.doubled.0,
             counts.writes,

@@ -52,7 +52,7 @@ pub fn of(notes: &[Note]) -> Series {
     series
 }
 
-/// Each fault from its beginning to its end; one whose end nobody saw until the undo was over.
+/// Each fault from its beginning to its end; one whose end was not seen lasts until the undo is over.
 fn faults(notes: &[Note], length_ms: u64) -> Vec<Band> {
     let undone = notes.iter().find_map(|note| {
         let Note::Phase { at_ms, phase: Phase::Recovery } = note else { return None };

@@ -1,6 +1,6 @@
 //! What a drill is, as it is written down: a YAML file, shipped or an operator's own. Pure.
 //!
-//! **Invariants.** A key that nobody knows is an error that names the file and the line, and so is a key that means nothing for
+//! **Invariants.** An unknown key is an error that names the file and the line, and so is a key that means nothing for
 //! its action: what is written is what is done. Every figure has a bound.
 
 use saltern_wire::api::drill::{DELAY_MS_MAX, DOWN_MS_MAX, Direction, FAULT_MS_MAX, Shortage};
@@ -363,7 +363,7 @@ fn check_action(action: &Action) -> Result<(), String> {
 /// Who is meant, before it is known who that is.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub enum Target {
-    /// Whoever leads when the drill is planned.
+    /// The master that leads when the drill is planned.
     Leader,
     /// A master that does not lead: the first by name.
     Follower,

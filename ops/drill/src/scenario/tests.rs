@@ -48,7 +48,7 @@ fn refused(text: &str, line: u64, words: &[&str]) {
 }
 
 #[test]
-fn what_nobody_knows_is_named_with_its_line() {
+fn what_is_unknown_is_named_with_its_line() {
     refused(&GOOD.replace("title:", "titel:"), 2, &["titel"]);
     refused(&GOOD.replace("    direction: in", "    way: in"), 11, &["way"]);
     refused(&GOOD.replace("write_gap_ms: 5000", "write_gap_s: 5"), 13, &["write_gap_s"]);

@@ -1,7 +1,7 @@
 //! A burst of jobs whose starts are counted on the disk, and whose returns are compared with what was due.
 //!
 //! Each start of a job on a minion makes one file whose name holds the job's number and the minion's id. How often something
-//! ran is therefore known from the disk, whatever anybody says.
+//! ran is therefore known from the disk, whatever masters and minions report.
 
 use crate::fleet::jobs;
 use crate::fleet::process::MEMBER_VARIABLE;
@@ -34,7 +34,7 @@ pub struct Tally {
     pub lost: Vec<(usize, MinionId, String)>,
     /// Starts beyond the first of a job on a minion: job number and minion.
     pub doubled: Vec<(usize, String)>,
-    /// Jobs that still wait for somebody.
+    /// Jobs that still wait for a minion.
     pub open: usize,
     /// The recorded returns of each job.
     pub views: Vec<JobView>,
@@ -60,7 +60,7 @@ impl Burst {
         Ok(Self { folder: folder.into(), seconds, submitted: Vec::new() })
     }
 
-    /// Submits the next job for everybody.
+    /// Submits the next job for all minions.
     pub async fn submit(&mut self, client: &mut Client) -> Result<(), ClientError> {
         self.submit_for(client, "*").await
     }
@@ -79,7 +79,7 @@ impl Burst {
         Ok(())
     }
 
-    /// Waits until everybody is settled, as the client's master sees it, at most `within` for all jobs together.
+    /// Waits until every target is settled, as the client's master sees it, at most `within` for all jobs together.
     pub async fn settle(&self, client: &mut Client, within: Duration) -> Result<(), ClientError> {
         let all = async {
             for submitted in &self.submitted {

@@ -23,7 +23,7 @@ pub fn job(kind: TargetKind, expression: &str, function: &str, arguments: &[Valu
     }
 }
 
-/// A job for everybody.
+/// A job for all minions.
 pub fn for_all(function: &str, arguments: &[Value]) -> Submit {
     job(TargetKind::Glob, "*", function, arguments)
 }
@@ -38,7 +38,7 @@ pub async fn look_up(client: &mut Client, jid: JobId) -> Result<JobView, ClientE
     client.get(&format!("/v1/jobs/{jid}"), "").await.map(|answer| answer.value)
 }
 
-/// Waits until everybody is settled, at most `within`; gives what is there then.
+/// Waits until every target is settled, at most `within`; gives what is there then.
 pub async fn wait(client: &mut Client, jid: JobId, within: Duration) -> Result<JobView, ClientError> {
     let look = async {
         loop {
@@ -53,7 +53,7 @@ pub async fn wait(client: &mut Client, jid: JobId, within: Duration) -> Result<J
     look_up(client, jid).await
 }
 
-/// Submits a job and waits until everybody is settled, at most `within`.
+/// Submits a job and waits until every target is settled, at most `within`.
 pub async fn run(client: &mut Client, job: &Submit, within: Duration) -> Result<JobView, ClientError> {
     let submitted = submit(client, job).await?;
     wait(client, submitted.jid, within).await

@@ -65,7 +65,7 @@ pub struct Plan {
     /// What the members run; what stands beside this program if it is not said.
     pub programs: Option<Binaries>,
     /// The masters' addresses, in the order of their numbers, where they are on hosts of their own; addresses of loopback that
-    /// nobody else uses if it is empty.
+    /// no other process uses if it is empty.
     pub addresses: Vec<Ipv4Addr>,
 }
 
@@ -181,7 +181,7 @@ impl Fleet {
     pub fn lay_out(plan: Plan) -> Result<Self, FleetError> {
         let binaries = plan.programs.clone().map_or_else(Binaries::find, Ok)?;
         let network = ports::network_of(std::process::id(), FLEETS.fetch_add(1, Ordering::Relaxed));
-        // On hosts of their own nobody else listens.
+        // On hosts of their own the usual ports are free.
         let ports = if plan.addresses.is_empty() { Ports::pick(network, plan.masters)? } else { Ports::usual() };
         let regions = if plan.regions.is_empty() { vec![REGION.to_owned()] } else { plan.regions.clone() };
         let masters = (1..=plan.masters).map(|number| {

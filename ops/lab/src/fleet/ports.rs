@@ -1,4 +1,4 @@
-//! Addresses and ports on loopback that nobody else uses.
+//! Addresses and ports on loopback that no other process uses.
 
 use crate::fleet::FleetError;
 use std::net::{Ipv4Addr, TcpListener};

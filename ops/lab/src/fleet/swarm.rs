@@ -111,7 +111,7 @@ impl Swarm {
         let reader = tokio::spawn(async move {
             let mut lines = BufReader::new(stdout).lines();
             while let Ok(Some(line)) = lines.next_line().await {
-                // Whoever listened may have gone.
+                // The receiver may be gone.
                 match serde_json::from_str(&line) {
                     Ok(Line::Figures(_)) => {}
                     Ok(Line::Event(event)) => drop(tell_event.send(event)),

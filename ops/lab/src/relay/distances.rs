@@ -93,7 +93,7 @@ fn pairs_of(places: &[String]) -> Vec<(&String, &String)> {
     places.iter().enumerate().flat_map(|(index, one)| rest(index).map(move |other| (one, other))).collect()
 }
 
-/// A pair is the same whoever is named first.
+/// A pair is the same whichever place is named first.
 fn pair(one: &str, other: &str) -> (String, String) {
     let (low, high) = if one <= other { (one, other) } else { (other, one) };
     (low.to_owned(), high.to_owned())

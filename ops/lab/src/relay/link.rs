@@ -1,4 +1,4 @@
-//! One connection on its way: two directions, each a reader that stamps and a writer that waits.
+//! One relayed connection: two directions, each a reader that stamps and a writer that waits.
 
 use super::line::Line;
 use super::{BYTES_ON_THE_WAY_MAX, Counters, Distances};

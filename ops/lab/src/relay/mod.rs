@@ -13,8 +13,8 @@
 //!
 //! **Invariants.** Every byte arrives in order and half a round trip after it was sent, never earlier; the machine's timers
 //! and its load add to that (about a millisecond each way when it is quiet). A connection's end arrives as late as its
-//! bytes. What is on its way is bounded ([`BYTES_ON_THE_WAY_MAX`]); who sends more waits, as before a full TCP window. The
-//! relay has a thread of its own, so that a busy caller does not make the world larger.
+//! bytes. What is on its way is bounded ([`BYTES_ON_THE_WAY_MAX`]); beyond that the sender waits, as with a full TCP window. The
+//! relay has a thread of its own, so that a busy caller adds no latency.
 //!
 //! **It refuses** connections from an address that is no site's: without knowing who dials there is no distance. It does not
 //! limit bandwidth and loses nothing. A connection to a master that does not listen is accepted and then closed, because
@@ -69,7 +69,7 @@ pub enum RelayError {
     /// There is no thread or no runtime for it.
     #[error("the relay cannot start: {0}")]
     Thread(std::io::Error),
-    /// Two sites dial from one address: nobody could tell them apart.
+    /// Two sites dial from one address: the relay could not tell them apart.
     #[error("two sites dial from {0}: give each an address of its own")]
     SameSource(IpAddr),
 }

@@ -116,7 +116,7 @@ async fn a_sender_waits_when_enough_is_on_its_way() {
     let (relay, listener, relayed, from) = two_sites(3, Distances::equal(ms(20)), Jitter::default()).await;
     let mut stream = dial(from, relayed).await;
     let (_far, _) = listener.accept().await.expect("relayed");
-    // Nobody reads at the far end: what the relay and the kernels hold is all that can be sent.
+    // The far end does not read: what the relay and the kernels hold is all that can be sent.
     let block = vec![7u8; 1 << 20];
     let mut sent = 0usize;
     while let Ok(written) = tokio::time::timeout(ms(1500), stream.write(&block)).await {
@@ -146,7 +146,7 @@ async fn strangers_are_refused_and_a_cut_is_silence() {
     let (relay, listener, relayed, from) = two_sites(5, Distances::equal(ms(10)), Jitter::default()).await;
     let echo = tokio::spawn(echo(listener));
     let mut stranger = dial(host(5, 77), relayed).await;
-    assert!(matches!(stranger.read(&mut [0]).await, Ok(0) | Err(_)), "nobody knows how far it is");
+    assert!(matches!(stranger.read(&mut [0]).await, Ok(0) | Err(_)), "its distance is unknown");
     assert_eq!((relay.connections(), relay.strangers()), (0, 1));
 
     let mut stream = dial(from, relayed).await;

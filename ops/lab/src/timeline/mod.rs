@@ -18,7 +18,7 @@ pub struct Moment {
     pub done: u64,
     /// That were refused.
     pub refused: u64,
-    /// Of which nobody knows.
+    /// With an unknown outcome.
     pub unknown: u64,
     /// How long answered writes took, in milliseconds.
     pub took_ms: Option<Spread>,

@@ -25,7 +25,7 @@ impl ForecastPage {
     /// What people want to know first.
     fn lead(&self) -> String {
         let forecast = &self.0;
-        let lost = if forecast.lost.is_empty() { "nobody".into() } else { forecast.lost.join(", ") };
+        let lost = if forecast.lost.is_empty() { "none".into() } else { forecast.lost.join(", ") };
         let (verdict, color) = match forecast.write_gap_ms {
             None => ("NO: writes would stop".to_owned(), BAD),
             Some((0, 0)) => ("yes: no pause in writes".to_owned(), TEXT),
@@ -54,7 +54,7 @@ fn commit(candidate: &Candidate) -> String {
 fn leads(outlook: &Outlook) -> String {
     match (&outlook.leader, outlook.candidates.as_slice()) {
         (Some(leader), _) => leader.clone(),
-        (None, []) => "nobody".into(),
+        (None, []) => "none".into(),
         (None, several) => {
             let names: Vec<&str> = several.iter().map(|candidate| candidate.name.as_str()).collect();
             format!("one of {}", names.join(", "))
@@ -174,6 +174,6 @@ after   yes     0          one of m2, m3  m3        ap      220.0 ms
         forecast.0.write_gap_ms = None;
         let nested = style::plain(&text(&forecast, Format::Nested));
         assert!(nested.contains("goes on: NO: writes would stop"), "{nested}");
-        assert!(text(&forecast, Format::Table).contains("nobody"));
+        assert!(text(&forecast, Format::Table).contains("none"));
     }
 }

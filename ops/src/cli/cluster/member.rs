@@ -1,6 +1,6 @@
 //! `saltern cluster promote|demote|remove|drain|undrain`: the plan first, then the question, then the change.
 //!
-//! A master works the plan out and refuses by it; this shows it. Between the plan and the change somebody else may change the
+//! A master works the plan out and refuses by it; this shows it. Between the plan and the change another operator may change the
 //! masters: then nothing is done, and the message says so. Every verb can be repeated: what is so already is left alone.
 
 use super::{CliError, Session};
@@ -50,7 +50,7 @@ pub(super) async fn remove(
     session: &mut Session,
 ) -> Result<u8, CliError> {
     let Some(since) = since else { return run(MemberChange::Remove, arguments, session).await };
-    // Worked out before: once it is gone, nobody knows its number.
+    // Worked out before: once it is gone, its name no longer resolves to a number.
     let request = MemberRequest {
         change: MemberChange::Remove,
         master: arguments.master.clone(),

@@ -15,7 +15,7 @@ pub(super) async fn run(show: bool, yes: bool, session: &mut Session) -> Result<
         return Ok(0);
     }
     if !yes {
-        let question = "Every master gets a new state secret. Join tokens that were not used yet end, and whoever is signed in \
+        let question = "Every master gets a new state secret. Join tokens that were not used yet end, and every user signed in \
                         to the page signs in again.";
         session.confirm(question)?;
     }
@@ -37,7 +37,7 @@ impl Page for Secrets {
         let SecretsView { epoch, wanted, holders, missing } = &self.0;
         let mut out = format!("state secret {epoch} is in force\n");
         if wanted > epoch {
-            out += &format!("state secret {wanted} is wanted: the leader is at it, look again in a moment\n");
+            out += &format!("state secret {wanted} is pending: the leader distributes it, look again in a moment\n");
         }
         out += &format!("held by: {}\n", holders.join(", "));
         if !missing.is_empty() {

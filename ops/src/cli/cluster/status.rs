@@ -1,4 +1,4 @@
-//! `saltern cluster status`: what people are woken for first, then every master.
+//! `saltern cluster status`: quorum and failure tolerance first, then every master.
 
 use super::{CliError, Session};
 use crate::output::style::{self, BAD, HEAD, TEXT};

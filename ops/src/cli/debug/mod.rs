@@ -1,4 +1,4 @@
-//! `saltern debug bundle`: what somebody who helps from afar asks for first, in one archive without secrets.
+//! `saltern debug bundle`: what remote support asks for first, in one archive without secrets.
 //!
 //! ```text
 //!   masters ─ status · settings · jobs · metrics · readiness ─┐

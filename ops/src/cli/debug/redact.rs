@@ -1,6 +1,6 @@
 //! Takes out of a text or a document whatever may be a secret. It takes too much rather than too little.
 //!
-//! Three nets: names that speak of secrets, blocks of PEM, and runs of characters that are long enough to be a key. Public
+//! Three filters: names that suggest secrets, blocks of PEM, and runs of characters that are long enough to be a key. Public
 //! names of the cluster and of its CA are long as well, and are let through by their field's name.
 
 use saltern_wire::{Map, Value};

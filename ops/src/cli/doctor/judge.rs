@@ -20,7 +20,7 @@ const FREE_NOTE_PERCENT: u64 = 15;
 /// Below this share a master soon takes no writes.
 const FREE_WRONG_PERCENT: u64 = 5;
 
-/// Descriptors that a master needs whoever is attached: log, state, mesh, API.
+/// Descriptors that a master needs even without minions: log, state, mesh, API.
 const DESCRIPTORS_OWN: u64 = 2_048;
 
 /// Descriptors of one attached minion: its session and its subscription.
@@ -43,7 +43,7 @@ const BACKUP_OLD_S: u64 = 2 * 86_400;
 pub struct Reached {
     /// Its name.
     pub name: String,
-    /// Whether somebody listens there: what for, the address, and what the system said if nobody does.
+    /// Each port: its purpose, its address, and the system's error if it cannot be reached.
     pub ports: Vec<(&'static str, String, Option<String>)>,
     /// Days until its certificate ends, or why it is not believed; nothing if its port was not reached.
     pub certificate: Option<Result<i64, String>>,
@@ -101,7 +101,7 @@ fn quorum(status: &ClusterStatus) -> Finding {
         return Finding::wrong("quorum", "cluster", text, remedy);
     }
     match (status.failure_tolerance, voters) {
-        (0, 1) => Finding::note("quorum", "cluster", text, "one master is no cluster: join two more"),
+        (0, 1) => Finding::note("quorum", "cluster", text, "one master survives no failure: join two more"),
         (0, _) => {
             Finding::wrong("quorum", "cluster", text, "the next loss stops all writes: bring the missing voters back")
         }
@@ -116,7 +116,7 @@ fn votes(member: &MemberStatus) -> bool {
 fn member(member: &MemberStatus) -> Finding {
     let name = &member.name;
     if let Some(cause) = &member.quarantined {
-        let text = format!("it takes part no more: {cause}");
+        let text = format!("it no longer takes part: {cause}");
         return Finding::wrong(
             "members",
             name,
@@ -158,7 +158,7 @@ fn versions(status: &ClusterStatus, own: &str) -> Finding {
 fn round_trips(status: &ClusterStatus, answered_by: &str) -> Finding {
     let worst = status.members.iter().filter_map(|member| Some((member.round_trip?.p99_us, &member.name))).max();
     let Some(timing) = &status.timing else {
-        return Finding::note("round_trips", "cluster", "the master does not say its timing", "upgrade it");
+        return Finding::note("round_trips", "cluster", "the master does not report its timing", "upgrade it");
     };
     let far = worst.map_or_else(
         || "nothing measured yet".to_owned(),
@@ -179,7 +179,7 @@ fn round_trips(status: &ClusterStatus, answered_by: &str) -> Finding {
 fn backups(status: &ClusterStatus, answered_by: &str) -> Option<Finding> {
     let backup = status.backup.as_ref()?;
     if let Some(failure) = &backup.failure {
-        let remedy = format!("mend it, or give another folder in backup_folder of {answered_by}");
+        let remedy = format!("fix it, or give another folder in backup_folder of {answered_by}");
         return Some(Finding::wrong("backups", answered_by, format!("the last backup failed: {failure}"), remedy));
     }
     Some(match backup.age_seconds {
@@ -231,8 +231,8 @@ fn certificate(master: &Reached) -> Option<Finding> {
     Some(match master.certificate.as_ref()? {
         Err(cause) => {
             let remedy =
-                "it is no master of this cluster, or was founded anew: saltern cluster remove, then join it again";
-            Finding::wrong("certificates", name, format!("its certificate is not believed: {cause}"), remedy)
+                "it is not a master of this cluster, or was founded anew: saltern cluster remove, then join it again";
+            Finding::wrong("certificates", name, format!("its certificate is not trusted: {cause}"), remedy)
         }
         Ok(days) if *days < CERTIFICATE_NOTE_DAYS => {
             let remedy = "give it a new certificate: see the runbook on certificates";

@@ -48,7 +48,7 @@ async fn reach(member: &MemberStatus, ca: Fingerprint) -> Reached {
     Reached { name: member.name.clone(), ports, certificate, clock_ahead_s }
 }
 
-/// What the system says if nobody listens.
+/// The system's error if the port cannot be reached.
 async fn closed(address: &Address) -> Option<String> {
     match timeout(PATIENCE, TcpStream::connect((address.host(), address.port()))).await {
         Ok(Ok(_)) => None,
@@ -59,7 +59,7 @@ async fn closed(address: &Address) -> Option<String> {
 
 /// Why nothing is known of a certificate.
 enum Greeting {
-    /// Nobody is there, which the ports say already.
+    /// No connection, which the check of the ports reports already.
     Unreached,
     /// It is not believed.
     Refused(String),

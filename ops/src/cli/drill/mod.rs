@@ -95,7 +95,7 @@ fn load(wanted: &str) -> Result<Scenario, CliError> {
     scenario::parse(wanted, &text).map_err(usage)
 }
 
-/// Where reports are kept, if nobody says otherwise.
+/// Where reports are kept, unless the operator names a folder.
 fn reports_folder(given: Option<PathBuf>) -> Result<PathBuf, CliError> {
     let from_home = || {
         let state = std::env::var_os("XDG_STATE_HOME").map(PathBuf::from);

@@ -31,7 +31,7 @@ const CONFIRM_DIGITS_MIN: usize = 8;
 pub struct RunArguments {
     /// A shipped scenario's name, or the path of a YAML file
     pub scenario: String,
-    /// The cluster's id (8 digits or more), so that nobody drills the wrong one; asked for on a terminal
+    /// The cluster's id (8 digits or more), to guard against drilling the wrong one; asked for on a terminal
     #[arg(long, value_name = "CLUSTER-ID")]
     pub confirm: Option<String>,
     /// Only say what would be done
@@ -193,7 +193,7 @@ fn confirm(cluster: &str, given: Option<&str>, screen: &mut Screen) -> Result<()
             typed.trim()
         }
         None => {
-            let message = format!("nobody can be asked, stdin is no terminal: add --confirm {cluster}");
+            let message = format!("cannot ask, stdin is not a terminal: add --confirm {cluster}");
             return Err(CliError::Usage(message));
         }
     };
@@ -232,7 +232,7 @@ async fn perform(
     let mut told = Narrator::new();
     let mut outcome = conduct.run(interrupted, &mut told).await;
     told.hush();
-    // Nobody may read it any more: the report is made all the same.
+    // Stderr may be closed: the report is made all the same.
     let _ = screen.note("reading what became of every job …");
     conduct.tally(&mut outcome).await;
     listening.abort();
@@ -271,7 +271,7 @@ async fn hand_in(clients: &Clients, report: &Report, screen: &mut Screen) {
     for name in clients.names() {
         let mut client = clients.client(&name);
         if let Err(error) = within(ANSWER_WITHIN, client.post::<_, ReportSummary>(&path, &brief)).await {
-            // Said if anybody reads it.
+            // Stderr may be closed.
             let _ = screen.warn(&format!("{name} does not keep the report: {error}"));
         }
     }
@@ -282,7 +282,7 @@ fn finish(report: &Report, notes: &[Note], reports: &std::path::Path, screen: &m
         CliError::Output(std::io::Error::new(error.kind(), format!("{}: {error}", reports.display())))
     })?;
     screen.show(&shown::Shown(report.clone()))?;
-    // Whoever closed stderr reads the exit code all the same.
+    // If stderr is closed, the exit code still gives the verdict.
     let _ = screen.note(&format!("The report: {}", folder.join("report.html").display()));
     Ok(report.findings.verdict.exit_code())
 }
@@ -292,13 +292,13 @@ fn started(wall_us: u64) -> String {
     jiff::Timestamp::from_second(seconds).map_or_else(|_| "?".into(), |time| time.to_string())
 }
 
-/// Cancels `interrupted` when the operator presses Ctrl-C or goes away, or the system asks this program to end. Whoever is in a
-/// hurry is told that the undo comes first.
+/// Cancels `interrupted` when the operator presses Ctrl-C or goes away, or the system asks this program to end. The operator
+/// is told that the undo comes first.
 async fn listen(mut asked: AskedToEnd, interrupted: CancellationToken) {
     loop {
         asked.await;
         interrupted.cancel();
-        say("breaking it off: everything is undone first, then what became of it is read");
+        say("breaking it off: everything is undone first, then the results are collected");
         asked = asked_to_end();
     }
 }

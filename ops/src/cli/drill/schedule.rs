@@ -98,7 +98,7 @@ fn service(arguments: &ScheduleArguments, title: &str) -> String {
 fn timer(arguments: &ScheduleArguments, title: &str) -> String {
     format!(
         "[Unit]\nDescription=Saltern drill: {title}\n\n[Timer]\nOnCalendar={}\n\
-         # A drill that was missed is not made up for: nobody expects it then.\nPersistent=false\n\n[Install]\nWantedBy=timers.target\n",
+         # A drill that was missed is not made up for: no operator expects it then.\nPersistent=false\n\n[Install]\nWantedBy=timers.target\n",
         arguments.on_calendar
     )
 }

@@ -1,6 +1,6 @@
 //! What an operator sees while a drill runs: what is done, and one line about how it is going.
 //!
-//! **Invariant.** A drill goes on when nobody listens any more: a terminal that was closed, or a pipe, ends no undo.
+//! **Invariant.** A drill goes on without its output: a closed terminal or pipe does not interrupt the undo.
 
 use saltern_drill::conduct::Voice;
 use saltern_drill::note::{Note, Phase};
@@ -18,7 +18,7 @@ const FRESH_EVERY_MS: u64 = 250;
 /// How far back a rate looks, in milliseconds.
 const WINDOW_MS: u64 = 2_000;
 
-/// Says a line on stderr, if anybody reads it.
+/// Prints a line on stderr, and ignores a failure.
 pub(super) fn say(line: &str) {
     // `eprintln!` would panic where the reader has gone.
     let _ = writeln!(std::io::stderr(), "{line}");

@@ -33,7 +33,7 @@ pub enum MinionCommand {
         /// Which: ids or globs
         #[arg(required = true, value_name = "MINION")]
         minions: Vec<String>,
-        /// To which master: a name or number; without it each minion chooses the best one beside its own
+        /// To which master: a name or number; without it each minion chooses the best one other than its own
         #[arg(long, value_name = "MASTER")]
         to: Option<String>,
     },

@@ -1,4 +1,4 @@
-//! `saltern minion move MINION… [--to MASTER]`: to another master, without a moment between the two.
+//! `saltern minion move MINION… [--to MASTER]`: to another master, without a gap in service.
 //!
 //! ```text
 //!   the list ─▶ who is meant, and where ─▶ a page of them is asked ─▶ looked at until they are there, or the time is over ─▶ next page
@@ -58,13 +58,13 @@ pub(super) async fn run(wanted: &[String], to: Option<String>, session: &mut Ses
     Ok(if came.stayed.is_empty() { code } else { 1 })
 }
 
-/// The minions that are meant. Each of `wanted` has to name one, before anybody is asked.
+/// The minions that are meant. Each of `wanted` has to name one, before any minion is asked.
 fn choose<'a>(minions: &'a [MinionView], wanted: &[String]) -> Result<Vec<&'a MinionView>, CliError> {
     let globs: Vec<Glob> = wanted.iter().map(|wanted| Glob::new(wanted)).collect();
     for (glob, wanted) in globs.iter().zip(wanted) {
         if !minions.iter().any(|view| glob.matches(view.id.as_str())) {
             let message =
-                format!("no accepted minion matches {wanted:?}, so nobody was moved: see `saltern minion list`");
+                format!("no accepted minion matches {wanted:?}, so none was moved: see `saltern minion list`");
             let failure = Failure::new(FailureCode::NoMatch, message);
             return Err(CliError::Client(ClientError::Refused { failure }));
         }
@@ -192,7 +192,7 @@ mod tests {
     }
 
     #[test]
-    fn ids_and_globs_choose_and_what_names_nobody_moves_nobody() {
+    fn ids_and_globs_choose_and_one_without_a_match_moves_no_minion() {
         let minions = ["db-1", "web-1", "web-2"].map(view);
         let chosen = |wanted: &[&str]| {
             let wanted: Vec<String> = wanted.iter().map(|one| (*one).to_owned()).collect();
@@ -203,7 +203,7 @@ mod tests {
         assert_eq!(error.exit_code(), super::super::super::EXIT_NO_MATCH);
         let said = error.to_string();
         assert!(
-            said.contains("\"mail-*\"") && said.contains("nobody was moved") && said.contains("minion list"),
+            said.contains("\"mail-*\"") && said.contains("none was moved") && said.contains("minion list"),
             "{said}"
         );
     }

@@ -21,7 +21,7 @@ pub struct Sight {
     pub as_of: LogicalTime,
     /// How fast jobs come.
     pub rate: Rate,
-    /// Jobs that somebody owes an answer for.
+    /// Jobs that a minion owes an answer for.
     pub active: Vec<JobSummary>,
 }
 
@@ -107,7 +107,7 @@ pub fn frame(
     );
     lines.push(Line::default().add(HEAD, &heading));
     if jobs.is_empty() {
-        lines.push(Line::default().plain("nobody owes an answer"));
+        lines.push(Line::default().plain("no minion owes an answer"));
     }
     let shown = jobs.drain(..).skip(*scrolled).take(room);
     lines.extend(shown);

@@ -51,7 +51,7 @@ pub async fn run(arguments: TopArguments, session: &mut Session) -> Result<u8, C
     }
 }
 
-/// Shows what there is until somebody leaves.
+/// Shows what there is until the operator quits.
 async fn watch(arguments: TopArguments, session: &mut Session) -> Result<u8, CliError> {
     let clock = SystemClock::new();
     // The first look is before the screen is taken: what is wrong stands on the terminal afterwards.
@@ -95,7 +95,7 @@ async fn watch(arguments: TopArguments, session: &mut Session) -> Result<u8, Cli
     }
 }
 
-/// Ends when somebody wants to leave.
+/// Ends when the operator wants to leave.
 async fn pressed_leave(terminal: &mut Terminal) {
     while !matches!(terminal.key(), Ok(Some(Key::Leave)) | Err(_)) {
         sleep(KEYS_EVERY).await;

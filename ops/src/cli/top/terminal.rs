@@ -10,7 +10,7 @@ const SIZE_DEFAULT: (usize, usize) = (80, 24);
 /// Largest screen that is drawn: a terminal that says more is not believed.
 const SIDE_MAX: usize = 1_000;
 
-/// What somebody pressed.
+/// What the operator pressed.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Key {
     /// `q`, Ctrl-C, Escape.
@@ -83,7 +83,7 @@ impl Terminal {
 
 impl Drop for Terminal {
     fn drop(&mut self) {
-        // If the terminal is gone there is nobody to give it back to.
+        // If the terminal is gone there is nothing to restore.
         let mut out = io::stdout().lock();
         let _ = out.write_all(b"\x1b[?25h\x1b[?1049l").and_then(|()| out.flush());
         let _ = tcsetattr(io::stdin(), OptionalActions::Now, &self.before);

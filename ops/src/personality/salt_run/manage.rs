@@ -1,6 +1,6 @@
 //! `manage.*` and `mine.get`: which minions are there, and what they published.
 //!
-//! Presence is what masters know, so nobody is pinged. A minion whose master does not answer counts as down, and is named.
+//! Presence is what masters know, so no minion is pinged. A minion whose master does not answer counts as down, and is named.
 
 use super::Given;
 use crate::cli::{CliError, EXIT_NO_MATCH, Session, lookup};
@@ -31,7 +31,7 @@ pub async fn run(verb: &str, mut given: Given, session: &mut Session) -> Result<
     let unknown = names(&minions, |presence| presence == Presence::Unknown);
     if !unknown.is_empty() {
         let heard = format!("{} of {} masters answer", list.masters_heard, list.masters_all);
-        session.screen.warn(&format!("nobody knows whether these are up, {heard}: {}", unknown.join(", ")))?;
+        session.screen.warn(&format!("it is unknown whether these are up, {heard}: {}", unknown.join(", ")))?;
     }
     let up = names(&minions, |presence| presence == Presence::Connected);
     let down = names(&minions, |presence| presence != Presence::Connected);

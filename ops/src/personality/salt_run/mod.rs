@@ -25,7 +25,7 @@ pub const REFUSED: &[Refused] = &[
 pub const RUNNERS: &[(&str, &str)] = &[
     ("cluster.members", "who leads, who votes"),
     ("cluster.ring_info", "which masters there are; there is no ring"),
-    ("jobs.active", "jobs that somebody still owes an answer for"),
+    ("jobs.active", "jobs that a minion still owes an answer for"),
     ("jobs.exit_success", "JID: whether each minion returned success"),
     ("jobs.last_run", "[function=FUNCTION]: the newest job, whole"),
     ("jobs.list_job", "JID: one job, whole"),
@@ -115,11 +115,11 @@ impl Given {
     /// A number with this name.
     fn number(&mut self, name: &str) -> Result<Option<u64>, CliError> {
         let Some(text) = self.named(name) else { return Ok(None) };
-        let wrong = || CliError::Usage(format!("{}: {name}={text} is no number", self.runner));
+        let wrong = || CliError::Usage(format!("{}: {name}={text} is not a number", self.runner));
         text.parse().map(Some).map_err(|_| wrong())
     }
 
-    /// Refuses what nobody took.
+    /// Refuses arguments that the runner did not take.
     fn end(self) -> Result<(), CliError> {
         let left =
             self.positional.iter().filter_map(Value::as_str).map(str::to_owned).chain(self.keywords.keys().cloned());

@@ -1,4 +1,4 @@
-//! What an operator holds, in front of a real cluster: every read fits its schema, Salt's programs work by their names, a story
+//! The command line against a real cluster: every read fits its schema, Salt's programs work by their names, a story
 //! is told of every minion, the doctor finds a healthy cluster healthy and a maimed one maimed, a bundle holds no secret, and what
 //! README and runbooks say can be done.
 
@@ -60,7 +60,7 @@ async fn an_engineer_who_knows_salt_is_at_home() -> anyhow::Result<()> {
     runbooks::what_the_pages_say_can_be_done(&world, &jid)?;
     a_story_goes_on_while_a_minion_is_away(&mut world)?;
     the_doctor_finds_what_was_done(&mut world, &jid)?;
-    runbooks::a_lost_master_is_replaced_by_the_book(&mut world)
+    runbooks::a_lost_master_is_replaced_by_the_runbook(&mut world)
 }
 
 /// Runs `saltern` and expects an exit code.
@@ -218,7 +218,7 @@ fn salts_programs_work_by_their_names(world: &World) -> anyhow::Result<()> {
     assert_eq!(out(&["salt", "-L", "minion-1", "test.ping", "-t", "60"], 0)?, "minion-1:\n    True\n");
     let failed = salt(world, &["salt", "minion-1", "cmd.run", "exit 3", "-t", "60"])?;
     assert!(failed.status.code() == Some(1) && said(&failed).contains("non-zero exit code"), "{}", said(&failed));
-    out(&["salt", "nobody", "test.ping"], 2)?;
+    out(&["salt", "absent", "test.ping"], 2)?;
     let batch = out(&["salt", "-b", "1", "*", "test.ping", "-t", "60"], 0)?;
     for minion in ["minion-1", "minion-2"] {
         let turn = batch.find(&format!("Executing run on ['{minion}']")).with_context(|| batch.clone())?;
@@ -283,9 +283,9 @@ fn a_story_goes_on_while_a_minion_is_away(world: &mut World) -> anyhow::Result<(
     world.cluster.fleet.start_minion(1)?;
     let back = wait_for_story(world, &jid, &minion, |story| story.contains("\"committed\""))?;
     assert!(back.contains("accepted it, and it ended after"), "{back}");
-    let nobody = world.saltern(&["job", "why", &jid, "minion-1"])?;
-    assert_eq!(nobody.status.code(), Some(2), "{}", said(&nobody));
-    assert!(said(&nobody).contains("was not among the targets"), "{}", said(&nobody));
+    let absent = world.saltern(&["job", "why", &jid, "minion-1"])?;
+    assert_eq!(absent.status.code(), Some(2), "{}", said(&absent));
+    assert!(said(&absent).contains("was not among the targets"), "{}", said(&absent));
     Ok(())
 }
 

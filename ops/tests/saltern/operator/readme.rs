@@ -14,7 +14,7 @@ const STAGE: &str = "---- stage ----";
 /// How much longer than a reader a busy machine waits wherever the README does.
 const PATIENCE: u32 = 3;
 
-/// What each stage prints, at the least. The first word names its first line, so that nobody reorders one without the other.
+/// What each stage prints, at the least. The first word names its first line, so that the two stay in the same order.
 const SAYS: [(&str, &[&str]); 9] = [
     ("cargo build", &[]),
     ("echo \"correct horse battery\" | saltern-master init", &["CA fingerprint  ", "    ca_fingerprint: "]),

@@ -85,7 +85,7 @@ fn cases(jid: &str) -> Vec<Case<'_>> {
             "POST /v1/jobs",
             &[],
             job(r#", "subset": 0"#),
-            (INVALID, "invalid", "a subset of 0 minions is nobody: give at least 1"),
+            (INVALID, "invalid", "a subset of 0 minions is empty: give at least 1"),
         ),
         (
             "POST /v1/jobs",
@@ -137,10 +137,10 @@ fn cases(jid: &str) -> Vec<Case<'_>> {
             (INVALID, "invalid", "the role viewer has no patterns of functions: leave them out"),
         ),
         (
-            "DELETE /v1/tokens/nobody",
+            "DELETE /v1/tokens/absent",
             &[],
             none(),
-            (404, "not_found", "there is no token \"nobody\": `saltern token list`"),
+            (404, "not_found", "there is no token \"absent\": `saltern token list`"),
         ),
         (
             "POST /v1/cluster/join-token",
@@ -160,8 +160,8 @@ fn cases(jid: &str) -> Vec<Case<'_>> {
             format!(r#"{{"ask": "begin", "drill": "x", "title": "{title}", "lease_ms": 1}}"#),
             (401, "denied", "this cluster allows no drills: `saltern config set"),
         ),
-        ("POST /v1/moves", &[], crowd(501), (INVALID, "invalid", "501 minions are too many at once: at most")),
-        ("POST /v1/moves", &[], crowd(1), (404, "not_found", "there is no master \"m9\"; there are")),
+        ("POST /v1/moves", &[], moves(501), (INVALID, "invalid", "501 minions are too many at once: at most")),
+        ("POST /v1/moves", &[], moves(1), (404, "not_found", "there is no master \"m9\"; there are")),
         (
             "POST /v1/cluster/members",
             &[],
@@ -180,7 +180,7 @@ fn token(name: &str, ttl_ms: u64, more: &str) -> String {
 }
 
 /// A request to move so many minions.
-fn crowd(number: usize) -> String {
+fn moves(number: usize) -> String {
     let named: Vec<String> = (0..number).map(|number| format!(r#""minion-{number}": "master-1""#)).collect();
     format!(r#"{{"minions": {{{}}}, "to": "m9", "ask": false}}"#, named.join(", "))
 }
@@ -244,7 +244,7 @@ fn one_port_serves_one_master(world: &World) -> anyhow::Result<()> {
     Ok(())
 }
 
-/// A token's secret is told once: whoever repeats the request hears that, and another write under its id is none.
+/// A token's secret is told once: a repeated request is told so, and another write under its id is refused.
 fn one_request_id_names_one_write(world: &World) -> anyhow::Result<()> {
     let id = ["saltern-request: 000102030405060708090a0b0c0d0e0f"];
     let (status, made) = ask(world, "POST /v1/tokens", &id, &token("once", 60_000, ""))?;

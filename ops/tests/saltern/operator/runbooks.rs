@@ -1,4 +1,4 @@
-//! The commands of the runbooks, run as a shell does, with the names of this cluster in the places of those in the books.
+//! The commands of the runbooks, run as a shell does, with the names of this cluster substituted.
 //!
 //! What is left to the reader is systemd's and the packages', and what takes a quorum or a member away: of that, the story of a lost
 //! master is told to its end, and `jepsen` has the others (`real/recover.rs`, `real/members.rs`).
@@ -46,8 +46,8 @@ const FIRST: [&str; 3] = ["upgrade.md", "certificate.md", "restore.md"];
 const LAST: &str = "suspicious-minion.md";
 
 fn pages() -> anyhow::Result<Vec<PathBuf>> {
-    let books = Path::new(env!("CARGO_MANIFEST_DIR")).join("runbook");
-    let entries = std::fs::read_dir(books)?.collect::<Result<Vec<_>, _>>()?;
+    let runbooks = Path::new(env!("CARGO_MANIFEST_DIR")).join("runbook");
+    let entries = std::fs::read_dir(runbooks)?.collect::<Result<Vec<_>, _>>()?;
     let mut pages: Vec<PathBuf> = entries.iter().map(std::fs::DirEntry::path).collect();
     pages.sort_by_key(|page| {
         let first = FIRST.iter().position(|first| page.ends_with(first)).unwrap_or(FIRST.len());
@@ -70,7 +70,7 @@ fn lines(text: &str) -> Vec<&str> {
     lines
 }
 
-/// What runs the commands of one cluster's books.
+/// What runs the commands of one cluster's runbooks.
 struct Shell<'a> {
     world: &'a World,
     /// In the place of the safe and of the folder for backups.
@@ -87,7 +87,7 @@ impl<'a> Shell<'a> {
         Ok(Self { world, folder, jid: jid.to_owned() })
     }
 
-    /// A command of the book as one of this cluster.
+    /// A command of the runbook as one of this cluster.
     fn translated(&self, line: &str) -> String {
         let folder = self.folder.display().to_string();
         let mut command = line.replace("20261123000630290107", &self.jid);
@@ -98,13 +98,13 @@ impl<'a> Shell<'a> {
             ("web-1", "minion-1"),
             ("web-*", "minion-*"),
             ("apt-get install -y saltern-minion", "true"),
-            // Last: what a folder is called is nobody's name.
+            // Last, so that no name is replaced inside the folder's path.
             ("/var/backups", folder.as_str()),
             ("/media/safe", folder.as_str()),
         ] {
             command = command.replace(theirs, ours);
         }
-        // Nobody sits here who could be asked.
+        // There is no terminal to ask on.
         if command.contains("saltern.root") {
             command += &format!(" --passphrase-file {folder}/passphrase");
         }
@@ -139,7 +139,7 @@ fn is_fine(command: &str, code: Option<i32>) -> bool {
 /// Every command in [`RUN`], page by page. What has to happen in between (a minion enrols again) may take its time.
 pub fn what_the_pages_say_can_be_done(world: &World, jid: &str) -> anyhow::Result<()> {
     let shell = Shell::new(world, jid)?;
-    // A drain takes half a minute otherwise, so that nobody notices it.
+    // A drain takes half a minute otherwise, so that minions move gradually.
     shell.run("saltern config set drain_spread_ms 200", &[])?;
     let restored = |name: &str, value: String| (format!("SALTERN_{name}"), value);
     let host = [
@@ -170,7 +170,7 @@ pub fn what_the_pages_say_can_be_done(world: &World, jid: &str) -> anyhow::Resul
 }
 
 /// The page about a master that died, from "its machine is gone for ever" on: the third one is dead already.
-pub fn a_lost_master_is_replaced_by_the_book(world: &mut World) -> anyhow::Result<()> {
+pub fn a_lost_master_is_replaced_by_the_runbook(world: &mut World) -> anyhow::Result<()> {
     let page = Path::new(env!("CARGO_MANIFEST_DIR")).join("runbook/master-died.md");
     let text = std::fs::read_to_string(page)?;
     let (_, story) = text.split_once("**Its machine is gone for ever.**").context("the page tells it no more")?;

@@ -232,7 +232,7 @@ fn every_message_is_provoked_or_listed() {
     let said = Said::of(tests);
     let listed: Vec<(&str, &str)> =
         UNPROVOKED.lines().filter(|line| !line.starts_with('#')).filter_map(|line| line.split_once('\t')).collect();
-    // What several messages say tells nobody which of them a test has met.
+    // A part that several messages share does not show which of them a test has met.
     let is_own = |part: &String| found.keys().filter(|message| message.contains(part.as_str())).count() == 1;
     let own = |message: &str| {
         let parts = parts(message);

@@ -21,7 +21,7 @@ fn run(program: &str, arguments: &[&str]) -> Output {
     output.unwrap_or_else(|error| panic!("{program}: {error}; run ops/setup, which installs it"))
 }
 
-/// Programs of administrators are not on everybody's path.
+/// Programs of administrators are not on every user's path.
 fn path() -> String {
     format!("{}:/usr/sbin:/sbin", std::env::var("PATH").unwrap_or_default())
 }

@@ -11,7 +11,7 @@
 //! | admin | everything |
 //!
 //! **Invariants.** Nothing is allowed by absence: a grant of an operator without functions or without targets allows nothing,
-//! and a job for nobody is outside of every grant. What a job reaches is decided by the minions that it is for, one by one,
+//! and a job with an empty target set is outside of every grant. What a job reaches is decided by the minions that it is for, one by one,
 //! never by comparing what the operator wrote with a pattern.
 
 mod call;
@@ -98,7 +98,7 @@ pub enum AccessError {
     /// An operator who could do nothing.
     #[error("an operator needs at least one pattern of {0}: without any it may do nothing; '*' is all of them")]
     Empty(&'static str),
-    /// Patterns for somebody who has none.
+    /// Patterns for a role that takes none.
     #[error("the role {0} has no patterns of {1}: leave them out, or make it an operator")]
     Idle(Role, &'static str),
     /// Too many patterns.
@@ -112,7 +112,7 @@ pub enum AccessError {
     Regex(String),
 }
 
-/// The beginning of a text that somebody sent.
+/// The beginning of a text that a client sent.
 fn shown(text: &str) -> String {
     text.chars().take(80).collect()
 }
@@ -181,11 +181,11 @@ pub enum Denied {
         /// Whom it may reach.
         allowed: String,
     },
-    /// A job for nobody.
+    /// A job with an empty target set.
     #[error(
-        "{who} may not run something for nobody, which would be outside of what it may reach: name minions that are accepted"
+        "{who} may not submit a job with an empty target set: name minions that are accepted"
     )]
-    Nobody {
+    NoTargets {
         /// Who asked.
         who: String,
     },
@@ -202,7 +202,7 @@ impl Grant {
         Self { role: Role::Viewer, functions: Vec::new(), calls: Vec::new(), targets: Vec::new() }
     }
 
-    /// Refuses one that nobody can have meant.
+    /// Refuses a grant whose patterns are invalid or do not fit its role.
     pub fn check(&self) -> Result<(), AccessError> {
         if !self.calls.is_empty() && self.role != Role::Operator {
             return Err(AccessError::Idle(self.role, "arguments"));
@@ -236,7 +236,7 @@ impl Grant {
         Ok(())
     }
 
-    /// Whose data it lets somebody read.
+    /// The minions whose data its holder may read.
     pub fn sight(&self) -> Sight {
         let is_whole = match self.role {
             Role::Admin => true,
@@ -252,8 +252,8 @@ impl Grant {
         if self.role >= needs { Ok(()) } else { Err(Denied::Role { who: who.into(), has: self.role, needs }) }
     }
 
-    /// Whether `who`, to whom this was given, may make `call` on all of `minions`. For nobody is not allowed to anybody
-    /// who is limited: a set of which every member is allowed may have none.
+    /// Whether `who`, the holder of this grant, may make `call` on all of `minions`. A limited operator may not submit a job with an
+    /// empty target set, which would pass the check of each minion vacuously.
     pub fn may_run<'a>(
         &self,
         who: &str,
@@ -266,17 +266,17 @@ impl Grant {
         }
         self.may_call(who, call)?;
         let globs: Vec<Glob> = self.targets.iter().map(|pattern| Glob::new(pattern)).collect();
-        let mut nobody = true;
+        let mut is_empty = true;
         for minion in minions {
-            nobody = false;
+            is_empty = false;
             let fits = minion.is_some_and(|minion| globs.iter().any(|glob| glob.matches(minion.as_str())));
             if !fits {
                 let minion = minion.map_or_else(|| "a minion without a name".into(), MinionId::to_string);
                 return Err(Denied::Target { who: who.into(), minion, allowed: list(&self.targets) });
             }
         }
-        if nobody {
-            return Err(Denied::Nobody { who: who.into() });
+        if is_empty {
+            return Err(Denied::NoTargets { who: who.into() });
         }
         Ok(())
     }
@@ -301,12 +301,12 @@ impl Grant {
     }
 }
 
-/// Whose data somebody may read. The default is everybody's.
+/// The minions whose data a client may read. The default is all of them.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
 pub struct Sight(Option<Vec<String>>);
 
 impl Sight {
-    /// Whether that is everybody's.
+    /// Whether it covers all minions.
     pub fn is_whole(&self) -> bool {
         self.0.is_none()
     }
@@ -385,7 +385,7 @@ pub struct ApiToken {
 }
 
 impl ApiToken {
-    /// From 40 bytes that nobody can guess.
+    /// From 40 unpredictable bytes.
     pub fn from_random(random: [u8; 40]) -> Self {
         let (mut id, mut secret) = ([0; 8], [0; 32]);
         id.copy_from_slice(&random[..8]);
@@ -494,7 +494,7 @@ mod tests {
     }
 
     #[test]
-    fn a_grant_that_nobody_can_have_meant_is_refused() {
+    fn an_invalid_grant_is_refused() {
         let long = "x".repeat(FUNCTION_NAME_BYTES_MAX + 1);
         let many = vec!["*"; PATTERNS_MAX + 1];
         for (grant, words) in [
@@ -517,7 +517,7 @@ mod tests {
     }
 
     #[test]
-    fn an_operator_reaches_what_fits_both_of_its_patterns_and_nobody_is_not_allowed() {
+    fn an_operator_reaches_what_fits_both_of_its_patterns_and_an_empty_target_set_is_refused() {
         let id = |name: &str| MinionId::new(name).expect("an id");
         let (web, db) = (id("web-1"), id("db-1"));
         let grant = operator(&["test.*", "state.apply"], &["web-*"]);
@@ -530,7 +530,7 @@ mod tests {
             ("state.apply2", vec![Some(&web)], "may not run state.apply2"),
             ("test.ping", vec![Some(&web), Some(&db)], "ci may not reach db-1: its targets are web-*"),
             ("test.ping", vec![None], "a minion without a name"),
-            ("test.ping", vec![], "for nobody"),
+            ("test.ping", vec![], "empty target set"),
         ] {
             let denied = asks(function, &minions).expect_err(words);
             assert!(denied.contains(words), "{denied}");

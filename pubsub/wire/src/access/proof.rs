@@ -4,8 +4,8 @@
 //!   token's text ─▶ an ed25519 key ─▶ signs the TLS connection's channel binding ─▶ Authorization: Saltern-Proof [ID.]SIGNATURE
 //! ```
 //!
-//! A removed master keeps its certificate, so a client cannot tell it from a real one. What it hears is good on that connection
-//! only, and its disk holds public keys only. No majority is asked: this works without a quorum.
+//! A removed master keeps its certificate, so a client cannot tell it from a real one. But a proof that it receives is valid on that
+//! connection only, and its disk holds only the tokens' public keys. This works without a quorum.
 
 use crate::access::{ApiToken, TokenId};
 use crate::crypto::{Identity, PublicKey, Signature};

@@ -1,4 +1,4 @@
-//! Who did what: a page of it.
+//! One page of the audit log.
 
 use crate::audit::{AuditEntry, AuditHead};
 use schemars::JsonSchema;

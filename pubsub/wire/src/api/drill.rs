@@ -1,13 +1,13 @@
-//! What a drill asks of one master: to be its for a while, to suffer a fault, to suffer it no more.
+//! What a drill asks of one master: to grant a lease, to inject a fault, to revert it.
 //!
 //! ```text
-//!   begin ─▶ renew ─▶ renew ─▶ …                    a lease; whoever lets it run out loses it, and its faults are reverted
+//!   begin ─▶ renew ─▶ renew ─▶ …                    a lease; if the drill lets it expire, its faults are reverted
 //!              strike (fault, for so long) ─▶ revert    and a fault ends by itself at the time that came with it
 //!   end                                              reverts everything and gives the lease back
 //! ```
 //!
-//! What a drill does to the whole cluster (a key rejected, a master drained) is no fault of one master. Before it is done, every
-//! master is told what would undo it ([`Debts`]); those that lose their coordinator do that in its place.
+//! A change to the whole cluster (a key rejected, a master drained) is not local to one master. Before making it, the drill tells every
+//! master how to undo it ([`Debts`]); masters that lose their coordinator undo it themselves.
 //!
 //! Each request is for the master that is asked, and for no other: `POST /v1/drill`. Reports are another matter:
 //! [`super::drills`].
@@ -28,7 +28,7 @@ pub const LEASE_MS_MIN: u64 = 1_000;
 /// Longest time that one fault may last, in milliseconds: a drill is an hour's matter, its faults are a quarter's.
 pub const FAULT_MS_MAX: u64 = 15 * 60_000;
 
-/// Longest time for which a master is down or frozen, in milliseconds: nobody can bring it back before.
+/// Longest time for which a master is down or frozen, in milliseconds: no request can bring it back earlier.
 pub const DOWN_MS_MAX: u64 = 5 * 60_000;
 
 /// Longest delay of a message, in milliseconds.
@@ -127,7 +127,7 @@ impl Fault {
         }
     }
 
-    /// Whether nobody can ask the master anything while it lasts, so that it ends by itself only.
+    /// Whether the master answers no requests while the fault lasts, so that it can only expire.
     pub fn silences(&self) -> bool {
         matches!(self, Self::Crash { .. } | Self::Freeze { .. } | Self::Restart {})
     }
@@ -222,7 +222,7 @@ pub enum DrillRequest {
         /// Its id.
         drill: String,
     },
-    /// Commit an entry that nobody is the wiser for: the setting `drill_canary`.
+    /// Commit a harmless entry: the setting `drill_canary`.
     Canary {
         /// Its id.
         drill: String,

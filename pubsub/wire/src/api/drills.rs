@@ -1,7 +1,7 @@
 //! Reports of drills, as masters keep them.
 //!
 //! ```text
-//!   POST /v1/drills/{name}   the report, a JSON object  → Answer<ReportSummary>   sent to every master by whoever ran the drill
+//!   POST /v1/drills/{name}   the report, a JSON object  → Answer<ReportSummary>   the coordinator sends it to every master
 //!   GET  /v1/drills                                     → Answer<Vec<ReportSummary>>
 //!   GET  /v1/drills/{name}                              → Answer<Value>
 //! ```

@@ -20,7 +20,7 @@ pub enum FailureCode {
     Unknown,
     /// Too much at once, or a limit of the truth. Exit 75.
     Busy,
-    /// Nobody knows who asks: no token, or one that is none. Exit 77.
+    /// The client is not authenticated: its token is missing or invalid. Exit 77.
     Denied,
     /// It is known who asks, and it may not. Exit 77.
     Forbidden,
@@ -50,17 +50,17 @@ impl FailureCode {
         match self {
             Self::Invalid => "correct the request: /v1/openapi.json says what is taken",
             Self::Denied => {
-                "send a token that is good (`saltern token create` makes one), or ask on a master's unix socket"
+                "send a valid token (`saltern token create` makes one), or ask on a master's unix socket"
             }
             Self::Forbidden => "ask an admin for a token whose role and patterns allow this",
-            Self::NotFound => "look at the list of what there is, and name something of it",
+            Self::NotFound => "list what exists, and use a name from that list",
             Self::NoMatch => "name minions that are accepted: `saltern minion list` shows them",
             Self::NoQuorum => {
                 "nothing was written: try again, or see with `saltern cluster status` which masters are missing"
             }
             Self::Unknown => "repeat the request under the same saltern-request: it is not carried out twice",
             Self::Busy => "wait for the seconds in Retry-After and ask again, or ask another master",
-            Self::Conflict => "read how it stands now, and decide again",
+            Self::Conflict => "read the current state, and decide again",
             Self::Internal => "see this master's log; another master may answer meanwhile",
         }
     }

@@ -84,7 +84,7 @@ pub struct JoinRequest {
     pub secret: JoinSecret,
     /// Who wants to join.
     pub joiner: Joiner,
-    /// Made with the joiner's key, over the secret and the joiner: public keys are public, and name nobody.
+    /// Made with the joiner's key, over the secret and the joiner: a public key alone proves no identity.
     pub signature: Signature,
 }
 

@@ -185,13 +185,13 @@ pub struct JobPage {
     pub next: Option<JobId>,
 }
 
-/// Whether a job still waits for somebody.
+/// Whether a job still waits for a minion.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Hash, Serialize, Deserialize, JsonSchema)]
 #[serde(rename_all = "snake_case")]
 pub enum JobState {
-    /// Somebody owes an answer.
+    /// At least one minion owes an answer.
     Open,
-    /// Everybody is settled.
+    /// Every targeted minion is settled.
     Done,
 }
 
@@ -214,7 +214,7 @@ pub struct JobSummary {
     pub user: String,
     /// When it was taken.
     pub opened: LogicalTime,
-    /// Whether somebody owes an answer.
+    /// Whether a minion still owes an answer.
     pub state: JobState,
     /// How many minions it is for.
     pub targeted: u32,

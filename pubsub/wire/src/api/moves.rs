@@ -5,15 +5,15 @@
 //! ```
 //!
 //! A request names for each minion the master that it is to leave: a minion that is not there any more has moved, so a request
-//! may be repeated. It is answered at once; the one who asked looks again until everybody has moved or the time is over.
+//! may be repeated. It is answered at once; the client polls until every minion has moved or the time is over.
 
 use crate::id::MinionId;
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 use std::collections::BTreeMap;
 
-/// Minions of one request: what a master seats in about half a second, so that a page of a long list is no storm for whoever
-/// takes them all.
+/// Most minions in one request: what a master attaches in about half a second, so that one page of a long list does not overload a
+/// master that receives them all.
 pub const MOVES_MAX: usize = 500;
 
 /// How long a minion that was asked may take, in milliseconds: it dials, shakes hands and subscribes in a fraction of a second,

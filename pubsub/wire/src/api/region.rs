@@ -66,7 +66,7 @@ pub struct Outlook {
     pub failure_tolerance: u32,
     /// Who leads in the end, if that can be said.
     pub leader: Option<String>,
-    /// Everybody who may lead, with what a write would take there.
+    /// Every master that may lead, with what a write would take there.
     pub candidates: Vec<Candidate>,
 }
 
@@ -77,7 +77,7 @@ pub struct Candidate {
     pub name: String,
     /// Its region.
     pub region: String,
-    /// Round trips of a commit, in microseconds, for a client beside it; the disks add their syncs. Nothing if the way to
+    /// Round trips of a commit, in microseconds, for a client next to it; the disks add their syncs. Nothing if the latency to
     /// some voter it needs was never measured.
     pub commit_us: Option<u64>,
 }

@@ -16,7 +16,7 @@
 //! Neither side ever holds more than one section in memory.
 //!
 //! **It refuses** to look inside rows: keys and values are the store's. What is sealed in the truth (the CA's key) is sealed
-//! here, too; everything else can be read by whoever has the file.
+//! here, too; everything else in the file is unencrypted.
 
 mod read;
 mod write;
@@ -65,7 +65,7 @@ const KIND_END: u8 = 3;
 /// What an archive is.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct ArchiveHead {
-    /// [`FORMAT`] of whoever wrote it. Read before everything else, so that a newer one is named as such.
+    /// [`FORMAT`] of the program that wrote it. Read before everything else, so that a newer one is named as such.
     pub format: u32,
     /// The version of the program that wrote it.
     pub version: String,

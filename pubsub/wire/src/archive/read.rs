@@ -43,8 +43,8 @@ pub enum ArchiveError {
         /// Where it should end.
         at: u64,
     },
-    /// The sums are right, and whoever made them is not a master of the cluster.
-    #[error("the archive's seal does not hold: {0}")]
+    /// The sums are right, but their signer is not a master of the cluster.
+    #[error("the archive's seal does not verify: {0}")]
     Seal(String),
 }
 

@@ -174,7 +174,7 @@ pub trait Statement: Encoded {
     const CONTEXT: &'static str;
 }
 
-/// A value as it travels: bytes and a signature that nobody has checked. There is no way to the value but [`Signed::verify`].
+/// A value as it travels: bytes and an unchecked signature. There is no way to the value but [`Signed::verify`].
 #[derive(Serialize, Deserialize, JsonSchema)]
 #[serde(bound = "")]
 pub struct Signed<T> {
@@ -220,12 +220,12 @@ impl<T: Statement> Signed<T> {
         Self { body, signature, of: PhantomData }
     }
 
-    /// The very bytes that whoever signs `value` signs, for a key that is not an [`Identity`].
+    /// The exact bytes to sign for `value`, with a key that is not an [`Identity`].
     pub fn message(value: &T) -> Vec<u8> {
         framed(T::CONTEXT, &encode(value))
     }
 
-    /// `value` with a signature over [`Signed::message`] that was made elsewhere, and is checked by whoever reads it.
+    /// `value` with a signature over [`Signed::message`] that was made elsewhere; the receiver verifies it.
     pub fn with(value: &T, signature: Signature) -> Self {
         Self { body: encode(value), signature, of: PhantomData }
     }
@@ -310,7 +310,7 @@ mod tests {
     fn bytes_that_are_no_key_verify_nothing() {
         let signature = Identity::from_seed([1; 32]).sign("a", b"b");
         let refusals = (0..=u8::MAX).map(|byte| PublicKey([byte; 32]).verify("a", b"b", &signature));
-        let refusals: Vec<_> = refusals.map(|verified| verified.expect_err("nobody's signature")).collect();
+        let refusals: Vec<_> = refusals.map(|verified| verified.expect_err("a forged signature")).collect();
         assert!(refusals.contains(&SignatureError::Key), "half of all texts of 32 bytes are no point of the curve");
     }
 

@@ -1,5 +1,5 @@
-//! Signatures that this process has found genuine, for a process in which thousands check the same ones: a swarm of minions.
-//! Off unless somebody turns it on; a minion or a master of its own never does.
+//! A cache of verified signatures, for a swarm, in which thousands of minions check the same ones. Off by default; a standalone minion
+//! or master never turns it on.
 //!
 //! **Invariants.** Whether a signature is genuine depends on key and bytes only, so remembering it changes nothing but time.
 //! Only what was found genuine is remembered, under a digest of all that the check depends on; the oldest goes first.

@@ -1,4 +1,4 @@
-//! Who said it, and who may read it.
+//! Signatures and encryption.
 //!
 //! [`identity`] signs, [`seal`] encrypts secrets at rest;
 //! [`threshold`] has several masters sign with one key that none of them holds;

@@ -1,5 +1,5 @@
-//! Fuzz targets of the handshake: each message as a stranger may send it, and what is inside the encrypted ones as somebody
-//! may write it who speaks Noise well.
+//! Fuzz targets of the handshake: each message as a stranger may send it, and the encrypted payloads as a hostile peer with a correct
+//! Noise implementation may write them.
 
 use super::noise::Noise;
 use super::*;

@@ -1,4 +1,4 @@
-//! Opens a session: a minion and a master prove who they are to each other, and agree on keys that nobody else has.
+//! Opens a session: a minion and a master prove who they are to each other, and agree on keys that only they have.
 //!
 //! ```text
 //!   Noise_XX_25519_AESGCM_SHA256
@@ -255,7 +255,7 @@ impl Responder {
         let version = self.noise.read(1, message)?;
         match version.as_slice() {
             [SESSION_VERSION] => {}
-            // Whether the ticket is good was decided before anybody came here.
+            // The caller has already checked the ticket.
             [SESSION_VERSION, ..] if Ticket::in_hello(message).is_some() => {}
             [found, ..] => return Err(HandshakeError::Version { found: *found }),
             [] => return Err(HandshakeError::Malformed { step: 1, cause: CodecError::Short }),

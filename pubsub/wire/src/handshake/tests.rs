@@ -1,4 +1,4 @@
-//! Right pairs come together; everyone else is named and refused.
+//! Genuine peers complete the handshake; all others are refused with a reason.
 
 use super::*;
 use crate::id::MasterId;
@@ -202,7 +202,7 @@ fn a_recorded_proof_is_worth_nothing_in_another_session() {
     let (proof, _) = initiator.handle_answer(&answer).expect("accepted");
     let certificate = certificate(&world.master, 3, &world.ca);
     let mut later = Responder::new(world.master.clone(), certificate, world.ca.public_key(), &entropy(33));
-    later.handle_hello(&hello).expect("a hello is nobody's");
+    later.handle_hello(&hello).expect("a hello is anonymous");
     assert_eq!(later.handle_proof(&proof).err(), Some(HandshakeError::Tampered { step: 3 }));
     let mut fresh = Initiator::new(world.minion.clone(), world.id.clone(), world.expectation(), &entropy(44));
     fresh.hello().expect("hello");

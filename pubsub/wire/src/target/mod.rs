@@ -10,7 +10,7 @@
 //!
 //! **Invariants.** Parsing ends on every input, without a panic and within the bounds of [`crate::limits`]; an error names
 //! the word, its position (characters, from 1) and the remedy. Matching takes time linear in what is matched times the
-//! length of the expression, so that an expression from a hostile minion (`mine.get`) holds nobody up.
+//! length of the expression, so that an expression from a hostile minion (`mine.get`) cannot stall a master.
 //!
 //! **It refuses** look-around and back-references (the engine has none), and Salt's matchers that need what this crate does
 //! not hold: pillar, node groups, subnets, ranges and regular expressions over grains. They are named in the refusal.
@@ -145,7 +145,7 @@ pub enum TargetError {
         /// What it does in Salt.
         meaning: &'static str,
     },
-    /// A letter that nobody has.
+    /// A letter that names no matcher.
     #[error(
         "{word:?} at position {position}: there is no matcher {engine}@; there are G@ (grain), E@ (regular expression), L@ (list) and plain globs"
     )]

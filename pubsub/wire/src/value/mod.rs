@@ -35,7 +35,7 @@ fn fits(value: &Value, left: usize) -> bool {
 }
 
 /// Whether a letter cannot be seen, or makes others appear elsewhere: controls, marks of direction (Unicode annex 9), joiners and
-/// spaces without width, and what is no letter. Whoever shows text from elsewhere replaces them.
+/// spaces without width, and what is no letter. Code that displays untrusted text replaces them.
 pub fn is_hidden(letter: char) -> bool {
     letter.is_control()
         || matches!(

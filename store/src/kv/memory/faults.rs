@@ -6,7 +6,7 @@ use std::io;
 use std::path::Path;
 use std::sync::{Arc, Condvar, Mutex, PoisonError};
 
-/// A disk that answers nobody for a while.
+/// A disk that hangs for a while.
 #[derive(Default)]
 pub(super) struct Hung(Mutex<bool>, Condvar);
 
@@ -83,13 +83,13 @@ impl MemoryEngine {
         }
     }
 
-    /// Time has passed: names that nobody synced have reached the disk by themselves.
+    /// Time has passed: names that were never synced have reached the disk by themselves.
     pub fn settle_names(&self) {
         lock(&self.disk).unsynced_names.clear();
     }
 
-    /// Flips a bit of the log in `dir`, in the entry that stands `back` places before the last one. Whoever opens it learns of
-    /// it as from the real engine: the log is corrupt. False if it has no such entry.
+    /// Flips a bit of the log in `dir`, in the entry `back` places before the last one. Opening the log then reports corruption, as
+    /// with the real engine. False if there is no such entry.
     pub fn rot(&self, dir: &Path, back: usize) -> bool {
         let mut disk = lock(&self.disk);
         let Some(instance) = disk.instances.get_mut(dir) else { return false };

@@ -1,7 +1,7 @@
 //! What a master counts, in the text that Prometheus reads.
 //!
 //! Names bear their unit and `_total` where they only rise. Most figures are read from their owners when they are asked for;
-//! only what nobody else keeps is counted here. **It refuses** labels whose values an operator or minion chooses without
+//! only what no other module keeps is counted here. **It refuses** labels whose values an operator or minion chooses without
 //! bound: no minion id, no jid, no user, no path.
 
 mod backup;
@@ -146,7 +146,7 @@ fn fleet(registry: &mut Registry, api: &Api) {
     count(registry, "minions_accepted", "Minions whose key is accepted", counts.accepted);
     count(registry, "minions_cloned", "Minions under whose key two agents worked", api.truth.tables().count_cloned());
     count(registry, "keys_pending", "Keys that wait for an operator", counts.pending);
-    count(registry, "jobs_open", "Jobs that somebody owes an answer for", counts.open_jobs);
+    count(registry, "jobs_open", "Jobs that a minion owes an answer for", counts.open_jobs);
     let connected = api.presence.all().len() as u64;
     count(registry, "minions_connected", "Minions with a session on a master that answers", connected);
     let own = api.presence.sessions_of(api.truth.id()).unwrap_or(0);

@@ -1,4 +1,4 @@
-//! Minions that change masters, and the sessions that wait for it.
+//! Minions that change masters, and standby sessions.
 
 use super::count;
 use crate::routes::Api;

@@ -1,4 +1,4 @@
-//! What presses on a master, and what it does about it: queues, refusals, expired work, the gate.
+//! The load on a master, and what it does about it: queues, refusals, expired work, the gate.
 
 use super::{count, counter, gauge, seconds};
 use crate::routes::Api;
@@ -33,7 +33,7 @@ struct Database {
     database: &'static str,
 }
 
-/// What the gate did with a connection, or the queue with somebody who wants to attach.
+/// What the gate did with a connection, or the queue with a minion that wants to attach.
 #[derive(Debug, Clone, PartialEq, Eq, Hash, EncodeLabelSet)]
 struct Event {
     event: &'static str,
@@ -54,7 +54,7 @@ pub(super) fn register(registry: &mut Registry, api: &Api) {
     for queue in Queue::ALL {
         expired.get_or_create(&Waited { queue: queue.name() }).inc_by(rejections.expired(queue));
     }
-    registry.register("expired", "Work that was dropped because nobody waited for it any more, by queue", expired);
+    registry.register("expired", "Work that was dropped because its caller stopped waiting, by queue", expired);
     let (published, failed) = rejections.frames();
     counter(registry, "fanout_frames", "Frames that were handed to the fan-out", published);
     counter(registry, "fanout_frames_failed", "Frames that could not be handed to the fan-out", failed);

@@ -10,7 +10,7 @@ use saltern_wire::master::master_name;
 use std::sync::atomic::AtomicU64;
 use std::time::Duration;
 
-/// Registers what is known of the ways to the other masters.
+/// Registers what is known of the latencies to the other masters.
 pub(super) fn register(registry: &mut Registry, api: &Api) {
     let Some(directory) = api.directory() else { return };
     let half: Family<Peer, Gauge<f64, AtomicU64>> = Family::default();

@@ -18,10 +18,10 @@ use std::time::Duration;
 pub const SILENT_AFTER: Duration = Duration::from_secs(6);
 
 /// How long a silent master's sessions stay unknown. By then its minions have moved if they could (a frozen master is
-/// noticed by them within 20 s), so whoever is attached nowhere else is disconnected.
+/// noticed by them within 20 s), so a minion that is attached nowhere else is disconnected.
 pub const LOST_AFTER: Duration = Duration::from_secs(30);
 
-/// Round trips that differ by less are the same to whoever reads a list: a busy machine alone makes that much. A change is a
+/// Round trips that differ by less count as unchanged: a busy machine alone makes that much. A change is a
 /// message to every other master, and thousands of minions measure every few seconds.
 const ROUND_TRIP_NOISE_US: u64 = 2_000;
 
@@ -316,7 +316,7 @@ impl Table {
         }
     }
 
-    /// Gives up on the sessions of masters that have been silent for [`LOST_AFTER`]: whoever is attached nowhere else has
+    /// Gives up on the sessions of masters that have been silent for [`LOST_AFTER`]: a minion that is attached nowhere else has
     /// left, as of `at`. A master that comes back is asked for its whole list.
     pub fn poll_lost(&mut self, now: Duration, at: LogicalTime) -> Change {
         let mut change = Change::default();
@@ -402,7 +402,7 @@ impl Table {
         self.seats.keys().chain(peers).cloned().collect()
     }
 
-    /// The master that a minion works through, as far as anybody said: this one, or who has had it for the shortest time.
+    /// The master that a minion works through, as far as reported: this one, or else the one with the newest session.
     fn holder(&self, minion: &MinionId) -> Option<MasterId> {
         if self.seats.contains_key(minion) {
             return Some(self.own);

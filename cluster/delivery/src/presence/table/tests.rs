@@ -181,7 +181,7 @@ fn what_changes_within_a_moment_is_one_change() {
 }
 
 #[test]
-fn a_minion_that_moves_is_never_away_and_moves_once_for_everybody() {
+fn a_minion_that_moves_is_never_away_and_moves_once_at_every_master() {
     let [mut one, mut two] = tables();
     one.attach(seat("a", 1));
     tell(&mut one, &mut two, SECOND);
@@ -204,7 +204,7 @@ fn a_round_trip_is_told_once_it_says_something_new_and_is_no_change() {
     {
         one.note_round_trip(&minion("a"), measured);
         assert_eq!(!one.owing().is_empty(), told, "{measured} us");
-        assert!(tell(&mut one, &mut two, SECOND).is_empty(), "nobody moved");
+        assert!(tell(&mut one, &mut two, SECOND).is_empty(), "no minion moved");
         assert_eq!((round_trip(&one), round_trip(&two)), (Some(expect), Some(expect)));
     }
     one.note_round_trip(&minion("stranger"), 5);

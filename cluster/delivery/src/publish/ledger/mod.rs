@@ -1,8 +1,8 @@
-//! Which open jobs still wait to be accepted by whom: the pure half of publishing.
+//! Which minions have yet to accept which open jobs: the pure half of publishing.
 //!
 //! ```text
-//!   open ─▶ agenda, by time ── poll_overdue ─▶ offered again to whoever is attached and has not accepted, less and less often
-//!   seat ─▶ who is new here ── poll_seated ──▶ every open job that they have not accepted, oldest first, so many at a time
+//!   open ─▶ agenda, by time ── poll_overdue ─▶ offered again to attached minions that have not accepted, less and less often
+//!   seat ─▶ who is new here ── poll_seated ──▶ every open job that they have not accepted, oldest first, in bounded rounds
 //! ```
 //!
 //! A copy of what the tables say, kept in step by effects and rebuilt from the tables when effects were missed, so that the
@@ -22,7 +22,7 @@ use std::time::Duration;
 /// How often the patience doubles at most: a minion that takes no offer is asked every sixteen seconds by default.
 const DOUBLINGS_MAX: u32 = 3;
 
-/// Nobody settled for this share of the patience: then whoever is left is asked again.
+/// If no minion settles for this fraction of the patience, the remaining ones are offered the job again.
 const QUIET_SHARE: u32 = 2;
 
 /// For so many patiences a job is put off at most while minions settle it.
@@ -43,7 +43,7 @@ struct Open {
     rounds: u32,
     /// The first number that the present round has not come to.
     from: u32,
-    /// When somebody settled last, and when it was due last before that put it off; monotonic.
+    /// When a minion settled last, and when it was due last before that put it off; monotonic.
     settled: Option<Duration>,
     asked: Duration,
 }
@@ -107,7 +107,7 @@ pub struct Ledger {
 }
 
 impl Ledger {
-    /// A job was opened. Everyone who is attached is offered it now, or at `due`, monotonic, if nobody was.
+    /// A job was opened. Attached minions are offered it now or, failing that, at `due` (monotonic).
     pub fn open(
         &mut self,
         jid: JobId,
@@ -136,7 +136,7 @@ impl Ledger {
         let Some(open) = self.jobs.get_mut(&jid) else { return self.open(jid, whom.clone(), opened, expires, due) };
         open.waiting |= whom;
         self.agenda.remove(&(open.due, jid));
-        // When it was due last stays: turns may follow each other without end, and whoever missed its offer waits meanwhile.
+        // When it was due last stays: turns may follow each other without end, and a minion that missed its offer waits meanwhile.
         (open.due, open.rounds) = (open.due.min(due), 0);
         self.agenda.insert((open.due, jid));
     }
@@ -152,7 +152,7 @@ impl Ledger {
         }
     }
 
-    /// Nobody owes an answer any more.
+    /// No minion owes an answer any more.
     pub fn close(&mut self, jid: JobId) {
         if let Some(open) = self.jobs.remove(&jid) {
             self.agenda.remove(&(open.due, jid));
@@ -180,7 +180,7 @@ impl Ledger {
                 whom.remove_range(..open.from);
             }
             if whom.len() > left {
-                // The others stay due, and before everybody else.
+                // The remaining minions stay due, and come first in the next round.
                 let taken: RoaringBitmap = whom.iter().take(usize::try_from(left).unwrap_or(usize::MAX)).collect();
                 open.from = taken.max().map_or(0, |last| last.saturating_add(1));
                 open.due = at;
@@ -247,12 +247,12 @@ impl Ledger {
         }
     }
 
-    /// How many jobs somebody has yet to accept.
+    /// How many jobs at least one minion has yet to accept.
     pub fn len(&self) -> usize {
         self.jobs.len()
     }
 
-    /// Whether everybody has accepted everything.
+    /// Whether no job waits to be accepted.
     pub fn is_empty(&self) -> bool {
         self.jobs.is_empty()
     }
@@ -273,7 +273,7 @@ const FANOUT_MIN: u64 = 16;
 /// One in so many attached minions has to be targeted for a frame to all: measured, sessions are cheaper below.
 const FANOUT_SHARE: u64 = 5;
 
-/// Chooses the road for a job that targets `targeted` of the `attached` accepted minions here.
+/// Chooses the route for a job that targets `targeted` of the `attached` accepted minions here.
 pub fn route(targeted: u64, attached: u64) -> Route {
     if targeted > FANOUT_MIN && targeted.saturating_mul(FANOUT_SHARE) > attached {
         Route::Fanout

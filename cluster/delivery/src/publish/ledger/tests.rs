@@ -130,19 +130,19 @@ fn a_round_makes_a_bounded_number_of_offers_and_the_next_goes_on_where_it_stoppe
         assert!(dues.iter().map(|due| due.whom.len()).sum::<u64>() <= 300);
         for due in dues {
             let before = offered.entry(due.jid).or_default();
-            assert!(before.is_disjoint(&due.whom), "nobody twice");
+            assert!(before.is_disjoint(&due.whom), "no minion twice");
             *before |= due.whom;
         }
     }
     assert_eq!(rounds, 10);
-    assert!(offered.len() == 3 && offered.values().all(|whom| *whom == all), "nobody was left out");
+    assert!(offered.len() == 3 && offered.values().all(|whom| *whom == all), "no minion was left out");
 }
 
 #[test]
 fn a_round_looks_at_a_bounded_number_of_jobs_and_in_turn_at_all() {
     let mut ledger = Ledger::default();
     for number in 1..=1_000 {
-        // Only the last is for somebody who is here.
+        // Only the last is for an attached minion.
         ledger.open(jid(number), set(&[if number == 1_000 { 1 } else { 2 }]), at(1), at(1000), 2 * SECOND);
     }
     let bounded = Round { jobs_max: 300, ..round(2) };
@@ -151,7 +151,7 @@ fn a_round_looks_at_a_bounded_number_of_jobs_and_in_turn_at_all() {
 }
 
 #[test]
-fn whoever_comes_is_offered_every_open_job_once_in_order_and_not_all_at_once() {
+fn a_new_minion_is_offered_every_open_job_once_in_order_and_not_all_at_once() {
     let mut ledger = Ledger::default();
     let late = Duration::from_secs(1 << 20);
     for number in 1..=500 {
@@ -199,7 +199,7 @@ fn a_herd_costs_one_look_at_every_job_and_who_left_meanwhile_nothing() {
 }
 
 #[test]
-fn a_ledger_that_takes_the_place_of_another_forgets_nobody_who_came() {
+fn a_ledger_that_takes_the_place_of_another_forgets_no_new_minion() {
     let mut before = Ledger::default();
     before.seat(Ordinal(3));
     let mut after = Ledger::default();

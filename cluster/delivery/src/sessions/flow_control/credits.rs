@@ -1,8 +1,8 @@
-//! Who may send how many bytes of returns, and whose turn it is: the pure half of giving credit.
+//! Which session may send how many bytes of returns, and which is next: the pure half of flow control.
 //!
 //! **Invariants.** What is given and not yet answered stays below [`Credits::new`]'s bound, as long as minions keep to what
-//! they are given. Wishes are met in the order in which they came, a [`QUANTUM_BYTES`] at a time, and whoever wants more asks
-//! again behind everybody else. What was given and not used within [`UNUSED_MAX`], or by a session that is over, is free again.
+//! they are given. Requests are served in order of arrival, [`QUANTUM_BYTES`] at a time; a minion that wants more joins the end of the
+//! queue. Credit is freed when its session ends or when it is unused for [`UNUSED_MAX`].
 
 use crate::sessions::roster::SessionId;
 use saltern_wire::limits::SESSION_MESSAGE_BYTES_MAX;
@@ -44,7 +44,7 @@ pub struct Credits {
 }
 
 impl Credits {
-    /// Nobody has been given anything, of so many bytes.
+    /// Starts with all of `bytes_max` available.
     pub fn new(bytes_max: u64) -> Self {
         Self { bytes_max, held: 0, accounts: BTreeMap::new(), queue: VecDeque::new(), unused: VecDeque::new() }
     }
@@ -201,7 +201,7 @@ mod tests {
     }
 
     #[test]
-    fn whoever_changes_its_mind_without_end_has_one_place_in_the_queue() {
+    fn a_minion_that_keeps_changing_its_request_has_one_place_in_the_queue() {
         let mut credits = Credits::new(MIB);
         for wish in 0..1_000 {
             credits.want(s(1), wish % 2);

@@ -1,7 +1,7 @@
-//! How full outboxes are drained: minions ask for credit, and get it in turn.
+//! Flow control for draining full outboxes: minions ask for credit, and get it in turn.
 //!
 //! ```text
-//!   minion ── Want(bytes) ──▶ Credits (a queue) ── Credit(bytes) ──▶ minion ── Return … ──▶ Purse ─▶ inbox
+//!   minion ── Want(bytes) ──▶ Credits (a queue) ── Credit(bytes) ──▶ minion ── Return … ──▶ ReturnWindow ─▶ inbox
 //!                                   ▲───────────── answered, over, unused ─────────────────┘
 //! ```
 //!
@@ -47,14 +47,14 @@ struct Shared {
 
 struct Accounts {
     credits: Credits,
-    /// The ways to those who wait.
-    mailboxes: BTreeMap<SessionId, SendQueue>,
+    /// The send queues of the sessions that wait for credit.
+    queues: BTreeMap<SessionId, SendQueue>,
 }
 
 impl Credit {
     /// Of a master with this inbox. [`Credit::run`] has to run beside it.
     pub fn new(replica: Arc<dyn Replica>, clock: Arc<dyn Clock>, inbox: Inbox) -> Self {
-        let accounts = Accounts { credits: Credits::new(CREDIT_BYTES_MAX), mailboxes: BTreeMap::new() };
+        let accounts = Accounts { credits: Credits::new(CREDIT_BYTES_MAX), queues: BTreeMap::new() };
         Self(Arc::new(Shared { replica, clock, inbox, accounts: Mutex::new(accounts) }))
     }
 
@@ -81,7 +81,7 @@ impl Credit {
         {
             let mut accounts = self.lock();
             accounts.credits.want(session, bytes);
-            accounts.mailboxes.insert(session, send_queue.clone());
+            accounts.queues.insert(session, send_queue.clone());
         }
         self.give();
     }
@@ -90,7 +90,7 @@ impl Credit {
     pub fn end(&self, session: SessionId) {
         {
             let mut accounts = self.lock();
-            accounts.mailboxes.remove(&session);
+            accounts.queues.remove(&session);
             accounts.credits.end(session);
         }
         self.give();
@@ -123,7 +123,7 @@ impl Credit {
             let given = accounts.credits.poll(self.0.clock.monotonic(), room);
             given
                 .into_iter()
-                .filter_map(|(session, bytes)| Some((accounts.mailboxes.remove(&session)?, bytes)))
+                .filter_map(|(session, bytes)| Some((accounts.queues.remove(&session)?, bytes)))
                 .collect()
         };
         for (send_queue, bytes) in given {
@@ -153,7 +153,7 @@ impl ReturnWindow {
     /// Counts a call with these parts until what comes of this is dropped.
     pub fn charge(&self, parts: &[ReturnPart]) -> InFlight {
         let bytes = parts.iter().map(|part| part.body.len() + RETURN_PART_OVERHEAD_BYTES).sum();
-        // Only its session's reader charges a purse: nobody takes the room between the look and the addition.
+        // Only the session's reader adds to its window, so the count cannot grow between the check and the addition.
         if self.used.load(Ordering::Relaxed) + bytes <= RETURN_WINDOW_BYTES {
             self.used.fetch_add(bytes, Ordering::Relaxed);
             return InFlight { bytes, window: Some(Arc::clone(&self.used)), credit: None };

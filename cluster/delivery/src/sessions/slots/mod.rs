@@ -1,23 +1,21 @@
-//! The queue of those who want to attach: a token bucket whose tokens can be reserved. Pure: time, rate and random bytes come
-//! in.
+//! The queue of minions that want to attach: a token bucket with reservations. Pure: time, rate and random bytes are arguments.
 //!
 //! ```text
-//!   newcomer ─▶ a token that nobody has reserved? ─ yes ─▶ enters
+//!   newcomer ─▶ a token that is not yet reserved? ─ yes ─▶ enters
 //!                    │ no
 //!                    ▼
-//!              a place behind everybody who has one: come back in N ms, with this ticket
+//!              a place at the end of the queue: come back in N ms, with this ticket
 //!                    │
 //!   at its slot ─▶ enters, before every newcomer
 //! ```
 //!
 //! **Invariants.** Between any two moments no more enter than the burst and what the rate gives. Places are given in the order
-//! of arrival, as far apart as the rate says, and one that is due keeps a token for [`RESERVED`], so nobody who comes at its slot
-//! is overtaken by somebody who came later. What nobody came for is there for whoever asks, so a place that is not used costs
-//! the fleet nothing but its turn. A ticket is good once, and until [`GRACE`] after its slot; one that is not known is none.
-//! Memory is bounded by [`PLACES_MAX`].
+//! of arrival, spaced by the rate. A place that is due reserves a token for [`RESERVED`], so a punctual minion is never overtaken by a
+//! later one. An unclaimed token goes to the next minion that asks, so an unused place costs the fleet only its turn. A ticket is
+//! valid once, until [`GRACE`] after its slot; an unknown ticket is ignored. Memory is bounded by [`PLACES_MAX`].
 //!
 //! One source may hold no more places than are left free for others. One that wastes what it gets (places run out unused,
-//! handshakes come to nothing) holds no more places than it used of late, and some: whoever collects slots for nothing does not
+//! handshakes fail) holds only a few more places than it used recently: a peer that hoards slots does not
 //! keep the fleet waiting, and a fleet behind one address, which wastes some in every storm, is not throttled by it.
 
 use saltern_wire::slot::{SLOT_WAIT_MS_MAX, Slot, Ticket};
@@ -27,22 +25,22 @@ use std::time::Duration;
 /// Places at one time: as many as a master may have sessions.
 const PLACES_MAX: usize = 20_000;
 
-/// How long a token is kept for somebody whose slot has come: a lost packet, a busy machine.
+/// How long a token is kept for a minion whose slot has come: a lost packet, a busy machine.
 const RESERVED: Duration = Duration::from_millis(500);
 
-/// How late somebody may come and still show its ticket. No token is kept for it that long; it enters with the next.
+/// How late a minion may come and still show its ticket. No token is kept for it that long; it enters with the next.
 const GRACE: Duration = Duration::from_secs(10);
 
 /// Who comes so much too early is let in: clocks tick in milliseconds.
 const EARLY: Duration = Duration::from_millis(5);
 
-/// Longest wait that is worth a place. Behind it, whoever comes is asked to come again without one.
+/// Longest wait that is worth a place. Beyond it, a minion is asked to come again without one.
 const WAIT_MAX: Duration = Duration::from_secs(45);
 
-/// When somebody without a place comes again: once the queue is half as long.
+/// When a minion without a place comes again: once the queue is half as long.
 const FULL_WAIT: Duration = Duration::from_secs(20);
 
-/// Places that a source may waste before it is trusted less; and four more for each that it used, because whoever has a fleet
+/// Places that a source may waste before it is trusted less; and four more for each that it used, because a source with a fleet
 /// behind it loses some in every storm: its minions may hold a place at every master and come to one.
 const WASTE_MAX: u32 = 32;
 const WASTE_PER_USE: u32 = 4;
@@ -83,7 +81,7 @@ impl Source {
     }
 }
 
-/// What becomes of somebody who wants to attach.
+/// What becomes of a minion that wants to attach.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Verdict {
     /// It may go on.
@@ -101,9 +99,9 @@ pub struct SlotCounts {
     pub entered: u64,
     /// Slots that were given.
     pub given: u64,
-    /// Slots at which somebody came and entered.
+    /// Slots at which a minion came and entered.
     pub taken: u64,
-    /// Slots at which nobody came.
+    /// Slots at which no minion came.
     pub expired: u64,
     /// Those who were sent away without a slot.
     pub refused: u64,
@@ -175,7 +173,7 @@ impl Slots {
         self.counts
     }
 
-    /// Somebody from `source` wants to attach. `secret` is for the ticket, if it gets one.
+    /// A minion from `source` wants to attach. `secret` is for the ticket, if it gets one.
     pub fn arrive(&mut self, source: &str, ticket: Option<Ticket>, secret: [u8; 16], now: Duration) -> Verdict {
         self.poll(now);
         match ticket.filter(|ticket| self.knows(ticket)) {
@@ -195,7 +193,7 @@ impl Slots {
         }
     }
 
-    /// Gives free what nobody came for.
+    /// Releases the slots that were not claimed in time.
     pub fn poll(&mut self, now: Duration) {
         self.fill(now);
         self.look(now);
@@ -251,7 +249,7 @@ impl Slots {
         self.places.get(&ticket.number).is_some_and(|place| place.secret == ticket.secret)
     }
 
-    /// Somebody with a place.
+    /// A minion returns with a ticket.
     fn come_back(&mut self, ticket: Ticket, now: Duration) -> Verdict {
         let at = self.places.get(&ticket.number).map_or(now, |place| place.at);
         if now + EARLY < at {
@@ -271,7 +269,7 @@ impl Slots {
         Verdict::Enter
     }
 
-    /// Somebody without one.
+    /// A minion arrives without a ticket.
     fn come_new(&mut self, source: &str, secret: [u8; 16], now: Duration) -> Verdict {
         let known = self.sources.get(source);
         let is_wasteful = known.is_some_and(Source::is_wasteful);
@@ -331,7 +329,7 @@ impl Slots {
     }
 }
 
-/// Rounded up: whoever comes a moment too early would be sent away once more.
+/// Rounded up: a minion that comes a moment too early would be sent away once more.
 fn slot(wait: Duration, ticket: Option<Ticket>) -> Slot {
     let wait_ms = u32::try_from(wait.as_micros().div_ceil(1000)).unwrap_or(u32::MAX).min(SLOT_WAIT_MS_MAX);
     Slot { wait_ms, ticket }

@@ -1,4 +1,4 @@
-//! Never more than the rate, in order, nobody starves, and whoever cheats gains nothing.
+//! The rate and the order are kept, no minion starves, and cheating gains nothing.
 
 use super::*;
 use proptest::prelude::*;
@@ -24,7 +24,7 @@ fn live(slots: &mut Slots, arrivals: &[Duration]) -> Vec<(Duration, u32)> {
     let mut steps = 0;
     while let Some((now, who)) = due.pop_first() {
         steps += 1;
-        assert!(steps < arrivals.len() * 50 + 1000, "nobody gets anywhere");
+        assert!(steps < arrivals.len() * 50 + 1000, "the queue is stuck");
         entered[who].1 += 1;
         match slots.arrive(&format!("10.0.{}.{}", who / 250, who % 250), tickets[who], secret(steps as u64), now) {
             Verdict::Enter => entered[who].0 = now,
@@ -115,7 +115,7 @@ fn a_guessed_or_stolen_ticket_gains_nothing() {
     ] {
         let verdict = slots.arrive("thief", Some(guess), secret(3), due);
         let Verdict::Wait(slot) = verdict else { panic!("{verdict:?}") };
-        assert!(slot.wait_ms >= 100, "behind everybody: {slot:?}");
+        assert!(slot.wait_ms >= 100, "last in the queue: {slot:?}");
     }
     assert_eq!(slots.arrive("a", Some(held), secret(4), due), Verdict::Enter);
     // One who saw it on the wire and comes first opens one handshake, and so the owner is a newcomer: no more enter than otherwise.
@@ -123,7 +123,7 @@ fn a_guessed_or_stolen_ticket_gains_nothing() {
 }
 
 #[test]
-fn places_that_nobody_takes_are_given_free() {
+fn unclaimed_places_are_released() {
     let mut slots = Slots::new(100.0, 10.0, Duration::ZERO);
     for number in 0..200 {
         slots.arrive("gone", None, secret(number), Duration::ZERO);
@@ -211,7 +211,7 @@ fn a_queue_that_is_too_long_is_joined_later() {
 }
 
 #[test]
-fn a_rate_that_falls_makes_nobody_begin_anew() {
+fn a_rate_that_falls_makes_no_minion_begin_anew() {
     let mut slots = Slots::new(1000.0, 1.0, Duration::ZERO);
     let tickets: Vec<_> = (0..1000)
         .filter_map(|number| match slots.arrive("a", None, secret(number), Duration::ZERO) {
@@ -241,7 +241,7 @@ proptest! {
     #![proptest_config(ProptestConfig { cases: 64, ..ProptestConfig::default() })]
 
     #[test]
-    fn never_more_than_the_rate_and_nobody_starves(
+    fn never_more_than_the_rate_and_no_minion_starves(
         arrivals in proptest::collection::vec(0_u64..5_000, 1..400),
         rate in 5_u32..2_000,
         burst in 1_u32..100,
@@ -253,7 +253,7 @@ proptest! {
         let entered = live(&mut slots, &arrivals);
         within_the_rate(&entered, rate, burst);
         let last = entered.iter().map(|(at, _)| *at).max().unwrap_or_default();
-        prop_assert!(last < Duration::MAX, "everybody entered");
+        prop_assert!(last < Duration::MAX, "every minion entered");
         let needed = Duration::from_secs_f64(arrivals.len() as f64 / rate);
         // Rounded to milliseconds, and with a moment for those whom a full queue sent away.
         prop_assert!(last <= Duration::from_secs(5) + needed + FULL_WAIT * 3, "{last:?} for {needed:?} of work");

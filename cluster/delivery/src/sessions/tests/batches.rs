@@ -1,4 +1,4 @@
-//! Jobs that go to so many minions at a time: nobody hears of one before its turn, whoever asks, and at whichever master.
+//! Rolling jobs: no minion is offered one before its turn, at any master.
 
 use super::jobs::{give_back, is_offer};
 use super::*;

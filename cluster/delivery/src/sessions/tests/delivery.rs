@@ -71,7 +71,7 @@ async fn who_was_off_for_an_hour_gets_its_queued_job_once_whichever_master_it_co
     assert!(back.quiet(Duration::from_secs(15), is_offer).await, "it has it");
     // It moves before it has answered, and is not offered what it has.
     let (mut moved, _) = scene.join(0, "away").await;
-    assert!(moved.quiet(Duration::from_secs(15), is_offer).await, "it has it, whoever asks");
+    assert!(moved.quiet(Duration::from_secs(15), is_offer).await, "no master offers it again");
     assert_eq!(give_back(&mut moved, jid).await, Recorded::Committed);
     assert_eq!(progress(&scene, jid, Ordinal(1)), Progress::Returned);
     assert!(moved.quiet(Duration::from_secs(15), is_offer).await, "it has answered");
@@ -101,7 +101,7 @@ async fn who_comes_after_the_time_to_live_has_let_the_job_expire_and_who_was_del
     });
     let (mut late, _) = scene.join(0, "late").await;
     assert!(late.quiet(Duration::from_secs(15), is_offer).await, "its time is over");
-    // The same machine under the same key, accepted anew: a minion that nobody asked for anything.
+    // The same machine under the same key, accepted anew: a new minion, which no job targets.
     let (mut again, _) = scene.join(0, "gone").await;
     assert!(again.quiet(Duration::from_secs(15), is_offer).await, "the job was for the one that was deleted");
     let next = scene.submit(0, "gone", 60_000).await;
@@ -154,7 +154,7 @@ async fn full_outboxes_are_drained_in_turn_and_only_while_a_majority_is_there() 
         next = next.or(minions[place - 1].credit(wait).await.map(|_| *place));
     }
     assert_eq!(next, Some(waiting[0]), "the first that waits");
-    // What nobody uses would go to the others, if anything could be committed.
+    // Unused credit would go to the others, if anything could be committed.
     scene.masters[0].truth.set_quorum(false, Duration::from_secs(1));
     for place in &waiting[1..] {
         assert_eq!(minions[place - 1].credit(Duration::from_secs(1)).await, None, "there is no majority");

@@ -1,4 +1,4 @@
-//! Minions and strangers that ask too much, or for what is not theirs: refused, counted and named, and nobody else suffers.
+//! Minions and strangers that ask too much, or for what is not theirs: refused, counted and named, and no other minion suffers.
 
 use super::*;
 use saltern_consensus::admission::rejections::Reason;
@@ -101,7 +101,7 @@ async fn mine_reports_have_a_rate_of_their_own() {
 
 /// No message says whose it is: a minion that answers for another one answers for itself, and is not asked.
 #[tokio::test(start_paused = true)]
-async fn a_return_under_anothers_name_is_recorded_for_nobody() {
+async fn a_return_under_anothers_name_is_not_recorded() {
     let scene = Scene::new(1).await;
     let (_victim, _) = scene.join(0, "victim").await;
     let (mut liar, _) = scene.join(0, "liar").await;
@@ -117,7 +117,7 @@ async fn a_return_under_anothers_name_is_recorded_for_nobody() {
     assert!(state.tables().job(&jid).expect("readable").expect("held").expected.contains(victim.0));
 }
 
-/// A call that nobody waits for any more is answered as what it is: refused, because nothing was written.
+/// A call whose deadline has passed is refused, because nothing was written.
 #[tokio::test(start_paused = true)]
 async fn a_call_without_time_is_refused_and_not_unknown() {
     let scene = Scene::new(1).await;

@@ -47,7 +47,7 @@ async fn a_job_reaches_the_minions_of_every_master_and_its_watchers_hear_all() {
         .iter()
         .map(|event| match event {
             JobEvent::Return { minion, view } => format!("{minion} by {}", view.master),
-            JobEvent::Missing(missing) => panic!("nobody is missing: {missing:?}"),
+            JobEvent::Missing(missing) => panic!("no minion is missing: {missing:?}"),
             JobEvent::Batch(batch) => panic!("it goes to all at once: {batch:?}"),
             JobEvent::Done { .. } => "done".into(),
         })
@@ -116,7 +116,7 @@ async fn a_reinstalled_minion_is_not_offered_what_its_predecessor_may_have_run()
         &crate::watch::Returns::All(1 << 20),
     )
     .expect("readable");
-    assert_eq!(view.expect("held").missing[0].reason, "reinstalled: nobody knows whether it ran");
+    assert_eq!(view.expect("held").missing[0].reason, "reinstalled: unknown whether it ran");
     let next = scene.submit(0, "*", 60_000).await;
     assert_eq!(second.offered().await.job.peek().expect("readable").jid, next);
     assert_ne!(jid, next);
@@ -161,7 +161,7 @@ async fn a_wide_job_goes_over_the_fanout_and_keepalives_tell_of_it() {
 async fn a_retried_submission_finds_the_first_job_and_an_empty_target_is_refused() {
     let scene = Scene::new(2).await;
     let request = RequestId::from_bytes([200; 16]);
-    let none = scene.masters[0].jobs.submit(submission("*", None), "root", request).await.expect_err("nobody is there");
+    let none = scene.masters[0].jobs.submit(submission("*", None), "root", request).await.expect_err("no minions yet");
     assert_eq!((none.code, none.message.as_str()), (saltern_wire::api::FailureCode::NoMatch, crate::submit::NO_MATCH));
     scene.masters[0].truth.enrol(&id("web-1"), &key_of("web-1"));
     let first = scene.masters[0].jobs.submit(submission("*", None), "root", request).await.expect("one is there");

@@ -95,7 +95,7 @@ async fn a_master_that_lags_gives_a_revoked_key_no_session() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn a_master_that_wakes_up_asks_before_it_lets_anybody_in() {
+async fn a_master_that_wakes_up_asks_before_it_lets_a_minion_in() {
     let scene = Scene::new(2).await;
     drop(scene.join(1, "web-1").await);
     scene.masters[1].truth.hold();
@@ -151,7 +151,7 @@ async fn without_a_quorum_a_stranger_is_sent_away_and_a_known_minion_works() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn a_master_without_contact_for_too_long_lets_nobody_attach() {
+async fn a_master_without_contact_for_too_long_lets_no_minion_attach() {
     let scene = Scene::with(1, Settings { auth_max_stale_seconds: 60, ..Settings::default() }).await;
     scene.masters[0].truth.enrol(&id("web-1"), &key_of("web-1"));
     scene.masters[0].truth.set_quorum(false, Duration::from_secs(61));

@@ -1,4 +1,4 @@
-//! Who is silent, who is told what of it, and why an answer is missing.
+//! Silent minions: how they are noticed and reported, and the reasons given for missing answers.
 
 use super::*;
 use saltern_store::command::Command;

@@ -108,10 +108,10 @@ impl Scene {
     pub(super) async fn behind(masters: u64, settings: Settings, connections_max: u64) -> Self {
         let network = MemoryNetwork::new();
         let truths = MemoryReplica::found_with(masters, settings);
-        let road = Arc::default();
+        let peers = Arc::default();
         let mut started = Vec::new();
         for truth in truths {
-            started.push(start(&network, truth, &road, connections_max).await);
+            started.push(start(&network, truth, &peers, connections_max).await);
         }
         Self { network, masters: started, requests: std::cell::Cell::new(0) }
     }
@@ -157,7 +157,7 @@ impl Scene {
 async fn start(
     network: &MemoryNetwork,
     truth: MemoryReplica,
-    road: &Arc<Mutex<BTreeMap<MasterId, Presence>>>,
+    peers: &Arc<Mutex<BTreeMap<MasterId, Presence>>>,
     connections_max: u64,
 ) -> Master {
     let number = truth.replica().id().0;
@@ -170,8 +170,8 @@ async fn start(
     let (tasks, cancel) = (TaskTracker::new(), CancellationToken::new());
     let replica = truth.replica();
     let presence = Presence::new(Arc::clone(&replica), io.clone());
-    road.lock().expect("whole").insert(MasterId(number), presence.clone());
-    presence.start(Arc::new(Direct(Arc::clone(road), MasterId(number))), &tasks, cancel.clone());
+    peers.lock().expect("whole").insert(MasterId(number), presence.clone());
+    presence.start(Arc::new(Direct(Arc::clone(peers), MasterId(number))), &tasks, cancel.clone());
     let rejections = RejectionLog::new(Arc::clone(&io.clock));
     let inbox = Inbox::start(Arc::clone(&replica), Arc::clone(&io.clock), Arc::clone(&rejections), &tasks, &cancel);
     let inner = io.transport.fanout(&Address::new(format!("m{number}"), 4505)).await.expect("a free port");

@@ -1,4 +1,4 @@
-//! Sessions that wait: what they get, who sees them, and what becomes of them when they are needed.
+//! Standby sessions: what they get, who sees them, and what becomes of them when they are needed.
 
 use super::*;
 use futures::StreamExt;
@@ -7,7 +7,7 @@ use saltern_wire::session::MoveReason;
 
 impl Scene {
     /// A second session of an accepted minion that works through `primary`.
-    async fn wait_beside(&self, place: usize, name: &str, primary: u64) -> Minion {
+    async fn open_standby(&self, place: usize, name: &str, primary: u64) -> Minion {
         let role = SessionRole::Standby { primary: MasterId(primary), preferred: false };
         Minion::attach_as(&self.network, place, name, key_of(name), 1, role).await
     }
@@ -18,10 +18,10 @@ fn is_work(message: &ToMinion) -> bool {
 }
 
 #[tokio::test(start_paused = true)]
-async fn a_session_that_waits_gets_nothing_and_is_nobodys_presence_until_it_is_needed() {
+async fn a_standby_session_gets_nothing_and_is_not_in_presence_until_it_is_needed() {
     let scene = Scene::new(2).await;
     let (works, _) = scene.join(0, "web-1").await;
-    let mut waits = scene.wait_beside(1, "web-1", 1).await;
+    let mut waits = scene.open_standby(1, "web-1", 1).await;
     assert!(matches!(waits.key_status().await, KeyStatus::Accepted { .. }));
     let jid = scene.submit(0, "*", 60_000).await;
     assert!(waits.quiet(Duration::from_secs(10), is_work).await);
@@ -47,10 +47,10 @@ async fn a_session_that_waits_gets_nothing_and_is_nobodys_presence_until_it_is_n
 #[tokio::test(start_paused = true)]
 async fn a_session_that_waits_does_not_keep_the_seat_of_a_dead_one_that_it_replaces() {
     let scene = Scene::new(2).await;
-    // The road to the first master is a black hole: that one does not know yet that its session is dead.
+    // The link to the first master is a black hole: that one does not know yet that its session is dead.
     let (_dead, _) = scene.join(0, "web-1").await;
     let (_works, _) = scene.join(1, "web-1").await;
-    let mut waits = scene.wait_beside(0, "web-1", 2).await;
+    let mut waits = scene.open_standby(0, "web-1", 2).await;
     waits.key_status().await;
     let there = (saltern_wire::api::Presence::Connected, Some(MasterId(2)));
     eventually("it is seen where it works, by all", || scene.presence_of("web-1") == [there, there]).await;
@@ -61,7 +61,7 @@ async fn a_session_that_waits_does_not_keep_the_seat_of_a_dead_one_that_it_repla
 async fn a_revoked_key_loses_the_session_that_waits_too() {
     let scene = Scene::new(2).await;
     let (_works, _) = scene.join(0, "web-1").await;
-    let mut waits = scene.wait_beside(1, "web-1", 1).await;
+    let mut waits = scene.open_standby(1, "web-1", 1).await;
     waits.key_status().await;
     let delete = |keys| saltern_store::command::KeyCommand::Delete { keys, by: "root".into() };
     scene.masters[0].truth.decide(delete, &id("web-1"), &key_of("web-1")).expect("deleted");
@@ -72,9 +72,9 @@ async fn a_revoked_key_loses_the_session_that_waits_too() {
 #[tokio::test(start_paused = true)]
 async fn a_stranger_has_no_second_session_and_submits_no_key_by_it() {
     let scene = Scene::new(2).await;
-    let mut stranger = scene.wait_beside(1, "nobody", 1).await;
+    let mut stranger = scene.open_standby(1, "unknown", 1).await;
     assert!(stranger.dismissed().await.contains("only an accepted minion"));
-    assert!(scene.masters[0].truth.replica().tables().key(&id("nobody")).is_none());
+    assert!(scene.masters[0].truth.replica().tables().key(&id("unknown")).is_none());
 }
 
 #[tokio::test(start_paused = true)]
@@ -95,11 +95,11 @@ async fn sessions_that_wait_leave_room_behind_the_gate_that_the_operator_chose()
     }
     let mut waits = Vec::new();
     for number in 0..8 {
-        let mut minion = scene.wait_beside(1, &format!("web-{number}"), 1).await;
+        let mut minion = scene.open_standby(1, &format!("web-{number}"), 1).await;
         minion.key_status().await;
         waits.push(minion);
     }
-    let mut late = scene.wait_beside(1, "web-8", 1).await;
+    let mut late = scene.open_standby(1, "web-8", 1).await;
     assert!(late.dismissed().await.contains("keeps its places"), "a quarter of the ten connections stays free");
     // Two that work come: the second one takes a place that has to be free for those who follow.
     let roster = scene.masters[1].sessions.roster();

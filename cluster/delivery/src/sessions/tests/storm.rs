@@ -51,7 +51,7 @@ async fn come(network: MemoryNetwork, clock: Arc<dyn saltern_wire::io::Clock>, n
 }
 
 #[tokio::test(start_paused = true)]
-async fn a_fleet_that_comes_at_once_gets_slots_and_nobody_a_time_out() {
+async fn a_fleet_that_comes_at_once_gets_slots_and_no_timeouts() {
     let scene = Scene::with(1, Settings { attach_per_second: RATE, ..Settings::default() }).await;
     let master = &scene.masters[0];
     let names: Vec<_> = (0..200).map(|number| format!("web-{number}")).collect();
@@ -102,7 +102,7 @@ async fn minions_are_told_to_spread_for_no_longer_than_an_operator_wants() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn who_takes_slots_for_nothing_is_named_and_keeps_nobody_waiting() {
+async fn a_source_that_hoards_slots_is_named_and_delays_no_minion() {
     let scene = Scene::with(1, Settings { attach_per_second: RATE, ..Settings::default() }).await;
     let master = &scene.masters[0];
     master.truth.enrol(&id("web-1"), &key_of("web-1"));
@@ -118,7 +118,7 @@ async fn who_takes_slots_for_nothing_is_named_and_keeps_nobody_waiting() {
         drop(link);
         tokio::time::sleep(Duration::from_millis(10)).await;
     }
-    let told = notices.try_recv().expect("somebody is named");
+    let told = notices.try_recv().expect("the source is named");
     assert_eq!((told.data["kind"].as_str(), told.data["who"].as_str()), (Some("slots_wasted"), Some("rogue")));
     let (dialled, _) = come(scene.network.clone(), Arc::new(master.truth.clock()), "web-1".into()).await;
     assert_eq!(dialled, 1, "there was room: {:?}", master.sessions.queue());

@@ -1,4 +1,4 @@
-//! The mesh with a guard before it: what a cut holds back waits, what is slow arrives later, everything else passes at once.
+//! Wraps the mesh for drills: messages wait on a cut link, arrive late on a slow one, and otherwise pass at once.
 //!
 //! Dialling needs both directions, as a TCP handshake does. A held message keeps its place: none overtakes it, and none is
 //! lost as long as its connection lives.
@@ -12,10 +12,10 @@ use std::sync::Arc;
 use std::time::Duration;
 use tokio::sync::mpsc;
 
-/// Messages that are on a slow road at one time: a second of a busy append stream. Further ones wait at its beginning.
-const ON_THE_ROAD_MAX: usize = 4096;
+/// Messages that are on a slow link at one time: a second of a busy append stream. Further ones wait at its beginning.
+const IN_FLIGHT_MAX: usize = 4096;
 
-/// A way to other masters that drills may cut.
+/// A transport to other masters that drills may cut.
 pub struct GuardedMesh {
     inner: Arc<dyn MeshTransport>,
     drill: Drill,
@@ -32,9 +32,9 @@ impl GuardedMesh {
 impl MeshTransport for GuardedMesh {
     async fn dial(&self, master: MasterId, address: &Address) -> Result<Link, TransportError> {
         let held = |suffering: &super::Suffering| {
-            suffering.roads.get(&master).is_some_and(|link_faults| link_faults.holds_in || link_faults.holds_out)
+            suffering.links.get(&master).is_some_and(|link_faults| link_faults.holds_in || link_faults.holds_out)
         };
-        // Whoever dials has a deadline of its own.
+        // The caller has a deadline of its own.
         self.drill.pass(held).await;
         let link = self.inner.dial(master, address).await?;
         Ok(guard(link, master, &self.drill))
@@ -82,7 +82,7 @@ impl LinkReceiver for Receiver {
             self.held = Some(self.inner.recv().await?);
         }
         let peer = self.peer;
-        self.drill.pass(|suffering| suffering.roads.get(&peer).is_some_and(|link_faults| link_faults.holds_in)).await;
+        self.drill.pass(|suffering| suffering.links.get(&peer).is_some_and(|link_faults| link_faults.holds_in)).await;
         match self.held.take() {
             Some(message) => Ok(message),
             None => self.inner.recv().await,
@@ -114,21 +114,21 @@ struct Sender {
 impl LinkSender for Sender {
     async fn send(&mut self, message: Bytes) -> Result<(), TransportError> {
         let peer = self.peer;
-        self.drill.pass(|suffering| suffering.roads.get(&peer).is_some_and(|link_faults| link_faults.holds_out)).await;
+        self.drill.pass(|suffering| suffering.links.get(&peer).is_some_and(|link_faults| link_faults.holds_out)).await;
         let delay = self.drill.delay_to(peer);
         if delay > Duration::ZERO
             && let Forwarding::Short(_) = self.link_faults
             && let Forwarding::Short(inner) = std::mem::replace(&mut self.link_faults, Forwarding::Over)
         {
-            let (link_faults, due) = mpsc::channel(ON_THE_ROAD_MAX);
-            // It ends once this sender is dropped and what is on the road has arrived, or the link breaks.
+            let (link_faults, due) = mpsc::channel(IN_FLIGHT_MAX);
+            // It ends once this sender is dropped and what is in flight has arrived, or the link breaks.
             tokio::spawn(carry(inner, due, self.drill.clone()));
             self.link_faults = Forwarding::Long(link_faults);
         }
         let closed = |peer: &str| TransportError::Closed { peer: peer.into(), cause: "the link broke".into() };
         match &mut self.link_faults {
             Forwarding::Short(inner) => inner.send(message).await,
-            // A road that was slow once stays in order: later messages go behind the earlier ones.
+            // A link that was slow once stays in order: later messages go behind the earlier ones.
             Forwarding::Long(link_faults) => {
                 link_faults.send((self.drill.now() + delay, message)).await.map_err(|_| closed(&self.address))
             }

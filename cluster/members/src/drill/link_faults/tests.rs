@@ -1,4 +1,4 @@
-//! Roads that are cut, one-way, slow, and whole again.
+//! Links that are cut, one-way, slow, and whole again.
 
 use super::super::Drill;
 use super::guard;
@@ -98,14 +98,14 @@ async fn a_cancelled_wait_for_what_a_cut_holds_back_loses_nothing_and_the_dead_m
 }
 
 #[tokio::test]
-async fn a_slow_road_delays_every_message_by_the_same_and_keeps_their_order() {
+async fn a_slow_link_delays_every_message_by_the_same_and_keeps_their_order() {
     let (drill, mut link, mut arrives, _tells) = link_faults();
     strike(&drill, Fault::Slow { peers: ["m2".to_owned()].into(), delay_ms: 200 }, 60_000);
     let began = drill.now();
     for number in 0..20_u8 {
         link.sender.send(Bytes::copy_from_slice(&[number])).await.expect("open");
     }
-    assert!(drill.now() - began < Duration::from_secs(3), "they are on the road together, not one after the other");
+    assert!(drill.now() - began < Duration::from_secs(3), "they are in flight together, not one after the other");
     drill.with(|active_faults, now| active_faults.revert("d", now)).expect("it has the lease");
     link.sender.send(Bytes::copy_from_slice(&[20])).await.expect("open");
     for number in 0..21_u8 {

@@ -198,7 +198,7 @@ pub(super) async fn join_as(name: &str, home: &Path, token: &str) -> Result<Join
 }
 
 #[tokio::test]
-async fn whoever_brings_a_token_becomes_a_master_and_the_token_is_used_up() {
+async fn a_machine_with_a_token_becomes_a_master_and_the_token_is_used_up() {
     let home = tempfile::tempdir().expect("a folder");
     let founder = Founder::new(&home.path().join("m1"));
     let (tasks, stop) = (TaskTracker::new(), CancellationToken::new());
@@ -317,7 +317,7 @@ async fn asking_again_with_the_same_key_gives_the_same_id() {
                 endpoints: Config { advertise: "0.0.0.0".into(), ..config(home.path()) }.endpoints(),
                 ..joiner.clone()
             },
-            "nobody can reach",
+            "no peer can reach",
         ),
         (
             Joiner {
@@ -331,7 +331,7 @@ async fn asking_again_with_the_same_key_gives_the_same_id() {
         assert!(failure.code == FailureCode::Invalid && failure.message.contains(words), "{failure}");
     }
     // What strangers try is refused before it becomes an entry: a guessed token, and the public key of a master without its secret
-    // half, also by somebody who has a good token. The holder of the key needs the token that it came with.
+    // half, also by a joiner that has a good token. The holder of the key needs the token that it came with.
     let before = *founder.next.lock().expect("unpoisoned");
     let (stranger, guess) = (Identity::from_seed([6; 32]), JoinSecret("00".repeat(16)));
     for (joiner, identity, secret) in [

@@ -1,4 +1,4 @@
-//! A cluster is founded once in a folder, joined by whoever holds a token, and neither leaves anything behind when it fails.
+//! A cluster is founded once in a folder, joined by machines that hold a token, and neither leaves anything behind when it fails.
 
 use super::*;
 use crate::config::{Config, Layer};
@@ -133,7 +133,7 @@ fn a_token_survives_the_clipboard() {
 }
 
 #[test]
-fn a_damaged_token_is_named_before_anybody_is_asked() {
+fn a_damaged_token_is_named_before_any_master_is_asked() {
     use token::TokenError;
     let text = token::write(&token());
     assert_eq!(token::read(" \n"), Err(TokenError::Empty));
@@ -163,14 +163,14 @@ fn a_retry_prints_the_same_token_and_another_request_another() {
 }
 
 #[tokio::test]
-async fn a_join_that_reaches_nobody_leaves_no_trace() {
+async fn a_join_that_reaches_no_master_leaves_no_trace() {
     let home = tempfile::tempdir().expect("a folder");
     let folder = home.path().join("master");
     let listener = tokio::net::TcpListener::bind("127.0.0.1:0").await.expect("a port");
     let port = listener.local_addr().expect("an address").port();
     drop(listener);
     let text = token::write(&JoinToken { addresses: vec![Address::new("127.0.0.1", port)], ..token() });
-    let error = join(&config(&folder), &text, &SystemDisk, &SystemEntropy).await.expect_err("nobody listens");
+    let error = join(&config(&folder), &text, &SystemDisk, &SystemEntropy).await.expect_err("no master listens");
     assert_eq!(error.exit_code(), 69, "{error}");
     assert!(error.to_string().contains(&format!("127.0.0.1:{port}")), "{error}");
     assert_eq!(names(home.path()), [""; 0]);

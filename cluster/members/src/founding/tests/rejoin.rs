@@ -143,11 +143,11 @@ impl Stage {
 #[tokio::test]
 async fn a_quarantined_master_comes_back_under_a_fresh_id_and_keeps_what_was_doubted() {
     let stage = Stage::new(1).await;
-    let refused = stage.rejoin_on(&SystemDisk).await.expect_err("nobody doubts it");
+    let refused = stage.rejoin_on(&SystemDisk).await.expect_err("it is not quarantined");
     assert!(refused.exit_code() == 64 && refused.to_string().contains("--force"), "{refused}");
     stage.quarantine(0);
 
-    let unreached = stage.rejoin_on(&SystemDisk).await.expect_err("nobody listens");
+    let unreached = stage.rejoin_on(&SystemDisk).await.expect_err("no master listens");
     assert!(unreached.exit_code() == 69 && unreached.to_string().contains("m1"), "{unreached}");
     assert!(stage.folder().join("log").exists() && stage.folder().join(QUARANTINE_FILE).exists(), "nothing is moved");
 
@@ -219,7 +219,7 @@ impl Disk for Ending {
         SystemDisk.append(path, bytes)
     }
     fn remove(&self, path: &Path) -> IoResult<()> {
-        // Nobody tidies up after a process that was killed.
+        // A killed process does not tidy up.
         self.take(path)?;
         SystemDisk.remove(path)
     }

@@ -46,7 +46,7 @@ impl Absences {
 }
 
 /// The directory in which a learner votes in the place of a voter that has been gone for too long, and what people are told.
-/// `None` if nobody is to be replaced, or nobody can be.
+/// `None` if no voter is to be replaced, or no learner can replace it.
 pub fn replacement(
     view: &View<'_>,
     settings: &Settings,
@@ -76,11 +76,11 @@ pub fn replacement(
             && keeps_up(record)
     };
     // One that was to vote all along, and found no place, goes before one that an operator keeps as a learner.
-    let heir =
+    let successor =
         view.directory.masters.iter().filter(fits).min_by_key(|record| (record.role == Role::Learner, record.id))?;
     let mut after = view.group.voters.clone();
     after.remove(&gone.id);
-    after.insert(heir.id);
+    after.insert(successor.id);
     let answer = after.intersection(view.reachable).count();
     if answer < majority(after.len()) || answer < usize::try_from(settings.min_voters).unwrap_or(usize::MAX) {
         return None;
@@ -90,13 +90,13 @@ pub fn replacement(
     for record in &mut next.masters {
         if record.id == gone.id {
             record.role = Role::Learner;
-        } else if record.id == heir.id {
+        } else if record.id == successor.id {
             record.role = Role::Voter;
         }
     }
     let told = format!(
         "{} has been out of reach for {} s: {} votes in its place (both in region {})",
-        gone.name, settings.auto_replace_seconds, heir.name, gone.region
+        gone.name, settings.auto_replace_seconds, successor.name, gone.region
     );
     Some((next, told))
 }

@@ -35,7 +35,7 @@ fn a_dead_voter_gives_its_vote_to_a_learner_of_its_region_and_only_if_wanted() {
 }
 
 #[test]
-fn whoever_answers_once_and_a_leader_that_stood_still_begin_anew() {
+fn absence_counts_anew_after_one_answer_or_a_stall_of_the_leader() {
     let (all, alive) = (ids(&[1, 2]), ids(&[1]));
     let mut absences = Absences::default();
     (0..=30).for_each(|at| absences.handle_look(&all, &alive, SECOND * at));

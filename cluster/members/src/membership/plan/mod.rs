@@ -87,7 +87,7 @@ impl Situation<'_> {
         ids.into_iter().map(name).collect()
     }
 
-    /// A removal that was done before: whoever repeats it has what he wants.
+    /// A removal that was done before: repeating it succeeds and changes nothing.
     fn removed_before(&self, wanted: &str) -> Plan {
         let voters = self.decided();
         let (names, tolerance) = (self.names(voters.iter().copied()), self.tolerance(&voters));
@@ -135,7 +135,7 @@ impl<'a> Draft<'a> {
         let others = wanted.filter(|master| master.id != subject.id).count();
         if others >= VOTERS_MAX {
             let cause = format!(
-                "{others} masters vote or are to, and {VOTERS_MAX} is all that may: more would make every write wait for \
+                "{others} masters vote or will vote, and {VOTERS_MAX} is the limit: more would make every write wait for \
                  more disks. Demote one first"
             );
             return self.refuse(cause);
@@ -153,7 +153,7 @@ impl<'a> Draft<'a> {
         match self.situation.lag.get(&subject.id) {
             Some(lag) if *lag <= LAG_MAX => {}
             Some(lag) => self.steps.push(format!("{name} catches up: it lacks {lag} entries")),
-            None => self.steps.push(format!("{name} catches up; how far it is, is not known yet")),
+            None => self.steps.push(format!("{name} catches up; its progress is not known yet")),
         }
         self.steps.push(format!("{name} votes"));
         if self.after.len().is_multiple_of(2) {
@@ -161,7 +161,7 @@ impl<'a> Draft<'a> {
             self.warnings
                 .push(format!("{even} voters bear the loss of no more masters than {odd}; an odd number is better"));
         }
-        // Whoever repeats it while the learner catches up changes nothing.
+        // Repeating the request while the learner catches up changes nothing.
         if subject.role != Role::Voter {
             self.replace(|record| record.role = Role::Voter);
         }
@@ -198,7 +198,7 @@ impl<'a> Draft<'a> {
         }
         self.hand_over();
         self.steps
-            .push(format!("the directory that minions obey no longer names {name}: nobody takes its word any more"));
+            .push(format!("the directory that minions obey no longer names {name}: it is no longer trusted"));
         if self.situation.voters.contains(&subject.id) {
             self.steps.push(format!("{name} leaves the voters"));
         }
@@ -267,7 +267,7 @@ impl<'a> Draft<'a> {
         let answer = self.after.intersection(&self.situation.reachable).count();
         if all == 0 {
             self.refuse(format!(
-                "{name} is the only voter: without it nobody decides. Promote another master first, or let one join"
+                "{name} is the only voter: without it nothing commits. Promote another master first, or let one join"
             ));
             return false;
         }

@@ -69,7 +69,7 @@ fn a_voter_that_does_not_answer_and_a_sixth_one_are_refused() {
 }
 
 #[test]
-fn whoever_repeats_a_change_has_it_already() {
+fn a_repeated_change_is_done_already() {
     let mut wanted = directory(&[1, 2], &[3]);
     set(&mut wanted, 2, |master| master.state = MasterState::Draining);
     let all = situation(&wanted, &[1, 2], &[1, 2, 3]);
@@ -83,7 +83,7 @@ fn whoever_repeats_a_change_has_it_already() {
         let plan = planned(&all, change, master);
         assert!(plan.next.is_none() && plan.view.refused.is_none() && plan.view.steps.is_empty(), "{change}: {plan:?}");
     }
-    let error = all.plan(MemberChange::Demote, "m9").expect_err("nobody").to_string();
+    let error = all.plan(MemberChange::Demote, "m9").expect_err("unknown").to_string();
     assert!(error.contains("m1, m2, m3"), "{error}");
 }
 

@@ -14,13 +14,13 @@ pub enum Step {
     /// This leader is not to lead any more: another voter is.
     HandOver {
         /// Who is to lead.
-        heir: MasterId,
+        successor: MasterId,
         /// Why this one is not.
         why: &'static str,
     },
     /// A member that the directory does not name leaves the group.
     Remove(MasterId),
-    /// Exactly these vote; whoever voted before stays as a learner.
+    /// Exactly these vote; any other former voter stays as a learner.
     Voters {
         /// Who votes from then on.
         voters: BTreeSet<MasterId>,
@@ -75,7 +75,7 @@ pub fn next(view: &View<'_>) -> Result<Option<Step>, String> {
     if view.group.joint {
         return Ok(Some(Step::Settle));
     }
-    // Whoever leaves goes first: a voter that is gone for ever only makes the majority larger, so that the group never bears
+    // Removals come first: a voter that is gone for ever only makes the majority larger, so that the group never bears
     // less for its removal than before.
     if let Some(step) = view.let_go()? {
         return Ok(Some(step));
@@ -91,7 +91,7 @@ pub fn next(view: &View<'_>) -> Result<Option<Step>, String> {
 
 /// The best voter to lead in the place of `own`: one that keeps up, answers, stays and has most of the log. `None` if there
 /// is none.
-pub fn heir(view: &View<'_>) -> Option<MasterId> {
+pub fn successor(view: &View<'_>) -> Option<MasterId> {
     let fit = |id: &&MasterId| {
         **id != view.own
             && view.reachable.contains(id)
@@ -119,10 +119,10 @@ impl View<'_> {
         let members = self.group.voters.iter().chain(&self.group.learners);
         let Some(gone) = members.copied().find(|id| self.directory.master(*id).is_none()) else { return Ok(None) };
         if gone == self.own {
-            // Nobody who stays may lead: any other voter is better than one that has left.
+            // No master that stays may lead: any other voter is better than one that has left.
             let any = self.group.voters.iter().find(|id| **id != gone && self.reachable.contains(id));
-            let heir = heir(self).or(any.copied()).ok_or("nobody else votes and answers")?;
-            return Ok(Some(Step::HandOver { heir, why: "it left the directory" }));
+            let successor = successor(self).or(any.copied()).ok_or("no other voter answers")?;
+            return Ok(Some(Step::HandOver { successor, why: "it left the directory" }));
         }
         if self.group.voters.contains(&gone) {
             let mut after = self.group.voters.clone();
@@ -141,7 +141,7 @@ impl View<'_> {
             (Role::Voter, MasterState::Draining) => "it is draining",
             (Role::Voter, MasterState::Joining | MasterState::Active) => return None,
         };
-        heir(self).map(|heir| Step::HandOver { heir, why })
+        successor(self).map(|successor| Step::HandOver { successor, why })
     }
 
     /// One voter less that is to be a learner, one more that has caught up, or one in the place of the other.

@@ -1,4 +1,4 @@
-//! The first member that needs something gets one step, and nobody is taken out who is needed.
+//! The first member that needs something gets one step, and no voter that the quorum needs is removed.
 
 use super::super::tests::{directory, group, ids, set};
 use super::*;
@@ -55,9 +55,9 @@ fn the_sixth_master_waits_for_a_place_and_takes_it_in_one_step_with_the_one_who_
 
 #[test]
 fn a_leader_that_is_to_go_hands_over_to_a_voter_that_keeps_up_answers_and_stays() {
-    let everybody = [1, 2, 3];
-    let step = |wanted: &Directory, group: &LeaderState| match look(wanted, group, &everybody) {
-        Ok(Some(Step::HandOver { heir, .. })) => heir.0,
+    let all_three = [1, 2, 3];
+    let step = |wanted: &Directory, group: &LeaderState| match look(wanted, group, &all_three) {
+        Ok(Some(Step::HandOver { successor, .. })) => successor.0,
         other => panic!("{other:?}"),
     };
     let (mut removed, mut demoted) = (directory(&[1, 2, 3], &[]), directory(&[2, 3], &[1]));
@@ -75,7 +75,7 @@ fn a_leader_that_is_to_go_hands_over_to_a_voter_that_keeps_up_answers_and_stays(
 }
 
 #[test]
-fn nobody_is_taken_out_who_is_needed_and_whoever_is_dead_may_go() {
+fn a_needed_voter_stays_and_a_dead_one_may_go() {
     let mut wanted = directory(&[1, 2, 3], &[]);
     wanted.masters.pop();
     let three = group(&[1, 2, 3], &[]);
@@ -105,5 +105,5 @@ fn a_step_tells_who_votes_after_it_so_that_they_can_be_asked_first() {
     let refused = bears(&two, &ids(&[1])).expect_err("one of two is no majority");
     assert_eq!(refused, "of 2 voters that would remain 1 answer and 2 are needed");
     assert_eq!(bears(&three, &two), Ok(()));
-    assert!(bears(&ids(&[]), &three).is_err(), "nobody decides then");
+    assert!(bears(&ids(&[]), &three).is_err(), "no voters, no quorum");
 }

@@ -1,8 +1,8 @@
 //! What the loss of some masters would mean. Pure: members, distances and timing come in.
 //!
-//! **What it knows.** Whether the voters that are left are a majority of all; who of them may lead; what the nearest majority
+//! **What it knows.** Whether the voters that are left are a majority of all; who of them may lead; how far the nearest majority
 //! is away from each, which is how long a commit takes beside the disks' syncs; and how long Raft's timing takes to notice
-//! and to elect. **What it cannot know:** which of several masters wins an election (whoever's timer runs out first, and
+//! and to elect. **What it cannot know:** which of several masters wins an election (the one whose timer runs out first, and
 //! timers are drawn), and whether the leader dies at once or goes silent; it says so.
 
 use saltern_consensus::mesh::latency::pair;
@@ -67,7 +67,7 @@ pub enum LossError {
     Malformed(String),
     /// No master is meant by it.
     #[error("no master is in {kind} {name:?}; there are {known}")]
-    Nobody {
+    NoMatch {
         /// `region`, `zone` or `the cluster under the name`.
         kind: &'static str,
         /// What was written.
@@ -105,7 +105,7 @@ impl Loss {
         }
     }
 
-    fn nobody(&self, members: &[Member]) -> LossError {
+    fn no_match(&self, members: &[Member]) -> LossError {
         let (kind, name, label): (_, _, fn(&Member) -> &String) = match self {
             Self::Region(name) => ("region", name, |member| &member.region),
             Self::Zone(name) => ("zone", name, |member| &member.zone),
@@ -113,7 +113,7 @@ impl Loss {
         };
         let known: BTreeSet<&str> = members.iter().map(|member| label(member).as_str()).collect();
         let known = known.into_iter().collect::<Vec<_>>().join(", ");
-        LossError::Nobody { kind, name: name.clone(), known }
+        LossError::NoMatch { kind, name: name.clone(), known }
     }
 }
 
@@ -125,7 +125,7 @@ pub fn forecast(cluster: &Cluster<'_>, losses: &[Loss]) -> Result<Forecast, Loss
     let members = cluster.members;
     for loss in losses {
         if !members.iter().any(|member| loss.means(member)) {
-            return Err(loss.nobody(members));
+            return Err(loss.no_match(members));
         }
     }
     let is_lost = |member: &Member| losses.iter().any(|loss| loss.means(member));
@@ -168,12 +168,12 @@ fn notes(before: &Outlook, after: &Outlook, leader_lost: bool, preferred_region:
         let first = "Who is elected first cannot be known: the one whose timer runs out first.";
         let settled = after.leader.is_some();
         notes.push(match settled {
-            true => format!("{first} The region {preferred_region} takes over once it was well for the set time."),
+            true => format!("{first} The region {preferred_region} takes over once it was healthy for the set time."),
             false => first.to_owned(),
         });
     }
     if after.candidates.iter().any(|candidate| candidate.commit_us.is_none()) {
-        notes.push("Some ways were not measured often enough yet: ask again in half a minute.".to_owned());
+        notes.push("Some links were not measured often enough yet: ask again in half a minute.".to_owned());
     }
     notes
 }
@@ -192,7 +192,7 @@ impl Cluster<'_> {
         };
         let mut candidates: Vec<(MasterId, Candidate)> =
             alive.iter().filter(|_| quorum).map(|member| (member.id, candidate(member))).collect();
-        // Whoever leads goes on leading.
+        // A surviving leader goes on leading.
         if let Some(leads) = candidates.iter().position(|(id, _)| self.leader == Some(*id)) {
             candidates = vec![candidates.swap_remove(leads)];
         }
@@ -218,8 +218,8 @@ impl Cluster<'_> {
     /// Round trips of a commit by `leader`: to the farthest of the nearest voters that make a majority with it.
     fn commit_us(&self, leader: MasterId, alive: &[&Member], majority: usize) -> Option<u64> {
         let others = alive.iter().filter(|member| member.id != leader);
-        let way = |member: &&Member| self.latencies.get(&pair(leader, member.id)).map(|way| way.p50_us);
-        let mut latencies: Vec<u64> = others.filter_map(way).collect();
+        let link = |member: &&Member| self.latencies.get(&pair(leader, member.id)).map(|link| link.p50_us);
+        let mut latencies: Vec<u64> = others.filter_map(link).collect();
         latencies.sort_unstable();
         match majority.saturating_sub(1) {
             0 => Some(0),

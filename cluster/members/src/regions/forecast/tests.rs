@@ -120,8 +120,8 @@ fn what_was_not_measured_is_not_made_up() {
 }
 
 #[test]
-fn what_nobody_is_in_is_refused_with_what_there_is() {
-    let refused = |lose| told(THREE, "eu1", "", lose).expect_err("nobody").to_string();
+fn a_loss_that_matches_no_master_is_refused_with_the_known_names() {
+    let refused = |lose| told(THREE, "eu1", "", lose).expect_err("no match").to_string();
     assert_eq!(refused("region:mars"), "no master is in region \"mars\"; there are ap, eu, us");
     assert_eq!(refused("m9"), "no master is in the cluster under the name \"m9\"; there are ap1, eu1, us1");
     assert!(refused("planet:x").contains("write region:NAME"));

@@ -71,7 +71,7 @@ mod tests {
             [kept(ping(1.9, 6_000)), kept(ping(2.1, 6_000)), kept(ping(2.1, 300))],
             [Some(true), Some(false), None]
         );
-        assert_eq!(kept(Figure::new("attach_per_s", 1.0, "minions/s").with_minions(6_000)), None, "nobody set one");
+        assert_eq!(kept(Figure::new("attach_per_s", 1.0, "minions/s").with_minions(6_000)), None, "it has no limit");
     }
 
     #[test]

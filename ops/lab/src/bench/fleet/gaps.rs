@@ -1,8 +1,8 @@
 //! How long minions are away when their master is killed, frozen, cut off or drained, minion by minion.
 //!
 //! A gap is the time from the fault to the minion's working through another master, as the minion itself tells it. A drained
-//! master still serves: there a gap is what lies between the end of the old subscription and the new one's standing, which is
-//! nothing where the new one stands first.
+//! master still serves: there a gap is the time from the end of the old subscription to the start of the new one, which is
+//! zero if the new one starts first.
 //!
 //! A fault comes while every minion runs a job that changes something, which ends and is returned meanwhile. A round counts only
 //! if that one and a later one came back from every minion, once.
@@ -101,7 +101,7 @@ pub async fn measure(arguments: &Arguments, testbed: &mut Testbed, fault: Fault)
     Ok(())
 }
 
-/// A job for everybody that counts as changing something, and runs for `seconds`, through a master other than `not`.
+/// A job for all minions that counts as changing something, and runs for `seconds`, through a master other than `not`.
 async fn submit(testbed: &Testbed, not: Option<usize>, seconds: f64) -> anyhow::Result<JobId> {
     let others: Vec<usize> = (0..MASTERS).filter(|number| Some(*number) != not).collect();
     let job = jobs::for_all("test.sleep", &[serde_json::json!(seconds)]);
@@ -224,7 +224,7 @@ fn gaps_of(moved: &[Moved], name: &str, own: &[String], struck_us: u64, fault: F
     own.iter().filter_map(|minion| found.get(minion.as_str()).copied()).collect()
 }
 
-/// All masters die and start again at once: how long until everybody works.
+/// All masters die and start again at once: how long until every minion works.
 pub async fn restart_all(arguments: &Arguments, testbed: &mut Testbed) -> anyhow::Result<()> {
     eprintln!("… all masters are killed and start again");
     testbed.moved();

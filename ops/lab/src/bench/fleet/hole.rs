@@ -1,5 +1,5 @@
-//! A master that hears nobody and is heard by nobody, and no connection tells: a drill holds back every message between it and the
-//! others, its minions among them. That takes no administrator of the machine, and it ends with the drill's lease at the latest.
+//! A black-holed master, whose connections stay open: a drill holds back every message between it and the
+//! others, its minions among them. That needs no root, and it ends with the drill's lease at the latest.
 
 use super::testbed::{MASTERS, Testbed};
 use anyhow::Context;
@@ -15,7 +15,7 @@ pub async fn cut(testbed: &Testbed, number: usize) -> anyhow::Result<()> {
     let others = (0..MASTERS).filter(|other| *other != number);
     let peers = others.map(|other| testbed.cluster.fleet.masters[other].name.clone()).collect();
     let fault = Fault::Cut { peers, direction: Direction::Both, minions: true };
-    let (drill, title) = (DRILL.to_owned(), "a master that nobody hears".to_owned());
+    let (drill, title) = (DRILL.to_owned(), "a black-holed master".to_owned());
     ask(testbed, number, &DrillRequest::Begin { drill: drill.clone(), title, lease_ms: LEASE_MS_MAX }).await?;
     ask(testbed, number, &DrillRequest::Strike { drill, fault, lasts_ms: LEASE_MS_MAX }).await
 }

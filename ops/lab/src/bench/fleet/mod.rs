@@ -1,10 +1,10 @@
 //! `ops/bench fleet`: what three masters and thousands of minions do on this machine: real processes, real sessions, real files.
 //!
 //! ```text
-//!   ground ── three masters and a swarm         hole ── a master that nobody hears
-//!   work   ── pings, publishes, jobs, returns   gaps ── masters killed, frozen, cut off, drained
-//!   small  ── real minions, by command line     salt ── the same work on a peer, with --peers
-//!   aim    ── what was to be reached, said beside each figure
+//!   testbed ── three masters and a swarm         hole ── a black-holed master
+//!   work    ── pings, publishes, jobs, returns   gaps ── masters killed, frozen, cut off, drained
+//!   small   ── real minions, by command line     salt ── the same work on a peer, with --peers
+//!   aim     ── what was to be reached, said beside each figure
 //! ```
 //!
 //! The minions are a swarm (`saltern-swarm`): the agents of production, some thousands in a few processes. Everything runs
@@ -93,7 +93,7 @@ pub struct Arguments {
     /// The same small work on stock Salt, installed from PyPI into a folder of its own
     #[arg(long)]
     pub peers: bool,
-    /// Where everybody's folders are made: the disk that is measured
+    /// Where the folders of masters and minions are made: the disk that is measured
     #[arg(long)]
     pub folder: Option<PathBuf>,
     /// Lines for every master's configuration
@@ -118,7 +118,7 @@ impl Arguments {
         self.rounds.unwrap_or(if self.quick { 1 } else { 3 })
     }
 
-    /// Rounds of what disturbs nobody.
+    /// Rounds of the measurements without faults.
     fn repeats(&self) -> u32 {
         if self.quick { 10 } else { 30 }
     }

@@ -72,7 +72,7 @@ pub async fn measure(arguments: &Arguments, folder: &Path) -> anyhow::Result<Rea
     Ok(reached)
 }
 
-/// Freezes the master with the most minions and asks everybody through the others: how many answer, and after how many seconds.
+/// Freezes the master with the most minions and asks all minions through the others: how many answer, and after how many seconds.
 async fn frozen(cluster: &mut Cluster, clock: &SystemClock) -> anyhow::Result<(usize, f64)> {
     let held = |cluster: &Cluster| -> anyhow::Result<f64> {
         (0..cluster.fleet.masters.len()).map(|number| metric(cluster, number, "saltern_sessions_standby")).sum()

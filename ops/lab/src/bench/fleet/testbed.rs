@@ -1,4 +1,4 @@
-//! Three masters and a swarm, and who of it works where: what every part of the benchmark stands on.
+//! Three masters, a swarm, and which minion works through which master: shared by all parts of the benchmark.
 
 use super::Arguments;
 use crate::bench::raft::group::used_by;
@@ -85,7 +85,7 @@ impl Testbed {
             folder: folder.join("swarm"),
             masters: fleet.masters.iter().map(|master| format!("{}:{port}", master.address)).collect(),
             ca_fingerprint: cluster.ca_fingerprint.clone(),
-            // Where nobody says where minions stand, they go by round trips, which a busy machine makes up.
+            // Without a region, minions choose by round trips, which a busy machine distorts.
             extra: format!("region: {REGION}\n{}", arguments.minion_extra),
             per_second: FIRST_PER_SECOND,
         };
@@ -142,7 +142,7 @@ impl Testbed {
         Ok(self.swarm.wait(what, PATIENCE, |figures| figures.ready == minions && figures.waiting == 0).await?)
     }
 
-    /// Waits until the second sessions stand, as far as there is room for them, and nobody changes its master any more: until for a
+    /// Waits until the standby sessions are up, as far as there is room for them, and no minion changes its master any more: until for a
     /// while neither has happened.
     pub async fn settle(&mut self) -> anyhow::Result<()> {
         let (mut most, mut quiet, began) = (0, 0, self.clock.monotonic());
@@ -176,7 +176,7 @@ impl Testbed {
     /// The number of the master that leads.
     pub async fn leader(&self) -> anyhow::Result<usize> {
         let status = self.client().get::<ClusterStatus>("/v1/cluster/status", "").await?;
-        let name = status.value.leader.context("nobody leads")?;
+        let name = status.value.leader.context("no master leads")?;
         self.number_of(&name)
     }
 

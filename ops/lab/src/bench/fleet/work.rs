@@ -1,6 +1,6 @@
 //! What a fleet does while nothing breaks: it attaches, answers, and works.
 //!
-//! Beside bursts stands what they did to the masters' group: elections, and the longest heartbeat of the last minute against
+//! Each burst is reported with its effect on the Raft group: elections, and the longest heartbeat of the last minute against
 //! three quarters of its interval; and what it cost the masters' processors, which tells more than a time where the machine
 //! is busy with other things.
 
@@ -101,7 +101,7 @@ pub async fn memory(arguments: &Arguments, testbed: &mut Testbed) -> anyhow::Res
     tokio::time::sleep(REST).await;
     let without = testbed.masters_kib();
     testbed.swarm.order("start").await?;
-    testbed.wait_for_all("everybody to be attached").await?;
+    testbed.wait_for_all("all minions to be attached").await?;
     testbed.settle().await?;
     tokio::time::sleep(REST).await;
     let more = testbed.masters_kib().saturating_sub(without);
@@ -119,8 +119,8 @@ pub async fn attach(arguments: &Arguments, testbed: &mut Testbed) -> anyhow::Res
     let before = testbed.swarm.figures().await?;
     let began_us = testbed.wall_us();
     testbed.swarm.order("start").await?;
-    let figures = testbed.wait_for_all("everybody to be attached").await?;
-    let took = last_us(testbed).context("nobody attached")?.saturating_sub(began_us) as f64 / 1e6;
+    let figures = testbed.wait_for_all("all minions to be attached").await?;
+    let took = last_us(testbed).context("no minion attached")?.saturating_sub(began_us) as f64 / 1e6;
     arguments.put("attach_per_s", testbed.minions as f64 / took, "minions/s", testbed.minions);
     arguments.put("attach_all_s", took, "s", testbed.minions);
     let failed = figures.dials_failed.saturating_sub(before.dials_failed);
@@ -157,7 +157,7 @@ fn tell_each(walls: &[f64]) {
     eprintln!("… seconds, one round after the other: {}", each.join(" "));
 }
 
-/// Waits until nobody owes an answer to `jid`. An error if not everybody returned, with the first who did not, and why.
+/// Waits until no minion owes an answer to `jid`. If one did not return, the error names the first, and why.
 async fn until_done(client: &mut Client, jid: JobId) -> anyhow::Result<()> {
     let look = async {
         loop {

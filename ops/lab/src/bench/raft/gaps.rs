@@ -1,4 +1,4 @@
-//! How long nobody can write when the leader dies, or hands over.
+//! How long writes stop when the leader dies, or hands over.
 
 use super::group::{ASK_WITHIN, Group};
 use crate::measure::percentile;
@@ -32,7 +32,7 @@ pub async fn rounds(group: &mut Group, change: Change, rounds: u32, watched: Dur
 async fn one(group: &mut Group, change: Change, watched: Duration) -> anyhow::Result<f64> {
     let leader = group.leader().await?.number;
     let survivor = (*group.others(leader).first().context("there are survivors")?).clone();
-    let heir = group.standing(survivor.number).await?.number("id")?;
+    let target = group.standing(survivor.number).await?.number("id")?;
     let question = json!({ "do": "gap", "millis": watched.as_millis() as u64 });
     let watching = tokio::spawn({
         let survivor = survivor.clone();
@@ -42,7 +42,7 @@ async fn one(group: &mut Group, change: Change, watched: Duration) -> anyhow::Re
     match change {
         Change::Kill => group.kill(leader)?,
         Change::Transfer => {
-            group.member(leader).ask(json!({ "do": "transfer", "to": heir as u64 }), ASK_WITHIN).await?;
+            group.member(leader).ask(json!({ "do": "transfer", "to": target as u64 }), ASK_WITHIN).await?;
         }
     }
     let seen = watching.await??;

@@ -100,7 +100,7 @@ impl Group {
                 tokio::time::sleep(POLL).await;
             }
         };
-        tokio::time::timeout(LEADER_PATIENCE, look).await.context("nobody leads")?
+        tokio::time::timeout(LEADER_PATIENCE, look).await.context("no member leads")?
     }
 
     /// Kills a member (SIGKILL).

@@ -2,14 +2,14 @@
 //!
 //! ```text
 //!   limit ── what the disk allows        group, member ── the processes, and questions to them
-//!   gaps, snapshot ── measurements       etcd, nats (crowd) ── the same writes on a peer, with --peers
+//!   gaps, snapshot ── measurements       etcd, nats (writers) ── the same writes on a peer, with --peers
 //! ```
 //!
-//! Beside rates stands what a write cost all members' processors together (`…_cpu_us_N`): that tells more than a rate where
+//! Each rate comes with the CPU time per write, summed over all members (`…_cpu_us_N`): that tells more than a rate where
 //! the machine is busy with other things.
 //!
 //! The members are masters in everything (`cluster/examples/raft-member`); the load comes from inside of the leader's process,
-//! so that no client is what is measured. Figures go to stdout, one JSON object a line; what is going on goes to stderr.
+//! so that the figures do not measure a client. Figures go to stdout, one JSON object a line; what is going on goes to stderr.
 //!
 //! **Invariants.** A figure is what was measured in this run. A peer's figure has its name in `peer`, and in `ratio` how many
 //! times as much ours is. Whatever was started ends with the run, and its folder goes.

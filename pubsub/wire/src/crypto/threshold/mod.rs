@@ -8,7 +8,7 @@
 //!
 //! Shares are points of a polynomial whose value at zero is the key (Shamir's secret sharing); a master's id is its place on it.
 //! When the holders change, each dealer hides its weighted share in a polynomial of its own, and a new holder adds up the values
-//! that it is given. So the key never stands anywhere, its public half stays what it was, and shares from before and after do not
+//! that it is given. So the key is never assembled, its public half stays what it was, and shares from before and after do not
 //! fit together.
 //!
 //! **Invariant.** A master that answers for a [`Sharing`] twice gives the same parts: its polynomial follows from its share and
@@ -33,7 +33,7 @@ use zeroize::Zeroizing;
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
 pub enum ThresholdError {
     /// Bytes are no scalar or point of the curve.
-    #[error("{0} is not one of this curve")]
+    #[error("{0} is not valid on this curve")]
     Malformed(&'static str),
     /// The protocol stopped: too few signers, or one that answered wrongly.
     #[error("the signers' answers do not make a signature: {0}")]
@@ -64,7 +64,7 @@ pub struct Holders {
     pub shares: Vec<(MasterId, PublicKey)>,
 }
 
-/// Shares are to go from some masters to others, without a moment at which anybody has the key.
+/// Shares are to go from some masters to others, without a moment at which any master has the whole key.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Sharing {
     /// Above that of every sharing before.
@@ -174,7 +174,7 @@ fn scalar_of(hasher: &blake3::Hasher) -> Scalar {
     Scalar::from_bytes_mod_order_wide(&wide)
 }
 
-/// A master's place on the polynomial. Ids begin at 1, so nobody stands where the key is.
+/// A master's place on the polynomial. Ids begin at 1, so no share is the value at zero, which is the key.
 fn place(master: MasterId) -> Scalar {
     Scalar::from(master.0)
 }
@@ -262,7 +262,7 @@ pub struct Ceremony<'a> {
     pub message: &'a [u8],
 }
 
-/// Begins a signature: the commitment goes to whoever collects them.
+/// Begins a signature: the commitment goes to the master that collects them.
 pub fn commit(share: &Share, entropy: &dyn Entropy) -> Result<(Nonces, Commitment), ThresholdError> {
     let signing = frost::keys::SigningShare::deserialize(share.0.as_slice()).map_err(protocol)?;
     let (nonces, commitments) = frost::round1::commit(&signing, &mut Drawn(entropy));

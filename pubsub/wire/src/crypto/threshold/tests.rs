@@ -1,4 +1,4 @@
-//! Shares that go from hand to hand, and who can sign with them.
+//! Resharing, and which sets of shares can sign.
 
 use super::*;
 use std::sync::atomic::{AtomicU64, Ordering};
