@@ -70,7 +70,11 @@ mod tests {
             "one is away: it may come back with the old version"
         );
         assert_eq!(group(&[Some(3), Some(3), Some(3)], Some(2)), Some(2), "a learner would stop");
-        assert_eq!(group(&[Some(3), Some(3), Some(3)], None), Some(3), "a learner that is gone does not hold the level back");
+        assert_eq!(
+            group(&[Some(3), Some(3), Some(3)], None),
+            Some(3),
+            "a learner that is gone does not hold the level back"
+        );
         assert_eq!(common(&[]), None);
     }
 }

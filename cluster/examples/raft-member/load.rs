@@ -203,7 +203,12 @@ async fn send_large(bench: &Bench, huge: &[ReturnPart], sent: &AtomicU64) -> any
 }
 
 /// So many writers, each making its next write when the last one is acknowledged. A write answers whether it was taken.
-async fn run_writers<F, W>(bench: &Bench, writers: u32, within: Duration, write: F) -> anyhow::Result<Map<String, Value>>
+async fn run_writers<F, W>(
+    bench: &Bench,
+    writers: u32,
+    within: Duration,
+    write: F,
+) -> anyhow::Result<Map<String, Value>>
 where
     F: Fn(Bench, u32) -> W + Clone + Send + 'static,
     W: Future<Output = anyhow::Result<bool>> + Send,

@@ -23,7 +23,7 @@ use saltern_consensus::raft::{Group, GroupConfig, GroupError};
 use saltern_consensus::replica::Replica;
 use saltern_consensus::space::{Space, Watched};
 use saltern_consensus::truth::{Expelled, Lane, ProposeError, Truth};
-use saltern_delivery::presence::{PeerChannel, Presence, SEND_WITHIN};
+use saltern_delivery::presence::{PeerChannel, Presence, PresenceOverMesh, SEND_WITHIN};
 use saltern_delivery::sessions::{Parts, Sessions, SharedPublisher, promote};
 use saltern_delivery::submit::Jobs;
 use saltern_delivery::watch::Watch;
@@ -582,19 +582,6 @@ async fn watch_core(truth: Truth, stop: CancellationToken) {
             None => {}
         }
         before = Some(now);
-    }
-}
-
-/// Presence over the mesh.
-struct PresenceOverMesh(Arc<Mesh>);
-
-#[async_trait::async_trait]
-impl PeerChannel for PresenceOverMesh {
-    async fn send_presence(&self, to: MasterId, update: PresenceUpdate) -> Option<Heard> {
-        match self.0.ask(to, Channel::Work, &Request::Presence(update), SEND_WITHIN).await {
-            Ok(Response::Presence(heard)) => Some(heard),
-            _ => None,
-        }
     }
 }
 

@@ -132,7 +132,10 @@ impl Loop {
     fn note_time(&mut self, due: Duration) -> Duration {
         let now = self.core.io.clock.monotonic();
         if let Some(lasted) = self.core.standstill.handle_awake(due, now) {
-            tracing::warn!(lasted_ms = lasted.as_millis(), "the process stood still: offers sent meanwhile may have expired");
+            tracing::warn!(
+                lasted_ms = lasted.as_millis(),
+                "the process stood still: offers sent meanwhile may have expired"
+            );
         }
         now
     }

@@ -87,7 +87,7 @@ impl Act {
 
     async fn step(&self, step: &Step, lasting: &mut JoinSet<()>) -> Result<(), ClientError> {
         let lasts = Duration::from_millis(step.for_ms);
-        match step.deed {
+        match step.kind {
             ActionKind::Crash | ActionKind::Freeze => self.take_away(step, lasting).await,
             ActionKind::Cut | ActionKind::Slow | ActionKind::Disk | ActionKind::Clock => {
                 self.strike(step, lasting).await
@@ -140,14 +140,14 @@ impl Act {
             let (watcher, gone, step) = (self.watcher.clone(), self.gone.clone(), step.clone());
             lasting.spawn(async move {
                 tokio::time::sleep(Duration::from_millis(step.for_ms)).await;
-                let to_ms = is_back(&watcher, &name, (step.deed == ActionKind::Crash).then_some(before)).await;
+                let to_ms = is_back(&watcher, &name, (step.kind == ActionKind::Crash).then_some(before)).await;
                 gone.give_back(std::slice::from_ref(&name));
                 let back = match to_ms {
                     Some(_) => format!("{name} is back"),
                     None => format!("{name} is not back {} s later", BACK_WITHIN.as_secs()),
                 };
                 watcher.say(back).await;
-                let (kind, masters) = (step.deed.name().to_owned(), vec![name]);
+                let (kind, masters) = (step.kind.name().to_owned(), vec![name]);
                 watcher.note(Note::Fault { from_ms, to_ms, kind, masters, words: step.words }).await;
             });
         }
@@ -156,7 +156,7 @@ impl Act {
 
     /// Faults that masters suffer while they go on.
     async fn strike(&self, step: &Step, lasting: &mut JoinSet<()>) -> Result<(), ClientError> {
-        let is_cut = step.deed == ActionKind::Cut;
+        let is_cut = step.kind == ActionKind::Cut;
         if is_cut {
             self.take(&step.masters)?;
         }
@@ -190,7 +190,7 @@ impl Act {
                 gone.give_back(&step.masters);
             }
             watcher.say(format!("over: {}", step.words)).await;
-            let (kind, masters, words) = (step.deed.name().to_owned(), step.masters.clone(), step.words.clone());
+            let (kind, masters, words) = (step.kind.name().to_owned(), step.masters.clone(), step.words.clone());
             watcher.note(Note::Fault { from_ms, to_ms, kind, masters, words }).await;
         });
         Ok(())
@@ -237,12 +237,12 @@ impl Act {
 
     /// A fault whose end is not known yet.
     async fn begins(&self, from_ms: u64, step: &Step) {
-        let (kind, masters, words) = (step.deed.name().to_owned(), step.masters.clone(), step.words.clone());
+        let (kind, masters, words) = (step.kind.name().to_owned(), step.masters.clone(), step.words.clone());
         self.watcher.note(Note::Fault { from_ms, to_ms: None, kind, masters, words }).await;
     }
 
     async fn done(&self, from_ms: u64, step: &Step, masters: Vec<String>) {
-        let (to_ms, kind, words) = (Some(self.watcher.now()), step.deed.name().to_owned(), step.words.clone());
+        let (to_ms, kind, words) = (Some(self.watcher.now()), step.kind.name().to_owned(), step.words.clone());
         self.watcher.note(Note::Fault { from_ms, to_ms, kind, masters, words }).await;
     }
 

@@ -73,7 +73,7 @@ pub async fn deadline(State(patience): State<Patience>, request: Request, next: 
         Ok(within) => within,
         Err(refusal) => return refusal.into_response(),
     };
-    let client = request.extensions().get::<Client>().cloned().unwrap_or(Client::Nobody);
+    let client = request.extensions().get::<Client>().cloned().unwrap_or(Client::Unknown);
     let reads = request.method() == Method::GET;
     let deadline = patience.clock.monotonic() + within;
     let work = ASKING.scope(Asking::new(client, deadline), next.run(request));
@@ -117,7 +117,7 @@ mod tests {
     #[tokio::test]
     async fn what_a_majority_confirmed_for_a_request_is_known_to_its_handler_and_to_no_other_request() {
         let served = |confirm: bool| {
-            ASKING.scope(Asking::new(Client::Nobody, Duration::from_secs(1)), async move {
+            ASKING.scope(Asking::new(Client::Unknown, Duration::from_secs(1)), async move {
                 // The answer is made on another thread, which has no task.
                 let held = asking().expect("a request is served");
                 if confirm {

@@ -266,7 +266,7 @@ impl Api {
 
     /// Waits for a turn to read the tables, as long as the client does.
     async fn turn_to_read(&self) -> Result<saltern_consensus::admission::semaphore::Permit<Client>, Refusal> {
-        let client = asking().map_or(Client::Nobody, |asking| asking.client);
+        let client = asking().map_or(Client::Unknown, |asking| asking.client);
         let within = self.left();
         match tokio::time::timeout(within, self.reads.enter(client.clone())).await {
             Ok(Ok(place)) => Ok(place),

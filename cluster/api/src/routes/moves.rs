@@ -154,7 +154,8 @@ fn look(api: &Api, directory: &Directory, minion: &MinionId, from: &str, to: Opt
         }
         (Presence::Unknown, Some(master)) => Found::Stays(format!("its master, {}, does not answer", name(master))),
         (Presence::Unknown, None) => Found::Stays(
-            "its location is unknown: a master does not answer, or this one has just started; ask again in a moment".into(),
+            "its location is unknown: a master does not answer, or this one has just started; ask again in a moment"
+                .into(),
         ),
         (Presence::Connected | Presence::Disconnected, _) => match whereabouts.since {
             Some(since) => Found::Stays(format!("it is disconnected since {since}")),

@@ -29,7 +29,7 @@ pub enum Client {
     /// A machine: an IPv4 address, or the /64 network of an IPv6 one, whose owner has all of it.
     Remote(IpAddr),
     /// The request's origin is not known.
-    Nobody,
+    Unknown,
 }
 
 impl fmt::Display for Client {
@@ -38,7 +38,7 @@ impl fmt::Display for Client {
             Self::Local { uid } => write!(out, "user {uid}"),
             Self::Remote(IpAddr::V6(network)) => write!(out, "{network}/64"),
             Self::Remote(address) => write!(out, "{address}"),
-            Self::Nobody => out.write_str("an unknown client"),
+            Self::Unknown => out.write_str("an unknown client"),
         }
     }
 }

@@ -17,6 +17,8 @@ pub use table::{Change, Coverage, Step, Whereabouts};
 
 use futures::StreamExt;
 use futures::stream::FuturesUnordered;
+use saltern_consensus::mesh::Mesh;
+use saltern_consensus::mesh::message::{Channel, Request, Response};
 use saltern_consensus::mesh::presence::{AttachRoom, Heard, PresenceUpdate, Seat};
 use saltern_consensus::replica::Replica;
 use saltern_wire::agent::AgentReport;
@@ -276,5 +278,18 @@ impl Presence {
 
     fn lock(&self) -> MutexGuard<'_, Table> {
         self.shared.table.lock().unwrap_or_else(PoisonError::into_inner)
+    }
+}
+
+/// Presence over the mesh.
+pub struct PresenceOverMesh(pub Arc<Mesh>);
+
+#[async_trait::async_trait]
+impl PeerChannel for PresenceOverMesh {
+    async fn send_presence(&self, to: MasterId, update: PresenceUpdate) -> Option<Heard> {
+        match self.0.ask(to, Channel::Work, &Request::Presence(update), SEND_WITHIN).await {
+            Ok(Response::Presence(heard)) => Some(heard),
+            _ => None,
+        }
     }
 }

@@ -306,7 +306,9 @@ fn backup(folder: Option<PathBuf>, every: Option<u64>, keep: Option<u32>) -> Res
     let contradiction = |cause: &str| Err(ConfigError::Contradiction(cause.into()));
     let Some(folder) = folder else {
         if every.is_some() || keep.is_some() {
-            return contradiction("backup_every_seconds and backup_keep have no effect without `backup_folder`: set it");
+            return contradiction(
+                "backup_every_seconds and backup_keep have no effect without `backup_folder`: set it",
+            );
         }
         return Ok(None);
     };

@@ -200,7 +200,13 @@ async fn hand_over(truth: &Truth) {
 pub(crate) fn choose_successor(truth: &Truth) -> Option<saltern_wire::MasterId> {
     let directory = truth.tables().directory()?.peek().ok()?;
     let (group, reachable) = (truth.group().leader_state(), truth.reachable());
-    successor(&View { own: truth.id(), directory: &directory, group: &group, reachable: &reachable, far: &BTreeSet::new() })
+    successor(&View {
+        own: truth.id(),
+        directory: &directory,
+        group: &group,
+        reachable: &reachable,
+        far: &BTreeSet::new(),
+    })
 }
 
 async fn move_all(truth: &Truth, sessions: &Sessions) {

@@ -284,7 +284,13 @@ impl Cluster {
     }
 }
 
-fn signed_directory(ca: &Identity, generation: u64, version: u64, masters: &[u64], wiring: &Wiring) -> Signed<Directory> {
+fn signed_directory(
+    ca: &Identity,
+    generation: u64,
+    version: u64,
+    masters: &[u64],
+    wiring: &Wiring,
+) -> Signed<Directory> {
     let record = |id: &u64| {
         let (master, name, public_key) = (MasterId(*id), host(*id), identity_of(*id).public_key());
         let certificate = Certificate { cluster: CLUSTER, master, name: name.clone(), public_key, generation };

@@ -96,7 +96,7 @@ impl Scene {
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 pub struct Step {
     /// What.
-    pub deed: ActionKind,
+    pub kind: ActionKind,
     /// When, in milliseconds since the first step; as soon as the one before is done if it is not set.
     pub at_ms: Option<u64>,
     /// How long, in milliseconds.
@@ -165,7 +165,7 @@ pub fn plan(scenario: &Scenario, scene: &Scene) -> Plan {
         let masters = match resolve(action, scene) {
             Ok(masters) => masters,
             Err(cause) => {
-                refused.push(format!("action {} ({}): {cause}", place + 1, action.deed.name()));
+                refused.push(format!("action {} ({}): {cause}", place + 1, action.kind.name()));
                 continue;
             }
         };
@@ -173,7 +173,7 @@ pub fn plan(scenario: &Scenario, scene: &Scene) -> Plan {
         // It begins when its time has come and the one before is done.
         let at = action.at_ms.unwrap_or(0).max(cursor_ms);
         cursor_ms = at;
-        match action.deed {
+        match action.kind {
             ActionKind::Crash | ActionKind::Freeze | ActionKind::Cut => {
                 // What comes back needs a moment to be one of the others again.
                 away.extend(masters.iter().map(|name| (at, at + for_ms, name.clone())));
@@ -200,7 +200,7 @@ pub fn plan(scenario: &Scenario, scene: &Scene) -> Plan {
         }
         let faults = faults(action, &masters, scene);
         let words = words(action, &masters, scene);
-        steps.push(Step { deed: action.deed, at_ms: action.at_ms, for_ms, masters, faults, words });
+        steps.push(Step { kind: action.kind, at_ms: action.at_ms, for_ms, masters, faults, words });
     }
     let floor = Floor::of(scenario, scene);
     let gone = worst_moment(&away, &floor);
@@ -259,7 +259,7 @@ fn preconditions(scenario: &Scenario, scene: &Scene) -> Vec<String> {
 }
 
 fn resolve(action: &Action, scene: &Scene) -> Result<Vec<String>, String> {
-    if action.deed == ActionKind::Revoke {
+    if action.kind == ActionKind::Revoke {
         let message = "name an accepted minion that can be spared: --sacrifice MINION";
         return scene.sacrifice.as_ref().map(|_| Vec::new()).ok_or_else(|| message.to_owned());
     }
@@ -322,7 +322,7 @@ fn faults(action: &Action, masters: &[String], scene: &Scene) -> Vec<(String, Fa
     };
     let for_ms = action.for_ms.unwrap_or(0);
     let each = |fault: Fault| masters.iter().map(|name| (name.clone(), fault.clone())).collect::<Vec<_>>();
-    match action.deed {
+    match action.kind {
         ActionKind::Crash => each(Fault::Crash { down_ms: for_ms }),
         ActionKind::Freeze => each(Fault::Freeze { lasts_ms: for_ms }),
         ActionKind::Restart => each(Fault::Restart {}),
@@ -372,7 +372,7 @@ fn words(action: &Action, masters: &[String], scene: &Scene) -> String {
     };
     let seconds = action.for_ms.unwrap_or(0) as f64 / 1_000.0;
     let minions = if action.minions == Some(true) { " and from its minions" } else { "" };
-    match action.deed {
+    match action.kind {
         ActionKind::Crash => format!("crash {who}; back after {seconds} s"),
         ActionKind::Freeze => format!("freeze {who} for {seconds} s"),
         ActionKind::Restart => format!("restart {who} in order, one after the other"),

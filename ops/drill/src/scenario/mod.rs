@@ -197,7 +197,7 @@ impl ActionKind {
 pub struct Action {
     /// What.
     #[serde(rename = "do")]
-    pub deed: ActionKind,
+    pub kind: ActionKind,
     /// When, in milliseconds since the first one; as soon as the one before is done if it is not set.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub at_ms: Option<u64>,
@@ -276,7 +276,7 @@ pub fn parse(file: &str, text: &str) -> Result<Scenario, ScenarioError> {
     check_head(&scenario).map_err(|(key, cause)| refuse(key_line(key), cause))?;
     for (place, action) in scenario.actions.iter().enumerate() {
         let named =
-            |cause: String| refuse(line_of(place), format!("action {} ({}): {cause}", place + 1, action.deed.name()));
+            |cause: String| refuse(line_of(place), format!("action {} ({}): {cause}", place + 1, action.kind.name()));
         check_action(action).map_err(named)?;
     }
     Ok(scenario)
@@ -311,8 +311,8 @@ fn check_head(scenario: &Scenario) -> Result<(), (&'static str, String)> {
 }
 
 /// Which keys an action needs, and which it may have beside `at_ms`.
-fn keys_of(deed: ActionKind) -> (&'static [&'static str], &'static [&'static str]) {
-    match deed {
+fn keys_of(kind: ActionKind) -> (&'static [&'static str], &'static [&'static str]) {
+    match kind {
         ActionKind::Crash | ActionKind::Freeze | ActionKind::Drain => (&["target", "for_ms"], &[]),
         ActionKind::Restart => (&["target"], &[]),
         ActionKind::Cut => (&["target", "for_ms"], &["direction", "held_by", "minions"]),
@@ -339,7 +339,7 @@ fn check_action(action: &Action) -> Result<(), String> {
     .into_iter()
     .filter_map(|(key, set)| set.then_some(key))
     .collect();
-    let (needs, may) = keys_of(action.deed);
+    let (needs, may) = keys_of(action.kind);
     if let Some(missing) = needs.iter().find(|key| !given.contains(key)) {
         return Err(format!("it needs {missing}"));
     }
@@ -350,7 +350,7 @@ fn check_action(action: &Action) -> Result<(), String> {
     if let Some(target) = &action.target {
         Target::parse(target)?;
     }
-    let most = if matches!(action.deed, ActionKind::Crash | ActionKind::Freeze) { DOWN_MS_MAX } else { FAULT_MS_MAX };
+    let most = if matches!(action.kind, ActionKind::Crash | ActionKind::Freeze) { DOWN_MS_MAX } else { FAULT_MS_MAX };
     match action.for_ms {
         Some(for_ms) if !(1..=most).contains(&for_ms) => Err(format!("for_ms is {for_ms}: it must be 1 to {most}")),
         _ if action.delay_ms.is_some_and(|delay| !(1..=DELAY_MS_MAX).contains(&delay)) => {

@@ -1,4 +1,4 @@
-//! The README's five minutes by hand, run as they are written: one shell, its fixed addresses and ports, every command.
+//! The quickstart's five minutes by hand, run as they are written: one shell, its fixed addresses and ports, every command.
 //!
 //! They get a network and process numbers of their own, so that nothing stands on the ports already and nothing outlives the shell.
 //! Only the line that builds is left out: what is built stands where that line would have put it.
@@ -11,7 +11,7 @@ use std::process::{Command, Output};
 /// What stands between what two stages print.
 const STAGE: &str = "---- stage ----";
 
-/// How much longer than a reader a busy machine waits wherever the README does.
+/// How much longer than a reader a busy machine waits wherever the quickstart does.
 const PATIENCE: u32 = 3;
 
 /// What each stage prints, at the least. The first word names its first line, so that the two stay in the same order.

@@ -182,9 +182,7 @@ pub enum Denied {
         allowed: String,
     },
     /// A job with an empty target set.
-    #[error(
-        "{who} may not submit a job with an empty target set: name minions that are accepted"
-    )]
+    #[error("{who} may not submit a job with an empty target set: name minions that are accepted")]
     NoTargets {
         /// Who asked.
         who: String,

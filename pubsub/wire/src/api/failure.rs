@@ -49,9 +49,7 @@ impl FailureCode {
     pub fn remedy(self) -> &'static str {
         match self {
             Self::Invalid => "correct the request: /v1/openapi.json says what is taken",
-            Self::Denied => {
-                "send a valid token (`saltern token create` makes one), or ask on a master's unix socket"
-            }
+            Self::Denied => "send a valid token (`saltern token create` makes one), or ask on a master's unix socket",
             Self::Forbidden => "ask an admin for a token whose role and patterns allow this",
             Self::NotFound => "list what exists, and use a name from that list",
             Self::NoMatch => "name minions that are accepted: `saltern minion list` shows them",

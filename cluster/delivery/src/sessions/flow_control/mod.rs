@@ -121,10 +121,7 @@ impl Credit {
             let free = ROOM_BYTES.saturating_sub(self.0.inbox.held_bytes()) as u64;
             let room = if fresh { (free / 2).saturating_sub(accounts.credits.held()) } else { 0 };
             let given = accounts.credits.poll(self.0.clock.monotonic(), room);
-            given
-                .into_iter()
-                .filter_map(|(session, bytes)| Some((accounts.queues.remove(&session)?, bytes)))
-                .collect()
+            given.into_iter().filter_map(|(session, bytes)| Some((accounts.queues.remove(&session)?, bytes))).collect()
         };
         for (send_queue, bytes) in given {
             send_queue.push(Arc::new(ToMinion::Credit { bytes }));

@@ -197,8 +197,7 @@ impl<'a> Draft<'a> {
             return;
         }
         self.hand_over();
-        self.steps
-            .push(format!("the directory that minions obey no longer names {name}: it is no longer trusted"));
+        self.steps.push(format!("the directory that minions obey no longer names {name}: it is no longer trusted"));
         if self.situation.voters.contains(&subject.id) {
             self.steps.push(format!("{name} leaves the voters"));
         }
