@@ -164,7 +164,7 @@ impl Attack<'_> {
         let jid = self.jid.to_string();
         let own = |function: &str, words: &[&str]| job(TargetKind::Glob, OWN, function, words);
         let mut jobs = vec![(own(KILL_JOB, &[&jid]), false), (own(KILL_JOB, &[&format!("jid={jid}")]), false)];
-        for (function, _) in signature::ALL {
+        for (function, _) in signature::all() {
             let granted = GRANTED.contains(function);
             jobs.push((job(TargetKind::Glob, VICTIM, function, &[]), false));
             jobs.push((own(function, &[]), granted));

@@ -12,6 +12,7 @@ pub struct Args {
     named: Map,
     rest: Vec<Value>,
     keywords: Map,
+    plumbing: Map,
 }
 
 /// What is wrong with the arguments, for people.
@@ -21,9 +22,11 @@ pub struct ArgumentError(pub String);
 
 impl Args {
     /// Binds positional arguments and keywords to parameters. Keywords that start with `__` belong to Salt's own plumbing
-    /// and are left out.
+    /// and are kept apart.
     pub fn bind(parameters: &[Parameter], positional: &[Value], keywords: &Map) -> Result<Self, ArgumentError> {
-        let mut args = Self::default();
+        let plumbing = keywords.iter().filter(|(key, _)| key.starts_with("__"));
+        let plumbing = plumbing.map(|(key, value)| (key.clone(), value.clone())).collect();
+        let mut args = Self { plumbing, ..Self::default() };
         for (position, value) in positional.iter().enumerate() {
             match signature::by_position(parameters, position) {
                 Some(parameter) if parameter.is_single() => {
@@ -58,7 +61,7 @@ impl Args {
 
     /// The value of `name`; `null` counts as not given.
     pub fn get(&self, name: &str) -> Option<&Value> {
-        self.named.get(name).filter(|value| !value.is_null())
+        self.named.get(name).or_else(|| self.keywords.get(name)).filter(|value| !value.is_null())
     }
 
     /// A text; numbers and booleans are read as they would be typed.
@@ -83,10 +86,49 @@ impl Args {
         match self.get(name) {
             None => Ok(default),
             Some(Value::Bool(flag)) => Ok(*flag),
+            Some(number) if *number == 0 || *number == 1 => Ok(*number == 1),
             Some(Value::String(text)) if text.eq_ignore_ascii_case("true") => Ok(true),
             Some(Value::String(text)) if text.eq_ignore_ascii_case("false") => Ok(false),
             Some(other) => Err(ArgumentError(format!("{name} has to be true or false, not {other}"))),
         }
+    }
+
+    /// A truth value that may be left open.
+    pub fn optional_flag(&self, name: &str) -> Result<Option<bool>, ArgumentError> {
+        self.get(name).map(|_| self.flag(name, false)).transpose()
+    }
+
+    /// A whole number that fits `T`, also if it is written as text.
+    pub fn integer<T: std::str::FromStr>(&self, name: &str) -> Result<Option<T>, ArgumentError> {
+        let refuse = |text: &str| ArgumentError(format!("{name} has to be a whole number in its range, not {text}"));
+        self.text(name)?.map(|text| text.trim().parse().map_err(|_| refuse(&text))).transpose()
+    }
+
+    /// One text or a list of texts; none when not given.
+    pub fn texts(&self, name: &str) -> Result<Vec<String>, ArgumentError> {
+        let text = |value: &Value| match value {
+            Value::String(text) => Ok(text.clone()),
+            Value::Number(_) | Value::Bool(_) => Ok(value.to_string()),
+            Value::Null | Value::Array(_) | Value::Object(_) => {
+                Err(ArgumentError(format!("{name} has to be a list of texts, and {value} is none: put it in quotes")))
+            }
+        };
+        self.list(name).iter().map(text).collect()
+    }
+
+    /// One value or a list of values; none when not given.
+    pub fn list(&self, name: &str) -> &[Value] {
+        self.get(name).map_or(&[], |value| value.as_array().map_or(std::slice::from_ref(value), Vec::as_slice))
+    }
+
+    /// What the caller added under a name that starts with `__`, such as `__id__`.
+    pub fn plumbing(&self, name: &str) -> Option<&Value> {
+        self.plumbing.get(name)
+    }
+
+    /// The environment in which `salt://` files are looked for.
+    pub fn saltenv(&self) -> &str {
+        self.get("saltenv").or_else(|| self.plumbing("__env__")).and_then(Value::as_str).unwrap_or("base")
     }
 
     /// Seconds, whole or broken, from 0 to ten years.

@@ -13,24 +13,31 @@
 pub mod args;
 mod cmd;
 mod grains;
+mod host;
 pub mod interfaces;
 mod mine;
 mod network;
-mod output;
+mod process;
 pub mod remains;
 mod saltutil;
+mod state;
 mod status;
 mod sys;
 mod test;
 
 pub use args::{Args, ArgumentError};
+pub use host::{Fetched, Host, HostMut, NoTree, Stopper, Template, Tree, TreeEntry};
+pub use process::{Program, Ran};
 pub use saltern_wire::function::Invocation;
+pub use saltern_wire::parameters;
+pub use state::{Change, Found, Look, Looked, Report, State};
 
 use futures::future::BoxFuture;
 use saltern_wire::function::signature::{self, Parameter};
 use saltern_wire::io::Clock;
 use saltern_wire::job::{Outcome, OutcomeKind};
 use saltern_wire::{JobId, Map, MinionId, Value};
+use std::rc::Rc;
 use std::sync::Arc;
 
 /// Salt's retcode of a function that is not available.
@@ -67,12 +74,31 @@ impl From<Value> for Returned {
 }
 
 /// Why a function has no result.
-#[derive(Debug, Clone, PartialEq)]
+#[derive(Debug, Clone, PartialEq, thiserror::Error)]
 pub enum Failure {
     /// Its arguments do not fit.
+    #[error(transparent)]
     Arguments(ArgumentError),
     /// It could not do what was asked.
+    #[error("{0}")]
     Failed(String),
+}
+
+impl Failure {
+    /// The message for the operator who called `function`: wrong arguments come with the usage.
+    fn explain(&self, function: &str, parameters: &[Parameter]) -> String {
+        match self {
+            Self::Failed(text) => text.clone(),
+            Self::Arguments(error) => {
+                format!("Passed invalid arguments to {function}: {error}. Usage: {}", usage(function, parameters))
+            }
+        }
+    }
+}
+
+fn usage(function: &str, parameters: &[Parameter]) -> String {
+    let parameters: Vec<String> = parameters.iter().map(ToString::to_string).collect();
+    format!("{function}({})", parameters.join(", "))
 }
 
 impl From<ArgumentError> for Failure {
@@ -93,6 +119,10 @@ pub enum Body {
     Blocking(fn(&Context, &Args) -> Outcomes),
     /// Waits for something.
     Later(fn(Context, Args) -> BoxFuture<'static, Outcomes>),
+    /// Looks at the host, on a thread that may block.
+    Reads(fn(&Host, &Args) -> Outcomes),
+    /// Changes the host, on a thread that may block.
+    Writes(fn(&HostMut, &Args) -> Outcomes),
     /// The agent does it.
     Agent,
 }
@@ -111,6 +141,16 @@ pub struct Function {
 }
 
 impl Function {
+    /// A function that looks at the host. It is not pure: it may hang on a mount or a program, so it needs a supervisor.
+    pub const fn reads(name: &'static str, doc: &'static str, body: fn(&Host, &Args) -> Outcomes) -> Self {
+        Self { name, doc, pure: false, body: Body::Reads(body) }
+    }
+
+    /// A function that changes the host.
+    pub const fn writes(name: &'static str, doc: &'static str, body: fn(&HostMut, &Args) -> Outcomes) -> Self {
+        Self { name, doc, pure: false, body: Body::Writes(body) }
+    }
+
     /// What it takes.
     pub fn parameters(&self) -> &'static [Parameter] {
         signature::of(self.name).unwrap_or(signature::ANYTHING)
@@ -118,8 +158,7 @@ impl Function {
 
     /// `name(parameters)`.
     pub fn usage(&self) -> String {
-        let parameters: Vec<String> = self.parameters().iter().map(ToString::to_string).collect();
-        format!("{}({})", self.name, parameters.join(", "))
+        usage(self.name, self.parameters())
     }
 
     /// Binds the arguments of a call to the parameters.
@@ -145,6 +184,19 @@ pub const FUNCTIONS: &[&[Function]] = &[
     test::FUNCTIONS,
 ];
 
+/// All state functions by module.
+pub const STATES: &[&[State]] = &[];
+
+/// All state functions.
+pub fn all_states() -> impl Iterator<Item = &'static State> {
+    STATES.iter().copied().flatten()
+}
+
+/// The state function with this name.
+pub fn find_state(name: &str) -> Option<&'static State> {
+    all_states().find(|state| state.name == name)
+}
+
 /// All functions.
 pub fn all() -> impl Iterator<Item = &'static Function> {
     FUNCTIONS.iter().copied().flatten()
@@ -155,7 +207,7 @@ pub fn find(name: &str) -> Option<&'static Function> {
     all().find(|function| function.name == name)
 }
 
-/// Runs one call to its end. Functions of the agent are refused: whoever has an agent does not come here with them.
+/// Runs one call to its end. Functions of the agent are refused: the agent carries them out itself.
 pub async fn run(context: Context, call: Invocation) -> Outcome {
     let clock = Arc::clone(&context.clock);
     let began = clock.monotonic();
@@ -173,12 +225,39 @@ pub async fn run(context: Context, call: Invocation) -> Outcome {
 async fn run_bound(function: &'static Function, context: Context, args: Args) -> Outcomes {
     match function.body {
         Body::Now(body) => body(&context, &args),
-        Body::Blocking(body) => match tokio::task::spawn_blocking(move || body(&context, &args)).await {
-            Ok(result) => result,
-            Err(error) => Err(Failure::Failed(format!("{} did not finish: {error}", function.name))),
-        },
+        Body::Blocking(_) | Body::Reads(_) | Body::Writes(_) => {
+            // The stopper stays in the channel, so it is dropped with this future.
+            let (keep, _kept) = tokio::sync::oneshot::channel();
+            let work = tokio::task::spawn_blocking(move || {
+                let host = HostMut::new(context, "/", Rc::new(NoTree));
+                drop(keep.send(host.stopper()));
+                call_bound(function, &host, args)
+            });
+            work.await.map_err(|error| Failure::Failed(format!("{} did not finish: {error}", function.name)))?
+        }
         Body::Later(body) => body(context, args).await,
         Body::Agent => Err(Failure::Failed(format!("{} needs a running minion that is attached", function.name))),
+    }
+}
+
+/// Runs one call of a template or a state, on a thread that may block. The host's [`Tree`] is asked for what the table lacks.
+pub fn call(host: &HostMut, call: &Invocation) -> Outcomes {
+    let function = find(&call.function);
+    if function.is_none_or(Function::is_agents)
+        && let Some(result) = host.tree().call(call)
+    {
+        return result;
+    }
+    let function = function.ok_or_else(|| Failure::Failed(format!("'{}' is not available.", call.function)))?;
+    call_bound(function, host, function.bind(&call.arguments, &call.keywords)?)
+}
+
+fn call_bound(function: &'static Function, host: &HostMut, args: Args) -> Outcomes {
+    match function.body {
+        Body::Now(body) | Body::Blocking(body) => body(&host.context, &args),
+        Body::Reads(body) => body(host, &args),
+        Body::Writes(body) => host.change(|| body(host, &args)),
+        Body::Later(_) | Body::Agent => host.change(|| host.wait(run_bound(function, host.context.clone(), args))),
     }
 }
 
@@ -197,11 +276,7 @@ pub fn unavailable(function: &str) -> Outcome {
 pub fn outcome(function: &str, result: Outcomes, duration_ms: u64) -> Outcome {
     let (value, retcode) = match result {
         Ok(returned) => (returned.value, returned.retcode),
-        Err(Failure::Failed(text)) => (Value::String(text), 1),
-        Err(Failure::Arguments(error)) => {
-            let usage = find(function).map_or_else(|| function.to_owned(), Function::usage);
-            (Value::String(format!("Passed invalid arguments to {function}: {error}. Usage: {usage}")), 1)
-        }
+        Err(failure) => (failure.explain(function, signature::of(function).unwrap_or(signature::ANYTHING)).into(), 1),
     };
     Outcome { kind: OutcomeKind::Finished, success: retcode == 0, retcode, value, duration_ms }
 }
@@ -215,7 +290,7 @@ mod tests {
     fn the_table_is_complete_and_has_no_doubles() {
         let names: BTreeSet<&str> = all().map(|function| function.name).collect();
         assert_eq!(names.len(), all().count(), "a name stands twice");
-        assert_eq!(names, signature::ALL.iter().map(|(name, _)| *name).collect(), "each function has its parameters");
+        assert_eq!(names, signature::all().map(|(name, _)| *name).collect(), "each function has its parameters");
         for function in all() {
             assert!(!function.doc.is_empty() && function.name.len() <= saltern_wire::limits::FUNCTION_NAME_BYTES_MAX);
         }

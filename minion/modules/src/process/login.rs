@@ -8,13 +8,14 @@
 //! the user enters the folder with its own rights, and no `PATH` or `LD_PRELOAD` steers a program that is still root. No value of a
 //! variable stands on a command line.
 
-use crate::{Args, ArgumentError, Failure};
+use super::Program;
+use crate::{ArgumentError, Failure};
 use saltern_wire::config::list_items;
 use std::path::{Path, PathBuf};
 use tokio::process::Command;
 
 /// Debian's `ENV_SUPATH`; Salt makes sure of the same folders for every user.
-const PATH: &str = "/usr/local/sbin:/usr/local/bin:/usr/sbin:/usr/bin:/sbin:/bin";
+pub(crate) const PATH: &str = "/usr/local/sbin:/usr/local/bin:/usr/sbin:/usr/bin:/sbin:/bin";
 
 /// What Salt sets to `C`, so that output can be parsed.
 const LOCALE: &str = "LANGUAGE LC_ADDRESS LC_COLLATE LC_CTYPE LC_IDENTIFICATION LC_MEASUREMENT LC_MESSAGES LC_MONETARY \
@@ -45,8 +46,8 @@ struct User {
 
 impl Login {
     /// Reads `runas`, `group`, `cwd`, `umask`, `env` and `clean_env`.
-    pub(super) async fn read(args: &Args) -> Result<Self, Failure> {
-        let (runas, group) = (args.text("runas")?, args.text("group")?);
+    pub(super) async fn read(program: &Program) -> Result<Self, Failure> {
+        let (runas, group) = (&program.runas, &program.group);
         let own = rustix::process::geteuid();
         let uid = own.as_raw().to_string();
         let user = match (User::find(runas.as_ref().unwrap_or(&uid)).await, &runas) {
@@ -71,16 +72,16 @@ impl Login {
             switch.push("--".into());
         }
         let home = if Path::new(&user.home).is_dir() { &user.home } else { "/" };
-        let folder = Path::new(home).join(args.text("cwd")?.unwrap_or_default());
-        let mask = args.text("umask")?.unwrap_or_else(|| "022".into());
-        let umask = u32::from_str_radix(&mask, 8).ok().filter(|bits| *bits <= 0o777);
+        let folder = Path::new(home).join(program.cwd.as_deref().unwrap_or_default());
+        let mask = program.umask.as_deref().unwrap_or("022");
+        let umask = u32::from_str_radix(mask, 8).ok().filter(|bits| *bits <= 0o777);
         let umask = umask.ok_or_else(|| ArgumentError(format!("umask has to be octal, such as 027, not {mask:?}")))?;
-        let asked = args.texts_by_name("env")?;
+        let asked = program.env.clone();
         if let Some((name, _)) = asked.iter().find(|(name, _)| !is_variable(name)) {
             return Err(ArgumentError(format!("{name:?} is no name of a variable: use letters, digits and _")).into());
         }
         let uid = user.uid.parse().ok().filter(|_| !switch.is_empty());
-        let mut variables = if args.flag("clean_env", false)? { Vec::new() } else { user.environment() };
+        let mut variables = if program.clean_env { Vec::new() } else { user.environment() };
         variables.extend(LOCALE.split(' ').map(|name| (name.into(), "C".into())).chain(asked));
         Ok(Self { switch, uid, folder, umask, variables })
     }
@@ -108,7 +109,13 @@ async fn output_of(program: &str, arguments: &[&str]) -> String {
 impl User {
     /// By name or number, through the host's name service: users of a directory count.
     async fn find(user: &str) -> Option<Self> {
-        let row = output_of("getent", &["passwd", "--", user]).await;
+        // Most users stand in the file, and reading it saves a process for each command.
+        let local = std::fs::read_to_string("/etc/passwd").unwrap_or_default();
+        let column = if user.parse::<u32>().is_ok() { 2 } else { 0 };
+        let row = match local.lines().find(|row| row.split(':').nth(column) == Some(user)) {
+            Some(row) => row.to_owned(),
+            None => output_of("getent", &["passwd", "--", user]).await,
+        };
         let [name, _, uid, _, _, home, shell] = row.lines().next()?.split(':').collect::<Vec<_>>()[..] else {
             return None;
         };

@@ -1,5 +1,7 @@
 //! The parameters of every function, in Salt's names and order. Masters split words by this table and minions bind arguments by it.
 
+pub mod notation;
+
 use std::fmt;
 
 /// The parameters of a function that takes whatever it is given. Words for functions that are not in the table are read by these.
@@ -23,8 +25,12 @@ const COMMAND: &[Parameter] = &[
     value("ignore_retcode").or("False"),
 ];
 
-/// Every function with its parameters, by name.
-pub const ALL: &[(&str, &[Parameter])] = &[
+/// Functions with their parameters, by name.
+type Table = &'static [(&'static str, &'static [Parameter])];
+
+const TABLES: &[Table] = &[CORE];
+
+const CORE: Table = &[
     ("cmd.retcode", COMMAND),
     ("cmd.run", COMMAND),
     ("cmd.run_all", COMMAND),
@@ -135,9 +141,14 @@ impl fmt::Display for Parameter {
     }
 }
 
+/// Every function with its parameters.
+pub fn all() -> impl Iterator<Item = &'static (&'static str, &'static [Parameter])> {
+    TABLES.iter().copied().flatten()
+}
+
 /// The parameters of `function`; `None` if it is not in the table.
 pub fn of(function: &str) -> Option<&'static [Parameter]> {
-    ALL.iter().find(|(name, _)| *name == function).map(|(_, parameters)| *parameters)
+    all().find(|(name, _)| *name == function).map(|(_, parameters)| *parameters)
 }
 
 /// The parameter that takes the positional argument number `position`, from 0.

@@ -1,0 +1,116 @@
+//! A program to run, and how it ended.
+
+use crate::Failure;
+use saltern_wire::Value;
+use serde_json::json;
+use std::time::Duration;
+
+/// Bytes of output that are kept for parsing: the list of all files of a large archive fits.
+const PARSED_BYTES_MAX: usize = 256 << 20;
+
+/// Characters of a failed program's output that go into the message. The end says most.
+const QUOTED_CHARS_MAX: usize = 4000;
+
+/// A program with its arguments. No shell reads them. It runs in the home folder and the environment of a login, with the locale C.
+#[derive(Debug, Clone, Default)]
+pub struct Program {
+    pub(crate) words: Vec<String>,
+    pub(crate) runas: Option<String>,
+    pub(crate) group: Option<String>,
+    pub(crate) cwd: Option<String>,
+    pub(crate) umask: Option<String>,
+    pub(crate) env: Vec<(String, String)>,
+    pub(crate) clean_env: bool,
+    pub(crate) stdin: Option<String>,
+    pub(crate) timeout: Option<Duration>,
+    /// Whether its errors go to its standard output.
+    pub(crate) merges_output: bool,
+    pub(crate) output_bytes_max: usize,
+}
+
+impl Program {
+    /// The program with this name or path.
+    pub fn new(name: impl Into<String>) -> Self {
+        Self { words: vec![name.into()], output_bytes_max: PARSED_BYTES_MAX, ..Self::default() }
+    }
+
+    /// Adds an argument.
+    pub fn arg(self, word: impl Into<String>) -> Self {
+        self.args([word])
+    }
+
+    /// Adds arguments.
+    pub fn args(mut self, words: impl IntoIterator<Item: Into<String>>) -> Self {
+        self.words.extend(words.into_iter().map(Into::into));
+        self
+    }
+
+    /// Sets a variable.
+    pub fn env(mut self, name: impl Into<String>, value: impl Into<String>) -> Self {
+        self.env.push((name.into(), value.into()));
+        self
+    }
+
+    /// Feeds its standard input.
+    pub fn stdin(self, text: impl Into<String>) -> Self {
+        Self { stdin: Some(text.into()), ..self }
+    }
+
+    /// Runs it as another user.
+    pub fn runas(self, runas: Option<String>) -> Self {
+        Self { runas, ..self }
+    }
+
+    /// Runs it in another folder.
+    pub fn cwd(self, cwd: Option<String>) -> Self {
+        Self { cwd, ..self }
+    }
+
+    /// Ends it after this time.
+    pub fn timeout(self, timeout: Option<Duration>) -> Self {
+        Self { timeout, ..self }
+    }
+
+    pub(super) fn name(&self) -> &str {
+        self.words.first().map_or("", String::as_str)
+    }
+
+    pub(super) fn failed_to_start(&self, error: &std::io::Error) -> Failure {
+        Failure::Failed(format!("Unable to run {:.200}: {error}", self.words.join(" ")))
+    }
+}
+
+/// How a program ended.
+#[derive(Debug, Clone, Default)]
+pub struct Ran {
+    /// Its name, without the arguments, which may hold secrets.
+    pub program: String,
+    /// Its process.
+    pub pid: u32,
+    /// Its exit code; a signal's number, negative; 1 if its time ran out; 127 if there is no such program.
+    pub retcode: i32,
+    /// Whether its time ran out.
+    pub timed_out: bool,
+    /// What it wrote, without the last line breaks.
+    pub stdout: String,
+    /// Its errors, without the last line breaks.
+    pub stderr: String,
+}
+
+impl Ran {
+    /// What it wrote, or a failure in the program's own words.
+    pub fn checked(self) -> Result<String, Failure> {
+        if self.retcode == 0 {
+            return Ok(self.stdout);
+        }
+        let said = if self.stderr.is_empty() { &self.stdout } else { &self.stderr };
+        let said = &said[said.char_indices().nth_back(QUOTED_CHARS_MAX).map_or(0, |(at, _)| at)..];
+        let remedy = if self.retcode == 127 { ": install it" } else { "" };
+        Err(Failure::Failed(format!("{} failed with exit code {}: {said}{remedy}", self.program, self.retcode)))
+    }
+
+    /// As `cmd.run_all` returns it.
+    pub fn to_value(&self) -> Value {
+        json!({"pid": self.pid, "retcode": self.retcode, "stdout": self.stdout, "stderr": self.stderr})
+    }
+}

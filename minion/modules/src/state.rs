@@ -1,0 +1,165 @@
+//! What a state function is: a look at the host, and the act that the look found necessary.
+//!
+//! ```text
+//!   look(&Host, args) ─┬─ AsWanted
+//!                      ├─ Differs(change) ─┬─ test=True: what it foretold
+//!                      └─ Unknown(change) ─┴─ otherwise: act(&HostMut)
+//! ```
+//!
+//! **Invariants.** A look gets a handle that cannot write, and is not told whether an act will follow: `test=True` and a real run
+//! decide by the same code. What an earlier state may still bring, such as a user or a folder, is missed by the act, not by the look.
+
+use crate::host::{Host, HostMut};
+use crate::{Args, Failure};
+use saltern_wire::function::signature::Parameter;
+use saltern_wire::{Map, Value};
+use serde_json::json;
+
+/// Compares the host with what the arguments ask for.
+pub type Look = fn(&Host, &Args) -> Looked;
+
+/// What every look gives.
+pub type Looked = Result<Found, Failure>;
+
+/// One state function of the table.
+#[derive(Clone, Copy)]
+pub struct State {
+    /// `module.function`.
+    pub name: &'static str,
+    /// What it makes sure of, in a line or a few.
+    pub doc: &'static str,
+    /// What it takes.
+    pub parameters: &'static [Parameter],
+    /// Its look.
+    pub look: Look,
+    /// Salt's `mod_watch`: its look when a watched state has changed.
+    pub watch: Option<Look>,
+}
+
+/// What a look found.
+pub enum Found {
+    /// Nothing is to be done; the comment.
+    AsWanted(String),
+    /// The host differs from what is wanted.
+    Differs(Change),
+    /// Only acting shows whether anything changes, as with a command.
+    Unknown(Change),
+}
+
+/// A change that has not been made yet.
+pub struct Change {
+    /// What `test=True` reports.
+    pub foretold: Report,
+    act: Box<Act>,
+}
+
+type Act = dyn FnOnce(&HostMut) -> Result<Report, Failure>;
+
+/// The result of one state, in Salt's shape.
+#[derive(Debug, Clone, PartialEq)]
+pub struct Report {
+    /// Whether it succeeded; `None` if it would change something.
+    pub result: Option<bool>,
+    /// A mapping of what changed, or would.
+    pub changes: Value,
+    /// What happened, for people.
+    pub comment: String,
+    /// Whether the look could not know what acting would change.
+    pub may_run: bool,
+}
+
+impl State {
+    /// `name(parameters)`.
+    pub fn usage(&self) -> String {
+        crate::usage(self.name, self.parameters)
+    }
+
+    /// Whether its signature names this parameter.
+    pub fn takes(&self, name: &str) -> bool {
+        self.parameters.iter().any(|parameter| parameter.is_single() && parameter.name == name)
+    }
+
+    /// Binds the arguments of a declaration to the parameters. The error is a message with the usage.
+    pub fn bind(&self, arguments: &Map) -> Result<Args, String> {
+        Args::bind(self.parameters, &[], arguments).map_err(|error| self.explain(&error.into()))
+    }
+
+    /// Looks, and acts unless `test` is set.
+    pub fn run(&self, host: &HostMut, arguments: &Map, test: bool) -> Report {
+        self.run_look(self.look, host, arguments, test)
+    }
+
+    /// The same for a watched state that has changed; `None` if this function does not react to that.
+    pub fn run_watch(&self, host: &HostMut, arguments: &Map, test: bool) -> Option<Report> {
+        Some(self.run_look(self.watch?, host, arguments, test))
+    }
+
+    fn run_look(&self, look: Look, host: &HostMut, arguments: &Map, test: bool) -> Report {
+        let report = self.bind(arguments).and_then(|args| {
+            let report = look(host, &args).and_then(|found| if test { Ok(found.foretell()) } else { found.act(host) });
+            report.map_err(|failure| self.explain(&failure))
+        });
+        report.unwrap_or_else(|message| Report::unchanged(message).failed())
+    }
+
+    fn explain(&self, failure: &Failure) -> String {
+        failure.explain(self.name, self.parameters)
+    }
+}
+
+impl Found {
+    /// Nothing is to be done.
+    pub fn as_wanted(comment: impl Into<String>) -> Looked {
+        Ok(Self::AsWanted(comment.into()))
+    }
+
+    /// The host differs as `foretold` says, and `act` mends that.
+    pub fn differs(foretold: Report, act: impl FnOnce(&HostMut) -> Result<Report, Failure> + 'static) -> Looked {
+        Ok(Self::Differs(Change::new(Report { result: None, ..foretold }, act)))
+    }
+
+    /// Only `act` can tell what changes.
+    pub fn unknown(foretold: Report, act: impl FnOnce(&HostMut) -> Result<Report, Failure> + 'static) -> Looked {
+        Ok(Self::Unknown(Change::new(Report { result: None, may_run: true, ..foretold }, act)))
+    }
+
+    /// What `test=True` reports.
+    pub fn foretell(self) -> Report {
+        match self {
+            Self::AsWanted(comment) => Report::unchanged(comment),
+            Self::Differs(change) | Self::Unknown(change) => change.foretold,
+        }
+    }
+
+    /// Makes the change, if there is one.
+    pub fn act(self, host: &HostMut) -> Result<Report, Failure> {
+        match self {
+            Self::AsWanted(comment) => Ok(Report::unchanged(comment)),
+            Self::Differs(change) | Self::Unknown(change) => host.change(|| (change.act)(host)),
+        }
+    }
+}
+
+impl Change {
+    /// A change of which `test=True` reports exactly `foretold`.
+    pub fn new(foretold: Report, act: impl FnOnce(&HostMut) -> Result<Report, Failure> + 'static) -> Self {
+        Self { foretold, act: Box::new(act) }
+    }
+}
+
+impl Report {
+    /// A success with a mapping of changes.
+    pub fn new(comment: impl Into<String>, changes: impl Into<Value>) -> Self {
+        Self { result: Some(true), changes: changes.into(), comment: comment.into(), may_run: false }
+    }
+
+    /// A success without changes.
+    pub fn unchanged(comment: impl Into<String>) -> Self {
+        Self::new(comment, json!({}))
+    }
+
+    /// The same as a failure.
+    pub fn failed(self) -> Self {
+        Self { result: Some(false), ..self }
+    }
+}
