@@ -1,0 +1,22 @@
+//! From SLS to the ordered list of states that Salt calls the low state.
+//!
+//! ```text
+//!   High::gather      render, follow includes, number the states in the order of their files
+//!   High::compile     extend → check forms → `_in` requisites and `use` → exclude → `names` → requisites → order
+//! ```
+//!
+//! **Invariants.** In a [`Low`] every requisite is resolved, none goes in a circle, and a state stands behind all that it waits
+//! for. Each stage reports all of its errors, not only the first.
+
+mod extend;
+mod gather;
+mod high;
+mod low;
+mod order;
+mod requisite;
+
+pub use high::High;
+pub use low::{Low, State};
+pub(crate) use order::Step;
+pub(crate) use requisite::Requisite;
+pub use requisite::is_requisite;

@@ -1,0 +1,94 @@
+//! A rendered SLS, with the way back from its data to the lines that the author wrote.
+
+use super::environment::file_of;
+use crate::data::yaml::{self, KeyLines};
+use crate::data::{Value, ValueKind, from_json, get, items, map_of, pairs};
+use crate::error::{Error, Place};
+use minijinja::{OutputSpan, OutputSpanKind};
+
+/// The data of one SLS.
+pub struct Document {
+    /// Its path in the tree.
+    pub path: String,
+    /// What it rendered to; an empty map for nothing.
+    pub data: Value,
+    rendered: Rendered,
+    keys: KeyLines,
+}
+
+/// The output of a template.
+pub(super) struct Rendered {
+    path: String,
+    pub text: String,
+    spans: Vec<OutputSpan>,
+    /// For each line, the offset of its first byte that is no indentation.
+    lines: Vec<usize>,
+}
+
+impl Document {
+    /// Data that came as an argument, and has no file.
+    pub fn of(data: Value) -> Self {
+        Rendered::new("", String::new(), Vec::new()).with(data, KeyLines::new())
+    }
+
+    /// Where a key of the first or second level stands. The output of a macro stands where the macro is called.
+    pub(crate) fn place(&self, keys: &[&str]) -> Place {
+        let line = |keys: &[&str]| self.keys.get(&keys.iter().map(|key| (*key).to_owned()).collect::<Vec<_>>());
+        self.rendered.place((1..=keys.len()).rev().find_map(|depth| line(&keys[..depth])).copied().unwrap_or(1))
+    }
+
+    /// The entries of a document that has to be a map.
+    pub(crate) fn entries(&self) -> Result<Vec<(Value, Value)>, Error> {
+        if self.data.kind() != ValueKind::Map && self.data.is_true() {
+            return Err(self.place(&[]).refuse("the SLS does not render to a dictionary"));
+        }
+        Ok(pairs(&self.data))
+    }
+
+    /// The items of a key that has to be a list if it is there.
+    pub(crate) fn list(&self, key: &str) -> Result<Vec<Value>, Error> {
+        match get(&self.data, key) {
+            None => Ok(Vec::new()),
+            Some(list) if list.kind() == ValueKind::Seq => Ok(items(&list)),
+            Some(_) => Err(self.place(&[key]).refuse(format!("'{key}' is not formed as a list"))),
+        }
+    }
+}
+
+impl Rendered {
+    pub(super) fn new(path: &str, text: String, spans: Vec<OutputSpan>) -> Self {
+        let starts = text.split_inclusive('\n').scan(0, |end, line| {
+            *end += line.len();
+            Some(*end - line.trim_start_matches(' ').len())
+        });
+        Self { path: path.into(), lines: starts.collect(), text, spans }
+    }
+
+    pub(super) fn into_yaml(self) -> Result<Document, Error> {
+        let loaded = yaml::load_with_lines(&self.text, true);
+        let (data, keys) = loaded.map_err(|error| self.place(error.line).refuse(format!("YAML: {}", error.message)))?;
+        Ok(self.with(data, keys))
+    }
+
+    pub(super) fn into_json(self) -> Result<Document, Error> {
+        let json = serde_json::from_str(if self.text.trim().is_empty() { "{}" } else { &self.text });
+        let json = json.map_err(|error| self.place(error.line()).refuse(format!("JSON: {error}")))?;
+        let keys = yaml::load_with_lines(&self.text, false).map(|(_, keys)| keys).unwrap_or_default();
+        Ok(self.with(from_json(&json, false), keys))
+    }
+
+    fn with(self, data: Value, keys: KeyLines) -> Document {
+        let data = if data.is_none() { map_of::<&str>([]) } else { data };
+        Document { path: self.path.clone(), data, rendered: self, keys }
+    }
+
+    /// The source of a line of the output.
+    fn place(&self, line: usize) -> Place {
+        let offset = self.lines.get(line.saturating_sub(1)).or(self.lines.last()).copied().unwrap_or(0);
+        let before = self.spans.partition_point(|span| span.output_range().start <= offset);
+        let Some(span) = self.spans[..before].last() else { return Place { file: self.path.clone(), line } };
+        let verbatim =
+            if span.kind() == OutputSpanKind::Raw { &self.text[span.output_range().start..offset] } else { "" };
+        Place { file: file_of(span.name()), line: span.line() + verbatim.matches('\n').count() }
+    }
+}

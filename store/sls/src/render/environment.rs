@@ -1,0 +1,128 @@
+//! minijinja, set up as Salt sets up Jinja: strict about undefined names, with templates loaded from the tree.
+
+use super::globals::{self, GIVEN};
+use super::rewrite::{ISOLATED_MARK, rewrite};
+use super::{Host, filters, methods};
+use crate::data::python::{printed, repr};
+use crate::data::{Value, error, get, pairs, text};
+use crate::error::{Error, Place};
+use crate::tree::Tree;
+use minijinja::syntax::SyntaxConfig;
+use minijinja::{AutoEscape, Environment, UndefinedBehavior};
+use std::sync::Arc;
+
+/// Steps of one template with all that it imports: seconds of work, where real ones take milliseconds.
+const FUEL: u64 = 200_000_000;
+
+/// What tells one Jinja environment from another.
+#[derive(PartialEq, Eq, Hash)]
+pub(super) struct Settings {
+    environment: String,
+    trim_blocks: bool,
+    lstrip_blocks: bool,
+    allow_undefined: bool,
+}
+
+impl Settings {
+    pub(super) fn new(environment: &str, syntax: &Value, allow_undefined: bool) -> Result<Self, String> {
+        let known = ["trim_blocks", "lstrip_blocks"];
+        if let Some((name, _)) = pairs(syntax).iter().find(|(name, _)| !known.contains(&text(name).as_str())) {
+            return Err(format!("Jinja's option '{name}' is not built in; there are {}", known.join(" and ")));
+        }
+        let [trim_blocks, lstrip_blocks] = known.map(|name| get(syntax, name).is_some_and(|value| value.is_true()));
+        Ok(Self { environment: environment.into(), trim_blocks, lstrip_blocks, allow_undefined })
+    }
+
+    pub(super) fn build(&self, tree: Arc<dyn Tree>, host: &Arc<dyn Host>) -> Environment<'static> {
+        let mut jinja = Environment::new();
+        let mut syntax = SyntaxConfig::builder();
+        syntax.trim_blocks(self.trim_blocks).lstrip_blocks(self.lstrip_blocks);
+        jinja.set_syntax(syntax.build().unwrap_or_default());
+        jinja.set_undefined_behavior(if self.allow_undefined {
+            UndefinedBehavior::Lenient
+        } else {
+            UndefinedBehavior::Strict
+        });
+        // For the names of undefined variables. `message` leaves out the values that this collects too.
+        jinja.set_debug(true);
+        jinja.set_fuel(Some(FUEL));
+        jinja.set_auto_escape_callback(|_| AutoEscape::None);
+        jinja.set_formatter(|out, _, value| Ok(out.write_str(&printed(value))?));
+        jinja.set_path_join_callback(|name, parent| join(parent, name).into());
+        let environment = self.environment.clone();
+        jinja.set_loader(move |name| {
+            let path = file_of(name);
+            let Some(source) = tree.text(&environment, &path).map_err(|cause| error(cause.to_string()))? else {
+                return Ok(None);
+            };
+            let template = rewrite(&source).map_err(|(line, cause)| error(format!("{path}:{line}: {cause}")))?;
+            Ok(Some(if name == path { template } else { isolation(&path, &template) + &template }))
+        });
+        minijinja_contrib::add_to_environment(&mut jinja);
+        jinja.set_unknown_method_callback(methods::call);
+        filters::add(&mut jinja, host);
+        globals::add(&mut jinja);
+        jinja
+    }
+}
+
+/// The file of a template's name.
+pub(super) fn file_of(name: &str) -> String {
+    name.trim_end_matches(ISOLATED_MARK).into()
+}
+
+/// The variables that tell a template where it stands.
+pub(super) fn own_place(path: &str) -> [(&'static str, String); 3] {
+    let folder = path.rsplit_once('/').map(|(folder, _)| folder);
+    let dots = folder.unwrap_or_default().replace('/', ".");
+    [("tplfile", path.into()), ("tpldir", folder.unwrap_or(".").into()), ("tpldot", dots)]
+}
+
+/// What goes before a template that is imported without context. minijinja always shows it the importer's variables, so each
+/// name that it reads is set back to what the outermost template was given.
+fn isolation(path: &str, template: &str) -> String {
+    let parser = Environment::empty();
+    let read = parser.template_from_str(template).map(|parsed| parsed.undeclared_variables(false)).unwrap_or_default();
+    let reserved =
+        |name: &&String| name.starts_with("__") || ["loop", "self", "super", "caller"].contains(&name.as_str());
+    let reset =
+        read.iter().filter(|name| !reserved(name)).map(|name| format!("{{% set {name} = {GIVEN}('{name}') %}}"));
+    reset.chain(own_place(path).map(|(name, value)| format!("{{% set {name} = {} +%}}", repr(&value.into())))).collect()
+}
+
+fn join(parent: &str, name: &str) -> String {
+    if !name.starts_with("./") && !name.starts_with("../") {
+        return name.strip_prefix("salt://").unwrap_or(name).into();
+    }
+    let mut parts: Vec<&str> = parent.split('/').collect();
+    parts.pop();
+    for part in name.split('/').filter(|part| *part != ".") {
+        if part != ".." || parts.pop_if(|last| *last != "..").is_none() {
+            parts.push(part);
+        }
+    }
+    parts.join("/")
+}
+
+/// What an error says, without the values of variables: passwords are among them.
+pub(super) fn message(error: &minijinja::Error) -> String {
+    error
+        .detail()
+        .map_or_else(|| error.kind().to_string(), |detail| detail.replace(&format!("{ISOLATED_MARK}\""), "\""))
+}
+
+/// The innermost cause of an error in the template `path`, with the imports that led to it.
+pub(super) fn located(error: &minijinja::Error, path: &str) -> Error {
+    let chain = std::iter::successors(Some(error), |error| std::error::Error::source(*error)?.downcast_ref());
+    let chain: Vec<&minijinja::Error> = chain.collect();
+    let place = |error: &&minijinja::Error| Some(Place { file: file_of(error.name()?), line: error.line()? });
+    let mut places: Vec<Place> = chain.iter().rev().filter_map(place).collect();
+    places.dedup();
+    let mut message = message(chain.last().unwrap_or(&error));
+    // A macro's error has no trace of its caller.
+    if places.last().is_some_and(|outermost| outermost.file != path) {
+        message += &format!(" (while rendering {path})");
+    }
+    let mut places = places.into_iter();
+    Error { place: places.next().unwrap_or(Place { file: path.into(), line: 1 }), message, via: places.collect() }
+}

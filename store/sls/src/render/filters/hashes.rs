@@ -1,0 +1,62 @@
+//! Filters for digests and encodings.
+
+use super::{Result, filter};
+use crate::data::{Value, ValueKind, error, text};
+use base64::prelude::{BASE64_STANDARD, Engine};
+use hmac::{Hmac, KeyInit, Mac};
+use minijinja::Environment;
+use sha2::{Digest, Sha256, Sha512};
+
+/// The namespace of the UUIDs that Salt derives from names.
+const UUID_NAMESPACE: u128 = 0x91633ebf_1c86_5e33_935a_28061f4b480e;
+
+pub(super) fn add(environment: &mut Environment<'_>) {
+    for name in ["md5", "sha1", "sha256", "sha512"] {
+        filter(environment, &[name], move |value, _| digest(name, &bytes(&value)));
+    }
+    filter(environment, &["hmac"], |value, arguments| {
+        let signature = BASE64_STANDARD.encode(hmac(&value, &arguments.text(0, "shared_secret")?)?);
+        Ok((signature == arguments.text(1, "challenge_hmac")?).into())
+    });
+    filter(environment, &["hmac_compute"], |value, arguments| {
+        Ok(hex::encode(hmac(&value, &arguments.text(0, "shared_secret")?)?).into())
+    });
+    // Version 5 of RFC 9562.
+    filter(environment, &["uuid"], |value, _| {
+        let mut id =
+            sha1::Sha1::new_with_prefix(UUID_NAMESPACE.to_be_bytes()).chain_update(bytes(&value)).finalize().to_vec();
+        (id[6], id[8]) = (id[6] & 0x0f | 0x50, id[8] & 0x3f | 0x80);
+        Ok([0..4, 4..6, 6..8, 8..10, 10..16].map(|part| hex::encode(&id[part])).join("-").into())
+    });
+    filter(environment, &["to_bytes"], |value, _| Ok(Value::from_bytes(bytes(&value))));
+    filter(environment, &["base64_encode"], |value, _| Ok(BASE64_STANDARD.encode(bytes(&value)).into()));
+    filter(environment, &["base64_decode"], |value, _| {
+        let decoded = crate::data::yaml::decode(&text(&value)).ok_or_else(|| error("the text is not base64"))?;
+        Ok(String::from_utf8(decoded).map_or_else(|binary| Value::from_bytes(binary.into_bytes()), Value::from))
+    });
+    filter(environment, &["urlencode"], |value, _| {
+        let encoded = minijinja::filters::urlencode(&value)?.to_string();
+        Ok(if value.kind() == ValueKind::Map { encoded.replace("%20", "+").replace('/', "%2F") } else { encoded }
+            .into())
+    });
+}
+
+/// A digest in hexadecimal.
+pub(in crate::render) fn digest(algorithm: &str, bytes: &[u8]) -> Result {
+    Ok(Value::from(match algorithm {
+        "md5" => hex::encode(md5::Md5::digest(bytes)),
+        "sha1" => hex::encode(sha1::Sha1::digest(bytes)),
+        "sha256" => hex::encode(Sha256::digest(bytes)),
+        "sha512" => hex::encode(Sha512::digest(bytes)),
+        other => return Err(error(format!("the digest '{other}' is none of md5, sha1, sha256, sha512"))),
+    }))
+}
+
+fn bytes(value: &Value) -> Vec<u8> {
+    value.as_bytes().map_or_else(|| text(value).into_bytes(), Vec::from)
+}
+
+fn hmac(value: &Value, secret: &str) -> Result<Vec<u8>> {
+    let mac = Hmac::<Sha256>::new_from_slice(secret.as_bytes()).map_err(|cause| error(cause.to_string()))?;
+    Ok(mac.chain_update(bytes(value)).finalize().into_bytes().to_vec())
+}

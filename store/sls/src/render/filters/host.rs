@@ -1,0 +1,73 @@
+//! Filters that ask the [`Host`]: for the time, for chance, for a program.
+
+use super::{Arguments, Result, filter};
+use crate::data::{Value, error, from_json, iterate, list_of, text};
+use crate::render::Host;
+use jiff::civil::DateTime;
+use jiff::fmt::strtime::{BrokenDownTime, Config, PosixCustom};
+use jiff::{Timestamp, Zoned};
+use minijinja::Environment;
+use saltern_wire::function::Invocation;
+use std::sync::Arc;
+
+pub(super) fn add(environment: &mut Environment<'_>, host: &Arc<dyn Host>) {
+    let mut add = |names: &[&'static str], work: fn(&dyn Host, Value, &Arguments) -> Result| {
+        let host = host.clone();
+        filter(environment, names, move |value, arguments| work(&*host, value, arguments));
+    };
+    add(&["strftime", "date_format"], |host, value, arguments| {
+        let time = moment(host.now(), &value).map_err(|cause| error(format!("'{value}' is no date: {cause}")))?;
+        strftime(&time, &arguments.text_or(0, "format", "%Y-%m-%d"))
+    });
+    add(&["random"], |host, value, _| Ok(pick(host, &iterate(&value)?).unwrap_or_default()));
+    add(&["random_str"], |host, value, _| random_text(host, &Arguments::of(&[value])));
+    add(&["random_shuffle"], |host, value, arguments| {
+        if arguments.given(0, "seed").is_some() {
+            return Err(error("random_shuffle with a seed needs Python's generator, which is not built in"));
+        }
+        let mut items = iterate(&value)?;
+        items.sort_by_cached_key(|_| host.random());
+        Ok(list_of(items))
+    });
+    add(&["which"], |host, value, _| {
+        let call =
+            Invocation { function: "cmd.which".into(), arguments: vec![text(&value).into()], ..Invocation::default() };
+        Ok(from_json(&host.call(call).map_err(error)?, false))
+    });
+}
+
+pub(in crate::render) fn strftime(time: &Zoned, format: &str) -> Result {
+    let config = Config::new().custom(PosixCustom::new()).lenient(true);
+    // Python's `%f` has six digits always.
+    let text = BrokenDownTime::from(time).to_string_with_config(&config, format.replace("%f", "%6f"));
+    text.map(Value::from).map_err(|cause| error(cause.to_string()))
+}
+
+/// `random.get_str`.
+pub(in crate::render) fn random_text(host: &dyn Host, arguments: &Arguments) -> Result {
+    let allowed = |c: &char| match c {
+        'a'..='z' => arguments.flag(2, "lowercase", true),
+        'A'..='Z' => arguments.flag(3, "uppercase", true),
+        '0'..='9' => arguments.flag(4, "digits", true),
+        ' ' => arguments.flag(6, "whitespace", false),
+        _ => arguments.flag(5, "punctuation", true),
+    };
+    let usual: String = (' '..='~').filter(allowed).collect();
+    let letters: Vec<char> = arguments.text_or(1, "chars", &usual).chars().collect();
+    let drawn: Option<String> = (0..arguments.number(0, "length", 20)).map(|_| pick(host, &letters)).collect();
+    drawn.map(Value::from).ok_or_else(|| error("there are no characters to choose from"))
+}
+
+fn pick<T: Clone>(host: &dyn Host, items: &[T]) -> Option<T> {
+    items.get(host.random().checked_rem(items.len() as u64)? as usize).cloned()
+}
+
+/// Now, seconds since 1970, or a written date.
+fn moment(now: Zoned, value: &Value) -> std::result::Result<Zoned, jiff::Error> {
+    let (written, zone) = (text(value), now.time_zone().clone());
+    match written.parse::<f64>() {
+        Ok(seconds) => Ok(Timestamp::from_microsecond((seconds * 1e6) as i64)?.to_zoned(zone)),
+        Err(_) if value.is_none() || written == "now" => Ok(now),
+        Err(_) => written.replace('/', "-").parse::<DateTime>()?.to_zoned(zone),
+    }
+}

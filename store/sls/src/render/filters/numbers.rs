@@ -1,0 +1,66 @@
+//! Filters that make and round numbers.
+
+use super::{Result, filter};
+use crate::data::{Value, ValueKind, error, items, text};
+use minijinja::Environment;
+
+pub(super) fn add(environment: &mut Environment<'_>) {
+    filter(environment, &["int"], |value, arguments| {
+        let default = arguments.get(0, "default").unwrap_or_else(|| 0.into());
+        let radix = arguments.number(1, "base", 10) as u32;
+        if !(2..=36).contains(&radix) {
+            return Ok(default);
+        }
+        let Some(text) = value.as_str().map(|text| text.trim().replace('_', "")) else {
+            return Ok(f64::try_from(value.clone()).map_or_else(
+                |_| if value.kind() == ValueKind::Bool { i64::from(value.is_true()).into() } else { default.clone() },
+                |number| if value.is_integer() { value.clone() } else { (number as i64).into() },
+            ));
+        };
+        let digits = if radix == 16 { text.trim_start_matches("0x") } else { &text };
+        let whole = i64::from_str_radix(digits, radix).ok();
+        Ok(whole.or_else(|| text.parse::<f64>().ok().map(|number| number as i64)).map_or(default, Value::from))
+    });
+    filter(environment, &["float"], |value, arguments| {
+        let default = arguments.get(0, "default").unwrap_or_else(|| 0.0.into());
+        let number = value.as_str().map_or_else(|| f64::try_from(value.clone()).ok(), |text| text.trim().parse().ok());
+        Ok(number.map_or(default, Value::from))
+    });
+    filter(environment, &["round"], |value, arguments| {
+        let method = arguments.get(1, "method").map_or_else(|| "common".into(), |method| text(&method));
+        let scale = 10f64.powi(arguments.number(0, "precision", 0) as i32);
+        if value.is_integer() && method == "common" {
+            return Ok(value);
+        }
+        let scaled = f64::try_from(value)? * scale;
+        Ok((match method.as_str() {
+            "ceil" => scaled.ceil(),
+            "floor" => scaled.floor(),
+            _ => scaled.round_ties_even(),
+        } / scale)
+            .into())
+    });
+    filter(environment, &["to_num", "str_to_num"], |value, _| {
+        let text = text(&value);
+        Ok(text.parse::<i64>().map(Value::from).or(text.parse::<f64>().map(Value::from)).unwrap_or(value))
+    });
+    filter(environment, &["is_hex"], |value, _| {
+        let text = text(&value);
+        Ok((!text.is_empty() && text.trim_start_matches("0x").bytes().all(|c| c.is_ascii_hexdigit())).into())
+    });
+    filter(environment, &["avg"], |value, _| {
+        let numbers = items(&value).into_iter().map(f64::try_from).collect::<Result<Vec<_>>>()?;
+        Ok((numbers.iter().sum::<f64>() / numbers.len() as f64).into())
+    });
+    filter(environment, &["human_to_bytes"], |value, _| {
+        size(&text(&value).to_uppercase())
+            .map(Value::from)
+            .ok_or_else(|| error(format!("'{value}' is no size like 2M")))
+    });
+}
+
+fn size(text: &str) -> Option<u64> {
+    let (number, unit) = text.split_at(text.find(char::is_alphabetic).unwrap_or(text.len()));
+    let power = "BKMGTPE".find(unit.chars().next().unwrap_or('B'))?;
+    Some((number.trim().parse::<f64>().ok()? * 1024_f64.powi(power as i32)) as u64)
+}

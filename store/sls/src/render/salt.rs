@@ -1,0 +1,84 @@
+//! The object `salt` of templates: `salt`, `salt.cmd` and `salt['cmd.run']` are a name that grows until it is called.
+
+use super::Renderer;
+use super::arguments::Arguments;
+use super::functions::{self, Scope};
+use crate::data::{Value, error, from_json, to_json};
+use minijinja::value::{Object, ObjectRepr};
+use minijinja::{Error, State};
+use saltern_wire::function::Invocation;
+use std::fmt;
+use std::sync::Arc;
+
+/// Within templates these start no shell unless they are told to.
+const WITHOUT_SHELL: [&str; 5] = ["cmd.run", "cmd.run_all", "cmd.run_stdout", "cmd.run_stderr", "cmd.retcode"];
+
+#[derive(Clone)]
+pub(super) struct Salt {
+    renderer: Renderer,
+    environment: String,
+    name: String,
+}
+
+impl Salt {
+    pub(super) fn value(renderer: &Renderer, environment: &str) -> Value {
+        Value::from_object(Self { renderer: renderer.clone(), environment: environment.into(), name: String::new() })
+    }
+
+    fn longer(&self, part: &str) -> String {
+        if self.name.is_empty() { part.into() } else { format!("{}.{part}", self.name) }
+    }
+
+    fn run(&self, function: &str, values: &[Value]) -> Result<Value, Error> {
+        let arguments = Arguments::of(values);
+        if let Some(built_in) = functions::named(function) {
+            return built_in(&Scope { renderer: &self.renderer, environment: &self.environment, function }, &arguments);
+        }
+        let host = &self.renderer.0.host;
+        if !host.has(function) {
+            return Err(error(format!("the execution function '{function}' is not built in")));
+        }
+        if arguments.by_place.iter().chain(arguments.by_name.iter().map(|(_, value)| value)).any(Value::is_undefined) {
+            return Err(error(format!("an argument of {function} is undefined")));
+        }
+        let mut call = Invocation {
+            function: function.into(),
+            arguments: arguments.by_place.iter().map(to_json).collect(),
+            keywords: arguments.by_name.iter().map(|(name, value)| (name.clone(), to_json(value))).collect(),
+        };
+        if WITHOUT_SHELL.contains(&function) {
+            call.keywords.entry("python_shell").or_insert(false.into());
+        }
+        host.call(call).map(|value| from_json(&value, false)).map_err(|cause| error(format!("{function}: {cause}")))
+    }
+}
+
+impl fmt::Debug for Salt {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        write!(f, "<salt {}>", self.name)
+    }
+}
+
+impl Object for Salt {
+    fn repr(self: &Arc<Self>) -> ObjectRepr {
+        if self.name.contains('.') { ObjectRepr::Plain } else { ObjectRepr::Map }
+    }
+
+    /// `'x.y' in salt` asks whether there is such a function. A module's name alone is always good.
+    fn get_value(self: &Arc<Self>, key: &Value) -> Option<Value> {
+        let name = self.longer(key.as_str()?);
+        let known = !name.contains('.') || Renderer::has(&name) || self.renderer.0.host.has(&name);
+        known.then(|| Value::from_object(Self { name, ..Self::clone(self) }))
+    }
+
+    fn call(self: &Arc<Self>, _: &mut State<'_, '_>, values: &[Value]) -> Result<Value, Error> {
+        self.run(&self.name, values)
+    }
+
+    fn call_method(self: &Arc<Self>, _: &mut State<'_, '_>, name: &str, values: &[Value]) -> Result<Value, Error> {
+        match (self.longer(name).as_str(), values) {
+            ("get", [key, default @ ..]) => Ok(self.get_value(key).or(default.first().cloned()).into()),
+            (function, _) => self.run(function, values),
+        }
+    }
+}

@@ -1,0 +1,90 @@
+//! `onlyif`, `unless` and `creates`: what keeps a state from running although its requisites are met.
+
+use super::visit::{Halt, Visit};
+use super::{Call, slot};
+use crate::compile::State;
+use crate::data::{Value, find, from_json, get, items, pairs, text, to_json};
+use saltern_wire::Map;
+use saltern_wire::function::Invocation;
+
+/// The arguments of a state that its conditions' commands run with.
+const COMMAND_OPTIONS: [&str; 8] =
+    ["cwd", "runas", "env", "prepend_path", "umask", "timeout", "success_retcodes", "shell"];
+
+/// The execution functions that the conditions and slots of a state call.
+pub fn functions_of(state: &State) -> Vec<String> {
+    let conditions = [state.list("onlyif"), state.list("unless")].concat();
+    let mut functions: Vec<String> =
+        conditions.iter().filter_map(|entry| get(entry, "fun")).map(|name| text(&name)).collect();
+    for mut value in state.chunk.values().map(to_json) {
+        functions.extend(slot::within(&mut value).into_iter().map(|(slot, _)| slot.call.function));
+    }
+    functions
+}
+
+impl Visit<'_> {
+    /// The comment of a state that is not to run. Salt asks all three conditions, and tells of each.
+    pub(super) fn reason_to_skip(&mut self) -> Result<Option<String>, Halt> {
+        let (state, mut answers) = (self.state, Vec::new());
+        let excluded = state.list("cmd_opts_exclude");
+        let options = COMMAND_OPTIONS.into_iter().filter(|name| !excluded.contains(&(*name).into()));
+        let options: Map = options.filter_map(|name| Some((name.into(), to_json(state.chunk.get(name)?)))).collect();
+        for (name, skips_if) in [("onlyif", false), ("unless", true)] {
+            let Some(entries) = state.chunk.get(name).map(items) else { continue };
+            if entries.is_empty() {
+                return Err(Halt::Failed(format!("{name} is an empty list: name a command, or leave it out")));
+            }
+            // Salt ignores what is neither a command nor a function, `unless: true` too.
+            let entries: Vec<Value> =
+                entries.into_iter().filter(|entry| entry.as_str().is_some() || get(entry, "fun").is_some()).collect();
+            if !entries.is_empty() {
+                let holds = self.all_hold(&entries, &options)?;
+                answers.push((holds == skips_if, format!("{name} condition is {holds}")));
+            }
+        }
+        if let Some(creates) = state.chunk.get("creates").filter(|creates| !creates.is_none()) {
+            let mut exist = true;
+            for path in items(creates) {
+                exist = exist && self.value(Call::Exists(text(&path)))? == true;
+            }
+            let comment =
+                creates.as_str().map_or_else(|| "All files in creates exist".into(), |path| format!("{path} exists"));
+            answers.push((exist, if exist { comment } else { "Creates files not found".into() }));
+        }
+        let (skips, comments): (Vec<bool>, Vec<String>) = answers.into_iter().unzip();
+        Ok(skips.contains(&true).then(|| comments.join("\n")))
+    }
+
+    /// Whether all commands succeed and all functions return something true; it stops at the first that does not.
+    pub(super) fn all_hold(&mut self, entries: &[Value], options: &Map) -> Result<bool, Halt> {
+        for entry in entries {
+            let holds = match get(entry, "fun") {
+                Some(function) => self.function_holds(text(&function), entry)?,
+                None => {
+                    self.commands.push(text(entry));
+                    self.value(Call::Command { line: text(entry), options: options.clone() })? == true
+                }
+            };
+            if !holds {
+                return Ok(false);
+            }
+        }
+        Ok(true)
+    }
+
+    fn function_holds(&mut self, function: String, entry: &Value) -> Result<bool, Halt> {
+        let mut call = Invocation { function, ..Invocation::default() };
+        for (name, value) in pairs(entry) {
+            match text(&name).as_str() {
+                "fun" | "get_return" => {}
+                "args" => call.arguments = items(&value).iter().map(to_json).collect(),
+                name => drop(call.keywords.insert(name.into(), to_json(&value))),
+            }
+        }
+        call.arguments.iter_mut().chain(call.keywords.values_mut()).try_for_each(|value| self.fill_slots(value))?;
+        self.commands.push(call.function.clone());
+        let value = from_json(self.value(Call::Function(call))?, false);
+        Ok(get(entry, "get_return")
+            .map_or(value.is_true(), |path| find(&value, &path, ":").is_some_and(|part| part.is_true())))
+    }
+}
