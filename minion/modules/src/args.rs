@@ -121,6 +121,76 @@ impl Args {
         self.get(name).map_or(&[], |value| value.as_array().map_or(std::slice::from_ref(value), Vec::as_slice))
     }
 
+    /// The value of `name`, unless it is false or empty, which is how trees switch an option off. The number 0 counts as a value.
+    pub fn filled(&self, name: &str) -> Option<&Value> {
+        self.get(name).filter(|value| match value {
+            Value::Null | Value::Bool(false) => false,
+            Value::Bool(true) | Value::Number(_) => true,
+            Value::String(text) => !text.is_empty(),
+            Value::Array(items) => !items.is_empty(),
+            Value::Object(map) => !map.is_empty(),
+        })
+    }
+
+    /// The same as a text.
+    pub fn filled_text(&self, name: &str) -> Result<Option<String>, ArgumentError> {
+        self.filled(name).map_or(Ok(None), |_| self.text(name))
+    }
+
+    /// Whether the call names this parameter, even with `null`.
+    pub fn is_named(&self, name: &str) -> bool {
+        self.named.contains_key(name)
+    }
+
+    /// A mapping, or a list of mappings as one.
+    pub fn mapping(&self, name: &str) -> Result<Map, ArgumentError> {
+        let maps =
+            self.filled(name).map_or(Some(Vec::new()), |_| self.list(name).iter().map(Value::as_object).collect());
+        let maps = maps.ok_or_else(|| ArgumentError(format!("{name} must be formed as a dict")))?;
+        Ok(maps.into_iter().cloned().flatten().collect())
+    }
+
+    /// A line of options, split as a shell would.
+    pub fn words(&self, name: &str) -> Result<Vec<String>, ArgumentError> {
+        shlex::split(&self.texts(name)?.join(" "))
+            .ok_or_else(|| ArgumentError(format!("{name} has a quote that is not closed")))
+    }
+
+    /// One of a few words, in any case.
+    pub fn choice(&self, name: &str, words: &[&'static str]) -> Result<Option<&'static str>, ArgumentError> {
+        let Some(given) = self.filled_text(name)? else { return Ok(None) };
+        let word = words.iter().copied().find(|word| word.eq_ignore_ascii_case(&given));
+        word.map(Some)
+            .ok_or_else(|| ArgumentError(format!("{name} {given:?} is not supported: use {}", words.join(" or "))))
+    }
+
+    /// Which of some arguments that exclude each other is [filled](Self::filled).
+    pub fn at_most_one(&self, names: &[&'static str]) -> Result<Option<&'static str>, ArgumentError> {
+        let mut given = names.iter().copied().filter(|name| self.filled(name).is_some());
+        match (given.next(), given.next()) {
+            (Some(one), Some(other)) => {
+                Err(ArgumentError(format!("{one} and {other} exclude each other: leave one out")))
+            }
+            (one, _) => Ok(one),
+        }
+    }
+
+    /// Refuses an argument that `**kwargs` would swallow.
+    pub fn refuse(&self, name: &str, remedy: &str) -> Result<(), ArgumentError> {
+        self.keywords.get(name).map_or(Ok(()), |_| Err(ArgumentError(format!("{name} is not allowed here: {remedy}"))))
+    }
+
+    /// The same arguments with another value for `name`, for a function that hands work to another.
+    pub fn with(mut self, name: &str, value: impl Into<Value>) -> Self {
+        self.named.insert(name.into(), value.into());
+        self
+    }
+
+    /// The same, unless `name` has a value.
+    pub fn or(self, name: &str, value: impl Into<Value>) -> Self {
+        if self.get(name).is_some() { self } else { self.with(name, value) }
+    }
+
     /// What the caller added under a name that starts with `__`, such as `__id__`.
     pub fn plumbing(&self, name: &str) -> Option<&Value> {
         self.plumbing.get(name)
@@ -188,6 +258,18 @@ impl Args {
     pub fn keywords(&self) -> &Map {
         &self.keywords
     }
+}
+
+/// Refuses all options for a program but `-LETTERS`, `--name` and `--name=value`. Many programs have an option that runs a command,
+/// and the right to call one function must not be the right to run anything.
+pub(crate) fn check_options(options: &[String], letters: &str, names: &[&str]) -> Result<(), ArgumentError> {
+    let is_known = |option: &str| match option.strip_prefix("--") {
+        Some(long) => names.contains(&long.split('=').next().unwrap_or(long)),
+        None => option.strip_prefix('-').is_some_and(|short| short.chars().all(|letter| letters.contains(letter))),
+    };
+    let Some(option) = options.iter().find(|option| !is_known(option)) else { return Ok(()) };
+    let names: String = names.iter().flat_map(|name| [" --", name]).collect();
+    Err(ArgumentError(format!("the option {option:?} is not among -{letters}{names}: use cmd.run for others")))
 }
 
 #[cfg(test)]

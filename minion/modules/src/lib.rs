@@ -12,14 +12,18 @@
 
 pub mod args;
 mod cmd;
+mod file;
 mod grains;
 mod host;
 pub mod interfaces;
 mod mine;
+mod module;
 mod network;
 mod process;
+mod python;
 pub mod remains;
 mod saltutil;
+mod source;
 mod state;
 mod status;
 mod sys;
@@ -27,6 +31,7 @@ mod test;
 
 pub use args::{Args, ArgumentError};
 pub use host::{Fetched, Host, HostMut, NoTree, Stopper, Template, Tree, TreeEntry};
+pub use module::module_run_calls;
 pub use process::{Program, Ran};
 pub use saltern_wire::function::Invocation;
 pub use saltern_wire::parameters;
@@ -175,6 +180,8 @@ impl Function {
 /// All functions by module.
 pub const FUNCTIONS: &[&[Function]] = &[
     cmd::FUNCTIONS,
+    file::FUNCTIONS,
+    file::QUERIES,
     grains::FUNCTIONS,
     mine::FUNCTIONS,
     network::FUNCTIONS,
@@ -185,7 +192,7 @@ pub const FUNCTIONS: &[&[Function]] = &[
 ];
 
 /// All state functions by module.
-pub const STATES: &[&[State]] = &[];
+pub const STATES: &[&[State]] = &[cmd::STATES, file::STATES, module::STATES, test::STATES];
 
 /// All state functions.
 pub fn all_states() -> impl Iterator<Item = &'static State> {

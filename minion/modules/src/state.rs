@@ -51,6 +51,7 @@ pub struct Change {
     /// What `test=True` reports.
     pub foretold: Report,
     act: Box<Act>,
+    trial: Option<Box<Act>>,
 }
 
 type Act = dyn FnOnce(&HostMut) -> Result<Report, Failure>;
@@ -66,6 +67,10 @@ pub struct Report {
     pub comment: String,
     /// Whether the look could not know what acting would change.
     pub may_run: bool,
+    /// Whether `watch` and `onchanges` pass over its changes.
+    pub skip_req: bool,
+    /// What the author of the state should know.
+    pub warnings: Vec<String>,
 }
 
 impl State {
@@ -96,7 +101,7 @@ impl State {
 
     fn run_look(&self, look: Look, host: &HostMut, arguments: &Map, test: bool) -> Report {
         let report = self.bind(arguments).and_then(|args| {
-            let report = look(host, &args).and_then(|found| if test { Ok(found.foretell()) } else { found.act(host) });
+            let report = look(host, &args).and_then(|found| if test { found.test(host) } else { found.act(host) });
             report.map_err(|failure| self.explain(&failure))
         });
         report.unwrap_or_else(|message| Report::unchanged(message).failed())
@@ -123,7 +128,19 @@ impl Found {
         Ok(Self::Unknown(Change::new(Report { result: None, may_run: true, ..foretold }, act)))
     }
 
-    /// What `test=True` reports.
+    /// Something is not there that an earlier state may still bring: `test=True` says so, and a real run fails.
+    pub fn lacking(complaint: String) -> Looked {
+        let comment = format!("{complaint}. This state will fail unless an earlier one provides it");
+        Self::differs(Report::new(comment, json!({"pending": complaint})), |_| Err(Failure::Failed(complaint)))
+    }
+
+    fn test(self, host: &HostMut) -> Result<Report, Failure> {
+        let Self::Unknown(Change { trial: Some(trial), .. }) = self else { return Ok(self.foretell()) };
+        let report = trial(host)?;
+        Ok(Report { result: report.result.filter(|good| !good || report.changes == json!({})), ..report })
+    }
+
+    /// What the look expects.
     pub fn foretell(self) -> Report {
         match self {
             Self::AsWanted(comment) => Report::unchanged(comment),
@@ -143,14 +160,26 @@ impl Found {
 impl Change {
     /// A change of which `test=True` reports exactly `foretold`.
     pub fn new(foretold: Report, act: impl FnOnce(&HostMut) -> Result<Report, Failure> + 'static) -> Self {
-        Self { foretold, act: Box::new(act) }
+        Self { foretold, act: Box::new(act), trial: None }
+    }
+
+    /// Lets `test=True` run `trial`: a command of which the tree promises that it only tells what would change.
+    pub(crate) fn with_trial(self, trial: impl FnOnce(&HostMut) -> Result<Report, Failure> + 'static) -> Self {
+        Self { trial: Some(Box::new(trial)), ..self }
     }
 }
 
 impl Report {
     /// A success with a mapping of changes.
     pub fn new(comment: impl Into<String>, changes: impl Into<Value>) -> Self {
-        Self { result: Some(true), changes: changes.into(), comment: comment.into(), may_run: false }
+        Self {
+            result: Some(true),
+            changes: changes.into(),
+            comment: comment.into(),
+            may_run: false,
+            skip_req: false,
+            warnings: Vec::new(),
+        }
     }
 
     /// A success without changes.

@@ -3,18 +3,26 @@
 //! **Invariants.** The command's exit code is the return's retcode; one that was killed by a signal has the signal's number,
 //! negative, as in Salt.
 
+mod script;
+mod states;
+
+pub(super) use states::STATES;
+
 use crate::process::{self, Program, Ran};
-use crate::{Args, ArgumentError, Body, Context, Function, Outcomes, Returned};
+use crate::{Args, ArgumentError, Body, Context, Failure, Function, HostMut, Outcomes, Returned};
 use futures::FutureExt;
 use saltern_wire::Value;
 use serde_json::json;
 
 pub(super) const FUNCTIONS: &[Function] = &[
+    Function::reads("cmd.has_exec", "Returns whether the host has a program of this name.", |host, args| {
+        Ok(json!(host.which(&args.required_text("cmd")?).is_some()).into())
+    }),
     Function {
         name: "cmd.retcode",
         doc: "Runs a command as cmd.run does and returns its exit code.",
         pure: false,
-        body: Body::Later(|context, args| retcode(context, args).boxed()),
+        body: Body::Later(|context, args| part(context, args, "retcode").boxed()),
     },
     Function {
         name: "cmd.run",
@@ -36,11 +44,31 @@ pub(super) const FUNCTIONS: &[Function] = &[
         body: Body::Later(|context, args| run_bg(context, args).boxed()),
     },
     Function {
+        name: "cmd.run_stderr",
+        doc: "Runs a command as cmd.run does and returns its errors.",
+        pure: false,
+        body: Body::Later(|context, args| part(context, args, "stderr").boxed()),
+    },
+    Function {
+        name: "cmd.run_stdout",
+        doc: "Runs a command as cmd.run does and returns what it wrote, without its errors.",
+        pure: false,
+        body: Body::Later(|context, args| part(context, args, "stdout").boxed()),
+    },
+    Function::writes(
+        "cmd.script",
+        "Fetches a script, runs it, and returns pid, retcode, stdout and stderr.",
+        run_script,
+    ),
+    Function {
         name: "cmd.shell",
         doc: "The same as cmd.run.",
         pure: false,
         body: Body::Later(|context, args| run(context, args).boxed()),
     },
+    Function::reads("cmd.which", "Returns the path of a program, or None.", |host, args| {
+        Ok(json!(host.which(&args.required_text("cmd")?)).into())
+    }),
 ];
 
 /// The words to execute: a shell with the text, or the words themselves.
@@ -96,6 +124,37 @@ fn returned(args: &Args, ran: &Ran, value: Value) -> Outcomes {
     Ok(Returned { value, retcode: if is_ignored { 0 } else { ran.retcode } })
 }
 
+/// Runs a program, and applies `success_*`, `ignore_timeout` and `hide_output` to how it ended.
+fn run_judged(host: &HostMut, args: &Args, program: &Program) -> Result<Ran, Failure> {
+    let (codes, out, err) =
+        (args.texts("success_retcodes")?, args.texts("success_stdout")?, args.texts("success_stderr")?);
+    let (ignores_timeout, is_hidden) = (args.flag("ignore_timeout", false)?, args.flag("hide_output", false)?);
+    let mut ran = host.change(|| host.wait(process::run(&host.context, program)))?;
+    let says = |output: &str, texts: &[String]| texts.iter().any(|text| output.contains(text));
+    let is_excused = codes.contains(&ran.retcode.to_string()) || says(&ran.stdout, &out) || says(&ran.stderr, &err);
+    let is_excused = if ran.timed_out { ignores_timeout } else { is_excused };
+    if is_excused {
+        ran.retcode = 0;
+    }
+    for output in [&mut ran.stdout, &mut ran.stderr] {
+        output.truncate(if is_hidden { 0 } else { output.trim_end().len() });
+    }
+    Ok(ran)
+}
+
+fn run_script(host: &HostMut, args: &Args) -> Outcomes {
+    let shell = args.text("shell")?.unwrap_or_else(|| "/bin/sh".into());
+    let program = host.with_login(program(&host.context, args, vec![shell, "-c".into()])?);
+    let (line, words) = if args.flag("python_shell", false)? {
+        (args.text("args")?.unwrap_or_default(), Vec::new())
+    } else {
+        (String::new(), script::arguments(args)?)
+    };
+    let file = script::write(host, &program, &script::content(host, args)?)?;
+    let ran = run_judged(host, args, &script::command(program, &file, &line, words))?;
+    returned(args, &ran, ran.to_value())
+}
+
 async fn run(context: Context, args: Args) -> Outcomes {
     let program = Program { merges_output: true, ..program(&context, &args, words(&args)?)? };
     let ran = process::run(&context, &program).await?;
@@ -107,9 +166,9 @@ async fn run_all(context: Context, args: Args) -> Outcomes {
     returned(&args, &ran, ran.to_value())
 }
 
-async fn retcode(context: Context, args: Args) -> Outcomes {
+async fn part(context: Context, args: Args, key: &str) -> Outcomes {
     let all = run_all(context, args).await?;
-    Ok(Returned { value: all.value["retcode"].clone(), ..all })
+    Ok(Returned { value: all.value[key].clone(), ..all })
 }
 
 async fn run_bg(context: Context, args: Args) -> Outcomes {

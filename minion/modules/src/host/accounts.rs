@@ -35,6 +35,11 @@ impl Host {
         self.field("passwd", user, 5)
     }
 
+    /// The number of a user's own group.
+    pub fn primary_gid(&self, user: &str) -> Option<u32> {
+        self.field("passwd", user, 3)?.parse().ok()
+    }
+
     fn number(&self, database: &'static str, key: &str) -> Option<u32> {
         // To chown(2) the highest number means "leave it".
         key.parse().ok().or_else(|| self.field(database, key, 2)?.parse().ok()).filter(|number| *number != u32::MAX)

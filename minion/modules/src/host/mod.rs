@@ -16,7 +16,7 @@ pub use fetch::Fetched;
 pub(crate) use fetch::{Source, without_password};
 pub(crate) use read::cannot;
 pub use tree::{NoTree, Template, Tree, TreeEntry};
-pub(crate) use write::Permissions;
+pub(crate) use write::{CACHE_FOLDER, Permissions};
 
 use crate::process::{self, Program, Ran};
 use crate::{Context, Failure};
@@ -83,10 +83,7 @@ impl Host {
 
     /// Runs a program that changes nothing. An exit code other than 0 is no error: see [`Ran::checked`].
     pub fn query(&self, program: &Program) -> Result<Ran, Failure> {
-        let (runas, umask) = self.login.borrow().clone();
-        let program = program.clone();
-        let program = Program { runas: program.runas.or(runas), umask: program.umask.or(umask), ..program };
-        self.wait(process::run(&self.context, &program))
+        self.wait(process::run(&self.context, &self.with_login(program.clone())))
     }
 
     /// Waits, unless the run is stopped.
@@ -115,6 +112,12 @@ impl Host {
     /// Whether a [`Stopper`] was dropped.
     pub fn is_stopped(&self) -> bool {
         self.stopped.is_cancelled()
+    }
+
+    /// `program` with the state's `runas` and `umask`, unless it has its own.
+    pub(crate) fn with_login(&self, program: Program) -> Program {
+        let (runas, umask) = self.login.borrow().clone();
+        Program { runas: program.runas.or(runas), umask: program.umask.or(umask), ..program }
     }
 
     /// The bits that new files and folders lack.

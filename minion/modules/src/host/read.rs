@@ -4,6 +4,7 @@ use super::Host;
 use crate::Failure;
 use crate::process::PATH;
 use rustix::fs::{Mode, OFlags};
+use saltern_wire::target::Glob;
 use std::fmt::Display;
 use std::fs::{self, File, Metadata};
 use std::io::{self, ErrorKind, Read};
@@ -76,6 +77,11 @@ impl Host {
         present(open()).map_err(cannot("read", path))
     }
 
+    /// The same for a file that has to be there.
+    pub fn open_existing(&self, path: impl AsRef<Path>) -> Result<File, Failure> {
+        self.open(&path)?.ok_or("there is no such file").map_err(cannot("read", path))
+    }
+
     /// The content of a file.
     pub fn read(&self, path: impl AsRef<Path>) -> Result<Option<Vec<u8>>, Failure> {
         self.open(&path)?.map(whole).transpose().map_err(cannot("read", path))
@@ -109,6 +115,23 @@ impl Host {
         }
         found.sort_by(|a, b| a.0.cmp(&b.0));
         Ok(found)
+    }
+
+    /// The existing paths that a pattern of the shell matches, sorted.
+    pub fn glob(&self, pattern: &str) -> Result<Vec<PathBuf>, Failure> {
+        let mut paths = Vec::from_iter((!pattern.is_empty()).then(|| PathBuf::from("/")));
+        for part in pattern.split('/').filter(|part| !part.is_empty()) {
+            if !part.contains(['*', '?', '[']) {
+                paths.iter_mut().for_each(|path| path.push(part));
+                continue;
+            }
+            let glob = Glob::new(part);
+            let fits = |name: &str| glob.matches(name) && (part.starts_with('.') || !name.starts_with('.'));
+            paths = paths.iter().map(|folder| self.children(folder)).collect::<Result<Vec<_>, _>>()?.concat();
+            paths.retain(|path| fits(&path.file_name().unwrap_or_default().to_string_lossy()));
+        }
+        paths.retain(|path| self.path(path).symlink_metadata().is_ok());
+        Ok(paths)
     }
 
     /// The path of the program that this name would run.
@@ -154,7 +177,7 @@ pub(super) fn whole(file: File) -> io::Result<Vec<u8>> {
     Ok(bytes)
 }
 
-fn present<T>(result: io::Result<T>) -> io::Result<Option<T>> {
+pub(super) fn present<T>(result: io::Result<T>) -> io::Result<Option<T>> {
     match result {
         Err(error) if matches!(error.kind(), ErrorKind::NotFound | ErrorKind::NotADirectory) => Ok(None),
         other => other.map(Some),

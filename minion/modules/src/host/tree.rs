@@ -73,6 +73,12 @@ impl Tree for NoTree {
 }
 
 impl dyn Tree {
+    /// A value of the pillar; `null` if it has none.
+    pub fn pillar(&self, key: &str, delimiter: &str) -> Result<Value, Failure> {
+        let keywords = [("default".into(), Value::Null), ("delimiter".into(), delimiter.into())];
+        self.ask("pillar.get", vec![key.into()], Map::from_iter(keywords))
+    }
+
     /// The value of one of the caller's functions.
     pub fn ask(&self, function: &str, arguments: Vec<Value>, keywords: Map) -> Result<Value, Failure> {
         let call = Invocation { function: function.into(), arguments, keywords };

@@ -6,6 +6,7 @@
 //! **Caveat.** A file that cannot be replaced, because it is a mount point (`/etc/hosts` in a container) or the kernel's, is
 //! written in place.
 
+use super::read::present;
 use super::{HostMut, cannot};
 use crate::Failure;
 use rustix::fs::{AtFlags, Gid, Mode, OFlags, Uid, XattrFlags};
@@ -16,6 +17,9 @@ use std::os::unix::ffi::OsStrExt;
 use std::os::unix::fs::{DirBuilderExt, MetadataExt, OpenOptionsExt, PermissionsExt};
 use std::path::{Path, PathBuf};
 use tempfile::TempPath;
+
+/// Where states keep backups of files, and what they know of archives.
+pub(crate) const CACHE_FOLDER: &str = "/var/cache/saltern-minion";
 
 /// Bytes of an extended attribute, and of the list of their names, in Linux.
 const XATTR_BYTES_MAX: usize = 64 * 1024;
@@ -44,8 +48,24 @@ impl Permissions {
         Self { uid: self.uid.or(other.uid), gid: self.gid.or(other.gid), mode: self.mode.or(other.mode) }
     }
 
+    /// The minion's user and group.
+    pub(crate) fn own() -> Self {
+        Self {
+            uid: Some(rustix::process::geteuid().as_raw()),
+            gid: Some(rustix::process::getegid().as_raw()),
+            mode: None,
+        }
+    }
+
+    /// These for the successor or copy of a file that had `old`. As with chown(2), set-id bits do not pass to another owner.
+    pub(crate) fn over(self, old: Self) -> Self {
+        let new = self.or(old);
+        let lost = if (new.uid, new.gid) == (old.uid, old.gid) { Mode::empty() } else { Mode::SUID | Mode::SGID };
+        self.or(Self { mode: old.mode.map(|mode| mode & !lost.bits()), ..old })
+    }
+
     /// The owner comes first, because a change of owner takes the set-id bits away.
-    pub(super) fn apply(self, file: &File) -> io::Result<()> {
+    pub(crate) fn apply(self, file: &File) -> io::Result<()> {
         let found = file.metadata()?;
         let uid = self.uid.filter(|uid| *uid != found.uid()).map(Uid::from_raw);
         let gid = self.gid.filter(|gid| *gid != found.gid()).map(Gid::from_raw);
@@ -105,13 +125,8 @@ impl HostMut {
         if old.as_ref().is_some_and(|old| !old.is_file()) {
             return Err(cannot("write", path)("it is no regular file"));
         }
-        let mut kept = old.as_ref().map_or(Permissions::mode(0o666 & !self.umask()), Permissions::of);
-        let wanted = permissions.or(kept);
-        if (wanted.uid, wanted.gid) != (kept.uid, kept.gid) {
-            // As with chown(2): a program must not come to run as its new owner.
-            kept.mode = kept.mode.map(|mode| mode & !(Mode::SUID | Mode::SGID).bits());
-        }
-        let permissions = permissions.or(kept);
+        let permissions =
+            permissions.over(old.as_ref().map_or(Permissions::mode(0o666 & !self.umask()), Permissions::of));
         self.at("write", path, |real| {
             if real.starts_with("/proc") || real.starts_with("/sys") {
                 return overwrite(&real, content, Permissions::default());
@@ -147,6 +162,52 @@ impl HostMut {
     /// Sets owner and mode of what is at `path`. A link gets the owner itself, and has no mode.
     pub(crate) fn set_permissions(&self, path: &Path, permissions: Permissions) -> Result<(), Failure> {
         self.at("set owner and mode of", path, |real| permissions.apply(&name_only(&real)?))
+    }
+
+    /// The same for a path that a walk through `folder` found.
+    pub(crate) fn set_permissions_below(
+        &self,
+        folder: &Path,
+        path: &Path,
+        permissions: Permissions,
+    ) -> Result<(), Failure> {
+        self.below("set owner and mode of", folder, path, |real| permissions.apply(&name_only(&real)?))
+    }
+
+    /// Removes what a walk through `folder` found.
+    pub(crate) fn remove_below(&self, folder: &Path, path: &Path) -> Result<(), Failure> {
+        self.below("remove", folder, path, |real| {
+            if real.symlink_metadata()?.is_dir() { fs::remove_dir_all(real) } else { fs::remove_file(real) }
+        })
+    }
+
+    /// Makes a folder within [`CACHE_FOLDER`] that only the minion can enter.
+    pub(crate) fn create_cache_folder(&self, folder: &Path) -> Result<(), Failure> {
+        self.create_folders(CACHE_FOLDER)?;
+        self.create_folders_with(folder, Permissions::mode(0o700))
+    }
+
+    /// Does `work` on `path`, reached from `folder` without following a link. The folder's owner may have put one on the way since
+    /// the walk, to steer root to `/etc`. What is no longer there is passed over.
+    fn below(
+        &self,
+        verb: &str,
+        folder: &Path,
+        path: &Path,
+        work: impl FnOnce(PathBuf) -> io::Result<()>,
+    ) -> Result<(), Failure> {
+        let reach = |real| {
+            let way = path.strip_prefix(folder).map_err(io::Error::other)?;
+            let Some((between, name)) = way.parent().zip(way.file_name()) else { return work(real) };
+            let flags = OFlags::PATH | OFlags::DIRECTORY | OFlags::CLOEXEC;
+            let mut parent = rustix::fs::open(self.followed(folder), flags, Mode::empty())?;
+            for part in between {
+                parent = rustix::fs::openat(&parent, part, flags | OFlags::NOFOLLOW, Mode::empty())?;
+            }
+            let pinned = PathBuf::from(format!("/proc/self/fd/{}", parent.as_raw_fd()));
+            if pinned.exists() { work(pinned.join(name)) } else { Err(io::Error::other("/proc is not mounted")) }
+        };
+        self.at(verb, path, |real| present(reach(real)).map(drop))
     }
 
     /// Does `work` with the place of `path` on this machine. A failure reads `Cannot VERB PATH`.

@@ -1,5 +1,6 @@
 //! The parameters of every function, in Salt's names and order. Masters split words by this table and minions bind arguments by it.
 
+mod files;
 pub mod notation;
 
 use std::fmt;
@@ -23,12 +24,14 @@ const COMMAND: &[Parameter] = &[
     text("umask").or("'022'"),
     value("timeout").or("None"),
     value("ignore_retcode").or("False"),
+    // Trees set it to keep output out of the log, where Saltern never writes it.
+    text("output_loglevel").or("'debug'"),
 ];
 
 /// Functions with their parameters, by name.
 type Table = &'static [(&'static str, &'static [Parameter])];
 
-const TABLES: &[Table] = &[CORE];
+const TABLES: &[Table] = &[CORE, files::TABLE];
 
 const CORE: Table = &[
     ("cmd.retcode", COMMAND),
@@ -70,6 +73,7 @@ const CORE: Table = &[
     ("test.false", &[]),
     ("test.ping", &[]),
     ("test.sleep", &[value("length")]),
+    ("test.true", &[]),
     ("test.version", &[]),
     ("test.versions_report", &[]),
 ];

@@ -1,5 +1,9 @@
 //! `test.*`: whether a minion answers, and what it makes of its arguments.
 
+mod states;
+
+pub(super) use states::STATES;
+
 use super::{Args, Body, Context, Failure, Function, Outcomes, Returned};
 use futures::FutureExt;
 use futures::future::BoxFuture;
@@ -32,6 +36,7 @@ pub(super) const FUNCTIONS: &[Function] = &[
         pure: false,
         body: Body::Later(sleep),
     },
+    Function { name: "test.true", doc: "Returns True.", pure: true, body: Body::Now(ping) },
     Function {
         name: "test.version",
         doc: "Returns the version of the minion's program.",

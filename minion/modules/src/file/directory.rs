@@ -1,0 +1,155 @@
+//! `file.directory`: a folder, the owners and modes of what is in it, and nothing in it that no state asked for.
+
+use super::{Ownership, absolute, clean, ensure_parent, ownership, paths, recurse};
+use crate::{Args, ArgumentError, Failure, Found, Host, HostMut, Looked, Report, python};
+use saltern_wire::{Map, Value};
+use serde_json::json;
+use std::path::{Path, PathBuf};
+
+const RECURSE_WORDS: [&str; 6] = ["user", "group", "mode", "ignore_files", "ignore_dirs", "silent"];
+
+/// What the folder and its content should be like.
+struct Wanted {
+    own: Ownership,
+    /// `None` where `recurse` leaves them out.
+    files: Option<Ownership>,
+    folders: Option<Ownership>,
+    is_silent: bool,
+}
+
+/// One path whose owner or mode differs.
+struct Mend {
+    path: PathBuf,
+    /// Where its link leads, if that is followed.
+    behind: Option<PathBuf>,
+    ownership: Ownership,
+    changes: Map,
+}
+
+impl Wanted {
+    fn read(args: &Args) -> Result<Self, ArgumentError> {
+        let own =
+            Ownership::read(args)?.with_mode(ownership::mode(args, "dir_mode")?.or(ownership::mode(args, "mode")?));
+        let words = args.filled("recurse").map_or(Ok(Vec::new()), |_| args.texts("recurse"))?;
+        if let Some(word) = words.iter().find(|word| !RECURSE_WORDS.contains(&word.as_str())) {
+            return Err(ArgumentError(format!(
+                "recurse does not know {word:?}: list some of {}",
+                RECURSE_WORDS.join(", ")
+            )));
+        }
+        let has = |word: &str| words.iter().any(|it| it == word);
+        let below = |ignore: &str, mode: Option<u32>| {
+            (!words.is_empty() && !has(ignore)).then(|| Ownership {
+                user: own.user.clone().filter(|_| has("user")),
+                group: own.group.clone().filter(|_| has("group")),
+                mode: mode.filter(|_| has("mode")),
+            })
+        };
+        let files = below("ignore_files", ownership::mode(args, "file_mode")?.or(own.mode));
+        Ok(Self { files, folders: below("ignore_dirs", own.mode), is_silent: has("silent"), own })
+    }
+
+    fn mends(&self, host: &Host, args: &Args, folder: &Path) -> Result<Vec<Mend>, Failure> {
+        let depth = args.integer::<usize>("max_depth")?.map_or(usize::MAX, |depth| depth.saturating_add(1));
+        let mut all = host.walk(folder, if self.files.is_some() || self.folders.is_some() { depth } else { 0 })?;
+        if !args.flag("children_only", false)? {
+            all.extend(host.symlink_metadata(folder)?.map(|found| (folder.to_owned(), found)));
+        }
+        let (follows, mut mends) = (args.flag("follow_symlinks", false)?, Vec::new());
+        for (path, found) in all {
+            let is_folder = found.is_dir() || found.is_symlink() && host.is_folder(&path);
+            // At `max_depth` files count, and folders do not.
+            let is_deepest = path.components().count() - folder.components().count() == depth;
+            let ownership = match is_folder {
+                true if path == folder => Some(&self.own),
+                true => self.folders.as_ref().filter(|_| !is_deepest),
+                false => self.files.as_ref(),
+            };
+            let behind = (follows && found.is_symlink()).then(|| host.resolve(&path));
+            let found = if behind.is_some() { host.metadata(&path)? } else { Some(found) };
+            let Some((ownership, found)) = ownership.zip(found) else { continue };
+            let changes = ownership.changes(host, &found);
+            if !changes.is_empty() {
+                mends.push(Mend { path, behind, ownership: ownership.clone(), changes });
+            }
+        }
+        Ok(mends)
+    }
+}
+
+pub(super) fn look(host: &Host, args: &Args) -> Looked {
+    args.at_most_one(&["max_depth", "clean"])?;
+    let (name, wanted) = (absolute(host, args, "name")?, Wanted::read(args)?);
+    let link_will_do = args.flag("allow_symlink", true)? && !args.flag("force", false)?;
+    if !host.is_folder(&name) || !link_will_do && host.link(&name).is_some() {
+        return create(host, args.clone(), name, wanted.own);
+    }
+    let folder = PathBuf::from(&name);
+    let mends = wanted.mends(host, args, &folder)?;
+    let mut strays = Vec::new();
+    if args.flag("clean", false)? {
+        strays = clean::strays(host, args, &folder, recurse::required(host, args, &folder)?)?;
+    }
+    let mut changes: Map =
+        mends.iter().map(|mend| (mend.path.display().to_string(), mend.changes.clone().into())).collect();
+    changes.extend(strays.iter().map(|path| (path.display().to_string(), json!({"removed": "Removed due to clean"}))));
+    if changes.is_empty() {
+        return Found::as_wanted(format!("The directory {name} is in the correct state"));
+    }
+    let mut changes = if wanted.is_silent { json!({"recursion": "Changes silenced"}) } else { changes.into() };
+    Found::differs(foretold(changes.clone()), move |host| {
+        mend(host, &folder, &mends)?;
+        if strays.is_empty() {
+            return Ok(Report::new(format!("Directory {name} updated"), changes));
+        }
+        strays.iter().try_for_each(|path| host.remove_below(&folder, path))?;
+        changes["removed"] = strays.iter().map(|path| path.to_string_lossy()).collect();
+        Ok(Report::new(format!("Files cleaned from directory {name}"), changes))
+    })
+}
+
+fn mend(host: &HostMut, folder: &Path, mends: &[Mend]) -> Result<(), Failure> {
+    let permissions: Vec<_> = mends.iter().map(|mend| mend.ownership.permissions(host)).collect::<Result<_, _>>()?;
+    mends.iter().zip(permissions).try_for_each(|(mend, permissions)| match &mend.behind {
+        Some(behind) => host.set_permissions(behind, permissions),
+        None => host.set_permissions_below(folder, &mend.path, permissions),
+    })
+}
+
+fn create(host: &Host, args: Args, name: String, own: Ownership) -> Looked {
+    let mut changes = json!({&name: {"directory": "new"}});
+    let mut backup = None;
+    let in_the_way = host.symlink_metadata(&name)?.map(|_| if host.is_file(&name) { "File" } else { "Symlink" });
+    if let Some(kind) = in_the_way {
+        backup = paths::backup_place(host, &args, &name)?;
+        match &backup {
+            Some(backup) => changes["backup"] = backup.to_string_lossy().into(),
+            None if args.flag("force", false)? => changes["forced"] = format!("{kind} was forcibly replaced").into(),
+            None => {
+                return Err(Failure::Failed(format!(
+                    "Specified location {name} exists and is a {}: set force or backupname",
+                    kind.to_lowercase()
+                )));
+            }
+        }
+    }
+    Found::differs(foretold(changes.clone()), move |host| {
+        let (path, permissions) = (Path::new(&name), own.permissions(host)?);
+        match backup {
+            Some(backup) => paths::move_over(host, &args, path, &backup)?,
+            None if in_the_way.is_some() => host.remove(path)?,
+            None => ensure_parent(host, &args, path, &own, &format!("No directory to create {name} in"))?,
+        }
+        host.create_folders_with(path, permissions)?;
+        Ok(Report::new("", changes))
+    })
+}
+
+fn foretold(changes: Value) -> Report {
+    let mut comment = String::from("The following files will be changed:\n");
+    for (path, changes) in changes.as_object().into_iter().flatten() {
+        let changes = changes.as_object().into_iter().flatten();
+        comment.extend(changes.map(|(key, value)| format!("{path}: {key} - {}\n", python::text(value))));
+    }
+    Report::new(comment, changes)
+}

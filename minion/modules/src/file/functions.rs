@@ -1,0 +1,178 @@
+//! The functions of `file` that change something. Where a state does the same, they are that state's look and act.
+
+use super::queries::{self, answer, not_found};
+use super::{Ownership, TextFile, absolute, block, lines, ownership, paths, replace, symlink};
+use crate::host::{Permissions, cannot};
+use crate::{Args, Failure, Function, HostMut, Look, Outcomes};
+use saltern_wire::Value;
+use serde_json::json;
+use std::fs::{self, File};
+use std::io::Write;
+use std::os::unix::fs::FileExt;
+use std::path::{Path, PathBuf};
+
+pub(crate) const FUNCTIONS: &[Function] = &[
+    Function::writes("file.append", "Adds lines at the end of a file.", append),
+    Function::writes(
+        "file.blockreplace",
+        "Replaces the text between two markers and returns the difference.",
+        |host, args| edit(host, &args.clone().or("append_newline", false), block::look),
+    ),
+    Function::writes("file.chgrp", "Sets the group of a file.", |host, args| chown(host, args, true)),
+    Function::writes("file.chown", "Sets the owner and group of a file.", |host, args| chown(host, args, true)),
+    Function::writes("file.comment", "Turns the lines that match into comments.", |host, args| {
+        edit(host, args, lines::comment)
+    }),
+    Function::writes("file.copy", "Copies a file, or with recurse=True a folder, with owners and modes.", copy),
+    Function::writes("file.lchown", "Sets the owner and group of a link itself.", |host, args| {
+        chown(host, args, false)
+    }),
+    Function::writes("file.link", "Makes a hard link.", |host, args| {
+        let source = host.path(absolute(host, args, "src")?);
+        host.at("make the link", absolute(host, args, "path")?.as_ref(), |real| fs::hard_link(source, real))?;
+        answer(true)
+    }),
+    Function::writes("file.makedirs", "Makes the folders of a path up to its last slash.", |host, args| {
+        let path = PathBuf::from(absolute(host, args, "path")?);
+        let is_folder = args.required_text("path")?.ends_with('/');
+        mkdir(host, args, path.parent().filter(|_| !is_folder).unwrap_or(&path)).and(answer(Value::Null))
+    }),
+    Function::writes("file.mkdir", "Makes a folder and those above it.", |host, args| {
+        mkdir(host, args, absolute(host, args, "dir_path")?.as_ref())
+    }),
+    Function::writes("file.move", "Moves a file or folder, also to another file system.", move_path),
+    Function::writes("file.prepend", "Adds lines at the beginning of a file.", |host, args| {
+        let (path, (text, count)) = (absolute(host, args, "path")?, given_lines(args)?);
+        let file = TextFile::read_or_empty(host, args, &path)?;
+        file.write(host, &(text + &file.text))?;
+        answer(format!("Prepended {count} lines to \"{path}\""))
+    }),
+    Function::writes(
+        "file.remove",
+        "Removes a file or a whole folder, and returns whether it was there.",
+        |host, args| {
+            let path = absolute(host, args, "path")?;
+            let found = host.symlink_metadata(&path)?;
+            host.remove(path).and(answer(found.is_some()))
+        },
+    ),
+    Function::writes("file.rename", "Renames a file or folder.", |host, args| {
+        let to = host.path(absolute(host, args, "dst")?);
+        host.at("rename", absolute(host, args, "src")?.as_ref(), |real| fs::rename(real, to)).and(answer(true))
+    }),
+    Function::writes(
+        "file.replace",
+        "Replaces what a regular expression matches and returns the difference.",
+        |host, args| {
+            if args.flag("search_only", false)? { queries::search(host, args) } else { edit(host, args, replace::look) }
+        },
+    ),
+    Function::writes("file.rmdir", "Removes an empty folder.", |host, args| {
+        host.at("remove", absolute(host, args, "path")?.as_ref(), fs::remove_dir).and(answer(true))
+    }),
+    Function::writes("file.set_mode", "Sets the mode of a file.", |host, args| {
+        let mode = ownership::mode(args, "mode")?;
+        host.set_permissions(
+            &host.resolve(absolute(host, args, "path")?),
+            Permissions { mode, ..Permissions::default() },
+        )?;
+        answer(mode.map(|mode| format!("{mode:04o}")))
+    }),
+    Function::writes("file.symlink", "Makes a symbolic link at path that leads to src.", link),
+    Function::writes("file.touch", "Sets the times of a file, and makes it if it is not there.", |host, args| {
+        paths::touch(host, args)?.act(host).and(answer(true))
+    }),
+    Function::writes("file.truncate", "Cuts a file to a length in bytes.", |host, args| {
+        let (path, length) = (host.resolve(absolute(host, args, "path")?), args.integer("length")?.unwrap_or(0));
+        host.at("truncate", &path, |real| File::options().write(true).open(real)?.set_len(length))
+            .and(answer(Value::Null))
+    }),
+    Function::writes("file.uncomment", "Takes the comment sign from the lines that match.", |host, args| {
+        edit(host, args, lines::uncomment)
+    }),
+    Function::writes("file.write", "Replaces the content of a file by lines.", |host, args| {
+        let (path, (text, count)) = (absolute(host, args, "path")?, given_lines(args)?);
+        host.replace(&host.resolve(&path), &mut text.as_bytes(), Permissions::default())?;
+        answer(format!("Wrote {count} lines to \"{path}\""))
+    }),
+];
+
+/// The further arguments, or the list `args`, as lines, and how many they are.
+fn given_lines(args: &Args) -> Result<(String, usize), Failure> {
+    if let Some(word) = args.keywords().keys().find(|key| *key != "args") {
+        args.refuse(word, "write a line with an equals sign as args='a=b'")?;
+    }
+    let lines = [args.rest_texts()?, args.texts("args")?].concat();
+    Ok((lines.iter().flat_map(|line| [line, "\n"]).collect(), lines.len()))
+}
+
+/// In place, so that a program that has the file open goes on writing to it.
+fn append(host: &HostMut, args: &Args) -> Outcomes {
+    let (path, (text, count)) = (absolute(host, args, "path")?, given_lines(args)?);
+    host.at("append to", &host.resolve(&path), |real| {
+        let (mut file, mut last) = (File::options().read(true).append(true).open(real)?, *b"\n");
+        file.read_at(&mut last, file.metadata()?.len().saturating_sub(1))?;
+        file.write_all(if last == *b"\n" { text } else { format!("\n{text}") }.as_bytes())
+    })?;
+    answer(format!("Wrote {count} lines to \"{path}\""))
+}
+
+fn edit(host: &HostMut, args: &Args, look: Look) -> Outcomes {
+    let path = absolute(host, args, "path")?;
+    if host.metadata(&path)?.is_none() {
+        return if args.flag("ignore_if_missing", false)? { answer(false) } else { Err(not_found(&path)) };
+    }
+    let found = look(host, &args.clone().with("name", path))?;
+    let report = if args.flag("dry_run", false)? { found.foretell() } else { found.act(host)? };
+    let diff = report.changes["diff"].as_str();
+    if args.flag("show_changes", true)? { answer(diff.unwrap_or_default()) } else { answer(diff.is_some()) }
+}
+
+fn chown(host: &HostMut, args: &Args, follows: bool) -> Outcomes {
+    let path = absolute(host, args, "path")?;
+    let path = if follows { host.resolve(path) } else { path.into() };
+    host.set_permissions(&path, Ownership::read(args)?.permissions(host)?).and(answer(Value::Null))
+}
+
+fn mkdir(host: &HostMut, args: &Args, path: &Path) -> Outcomes {
+    let owner = Ownership::read(args)?.with_mode(ownership::mode(args, "mode")?);
+    host.create_folders_with(path, owner.permissions(host)?).and(answer(true))
+}
+
+fn link(host: &HostMut, args: &Args) -> Outcomes {
+    let (path, target) = (absolute(host, args, "path")?, args.required_text("src")?);
+    let may_replace = args.flag("force", false)? || args.flag("atomic", false)?;
+    if !may_replace && host.link(&path).is_some_and(|has| has != Path::new(&target)) {
+        return Err(cannot("make the link", path)("another link is there; set force"));
+    }
+    let args = args.clone().with("name", path).with("target", target).with("inherit_user_and_group", true);
+    symlink::look(host, &args)?.act(host).and(answer(true))
+}
+
+fn copy(host: &HostMut, args: &Args) -> Outcomes {
+    let source = absolute(host, args, "src")?;
+    let (from, to) = (host.resolve(&source), host.resolve(absolute(host, args, "dst")?));
+    paths::check_apart(host, &from, &to)?;
+    if host.metadata(&from)?.ok_or_else(|| not_found(&source))?.is_dir() {
+        if !args.flag("recurse", false)? {
+            return Err(cannot("copy", source)("it is a folder; set recurse"));
+        }
+        if args.flag("remove_existing", false)? {
+            host.remove(&to)?;
+        }
+        host.create_folders(to.parent().unwrap_or(&to))?;
+    }
+    paths::copy_tree(host, &from, &to, Permissions::default()).and(answer(true))
+}
+
+fn move_path(host: &HostMut, args: &Args) -> Outcomes {
+    let (source, target) = (absolute(host, args, "src")?, absolute(host, args, "dst")?);
+    let (from, mut to) = (Path::new(&source), PathBuf::from(&target));
+    let is_into = host.is_folder(&to);
+    to.extend(from.file_name().filter(|_| is_into));
+    if (is_into || host.is_folder(from)) && host.symlink_metadata(&to)?.is_some() {
+        return Err(cannot("move to", to)("it exists; remove it first"));
+    }
+    paths::move_over(host, args, from, &to)?;
+    answer(json!({"result": true, "comment": format!("'{source}' moved to '{target}'")}))
+}

@@ -1,0 +1,203 @@
+//! `file.managed` and `file.serialize`: one file with its content, owner and mode.
+
+use super::content::Content;
+use super::{Ownership, absolute, attributes, diff, ensure_parent, ownership};
+use crate::host::{CACHE_FOLDER, Permissions, cannot};
+use crate::source::Origin;
+use crate::{Args, Failure, Found, Host, HostMut, Looked, Program, Report};
+use saltern_wire::{Map, Value};
+use serde_json::json;
+use std::fs::Metadata;
+use std::io;
+use std::path::{Path, PathBuf};
+
+/// A file that a state manages, as the look found it.
+struct Managed {
+    args: Args,
+    name: String,
+    /// Where the content goes: behind the link at `name`, if that is followed.
+    path: PathBuf,
+    found: Option<Metadata>,
+    ownership: Ownership,
+}
+
+pub(super) fn look(host: &Host, args: &Args) -> Looked {
+    args.at_most_one(&["source", "contents", "contents_pillar", "contents_grains"])?;
+    let has_source = args.filled("source").is_some();
+    let keeps_mode = has_source && args.text("mode")?.is_some_and(|mode| mode.eq_ignore_ascii_case("keep"));
+    let mut file = Managed::find(host, args, if keeps_mode { None } else { ownership::mode(args, "mode")? })?;
+    if let Some(comment) = file.left_out(host)? {
+        return Found::as_wanted(comment);
+    }
+    if host.is_file(&file.name) && !args.flag("replace", true)? {
+        return file.compare(host, None);
+    }
+    if !has_source {
+        return file.compare(host, Content::inline(host, args)?);
+    }
+    let origin = Origin::choose(host, args)?;
+    if let Some(complaint) = origin.lacking(host) {
+        return Found::lacking(complaint);
+    }
+    if origin.is_remote() {
+        let checksum = origin.checksum(host)?.filter(|_| args.filled("template").is_none());
+        let Some(old) = host.open(&file.path)? else {
+            // The look needs no download to know that a file is new.
+            return Found::differs(file.foretold(json!({"newfile": file.name})), move |host| {
+                let content = Content::of_source(host, &file.args, &origin, &file.name)?;
+                file.compare(host, Some(content))?.act(host)
+            });
+        };
+        if checksum.map_or(Ok(false), |checksum| checksum.matches(old)).map_err(cannot("read", &file.name))? {
+            return file.compare(host, None);
+        }
+    } else if keeps_mode {
+        let source = origin.fetch(host)?.path().metadata().map_err(cannot("look at", &origin.url))?;
+        file.ownership.mode = Permissions::of(&source).mode;
+    }
+    let content = Content::of_source(host, args, &origin, &file.name)?;
+    file.compare(host, Some(content))
+}
+
+pub(super) fn serialize(host: &Host, args: &Args) -> Looked {
+    let file = Managed::find(host, args, ownership::mode(args, "mode")?)?;
+    if let Some(comment) = file.left_out(host)? {
+        return Found::as_wanted(comment);
+    }
+    let content = Content::serialized(host, args, &file.name)?;
+    file.compare(host, content)
+}
+
+impl Managed {
+    fn find(host: &Host, args: &Args, mode: Option<u32>) -> Result<Self, Failure> {
+        let name = absolute(host, args, "name")?;
+        let is_followed = args.flag("follow_symlinks", true)? && host.link(&name).is_some();
+        let path = if is_followed { host.resolve(&name) } else { name.clone().into() };
+        let ownership = Ownership::read(args)?.with_mode(mode);
+        ownership.of_parents(args)?;
+        attributes::wanted_flags(args)?;
+        Ok(Self { args: args.clone(), found: host.symlink_metadata(&path)?, name, path, ownership })
+    }
+
+    /// The comment for a file that `create: False` leaves out.
+    fn left_out(&self, host: &Host) -> Result<Option<String>, Failure> {
+        let name = &self.name;
+        if !self.args.flag("create", true)? && !host.is_file(name) {
+            return Ok(Some(format!("File {name} is not present and is not set for creation")));
+        }
+        if host.is_folder(name) {
+            return Err(Failure::Failed(format!("Specified target {name} is a directory")));
+        }
+        Ok(None)
+    }
+
+    fn foretold(&self, changes: Value) -> Report {
+        let note = "Note: No changes made, actual changes may\nbe different due to other states.";
+        Report::new(format!("The file {} is set to be changed\n{note}", self.name), changes)
+    }
+
+    /// Without `content`, any content will do.
+    fn compare(self, host: &Host, content: Option<Content>) -> Looked {
+        let (name, args) = (&self.name, &self.args);
+        let Some(found) = &self.found else { return self.create(host, content) };
+        let (mut changes, mut is_ignored) = (Map::new(), false);
+        if content.is_some() && found.is_symlink() {
+            changes.insert("diff".into(), "Replace symbolic link with regular file".into());
+        } else if let Some(content) = &content
+            && let Some([old, new]) = content.differs_from(host.open_existing(&self.path)?, name)?
+        {
+            changes.insert("diff".into(), diff::shown(args, &old, &new)?.into());
+            is_ignored = diff::is_ignored(args, &old, &new)?;
+        }
+        changes.extend(self.ownership.changes(host, found));
+        changes.extend(attributes::changes(host, args, &self.path)?);
+        if changes.is_empty() {
+            let state = if content.is_some() {
+                "is in the correct state"
+            } else {
+                "exists with proper permissions. No changes made."
+            };
+            return Found::as_wanted(format!("File {name} {state}"));
+        }
+        let content = content.filter(|_| changes.contains_key("diff"));
+        let skip_req = is_ignored && changes.len() == 1;
+        let report = Report { skip_req, ..Report::new(format!("File {name} updated"), changes.clone()) };
+        Found::differs(Report { skip_req, ..self.foretold(changes.into()) }, move |host| {
+            self.act(host, content).map(|()| report)
+        })
+    }
+
+    fn create(self, host: &Host, content: Option<Content>) -> Looked {
+        let (name, args) = (&self.name, &self.args);
+        let (mut foretold, mut comment) = (json!({"newfile": name}), format!("File {name} updated"));
+        let mut changes = json!({"diff": "New file"});
+        match &content {
+            None => (changes, comment) = (json!({"new": format!("file {name} created")}), "Empty file".into()),
+            Some(content) if args.flag("new_file_diff", false)? => {
+                let [old, new] = content.differs_from(io::empty(), name)?.unwrap_or_default();
+                changes = json!({"diff": diff::shown(args, &old, &new)?});
+                foretold = changes.clone();
+            }
+            Some(_) => {}
+        }
+        // Salt reports how the file differs from the private one that it begins with.
+        let private = Permissions::own().or(Permissions::mode(0o600));
+        let mode = self.ownership.mode.or(args.filled("source").map(|_| 0o666 & !host.umask()));
+        for (key, value) in self.ownership.with_mode(mode).changes_from(host, private) {
+            changes[key] = value;
+        }
+        Found::differs(self.foretold(foretold), move |host| {
+            self.act(host, content.or(Some(Content::Bytes(Vec::new()))))?;
+            Ok(Report::new(comment, changes))
+        })
+    }
+
+    fn act(&self, host: &HostMut, content: Option<Content>) -> Result<(), Failure> {
+        let (args, path) = (&self.args, &self.path);
+        let permissions = self.ownership.permissions(host)?;
+        let Some(content) = content else {
+            return attributes::around(host, args, path, || host.set_permissions(path, permissions));
+        };
+        self.check(host, &content, permissions)?;
+        ensure_parent(host, args, path, &self.ownership.of_parents(args)?, "Parent directory not present")?;
+        self.back_up(host)?;
+        attributes::around(host, args, path, || host.replace(path, &mut content.open()?, permissions))
+    }
+
+    /// Runs `check_cmd` on a copy. The copy is its owner's alone: the folder of the real file may be what keeps it secret.
+    fn check(&self, host: &HostMut, content: &Content, permissions: Permissions) -> Result<(), Failure> {
+        for command in self.args.filled("check_cmd").map_or(Ok(Vec::new()), |_| self.args.texts("check_cmd"))? {
+            let folder = self.args.filled_text("tmp_dir")?.map_or_else(std::env::temp_dir, |folder| host.path(folder));
+            let (suffix, mut content) = (self.args.text("tmp_ext")?.unwrap_or_default(), content.open()?);
+            let copy = tempfile::NamedTempFile::with_suffix_in(suffix, &folder).and_then(|mut copy| {
+                io::copy(&mut content, &mut copy)?;
+                Permissions { mode: permissions.mode.map(|mode| mode & 0o770), ..permissions }.apply(copy.as_file())?;
+                Ok(copy.into_temp_path())
+            });
+            let copy = copy.map_err(cannot("write a copy for check_cmd to", folder))?;
+            let line = format!("{} \"$1\"", command.trim_end());
+            let shell = host.grain("shell").unwrap_or("/bin/sh");
+            let ran = host.run(&Program::new(shell).args(["-c", &line, shell, &copy.to_string_lossy()]))?;
+            if ran.retcode != 0 {
+                let said: String = [ran.stdout, ran.stderr]
+                    .iter()
+                    .filter(|text| !text.is_empty())
+                    .flat_map(|text| ["\n", text])
+                    .collect();
+                return Err(Failure::Failed(format!("check_cmd execution failed{said}")));
+            }
+        }
+        Ok(())
+    }
+
+    /// With `backup: minion`, keeps the old content under its path and the time.
+    fn back_up(&self, host: &HostMut) -> Result<(), Failure> {
+        let is_asked = self.args.get("backup").is_some_and(|place| place == "minion" || place == "both");
+        let Some(found) = self.found.as_ref().filter(|found| is_asked && found.is_file()) else { return Ok(()) };
+        let now = i64::try_from(host.context.clock.wall_unix_micros()).unwrap_or_default();
+        let now = jiff::Timestamp::from_microsecond(now).unwrap_or_default().strftime("%a_%b_%d_%H:%M:%S_%6f_%Y");
+        let backup = PathBuf::from(format!("{CACHE_FOLDER}/file_backup{}_{now}", host.resolve(&self.path).display()));
+        host.create_cache_folder(backup.parent().unwrap_or(Path::new(CACHE_FOLDER)))?;
+        host.replace(&backup, &mut host.open_existing(&self.path)?, Permissions::of(found))
+    }
+}

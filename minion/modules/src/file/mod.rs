@@ -1,0 +1,208 @@
+//! `file.*`: files, folders and links. This file has the table of states; [`functions`] has what people run by hand.
+//!
+//! **Invariants.** Content is replaced in one step, with its owner and mode already set. A state that works through a folder does
+//! not follow the links in it, unless it is told to. Names in a folder may be any bytes.
+//!
+//! **Caveat.** An edited file is a new file: other hard links keep the old content.
+
+mod accumulated;
+mod attributes;
+mod block;
+mod clean;
+mod content;
+mod diff;
+mod directory;
+mod find;
+mod functions;
+mod lines;
+mod managed;
+mod ownership;
+mod paths;
+mod queries;
+mod recurse;
+mod replace;
+mod symlink;
+mod text;
+
+pub(crate) use functions::FUNCTIONS;
+pub(crate) use ownership::Ownership;
+pub(crate) use queries::QUERIES;
+pub(crate) use text::TextFile;
+
+use crate::{Args, ArgumentError, Failure, Host, HostMut, Look, State, parameters};
+use saltern_wire::function::signature::Parameter;
+use std::path::Path;
+
+pub(super) const STATES: &[State] = &[
+    state("file.absent", "Removes a file, a link or a whole folder.", parameters!("name, **kwargs"), paths::absent),
+    state(
+        "file.accumulated",
+        "Collects text for a later file.managed or file.blockreplace of the same run.",
+        parameters!("name, filename, text, **kwargs"),
+        accumulated::look,
+    ),
+    state(
+        "file.append",
+        "Adds text at the end of a file, unless it is in there.",
+        parameters!(
+            "name, text=None, makedirs=False, source=None, source_hash=None, template='jinja', sources=None, \
+             source_hashes=None, defaults=None, context=None, ignore_whitespace=True, show_changes=True"
+        ),
+        lines::append,
+    ),
+    state(
+        "file.blockreplace",
+        "Keeps the text between two markers.",
+        parameters!(
+            "name, marker_start='#-- start managed zone --', marker_end='#-- end managed zone --', source=None, \
+             source_hash=None, template='jinja', sources=None, source_hashes=None, defaults=None, context=None, content='', \
+             append_if_not_found=False, prepend_if_not_found=False, backup='.bak', show_changes=True, append_newline=None, \
+             insert_before_match=None, insert_after_match=None"
+        ),
+        block::look,
+    ),
+    state(
+        "file.comment",
+        "Turns the lines that match into comments.",
+        parameters!("name, regex, char='#', backup='.bak', ignore_missing=False"),
+        lines::comment,
+    ),
+    state(
+        "file.copy",
+        "Copies a file or folder of the host, unless the copy is there.",
+        parameters!(
+            "name, source, force=False, makedirs=False, preserve=False, user=None, group=None, mode=None, dir_mode=None, \
+             subdir=False, **kwargs"
+        ),
+        paths::copy,
+    ),
+    state(
+        "file.directory",
+        "Keeps a folder with its owner and mode, and those of its content.",
+        parameters!(
+            "name, user=None, group=None, recurse=None, max_depth=None, dir_mode=None, file_mode=None, makedirs=False, \
+             clean=False, exclude_pat=None, follow_symlinks=False, force=False, backupname=None, allow_symlink=True, \
+             children_only=False, **kwargs"
+        ),
+        directory::look,
+    ),
+    state("file.exists", "Fails unless the path exists.", parameters!("name, **kwargs"), paths::exists),
+    state(
+        "file.managed",
+        "Keeps a file with its content, owner and mode.",
+        parameters!(
+            "name, source=None, source_hash='', source_hash_name=None, keep_source=True, user=None, group=None, mode=None, \
+             attrs=None, template=None, makedirs=False, dir_mode=None, context=None, replace=True, defaults=None, backup='', \
+             show_changes=True, create=True, contents=None, tmp_dir=None, tmp_ext='', contents_pillar=None, \
+             contents_grains=None, contents_newline=True, contents_delimiter=':', encoding=None, encoding_errors='strict', \
+             allow_empty=True, follow_symlinks=True, check_cmd=None, skip_verify=False, selinux=None, verify_ssl=True, \
+             use_etag=False, signature=None, source_hash_sig=None, signed_by_any=None, signed_by_all=None, keyring=None, \
+             gnupghome=None, ignore_ordering=False, ignore_whitespace=False, ignore_comment_characters=None, \
+             new_file_diff=False, sig_backend='gpg', **kwargs"
+        ),
+        managed::look,
+    ),
+    state("file.missing", "Fails if the path exists.", parameters!("name, **kwargs"), paths::missing),
+    state(
+        "file.prepend",
+        "Adds text at the beginning of a file, unless it is in there.",
+        parameters!(
+            "name, text=None, makedirs=False, source=None, source_hash=None, template='jinja', sources=None, \
+             source_hashes=None, defaults=None, context=None, header=None, show_changes=True"
+        ),
+        lines::prepend,
+    ),
+    state(
+        "file.recurse",
+        "Keeps a folder equal to one of the state tree.",
+        parameters!(
+            "name, source, keep_source=True, clean=False, user=None, group=None, dir_mode=None, file_mode=None, \
+             sym_mode=None, template=None, context=None, replace=True, defaults=None, include_empty=False, backup='', \
+             include_pat=None, exclude_pat=None, maxdepth=None, keep_symlinks=False, force_symlinks=False, merge=False, \
+             **kwargs"
+        ),
+        recurse::look,
+    ),
+    state(
+        "file.rename",
+        "Moves a file or folder, if it is still there.",
+        parameters!("name, source, force=False, makedirs=False, **kwargs"),
+        paths::rename,
+    ),
+    state(
+        "file.replace",
+        "Replaces what a regular expression matches.",
+        parameters!(
+            "name, pattern, repl, count=0, flags=8, bufsize=1, append_if_not_found=False, prepend_if_not_found=False, \
+             not_found_content=None, backup='.bak', show_changes=True, ignore_if_missing=False, backslash_literal=False, \
+             encoding=None"
+        ),
+        replace::look,
+    ),
+    state(
+        "file.serialize",
+        "Keeps data in a file, as YAML or JSON.",
+        parameters!(
+            "name, dataset=None, dataset_pillar=None, user=None, group=None, mode=None, backup='', makedirs=False, \
+             show_changes=True, create=True, merge_if_exists=False, encoding=None, encoding_errors='strict', serializer=None, \
+             serializer_opts=None, deserializer_opts=None, check_cmd=None, tmp_dir=None, tmp_ext='', **kwargs"
+        ),
+        managed::serialize,
+    ),
+    state(
+        "file.symlink",
+        "Keeps a symbolic link.",
+        parameters!(
+            "name, target, force=False, backupname=None, makedirs=False, user=None, group=None, mode=None, atomic=False, \
+             disallow_copy_and_unlink=False, inherit_user_and_group=False, follow_symlinks=True, **kwargs"
+        ),
+        symlink::look,
+    ),
+    state(
+        "file.touch",
+        "Sets the times of a file, and makes it if it is not there.",
+        parameters!("name, atime=None, mtime=None, makedirs=False"),
+        paths::touch,
+    ),
+    state(
+        "file.uncomment",
+        "Takes the comment sign from the lines that match.",
+        parameters!("name, regex, char='#', backup='.bak'"),
+        lines::uncomment,
+    ),
+];
+
+const fn state(name: &'static str, doc: &'static str, parameters: &'static [Parameter], look: Look) -> State {
+    State { name, doc, parameters, look, watch: None }
+}
+
+/// An argument that is an absolute path, with `~` and `~user` expanded and without a slash at its end.
+pub(crate) fn absolute(host: &Host, args: &Args, argument: &str) -> Result<String, ArgumentError> {
+    let path = expand_home(host, &args.required_text(argument)?);
+    if !path.starts_with('/') {
+        return Err(ArgumentError(format!("Specified file {path} is not an absolute path")));
+    }
+    Ok(format!("/{}", path.trim_matches('/')))
+}
+
+fn expand_home(host: &Host, path: &str) -> String {
+    let Some(rest) = path.strip_prefix('~') else { return path.into() };
+    let (user, rest) = rest.split_at(rest.find('/').unwrap_or(rest.len()));
+    let home = if user.is_empty() { host.home(&ownership::own_user(host)) } else { host.home(user) };
+    home.map_or_else(|| path.into(), |home| home + rest)
+}
+
+/// Makes sure of the folder that `path` lies in: makes it if `makedirs` says so, and otherwise fails with `complaint`.
+fn ensure_parent(
+    host: &HostMut,
+    args: &Args,
+    path: &Path,
+    folders: &Ownership,
+    complaint: &str,
+) -> Result<(), Failure> {
+    match path.parent().filter(|parent| !host.is_folder(parent)) {
+        None => Ok(()),
+        Some(parent) if args.flag("makedirs", false)? => host.create_folders_with(parent, folders.permissions(host)?),
+        Some(_) => Err(Failure::Failed(complaint.into())),
+    }
+}

@@ -1,0 +1,208 @@
+//! States about whole paths, whatever is in them: `file.absent`, `exists`, `missing`, `touch`, `copy` and `rename`.
+
+use super::{Ownership, absolute, ensure_parent, ownership};
+use crate::host::Permissions;
+use crate::{Args, ArgumentError, Failure, Found, Host, HostMut, Looked, Program, Report};
+use rustix::fs::{AtFlags, CWD, Timespec, Timestamps, UTIME_NOW};
+use serde_json::json;
+use std::io::{self, ErrorKind};
+use std::os::unix::fs::MetadataExt;
+use std::path::{Component, Path, PathBuf};
+
+pub(super) fn absent(host: &Host, args: &Args) -> Looked {
+    let name = absolute(host, args, "name")?;
+    let Some(found) = host.symlink_metadata(&name)? else {
+        return Found::as_wanted(format!("File {name} is not present"));
+    };
+    if found.is_dir() && host.resolve(&name) == Path::new("/") {
+        return Err(Failure::Failed("Refusing to make \"/\" absent".into()));
+    }
+    let (kind, changes) = (if found.is_dir() { "Directory" } else { "File" }, json!({"removed": name}));
+    Found::differs(Report::new(format!("{kind} {name} is set for removal"), changes.clone()), move |host| {
+        host.remove(&name)?;
+        Ok(Report::new(format!("Removed {} {name}", kind.to_lowercase()), changes))
+    })
+}
+
+pub(super) fn exists(host: &Host, args: &Args) -> Looked {
+    let name = absolute(host, args, "name")?;
+    match host.metadata(&name)? {
+        Some(_) => Found::as_wanted(format!("Path {name} exists")),
+        None => Err(Failure::Failed(format!("Specified path {name} does not exist"))),
+    }
+}
+
+pub(super) fn missing(host: &Host, args: &Args) -> Looked {
+    let name = absolute(host, args, "name")?;
+    match host.metadata(&name)? {
+        Some(_) => Err(Failure::Failed(format!("Specified path {name} exists"))),
+        None => Found::as_wanted(format!("Path {name} is missing")),
+    }
+}
+
+pub(super) fn touch(host: &Host, args: &Args) -> Looked {
+    let (name, args) = (absolute(host, args, "name")?, args.clone());
+    let (found, times) = (host.metadata(&name)?, [args.integer("atime")?, args.integer("mtime")?]);
+    let report = match &found {
+        None => Report::new(format!("Created empty file {name}"), json!({"new": name})),
+        Some(found) if times == [Some(found.atime()), Some(found.mtime())] => {
+            return Found::as_wanted(format!("File {name} exists and has the correct times"));
+        }
+        Some(_) => Report::new(format!("Updated times on file {name}"), json!({"touched": name})),
+    };
+    Found::differs(Report::new(format!("File {name} is set to be touched"), report.changes.clone()), move |host| {
+        let path = host.resolve(&name);
+        if found.is_none() {
+            ensure_parent(host, &args, &path, &Ownership::default(), &no_parent(&path))?;
+            host.replace(&path, &mut io::empty(), Permissions::default())?;
+        }
+        let [last_access, last_modification] =
+            times.map(|time| Timespec { tv_sec: time.unwrap_or(0), tv_nsec: time.map_or(UTIME_NOW, |_| 0) });
+        let times = Timestamps { last_access, last_modification };
+        host.at("touch", &path, |real| Ok(rustix::fs::utimensat(CWD, real, &times, AtFlags::SYMLINK_NOFOLLOW)?))?;
+        Ok(report)
+    })
+}
+
+pub(super) fn copy(host: &Host, args: &Args) -> Looked {
+    let (mut name, source, args) = (absolute(host, args, "name")?, absolute(host, args, "source")?, args.clone());
+    let Some(found) = host.metadata(&source)? else {
+        return Found::lacking(format!("Source file \"{source}\" is not present"));
+    };
+    if args.flag("subdir", false)? && host.is_folder(&name) {
+        name += &source[source.rfind('/').unwrap_or(0)..];
+    }
+    if let Some(comment) = occupied(host, &args, &name)? {
+        return Found::as_wanted(comment);
+    }
+    let from = host.resolve(&source);
+    check_apart(host, &from, name.as_ref())?;
+    let mode = Permissions::of(&found).mode;
+    let owner = if args.flag("preserve", false)? {
+        Ownership { user: Some(found.uid().to_string()), group: Some(found.gid().to_string()), mode }
+    } else {
+        Ownership::read(&args)?.with_mode(ownership::mode(&args, "mode")?.or(mode)).completed(host)
+    };
+    let changes = json!({&name: source});
+    Found::differs(
+        Report::new(format!("File \"{source}\" is set to be copied to \"{name}\""), changes.clone()),
+        move |host| {
+            let (to, permissions) = (Path::new(&name), owner.permissions(host)?);
+            ensure_parent(host, &args, to, &owner.of_parents(&args)?, &no_parent(to))?;
+            // Half a folder under the right name would pass for the copy in the next run.
+            let unfinished = PathBuf::from(format!("{name}.saltern~"));
+            host.remove(&unfinished)?;
+            let copied =
+                copy_tree(host, &from, &unfinished, permissions).and_then(|()| move_over(host, &args, &unfinished, to));
+            copied.and(host.remove(&unfinished))?;
+            Ok(Report::new(format!("Copied \"{source}\" to \"{name}\""), changes))
+        },
+    )
+}
+
+pub(super) fn rename(host: &Host, args: &Args) -> Looked {
+    let (name, source, args) = (absolute(host, args, "name")?, absolute(host, args, "source")?, args.clone());
+    if host.symlink_metadata(&source)?.is_none() {
+        return Found::as_wanted(format!("Source file \"{source}\" has already been moved out of place"));
+    }
+    if let Some(comment) = occupied(host, &args, &name)? {
+        return Found::as_wanted(comment);
+    }
+    check_apart(host, source.as_ref(), name.as_ref())?;
+    let changes = json!({&name: source});
+    Found::differs(
+        Report::new(format!("File \"{source}\" is set to be moved to \"{name}\""), changes.clone()),
+        move |host| {
+            ensure_parent(host, &args, name.as_ref(), &Ownership::default(), &no_parent(name.as_ref()))?;
+            move_over(host, &args, source.as_ref(), name.as_ref())?;
+            Ok(Report::new(format!("Moved \"{source}\" to \"{name}\""), changes))
+        },
+    )
+}
+
+fn occupied(host: &Host, args: &Args, name: &str) -> Result<Option<String>, Failure> {
+    let stays = !args.flag("force", false)? && host.symlink_metadata(name)?.is_some();
+    Ok(stays.then(|| format!("The target file \"{name}\" exists and will not be overwritten")))
+}
+
+pub(super) fn no_parent(path: &Path) -> String {
+    format!("The target directory {} is not present: set makedirs", path.parent().unwrap_or(path).display())
+}
+
+/// Refuses two paths of which one holds the other: making room for one would destroy the other.
+pub(super) fn check_apart(host: &Host, from: &Path, to: &Path) -> Result<(), Failure> {
+    let [a, b] = [from, to].map(|path| match path.parent().zip(path.file_name()) {
+        Some((parent, name)) => host.resolve(parent).join(name),
+        None => host.resolve(path),
+    });
+    if a.starts_with(&b) || b.starts_with(&a) {
+        return Err(Failure::Failed(format!(
+            "{} and {} lie within each other: choose another place",
+            from.display(),
+            to.display()
+        )));
+    }
+    Ok(())
+}
+
+/// Copies a file, a link or a folder. All of it gets the owner of `permissions`, and its top the mode; the rest is as in the original.
+pub(super) fn copy_tree(host: &HostMut, from: &Path, to: &Path, permissions: Permissions) -> Result<(), Failure> {
+    let Some(found) = host.symlink_metadata(from)? else { return Ok(()) };
+    let own = permissions.or(Permissions::of(&found));
+    if let Some(target) = host.link(from) {
+        host.symlink(to, &target)?;
+    } else if found.is_dir() {
+        host.create_folders_with(to, Permissions::mode(0o700))?;
+        for child in host.children(from)? {
+            let to = to.join(child.file_name().unwrap_or_default());
+            copy_tree(host, &child, &to, Permissions { mode: None, ..permissions })?;
+        }
+    } else {
+        return host.replace(to, &mut host.open_existing(from)?, permissions.over(Permissions::of(&found)));
+    }
+    host.set_permissions(to, own)
+}
+
+/// Moves `from` into the place of whatever is at `to`; to another file system too, unless `disallow_copy_and_unlink` is set.
+pub(super) fn move_over(host: &HostMut, args: &Args, from: &Path, to: &Path) -> Result<(), Failure> {
+    check_apart(host, from, to)?;
+    let may_copy = !args.flag("disallow_copy_and_unlink", false)?;
+    if host.is_folder(from) || host.is_folder(to) {
+        host.remove(to)?;
+    }
+    let is_moved = host.at("move", from, |real| match std::fs::rename(real, host.path(to)) {
+        Err(error) if may_copy && error.kind() == ErrorKind::CrossesDevices => Ok(false),
+        other => other.map(|()| true),
+    })?;
+    if !is_moved {
+        let paths = [from, to].map(|path| host.path(path).display().to_string());
+        host.run(&Program::new("mv").args(["-fT", "--"]).args(paths))?.checked()?;
+    }
+    Ok(())
+}
+
+/// Where `backupname` puts what is in the way at `name`.
+pub(super) fn backup_place(host: &Host, args: &Args, name: &str) -> Result<Option<PathBuf>, Failure> {
+    let Some(given) = args.filled_text("backupname")? else { return Ok(None) };
+    if given.contains('/') && !given.starts_with('/') {
+        return Err(ArgumentError(format!("backupname must be an absolute path or a file name, not {given}")).into());
+    }
+    let place = Path::new(name).with_file_name(&given);
+    if host.symlink_metadata(&place)?.is_some() && !args.flag("force", false)? {
+        return Err(Failure::Failed(format!("File exists where the backup target {given} should go: set force")));
+    }
+    Ok(Some(place))
+}
+
+/// A path without `.` and `..`, by its text alone.
+pub(super) fn normalized(path: &Path) -> PathBuf {
+    let mut parts = Vec::new();
+    for part in path.components() {
+        match (parts.last(), part) {
+            (_, Component::CurDir) | (Some(Component::RootDir), Component::ParentDir) => {}
+            (Some(Component::Normal(_)), Component::ParentDir) => drop(parts.pop()),
+            _ => parts.push(part),
+        }
+    }
+    if parts.is_empty() { ".".into() } else { parts.into_iter().collect() }
+}

@@ -1,0 +1,221 @@
+//! The functions of `file` that only look: at a file, or at the text of a path.
+
+use super::{TextFile, expand_home, find, paths, replace};
+use crate::host::cannot;
+use crate::python::Regex;
+use crate::source::{Algorithm, Checksum};
+use crate::{Args, ArgumentError, Failure, Function, Host, Outcomes, Program, Returned};
+use saltern_wire::Value;
+use serde_json::json;
+use std::fs::Metadata;
+use std::os::unix::fs::MetadataExt;
+use std::path::PathBuf;
+
+pub(crate) const QUERIES: &[Function] = &[
+    Function::reads("file.basename", "Returns the last part of a path.", |_, args| {
+        answer(args.required_text("path")?.rsplit('/').next())
+    }),
+    Function::reads("file.check_hash", "Returns whether a file has this hash.", check_hash),
+    Function::reads("file.contains", "Returns whether a file holds this text.", |host, args| {
+        let text = args.required_text("text")?;
+        answer(host.read_text(path(host, args)?)?.is_some_and(|all| all.contains(text.trim())))
+    }),
+    Function::reads("file.contains_regex", "Returns whether a line of a file matches.", contains_regex),
+    Function::reads("file.directory_exists", "Returns whether a path leads to a folder.", |host, args| {
+        let path = path(host, args)?;
+        answer(!path.is_empty() && host.is_folder(path))
+    }),
+    Function::reads("file.dirname", "Returns a path without its last part.", dirname),
+    Function::reads("file.diskusage", "Returns the bytes of a file, or of all files in a folder.", diskusage),
+    Function::reads("file.file_exists", "Returns whether a path leads to a file.", |host, args| {
+        answer(host.is_file(path(host, args)?))
+    }),
+    Function::reads(
+        "file.find",
+        "Returns the paths below a folder that pass all tests. It removes and runs nothing.",
+        find::find,
+    ),
+    Function::reads("file.get_gid", "Returns the number of a file's group.", |host, args| stat(host, args, "gid")),
+    Function::reads("file.get_group", "Returns the name of a file's group.", |host, args| stat(host, args, "group")),
+    Function::reads("file.get_hash", "Returns the hash of a file.", |host, args| answer(hash(host, args, "form")?)),
+    Function::reads("file.get_mode", "Returns the mode of a file.", |host, args| stat(host, args, "mode")),
+    Function::reads("file.get_sum", "The same as file.get_hash.", |host, args| answer(hash(host, args, "form")?)),
+    Function::reads("file.get_uid", "Returns the number of a file's owner.", |host, args| stat(host, args, "uid")),
+    Function::reads("file.get_user", "Returns the name of a file's owner.", |host, args| stat(host, args, "user")),
+    Function::reads("file.gid_to_group", "Returns the name of a group.", |host, args| {
+        answer(host.gid(&args.required_text("gid")?).map(|gid| host.group_name(gid)).unwrap_or_default())
+    }),
+    Function::reads("file.grep", "Runs grep on a path and returns pid, retcode, stdout and stderr.", grep),
+    Function::reads("file.group_to_gid", "Returns the number of a group, or ''.", |host, args| {
+        answer(host.gid(&args.required_text("group")?).map_or(json!(""), Value::from))
+    }),
+    Function::reads("file.is_link", "Returns whether a path is a symbolic link.", |host, args| {
+        answer(host.link(path(host, args)?).is_some())
+    }),
+    Function::reads("file.join", "Joins parts to a path.", |_, args| {
+        answer(PathBuf::from_iter(args.rest_texts()?).to_string_lossy())
+    }),
+    Function::reads("file.normpath", "Returns a path without . and ..", |_, args| {
+        answer(paths::normalized(args.required_text("path")?.as_ref()).to_string_lossy())
+    }),
+    Function::reads("file.path_exists_glob", "Returns whether a pattern matches any path.", |host, args| {
+        answer(!host.glob(&path(host, args)?)?.is_empty())
+    }),
+    Function::reads("file.read", "Returns the text of a file.", |host, args| {
+        let path = path(host, args)?;
+        answer(
+            String::from_utf8(host.read(&path)?.ok_or_else(|| not_found(&path))?)
+                .map_err(cannot("read text from", path))?,
+        )
+    }),
+    Function::reads("file.readdir", "Returns the names in a folder.", readdir),
+    Function::reads("file.readlink", "Returns the target of a symbolic link.", readlink),
+    Function::reads("file.search", "Returns whether a regular expression matches in a file.", search),
+    Function::reads("file.stats", "Returns type, owner, mode, size and times of a file.", |host, args| {
+        answer(stats(host, args)?)
+    }),
+    Function::reads("file.uid_to_user", "Returns the name of a user.", |host, args| {
+        answer(host.uid(&args.required_text("uid")?).map(|uid| host.user_name(uid)).unwrap_or_default())
+    }),
+    Function::reads("file.user_to_uid", "Returns the number of a user, or ''.", |host, args| {
+        answer(host.uid(&args.required_text("user")?).map_or(json!(""), Value::from))
+    }),
+];
+
+pub(super) fn answer(value: impl Into<Value>) -> Outcomes {
+    Ok(value.into().into())
+}
+
+pub(super) fn not_found(path: &str) -> Failure {
+    Failure::Failed(format!("Path not found: {path}"))
+}
+
+pub(super) fn path(host: &Host, args: &Args) -> Result<String, ArgumentError> {
+    Ok(expand_home(host, &args.required_text("path")?))
+}
+
+/// The letter of `find -type` and Salt's word for what a file is.
+pub(super) fn kind(found: &Metadata) -> (char, &'static str) {
+    use rustix::fs::FileType;
+    match FileType::from_raw_mode(found.mode()) {
+        FileType::Directory => ('d', "dir"),
+        FileType::Symlink => ('l', "link"),
+        FileType::Fifo => ('p', "pipe"),
+        FileType::Socket => ('s', "socket"),
+        FileType::CharacterDevice => ('c', "char"),
+        FileType::BlockDevice => ('b', "block"),
+        FileType::RegularFile | FileType::Unknown => ('f', "file"),
+    }
+}
+
+fn stats(host: &Host, args: &Args) -> Result<Value, Failure> {
+    let (path, follows) = (path(host, args)?, args.flag("follow_symlinks", true)?);
+    let target = if follows { host.resolve(&path) } else { paths::normalized(path.as_ref()) };
+    let found = host.symlink_metadata(&target)?.or(host.symlink_metadata(&path)?).ok_or_else(|| not_found(&path))?;
+    let time = |seconds: i64, nanos: i64| seconds as f64 + nanos as f64 / 1e9;
+    let mut stats = json!({
+        "inode": found.ino(),
+        "uid": found.uid(),
+        "gid": found.gid(),
+        "group": host.group_name(found.gid()),
+        "user": host.user_name(found.uid()),
+        "atime": time(found.atime(), found.atime_nsec()),
+        "mtime": time(found.mtime(), found.mtime_nsec()),
+        "ctime": time(found.ctime(), found.ctime_nsec()),
+        "size": found.len(),
+        "mode": format!("{:04o}", found.mode() & 0o7777),
+        "type": kind(&found).1,
+        "target": target.to_string_lossy(),
+    });
+    if args.filled("hash_type").is_some() {
+        stats["sum"] = hash(host, args, "hash_type")?.into();
+    }
+    Ok(stats)
+}
+
+fn stat(host: &Host, args: &Args, key: &str) -> Outcomes {
+    answer(stats(host, args)?[key].take())
+}
+
+pub(super) fn hash(host: &Host, args: &Args, argument: &str) -> Result<String, Failure> {
+    let (path, name) = (path(host, args)?, args.text(argument)?.unwrap_or_else(|| "sha256".into()));
+    let algorithm = Algorithm::named(&name).ok_or_else(|| {
+        ArgumentError(format!("{name:?} is no hash function: use md5, sha1, sha224, sha256, sha384 or sha512"))
+    })?;
+    (algorithm.digest)(&mut host.open_existing(&path)?).map_err(cannot("read", path))
+}
+
+fn check_hash(host: &Host, args: &Args) -> Outcomes {
+    let (path, given) = (path(host, args)?, args.required_text("file_hash")?);
+    let checksum = Checksum::parse(&given)
+        .ok_or_else(|| ArgumentError(format!("file_hash has to be like sha256=DIGITS, not {given:?}")))?;
+    answer(checksum.matches(host.open_existing(&path)?).map_err(cannot("read", path))?)
+}
+
+fn contains_regex(host: &Host, args: &Args) -> Outcomes {
+    let (regex, skipped) = (Regex::new(&args.required_text("regex")?)?, args.text("lchar")?.unwrap_or_default());
+    for line in host.read_text(path(host, args)?)?.unwrap_or_default().split_inclusive('\n') {
+        if regex.is_in(line.trim_start_matches(|letter| skipped.contains(letter)))? {
+            return answer(true);
+        }
+    }
+    answer(false)
+}
+
+pub(super) fn search(host: &Host, args: &Args) -> Outcomes {
+    let flag = if args.flag("multiline", false)? { "(?m)" } else { "" };
+    let (path, regex) =
+        (path(host, args)?, replace::regex(args, &format!("{flag}{}", args.required_text("pattern")?))?);
+    match TextFile::read(host, args, &path)? {
+        Some(file) => answer(regex.is_in(&file.text)?),
+        None if args.flag("ignore_if_missing", false)? => answer(false),
+        None => Err(not_found(&path)),
+    }
+}
+
+fn dirname(_: &Host, args: &Args) -> Outcomes {
+    let path = args.required_text("path")?;
+    let head = path.trim_end_matches(|letter| letter != '/');
+    answer(Some(head.trim_end_matches('/')).filter(|folder| !folder.is_empty()).unwrap_or(head))
+}
+
+fn diskusage(host: &Host, args: &Args) -> Outcomes {
+    let path = path(host, args)?;
+    let all = host.walk(&path, usize::MAX)?.into_iter().map(|(_, found)| found).chain(host.metadata(&path)?);
+    let sizes: std::collections::BTreeMap<_, _> =
+        all.filter(Metadata::is_file).map(|file| ((file.dev(), file.ino()), file.len())).collect();
+    answer(sizes.values().sum::<u64>())
+}
+
+fn readdir(host: &Host, args: &Args) -> Outcomes {
+    let path = path(host, args)?;
+    if !host.is_folder(&path) {
+        return Err(not_found(&path));
+    }
+    let children = host.children(path)?;
+    let names = children.iter().filter_map(|child| Some(child.file_name()?.to_string_lossy()));
+    answer(Value::from_iter([".".into(), "..".into()].into_iter().chain(names)))
+}
+
+fn readlink(host: &Host, args: &Args) -> Outcomes {
+    let path = path(host, args)?;
+    let target = std::fs::read_link(host.path(&path)).map_err(cannot("read the link", &path))?;
+    answer(if args.flag("canonicalize", false)? { host.resolve(&path) } else { target }.to_string_lossy())
+}
+
+fn grep(host: &Host, args: &Args) -> Outcomes {
+    let options = args.rest_texts()?;
+    // No option that names another file.
+    crate::args::check_options(
+        &options,
+        "EFGPivwxclLoqsbHhnarIABCm0123456789",
+        &["ignore-case", "invert-match", "count"],
+    )?;
+    let path = path(host, args)?;
+    let paths = Some(host.glob(&path)?).filter(|paths| !paths.is_empty()).ok_or_else(|| not_found(&path))?;
+    let grep =
+        Program::new("grep").args(options).args([format!("--regexp={}", args.required_text("pattern")?), "--".into()]);
+    let grep = grep.args(paths.iter().map(|path| host.followed(path).display().to_string()));
+    let ran = host.query(&Program { output_bytes_max: host.context.output_bytes_max, ..grep })?;
+    Ok(Returned { value: ran.to_value(), retcode: ran.retcode })
+}

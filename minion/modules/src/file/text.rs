@@ -1,0 +1,107 @@
+//! A text file that is edited: read as a whole, changed by a pure function, replaced in one step.
+
+use super::{Ownership, diff, ensure_parent, paths};
+use crate::host::{Permissions, cannot};
+use crate::python::Encoding;
+use crate::source::Origin;
+use crate::{Args, ArgumentError, Failure, Found, Host, HostMut, Looked, Report};
+use saltern_wire::Map;
+use serde_json::json;
+use std::path::PathBuf;
+
+/// A file with a zero among this many first bytes is binary, as in Salt.
+const SNIFFED_BYTES: usize = 512;
+
+/// A file as it was read, in the encoding that the arguments name.
+pub(crate) struct TextFile {
+    pub(crate) text: String,
+    name: String,
+    args: Args,
+    /// `None` if there is no such file yet.
+    bytes: Option<Vec<u8>>,
+    /// The ending for the name of a copy of the old content, and the copy's owner if it is not the file's.
+    backup: Option<(String, Permissions)>,
+}
+
+impl TextFile {
+    pub(crate) fn read(host: &Host, args: &Args, name: &str) -> Result<Option<Self>, Failure> {
+        Ok(Some(Self::read_or_empty(host, args, name)?).filter(|file| file.bytes.is_some()))
+    }
+
+    pub(crate) fn read_or_empty(host: &Host, args: &Args, name: &str) -> Result<Self, Failure> {
+        let bytes = host.read(name)?;
+        let text = encoding(args)?.decode(bytes.as_deref().unwrap_or_default());
+        let text = text.filter(|text| !text.bytes().take(SNIFFED_BYTES).any(|byte| byte == 0));
+        let text = text.ok_or("it is binary, or has another encoding").map_err(cannot("read text from", name))?;
+        Ok(Self { text, name: name.into(), args: args.clone(), bytes, backup: None })
+    }
+
+    /// Lets an edit leave the copy that `backup` asks for.
+    pub(super) fn with_backup(self, owner: Permissions) -> Result<Self, Failure> {
+        let ending = if self.args.is_named("backup") { self.args.filled_text("backup")? } else { Some(".bak".into()) };
+        Ok(Self { backup: ending.map(|ending| (ending, owner)), ..self })
+    }
+
+    /// What a state finds that wants the file to hold `new`, with its comments for no change and for a change.
+    pub(super) fn wanted(self, new: String, unchanged: &str, changed: &str) -> Looked {
+        let changes = match &self.bytes {
+            Some(_) if new == self.text => return Found::as_wanted(unchanged),
+            None if new.is_empty() => json!({"new": self.name}),
+            _ => json!({"diff": diff::shown(&self.args, self.text.as_bytes(), new.as_bytes())?}),
+        };
+        let report = Report::new(changed, changes.clone());
+        Found::differs(Report::new(format!("File {} is set to be updated", self.name), changes), move |host| {
+            self.write(host, &new).map(|()| report)
+        })
+    }
+
+    pub(crate) fn write(&self, host: &HostMut, new: &str) -> Result<(), Failure> {
+        let (path, new) = (host.resolve(&self.name), encode(&self.args, new)?);
+        ensure_parent(host, &self.args, &path, &Ownership::default(), &paths::no_parent(&path))?;
+        if let (Some((ending, owner)), Some(old), Some(found)) = (&self.backup, &self.bytes, host.metadata(&path)?) {
+            let mut copy = path.clone().into_os_string();
+            copy.push(ending);
+            host.replace(&PathBuf::from(copy), &mut old.as_slice(), owner.over(Permissions::of(&found)))?;
+        }
+        host.replace(&path, &mut new.as_slice(), Permissions::default())
+    }
+}
+
+/// What a state finds whose file is not there.
+pub(super) fn not_found(name: &str) -> Looked {
+    Found::lacking(format!("{name}: file not found"))
+}
+
+/// `text`, and `more` from a line of its own on.
+pub(super) fn appended(text: &str, more: &str) -> String {
+    let is_open = !(text.is_empty() || more.is_empty() || text.ends_with('\n'));
+    [text, if is_open { "\n" } else { "" }, more].concat()
+}
+
+/// The rendered texts of `source` or `sources`.
+pub(super) fn of_sources(host: &Host, args: &Args) -> Result<Vec<String>, Failure> {
+    let Some(argument) = args.at_most_one(&["source", "sources"])? else { return Ok(Vec::new()) };
+    let hashes = args.list(if argument == "source" { "source_hash" } else { "source_hashes" });
+    let render = |(at, url): (usize, String)| {
+        let args = args.clone().with("source_hash", json!(hashes.get(at))).with("skip_verify", at >= hashes.len());
+        Origin::new(url, args)?.render(host, Map::new())
+    };
+    args.texts(argument)?.into_iter().enumerate().map(render).collect()
+}
+
+/// The bytes of `text`, as `encoding` and `encoding_errors` say.
+pub(super) fn encode(args: &Args, text: &str) -> Result<Vec<u8>, Failure> {
+    let errors =
+        args.choice("encoding_errors", &["strict", "ignore", "replace", "xmlcharrefreplace", "backslashreplace"])?;
+    let encoded = encoding(args)?.encode(text, errors.unwrap_or("strict"));
+    encoded.map_err(|letter| {
+        Failure::Failed(format!("The encoding has no {letter:?}: choose another one, or set encoding_errors"))
+    })
+}
+
+fn encoding(args: &Args) -> Result<Encoding, ArgumentError> {
+    let name = args.filled_text("encoding")?;
+    Encoding::named(name.as_deref()).ok_or_else(|| {
+        ArgumentError(format!("{:?} is no known encoding, such as utf-8 or latin-1", name.unwrap_or_default()))
+    })
+}

@@ -1,0 +1,113 @@
+//! Encodings of text files, by Python's names.
+//!
+//! **Invariant.** Any bytes survive being read and written as UTF-8: an edit never damages the lines that it does not touch.
+
+/// Bytes that are no UTF-8 are read as this character plus their value, at the end of the last private plane.
+const ESCAPED: u32 = 0x10_ff00;
+
+/// How text becomes bytes.
+#[derive(Debug, Clone, Copy)]
+pub(crate) enum Encoding {
+    Utf8 {
+        bom: bool,
+    },
+    Utf16 {
+        bom: bool,
+        big_endian: bool,
+    },
+    /// Each character up to this one is a byte.
+    UpTo(u8),
+    Other(&'static encoding_rs::Encoding),
+}
+
+impl Encoding {
+    /// The encoding of this name; UTF-8 without one.
+    pub(crate) fn named(name: Option<&str>) -> Option<Self> {
+        let name = name.unwrap_or("utf-8");
+        Some(match name.to_lowercase().replace(['-', '_'], "").as_str() {
+            "utf8" => Self::Utf8 { bom: false },
+            "utf8sig" => Self::Utf8 { bom: true },
+            "utf16" => Self::Utf16 { bom: true, big_endian: false },
+            "utf16le" => Self::Utf16 { bom: false, big_endian: false },
+            "utf16be" => Self::Utf16 { bom: false, big_endian: true },
+            "ascii" | "usascii" => Self::UpTo(0x7f),
+            "latin1" | "iso88591" => Self::UpTo(0xff),
+            _ => Self::Other(encoding_rs::Encoding::for_label(name.as_bytes()).filter(|it| it.is_ascii_compatible())?),
+        })
+    }
+
+    /// The text; `None` if the bytes are not in this encoding.
+    pub(crate) fn decode(self, bytes: &[u8]) -> Option<String> {
+        let strict = |encoding: &'static encoding_rs::Encoding| {
+            encoding.decode_without_bom_handling_and_without_replacement(bytes).map(String::from)
+        };
+        let text = match self {
+            Self::Utf8 { .. } => escape(bytes),
+            Self::Utf16 { big_endian, .. } if big_endian || bytes.starts_with(b"\xfe\xff") => {
+                strict(encoding_rs::UTF_16BE)?
+            }
+            Self::Utf16 { .. } => strict(encoding_rs::UTF_16LE)?,
+            Self::UpTo(last) => {
+                bytes.iter().map(|byte| (*byte <= last).then_some(char::from(*byte))).collect::<Option<_>>()?
+            }
+            Self::Other(encoding) => strict(encoding)?,
+        };
+        Some(text.strip_prefix(self.bom()).unwrap_or(&text).to_owned())
+    }
+
+    /// The bytes, or the first character that the encoding lacks and the handler `errors` does not replace.
+    pub(crate) fn encode(self, text: &str, errors: &str) -> Result<Vec<u8>, char> {
+        let mut bytes = Vec::with_capacity(text.len());
+        for letter in self.bom().chars().chain(text.chars()) {
+            if self.put(letter, &mut bytes).is_none() {
+                let substitute = match (errors, u32::from(letter)) {
+                    ("ignore", _) => String::new(),
+                    ("replace", _) => "?".into(),
+                    ("xmlcharrefreplace", code) => format!("&#{code};"),
+                    ("backslashreplace", code @ ..=0xff) => format!("\\x{code:02x}"),
+                    ("backslashreplace", code @ ..=0xffff) => format!("\\u{code:04x}"),
+                    ("backslashreplace", code) => format!("\\U{code:08x}"),
+                    _ => return Err(letter),
+                };
+                bytes.extend(substitute.bytes());
+            }
+        }
+        Ok(bytes)
+    }
+
+    fn bom(self) -> &'static str {
+        if matches!(self, Self::Utf8 { bom: true } | Self::Utf16 { bom: true, .. }) { "\u{feff}" } else { "" }
+    }
+
+    fn put(self, letter: char, bytes: &mut Vec<u8>) -> Option<()> {
+        let mut buffer = [0; 4];
+        let utf8 = letter.encode_utf8(&mut buffer);
+        match self {
+            Self::Utf8 { .. } if u32::from(letter) >= ESCAPED => bytes.push(u32::from(letter).to_le_bytes()[0]),
+            Self::Utf8 { .. } => bytes.extend(utf8.bytes()),
+            Self::Utf16 { big_endian: true, .. } => bytes.extend(utf8.encode_utf16().flat_map(u16::to_be_bytes)),
+            Self::Utf16 { .. } => bytes.extend(utf8.encode_utf16().flat_map(u16::to_le_bytes)),
+            Self::UpTo(last) => bytes.push(u8::try_from(letter).ok().filter(|byte| *byte <= last)?),
+            Self::Other(encoding) => match encoding.encode(utf8) {
+                (encoded, _, false) => bytes.extend(encoded.iter()),
+                (_, _, true) => return None,
+            },
+        }
+        Some(())
+    }
+}
+
+fn escape(bytes: &[u8]) -> String {
+    let escaped = |byte: &u8| char::from_u32(ESCAPED + u32::from(*byte));
+    let mut text = String::with_capacity(bytes.len());
+    for chunk in bytes.utf8_chunks() {
+        for letter in chunk.valid().chars() {
+            match u32::from(letter) {
+                ..ESCAPED => text.push(letter),
+                _ => text.extend(letter.to_string().as_bytes().iter().filter_map(escaped)),
+            }
+        }
+        text.extend(chunk.invalid().iter().filter_map(escaped));
+    }
+    text
+}

@@ -1,0 +1,71 @@
+//! Hashes of files, and the ways in which trees write them down.
+
+use sha2::Digest;
+use std::io::{self, Read};
+
+/// A hash function.
+#[derive(Debug, Clone, Copy)]
+pub(crate) struct Algorithm {
+    pub(crate) name: &'static str,
+    digits: usize,
+    /// The hash in hexadecimal digits.
+    pub(crate) digest: fn(&mut dyn Read) -> io::Result<String>,
+}
+
+const ALGORITHMS: [Algorithm; 6] = [
+    Algorithm { name: "md5", digits: 32, digest: digest::<md5::Md5> },
+    Algorithm { name: "sha1", digits: 40, digest: digest::<sha1::Sha1> },
+    Algorithm { name: "sha224", digits: 56, digest: digest::<sha2::Sha224> },
+    Algorithm { name: "sha256", digits: 64, digest: digest::<sha2::Sha256> },
+    Algorithm { name: "sha384", digits: 96, digest: digest::<sha2::Sha384> },
+    Algorithm { name: "sha512", digits: 128, digest: digest::<sha2::Sha512> },
+];
+
+impl Algorithm {
+    pub(crate) fn named(name: &str) -> Option<Self> {
+        ALGORITHMS.into_iter().find(|algorithm| algorithm.name.eq_ignore_ascii_case(name))
+    }
+}
+
+/// The hash that a file is expected to have.
+#[derive(Debug, Clone)]
+pub(crate) struct Checksum {
+    pub(crate) algorithm: Algorithm,
+    pub(crate) digits: String,
+}
+
+impl Checksum {
+    /// Reads `sha256=DIGITS`, `sha256:DIGITS`, or the digits alone, whose number tells the algorithm.
+    pub(crate) fn parse(text: &str) -> Option<Self> {
+        let (name, digits) = text.trim().split_once(['=', ':']).unwrap_or(("", text.trim()));
+        let algorithm = ALGORITHMS.into_iter().find(|algorithm| algorithm.digits == digits.len())?;
+        let fits = name.is_empty() || algorithm.name.eq_ignore_ascii_case(name);
+        (fits && hex::decode(digits).is_ok()).then(|| Self { algorithm, digits: digits.to_lowercase() })
+    }
+
+    /// In a list such as `SHA256SUMS`: the hash on the line of the first of `names` that has one, or else the first hash.
+    pub(super) fn find(list: &str, names: &[&str]) -> Option<Self> {
+        let hash = |line: &str| line.split(|letter: char| !letter.is_ascii_alphanumeric()).find_map(Self::parse);
+        let mentions = |line: &str, name: &str| {
+            let mut words = line.split([' ', '\t', '*', '(', ')']);
+            words.any(|word| word.strip_suffix(name).is_some_and(|before| before.is_empty() || before.ends_with('/')))
+        };
+        let mut names = names.iter().filter(|name| !name.is_empty());
+        let named = names.find_map(|name| list.lines().filter(|line| mentions(line, name)).find_map(hash));
+        named.or_else(|| list.lines().find_map(hash))
+    }
+
+    pub(crate) fn matches(&self, mut content: impl Read) -> io::Result<bool> {
+        Ok((self.algorithm.digest)(&mut content)? == self.digits)
+    }
+}
+
+fn digest<D: Digest>(content: &mut dyn Read) -> io::Result<String> {
+    let (mut hash, mut buffer) = (D::new(), vec![0; 64 * 1024]);
+    loop {
+        match content.read(&mut buffer)? {
+            0 => return Ok(hex::encode(hash.finalize())),
+            len => hash.update(&buffer[..len]),
+        }
+    }
+}

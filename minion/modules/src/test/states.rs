@@ -1,0 +1,108 @@
+//! States that touch nothing: to try requisites with, to show a message, to stop a run whose pillar is incomplete.
+
+use crate::{Args, ArgumentError, Change, Failure, Found, Host, Look, Looked, Report, State, parameters, python};
+use saltern_wire::Value;
+use serde_json::json;
+
+pub(crate) const STATES: &[State] = &[
+    State {
+        parameters: parameters!(
+            "name, present=None, boolean=None, integer=None, string=None, listing=None, dictionary=None, verbose=False"
+        ),
+        ..state("test.check_pillar", "Fails unless the pillar has these keys, with these types.", check_pillar)
+    },
+    State {
+        parameters: parameters!(
+            "name, changes=True, result=True, comment='', warnings=None, allow_test_mode_failure=False"
+        ),
+        ..state("test.configurable_test_state", "Reports what it is told to.", configurable)
+    },
+    state("test.fail_with_changes", "Fails and pretends a change.", |_, args| {
+        let report = Report::new(comment(args, "Failure!"), pretended()).failed();
+        Found::differs(Report::new("If we weren't testing, this would be failed with changes", pretended()), |_| {
+            Ok(report)
+        })
+    }),
+    state("test.fail_without_changes", "Fails.", |_, args| {
+        let foretold = Report::unchanged("If we weren't testing, this would be a failure!").failed();
+        pretend(foretold, Report::unchanged(comment(args, "Failure!")).failed())
+    }),
+    state("test.nop", "Does nothing.", |_, _| Found::as_wanted("Success!")),
+    State {
+        parameters: parameters!("name, text, **kwargs"),
+        ..state("test.show_notification", "Shows a text.", |_, args| {
+            Found::as_wanted(args.get("text").map(python::text).unwrap_or_default())
+        })
+    },
+    state("test.succeed_with_changes", "Succeeds and pretends a change.", |_, args| {
+        let report = Report::new(comment(args, "Success!"), pretended());
+        Found::differs(Report::new("If we weren't testing, this would be successful with changes", pretended()), |_| {
+            Ok(report)
+        })
+    }),
+    state("test.succeed_without_changes", "Succeeds.", |_, args| Found::as_wanted(comment(args, "Success!"))),
+];
+
+const fn state(name: &'static str, doc: &'static str, look: Look) -> State {
+    State { name, doc, parameters: parameters!("name, **kwargs"), look, watch: Some(watch) }
+}
+
+fn comment(args: &Args, default: &str) -> String {
+    args.get("comment").map_or_else(|| default.into(), python::text)
+}
+
+fn pretended() -> Value {
+    json!({"testing": {"old": "Unchanged", "new": "Something pretended to change"}})
+}
+
+fn pretend(foretold: Report, report: Report) -> Looked {
+    Ok(Found::Differs(Change::new(foretold, |_| Ok(report))))
+}
+
+fn watch(_: &Host, args: &Args) -> Looked {
+    let changes = json!({"Requisites with changes": args.plumbing("__reqs__").unwrap_or(&json!([]))});
+    let report = Report::new(comment(args, "Watch statement fired."), changes);
+    let report = Report { result: Some(args.flag("result", true)?), ..report };
+    pretend(report.clone(), report)
+}
+
+fn configurable(host: &Host, args: &Args) -> Looked {
+    let coins = blake3::hash(&host.context.clock.wall_unix_micros().to_le_bytes());
+    let flag = |name: &str, coin: usize| match args.get(name).and_then(Value::as_str) {
+        Some(word) if word.eq_ignore_ascii_case("random") => Ok(coins.as_bytes()[coin] < 128),
+        _ => args.flag(name, true),
+    };
+    let (changes, result) = (flag("changes", 0)?, flag("result", 1)?);
+    let report = Report::new(comment(args, ""), if changes { pretended() } else { json!({}) });
+    let report = Report { result: Some(result), warnings: args.texts("warnings")?, ..report };
+    let fails = !result && args.flag("allow_test_mode_failure", false)?;
+    let result = if fails { Some(false) } else { (!changes).then_some(true) };
+    pretend(Report { result, comment: comment(args, "This is a test"), ..report.clone() }, report)
+}
+
+fn check_pillar(host: &Host, args: &Args) -> Looked {
+    let checks = [
+        ("present", "None", (|_| true) as fn(&Value) -> bool),
+        ("boolean", "<class 'bool'>", Value::is_boolean),
+        ("integer", "<class 'int'>", |value| value.is_i64() || value.is_boolean()),
+        ("string", "<class 'str'>", Value::is_string),
+        ("listing", "<class 'list'>", Value::is_array),
+        ("dictionary", "<class 'dict'>", Value::is_object),
+    ];
+    let (mut failed, mut passed) = (String::new(), String::new());
+    for (argument, kind, fits) in checks {
+        for key in args.texts(argument)? {
+            match host.tree().pillar(&key, ":")? {
+                value if value.is_null() => failed += &format!("Pillar key \"{key}\" is missing.\n"),
+                value if fits(&value) => passed += &format!("- {key} ({kind})\n"),
+                _ => failed += &format!("Pillar key \"{key}\" is not {kind}.\n"),
+            }
+        }
+    }
+    if failed.is_empty() && passed.is_empty() {
+        return Err(ArgumentError("it names no key to check".into()).into());
+    }
+    let is_shown = args.flag("verbose", false)? && !passed.is_empty();
+    let passed = if is_shown { format!("Those keys passed the check:\n{passed}") } else { String::new() };
+    if failed.is_empty() { Found::as_wanted(passed) } else { Err(Failure::Failed(failed + &passed)) }
+}
