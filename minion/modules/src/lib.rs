@@ -10,11 +10,14 @@
 //! read from; parameters stand in [`signature`], where masters read them too. An unknown function and wrong arguments are failed
 //! returns in words, never errors of the minion.
 
+mod archive;
 pub mod args;
 mod cmd;
 mod file;
+mod git;
 mod grains;
 mod host;
+mod ini;
 pub mod interfaces;
 mod mine;
 mod module;
@@ -179,9 +182,11 @@ impl Function {
 
 /// All functions by module.
 pub const FUNCTIONS: &[&[Function]] = &[
+    archive::FUNCTIONS,
     cmd::FUNCTIONS,
     file::FUNCTIONS,
     file::QUERIES,
+    git::FUNCTIONS,
     grains::FUNCTIONS,
     mine::FUNCTIONS,
     network::FUNCTIONS,
@@ -192,7 +197,8 @@ pub const FUNCTIONS: &[&[Function]] = &[
 ];
 
 /// All state functions by module.
-pub const STATES: &[&[State]] = &[cmd::STATES, file::STATES, module::STATES, test::STATES];
+pub const STATES: &[&[State]] =
+    &[archive::STATES, cmd::STATES, file::STATES, git::STATES, ini::STATES, module::STATES, test::STATES];
 
 /// All state functions.
 pub fn all_states() -> impl Iterator<Item = &'static State> {

@@ -8,7 +8,7 @@ mod states;
 
 pub(super) use states::STATES;
 
-use crate::process::{self, Program, Ran};
+use crate::process::{self, PATH, Program, Ran};
 use crate::{Args, ArgumentError, Body, Context, Failure, Function, HostMut, Outcomes, Returned};
 use futures::FutureExt;
 use saltern_wire::Value;
@@ -104,13 +104,18 @@ fn words(args: &Args) -> Result<Vec<String>, ArgumentError> {
 
 /// `words` in the surroundings that the arguments ask for.
 fn program(context: &Context, args: &Args, words: Vec<String>) -> Result<Program, ArgumentError> {
+    let mut env = args.texts_by_name("env")?;
+    if let Some(first) = args.filled_text("prepend_path")? {
+        let rest = env.iter().rfind(|(name, _)| name == "PATH").map_or(PATH, |(_, path)| path);
+        env.push(("PATH".into(), format!("{first}:{rest}")));
+    }
     Ok(Program {
         words,
         runas: args.text("runas")?,
         group: args.text("group")?,
         cwd: args.text("cwd")?,
         umask: args.text("umask")?,
-        env: args.texts_by_name("env")?,
+        env,
         clean_env: args.flag("clean_env", false)?,
         stdin: args.text("stdin")?,
         timeout: args.seconds("timeout")?,
@@ -124,18 +129,24 @@ fn returned(args: &Args, ran: &Ran, value: Value) -> Outcomes {
     Ok(Returned { value, retcode: if is_ignored { 0 } else { ran.retcode } })
 }
 
-/// Runs a program, and applies `success_*`, `ignore_timeout` and `hide_output` to how it ended.
+/// Turns the exit code into 0 where `success_*` or `ignore_timeout` excuses it.
+fn judged(args: &Args, ran: Ran) -> Result<Ran, ArgumentError> {
+    let says =
+        |output: &str, argument| args.texts(argument).map(|texts| texts.iter().any(|text| output.contains(text)));
+    let is_excused = if ran.timed_out {
+        args.flag("ignore_timeout", false)?
+    } else {
+        args.texts("success_retcodes")?.contains(&ran.retcode.to_string())
+            || says(&ran.stdout, "success_stdout")?
+            || says(&ran.stderr, "success_stderr")?
+    };
+    Ok(Ran { retcode: if is_excused { 0 } else { ran.retcode }, ..ran })
+}
+
+/// Runs the program of a state or a script, whose output `hide_output` may keep out of the return.
 fn run_judged(host: &HostMut, args: &Args, program: &Program) -> Result<Ran, Failure> {
-    let (codes, out, err) =
-        (args.texts("success_retcodes")?, args.texts("success_stdout")?, args.texts("success_stderr")?);
-    let (ignores_timeout, is_hidden) = (args.flag("ignore_timeout", false)?, args.flag("hide_output", false)?);
-    let mut ran = host.change(|| host.wait(process::run(&host.context, program)))?;
-    let says = |output: &str, texts: &[String]| texts.iter().any(|text| output.contains(text));
-    let is_excused = codes.contains(&ran.retcode.to_string()) || says(&ran.stdout, &out) || says(&ran.stderr, &err);
-    let is_excused = if ran.timed_out { ignores_timeout } else { is_excused };
-    if is_excused {
-        ran.retcode = 0;
-    }
+    let is_hidden = args.flag("hide_output", false)?;
+    let mut ran = judged(args, host.change(|| host.wait(process::run(&host.context, program)))?)?;
     for output in [&mut ran.stdout, &mut ran.stderr] {
         output.truncate(if is_hidden { 0 } else { output.trim_end().len() });
     }
@@ -157,12 +168,12 @@ fn run_script(host: &HostMut, args: &Args) -> Outcomes {
 
 async fn run(context: Context, args: Args) -> Outcomes {
     let program = Program { merges_output: true, ..program(&context, &args, words(&args)?)? };
-    let ran = process::run(&context, &program).await?;
+    let ran = judged(&args, process::run(&context, &program).await?)?;
     returned(&args, &ran, json!(ran.stdout))
 }
 
 async fn run_all(context: Context, args: Args) -> Outcomes {
-    let ran = process::run(&context, &program(&context, &args, words(&args)?)?).await?;
+    let ran = judged(&args, process::run(&context, &program(&context, &args, words(&args)?)?).await?)?;
     returned(&args, &ran, ran.to_value())
 }
 

@@ -2,7 +2,7 @@
 
 use super::script;
 use crate::host::without_password;
-use crate::process::{self, PATH};
+use crate::process;
 use crate::{Args, Change, Failure, Found, Host, HostMut, Looked, Program, Report, State, parameters, python};
 use saltern_wire::{Map, Value};
 use serde_json::json;
@@ -103,11 +103,7 @@ fn command_line(args: &Args) -> String {
 fn shell(host: &Host, args: &Args) -> Result<Program, Failure> {
     args.required_text("name")?;
     let shell = args.get("shell").and_then(Value::as_str).or_else(|| host.grain("shell")).unwrap_or("/bin/sh");
-    let mut program = super::program(&host.context, args, vec![shell.into(), "-c".into()])?;
-    if let Some(first) = args.filled_text("prepend_path")? {
-        let rest = program.env.iter().rfind(|(name, _)| name == "PATH").map_or(PATH, |(_, path)| path);
-        program.env.push(("PATH".into(), format!("{first}:{rest}")));
-    }
+    let program = super::program(&host.context, args, vec![shell.into(), "-c".into()])?;
     Ok(host.with_login(program))
 }
 

@@ -1,9 +1,23 @@
-//! The parameters of `file.*` and of scripts.
+//! The parameters of `archive.*`, `file.*`, `git.*` and of scripts.
 
 use super::{COMMAND, Table};
 use crate::parameters;
 
 pub(super) const TABLE: Table = &[
+    (
+        "archive.cmd_unzip",
+        parameters!("zip_file, dest, excludes: any=None, options=None, runas=None, trim_output=False, password=None"),
+    ),
+    ("archive.cmd_zip", parameters!("zip_file, sources: any, cwd=None, runas=None")),
+    ("archive.gunzip", parameters!("gzipfile, runas=None, options=None")),
+    ("archive.gzip", parameters!("sourcefile, runas=None, options=None")),
+    ("archive.list", parameters!("name, archive_format=None, strip_components=None, verbose=False, saltenv='base'")),
+    ("archive.tar", parameters!("options, tarfile, sources: any=None, dest=None, cwd=None, runas=None")),
+    (
+        "archive.unzip",
+        parameters!("zip_file, dest, excludes: any=None, options=None, runas=None, trim_output=False, password=None"),
+    ),
+    ("archive.zip", parameters!("zip_file, sources: any, cwd=None, runas=None")),
     ("cmd.has_exec", parameters!("cmd")),
     ("cmd.run_stderr", COMMAND),
     ("cmd.run_stdout", COMMAND),
@@ -90,4 +104,45 @@ pub(super) const TABLE: Table = &[
     ("file.uncomment", parameters!("path, regex, char='#', backup: any='.bak'")),
     ("file.user_to_uid", parameters!("user")),
     ("file.write", parameters!("path, *args, **kwargs")),
+    ("git.add", parameters!("cwd, filename, opts='', user=None")),
+    ("git.branch", parameters!("cwd, name=None, opts='', user=None")),
+    ("git.checkout", parameters!("cwd, rev=None, force=False, opts='', user=None")),
+    (
+        "git.clone",
+        parameters!(
+            "cwd, url, name=None, opts='', user=None, identity: any=None, https_user=None, https_pass=None, \
+             saltenv='base'"
+        ),
+    ),
+    ("git.commit", parameters!("cwd, message, opts='', user=None, filename=None")),
+    ("git.config_get", parameters!("key, cwd=None, user=None, global=False, all=False")),
+    ("git.config_set", parameters!("key, value=None, multivar: any=None, cwd=None, user=None, global=False")),
+    ("git.config_unset", parameters!("key, value_regex=None, cwd=None, user=None, global=False, all=False")),
+    ("git.current_branch", parameters!("cwd, user=None")),
+    ("git.describe", parameters!("cwd, rev='HEAD', user=None")),
+    (
+        "git.fetch",
+        parameters!(
+            "cwd, remote=None, force=False, refspecs=None, opts='', user=None, identity: any=None, saltenv='base'"
+        ),
+    ),
+    ("git.init", parameters!("cwd, bare=False, opts='', user=None")),
+    ("git.is_worktree", parameters!("cwd, user=None")),
+    ("git.list_branches", parameters!("cwd, remote=False, user=None")),
+    ("git.list_tags", parameters!("cwd, user=None")),
+    (
+        "git.ls_remote",
+        parameters!(
+            "cwd=None, remote='origin', ref=None, opts='', user=None, identity: any=None, https_user=None, \
+             https_pass=None, saltenv='base'"
+        ),
+    ),
+    ("git.merge", parameters!("cwd, rev=None, opts='', user=None")),
+    ("git.pull", parameters!("cwd, opts='', user=None, identity: any=None, saltenv='base'")),
+    ("git.push", parameters!("cwd, remote=None, ref=None, opts='', user=None, identity: any=None, saltenv='base'")),
+    ("git.remotes", parameters!("cwd, user=None")),
+    ("git.reset", parameters!("cwd, opts='', user=None")),
+    ("git.revision", parameters!("cwd, rev='HEAD', short=False, user=None")),
+    ("git.status", parameters!("cwd, user=None")),
+    ("git.version", &[]),
 ];

@@ -24,6 +24,8 @@ const COMMAND: &[Parameter] = &[
     text("umask").or("'022'"),
     value("timeout").or("None"),
     value("ignore_retcode").or("False"),
+    text("prepend_path").or("None"),
+    value("success_retcodes").or("None"),
     // Trees set it to keep output out of the log, where Saltern never writes it.
     text("output_loglevel").or("'debug'"),
 ];

@@ -1,0 +1,253 @@
+//! `archive.extracted`.
+//!
+//! Where Salt keeps the archive, this keeps a record with its list: a run that finds every member in place downloads nothing.
+//!
+//! **Invariant.** The record says "unfinished" while the program unpacks, so half a file that a full disk or a killed run left never
+//! passes for the whole one.
+
+use super::format::{Format, Kind, Member, top_level};
+use crate::file::{Ownership, absolute};
+use crate::host::{CACHE_FOLDER, Permissions, cannot, without_password};
+use crate::source::Origin;
+use crate::{Args, ArgumentError, Change, Failure, Fetched, Found, Host, HostMut, Looked, Report};
+use serde_json::json;
+use std::cell::OnceCell;
+use std::path::{Path, PathBuf};
+
+/// The version in the record while an archive is being unpacked.
+const UNFINISHED: &str = "unfinished";
+
+/// What was last unpacked from one source into one folder: a line with its version, and its list.
+struct Record {
+    path: PathBuf,
+    version: Option<String>,
+    list: String,
+}
+
+/// An archive and the folder that it belongs in.
+struct Extraction {
+    args: Args,
+    folder: PathBuf,
+    origin: Origin,
+    format: Format,
+    owner: Ownership,
+    record: Record,
+    archive: OnceCell<Fetched>,
+}
+
+impl Record {
+    fn read(host: &Host, args: &Args) -> Result<Self, Failure> {
+        let key = json!(["name", "source", "options"].map(|argument| args.get(argument))).to_string();
+        let path = PathBuf::from(format!("{CACHE_FOLDER}/archives/{}", blake3::hash(key.as_bytes())));
+        let text = host.read_text(&path)?.unwrap_or_default();
+        let (version, list) = text.split_once('\n').unzip();
+        Ok(Self { path, version: version.map(Into::into), list: list.unwrap_or_default().into() })
+    }
+
+    fn write(&self, host: &HostMut, version: &str, list: &str) -> Result<(), Failure> {
+        host.create_cache_folder(self.path.parent().unwrap_or(&self.path))?;
+        host.write(&self.path, format!("{version}\n{list}"), 0o600)
+    }
+
+    fn is(&self, version: &str) -> bool {
+        self.version.as_deref() == Some(version)
+    }
+}
+
+pub(super) fn look(host: &Host, args: &Args) -> Looked {
+    args.at_most_one(&["skip_files_list_verify", "skip_verify"])?;
+    args.at_most_one(&["clean", "clean_parent"])?;
+    let (name, record) = (absolute(host, args, "name")?, Record::read(host, args)?);
+    if host.is_file(&name) {
+        return Err(cannot("extract to", name)("it is a file"));
+    }
+    if args.filled("if_missing").is_some() && !record.is(UNFINISHED) {
+        let path = absolute(host, args, "if_missing")?;
+        if host.metadata(&path)?.is_some() {
+            return Found::as_wanted(format!("Path {path} exists"));
+        }
+    }
+    let origin = Origin::choose(host, args)?;
+    let (format, owner) = (Format::of(args, origin.file_name())?, Ownership::read(args)?);
+    let lacks_unzip = (format == Format::Zip && host.which("unzip").is_none()).then(|| "unzip is not installed".into());
+    if let Some(complaint) = origin.lacking(host).or(lacks_unzip) {
+        return Found::lacking(complaint);
+    }
+    let extraction =
+        Extraction { args: args.clone(), folder: name.into(), origin, format, owner, record, archive: OnceCell::new() };
+    if extraction.origin.is_remote() && !host.is_folder(&extraction.folder) {
+        extraction.origin.checksum(host)?;
+        return Found::differs(extraction.foretold(), |host| extraction.compare(host)?.act(host));
+    }
+    extraction.compare(host)
+}
+
+impl Extraction {
+    fn compare(self, host: &Host) -> Looked {
+        let (args, version) = (&self.args, self.version(host)?);
+        let is_known = self.record.is(&version);
+        if is_known && args.flag("skip_files_list_verify", false)? && host.is_folder(&self.folder) {
+            return Found::as_wanted("The archive has the hash of the one that was extracted");
+        }
+        let list =
+            if is_known { self.record.list.clone() } else { self.format.list(host, args, self.archive(host)?)? };
+        let members = self.format.members(&list)?;
+        self.check_top_level(&members)?;
+        let (is_complete, in_the_way) = self.survey(host, &members)?;
+        let is_outdated = !is_known && self.record.version.is_some() && args.flag("source_hash_update", false)?;
+        let foreign = self.foreign(host, &members)?;
+        if !is_complete || is_outdated || self.record.is(UNFINISHED) || args.flag("overwrite", false)? {
+            return Found::differs(self.foretold(), move |host| {
+                let report = self.extract(host, &members, in_the_way)?;
+                self.record.write(host, &version, &list).map(|()| report)
+            });
+        }
+        let changes = if foreign.is_empty() { json!({}) } else { json!({"updated ownership": true}) };
+        let report = Report::new("All files in archive are already present", changes);
+        if is_known && foreign.is_empty() {
+            return Found::as_wanted(report.comment);
+        }
+        let foretold = Report { result: foreign.is_empty().then_some(true), ..report.clone() };
+        Ok(Found::Differs(Change::new(foretold, move |host| {
+            self.give_to_owner(host, &foreign)?;
+            self.record.write(host, &version, &list).map(|()| report)
+        })))
+    }
+
+    fn foretold(&self) -> Report {
+        let (url, folder) = (without_password(&self.origin.url), self.folder.display());
+        Report::new(format!("Archive {url} would be extracted to {folder}/"), json!({"extracted": url}))
+    }
+
+    /// The archive on this machine, fetched and checked once.
+    fn archive(&self, host: &Host) -> Result<&Path, Failure> {
+        if let Some(archive) = self.archive.get() {
+            return Ok(archive.path());
+        }
+        let archive = self.origin.fetch(host)?;
+        if !self.origin.is_remote() {
+            self.origin.check_hash(host, &archive)?;
+        }
+        Ok(self.archive.get_or_init(|| archive).path())
+    }
+
+    /// What tells this archive from an earlier one of the same source. A download without a hash is taken to stay the same.
+    fn version(&self, host: &Host) -> Result<String, Failure> {
+        if let Some(checksum) = self.origin.checksum(host)? {
+            return Ok(checksum.digits.clone());
+        }
+        if self.origin.is_remote() && !self.args.flag("use_etag", false)? {
+            return Ok("unverified".into());
+        }
+        let path = self.archive(host)?;
+        let hash = std::fs::File::open(path).and_then(|file| Ok(blake3::Hasher::new().update_reader(file)?.finalize()));
+        Ok(hash.map_err(cannot("read", path))?.to_string())
+    }
+
+    fn check_top_level(&self, members: &[Member]) -> Result<(), Failure> {
+        let top = top_level(members);
+        let count = |kind| top.iter().filter(|member| member.kind == kind).count();
+        if top.is_empty() {
+            return Err(cannot("extract", without_password(&self.origin.url))("it holds no files"));
+        }
+        if self.args.flag("enforce_toplevel", true)? && (count(Kind::Folder) > 1 || count(Kind::File) > 0) {
+            return Err(Failure::Failed(
+                "Archive does not have a single top-level directory: set enforce_toplevel to False".into(),
+            ));
+        }
+        Ok(())
+    }
+
+    /// Whether all members are there, and the paths at which something of another kind is.
+    fn survey(&self, host: &Host, members: &[Member]) -> Result<(bool, Vec<PathBuf>), Failure> {
+        let (mut is_complete, mut in_the_way) = (true, Vec::new());
+        for member in members {
+            let path = self.folder.join(&member.path);
+            let fits = host.symlink_metadata(&path)?.map(|found| match member.kind {
+                Kind::Folder => found.is_dir(),
+                Kind::Link => found.is_symlink(),
+                Kind::File => !found.is_dir(),
+            });
+            is_complete &= fits == Some(true);
+            in_the_way.extend((fits == Some(false)).then_some(path));
+        }
+        let may_remove = self.args.flag("force", false)?
+            || self.args.flag("clean", false)?
+            || self.args.flag("clean_parent", false)?;
+        match in_the_way.first().filter(|_| !may_remove && !self.record.is(UNFINISHED)) {
+            Some(path) => Err(Failure::Failed(format!(
+                "{} is of another type than in the archive: set force to replace it",
+                path.display()
+            ))),
+            None => Ok((is_complete, in_the_way)),
+        }
+    }
+
+    fn tops(&self, members: &[Member]) -> Vec<PathBuf> {
+        top_level(members).iter().map(|member| self.folder.join(&member.path)).collect()
+    }
+
+    /// The paths that do not belong to `user` and `group` yet.
+    fn foreign(&self, host: &Host, members: &[Member]) -> Result<Vec<PathBuf>, Failure> {
+        let mut tops = self.tops(members);
+        if self.args.filled("enforce_ownership_on").is_some() {
+            tops = vec![absolute(host, &self.args, "enforce_ownership_on")?.into()];
+            if !tops[0].starts_with(&self.folder) {
+                return Err(
+                    ArgumentError(format!("enforce_ownership_on must be within {}", self.folder.display())).into()
+                );
+            }
+        }
+        let mut all = Vec::new();
+        for top in tops.into_iter().filter(|_| self.owner.user.is_some() || self.owner.group.is_some()) {
+            let Some(found) = host.symlink_metadata(&top)? else { continue };
+            all.extend(host.walk(&top, if found.is_dir() { usize::MAX } else { 0 })?);
+            all.push((top, found));
+        }
+        Ok(all
+            .into_iter()
+            .filter(|(_, found)| !self.owner.changes(host, found).is_empty())
+            .map(|(path, _)| path)
+            .collect())
+    }
+
+    fn give_to_owner(&self, host: &HostMut, paths: &[PathBuf]) -> Result<(), Failure> {
+        let owner = self.owner.permissions(host)?;
+        paths.iter().try_for_each(|path| host.set_permissions_below(&self.folder, path, owner))
+    }
+
+    fn extract(&self, host: &HostMut, members: &[Member], mut removed: Vec<PathBuf>) -> Result<Report, Failure> {
+        let (args, folder, mut changes) = (&self.args, &self.folder, json!({}));
+        let (archive, owner) = (self.archive(host)?, self.owner.permissions(host)?);
+        let names = super::trimmed(args, members.iter().map(|member| member.path.display().to_string()))?;
+        self.record.write(host, UNFINISHED, "")?;
+        if args.flag("clean_parent", false)? {
+            host.remove(folder)?;
+            removed = vec![folder.clone()];
+        } else if args.flag("clean", false)? {
+            removed = self.tops(members);
+        }
+        if !removed.is_empty() {
+            removed.iter().try_for_each(|path| host.remove_below(folder, path))?;
+            changes["removed"] = removed.iter().map(|path| path.to_string_lossy()).collect();
+        }
+        if !host.is_folder(folder) {
+            host.create_folders_with(folder, owner)?;
+            changes["directories_created"] = json!([format!("{}/", folder.display())]);
+        }
+        self.format.unpack(host, args, archive, folder)?;
+        if self.format == Format::Zip && !args.flag("extract_perms", true)? {
+            for member in members {
+                let mode = if member.kind == Kind::Folder { 0o777 } else { 0o666 } & !host.umask();
+                host.set_permissions_below(folder, &folder.join(&member.path), Permissions::mode(mode))?;
+            }
+        }
+        let foreign = self.foreign(host, members)?;
+        if !foreign.is_empty() {
+            self.give_to_owner(host, &foreign)?;
+            changes["updated ownership"] = true.into();
+        }
+        changes["extracted_files"] = names;
+        Ok(Report::new(format!("{} extracted to {}/", without_password(&self.origin.url), folder.display()), changes))
+    }
+}

@@ -1,0 +1,182 @@
+//! The commands of git that people run by hand.
+//!
+//! **It refuses** Salt's `git_opts`, and in `opts` all but a list for each command: `-c`, `--upload-pack`, `--template` and `--output`
+//! would turn the right to one function into the right to everything.
+
+use super::config;
+use super::program::{Git, refs, word};
+use crate::args::check_options;
+use crate::file::absolute;
+use crate::host::without_password;
+use crate::{Args, Failure, Function, Host, HostMut, Outcomes, Program};
+use saltern_wire::Value;
+use serde_json::json;
+use std::collections::BTreeMap;
+
+pub(crate) const FUNCTIONS: &[Function] = &[
+    Function::writes("git.add", "Stages a file.", |host, args| {
+        run(host, args, &["add", "--verbose"], "Afu all force update", &["filename"])
+    }),
+    Function::writes("git.branch", "Makes or removes a branch.", |host, args| {
+        run(host, args, &["branch"], "dDfmM delete force", &["name"]).map(done)
+    }),
+    Function::writes("git.checkout", "Checks out a branch, tag or commit.", |host, args| {
+        run(host, args, &["checkout"], "bBft force track detach", &["rev"])
+    }),
+    Function::writes("git.clone", "Clones a repository to cwd, or to name within cwd.", clone),
+    Function::writes("git.commit", "Commits what is staged.", |host, args| {
+        let message = format!("--message={}", args.required_text("message")?);
+        run(host, args, &["commit", &message], "as all amend allow-empty author signoff", &["filename"])
+    }),
+    Function::reads("git.config_get", "Returns the value of a key, or with all=True its values.", config_get),
+    Function::writes(
+        "git.config_set",
+        "Sets a key and returns its values. Keys can name commands: grant it like cmd.run.",
+        |host, args| {
+            config::set(host, &as_state(args))?.act(host)?;
+            config_get(host, &args.clone().with("all", true))
+        },
+    ),
+    Function::writes("git.config_unset", "Removes a key.", |host, args| {
+        config::unset(host, &as_state(args))?.act(host).map(done)
+    }),
+    Function::reads("git.current_branch", "Returns the branch that is checked out.", |host, args| {
+        read(host, args, &["rev-parse", "--abbrev-ref", "HEAD"]).map(text)
+    }),
+    Function::reads("git.describe", "Names a commit by the nearest tag.", |host, args| {
+        read(host, args, &["describe", "--always", &rev(args)?]).map(text)
+    }),
+    Function::writes("git.fetch", "Fetches from a remote and returns what git said.", |host, args| {
+        run(host, args, &["fetch"], "fpt all force prune tags depth unshallow", &["remote", "refspecs"])
+    }),
+    Function::writes("git.init", "Makes an empty repository.", |host, args| {
+        let git = open(host, args)?;
+        let init = git.anywhere(&["init"]).args(args.flag("bare", false)?.then_some("--bare"));
+        host.run(&init.args(options(args, "q initial-branch shared")?).arg(&git.folder))?.checked().map(text)
+    }),
+    Function::reads("git.is_worktree", "Returns whether a folder is a linked worktree.", |host, args| {
+        let pointer = host.read_text(format!("{}/.git", absolute(host, args, "cwd")?)).ok().flatten();
+        Ok(json!(pointer.is_some_and(|pointer| pointer.contains("/worktrees/"))).into())
+    }),
+    Function::reads("git.list_branches", "Returns the local branches, or the remote ones.", |host, args| {
+        list(host, args, if args.flag("remote", false)? { "refs/remotes/" } else { "refs/heads/" })
+    }),
+    Function::reads("git.list_tags", "Returns the tags.", |host, args| list(host, args, "refs/tags/")),
+    Function::reads("git.ls_remote", "Returns the refs of a remote, or of a URL.", ls_remote),
+    Function::writes("git.merge", "Merges a branch or commit.", |host, args| {
+        run(host, args, &["merge"], "q ff-only no-ff squash abort", &["rev"])
+    }),
+    Function::writes("git.pull", "Fetches and merges the upstream branch.", |host, args| {
+        run(host, args, &["pull"], "pq ff-only rebase no-rebase autostash prune tags recurse-submodules", &[])
+    }),
+    Function::writes("git.push", "Pushes to a remote.", |host, args| {
+        run(host, args, &["push"], "fu force force-with-lease tags set-upstream", &["remote", "ref"])
+    }),
+    Function::reads("git.remotes", "Returns the URLs of the remotes, without passwords.", remotes),
+    Function::writes("git.reset", "Resets the index, or with opts='--hard COMMIT' the files too.", |host, args| {
+        run(host, args, &["reset"], "q hard soft mixed keep", &[])
+    }),
+    Function::reads("git.revision", "Returns the commit that a name stands for.", |host, args| {
+        read(host, args, &["rev-parse", if args.flag("short", false)? { "--short" } else { "--verify" }, &rev(args)?])
+            .map(text)
+    }),
+    Function::reads("git.status", "Returns the modified, deleted, new and untracked files.", status),
+    Function::reads("git.version", "Returns the version of git.", |host, _| {
+        Ok(json!(host.query(&Program::new("git").arg("--version"))?.checked()?.split(' ').nth(2)).into())
+    }),
+];
+
+fn text(output: String) -> crate::Returned {
+    json!(output).into()
+}
+
+fn done<T>(_: T) -> crate::Returned {
+    json!(true).into()
+}
+
+fn rev(args: &Args) -> Result<String, Failure> {
+    Ok(word(args, "rev")?.unwrap_or_else(|| "HEAD".into()))
+}
+
+fn as_state(args: &Args) -> Args {
+    args.clone().with("name", json!(args.get("key"))).with("repo", json!(args.get("cwd")))
+}
+
+fn open(host: &Host, args: &Args) -> Result<Git, Failure> {
+    Git::new(host, args, &absolute(host, args, "cwd")?, &args.text("url")?.unwrap_or_default())
+}
+
+/// The words of `opts`. `allowed` has the letters of short options as its first word, and then the names of long ones.
+fn options(args: &Args, allowed: &str) -> Result<Vec<String>, Failure> {
+    let (words, allowed) = (args.words("opts")?, Vec::from_iter(allowed.split(' ')));
+    let options: Vec<String> = words.iter().filter(|word| word.starts_with('-')).cloned().collect();
+    check_options(&options, allowed[0], &allowed[1..])?;
+    Ok(words)
+}
+
+fn read(host: &Host, args: &Args, words: &[&str]) -> Result<String, Failure> {
+    open(host, args)?.read(host, words)
+}
+
+/// Runs `command` with `force`, `opts` and the values of `arguments`, and returns all that it said.
+fn run(host: &HostMut, args: &Args, command: &[&str], allowed: &str, arguments: &[&str]) -> Outcomes {
+    let git = open(host, args)?;
+    let mut program =
+        git.command(command).args(args.flag("force", false)?.then_some("--force")).args(options(args, allowed)?);
+    for argument in arguments {
+        program = program.args(word(args, argument)?);
+    }
+    host.run(&Program { merges_output: true, output_bytes_max: host.context.output_bytes_max, ..program })?
+        .checked()
+        .map(text)
+}
+
+fn clone(host: &HostMut, args: &Args) -> Outcomes {
+    let git = open(host, args)?;
+    let folder = args.filled_text("name")?.map_or_else(|| git.folder.clone(), |name| format!("{}/{name}", git.folder));
+    let options = options(args, "bo bare mirror branch origin depth single-branch recursive recurse-submodules")?;
+    host.run(&git.anywhere(&["clone"]).args(options).args(word(args, "url")?).arg(folder))?.checked().map(done)
+}
+
+fn config_get(host: &Host, args: &Args) -> Outcomes {
+    let (git, file) = config::scope(host, args, "cwd")?;
+    let values = config::items(host, &git, &[file, "--get-all", "--", &args.required_text("key")?])?;
+    Ok(if args.flag("all", false)? && !values.is_empty() { json!(values) } else { json!(values.last()) }.into())
+}
+
+fn list(host: &Host, args: &Args, prefix: &str) -> Outcomes {
+    Ok(Value::from_iter(read(host, args, &["for-each-ref", "--format=%(refname:short)", prefix])?.lines()).into())
+}
+
+fn ls_remote(host: &Host, args: &Args) -> Outcomes {
+    let remote = word(args, "remote")?.unwrap_or_else(|| "origin".into());
+    let git = open(host, &args.clone().or("cwd", "/").with("url", remote.as_str()))?;
+    let program =
+        git.command(&["ls-remote"]).args(options(args, "t heads tags refs")?).arg(remote).args(word(args, "ref")?);
+    Ok(json!(refs(&host.query(&program)?.checked()?)).into())
+}
+
+fn remotes(host: &Host, args: &Args) -> Outcomes {
+    let mut remotes = json!({});
+    for (name, rest) in read(host, args, &["remote", "--verbose"])?.lines().filter_map(|line| line.split_once('\t')) {
+        let (url, direction) = rest.rsplit_once(" (").unwrap_or((rest, "fetch"));
+        remotes[name][direction.split(')').next().unwrap_or(direction)] = without_password(url).into();
+    }
+    Ok(remotes.into())
+}
+
+fn status(host: &Host, args: &Args) -> Outcomes {
+    let output = read(host, args, &["status", "--porcelain", "-z", "--no-renames"])?;
+    let mut files = BTreeMap::<_, Vec<_>>::new();
+    for (code, path) in output.split('\0').filter_map(|line| line.split_at_checked(3)) {
+        let state = match code.trim() {
+            "M" => "modified",
+            "D" => "deleted",
+            "A" => "new",
+            "??" => "untracked",
+            other => other,
+        };
+        files.entry(state).or_default().push(path);
+    }
+    Ok(json!(files).into())
+}

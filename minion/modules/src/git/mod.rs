@@ -1,0 +1,60 @@
+//! `git.*`: repositories on the host, by the program `git`.
+
+mod config;
+mod functions;
+mod latest;
+mod program;
+
+pub(super) use functions::FUNCTIONS;
+
+use crate::{Args, Failure, Host, State, parameters};
+
+pub(super) const STATES: &[State] = &[
+    State {
+        name: "git.cloned",
+        doc: "Clones a repository once, and keeps it on a branch without fetching.",
+        parameters: parameters!(
+            "name, target, branch=None, user=None, password=None, identity=None, https_user=None, https_pass=None, \
+             output_encoding=None"
+        ),
+        look: latest::cloned,
+        watch: None,
+    },
+    State {
+        name: "git.config_set",
+        doc: "Sets a key in the configuration of a repository or a user.",
+        parameters: parameters!(
+            "name, value=None, multivar=None, repo=None, user=None, password=None, output_encoding=None, global=False"
+        ),
+        look: config::set,
+        watch: None,
+    },
+    State {
+        name: "git.config_unset",
+        doc: "Removes the keys that match from the configuration of a repository or a user.",
+        parameters: parameters!(
+            "name, value_regex=None, repo=None, user=None, password=None, output_encoding=None, global=False, all=False"
+        ),
+        look: config::unset,
+        watch: None,
+    },
+    State {
+        name: "git.latest",
+        doc: "Clones a repository and keeps it at a branch, tag or commit of its remote.",
+        parameters: parameters!(
+            "name, target, rev='HEAD', branch=None, user=None, password=None, update_head=True, force_checkout=False, \
+             force_clone=False, force_fetch=False, force_reset=False, submodules=False, bare=False, mirror=False, \
+             remote='origin', fetch_tags=True, sync_tags=True, depth=None, identity=None, https_user=None, https_pass=None, \
+             refspec_branch='*', refspec_tag='*', output_encoding=None"
+        ),
+        look: latest::latest,
+        watch: None,
+    },
+];
+
+/// A complaint if the program or the user is not there, or not yet.
+fn lacking(host: &Host, args: &Args) -> Result<Option<String>, Failure> {
+    let user = args.filled_text("user")?.filter(|user| host.uid(user).is_none());
+    let program = host.which("git").is_none().then(|| "git is not installed".into());
+    Ok(program.or(user.map(|user| format!("User {user} is not available"))))
+}

@@ -1,0 +1,108 @@
+//! An INI file, read and written as Salt does: comments and order stay, the space around separators and sections is made even.
+
+use saltern_wire::{Map, Value};
+
+/// The sections of a file. The first has no name, and holds what stands before the others.
+pub(super) struct Document {
+    pub(super) sections: Vec<Section>,
+    separator: String,
+}
+
+#[derive(Default)]
+pub(super) struct Section {
+    pub(super) name: String,
+    lines: Vec<Line>,
+}
+
+/// An option with its value, or without `key` a line that is kept as it is.
+struct Line {
+    key: Option<String>,
+    text: String,
+}
+
+impl Document {
+    pub(super) fn parse(text: &str, separator: &str) -> Self {
+        let separator = Some(separator.trim()).filter(|sign| !sign.is_empty()).unwrap_or(separator);
+        let (mut sections, mut section, mut indent) = (Vec::new(), Section::default(), 0);
+        for line in text.lines() {
+            let (bare, depth) = (line.trim(), line.len() - line.trim_start().len());
+            if let Some(name) =
+                bare.strip_prefix('[').and_then(|rest| rest.strip_suffix(']')).filter(|name| !name.is_empty())
+            {
+                sections.push(std::mem::replace(&mut section, Section { name: name.into(), lines: Vec::new() }));
+                indent = 0;
+            } else if bare.is_empty() || bare.starts_with(['#', ';']) {
+                section.lines.push(Line { key: None, text: line.into() });
+            } else if let Some(continued) = section.lines.last_mut().filter(|last| last.key.is_some() && depth > indent)
+            {
+                continued.text.extend(["\n", line]);
+            } else if let Some((key, value)) = option(line, separator) {
+                section.lines.push(Line { key: Some(key.into()), text: value.into() });
+                indent = depth;
+            } else {
+                section.lines.push(Line { key: None, text: line.into() });
+            }
+        }
+        sections.push(section);
+        for Section { lines, .. } in &mut sections {
+            let is_filled = |line: &Line| line.key.is_some() || !line.text.trim().is_empty();
+            lines.truncate(lines.iter().rposition(is_filled).map_or(0, |last| last + 1));
+            lines.drain(..lines.iter().position(is_filled).unwrap_or(0));
+        }
+        Self { sections, separator: separator.into() }
+    }
+
+    /// The options of a section. Of one that stands twice the later value counts.
+    pub(super) fn options(&self, section: &str) -> Map {
+        let lines = self.sections.iter().filter(|it| it.name == section).flat_map(|it| &it.lines);
+        lines.filter_map(|line| Some((line.key.clone()?, Value::from(line.text.as_str())))).collect()
+    }
+
+    /// Adds a section, and says whether it is new.
+    pub(super) fn add(&mut self, section: &str) -> bool {
+        let is_new = self.sections.iter().all(|it| it.name != section);
+        self.sections.extend(is_new.then(|| Section { name: section.into(), lines: Vec::new() }));
+        is_new
+    }
+
+    /// Sets an option of an existing section: where it stands, or where it stands as a comment, or at the end.
+    pub(super) fn set(&mut self, section: &str, key: &str, value: &str) {
+        let Some(Section { lines, .. }) = self.sections.iter_mut().rfind(|it| it.name == section) else { return };
+        let is_commented = |line: &Line| {
+            line.key.is_none()
+                && option(line.text.trim_start_matches('#'), &self.separator).is_some_and(|it| it.0 == key)
+        };
+        let at = lines.iter().rposition(|line| line.key.as_deref() == Some(key));
+        let line = Line { key: Some(key.into()), text: value.into() };
+        match at.or_else(|| lines.iter().position(is_commented)) {
+            Some(at) => lines[at] = line,
+            None => lines.push(line),
+        }
+    }
+
+    pub(super) fn remove(&mut self, section: &str, key: &str) {
+        for section in self.sections.iter_mut().filter(|it| it.name == section) {
+            section.lines.retain(|line| line.key.as_deref() != Some(key));
+        }
+    }
+
+    pub(super) fn text(&self, no_spaces: bool) -> String {
+        let space = if no_spaces || self.separator.trim().is_empty() { "" } else { " " };
+        let mut text = String::new();
+        for section in &self.sections {
+            if !section.name.is_empty() {
+                text.extend([if text.is_empty() { "[" } else { "\n[" }, &section.name, "]\n"]);
+            }
+            for line in &section.lines {
+                text.extend(line.key.iter().flat_map(|key| [key, space, &self.separator, space]));
+                text.extend([&line.text, "\n"]);
+            }
+        }
+        text
+    }
+}
+
+fn option<'a>(line: &'a str, separator: &str) -> Option<(&'a str, &'a str)> {
+    let (key, value) = line.trim_start().split_once(separator)?;
+    (!key.is_empty()).then_some((key.trim_end(), value.trim_start()))
+}

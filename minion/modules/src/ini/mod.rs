@@ -1,0 +1,128 @@
+//! `ini.*`: single options and sections of INI files. A file that is as wanted is not written, so it keeps its layout.
+
+mod document;
+
+use crate::file::{TextFile, absolute};
+use crate::{Args, Failure, Found, Host, Looked, Report, State, parameters, python};
+use document::Document;
+use saltern_wire::{Map, Value};
+use serde_json::json;
+
+const OPTIONS_ABSENT: State = State {
+    name: "ini.options_absent",
+    doc: "Removes options from an INI file.",
+    parameters: parameters!("name, sections=None, separator='=', encoding=None"),
+    look: |host, args| look(host, args, options_absent),
+    watch: None,
+};
+
+pub(super) const STATES: &[State] = &[
+    OPTIONS_ABSENT,
+    State {
+        name: "ini.options_present",
+        doc: "Sets options in an INI file; with strict=True it removes all others.",
+        parameters: parameters!("name, sections=None, separator='=', strict=False, encoding=None, no_spaces=False"),
+        look: |host, args| look(host, args, options_present),
+        watch: None,
+    },
+    State {
+        name: "ini.sections_absent",
+        doc: "Removes sections from an INI file.",
+        look: |host, args| look(host, args, sections_absent),
+        ..OPTIONS_ABSENT
+    },
+    State {
+        name: "ini.sections_present",
+        doc: "Adds sections to an INI file.",
+        look: |host, args| look(host, args, sections_present),
+        ..OPTIONS_ABSENT
+    },
+];
+
+/// `edit` changes the document in memory and returns what it changed.
+fn look(host: &Host, args: &Args, edit: fn(&mut Document, &Args) -> Result<Map, Failure>) -> Looked {
+    let file = TextFile::read_or_empty(host, args, &absolute(host, args, "name")?)?;
+    let mut document = Document::parse(&file.text, args.filled_text("separator")?.as_deref().unwrap_or("="));
+    let changes = edit(&mut document, args)?;
+    if changes.is_empty() {
+        return Found::as_wanted("No anomaly detected");
+    }
+    let text = document.text(args.flag("no_spaces", false)?);
+    Found::differs(Report::new("Changes would take effect", changes.clone()), move |host| {
+        file.write(host, &text)?;
+        Ok(Report::new("Changes take effect", changes))
+    })
+}
+
+fn options_present(document: &mut Document, args: &Args) -> Result<Map, Failure> {
+    let (sections, top): (Map, Map) = args.mapping("sections")?.into_iter().partition(|(_, value)| value.is_object());
+    let is_strict = args.flag("strict", false)? && args.filled("sections").is_some();
+    let mut changes = set_options(document, "", &top, is_strict);
+    for (name, before) in remove_sections(document, |name| is_strict && !sections.contains_key(name)) {
+        changes.insert(name, json!({"before": before, "after": null}));
+    }
+    for (name, options) in sections.iter().filter_map(|(name, options)| Some((name, options.as_object()?))) {
+        let is_new = document.add(name);
+        let changed = set_options(document, name, options, is_strict);
+        if is_new {
+            changes.insert(name.clone(), json!({"before": null, "after": document.options(name)}));
+        } else if !changed.is_empty() {
+            changes.insert(name.clone(), changed.into());
+        }
+    }
+    Ok(changes)
+}
+
+fn set_options(document: &mut Document, section: &str, wanted: &Map, is_strict: bool) -> Map {
+    let (old, mut changes) = (document.options(section), Map::new());
+    for (key, before) in old.iter().filter(|(key, _)| is_strict && !wanted.contains_key(*key)) {
+        document.remove(section, key);
+        changes.insert(key.clone(), json!({"before": before, "after": null}));
+    }
+    for (key, value) in wanted {
+        let (before, after) = (old.get(key).and_then(Value::as_str), python::text(value));
+        if before != Some(&after) {
+            document.set(section, key, &after);
+            changes.insert(key.clone(), json!({"before": before, "after": after}));
+        }
+    }
+    changes
+}
+
+fn options_absent(document: &mut Document, args: &Args) -> Result<Map, Failure> {
+    let mut remove = |section: &str, keys: Vec<String>| {
+        let mut removed = document.options(section);
+        removed.retain(|key, _| keys.contains(key));
+        keys.iter().for_each(|key| document.remove(section, key));
+        removed
+    };
+    let mut changes = Map::new();
+    for (name, keys) in args.mapping("sections")? {
+        let listed = keys.as_array().map(|keys| keys.iter().map(python::text).collect());
+        match listed.or_else(|| Some(keys.as_object()?.keys().cloned().collect())) {
+            Some(keys) => {
+                changes.extend(Some(remove(&name, keys)).filter(|it| !it.is_empty()).map(|it| (name, it.into())))
+            }
+            None => changes.extend(remove("", vec![name])),
+        }
+    }
+    Ok(changes)
+}
+
+fn sections_present(document: &mut Document, args: &Args) -> Result<Map, Failure> {
+    let added = args.texts("sections")?.into_iter().filter(|name| document.add(name));
+    Ok(added.map(|name| (name, json!({"before": null, "after": {}}))).collect())
+}
+
+fn sections_absent(document: &mut Document, args: &Args) -> Result<Map, Failure> {
+    let names = args.texts("sections")?;
+    Ok(remove_sections(document, |name| names.contains(name)))
+}
+
+/// Returns the options of each section that went.
+fn remove_sections(document: &mut Document, goes: impl Fn(&String) -> bool) -> Map {
+    let names = document.sections.iter().map(|section| &section.name).filter(|name| !name.is_empty() && goes(name));
+    let removed: Map = names.map(|name| (name.clone(), document.options(name).into())).collect();
+    document.sections.retain(|section| !removed.contains_key(&section.name));
+    removed
+}
