@@ -18,8 +18,8 @@ pub use merge::find;
 pub(crate) use merge::{Strategy, merge, update};
 pub use minijinja::value::{Value, ValueKind};
 pub use python::text;
-pub use values::pairs;
-pub(crate) use values::{List, Map, changeable, deep_copy, error, get, iterate, tuple};
+pub(crate) use values::{List, Map, changeable, error, get, iterate, tuple};
+pub use values::{deep_copy, pairs};
 pub use yaml::{YamlError, load};
 
 use saltern_wire::Value as Json;
@@ -73,7 +73,7 @@ pub(crate) fn items(value: &Value) -> Vec<Value> {
 }
 
 /// A plain map of these entries.
-pub(crate) fn map_of<K: Into<Value>>(entries: impl IntoIterator<Item = (K, Value)>) -> Value {
+pub fn map_of<K: Into<Value>>(entries: impl IntoIterator<Item = (K, Value)>) -> Value {
     Map::value(entries.into_iter().map(|(key, value)| (key.into(), value)).collect(), false)
 }
 

@@ -4,7 +4,7 @@ use super::globals::{self, GIVEN};
 use super::rewrite::{ISOLATED_MARK, rewrite};
 use super::{Host, filters, methods};
 use crate::data::python::{printed, repr};
-use crate::data::{Value, error, get, pairs, text};
+use crate::data::{Value, error, fits, get, pairs, text};
 use crate::error::{Error, Place};
 use crate::tree::Tree;
 use minijinja::syntax::SyntaxConfig;
@@ -13,6 +13,9 @@ use std::sync::Arc;
 
 /// Steps of one template with all that it imports: seconds of work, where real ones take milliseconds.
 const FUEL: u64 = 200_000_000;
+
+/// Options of Jinja that would change the output. Words that Jinja does not know are ignored, as Salt does.
+const UNSUPPORTED: [&str; 5] = ["*_string", "*_prefix", "newline_sequence", "keep_trailing_newline", "autoescape"];
 
 /// What tells one Jinja environment from another.
 #[derive(PartialEq, Eq, Hash)]
@@ -26,7 +29,9 @@ pub(super) struct Settings {
 impl Settings {
     pub(super) fn new(environment: &str, syntax: &Value, allow_undefined: bool) -> Result<Self, String> {
         let known = ["trim_blocks", "lstrip_blocks"];
-        if let Some((name, _)) = pairs(syntax).iter().find(|(name, _)| !known.contains(&text(name).as_str())) {
+        if let Some((name, _)) =
+            pairs(syntax).iter().find(|(name, _)| UNSUPPORTED.iter().any(|pattern| fits(pattern, &text(name))))
+        {
             return Err(format!("Jinja's option '{name}' is not built in; there are {}", known.join(" and ")));
         }
         let [trim_blocks, lstrip_blocks] = known.map(|name| get(syntax, name).is_some_and(|value| value.is_true()));

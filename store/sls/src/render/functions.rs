@@ -53,9 +53,7 @@ pub(super) fn named(name: &str) -> Option<Function> {
         ("slsutil", "update") => slsutil_update,
         ("slsutil", "renderer") => render,
         ("slsutil", "serialize") => serialize,
-        ("slsutil", "deserialize") => {
-            |_, arguments| filters::read(&arguments.text(0, "serializer")?, &arguments.text(1, "stream_or_string")?)
-        }
+        ("slsutil", "deserialize") => deserialize,
         ("slsutil", "boolstr") => |_, arguments| {
             let (place, word) = if arguments.flag(0, "value", false) { (1, "true") } else { (2, "false") };
             Ok(arguments.text_or(place, word, word).into())
@@ -285,6 +283,13 @@ fn serialize(_: &Scope<'_>, arguments: &Arguments) -> Result {
     data::serialize(&arguments.text(0, "serializer")?, &arguments.needed(1, "obj")?, &options)
         .map(Value::from)
         .map_err(error)
+}
+
+fn deserialize(_: &Scope<'_>, arguments: &Arguments) -> Result {
+    match (arguments.text(0, "serializer")?.as_str(), arguments.text(1, "stream_or_string")?) {
+        ("yaml", text) => data::yaml::deserialize(&text).map_err(failed),
+        (other, text) => filters::read(other, &text),
+    }
 }
 
 fn path_exists(scope: &Scope<'_>, arguments: &Arguments) -> Result {

@@ -21,6 +21,10 @@ pub(super) fn add(jinja: &mut Environment<'_>) {
     jinja.add_function(rewrite::ISOLATED, |name: String| format!("{name}{}", rewrite::ISOLATED_MARK));
     jinja.add_function(rewrite::LOAD, |kind: String, text: String| filters::read(&kind, &text));
     jinja.add_function(rewrite::VARIADIC, |inner: Value| Value::from_object(Variadic(inner)));
+    jinja.add_function(
+        rewrite::ITERABLE,
+        |value: Value| if value.is_none() { Err(error("None is not iterable")) } else { Ok(value) },
+    );
     jinja.add_filter(rewrite::PERCENT, percent);
     jinja.add_function(GIVEN, |state: &State<'_, '_>, name: &str| {
         let global = || state.env().globals().find(|(own, _)| *own == name).map(|(_, value)| value);

@@ -30,6 +30,10 @@ pub(super) fn call(state: &mut State<'_, '_>, value: &Value, method: &str, value
             format!("{sign}{}{digits}", padding("0")).into()
         }
         "expandtabs" => expand_tabs(own, arguments.number(0, "tabsize", 8)).into(),
+        "index" | "rindex" => {
+            let found = unknown_method_callback(state, value, &method.replace("index", "find"), values)?;
+            found.as_usize().ok_or_else(|| error("substring not found"))?.into()
+        }
         "encode" => Value::from_bytes(own.into()),
         "decode" if value.kind() == ValueKind::Bytes => own.into(),
         "title" => own.split_inclusive(|c: char| !c.is_alphabetic()).map(capitalize).collect::<String>().into(),

@@ -38,7 +38,7 @@ impl Visit<'_> {
             let entries: Vec<Value> =
                 entries.into_iter().filter(|entry| entry.as_str().is_some() || get(entry, "fun").is_some()).collect();
             if !entries.is_empty() {
-                let holds = self.all_hold(&entries, &options)?;
+                let holds = self.all_hold(&entries, &options)?.unwrap_or(skips_if);
                 answers.push((holds == skips_if, format!("{name} condition is {holds}")));
             }
         }
@@ -56,20 +56,21 @@ impl Visit<'_> {
     }
 
     /// Whether all commands succeed and all functions return something true; it stops at the first that does not.
-    pub(super) fn all_hold(&mut self, entries: &[Value], options: &Map) -> Result<bool, Halt> {
+    /// `None` if a command could not be started, for which Salt skips the state.
+    pub(super) fn all_hold(&mut self, entries: &[Value], options: &Map) -> Result<Option<bool>, Halt> {
         for entry in entries {
             let holds = match get(entry, "fun") {
-                Some(function) => self.function_holds(text(&function), entry)?,
+                Some(function) => Some(self.function_holds(text(&function), entry)?),
                 None => {
                     self.commands.push(text(entry));
-                    self.value(Call::Command { line: text(entry), options: options.clone() })? == true
+                    self.value(Call::Command { line: text(entry), options: options.clone() })?.as_bool()
                 }
             };
-            if !holds {
-                return Ok(false);
+            if holds != Some(true) {
+                return Ok(holds);
             }
         }
-        Ok(true)
+        Ok(Some(true))
     }
 
     fn function_holds(&mut self, function: String, entry: &Value) -> Result<bool, Halt> {

@@ -32,7 +32,7 @@ use visit::Visit;
 pub enum Call {
     /// Runs a state function. The outcome is [`Outcome::State`].
     State(StateCall),
-    /// Runs a line in a shell; the value is whether it succeeded.
+    /// Runs a line in a shell; the value is whether it succeeded, or null if it could not be started.
     Command {
         /// The line.
         line: String,

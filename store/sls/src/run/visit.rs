@@ -109,7 +109,7 @@ impl<'a> Visit<'a> {
         let checks = self.state.list("check_cmd");
         // A change that was only foretold cannot be checked.
         if !checks.is_empty() && report.result.is_some() && !CHECKING.contains(&self.state.full_function().as_str()) {
-            let passed = self.all_hold(&checks, &Map::new())?;
+            let passed = self.all_hold(&checks, &Map::new())? == Some(true);
             report.result = Some(passed);
             report.comment = format!("check_cmd determined the state {}", if passed { "succeeded" } else { "failed" });
         }

@@ -1,13 +1,15 @@
 //! Filters for lists.
 
-use super::{Result, filter};
+use super::{Result, filter, is_list};
 use crate::data::values::sort;
 use crate::data::{List, Value, ValueKind, error, find, iterate, list_of, map_of, pairs, text, tuple};
 use crate::render::arguments::NAMED;
-use minijinja::Environment;
+use minijinja::value::Rest;
+use minijinja::{Environment, State};
 
 pub(super) fn add(environment: &mut Environment<'_>) {
     add_sets(environment);
+    add_choices(environment);
     environment.add_filter("list", |value: Value| iterate(&value).map(List::value));
     environment.add_filter("items", |value: Value| {
         if value.is_undefined() {
@@ -16,15 +18,22 @@ pub(super) fn add(environment: &mut Environment<'_>) {
             pairs(&value).into_iter().map(|(key, value)| tuple([key, value])).collect()
         }
     });
-    environment.add_filter("is_list", |value: Value| value.kind() == ValueKind::Seq && !value.is_tuple());
+    environment.add_filter("is_list", |value: Value| is_list(&value));
     environment.add_filter("is_iter", |value: Value| value.as_str().is_none() && iterate(&value).is_ok());
     environment.add_filter("sequence", |value: Value| {
-        if matches!(value.kind(), ValueKind::Seq | ValueKind::Map) { value } else { List::value(vec![value]) }
+        if matches!(value.kind(), ValueKind::Seq | ValueKind::Iterable | ValueKind::Map) {
+            value
+        } else {
+            List::value(vec![value])
+        }
     });
     filter(environment, &["flatten"], |value, arguments| {
         let levels = arguments.number(0, "levels", usize::MAX);
         let mut out = Vec::new();
         flatten(&value, levels, &mut out)?;
+        if !arguments.flag(1, "preserve_nulls", false) {
+            out.retain(|item| !item.is_none());
+        }
         Ok(List::value(out))
     });
     filter(environment, &["zip_longest"], |value, arguments| {
@@ -113,4 +122,34 @@ fn without(items: &[Value], others: &[Value]) -> Vec<Value> {
 
 fn unique(items: Vec<Value>) -> Value {
     list_of(items.iter().enumerate().filter(|(at, item)| !items[..*at].contains(item)).map(|(_, item)| item.clone()))
+}
+
+fn add_choices(environment: &mut Environment<'_>) {
+    // Salt's own, for which case counts.
+    for (name, reverse) in [("min", false), ("max", true)] {
+        filter(environment, &[name], move |value, _| {
+            let mut items = iterate(&value)?;
+            sort(&mut items, Value::clone, reverse)?;
+            items.into_iter().next().ok_or_else(|| error(format!("{name} of an empty list")))
+        });
+    }
+    // minijinja's own take a mistyped attribute for a false one.
+    for (name, wanted) in [("selectattr", true), ("rejectattr", false)] {
+        environment.add_filter(
+            name,
+            move |state: &mut State<'_, '_>, list: Value, path: Value, test: Rest<Value>| -> Result {
+                let mut chosen = Vec::new();
+                for item in if list.is_none() { Vec::new() } else { iterate(&list)? } {
+                    let attribute = find(&item, &text(&path).into(), ".").unwrap_or_default();
+                    let passed = match test.split_first() {
+                        Some((test, more)) => state.perform_test(&text(test), &[&[attribute], more].concat())?,
+                        None if attribute.is_undefined() => state.format(attribute).map(|_| false)?,
+                        None => attribute.is_true(),
+                    };
+                    chosen.extend((passed == wanted).then_some(item));
+                }
+                Ok(list_of(chosen))
+            },
+        );
+    }
 }

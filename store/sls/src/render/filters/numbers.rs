@@ -28,17 +28,15 @@ pub(super) fn add(environment: &mut Environment<'_>) {
     });
     filter(environment, &["round"], |value, arguments| {
         let method = arguments.get(1, "method").map_or_else(|| "common".into(), |method| text(&method));
-        let scale = 10f64.powi(arguments.number(0, "precision", 0) as i32);
-        if value.is_integer() && method == "common" {
-            return Ok(value);
-        }
-        let scaled = f64::try_from(value)? * scale;
-        Ok((match method.as_str() {
-            "ceil" => scaled.ceil(),
-            "floor" => scaled.floor(),
-            _ => scaled.round_ties_even(),
-        } / scale)
-            .into())
+        let precision = arguments.get(0, "precision").map_or(Ok(0), u8::try_from)?;
+        let (number, scale) = (f64::try_from(value.clone())?, 10f64.powi(precision.into()));
+        Ok(match method.as_str() {
+            "ceil" => ((number * scale).ceil() / scale).into(),
+            "floor" => ((number * scale).floor() / scale).into(),
+            _ if value.is_integer() => value,
+            // By its exact decimal digits, as Python does: scaling would round once before.
+            _ => format!("{number:.0$}", precision.into()).parse().unwrap_or(number).into(),
+        })
     });
     filter(environment, &["to_num", "str_to_num"], |value, _| {
         let text = text(&value);

@@ -54,9 +54,35 @@ fn compiled(arguments: &Arguments, flags_place: usize, anchor: &str) -> Result<R
         if cache.len() >= CACHED_MAX {
             cache.clear();
         }
-        let regex = Rc::new(Regex::new(&pattern).map_err(|cause| error(format!("regular expression: {cause}")))?);
+        let regex =
+            Rc::new(Regex::new(&translate(&pattern)).map_err(|cause| error(format!("regular expression: {cause}")))?);
         Ok(cache.entry(pattern).or_insert(regex).clone())
     })
+}
+
+/// Python's syntax in that of `fancy_regex`: `$` also matches before a last line break, and classes do not nest.
+fn translate(pattern: &str) -> String {
+    let (mut out, mut letters, mut in_class) = (String::new(), pattern.chars().peekable(), false);
+    while let Some(letter) = letters.next() {
+        match (letter, in_class) {
+            ('\\', _) => match letters.next() {
+                Some('Z') => out += r"\z",
+                Some(sign @ ('<' | '>')) => out.push(sign),
+                other => out.extend([letter].into_iter().chain(other)),
+            },
+            ('$', false) => out += r"(?:$|(?=\n\z))",
+            ('[', false) => {
+                in_class = true;
+                out.extend([Some('['), letters.next_if_eq(&'^'), letters.next_if_eq(&']')].into_iter().flatten());
+            }
+            ('[' | '&' | '~', true) => out.extend(['\\', letter]),
+            _ => {
+                in_class &= letter != ']';
+                out.push(letter);
+            }
+        }
+    }
+    out
 }
 
 /// The groups of the first match, the whole of it where there are none, or nothing.

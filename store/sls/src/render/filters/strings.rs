@@ -25,7 +25,7 @@ pub(super) fn add(environment: &mut Environment<'_>) {
         Ok(text(&value).replacen(&old, &new, count).into())
     });
     filter(environment, &["indent"], |value, arguments| {
-        let content = value.as_str().ok_or_else(|| error("only text can be indented"))?.to_owned();
+        let content = value.as_str().ok_or_else(|| error("only text can be indented"))?.replace("\r\n", "\n");
         let width = arguments.get(0, "width").unwrap_or_else(|| 4.into());
         let (first, blank) = (arguments.given(1, "first").is_some(), arguments.given(2, "blank").is_some());
         let space = width.as_str().map_or_else(|| " ".repeat(width.as_usize().unwrap_or(4)), str::to_owned);
@@ -82,6 +82,10 @@ fn add_words(environment: &mut Environment<'_>) {
         let upper = arguments.flag(0, "uppercamel", false);
         let word = |(at, word): (usize, &str)| if at > 0 || upper { capitalize(word) } else { word.into() };
         Ok(text(&value).split('_').enumerate().map(word).collect::<String>().into())
+    });
+    filter(environment, &["e", "escape", "forceescape"], |value, _| {
+        let entities = [("&", "&amp;"), ("<", "&lt;"), (">", "&gt;"), ("\"", "&#34;"), ("'", "&#39;")];
+        Ok(entities.iter().fold(text(&value), |text, (sign, entity)| text.replace(sign, entity)).into())
     });
     filter(environment, &["contains_whitespace"], |value, _| Ok(text(&value).contains(char::is_whitespace).into()));
     filter(environment, &["substring_in_list"], |value, arguments| {

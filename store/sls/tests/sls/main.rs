@@ -1,0 +1,73 @@
+//! The engine on trees in memory: where it says that a mistake stands, and what the recorded cases do not ask.
+//!
+//! The comparisons with stock Salt need real functions, and are among the tests of the minion.
+
+mod mistakes;
+mod templates;
+
+use saltern_sls::compile::{High, Low};
+use saltern_sls::data::from_json;
+use saltern_sls::top::{self, TOP};
+use saltern_sls::{BASE, Host, Minion, Renderer, Tree};
+use saltern_wire::function::Invocation;
+use serde_json::{Value, json};
+use std::collections::BTreeMap;
+use std::io;
+use std::sync::Arc;
+
+struct Files(BTreeMap<String, String>);
+
+impl Tree for Files {
+    fn environments(&self) -> Vec<String> {
+        vec![BASE.into()]
+    }
+
+    fn read(&self, _: &str, path: &str) -> io::Result<Option<Vec<u8>>> {
+        Ok(self.0.get(path).cloned().map(String::into_bytes))
+    }
+
+    fn list(&self, _: &str) -> io::Result<Vec<String>> {
+        Ok(self.0.keys().cloned().collect())
+    }
+}
+
+/// A host without functions, in the first second of 1970.
+struct Bare;
+
+impl Host for Bare {
+    fn has(&self, _: &str) -> bool {
+        false
+    }
+
+    fn call(&self, call: Invocation) -> Result<Value, String> {
+        Err(call.function)
+    }
+
+    fn now(&self) -> jiff::Zoned {
+        jiff::Zoned::default()
+    }
+
+    fn random(&self) -> u64 {
+        0
+    }
+
+    fn log(&self, _: &str, _: &str) {}
+}
+
+/// The top file names `a`, unless `files` has another.
+fn renderer(files: &[(&str, &str)]) -> Renderer {
+    let files =
+        [(TOP, "base: {'*': [a]}")].iter().chain(files).map(|(path, text)| (path.to_string(), text.to_string()));
+    let options = json!({"id": "web-1", "nodegroups": {"loop": "N@loop"}});
+    let [grains, pillar, options] =
+        [json!({}), json!({"password": "hunter2"}), options].map(|map| from_json(&map, true));
+    Renderer::new(Arc::new(Files(files.collect())), Arc::new(Bare), &Minion { grains, pillar, options })
+}
+
+fn compile(files: &[(&str, &str)]) -> Result<Low, String> {
+    let renderer = renderer(files);
+    let wanted = top::select(&renderer, TOP, None).map_err(|error| error.to_string())?;
+    High::gather(&renderer, &wanted)
+        .and_then(High::compile)
+        .map_err(|errors| errors.iter().map(|error| format!("{error}\n")).collect())
+}

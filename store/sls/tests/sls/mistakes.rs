@@ -1,0 +1,107 @@
+//! A mistake is named with the file and line that its author wrote.
+
+use crate::compile;
+use proptest::collection::vec;
+use proptest::sample::select;
+
+fn check(files: &[(&str, &str)], parts: &[&str]) {
+    let said = compile(files).expect_err(parts[0]);
+    assert!(parts.iter().all(|part| said.contains(part)), "{files:?}\nexpected {parts:?}\nsaid {said}");
+    assert!(!said.contains("hunter2"), "a variable is shown: {said}");
+}
+
+#[test]
+fn a_state_stands_where_it_was_written_whatever_was_rendered_above_it() {
+    let sls = "{% from 'lib' import state %}\n{%- set names =\n  ['x', 'y'] %}\n{% for name in names %}\n{{ name }}:\n  test.nop: []\n\
+               {% endfor %}\n{{ state('by macro') }}\n{% include 'part' %}\n{#\n#}\nlast: test.nop\n";
+    let lib = "{% macro state(id) %}\n\n{{ id }}:\n  test.nop: []\n{% endmacro %}";
+    let low = compile(&[("a.sls", sls), ("lib", lib), ("part", "\nincluded: test.nop")]).expect("compiles");
+    let places: Vec<String> = low.states().map(|state| state.place.to_string()).collect();
+    assert_eq!(places, ["a.sls:6", "a.sls:6", "a.sls:8", "part:2", "a.sls:12"]);
+}
+
+#[test]
+fn a_mistake_in_a_template_is_traced_through_includes_and_macros() {
+    let (a, lib) = (("a.sls", "\ninclude: [b]"), ("lib", "{% macro f() %}\n\n{{ pillar.port }}{% endmacro %}"));
+    check(
+        &[a, ("b.sls", "\n\n\n{% import 'map' as m %}"), ("map", "\n{{ nothing }}")],
+        &["map:2: ", "nothing", "(from b.sls:4) (from a.sls:2)"],
+    );
+    check(&[a, ("b.sls", "{% from 'lib' import f %}\n{{ f() }}"), lib], &["lib:3: ", "port", "b.sls"]);
+    check(
+        &[a, ("b.sls", "{% include 'lib' %}"), ("lib", "\n{{ 'a }}")],
+        &["b.sls:1: lib:2: text in quotes has no end"],
+    );
+    check(
+        &[a, ("b.sls", "{% import_yaml 'data' as d %}"), ("data", "a: 1\na: 2")],
+        &["b.sls:1: ", "in line 2 of the text"],
+    );
+    check(&[a, ("b.sls", "{% for i in 'xyz' %}\n{{ i }}: test.nop\n{% endfor %}\nb: c: d")], &["b.sls:4: YAML: "]);
+    check(
+        &[("a.sls", "include: [b]\nx: test.nop"), ("b.sls", "x: test.nop")],
+        &["b.sls:1: the ID 'x' is also declared at a.sls:2"],
+    );
+}
+
+#[test]
+fn what_is_no_state_is_refused() {
+    for (sls, says) in [
+        ("#!py\n", "a.sls:1: the renderer 'py' is not built in; there are jinja, yaml and json"),
+        ("#!json\n{\n,}", "a.sls:3: JSON: "),
+        ("#jinja2: {line_statement_prefix: '%'}", "Jinja's option 'line_statement_prefix'"),
+        ("\n{{ salt['lvm.version']() }}", "a.sls:2: the execution function 'lvm.version' is not built in"),
+        ("\n{{ 1|no_such_filter }}", "no_such_filter"),
+        ("- a", "the SLS does not render to a dictionary"),
+        ("\ninclude: b", "a.sls:2: 'include' is not formed as a list"),
+        ("include: [b]", "a.sls:1: No matching sls found for 'b'"),
+        ("include: [..b]", "goes beyond the top of the tree"),
+        ("80: test.nop", "is not text: put it in quotes"),
+        ("extend: []", "'extend' has to be a map of IDs"),
+        ("extend:\n  x: {test: []}", "a.sls:2: 'test: x' has to mean one state of this run, and means 0"),
+        ("x: y", "is neither module.function nor a map of them"),
+        ("x:\n  test.nop:", "a.sls:2: the arguments of test.nop in 'x' have to be a list"),
+        ("x: {test.a: [], test.b: []}", "has two states of the module test"),
+        ("x: {test: []}", "no function is declared in state 'x'"),
+        ("x: {test.nop: [name y]}", "does an argument lack its colon?"),
+        ("x: {test.nop: [names: y]}", "needs to be formed as a list"),
+        ("x: {test.nop: [require: [5]]}", "is neither 'ID' nor 'module: ID'"),
+        (
+            "x: {test.nop: [require: [pkg.installed: y]]}",
+            "a requisite names a module, not 'pkg.installed': write 'pkg'",
+        ),
+        ("x: {test.nop: [listen: [y]]}", "Referenced state does not exist for requisite [listen: (id: y)]"),
+        (
+            "x: {test.nop: [require: [y]]}\ny: {test.nop: [watch: [x]]}",
+            "Recursive requisites were found: 'x' (a.sls:1) waits for 'y' (a.sls:2)",
+        ),
+        ("{% set l = [] %}{% do l.append({'a': l}) %}", "cannot contain itself"),
+        ("{{ '[' * 200 }}{{ ']' * 200 }}", "nest deeper than"),
+    ] {
+        check(&[("a.sls", sls)], &[says]);
+    }
+}
+
+#[test]
+fn a_wrong_top_file_is_refused() {
+    for (top, says) in [
+        ("base: [a]", "an environment has to be a map of targets"),
+        ("base:\n  'a and': [a]", "top.sls:2: the target 'a and' is wrong: an operator lacks its target"),
+        ("base: {'( a': [a]}", "a bracket is not closed"),
+        ("base: {'N@loop': [a]}", "node groups nest deeper"),
+        ("base: {x: [match: range]}", "the matcher 'range' is not built in"),
+    ] {
+        check(&[("top.sls", top)], &[says]);
+    }
+}
+
+const WORDS: &str = "macro endmacro set for in import from as include with without context do raw endraw load_yaml endload \
+                     import_yaml kwargs x é 1 1e 'a' ( ) [ ] { } , . : = % | - %} {% }} {{ {#";
+
+proptest::proptest! {
+    #![proptest_config(proptest::test_runner::Config::with_cases(2000))]
+
+    #[test]
+    fn no_tag_panics(words in vec(select(WORDS.split(' ').collect::<Vec<_>>()), 0..7)) {
+        let _ = compile(&[("a.sls", &format!("{{% {} %}}kwargs", words.join(" ")))]);
+    }
+}

@@ -1,0 +1,17 @@
+//! What templates take from their host and from each other.
+
+use crate::renderer;
+use saltern_sls::BASE;
+use saltern_sls::data::Value;
+
+#[test]
+fn time_and_chance_are_the_hosts_and_an_include_keeps_its_variables() {
+    let renderer = renderer(&[("sets", "{% set x = 2 %}")]);
+    for (source, expect) in [
+        ("{{ none|strftime('%Y %f') }}", "1970 000000"),
+        ("{{ salt['random.get_str'](3, 'xy') }}", "xxx"),
+        ("{% set x = 1 %}{% include 'sets' %}{{ x }}", "1"),
+    ] {
+        assert_eq!(renderer.text(BASE, source, &Value::UNDEFINED).as_deref(), Ok(expect));
+    }
+}
