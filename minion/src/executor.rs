@@ -4,6 +4,7 @@
 //! on disk. Whoever runs the job writes its outcome into the outbox before it says that the job ended. Once
 //! [`Executor::is_living`] has said no, the job runs nowhere and never will: the agent may report it as interrupted.
 
+use crate::config::states::StateSettings;
 use crate::modules::{self, Context, Invocation};
 use crate::outbox;
 use crate::reserve::Trouble;
@@ -44,6 +45,9 @@ pub struct Work {
     pub output_bytes_max: u64,
     /// Who runs it: the supervisor's pid, 0 before it started.
     pub pid: u32,
+    /// The minion's grains and its settings for states. They go to the supervisor, not into the job's mark on disk.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub host: Option<(Arc<Map>, StateSettings)>,
 }
 
 impl Encoded for Work {
@@ -63,6 +67,7 @@ impl Work {
             target: job.target.clone(),
             output_bytes_max: output_bytes_max as u64,
             pid: 0,
+            host: None,
         }
     }
 

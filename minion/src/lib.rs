@@ -10,6 +10,7 @@
 //!     executor · supervisor      where jobs run
 //!     refusals                   what was not taken, counted
 //!     modules                    what they can do
+//!     states                     runs of states, from folders of this host
 //!     swarm                      thousands of them in a few processes, to size masters by
 //! ```
 //!
@@ -36,6 +37,7 @@ pub mod outbox;
 pub mod refusals;
 pub mod reserve;
 pub mod rules;
+pub mod states;
 pub mod supervisor;
 pub mod swarm;
 pub mod trust;

@@ -19,7 +19,7 @@ use crate::folder::Folder;
 use crate::modules::remains::{self, JOB_VARIABLE};
 use crate::modules::{self, Context, Failure};
 use crate::reserve::{Reserve, Trouble};
-use crate::{grains, outbox};
+use crate::{grains, outbox, states};
 use rustix::fs::{FlockOperation, flock};
 use rustix::io::Errno;
 use rustix::process::{Pid, Signal, kill_process};
@@ -40,8 +40,8 @@ use tokio::signal::unix::{SignalKind, signal};
 use tokio::sync::mpsc::UnboundedSender;
 use tokio_util::task::TaskTracker;
 
-/// Largest work that a supervisor reads, in bytes: a job and its envelope.
-const WORK_BYTES_MAX: usize = 2 * JOB_BYTES_MAX;
+/// Largest work that a supervisor reads, in bytes: a job, its envelope, and the grains and settings of the minion.
+const WORK_BYTES_MAX: usize = 2 * JOB_BYTES_MAX + (4 << 20);
 
 /// First pause before an outcome that the disk refused is written again; it doubles.
 const KEEP_AGAIN_FIRST: Duration = Duration::from_millis(100);
@@ -194,6 +194,7 @@ pub async fn supervise(folder: Folder, clock: Arc<dyn Clock>) -> Result<(), Supe
     }
     // From here on a second SIGTERM handler would be too late: a job that started has to have an outcome.
     let mut term = signal(SignalKind::terminate()).map_err(disk_error("SIGTERM".into()))?;
+    let (grains, settings) = work.host.take().unwrap_or_default();
     work.pid = std::process::id();
     if let Err(error) = folder.disk().replace(&path, &encode(&work)) {
         let text = format!("the job was not started, because its mark cannot be written: {error}");
@@ -204,7 +205,7 @@ pub async fn supervise(folder: Folder, clock: Arc<dyn Clock>) -> Result<(), Supe
     let context = Context {
         id: work.minion.clone(),
         job: Some(jid),
-        grains: Arc::default(),
+        grains,
         clock,
         output_bytes_max: usize::try_from(work.output_bytes_max).unwrap_or(usize::MAX),
     };
@@ -212,7 +213,7 @@ pub async fn supervise(folder: Folder, clock: Arc<dyn Clock>) -> Result<(), Supe
     let outcome = tokio::select! {
         biased;
         _ = term.recv() => killed(&work.function, &remains::end_own(&jid.to_string())),
-        outcome = modules::run(context, work.invocation()) => outcome,
+        outcome = states::run(context, settings, folder.root().into(), work.invocation()) => outcome,
     };
     fault_point!("job.run.after");
     keep(&folder, jid, &outcome).await?;

@@ -13,6 +13,7 @@
 mod archive;
 pub mod args;
 mod cmd;
+mod engine;
 mod file;
 mod git;
 mod grains;
@@ -133,6 +134,8 @@ pub enum Body {
     Writes(fn(&HostMut, &Args) -> Outcomes),
     /// The agent does it.
     Agent,
+    /// The state engine does it.
+    Engine,
 }
 
 /// One function of the table.
@@ -184,6 +187,7 @@ impl Function {
 pub const FUNCTIONS: &[&[Function]] = &[
     archive::FUNCTIONS,
     cmd::FUNCTIONS,
+    engine::FUNCTIONS,
     file::FUNCTIONS,
     file::QUERIES,
     git::FUNCTIONS,
@@ -249,6 +253,7 @@ async fn run_bound(function: &'static Function, context: Context, args: Args) ->
             work.await.map_err(|error| Failure::Failed(format!("{} did not finish: {error}", function.name)))?
         }
         Body::Later(body) => body(context, args).await,
+        Body::Engine => Err(Failure::Failed(format!("{} runs only as a job or call of its own", function.name))),
         Body::Agent => Err(Failure::Failed(format!("{} needs a running minion that is attached", function.name))),
     }
 }
@@ -256,7 +261,7 @@ async fn run_bound(function: &'static Function, context: Context, args: Args) ->
 /// Runs one call of a template or a state, on a thread that may block. The host's [`Tree`] is asked for what the table lacks.
 pub fn call(host: &HostMut, call: &Invocation) -> Outcomes {
     let function = find(&call.function);
-    if function.is_none_or(Function::is_agents)
+    if function.is_none_or(|function| matches!(function.body, Body::Agent | Body::Engine))
         && let Some(result) = host.tree().call(call)
     {
         return result;
@@ -270,7 +275,9 @@ fn call_bound(function: &'static Function, host: &HostMut, args: Args) -> Outcom
         Body::Now(body) | Body::Blocking(body) => body(&host.context, &args),
         Body::Reads(body) => body(host, &args),
         Body::Writes(body) => host.change(|| body(host, &args)),
-        Body::Later(_) | Body::Agent => host.change(|| host.wait(run_bound(function, host.context.clone(), args))),
+        Body::Later(_) | Body::Agent | Body::Engine => {
+            host.change(|| host.wait(run_bound(function, host.context.clone(), args)))
+        }
     }
 }
 

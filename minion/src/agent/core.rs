@@ -335,7 +335,9 @@ impl Core {
         let work = Work::of(job, &self.config.id, self.config.output_bytes_max);
         let trace = job.trace.as_ref().map(|trace| trace.trace());
         tracing::info!(jid = %job.jid, function = %job.function, user = %job.user, trace, "starts a job");
-        match self.executor.start(work.clone(), self.context(), self.ended.clone()) {
+        let context = self.context();
+        let host = Some((context.grains.clone(), self.config.states.clone()));
+        match self.executor.start(Work { host, ..work.clone() }, context, self.ended.clone()) {
             Ok(()) => {
                 self.running.insert(job.jid, Running { work: Some(work), ..Running::default() });
             }

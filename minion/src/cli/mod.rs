@@ -4,6 +4,7 @@
 //! 75 the host has no name yet · 78 the configuration or the data folder is wrong.
 //! Every complaint is one line on standard error.
 
+mod call;
 mod nested;
 mod swarm;
 mod watchdog;
@@ -13,10 +14,9 @@ use crate::config::file::{Layer, OneOrMany};
 use crate::config::{Config, Flags, load};
 use crate::folder::{Folder, lock};
 use crate::grains;
-use crate::modules::{self, Context, Invocation};
 use crate::reserve::Reserve;
 use crate::supervisor::{Supervised, supervise};
-use clap::{Args, Parser, Subcommand, ValueEnum};
+use clap::{Args, Parser, Subcommand};
 use saltern_pubsub::clock::{SystemClock, SystemEntropy};
 use saltern_pubsub::disk::SystemDisk;
 use saltern_pubsub::zmq::{GateLimits, ZmqTransport};
@@ -65,18 +65,7 @@ enum Command {
         settings: SettingsArgs,
     },
     /// Runs one function here and now, without a master.
-    Call {
-        #[command(flatten)]
-        settings: SettingsArgs,
-        /// How to print the result.
-        #[arg(short, long, value_enum, default_value_t = Output::Nested)]
-        output: Output,
-        /// module.function, e.g. grains.items
-        function: String,
-        /// Arguments; NAME=VALUE passes one by name
-        #[arg(trailing_var_arg = true, allow_hyphen_values = true)]
-        arguments: Vec<String>,
-    },
+    Call(call::CallArgs),
     /// Prints the fingerprint of this minion's key, to compare with what `saltern key list` shows.
     Fingerprint {
         #[command(flatten)]
@@ -91,12 +80,6 @@ enum Command {
         #[arg(long)]
         folder: PathBuf,
     },
-}
-
-#[derive(Debug, Clone, Copy, PartialEq, Eq, ValueEnum)]
-enum Output {
-    Nested,
-    Json,
 }
 
 #[derive(Debug, Clone, Default, Args)]
@@ -166,9 +149,7 @@ pub fn main(arguments: impl Iterator<Item = OsString>) -> ExitCode {
     };
     let result = match cli.command.unwrap_or(Command::Run { settings: cli.settings }) {
         Command::Run { settings } => settings.load().and_then(run),
-        Command::Call { settings, output, function, arguments } => {
-            settings.load().and_then(|config| call(&config, output, &function, &arguments))
-        }
+        Command::Call(arguments) => call::run(arguments),
         Command::Fingerprint { settings } => settings.load().and_then(|config| fingerprint(&config)),
         Command::Swarm(arguments) => swarm::run(arguments),
         Command::Supervise { folder } => supervise_here(folder),
@@ -275,29 +256,6 @@ async fn serve(config: Config) -> Result<ExitCode, Failed> {
     let _ = sd_notify::notify(&[sd_notify::NotifyState::Stopping]);
     agent.stop().await;
     Ok(ExitCode::SUCCESS)
-}
-
-fn call(config: &Config, output: Output, function: &str, arguments: &[String]) -> Result<ExitCode, Failed> {
-    let call = Invocation::from_words(function, arguments);
-    let call = call.map_err(|error| Failed { line: error.to_string(), code: EXIT_USAGE })?;
-    let folder = Folder::at(Arc::new(SystemDisk), &config.data_dir);
-    // Whoever may not read the data folder sees the grains without those set by hand.
-    let set = folder.grains().unwrap_or_default();
-    let id = folder.id().ok().flatten().filter(|_| config.id_is_hostname).unwrap_or_else(|| config.id.clone());
-    let grains = grains::merged(&id, &grains::host_facts(), &config.grains, &set);
-    let context = Context {
-        id,
-        grains: Arc::new(grains),
-        clock: Arc::new(SystemClock::new()),
-        output_bytes_max: config.output_bytes_max,
-        job: None,
-    };
-    let outcome = runtime()?.block_on(modules::run(context, call));
-    match output {
-        Output::Nested => println!("local:\n{}", nested::render(&outcome.value, 4)),
-        Output::Json => println!("{:#}", serde_json::json!({ "local": outcome.value })),
-    }
-    Ok(if outcome.success { ExitCode::SUCCESS } else { ExitCode::from(1) })
 }
 
 fn fingerprint(config: &Config) -> Result<ExitCode, Failed> {

@@ -50,6 +50,34 @@ pub struct Layer {
     pub log_level: Option<String>,
     /// `text` or `json`.
     pub log_format: Option<String>,
+    /// Salt's `file_client`: `local` lets jobs use the folders of this host.
+    pub file_client: Option<String>,
+    /// Salt's `file_roots`.
+    pub file_roots: Option<Map>,
+    /// Salt's `pillar_roots`.
+    pub pillar_roots: Option<Map>,
+    /// Salt's `saltenv`.
+    pub saltenv: Option<String>,
+    /// Salt's `pillarenv`.
+    pub pillarenv: Option<String>,
+    /// Salt's `failhard`.
+    pub failhard: Option<bool>,
+    /// Salt's `nodegroups`, for top files.
+    pub nodegroups: Option<Map>,
+    /// Salt's `jinja_env`.
+    pub jinja_env: Option<Map>,
+    /// Salt's `jinja_sls_env`.
+    pub jinja_sls_env: Option<Map>,
+    /// Salt's `allow_undefined`.
+    pub allow_undefined: Option<bool>,
+    /// Salt's `pillar_source_merging_strategy`.
+    pub pillar_source_merging_strategy: Option<String>,
+    /// Salt's `pillar_merge_lists`.
+    pub pillar_merge_lists: Option<bool>,
+    /// Salt's `pillar_includes_override_sls`.
+    pub pillar_includes_override_sls: Option<bool>,
+    /// Salt's `pillar_raise_on_missing`.
+    pub pillar_raise_on_missing: Option<bool>,
 }
 
 /// `master: a` or `master: [a, b]`.
@@ -119,7 +147,17 @@ impl Layer {
             "outbox_age_seconds_max" => self.outbox_age_seconds_max = number()?,
             "jobs_running_max" => self.jobs_running_max = number()?,
             "output_bytes_max" => self.output_bytes_max = number()?,
-            "mine_functions" | "grains" => return Err(SetError::FileOnly),
+            "file_client" => self.file_client = Some(text.into()),
+            "saltenv" => self.saltenv = Some(text.into()),
+            "pillarenv" => self.pillarenv = Some(text.into()),
+            "failhard" => self.failhard = Some(truth()?),
+            "allow_undefined" => self.allow_undefined = Some(truth()?),
+            "pillar_source_merging_strategy" => self.pillar_source_merging_strategy = Some(text.into()),
+            "pillar_merge_lists" => self.pillar_merge_lists = Some(truth()?),
+            "pillar_includes_override_sls" => self.pillar_includes_override_sls = Some(truth()?),
+            "pillar_raise_on_missing" => self.pillar_raise_on_missing = Some(truth()?),
+            "mine_functions" | "grains" | "file_roots" | "pillar_roots" | "nodegroups" | "jinja_env"
+            | "jinja_sls_env" => return Err(SetError::FileOnly),
             _ => return Err(SetError::Unknown),
         }
         Ok(())
@@ -151,6 +189,20 @@ impl Layer {
         put(&mut self.output_bytes_max, over.output_bytes_max);
         put(&mut self.log_level, over.log_level);
         put(&mut self.log_format, over.log_format);
+        put(&mut self.file_client, over.file_client);
+        put(&mut self.file_roots, over.file_roots);
+        put(&mut self.pillar_roots, over.pillar_roots);
+        put(&mut self.saltenv, over.saltenv);
+        put(&mut self.pillarenv, over.pillarenv);
+        put(&mut self.failhard, over.failhard);
+        put(&mut self.nodegroups, over.nodegroups);
+        put(&mut self.jinja_env, over.jinja_env);
+        put(&mut self.jinja_sls_env, over.jinja_sls_env);
+        put(&mut self.allow_undefined, over.allow_undefined);
+        put(&mut self.pillar_source_merging_strategy, over.pillar_source_merging_strategy);
+        put(&mut self.pillar_merge_lists, over.pillar_merge_lists);
+        put(&mut self.pillar_includes_override_sls, over.pillar_includes_override_sls);
+        put(&mut self.pillar_raise_on_missing, over.pillar_raise_on_missing);
         match (&mut self.grains, over.grains) {
             (Some(below), Some(above)) => below.extend(above),
             (slot, above) => put(slot, above),

@@ -10,6 +10,7 @@
 
 pub mod file;
 pub mod load;
+pub mod states;
 
 use saltern_wire::crypto::Fingerprint;
 use saltern_wire::io::Address;
@@ -78,6 +79,8 @@ pub struct Config {
     pub log_level: String,
     /// How a line of the log is written: `text`, or `json` for one object a line.
     pub log_format: String,
+    /// Where states and pillar come from.
+    pub states: states::StateSettings,
 }
 
 /// One entry of `mine_functions`.
@@ -142,6 +145,7 @@ impl Config {
             output_bytes_max: 4 * 1024 * 1024,
             log_level: "info".into(),
             log_format: "text".into(),
+            states: states::StateSettings::default(),
         }
     }
 }

@@ -231,3 +231,43 @@ async fn an_idle_minion_is_small() {
     println!("an idle minion holds {} KiB", memory / 1024);
     assert!(memory < 6 * 1024 * 1024, "{memory} bytes");
 }
+
+#[tokio::test]
+async fn a_state_run_goes_on_through_kill_9_and_restart_of_the_minion() {
+    let mut cluster = Cluster::on_loopback(&[1]);
+    let master = cluster.master(1).await;
+    let root = tempfile::tempdir().expect("a folder");
+    let write = |name: &str, text: &str| {
+        std::fs::write(root.path().join(name), text.replace("TMP", &root.path().to_string_lossy())).expect("written");
+    };
+    let mut minion = Process::start(&cluster, root.path());
+    answers(&mut cluster, &master).await;
+    for (function, argument, says) in [
+        ("state.apply", "a", "set `file_client: local` on the minion"),
+        ("mine.send", "pillar.items", "runs only as a job or call of its own"),
+    ] {
+        let job = cluster.job(function, vec![json!(argument)]);
+        master.offer(&job, &master.identity);
+        let value = cluster.outcome(job.jid).await.value;
+        assert!(value.to_string().contains(says), "{value}");
+    }
+    minion.kill_9();
+
+    std::fs::create_dir(root.path().join("minion.d")).expect("made");
+    write("minion.d/a.yaml", "file_client: local\nfile_roots: {base: [TMP]}\npillar_roots: {}\ngrains: {role: web}");
+    let waits = "echo first >> TMP/log; while [ -e TMP -a ! -e TMP/gate ]; do sleep 0.02; done: cmd.run\n";
+    write("a.sls", &[waits, "echo {{ grains.role }} >> TMP/log: cmd.run\n"].concat());
+    let mut minion = Process::start(&cluster, root.path());
+    answers(&mut cluster, &master).await;
+    let job = cluster.job("state.apply", vec![json!("a")]);
+    master.offer(&job, &master.identity);
+    cluster.until("the first state", |_| root.path().join("log").exists().then_some(())).await;
+    minion.kill_9();
+    let _again = Process::start(&cluster, root.path());
+    answers(&mut cluster, &master).await;
+    master.offer(&job, &master.identity);
+    write("gate", "");
+    let outcome = cluster.outcome(job.jid).await;
+    assert_eq!((outcome.retcode, outcome.value.as_object().map(|states| states.len())), (0, Some(2)), "{outcome:?}");
+    assert_eq!(std::fs::read_to_string(root.path().join("log")).expect("read"), "first\nweb\n");
+}

@@ -34,7 +34,7 @@ const SALT_KEYS: &[(&str, &str)] = &[
     (
         "file_* fileserver_* gitfs_* pillar* ext_pillar* saltenv environment state_* startup_states top_file* renderer jinja_* \
          schedule beacons reactor* engines nodegroups",
-        "remove it: this version has no files, pillar, states, schedules, reactors or node groups",
+        "remove it: this version has no file server, schedules or reactors; states.md lists the keys for states",
     ),
     (
         "transport ipv6 ipc_* tcp_* zmq_* hash_type worker_threads multiprocessing verify_env minion_id_caching grains_cache* \

@@ -79,7 +79,19 @@ impl Invocation {
 
     /// The calls that this one makes because its arguments say so.
     pub fn nested(&self) -> Vec<Self> {
-        self.sent_to_mine().into_iter().collect()
+        // No pattern of arguments allows this keyword, so only a grant of all of `cmd.run` covers the call.
+        let keywords = Map::from_iter([("any command".into(), true.into())]);
+        let any_command = self.brings_code().then(|| Self { function: "cmd.run".into(), keywords, ..Self::default() });
+        self.sent_to_mine().into_iter().chain(any_command).collect()
+    }
+
+    /// Whether its arguments are states, or pillar that templates write into states. Either can run any command, by `unless`.
+    fn brings_code(&self) -> bool {
+        let parameters = signature::of(&self.function).unwrap_or_default();
+        let by_position = (0..self.arguments.len()).filter_map(|at| signature::by_position(parameters, at));
+        let by_name = self.keywords.keys().filter_map(|name| signature::by_name(parameters, name));
+        matches!(self.function.as_str(), "state.single" | "state.high" | "state.template_str")
+            || by_position.chain(by_name).any(|parameter| parameter.name == "pillar")
     }
 
     /// The call whose value `mine.send` stores; `None` for other functions, and if the arguments name no function.

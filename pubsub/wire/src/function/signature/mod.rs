@@ -2,6 +2,7 @@
 
 mod files;
 pub mod notation;
+mod state;
 
 use std::fmt;
 
@@ -33,7 +34,7 @@ const COMMAND: &[Parameter] = &[
 /// Functions with their parameters, by name.
 type Table = &'static [(&'static str, &'static [Parameter])];
 
-const TABLES: &[Table] = &[CORE, files::TABLE];
+const TABLES: &[Table] = &[CORE, files::TABLE, state::TABLE];
 
 const CORE: Table = &[
     ("cmd.retcode", COMMAND),
@@ -159,7 +160,7 @@ pub fn of(function: &str) -> Option<&'static [Parameter]> {
 
 /// The parameter that takes the positional argument number `position`, from 0.
 pub fn by_position(parameters: &[Parameter], position: usize) -> Option<&Parameter> {
-    let single = parameters.iter().filter(|parameter| parameter.is_single()).nth(position);
+    let single = parameters.iter().take_while(|parameter| parameter.is_single()).nth(position);
     single.or_else(|| parameters.iter().find(|parameter| parameter.form == Form::Rest))
 }
 

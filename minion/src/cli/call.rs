@@ -1,0 +1,96 @@
+//! `saltern-minion call`: one function, here and now, with files and pillar from folders of this host.
+
+use super::{EXIT_USAGE, Failed, SettingsArgs, nested, runtime, start_logging};
+use crate::folder::Folder;
+use crate::modules::{Context, Invocation};
+use crate::{grains, states};
+use clap::{Args, ValueEnum};
+use saltern_pubsub::clock::SystemClock;
+use saltern_pubsub::disk::SystemDisk;
+use saltern_sls::BASE;
+use saltern_wire::job::Outcome;
+use std::io::Write;
+use std::path::PathBuf;
+use std::process::ExitCode;
+use std::sync::Arc;
+use tokio::signal::unix::{SignalKind, signal};
+
+#[derive(Debug, Args)]
+pub(super) struct CallArgs {
+    #[command(flatten)]
+    settings: SettingsArgs,
+    /// A folder of the state tree; may be repeated [default: file_roots, else /srv/salt]
+    #[arg(long, value_name = "FOLDER", value_parser = folder)]
+    file_root: Vec<PathBuf>,
+    /// A folder of the pillar tree; may be repeated [default: pillar_roots, else /srv/pillar]
+    #[arg(long, value_name = "FOLDER", value_parser = folder)]
+    pillar_root: Vec<PathBuf>,
+    /// End with the function's own retcode instead of 1 where it fails
+    #[arg(long)]
+    retcode_passthrough: bool,
+    /// How to print the result.
+    #[arg(short, long, value_enum, default_value_t = Output::Nested)]
+    output: Output,
+    /// module.function, e.g. grains.items
+    function: String,
+    /// Arguments; NAME=VALUE passes one by name
+    #[arg(trailing_var_arg = true, allow_hyphen_values = true)]
+    arguments: Vec<String>,
+}
+
+#[derive(Debug, Clone, Copy, PartialEq, Eq, ValueEnum)]
+enum Output {
+    Nested,
+    Json,
+}
+
+/// A root that is named has to be there: a mistyped one would be an empty pillar.
+fn folder(text: &str) -> std::io::Result<PathBuf> {
+    std::fs::read_dir(text).and_then(|_| std::path::absolute(text))
+}
+
+pub(super) fn run(args: CallArgs) -> Result<ExitCode, Failed> {
+    start_logging(args.settings.log_level.as_deref().unwrap_or("warn"), "text")?;
+    let config = args.settings.load()?;
+    let call = Invocation::from_words(&args.function, &args.arguments);
+    let call = call.map_err(|error| Failed { line: error.to_string(), code: EXIT_USAGE })?;
+    let folder = Folder::at(Arc::new(SystemDisk), &config.data_dir);
+    // A user who may not read the data folder sees the grains without those set by hand.
+    let set = folder.grains().unwrap_or_default();
+    let id = folder.id().ok().flatten().filter(|_| config.id_is_hostname).unwrap_or_else(|| config.id.clone());
+    let grains = Arc::new(grains::merged(&id, &grains::host_facts(), &config.grains, &set));
+    let context = Context {
+        id,
+        grains,
+        clock: Arc::new(SystemClock::new()),
+        output_bytes_max: config.output_bytes_max,
+        job: None,
+    };
+    let mut settings = config.states;
+    settings.local = true;
+    for (given, roots) in [(args.file_root, &mut settings.file_roots), (args.pillar_root, &mut settings.pillar_roots)] {
+        if !given.is_empty() {
+            *roots = vec![(BASE.into(), given)];
+        }
+    }
+    let outcome = runtime()?.block_on(unless_signalled(states::run(context, settings, config.data_dir, call)))?;
+    let text = match args.output {
+        Output::Nested => format!("local:\n{}\n", nested::render(&outcome.value, 4)),
+        Output::Json => format!("{:#}\n", serde_json::json!({ "local": outcome.value })),
+    };
+    std::io::stdout().write_all(text.as_bytes()).map_err(Failed::other)?;
+    let own = u8::try_from(outcome.retcode).ok().filter(|_| args.retcode_passthrough);
+    Ok(own.unwrap_or(u8::from(!outcome.success)).into())
+}
+
+/// Commands run in process groups of their own, which Ctrl-C does not reach: dropping `work` ends them.
+async fn unless_signalled(work: impl Future<Output = Outcome>) -> Result<Outcome, Failed> {
+    let mut interrupt = signal(SignalKind::interrupt()).map_err(Failed::other)?;
+    let mut term = signal(SignalKind::terminate()).map_err(Failed::other)?;
+    let code = tokio::select! {
+        outcome = work => return Ok(outcome),
+        _ = interrupt.recv() => 130,
+        _ = term.recv() => 143,
+    };
+    Err(Failed { line: "the call was stopped by a signal".into(), code })
+}

@@ -1,0 +1,74 @@
+//! The settings of state runs, under Salt's keys.
+
+use super::file::Layer;
+use saltern_wire::{Map, Value};
+use serde::{Deserialize, Serialize};
+use serde_json::json;
+use std::path::PathBuf;
+
+/// Environments with their folders, both in the order in which they are searched.
+pub type Folders = Vec<(String, Vec<PathBuf>)>;
+
+/// Where states and pillar come from, and how they are rendered.
+#[derive(Debug, Clone, PartialEq, Serialize, Deserialize)]
+pub struct StateSettings {
+    /// Whether the folders of this host may be used: `file_client: local`, or a call from its own command line.
+    pub local: bool,
+    /// The state tree.
+    pub file_roots: Folders,
+    /// The pillar tree.
+    pub pillar_roots: Folders,
+    /// The other keys, as templates see them in `opts`.
+    pub options: Map,
+}
+
+impl Default for StateSettings {
+    fn default() -> Self {
+        let base = |folder: &str| vec![("base".into(), vec![folder.into()])];
+        Self { local: false, file_roots: base("/srv/salt"), pillar_roots: base("/srv/pillar"), options: Map::new() }
+    }
+}
+
+impl StateSettings {
+    /// The error is a key and what is wrong with it.
+    pub(super) fn of(layer: &Layer) -> Result<Self, (&'static str, String)> {
+        let local = match layer.file_client.as_deref() {
+            None | Some("remote") => false,
+            Some("local") => true,
+            Some(other) => return Err(("file_client", format!("{other:?} is neither local nor remote"))),
+        };
+        let options = [
+            ("master", json!(layer.master.as_ref().map(|master| master.texts()))),
+            ("saltenv", json!(layer.saltenv)),
+            ("pillarenv", json!(layer.pillarenv)),
+            ("failhard", json!(layer.failhard)),
+            ("nodegroups", json!(layer.nodegroups)),
+            ("jinja_env", json!(layer.jinja_env)),
+            ("jinja_sls_env", json!(layer.jinja_sls_env)),
+            ("allow_undefined", json!(layer.allow_undefined)),
+            ("pillar_source_merging_strategy", json!(layer.pillar_source_merging_strategy)),
+            ("pillar_merge_lists", json!(layer.pillar_merge_lists)),
+            ("pillar_includes_override_sls", json!(layer.pillar_includes_override_sls)),
+            ("pillar_raise_on_missing", json!(layer.pillar_raise_on_missing)),
+        ];
+        let options = options.into_iter().filter(|(_, value)| !value.is_null()).map(|(key, value)| (key.into(), value));
+        let mut settings = Self { local, options: options.collect(), ..Self::default() };
+        let trees = [
+            ("file_roots", &layer.file_roots, &mut settings.file_roots),
+            ("pillar_roots", &layer.pillar_roots, &mut settings.pillar_roots),
+        ];
+        for (key, written, roots) in trees {
+            if let Some(written) = written {
+                *roots = written.iter().map(environment).collect::<Result<_, _>>().map_err(|cause| (key, cause))?;
+            }
+        }
+        Ok(settings)
+    }
+}
+
+fn environment((name, written): (&String, &Value)) -> Result<(String, Vec<PathBuf>), String> {
+    match Vec::<PathBuf>::deserialize(written) {
+        Ok(folders) if folders.iter().all(|folder| folder.is_absolute()) => Ok((name.clone(), folders)),
+        Ok(_) | Err(_) => Err(format!("{name}: {written} is not a list of absolute paths")),
+    }
+}

@@ -1,0 +1,73 @@
+//! One run at a time: a lock on a file of the data folder, whose first line says who runs and how far the run has come.
+//!
+//! **Invariants.** The kernel frees the lock with its process, so a killed run blocks no later one. The line is for people: a
+//! disk that does not take it stops nothing.
+
+use crate::modules::{Failure, Host};
+use std::fs::{DirBuilder, File, TryLockError};
+use std::io::{self, BufRead, BufReader};
+use std::os::unix::fs::{DirBuilderExt, FileExt, OpenOptionsExt};
+use std::path::Path;
+use std::time::Duration;
+
+const FILE: &str = "states.lock";
+
+/// How long a run waits before it tries the lock again.
+const PAUSE: Duration = Duration::from_millis(50);
+
+pub(super) struct RunLock {
+    file: File,
+    who: String,
+}
+
+impl RunLock {
+    /// Takes the lock for `state.VERB`. If another run has it, waits with `queue` and fails without.
+    pub(super) fn take(data_dir: &Path, host: &Host, verb: &str, queue: bool) -> Result<Self, Failure> {
+        let path = data_dir.join(FILE);
+        let unusable = |error: io::Error| {
+            Failure::Failed(format!("{} cannot be locked: {error}; run as root, or set data_dir", path.display()))
+        };
+        DirBuilder::new().recursive(true).mode(0o700).create(data_dir).map_err(unusable)?;
+        let file =
+            File::options().write(true).create(true).truncate(false).mode(0o600).open(&path).map_err(unusable)?;
+        while !is_granted(file.try_lock()).map_err(unusable)? {
+            match Self::holder(data_dir).map_err(unusable)? {
+                Some(holder) if !queue => {
+                    return Err(Failure::Failed(format!("{holder}; pass queue=True to wait for it")));
+                }
+                Some(_) | None => host.sleep(PAUSE)?,
+            }
+        }
+        let job = host.context.job.map(|jid| format!(" with jid {jid}")).unwrap_or_default();
+        let lock =
+            Self { file, who: format!("The function \"state.{verb}\" is running as PID {}{job}", std::process::id()) };
+        lock.tell("rendering");
+        Ok(lock)
+    }
+
+    /// What the run that holds the lock has told last; `None` if there is no run.
+    pub(super) fn holder(data_dir: &Path) -> io::Result<Option<String>> {
+        let file = match File::open(data_dir.join(FILE)) {
+            Err(error) if error.kind() == io::ErrorKind::NotFound => return Ok(None),
+            file => file?,
+        };
+        if is_granted(file.try_lock_shared())? {
+            return Ok(None);
+        }
+        Ok(Some(
+            BufReader::new(file).lines().next().and_then(Result::ok).unwrap_or_else(|| "States are running".into()),
+        ))
+    }
+
+    pub(super) fn tell(&self, progress: &str) {
+        let _ = self.file.write_all_at(format!("{}, at {progress}\n", self.who).as_bytes(), 0);
+    }
+}
+
+fn is_granted(attempt: Result<(), TryLockError>) -> io::Result<bool> {
+    match attempt {
+        Ok(()) => Ok(true),
+        Err(TryLockError::WouldBlock) => Ok(false),
+        Err(TryLockError::Error(error)) => Err(error),
+    }
+}

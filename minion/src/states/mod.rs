@@ -1,0 +1,55 @@
+//! State runs on this host: the engine (`saltern_sls`) joined to the functions (`saltern_modules`).
+//!
+//! ```text
+//!   state.apply ── lock ── pillar ── top ── render ── compile ── check ── apply ──▶ Salt's return
+//!                          └──────── from the local roots ───────┘   │
+//!                                                     refuses what is not built in
+//! ```
+//!
+//! **Invariants.** Pillar and all SLS are rendered and checked before the first state runs. One run holds the host at a time. As
+//! a job, a run is its supervisor's process: the agent may restart under it, and keeps none of its memory.
+//!
+//! **Caveats.** Files come from folders of this host only. A run that is killed is not taken up again: the next one starts over
+//! and finds done what was done.
+
+mod apply;
+mod check;
+mod condition;
+mod engine;
+mod functions;
+mod lock;
+mod roots;
+
+pub use engine::Engine;
+
+use crate::config::states::StateSettings;
+use crate::modules::{self, Body, Context, Failure, Invocation};
+use saltern_wire::job::Outcome;
+use std::path::PathBuf;
+
+/// Stack of the engine's thread, in bytes: macros and includes recurse. Only what is used is backed by memory.
+const STACK_BYTES: usize = 64 << 20;
+
+/// Runs any call to its end, with files and pillar at hand for the functions that may want them. Dropping the future stops it.
+pub async fn run(context: Context, settings: StateSettings, data_dir: PathBuf, call: Invocation) -> Outcome {
+    let wants_engine = |body| matches!(body, Body::Engine | Body::Reads(_) | Body::Writes(_));
+    if !modules::find(&call.function).is_some_and(|function| wants_engine(function.body)) {
+        return modules::run(context, call).await;
+    }
+    let (clock, function) = (context.clock.clone(), call.function.clone());
+    let began = clock.monotonic();
+    // The stopper stays in the channel, so it is dropped with this future.
+    let (keep, _kept) = tokio::sync::oneshot::channel();
+    let work = move || {
+        let engine = Engine::new(context, settings, data_dir);
+        drop(keep.send(engine.host.stopper()));
+        engine.call(&call)
+    };
+    // The runtime waits for its blocking tasks, so a stopped run finishes the file that it is writing.
+    let thread = std::thread::Builder::new().name("states".into()).stack_size(STACK_BYTES);
+    let result = tokio::task::spawn_blocking(|| thread.spawn(work).ok()?.join().ok()).await.ok().flatten();
+    let result =
+        result.unwrap_or_else(|| Err(Failure::Failed(format!("{function} did not finish: see the minion's log"))));
+    let took = clock.monotonic().saturating_sub(began);
+    modules::outcome(&function, result, u64::try_from(took.as_millis()).unwrap_or(u64::MAX))
+}

@@ -1,0 +1,220 @@
+//! The state engine against a running stock Salt: on public trees, and on random requisites.
+
+use crate::states::side::{answer, difference, is_refusal, list, reference, text};
+use proptest::collection::vec;
+use proptest::sample::select;
+use proptest::strategy::{Strategy, ValueTree};
+use proptest::test_runner::TestRunner;
+use saltern_wire::{Map, Value};
+use serde_json::json;
+use std::io::Write;
+use std::path::{Path, PathBuf};
+use std::process::{Command, Stdio};
+
+/// Where a tree has its pillar for tests, the best first.
+const PILLARS: [&str; 5] = [
+    "test/salt/pillar/default.sls",
+    "test/salt/pillar/NAME.sls",
+    "test/salt/default/pillar/NAME.sls",
+    "pillar.example",
+    ".travis/test_pillars",
+];
+
+/// Stock Salt's answers, in order.
+fn ask_salt(questions: &[Value]) -> Vec<Value> {
+    assert!(Command::new(reference("setup")).stdout(Stdio::null()).status().expect("runs").success(), "no stock Salt");
+    let mut input = tempfile::NamedTempFile::new().expect("a file");
+    questions.iter().for_each(|question| writeln!(input, "{question}").expect("written"));
+    let output = Command::new(reference("salt-side")).stdin(input.reopen().expect("opens")).output().expect("runs");
+    let answers: Vec<Value> = serde_json::Deserializer::from_slice(&output.stdout).into_iter().flatten().collect();
+    assert_eq!(answers.len(), questions.len(), "{}", String::from_utf8_lossy(&output.stderr));
+    answers
+}
+
+/// How the answers to one kind of question came out.
+#[derive(Default)]
+struct Tally {
+    equal: usize,
+    refused_by_both: usize,
+    /// Refused here by name, since they need Python.
+    python: usize,
+    different: Vec<String>,
+}
+
+impl Tally {
+    fn add(&mut self, name: &Value, salt: &Value, ours: &Value) {
+        match difference(&timeless(salt), &timeless(ours)) {
+            None if is_refusal(salt) => self.refused_by_both += 1,
+            None => self.equal += 1,
+            Some(_) if ours["refused"].as_str().is_some_and(|message| message.contains("the renderer 'py")) => {
+                self.python += 1
+            }
+            Some(how) => self.different.push(format!("{name} {how}")),
+        }
+    }
+}
+
+/// One formula names its backups by the second in which it is rendered.
+fn timeless(answer: &Value) -> Value {
+    let whole = answer.to_string();
+    let parts =
+        whole.split(".backup@").map(|part| part.trim_start_matches(|c: char| c.is_ascii_digit() || "-_:".contains(c)));
+    serde_json::from_str(&parts.collect::<Vec<_>>().join(".backup@")).expect("JSON")
+}
+
+/// Roots and pillar of a tree, as a question has them.
+fn surroundings(tree: &Path) -> Value {
+    let root = Some(tree.join("env/base")).filter(|root| root.is_dir()).unwrap_or(tree.into());
+    let name = tree.file_name().expect("a name").to_string_lossy().replace("-formula", "");
+    let mut around = json!({"roots": [root], "timeout_s": 1800});
+    match PILLARS.iter().map(|place| tree.join(place.replace("NAME", &name))).find(|pillar| pillar.exists()) {
+        Some(folder) if folder.is_dir() => around["pillar_roots"] = json!([folder]),
+        Some(file) => {
+            around["pillar_files"] =
+                json!({"top.sls": "base: {'*': [data]}", "data.sls": std::fs::read_to_string(file).expect("text")})
+        }
+        None => {}
+    }
+    around
+}
+
+/// Rendered data, low state and the text of managed templates, for each SLS of a tree.
+fn compare(tree: &Path) -> [(&'static str, Tally); 3] {
+    let around = surroundings(tree);
+    let question = |own: Value| -> Value {
+        [&around, &own].into_iter().filter_map(|map| map.as_object().cloned()).flatten().collect()
+    };
+    let listed = ask_salt(&[question(json!({"do": "call", "function": "cp.list_states"}))]).remove(0);
+    let is_state = |name: &&Value| {
+        *name != "top" && !["test.", "tests.", ".", "_"].iter().any(|other| text(name).starts_with(other))
+    };
+    let names: Vec<&Value> = list(&listed["value"]).iter().filter(is_state).collect();
+    assert!(!names.is_empty(), "{}: {listed}", tree.display());
+    // A question for each SLS, since Salt keeps what templates change in the pillar from one to the next.
+    let lows: Vec<Value> = names.iter().map(|name| question(json!({"do": "lowstate", "runs": [[name]]}))).collect();
+    let of_salt = ask_salt(&lows);
+    let mut templates = Vec::new();
+    for state in of_salt.iter().flat_map(|answer| list(&answer["lows"][0])).filter(|state| state["template"] == "jinja")
+    {
+        let mut sources = list(&state["source"])
+            .iter()
+            .chain([&state["source"]])
+            .filter_map(|url| url.as_str()?.strip_prefix("salt://"));
+        let source = sources.find(|path| Path::new(text(&around["roots"][0])).join(path).is_file());
+        let own = question(
+            json!({"do": "template", "sources": [source], "context": state["context"], "defaults": state["defaults"]}),
+        );
+        if source.is_some() && !templates.contains(&own) {
+            templates.push(own);
+        }
+    }
+    let renders = [question(json!({"do": "render", "sls": names}))];
+    [
+        ("rendered", tally(&renders, &ask_salt(&renders), "sls", "data")),
+        ("low state", tally(&lows, &of_salt, "runs", "lows")),
+        ("templates", tally(&templates, &ask_salt(&templates), "sources", "texts")),
+    ]
+}
+
+fn tally(questions: &[Value], of_salt: &[Value], asked: &str, answered: &str) -> Tally {
+    let mut tally = Tally::default();
+    for (question, salt) in questions.iter().zip(of_salt) {
+        let ours = answer(question);
+        assert!(salt[answered].is_array() && ours[answered].is_array(), "Salt: {salt}\nours: {ours}");
+        for (at, name) in list(&question[asked]).iter().enumerate() {
+            tally.add(name, &salt[answered][at], &ours[answered][at]);
+        }
+    }
+    tally
+}
+
+#[test]
+fn public_trees_render_and_compile_as_in_salt() {
+    let Some(folder) = std::env::var_os("SALTERN_FORMULAS") else {
+        return eprintln!("SKIPPED, not passed: SALTERN_FORMULAS names no folder of public trees; see ops/states.md");
+    };
+    let mut trees: Vec<PathBuf> =
+        std::fs::read_dir(folder).expect("a folder").flatten().map(|entry| entry.path()).collect();
+    trees.sort();
+    assert!(!trees.is_empty(), "SALTERN_FORMULAS is empty");
+    let mut all = Vec::new();
+    for tree in trees {
+        let name = tree.file_name().expect("a name").to_string_lossy();
+        for (what, Tally { equal, refused_by_both, python, different }) in compare(&tree) {
+            let count = different.len();
+            println!(
+                "{name:22} {what:9} {equal:3} equal, {refused_by_both} refused by both, {python} need Python, {count} differ"
+            );
+            all.extend(different.iter().map(|how| format!("{name}, {what}: {how}")));
+        }
+    }
+    assert!(all.is_empty(), "{}", all.join("\n"));
+}
+
+/// An SLS of test states in any order, whose requisites go in no circle.
+fn random_sls() -> impl Strategy<Value = String> {
+    let functions = select(
+        &["succeed_with_changes", "succeed_without_changes", "nop", "fail_with_changes", "fail_without_changes"][..],
+    );
+    let kinds = "require require_any watch watch_any onchanges onchanges_any onfail onfail_any onfail_all listen \
+                 require_in watch_in onchanges_in onfail_in listen_in prereq";
+    let extras = [
+        json!({"order": 1}),
+        json!({"order": "last"}),
+        json!({"order": -2}),
+        json!({"names": ["b", "a"]}),
+        json!({"unless": "true"}),
+    ];
+    let requisites = vec((select(kinds.split(' ').collect::<Vec<_>>()), vec(1..6_usize, 1..3)), 0..3);
+    let states = vec((functions, requisites, 0..15_usize), 20).prop_map(move |states| {
+        let declare = |(at, (function, requisites, extra)): (usize, &(&str, Vec<(&str, Vec<usize>)>, usize))| {
+            let requisites = requisites.iter().map(|(kind, distances)| {
+                let forward = kind.ends_with("_in") || *kind == "prereq";
+                let others =
+                    distances.iter().map(|distance| if forward { at + distance } else { at.wrapping_sub(*distance) });
+                // The target of a prereq has no requisites: one on the state that waits for its trial would close a circle.
+                let prefix = if *kind == "prereq" { "plain" } else { "state" };
+                (
+                    kind.to_string(),
+                    others
+                        .filter(|other| *other < 20)
+                        .map(|other| json!({"test": format!("{prefix}{other}")}))
+                        .collect(),
+                )
+            });
+            let arguments = requisites.collect::<Map>().into_iter().map(|(kind, others)| json!({kind: others}));
+            let arguments: Value = arguments.chain(extras.get(*extra).cloned()).collect();
+            [format!("state{at}: {{test.{function}: {arguments}}}\n"), format!("plain{at}: test.{function}\n")]
+        };
+        states.iter().enumerate().flat_map(declare).collect::<Vec<_>>()
+    });
+    states.prop_shuffle().prop_map(|lines| lines.concat())
+}
+
+#[test]
+fn random_requisites_give_salts_order_and_results() {
+    let mut runner = TestRunner::deterministic();
+    let questions = (0..40).map(|round| {
+        let sls = random_sls().new_tree(&mut runner).expect("drawn").current();
+        json!({"do": "apply", "sls": ["a"], "test": round % 4 == 0, "files": {"a.sls": sls}, "timeout_s": 600})
+    });
+    let questions: Vec<Value> = questions.collect();
+    // Salt lists requisites in comments and changes in the order of a set.
+    let outline = |answer: &Value| -> Value {
+        let line = |state: &Value| {
+            format!("{} {} {} changed={}", state["id"], state["name"], state["result"], state["changes"] != json!({}))
+        };
+        list(&answer["states"]).iter().map(line).collect()
+    };
+    for (question, salt) in questions.iter().zip(ask_salt(&questions)) {
+        assert!(list(&salt["states"]).len() >= 40, "{salt}");
+        let different = difference(&outline(&salt), &outline(&answer(question)));
+        assert!(
+            different.is_none(),
+            "{}\ntest={}\n{}",
+            different.unwrap_or_default(),
+            question["test"],
+            text(&question["files"]["a.sls"])
+        );
+    }
+}

@@ -1,0 +1,291 @@
+//! `saltern-minion call state.…` as a process, on trees in a temporary folder.
+
+use rustix::process::{Pid, Signal, kill_process};
+use saltern_wire::Value;
+use saltern_wire::function::Invocation;
+use serde_json::json;
+use std::fs;
+use std::path::PathBuf;
+use std::process::{Child, Command, Stdio};
+use std::time::Duration;
+
+/// Its second state waits for the file `gate`, or for the end of the test.
+const GATED: &str = "
+first: {cmd.run: [{name: 'echo first >> TMP/log'}, {creates: TMP/log}]}
+second: {cmd.run: [{name: 'touch TMP/waits; while [ -e TMP -a ! -e TMP/gate ]; do sleep 0.02; done'}]}
+third: {cmd.run: [{name: 'echo third >> TMP/log'}]}
+";
+
+struct Site(tempfile::TempDir);
+
+impl Site {
+    /// `TMP` in a text stands for the folder.
+    fn new(files: &[(&str, &str)]) -> Self {
+        let site = Self(tempfile::tempdir().expect("a folder"));
+        site.write(
+            "minion.yaml",
+            "id: web-1\ndata_dir: TMP/data\nfile_roots: {base: [TMP/salt]}\npillar_roots: {base: [TMP/pillar]}\n",
+        );
+        files.iter().for_each(|(path, text)| site.write(path, text));
+        site
+    }
+
+    fn path(&self, name: &str) -> PathBuf {
+        self.0.path().join(name)
+    }
+
+    fn write(&self, name: &str, text: &str) {
+        fs::create_dir_all(self.path(name).parent().expect("below")).expect("made");
+        fs::write(self.path(name), text.replace("TMP", &self.0.path().to_string_lossy())).expect("written");
+    }
+
+    fn read(&self, name: &str) -> String {
+        fs::read_to_string(self.path(name)).unwrap_or_default()
+    }
+
+    fn start(&self, line: &str) -> Child {
+        let mut command = Command::new(env!("CARGO_BIN_EXE_saltern-minion"));
+        command.args(["call", "-o", "json", "--retcode-passthrough", "-c"]).arg(self.path("minion.yaml"));
+        command
+            .args(shlex::split(line).expect("words"))
+            .stdout(Stdio::piped())
+            .stderr(Stdio::piped())
+            .spawn()
+            .expect("started")
+    }
+
+    fn start_gated(&self) -> Child {
+        let child = self.start("state.apply gated");
+        let waits = (0..6000).any(|_| {
+            std::thread::sleep(Duration::from_millis(10));
+            self.path("waits").exists()
+        });
+        assert!(waits, "the second state never began");
+        child
+    }
+
+    fn call(&self, line: &str) -> Value {
+        let (code, value, said) = ended(self.start(line));
+        assert_eq!(code, Some(0), "{line}: {value} {said}");
+        value
+    }
+
+    fn refuses(&self, line: &str, code: i32, parts: &[&str]) {
+        let (own, value, said) = ended(self.start(line));
+        let all = format!("{value} {said}");
+        assert!(own == Some(code) && parts.iter().all(|part| all.contains(part)), "{line}: {own:?} {all}");
+    }
+}
+
+fn ended(child: Child) -> (Option<i32>, Value, String) {
+    let output = child.wait_with_output().expect("ended");
+    let value = serde_json::from_slice::<Value>(&output.stdout).unwrap_or_default()["local"].take();
+    (output.status.code(), value, String::from_utf8_lossy(&output.stderr).into_owned())
+}
+
+/// One field of each state.
+fn column(run: &Value, key: &str) -> Value {
+    run.as_object().expect("a run").values().map(|state| state[key].clone()).collect()
+}
+
+#[test]
+fn a_tree_is_foretold_applied_and_then_left_alone() {
+    let sls = "{% set who = salt['cmd.run']('echo me') %}
+TMP/conf:
+  file.managed: [{source: 'salt://web/conf'}, {template: jinja}, {context: {ports: {80: {{ who }} } } }]
+reload: {cmd.run: [{name: 'echo reloaded >> TMP/log'}, {onchanges: [{file: TMP/conf}]}, {onlyif: test -e TMP/conf}]}
+";
+    let site = Site::new(&[
+        ("salt/top.sls", "base: {'I@role:web': [web]}"),
+        ("salt/web/init.sls", sls),
+        ("salt/web/conf", "{{ ports[80] }} {{ pillar.role }} {{ pillar.get('more', 0) }}\n"),
+        ("pillar/top.sls", "base: {'web-*': [role]}"),
+        ("pillar/role.sls", "role: web"),
+    ]);
+    let foretold = site.call("state.test test=False");
+    assert_eq!(column(&foretold, "result"), json!([null, true]));
+    assert_eq!(column(&foretold, "__may_run__"), json!([null, true]));
+    assert_eq!(column(&foretold, "__template_commands__")[0], json!(["cmd.run echo me"]));
+    assert!(column(&foretold, "__commands__")[1].to_string().contains("test -e") && !site.path("conf").exists());
+    let (_, applied, progress) = ended(site.start("-l info state.apply"));
+    assert_eq!(column(&applied, "__source__"), json!(["web/init.sls:3", "web/init.sls:4"]));
+    assert!(progress.contains("Running state 2 of 2: cmd.run 'reload'"), "{progress}");
+    assert_eq!(column(&site.call("state.highstate"), "changes"), json!([{}, {}]));
+    assert_eq!([site.read("conf"), site.read("log")], ["me web 0\n", "reloaded\n"]);
+    site.call("state.sls web 'pillar={more: 1}'");
+    assert_eq!(site.read("conf"), "me web 1\n");
+}
+
+#[test]
+fn each_function_selects_its_states() {
+    let site = Site::new(&[
+        ("salt/top.sls", "base: {'*': [a]}"),
+        ("salt/other.sls", "base: {'*': [b]}"),
+        ("salt/a.sls", "include: [b]\none: test.nop\ntwo: {test.nop: [{require: [three]}]}"),
+        ("salt/b.sls", "three: test.nop"),
+        ("pillar/top.sls", "base: {'*': [a]}"),
+        ("pillar/a.sls", "db: {password: secret}"),
+    ]);
+    for (line, ids) in [
+        ("state.apply b,a", json!(["three", "one", "two"])),
+        ("state.apply a 'exclude=[{id: one}]'", json!(["three", "two"])),
+        ("state.highstate exclude=a", json!(["three"])),
+        ("state.sls_id two a", json!(["three", "two"])),
+        ("state.top other.sls", json!(["three"])),
+        ("state.single test.show_notification name=x text=hello", json!(["x"])),
+        ("state.high '{x: {test: [nop]}}'", json!(["x"])),
+        ("state.template_str '{{ grains.id }}: test.nop'", json!(["web-1"])),
+    ] {
+        assert_eq!(column(&site.call(line), "__id__"), ids, "{line}");
+    }
+    for (line, pointer, expect) in [
+        ("state.show_top", "", json!({"base": ["a"]})),
+        ("state.show_states", "", json!(["b", "a"])),
+        ("state.show_sls b", "/three/test", json!(["nop", {"order": 10000}])),
+        ("state.show_highstate", "/one/__sls__", json!("a")),
+        ("state.show_low_sls b", "/0/fun", json!("nop")),
+        ("state.show_lowstate", "/2/name", json!("two")),
+        (
+            "state.single test.show_notification x text=secret no_log=True",
+            "/test_|-x_|-x_|-show_notification/comment",
+            json!("**********"),
+        ),
+        ("pillar.items", "/db/password", json!("**********")),
+        ("pillar.raw db", "/password", json!("**********")),
+        ("pillar.get db:password unmask=True", "", json!("secret")),
+        ("pillar.item db:password unmask=True", "/db:password", json!("secret")),
+        ("pillar.obfuscate", "/db/password", json!("<str>")),
+        ("pillar.keys db", "", json!(["password"])),
+        ("pillar.ls", "", json!(["db"])),
+        ("config.get db:port 5432", "", json!(5432)),
+        ("cp.list_states", "", json!(["a", "b", "other", "top"])),
+    ] {
+        assert_eq!(site.call(line).pointer(pointer), Some(&expect), "{line}");
+    }
+}
+
+#[test]
+fn what_is_not_built_in_is_refused_with_its_place_before_anything_runs() {
+    let sls = "touch TMP/ran: cmd.run
+a: lvm.vg_present
+b: {test.nop: [{unless: [{fun: lvm.version}]}]}
+c: {module.run: [{name: state.apply}]}
+d: {test.configurable_test_state: [{colour: red}]}
+e: {test.nop: [{fire_event: true}]}
+f: {file.managed: [{contents: !!binary /w==}]}
+g: {file.managed: [{template: mako}]}
+h: {test.nop: [{x: '__slot__:salt:lvm.fullversion()'}]}
+";
+    let site = Site::new(&[("salt/a.sls", sls)]);
+    let parts = [
+        "a.sls:2: state 'a': the state function 'lvm.vg_present' is not built in",
+        "a.sls:3: state 'b': the execution function 'lvm.version' is not available to states",
+        "a.sls:4: state 'c': the execution function 'state.apply'",
+        "Usage: test.configurable_test_state(name",
+        "a.sls:6: state 'e': the global argument 'fire_event'",
+        "'contents' is binary data, which functions cannot take: use a source file",
+        "a.sls:8: state 'g': the template engine 'mako'",
+        "lvm.fullversion",
+    ];
+    site.refuses("state.apply a", 1, &parts);
+    assert!(!site.path("ran").exists());
+}
+
+#[test]
+fn mistakes_are_named_with_their_remedy() {
+    let site = Site::new(&[
+        ("salt/a.sls", "a: test.succeed_with_changes\nTMP/x: {file.absent: [{listen: [a]}]}"),
+        ("salt/escape.sls", "{% include 'x/../../minion.yaml' %}"),
+        ("salt/x/mine.sls", "{% do salt['mine.get']('*', 'test.ping') %}"),
+        ("pillar/top.sls", "base: {'*': [a]}"),
+        ("pillar/a.sls", "key: !!binary /w=="),
+    ]);
+    site.refuses("state.apply", 1, &["No top file gives states to web-1"]);
+    site.refuses("state.apply a", 2, &["file.absent cannot react to watch or listen; use onchanges"]);
+    site.refuses("state.apply escape", 1, &["non-existing template"]);
+    site.refuses("state.sls_id b a", 1, &["No matches for ID 'b'"]);
+    site.refuses("state.apply a pillar=5", 1, &["pillar has to be a mapping, like"]);
+    site.refuses("pillar.get key", 1, &["gave binary data"]);
+    site.refuses("--pillar-root /nowhere state.apply a", 64, &["/nowhere"]);
+    site.refuses("--data-dir /dev/null/x state.apply a", 1, &["cannot be locked", "run as root, or set data_dir"]);
+    site.call("state.apply x.mine");
+    site.refuses("--master m1 state.apply x.mine", 1, &["x/mine.sls:1: mine.get"]);
+    site.write("pillar/a.sls", "a: 1\nb: {{ nothing }}");
+    site.refuses("state.apply a", 5, &["Pillar failed to render: a.sls:2: "]);
+    site.write("minion.yaml", "file_roots: {base: [srv]}");
+    site.refuses("state.apply", 78, &["file_roots: base", "is not a list of absolute paths"]);
+    site.write("minion.yaml", "file_client: near");
+    site.refuses("state.apply", 78, &["neither local nor remote"]);
+}
+
+#[test]
+fn a_second_run_is_refused_or_waits() {
+    let site = Site::new(&[("salt/gated.sls", GATED), ("salt/next.sls", "echo next >> TMP/log: cmd.run")]);
+    let (first, queued) = (site.start_gated(), site.start("state.apply next queue=True"));
+    let holder = format!("is running as PID {}, at state 2 of 3: cmd.run 'second'", first.id());
+    assert!(site.call("state.running")[0].to_string().contains(&holder));
+    site.refuses("state.apply next", 1, &[&holder, "pass queue=True to wait for it"]);
+    site.call("state.single test.nop x concurrent=True");
+    site.write("gate", "");
+    assert_eq!([ended(first).0, ended(queued).0], [Some(0); 2]);
+    assert_eq!((site.read("log").as_str(), site.call("state.running")), ("first\nthird\nnext\n", json!([])));
+}
+
+#[test]
+fn a_killed_run_starts_no_further_state_and_the_next_one_goes_on() {
+    for (signal, code) in [(Signal::KILL, None), (Signal::INT, Some(130))] {
+        let site = Site::new(&[("salt/gated.sls", GATED)]);
+        let run = site.start_gated();
+        kill_process(Pid::from_child(&run), signal).expect("ours");
+        assert_eq!((ended(run).0, site.read("log").as_str()), (code, "first\n"));
+        site.write("gate", "");
+        site.call("state.apply gated");
+        assert_eq!(site.read("log"), "first\nthird\n");
+    }
+}
+
+#[test]
+fn conditions_that_need_no_shell_are_answered_as_a_shell_does() {
+    let site = Site::new(&[("file", "a b\n"), ("empty", ""), ("folder/x", "")]);
+    std::os::unix::fs::symlink("file", site.path("link")).expect("linked");
+    std::os::unix::fs::symlink("none", site.path("broken")).expect("linked");
+    let forms = [
+        "test -e @",
+        "test -f '@'",
+        "[ -d @ ]",
+        "[ ! -s @ ]",
+        "test -L @",
+        "grep -q 'a b' @",
+        "grep -q a.b @",
+        "grep -q c @",
+    ];
+    let paths =
+        ["file", "file/", "file/x", "empty", "folder", "link", "broken", "none", "fi*e"].map(|name| site.path(name));
+    let lines = forms.iter().flat_map(|form| paths.iter().map(|path| form.replace('@', &path.to_string_lossy())));
+    let lines: Vec<String> = lines.chain(["which sh", "which no-such", "command -v cd"].map(String::from)).collect();
+    let states: Value = lines.iter().map(|line| (line.clone(), json!({"test.nop": [{"onlyif": line}]}))).collect();
+    site.write("salt/a.sls", &states.to_string());
+    let comments = column(&site.call("state.apply a"), "comment");
+    for (at, line) in lines.iter().enumerate() {
+        let by_shell = Command::new("sh").args(["-c", line]).output().expect("ran").status.success();
+        assert_eq!(comments[at] == "Success!", by_shell, "{line}: {}", comments[at]);
+    }
+}
+
+#[test]
+fn states_and_pillar_in_arguments_need_the_grant_of_any_command() {
+    for (line, brings_code) in [
+        ("state.apply web test=True", false),
+        ("state.apply web pillar={}", true),
+        ("state.show_top base base {}", true),
+        ("pillar.items a b c", false),
+        ("pillar.items pillar={}", true),
+        ("state.single test.nop x", true),
+        ("state.high {}", true),
+        ("state.template_str x", true),
+    ] {
+        let words = shlex::split(line).expect("words");
+        let nested = Invocation::from_words(&words[0], &words[1..]).expect("a call").nested();
+        assert_eq!(nested.iter().any(|call| call.function == "cmd.run"), brings_code, "{line}");
+    }
+}

@@ -1,0 +1,5 @@
+//! State runs: against the recorded answers of stock Salt, and as an operator meets them.
+
+mod cases;
+mod command;
+pub mod side;

@@ -1,0 +1,219 @@
+//! Our side of a comparison with stock Salt: answers the questions of `ops/salt/salt-side`, in its forms.
+
+use base64::prelude::{BASE64_STANDARD, Engine as _};
+use saltern_minion::config::states::{Folders, StateSettings};
+use saltern_minion::modules::{Context, Invocation};
+use saltern_minion::states::Engine;
+use saltern_pubsub::clock::SystemClock;
+use saltern_sls::compile::High;
+use saltern_sls::data::{self, Style, ValueKind, from_json, pairs, to_json};
+use saltern_sls::top::{self, TOP, Wanted};
+use saltern_sls::{BASE, Error};
+use saltern_wire::{Map, MinionId, Value};
+use serde_json::json;
+use std::fs;
+use std::path::{Path, PathBuf};
+use std::sync::Arc;
+
+type Answer = Result<Value, String>;
+
+/// A file of `ops/salt`.
+pub fn reference(name: &str) -> PathBuf {
+    Path::new(env!("CARGO_MANIFEST_DIR")).join("../ops/salt").join(name)
+}
+
+pub fn answer(question: &Value) -> Value {
+    let folder = tempfile::tempdir().expect("a folder");
+    let tmp = folder.path().to_str().expect("UTF-8");
+    let replaced = |value: &Value, old, new| serde_json::from_str(&value.to_string().replace(old, new)).expect("JSON");
+    let side = Side::new(replaced(question, "{tmp}", tmp), folder.path());
+    replaced(&side.answer().unwrap_or_else(refusal), tmp, "{tmp}")
+}
+
+/// Where two answers first differ; `None` if they are equal with the order of their keys, or both refusals.
+pub fn difference(salt: &Value, ours: &Value) -> Option<String> {
+    match (salt, ours) {
+        _ if is_refusal(salt) && is_refusal(ours) => None,
+        (Value::Object(a), Value::Object(b)) if a.keys().eq(b.keys()) => {
+            a.iter().find_map(|(key, value)| Some(format!("/{key}{}", difference(value, &b[key])?)))
+        }
+        (Value::Array(a), Value::Array(b)) if a.len() == b.len() => {
+            (0..a.len()).find_map(|at| Some(format!("/{at}{}", difference(&a[at], &b[at])?)))
+        }
+        _ if salt == ours && !salt.is_object() => None,
+        _ => Some(format!("\n    Salt {:.700}\n    ours {:.700}", salt.to_string(), ours.to_string())),
+    }
+}
+
+pub fn is_refusal(answer: &Value) -> bool {
+    answer.get("refused").is_some()
+}
+
+pub fn list(value: &Value) -> &[Value] {
+    value.as_array().map_or(&[], Vec::as_slice)
+}
+
+pub fn text(value: &Value) -> &str {
+    value.as_str().expect("text")
+}
+
+fn refusal(message: String) -> Value {
+    json!({ "refused": message })
+}
+
+fn said(error: impl ToString) -> String {
+    error.to_string()
+}
+
+/// Maps laid over each other.
+fn joined(maps: &[&Value]) -> Map {
+    maps.iter().filter_map(|map| map.as_object().cloned()).flatten().collect()
+}
+
+struct Side {
+    question: Value,
+    context: Context,
+    settings: StateSettings,
+    folder: PathBuf,
+}
+
+impl Side {
+    fn new(mut question: Value, folder: &Path) -> Self {
+        if let Some(pillar) = question.get("pillar") {
+            question["pillar_files"] = json!({"top.sls": "base: {'*': [data]}", "data.sls": pillar.to_string()});
+        }
+        let grains = serde_json::from_slice(&fs::read(reference("grains.json")).expect("grains")).expect("JSON");
+        let context = Context {
+            id: MinionId::new("web1.example.org").expect("an id"),
+            job: None,
+            grains: Arc::new(joined(&[&grains, &question["grains"]])),
+            clock: Arc::new(SystemClock::new()),
+            output_bytes_max: 1 << 20,
+        };
+        let settings = StateSettings {
+            local: true,
+            file_roots: roots(folder.join("files"), &question["files"], &question["roots"]),
+            pillar_roots: roots(folder.join("pillar"), &question["pillar_files"], &question["pillar_roots"]),
+            options: joined(&[&json!({"saltenv": BASE}), &question["options"]]),
+        };
+        Self { question, context, settings, folder: folder.into() }
+    }
+
+    fn engine(&self) -> Engine {
+        Engine::new(self.context.clone(), self.settings.clone(), self.folder.join("data"))
+    }
+
+    fn answer(&self) -> Answer {
+        let (question, engine) = (&self.question, self.engine());
+        let renderer = engine.renderer().map_err(said)?;
+        let each = |asked: &str, answered: &str, one: &dyn Fn(&Value) -> Answer| {
+            Ok(
+                json!({ answered: list(&question[asked]).iter().map(|item| one(item).unwrap_or_else(refusal)).collect::<Value>() }),
+            )
+        };
+        match text(&question["do"]) {
+            "load" => each("texts", "data", &|item| Ok(plain(&data::load(text(item), true).map_err(said)?))),
+            "dump" => each("data", "texts", &|item| {
+                let style = Style::from_options(&joined(&[&question["options"]]))?;
+                Ok(data::dump(&exact(text(item)), style).map_err(said)?.into())
+            }),
+            "jinja" => each("expressions", "texts", &|item| {
+                let item = text(item);
+                let source =
+                    if item.contains("{{") || item.contains("{%") { item.into() } else { format!("{{{{ {item} }}}}") };
+                Ok(renderer.text(BASE, &source, &from_json(&question["context"], false)).map_err(said)?.into())
+            }),
+            "template" => each("sources", "texts", &|item| {
+                let (path, name) = (text(item), question["name"].as_str().unwrap_or("/etc/example"));
+                let source = renderer.tree().read(BASE, path).map_err(said)?.ok_or("no such file")?;
+                let own = json!({"name": name, "source": format!("salt://{path}"), "user": null, "group": null, "mode": null});
+                let names = from_json(&joined(&[&own, &question["defaults"], &question["context"]]).into(), false);
+                Ok(renderer.file(BASE, path, &String::from_utf8_lossy(&source), &names).map_err(said)?.into())
+            }),
+            "render" => each("sls", "data", &|item| {
+                Ok(plain(
+                    &renderer.sls(BASE, text(item), &data::Value::UNDEFINED).map_err(said)?.ok_or("no such SLS")?.data,
+                ))
+            }),
+            "lowstate" if question["runs"].is_array() => each("runs", "lows", &|names| self.low(list(names))),
+            "lowstate" => Ok(json!({"low": self.low(list(&question["sls"]))?})),
+            "apply" => self.apply(&engine),
+            other => panic!("{other} is no question"),
+        }
+    }
+
+    fn low(&self, names: &[Value]) -> Answer {
+        let engine = self.engine();
+        let renderer = engine.renderer().map_err(said)?;
+        let wanted = match names {
+            [] => top::select(&renderer, TOP, self.settings.options["saltenv"].as_str()).map_err(said)?,
+            _ => names
+                .iter()
+                .map(|sls| Wanted { environment: BASE.into(), sls: text(sls).into(), ..Wanted::default() })
+                .collect(),
+        };
+        let low = High::gather(&renderer, &wanted).and_then(High::compile);
+        Ok(plain(&low.map_err(|errors| errors.iter().map(Error::to_string).collect::<Vec<_>>().join("\n"))?.show()))
+    }
+
+    fn apply(&self, engine: &Engine) -> Answer {
+        let keywords = joined(&[&json!({"mods": self.question["sls"], "test": self.question["test"] != false})]);
+        let returned = engine
+            .call(&Invocation { function: "state.apply".into(), arguments: Vec::new(), keywords })
+            .map_err(said)?;
+        let states =
+            returned.value.as_object().ok_or_else(|| returned.value.to_string())?.iter().map(|(tag, result)| {
+                let parts: Vec<&str> = tag.split("_|-").collect();
+                let mut state =
+                    json!({"id": parts[1], "function": format!("{}.{}", parts[0], parts[3]), "name": parts[2]});
+                for key in
+                    ["result", "changes", "comment", "warnings"].into_iter().filter(|key| result.get(key).is_some())
+                {
+                    state[key] = result[key].clone();
+                }
+                if let Some(pid) = state["changes"].get_mut("pid") {
+                    *pid = 1.into();
+                }
+                state
+            });
+        Ok(json!({"states": states.collect::<Value>()}))
+    }
+}
+
+/// The data of a JSON text. `serde_json` makes floats of the long integers in a list, which the YAML loader keeps.
+fn exact(json: &str) -> data::Value {
+    let rounded = from_json(&serde_json::from_str(json).expect("JSON"), false);
+    let (ValueKind::Seq, Ok(as_yaml)) = (rounded.kind(), data::load(json, false)) else { return rounded };
+    let both = rounded.try_iter().expect("a list").zip(as_yaml.try_iter().expect("a list"));
+    both.map(|(item, whole)| if whole.is_integer() { whole } else { item }).collect()
+}
+
+fn roots(folder: PathBuf, files: &Value, more: &Value) -> Folders {
+    for (path, content) in joined(&[files]) {
+        fs::create_dir_all(folder.join(&path).parent().expect("below the root")).expect("made");
+        fs::write(folder.join(path), text(&content)).expect("written");
+    }
+    let paths = |paths: &Value| list(paths).iter().map(|path| PathBuf::from(text(path))).collect::<Vec<_>>();
+    let others = joined(&[more]).into_iter().map(|(name, folders)| (name, paths(&folders)));
+    others.chain([(BASE.into(), [vec![folder], paths(more)].concat())]).collect()
+}
+
+/// Data as the answers have it: `{"<map>": …}` where a key is no text, and so on.
+#[allow(clippy::wildcard_enum_match_arm, reason = "the kinds of values are an open enum of minijinja")]
+fn plain(value: &data::Value) -> Value {
+    let entries = pairs(value);
+    match value.kind() {
+        ValueKind::Number => {
+            serde_json::from_str(&data::text(value)).unwrap_or_else(|_| json!({"<float>": data::text(value)}))
+        }
+        ValueKind::Bytes => json!({"<bytes>": BASE64_STANDARD.encode(value.as_bytes().expect("bytes"))}),
+        ValueKind::Seq => value.try_iter().expect("a list").map(|item| plain(&item)).collect(),
+        ValueKind::Map if entries.iter().all(|(key, _)| key.as_str().is_some()) => {
+            entries.iter().map(|(key, value)| (data::text(key), plain(value))).collect()
+        }
+        ValueKind::Map => {
+            json!({"<map>": entries.iter().map(|(key, value)| json!([plain(key), plain(value)])).collect::<Value>()})
+        }
+        _ => to_json(value),
+    }
+}
