@@ -7,6 +7,8 @@
 //! What changes by itself all the time (uptime, load, free memory) is not a grain: every difference is reported to the
 //! truth. Facts are read when the agent starts and on `saltutil.refresh_grains`, not at rest.
 
+mod formulas;
+
 use crate::modules::interfaces::interfaces;
 use saltern_wire::{Map, MinionId, Value};
 use serde_json::json;
@@ -42,6 +44,7 @@ pub fn host_facts() -> Map {
     hardware(&mut facts);
     network(&mut facts);
     user(&mut facts);
+    formulas::add(&mut facts);
     facts
 }
 
