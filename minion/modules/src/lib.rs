@@ -10,28 +10,43 @@
 //! read from; parameters stand in [`signature`], where masters read them too. An unknown function and wrong arguments are failed
 //! returns in words, never errors of the minion.
 
+mod account;
+mod alias;
 mod archive;
 pub mod args;
 mod cmd;
+mod cron;
+mod disk;
 mod engine;
 mod file;
 mod git;
 mod grains;
 mod host;
+mod hosts;
 mod ini;
 pub mod interfaces;
+mod locale;
 mod mine;
 mod module;
 mod network;
+mod pip;
+mod pkg;
 mod process;
+mod ps;
 mod python;
 pub mod remains;
 mod saltutil;
+mod service;
 mod source;
+mod ssh_known_hosts;
 mod state;
 mod status;
 mod sys;
+mod sysctl;
+mod system;
 mod test;
+mod timezone;
+mod words;
 
 pub use args::{Args, ArgumentError};
 pub use host::{Fetched, Host, HostMut, NoTree, Stopper, Template, Tree, TreeEntry};
@@ -185,8 +200,11 @@ impl Function {
 
 /// All functions by module.
 pub const FUNCTIONS: &[&[Function]] = &[
+    account::FUNCTIONS,
     archive::FUNCTIONS,
     cmd::FUNCTIONS,
+    cron::FUNCTIONS,
+    disk::FUNCTIONS,
     engine::FUNCTIONS,
     file::FUNCTIONS,
     file::QUERIES,
@@ -194,15 +212,44 @@ pub const FUNCTIONS: &[&[Function]] = &[
     grains::FUNCTIONS,
     mine::FUNCTIONS,
     network::FUNCTIONS,
+    pip::FUNCTIONS,
+    pkg::FUNCTIONS,
+    pkg::repo::FUNCTIONS,
+    ps::FUNCTIONS,
     saltutil::FUNCTIONS,
+    service::FUNCTIONS,
     status::FUNCTIONS,
     sys::FUNCTIONS,
+    sysctl::FUNCTIONS,
+    system::FUNCTIONS,
     test::FUNCTIONS,
+    timezone::FUNCTIONS,
 ];
 
 /// All state functions by module.
-pub const STATES: &[&[State]] =
-    &[archive::STATES, cmd::STATES, file::STATES, git::STATES, ini::STATES, module::STATES, test::STATES];
+pub const STATES: &[&[State]] = &[
+    account::group::STATES,
+    account::user::STATES,
+    alias::STATES,
+    archive::STATES,
+    cmd::STATES,
+    cron::STATES,
+    file::STATES,
+    git::STATES,
+    hosts::STATES,
+    ini::STATES,
+    locale::STATES,
+    module::STATES,
+    pip::STATES,
+    pip::virtualenv::STATES,
+    pkg::STATES,
+    pkg::repo::STATES,
+    service::STATES,
+    ssh_known_hosts::STATES,
+    sysctl::STATES,
+    test::STATES,
+    timezone::STATES,
+];
 
 /// All state functions.
 pub fn all_states() -> impl Iterator<Item = &'static State> {

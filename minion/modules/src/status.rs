@@ -1,6 +1,7 @@
 //! `status.*`: how the host is doing, read from `/proc` when asked; nothing is kept at rest.
 
 use super::{Args, Body, Context, Failure, Function, Outcomes};
+use crate::timezone::{formatted, now};
 use saltern_wire::{Map, Value};
 use serde_json::json;
 use std::collections::BTreeMap;
@@ -37,6 +38,9 @@ pub(super) const FUNCTIONS: &[Function] = &[
         pure: true,
         body: Body::Agent,
     },
+    Function::reads("status.time", "Returns the host's time, in a format of strftime(3).", |host, args| {
+        formatted(&now(host)?, args.text("format")?.as_deref().unwrap_or("%A, %d. %B %Y %I:%M%p"))
+    }),
     Function {
         name: "status.uptime",
         doc: "Returns for how long the host has been up, and since when.",

@@ -9,6 +9,7 @@
 mod accounts;
 mod fetch;
 mod read;
+mod tools;
 mod tree;
 mod write;
 

@@ -1,6 +1,7 @@
 //! The parameters of every function, in Salt's names and order. Masters split words by this table and minions bind arguments by it.
 
 mod files;
+mod host;
 pub mod notation;
 mod state;
 
@@ -34,7 +35,7 @@ const COMMAND: &[Parameter] = &[
 /// Functions with their parameters, by name.
 type Table = &'static [(&'static str, &'static [Parameter])];
 
-const TABLES: &[Table] = &[CORE, files::TABLE, state::TABLE];
+const TABLES: &[Table] = &[CORE, files::TABLE, host::TABLE, state::TABLE];
 
 const CORE: Table = &[
     ("cmd.retcode", COMMAND),

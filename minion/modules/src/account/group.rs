@@ -1,0 +1,98 @@
+//! The states `group.*`.
+
+use super::{Group, Row, Update, attributes, name, names, number};
+use crate::{Args, ArgumentError, Failure, Found, Host, Looked, Program, Report, State, parameters};
+use serde_json::json;
+use std::collections::BTreeSet;
+
+pub(crate) const STATES: &[State] = &[
+    State {
+        name: "group.absent",
+        doc: "A group does not exist.",
+        parameters: parameters!("name, local=False"),
+        look: absent,
+        watch: None,
+    },
+    State {
+        name: "group.present",
+        doc: "A group exists, with exactly members, or with addusers and without delusers.",
+        parameters: parameters!(
+            "name, gid=None, system=False, addusers=None, delusers=None, members=None, non_unique=False, local=False"
+        ),
+        look: present,
+        watch: None,
+    },
+];
+
+fn present(host: &Host, args: &Args) -> Looked {
+    let name = name(args)?;
+    let Some(group) = Group::find(host, &name, args.flag("local", false)?)? else {
+        let new = Group { name: name.clone(), gid: number(args, "gid")?.unwrap_or(0), members: Vec::new() };
+        let mut creation = update(host, &new, args)?;
+        creation.programs.insert(0, groupadd(host, args)?);
+        return Found::differs(
+            Report::new(format!("Group {name} set to be added"), json!({"name": name})),
+            move |host| {
+                creation.apply(host)?;
+                Ok(Report::new(format!("New group {name} created"), Group::existing(host, &name)?.info()))
+            },
+        );
+    };
+    let update = update(host, &group, args)?;
+    if update.changes.is_empty() {
+        return Found::as_wanted(format!("Group {name} is present and up to date"));
+    }
+    Found::differs(Report::new(attributes("group", &update.changes), update.changes.clone()), move |host| {
+        update.apply(host)?;
+        Ok(Report::new(format!("Updated group {name}"), update.changes))
+    })
+}
+
+fn absent(host: &Host, args: &Args) -> Looked {
+    let name = name(args)?;
+    if Group::find(host, &name, args.flag("local", false)?)?.is_none() {
+        return Found::as_wanted("Group not present");
+    }
+    let changes = json!({&name: ""});
+    Found::differs(Report::new(format!("Group {name} is set for removal"), changes.clone()), move |host| {
+        host.run(&host.tool("groupdel").arg(&name))?.checked()?;
+        Ok(Report::new(format!("Removed group {name}"), changes))
+    })
+}
+
+pub(super) fn groupadd(host: &Host, args: &Args) -> Result<Program, Failure> {
+    Ok(host.tool("groupadd").args(gid_options(args)?).args(args.switches(&[("system", "--system")])?).arg(name(args)?))
+}
+
+pub(super) fn gid_options(args: &Args) -> Result<Vec<String>, ArgumentError> {
+    let Some(gid) = number(args, "gid")? else { return Ok(Vec::new()) };
+    Ok([format!("--gid={gid}")]
+        .into_iter()
+        .chain(args.flag("non_unique", false)?.then(|| "--non-unique".into()))
+        .collect())
+}
+
+fn update(host: &Host, group: &Group, args: &Args) -> Result<Update, Failure> {
+    args.at_most_one(&["members", "addusers"])?;
+    args.at_most_one(&["members", "delusers"])?;
+    let (members, added, deleted) = (names(args, "members")?, names(args, "addusers")?, names(args, "delusers")?);
+    if let Some(user) = added.iter().find(|user| deleted.contains(user)) {
+        return Err(ArgumentError(format!("{user} stands in both addusers and delusers: choose one")).into());
+    }
+    let mut update = Update::default();
+    if let Some(gid) = number(args, "gid")?.filter(|gid| *gid != group.gid) {
+        update.add("gid", gid, host.tool("groupmod").args(gid_options(args)?).arg(&group.name));
+    }
+    let is_exact = args.get("members").is_some() && added.is_empty() && deleted.is_empty();
+    if is_exact && BTreeSet::from_iter(&members) != BTreeSet::from_iter(&group.members) {
+        update.add("members", members.clone(), host.tool("gpasswd --members").args([&members.join(","), &group.name]));
+    }
+    for (attribute, mut users, adds) in [("addusers", added, true), ("delusers", deleted, false)] {
+        users.retain(|user| group.members.contains(user) != adds);
+        for user in &users {
+            let gpasswd = host.tool(if adds { "gpasswd --add" } else { "gpasswd --delete" });
+            update.add(attribute, users.clone(), gpasswd.args([user, &group.name]));
+        }
+    }
+    Ok(update)
+}

@@ -1,0 +1,212 @@
+//! The states `user.*`.
+//!
+//! A new user is added bare and then updated like an old one, so that a run which was killed in between is finished by the next.
+
+use super::password::Password;
+use super::{GECOS, Group, Row, Update, User, attributes, name, names, number};
+use crate::host::Permissions;
+use crate::{Args, ArgumentError, Failure, Found, Host, HostMut, Looked, Program, Report, State, parameters};
+use saltern_wire::Value;
+use serde_json::json;
+use std::collections::BTreeSet;
+use std::path::Path;
+
+pub(crate) const STATES: &[State] = &[
+    State {
+        name: "user.absent",
+        doc: "A user does not exist. purge removes the home folder too, force also a user that is logged in.",
+        parameters: parameters!("name, purge=False, force=False, local=False"),
+        look: absent,
+        watch: None,
+    },
+    State {
+        name: "user.present",
+        doc: "A user exists, with the given attributes. As in Salt, loginclass and win_* mean nothing on Linux.",
+        parameters: parameters!(
+            "name, uid=None, gid=None, usergroup=None, groups=None, optional_groups=None, remove_groups=True, \
+             home=None, createhome=True, persist_home=False, password=None, hash_password=False, \
+             enforce_password=True, empty_password=False, shell=None, unique=True, system=False, fullname=None, \
+             roomnumber=None, workphone=None, homephone=None, other=None, loginclass=None, date=None, mindays=None, \
+             maxdays=None, inactdays=None, warndays=None, expire=None, win_homedrive=None, win_profile=None, \
+             win_logonscript=None, win_description=None, nologinit=False, allow_uid_change=False, \
+             allow_gid_change=False, password_lock=None, local=False"
+        ),
+        look: present,
+        watch: None,
+    },
+];
+
+/// Salt's name for the change that a missing home folder is.
+const NO_HOME: &str = "homeDoesNotExist";
+
+fn present(host: &Host, args: &Args) -> Looked {
+    let (name, args) = (name(args)?, args.clone());
+    let Some(user) = User::find(host, &name, args.flag("local", false)?)? else {
+        Password::read(&args)?;
+        useradd(host, &args)?;
+        return Found::differs(
+            Report::new(format!("User {name} set to be added"), json!({"name": name})),
+            move |host| Ok(Report::new(format!("New user {name} created"), create(host, &args)?)),
+        );
+    };
+    let update = compare(host, &user, &args)?;
+    if update.changes.is_empty() {
+        return Found::as_wanted(format!("User {name} is present and up to date"));
+    }
+    Found::differs(Report::new(attributes("user", &update.changes), update.changes.clone()), move |host| {
+        require_groups(host, &args)?;
+        apply(host, &name, &update, &args)?;
+        Ok(Report::new(format!("Updated user {name}"), update.changes))
+    })
+}
+
+fn absent(host: &Host, args: &Args) -> Looked {
+    let name = name(args)?;
+    let Some(user) = User::find(host, &name, args.flag("local", false)?)? else {
+        return Found::as_wanted(format!("User {name} is not present"));
+    };
+    let userdel = host.tool("userdel").args(args.switches(&[("purge", "--remove"), ("force", "--force")])?).arg(&name);
+    let (mut changes, group) = (json!({&name: "removed"}), host.group_name(user.gid));
+    Found::differs(Report::new(format!("User {name} set for removal"), changes.clone()), move |host| {
+        host.run(&userdel)?.checked()?;
+        if host.gid(&group).is_none() {
+            changes[format!("{group} group")] = json!("removed");
+        }
+        Ok(Report::new(format!("Removed user {name}"), changes))
+    })
+}
+
+/// Adds the user, and returns its `user.info`.
+pub(super) fn create(host: &HostMut, args: &Args) -> Result<Value, Failure> {
+    let name = name(args)?;
+    require_groups(host, args)?;
+    host.run(&useradd(host, args)?)?.checked()?;
+    apply(host, &name, &compare(host, &User::existing(host, &name)?, args)?, args)?;
+    User::existing(host, &name)?.info(host)
+}
+
+fn useradd(host: &Host, args: &Args) -> Result<Program, Failure> {
+    let name = name(args)?;
+    let namesake = names(args, "groups")?.contains(&name).then(|| name.clone());
+    let group = match (primary_group(host, args)?.or(namesake), args.optional_flag("usergroup")?) {
+        (Some(group), _) => Some(format!("--gid={group}")),
+        (None, own) => own.map(|own| if own { "--user-group" } else { "--no-user-group" }.into()),
+    };
+    Ok(host
+        .tool("useradd")
+        .args(uid_options(args)?)
+        .args(group)
+        .args(args.options(&[("home", "--home-dir"), ("shell", "--shell")])?)
+        .args(args.switches(&[("system", "--system"), ("nologinit", "--no-log-init")])?)
+        .arg(if args.flag("createhome", true)? { "--create-home" } else { "--no-create-home" })
+        .args([comment_option(&gecos(Default::default(), args)?), name]))
+}
+
+fn uid_options(args: &Args) -> Result<Vec<String>, ArgumentError> {
+    let Some(uid) = number(args, "uid")? else { return Ok(Vec::new()) };
+    Ok([format!("--uid={uid}")]
+        .into_iter()
+        .chain((!args.flag("unique", true)?).then(|| "--non-unique".into()))
+        .collect())
+}
+
+fn primary_group(host: &Host, args: &Args) -> Result<Option<String>, ArgumentError> {
+    let name = name(args)?;
+    Ok(args.filled_line("gid")?.or((args.flag("usergroup", false)? && host.gid(&name).is_some()).then_some(name)))
+}
+
+/// `fields`, with those that the arguments name replaced.
+pub(super) fn gecos(mut fields: [String; 5], args: &Args) -> Result<[String; 5], ArgumentError> {
+    for (field, name) in fields.iter_mut().zip(GECOS) {
+        let Some(text) = args.line(name)? else { continue };
+        if text.contains(':') || (text.contains(',') && name != "other") {
+            return Err(ArgumentError(format!("{name} cannot hold a comma or a colon, as {text:?} does")));
+        }
+        *field = text;
+    }
+    Ok(fields)
+}
+
+pub(super) fn comment_option(gecos: &[String; 5]) -> String {
+    format!("--comment={}", gecos.join(",").trim_end_matches(','))
+}
+
+fn require_groups(host: &Host, args: &Args) -> Result<(), Failure> {
+    let mut missing = names(args, "groups")?;
+    missing.retain(|group| host.gid(group).is_none());
+    if missing.is_empty() {
+        return Ok(());
+    }
+    Err(Failure::Failed(format!("The following group(s) are not present: {}", missing.join(","))))
+}
+
+fn compare(host: &Host, user: &User, args: &Args) -> Result<Update, Failure> {
+    let mut update = Update::default();
+    let usermod = |options: Vec<String>| host.tool("usermod").args(options).arg(&user.name);
+    if let Some(uid) = number(args, "uid")?.filter(|uid| *uid != user.uid) {
+        permit("uid", user.uid, &uid.to_string(), args)?;
+        update.add("uid", uid, usermod(uid_options(args)?));
+    }
+    let primary = primary_group(host, args)?;
+    let gid = primary.as_ref().map_or(Some(user.gid), |group| host.gid(group));
+    if let Some(group) = primary.filter(|_| gid != Some(user.gid)) {
+        permit("gid", user.gid, &group, args)?;
+        update.add("gid", gid.map_or(json!(group), Value::from), usermod(vec![format!("--gid={group}")]));
+    }
+    if let Some(groups) = other_groups(host, user, gid, args)? {
+        update.add("groups", groups.clone(), usermod(vec![format!("--groups={}", groups.join(","))]));
+    }
+    let home = args.filled_line("home")?.unwrap_or_else(|| user.home.clone());
+    if home != user.home {
+        let moves = args.flag("persist_home", false)?.then(|| "--move-home".into());
+        update.add("home", home.as_str(), usermod([format!("--home={home}")].into_iter().chain(moves).collect()));
+    }
+    if args.flag("createhome", true)? && host.metadata(&home)?.is_none() {
+        update.changes.insert(NO_HOME.into(), home.into());
+    }
+    if let Some(shell) = args.filled_line("shell")?.filter(|shell| *shell != user.shell) {
+        update.add("shell", shell.as_str(), usermod(vec![format!("--shell={shell}")]));
+    }
+    let gecos = gecos(user.gecos.clone(), args)?;
+    let changed = (0..GECOS.len()).filter(|at| gecos[*at] != user.gecos[*at]);
+    update.changes.extend(changed.map(|at| (GECOS[at].into(), json!(gecos[at]))));
+    update.programs.extend((gecos != user.gecos).then(|| usermod(vec![comment_option(&gecos)])));
+    Password::read(args)?.compare(host, &user.name, &mut update)?;
+    Ok(update)
+}
+
+/// The groups that the user should be a member of, if they differ. Neither its primary group nor its namesake counts.
+fn other_groups(host: &Host, user: &User, primary: Option<u32>, args: &Args) -> Result<Option<Vec<String>>, Failure> {
+    let (current, mut wanted) = (user.memberships(host)?, BTreeSet::from_iter(names(args, "groups")?));
+    for group in names(args, "optional_groups")? {
+        wanted.extend(Group::find(host, &group, false)?.map(|_| group));
+    }
+    let is_exact = args.flag("remove_groups", true)? && (args.get("groups").is_some() || !wanted.is_empty());
+    wanted.extend(current.iter().filter(|group| !is_exact || **group == user.name).cloned());
+    let differs = wanted.symmetric_difference(&current).any(|group| host.gid(group) != primary);
+    Ok(differs.then(|| wanted.into_iter().collect()))
+}
+
+fn permit(id: &str, old: u32, new: &str, args: &Args) -> Result<(), Failure> {
+    if args.flag(&format!("allow_{id}_change"), false)? {
+        return Ok(());
+    }
+    Err(Failure::Failed(format!(
+        "Changing {id} ({old} -> {new}) not permitted: set allow_{id}_change to True. Files outside the home folder keep \
+         their owner"
+    )))
+}
+
+fn apply(host: &HostMut, name: &str, update: &Update, args: &Args) -> Result<(), Failure> {
+    update.apply(host)?;
+    let user = User::existing(host, name)?;
+    if update.changes.contains_key(NO_HOME) {
+        let home = Path::new(&user.home);
+        home.parent().map(|above| host.create_folders(above)).transpose()?;
+        host.create_folders_with(home, Permissions { uid: Some(user.uid), gid: Some(user.gid), mode: Some(0o755) })?;
+    }
+    match compare(host, &user, args)?.changes {
+        left if left.is_empty() => Ok(()),
+        left => Err(Failure::Failed(format!("These values could not be changed: {}", Value::Object(left)))),
+    }
+}

@@ -1,0 +1,81 @@
+//! The states `alias.*`: mail aliases in aliases(5).
+
+use crate::words::{file_of, line};
+use crate::{Args, Found, Host, Looked, Report, State, parameters};
+use serde_json::json;
+
+const FILE: &str = "/etc/aliases";
+
+pub(crate) const STATES: &[State] = &[
+    State {
+        name: "alias.absent",
+        doc: "There is no such mail alias.",
+        parameters: parameters!("name"),
+        look: |host, args| look(host, args, None),
+        watch: None,
+    },
+    State {
+        name: "alias.present",
+        doc: "Mail for name goes to target, which may be a list.",
+        parameters: parameters!("name, target"),
+        look: |host, args| look(host, args, Some(line("target", args.texts("target")?.join(", ").trim())?)),
+        watch: None,
+    },
+];
+
+/// An alias, or a line that is only a comment.
+#[derive(Default)]
+struct Entry {
+    name: String,
+    target: String,
+    comment: String,
+}
+
+fn parse(text: &str) -> Vec<Entry> {
+    let mut entries: Vec<Entry> = Vec::new();
+    for line in text.lines() {
+        let end = if line.trim_start().starts_with('#') { 0 } else { line.find(" #").unwrap_or(line.len()) };
+        let (alias, comment) = line.split_at(line[..end].trim_end().len());
+        match (entries.iter_mut().rfind(|entry| !entry.name.is_empty()), alias.split_once(':')) {
+            (Some(continued), _) if alias.starts_with([' ', '\t']) => {
+                continued.target = format!("{} {}", continued.target, alias.trim()).trim().into();
+            }
+            (_, Some((name, target))) => {
+                entries.push(Entry { name: name.trim().into(), target: target.trim().into(), comment: comment.into() });
+            }
+            (_, None) => entries.push(Entry { comment: line.trim().into(), ..Entry::default() }),
+        }
+    }
+    entries
+}
+
+fn look(host: &Host, args: &Args, target: Option<String>) -> Looked {
+    let (name, mut entries) = (args.word("name", "._-+@")?, parse(&host.read_config(FILE)?));
+    let (foretold, done) = match (entries.iter_mut().find(|entry| entry.name == name), target) {
+        (None, None) => return Found::as_wanted(format!("Alias {name} already absent")),
+        (Some(entry), Some(target)) if entry.target == target => {
+            return Found::as_wanted(format!("Alias {name} already present"));
+        }
+        (Some(_), None) => {
+            entries.retain(|entry| entry.name != name);
+            (format!("Alias {name} is set to be removed"), format!("Removed alias {name}"))
+        }
+        (entry, Some(target)) => {
+            match entry {
+                Some(entry) => entry.target.clone_from(&target),
+                None => entries.push(Entry { name: name.clone(), target: target.clone(), comment: String::new() }),
+            }
+            (format!("Alias {name} -> {target} is set to be added"), format!("Set email alias {name} -> {target}"))
+        }
+    };
+    let line =
+        |Entry { name, target, comment }| if name.is_empty() { comment } else { format!("{name}: {target}{comment}") };
+    let changes = json!({"alias": name});
+    Found::differs(Report::new(foretold, changes.clone()), move |host| {
+        host.write(FILE, file_of(entries.into_iter().map(line)), 0o644)?;
+        if host.has_tool("newaliases") {
+            host.run(&host.tool("newaliases"))?.checked()?;
+        }
+        Ok(Report::new(done, changes))
+    })
+}

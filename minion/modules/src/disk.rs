@@ -1,0 +1,65 @@
+//! `disk.*`: how full the file systems are, by `df`, and what is on block devices. Nothing here formats or wipes.
+
+use crate::{Args, ArgumentError, Failure, Function, Host, Outcomes};
+use saltern_wire::{Map, Value};
+use serde_json::json;
+
+pub(crate) const FUNCTIONS: &[Function] = &[
+    Function::reads("disk.blkid", "Returns UUID, label and type of block devices.", blkid),
+    Function::reads("disk.inodeusage", "Returns used and free inodes by mount point.", |host, args| {
+        Ok(Value::Object(df(host, &format!("i{}", flags(args)?), ["inodes", "used", "free", "use"])?).into())
+    }),
+    Function::reads("disk.percent", "Returns how full each file system is, or the one at a mount point.", percent),
+    Function::reads(
+        "disk.usage",
+        "Returns used and available KiB by mount point; args are flags of df.",
+        |host, args| Ok(Value::Object(df(host, &flags(args)?, BLOCKS)?).into()),
+    ),
+];
+
+const BLOCKS: [&str; 4] = ["1K-blocks", "used", "available", "capacity"];
+
+fn flags(args: &Args) -> Result<String, ArgumentError> {
+    let flags = args.text("args")?.unwrap_or_default().replace('-', "");
+    if !flags.chars().all(|flag| "ahHklP".contains(flag)) {
+        return Err(ArgumentError(format!("of the flags of df only a, h, H, k, l and P can be used, not {flags}")));
+    }
+    Ok(flags)
+}
+
+fn df(host: &Host, flags: &str, columns: [&str; 4]) -> Result<Map, Failure> {
+    let ran = host.query(&host.tool("df").arg(format!("-Pk{flags}")))?;
+    // One mount that cannot be reached makes df fail, although it lists the others.
+    let output = if ran.stdout.is_empty() { ran.checked()? } else { ran.stdout };
+    let row = |line: &str| {
+        let (front, mount) = line.split_at(line.find(" /")? + 1);
+        let words: Vec<&str> = front.split_whitespace().collect();
+        let (device, figures) = words.split_last_chunk::<4>()?;
+        let device = device.join(" ");
+        let fields = [("filesystem", device.as_str())].into_iter().chain(columns.into_iter().zip(*figures));
+        Some((mount.to_owned(), fields.collect()))
+    };
+    Ok(output.lines().skip(1).filter_map(row).collect())
+}
+
+fn percent(host: &Host, args: &Args) -> Outcomes {
+    let all: Value =
+        df(host, "", BLOCKS)?.into_iter().map(|(mount, mut row)| (mount, row["capacity"].take())).collect();
+    let Some(mount) = args.text("args")? else { return Ok(all.into()) };
+    let unknown = || Failure::Failed(format!("{mount} is no mount point: disk.usage lists them"));
+    Ok(all.get(&mount).ok_or_else(unknown)?.clone().into())
+}
+
+fn blkid(host: &Host, args: &Args) -> Outcomes {
+    let blkid =
+        host.tool("blkid").args(args.options(&[("token", "--match-token")])?).arg("--").args(args.text("device")?);
+    let ran = host.query(&blkid)?;
+    if ran.retcode == 2 {
+        return Ok(json!({}).into());
+    }
+    let device = |line: &str| {
+        let (device, tags) = line.split_once(": ")?;
+        Some((device.to_owned(), shlex::split(tags)?.iter().filter_map(|tag| tag.split_once('=')).collect::<Value>()))
+    };
+    Ok(ran.checked()?.lines().filter_map(device).collect::<Value>().into())
+}

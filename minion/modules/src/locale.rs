@@ -1,0 +1,88 @@
+//! The states `locale.*`: the locales that the host has compiled, and the one that it uses.
+
+use crate::words::file_of;
+use crate::{Args, Failure, Found, Host, HostMut, Looked, Report, State, parameters};
+use serde_json::json;
+
+const SELECTION: &str = "/etc/locale.gen";
+const SUPPORTED: &str = "/usr/share/i18n/SUPPORTED";
+
+pub(crate) const STATES: &[State] = &[
+    State {
+        name: "locale.present",
+        doc: "A locale is compiled: `de_DE.UTF-8`, or with its character map, `de_DE ISO-8859-1`.",
+        parameters: parameters!("name"),
+        look: present,
+        watch: None,
+    },
+    State {
+        name: "locale.system",
+        doc: "LANG is this locale for the whole host.",
+        parameters: parameters!("name"),
+        look: system,
+        watch: None,
+    },
+];
+
+fn present(host: &Host, args: &Args) -> Looked {
+    let name = args.word("name", "_.@- ")?;
+    if host.output(&host.tool("locale --all-locales"))?.lines().any(|known| normal(known) == normal(&name)) {
+        return Found::as_wanted(format!("Locale {name} is already present"));
+    }
+    let changes = json!({"locale": name});
+    Found::differs(Report::new(format!("Locale {name} needs to be generated"), changes.clone()), move |host| {
+        generate(host, &name)?;
+        Ok(Report::new(format!("Generated locale {name}"), changes))
+    })
+}
+
+/// `de_DE.UTF-8 UTF-8` and `de_DE.utf8` are one locale.
+fn normal(locale: &str) -> String {
+    locale.split(' ').next().unwrap_or_default().to_lowercase().replace('-', "")
+}
+
+fn generate(host: &HostMut, name: &str) -> Result<(), Failure> {
+    if !host.is_file(SELECTION) {
+        let (locale, charmap) = name.split_once(' ').unzip();
+        let locale = locale.unwrap_or(name);
+        let (source, codeset) = locale.split_once('.').unwrap_or((locale, "UTF-8"));
+        let localedef = host.tool("localedef").args(["-i", source, "-f", charmap.unwrap_or(codeset), locale]);
+        return host.run(&localedef)?.checked().map(drop);
+    }
+    let (supported, selection) = (host.read_config(SUPPORTED)?, host.read_config(SELECTION)?);
+    let Some(entry) = supported.lines().find(|entry| normal(entry) == normal(name)) else {
+        return Err(Failure::Failed(format!("There is no locale {name}: choose one from {SUPPORTED}")));
+    };
+    let mut lines: Vec<&str> = selection.lines().collect();
+    if !lines.contains(&entry) {
+        let commented = lines.iter().rposition(|line| line.trim_matches(['#', ' ']) == entry);
+        // With the empty line that Salt leaves, so that hosts of both have equal files.
+        lines.splice(commented.map_or(lines.len()..lines.len(), |at| at..at + 1), [entry, ""]);
+        host.write(SELECTION, file_of(lines), 0o644)?;
+    }
+    host.run(&host.tool("locale-gen"))?.checked().map(drop)
+}
+
+fn system(host: &Host, args: &Args) -> Looked {
+    let name = args.word("name", "_.@-")?;
+    let path = if host.grain("os_family") == Some("Debian") { "/etc/default/locale" } else { "/etc/locale.conf" };
+    let (text, setting) = (host.read_config(path)?, format!("LANG={name}"));
+    let settings = text.lines().filter(|line| line.starts_with('L')).map(|line| line.replace(['"', '\''], ""));
+    let (current, others): (Vec<String>, Vec<String>) = settings.partition(|line| line.starts_with("LANG="));
+    if current.last() == Some(&setting) {
+        return Found::as_wanted(format!("System locale {name} already set"));
+    }
+    let changes = json!({"locale": name});
+    Found::differs(Report::new(format!("System locale {name} needs to be set"), changes.clone()), move |host| {
+        // localectl also tells the running systemd. Debian 13 forbids it.
+        let localectl = host.tool("localectl set-locale").arg(&setting).args(others);
+        if !host.has_systemd() || host.run(&localectl)?.retcode != 0 {
+            host.write(
+                path,
+                file_of(text.lines().filter(|line| !line.starts_with("LANG=")).chain([&*setting])),
+                0o644,
+            )?;
+        }
+        Ok(Report::new(format!("Set system locale {name}"), changes))
+    })
+}

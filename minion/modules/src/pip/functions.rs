@@ -1,0 +1,72 @@
+//! The execution functions `pip.*`.
+//!
+//! **Invariant.** A function that only reads runs an environment's code as the user that could have put it there: the right to call
+//! `pip.list` is no way to root.
+
+use super::requirements::{self, Request, specifiers};
+use super::{Pip, packages, parse, version_of};
+use crate::{Args, Failure, Function, Host, HostMut, Outcomes, Ran, Returned};
+use saltern_wire::Value;
+use serde_json::json;
+use std::os::unix::fs::MetadataExt;
+use std::path::Path;
+
+pub(crate) const FUNCTIONS: &[Function] = &[
+    Function::reads("pip.freeze", "Returns the installed Python packages as requirements.", |host, args| {
+        Ok(host.output(&reader(host, args)?.command("freeze --all"))?.lines().collect::<Value>().into())
+    }),
+    Function::writes("pip.install", "Installs Python packages; returns what pip said.", install),
+    Function::reads("pip.is_installed", "Returns whether a Python package is installed.", |host, args| {
+        Ok(json!(version_of(&reader(host, args)?.installed(host)?, &args.required_text("pkgname")?).is_some()).into())
+    }),
+    Function::reads("pip.list", "Returns the installed Python packages with their versions.", list),
+    Function::reads("pip.list_upgrades", "Returns the Python packages that have a newer version.", |host, args| {
+        let outdated = host.output(&reader(host, args)?.command("list --outdated --format=json"))?;
+        Ok(json!(packages(&parse(&outdated)?, "/name", "/latest_version")).into())
+    }),
+    Function::writes("pip.uninstall", "Removes Python packages; returns what pip said.", |host, args| {
+        uninstall(host, &specifiers(args, "pkgs")?, args).map(returned)
+    }),
+    Function::reads("pip.version", "Returns the version of pip.", |host, args| {
+        Ok(json!(host.output(&reader(host, args)?.command("--version"))?.split(' ').nth(1)).into())
+    }),
+];
+
+fn reader(host: &Host, args: &Args) -> Result<Pip, Failure> {
+    let pip = Pip::of(host, args)?;
+    let Some(bin_env) = args.filled_line("bin_env")?.filter(|_| rustix::process::geteuid().is_root()) else {
+        return Ok(pip);
+    };
+    if bin_env.contains('/') && !bin_env.starts_with('/') {
+        return Err(Failure::Failed(format!("bin_env has to be an absolute path, not {bin_env}")));
+    }
+    let program = if host.is_file(&bin_env) { bin_env.into() } else { Path::new(&bin_env).join("bin/python") };
+    let resolved = host.resolve(&program);
+    let found = program.ancestors().chain(resolved.ancestors()).filter_map(|path| host.symlink_metadata(path).ok()?);
+    Ok(match found.map(|found| found.uid()).find(|uid| *uid != 0) {
+        Some(owner) => Pip { program: pip.program.runas(Some(owner.to_string())), ..pip },
+        None => pip,
+    })
+}
+
+fn list(host: &Host, args: &Args) -> Outcomes {
+    let (mut installed, prefix) = (reader(host, args)?.installed(host)?, args.text("prefix")?.unwrap_or_default());
+    installed.retain(|name, _| name.to_lowercase().starts_with(&prefix.to_lowercase()));
+    Ok(json!(installed).into())
+}
+
+fn install(host: &HostMut, args: &Args) -> Outcomes {
+    let (install, _files) =
+        Request::new(Pip::of(host, args)?, specifiers(args, "pkgs")?, args)?.install_command(host)?;
+    host.run(&install).map(returned)
+}
+
+pub(super) fn uninstall(host: &HostMut, names: &[String], args: &Args) -> Result<Ran, Failure> {
+    let (files, _folder) = requirements::files(host, args)?;
+    let options = args.options(&[("log", "--log"), ("timeout", "--timeout")])?;
+    host.run(&Pip::of(host, args)?.command("uninstall --yes").args(options).args(files).arg("--").args(names))
+}
+
+fn returned(ran: Ran) -> Returned {
+    Returned { value: ran.to_value(), retcode: ran.retcode }
+}

@@ -1,0 +1,226 @@
+//! apt and dpkg.
+//!
+//! **Invariants.** Nothing asks a question. A transaction waits `lock_timeout` seconds for another package manager, and first
+//! finishes what an interrupted one has left. A name is never taken for a regular expression.
+
+use super::provider::{Altered, Inventory, Item, Offer, Provider, Versions};
+use super::version::Scheme;
+use crate::{Args, Failure, Host, HostMut, Program};
+use saltern_wire::{Map, Value};
+use std::collections::BTreeMap;
+use std::os::unix::fs::MetadataExt;
+use std::time::Duration;
+
+/// Long enough for the daily run of unattended-upgrades, short enough for an operator who waits.
+const LOCK_TIMEOUT_S: u32 = 120;
+
+const INVENTORY_FORMAT: &str =
+    r"${Package}:${Architecture}\t${Version}\t${db:Status-Want}\t${db:Status-Status}\t${Provides}\n";
+
+const INSTALL_SWITCHES: &[(&str, &str)] = &[
+    ("skip_verify", "--allow-unauthenticated"),
+    ("force_yes", "--force-yes"),
+    ("only_upgrade", "--only-upgrade"),
+    ("downloadonly", "--download-only"),
+    ("download_only", "--download-only"),
+    ("update_holds", "--allow-change-held-packages"),
+    ("allow_downgrades", "--allow-downgrades"),
+];
+
+const RELEASE: &[(&str, &str)] = &[("repo", "--target-release"), ("fromrepo", "--target-release")];
+
+pub(super) struct Apt;
+
+impl Provider for Apt {
+    fn scheme(&self) -> Scheme {
+        Scheme::Debian
+    }
+
+    fn normalize<'a>(&self, host: &Host, name: &'a str) -> &'a str {
+        let is_native = |arch: &str| matches!(arch, "all" | "") || host.grain("osarch") == Some(arch);
+        name.split_once(':').filter(|(_, arch)| is_native(arch)).map_or(name, |(name, _)| name)
+    }
+
+    fn inventory(&self, host: &Host) -> Result<Inventory, Failure> {
+        let mut inventory = Inventory::default();
+        for line in host.output(&host.tool("dpkg-query --show --showformat").arg(INVENTORY_FORMAT))?.lines() {
+            let mut fields = line.split('\t');
+            let [name, version, selection, status, provides] = [(); 5].map(|()| fields.next().unwrap_or_default());
+            let name = self.normalize(host, name);
+            if selection == "hold" {
+                inventory.held.insert(name.into());
+            }
+            let list = match status {
+                "not-installed" => continue,
+                "config-files" => &mut inventory.residual,
+                "installed" | "triggers-pending" | "triggers-awaited" => {
+                    let provided = provides.split(',').filter_map(|item| item.split_whitespace().next());
+                    inventory.provided.extend(provided.map(Into::into));
+                    &mut inventory.installed
+                }
+                _ => &mut inventory.unfinished,
+            };
+            list.insert(name.into(), version.into());
+        }
+        Ok(inventory)
+    }
+
+    fn refresh(&self, host: &Host, args: &Args) -> Result<Value, Failure> {
+        let now_s = (host.context.clock.wall_unix_micros() / 1_000_000).cast_signed();
+        let age_s = host.metadata("/var/lib/apt/lists")?.map_or(i64::MAX, |lists| now_s - lists.mtime());
+        if (0..args.integer("cache_valid_time")?.unwrap_or(0)).contains(&age_s) {
+            return Ok(Map::new().into());
+        }
+        let update = host.tool("apt-get -q update").args(args.switches(&[("failhard", "--error-on=any")])?);
+        let index = |line: &str| {
+            let (verb, index) = line.split_once(' ')?;
+            let fetched = match verb.split_once(':')?.0 {
+                "Get" => Value::Bool(true),
+                "Ign" | "Err" => Value::Bool(false),
+                "Hit" => Value::Null,
+                _ => return None,
+            };
+            Some((index.split(" [").next()?.to_owned(), fetched))
+        };
+        Ok(when_unlocked(host, &update, args)?.lines().filter_map(index).collect())
+    }
+
+    fn offers(&self, host: &Host, names: &[String], args: &Args) -> Result<BTreeMap<String, Offer>, Failure> {
+        let policy = host.tool("apt-cache -q -o APT::Cmd::Pattern-Only=true policy");
+        let mut offers: Vec<(String, Offer)> = Vec::new();
+        for line in host.output(&policy.args(args.options(RELEASE)?).args(names))?.lines() {
+            let words: Vec<&str> = line.split_whitespace().collect();
+            match (&words[..], offers.last_mut()) {
+                ([name], _) => offers.push((name.trim_end_matches(':').into(), Offer::default())),
+                (["Candidate:", version], Some((_, offer))) => offer.candidate = (*version).into(),
+                (["Installed:", _], _) => {}
+                (["***", version, priority] | [version, priority], Some((_, offer))) => {
+                    offer.versions.extend(priority.parse::<i32>().is_ok().then(|| (*version).into()));
+                }
+                _ => {}
+            }
+        }
+        Ok(offers.into_iter().filter(|(_, offer)| offer.candidate != "(none)").collect())
+    }
+
+    fn upgrades(&self, host: &Host, dist_upgrade: bool, args: &Args) -> Result<Versions, Failure> {
+        let simulation = host.tool("apt-get --simulate").args(args.options(RELEASE)?).arg(upgrade_verb(dist_upgrade));
+        let upgrade = |line: &str| {
+            let (name, rest) = line.strip_prefix("Conf ")?.split_once(" (")?;
+            Some((name.to_owned(), rest.split(' ').next()?.to_owned()))
+        };
+        Ok(host.output(&simulation)?.lines().filter_map(upgrade).collect())
+    }
+
+    fn suffix(&self) -> &'static str {
+        ".deb"
+    }
+
+    fn version_in(&self, host: &Host, file: &str) -> Result<String, Failure> {
+        host.output(&host.tool("dpkg-deb --field").args([file, "Version"]))
+    }
+
+    fn owner(&self, host: &Host, path: &str) -> Result<String, Failure> {
+        let found = host.query(&host.tool("dpkg-query --search --").arg(path))?.stdout;
+        // Lines about diversions come first.
+        Ok(found.lines().last().and_then(|line| line.split(':').next()).unwrap_or_default().into())
+    }
+
+    fn files(&self, host: &Host, name: &str) -> Result<String, Failure> {
+        host.output(&host.tool("dpkg-query --listfiles").arg(name))
+    }
+
+    fn altered(&self, host: &Host, name: &str) -> Result<Vec<Altered>, Failure> {
+        let altered = Altered::parse(&host.output(&host.tool("dpkg --verify").arg(name))?);
+        // To dpkg a configuration file is the administrator's: installing again would not restore it.
+        Ok(altered.into_iter().filter(|file| file.kind != Some('c')).collect())
+    }
+
+    fn orphans(&self, host: &Host) -> Result<Vec<String>, Failure> {
+        let plan = host.output(&host.tool("apt-get --simulate autoremove"))?;
+        Ok(plan.lines().filter_map(|line| line.strip_prefix("Remv ")?.split(' ').next()).map(Into::into).collect())
+    }
+
+    fn install(&self, host: &HostMut, items: &[Item], again: bool, args: &Args) -> Result<(), Failure> {
+        if let Some(url) = args.filled_line("debconf")? {
+            let answers = host.fetch(&url, args.saltenv())?;
+            host.run(&host.tool("debconf-set-selections").arg(answers.path().to_string_lossy()))?.checked()?;
+        }
+        let is_pinned = items.iter().any(|item| !matches!(item, Item::Named(_)));
+        let install = installer(host, args)?
+            .args(again.then_some("--reinstall"))
+            .args(is_pinned.then_some("--allow-downgrades"))
+            .arg("install");
+        transact(host, install.args(items.iter().map(|item| item.word('='))), args)
+    }
+
+    fn remove(&self, host: &HostMut, names: &[String], purge: bool, args: &Args) -> Result<(), Failure> {
+        transact(host, host.tool("apt-get -q -y").arg(if purge { "purge" } else { "remove" }).args(names), args)
+    }
+
+    fn upgrade(&self, host: &HostMut, args: &Args) -> Result<(), Failure> {
+        transact(host, installer(host, args)?.arg(upgrade_verb(args.flag("dist_upgrade", false)?)), args)
+    }
+
+    fn hold(&self, host: &HostMut, names: &[String], held: bool) -> Result<(), Failure> {
+        host.run(&host.tool(if held { "apt-mark hold" } else { "apt-mark unhold" }).args(names))?.checked().map(drop)
+    }
+}
+
+fn upgrade_verb(dist_upgrade: bool) -> &'static str {
+    if dist_upgrade { "dist-upgrade" } else { "upgrade" }
+}
+
+fn installer(host: &Host, args: &Args) -> Result<Program, Failure> {
+    let conflicts: &[&str] = if args.flag("force_conf_new", false)? { &["confnew"] } else { &["confold", "confdef"] };
+    let recommends = args.optional_flag("install_recommends")?;
+    Ok(host
+        .tool("apt-get -q -y -o APT::Cmd::Pattern-Only=true")
+        .args(conflicts.iter().map(|choice| format!("-oDPkg::Options::=--force-{choice}")))
+        .args(recommends.map(|wanted| if wanted { "--install-recommends" } else { "--no-install-recommends" }))
+        .args(args.switches(INSTALL_SWITCHES)?)
+        .args(args.options(RELEASE)?))
+}
+
+fn transact(host: &HostMut, transaction: Program, args: &Args) -> Result<(), Failure> {
+    let variables = args.texts_by_name("env")?;
+    let run = |program: Program| {
+        let unattended = program
+            .env("DEBIAN_FRONTEND", "noninteractive")
+            .env("APT_LISTBUGS_FRONTEND", "none")
+            .env("APT_LISTCHANGES_FRONTEND", "none")
+            .env("UCF_FORCE_CONFFOLD", "1");
+        let program = variables.iter().fold(unattended, |program, (name, value)| program.env(name, value));
+        host.change(|| when_unlocked(host, &program, args)).map(drop)
+    };
+    match run(transaction.clone()) {
+        Err(failure) if failure.to_string().contains("dpkg was interrupted") => {
+            // This fails for a package that was not even unpacked, which apt then mends or reports.
+            let _ = run(host.tool("dpkg --force-confold --force-confdef --configure --pending"));
+            run(transaction)
+        }
+        other => other,
+    }
+}
+
+/// Tries once a second while a lock is taken. apt's own waiting covers neither the indexes nor the downloads.
+fn when_unlocked(host: &Host, program: &Program, args: &Args) -> Result<String, Failure> {
+    let timeout_s = args.integer("lock_timeout")?.unwrap_or(LOCK_TIMEOUT_S);
+    let mut waited_s = 0;
+    loop {
+        let mut ran = host.query(program)?;
+        let Some(holder) = ran.stderr.lines().find(|line| line.starts_with("E: Could not get lock")) else {
+            // apt explains unmet dependencies and failed scripts on its standard output.
+            ran.stderr = format!("{}\n{}", ran.stdout, ran.stderr);
+            return ran.checked();
+        };
+        if waited_s == timeout_s {
+            return Err(Failure::Failed(format!(
+                "The package manager is still locked after {timeout_s} s ({holder}): run again when that process has \
+                 ended, or raise lock_timeout"
+            )));
+        }
+        host.sleep(Duration::from_secs(1))?;
+        waited_s += 1;
+    }
+}

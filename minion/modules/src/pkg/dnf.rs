@@ -1,0 +1,123 @@
+//! dnf and rpm.
+
+use super::provider::{Altered, Inventory, Item, Offer, Provider, Versions};
+use super::version::Scheme;
+use crate::{Args, Failure, Host, HostMut, Program};
+use saltern_wire::Value;
+use std::collections::BTreeMap;
+
+const OPTIONS: &[(&str, &str)] = &[
+    ("fromrepo", "--repo"),
+    ("repo", "--repo"),
+    ("disablerepo", "--disablerepo"),
+    ("enablerepo", "--enablerepo"),
+    ("disableexcludes", "--disableexcludes"),
+    ("setopt", "--setopt"),
+    ("exclude", "--exclude"),
+];
+
+const SWITCHES: &[(&str, &str)] = &[
+    ("skip_verify", "--nogpgcheck"),
+    ("downloadonly", "--downloadonly"),
+    ("allowerasing", "--allowerasing"),
+    ("security", "--security"),
+];
+
+pub(super) struct Dnf;
+
+impl Dnf {
+    /// Names and versions, the oldest version first.
+    fn repoquery(&self, host: &Host, selection: &[String], args: &Args) -> Result<Vec<(String, String)>, Failure> {
+        let query = dnf(host, args)?.args(["repoquery", "--queryformat", r"%{name}.%{arch} %{evr}\n"]).args(selection);
+        let output = host.output(&query)?;
+        let found = output.lines().filter_map(|line| line.split_once(' '));
+        let mut found: Vec<(String, String)> =
+            found.map(|(name, version)| (self.normalize(host, name).into(), version.into())).collect();
+        found.sort_by(|(_, left), (_, right)| Scheme::Rpm.compare(left, right, false));
+        Ok(found)
+    }
+}
+
+impl Provider for Dnf {
+    fn scheme(&self) -> Scheme {
+        Scheme::Rpm
+    }
+
+    fn normalize<'a>(&self, host: &Host, name: &'a str) -> &'a str {
+        let is_native = |arch: &str| matches!(arch, "noarch" | "(none)") || host.grain("cpuarch") == Some(arch);
+        name.rsplit_once('.').filter(|(_, arch)| is_native(arch)).map_or(name, |(name, _)| name)
+    }
+
+    fn inventory(&self, host: &Host) -> Result<Inventory, Failure> {
+        let query = host.tool("rpm --query --all --queryformat").arg(r"%{NAME}.%{ARCH} %{EVR}[ %{PROVIDENAME}]\n");
+        let mut inventory = Inventory::default();
+        for line in host.output(&query)?.lines() {
+            let mut words = line.split(' ');
+            let (Some(name), Some(version)) = (words.next(), words.next()) else { continue };
+            let versions = inventory.installed.entry(self.normalize(host, name).into()).or_default();
+            versions.extend([if versions.is_empty() { "" } else { "," }, version]);
+            inventory.provided.extend(words.map(Into::into));
+        }
+        Ok(inventory)
+    }
+
+    fn refresh(&self, host: &Host, args: &Args) -> Result<Value, Failure> {
+        host.output(&dnf(host, args)?.args(["makecache", "--refresh"])).map(|_| Value::Bool(true))
+    }
+
+    fn offers(&self, host: &Host, names: &[String], args: &Args) -> Result<BTreeMap<String, Offer>, Failure> {
+        let mut offers = BTreeMap::<String, Offer>::new();
+        for (name, version) in self.repoquery(host, names, args)? {
+            let offer = offers.entry(name).or_default();
+            offer.candidate.clone_from(&version);
+            offer.versions.push(version);
+        }
+        Ok(offers)
+    }
+
+    fn upgrades(&self, host: &Host, _: bool, args: &Args) -> Result<Versions, Failure> {
+        Ok(self.repoquery(host, &["--upgrades".into()], args)?.into_iter().collect())
+    }
+
+    fn suffix(&self) -> &'static str {
+        ".rpm"
+    }
+
+    fn version_in(&self, host: &Host, file: &str) -> Result<String, Failure> {
+        host.output(&host.tool("rpm --query --queryformat %{EVR} --package").arg(file))
+    }
+
+    fn owner(&self, host: &Host, path: &str) -> Result<String, Failure> {
+        let found = host.query(&host.tool(r"rpm --query --queryformat %{NAME}\n --file --").arg(path))?;
+        Ok(found.checked().unwrap_or_default())
+    }
+
+    fn files(&self, host: &Host, name: &str) -> Result<String, Failure> {
+        host.output(&host.tool("rpm --query --list").arg(name))
+    }
+
+    fn altered(&self, host: &Host, name: &str) -> Result<Vec<Altered>, Failure> {
+        Ok(Altered::parse(&host.query(&host.tool("rpm --verify --nodeps --noscripts").arg(name))?.stdout))
+    }
+
+    fn orphans(&self, host: &Host) -> Result<Vec<String>, Failure> {
+        Ok(self.repoquery(host, &["--unneeded".into()], &Args::default())?.into_iter().map(|(name, _)| name).collect())
+    }
+
+    fn install(&self, host: &HostMut, items: &[Item], again: bool, args: &Args) -> Result<(), Failure> {
+        let install = dnf(host, args)?.arg(if again { "reinstall" } else { "install" });
+        host.run(&install.args(items.iter().map(|item| item.word('-'))))?.checked().map(drop)
+    }
+
+    fn remove(&self, host: &HostMut, names: &[String], _: bool, args: &Args) -> Result<(), Failure> {
+        host.run(&dnf(host, args)?.arg("remove").args(names))?.checked().map(drop)
+    }
+
+    fn upgrade(&self, host: &HostMut, args: &Args) -> Result<(), Failure> {
+        host.run(&dnf(host, args)?.arg("upgrade"))?.checked().map(drop)
+    }
+}
+
+fn dnf(host: &Host, args: &Args) -> Result<Program, Failure> {
+    Ok(host.tool("dnf --quiet --assumeyes").args(args.options(OPTIONS)?).args(args.switches(SWITCHES)?))
+}

@@ -1,0 +1,171 @@
+//! The execution functions `pkg.*`.
+
+use super::install::{Installation, names};
+use super::wanted::{Version, Wanted, package_name};
+use super::{
+    hold_change, inventory, newer, observe, offers, provider, refresh, refresh_if, refresh_once, removable, version_of,
+};
+use crate::{Args, Failure, Function, Host, HostMut, Outcomes, Returned};
+use saltern_wire::target::Glob;
+use saltern_wire::{Map, Value};
+use serde_json::json;
+
+pub(crate) const FUNCTIONS: &[Function] = &[
+    Function::writes("pkg.autoremove", "Removes dependencies that are no longer needed, or lists them.", autoremove),
+    Function::reads("pkg.available_version", "The same as pkg.latest_version.", latest_version),
+    Function::reads("pkg.file_list", "Returns the paths that belong to packages.", file_list),
+    Function::writes("pkg.hold", "Keeps packages at their version.", |host, args| hold(host, args, true)),
+    Function::writes("pkg.install", "Installs or upgrades packages; returns old and new versions.", install),
+    Function::reads("pkg.latest_version", "Returns the version on offer; empty if it is installed.", latest_version),
+    Function::reads("pkg.list_pkgs", "Returns the installed packages with their versions.", list_pkgs),
+    Function::reads("pkg.list_repo_pkgs", "Returns the versions that repositories have of packages.", list_repo_pkgs),
+    Function::reads("pkg.list_upgrades", "Returns the packages that an upgrade would install.", list_upgrades),
+    Function::reads("pkg.owner", "Returns the package that a path belongs to.", owner),
+    Function::writes("pkg.purge", "Removes packages and their configuration.", |host, args| remove(host, args, true)),
+    Function::writes("pkg.refresh_db", "Downloads the package indexes.", |host, args| Ok(refresh(host, args)?.into())),
+    Function::writes("pkg.remove", "Removes packages.", |host, args| remove(host, args, false)),
+    Function::writes("pkg.unhold", "Lets held packages be upgraded again.", |host, args| hold(host, args, false)),
+    Function::writes("pkg.upgrade", "Upgrades all packages; returns old and new versions.", upgrade),
+    Function::reads("pkg.upgrade_available", "Returns whether a newer version is on offer.", upgrade_available),
+    Function::reads("pkg.version", "Returns the installed version, or an empty text. Names may be globs.", version),
+    Function::reads("pkg.version_cmp", "Compares two versions as the package manager does: -1, 0 or 1.", version_cmp),
+];
+
+/// Salt answers for one name with the value itself, and for several with a mapping.
+fn one_or_all(answers: Map) -> Outcomes {
+    Ok(answers.values().next().filter(|_| answers.len() == 1).cloned().unwrap_or(Value::Object(answers)).into())
+}
+
+fn packages(args: &Args) -> Result<Vec<String>, Failure> {
+    args.rest_texts()?.iter().map(|name| Ok(package_name(name)?)).collect()
+}
+
+fn transaction(host: &HostMut, work: impl FnOnce() -> Result<(), Failure>) -> Outcomes {
+    match observe(host, work)? {
+        (changes, Ok(())) => Ok(Value::Object(changes).into()),
+        (changes, Err(failure)) if changes.is_empty() => Err(failure),
+        (changes, Err(failure)) => {
+            Ok(Returned { value: json!({"changes": changes, "errors": [failure.to_string()]}), retcode: 1 })
+        }
+    }
+}
+
+fn version(host: &Host, args: &Args) -> Outcomes {
+    let (names, inventory, mut answers) = (args.rest_texts()?, inventory(host)?, Map::new());
+    for name in &names {
+        if name.contains('*') {
+            let glob = Glob::new(name);
+            let fitting = inventory.installed.iter().filter(|(name, _)| glob.matches(name));
+            answers.extend(fitting.map(|(name, version)| (name.clone(), json!(version))));
+        } else {
+            answers.insert(name.clone(), json!(version_of(&inventory.installed, name)));
+        }
+    }
+    if names.concat().contains('*') { Ok(Value::Object(answers).into()) } else { one_or_all(answers) }
+}
+
+fn version_cmp(host: &Host, args: &Args) -> Outcomes {
+    let (left, right) = (args.required_text("pkg1")?, args.required_text("pkg2")?);
+    Ok(json!(provider(host)?.scheme().compare(&left, &right, args.flag("ignore_epoch", false)?) as i8).into())
+}
+
+fn list_pkgs(host: &Host, args: &Args) -> Outcomes {
+    let (inventory, as_list) = (inventory(host)?, args.flag("versions_as_list", false)?);
+    let list = if args.flag("removed", false)? { &inventory.residual } else { &inventory.installed };
+    let shown = |versions: &str| if as_list { versions.split(',').collect() } else { json!(versions) };
+    Ok(list.iter().map(|(name, versions)| (name, shown(versions))).collect::<Value>().into())
+}
+
+fn newer_versions(host: &Host, names: &[String], args: &Args) -> Result<Map, Failure> {
+    refresh_once(host, args)?;
+    let (offers, inventory, scheme) = (offers(host, names, args)?, inventory(host)?, provider(host)?.scheme());
+    let answer = |name: &String| {
+        let is_newer = |offered: &&str| inventory.installed.get(name).is_none_or(|have| newer(scheme, offered, have));
+        let offered = offers.get(name).map(|offer| offer.candidate.as_str()).filter(is_newer);
+        (name.clone(), json!(offered.unwrap_or_default()))
+    };
+    Ok(names.iter().map(answer).collect())
+}
+
+fn latest_version(host: &Host, args: &Args) -> Outcomes {
+    one_or_all(newer_versions(host, &packages(args)?, args)?)
+}
+
+fn upgrade_available(host: &Host, args: &Args) -> Outcomes {
+    let versions = newer_versions(host, &[package_name(&args.required_text("name")?)?], args)?;
+    Ok(json!(versions.values().any(|version| version != "")).into())
+}
+
+fn list_repo_pkgs(host: &Host, args: &Args) -> Outcomes {
+    let offers = offers(host, &packages(args)?, args)?;
+    Ok(offers.into_iter().map(|(name, offer)| (name, offer.versions)).collect::<Value>().into())
+}
+
+fn list_upgrades(host: &Host, args: &Args) -> Outcomes {
+    refresh_if(host, args, true)?;
+    Ok(json!(provider(host)?.upgrades(host, args.flag("dist_upgrade", true)?, args)?).into())
+}
+
+fn owner(host: &Host, args: &Args) -> Outcomes {
+    let owner = |path: String| provider(host)?.owner(host, &path).map(|owner| (path, json!(owner)));
+    one_or_all(args.rest_texts()?.into_iter().map(owner).collect::<Result<_, _>>()?)
+}
+
+fn file_list(host: &Host, args: &Args) -> Outcomes {
+    let (mut files, mut errors) = (Vec::new(), Vec::new());
+    for name in packages(args)? {
+        match provider(host)?.files(host, &name) {
+            Ok(paths) => files.extend(paths.lines().map(str::to_owned)),
+            Err(failure) => errors.push(failure.to_string()),
+        }
+    }
+    Ok(json!({"errors": errors, "files": files}).into())
+}
+
+fn install(host: &HostMut, args: &Args) -> Outcomes {
+    let (mut wanted, inventory) = (Wanted::read(host, args)?, inventory(host)?);
+    // By hand, installing what is there upgrades it.
+    for package in wanted.iter_mut().filter(|package| inventory.installed.contains_key(&package.name)) {
+        if matches!(package.version, Version::Any) {
+            package.version = Version::Latest;
+        }
+    }
+    refresh_if(host, args, false)?;
+    transaction(host, || Installation::plan(host, &wanted, args)?.carry_out(host, args))
+}
+
+fn remove(host: &HostMut, args: &Args, purge: bool) -> Outcomes {
+    remove_all(host, &removable(host, args, purge)?, purge, args)
+}
+
+fn remove_all(host: &HostMut, names: &[String], purge: bool, args: &Args) -> Outcomes {
+    transaction(host, || if names.is_empty() { Ok(()) } else { provider(host)?.remove(host, names, purge, args) })
+}
+
+fn autoremove(host: &HostMut, args: &Args) -> Outcomes {
+    let orphans = provider(host)?.orphans(host)?;
+    if args.flag("list_only", false)? {
+        return Ok(json!(orphans).into());
+    }
+    remove_all(host, &orphans, args.flag("purge", false)?, args)
+}
+
+fn upgrade(host: &HostMut, args: &Args) -> Outcomes {
+    refresh_if(host, args, true)?;
+    transaction(host, || provider(host)?.upgrade(host, args))
+}
+
+fn hold(host: &HostMut, args: &Args, held: bool) -> Outcomes {
+    let (names, before) = (names(&Wanted::read(host, args)?), inventory(host)?);
+    provider(host)?.hold(host, &names, held)?;
+    let answer = |name: &String| {
+        let (changes, state) = match (before.held.contains(name), held) {
+            (false, true) => (hold_change(held), "now being held"),
+            (true, false) => (hold_change(held), "no longer being held"),
+            (true, true) => (json!({}), "already set to be held"),
+            (false, false) => (json!({}), "already set not to be held"),
+        };
+        json!({"name": name, "changes": changes, "result": true, "comment": format!("Package {name} is {state}.")})
+    };
+    Ok(names.iter().map(|name| (name, answer(name))).collect::<Value>().into())
+}

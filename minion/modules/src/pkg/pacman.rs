@@ -1,0 +1,109 @@
+//! pacman.
+//!
+//! **Caveat.** Installing a package upgrades the rest of the system only with `sysupgrade=True`.
+
+use super::provider::{Altered, Inventory, Item, Offer, Provider, Versions};
+use super::version::Scheme;
+use crate::{Args, Failure, Host, HostMut, Program};
+use saltern_wire::Value;
+use std::collections::BTreeMap;
+
+pub(super) struct Pacman;
+
+impl Provider for Pacman {
+    fn scheme(&self) -> Scheme {
+        Scheme::Pacman
+    }
+
+    fn inventory(&self, host: &Host) -> Result<Inventory, Failure> {
+        let (mut inventory, mut name) = (Inventory::default(), "");
+        let listing = list(host, &host.tool("pacman --query --info"))?;
+        for (field, value) in listing.lines().filter_map(|line| line.split_once(" : ")) {
+            match field.trim_end() {
+                "Name" => name = value,
+                "Version" => drop(inventory.installed.insert(name.into(), value.into())),
+                "Provides" if value != "None" => {
+                    let provided = value.split_whitespace().filter_map(|item| item.split('=').next());
+                    inventory.provided.extend(provided.map(Into::into));
+                }
+                _ => {}
+            }
+        }
+        Ok(inventory)
+    }
+
+    fn refresh(&self, host: &Host, _: &Args) -> Result<Value, Failure> {
+        host.output(&host.tool("pacman --sync --refresh")).map(|_| Value::Bool(true))
+    }
+
+    fn offers(&self, host: &Host, names: &[String], _: &Args) -> Result<BTreeMap<String, Offer>, Failure> {
+        let mut offers = BTreeMap::new();
+        for line in host.output(&host.tool("pacman --sync --list"))?.lines() {
+            if let [_, name, version, ..] = line.split(' ').collect::<Vec<_>>()[..]
+                && names.iter().any(|wanted| wanted == name)
+            {
+                // The first repository wins.
+                let first = || Offer { candidate: version.into(), versions: Vec::new() };
+                offers.entry(name.into()).or_insert_with(first).versions.push(version.into());
+            }
+        }
+        Ok(offers)
+    }
+
+    fn upgrades(&self, host: &Host, _: bool, _: &Args) -> Result<Versions, Failure> {
+        let upgrade = |line: &str| match line.split(' ').collect::<Vec<_>>()[..] {
+            [name, _, "->", version] => Some((name.to_owned(), version.to_owned())),
+            _ => None,
+        };
+        Ok(list(host, &host.tool("pacman --query --upgrades"))?.lines().filter_map(upgrade).collect())
+    }
+
+    fn suffix(&self) -> &'static str {
+        ".pkg.tar"
+    }
+
+    fn version_in(&self, host: &Host, file: &str) -> Result<String, Failure> {
+        Ok(host.output(&host.tool("pacman --query --file").arg(file))?.rsplit(' ').take(1).collect())
+    }
+
+    fn owner(&self, host: &Host, path: &str) -> Result<String, Failure> {
+        Ok(host.query(&host.tool("pacman --query --quiet --owns --").arg(path))?.stdout)
+    }
+
+    fn files(&self, host: &Host, name: &str) -> Result<String, Failure> {
+        host.output(&host.tool("pacman --query --quiet --list").arg(name))
+    }
+
+    fn altered(&self, host: &Host, name: &str) -> Result<Vec<Altered>, Failure> {
+        Ok(Altered::parse(&list(host, &host.tool("pacman --query --quiet --check").arg(name))?))
+    }
+
+    fn orphans(&self, host: &Host) -> Result<Vec<String>, Failure> {
+        Ok(list(host, &host.tool("pacman --query --quiet --deps --unrequired"))?.lines().map(Into::into).collect())
+    }
+
+    fn install(&self, host: &HostMut, items: &[Item], again: bool, args: &Args) -> Result<(), Failure> {
+        let pacman = match items {
+            [Item::File(_), ..] => host.tool("pacman --noconfirm --upgrade"),
+            _ => host.tool("pacman --noconfirm --sync").args(args.switches(&[("sysupgrade", "--sysupgrade")])?),
+        };
+        let pacman = pacman.args(args.switches(&[("downloadonly", "--downloadonly")])?);
+        let install = pacman.args((!again).then_some("--needed")).args(items.iter().map(|item| item.word('=')));
+        host.run(&install)?.checked().map(drop)
+    }
+
+    fn remove(&self, host: &HostMut, names: &[String], purge: bool, _: &Args) -> Result<(), Failure> {
+        let remove = host.tool("pacman --noconfirm --remove").args(purge.then_some("--recursive"));
+        host.run(&remove.args(names))?.checked().map(drop)
+    }
+
+    fn upgrade(&self, host: &HostMut, _: &Args) -> Result<(), Failure> {
+        host.run(&host.tool("pacman --noconfirm --sync --sysupgrade"))?.checked().map(drop)
+    }
+}
+
+/// pacman exits with 1 also when a list is merely empty.
+fn list(host: &Host, query: &Program) -> Result<String, Failure> {
+    let ran = host.query(query)?;
+    if ran.retcode == 1 && !ran.stderr.contains("error:") { Ok(ran.stdout) } else { ran.checked() }
+}

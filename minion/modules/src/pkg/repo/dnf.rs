@@ -1,0 +1,130 @@
+//! Repositories of dnf: sections of the files in `/etc/yum.repos.d`. Settings that a state does not name stay.
+
+use super::Edit;
+use crate::host::without_password;
+use crate::words::{file_of, line, word};
+use crate::{Args, ArgumentError, Failure, Host};
+use saltern_wire::{Map, Value};
+use std::ops::Range;
+use std::path::{Path, PathBuf};
+
+const FOLDER: &str = "/etc/yum.repos.d";
+
+/// The ways to say where a repository is. Naming one drops the others.
+const LOCATIONS: [&str; 3] = ["baseurl", "mirrorlist", "metalink"];
+
+/// A repository in its file.
+#[derive(Default)]
+struct Section {
+    id: String,
+    path: PathBuf,
+    /// Its bytes in the file.
+    range: Range<usize>,
+    settings: Vec<(String, String)>,
+    comments: Vec<String>,
+}
+
+impl Section {
+    fn set(&mut self, name: &str, value: String) {
+        match self.settings.iter_mut().find(|(known, _)| known == name) {
+            Some((_, old)) => *old = value,
+            None => self.settings.push((name.into(), value)),
+        }
+    }
+
+    fn text(&self) -> String {
+        let settings = self.settings.iter().map(|(name, value)| format!("{name}={}", value.replace('\n', "\n ")));
+        file_of([format!("[{}]", self.id)].into_iter().chain(settings).chain(self.comments.clone()))
+    }
+
+    fn replace_with(&self, host: &Host, section: &str) -> Result<Edit, Failure> {
+        let text = host.read_config(&self.path)?;
+        let (before, after) = (text.get(..self.range.start), text.get(self.range.end..));
+        let text = [before.unwrap_or_default(), section, after.unwrap_or_default()].concat();
+        Ok(Edit { files: vec![(self.path.clone(), text)], ..Edit::default() })
+    }
+}
+
+fn sections(host: &Host) -> Result<Vec<Section>, Failure> {
+    let mut sections: Vec<Section> = Vec::new();
+    for path in host.children(FOLDER)?.into_iter().filter(|path| path.extension().is_some_and(|end| end == "repo")) {
+        let mut end = 0;
+        for raw in host.read_config(&path)?.split_inclusive('\n') {
+            let (start, line) = (end, raw.trim());
+            end += raw.len();
+            if let Some(id) = line.strip_prefix('[').and_then(|rest| rest.strip_suffix(']')) {
+                sections.push(Section { id: id.into(), path: path.clone(), range: start..end, ..Section::default() });
+            } else if let Some(section) = sections.last_mut().filter(|last| last.path == path && !line.is_empty()) {
+                section.range.end = end;
+                match (line.split_once('='), section.settings.last_mut()) {
+                    _ if line.starts_with(['#', ';']) => section.comments.push(line.into()),
+                    (_, Some((_, value))) if raw.starts_with([' ', '\t']) => value.extend(["\n", line]),
+                    (Some((name, value)), _) => section.set(name.trim(), value.trim().into()),
+                    (None, _) => section.comments.push(line.into()),
+                }
+            }
+        }
+    }
+    Ok(sections)
+}
+
+/// The section that a state means, by its name or its `copr`.
+fn find(host: &Host, args: &Args) -> Result<Option<Section>, Failure> {
+    let (name, copr) = (args.required_text("name")?, args.filled_line("copr")?);
+    let end = copr.map(|copr| format!(":{}", copr.replace('/', ":").replace('@', "group_")));
+    let is_meant = |id: &str| end.as_ref().map_or(id == name, |end| id.starts_with("copr:") && id.ends_with(end));
+    Ok(sections(host)?.into_iter().find(|section| is_meant(&section.id)))
+}
+
+pub(super) fn manage(host: &Host, args: &Args, enabled: bool) -> Result<Edit, Failure> {
+    args.at_most_one(&["baseurl", "mirrorlist"])?;
+    let is_located = LOCATIONS.iter().any(|name| args.get(name).is_some());
+    let mut section = match find(host, args)? {
+        Some(section) => section,
+        None if args.get("copr").is_some() => {
+            let enable = host.tool("dnf --assumeyes copr enable").arg(args.word("copr", "/.-_@")?);
+            return Ok(Edit { program: enabled.then_some(enable), ..Edit::default() });
+        }
+        None if is_located => {
+            let id = args.word("name", ".-_:")?;
+            let (path, settings) = (Path::new(FOLDER).join(format!("{id}.repo")), vec![("name".into(), id.clone())]);
+            Section { id, path, settings, ..Section::default() }
+        }
+        None => return Err(ArgumentError("a new repository needs baseurl, mirrorlist or metalink".into()).into()),
+    };
+    let before = section.text();
+    section.settings.retain(|(name, _)| !is_located || !LOCATIONS.contains(&name.as_str()) || args.get(name).is_some());
+    if let Some(name) = args.filled_line("humanname")? {
+        section.set("name", name);
+    }
+    for (name, value) in args.keywords() {
+        let text = value.as_bool().map_or(args.texts(name)?.join(" "), |flag| u8::from(flag).to_string());
+        match Vec::from_iter(text.trim().lines().map(str::trim)).join("\n") {
+            text if text.is_empty() => section.settings.retain(|(known, _)| known != name),
+            text => section.set(&word("a setting", name, "_")?, text),
+        }
+    }
+    if !enabled || section.range.is_empty() || section.settings.iter().any(|(name, _)| name == "enabled") {
+        section.set("enabled", u8::from(enabled).to_string());
+    }
+    if args.get("comments").is_some() {
+        let comment = |text: &String| line("comments", format!("# {}", text.trim_start_matches(['#', ' '])).trim());
+        section.comments = args.texts("comments")?.iter().map(comment).collect::<Result<_, _>>()?;
+    }
+    if section.text() == before { Ok(Edit::default()) } else { section.replace_with(host, &section.text()) }
+}
+
+pub(super) fn remove(host: &Host, args: &Args) -> Result<Edit, Failure> {
+    find(host, args)?.map_or_else(|| Ok(Edit::default()), |section| section.replace_with(host, ""))
+}
+
+pub(super) fn list(host: &Host) -> Result<Value, Failure> {
+    let describe = |section: Section| {
+        let public = section.settings.into_iter().filter(|(name, _)| !name.ends_with("password"));
+        let shown = |value: &str| value.split_inclusive([' ', ',', '\n']).map(without_password).collect::<String>();
+        let mut settings: Map = public.map(|(name, value)| (name, shown(&value).into())).collect();
+        settings.insert("file".into(), section.path.to_string_lossy().into());
+        (section.id, settings)
+    };
+    Ok(sections(host)?.into_iter().map(describe).collect())
+}

@@ -1,0 +1,90 @@
+//! The signing key of an apt repository.
+//!
+//! **Invariant.** The key of a repository with `signed-by` goes into that file and is trusted for no other repository.
+
+use crate::host::cannot;
+use crate::words::word;
+use crate::{Args, ArgumentError, Failure, Host, HostMut};
+use base64::prelude::{BASE64_STANDARD, Engine};
+use std::path::PathBuf;
+
+/// Where a key comes from, and where it goes.
+pub(super) struct Key {
+    origin: Origin,
+    /// Without one, `apt-key` takes the key.
+    keyring: Option<PathBuf>,
+}
+
+enum Origin {
+    Url { url: String, saltenv: String },
+    Text(String),
+    Server { server: String, ids: Vec<String> },
+}
+
+impl Key {
+    pub(super) fn read(host: &Host, args: &Args, signed_by: Option<&String>) -> Result<Option<Self>, ArgumentError> {
+        args.at_most_one(&["key_url", "key_text"])?;
+        let origin = if args.get("keyid").is_some() {
+            let ids = args.items("keyid")?.iter().map(|id| word("keyid", id, " ")).collect::<Result<_, _>>()?;
+            Origin::Server { server: args.required_text("keyserver")?, ids }
+        } else if let Some(url) = args.filled_line("key_url")? {
+            if url.starts_with("http:") && !args.flag("allow_insecure_key", true)? {
+                return Err(ArgumentError("key_url is not encrypted: use https, or set allow_insecure_key".into()));
+            }
+            Origin::Url { url, saltenv: args.saltenv().into() }
+        } else if let Some(text) = args.text("key_text")? {
+            Origin::Text(text)
+        } else {
+            return Ok(None);
+        };
+        let keyring = signed_by.map(PathBuf::from).filter(|path| path.is_absolute());
+        if keyring.is_none() && !(args.flag("aptkey", true)? && host.has_tool("apt-key")) {
+            return Err(ArgumentError(
+                "without apt-key a key needs a file: add [signed-by=/etc/apt/keyrings/NAME.gpg]".into(),
+            ));
+        }
+        Ok(Some(Self { origin, keyring }))
+    }
+
+    pub(super) fn is_missing(&self, host: &Host) -> bool {
+        self.keyring.as_ref().is_some_and(|keyring| !host.is_file(keyring))
+    }
+
+    pub(super) fn import(self, host: &HostMut) -> Result<(), Failure> {
+        let folder = tempfile::tempdir().map_err(cannot("write to", std::env::temp_dir()))?;
+        let key = match self.origin {
+            Origin::Url { url, saltenv } => host.fetch(&url, &saltenv)?.bytes()?,
+            Origin::Text(text) => text.into_bytes(),
+            Origin::Server { server, ids } => {
+                let gpg = host.tool("gpg --batch --homedir").arg(folder.path().to_string_lossy());
+                host.output(&gpg.clone().args(["--keyserver", &server, "--recv-keys"]).args(&ids))?;
+                host.output(&gpg.args(["--armor", "--export"]).args(&ids))?.into_bytes()
+            }
+        };
+        let no_key = || Failure::Failed("The repository's key is no OpenPGP key: check key_url or key_text".into());
+        let packets = packets(&key).ok_or_else(no_key)?;
+        let Some(keyring) = self.keyring else {
+            let file = folder.path().join("key.gpg");
+            std::fs::write(&file, packets).map_err(cannot("write", &file))?;
+            return host.run(&host.tool("apt-key add").arg(file.to_string_lossy()))?.checked().map(drop);
+        };
+        keyring.parent().map(|folder| host.create_folders(folder)).transpose()?;
+        // apt tells the two encodings apart by the file's name.
+        let is_armored = keyring.extension().is_some_and(|extension| extension == "asc");
+        host.write(keyring, if is_armored { key } else { packets }, 0o644)
+    }
+}
+
+/// A key without its ASCII armor (RFC 4880, section 6.2), so that the host needs no gpg. apt judges the content.
+fn packets(key: &[u8]) -> Option<Vec<u8>> {
+    if !key.first()?.is_ascii() {
+        return Some(key.to_vec());
+    }
+    let mut packets = Vec::new();
+    for block in String::from_utf8_lossy(key).split("-----BEGIN PGP PUBLIC KEY BLOCK-----").skip(1) {
+        let lines = block.split_once("-----END")?.0.lines().map(str::trim);
+        let body: String = lines.filter(|line| !line.contains(':') && !line.starts_with('=')).collect();
+        packets.extend(BASE64_STANDARD.decode(body).ok()?);
+    }
+    (!packets.is_empty()).then_some(packets)
+}

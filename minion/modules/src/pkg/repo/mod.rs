@@ -1,0 +1,106 @@
+//! `pkgrepo.*`: the repositories of apt and dnf.
+//!
+//! A look works out the new text of the files concerned; the act brings the keys first, then writes, then refreshes.
+
+mod apt;
+mod dnf;
+mod keys;
+mod sources;
+
+use super::{Refreshed, refresh};
+use crate::{Args, Failure, Found, Function, Host, HostMut, Looked, Outcomes, Program, Report, State, parameters};
+use serde_json::json;
+use std::path::PathBuf;
+
+pub(crate) const STATES: &[State] = &[
+    State {
+        name: "pkgrepo.absent",
+        doc: "A repository is not configured.",
+        parameters: parameters!("name, ppa=None, copr=None, keyid=None, **kwargs"),
+        look: absent,
+        watch: None,
+    },
+    State {
+        name: "pkgrepo.managed",
+        doc: "A repository is configured. For apt the name is its line; for dnf its id, and further arguments are its settings.",
+        parameters: parameters!(
+            "name, ppa=None, copr=None, aptkey=True, enabled=None, disabled=None, humanname=None, comments=None, \
+             file=None, clean_file=False, consolidate=False, dist=None, comps=None, architectures=None, signedby=None, \
+             trusted=None, key_url=None, key_text=None, keyid=None, keyserver=None, allow_insecure_key=True, \
+             refresh=True, refresh_db=None, lock_timeout=120, **kwargs"
+        ),
+        look: managed,
+        watch: None,
+    },
+];
+
+pub(crate) const FUNCTIONS: &[Function] =
+    &[Function::reads("pkg.list_repos", "Returns the configured repositories, without their passwords.", list_repos)];
+
+/// What has to be done for a repository.
+#[derive(Default)]
+struct Edit {
+    key: Option<keys::Key>,
+    /// New texts; a file that becomes empty is removed.
+    files: Vec<(PathBuf, String)>,
+    program: Option<Program>,
+}
+
+impl Edit {
+    fn is_empty(&self) -> bool {
+        self.key.is_none() && self.files.is_empty() && self.program.is_none()
+    }
+
+    fn apply(self, host: &HostMut) -> Result<(), Failure> {
+        host.kept::<Refreshed>().0.set(false);
+        self.key.map(|key| key.import(host)).transpose()?;
+        for (path, text) in self.files {
+            if text.trim().is_empty() { host.remove(path) } else { host.write(path, text, 0o644) }?;
+        }
+        self.program.map(|program| host.run(&program)?.checked()).transpose().map(drop)
+    }
+}
+
+fn uses_apt(host: &Host) -> Result<bool, Failure> {
+    match host.grain("os_family").unwrap_or_default() {
+        "Debian" => Ok(true),
+        "RedHat" => Ok(false),
+        other => Err(Failure::Failed(format!("Repositories of {other:?} are not managed here: use file.managed"))),
+    }
+}
+
+fn managed(host: &Host, args: &Args) -> Looked {
+    args.at_most_one(&["enabled", "disabled"])?;
+    args.refuse("repo", "the repository is given as name")?;
+    let (name, enabled) = (args.required_text("name")?, args.flag("enabled", !args.flag("disabled", false)?)?);
+    let edit = if uses_apt(host)? { apt::manage(host, args, enabled) } else { dnf::manage(host, args, enabled) }?;
+    if edit.is_empty() {
+        return Found::as_wanted(format!("Package repo '{name}' already configured"));
+    }
+    let refreshes = uses_apt(host)? && args.flag("refresh_db", args.flag("refresh", true)?)?;
+    let (changes, args) = (json!({"repo": name}), args.clone());
+    Found::differs(Report::new(format!("Package repo '{name}' would be configured."), changes.clone()), move |host| {
+        edit.apply(host)?;
+        if refreshes && let Err(failure) = refresh(host, &args) {
+            return Ok(Report::new(format!("Failed to configure repo '{name}': {failure}"), changes).failed());
+        }
+        Ok(Report::new(format!("Configured package repo '{name}'"), changes))
+    })
+}
+
+fn absent(host: &Host, args: &Args) -> Looked {
+    let name = args.required_text("name")?;
+    let edit = if uses_apt(host)? { apt::remove(host, args) } else { dnf::remove(host, args) }?;
+    if edit.is_empty() {
+        return Found::as_wanted(format!("Package repo {name} is absent"));
+    }
+    let changes = json!({"repo": name});
+    Found::differs(Report::new(format!("Package repo '{name}' will be removed."), changes.clone()), move |host| {
+        edit.apply(host)?;
+        Ok(Report::new(format!("Removed repo {name}"), changes))
+    })
+}
+
+fn list_repos(host: &Host, _: &Args) -> Outcomes {
+    Ok(if uses_apt(host)? { apt::list(host) } else { dnf::list(host) }?.into())
+}

@@ -1,0 +1,176 @@
+//! The two formats of sources.list(5): one line a repository, and the stanzas of deb822.
+//!
+//! **Invariant.** What is not edited is written back byte for byte.
+
+use crate::words::file_of;
+use std::collections::{BTreeMap, BTreeSet};
+use std::path::PathBuf;
+
+/// Options whose field in a stanza is not simply their name.
+const FIELDS: [(&str, &str); 5] = [
+    ("arch", "Architectures"),
+    ("lang", "Languages"),
+    ("target", "Targets"),
+    ("signed-by", "Signed-By"),
+    ("trusted", "Trusted"),
+];
+
+/// One repository.
+#[derive(Debug, Clone, Default)]
+pub(super) struct Entry {
+    pub(super) enabled: bool,
+    /// `deb` or `deb-src`.
+    pub(super) kind: String,
+    /// Several values are separated by commas.
+    pub(super) options: BTreeMap<String, String>,
+    pub(super) uri: String,
+    pub(super) dist: String,
+    pub(super) comps: Vec<String>,
+    pub(super) comment: String,
+}
+
+impl Entry {
+    pub(super) fn parse(line: &str) -> Option<Self> {
+        let (enabled, line) = (!line.trim_start().starts_with('#'), line.trim_start_matches(['#', ' ', '\t']));
+        let (line, comment) = line.split_once('#').unwrap_or((line, ""));
+        let (kind, rest) = line.split_once([' ', '\t']).filter(|(kind, _)| matches!(*kind, "deb" | "deb-src"))?;
+        let (options, rest) =
+            rest.trim_start().strip_prefix('[').map_or(Some(("", rest)), |rest| rest.split_once(']'))?;
+        let options = options.split_whitespace().filter_map(|option| option.split_once('='));
+        let mut words = rest.split_whitespace().map(str::to_owned);
+        Some(Self {
+            enabled,
+            kind: kind.into(),
+            options: options.map(|(name, value)| (name.into(), value.into())).collect(),
+            uri: words.next().filter(|uri| uri.contains(':'))?,
+            dist: words.next()?,
+            comps: words.collect(),
+            comment: comment.trim().into(),
+        })
+    }
+
+    /// Whether both mean the same repository, so that apt would complain if both were there.
+    pub(super) fn overlaps(&self, other: &Self) -> bool {
+        (&self.kind, self.uri.trim_end_matches('/'), &self.dist)
+            == (&other.kind, other.uri.trim_end_matches('/'), &other.dist)
+            && (self.comps.is_empty() || self.comps.iter().any(|comp| other.comps.contains(comp)))
+    }
+
+    /// Whether it says what `wanted` says.
+    pub(super) fn satisfies(&self, wanted: &Self) -> bool {
+        self.overlaps(wanted)
+            && (self.enabled, &self.options) == (wanted.enabled, &wanted.options)
+            && BTreeSet::from_iter(&self.comps) == BTreeSet::from_iter(&wanted.comps)
+            && (wanted.comment.is_empty() || self.comment == wanted.comment)
+    }
+
+    pub(super) fn line(&self) -> String {
+        let options: Vec<String> = self.options.iter().map(|(name, value)| format!("{name}={value}")).collect();
+        let mut words = vec![format!("{}{}", if self.enabled { "" } else { "# " }, self.kind)];
+        words.extend((!options.is_empty()).then(|| format!("[{}]", options.join(" "))));
+        words.extend([&self.uri, &self.dist].into_iter().chain(&self.comps).cloned());
+        words.extend((!self.comment.is_empty()).then(|| format!("#{}", self.comment)));
+        words.join(" ")
+    }
+
+    fn stanza(&self) -> String {
+        let mut lines = Vec::from_iter((!self.comment.is_empty()).then(|| format!("# {}", self.comment)));
+        lines.push(format!("Types: {}\nURIs: {}\nSuites: {}", self.kind, self.uri, self.dist));
+        lines.extend((!self.comps.is_empty()).then(|| format!("Components: {}", self.comps.join(" "))));
+        for (name, value) in &self.options {
+            let field = FIELDS.iter().find(|(option, _)| option == name).map_or(name.as_str(), |(_, field)| field);
+            lines.push(format!("{field}: {}", value.replace(',', " ")));
+        }
+        lines.extend((!self.enabled).then(|| "Enabled: no".into()));
+        file_of(lines)
+    }
+
+    /// One entry for each combination of the stanza's types, URIs and suites.
+    fn parse_stanza(stanza: &str) -> Vec<Self> {
+        let (mut shared, mut fields) = (Self { enabled: true, ..Self::default() }, Vec::<(String, String)>::new());
+        for line in stanza.lines() {
+            if let Some(comment) = line.strip_prefix('#') {
+                shared.comment = comment.trim().into();
+            } else if let Some((_, value)) = fields.last_mut().filter(|_| line.starts_with([' ', '\t'])) {
+                value.extend(["\n", line]);
+            } else if let Some((field, value)) = line.split_once(':') {
+                fields.push((field.to_lowercase(), value.trim().into()));
+            }
+        }
+        let [mut kinds, mut uris, mut dists]: [Vec<String>; 3] = Default::default();
+        for (field, value) in fields {
+            let words: Vec<String> = value.split_whitespace().map(Into::into).collect();
+            match field.as_str() {
+                "types" => kinds = words,
+                "uris" => uris = words,
+                "suites" => dists = words,
+                "components" => shared.comps = words,
+                "enabled" => shared.enabled = value != "no",
+                _ => {
+                    let option = FIELDS.iter().find(|(_, known)| known.eq_ignore_ascii_case(&field));
+                    let value = if value.contains('\n') { value } else { words.join(",") };
+                    shared.options.insert(option.map_or(field, |(option, _)| (*option).into()), value);
+                }
+            }
+        }
+        let mut entries = Vec::new();
+        for (kind, uri) in kinds.iter().flat_map(|kind| uris.iter().map(move |uri| (kind, uri))) {
+            let entry =
+                |dist: &String| Self { kind: kind.clone(), uri: uri.clone(), dist: dist.clone(), ..shared.clone() };
+            entries.extend(dists.iter().map(entry));
+        }
+        entries
+    }
+}
+
+/// A file of sources, in the format that its name says.
+pub(super) struct SourceFile {
+    pub(super) path: PathBuf,
+    pub(super) text: String,
+}
+
+impl SourceFile {
+    pub(super) fn entries(&self) -> impl Iterator<Item = Entry> {
+        self.blocks().flat_map(|(_, entries)| entries)
+    }
+
+    /// The text without the entries that `is_meant`. The first of them gives its place to what `successor` holds.
+    pub(super) fn replacing(&self, is_meant: impl Fn(&Entry) -> bool, successor: &mut Option<Entry>) -> String {
+        let mut text = String::new();
+        for (block, entries) in self.blocks() {
+            if entries.iter().any(&is_meant) {
+                let kept = entries.into_iter().filter(|entry| !is_meant(entry));
+                kept.chain(successor.take()).for_each(|entry| self.append(&mut text, &entry));
+            } else {
+                self.end_block(&mut text);
+                text.push_str(block);
+            }
+        }
+        text
+    }
+
+    pub(super) fn append(&self, text: &mut String, entry: &Entry) {
+        self.end_block(text);
+        text.push_str(&if self.is_deb822() { entry.stanza() } else { entry.line() + "\n" });
+    }
+
+    fn end_block(&self, text: &mut String) {
+        while !text.is_empty() && !text.ends_with(self.separator()) {
+            text.push('\n');
+        }
+    }
+
+    fn blocks(&self) -> impl Iterator<Item = (&str, Vec<Entry>)> {
+        self.text.split_inclusive(self.separator()).map(|block| {
+            (block, if self.is_deb822() { Entry::parse_stanza(block) } else { Vec::from_iter(Entry::parse(block)) })
+        })
+    }
+
+    fn separator(&self) -> &'static str {
+        if self.is_deb822() { "\n\n" } else { "\n" }
+    }
+
+    fn is_deb822(&self) -> bool {
+        self.path.extension().is_some_and(|extension| extension == "sources")
+    }
+}

@@ -1,0 +1,192 @@
+//! The states `pkg.*`.
+
+use super::install::{Installation, names, refresh_for};
+use super::provider::Item;
+use super::wanted::{Version, Wanted};
+use super::{hold_change, inventory, observe, provider, refresh_if, refresh_once, removable, version_of};
+use crate::{Args, Failure, Found, Host, HostMut, Looked, Report, State, parameters};
+use saltern_wire::function::signature::Parameter;
+use saltern_wire::{Map, Value};
+use serde_json::json;
+
+const REMOVAL: &[Parameter] =
+    parameters!("name, version=None, pkgs=None, normalize=True, ignore_epoch=None, lock_timeout=120, **kwargs");
+
+pub(crate) const STATES: &[State] = &[
+    State {
+        name: "pkg.installed",
+        doc: "Packages are installed. A version may be exact, `1.2*`, `>=1.2,<2` or `latest`.",
+        parameters: parameters!(
+            "name, version=None, refresh=None, fromrepo=None, skip_verify=False, skip_suggestions=False, pkgs=None, \
+             sources=None, allow_updates=False, pkg_verify=False, normalize=True, ignore_epoch=None, reinstall=False, \
+             update_holds=False, hold=None, install_recommends=None, only_upgrade=False, debconf=None, \
+             cache_valid_time=0, lock_timeout=120, **kwargs"
+        ),
+        look: installed,
+        watch: Some(installed),
+    },
+    State {
+        name: "pkg.latest",
+        doc: "Packages are installed in the latest version that the repositories have.",
+        parameters: parameters!(
+            "name, refresh=None, fromrepo=None, skip_verify=False, pkgs=None, watch_flags=True, \
+             install_recommends=None, only_upgrade=False, cache_valid_time=0, lock_timeout=120, **kwargs"
+        ),
+        look: latest,
+        watch: Some(latest),
+    },
+    State {
+        name: "pkg.purged",
+        doc: "Packages are not installed, nor are their configuration files.",
+        parameters: REMOVAL,
+        look: |host, args| removed(host, args, true),
+        watch: None,
+    },
+    State {
+        name: "pkg.removed",
+        doc: "Packages are not installed.",
+        parameters: REMOVAL,
+        look: |host, args| removed(host, args, false),
+        watch: None,
+    },
+    State {
+        name: "pkg.uptodate",
+        doc: "No installed package, or none of pkgs, can be upgraded.",
+        parameters: parameters!("name, refresh=False, pkgs=None, dist_upgrade=False, lock_timeout=120, **kwargs"),
+        look: uptodate,
+        watch: None,
+    },
+];
+
+fn installed(host: &Host, args: &Args) -> Looked {
+    let wanted = Wanted::read(host, args)?;
+    if wanted.is_empty() {
+        return Found::as_wanted("No packages to install provided");
+    }
+    let is_refreshed = refresh_for(host, &wanted, args)?;
+    let mut plan = Installation::plan(host, &wanted, args)?;
+    let (inventory, hold) = (inventory(host)?, args.optional_flag("hold")?);
+    let toggled = names(wanted.iter().filter(|package| hold == Some(!inventory.held.contains(&package.name))));
+    if !plan.is_needed() && toggled.is_empty() {
+        let is_pinned = wanted.iter().any(|package| matches!(package.version, Version::Within(_)));
+        let versions = if is_pinned { " and are at the desired version" } else { "" };
+        return Found::as_wanted(format!("All specified packages are already installed{versions}"));
+    }
+    let held = hold == Some(true);
+    let comment = |verb: &str| {
+        sentences(&[
+            (&format!("{verb} installed/updated"), listed(&plan.missing)),
+            (&format!("{verb} reinstalled"), listed(&plan.again)),
+            (&format!("{verb} {}", if held { "held" } else { "no longer held" }), toggled.join(", ")),
+            ("were already installed", listed(&plan.present)),
+        ])
+    };
+    let mut foretold: Map = toggled.iter().map(|name| (name.clone(), hold_change(held))).collect();
+    foretold.extend(foretell(host, &plan)?);
+    let (args, done) = (args.clone(), comment("were"));
+    Found::differs(Report::new(comment("would be"), foretold.clone()), move |host| {
+        let toggle =
+            |now: bool| if now && !toggled.is_empty() { provider(host)?.hold(host, &toggled, held) } else { Ok(()) };
+        let mut report = transaction(host, done, || {
+            if plan.is_needed() && !is_refreshed {
+                refresh_once(host, &args)?;
+            }
+            toggle(!held)?;
+            plan.carry_out(host, &args)?;
+            toggle(held)
+        })?;
+        if let (Some(true), Value::Object(changes)) = (report.result, &mut report.changes) {
+            // Holding and installing again leave the versions as they are.
+            for name in names(&plan.again).iter().chain(&toggled) {
+                changes.entry(name).or_insert_with(|| foretold[name].clone());
+            }
+        }
+        Ok(report)
+    })
+}
+
+fn latest(host: &Host, args: &Args) -> Looked {
+    args.refuse("sources", "only a repository knows what is latest")?;
+    let wanted = Wanted::read(host, args)?.into_iter();
+    let wanted: Vec<Wanted> = wanted.map(|package| Wanted { version: Version::Latest, ..package }).collect();
+    refresh_for(host, &wanted, args)?;
+    let mut plan = Installation::plan(host, &wanted, args)?;
+    if plan.missing.is_empty() {
+        return Found::as_wanted(match &wanted[..] {
+            [] => "No packages to install provided".into(),
+            [package] => format!("Package {package} is already up-to-date"),
+            _ => format!("All packages are up-to-date ({}).", listed(&wanted)),
+        });
+    }
+    let [foretold, done] = ["would be installed/upgraded", "were successfully installed/upgraded"]
+        .map(|what| sentences(&[(what, listed(&plan.missing)), ("were already up-to-date", listed(&plan.present))]));
+    let args = args.clone();
+    Found::differs(Report::new(foretold, foretell(host, &plan)?), move |host| {
+        transaction(host, done, || plan.carry_out(host, &args))
+    })
+}
+
+fn removed(host: &Host, args: &Args, purge: bool) -> Looked {
+    let names = removable(host, args, purge)?;
+    let (verb, absent) = if purge {
+        ("purged", "None of the targeted packages are installed or partially installed")
+    } else {
+        ("removed", "All specified packages are already absent")
+    };
+    if names.is_empty() {
+        return Found::as_wanted(absent);
+    }
+    let changes: Map = names.iter().map(|name| (name.clone(), json!({"new": verb, "old": ""}))).collect();
+    let (comment, args) = (format!("The following packages will be {verb}: {}.", names.join(", ")), args.clone());
+    Found::differs(Report::new(comment, changes), move |host| {
+        let done = format!("All targeted packages were {verb}.");
+        transaction(host, done, || provider(host)?.remove(host, &names, purge, &args))
+    })
+}
+
+fn uptodate(host: &Host, args: &Args) -> Looked {
+    refresh_if(host, args, false)?;
+    let (only, inventory, args) = (args.items("pkgs")?, inventory(host)?, args.clone());
+    let mut upgrades = provider(host)?.upgrades(host, args.flag("dist_upgrade", false)?, &args)?;
+    upgrades.retain(|name, _| only.is_empty() || only.contains(name));
+    if upgrades.is_empty() {
+        return Found::as_wanted("System is already up-to-date");
+    }
+    let change = |name: &str, new: &str| json!({"old": version_of(&inventory.installed, name), "new": new});
+    let changes: Map = upgrades.iter().map(|(name, new)| (name.clone(), change(name, new))).collect();
+    Found::differs(Report::new("System update will be performed", changes), move |host| {
+        let items: Vec<Item> = upgrades.into_iter().map(|(name, version)| Item::Version(name, version)).collect();
+        let provider = provider(host)?;
+        transaction(host, "Upgrade ran successfully".into(), || {
+            if only.is_empty() { provider.upgrade(host, &args) } else { provider.install(host, &items, false, &args) }
+        })
+    })
+}
+
+/// The report of `work`. It has the packages that changed also if the work failed.
+fn transaction(host: &HostMut, done: String, work: impl FnOnce() -> Result<(), Failure>) -> Result<Report, Failure> {
+    match observe(host, work)? {
+        (changes, Ok(())) => Ok(Report::new(done, changes)),
+        (changes, Err(Failure::Failed(reason))) => Ok(Report::new(reason, changes).failed()),
+        (_, Err(failure @ Failure::Arguments(_))) => Err(failure),
+    }
+}
+
+fn foretell(host: &Host, plan: &Installation) -> Result<Map, Failure> {
+    let inventory = inventory(host)?;
+    let change =
+        |name: &str, new: &str| (name.to_owned(), json!({"old": version_of(&inventory.installed, name), "new": new}));
+    let latest = |name: &str| plan.latest.get(name).map_or("installed", |offer| &offer.candidate);
+    let missing = plan.missing.iter().map(|package| change(&package.name, latest(&package.name)));
+    Ok(missing.chain(plan.again.iter().map(|package| change(&package.name, "reinstalled"))).collect())
+}
+
+fn listed(packages: &[Wanted]) -> String {
+    packages.iter().map(ToString::to_string).collect::<Vec<_>>().join(", ")
+}
+
+/// A line for each list that is not empty.
+fn sentences(lists: &[(&str, String)]) -> String {
+    let lists = lists.iter().filter(|(_, list)| !list.is_empty());
+    lists.map(|(what, list)| format!("The following packages {what}: {list}")).collect::<Vec<_>>().join("\n")
+}

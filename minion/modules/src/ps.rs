@@ -1,0 +1,224 @@
+//! `ps.*`: processes, processors and memory, in the shapes of Salt, which are those of psutil.
+//!
+//! **Invariants.** The environment of a process is never read. A signal goes to single processes, never to a group or to all, and
+//! `ps.pkill` spares the process that runs it.
+
+use crate::host::cannot;
+use crate::timezone::{formatted, now};
+use crate::{Args, ArgumentError, Failure, Function, Host, HostMut, Outcomes};
+use rustix::process::{Pid, Signal, kill_process};
+use saltern_wire::Value;
+use serde_json::json;
+use std::num::NonZeroU32;
+use std::time::Duration;
+use sysinfo::{Networks, Process, ProcessRefreshKind, ProcessesToUpdate, System, UpdateKind};
+
+pub(crate) const FUNCTIONS: &[Function] = &[
+    Function::reads(
+        "ps.boot_time",
+        "Returns when the host booted, in seconds since 1970 or in time_format.",
+        boot_time,
+    ),
+    Function::reads("ps.cpu_percent", "Returns how busy the processors are during interval seconds.", cpu_percent),
+    Function::reads("ps.disk_usage", "Returns total, used and free bytes of the file system at a path.", disk_usage),
+    Function::reads("ps.get_pid_list", "Returns the ids of all processes.", |_, _| Ok(json!(pids(|_| true)?).into())),
+    Function::writes("ps.kill_pid", "Sends a signal to a process; false if there is none.", |_, args| {
+        Ok(json!(kill(pid(args)?, signal(args)?)?).into())
+    }),
+    Function::reads("ps.network_io_counters", "Returns bytes, packets and errors of the network.", network_io_counters),
+    Function::reads("ps.num_cpus", "Returns the number of processors.", |_, _| {
+        Ok(json!(processors()?.cpus().len()).into())
+    }),
+    Function::reads("ps.pgrep", "Returns the processes whose name, or with full whose command, has pattern.", pgrep),
+    Function::writes("ps.pkill", "Sends a signal to the processes that ps.pgrep finds.", pkill),
+    Function::reads("ps.proc_info", "Returns command, user, state and memory of a process.", proc_info),
+    Function::reads("ps.swap_memory", "Returns total, used and free bytes of swap.", |_, _| {
+        let memory = memory()?;
+        Ok(usage(memory.total_swap(), memory.used_swap(), memory.free_swap()).into())
+    }),
+    Function::reads("ps.top", "Returns the processes that are busiest during interval seconds.", top),
+    Function::reads("ps.total_physical_memory", "Returns the bytes of memory.", |_, _| {
+        Ok(json!(memory()?.total_memory()).into())
+    }),
+    Function::reads("ps.virtual_memory", "Returns total, used, available and free bytes of memory.", virtual_memory),
+];
+
+fn unreadable(error: sysinfo::Error) -> Failure {
+    cannot("read", "/proc")(error)
+}
+
+fn processes() -> Result<System, Failure> {
+    let details = ProcessRefreshKind::nothing().without_tasks().with_cpu().with_memory();
+    let mut system = System::new().map_err(unreadable)?;
+    let details = details.with_cmd(UpdateKind::Always).with_user(UpdateKind::Always);
+    system.refresh_processes_specifics(ProcessesToUpdate::All, true, details);
+    Ok(system)
+}
+
+fn processors() -> Result<System, Failure> {
+    let mut system = System::new().map_err(unreadable)?;
+    system.refresh_cpu_usage();
+    Ok(system)
+}
+
+fn memory() -> Result<System, Failure> {
+    let mut system = System::new().map_err(unreadable)?;
+    system.refresh_memory();
+    Ok(system)
+}
+
+fn pids(fits: impl Fn(&Process) -> bool) -> Result<Vec<u32>, Failure> {
+    let system = processes()?;
+    let mut pids: Vec<u32> =
+        system.processes().values().filter(|found| fits(found)).map(|found| found.pid().as_u32()).collect();
+    pids.sort_unstable();
+    Ok(pids)
+}
+
+fn command(process: &Process) -> Vec<String> {
+    process.cmd().iter().map(|word| word.to_string_lossy().into()).collect()
+}
+
+fn user(host: &Host, process: &Process) -> Option<String> {
+    process.user_id().map(|uid| host.user_name(**uid))
+}
+
+fn status(process: &Process) -> String {
+    process.status().to_string().to_lowercase().replace("runnable", "running")
+}
+
+fn matching(host: &Host, args: &Args) -> Result<Vec<u32>, Failure> {
+    let (pattern, owner, full) = (args.required_text("pattern")?, args.text("user")?, args.flag("full", false)?);
+    if pattern.is_empty() {
+        return Err(ArgumentError("an empty pattern fits every process: name one".into()).into());
+    }
+    let source =
+        if args.flag("pattern_is_regex", false)? { pattern.as_str().into() } else { fancy_regex::escape(&pattern) };
+    let regex = fancy_regex::Regex::new(&source).map_err(cannot("read the pattern", &pattern))?;
+    pids(|process| {
+        let text = if full { command(process).join(" ") } else { process.name().to_string_lossy().into() };
+        process.pid().as_u32() != std::process::id()
+            && regex.is_match(&text).unwrap_or(false)
+            && (owner.is_none() || user(host, process) == owner)
+    })
+}
+
+fn pgrep(host: &Host, args: &Args) -> Outcomes {
+    Ok(json!(Some(matching(host, args)?).filter(|pids| !pids.is_empty())).into())
+}
+
+fn pkill(host: &HostMut, args: &Args) -> Outcomes {
+    let (signal, mut killed) = (signal(args)?, Vec::new());
+    for pid in matching(host, args)? {
+        killed.extend(kill(pid, signal)?.then_some(pid));
+    }
+    Ok(if killed.is_empty() { Value::Null } else { json!({"killed": killed}) }.into())
+}
+
+fn pid(args: &Args) -> Result<u32, ArgumentError> {
+    Ok(args.integer("pid")?.map_or(0, NonZeroU32::get))
+}
+
+fn signal(args: &Args) -> Result<Signal, ArgumentError> {
+    let number = args.integer("signal")?.unwrap_or(Signal::TERM.as_raw());
+    Signal::from_named_raw(number).ok_or_else(|| ArgumentError(format!("signal has to be from 1 to 31, not {number}")))
+}
+
+/// Whether the process was there.
+fn kill(pid: u32, signal: Signal) -> Result<bool, Failure> {
+    match i32::try_from(pid).ok().and_then(Pid::from_raw).map(|pid| kill_process(pid, signal)) {
+        Some(Ok(())) => Ok(true),
+        None | Some(Err(rustix::io::Errno::SRCH)) => Ok(false),
+        Some(Err(error)) => Err(cannot("signal the process", pid.to_string())(error)),
+    }
+}
+
+fn proc_info(host: &Host, args: &Args) -> Outcomes {
+    let (pid, attributes, system) = (pid(args)?, args.items("attrs")?, processes()?);
+    let gone = || Failure::Failed(format!("There is no process {pid}: ps.get_pid_list names those that run"));
+    let process = system.process(sysinfo::Pid::from_u32(pid)).ok_or_else(gone)?;
+    let info = json!({
+        "pid": pid, "ppid": process.parent().map_or(0, sysinfo::Pid::as_u32), "name": process.name().to_string_lossy(),
+        "cmdline": command(process), "username": user(host, process), "status": status(process),
+        "create_time": process.start_time(), "memory_info": [process.memory(), process.virtual_memory()],
+    });
+    if let Some(name) = attributes.iter().find(|name| info.get(name).is_none()) {
+        return Err(ArgumentError(format!("a process has no attribute {name}: call without attrs to see all")).into());
+    }
+    Ok(if attributes.is_empty() { info } else { attributes.iter().map(|name| (name, info[name].clone())).collect() }
+        .into())
+}
+
+fn top(host: &Host, args: &Args) -> Outcomes {
+    let (count, before) = (args.integer("num_processes")?.unwrap_or(5), processes()?);
+    host.sleep(args.seconds("interval")?.unwrap_or(Duration::from_secs(3)))?;
+    let after = processes()?;
+    let mut busiest: Vec<&Process> = after.processes().values().collect();
+    busiest.sort_by_key(|process| {
+        let earlier_ms = before.process(process.pid()).map_or(0, Process::accumulated_cpu_time);
+        std::cmp::Reverse(process.accumulated_cpu_time().saturating_sub(earlier_ms))
+    });
+    let describe = |process: &Process| {
+        json!({
+            "cmd": command(process), "user": user(host, process), "status": status(process),
+            "pid": process.pid().as_u32(), "create_time": process.start_time(),
+            "cpu": {"total": Duration::from_millis(process.accumulated_cpu_time()).as_secs_f64()},
+            "mem": {"rss": process.memory(), "vms": process.virtual_memory()},
+        })
+    };
+    Ok(busiest.into_iter().take(count).map(describe).collect::<Value>().into())
+}
+
+fn cpu_percent(host: &Host, args: &Args) -> Outcomes {
+    let mut system = processors()?;
+    host.sleep(args.seconds("interval")?.unwrap_or_default().max(sysinfo::MINIMUM_CPU_UPDATE_INTERVAL))?;
+    system.refresh_cpu_usage();
+    let each: Value = system.cpus().iter().map(|cpu| tenths(cpu.usage().into())).collect();
+    Ok(if args.flag("per_cpu", false)? { each } else { json!(tenths(system.global_cpu_usage().into())) }.into())
+}
+
+fn tenths(number: f64) -> f64 {
+    (number * 10.0).round() / 10.0
+}
+
+fn usage(total: u64, used: u64, free: u64) -> Value {
+    json!({"total": total, "used": used, "free": free, "percent": tenths(100.0 * used as f64 / (used + free).max(1) as f64)})
+}
+
+fn virtual_memory(_: &Host, _: &Args) -> Outcomes {
+    let memory = memory()?;
+    let mut usage = usage(memory.total_memory(), memory.used_memory(), memory.available_memory());
+    usage["available"] = std::mem::replace(&mut usage["free"], memory.free_memory().into());
+    Ok(usage.into())
+}
+
+fn disk_usage(host: &Host, args: &Args) -> Outcomes {
+    let path = args.required_text("path")?;
+    let found = rustix::fs::statvfs(host.path(&path)).map_err(cannot("measure", &path))?;
+    let blocks = [found.f_blocks, found.f_blocks.saturating_sub(found.f_bfree), found.f_bavail];
+    let [total, used, free] = blocks.map(|blocks| blocks * found.f_frsize);
+    Ok(usage(total, used, free).into())
+}
+
+fn boot_time(host: &Host, args: &Args) -> Outcomes {
+    let Some(format) = args.text("time_format")? else {
+        return Ok(json!(System::boot_time().map_err(unreadable)?).into());
+    };
+    let booted =
+        jiff::Timestamp::from_second(System::boot_time().map_err(unreadable)?.cast_signed()).unwrap_or_default();
+    formatted(&booted.to_zoned(now(host)?.time_zone().clone()), &format)
+}
+
+fn network_io_counters(_: &Host, args: &Args) -> Outcomes {
+    use sysinfo::NetworkData as Data;
+    let (networks, only) = (Networks::new_with_refreshed_list().map_err(unreadable)?, args.text("interface")?);
+    let chosen: Vec<_> =
+        networks.iter().filter(|(name, _)| only.as_ref().is_none_or(|only| *name == only.as_str())).collect();
+    let sum = |counter: fn(&Data) -> u64| chosen.iter().map(|(_, data)| counter(data)).sum::<u64>();
+    let counters = json!({
+        "bytes_sent": sum(Data::total_transmitted), "bytes_recv": sum(Data::total_received),
+        "packets_sent": sum(Data::total_packets_transmitted), "packets_recv": sum(Data::total_packets_received),
+        "errin": sum(Data::total_errors_on_received), "errout": sum(Data::total_errors_on_transmitted),
+    });
+    Ok(if chosen.is_empty() { json!(false) } else { counters }.into())
+}

@@ -1,0 +1,68 @@
+//! OpenRC, through `rc-service` and `rc-update`.
+
+use super::{Action, Provider, Selection, Status};
+use crate::words::word;
+use crate::{Args, Failure, Host, HostMut};
+use std::collections::{BTreeMap, BTreeSet};
+
+/// Exit codes of `status` for a service that is stopping, starting, inactive or has crashed.
+const UNSETTLED: [i32; 4] = [4, 8, 16, 32];
+
+pub(super) struct OpenRc;
+
+impl Provider for OpenRc {
+    fn status(&self, host: &Host, name: &str, args: &Args) -> Result<Status, Failure> {
+        let Some(levels) = runlevels(host)?.remove(name) else {
+            return Ok(Status { enabled: Some(false), ..Status::default() });
+        };
+        let probe = match args.filled_line("sig")? {
+            Some(signature) => host.tool("pgrep -f --").arg(signature),
+            None => host.tool("rc-service").args([name, "status"]),
+        };
+        let code = host.query(&probe)?.retcode;
+        let enabled = !levels.is_empty() && args.items("runlevels")?.iter().all(|level| levels.contains(level));
+        Ok(Status { available: true, running: code == 0, changing: UNSETTLED.contains(&code), enabled: Some(enabled) })
+    }
+
+    fn list(&self, host: &Host, selection: Selection) -> Result<BTreeSet<String>, Failure> {
+        if selection == Selection::Running {
+            let output = host.output(&host.tool("rc-status --servicelist --format ini"))?;
+            let states = output.lines().filter_map(|line| line.split_once(" ="));
+            return Ok(states.filter(|(_, state)| state.contains("started")).map(|(name, _)| name.into()).collect());
+        }
+        let mut services = runlevels(host)?;
+        services
+            .retain(|_, levels| selection == Selection::All || levels.is_empty() == (selection == Selection::Disabled));
+        Ok(services.into_keys().collect())
+    }
+
+    fn perform(&self, host: &HostMut, name: &str, action: Action, args: &Args) -> Result<(), Failure> {
+        let service = |verb: &str| host.tool("rc-service").args([name, verb]);
+        let named = args.items("runlevels")?;
+        let named: Vec<String> = named.iter().map(|level| word("a runlevel", level, "-_")).collect::<Result<_, _>>()?;
+        let program = match action {
+            // OpenRC declines to start a service that has crashed.
+            Action::Start if !self.status(host, name, args)?.changing => service("start"),
+            Action::Start | Action::Restart => service("restart"),
+            Action::Stop => service("stop"),
+            Action::Reload | Action::ForceReload => service("reload"),
+            Action::Enable => host.tool("rc-update add").arg(name).args(named),
+            Action::Disable => {
+                let mut levels = runlevels(host)?.remove(name).unwrap_or_default();
+                levels.retain(|level| named.is_empty() || named.contains(level));
+                if levels.is_empty() {
+                    return Ok(());
+                }
+                host.tool("rc-update delete").arg(name).args(levels)
+            }
+        };
+        host.run(&program)?.checked().map(drop)
+    }
+}
+
+/// Every service with the runlevels that it is in.
+fn runlevels(host: &Host) -> Result<BTreeMap<String, Vec<String>>, Failure> {
+    let output = host.output(&host.tool("rc-update --verbose show"))?;
+    let rows = output.lines().filter_map(|line| line.split_once('|'));
+    Ok(rows.map(|(name, levels)| (name.trim().into(), levels.split_whitespace().map(Into::into).collect())).collect())
+}

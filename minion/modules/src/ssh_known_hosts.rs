@@ -1,0 +1,174 @@
+//! The states `ssh_known_hosts.*`: keys of hosts in a user's or the host's `known_hosts`.
+//!
+//! **Invariants.** With a fingerprint, only the key that has it is trusted. A user's file is read and written as that user, who
+//! therefore gains nothing by putting a link in its place.
+
+use crate::words::file_of;
+use crate::{Args, ArgumentError, Failure, Found, Host, HostMut, Looked, Program, Report, State, parameters};
+use base64::prelude::{BASE64_STANDARD, BASE64_STANDARD_NO_PAD, Engine};
+use hmac::{Hmac, KeyInit, Mac};
+use saltern_wire::Value;
+use serde_json::json;
+use sha2::{Digest, Sha256};
+use std::path::{Path, PathBuf};
+
+pub(crate) const STATES: &[State] = &[
+    State {
+        name: "ssh_known_hosts.absent",
+        doc: "known_hosts has no key of this host.",
+        parameters: parameters!("name, user=None, config=None"),
+        look: absent,
+        watch: None,
+    },
+    State {
+        name: "ssh_known_hosts.present",
+        doc: "known_hosts has the given key of this host, the one with a fingerprint, or those that the host shows.",
+        parameters: parameters!(
+            "name, user=None, fingerprint=None, key=None, port=None, enc=None, config=None, hash_known_hosts=True, \
+             timeout=5, fingerprint_hash_type=None"
+        ),
+        look: present,
+        watch: None,
+    },
+];
+
+/// Replaces the file `$1` by the standard input, keeping its mode.
+const REPLACE: &str = r#"set -e; umask 077; mkdir -p "${1%/*}"; [ ! -e "$1" ] || cp -p "$1" "$1.new~"; cat > "$1.new~"; mv -f "$1.new~" "$1""#;
+
+/// A public key: its type, and itself in Base64.
+#[derive(PartialEq)]
+struct Key {
+    enc: String,
+    key: String,
+}
+
+impl Key {
+    /// The key in a line, if the line is about `hostname`.
+    fn of(line: &str, hostname: &str) -> Option<Self> {
+        let [names, enc, key, ..] = line.split_whitespace().collect::<Vec<_>>()[..] else { return None };
+        let salt = names.strip_prefix("|1|").and_then(|rest| BASE64_STANDARD.decode(rest.split('|').next()?).ok());
+        let wanted = salt.map_or_else(|| hostname.into(), |salt| hashed(hostname, &salt));
+        names.split(',').any(|name| name == wanted).then(|| Self { enc: enc.into(), key: key.into() })
+    }
+
+    /// In Salt's hexadecimal notation or in that of OpenSSH. The length tells the hash.
+    fn has(&self, fingerprint: &str) -> bool {
+        let Ok(bytes) = BASE64_STANDARD.decode(&self.key) else { return false };
+        let (sha256, digits) = (Sha256::digest(&bytes), fingerprint.replace(':', "").to_lowercase());
+        fingerprint.trim_start_matches("SHA256:") == BASE64_STANDARD_NO_PAD.encode(sha256)
+            || [hex::encode(sha256), hex::encode(md5::Md5::digest(&bytes))].contains(&digits)
+    }
+}
+
+/// A name as `HashKnownHosts` writes it.
+fn hashed(hostname: &str, salt: &[u8]) -> String {
+    let mac = Hmac::<sha1::Sha1>::new_from_slice(salt).expect("HMAC takes any length").chain_update(hostname);
+    format!("|1|{}|{}", BASE64_STANDARD.encode(salt), BASE64_STANDARD.encode(mac.finalize().into_bytes()))
+}
+
+/// A `known_hosts` file, and the host that a state is about.
+struct KnownHosts {
+    user: Option<String>,
+    config: String,
+    path: PathBuf,
+    text: String,
+    hostname: String,
+}
+
+impl KnownHosts {
+    fn read(host: &Host, args: &Args) -> Result<Self, Failure> {
+        let (name, user) = (args.word("name", "._-:[]")?.to_lowercase(), args.filled_line("user")?);
+        let port = args.integer::<u16>("port")?.filter(|port| *port != 22);
+        let hostname = port.map_or_else(|| name.clone(), |port| format!("[{name}]:{port}"));
+        let default = if user.is_some() { ".ssh/known_hosts" } else { "/etc/ssh/ssh_known_hosts" };
+        let (config, home) =
+            (args.filled_line("config")?.unwrap_or(default.into()), user.as_ref().and_then(|user| host.home(user)));
+        let path = Path::new(home.as_deref().unwrap_or_default()).join(&config);
+        let text = match &user {
+            None if path.is_relative() => {
+                return Err(ArgumentError(format!("without a user, config has to be absolute, not {config}")).into());
+            }
+            None => host.read_config(&path)?,
+            Some(_) if home.is_none() || !host.is_file(&path) => String::new(),
+            Some(_) => host.output(&Program::new("cat").arg(host.path(&path).to_string_lossy()).runas(user.clone()))?,
+        };
+        Ok(Self { user, config, path, text, hostname })
+    }
+
+    fn keys(&self) -> Vec<Key> {
+        self.text.lines().filter_map(|line| Key::of(line, &self.hostname)).collect()
+    }
+
+    fn describe(&self, keys: &[Key]) -> Value {
+        let describe = |Key { enc, key }: &Key| json!({"hostname": self.hostname, "enc": enc, "key": key});
+        if keys.is_empty() { Value::Null } else { keys.iter().map(describe).collect() }
+    }
+
+    /// Puts `new` in the place of the host's keys of the same types; without new ones, removes all.
+    fn replace(&self, host: &HostMut, new: &[Key], hashes: bool) -> Result<Value, Failure> {
+        let goes = |old: Key| new.is_empty() || new.iter().any(|new| new.enc == old.enc);
+        let mut text = file_of(self.text.lines().filter(|line| !Key::of(line, &self.hostname).is_some_and(goes)));
+        for Key { enc, key } in new {
+            // A salt has to be unique, not secret.
+            let salt =
+                blake3::hash(format!("{} {} {key}", host.context.id, host.context.clock.wall_unix_micros()).as_bytes());
+            let name = if hashes { hashed(&self.hostname, &salt.as_bytes()[..20]) } else { self.hostname.clone() };
+            text += &format!("{name} {enc} {key}\n");
+        }
+        if self.user.is_some() {
+            let replace = Program::new("sh").args(["-c", REPLACE, "sh", &host.path(&self.path).to_string_lossy()]);
+            host.run(&replace.runas(self.user.clone()).stdin(text))?.checked()?;
+        } else {
+            self.path.parent().map(|folder| host.create_folders(folder)).transpose()?;
+            host.write(&self.path, text, 0o644)?;
+        }
+        Ok(json!({"old": self.describe(&self.keys()), "new": self.describe(new)}))
+    }
+}
+
+fn present(host: &Host, args: &Args) -> Looked {
+    let (file, hashes) = (KnownHosts::read(host, args)?, args.flag("hash_known_hosts", true)?);
+    let (stored, KnownHosts { hostname, config, .. }) = (file.keys(), &file);
+    let wanted = match (args.filled_line("key")?, args.filled_line("fingerprint")?) {
+        (Some(_), _) => Ok(vec![Key { enc: args.word("enc", "-@.")?, key: args.word("key", "+/=")? }]),
+        (None, Some(fingerprint)) if stored.iter().any(|key| key.has(&fingerprint)) => Ok(Vec::new()),
+        // An earlier state may still bring ssh-keyscan: a failure is the act's.
+        (None, fingerprint) => scan(host, hostname, fingerprint.as_deref(), args),
+    };
+    if wanted.as_ref().is_ok_and(|wanted| wanted.iter().all(|key| stored.contains(key))) {
+        return Found::as_wanted(format!("{hostname} already exists in {config}"));
+    }
+    let changes = json!({"old": file.describe(&stored), "new": file.describe(wanted.as_deref().unwrap_or_default())});
+    let done = format!("{hostname}'s key saved to {config}");
+    Found::differs(Report::new(format!("Key for {hostname} is set to be added to {config}"), changes), move |host| {
+        Ok(Report::new(done, file.replace(host, &wanted?, hashes)?))
+    })
+}
+
+fn scan(host: &Host, hostname: &str, fingerprint: Option<&str>, args: &Args) -> Result<Vec<Key>, Failure> {
+    let mut keyscan = host.tool("ssh-keyscan");
+    for (name, option) in [("port", "-p"), ("enc", "-t"), ("timeout", "-T")] {
+        keyscan = keyscan.args(args.filled_line(name)?.map(|value| format!("{option}{value}")));
+    }
+    let shown = host.output(&keyscan.arg(args.required_text("name")?))?;
+    let keys = shown.lines().filter_map(|line| Key::of(line, hostname));
+    let keys: Vec<Key> = keys.filter(|key| fingerprint.is_none_or(|fingerprint| key.has(fingerprint))).collect();
+    if keys.is_empty() {
+        return Err(Failure::Failed(format!("{hostname} shows no such key: check fingerprint and enc")));
+    }
+    Ok(keys)
+}
+
+fn absent(host: &Host, args: &Args) -> Looked {
+    let file = KnownHosts::read(host, args)?;
+    let (stored, KnownHosts { hostname, config, .. }) = (file.keys(), &file);
+    if stored.is_empty() {
+        return Found::as_wanted("Host is already absent");
+    }
+    let changes = json!({"old": file.describe(&stored), "new": null});
+    let done = format!("Key for {hostname} removed from {config}");
+    Found::differs(
+        Report::new(format!("Key for {hostname} is set to be removed from {config}"), changes),
+        move |host| Ok(Report::new(done, file.replace(host, &[], false)?)),
+    )
+}

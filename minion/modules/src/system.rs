@@ -1,0 +1,58 @@
+//! `system.*`: turning the host off and on, its name, and its time. Setting the clock is left to NTP.
+
+use crate::timezone::{formatted, now};
+use crate::words::file_of;
+use crate::{Args, ArgumentError, Function, Host, HostMut, Outcomes};
+use jiff::fmt::strtime;
+use serde_json::json;
+
+const MACHINE_INFO: &str = "/etc/machine-info";
+const DESCRIPTION: &str = "PRETTY_HOSTNAME=";
+
+pub(crate) const FUNCTIONS: &[Function] = &[
+    Function::reads("system.get_computer_desc", "Returns the host's description; false if it has none.", description),
+    Function::reads("system.get_computer_name", "Returns the host's name.", |_, _| {
+        Ok(json!(rustix::system::uname().nodename().to_string_lossy()).into())
+    }),
+    Function::reads("system.get_system_date", "Returns the date.", |host, args| time(host, args, "%a %m/%d/%Y")),
+    Function::reads("system.get_system_date_time", "Returns date and time.", |host, args| time(host, args, "%F %T")),
+    Function::reads("system.get_system_time", "Returns the time.", |host, args| time(host, args, "%I:%M:%S %p")),
+    Function::writes("system.halt", "Halts the host.", |host, args| shutdown(host, args, "-H")),
+    Function::writes("system.poweroff", "Turns the host off.", |host, args| shutdown(host, args, "-P")),
+    Function::writes("system.reboot", "Reboots, now or in at_time minutes.", |host, args| shutdown(host, args, "-r")),
+    Function::writes("system.set_computer_desc", "Sets the host's description.", set_description),
+    Function::writes("system.set_computer_name", "Sets the host's name, also for the next boot.", set_name),
+    Function::writes("system.shutdown", "Shuts down, now or in at_time minutes.", |host, args| {
+        shutdown(host, args, "-h")
+    }),
+];
+
+fn shutdown(host: &HostMut, args: &Args, how: &str) -> Outcomes {
+    let when = args.integer::<u32>("at_time")?.map_or("now".into(), |minutes| format!("+{minutes}"));
+    Ok(json!(host.run(&host.tool("shutdown").args([how, &when]))?.checked()?).into())
+}
+
+fn time(host: &Host, args: &Args, format: &str) -> Outcomes {
+    let Some(text) = args.text("utc_offset")? else { return formatted(&now(host)?, format) };
+    let offset = strtime::parse("%z", &text).ok().and_then(|parsed| parsed.offset());
+    let offset = offset.ok_or_else(|| ArgumentError(format!("utc_offset has to look like +0200, not {text}")))?;
+    formatted(&now(host)?.with_time_zone(offset.to_time_zone()), format)
+}
+
+fn description(host: &Host, _: &Args) -> Outcomes {
+    let words = host.read_config(MACHINE_INFO)?.lines().find_map(|line| shlex::split(line.strip_prefix(DESCRIPTION)?));
+    Ok(words.map_or(json!(false), |words| json!(words.join(" "))).into())
+}
+
+fn set_description(host: &HostMut, args: &Args) -> Outcomes {
+    let escape = |text: String, sign| text.replace(sign, &format!("\\{sign}"));
+    let escaped = ['\\', '"', '$', '`'].into_iter().fold(args.line("desc")?.unwrap_or_default(), escape);
+    let others = file_of(host.read_config(MACHINE_INFO)?.lines().filter(|line| !line.starts_with(DESCRIPTION)));
+    host.write(MACHINE_INFO, format!("{others}{DESCRIPTION}\"{escaped}\"\n"), 0o644).map(|()| json!(true).into())
+}
+
+fn set_name(host: &HostMut, args: &Args) -> Outcomes {
+    let name = args.word("hostname", ".-")?;
+    host.run(&host.tool("hostname").arg(&name))?.checked()?;
+    host.write("/etc/hostname", name + "\n", 0o644).map(|()| json!(true).into())
+}
