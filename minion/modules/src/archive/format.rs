@@ -51,7 +51,7 @@ impl Format {
                     _ => args.words("list_options")?,
                 };
                 tar(args, archive)?.args(more).args([
-                    "-tv",
+                    "-tvP",
                     "--numeric-owner",
                     "--quoting-style=c",
                     "--show-transformed-names",
@@ -91,9 +91,13 @@ impl Format {
             Self::Zip => {
                 // In the environment, where other users cannot read it; always one, so that unzip never asks.
                 let password = args.filled_text("password")?.unwrap_or_else(|| "none".into());
-                let password = format!("-P \"{}\"", password.replace('\\', r"\\").replace('"', "\\\""));
+                let password = if password.contains(char::is_whitespace) || password.starts_with('"') {
+                    format!("-P \"{}\"", password.replace('\\', r"\\").replace('"', "\\\""))
+                } else {
+                    format!("-P {password}")
+                };
                 let excluded = super::names(args, "excludes")?;
-                let unzip = unzip().env("UNZIP", password).arg("-oq").args(args.words("options")?).args(["-d", "."]);
+                let unzip = unzip().env("UNZIP", password).arg("-o").args(args.words("options")?).args(["-d", "."]);
                 unzip.arg(archive.to_string_lossy()).args((!excluded.is_empty()).then_some("-x")).args(excluded)
             }
         };

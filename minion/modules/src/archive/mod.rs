@@ -83,7 +83,8 @@ fn sources(host: &Host, args: &Args) -> Result<Vec<String>, Failure> {
 
 fn lines(host: &HostMut, args: &Args, program: Program) -> Outcomes {
     let program = Program { merges_output: true, output_bytes_max: host.context.output_bytes_max, ..program };
-    let said = host.run(&program.cwd(args.text("cwd")?).runas(args.text("runas")?))?.checked()?;
+    let cwd = args.text("cwd")?.map(|cwd| host.path(cwd).display().to_string());
+    let said = host.run(&program.cwd(cwd).runas(args.text("runas")?))?.checked()?;
     Ok(Value::from_iter(said.lines()).into())
 }
 

@@ -1,7 +1,7 @@
 //! `file.blockreplace`: the lines between two markers.
 
+use super::text::Backup;
 use super::{TextFile, absolute, accumulated, text};
-use crate::host::Permissions;
 use crate::python::Regex;
 use crate::{Args, Failure, Host, Looked};
 
@@ -37,7 +37,7 @@ pub(super) fn look(host: &Host, args: &Args) -> Looked {
     } else {
         block.insert(&file.text, args, place)?
     };
-    file.with_backup(Permissions::default())?.wanted(new, "No changes needed to be made", "Changes were made")
+    file.with_backup(Backup::BesideName)?.wanted(new, "No changes needed to be made", "Changes were made")
 }
 
 impl Block {

@@ -50,7 +50,7 @@ impl Wanted {
     }
 
     fn mends(&self, host: &Host, args: &Args, folder: &Path) -> Result<Vec<Mend>, Failure> {
-        let depth = args.integer::<usize>("max_depth")?.map_or(usize::MAX, |depth| depth.saturating_add(1));
+        let depth = args.integer::<usize>("max_depth")?.unwrap_or(usize::MAX);
         let mut all = host.walk(folder, if self.files.is_some() || self.folders.is_some() { depth } else { 0 })?;
         if !args.flag("children_only", false)? {
             all.extend(host.symlink_metadata(folder)?.map(|found| (folder.to_owned(), found)));
@@ -58,11 +58,9 @@ impl Wanted {
         let (follows, mut mends) = (args.flag("follow_symlinks", false)?, Vec::new());
         for (path, found) in all {
             let is_folder = found.is_dir() || found.is_symlink() && host.is_folder(&path);
-            // At `max_depth` files count, and folders do not.
-            let is_deepest = path.components().count() - folder.components().count() == depth;
             let ownership = match is_folder {
                 true if path == folder => Some(&self.own),
-                true => self.folders.as_ref().filter(|_| !is_deepest),
+                true => self.folders.as_ref(),
                 false => self.files.as_ref(),
             };
             let behind = (follows && found.is_symlink()).then(|| host.resolve(&path));

@@ -1,7 +1,7 @@
 //! States about single lines: `file.append`, `prepend`, `comment` and `uncomment`.
 
+use super::text::Backup;
 use super::{TextFile, absolute, text};
-use crate::host::Permissions;
 use crate::python::{self, Regex};
 use crate::{Args, ArgumentError, Failure, Found, Host, Looked};
 
@@ -78,7 +78,7 @@ pub(super) fn comment(host: &Host, args: &Args) -> Looked {
         }
         return pattern.not_found();
     }
-    file.with_backup(Permissions::default())?.wanted(new, "Pattern already commented", "Commented lines successfully")
+    file.with_backup(Backup::BesideFile)?.wanted(new, "Pattern already commented", "Commented lines successfully")
 }
 
 pub(super) fn uncomment(host: &Host, args: &Args) -> Looked {
@@ -96,11 +96,7 @@ pub(super) fn uncomment(host: &Host, args: &Args) -> Looked {
     if new == file.text && !pattern.behind("^[ \t]*")?.is_in(&new)? {
         return pattern.not_found();
     }
-    file.with_backup(Permissions::default())?.wanted(
-        new,
-        "Pattern already uncommented",
-        "Uncommented lines successfully",
-    )
+    file.with_backup(Backup::BesideFile)?.wanted(new, "Pattern already uncommented", "Uncommented lines successfully")
 }
 
 /// The arguments `regex` and `char`.

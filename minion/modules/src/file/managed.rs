@@ -154,10 +154,17 @@ impl Managed {
 
     fn act(&self, host: &HostMut, content: Option<Content>) -> Result<(), Failure> {
         let (args, path) = (&self.args, &self.path);
-        let permissions = self.ownership.permissions(host)?;
+        let mut permissions = self.ownership.permissions(host)?;
         let Some(content) = content else {
             return attributes::around(host, args, path, || host.set_permissions(path, permissions));
         };
+        if host.link(path).is_some()
+            && let Some(behind) = host.metadata(path)?.filter(Metadata::is_file)
+        {
+            // What replaces a link is as private as the file that the link led to, and never set-id.
+            let behind = Permissions::of(&behind);
+            permissions = permissions.or(Permissions { mode: behind.mode.map(|mode| mode & 0o777), ..behind });
+        }
         self.check(host, &content, permissions)?;
         ensure_parent(host, args, path, &self.ownership.of_parents(args)?, "Parent directory not present")?;
         self.back_up(host)?;

@@ -1,7 +1,7 @@
 //! `file.replace`: Python's `re.sub` over a whole file.
 
+use super::text::Backup;
 use super::{TextFile, absolute, text};
-use crate::host::Permissions;
 use crate::python::{self, Regex};
 use crate::{Args, ArgumentError, Found, Host, Looked};
 
@@ -34,7 +34,7 @@ pub(super) fn look(host: &Host, args: &Args) -> Looked {
             Some(_) => format!("{line}\n{}", file.text),
         }
     };
-    file.with_backup(Permissions::own())?.wanted(new, UNCHANGED, "Changes were made")
+    file.with_backup(Backup::Linked)?.wanted(new, UNCHANGED, "Changes were made")
 }
 
 /// `pattern` with the argument `flags`.

@@ -36,11 +36,9 @@ pub(super) fn look(host: &Host, args: &Args) -> Looked {
     let mut backup = None;
     if found.is_some() && link.is_none() {
         backup = paths::backup_place(host, args, &name)?;
-        if !(backup.is_some() || args.flag("force", false)? || args.flag("atomic", false)? && !is_folder) {
-            let kind = if is_folder { "Directory" } else { "File" };
-            return Err(Failure::Failed(format!(
-                "{kind} exists where the symlink {name} should be: set force or backupname"
-            )));
+        if backup.is_none() && (is_folder || !(args.flag("force", false)? || args.flag("atomic", false)?)) {
+            let (kind, remedy) = if is_folder { ("Directory", "backupname") } else { ("File", "force or backupname") };
+            return Err(Failure::Failed(format!("{kind} exists where the symlink {name} should be: set {remedy}")));
         }
     }
     let foretold = match link {
@@ -52,7 +50,6 @@ pub(super) fn look(host: &Host, args: &Args) -> Looked {
         let (path, permissions) = (Path::new(&name), owner.permissions(host)?);
         match backup {
             Some(backup) => paths::move_over(host, &args, path, &backup)?,
-            None if is_folder => host.remove(path)?,
             None => ensure_parent(host, &args, path, &owner, &paths::no_parent(path))?,
         }
         host.symlink(path, target.as_ref())?;

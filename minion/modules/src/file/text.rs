@@ -7,7 +7,8 @@ use crate::source::Origin;
 use crate::{Args, ArgumentError, Failure, Found, Host, HostMut, Looked, Report};
 use saltern_wire::Map;
 use serde_json::json;
-use std::path::PathBuf;
+use std::ffi::OsString;
+use std::path::{Path, PathBuf};
 
 /// A file with a zero among this many first bytes is binary, as in Salt.
 const SNIFFED_BYTES: usize = 512;
@@ -19,8 +20,16 @@ pub(crate) struct TextFile {
     args: Args,
     /// `None` if there is no such file yet.
     bytes: Option<Vec<u8>>,
-    /// The ending for the name of a copy of the old content, and the copy's owner if it is not the file's.
-    backup: Option<(String, Permissions)>,
+    /// The ending for the name of a copy of the old content, and where it goes.
+    backup: Option<(String, Backup)>,
+}
+
+/// Where the copy of the old content goes if the file is named by a link. Salt's states differ in this.
+pub(super) enum Backup {
+    BesideFile,
+    BesideName,
+    /// Beside the file, with a link beside the name. This copy belongs to the minion's user.
+    Linked,
 }
 
 impl TextFile {
@@ -37,9 +46,9 @@ impl TextFile {
     }
 
     /// Lets an edit leave the copy that `backup` asks for.
-    pub(super) fn with_backup(self, owner: Permissions) -> Result<Self, Failure> {
+    pub(super) fn with_backup(self, backup: Backup) -> Result<Self, Failure> {
         let ending = if self.args.is_named("backup") { self.args.filled_text("backup")? } else { Some(".bak".into()) };
-        Ok(Self { backup: ending.map(|ending| (ending, owner)), ..self })
+        Ok(Self { backup: ending.map(|ending| (ending, backup)), ..self })
     }
 
     /// What a state finds that wants the file to hold `new`, with its comments for no change and for a change.
@@ -58,12 +67,23 @@ impl TextFile {
     pub(crate) fn write(&self, host: &HostMut, new: &str) -> Result<(), Failure> {
         let (path, new) = (host.resolve(&self.name), encode(&self.args, new)?);
         ensure_parent(host, &self.args, &path, &Ownership::default(), &paths::no_parent(&path))?;
-        if let (Some((ending, owner)), Some(old), Some(found)) = (&self.backup, &self.bytes, host.metadata(&path)?) {
-            let mut copy = path.clone().into_os_string();
-            copy.push(ending);
-            host.replace(&PathBuf::from(copy), &mut old.as_slice(), owner.over(Permissions::of(&found)))?;
-        }
+        self.back_up(host, &path)?;
         host.replace(&path, &mut new.as_slice(), Permissions::default())
+    }
+
+    fn back_up(&self, host: &HostMut, path: &Path) -> Result<(), Failure> {
+        let (Some((ending, backup)), Some(old), Some(found)) = (&self.backup, &self.bytes, host.metadata(path)?) else {
+            return Ok(());
+        };
+        let ended = |path: &Path| PathBuf::from(OsString::from_iter([path.as_os_str(), ending.as_ref()]));
+        let (name, kept) = (Path::new(&self.name), Permissions::of(&found));
+        let (beside, permissions, link) = match backup {
+            Backup::BesideFile => (path, kept, None),
+            Backup::BesideName => (name, kept, None),
+            Backup::Linked => (path, Permissions::own().over(kept), host.link(name)),
+        };
+        host.replace(&ended(beside), &mut old.as_slice(), permissions)?;
+        link.map_or(Ok(()), |target| host.symlink(&ended(name), &ended(&target)))
     }
 }
 

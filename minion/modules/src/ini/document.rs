@@ -65,19 +65,18 @@ impl Document {
         is_new
     }
 
-    /// Sets an option of an existing section: where it stands, or where it stands as a comment, or at the end.
+    /// Sets an option of an existing section, once: where it first stands, or where it stands as a comment, or at the end.
     pub(super) fn set(&mut self, section: &str, key: &str, value: &str) {
         let Some(Section { lines, .. }) = self.sections.iter_mut().rfind(|it| it.name == section) else { return };
         let is_commented = |line: &Line| {
             line.key.is_none()
                 && option(line.text.trim_start_matches('#'), &self.separator).is_some_and(|it| it.0 == key)
         };
-        let at = lines.iter().rposition(|line| line.key.as_deref() == Some(key));
-        let line = Line { key: Some(key.into()), text: value.into() };
-        match at.or_else(|| lines.iter().position(is_commented)) {
-            Some(at) => lines[at] = line,
-            None => lines.push(line),
-        }
+        let is_it = |line: &Line| line.key.as_deref() == Some(key);
+        let at = lines.iter().position(is_it).or_else(|| lines.iter().position(is_commented)).unwrap_or(lines.len());
+        let behind = lines.split_off(at).into_iter().skip(1).filter(|line| !is_it(line));
+        lines.push(Line { key: Some(key.into()), text: value.into() });
+        lines.extend(behind);
     }
 
     pub(super) fn remove(&mut self, section: &str, key: &str) {

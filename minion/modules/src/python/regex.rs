@@ -6,8 +6,8 @@ use crate::{ArgumentError, Failure};
 use fancy_regex::{Captures, RegexBuilder};
 use saltern_wire::Value;
 
-/// Steps after which a pattern with look-around or back-references gives up: a few seconds.
-const BACKTRACKS_MAX: usize = 50_000_000;
+/// Steps after which a pattern with look-around or back-references gives up. It takes one for each place where it is tried.
+const BACKTRACKS_MAX: usize = 10_000_000;
 
 /// Name, letter and number of Python's flags, and what they are here.
 const FLAGS: [(&str, &str, u64, &str); 7] = [

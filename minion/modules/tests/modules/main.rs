@@ -1,4 +1,5 @@
 //! Execution and state functions, called as a minion calls them.
 
-mod cmd;
 mod common;
+mod files;
+mod long;

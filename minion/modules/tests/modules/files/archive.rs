@@ -1,0 +1,78 @@
+//! `archive.*`.
+
+use super::sandbox::{Sandbox, is_root, with};
+use serde_json::json;
+
+const EXTRACTED: &str = "archive.extracted";
+
+const APP: &str = "mkdir -p app/bin; echo 1 >app/bin/run; chmod 755 app/bin/run; ln -s bin/run app/l; touch app/é";
+
+#[test]
+fn a_download_is_unpacked_once_and_again_when_it_changes_or_a_member_goes() {
+    let host = Sandbox::new(&format!(r#"{APP} "app/$(printf '\377 \n"\\')"; tar -czf srv/a.tgz ./app"#));
+    let (url, requests) = host.serve();
+    let archive = |more| {
+        let hash = host.sh("sha256sum srv/a.tgz | cut -c-64");
+        with(&json!({"name": "/opt", "source": format!("{url}/a.tgz"), "source_hash": hash}), more)
+    };
+    host.converges(EXTRACTED, archive(json!({})));
+    assert_eq!(requests.try_iter().count(), 1);
+    host.sh("diff -r app opt/app; rm opt/app/l");
+    host.converges(EXTRACTED, archive(json!({})));
+    host.sh("echo 2 >app/bin/run; tar -czf srv/a.tgz app; touch opt/app/stray");
+    host.converges(EXTRACTED, archive(json!({"source_hash_update": true, "clean": true})));
+    host.sh("diff -r app opt/app; rm -r opt/app/bin; ln -s ../../srv opt/app/bin");
+    host.refuses(EXTRACTED, archive(json!({})), "is of another type than in the archive");
+    host.converges(EXTRACTED, archive(json!({"force": true})));
+    host.converges(
+        EXTRACTED,
+        archive(json!({"name": "/flat", "options": "xzf --strip-components=1", "enforce_toplevel": false})),
+    );
+    host.sh("diff -r app flat; diff -r app opt/app");
+    if is_root() {
+        host.converges(EXTRACTED, archive(json!({"user": 1})));
+        assert_eq!(host.sh("find opt ! -uid 1"), "opt");
+    }
+}
+
+#[test]
+fn a_zip_file_is_opened_with_its_password() {
+    let host = Sandbox::new(&format!(r#"{APP}; zip -ryP 'a "b' srv/a.zip app"#));
+    let archive = json!({"name": "/opt", "source": "salt://a.zip"});
+    host.fails(EXTRACTED, archive.clone(), "incorrect password");
+    host.converges(EXTRACTED, with(&archive, json!({"password": "a \"b", "extract_perms": false})));
+    assert_eq!(host.sh("diff -r app opt/app; stat -c %a opt/app/bin/run"), "644");
+}
+
+#[test]
+fn a_doubtful_archive_is_refused_before_anything_is_unpacked() {
+    let host =
+        Sandbox::new(&format!("{APP}; tar -cf a.tar app; tar -C app -cf flat.tar .; tar -C srv -cPf up.tar ../app"));
+    for (more, says) in [
+        (json!({"source": "/up.tar"}), "which leads out of its folder"),
+        (json!({"source": "/flat.tar"}), "does not have a single top-level directory"),
+        (json!({"source": "/a.rar"}), "does not tell the format"),
+        (json!({"source_hash": "0".repeat(64)}), "does not match actual checksum"),
+        (json!({"enforce_ownership_on": "/etc"}), "enforce_ownership_on must be within"),
+    ] {
+        host.refuses(EXTRACTED, with(&json!({"name": "/opt", "source": "/a.tar"}), more), says);
+    }
+}
+
+#[test]
+fn archives_are_packed_listed_and_unpacked_by_hand() {
+    let host = Sandbox::new(APP);
+    for line in [
+        "tar cf @/a.tar ap* cwd=/",
+        "gzip @/a.tar",
+        "tar xzf @/a.tar.gz dest=@/srv",
+        "gunzip @/a.tar.gz",
+        "zip @/a.zip app cwd=/",
+    ] {
+        host.call(&format!("archive.{line}"));
+    }
+    assert_eq!(host.call("archive.list /a.tar strip_components=1"), json!(["bin/", "bin/run", "l", "é"]));
+    assert_eq!(host.call("archive.list /a.zip verbose=True")["top_level_dirs"], json!(["app/"]));
+    host.call("archive.unzip /a.zip /out excludes=app/l,*/run");
+    assert_eq!(host.sh("diff -r app srv/app; find out -type f"), "out/app/é");
+}

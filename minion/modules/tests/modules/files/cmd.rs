@@ -1,0 +1,91 @@
+//! `cmd.*`, and the states of `module` and `test`.
+
+use super::sandbox::{Sandbox, allows, is_root};
+use crate::common::context;
+use saltern_modules::{Invocation, find_state};
+use serde_json::json;
+
+#[tokio::test]
+async fn what_only_the_api_can_send_runs_or_is_refused_in_words() {
+    let too_long = json!("x".repeat(4 << 20));
+    for (cmd, says) in
+        [(json!(["echo", "a  $b"]), "a  $b"), (json!("a\0b"), "cmd holds a zero byte"), (too_long, "Unable to run ")]
+    {
+        let call = Invocation { function: "cmd.run".into(), arguments: vec![cmd], ..Invocation::default() };
+        let said = saltern_modules::run(context(), call).await.value.to_string();
+        assert!(said.contains(says), "{said}");
+    }
+}
+
+#[tokio::test]
+async fn a_call_without_a_tree_says_so() {
+    let call =
+        Invocation { function: "cmd.script".into(), arguments: vec![json!("salt://a")], ..Invocation::default() };
+    assert!(saltern_modules::run(context(), call).await.value.to_string().contains("needs a state tree"));
+}
+
+#[test]
+fn a_command_may_run_and_a_waiting_one_runs_when_it_is_told() {
+    let host = Sandbox::new("echo 'echo $A >>log' >srv/note; chmod +x srv/note");
+    let command = json!({"name": "note", "cwd": host.real(""), "env": [{"A": 1}], "prepend_path": host.real("/srv")});
+    assert!(host.run("cmd.run", &command, true).may_run);
+    host.holds("cmd.wait", command.clone());
+    host.run("cmd.run", &command, false);
+    find_state("cmd.wait").expect("a state").run_watch(&host.host, command.as_object().expect("a mapping"), false);
+    assert_eq!(host.sh("cat log"), "1\n1");
+    let trial = json!({"name": "false", "stateful": [{"test_name": "echo changed=no comment=fine"}]});
+    assert_eq!(host.run("cmd.run", &trial, true).comment, "fine");
+    host.fails("cmd.run", trial, "");
+    host.fails("cmd.run", json!({"name": "echo x", "stateful": true}), "Failed parsing script output");
+    host.fails("cmd.run", json!({"name": "true", "cwd": "/no/such"}), "Desired working directory");
+    let hidden =
+        host.run("cmd.run", &json!({"name": "echo ok; false", "success_stdout": "ok", "hide_output": true}), false);
+    assert_eq!((hidden.result, &hidden.changes["stdout"]), (Some(true), &json!("")));
+}
+
+#[test]
+fn a_script_is_its_users_alone_and_gone_afterwards() {
+    let host = Sandbox::new(r#"echo 'echo $(stat -c %a "$0") "$2"' >srv/s; echo 'id -u' >srv/id"#);
+    let said = |arguments| host.run("cmd.script", &arguments, false).changes["stdout"].take();
+    assert_eq!(said(json!({"name": "salt://s a $((1+1))", "cwd": host.real("")})), "500 2");
+    assert_eq!(host.call("cmd.script salt://s 'a $(id)'")["stdout"], "500 $(id)");
+    assert_eq!(host.sh("ls -A"), "srv");
+    if is_root() {
+        assert_eq!(said(json!({"name": "x", "source": "salt://id", "runas": "daemon"})), "1");
+    }
+}
+
+#[test]
+fn a_command_runs_below_another_root() {
+    if allows("unshare --mount chroot / true") {
+        let host = Sandbox::new("cp -L --parents /bin/sh $(ldd /bin/sh | grep -o '/[^ ]*') .; touch srv/mark");
+        let report = host.run("cmd.run", &json!({"name": "echo $PWD/*", "root": host.real(""), "cwd": "/srv"}), false);
+        assert_eq!(report.changes["stdout"], "/srv/mark", "{report:?}");
+    }
+}
+
+#[test]
+fn functions_run_as_states_in_both_forms() {
+    let host = Sandbox::new("");
+    for state in [
+        json!({"name": "file.touch", "m_name": "/f"}),
+        json!({"name": "file.append", "path": "/f", "args": ["a"]}),
+        json!({"name": "x", "file.append:1": ["/f", "b"], "file.append:2": [{"path": "/f"}, {"args": "c"}]}),
+    ] {
+        host.holds("module.wait", state.clone());
+        assert!(host.run("module.run", &state, true).may_run);
+        assert_eq!(host.run("module.run", &state, false).result, Some(true), "{state}");
+    }
+    assert_eq!(host.sh("cat f"), "a\nb\nc");
+    host.fails("module.run", json!({"name": "x", "cmd.run_all": ["false"]}), "'retcode': 1");
+    host.fails("module.run", json!({"name": "no.such"}), "Unavailable function: no.such.");
+    host.fails("module.run", json!({"name": "file.read"}), "'file.read' failed: Passed invalid arguments");
+}
+
+#[test]
+fn the_pillar_is_checked() {
+    let host = Sandbox::new("");
+    host.holds("test.check_pillar", json!({"name": "x", "string": "key", "integer": ["port"]}));
+    host.fails("test.check_pillar", json!({"name": "x", "listing": "key"}), "is not <class 'list'>");
+    host.fails("test.check_pillar", json!({"name": "x"}), "it names no key to check");
+}

@@ -1,0 +1,66 @@
+//! States that edit a part of a file.
+
+use super::sandbox::{Sandbox, with};
+use serde_json::json;
+
+#[test]
+fn edits_leave_bytes_that_are_no_utf8_alone() {
+    let host = Sandbox::new(r"printf '\377\364\217\277\277\n#on\noff\nPort 22' >f; echo x >srv/t");
+    let edit = |state, arguments| host.converges(state, with(&json!({"name": "/f"}), arguments));
+    edit("file.replace", json!({"pattern": r"(?P<key>port)( )(?!80)\d+", "repl": r"\g<key>\2\0700", "flags": "I"}));
+    edit("file.append", json!({"text": "a (b)", "ignore_whitespace": false}));
+    edit("file.prepend", json!({"source": "salt://t", "context": {"x": 1}}));
+    edit("file.comment", json!({"regex": "^off"}));
+    edit("file.uncomment", json!({"regex": "^on$"}));
+    edit(
+        "file.blockreplace",
+        json!({"marker_start": "<", "marker_end": ">", "content": "x", "insert_before_match": "80$"}),
+    );
+    host.sh(r"printf '[1]\n\377\364\217\277\277\non\n#off\n<\nx\n>\nPort 80\na (b)\n' | cmp - f >&2");
+}
+
+#[test]
+fn a_file_that_an_earlier_state_may_bring_is_foretold_and_then_missed() {
+    let (host, edit) = (Sandbox::new(""), json!({"name": "/f", "pattern": "a", "repl": "b"}));
+    assert_eq!(host.run("file.replace", &edit, true).result, None);
+    host.refuses("file.replace", edit, "/f: file not found");
+}
+
+#[test]
+fn wrong_edits_are_refused() {
+    let host = Sandbox::new(r"printf '%060d' 0 >f; printf 'a\0' >binary");
+    for (state, arguments, says) in [
+        ("file.replace", json!({"pattern": "(", "repl": ""}), "is no regular expression"),
+        ("file.replace", json!({"pattern": "0", "repl": r"\1"}), "has an unknown escape or group"),
+        ("file.replace", json!({"pattern": "0", "repl": null}), "repl is missing"),
+        ("file.replace", json!({"pattern": "0", "repl": "", "flags": ["G"]}), "is no flag: use"),
+        ("file.replace", json!({"pattern": r"(0|00)+\1(?!0|$)", "repl": ""}), "simplify the pattern"),
+        ("file.append", json!({}), "it needs text, source or sources"),
+        ("file.append", json!({"name": "/binary", "text": "x"}), "it is binary"),
+        ("file.comment", json!({"regex": "x"}), "Pattern not found"),
+        ("file.blockreplace", json!({}), "Markers were not found in file"),
+        ("file.blockreplace", json!({"marker_start": "0"}), "Unterminated marked block"),
+    ] {
+        host.refuses(state, with(&json!({"name": "/f"}), arguments), says);
+    }
+}
+
+#[test]
+fn ini_files_keep_comments_order_and_repeated_options() {
+    let host = Sandbox::new(r"printf 'top=1\n[a]\n; note\n#x=0\ny=1\n  more\nr=1\nr=2\n\n\n[b]\nz=1\n' >f");
+    let edit = |state, sections| host.converges(state, json!({"name": "/f", "sections": sections}));
+    host.holds("ini.options_present", json!({"name": "/f", "sections": {"top": 1}}));
+    assert_eq!(
+        edit("ini.options_present", json!({"a": {"x": true}})),
+        json!({"a": {"x": {"before": null, "after": "True"}}})
+    );
+    edit("ini.options_absent", json!({"b": ["z"], "top": null}));
+    edit("ini.sections_absent", json!(["b"]));
+    edit("ini.sections_present", json!(["c"]));
+    assert_eq!(host.sh("cat f"), "[a]\n; note\nx = True\ny = 1\n  more\nr = 1\nr = 2\n\n[c]");
+    host.converges(
+        "ini.options_present",
+        json!({"name": "/f", "sections": {"a": {"y": 2}}, "strict": true, "no_spaces": true}),
+    );
+    assert_eq!(host.sh("cat f"), "[a]\n; note\ny=2");
+}

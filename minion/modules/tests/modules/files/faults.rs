@@ -1,0 +1,115 @@
+//! Full disks, killed runs and hostile users: the old file stays whole, the state says why, and the next run goes on.
+
+use super::sandbox::{Sandbox, allows, sh};
+use crate::common::context;
+use saltern_modules::{HostMut, NoTree, all_states, find_state};
+use serde_json::json;
+use std::process::{Command, Output};
+use std::rc::Rc;
+
+/// Set for a test that runs itself again in another process.
+const INNER: &str = "SALTERN_TEST_INNER";
+
+/// Runs the current test again behind `prefix`, a line of shell, with `value` in [`INNER`].
+fn again(prefix: &str, value: &str) -> Output {
+    let (program, thread) = (std::env::current_exe().expect("a program"), std::thread::current());
+    let mut command = Command::new("sh");
+    command.args(["-c", &format!(r#"{prefix} "$0" --exact "$1""#)]).arg(program).args(thread.name());
+    command.env(INNER, value).output().expect("sh")
+}
+
+#[test]
+fn a_full_disk_fails_the_state_and_keeps_the_old_file() {
+    if std::env::var(INNER).is_err() {
+        if allows("unshare -Urm mount -t tmpfs none /tmp") {
+            let output = again("unshare -Urm", "");
+            assert!(String::from_utf8_lossy(&output.stdout).contains("ok. 1 passed"), "{output:?}");
+        }
+        return;
+    }
+    let host = Sandbox::new(
+        "mkdir d srv/r; mount -t tmpfs -o size=1m none d; echo old >d/f; seq 9999 >srv/r/f; tar -C srv -cf srv/r.tar r",
+    );
+    for (state, arguments) in [
+        ("file.managed", json!({"name": "/d/f", "source": "salt://r/f"})),
+        ("file.append", json!({"name": "/d/f", "text": "more"})),
+        ("file.replace", json!({"name": "/d/f", "pattern": "more", "repl": "less"})),
+        ("ini.options_present", json!({"name": "/d/f", "sections": {"a": 1}})),
+        ("file.recurse", json!({"name": "/d", "source": "salt://r"})),
+        ("file.copy", json!({"name": "/d/copy", "source": "/srv/r"})),
+    ] {
+        host.sh("cat /dev/zero >d/filler || truncate -s -8K d/filler");
+        host.refuses(state, arguments.clone(), "No space left on device");
+        host.sh("rm d/filler");
+        host.converges(state, arguments);
+    }
+    let archive = json!({"name": "/d", "source": "salt://r.tar", "if_missing": "/d/r"});
+    host.sh("! cat /dev/zero >d/filler");
+    host.fails("archive.extracted", archive.clone(), "No space left on device");
+    host.sh("test -e d/r/f; rm d/filler");
+    host.converges("archive.extracted", archive);
+    host.converges("file.rename", json!({"name": "/moved", "source": "/d/r"}));
+    host.sh("cmp moved/f srv/r/f; touch mounted; mount --bind d/f mounted");
+    host.converges("file.managed", json!({"name": "/mounted", "contents": "in place"}));
+    assert_eq!(host.sh("cat d/f; umount mounted d"), "in place");
+}
+
+#[test]
+fn a_run_that_is_killed_while_it_writes_leaves_the_old_file_and_no_readable_part() {
+    let file = json!({"name": "/d/f", "source": "/big"});
+    if let Ok(root) = std::env::var(INNER) {
+        let host = HostMut::new(context(), root, Rc::new(NoTree));
+        find_state("file.managed").expect("a state").run(&host, file.as_object().expect("a mapping"), false);
+        return;
+    }
+    let host = Sandbox::new("mkdir d; echo old >d/f; seq 9999 >big");
+    // SIGXFSZ ends the process in the middle of the file.
+    assert_eq!(again("ulimit -c 0; ulimit -f 8; exec env --default-signal", &host.real("")).status.code(), None);
+    assert_eq!(host.sh("cat d/f; stat -c %a d/.saltern-*"), "old\n600");
+    host.converges("file.managed", file);
+    assert_eq!(host.sh("ls -A d"), "f");
+}
+
+#[test]
+fn a_link_that_appears_between_look_and_act_is_not_followed() {
+    for more in [json!({"recurse": ["mode"], "mode": 777}), json!({"clean": true, "exclude_pat": "*/keep"})] {
+        let host = Sandbox::new("mkdir -p d/sub etc; touch d/sub/shadow d/sub/keep etc/shadow");
+        let (state, arguments) =
+            (find_state("file.directory").expect("a state"), super::sandbox::with(&more, json!({"name": "/d"})));
+        let found = (state.look)(&host.host, &state.bind(arguments.as_object().expect("a mapping")).expect("bound"));
+        host.sh("rm -r d/sub; ln -s ../etc d/sub");
+        found.expect("looked").act(&host.host).expect("acted");
+        assert_eq!(host.sh("stat -c %a etc etc/shadow"), "755\n644");
+    }
+}
+
+#[test]
+fn no_path_leads_out_of_the_root_folder() {
+    let outside = Sandbox::new("");
+    let host = Sandbox::new(&format!("ln -s {} l", outside.real("")));
+    for name in [format!("/../../../..{}/a", outside.real("")), "/l/b".into()] {
+        host.converges("file.managed", json!({"name": name, "makedirs": true}));
+    }
+    assert_eq!(outside.sh("ls"), "srv");
+}
+
+#[test]
+fn a_stopped_run_ends_its_command_and_changes_no_more() {
+    let host = Sandbox::new("mkfifo started");
+    let (stopper, root) = (host.host.stopper(), host.real(""));
+    std::thread::spawn(move || drop((sh(root.as_ref(), "cat started"), stopper)));
+    host.fails("cmd.run", json!({"name": "echo >started; sleep 600", "cwd": host.real("")}), "The run was stopped");
+    host.refuses("file.managed", json!({"name": "/f"}), "The run was stopped");
+}
+
+#[test]
+fn every_state_answers_missing_arguments_with_its_usage() {
+    for state in all_states().filter(|state| state.usage().contains("(name,")) {
+        assert!(
+            state.bind(&Default::default()).is_err_and(|message| message.ends_with(&state.usage())),
+            "{}",
+            state.name
+        );
+        assert_eq!(all_states().filter(|other| other.name == state.name).count(), 1, "{}", state.name);
+    }
+}

@@ -1,0 +1,71 @@
+//! `file.*` as operators type it.
+
+use super::sandbox::Sandbox;
+use serde_json::json;
+
+#[test]
+fn files_are_changed_and_asked_about() {
+    let host = Sandbox::new("mkdir etc; echo me:x:$(id -u):0::/d:/bin/sh >etc/passwd; echo us:x:$(id -g): >etc/group");
+    let changes = "mkdir /d mode=0750; makedirs /e/x/f; write ~me/f one 007; append /d/f args=a=b; prepend /d/f zero; \
+                   replace /d/f one two backup=False; replace /d/f two no dry_run=True; comment /d/f ^[zt] backup=False; \
+                   uncomment /d/f two backup=False; set_mode /d/f 0600; chown /d/f me us; chgrp /d/f us; symlink d/f /l; \
+                   lchown /l me us; copy /d /c recurse=True; move /c /e; rename /e/c/f /g; rmdir /e/c; truncate /g 0; \
+                   blockreplace /g A B x True; link /g /h; touch /e/x/old mtime=5";
+    changes.split(';').for_each(|line| drop(host.call(&format!("file.{}", line.trim()))));
+    let hash = host.sh("sha256sum g | cut -c-64");
+    for (line, expect) in [
+        ("read /l", json!("#zero\ntwo\n007\na=b\n")),
+        ("read /h", json!("A\nxB\n")),
+        ("get_mode /g", json!("0600")),
+        ("get_mode /l False", json!("0777")),
+        ("get_user /d", json!("me")),
+        ("get_group /d", json!("us")),
+        ("user_to_uid no-such", json!("")),
+        ("get_hash /g", json!(hash)),
+        (&format!("check_hash /d/f sha256:{hash}"), json!(false)),
+        ("contains /l 007", json!(true)),
+        ("contains_regex /l ^zero$ '#'", json!(true)),
+        ("search /l ^TWO flags=[I,M]", json!(true)),
+        ("readlink /l True", json!("/d/f")),
+        ("readdir /e", json!([".", "..", "x"])),
+        ("diskusage /d", json!(18)),
+        ("dirname /a", json!("/")),
+        ("normpath /a/../b/./c/", json!("/b/c")),
+        ("path_exists_glob /e/*/o?d", json!(true)),
+        ("directory_exists ''", json!(false)),
+        ("find /e type=f mtime=+520w print=name,mtime", json!([["old", 5]])),
+        ("find / iname=F size=+10 owner=me grep=^007", json!(["/d/f"])),
+        ("find /e mindepth=1 maxdepth=1", json!(["/e/x"])),
+        ("remove /e", json!(true)),
+        ("remove /e", json!(false)),
+    ] {
+        assert_eq!(host.call(&format!("file.{line}")), expect, "{line}");
+    }
+    assert_eq!(host.call("file.grep /d/* TWO -i -A1")["stdout"], "two\n007");
+}
+
+#[test]
+fn a_function_does_no_more_than_its_name_says() {
+    let host = Sandbox::new("touch f srv/f");
+    for (line, says) in [
+        ("file.find / delete=f", "it has no parameter"),
+        ("file.find / size=big", "is no amount such as"),
+        ("file.find / print=all", "print has no column"),
+        ("file.grep /f x /etc/shadow", "use cmd.run for others"),
+        ("file.stats /no", "Path not found: /no"),
+        ("file.get_hash /f crc", "is no hash function"),
+        ("file.check_hash /f 12", "file_hash has to be like"),
+        ("file.write /f a=b", "write a line with an equals sign"),
+        ("file.remove /srv/..", "it is the root folder"),
+        ("file.move /f /srv", "remove it first"),
+        ("archive.tar 'x --to-command=id' @/f", "use cmd.run for others"),
+        ("archive.tar 'xI id' @/f", "use cmd.run for others"),
+        ("archive.gzip @/f options=\"'\"", "options has a quote that is not closed"),
+        ("git.fetch / opts=--upload-pack=id", "use cmd.run for others"),
+        ("git.ls_remote remote=--upload-pack=id", "would be an option of git"),
+        ("git.ls_remote remote=ext::id", "not allowed"),
+        ("no.such", "'no.such' is not available."),
+    ] {
+        host.call_fails(line, says);
+    }
+}

@@ -1,0 +1,96 @@
+//! `git.*`, against a repository in the folder `up`.
+
+use super::sandbox::{Sandbox, with};
+use serde_json::{Value, json};
+
+const LATEST: &str = "git.latest";
+
+const COMMIT: &str = "git -c user.name=a -c user.email=a@b commit -qam next";
+
+/// `main` has "2" in the file `f`; the branch `old` and the tag `v1` have "1".
+fn upstream() -> (Sandbox, Value) {
+    let host = Sandbox::new(&format!(
+        "git init -b main up; cd up; echo 1 >f; git add f; {COMMIT}; git branch old
+         git -c user.name=a -c user.email=a@b tag -m one v1; echo 2 >f; {COMMIT}"
+    ));
+    let clone = json!({"name": format!("file://{}", host.real("/up")), "target": "/w"});
+    (host, clone)
+}
+
+#[test]
+fn a_clone_follows_its_remote_and_loses_nothing_unless_forced() {
+    let (host, clone) = upstream();
+    host.sh("mkdir w; touch w/x");
+    host.refuses(LATEST, clone.clone(), "is non-empty and is not a git repository");
+    host.refuses(LATEST, with(&clone, json!({"force_clone": true, "rev": "no"})), "No revision matching");
+    host.converges(LATEST, with(&clone, json!({"force_clone": true})));
+    host.sh(&format!("cd up; echo 3 >f; {COMMIT}"));
+    host.holds(LATEST, with(&clone, json!({"update_head": false})));
+    host.sh("cd up; git tag v3; git tag -d v1");
+    let changes = host.converges(LATEST, clone.clone());
+    assert_eq!([&changes["new_tags"][0], &changes["deleted_tags"][0]], ["v3", "v1"]);
+    assert_eq!(host.sh("cat w/f; echo mine >w/f"), "3");
+    host.holds(LATEST, with(&clone, json!({"force_reset": "remote-changes"})));
+    host.sh(&format!("cd up; echo 4 >f; {COMMIT}"));
+    host.fails(LATEST, clone.clone(), "would discard uncommitted changes: set force_reset");
+    host.sh(&format!("cd up; echo 5 >f; {COMMIT} --amend"));
+    host.fails(LATEST, clone.clone(), "set force_fetch to follow it");
+    assert_eq!(host.sh("cat w/f"), "mine");
+    host.converges(LATEST, with(&clone, json!({"force_reset": true, "force_fetch": true})));
+    host.fails(LATEST, with(&clone, json!({"rev": "old"})), "no fast-forward");
+    host.converges(LATEST, with(&clone, json!({"rev": "old", "branch": "b"})));
+    assert_eq!(host.sh("cd w; cat f; git status -sb; git show main:f"), "1\n## b...origin/old\n5");
+}
+
+#[test]
+fn tags_commits_shallow_clones_and_mirrors_are_kept() {
+    let (host, clone) = upstream();
+    let moving =
+        [json!({"target": "/s", "rev": "main", "depth": 1, "remote": "o"}), json!({"target": "/m", "mirror": true})];
+    let fixed = [json!({"rev": "v1"}), json!({"target": "/c", "rev": host.sh("git -C up rev-parse --short old")})];
+    for more in moving.iter().chain(&fixed) {
+        host.converges(LATEST, with(&clone, more.clone()));
+    }
+    host.sh(&format!("cd up; echo 3 >f; {COMMIT}"));
+    for more in moving {
+        host.converges(LATEST, with(&clone, more));
+    }
+    assert_eq!(host.sh("cat w/f c/f s/f; git -C m show main:f; git -C s rev-list --count --all"), "1\n1\n3\n3\n2");
+    host.refuses(LATEST, with(&clone, json!({"bare": true, "rev": "v1"})), "rev is not compatible");
+    host.refuses(LATEST, with(&clone, json!({"https_user": "me"})), "https_user needs a URL");
+}
+
+#[test]
+fn a_clone_that_was_killed_is_completed() {
+    let (host, clone) = upstream();
+    for left in ["git init -b main w", "git clone --no-checkout up w"] {
+        host.sh(left);
+        host.converges(LATEST, clone.clone());
+        assert_eq!(host.sh("cat w/f; rm -rf w"), "2");
+    }
+}
+
+#[test]
+fn a_clone_is_configured_and_worked_in_by_hand() {
+    let (host, clone) = upstream();
+    host.converges("git.cloned", clone.clone());
+    host.converges("git.cloned", with(&clone, json!({"branch": "old"})));
+    let key = json!({"name": "a.b", "repo": "/w"});
+    host.refuses("git.config_set", key.clone(), "it needs either value or multivar");
+    host.converges("git.config_set", with(&key, json!({"multivar": ["-1", "2"]})));
+    host.refuses("git.config_unset", key.clone(), "has several values: set all");
+    host.converges("git.config_unset", with(&key, json!({"value_regex": "2"})));
+    assert_eq!(host.call("git.config_get a.b /w all=True"), json!(["-1"]));
+    host.sh("echo x | tee w/f w/g");
+    assert_eq!(host.call("git.status /w"), json!({"modified": ["f"], "untracked": ["g"]}));
+    let lines = "clone / @/up c; config_set user.name a cwd=/w; config_set user.email b cwd=/w; reset /w --hard; add /w g; \
+                 commit /w more; merge /w main; push /w origin old; fetch /c; checkout /c old; pull /c --ff-only; branch /c b; \
+                 init /i True; config_unset a.b cwd=/w";
+    lines.split(';').for_each(|line| drop(host.call(&format!("git.{}", line.trim()))));
+    assert_eq!(host.sh("cat c/f c/g; test -d i/refs"), "2\nx");
+    assert_eq!(host.call("git.revision /c"), host.call("git.ls_remote /c")["refs/heads/old"]);
+    assert_eq!(host.call("git.list_branches /c"), json!(["b", "main", "old"]));
+    assert_eq!([host.call("git.current_branch /c"), host.call("git.describe /c main^")], ["old", "v1"]);
+    host.sh("git -C c remote add x https://me:pw@example.org/x");
+    assert_eq!(host.call("git.remotes /c")["x"]["push"], "https://<redacted>@example.org/x");
+}

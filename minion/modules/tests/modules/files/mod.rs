@@ -1,0 +1,12 @@
+//! States and functions that work on files and run commands, each in a root folder of its own.
+
+mod archive;
+mod cmd;
+mod edits;
+mod faults;
+mod folders;
+mod functions;
+mod git;
+mod managed;
+pub mod random;
+pub mod sandbox;

@@ -1,0 +1,245 @@
+//! Random folders with a random state for each, and the laws that hold for all of them. `long::files` gives the same to stock Salt.
+
+use super::sandbox::{Folder, is_root, snapshot};
+use crate::common::context;
+use saltern_modules::{HostMut, Report, find_state};
+use serde_json::{Value, json};
+use std::ffi::OsStr;
+use std::fs;
+use std::os::unix::ffi::OsStrExt;
+use std::os::unix::fs::{PermissionsExt, lchown, symlink};
+use std::path::{Path, PathBuf};
+use std::rc::Rc;
+use std::sync::LazyLock;
+
+const LINES: [&str; 12] = [
+    "a = 1",
+    "a=2",
+    "  b  c",
+    "b c",
+    "#a = 1",
+    "# port 22",
+    "port 22",
+    "",
+    "café",
+    "[s]",
+    "<x> (y)",
+    "BEGIN\nold\nEND",
+];
+
+/// Only root can give files away.
+static HAS_OWNERS: LazyLock<bool> = LazyLock::new(is_root);
+
+/// A state, and the folder that it works in. Its sources lie in `srv/SEED` beside that folder.
+pub struct Case {
+    pub folder: PathBuf,
+    pub function: &'static str,
+    pub arguments: Value,
+}
+
+struct Dice(blake3::OutputReader);
+
+impl Dice {
+    fn below(&mut self, limit: usize) -> usize {
+        let mut byte = [0];
+        self.0.fill(&mut byte);
+        usize::from(byte[0]) % limit
+    }
+
+    fn pick<T: Clone>(&mut self, items: &[T]) -> T {
+        items[self.below(items.len())].clone()
+    }
+
+    fn text(&mut self) -> String {
+        let lines: Vec<&str> = (0..self.below(7)).map(|_| self.pick(&LINES)).collect();
+        lines.join("\n") + self.pick(&["\n", "\n", "\n", ""])
+    }
+
+    /// `f` is always a file and `d` a folder; the others are anything or nothing. A source has only what a state tree can hold.
+    fn fill(&mut self, folder: &Path, depth: usize, is_source: bool) {
+        fs::create_dir_all(folder).expect("a folder");
+        let odd: &[u8] = if is_source { "é x".as_bytes() } else { b"\xff\xfe x" };
+        for name in [b"f", b"d", b"a", b"b", odd] {
+            let path = folder.join(OsStr::from_bytes(name));
+            let kind = if name == b"f" || name == b"d" { name[0] } else { self.pick(b"ffdl---") };
+            match kind {
+                b'f' => fs::write(&path, self.text()).expect("a file"),
+                b'd' if depth > 0 => self.fill(&path, depth - 1, is_source),
+                b'd' => fs::create_dir(&path).expect("a folder"),
+                b'l' => {
+                    symlink(if is_source { "f" } else { self.pick(&["f", "d", "nothing"]) }, &path).expect("a link")
+                }
+                _ => continue,
+            }
+            if *HAS_OWNERS {
+                lchown(&path, self.pick(&[None, None, Some(1)]), self.pick(&[None, None, Some(2)])).expect("an owner");
+            }
+            if kind != b'l' {
+                let mode = self.pick(if kind == b'd' { &[0o755, 0o700, 0o2775] } else { &[0o644, 0o600, 0o755] });
+                fs::set_permissions(&path, fs::Permissions::from_mode(mode)).expect("a mode");
+            }
+        }
+    }
+}
+
+impl Case {
+    /// The same seed gives the same case in any `base`.
+    pub fn new(base: &Path, seed: u32) -> Self {
+        let mut dice = Dice(blake3::Hasher::new().update(&seed.to_le_bytes()).finalize_xof());
+        let folder = base.join(seed.to_string());
+        dice.fill(&folder, 2, false);
+        let states = states(&folder, &format!("salt://{seed}"), &dice.text());
+        let (function, choices) = dice.pick(&states);
+        if function == "file.recurse" || function == "file.managed" {
+            dice.fill(&base.join(format!("srv/{seed}")), 1, true);
+        }
+        let mut arguments = json!({});
+        for (key, values) in choices.as_object().expect("a mapping") {
+            let is_possible = *HAS_OWNERS || !matches!(key.as_str(), "user?" | "group?");
+            if is_possible && (!key.ends_with('?') || dice.below(5) < 2) {
+                arguments[key.trim_end_matches('?')] = dice.pick(values.as_array().expect("a list"));
+            }
+        }
+        Self { folder, function, arguments }
+    }
+
+    pub fn run(&self, test: bool) -> Report {
+        let host = HostMut::new(context(), "/", Rc::new(Folder(self.folder.with_file_name("srv"))));
+        find_state(self.function).expect("a state").run(&host, self.arguments.as_object().expect("a mapping"), test)
+    }
+}
+
+/// Functions with the values to choose from for each argument. One that ends in `?` may be left out.
+fn states(folder: &Path, tree: &str, text: &str) -> Vec<(&'static str, Value)> {
+    let paths = |names: &str| json!(names.split(' ').map(|name| folder.join(name)).collect::<Vec<_>>());
+    let (any, files, folders) =
+        (paths("f d a b d/a a/b new new/x/y"), paths("f d/f d/d/f a"), paths("d d d/d a new new/x"));
+    let (modes, folder_modes, user, group) = (
+        json!(["0644", 600, "4750"]),
+        json!(["0755", 700, "2770"]),
+        json!(["root", "daemon", 2]),
+        json!(["root", "bin"]),
+    );
+    let (yes, no, lines) = ([true], [false], json!(["a = 1", "b c", ["port 22", "new"], "<x> (y)", "one\ntwo\n"]));
+    let patterns = [
+        r"^a\s*=.*$",
+        r"(?<=port )(\d+)",
+        r"^#?\s*(port) \d+",
+        r"(\w+)$",
+        ".*",
+        r"\<(x)\>",
+        r"[[(](.)",
+        r"(A|b)\b",
+        r"\n\Z",
+    ];
+    vec![
+        (
+            "file.managed",
+            json!({
+                "name": any, "contents?": [text, ["x", 1, true], 5], "contents_newline?": no, "mode?": modes, "user?": user,
+                "group?": group, "makedirs?": yes, "dir_mode?": folder_modes, "replace?": no, "create?": [true, false],
+            }),
+        ),
+        (
+            "file.managed",
+            json!({
+                "name": any, "source": [format!("{tree}/f"), [format!("{tree}/no"), format!("{tree}/d/f")], folder.join("d/d/f")],
+                "mode?": ["keep", "0640"], "user?": user, "makedirs?": yes, "follow_symlinks?": no,
+            }),
+        ),
+        (
+            "file.directory",
+            json!({
+                "name": any, "mode?": folder_modes, "user?": user, "group?": group, "makedirs?": yes, "force?": yes,
+                "allow_symlink?": no, "backupname?": paths("old"), "follow_symlinks?": yes,
+            }),
+        ),
+        (
+            "file.directory",
+            json!({
+                "name": folders, "dir_mode?": folder_modes, "file_mode?": modes, "user?": user, "group?": group, "max_depth?": [0, 1],
+                "recurse": [["user", "group", "mode"], ["mode"], ["mode", "ignore_files"], ["user", "ignore_dirs"]],
+                "children_only?": yes,
+            }),
+        ),
+        ("file.directory", json!({"name": folders, "clean": yes, "exclude_pat?": ["f", "d*", "E@^(a|d)"]})),
+        (
+            "file.recurse",
+            json!({
+                "name": folders, "source": [tree], "clean?": yes, "user?": user, "dir_mode?": folder_modes, "maxdepth?": [0, 1],
+                "file_mode?": ["keep", 640], "include_empty?": yes, "keep_symlinks?": yes, "force_symlinks": yes,
+                "include_pat?": ["*f", "E@^[df]"], "exclude_pat?": ["a*"], "replace?": [true, false],
+            }),
+        ),
+        (
+            "file.symlink",
+            json!({
+                "name": any, "target": ["f", "./d/", "nothing"], "force?": yes, "makedirs?": yes, "backupname?": ["old"],
+                "user?": ["daemon"], "group?": group, "mode?": folder_modes, "inherit_user_and_group?": yes,
+            }),
+        ),
+        ("file.absent", json!({"name": any})),
+        ("file.append", json!({"name": files, "text": lines})),
+        ("file.prepend", json!({"name": files, "text": lines, "header?": yes})),
+        (
+            "file.replace",
+            json!({
+                "name": files, "pattern": patterns, "repl": ["a = 1", r"[\g<0>]", r"x\ty\.", "", 7], "count?": [1, 2],
+                "flags?": [0, ["IGNORECASE", "MULTILINE"], ["DOTALL"]], "append_if_not_found?": yes, "backslash_literal?": yes,
+                "prepend_if_not_found?": [true, false], "not_found_content?": ["added"], "backup?": [false, ".old"],
+                "ignore_if_missing?": yes,
+            }),
+        ),
+        (
+            "file.blockreplace",
+            json!({
+                "name": files, "marker_start": ["BEGIN"], "marker_end": ["END"], "content?": ["old", "x\ny\n"], "backup?": no,
+                "append_if_not_found?": yes, "insert_after_match?": ["^port"], "append_newline?": [true, false],
+            }),
+        ),
+        (
+            "file.comment",
+            json!({"name": files, "regex": ["^a", r"^port \d+$"], "ignore_missing?": yes, "char?": [";"]}),
+        ),
+        ("file.uncomment", json!({"name": files, "regex": ["^a", r"port \d+$"], "backup?": no})),
+        (
+            "file.copy",
+            json!({"name": paths("a f new new/x"), "source": paths("b d d/f"), "force?": yes, "makedirs?": yes, "user?": ["daemon"], "mode?": [750]}),
+        ),
+        (
+            "file.rename",
+            json!({"name": paths("a f new new/x"), "source": paths("b d d/f"), "force?": yes, "makedirs?": yes}),
+        ),
+        (
+            "ini.options_present",
+            json!({
+                "name": files, "sections": [{"s": {"a": 3, "on": true}}, {"a": 3, "t": {"k": "v"}}], "no_spaces?": yes,
+            }),
+        ),
+    ]
+}
+
+#[test]
+fn on_random_folders_a_look_foretells_each_change_and_a_second_run_makes_none() {
+    let mut changed = 0;
+    for seed in 0..600 {
+        let base = tempfile::tempdir().expect("a folder");
+        let case = Case::new(base.path(), seed);
+        let about = format!("seed {seed}: {} {}", case.function, case.arguments);
+        let (before, foretold) = (snapshot(&case.folder), case.run(true));
+        assert_eq!(snapshot(&case.folder), before, "the look wrote: {about}");
+        let (report, after) = (case.run(false), snapshot(&case.folder));
+        if after != before {
+            assert!(foretold.result.is_none() && report.changes != json!({}), "{about}: {foretold:?} {report:?}");
+            changed += 1;
+        }
+        // A replacement may match its own pattern, and a forced copy is made each time. Through a link two sources share a file.
+        let repeats = matches!(case.function, "file.replace" | "file.copy")
+            || case.function == "file.recurse" && before.iter().any(|line| line.contains(" 120777 "));
+        if report.result == Some(true) && !repeats {
+            assert_eq!(foretold.result.is_none(), after != before, "{about}: {foretold:?}");
+            assert_eq!((case.run(false).changes, snapshot(&case.folder)), (json!({}), after), "{about}");
+        }
+    }
+    assert!(changed > 250, "only {changed} cases changed anything");
+}

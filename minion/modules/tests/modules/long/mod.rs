@@ -1,0 +1,3 @@
+//! Tests that need stock Salt or a throwaway machine.
+
+mod files;
