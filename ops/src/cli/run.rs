@@ -12,6 +12,7 @@ use super::follow::{Follow, Happened, PATIENCE_S_MAX};
 use super::tally::{Step, Tally};
 use super::target::TargetOptions;
 use super::{CliError, EXIT_NO_MATCH, Session, batch, lookup};
+use crate::output::highstate::Highstate;
 use crate::output::table::Table;
 use crate::output::{Format, Page, ndjson, nested};
 use saltern_wire::api::{FailureCode, Missing, Submit, Submitted};
@@ -225,7 +226,9 @@ fn show_return(
 
 fn nested_return(tally: &Tally, minion: &MinionId) -> String {
     let Some(view) = tally.returns().get(minion) else { return String::new() };
-    nested::entry(minion.as_str(), &view.value, if view.success { nested::SALT } else { nested::FAILED })
+    let layout = if view.success { nested::SALT } else { nested::FAILED };
+    let run = Highstate::default().entry(minion.as_str(), &view.value, !view.success);
+    run.unwrap_or_else(|| nested::entry(minion.as_str(), &view.value, layout))
 }
 
 fn nested_missing(missing: &Missing) -> String {

@@ -31,6 +31,13 @@ pub fn text(value: &Value, layout: Layout) -> String {
     writer.out
 }
 
+/// `value` in Salt's layout, from the column `indent`.
+pub fn indented(value: &Value, indent: usize) -> String {
+    let mut writer = Writer { out: String::new(), layout: SALT };
+    writer.value(value, indent, "");
+    writer.out
+}
+
 /// One minion and what it returned.
 pub fn entry(name: &str, value: &Value, layout: Layout) -> String {
     let mut writer = Writer { out: String::new(), layout };

@@ -2,12 +2,14 @@
 //!
 //! Pure. `json` and `raw` follow Python, whose programs read them: `, ` and `: ` in one line, `True` and `None` in `raw`.
 
+use crate::output::highstate::Highstate;
 use crate::output::json::visible;
 use crate::output::{nested, style, yaml};
 use saltern_wire::value::is_hidden;
 use saltern_wire::{Map, Value};
 use serde::Serialize;
 use serde_json::ser::{CompactFormatter, Formatter, PrettyFormatter};
+use std::collections::BTreeMap;
 use std::io;
 
 /// Salt's `--out`.
@@ -16,6 +18,8 @@ pub enum Outputter {
     /// Indented text
     #[default]
     Nested,
+    /// State runs state by state, all else nested; the default
+    Highstate,
     /// JSON, one document a return
     Json,
     /// YAML
@@ -40,13 +44,25 @@ pub struct Form {
     pub outputter: Outputter,
     /// Spaces of a step in JSON; Salt's 4 unless given, negative for one line.
     pub indent: Option<i32>,
+    /// How the returns of state runs are shown; `None` if as any other value.
+    pub states: Option<Highstate>,
 }
 
 impl Form {
+    /// The same, for the returns of `function`.
+    pub fn of(self, function: &str) -> Self {
+        Self { states: self.states.map(|states| states.of(function)), ..self }
+    }
+
     /// `{name: value}` as a return is shown; `failed` colours it.
     pub fn entry(self, name: &str, value: &Value, failed: bool) -> String {
+        if let Some(run) = self.states.and_then(|states| states.entry(name, value, failed)) {
+            return run;
+        }
         match self.outputter {
-            Outputter::Nested => nested::entry(name, value, if failed { nested::FAILED } else { nested::SALT }),
+            Outputter::Nested | Outputter::Highstate => {
+                nested::entry(name, value, if failed { nested::FAILED } else { nested::SALT })
+            }
             Outputter::Txt => text_lines(name, value),
             Outputter::Json | Outputter::Yaml | Outputter::Raw | Outputter::NewlineValuesOnly | Outputter::Quiet => {
                 let map: Map = [(name.to_owned(), value.clone())].into_iter().collect();
@@ -58,7 +74,12 @@ impl Form {
     /// A whole value.
     pub fn value(self, value: &Value) -> String {
         match self.outputter {
-            Outputter::Nested => nested::text(value, nested::SALT),
+            Outputter::Nested | Outputter::Highstate => match value.as_object() {
+                Some(map) => {
+                    BTreeMap::from_iter(map).iter().map(|(name, value)| self.entry(name, value, false)).collect()
+                }
+                None => nested::text(value, nested::SALT),
+            },
             Outputter::Json => json(value, self.indent.unwrap_or(4)),
             Outputter::Yaml => yaml::text(value),
             Outputter::Txt => match value {
@@ -180,7 +201,7 @@ mod tests {
     use serde_json::json;
 
     fn check(outputter: Outputter, indent: Option<i32>, value: &Value, expect: &str) {
-        assert_eq!(style::plain(&Form { outputter, indent }.value(value)), expect, "{outputter:?}");
+        assert_eq!(style::plain(&Form { outputter, indent, states: None }.value(value)), expect, "{outputter:?}");
     }
 
     #[test]
@@ -201,7 +222,7 @@ mod tests {
     #[test]
     fn what_a_minion_returned_does_not_steer_the_terminal() {
         for outputter in [Outputter::Txt, Outputter::Raw, Outputter::NewlineValuesOnly, Outputter::Json] {
-            let text = Form { outputter, indent: None }.entry("web-a", &json!("\u{1b}]0;title\u{7}"), false);
+            let text = Form { outputter, ..Form::default() }.entry("web-a", &json!("\u{1b}]0;title\u{7}"), false);
             assert!(!text.contains('\u{1b}') && !text.contains('\u{7}'), "{outputter:?}: {text:?}");
         }
     }

@@ -130,13 +130,16 @@ pub struct Common {
     /// Append to that file
     #[arg(long, visible_alias = "output-file-append", requires = "out_file", help_heading = "Output Options")]
     pub out_file_append: bool,
+    /// How the returns of state runs are shown.
+    #[command(flatten)]
+    pub states: crate::output::highstate::Highstate,
     /// No colours
     #[arg(long, visible_alias = "no-colour", help_heading = "Output Options")]
     pub no_color: bool,
     /// Colours also where there is no terminal
     #[arg(long, visible_alias = "force-colour", conflicts_with = "no_color", help_heading = "Output Options")]
     pub force_color: bool,
-    /// Taken for the sake of scripts: this program logs nothing
+    /// With info, salt-call names each state as it begins; the other programs log nothing
     #[arg(short, long, value_name = "LEVEL", help_heading = "Logging Options")]
     pub log_level: Option<String>,
     /// Taken for the sake of scripts: this program logs nothing
@@ -165,7 +168,12 @@ impl Common {
 
     /// How values are written.
     pub fn form(&self) -> form::Form {
-        form::Form { outputter: self.out.unwrap_or_default(), indent: self.out_indent }
+        let other = self.out.filter(|out| *out != form::Outputter::Highstate);
+        form::Form {
+            outputter: other.unwrap_or_default(),
+            indent: self.out_indent,
+            states: other.is_none().then_some(self.states),
+        }
     }
 
     /// The terminal, or the file that stands for stdout.

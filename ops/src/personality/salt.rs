@@ -53,17 +53,6 @@ pub const REFUSED: &[Refused] = &[
     Refused { flags: &["-d", "--doc", "--documentation"], instead: "run the function sys.doc" },
     Refused { flags: &["--start-event"], instead: "saltern job why JID MINION says who has accepted a job" },
     Refused {
-        flags: &[
-            "--state-output",
-            "--state_output",
-            "--state-verbose",
-            "--output-diff",
-            "--state-output-pct",
-            "--state-output-exclude",
-        ],
-        instead: "there are no states",
-    },
-    Refused {
         flags: &["--preview-target"],
         instead: "saltern minion list and saltern minion show say what a target meets",
     },
@@ -186,7 +175,11 @@ impl Arguments {
     }
 
     fn paper(&self) -> Paper {
-        Paper { form: self.common.form(), batch: self.batch.is_some(), tells_missing: !self.hide_timeout }
+        Paper {
+            form: self.common.form().of(&self.function),
+            batch: self.batch.is_some(),
+            tells_missing: !self.hide_timeout,
+        }
     }
 }
 

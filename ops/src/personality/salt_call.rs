@@ -13,20 +13,8 @@ use std::process::Stdio;
 pub const REFUSED: &[Refused] = &[
     Refused { flags: &["-g", "--grains"], instead: "run the function grains.items" },
     Refused { flags: &["-d", "--doc", "--documentation"], instead: "run the function sys.doc" },
-    Refused { flags: &["-m", "--module-dirs"], instead: "the functions are part of the program" },
-    Refused {
-        flags: &["--retcode-passthrough"],
-        instead: "it ends with 1 where a function fails; look at cmd.run_all",
-    },
+    Refused { flags: &["-m", "--module-dirs", "--states-dir"], instead: "the functions are part of the program" },
     Refused { flags: &["--return", "--metadata", "--set-metadata"], instead: "nothing is recorded of a local call" },
-    Refused {
-        flags: &["--file-root", "--pillar-root", "--states-dir"],
-        instead: "there are no files, pillar and states",
-    },
-    Refused {
-        flags: &["--state-output", "--state_output", "--state-verbose", "--output-diff"],
-        instead: "there are no states",
-    },
     Refused { flags: &["--master"], instead: "no master is asked" },
     Refused { flags: &["--refresh-grains-cache", "--skip-grains"], instead: "grains are read anew every time" },
     Refused { flags: &["--no-return-event"], instead: "nothing is recorded of a local call" },
@@ -53,6 +41,15 @@ pub struct Arguments {
     /// This machine's minion id
     #[arg(long, value_name = "ID")]
     id: Option<String>,
+    /// A folder of the state tree; may be repeated [default: file_roots, else /srv/salt]
+    #[arg(long, value_name = "FOLDER")]
+    file_root: Vec<PathBuf>,
+    /// A folder of the pillar tree; may be repeated [default: pillar_roots, else /srv/pillar]
+    #[arg(long, value_name = "FOLDER")]
+    pillar_root: Vec<PathBuf>,
+    /// End with the function's own retcode instead of 1 where it fails
+    #[arg(long)]
+    retcode_passthrough: bool,
     #[command(flatten)]
     common: Common,
 }
@@ -67,6 +64,11 @@ pub async fn run(matches: &clap::ArgMatches) -> Result<u8, CliError> {
     if let Some(id) = &arguments.id {
         command.args(["--id", id]);
     }
+    for (flag, folders) in [("--file-root", &arguments.file_root), ("--pillar-root", &arguments.pillar_root)] {
+        command.args(folders.iter().flat_map(|folder| [flag.as_ref(), folder.as_os_str()]));
+    }
+    command.args(arguments.retcode_passthrough.then_some("--retcode-passthrough"));
+    command.args(["--log-level", log_level(arguments.common.log_level.as_deref())]);
     command.arg("--").arg(&arguments.function).args(&arguments.arguments);
     command.stdin(Stdio::null()).stdout(Stdio::piped()).stderr(Stdio::inherit());
     // `output` would take stderr away from the operator.
@@ -76,7 +78,9 @@ pub async fn run(matches: &clap::ArgMatches) -> Result<u8, CliError> {
     })?;
     let code = output.status.code().and_then(|code| u8::try_from(code).ok()).unwrap_or(crate::cli::EXIT_INTERNAL);
     match serde_json::from_slice::<Value>(&output.stdout) {
-        Ok(value) => screen.data(&arguments.common.form().value(&value))?,
+        Ok(value) => {
+            screen.data(&arguments.common.form().of(&arguments.function).entry("local", &value["local"], code != 0))?
+        }
         // It has said on stderr what is wrong.
         Err(_) if code != 0 => {}
         Err(error) => {
@@ -85,6 +89,17 @@ pub async fn run(matches: &clap::ArgMatches) -> Result<u8, CliError> {
         }
     }
     Ok(code)
+}
+
+/// The minion's word for a level of Salt's log.
+fn log_level(level: Option<&str>) -> &'static str {
+    match level {
+        Some("quiet") => "off",
+        Some("error" | "critical") => "error",
+        Some("info" | "profile") => "info",
+        Some("debug" | "trace" | "garbage" | "all") => "debug",
+        Some(_) | None => "warn",
+    }
 }
 
 /// Beside this program, or wherever the shell would find it.

@@ -82,7 +82,7 @@ fn a_flag_of_salts_that_means_nothing_is_named_with_what_to_do() {
         ("salt -N group1 test.ping", "-N", "-G"),
         ("salt -c /etc/other * test.ping", "-c", "SALTERN_SERVER"),
         ("salt-key --gen-keys=x", "--gen-keys", "own key"),
-        ("salt-call --retcode-passthrough test.ping", "--retcode-passthrough", "ends with 1"),
+        ("salt-call --states-dir=x test.ping", "--states-dir", "part of the program"),
     ] {
         let error = parse(line).expect_err(line);
         assert_eq!(error.kind(), ErrorKind::UnknownArgument, "{line}: {error}");

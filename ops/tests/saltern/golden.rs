@@ -99,13 +99,37 @@ fn returns(command: &str) -> Vec<Value> {
             let value = json!({"pid": 24984, "retcode": 0, "stderr": "", "stdout": "hi"});
             vec![returned("web-a", value, 0)]
         }
-        "salt web-a state.apply" => vec![returned("web-a", unknown("state.apply"), 254)],
+        "salt web-a state.apply" => {
+            state_run(json!({"diff": "New file"}), [("44.136141", 93.043), ("44.230533", 0.296), ("44.230929", 0.401)])
+        }
+        "salt web-a state.apply --state-output=terse" => {
+            state_run(json!({}), [("52.169951", 52.021), ("52.223249", 0.254), ("52.223584", 0.33)])
+        }
         "salt web-a test.version --out=json" => vec![returned("web-a", json!("3008.3"), 0)],
         "salt * grains.item os osrelease" => both("web-a", "web-b", json!({"os": "Debian", "osrelease": "12"}), 0),
         "salt --summary * test.ping" | "salt -b 1 * test.ping" => both("web-b", "web-a", json!(true), 0),
         timed if timed.starts_with("salt -t 5") => vec![returned("web-a", json!(true), 0)],
         _ => both("web-a", "web-b", json!(true), 0),
     }
+}
+
+/// The run of the transcript, with these changes of its file, and with second and duration of each state.
+fn state_run(of_file: Value, times: [(&str, f64); 3]) -> Vec<Value> {
+    let pretended = json!({"testing": {"old": "Unchanged", "new": "Something pretended to change"}});
+    let states = [
+        ("file_|-/srv/demo/demo-web-a_|-/srv/demo/demo-web-a_|-managed", "File /srv/demo/demo-web-a updated", of_file),
+        ("test_|-ok_|-ok_|-succeed_with_changes", "Success!", pretended),
+        ("test_|-bad_|-bad_|-fail_without_changes", "Failure!", json!({})),
+    ];
+    let run =
+        states.into_iter().zip(times).enumerate().rev().map(|(number, ((tag, comment, changes), (second, ms)))| {
+            let state = json!({
+                "result": number < 2, "comment": comment, "changes": changes,
+                "__run_num__": number, "start_time": format!("00:05:{second}"), "duration": ms,
+            });
+            (tag, state)
+        });
+    vec![returned("web-a", run.collect(), 2)]
 }
 
 /// A batch with one minion at a time.

@@ -7,6 +7,7 @@ mod ending;
 mod errors;
 mod failover;
 mod golden;
+mod highstate;
 mod keys;
 mod master;
 mod operator;
