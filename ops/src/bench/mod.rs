@@ -14,6 +14,7 @@ pub mod figure;
 pub mod fleet;
 pub mod gaps;
 pub mod raft;
+pub mod states;
 pub mod work;
 
 use crate::fleet::Plan;
@@ -44,6 +45,8 @@ pub enum What {
     Raft(raft::Arguments),
     /// Thousands of minions on three masters: storms, bursts, and masters that die
     Fleet(fleet::Arguments),
+    /// States on one host: a run with nothing to change, rendering, memory
+    States(states::Arguments),
 }
 
 /// How figures are written.
@@ -63,6 +66,7 @@ pub async fn run(arguments: &Arguments) -> anyhow::Result<()> {
     match &arguments.what {
         Some(What::Raft(arguments)) => return raft::run(arguments).await,
         Some(What::Fleet(arguments)) => return fleet::run(arguments).await,
+        Some(What::States(arguments)) => return states::run(arguments).await,
         None => {}
     }
     let folder = tempfile::Builder::new().prefix("saltern-bench-").tempdir()?;
