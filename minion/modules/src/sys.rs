@@ -1,6 +1,6 @@
 //! `sys.*`: what this minion can do, read from the table of functions.
 
-use super::{Args, Body, Context, Function, Outcomes, all};
+use super::{Args, Body, Context, Function, Outcomes, all, all_states};
 use saltern_wire::{Map, Value};
 use serde_json::json;
 
@@ -16,6 +16,18 @@ pub(super) const FUNCTIONS: &[Function] = &[
         doc: "Returns the names of all functions, or of those in the modules named.",
         pure: true,
         body: Body::Now(list_functions),
+    },
+    Function {
+        name: "sys.list_state_functions",
+        doc: "Returns the names of all state functions, or of those in the modules named.",
+        pure: true,
+        body: Body::Now(list_state_functions),
+    },
+    Function {
+        name: "sys.state_doc",
+        doc: "Returns what state functions do and take: all, those of the modules named, or the functions named.",
+        pure: true,
+        body: Body::Now(state_doc),
     },
 ];
 
@@ -39,4 +51,15 @@ fn list_functions(_: &Context, args: &Args) -> Outcomes {
     let wanted = args.rest_texts()?;
     let names: Vec<&str> = all().map(|function| function.name).filter(|name| is_wanted(name, &wanted)).collect();
     Ok(json!(names).into())
+}
+
+fn state_doc(_: &Context, args: &Args) -> Outcomes {
+    let wanted = args.rest_texts()?;
+    let states = all_states().filter(|state| is_wanted(state.name, &wanted));
+    Ok(states.map(|state| (state.name, format!("{}\n\n    {}\n", state.doc, state.usage()))).collect::<Value>().into())
+}
+
+fn list_state_functions(_: &Context, args: &Args) -> Outcomes {
+    let wanted = args.rest_texts()?;
+    Ok(all_states().map(|state| state.name).filter(|name| is_wanted(name, &wanted)).collect::<Value>().into())
 }

@@ -62,6 +62,8 @@ pub struct Layer {
     pub pillarenv: Option<String>,
     /// Salt's `failhard`.
     pub failhard: Option<bool>,
+    /// Salt's `state_aggregate`.
+    pub state_aggregate: Option<bool>,
     /// Salt's `nodegroups`, for top files.
     pub nodegroups: Option<Map>,
     /// Salt's `jinja_env`.
@@ -151,6 +153,7 @@ impl Layer {
             "saltenv" => self.saltenv = Some(text.into()),
             "pillarenv" => self.pillarenv = Some(text.into()),
             "failhard" => self.failhard = Some(truth()?),
+            "state_aggregate" => self.state_aggregate = Some(truth()?),
             "allow_undefined" => self.allow_undefined = Some(truth()?),
             "pillar_source_merging_strategy" => self.pillar_source_merging_strategy = Some(text.into()),
             "pillar_merge_lists" => self.pillar_merge_lists = Some(truth()?),
@@ -195,6 +198,7 @@ impl Layer {
         put(&mut self.saltenv, over.saltenv);
         put(&mut self.pillarenv, over.pillarenv);
         put(&mut self.failhard, over.failhard);
+        put(&mut self.state_aggregate, over.state_aggregate);
         put(&mut self.nodegroups, over.nodegroups);
         put(&mut self.jinja_env, over.jinja_env);
         put(&mut self.jinja_sls_env, over.jinja_sls_env);

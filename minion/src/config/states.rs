@@ -42,6 +42,7 @@ impl StateSettings {
             ("saltenv", json!(layer.saltenv)),
             ("pillarenv", json!(layer.pillarenv)),
             ("failhard", json!(layer.failhard)),
+            ("state_aggregate", json!(layer.state_aggregate)),
             ("nodegroups", json!(layer.nodegroups)),
             ("jinja_env", json!(layer.jinja_env)),
             ("jinja_sls_env", json!(layer.jinja_sls_env)),

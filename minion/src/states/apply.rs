@@ -1,5 +1,6 @@
 //! The loop of a run: performs the engine's calls on this host, and gives Salt's return.
 
+use super::aggregate::Aggregate;
 use super::check::arguments_for;
 use super::condition;
 use super::engine::{Engine, TemplateCommands};
@@ -21,10 +22,12 @@ const RETCODE_FAILED: i32 = 2;
 
 impl Engine {
     pub(super) fn apply(&self, low: Low, lock: Option<&RunLock>) -> Returned {
-        let [test, failhard] = ["test", "failhard"].map(|name| self.sources.option(name) == true);
+        let [test, failhard, aggregates] =
+            ["test", "failhard", "state_aggregate"].map(|name| self.sources.option(name) == true);
         let (total, clock) = (low.states().count(), &self.host.context.clock);
         let (began, began_at) = (clock.monotonic(), self.sources.templates.now());
         let (mut run, mut announced) = (Run::new(low, Options { test, failhard }), String::new());
+        let mut aggregate = Aggregate::default();
         while let Some(call) = run.next(clock.monotonic().saturating_sub(began)).filter(|_| !self.host.is_stopped()) {
             let number = run.finished().len() + 1;
             let progress = run.current().map(|state| {
@@ -35,7 +38,15 @@ impl Engine {
                 lock.inspect(|lock| lock.tell(&progress));
                 announced = progress;
             }
-            run.handle(self.perform(call).unwrap_or_else(|failure| Outcome::Failed(failure.to_string())));
+            // With `failhard` no later state is certain to run.
+            if !test && !failhard {
+                aggregate.install(&self.host, &run, aggregates);
+            }
+            let mut outcome = self.perform(call).unwrap_or_else(|failure| Outcome::Failed(failure.to_string()));
+            if let (Outcome::State(report), Some(state)) = (&mut outcome, run.current()) {
+                aggregate.credit(state, report);
+            }
+            run.handle(outcome);
         }
         let entries = run.finished().iter().enumerate();
         let mut results: Map = entries

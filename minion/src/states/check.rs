@@ -1,11 +1,11 @@
 //! Refuses a run that needs what is not built in, by name and place, before its first state.
 
 use super::engine::Engine;
-use crate::modules::{self, find_state};
+use crate::modules::{self, Tree, find_state};
 use saltern_sls::compile::{Low, State, is_requisite};
 use saltern_sls::data::{is_binary, text, to_json};
 use saltern_sls::run::functions_of;
-use saltern_sls::{Error, Host};
+use saltern_sls::{Error, Host, Place};
 use saltern_wire::{Map, Value};
 
 /// Arguments that every state may have. A function gets one only if its signature names it.
@@ -40,7 +40,18 @@ impl Engine {
     pub(super) fn check(&self, low: &Low) -> Result<(), Vec<Error>> {
         let mut errors: Vec<Error> = low.states().filter_map(|state| self.check_state(state).err()).collect();
         errors.dedup();
+        errors.extend(self.check_grains().err());
         if errors.is_empty() { Ok(()) } else { Err(errors) }
+    }
+
+    /// No template names the grains of a tree's own Python, and each would take their absence for an answer.
+    fn check_grains(&self) -> Result<(), Error> {
+        let listed = self.sources.list(&self.sources.environment(), "_grains");
+        let entries = listed.map_err(|failure| Place::default().refuse(failure.to_string()))?.unwrap_or_default();
+        let Some(module) = entries.iter().find(|entry| entry.path.ends_with(".py")) else { return Ok(()) };
+        let place = Place { file: format!("_grains/{}", module.path), line: 1 };
+        Err(place
+            .refuse("grains in Python are not built in: set them under `grains` in minion.yaml, and remove the file"))
     }
 
     fn check_state(&self, state: &State) -> Result<(), Error> {

@@ -12,6 +12,7 @@
 //! **Caveats.** Files come from folders of this host only. A run that is killed is not taken up again: the next one starts over
 //! and finds done what was done.
 
+mod aggregate;
 mod apply;
 mod check;
 mod condition;

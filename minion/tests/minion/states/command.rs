@@ -138,6 +138,7 @@ fn each_function_selects_its_states() {
     ] {
         assert_eq!(column(&site.call(line), "__id__"), ids, "{line}");
     }
+    assert!(site.call("sys.state_doc file")["file.absent"].to_string().contains("file.absent(name"));
     for (line, pointer, expect) in [
         ("state.show_top", "", json!({"base": ["a"]})),
         ("state.show_states", "", json!(["b", "a"])),
@@ -156,6 +157,7 @@ fn each_function_selects_its_states() {
         ("pillar.item db:password unmask=True", "/db:password", json!("secret")),
         ("pillar.obfuscate", "/db/password", json!("<str>")),
         ("pillar.keys db", "", json!(["password"])),
+        ("sys.list_state_functions test.nop", "", json!(["test.nop"])),
         ("pillar.ls", "", json!(["db"])),
         ("config.get db:port 5432", "", json!(5432)),
         ("cp.list_states", "", json!(["a", "b", "other", "top"])),
@@ -176,7 +178,7 @@ f: {file.managed: [{contents: !!binary /w==}]}
 g: {file.managed: [{template: mako}]}
 h: {test.nop: [{x: '__slot__:salt:lvm.fullversion()'}]}
 ";
-    let site = Site::new(&[("salt/a.sls", sls)]);
+    let site = Site::new(&[("salt/a.sls", sls), ("salt/_grains/rack.py", "")]);
     let parts = [
         "a.sls:2: state 'a': the state function 'lvm.vg_present' is not built in",
         "a.sls:3: state 'b': the execution function 'lvm.version' is not available to states",
@@ -186,6 +188,7 @@ h: {test.nop: [{x: '__slot__:salt:lvm.fullversion()'}]}
         "'contents' is binary data, which functions cannot take: use a source file",
         "a.sls:8: state 'g': the template engine 'mako'",
         "lvm.fullversion",
+        "_grains/rack.py:1: grains in Python are not built in",
     ];
     site.refuses("state.apply a", 1, &parts);
     assert!(!site.path("ran").exists());

@@ -1,6 +1,6 @@
 //! minijinja, set up as Salt sets up Jinja: strict about undefined names, with templates loaded from the tree.
 
-use super::globals::{self, GIVEN};
+use super::globals::{self, NAMES};
 use super::rewrite::{ISOLATED_MARK, rewrite};
 use super::{Host, filters, methods};
 use crate::data::python::{printed, repr};
@@ -90,8 +90,7 @@ fn isolation(path: &str, template: &str) -> String {
     let read = parser.template_from_str(template).map(|parsed| parsed.undeclared_variables(false)).unwrap_or_default();
     let reserved =
         |name: &&String| name.starts_with("__") || ["loop", "self", "super", "caller"].contains(&name.as_str());
-    let reset =
-        read.iter().filter(|name| !reserved(name)).map(|name| format!("{{% set {name} = {GIVEN}('{name}') %}}"));
+    let reset = read.iter().filter(|name| !reserved(name)).map(|name| format!("{{% set {name} = {NAMES}.{name} %}}"));
     reset.chain(own_place(path).map(|(name, value)| format!("{{% set {name} = {} +%}}", repr(&value.into())))).collect()
 }
 
@@ -111,9 +110,12 @@ fn join(parent: &str, name: &str) -> String {
 
 /// What an error says, without the values of variables: passwords are among them.
 pub(super) fn message(error: &minijinja::Error) -> String {
-    error
-        .detail()
-        .map_or_else(|| error.kind().to_string(), |detail| detail.replace(&format!("{ISOLATED_MARK}\""), "\""))
+    let Some(detail) = error.detail() else { return error.kind().to_string() };
+    // The author wrote neither the marks nor the lookups of `isolation`.
+    match detail.split_once(&format!("`{NAMES}.")).and_then(|(_, rest)| rest.split_once('`')) {
+        Some((name, _)) => format!("`{name}` is undefined; the variables of an importer need `with context`"),
+        None => detail.replace(&format!("{ISOLATED_MARK}\""), "\"").replace(&format!("{ISOLATED_MARK}:"), ":"),
+    }
 }
 
 /// The innermost cause of an error in the template `path`, with the imports that led to it.

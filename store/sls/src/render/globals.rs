@@ -4,17 +4,14 @@ use super::arguments::Arguments;
 use super::{filters, rewrite};
 use crate::data::python::repr;
 use crate::data::values::entries_of;
-use crate::data::{Map, Value, ValueKind, changeable, error, get, items, map_of, text, tuple};
+use crate::data::{Map, Value, ValueKind, changeable, error, items, map_of, text, tuple};
 use minijinja::formatting::{FormatStyle, format};
 use minijinja::value::{Kwargs, Object, ObjectRepr, Rest};
 use minijinja::{Environment, Error, State};
 use std::sync::Arc;
 
-/// The variable that holds all that the outermost template was given.
+/// The variable that holds the globals and all that the outermost template was given.
 pub(super) const NAMES: &str = "__names";
-
-/// The function that looks a name up in there, or among the globals.
-pub(super) const GIVEN: &str = "__given";
 
 pub(super) fn add(jinja: &mut Environment<'_>) {
     jinja.add_function(rewrite::CHANGEABLE, |value: Value| changeable(&value));
@@ -26,10 +23,6 @@ pub(super) fn add(jinja: &mut Environment<'_>) {
         |value: Value| if value.is_none() { Err(error("None is not iterable")) } else { Ok(value) },
     );
     jinja.add_filter(rewrite::PERCENT, percent);
-    jinja.add_function(GIVEN, |state: &State<'_, '_>, name: &str| {
-        let global = || state.env().globals().find(|(own, _)| *own == name).map(|(_, value)| value);
-        state.lookup(NAMES).and_then(|names| get(&names, name)).or_else(global).unwrap_or_default()
-    });
     jinja.add_function("raise", |message: String| Err::<Value, _>(error(message)));
     jinja.add_function("cycler", |items: Rest<Value>| minijinja_contrib::globals::cycler(items.0));
     for (name, ordered) in [("dict", false), ("odict", true)] {

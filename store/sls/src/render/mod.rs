@@ -207,7 +207,9 @@ impl Renderer {
         let settings = Settings::new(environment, &syntax, self.option("allow_undefined").is_true());
         let jinja = self.environment(settings.map_err(|cause| at(1).refuse(cause))?);
         let template = rewrite::rewrite(&source).map_err(|(line, cause)| at(line).refuse(cause))?;
-        names.insert(globals::NAMES.into(), Value::from_object(names.clone()));
+        let given: IndexMap<Value, Value> =
+            jinja.globals().map(|(name, value)| (name.into(), value)).chain(names.clone()).collect();
+        names.insert(globals::NAMES.into(), Value::from_object(given));
         let (mut text, spans) = jinja
             .template_from_named_str(path, &template)
             .and_then(|template| template.render_with_spans(Value::from_object(names)))

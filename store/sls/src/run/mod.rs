@@ -196,6 +196,17 @@ impl Run {
         self.low.steps.get(self.step).map(|step| &self.low.states[step.state])
     }
 
+    /// The current state and those right behind it, as far as their requisites already let them run.
+    pub fn upcoming(&self) -> impl Iterator<Item = &State> {
+        let certain = |step: &&Step| {
+            !step.trial
+                && !self.listening
+                && step.needs.iter().all(|(_, state)| self.positions.contains_key(state))
+                && matches!(self.verdict(step), requisites::Verdict::Run)
+        };
+        self.low.steps[self.step..].iter().take_while(certain).map(|step| &*self.low.states[step.state])
+    }
+
     /// The states that are done, in order.
     pub fn finished(&self) -> &[Finished] {
         &self.finished

@@ -43,6 +43,10 @@ impl Run {
         if none(&[Prereq], &|other| other.report.result.is_none()) {
             return skip("No changes detected");
         }
+        // Where only some of the prereqs would change something, Salt looks at no further requisite.
+        if of(&[Prereq]).iter().any(succeeded) {
+            return Verdict::Run;
+        }
         // A state that failed only by its own requisites does not outweigh one that succeeded.
         let none_failed =
             |kind| of(&[kind]).iter().any(succeeded) && none(&[kind], &|other| other.ran && !succeeded(other));

@@ -71,6 +71,8 @@ const CORE: Table = &[
     ("status.uptime", &[]),
     ("sys.doc", &[text("names").rest()]),
     ("sys.list_functions", &[text("modules").rest()]),
+    ("sys.list_state_functions", &[text("modules").rest()]),
+    ("sys.state_doc", &[text("names").rest()]),
     ("test.arg", ANYTHING),
     ("test.echo", &[text("text")]),
     ("test.fail", &[text("text").or("'test.fail was asked to fail'")]),
