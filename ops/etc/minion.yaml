@@ -8,3 +8,8 @@
 
 # Whom to trust: `saltern cluster status` on a master shows it.
 #ca_fingerprint: 64 hexadecimal digits
+
+# States and pillar from folders of this host. salt-call always uses them, jobs only with `file_client: local`.
+#file_client: local
+#file_roots: {base: [/srv/salt]}
+#pillar_roots: {base: [/srv/pillar]}

@@ -13,9 +13,10 @@ use tidy::manifest::{Manifest, workspace_dependencies};
 use tidy::source::{File, code, names, repository, top_folders};
 
 /// Crates, their folders and their floors. A crate uses what stands on lower floors only.
-const FLOORS: [(&str, &str, u8); 8] = [
+const FLOORS: [(&str, &str, u8); 9] = [
     ("saltern-wire", "pubsub/wire", 1),
     ("saltern-store", "store", 2),
+    ("saltern-sls", "store/sls", 2),
     ("saltern-pubsub", "pubsub", 2),
     ("saltern-modules", "minion/modules", 2),
     ("saltern-cluster", "cluster", 3),

@@ -12,16 +12,25 @@ use std::path::{Path, PathBuf};
 const PART_MIN: usize = 8;
 
 /// Where messages are: everything that is installed, and what it stands on.
-const CODE: [&str; 7] =
-    ["ops/src", "cluster/src", "minion/src", "minion/modules/src", "store/src", "pubsub/src", "pubsub/wire/src"];
+const CODE: [&str; 8] = [
+    "ops/src",
+    "cluster/src",
+    "minion/src",
+    "minion/modules/src",
+    "store/src",
+    "store/sls/src",
+    "pubsub/src",
+    "pubsub/wire/src",
+];
 
 /// Where tests are, beside those within the code.
-const TESTS: [&str; 8] = [
+const TESTS: [&str; 9] = [
     "ops/tests/saltern",
     "cluster/tests",
     "minion/tests",
     "minion/modules/tests",
     "store/tests",
+    "store/sls/tests",
     "pubsub/tests",
     "pubsub/wire/tests",
     "jepsen/tests",
