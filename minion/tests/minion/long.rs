@@ -1,4 +1,4 @@
-//! The state engine against a running stock Salt: on public trees, and on random requisites.
+//! The state engine against a running stock Salt, on public trees and random requisites, and on a throwaway machine.
 
 use crate::states::side::{answer, difference, is_refusal, list, reference, text};
 use proptest::collection::vec;
@@ -217,4 +217,28 @@ fn random_requisites_give_salts_order_and_results() {
             text(&question["files"]["a.sls"])
         );
     }
+}
+
+#[test]
+fn aggregated_packages_are_one_transaction_and_each_state_keeps_its_own_changes() {
+    let tree = tempfile::tempdir().expect("a folder");
+    let sls = "unzip: pkg.installed\nbash: pkg.installed\ncurl: pkg.installed\n\
+               one transaction: {cmd.run: [name: grep ^Install /var/log/apt/history.log | grep unzip | grep -q curl]}\n\
+               no-such-package: pkg.installed\ngit: pkg.installed\n";
+    std::fs::write(tree.path().join("a.sls"), sls).expect("written");
+    let program = Path::new(env!("CARGO_BIN_EXE_saltern-minion"));
+    let mut machine = Command::new(reference("machine"));
+    machine.arg("-m").arg(format!("{}:/srv/salt", tree.path().display()));
+    machine.arg("-m").arg(format!("{}:/opt/ours", program.parent().expect("a folder").display()));
+    let line = "-p unzip -p curl -p git env SALTERN_MINION_STATE_AGGREGATE=true /opt/ours/saltern-minion call -o json state.apply a";
+    let output = machine.args(line.split(' ')).output().expect("runs");
+    let said = String::from_utf8_lossy(&output.stderr);
+    if output.status.code() == Some(69) {
+        return eprintln!("SKIPPED, not passed: {said}");
+    }
+    let json = &said[said.find('{').expect(&said)..];
+    let run: Value = serde_json::Deserializer::from_str(json).into_iter().flatten().next().expect(&said);
+    let states = run["local"].as_object().expect(&said).values();
+    let seen: Vec<_> = states.map(|state| (state["result"] == true, state["changes"].get(text(&state["name"])).is_some())).collect();
+    assert_eq!(seen, [(true, true), (true, false), (true, true), (true, false), (false, false), (true, true)], "{said}");
 }
