@@ -156,28 +156,22 @@ fn unchanged_run(mut command: Command) -> anyhow::Result<f64> {
     Ok(rounds[ROUNDS / 2])
 }
 
-/// Seconds for compiling formula after formula, each in a new process, until [`SLS`] files have given states.
+/// Seconds for [`SLS`] files of formulas: all formulas as one run, in new processes until so many files have given states.
 fn compile_formulas(folder: &Path, formulas: &Path) -> anyhow::Result<f64> {
-    let mut commands = Vec::new();
+    let (mut command, mut names) = (salt_call(folder)?, Vec::new());
     for formula in fs::read_dir(formulas)?.flatten().filter(|entry| entry.path().join("FORMULA").exists()) {
-        let mut children = fs::read_dir(formula.path())?.flatten();
-        let Some(main) = children.find(|child| child.path().join("init.sls").exists()) else { continue };
-        let mut command = salt_call(folder)?;
-        command.arg("--file-root").arg(formula.path()).arg("state.show_low_sls").arg(main.file_name());
-        commands.push(command);
+        let main = fs::read_dir(formula.path())?.flatten().find(|child| child.path().join("init.sls").exists());
+        names.extend(main.map(|main| main.file_name().to_string_lossy().into_owned()));
+        command.arg("--file-root").arg(formula.path());
     }
-    let (mut total, mut count) = (0.0, 0);
-    while count < SLS {
-        for command in &mut commands {
-            let (seconds, low) = timed(command)?;
-            let files = low.as_array().into_iter().flatten().flat_map(|state| {
-                state["__sls_included_from__"].as_array().into_iter().flatten().chain([&state["__sls__"]])
-            });
-            (total, count) = (total + seconds, count + files.map(Value::as_str).collect::<BTreeSet<_>>().len());
-        }
-        ensure!(count > 0, "{} holds no formula", formulas.display());
-    }
-    Ok(total * SLS as f64 / count as f64)
+    let (_, low) = timed(command.args(["state.show_low_sls", &names.join(",")]))?;
+    let files =
+        low.as_array().into_iter().flatten().flat_map(|state| {
+            state["__sls_included_from__"].as_array().into_iter().flatten().chain([&state["__sls__"]])
+        });
+    let count = files.map(Value::as_str).collect::<BTreeSet<_>>().len();
+    ensure!(count > 0, "{} holds no formula with states", formulas.display());
+    (0..SLS.div_ceil(count)).map(|_| Ok(timed(&mut command)?.0)).sum()
 }
 
 /// MiB of a minion that has had the run as a job from its master.
