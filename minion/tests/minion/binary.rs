@@ -137,7 +137,7 @@ fn functions_answer_in_salts_shapes() {
     let (addresses, _) = call(&["network.ip_addrs", "include_loopback=true", "cidr=127.0.0.0/8"]);
     assert_eq!(addresses, json!(["127.0.0.1"]));
     let (names, _) = call(&["sys.list_functions", "test"]);
-    assert!(names.as_array().is_some_and(|names| names.contains(&json!("test.ping")) && names.len() == 8), "{names}");
+    assert!(names.as_array().is_some_and(|names| names.contains(&json!("test.ping")) && names.len() == 9), "{names}");
     assert!(call(&["sys.doc", "cmd.run"]).0["cmd.run"].as_str().is_some_and(|doc| doc.contains("cmd.run(cmd")));
 }
 

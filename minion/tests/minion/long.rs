@@ -67,6 +67,10 @@ fn surroundings(tree: &Path) -> Value {
     let root = Some(tree.join("env/base")).filter(|root| root.is_dir()).unwrap_or(tree.into());
     let name = tree.file_name().expect("a name").to_string_lossy().replace("-formula", "");
     let mut around = json!({"roots": [root], "timeout_s": 1800});
+    if name == "postgres" {
+        // The formula asks whether Salt has this module, which it has where psql happens to be installed.
+        around["options"] = json!({"disable_modules": ["postgres"]});
+    }
     match PILLARS.iter().map(|place| tree.join(place.replace("NAME", &name))).find(|pillar| pillar.exists()) {
         Some(folder) if folder.is_dir() => around["pillar_roots"] = json!([folder]),
         Some(file) => {
@@ -239,6 +243,11 @@ fn aggregated_packages_are_one_transaction_and_each_state_keeps_its_own_changes(
     let json = &said[said.find('{').expect(&said)..];
     let run: Value = serde_json::Deserializer::from_str(json).into_iter().flatten().next().expect(&said);
     let states = run["local"].as_object().expect(&said).values();
-    let seen: Vec<_> = states.map(|state| (state["result"] == true, state["changes"].get(text(&state["name"])).is_some())).collect();
-    assert_eq!(seen, [(true, true), (true, false), (true, true), (true, false), (false, false), (true, true)], "{said}");
+    let seen: Vec<_> =
+        states.map(|state| (state["result"] == true, state["changes"].get(text(&state["name"])).is_some())).collect();
+    assert_eq!(
+        seen,
+        [(true, true), (true, false), (true, true), (true, false), (false, false), (true, true)],
+        "{said}"
+    );
 }

@@ -206,6 +206,9 @@ fn mistakes_are_named_with_their_remedy() {
     site.refuses("state.apply", 1, &["No top file gives states to web-1"]);
     site.refuses("state.apply a", 2, &["file.absent cannot react to watch or listen; use onchanges"]);
     site.refuses("state.apply escape", 1, &["non-existing template"]);
+    site.refuses("state.template_str '{% macro f() %}{{ f() }}{% endmacro %}{{ f() }}'", 1, &["recursion limit"]);
+    site.write("salt/again.sls", "{% do salt['slsutil.renderer']('salt://again.sls') %}");
+    site.refuses("state.apply again", 1, &["again.sls:1: templates render each other more than"]);
     site.refuses("state.sls_id b a", 1, &["No matches for ID 'b'"]);
     site.refuses("state.apply a pillar=5", 1, &["pillar has to be a mapping, like"]);
     site.refuses("pillar.get key", 1, &["gave binary data"]);

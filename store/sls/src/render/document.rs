@@ -50,7 +50,7 @@ impl Document {
         match get(&self.data, key) {
             None => Ok(Vec::new()),
             Some(list) if list.kind() == ValueKind::Seq => Ok(items(&list)),
-            Some(_) => Err(self.place(&[key]).refuse(format!("'{key}' is not formed as a list"))),
+            Some(_) => Err(self.place(&[key]).refuse(format!("'{key}' takes a list, with a dash before each item"))),
         }
     }
 }

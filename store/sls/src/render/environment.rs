@@ -110,6 +110,9 @@ fn join(parent: &str, name: &str) -> String {
 
 /// What an error says, without the values of variables: passwords are among them.
 pub(super) fn message(error: &minijinja::Error) -> String {
+    if error.kind() == minijinja::ErrorKind::OutOfFuel {
+        return format!("the template has not ended after {FUEL} steps: look at its loops");
+    }
     let Some(detail) = error.detail() else { return error.kind().to_string() };
     // The author wrote neither the marks nor the lookups of `isolation`.
     match detail.split_once(&format!("`{NAMES}.")).and_then(|(_, rest)| rest.split_once('`')) {

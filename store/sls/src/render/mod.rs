@@ -30,8 +30,16 @@ use indexmap::IndexMap;
 use minijinja::Environment;
 use saltern_wire::Value as Json;
 use saltern_wire::function::Invocation;
+use std::cell::Cell;
 use std::collections::HashMap;
 use std::sync::{Arc, Mutex, PoisonError};
+
+/// How deep renderings may nest through functions such as `slsutil.renderer`, which minijinja does not count.
+const DEPTH_MAX: usize = 16;
+
+thread_local! {
+    static DEPTH: Cell<usize> = const { Cell::new(0) };
+}
 
 /// What templates learn from the machine that renders them.
 pub trait Host: Send + Sync {
@@ -210,10 +218,15 @@ impl Renderer {
         let given: IndexMap<Value, Value> =
             jinja.globals().map(|(name, value)| (name.into(), value)).chain(names.clone()).collect();
         names.insert(globals::NAMES.into(), Value::from_object(given));
-        let (mut text, spans) = jinja
+        if DEPTH.get() == DEPTH_MAX {
+            return Err(at(1).refuse(format!("templates render each other more than {DEPTH_MAX} deep")));
+        }
+        let outer = DEPTH.replace(DEPTH.get() + 1);
+        let rendered = jinja
             .template_from_named_str(path, &template)
-            .and_then(|template| template.render_with_spans(Value::from_object(names)))
-            .map_err(|error| environment::located(&error, path))?;
+            .and_then(|template| template.render_with_spans(Value::from_object(names)));
+        DEPTH.set(outer);
+        let (mut text, spans) = rendered.map_err(|error| environment::located(&error, path))?;
         // Jinja drops the last line break of every template, and Salt puts that of the outermost one back.
         if source.ends_with('\n') {
             text.push('\n');
