@@ -232,7 +232,7 @@ impl Extraction {
             changes["removed"] = removed.iter().map(|path| path.to_string_lossy()).collect();
         }
         if !host.is_folder(folder) {
-            host.create_folders_with(folder, owner)?;
+            host.create_folders_with(folder, Permissions { gid: None, ..owner })?;
             changes["directories_created"] = json!([format!("{}/", folder.display())]);
         }
         self.format.unpack(host, args, archive, folder)?;

@@ -76,7 +76,7 @@ impl Content {
         }
         let is_encoded = args.get("encoding").is_some();
         let defaults = match format {
-            "json" => json!({"indent": 2, "sort_keys": true, "ensure_ascii": !is_encoded}),
+            "json" => json!({"indent": 2, "sort_keys": true, "ensure_ascii": false}),
             _ => json!({"default_flow_style": false, "allow_unicode": is_encoded}),
         };
         let mut options = defaults.as_object().cloned().unwrap_or_default();
