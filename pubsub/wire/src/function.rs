@@ -85,12 +85,13 @@ impl Invocation {
         self.sent_to_mine().into_iter().chain(any_command).collect()
     }
 
-    /// Whether its arguments are states, or pillar that templates write into states. Either can run any command, by `unless`.
+    /// Whether its arguments are states, or pillar that templates write into states. Either can run any command, by `unless`; so can
+    /// the configuration of git.
     fn brings_code(&self) -> bool {
         let parameters = signature::of(&self.function).unwrap_or_default();
         let by_position = (0..self.arguments.len()).filter_map(|at| signature::by_position(parameters, at));
         let by_name = self.keywords.keys().filter_map(|name| signature::by_name(parameters, name));
-        matches!(self.function.as_str(), "state.single" | "state.high" | "state.template_str")
+        matches!(self.function.as_str(), "state.single" | "state.high" | "state.template_str" | "git.config_set")
             || by_position.chain(by_name).any(|parameter| parameter.name == "pillar")
     }
 

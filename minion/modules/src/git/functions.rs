@@ -31,7 +31,7 @@ pub(crate) const FUNCTIONS: &[Function] = &[
     Function::reads("git.config_get", "Returns the value of a key, or with all=True its values.", config_get),
     Function::writes(
         "git.config_set",
-        "Sets a key and returns its values. Keys can name commands: grant it like cmd.run.",
+        "Sets a key and returns its values. Keys can name commands: it needs the grant of cmd.run too.",
         |host, args| {
             config::set(host, &as_state(args))?.act(host)?;
             config_get(host, &args.clone().with("all", true))
