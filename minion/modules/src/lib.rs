@@ -1,10 +1,12 @@
-//! Execution modules: what a minion can do, in Salt's names and shapes. One module a file, one table of functions.
+//! Execution and state functions: what a minion can do, in Salt's names and shapes. One module a file, one table of functions.
 //!
 //! ```text
 //!   pure      runs inside the agent, may run again after a crash        test.ping, grains.get, status.*, …
 //!   agent     the agent carries it out itself, because it is about it   mine.*, saltutil.*, grains.setval
 //!   the rest  runs once, under a supervisor process of its own          cmd.run, test.sleep, …
 //! ```
+//!
+//! A [`State`] is a look at the host and an act on it, through [`Host`] and [`HostMut`]. They stand in [`STATES`].
 //!
 //! **Invariants.** The table [`FUNCTIONS`] is what `sys.doc`, `sys.list_functions` and the choice of where a function runs
 //! read from; parameters stand in [`signature`], where masters read them too. An unknown function and wrong arguments are failed

@@ -94,3 +94,15 @@ fn a_clone_is_configured_and_worked_in_by_hand() {
     host.sh("git -C c remote add x https://me:pw@example.org/x");
     assert_eq!(host.call("git.remotes /c")["x"]["push"], "https://<redacted>@example.org/x");
 }
+
+#[test]
+fn submodules_are_brought_along() {
+    let (host, clone) = upstream();
+    let (url, _) = host.serve();
+    host.sh(&format!(
+        "git clone --bare up srv/s; git -C srv/s update-server-info; cd up; git submodule add {url}/s; {COMMIT}"
+    ));
+    host.converges(LATEST, clone.clone());
+    assert_eq!(host.converges(LATEST, with(&clone, json!({"submodules": true}))), json!({"submodules": true}));
+    assert_eq!(host.sh("cat w/s/f"), "2");
+}

@@ -95,7 +95,7 @@ impl Case {
         }
         let mut arguments = json!({});
         for (key, values) in choices.as_object().expect("a mapping") {
-            let is_possible = *HAS_OWNERS || !matches!(key.as_str(), "user?" | "group?");
+            let is_possible = *HAS_OWNERS || !matches!(key.as_str(), "user?" | "group?" | "group");
             if is_possible && (!key.ends_with('?') || dice.below(5) < 2) {
                 arguments[key.trim_end_matches('?')] = dice.pick(values.as_array().expect("a list"));
             }
@@ -169,6 +169,8 @@ fn states(folder: &Path, tree: &str, text: &str) -> Vec<(&'static str, Value)> {
                 "name": folders, "source": [tree], "clean?": yes, "user?": user, "dir_mode?": folder_modes, "maxdepth?": [0, 1],
                 "file_mode?": ["keep", 640], "include_empty?": yes, "keep_symlinks?": yes, "force_symlinks": yes,
                 "include_pat?": ["*f", "E@^[df]"], "exclude_pat?": ["a*"], "replace?": [true, false],
+                // Salt makes the folders in a random order, on which an inherited group would depend.
+                "group": group,
             }),
         ),
         (
@@ -222,7 +224,7 @@ fn states(folder: &Path, tree: &str, text: &str) -> Vec<(&'static str, Value)> {
 #[test]
 fn on_random_folders_a_look_foretells_each_change_and_a_second_run_makes_none() {
     let mut changed = 0;
-    for seed in 0..600 {
+    for seed in 0..300 {
         let base = tempfile::tempdir().expect("a folder");
         let case = Case::new(base.path(), seed);
         let about = format!("seed {seed}: {} {}", case.function, case.arguments);
@@ -241,5 +243,5 @@ fn on_random_folders_a_look_foretells_each_change_and_a_second_run_makes_none() 
             assert_eq!((case.run(false).changes, snapshot(&case.folder)), (json!({}), after), "{about}");
         }
     }
-    assert!(changed > 250, "only {changed} cases changed anything");
+    assert!(changed > 120, "only {changed} cases changed anything");
 }

@@ -135,7 +135,7 @@ impl Sandbox {
             for mut stream in listener.incoming().flatten() {
                 let head: String =
                     BufReader::new(&stream).lines().map_while(Result::ok).take_while(|line| !line.is_empty()).collect();
-                let body = std::fs::read(format!("{root}{}", head.split(' ').nth(1).unwrap_or_default()));
+                let body = std::fs::read(format!("{root}{}", head.split([' ', '?']).nth(1).unwrap_or_default()));
                 let _ = note.send(head);
                 let status = format!("HTTP/1.0 {} -\r\n\r\n", if body.is_ok() { 200 } else { 404 });
                 let _ = stream.write_all(&[status.into_bytes(), body.unwrap_or_default()].concat());
