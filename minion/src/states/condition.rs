@@ -17,6 +17,9 @@ pub(super) fn succeeds(host: &HostMut, line: String, mut options: Map) -> Result
     {
         return Ok(Some(answer));
     }
+    if options.get("cwd").and_then(|folder| folder.as_str()).is_some_and(|folder| !host.is_folder(folder)) {
+        return Ok(None);
+    }
     if let Some(shell) = host.grain("shell") {
         options.entry("shell").or_insert(shell.into());
     }

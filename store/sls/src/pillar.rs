@@ -19,10 +19,18 @@ pub fn render(renderer: &Renderer, only: Option<&str>) -> Result<Value, Error> {
     let strategy = strategy.map_err(|cause| Place::default().refuse(cause))?;
     let mut files = Files { renderer, strategy, rendered: HashMap::new() };
     let (pillar, mut seen) = (empty(), Vec::new());
-    for wanted in top::select(renderer, TOP, only)? {
+    let mut selected = top::select(renderer, TOP, only)?;
+    for environment in selected.chunk_by_mut(|a, b| a.environment == b.environment) {
+        environment.sort_by_key(|wanted| wanted.order);
+    }
+    for wanted in selected {
         let name = (wanted.environment.clone(), wanted.sls.clone());
         if !seen.contains(&name) {
-            strategy.apply(&pillar, &files.all(&wanted, &Value::UNDEFINED)?);
+            for sls in renderer.expand(&wanted.environment, &wanted.sls, &wanted.place)? {
+                // An include may have rendered it with defaults, which do not count here.
+                files.rendered.remove(&(wanted.environment.clone(), sls.clone()));
+                strategy.apply(&pillar, &files.one(&Wanted { sls, ..wanted.clone() }, &Value::UNDEFINED)?);
+            }
             seen.push(name);
         }
     }
@@ -36,7 +44,7 @@ fn empty() -> Value {
 struct Files<'a> {
     renderer: &'a Renderer,
     strategy: Strategy,
-    /// By environment and name. A file is rendered once, which also ends includes that go in a circle.
+    /// By environment and name. Includes render a file once, which also ends includes that go in a circle.
     rendered: HashMap<(String, String), Value>,
 }
 

@@ -23,6 +23,8 @@ pub struct Wanted {
     pub place: Place,
     /// Whether a pillar may lack it.
     pub ignore_missing: bool,
+    /// A pillar merges those with a higher number later.
+    pub order: i64,
 }
 
 /// The targets of one environment, each with its entries.
@@ -54,12 +56,10 @@ pub fn select(renderer: &Renderer, path: &str, only: Option<&str>) -> Result<Vec
         }
     }
     let mut wanted = Vec::new();
-    for (environment, mut targets) in merged {
-        targets.sort_by_cached_key(|_, (_, entries)| {
-            option(entries, "order").and_then(|order| order.as_i64()).unwrap_or(0)
-        });
+    for (environment, targets) in merged {
         for (target, (place, entries)) in targets {
-            let model = Wanted { environment: environment.clone(), place, ..Wanted::default() };
+            let order = option(&entries, "order").and_then(|order| order.as_i64()).unwrap_or(0);
+            let model = Wanted { environment: environment.clone(), place, order, ..Wanted::default() };
             wanted.extend(matching(renderer, &target, &entries, &model)?);
         }
     }

@@ -113,7 +113,9 @@ impl High {
                 "sls" => earlier = select(&|_, declaration, _| declaration.sls == reference.target),
                 "id" => {
                     let by_name = select(&|_, _, body| body.argument("name").as_ref() == Some(&item));
-                    earlier.extend(select(&|id, _, _| id == reference.target).into_iter().chain(by_name).next());
+                    let by_id = select(&|id, _, _| id == reference.target);
+                    let Some(found) = by_id.into_iter().chain(by_name).next() else { continue };
+                    earlier.push(found);
                 }
                 _ => earlier.push(reference),
             }

@@ -81,7 +81,7 @@ impl<'a> Reader<'a> {
             let sls = resolve_include(&document.path, &text(&name)).ok_or_else(|| {
                 place.refuse(format!("the relative include '{name}' goes beyond the top of the tree"))
             })?;
-            let wanted = Wanted { environment: text(&environment), sls, place: place.clone(), ignore_missing: false };
+            let wanted = Wanted { environment: text(&environment), sls, place: place.clone(), ..Wanted::default() };
             self.include(&wanted, &included_from);
         }
         // Only now, so that what was included comes first.
