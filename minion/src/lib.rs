@@ -10,6 +10,7 @@
 //!     executor · supervisor      where jobs run
 //!     refusals                   what was not taken, counted
 //!     modules                    what they can do
+//!     states                     runs of states, from folders of this host
 //! ```
 //!
 //! **Invariants.** A job starts at most once in the life of a data folder. An outcome leaves the disk only after the truth
@@ -35,6 +36,7 @@ pub mod outbox;
 pub mod refusals;
 pub mod reserve;
 pub mod rules;
+pub mod states;
 pub mod supervisor;
 pub mod trust;
 

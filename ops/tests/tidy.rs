@@ -17,6 +17,7 @@ use tidy::source::{File, code, names, repository, top_folders};
 const FLOORS: &[(&str, &str, u8)] = &[
     ("saltern-wire", "pubsub/wire", 1),
     ("saltern-store", "store", 2),
+    ("saltern-sls", "store/sls", 2),
     ("saltern-pubsub", "pubsub", 2),
     ("saltern-modules", "minion/modules", 2),
     ("saltern-history", "jepsen/history", 2),

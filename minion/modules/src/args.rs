@@ -12,6 +12,7 @@ pub struct Args {
     named: Map,
     rest: Vec<Value>,
     keywords: Map,
+    plumbing: Map,
 }
 
 /// What is wrong with the arguments, for people.
@@ -21,9 +22,11 @@ pub struct ArgumentError(pub String);
 
 impl Args {
     /// Binds positional arguments and keywords to parameters. Keywords that start with `__` belong to Salt's own plumbing
-    /// and are left out.
+    /// and are kept apart.
     pub fn bind(parameters: &[Parameter], positional: &[Value], keywords: &Map) -> Result<Self, ArgumentError> {
-        let mut args = Self::default();
+        let plumbing = keywords.iter().filter(|(key, _)| key.starts_with("__"));
+        let plumbing = plumbing.map(|(key, value)| (key.clone(), value.clone())).collect();
+        let mut args = Self { plumbing, ..Self::default() };
         for (position, value) in positional.iter().enumerate() {
             match signature::by_position(parameters, position) {
                 Some(parameter) if parameter.is_single() => {
@@ -58,7 +61,7 @@ impl Args {
 
     /// The value of `name`; `null` counts as not given.
     pub fn get(&self, name: &str) -> Option<&Value> {
-        self.named.get(name).filter(|value| !value.is_null())
+        self.named.get(name).or_else(|| self.keywords.get(name)).filter(|value| !value.is_null())
     }
 
     /// A text; numbers and booleans are read as they would be typed.
@@ -83,10 +86,119 @@ impl Args {
         match self.get(name) {
             None => Ok(default),
             Some(Value::Bool(flag)) => Ok(*flag),
+            Some(number) if *number == 0 || *number == 1 => Ok(*number == 1),
             Some(Value::String(text)) if text.eq_ignore_ascii_case("true") => Ok(true),
             Some(Value::String(text)) if text.eq_ignore_ascii_case("false") => Ok(false),
             Some(other) => Err(ArgumentError(format!("{name} has to be true or false, not {other}"))),
         }
+    }
+
+    /// A truth value that may be left open.
+    pub fn optional_flag(&self, name: &str) -> Result<Option<bool>, ArgumentError> {
+        self.get(name).map(|_| self.flag(name, false)).transpose()
+    }
+
+    /// A whole number that fits `T`, also if it is written as text.
+    pub fn integer<T: std::str::FromStr>(&self, name: &str) -> Result<Option<T>, ArgumentError> {
+        let refuse = |text: &str| ArgumentError(format!("{name} has to be a whole number in its range, not {text}"));
+        self.text(name)?.map(|text| text.trim().parse().map_err(|_| refuse(&text))).transpose()
+    }
+
+    /// One text or a list of texts; none when not given.
+    pub fn texts(&self, name: &str) -> Result<Vec<String>, ArgumentError> {
+        let text = |value: &Value| match value {
+            Value::String(text) => Ok(text.clone()),
+            Value::Number(_) | Value::Bool(_) => Ok(value.to_string()),
+            Value::Null | Value::Array(_) | Value::Object(_) => {
+                Err(ArgumentError(format!("{name} has to be a list of texts, and {value} is none: put it in quotes")))
+            }
+        };
+        self.list(name).iter().map(text).collect()
+    }
+
+    /// One value or a list of values; none when not given.
+    pub fn list(&self, name: &str) -> &[Value] {
+        self.get(name).map_or(&[], |value| value.as_array().map_or(std::slice::from_ref(value), Vec::as_slice))
+    }
+
+    /// The value of `name`, unless it is false or empty, which is how trees switch an option off. The number 0 counts as a value.
+    pub fn filled(&self, name: &str) -> Option<&Value> {
+        self.get(name).filter(|value| match value {
+            Value::Null | Value::Bool(false) => false,
+            Value::Bool(true) | Value::Number(_) => true,
+            Value::String(text) => !text.is_empty(),
+            Value::Array(items) => !items.is_empty(),
+            Value::Object(map) => !map.is_empty(),
+        })
+    }
+
+    /// The same as a text.
+    pub fn filled_text(&self, name: &str) -> Result<Option<String>, ArgumentError> {
+        self.filled(name).map_or(Ok(None), |_| self.text(name))
+    }
+
+    /// Whether the call names this parameter, even with `null`.
+    pub fn is_named(&self, name: &str) -> bool {
+        self.named.contains_key(name)
+    }
+
+    /// A mapping, or a list of mappings as one.
+    pub fn mapping(&self, name: &str) -> Result<Map, ArgumentError> {
+        let maps =
+            self.filled(name).map_or(Some(Vec::new()), |_| self.list(name).iter().map(Value::as_object).collect());
+        let maps = maps.ok_or_else(|| ArgumentError(format!("{name} must be formed as a dict")))?;
+        Ok(maps.into_iter().cloned().flatten().collect())
+    }
+
+    /// A line of options, split as a shell would.
+    pub fn words(&self, name: &str) -> Result<Vec<String>, ArgumentError> {
+        shlex::split(&self.texts(name)?.join(" "))
+            .ok_or_else(|| ArgumentError(format!("{name} has a quote that is not closed")))
+    }
+
+    /// One of a few words, in any case.
+    pub fn choice(&self, name: &str, words: &[&'static str]) -> Result<Option<&'static str>, ArgumentError> {
+        let Some(given) = self.filled_text(name)? else { return Ok(None) };
+        let word = words.iter().copied().find(|word| word.eq_ignore_ascii_case(&given));
+        word.map(Some)
+            .ok_or_else(|| ArgumentError(format!("{name} {given:?} is not supported: use {}", words.join(" or "))))
+    }
+
+    /// Which of some arguments that exclude each other is [filled](Self::filled).
+    pub fn at_most_one(&self, names: &[&'static str]) -> Result<Option<&'static str>, ArgumentError> {
+        let mut given = names.iter().copied().filter(|name| self.filled(name).is_some());
+        match (given.next(), given.next()) {
+            (Some(one), Some(other)) => {
+                Err(ArgumentError(format!("{one} and {other} exclude each other: leave one out")))
+            }
+            (one, _) => Ok(one),
+        }
+    }
+
+    /// Refuses an argument that `**kwargs` would swallow.
+    pub fn refuse(&self, name: &str, remedy: &str) -> Result<(), ArgumentError> {
+        self.keywords.get(name).map_or(Ok(()), |_| Err(ArgumentError(format!("{name} is not allowed here: {remedy}"))))
+    }
+
+    /// The same arguments with another value for `name`, for a function that hands work to another.
+    pub fn with(mut self, name: &str, value: impl Into<Value>) -> Self {
+        self.named.insert(name.into(), value.into());
+        self
+    }
+
+    /// The same, unless `name` has a value.
+    pub fn or(self, name: &str, value: impl Into<Value>) -> Self {
+        if self.get(name).is_some() { self } else { self.with(name, value) }
+    }
+
+    /// What the caller added under a name that starts with `__`, such as `__id__`.
+    pub fn plumbing(&self, name: &str) -> Option<&Value> {
+        self.plumbing.get(name)
+    }
+
+    /// The environment in which `salt://` files are looked for.
+    pub fn saltenv(&self) -> &str {
+        self.get("saltenv").or_else(|| self.plumbing("__env__")).and_then(Value::as_str).unwrap_or("base")
     }
 
     /// Seconds, whole or broken, from 0 to ten years.
@@ -146,6 +258,18 @@ impl Args {
     pub fn keywords(&self) -> &Map {
         &self.keywords
     }
+}
+
+/// Refuses all options for a program but `-LETTERS`, `--name` and `--name=value`. Many programs have an option that runs a command,
+/// and the right to call one function must not be the right to run anything.
+pub(crate) fn check_options(options: &[String], letters: &str, names: &[&str]) -> Result<(), ArgumentError> {
+    let is_known = |option: &str| match option.strip_prefix("--") {
+        Some(long) => names.contains(&long.split('=').next().unwrap_or(long)),
+        None => option.strip_prefix('-').is_some_and(|short| short.chars().all(|letter| letters.contains(letter))),
+    };
+    let Some(option) = options.iter().find(|option| !is_known(option)) else { return Ok(()) };
+    let names: String = names.iter().flat_map(|name| [" --", name]).collect();
+    Err(ArgumentError(format!("the option {option:?} is not among -{letters}{names}: use cmd.run for others")))
 }
 
 #[cfg(test)]

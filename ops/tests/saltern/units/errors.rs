@@ -12,7 +12,7 @@ use std::path::{Path, PathBuf};
 const PART_MIN: usize = 8;
 
 /// Where messages are: everything that is installed, and what it stands on.
-const CODE: [&str; 15] = [
+const CODE: [&str; 16] = [
     "ops/src",
     "ops/client/src",
     "ops/drill/src",
@@ -26,17 +26,19 @@ const CODE: [&str; 15] = [
     "minion/src",
     "minion/modules/src",
     "store/src",
+    "store/sls/src",
     "pubsub/src",
     "pubsub/wire/src",
 ];
 
 /// Where tests are, beside those within the code.
-const TESTS: [&str; 8] = [
+const TESTS: [&str; 9] = [
     "ops/tests/saltern",
     "cluster/tests",
     "minion/tests",
     "minion/modules/tests",
     "store/tests",
+    "store/sls/tests",
     "pubsub/tests",
     "pubsub/wire/tests",
     "jepsen/tests",
