@@ -56,7 +56,8 @@ fn generate(host: &HostMut, name: &str) -> Result<(), Failure> {
     let mut lines: Vec<&str> = selection.lines().collect();
     if !lines.contains(&entry) {
         let commented = lines.iter().rposition(|line| line.trim_matches(['#', ' ']) == entry);
-        // With the empty line that Salt leaves, so that hosts of both have equal files.
+        // With the backup and the empty line that Salt leaves, so that hosts of both have equal files.
+        host.write(format!("{SELECTION}.bak"), &selection, 0o644)?;
         lines.splice(commented.map_or(lines.len()..lines.len(), |at| at..at + 1), [entry, ""]);
         host.write(SELECTION, file_of(lines), 0o644)?;
     }

@@ -183,6 +183,9 @@ fn other_groups(host: &Host, user: &User, primary: Option<u32>, args: &Args) -> 
     }
     let is_exact = args.flag("remove_groups", true)? && (args.get("groups").is_some() || !wanted.is_empty());
     wanted.extend(current.iter().filter(|group| !is_exact || **group == user.name).cloned());
+    // A user that gets another primary group does not lose the files of the old one.
+    let former = Group::local(host)?.into_iter().find(|group| group.gid == user.gid);
+    wanted.extend(former.filter(|_| !is_exact && primary != Some(user.gid)).map(|group| group.name));
     let differs = wanted.symmetric_difference(&current).any(|group| host.gid(group) != primary);
     Ok(differs.then(|| wanted.into_iter().collect()))
 }

@@ -34,13 +34,16 @@ pub(crate) const FUNCTIONS: &[Function] = &[
 
 fn reader(host: &Host, args: &Args) -> Result<Pip, Failure> {
     let pip = Pip::of(host, args)?;
-    let Some(bin_env) = args.filled_line("bin_env")?.filter(|_| rustix::process::geteuid().is_root()) else {
+    let Some(bin_env) =
+        args.filled_line("bin_env")?.filter(|path| path.contains('/') && rustix::process::geteuid().is_root())
+    else {
         return Ok(pip);
     };
-    if bin_env.contains('/') && !bin_env.starts_with('/') {
-        return Err(Failure::Failed(format!("bin_env has to be an absolute path, not {bin_env}")));
+    let program =
+        if host.is_file(&bin_env) { Path::new(&bin_env).into() } else { Path::new(&bin_env).join("bin/python") };
+    if program.is_relative() || !host.is_file(&program) {
+        return Err(Failure::Failed(format!("bin_env has to be an absolute path that exists, not {bin_env}")));
     }
-    let program = if host.is_file(&bin_env) { bin_env.into() } else { Path::new(&bin_env).join("bin/python") };
     let resolved = host.resolve(&program);
     let found = program.ancestors().chain(resolved.ancestors()).filter_map(|path| host.symlink_metadata(path).ok()?);
     Ok(match found.map(|found| found.uid()).find(|uid| *uid != 0) {

@@ -3,9 +3,10 @@
 //! **Invariants.** Nothing asks a question. A transaction waits `lock_timeout` seconds for another package manager, and first
 //! finishes what an interrupted one has left. A name is never taken for a regular expression.
 
+use super::inventory;
 use super::provider::{Altered, Inventory, Item, Offer, Provider, Versions};
 use super::version::Scheme;
-use crate::{Args, Failure, Host, HostMut, Program};
+use crate::{Args, Failure, Host, HostMut, Program, Ran};
 use saltern_wire::{Map, Value};
 use std::collections::BTreeMap;
 use std::os::unix::fs::MetadataExt;
@@ -50,6 +51,7 @@ impl Provider for Apt {
             if selection == "hold" {
                 inventory.held.insert(name.into());
             }
+            inventory.half_unpacked.extend(((selection, status) == ("install", "half-installed")).then(|| name.into()));
             let list = match status {
                 "not-installed" => continue,
                 "config-files" => &mut inventory.residual,
@@ -82,7 +84,7 @@ impl Provider for Apt {
             };
             Some((index.split(" [").next()?.to_owned(), fetched))
         };
-        Ok(when_unlocked(host, &update, args)?.lines().filter_map(index).collect())
+        Ok(when_unlocked(host, &update, args)?.checked()?.lines().filter_map(index).collect())
     }
 
     fn offers(&self, host: &Host, names: &[String], args: &Args) -> Result<BTreeMap<String, Offer>, Failure> {
@@ -191,28 +193,34 @@ fn transact(host: &HostMut, transaction: Program, args: &Args) -> Result<(), Fai
             .env("APT_LISTCHANGES_FRONTEND", "none")
             .env("UCF_FORCE_CONFFOLD", "1");
         let program = variables.iter().fold(unattended, |program, (name, value)| program.env(name, value));
-        host.change(|| when_unlocked(host, &program, args)).map(drop)
+        host.change(|| when_unlocked(host, &program, args))
     };
-    match run(transaction.clone()) {
-        Err(failure) if failure.to_string().contains("dpkg was interrupted") => {
-            // This fails for a package that was not even unpacked, which apt then mends or reports.
-            let _ = run(host.tool("dpkg --force-confold --force-confdef --configure --pending"));
-            run(transaction)
-        }
-        other => other,
+    let is_interrupted = || {
+        Ok::<_, Failure>(!inventory(host)?.unfinished.is_empty() || !host.children("/var/lib/dpkg/updates")?.is_empty())
+    };
+    if is_interrupted()? {
+        // A dpkg that is still at work looks the same: this waits for it.
+        run(host.tool("apt-get -q check"))?;
     }
+    if is_interrupted()? {
+        // Exit codes do not count here: the transaction reports what is still broken, or removes it.
+        run(host.tool("dpkg --force-confold --force-confdef --configure --pending"))?;
+        let mend = installer(host, &Args::default())?.args(["--fix-broken", "--no-remove", "--reinstall", "install"]);
+        run(mend.args(&inventory(host)?.half_unpacked))?;
+    }
+    let ran = run(transaction.arg("-oDPkg::Use-Pty=false"))?;
+    // apt explains unmet dependencies on its standard output.
+    Ran { stderr: format!("{}\n{}", ran.stdout, ran.stderr), ..ran }.checked().map(drop)
 }
 
 /// Tries once a second while a lock is taken. apt's own waiting covers neither the indexes nor the downloads.
-fn when_unlocked(host: &Host, program: &Program, args: &Args) -> Result<String, Failure> {
+fn when_unlocked(host: &Host, program: &Program, args: &Args) -> Result<Ran, Failure> {
     let timeout_s = args.integer("lock_timeout")?.unwrap_or(LOCK_TIMEOUT_S);
     let mut waited_s = 0;
     loop {
-        let mut ran = host.query(program)?;
+        let ran = host.query(program)?;
         let Some(holder) = ran.stderr.lines().find(|line| line.starts_with("E: Could not get lock")) else {
-            // apt explains unmet dependencies and failed scripts on its standard output.
-            ran.stderr = format!("{}\n{}", ran.stdout, ran.stderr);
-            return ran.checked();
+            return Ok(ran);
         };
         if waited_s == timeout_s {
             return Err(Failure::Failed(format!(

@@ -15,6 +15,8 @@ pub(super) struct Inventory {
     pub(super) installed: Versions,
     /// Left half installed or half removed.
     pub(super) unfinished: Versions,
+    /// Those of the unfinished that have to be unpacked again.
+    pub(super) half_unpacked: Vec<String>,
     /// Removed but for their configuration files.
     pub(super) residual: Versions,
     /// Further names that installed packages answer to.

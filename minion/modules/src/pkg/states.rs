@@ -40,21 +40,21 @@ pub(crate) const STATES: &[State] = &[
         doc: "Packages are not installed, nor are their configuration files.",
         parameters: REMOVAL,
         look: |host, args| removed(host, args, true),
-        watch: None,
+        watch: Some(|host, args| removed(host, args, true)),
     },
     State {
         name: "pkg.removed",
         doc: "Packages are not installed.",
         parameters: REMOVAL,
         look: |host, args| removed(host, args, false),
-        watch: None,
+        watch: Some(|host, args| removed(host, args, false)),
     },
     State {
         name: "pkg.uptodate",
         doc: "No installed package, or none of pkgs, can be upgraded.",
         parameters: parameters!("name, refresh=False, pkgs=None, dist_upgrade=False, lock_timeout=120, **kwargs"),
         look: uptodate,
-        watch: None,
+        watch: Some(uptodate),
     },
 ];
 

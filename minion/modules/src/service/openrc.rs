@@ -25,15 +25,18 @@ impl Provider for OpenRc {
     }
 
     fn list(&self, host: &Host, selection: Selection) -> Result<BTreeSet<String>, Failure> {
-        if selection == Selection::Running {
-            let output = host.output(&host.tool("rc-status --servicelist --format ini"))?;
-            let states = output.lines().filter_map(|line| line.split_once(" ="));
-            return Ok(states.filter(|(_, state)| state.contains("started")).map(|(name, _)| name.into()).collect());
+        let mut selected = BTreeSet::new();
+        for (name, levels) in runlevels(host)? {
+            let fits = match selection {
+                Selection::All => true,
+                Selection::Enabled => !levels.is_empty(),
+                Selection::Disabled => levels.is_empty(),
+                // rc-status leaves out a service that is newer than its cache of dependencies.
+                Selection::Running => host.symlink_metadata(format!("/run/openrc/started/{name}"))?.is_some(),
+            };
+            selected.extend(fits.then_some(name));
         }
-        let mut services = runlevels(host)?;
-        services
-            .retain(|_, levels| selection == Selection::All || levels.is_empty() == (selection == Selection::Disabled));
-        Ok(services.into_keys().collect())
+        Ok(selected)
     }
 
     fn perform(&self, host: &HostMut, name: &str, action: Action, args: &Args) -> Result<(), Failure> {

@@ -10,28 +10,28 @@ pub(crate) const STATES: &[State] = &[
         doc: "A service does not run; with enable, it does or does not start at boot.",
         parameters: parameters!("name, enable=None, sig=None, init_delay=None, no_block=False, **kwargs"),
         look: |host, args| running(host, args, false),
-        watch: None,
+        watch: Some(|host, args| running(host, args, false)),
     },
     State {
         name: "service.disabled",
         doc: "A service does not start at boot.",
         parameters: parameters!("name, **kwargs"),
         look: |host, args| enabled(host, args, false),
-        watch: None,
+        watch: Some(|host, args| enabled(host, args, false)),
     },
     State {
         name: "service.enabled",
         doc: "A service starts at boot.",
         parameters: parameters!("name, **kwargs"),
         look: |host, args| enabled(host, args, true),
-        watch: None,
+        watch: Some(|host, args| enabled(host, args, true)),
     },
     State {
         name: "service.masked",
         doc: "A systemd unit cannot be started.",
         parameters: parameters!("name, runtime=False"),
         look: |host, args| masked(host, args, true),
-        watch: None,
+        watch: Some(|host, args| masked(host, args, true)),
     },
     State {
         name: "service.running",
@@ -48,7 +48,7 @@ pub(crate) const STATES: &[State] = &[
         doc: "A systemd unit is not masked.",
         parameters: parameters!("name, runtime=False"),
         look: |host, args| masked(host, args, false),
-        watch: None,
+        watch: Some(|host, args| masked(host, args, false)),
     },
 ];
 
