@@ -86,13 +86,15 @@ impl Invocation {
     }
 
     /// Whether its arguments are states, or pillar that templates write into states. Either can run any command, by `unless`; so can
-    /// the configuration of git.
+    /// the configuration of git, and a package file that no repository vouches for.
     fn brings_code(&self) -> bool {
         let parameters = signature::of(&self.function).unwrap_or_default();
         let by_position = (0..self.arguments.len()).filter_map(|at| signature::by_position(parameters, at));
         let by_name = self.keywords.keys().filter_map(|name| signature::by_name(parameters, name));
         matches!(self.function.as_str(), "state.single" | "state.high" | "state.template_str" | "git.config_set")
-            || by_position.chain(by_name).any(|parameter| parameter.name == "pillar")
+            || by_position.chain(by_name).any(|parameter| {
+                matches!((self.function.as_str(), parameter.name), (_, "pillar") | ("pkg.install", "sources"))
+            })
     }
 
     /// The call whose value `mine.send` stores; `None` for other functions, and if the arguments name no function.

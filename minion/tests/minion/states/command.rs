@@ -288,6 +288,8 @@ fn states_and_pillar_in_arguments_need_the_grant_of_any_command() {
         ("pillar.items pillar={}", true),
         ("state.single test.nop x", true),
         ("state.high {}", true),
+        ("pkg.install nginx", false),
+        ("pkg.install sources=[]", true),
         ("git.config_set core.sshCommand id global=True", true),
         ("state.template_str x", true),
     ] {
