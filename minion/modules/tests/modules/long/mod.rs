@@ -1,3 +1,4 @@
 //! Tests that need stock Salt or a throwaway machine.
 
 mod files;
+mod machine;

@@ -1,0 +1,54 @@
+//! What looks find in the files of users and groups. Their acts need shadow-utils: see `long::machine`.
+
+use super::{answers, host};
+use crate::files::sandbox::{Sandbox, with};
+use serde_json::json;
+
+fn staffed() -> Sandbox {
+    let script = r"echo 'ada:x:7001:7001:Ada,7:/srv:/bin/sh' > etc/passwd; echo 'ada:!hash:1:0:90:7:::' > etc/shadow
+        printf 'ada:x:7001:\ncrew:x:7002:ada,bob\nband:x:7003:\n' > etc/group";
+    host("Debian", script)
+}
+
+#[test]
+fn a_look_names_exactly_the_attributes_that_differ() {
+    let host = staffed();
+    for (arguments, changes) in [
+        (json!({"uid": "7001", "gid": "ada", "roomnumber": 7, "maxdays": 90, "expire": -1}), json!({})),
+        (json!({"groups": ["ada", "crew"], "optional_groups": ["nonesuch"]}), json!({})),
+        (json!({"groups": []}), json!({"groups": []})),
+        (json!({"groups": ["band"], "remove_groups": false}), json!({"groups": ["band", "crew"]})),
+        (json!({"password": "hash", "password_lock": true}), json!({})),
+        (json!({"password": "other", "enforce_password": false}), json!({})),
+        (json!({"password": "other", "password_lock": true}), json!({"passwd": "<redacted>", "password_lock": true})),
+        (json!({"home": "/new", "fullname": ""}), json!({"home": "/new", "homeDoesNotExist": "/new", "fullname": ""})),
+    ] {
+        let report = host.run("user.present", &with(&json!({"name": "ada"}), arguments), true);
+        assert!(report.result != Some(false) && report.changes == changes, "{report:?}");
+    }
+    host.holds("group.present", json!({"name": "crew", "members": ["bob", "ada"]}));
+    answers(
+        &host,
+        json!({"user.list_groups ada": ["ada", "crew"], "user.info bob": {}, "user.primary_group ada": "ada"}),
+    );
+}
+
+#[test]
+fn what_would_harm_an_account_is_refused() {
+    let host = staffed();
+    host.refuses("user.present", json!({"name": "ada", "uid": 0}), "not permitted: set allow_uid_change");
+    host.refuses("user.present", json!({"name": "eve", "password": "a\nroot:b"}), "password has to be a single line");
+    host.refuses("user.present", json!({"name": "eve", "fullname": "a,b"}), "cannot hold a comma or a colon");
+    host.refuses(
+        "user.present",
+        json!({"name": "eve", "groups": ["nonesuch"]}),
+        "The following group(s) are not present",
+    );
+    host.refuses("user.absent", json!({"name": "--help"}), "Usage: user.absent(");
+    host.refuses(
+        "group.present",
+        json!({"name": "a", "addusers": ["b"], "delusers": ["b"]}),
+        "in both addusers and delusers",
+    );
+    host.call_fails("user.primary_group eve", "is not in the database passwd");
+}

@@ -1,0 +1,59 @@
+//! `ps.*` and `disk.*`, on the machine that runs the test.
+
+use super::{answers, host};
+use serde_json::json;
+use std::io::Read;
+use std::os::unix::process::ExitStatusExt;
+use std::process::{Command, Stdio};
+
+#[test]
+fn a_process_is_found_and_signalled() {
+    let host = host("Debian", "");
+    let mut shell = Command::new("sh");
+    shell.args(["-c", "echo; read line", &host.real("/mark")]).stdin(Stdio::piped()).stdout(Stdio::piped());
+    let mut child = shell.spawn().expect("started");
+    child.stdout.take().expect("a pipe").read_exact(&mut [0]).expect("it runs");
+    let pid = child.id();
+    assert!(host.call("ps.get_pid_list").as_array().expect("a list").contains(&json!(pid)));
+    host.call_fails(&format!("ps.proc_info {pid} attrs=environ"), "a process has no attribute environ");
+    host.call_fails(&format!("ps.kill_pid {pid} 99"), "signal has to be from 1 to 31");
+    answers(
+        &host,
+        json!({
+            "ps.pgrep @/mark full=True": [pid], "ps.pgrep @/mar. full=True": null, "ps.pgrep @/mark nonesuch True": null,
+            "ps.pgrep @/mar. full=True pattern_is_regex=True": [pid],
+            format!("ps.proc_info {pid} attrs=name,ppid"): {"name": "sh", "ppid": std::process::id()},
+            format!("ps.kill_pid {pid} signal=9"): true,
+        }),
+    );
+    assert_eq!(child.wait().expect("ended").signal(), Some(9));
+    host.call_fails("ps.proc_info 99999999", "There is no process 99999999");
+    host.call_fails("ps.proc_info -1", "whole number");
+    host.call_fails("ps.pgrep ''", "an empty pattern fits every process");
+}
+
+#[test]
+fn figures_agree_with_the_kernel() {
+    let host = host("Debian", "ln -s /bin/df usr/bin");
+    let number = |script: &str| host.sh(script).trim().parse::<u64>().expect("a number");
+    let memory = number("awk '/MemTotal/ {print $2}' /proc/meminfo") * 1024;
+    let cpus = number("grep -c '^cpu[0-9]' /proc/stat");
+    answers(
+        &host,
+        json!({"ps.total_physical_memory": memory, "ps.num_cpus": cpus, "ps.network_io_counters nonesuch": false}),
+    );
+    assert_eq!(host.call("ps.virtual_memory")["total"], memory);
+    assert_eq!(host.call("ps.swap_memory")["total"], number("awk '/SwapTotal/ {print $2}' /proc/meminfo") * 1024);
+    assert_eq!(host.call("ps.boot_time"), number("awk '/btime/ {print $2}' /proc/stat"));
+    assert_eq!(host.call("ps.cpu_percent per_cpu=True").as_array().expect("a list").len() as u64, cpus);
+    assert_eq!(host.call("ps.top 1 0.01").as_array().expect("a list").len(), 1);
+    assert_eq!(host.call("ps.disk_usage /")["total"], number("echo $(($(stat -fc '%b * %S' .)))"));
+    assert_eq!(
+        host.call("disk.usage")["/"]["1K-blocks"],
+        number("echo $(($(stat -fc '%b * %S' /) / 1024))").to_string()
+    );
+    assert_eq!(host.call("disk.inodeusage a")["/proc"]["filesystem"], "proc");
+    assert!(host.call("disk.percent /").as_str().expect("a text").ends_with('%'));
+    host.call_fails("disk.percent /nonesuch", "is no mount point");
+    host.call_fails("disk.usage x", "of the flags of df only");
+}

@@ -1,0 +1,190 @@
+//! One story for all package managers, one for all init systems, and one of cron.
+//!
+//! `long::machine` tells them to the real programs, and with `SALTERN_RECORD=1` keeps their answers in `recorded/`. Here they are told
+//! to those recordings, and have to run exactly the same commands.
+
+use super::{HERE, answers, host};
+use crate::files::sandbox::Sandbox;
+use serde_json::json;
+
+const TOOLS: &str = "apt-cache apt-get dpkg-query dnf rpm pacman systemctl rc-service rc-update crontab";
+
+/// Tells the story of `provider`, to a recording or to the real programs, and returns the transcript.
+pub fn tell(provider: &str, recording: Option<&str>) -> String {
+    let (os_family, script, story): (_, _, fn(&Sandbox)) = match provider {
+        "apt" => ("Debian", "", packages),
+        "dnf" => ("RedHat", "", packages),
+        "pacman" => ("Arch", "", packages),
+        "systemd" => ("Debian", "mkdir -p run/systemd/system", services),
+        "openrc" => ("Gentoo", "mkdir -p run/openrc; touch run/openrc/softlevel", services),
+        _ => ("Debian", "", cron),
+    };
+    let folder = tempfile::tempdir().expect("a folder");
+    if let Some(recording) = recording {
+        std::fs::write(folder.path().join("expected"), recording).expect("written");
+    }
+    let tools = format!("for tool in {TOOLS}; do ln -s '{HERE}/tool' usr/bin/$tool; done");
+    story(&host(os_family, &format!("{tools}; ln -s '{}' transcript; {script}", folder.path().display())));
+    std::fs::read_to_string(folder.path().join("actual")).expect("a transcript")
+}
+
+fn packages(host: &Sandbox) {
+    let (came, went) = (|new| json!({"old": "", "new": new}), |old| json!({"old": old, "new": ""}));
+    assert_eq!(
+        host.converges("pkg.installed", json!({"name": "alpha", "version": "<2"})),
+        json!({"alpha": came("1.0-1")})
+    );
+    host.holds("pkg.installed", json!({"name": "all", "pkgs": ["letter", {"alpha": "1.*"}]}));
+    host.holds("pkg.installed", json!({"name": "alpha", "version": "0.9", "allow_updates": true}));
+    host.holds("pkg.removed", json!({"name": "alpha", "version": ">=2"}));
+    host.fails("pkg.installed", json!({"name": "alpha", "version": 3}), "No repository has alpha=3");
+    host.fails("pkg.installed", json!({"name": "bet."}), "bet.");
+    answers(
+        host,
+        json!({
+            "pkg.version alpha beta": {"alpha": "1.0-1", "beta": ""},
+            "pkg.version al*": {"alpha": "1.0-1"},
+            "pkg.latest_version alpha": "2.0-1",
+            "pkg.list_repo_pkgs beta": {"beta": ["1.0-1"]},
+            "pkg.list_upgrades refresh=False": {"alpha": "2.0-1"},
+            "pkg.owner /opt/alpha /nonesuch": {"/opt/alpha": "alpha", "/nonesuch": ""},
+        }),
+    );
+    assert!(host.call("pkg.file_list alpha")["files"].as_array().expect("a list").contains(&json!("/opt/alpha")));
+
+    let upgraded = json!({"alpha": {"old": "1.0-1", "new": "2.0-1"}});
+    assert_eq!(host.converges("pkg.latest", json!({"name": "alpha"})), upgraded);
+    assert_eq!(host.call("pkg.upgrade_available alpha"), false);
+    assert_eq!(host.call("pkg.install alpha version=1.0-1")["alpha"]["new"], "1.0-1");
+    assert_eq!(host.converges("pkg.uptodate", json!({"name": "all"})), upgraded);
+    assert_eq!(host.converges("pkg.removed", json!({"name": "alpha"})), json!({"alpha": went("2.0-1")}));
+
+    assert_eq!(host.call("pkg.install beta"), json!({"alpha": came("2.0-1"), "beta": came("1.0-1")}));
+    assert_eq!(host.call("pkg.list_pkgs versions_as_list=True")["beta"], json!(["1.0-1"]));
+    assert_eq!(host.call("pkg.remove beta")["beta"], went("1.0-1"));
+    host.call("pkg.autoremove");
+    assert_eq!(host.call("pkg.version alpha"), "");
+}
+
+fn services(host: &Sandbox) {
+    let demo = json!({"name": "demo"});
+    let is_in = |list: &str| host.call(list).as_array().expect("a list").contains(&json!("demo"));
+    assert!(is_in("service.get_disabled") && !is_in("service.get_enabled"));
+    host.converges("service.running", json!({"name": "demo", "enable": true}));
+    assert!(is_in("service.get_enabled") && is_in("service.get_all"));
+    host.converges("service.disabled", demo.clone());
+    answers(
+        host,
+        json!({
+            "service.reload demo": true, "service.restart demo": true, "service.status demo": true,
+            "service.enabled demo": false, "service.missing nonesuch": true,
+        }),
+    );
+    host.converges("service.enabled", demo);
+    host.converges("service.dead", json!({"name": "demo", "enable": false}));
+    host.fails("service.running", json!({"name": "broken"}), "failed with exit code 1");
+
+    let unknown = json!({"name": "nonesuch"});
+    host.holds("service.dead", unknown.clone());
+    assert_eq!(host.run("service.running", &unknown, true).result, None);
+    host.fails("service.running", unknown, "The named service nonesuch is not available");
+}
+
+fn cron(host: &Sandbox) {
+    let jobs = || host.call("cron.list_tab root")["crons"].take();
+    host.converges("cron.present", json!({"name": "a  b", "minute": "10:12", "identifier": 1, "comment": "why\n"}));
+    let minute = jobs()[0]["minute"].take();
+    assert!(["10", "11", "12"].map(|minute| json!(minute)).contains(&minute), "{minute}");
+    host.converges("cron.present", json!({"name": "c", "minute": "random", "identifier": 1, "commented": true}));
+    let job = json!({
+        "minute": minute, "hour": "*", "daymonth": "*", "month": "*", "dayweek": "*", "cmd": "c", "identifier": "1",
+        "comment": "why", "commented": true,
+    });
+    assert_eq!(jobs(), json!([job]));
+    host.converges("cron.present", json!({"name": "c", "special": "@reboot", "identifier": 1}));
+    host.converges("cron.env_present", json!({"name": "MAILTO"}));
+    host.fails("cron.present", json!({"name": "d", "hour": 25}), "bad hour");
+    answers(
+        host,
+        json!({
+            "cron.set_job root 1 2 3 4 5 e": "new", "cron.rm_job root e hour=3": "absent", "cron.rm_job root e": "removed",
+            "cron.set_env root MAILTO a": "updated",
+        }),
+    );
+    host.converges("cron.env_absent", json!({"name": "MAILTO"}));
+    host.converges("cron.absent", json!({"name": "any", "identifier": 1}));
+    assert_eq!(host.call("cron.raw_cron root"), "# Lines below here are managed by Salt, do not edit\n");
+}
+
+fn replay(provider: &str) {
+    let recording = std::fs::read_to_string(format!("{HERE}/recorded/{provider}.txt")).expect("a recording");
+    let transcript = tell(provider, Some(&recording));
+    let difference = transcript.lines().zip(recording.lines()).find(|(now, then)| now != then);
+    assert!(transcript == recording, "{provider} is asked otherwise than it was recorded: {difference:?}");
+}
+
+#[test]
+fn packages_come_and_go_with_each_package_manager() {
+    ["apt", "dnf", "pacman"].into_iter().for_each(replay);
+}
+
+#[test]
+fn services_start_and_stop_with_each_init_system() {
+    ["systemd", "openrc"].into_iter().for_each(replay);
+}
+
+#[test]
+fn a_cron_job_is_found_again_by_its_identifier() {
+    replay("cron");
+}
+
+#[test]
+fn what_a_program_would_take_for_more_than_a_name_is_refused_with_the_usage() {
+    let host = host("Debian", "mkdir -p run/systemd/system");
+    for (state, arguments, says) in [
+        ("pkg.installed", json!({"name": "-oDPkg::Pre-Invoke::=id"}), "and no hyphen in front"),
+        ("pkg.installed", json!({"name": "openssh-server-"}), "is no name of a package"),
+        ("pkg.installed", json!({"name": "a", "version": "1 b"}), "is not valid as a version"),
+        ("pkg.installed", json!({"name": "a", "pkgs": [["b"]]}), "an item of pkgs is a name"),
+        ("pkg.latest", json!({"name": "/tmp/a.deb"}), "files belong into sources"),
+        ("pkg.latest", json!({"name": "a", "sources": []}), "only a repository knows what is latest"),
+        ("pkg.removed", json!({"name": "~i"}), "is not valid as a package"),
+        ("pkg.purged", json!({"name": "a", "pkgs": ["a"], "sources": [{"a": "/a"}]}), "exclude each other"),
+        ("service.running", json!({"name": "/tmp/own.service"}), "is not valid as name"),
+        ("service.running", json!({"name": "a", "enabled": true}), "the parameter is called enable"),
+        ("service.dead", json!({"name": "*"}), "is not valid as name"),
+        ("cron.present", json!({"name": "a\n* * * * * b"}), "has to be a single line"),
+        ("cron.present", json!({"name": "a", "dayweek": "* b;"}), "is not valid as dayweek"),
+        ("pip.installed", json!({"name": "a", "bin_env": "reboot"}), "is neither a pip, a Python nor"),
+        ("pip.installed", json!({"name": "a", "no_install": true}), "pip has dropped that option"),
+        ("virtualenv.managed", json!({"name": "--help"}), "needs an absolute path"),
+        ("timezone.system", json!({"name": "../../../etc/shadow"}), "is not valid as name"),
+    ] {
+        host.refuses(state, arguments.clone(), says);
+        host.fails(state, arguments, &format!("Usage: {state}(name"));
+    }
+}
+
+#[test]
+fn a_host_without_a_provider_says_so() {
+    let alpine = host("Alpine", "");
+    alpine.refuses("pkg.installed", json!({"name": "a"}), "There is no package provider for the os_family");
+    alpine.refuses("pkgrepo.managed", json!({"name": "a"}), "are not managed here: use file.managed");
+    alpine.refuses("service.running", json!({"name": "a"}), "Neither systemd nor OpenRC runs this host");
+    // Not even the real one of the machine that runs this test.
+    host("Debian", "").refuses("pkg.installed", json!({"name": "dpkg"}), "exit code 127");
+}
+
+#[test]
+fn versions_are_ordered_as_each_package_manager_documents_it() {
+    for (os_family, ascending) in [
+        ("Debian", "1~~ 1~ 1 1-1~a 1-1 1a 1+ 1.2 1.10 99999999999999999999999 1:0"),
+        ("RedHat", "1~a 1 1^a 1a 1.2-1 1.2-2 1.10 1:0"),
+        ("Arch", "1.0a 1.0rc 1.0 1.0.a 1.0.1 1:0"),
+    ] {
+        let (host, versions) = (host(os_family, ""), Vec::from_iter(ascending.split(' ').enumerate()));
+        for ((at, left), (other, right)) in versions.iter().flat_map(|one| versions.iter().map(move |two| (one, two))) {
+            assert_eq!(host.call(&format!("pkg.version_cmp {left} {right}")), at.cmp(other) as i8, "{left} {right}");
+        }
+    }
+}
