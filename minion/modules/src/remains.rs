@@ -5,10 +5,10 @@
 //! ```
 //!
 //! **Invariants.** A session is a job's only if a process in it carries the job's name in its environment: a number that the
-//! system gave to somebody else meanwhile is never killed. What left the session by itself, as a daemon does, is left alone.
+//! system gave to another process meanwhile is never killed. What left the session by itself, as a daemon does, is left alone.
 //!
 //! **It refuses** to guess: a session none of whose processes carries the name (all of them cleared their environment) is
-//! nobody's, and its processes run on.
+//! no job's, and its processes run on.
 
 use rustix::io::Errno;
 use rustix::process::{Pid, Signal, getpid, kill_process};
@@ -105,7 +105,7 @@ mod tests {
     }
 
     #[test]
-    fn a_session_of_somebody_else_is_left_alone() {
+    fn a_session_of_another_program_is_left_alone() {
         let jid = JobId::mint(LogicalTime::from_unix_micros(1_795_392_390_000_000), 1);
         // A session of its own: the one that this test runs in may have begun outside of what /proc shows here.
         let mut stranger =

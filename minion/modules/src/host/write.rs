@@ -133,6 +133,8 @@ impl HostMut {
             }
             let successor = successor(&real)?;
             let mut file = File::options().read(true).write(true).create_new(true).mode(0o600).open(&successor)?;
+            // Tells it from what a killed run left. Some file systems have no locks.
+            let _ = file.try_lock();
             io::copy(content, &mut file)?;
             Permissions { mode: None, ..permissions }.apply(&file)?;
             if old.is_some() {
@@ -230,6 +232,10 @@ fn name_only(path: &Path) -> io::Result<File> {
 fn successor(path: &Path) -> io::Result<TempPath> {
     let name = blake3::hash(path.file_name().unwrap_or_default().as_bytes()).to_hex();
     let successor = path.with_file_name(format!(".saltern-{:.16}~", name.as_str()));
+    let left = rustix::fs::open(&successor, OFlags::NOFOLLOW | OFlags::NONBLOCK | OFlags::CLOEXEC, Mode::empty());
+    if left.is_ok_and(|left| matches!(File::from(left).try_lock_shared(), Err(fs::TryLockError::WouldBlock))) {
+        return Err(io::Error::other("another job is writing it; try again"));
+    }
     let _ = fs::remove_file(&successor);
     TempPath::try_from_path(successor)
 }

@@ -66,6 +66,10 @@ fn a_run_that_is_killed_while_it_writes_leaves_the_old_file_and_no_readable_part
     // SIGXFSZ ends the process in the middle of the file.
     assert_eq!(again("ulimit -c 0; ulimit -f 8; exec env --default-signal", &host.real("")).status.code(), None);
     assert_eq!(host.sh("cat d/f; stat -c %a d/.saltern-*"), "old\n600");
+    let writer = std::fs::File::open(host.sh("echo $PWD/d/.saltern-*")).expect("the part");
+    writer.lock().expect("locked");
+    host.refuses("file.managed", file.clone(), "another job is writing it");
+    writer.unlock().expect("unlocked");
     host.converges("file.managed", file);
     assert_eq!(host.sh("ls -A d"), "f");
 }

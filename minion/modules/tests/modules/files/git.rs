@@ -96,7 +96,7 @@ fn a_clone_is_configured_and_worked_in_by_hand() {
 }
 
 #[test]
-fn submodules_are_brought_along() {
+fn submodules_are_checked_out() {
     let (host, clone) = upstream();
     let (url, _) = host.serve();
     host.sh(&format!(
