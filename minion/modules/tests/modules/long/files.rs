@@ -45,6 +45,9 @@ fn excuse(case: &Case, salts: &Value) -> Option<&'static str> {
     let is_passed_over = |(key, word)| !arguments[key].is_null() && !recursed.contains::<&str>(word);
     Some(match case.function {
         _ if said.contains("An exception occurred") => "Salt crashes",
+        "file.recurse" if arguments["user"].is_number() && said.contains("unable to set ownership") => {
+            "the owner of a link is a number"
+        }
         "file.managed" | "file.append" | "file.prepend" | "file.recurse" if is_dangling(path) => {
             "a link that leads nowhere"
         }
