@@ -45,7 +45,9 @@ fn generate(host: &HostMut, name: &str) -> Result<(), Failure> {
     if !host.is_file(SELECTION) {
         let (locale, charmap) = name.split_once(' ').unzip();
         let locale = locale.unwrap_or(name);
-        let (source, codeset) = locale.split_once('.').unwrap_or((locale, "UTF-8"));
+        let (plain, modifier) = locale.split_at(locale.find('@').unwrap_or(locale.len()));
+        let (language, codeset) = plain.split_once('.').unwrap_or((plain, "UTF-8"));
+        let source = &format!("{language}{modifier}");
         let localedef = host.tool("localedef").args(["-i", source, "-f", charmap.unwrap_or(codeset), locale]);
         return host.run(&localedef)?.checked().map(drop);
     }

@@ -1,7 +1,7 @@
 //! `ps.*`: processes, processors and memory, in the shapes of Salt, which are those of psutil.
 //!
 //! **Invariants.** The environment of a process is never read. A signal goes to single processes, never to a group or to all, and
-//! `ps.pkill` spares the process that runs it.
+//! `ps.pkill` spares the process that runs it, and those above.
 
 use crate::host::cannot;
 use crate::timezone::{formatted, now};
@@ -79,6 +79,13 @@ fn command(process: &Process) -> Vec<String> {
     process.cmd().iter().map(|word| word.to_string_lossy().into()).collect()
 }
 
+/// The kernel keeps 15 bytes of a name; the command may have the rest.
+fn name(process: &Process) -> String {
+    let (kept, command) = (process.name().to_string_lossy(), command(process));
+    let program = command.first().and_then(|path| path.rsplit('/').next());
+    program.filter(|program| kept.len() >= 15 && program.starts_with(&*kept)).unwrap_or(&kept).into()
+}
+
 fn user(host: &Host, process: &Process) -> Option<String> {
     process.user_id().map(|uid| host.user_name(**uid))
 }
@@ -96,7 +103,7 @@ fn matching(host: &Host, args: &Args) -> Result<Vec<u32>, Failure> {
         if args.flag("pattern_is_regex", false)? { pattern.as_str().into() } else { fancy_regex::escape(&pattern) };
     let regex = fancy_regex::Regex::new(&source).map_err(cannot("read the pattern", &pattern))?;
     pids(|process| {
-        let text = if full { command(process).join(" ") } else { process.name().to_string_lossy().into() };
+        let text = if full { command(process).join(" ") } else { name(process) };
         process.pid().as_u32() != std::process::id()
             && regex.is_match(&text).unwrap_or(false)
             && (owner.is_none() || user(host, process) == owner)
@@ -109,7 +116,10 @@ fn pgrep(host: &Host, args: &Args) -> Outcomes {
 
 fn pkill(host: &HostMut, args: &Args) -> Outcomes {
     let (signal, mut killed) = (signal(args)?, Vec::new());
-    for pid in matching(host, args)? {
+    let system = processes()?;
+    let callers = std::iter::successors(sysinfo::get_current_pid().ok(), |pid| system.process(*pid)?.parent());
+    let callers: Vec<u32> = callers.map(sysinfo::Pid::as_u32).take(system.processes().len()).collect();
+    for pid in matching(host, args)?.into_iter().filter(|pid| !callers.contains(pid)) {
         killed.extend(kill(pid, signal)?.then_some(pid));
     }
     Ok(if killed.is_empty() { Value::Null } else { json!({"killed": killed}) }.into())
@@ -138,7 +148,7 @@ fn proc_info(host: &Host, args: &Args) -> Outcomes {
     let gone = || Failure::Failed(format!("There is no process {pid}: ps.get_pid_list names those that run"));
     let process = system.process(sysinfo::Pid::from_u32(pid)).ok_or_else(gone)?;
     let info = json!({
-        "pid": pid, "ppid": process.parent().map_or(0, sysinfo::Pid::as_u32), "name": process.name().to_string_lossy(),
+        "pid": pid, "ppid": process.parent().map_or(0, sysinfo::Pid::as_u32), "name": name(process),
         "cmdline": command(process), "username": user(host, process), "status": status(process),
         "create_time": process.start_time(), "memory_info": [process.memory(), process.virtual_memory()],
     });

@@ -1,8 +1,9 @@
 //! The states `ssh_known_hosts.*`: keys of hosts in a user's or the host's `known_hosts`.
 //!
-//! **Invariants.** With a fingerprint, only the key that has it is trusted. A user's file is read and written as that user, who
+//! **Invariants.** Of scanned keys, a fingerprint admits only the one that has it. A user's file is read and written as that user, who
 //! therefore gains nothing by putting a link in its place.
 
+use crate::host::cannot;
 use crate::words::file_of;
 use crate::{Args, ArgumentError, Failure, Found, Host, HostMut, Looked, Program, Report, State, parameters};
 use base64::prelude::{BASE64_STANDARD, BASE64_STANDARD_NO_PAD, Engine};
@@ -33,7 +34,8 @@ pub(crate) const STATES: &[State] = &[
 ];
 
 /// Replaces the file `$1` by the standard input, keeping its mode.
-const REPLACE: &str = r#"set -e; umask 077; mkdir -p "${1%/*}"; [ ! -e "$1" ] || cp -p "$1" "$1.new~"; cat > "$1.new~"; mv -f "$1.new~" "$1""#;
+const REPLACE: &str = r#"set -e; umask 077; mkdir -p "${1%/*}"; set -- "$(readlink -f "$1")"
+    [ ! -e "$1" ] || cp -p "$1" "$1.new~"; cat > "$1.new~"; mv -f "$1.new~" "$1""#;
 
 /// A public key: its type, and itself in Base64.
 #[derive(PartialEq)]
@@ -107,7 +109,19 @@ impl KnownHosts {
     /// Puts `new` in the place of the host's keys of the same types; without new ones, removes all.
     fn replace(&self, host: &HostMut, new: &[Key], hashes: bool) -> Result<Value, Failure> {
         let goes = |old: Key| new.is_empty() || new.iter().any(|new| new.enc == old.enc);
-        let mut text = file_of(self.text.lines().filter(|line| !Key::of(line, &self.hostname).is_some_and(goes)));
+        if self.text.contains(char::REPLACEMENT_CHARACTER) {
+            return Err(cannot("edit", &self.path)("it is no UTF-8; convert it with iconv"));
+        }
+        let mut text = file_of(self.text.lines().filter_map(|line| {
+            if !Key::of(line, &self.hostname).is_some_and(goes) {
+                return Some(line.to_owned());
+            }
+            // Other hosts of the line keep their key.
+            let (names, key) = line.trim().split_once([' ', '\t'])?;
+            let others =
+                Vec::from_iter(names.split(',').filter(|name| *name != self.hostname && !name.starts_with('|')));
+            (!others.is_empty()).then(|| format!("{} {key}", others.join(",")))
+        }));
         for Key { enc, key } in new {
             // A salt has to be unique, not secret.
             let salt =

@@ -75,8 +75,10 @@ impl Setting {
     /// The text of a file with this setting in it.
     fn kept_in(&self, text: &str) -> String {
         let (own, mut is_named) = (format!("{} = {}", self.name, self.value), false);
+        let spellings = [self.name.as_str(), &swap_separators(&self.name)];
         let text = file_of(if text.is_empty() { HEAD } else { text }.lines().map(|line| {
-            let value = line.split_once('=').filter(|(name, _)| name.trim() == self.name);
+            let value =
+                line.split_once('=').filter(|(name, _)| spellings.contains(&name.trim().trim_start_matches('-')));
             is_named |= value.is_some();
             if value.is_some_and(|(_, value)| !self.is(value)) { &own } else { line }
         }));
@@ -89,6 +91,7 @@ fn swap_separators(name: &str) -> String {
 }
 
 fn present(host: &Host, args: &Args) -> Looked {
+    args.required_text("value")?;
     let setting = Setting::read(args)?;
     let default = if host.has_systemd() { "/etc/sysctl.d/99-salt.conf" } else { "/etc/sysctl.conf" };
     let config = PathBuf::from(args.filled_line("config")?.unwrap_or(default.into()));

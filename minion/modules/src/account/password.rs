@@ -89,9 +89,14 @@ impl Password {
     }
 }
 
-/// SHA-512 crypt with the salt of `stored`, if that is of the same kind, so that an unchanged password gives the same hash.
+/// The hash by the method and with the salt of `stored`, so that an unchanged password gives the same. Otherwise SHA-512 crypt.
 fn hash(host: &Host, plain: &str, stored: &str) -> Result<String, Failure> {
-    let salt = stored.strip_prefix("$6$").and_then(|rest| rest.rsplit_once('$'));
-    let openssl = host.tool("openssl passwd -6 -stdin").args(salt.into_iter().flat_map(|(salt, _)| ["-salt", salt]));
+    let setting = stored.strip_prefix('$').and_then(|rest| rest.rsplit_once('$')?.0.split_once('$'));
+    let openssl = match setting {
+        Some((method @ ("1" | "5" | "6"), salt)) => {
+            host.tool("openssl passwd -stdin").args([&format!("-{method}"), "-salt", salt])
+        }
+        Some(_) | None => host.tool("openssl passwd -stdin -6"),
+    };
     host.output(&openssl.stdin(format!("{plain}\n")))
 }

@@ -181,7 +181,8 @@ fn other_groups(host: &Host, user: &User, primary: Option<u32>, args: &Args) -> 
     for group in names(args, "optional_groups")? {
         wanted.extend(Group::find(host, &group, false)?.map(|_| group));
     }
-    let is_exact = args.flag("remove_groups", true)? && (args.get("groups").is_some() || !wanted.is_empty());
+    let is_exact =
+        args.flag("remove_groups", true)? && (args.get("groups").is_some_and(Value::is_array) || !wanted.is_empty());
     wanted.extend(current.iter().filter(|group| !is_exact || **group == user.name).cloned());
     // A user that gets another primary group does not lose the files of the old one.
     let former = Group::local(host)?.into_iter().find(|group| group.gid == user.gid);

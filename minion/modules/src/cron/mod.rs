@@ -57,8 +57,8 @@ pub(crate) const FUNCTIONS: &[Function] = &[
         Ok(json!(read(host, &user(args)?)?).into())
     }),
     Function::writes("cron.rm_env", "Removes a variable.", |host, args| edit(host, args, remove_variable)),
-    Function::writes("cron.rm_job", "Removes a job.", |host, args| edit(host, args, remove_timed_job)),
-    Function::writes("cron.rm_special", "Removes a job with an @.", |host, args| edit(host, args, remove_timed_job)),
+    Function::writes("cron.rm_job", "Removes a job.", |host, args| edit(host, args, remove_job)),
+    Function::writes("cron.rm_special", "Removes a job with an @.", |host, args| edit(host, args, remove_job)),
     Function::writes("cron.set_env", "Sets a variable.", |host, args| edit(host, args, set_variable)),
     Function::writes("cron.set_job", "Adds or changes a job.", |host, args| edit(host, args, set_job)),
     Function::writes("cron.set_special", "Adds or changes a job with an @.", |host, args| edit(host, args, set_job)),
@@ -140,7 +140,8 @@ fn identity(args: &Args) -> Result<(String, Option<String>), ArgumentError> {
     let is_state = args.get("name").is_some();
     let command = line("the command", args.required_text(if is_state { "name" } else { "cmd" })?.trim())?;
     let identifier = args.filled_line("identifier")?.map(|given| given.trim().into());
-    Ok((command.clone(), identifier.or(is_state.then_some(command))))
+    let is_default = is_state && args.get("identifier").map_or(!args.is_named("identifier"), |given| *given == false);
+    Ok((command.clone(), identifier.or(is_default.then_some(command))))
 }
 
 fn set_job(host: &Host, table: &mut Table, args: &Args) -> Result<Edited, ArgumentError> {
@@ -173,22 +174,18 @@ fn times(args: &Args, old: Option<&Job>, seed: &str) -> Result<Vec<String>, Argu
     FIELDS.into_iter().enumerate().map(field).collect()
 }
 
+/// Removes the job if it has the times that are named. As in Salt, a state names `special` only.
 fn remove_job(_: &Host, table: &mut Table, args: &Args) -> Result<Edited, ArgumentError> {
     let (command, identifier) = identity(args)?;
-    let removed = table.position(&command, identifier.as_deref()).map(|at| table.jobs.remove(at));
-    Ok(removed.map_or(Edited::Absent, |_| Edited::Removed))
-}
-
-/// By hand, a job is removed only if it has the times that are named.
-fn remove_timed_job(host: &Host, table: &mut Table, args: &Args) -> Result<Edited, ArgumentError> {
-    let (command, identifier) = identity(args)?;
-    let Some(at) = table.position(&command, identifier.as_deref()) else { return Ok(Edited::Absent) };
-    for (field, name) in FIELDS.iter().map(|(name, _)| *name).enumerate().chain([(0, "special")]) {
-        if args.text(name)?.is_some_and(|named| table.jobs[at].times.get(field) != Some(&named)) {
-            return Ok(Edited::Absent);
-        }
+    let mut times = Vec::new();
+    for (at, name) in FIELDS.iter().map(|(name, _)| *name).enumerate().chain([(0, "special")]) {
+        times.extend(args.filled_line(name)?.filter(|_| args.is_named(name)).map(|time| (at, time)));
     }
-    remove_job(host, table, args)
+    let is_meant = |job: &mut Job| {
+        (if job.identifier.is_some() { job.identifier == identifier } else { job.command == command })
+            && times.iter().all(|(at, time)| job.times.get(*at) == Some(time))
+    };
+    Ok(if table.jobs.extract_if(.., is_meant).count() == 0 { Edited::Absent } else { Edited::Removed })
 }
 
 fn set_variable(host: &Host, table: &mut Table, args: &Args) -> Result<Edited, ArgumentError> {
@@ -196,7 +193,7 @@ fn set_variable(host: &Host, table: &mut Table, args: &Args) -> Result<Edited, A
         args.word("name", "_")?,
         args.line("value")?.filter(|value| !value.is_empty()).map_or("\"\"".into(), |value| value.trim().into()),
     );
-    if table.variables.contains(&variable) {
+    if table.variables.iter().rfind(|(name, _)| *name == variable.0) == Some(&variable) {
         return Ok(Edited::Present);
     }
     let was_set = matches!(remove_variable(host, table, args)?, Edited::Removed);

@@ -8,6 +8,7 @@ use super::{Pip, packages, parse, version_of};
 use crate::{Args, Failure, Function, Host, HostMut, Outcomes, Ran, Returned};
 use saltern_wire::Value;
 use serde_json::json;
+use std::collections::BTreeSet;
 use std::os::unix::fs::MetadataExt;
 use std::path::Path;
 
@@ -41,12 +42,18 @@ fn reader(host: &Host, args: &Args) -> Result<Pip, Failure> {
     };
     let program =
         if host.is_file(&bin_env) { Path::new(&bin_env).into() } else { Path::new(&bin_env).join("bin/python") };
-    if program.is_relative() || !host.is_file(&program) {
-        return Err(Failure::Failed(format!("bin_env has to be an absolute path that exists, not {bin_env}")));
+    let missing = || Failure::Failed(format!("bin_env has to be an absolute path that exists, not {bin_env}"));
+    let (mut owners, mut is_open) = (BTreeSet::new(), false);
+    for part in program.ancestors().chain(host.resolve(&program).ancestors()) {
+        let found = host.symlink_metadata(part)?.filter(|_| part.is_absolute()).ok_or_else(missing)?;
+        let is_guarded = found.is_symlink() || (found.mode() & 0o1000 != 0 && !part.starts_with(&bin_env));
+        is_open |= !is_guarded && (found.mode() & 0o002 != 0 || (found.uid() == 0 && found.mode() & 0o020 != 0));
+        owners.extend(Some(found.uid()).filter(|uid| *uid != 0));
     }
-    let resolved = host.resolve(&program);
-    let found = program.ancestors().chain(resolved.ancestors()).filter_map(|path| host.symlink_metadata(path).ok()?);
-    Ok(match found.map(|found| found.uid()).find(|uid| *uid != 0) {
+    if is_open || owners.len() > 1 {
+        return Err(Failure::Failed(format!("More than one user can put code into {bin_env}: ask its pip by cmd.run")));
+    }
+    Ok(match owners.first() {
         Some(owner) => Pip { program: pip.program.runas(Some(owner.to_string())), ..pip },
         None => pip,
     })

@@ -92,7 +92,10 @@ impl Request {
             Some((name, version)) => version_of(&installed, name) == Some(version.trim()),
             None => version_of(&installed, specifier).is_some(),
         };
-        if names.iter().all(is_met) && (names.is_empty() || self.args.switches(REPLACING)?.is_empty()) {
+        if names == self.specifiers
+            && names.iter().all(is_met)
+            && (names.is_empty() || self.args.switches(REPLACING)?.is_empty())
+        {
             return Ok(Some(Vec::new()));
         }
         // Even a dry run would check an editable package out.

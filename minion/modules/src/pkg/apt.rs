@@ -139,8 +139,13 @@ impl Provider for Apt {
     }
 
     fn orphans(&self, host: &Host) -> Result<Vec<String>, Failure> {
-        let plan = host.output(&host.tool("apt-get --simulate autoremove"))?;
-        Ok(plan.lines().filter_map(|line| line.strip_prefix("Remv ")?.split(' ').next()).map(Into::into).collect())
+        Ok(removed_in(&host.output(&host.tool("apt-get --simulate autoremove"))?).collect())
+    }
+
+    fn removals(&self, host: &Host, names: &[String]) -> Result<Vec<String>, Failure> {
+        // If apt objects, the act says so.
+        let plan = host.query(&host.tool("apt-get --simulate remove").args(names))?.stdout;
+        Ok(names.iter().cloned().chain(removed_in(&plan).filter(|name| !names.contains(name))).collect())
     }
 
     fn install(&self, host: &HostMut, items: &[Item], again: bool, args: &Args) -> Result<(), Failure> {
@@ -167,6 +172,10 @@ impl Provider for Apt {
     fn hold(&self, host: &HostMut, names: &[String], held: bool) -> Result<(), Failure> {
         host.run(&host.tool(if held { "apt-mark hold" } else { "apt-mark unhold" }).args(names))?.checked().map(drop)
     }
+}
+
+fn removed_in(simulation: &str) -> impl Iterator<Item = String> {
+    simulation.lines().filter_map(|line| line.strip_prefix("Remv ")?.split(' ').next()).map(Into::into)
 }
 
 fn upgrade_verb(dist_upgrade: bool) -> &'static str {

@@ -60,7 +60,7 @@ impl Installation {
             }
             installed?;
         }
-        if args.flag("downloadonly", false)? {
+        if args.flag("downloadonly", args.flag("download_only", false)?)? {
             return Ok(());
         }
         for package in [&self.missing[..], &self.again].concat() {

@@ -104,6 +104,11 @@ pub(super) trait Provider {
     /// Packages that came as dependencies and are no longer needed.
     fn orphans(&self, host: &Host) -> Result<Vec<String>, Failure>;
 
+    /// What goes if `names` are removed, where the package manager can tell.
+    fn removals(&self, _: &Host, names: &[String]) -> Result<Vec<String>, Failure> {
+        Ok(names.to_vec())
+    }
+
     /// Installs in one transaction; with `again`, packages that are there already.
     fn install(&self, host: &HostMut, items: &[Item], again: bool, args: &Args) -> Result<(), Failure>;
 

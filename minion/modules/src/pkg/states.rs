@@ -66,7 +66,9 @@ fn installed(host: &Host, args: &Args) -> Looked {
     let is_refreshed = refresh_for(host, &wanted, args)?;
     let mut plan = Installation::plan(host, &wanted, args)?;
     let (inventory, hold) = (inventory(host)?, args.optional_flag("hold")?);
-    let toggled = names(wanted.iter().filter(|package| hold == Some(!inventory.held.contains(&package.name))));
+    let real = plan.present.iter().chain(&plan.again).filter(|package| inventory.installed.contains_key(&package.name));
+    let toggled =
+        names(real.chain(&plan.missing).filter(|package| hold == Some(!inventory.held.contains(&package.name))));
     if !plan.is_needed() && toggled.is_empty() {
         let is_pinned = wanted.iter().any(|package| matches!(package.version, Version::Within(_)));
         let versions = if is_pinned { " and are at the desired version" } else { "" };
@@ -136,8 +138,9 @@ fn removed(host: &Host, args: &Args, purge: bool) -> Looked {
     if names.is_empty() {
         return Found::as_wanted(absent);
     }
-    let changes: Map = names.iter().map(|name| (name.clone(), json!({"new": verb, "old": ""}))).collect();
-    let (comment, args) = (format!("The following packages will be {verb}: {}.", names.join(", ")), args.clone());
+    let going = provider(host)?.removals(host, &names)?;
+    let changes: Map = going.iter().map(|name| (name.clone(), json!({"new": verb, "old": ""}))).collect();
+    let (comment, args) = (format!("The following packages will be {verb}: {}.", going.join(", ")), args.clone());
     Found::differs(Report::new(comment, changes), move |host| {
         let done = format!("All targeted packages were {verb}.");
         transaction(host, done, || provider(host)?.remove(host, &names, purge, &args))

@@ -15,7 +15,7 @@ impl Provider for Systemd {
         let shown = show(host, name, Some("LoadState,ActiveState,UnitFileState"))?;
         let property = |name: &str| shown.get(name).map_or("", String::as_str);
         let is_script = host.is_file(format!("/etc/init.d/{}", name.trim_end_matches(".service")));
-        let is_loaded = property("LoadState") != "not-found";
+        let is_loaded = !matches!(property("LoadState"), "" | "not-found");
         // What systemd has in memory may be older than the files.
         let on_disk = host.query(&host.tool("systemctl is-enabled").arg(unit(name)))?.stdout;
         let file_state = if on_disk == "alias" { property("UnitFileState") } else { &on_disk };
@@ -25,7 +25,7 @@ impl Provider for Systemd {
             changing: matches!(property("ActiveState"), "activating" | "deactivating"),
             enabled: match file_state {
                 "enabled" => Some(true),
-                "static" | "indirect" | "generated" | "transient" | "enabled-runtime" => None,
+                "static" | "indirect" | "generated" | "transient" => None,
                 _ => Some(false),
             },
         })
@@ -67,6 +67,10 @@ impl Provider for Systemd {
 
 /// The named properties of a unit, or all.
 pub(super) fn show(host: &Host, name: &str, properties: Option<&str>) -> Result<BTreeMap<String, String>, Failure> {
+    // A template has files only; systemctl refuses to show it.
+    if unit(name).contains("@.") {
+        return Ok(BTreeMap::new());
+    }
     let show = host.tool("systemctl show").args(properties.map(|names| format!("--property={names}")));
     let output = host.output(&show.arg(unit(name)))?;
     Ok(output

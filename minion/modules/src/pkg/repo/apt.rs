@@ -17,7 +17,7 @@ pub(super) fn manage(host: &Host, args: &Args, enabled: bool) -> Result<Edit, Fa
     if let Some(ppa) = ppa(args)? {
         return manage_ppa(host, args, &ppa, enabled);
     }
-    let wanted = Entry { enabled, ..entry(args)? };
+    let mut wanted = Entry { enabled, ..entry(args)? };
     // apt reads none of its sources if one of them breaks this rule.
     if wanted.dist.ends_with('/') != wanted.comps.is_empty() {
         return Err(
@@ -29,21 +29,32 @@ pub(super) fn manage(host: &Host, args: &Args, enabled: bool) -> Result<Edit, Fa
     let own = SourceFile { text: host.read_config(&path)?, path: path.into() };
     let others: Vec<SourceFile> = files(host)?.into_iter().filter(|file| file.path != own.path).collect();
 
-    // A line that is commented out counts only where there is no other.
-    let all = others.iter().chain([&own]).flat_map(SourceFile::entries);
-    let mut found: Vec<Entry> = all.filter(|entry| entry.overlaps(&wanted)).collect();
-    let is_active = found.iter().any(|entry| entry.enabled);
-    let is_meant = |entry: &Entry| entry.overlaps(&wanted) && entry.enabled == is_active;
-    found.retain(is_meant);
+    let all = [&own].into_iter().chain(&others).flat_map(|file| file.entries().map(move |entry| (file, entry)));
+    let found: Vec<_> = all.filter(|(_, entry)| entry.overlaps(&wanted)).collect();
+    // Of several, the closest is meant. One that is commented out counts only where there is no other.
+    let closest = found.iter().min_by_key(|(_, entry)| {
+        (entry.architectures() != wanted.architectures(), !entry.enabled, !entry.satisfies(&wanted))
+    });
+    if let Some((_, stanza)) = closest.filter(|(file, _)| file.is_deb822() && !cleans) {
+        wanted.options = stanza.options.clone().into_iter().chain(wanted.options).collect();
+    }
+    let (closest, consolidates) = (closest.map(|(_, entry)| entry), args.flag("consolidate", false)?);
     let is_cluttered = (cleans && own.entries().any(|entry| entry.enabled && !entry.satisfies(&wanted)))
-        || (args.flag("consolidate", false)? && found.len() > 1);
-    if !is_cluttered && found.iter().any(|entry| entry.satisfies(&wanted)) {
+        || (consolidates && found.iter().filter(|(_, entry)| entry.satisfies(&wanted)).count() > 1);
+    if !is_cluttered && closest.is_some_and(|entry| entry.satisfies(&wanted)) {
         return Ok(Edit { key: key.filter(|key| key.is_missing(host)), ..Edit::default() });
     }
 
     let mut successor = (!cleans).then(|| wanted.clone());
-    let mut text = if cleans { String::new() } else { own.replacing(is_meant, &mut successor) };
-    let mut files = replace(&others, is_meant, &mut successor);
+    let mut edit = |entry: Entry| {
+        if Some(&entry) == closest || (consolidates && entry.satisfies(&wanted)) {
+            successor.take()
+        } else {
+            Some(entry)
+        }
+    };
+    let mut text = if cleans { String::new() } else { own.edited(&mut edit) };
+    let mut files = edited(&others, edit);
     if cleans || successor.is_some() {
         own.append(&mut text, &wanted);
     }
@@ -61,10 +72,16 @@ fn manage_ppa(host: &Host, args: &Args, ppa: &str, enabled: bool) -> Result<Edit
 pub(super) fn remove(host: &Host, args: &Args) -> Result<Edit, Failure> {
     args.refuse("keyid_ppa", "the key is named by keyid")?;
     let files = match ppa(args)? {
-        Some(ppa) => replace(&files(host)?, |entry| is_of(&ppa, entry), &mut None),
+        Some(ppa) => edited(&files(host)?, |entry| (!is_of(&ppa, &entry)).then_some(entry)),
         None => {
             let unwanted = entry(args)?;
-            replace(&files(host)?, |entry| entry.overlaps(&unwanted), &mut None)
+            edited(&files(host)?, |mut entry| {
+                if !entry.overlaps(&unwanted) || entry.architectures() != unwanted.architectures() {
+                    return Some(entry);
+                }
+                entry.comps.retain(|comp| !unwanted.comps.contains(comp));
+                (!entry.comps.is_empty()).then_some(entry)
+            })
         }
     };
     let keyid =
@@ -94,13 +111,10 @@ fn files(host: &Host) -> Result<Vec<SourceFile>, Failure> {
     paths.into_iter().map(|path| Ok(SourceFile { text: host.read_config(&path)?, path })).collect()
 }
 
-fn replace(
-    files: &[SourceFile],
-    is_meant: impl Fn(&Entry) -> bool,
-    successor: &mut Option<Entry>,
-) -> Vec<(PathBuf, String)> {
-    let concerned = files.iter().filter(|file| file.entries().any(|entry| is_meant(&entry)));
-    concerned.map(|file| (file.path.clone(), file.replacing(&is_meant, successor))).collect()
+/// The new texts of the files that `edit` changes.
+fn edited(files: &[SourceFile], mut edit: impl FnMut(Entry) -> Option<Entry>) -> Vec<(PathBuf, String)> {
+    let texts = files.iter().map(|file| (file, file.edited(&mut edit)));
+    texts.filter(|(file, text)| *text != file.text).map(|(file, text)| (file.path.clone(), text)).collect()
 }
 
 /// The line in `name`, with what further arguments say about it.

@@ -16,7 +16,7 @@ const FIELDS: [(&str, &str); 5] = [
 ];
 
 /// One repository.
-#[derive(Debug, Clone, Default)]
+#[derive(Debug, Clone, Default, PartialEq)]
 pub(super) struct Entry {
     pub(super) enabled: bool,
     /// `deb` or `deb-src`.
@@ -56,6 +56,10 @@ impl Entry {
             && (self.comps.is_empty() || self.comps.iter().any(|comp| other.comps.contains(comp)))
     }
 
+    pub(super) fn architectures(&self) -> BTreeSet<&str> {
+        self.options.get("arch").into_iter().flat_map(|list| list.split(',')).collect()
+    }
+
     /// Whether it says what `wanted` says.
     pub(super) fn satisfies(&self, wanted: &Self) -> bool {
         self.overlaps(wanted)
@@ -74,7 +78,8 @@ impl Entry {
     }
 
     fn stanza(&self) -> String {
-        let mut lines = Vec::from_iter((!self.comment.is_empty()).then(|| format!("# {}", self.comment)));
+        let mut lines =
+            Vec::from_iter((!self.comment.is_empty()).then(|| format!("# {}", self.comment.replace('\n', "\n# "))));
         lines.push(format!("Types: {}\nURIs: {}\nSuites: {}", self.kind, self.uri, self.dist));
         lines.extend((!self.comps.is_empty()).then(|| format!("Components: {}", self.comps.join(" "))));
         for (name, value) in &self.options {
@@ -90,7 +95,7 @@ impl Entry {
         let (mut shared, mut fields) = (Self { enabled: true, ..Self::default() }, Vec::<(String, String)>::new());
         for line in stanza.lines() {
             if let Some(comment) = line.strip_prefix('#') {
-                shared.comment = comment.trim().into();
+                shared.comment = format!("{}\n{}", shared.comment, comment.trim()).trim().into();
             } else if let Some((_, value)) = fields.last_mut().filter(|_| line.starts_with([' ', '\t'])) {
                 value.extend(["\n", line]);
             } else if let Some((field, value)) = line.split_once(':') {
@@ -105,7 +110,7 @@ impl Entry {
                 "uris" => uris = words,
                 "suites" => dists = words,
                 "components" => shared.comps = words,
-                "enabled" => shared.enabled = value != "no",
+                "enabled" => shared.enabled = !matches!(value.to_lowercase().as_str(), "no" | "false" | "off" | "0"),
                 _ => {
                     let option = FIELDS.iter().find(|(_, known)| known.eq_ignore_ascii_case(&field));
                     let value = if value.contains('\n') { value } else { words.join(",") };
@@ -134,16 +139,16 @@ impl SourceFile {
         self.blocks().flat_map(|(_, entries)| entries)
     }
 
-    /// The text without the entries that `is_meant`. The first of them gives its place to what `successor` holds.
-    pub(super) fn replacing(&self, is_meant: impl Fn(&Entry) -> bool, successor: &mut Option<Entry>) -> String {
+    /// The text with what `edit` makes of each entry.
+    pub(super) fn edited(&self, mut edit: impl FnMut(Entry) -> Option<Entry>) -> String {
         let mut text = String::new();
         for (block, entries) in self.blocks() {
-            if entries.iter().any(&is_meant) {
-                let kept = entries.into_iter().filter(|entry| !is_meant(entry));
-                kept.chain(successor.take()).for_each(|entry| self.append(&mut text, &entry));
-            } else {
+            let edited: Vec<Entry> = entries.iter().cloned().filter_map(&mut edit).collect();
+            if edited == entries {
                 self.end_block(&mut text);
                 text.push_str(block);
+            } else {
+                edited.iter().for_each(|entry| self.append(&mut text, entry));
             }
         }
         text
@@ -156,7 +161,7 @@ impl SourceFile {
 
     fn end_block(&self, text: &mut String) {
         while !text.is_empty() && !text.ends_with(self.separator()) {
-            text.push('\n');
+            text.push_str(if text.ends_with('\n') { &self.separator()[1..] } else { "\n" });
         }
     }
 
@@ -167,10 +172,14 @@ impl SourceFile {
     }
 
     fn separator(&self) -> &'static str {
-        if self.is_deb822() { "\n\n" } else { "\n" }
+        match (self.is_deb822(), self.text.contains("\n\r\n")) {
+            (true, true) => "\n\r\n",
+            (true, false) => "\n\n",
+            (false, _) => "\n",
+        }
     }
 
-    fn is_deb822(&self) -> bool {
+    pub(super) fn is_deb822(&self) -> bool {
         self.path.extension().is_some_and(|extension| extension == "sources")
     }
 }

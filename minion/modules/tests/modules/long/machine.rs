@@ -89,6 +89,9 @@ fn apt_installs_holds_and_purges() {
         machine.fails("pkg.installed", json!({"name": "alpha", "version": "latest"}), "Held packages");
         machine.converges("pkg.installed", json!({"name": "alpha", "version": "latest", "update_holds": true}));
         assert_eq!(machine.call("pkg.unhold alpha")["alpha"]["changes"]["old"], "hold");
+        machine.holds("pkg.installed", json!({"name": "beta,letter", "hold": true, "only_upgrade": true}));
+        machine.call("pkg.install beta");
+        assert_eq!(machine.run("pkg.removed", &json!({"name": "alpha"}), true).changes["beta"]["new"], "removed");
         let oracle = "is() { dpkg --compare-versions $a $1 $b && echo $2; }; is lt -1 || is gt 1 || echo 0";
         versions_are_ordered_as_by(machine, oracle);
     });
@@ -191,6 +194,10 @@ fn systemd_restarts_reloads_and_masks() {
         machine.sh("sed -i s/false/true/ /etc/systemd/system/broken.service");
         machine.fails("service.running", json!({"name": "broken"}), "failed to start: its log says why");
 
+        machine.sh("systemctl enable --runtime demo");
+        machine.converges("service.enabled", json!({"name": "demo"}));
+        machine.converges("service.disabled", json!({"name": "getty@"}));
+        assert!(machine.call("ps.pgrep systemd-journald").is_array());
         machine.call("system.reboot 30");
         machine.sh("grep MODE=reboot /run/systemd/shutdown/scheduled; shutdown -c");
         answers(machine, json!({"system.set_computer_name web2": true, "system.get_computer_name": "web2"}));
@@ -208,6 +215,8 @@ fn cron_keeps_the_users_own_lines() {
         machine.sh(r"printf '1  2 * * *\town\n' | crontab -u daemon -; printf '# \344\n' | crontab -u games -");
         machine.converges("cron.present", json!({"name": "a", "user": "daemon"}));
         assert!(machine.sh("crontab -u daemon -l").starts_with("1  2 * * *\town\n# Lines below"));
+        machine.holds("cron.absent", json!({"name": "a", "user": "daemon", "special": "@reboot"}));
+        machine.holds("cron.absent", json!({"name": "a", "user": "daemon", "identifier": null}));
         machine.fails("cron.present", json!({"name": "a", "user": "games"}), "it is no UTF-8");
         machine.fails("cron.present", json!({"name": "a", "user": "nonesuch"}), "unknown");
     });
@@ -224,6 +233,8 @@ fn accounts_are_added_changed_and_removed() {
         );
         machine.converges("user.present", ada(json!({"password": "two", "hash_password": true, "date": 9})));
         machine.sh(r#"perl -e '$hash = (getpwnam "ada")[1]; exit(crypt("two", $hash) ne $hash)'"#);
+        machine.sh("echo ada:three | chpasswd --crypt-method SHA256");
+        machine.holds("user.present", ada(json!({"password": "three", "hash_password": true})));
         for more in [json!({"password_lock": true}), json!({"password_lock": false}), json!({"empty_password": true})] {
             machine.converges("user.present", ada(more));
         }
@@ -271,6 +282,8 @@ fn pip_fills_the_environment_of_a_user() {
         machine.sh(r#"cd /tmp/env/lib/*/site-packages; echo 'import os; os.system("id -un > /tmp/who")' > trap.pth"#);
         assert_eq!(machine.call("pip.list al /tmp/env user=root"), json!({"alpha": "2.0"}));
         assert_eq!(machine.sh("cat /tmp/who").trim(), "games");
+        machine.sh("chown daemon /tmp/env/bin");
+        machine.call_fails("pip.list bin_env=/tmp/env", "More than one user can put code into");
         machine.call_fails("pip.list bin_env=../tmp/pip", "bin_env has to be an absolute path");
 
         machine.converges("virtualenv.managed", json!({"name": "/srv/env", "venv_bin": "venv"}));

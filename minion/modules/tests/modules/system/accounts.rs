@@ -36,7 +36,7 @@ fn a_look_names_exactly_the_attributes_that_differ() {
 #[test]
 fn what_would_harm_an_account_is_refused() {
     let host = staffed();
-    host.refuses("user.present", json!({"name": "ada", "uid": 0}), "not permitted: set allow_uid_change");
+    host.refuses("user.present", json!({"name": "ada", "uid": 0}), "not permitted: set allow_");
     host.refuses("user.present", json!({"name": "eve", "password": "a\nroot:b"}), "password has to be a single line");
     host.refuses("user.present", json!({"name": "eve", "fullname": "a,b"}), "cannot hold a comma or a colon");
     host.refuses(

@@ -23,7 +23,9 @@ fn a_line_is_changed_where_it_stands() {
     let rest = "deb   http://u:secret@b s main\n# deb-src http://a s main #c";
     assert_eq!(text().trim(), format!("# ours\ndeb [arch=i386] http://a s main x\n{rest}"));
     assert_eq!(host.call("pkg.list_repos")["http://<redacted>@b"][0]["line"], "deb http://<redacted>@b s main");
-    host.converges("pkgrepo.absent", json!({"name": "deb http://a s x"}));
+    host.holds("pkgrepo.absent", json!({"name": "deb http://a s x"}));
+    host.converges("pkgrepo.absent", json!({"name": "deb [arch=i386] http://a s x"}));
+    host.converges("pkgrepo.absent", json!({"name": "deb [arch=i386] http://a s main"}));
     assert_eq!(text().trim(), format!("# ours\n{rest}"));
     host.converges("pkgrepo.managed", repo("deb-src http://a s main", json!({})));
     host.converges(
@@ -34,6 +36,22 @@ fn a_line_is_changed_where_it_stands() {
 }
 
 #[test]
+fn neighbouring_entries_stay() {
+    let host = debian(
+        r"printf 'deb %s\n' '[arch=i386] http://a s m' 'http://a s m' 'http://a s u v' > sources.list
+        printf 'Types: deb\r\nURIs: http://%s\r\nSuites: /\r\n\r\n' b c > sources.list.d/a.sources",
+    );
+    host.converges("pkgrepo.managed", repo("deb http://a s m u", json!({})));
+    assert_eq!(
+        host.sh("cat etc/apt/*.list").trim(),
+        "deb [arch=i386] http://a s m\ndeb http://a s m u\ndeb http://a s u v"
+    );
+    host.converges("pkgrepo.managed", repo("deb http://b /", json!({"trusted": true})));
+    host.converges("pkgrepo.absent", json!({"name": "deb http://c /"}));
+    host.holds("pkgrepo.managed", repo("deb http://b /", json!({})));
+}
+
+#[test]
 fn a_stanza_keeps_its_other_suites() {
     let host = debian(
         r"printf 'Types: deb\nURIs: http://a\nSuites: s t\nComponents: main\nSigned-By: /k\n' > sources.list.d/a.sources",
@@ -41,7 +59,7 @@ fn a_stanza_keeps_its_other_suites() {
     host.holds("pkgrepo.managed", repo("deb [signed-by=/k] http://a t main", json!({})));
     host.converges("pkgrepo.managed", repo("deb http://a t main", json!({"enabled": false})));
     let stanza = |suite| format!("Types: deb\nURIs: http://a\nSuites: {suite}\nComponents: main");
-    let expected = format!("{}\nSigned-By: /k\n\n{}\nEnabled: no", stanza("s"), stanza("t"));
+    let expected = format!("{}\nSigned-By: /k\n\n{}\nSigned-By: /k\nEnabled: no", stanza("s"), stanza("t"));
     assert_eq!(host.sh("cat etc/apt/sources.list.d/a.sources").trim(), expected);
 }
 

@@ -73,7 +73,8 @@ fn names_and_aliases_come_and_go() {
 
 #[test]
 fn a_hashed_host_is_found_again() {
-    let host = host("Debian", "mkdir etc/ssh; echo 'other ssh-rsa AAAA' > etc/ssh/ssh_known_hosts");
+    let host = host("Debian", "mkdir etc/ssh; echo 'other,a ssh-rsa AAAA' > etc/ssh/ssh_known_hosts");
+    host.converges("ssh_known_hosts.absent", json!({"name": "a"}));
     host.converges("ssh_known_hosts.present", json!({"name": "example.org", "enc": "ssh-ed25519", "key": KEY}));
     assert!(!host.sh("cat etc/ssh/*").contains("example"));
     host.holds("ssh_known_hosts.present", json!({"name": "example.org", "fingerprint": FINGERPRINT}));
