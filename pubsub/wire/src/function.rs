@@ -81,7 +81,8 @@ impl Invocation {
     pub fn nested(&self) -> Vec<Self> {
         // No pattern of arguments allows this keyword, so only a grant of all of `cmd.run` covers the call.
         let keywords = Map::from_iter([("any command".into(), true.into())]);
-        let any_command = self.brings_code().then(|| Self { function: "cmd.run".into(), keywords, ..Self::default() });
+        let brings_code = self.brings_code() || self.sent_to_mine().is_some_and(|call| call.brings_code());
+        let any_command = brings_code.then(|| Self { function: "cmd.run".into(), keywords, ..Self::default() });
         self.sent_to_mine().into_iter().chain(any_command).collect()
     }
 
