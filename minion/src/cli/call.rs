@@ -1,6 +1,6 @@
 //! `saltern-minion call`: one function, here and now, with files and pillar from folders of this host.
 
-use super::{EXIT_USAGE, Failed, SettingsArgs, nested, runtime, start_logging};
+use super::{EXIT_USAGE, Failed, SettingsArgs, nested, run_once, start_logging};
 use crate::folder::Folder;
 use crate::modules::{Context, Invocation};
 use crate::{grains, states};
@@ -73,7 +73,7 @@ pub(super) fn run(args: CallArgs) -> Result<ExitCode, Failed> {
             *roots = vec![(BASE.into(), given)];
         }
     }
-    let outcome = runtime()?.block_on(unless_signalled(states::run(context, settings, config.data_dir, call)))?;
+    let outcome = run_once(unless_signalled(states::run(context, settings, config.data_dir, call)))??;
     let text = match args.output {
         Output::Nested => format!("local:\n{}\n", nested::render(&outcome.value, 4)),
         Output::Json => format!("{:#}\n", serde_json::json!({ "local": outcome.value })),

@@ -171,6 +171,14 @@ fn runtime() -> Result<tokio::runtime::Runtime, Failed> {
     builder.build().map_err(Failed::other)
 }
 
+/// Runs one call or job. If that was stopped, its thread may finish the file that it writes, but not a template's long loop.
+fn run_once<T>(work: impl Future<Output = T>) -> Result<T, Failed> {
+    let runtime = runtime()?;
+    let result = runtime.block_on(work);
+    runtime.shutdown_timeout(Duration::from_secs(2));
+    Ok(result)
+}
+
 fn start_logging(level: &str, format: &str) -> Result<(), Failed> {
     use std::io::IsTerminal;
     let filter = EnvFilter::try_new(level)
@@ -271,7 +279,7 @@ fn fingerprint(config: &Config) -> Result<ExitCode, Failed> {
 fn supervise_here(root: PathBuf) -> Result<ExitCode, Failed> {
     let folder = Folder::at(Arc::new(Reserve::of(&root)), root);
     let clock = Arc::new(SystemClock::new());
-    runtime()?.block_on(supervise(folder, clock)).map_err(Failed::other)?;
+    run_once(supervise(folder, clock))?.map_err(Failed::other)?;
     Ok(ExitCode::SUCCESS)
 }
 

@@ -65,6 +65,9 @@ impl Engine {
             Call::State(call) => return self.call_state(call).map(Outcome::State),
             Call::Command { line, options } => condition::succeeds(&self.host, line, options)?.into(),
             Call::Function(call) => modules::call(&self.host, &call)?.value,
+            Call::Condition(call) => modules::call(&self.host, &call)
+                .map(|returned| (returned.retcode == 0).then_some(returned.value))?
+                .into(),
             Call::Exists(path) => self.host.metadata(path)?.is_some().into(),
             Call::Sleep { interval, splay } => {
                 let extra = Duration::from_secs(self.sources.templates.random() % splay.as_secs().saturating_add(1));

@@ -135,9 +135,17 @@ impl Sources {
         self.renderer.replace(Some(of_pillar.clone()));
         let pillar = pillar::render(&of_pillar, self.option("pillarenv").as_str());
         self.renderer.take();
-        let pillar = pillar.map_err(|error| Failure::Failed(format!("Pillar failed to render: {error}")))?;
+        let pillar = pillar.map_err(|error| self.pillar_failure(error))?;
         let renderer = Renderer::new(files, self.templates.clone(), &Minion { pillar, ..minion });
         Ok(self.renderer.borrow_mut().insert(renderer).clone())
+    }
+
+    /// The cause may quote a value, and the return of a job is kept and shown to others.
+    fn pillar_failure(&self, mut error: saltern_sls::Error) -> Failure {
+        if self.templates.context.job.is_some() && !error.place.file.is_empty() {
+            error.message = "`salt-call pillar.ls` on the minion tells why".into();
+        }
+        Failure::Failed(format!("Pillar failed to render: {error}"))
     }
 
     fn built_in(&self, call: &Invocation) -> Outcomes {

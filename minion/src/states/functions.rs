@@ -93,6 +93,12 @@ impl Engine {
     }
 
     fn state(&self, verb: &str, args: &Args) -> Result<Returned, Refusal> {
+        // Only `apply` and `test` fall back on the top file: a grant of `state.sls` is none of a highstate.
+        for (name, needed) in [("mods", verb.contains("sls")), ("id_", verb == "sls_id")] {
+            if needed && args.get(name).is_none() {
+                return Err(ArgumentError(format!("{name} is missing")).into());
+            }
+        }
         if verb == "test" {
             self.sources.options.borrow_mut().insert("test".into(), true.into());
         }

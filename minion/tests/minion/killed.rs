@@ -254,7 +254,10 @@ async fn a_state_run_goes_on_through_kill_9_and_restart_of_the_minion() {
     minion.kill_9();
 
     std::fs::create_dir(root.path().join("minion.d")).expect("made");
-    write("minion.d/a.yaml", "file_client: local\nfile_roots: {base: [TMP]}\npillar_roots: {}\ngrains: {role: web}");
+    write(
+        "minion.d/a.yaml",
+        "file_client: local\nfile_roots: {base: [TMP]}\npillar_roots: {base: [TMP]}\ngrains: {role: web}",
+    );
     let waits = "echo first >> TMP/log; while [ -e TMP -a ! -e TMP/gate ]; do sleep 0.02; done: cmd.run\n";
     write("a.sls", &[waits, "echo {{ grains.role }} >> TMP/log: cmd.run\n"].concat());
     let mut minion = Process::start(&cluster, root.path());
@@ -270,4 +273,13 @@ async fn a_state_run_goes_on_through_kill_9_and_restart_of_the_minion() {
     let outcome = cluster.outcome(job.jid).await;
     assert_eq!((outcome.retcode, outcome.value.as_object().map(|states| states.len())), (0, Some(2)), "{outcome:?}");
     assert_eq!(std::fs::read_to_string(root.path().join("log")).expect("read"), "first\nweb\n");
+
+    write("top.sls", "base: !hunter2 x");
+    let job = cluster.job("pillar.ls", vec![]);
+    master.offer(&job, &master.identity);
+    let said = cluster.outcome(job.jid).await.value.to_string();
+    assert!(
+        said.contains("top.sls:1") && !said.contains("hunter2"),
+        "a job tells only where its pillar is wrong: {said}"
+    );
 }

@@ -14,6 +14,9 @@ use std::collections::HashMap;
 ///
 /// The renderer's own pillar is that of the command line: templates see it, and it is laid over the result.
 pub fn render(renderer: &Renderer, only: Option<&str>) -> Result<Value, Error> {
+    if let Some(unknown) = only.filter(|only| !renderer.tree().environments().iter().any(|known| known == only)) {
+        return Err(Place::default().refuse(format!("the pillar has no environment '{unknown}': see pillar_roots")));
+    }
     let lists = renderer.option("pillar_merge_lists").is_true();
     let strategy = Strategy::named(renderer.option("pillar_source_merging_strategy").as_str(), lists);
     let strategy = strategy.map_err(|cause| Place::default().refuse(cause))?;

@@ -209,6 +209,8 @@ fn mistakes_are_named_with_their_remedy() {
     site.refuses("state.template_str '{% macro f() %}{{ f() }}{% endmacro %}{{ f() }}'", 1, &["recursion limit"]);
     site.write("salt/again.sls", "{% do salt['slsutil.renderer']('salt://again.sls') %}");
     site.refuses("state.apply again", 1, &["again.sls:1: templates render each other more than"]);
+    site.refuses("state.sls mods=None", 1, &["mods is missing"]);
+    site.refuses("state.apply a pillarenv=typo", 5, &["the pillar has no environment 'typo'"]);
     site.refuses("state.sls_id b a", 1, &["No matches for ID 'b'"]);
     site.refuses("state.apply a pillar=5", 1, &["pillar has to be a mapping, like"]);
     site.refuses("pillar.get key", 1, &["gave binary data"]);
@@ -251,6 +253,16 @@ fn a_killed_run_starts_no_further_state_and_the_next_one_goes_on() {
 }
 
 #[test]
+fn a_signal_ends_a_run_that_is_busy_in_a_template() {
+    // Each step is a call of ours, so that the limit of steps is far away.
+    let sls = "{% do salt['file.touch']('TMP/waits') %}{% for _ in range(9999) %}{% do range(99999)|list|unique %}{% endfor %}";
+    let site = Site::new(&[("salt/gated.sls", sls)]);
+    let run = site.start_gated();
+    kill_process(Pid::from_child(&run), Signal::TERM).expect("ours");
+    assert_eq!((ended(run).0, site.call("state.running")), (Some(143), json!([])));
+}
+
+#[test]
 fn conditions_that_need_no_shell_are_answered_as_a_shell_does() {
     let site = Site::new(&[("file", "a b\n"), ("empty", ""), ("folder/x", "")]);
     std::os::unix::fs::symlink("file", site.path("link")).expect("linked");
@@ -287,6 +299,7 @@ fn states_and_pillar_in_arguments_need_the_grant_of_any_command() {
         ("pillar.items a b c", false),
         ("pillar.items pillar={}", true),
         ("state.single test.nop x", true),
+        ("mine.send x mine_function=state.high {}", true),
         ("state.high {}", true),
         ("pkg.install nginx", false),
         ("pkg.install sources=[]", true),

@@ -3,7 +3,7 @@
 use super::arguments::Arguments;
 use super::{filters, rewrite};
 use crate::data::python::repr;
-use crate::data::values::entries_of;
+use crate::data::values::{check_acyclic, entries_of};
 use crate::data::{Map, Value, ValueKind, changeable, error, items, map_of, text, tuple};
 use minijinja::formatting::{FormatStyle, format};
 use minijinja::value::{Kwargs, Object, ObjectRepr, Rest};
@@ -22,6 +22,9 @@ pub(super) fn add(jinja: &mut Environment<'_>) {
         rewrite::ITERABLE,
         |value: Value| if value.is_none() { Err(error("None is not iterable")) } else { Ok(value) },
     );
+    jinja.add_function(rewrite::ACYCLIC, |namespace: Value, value: Value| {
+        check_acyclic(&namespace, &value).map(|()| value)
+    });
     jinja.add_filter(rewrite::PERCENT, percent);
     jinja.add_function("raise", |message: String| Err::<Value, _>(error(message)));
     jinja.add_function("cycler", |items: Rest<Value>| minijinja_contrib::globals::cycler(items.0));

@@ -34,9 +34,13 @@ impl Visit<'_> {
             if entries.is_empty() {
                 return Err(Halt::Failed(format!("{name} is an empty list: name a command, or leave it out")));
             }
-            // Salt ignores what is neither a command nor a function, `unless: true` too.
-            let entries: Vec<Value> =
-                entries.into_iter().filter(|entry| entry.as_str().is_some() || get(entry, "fun").is_some()).collect();
+            // What is neither a command nor a function, `unless: true` too, ends an `onlyif`, and voids an `unless` that it ends.
+            let usable = |entry: &Value| entry.as_str().is_some() || get(entry, "fun").is_some();
+            let entries: Vec<Value> = match name {
+                "onlyif" => entries.into_iter().take_while(usable).collect(),
+                _ if entries.last().is_some_and(usable) => entries.into_iter().filter(usable).collect(),
+                _ => Vec::new(),
+            };
             if !entries.is_empty() {
                 let holds = self.all_hold(&entries, &options)?.unwrap_or(skips_if);
                 answers.push((holds == skips_if, format!("{name} condition is {holds}")));
@@ -84,7 +88,7 @@ impl Visit<'_> {
         }
         call.arguments.iter_mut().chain(call.keywords.values_mut()).try_for_each(|value| self.fill_slots(value))?;
         self.commands.push(call.function.clone());
-        let value = from_json(self.value(Call::Function(call))?, false);
+        let value = from_json(self.value(Call::Condition(call))?, false);
         Ok(get(entry, "get_return")
             .map_or(value.is_true(), |path| find(&value, &path, ":").is_some_and(|part| part.is_true())))
     }

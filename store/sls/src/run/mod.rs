@@ -41,6 +41,8 @@ pub enum Call {
     },
     /// Runs an execution function; the value is its own.
     Function(Invocation),
+    /// The same for a condition: the value is null if the retcode is not 0.
+    Condition(Invocation),
     /// The value is whether this path exists.
     Exists(String),
     /// Waits before another attempt; any value will do.

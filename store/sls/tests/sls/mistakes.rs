@@ -74,6 +74,7 @@ fn what_is_no_state_is_refused() {
             "x: {test.nop: [require: [y]]}\ny: {test.nop: [watch: [x]]}",
             "Recursive requisites were found: 'x' (a.sls:1) waits for 'y' (a.sls:2)",
         ),
+        ("{% set n = namespace() %}{% set n.a = [n] %}{{ n }}", "cannot contain itself"),
         ("{% set l = [] %}{% do l.append({'a': l}) %}", "cannot contain itself"),
         ("{{ '[' * 200 }}{{ ']' * 200 }}", "nest deeper than"),
     ] {
