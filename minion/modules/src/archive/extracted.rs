@@ -12,6 +12,7 @@ use crate::source::Origin;
 use crate::{Args, ArgumentError, Change, Failure, Fetched, Found, Host, HostMut, Looked, Report};
 use serde_json::json;
 use std::cell::OnceCell;
+use std::collections::BTreeSet;
 use std::path::{Path, PathBuf};
 
 /// The version in the record while an archive is being unpacked.
@@ -174,7 +175,12 @@ impl Extraction {
         let may_remove = self.args.flag("force", false)?
             || self.args.flag("clean", false)?
             || self.args.flag("clean_parent", false)?;
-        match in_the_way.first().filter(|_| !may_remove && !self.record.is(UNFINISHED)) {
+        // Until its end, tar keeps an empty file in the place of a link.
+        let is_placeholder = |path: &Path| {
+            self.record.is(UNFINISHED)
+                && matches!(host.symlink_metadata(path), Ok(Some(found)) if found.is_file() && found.len() == 0)
+        };
+        match in_the_way.iter().find(|path| !may_remove && !is_placeholder(path)) {
             Some(path) => Err(Failure::Failed(format!(
                 "{} is of another type than in the archive: set force to replace it",
                 path.display()
@@ -235,6 +241,9 @@ impl Extraction {
             host.create_folders_with(folder, Permissions { gid: None, ..owner })?;
             changes["directories_created"] = json!([format!("{}/", folder.display())]);
         }
+        // An archive need not list its folders, and the programs write through a link in the place of one.
+        let parents: BTreeSet<&Path> = members.iter().filter_map(|member| member.path.parent()).collect();
+        host.guarding(folder, || parents.iter().try_for_each(|parent| host.follow(folder.join(parent)).map(drop)))?;
         self.format.unpack(host, args, archive, folder)?;
         if self.format == Format::Zip && !args.flag("extract_perms", true)? {
             for member in members {

@@ -122,13 +122,14 @@ pub(super) fn top_level(members: &[Member]) -> Vec<Member> {
     members.iter().map(top).collect::<std::collections::BTreeSet<_>>().into_iter().collect()
 }
 
-/// The words of `options`. A first word of letters, such as `xzf`, gets a dash and loses the letters in `dropped`.
+/// The words of `options`, without the short options in `dropped`. A first word of letters, such as `xzf`, gets a dash.
 pub(super) fn tar_options(args: &Args, dropped: &str) -> Result<Vec<String>, ArgumentError> {
     let mut words = args.words("options")?;
-    if let Some(first) = words.first_mut()
-        && first.strip_prefix('-').unwrap_or(first).chars().all(char::is_alphabetic)
-    {
-        *first = format!("-{}", first.replace(|letter| letter == '-' || dropped.contains(letter), ""));
+    for (at, word) in words.iter_mut().enumerate() {
+        let letters = if matches!(word.as_str(), "--extract" | "--get") { Some("x") } else { word.strip_prefix('-') };
+        if let Some(letters) = letters.or((at == 0).then_some(word)).filter(|it| it.chars().all(char::is_alphabetic)) {
+            *word = format!("-{}", letters.replace(|letter| dropped.contains(letter), ""));
+        }
     }
     words.retain(|word| word != "-");
     Ok(words)

@@ -63,7 +63,7 @@ impl Wanted {
                 true => self.folders.as_ref(),
                 false => self.files.as_ref(),
             };
-            let behind = (follows && found.is_symlink()).then(|| host.resolve(&path));
+            let behind = (follows && found.is_symlink()).then(|| host.follow(&path)).transpose()?;
             let found = if behind.is_some() { host.metadata(&path)? } else { Some(found) };
             let Some((ownership, found)) = ownership.zip(found) else { continue };
             let changes = ownership.changes(host, &found);

@@ -73,7 +73,7 @@ pub(crate) const FUNCTIONS: &[Function] = &[
     Function::writes("file.set_mode", "Sets the mode of a file.", |host, args| {
         let mode = ownership::mode(args, "mode")?;
         host.set_permissions(
-            &host.resolve(absolute(host, args, "path")?),
+            &host.follow(absolute(host, args, "path")?)?,
             Permissions { mode, ..Permissions::default() },
         )?;
         answer(mode.map(|mode| format!("{mode:04o}")))
@@ -83,7 +83,7 @@ pub(crate) const FUNCTIONS: &[Function] = &[
         paths::touch(host, args)?.act(host).and(answer(true))
     }),
     Function::writes("file.truncate", "Cuts a file to a length in bytes.", |host, args| {
-        let (path, length) = (host.resolve(absolute(host, args, "path")?), args.integer("length")?.unwrap_or(0));
+        let (path, length) = (host.follow(absolute(host, args, "path")?)?, args.integer("length")?.unwrap_or(0));
         host.at("truncate", &path, |real| File::options().write(true).open(real)?.set_len(length))
             .and(answer(Value::Null))
     }),
@@ -92,7 +92,7 @@ pub(crate) const FUNCTIONS: &[Function] = &[
     }),
     Function::writes("file.write", "Replaces the content of a file by lines.", |host, args| {
         let (path, (text, count)) = (absolute(host, args, "path")?, given_lines(args)?);
-        host.replace(&host.resolve(&path), &mut text.as_bytes(), Permissions::default())?;
+        host.replace(&host.follow(&path)?, &mut text.as_bytes(), Permissions::default())?;
         answer(format!("Wrote {count} lines to \"{path}\""))
     }),
 ];
@@ -109,7 +109,7 @@ fn given_lines(args: &Args) -> Result<(String, usize), Failure> {
 /// In place, so that a program that has the file open goes on writing to it.
 fn append(host: &HostMut, args: &Args) -> Outcomes {
     let (path, (text, count)) = (absolute(host, args, "path")?, given_lines(args)?);
-    host.at("append to", &host.resolve(&path), |real| {
+    host.at("append to", &host.follow(&path)?, |real| {
         let (mut file, mut last) = (File::options().read(true).append(true).open(real)?, *b"\n");
         file.read_at(&mut last, file.metadata()?.len().saturating_sub(1))?;
         file.write_all(if last == *b"\n" { text } else { format!("\n{text}") }.as_bytes())
@@ -130,7 +130,7 @@ fn edit(host: &HostMut, args: &Args, look: Look) -> Outcomes {
 
 fn chown(host: &HostMut, args: &Args, follows: bool) -> Outcomes {
     let path = absolute(host, args, "path")?;
-    let path = if follows { host.resolve(path) } else { path.into() };
+    let path = if follows { host.follow(path)? } else { path.into() };
     host.set_permissions(&path, Ownership::read(args)?.permissions(host)?).and(answer(Value::Null))
 }
 
@@ -151,7 +151,7 @@ fn link(host: &HostMut, args: &Args) -> Outcomes {
 
 fn copy(host: &HostMut, args: &Args) -> Outcomes {
     let source = absolute(host, args, "src")?;
-    let (from, to) = (host.resolve(&source), host.resolve(absolute(host, args, "dst")?));
+    let (from, to) = (host.follow(&source)?, host.follow(absolute(host, args, "dst")?)?);
     paths::check_apart(host, &from, &to)?;
     if host.metadata(&from)?.ok_or_else(|| not_found(&source))?.is_dir() {
         if !args.flag("recurse", false)? {

@@ -66,13 +66,14 @@ fn has_words(text: &str, chunk: &str) -> bool {
 pub(super) fn comment(host: &Host, args: &Args) -> Looked {
     let (name, pattern) = (absolute(host, args, "name")?, CommentPattern::read(args)?);
     let Some(file) = TextFile::read(host, args, &name)? else { return text::not_found(&name) };
-    let (sign, active) = (&pattern.sign, pattern.behind("")?);
+    let indent = if pattern.regex.trim_start_matches("(?i)").starts_with('^') { "" } else { r"\s*" };
+    let (sign, active) = (&pattern.sign, pattern.behind(indent)?);
     let mut new = String::new();
     for line in file.text.split_inclusive('\n') {
         let is_active = !line.trim_start().starts_with(sign) && active.begins(line)?;
         new.extend([if is_active { sign } else { "" }, line]);
     }
-    if new == file.text && !pattern.behind(&Regex::escape(sign))?.is_in(&new)? {
+    if new == file.text && !pattern.behind(&(Regex::escape(sign) + indent))?.is_in(&new)? {
         if args.flag("ignore_missing", false)? {
             return Found::as_wanted("Pattern not found and ignore_missing set to True");
         }

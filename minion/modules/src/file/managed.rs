@@ -72,7 +72,7 @@ impl Managed {
     fn find(host: &Host, args: &Args, mode: Option<u32>) -> Result<Self, Failure> {
         let name = absolute(host, args, "name")?;
         let is_followed = args.flag("follow_symlinks", true)? && host.link(&name).is_some();
-        let path = if is_followed { host.resolve(&name) } else { name.clone().into() };
+        let path = if is_followed { host.follow(&name)? } else { name.clone().into() };
         let ownership = Ownership::read(args)?.with_mode(mode);
         ownership.of_parents(args)?;
         attributes::wanted_flags(args)?;

@@ -1,7 +1,7 @@
 //! `file.*`: files, folders and links. This file has the table of states; [`functions`] has what people run by hand.
 //!
 //! **Invariants.** Content is replaced in one step, with its owner and mode already set. A state that works through a folder does
-//! not follow the links in it, unless it is told to. Names in a folder may be any bytes.
+//! not follow the links of other users in it, unless it is told to. Names in a folder may be any bytes.
 //!
 //! **Caveat.** An edited file is a new file: other hard links keep the old content.
 

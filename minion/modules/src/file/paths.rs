@@ -5,6 +5,7 @@ use crate::host::Permissions;
 use crate::{Args, ArgumentError, Failure, Found, Host, HostMut, Looked, Program, Report};
 use rustix::fs::{AtFlags, CWD, Timespec, Timestamps, UTIME_NOW};
 use serde_json::json;
+use std::fs;
 use std::io::{self, ErrorKind};
 use std::os::unix::fs::MetadataExt;
 use std::path::{Component, Path, PathBuf};
@@ -51,7 +52,7 @@ pub(super) fn touch(host: &Host, args: &Args) -> Looked {
         Some(_) => Report::new(format!("Updated times on file {name}"), json!({"touched": name})),
     };
     Found::differs(Report::new(format!("File {name} is set to be touched"), report.changes.clone()), move |host| {
-        let path = host.resolve(&name);
+        let path = host.follow(&name)?;
         if found.is_none() {
             ensure_parent(host, &args, &path, &Ownership::default(), &no_parent(&path))?;
             host.replace(&path, &mut io::empty(), Permissions::default())?;
@@ -75,26 +76,21 @@ pub(super) fn copy(host: &Host, args: &Args) -> Looked {
     if let Some(comment) = occupied(host, &args, &name)? {
         return Found::as_wanted(comment);
     }
-    let from = host.resolve(&source);
+    let from = host.follow(&source)?;
     check_apart(host, &from, name.as_ref())?;
     let mode = Permissions::of(&found).mode;
     let owner = if args.flag("preserve", false)? {
         Ownership { user: Some(found.uid().to_string()), group: Some(found.gid().to_string()), mode }
     } else {
-        Ownership::read(&args)?.with_mode(ownership::mode(&args, "mode")?.or(mode)).completed(host)
+        Ownership::read(&args)?.with_mode(ownership::mode(&args, "mode")?).completed(host)
     };
     let changes = json!({&name: source});
     Found::differs(
         Report::new(format!("File \"{source}\" is set to be copied to \"{name}\""), changes.clone()),
         move |host| {
             let (to, permissions) = (Path::new(&name), owner.permissions(host)?);
-            ensure_parent(host, &args, to, &owner.of_parents(&args)?, &no_parent(to))?;
-            // Half a folder under the right name would pass for the copy in the next run.
-            let unfinished = PathBuf::from(format!("{name}.saltern~"));
-            host.remove(&unfinished)?;
-            let copied =
-                copy_tree(host, &from, &unfinished, permissions).and_then(|()| move_over(host, &args, &unfinished, to));
-            copied.and(host.remove(&unfinished))?;
+            ensure_parent(host, &args, to, &owner.with_mode(owner.mode.or(mode)).of_parents(&args)?, &no_parent(to))?;
+            build_beside(host, to, |unfinished| copy_tree(host, &from, unfinished, permissions))?;
             Ok(Report::new(format!("Copied \"{source}\" to \"{name}\""), changes))
         },
     )
@@ -108,7 +104,7 @@ pub(super) fn rename(host: &Host, args: &Args) -> Looked {
     if let Some(comment) = occupied(host, &args, &name)? {
         return Found::as_wanted(comment);
     }
-    check_apart(host, source.as_ref(), name.as_ref())?;
+    check_movable(host, source.as_ref(), name.as_ref())?;
     let changes = json!({&name: source});
     Found::differs(
         Report::new(format!("File \"{source}\" is set to be moved to \"{name}\""), changes.clone()),
@@ -165,20 +161,46 @@ pub(super) fn copy_tree(host: &HostMut, from: &Path, to: &Path, permissions: Per
 
 /// Moves `from` into the place of whatever is at `to`; to another file system too, unless `disallow_copy_and_unlink` is set.
 pub(super) fn move_over(host: &HostMut, args: &Args, from: &Path, to: &Path) -> Result<(), Failure> {
-    check_apart(host, from, to)?;
+    check_movable(host, from, to)?;
     let may_copy = !args.flag("disallow_copy_and_unlink", false)?;
-    if host.is_folder(from) || host.is_folder(to) {
-        host.remove(to)?;
-    }
-    let is_moved = host.at("move", from, |real| match std::fs::rename(real, host.path(to)) {
-        Err(error) if may_copy && error.kind() == ErrorKind::CrossesDevices => Ok(false),
-        other => other.map(|()| true),
+    // What a rename cannot replace steps aside, and is removed only when its successor is in place.
+    let aside = to.with_added_extension("saltern-old~");
+    let is_in_the_way = (host.is_folder(from) || host.is_folder(to)) && host.symlink_metadata(to)?.is_some();
+    let is_moved = host.at("move", from, |from| {
+        let (to, aside) = (host.path(to), host.path(&aside));
+        if is_in_the_way {
+            fs::rename(&to, &aside)?;
+        }
+        let Err(error) = fs::rename(from, &to) else { return Ok(true) };
+        if is_in_the_way {
+            fs::rename(aside, to)?;
+        }
+        if may_copy && error.kind() == ErrorKind::CrossesDevices { Ok(false) } else { Err(error) }
     })?;
-    if !is_moved {
-        let paths = [from, to].map(|path| host.path(path).display().to_string());
-        host.run(&Program::new("mv").args(["-fT", "--"]).args(paths))?.checked()?;
+    if is_moved {
+        return if is_in_the_way { host.remove(aside) } else { Ok(()) };
     }
-    Ok(())
+    build_beside(host, to, |unfinished| {
+        let paths = [from, unfinished].map(|path| host.path(path).display().to_string());
+        host.run(&Program::new("cp").args(["-aT", "--"]).args(paths))?.checked().map(drop)
+    })?;
+    host.remove(from)
+}
+
+/// Has `build` make what goes to `to` under another name first: half a folder under the right one would pass for whole in the next run.
+fn build_beside(host: &HostMut, to: &Path, build: impl FnOnce(&Path) -> Result<(), Failure>) -> Result<(), Failure> {
+    let unfinished = to.with_added_extension("saltern~");
+    host.remove(&unfinished)?;
+    let by_rename = Args::default().with("disallow_copy_and_unlink", true);
+    let built = build(&unfinished).and_then(|()| move_over(host, &by_rename, &unfinished, to));
+    built.and(host.remove(&unfinished))
+}
+
+/// Also refuses to move a link over what it leads to.
+fn check_movable(host: &Host, from: &Path, to: &Path) -> Result<(), Failure> {
+    check_apart(host, from, to)?;
+    let behind = host.resolve(from);
+    if behind.starts_with(host.resolve(to)) { check_apart(host, &behind, to) } else { Ok(()) }
 }
 
 /// Where `backupname` puts what is in the way at `name`.

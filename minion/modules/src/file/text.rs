@@ -65,7 +65,7 @@ impl TextFile {
     }
 
     pub(crate) fn write(&self, host: &HostMut, new: &str) -> Result<(), Failure> {
-        let (path, new) = (host.resolve(&self.name), encode(&self.args, new)?);
+        let (path, new) = (host.follow(&self.name)?, encode(&self.args, new)?);
         ensure_parent(host, &self.args, &path, &Ownership::default(), &paths::no_parent(&path))?;
         self.back_up(host, &path)?;
         host.replace(&path, &mut new.as_slice(), Permissions::default())

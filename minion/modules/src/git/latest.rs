@@ -5,7 +5,7 @@
 use super::program::{Git, Refs, refs, word};
 use crate::file::absolute;
 use crate::host::without_password;
-use crate::{Args, ArgumentError, Failure, Found, Host, HostMut, Looked, Report};
+use crate::{Args, ArgumentError, Failure, Found, Host, HostMut, Look, Looked, Report};
 use saltern_wire::target::Glob;
 use saltern_wire::{Map, Value};
 use serde_json::json;
@@ -45,6 +45,9 @@ pub(super) fn latest(host: &Host, args: &Args) -> Looked {
     if !repository.exists(host)? {
         return repository.clone_it(host);
     }
+    if repository.lacks_checkout(host)? {
+        return repository.finish_clone(latest);
+    }
     repository.ask_remote(host)?;
     let old = repository.snapshot(host)?;
     let wanted = repository.wanted(&old)?;
@@ -72,6 +75,12 @@ pub(super) fn cloned(host: &Host, args: &Args) -> Looked {
     }
     if !repository.exists(host)? {
         return repository.clone_it(host);
+    }
+    if repository.git.commit(host, "HEAD")?.is_none() {
+        return latest(host, &repository.args);
+    }
+    if repository.lacks_checkout(host)? {
+        return repository.finish_clone(cloned);
     }
     let Repository { git, target, branch, .. } = repository;
     let old = git.branch(host)?;
@@ -132,6 +141,32 @@ impl Repository {
         Ok(host.metadata(format!("{}/{}", self.target, if self.is_bare { "refs" } else { ".git" }))?.is_some())
     }
 
+    /// Whether a clone was killed between its last object and its first file. One that was killed later is the operator's to judge.
+    fn lacks_checkout(&self, host: &Host) -> Result<bool, Failure> {
+        let own = format!("{}/.git", self.target);
+        if !host.is_folder(&own) || host.is_file(format!("{own}/index")) || self.git.commit(host, "HEAD")?.is_none() {
+            return Ok(false);
+        }
+        if host.children(&self.target)?.len() > 1 && self.args.flag("force_reset", false) != Ok(true) {
+            return Err(Failure::Failed(format!(
+                "{own} has no index, as after a killed clone: run `git reset` there, or remove the clone"
+            )));
+        }
+        Ok(true)
+    }
+
+    fn finish_clone(self, look: Look) -> Looked {
+        Found::differs(
+            Report::new(format!("The files of {} would be checked out", self.target), json!({"checkout": true})),
+            move |host| {
+                self.git.run(host, &["reset", "--hard"])?;
+                let mut report = look(host, &self.args)?.act(host)?;
+                report.changes["checkout"] = true.into();
+                Ok(report)
+            },
+        )
+    }
+
     fn ask_remote(&mut self, host: &Host) -> Result<(), Failure> {
         self.refs = refs(&host.query(&self.git.anywhere(&["ls-remote", &self.url]))?.checked()?);
         self.commit().map(drop)
@@ -181,10 +216,7 @@ impl Repository {
         let branch = git.branch(host)?;
         let tracked = |part| branch.as_ref().map_or(Ok(None), |branch| config(format!("branch.{branch}.{part}")));
         let upstream = tracked("remote")?.zip(tracked("merge")?);
-        // A clone that was killed before its checkout has no index.
-        let is_whole =
-            !host.is_folder(format!("{}/.git", self.target)) || host.is_file(format!("{}/.git/index", self.target));
-        let commit = git.commit(host, "HEAD")?.filter(|_| is_whole);
+        let commit = git.commit(host, "HEAD")?;
         let has_files = !self.is_bare && commit.is_some();
         Ok(Snapshot {
             url: config(format!("remote.{}.url", self.remote))?,
@@ -246,6 +278,8 @@ impl Repository {
                 self.ask_remote(host)?;
                 contents.iter().try_for_each(|path| host.remove(path))?;
                 host.run(&clone.args([&self.url, &self.git.folder]))?.checked()?;
+                // A new clone has nothing to lose.
+                self.args = self.args.with("force_reset", true);
                 let fresh = Snapshot { commit: None, ..self.snapshot(host)? };
                 self.check_out(host, &fresh, &self.wanted(&fresh)?)?;
                 changes["revision"] = json!({"old": null, "new": self.git.commit(host, "HEAD")?});
@@ -291,10 +325,12 @@ impl Repository {
             let base =
                 switch.map_or(Ok(old.commit.clone()), |branch| git.commit(host, &format!("refs/heads/{branch}")))?;
             let is_ancestor = |base: String| git.ask(host, &["merge-base", "--is-ancestor", &base, &commit]);
-            let loses_commits = base.map(is_ancestor).transpose()? == Some(None);
+            let orphans_head = old.branch.is_none()
+                && !git.read(host, &["rev-list", "-1", "HEAD", "--not", "--glob=refs/*", &commit])?.is_empty();
+            let loses_commits = orphans_head || base.map(is_ancestor).transpose()? == Some(None);
             self.check_losses(loses_commits, old.is_dirty, switch.is_some())?;
             is_forced = loses_commits || old.is_dirty;
-            let is_hard = is_forced || old.commit.is_none();
+            let is_hard = is_forced || old.commit.is_none() && self.may_reset();
             match switch {
                 Some(branch) => git.run(host, &["checkout", if is_hard { "-fB" } else { "-B" }, branch, &commit])?,
                 None if is_hard => git.run(host, &["reset", "--hard", &commit])?,
@@ -316,8 +352,13 @@ impl Repository {
         Ok(is_forced)
     }
 
+    /// Whether `force_reset` is `True` or `remote-changes`.
+    fn may_reset(&self) -> bool {
+        self.args.flag("force_reset", false) != Ok(false)
+    }
+
     fn check_losses(&self, loses_commits: bool, is_dirty: bool, switches: bool) -> Result<(), Failure> {
-        let may_reset = self.args.flag("force_reset", false) != Ok(false);
+        let may_reset = self.may_reset();
         let (lost, remedy) = if loses_commits && !may_reset {
             ("commits, as it is no fast-forward", "force_reset")
         } else if is_dirty && switches && !self.args.flag("force_checkout", false)? {

@@ -8,6 +8,7 @@
 
 mod accounts;
 mod fetch;
+mod links;
 mod read;
 mod tools;
 mod tree;
@@ -43,6 +44,8 @@ pub struct Host {
     kept: Slots,
     /// The state's own `runas` and `umask`.
     login: RefCell<(Option<String>, Option<String>)>,
+    /// Within [`Host::guarding`]: the links that lead to its folder.
+    guard: RefCell<Option<Vec<PathBuf>>>,
     stopped: CancellationToken,
     runtime: OnceCell<std::io::Result<Runtime>>,
 }
@@ -137,8 +140,8 @@ impl Host {
 impl HostMut {
     /// The host below `root`, which is `/` except in tests and swarms.
     pub fn new(context: Context, root: impl Into<PathBuf>, tree: Rc<dyn Tree>) -> Self {
-        let (cached, kept, login, stopped, runtime) = Default::default();
-        Self(Host { context, root: root.into(), tree, cached, kept, login, stopped, runtime })
+        let (cached, kept, login, guard, stopped, runtime) = Default::default();
+        Self(Host { context, root: root.into(), tree, cached, kept, login, guard, stopped, runtime })
     }
 
     /// Sets `runas` and `umask`, which every state may have, until they are set again. A program's own win.

@@ -12,7 +12,7 @@ use std::os::unix::fs::MetadataExt;
 use std::path::{Component, Path, PathBuf};
 
 /// Links that are followed in one path, as in Linux.
-const LINKS_MAX: u32 = 40;
+const LINKS_MAX: usize = 40;
 
 /// Bytes of a file that is read as a whole, to be edited or rendered. Copies and hashes stream, and have no limit.
 const WHOLE_BYTES_MAX: u64 = 256 << 20;
@@ -37,9 +37,14 @@ impl Host {
 
     /// `path` without links, `.` and `..`, as far as it exists.
     pub fn resolve(&self, path: impl AsRef<Path>) -> PathBuf {
-        let mut resolved = PathBuf::from("/");
-        self.descend(&mut resolved, path.as_ref(), &mut 0);
-        resolved
+        self.trace(path.as_ref()).0
+    }
+
+    /// The same, and the links that were followed.
+    pub(super) fn trace(&self, path: &Path) -> (PathBuf, Vec<PathBuf>) {
+        let (mut resolved, mut links) = (PathBuf::from("/"), Vec::new());
+        self.descend(&mut resolved, path, &mut links);
+        (resolved, links)
     }
 
     /// What is at `path`, behind links.
@@ -149,15 +154,15 @@ impl Host {
         self.root.join(path.strip_prefix("/").unwrap_or(path))
     }
 
-    fn descend(&self, at: &mut PathBuf, path: &Path, links: &mut u32) {
+    fn descend(&self, at: &mut PathBuf, path: &Path, links: &mut Vec<PathBuf>) {
         for part in path.components() {
             match part {
                 Component::RootDir => *at = "/".into(),
                 Component::ParentDir => drop(at.pop()),
                 Component::CurDir | Component::Prefix(_) => {}
                 Component::Normal(name) => match fs::read_link(self.below_root(&at.join(name))) {
-                    Ok(target) if *links < LINKS_MAX => {
-                        *links += 1;
+                    Ok(target) if links.len() < LINKS_MAX => {
+                        links.push(at.join(name));
                         self.descend(at, &target, links);
                     }
                     Ok(_) | Err(_) => at.push(name),

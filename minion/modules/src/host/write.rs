@@ -6,6 +6,7 @@
 //! **Caveat.** A file that cannot be replaced, because it is a mount point (`/etc/hosts` in a container) or the kernel's, is
 //! written in place.
 
+use super::links::pinned;
 use super::read::present;
 use super::{HostMut, cannot};
 use crate::Failure;
@@ -85,7 +86,7 @@ impl HostMut {
     /// Replaces the content of the file that `path` leads to. It keeps its owner and mode; a new one gets `mode_if_new`.
     pub fn write(&self, path: impl AsRef<Path>, content: impl AsRef<[u8]>, mode_if_new: u32) -> Result<(), Failure> {
         let mode = self.metadata(&path)?.is_none().then_some(mode_if_new);
-        self.replace(&self.resolve(path), &mut content.as_ref(), Permissions { mode, ..Permissions::default() })
+        self.replace(&self.follow(path)?, &mut content.as_ref(), Permissions { mode, ..Permissions::default() })
     }
 
     /// Removes a file, a link, or a folder with all that is in it, if it is there.
@@ -128,7 +129,7 @@ impl HostMut {
         let permissions =
             permissions.over(old.as_ref().map_or(Permissions::mode(0o666 & !self.umask()), Permissions::of));
         self.at("write", path, |real| {
-            if real.starts_with("/proc") || real.starts_with("/sys") {
+            if ["/proc", "/sys"].iter().any(|kernels| self.path(path).starts_with(kernels)) {
                 return overwrite(&real, content, Permissions::default());
             }
             let successor = successor(&real)?;
@@ -201,15 +202,9 @@ impl HostMut {
         let reach = |real| {
             let way = path.strip_prefix(folder).map_err(io::Error::other)?;
             let Some((between, name)) = way.parent().zip(way.file_name()) else { return work(real) };
-            let flags = OFlags::PATH | OFlags::DIRECTORY | OFlags::CLOEXEC;
-            let mut parent = rustix::fs::open(self.followed(folder), flags, Mode::empty())?;
-            for part in between {
-                parent = rustix::fs::openat(&parent, part, flags | OFlags::NOFOLLOW, Mode::empty())?;
-            }
-            let pinned = PathBuf::from(format!("/proc/self/fd/{}", parent.as_raw_fd()));
-            if pinned.exists() { work(pinned.join(name)) } else { Err(io::Error::other("/proc is not mounted")) }
+            pinned(&self.followed(folder), between, name.as_ref(), work)
         };
-        self.at(verb, path, |real| present(reach(real)).map(drop))
+        self.change(|| present(reach(self.path(path))).map(drop).map_err(cannot(verb, path)))
     }
 
     /// Does `work` with the place of `path` on this machine. A failure reads `Cannot VERB PATH`.
@@ -219,7 +214,14 @@ impl HostMut {
         path: &Path,
         work: impl FnOnce(PathBuf) -> io::Result<T>,
     ) -> Result<T, Failure> {
-        self.change(|| work(self.path(path)).map_err(cannot(verb, path)))
+        let guarded = path.parent().zip(path.file_name()).filter(|_| self.guard.borrow().is_some());
+        self.change(|| {
+            let done = match guarded {
+                Some((parent, name)) => pinned(self.root(), &self.follow(parent)?, name.as_ref(), work),
+                None => work(self.path(path)),
+            };
+            done.map_err(cannot(verb, path))
+        })
     }
 }
 
@@ -233,10 +235,17 @@ fn successor(path: &Path) -> io::Result<TempPath> {
     let name = blake3::hash(path.file_name().unwrap_or_default().as_bytes()).to_hex();
     let successor = path.with_file_name(format!(".saltern-{:.16}~", name.as_str()));
     let left = rustix::fs::open(&successor, OFlags::NOFOLLOW | OFlags::NONBLOCK | OFlags::CLOEXEC, Mode::empty());
-    if left.is_ok_and(|left| matches!(File::from(left).try_lock_shared(), Err(fs::TryLockError::WouldBlock))) {
-        return Err(io::Error::other("another job is writing it; try again"));
+    let is_in_use =
+        left.is_ok_and(|left| matches!(File::from(left).try_lock_shared(), Err(fs::TryLockError::WouldBlock)));
+    if is_in_use || present(fs::remove_file(&successor)).is_err() {
+        // Another job writes the same file, or a user has taken the name.
+        let random = tempfile::Builder::new()
+            .prefix(".saltern-")
+            .rand_bytes(16)
+            .suffix("~")
+            .make_in(path.with_file_name(""), |_| Ok(()));
+        return Ok(random?.into_temp_path());
     }
-    let _ = fs::remove_file(&successor);
     TempPath::try_from_path(successor)
 }
 
@@ -249,6 +258,8 @@ fn overwrite(path: &Path, content: &mut dyn Read, permissions: Permissions) -> i
 
 /// Hands ACLs, the SELinux label and users' attributes on, where the file system has them. Capabilities end with the content.
 fn copy_attributes(old: &Path, new: &File) {
+    // What the folder's default ACL gave it, the old file may not have had.
+    let _ = rustix::fs::fremovexattr(new, "system.posix_acl_access");
     let (mut names, mut value) = (vec![0u8; XATTR_BYTES_MAX], vec![0u8; XATTR_BYTES_MAX]);
     let len = rustix::fs::llistxattr(old, &mut names[..]).unwrap_or(0);
     let is_kept =

@@ -11,6 +11,8 @@ pub(super) struct Document {
 #[derive(Default)]
 pub(super) struct Section {
     pub(super) name: String,
+    /// What stands behind its header.
+    comment: String,
     lines: Vec<Line>,
 }
 
@@ -26,12 +28,11 @@ impl Document {
         let (mut sections, mut section, mut indent) = (Vec::new(), Section::default(), 0);
         for line in text.lines() {
             let (bare, depth) = (line.trim(), line.len() - line.trim_start().len());
-            if let Some(name) =
-                bare.strip_prefix('[').and_then(|rest| rest.strip_suffix(']')).filter(|name| !name.is_empty())
-            {
-                sections.push(std::mem::replace(&mut section, Section { name: name.into(), lines: Vec::new() }));
+            if let Some((name, comment)) = header(bare) {
+                let next = Section { name: name.into(), comment: comment.into(), lines: Vec::new() };
+                sections.push(std::mem::replace(&mut section, next));
                 indent = 0;
-            } else if bare.is_empty() || bare.starts_with(['#', ';']) {
+            } else if is_remark(bare) {
                 section.lines.push(Line { key: None, text: line.into() });
             } else if let Some(continued) = section.lines.last_mut().filter(|last| last.key.is_some() && depth > indent)
             {
@@ -61,7 +62,7 @@ impl Document {
     /// Adds a section, and says whether it is new.
     pub(super) fn add(&mut self, section: &str) -> bool {
         let is_new = self.sections.iter().all(|it| it.name != section);
-        self.sections.extend(is_new.then(|| Section { name: section.into(), lines: Vec::new() }));
+        self.sections.extend(is_new.then(|| Section { name: section.into(), ..Section::default() }));
         is_new
     }
 
@@ -90,7 +91,7 @@ impl Document {
         let mut text = String::new();
         for section in &self.sections {
             if !section.name.is_empty() {
-                text.extend([if text.is_empty() { "[" } else { "\n[" }, &section.name, "]\n"]);
+                text.extend([if text.is_empty() { "[" } else { "\n[" }, &section.name, "]", &section.comment, "\n"]);
             }
             for line in &section.lines {
                 text.extend(line.key.iter().flat_map(|key| [key, space, &self.separator, space]));
@@ -99,6 +100,28 @@ impl Document {
         }
         text
     }
+}
+
+/// A value as it is read back: further lines are indented, so that none passes for an option. Empty lines and comments
+/// cannot be part of it.
+pub(super) fn as_written(value: &str) -> String {
+    let mut lines = value.lines();
+    let mut written = lines.next().unwrap_or_default().trim_start().to_owned();
+    for line in lines.filter(|line| !is_remark(line.trim())) {
+        written.extend([if line.starts_with([' ', '\t']) { "\n" } else { "\n  " }, line]);
+    }
+    written
+}
+
+fn is_remark(bare: &str) -> bool {
+    bare.is_empty() || bare.starts_with(['#', ';'])
+}
+
+/// The name in `[name] ; comment`, and what follows it.
+pub(super) fn header(bare: &str) -> Option<(&str, &str)> {
+    let rest = bare.strip_prefix('[')?;
+    let mut readings = rest.match_indices(']').map(|(at, _)| (&rest[..at], &rest[at + 1..]));
+    readings.find(|(name, behind)| !name.is_empty() && is_remark(behind.trim()))
 }
 
 fn option<'a>(line: &'a str, separator: &str) -> Option<(&'a str, &'a str)> {

@@ -57,13 +57,13 @@ fn look(host: &Host, args: &Args, edit: fn(&mut Document, &Args) -> Result<Map, 
 fn options_present(document: &mut Document, args: &Args) -> Result<Map, Failure> {
     let (sections, top): (Map, Map) = args.mapping("sections")?.into_iter().partition(|(_, value)| value.is_object());
     let is_strict = args.flag("strict", false)? && args.filled("sections").is_some();
-    let mut changes = set_options(document, "", &top, is_strict);
+    let mut changes = set_options(document, "", &top, is_strict)?;
     for (name, before) in remove_sections(document, |name| is_strict && !sections.contains_key(name)) {
         changes.insert(name, json!({"before": before, "after": null}));
     }
     for (name, options) in sections.iter().filter_map(|(name, options)| Some((name, options.as_object()?))) {
         let is_new = document.add(name);
-        let changed = set_options(document, name, options, is_strict);
+        let changed = set_options(document, name, options, is_strict)?;
         if is_new {
             changes.insert(name.clone(), json!({"before": null, "after": document.options(name)}));
         } else if !changed.is_empty() {
@@ -73,20 +73,25 @@ fn options_present(document: &mut Document, args: &Args) -> Result<Map, Failure>
     Ok(changes)
 }
 
-fn set_options(document: &mut Document, section: &str, wanted: &Map, is_strict: bool) -> Map {
+fn set_options(document: &mut Document, section: &str, wanted: &Map, is_strict: bool) -> Result<Map, Failure> {
     let (old, mut changes) = (document.options(section), Map::new());
     for (key, before) in old.iter().filter(|(key, _)| is_strict && !wanted.contains_key(*key)) {
         document.remove(section, key);
         changes.insert(key.clone(), json!({"before": before, "after": null}));
     }
     for (key, value) in wanted {
-        let (before, after) = (old.get(key).and_then(Value::as_str), python::text(value));
+        let (before, after) = (old.get(key).and_then(Value::as_str), document::as_written(&python::text(value)));
+        if after.lines().skip(1).any(|line| document::header(line.trim()).is_some()) {
+            return Err(Failure::Failed(format!(
+                "A line in the value of {key} would begin a section: join it to the one before"
+            )));
+        }
         if before != Some(&after) {
             document.set(section, key, &after);
             changes.insert(key.clone(), json!({"before": before, "after": after}));
         }
     }
-    changes
+    Ok(changes)
 }
 
 fn options_absent(document: &mut Document, args: &Args) -> Result<Map, Failure> {

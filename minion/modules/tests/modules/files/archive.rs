@@ -26,7 +26,7 @@ fn a_download_is_unpacked_once_and_again_when_it_changes_or_a_member_goes() {
     host.converges(EXTRACTED, archive(json!({"force": true})));
     host.converges(
         EXTRACTED,
-        archive(json!({"name": "/flat", "options": "xzf --strip-components=1", "enforce_toplevel": false})),
+        archive(json!({"name": "/flat", "options": "zf -x --extract --strip-components=1", "enforce_toplevel": false})),
     );
     host.sh("diff -r app flat; diff -r app opt/app");
     if is_root() {

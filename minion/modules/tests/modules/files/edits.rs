@@ -64,3 +64,19 @@ fn ini_files_keep_comments_order_and_repeated_options() {
     );
     assert_eq!(host.sh("cat f"), "[a]\n; note\ny=2");
 }
+
+#[test]
+fn an_ini_value_stays_within_its_option_and_section() {
+    let host = Sandbox::new(r"printf '[a]\nx = 1\n[b] ; c\nx = 2\n' >f");
+    let set = |value| json!({"name": "/f", "sections": {"a": {"x": value}}});
+    host.converges("ini.options_present", set(" one\ny = two\n"));
+    assert_eq!(host.sh("cat f"), "[a]\nx = one\n  y = two\n\n[b] ; c\nx = 2");
+    host.refuses("ini.options_present", set("one\n[c]"), "would begin a section");
+}
+
+#[test]
+fn an_indented_line_is_commented_too() {
+    let host = Sandbox::new(r"printf '  foo\n' >f");
+    host.converges("file.comment", json!({"name": "/f", "regex": "foo"}));
+    assert_eq!(host.sh("cat f"), "#  foo");
+}

@@ -1,6 +1,6 @@
 //! Full disks, killed runs and hostile users: the old file stays whole, the state says why, and the next run goes on.
 
-use super::sandbox::{Sandbox, allows, sh};
+use super::sandbox::{Sandbox, allows, is_root, sh};
 use crate::common::context;
 use saltern_modules::{HostMut, NoTree, all_states, find_state};
 use serde_json::json;
@@ -28,7 +28,7 @@ fn a_full_disk_fails_the_state_and_keeps_the_old_file() {
         return;
     }
     let host = Sandbox::new(
-        "mkdir d srv/r; mount -t tmpfs -o size=1m none d; echo old >d/f; seq 9999 >srv/r/f; tar -C srv -cf srv/r.tar r",
+        "mkdir d srv/r; mount -t tmpfs -o size=1m none d; echo old >d/f; seq 9999 >srv/r/f; tar -C srv -cf srv/r.tar r; cp -r srv/r other",
     );
     for (state, arguments) in [
         ("file.managed", json!({"name": "/d/f", "source": "salt://r/f"})),
@@ -37,6 +37,7 @@ fn a_full_disk_fails_the_state_and_keeps_the_old_file() {
         ("ini.options_present", json!({"name": "/d/f", "sections": {"a": 1}})),
         ("file.recurse", json!({"name": "/d", "source": "salt://r"})),
         ("file.copy", json!({"name": "/d/copy", "source": "/srv/r"})),
+        ("file.rename", json!({"name": "/d/copy", "source": "/other", "force": true})),
     ] {
         host.sh("cat /dev/zero >d/filler || truncate -s -8K d/filler");
         host.refuses(state, arguments.clone(), "No space left on device");
@@ -68,7 +69,8 @@ fn a_run_that_is_killed_while_it_writes_leaves_the_old_file_and_no_readable_part
     assert_eq!(host.sh("cat d/f; stat -c %a d/.saltern-*"), "old\n600");
     let writer = std::fs::File::open(host.sh("echo $PWD/d/.saltern-*")).expect("the part");
     writer.lock().expect("locked");
-    host.refuses("file.managed", file.clone(), "another job is writing it");
+    host.converges("file.managed", json!({"name": "/d/f", "contents": "of another job"}));
+    host.sh("test -s d/.saltern-*");
     writer.unlock().expect("unlocked");
     host.converges("file.managed", file);
     assert_eq!(host.sh("ls -A d"), "f");
@@ -116,4 +118,46 @@ fn every_state_answers_missing_arguments_with_its_usage() {
         );
         assert_eq!(all_states().filter(|other| other.name == state.name).count(), 1, "{}", state.name);
     }
+}
+
+#[test]
+fn root_does_not_write_through_a_link_that_a_user_planted() {
+    if !is_root() {
+        return;
+    }
+    let recurse = json!({"name": "/d", "source": "salt://r", "user": 1});
+    for (plant, state, arguments) in [
+        ("ln -s ../etc/f d/f", "file.recurse", recurse.clone()),
+        ("ln -s ../etc d/sub", "file.recurse", recurse),
+        ("ln -s ../etc d/sub", "archive.extracted", json!({"name": "/d", "source": "/a.tar", "overwrite": true})),
+        ("ln -s ../etc/f d/f; chmod 1777 d", "file.append", json!({"name": "/d/f", "text": "x"})),
+    ] {
+        let host = Sandbox::new(
+            "mkdir -p d etc srv/r/sub; echo secret >etc/f; touch srv/r/f srv/r/sub/f; tar -C srv/r -cf a.tar sub/f",
+        );
+        host.sh(&format!("{plant}; chown -h 1 d/*"));
+        host.fails(state, arguments.clone(), "it is a link of another user");
+        assert_eq!(host.sh("cat etc/f; stat -c %u etc/f; chown -h 0 d/*"), "secret\n0");
+        assert_eq!([(); 2].map(|()| host.run(state, &arguments, false).result), [Some(true); 2]);
+    }
+}
+
+#[test]
+fn an_edited_file_does_not_inherit_the_default_acl_of_its_folder() {
+    let host = Sandbox::new("echo a >srv/f");
+    // Version 2; then tag, rights and id for the owner, user 1, the group, the mask and others.
+    let acl = hex::decode(
+        "02000000 01000700ffffffff 0200070001000000 04000500ffffffff 10000700ffffffff 20000000ffffffff"
+            .replace(' ', ""),
+    );
+    if let Err(error) = rustix::fs::setxattr(
+        host.real("/srv"),
+        "system.posix_acl_default",
+        &acl.expect("digits"),
+        rustix::fs::XattrFlags::empty(),
+    ) {
+        return eprintln!("skipped: this file system has no ACLs: {error}");
+    }
+    host.converges("file.append", json!({"name": "/srv/f", "text": "b"}));
+    assert_eq!(host.sh("touch srv/new; ls -l srv | grep -c +"), "1");
 }

@@ -45,7 +45,7 @@ fn paths_are_made_copied_moved_linked_and_removed() {
 
 #[test]
 fn what_would_destroy_something_unasked_is_refused() {
-    let (host, link) = (Sandbox::new("mkdir d srv/d; touch f d/f"), json!({"name": "/f", "target": "x"}));
+    let (host, link) = (Sandbox::new("mkdir d srv/d; touch f d/f; ln -s f l"), json!({"name": "/f", "target": "x"}));
     for (state, arguments, says) in [
         ("file.absent", json!({"name": "/d/.."}), "Refusing to make"),
         ("file.directory", json!({"name": "/", "clean": true}), "Refusing to clean the root folder"),
@@ -60,6 +60,7 @@ fn what_would_destroy_something_unasked_is_refused() {
         ("file.recurse", json!({"name": "/d", "source": "/srv"}), "a folder can only come from salt://"),
         ("file.recurse", json!({"name": "/f", "source": "salt://d"}), "exists and is not a directory"),
         ("file.recurse", json!({"name": "/d", "source": "salt://d", "mode": 644}), "is not allowed here"),
+        ("file.rename", json!({"name": "/f", "source": "/l", "force": true}), "lie within each other"),
         ("file.exists", json!({"name": "/no"}), "Specified path /no does not exist"),
         ("file.missing", json!({"name": "/f"}), "Specified path /f exists"),
     ] {

@@ -67,6 +67,9 @@ fn a_clone_that_was_killed_is_completed() {
         host.sh(left);
         host.converges(LATEST, clone.clone());
         assert_eq!(host.sh("cat w/f; rm -rf w"), "2");
+        host.sh(left);
+        host.converges("git.cloned", clone.clone());
+        assert_eq!(host.sh("cat w/f; rm -rf w"), "2");
     }
 }
 
@@ -105,4 +108,21 @@ fn submodules_are_checked_out() {
     host.converges(LATEST, clone.clone());
     assert_eq!(host.converges(LATEST, with(&clone, json!({"submodules": true}))), json!({"submodules": true}));
     assert_eq!(host.sh("cat w/s/f"), "2");
+}
+
+#[test]
+fn work_that_is_on_no_branch_or_in_no_index_is_kept() {
+    let (host, clone) = upstream();
+    for (work, says) in [
+        ("git init -b main w; echo mine >w/f".to_owned(), "would be overwritten"),
+        (
+            format!("git clone up w; cd w; echo mine >f; {COMMIT}; rm .git/index"),
+            "has no index, as after a killed clone",
+        ),
+        (format!("git clone up w; cd w; git checkout --detach; echo mine >f; {COMMIT}"), "would discard commits"),
+    ] {
+        host.sh(&work);
+        host.fails(LATEST, with(&clone, json!({"branch": "main"})), says);
+        assert_eq!(host.sh("cat w/f; rm -rf w"), "mine");
+    }
 }

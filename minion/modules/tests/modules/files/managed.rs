@@ -149,6 +149,8 @@ fn a_program_does_not_become_setuid_root_by_a_new_owner_or_a_backup() {
         let host = Sandbox::new("echo a >f; chown 1 f; chmod 4755 f");
         host.converges("file.replace", json!({"name": "/f", "pattern": "a", "repl": "b"}));
         assert_eq!(host.sh("stat -c %u:%a f f.bak"), "1:4755\n0:755");
+        host.converges("file.copy", json!({"name": "/copy", "source": "/f"}));
+        assert_eq!(host.sh("stat -c %u:%a copy"), "0:755");
         host.converges(MANAGED, json!({"name": "/f", "contents": "c", "user": 0}));
         assert_eq!(host.sh("stat -c %u:%a f"), "0:755");
     }

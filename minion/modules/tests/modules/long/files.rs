@@ -45,6 +45,12 @@ fn excuse(case: &Case, salts: &Value) -> Option<&'static str> {
     let is_passed_over = |(key, word)| !arguments[key].is_null() && !recursed.contains::<&str>(word);
     Some(match case.function {
         _ if said.contains("An exception occurred") => "Salt crashes",
+        "file.recurse" if case.run(true).comment.contains("a link of another user") => "a link of another user",
+        "file.recurse"
+            if !sh(&case.folder, &format!("find '{0}' '{0}/' -type l -xtype d || :", path.display())).is_empty() =>
+        {
+            "a link to a folder keeps its owner"
+        }
         "file.recurse" if arguments["user"].is_number() && said.contains("unable to set ownership") => {
             "the owner of a link is a number"
         }
