@@ -15,6 +15,8 @@ pub(super) struct Inventory {
     pub(super) installed: Versions,
     /// Left half installed or half removed.
     pub(super) unfinished: Versions,
+    /// Those of the unfinished that have to be unpacked again.
+    pub(super) half_unpacked: Vec<String>,
     /// Removed but for their configuration files.
     pub(super) residual: Versions,
     /// Further names that installed packages answer to.
@@ -101,6 +103,11 @@ pub(super) trait Provider {
 
     /// Packages that came as dependencies and are no longer needed.
     fn orphans(&self, host: &Host) -> Result<Vec<String>, Failure>;
+
+    /// What goes if `names` are removed, where the package manager can tell.
+    fn removals(&self, _: &Host, names: &[String]) -> Result<Vec<String>, Failure> {
+        Ok(names.to_vec())
+    }
 
     /// Installs in one transaction; with `again`, packages that are there already.
     fn install(&self, host: &HostMut, items: &[Item], again: bool, args: &Args) -> Result<(), Failure>;
