@@ -158,7 +158,17 @@ fn sources(folder: &Path, found: &mut BTreeMap<String, String>) {
 #[test]
 fn every_point_is_passed_where_its_program_says_and_there_are_no_others() {
     let mut files = BTreeMap::new();
-    for folder in ["pubsub", "store", "cluster", "minion", "ops"] {
+    for folder in [
+        "pubsub",
+        "store",
+        "cluster/consensus",
+        "cluster/delivery",
+        "cluster/members",
+        "cluster/api",
+        "cluster",
+        "minion",
+        "ops",
+    ] {
         sources(&root().join(folder).join("src"), &mut files);
     }
     let mut places: BTreeMap<&str, BTreeSet<&str>> = BTreeMap::new();
@@ -190,7 +200,16 @@ fn every_point_is_passed_where_its_program_says_and_there_are_no_others() {
 #[test]
 fn every_planted_bug_has_its_place() {
     let mut files = BTreeMap::new();
-    for folder in ["pubsub", "store", "cluster", "minion"] {
+    for folder in [
+        "pubsub",
+        "store",
+        "cluster/consensus",
+        "cluster/delivery",
+        "cluster/members",
+        "cluster/api",
+        "cluster",
+        "minion",
+    ] {
         sources(&root().join(folder).join("src"), &mut files);
     }
     for (bug, name) in planted::ALL {

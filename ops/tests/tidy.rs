@@ -308,7 +308,7 @@ fn no_path_of_one_machine() {
     clean(private_paths(&file(concat!("cd \"$folder/wo", "rk/a\"\n"))));
 }
 
-/// Dependencies that CONTRIBUTING does not account for, rows that account for nothing, entries that nobody uses, and
+/// Dependencies that CONTRIBUTING does not account for, rows that account for nothing, entries that no crate uses, and
 /// versions that stand outside the workspace's table.
 fn unaccounted(files: &[File]) -> Vec<String> {
     let text = |path: &str| files.iter().find(|file| file.path == path).map_or("", |file| file.text.as_str());
@@ -327,7 +327,7 @@ fn unaccounted(files: &[File]) -> Vec<String> {
             complaints.push(format!("CONTRIBUTING.md: the table has no full row for `{name}`: crate, licence, reason"));
         }
         if !used.contains(name.as_str()) {
-            complaints.push(format!("Cargo.toml: nobody uses {name}"));
+            complaints.push(format!("Cargo.toml: no crate uses {name}"));
         }
     }
     let stale = rows.keys().filter(|name| !declared.contains(*name));
@@ -355,7 +355,7 @@ fn every_dependency_is_accounted_for() {
     noticed(&unaccounted(&[root.clone(), user.clone()]), &["hex", "CONTRIBUTING.md"]);
     let hollow = File::made_up("CONTRIBUTING.md", "| `hex` | MIT | |\n");
     noticed(&unaccounted(&[root.clone(), user.clone(), hollow]), &["hex", "CONTRIBUTING.md"]);
-    noticed(&unaccounted(&[root.clone(), good.clone()]), &["nobody uses hex"]);
+    noticed(&unaccounted(&[root.clone(), good.clone()]), &["no crate uses hex"]);
     let fixed = File::made_up("store/Cargo.toml", "[dependencies]\nhex = \"0.4\"\n");
     noticed(&unaccounted(&[root, fixed, good]), &["store/Cargo.toml:2"]);
 }
@@ -369,7 +369,7 @@ fn shared_kinds(files: &[File]) -> Vec<String> {
         for (at, line) in code.lines().enumerate() {
             let number =
                 line.trim().strip_prefix("const KIND: u8 = ").and_then(|rest| rest.trim_end_matches(';').parse().ok());
-            // From 250 on they belong to unit tests, whose records nobody keeps.
+            // From 250 on they belong to unit tests, whose records are not kept.
             let Some(number) = number.filter(|number| *number < 250) else { continue };
             let place = format!("{}:{}", file.path, at + 1);
             match known.get(&number) {
@@ -392,7 +392,7 @@ fn every_kind_of_record_has_its_own_number() {
 /// Scripts that cannot be run.
 fn lame_scripts(files: &[File]) -> Vec<String> {
     let lame = files.iter().filter(|file| file.text.starts_with("#!/") && !file.executable);
-    lame.map(|file| format!("{}: a script that nobody may execute; chmod +x it", file.path)).collect()
+    lame.map(|file| format!("{}: a script that is not executable; chmod +x it", file.path)).collect()
 }
 
 #[test]

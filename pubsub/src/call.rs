@@ -3,11 +3,11 @@
 use crate::channel::{MessageReceiver, MessageSender, SessionError};
 use saltern_wire::MinionId;
 use saltern_wire::crypto::{Identity, PublicKey, Verified};
+use saltern_wire::handshake::slot::{Slot, Ticket};
 use saltern_wire::handshake::{Expectation, Initiator};
 use saltern_wire::io::{Entropy, Link, TransportError};
 use saltern_wire::master::Certificate;
 use saltern_wire::session::{ToMaster, ToMinion};
-use saltern_wire::slot::{Slot, Ticket};
 use std::time::Duration;
 
 /// Sends to the master.

@@ -9,10 +9,10 @@ use bytes::Bytes;
 use saltern_wire::MinionId;
 use saltern_wire::crypto::{Identity, PublicKey, Signed};
 use saltern_wire::handshake::Responder;
+use saltern_wire::handshake::slot::{Slot, Ticket};
 use saltern_wire::io::{Clock, Entropy, Link, TransportError};
 use saltern_wire::master::Certificate;
 use saltern_wire::session::{ToMaster, ToMinion};
-use saltern_wire::slot::{Slot, Ticket};
 use std::time::Duration;
 
 /// Sends to the minion.

@@ -2,9 +2,9 @@
 
 use super::choice::{Apart, Home, Merit, Place, apart, score};
 use super::{STABLE, jittered};
+use saltern_wire::handshake::slot::{Slot, Ticket};
 use saltern_wire::io::Address;
 use saltern_wire::master::MasterRecord;
-use saltern_wire::slot::{Slot, Ticket};
 use saltern_wire::{MasterId, MinionId};
 use std::cmp::Reverse;
 use std::collections::{BTreeMap, VecDeque};

@@ -4,9 +4,9 @@ use super::vitals::{KEY_STATUS_WITHIN, SUBSCRIBE_WITHIN, WINDOW_MAX};
 use super::*;
 use saltern_wire::crypto::{Identity, Signed};
 use saltern_wire::fanout::Keepalive;
+use saltern_wire::handshake::slot::{Slot, Ticket};
 use saltern_wire::io::Address;
 use saltern_wire::master::{Certificate, Endpoints, MasterRecord, MasterState, Role};
-use saltern_wire::slot::{Slot, Ticket};
 use saltern_wire::{ClusterId, LogicalTime, MasterId, MinionId};
 use std::collections::BTreeMap;
 

@@ -134,9 +134,7 @@ fn tally(questions: &[Value], of_salt: &[Value], asked: &str, answered: &str) ->
 
 #[test]
 fn public_trees_render_and_compile_as_in_salt() {
-    let Some(folder) = std::env::var_os("SALTERN_FORMULAS") else {
-        return eprintln!("SKIPPED, not passed: SALTERN_FORMULAS names no folder of public trees; see ops/states.md");
-    };
+    let folder = std::env::var_os("SALTERN_FORMULAS").expect("SALTERN_FORMULAS names public trees: see ops/states.md");
     let mut trees: Vec<PathBuf> =
         std::fs::read_dir(folder).expect("a folder").flatten().map(|entry| entry.path()).collect();
     trees.sort();
@@ -237,9 +235,6 @@ fn aggregated_packages_are_one_transaction_and_each_state_keeps_its_own_changes(
     let line = "-p unzip -p curl -p git env SALTERN_MINION_STATE_AGGREGATE=true /opt/ours/saltern-minion call -o json state.apply a";
     let output = machine.args(line.split(' ')).output().expect("runs");
     let said = String::from_utf8_lossy(&output.stderr);
-    if output.status.code() == Some(69) {
-        return eprintln!("SKIPPED, not passed: {said}");
-    }
     let json = &said[said.find('{').expect(&said)..];
     let run: Value = serde_json::Deserializer::from_str(json).into_iter().flatten().next().expect(&said);
     let states = run["local"].as_object().expect(&said).values();

@@ -4,8 +4,8 @@
 use crate::common::{Cluster, Lame, Master};
 use saltern_minion::{AgentHandle, Status};
 use saltern_wire::MasterId;
+use saltern_wire::handshake::slot::{Slot, Ticket};
 use saltern_wire::session::{KeyStatus, MoveReason, SessionRole, ToMinion};
-use saltern_wire::slot::{Slot, Ticket};
 use serde_json::json;
 use std::time::Duration;
 

@@ -10,7 +10,7 @@ pub struct File {
     pub path: String,
     /// What it holds.
     pub text: String,
-    /// Whether somebody may run it.
+    /// Whether it is executable.
     pub executable: bool,
 }
 

@@ -11,10 +11,10 @@
 
 use bytes::{Bytes, BytesMut};
 use saltern_wire::codec::{CodecError, Encoded, decode, encode};
+use saltern_wire::handshake::slot::Slot;
 use saltern_wire::handshake::{CipherError, HandshakeError, ReceiveCipher, SendCipher};
 use saltern_wire::io::{LinkReceiver, LinkSender, TransportError};
 use saltern_wire::limits::{NOISE_BODY_BYTES_MAX, SESSION_MESSAGE_BYTES_MAX};
-use saltern_wire::slot::Slot;
 use std::marker::PhantomData;
 
 /// Why a session did not open, or is over.

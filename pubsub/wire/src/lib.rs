@@ -61,7 +61,6 @@ pub mod profile;
 pub mod rolling;
 pub mod session;
 pub mod settings;
-pub mod slot;
 pub mod swarm;
 pub mod target;
 pub mod time;

@@ -96,7 +96,7 @@ fn successor(generation: u64, cluster: u8, succeeds: &[ClusterId], masters: &[(u
         ca_certificate_pem: "fresh".into(),
         secret_check: vec![9],
         ca: None,
-        level: 2,
+        level: saltern_wire::level::LEVEL,
         directory,
     })
 }

@@ -418,3 +418,16 @@ fn never_more_than_its_width_and_never_stuck() {
     };
     runner.run(&case(), run).unwrap();
 }
+
+#[test]
+fn a_batch_that_was_ended_is_not_resumed() {
+    let mut world = World::new(&Bench::memory());
+    world.run(found_at(LEVEL)).unwrap();
+    world.enrol(&NAMES);
+    let (jid, command) = roll(world.now, 1, rolling("2"));
+    for command in [command, take(jid, 1), end(jid)] {
+        world.run(command).unwrap();
+    }
+    let refused = world.run(pause(jid, false)).unwrap_err().to_string();
+    assert!(refused.contains("goes to no further minion"), "{refused}");
+}

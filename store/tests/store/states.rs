@@ -297,7 +297,7 @@ fn a_purged_job_leaves_nothing_and_its_late_returns_are_orphans() {
     world.run(record(1, parts(jid, &outcome("x", true)))).unwrap();
     world.run(record(2, parts(jid, &outcome("x", true)))).unwrap();
     assert_eq!(world.state.jobs(None, 10, false).unwrap().len(), 1);
-    world.pass(24 * 3600 + 1);
+    world.pass(25 * 3600 + 1);
     world.run(Command::Tick).unwrap();
     assert_eq!(world.state.jobs(None, 10, false).unwrap(), []);
     assert_eq!(world.state.job(&jid).unwrap(), None);

@@ -1,21 +1,10 @@
 //! What a master knows of its group: its quorum, the members, and what their probes brought.
 
-use crate::admission::rejections::RejectionLog;
-use crate::mesh::Mesh;
-use crate::mesh::latency::{Latencies, Latency};
-use crate::mesh::message::{ProposeRefusal, Proposed};
-use crate::pki::ring::Keyring;
-use crate::pki::signer::Signer;
-use crate::quarantine::Quarantines;
-use crate::raft::{Group, GroupError, Leading};
-use crate::space::{DiskSpace, Level, Space};
-use crate::stamper::{Stamper, median};
-use saltern_store::command::{Applied, Command, Proposal};
-use saltern_store::{AppliedEntry, Check, Tables};
-use saltern_wire::access::Actor;
-use saltern_wire::io::{Clock, Entropy, draw};
+use crate::mesh::latency::Latency;
+use crate::space::DiskSpace;
+use saltern_store::Check;
 use saltern_wire::profile::Profile;
-use saltern_wire::{LogicalTime, MasterId, RequestId, Revision};
+use saltern_wire::{LogicalTime, MasterId};
 
 /// Contact to a majority, as this master knows it.
 #[derive(Debug, Clone, PartialEq, Eq)]

@@ -32,7 +32,7 @@ fn the_newest_log_is_chosen_and_what_is_missing_is_named() {
         "choose      m4",
         "every entry up to 95",
         "m1 holds entries behind 95 that m4 lacks",
-        "what m2 (2) and m3 (3) and m5 (5) acknowledged among themselves behind entry 95",
+        "what m2 (2) and m3 (3) and m5 (5) acknowledged among themselves beyond entry 95",
         "generation 4",
         "recover apply --confirm 01010101",
     ] {

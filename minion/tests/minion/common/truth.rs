@@ -1,9 +1,9 @@
 //! What the scripted masters agree on, and what a test wants of them.
 
+use saltern_wire::handshake::slot::Slot;
 use saltern_wire::job::Outcome;
 use saltern_wire::mine::MineStamp;
 use saltern_wire::session::{Refusal, SessionRole, ToMinion};
-use saltern_wire::slot::Slot;
 use saltern_wire::{JobId, Map, MasterId, Value};
 use std::collections::{BTreeMap, BTreeSet};
 

@@ -18,16 +18,17 @@
 //! **It refuses** trust on first use, names that the other side did not prove, and unknown versions.
 
 mod noise;
+pub mod slot;
 
 pub use noise::{CipherError, ReceiveCipher, SendCipher};
 
 use crate::codec::{CodecError, Encoded, decode_bounded, encode};
 use crate::crypto::identity::{Fingerprint, Identity, PublicKey, Signature, SignatureError, Signed, Verified};
+use crate::handshake::slot::Ticket;
 use crate::id::{ClusterId, MinionId};
 use crate::io::Entropy;
 use crate::limits::NOISE_MESSAGE_BYTES_MAX;
 use crate::master::Certificate;
-use crate::slot::Ticket;
 use noise::Noise;
 use serde::{Deserialize, Serialize};
 

@@ -18,7 +18,7 @@
 //! handshakes fail) holds only a few more places than it used recently: a peer that hoards slots does not
 //! keep the fleet waiting, and a fleet behind one address, which wastes some in every storm, is not throttled by it.
 
-use saltern_wire::slot::{SLOT_WAIT_MS_MAX, Slot, Ticket};
+use saltern_wire::handshake::slot::{SLOT_WAIT_MS_MAX, Slot, Ticket};
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 

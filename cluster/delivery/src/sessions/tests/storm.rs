@@ -3,7 +3,7 @@
 use super::*;
 use saltern_pubsub::channel::SessionError;
 use saltern_store::command::{Command, SettingsCommand};
-use saltern_wire::slot::Ticket;
+use saltern_wire::handshake::slot::Ticket;
 use tokio::task::JoinSet;
 
 /// What an operator allows, a second.

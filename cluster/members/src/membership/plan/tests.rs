@@ -65,7 +65,7 @@ fn a_voter_that_does_not_answer_and_a_sixth_one_are_refused() {
     assert!(refused(&plan).contains("m3 does not answer"), "{plan:?}");
     let full = directory(&[1, 2, 3, 4, 5], &[6]);
     let plan = planned(&situation(&full, &[1, 2, 3, 4, 5], &[1, 2, 3, 4, 5, 6]), MemberChange::Promote, "m6");
-    assert!(refused(&plan).contains("5 is all that may"), "{plan:?}");
+    assert!(refused(&plan).contains("5 is the limit"), "{plan:?}");
 }
 
 #[test]

@@ -15,14 +15,10 @@ const PACKAGES: &str = "dnf rpm createrepo-c pacman-package-manager makepkg liba
 /// What stands before and behind a transcript in the output of a machine.
 const CUT: &str = "\n----- transcript -----\n";
 
-/// Runs a program of `ops/salt`, and returns what it said; nothing if this machine cannot hold another.
+/// Runs a program of `ops/salt`, and returns what it said. `ops/test` leaves these tests out where no machine boots.
 fn run(program: &str, arguments: &[String]) -> String {
     let output = Command::new(format!("{REPOSITORY}/ops/salt/{program}")).args(arguments).output().expect("started");
     let [stdout, stderr] = [&output.stdout, &output.stderr].map(|bytes| String::from_utf8_lossy(bytes).into_owned());
-    if output.status.code() == Some(69) {
-        eprintln!("skipped: {stderr}");
-        return String::new();
-    }
     assert!(output.status.success(), "{stdout:.3000}\n{stderr}");
     stdout + &stderr
 }
@@ -39,7 +35,7 @@ fn on_machine(subject: &str, os_family: &str, story: impl FnOnce(&Sandbox)) {
     arguments.extend([format!("-m{REPOSITORY}"), format!("-m{}:/opt/test", program.display())]);
     arguments.extend(["-x.", "/opt/test", "--nocapture", "--exact", thread.name().expect("the test")].map(Into::into));
     let said = run("machine", &arguments);
-    assert!(said.is_empty() || said.contains(" 1 passed"), "{said}");
+    assert!(said.contains(" 1 passed"), "{said}");
     if let Some(transcript) = said.split(CUT).nth(1).filter(|_| std::env::var_os("SALTERN_RECORD").is_some()) {
         std::fs::write(format!("{HERE}/recorded/{subject}.txt"), transcript).expect("written");
     }
