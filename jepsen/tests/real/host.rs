@@ -66,7 +66,11 @@ async fn a_machine_keeps_its_id_when_its_host_name_is_late_and_localhost_is_none
     fleet.minions[0].process.take().context("it runs")?.kill();
     shell.run(&format!("sed -i '/^id:/d' {config} && rm -r {data} && hostname localhost.localdomain"))?;
     shell.says(&format!("timeout 60 saltern-minion run -c {config}"), 75, &["give this host a name, or set `id`"])?;
-    shell.says(&format!("timeout 60 saltern-minion run -c {config} --id localhost"), 78, &["localhost is the name"])?;
+    shell.says(
+        &format!("timeout 60 saltern-minion run -c {config} --id localhost"),
+        78,
+        &["localhost is the default name"],
+    )?;
 
     shell.run("hostname App-01.example.com")?;
     fleet.start_minion(0)?;

@@ -109,7 +109,7 @@ async fn a_lost_quorum_is_recovered_with_every_entry_that_the_survivor_held() ->
         "1 of 3 voters",
         "brought back",
         &format!("every entry up to {held}"),
-        &format!("behind entry {held}"),
+        &format!("beyond entry {held}"),
         "not known",
         "generation 2",
     ] {
