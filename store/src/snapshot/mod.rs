@@ -66,6 +66,8 @@ struct Shared {
     kept: Mutex<Vec<Snapshot>>,
     /// Held while a snapshot is made: there is one folder for it.
     making: Mutex<()>,
+    /// Held from the moment a folder gets its id until it is among those kept, and while folders that are not kept are removed.
+    naming: Mutex<()>,
     /// Held while a piece is added to a file.
     pub(super) writing: Mutex<()>,
     /// Snapshots that are being read, with the number of readers.
@@ -115,6 +117,7 @@ impl Snapshots {
             dir: dir.into(),
             kept: Mutex::default(),
             making: Mutex::default(),
+            naming: Mutex::default(),
             writing: Mutex::default(),
             held: Mutex::default(),
             exports: AtomicU64::new(0),
@@ -136,7 +139,8 @@ impl Snapshots {
         Ok(snapshots)
     }
 
-    /// Makes a snapshot of `state` as it is now; it becomes the current one. Reads and decodes every row of the checkpoint
+    /// Makes a snapshot of `state` as it is now; it is the current one unless a newer one came.
+    /// Reads and decodes every row of the checkpoint
     /// before it digests the files, so that a digest never vouches for a bit that has flipped on the disk: seconds for a
     /// large state. If the current one stands at the same entry already, that is the answer.
     pub fn create(&self, state: &Tables) -> Result<Snapshot, StoreError> {
@@ -214,20 +218,25 @@ impl Snapshots {
         Receiving::begin(self.clone(), manifest)
     }
 
-    /// Replaces the whole state by `snapshot`, which must be the current one. A crash at any point leaves the old state or
+    /// Replaces the whole state by `snapshot`, which must still be kept. A crash at any point leaves the old state or
     /// the new one. Nothing may be applied meanwhile.
     pub fn install(&self, state: &Tables, snapshot: &Snapshot) -> Result<(), StoreError> {
         let Manifest { id, applied, position, membership, chain, .. } = &snapshot.manifest;
-        if self.current().as_ref() != Some(snapshot) {
-            return Err(StoreError::Snapshot { id: id.clone(), cause: "it is not the current one any more".into() });
+        let _held = self.hold(id);
+        if !self.lock().contains(snapshot) {
+            return Err(StoreError::Snapshot {
+                id: id.clone(),
+                cause: "it is gone, a newer one took its place".into(),
+            });
         }
         let (position, membership) = (position.clone(), membership.clone());
         let standing = Position { applied: *applied, position, membership, chain: *chain };
         state.install(&self.path(id), &standing)
     }
 
-    /// Gives a finished folder its name and its manifest, makes it the current snapshot and removes older ones.
+    /// Gives a finished folder its name and its manifest, puts it among the kept snapshots and removes older ones.
     fn adopt(&self, folder: &Path, manifest: Manifest) -> Result<Snapshot, StoreError> {
+        let naming = self.shared.naming.lock().unwrap_or_else(PoisonError::into_inner);
         let home = self.path(&manifest.id);
         self.engine().remove(&home)?;
         fault_point!("snapshot.rename.before", cause => {
@@ -240,13 +249,15 @@ impl Snapshots {
         let snapshot = Snapshot { manifest };
         let mut kept = self.lock();
         kept.retain(|older| older.manifest.id != snapshot.manifest.id);
-        kept.insert(0, snapshot.clone());
+        // This master's own snapshot may be finished after a newer one has come from the leader.
+        let place = kept.partition_point(|newer| newer.manifest.applied > snapshot.manifest.applied);
+        kept.insert(place, snapshot.clone());
         let mut age = 0;
         kept.retain(|snapshot| {
             age += 1;
             age <= KEPT || self.held().contains_key(&snapshot.manifest.id)
         });
-        drop(kept);
+        drop((kept, naming));
         self.tidy(None)?;
         Ok(snapshot)
     }
@@ -254,6 +265,7 @@ impl Snapshots {
     /// Removes everything but the snapshots that are kept, the one being made and unfinished receptions; of those only `receiving`,
     /// if it is given.
     fn tidy(&self, receiving: Option<&str>) -> Result<(), StoreError> {
+        let _naming = self.shared.naming.lock().unwrap_or_else(PoisonError::into_inner);
         let kept: Vec<String> = self.lock().iter().map(|kept| kept.manifest.id.clone()).collect();
         for name in self.engine().list(&self.shared.dir)? {
             let id = name.strip_suffix(MANIFEST).unwrap_or(&name);

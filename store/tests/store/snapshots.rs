@@ -325,3 +325,19 @@ fn a_snapshot_is_made_while_entries_are_applied_and_stands_between_two_calls() {
         assert_eq!(snapshot.manifest.position, Some(format!("1.{at}").into_bytes()));
     }
 }
+
+/// The mix `crashes` met a master that ended because its own snapshot was finished between receiving the leader's and installing it.
+#[test]
+fn an_older_snapshot_that_is_finished_later_does_not_take_the_place_of_a_newer_one() {
+    let (source, target) = (Bench::memory(), Bench::memory());
+    let (ahead, behind) = (filled(&source, 3), filled(&target, 1));
+    let (sending, own) = (snapshots(&source), snapshots(&target));
+    let manifest = sending.create(&ahead.state).unwrap().manifest;
+    let receiving = own.receive(manifest.clone()).unwrap();
+    assert!(stream(&sending, &receiving, 1 << 20, 100));
+    let received = receiving.finish().unwrap();
+    own.create(&behind.state).unwrap();
+    assert_eq!(own.current().as_ref(), Some(&received));
+    own.install(&behind.state, &received).unwrap();
+    assert_eq!(digest(&behind.state), digest(&ahead.state));
+}
