@@ -238,6 +238,12 @@ impl Snapshots {
     fn adopt(&self, folder: &Path, manifest: Manifest) -> Result<Snapshot, StoreError> {
         let naming = self.shared.naming.lock().unwrap_or_else(PoisonError::into_inner);
         let home = self.path(&manifest.id);
+        // A leader sends a snapshot again if the answer was lost. The first copy may be in use, and its manifest must never be without files.
+        let is_kept = self.lock().iter().any(|kept| kept.manifest == manifest);
+        if is_kept && manifest.files.iter().all(|entry| check_file(self.engine(), &home, &manifest.id, entry).is_ok()) {
+            self.engine().remove(folder)?;
+            return Ok(Snapshot { manifest });
+        }
         self.engine().remove(&home)?;
         fault_point!("snapshot.rename.before", cause => {
             return Err(StoreError::Engine { doing: "naming a snapshot", path: home, cause });

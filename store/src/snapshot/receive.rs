@@ -128,6 +128,7 @@ fn salvage(snapshots: &Snapshots, manifest: &Manifest, folder: &Path) -> Result<
     }
     let kept: Vec<Manifest> = snapshots.lock().iter().map(|kept| kept.manifest.clone()).collect();
     for other in kept {
+        let _held = snapshots.hold(&other.id);
         for entry in &other.files {
             let same = (entry.digest, entry.len);
             // One that has gone bad meanwhile would be refused in the end, and be found here again.

@@ -341,3 +341,18 @@ fn an_older_snapshot_that_is_finished_later_does_not_take_the_place_of_a_newer_o
     own.install(&behind.state, &received).unwrap();
     assert_eq!(digest(&behind.state), digest(&ahead.state));
 }
+
+#[test]
+fn a_snapshot_that_comes_twice_leaves_the_first_copy_in_place() {
+    let (source, target) = (Bench::memory(), Bench::memory());
+    let (sending, own) = (snapshots(&source), snapshots(&target));
+    let manifest = sending.create(&filled(&source, 1).state).unwrap().manifest;
+    let marker = target.dir("snapshots").join(&manifest.id).join("marker");
+    for _ in 0..2 {
+        let receiving = own.receive(manifest.clone()).unwrap();
+        assert!(stream(&sending, &receiving, 1 << 20, 100));
+        receiving.finish().unwrap();
+        target.engine.append_file(&marker, b"x").unwrap();
+    }
+    assert_eq!(target.engine.file_len(&marker).unwrap(), Some(2));
+}

@@ -192,6 +192,7 @@ impl RaftService {
         self.guard.admit_leader(&vote, None)?;
         let meta: SnapshotMeta = unpack(meta)?;
         let receiving = self.receiving().remove(&from).ok_or("no snapshot was announced")?;
+        let _held = self.snapshots.hold(&receiving.manifest().id);
         let snapshot = self.disk_work.run(move || receiving.finish()).await.map_err(text)?.map_err(text)?;
         let answer = self.raft.install_full_snapshot(vote, Snapshot { meta, snapshot }).await.map_err(text)?;
         self.leader_contact.hear(self.leader_contact.word(None));
