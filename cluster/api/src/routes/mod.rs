@@ -129,7 +129,7 @@ pub struct Api {
     authenticator: Authenticator,
     /// Places for streams.
     streams: FairBudget<Client>,
-    /// FairSemaphore for reading the tables.
+    /// Permits for reading the tables.
     reads: FairSemaphore<Client>,
     /// Places for requests that probe the other masters.
     probes: Semaphore,
