@@ -48,7 +48,6 @@ use saltern_consensus::admission::budget::{FairBudget, Reservation};
 use saltern_consensus::admission::rejections::{Queue, Reason, RejectionLog};
 use saltern_consensus::admission::semaphore::FairSemaphore;
 use saltern_consensus::pki::Credentials;
-use saltern_consensus::replica::Replica;
 use saltern_consensus::truth::{Committed, Lane, Truth};
 use saltern_delivery::presence::Presence;
 use saltern_delivery::presence::history::History;
