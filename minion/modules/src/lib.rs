@@ -15,7 +15,6 @@
 mod account;
 mod alias;
 mod archive;
-pub mod args;
 mod cmd;
 mod cron;
 mod disk;
@@ -23,7 +22,6 @@ mod engine;
 mod file;
 mod git;
 mod grains;
-mod host;
 mod hosts;
 mod ini;
 pub mod interfaces;
@@ -33,172 +31,28 @@ mod module;
 mod network;
 mod pip;
 mod pkg;
-mod process;
 mod ps;
-mod python;
-pub mod remains;
 mod saltutil;
 mod service;
-mod source;
 mod ssh_known_hosts;
-mod state;
 mod status;
 mod sys;
 mod sysctl;
 mod system;
 mod test;
 mod timezone;
-mod words;
 
-pub use args::{Args, ArgumentError};
-pub use host::{Fetched, Host, HostMut, NoTree, Stopper, Template, Tree, TreeEntry};
 pub use module::module_run_calls;
-pub use process::{Program, Ran};
-pub use saltern_wire::function::Invocation;
-pub use saltern_wire::parameters;
-pub use state::{Change, Found, Look, Looked, Report, State};
+pub use saltern_host::*;
 
-use futures::future::BoxFuture;
-use saltern_wire::function::signature::{self, Parameter};
-use saltern_wire::io::Clock;
+use saltern_wire::Value;
+use saltern_wire::function::signature;
 use saltern_wire::job::{Outcome, OutcomeKind};
-use saltern_wire::{JobId, Map, MinionId, Value};
 use std::rc::Rc;
 use std::sync::Arc;
 
 /// Salt's retcode of a function that is not available.
 const RETCODE_UNAVAILABLE: i32 = 254;
-
-/// What a function may look at besides its arguments.
-#[derive(Clone)]
-pub struct Context {
-    /// The minion.
-    pub id: MinionId,
-    /// The job, where the call has a supervisor of its own.
-    pub job: Option<JobId>,
-    /// Its grains.
-    pub grains: Arc<Map>,
-    /// The clocks.
-    pub clock: Arc<dyn Clock>,
-    /// Bytes of one stream of a command's output that are kept.
-    pub output_bytes_max: usize,
-}
-
-/// A function's result.
-#[derive(Debug, Clone, PartialEq)]
-pub struct Returned {
-    /// What it returns.
-    pub value: Value,
-    /// 0 for success.
-    pub retcode: i32,
-}
-
-impl From<Value> for Returned {
-    fn from(value: Value) -> Self {
-        Self { value, retcode: 0 }
-    }
-}
-
-/// Why a function has no result.
-#[derive(Debug, Clone, PartialEq, thiserror::Error)]
-pub enum Failure {
-    /// Its arguments do not fit.
-    #[error(transparent)]
-    Arguments(ArgumentError),
-    /// It could not do what was asked.
-    #[error("{0}")]
-    Failed(String),
-}
-
-impl Failure {
-    /// The message for the operator who called `function`: wrong arguments come with the usage.
-    fn explain(&self, function: &str, parameters: &[Parameter]) -> String {
-        match self {
-            Self::Failed(text) => text.clone(),
-            Self::Arguments(error) => {
-                format!("Passed invalid arguments to {function}: {error}. Usage: {}", usage(function, parameters))
-            }
-        }
-    }
-}
-
-fn usage(function: &str, parameters: &[Parameter]) -> String {
-    let parameters: Vec<String> = parameters.iter().map(ToString::to_string).collect();
-    format!("{function}({})", parameters.join(", "))
-}
-
-impl From<ArgumentError> for Failure {
-    fn from(error: ArgumentError) -> Self {
-        Self::Arguments(error)
-    }
-}
-
-/// What every function gives.
-pub type Outcomes = Result<Returned, Failure>;
-
-/// How a function runs.
-#[derive(Clone, Copy)]
-pub enum Body {
-    /// At once, in microseconds.
-    Now(fn(&Context, &Args) -> Outcomes),
-    /// Reads files or asks the kernel: off the agent's loop.
-    Blocking(fn(&Context, &Args) -> Outcomes),
-    /// Waits for something.
-    Later(fn(Context, Args) -> BoxFuture<'static, Outcomes>),
-    /// Looks at the host, on a thread that may block.
-    Reads(fn(&Host, &Args) -> Outcomes),
-    /// Changes the host, on a thread that may block.
-    Writes(fn(&HostMut, &Args) -> Outcomes),
-    /// The agent does it.
-    Agent,
-    /// The state engine does it.
-    Engine,
-}
-
-/// One function of the table.
-#[derive(Clone, Copy)]
-pub struct Function {
-    /// `module.function`.
-    pub name: &'static str,
-    /// What it does, in a line or a few.
-    pub doc: &'static str,
-    /// It changes nothing: it needs no journal and may run again.
-    pub pure: bool,
-    /// How it runs.
-    pub body: Body,
-}
-
-impl Function {
-    /// A function that looks at the host. It is not pure: it may hang on a mount or a program, so it needs a supervisor.
-    pub const fn reads(name: &'static str, doc: &'static str, body: fn(&Host, &Args) -> Outcomes) -> Self {
-        Self { name, doc, pure: false, body: Body::Reads(body) }
-    }
-
-    /// A function that changes the host.
-    pub const fn writes(name: &'static str, doc: &'static str, body: fn(&HostMut, &Args) -> Outcomes) -> Self {
-        Self { name, doc, pure: false, body: Body::Writes(body) }
-    }
-
-    /// What it takes.
-    pub fn parameters(&self) -> &'static [Parameter] {
-        signature::of(self.name).unwrap_or(signature::ANYTHING)
-    }
-
-    /// `name(parameters)`.
-    pub fn usage(&self) -> String {
-        usage(self.name, self.parameters())
-    }
-
-    /// Binds the arguments of a call to the parameters.
-    pub fn bind(&self, arguments: &[Value], keywords: &Map) -> Result<Args, Failure> {
-        Ok(Args::bind(self.parameters(), arguments, keywords)?)
-    }
-
-    /// Whether the agent carries it out itself.
-    pub fn is_agents(&self) -> bool {
-        matches!(self.body, Body::Agent)
-    }
-}
 
 /// All functions by module.
 pub const FUNCTIONS: &[&[Function]] = &[

@@ -24,6 +24,7 @@ const CODE: [&str; 16] = [
     "cluster/delivery/src",
     "cluster/members/src",
     "minion/src",
+    "minion/host/src",
     "minion/modules/src",
     "store/src",
     "store/sls/src",

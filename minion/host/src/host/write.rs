@@ -20,37 +20,37 @@ use std::path::{Path, PathBuf};
 use tempfile::TempPath;
 
 /// Where states keep backups of files, and what they know of archives.
-pub(crate) const CACHE_FOLDER: &str = "/var/cache/saltern-minion";
+pub const CACHE_FOLDER: &str = "/var/cache/saltern-minion";
 
 /// Bytes of an extended attribute, and of the list of their names, in Linux.
 const XATTR_BYTES_MAX: usize = 64 * 1024;
 
 /// Owner and mode of a file. `None` leaves it as it is, or as a new file gets it.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
-pub(crate) struct Permissions {
-    pub(crate) uid: Option<u32>,
-    pub(crate) gid: Option<u32>,
-    pub(crate) mode: Option<u32>,
+pub struct Permissions {
+    pub uid: Option<u32>,
+    pub gid: Option<u32>,
+    pub mode: Option<u32>,
 }
 
 impl Permissions {
     /// Those that a file has.
-    pub(crate) fn of(found: &fs::Metadata) -> Self {
+    pub fn of(found: &fs::Metadata) -> Self {
         Self { uid: Some(found.uid()), gid: Some(found.gid()), mode: Some(found.mode() & 0o7777) }
     }
 
     /// A mode, for any owner.
-    pub(crate) fn mode(mode: u32) -> Self {
+    pub fn mode(mode: u32) -> Self {
         Self { mode: Some(mode), ..Self::default() }
     }
 
     /// These, with `other` for what they leave open.
-    pub(crate) fn or(self, other: Self) -> Self {
+    pub fn or(self, other: Self) -> Self {
         Self { uid: self.uid.or(other.uid), gid: self.gid.or(other.gid), mode: self.mode.or(other.mode) }
     }
 
     /// The minion's user and group.
-    pub(crate) fn own() -> Self {
+    pub fn own() -> Self {
         Self {
             uid: Some(rustix::process::geteuid().as_raw()),
             gid: Some(rustix::process::getegid().as_raw()),
@@ -59,14 +59,14 @@ impl Permissions {
     }
 
     /// These for the successor or copy of a file that had `old`. As with chown(2), set-id bits do not pass to another owner.
-    pub(crate) fn over(self, old: Self) -> Self {
+    pub fn over(self, old: Self) -> Self {
         let new = self.or(old);
         let lost = if (new.uid, new.gid) == (old.uid, old.gid) { Mode::empty() } else { Mode::SUID | Mode::SGID };
         self.or(Self { mode: old.mode.map(|mode| mode & !lost.bits()), ..old })
     }
 
     /// The owner comes first, because a change of owner takes the set-id bits away.
-    pub(crate) fn apply(self, file: &File) -> io::Result<()> {
+    pub fn apply(self, file: &File) -> io::Result<()> {
         let found = file.metadata()?;
         let uid = self.uid.filter(|uid| *uid != found.uid()).map(Uid::from_raw);
         let gid = self.gid.filter(|gid| *gid != found.gid()).map(Gid::from_raw);
@@ -107,7 +107,7 @@ impl HostMut {
     }
 
     /// The same, with `permissions` for each folder that is made.
-    pub(crate) fn create_folders_with(&self, path: &Path, permissions: Permissions) -> Result<(), Failure> {
+    pub fn create_folders_with(&self, path: &Path, permissions: Permissions) -> Result<(), Failure> {
         let missing: Vec<&Path> = path.ancestors().take_while(|folder| !self.is_folder(folder)).collect();
         for folder in missing.into_iter().rev().filter(|folder| !self.is_folder(folder)) {
             self.at("make the folder", folder, |real| {
@@ -121,7 +121,7 @@ impl HostMut {
     }
 
     /// Puts a file with `content` at `path`, also in the place of a link. What `permissions` leave open stays as it was.
-    pub(crate) fn replace(&self, path: &Path, content: &mut dyn Read, permissions: Permissions) -> Result<(), Failure> {
+    pub fn replace(&self, path: &Path, content: &mut dyn Read, permissions: Permissions) -> Result<(), Failure> {
         let old = self.symlink_metadata(path)?.filter(|old| !old.is_symlink());
         if old.as_ref().is_some_and(|old| !old.is_file()) {
             return Err(cannot("write", path)("it is no regular file"));
@@ -154,7 +154,7 @@ impl HostMut {
     }
 
     /// Puts a symbolic link at `path`, in one step also where a file or another link is.
-    pub(crate) fn symlink(&self, path: &Path, target: &Path) -> Result<(), Failure> {
+    pub fn symlink(&self, path: &Path, target: &Path) -> Result<(), Failure> {
         self.at("make the link", path, |real| {
             let successor = successor(&real)?;
             std::os::unix::fs::symlink(target, &successor)?;
@@ -163,12 +163,12 @@ impl HostMut {
     }
 
     /// Sets owner and mode of what is at `path`. A link gets the owner itself, and has no mode.
-    pub(crate) fn set_permissions(&self, path: &Path, permissions: Permissions) -> Result<(), Failure> {
+    pub fn set_permissions(&self, path: &Path, permissions: Permissions) -> Result<(), Failure> {
         self.at("set owner and mode of", path, |real| permissions.apply(&name_only(&real)?))
     }
 
     /// The same for a path that a walk through `folder` found.
-    pub(crate) fn set_permissions_below(
+    pub fn set_permissions_below(
         &self,
         folder: &Path,
         path: &Path,
@@ -178,14 +178,14 @@ impl HostMut {
     }
 
     /// Removes what a walk through `folder` found.
-    pub(crate) fn remove_below(&self, folder: &Path, path: &Path) -> Result<(), Failure> {
+    pub fn remove_below(&self, folder: &Path, path: &Path) -> Result<(), Failure> {
         self.below("remove", folder, path, |real| {
             if real.symlink_metadata()?.is_dir() { fs::remove_dir_all(real) } else { fs::remove_file(real) }
         })
     }
 
     /// Makes a folder within [`CACHE_FOLDER`] that only the minion can enter.
-    pub(crate) fn create_cache_folder(&self, folder: &Path) -> Result<(), Failure> {
+    pub fn create_cache_folder(&self, folder: &Path) -> Result<(), Failure> {
         self.create_folders(CACHE_FOLDER)?;
         self.create_folders_with(folder, Permissions::mode(0o700))
     }
@@ -208,7 +208,7 @@ impl HostMut {
     }
 
     /// Does `work` with the place of `path` on this machine. A failure reads `Cannot VERB PATH`.
-    pub(crate) fn at<T>(
+    pub fn at<T>(
         &self,
         verb: &str,
         path: &Path,

@@ -76,7 +76,7 @@ pub struct Report {
 impl State {
     /// `name(parameters)`.
     pub fn usage(&self) -> String {
-        crate::usage(self.name, self.parameters)
+        crate::call::usage(self.name, self.parameters)
     }
 
     /// Whether its signature names this parameter.
@@ -164,7 +164,7 @@ impl Change {
     }
 
     /// Lets `test=True` run `trial`: a command of which the tree promises that it only tells what would change.
-    pub(crate) fn with_trial(self, trial: impl FnOnce(&HostMut) -> Result<Report, Failure> + 'static) -> Self {
+    pub fn with_trial(self, trial: impl FnOnce(&HostMut) -> Result<Report, Failure> + 'static) -> Self {
         Self { trial: Some(Box::new(trial)), ..self }
     }
 }

@@ -18,7 +18,7 @@ const LINKS_MAX: usize = 40;
 const WHOLE_BYTES_MAX: u64 = 256 << 20;
 
 /// Turns an error into `Cannot VERB PATH: error`.
-pub(crate) fn cannot<E: Display>(verb: &str, path: impl AsRef<Path>) -> impl Fn(E) -> Failure {
+pub fn cannot<E: Display>(verb: &str, path: impl AsRef<Path>) -> impl Fn(E) -> Failure {
     move |error| Failure::Failed(format!("Cannot {verb} {}: {error}", path.as_ref().display()))
 }
 
@@ -146,7 +146,7 @@ impl Host {
     }
 
     /// Where `path` leads on this machine.
-    pub(crate) fn followed(&self, path: &Path) -> PathBuf {
+    pub fn followed(&self, path: &Path) -> PathBuf {
         if self.root == Path::new("/") { self.root.join(path) } else { self.below_root(&self.resolve(path)) }
     }
 

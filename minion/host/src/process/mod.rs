@@ -7,7 +7,7 @@ mod login;
 mod output;
 mod program;
 
-pub(crate) use login::PATH;
+pub use login::PATH;
 pub use program::{Program, Ran};
 
 use crate::remains::{self, JOB_VARIABLE};
@@ -26,7 +26,7 @@ use tokio::process::{ChildStdin, Command};
 const GRACE: Duration = Duration::from_secs(2);
 
 /// Runs `program` to its end.
-pub(crate) async fn run(context: &Context, program: &Program) -> Result<Ran, Failure> {
+pub async fn run(context: &Context, program: &Program) -> Result<Ran, Failure> {
     let (login, mark) = (Login::read(program).await?, mark(context));
     let mut command = command(program, &login, &mark);
     let (reader, stdout) = open_pipe(&login)?;
@@ -43,7 +43,7 @@ pub(crate) async fn run(context: &Context, program: &Program) -> Result<Ran, Fai
 }
 
 /// Starts `program` without its output, and returns its pid.
-pub(crate) async fn start(context: &Context, program: &Program) -> Result<Option<u32>, Failure> {
+pub async fn start(context: &Context, program: &Program) -> Result<Option<u32>, Failure> {
     let mut command = command(program, &Login::read(program).await?, &mark(context));
     let child = command.stdout(Stdio::null()).stderr(Stdio::null()).spawn();
     Ok(child.map_err(|error| program.failed_to_start(&error))?.id())

@@ -16,7 +16,7 @@ const CURL_OPTIONS: &str = "--disable --silent --show-error --fail --location --
 
 /// Where a file comes from.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub(crate) enum Source<'a> {
+pub enum Source<'a> {
     Tree { saltenv: &'a str, path: &'a str },
     Local(&'a str),
     Remote,
@@ -24,7 +24,7 @@ pub(crate) enum Source<'a> {
 
 impl<'a> Source<'a> {
     /// Reads a URL or an absolute path. `?saltenv=` wins over `saltenv`.
-    pub(crate) fn parse(url: &'a str, saltenv: &'a str) -> Result<Self, ArgumentError> {
+    pub fn parse(url: &'a str, saltenv: &'a str) -> Result<Self, ArgumentError> {
         match url.split_once("://").filter(|_| !url.starts_with('/')).unwrap_or(("file", url)) {
             ("salt", rest) => {
                 let (path, saltenv) = rest.split_once("?saltenv=").unwrap_or((rest, saltenv));
@@ -74,7 +74,7 @@ impl Host {
     }
 
     /// The same; without `verify_ssl` any certificate is accepted.
-    pub(crate) fn fetch_with(&self, url: &str, saltenv: &str, verify_ssl: bool) -> Result<Fetched, Failure> {
+    pub fn fetch_with(&self, url: &str, saltenv: &str, verify_ssl: bool) -> Result<Fetched, Failure> {
         let path = match Source::parse(url, saltenv)? {
             Source::Tree { saltenv, path } => {
                 let missing = || Failure::Failed(format!("Source file {url} not found in saltenv '{saltenv}'"));
@@ -103,7 +103,7 @@ impl Host {
 }
 
 /// A URL as messages show it. A user without a password goes too: it is often a token.
-pub(crate) fn without_password(url: &str) -> String {
+pub fn without_password(url: &str) -> String {
     let Some((scheme, rest)) = url.split_once("://").filter(|(scheme, _)| !matches!(*scheme, "ssh" | "salt")) else {
         return url.to_owned();
     };

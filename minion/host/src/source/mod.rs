@@ -4,7 +4,7 @@
 
 mod hash;
 
-pub(crate) use hash::{Algorithm, Checksum};
+pub use hash::{Algorithm, Checksum};
 
 use crate::host::{Fetched, Host, Source, Template, cannot, without_password};
 use crate::process::Program;
@@ -13,8 +13,8 @@ use saltern_wire::{Map, Value};
 use std::cell::{Cell, OnceCell};
 
 /// The one source that a state takes its content from.
-pub(crate) struct Origin {
-    pub(crate) url: String,
+pub struct Origin {
+    pub url: String,
     args: Args,
     checksum: OnceCell<Checksum>,
     /// What was downloaded to see whether it is there.
@@ -23,7 +23,7 @@ pub(crate) struct Origin {
 
 impl Origin {
     /// The argument `source`; of a list, the first that exists. An item may be a mapping of a source to its hash.
-    pub(crate) fn choose(host: &Host, args: &Args) -> Result<Self, Failure> {
+    pub fn choose(host: &Host, args: &Args) -> Result<Self, Failure> {
         let Some(Value::Array(sources)) = args.get("source") else {
             return Self::new(args.required_text("source")?, args.clone());
         };
@@ -42,28 +42,28 @@ impl Origin {
         Err(Failure::Failed(format!("none of the specified sources were found: {}", tried.join(", "))))
     }
 
-    pub(crate) fn new(url: String, args: Args) -> Result<Self, Failure> {
+    pub fn new(url: String, args: Args) -> Result<Self, Failure> {
         Source::parse(&url, "")?;
         Ok(Self { url, args, checksum: OnceCell::new(), downloaded: Cell::new(None) })
     }
 
-    pub(crate) fn is_remote(&self) -> bool {
+    pub fn is_remote(&self) -> bool {
         self.source() == Source::Remote
     }
 
     /// A complaint if it is a file of the host that is not there, or not yet.
-    pub(crate) fn lacking(&self, host: &Host) -> Option<String> {
+    pub fn lacking(&self, host: &Host) -> Option<String> {
         let Source::Local(path) = self.source() else { return None };
         (!host.is_file(path)).then(|| format!("Local file source {path} does not exist"))
     }
 
     /// The last part of its path.
-    pub(crate) fn file_name(&self) -> &str {
+    pub fn file_name(&self) -> &str {
         self.url.split('?').next().and_then(|path| path.rsplit('/').next()).unwrap_or_default()
     }
 
     /// The hash that `source_hash` gives or points to.
-    pub(crate) fn checksum(&self, host: &Host) -> Result<Option<&Checksum>, Failure> {
+    pub fn checksum(&self, host: &Host) -> Result<Option<&Checksum>, Failure> {
         if self.checksum.get().is_some() || self.args.flag("skip_verify", false)? {
             return Ok(self.checksum.get());
         }
@@ -96,7 +96,7 @@ impl Origin {
     }
 
     /// Its content, with the signature checked, and the hash if it is a download.
-    pub(crate) fn fetch(&self, host: &Host) -> Result<Fetched, Failure> {
+    pub fn fetch(&self, host: &Host) -> Result<Fetched, Failure> {
         let fetched = self.downloaded.take().map_or_else(|| self.get(host, &self.url), Ok)?;
         if self.is_remote() {
             self.check_hash(host, &fetched)?;
@@ -105,7 +105,7 @@ impl Origin {
         Ok(fetched)
     }
 
-    pub(crate) fn check_hash(&self, host: &Host, fetched: &Fetched) -> Result<(), Failure> {
+    pub fn check_hash(&self, host: &Host, fetched: &Fetched) -> Result<(), Failure> {
         let Some(Checksum { algorithm, digits }) = self.checksum(host)? else { return Ok(()) };
         let (name, url) = (algorithm.name, without_password(&self.url));
         let actual = (algorithm.digest)(&mut fetched.open()?).map_err(cannot("read", &url))?;
@@ -118,7 +118,7 @@ impl Origin {
     }
 
     /// Its content as a rendered template, which gets `variables` beneath `defaults` and `context`.
-    pub(crate) fn render(&self, host: &Host, variables: Map) -> Result<String, Failure> {
+    pub fn render(&self, host: &Host, variables: Map) -> Result<String, Failure> {
         let text =
             String::from_utf8(self.fetch(host)?.bytes()?).map_err(cannot("render", without_password(&self.url)))?;
         let path = if let Source::Tree { path, .. } = self.source() { Some(path) } else { None };
@@ -179,7 +179,7 @@ impl Origin {
 }
 
 /// Renders `text` with the engine that `template` names. It gets `variables` beneath `defaults` and `context`.
-pub(crate) fn render(
+pub fn render(
     host: &Host,
     args: &Args,
     text: &str,

@@ -3,13 +3,13 @@
 mod encoding;
 mod regex;
 
-pub(crate) use encoding::Encoding;
-pub(crate) use regex::Regex;
+pub use encoding::Encoding;
+pub use regex::Regex;
 
 use saltern_wire::Value;
 
 /// `str(value)`.
-pub(crate) fn text(value: &Value) -> String {
+pub fn text(value: &Value) -> String {
     value.as_str().map_or_else(|| repr(value), str::to_owned)
 }
 
@@ -39,7 +39,7 @@ fn quoted(text: &str) -> String {
 }
 
 /// `bool(value)`.
-pub(crate) fn is_true(value: &Value) -> bool {
+pub fn is_true(value: &Value) -> bool {
     match value {
         Value::Null => false,
         Value::Bool(flag) => *flag,
@@ -51,7 +51,7 @@ pub(crate) fn is_true(value: &Value) -> bool {
 }
 
 /// `text.splitlines()`, with a line feed behind each line.
-pub(crate) fn whole_lines(text: &str) -> String {
+pub fn whole_lines(text: &str) -> String {
     let breaks = ['\n', '\r', '\x0b', '\x0c', '\x1c', '\x1d', '\x1e', '\u{85}', '\u{2028}', '\u{2029}'];
     text.replace("\r\n", "\n").split_terminator(breaks).flat_map(|line| [line, "\n"]).collect()
 }

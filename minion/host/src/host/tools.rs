@@ -10,28 +10,28 @@ use std::path::Path;
 
 impl Host {
     /// An administration program with its first arguments, separated by spaces.
-    pub(crate) fn tool(&self, command: &'static str) -> Program {
+    pub fn tool(&self, command: &'static str) -> Program {
         let (name, arguments) = command.split_once(' ').unwrap_or((command, ""));
         Program::new(self.tool_path(name)).args(arguments.split_whitespace())
     }
 
     /// Whether [`Host::tool`] would find this program.
-    pub(crate) fn has_tool(&self, name: &str) -> bool {
+    pub fn has_tool(&self, name: &str) -> bool {
         self.which(&self.tool_path(name)).is_some()
     }
 
     /// Whether systemd runs the host, as sd_booted(3) decides it.
-    pub(crate) fn has_systemd(&self) -> bool {
+    pub fn has_systemd(&self) -> bool {
         self.is_folder("/run/systemd/system")
     }
 
     /// What a program prints that changes nothing and has to succeed.
-    pub(crate) fn output(&self, program: &Program) -> Result<String, Failure> {
+    pub fn output(&self, program: &Program) -> Result<String, Failure> {
         self.query(program)?.checked()
     }
 
     /// The text of a configuration file, empty if it is not there. It may be written back: what is no UTF-8 is refused.
-    pub(crate) fn read_config(&self, path: impl AsRef<Path>) -> Result<String, Failure> {
+    pub fn read_config(&self, path: impl AsRef<Path>) -> Result<String, Failure> {
         String::from_utf8(self.read(&path)?.unwrap_or_default()).map_err(cannot("read", path))
     }
 

@@ -262,7 +262,7 @@ impl Args {
 
 /// Refuses all options for a program but `-LETTERS`, `--name` and `--name=value`. Many programs have an option that runs a command,
 /// and the right to call one function must not be the right to run anything.
-pub(crate) fn check_options(options: &[String], letters: &str, names: &[&str]) -> Result<(), ArgumentError> {
+pub fn check_options(options: &[String], letters: &str, names: &[&str]) -> Result<(), ArgumentError> {
     let is_known = |option: &str| match option.strip_prefix("--") {
         Some(long) => names.contains(&long.split('=').next().unwrap_or(long)),
         None => option.strip_prefix('-').is_some_and(|short| short.chars().all(|letter| letters.contains(letter))),

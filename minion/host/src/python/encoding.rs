@@ -7,7 +7,7 @@ const ESCAPED: u32 = 0x10_ff00;
 
 /// How text becomes bytes.
 #[derive(Debug, Clone, Copy)]
-pub(crate) enum Encoding {
+pub enum Encoding {
     Utf8 {
         bom: bool,
     },
@@ -22,7 +22,7 @@ pub(crate) enum Encoding {
 
 impl Encoding {
     /// The encoding of this name; UTF-8 without one.
-    pub(crate) fn named(name: Option<&str>) -> Option<Self> {
+    pub fn named(name: Option<&str>) -> Option<Self> {
         let name = name.unwrap_or("utf-8");
         Some(match name.to_lowercase().replace(['-', '_'], "").as_str() {
             "utf8" => Self::Utf8 { bom: false },
@@ -37,7 +37,7 @@ impl Encoding {
     }
 
     /// The text; `None` if the bytes are not in this encoding.
-    pub(crate) fn decode(self, bytes: &[u8]) -> Option<String> {
+    pub fn decode(self, bytes: &[u8]) -> Option<String> {
         let strict = |encoding: &'static encoding_rs::Encoding| {
             encoding.decode_without_bom_handling_and_without_replacement(bytes).map(String::from)
         };
@@ -56,7 +56,7 @@ impl Encoding {
     }
 
     /// The bytes, or the first character that the encoding lacks and the handler `errors` does not replace.
-    pub(crate) fn encode(self, text: &str, errors: &str) -> Result<Vec<u8>, char> {
+    pub fn encode(self, text: &str, errors: &str) -> Result<Vec<u8>, char> {
         let mut bytes = Vec::with_capacity(text.len());
         for letter in self.bom().chars().chain(text.chars()) {
             if self.put(letter, &mut bytes).is_none() {

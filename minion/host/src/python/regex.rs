@@ -21,21 +21,21 @@ const FLAGS: [(&str, &str, u64, &str); 7] = [
 ];
 
 /// A compiled pattern.
-pub(crate) struct Regex(fancy_regex::Regex);
+pub struct Regex(fancy_regex::Regex);
 
 impl Regex {
     /// A pattern without flags.
-    pub(crate) fn new(pattern: &str) -> Result<Self, ArgumentError> {
+    pub fn new(pattern: &str) -> Result<Self, ArgumentError> {
         Self::with_flags(pattern, &[])
     }
 
     /// A pattern in which `^` and `$` match at each line.
-    pub(crate) fn multiline(pattern: &str) -> Result<Self, ArgumentError> {
+    pub fn multiline(pattern: &str) -> Result<Self, ArgumentError> {
         Self::with_flags(pattern, &["M".into()])
     }
 
     /// A pattern with flags, given by name or as a sum of their numbers.
-    pub(crate) fn with_flags(pattern: &str, flags: &[Value]) -> Result<Self, ArgumentError> {
+    pub fn with_flags(pattern: &str, flags: &[Value]) -> Result<Self, ArgumentError> {
         let mut bits = 0;
         for flag in flags {
             let name = flag.as_str().unwrap_or_default().to_uppercase();
@@ -49,23 +49,23 @@ impl Regex {
     }
 
     /// `re.escape`.
-    pub(crate) fn escape(text: &str) -> String {
+    pub fn escape(text: &str) -> String {
         let is_special = |letter: char| letter.is_ascii_punctuation() && letter != '_' || letter == ' ';
         text.chars().flat_map(|letter| is_special(letter).then_some('\\').into_iter().chain([letter])).collect()
     }
 
     /// `re.search`.
-    pub(crate) fn is_in(&self, text: &str) -> Result<bool, Failure> {
+    pub fn is_in(&self, text: &str) -> Result<bool, Failure> {
         Ok(self.search(text, 0)?.is_some())
     }
 
     /// `re.match`.
-    pub(crate) fn begins(&self, text: &str) -> Result<bool, Failure> {
+    pub fn begins(&self, text: &str) -> Result<bool, Failure> {
         Ok(self.search(text, 0)?.and_then(|groups| groups.get(0)).is_some_and(|found| found.start() == 0))
     }
 
     /// `re.sub`; a `count` of 0 replaces all. Unlike in Rust, an empty match right behind another match counts.
-    pub(crate) fn replace(&self, text: &str, replacement: &str, count: usize) -> Result<String, Failure> {
+    pub fn replace(&self, text: &str, replacement: &str, count: usize) -> Result<String, Failure> {
         let (mut replaced, mut copied, mut from) = (String::new(), 0, 0);
         for _ in 0..if count == 0 { usize::MAX } else { count } {
             let Some(groups) = self.search(text, from)? else { break };

@@ -14,18 +14,18 @@ const QUOTED_CHARS_MAX: usize = 4000;
 /// A program with its arguments. No shell reads them. It runs in the home folder and the environment of a login, with the locale C.
 #[derive(Debug, Clone, Default)]
 pub struct Program {
-    pub(crate) words: Vec<String>,
-    pub(crate) runas: Option<String>,
-    pub(crate) group: Option<String>,
-    pub(crate) cwd: Option<String>,
-    pub(crate) umask: Option<String>,
-    pub(crate) env: Vec<(String, String)>,
-    pub(crate) clean_env: bool,
-    pub(crate) stdin: Option<String>,
-    pub(crate) timeout: Option<Duration>,
+    pub words: Vec<String>,
+    pub runas: Option<String>,
+    pub group: Option<String>,
+    pub cwd: Option<String>,
+    pub umask: Option<String>,
+    pub env: Vec<(String, String)>,
+    pub clean_env: bool,
+    pub stdin: Option<String>,
+    pub timeout: Option<Duration>,
     /// Whether its errors go to its standard output.
-    pub(crate) merges_output: bool,
-    pub(crate) output_bytes_max: usize,
+    pub merges_output: bool,
+    pub output_bytes_max: usize,
 }
 
 impl Program {

@@ -5,7 +5,7 @@
 use crate::{Args, ArgumentError};
 
 /// `text`, if it consists of letters, digits and `signs`, and does not begin with a hyphen. `what` names it in the error.
-pub(crate) fn word(what: &str, text: &str, signs: &str) -> Result<String, ArgumentError> {
+pub fn word(what: &str, text: &str, signs: &str) -> Result<String, ArgumentError> {
     if text.is_empty() || text.starts_with('-') || !text.chars().all(|c| c.is_alphanumeric() || signs.contains(c)) {
         return Err(ArgumentError(format!(
             "{text:?} is not valid as {what}: use letters, digits and `{signs}`, and no hyphen in front"
@@ -15,7 +15,7 @@ pub(crate) fn word(what: &str, text: &str, signs: &str) -> Result<String, Argume
 }
 
 /// `text`, if it is a single line. The error leaves the text out, which may be a password.
-pub(crate) fn line(what: &str, text: &str) -> Result<String, ArgumentError> {
+pub fn line(what: &str, text: &str) -> Result<String, ArgumentError> {
     if text.contains(['\n', '\r', '\0']) {
         return Err(ArgumentError(format!("{what} has to be a single line")));
     }
@@ -23,28 +23,28 @@ pub(crate) fn line(what: &str, text: &str) -> Result<String, ArgumentError> {
 }
 
 /// The text of a file with these lines.
-pub(crate) fn file_of(lines: impl IntoIterator<Item: AsRef<str>>) -> String {
+pub fn file_of(lines: impl IntoIterator<Item: AsRef<str>>) -> String {
     lines.into_iter().fold(String::new(), |text, line| text + line.as_ref() + "\n")
 }
 
 impl Args {
     /// A required [`word`].
-    pub(crate) fn word(&self, name: &str, signs: &str) -> Result<String, ArgumentError> {
+    pub fn word(&self, name: &str, signs: &str) -> Result<String, ArgumentError> {
         word(name, &self.required_text(name)?, signs)
     }
 
     /// An optional [`line`].
-    pub(crate) fn line(&self, name: &str) -> Result<Option<String>, ArgumentError> {
+    pub fn line(&self, name: &str) -> Result<Option<String>, ArgumentError> {
         self.text(name)?.map(|text| line(name, &text)).transpose()
     }
 
     /// The same, where an empty text and `False` count as not given: templates write these.
-    pub(crate) fn filled_line(&self, name: &str) -> Result<Option<String>, ArgumentError> {
+    pub fn filled_line(&self, name: &str) -> Result<Option<String>, ArgumentError> {
         self.filled(name).map_or(Ok(None), |_| self.line(name))
     }
 
     /// A list, or a text with commas.
-    pub(crate) fn items(&self, name: &str) -> Result<Vec<String>, ArgumentError> {
+    pub fn items(&self, name: &str) -> Result<Vec<String>, ArgumentError> {
         let Some(value) = self.filled(name) else { return Ok(Vec::new()) };
         match value.as_str() {
             Some(text) => Ok(text.split(',').map(str::trim).filter(|item| !item.is_empty()).map(Into::into).collect()),
@@ -53,13 +53,13 @@ impl Args {
     }
 
     /// Of pairs of parameter and switch, the switches whose parameter is true.
-    pub(crate) fn switches(&self, table: &[(&str, &'static str)]) -> Result<Vec<&'static str>, ArgumentError> {
+    pub fn switches(&self, table: &[(&str, &'static str)]) -> Result<Vec<&'static str>, ArgumentError> {
         let set = table.iter().map(|(name, switch)| Ok(self.flag(name, false)?.then_some(*switch)));
         set.filter_map(Result::transpose).collect()
     }
 
     /// Of pairs of parameter and option, `option=value` for each value that the parameter has.
-    pub(crate) fn options(&self, table: &[(&str, &str)]) -> Result<Vec<String>, ArgumentError> {
+    pub fn options(&self, table: &[(&str, &str)]) -> Result<Vec<String>, ArgumentError> {
         let mut words = Vec::new();
         for (name, option) in table.iter().filter(|(name, _)| self.filled(name).is_some()) {
             for value in self.texts(name)?.iter().filter(|value| !value.is_empty()) {

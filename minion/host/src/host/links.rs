@@ -14,7 +14,7 @@ const SHARED: u32 = 0o1002;
 impl Host {
     /// As [`Host::resolve`], for a path that is to be changed. A link of another user is refused within [`Host::guarding`], and in
     /// a shared folder, as `fs.protected_symlinks` has it.
-    pub(crate) fn follow(&self, path: impl AsRef<Path>) -> Result<PathBuf, Failure> {
+    pub fn follow(&self, path: impl AsRef<Path>) -> Result<PathBuf, Failure> {
         let (resolved, links) = self.trace(path.as_ref());
         for link in links {
             let owner = self.symlink_metadata(&link)?.filter(|found| found.is_symlink()).map(|found| found.uid());
@@ -31,7 +31,7 @@ impl Host {
     }
 
     /// Does `work` in a folder that may be another user's. Of that user's links, changes follow only those that lead to the folder.
-    pub(crate) fn guarding<T>(&self, folder: &Path, work: impl FnOnce() -> T) -> T {
+    pub fn guarding<T>(&self, folder: &Path, work: impl FnOnce() -> T) -> T {
         let before = self.guard.replace(Some(self.trace(folder).1));
         let result = work();
         self.guard.replace(before);

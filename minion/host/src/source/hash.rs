@@ -5,11 +5,11 @@ use std::io::{self, Read};
 
 /// A hash function.
 #[derive(Debug, Clone, Copy)]
-pub(crate) struct Algorithm {
-    pub(crate) name: &'static str,
+pub struct Algorithm {
+    pub name: &'static str,
     digits: usize,
     /// The hash in hexadecimal digits.
-    pub(crate) digest: fn(&mut dyn Read) -> io::Result<String>,
+    pub digest: fn(&mut dyn Read) -> io::Result<String>,
 }
 
 const ALGORITHMS: [Algorithm; 6] = [
@@ -22,21 +22,21 @@ const ALGORITHMS: [Algorithm; 6] = [
 ];
 
 impl Algorithm {
-    pub(crate) fn named(name: &str) -> Option<Self> {
+    pub fn named(name: &str) -> Option<Self> {
         ALGORITHMS.into_iter().find(|algorithm| algorithm.name.eq_ignore_ascii_case(name))
     }
 }
 
 /// The hash that a file is expected to have.
 #[derive(Debug, Clone)]
-pub(crate) struct Checksum {
-    pub(crate) algorithm: Algorithm,
-    pub(crate) digits: String,
+pub struct Checksum {
+    pub algorithm: Algorithm,
+    pub digits: String,
 }
 
 impl Checksum {
     /// Reads `sha256=DIGITS`, `sha256:DIGITS`, or the digits alone, whose number tells the algorithm.
-    pub(crate) fn parse(text: &str) -> Option<Self> {
+    pub fn parse(text: &str) -> Option<Self> {
         let (name, digits) = text.trim().split_once(['=', ':']).unwrap_or(("", text.trim()));
         let algorithm = ALGORITHMS.into_iter().find(|algorithm| algorithm.digits == digits.len())?;
         let fits = name.is_empty() || algorithm.name.eq_ignore_ascii_case(name);
@@ -55,7 +55,7 @@ impl Checksum {
         named.or_else(|| list.lines().find_map(hash))
     }
 
-    pub(crate) fn matches(&self, mut content: impl Read) -> io::Result<bool> {
+    pub fn matches(&self, mut content: impl Read) -> io::Result<bool> {
         Ok((self.algorithm.digest)(&mut content)? == self.digits)
     }
 }

@@ -15,10 +15,10 @@ mod tree;
 mod write;
 
 pub use fetch::Fetched;
-pub(crate) use fetch::{Source, without_password};
-pub(crate) use read::cannot;
+pub use fetch::{Source, without_password};
+pub use read::cannot;
 pub use tree::{NoTree, Template, Tree, TreeEntry};
-pub(crate) use write::{CACHE_FOLDER, Permissions};
+pub use write::{CACHE_FOLDER, Permissions};
 
 use crate::process::{self, Program, Ran};
 use crate::{Context, Failure};
@@ -119,18 +119,18 @@ impl Host {
     }
 
     /// `program` with the state's `runas` and `umask`, unless it has its own.
-    pub(crate) fn with_login(&self, program: Program) -> Program {
+    pub fn with_login(&self, program: Program) -> Program {
         let (runas, umask) = self.login.borrow().clone();
         Program { runas: program.runas.or(runas), umask: program.umask.or(umask), ..program }
     }
 
     /// The bits that new files and folders lack.
-    pub(crate) fn umask(&self) -> u32 {
+    pub fn umask(&self) -> u32 {
         self.login.borrow().1.as_ref().and_then(|mask| u32::from_str_radix(mask, 8).ok()).unwrap_or(0o022)
     }
 
     /// Drives `work` on a runtime of this handle: the caller's own may be gone when its job is killed.
-    pub(crate) fn wait<T>(&self, work: impl Future<Output = Result<T, Failure>>) -> Result<T, Failure> {
+    pub fn wait<T>(&self, work: impl Future<Output = Result<T, Failure>>) -> Result<T, Failure> {
         let runtime = self.runtime.get_or_init(|| Builder::new_current_thread().enable_all().build());
         let runtime = runtime.as_ref().map_err(cannot("wait for", "a program"))?;
         runtime.block_on(self.stopped.run_until_cancelled(work)).ok_or_else(stopped)?
@@ -155,7 +155,7 @@ impl HostMut {
     }
 
     /// Does `work` unless the run is stopped, and forgets what was [cached](Host::cached).
-    pub(crate) fn change<T>(&self, work: impl FnOnce() -> Result<T, Failure>) -> Result<T, Failure> {
+    pub fn change<T>(&self, work: impl FnOnce() -> Result<T, Failure>) -> Result<T, Failure> {
         if self.is_stopped() {
             return Err(stopped());
         }

@@ -1,0 +1,28 @@
+//! What execution and state functions are made of. This crate has no function of Salt: `saltern_modules` has the tables.
+//!
+//! ```text
+//!   Args ──► Function ──► Returned          Host      looks: files, programs, accounts, sources, the state tree
+//!   Args ──► State ─────► Found ─► Report   HostMut   changes
+//! ```
+//!
+//! **Invariant.** A [`Host`] has no method that writes, and a state's look gets nothing else.
+
+pub mod args;
+mod call;
+mod function;
+pub mod host;
+pub mod process;
+pub mod python;
+pub mod remains;
+pub mod source;
+pub mod state;
+pub mod words;
+
+pub use args::{Args, ArgumentError};
+pub use call::{Context, Failure, Outcomes, Returned};
+pub use function::{Body, Function};
+pub use host::{Fetched, Host, HostMut, NoTree, Stopper, Template, Tree, TreeEntry};
+pub use process::{Program, Ran};
+pub use saltern_wire::function::Invocation;
+pub use saltern_wire::parameters;
+pub use state::{Change, Found, Look, Looked, Report, State};
