@@ -9,6 +9,8 @@ use saltern_wire::api::{Failure, FailureCode};
 use saltern_wire::codec::Encoded;
 use saltern_wire::crypto::threshold::Holders;
 use saltern_wire::crypto::{Fingerprint, PublicKey, Signed};
+pub use saltern_wire::environment::FilesCommand;
+use saltern_wire::files::{Environment, ObjectId, TreeKind};
 use saltern_wire::job::{Job, ReturnPart};
 use saltern_wire::master::Directory;
 use saltern_wire::mine::{MineReport, MineStamp};
@@ -68,6 +70,10 @@ pub enum Command {
     Access(AccessCommand),
     /// An operator's action that has no command of its own.
     Audit(AuditCommand),
+    /// Environments of files and pillar.
+    Files(FilesCommand),
+    /// Labels and secrets.
+    Pillar(crate::pillar::PillarCommand),
 }
 
 /// Minion keys.
@@ -92,6 +98,8 @@ pub enum KeyCommand {
         /// The key.
         public_key: PublicKey,
     },
+    /// Enrolment tokens and `autosign_grains`.
+    Enrolment(saltern_wire::enrolment::EnrolmentCommand),
     /// Accepts exactly these keys. A key that is no longer there, or is another one by now, is skipped.
     Accept {
         /// Which keys.
@@ -526,6 +534,15 @@ pub enum Effect {
     Settings {
         /// All of them now.
         settings: Settings,
+    },
+    /// An environment changed.
+    Files {
+        /// Files or pillar.
+        tree: TreeKind,
+        /// Which environment.
+        environment: Environment,
+        /// Its revision now; `None` if it was removed.
+        commit: Option<ObjectId>,
     },
     /// A snapshot took the place of all tables: anything may have changed, and no other effect says what. A subscriber to
     /// effects reads the tables anew.

@@ -7,6 +7,7 @@ use crate::level;
 use crate::shares::Shares;
 use crate::table::access::{self, AccessRow};
 use crate::table::chain::Chain;
+use crate::table::environment::{self, Environments};
 use crate::table::meta::{self, CaRow};
 use crate::table::timeline::{self, Due, Horizons};
 use crate::table::{audit, job, key, minion, returns};
@@ -14,7 +15,8 @@ use roaring::RoaringBitmap;
 use saltern_wire::access::TokenId;
 use saltern_wire::audit::AuditHead;
 use saltern_wire::crypto::Signed;
-use saltern_wire::job::Progress;
+use saltern_wire::files::{ObjectId, TreeKind};
+use saltern_wire::job::{Job, Progress};
 use saltern_wire::key::{KeyRecord, KeyState};
 use saltern_wire::master::Directory;
 use saltern_wire::rolling::{Ending, Rolling, Stand};
@@ -31,6 +33,8 @@ pub(crate) struct OpenJob {
     /// The token under which it was opened, if it was one.
     pub(crate) token: Option<TokenId>,
     pub(crate) expires: LogicalTime,
+    /// The revisions of files and pillar that it keeps usable.
+    pub(crate) revisions: Vec<ObjectId>,
     pub(crate) expected: RoaringBitmap,
     /// May accept it, and have not.
     pub(crate) waiting: RoaringBitmap,
@@ -40,12 +44,14 @@ pub(crate) struct OpenJob {
     pub(crate) partial: RoaringBitmap,
     /// Minions with a result.
     pub(crate) returned: u32,
-    /// Their turn has not come. Empty, unless the job is a rolling one.
+    /// Their turn has not come. Empty, unless the job is a rolling one or a deployment.
     pub(crate) held: RoaringBitmap,
     pub(crate) stand: Stand,
     /// Where the next tick is told to go on with it.
     pub(crate) more: Option<LogicalTime>,
     pub(crate) rolls: Option<Box<Rolls>>,
+    /// What it deploys, if it is a deployment.
+    pub(crate) scope: Option<String>,
 }
 
 /// What a rolling job has besides.
@@ -72,6 +78,11 @@ impl Rolls {
 }
 
 impl OpenJob {
+    /// The revisions that `job` names.
+    pub(crate) fn revisions_of(job: &Job) -> Vec<ObjectId> {
+        job.revisions.iter().flat_map(|named| named.files.values().chain(named.pillar.values())).copied().collect()
+    }
+
     /// Whether `ordinal` owes an answer, or will when its turn comes.
     pub(crate) fn is_owed_by(&self, ordinal: Ordinal) -> bool {
         [&self.waiting, &self.accepted, &self.held].iter().any(|whom| whom.contains(ordinal.0))
@@ -131,6 +142,8 @@ pub(crate) struct Index {
     pub(crate) horizons: Horizons,
     /// Where the audit log begins and ends.
     pub(crate) audit: AuditHead,
+    /// Environments of files and pillar.
+    pub(crate) environments: Environments,
 }
 
 impl Index {
@@ -165,6 +178,7 @@ impl Index {
             access: access::all(kv)?.into_iter().collect(),
             horizons: Horizons::default(),
             audit: audit::head(kv)?,
+            environments: environment::all(kv)?,
         };
         for record in key::all(kv)? {
             index.put_key(record);
@@ -190,6 +204,12 @@ impl Index {
             }
         }
         Ok(())
+    }
+
+    /// The usable revisions of a tree; one may come more than once.
+    pub(crate) fn usable(&self, tree: TreeKind) -> impl Iterator<Item = ObjectId> {
+        let rows = self.environments.values().filter(move |row| row.tree == tree);
+        rows.flat_map(|row| &row.revisions).map(|revision| revision.commit)
     }
 
     /// Puts a job that is open, keeping the counts.
@@ -234,10 +254,12 @@ fn load_open(kv: &Arc<dyn Kv>, jid: JobId, stand: Stand) -> Result<OpenJob, Stor
     let absent = || StoreError::corrupt(format!("the open job {jid}"), "it has no record");
     let row = job::get(kv, jid)?.ok_or_else(absent)?;
     let intent = row.job.peek().map_err(|error| StoreError::corrupt(format!("the job {jid}"), error))?;
+    let holds = row.holds();
     let mut open = OpenJob {
         opened: row.opened,
         token: row.token,
         expires: intent.expires(),
+        revisions: OpenJob::revisions_of(&intent),
         accepted: RoaringBitmap::new(),
         partial: returns::incomplete(kv, jid)?,
         returned: 0,
@@ -247,6 +269,7 @@ fn load_open(kv: &Arc<dyn Kv>, jid: JobId, stand: Stand) -> Result<OpenJob, Stor
         more: None,
         rolls: row.rolling.map(|rolling| Box::new(Rolls::new(rolling, row.expected.len()))),
         expected: row.expected,
+        scope: row.scope,
     };
     let mut untouched = open.expected.clone();
     for (ordinal, row) in job::progress_of(kv, jid)? {
@@ -263,9 +286,9 @@ fn load_open(kv: &Arc<dyn Kv>, jid: JobId, stand: Stand) -> Result<OpenJob, Stor
             }
             Progress::Returned | Progress::Failed | Progress::Interrupted => open.returned += 1,
             Progress::Held => return Err(StoreError::corrupt(format!("the open job {jid}"), "a row says held")),
-            Progress::Expired | Progress::Unreachable | Progress::Cancelled | Progress::Skipped | Progress::Killed => {}
+            Progress::Expired | Progress::Unreachable | Progress::Cancelled | Progress::Skipped | Progress::Superseded | Progress::Killed => {}
         }
     }
-    *(if open.rolls.is_some() { &mut open.held } else { &mut open.waiting }) |= untouched;
+    *(if holds { &mut open.held } else { &mut open.waiting }) |= untouched;
     Ok(open)
 }

@@ -16,7 +16,8 @@
 //! **It refuses** to guess what others need the disk for, and to delete anything: the reserve is what lets the last entries,
 //! the tables' own work and an orderly restart through.
 
-use saltern_store::command::{AccessCommand, Command, JobCommand, KeyCommand, MasterCommand};
+use saltern_store::command::{AccessCommand, Command, FilesCommand, JobCommand, KeyCommand, MasterCommand};
+use saltern_wire::enrolment::EnrolmentCommand;
 use saltern_wire::MasterId;
 use serde::{Deserialize, Serialize};
 use std::fmt;
@@ -91,13 +92,16 @@ pub fn bears(command: &Command) -> Level {
         | Command::Minion(_)
         | Command::Key(KeyCommand::Submit { .. } | KeyCommand::Cloned { .. }) => Level::Roomy,
         Command::Job(JobCommand::Open { .. } | JobCommand::Roll { .. }) => Level::Short,
-        Command::Key(KeyCommand::Accept { .. })
+        Command::Key(KeyCommand::Enrolment(EnrolmentCommand::Revoke(_))) => Level::Full,
+        Command::Key(KeyCommand::Accept { .. } | KeyCommand::Enrolment(_))
         | Command::Settings(_)
         | Command::Level { .. }
         | Command::Access(AccessCommand::Create { .. })
         | Command::Master(MasterCommand::Found { .. } | MasterCommand::Token { .. } | MasterCommand::Join { .. }) => {
             Level::Scarce
         }
+        Command::Files(FilesCommand::Advance { .. }) => Level::Short,
+        Command::Files(FilesCommand::Remove { .. } | FilesCommand::Forget { .. }) => Level::Full,
         // Time makes room, what is to stop must not wait for room, and a master may be what has to go.
         Command::Tick
         | Command::Job(JobCommand::Pause { .. } | JobCommand::End { .. })
@@ -109,6 +113,7 @@ pub fn bears(command: &Command) -> Level {
             | MasterCommand::Refound { .. },
         )
         | Command::Access(AccessCommand::Revoke { .. } | AccessCommand::SignOut { .. })
+        | Command::Pillar(_)
         | Command::Audit(_)
         | Command::Secret(_) => Level::Full,
     }

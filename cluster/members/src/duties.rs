@@ -8,6 +8,7 @@ use crate::membership::{leads, progress, secrets, sweep};
 use saltern_consensus::mesh::message::{Channel, Request, Response};
 use saltern_consensus::pki::Credentials;
 use saltern_consensus::truth::{Lane, Probed, Truth};
+use saltern_files::Files;
 use saltern_store::Check;
 use saltern_store::command::Command;
 use saltern_wire::MasterId;
@@ -38,7 +39,7 @@ const OVERDUE: Duration = Duration::from_secs(75);
 const TICK_IDLE_SWEEPS: u32 = 60;
 
 /// Starts the duties.
-pub fn start(truth: &Truth, credentials: &Arc<Credentials>, tasks: &TaskTracker, stop: &CancellationToken) {
+pub fn start(truth: &Truth, files: &Files, credentials: &Arc<Credentials>, tasks: &TaskTracker, stop: &CancellationToken) {
     tasks.spawn(until(stop.clone(), probe_all(truth.clone(), Arc::clone(credentials))));
     tasks.spawn(until(stop.clone(), tick_all(truth.clone())));
     tasks.spawn(until(stop.clone(), truth.clone().confirm_all()));
@@ -47,7 +48,7 @@ pub fn start(truth: &Truth, credentials: &Arc<Credentials>, tasks: &TaskTracker,
     tasks.spawn(until(stop.clone(), saltern_consensus::upkeep::reclaim_all(truth.clone())));
     tasks.spawn(until(stop.clone(), saltern_consensus::level::raise_all(truth.clone())));
     tasks.spawn(until(stop.clone(), crate::regions::duty::lead_all(truth.clone())));
-    tasks.spawn(until(stop.clone(), sweep::run(truth.clone(), Arc::clone(credentials))));
+    tasks.spawn(until(stop.clone(), sweep::run(truth.clone(), files.clone(), Arc::clone(credentials))));
     tasks.spawn(until(stop.clone(), secrets::keep_current(truth.clone(), Arc::clone(credentials))));
     tasks.spawn(until(stop.clone(), progress::tell(truth.clone())));
 }
@@ -141,7 +142,7 @@ async fn tick_all(truth: Truth) {
     loop {
         tokio::time::sleep(TICK_OPEN).await;
         sweep = sweep.wrapping_add(1);
-        let due = truth.tables().counts().open_jobs > 0 || sweep.is_multiple_of(TICK_IDLE_SWEEPS);
+        let due = truth.tables().needs_ticks() || sweep.is_multiple_of(TICK_IDLE_SWEEPS);
         if leads(&truth) && (due || is_overdue(&truth)) {
             if let Err(error) = truth.propose(Lane::Control, Command::Tick, None).await {
                 tracing::debug!(%error, "a tick was not committed; the next one will do");

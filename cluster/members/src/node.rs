@@ -7,9 +7,11 @@
 //!
 //! Everything that differs between production, a test and the simulation comes in as [`Edges`].
 
+use crate::core_watch::watch_core;
 use crate::drill::Drill;
 use crate::drill::undo::{self, Cleanup};
 use crate::duties;
+pub use crate::failure::{Failure, StartError};
 use crate::membership::change::MemberAdmin;
 use crate::membership::drain;
 use crate::service::MasterService;
@@ -17,7 +19,7 @@ use saltern_consensus::mesh::server::{MeshService, serve};
 use saltern_consensus::mesh::{Mesh, MeshTransport, Places};
 use saltern_consensus::pki::Credentials;
 use saltern_consensus::raft::machine::{DiskWork, Machine};
-use saltern_consensus::raft::{Group, GroupConfig, GroupError};
+use saltern_consensus::raft::{Group, GroupConfig};
 use saltern_consensus::replica::Replica;
 use saltern_consensus::space::{Space, Watched};
 use saltern_consensus::truth::{Expelled, Lane, ProposeError, Truth};
@@ -26,6 +28,9 @@ use saltern_delivery::sessions::{Parts, Sessions, SharedPublisher, promote};
 use saltern_delivery::submit::Jobs;
 use saltern_delivery::watch::Watch;
 use saltern_delivery::{inbox, publish};
+use saltern_files::FileServer;
+use saltern_files::{Files, Repositories};
+use saltern_pillar::{PillarConfig, Pillars};
 use saltern_pubsub::publisher::Publisher;
 use saltern_pubsub::serve::MasterCredentials;
 use saltern_store::command::{Effect, Proposal};
@@ -34,7 +39,7 @@ use saltern_store::{FlushBy, Soundness, StoreError, Stores};
 use saltern_wire::RequestId;
 use saltern_wire::api::member::{MemberAnswer, MemberRequest, TransferAnswer, TransferRequest};
 use saltern_wire::crypto::Signed;
-use saltern_wire::io::{Address, Disk, Io, TransportError};
+use saltern_wire::io::{Address, Disk, Io};
 use saltern_wire::master::{Directory, Endpoints};
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
@@ -53,9 +58,6 @@ const FOUND_TIMEOUT: Duration = Duration::from_secs(30);
 /// How often it is looked at whether this master can go on. Meanwhile the store takes no vote and no entry already.
 const FAILURE_WATCH_EVERY: Duration = Duration::from_millis(50);
 
-/// How often the Raft core is looked at: a dead one is silent.
-const CORE_WATCH_EVERY: Duration = Duration::from_millis(250);
-
 /// What a node needs to know.
 #[derive(Debug, Clone)]
 pub struct NodeConfig {
@@ -73,6 +75,8 @@ pub struct NodeConfig {
     pub drill: Option<Drill>,
     /// The newest feature level that it says it knows: that of this build, but where an older one is played.
     pub level: u32,
+    /// How it renders pillar.
+    pub pillar: PillarConfig,
 }
 
 /// How the room on the disk is watched.
@@ -90,6 +94,8 @@ pub struct Edges {
     pub mesh: Arc<dyn MeshTransport>,
     /// Where tables and log are kept.
     pub engine: Arc<dyn Engine>,
+    /// Where revisions of files and pillar are kept.
+    pub repositories: Repositories,
     /// Who flushes the log.
     pub flush: FlushBy,
     /// Where long disk work runs.
@@ -102,69 +108,14 @@ pub struct Edges {
     pub connections_max: u64,
 }
 
-/// Why a master does not start. One line each.
-#[derive(Debug, thiserror::Error)]
-pub enum StartError {
-    /// The data folder cannot be used.
-    #[error(transparent)]
-    Store(#[from] StoreError),
-    /// An address cannot be used.
-    #[error("cannot listen on {0}; is another master running, or the port used by another program?")]
-    Listen(#[from] TransportError),
-    /// Stored bytes are not what was written, found while Raft read them.
-    #[error("{0}")]
-    Corrupt(String),
-    /// Raft does not start.
-    #[error(transparent)]
-    Group(#[from] GroupError),
-    /// The cluster could not be founded.
-    #[error("the cluster could not be founded: {0}")]
-    Found(ProposeError),
-    /// The founding command was refused.
-    #[error("the cluster could not be founded: {0}")]
-    Refused(String),
-    /// The directory in the tables is not valid.
-    #[error("the directory of masters in the tables is not valid: {0}")]
-    Directory(String),
-}
-
-impl StartError {
-    /// What is corrupt, if that is why.
-    pub fn corruption(&self) -> Option<String> {
-        match self {
-            Self::Store(error @ StoreError::Corrupt { .. }) => Some(error.to_string()),
-            Self::Corrupt(cause) => Some(cause.clone()),
-            // The one beside the credentials was verified when it was read: it is the tables' one that is not valid.
-            Self::Directory(_) => Some(self.to_string()),
-            Self::Store(_) | Self::Listen(_) | Self::Group(_) | Self::Found(_) | Self::Refused(_) => None,
-        }
-    }
-}
-
-/// Why a running master cannot go on.
-#[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
-pub enum Failure {
-    /// Its Raft core stopped.
-    #[error("{0}")]
-    Core(String),
-    /// Stored bytes are not what was written.
-    #[error("{0}")]
-    Corrupt(String),
-    /// Something came that only a newer build understands.
-    #[error("{0}")]
-    Newer(String),
-    /// A write failed: it is unknown what is on the disk.
-    #[error("{0}")]
-    Disk(String),
-    /// It was removed from its cluster.
-    #[error("{0}")]
-    Removed(String),
-}
-
 /// A running master. Stop it with [`Node::stop`]; dropping it leaves its tasks to the runtime.
 pub struct Node {
     /// The replicated truth.
     pub truth: Truth,
+    /// Revisions of files and pillar.
+    pub files: Files,
+    /// The pillars of minions.
+    pub pillar: Pillars,
     /// Who is attached where.
     pub presence: Presence,
     /// The sessions of this master.
@@ -198,7 +149,7 @@ impl Node {
         let (tasks, stop, core_stop) = (TaskTracker::new(), CancellationToken::new(), CancellationToken::new());
         let starting = start_group(&config, &edges, &credentials, &tasks, &core_stop);
         let (group, service, mesh, soundness) = within(edges.group_on.as_ref(), starting).await?;
-        let Edges { io, sessions_on, connections_max, .. } = edges;
+        let Edges { io, repositories, sessions_on, connections_max, .. } = edges;
         let truth = Truth::new(
             credentials.master,
             Arc::clone(&credentials.shares),
@@ -211,14 +162,16 @@ impl Node {
         let replica: Arc<dyn Replica> = Arc::new(truth.clone());
         let presence = Presence::new(Arc::clone(&replica), io.clone());
         credentials.keep_in(&io.disk, &config.data_dir);
-        service.complete(truth.clone(), presence.clone(), Arc::clone(&credentials));
+        let files = Files::start(&truth, &repositories, &config.data_dir, &tasks, &stop);
+        let pillar = Pillars::new(config.pillar.clone(), files.clone(), Arc::clone(&credentials.ring), io.clone());
+        service.complete(truth.clone(), files.clone(), pillar.clone(), presence.clone(), Arc::clone(&credentials));
         let keeping = DirectoryFile { disk: Arc::clone(&io.disk), folder: config.data_dir.clone() };
         let following =
             follow_directory(truth.clone(), Arc::clone(&service), Arc::clone(&credentials), keeping, stop.clone());
         tasks.spawn(following);
         tasks.spawn(watch_core(truth.clone(), stop.clone()));
         tasks.spawn(truth.clone().follow_contact(stop.clone()));
-        duties::start(&truth, &credentials, &tasks, &stop);
+        duties::start(&truth, &files, &credentials, &tasks, &stop);
         if let Some(drill) = config.drill.clone() {
             tasks.spawn(drill.follow(stop.clone()));
         }
@@ -228,7 +181,7 @@ impl Node {
         carried_on(&truth, &credentials).await?;
         if let Some(drill) = config.drill.clone() {
             let (truth, presence) = (truth.clone(), presence.clone());
-            tasks.spawn(undo::follow(drill, Cleanup { truth, presence }, stop.clone()));
+            tasks.spawn(undo::follow(drill, Cleanup { truth, presence, files: files.clone() }, stop.clone()));
         }
 
         presence.start(Arc::new(PresenceOverMesh(Arc::clone(&mesh))), &tasks, stop.clone());
@@ -255,6 +208,8 @@ impl Node {
             },
             presence: presence.clone(),
             inbox,
+            pillar: Some(pillar.clone()),
+            file_server: Some(FileServer::new(files.clone(), &credentials.name, &config.data_dir, &tasks, &stop)),
             rejections: Arc::clone(truth.rejections()),
             connections_max,
         };
@@ -268,13 +223,16 @@ impl Node {
         service.open(sessions.clone());
         tasks.spawn(drain::follow(truth.clone(), sessions.clone(), stop.clone()));
         tasks.spawn(promote::follow(truth.clone(), sessions.clone(), stop.clone()));
-        let jobs = Arc::new(Jobs::new(Arc::clone(&replica), &credentials));
+        let jobs = Arc::new(Jobs::new(Arc::clone(&replica), &credentials).with_pillar(pillar.clone()));
+        sessions.submit_through(Arc::clone(&jobs));
         let (watch, keeping) = Watch::new(replica, presence.clone(), Arc::clone(truth.rejections()));
         let stopping = stop.clone();
         tasks.spawn(async move { stopping.run_until_cancelled(keeping).await });
         tracing::info!(master = %credentials.master, name = credentials.name, "this master is running");
         Ok(Self {
             truth,
+            files,
+            pillar,
             presence,
             sessions,
             jobs,
@@ -320,12 +278,12 @@ impl Node {
         request: &MemberRequest,
         name: RequestId,
     ) -> Result<MemberAnswer, saltern_wire::api::Failure> {
-        MemberAdmin { truth: &self.truth, presence: &self.presence, actor: None }.change(request, name).await
+        MemberAdmin { truth: &self.truth, files: &self.files, presence: &self.presence, actor: None }.change(request, name).await
     }
 
     /// Has another master lead, as the API does for an operator who does not say which.
     pub async fn hand_over(&self) -> Result<TransferAnswer, saltern_wire::api::Failure> {
-        MemberAdmin { truth: &self.truth, presence: &self.presence, actor: None }
+        MemberAdmin { truth: &self.truth, files: &self.files, presence: &self.presence, actor: None }
             .transfer(&TransferRequest { to: None, dry_run: false })
             .await
     }
@@ -546,40 +504,6 @@ async fn follow_directory(
                 Err(tokio::sync::broadcast::error::RecvError::Closed) => return,
             };
         }
-    }
-}
-
-/// Says who leads whenever that changes, when contact to a majority is lost and found, and when the Raft core has stopped;
-/// the node's owner ends the process for the last.
-async fn watch_core(truth: Truth, stop: CancellationToken) {
-    let mut before = None;
-    loop {
-        tokio::select! {
-            () = truth.group().changed(CORE_WATCH_EVERY) => {}
-            () = stop.cancelled() => return,
-        }
-        if let Some(cause) = truth.group().stopped() {
-            if !stop.is_cancelled() {
-                tracing::error!(cause, "the Raft core stopped; this master cannot go on");
-            }
-            return;
-        }
-        let quorum = truth.quorum();
-        let now = (quorum.fresh, quorum.leader, quorum.term);
-        if before == Some(now) {
-            continue;
-        }
-        match quorum.leader {
-            // What is new is how old its copy is.
-            Some(_) if before.is_some_and(|(_, leader, term)| (leader, term) == (quorum.leader, quorum.term)) => {}
-            Some(leader) if leader == truth.id() => tracing::info!(term = quorum.term, "this master leads"),
-            Some(leader) => tracing::info!(%leader, term = quorum.term, "another master leads"),
-            None if before.is_some_and(|(fresh, ..)| fresh) && !quorum.fresh => {
-                tracing::warn!("no contact to a majority: writes are refused, reads may be old");
-            }
-            None => {}
-        }
-        before = Some(now);
     }
 }
 

@@ -19,6 +19,9 @@ fn the_demo_loses_its_leader_and_nothing_else() {
     for gap in ["write_gap_ms", "minion_gap_ms_p99"] {
         assert!(report[gap].is_f64(), "{gap} is a number: {report}");
     }
+    for part in ["intended: file.managed /etc/shop.conf", "8 with changes", "drift: file.managed", "-workers = 64"] {
+        assert!(told.contains(part), "{part}: {told}");
+    }
     // The demo signed in there before it said so.
     let page = report["page"]["address"].as_str().unwrap_or_default();
     assert!(page.starts_with("https://127.") && page.ends_with("/ui/"), "{report}");

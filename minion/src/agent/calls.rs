@@ -4,19 +4,18 @@
 //! idempotent. After a refusal the minion backs off, longer each time, with full jitter.
 
 use super::core::Core;
-use super::inside::Failed;
+use super::relay::{Relayed, Waiting};
+use crate::masters::WINDOW;
 use crate::attach::jittered;
 use crate::credit::{Credit, InFlight};
 use crate::delivery::{Flight, Loaded};
 use saltern_wire::io::draw;
 use saltern_wire::limits::{RETURN_PART_BYTES_MAX, RETURN_PART_OVERHEAD_BYTES};
-use saltern_wire::mine::{MineEntry, MineReport, MineStamp};
+use saltern_wire::mine::{MineReport, MineStamp};
 use saltern_wire::session::{Answer, Call, KeyStatus, Refusal, ToMaster};
-use saltern_wire::target::Target;
 use saltern_wire::{JobId, fault_point};
-use std::collections::{BTreeMap, VecDeque};
+use std::collections::BTreeMap;
 use std::time::Duration;
-use tokio::sync::oneshot;
 
 /// How long an answer is waited for: several elections.
 const CALL_DEADLINE: Duration = Duration::from_secs(20);
@@ -33,9 +32,6 @@ const WAIT_MAX: Duration = Duration::from_secs(5);
 /// First wait after a refusal; it doubles.
 const WAIT_FIRST: Duration = Duration::from_millis(100);
 
-/// Reads of the mine that may wait for a master.
-const MINE_GETS_MAX: usize = 256;
-
 /// How long a master may go without taking one call, refusing or ignoring all, before another is tried: several elections.
 /// Minions spread over half as long again.
 const REFUSED_PATIENCE: Duration = Duration::from_secs(20);
@@ -43,22 +39,13 @@ const REFUSED_PATIENCE: Duration = Duration::from_secs(20);
 /// Refusals in a row that say something about a master. A call that was not answered at all counts as so many.
 const REFUSALS_MIN: u32 = 3;
 
-type MineReply = oneshot::Sender<Result<Vec<MineEntry>, Failed>>;
-
 /// What a call is about.
 enum Purpose {
     Accept(Vec<JobId>),
     Return(Flight, InFlight),
     Facts([u8; 32]),
     Mine(Vec<(String, MineStamp)>),
-    MineGet(MineGet),
-}
-
-struct MineGet {
-    target: Target,
-    function: String,
-    reply: MineReply,
-    give_up: Duration,
+    Relayed(Relayed),
 }
 
 struct OnTheWay {
@@ -73,7 +60,7 @@ pub(super) struct Calls {
     on_the_way: BTreeMap<u64, OnTheWay>,
     /// How many bytes of returns may go.
     credit: Credit,
-    mine_gets: VecDeque<MineGet>,
+    pub(super) relayed: Waiting,
     not_before: Duration,
     refusals: u32,
     /// Nothing was taken since, and until when that is borne.
@@ -84,10 +71,9 @@ impl Calls {
     /// When something is due: a call runs out, or waiting after a refusal ends.
     pub(super) fn deadline(&self, now: Duration) -> Option<Duration> {
         let calls = self.on_the_way.values().map(|call| call.expires).min();
-        let gets = self.mine_gets.iter().map(|get| get.give_up).min();
         let wait = (self.not_before > now).then_some(self.not_before);
         let refused = self.refused.filter(|_| self.refusals >= REFUSALS_MIN).map(|(_, until)| until);
-        calls.into_iter().chain(gets).chain(wait).chain(refused).min()
+        calls.into_iter().chain(self.relayed.deadline()).chain(wait).chain(refused).min()
     }
 
     fn has(&self, of: impl Fn(&Purpose) -> bool) -> usize {
@@ -96,18 +82,6 @@ impl Calls {
 }
 
 impl Core {
-    /// Takes in a read of others' mine values.
-    pub(super) fn handle_mine_get(&mut self, target: Target, function: String, reply: MineReply) {
-        let give_up = self.io.clock.monotonic() + CALL_DEADLINE;
-        self.calls.mine_gets.push_back(MineGet { target, function, reply, give_up });
-        if self.calls.mine_gets.len() > MINE_GETS_MAX
-            && let Some(oldest) = self.calls.mine_gets.pop_front()
-        {
-            // The asker may be gone.
-            let _ = oldest.reply.send(Err("too many reads of the mine wait for a master".into()));
-        }
-    }
-
     /// The calls that may go now. Call it only while attached to a master that is obeyed.
     pub(super) fn next_calls(&mut self, now: Duration) -> Vec<ToMaster> {
         let mut messages = Vec::new();
@@ -130,9 +104,10 @@ impl Core {
             let stamps = reports.iter().map(stamp).collect();
             messages.push(self.call(Call::MineReport(reports), Purpose::Mine(stamps), now));
         }
-        while let Some(get) = self.calls.mine_gets.pop_front() {
-            let call = Call::MineGet { target: get.target.clone(), function: get.function.clone() };
-            messages.push(self.call(call, Purpose::MineGet(get), now));
+        while self.calls.has(|purpose| matches!(purpose, Purpose::Relayed(_))) < WINDOW
+            && let Some(relayed) = self.calls.relayed.next_call()
+        {
+            messages.push(self.call(relayed.call.clone(), Purpose::Relayed(relayed), now));
         }
         messages
     }
@@ -169,7 +144,7 @@ impl Core {
         let parts = self.delivery.len() as u64 + bytes / RETURN_PART_BYTES_MAX as u64;
         let under_way = self.calls.on_the_way.values().filter_map(|call| match &call.purpose {
             Purpose::Return(flight, _) => Some(flight.bytes as u64),
-            Purpose::Accept(_) | Purpose::Facts(_) | Purpose::Mine(_) | Purpose::MineGet(_) => None,
+            Purpose::Accept(_) | Purpose::Facts(_) | Purpose::Mine(_) | Purpose::Relayed(_) => None,
         });
         (bytes + parts * RETURN_PART_OVERHEAD_BYTES as u64).saturating_sub(under_way.sum())
     }
@@ -228,13 +203,7 @@ impl Core {
                 self.calls.refused = Some((call.expires.saturating_sub(CALL_DEADLINE), now));
             }
         }
-        for get in std::mem::take(&mut self.calls.mine_gets) {
-            if now >= get.give_up {
-                let _ = get.reply.send(Err("no master answered in time".into()));
-            } else {
-                self.calls.mine_gets.push_back(get);
-            }
-        }
+        self.calls.relayed.poll(now);
     }
 
     /// What a call carried waits again.
@@ -248,7 +217,7 @@ impl Core {
             }
             Purpose::Facts(_) => self.facts.handle_failed(),
             Purpose::Mine(stamps) => self.mine.handle_failed(&stamps),
-            Purpose::MineGet(get) => self.calls.mine_gets.push_front(get),
+            Purpose::Relayed(relayed) => self.calls.relayed.handle_unanswered(relayed),
         }
     }
 
@@ -305,14 +274,15 @@ impl Core {
             (Purpose::Facts(digest), Answer::Done) => {
                 if let Some(KeyStatus::Accepted { ordinal }) = self.standing {
                     self.facts.handle_done(ordinal, digest);
+                    self.ask_for_startup_states();
                 } else {
                     self.facts.handle_failed();
                 }
             }
             (Purpose::Mine(stamps), Answer::Done) => self.mine.handle_done(&stamps),
-            (Purpose::MineGet(get), Answer::Mine(entries)) => drop(get.reply.send(Ok(entries))),
-            (purpose, answer @ (Answer::Done | Answer::Recorded(_) | Answer::Mine(_))) => {
-                tracing::error!(?answer, "the master gave an answer to another question");
+            (Purpose::Relayed(relayed), answer) => relayed.answer(Ok(answer)),
+            (purpose, _) => {
+                tracing::error!("the master gave an answer to another question");
                 self.handle_unanswered(purpose);
             }
         }
@@ -331,8 +301,7 @@ impl Core {
             }
             Purpose::Facts(digest) => self.facts.handle_invalid(digest, reason),
             Purpose::Mine(stamps) => self.mine.handle_invalid(&stamps, reason),
-            // The asker may be gone.
-            Purpose::MineGet(get) => drop(get.reply.send(Err(reason.to_owned()))),
+            Purpose::Relayed(relayed) => relayed.answer(Err(reason.to_owned())),
         }
     }
 }

@@ -124,6 +124,11 @@ impl Core {
             }
             ToMinion::KeyStatus(standing) => {
                 connection.vitals.handle_key_status(matches!(standing, KeyStatus::Accepted { .. }), now);
+                if standing == KeyStatus::Pending
+                    && let Some(enrolment) = self.enrolment()
+                {
+                    connection.send(enrolment);
+                }
                 self.handle_key_status(standing)
             }
             ToMinion::Grant(grant) if grant.key.master != connection.certificate.master => {

@@ -25,14 +25,17 @@ mod hear;
 mod inside;
 mod loop_handle;
 mod outcomes;
+mod relay;
 mod run;
 mod standby;
 mod standstill;
+mod startup;
 
 use crate::config::Config;
 use crate::executor::Executor;
 use crate::folder::FolderError;
 use crate::journal::JournalError;
+use crate::masters::Relay;
 use crate::outbox::OutboxError;
 use futures::FutureExt;
 use futures::future::BoxFuture;
@@ -154,6 +157,11 @@ impl AgentHandle {
         if self.loop_handle.ask(loop_handle::Ask::Pulse).await.is_err() {
             std::future::pending::<()>().await;
         }
+    }
+
+    /// The way of running functions to this agent and its masters.
+    pub fn relay(&self) -> Relay {
+        inside::relay(self.loop_handle.clone())
     }
 
     /// Follows how it is doing.

@@ -40,6 +40,8 @@ pub struct Layer {
     pub dial_timeout_ms: Option<u64>,
     /// Bytes of unsent returns.
     pub outbox_bytes_max: Option<u64>,
+    /// Bytes of the masters' files that are kept between runs.
+    pub file_cache_bytes_max: Option<u64>,
     /// Seconds a return may wait.
     pub outbox_age_seconds_max: Option<u64>,
     /// Jobs at one time.
@@ -50,6 +52,18 @@ pub struct Layer {
     pub log_level: Option<String>,
     /// `text` or `json`.
     pub log_format: Option<String>,
+    /// Gets its key accepted: from `saltern enrolment token`.
+    pub enrolment_token: Option<String>,
+    /// Salt's `autosign_grains`.
+    pub autosign_grains: Option<OneOrMany>,
+    /// Salt's `startup_states`.
+    pub startup_states: Option<String>,
+    /// Salt's `sls_list`.
+    pub sls_list: Option<OneOrMany>,
+    /// Salt's `top_file`.
+    pub top_file: Option<String>,
+    /// The folder that stands for `/` in file states, for several minions on one machine. Commands are not confined to it.
+    pub state_root: Option<String>,
     /// Salt's `file_client`: `local` lets jobs use the folders of this host.
     pub file_client: Option<String>,
     /// Salt's `file_roots`.
@@ -80,6 +94,20 @@ pub struct Layer {
     pub pillar_includes_override_sls: Option<bool>,
     /// Salt's `pillar_raise_on_missing`.
     pub pillar_raise_on_missing: Option<bool>,
+    /// Whether stock Salt runs what is not built in.
+    pub salt_bridge: Option<bool>,
+    /// A Python that has stock Salt.
+    pub salt_python: Option<String>,
+    /// Seconds that one state or function may take in the bridge.
+    pub salt_bridge_timeout_seconds: Option<u64>,
+    /// Resident memory of the bridge, in MiB.
+    pub salt_bridge_memory_mib: Option<u64>,
+    /// More keys of Salt's configuration, for its modules and for `config.get`.
+    pub salt_options: Option<Map>,
+    /// Whether this minion only looks, beside a salt-minion.
+    pub shadow: Option<bool>,
+    /// The folder of that salt-minion's configuration.
+    pub salt_config_dir: Option<String>,
 }
 
 /// `master: a` or `master: [a, b]`.
@@ -145,10 +173,17 @@ impl Layer {
             "ping_timeout_ms" => self.ping_timeout_ms = number()?,
             "keepalive_silence_ms_max" => self.keepalive_silence_ms_max = number()?,
             "dial_timeout_ms" => self.dial_timeout_ms = number()?,
+            "file_cache_bytes_max" => self.file_cache_bytes_max = number()?,
             "outbox_bytes_max" => self.outbox_bytes_max = number()?,
             "outbox_age_seconds_max" => self.outbox_age_seconds_max = number()?,
             "jobs_running_max" => self.jobs_running_max = number()?,
             "output_bytes_max" => self.output_bytes_max = number()?,
+            "enrolment_token" => self.enrolment_token = Some(text.into()),
+            "autosign_grains" => self.autosign_grains = Some(OneOrMany::One(text.into())),
+            "startup_states" => self.startup_states = Some(text.into()),
+            "sls_list" => self.sls_list = Some(OneOrMany::One(text.into())),
+            "top_file" => self.top_file = Some(text.into()),
+            "state_root" => self.state_root = Some(text.into()),
             "file_client" => self.file_client = Some(text.into()),
             "saltenv" => self.saltenv = Some(text.into()),
             "pillarenv" => self.pillarenv = Some(text.into()),
@@ -156,10 +191,16 @@ impl Layer {
             "state_aggregate" => self.state_aggregate = Some(truth()?),
             "allow_undefined" => self.allow_undefined = Some(truth()?),
             "pillar_source_merging_strategy" => self.pillar_source_merging_strategy = Some(text.into()),
+            "salt_bridge" => self.salt_bridge = Some(truth()?),
+            "salt_python" => self.salt_python = Some(text.into()),
+            "salt_bridge_timeout_seconds" => self.salt_bridge_timeout_seconds = number()?,
+            "salt_bridge_memory_mib" => self.salt_bridge_memory_mib = number()?,
+            "shadow" => self.shadow = Some(truth()?),
+            "salt_config_dir" => self.salt_config_dir = Some(text.into()),
             "pillar_merge_lists" => self.pillar_merge_lists = Some(truth()?),
             "pillar_includes_override_sls" => self.pillar_includes_override_sls = Some(truth()?),
             "pillar_raise_on_missing" => self.pillar_raise_on_missing = Some(truth()?),
-            "mine_functions" | "grains" | "file_roots" | "pillar_roots" | "nodegroups" | "jinja_env"
+            "mine_functions" | "grains" | "file_roots" | "pillar_roots" | "salt_options" | "nodegroups" | "jinja_env"
             | "jinja_sls_env" => return Err(SetError::FileOnly),
             _ => return Err(SetError::Unknown),
         }
@@ -186,12 +227,19 @@ impl Layer {
         put(&mut self.ping_timeout_ms, over.ping_timeout_ms);
         put(&mut self.keepalive_silence_ms_max, over.keepalive_silence_ms_max);
         put(&mut self.dial_timeout_ms, over.dial_timeout_ms);
+        put(&mut self.file_cache_bytes_max, over.file_cache_bytes_max);
         put(&mut self.outbox_bytes_max, over.outbox_bytes_max);
         put(&mut self.outbox_age_seconds_max, over.outbox_age_seconds_max);
         put(&mut self.jobs_running_max, over.jobs_running_max);
         put(&mut self.output_bytes_max, over.output_bytes_max);
         put(&mut self.log_level, over.log_level);
         put(&mut self.log_format, over.log_format);
+        put(&mut self.enrolment_token, over.enrolment_token);
+        put(&mut self.autosign_grains, over.autosign_grains);
+        put(&mut self.startup_states, over.startup_states);
+        put(&mut self.sls_list, over.sls_list);
+        put(&mut self.top_file, over.top_file);
+        put(&mut self.state_root, over.state_root);
         put(&mut self.file_client, over.file_client);
         put(&mut self.file_roots, over.file_roots);
         put(&mut self.pillar_roots, over.pillar_roots);
@@ -204,6 +252,13 @@ impl Layer {
         put(&mut self.jinja_sls_env, over.jinja_sls_env);
         put(&mut self.allow_undefined, over.allow_undefined);
         put(&mut self.pillar_source_merging_strategy, over.pillar_source_merging_strategy);
+        put(&mut self.salt_bridge, over.salt_bridge);
+        put(&mut self.salt_python, over.salt_python);
+        put(&mut self.salt_bridge_timeout_seconds, over.salt_bridge_timeout_seconds);
+        put(&mut self.salt_bridge_memory_mib, over.salt_bridge_memory_mib);
+        put(&mut self.salt_options, over.salt_options);
+        put(&mut self.shadow, over.shadow);
+        put(&mut self.salt_config_dir, over.salt_config_dir);
         put(&mut self.pillar_merge_lists, over.pillar_merge_lists);
         put(&mut self.pillar_includes_override_sls, over.pillar_includes_override_sls);
         put(&mut self.pillar_raise_on_missing, over.pillar_raise_on_missing);

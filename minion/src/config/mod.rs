@@ -10,6 +10,8 @@
 
 pub mod file;
 pub mod load;
+pub mod salt;
+pub mod startup;
 pub mod states;
 
 use saltern_wire::crypto::Fingerprint;
@@ -81,6 +83,8 @@ pub struct Config {
     pub log_format: String,
     /// Where states and pillar come from.
     pub states: states::StateSettings,
+    /// How it enrols, and what it applies when it starts.
+    pub startup: startup::StartupSettings,
 }
 
 /// One entry of `mine_functions`.
@@ -146,6 +150,7 @@ impl Config {
             log_level: "info".into(),
             log_format: "text".into(),
             states: states::StateSettings::default(),
+            startup: startup::StartupSettings::default(),
         }
     }
 }

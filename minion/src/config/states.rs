@@ -1,6 +1,7 @@
 //! The settings of state runs, under Salt's keys.
 
 use super::file::Layer;
+use super::salt::SaltSettings;
 use saltern_wire::{Map, Value};
 use serde::{Deserialize, Serialize};
 use serde_json::json;
@@ -12,20 +13,25 @@ pub type Folders = Vec<(String, Vec<PathBuf>)>;
 /// Where states and pillar come from, and how they are rendered.
 #[derive(Debug, Clone, PartialEq, Serialize, Deserialize)]
 pub struct StateSettings {
-    /// Whether the folders of this host may be used: `file_client: local`, or a call from its own command line.
+    /// Whether the folders of this host stand in for the masters: `file_client: local`, or `salt-call --local`.
     pub local: bool,
     /// The state tree.
     pub file_roots: Folders,
     /// The pillar tree.
     pub pillar_roots: Folders,
+    /// Bytes of the masters' files that are kept between runs.
+    pub cache_bytes_max: u64,
     /// The other keys, as templates see them in `opts`.
     pub options: Map,
+    /// The bridge and shadow mode.
+    #[serde(default)]
+    pub salt: SaltSettings,
 }
 
 impl Default for StateSettings {
     fn default() -> Self {
         let base = |folder: &str| vec![("base".into(), vec![folder.into()])];
-        Self { local: false, file_roots: base("/srv/salt"), pillar_roots: base("/srv/pillar"), options: Map::new() }
+        Self { local: false, file_roots: base("/srv/salt"), pillar_roots: base("/srv/pillar"), cache_bytes_max: 2 << 30, options: Map::new(), salt: SaltSettings::default() }
     }
 }
 
@@ -37,8 +43,12 @@ impl StateSettings {
             Some("local") => true,
             Some(other) => return Err(("file_client", format!("{other:?} is neither local nor remote"))),
         };
+        if let Some(root) = layer.state_root.as_ref().filter(|root| !root.starts_with('/')) {
+            return Err(("state_root", format!("{root:?} is not an absolute path")));
+        }
         let options = [
             ("master", json!(layer.master.as_ref().map(|master| master.texts()))),
+            ("state_root", json!(layer.state_root)),
             ("saltenv", json!(layer.saltenv)),
             ("pillarenv", json!(layer.pillarenv)),
             ("failhard", json!(layer.failhard)),
@@ -53,7 +63,9 @@ impl StateSettings {
             ("pillar_raise_on_missing", json!(layer.pillar_raise_on_missing)),
         ];
         let options = options.into_iter().filter(|(_, value)| !value.is_null()).map(|(key, value)| (key.into(), value));
-        let mut settings = Self { local, options: options.collect(), ..Self::default() };
+        let options = layer.salt_options.clone().into_iter().flatten().chain(options).collect();
+        let mut settings = Self { local, options, salt: SaltSettings::of(layer)?, ..Self::default() };
+        settings.cache_bytes_max = layer.file_cache_bytes_max.unwrap_or(settings.cache_bytes_max);
         let trees = [
             ("file_roots", &layer.file_roots, &mut settings.file_roots),
             ("pillar_roots", &layer.pillar_roots, &mut settings.pillar_roots),

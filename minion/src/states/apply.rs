@@ -6,6 +6,7 @@ use super::condition;
 use super::engine::{Engine, TemplateCommands};
 use super::functions::{MASK, mask};
 use super::lock::RunLock;
+use super::plan::Observer;
 use crate::modules::{self, Failure, Returned, find_state};
 use jiff::Zoned;
 use saltern_sls::Host;
@@ -21,28 +22,28 @@ use std::time::Duration;
 const RETCODE_FAILED: i32 = 2;
 
 impl Engine {
-    pub(super) fn apply(&self, low: Low, lock: Option<&RunLock>) -> Returned {
-        let [test, failhard, aggregates] =
-            ["test", "failhard", "state_aggregate"].map(|name| self.sources.option(name) == true);
+    pub(super) fn apply(&self, low: Low, lock: Option<&RunLock>, test: bool, observer: &mut Observer<'_>) -> (Returned, Run) {
+        let [failhard, aggregates] = ["failhard", "state_aggregate"].map(|name| self.sources.option(name) == true);
         let (total, clock) = (low.states().count(), &self.host.context.clock);
         let (began, began_at) = (clock.monotonic(), self.sources.templates.now());
         let (mut run, mut announced) = (Run::new(low, Options { test, failhard }), String::new());
         let mut aggregate = Aggregate::default();
         while let Some(call) = run.next(clock.monotonic().saturating_sub(began)).filter(|_| !self.host.is_stopped()) {
+            self.note_for_salt(run.finished());
             let number = run.finished().len() + 1;
             let progress = run.current().map(|state| {
-                format!("state {number} of {}: {} '{}'", total.max(number), state.full_function(), state.id)
+                format!("state {number} of {}: {} '{}'", total.max(number), state.full_function(), self.sources.secrets.mask(&state.id))
             });
             if let Some(progress) = progress.filter(|progress| *progress != announced) {
                 tracing::info!("Running {progress}");
                 lock.inspect(|lock| lock.tell(&progress));
                 announced = progress;
             }
-            // With `failhard` no later state is certain to run.
-            if !test && !failhard {
+            // With `failhard`, or under a plan, no later state is certain to run.
+            if !test && !failhard && !observer.is_guarded() {
                 aggregate.install(&self.host, &run, aggregates);
             }
-            let mut outcome = self.perform(call).unwrap_or_else(|failure| Outcome::Failed(failure.to_string()));
+            let mut outcome = self.perform(call, observer).unwrap_or_else(|failure| Outcome::Failed(failure.to_string()));
             if let (Outcome::State(report), Some(state)) = (&mut outcome, run.current()) {
                 aggregate.credit(state, report);
             }
@@ -52,18 +53,26 @@ impl Engine {
         let mut results: Map = entries
             .map(|(number, finished)| (finished.state.tag(), entry(number, finished, &began_at, test)))
             .collect();
+        for Finished { state, .. } in run.finished() {
+            if self.sources.settings.salt.bridge {
+                results[&state.tag()]["__engine__"] = if self.is_bridged(state) { "salt" } else { "saltern" }.into();
+            }
+            if let Some(revision) = self.revision_of(state) {
+                results[&state.tag()]["__revision__"] = revision.into();
+            }
+        }
         let commands = self.host.kept::<TemplateCommands>().0.take();
         if let Some(first) = results.values_mut().next().filter(|_| test && !commands.is_empty()) {
             first["__template_commands__"] = commands.into();
         }
         let failed = run.finished().iter().any(|finished| finished.report.failed());
-        Returned { value: results.into(), retcode: if failed { RETCODE_FAILED } else { 0 } }
+        (Returned { value: results.into(), retcode: if failed { RETCODE_FAILED } else { 0 } }, run)
     }
 
-    fn perform(&self, call: Call) -> Result<Outcome, Failure> {
+    fn perform(&self, call: Call, observer: &mut Observer<'_>) -> Result<Outcome, Failure> {
         Ok(Outcome::Value(match call {
-            Call::State(call) => return self.call_state(call).map(Outcome::State),
-            Call::Command { line, options } => condition::succeeds(&self.host, line, options)?.into(),
+            Call::State(call) => return observer.call(call).map(Outcome::State),
+            Call::Command { line, options } => condition::succeeds(&self.host, &self.sources.secrets, line, options)?.into(),
             Call::Function(call) => modules::call(&self.host, &call)?.value,
             Call::Condition(call) => modules::call(&self.host, &call)
                 .map(|returned| (returned.retcode == 0).then_some(returned.value))?
@@ -76,7 +85,16 @@ impl Engine {
         }))
     }
 
-    fn call_state(
+    pub(super) fn call_state(&self, call: StateCall) -> Result<Report, Failure> {
+        let reloads = !call.test && call.state.flag("reload_pillar") == Some(true);
+        let report = if self.is_bridged(&call.state) { self.call_state_in_salt(call) } else { self.call_built_in(call) }?;
+        if reloads {
+            self.sources.forget_pillar();
+        }
+        Ok(report)
+    }
+
+    fn call_built_in(
         &self,
         StateCall { state, arguments, test, changed, required }: StateCall,
     ) -> Result<Report, Failure> {
@@ -99,9 +117,6 @@ impl Engine {
         self.host.set_login(None, None);
         let modules::Report { result, changes, comment, warnings, skip_req, may_run } =
             report.ok_or_else(cannot_react)?;
-        if !test && state.flag("reload_pillar") == Some(true) {
-            self.sources.renderer.take();
-        }
         Ok(Report { result, changes, comment, warnings, skip_req, may_run })
     }
 }

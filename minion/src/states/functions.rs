@@ -59,6 +59,8 @@ impl Engine {
         self.take_options(&args)?;
         match call.function.strip_prefix("state.") {
             Some("running") => Ok(Value::from_iter(RunLock::holder(&self.data_dir).map_err(failed)?).into()),
+            Some("shadow") => self.shadow(&args),
+            Some("check") => self.run_checks(&args),
             Some(verb) => self.state(verb, &args).or_else(|refusal| match refusal {
                 Refusal::Messages(messages, retcode) => Ok(Returned { value: messages.into(), retcode }),
                 Refusal::Failure(failure) => Err(failure),
@@ -99,11 +101,11 @@ impl Engine {
                 return Err(ArgumentError(format!("{name} is missing")).into());
             }
         }
-        if verb == "test" {
+        if matches!(verb, "test" | "plan") {
             self.sources.options.borrow_mut().insert("test".into(), true.into());
         }
         let exclusive = !verb.starts_with("show_") && !args.flag("concurrent", false)?;
-        let queue = args.flag("queue", false)?;
+        let queue = args.flag("queue", matches!(verb, "plan" | "apply_plan" | "deploy"))?;
         let lock =
             exclusive.then(|| RunLock::take(&self.data_dir, &self.host, verb, queue)).transpose().map_err(refuse)?;
         let renderer =
@@ -130,7 +132,8 @@ impl Engine {
             "show_states" => Ok(distinct(low.states().map(|state| &state.sls)).into()),
             _ => {
                 self.check(&low)?;
-                Ok(self.apply(low, lock.as_ref()))
+                self.prefetch(&low, &renderer)?;
+                self.run_as(verb, args, low, lock.as_ref()).map_err(refuse)
             }
         }
     }
@@ -150,6 +153,7 @@ impl Engine {
                 renderer.document(&environment, "", "", &args.required_text("tem")?, &data::Value::UNDEFINED)?
             }
             _ => {
+                self.require_environment(args.get("mods").is_some()).map_err(refuse)?;
                 let wanted = self.wanted(renderer, args)?;
                 if wanted.is_empty() && !verb.starts_with("show_") {
                     return Err(refuse(format!(
@@ -157,6 +161,7 @@ impl Engine {
                         self.host.context.id
                     )));
                 }
+                wanted.iter().try_for_each(|one| self.sources.load_python(&one.environment)).map_err(refuse)?;
                 return Ok(High::gather(renderer, &wanted)?);
             }
         };

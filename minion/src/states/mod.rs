@@ -2,49 +2,67 @@
 //!
 //! ```text
 //!   state.apply ── lock ── pillar ── top ── render ── compile ── check ── apply ──▶ Salt's return
-//!                          └──────── from the local roots ───────┘   │
+//!                          └──── from masters, or local roots ───┘   │
 //!                                                     refuses what is not built in
 //! ```
 //!
 //! **Invariants.** Pillar and all SLS are rendered and checked before the first state runs. One run holds the host at a time. As
 //! a job, a run is its supervisor's process: the agent may restart under it, and keeps none of its memory.
 //!
-//! **Caveats.** Files come from folders of this host only. A run that is killed is not taken up again: the next one starts over
+//! **Caveats.** A run that is killed is not taken up again: the next one starts over
 //! and finds done what was done.
 
 mod aggregate;
 mod apply;
+mod assess;
+mod bridge;
 mod check;
 mod condition;
 mod engine;
 mod functions;
 mod lock;
+mod pillar;
+mod plan;
+mod prefetch;
+mod push;
 mod roots;
+mod shadow;
+pub mod testing;
 
-pub use engine::Engine;
+pub use assess::assess;
+pub use engine::{Engine, Site};
+pub use lock::progress;
 
 use crate::config::states::StateSettings;
 use crate::modules::{self, Body, Context, Failure, Invocation};
+use crate::policy;
+use crate::secrets::KnownSecrets;
 use saltern_wire::job::Outcome;
-use std::path::PathBuf;
 
 /// Stack of the engine's thread, in bytes: macros and includes recurse. Only what is used is backed by memory.
-const STACK_BYTES: usize = 64 << 20;
+pub const STACK_BYTES: usize = 64 << 20;
 
 /// Runs any call to its end, with files and pillar at hand for the functions that may want them. Dropping the future stops it.
-pub async fn run(context: Context, settings: StateSettings, data_dir: PathBuf, call: Invocation) -> Outcome {
-    let wants_engine = |body| matches!(body, Body::Engine | Body::Reads(_) | Body::Writes(_));
-    if !modules::find(&call.function).is_some_and(|function| wants_engine(function.body)) {
-        return modules::run(context, call).await;
+pub async fn run(context: Context, settings: StateSettings, site: Site, call: Invocation) -> Outcome {
+    let wants_engine = |body| {
+        matches!(body, Body::Engine | Body::Reads(_) | Body::Writes(_))
+            || matches!((body, &site.masters), (Body::Agent, Some(_)))
+    };
+    if let Some(reason) = policy::shadow_refusal(&settings.salt, &call) {
+        return modules::outcome(&call.function, Err(Failure::Failed(reason)), 0);
+    }
+    let is_bridged = policy::is_bridged(&settings.salt, &call.function);
+    if !modules::find(&call.function).map_or(is_bridged, |function| wants_engine(function.body)) {
+        let outcome = modules::run(context, call).await;
+        return KnownSecrets::load(&site.data_dir).masked(outcome);
     }
     let (clock, function) = (context.clock.clone(), call.function.clone());
     let began = clock.monotonic();
     // The stopper stays in the channel, so it is dropped with this future.
-    let (keep, _kept) = tokio::sync::oneshot::channel();
+    let (keep, _kept) = tokio::sync::mpsc::unbounded_channel();
     let work = move || {
-        let engine = Engine::new(context, settings, data_dir);
-        drop(keep.send(engine.host.stopper()));
-        engine.call(&call)
+        let engine = Engine::with_tree_grains(context, settings, site, &call, |stopper| drop(keep.send(stopper)))?;
+        engine.sources.without_secrets(engine.call(&call))
     };
     // The runtime waits for its blocking tasks, so a stopped run finishes the file that it is writing.
     let thread = std::thread::Builder::new().name("states".into()).stack_size(STACK_BYTES);

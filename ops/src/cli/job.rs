@@ -169,6 +169,7 @@ pub(super) fn progress_word(progress: Progress) -> &'static str {
         Progress::Unreachable => "unreachable",
         Progress::Cancelled => "cancelled",
         Progress::Held => "held",
+        Progress::Superseded => "superseded",
         Progress::Skipped => "skipped",
         Progress::Killed => "killed",
     }

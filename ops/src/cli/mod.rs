@@ -3,7 +3,7 @@
 //! ```text
 //!   saltern [global options] NOUN VERB …
 //!     key · run · job · mine · minion · cluster · snapshot · drill · config · event · token · audit · top · doctor · debug · demo
-//!     completion · man
+//!     completion · man · plan · apply · drift · deploy · enrolment
 //! ```
 //!
 //! A noun's file holds its arguments and its verbs; each verb asks through [`Session::client`] and shows through
@@ -20,6 +20,7 @@ mod debug;
 mod doctor;
 mod drill;
 mod duration;
+mod enrolment;
 mod event;
 pub(crate) mod follow;
 mod global;
@@ -27,8 +28,11 @@ pub(crate) mod job;
 mod key;
 pub(crate) mod lookup;
 mod manual;
+pub(crate) mod migration;
 mod mine;
 mod minion;
+pub mod progress;
+mod plan;
 mod run;
 mod schema;
 mod session;
@@ -36,6 +40,8 @@ mod snapshot;
 mod story;
 pub(crate) mod tally;
 pub(crate) mod target;
+mod pillar;
+mod secret;
 mod token;
 mod top;
 mod watching;
@@ -110,6 +116,11 @@ enum Command {
     Snapshot(snapshot::SnapshotCommand),
     /// Look at the cluster and at this machine, and say what to change
     Doctor(doctor::DoctorArguments),
+    /// Tell what would become of a Salt tree, without running it
+    Assess(migration::AssessArguments),
+    /// Test a state tree on this machine
+    #[command(subcommand)]
+    State(migration::StateCommand),
     /// Collect diagnostics for a bug report
     #[command(subcommand)]
     Debug(debug::DebugCommand),
@@ -144,8 +155,13 @@ enum Asking {
     /// Decide which minions may work
     #[command(subcommand)]
     Key(key::KeyCommand),
+    /// Let new minions in without an operator
+    #[command(subcommand)]
+    Enrolment(enrolment::EnrolmentCommand),
     /// Run a function on minions and print what they return
     Run(run::RunArguments),
+    #[command(flatten)]
+    Plan(plan::PlanCommand),
     /// Look at jobs
     #[command(subcommand)]
     Job(job::JobCommand),
@@ -169,6 +185,12 @@ enum Asking {
     /// Decide who may ask the masters for what
     #[command(subcommand)]
     Token(token::TokenCommand),
+    /// Show a minion's pillar, and where its values come from
+    #[command(subcommand)]
+    Pillar(pillar::PillarCommand),
+    /// Keep secrets for templates, and say which minions are given them
+    #[command(subcommand)]
+    Secret(secret::SecretCommand),
     /// Show who did what
     Audit(audit::AuditArguments),
 }
@@ -299,6 +321,8 @@ impl Command {
             Self::Schemas { folder } => list_written(schema::write(&folder), &folder, screen),
             Self::Demo(arguments) => crate::demo::run(arguments, global.output).await.map_err(CliError::Demo),
             Self::Doctor(arguments) => doctor::run(arguments, global, entropy, screen).await,
+            Self::Assess(arguments) => migration::assess(arguments, screen).await,
+            Self::State(command) => migration::state(command, screen).await,
             Self::Debug(command) => debug::run(command, global, entropy, screen).await,
             Self::Snapshot(command) => snapshot::run(command, global, entropy, screen).await,
             Self::Drill(command) => drill::run(command, global, entropy, screen).await,
@@ -313,6 +337,8 @@ impl Asking {
         match self {
             Self::Key(command) => key::run(command, session).await,
             Self::Run(arguments) => run::run(arguments, session).await,
+            Self::Plan(command) => plan::run(command, session).await,
+            Self::Enrolment(command) => enrolment::run(command, session).await,
             Self::Job(command) => job::run(command, session).await,
             Self::Mine(command) => mine::run(command, session).await,
             Self::Minion(command) => minion::run(command, session).await,
@@ -321,6 +347,8 @@ impl Asking {
             Self::Top(arguments) => top::run(arguments, session).await,
             Self::Event(command) => event::run(command, session).await,
             Self::Token(command) => token::run(command, session).await,
+            Self::Pillar(command) => pillar::run(command, session).await,
+            Self::Secret(command) => secret::run(command, session).await,
             Self::Audit(arguments) => audit::run(arguments, session).await,
         }
     }

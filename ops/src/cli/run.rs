@@ -52,7 +52,7 @@ pub struct RunArguments {
     /// Print the job's id and do not wait
     #[arg(long = "async")]
     no_wait: bool,
-    /// Stop waiting after so many seconds without a new return
+    /// Stop waiting after so many seconds without a new return; a connected minion that runs states is waited for
     #[arg(short, long, value_name = "SECONDS", default_value_t = 15, value_parser = clap::value_parser!(u64).range(1..=PATIENCE_S_MAX))]
     timeout: u64,
     /// How long minions may accept the job: 90s, 5m, 1h (the setting job_ttl_ms unless given)
@@ -164,6 +164,9 @@ async fn attend(arguments: &RunArguments, submitted: Submitted, session: &mut Se
 /// Follows the job until the waiting is over, and shows what is new.
 async fn follow(arguments: &RunArguments, tally: &mut Tally, session: &mut Session) -> Result<End, CliError> {
     let mut follow = Follow::new(tally.jid, Duration::from_secs(arguments.timeout));
+    if arguments.function.starts_with("state.") {
+        follow.show_progress();
+    }
     loop {
         match follow.next(tally, session).await? {
             Happened::Step(Step::Returned(minion)) => show_return(&minion, arguments, tally, session)?,
@@ -227,7 +230,7 @@ fn show_return(
 fn nested_return(tally: &Tally, minion: &MinionId) -> String {
     let Some(view) = tally.returns().get(minion) else { return String::new() };
     let layout = if view.success { nested::SALT } else { nested::FAILED };
-    let run = Highstate::default().entry(minion.as_str(), &view.value, !view.success);
+    let run = Highstate::default().with_sources().entry(minion.as_str(), &view.value, !view.success);
     run.unwrap_or_else(|| nested::entry(minion.as_str(), &view.value, layout))
 }
 
@@ -288,7 +291,7 @@ fn may_return(missing: &Missing) -> bool {
         | Progress::Expired
         | Progress::Unreachable
         | Progress::Cancelled
-        | Progress::Skipped
+        | Progress::Skipped | Progress::Superseded
         | Progress::Killed => false,
     }
 }

@@ -7,12 +7,14 @@ use saltern_drill::report::Report;
 use saltern_drill::scenario::Scenario;
 use saltern_wire::Map;
 use saltern_wire::access::TokenRecord;
+use saltern_wire::api::changes::Changes;
 use saltern_wire::api::member::SecretsView;
 use saltern_wire::api::{
     Forecast, JobPage, JobStory, JobSummary, JobView, JoinTokenView, KeyView, MinionList, MinionView, Missing,
     StoryStep, WhoAmI,
 };
 use saltern_wire::audit::AuditEntry;
+use saltern_wire::enrolment::Enrolment;
 use saltern_wire::event::Event;
 use saltern_wire::mine::MineEntry;
 use saltern_wire::settings::Settings;
@@ -24,6 +26,7 @@ use std::path::{Path, PathBuf};
 /// Writes every schema into `folder`, which is made if it is not there; gives their paths.
 pub(super) fn write(folder: &Path) -> io::Result<Vec<PathBuf>> {
     let commands = [
+        ("assess", one::<saltern_wire::migration::Assessment>()),
         ("audit", list::<AuditEntry>()),
         ("audit-verify", one::<audit::Verdict>()),
         ("cluster-change", one::<cluster::member::Change>()),
@@ -38,6 +41,7 @@ pub(super) fn write(folder: &Path) -> io::Result<Vec<PathBuf>> {
         ("drill-plan", one::<drill::shown::PlanDocument>()),
         ("drill-report", list::<drill::shown::RunLine>()),
         ("drill-run", one::<Report>()),
+        ("enrolment-list", list::<Enrolment>()),
         ("event-watch", one::<Event>()),
         ("job-active", lines::<JobPage, JobSummary>()),
         ("job-list", lines::<JobPage, JobSummary>()),
@@ -50,8 +54,12 @@ pub(super) fn write(folder: &Path) -> io::Result<Vec<PathBuf>> {
         ("minion-list", lines::<MinionList, MinionView>()),
         ("minion-move", one::<minion::moving::Came>()),
         ("minion-show", one::<MinionView>()),
+        ("plan", one::<Changes>()),
+        ("pillar-explain", one::<saltern_wire::pillar::PillarView>()),
         ("run", lines::<tally::RunDocument, tally::RunLine>()),
+        ("secret-list", list::<saltern_wire::pillar::SecretRecord>()),
         ("snapshot-inspect", one::<snapshot::ArchiveFacts>()),
+        ("state-test", list::<saltern_wire::migration::TestCase>()),
         ("token-list", list::<TokenRecord>()),
         ("token-whoami", one::<WhoAmI>()),
     ];

@@ -32,6 +32,7 @@ pub(super) fn is_read(command: &Asking) -> bool {
         command,
         Asking::Mine(_)
             | Asking::Audit(_)
+            | Asking::Enrolment(super::enrolment::EnrolmentCommand::List)
             | Asking::Key(KeyCommand::List { .. } | KeyCommand::Show(_))
             | Asking::Job(
                 JobCommand::List { .. } | JobCommand::Active | JobCommand::Show { .. } | JobCommand::Why { .. }

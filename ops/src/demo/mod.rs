@@ -1,7 +1,8 @@
 //! `saltern demo`: a whole cluster of real processes on this machine, from nothing, and the death of its leader.
 //!
 //! ```text
-//!   fleet::bring_up  ▶  story: keys, test.ping, cmd.run, a grain, the mine  ▶  storm: kill -9 of the leader in a burst of jobs
+//!   fleet::bring_up  ▶  story: keys, test.ping, cmd.run, a grain, the mine  ▶  states: push, plan
+//!                    ▶  storm: kill -9 of the leader in a burst of jobs, while the plan is applied  ▶  states: drift
 //!                    ▶  report: what each targeted minion returned, read from another master
 //! ```
 //!
@@ -13,13 +14,14 @@
 pub mod page;
 pub mod regions;
 pub mod report;
+pub mod states;
 pub mod storm;
 pub mod story;
 
 use crate::ending::asked_to_end;
 use crate::output::Format;
 use report::Report;
-use saltern_lab::fleet::Plan;
+use saltern_lab::fleet::{FOLDER_PLACEHOLDER, Plan};
 use saltern_lab::fleet::bring_up::Cluster;
 use saltern_pubsub::clock::SystemClock;
 use saltern_wire::io::Clock;
@@ -183,6 +185,7 @@ async fn show(
         master_extra,
         folder: folder.to_path_buf(),
         minion_extra: "mine_functions:\n  network.ip_addrs: []\n".into(),
+        environment: [("SALTERN_MINION_STATE_ROOT".into(), format!("{FOLDER_PLACEHOLDER}/{}", states::ROOT))].into(),
         ..Plan::default()
     };
     voice.say(&format!("A cluster of {} masters and {} minions, in {}", plan.masters, plan.minions, folder.display()));
@@ -194,6 +197,8 @@ async fn show(
         return Ok((Outcome::Regions(report), cluster));
     }
     story::tell(&mut cluster, voice).await?;
-    let report = storm::rage(&mut cluster, clock, voice).await?;
+    let mut states = states::States::plan(&cluster, voice).await?;
+    let report = storm::rage(&mut cluster, &mut states, clock, voice).await?;
+    states.finish(voice).await?;
     Ok((Outcome::Storm(report), cluster))
 }

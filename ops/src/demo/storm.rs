@@ -5,6 +5,7 @@
 
 use super::Voice;
 use super::report::Report;
+use super::states::States;
 use anyhow::Context;
 use saltern_lab::fleet::bring_up::Cluster;
 use saltern_lab::fleet::burst::Burst;
@@ -29,7 +30,7 @@ const JOB_SECONDS: f64 = 0.2;
 const JOB_PAUSE: Duration = Duration::from_millis(60);
 
 /// Runs the burst and says what came of it.
-pub async fn rage(cluster: &mut Cluster, clock: &(impl Clock + Clone), voice: &mut Voice) -> anyhow::Result<Report> {
+pub async fn rage(cluster: &mut Cluster, states: &mut States, clock: &(impl Clock + Clone), voice: &mut Voice) -> anyhow::Result<Report> {
     let minions = cluster.fleet.minions.len();
     let count = RETURNS_MIN.div_ceil(minions).max(4);
     let leader = leader_of(cluster).await?;
@@ -40,7 +41,7 @@ pub async fn rage(cluster: &mut Cluster, clock: &(impl Clock + Clone), voice: &m
 
     voice.say("");
     voice.say(&format!(
-        "Now {count} jobs of {minions} returns each; {} leads and dies in the middle.",
+        "Now {count} jobs of {minions} returns each, and the plan; {} leads and dies in the middle.",
         cluster.fleet.masters[leader].name.as_str()
     ));
     let watch = FailoverProbe::start(cluster, &survivors, &orphaned, clock);
@@ -48,6 +49,7 @@ pub async fn rage(cluster: &mut Cluster, clock: &(impl Clock + Clone), voice: &m
     let mut died = None;
     for number in 0..count {
         if number == count / 2 {
+            states.begin(voice).await?;
             let process = cluster.fleet.masters[leader].process.take().context("the leader was running")?;
             voice.say(&format!("kill -9 {} ({})", process.id(), cluster.fleet.masters[leader].name.as_str()));
             died = Some(clock.monotonic());

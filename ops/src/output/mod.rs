@@ -11,6 +11,7 @@
 //! reach the terminal: nested and table show them as `?`, the others escape them. Colours are added while text is made and
 //! taken out by the screen that has none.
 
+mod changes;
 pub mod highstate;
 pub mod json;
 pub mod ndjson;

@@ -24,10 +24,6 @@ pub const REFUSED: &[Refused] = &[
         flags: &[
             "-P",
             "--grain-pcre",
-            "-I",
-            "--pillar",
-            "-J",
-            "--pillar-pcre",
             "-N",
             "--nodegroup",
             "-S",
@@ -35,7 +31,7 @@ pub const REFUSED: &[Refused] = &[
             "-R",
             "--range",
         ],
-        instead: "target by glob, -E, -L, -G or -C",
+        instead: "target by glob, -E, -L, -G, -I, -J or -C",
     },
     Refused { flags: &["-H", "--hosts", "--ssh", "--roster"], instead: "there is no salt-ssh" },
     Refused {
@@ -88,9 +84,15 @@ pub struct Arguments {
     /// TARGET is GRAIN:GLOB
     #[arg(short = 'G', long = "grain", group = "kind", help_heading = "Target Options")]
     grain: bool,
-    /// TARGET is words: G@ E@ L@ and globs, joined by and, or, not, ( )
+    /// TARGET is words: G@ E@ L@ I@ J@ and globs, joined by and, or, not, ( )
     #[arg(short = 'C', long = "compound", group = "kind", help_heading = "Target Options")]
     compound: bool,
+    /// TARGET is KEY:GLOB over the pillar, for example role:web
+    #[arg(short = 'I', long = "pillar", group = "kind", help_heading = "Target Options")]
+    pillar: bool,
+    /// TARGET is KEY:REGEX over the pillar
+    #[arg(short = 'J', long = "pillar-pcre", group = "kind", help_heading = "Target Options")]
+    pillar_regex: bool,
     /// Seconds without a return after which who does not run the job is not waited for any more
     #[arg(short, long, value_name = "TIMEOUT", default_value_t = 5, value_parser = clap::value_parser!(u64).range(1..=PATIENCE_S_MAX))]
     timeout: u64,
@@ -140,6 +142,8 @@ impl AsRef<Common> for Arguments {
 impl Arguments {
     fn target(&self) -> Result<Target, CliError> {
         let kind = match (self.regex, self.list, self.grain, self.compound) {
+            _ if self.pillar => TargetKind::Pillar,
+            _ if self.pillar_regex => TargetKind::PillarRegex,
             (true, ..) => TargetKind::Regex,
             (_, true, ..) => TargetKind::List,
             (_, _, true, _) => TargetKind::Grain,
@@ -150,7 +154,7 @@ impl Arguments {
         let names = || self.expression.split([',', ' ']).filter(|name| !name.is_empty()).collect::<Vec<_>>().join(",");
         let expression = if kind == TargetKind::List { names() } else { self.expression.clone() };
         let target = Target { kind, expression };
-        match target.matcher() {
+        match target.job_matcher() {
             Ok(_) => Ok(target),
             Err(error) => Err(CliError::Usage(error.to_string())),
         }
@@ -398,6 +402,7 @@ fn missing_text(jid: JobId, missing: &Missing) -> String {
         | Progress::Unreachable
         | Progress::Cancelled
         | Progress::Skipped
+        | Progress::Superseded
         | Progress::Killed => first,
     }
 }

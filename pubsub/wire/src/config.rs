@@ -23,6 +23,9 @@ const SALT_KEYS: &[(&str, &str)] = &[
     ),
     ("ping_interval", "minions have `ping_interval_ms`"),
     ("process_count_max", "minions have `jobs_running_max`"),
+    ("autosign_grains_dir autosign_file", "use `saltern enrolment autosign` or `saltern enrolment token`"),
+    ("pillar_cache* gpg_cache*", "remove it: masters keep a pillar until something changes that it has read"),
+    ("decrypt_pillar* gpg_decrypt_must_succeed", "masters have `renderer: jinja|yaml|gpg`, and decrypting always has to succeed"),
     ("keep_jobs", "masters have `keep_jobs_seconds`"),
     ("publisher_acl* external_auth client_acl*", "make tokens with `saltern token create`"),
     (

@@ -2,6 +2,7 @@
 
 use crate::codec::Encoded;
 use crate::crypto::identity::Statement;
+use crate::fetch::Revisions;
 use crate::function::Invocation;
 use crate::id::{ClusterId, JobId, MasterId, MinionId, Ordinal};
 use crate::target::Target;
@@ -34,6 +35,9 @@ pub struct Job {
     /// The calls that the function makes because its arguments say so. Rights are judged on these too, and a minion makes no others.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub nested: Vec<Invocation>,
+    /// The files and the pillar that every minion uses for it, at any master and at any time.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub revisions: Option<Revisions>,
     /// What the operator wrote.
     pub target: Target,
     /// What it was resolved to, once: ordinals of minions.
@@ -225,6 +229,8 @@ pub enum Progress {
     Skipped,
     /// The job was ended before it had accepted it.
     Killed,
+    /// A newer deployment took the place of this one before the minion had accepted it.
+    Superseded,
 }
 
 /// One minion's recorded answer.

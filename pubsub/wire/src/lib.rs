@@ -7,10 +7,13 @@
 //!   agent                                 what a running minion says of itself; how clones are noticed
 //!   config                                lists of servers, and keys of Salt's files
 //!   trace                                 W3C trace context
+//!   files                                 revisions of files and pillar, as git objects
 //!   function                              parameters of functions, and how typed words become arguments
 //!   value                                 how deep values may nest, and which letters are shown by number
 //!   audit                                 who did what, each entry bound to the one before it
 //!   master · session · fanout · api       the conversations: master⇄minion, master→all minions, master⇄operator
+//!   pillar                                what masters tell one minion alone: pillar, labels, secrets
+//!   fetch                                 the revisions of a job, and how a minion reads their files
 //!   profile                               how far apart masters may be
 //!   rolling                               how a job goes to so many minions at a time
 //!   codec                                 {version, kind, body}: how all of them become bytes
@@ -40,9 +43,13 @@ pub mod audit;
 pub mod codec;
 pub mod config;
 pub mod crypto;
+pub mod enrolment;
+pub mod environment;
 pub mod event;
 pub mod fanout;
 pub mod fault;
+pub mod fetch;
+pub mod files;
 pub mod freshness;
 pub mod function;
 #[cfg(feature = "fuzzing")]
@@ -55,7 +62,10 @@ pub mod key;
 pub mod level;
 pub mod limits;
 pub mod master;
+pub mod migration;
 pub mod mine;
+pub mod pillar;
+pub mod plan;
 pub mod planted;
 pub mod profile;
 pub mod rolling;

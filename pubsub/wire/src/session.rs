@@ -17,6 +17,7 @@ use crate::agent::AgentReport;
 use crate::codec::Encoded;
 use crate::crypto::Signed;
 use crate::fanout::{FanoutKey, Offer};
+use crate::fetch::{FileAnswer, FileCall};
 use crate::freshness::{FreshnessProof, Nonce};
 use crate::id::{JobId, MasterId, Ordinal, Revision};
 use crate::io::{Address, Capability};
@@ -58,6 +59,8 @@ pub enum ToMaster {
     Role(SessionRole),
     /// What the agent says of itself has changed since it attached.
     Report(AgentReport),
+    /// Asks that its pending key be accepted. Said once; a new [`ToMinion::KeyStatus`] is the answer, if there is one.
+    Enrol(Vec<crate::enrolment::Proof>),
     /// Which directory is the newest? Answered by [`ToMinion::Newest`] once a majority of the masters has signed it.
     AskNewest {
         /// Drawn by the minion, for this question.
@@ -182,6 +185,14 @@ pub enum Call {
         /// Of which function.
         function: String,
     },
+    /// About the state tree. Replied by [`Answer::Files`].
+    Files(FileCall),
+    /// Its own pillar. Replied by [`Answer::Pillar`].
+    Pillar(crate::pillar::PillarRequest),
+    /// What did I answer to this plan? Replied by [`Answer::Plan`].
+    Plan(crate::plan::PlanId),
+    /// Open a job of my `startup_states`, once for the agent of this number. Replied by [`Answer::Done`].
+    Startup(u64, crate::plan::Startup),
 }
 
 /// The answer to a [`Call`].
@@ -193,6 +204,12 @@ pub enum Answer {
     Recorded(Vec<Recorded>),
     /// Mine values, by minion.
     Mine(Vec<MineEntry>),
+    /// About the state tree.
+    Files(FileAnswer),
+    /// A part of its pillar.
+    Pillar(crate::pillar::PillarPart),
+    /// The hash of each state.
+    Plan(Vec<String>),
 }
 
 /// Why a call was not carried out. Nothing was written unless it says so.

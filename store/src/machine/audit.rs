@@ -59,6 +59,8 @@ fn is_routine(command: &Command) -> bool {
         Command::Master(MasterCommand::Found { .. } | MasterCommand::Directory { .. })
         | Command::Secret(SecretCommand::Shared { .. }) => true,
         Command::Settings(SettingsCommand::Set { name, .. }) => name == "drill_canary",
+        Command::Files(_) => false,
+        Command::Pillar(_) => false,
         Command::Key(_) | Command::Job(_) | Command::Master(_) | Command::Secret(_) | Command::Access(_) => false,
     }
 }
@@ -123,6 +125,7 @@ pub(crate) fn describe(index: &Index, command: &Command) -> (String, String) {
         Command::Tick => ("tick", String::new()),
         Command::Key(KeyCommand::Submit { minion, .. }) => ("key.submit", minion.to_string()),
         Command::Key(KeyCommand::Cloned { minion, .. }) => ("key.cloned", minion.to_string()),
+        Command::Key(KeyCommand::Enrolment(command)) => super::enrolment::describe(command),
         Command::Key(KeyCommand::Accept { keys, .. }) => ("key.accept", keys_of(keys)),
         Command::Key(KeyCommand::Reject { keys, .. }) => ("key.reject", keys_of(keys)),
         Command::Key(KeyCommand::Delete { keys, .. }) => ("key.delete", keys_of(keys)),
@@ -134,6 +137,7 @@ pub(crate) fn describe(index: &Index, command: &Command) -> (String, String) {
         Command::Job(JobCommand::Accept { .. } | JobCommand::Record { .. } | JobCommand::Deliver { .. }) => {
             ("job.record", String::new())
         }
+        Command::Pillar(command) => super::pillar::describe(command),
         Command::Mine(_) => ("mine.report", String::new()),
         Command::Master(MasterCommand::Found { cluster, .. }) => ("cluster.found", cluster.to_string()),
         Command::Master(MasterCommand::Token { uses, ttl_ms, .. }) => {
@@ -165,6 +169,7 @@ pub(crate) fn describe(index: &Index, command: &Command) -> (String, String) {
             None => ("token.revoke", id.to_string()),
         },
         Command::Access(AccessCommand::SignOut { .. }) => ("page.sign-out", String::new()),
+        Command::Files(command) => super::files::describe(index, command),
         Command::Audit(AuditCommand::Note { action, target, .. }) => return (action.clone(), target.clone()),
     };
     (action.to_owned(), target)
@@ -174,7 +179,12 @@ fn limits(grant: &saltern_wire::access::Grant) -> String {
     if grant.role != Role::Operator {
         return String::new();
     }
-    format!(": {} on {}", grant.runnable().join(", "), grant.targets.join(", "))
+    let runs = format!("{} on {}", grant.runnable().join(", "), grant.targets.join(", "));
+    match (grant.targets.is_empty(), grant.push.join(", ")) {
+        (_, pushes) if pushes.is_empty() => format!(": {runs}"),
+        (true, pushes) => format!(": push to {pushes}"),
+        (false, pushes) => format!(": {runs}; push to {pushes}"),
+    }
 }
 
 fn keys_of(keys: &[(MinionId, Fingerprint)]) -> String {

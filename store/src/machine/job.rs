@@ -13,7 +13,7 @@
 //! **Invariant (P5).** A targeted minion is in exactly one of these: its row in the table of progress, or waiting if it has
 //! none (held, in a rolling job); `Index::open` mirrors the states in which it owes an answer.
 
-use super::{Stop, Tx, rolling};
+use super::{Stop, Tx, deployment, rolling};
 use crate::command::{Effect, Refused, Reply};
 use crate::error::StoreError;
 use crate::index::{OpenJob, Rolls};
@@ -26,6 +26,7 @@ use saltern_wire::access::TokenId;
 use saltern_wire::crypto::Signed;
 use saltern_wire::job::{Job, Progress};
 use saltern_wire::limits::{FUNCTION_NAME_BYTES_MAX, JOB_BYTES_MAX};
+use saltern_wire::plan::deployment_scope;
 use saltern_wire::rolling::{Rolling, Stand};
 use saltern_wire::{JobId, MinionId, Ordinal};
 use std::sync::Arc;
@@ -40,6 +41,11 @@ pub(super) fn open(
     let intent = check(tx, job)?;
     if let Some(rolling) = &rolling {
         rolling::check(rolling)?;
+    }
+    let scope = deployment_scope(&intent.invocation());
+    if scope.is_some() && rolling.is_some() {
+        let message = "a deployment takes no batch, whose places absent minions would keep: apply a plan in batches";
+        return Err(Refused::Invalid(message.into()).into());
     }
     let jid = intent.jid;
     let mut expected = &intent.targets & &tx.index.accepted;
@@ -60,7 +66,7 @@ pub(super) fn open(
             ),
         })
     })?;
-    let row = JobRow { job: job.clone(), opened: tx.time, revision: tx.entry, expected, rolling, token };
+    let row = JobRow { job: job.clone(), opened: tx.time, revision: tx.entry, expected, rolling, token, scope };
     job::put(&mut tx.over, jid, &row);
     let expires = intent.expires();
     timeline::put(&mut tx.over, Due::Acceptance, expires, &jid.to_bytes());
@@ -71,11 +77,12 @@ pub(super) fn open(
     let minions = names(tx, &row.expected);
     let none = RoaringBitmap::new;
     let rolls = rolling.map(|rolling| Box::new(Rolls::new(rolling, row.expected.len())));
-    let (waiting, held) = if rolls.is_some() { (none(), row.expected.clone()) } else { (row.expected.clone(), none()) };
+    let (waiting, held) = if row.holds() { (none(), row.expected.clone()) } else { (row.expected.clone(), none()) };
     let open = OpenJob {
         opened: tx.time,
         token,
         expires,
+        revisions: OpenJob::revisions_of(&intent),
         waiting,
         held,
         expected: row.expected,
@@ -85,11 +92,13 @@ pub(super) fn open(
         stand: Stand::default(),
         more: None,
         rolls,
+        scope: row.scope,
     };
     tx.index.put_open(jid, open);
     tx.closed.remove(&jid);
     tx.effects.push(Effect::JobOpened { job: job.clone(), jid });
     rolling::go_on(tx, jid)?;
+    deployment::supersede(tx, jid)?;
     Ok(Reply::Opened { jid, minions })
 }
 
@@ -126,6 +135,9 @@ fn check(tx: &Tx<'_>, job: &Signed<Job>) -> Result<Job, Stop> {
     }
     if tx.index.open.contains_key(&intent.jid) || job::get(&tx.over, intent.jid)?.is_some() {
         return Err(Refused::Conflict(format!("there is a job {} already; submit it again", intent.jid)).into());
+    }
+    if let Some(revisions) = &intent.revisions {
+        super::files::require_usable(tx.index, revisions)?;
     }
     Ok(intent)
 }
@@ -199,6 +211,9 @@ pub(super) fn put_result(tx: &mut Tx<'_>, jid: JobId, ordinal: Ordinal, progress
 /// After a minion was settled: starts the next turns, and closes the job if every minion is settled.
 pub(super) fn close_if_done(tx: &mut Tx<'_>, jid: JobId) -> Result<(), StoreError> {
     rolling::go_on(tx, jid)?;
+    if tx.index.open.get(&jid).is_some_and(|open| open.scope.is_some()) {
+        deployment::release(tx);
+    }
     if !tx.index.open.get(&jid).is_some_and(OpenJob::is_done) {
         return Ok(());
     }

@@ -32,6 +32,7 @@ pub(super) fn apply(tx: &mut Tx<'_>, command: &KeyCommand) -> Result<Reply, Stop
             changed.extend(submit(tx, minion, *public_key, source.clone())?);
         }
         KeyCommand::Cloned { minion, public_key } => changed.extend(mark_cloned(tx, minion, public_key)),
+        KeyCommand::Enrolment(command) => changed.extend(super::enrolment::apply(tx, command)?),
         KeyCommand::Accept { keys, by } => {
             for (minion, fingerprint) in keys {
                 changed.extend(accept(tx, minion, fingerprint, by)?);
@@ -133,7 +134,7 @@ fn mark_cloned(tx: &mut Tx<'_>, minion: &MinionId, public_key: &PublicKey) -> Op
     Some(record)
 }
 
-fn accept(
+pub(super) fn accept(
     tx: &mut Tx<'_>,
     minion: &MinionId,
     fingerprint: &Fingerprint,
@@ -269,10 +270,11 @@ fn take_denied(tx: &mut Tx<'_>, minion: &MinionId, fingerprint: &Fingerprint) ->
     Ok(Some(record))
 }
 
-/// Cleans up after a minion that lost its ordinal: drops its grains and mine, and no job waits for it.
+/// Cleans up after a minion that lost its ordinal: drops its grains, labels and mine, and no job waits for it.
 fn forget_minion(tx: &mut Tx<'_>, ordinal: Option<Ordinal>) -> Result<(), StoreError> {
     let Some(ordinal) = ordinal else { return Ok(()) };
     facts::delete(&mut tx.over, ordinal);
+    crate::table::pillar::delete_labels(&mut tx.over, ordinal);
     mine::delete(&mut tx.over, ordinal);
     job::lose(tx, ordinal)
 }

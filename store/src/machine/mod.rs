@@ -15,6 +15,9 @@
 
 pub(crate) mod access;
 pub(crate) mod audit;
+mod deployment;
+mod enrolment;
+mod files;
 mod job;
 pub(crate) mod key;
 mod level;
@@ -23,6 +26,7 @@ mod mine;
 mod minion;
 mod orphan;
 mod patrol;
+mod pillar;
 mod record;
 mod refound;
 mod retention;
@@ -165,6 +169,8 @@ fn carry_out(tx: &mut Tx<'_>, proposal: &Proposal) -> Result<Reply, Stop> {
         Command::Secret(command) => secret::apply(tx, command),
         Command::Access(command) => access::apply(tx, command, proposal.actor.as_ref()),
         Command::Audit(command) => audit::apply(command),
+        Command::Files(command) => files::apply(tx, command, proposal.actor.as_ref()),
+        Command::Pillar(command) => pillar::apply(tx, command, proposal.actor.as_ref()),
     }
 }
 

@@ -37,6 +37,7 @@ pub(super) fn apply(tx: &mut Tx<'_>, cluster: ClusterId, ca: CaRow, directory: &
     };
     cancel_jobs(tx)?;
     drop_tokens(tx)?;
+    super::enrolment::forget_all(tx)?;
     if cluster != ca.cluster {
         // A backup may be older than a revocation; the operator who restored it gives out tokens anew.
         super::access::drop_all(tx);

@@ -2,7 +2,7 @@
 //!
 //! Only a tick ends anything, and each tick does a bounded piece of it: what is left over is still due at the next one.
 
-use super::{REQUEST_KEPT, Stop, Tx, access, audit, job, key, master, orphan, patrol, retention, rolling};
+use super::{REQUEST_KEPT, Stop, Tx, access, audit, enrolment, job, key, master, orphan, patrol, retention, rolling};
 use crate::command::Reply;
 use crate::error::StoreError;
 use crate::index::Index;
@@ -49,6 +49,7 @@ pub(super) fn tick(tx: &mut Tx<'_>) -> Result<Reply, Stop> {
     }
     look_ahead(tx)?;
     audit::forget(tx)?;
+    super::files::prune(tx)?;
     patrol::walk(tx)?;
     Ok(Reply::Done)
 }
@@ -77,6 +78,7 @@ fn due_max(kind: Due) -> usize {
         | Due::Token
         | Due::More
         | Due::Access
+        | Due::Enrolment
         | Due::Session => DUE_PER_TICK_MAX,
     }
 }
@@ -88,6 +90,7 @@ fn kept(index: &Index, kind: Due) -> Duration {
         Due::PendingKey | Due::DeniedKey => seconds(index.settings.pending_keys_seconds),
         Due::Acceptance | Due::Token | Due::Access | Due::Session | Due::Turn | Due::Rest | Due::More => Duration::ZERO,
         Due::Retention | Due::Orphan => seconds(index.settings.keep_jobs_seconds),
+        Due::Enrolment => Duration::ZERO,
         Due::Request => REQUEST_KEPT,
     }
 }
@@ -110,6 +113,7 @@ fn finish(tx: &mut Tx<'_>, kind: Due, time: LogicalTime, subject: &[u8]) -> Resu
         Due::Orphan => orphan::forget(tx, time, subject)?,
         Due::Token => master::forget_token(tx, time, subject),
         Due::Access => access::expire(tx, subject)?,
+        Due::Enrolment => drop(enrolment::forget(tx, table::access::parse_id(subject)?)?),
         Due::Turn => rolling::pass(tx, time, subject)?,
         Due::Rest => rolling::rested(tx, time, subject)?,
         Due::More => rolling::more(tx, subject)?,

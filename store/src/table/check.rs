@@ -1,6 +1,8 @@
 //! Whether a row is one that this build can read: its key has its shape, its value decodes, and the two agree.
 
 use super::access::{self, AccessRow};
+use super::enrolment::{self, EnrolmentRow};
+use super::environment::EnvironmentRow;
 use super::facts::FactsRow;
 use super::job::{self, EndRow, JobRow};
 use super::key::KeyRow;
@@ -54,7 +56,9 @@ pub(crate) fn check(table: Table, row_key: &[u8], row: &[u8]) -> Result<(), Stor
             Some(Ok(_)) => decode::<MineRow>(table, row).map(drop),
             Some(Err(_)) | None => Err(bad_key(table)),
         },
+        Table::Pillar => super::pillar::check(about, row),
         Table::Masters => sized::<MasterRow>(table, about, 8, row),
+        Table::Tokens if enrolment::is_subject(about) => decode::<EnrolmentRow>(table, row).map(drop),
         Table::Tokens if access::is_subject(about) => decode::<AccessRow>(table, row).map(drop),
         Table::Tokens => sized::<TokenRow>(table, about, DIGEST, row),
         Table::Requests if about.len() == audit::SUBJECT_BYTES => decode::<AuditEntry>(table, row).map(drop),
@@ -63,6 +67,7 @@ pub(crate) fn check(table: Table, row_key: &[u8], row: &[u8]) -> Result<(), Stor
             Some(code) if about.len() >= 9 && Due::ALL.iter().any(|due| due.code() == *code) => empty(table, row),
             Some(_) | None => Err(bad_key(table)),
         },
+        Table::Environments => same_key(table, row_key, &decode::<EnvironmentRow>(table, row)?.key()),
         Table::Log | Table::LogMeta => Err(StoreError::corrupt("a state", "it has a table of a log")),
     }
 }

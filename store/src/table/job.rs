@@ -33,6 +33,16 @@ pub(crate) struct JobRow {
     /// The token under which it was opened, if it was one: revoking that ends the job.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub(crate) token: Option<TokenId>,
+    /// What it deploys, if it is a deployment.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub(crate) scope: Option<String>,
+}
+
+impl JobRow {
+    /// Whether its minions are held until apply releases them.
+    pub(crate) fn holds(&self) -> bool {
+        self.rolling.is_some() || self.scope.is_some()
+    }
 }
 
 impl Encoded for JobRow {
@@ -206,6 +216,7 @@ fn code(progress: Progress) -> u8 {
         Progress::Held => 8,
         Progress::Skipped => 9,
         Progress::Killed => 10,
+        Progress::Superseded => 11,
     }
 }
 
@@ -222,6 +233,7 @@ fn decode_progress(code: u8) -> Option<Progress> {
         8 => Progress::Held,
         9 => Progress::Skipped,
         10 => Progress::Killed,
+        11 => Progress::Superseded,
         _ => return None,
     })
 }
@@ -249,6 +261,6 @@ mod tests {
         for (number, progress) in (0u8..).zip(frozen) {
             assert_eq!((code(progress), decode_progress(number)), (number, Some(progress)));
         }
-        assert_eq!(decode_progress(11), None);
+        assert_eq!([11, 12].map(decode_progress), [Some(Progress::Superseded), None]);
     }
 }

@@ -74,6 +74,7 @@ pub(crate) fn tokens(read: &impl Read, limit: usize) -> Result<usize, StoreError
 pub(crate) fn all_tokens(read: &impl Read) -> Result<Vec<(Vec<u8>, LogicalTime)>, StoreError> {
     let rows = read.scan(Table::Tokens, &Span::all(), Direction::Forward, usize::MAX)?;
     let rows = rows.iter().filter(|(key, _)| !access::is_subject(super::subject(key)));
+    let rows = rows.filter(|(key, _)| !super::enrolment::is_subject(super::subject(key)));
     let parse = |(key, row): &(Vec<u8>, Vec<u8>)| {
         let row: TokenRow = super::decode(Table::Tokens, row)?;
         Ok((super::subject(key).to_vec(), row.expires))

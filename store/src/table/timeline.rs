@@ -36,11 +36,13 @@ pub(crate) enum Due {
     Access,
     /// When a signed-out session of the web page would have ended. Subject: its id.
     Session,
+    /// The end of an enrolment token. Subject: its id.
+    Enrolment,
 }
 
 impl Due {
     /// Every kind, in the order in which a tick looks at them.
-    pub(crate) const ALL: [Self; 12] = [
+    pub(crate) const ALL: [Self; 13] = [
         Self::PendingKey,
         Self::DeniedKey,
         Self::Acceptance,
@@ -53,6 +55,7 @@ impl Due {
         Self::Token,
         Self::Access,
         Self::Session,
+        Self::Enrolment,
     ];
 
     /// The persisted code.
@@ -70,6 +73,7 @@ impl Due {
             Self::More => 10,
             Self::Access => 11,
             Self::Session => 12,
+            Self::Enrolment => 13,
         }
     }
 }

@@ -111,7 +111,7 @@ impl Tables {
                     | Progress::Unreachable
                     | Progress::Cancelled
                     | Progress::Held
-                    | Progress::Skipped
+                    | Progress::Skipped | Progress::Superseded
                     | Progress::Killed => false,
                 };
             }
@@ -129,6 +129,11 @@ impl Tables {
                 batch,
             }))
         })
+    }
+
+    /// When apply took a job.
+    pub fn opened(&self, jid: &JobId) -> Result<Option<LogicalTime>, StoreError> {
+        self.reading(|live| Ok(job::get(&live.kv, *jid)?.map(|row| row.opened)))
     }
 
     /// A job as it was signed, to be offered.
@@ -249,6 +254,11 @@ impl Tables {
         Ok(found)
     }
 
+    /// Whether an open job needs prompt ticks. A deployment that waits for absent minions does not.
+    pub fn needs_ticks(&self) -> bool {
+        self.live().index.open.values().any(|open| open.scope.is_none() || open.is_killed())
+    }
+
     /// Jids of jobs that at least one minion owes an answer for, oldest first.
     pub fn open_jobs(&self) -> Vec<JobId> {
         self.live().index.open.keys().copied().collect()
@@ -309,7 +319,7 @@ fn record(
 
 /// Where a minion without a row stands.
 fn untouched(row: &job::JobRow) -> Progress {
-    if row.rolling.is_some() { Progress::Held } else { Progress::Waiting }
+    if row.holds() { Progress::Held } else { Progress::Waiting }
 }
 
 fn summary(kv: &Arc<dyn Kv>, index: &Index, jid: JobId, row: job::JobRow) -> Result<JobSummary, StoreError> {

@@ -6,9 +6,12 @@
 mod access;
 mod audit;
 mod cluster;
+mod enrolment;
+mod files;
 mod jobs;
 mod keys;
 mod minions;
+mod pillar;
 mod rolling;
 
 pub use access::HeldToken;

@@ -175,7 +175,7 @@ fn may_follow(was: Progress, is: Progress) -> bool {
             Progress::Accepted => has_result(is) || matches!(is, Progress::Unreachable | Progress::Cancelled),
             Progress::Expired | Progress::Unreachable | Progress::Cancelled | Progress::Killed => has_result(is),
             // Rolling jobs have their own laws.
-            Progress::Held | Progress::Skipped => false,
+            Progress::Held | Progress::Skipped | Progress::Superseded => false,
             Progress::Returned | Progress::Failed | Progress::Interrupted => false,
         }
 }

@@ -1,7 +1,7 @@
 //! Jobs: what was asked, how far it is, what came back, and why a minion has not answered.
 
 use super::html::{Element, Html, Path, el};
-use super::json;
+use super::{json, states};
 use super::layout::{
     Fresh as Freshness, Mood, Page, Tab, ago, badge, cell, fact, form, live, page, partly_heard, plural, row_name,
     short, span, table, time, wide,
@@ -10,12 +10,13 @@ use super::session::{Posted, Viewer, redirect};
 use crate::http::{Operator, PathPart, Query, Refusal};
 use crate::routes::extract::{Fresh, RequestName};
 use crate::routes::job::Page as Asked;
-use crate::routes::{Api, hold, job, story};
+use crate::routes::{Api, changes, hold, job, story};
 use axum::Extension;
 use axum::extract::State as Shared;
 use axum::response::Response;
 use saltern_delivery::watch::Returns;
 use saltern_wire::access::Role;
+use saltern_wire::api::changes::Changes;
 use saltern_wire::api::{FailureCode, JobPage, JobState, JobStory, JobSummary, JobView, Missing, ReturnView};
 use saltern_wire::io::draw;
 use saltern_wire::job::Progress;
@@ -161,18 +162,24 @@ pub async fn show(
     let now = freshness.as_of.max(api.truth.now());
     let stream = Path::to("/ui/stream/jobs").part(view.summary.jid);
     let title = format!("Job {}", view.summary.jid);
+    let mut changes = None;
+    if states::are_run_by(&view.summary.function) {
+        // Returns that are too long to be compared are listed like those of any job.
+        let answer = changes::show(Shared(Arc::clone(&api)), operator, PathPart(jid), Fresh::whatever()).await;
+        changes = answer.ok().map(|answer| answer.0.value);
+    }
     let page_of = Page {
         title: &title,
         place: Tab::Jobs,
         fresh: Some(freshness),
         stream: (view.summary.state == JobState::Open).then_some(stream),
-        body: show_body(&viewer, &view, &shown, now),
+        body: show_body(&viewer, &view, changes.as_ref(), &shown, now),
     };
     Ok(page(&api, &viewer, page_of))
 }
 
 /// What the page of one job says.
-pub(super) fn show_body(viewer: &Viewer, view: &JobView, shown: &Shown, now: LogicalTime) -> Html {
+pub(super) fn show_body(viewer: &Viewer, view: &JobView, changes: Option<&Changes>, shown: &Shown, now: LogicalTime) -> Html {
     let job = &view.summary;
     let failed = view.returns.values().filter(|view| !view.success).count();
     let mut facts = el("dl")
@@ -195,7 +202,7 @@ pub(super) fn show_body(viewer: &Viewer, view: &JobView, shown: &Shown, now: Log
     Html::from(what)
         .and(live("job-now", head))
         .and(live("job-missing", missing(view)))
-        .and(live("job-returns", returns(view, shown)))
+        .and(changes.map_or_else(|| live("job-returns", returns(view, shown)), states::of_job))
 }
 
 /// What can be done about it while it is open.
@@ -253,6 +260,7 @@ fn standing(progress: Progress) -> Element {
         Progress::Unreachable => badge(Mood::Warn, "unreachable"),
         Progress::Cancelled => badge(Mood::Warn, "cancelled"),
         Progress::Held => badge(Mood::Plain, "held"),
+        Progress::Superseded => badge(Mood::Plain, "superseded"),
         Progress::Skipped => badge(Mood::Warn, "skipped"),
         Progress::Killed => badge(Mood::Warn, "killed"),
     }
@@ -342,7 +350,8 @@ pub(super) fn part_body(view: &JobView, minion: &MinionId, told: &JobStory) -> H
             .child(fact("Exit code", view.retcode.to_string()))
             .child(fact("Took", span(Duration::from_millis(view.duration_ms))))
             .child(fact("Recorded through", view.master.as_str()));
-        value = Html::from(el("h2").text("What it returned")).and(json::whole(&view.value));
+        let whole = states::of_return(&view.value).unwrap_or_else(|| json::whole(&view.value));
+        value = Html::from(el("h2").text("What it returned")).and(whole);
     } else if let Some(missing) = view.missing.iter().find(|missing| missing.minion == *minion) {
         facts = facts.child(fact("State", standing(missing.state))).child(fact("Why", missing.reason.as_str()));
     }

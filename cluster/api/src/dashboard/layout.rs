@@ -19,12 +19,14 @@ use saltern_wire::io::Address;
 use std::time::Duration;
 
 /// The pages, as the navigation names them.
-const PAGES: [(Tab, &str, &str); 8] = [
+const PAGES: [(Tab, &str, &str); 10] = [
     (Tab::Cluster, "/ui/", "Cluster"),
     (Tab::Minions, "/ui/minions", "Minions"),
     (Tab::Keys, "/ui/keys", "Keys"),
     (Tab::Jobs, "/ui/jobs", "Jobs"),
     (Tab::Run, "/ui/run", "Run"),
+    (Tab::Drift, "/ui/drift", "Drift"),
+    (Tab::Files, "/ui/files", "Files"),
     (Tab::Mine, "/ui/mine", "Mine"),
     (Tab::Events, "/ui/events", "Events"),
     (Tab::Drills, "/ui/drills", "Drills"),
@@ -43,6 +45,10 @@ pub enum Tab {
     Jobs,
     /// Asking for something.
     Run,
+    /// What has changed on hosts.
+    Drift,
+    /// Environments and their revisions.
+    Files,
     /// What minions publish.
     Mine,
     /// What happens.

@@ -18,6 +18,7 @@ mod asset;
 mod cluster;
 mod drills;
 mod events;
+mod files;
 pub mod html;
 mod jobs;
 mod json;
@@ -28,6 +29,7 @@ mod mine;
 mod minions;
 mod run;
 pub mod session;
+mod states;
 
 use crate::http::Patience;
 use crate::http::authorise::{authorise, require};
@@ -80,6 +82,8 @@ pub fn router(api: &Arc<Api>, patience: Patience) -> Router<Arc<Api>> {
         .route("/ui/jobs", get(jobs::list))
         .route("/ui/jobs/{jid}", get(jobs::show))
         .route("/ui/jobs/{jid}/{minion}", get(jobs::part))
+        .route("/ui/drift", get(states::drift))
+        .route("/ui/files", get(files::show))
         .route("/ui/mine", get(mine::show))
         .route("/ui/events", get(events::show))
         .route("/ui/drills", get(drills::list))

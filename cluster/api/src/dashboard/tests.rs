@@ -88,6 +88,7 @@ fn member(text: &str) -> MemberStatus {
         quarantined: Some(text.to_owned()),
         last_log: None,
         lag: Some(5000),
+        files: None,
         round_trip_us: Some(10),
         round_trip: None,
         minions: Some(3),
@@ -230,7 +231,7 @@ fn pages(text: &str) -> Vec<(&'static str, String)> {
         ("keys", keys::list_body(&by, &keys, &keys::Parameters::default(), NOW).expect("a page")),
         ("key", keys::confirm_body(&by, Decision::Accept, &chosen, request)),
         ("jobs", jobs::list_body(&by, &jobs, &jobs::Parameters::default(), NOW)),
-        ("job", jobs::show_body(&by, &view, &jobs::Shown::default(), NOW)),
+        ("job", jobs::show_body(&by, &view, None, &jobs::Shown::default(), NOW)),
         ("part", jobs::part_body(&view, &minion("web-1"), &story(text))),
         ("run", run::form_body(&asked)),
         ("run?", run::confirm_body(&by, &asked, &[minion("web-1")], request)),
@@ -395,7 +396,7 @@ fn a_viewer_is_offered_no_actions() {
         let html = list(role);
         assert!(html.contains("web-1") && !html.contains("<button name=") && !html.contains("checkbox"), "{html}");
     }
-    let job = |role| jobs::show_body(&viewer(role), &job_view("x"), &jobs::Shown::default(), NOW).into_string();
+    let job = |role| jobs::show_body(&viewer(role), &job_view("x"), None, &jobs::Shown::default(), NOW).into_string();
     assert!(job(Role::Operator).contains("End it…") && !job(Role::Viewer).contains("End it…"));
     let navigation = |role| {
         let page = Page { title: "x", place: Tab::None, fresh: None, stream: None, body: Html::none() };

@@ -13,10 +13,12 @@
 //! **It refuses** to hold a list in a stream: pages are bounded, streams are counted and end with the master.
 
 pub mod audit;
+pub mod changes;
 pub mod cluster;
 pub mod config;
 pub mod drill;
 pub mod drills;
+pub mod enrolment;
 pub mod event;
 pub mod extract;
 pub mod health;
@@ -29,6 +31,7 @@ pub mod mine;
 pub mod minion;
 pub mod moves;
 mod openapi;
+pub mod pillar;
 pub mod region;
 pub mod snapshot;
 pub mod story;
@@ -96,6 +99,10 @@ const PROBES_MAX: usize = 16;
 pub struct Api {
     /// The replicated truth.
     pub truth: Truth,
+    /// Revisions of files and pillar.
+    pub files: saltern_files::Files,
+    /// The pillars of minions.
+    pub pillar: saltern_pillar::Pillars,
     /// Who this master is.
     pub credentials: Arc<Credentials>,
     /// Who is attached where.
@@ -155,6 +162,8 @@ impl Api {
         let own_uid = rustix::process::geteuid().as_raw();
         Arc::new(Self {
             truth: node.truth.clone(),
+            files: node.files.clone(),
+            pillar: node.pillar.clone(),
             credentials: Arc::clone(&node.credentials),
             presence: node.presence.clone(),
             sessions: node.sessions.clone(),

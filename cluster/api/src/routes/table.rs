@@ -2,7 +2,7 @@
 
 use super::openapi::Route;
 use super::{
-    audit, cluster, config, drill, drills, event, hold, job, key, member, mine, minion, moves, region, snapshot, story,
+    audit, changes, cluster, config, drill, drills, enrolment, event, hold, job, key, member, mine, minion, moves, pillar, region, snapshot, story,
     token,
 };
 use axum::Json;
@@ -21,6 +21,9 @@ pub(super) fn routes() -> Vec<Route> {
         Route::post("/v1/keys/accept", key::accept, "Accept keys"),
         Route::post("/v1/keys/reject", key::reject, "Reject keys"),
         Route::post("/v1/keys/delete", key::delete, "Delete keys"),
+        Route::get("/v1/enrolments", enrolment::list, "Enrolment tokens and values of autosign_grains"),
+        Route::post("/v1/enrolments", enrolment::allow, "Let secrets accept the keys of new minions"),
+        Route::delete("/v1/enrolments/{id}", enrolment::revoke, "End an enrolment token or a grain's value"),
         Route::get("/v1/jobs", job::list, "Jobs, newest first").role(Viewer),
         Route::post("/v1/jobs", job::submit, "Start a job").role(Operator).header(TRACE_HEADER, "W3C trace context"),
         Route::get("/v1/jobs/{jid}", job::show, "One job, whole").role(Viewer),
@@ -31,9 +34,17 @@ pub(super) fn routes() -> Vec<Route> {
         Route::post("/v1/jobs/{jid}/pause", hold::pause, "Pause a batched job").role(Operator),
         Route::post("/v1/jobs/{jid}/resume", hold::resume, "Resume a batched job").role(Operator),
         Route::post("/v1/jobs/{jid}/kill", hold::kill, "End a job").role(Operator),
+        Route::get("/v1/jobs/{jid}/changes", changes::show, "A plan or a state run, by distinct change").role(Viewer),
+        Route::get("/v1/drift", changes::drift, "What has drifted on each minion, by its newest plan").role(Viewer),
         Route::get("/v1/mine", mine::list, "What minions publish for each other").role(Viewer),
         Route::get("/v1/minions", minion::list, "Accepted minions, and where they are").role(Viewer),
         Route::get("/v1/minions/{id}", minion::show, "One minion with its grains").role(Viewer),
+        Route::post("/v1/minions/{id}/labels", pillar::label, "Set and remove labels of a minion"),
+        Route::get("/v1/minions/{id}/pillar", pillar::show, "A minion's pillar, with secrets masked"),
+        Route::get("/v1/pillar", pillar::report, "What is wrong with pillar and secrets"),
+        Route::get("/v1/secrets", pillar::secrets, "Secrets, without their values"),
+        Route::post("/v1/secrets", pillar::set_secret, "Set a secret, or who is given it"),
+        Route::post("/v1/secrets/delete", pillar::delete_secret, "Forget a secret"),
         Route::post("/v1/moves", moves::ask, "Have minions work through another master"),
         Route::get("/v1/cluster/status", cluster::status, "The cluster as this master sees it").role(Viewer),
         Route::get("/v1/cluster/forecast", region::foretell, "What the loss of some masters would mean").role(Viewer),

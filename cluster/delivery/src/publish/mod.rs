@@ -200,6 +200,7 @@ impl Publishing {
                     self.repair();
                     self.rekey_due = true;
                 }
+                Effect::Files { .. } => {}
                 Effect::Released { jid, ordinals } => self.handle_released(*jid, ordinals),
                 Effect::Facts { .. } | Effect::Mine { .. } | Effect::Settings { .. } | Effect::JobStands { .. } => {}
             }
@@ -233,7 +234,7 @@ impl Publishing {
             Err(error) => return tracing::error!(%jid, %error, "a job in the log cannot be read"),
         };
         self.newest_job = self.newest_job.max(Some(jid));
-        if self.replica.tables().batch_of(&jid).is_some() {
+        if self.replica.tables().batch_of(&jid).is_some() || job.function == saltern_wire::plan::DEPLOY {
             // Its minions are told as their turns come.
             return;
         }

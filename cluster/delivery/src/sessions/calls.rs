@@ -14,6 +14,7 @@ use saltern_wire::limits::{
     SESSION_MESSAGE_BYTES_MAX,
 };
 use saltern_wire::mine::{MineEntry, MineReport};
+use saltern_wire::pillar::LABELS_GRAIN;
 use saltern_wire::session::{Answer, Call, Refusal};
 use saltern_wire::target::Target;
 use saltern_wire::value::check_depth;
@@ -57,10 +58,16 @@ pub(crate) fn cost_of(call: &Call) -> u32 {
         Call::Return(parts) => parts.iter().map(|part| part.body.len() + RETURN_COST_BYTES).sum(),
         Call::Facts(_) => FACTS_BYTES_MAX,
         Call::MineReport(reports) => reports.len() * 1024,
+        Call::Files(call) => super::files::weight(call),
+        Call::Pillar(_) => PILLAR_COST_BYTES,
+        Call::Plan(_) | Call::Startup(..) => return super::states::COST,
         Call::MineGet { target, .. } => target.expression.len() * 16,
     };
     1 + u32::try_from(bytes / UNIT_BYTES).unwrap_or(u32::MAX - 1)
 }
+
+/// What a request for pillar costs, which may be a rendering: a session may make 30 a second.
+const PILLAR_COST_BYTES: usize = 64 * UNIT_BYTES;
 
 /// Bytes that a unit of [`cost_of`] covers.
 const UNIT_BYTES: usize = 32 * 1024;
@@ -102,6 +109,13 @@ pub(crate) async fn carry_out(shared: &Shared, caller: &Caller<'_>, call: Call) 
         Call::MineReport(reports) => {
             check_reports(&reports)?;
             shared.inbox.report(caller.asker(), reports).await.map(|revision| (Answer::Done, revision))
+        }
+        Call::Files(call) => Ok((Answer::Files(super::files::answer(shared, caller, call).await?), shared.replica.revision())),
+        Call::Plan(id) => super::states::plan(shared, caller, id).await,
+        Call::Startup(agent, startup) => super::states::startup(shared, caller, agent, startup).await,
+        Call::Pillar(request) => {
+            let pillar = shared.pillar.as_ref().ok_or_else(|| Refusal::Invalid("this master has no pillar".into()))?;
+            Ok((Answer::Pillar(pillar.serve(caller.minion, caller.ordinal, request).await?), shared.replica.revision()))
         }
         Call::MineGet { target, function } => {
             // Taken before the read: what is read is at least that new.
@@ -167,11 +181,13 @@ fn check_facts(facts: &Map) -> Result<(), Refusal> {
 }
 
 /// Replicates a minion's grains if they, its version or its incarnation differ from what the truth holds.
-pub(crate) async fn report_facts(shared: &Shared, caller: &Caller<'_>, facts: Map) -> Result<Revision, Refusal> {
+pub(crate) async fn report_facts(shared: &Shared, caller: &Caller<'_>, mut facts: Map) -> Result<Revision, Refusal> {
     check_facts(&facts)?;
+    facts.shift_remove(LABELS_GRAIN);
     let revision = shared.replica.revision();
     let held = shared.replica.tables().facts(caller.minion).map_err(|error| unreadable(&error))?;
-    let same = held.is_some_and(|held| {
+    let same = held.is_some_and(|mut held| {
+        held.facts.shift_remove(LABELS_GRAIN);
         held.incarnation == caller.incarnation && held.version == caller.version && held.facts == facts
     });
     if same {

@@ -29,7 +29,9 @@
 mod calls;
 mod clones;
 pub mod dispatch;
+mod enrolment;
 mod failover_priority;
+mod files;
 pub mod flow_control;
 mod freshness;
 pub mod key_status;
@@ -43,6 +45,7 @@ pub mod roster;
 pub mod session;
 mod slots;
 pub mod standby;
+mod states;
 mod writer;
 
 pub use queue::QueueState;
@@ -57,6 +60,8 @@ use crate::sessions::queue::Queue;
 use crate::sessions::roster::Session;
 use saltern_consensus::admission::rejections::{Reason, RejectionLog};
 use saltern_consensus::replica::Replica;
+use saltern_files::FileServer;
+use saltern_pillar::Pillars;
 use saltern_pubsub::publisher::Publisher;
 use saltern_pubsub::serve::{Caller, MasterCredentials, ServedSession};
 use saltern_store::StoreError;
@@ -124,6 +129,10 @@ pub struct Parts {
     pub presence: Presence,
     /// The way of returns into the log.
     pub inbox: Inbox,
+    /// The state tree; a replica without a mesh has none.
+    pub file_server: Option<FileServer>,
+    /// Renders pillar; none over a truth without files.
+    pub pillar: Option<Pillars>,
     /// Counts what is refused, and tells who asked for it.
     pub rejections: Arc<RejectionLog>,
     /// Connections that the transport lets in at the sessions' port.
@@ -154,6 +163,8 @@ pub struct Shared {
     pub(crate) publisher: SharedPublisher,
     pub(crate) presence: Presence,
     pub(crate) inbox: Inbox,
+    file_server: Option<FileServer>,
+    pillar: Option<Pillars>,
     pub(crate) credit: Credit,
     pub(crate) roster: Roster,
     pub(crate) rejections: Arc<RejectionLog>,
@@ -174,6 +185,7 @@ pub struct Shared {
     pub(crate) failover_priority: failover_priority::FailoverPriority,
     /// Proves to minions which directory is the newest.
     prover: freshness::Prover,
+    startups: states::Startups,
     /// Whom an operator lately wanted elsewhere.
     dispatched: Mutex<dispatch::Dispatched>,
     /// Sessions that there is room for: as many as the gate lets in, if that is less than [`SESSIONS_MAX`].
@@ -192,7 +204,7 @@ pub struct Sessions {
 impl Sessions {
     /// Accepts minions on `listener` until `cancel`, which also ends every session. Tasks are tracked by `tasks`.
     pub fn start(parts: Parts, listener: Box<dyn Listener>, tasks: &TaskTracker, cancel: CancellationToken) -> Self {
-        let Parts { replica, io, publisher, credentials, presence, inbox, rejections, connections_max } = parts;
+        let Parts { replica, io, publisher, credentials, presence, inbox, file_server, pillar, rejections, connections_max } = parts;
         let (seated, seated_waiting) = mpsc::channel(SEATED_MAX);
         let (confirmations, confirmations_waiting) = mpsc::channel(HANDSHAKES_MAX);
         tasks.spawn(confirm(Arc::clone(&replica), confirmations_waiting, cancel.clone()));
@@ -212,6 +224,8 @@ impl Sessions {
             publisher,
             presence,
             inbox,
+            file_server,
+            pillar,
             credit,
             roster: Roster::default(),
             rejections,
@@ -225,6 +239,7 @@ impl Sessions {
             moves: moves::Moves::default(),
             failover_priority: failover_priority::FailoverPriority::default(),
             prover,
+            startups: states::Startups::default(),
             dispatched: Mutex::default(),
             places: connections_max.min(SESSIONS_MAX),
         });
@@ -551,6 +566,7 @@ async fn open(shared: &Shared, link: Link) -> Result<Option<(ServedSession, Atta
             | ToMaster::Want { .. }
             | ToMaster::Role(_)
             | ToMaster::Report(_)
+            | ToMaster::Enrol(_)
             | ToMaster::AskNewest { .. },
         )) => Err(OpenError::NotAttached { peer }),
         Ok(Err(error)) => Err(error.into()),

@@ -30,7 +30,7 @@ impl Outbound {
         let body = match &*self.message {
             ToMinion::Offer(offer) => offer.job.encoded_len(),
             ToMinion::Directory(directory) => directory.encoded_len(),
-            ToMinion::Reply { result: Ok(Answer::Mine(_)), .. } => encode(&*self.message).len(),
+            ToMinion::Reply { result: Ok(Answer::Mine(_) | Answer::Pillar(_) | Answer::Plan(_) | Answer::Files(_)), .. } => encode(&*self.message).len(),
             ToMinion::Reply { result: Ok(Answer::Recorded(recorded)), .. } => recorded.len() * 16,
             ToMinion::Reply { .. }
             | ToMinion::KeyStatus(_)
@@ -91,6 +91,7 @@ mod tests {
             ttl_ms: 5_000,
             trace: None,
             nested: Vec::new(),
+            revisions: None,
             unmatched: Vec::new(),
         };
         let job = Signed::new(&job, &Identity::from_seed([1; 32]));

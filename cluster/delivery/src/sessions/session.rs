@@ -13,6 +13,7 @@
 
 use crate::inbox::{late, settle, unreadable};
 use crate::sessions::calls::{Caller, carry_out, cost_of, cost_of_strays, cost_of_target, report_facts};
+use crate::sessions::enrolment::redeem;
 use crate::sessions::flow_control::ReturnWindow;
 use crate::sessions::key_status::farewell;
 use crate::sessions::limits::{PROOF_COST, Share, full, network_of, source_of};
@@ -110,6 +111,7 @@ pub(crate) async fn run(shared: Arc<Shared>, served: ServedSession, opening: Ope
         left: None,
         seating: false,
         proving: false,
+        enrolled: false,
         work: FuturesUnordered::new(),
         share: Share::new(shared.io.clock.monotonic()),
         window: ReturnWindow::new(shared.credit.clone(), id),
@@ -183,6 +185,8 @@ struct Reader<'a> {
     seating: bool,
     /// Whether a majority is being asked which directory is the newest.
     proving: bool,
+    /// Whether the minion has had its one attempt to enrol.
+    enrolled: bool,
     work: FuturesUnordered<BoxFuture<'static, Done>>,
     /// Its requests, counted against its limit.
     share: Share,
@@ -235,7 +239,7 @@ impl Reader<'_> {
     fn cost(&self, message: &ToMaster) -> u32 {
         match message {
             ToMaster::Ping { .. } | ToMaster::Attach(_) | ToMaster::Want { .. } | ToMaster::Role(_) => 1,
-            ToMaster::AskNewest { .. } | ToMaster::Report(_) => PROOF_COST,
+            ToMaster::AskNewest { .. } | ToMaster::Report(_) | ToMaster::Enrol(_) => PROOF_COST,
             ToMaster::Call { call: call @ Call::MineGet { .. }, .. } => {
                 cost_of(call).saturating_add(cost_of_target(self.shared))
             }
@@ -368,6 +372,13 @@ impl Reader<'_> {
             ToMaster::Want { bytes } => self.window.want(bytes, &self.who.send_queue),
             ToMaster::Role(role) => self.handle_role(role),
             ToMaster::AskNewest { nonce } => self.prove(nonce),
+            ToMaster::Enrol(_) if self.enrolled || self.told != Some(KeyStatus::Pending) => {}
+            ToMaster::Enrol(proofs) => {
+                self.enrolled = true;
+                let (shared, who) = (Arc::clone(self.shared), Arc::clone(self.who));
+                let work = async move { redeem(&shared, &who.minion, &who.public_key, &proofs, &who.send_queue).await };
+                self.work.push(work.map(|()| Done::Called).boxed());
+            }
             ToMaster::Attach(_) => self.end("a session attaches once", RETRY_AFTER_MS),
         }
     }
@@ -482,11 +493,13 @@ async fn answer(
 ) -> Result<(Answer, Revision), Refusal> {
     let left = || deadline.saturating_sub(shared.io.clock.monotonic());
     let _turn = match &call {
-        Call::Facts(_) | Call::MineReport(_) => match tokio::time::timeout(left(), who.own_entries.acquire()).await {
+        Call::Plan(_) | Call::Startup(..) => None,
+        // A pillar waits for the grains that were sent before it.
+        Call::Pillar(_) | Call::Facts(_) | Call::MineReport(_) => match tokio::time::timeout(left(), who.own_entries.acquire()).await {
             Ok(turn) => Some(turn.map_err(|_| Refusal::Unknown)?),
             Err(_) => return Err(late(&shared.rejections)),
         },
-        Call::Accept(_) | Call::Return(_) | Call::MineGet { .. } => None,
+        Call::Accept(_) | Call::Return(_) | Call::Files(_) | Call::MineGet { .. } => None,
     };
     if left().is_zero() {
         return Err(late(&shared.rejections));

@@ -8,6 +8,8 @@
 //! **It refuses** to sign what does not fit a fan-out frame, and invalid function names.
 
 mod kill;
+mod pillar;
+mod plan;
 mod rolling;
 
 use crate::target::{ResolveError, explain_unmatched, resolve};
@@ -20,9 +22,11 @@ use saltern_store::command::{Command, JobCommand, Refused, Reply};
 use saltern_wire::access::{Actor, Denied, Role};
 use saltern_wire::api::{Failure, FailureCode, Submit, Submitted};
 use saltern_wire::crypto::{Identity, Signed};
+use saltern_wire::fetch::Revisions;
 use saltern_wire::function::Invocation;
 use saltern_wire::job::Job;
 use saltern_wire::limits::{FUNCTION_NAME_BYTES_MAX, JOB_BYTES_MAX, NAME_BYTES_MAX};
+use saltern_wire::plan::{DEPLOY, DEPLOY_TTL_MS};
 use saltern_wire::rolling::{Rolling, WHOLE_MS};
 use saltern_wire::target::Target;
 use saltern_wire::trace::TraceParent;
@@ -102,6 +106,7 @@ pub struct Jobs {
     cluster: ClusterId,
     identity: Arc<Identity>,
     mint: Mutex<Mint>,
+    pillar: Option<saltern_pillar::Pillars>,
 }
 
 impl Jobs {
@@ -113,7 +118,7 @@ impl Jobs {
     /// For a master of `cluster` whose key is `identity`.
     pub fn signing_with(replica: Arc<dyn Replica>, cluster: ClusterId, identity: Arc<Identity>) -> Self {
         let mint = Mutex::new(Mint::new(replica.id(), LogicalTime::ZERO));
-        Self { replica, cluster, identity, mint }
+        Self { replica, cluster, identity, mint, pillar: None }
     }
 
     /// Opens a job for `user`. `request` names the submission: asked again, it answers the first job.
@@ -148,7 +153,7 @@ impl Jobs {
         within: Duration,
     ) -> Result<(Submitted, Revision), Failure> {
         check(&submit, user)?;
-        let call = invocation(&submit)?;
+        let mut call = invocation(&submit)?;
         let state = self.replica.tables();
         // What was acknowledged at any master before this call is in the targets: a copy may be older than it seems.
         let quorum = self.replica.quorum();
@@ -160,14 +165,16 @@ impl Jobs {
         if let Some(first) = self.recall(request)? {
             return Ok(first);
         }
-        let (targets, unmatched) = match chosen {
+        let (mut targets, unmatched) = match chosen {
             Some(chosen) => (chosen, Vec::new()),
-            None => resolve_for(actor.as_ref(), state, &submit.target)?,
+            None => self.resolve(actor.as_ref(), &submit.target).await?,
         };
+        let revisions = plan::complete(state, &mut call, &mut targets)?;
         if targets.is_empty() {
             return Err(no_match(actor.as_ref()));
         }
-        let ttl_ms = submit.ttl_ms.unwrap_or_else(|| state.settings().job_ttl_ms);
+        let usual_ms = if call.function == DEPLOY { DEPLOY_TTL_MS } else { state.settings().job_ttl_ms };
+        let ttl_ms = submit.ttl_ms.unwrap_or(usual_ms);
         let rolling = submit.batch.map(|batch| rolling::rolling(batch, ttl_ms));
         let mut targets =
             submit.subset.map_or_else(|| targets.clone(), |number| rolling::subset(&targets, number, request));
@@ -186,6 +193,7 @@ impl Jobs {
             jid: JobId::mint(LogicalTime::ZERO, 0),
             master: self.replica.id(),
             nested: call.nested(),
+            revisions: revisions.or_else(|| Revisions::are_named_for(&call).then(|| state.revisions())),
             function: call.function,
             arguments: call.arguments,
             keywords: call.keywords,

@@ -10,6 +10,7 @@
 //! **It refuses** to keep anything but those entries: a stream of a job is made of the tables and of what is applied from now on,
 //! and one that falls behind reads the tables again.
 
+pub mod changes;
 pub mod events;
 pub mod follow;
 mod presence;

@@ -216,6 +216,7 @@ fn middle(known: &Known) -> Vec<StoryStep> {
                 "the cluster was restored or recovered: no master offers the job any more",
             )]
         }
+        Progress::Superseded => vec![step(Some(since), StoryKind::Ended, "a newer deployment took its place")],
         Progress::Skipped => {
             vec![step(Some(since), StoryKind::Ended, "another minion failed, and the batch was to end there")]
         }
@@ -258,6 +259,7 @@ fn remedy(known: &Known) -> Option<String> {
     match (known.progress.0, known.whereabouts.presence) {
         (Progress::Returned, _) | (Progress::Failed, _) => None,
         (Progress::Interrupted, _) => Some(format!("look at what it left behind, then {again}")),
+        (Progress::Held, _) if !known.rolling => Some("it owes an older deployment first: saltern job active".into()),
         (Progress::Held, _) => Some(format!(
             "saltern job show {jid} says who is at work; a paused one goes on with saltern job resume {jid}"
         )),
@@ -273,6 +275,7 @@ fn remedy(known: &Known) -> Option<String> {
         )),
         (Progress::Expired, _) => Some(format!("give it longer with --queue 7d, or {again}")),
         (Progress::Unreachable, _) => Some(format!("saltern key show {minion}")),
+        (Progress::Superseded, _) => None,
         (Progress::Cancelled | Progress::Skipped | Progress::Killed, _) => Some(again),
     }
 }
@@ -311,6 +314,7 @@ mod tests {
                 version: None,
                 round_trip_us: None,
                 trouble: None,
+                progress: None,
             },
             at: Some("m2".into()),
             offer_again_ms: 2_000,

@@ -65,7 +65,7 @@ pub fn job_view(
         let has_returned = matches!(progress, Progress::Returned | Progress::Failed | Progress::Interrupted);
         let is_on_some_page = has_returned && matches!(wanted, Returns::After(_));
         if !is_on_some_page && !returns.contains_key(&minion) {
-            absent.push(missing(state, presence, minion.clone(), progress, held.opened));
+            absent.push(missing(state, presence, minion.clone(), progress, jid, held.opened));
         }
         minions.push(minion);
     }
@@ -159,6 +159,7 @@ pub fn reason(progress: Progress, whereabouts: &Whereabouts) -> String {
         },
         Progress::Unreachable => "key not accepted".into(),
         Progress::Held => "its turn has not come".into(),
+        Progress::Superseded => "superseded by a newer deployment".into(),
         Progress::Skipped => "skipped: failhard".into(),
         Progress::Killed => "killed before it had accepted it".into(),
         Progress::Cancelled => "cancelled: the cluster was restored or recovered meanwhile".into(),
@@ -183,6 +184,7 @@ pub fn missing(
     presence: &Presence,
     minion: MinionId,
     progress: Progress,
+    jid: JobId,
     opened: LogicalTime,
 ) -> Missing {
     let facts = (progress == Progress::Unreachable).then(|| state.facts(&minion).ok().flatten()).flatten();
@@ -194,7 +196,12 @@ pub fn missing(
     {
         format!("disconnected, {CLONED}")
     } else {
-        reason(progress, &presence.where_is(&minion))
+        let whereabouts = presence.where_is(&minion);
+        let runs = progress == Progress::Accepted && whereabouts.presence == Presentness::Connected;
+        match &whereabouts.progress {
+            Some((running, state)) if runs && *running == jid => format!("delivered, still running, at {state}"),
+            Some(_) | None => reason(progress, &whereabouts),
+        }
     };
     Missing { minion, state: progress, reason }
 }
@@ -227,7 +234,7 @@ mod tests {
             (Progress::Skipped, Connected, None, "skipped: failhard"),
         ] {
             let whereabouts =
-                Whereabouts { presence, master: None, since, version: None, round_trip_us: None, trouble: None };
+                Whereabouts { presence, master: None, since, version: None, round_trip_us: None, trouble: None, progress: None };
             assert_eq!(reason(progress, &whereabouts), expect);
         }
     }

@@ -181,6 +181,7 @@ fn check(layer: Layer, hostname: &str) -> Result<Config, ConfigError> {
     };
     let mut config = Config { id_is_hostname: layer.id.is_none(), ..Config::new(id) };
     config.states = StateSettings::of(&layer).map_err(|(key, cause)| refuse(key, &cause))?;
+    config.startup = super::startup::StartupSettings::of(&layer).map_err(|(key, cause)| refuse(key, &cause))?;
     for text in layer.master.iter().flat_map(|master| master.texts()) {
         let address = Address::parse(&text, Some(SESSION_PORT_DEFAULT))?;
         if address.port() == 0 {

@@ -225,6 +225,7 @@ impl Cluster {
             ttl_ms: 3_600_000,
             trace: None,
             nested: Vec::new(),
+            revisions: None,
             unmatched: Vec::new(),
         };
         Job { nested: job.invocation().nested(), ..job }
@@ -465,7 +466,7 @@ async fn serve_session(mut world: World, link: Link, mut says: broadcast::Receiv
                     world.truth.lock().expect("sound").roles.push((world.id, role));
                     world.standing.mark_changed();
                 }
-                Ok(ToMaster::Report(_)) => {}
+                Ok(ToMaster::Report(_) | ToMaster::Enrol(_)) => {}
                 Ok(ToMaster::AskNewest { nonce }) => {
                     let held = world.directory.borrow().peek().expect("whole");
                     let (cluster, directory) = (held.cluster, (held.generation, held.version));
@@ -522,6 +523,7 @@ fn handle_call(world: &World, call: Call) -> Result<Answer, Refusal> {
                 }
             }
         }
+        Call::Files(_) | Call::Pillar(_) | Call::Plan(_) | Call::Startup(..) => return Err(Refusal::Invalid("this master has no files".into())),
         Call::MineGet { function, .. } => {
             let minion = MinionId::new("web-1").expect("an id");
             let found = truth.mine.get(&function).cloned();

@@ -88,9 +88,12 @@ fn reads_fit_their_schemas(world: &World) -> anyhow::Result<String> {
     let archive = world.cluster.fleet.masters[0].folder.join("archive").display().to_string();
     run(world, 0, &["snapshot", "save", &archive])?;
     let data = world.cluster.fleet.masters[0].data().display().to_string();
+    run(world, 0, &["enrolment", "token", "new-*"])?;
     let reports = a_drill_was_run(world, &folder)?;
     let reads: Vec<(&str, Vec<&str>)> = vec![
         ("run", vec!["run", "*", "test.ping"]),
+        ("plan", vec!["plan", "*", "absent"]),
+        ("enrolment-list", vec!["enrolment", "list"]),
         ("key-list", vec!["key", "list"]),
         ("key-show", vec!["key", "show", "*"]),
         ("job-list", vec!["job", "list"]),
@@ -124,6 +127,7 @@ fn reads_fit_their_schemas(world: &World) -> anyhow::Result<String> {
     ];
     // An empty mine is an answer as well, with its own exit code.
     let code = |name: &str| match name {
+        "plan" => 1,
         "mine-get" => 2,
         // Drills are not allowed here, and the plan says so.
         "drill-plan" => 2,

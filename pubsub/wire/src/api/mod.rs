@@ -7,9 +7,11 @@
 //! under the same id finds the first answer. Any request takes the header `saltern-deadline-ms`: for how long the client waits.
 
 mod audit;
+pub mod changes;
 pub mod drill;
 pub mod drills;
 mod failure;
+pub mod files;
 mod hold;
 mod join;
 pub mod member;
@@ -466,6 +468,9 @@ pub struct MemberStatus {
     /// Entries it lacks, if known.
     #[serde(default)]
     pub lag: Option<u64>,
+    /// How it stands with revisions of files and pillar, if it answers and the cluster has any.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub files: Option<crate::environment::FilesStatus>,
     /// Round trip from the answering master, in microseconds, if measured.
     #[serde(default)]
     pub round_trip_us: Option<u64>,

@@ -1,0 +1,43 @@
+//! Plans and state runs as distinct changes, and drift by minion. `POST /v1/jobs` makes and applies plans.
+
+use super::extract::Fresh;
+use super::job::no_such_job;
+use super::{Answered, Api};
+use crate::http::{Operator, PathPart, Refusal};
+use axum::Extension;
+use axum::extract::State as Shared;
+use saltern_delivery::watch::{ViewError, changes};
+use saltern_wire::api::FailureCode;
+use saltern_wire::api::changes::{Changes, Drift};
+use saltern_wire::plan::PlanId;
+use std::sync::Arc;
+
+/// `GET /v1/jobs/{jid}/changes`, which also takes the id of a plan.
+pub async fn show(
+    Shared(api): Shared<Arc<Api>>,
+    Extension(operator): Extension<Operator>,
+    PathPart(id): PathPart,
+    _: Fresh,
+) -> Answered<Changes> {
+    let id = id.parse::<PlanId>().map_err(|error| Refusal::new(FailureCode::Invalid, error.to_string()))?;
+    api.read_in_steps(move |api, state| {
+        changes::changes(state, &api.presence, id, &operator.sight).map_err(refusal)?.ok_or_else(|| no_such_job(id.jid))
+    })
+    .await
+}
+
+/// `GET /v1/drift`
+pub async fn drift(
+    Shared(api): Shared<Arc<Api>>,
+    Extension(operator): Extension<Operator>,
+    _: Fresh,
+) -> Answered<Vec<Drift>> {
+    api.read_in_steps(move |_, state| changes::drift(state, &operator.sight).map_err(refusal)).await
+}
+
+fn refusal(error: ViewError) -> Refusal {
+    match error {
+        ViewError::Store(error) => error.into(),
+        large @ ViewError::Large { .. } => Refusal::new(FailureCode::Invalid, large.to_string()),
+    }
+}

@@ -1,0 +1,47 @@
+//! The job that applies a plan: the plan's own call, on its revisions, for its minions.
+//!
+//! **Invariant.** The plan's arguments are written into the job, so rights are judged on them and a caller cannot change them.
+
+use roaring::RoaringBitmap;
+use saltern_store::Tables;
+use saltern_wire::Value;
+use saltern_wire::api::{Failure, FailureCode};
+use saltern_wire::fetch::Revisions;
+use saltern_wire::function::Invocation;
+use saltern_wire::plan::{APPLY_PLAN, PLAN, PlanId};
+
+/// Completes a call of `state.apply_plan` and narrows its targets; gives the plan's revisions. Leaves other calls as they are.
+pub(super) fn complete(
+    state: &Tables,
+    call: &mut Invocation,
+    targets: &mut RoaringBitmap,
+) -> Result<Option<Revisions>, Failure> {
+    if call.function != APPLY_PLAN {
+        return Ok(None);
+    }
+    let PlanId { jid, within } = id_in(call).map_err(|message| Failure::new(FailureCode::Invalid, message))?;
+    let held = state.job(&jid).map_err(|error| Failure::new(FailureCode::Internal, error.to_string()))?;
+    let Some(plan) = held.filter(|held| held.job.function == PLAN) else {
+        let message =
+            format!("there is no plan {jid}: plans are kept for keep_jobs_seconds; make a new one with `saltern plan`");
+        return Err(Failure::new(FailureCode::NotFound, message));
+    };
+    // An answer that has not come yet has not been read either.
+    let so_far = state.time().since(plan.opened);
+    let within = within.or((plan.answered != plan.expected).then_some(so_far)).map(|within| within.min(so_far));
+    call.arguments = [PlanId { jid, within }.to_string().into()].into_iter().chain(plan.job.arguments).collect();
+    call.keywords = plan.job.keywords;
+    *targets &= plan.expected;
+    Ok(plan.job.revisions)
+}
+
+fn id_in(call: &Invocation) -> Result<PlanId, String> {
+    match call.arguments.first().or(call.keywords.get("plan")) {
+        Some(Value::String(text)) if call.arguments.len() + call.keywords.len() == 1 => {
+            text.parse::<PlanId>().map_err(|error| error.to_string())
+        }
+        Some(_) | None => {
+            Err(format!("{APPLY_PLAN} takes the id of a plan and nothing else: the plan has the arguments"))
+        }
+    }
+}
