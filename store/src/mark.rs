@@ -11,7 +11,7 @@
 //! whole: the engine takes a cut at the end for a write that was under way, and an old copy is sound in itself.
 //!
 //! **Invariants.** The file has both slots from the beginning and is overwritten in place: a full disk does not stop it, and
-//! no name changes. Slots are written by turns, so that a write that is interrupted leaves the other one. The file is made,
+//! no name changes. Writes change slots after each sync, so that a power loss leaves the other one whole. The file is made,
 //! durably, before the log takes its first entry: a log with content and no mark has lost it.
 //!
 //! **It does not see** a log that lost no more than the groups that were synced and not yet marked when the machine died,
@@ -119,8 +119,10 @@ impl MarkRow {
 pub(crate) struct Mark {
     file: Box<dyn FixedFile>,
     path: PathBuf,
-    /// The slot that is overwritten next: never the one with the newest record.
+    /// The slot that is overwritten next: never the one that was synced last.
     next: usize,
+    /// Records written since the last sync.
+    unsynced: u32,
 }
 
 /// What a mark file says.
@@ -154,10 +156,12 @@ impl Mark {
     pub(crate) fn open(engine: &dyn Engine, path: &Path) -> Result<Option<(Self, Found)>, StoreError> {
         let Some(file) = engine.open_fixed(path)? else { return Ok(None) };
         let found = read(path, &file.read()?)?;
+        // The newest slot may be in the page cache only, and the other one is about to be overwritten.
+        file.sync()?;
         if let Some((slot, cause)) = &found.torn {
             tracing::warn!(path = %path.display(), slot, cause, "a slot of the durable mark is unreadable");
         }
-        Ok(Some((Self { file, path: path.into(), next: 1 - found.newest }, found)))
+        Ok(Some((Self { file, path: path.into(), next: 1 - found.newest, unsynced: 0 }, found)))
     }
 
     /// Makes the mark of an empty log, durably.
@@ -170,20 +174,28 @@ impl Mark {
         }
     }
 
-    /// Puts `row` into the older slot and returns when it is on the disk.
+    /// Puts `row` into the older slot. It outlives the process at once, and a power loss after [`Mark::sync`].
     pub(crate) fn write(&mut self, row: &MarkRow) -> Result<(), StoreError> {
         fault_point!("mark.write.before", cause => return Err(unwritable(&self.path, cause)));
         let slot = row.seal().map_err(|cause| unwritable(&self.path, cause))?;
         self.file.write((self.next * SLOT_BYTES) as u64, &slot)?;
-        self.file.sync()?;
-        self.next = 1 - self.next;
+        self.unsynced += 1;
         fault_point!("mark.write.after");
         Ok(())
     }
 
-    /// Where it is.
-    pub(crate) fn path(&self) -> &Path {
-        &self.path
+    /// Returns when the newest record is on the disk.
+    pub(crate) fn sync(&mut self) -> Result<(), StoreError> {
+        if self.unsynced > 0 {
+            self.file.sync()?;
+            (self.next, self.unsynced) = (1 - self.next, 0);
+        }
+        Ok(())
+    }
+
+    /// How many records were written since the last sync.
+    pub(crate) fn unsynced(&self) -> u32 {
+        self.unsynced
     }
 }
 

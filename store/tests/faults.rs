@@ -99,10 +99,8 @@ fn a_mark_that_cannot_be_written_ends_the_log() {
         let soundness = Soundness::new();
         let log = Log::<Entry>::open(bench.engine.as_ref(), &bench.dir("log"), flush, soundness.clone()).unwrap();
         append(&log, vec![entry(1)]).unwrap();
-        // With a thread, the failure is known at the latest when the group after the next one is to begin.
-        let failed = (2..=4).find_map(|index| append(&log, vec![entry(index)]).err().map(|error| (index, error)));
-        let (index, _) = failed.expect("a group is refused");
-        assert!(index == 2 || flush == FlushBy::Thread, "group {index}");
+        append(&log, vec![entry(2)]).expect("a group is answered before it is marked");
+        append(&log, vec![entry(3)]).expect_err("the next group is refused");
         let failure = soundness.failure().expect("it is noted");
         assert!(failure.contains("mark.write.before"), "{failure}");
         assert_eq!(soundness.cause(), None, "a write that failed is no corruption");

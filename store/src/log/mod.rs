@@ -5,7 +5,7 @@
 //!        │  into the queue and the tail, at once            ▲ from the tail; from the disk what is older
 //!        ▼                                                  │
 //!   one writer: drains the queue ─▶ one batch ─▶ one sync ─▶ calls back, in order
-//!                                                     └────▶ the durable mark, in parallel with the next group
+//!                                                     └────▶ the durable mark
 //! ```
 //!
 //! **Invariants.** Indexes are contiguous from behind the purged position to [`Log::last`]. What is queued is visible to
@@ -14,14 +14,12 @@
 //! ([`crate::frame`]); one that does not fit is [`StoreError::Corrupt`], found when the log is opened.
 //!
 //! Beside the log stands the durable mark ([`crate::mark`]): every synced group has a number, its generation, and a log that
-//! comes back behind its mark is corrupt. A group is not begun before the one two places earlier is marked: so far, and as
-//! long as one mark takes to be written, may the mark lag.
+//! comes back behind its mark is corrupt. The mark is written after each group, and synced when the log pauses or after a few groups.
 //!
 //! **It refuses** to go on after a failed write or sync, because the disk's content is then unknown, or once any of this copy is
 //! suspect ([`Soundness`]): every callback gets an error from then on, and the master stops. A process that has not ended seconds
 //! after a failed write is aborted.
 
-mod marker;
 mod size;
 mod writer;
 
@@ -45,6 +43,9 @@ pub(crate) use writer::parse_generation;
 
 /// Entries kept in memory, in bytes of their encoding: what followers that keep up still need, many times over.
 const TAIL_BYTES_MAX: usize = 16 * 1024 * 1024;
+
+/// The same in entries. Small entries take several times their encoding, and memory that is used again costs no page faults.
+const TAIL_ENTRIES_MAX: usize = 8192;
 
 /// What the log keeps.
 pub trait LogEntry: Clone + Send + Sync + 'static {
@@ -130,6 +131,7 @@ impl<E: LogEntry> Log<E> {
                 }
                 if found.torn.is_some() || found.row.generation < standing.generation {
                     mark.write(&standing)?;
+                    mark.sync()?;
                 }
                 mark
             }
@@ -448,7 +450,7 @@ impl<E: LogEntry> Tail<E> {
 
     /// Drops the oldest entries that are on the disk (their operation is at most `written`) until the rest fits.
     fn evict(&mut self, written: u64) {
-        while self.bytes > TAIL_BYTES_MAX && self.entries.len() > 1 {
+        while self.entries.len() > TAIL_ENTRIES_MAX || (self.bytes > TAIL_BYTES_MAX && self.entries.len() > 1) {
             let Some((_, len, _)) = self.entries.pop_front_if(|(_, _, number)| *number <= written) else { return };
             self.bytes -= len;
         }

@@ -1,7 +1,6 @@
-//! The log's writer: a queue of operations, taken in groups, each group one batch and at most one sync. It keeps what the
-//! durable mark will say next, and hands it over when a group is synced.
+//! The log's writer: a queue of operations, taken in groups, each group one batch and at most one sync. It answers the
+//! callers of a group first, and writes the durable mark then.
 
-use super::marker::Marker;
 use super::{Done, FlushBy, LogEntry, Tail};
 use crate::error::StoreError;
 use crate::kv::{Batch, Kv, Table};
@@ -19,6 +18,12 @@ use std::time::Duration;
 
 /// How long a process may live on after its log has failed: its ordinary end takes a second or two.
 const LAST_WAIT: Duration = Duration::from_secs(10);
+
+/// Groups after which the mark is synced although the log does not pause. A sync of the mark costs as much as one of a group.
+const UNSYNCED_MARKS_MAX: u32 = 16;
+
+/// A pause of the log after which the mark is synced: longer than the steps of one job lie apart.
+const MARK_SYNC_AFTER: Duration = Duration::from_millis(5);
 
 /// Name of the vote's record.
 pub(super) const VOTE: &str = "vote";
@@ -90,7 +95,7 @@ struct Shared<E> {
     soundness: Soundness,
     /// What the mark will say when the next group is synced; the thread that writes a group holds it.
     standing: Mutex<MarkRow>,
-    marker: Marker,
+    mark: Mutex<Mark>,
     queue: Mutex<Queue<E>>,
     wake: Condvar,
 }
@@ -118,7 +123,7 @@ impl<E: LogEntry> Writer<E> {
             kv,
             dir: dir.into(),
             soundness: soundness.clone(),
-            marker: Marker::start(mark, standing.generation, flush, soundness.clone())?,
+            mark: Mutex::new(mark),
             standing: Mutex::new(standing),
             queue: Mutex::new(queue),
             wake: Condvar::new(),
@@ -130,7 +135,9 @@ impl<E: LogEntry> Writer<E> {
                 let spawned = std::thread::Builder::new().name("log-writer".into()).spawn(move || {
                     // Everything that is committed waits for this thread of a majority.
                     go_first();
-                    shared.run();
+                    if let Err(error) = shared.run() {
+                        shared.end(&error);
+                    }
                 });
                 Some(spawned.map_err(|error| StoreError::file("starting the log's thread", dir, &error))?)
             }
@@ -173,7 +180,7 @@ impl<E: LogEntry> Writer<E> {
         let group = std::mem::take(&mut queue.waiting);
         drop(queue);
         // A failure reaches the caller through its callback; without one (the committed position) there is nothing to lose.
-        let _ = self.shared.write(group);
+        let _ = self.shared.write(group).and_then(|()| self.shared.with_mark(Mark::sync));
     }
 }
 
@@ -195,23 +202,25 @@ impl<E: LogEntry> Shared<E> {
     }
 
     /// The thread: takes everything that waits as one group, until the log is closed and nothing waits.
-    fn run(&self) {
+    fn run(&self) -> Result<(), StoreError> {
+        let is_idle = |queue: &mut Queue<E>| {
+            queue.sleeping = !queue.has_work() && !queue.closing;
+            queue.sleeping
+        };
         loop {
-            let group = {
-                let mut queue = self.lock();
-                while !queue.has_work() && !queue.closing {
-                    queue.sleeping = true;
-                    queue = self.wake.wait(queue).unwrap_or_else(PoisonError::into_inner);
-                }
-                queue.sleeping = false;
-                if queue.waiting.is_empty() {
-                    return;
-                }
-                std::mem::take(&mut queue.waiting)
-            };
-            if let Err(error) = self.write(group) {
-                return self.end(&error);
+            let waited = self.wake.wait_timeout_while(self.lock(), MARK_SYNC_AFTER, is_idle);
+            let (mut queue, pause) = waited.unwrap_or_else(PoisonError::into_inner);
+            if pause.timed_out() {
+                drop(queue);
+                self.with_mark(Mark::sync)?;
+                queue = self.wake.wait_while(self.lock(), is_idle).unwrap_or_else(PoisonError::into_inner);
             }
+            let group = std::mem::take(&mut queue.waiting);
+            drop(queue);
+            if group.is_empty() {
+                return self.with_mark(Mark::sync);
+            }
+            self.write(group)?;
         }
     }
 
@@ -259,10 +268,16 @@ impl<E: LogEntry> Shared<E> {
         }
         callbacks.into_iter().for_each(|done| done(Ok(())));
         let Some(row) = unmarked else { return Ok(()) };
-        // Who waits for the log goes first. With nothing to do, marking it here saves waking another thread.
-        let idle = !self.lock().has_work();
-        let marked = if idle { self.marker.mark(&row) } else { self.marker.note(&row) };
-        marked.inspect_err(|error| {
+        self.with_mark(|mark| {
+            mark.write(&row)?;
+            if mark.unsynced() < UNSYNCED_MARKS_MAX { Ok(()) } else { mark.sync() }
+        })
+    }
+
+    /// Writes or syncs the mark. If that fails the log stops as well: the same disk holds both.
+    fn with_mark(&self, change: impl FnOnce(&mut Mark) -> Result<(), StoreError>) -> Result<(), StoreError> {
+        let changed = change(&mut self.mark.lock().unwrap_or_else(PoisonError::into_inner));
+        changed.inspect_err(|error| {
             self.fail(error);
         })
     }
@@ -288,8 +303,6 @@ impl<E: LogEntry> Shared<E> {
             add(&mut batch, op);
         }
         if synced {
-            // The group before the last one is marked, or this one does not begin: so far may the mark lag.
-            self.marker.wait(standing.generation.saturating_sub(1))?;
             standing.generation += 1;
             let generation = frame::seal(&standing.generation.to_be_bytes());
             batch.put(Table::LogMeta, meta_key(GENERATION), generation);
@@ -303,12 +316,8 @@ impl<E: LogEntry> Shared<E> {
             let row = self.kv.get(Table::Log, &log_key(index))?;
             standing.last = row.map(|row| (index, frame::checksum_of(&row)));
         }
-        if let Some(earlier) = early {
-            return if self.marker.has_thread() {
-                Ok(Some(earlier))
-            } else {
-                self.marker.mark(&earlier).map(|()| None)
-            };
+        if early.is_some() {
+            return Ok(early);
         }
         if synced {
             fault_point!("log.sync.before", cause => {
@@ -316,12 +325,8 @@ impl<E: LogEntry> Shared<E> {
             });
             self.kv.sync()?;
             fault_point!("log.sync.after");
-            if self.marker.has_thread() {
-                return Ok(Some(standing.clone()));
-            }
-            self.marker.mark(&standing)?;
         }
-        Ok(None)
+        Ok(synced.then(|| standing.clone()))
     }
 }
 

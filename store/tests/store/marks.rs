@@ -85,6 +85,19 @@ fn a_simulated_disk_that_loses_synced_groups_is_refused() {
     assert_eq!(open(&disk, dir, FlushBy::Caller).unwrap().vote(), None);
 }
 
+#[test]
+fn after_a_power_loss_in_a_burst_the_mark_is_at_most_16_groups_behind() {
+    let (disk, dir) = (MemoryEngine::new(), Path::new("m"));
+    let log = open(&disk, dir, FlushBy::Thread).unwrap();
+    append(&log, 1..=5);
+    let older = disk.copy();
+    append(&log, 6..=22);
+    let lost = disk.copy();
+    lost.crash();
+    lost.put_back(&dir.join("log"), &older);
+    assert!(refused(&lost, dir).contains("lost its end"));
+}
+
 /// A log of the same number of groups that holds another vote, or other entries, than the mark says.
 #[test]
 fn a_log_of_the_same_generation_must_say_the_same() {
