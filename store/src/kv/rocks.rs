@@ -24,8 +24,9 @@ const WRITE_BUFFER_BYTES: usize = 64 * 1024 * 1024;
 /// RocksDB stops all writes while so many full buffers of a table wait for the disk. With two, a burst of returns stood still for up to
 /// 770 ms whenever a second one was full before the first was written. What waits beyond [`WRITE_BUFFER_BYTES`] is the price.
 const WRITE_BUFFERS_MAX: i32 = 4;
-/// Share of the memory for unflushed rows that says which rows are not among them.
-const MEMTABLE_BLOOM_SHARE: f64 = 0.05;
+/// Share of the memory for unflushed rows that says which rows are not among them: 8 bits for a row of 100 bytes. A table that has
+/// such a filter holds that memory from its start.
+const MEMTABLE_BLOOM_SHARE: f64 = 0.01;
 /// Most table files held open by an instance. The process has 20,000 descriptors, nearly all of them for minions.
 const OPEN_FILES_MAX: i32 = 512;
 /// A WAL beyond this size makes RocksDB flush the tables that hold it back, in bytes.
@@ -57,7 +58,7 @@ impl RocksEngine {
 /// The column families of an instance. Every instance has one called `default`; we keep nothing in it.
 fn families(kind: Kind, cache: &Cache, verifying: bool) -> Vec<ColumnFamilyDescriptor> {
     let names = kind.tables().iter().map(|table| table.name()).chain(["default"]);
-    names.map(|name| ColumnFamilyDescriptor::new(name, table_options(cache, verifying))).collect()
+    names.map(|name| ColumnFamilyDescriptor::new(name, table_options(name, cache, verifying))).collect()
 }
 
 /// RocksDB makes a new database where the file CURRENT is missing and removes the tables of the old one: not where there
@@ -96,7 +97,7 @@ fn instance_options(kind: Kind) -> Options {
     options
 }
 
-fn table_options(cache: &Cache, verifying: bool) -> Options {
+fn table_options(name: &str, cache: &Cache, verifying: bool) -> Options {
     let mut blocks = BlockBasedOptions::default();
     blocks.set_block_cache(cache);
     blocks.set_bloom_filter(10.0, false);
@@ -108,9 +109,11 @@ fn table_options(cache: &Cache, verifying: bool) -> Options {
     options.set_bottommost_compression_type(DBCompressionType::Zstd);
     options.set_write_buffer_size(WRITE_BUFFER_BYTES / 2);
     options.set_max_write_buffer_number(WRITE_BUFFERS_MAX);
-    // Most rows that are looked for among those in memory are not there: request ids, pieces of returns.
-    options.set_memtable_whole_key_filtering(true);
-    options.set_memtable_prefix_bloom_ratio(MEMTABLE_BLOOM_SHARE);
+    if [Table::Requests, Table::Progress, Table::Returns, Table::Parts].map(Table::name).contains(&name) {
+        // Most rows that are looked for among those in memory are not there: request ids, pieces of returns.
+        options.set_memtable_whole_key_filtering(true);
+        options.set_memtable_prefix_bloom_ratio(MEMTABLE_BLOOM_SHARE);
+    }
     if verifying {
         // Overwritten rows are stepped over one by one: a jump would leave blocks unread.
         options.set_max_sequential_skip_in_iterations(u64::MAX);

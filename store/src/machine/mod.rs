@@ -137,9 +137,6 @@ pub(crate) fn finish(tx: &mut Tx<'_>) {
         meta::put_bytes(&mut tx.over, meta::POSITION, position);
     }
     tx.index.chain.write(&mut tx.over);
-    if let Some(membership) = &tx.index.membership {
-        meta::put_bytes(&mut tx.over, meta::MEMBERSHIP, membership);
-    }
 }
 
 fn carry_out(tx: &mut Tx<'_>, proposal: &Proposal) -> Result<Reply, Stop> {

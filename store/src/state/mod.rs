@@ -373,6 +373,11 @@ impl Live {
             done.push(apply_item(&mut tx, item)?);
         }
         machine::finish(&mut tx);
+        if let Some(membership) = &tx.index.membership
+            && items.iter().any(|item| matches!(item.payload, Payload::Membership(_)))
+        {
+            table::meta::put_bytes(&mut tx.over, table::meta::MEMBERSHIP, membership);
+        }
         freeing.get_mut().unwrap_or_else(PoisonError::into_inner).add(tx.freed);
         tx.index.horizons = tx.over.horizons.clone();
         kv.write(tx.over.into_batch())?;
@@ -482,7 +487,8 @@ fn apply_item(tx: &mut Tx<'_>, item: &Item) -> Result<AppliedEntry, StoreError> 
         }
         Payload::Proposal(proposal) => {
             let applied = machine::apply(tx, item.index, proposal)?;
-            (applied, std::mem::take(&mut tx.effects))
+            // Watchers keep these for long: without the spare capacity, which the next entry uses.
+            (applied, tx.effects.split_off(0))
         }
     };
     let is_tick = matches!(&item.payload, Payload::Proposal(proposal) if proposal.command == Command::Tick);

@@ -9,7 +9,7 @@ use saltern_wire::{LogicalTime, Revision};
 use serde::de::DeserializeOwned;
 use serde::{Deserialize, Serialize};
 use std::fmt;
-use std::sync::{Arc, Mutex, OnceLock, PoisonError};
+use std::sync::{Arc, Mutex, PoisonError};
 use tokio::sync::oneshot;
 
 openraft::declare_raft_types!(
@@ -41,7 +41,8 @@ pub struct Logged(Arc<LoggedInner>);
 
 struct LoggedInner {
     bytes: Vec<u8>,
-    proposal: OnceLock<Result<Arc<Proposal>, CodecError>>,
+    /// What the leader encoded, until it is applied. The log keeps entries long after that, and needs their bytes only.
+    proposal: Mutex<Option<Arc<Proposal>>>,
     /// Told when the entry is on this master's disk, if a caller asked.
     synced: Mutex<Option<oneshot::Sender<()>>>,
 }
@@ -50,20 +51,17 @@ impl Logged {
     /// Encodes `proposal`.
     pub fn new(proposal: Proposal) -> Self {
         let bytes = saltern_wire::encode(&proposal);
-        Self(Arc::new(LoggedInner {
-            bytes,
-            proposal: OnceLock::from(Ok(Arc::new(proposal))),
-            synced: Mutex::default(),
-        }))
+        Self(Arc::new(LoggedInner { bytes, proposal: Mutex::new(Some(Arc::new(proposal))), synced: Mutex::default() }))
     }
 
     fn from_bytes(bytes: Vec<u8>) -> Self {
-        Self(Arc::new(LoggedInner { bytes, proposal: OnceLock::new(), synced: Mutex::default() }))
+        Self(Arc::new(LoggedInner { bytes, proposal: Mutex::default(), synced: Mutex::default() }))
     }
 
     /// The proposal. An error means that the entry comes from a newer version, or that the log is corrupt.
     pub fn proposal(&self) -> Result<Arc<Proposal>, CodecError> {
-        self.0.proposal.get_or_init(|| saltern_wire::decode(&self.0.bytes).map(Arc::new)).clone()
+        let kept = self.0.proposal.lock().unwrap_or_else(PoisonError::into_inner).take();
+        kept.map_or_else(|| saltern_wire::decode(&self.0.bytes).map(Arc::new), Ok)
     }
 
     /// Hears when the entry is on this master's disk; an error if it is dropped before. Only the latest caller hears.
