@@ -22,8 +22,8 @@ const SESSION_NICE: i32 = 5;
 /// How long the threads of a runtime may take to end.
 pub const END_WITHIN: Duration = Duration::from_millis(500);
 
-/// Threads of the group: one may send a long entry while the other one carries a heartbeat.
-const GROUP_THREADS: usize = 2;
+/// Threads of the group. Its tasks hand each message on three or four times, and a second thread would be woken for every one of these.
+const GROUP_THREADS: usize = 1;
 
 /// Starts the process's own runtime. A thread begins with the priority of its parent, and any of them starts one for long work:
 /// here all have the one that the process began with.

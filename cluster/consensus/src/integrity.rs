@@ -46,7 +46,7 @@ pub enum Finding {
 pub async fn compare_all(truth: Truth) {
     let mut told = None;
     loop {
-        tokio::time::sleep(COMPARE_EVERY).await;
+        truth.next_period(COMPARE_EVERY).await;
         let voters = truth.group().leader_state().voters;
         let own = truth.tables().checks();
         match find(truth.id(), &own, &truth.checks_of_others(), &voters) {

@@ -16,7 +16,7 @@ const LOOK_EVERY: Duration = Duration::from_millis(500);
 /// The duty. Runs until its future is dropped.
 pub async fn raise_all(truth: Truth) {
     loop {
-        tokio::time::sleep(LOOK_EVERY).await;
+        truth.next_period(LOOK_EVERY).await;
         let status = truth.status();
         if !status.quorum.fresh || status.quorum.leader != Some(truth.id()) || truth.tables().cluster().is_none() {
             continue;

@@ -24,7 +24,7 @@ const SNAPSHOT_BYTES_SPARE: u64 = 64 * 1024 * 1024;
 /// Keeps the log short, while the master runs.
 pub async fn compact_all(truth: Truth) {
     loop {
-        tokio::time::sleep(LOG_EVERY).await;
+        truth.next_period(LOG_EVERY).await;
         if let Err(error) = truth.group().compact().await {
             tracing::debug!(%error, "the log was not made shorter; trying again");
         }

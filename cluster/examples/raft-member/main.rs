@@ -34,7 +34,7 @@ fn main() -> ExitCode {
         Ok(arguments) => arguments,
         Err(error) => error.exit(),
     };
-    let runtime = match tokio::runtime::Builder::new_multi_thread().enable_all().build() {
+    let runtime = match saltern_cluster::isolation::common() {
         Ok(runtime) => runtime,
         Err(error) => {
             eprintln!("raft-member: cannot start: {error}");

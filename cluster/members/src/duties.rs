@@ -79,7 +79,7 @@ async fn probe_all(truth: Truth, credentials: Arc<Credentials>) {
 async fn rest(truth: &Truth) {
     let slices = PROBE_EVERY.as_millis() / PROBE_EVERY_FRESH.as_millis();
     for _ in 0..slices {
-        tokio::time::sleep(PROBE_EVERY_FRESH).await;
+        truth.next_period(PROBE_EVERY_FRESH).await;
         let others = truth.mesh().listed();
         if others.into_iter().any(|id| id != truth.id() && truth.latencies().is_new(id)) {
             return;
@@ -140,7 +140,7 @@ async fn probe(truth: &Truth, credentials: &Credentials, id: MasterId) {
 async fn tick_all(truth: Truth) {
     let mut sweep: u32 = 0;
     loop {
-        tokio::time::sleep(TICK_OPEN).await;
+        truth.next_period(TICK_OPEN).await;
         sweep = sweep.wrapping_add(1);
         let due = truth.tables().needs_ticks() || sweep.is_multiple_of(TICK_IDLE_SWEEPS);
         if leads(&truth) && (due || is_overdue(&truth)) {

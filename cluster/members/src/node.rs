@@ -56,7 +56,7 @@ const STOP_TIMEOUT: Duration = Duration::from_secs(5);
 const FOUND_TIMEOUT: Duration = Duration::from_secs(30);
 
 /// How often it is looked at whether this master can go on. Meanwhile the store takes no vote and no entry already.
-const FAILURE_WATCH_EVERY: Duration = Duration::from_millis(50);
+const FAILURE_WATCH_EVERY: Duration = Duration::from_millis(500);
 
 /// What a node needs to know.
 #[derive(Debug, Clone)]
@@ -252,6 +252,7 @@ impl Node {
     /// Ends when this master can no longer run, with the reason: its data turned out to be corrupt, a write failed, or its
     /// Raft core stopped. The first two make the core stop as well and say more.
     pub async fn failed(&self) -> Failure {
+        let mut leader_changes = self.truth.group().leader_changes();
         loop {
             if let Some(cause) = self.soundness.cause() {
                 return Failure::Corrupt(cause);
@@ -268,7 +269,10 @@ impl Node {
             if let Some(Expelled { generation, version }) = self.truth.expelled() {
                 return Failure::Removed(removed_words(&self.credentials, generation, version));
             }
-            tokio::time::sleep(FAILURE_WATCH_EVERY).await;
+            tokio::select! {
+                Ok(()) = leader_changes.changed() => {}
+                () = self.truth.next_period(FAILURE_WATCH_EVERY) => {}
+            }
         }
     }
 

@@ -3,25 +3,27 @@
 //! ```text
 //!   write ──▶ control ─┐  one batch: control first, up to a bound in bytes       landed, in order
 //!   write ──▶ bulk ────┴─▶ batcher ───▶ openraft ──▶ log, peers ──▶ applied ──▶ each waiter its own answer
-//!                             ▲            │ on this master's disk
+//!                             ▲            │ applied, or on this master's disk for a moment
 //!                             └────────────┘ only then the next batch
 //! ```
 //!
 //! The core takes what it is given at once: a thousand writers that come one by one are as many appends, messages to each peer
-//! and wake-ups of the thread that syncs. While a batch is synced here others gather, and cost one of each. No proposal waits for
-//! others to come: on an idle master a proposal goes at once. Commits are not waited for, so a slow link to the majority holds
-//! nothing up.
+//! and wake-ups of the thread that syncs. While a batch is under way others gather, and cost one of each. No proposal waits for
+//! others to come: on an idle master a proposal goes at once. A commit is waited for briefly only, so a slow link to the
+//! majority still carries many batches at a time.
 //!
 //! **Invariants.** Every proposal stays an entry of its own. Each waiter is answered once; one that has gone before its
 //! proposal was handed to the core is not written. Control overtakes bulk that is not handed over yet.
 
 use crate::raft::group::GroupError;
 use crate::raft::types::{Logged, Raft, Types, Written};
-use futures::StreamExt;
+use futures::future::{Fuse, FusedFuture};
 use futures::stream::{BoxStream, FuturesUnordered};
+use futures::{FutureExt, StreamExt};
 use openraft::error::{ClientWriteError, Fatal};
 use openraft::raft::WriteResult;
 use saltern_wire::MasterId;
+use std::time::Duration;
 use tokio::sync::{mpsc, oneshot};
 
 /// Proposals that may wait here, in each lane: more than the lanes of a leader let through.
@@ -32,6 +34,9 @@ const ENTRIES_MAX: usize = 4096;
 
 /// A batch is full with so many bytes: with a slow disk, a few milliseconds that control may have to wait for.
 const BYTES_MAX: usize = 512 * 1024;
+
+/// How long the next batch waits for the commit of one that is on this master's disk: several commits in a local network.
+const COMMIT_WAIT_MAX: Duration = Duration::from_millis(5);
 
 /// The way into the core. Cheap to clone; the last one dropped ends its task.
 #[derive(Clone)]
@@ -98,20 +103,18 @@ impl Queues {
 /// Hands over one batch after the other, until every sender is dropped.
 async fn run(raft: Raft, mut queues: Queues) {
     let mut landing = FuturesUnordered::new();
-    let mut under_way: Option<oneshot::Receiver<()>> = None;
+    let mut under_way = std::pin::pin!(Fuse::terminated());
     loop {
+        let waits = !landing.is_empty() && !under_way.is_terminated();
         let batch = tokio::select! {
             biased;
             Some(()) = landing.next() => continue,
-            () = synced(&mut under_way), if under_way.is_some() => {
-                under_way = None;
-                continue;
-            }
-            batch = queues.next(), if under_way.is_none() => batch,
+            () = &mut under_way, if waits => continue,
+            batch = queues.next(), if !waits => batch,
         };
         let Some(batch) = batch else { break };
         let Some(last) = batch.last() else { continue };
-        under_way = Some(last.logged.mark());
+        under_way.set(overdue(last.logged.mark()).fuse());
         let (entries, answers): (Vec<_>, Vec<_>) =
             batch.into_iter().map(|waiting| (waiting.logged, waiting.answer)).unzip();
         match raft.client_write_many(entries).await {
@@ -126,11 +129,11 @@ async fn run(raft: Raft, mut queues: Queues) {
     while landing.next().await.is_some() {}
 }
 
-/// Ends when the batch is on this master's disk, or will not come there: the core has refused it.
-async fn synced(under_way: &mut Option<oneshot::Receiver<()>>) {
-    if let Some(mark) = under_way {
-        // An error means that the entry is gone, and the mark with it.
-        let _ = mark.await;
+/// Ends when the next batch goes ahead, whether the one that carries `mark` is committed or not.
+async fn overdue(mark: oneshot::Receiver<()>) {
+    // An error means that the core has refused the batch.
+    if mark.await.is_ok() {
+        tokio::time::sleep(COMMIT_WAIT_MAX).await;
     }
 }
 

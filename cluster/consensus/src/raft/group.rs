@@ -10,6 +10,7 @@ use crate::raft::metrics_view::{Leading, MetricsView};
 use crate::raft::network::NetworkFactory;
 use crate::raft::restart::RestartGuard;
 use crate::raft::service::RaftService;
+use crate::raft::timers;
 use crate::raft::types::{LogRecord, Logged, Raft, Written};
 use openraft::error::{LinearizableReadError, RaftError};
 use openraft::raft::ReadPolicy;
@@ -65,7 +66,7 @@ impl Default for GroupConfig {
             heartbeat_ms: 50,
             election_ms_min: 200,
             election_ms_max: 250,
-            snapshot_entries: 20_000,
+            snapshot_entries: 100_000,
             log_keep_entries: LOG_KEEP,
             log_compact_bytes: LOG_COMPACT_BYTES,
             log_keep_bytes: LOG_KEEP_BYTES,
@@ -167,6 +168,7 @@ impl Group {
             .map_err(|error| GroupError::Stopped(error.to_string()))?;
         let leader_contact = Arc::new(LeaderContact::new(config.lease(), Arc::clone(&clock)));
         let metrics_view = MetricsView::follow(&raft);
+        tokio::spawn(timers::run(raft.clone(), metrics_view.clone(), Arc::clone(&leader_contact), Arc::clone(&clock)));
         let guard = RestartGuard::start(&raft, metrics_view.clone(), Arc::clone(&leader_contact), mesh, clock).await;
         let guard = guard.map_err(|error| GroupError::Stopped(error.to_string()))?;
         let service = RaftService::new(
@@ -301,6 +303,11 @@ impl Group {
         let rest = REST.min(within);
         tokio::time::sleep(rest).await;
         let _ = tokio::time::timeout(within.saturating_sub(rest), changed).await;
+    }
+
+    /// Changes with the leader and the term, and when the core stops. Closed once the core is gone.
+    pub fn leader_changes(&self) -> watch::Receiver<()> {
+        self.metrics_view.leader_changes()
     }
 
     /// When a leader was heard.

@@ -104,23 +104,26 @@ impl Machine {
         &self.disk_work
     }
 
-    fn apply_batch(&self, batch: Vec<EntryResponder<Types>>) -> io::Result<()> {
+    /// Applies a batch and gives the answers to its writers. The group's thread sends them: from here, each would wake that thread.
+    fn apply_batch(&self, batch: Vec<EntryResponder<Types>>) -> io::Result<Vec<(ApplyResponder<Types>, Written)>> {
         let (entries, responders): (Vec<Entry>, Vec<Option<ApplyResponder<Types>>>) = batch.into_iter().unzip();
         let items = entries.iter().map(|entry| item(&self.state, entry)).collect::<io::Result<Vec<_>>>()?;
         let applied = self.state.apply(&items).map_err(io::Error::other)?;
-        let Some(last) = applied.last().map(|entry| entry.index) else { return Ok(()) };
+        let mut answers = Vec::new();
+        let Some(last) = applied.last().map(|entry| entry.index) else { return Ok(answers) };
         // Before any answer is sent: a writer finds its write applied and need not wait for it.
         self.applied.send_replace(last);
         for ((entry, responder), applied) in entries.iter().zip(responders).zip(applied) {
             if let Some(responder) = responder {
                 let held = matches!(entry.payload, EntryPayload::Normal(_));
                 let answer = held.then(|| applied.applied.clone());
-                responder.send(Written { revision: Revision(applied.index), time: applied.time, applied: answer });
+                let written = Written { revision: Revision(applied.index), time: applied.time, applied: answer };
+                answers.push((responder, written));
             }
             // Having no subscriber is fine: effects are hints.
             let _ = self.effects.send(Arc::new(applied));
         }
-        Ok(())
+        Ok(answers)
     }
 
     /// Announces a job as open before it is committed. Only for the planted bug that publishes too early.
@@ -203,9 +206,11 @@ impl RaftStateMachine<Types> for Machine {
         while let Some(batch) = batches.next().await {
             for piece in pieces(batch.into_iter().collect::<io::Result<_>>()?) {
                 let machine = self.clone();
-                // Always elsewhere, however short it is: a reader that holds the state, or an engine that holds writes, would hold up a
-                // thread of the group, and with it the core, whose task may have been given to that thread next.
-                self.disk_work.run(move || machine.apply_batch(piece)).await??;
+                // Always elsewhere, however short it is: a reader that holds the state, or an engine that holds writes, would hold up the
+                // group's thread, and with it every heartbeat.
+                for (responder, written) in self.disk_work.run(move || machine.apply_batch(piece)).await?? {
+                    responder.send(written);
+                }
             }
         }
         Ok(())

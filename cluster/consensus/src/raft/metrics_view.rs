@@ -42,6 +42,8 @@ pub(super) struct MetricsView {
     copied: Arc<ArcSwap<Metrics>>,
     /// Told after each copy.
     changed: watch::Receiver<()>,
+    /// Told when the leader or the term is another one, or the core has stopped.
+    leader_changed: watch::Receiver<()>,
 }
 
 impl MetricsView {
@@ -50,16 +52,21 @@ impl MetricsView {
         let mut metrics = raft.metrics();
         let copied = Arc::new(ArcSwap::from_pointee(metrics.borrow_watched().clone()));
         let (copy, (tell, changed)) = (Arc::clone(&copied), watch::channel(()));
+        let (tell_of_leader, leader_changed) = watch::channel(());
         // Ends with the core.
         tokio::spawn(async move {
             while metrics.changed().await.is_ok() {
-                let newest = metrics.borrow_watched().clone();
-                warn_of_lost_entries(&copy.load(), &newest);
-                copy.store(Arc::new(newest));
+                let newest = Arc::new(metrics.borrow_watched().clone());
+                let before = copy.swap(Arc::clone(&newest));
+                warn_of_lost_entries(&before, &newest);
                 tell.send_replace(());
+                let role = |of: &Metrics| (of.current_leader, of.current_term, of.state, of.running_state.is_ok());
+                if role(&before) != role(&newest) {
+                    tell_of_leader.send_replace(());
+                }
             }
         });
-        Self { copied, changed }
+        Self { copied, changed, leader_changed }
     }
 
     /// The newest copy.
@@ -75,6 +82,11 @@ impl MetricsView {
             // An error is the end of the core, which the copy tells.
             let _ = changed.changed().await;
         }
+    }
+
+    /// Changes with the leader and the term, and when the core stops. Closed once the core is gone.
+    pub(super) fn leader_changes(&self) -> watch::Receiver<()> {
+        self.leader_changed.clone()
     }
 
     /// Who leads.

@@ -22,11 +22,13 @@ pub mod machine;
 pub mod meters;
 mod metrics_view;
 pub mod network;
+mod piggyback;
 pub mod refound;
 mod restart;
 pub mod runtime;
 pub mod service;
 mod shipping;
+mod timers;
 pub mod types;
 
 /// The target under which the library below writes its own log lines.

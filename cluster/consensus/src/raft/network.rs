@@ -5,6 +5,7 @@ use crate::mesh::message::{Channel, RaftCall, Request, Response};
 use crate::mesh::{DIAL_WITHIN, Mesh, MeshError};
 use crate::raft::machine::Machine;
 use crate::raft::meters::Meters;
+use crate::raft::piggyback::piggyback;
 use crate::raft::shipping::{ShipError, Shipment};
 use crate::raft::types::{Types, Vote, pack, unpack};
 use bytes::Bytes;
@@ -192,7 +193,7 @@ impl RaftNetworkV2<Types> for Network {
 
     fn stream_append<'s, S>(
         &'s mut self,
-        mut input: S,
+        input: S,
         option: RPCOption,
     ) -> BoxFuture<'s, Result<BoxStream<'s, Result<StreamAppendResult<Types>, RPCError<Types>>>, RPCError<Types>>>
     where
@@ -204,6 +205,7 @@ impl RaftNetworkV2<Types> for Network {
                 let beats: BoxStream<'s, _> = Box::pin(input.then(move |rpc| network.beat(rpc, interval)));
                 return Ok(beats);
             }
+            let mut input = piggyback(input, Arc::clone(&self.clock));
             if self.stream.get_mut().unwrap_or_else(PoisonError::into_inner).is_some() {
                 let slot = self.stream.get_mut().unwrap_or_else(PoisonError::into_inner);
                 let stream: BoxStream<'s, _> = Box::pin(pipeline(slot, input));

@@ -517,6 +517,13 @@ impl Truth {
         &self.0.clock
     }
 
+    /// Sleeps until this master's clock shows the next multiple of `period`: at most that long. Periodic duties wait like this, so
+    /// that one wake-up serves all that are due.
+    pub async fn next_period(&self, period: Duration) {
+        let elapsed_micros = self.0.clock.monotonic().as_micros() % period.as_micros().max(1);
+        tokio::time::sleep(period - Duration::from_micros(elapsed_micros as u64)).await;
+    }
+
     /// This master's random source.
     pub fn entropy(&self) -> &Arc<dyn Entropy> {
         &self.0.entropy

@@ -115,7 +115,7 @@ pub async fn follow(truth: Truth, sessions: Sessions, stop: CancellationToken) {
 async fn watch(truth: &Truth, sessions: &Sessions) {
     let mut peers = Peers::default();
     loop {
-        tokio::time::sleep(LOOK_EVERY).await;
+        truth.next_period(LOOK_EVERY).await;
         let mut listed = truth.mesh().listed();
         listed.remove(&truth.id());
         let (sure, now) = (truth.quorum().contact, truth.clock().monotonic());
@@ -161,7 +161,7 @@ async fn call_home(truth: &Truth, sessions: &Sessions) {
     let mut last = truth.clock().monotonic();
     let (mut budget, mut called) = (0.0_f64, 0);
     loop {
-        tokio::time::sleep(LOOK_EVERY).await;
+        truth.next_period(LOOK_EVERY).await;
         let now = truth.clock().monotonic();
         let settings = truth.tables().settings();
         let per_second = f64::from(settings.failback_per_second);

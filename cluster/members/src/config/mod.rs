@@ -262,7 +262,7 @@ impl Config {
             log_format: layer.log_format.unwrap_or_default(),
             timing,
             is_own_timing,
-            snapshot_entries: layer.snapshot_entries.unwrap_or(20_000).max(1),
+            snapshot_entries: layer.snapshot_entries.unwrap_or(100_000).max(1),
             log_keep_entries: layer.log_keep_entries.unwrap_or(2_000),
             log_compact_mib: layer.log_compact_mib.unwrap_or(256).max(1),
             log_keep_mib: layer.log_keep_mib.unwrap_or(64),

@@ -128,7 +128,7 @@ pub async fn follow(truth: Truth, sessions: Sessions, stop: CancellationToken) {
     loop {
         tokio::select! {
             () = stop.cancelled() => return,
-            () = tokio::time::sleep(LOOK_EVERY) => {}
+            () = truth.next_period(LOOK_EVERY) => {}
         }
         if !truth.is_draining() {
             if drain.take().is_some() {

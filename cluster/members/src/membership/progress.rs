@@ -48,7 +48,7 @@ pub async fn tell(truth: Truth) {
     let mut progress: Option<Progress> = None;
     let (mut looks, mut told) = (0_u32, false);
     loop {
-        tokio::time::sleep(LOOK_EVERY).await;
+        truth.next_period(LOOK_EVERY).await;
         let (group, now) = (truth.group().leader_state(), truth.clock().monotonic());
         if group.voters.contains(&truth.id()) {
             if progress.is_some() {

@@ -114,7 +114,7 @@ pub async fn give(truth: &Truth, credentials: &Credentials, asker: MasterId) -> 
 pub(crate) async fn keep_current(truth: Truth, credentials: Arc<Credentials>) {
     let mut settled: Option<Vec<u8>> = None;
     loop {
-        tokio::time::sleep(CURRENT_EVERY).await;
+        truth.next_period(CURRENT_EVERY).await;
         forget_old(&truth).await;
         check_own_share(&truth);
         let Some((ca, epoch)) = read_off(&truth).await else { continue };

@@ -36,7 +36,7 @@ const HANDED_OVER: Duration = Duration::from_secs(1);
 pub async fn run(truth: Truth, credentials: Arc<Credentials>) {
     let mut absences = Absences::default();
     loop {
-        tokio::time::sleep(MEMBERS_EVERY).await;
+        truth.next_period(MEMBERS_EVERY).await;
         if !leads(&truth) {
             absences.forget();
             continue;

@@ -31,7 +31,7 @@ const LOOKS_BEFORE_TURN: u32 = 3;
 pub async fn lead_all(truth: Truth) {
     let mut preference = Preference::default();
     loop {
-        tokio::time::sleep(LOOK_EVERY).await;
+        truth.next_period(LOOK_EVERY).await;
         let settings = truth.tables().settings();
         let Some(directory) = directory(&truth) else { continue };
         let quorum = truth.quorum();
@@ -142,7 +142,7 @@ fn voter(
 pub async fn turn_to_start(truth: &Truth) -> Profile {
     let mut looks = 0;
     loop {
-        tokio::time::sleep(LOOK_EVERY).await;
+        truth.next_period(LOOK_EVERY).await;
         match own_turn(truth) {
             Turn::Wait => looks = 0,
             // Looked at again: what one probe said may be the state of a second ago.
