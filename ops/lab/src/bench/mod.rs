@@ -4,6 +4,7 @@
 //!   figure ── name, value, unit, load        one JSON object a line with -o json
 //!   run    ── brings a cluster up, measures one thing after the other, one figure a measurement
 //!   raft   ── `ops/bench raft`: the replicated core alone
+//!   idle   ── `ops/bench idle`: masters with nothing to do
 //!   fleet  ── `ops/bench fleet`: three masters and thousands of minions
 //! ```
 //!
@@ -13,9 +14,11 @@
 pub mod figure;
 pub mod fleet;
 pub mod gaps;
+pub mod idle;
 pub mod peer;
 pub mod raft;
 pub mod states;
+pub mod threads;
 pub mod work;
 
 use crate::fleet::Plan;
@@ -44,6 +47,8 @@ pub struct Arguments {
 pub enum What {
     /// The replicated core: three members, real files, real syncs
     Raft(raft::Arguments),
+    /// Masters with nothing to do: processor, memory, wake-ups
+    Idle(idle::Arguments),
     /// Thousands of minions on three masters: storms, bursts, and masters that die
     Fleet(fleet::Arguments),
     /// States on one host: a run with nothing to change, rendering, memory
@@ -66,6 +71,7 @@ pub const MINIONS: usize = 8;
 pub async fn run(arguments: &Arguments) -> anyhow::Result<()> {
     match &arguments.what {
         Some(What::Raft(arguments)) => return raft::run(arguments).await,
+        Some(What::Idle(arguments)) => return idle::run(arguments).await,
         Some(What::Fleet(arguments)) => return fleet::run(arguments).await,
         Some(What::States(arguments)) => return states::run(arguments).await,
         None => {}

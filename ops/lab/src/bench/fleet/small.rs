@@ -128,13 +128,19 @@ async fn start(cluster: &mut Cluster, clock: &SystemClock) -> anyhow::Result<f64
     for _ in 0..5 {
         let gone = |list: &MinionList| connected(list) == MINIONS - 1;
         cluster.fleet.minions[0].process = None;
-        cluster.wait(0, "the minion to be gone", "/v1/minions", gone).await?;
+        let masters = 0..cluster.fleet.masters.len();
+        for master in masters.clone() {
+            cluster.wait(master, "the minion to be gone", "/v1/minions", gone).await?;
+        }
         let began = clock.monotonic();
         cluster.fleet.start_minion(0)?;
-        let mut client = cluster.client(0);
+        // All masters in turn: the minion's own one knows at once, the others only with its next update of presence.
         let back = async {
-            while connected(&client.get::<MinionList>("/v1/minions", "").await?.value) < MINIONS {
-                tokio::time::sleep(Duration::from_millis(2)).await;
+            for master in masters.cycle() {
+                if connected(&cluster.client(master).get::<MinionList>("/v1/minions", "").await?.value) == MINIONS {
+                    break;
+                }
+                tokio::time::sleep(Duration::from_millis(1)).await;
             }
             anyhow::Ok(())
         };

@@ -1,6 +1,7 @@
 //! Three members of the benchmark, as processes, and what is done to them.
 
 use super::member::{Member, SOCKET, Said};
+use crate::bench::threads::Threads;
 use crate::fleet::binaries::Binaries;
 use crate::fleet::bring_up::Cluster;
 use crate::fleet::{Environment, FOLDER_PLACEHOLDER, Plan};
@@ -136,6 +137,11 @@ impl Group {
     pub fn processor_us(&self) -> f64 {
         let processes = self.cluster.fleet.masters.iter().filter_map(|master| master.process.as_ref());
         processes.filter_map(|process| used_by(process.id())).sum()
+    }
+
+    /// The threads of all members.
+    pub fn threads(&self) -> Threads {
+        Threads::of(self.cluster.fleet.masters.iter().filter_map(|master| Some(master.process.as_ref()?.id())))
     }
 }
 

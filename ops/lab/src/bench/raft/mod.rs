@@ -227,7 +227,7 @@ impl Run<'_> {
         self.put("fdatasync_per_s", limit, "syncs/s");
         for writers in self.arguments.writers() {
             eprintln!("… single writes by {writers}");
-            let before = group.processor_us();
+            let (before, threads) = (group.processor_us(), group.threads());
             let said = self.load(group, "single", writers).await?;
             let used = (group.processor_us() - before) / said.number("count")?;
             let rate = rate(&said)?;
@@ -236,6 +236,8 @@ impl Run<'_> {
             self.put(format!("write_p50_ms_{writers}"), said.number("p50_ms")?, "ms");
             self.put(format!("write_p99_ms_{writers}"), said.number("p99_ms")?, "ms");
             self.put(format!("write_cpu_us_{writers}"), used, "µs");
+            let switches: u64 = group.threads().since(&threads).values().map(|usage| usage.switches).sum();
+            self.put(format!("write_switches_{writers}"), switches as f64 / said.number("count")?, "switches");
             if writers == 1 {
                 self.put_peer("fdatasync", &name, limit, rate, "syncs/s");
             }

@@ -1,0 +1,50 @@
+//! `ops/bench idle`: what each of three masters costs while eight minions are attached and nothing happens.
+
+use super::figure::Figure;
+use super::threads::Threads;
+use super::{MINIONS, Output};
+use crate::fleet::Plan;
+use crate::fleet::bring_up::Cluster;
+use anyhow::Context;
+use saltern_pubsub::clock::SystemClock;
+use saltern_wire::io::Clock;
+use std::time::Duration;
+
+/// How long the cluster rests first: fresh masters probe each other often, and minions open their standby sessions.
+const SETTLE: Duration = Duration::from_secs(15);
+
+/// What the benchmark may be told.
+#[derive(Debug, Clone, clap::Args)]
+pub struct Arguments {
+    /// How figures are written
+    #[arg(short, long, value_enum, default_value_t = Output::Json)]
+    pub output: Output,
+    /// How long the masters are watched
+    #[arg(long, default_value_t = 60, value_parser = clap::value_parser!(u64).range(1..=3600))]
+    pub seconds: u64,
+}
+
+/// Measures and writes the figures, master by master: processor, proportional set size, and wake-ups by the name of the thread.
+pub async fn run(arguments: &Arguments) -> anyhow::Result<()> {
+    let folder = tempfile::Builder::new().prefix("saltern-bench-").tempdir()?;
+    let plan = Plan { masters: 3, minions: MINIONS, folder: folder.path().to_path_buf(), ..Plan::default() };
+    let cluster = Cluster::bring_up(plan, &mut |what| eprintln!("… {what}")).await?;
+    let masters: Vec<_> = cluster.fleet.masters.iter().filter_map(|master| master.process.as_ref()).collect();
+    tokio::time::sleep(SETTLE).await;
+    eprintln!("… doing nothing for {} s", arguments.seconds);
+    let clock = SystemClock::new();
+    let before: Vec<_> = masters.iter().map(|master| Threads::of([master.id()])).collect();
+    tokio::time::sleep(Duration::from_secs(arguments.seconds)).await;
+    for ((master, before), number) in masters.iter().zip(before).zip(1..) {
+        let put =
+            |name: &str, value, unit| Figure::new(format!("idle_{number}_{name}"), value, unit).print(arguments.output);
+        let (used, seconds) = (Threads::of([master.id()]).since(&before), clock.monotonic().as_secs_f64());
+        let processor = Duration::from_nanos(used.values().map(|usage| usage.processor_ns).sum());
+        put("cpu_percent", 100.0 * processor.as_secs_f64() / seconds, "%");
+        put("pss_mib", master.memory_kib().context("a master has ended")? as f64 / 1024.0, "MiB");
+        for (thread, usage) in used {
+            put(&format!("wakeups_{thread}"), usage.switches as f64 / seconds, "1/s");
+        }
+    }
+    Ok(())
+}
