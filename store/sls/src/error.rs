@@ -2,6 +2,9 @@
 
 use std::fmt;
 
+/// Follows the name of something that stock Salt could run.
+pub const USE_BRIDGE: &str = "is not built in; with `salt_bridge: true` stock Salt runs it";
+
 /// A line of a file of a tree.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
 pub struct Place {
@@ -26,6 +29,18 @@ impl Place {
     /// An error at this place.
     pub fn refuse(&self, message: impl Into<String>) -> Error {
         Error { place: self.clone(), message: message.into(), via: Vec::new() }
+    }
+
+    /// The error for `what`, which only stock Salt has.
+    pub fn needs_bridge(&self, what: impl fmt::Display) -> Error {
+        self.refuse(format!("{what} {USE_BRIDGE}"))
+    }
+}
+
+impl Error {
+    /// Whether the bridge would mend it.
+    pub fn needs_bridge(&self) -> bool {
+        self.message.contains(USE_BRIDGE)
     }
 }
 

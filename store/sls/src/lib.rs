@@ -10,7 +10,7 @@
 //! The crate touches no file, process or clock: files come from a [`Tree`], everything else from a [`Host`] or as the
 //! [`run::Outcome`] of a call. An [`Error`] names the file and line that the author wrote, not those of rendered text.
 //!
-//! **It refuses** renderers other than `jinja`, `yaml` and `json`: their source may happen to be valid YAML.
+//! **It refuses** renderers other than `jinja`, `yaml` and `json`, unless the host runs them: their source may happen to be valid YAML.
 //!
 //! **Caveats.** A tree is trusted. Templates are bounded in steps and depth against mistakes, not in memory against malice.
 //! `ops/salt/cases/known.txt` lists each recorded answer of Salt that differs here.
@@ -18,13 +18,15 @@
 pub mod compile;
 pub mod data;
 mod error;
+mod exposure;
 mod matcher;
 pub mod pillar;
 mod render;
 pub mod run;
+pub mod secrets;
 pub mod top;
 mod tree;
 
-pub use error::{Error, Place};
-pub use render::{Document, Host, Minion, Renderer};
+pub use error::{Error, Place, USE_BRIDGE};
+pub use render::{Compiled, Decrypt, Document, FOREIGN_FILTERS, Foreign, Host, Minion, Renderer, check_syntax};
 pub use tree::{BASE, Tree};

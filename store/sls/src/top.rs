@@ -67,7 +67,7 @@ pub fn select(renderer: &Renderer, path: &str, only: Option<&str>) -> Result<Vec
 }
 
 /// The top file of one environment, and what it includes.
-fn documents(renderer: &Renderer, environment: &str, path: &str) -> Result<Vec<Document>, Error> {
+pub(crate) fn documents(renderer: &Renderer, environment: &str, path: &str) -> Result<Vec<Document>, Error> {
     let source = renderer.tree().text(environment, path).map_err(|error| Place::default().refuse(error.to_string()))?;
     let Some(source) = source else { return Ok(Vec::new()) };
     let top = renderer.document(environment, "", path, &source, &Value::UNDEFINED)?;
@@ -81,7 +81,7 @@ fn documents(renderer: &Renderer, environment: &str, path: &str) -> Result<Vec<D
     Ok(documents)
 }
 
-fn option(entries: &[Value], name: &str) -> Option<Value> {
+pub(crate) fn option(entries: &[Value], name: &str) -> Option<Value> {
     entries.iter().find_map(|entry| get(entry, name))
 }
 

@@ -28,7 +28,7 @@ impl dyn Tree {
     }
 
     /// Path and text of the SLS `a.b`: `a/b.sls`, or else `a/b/init.sls`.
-    pub(crate) fn sls(&self, environment: &str, name: &str) -> io::Result<Option<(String, String)>> {
+    pub fn sls(&self, environment: &str, name: &str) -> io::Result<Option<(String, String)>> {
         let stem = name.replace('.', "/");
         for path in [format!("{stem}.sls"), format!("{}/init.sls", stem.trim_end_matches('/'))] {
             if let Some(text) = self.text(environment, &path)? {

@@ -3,11 +3,13 @@
 
 use crate::world::{Bench, World, ca, directory, found_at, job, public_key, sign};
 use saltern_store::command::{Applied, Command, JobCommand, MasterCommand, Refused, Reply, SecretCommand};
+use saltern_store::pillar::{PillarCommand, SealedValue};
 use saltern_store::view::Secrets;
 use saltern_wire::crypto::threshold::Holders;
 use saltern_wire::io::Address;
 use saltern_wire::level::LEVEL;
 use saltern_wire::master::{Directory, MasterState, Retired};
+use saltern_wire::pillar::Readers;
 use saltern_wire::{LogicalTime, MasterId};
 
 fn rotate(epoch: u64) -> Command {
@@ -116,4 +118,26 @@ fn no_directory_is_planned_by_which_one_master_passes_for_another() {
         "names former masters",
     );
     assert_eq!(world.run(Command::Master(MasterCommand::Plan { directory: honest })), Ok(Reply::Done));
+}
+
+#[test]
+fn a_value_sealed_under_a_former_state_secret_is_refused_and_a_new_value_keeps_its_readers() {
+    let set = |epoch: Option<u64>, readers: Option<&Readers>| {
+        let value = epoch.map(|epoch| SealedValue { epoch, key: public_key("data", 0), bytes: vec![1; 40] });
+        Command::Pillar(PillarCommand::SetSecret { name: "db".into(), value, readers: readers.cloned() })
+    };
+    let readers = Readers { minions: vec!["db-*".into()], ..Readers::default() };
+    for bench in Bench::both() {
+        let mut world = pair(&bench);
+        assert!(matches!(world.run(set(None, Some(&readers))), Err(Refused::NotFound(_))));
+        world.run(set(Some(0), Some(&readers))).unwrap();
+        world.run(rotate(1)).unwrap();
+        assert!(matches!(world.run(set(Some(0), None)), Err(Refused::Conflict(_))));
+        world.run(set(Some(1), None)).unwrap();
+        let held = world.state.sealed_secret("db").unwrap().unwrap();
+        assert_eq!((held.value.epoch, &held.record.readers), (1, &readers));
+        let delete = || Command::Pillar(PillarCommand::DeleteSecret { name: "db".into() });
+        assert_eq!(world.run(delete()), Ok(Reply::Done));
+        assert!(matches!(world.run(delete()), Err(Refused::NotFound(_))));
+    }
 }

@@ -19,6 +19,7 @@
 pub mod credentials;
 pub mod page;
 pub mod ring;
+pub mod secrets;
 pub mod signer;
 pub mod tls;
 

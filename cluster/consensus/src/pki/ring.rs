@@ -83,7 +83,18 @@ pub struct Keyring {
 
 /// What `secret` opens, and no other one: stands in the truth while it is in force.
 pub fn check_of(secret: &[u8; 32], entropy: &dyn Entropy) -> Vec<u8> {
-    Sealer::new(*secret).seal(CHECK.0, CHECK.1, draw(entropy))
+    check_carrying(secret, &[], entropy)
+}
+
+/// The same, with bytes for those who hold `secret`.
+pub(super) fn check_carrying(secret: &[u8; 32], carried: &[u8], entropy: &dyn Entropy) -> Vec<u8> {
+    Sealer::new(*secret).seal(CHECK.0, &Zeroizing::new([CHECK.1, carried].concat()), draw(entropy))
+}
+
+/// What [`check_carrying`] was given.
+pub(super) fn carried_by(secret: &[u8; 32], check: &[u8]) -> Zeroizing<Vec<u8>> {
+    let plain = Sealer::new(*secret).open(CHECK.0, check).unwrap_or_default();
+    Zeroizing::new(plain.strip_prefix(CHECK.1).unwrap_or_default().to_vec())
 }
 
 impl fmt::Debug for Keyring {

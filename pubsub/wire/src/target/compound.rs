@@ -4,7 +4,7 @@
 //!   any  := all { "or" all }
 //!   all  := not { "and" not | "not" … }        "a not b" means "a and not b", as in Salt
 //!   not  := { "not" } word
-//!   word := "(" any ")" | "G@" grain:glob | "E@" regex | "L@" id,id | glob
+//!   word := "(" any ")" | "G@" grain:glob | "E@" regex | "L@" id,id | "I@" key:glob | "J@" key:regex | glob
 //! ```
 //!
 //! Words are divided by white space. Parentheses may also touch a word: an opening one before it, and a closing one that has
@@ -190,8 +190,8 @@ fn operand(word: Word<'_>) -> Result<Node, TargetError> {
         'E' => Node::regex(body, position + 2),
         'L' => Node::list(body, position + 2),
         'P' => Err(unsupported("regular expression over a grain")),
-        'I' => Err(unsupported("pillar")),
-        'J' => Err(unsupported("regular expression over pillar")),
+        'I' => Node::pillar(body, position + 2),
+        'J' => Node::pillar_regex(body, position + 2),
         'S' => Err(unsupported("subnet")),
         'N' => Err(unsupported("node group")),
         'R' => Err(unsupported("range")),

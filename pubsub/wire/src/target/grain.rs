@@ -1,4 +1,4 @@
-//! `grain:glob` over a minion's grains, with Salt's nesting.
+//! `grain:glob` over a minion's grains or pillar, with Salt's nesting.
 //!
 //! Every colon may divide the grain's path from its value, so all of them are tried, from the left: `ip6:fe80::1` finds the
 //! value `fe80::1` of `ip6`, and `disk:sda:*` finds that `disk` has `sda`. A list matches if one element does; an object
@@ -10,15 +10,31 @@ use super::value_text;
 use crate::{Map, Value};
 
 /// A parsed grain target.
-#[derive(Debug, Clone, PartialEq, Eq)]
+#[derive(Debug, Clone)]
 pub struct GrainPattern(Vec<Split>);
 
 /// One way to divide the text: this path, this value.
-#[derive(Debug, Clone, PartialEq, Eq)]
+#[derive(Debug, Clone)]
 struct Split {
     path: Vec<String>,
-    value: Glob,
+    value: Pattern,
     exists: bool,
+}
+
+/// What a value in lower case has to fit.
+#[derive(Debug, Clone)]
+enum Pattern {
+    Glob(Glob),
+    Regex(regex::Regex),
+}
+
+impl Pattern {
+    fn matches(&self, text: &str) -> bool {
+        match self {
+            Self::Glob(glob) => glob.matches(text),
+            Self::Regex(regex) => regex.find(text).is_some_and(|found| found.start() == 0),
+        }
+    }
 }
 
 /// Most colons that are tried as the dividing one: grains nest two or three deep, an IPv6 address adds seven.
@@ -27,6 +43,15 @@ const SPLITS_MAX: usize = 16;
 impl GrainPattern {
     /// Parses `text`; `None` if it has no colon, no grain before it or nothing behind it.
     pub fn new(text: &str) -> Option<Self> {
+        Self::split(text, |value| Some(Pattern::Glob(Glob::new(&value.to_lowercase()))))
+    }
+
+    /// The same with a regular expression for the value. A colon behind which none compiles does not divide.
+    pub fn regex(text: &str) -> Option<Self> {
+        Self::split(text, |value| super::compile(value, 1, true).ok().map(Pattern::Regex))
+    }
+
+    fn split(text: &str, parse: fn(&str) -> Option<Pattern>) -> Option<Self> {
         let (name, value) = text.split_once(':')?;
         if name.is_empty() || value.is_empty() {
             return None;
@@ -34,9 +59,10 @@ impl GrainPattern {
         let mut splits = Vec::new();
         for (at, _) in text.match_indices(':').take(SPLITS_MAX) {
             let (path, value) = (&text[..at], &text[at + 1..]);
+            let Some(pattern) = parse(value) else { continue };
             splits.push(Split {
                 path: path.split(':').map(str::to_owned).collect(),
-                value: Glob::new(&value.to_lowercase()),
+                value: pattern,
                 exists: value == "*",
             });
         }
@@ -135,7 +161,7 @@ mod tests {
             assert_eq!(pattern.matches(&grains), expect, "{text}");
         }
         for bad in ["", "os", ":", "os:", ":Debian"] {
-            assert_eq!(GrainPattern::new(bad), None, "{bad:?}");
+            assert!(GrainPattern::new(bad).is_none(), "{bad:?}");
         }
     }
 }

@@ -13,7 +13,7 @@
 //! length of the expression, so that an expression from a hostile minion (`mine.get`) cannot stall a master.
 //!
 //! **It refuses** look-around and back-references (the engine has none), and Salt's matchers that need what this crate does
-//! not hold: pillar, node groups, subnets, ranges and regular expressions over grains. They are named in the refusal.
+//! not hold: node groups, subnets, ranges and regular expressions over grains. They are named in the refusal.
 
 pub mod compound;
 pub mod glob;
@@ -42,8 +42,12 @@ pub enum TargetKind {
     List,
     /// `-G`: `grain:glob`, the grain's name may have colons for nesting.
     Grain,
-    /// `-C`: `G@ E@ L@` and globs joined by `and`, `or`, `not`, `( )`.
+    /// `-C`: `G@ E@ L@ I@ J@` and globs joined by `and`, `or`, `not`, `( )`.
     Compound,
+    /// `-I`: `key:glob` over the pillar.
+    Pillar,
+    /// `-J`: `key:regular expression` over the pillar.
+    PillarRegex,
 }
 
 impl TargetKind {
@@ -55,12 +59,14 @@ impl TargetKind {
             Self::List => "list",
             Self::Grain => "grain",
             Self::Compound => "compound",
+            Self::Pillar => "pillar",
+            Self::PillarRegex => "pillar_pcre",
         }
     }
 
     /// The kind that Salt calls `name`.
     pub fn named(name: &str) -> Option<Self> {
-        let all = [Self::Glob, Self::Regex, Self::List, Self::Grain, Self::Compound];
+        let all = [Self::Glob, Self::Regex, Self::List, Self::Grain, Self::Compound, Self::Pillar, Self::PillarRegex];
         all.into_iter().find(|kind| kind.as_str() == name)
     }
 }
@@ -123,6 +129,17 @@ pub enum TargetError {
         /// Where it begins.
         position: usize,
     },
+    /// A pillar target without a key or without a value.
+    #[error("{word:?} at position {position} is not a pillar target: write KEY:PATTERN, for example role:web")]
+    Pillar {
+        /// What was written.
+        word: String,
+        /// Where it begins.
+        position: usize,
+    },
+    /// The pillar is asked about where it must not be.
+    #[error("only jobs are targeted by pillar, which is private to each minion: target a grain or a label")]
+    PillarIsPrivate,
     /// A list holds something that no minion can be called.
     #[error("the list holds at position {position}: {cause}")]
     Listed {
@@ -133,7 +150,7 @@ pub enum TargetError {
     },
     /// A matcher that Salt has and Saltern has not.
     #[error(
-        "{word:?} at position {position}: {engine}@ ({meaning}) is not supported yet; there are G@ (grain), E@ (regular expression), L@ (list) and plain globs"
+        "{word:?} at position {position}: {engine}@ ({meaning}) is not supported yet; there are G@ (grain), E@ (regular expression), L@ (list), I@ and J@ (pillar) and plain globs"
     )]
     Unsupported {
         /// What was written.
@@ -147,7 +164,7 @@ pub enum TargetError {
     },
     /// A letter that names no matcher.
     #[error(
-        "{word:?} at position {position}: there is no matcher {engine}@; there are G@ (grain), E@ (regular expression), L@ (list) and plain globs"
+        "{word:?} at position {position}: there is no matcher {engine}@; there are G@ (grain), E@ (regular expression), L@ (list), I@ and J@ (pillar) and plain globs"
     )]
     NoSuchEngine {
         /// What was written.
@@ -191,8 +208,15 @@ impl Target {
         Self { kind: TargetKind::Glob, expression: expression.into() }
     }
 
-    /// Parses the expression. The result matches any number of minions.
+    /// Parses the expression. The result matches any number of minions. One that looks at pillar is refused: with `mine.get` a
+    /// minion could spell out the pillar of another one.
     pub fn matcher(&self) -> Result<Matcher, TargetError> {
+        let matcher = self.job_matcher()?;
+        if matcher.needs_pillar() { Err(TargetError::PillarIsPrivate) } else { Ok(matcher) }
+    }
+
+    /// Parses the target of a job, which may look at pillar.
+    pub fn job_matcher(&self) -> Result<Matcher, TargetError> {
         let text = self.expression.as_str();
         if text.len() > TARGET_BYTES_MAX {
             return Err(TargetError::Long { len: text.len() });
@@ -206,19 +230,21 @@ impl Target {
             TargetKind::List => Node::list(text, 1)?,
             TargetKind::Grain => Node::grain(text, 1)?,
             TargetKind::Compound => compound::parse(text)?,
+            TargetKind::Pillar => Node::pillar(text, 1)?,
+            TargetKind::PillarRegex => Node::pillar_regex(text, 1)?,
         };
         Ok(Matcher { needs_grains: root.needs_grains(), root })
     }
 
     /// The ids that the target asks for by name, in a list or an `L@` that no `not` stands before, and that `is_accepted` denies.
     pub fn unmatched(&self, is_accepted: impl Fn(&MinionId) -> bool) -> Vec<MinionId> {
-        let Ok(matcher) = self.matcher() else { return Vec::new() };
+        let Ok(matcher) = self.job_matcher() else { return Vec::new() };
         let (mut nodes, mut named) = (vec![&matcher.root], BTreeSet::new());
         while let Some(node) = nodes.pop() {
             match node {
                 Node::List(names) => named.extend(names.iter().filter_map(|name| MinionId::new(name.as_str()).ok())),
                 Node::All(inner) | Node::Any(inner) => nodes.extend(inner),
-                Node::Glob(_) | Node::Regex(_) | Node::Grain(_) | Node::Not(_) => {}
+                Node::Glob(_) | Node::Regex(_) | Node::Grain(_) | Node::Pillar(_) | Node::Not(_) => {}
             }
         }
         // An unknown machine has unknown grains, so they do not rule it out.
@@ -244,7 +270,17 @@ pub struct Matcher {
 impl Matcher {
     /// Whether the minion is meant. `grains` may be empty if [`Matcher::needs_grains`] is false.
     pub fn matches(&self, id: &MinionId, grains: &Map) -> bool {
-        self.root.matches(id.as_str(), grains)
+        self.decides(id, grains, None) == Some(true)
+    }
+
+    /// Whether the minion is meant; `None` if that depends on its pillar and none is given.
+    pub fn decides(&self, id: &MinionId, grains: &Map, pillar: Option<&Map>) -> Option<bool> {
+        self.root.matches(id.as_str(), grains, pillar)
+    }
+
+    /// Whether the answer may depend on pillar.
+    pub fn needs_pillar(&self) -> bool {
+        self.root.needs_pillar()
     }
 
     /// Whether the answer depends on grains; if not, the caller need not load them.
@@ -257,7 +293,13 @@ impl Matcher {
     pub fn listed(&self) -> Option<impl Iterator<Item = &str>> {
         match &self.root {
             Node::List(names) => Some(names.iter().map(String::as_str)),
-            Node::Glob(_) | Node::Regex(_) | Node::Grain(_) | Node::All(_) | Node::Any(_) | Node::Not(_) => None,
+            Node::Glob(_)
+            | Node::Regex(_)
+            | Node::Grain(_)
+            | Node::Pillar(_)
+            | Node::All(_)
+            | Node::Any(_)
+            | Node::Not(_) => None,
         }
     }
 }
@@ -269,6 +311,7 @@ enum Node {
     Regex(regex::Regex),
     List(BTreeSet<String>),
     Grain(GrainPattern),
+    Pillar(GrainPattern),
     All(Vec<Node>),
     Any(Vec<Node>),
     Not(Box<Node>),
@@ -285,12 +328,7 @@ impl Node {
     }
 
     fn regex(text: &str, position: usize) -> Result<Self, TargetError> {
-        let built = regex::RegexBuilder::new(text).size_limit(REGEX_BYTES_MAX).dfa_size_limit(REGEX_BYTES_MAX).build();
-        built.map(Self::Regex).map_err(|error| TargetError::Regex {
-            expression: shown(text),
-            position,
-            cause: regex_cause(&error),
-        })
+        compile(text, position, false).map(Self::Regex)
     }
 
     fn list(text: &str, position: usize) -> Result<Self, TargetError> {
@@ -313,27 +351,67 @@ impl Node {
         pattern.map(Self::Grain).ok_or_else(|| TargetError::Grain { word: shown(text), position })
     }
 
-    fn matches(&self, id: &str, grains: &Map) -> bool {
-        match self {
+    fn pillar(text: &str, position: usize) -> Result<Self, TargetError> {
+        bounded(text, position)?;
+        GrainPattern::new(text).map(Self::Pillar).ok_or_else(|| TargetError::Pillar { word: shown(text), position })
+    }
+
+    fn pillar_regex(text: &str, position: usize) -> Result<Self, TargetError> {
+        bounded(text, position)?;
+        compile(text.split_once(':').unwrap_or_default().1, position, true)?;
+        GrainPattern::regex(text).map(Self::Pillar).ok_or_else(|| TargetError::Pillar { word: shown(text), position })
+    }
+
+    fn matches(&self, id: &str, grains: &Map, pillar: Option<&Map>) -> Option<bool> {
+        // One node with the `decisive` answer settles a conjunction or disjunction, whatever is unknown of the others.
+        let join = |nodes: &[Self], decisive: bool| {
+            let mut joined = Some(!decisive);
+            for node in nodes {
+                match node.matches(id, grains, pillar) {
+                    Some(answer) if answer == decisive => return Some(decisive),
+                    Some(_) => {}
+                    None => joined = None,
+                }
+            }
+            joined
+        };
+        Some(match self {
             Self::Glob(glob) => glob.matches(id),
             // The leftmost match begins at 0 exactly if some match begins there: Python's `re.match`.
             Self::Regex(regex) => regex.find(id).is_some_and(|found| found.start() == 0),
             Self::List(names) => names.contains(id),
             Self::Grain(pattern) => pattern.matches(grains),
-            Self::All(nodes) => nodes.iter().all(|node| node.matches(id, grains)),
-            Self::Any(nodes) => nodes.iter().any(|node| node.matches(id, grains)),
-            Self::Not(node) => !node.matches(id, grains),
+            Self::Pillar(pattern) => pattern.matches(pillar?),
+            Self::All(nodes) => join(nodes, false)?,
+            Self::Any(nodes) => join(nodes, true)?,
+            Self::Not(node) => !node.matches(id, grains, pillar)?,
+        })
+    }
+
+    fn needs_pillar(&self) -> bool {
+        match self {
+            Self::Glob(_) | Self::Regex(_) | Self::List(_) | Self::Grain(_) => false,
+            Self::Pillar(_) => true,
+            Self::All(nodes) | Self::Any(nodes) => nodes.iter().any(Self::needs_pillar),
+            Self::Not(node) => node.needs_pillar(),
         }
     }
 
     fn needs_grains(&self) -> bool {
         match self {
             Self::Glob(_) | Self::Regex(_) | Self::List(_) => false,
-            Self::Grain(_) => true,
+            Self::Grain(_) | Self::Pillar(_) => true,
             Self::All(nodes) | Self::Any(nodes) => nodes.iter().any(Self::needs_grains),
             Self::Not(node) => node.needs_grains(),
         }
     }
+}
+
+fn compile(text: &str, position: usize, ignore_case: bool) -> Result<regex::Regex, TargetError> {
+    let mut builder = regex::RegexBuilder::new(text);
+    let built =
+        builder.case_insensitive(ignore_case).size_limit(REGEX_BYTES_MAX).dfa_size_limit(REGEX_BYTES_MAX).build();
+    built.map_err(|error| TargetError::Regex { expression: shown(text), position, cause: regex_cause(&error) })
 }
 
 /// Refuses a glob that is too long to be one.

@@ -43,7 +43,9 @@ impl<'a> Reader<'a> {
         Self { renderer, high: High::default(), seen: HashSet::new(), next_order: FIRST_ORDER, errors: Vec::new() }
     }
 
-    fn finish(self) -> Result<High, Vec<Error>> {
+    fn finish(mut self) -> Result<High, Vec<Error>> {
+        let modules: HashSet<&String> = self.high.declarations.values().flat_map(|it| it.bodies.keys()).collect();
+        self.high.reacting = modules.into_iter().filter(|module| self.renderer.reacts(module)).cloned().collect();
         if self.errors.is_empty() { Ok(self.high) } else { Err(self.errors) }
     }
 

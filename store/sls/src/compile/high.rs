@@ -12,6 +12,8 @@ pub struct High {
     pub(super) declarations: IndexMap<String, Declaration>,
     pub(super) extensions: Vec<(String, Declaration)>,
     pub(super) exclusions: Vec<Value>,
+    /// The modules of which the host says that they may react to `watch`.
+    pub(super) reacting: Vec<String>,
 }
 
 /// What stands under one ID.
@@ -43,10 +45,15 @@ impl High {
     /// The ordered states.
     pub fn compile(mut self) -> Result<Low, Vec<Error>> {
         self.resolve()?;
-        let bodies = self.declarations.iter().flat_map(|(id, declaration)| {
+        Low::order(self.states())
+    }
+
+    /// The states as they are declared, in no order and with no requisite checked.
+    pub fn states(&self) -> impl Iterator<Item = State> {
+        let states = self.declarations.iter().flat_map(|(id, declaration)| {
             declaration.bodies.iter().flat_map(move |(module, body)| State::expand(id, declaration, module, body))
         });
-        Low::order(bodies)
+        states.map(|state| State { reacts: state.reacts || self.reacting.contains(&state.module), ..state })
     }
 
     /// Works extensions, requisites from the other side and exclusions into the declarations, and gives those as

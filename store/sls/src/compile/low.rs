@@ -30,6 +30,8 @@ pub struct State {
     pub chunk: IndexMap<String, Value>,
     /// Its position among the `names` of its declaration, from 1; 0 without those.
     pub(super) name_order: u32,
+    /// Whether its module reacts to `watch`.
+    pub(super) reacts: bool,
 }
 
 /// The states of one run, in order.
@@ -93,6 +95,7 @@ impl State {
                 place,
                 chunk,
                 name_order,
+                reacts: WATCHING.contains(&module),
             }
         };
         if names.is_empty() {
@@ -105,7 +108,7 @@ impl State {
     /// Turns `watch` into `require` where the module cannot react.
     pub(super) fn settle_watch(&mut self) {
         for (watch, require) in [("watch", "require"), ("watch_any", "require_any")] {
-            if !WATCHING.contains(&self.module.as_str())
+            if !self.reacts
                 && let Some(watched) = self.chunk.shift_remove(watch)
             {
                 self.chunk.insert(require.into(), list_of([self.list(require), items(&watched)].concat()));

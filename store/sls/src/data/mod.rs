@@ -9,6 +9,7 @@
 
 mod emit;
 mod merge;
+mod pack;
 pub(crate) mod python;
 pub(crate) mod values;
 pub(crate) mod yaml;
@@ -17,6 +18,7 @@ pub use emit::{Style, dump, serialize};
 pub use merge::find;
 pub(crate) use merge::{Strategy, merge, update};
 pub use minijinja::value::{Value, ValueKind};
+pub use pack::{pack, unpack};
 pub use python::text;
 pub(crate) use values::{List, Map, changeable, error, get, iterate, tuple};
 pub use values::{deep_copy, pairs};

@@ -31,9 +31,28 @@ impl Document {
         Rendered::new("", String::new(), Vec::new()).with(data, KeyLines::new())
     }
 
+    /// Data that a foreign renderer made of `source`. An ID stands at the first line that spells it out.
+    pub(super) fn foreign(path: &str, source: &str, data: Value) -> Self {
+        let line = |id: &str| {
+            let spellings = [format!("'{id}'"), format!("\"{id}\""), format!("{id}:")];
+            source.lines().position(|line| spellings.iter().any(|spelling| line.contains(spelling)))
+        };
+        let keys = pairs(&data).into_iter().filter_map(|(id, _)| Some((vec![id.to_string()], line(id.as_str()?)? + 1)));
+        Rendered::new(path, String::new(), Vec::new()).with(data, keys.collect())
+    }
+
     /// Where a key of the first or second level stands. The output of a macro stands where the macro is called.
-    pub(crate) fn place(&self, keys: &[&str]) -> Place {
-        let line = |keys: &[&str]| self.keys.get(&keys.iter().map(|key| (*key).to_owned()).collect::<Vec<_>>());
+    pub fn place(&self, keys: &[&str]) -> Place {
+        self.place_among(&self.keys, keys)
+    }
+
+    /// The same for a key of any level. It reads the text again.
+    pub(crate) fn deep_place(&self, keys: &[&str]) -> Place {
+        self.place_among(&yaml::all_lines(&self.rendered.text), keys)
+    }
+
+    fn place_among(&self, lines: &KeyLines, keys: &[&str]) -> Place {
+        let line = |keys: &[&str]| lines.get(&keys.iter().map(|key| (*key).to_owned()).collect::<Vec<_>>());
         self.rendered.place((1..=keys.len()).rev().find_map(|depth| line(&keys[..depth])).copied().unwrap_or(1))
     }
 

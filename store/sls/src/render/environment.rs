@@ -2,7 +2,7 @@
 
 use super::globals::{self, NAMES};
 use super::rewrite::{ISOLATED_MARK, rewrite};
-use super::{Host, filters, methods};
+use super::{filters, secrets};
 use crate::data::python::{printed, repr};
 use crate::data::{Value, error, fits, get, pairs, text};
 use crate::error::{Error, Place};
@@ -38,7 +38,7 @@ impl Settings {
         Ok(Self { environment: environment.into(), trim_blocks, lstrip_blocks, allow_undefined })
     }
 
-    pub(super) fn build(&self, tree: Arc<dyn Tree>, host: &Arc<dyn Host>) -> Environment<'static> {
+    pub(super) fn build(&self, tree: Arc<dyn Tree>) -> Environment<'static> {
         let mut jinja = Environment::new();
         let mut syntax = SyntaxConfig::builder();
         syntax.trim_blocks(self.trim_blocks).lstrip_blocks(self.lstrip_blocks);
@@ -53,7 +53,14 @@ impl Settings {
         jinja.set_fuel(Some(FUEL));
         jinja.set_auto_escape_callback(|_| AutoEscape::None);
         jinja.set_formatter(|out, _, value| Ok(out.write_str(&printed(value))?));
-        jinja.set_path_join_callback(|name, parent| join(parent, name).into());
+        let environment = self.environment.clone();
+        jinja.set_path_join_callback(move |name, parent| {
+            let name = join(parent, name);
+            if let Ok(host) = super::current_host() {
+                host.imports(&environment, &file_of(&name));
+            }
+            name.into()
+        });
         let environment = self.environment.clone();
         jinja.set_loader(move |name| {
             let path = file_of(name);
@@ -64,9 +71,9 @@ impl Settings {
             Ok(Some(if name == path { template } else { isolation(&path, &template) + &template }))
         });
         minijinja_contrib::add_to_environment(&mut jinja);
-        jinja.set_unknown_method_callback(methods::call);
-        filters::add(&mut jinja, host);
+        filters::add(&mut jinja);
         globals::add(&mut jinja);
+        secrets::add(&mut jinja);
         jinja
     }
 }

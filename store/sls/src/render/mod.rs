@@ -9,19 +9,28 @@
 
 mod arguments;
 mod document;
+mod encrypted;
 mod environment;
 mod filters;
+mod foreign;
 mod functions;
 mod globals;
 mod methods;
 mod rewrite;
 mod salt;
+mod secrets;
+mod syntax;
 
 pub use document::Document;
+pub use encrypted::Decrypt;
+pub(crate) use encrypted::PGP_BEGIN;
+pub use foreign::{FOREIGN_FILTERS, Foreign};
+pub use syntax::check_syntax;
 
 use crate::data::{self, Value, deep_copy, from_json, get, map_of, pairs};
 use crate::error::{Error, Place};
 use crate::matcher::Matcher;
+use crate::secrets::Secrets;
 use crate::tree::Tree;
 use arguments::Arguments;
 use document::Rendered;
@@ -30,7 +39,7 @@ use indexmap::IndexMap;
 use minijinja::Environment;
 use saltern_wire::Value as Json;
 use saltern_wire::function::Invocation;
-use std::cell::Cell;
+use std::cell::RefCell;
 use std::collections::HashMap;
 use std::sync::{Arc, Mutex, PoisonError};
 
@@ -38,7 +47,12 @@ use std::sync::{Arc, Mutex, PoisonError};
 const DEPTH_MAX: usize = 16;
 
 thread_local! {
-    static DEPTH: Cell<usize> = const { Cell::new(0) };
+    /// The host of each rendering that is under way, the innermost last. Filters cannot hold it: they serve many minions.
+    static HOSTS: RefCell<Vec<Arc<dyn Host>>> = const { RefCell::new(Vec::new()) };
+}
+
+fn current_host() -> Result<Arc<dyn Host>, minijinja::Error> {
+    HOSTS.with_borrow(|hosts| hosts.last().cloned()).ok_or_else(|| data::error("no template is being rendered"))
 }
 
 /// What templates learn from the machine that renders them.
@@ -53,6 +67,24 @@ pub trait Host: Send + Sync {
     fn random(&self) -> u64;
     /// Takes what a template writes with `log.LEVEL`.
     fn log(&self, level: &str, message: &str);
+    /// The data of an SLS whose renderers are not built in; `None` if this host has no others.
+    fn render(&self, _minion: &Minion, _sls: &Foreign<'_>) -> Option<Result<Json, String>> {
+        None
+    }
+    /// Whether a state module that is not built in may react to `watch`.
+    fn reacts(&self, _module: &str) -> bool {
+        false
+    }
+    /// The secrets that are given to the minion.
+    fn secrets(&self) -> Option<&Secrets> {
+        None
+    }
+    /// The keys for gpg and sops.
+    fn decrypter(&self) -> Option<&dyn Decrypt> {
+        None
+    }
+    /// Hears of every file that a template imports or includes, also if it is [`Compiled`] already and not read again.
+    fn imports(&self, _environment: &str, _path: &str) {}
 }
 
 /// The minion that templates are rendered for. All three are maps.
@@ -76,22 +108,57 @@ struct Inner {
     minion: Minion,
     /// The name `pillar` within an SLS, which Salt keeps apart from what `pillar.get` gives.
     pillar_of_sls: Value,
+    compiled: Arc<Compiled>,
+}
+
+/// The templates of a tree, each compiled when it is first needed. Renderers of many minions may share them.
+pub struct Compiled {
+    tree: Arc<dyn Tree>,
+    /// Whether SLS are kept too. For a single minion only imports are worth their memory.
+    keeps_all: bool,
     /// Each keeps the templates that it has compiled.
     environments: Mutex<HashMap<Settings, Arc<Environment<'static>>>>,
+}
+
+impl Compiled {
+    /// For a tree that never changes.
+    pub fn new(tree: Arc<dyn Tree>) -> Self {
+        Self { tree, keeps_all: true, environments: Mutex::default() }
+    }
+
+    /// Whether `source` is the file at `path`, and to be kept.
+    fn keeps(&self, environment: &str, path: &str, source: &str) -> bool {
+        self.keeps_all && self.tree.text(environment, path).is_ok_and(|text| text.as_deref() == Some(source))
+    }
 }
 
 impl Renderer {
     /// A renderer with its own copy of the minion's data.
     pub fn new(tree: Arc<dyn Tree>, host: Arc<dyn Host>, minion: &Minion) -> Self {
+        Self::sharing(Arc::new(Compiled { keeps_all: false, ..Compiled::new(tree.clone()) }), tree, host, minion)
+    }
+
+    /// The same with templates that others have compiled, from the same files as those of `tree`.
+    pub fn sharing(compiled: Arc<Compiled>, tree: Arc<dyn Tree>, host: Arc<dyn Host>, minion: &Minion) -> Self {
         let [grains, pillar, pillar_of_sls, options] =
             [&minion.grains, &minion.pillar, &minion.pillar, &minion.options].map(deep_copy);
         let minion = Minion { grains, pillar, options };
-        Self(Arc::new(Inner { tree, host, minion, pillar_of_sls, environments: Mutex::default() }))
+        Self(Arc::new(Inner { tree, host, minion, pillar_of_sls, compiled }))
+    }
+
+    /// A renderer whose templates begin with this one's data as it is now, and cannot change it.
+    pub fn fork(&self) -> Self {
+        Self::new(self.0.tree.clone(), self.0.host.clone(), &self.0.minion)
     }
 
     /// The files that it renders.
     pub fn tree(&self) -> &Arc<dyn Tree> {
         &self.0.tree
+    }
+
+    /// The minion that it renders for.
+    pub fn minion(&self) -> &Minion {
+        &self.0.minion
     }
 
     /// The pillar, with what templates have changed in it.
@@ -114,24 +181,32 @@ impl Renderer {
         source: &str,
         names: &Value,
     ) -> Result<Document, Error> {
+        if encrypted::is_sops(source) {
+            return self.sops_document(path, source);
+        }
         let first = source.lines().next().unwrap_or_default();
+        let usual = self.option("renderer");
         let (pipe, source) = match first.strip_prefix("#!").filter(|pipe| !pipe.starts_with('/')) {
             Some(pipe) => (pipe, &source[first.len()..]),
-            None => ("jinja|yaml", source),
+            None => (usual.as_str().unwrap_or("jinja|yaml"), source),
         };
-        let rendered = match pipe.split('|').map(str::trim).collect::<Vec<_>>()[..] {
+        let before_gpg = pipe.rsplit_once('|').filter(|(_, last)| last.trim() == "gpg");
+        let (pipe, keys) = match before_gpg.zip(self.0.host.decrypter()) {
+            Some(((pipe, _), keys)) => (pipe, Some(keys)),
+            None => (pipe, None),
+        };
+        let parse = |text: Rendered| if pipe.contains("json") { text.into_json() } else { text.into_yaml() };
+        let document = match pipe.split('|').map(str::trim).collect::<Vec<_>>()[..] {
             ["jinja", "yaml" | "json"] | ["yaml_jinja" | "json_jinja"] => {
-                self.as_sls(environment, sls, path, source, names)?
+                parse(self.as_sls(environment, sls, path, source, names)?)?
             }
-            ["yaml" | "json"] => Rendered::new(path, source.into(), Vec::new()),
-            _ => {
-                let place = Place { file: path.into(), line: 1 };
-                return Err(
-                    place.refuse(format!("the renderer '{pipe}' is not built in; there are jinja, yaml and json"))
-                );
-            }
+            ["yaml" | "json"] => parse(Rendered::new(path, source.into(), Vec::new()))?,
+            _ => self.foreign(pipe, Foreign { environment, sls, path, source, names })?,
         };
-        if pipe.contains("json") { rendered.into_json() } else { rendered.into_yaml() }
+        match keys {
+            Some(keys) => encrypted::gpg(document, keys),
+            None => Ok(document),
+        }
     }
 
     /// The text of a template as it renders within an SLS.
@@ -214,18 +289,23 @@ impl Renderer {
         let syntax = own.unwrap_or_else(|| self.option(syntax));
         let settings = Settings::new(environment, &syntax, self.option("allow_undefined").is_true());
         let jinja = self.environment(settings.map_err(|cause| at(1).refuse(cause))?);
-        let template = rewrite::rewrite(&source).map_err(|(line, cause)| at(line).refuse(cause))?;
+        let kept = self.0.compiled.keeps(environment, path, &source).then(|| jinja.get_template(path));
+        let rewritten;
+        let template = if let Some(Ok(kept)) = kept {
+            Ok(kept)
+        } else {
+            rewritten = rewrite::rewrite(&source).map_err(|(line, cause)| at(line).refuse(cause))?;
+            jinja.template_from_named_str(path, &rewritten)
+        };
         let given: IndexMap<Value, Value> =
             jinja.globals().map(|(name, value)| (name.into(), value)).chain(names.clone()).collect();
         names.insert(globals::NAMES.into(), Value::from_object(given));
-        if DEPTH.get() == DEPTH_MAX {
+        if HOSTS.with_borrow(Vec::len) == DEPTH_MAX {
             return Err(at(1).refuse(format!("templates render each other more than {DEPTH_MAX} deep")));
         }
-        let outer = DEPTH.replace(DEPTH.get() + 1);
-        let rendered = jinja
-            .template_from_named_str(path, &template)
-            .and_then(|template| template.render_with_spans(Value::from_object(names)));
-        DEPTH.set(outer);
+        HOSTS.with_borrow_mut(|hosts| hosts.push(self.0.host.clone()));
+        let rendered = template.and_then(|template| template.render_with_spans(Value::from_object(names)));
+        HOSTS.with_borrow_mut(Vec::pop);
         let (mut text, spans) = rendered.map_err(|error| environment::located(&error, path))?;
         // Jinja drops the last line break of every template, and Salt puts that of the outermost one back.
         if source.ends_with('\n') {
@@ -235,8 +315,8 @@ impl Renderer {
     }
 
     fn environment(&self, settings: Settings) -> Arc<Environment<'static>> {
-        let mut environments = self.0.environments.lock().unwrap_or_else(PoisonError::into_inner);
-        let build = |settings: &Settings| Arc::new(settings.build(self.0.tree.clone(), &self.0.host));
+        let mut environments = self.0.compiled.environments.lock().unwrap_or_else(PoisonError::into_inner);
+        let build = |settings: &Settings| Arc::new(settings.build(self.0.compiled.tree.clone()));
         environments.entry(settings).or_insert_with_key(build).clone()
     }
 }

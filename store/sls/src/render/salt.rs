@@ -30,13 +30,22 @@ impl Salt {
     }
 
     fn run(&self, function: &str, values: &[Value]) -> Result<Value, Error> {
+        let result = self.dispatch(function, values)?;
+        // These pick values and change none.
+        if !matches!(function.split_once('.'), Some(("pillar" | "grains" | "config" | "match", _))) {
+            super::secrets::follow(None, values, &result);
+        }
+        Ok(result)
+    }
+
+    fn dispatch(&self, function: &str, values: &[Value]) -> Result<Value, Error> {
         let arguments = Arguments::of(values);
         if let Some(built_in) = functions::named(function) {
             return built_in(&Scope { renderer: &self.renderer, environment: &self.environment, function }, &arguments);
         }
         let host = &self.renderer.0.host;
         if !host.has(function) {
-            return Err(error(format!("the execution function '{function}' is not built in")));
+            return Err(error(format!("the execution function '{function}' {}", crate::USE_BRIDGE)));
         }
         if arguments.by_place.iter().chain(arguments.by_name.iter().map(|(_, value)| value)).any(Value::is_undefined) {
             return Err(error(format!("an argument of {function} is undefined")));

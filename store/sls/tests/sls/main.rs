@@ -3,10 +3,12 @@
 //! The comparisons with stock Salt need real functions, and are among the tests of the minion.
 
 mod mistakes;
+mod secrets;
 mod templates;
 
 use saltern_sls::compile::{High, Low};
 use saltern_sls::data::from_json;
+use saltern_sls::secrets::Secrets;
 use saltern_sls::top::{self, TOP};
 use saltern_sls::{BASE, Host, Minion, Renderer, Tree};
 use saltern_wire::function::Invocation;
@@ -32,7 +34,8 @@ impl Tree for Files {
 }
 
 /// A host without functions, in the first second of 1970.
-struct Bare;
+#[derive(Default)]
+struct Bare(Secrets);
 
 impl Host for Bare {
     fn has(&self, _: &str) -> bool {
@@ -52,6 +55,10 @@ impl Host for Bare {
     }
 
     fn log(&self, _: &str, _: &str) {}
+
+    fn secrets(&self) -> Option<&Secrets> {
+        Some(&self.0)
+    }
 }
 
 /// The top file names `a`, unless `files` has another.
@@ -61,7 +68,7 @@ fn renderer(files: &[(&str, &str)]) -> Renderer {
     let options = json!({"id": "web-1", "nodegroups": {"loop": "N@loop"}});
     let [grains, pillar, options] =
         [json!({}), json!({"password": "hunter2"}), options].map(|map| from_json(&map, true));
-    Renderer::new(Arc::new(Files(files.collect())), Arc::new(Bare), &Minion { grains, pillar, options })
+    Renderer::new(Arc::new(Files(files.collect())), Arc::new(Bare::default()), &Minion { grains, pillar, options })
 }
 
 fn compile(files: &[(&str, &str)]) -> Result<Low, String> {

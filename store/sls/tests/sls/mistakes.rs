@@ -46,7 +46,7 @@ fn a_mistake_in_a_template_is_traced_through_includes_and_macros() {
 #[test]
 fn what_is_no_state_is_refused() {
     for (sls, says) in [
-        ("#!py\n", "a.sls:1: the renderer 'py' is not built in; there are jinja, yaml and json"),
+        ("#!py\n", "a.sls:1: the renderer 'py' is not built in; with `salt_bridge: true` stock Salt runs it"),
         ("#!json\n{\n,}", "a.sls:3: JSON: "),
         ("#jinja2: {line_statement_prefix: '%'}", "Jinja's option 'line_statement_prefix'"),
         ("\n{{ salt['lvm.version']() }}", "a.sls:2: the execution function 'lvm.version' is not built in"),

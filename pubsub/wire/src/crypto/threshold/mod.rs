@@ -131,6 +131,12 @@ impl Share {
         PublicKey((ED25519_BASEPOINT_POINT * self.scalar()).compress().to_bytes())
     }
 
+    /// Diffie-Hellman between two whole keys: the holder of `other` comes to the same bytes with this key's public half.
+    pub fn agree(&self, other: &PublicKey) -> Result<Zeroizing<[u8; 32]>, ThresholdError> {
+        let shared = (point(other)?.mul_by_cofactor() * self.scalar()).compress();
+        Ok(Zeroizing::new(blake3::derive_key("saltern 2026 agreed key", shared.as_bytes())))
+    }
+
     /// What the dealer `own` gives to `holder`.
     pub fn part_for(&self, own: MasterId, holder: MasterId, sharing: &Sharing) -> Self {
         let at = place(holder);

@@ -2,18 +2,16 @@
 
 use super::{Arguments, Result, filter};
 use crate::data::{Value, error, from_json, iterate, list_of, text};
-use crate::render::Host;
+use crate::render::{Host, current_host};
 use jiff::civil::DateTime;
 use jiff::fmt::strtime::{BrokenDownTime, Config, PosixCustom};
 use jiff::{Timestamp, Zoned};
 use minijinja::Environment;
 use saltern_wire::function::Invocation;
-use std::sync::Arc;
 
-pub(super) fn add(environment: &mut Environment<'_>, host: &Arc<dyn Host>) {
+pub(super) fn add(environment: &mut Environment<'_>) {
     let mut add = |names: &[&'static str], work: fn(&dyn Host, Value, &Arguments) -> Result| {
-        let host = host.clone();
-        filter(environment, names, move |value, arguments| work(&*host, value, arguments));
+        filter(environment, names, move |value, arguments| work(&*current_host()?, value, arguments));
     };
     add(&["strftime", "date_format"], |host, value, arguments| {
         let time = moment(host.now(), &value).map_err(|cause| error(format!("'{value}' is no date: {cause}")))?;

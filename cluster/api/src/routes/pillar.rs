@@ -1,0 +1,115 @@
+//! Pillar, labels and secrets. All of it is for admins, and no route gives out the value of a secret.
+
+use super::{Answered, Api};
+use crate::http::{JsonBody, Operator, PathPart, Query, Refusal};
+use crate::routes::extract::{FRESH_TIMEOUT, Fresh, RequestName};
+use axum::Extension;
+use axum::extract::State as Shared;
+use saltern_consensus::pki::secrets::DataKeys;
+use saltern_store::command::Command;
+use saltern_store::pillar::{PillarCommand, SealedValue};
+use saltern_wire::MinionId;
+use saltern_wire::api::FailureCode;
+use saltern_wire::files::Environment;
+use saltern_wire::pillar::{
+    LabelChange, Labels, PillarReport, PillarView, Readers, SecretName, SecretRecord, SetSecret, check_labels,
+    check_secret, check_word,
+};
+use schemars::JsonSchema;
+use serde::Deserialize;
+use std::sync::Arc;
+
+/// Which part of a pillar.
+#[derive(Debug, Deserialize, JsonSchema)]
+pub struct PillarQuery {
+    /// One key, like `a:b`, with the places that made its value.
+    key: Option<String>,
+    /// One environment instead of all.
+    pillarenv: Option<Environment>,
+}
+
+/// `GET /v1/minions/{id}/pillar`
+pub async fn show(
+    Shared(api): Shared<Arc<Api>>,
+    PathPart(id): PathPart,
+    Query(query): Query<PillarQuery>,
+    _: Fresh,
+) -> Answered<PillarView> {
+    Ok(api.answer(api.pillar.view(&MinionId::new(id)?, query.pillarenv, query.key).await?))
+}
+
+/// `GET /v1/pillar`
+pub async fn report(Shared(api): Shared<Arc<Api>>, _: Fresh) -> Answered<PillarReport> {
+    Ok(api.answer(api.pillar.report().await?))
+}
+
+/// `POST /v1/minions/{id}/labels`
+pub async fn label(
+    Shared(api): Shared<Arc<Api>>,
+    Extension(operator): Extension<Operator>,
+    PathPart(id): PathPart,
+    RequestName(request): RequestName,
+    JsonBody(change): JsonBody<LabelChange>,
+) -> Answered<Labels> {
+    let minion = MinionId::new(id)?;
+    let removed: Labels = change.remove.iter().map(|name| (name.clone(), name.clone())).collect();
+    check_labels(&change.set).and(check_labels(&removed)).map_err(invalid)?;
+    let change = LabelChange { remove: removed.into_keys().collect(), ..change };
+    let command = PillarCommand::Label { minion: minion.clone(), change };
+    api.propose(&operator, Command::Pillar(command), request).await?.applied?;
+    Ok(api.answer(api.truth.tables().labels(&minion)?))
+}
+
+/// `GET /v1/secrets`
+pub async fn secrets(Shared(api): Shared<Arc<Api>>, _: Fresh) -> Answered<Vec<SecretRecord>> {
+    api.read(|_, tables| Ok(tables.sealed_secrets()?.into_iter().map(|secret| secret.record).collect())).await
+}
+
+/// `POST /v1/secrets`
+pub async fn set_secret(
+    Shared(api): Shared<Arc<Api>>,
+    Extension(operator): Extension<Operator>,
+    RequestName(request): RequestName,
+    JsonBody(SetSecret { name, value, readers }): JsonBody<SetSecret>,
+) -> Answered<SecretRecord> {
+    check_word("name of a secret", &name).and(readers.iter().try_for_each(Readers::check)).map_err(invalid)?;
+    let value = match value {
+        Some(value) => Some(seal(&api, &value).await?),
+        None => None,
+    };
+    let command = PillarCommand::SetSecret { name: name.clone(), value, readers };
+    api.propose(&operator, Command::Pillar(command), request).await?.applied?;
+    let gone =
+        || Refusal::new(FailureCode::Conflict, format!("the secret {name} has been deleted since: set it again"));
+    Ok(api.answer(api.truth.tables().sealed_secret(&name)?.ok_or_else(gone)?.record))
+}
+
+/// `POST /v1/secrets/delete`
+pub async fn delete_secret(
+    Shared(api): Shared<Arc<Api>>,
+    Extension(operator): Extension<Operator>,
+    RequestName(request): RequestName,
+    JsonBody(secret): JsonBody<SecretName>,
+) -> Answered<SecretName> {
+    check_word("name of a secret", &secret.name).map_err(invalid)?;
+    let command = PillarCommand::DeleteSecret { name: secret.name.clone() };
+    api.propose(&operator, Command::Pillar(command), request).await?.applied?;
+    Ok(api.answer(secret))
+}
+
+async fn seal(api: &Api, value: &str) -> Result<SealedValue, Refusal> {
+    check_secret(value).map_err(invalid)?;
+    api.truth.confirm(FRESH_TIMEOUT.min(api.left())).await?;
+    // A master that was just removed still knows the state secret in force.
+    let state_secret = api.truth.tables().secrets()?;
+    if state_secret.wanted > state_secret.epoch {
+        return Err(Refusal::new(FailureCode::Busy, "the state secret is being changed: try again"));
+    }
+    let keys = DataKeys::of(api.truth.tables(), &api.credentials.ring)
+        .map_err(|cause| Refusal::new(FailureCode::Busy, cause))?;
+    Ok(keys.seal(value, &*api.io.entropy))
+}
+
+fn invalid(cause: String) -> Refusal {
+    Refusal::new(FailureCode::Invalid, cause)
+}

@@ -1,0 +1,44 @@
+//! The keys that concern the pillar.
+
+use super::layer::Layer;
+use saltern_pillar::{BridgeConfig, PillarConfig};
+use serde_json::json;
+
+/// Not below `/etc`: gpg writes locks and sockets beside its keys.
+const GPG_KEYDIR: &str = "/var/lib/saltern/gpgkeys";
+
+pub(super) fn of(layer: &Layer) -> PillarConfig {
+    let options = [
+        ("pillar_source_merging_strategy", json!(layer.pillar_source_merging_strategy)),
+        ("pillar_merge_lists", json!(layer.pillar_merge_lists)),
+        ("pillar_includes_override_sls", json!(layer.pillar_includes_override_sls)),
+        ("renderer", json!(layer.renderer)),
+        ("jinja_sls_env", json!(layer.jinja_sls_env)),
+        ("allow_undefined", json!(layer.allow_undefined)),
+        ("nodegroups", json!(layer.nodegroups)),
+    ];
+    // A default that is written out makes no other configuration.
+    let defaults = [json!(null), json!(false), json!({}), json!("smart"), json!("jinja|yaml")];
+    let options = options.into_iter().filter(|(_, value)| !defaults.contains(value));
+    PillarConfig {
+        options: options.map(|(key, value)| (key.into(), value)).collect(),
+        external: layer.ext_pillar.clone().unwrap_or_default(),
+        external_first: layer.ext_pillar_first.unwrap_or(false),
+        host_access: layer.pillar_host_access.unwrap_or(false),
+        tells_causes: !layer.pillar_safe_render_error.unwrap_or(true),
+        bridge: bridge(layer),
+        vault: layer.vault.clone(),
+        gpg_keydir: layer.gpg_keydir.clone().unwrap_or_else(|| GPG_KEYDIR.into()),
+    }
+}
+
+fn bridge(layer: &Layer) -> BridgeConfig {
+    let mut process = BridgeConfig::default().process;
+    process.python = layer.salt_python.clone();
+    process.timeout_seconds = layer.salt_bridge_timeout_seconds.map_or(process.timeout_seconds, u64::from);
+    process.memory_mib = layer.salt_bridge_memory_mib.map_or(process.memory_mib, u64::from);
+    let mut options = layer.salt_options.clone().unwrap_or_default();
+    options.extend(layer.extension_modules.clone().map(|folder| ("extension_modules".into(), folder.into())));
+    let tops = layer.master_tops.clone().unwrap_or_default();
+    BridgeConfig { enabled: layer.salt_bridge.unwrap_or(false), tops, options, process }
+}

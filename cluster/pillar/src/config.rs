@@ -1,0 +1,132 @@
+//! The keys of `master.yaml` that concern the pillar, under Salt's names where Salt has them.
+
+use saltern_wire::{Map, Value};
+use serde::{Deserialize, Serialize};
+use std::path::PathBuf;
+
+/// How this master renders pillar.
+#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize)]
+pub struct PillarConfig {
+    /// Merging, Jinja and node groups, as templates see them in `opts`.
+    pub options: Map,
+    /// `ext_pillar`, in order.
+    pub external: Vec<External>,
+    /// `ext_pillar_first`: templates see the external pillar, and win over it.
+    pub external_first: bool,
+    /// `pillar_host_access`: templates may run commands and read files on this master.
+    pub host_access: bool,
+    /// The opposite of `pillar_safe_render_error`: minions are told every cause.
+    pub tells_causes: bool,
+    /// Stock Salt.
+    pub bridge: BridgeConfig,
+    /// `vault`. Each master may have one of its own nearby.
+    #[serde(skip)]
+    pub vault: Option<Vault>,
+    /// `gpg_keydir`.
+    #[serde(skip)]
+    pub gpg_keydir: PathBuf,
+}
+
+/// How this master uses stock Salt.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize)]
+pub struct BridgeConfig {
+    /// `salt_bridge`.
+    pub enabled: bool,
+    /// `master_tops`: modules with their arguments.
+    pub tops: Map,
+    /// `salt_options` and `extension_modules`, which only Python sees. Each master may have its own paths and passwords.
+    #[serde(skip)]
+    pub options: Map,
+    /// Which Salt, within which limits.
+    #[serde(skip)]
+    pub process: saltern_bridge::Settings,
+}
+
+impl Default for BridgeConfig {
+    fn default() -> Self {
+        // A minion hears the cause before its call times out.
+        let process = saltern_bridge::Settings { python: None, timeout_seconds: 15, memory_mib: 512 };
+        Self { enabled: false, tops: Map::new(), options: Map::new(), process }
+    }
+}
+
+impl PillarConfig {
+    /// Equal on masters that render alike.
+    pub(crate) fn digest(&self) -> String {
+        let mut settings = serde_json::to_value(self).unwrap_or_default();
+        settings.sort_all_objects();
+        blake3::hash(settings.to_string().as_bytes()).to_string()
+    }
+}
+
+/// One entry of `ext_pillar`.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(try_from = "Map")]
+pub struct External {
+    /// Its key.
+    pub(crate) name: String,
+    pub(crate) source: Source,
+}
+
+/// Where external pillar comes from.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize)]
+pub(crate) enum Source {
+    /// A line for the shell.
+    Command(String),
+    Http(Http),
+    Vault(VaultPath),
+    /// The arguments of a module that is not built in.
+    Module(Value),
+}
+
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(deny_unknown_fields)]
+pub(crate) struct Http {
+    pub url: String,
+    /// Whether `<grain>` in the URL stands for that grain.
+    #[serde(default)]
+    pub with_grains: bool,
+    #[serde(default)]
+    pub header_dict: std::collections::BTreeMap<String, String>,
+    pub username: Option<String>,
+    pub password: Option<String>,
+}
+
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(deny_unknown_fields)]
+pub(crate) struct VaultPath {
+    #[serde(alias = "conf")]
+    pub path: String,
+    pub nesting_key: Option<String>,
+}
+
+/// A server of Vault or OpenBao.
+#[derive(Debug, Clone, PartialEq, Eq, Deserialize)]
+#[serde(deny_unknown_fields)]
+pub struct Vault {
+    pub(crate) url: String,
+    /// The name of the secret that holds the token.
+    pub(crate) token_secret: String,
+    pub(crate) namespace: Option<String>,
+    /// A file with the CA of the server, if the system does not know it.
+    pub(crate) verify: Option<String>,
+}
+
+impl TryFrom<Map> for External {
+    type Error = String;
+
+    fn try_from(entry: Map) -> Result<Self, String> {
+        let mut keys = entry.into_iter();
+        let (Some((name, arguments)), None) = (keys.next(), keys.next()) else {
+            return Err("an entry of ext_pillar has one key, as in `- cmd_json: COMMAND`".into());
+        };
+        let source = match (name.as_str(), arguments) {
+            ("cmd_yaml" | "cmd_json", line) => serde_json::from_value(line).map(Source::Command),
+            ("http_yaml" | "http_json", http) => serde_json::from_value(http).map(Source::Http),
+            ("vault", Value::String(path)) => Ok(Source::Vault(VaultPath { path, nesting_key: None })),
+            ("vault", path) => serde_json::from_value(path).map(Source::Vault),
+            (_, arguments) => Ok(Source::Module(arguments)),
+        };
+        Ok(Self { source: source.map_err(|error| format!("ext_pillar {name}: {error}"))?, name })
+    }
+}

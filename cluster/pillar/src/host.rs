@@ -1,0 +1,235 @@
+//! What the templates of one rendering see of the master, and the note of all that they looked at.
+//!
+//! **It refuses** commands and files of the master without `pillar_host_access`: with them, the right to push pillar is the right
+//! to read the master's keys.
+
+use crate::cache::{Reads, digest_of};
+use crate::master::{Master, lock};
+use crate::programs::shell;
+use crate::snapshot::Snapshot;
+use jiff::tz::TimeZone;
+use jiff::{Timestamp, Zoned};
+use roaring::RoaringBitmap;
+use saltern_bridge::{Request, needs_daemons};
+use saltern_sls::data::{self, from_json, map_of};
+use saltern_sls::secrets::Secrets;
+use saltern_sls::{Decrypt, Foreign, Minion, Tree, pillar};
+use saltern_wire::function::Invocation;
+use saltern_wire::io::draw;
+use saltern_wire::pillar::Labels;
+use saltern_wire::target::{Target, TargetKind};
+use saltern_wire::{Map, MinionId, Value};
+use serde::Serialize;
+use std::collections::BTreeMap;
+use std::io;
+use std::path::Path;
+use std::sync::{Arc, Mutex};
+use tokio::process::Command;
+
+/// The functions that need `pillar_host_access`.
+const ON_HOST: [&str; 7] =
+    ["cmd.run", "cmd.run_stdout", "cmd.shell", "cmd.retcode", "file.read", "file.file_exists", "file.directory_exists"];
+
+/// What a rendering is given.
+#[derive(Serialize)]
+pub(crate) struct Inputs {
+    pub minion: MinionId,
+    pub grains: Map,
+    pub labels: Labels,
+    pub secrets: BTreeMap<String, String>,
+    /// `pillarenv`.
+    pub environment: Option<String>,
+    /// `pillar=` of the job.
+    pub given: Map,
+}
+
+pub(crate) struct Host {
+    pub master: Arc<Master>,
+    pub snapshot: Arc<Snapshot>,
+    pub inputs: Inputs,
+    pub secrets: Secrets,
+    pub reads: Mutex<Reads>,
+}
+
+impl Host {
+    /// Notes that the result may change without notice.
+    pub(crate) fn note_volatile(&self) {
+        lock(&self.reads).volatile = true;
+    }
+
+    /// The minion with `pillar`, and that of the job laid over it.
+    pub(crate) fn minion(&self, pillar: &data::Value) -> Minion {
+        let Self { master, inputs, .. } = self;
+        let mut options = master.config.options.clone();
+        options.insert("id".into(), inputs.minion.as_str().into());
+        options.insert("pillarenv".into(), inputs.environment.clone().into());
+        options.insert("__role".into(), "master".into());
+        let [grains, given, options] =
+            [inputs.grains.clone(), inputs.given.clone(), options].map(|map| from_json(&map.into(), false));
+        Minion { grains, pillar: pillar::with_given(pillar, &given, false), options }
+    }
+
+    pub(crate) fn ask_salt(&self, minion: &Minion, request: &Request<'_>) -> Result<Value, String> {
+        self.note_volatile();
+        self.master.bridges.request(self, minion, request)
+    }
+
+    /// The same for code that a pillar file names.
+    fn ask_salt_for_tree(&self, minion: &Minion, request: &Request<'_>) -> Result<Value, String> {
+        if !self.master.config.host_access {
+            return Err("Python would run on the master: set `pillar_host_access: true` on all masters".into());
+        }
+        self.ask_salt(minion, request)
+    }
+
+    fn is_bridged(&self, function: &str) -> bool {
+        self.master.config.bridge.enabled && !ON_HOST.contains(&function) && !needs_daemons(function)
+    }
+
+    /// Whether Salt has an execution function. If it cannot be asked the call is let through, and fails with the reason.
+    fn salt_has(&self, function: &str) -> bool {
+        let lacks =
+            self.ask_salt_for_tree(&self.minion(&map_of::<&str>([])), &Request::Lacks { function, state: false });
+        !lacks.is_ok_and(|reason| reason.is_string())
+    }
+
+    /// `mine.get`, whose arguments begin at the place `first`.
+    fn mine(&self, call: &Invocation, first: usize) -> Result<Value, String> {
+        let kind = argument(call, first + 2, "tgt_type").unwrap_or("glob");
+        let kind = TargetKind::named(kind).ok_or_else(|| format!("the tgt_type '{kind}' is not built in"))?;
+        let target = Target { kind, expression: argument(call, first, "tgt")?.into() };
+        let (matcher, tables) = (target.matcher().map_err(failed)?, self.master.tables());
+        let mut meant = RoaringBitmap::new();
+        for (ordinal, id) in tables.accepted() {
+            let grains = if matcher.needs_grains() { tables.grains(&id).map_err(failed)? } else { Map::new() };
+            meant.extend(matcher.matches(&id, &grains).then_some(ordinal.0));
+        }
+        let Inputs { minion, grains, .. } = &self.inputs;
+        let allows = |readers: &Target| readers.matcher().is_ok_and(|readers| readers.matches(minion, grains));
+        let entries = tables.mine(&meant, argument(call, first + 1, "fun")?).map_err(failed)?.into_iter();
+        let readable = entries.filter(|entry| entry.readers.as_ref().is_none_or(allows));
+        Ok(readable.map(|entry| (entry.minion.to_string(), entry.value)).collect())
+    }
+
+    fn command(&self, call: &Invocation) -> Result<Value, String> {
+        if let Some(other) =
+            call.keywords.keys().find(|name| !["cmd", "python_shell", "stdin"].contains(&name.as_str()))
+        {
+            return Err(format!("the argument {other} is not built in on masters"));
+        }
+        let line = argument(call, 0, "cmd")?;
+        let mut command = shell(line);
+        if call.keywords.get("python_shell") == Some(&false.into()) {
+            let words = shlex::split(line).unwrap_or_default();
+            let (program, words) = words.split_first().ok_or("the command is empty, or a quote has no end")?;
+            command = Command::new(program);
+            command.args(words);
+        }
+        let input = call.keywords.get("stdin").and_then(Value::as_str).unwrap_or_default();
+        let output = self.master.programs.run(&mut command, input.as_bytes())?;
+        let text = |bytes: &[u8]| String::from_utf8_lossy(bytes).trim_end().into();
+        Ok(match call.function.as_str() {
+            "cmd.retcode" => output.status.code().unwrap_or(-1).into(),
+            "cmd.run_stdout" => text(&output.stdout),
+            _ => text(&[output.stdout, output.stderr].concat()),
+        })
+    }
+}
+
+impl Tree for Host {
+    fn environments(&self) -> Vec<String> {
+        self.snapshot.environments()
+    }
+
+    fn read(&self, environment: &str, path: &str) -> io::Result<Option<Vec<u8>>> {
+        saltern_sls::Host::imports(self, environment, path);
+        self.snapshot.read(environment, path)
+    }
+
+    fn list(&self, environment: &str) -> io::Result<Vec<String>> {
+        let paths = self.snapshot.list(environment)?;
+        lock(&self.reads).lists.insert(environment.into(), digest_of(&paths));
+        Ok(paths)
+    }
+}
+
+impl saltern_sls::Host for Host {
+    fn has(&self, function: &str) -> bool {
+        ["mine.get", "saltutil.runner"].contains(&function)
+            || ON_HOST.contains(&function)
+            || (self.is_bridged(function) && self.salt_has(function))
+    }
+
+    fn render(&self, minion: &Minion, sls: &Foreign<'_>) -> Option<Result<Value, String>> {
+        self.master.config.bridge.enabled.then(|| self.ask_salt_for_tree(minion, &sls.into()))
+    }
+
+    fn call(&self, call: Invocation) -> Result<Value, String> {
+        self.note_volatile();
+        let path = || argument(&call, 0, "path").map(Path::new);
+        match call.function.as_str() {
+            "mine.get" => self.mine(&call, 0),
+            "saltutil.runner" if argument(&call, 0, "name")? == "mine.get" => self.mine(&call, 1),
+            function if self.is_bridged(function) => {
+                Ok(self.ask_salt_for_tree(&self.minion(&map_of::<&str>([])), &Request::Call(&call))?["value"].clone())
+            }
+            function if !ON_HOST.contains(&function) => Err("it is not built in on masters".into()),
+            _ if !self.master.config.host_access => {
+                Err("it would run on the master: use ext_pillar, or set `pillar_host_access: true` on all masters"
+                    .into())
+            }
+            "file.file_exists" => Ok(path()?.is_file().into()),
+            "file.directory_exists" => Ok(path()?.is_dir().into()),
+            "file.read" => {
+                // By a program, for its bounds: the path may be a pipe or a device.
+                let bytes = self.master.programs.stdout(Command::new("cat").arg("--").arg(path()?), &[])?;
+                String::from_utf8(bytes).map(Value::from).map_err(failed)
+            }
+            _ => self.command(&call),
+        }
+    }
+
+    /// In UTC, so that masters agree wherever they stand.
+    fn now(&self) -> Zoned {
+        self.note_volatile();
+        let micros = self.master.io.clock.wall_unix_micros().cast_signed();
+        Timestamp::from_microsecond(micros).unwrap_or_default().to_zoned(TimeZone::UTC)
+    }
+
+    fn random(&self) -> u64 {
+        self.note_volatile();
+        u64::from_be_bytes(draw(&*self.master.io.entropy))
+    }
+
+    fn log(&self, level: &str, message: &str) {
+        let (minion, says) = (self.inputs.minion.as_str(), self.secrets.mask(message));
+        match level {
+            "debug" => tracing::debug!(minion, says, "a template of the pillar"),
+            "info" => tracing::info!(minion, says, "a template of the pillar"),
+            _ => tracing::warn!(minion, says, "a template of the pillar"),
+        }
+    }
+
+    fn secrets(&self) -> Option<&Secrets> {
+        Some(&self.secrets)
+    }
+
+    fn decrypter(&self) -> Option<&dyn Decrypt> {
+        Some(&self.master.decrypter)
+    }
+
+    fn imports(&self, environment: &str, path: &str) {
+        // After an error the snapshot is damaged, and the rendering is dropped.
+        let id = self.snapshot.id(environment, path).unwrap_or_default();
+        lock(&self.reads).files.insert((environment.into(), path.into()), id);
+    }
+}
+
+fn argument<'a>(call: &'a Invocation, place: usize, name: &str) -> Result<&'a str, String> {
+    let given = call.arguments.get(place).or(call.keywords.get(name));
+    given.and_then(Value::as_str).ok_or_else(|| format!("{name} is missing, or is no text"))
+}
+
+fn failed(cause: impl ToString) -> String {
+    cause.to_string()
+}

@@ -1,0 +1,30 @@
+//! The pillar of one minion, rendered on a master.
+//!
+//! ```text
+//!   the truth: grains, labels, secrets ─┐
+//!   a snapshot: files, compiled once ───┼─ render ─▶ cache, under what was read ─┬─▶ serve: that minion's session
+//!   ext_pillar, gpg, sops ──────────────┘                                        └─▶ inspect: targets, explain, checks; masked
+//! ```
+//!
+//! **Invariants.** Who gets what follows from the truth alone: a minion chooses neither its id, its labels, a revision nor
+//! `pillar=`. A source that fails makes the whole pillar fail (P16). Nothing that is rendered is written to this master's disk.
+//!
+//! **Caveats.** Grains other than `id` and `labels` are the minion's own word. Settings and keys are files of each master.
+
+mod bridge;
+mod cache;
+mod config;
+mod decrypt;
+mod error;
+mod external;
+mod handle;
+mod host;
+mod inspect;
+mod master;
+mod programs;
+mod render;
+mod serve;
+mod snapshot;
+
+pub use config::{BridgeConfig, External, PillarConfig, Vault};
+pub use handle::{Pillars, RENDER_THREAD};

@@ -1,0 +1,101 @@
+//! What all renderings of one master share. Every method may block.
+
+use crate::bridge::Bridges;
+use crate::cache::Cache;
+use crate::config::PillarConfig;
+use crate::decrypt::Decrypter;
+use crate::error::Unrendered;
+use crate::programs::Programs;
+use crate::snapshot::{Revisions, Snapshot};
+use saltern_consensus::pki::ring::Keyring;
+use saltern_consensus::pki::secrets::DataKeys;
+use saltern_files::Files;
+use saltern_sls::Compiled;
+use saltern_store::Tables;
+use saltern_wire::io::Io;
+use saltern_wire::pillar::{Labels, SecretRecord};
+use saltern_wire::{LogicalTime, MinionId};
+use std::collections::{BTreeMap, VecDeque};
+use std::sync::atomic::AtomicU64;
+use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use zeroize::Zeroizing;
+
+/// Snapshots that are kept: the current one, one that is being pushed, and those of jobs from before.
+const SNAPSHOTS_MAX: usize = 4;
+
+pub(crate) struct Master {
+    pub config: PillarConfig,
+    pub files: Files,
+    pub ring: Arc<Keyring>,
+    pub io: Io,
+    pub programs: Programs,
+    pub decrypter: Decrypter,
+    pub bridges: Bridges,
+    pub cache: Mutex<Cache>,
+    /// How often a pillar was rendered.
+    pub renderings: AtomicU64,
+    /// The most recently used first.
+    snapshots: Mutex<VecDeque<(Arc<Snapshot>, Arc<Compiled>)>>,
+    secrets: Mutex<Opened>,
+}
+
+/// The secrets of the truth, as they were when they last `changed`.
+#[derive(Default)]
+struct Opened {
+    changed: Option<LogicalTime>,
+    values: Vec<(SecretRecord, Zeroizing<String>)>,
+}
+
+impl Master {
+    pub(crate) fn new(config: PillarConfig, files: Files, ring: Arc<Keyring>, io: Io, programs: Programs) -> Self {
+        let decrypter = Decrypter::new(programs.clone(), config.gpg_keydir.clone());
+        let (cache, renderings, snapshots, secrets) = Default::default();
+        let bridges = Bridges::new(config.bridge.clone(), io.clock.clone());
+        Self { bridges, config, files, ring, io, programs, decrypter, cache, renderings, snapshots, secrets }
+    }
+
+    pub(crate) fn tables(&self) -> &Tables {
+        self.files.truth().tables()
+    }
+
+    /// The files at these revisions, and their templates.
+    pub(crate) fn snapshot(&self, revisions: &Revisions) -> Result<(Arc<Snapshot>, Arc<Compiled>), Unrendered> {
+        let mut kept = lock(&self.snapshots);
+        let place = kept.iter().position(|(snapshot, _)| snapshot.revisions == *revisions && !snapshot.is_damaged());
+        let found = match place.and_then(|place| kept.remove(place)) {
+            Some(found) => found,
+            None => {
+                let opened =
+                    Snapshot::open(&self.files, revisions).map_err(|error| Unrendered::Later(error.to_string()))?;
+                let snapshot = Arc::new(opened);
+                (Arc::clone(&snapshot), Arc::new(Compiled::new(snapshot)))
+            }
+        };
+        kept.push_front(found.clone());
+        kept.truncate(SNAPSHOTS_MAX);
+        Ok(found)
+    }
+
+    /// The secrets that are given to a minion. One that does not open is missing, which fails the templates that read it.
+    pub(crate) fn secrets_of(
+        &self,
+        minion: &MinionId,
+        labels: &Labels,
+    ) -> Result<BTreeMap<String, String>, Unrendered> {
+        let mut opened = lock(&self.secrets);
+        let changed = self.tables().secrets_changed()?;
+        if changed != opened.changed {
+            let sealed = self.tables().sealed_secrets()?;
+            let keys = DataKeys::of(self.tables(), &self.ring).map_err(Unrendered::Later)?;
+            let values = sealed.iter().filter_map(|secret| Some((secret.record.clone(), keys.open(secret).ok()?)));
+            *opened = Opened { changed, values: values.collect() };
+        }
+        let given = opened.values.iter().filter(|(record, _)| record.readers.include(minion, labels));
+        Ok(given.map(|(record, value)| (record.name.clone(), value.to_string())).collect())
+    }
+}
+
+/// A rendering that panicked has left nothing half changed.
+pub(crate) fn lock<T>(mutex: &Mutex<T>) -> MutexGuard<'_, T> {
+    mutex.lock().unwrap_or_else(PoisonError::into_inner)
+}

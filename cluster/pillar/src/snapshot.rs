@@ -1,0 +1,89 @@
+//! The pillar tree at one revision of each environment, in memory as far as it was read.
+
+use saltern_files::Files;
+use saltern_repository::{RepositoryError, View};
+use saltern_sls::Tree;
+use saltern_wire::files::{EntryKind, Environment, ObjectId, TreeKind, split_path};
+use saltern_wire::limits::PILLAR_BYTES_MAX;
+use std::collections::BTreeMap;
+use std::io;
+use std::sync::atomic::{AtomicBool, AtomicUsize, Ordering};
+use std::sync::{Arc, PoisonError, RwLock};
+
+/// Bytes of files that a snapshot keeps. Further ones are read each time.
+const KEPT_BYTES_MAX: usize = 16 << 20;
+
+/// One revision of each environment.
+pub(crate) type Revisions = BTreeMap<Environment, ObjectId>;
+
+/// All of its methods may block.
+pub(crate) struct Snapshot {
+    pub revisions: Revisions,
+    files: Files,
+    views: BTreeMap<String, View>,
+    contents: RwLock<BTreeMap<ObjectId, Vec<u8>>>,
+    bytes_read: AtomicUsize,
+    damaged: AtomicBool,
+}
+
+impl Snapshot {
+    pub(crate) fn open(files: &Files, revisions: &Revisions) -> Result<Self, RepositoryError> {
+        let mut views = BTreeMap::new();
+        for (environment, revision) in revisions {
+            let view = View::open(Arc::clone(files.repository(TreeKind::Pillar)), *revision);
+            views.insert(environment.to_string(), view.inspect_err(|error| files.report(TreeKind::Pillar, error))?);
+        }
+        let (revisions, files) = (revisions.clone(), files.clone());
+        Ok(Self { revisions, files, views, contents: RwLock::default(), bytes_read: 0.into(), damaged: false.into() })
+    }
+
+    /// The id of a file's content; `None` if there is no such file.
+    pub(crate) fn id(&self, environment: &str, path: &str) -> io::Result<Option<ObjectId>> {
+        let Some(view) = self.views.get(environment).filter(|_| split_path(path).is_ok()) else { return Ok(None) };
+        Ok(self.checked(view.entry(path))?.filter(|entry| entry.kind.is_file()).map(|entry| entry.id))
+    }
+
+    /// Whether the repository has failed. Then errors are this master's, and not those of the tree.
+    pub(crate) fn is_damaged(&self) -> bool {
+        self.damaged.load(Ordering::Relaxed)
+    }
+
+    fn checked<T>(&self, result: Result<T, RepositoryError>) -> io::Result<T> {
+        result.map_err(|error| {
+            self.damaged.store(true, Ordering::Relaxed);
+            self.files.report(TreeKind::Pillar, &error);
+            io::Error::other(error.to_string())
+        })
+    }
+}
+
+impl Tree for Snapshot {
+    fn environments(&self) -> Vec<String> {
+        self.views.keys().cloned().collect()
+    }
+
+    fn read(&self, environment: &str, path: &str) -> io::Result<Option<Vec<u8>>> {
+        let Some(id) = self.id(environment, path)? else { return Ok(None) };
+        if let Some(content) = self.contents.read().unwrap_or_else(PoisonError::into_inner).get(&id) {
+            return Ok(Some(content.clone()));
+        }
+        let repository = self.files.repository(TreeKind::Pillar);
+        if self.checked(repository.infos(&[id]))?.iter().flatten().any(|info| info.size > PILLAR_BYTES_MAX as u64) {
+            return Err(io::Error::other(format!("{path} has more than {PILLAR_BYTES_MAX} bytes: serve it as a file")));
+        }
+        let content = self.checked(repository.read(id))?.content;
+        if self.bytes_read.fetch_add(content.len(), Ordering::Relaxed) < KEPT_BYTES_MAX {
+            self.contents.write().unwrap_or_else(PoisonError::into_inner).insert(id, content.clone());
+        }
+        Ok(Some(content))
+    }
+
+    fn list(&self, environment: &str) -> io::Result<Vec<String>> {
+        let Some(view) = self.views.get(environment) else { return Ok(Vec::new()) };
+        let entries = self.checked(view.list(""))?.into_iter();
+        let mut paths: Vec<String> =
+            entries.map(|(path, entry)| if entry.kind == EntryKind::Folder { path + "/" } else { path }).collect();
+        paths.sort_unstable();
+        Ok(paths)
+    }
+}

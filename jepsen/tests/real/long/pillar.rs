@@ -1,0 +1,195 @@
+//! Pillar from real Vault, sops, gpg and HTTP; and secrets through everything that can happen to masters.
+
+use crate::carried::{master_command, restore};
+use crate::pillar::Lab;
+use anyhow::{Context, Result, ensure};
+use saltern_jepsen::real::{SETTLE, Wish, said};
+use saltern_lab::fleet::process::Process;
+use saltern_wire::api::ClusterStatus;
+use std::fs;
+use std::net::TcpListener;
+use std::path::Path;
+
+/// Where `ops/setup --tests` puts them.
+const TOOLS: &str = "${XDG_CACHE_HOME:-$HOME/.cache}/saltern/pillar-tools/bin";
+
+const SOURCES: &str = "gpg_keydir: $LAB/keys
+pillar_host_access: true
+vault: {url: 'http://VAULT', token_secret: vault/token}
+ext_pillar:
+  - cmd_yaml: 'echo \"command: for-%s\"'
+  - cmd_json: cat $LAB/inventory.json
+  - http_json: {url: 'http://WEB/<kernel>/%s', with_grains: true}
+  - vault: path=secret/minions/{minion}
+  - vault: {conf: 'path=old/{pillar[team]}', nesting_key: nested}
+  - vault: path=secret/absent
+";
+
+const ENCRYPT: &str = r#"set -e; cd $LAB; mkdir -p -m 700 keys pillar; export GNUPGHOME=$LAB/keys
+gpg -q --batch --passphrase '' --quick-gen-key pillar future-default
+{ printf '#!yaml|gpg\ngpg:\n  - |\n'; echo from-gpg | gpg -qear pillar | sed 's/^/    /'; } > pillar/gpg.sls
+age-keygen -o keys/age.txt
+echo 'encrypted: from-sops' | sops -e --input-type yaml --output-type yaml --age $(age-keygen -y keys/age.txt) /dev/stdin > pillar/sops.sls"#;
+
+const FILL_VAULT: &str = r#"set -e; vault secrets enable -path=old -version=1 kv; vault kv put old/blue first=from-kv1
+echo 'path "secret/data/*" { capabilities = ["read"] }
+path "old/*" { capabilities = ["read"] }' | vault policy write pillar -
+vault token create -policy=pillar -field=token | saltern secret set vault/token"#;
+
+const PLAIN: &str = "host: {{ salt['cmd.run']('echo from-host') }}
+mined: {{ salt.saltutil.runner('mine.get', tgt='*', fun='word') | json }}";
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn every_external_source_is_merged_and_one_that_fails_stops_the_run() -> Result<()> {
+    let mut lab = Lab::up(Wish { masters: 1, minions: 1, ..Wish::default() }).await?;
+    let path = lab.run(&format!("test -x {TOOLS}/vault && echo {TOOLS}:$PATH")).context("run ops/setup --tests")?;
+    let free = || TcpListener::bind((lab.world.cluster.fleet.masters[0].address, 0))?.local_addr();
+    let (vault, web, folder) = (free()?, free()?, lab.world.folder.path().to_owned());
+    let tools = format!("export PATH={path} VAULT_ADDR=http://{vault} VAULT_TOKEN=root");
+    let serve = |line: String| {
+        Process::start(
+            "server",
+            Path::new("bash"),
+            &["-c".into(), format!("{tools}; exec {line}")],
+            &folder,
+            &Default::default(),
+        )
+    };
+    let server =
+        serve(format!("vault server -dev -dev-no-store-token -dev-root-token-id=root -dev-listen-address={vault}"))?;
+    let _web = serve(format!("python3 -m http.server -d {}/www -b {} {}", folder.display(), web.ip(), web.port()))?;
+    lab.write("www/Linux/minion-1", r#"{"web": "from-http"}"#)?;
+    lab.write("inventory.json", r#"{"team": "blue"}"#)?;
+    lab.until(&format!("{tools}; curl -f http://{web} && vault kv put secret/minions/minion-1 second=from-kv2"))?;
+    lab.run(&format!("{tools}; {ENCRYPT}\n{FILL_VAULT}"))?;
+    lab.world.cluster.fleet.masters[0].environment.extend([("PATH".into(), path)]);
+    configure(&mut lab, 0, &SOURCES.replace("VAULT", &vault.to_string()).replace("WEB", &web.to_string())).await?;
+    lab.run("salt minion-1 mine.send word from-mine mine_function=test.echo")?;
+    lab.push("pillar", &[("top.sls", "base: {'*': [gpg, sops, plain]}"), ("plain.sls", PLAIN)])?;
+    let all = ["from-gpg", "from-sops", "from-host", "from-mine", "for-minion-1", "from-http", "from-kv2", "from-kv1"];
+    lab.says("salt minion-1 pillar.items unmask=True", 0, &all)?;
+    lab.says("saltern pillar explain minion-1 nested:first", 0, &["ext_pillar 5 (vault)"])?;
+    lab.says(
+        &format!("{tools}; vault kv put old/blue first=newer; salt minion-1 pillar.get nested unmask=True"),
+        0,
+        &["newer"],
+    )?;
+
+    // From the last source to the first, so that each is the first to fail.
+    let fails = |harm: &str, place: &str, cause: &str| {
+        lab.says(
+            &format!("{tools}; cd $LAB; {harm}; ! salt minion-1 state.single test.nop x"),
+            0,
+            &["Pillar failed to render", place],
+        )?;
+        lab.says("! saltern pillar show minion-1", 0, &[place, cause]).map(drop)
+    };
+    fails(r#"echo '{"team": "../secret"}' > inventory.json"#, "ext_pillar 5", "one part of a path")?;
+    fails("echo no-such-token | saltern secret set vault/token", "ext_pillar 4", "status 403")?;
+    server.kill();
+    fails("true", "ext_pillar 4", "curl ended with")?;
+    fails("rm www/Linux/minion-1", "ext_pillar 3", "status 404")?;
+    fails("echo [] > inventory.json", "ext_pillar 2", "not a map")?;
+    fails("ln -sf /dev/zero inventory.json", "ext_pillar 2", "it writes more than")?;
+    lab.says("cd $LAB; rm inventory.json; mkfifo inventory.json; ! salt minion-1 pillar.ls", 0, &["ext_pillar 2"])?;
+    fails(
+        "sed -i s/^encrypted:/forged:/ pillar/sops.sls; saltern files push --pillar pillar",
+        "sops.sls:1",
+        "sops ended with",
+    )?;
+    fails("sed -i 6d pillar/gpg.sls; saltern files push --pillar pillar", "gpg.sls:", "gpg ended with")?;
+    lab.run("gpgconf --homedir $LAB/keys --kill gpg-agent").map(drop)
+}
+
+/// Restarts a master with more lines in its configuration.
+async fn configure(lab: &mut Lab, master: usize, lines: &str) -> Result<()> {
+    let config = lab.world.cluster.fleet.masters[master].config();
+    lab.write(&config.to_string_lossy(), &(fs::read_to_string(&config)? + lines))?;
+    lab.world.kill_master(master)?;
+    start(lab, master).await
+}
+
+async fn start(lab: &mut Lab, master: usize) -> Result<()> {
+    lab.world.start_master(master)?;
+    lab.world.cluster.wait_for_serving(master, SETTLE).await?;
+    Ok(())
+}
+
+/// Larger than a session message, and another one each time that it is rendered.
+const LARGE: &str = "both: {{ secret('a') }} {{ secret('b') }}
+large:
+{% for number in range(30) %}
+  - {{ salt['random.get_str'](10, 'abcdef') * 5000 }}
+{% endfor %}";
+
+/// Waits in its middle; the template of its last state is rendered after that.
+const RUN: &str = "touch $LAB/waits; until test -e $LAB/go; do sleep .1; done: cmd.run
+$LAB/out: {file.managed: [source: 'salt://out.jinja', template: jinja]}";
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn secrets_outlive_rotation_removal_recovery_and_restore_and_a_run_keeps_its_pillar() -> Result<()> {
+    let mut lab = Lab::up(Wish { masters: 3, minions: 1, ..Wish::default() }).await?;
+    lab.run("echo value-of-a | saltern secret set a --minion '*' && saltern cluster rotate-secrets --yes")?;
+    lab.run("echo former-of-b | saltern secret set b && saltern secret give b --minion 'minion-*'")?;
+    lab.push("pillar", &[("top.sls", "base: {'*': [all]}"), ("all.sls", LARGE)])?;
+    lab.push("salt", &[("run.sls", RUN), ("out.jinja", "{{ pillar.both }} {{ pillar.large | join | length }}")])?;
+    lab.start("minion-1 state.apply run")?;
+    lab.until("test -e $LAB/waits && echo value-of-b | saltern secret set b")?;
+    let its_master = lab.world.master_of(0, "minion-1").await?;
+    lab.world.cluster.fleet.minions[0].process.take().context("it runs")?.kill();
+    configure(&mut lab, its_master, "pillar_merge_lists: true\n").await?;
+    lab.world.cluster.fleet.start_minion(0)?;
+    lab.until("touch $LAB/go; grep -x 'value-of-a former-of-b 1500000' $LAB/out")?;
+    lab.until("saltern doctor --no-local | grep 'its settings differ'")?;
+
+    let arrive =
+        "rm $LAB/out; salt minion-1 state.apply run queue=True && grep -x 'value-of-a value-of-b 1500000' $LAB/out";
+    lab.says(
+        "saltern cluster remove master-3 --yes",
+        0,
+        &["it could read these secrets; give them new values afterwards: a, b"],
+    )?;
+    lab.run(arrive)?;
+    lab.run("saltern snapshot save $LAB/archive")?;
+    let cluster = lab.world.cluster.client(0).get::<ClusterStatus>("/v1/cluster/status", "").await?.value.cluster;
+    (0..3).try_for_each(|master| lab.world.kill_master(master))?;
+    let (cluster, root_key) = (cluster.to_string(), lab.world.cluster.fleet.root_key());
+    let words = [["recover", "apply", "--confirm", &cluster], root_key.each_ref().map(String::as_str)].concat();
+    let recovered = master_command(&lab.world, 0, &words)?;
+    ensure!(recovered.status.success(), "{}", said(&recovered));
+    start(&mut lab, 0).await?;
+    lab.run(arrive)?;
+
+    let (archive, data) = (lab.world.folder.path().join("archive"), lab.world.cluster.fleet.masters[0].data());
+    lab.world.kill_master(0)?;
+    fs::remove_dir_all(&data)?;
+    restore(&lab.world, 0, &archive)?;
+    start(&mut lab, 0).await?;
+    lab.run(arrive)?;
+    lab.says("saltern secret delete b --yes; ! salt minion-1 state.apply run", 0, &["all.sls:1: no secret 'b'"])?;
+
+    lab.world.kill_master(0)?;
+    fs::remove_dir_all(&data)?;
+    let stolen = master_command(&lab.world, 0, &["restore", &archive.to_string_lossy(), "--practice"])?;
+    ensure!(stolen.status.success(), "{}", said(&stolen));
+    start(&mut lab, 0).await?;
+    lab.says("saltern doctor --no-local", 1, &["the secret a does not open", "the secret b does not open"]).map(drop)
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_mine_that_does_not_answer_starts_no_run() -> Result<()> {
+    let mut lab = Lab::up(Wish { masters: 1, minions: 1, ..Wish::default() }).await?;
+    let sls = "{% do salt['cmd.shell']('touch $LAB/waits; until test -e $LAB/go; do sleep .1; done') %}
+touch $LAB/started{{ salt['mine.get']('*', 'word') | join }}: cmd.run";
+    lab.push("salt", &[("peers.sls", sls)])?;
+    let jid = lab.start("minion-1 state.apply peers")?;
+    lab.until("test -e $LAB/waits")?;
+    lab.world.kill_master(0)?;
+    lab.until(&format!(
+        "touch $LAB/go; ls {}/outbox | grep {jid}",
+        lab.world.cluster.fleet.minions[0].data().display()
+    ))?;
+    start(&mut lab, 0).await?;
+    lab.until(&format!("saltern job show {jid} | grep 'peers.sls:2: mine.get: .*no master answered'"))?;
+    lab.run("! test -e $LAB/started").map(drop)
+}

@@ -1,0 +1,34 @@
+//! What a master says of pillar and secrets, judged: pure. A cluster that has neither gets no finding.
+
+use super::Finding;
+use saltern_wire::pillar::PillarReport;
+
+const CHECK: &str = "pillar";
+
+/// `master` has made the report.
+pub fn judge_pillar(report: &PillarReport, master: &str) -> Vec<Finding> {
+    let PillarReport { rendered, skipped, errors, exposed, old_secrets, differing } = report;
+    let broken =
+        |error: &String| Finding::wrong(CHECK, master, error, "mend it: no state run starts without its pillar");
+    let mut findings: Vec<Finding> = errors.iter().map(broken).collect();
+    if *skipped > 0 {
+        let text = format!("tried for {rendered} of {} minions", rendered + skipped);
+        findings.push(Finding::note(CHECK, master, text, "run the doctor again: what was rendered is cached"));
+    } else if errors.is_empty() && *rendered > 0 {
+        findings.push(Finding::fine(CHECK, master, format!("renders for all {rendered} minions")));
+    }
+    for other in differing {
+        let text = format!("its settings differ from those of {master}, so a minion's pillar depends on its master");
+        findings.push(Finding::wrong(CHECK, other, text, "give all masters the same keys for pillar in master.yaml"));
+    }
+    for place in exposed {
+        let remedy = "if that pillar is private, go by id or by label: G@labels:NAME:VALUE";
+        findings.push(Finding::note(CHECK, "cluster", format!("{place}, and a minion can invent grains"), remedy));
+    }
+    if !old_secrets.is_empty() {
+        let text =
+            format!("older than the state secret, so known to any master removed since: {}", old_secrets.join(", "));
+        findings.push(Finding::note("secrets", "cluster", text, "give them new values: saltern secret set NAME"));
+    }
+    findings
+}

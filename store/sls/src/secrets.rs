@@ -1,0 +1,193 @@
+//! The secrets that templates may read, what they made of them, and how both are kept out of any text that leaves.
+//!
+//! A secret is found as it is, line by line, escaped as in JSON, and whatever quoting, wrapping or a diff put between its
+//! characters. A mere part of it is not: masking parts would let a caller spell a secret out, one guessed character at a time.
+//!
+//! **Caveats.** This guards against accidents. A template or command that wants to show a secret can, in pieces of fewer than
+//! [`SECRET_CHARS_MIN`] characters or through any program.
+
+use crate::data::python::json_text;
+use crate::data::{Value, ValueKind, items, pairs};
+use aho_corasick::AhoCorasick;
+use saltern_wire::Value as Json;
+use saltern_wire::limits::SECRET_CHARS_MIN;
+use std::collections::{BTreeMap, BTreeSet};
+use std::ops::Range;
+use std::sync::{Mutex, MutexGuard, PoisonError};
+
+/// What stands in the place of a secret.
+pub const MASK: &str = "(secret)";
+
+/// The secrets of one rendering or run.
+#[derive(Default)]
+pub struct Secrets(Mutex<Known>);
+
+#[derive(Default)]
+struct Known {
+    named: BTreeMap<String, String>,
+    /// Every text to hide, with the number of its last sighting.
+    hidden: BTreeMap<String, u64>,
+    sightings: u64,
+    /// Made when it is needed.
+    finder: Option<AhoCorasick>,
+}
+
+impl Secrets {
+    /// Lets templates read these secrets by name, and hides them.
+    pub fn give(&self, named: BTreeMap<String, String>) {
+        self.hide(named.values().cloned());
+        self.lock().named = named;
+    }
+
+    /// Hides these texts from now on.
+    pub fn hide(&self, texts: impl IntoIterator<Item = String>) {
+        let known = &mut *self.lock();
+        for text in texts.into_iter().filter(|text| text.len() >= SECRET_CHARS_MIN) {
+            known.sightings += 1;
+            if known.hidden.insert(text, known.sightings).is_none() {
+                known.finder = None;
+            }
+        }
+    }
+
+    /// Every text that is hidden, the most recently seen last.
+    pub fn hidden(&self) -> Vec<String> {
+        let in_order: BTreeMap<u64, String> =
+            self.lock().hidden.iter().map(|(text, seen)| (*seen, text.clone())).collect();
+        in_order.into_values().collect()
+    }
+
+    /// Whether there is nothing to hide.
+    pub fn is_empty(&self) -> bool {
+        self.lock().hidden.is_empty()
+    }
+
+    /// `text` with [`MASK`] in the place of each secret.
+    pub fn mask(&self, text: &str) -> String {
+        let (mut masked, mut done) = (String::new(), 0);
+        for found in self.find(text) {
+            masked.extend([&text[done..found.start], MASK]);
+            done = found.end;
+        }
+        masked + &text[done..]
+    }
+
+    /// Masks the texts, numbers and keys of `value`. Keys that become equal are numbered, so that no entry is lost.
+    pub fn mask_json(&self, value: &mut Json) {
+        match value {
+            _ if self.is_empty() => {}
+            Json::Null | Json::Bool(_) => {}
+            Json::Number(number) if self.find(&number.to_string()).is_empty() => {}
+            Json::Number(_) => *value = MASK.into(),
+            Json::String(text) => *text = self.mask(text),
+            Json::Array(items) => items.iter_mut().for_each(|item| self.mask_json(item)),
+            Json::Object(map) => {
+                for (key, mut value) in std::mem::take(map) {
+                    self.mask_json(&mut value);
+                    let mut key = self.mask(&key);
+                    if map.contains_key(&key) {
+                        key = key.replacen(MASK, &format!("(secret {})", map.len() + 1), 1);
+                    }
+                    map.insert(key, value);
+                }
+            }
+        }
+    }
+
+    pub(crate) fn named(&self, name: &str) -> Option<String> {
+        self.lock().named.get(name).cloned()
+    }
+
+    /// Hides what a filter, method or function made of a secret among its `inputs`.
+    pub(crate) fn follow(&self, inputs: &[Value], result: &Value) {
+        // Lists and maps that give lists and maps are only rearranged, and may be a whole pillar.
+        let changed = inputs.iter().filter(|input| input.as_object().is_none() || result.as_str().is_some());
+        let before = changed.flat_map(texts).collect::<Vec<_>>().join("\0");
+        let went_in = self.squeezed_finds(&before);
+        if went_in.is_empty() {
+            return;
+        }
+        let after = texts(result);
+        if !went_in.is_subset(&self.squeezed_finds(&after.join("\0"))) {
+            let public = self.mask(&before);
+            let made: Vec<String> = after.into_iter().filter(|text| !public.contains(&self.mask(text))).collect();
+            let is_new = |line: &&str| !public.contains(&self.mask(line.trim()));
+            let lines: Vec<String> =
+                made.iter().flat_map(|text| text.lines()).filter(is_new).map(str::to_owned).collect();
+            self.hide(lines);
+        }
+    }
+
+    fn squeezed_finds(&self, text: &str) -> BTreeSet<String> {
+        self.find(text).into_iter().map(|found| squeeze(&text[found])).collect()
+    }
+
+    /// Where secrets stand in `text`, in order; those that overlap are joined.
+    fn find(&self, text: &str) -> Vec<Range<usize>> {
+        if text.len() < SECRET_CHARS_MIN || self.is_empty() {
+            return Vec::new();
+        }
+        let Some(finder) = self.finder() else { return std::iter::once(0..text.len()).collect() };
+        let mut found: Vec<Range<usize>> = finder.find_overlapping_iter(text).map(|hit| hit.range()).collect();
+        let squeezed = squeeze(text);
+        if finder.is_match(&squeezed) {
+            let kept: Vec<usize> = (0..text.len()).filter(|at| !is_filler(text.as_bytes()[*at].into())).collect();
+            found.extend(finder.find_overlapping_iter(&squeezed).map(|hit| kept[hit.start()]..kept[hit.end() - 1] + 1));
+        }
+        found.sort_by_key(|range| range.start);
+        found.dedup_by(|next, joined| {
+            let overlaps = next.start < joined.end;
+            if overlaps {
+                joined.end = joined.end.max(next.end);
+            }
+            overlaps
+        });
+        found
+    }
+
+    /// `None` for gigabytes of secrets; then everything is masked.
+    fn finder(&self) -> Option<AhoCorasick> {
+        let mut known = self.lock();
+        if known.finder.is_none() {
+            let spellings: BTreeSet<String> = known.hidden.keys().flat_map(|text| spellings(text)).collect();
+            // The quickest kind to build: every filter that meets a secret adds to it.
+            let kind = aho_corasick::AhoCorasickKind::NoncontiguousNFA;
+            known.finder = AhoCorasick::builder().kind(Some(kind)).build(spellings).ok();
+        }
+        known.finder.clone()
+    }
+
+    fn lock(&self) -> MutexGuard<'_, Known> {
+        self.0.lock().unwrap_or_else(PoisonError::into_inner)
+    }
+}
+
+/// What quoting, wrapping and diffs put into a text.
+fn is_filler(c: char) -> bool {
+    c.is_ascii_whitespace() || matches!(c, '\\' | '\'' | '"' | '+' | '-')
+}
+
+fn squeeze(text: &str) -> String {
+    text.replace(is_filler, "")
+}
+
+/// What is looked for to find `text`.
+fn spellings(text: &str) -> Vec<String> {
+    let text = text.trim();
+    let mut all = vec![text.to_owned()];
+    all.extend([false, true].map(|ascii| json_text(text, ascii).trim_matches('"').to_owned()));
+    // The armour of keys and certificates is the same for all of them.
+    all.extend(text.lines().map(str::trim).filter(|line| !line.starts_with("-----")).map(str::to_owned));
+    all.into_iter().flat_map(|one| [squeeze(&one), one]).filter(|one| one.len() >= SECRET_CHARS_MIN).collect()
+}
+
+/// The texts and numbers within a value.
+#[expect(clippy::wildcard_enum_match_arm, reason = "the kinds of values are an open enum of minijinja")]
+fn texts(value: &Value) -> Vec<String> {
+    match value.kind() {
+        ValueKind::Map => pairs(value).iter().flat_map(|(_, value)| texts(value)).collect(),
+        ValueKind::Seq | ValueKind::Iterable => items(value).iter().flat_map(texts).collect(),
+        ValueKind::Number => vec![value.to_string()],
+        _ => value.as_str().map(str::to_owned).into_iter().collect(),
+    }
+}
