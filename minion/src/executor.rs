@@ -11,6 +11,7 @@ use crate::reserve::Trouble;
 use futures::FutureExt;
 use futures::future::BoxFuture;
 use saltern_wire::codec::Encoded;
+use saltern_wire::fetch::Revisions;
 use saltern_wire::io::Disk;
 use saltern_wire::job::{Job, Outcome, OutcomeKind};
 use saltern_wire::target::Target;
@@ -37,6 +38,9 @@ pub struct Work {
     pub arguments: Vec<Value>,
     /// Keyword arguments.
     pub keywords: Map,
+    /// The revisions that the job names.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub revisions: Option<Revisions>,
     /// Who asked.
     pub user: String,
     /// What the operator wrote as target.
@@ -63,6 +67,7 @@ impl Work {
             function: job.function.clone(),
             arguments: job.arguments.clone(),
             keywords: job.keywords.clone(),
+            revisions: job.revisions.clone(),
             user: job.user.clone(),
             target: job.target.clone(),
             output_bytes_max: output_bytes_max as u64,
@@ -110,6 +115,12 @@ pub trait Executor: Send + Sync + 'static {
         Ok(0)
     }
 
+    /// The state that a running job has come to, if it runs states.
+    fn progress(&self, jid: JobId) -> Option<String> {
+        let _ = jid;
+        None
+    }
+
     /// What is known about a job that was started.
     fn started(&self, jid: JobId) -> Option<Work>;
 
@@ -131,23 +142,23 @@ impl InProcess {
     pub fn new(disk: Arc<dyn Disk>, outbox: PathBuf, facts: Map) -> Self {
         Self { disk, outbox, facts, jobs: Arc::default(), tasks: TaskTracker::new() }
     }
-}
 
-impl Executor for InProcess {
-    fn facts(&self) -> Map {
-        self.facts.clone()
-    }
-
-    fn start(&self, work: Work, context: Context, ended: UnboundedSender<JobId>) -> io::Result<()> {
+    /// As [`Executor::start`], for a job whose outcome `run` gives.
+    pub fn start_with(
+        &self,
+        work: Work,
+        run: impl Future<Output = Outcome> + Send + 'static,
+        ended: UnboundedSender<JobId>,
+    ) {
         let (jid, token) = (work.jid, CancellationToken::new());
         let (jobs, disk, outbox) = (Arc::clone(&self.jobs), Arc::clone(&self.disk), self.outbox.clone());
-        let call = work.invocation();
+        let function = work.function.clone();
         jobs.lock().unwrap_or_else(PoisonError::into_inner).insert(jid, (work, token.clone()));
         self.tasks.spawn(async move {
             let outcome = tokio::select! {
                 biased;
-                () = token.cancelled() => killed(&call.function, ""),
-                outcome = modules::run(context, call.clone()) => outcome,
+                () = token.cancelled() => killed(&function, ""),
+                outcome = run => outcome,
             };
             if let Err(error) = outbox::write(disk.as_ref(), &outbox, jid, &outcome) {
                 tracing::error!(%jid, %error, "the outcome of a job could not be written");
@@ -156,6 +167,17 @@ impl Executor for InProcess {
             // An agent that is gone finds the outcome in the outbox.
             let _ = ended.send(jid);
         });
+    }
+}
+
+impl Executor for InProcess {
+    fn facts(&self) -> Map {
+        self.facts.clone()
+    }
+
+    fn start(&self, work: Work, context: Context, ended: UnboundedSender<JobId>) -> io::Result<()> {
+        let run = modules::run(context, work.invocation());
+        self.start_with(work, run, ended);
         Ok(())
     }
 

@@ -15,9 +15,12 @@
 
 use crate::executor::{Executor, Work, killed};
 use crate::folder::Folder;
+use crate::masters::Socket;
 use crate::modules::remains::{self, JOB_VARIABLE};
 use crate::modules::{self, Context, Failure};
 use crate::reserve::{Reserve, Trouble};
+use crate::secrets::KnownSecrets;
+use crate::states::Site;
 use crate::{grains, outbox, states};
 use rustix::fs::{FlockOperation, flock};
 use rustix::io::Errno;
@@ -68,7 +71,15 @@ impl Supervised {
 
 impl Executor for Supervised {
     fn facts(&self) -> Map {
-        grains::host_facts()
+        grains::facts_with_tree(&self.folder)
+    }
+
+    fn call(&self, context: Context, call: modules::Invocation) -> futures::future::BoxFuture<'static, Outcome> {
+        let data_dir = self.folder.root().to_owned();
+        Box::pin(async move {
+            let outcome = modules::run(context, call).await;
+            KnownSecrets::load(&data_dir).masked(outcome)
+        })
     }
 
     fn check_folder(&self) -> Option<Trouble> {
@@ -109,6 +120,10 @@ impl Executor for Supervised {
         }
         drop(lock);
         Ok(false)
+    }
+
+    fn progress(&self, jid: JobId) -> Option<String> {
+        states::progress(self.folder.root(), jid)
     }
 
     fn started(&self, jid: JobId) -> Option<Work> {
@@ -207,11 +222,16 @@ pub async fn supervise(folder: Folder, clock: Arc<dyn Clock>) -> Result<(), Supe
         clock,
         output_bytes_max: usize::try_from(work.output_bytes_max).unwrap_or(usize::MAX),
     };
+    let masters = Arc::new(Socket::of(folder.root()));
+    let site = Site { masters: Some(masters), revisions: work.revisions.clone(), ..Site::local(folder.root().into()) };
     fault_point!("job.run.before");
     let outcome = tokio::select! {
         biased;
-        _ = term.recv() => killed(&work.function, &remains::end_own(&jid.to_string())),
-        outcome = states::run(context, settings, folder.root().into(), work.invocation()) => outcome,
+        _ = term.recv() => {
+            let outcome = killed(&work.function, &remains::end_own(&jid.to_string()));
+            KnownSecrets::load(folder.root()).masked(outcome)
+        }
+        outcome = states::run(context, settings, site, work.invocation()) => outcome,
     };
     fault_point!("job.run.after");
     keep(&folder, jid, &outcome).await?;

@@ -5,10 +5,10 @@
 
 use super::core::Core;
 use super::relay::{Relayed, Waiting};
-use crate::masters::WINDOW;
 use crate::attach::jittered;
 use crate::credit::{Credit, InFlight};
 use crate::delivery::{Flight, Loaded};
+use crate::masters::WINDOW;
 use saltern_wire::io::draw;
 use saltern_wire::limits::{RETURN_PART_BYTES_MAX, RETURN_PART_OVERHEAD_BYTES};
 use saltern_wire::mine::{MineReport, MineStamp};

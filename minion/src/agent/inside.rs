@@ -5,14 +5,35 @@
 use super::loop_handle::{Ask, LoopHandle};
 use crate::config::MineFunction;
 use crate::executor::Work;
+use crate::masters::{Relay, Request, Response};
 use crate::modules::{Args, ArgumentError, Context, Failure, Invocation, Outcomes, find, outcome, unavailable};
+use futures::FutureExt;
 use saltern_wire::job::Outcome;
+use saltern_wire::session::{Answer, Call};
 use saltern_wire::target::{Target, TargetKind};
 use saltern_wire::{JobId, Map, Value, function, mine};
 use serde_json::json;
+use std::sync::Arc;
 
 /// Why the loop could not do what it was asked, in words for the return.
 pub(super) type Failed = String;
+
+/// The way of running functions to the loop. Once the agent stops it answers no more, so that they ask the next one.
+pub(super) fn relay(loop_handle: LoopHandle) -> Relay {
+    Arc::new(move |request| respond(loop_handle.clone(), request).boxed())
+}
+
+async fn respond(loop_handle: LoopHandle, request: Request) -> Option<Response> {
+    let response = match request {
+        Request::Master(call) => Response::Master(loop_handle.ask(|reply| Ask::Master(call, reply)).await.ok()?),
+        Request::Agent(call) => {
+            let context = loop_handle.ask(Ask::Context).await.ok()?;
+            let Outcome { success, value, .. } = carry_out(loop_handle.clone(), context, call).await;
+            Response::Agent(if success { Ok(value) } else { Err(value.as_str().unwrap_or_default().into()) })
+        }
+    };
+    (!loop_handle.asks.is_closed()).then_some(response)
+}
 
 /// Carries out one call of a function of the agent.
 pub(super) async fn carry_out(loop_handle: LoopHandle, context: Context, call: Invocation) -> Outcome {
@@ -136,8 +157,11 @@ async fn mine_get(loop_handle: &LoopHandle, args: &Args) -> Outcomes {
     let kind = named.as_deref().map_or(Some(TargetKind::Glob), TargetKind::named).ok_or_else(|| {
         ArgumentError(format!("tgt_type {:?} is none of glob, pcre, list, grain, compound", named.unwrap_or_default()))
     })?;
-    let entries = loop_handle.ask(|reply| Ask::MineGet(Target { kind, expression }, function, reply)).await?;
-    let entries = entries.map_err(Failure::Failed)?;
+    let call = Call::MineGet { target: Target { kind, expression }, function };
+    let Answer::Mine(entries) = loop_handle.ask(|reply| Ask::Master(call, reply)).await?.map_err(Failure::Failed)?
+    else {
+        return Err(Failure::Failed("the master gave an answer to another question".into()));
+    };
     let values: Map = entries.into_iter().map(|entry| (entry.minion.to_string(), entry.value)).collect();
     Ok(Value::Object(values).into())
 }

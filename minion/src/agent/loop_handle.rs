@@ -3,10 +3,10 @@
 use super::inside::Failed;
 use crate::config::MineFunction;
 use crate::executor::{Executor, Work};
+use crate::masters::Answered;
 use crate::mine::Waiter;
-use crate::modules::Failure;
-use saltern_wire::mine::MineEntry;
-use saltern_wire::target::Target;
+use crate::modules::{Context, Failure};
+use saltern_wire::session::Call;
 use saltern_wire::{JobId, Map, Value};
 use std::sync::Arc;
 use tokio::sync::{mpsc, oneshot};
@@ -19,8 +19,10 @@ pub(super) enum Ask {
     ReportChanged(Vec<(String, Option<Value>)>),
     /// Which functions have values in the mine.
     MineNames(oneshot::Sender<Vec<String>>),
-    /// Mine values of others.
-    MineGet(Target, String, oneshot::Sender<Result<Vec<MineEntry>, Failed>>),
+    /// Ask a master.
+    Master(Call, oneshot::Sender<Answered>),
+    /// What a function may look at.
+    Context(oneshot::Sender<Context>),
     /// What was refused, by reason.
     Refusals(oneshot::Sender<Map>),
     /// Whether the loop answers.

@@ -1,8 +1,10 @@
-//! `saltern-minion call`: one function, here and now, with files and pillar from folders of this host.
+//! `saltern-minion call`: one function, here and now, with files and pillar from the masters or from folders of this host.
 
 use super::{EXIT_USAGE, Failed, SettingsArgs, nested, run_once, start_logging};
 use crate::folder::Folder;
+use crate::masters::Socket;
 use crate::modules::{Context, Invocation};
+use crate::states::Site;
 use crate::{grains, states};
 use clap::{Args, ValueEnum};
 use saltern_pubsub::clock::SystemClock;
@@ -19,6 +21,9 @@ use tokio::signal::unix::{SignalKind, signal};
 pub(super) struct CallArgs {
     #[command(flatten)]
     settings: SettingsArgs,
+    /// Ask no master: use file_roots and pillar_roots of this host. Naming a root implies it
+    #[arg(long)]
+    local: bool,
     /// A folder of the state tree; may be repeated [default: file_roots, else /srv/salt]
     #[arg(long, value_name = "FOLDER", value_parser = folder)]
     file_root: Vec<PathBuf>,
@@ -45,7 +50,7 @@ enum Output {
 }
 
 /// A root that is named has to be there: a mistyped one would be an empty pillar.
-fn folder(text: &str) -> std::io::Result<PathBuf> {
+pub(super) fn folder(text: &str) -> std::io::Result<PathBuf> {
     std::fs::read_dir(text).and_then(|_| std::path::absolute(text))
 }
 
@@ -58,7 +63,7 @@ pub(super) fn run(args: CallArgs) -> Result<ExitCode, Failed> {
     // A user who may not read the data folder sees the grains without those set by hand.
     let set = folder.grains().unwrap_or_default();
     let id = folder.id().ok().flatten().filter(|_| config.id_is_hostname).unwrap_or_else(|| config.id.clone());
-    let grains = Arc::new(grains::merged(&id, &grains::host_facts(), &config.grains, &set));
+    let grains = Arc::new(grains::merged(&id, &grains::facts_with_tree(&folder), &config.grains, &set));
     let context = Context {
         id,
         grains,
@@ -67,13 +72,18 @@ pub(super) fn run(args: CallArgs) -> Result<ExitCode, Failed> {
         job: None,
     };
     let mut settings = config.states;
-    settings.local = true;
+    let mut site = Site::local(config.data_dir);
+    if args.local || config.masters.is_empty() || !args.file_root.is_empty() || !args.pillar_root.is_empty() {
+        settings.local = true;
+    } else {
+        site.masters = Some(Arc::new(Socket::of_running(&site.data_dir)));
+    }
     for (given, roots) in [(args.file_root, &mut settings.file_roots), (args.pillar_root, &mut settings.pillar_roots)] {
         if !given.is_empty() {
             *roots = vec![(BASE.into(), given)];
         }
     }
-    let outcome = run_once(unless_signalled(states::run(context, settings, config.data_dir, call)))??;
+    let outcome = run_once(unless_signalled(states::run(context, settings, site, call)))??;
     let text = match args.output {
         Output::Nested => format!("local:\n{}\n", nested::render(&outcome.value, 4)),
         Output::Json => format!("{:#}\n", serde_json::json!({ "local": outcome.value })),

@@ -10,6 +10,7 @@
 //! **Invariant.** The timeout restarts with every return. While a batch has turns to come it is a day: the next return may be
 //! a turn away, and the job goes on without this client.
 
+use super::progress::{self, RunProgress};
 use super::tally::{Step, Tally};
 use super::{CliError, Session};
 use crate::ending::{AskedToEnd, asked_to_end};
@@ -48,6 +49,7 @@ pub struct Follow {
     interrupt: AskedToEnd,
     /// Whether the last stream broke off.
     broke: bool,
+    progress: Option<RunProgress>,
 }
 
 impl Follow {
@@ -60,7 +62,13 @@ impl Follow {
             quiet: Box::pin(sleep(patience)),
             interrupt: asked_to_end(),
             broke: false,
+            progress: None,
         }
+    }
+
+    /// Tells how far state runs have come while no return arrives, and waits for as long as a connected minion runs one.
+    pub fn show_progress(&mut self) {
+        self.progress = Some(RunProgress::default());
     }
 
     /// Begins the patience anew.
@@ -98,6 +106,7 @@ impl Follow {
         };
         let event = tokio::select! {
             event = stream.next() => event,
+            () = sleep(progress::EVERY), if self.progress.is_some() => return self.look(tally, session).await,
             () = &mut *quiet => return Ok(Happened::Quiet),
             code = &mut *interrupt => return Ok(Happened::Interrupted(code)),
         };
@@ -109,6 +118,17 @@ impl Follow {
             Ok(event) => Ok(Happened::Step(self.take(event, tally))),
             Err(error) => Ok(self.broken(format!("it sent a malformed event: {error}"), session)),
         }
+    }
+
+    async fn look(&mut self, tally: &Tally, session: &mut Session) -> Result<Happened, CliError> {
+        let runs = tokio::select! {
+            runs = self.progress.get_or_insert_default().show(tally.jid, session) => runs?,
+            code = &mut self.interrupt => return Ok(Happened::Interrupted(code)),
+        };
+        if runs && !tally.has_turns_to_come() {
+            self.wait_on();
+        }
+        Ok(Happened::Step(Step::Nothing))
     }
 
     fn broken(&mut self, cause: String, session: &mut Session) -> Happened {

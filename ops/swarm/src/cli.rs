@@ -67,6 +67,9 @@ struct SwarmArgs {
     /// Tells of each minion that begins or ceases to work
     #[arg(long)]
     events: bool,
+    /// Run state.*, cp.* and pillar.*, each minion with FOLDER/ID as its /. Commands and packages act on this machine
+    #[arg(long, value_name = "FOLDER")]
+    roots: Option<PathBuf>,
     /// A unix socket for orders
     #[arg(long)]
     control: Option<PathBuf>,
@@ -112,6 +115,7 @@ impl SwarmArgs {
             per_second: self.per_second,
             every: Duration::from_secs_f64(self.every),
             events: self.events,
+            roots: self.roots.as_ref().map(std::path::absolute).transpose()?,
             config,
         };
         plan.check(limit)?;

@@ -29,6 +29,7 @@ pub mod held;
 pub mod members;
 pub mod orders;
 pub mod pool;
+pub mod states;
 pub mod status_table;
 pub mod supervisor;
 pub mod work;
@@ -69,6 +70,8 @@ pub struct Plan {
     pub every: Duration,
     /// Whether each minion's changes are told.
     pub events: bool,
+    /// Where each minion has a root folder under its id, if they run states.
+    pub roots: Option<PathBuf>,
     /// What all of them are configured with. Id and data folder are each one's own.
     pub config: Config,
 }
@@ -158,6 +161,7 @@ mod tests {
             per_second: 500,
             every: Duration::from_secs(1),
             events: false,
+            roots: None,
             config: Config::new(MinionId::new("web").expect("an id")),
         }
     }

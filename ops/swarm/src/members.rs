@@ -3,6 +3,7 @@
 use crate::Plan;
 use crate::call_scheduler::CallScheduler;
 use crate::held::{CutTransport, Dials, Held, LINE_MAX, polled_while_free};
+use crate::states::Rooted;
 use crate::status_table::{StatusTable, follow};
 use crate::work::{Harmless, Tally};
 use futures::FutureExt;
@@ -38,6 +39,7 @@ pub struct Shared {
     /// When calls begin.
     pub call_scheduler: Arc<CallScheduler>,
     followers: TaskTracker,
+    roots: Option<std::path::PathBuf>,
 }
 
 impl Shared {
@@ -53,7 +55,17 @@ impl Shared {
         let facts = facts.as_object().cloned().unwrap_or_default();
         let (tally, dials, followers) = (Arc::default(), Arc::default(), TaskTracker::new());
         let call_scheduler = Arc::new(CallScheduler::new(&followers));
-        Self { io, config: plan.config.clone(), facts, status_table, tally, dials, call_scheduler, followers }
+        Self {
+            io,
+            config: plan.config.clone(),
+            facts,
+            status_table,
+            tally,
+            dials,
+            call_scheduler,
+            followers,
+            roots: plan.roots.clone(),
+        }
     }
 }
 
@@ -178,10 +190,13 @@ fn start(
     let disk: Arc<dyn Disk> = shared.io.disk.clone();
     let outbox = Folder::at(disk.clone(), &config.data_dir).outbox();
     let (tally, call_scheduler) = (shared.tally.clone(), shared.call_scheduler.clone());
-    let executor = Harmless::new(disk, outbox, shared.facts.clone(), tally, call_scheduler, number);
+    let (started, relay) = watch::channel(None);
+    let rooted = shared.roots.as_ref().map(|roots| Rooted { root: roots.join(config.id.as_str()), relay });
+    let executor = Harmless::new(disk, outbox, shared.facts.clone(), tally, call_scheduler, number, rooted);
     let transport = CutTransport::new(shared.io.transport.clone(), held.clone(), shared.dials.clone());
     let io = Io { transport: Arc::new(transport), ..shared.io.clone() };
     let agent = Agent::start_inside(config, io, Arc::new(executor), |agent| polled_while_free(agent, held).boxed())?;
+    started.send_replace(Some(agent.relay()));
     shared.followers.spawn(follow(shared.status_table.clone(), number, agent.watch()));
     Ok(agent)
 }

@@ -1,11 +1,13 @@
 //! What the minions of a swarm do: harmless functions, inside the worker, counted.
 //!
 //! **Invariants.** Nothing that thousands of minions would do to the one host under them is done: whatever is neither pure
-//! nor `test.*` nor carried out by the agent itself is answered with a failure that says so. A journalled job that began twice
+//! nor `test.*` nor carried out by the agent itself is answered with a failure that says so, but for states with `--roots`.
+//! A journalled job that began twice
 //! on one minion is counted, for as far back as [`STARTS_MAX`] reaches.
 
 use crate::call_scheduler::CallScheduler;
 use crate::orders::MARK_LETTERS_MAX;
+use crate::states::Rooted;
 use futures::FutureExt;
 use futures::future::BoxFuture;
 use saltern_minion::executor::{Executor, InProcess, Work};
@@ -124,6 +126,7 @@ pub struct Harmless {
     ends: TaskTracker,
     /// The minion's number in its worker.
     minion: usize,
+    rooted: Option<Rooted>,
 }
 
 impl Harmless {
@@ -135,6 +138,7 @@ impl Harmless {
         tally: Arc<Tally>,
         call_scheduler: Arc<CallScheduler>,
         minion: usize,
+        rooted: Option<Rooted>,
     ) -> Self {
         Self {
             inner: InProcess::new(disk.clone(), outbox.clone(), facts),
@@ -144,6 +148,7 @@ impl Harmless {
             call_scheduler,
             ends: TaskTracker::new(),
             minion,
+            rooted,
         }
     }
 }
@@ -167,7 +172,8 @@ impl Executor for Harmless {
     fn start(&self, work: Work, context: Context, ended: UnboundedSender<JobId>) -> io::Result<()> {
         let (jid, tally) = (work.jid, self.tally.clone());
         tally.note_start(jid, self.minion, context.clock.as_ref());
-        if is_harmless(&work.function) {
+        let rooted = self.rooted.clone().filter(|_| Rooted::runs(&work.function));
+        if rooted.is_some() || is_harmless(&work.function) {
             let (tell, mut told) = unbounded_channel();
             self.ends.spawn(async move {
                 let over = told.recv().await;
@@ -177,7 +183,9 @@ impl Executor for Harmless {
                     let _ = ended.send(jid);
                 }
             });
-            return self.inner.start(work, context, tell);
+            let Some(rooted) = rooted else { return self.inner.start(work, context, tell) };
+            self.inner.start_with(work.clone(), rooted.run(work, context), tell);
+            return Ok(());
         }
         tally.note_end(jid);
         self.tally.failed.fetch_add(1, Relaxed);

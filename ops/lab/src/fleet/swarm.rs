@@ -3,6 +3,7 @@
 //! **Invariants.** Its processes end with their owner. What it says is kept here as it says it: every event, and one answer for
 //! each order. Figures are asked for anew each time: old ones would show a condition that is over as met.
 
+use super::bring_up::Cluster;
 use super::process::{FOLDER_VARIABLE, MEMBER_VARIABLE};
 use saltern_wire::swarm::{Done, Event, Figures, Line};
 use std::fs::File;
@@ -97,7 +98,7 @@ impl Swarm {
         command.args(["--events", "--every", "60", "-c"]).arg(&config);
         command.args(["--count", &wanted.count.to_string(), "--per-second", &wanted.per_second.to_string()]);
         command.args(["--master", &wanted.masters.join(","), "--ca-fingerprint", &wanted.ca_fingerprint]);
-        command.arg("--folder").arg(wanted.folder.join("data"));
+        command.arg("--folder").arg(wanted.folder.join("data")).arg("--roots").arg(wanted.folder.join("roots"));
         if let Some(workers) = wanted.workers {
             command.args(["--workers", &workers.to_string()]);
         }
@@ -122,6 +123,27 @@ impl Swarm {
             }
         });
         Ok(Self { child, stdin, folder: wanted.folder.clone(), events, answers, reader })
+    }
+
+    /// Starts `count` minions in one worker at the masters of `cluster`, accepts their keys, and waits until all work.
+    pub async fn attach(cluster: &Cluster, folder: PathBuf, count: usize, extra: &str) -> anyhow::Result<Self> {
+        let fleet = &cluster.fleet;
+        let session = fleet.ports().session;
+        let mut swarm = Self::start(&SwarmPlan {
+            program: fleet.binaries().swarm.clone(),
+            count,
+            workers: Some(1),
+            folder,
+            masters: fleet.masters.iter().map(|master| format!("{}:{session}", master.address)).collect(),
+            ca_fingerprint: cluster.ca_fingerprint.clone(),
+            extra: extra.into(),
+            per_second: count,
+        })?;
+        swarm.wait("every key to be pending", ORDER_PATIENCE, |figures| figures.pending == count).await?;
+        let accepted = cluster.accept_all(0).await?;
+        anyhow::ensure!(accepted.changed.len() == count, "{} keys were accepted", accepted.changed.len());
+        swarm.wait("every minion to work", ORDER_PATIENCE, |figures| figures.ready == count).await?;
+        Ok(swarm)
     }
 
     /// Gives an order and waits for its answer.

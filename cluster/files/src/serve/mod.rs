@@ -1,0 +1,236 @@
+//! The state tree as minions read it.
+//!
+//! ```text
+//!   (revision, path) ─▶ usable, and here? ─▶ id ─┬─ up to 1 MiB ─▶ from memory, read from git once
+//!                                                └─ larger ──────▶ from a plain file, laid out once
+//! ```
+//!
+//! **Invariants.** Only what a usable revision of the state tree has at a path is served: no pillar, no history, nothing by id.
+//! Nothing is kept for a minion, and every cache has a bound.
+
+mod large;
+mod received;
+mod recent;
+
+use crate::handle::{Files, Unavailable};
+use large::LargeFiles;
+use recent::Recent;
+use saltern_repository::{Repository, RepositoryError, View, read_commit};
+use saltern_wire::MinionId;
+use saltern_wire::fetch::{FileAnswer, FileCall, ObjectName, Part, Push, Read};
+use saltern_wire::files::{ObjectId, ObjectKind, TreeKind};
+use saltern_wire::limits::{FETCH_PART_BYTES_MAX, OBJECTS_PER_READ_MAX};
+use std::path::{Path, PathBuf};
+use std::sync::Arc;
+use std::time::Duration;
+use tokio::sync::{Mutex, Semaphore};
+use tokio_util::sync::CancellationToken;
+use tokio_util::task::TaskTracker;
+
+/// Largest file that is served from memory, in bytes.
+const SMALL_BYTES_MAX: u64 = 1 << 20;
+
+/// Bytes of objects in memory.
+const MEMORY_BYTES_MAX: u64 = 64 << 20;
+
+/// What an object in memory weighs besides its content, in bytes.
+const OBJECT_OVERHEAD_BYTES: u64 = 256;
+
+/// Revisions whose folders stay parsed.
+const VIEWS_MAX: u64 = 8;
+
+/// Reads that hold a thread at one time.
+const READERS_MAX: usize = 4;
+
+/// How long a majority may take to confirm which revisions are current.
+const CONFIRM_WITHIN: Duration = Duration::from_secs(3);
+
+/// Why a minion gets no answer here.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub enum Unserved {
+    /// No master would answer.
+    Invalid(String),
+    /// Another master may.
+    Elsewhere(String),
+}
+
+impl From<Unavailable> for Unserved {
+    fn from(unavailable: Unavailable) -> Self {
+        match unavailable {
+            Unavailable::Unusable(_) => Self::Invalid(unavailable.to_string()),
+            Unavailable::Lacking(_) => Self::Elsewhere(unavailable.to_string()),
+        }
+    }
+}
+
+impl From<RepositoryError> for Unserved {
+    fn from(error: RepositoryError) -> Self {
+        if let RepositoryError::Refused(cause) = error {
+            Self::Invalid(cause)
+        } else {
+            Self::Elsewhere(error.to_string())
+        }
+    }
+}
+
+/// Answers the [`FileCall`]s of this master's minions.
+pub struct FileServer {
+    files: Files,
+    name: String,
+    objects: Arc<Objects>,
+    large: LargeFiles,
+    readers: Semaphore,
+    /// The folder of what minions push. One part is written at a time, so that none passes a quota beside another.
+    received: Arc<Mutex<PathBuf>>,
+}
+
+/// What was read from the repository lately.
+struct Objects {
+    /// By revision: the id of its commit's tree, and its folders.
+    views: Recent<(ObjectId, Arc<View>)>,
+    contents: Recent<Content>,
+}
+
+#[derive(Clone)]
+enum Content {
+    Small(Arc<[u8]>),
+    Large { id: ObjectId, size: u64 },
+}
+
+impl FileServer {
+    /// For the master `name`.
+    pub fn new(files: Files, name: &str, data_dir: &Path, tasks: &TaskTracker, stop: &CancellationToken) -> Self {
+        Self {
+            large: LargeFiles::new(files.clone(), data_dir, tasks, stop),
+            files,
+            name: name.into(),
+            objects: Arc::new(Objects { views: Recent::new(VIEWS_MAX), contents: Recent::new(MEMORY_BYTES_MAX) }),
+            readers: Semaphore::new(READERS_MAX),
+            received: Arc::new(Mutex::new(data_dir.join("minions"))),
+        }
+    }
+
+    /// Answers one call of an accepted minion.
+    pub async fn answer(&self, minion: &MinionId, call: FileCall) -> Result<FileAnswer, Unserved> {
+        match call {
+            FileCall::Revisions => {
+                let truth = self.files.truth();
+                truth.confirm(CONFIRM_WITHIN).await.map_err(|error| Unserved::Elsewhere(error.to_string()))?;
+                Ok(FileAnswer::Revisions(truth.tables().revisions()))
+            }
+            FileCall::Read(read) => self.read(read).await.map(FileAnswer::Parts),
+            FileCall::Push(push) => {
+                let bytes = self.receive(minion.clone(), push).await.map_err(Unserved::Invalid)?;
+                Ok(FileAnswer::Received { master: self.name.clone(), bytes })
+            }
+        }
+    }
+
+    async fn read(&self, read: Read) -> Result<Vec<Part>, Unserved> {
+        if !(1..=OBJECTS_PER_READ_MAX).contains(&read.objects.len()) {
+            let count = read.objects.len();
+            return Err(Unserved::Invalid(format!(
+                "a read names {count} objects: ask for 1 to {OBJECTS_PER_READ_MAX}"
+            )));
+        }
+        self.files.require(TreeKind::Files, read.revision).await?;
+        let (mut offset, mut room) = (read.offset, read.length.clamp(1, FETCH_PART_BYTES_MAX) as u64);
+        let contents = {
+            let (_turn, objects) = (self.readers.acquire().await, Arc::clone(&self.objects));
+            self.files.with(TreeKind::Files, move |repository| objects.find(repository, &read, room)).await?
+        };
+        let mut parts = Vec::new();
+        for content in contents {
+            let size = content.size();
+            let start = std::mem::take(&mut offset).min(size);
+            let end = size.min(start + room);
+            let body = match content {
+                Content::Small(bytes) => bytes[start as usize..end as usize].to_vec(),
+                Content::Large { id, size } => self.large.read(id, size, start..end).await?,
+            };
+            room -= end - start;
+            parts.push(Part { size, body });
+        }
+        Ok(parts)
+    }
+
+    async fn receive(&self, minion: MinionId, push: Push) -> Result<u64, String> {
+        let quota = self.files.truth().tables().settings().file_recv_bytes_max;
+        if quota == 0 {
+            return Err(
+                "masters take no files from minions: allow it with `saltern config set file_recv_bytes_max BYTES`"
+                    .into(),
+            );
+        }
+        let folder = Arc::clone(&self.received).lock_owned().await;
+        let stored = tokio::task::spawn_blocking(move || received::store(&folder, &minion, &push, quota)).await;
+        stored.map_err(|error| error.to_string())?.map_err(|error| error.to_string())
+    }
+}
+
+impl Objects {
+    /// The objects of `read`, until they fill `room` bytes.
+    fn find(
+        &self,
+        repository: &Arc<dyn Repository>,
+        read: &Read,
+        mut room: u64,
+    ) -> Result<Vec<Content>, RepositoryError> {
+        let (root, view) = self.view(repository, read.revision)?;
+        let mut contents = Vec::new();
+        for name in &read.objects {
+            let id = match name {
+                ObjectName::Commit => Some(read.revision),
+                ObjectName::Root => Some(root),
+                ObjectName::Modes => view.root().modes,
+                ObjectName::Path(path) => view.entry(path)?.map(|entry| entry.id),
+            };
+            let id =
+                id.ok_or_else(|| RepositoryError::Refused(format!("the revision {} has no {name:?}", read.revision)))?;
+            let content = self.content(&**repository, id)?;
+            room = room.saturating_sub(content.size());
+            contents.push(content);
+            if room == 0 {
+                break;
+            }
+        }
+        Ok(contents)
+    }
+
+    fn view(
+        &self,
+        repository: &Arc<dyn Repository>,
+        revision: ObjectId,
+    ) -> Result<(ObjectId, Arc<View>), RepositoryError> {
+        if let Some(view) = self.views.get(revision) {
+            return Ok(view);
+        }
+        let view = Arc::new(View::open(Arc::clone(repository), revision)?);
+        Ok(self.views.insert(revision, (read_commit(&**repository, revision)?.tree, view), 1))
+    }
+
+    fn content(&self, repository: &dyn Repository, id: ObjectId) -> Result<Content, RepositoryError> {
+        if let Some(content) = self.contents.get(id) {
+            return Ok(content);
+        }
+        let info = repository.infos(&[id])?.pop().flatten().ok_or(RepositoryError::Missing(id))?;
+        Ok(if info.kind == ObjectKind::Blob && info.size > SMALL_BYTES_MAX {
+            self.contents.insert(id, Content::Large { id, size: info.size }, OBJECT_OVERHEAD_BYTES)
+        } else {
+            self.contents.insert(
+                id,
+                Content::Small(repository.read(id)?.content.into()),
+                info.size + OBJECT_OVERHEAD_BYTES,
+            )
+        })
+    }
+}
+
+impl Content {
+    fn size(&self) -> u64 {
+        match self {
+            Self::Small(bytes) => bytes.len() as u64,
+            Self::Large { size, .. } => *size,
+        }
+    }
+}

@@ -1,0 +1,83 @@
+//! What minions send with `cp.push`: `minions/ID/files/PATH` in the data folder of the master that they are attached to.
+//!
+//! **Invariants.** A minion writes below its own folder only, and within its quota. A file appears whole and synced, or not at all.
+//!
+//! **Caveat.** These files are not replicated, and not in backups.
+
+use saltern_wire::MinionId;
+use saltern_wire::fetch::{Part, Push};
+use saltern_wire::files::{ObjectHasher, ObjectId, ObjectKind, check_name, split_path};
+use std::fs::{self, DirBuilder, File};
+use std::io::{self, BufRead, BufReader, Write};
+use std::os::unix::fs::DirBuilderExt;
+use std::path::Path;
+
+/// A file or folder counts for at least this part of a quota, which bounds the walk that measures it.
+const ENTRIES_MAX: u64 = 1024;
+
+/// Appends a part if it is the next one. Gives how many bytes of the file are here.
+pub(super) fn store(all: &Path, minion: &MinionId, push: &Push, quota: u64) -> io::Result<u64> {
+    let Push { path, id, offset, part: Part { size, body } } = push;
+    let own = all.join(check_name(minion.as_str().as_bytes()).map_err(io::Error::other)?);
+    let names = split_path(path).map_err(io::Error::other)?;
+    if names.is_empty() || offset.saturating_add(body.len() as u64) > *size {
+        return Err(io::Error::other(format!("{path:?} names no file, or the part lies behind its end")));
+    }
+    let (incoming, dest) = (own.join("incoming"), own.join("files").join(names.join("/")));
+    let partial = incoming.join(id.to_string());
+    let held = partial.metadata().map_or(0, |found| found.len());
+    if held != *offset && *offset > 0 {
+        return Ok(if held < *size { held } else { 0 });
+    }
+    let least = quota.div_ceil(ENTRIES_MAX);
+    let needed = size.saturating_add(least * names.len() as u64);
+    DirBuilder::new().recursive(true).mode(0o700).create(&incoming)?;
+    if used(&own, [&partial, &dest], least)?.saturating_add(needed) > quota {
+        // Broken pushes are not to use up the quota for ever.
+        fs::remove_dir_all(&incoming)?;
+        return Err(io::Error::other(format!(
+            "{size} more bytes from {minion} exceed file_recv_bytes_max ({quota}): raise it, or clear minions/{minion} on the master"
+        )));
+    }
+    let mut file = File::options().append(true).create(true).open(&partial)?;
+    file.set_len(*offset)?;
+    file.write_all(body)?;
+    let held = offset + body.len() as u64;
+    if held == *size {
+        finish(&partial, *id, &dest, &own).inspect_err(|_| drop(fs::remove_file(&partial)))?;
+    }
+    Ok(held)
+}
+
+fn finish(partial: &Path, id: ObjectId, dest: &Path, own: &Path) -> io::Result<()> {
+    let mut file = BufReader::new(File::open(partial)?);
+    let mut hasher = ObjectHasher::new(ObjectKind::Blob, partial.metadata()?.len());
+    while !file.fill_buf()?.is_empty() {
+        hasher.update(file.buffer());
+        file.consume(file.buffer().len());
+    }
+    if hasher.finish() != Ok(id) {
+        return Err(io::Error::other("the file changed while it was sent: push a copy of it"));
+    }
+    file.get_ref().sync_all()?;
+    fs::create_dir_all(dest.parent().unwrap_or(own))?;
+    fs::rename(partial, dest)?;
+    // The minion may remove its own copy next.
+    let mut folders = dest.ancestors().skip(1).take_while(|folder| *folder != own).chain(own.ancestors().take(3));
+    folders.try_for_each(|folder| File::open(folder)?.sync_all())
+}
+
+/// What a folder holds besides the files `replaced`, in bytes.
+fn used(folder: &Path, replaced: [&Path; 2], least: u64) -> io::Result<u64> {
+    let mut bytes = 0u64;
+    for entry in fs::read_dir(folder)? {
+        let entry = entry?;
+        let (path, found) = (entry.path(), entry.metadata()?);
+        if found.is_dir() {
+            bytes = bytes.saturating_add(least).saturating_add(used(&path, replaced, least)?);
+        } else if !replaced.contains(&path.as_path()) {
+            bytes = bytes.saturating_add(found.len().max(least));
+        }
+    }
+    Ok(bytes)
+}

@@ -1,0 +1,165 @@
+//! `state.*`, `cp.*`, `salt-cp` and `salt-call` at one master. What would write to this machine's cache runs on a swarm's minion.
+
+use super::Lab;
+use saltern_jepsen::real::swarm;
+
+const WEB: &str = "\
+$LAB/out/motd:
+  file.managed: [source: 'salt://web/motd.jinja', template: jinja, makedirs: True, context: {word: hello}]
+$LAB/out/site:
+  file.recurse: [source: 'salt://web/site', file_mode: keep, include_empty: True]
+$LAB/out/dev:
+  file.managed: [source: ['salt://absent', 'salt://only?saltenv=dev']]
+";
+
+#[tokio::test(flavor = "multi_thread")]
+async fn minions_use_the_files_of_their_masters() -> anyhow::Result<()> {
+    let mut lab = Lab::up(1, 1).await?;
+    let swarm = swarm::attach(&lab.world, 1, "file_cache_bytes_max: 100000\n").await?;
+    lab.shell.says("salt minion-1 state.apply web", 1, &["saltern files push"])?;
+    a_run_names_revision_file_and_line(&lab)?;
+    a_run_that_lacks_something_does_not_start(&lab)?;
+    a_run_tells_how_far_it_is(&lab)?;
+    a_batch_keeps_its_revision(&lab).await?;
+    files_are_copied(&lab)?;
+    salt_cp_copies_whole_files(&lab)?;
+    minions_push_within_their_quota(&lab)?;
+    let call = "SALTERN_MINION_CONFIG=$LAB/minion-1/minion.yaml salt-call";
+    lab.shell.says(&format!("{call} state.apply web"), 0, &["Succeeded: 3\n"])?;
+    lab.shell.says(&format!("{call} mine.get '*' test.echo"), 0, &["mined"])?;
+    lab.world.cluster.fleet.minions[0].process = None;
+    lab.shell.says(&format!("{call} state.apply web"), 1, &["does not answer", "pass --local"])?;
+    Ok(swarm.quit().await?)
+}
+
+fn a_run_names_revision_file_and_line(lab: &Lab) -> anyhow::Result<()> {
+    lab.write("salt/top.sls", "base: {'*': [web]}")?;
+    lab.write("salt/web/init.sls", WEB)?;
+    lab.write("salt/web/motd.jinja", "{{ word }} {{ salt['mine.get']('*', 'test.echo')['minion-1'] }}\n")?;
+    lab.write("dev/only", "of dev\n")?;
+    let shell = &lab.shell;
+    shell.run("mkdir -p $LAB/salt/web/site/hollow && cd $_/.. && echo a >Case && echo b >case && : >'em pty' && chmod 600 Case && chmod 755 case")?;
+    shell.until("saltern files push $LAB/dev --env dev && salt minion-1 mine.send test.echo mined")?;
+    lab.push()?;
+    shell.says(
+        "saltern run -t 120 minion-1 state.apply",
+        0,
+        &["Source: web/init.sls:4 in revision ", "(changed=3)"],
+    )?;
+    shell.says(
+        "cd $LAB/out && diff -r site ../salt/web/site && cat motd dev && stat -c %a site/Case site/case",
+        0,
+        &["hello mined\nof dev\n600\n755"],
+    )?;
+    // As after a power loss: the cache is not synced.
+    shell.run("for object in $LAB/minion-1/data/objects/*; do echo damaged | tee $object >$object.part; done")?;
+    shell.says("salt minion-1 state.apply", 0, &["Succeeded: 3\n"]).map(drop)
+}
+
+fn a_run_that_lacks_something_does_not_start(lab: &Lab) -> anyhow::Result<()> {
+    let templates = [
+        ("undefined", "\n{{ nothing.at.all }}", "undefined.jinja:2"),
+        ("import", "{% import 'gone.jinja' as gone %}", "gone.jinja"),
+        ("mine", "{{ salt['mine.get']('(', 'test.echo', 'pcre') }}", "mine.get: "),
+        ("missing", "", "Source file salt://missing.jinja not found"),
+    ];
+    let of_host = ("host", "{{ salt['cmd.run']('rm -v $LAB/first') }}", "");
+    for (name, template, _) in templates.into_iter().chain([of_host]) {
+        let second = format!("$LAB/second: {{file.managed: [source: 'salt://{name}.jinja', template: jinja]}}");
+        lab.write(&format!("salt/{name}.sls"), &format!("$LAB/first: {{file.managed: [contents: a]}}\n{second}"))?;
+        lab.write(&format!("salt/{name}.jinja"), template)?;
+    }
+    std::fs::remove_file(lab.path("salt/missing.jinja"))?;
+    lab.push()?;
+    for (name, _, cause) in templates {
+        lab.shell.says(&format!("salt minion-1 state.apply {name}"), 1, &[&format!("{name}.sls:2"), cause])?;
+        assert!(!lab.path("first").exists(), "{name}: the first state ran");
+    }
+    lab.shell.says("salt minion-1 state.apply host && cat $LAB/second", 0, &["removed '"]).map(drop)
+}
+
+fn a_run_tells_how_far_it_is(lab: &Lab) -> anyhow::Result<()> {
+    let until_told = "until grep -q 'minion-1: running, at state 2 of 2: cmd.run$' $LAB/told; do sleep 0.1; done";
+    lab.write("salt/slow.sls", &format!("a: test.nop\nb: {{cmd.run: [name: \"{until_told}\", timeout: 100]}}"))?;
+    lab.push()?;
+    lab.shell.says("saltern run -t 120 minion-1 state.apply slow 2>$LAB/told", 0, &["Succeeded: 2"]).map(drop)
+}
+
+async fn a_batch_keeps_its_revision(lab: &Lab) -> anyhow::Result<()> {
+    let gate = std::fs::File::create(lab.path("gate"))?;
+    gate.lock()?;
+    lab.write("salt/turn.sls", "flock -s $LAB/gate echo older: cmd.run")?;
+    lab.push()?;
+    let jid = lab.shell.start("-b 1 '*' state.apply turn")?;
+    lab.write("salt/turn.sls", "newer: test.nop")?;
+    lab.push()?;
+    gate.unlock()?;
+    let returns = lab.ended(0, &jid).await?.returns;
+    assert_eq!(returns.values().filter(|view| view.value.to_string().contains("echo older")).count(), 2, "{returns:?}");
+    Ok(())
+}
+
+fn files_are_copied(lab: &Lab) -> anyhow::Result<()> {
+    lab.shell.run("head -c 1500000 /dev/urandom >$LAB/salt/large")?;
+    lab.push()?;
+    let sum = lab.shell.run("sha256sum <$LAB/salt/large | cut -c-64")?;
+    let calls = [
+        ("get_file salt://large /a/b", 1, "pass makedirs=True"),
+        ("get_file salt://large a", 1, "is not absolute"),
+        ("get_file salt://large '/a/{{ grains.id }}' makedirs=True template=jinja", 0, "/a/web-1"),
+        ("hash_file /a/web-1", 0, &sum),
+        ("hash_file salt://large", 0, &sum),
+        ("get_file salt://absent /a", 1, ""),
+        ("get_file salt://../pillar/top.sls /a", 1, "may lead out of the file root"),
+        ("is_cached 'salt://x?saltenv=../..'", 1, "cannot name an environment"),
+        ("get_dir salt://web/site /srv", 0, "/srv/site/em pty"),
+        ("get_url salt://only dest=None saltenv=dev", 0, "of dev"),
+        ("cache_file salt://top.sls", 0, "/files/base/top.sls"),
+        ("is_cached salt://top.sls", 0, "/files/base/top.sls"),
+        (
+            "cache_dir salt://web include_pat='*.sls' --out=json --out-indent=-1",
+            0,
+            r#"["/var/cache/saltern-minion/files/base/web/init.sls"]"#,
+        ),
+        ("list_master prefix=web", 0, "web/site/Case"),
+        ("list_master_dirs", 0, "web/site/hollow"),
+        ("get_file_str salt://top.sls", 0, "[web]"),
+        ("recv_chunked /torn YQ== append=True sha256=00", 1, "parts of it are missing"),
+    ];
+    for (call, code, said) in calls {
+        lab.shell.says(&format!("salt web-1 cp.{call}"), code, &[said])?;
+    }
+    let cached: u64 = lab.shell.run("cat $LAB/swarm/roots/web-1/var/lib/saltern-minion/objects/* | wc -c")?.parse()?;
+    assert!((1..100_000).contains(&cached), "the cache has {cached} bytes");
+    Ok(())
+}
+
+fn salt_cp_copies_whole_files(lab: &Lab) -> anyhow::Result<()> {
+    let says = |line: &str, code, part| lab.shell.says(&format!("cd $LAB && {line}"), code, &[part]).map(drop);
+    says(
+        "head -c 300000 salt/large >parts && salt-cp -t 120 web-1 parts /srv && cmp parts swarm/roots/web-1/srv/parts",
+        0,
+        "/srv/parts",
+    )?;
+    says(
+        "salt-cp -t 120 -C web-1 salt/web/site /opt && diff -r salt/web/site swarm/roots/web-1/opt/site && test -x $_/case",
+        0,
+        "True",
+    )?;
+    says("truncate -s 17M huge && salt-cp web-1 huge /srv || exit 1", 1, "at most 16 MiB")
+}
+
+fn minions_push_within_their_quota(lab: &Lab) -> anyhow::Result<()> {
+    let push = |words: &str, code, part| lab.shell.says(&format!("salt web-1 cp.push {words}"), code, &[part]);
+    push("/srv/parts", 1, "masters take no files from minions")?;
+    lab.shell.run("saltern config set file_recv_bytes_max 500000")?;
+    push("/srv/parts", 0, "master-1")?;
+    push("/srv/parts upload_path=../../minion-1/files/x", 1, "contains `..`")?;
+    push("/srv/parts upload_path=again", 1, "exceed file_recv_bytes_max")?;
+    push("/srv/parts remove_source=True", 0, "minions/web-1/files/srv/parts")?;
+    lab.shell
+        .run(
+            "cd $LAB && cmp parts master-1/data/minions/web-1/files/srv/parts && ! test -e swarm/roots/web-1/srv/parts",
+        )
+        .map(drop)
+}

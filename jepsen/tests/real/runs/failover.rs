@@ -1,0 +1,197 @@
+//! Masters fail in the middle of runs and of transfers. The module `long` tells the same stories at full size.
+
+use super::Lab;
+use anyhow::{Context, ensure};
+use saltern_jepsen::real::{SETTLE, swarm};
+use saltern_wire::api::JobView;
+use std::collections::BTreeSet;
+use std::fs::{self, File};
+use std::time::Duration;
+
+/// The second state waits while the story holds the gate. The template asks the host first, so its include is fetched after that.
+const RUN: &str = "\
+echo before >>$LAB/marks/VERSION-{{ grains.id }}: cmd.run
+flock -s $LAB/gate true: cmd.run
+$LAB/out/{{ grains.id }}: {file.managed: [source: 'salt://text.jinja', template: jinja, makedirs: True]}
+echo after >>$LAB/marks/VERSION-{{ grains.id }}: cmd.run
+";
+
+const TEXT: &str = "{% do salt['file.file_exists']('/') %}{% include 'late/part' %} {{ pillar.version }}";
+
+/// What happens to the master of the first minion.
+#[derive(Debug, Clone, Copy, PartialEq)]
+pub enum Fault {
+    /// It is killed, and the minion's agent with it.
+    Killed,
+    Frozen,
+    /// Another one with an empty disk takes its place.
+    Replaced,
+    /// All masters restart, one after the other.
+    Rolled,
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn runs_and_transfers_go_on_at_another_master() -> anyhow::Result<()> {
+    let mut lab = Lab::up(3, 2).await?;
+    a_transfer_goes_on_where_it_was(&mut lab, 24_000_000).await?;
+    runs_keep_revision_and_pillar(&mut lab, 6, &[Fault::Killed]).await
+}
+
+/// Each fault strikes a run of all minions, after files and pillar have moved on.
+pub async fn runs_keep_revision_and_pillar(lab: &mut Lab, in_swarm: usize, faults: &[Fault]) -> anyhow::Result<()> {
+    let swarm = swarm::attach(&lab.world, in_swarm, "").await?;
+    let (gate, real) = (File::create(lab.path("gate"))?, lab.world.cluster.fleet.minions.len());
+    lab.shell.run("mkdir $LAB/marks $LAB/out")?;
+    push_version(lab, 0)?;
+    for (version, fault) in faults.iter().enumerate() {
+        gate.lock()?;
+        let jid =
+            lab.shell.run("saltern run -t 120 --ttl 10m --async '*' state.apply run | grep -om1 '[0-9]\\{20\\}'")?;
+        lab.shell.until(&format!("test $(ls $LAB/marks | grep -c ^{version}-minion) = {real}"))?;
+        push_version(lab, version + 1)?;
+        strike(lab, *fault, &gate, &jid).await.with_context(|| format!("{fault:?}"))?;
+        let view = lab.ended(0, &jid).await?;
+        assert_eq!(view.returns.len(), real + in_swarm);
+        check_run(lab, &view, version).with_context(|| format!("{fault:?}"))?;
+        for master in 1..3 {
+            ensure!(
+                lab.ended(master, &jid).await?.returns == view.returns,
+                "{fault:?}: masters hold different returns"
+            );
+        }
+    }
+    Ok(swarm.quit().await?)
+}
+
+fn push_version(lab: &Lab, version: usize) -> anyhow::Result<()> {
+    let (top, pillar) = ("base: {'*': [all]}", "version: pillar-VERSION");
+    let files = [("salt/run.sls", RUN), ("salt/text.jinja", TEXT), ("salt/late/part", "files-VERSION")];
+    for (path, text) in files.into_iter().chain([("pillar/top.sls", top), ("pillar/all.sls", pillar)]) {
+        lab.write(path, &text.replace("VERSION", &version.to_string()))?;
+    }
+    lab.shell.until("saltern files push $LAB/pillar --pillar")?;
+    lab.push()
+}
+
+/// Makes the fault, lets the run go on under it, and mends it.
+async fn strike(lab: &mut Lab, fault: Fault, gate: &File, jid: &str) -> anyhow::Result<()> {
+    let struck = master_of_first(lab).await?;
+    let other = (struck + 1) % 3;
+    if fault == Fault::Frozen {
+        let process = lab.world.cluster.fleet.masters[struck].process.as_ref().context("it runs")?;
+        ensure!(process.freeze_whole(SETTLE).await, "it does not freeze");
+        gate.unlock()?;
+        lab.ended(other, jid).await?;
+        process.thaw();
+        return Ok(lab.world.cluster.wait_for_voters(3).await?);
+    }
+    lab.world.kill_master(struck)?;
+    gate.unlock()?;
+    if fault == Fault::Killed {
+        restart_first_agent(lab)?;
+        lab.ended(other, jid).await?;
+    }
+    if fault == Fault::Replaced {
+        let fleet = &lab.world.cluster.fleet;
+        lab.shell.until(&format!("saltern cluster remove {} --yes", fleet.masters[struck].name))?;
+        fs::remove_dir_all(fleet.masters[struck].data())?;
+        fleet.join(struck, &lab.shell.until("saltern cluster join-token")?)?;
+    }
+    start(lab, struck).await?;
+    for next in (0..3).filter(|next| fault == Fault::Rolled && *next != struck) {
+        lab.world.kill_master(next)?;
+        start(lab, next).await?;
+    }
+    Ok(lab.world.cluster.wait_for_voters(3).await?)
+}
+
+fn check_run(lab: &Lab, view: &JobView, version: usize) -> anyhow::Result<()> {
+    let mut revisions = BTreeSet::new();
+    for (minion, returned) in &view.returns {
+        let states = returned.value.as_object().filter(|states| returned.success && states.len() == 4);
+        for state in states.with_context(|| format!("{minion}: {}", returned.value))?.values() {
+            revisions.insert(state["__revision__"].as_str().context("each result names its revision")?);
+        }
+        let marks = fs::read_to_string(lab.path(&format!("marks/{version}-{minion}")))?;
+        ensure!(marks == "before\nafter\n", "{minion}: not each state acted once: {marks}");
+        let own = lab.path(&format!("out/{minion}"));
+        let below_root = lab.path(&format!("swarm/roots/{minion}{}", own.display()));
+        let text = fs::read_to_string(if minion.as_str().starts_with("web") { below_root } else { own })?;
+        ensure!(text == format!("files-{version} pillar-{version}"), "{minion} wrote {text:?} in run {version}");
+    }
+    ensure!(revisions.len() == 1, "one run had these revisions: {revisions:?}");
+    Ok(())
+}
+
+/// The master dies once a quarter of a file has arrived, and then the agent. The kernel counts what the run has written.
+pub async fn a_transfer_goes_on_where_it_was(lab: &mut Lab, bytes: u64) -> anyhow::Result<()> {
+    let id = lab.shell.run(&format!(
+        "mkdir -p $LAB/salt && head -c {bytes} /dev/urandom | tee $LAB/salt/large | git hash-object --stdin"
+    ))?;
+    lab.write(
+        "salt/large.sls",
+        "grep wchar /proc/$PPID/io >$LAB/written: cmd.run\n$LAB/copy: {file.managed: [source: 'salt://large']}",
+    )?;
+    lab.push()?;
+    let (jid, struck) = loop {
+        if let Some(interrupted) = interrupt_transfer(lab, &id, bytes).await? {
+            break interrupted;
+        }
+    };
+    lab.shell.until(&format!("test $(cat $LAB/minion-1/data/objects/{id}* | wc -c) -gt {}", bytes / 2))?;
+    restart_first_agent(lab)?;
+    let returns = lab.ended((struck + 1) % 3, &jid).await?.returns;
+    ensure!(returns.values().all(|view| view.success), "{returns:?}");
+    let written: u64 =
+        lab.shell.run("cd $LAB && cmp salt/large copy && rm salt/large && cut -d' ' -f2 written")?.parse()?;
+    ensure!((bytes..bytes + bytes / 8).contains(&written), "{written} bytes were fetched for a file of {bytes}");
+    start(lab, struck).await
+}
+
+/// The job and the master that was killed under it; `None` if the transfer was faster than this process.
+async fn interrupt_transfer(lab: &mut Lab, id: &str, bytes: u64) -> anyhow::Result<Option<(String, usize)>> {
+    let (struck, whole) = (master_of_first(lab).await?, lab.path(&format!("minion-1/data/objects/{id}")));
+    let held =
+        || whole.with_extension("part").metadata().map_or(bytes * u64::from(whole.exists()), |found| found.len());
+    let jid = lab.shell.start("minion-1 state.apply large")?;
+    let arrival = async {
+        while held() < bytes / 4 {
+            tokio::time::sleep(Duration::from_millis(1)).await;
+        }
+    };
+    tokio::time::timeout(2 * SETTLE, arrival).await.context("the transfer does not begin")?;
+    lab.world.cluster.fleet.masters[struck].process.as_ref().context("it runs")?.freeze();
+    let arrived = held();
+    lab.world.kill_master(struck)?;
+    println!("the master died after {arrived} of {bytes} bytes");
+    if arrived < bytes / 4 * 3 {
+        return Ok(Some((jid, struck)));
+    }
+    start(lab, struck).await?;
+    lab.ended(struck, &jid).await?;
+    fs::remove_file(whole)?;
+    Ok(None)
+}
+
+async fn master_of_first(lab: &Lab) -> anyhow::Result<usize> {
+    let found = async {
+        loop {
+            match lab.world.master_of(0, "minion-1").await {
+                Ok(master) => return master,
+                Err(_) => tokio::time::sleep(Duration::from_millis(100)).await,
+            }
+        }
+    };
+    tokio::time::timeout(SETTLE, found).await.context("minion-1 is not connected")
+}
+
+async fn start(lab: &mut Lab, master: usize) -> anyhow::Result<()> {
+    lab.world.start_master(master)?;
+    Ok(lab.world.cluster.wait_for_serving(master, SETTLE).await.map(drop)?)
+}
+
+fn restart_first_agent(lab: &mut Lab) -> anyhow::Result<()> {
+    let fleet = &mut lab.world.cluster.fleet;
+    fleet.minions[0].process.take().context("it runs")?.kill();
+    Ok(fleet.start_minion(0)?)
+}

@@ -1,0 +1,192 @@
+//! `cp.*`: files of the state tree and of URLs, copied to this host.
+//!
+//! As in Salt, a file that the tree lacks gives an empty answer. Its retcode is 1, so that a job shows it as failed.
+
+use crate::file::clean::Patterns;
+use crate::host::{CACHE_FOLDER, Permissions, Source, cannot};
+use crate::source::{self, Algorithm, Origin};
+use crate::{Args, ArgumentError, Failure, Function, Host, HostMut, Outcomes, Returned};
+use base64::Engine;
+use base64::prelude::BASE64_STANDARD;
+use saltern_wire::files::Environment;
+use saltern_wire::{Map, Value};
+use serde_json::json;
+use std::io::{self, Read, Write};
+use std::path::{Path, PathBuf};
+
+pub(super) const FUNCTIONS: &[Function] = &[
+    Function::writes("cp.cache_dir", "Copies a salt:// folder into the minion's cache; gives the files.", cache_dir),
+    Function::writes("cp.cache_file", "Copies a salt:// file or a URL into the minion's cache.", cache_file),
+    Function::writes("cp.get_dir", "Copies a salt:// folder into the folder dest; gives the files.", get_dir),
+    Function::writes("cp.get_file", "Copies a salt:// file to dest. With template, both paths are rendered.", get_file),
+    Function::writes("cp.get_url", "Copies a URL to dest, or into the cache. dest=None gives its text.", get_url),
+    Function::reads("cp.hash_file", "The SHA-256 of a salt:// file, or of a file of this host.", hash_file),
+    Function::reads("cp.is_cached", "Where cp.cache_file has put a file; empty if it has not.", is_cached),
+    Function::writes("cp.recv_chunked", "Takes a part of a file from salt-cp.", receive),
+];
+
+fn get_file(host: &HostMut, args: &Args) -> Outcomes {
+    let (url, dest) = (path_argument(host, args, "path")?, destination(host, args)?);
+    let Some(origin) = origin(host, args, &url)? else { return nothing("") };
+    let is_folder = dest.ends_with('/') || host.is_folder(&dest);
+    let dest = if is_folder { Path::new(&dest).join(origin.file_name()) } else { dest.into() };
+    if let Some(folder) = dest.parent().filter(|folder| !host.is_folder(folder)) {
+        if !args.flag("makedirs", false)? {
+            return Err(cannot("write", &dest)("its folder does not exist; pass makedirs=True"));
+        }
+        host.create_folders(folder)?;
+    }
+    Ok(copy(host, &origin, &dest)?.into())
+}
+
+fn get_url(host: &HostMut, args: &Args) -> Outcomes {
+    if args.filled("dest").is_some() {
+        return get_file(host, args);
+    }
+    if args.get("dest").is_some() || !args.is_named("dest") {
+        return cache_file(host, args);
+    }
+    let Some(origin) = origin(host, args, &args.required_text("path")?)? else { return nothing(false) };
+    Ok(Value::from(String::from_utf8_lossy(&origin.fetch(host)?.bytes()?)).into())
+}
+
+fn get_dir(host: &HostMut, args: &Args) -> Outcomes {
+    let url = path_argument(host, args, "path")?;
+    let (_, path) = in_tree(&url, args)?;
+    copy_folder(host, args, &url, &Path::new(&destination(host, args)?).join(path.rsplit('/').next().unwrap_or(path)))
+}
+
+fn cache_file(host: &HostMut, args: &Args) -> Outcomes {
+    let url = args.required_text("path")?;
+    let Some(origin) = origin(host, args, &url)? else { return nothing(false) };
+    if let Source::Local(path) = Source::parse(&url, "")? {
+        return Ok(Value::from(path).into());
+    }
+    let dest = cached(&url, args)?;
+    host.create_cache_folder(dest.parent().unwrap_or(&dest))?;
+    Ok(copy(host, &origin, &dest)?.into())
+}
+
+fn cache_dir(host: &HostMut, args: &Args) -> Outcomes {
+    let url = args.required_text("path")?;
+    host.create_cache_folder(&Path::new(CACHE_FOLDER).join("files"))?;
+    copy_folder(host, &args.clone().or("include_empty", false), &url, &cached(&url, args)?)
+}
+
+fn is_cached(host: &Host, args: &Args) -> Outcomes {
+    let path = cached(&args.required_text("path")?, args)?;
+    Ok(host.metadata(&path)?.map_or(json!(""), |_| json!(path.to_string_lossy())).into())
+}
+
+fn hash_file(host: &Host, args: &Args) -> Outcomes {
+    let url = args.required_text("path")?;
+    let Some(origin) = origin(host, args, &url)?.filter(|origin| !origin.is_remote()) else { return nothing("") };
+    let hsum = sha256(origin.fetch(host)?.open()?).map_err(cannot("read", &url))?;
+    Ok(json!({"hsum": hsum, "hash_type": "sha256"}).into())
+}
+
+/// Parts gather in the cache. The last one names the hash, and the file takes its place only if it has that hash.
+fn receive(host: &HostMut, args: &Args) -> Outcomes {
+    let mut dest = PathBuf::from(destination(host, args)?);
+    if let Some(name) = args.text("name")?.filter(|_| host.is_folder(&dest)) {
+        dest.push(Path::new(&name).file_name().unwrap_or_default());
+    }
+    let Some(chunk) = args.text("chunk")? else {
+        host.create_folders(&dest)?;
+        return Ok(json!({ dest.to_string_lossy(): true }).into());
+    };
+    let chunk = BASE64_STANDARD.decode(chunk).map_err(|error| ArgumentError(format!("chunk is no base64: {error}")))?;
+    let folder = Path::new(CACHE_FOLDER).join("received");
+    host.create_cache_folder(&folder)?;
+    let partial = folder.join(blake3::hash(dest.as_os_str().as_encoded_bytes()).to_string());
+    if !args.flag("append", false)? {
+        host.remove(&partial)?;
+    }
+    host.at("write", &partial, |real| {
+        std::fs::File::options().append(true).create(true).open(real)?.write_all(&chunk)
+    })?;
+    let Some(wanted) = args.text("sha256")? else { return Ok(json!({}).into()) };
+    let (found, mut content) = (sha256(host.open_existing(&partial)?), host.open_existing(&partial)?);
+    host.remove(&partial)?;
+    if found.ok() != Some(wanted) {
+        return Err(cannot("write", &dest)("parts of it are missing; copy it again"));
+    }
+    host.create_folders(dest.parent().unwrap_or(&dest))?;
+    let permissions = Permissions { mode: args.integer("mode")?, ..Permissions::default() };
+    host.replace(&host.follow(&dest)?, &mut content, permissions)?;
+    Ok(json!({ dest.to_string_lossy(): true }).into())
+}
+
+fn copy_folder(host: &HostMut, args: &Args, url: &str, dest: &Path) -> Outcomes {
+    let (saltenv, folder) = in_tree(url, args)?;
+    let Some(entries) = host.tree().list(saltenv, folder)? else { return nothing(json!([])) };
+    let (included, excluded) = (Patterns::read(args, "include_pat")?, Patterns::read(args, "exclude_pat")?);
+    let mut copied = Vec::new();
+    for entry in entries {
+        let (path, dest) = (Path::new(folder).join(&entry.path).display().to_string(), dest.join(&entry.path));
+        if entry.is_folder && args.flag("include_empty", true)? {
+            host.create_folders(&dest)?;
+        }
+        let is_chosen =
+            (args.filled("include_pat").is_none() || included.matches(&path)?) && !excluded.matches(&path)?;
+        if !entry.is_folder && is_chosen {
+            host.create_folders(dest.parent().unwrap_or(&dest))?;
+            copied.push(copy(host, &Origin::new(format!("salt://{path}?saltenv={saltenv}"), args.clone())?, &dest)?);
+        }
+    }
+    Ok(Value::from(copied).into())
+}
+
+fn copy(host: &HostMut, origin: &Origin, dest: &Path) -> Result<Value, Failure> {
+    host.replace(&host.follow(dest)?, &mut origin.fetch(host)?.open()?, Permissions::default())?;
+    Ok(dest.to_string_lossy().into())
+}
+
+/// `None` if the tree or the host has no such file.
+fn origin(host: &Host, args: &Args, url: &str) -> Result<Option<Origin>, Failure> {
+    let exists = match Source::parse(url, args.saltenv())? {
+        Source::Tree { saltenv, path } => host.tree().file(saltenv, path)?.is_some(),
+        Source::Local(path) => host.is_file(path),
+        Source::Remote => true,
+    };
+    let args = args.clone().with("skip_verify", args.filled("source_hash").is_none());
+    exists.then(|| Origin::new(url.into(), args)).transpose()
+}
+
+/// Where a source lies in the cache. A URL goes by its hash: it may hold a password, or `..`.
+fn cached(url: &str, args: &Args) -> Result<PathBuf, Failure> {
+    Ok(Path::new(CACHE_FOLDER).join(match Source::parse(url, args.saltenv())? {
+        Source::Tree { saltenv, path } => {
+            format!("files/{}/{path}", Environment::new(saltenv).map_err(|error| ArgumentError(error.to_string()))?)
+        }
+        Source::Local(_) | Source::Remote => {
+            let origin = Origin::new(crate::host::without_password(url), args.clone())?;
+            format!("extrn_files/{}-{}", &blake3::hash(url.as_bytes()).to_hex()[..32], origin.file_name())
+        }
+    }))
+}
+
+fn in_tree<'a>(url: &'a str, args: &'a Args) -> Result<(&'a str, &'a str), ArgumentError> {
+    match Source::parse(url, args.saltenv())? {
+        Source::Tree { saltenv, path } => Ok((saltenv, path)),
+        Source::Local(_) | Source::Remote => Err(ArgumentError("a folder can only come from salt://".into())),
+    }
+}
+
+fn destination(host: &Host, args: &Args) -> Result<String, Failure> {
+    let dest = path_argument(host, args, "dest")?;
+    if dest.starts_with('/') { Ok(dest) } else { Err(ArgumentError(format!("dest {dest:?} is not absolute")).into()) }
+}
+
+fn path_argument(host: &Host, args: &Args, name: &str) -> Result<String, Failure> {
+    let text = args.required_text(name)?;
+    if args.filled("template").is_some() { source::render(host, args, &text, None, Map::new()) } else { Ok(text) }
+}
+
+fn sha256(mut content: impl Read) -> io::Result<String> {
+    (Algorithm::named("sha256").ok_or(io::ErrorKind::Unsupported)?.digest)(&mut content)
+}
+
+fn nothing(value: impl Into<Value>) -> Outcomes {
+    Ok(Returned { value: value.into(), retcode: 1 })
+}

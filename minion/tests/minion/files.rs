@@ -1,0 +1,146 @@
+//! What a minion asks of masters for files, and what it makes of wrong or missing answers.
+
+use saltern_minion::files::Remote;
+use saltern_minion::masters::{Masters, Pending, Request, Response};
+use saltern_sls::Tree as _;
+use saltern_wire::fetch::{FileAnswer, FileCall, ObjectName, Part, Read, Revisions};
+use saltern_wire::files::{Commit, Entry, EntryKind, Environment, Object, ObjectId, ObjectKind, Root, Tree};
+use saltern_wire::session::{Answer, Call};
+use std::path::Path;
+use std::sync::{Arc, Mutex};
+
+/// What becomes of the answer to a read.
+type Fault = fn(&Read, &mut Vec<Part>) -> Result<(), String>;
+
+const SOUND: Fault = |_, _| Ok(());
+
+/// Serves one folder of files, and notes what it is asked.
+struct Master {
+    objects: Vec<(ObjectName, Object)>,
+    commit: ObjectId,
+    fault: Fault,
+    reads: Mutex<Vec<Read>>,
+}
+
+impl Master {
+    fn of(files: &[(&str, &[u8])], fault: Fault) -> Arc<Self> {
+        let (mut objects, mut folder) = (Vec::new(), Tree::default());
+        let mut add = |name, object: Object| {
+            objects.push((name, object.clone()));
+            object.id().expect("an id")
+        };
+        for (name, content) in files {
+            let id =
+                add(ObjectName::Path((*name).into()), Object { kind: ObjectKind::Blob, content: content.to_vec() });
+            folder.entries.insert((*name).into(), Entry { kind: EntryKind::File, id });
+        }
+        let files = add(ObjectName::Path(String::new()), folder.to_object());
+        let tree = add(ObjectName::Root, Root { files, modes: None }.to_object());
+        let commit = add(ObjectName::Commit, Commit { tree, parents: Vec::new(), subject: "a".into() }.to_object());
+        Arc::new(Self { objects, commit, fault, reads: Mutex::default() })
+    }
+
+    fn remote(self: &Arc<Self>, folder: &Path, cache_bytes_max: u64) -> Remote {
+        let revisions = Revisions { files: [(Environment::base(), self.commit)].into(), ..Revisions::default() };
+        Remote::new(self.clone(), Some(revisions), folder, cache_bytes_max)
+    }
+
+    fn take_reads(&self) -> Vec<Read> {
+        std::mem::take(&mut self.reads.lock().expect("locked"))
+    }
+}
+
+impl Masters for Master {
+    fn request(&self, request: Request) -> Pending<'_, Response> {
+        let Request::Master(Call::Files(FileCall::Read(read))) = request else { panic!("{request:?}") };
+        let part = |name| {
+            let (_, Object { content, .. }) = self.objects.iter().find(|(known, _)| known == name).expect("known");
+            Part {
+                size: content.len() as u64,
+                body: content[read.offset as usize..].iter().take(read.length).copied().collect(),
+            }
+        };
+        let mut parts = read.objects.iter().map(part).collect();
+        let answered = (self.fault)(&read, &mut parts).map(|()| Answer::Files(FileAnswer::Parts(parts)));
+        self.reads.lock().expect("locked").push(read);
+        Box::new(|| Ok(Response::Master(answered)))
+    }
+}
+
+fn large() -> Vec<u8> {
+    (0..500_000u32).flat_map(u32::to_be_bytes).collect()
+}
+
+#[test]
+fn what_is_lacking_comes_in_one_message_and_an_unchanged_tree_in_none() {
+    let folder = tempfile::tempdir().expect("a folder");
+    let asked_for = |last: &[u8]| {
+        let master = Master::of(&[("a", b"1"), ("b", b""), ("c", last)], SOUND);
+        let revision = master.remote(folder.path(), u64::MAX).revision("base").expect("named").expect("there");
+        revision.fetch_files(&["a", "b", "c", "absent", "../a"].map(String::from)).expect("fetched");
+        master.take_reads().iter().map(|read| read.objects.len()).collect::<Vec<_>>()
+    };
+    assert_eq!(asked_for(b"3"), [1, 1, 1, 3], "commit, root, folder, files");
+    assert!(asked_for(b"3").is_empty());
+    assert_eq!(asked_for(b"4"), [1, 1, 1, 1]);
+}
+
+#[test]
+fn a_wrong_answer_is_an_error_and_no_absent_file() {
+    let faults: [(Fault, &str); 4] = [
+        (|_, _| Err("no master answered in time".into()), "cannot be fetched: no master answered in time"),
+        (|_, parts| parts.pop().map(drop).ok_or_else(String::new), "does not fit the question"),
+        (
+            |_, parts| {
+                parts[0].size += 1;
+                Ok(())
+            },
+            "does not fit the question",
+        ),
+        (
+            |_, parts| {
+                parts[0].body[0] ^= 1;
+                Ok(())
+            },
+            "the master sent other bytes",
+        ),
+    ];
+    for (fault, says) in faults {
+        let folder = tempfile::tempdir().expect("a folder");
+        let error = Master::of(&[], fault).remote(folder.path(), u64::MAX).read("base", "absent").expect_err(says);
+        assert!(error.to_string().contains(says), "{error}");
+    }
+}
+
+#[test]
+fn the_next_call_continues_a_broken_transfer_also_in_shorter_parts() {
+    let (folder, content) = (tempfile::tempdir().expect("a folder"), large());
+    let breaks =
+        Master::of(&[("a", &content)], |read, _| if read.offset < 1 << 20 { Ok(()) } else { Err("gone".into()) });
+    assert!(breaks.remote(folder.path(), u64::MAX).read("base", "a").is_err());
+    let slow = Master::of(&[("a", &content)], |_, parts| {
+        parts[0].body.truncate(50_000);
+        Ok(())
+    });
+    assert!(slow.remote(folder.path(), u64::MAX).read("base", "a").expect("read") == Some(content));
+    assert!(slow.take_reads()[1..].iter().all(|read| read.offset >= 1 << 20), "only the size is asked for again");
+}
+
+#[test]
+fn calls_share_the_cache_and_none_removes_what_another_one_uses() {
+    let (folder, content) = (tempfile::tempdir().expect("a folder"), large());
+    let master = Master::of(&[("a", &content), ("b", b"small")], SOUND);
+    let first = master.remote(folder.path(), 0);
+    let in_use = first.file("base", "b").expect("fetched").expect("there");
+    std::thread::scope(|scope| {
+        for _ in 0..4 {
+            scope.spawn(|| {
+                assert!(master.remote(folder.path(), 0).read("base", "a").expect("read").as_ref() == Some(&content))
+            });
+        }
+    });
+    assert_eq!(master.take_reads().iter().filter(|read| read.offset == 1 << 20).count(), 1);
+    assert!(in_use.exists());
+    drop(first);
+    assert!(!in_use.exists(), "the last call keeps the bound");
+}
