@@ -6,6 +6,7 @@
 use crate::AttemptError;
 use crate::server::Server;
 use bytes::Bytes;
+use http_body_util::combinators::UnsyncBoxBody;
 use http_body_util::{BodyExt, Full, Limited};
 use hyper::body::Incoming;
 use hyper::header::{ACCEPT, AUTHORIZATION, CONTENT_TYPE, HOST, HeaderValue};
@@ -27,6 +28,8 @@ const CONNECT_TIMEOUT: Duration = Duration::from_millis(1_500);
 /// Time until the first byte of an answer: longer than a master tries to get a proposal committed (10 s), after which it says
 /// itself that the outcome is unknown.
 const FIRST_BYTE_TIMEOUT: Duration = Duration::from_millis(12_000);
+
+type Body = UnsyncBoxBody<Bytes, io::Error>;
 
 /// What is asked, the same at every server.
 #[derive(Debug, Clone)]
@@ -89,10 +92,15 @@ impl Reply {
 
 /// Connects to `server`, asks, and waits for the beginning of the answer.
 pub async fn send(server: &Server, ask: &Ask) -> Result<Reply, AttemptError> {
+    send_stream(server, ask, None).await
+}
+
+/// The same with `upload` as the body. Then the caller decides how long it waits.
+pub(crate) async fn send_stream(server: &Server, ask: &Ask, upload: Option<Body>) -> Result<Reply, AttemptError> {
     match server {
         Server::Unix(path) => {
             let stream = connected(UnixStream::connect(path)).await?;
-            exchange(stream, ask, "localhost", None).await
+            exchange(stream, ask, upload, "localhost", None).await
         }
         Server::Https { address, tls, token } => {
             let name = ServerName::try_from(address.host().to_owned())
@@ -107,7 +115,7 @@ pub async fn send(server: &Server, ask: &Ask) -> Result<Reply, AttemptError> {
             let exported = stream.get_ref().1.export_keying_material([0; 32], EXPORTER_LABEL, None);
             let binding = ChannelBinding(exported.map_err(|error| unreachable(error.to_string(), false))?);
             let proof = token.as_ref().map(|token| token.header(&binding));
-            exchange(stream, ask, &address.to_string(), proof).await
+            exchange(stream, ask, upload, &address.to_string(), proof).await
         }
     }
 }
@@ -125,18 +133,26 @@ async fn connected<S>(open: impl Future<Output = io::Result<S>>) -> Result<S, At
     }
 }
 
-async fn exchange<S>(stream: S, ask: &Ask, host: &str, proof: Option<String>) -> Result<Reply, AttemptError>
+async fn exchange<S>(
+    stream: S,
+    ask: &Ask,
+    upload: Option<Body>,
+    host: &str,
+    proof: Option<String>,
+) -> Result<Reply, AttemptError>
 where
     S: AsyncRead + AsyncWrite + Unpin + Send + 'static,
 {
-    let request = request(ask, host, proof)?;
+    let within = if upload.is_some() { Duration::MAX } else { FIRST_BYTE_TIMEOUT };
+    let request =
+        request(ask, host, proof)?.map(|json| upload.unwrap_or_else(|| json.map_err(io::Error::other).boxed_unsync()));
     let handshake = hyper::client::conn::http1::handshake(TokioIo::new(stream)).await;
     let (mut sender, connection) = handshake.map_err(|error| broken(&error, false))?;
     // The connection's own error comes back to the sender as well.
     let connection = AbortOnDropHandle::new(tokio::spawn(async move {
         let _ = connection.await;
     }));
-    match tokio::time::timeout(FIRST_BYTE_TIMEOUT, sender.send_request(request)).await {
+    match tokio::time::timeout(within, sender.send_request(request)).await {
         Ok(Ok(response)) => {
             let (head, body) = response.into_parts();
             Ok(Reply { status: head.status, body, _connection: connection })

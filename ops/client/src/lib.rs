@@ -20,6 +20,7 @@ mod escape;
 pub mod server;
 pub mod sse;
 pub mod tls;
+mod upload;
 
 pub use escape::{query, segment};
 pub use server::{Server, ServerAddress};
@@ -277,16 +278,8 @@ impl Client {
     }
 
     async fn exchange<T: DeserializeOwned>(&mut self, ask: &Ask) -> Result<Answer<T>, ClientError> {
-        let answer: Answer<T> = self
-            .walk(ask, async |server, ask| {
-                let reply = connect::send(server, ask).await?;
-                if !reply.is_success() {
-                    return Err(refusal(reply).await);
-                }
-                let bytes = reply.bytes(ANSWER_BYTES_MAX, ANSWER_TIMEOUT).await?;
-                serde_json::from_slice(&bytes).map_err(|error| AttemptError::Malformed(error.to_string()))
-            })
-            .await?;
+        let answer: Answer<T> =
+            self.walk(ask, async |server, ask| answer_of(connect::send(server, ask).await?).await).await?;
         self.revision = self.revision.max(answer.revision);
         Ok(answer)
     }
@@ -442,6 +435,15 @@ fn unanswered(tried: &[(String, String)], connected: bool) -> String {
     format!(
         "no master is reachable:{tried}\nStart saltern-master on this machine, or name masters with --server or SALTERN_SERVER."
     )
+}
+
+/// Reads a whole answer.
+async fn answer_of<T: DeserializeOwned>(reply: Reply) -> Result<Answer<T>, AttemptError> {
+    if !reply.is_success() {
+        return Err(refusal(reply).await);
+    }
+    let bytes = reply.bytes(ANSWER_BYTES_MAX, ANSWER_TIMEOUT).await?;
+    serde_json::from_slice(&bytes).map_err(|error| AttemptError::Malformed(error.to_string()))
 }
 
 /// Reads why a master refused.

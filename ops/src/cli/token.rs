@@ -6,7 +6,7 @@ use crate::output::table::Table;
 use crate::output::{Format, Page, document, nested};
 use saltern_client::segment;
 use saltern_wire::Value;
-use saltern_wire::access::{ApiToken, CallPattern, Role, TokenRecord};
+use saltern_wire::access::{ApiToken, CallPattern, Grant, Role, TokenRecord};
 use saltern_wire::api::{BroughtToken, NewToken, TokenRequest, WhoAmI};
 use std::time::Duration;
 
@@ -35,6 +35,9 @@ pub enum TokenCommand {
         /// about all
         #[arg(long = "target", value_name = "GLOB")]
         targets: Vec<String>,
+        /// Of an operator: where it may push, as files/base or 'pillar/dev-*'; with + first, also by force; repeatable
+        #[arg(long, value_name = "TREE/GLOB")]
+        push: Vec<String>,
         /// How long it is good for, at most 366d
         #[arg(long, default_value = "30d", value_parser = super::duration::parse)]
         ttl: Duration,
@@ -56,11 +59,11 @@ pub enum TokenCommand {
 /// Carries out a verb.
 pub async fn run(command: TokenCommand, session: &mut Session) -> Result<u8, CliError> {
     match command {
-        TokenCommand::Create { name, role, functions, calls, targets, ttl } => {
+        TokenCommand::Create { name, role, functions, calls, targets, push, ttl } => {
             // Drawn here: the secret never travels, and asking several masters for it makes one token.
             let token = ApiToken::from_random(session.client.draw());
             let brought = Some(BroughtToken { id: token.id, public_key: token.public_key() });
-            let body = TokenRequest { name, role, functions, calls, targets, ttl_ms: milliseconds(ttl), brought };
+            let body = TokenRequest { name, role, functions, calls, targets, push, ttl_ms: milliseconds(ttl), brought };
             let answer = session.client.post("/v1/tokens", &body).await?;
             let made: NewToken = session.fresh(answer)?;
             let (name, expires) = (made.record.name.clone(), made.record.expires);
@@ -90,6 +93,12 @@ pub async fn run(command: TokenCommand, session: &mut Session) -> Result<u8, Cli
         }
     }
     Ok(0)
+}
+
+/// What `grant` may run and where it may push, for one cell of a table.
+fn rights(grant: &Grant) -> String {
+    let pushes = grant.push.iter().map(|pattern| format!("push:{pattern}"));
+    grant.runnable().into_iter().chain(pushes).collect::<Vec<_>>().join(",")
 }
 
 fn call_pattern(text: &str) -> Result<CallPattern, String> {
@@ -136,7 +145,7 @@ impl Page for Tokens {
     fn table(&self) -> Table {
         let mut table = Table::new(&["NAME", "ID", "ROLE", "FUNCTIONS", "TARGETS", "EXPIRES", "MADE BY"]);
         for TokenRecord { id, name, grant, created_by, expires, created: _ } in &self.0 {
-            let (functions, targets) = (grant.runnable().join(","), grant.targets.join(","));
+            let (functions, targets) = (rights(grant), grant.targets.join(","));
             let role = grant.role.to_string();
             table.row([
                 name.clone(),
@@ -167,7 +176,7 @@ impl Page for Who {
         let mut table = Table::new(&["NAME", "ROLE", "FUNCTIONS", "TARGETS", "EXPIRES"]);
         let WhoAmI { name, grant, token: _, expires } = &self.0;
         let expires = expires.map(|expires| expires.to_string()).unwrap_or_default();
-        let (functions, targets) = (grant.runnable().join(","), grant.targets.join(","));
+        let (functions, targets) = (rights(grant), grant.targets.join(","));
         table.row([name.clone(), grant.role.to_string(), functions, targets, expires]);
         table
     }

@@ -4,8 +4,10 @@
 
 mod cluster;
 mod event;
+mod fileserver;
 mod jobs;
 mod manage;
+mod pillar;
 
 use super::{Common, Refused};
 use crate::cli::{CliError, Session};
@@ -25,6 +27,13 @@ pub const REFUSED: &[Refused] = &[
 pub const RUNNERS: &[(&str, &str)] = &[
     ("cluster.members", "who leads, who votes"),
     ("cluster.ring_info", "which masters there are; there is no ring"),
+    ("fileserver.dir_list", "[saltenv=base]: the folders of an environment"),
+    ("fileserver.empty_dir_list", "[saltenv=base]: those that are empty"),
+    ("fileserver.envs", "the environments of files"),
+    ("fileserver.file_list", "[saltenv=base]: the files of an environment"),
+    ("fileserver.symlink_list", "[saltenv=base]: nothing, since links are followed"),
+    ("fileserver.update", "fetches the remotes and reads the watched folders now"),
+    ("git_pillar.update", "the same"),
     ("jobs.active", "jobs that a minion still owes an answer for"),
     ("jobs.exit_success", "JID: whether each minion returned success"),
     ("jobs.last_run", "[function=FUNCTION]: the newest job, whole"),
@@ -45,6 +54,7 @@ pub const RUNNERS: &[(&str, &str)] = &[
     ("manage.up", "minions that are connected"),
     ("manage.versions", "versions of minions"),
     ("mine.get", "TARGET FUNCTION [tgt_type=glob]: what minions published"),
+    ("pillar.show_pillar", "MINION [pillarenv=]: its pillar, with secrets masked"),
     ("state.event", "[TAG] [count=N] [pretty=True]: events as they happen"),
 ];
 
@@ -150,8 +160,10 @@ pub async fn run(arguments: Arguments, session: &mut Session) -> Result<u8, CliE
     }
     let (value, code) = match runner.split_once('.') {
         Some(("cluster", verb)) => cluster::run(verb, given, session).await?,
+        Some(("fileserver" | "git_pillar", verb)) => fileserver::run(verb, given, session).await?,
         Some(("manage", verb)) => manage::run(verb, given, session).await?,
         Some(("mine", _)) => manage::mine(given, session).await?,
+        Some(("pillar", _)) => pillar::show(given, session).await?,
         Some((_, verb)) => jobs::run(verb, given, session).await?,
         None => (Value::Null, 0),
     };

@@ -7,7 +7,7 @@
 //! | role | may |
 //! |---|---|
 //! | viewer | look at everything but what opens the cluster (backups, join tokens); with patterns of targets, at those minions only |
-//! | operator | look at the minions that fit its patterns; start, hold and end jobs: functions *and* minions that fit them |
+//! | operator | look at the minions that fit its patterns; start, hold and end jobs: functions *and* minions that fit them; push where it is told |
 //! | admin | everything |
 //!
 //! **Invariants.** Nothing is allowed by absence: a grant of an operator without functions or without targets allows nothing,
@@ -16,6 +16,7 @@
 
 mod call;
 pub mod proof;
+mod push;
 
 pub use call::CallPattern;
 
@@ -110,6 +111,9 @@ pub enum AccessError {
     /// A pattern of an argument that cannot be compiled.
     #[error("{0:?} is no regular expression, or too large a one: close its brackets, and use no look-around")]
     Regex(String),
+    /// A pattern of pushes that can match nothing.
+    #[error("{0:?} is no right to push: write files/ or pillar/ and a glob of environments, with + first for force")]
+    Push(String),
 }
 
 /// The beginning of a text that a client sent.
@@ -132,6 +136,9 @@ pub struct Grant {
     /// all.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub targets: Vec<String>,
+    /// Of an operator: where it may push, as `files/base` or `pillar/dev-*`; with `+` first, also by force.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub push: Vec<String>,
 }
 
 /// Why a grant does not allow something, as a sentence that says what would help.
@@ -181,6 +188,18 @@ pub enum Denied {
         /// Whom it may reach.
         allowed: String,
     },
+    /// No pattern of pushes fits.
+    #[error("{who} may not {verb} here: its rights to push are {has}; ask an admin for a token with --push {needs}")]
+    Push {
+        /// Who asked.
+        who: String,
+        /// What it tried.
+        verb: &'static str,
+        /// The pattern that would allow it.
+        needs: String,
+        /// Its patterns.
+        has: String,
+    },
     /// A job with an empty target set.
     #[error("{who} may not submit a job with an empty target set: name minions that are accepted")]
     NoTargets {
@@ -190,18 +209,27 @@ pub enum Denied {
 }
 
 impl Grant {
+    /// `role` without any pattern.
+    pub fn of(role: Role) -> Self {
+        Self { role, functions: Vec::new(), calls: Vec::new(), targets: Vec::new(), push: Vec::new() }
+    }
+
     /// Everything.
     pub fn admin() -> Self {
-        Self { role: Role::Admin, functions: Vec::new(), calls: Vec::new(), targets: Vec::new() }
+        Self::of(Role::Admin)
     }
 
     /// Looking only.
     pub fn viewer() -> Self {
-        Self { role: Role::Viewer, functions: Vec::new(), calls: Vec::new(), targets: Vec::new() }
+        Self::of(Role::Viewer)
     }
 
     /// Refuses a grant whose patterns are invalid or do not fit its role.
     pub fn check(&self) -> Result<(), AccessError> {
+        self.check_push()?;
+        if !self.push.is_empty() && self.runnable().is_empty() && self.targets.is_empty() {
+            return Ok(());
+        }
         if !self.calls.is_empty() && self.role != Role::Operator {
             return Err(AccessError::Idle(self.role, "arguments"));
         }
@@ -461,117 +489,4 @@ pub struct TokenRecord {
 }
 
 #[cfg(test)]
-mod tests {
-    use super::*;
-
-    fn call(function: &str) -> Invocation {
-        Invocation { function: function.into(), ..Invocation::default() }
-    }
-
-    fn operator(functions: &[&str], targets: &[&str]) -> Grant {
-        let texts = |texts: &[&str]| texts.iter().map(|text| (*text).to_owned()).collect();
-        Grant { role: Role::Operator, functions: texts(functions), targets: texts(targets), calls: Vec::new() }
-    }
-
-    #[test]
-    fn a_token_is_read_as_it_was_written_and_nothing_else_is_one() {
-        let token = ApiToken::from_random([0xab; 40]);
-        let text = token.text();
-        assert_eq!(text.len(), TOKEN_CHARS);
-        assert_eq!(text.parse::<ApiToken>(), Ok(token.clone()));
-        assert!(!format!("{token:?}").contains(&"ab".repeat(9)), "{token:?}");
-        assert_ne!(token.public_key(), ApiToken::from_random([0xac; 40]).public_key());
-        for wrong in
-            ["", "slt_", "slt__", &text[1..], &text[..text.len() - 1], &format!("{text}0"), &text.to_uppercase()]
-        {
-            assert_eq!(wrong.parse::<ApiToken>(), Err(AccessError::Token), "{wrong}");
-        }
-        for wrong in ["", "12", "abababababababaB", "zzzzzzzzzzzzzzzz", "abababababababab00"] {
-            assert!(wrong.parse::<TokenId>().is_err(), "{wrong}");
-        }
-    }
-
-    #[test]
-    fn an_invalid_grant_is_refused() {
-        let long = "x".repeat(FUNCTION_NAME_BYTES_MAX + 1);
-        let many = vec!["*"; PATTERNS_MAX + 1];
-        for (grant, words) in [
-            (operator(&[], &["*"]), "pattern of functions"),
-            (operator(&["*"], &[]), "pattern of targets"),
-            (operator(&[""], &["*"]), "1 to 128"),
-            (operator(&["*"], &["web 1"]), "\"web 1\" is no pattern of targets"),
-            (operator(&[&long], &["*"]), "1 to 128"),
-            (operator(&["*"], &many), "65 patterns of targets are too many: at most"),
-            (Grant { role: Role::Admin, ..operator(&[], &["*"]) }, "role admin has no patterns of targets"),
-            (Grant { role: Role::Viewer, ..operator(&["*"], &[]) }, "role viewer has no patterns of functions"),
-        ] {
-            let error = grant.check().expect_err(words).to_string();
-            assert!(error.contains(words), "{error}");
-        }
-        let some = Grant { role: Role::Viewer, ..operator(&[], &["web-*"]) };
-        for grant in [Grant::admin(), Grant::viewer(), operator(&["*"], &["web-*"]), some] {
-            assert_eq!(grant.check(), Ok(()));
-        }
-    }
-
-    #[test]
-    fn an_operator_reaches_what_fits_both_of_its_patterns_and_an_empty_target_set_is_refused() {
-        let id = |name: &str| MinionId::new(name).expect("an id");
-        let (web, db) = (id("web-1"), id("db-1"));
-        let grant = operator(&["test.*", "state.apply"], &["web-*"]);
-        let asks = |function: &str, minions: &[Option<&MinionId>]| {
-            grant.may_run("ci", &call(function), minions.iter().copied()).map_err(|denied| denied.to_string())
-        };
-        assert_eq!(asks("test.ping", &[Some(&web)]), Ok(()));
-        for (function, minions, words) in [
-            ("cmd.run", vec![Some(&web)], "ci may not run cmd.run: its functions are test.*, state.apply"),
-            ("state.apply2", vec![Some(&web)], "may not run state.apply2"),
-            ("test.ping", vec![Some(&web), Some(&db)], "ci may not reach db-1: its targets are web-*"),
-            ("test.ping", vec![None], "a minion without a name"),
-            ("test.ping", vec![], "empty target set"),
-        ] {
-            let denied = asks(function, &minions).expect_err(words);
-            assert!(denied.contains(words), "{denied}");
-        }
-        let none = Grant { targets: Vec::new(), ..grant.clone() };
-        for minions in [vec![], vec![Some(&web)]] {
-            assert!(
-                none.may_run("ci", &call("test.ping"), minions.into_iter()).is_err(),
-                "no targets are not all targets"
-            );
-        }
-        assert!(Grant::viewer().may_run("eve", &call("test.ping"), [Some(&web)].into_iter()).is_err());
-        assert_eq!(Grant::admin().may_run("root", &call("cmd.run"), [].into_iter()), Ok(()));
-    }
-
-    #[test]
-    fn targets_bound_what_is_read() {
-        let (web, db) = (MinionId::new("web-1").expect("an id"), MinionId::new("db-1").expect("an id"));
-        let viewer = |targets: &[&str]| Grant { role: Role::Viewer, ..operator(&[], targets) };
-        let none = Grant { targets: Vec::new(), ..operator(&["*"], &["*"]) };
-        for (grant, sees) in [
-            (Grant::admin(), [true, true]),
-            (viewer(&[]), [true, true]),
-            (viewer(&["web-*"]), [true, false]),
-            (operator(&["*"], &["web-*"]), [true, false]),
-            (none, [false, false]),
-        ] {
-            let sight = grant.sight();
-            assert_eq!([sight.has(&web), sight.has(&db)], sees, "{grant:?}");
-        }
-    }
-
-    #[test]
-    fn roles_are_ordered_and_have_one_word_each() {
-        assert!(Role::Viewer < Role::Operator && Role::Operator < Role::Admin);
-        for role in [Role::Viewer, Role::Operator, Role::Admin] {
-            assert_eq!(role.to_string().parse(), Ok(role));
-        }
-        let error = "root".parse::<Role>().expect_err("no role").to_string();
-        assert!(error.contains("viewer, operator or admin"), "{error}");
-        assert!(check_name("ci@build-1.example").is_ok());
-        for wrong in ["", "a b", "ä", &"x".repeat(65)] {
-            assert!(check_name(wrong).is_err(), "{wrong}");
-        }
-    }
-}
+mod tests;

@@ -24,6 +24,9 @@ pub struct TokenRequest {
     /// all.
     #[serde(default)]
     pub targets: Vec<String>,
+    /// Of an operator: where it may push, as `files/base` or `pillar/dev-*`; with `+` first, also by force.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub push: Vec<String>,
     /// How long it is good for, in milliseconds; at most 366 days.
     pub ttl_ms: u64,
     /// A token that the client has drawn itself: then it never travels, and a retry is harmless.
@@ -39,6 +42,7 @@ impl TokenRequest {
             functions: self.functions.clone(),
             calls: self.calls.clone(),
             targets: self.targets.clone(),
+            push: self.push.clone(),
         }
     }
 }

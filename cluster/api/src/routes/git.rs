@@ -1,0 +1,123 @@
+//! `/git/files` and `/git/pillar` for git clients, and `/git/update` for the webhooks of forges.
+//!
+//! Only here may a token come as the password of Basic authentication. Browsers remember such passwords, so a push needs git's
+//! media type, which no page of another site can send. Refusals are plain text, which git shows as `remote:` lines.
+
+use super::Api;
+use super::files::{body_of, reader_of};
+use crate::http::{Operator, Query, Refusal, authorise};
+use axum::body::Body;
+use axum::extract::{Path, Request, State as Shared};
+use axum::http::header::{AUTHORIZATION, CACHE_CONTROL, CONTENT_TYPE, WWW_AUTHENTICATE};
+use axum::http::{HeaderMap, HeaderValue, StatusCode};
+use axum::middleware::{Next, from_fn, from_fn_with_state};
+use axum::response::{IntoResponse, Response};
+use axum::routing::{get, post};
+use axum::{Extension, Router};
+use base64::prelude::{BASE64_STANDARD, Engine};
+use saltern_sources::smart::{self, Service};
+use saltern_wire::api::{FailureBody, FailureCode};
+use saltern_wire::files::TreeKind;
+use saltern_wire::limits::API_BODY_BYTES_MAX;
+use std::sync::Arc;
+
+#[derive(serde::Deserialize)]
+struct RefsQuery {
+    service: Service,
+}
+
+pub(super) fn router(api: &Api) -> Router<Arc<Api>> {
+    Router::new()
+        .route("/git/{tree}/info/refs", get(refs))
+        .route("/git/{tree}/{service}", post(serve))
+        .route("/git/update", post(webhook))
+        .route_layer(from_fn_with_state(api.authenticator().clone(), authorise::authorise))
+        .route_layer(from_fn(translate))
+}
+
+async fn refs(
+    Shared(api): Shared<Arc<Api>>,
+    Extension(operator): Extension<Operator>,
+    Path(tree): Path<String>,
+    Query(RefsQuery { service }): Query<RefsQuery>,
+) -> Result<Response, Refusal> {
+    let refs = smart::advertise(api.sources(), &api.pusher(&operator), tree_of(&tree)?, service).await?;
+    Ok(answer(media_type(service, "advertisement"), refs.into()))
+}
+
+async fn serve(
+    Shared(api): Shared<Arc<Api>>,
+    Extension(operator): Extension<Operator>,
+    Path((tree, service)): Path<(String, Service)>,
+    headers: HeaderMap,
+    body: Body,
+) -> Result<Response, Refusal> {
+    let expected = media_type(service, "request");
+    if headers.get(CONTENT_TYPE).is_none_or(|given| *given != expected) {
+        return Err(Refusal::new(FailureCode::Invalid, format!("the body is not {expected}: use git")));
+    }
+    let (sources, pusher, tree, body) =
+        (Arc::clone(api.sources()), api.pusher(&operator), tree_of(&tree)?, reader_of(body));
+    let result = match service {
+        Service::UploadPack => body_of(smart::upload_pack(&sources, &pusher, tree, body).await?),
+        Service::ReceivePack => {
+            api.detached(async move { smart::receive_pack(&sources, &pusher, tree, body).await }).await??.into()
+        }
+    };
+    Ok(answer(media_type(service, "result"), result))
+}
+
+/// Any token will do, and the body is not read: the call only brings forward what the interval would do.
+async fn webhook(Shared(api): Shared<Arc<Api>>) -> Result<StatusCode, Refusal> {
+    if api.followers.handle_webhook() {
+        return Ok(StatusCode::ACCEPTED);
+    }
+    Err(Refusal::new(
+        FailureCode::NotFound,
+        "this master has no remotes: give every master gitfs_remotes or git_pillar",
+    ))
+}
+
+fn tree_of(name: &str) -> Result<TreeKind, Refusal> {
+    let tree = name.strip_suffix(".git").unwrap_or(name).parse::<TreeKind>();
+    tree.map_err(|error| Refusal::new(FailureCode::NotFound, error.to_string()))
+}
+
+fn media_type(service: Service, part: &str) -> String {
+    format!("application/x-{}-{part}", service.as_str())
+}
+
+fn answer(media_type: String, body: Body) -> Response {
+    ([(CONTENT_TYPE, media_type), (CACHE_CONTROL, "no-store".into())], body).into_response()
+}
+
+/// Translates a password into a bearer token, and a refusal into plain text.
+async fn translate(mut request: Request, next: Next) -> Response {
+    let Some(shown) = request.headers().get(AUTHORIZATION) else {
+        // Git always begins like this, so it is neither logged nor counted as a failed attempt.
+        return refusal(StatusCode::UNAUTHORIZED, "give any user name, and an API token as the password");
+    };
+    if let Some(bearer) = as_bearer(shown) {
+        request.headers_mut().insert(AUTHORIZATION, bearer);
+    }
+    let response = next.run(request).await;
+    let status = response.status();
+    if status.is_success() {
+        return response;
+    }
+    let body = axum::body::to_bytes(response.into_body(), API_BODY_BYTES_MAX).await.unwrap_or_default();
+    match serde_json::from_slice::<FailureBody>(&body) {
+        Ok(body) => refusal(status, &body.error.message),
+        Err(_) => refusal(status, &String::from_utf8_lossy(&body)),
+    }
+}
+
+fn as_bearer(basic: &HeaderValue) -> Option<HeaderValue> {
+    let pair = String::from_utf8(BASE64_STANDARD.decode(basic.as_bytes().strip_prefix(b"Basic ")?).ok()?).ok()?;
+    format!("Bearer {}", pair.split_once(':')?.1).try_into().ok()
+}
+
+fn refusal(status: StatusCode, message: &str) -> Response {
+    let challenge = (status == StatusCode::UNAUTHORIZED).then_some([(WWW_AUTHENTICATE, "Basic realm=\"saltern\"")]);
+    (status, challenge, format!("{message}\n")).into_response()
+}

@@ -1,0 +1,180 @@
+//! The tasks that follow configured folders and remotes, and report what keeps them from it.
+
+use crate::check::FINDINGS_MAX;
+use crate::publish::{Sources, invalid};
+use crate::remote::Remotes;
+use crate::roots::{Watched, removal};
+use saltern_consensus::pki::Credentials;
+use saltern_repository::folder::Folder;
+use saltern_wire::api::{Failure, FailureCode};
+use saltern_wire::environment::{Source, SourceKind};
+use saltern_wire::files::TreeKind;
+use std::path::PathBuf;
+use std::sync::Arc;
+use std::time::Duration;
+use tokio::sync::{Mutex, Notify};
+use tokio_util::sync::CancellationToken;
+use tokio_util::task::TaskTracker;
+
+/// How often a master that has remotes looks whether it leads; also the shortest pause between two rounds.
+const LOOK_EVERY: Duration = Duration::from_secs(1);
+
+/// How often a source that has lost its key is looked for again.
+const ORPHANS_EVERY: Duration = Duration::from_secs(5);
+
+/// The configured sources of this master.
+pub struct Followers {
+    /// What they publish through.
+    pub sources: Arc<Sources>,
+    master: String,
+    watched: Vec<Mutex<Watched>>,
+    remotes: Vec<Mutex<Remotes>>,
+    webhook: Notify,
+}
+
+impl Followers {
+    /// Starts a task for each watched environment, and one for all remotes. No link in a folder may lead to what is `private`.
+    pub fn start(
+        sources: Arc<Sources>,
+        credentials: &Arc<Credentials>,
+        private: &[PathBuf],
+        tasks: &TaskTracker,
+        stop: &CancellationToken,
+    ) -> Arc<Self> {
+        let private: Vec<_> =
+            private.iter().chain([&"/proc".into()]).filter_map(|path| path.canonicalize().ok()).collect();
+        let (config, master) = (&sources.config, credentials.name.clone());
+        let folder = |path: &PathBuf| Folder {
+            path: path.clone(),
+            ignored: config.file_ignore_glob.clone(),
+            private: private.clone(),
+        };
+        let (mut watched, mut remotes) = (Vec::new(), Vec::new());
+        for tree in TreeKind::ALL {
+            for (environment, paths) in config.roots(tree) {
+                let folders = paths.iter().map(folder).collect();
+                watched.push(Mutex::new(Watched::new(tree, environment.clone(), master.clone(), folders)));
+            }
+            if !config.remotes(tree).is_empty() {
+                remotes.push(Mutex::new(Remotes::new(&sources, tree, credentials)));
+            }
+        }
+        let this = Arc::new(Self { sources, master, watched, remotes, webhook: Notify::new() });
+        for index in 0..this.watched.len() {
+            tasks.spawn(stop.clone().run_until_cancelled_owned(Arc::clone(&this).watch(index)));
+        }
+        if !this.remotes.is_empty() {
+            tasks.spawn(stop.clone().run_until_cancelled_owned(Arc::clone(&this).poll()));
+        }
+        tasks.spawn(stop.clone().run_until_cancelled_owned(Arc::clone(&this).report_orphans()));
+        this
+    }
+
+    /// Has the remotes asked soon. False if this master has none.
+    pub fn handle_webhook(&self) -> bool {
+        self.webhook.notify_one();
+        !self.remotes.is_empty()
+    }
+
+    /// Reads this master's folders and asks the remotes now. Gives what went wrong.
+    pub async fn update(&self) -> Vec<String> {
+        let mut failures = self.update_remotes().await;
+        for watched in &self.watched {
+            failures.extend(self.update_folders(&mut *watched.lock().await).await);
+        }
+        failures.into_iter().map(|failure| failure.message).collect()
+    }
+
+    async fn watch(self: Arc<Self>, index: usize) {
+        loop {
+            let mut watched = self.watched[index].lock().await;
+            if self.sources.truth().quorum().fresh {
+                self.update_folders(&mut watched).await;
+            }
+            let pause = watched.pause();
+            drop(watched);
+            tokio::time::sleep(pause).await;
+        }
+    }
+
+    /// The leader asks by interval. So does another master while its last round failed, or that report would stay for ever.
+    async fn poll(self: Arc<Self>) {
+        let truth = self.sources.truth();
+        let mut due = Duration::ZERO;
+        loop {
+            let is_asked = tokio::time::timeout(LOOK_EVERY, self.webhook.notified()).await.is_ok();
+            let is_its_duty = truth.quorum().leader == Some(truth.id()) || self.remotes_failed().await;
+            if is_asked || (is_its_duty && truth.clock().monotonic() >= due) {
+                let failures = self.update_remotes().await;
+                let will_pass =
+                    |failure: &Failure| matches!(failure.code, FailureCode::NoQuorum | FailureCode::Unknown);
+                let pause =
+                    if failures.iter().any(will_pass) { LOOK_EVERY } else { self.sources.config.update_interval };
+                due = truth.clock().monotonic().saturating_add(pause);
+                tokio::time::sleep(LOOK_EVERY).await;
+            }
+        }
+    }
+
+    async fn remotes_failed(&self) -> bool {
+        let mut failed = false;
+        for remotes in &self.remotes {
+            failed |= remotes.lock().await.has_failed;
+        }
+        failed
+    }
+
+    async fn update_folders(&self, watched: &mut Watched) -> Vec<Failure> {
+        let failure = watched.update(&self.sources).await.err();
+        self.report(watched.tree, &watched.key(), Vec::from_iter(failure))
+    }
+
+    async fn update_remotes(&self) -> Vec<Failure> {
+        let mut all = Vec::new();
+        for remotes in &self.remotes {
+            let mut remotes = remotes.lock().await;
+            let failures = remotes.update(&self.sources).await;
+            remotes.has_failed = !failures.is_empty();
+            all.extend(self.report(remotes.tree, remotes.key(), failures));
+        }
+        all
+    }
+
+    /// Reports sources that this master should follow and has no key for, until there are none.
+    async fn report_orphans(self: Arc<Self>) {
+        let report = |tree| self.report(tree, "configuration", self.orphans(tree)).len();
+        while TreeKind::ALL.map(report) != [0, 0] {
+            tokio::time::sleep(ORPHANS_EVERY).await;
+        }
+    }
+
+    fn orphans(&self, tree: TreeKind) -> Vec<Failure> {
+        let (config, mut orphans) = (&self.sources.config, Vec::new());
+        for record in self.sources.truth().tables().environments().iter().filter(|record| record.tree == tree) {
+            let has_no_key = |source: &&Source| match source.kind {
+                SourceKind::Roots => {
+                    source.master.as_ref() == Some(&self.master) && !config.roots(tree).contains_key(&record.name)
+                }
+                SourceKind::Remote => config.remotes(tree).is_empty(),
+                SourceKind::Push | SourceKind::Folder => false,
+            };
+            for Source { kind, name, .. } in record.current.sources.iter().filter(has_no_key) {
+                let removal = removal(tree, &record.name, *kind);
+                orphans.push(invalid(format!(
+                    "{name} is served, but this master does not follow it: add its key, or run `{removal}`"
+                )));
+            }
+        }
+        orphans
+    }
+
+    /// Replaces what `doctor` and `cluster status` say of `key`.
+    fn report(&self, tree: TreeKind, key: &str, mut failures: Vec<Failure>) -> Vec<Failure> {
+        failures.truncate(FINDINGS_MAX);
+        for failure in &mut failures {
+            failure.message = format!("{key}: {:.1000}", failure.message.replace('\n', "; "));
+        }
+        self.sources.files.set_problems(tree, key, failures.iter().map(|failure| failure.message.clone()).collect());
+        failures
+    }
+}

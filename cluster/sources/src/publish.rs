@@ -1,0 +1,278 @@
+//! The one way from new layers to a current revision.
+
+use crate::check::{Candidate, FINDINGS_MAX};
+use crate::config::SourcesConfig;
+use saltern_consensus::admission::semaphore::{FairSemaphore, Permit};
+use saltern_consensus::truth::Truth;
+use saltern_files::Files;
+use saltern_pillar::Pillars;
+use saltern_repository::{GitRepository, Repository, RepositoryError};
+use saltern_wire::access::{Actor, Grant};
+use saltern_wire::api::files::{Pushed, RemoveSources};
+use saltern_wire::api::{Failure, FailureCode};
+use saltern_wire::environment::{Advance, FileRevision, Source, SourceKind};
+use saltern_wire::files::{Environment, TreeKind};
+use std::path::{Path, PathBuf};
+use std::sync::Arc;
+use std::time::Duration;
+
+/// How long a majority may take to say what is committed.
+const CONFIRM_WITHIN: Duration = Duration::from_secs(5);
+
+/// How often an overlay is made anew because a source of another kind moved meanwhile.
+const ATTEMPTS_MAX: u32 = 5;
+
+/// Pushes at one time, and reads: each has processes of git, and lists a tree in memory.
+const TRANSFERS_MAX: usize = 4;
+
+/// Transfers of one caller that wait for their turn, and for how long.
+const WAITING_MAX: (usize, Duration) = (32, Duration::from_secs(30));
+
+/// What all sources of a master share.
+pub struct Sources {
+    pub(crate) files: Files,
+    pub(crate) config: SourcesConfig,
+    pub(crate) data_dir: PathBuf,
+    pillars: Pillars,
+    pushes: FairSemaphore<String>,
+    reads: FairSemaphore<String>,
+}
+
+/// An operator with its rights. They are checked early to spare work; apply checks them again.
+#[derive(Debug, Clone)]
+pub struct Pusher {
+    /// Who it is.
+    pub actor: Actor,
+    /// What it may.
+    pub grant: Grant,
+}
+
+/// New sources of one kind for one environment.
+pub(crate) struct Change {
+    pub(crate) tree: TreeKind,
+    pub(crate) environment: Environment,
+    pub(crate) kind: SourceKind,
+    /// The sources of that kind as they were before the new ones were read.
+    pub(crate) seen: Vec<Source>,
+    pub(crate) sources: Vec<Source>,
+    pub(crate) subject: String,
+    pub(crate) forced: bool,
+    /// `None`: this master noticed it.
+    pub(crate) actor: Option<Actor>,
+    /// What was left out.
+    pub(crate) notes: Vec<String>,
+}
+
+impl Sources {
+    /// Starts nothing.
+    pub fn new(files: Files, pillars: Pillars, config: SourcesConfig, data_dir: &Path) -> Arc<Self> {
+        let [pushes, reads] = [(); 2].map(|()| FairSemaphore::new(TRANSFERS_MAX, WAITING_MAX.0));
+        Arc::new(Self { files, config, data_dir: data_dir.into(), pillars, pushes, reads })
+    }
+
+    /// Takes one kind of source out of an environment, or all of them.
+    pub async fn remove(&self, pusher: &Pusher, request: RemoveSources) -> Result<Pushed, Failure> {
+        let RemoveSources { tree, environment, source } = request;
+        self.permit(pusher, tree, &environment, true).await?;
+        self.confirm().await?;
+        let current = self.current(tree, &environment).ok_or_else(|| no_environment(tree, &environment))?;
+        let actor = Some(pusher.actor.clone());
+        let Some(kind) = source else {
+            self.files.remove(actor, tree, environment.clone(), current.version, None).await?;
+            return Ok(Pushed { tree, environment, commit: None, changed: true, warnings: Vec::new() });
+        };
+        let _writing = self.files.writing(tree).await;
+        let (seen, subject) = (self.of_kind(tree, &environment, kind), format!("removed the source {}", kind.as_str()));
+        let (sources, notes) = Default::default();
+        self.publish(Change { tree, environment, kind, seen, sources, subject, forced: true, actor, notes }).await
+    }
+
+    /// Makes `change` current. The caller holds [`Files::writing`] since before it wrote the layers.
+    pub(crate) async fn publish(&self, change: Change) -> Result<Pushed, Failure> {
+        let mut attempt = 1;
+        loop {
+            self.confirm().await?;
+            let current = self.current(change.tree, &change.environment);
+            let sources = change.applied_to(current.as_ref())?;
+            match self.advance(&change, current, sources).await {
+                Err(failure) if failure.code == FailureCode::Conflict && attempt < ATTEMPTS_MAX => attempt += 1,
+                outcome => return outcome,
+            }
+        }
+    }
+
+    async fn advance(
+        &self,
+        change: &Change,
+        current: Option<FileRevision>,
+        sources: Vec<Source>,
+    ) -> Result<Pushed, Failure> {
+        let (tree, environment, actor) = (change.tree, change.environment.clone(), change.actor.clone());
+        let previous = current.as_ref().map(|current| current.version);
+        if sources.is_empty() {
+            if let Some(previous) = previous {
+                self.files.remove(actor, tree, environment, previous, None).await?;
+            }
+            return Ok(Pushed { changed: previous.is_some(), ..change.outcome() });
+        }
+        let mut here = None;
+        if let Some(current) = current {
+            match self.files.require(tree, current.commit).await {
+                Ok(()) if current.sources == sources => {
+                    return Ok(Pushed { commit: Some(current.commit), ..change.outcome() });
+                }
+                Ok(()) => here = Some(current.commit),
+                // A change that brings every layer along mends a revision that all masters have lost.
+                Err(_) if sources == change.sources => {}
+                Err(unavailable) => return Err(unavailable.into()),
+            }
+        }
+        let candidate = Candidate {
+            sources: sources.clone(),
+            changed: change.kind,
+            current: here,
+            unchecked: self.config.sls_check_ignore.clone(),
+            is_confidential: tree == TreeKind::Pillar && actor.is_none(),
+        };
+        let (commit, hidden) = self.with(tree, move |repository| candidate.build(repository)).await?;
+        let mut pushed = Pushed { commit: Some(commit), changed: true, ..change.outcome() };
+        pushed.warnings.extend(hidden);
+        if tree == TreeKind::Pillar && actor.is_some() {
+            pushed.warnings.extend(self.pillars.check(&environment, commit).await);
+        }
+        let (subject, forced) = (change.subject.clone(), change.forced);
+        self.files
+            .advance(actor, Advance { tree, environment, previous, commit, sources, subject, forced }, None)
+            .await?;
+        tracing::info!(source = change.kind.as_str(), "{pushed}");
+        Ok(pushed)
+    }
+
+    /// Refuses a push without the right, and notes the attempt in the audit log.
+    pub(crate) async fn permit(
+        &self,
+        pusher: &Pusher,
+        tree: TreeKind,
+        environment: &Environment,
+        force: bool,
+    ) -> Result<(), Failure> {
+        let Err(denied) = pusher.grant.may_push(&pusher.actor.name, tree, environment, force) else { return Ok(()) };
+        let (action, target) = (if force { "files.force-push" } else { "files.push" }, format!("{tree}/{environment}"));
+        self.truth().note_denied(pusher.actor.clone(), action.into(), target, denied.to_string()).await;
+        Err(Failure::new(FailureCode::Forbidden, denied.to_string()))
+    }
+
+    pub(crate) async fn turn_to_push(&self, pusher: &Pusher) -> Result<Permit<String>, Failure> {
+        turn(&self.pushes, pusher).await
+    }
+
+    /// Refuses a reader without the right. Rights to read are by tree: environments share objects, and include each other.
+    pub(crate) async fn turn_to_read(&self, reader: &Pusher, tree: TreeKind) -> Result<Permit<String>, Failure> {
+        if reader.grant.pushes_to(tree) || (tree == TreeKind::Files && reader.grant.sight().is_whole()) {
+            return turn(&self.reads, reader).await;
+        }
+        let who = &reader.actor.name;
+        let message = format!("{who} may not read the tree {tree}: ask an admin for a token with --push {tree}/base");
+        self.truth().note_denied(reader.actor.clone(), "files.read".into(), tree.to_string(), message.clone()).await;
+        Err(Failure::new(FailureCode::Forbidden, message))
+    }
+
+    pub(crate) fn truth(&self) -> &Truth {
+        self.files.truth()
+    }
+
+    /// Returns once this master has applied all that was committed.
+    pub(crate) async fn confirm(&self) -> Result<(), Failure> {
+        self.truth().confirm(CONFIRM_WITHIN).await?;
+        Ok(())
+    }
+
+    pub(crate) fn current(&self, tree: TreeKind, environment: &Environment) -> Option<FileRevision> {
+        self.truth().tables().environment(tree, environment).map(|record| record.current)
+    }
+
+    pub(crate) fn of_kind(&self, tree: TreeKind, environment: &Environment, kind: SourceKind) -> Vec<Source> {
+        let sources = self.current(tree, environment).into_iter().flat_map(|current| current.sources);
+        sources.filter(|source| source.kind == kind).collect()
+    }
+
+    /// Whether `environment` has a current revision that no answering master holds.
+    pub(crate) async fn is_lost(&self, tree: TreeKind, environment: &Environment) -> bool {
+        let current = self.current(tree, environment).filter(|_| self.files.figures(tree).lacking > 0);
+        let Some(current) = current else { return false };
+        let survey = self.files.survey().await;
+        self.truth().reachable().iter().all(|master| survey.holds(*master, tree, current.commit) == Some(false))
+    }
+
+    pub(crate) async fn with<T: Send + 'static>(
+        &self,
+        tree: TreeKind,
+        work: impl FnOnce(&Arc<dyn Repository>) -> Result<T, RepositoryError> + Send + 'static,
+    ) -> Result<T, Failure> {
+        self.files.with(tree, work).await.map_err(failure)
+    }
+}
+
+impl Change {
+    /// All sources of the environment after this change, in the order of the overlay.
+    fn applied_to(&self, current: Option<&FileRevision>) -> Result<Vec<Source>, Failure> {
+        let all = current.into_iter().flat_map(|current| &current.sources).cloned();
+        let (replaced, mut sources): (Vec<_>, Vec<_>) = all.partition(|source| source.kind == self.kind);
+        if replaced != self.seen && replaced != self.sources {
+            return Err(overtaken(self.tree, &self.environment, current));
+        }
+        sources.extend(self.sources.iter().cloned());
+        sources.sort_by_key(|source| source.rank);
+        Ok(sources)
+    }
+
+    /// Its outcome if there is nothing to do.
+    fn outcome(&self) -> Pushed {
+        let warnings = self.notes.iter().take(FINDINGS_MAX).cloned().collect();
+        Pushed { tree: self.tree, environment: self.environment.clone(), commit: None, changed: false, warnings }
+    }
+}
+
+async fn turn(places: &FairSemaphore<String>, caller: &Pusher) -> Result<Permit<String>, Failure> {
+    let entered = tokio::time::timeout(WAITING_MAX.1, places.enter(caller.actor.name.clone())).await;
+    let busy =
+        || Failure::new(FailureCode::Busy, "this master has too many transfers of files: try again, or ask another");
+    entered.ok().and_then(Result::ok).ok_or_else(busy)
+}
+
+pub(crate) fn overtaken(tree: TreeKind, environment: &Environment, current: Option<&FileRevision>) -> Failure {
+    let by =
+        current.map(|current| format!(" ({} moved it to {})", current.by, current.commit.short())).unwrap_or_default();
+    let message = format!("another change of {tree}/{environment} came first{by}: look at that one, then push again");
+    Failure::new(FailureCode::Conflict, message)
+}
+
+pub(crate) fn no_environment(tree: TreeKind, environment: &Environment) -> Failure {
+    let message = format!("there is no environment {tree}/{environment}: `saltern files environments` lists them");
+    Failure::new(FailureCode::NotFound, message)
+}
+
+pub(crate) fn invalid(message: impl ToString) -> Failure {
+    Failure::new(FailureCode::Invalid, message.to_string())
+}
+
+pub(crate) fn failure(error: impl Into<RepositoryError>) -> Failure {
+    let error = error.into();
+    let code = match error {
+        RepositoryError::Refused(_) => FailureCode::Invalid,
+        RepositoryError::Missing(_) | RepositoryError::Corrupt(_) => FailureCode::Busy,
+        RepositoryError::Io(_) => FailureCode::Internal,
+    };
+    Failure::new(code, error.to_string())
+}
+
+/// Runs `work`, which does not touch this master's repositories, where it may block.
+pub(crate) async fn blocking<T: Send + 'static>(
+    work: impl FnOnce() -> Result<T, RepositoryError> + Send + 'static,
+) -> Result<T, Failure> {
+    tokio::task::spawn_blocking(work).await.map_err(|error| failure(std::io::Error::from(error)))?.map_err(failure)
+}
+
+pub(crate) fn git(repository: &Arc<dyn Repository>) -> Result<&GitRepository, RepositoryError> {
+    GitRepository::of(&**repository).ok_or_else(|| RepositoryError::Io("this master does not keep files in git".into()))
+}

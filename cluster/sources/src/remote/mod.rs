@@ -1,0 +1,175 @@
+//! `gitfs_remotes` and `git_pillar`.
+//!
+//! **Invariants.** The truth is read before the remotes are, so a slow round never replaces what a later one published. A remote
+//! that fails keeps its former layer; if it has none, its environment waits rather than appear without it.
+
+mod mirror;
+mod refs;
+
+use crate::publish::{Change, Sources, invalid};
+use mirror::{Fetched, Mirror};
+use refs::{Mapping, Refs};
+use saltern_consensus::pki::Credentials;
+use saltern_files::Repositories;
+use saltern_wire::api::Failure;
+use saltern_wire::environment::{ENVIRONMENTS_MAX, Source, SourceKind};
+use saltern_wire::files::{Environment, TreeKind};
+use std::collections::{BTreeMap, BTreeSet};
+use std::sync::Arc;
+
+const KIND: SourceKind = SourceKind::Remote;
+
+/// The remotes of one tree.
+pub(crate) struct Remotes {
+    pub(crate) tree: TreeKind,
+    /// Whether anything went wrong in the last round.
+    pub(crate) has_failed: bool,
+    mirrors: Vec<Mirror>,
+}
+
+/// What a remote has, and the environments that follow from it.
+type Listed = Result<(Refs, BTreeSet<Environment>), Failure>;
+
+impl Remotes {
+    pub(crate) fn new(sources: &Sources, tree: TreeKind, credentials: &Arc<Credentials>) -> Self {
+        let folder = sources.data_dir.join(Repositories::FOLDER).join("remotes");
+        let mirror = |(index, remote)| {
+            Mirror::new(remote, tree, &folder.join(format!("{tree}-{index}.git")), Arc::clone(credentials))
+        };
+        let mirrors = sources.config.remotes(tree).iter().cloned().enumerate().map(mirror).collect();
+        Self { tree, has_failed: false, mirrors }
+    }
+
+    /// Their key in the configuration.
+    pub(crate) fn key(&self) -> &'static str {
+        if self.tree == TreeKind::Files { "gitfs_remotes" } else { "git_pillar" }
+    }
+
+    /// Asks every remote, and publishes each environment that changed. Gives what went wrong.
+    pub(crate) async fn update(&mut self, sources: &Sources) -> Vec<Failure> {
+        if let Err(failure) = sources.confirm().await {
+            return vec![failure];
+        }
+        let tree = self.tree;
+        let records = sources.truth().tables().environments().into_iter().filter(|record| record.tree == tree);
+        let mut seen: BTreeMap<_, _> =
+            records.map(|record| (record.name.clone(), sources.of_kind(tree, &record.name, KIND))).collect();
+        let (mut listed, mut failures) = (Vec::new(), Vec::new());
+        for mirror in &mut self.mirrors {
+            let answer = list(mirror, sources).await.map_err(|failure| about(&mirror.remote.url, failure));
+            for environment in answer.iter().flat_map(|(_, environments)| environments) {
+                seen.entry(environment.clone()).or_default();
+            }
+            failures.extend(answer.as_ref().err().cloned());
+            listed.push(answer);
+        }
+        for (environment, seen) in seen {
+            let (layers, subject, notes) = (Vec::new(), "the remotes changed".into(), Vec::new());
+            let change = Change {
+                tree,
+                environment,
+                kind: KIND,
+                seen,
+                sources: layers,
+                subject,
+                forced: false,
+                actor: None,
+                notes,
+            };
+            failures.extend(self.update_environment(sources, &listed, change).await);
+        }
+        failures
+    }
+
+    async fn update_environment(&mut self, sources: &Sources, listed: &[Listed], mut change: Change) -> Vec<Failure> {
+        let _writing = sources.files.writing(self.tree).await;
+        let (environment, mut failures) = (change.environment.clone(), Vec::new());
+        let is_lost = !change.seen.is_empty() && sources.is_lost(self.tree, &environment).await;
+        for (index, (mirror, listed)) in self.mirrors.iter_mut().zip(listed).enumerate() {
+            let Some(mapping) = Mapping::of(&mirror.remote, &environment) else { continue };
+            let rank = sources.config.rank(self.tree, KIND, index);
+            let former = change.seen.iter().find(|source| source.name == mapping.name && !is_lost);
+            let former = former.map(|source| Source { rank, ..source.clone() });
+            let fetched = match step(listed, &environment, &mapping, former.as_ref()) {
+                Step::Drop => continue,
+                Step::Wait => return failures,
+                Step::Keep => None,
+                Step::Absent => Some(Err(invalid(format!(
+                    "it has no branch or tag {}: correct its options",
+                    mapping.candidates.join(" or ")
+                )))),
+                Step::Fetch(reference) => Some(mirror.fetch(sources, &reference, &mapping).await),
+            };
+            match fetched {
+                None => change.sources.extend(former),
+                Some(Ok(Fetched { commit, layer, subject, notes })) => {
+                    change.sources.push(Source {
+                        kind: KIND,
+                        name: mapping.name,
+                        rank,
+                        layer,
+                        commit: Some(commit),
+                        master: None,
+                    });
+                    change.subject = subject;
+                    change.notes.extend(notes);
+                }
+                Some(Err(failure)) => {
+                    failures.push(about(&format!("{} for {environment}", mirror.remote.url), failure));
+                    let Some(former) = former else { return failures };
+                    change.sources.push(former);
+                }
+            }
+        }
+        if change.sources != change.seen || is_lost {
+            match sources.publish(change).await {
+                Ok(pushed) => pushed.warnings.iter().for_each(|warning| tracing::warn!("{}: {warning}", self.key())),
+                Err(failure) => failures.push(about(environment.as_str(), failure)),
+            }
+        }
+        failures
+    }
+}
+
+/// What to do about one remote in one environment.
+enum Step {
+    /// It does not serve it.
+    Drop,
+    /// It stays as it is.
+    Keep,
+    /// It is away, and the environment would be incomplete without it.
+    Wait,
+    /// A ref that has to be there is not.
+    Absent,
+    /// This ref has moved.
+    Fetch(String),
+}
+
+fn step(listed: &Listed, environment: &Environment, mapping: &Mapping, former: Option<&Source>) -> Step {
+    let is_base = *environment == Environment::base();
+    let Ok((refs, environments)) = listed else {
+        return if former.is_none() && (is_base || mapping.is_explicit) { Step::Wait } else { Step::Keep };
+    };
+    match refs.find(mapping).filter(|_| environments.contains(environment)) {
+        Some((_, commit)) if former.is_some_and(|former| former.commit == Some(commit)) => Step::Keep,
+        Some((reference, _)) => Step::Fetch(reference),
+        None if mapping.is_explicit || is_base => Step::Absent,
+        None => Step::Drop,
+    }
+}
+
+async fn list(mirror: &mut Mirror, sources: &Sources) -> Listed {
+    let refs = mirror.list(sources).await?;
+    let mut environments = refs.environments(&mirror.remote);
+    environments.retain(|environment| Mapping::of(&mirror.remote, environment).is_some());
+    if environments.len() > ENVIRONMENTS_MAX {
+        return Err(invalid(format!(
+            "it has more than {ENVIRONMENTS_MAX} environments: choose some by saltenv_whitelist"
+        )));
+    }
+    Ok((refs, environments))
+}
+
+fn about(subject: &str, failure: Failure) -> Failure {
+    Failure { message: format!("{subject}: {}", failure.message), ..failure }
+}

@@ -1,0 +1,80 @@
+//! Which ref of a remote serves which environment.
+
+use crate::config::{RefType, Remote};
+use saltern_wire::files::{Environment, ObjectId};
+use saltern_wire::target::Glob;
+use std::collections::{BTreeMap, BTreeSet};
+
+/// The branches and tags of a remote, by their whole names, with their commits.
+pub(super) struct Refs(BTreeMap<String, ObjectId>);
+
+/// What a remote gives to one environment.
+#[derive(Clone)]
+pub(super) struct Mapping {
+    /// The name of the source. It differs whenever the same commit would give another layer.
+    pub(super) name: String,
+    pub(super) root: String,
+    pub(super) mountpoint: String,
+    /// The names that its branch or tag may have; the first that exists counts.
+    pub(super) candidates: Vec<String>,
+    /// Whether the configuration names it, so that its absence is a mistake.
+    pub(super) is_explicit: bool,
+}
+
+impl Refs {
+    /// Reads what `git ls-remote` prints. The commit of an annotated tag follows the tag, and replaces it.
+    pub(super) fn parse(text: &str) -> Self {
+        let pairs = text.lines().filter_map(|line| line.split_once('\t'));
+        Self(pairs.filter_map(|(id, name)| Some((name.trim_end_matches("^{}").into(), id.parse().ok()?))).collect())
+    }
+
+    /// The environments that `remote` may serve. Refs whose names fit no environment, such as `feature/x`, give none.
+    pub(super) fn environments(&self, remote: &Remote) -> BTreeSet<Environment> {
+        let types = remote.options.ref_types.as_deref().unwrap_or(&[RefType::Branch]);
+        let prefixes = types.iter().map(|kind| if *kind == RefType::Branch { "refs/heads/" } else { "refs/tags/" });
+        let named = || remote.options.saltenv.keys().cloned().chain([Environment::base()]);
+        let taken: Vec<_> =
+            named().filter_map(|name| Some(self.find(&Mapping::unfiltered(remote, &name))?.0)).collect();
+        let free = || self.0.keys().filter(|name| !taken.contains(name));
+        let names = prefixes.flat_map(|prefix| free().filter_map(move |name| name.strip_prefix(prefix)));
+        names.filter_map(|name| name.parse().ok()).chain(named()).collect()
+    }
+
+    /// The whole name and the commit of the ref of `mapping`.
+    pub(super) fn find(&self, mapping: &Mapping) -> Option<(String, ObjectId)> {
+        let whole = |kind| mapping.candidates.iter().map(move |name| format!("refs/{kind}/{name}"));
+        whole("heads").chain(whole("tags")).find_map(|name| self.0.get(&name).map(|id| (name, *id)))
+    }
+}
+
+impl Mapping {
+    /// `None` if the options of `remote` keep it out of `environment`.
+    pub(super) fn of(remote: &Remote, environment: &Environment) -> Option<Self> {
+        let options = &remote.options;
+        let fits = |globs: &Vec<String>| globs.iter().any(|glob| Glob::new(glob).matches(environment.as_str()));
+        let is_named = *environment == Environment::base() || options.saltenv.contains_key(environment);
+        let is_served = (is_named || !options.disable_saltenv_mapping)
+            && options.saltenv_whitelist.as_ref().is_none_or(|globs| globs.is_empty() || fits(globs))
+            && !options.saltenv_blacklist.as_ref().is_some_and(fits);
+        is_served.then(|| Self::unfiltered(remote, environment))
+    }
+
+    fn unfiltered(remote: &Remote, environment: &Environment) -> Self {
+        let (options, is_base) = (&remote.options, *environment == Environment::base());
+        let own = options.saltenv.get(environment).cloned().unwrap_or_default();
+        let root = own.root.or(options.root.clone()).unwrap_or_default();
+        let mountpoint = own.mountpoint.or(options.mountpoint.clone()).unwrap_or_default().replace("salt://", "");
+        let explicit = own.reference.or(options.base.clone().filter(|_| is_base));
+        let mut name = options.name.as_ref().unwrap_or(&remote.url).clone();
+        let details = [("ref", explicit.as_deref().unwrap_or_default()), ("root", &root), ("mountpoint", &mountpoint)];
+        name.extend(
+            details.iter().filter(|(_, value)| !value.is_empty()).map(|(key, value)| format!(" {key}={value}")),
+        );
+        let candidates = match &explicit {
+            Some(reference) => vec![reference.clone()],
+            None if is_base => vec!["master".into(), "main".into()],
+            None => vec![environment.to_string()],
+        };
+        Self { name, root, mountpoint, candidates, is_explicit: explicit.is_some() }
+    }
+}

@@ -1,0 +1,162 @@
+//! `file_roots` and `pillar_roots`: the folders of one environment, watched by the one master that the truth names.
+//!
+//! They are polled, because inotify sees neither behind links nor on network file systems. A change is published once two scans in
+//! a row agree, so that a checkout that is under way is not taken for a tree.
+
+use crate::publish::{Change, Sources, blocking, invalid};
+use crate::spool::Room;
+use saltern_repository::folder::{Folder, Hashed, Scan};
+use saltern_wire::api::{Failure, FailureCode};
+use saltern_wire::environment::{Source, SourceKind};
+use saltern_wire::files::{Environment, TreeKind};
+use std::sync::Arc;
+use std::time::Duration;
+
+/// For how long nothing may change before a change is published.
+const QUIET: Duration = Duration::from_millis(300);
+
+/// How many scans in a row may differ before that is reported.
+const RESTLESS_SCANS_MAX: usize = 30;
+
+/// The shortest pause between two looks.
+const PAUSE_MIN: Duration = Duration::from_millis(500);
+
+/// A pause is at least so many times as long as a scan: a large tree costs 5 % of a core.
+const PAUSE_PER_SCAN: u32 = 20;
+
+/// After this time, folders that were refused are tried again though they have not changed.
+const RETRY_AFTER: Duration = Duration::from_secs(30);
+
+pub(crate) struct Watched {
+    pub(crate) tree: TreeKind,
+    environment: Environment,
+    master: String,
+    folders: Vec<Folder>,
+    /// Of each folder, as it was last read.
+    hashed: Vec<Option<Arc<Hashed>>>,
+    last: Option<Attempt>,
+    scan_took: Duration,
+}
+
+struct Attempt {
+    scans: Vec<Scan>,
+    at: Duration,
+    outcome: Result<Vec<Source>, Failure>,
+}
+
+impl Watched {
+    pub(crate) fn new(tree: TreeKind, environment: Environment, master: String, folders: Vec<Folder>) -> Self {
+        let hashed = vec![None; folders.len()];
+        Self { tree, environment, master, folders, hashed, last: None, scan_took: Duration::ZERO }
+    }
+
+    /// Its key in the configuration.
+    pub(crate) fn key(&self) -> String {
+        format!("{} of {}", if self.tree == TreeKind::Files { "file_roots" } else { "pillar_roots" }, self.environment)
+    }
+
+    pub(crate) fn pause(&self) -> Duration {
+        PAUSE_MIN.max(self.scan_took * PAUSE_PER_SCAN)
+    }
+
+    /// Publishes the folders unless the truth has them as they are.
+    pub(crate) async fn update(&mut self, sources: &Sources) -> Result<(), Failure> {
+        let seen = sources.of_kind(self.tree, &self.environment, SourceKind::Roots);
+        self.require_own(&seen)?;
+        let scans = self.scan(sources).await?;
+        let now = sources.truth().clock().monotonic();
+        if let Some(last) = self.last.as_ref().filter(|last| last.scans == scans) {
+            match &last.outcome {
+                Ok(published) if *published == seen && !sources.is_lost(self.tree, &self.environment).await => {
+                    return Ok(());
+                }
+                Err(failure) if failure.code == FailureCode::Invalid && now < last.at + RETRY_AFTER => {
+                    return Err(failure.clone());
+                }
+                Ok(_) | Err(_) => {}
+            }
+        }
+        sources.confirm().await?;
+        let scans = self.settle(sources, scans).await?;
+        let outcome = self.publish(sources, &scans, seen).await;
+        self.last = Some(Attempt { scans, at: now, outcome: outcome.clone() });
+        outcome.map(drop)
+    }
+
+    fn require_own(&self, seen: &[Source]) -> Result<(), Failure> {
+        let other = seen.iter().filter_map(|source| source.master.as_ref()).find(|master| **master != self.master);
+        let Some(other) = other else { return Ok(()) };
+        Err(invalid(format!(
+            "the master {other} watches this environment: remove the key here; or remove it there, and run `{}`",
+            removal(self.tree, &self.environment, SourceKind::Roots)
+        )))
+    }
+
+    async fn scan(&mut self, sources: &Sources) -> Result<Vec<Scan>, Failure> {
+        let (clock, folders) = (sources.truth().clock(), self.folders.clone());
+        let began = clock.monotonic();
+        let scans = blocking(move || folders.iter().map(Folder::scan).collect()).await;
+        // One slow scan, as from a cold cache, does not lengthen the pause much.
+        self.scan_took = clock.monotonic().saturating_sub(began).min(self.pause() * 2 / PAUSE_PER_SCAN);
+        scans
+    }
+
+    async fn settle(&mut self, sources: &Sources, mut scans: Vec<Scan>) -> Result<Vec<Scan>, Failure> {
+        for _ in 0..RESTLESS_SCANS_MAX {
+            tokio::time::sleep(QUIET).await;
+            let next = self.scan(sources).await?;
+            if next == scans {
+                return Ok(scans);
+            }
+            scans = next;
+        }
+        Err(invalid("its files keep changing: name logs and the like in file_ignore_glob"))
+    }
+
+    async fn publish(&mut self, sources: &Sources, scans: &[Scan], seen: Vec<Source>) -> Result<Vec<Source>, Failure> {
+        let (tree, kind) = (self.tree, SourceKind::Roots);
+        if scans.iter().all(Scan::is_empty) {
+            // A volume that is not mounted must not empty the environment.
+            return if seen.is_empty() { Ok(seen) } else { Err(invalid("its folders are empty: put the files back")) };
+        }
+        let _writing = sources.files.writing(tree).await;
+        let mut layers = Vec::new();
+        for (index, scan) in scans.iter().enumerate() {
+            layers.push(self.store(sources, index, scan.clone()).await?);
+        }
+        let change = Change {
+            tree,
+            environment: self.environment.clone(),
+            kind,
+            seen,
+            sources: layers.clone(),
+            subject: format!("{} on {}", self.key(), self.master),
+            forced: false,
+            actor: None,
+            notes: scans.iter().flat_map(|scan| scan.notes.clone()).collect(),
+        };
+        for warning in sources.publish(change).await?.warnings {
+            tracing::warn!("{}: {warning}", self.key());
+        }
+        Ok(layers)
+    }
+
+    async fn store(&mut self, sources: &Sources, index: usize, scan: Scan) -> Result<Source, Failure> {
+        let (tree, kind) = (self.tree, SourceKind::Roots);
+        let (folder, before) = (self.folders[index].clone(), self.hashed[index].clone());
+        let hashed = Arc::new(blocking(move || folder.hash(&scan, before.as_deref())).await?);
+        self.hashed[index] = Some(Arc::clone(&hashed));
+        let (folder, ids) = (self.folders[index].clone(), hashed.ids());
+        let missing = sources.with(tree, move |repository| repository.missing(&ids)).await?;
+        Room::of(sources, tree).await?.require(hashed.bytes_of(&missing))?;
+        let (name, rank) = (folder.path.display().to_string(), sources.config.rank(tree, kind, index));
+        let layer = sources.with(tree, move |repository| folder.store(&hashed, &missing, &**repository)).await?;
+        Ok(Source { kind, name, rank, layer, commit: None, master: Some(self.master.clone()) })
+    }
+}
+
+/// The command that takes the sources of `kind` out of an environment.
+pub(crate) fn removal(tree: TreeKind, environment: &Environment, kind: SourceKind) -> String {
+    let flag = if tree == TreeKind::Pillar { " --pillar" } else { "" };
+    format!("saltern files remove --env {environment} --source {}{flag}", kind.as_str())
+}

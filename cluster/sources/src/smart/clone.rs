@@ -1,0 +1,99 @@
+//! `git clone` and `git fetch`: `git upload-pack` on a temporary repository that has the truth's branches and borrows the objects.
+
+use super::{BASE_BRANCHES, branches};
+use crate::publish::{Pusher, Sources, failure, git, invalid};
+use crate::spool::read_part;
+use saltern_consensus::admission::semaphore::Permit;
+use saltern_repository::GitRepository;
+use saltern_wire::api::Failure;
+use saltern_wire::files::{ObjectId, TreeKind};
+use std::collections::BTreeMap;
+use std::fs::{self, File};
+use std::io::{self, Read};
+use std::pin::Pin;
+use std::process::Stdio;
+use std::task::{Context, Poll};
+use tempfile::TempDir;
+use tokio::io::{AsyncRead, AsyncReadExt, ReadBuf};
+use tokio::process::{Child, ChildStdout, Command};
+
+/// Longest request, in bytes: 50 for each commit that the client wants or has.
+const REQUEST_BYTES_MAX: u64 = 4 << 20;
+
+const GZIP_MAGIC: [u8; 2] = [0x1f, 0x8b];
+
+/// What `git upload-pack` prints. Dropping it ends the process.
+struct Output {
+    stdout: ChildStdout,
+    _owned: (Child, TempDir, Permit<String>),
+}
+
+impl AsyncRead for Output {
+    fn poll_read(
+        mut self: Pin<&mut Self>,
+        context: &mut Context<'_>,
+        buffer: &mut ReadBuf<'_>,
+    ) -> Poll<io::Result<()>> {
+        Pin::new(&mut self.stdout).poll_read(context, buffer)
+    }
+}
+
+/// Answers one round of a fetch.
+pub async fn upload_pack(
+    sources: &Sources,
+    reader: &Pusher,
+    tree: TreeKind,
+    body: impl AsyncRead + Unpin,
+) -> Result<Box<dyn AsyncRead + Send + Unpin>, Failure> {
+    let turn = sources.turn_to_read(reader, tree).await?;
+    let mut request = read_part(body, REQUEST_BYTES_MAX).await?;
+    if request.starts_with(&GZIP_MAGIC) {
+        let packed = std::mem::take(&mut request);
+        let unpacked = flate2::read::GzDecoder::new(&packed[..]).take(REQUEST_BYTES_MAX).read_to_end(&mut request);
+        unpacked.map_err(|error| invalid(format!("the request is not gzip: {error}")))?;
+    }
+    Ok(Box::new(start(sources, tree, turn, &[], &request).await?))
+}
+
+pub(super) async fn advertise(sources: &Sources, reader: &Pusher, tree: TreeKind) -> Result<Vec<u8>, Failure> {
+    let (turn, mut refs) = (sources.turn_to_read(reader, tree).await?, Vec::new());
+    start(sources, tree, turn, &["--advertise-refs"], &[]).await?.read_to_end(&mut refs).await.map_err(failure)?;
+    Ok(refs)
+}
+
+async fn start(
+    sources: &Sources,
+    tree: TreeKind,
+    turn: Permit<String>,
+    options: &[&str],
+    request: &[u8],
+) -> Result<Output, Failure> {
+    let branches = branches(sources, tree).await?;
+    let (folder, input) = lay_out(&branches, request).map_err(failure)?;
+    let mut command =
+        Command::from(GitRepository::open(&folder).command(&["upload-pack", "--stateless-rpc", "--strict"]));
+    if !branches.is_empty() {
+        command
+            .env("GIT_OBJECT_DIRECTORY", git(sources.files.repository(tree)).map_err(failure)?.path().join("objects"));
+    }
+    command.args(options).arg(folder.path()).stdin(input).stdout(Stdio::piped()).stderr(Stdio::null());
+    let mut child = command.kill_on_drop(true).spawn().map_err(failure)?;
+    let Some(stdout) = child.stdout.take() else { unreachable!("it is piped") };
+    Ok(Output { stdout, _owned: (child, folder, turn) })
+}
+
+/// A repository with nothing but `branches`, and `request` as a file.
+fn lay_out(branches: &BTreeMap<String, ObjectId>, request: &[u8]) -> io::Result<(TempDir, File)> {
+    let folder = TempDir::with_prefix("saltern-refs-")?;
+    let path = |name| folder.path().join(name);
+    ["objects", "refs"].into_iter().try_for_each(|name| fs::create_dir(path(name)))?;
+    let head = BASE_BRANCHES.into_iter().find(|name| branches.contains_key(*name)).unwrap_or("main");
+    fs::write(path("HEAD"), format!("ref: refs/heads/{head}\n"))?;
+    fs::write(
+        path("packed-refs"),
+        branches.iter().map(|(name, id)| format!("{id} refs/heads/{name}\n")).collect::<String>(),
+    )?;
+    fs::write(path("request"), request)?;
+    let input = File::open(path("request"))?;
+    Ok((folder, input))
+}

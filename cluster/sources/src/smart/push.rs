@@ -1,0 +1,152 @@
+//! `git push`. Git checks and stores the pack; whether a branch moves is decided here and in apply.
+
+use super::protocol::{Commands, Update};
+use super::{BASE_BRANCHES, require_any_right};
+use crate::publish::{Change, Pusher, Sources, git, invalid, overtaken};
+use crate::spool::{Room, read_part};
+use saltern_repository::layer::{self, Import};
+use saltern_repository::{Repository, RepositoryError, read_commit};
+use saltern_wire::api::files::Pushed;
+use saltern_wire::api::{Failure, FailureCode};
+use saltern_wire::environment::{Source, SourceKind};
+use saltern_wire::files::{Environment, ObjectId, TreeKind};
+use std::sync::Arc;
+use tokio::io::{AsyncRead, AsyncReadExt};
+
+/// The commands of a push stand within so many bytes.
+const COMMANDS_BYTES_MAX: u64 = 256 * 1024;
+
+/// Takes a push, and gives the answer for git. Each branch moves or is refused by itself.
+pub async fn receive_pack(
+    sources: &Sources,
+    pusher: &Pusher,
+    tree: TreeKind,
+    mut body: impl AsyncRead + Unpin,
+) -> Result<Vec<u8>, Failure> {
+    require_any_right(sources, pusher, tree).await?;
+    let head = read_part(&mut body, COMMANDS_BYTES_MAX).await?;
+    let (commands, rest) = Commands::parse(&head).ok_or_else(|| invalid("this is no push of at most 256 refs"))?;
+    if commands.updates.is_empty() {
+        // Git tries its credentials this way before it sends a large pack.
+        return Ok(Vec::new());
+    }
+    let outcomes = Push { sources, pusher, tree }.run(&commands, rest.chain(body)).await;
+    let outcomes = outcomes.unwrap_or_else(|failure| vec![Err(failure); commands.updates.len()]);
+    Ok(commands.report(&outcomes.into_iter().map(in_words).collect::<Vec<_>>()))
+}
+
+fn in_words(outcome: Result<Pushed, Failure>) -> Result<String, String> {
+    match outcome {
+        Ok(pushed) => {
+            Ok(pushed.warnings.iter().map(|text| format!("warning: {text}\n")).chain([pushed.to_string()]).collect())
+        }
+        Err(failure) if failure.code == FailureCode::Unknown => {
+            Err("the outcome is unknown: push again, to any master".into())
+        }
+        Err(failure) => Err(failure.message),
+    }
+}
+
+struct Push<'a> {
+    sources: &'a Sources,
+    pusher: &'a Pusher,
+    tree: TreeKind,
+}
+
+/// A pushed commit as a layer.
+struct Imported {
+    layer: ObjectId,
+    subject: String,
+    notes: Vec<String>,
+    is_fast_forward: bool,
+}
+
+impl Push<'_> {
+    async fn run(
+        &self,
+        commands: &Commands,
+        pack: impl AsyncRead + Unpin,
+    ) -> Result<Vec<Result<Pushed, Failure>>, Failure> {
+        let Self { sources, pusher, tree } = *self;
+        let _turn = sources.turn_to_push(pusher).await?;
+        let mut pack = Room::of(sources, tree).await?.spool(pack).await?;
+        let _writing = sources.files.writing(tree).await;
+        if commands.updates.iter().any(|update| update.new.is_some())
+            && let Err(mut failure) = sources.with(tree, move |repository| git(repository)?.receive(&mut pack)).await
+        {
+            if commands.is_shallow {
+                failure.message += "\nthis clone is shallow: run `git fetch --unshallow`, then push again";
+            }
+            return Err(failure);
+        }
+        let mut outcomes = Vec::new();
+        for update in &commands.updates {
+            outcomes.push(self.update(update).await);
+        }
+        Ok(outcomes)
+    }
+
+    async fn update(&self, update: &Update) -> Result<Pushed, Failure> {
+        let Self { sources, pusher, tree } = *self;
+        let (branch, environment) = environment_of(&update.reference)?;
+        sources.permit(pusher, tree, &environment, false).await?;
+        let (kind, seen) = (SourceKind::Push, self.replaced(branch, &environment, update).await?);
+        let old = seen.first().and_then(|source| source.commit);
+        let mut change = Change {
+            tree,
+            environment,
+            kind,
+            seen,
+            sources: Vec::new(),
+            subject: format!("deleted the branch {branch}"),
+            forced: true,
+            actor: Some(pusher.actor.clone()),
+            notes: Vec::new(),
+        };
+        if let Some(new) = update.new {
+            let Imported { layer, subject, notes, is_fast_forward } =
+                sources.with(tree, move |repository| import(repository, old, new)).await?;
+            let rank = sources.config.rank(tree, kind, 0);
+            let source = Source { kind, name: branch.into(), rank, layer, commit: Some(new), master: None };
+            change = Change { sources: vec![source], subject, notes, forced: !is_fast_forward, ..change };
+        }
+        sources.permit(pusher, tree, &change.environment, change.forced).await?;
+        sources.publish(change).await
+    }
+
+    /// The source that `update` replaces, if the branch stands where the client believes.
+    async fn replaced(&self, branch: &str, environment: &Environment, update: &Update) -> Result<Vec<Source>, Failure> {
+        let Self { sources, tree, .. } = *self;
+        sources.confirm().await?;
+        let seen = sources.of_kind(tree, environment, SourceKind::Push);
+        if let Some(Source { name, .. }) = seen.iter().find(|source| source.name != branch) {
+            return Err(invalid(format!("{tree}/{environment} follows the branch {name}: push {branch}:{name}")));
+        }
+        let stands = seen.first().and_then(|source| source.commit);
+        if stands != update.old && stands != update.new && !sources.is_lost(tree, environment).await {
+            return Err(overtaken(tree, environment, sources.current(tree, environment).as_ref()));
+        }
+        Ok(seen)
+    }
+}
+
+fn import(repository: &Arc<dyn Repository>, old: Option<ObjectId>, new: ObjectId) -> Result<Imported, RepositoryError> {
+    if !repository.missing(&[new])?.is_empty() {
+        return Err(RepositoryError::Refused(format!("the push lacks the commit {new}: push again")));
+    }
+    let subject = read_commit(&**repository, new)?.subject;
+    let is_fast_forward = match old {
+        Some(old) => repository.missing(&[old])?.is_empty() && git(repository)?.is_ancestor(old, new)?,
+        None => true,
+    };
+    let (layer, notes) = layer::from_commit(repository, new, Import { keeps_history: true, ..Import::default() })?;
+    Ok(Imported { layer, subject, notes, is_fast_forward })
+}
+
+fn environment_of(reference: &str) -> Result<(&str, Environment), Failure> {
+    let is_git_name =
+        |name: &&str| !name.contains("..") && !name.ends_with('.') && !name.ends_with(".lock") && *name != "HEAD";
+    let branch = reference.strip_prefix("refs/heads/").filter(is_git_name);
+    let branch = branch.ok_or_else(|| invalid(format!("{reference} is no branch: masters keep only branches")))?;
+    Ok((branch, Environment::new(if BASE_BRANCHES.contains(&branch) { "base" } else { branch }).map_err(invalid)?))
+}

@@ -1,0 +1,155 @@
+//! What `saltern files` prints.
+
+use crate::output::style::{BAD, HEAD, KEY, PLAIN, TEXT, clean, paint};
+use crate::output::table::Table;
+use crate::output::{Page, document};
+use saltern_wire::Value;
+use saltern_wire::api::files::{EnvironmentView, FileChange, FileView, Pushed};
+use saltern_wire::environment::{FileRevision, Source};
+
+pub(super) struct Environments(pub(super) Vec<EnvironmentView>);
+pub(super) struct Listing(pub(super) Vec<FileView>);
+pub(super) struct Changes(pub(super) Vec<FileChange>);
+pub(super) struct Log(pub(super) Vec<FileRevision>);
+
+impl Page for Pushed {
+    fn document(&self) -> Value {
+        document(self)
+    }
+
+    fn nested(&self) -> String {
+        format!("{self}\n")
+    }
+
+    fn table(&self) -> Table {
+        let mut table = Table::new(&["TREE", "ENVIRONMENT", "REVISION", "CHANGED"]);
+        let revision = self.commit.map(|commit| commit.short()).unwrap_or_default();
+        table.row([self.tree.to_string(), self.environment.to_string(), revision, self.changed.to_string()]);
+        table
+    }
+}
+
+impl Page for Environments {
+    fn document(&self) -> Value {
+        document(&self.0)
+    }
+
+    fn lines(&self) -> Vec<Value> {
+        self.0.iter().map(document).collect()
+    }
+
+    fn nested(&self) -> String {
+        let mut text = String::new();
+        for EnvironmentView { tree, name, current, masters } in &self.0 {
+            let holders = if masters.is_empty() { "no master that answers".into() } else { clean(&masters.join(", ")) };
+            text += &format!(
+                "{}: revision {}, on {holders}\n",
+                paint(KEY, &format!("{tree}/{name}")),
+                current.commit.short()
+            );
+            text.extend(current.sources.iter().map(|source| format!("    {}\n", clean(&source_line(source)))));
+        }
+        text
+    }
+
+    fn table(&self) -> Table {
+        let mut table = Table::new(&["TREE", "ENVIRONMENT", "REVISION", "SINCE", "SOURCES", "MASTERS"]);
+        for EnvironmentView { tree, name, current, masters } in &self.0 {
+            let kinds: Vec<_> = current.sources.iter().map(|source| source.kind.as_str()).collect();
+            let (revision, since) = (current.commit.short(), current.time.to_string());
+            table.row([tree.to_string(), name.to_string(), revision, since, kinds.join(","), masters.join(",")]);
+        }
+        table
+    }
+}
+
+fn source_line(source: &Source) -> String {
+    let commit = source.commit.map(|commit| format!(" at commit {}", commit.short())).unwrap_or_default();
+    let master = source.master.as_ref().map(|master| format!(" on {master}")).unwrap_or_default();
+    format!("{:6}  {}{commit}{master}", source.kind.as_str(), source.name)
+}
+
+impl Page for Listing {
+    fn document(&self) -> Value {
+        document(&self.0)
+    }
+
+    fn lines(&self) -> Vec<Value> {
+        self.0.iter().map(document).collect()
+    }
+
+    fn nested(&self) -> String {
+        self.0.iter().map(|file| clean(&file.path) + if file.size.is_some() { "\n" } else { "/\n" }).collect()
+    }
+
+    fn table(&self) -> Table {
+        let mut table = Table::new(&["MODE", "BYTES", "PATH"]);
+        for FileView { path, size, mode, .. } in &self.0 {
+            table.row([mode.clone(), size.map_or("folder".into(), |size| size.to_string()), path.clone()]);
+        }
+        table
+    }
+}
+
+impl Page for Changes {
+    fn document(&self) -> Value {
+        document(&self.0)
+    }
+
+    fn lines(&self) -> Vec<Value> {
+        self.0.iter().map(document).collect()
+    }
+
+    fn nested(&self) -> String {
+        let mut text = String::new();
+        for change in &self.0 {
+            text += &format!("{}: {}\n", paint(HEAD, &clean(&change.path)), summary(change));
+            for line in change.diff.as_deref().unwrap_or("(not compared: binary, large, or one of very many)").lines() {
+                let marked =
+                    [('+', TEXT), ('-', BAD), ('@', KEY)].into_iter().find(|(mark, _)| line.starts_with(*mark));
+                text += &format!("{}\n", paint(marked.map_or(PLAIN, |(_, style)| style), &clean(line)));
+            }
+        }
+        text
+    }
+
+    fn table(&self) -> Table {
+        let mut table = Table::new(&["PATH", "CHANGE"]);
+        for change in &self.0 {
+            table.row([change.path.clone(), summary(change)]);
+        }
+        table
+    }
+}
+
+fn summary(change: &FileChange) -> String {
+    match (&change.old, &change.new) {
+        (None, _) => "added".into(),
+        (_, None) => "removed".into(),
+        (Some(old), Some(new)) if old.mode != new.mode => clean(&format!("changed, mode {} to {}", old.mode, new.mode)),
+        (Some(_), Some(_)) => "changed".into(),
+    }
+}
+
+impl Page for Log {
+    fn document(&self) -> Value {
+        document(&self.0)
+    }
+
+    fn lines(&self) -> Vec<Value> {
+        self.0.iter().map(document).collect()
+    }
+
+    fn nested(&self) -> String {
+        self.table().text()
+    }
+
+    fn table(&self) -> Table {
+        let mut table = Table::new(&["REVISION", "TIME", "BY", "SUBJECT"]);
+        for FileRevision { commit, time, by, subject, forced, .. } in &self.0 {
+            let subject = if *forced { format!("{subject} (forced)") } else { subject.clone() };
+            table.row([commit.short(), time.to_string(), by.clone(), subject]);
+        }
+        table
+    }
+}

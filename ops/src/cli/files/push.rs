@@ -1,0 +1,126 @@
+//! `saltern files push`: hashes a folder here, and sends a master the objects that it lacks. It needs no git.
+
+use super::Which;
+use crate::cli::{CliError, Session};
+use saltern_repository::RepositoryError;
+use saltern_repository::folder::{Folder, Hashed};
+use saltern_wire::api::FailureCode;
+use saltern_wire::api::files::{PushNeeds, PushOffer, Pushed};
+use saltern_wire::files::ObjectId;
+use std::io::BufWriter;
+use std::path::PathBuf;
+use std::sync::Arc;
+use tokio_util::io::SyncIoBridge;
+
+/// Ids in one offer: their JSON fits the body of a request.
+const OFFERED_MAX: usize = 20_000;
+
+const BUFFER_BYTES: usize = 256 * 1024;
+
+/// What is pushed, and where.
+#[derive(Debug, clap::Args)]
+pub struct PushArguments {
+    /// The folder; links in it are followed, and .git is left out
+    folder: PathBuf,
+    /// What changed, for `saltern files log` [default: the folder's path]
+    #[arg(long, short, value_name = "TEXT")]
+    message: Option<String>,
+    /// A glob of paths to leave out, such as '*.swp'; repeatable
+    #[arg(long, value_name = "GLOB")]
+    exclude: Vec<String>,
+    #[command(flatten)]
+    which: Which,
+}
+
+struct Push {
+    folder: Folder,
+    hashed: Hashed,
+    which: Which,
+    subject: String,
+}
+
+/// Pushes, and goes on at the next master if one fails.
+pub(super) async fn run(arguments: PushArguments, session: &mut Session) -> Result<Pushed, CliError> {
+    let PushArguments { folder: path, message, exclude, which } = arguments;
+    let subject = message.unwrap_or_else(|| path.canonicalize().as_ref().unwrap_or(&path).display().to_string());
+    let folder = Folder { path, ignored: exclude, private: Vec::new() };
+    let scan = folder.scan().map_err(|error| unreadable(&folder, &error))?;
+    if scan.is_empty() {
+        let cause = "there is nothing to push; `saltern files remove` takes files away".into();
+        return Err(CliError::Input { path: folder.path, cause });
+    }
+    let hashed = folder.hash(&scan, None).map_err(|error| unreadable(&folder, &error))?;
+    let push = Arc::new(Push { folder, hashed, which, subject: saltern_wire::audit::words(&subject) });
+    // Every attempt names the same predecessor, so a late one cannot undo another operator's push.
+    let PushNeeds { missing, replaces } = push.offer(session).await?;
+    let mut outcome = push.send(missing, replaces, session).await;
+    for _ in 0..session.client.servers() {
+        let Some(error) = outcome.as_ref().err().filter(|error| may_pass(error)) else { break };
+        let is_unknown = error.refusal() == Some(FailureCode::Unknown);
+        session.client.move_on();
+        let Ok(needs) = push.offer(session).await else { break };
+        let next = push.send(needs.missing, replaces, session).await;
+        // That this attempt wrote nothing says nothing of one that may have.
+        if next.is_ok() || !is_unknown {
+            outcome = next;
+        }
+    }
+    outcome.map(|pushed| Pushed { warnings: [scan.notes, pushed.warnings].concat(), ..pushed })
+}
+
+impl Push {
+    async fn offer(&self, session: &mut Session) -> Result<PushNeeds, CliError> {
+        let mut needs = PushNeeds { missing: Vec::new(), replaces: None };
+        for ids in self.hashed.ids().chunks(OFFERED_MAX) {
+            let offer =
+                PushOffer { tree: self.which.tree(), environment: self.which.environment.clone(), ids: ids.into() };
+            let part: PushNeeds =
+                session.client.query("/v1/files/offer", &crate::output::document(&offer)).await?.value;
+            needs.missing.extend(part.missing);
+            needs.replaces = part.replaces;
+        }
+        Ok(needs)
+    }
+
+    async fn send(
+        self: &Arc<Self>,
+        missing: Vec<ObjectId>,
+        replaces: Option<ObjectId>,
+        session: &mut Session,
+    ) -> Result<Pushed, CliError> {
+        let parameters = self.which.query(&[
+            ("files", Some(self.hashed.root.files.to_string())),
+            ("modes", self.hashed.root.modes.map(|id| id.to_string())),
+            ("count", Some(missing.len().to_string())),
+            ("replaces", replaces.map(|id| id.to_string())),
+            ("subject", Some(self.subject.clone())),
+        ]);
+        let kib = self.hashed.bytes_of(&missing).div_ceil(1024);
+        session
+            .screen
+            .progress(&format!("sending {kib} KiB to {}, and from there to a majority", session.client.server()))?;
+        let (body, writer) = tokio::io::duplex(BUFFER_BYTES);
+        let (push, mut writer) = (Arc::clone(self), BufWriter::with_capacity(BUFFER_BYTES, SyncIoBridge::new(writer)));
+        let reading = tokio::task::spawn_blocking(move || {
+            let written = push.folder.write_objects(&push.hashed, &missing, &mut writer);
+            drop(writer);
+            written
+        });
+        let answer = session.client.upload(&format!("/v1/files/push?{parameters}"), body).await;
+        session.screen.progress("")?;
+        match (answer, reading.await) {
+            (Err(_), Ok(Err(error @ RepositoryError::Refused(_)))) => Err(unreadable(&self.folder, &error)),
+            (answer, _) => session.fresh(answer?),
+        }
+    }
+}
+
+/// Whether another master may do better.
+fn may_pass(error: &CliError) -> bool {
+    use FailureCode::{Busy, Internal, NoQuorum, Unknown};
+    matches!(error, CliError::Client(_)) && matches!(error.refusal(), None | Some(Busy | Internal | NoQuorum | Unknown))
+}
+
+fn unreadable(folder: &Folder, error: &RepositoryError) -> CliError {
+    CliError::Input { path: folder.path.clone(), cause: error.to_string() }
+}

@@ -1,0 +1,109 @@
+//! Tokens, grants and roles.
+
+use super::*;
+
+fn call(function: &str) -> Invocation {
+    Invocation { function: function.into(), ..Invocation::default() }
+}
+
+fn operator(functions: &[&str], targets: &[&str]) -> Grant {
+    let texts = |texts: &[&str]| texts.iter().map(|text| (*text).to_owned()).collect();
+    Grant { functions: texts(functions), targets: texts(targets), ..Grant::of(Role::Operator) }
+}
+
+#[test]
+fn a_token_is_read_as_it_was_written_and_nothing_else_is_one() {
+    let token = ApiToken::from_random([0xab; 40]);
+    let text = token.text();
+    assert_eq!(text.len(), TOKEN_CHARS);
+    assert_eq!(text.parse::<ApiToken>(), Ok(token.clone()));
+    assert!(!format!("{token:?}").contains(&"ab".repeat(9)), "{token:?}");
+    assert_ne!(token.public_key(), ApiToken::from_random([0xac; 40]).public_key());
+    for wrong in ["", "slt_", "slt__", &text[1..], &text[..text.len() - 1], &format!("{text}0"), &text.to_uppercase()] {
+        assert_eq!(wrong.parse::<ApiToken>(), Err(AccessError::Token), "{wrong}");
+    }
+    for wrong in ["", "12", "abababababababaB", "zzzzzzzzzzzzzzzz", "abababababababab00"] {
+        assert!(wrong.parse::<TokenId>().is_err(), "{wrong}");
+    }
+}
+
+#[test]
+fn an_invalid_grant_is_refused() {
+    let long = "x".repeat(FUNCTION_NAME_BYTES_MAX + 1);
+    let many = vec!["*"; PATTERNS_MAX + 1];
+    for (grant, words) in [
+        (operator(&[], &["*"]), "pattern of functions"),
+        (operator(&["*"], &[]), "pattern of targets"),
+        (operator(&[""], &["*"]), "1 to 128"),
+        (operator(&["*"], &["web 1"]), "\"web 1\" is no pattern of targets"),
+        (operator(&[&long], &["*"]), "1 to 128"),
+        (operator(&["*"], &many), "65 patterns of targets are too many: at most"),
+        (Grant { role: Role::Admin, ..operator(&[], &["*"]) }, "role admin has no patterns of targets"),
+        (Grant { role: Role::Viewer, ..operator(&["*"], &[]) }, "role viewer has no patterns of functions"),
+    ] {
+        let error = grant.check().expect_err(words).to_string();
+        assert!(error.contains(words), "{error}");
+    }
+    let some = Grant { role: Role::Viewer, ..operator(&[], &["web-*"]) };
+    for grant in [Grant::admin(), Grant::viewer(), operator(&["*"], &["web-*"]), some] {
+        assert_eq!(grant.check(), Ok(()));
+    }
+}
+
+#[test]
+fn an_operator_reaches_what_fits_both_of_its_patterns_and_an_empty_target_set_is_refused() {
+    let id = |name: &str| MinionId::new(name).expect("an id");
+    let (web, db) = (id("web-1"), id("db-1"));
+    let grant = operator(&["test.*", "state.apply"], &["web-*"]);
+    let asks = |function: &str, minions: &[Option<&MinionId>]| {
+        grant.may_run("ci", &call(function), minions.iter().copied()).map_err(|denied| denied.to_string())
+    };
+    assert_eq!(asks("test.ping", &[Some(&web)]), Ok(()));
+    for (function, minions, words) in [
+        ("cmd.run", vec![Some(&web)], "ci may not run cmd.run: its functions are test.*, state.apply"),
+        ("state.apply2", vec![Some(&web)], "may not run state.apply2"),
+        ("test.ping", vec![Some(&web), Some(&db)], "ci may not reach db-1: its targets are web-*"),
+        ("test.ping", vec![None], "a minion without a name"),
+        ("test.ping", vec![], "empty target set"),
+    ] {
+        let denied = asks(function, &minions).expect_err(words);
+        assert!(denied.contains(words), "{denied}");
+    }
+    let none = Grant { targets: Vec::new(), ..grant.clone() };
+    for minions in [vec![], vec![Some(&web)]] {
+        assert!(none.may_run("ci", &call("test.ping"), minions.into_iter()).is_err(), "no targets are not all targets");
+    }
+    assert!(Grant::viewer().may_run("eve", &call("test.ping"), [Some(&web)].into_iter()).is_err());
+    assert_eq!(Grant::admin().may_run("root", &call("cmd.run"), [].into_iter()), Ok(()));
+}
+
+#[test]
+fn targets_bound_what_is_read() {
+    let (web, db) = (MinionId::new("web-1").expect("an id"), MinionId::new("db-1").expect("an id"));
+    let viewer = |targets: &[&str]| Grant { role: Role::Viewer, ..operator(&[], targets) };
+    let none = Grant { targets: Vec::new(), ..operator(&["*"], &["*"]) };
+    for (grant, sees) in [
+        (Grant::admin(), [true, true]),
+        (viewer(&[]), [true, true]),
+        (viewer(&["web-*"]), [true, false]),
+        (operator(&["*"], &["web-*"]), [true, false]),
+        (none, [false, false]),
+    ] {
+        let sight = grant.sight();
+        assert_eq!([sight.has(&web), sight.has(&db)], sees, "{grant:?}");
+    }
+}
+
+#[test]
+fn roles_are_ordered_and_have_one_word_each() {
+    assert!(Role::Viewer < Role::Operator && Role::Operator < Role::Admin);
+    for role in [Role::Viewer, Role::Operator, Role::Admin] {
+        assert_eq!(role.to_string().parse(), Ok(role));
+    }
+    let error = "root".parse::<Role>().expect_err("no role").to_string();
+    assert!(error.contains("viewer, operator or admin"), "{error}");
+    assert!(check_name("ci@build-1.example").is_ok());
+    for wrong in ["", "a b", "ä", &"x".repeat(65)] {
+        assert!(check_name(wrong).is_err(), "{wrong}");
+    }
+}

@@ -1,0 +1,130 @@
+//! Names of trees, environments and files.
+
+use super::{FormatError, shown};
+use crate::limits::{FILE_NAME_BYTES_MAX, NAME_BYTES_MAX, PATH_BYTES_MAX, TREE_DEPTH_MAX};
+use schemars::JsonSchema;
+use serde::{Deserialize, Deserializer, Serialize};
+use std::fmt;
+use std::str::FromStr;
+
+/// Which of the two trees. Each has a repository of its own, so that no id of a pillar file can be fetched as a file.
+#[derive(Debug, Clone, Copy, Default, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize, JsonSchema)]
+#[serde(rename_all = "snake_case")]
+pub enum TreeKind {
+    /// States and what `salt://` names. Every minion may read it.
+    #[default]
+    Files,
+    /// Pillar. Only masters read it.
+    Pillar,
+}
+
+impl TreeKind {
+    /// Both.
+    pub const ALL: [Self; 2] = [Self::Files, Self::Pillar];
+
+    /// The word for it.
+    pub fn as_str(self) -> &'static str {
+        match self {
+            Self::Files => "files",
+            Self::Pillar => "pillar",
+        }
+    }
+}
+
+impl fmt::Display for TreeKind {
+    fn fmt(&self, out: &mut fmt::Formatter<'_>) -> fmt::Result {
+        out.pad(self.as_str())
+    }
+}
+
+impl FromStr for TreeKind {
+    type Err = FormatError;
+
+    fn from_str(text: &str) -> Result<Self, FormatError> {
+        Self::ALL.into_iter().find(|kind| kind.as_str() == text).ok_or_else(|| FormatError::TreeKind(shown(text)))
+    }
+}
+
+/// The name of an environment: Salt's `saltenv` or `pillarenv`. The default is `base`.
+#[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, JsonSchema)]
+#[serde(transparent)]
+#[schemars(extend("pattern" = "^[A-Za-z0-9][A-Za-z0-9._-]{0,63}$"))]
+pub struct Environment(String);
+
+impl Environment {
+    /// Checks `text`.
+    pub fn new(text: impl Into<String>) -> Result<Self, FormatError> {
+        let text = text.into();
+        let allowed = |byte: u8| byte.is_ascii_alphanumeric() || matches!(byte, b'.' | b'_' | b'-');
+        let begins_well = text.starts_with(|first: char| first.is_ascii_alphanumeric());
+        if !begins_well || text.len() > NAME_BYTES_MAX || !text.bytes().all(allowed) {
+            return Err(FormatError::Environment(shown(&text)));
+        }
+        Ok(Self(text))
+    }
+
+    /// The environment `base`.
+    pub fn base() -> Self {
+        Self("base".into())
+    }
+
+    /// The name as text.
+    pub fn as_str(&self) -> &str {
+        &self.0
+    }
+}
+
+impl Default for Environment {
+    fn default() -> Self {
+        Self::base()
+    }
+}
+
+impl fmt::Display for Environment {
+    fn fmt(&self, out: &mut fmt::Formatter<'_>) -> fmt::Result {
+        out.pad(&self.0)
+    }
+}
+
+impl FromStr for Environment {
+    type Err = FormatError;
+
+    fn from_str(text: &str) -> Result<Self, FormatError> {
+        Self::new(text)
+    }
+}
+
+impl<'de> Deserialize<'de> for Environment {
+    fn deserialize<D: Deserializer<'de>>(deserializer: D) -> Result<Self, D::Error> {
+        Self::new(String::deserialize(deserializer)?).map_err(serde::de::Error::custom)
+    }
+}
+
+/// `name` as text, if a file or folder of a tree may have it.
+pub fn check_name(name: &[u8]) -> Result<&str, FormatError> {
+    let why = match std::str::from_utf8(name) {
+        Err(_) => "is not UTF-8",
+        Ok(text) if matches!(text, "" | "." | "..") || text.contains('/') => "leads out of its folder",
+        Ok(text) if text.eq_ignore_ascii_case(".git") => "is reserved by git",
+        Ok(text) if text.contains(char::is_control) => "has a line break or another control character",
+        Ok(text) if text.len() > FILE_NAME_BYTES_MAX => "is longer than 255 bytes",
+        Ok(text) => return Ok(text),
+    };
+    Err(FormatError::Name(shown(&String::from_utf8_lossy(name)), why))
+}
+
+/// The names along a path inside a tree, without empty parts and `.`. No names: the tree itself.
+pub fn split_path(path: &str) -> Result<Vec<&str>, FormatError> {
+    let parts = path.split('/').filter(|name| !matches!(*name, "" | "."));
+    let names: Vec<&str> = parts.take(TREE_DEPTH_MAX + 1).collect();
+    let why = if path.len() > PATH_BYTES_MAX || names.len() > TREE_DEPTH_MAX {
+        "is too long"
+    } else if names.contains(&"..") {
+        "contains `..`"
+    } else if path.contains(char::is_control) {
+        "has a line break or another control character"
+    } else {
+        return Ok(names);
+    };
+    Err(FormatError::Path(shown(path), why))
+}

@@ -1,0 +1,43 @@
+//! Objects that are made in memory and stored in one write.
+
+use crate::engine::{Repository, RepositoryError};
+use crate::stream::write_object;
+use saltern_wire::files::{Commit, Entry, EntryKind, Modes, Object, ObjectId, Root, Tree};
+use std::collections::BTreeMap;
+
+#[derive(Default)]
+pub(crate) struct Draft {
+    pub(crate) objects: BTreeMap<ObjectId, Object>,
+}
+
+impl Draft {
+    pub(crate) fn add(&mut self, object: Object) -> Result<ObjectId, RepositoryError> {
+        let id = object.id()?;
+        self.objects.insert(id, object);
+        Ok(id)
+    }
+
+    pub(crate) fn folder(&mut self, tree: &Tree) -> Result<Entry, RepositoryError> {
+        Ok(Entry { kind: EntryKind::Folder, id: self.add(tree.to_object())? })
+    }
+
+    /// The commit of a layer or a revision.
+    pub(crate) fn commit(
+        &mut self,
+        files: ObjectId,
+        modes: &Modes,
+        parents: Vec<ObjectId>,
+    ) -> Result<ObjectId, RepositoryError> {
+        let modes = if modes.0.is_empty() { None } else { Some(self.add(modes.to_object())?) };
+        let tree = self.add(Root { files, modes }.to_object())?;
+        self.add(Commit { tree, parents, subject: "Revision".into() }.to_object())
+    }
+
+    /// Stores those objects that `repository` lacks.
+    pub(crate) fn store(&self, repository: &dyn Repository) -> Result<(), RepositoryError> {
+        let missing = repository.missing(&self.objects.keys().copied().collect::<Vec<_>>())?;
+        let mut stream = Vec::new();
+        missing.iter().try_for_each(|id| write_object(&self.objects[id], &mut stream))?;
+        repository.write(missing.len() as u32, &mut stream.as_slice())
+    }
+}

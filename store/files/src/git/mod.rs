@@ -1,0 +1,328 @@
+//! A bare git repository on disk.
+//!
+//! ```text
+//!   objects/pack/       every object: git syncs a pack before it gets its name, and `hold` syncs this folder
+//!   refs/held/<id>      one ref for each held commit, written after that
+//! ```
+//!
+//! **Invariants.** Until the first write there is no folder and no process. A clean-up deletes a pack only after its successor
+//! is synced. A full disk or a killed git is never reported as corruption.
+
+mod pack;
+mod program;
+mod reader;
+
+use crate::engine::{Info, Repository, RepositoryError};
+use crate::stream::check_readable;
+use program::{run, text};
+use reader::Reader;
+use saltern_wire::files::{Object, ObjectId};
+use std::any::Any;
+use std::collections::BTreeSet;
+use std::fs::{self, File};
+use std::io::{self, Read, Write};
+use std::path::{Path, PathBuf};
+use std::process::Command;
+use std::sync::{Mutex, MutexGuard, PoisonError, RwLock, RwLockReadGuard};
+
+const PACKS: &str = "objects/pack";
+const HELD: &str = "refs/held";
+
+/// Readers that stay for the next question.
+const IDLE_READERS_MAX: usize = 2;
+
+/// Git's checks of foreign objects, less the harmless flaws that old histories have.
+const STRICT: &str = "--strict=zeroPaddedFilemode=ignore,badTimezone=ignore,missingSpaceBeforeDate=ignore";
+
+/// The engine of production.
+pub struct GitRepository {
+    path: PathBuf,
+    readers: Mutex<Readers>,
+    creating: Mutex<()>,
+    /// The refs that are known to be on disk.
+    synced: Mutex<BTreeSet<ObjectId>>,
+    /// Exclusive while packs are deleted, shared while they are added or relied on.
+    packs: RwLock<()>,
+}
+
+#[derive(Default)]
+struct Readers {
+    idle: Vec<Reader>,
+    /// Rises when packs are deleted: an older reader would still find objects in them.
+    generation: u64,
+}
+
+impl GitRepository {
+    /// The repository at `path`, which need not exist.
+    pub fn open(path: impl AsRef<Path>) -> Self {
+        let path = std::path::absolute(&path).unwrap_or_else(|_| path.as_ref().to_owned());
+        let (readers, creating, synced, packs) = Default::default();
+        Self { path, readers, creating, synced, packs }
+    }
+
+    /// `repository`, if git is its engine.
+    pub fn of(repository: &dyn Repository) -> Option<&Self> {
+        (repository as &dyn Any).downcast_ref()
+    }
+
+    /// Its folder.
+    pub fn path(&self) -> &Path {
+        &self.path
+    }
+
+    /// Makes its folder unless that exists.
+    pub fn create(&self) -> Result<(), RepositoryError> {
+        let _alone = self.creating.lock().unwrap_or_else(PoisonError::into_inner);
+        if self.exists() {
+            return Ok(());
+        }
+        // The folder may have been deleted under readers that still have its packs open.
+        self.end_readers();
+        for folder in [PACKS, HELD].map(|folder| self.path.join(folder)) {
+            let new = folder.ancestors().take_while(|folder| !folder.exists()).count();
+            fs::create_dir_all(&folder)?;
+            folder.ancestors().take(new + 1).try_for_each(sync)?;
+        }
+        Ok(self.write_synced(&self.path, "HEAD", "ref: refs/heads/main\n")?)
+    }
+
+    /// `git` with `arguments` on this repository, with no configuration or environment of the machine.
+    pub fn command(&self, arguments: &[&str]) -> Command {
+        program::command(&self.path, arguments)
+    }
+
+    /// Stores the pack of a `git push`, if its objects are well-formed and refer to nothing that is absent.
+    pub fn receive(&self, pack: &mut dyn Read) -> Result<(), RepositoryError> {
+        self.index_pack(&[STRICT], |input| Ok(io::copy(pack, input).map(drop)?))
+    }
+
+    /// Writes a pack of exactly the objects `ids`.
+    pub fn pack_objects(&self, ids: &[ObjectId], out: &mut dyn Write) -> Result<(), RepositoryError> {
+        let command = self.command(&["pack-objects", "--quiet", "--stdout", "--window=0"]);
+        run(command, text(&lines(ids)), out, RepositoryError::Corrupt)
+    }
+
+    /// Whether the commit `old` is in the history of the commit `new`.
+    pub fn is_ancestor(&self, old: ObjectId, new: ObjectId) -> Result<bool, RepositoryError> {
+        let command = self.command(&["rev-list", "--max-count=1", "--stdin"]);
+        let mut dropped = Vec::new();
+        run(command, text(&format!("{old}\n^{new}\n")), &mut dropped, |_| RepositoryError::Missing(new))?;
+        Ok(dropped.is_empty())
+    }
+
+    fn exists(&self) -> bool {
+        ["HEAD", PACKS, HELD].iter().all(|part| self.path.join(part).exists())
+    }
+
+    fn keep_packs(&self) -> RwLockReadGuard<'_, ()> {
+        self.packs.read().unwrap_or_else(PoisonError::into_inner)
+    }
+
+    fn readers(&self) -> MutexGuard<'_, Readers> {
+        self.readers.lock().unwrap_or_else(PoisonError::into_inner)
+    }
+
+    fn end_readers(&self) {
+        let mut readers = self.readers();
+        readers.generation += 1;
+        readers.idle.clear();
+    }
+
+    fn with_reader<T>(
+        &self,
+        ask: impl FnOnce(&mut Reader) -> Result<T, RepositoryError>,
+    ) -> Result<T, RepositoryError> {
+        let (idle, generation) = {
+            let mut readers = self.readers();
+            readers.idle.retain_mut(Reader::is_running);
+            (readers.idle.pop(), readers.generation)
+        };
+        let mut reader = idle.map_or_else(|| Reader::start(&self.path), Ok)?;
+        let answer = ask(&mut reader)?;
+        let mut readers = self.readers();
+        if readers.generation == generation && readers.idle.len() < IDLE_READERS_MAX {
+            readers.idle.push(reader);
+        }
+        Ok(answer)
+    }
+
+    fn index_pack(
+        &self,
+        options: &[&str],
+        feed: impl FnOnce(&mut dyn Write) -> Result<(), RepositoryError>,
+    ) -> Result<(), RepositoryError> {
+        let _packs = self.keep_packs();
+        self.create()?;
+        let command = self.command(&[&["index-pack", "--stdin", "--fix-thin"], options].concat());
+        run(command, feed, &mut io::sink(), |why| RepositoryError::Refused(format!("git refuses the pack: {why}")))
+    }
+
+    fn write_synced(&self, folder: &Path, name: &str, content: &str) -> io::Result<()> {
+        // Among the packs, where a clean-up removes what a crash leaves.
+        let mut file = tempfile::NamedTempFile::with_prefix_in("tmp_", self.path.join(PACKS))?;
+        file.write_all(content.as_bytes())?;
+        file.as_file().sync_all()?;
+        file.persist(folder.join(name))?;
+        sync(folder)
+    }
+
+    /// The names in one of its folders, sorted.
+    fn names(&self, folder: &str) -> io::Result<BTreeSet<String>> {
+        let entries = unless_absent(fs::read_dir(self.path.join(folder)))?.into_iter().flatten();
+        entries.map(|entry| Ok(entry?.file_name().to_string_lossy().into_owned())).collect()
+    }
+
+    /// Walks all that `revisions` reach, and fails if an object is absent.
+    fn walk(&self, revisions: &str, blame: impl FnOnce(String) -> RepositoryError) -> Result<(), RepositoryError> {
+        run(self.command(&["rev-list", "--objects", "--quiet", "--stdin"]), text(revisions), &mut io::sink(), blame)
+    }
+}
+
+impl Repository for GitRepository {
+    fn blocks(&self) -> bool {
+        true
+    }
+
+    fn infos(&self, ids: &[ObjectId]) -> Result<Vec<Option<Info>>, RepositoryError> {
+        if self.exists() { self.with_reader(|reader| reader.infos(ids)) } else { Ok(vec![None; ids.len()]) }
+    }
+
+    fn read(&self, id: ObjectId) -> Result<Object, RepositoryError> {
+        if !self.exists() {
+            return Err(RepositoryError::Missing(id));
+        }
+        self.with_reader(|reader| {
+            let info = reader.open(id)?;
+            check_readable(id, info.size)?;
+            let mut content = Vec::with_capacity(info.size as usize);
+            reader.content(id, info, &mut content)?;
+            Ok(Object { kind: info.kind, content })
+        })
+    }
+
+    fn copy(&self, id: ObjectId, out: &mut dyn Write) -> Result<(), RepositoryError> {
+        if !self.exists() {
+            return Err(RepositoryError::Missing(id));
+        }
+        self.with_reader(|reader| reader.open(id).and_then(|info| reader.content(id, info, out)))
+    }
+
+    fn write(&self, count: u32, stream: &mut dyn Read) -> Result<(), RepositoryError> {
+        if count == 0 { Ok(()) } else { self.index_pack(&[], |input| pack::write(count, stream, input)) }
+    }
+
+    fn pack(&self, want: &[ObjectId], have: &[ObjectId], out: &mut dyn Write) -> Result<(), RepositoryError> {
+        if want.is_empty() {
+            return pack::write(0, &mut io::empty(), out);
+        }
+        if let Some(absent) = self.missing(want)?.first() {
+            return Err(RepositoryError::Missing(*absent));
+        }
+        let _packs = self.keep_packs();
+        let held = self.held()?;
+        let revisions = lines(want) + &excluded(have.iter().filter(|id| held.contains(id)));
+        // `--shallow` makes deltas against `have` although revisions do not descend from each other.
+        let arguments = ["pack-objects", "--quiet", "--stdout", "--revs", "--thin", "--shallow", "--delta-base-offset"];
+        run(self.command(&arguments), text(&revisions), out, RepositoryError::Corrupt)
+    }
+
+    fn unpack(&self, pack: &mut dyn Read) -> Result<(), RepositoryError> {
+        self.index_pack(&[], |input| Ok(io::copy(pack, input).map(drop)?))
+    }
+
+    fn hold(&self, commit: ObjectId) -> Result<(), RepositoryError> {
+        let _packs = self.keep_packs();
+        let held = self.held()?;
+        if held.contains(&commit) {
+            return Ok(());
+        }
+        self.walk(&format!("{commit}^{{commit}}\n{}", excluded(held.iter())), |_| RepositoryError::Missing(commit))?;
+        sync(&self.path.join(PACKS))?;
+        Ok(self.write_synced(&self.path.join(HELD), &commit.to_string(), &format!("{commit}\n"))?)
+    }
+
+    fn release(&self, commit: ObjectId) -> Result<(), RepositoryError> {
+        unless_absent(fs::remove_file(self.path.join(HELD).join(commit.to_string())))?;
+        Ok(())
+    }
+
+    fn held(&self) -> Result<BTreeSet<ObjectId>, RepositoryError> {
+        let mut synced = self.synced.lock().unwrap_or_else(PoisonError::into_inner);
+        let held: BTreeSet<_> = self.names(HELD)?.iter().filter_map(|name| name.parse().ok()).collect();
+        if !held.is_subset(&synced) {
+            // Another thread, or a process that was killed, may have made a ref without syncing it yet.
+            sync(&self.path.join(HELD))?;
+        }
+        synced.clone_from(&held);
+        Ok(held)
+    }
+
+    fn collect(&self) -> Result<(), RepositoryError> {
+        let _alone = self.packs.write().unwrap_or_else(PoisonError::into_inner);
+        if !self.exists() {
+            return Ok(());
+        }
+        let (folder, held) = (self.path.join(PACKS), self.held()?);
+        // A released ref must not come back after a power loss without its objects.
+        sync(&self.path.join(HELD))?;
+        let mut command = self.command(&["pack-objects", "--quiet", "--revs", "--delta-base-offset"]);
+        command.arg(folder.join("pack"));
+        let mut name = Vec::new();
+        run(command, text(&lines(&held)), &mut name, RepositoryError::Corrupt)?;
+        sync(&folder)?;
+        let kept = format!("pack-{}.", String::from_utf8_lossy(&name).trim().parse::<ObjectId>()?);
+        // An index sorts before its pack, so none is ever left without one.
+        let mut old = self.names(PACKS)?.into_iter().filter(|name| !name.starts_with(&kept));
+        let removed = old.try_for_each(|name| fs::remove_file(folder.join(name)));
+        self.end_readers();
+        Ok(removed?)
+    }
+
+    fn verify(&self) -> Result<(), RepositoryError> {
+        let _packs = self.keep_packs();
+        let held = self.held()?;
+        // Not `git fsck`, which also objects to the content of files such as .gitmodules.
+        for stem in self.names(PACKS)?.iter().filter_map(|name| name.strip_suffix(".idx")) {
+            let mut command = self.command(&["index-pack", "--verify"]);
+            command.arg(self.path.join(PACKS).join(format!("{stem}.pack")));
+            run(command, text(""), &mut io::sink(), RepositoryError::Corrupt)?;
+        }
+        if held.is_empty() { Ok(()) } else { self.walk(&lines(&held), RepositoryError::Corrupt) }
+    }
+
+    fn reset(&self) -> Result<(), RepositoryError> {
+        let _alone = self.packs.write().unwrap_or_else(PoisonError::into_inner);
+        // Refs first: a crash in the middle leaves no claim to what is gone.
+        if unless_absent(fs::remove_dir_all(self.path.join("refs")))?.is_some() {
+            sync(&self.path)?;
+        }
+        unless_absent(fs::remove_dir_all(&self.path))?;
+        self.end_readers();
+        Ok(())
+    }
+
+    fn size_bytes(&self) -> Result<u64, RepositoryError> {
+        let size = |name: &String| fs::metadata(self.path.join(PACKS).join(name)).map_or(0, |file| file.len());
+        Ok(self.names(PACKS)?.iter().map(size).sum())
+    }
+}
+
+fn lines<'a>(ids: impl IntoIterator<Item = &'a ObjectId>) -> String {
+    ids.into_iter().map(|id| format!("{id}\n")).collect()
+}
+
+/// Leaves `commits` out of a walk. Git finds common history by dates, which revisions lack: so their layers and trees are named.
+fn excluded<'a>(commits: impl Iterator<Item = &'a ObjectId>) -> String {
+    commits.map(|id| format!("^{id}\n^{id}^@\n^{id}^{{tree}}\n")).collect()
+}
+
+fn sync(folder: &Path) -> io::Result<()> {
+    File::open(folder)?.sync_all()
+}
+
+fn unless_absent<T>(result: io::Result<T>) -> io::Result<Option<T>> {
+    match result {
+        Err(error) if error.kind() == io::ErrorKind::NotFound => Ok(None),
+        other => other.map(Some),
+    }
+}

@@ -1,0 +1,73 @@
+//! One `git cat-file` that answers many questions: starting a process costs as much as reading a hundred objects.
+
+use super::program::{Process, command};
+use crate::engine::{Info, RepositoryError};
+use crate::stream::{BUFFER_BYTES, copy_hashed, parse_info};
+use saltern_wire::files::ObjectId;
+use std::io::{BufRead, BufReader, Read, Write};
+use std::path::Path;
+use std::process::{ChildStdin, ChildStdout};
+
+/// Questions that are sent before answers are read. They fit the smallest pipe, so neither side can block the other.
+const QUESTIONS_MAX: usize = 80;
+
+/// After an error it may be out of step, and has to be dropped.
+pub(super) struct Reader {
+    process: Process,
+    input: ChildStdin,
+    output: BufReader<ChildStdout>,
+}
+
+impl Reader {
+    pub(super) fn start(repository: &Path) -> Result<Self, RepositoryError> {
+        let format = "--batch-command=%(objecttype) %(objectsize)";
+        let (process, input, output) = Process::start(command(repository, &["cat-file", format, "--buffer"]))?;
+        Ok(Self { process, input, output: BufReader::with_capacity(BUFFER_BYTES, output) })
+    }
+
+    pub(super) fn is_running(&mut self) -> bool {
+        self.process.is_running()
+    }
+
+    pub(super) fn infos(&mut self, ids: &[ObjectId]) -> Result<Vec<Option<Info>>, RepositoryError> {
+        let mut infos = Vec::with_capacity(ids.len());
+        for ids in ids.chunks(QUESTIONS_MAX) {
+            self.ask(ids.iter().map(|id| format!("info {id}\n")).collect())?;
+            for _ in ids {
+                infos.push(self.header()?);
+            }
+        }
+        Ok(infos)
+    }
+
+    /// Asks for an object. [`Reader::content`] has to follow.
+    pub(super) fn open(&mut self, id: ObjectId) -> Result<Info, RepositoryError> {
+        self.ask(format!("contents {id}\n"))?;
+        self.header()?.ok_or(RepositoryError::Missing(id))
+    }
+
+    pub(super) fn content(&mut self, id: ObjectId, info: Info, out: &mut dyn Write) -> Result<(), RepositoryError> {
+        let found = copy_hashed(info, &mut self.output, out)?.ok_or_else(|| self.why_ended())?;
+        if found != id {
+            return Err(RepositoryError::Corrupt(format!("the content of {id} does not match its id")));
+        }
+        self.output.read_exact(&mut [b'\n']).map_err(|_| self.why_ended())
+    }
+
+    fn ask(&mut self, questions: String) -> Result<(), RepositoryError> {
+        self.input.write_all((questions + "flush\n").as_bytes()).map_err(|_| self.why_ended())
+    }
+
+    fn header(&mut self) -> Result<Option<Info>, RepositoryError> {
+        let mut line = String::new();
+        if self.output.read_line(&mut line)? == 0 {
+            return Err(self.why_ended());
+        }
+        Ok(parse_info(line.trim_end()))
+    }
+
+    fn why_ended(&mut self) -> RepositoryError {
+        let failure = self.process.finish(RepositoryError::Corrupt).err();
+        failure.unwrap_or_else(|| RepositoryError::Io("git cat-file ended early: try again".into()))
+    }
+}

@@ -1,0 +1,155 @@
+//! A repository in memory, for the simulation. It has no threads and no clock: the same calls give the same bytes.
+
+use crate::engine::{Info, Repository, RepositoryError};
+use crate::stream::{check_readable, copy_hashed, malformed, read_header, write_object};
+use saltern_wire::files::{Commit, EntryKind, Object, ObjectId, ObjectKind, Tree};
+use std::collections::{BTreeMap, BTreeSet};
+use std::io::{BufReader, Read, Write};
+use std::sync::{Mutex, MutexGuard, PoisonError};
+
+/// Objects in a map. Its packs are a count and a stream of objects.
+#[derive(Debug, Default)]
+pub struct MemoryRepository(Mutex<Content>);
+
+#[derive(Debug, Default)]
+struct Content {
+    objects: BTreeMap<ObjectId, Object>,
+    held: BTreeSet<ObjectId>,
+}
+
+impl MemoryRepository {
+    /// Forgets what was not synced: every object that no held commit reaches.
+    pub fn lose_power(&self) {
+        // What is damaged already stays as it is.
+        let _ = self.collect();
+    }
+
+    /// Loses one object, as a bad disk would.
+    pub fn damage(&self, id: ObjectId) {
+        self.content().objects.remove(&id);
+    }
+
+    fn content(&self) -> MutexGuard<'_, Content> {
+        self.0.lock().unwrap_or_else(PoisonError::into_inner)
+    }
+}
+
+impl Content {
+    fn get(&self, id: ObjectId) -> Result<&Object, RepositoryError> {
+        self.objects.get(&id).ok_or(RepositoryError::Missing(id))
+    }
+
+    fn reached_from(&self, mut open: Vec<ObjectId>) -> Result<BTreeSet<ObjectId>, RepositoryError> {
+        let mut reached = BTreeSet::new();
+        while let Some(id) = open.pop() {
+            if !reached.insert(id) {
+                continue;
+            }
+            let object = self.get(id)?;
+            match object.kind {
+                ObjectKind::Commit => {
+                    let commit = Commit::parse(&object.content)?;
+                    open.push(commit.tree);
+                    open.extend(commit.parents);
+                }
+                ObjectKind::Tree => {
+                    let entries = Tree::parse(&object.content)?.entries.into_values();
+                    open.extend(entries.filter(|entry| entry.kind != EntryKind::Submodule).map(|entry| entry.id));
+                }
+                ObjectKind::Blob => {}
+            }
+        }
+        Ok(reached)
+    }
+
+    fn held_objects(&self) -> Result<BTreeSet<ObjectId>, RepositoryError> {
+        let reached = self.reached_from(self.held.iter().copied().collect());
+        reached.map_err(|error| RepositoryError::Corrupt(error.to_string()))
+    }
+}
+
+impl Repository for MemoryRepository {
+    fn blocks(&self) -> bool {
+        false
+    }
+
+    fn infos(&self, ids: &[ObjectId]) -> Result<Vec<Option<Info>>, RepositoryError> {
+        let content = self.content();
+        let info = |object: &Object| Info { kind: object.kind, size: object.content.len() as u64 };
+        Ok(ids.iter().map(|id| content.objects.get(id).map(info)).collect())
+    }
+
+    fn read(&self, id: ObjectId) -> Result<Object, RepositoryError> {
+        let content = self.content();
+        let object = content.get(id)?;
+        check_readable(id, object.content.len() as u64)?;
+        Ok(object.clone())
+    }
+
+    fn copy(&self, id: ObjectId, out: &mut dyn Write) -> Result<(), RepositoryError> {
+        Ok(out.write_all(&self.content().get(id)?.content)?)
+    }
+
+    fn write(&self, count: u32, stream: &mut dyn Read) -> Result<(), RepositoryError> {
+        let (mut stream, mut objects) = (BufReader::new(stream), Vec::new());
+        for _ in 0..count {
+            let (info, mut content) = (read_header(&mut stream)?, Vec::new());
+            let id = copy_hashed(info, &mut stream, &mut content)?.ok_or_else(malformed)?;
+            objects.push((id, Object { kind: info.kind, content }));
+        }
+        self.content().objects.extend(objects);
+        Ok(())
+    }
+
+    fn pack(&self, want: &[ObjectId], have: &[ObjectId], out: &mut dyn Write) -> Result<(), RepositoryError> {
+        let content = self.content();
+        let known = content.reached_from(have.iter().copied().filter(|id| content.held.contains(id)).collect())?;
+        let lacking = &content.reached_from(want.to_vec())? - &known;
+        out.write_all(&(lacking.len() as u32).to_be_bytes())?;
+        lacking.into_iter().try_for_each(|id| Ok(write_object(content.get(id)?, out)?))
+    }
+
+    fn unpack(&self, pack: &mut dyn Read) -> Result<(), RepositoryError> {
+        let mut count = [0; 4];
+        pack.read_exact(&mut count).map_err(|_| malformed())?;
+        self.write(u32::from_be_bytes(count), pack)
+    }
+
+    fn hold(&self, commit: ObjectId) -> Result<(), RepositoryError> {
+        let mut content = self.content();
+        if content.get(commit)?.kind != ObjectKind::Commit || content.reached_from(vec![commit]).is_err() {
+            return Err(RepositoryError::Missing(commit));
+        }
+        content.held.insert(commit);
+        Ok(())
+    }
+
+    fn release(&self, commit: ObjectId) -> Result<(), RepositoryError> {
+        self.content().held.remove(&commit);
+        Ok(())
+    }
+
+    fn held(&self) -> Result<BTreeSet<ObjectId>, RepositoryError> {
+        Ok(self.content().held.clone())
+    }
+
+    fn collect(&self) -> Result<(), RepositoryError> {
+        let mut content = self.content();
+        let kept = content.held_objects()?;
+        content.objects.retain(|id, _| kept.contains(id));
+        Ok(())
+    }
+
+    fn verify(&self) -> Result<(), RepositoryError> {
+        self.content().held_objects().map(drop)
+    }
+
+    fn reset(&self) -> Result<(), RepositoryError> {
+        *self.content() = Content::default();
+        Ok(())
+    }
+
+    fn size_bytes(&self) -> Result<u64, RepositoryError> {
+        Ok(self.content().objects.values().map(|object| object.content.len() as u64).sum())
+    }
+}

@@ -1,0 +1,64 @@
+//! Objects one after the other, each as git hashes it: `blob 5\0hello`.
+
+use crate::engine::{Info, RepositoryError};
+use saltern_wire::files::{FormatError, Object, ObjectHasher, ObjectId, ObjectKind};
+use saltern_wire::limits::{FILE_BYTES_MAX, OBJECT_BYTES_MAX};
+use std::io::{self, BufRead, Read, Write};
+
+const HEADER_BYTES_MAX: u64 = 32;
+
+/// How much is copied at once.
+pub(crate) const BUFFER_BYTES: usize = 64 * 1024;
+
+pub(crate) fn malformed() -> RepositoryError {
+    FormatError::Malformed("stream of objects").into()
+}
+
+/// Reads `blob 5`, as headers and git's answers say it.
+pub(crate) fn parse_info(text: &str) -> Option<Info> {
+    let (kind, size) = text.split_once(' ')?;
+    Some(Info { kind: ObjectKind::named(kind)?, size: size.parse().ok()? })
+}
+
+/// Reads the header of the next object.
+pub(crate) fn read_header(stream: &mut impl BufRead) -> Result<Info, RepositoryError> {
+    let mut header = Vec::new();
+    stream.take(HEADER_BYTES_MAX).read_until(0, &mut header)?;
+    let info = std::str::from_utf8(&header).ok().and_then(|text| parse_info(text.strip_suffix('\0')?));
+    let fits = |info: &Info| info.size <= if info.kind == ObjectKind::Blob { FILE_BYTES_MAX } else { OBJECT_BYTES_MAX };
+    info.filter(fits).ok_or_else(malformed)
+}
+
+pub(crate) fn write_object(object: &Object, out: &mut dyn Write) -> io::Result<()> {
+    out.write_all(object.kind.header(object.content.len() as u64).as_bytes())?;
+    out.write_all(&object.content)
+}
+
+/// Copies the content of one object and gives its id; `None` if `from` ends early.
+pub(crate) fn copy_hashed(
+    info: Info,
+    from: &mut dyn Read,
+    out: &mut dyn Write,
+) -> Result<Option<ObjectId>, RepositoryError> {
+    let mut hasher = ObjectHasher::new(info.kind, info.size);
+    let mut buffer = vec![0; info.size.min(BUFFER_BYTES as u64) as usize];
+    let mut content = from.take(info.size);
+    while content.limit() > 0 {
+        let count = content.read(&mut buffer)?;
+        if count == 0 {
+            return Ok(None);
+        }
+        hasher.update(&buffer[..count]);
+        out.write_all(&buffer[..count])?;
+    }
+    Ok(Some(hasher.finish()?))
+}
+
+/// Refuses an object that is too large to be read into memory.
+pub(crate) fn check_readable(id: ObjectId, size: u64) -> Result<(), RepositoryError> {
+    if size <= OBJECT_BYTES_MAX {
+        return Ok(());
+    }
+    let message = format!("the object {id} has {size} bytes, and at most {OBJECT_BYTES_MAX} are parsed: split it");
+    Err(RepositoryError::Refused(message))
+}
