@@ -125,6 +125,7 @@ impl TryFrom<Map> for External {
             ("http_yaml" | "http_json", http) => serde_json::from_value(http).map(Source::Http),
             ("vault", Value::String(path)) => Ok(Source::Vault(VaultPath { path, nesting_key: None })),
             ("vault", path) => serde_json::from_value(path).map(Source::Vault),
+            ("git", _) => return Err("ext_pillar git: list these remotes under the key `git_pillar`".into()),
             (_, arguments) => Ok(Source::Module(arguments)),
         };
         Ok(Self { source: source.map_err(|error| format!("ext_pillar {name}: {error}"))?, name })

@@ -178,6 +178,10 @@ impl Merging<'_> {
                 value: to_json(&value),
             });
         }
+        if !self.data.is_true() {
+            self.data = tree.data;
+            return Ok(());
+        }
         pillar::merge(&renderer, &self.data, &tree.data).map_err(|error| rendering.broken(&error))
     }
 

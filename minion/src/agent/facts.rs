@@ -6,6 +6,7 @@ use crate::grains;
 use crate::mine::facts_len;
 use saltern_wire::id::Ordinal;
 use saltern_wire::limits::FACTS_BYTES_MAX;
+use saltern_wire::pillar::{Labels, set_labels};
 use saltern_wire::{Map, MinionId, Value};
 use std::sync::Arc;
 use tokio::sync::oneshot;
@@ -14,6 +15,8 @@ type Waiter = oneshot::Sender<Result<(), Failed>>;
 
 /// The grains of this minion.
 pub(super) struct Facts {
+    /// As a master has told them. They are not reported.
+    pub labels: Labels,
     folder: Folder,
     id: MinionId,
     configured: Map,
@@ -39,6 +42,7 @@ impl Facts {
         let digest = grains::digest(&current);
         let (confirmed, in_flight, refused, waiters) = (false, false, None, Vec::new());
         Ok(Self {
+            labels: Labels::new(),
             folder,
             id,
             configured,
@@ -56,7 +60,11 @@ impl Facts {
 
     /// All grains.
     pub(super) fn current(&self) -> Arc<Map> {
-        Arc::clone(&self.current)
+        let mut grains = Arc::clone(&self.current);
+        if !self.labels.is_empty() {
+            set_labels(Arc::make_mut(&mut grains), &self.labels);
+        }
+        grains
     }
 
     /// Digest of the grains that were reported last.

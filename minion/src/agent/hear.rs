@@ -129,6 +129,9 @@ impl Core {
                 {
                     connection.send(enrolment);
                 }
+                if !matches!(standing, KeyStatus::Accepted { .. }) {
+                    self.facts.labels.clear();
+                }
                 self.handle_key_status(standing)
             }
             ToMinion::Grant(grant) if grant.key.master != connection.certificate.master => {
@@ -138,6 +141,10 @@ impl Core {
             ToMinion::Grant(grant) => {
                 self.handle_grant();
                 connection.subscribe(grant, &self.io);
+                Fate::Stay
+            }
+            ToMinion::Labels(labels) => {
+                self.facts.labels = labels;
                 Fate::Stay
             }
             ToMinion::Rekey(key) => {

@@ -301,6 +301,7 @@ impl Loop {
                 message @ (ToMinion::Pong { .. }
                 | ToMinion::Directory(_)
                 | ToMinion::Newest(_)
+                | ToMinion::Labels(_)
                 | ToMinion::OtherAgent { .. }
                 | ToMinion::Bye { .. }
                 | ToMinion::Move { .. }) => self.core.handle_message(connection, message, now),

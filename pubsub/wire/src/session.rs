@@ -244,6 +244,8 @@ pub enum ToMinion {
     Directory(Signed<Directory>),
     /// Which directory is the newest, as a majority of the masters says. The directory itself is sent before it.
     Newest(FreshnessProof),
+    /// Its labels, for `grains.*`. Said when it is seated and when they change, unless it never had any.
+    Labels(crate::pillar::Labels),
     /// The right to listen to the fan-out, with its key.
     Grant(Grant),
     /// The fan-out has a new key; the old one is good for another 30 s.

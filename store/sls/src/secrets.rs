@@ -7,7 +7,7 @@
 //! [`SECRET_CHARS_MIN`] characters or through any program.
 
 use crate::data::python::json_text;
-use crate::data::{Value, ValueKind, items, pairs};
+use crate::data::{Value, ValueKind, items, load, pairs};
 use aho_corasick::AhoCorasick;
 use saltern_wire::Value as Json;
 use saltern_wire::limits::SECRET_CHARS_MIN;
@@ -36,6 +36,8 @@ impl Secrets {
     /// Lets templates read these secrets by name, and hides them.
     pub fn give(&self, named: BTreeMap<String, String>) {
         self.hide(named.values().cloned());
+        // Printed into an SLS without quotes, a value is read as YAML: it ends at a `#`, or becomes a number or a map.
+        self.hide(named.values().filter_map(|value| load(value, false).ok()).flat_map(|read| texts(&read)));
         self.lock().named = named;
     }
 

@@ -43,8 +43,12 @@ fn key(family: u8, subject: &[u8]) -> Vec<u8> {
 }
 
 pub(crate) fn labels(read: &impl Read, ordinal: Ordinal) -> Result<Labels, StoreError> {
+    Ok(labels_if_any(read, ordinal)?.unwrap_or_default())
+}
+
+pub(crate) fn labels_if_any(read: &impl Read, ordinal: Ordinal) -> Result<Option<Labels>, StoreError> {
     let row: Option<LabelsRow> = super::get(read, Table::Pillar, &key(LABELS, &ordinal.0.to_be_bytes()))?;
-    Ok(row.map(|row| row.0).unwrap_or_default())
+    Ok(row.map(|row| row.0))
 }
 
 pub(crate) fn put_labels(over: &mut Overlay, ordinal: Ordinal, labels: Labels) {

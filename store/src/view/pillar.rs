@@ -5,13 +5,18 @@ use crate::pillar::SealedSecret;
 use crate::state::Tables;
 use crate::table::pillar;
 use saltern_wire::pillar::{Labels, set_labels};
-use saltern_wire::{LogicalTime, Map, MinionId};
+use saltern_wire::{LogicalTime, Map, MinionId, Ordinal};
 
 impl Tables {
     /// The labels of a minion; none if it is not accepted.
     pub fn labels(&self, minion: &MinionId) -> Result<Labels, StoreError> {
         let Some(ordinal) = self.ordinal_of(minion) else { return Ok(Labels::new()) };
         self.reading(|live| pillar::labels(&live.kv, ordinal))
+    }
+
+    /// The labels of a minion by its number; `None` if it never had any.
+    pub fn labels_if_any(&self, ordinal: Ordinal) -> Result<Option<Labels>, StoreError> {
+        self.reading(|live| pillar::labels_if_any(&live.kv, ordinal))
     }
 
     /// The grains of a minion with its labels, which it may have before it has reported anything.

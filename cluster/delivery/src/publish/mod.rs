@@ -202,7 +202,12 @@ impl Publishing {
                 }
                 Effect::Files { .. } => {}
                 Effect::Released { jid, ordinals } => self.handle_released(*jid, ordinals),
-                Effect::Facts { .. } | Effect::Mine { .. } | Effect::Settings { .. } | Effect::JobStands { .. } => {}
+                Effect::Facts { minion } => {
+                    if let Some(ordinal) = self.replica.tables().ordinal_of(minion) {
+                        self.tell_labels(ordinal);
+                    }
+                }
+                Effect::Mine { .. } | Effect::Settings { .. } | Effect::JobStands { .. } => {}
             }
         }
     }
@@ -300,10 +305,20 @@ impl Publishing {
         while let Some(ordinal) = next {
             self.known.insert(ordinal.0);
             self.ledger.seat(ordinal);
+            self.tell_labels(ordinal);
             next = seated.try_recv().ok();
         }
         let attached = self.sessions.roster().ordinals();
         self.offer_seated(&attached);
+    }
+
+    /// For `grains.*` only: a run gets its labels with its pillar.
+    fn tell_labels(&self, ordinal: Ordinal) {
+        if let Ok(Some(labels)) = self.replica.tables().labels_if_any(ordinal)
+            && let Some(session) = self.sessions.roster().seated(ordinal)
+        {
+            session.send_queue.push(Arc::new(ToMinion::Labels(labels)));
+        }
     }
 
     fn offer_seated(&mut self, attached: &RoaringBitmap) {

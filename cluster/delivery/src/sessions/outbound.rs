@@ -32,6 +32,7 @@ impl Outbound {
             ToMinion::Directory(directory) => directory.encoded_len(),
             ToMinion::Reply { result: Ok(Answer::Mine(_) | Answer::Pillar(_) | Answer::Plan(_) | Answer::Files(_)), .. } => encode(&*self.message).len(),
             ToMinion::Reply { result: Ok(Answer::Recorded(recorded)), .. } => recorded.len() * 16,
+            ToMinion::Labels(labels) => labels.iter().map(|(name, value)| name.len() + value.len()).sum(),
             ToMinion::Reply { .. }
             | ToMinion::KeyStatus(_)
             | ToMinion::Newest(_)

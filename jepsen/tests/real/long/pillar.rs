@@ -75,6 +75,12 @@ async fn every_external_source_is_merged_and_one_that_fails_stops_the_run() -> R
         &["newer"],
     )?;
 
+    lab.push("pillar", &[("plain.sls", "a: &a {{ 'x' * 1000000 }}\nb: [{{ '*a, ' * 17 }}]")])?;
+    lab.says("! salt minion-1 pillar.ls", 0, &[": serve large data as files"])?;
+    lab.push("pillar", &[("plain.sls", "a: {{ 'x'.ljust(2 ** 63 + 1) }}")])?;
+    lab.says("! salt minion-1 pillar.ls", 0, &["the renderer has crashed"])?;
+    lab.push("pillar", &[("plain.sls", "")])?;
+
     // From the last source to the first, so that each is the first to fail.
     let fails = |harm: &str, place: &str, cause: &str| {
         lab.says(

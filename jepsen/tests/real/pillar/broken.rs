@@ -16,6 +16,7 @@ pub fn starts_no_run(lab: &Lab) -> Result<()> {
         ),
         ("key", "{{ pillar.absent }}: test.nop", "key.sls:2", "pillar.absent"),
         ("secret", "{{ secret('db/password') }}: test.nop", "secret.sls:2", "no secret 'db/password'"),
+        ("sops", "sops:\n  mac: ENC[x]", "sops.sls:1", "sops is decrypted only in the pillar of masters"),
         ("mine", "{% do salt['mine.get']('a:b', 'leak', 'pillar') %}", "mine.sls:2", "mine.get"),
     ];
     states

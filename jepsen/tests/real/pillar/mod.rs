@@ -83,6 +83,7 @@ fn is_rendered_and_explained(lab: &Lab) -> Result<()> {
         &["role: db"],
     )?;
     lab.says("saltern minion label minion-1 'role=a b'", 64, &["\"a b\" is no value of a label"])?;
+    lab.until("saltern minion label minion-1 rack=r7 && salt minion-1 grains.get labels:rack | grep r7")?;
     let pillar = [
         ("top.sls", TOP),
         (
@@ -130,7 +131,11 @@ fn is_a_target(lab: &Lab) -> Result<()> {
     };
     let (ping, both) =
         ("run -t 120 -I 'me:*' test.ping", "--function test.ping --function pillar.items --target minion-2");
-    lab.says(&as_operator("a", "--function test.ping --target '*'", ping), 0, &["may not run pillar.items"])?;
+    lab.says(
+        &as_operator("a", "--function test.ping --target '*'", ping),
+        0,
+        &["a target by pillar reads the pillar: a may not run pillar.items"],
+    )?;
     let seen = lab.says(&as_operator("b", both, ping), 0, &["minion-2:"])?;
     ensure!(!seen.contains("minion-1"), "{seen}");
     lab.says(&as_operator("c", both, "minion label minion-2 role=db"), 0, &["needs the role admin"]).map(drop)

@@ -38,6 +38,13 @@ $LAB/out/json: {file.serialize: [serializer: json, dataset: {{ [pillar.password,
 
 pub fn take_no_exit(lab: &Lab) -> Result<()> {
     lab.says("echo short | saltern secret set db/password", 64, &["at least 8 characters"])?;
+    lab.says("printf '\\377' | saltern secret set a", 64, &["; give binary data as base64"])?;
+    lab.says(
+        "saltern secret give a --label b=1 --label b=2",
+        64,
+        &["a label is named twice, and no minion has two values of one"],
+    )?;
+    lab.says("! saltern secret give a", 0, &["there is no secret a: `saltern secret list` shows those there are"])?;
     lab.write("out/input", KEY)?;
     lab.run(
         "saltern secret set tls/key --minion minion-1 < $LAB/out/input; cd $LAB/out; echo 0 | tee made plain key json",
@@ -85,6 +92,7 @@ fn read_everything(lab: &Lab) -> Result<()> {
         "salt minion-1 file.read $LAB/out/made",
         "salt minion-1 mine.send leak \"cat $LAB/out/plain\" mine_function=cmd.run; saltern mine get '*' leak",
         "saltern pillar show minion-1",
+        "salt-run pillar.show_pillar minion-1 pillarenv=base",
         "saltern pillar explain minion-1 basic",
         &format!("{every_job}; do {curl}/v1/jobs/$jid; done"),
         &format!("{every_job}; do {curl}/ui/jobs/$jid http://master/ui/jobs/$jid/minion-1 -b '{cookie}'; done"),

@@ -180,15 +180,15 @@ h: {test.nop: [{x: '__slot__:salt:lvm.fullversion()'}]}
 ";
     let site = Site::new(&[("salt/a.sls", sls), ("salt/_grains/rack.py", "")]);
     let parts = [
-        "a.sls:2: state 'a': the state function 'lvm.vg_present' is not built in",
-        "a.sls:3: state 'b': the execution function 'lvm.version' is not available to states",
-        "a.sls:4: state 'c': the execution function 'state.apply'",
+        "a.sls:2: the state function 'lvm.vg_present' is not built in",
+        "a.sls:3: the execution function 'lvm.version' is not built in",
+        "a.sls:4: the execution function 'state.apply'",
         "Usage: test.configurable_test_state(name",
         "a.sls:6: state 'e': the global argument 'fire_event'",
-        "'contents' is binary data, which functions cannot take: use a source file",
-        "a.sls:8: state 'g': the template engine 'mako'",
+        "binary data as 'contents' is not built in",
+        "a.sls:8: the template engine 'mako'",
         "lvm.fullversion",
-        "_grains/rack.py:1: grains in Python are not built in",
+        "_grains/rack.py:1: a module of grains is not built in",
     ];
     site.refuses("state.apply a", 1, &parts);
     assert!(!site.path("ran").exists());
@@ -217,7 +217,7 @@ fn mistakes_are_named_with_their_remedy() {
     site.refuses("--pillar-root /nowhere state.apply a", 64, &["/nowhere"]);
     site.refuses("--data-dir /dev/null/x state.apply a", 1, &["cannot be locked", "run as root, or set data_dir"]);
     site.call("state.apply x.mine");
-    site.refuses("--master m1 state.apply x.mine", 1, &["x/mine.sls:1: mine.get"]);
+    site.refuses("--master m1 --local state.apply x.mine", 1, &["x/mine.sls:1: mine.get"]);
     site.write("pillar/a.sls", "a: 1\nb: {{ nothing }}");
     site.refuses("state.apply a", 5, &["Pillar failed to render: a.sls:2: "]);
     site.write("minion.yaml", "file_roots: {base: [srv]}");

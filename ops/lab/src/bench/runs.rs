@@ -27,7 +27,7 @@ const PILLAR_TEMPLATE: &str = "{% from 'map.jinja' import defaults %}
 {{ sls }}:
   host: {{ grains.id }}
   user: {{ salt['grains.filter_by'](defaults, 'kernel').user }}
-  workers: {% if grains.num_cpus > 4 %}8{% else %}2{% endif %}
+  workers: {% if grains.get('num_cpus', 1) > 4 %}8{% else %}2{% endif %}
   ports:
 {%- for port in range(8000, 8005) %}
     - {{ port }}
@@ -93,7 +93,6 @@ pub async fn runs(arguments: &Arguments) -> anyhow::Result<()> {
     three(0)?;
     let ours = testbed.median(three)?;
     testbed.print(Figure::new("three_states_by_cli_ms", ours * 1e3, "ms"), Some(100.0));
-    testbed.print(Figure::new("pillar_of_60_templates_ms", testbed.pillar().await?, "ms"), Some(6.0));
     let swarm = testbed.swarm().await?;
     let applied = testbed.median(|round| {
         let line = testbed.change("states", round)?;
@@ -103,6 +102,7 @@ pub async fn runs(arguments: &Arguments) -> anyhow::Result<()> {
     })?;
     testbed.print(Figure::new("one_line_applied_s", applied, "s").with_minions(arguments.minions), Some(10.0));
     swarm.quit().await?;
+    testbed.print(Figure::new("pillar_of_60_templates_ms", testbed.pillar().await?, "ms"), Some(6.0));
     if arguments.peers {
         testbed.print(
             Figure::new("three_states_by_cli_ms", testbed.stock_salt()?, "ms").of_peer("salt", ours * 1e3),

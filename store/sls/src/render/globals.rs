@@ -5,6 +5,7 @@ use super::{filters, rewrite};
 use crate::data::python::repr;
 use crate::data::values::{check_acyclic, entries_of};
 use crate::data::{Map, Value, ValueKind, changeable, error, items, map_of, text, tuple};
+use indexmap::IndexMap;
 use minijinja::formatting::{FormatStyle, format};
 use minijinja::value::{Kwargs, Object, ObjectRepr, Rest};
 use minijinja::{Environment, Error, State};
@@ -12,6 +13,20 @@ use std::sync::Arc;
 
 /// The variable that holds the globals and all that the outermost template was given.
 pub(super) const NAMES: &str = "__names";
+
+/// The value of [`NAMES`].
+#[derive(Debug)]
+pub(super) struct Names {
+    pub given: IndexMap<Value, Value>,
+    pub jinja: Arc<Environment<'static>>,
+}
+
+impl Object for Names {
+    fn get_value(self: &Arc<Self>, key: &Value) -> Option<Value> {
+        let global = || self.jinja.globals().find(|(name, _)| key.as_str() == Some(name)).map(|(_, value)| value);
+        self.given.get(key).cloned().or_else(global)
+    }
+}
 
 pub(super) fn add(jinja: &mut Environment<'_>) {
     jinja.add_function(rewrite::CHANGEABLE, |value: Value| changeable(&value));

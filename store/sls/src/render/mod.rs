@@ -128,7 +128,7 @@ impl Compiled {
 
     /// Whether `source` is the file at `path`, and to be kept.
     fn keeps(&self, environment: &str, path: &str, source: &str) -> bool {
-        self.keeps_all && self.tree.text(environment, path).is_ok_and(|text| text.as_deref() == Some(source))
+        self.keeps_all && self.tree.read(environment, path).is_ok_and(|file| file.as_deref() == Some(source.as_bytes()))
     }
 }
 
@@ -297,8 +297,7 @@ impl Renderer {
             rewritten = rewrite::rewrite(&source).map_err(|(line, cause)| at(line).refuse(cause))?;
             jinja.template_from_named_str(path, &rewritten)
         };
-        let given: IndexMap<Value, Value> =
-            jinja.globals().map(|(name, value)| (name.into(), value)).chain(names.clone()).collect();
+        let given = globals::Names { given: names.clone(), jinja: Arc::clone(&jinja) };
         names.insert(globals::NAMES.into(), Value::from_object(given));
         if HOSTS.with_borrow(Vec::len) == DEPTH_MAX {
             return Err(at(1).refuse(format!("templates render each other more than {DEPTH_MAX} deep")));

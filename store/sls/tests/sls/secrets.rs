@@ -32,6 +32,7 @@ fn what_is_made_of_a_secret_is_masked() {
             "{expression}: {shown}"
         );
     }
+    assert_eq!(shown("Zebra7Quartz #9", "'Zebra7Quartz'"), MASK, "what YAML leaves of it");
     assert_eq!(shown(r#"{"key": "Zebra7Quartz"}"#, "(s | load_json).key"), MASK);
 }
 
