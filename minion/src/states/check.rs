@@ -1,12 +1,16 @@
-//! Refuses a run that needs what is not built in, by name and place, before its first state.
+//! Before the first state: gives the bridge what is not built in, or refuses the run and names each such thing with its place.
 
 use super::engine::Engine;
-use crate::modules::{self, Tree, find_state};
+use crate::modules::{self, Body, Failure, find_state};
+use saltern_assess::{FileTemplate, Offline};
+use saltern_bridge::{OwnPython, needs_daemons};
 use saltern_sls::compile::{Low, State, is_requisite};
 use saltern_sls::data::{is_binary, text, to_json};
 use saltern_sls::run::functions_of;
-use saltern_sls::{Error, Host, Place};
+use saltern_sls::{Error, Place, Renderer};
 use saltern_wire::{Map, Value};
+use std::collections::BTreeSet;
+use std::sync::Arc;
 
 /// Arguments that every state may have. A function gets one only if its signature names it.
 const GLOBAL: [&str; 21] = [
@@ -33,57 +37,133 @@ const GLOBAL: [&str; 21] = [
     "saltenv",
 ];
 
-/// Global arguments whose effect is not built in.
-const UNSUPPORTED: [&str; 3] = ["fire_event", "provider", "reload_grains"];
+/// Global arguments whose effect neither engine has here.
+const UNSUPPORTED: [&str; 2] = ["fire_event", "reload_grains"];
+
+/// State modules that talk to Salt's own master or minion.
+const OF_DAEMONS: [&str; 4] = ["salt", "event", "schedule", "beacon"];
+
+/// Why a state cannot run on what is built in.
+#[derive(Default)]
+pub(super) struct Objections {
+    /// The bridge does not help.
+    refusals: Vec<Error>,
+    /// Salt has to run the state.
+    of_state: Vec<Error>,
+    /// Salt has to run a function of its conditions or slots.
+    of_functions: Vec<Error>,
+}
+
+impl Objections {
+    pub(super) fn into_errors(self) -> Vec<Error> {
+        [self.refusals, self.of_state, self.of_functions].concat()
+    }
+}
 
 impl Engine {
     pub(super) fn check(&self, low: &Low) -> Result<(), Vec<Error>> {
-        let mut errors: Vec<Error> = low.states().filter_map(|state| self.check_state(state).err()).collect();
-        errors.dedup();
-        errors.extend(self.check_grains().err());
-        if errors.is_empty() { Ok(()) } else { Err(errors) }
+        let unplaced = |failure: Failure| vec![Place::default().refuse(failure.to_string())];
+        let (own, has_bridge) = (self.sources.own_python().map_err(unplaced)?, self.sources.settings.salt.bridge);
+        let (mut errors, mut bridged, mut clean) = (Vec::new(), Vec::new(), BTreeSet::new());
+        for state in low.states() {
+            let objections = self.objections(&own, state);
+            bridged.extend((!objections.of_state.is_empty()).then_some(state));
+            errors.extend(objections.into_errors());
+            // A template that cannot be read fails where it is fetched.
+            errors.extend(self.check_templates(state, &mut clean).unwrap_or_default());
+        }
+        // No template names the grains of a tree's own Python, and each would take their absence for an answer.
+        errors.extend(own.grains().map(|place| place.needs_bridge("a module of grains")));
+        let (needs_salt, mut seen) = (!errors.is_empty(), BTreeSet::new());
+        errors.retain(|error| !(has_bridge && error.needs_bridge()) && seen.insert(error.to_string()));
+        match (errors.is_empty(), needs_salt) {
+            (false, _) => Err(errors),
+            (true, true) => self.hand_to_salt(low, &bridged).map_err(unplaced),
+            (true, false) => Ok(()),
+        }
     }
 
-    /// No template names the grains of a tree's own Python, and each would take their absence for an answer.
-    fn check_grains(&self) -> Result<(), Error> {
-        let listed = self.sources.list(&self.sources.environment(), "_grains");
-        let entries = listed.map_err(|failure| Place::default().refuse(failure.to_string()))?.unwrap_or_default();
-        let Some(module) = entries.iter().find(|entry| entry.path.ends_with(".py")) else { return Ok(()) };
-        let place = Place { file: format!("_grains/{}", module.path), line: 1 };
-        Err(place
-            .refuse("grains in Python are not built in: set them under `grains` in minion.yaml, and remove the file"))
-    }
-
-    fn check_state(&self, state: &State) -> Result<(), Error> {
+    pub(super) fn objections(&self, own: &OwnPython, state: &State) -> Objections {
         let refuse = |cause: String| state.place.refuse(format!("state '{}': {cause}", state.id));
-        let name = state.full_function();
-        let function = find_state(&name).ok_or_else(|| {
-            refuse(format!(
-                "the state function '{name}' is not built in; sys.list_state_functions lists those that are"
-            ))
-        })?;
-        let arguments =
-            arguments_for(function, state.chunk.iter().map(|(key, value)| (key.clone(), to_json(value))).collect());
-        function.bind(&arguments).map_err(refuse)?;
-        if let Some(key) = UNSUPPORTED.iter().find(|key| state.flag(key) == Some(true) && !function.takes(key)) {
-            return Err(refuse(format!("the global argument '{key}' is not built in")));
+        let bridge = |what: String| state.place.needs_bridge(what);
+        let (name, mut found, mut run) = (state.full_function(), Objections::default(), Vec::new());
+        let function = find_state(&name);
+        match (function, own.states.get(&name)) {
+            (_, Some(place)) => found.of_state.push(bridge(format!("the state function '{name}' of {place}"))),
+            (None, None) if OF_DAEMONS.contains(&state.module.as_str()) => {
+                found.refusals.push(refuse(format!("the state function '{name}' needs Salt's own daemons")));
+            }
+            (None, None) => found.of_state.push(bridge(format!("the state function '{name}'"))),
+            (Some(function), None) => {
+                let chunk = state.chunk.iter().map(|(key, value)| (key.clone(), to_json(value))).collect();
+                let arguments = arguments_for(function, chunk);
+                found.of_state.extend(foreign_arguments(function, state).into_iter().map(bridge));
+                found
+                    .refusals
+                    .extend(function.bind(&arguments).err().filter(|_| found.of_state.is_empty()).map(refuse));
+                if state.module == "module" {
+                    run.extend(modules::module_run_calls(&arguments).into_iter().map(|call| call.function));
+                }
+            }
         }
-        if let Some((key, _)) = state.chunk.iter().find(|(_, value)| is_binary(value)) {
-            return Err(refuse(format!("'{key}' is binary data, which functions cannot take: use a source file")));
+        let is_set =
+            |key: &&&str| state.flag(key) == Some(true) && !function.is_some_and(|function| function.takes(key));
+        let unsupported = UNSUPPORTED.iter().filter(is_set);
+        found.refusals.extend(unsupported.map(|key| refuse(format!("the global argument '{key}' is not built in"))));
+        for (names, errors) in [(run, &mut found.of_state), (functions_of(state), &mut found.of_functions)] {
+            for name in names.iter().filter(|name| !self.sources.templates.is_built_in(name)) {
+                if needs_daemons(name) {
+                    found.refusals.push(refuse(format!("the execution function '{name}' is not available to states")));
+                } else {
+                    errors.push(bridge(format!("the execution function '{name}'")));
+                }
+            }
         }
-        let template = state.chunk.get("template").filter(|template| template.is_true() && function.takes("template"));
-        if let Some(template) = template.map(text).filter(|template| template != "jinja") {
-            return Err(refuse(format!("the template engine '{template}' is not built in; jinja is")));
-        }
-        let mut called = functions_of(state);
-        if state.module == "module" {
-            called.extend(modules::module_run_calls(&arguments).into_iter().map(|call| call.function));
-        }
-        match called.iter().find(|name| !self.sources.templates.has(name)) {
-            Some(name) => Err(refuse(format!("the execution function '{name}' is not available to states"))),
-            None => Ok(()),
-        }
+        found
     }
+
+    /// What the state's templates would miss when it runs. Formulas have branches for other systems, so a template that names
+    /// such a thing passes if a trial gets to its end. `clean` holds the imports that name none.
+    fn check_templates(&self, state: &State, clean: &mut BTreeSet<String>) -> Option<Vec<Error>> {
+        let (files, templates, mut errors) = (self.sources.files(), &self.sources.templates, Vec::new());
+        for template in FileTemplate::of(&*files, state).ok()? {
+            let suspects = template.suspects(&*files, &|name| templates.is_built_in(name), clean).ok()?;
+            if suspects.is_empty() {
+                continue;
+            }
+            clean.clear();
+            let host = Arc::new(Offline { host: templates.clone(), may_run: is_harmless, for_pillar: false });
+            if template.render(&Renderer::new(files.clone(), host, self.renderer().ok()?.minion())).is_err() {
+                errors.extend(suspects.into_iter().map(|error| Error { via: vec![state.place.clone()], ..error }));
+            }
+        }
+        Some(errors)
+    }
+}
+
+/// Whether an execution function is built in and changes nothing.
+pub(super) fn is_harmless(function: &str) -> bool {
+    modules::find(function).is_some_and(|function| function.pure || matches!(function.body, Body::Reads(_)))
+}
+
+/// What the arguments ask of a built-in state function that only Salt's can do.
+fn foreign_arguments(function: &modules::State, state: &State) -> Vec<String> {
+    let given = |key: &str| state.chunk.get(key).filter(|value| value.is_true()).map(text);
+    let binary = state.chunk.iter().filter(|(_, value)| is_binary(value));
+    let mut foreign: Vec<String> = binary.map(|(key, _)| format!("binary data as '{key}'")).collect();
+    foreign.extend(
+        given("provider").filter(|_| !function.takes("provider")).map(|_| "the global argument 'provider'".into()),
+    );
+    let engine = given("template")
+        .filter(|engine| engine != "jinja" && function.takes("template") && !state.module.starts_with("postgres"));
+    foreign.extend(engine.map(|engine| format!("the template engine '{engine}'")));
+    let serializer = given("serializer").or(given("formatter")).filter(|_| function.name == "file.serialize");
+    let serializer = serializer.filter(|name| !["yaml", "json"].contains(&name.to_lowercase().as_str()));
+    foreign.extend(serializer.map(|name| format!("the serializer '{name}'")));
+    let scheme =
+        ["s3://", "swift://"].into_iter().find(|scheme| given("source").is_some_and(|url| url.starts_with(scheme)));
+    foreign.extend(scheme.map(|scheme| format!("a source in {scheme}")));
+    foreign
 }
 
 /// What a function gets of a low chunk.

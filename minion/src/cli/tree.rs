@@ -1,0 +1,149 @@
+//! The work behind `saltern assess` and `saltern state test`, which link no state engine. Each prints one JSON document.
+
+use super::call::folder;
+use super::{EXIT_USAGE, Failed, SettingsArgs};
+use crate::config::states::StateSettings;
+use crate::grains;
+use crate::modules::Context;
+use crate::states::testing::{case, sls_of};
+use crate::states::{Engine, STACK_BYTES, Site, assess};
+use clap::{Args, ValueEnum};
+use saltern_pubsub::clock::SystemClock;
+use saltern_sls::{BASE, data};
+use saltern_wire::migration::TestCase;
+use saltern_wire::{Map, Value};
+use serde_json::json;
+use std::io::Write;
+use std::path::{Path, PathBuf};
+use std::process::{Command, ExitCode, Stdio};
+use std::sync::Arc;
+
+#[derive(Debug, Args)]
+pub(super) struct TreeArgs {
+    #[arg(value_enum)]
+    task: Task,
+    /// The SLS whose tests are meant; all without any.
+    sls: Vec<String>,
+    #[arg(long, value_parser = folder)]
+    file_root: Vec<PathBuf>,
+    #[arg(long, value_parser = folder)]
+    pillar_root: Vec<PathBuf>,
+    /// A file of grains by minion id.
+    #[arg(long)]
+    grains: Option<PathBuf>,
+    #[command(flatten)]
+    settings: SettingsArgs,
+}
+
+#[derive(Debug, Clone, Copy, PartialEq, Eq, ValueEnum)]
+enum Task {
+    Assess,
+    AssessAgainstSalt,
+    TestRendering,
+    TestHere,
+    TestThrowaway,
+}
+
+pub(super) fn run(args: TreeArgs) -> Result<ExitCode, Failed> {
+    let thread =
+        std::thread::Builder::new().stack_size(STACK_BYTES).spawn(move || args.work()).map_err(Failed::other)?;
+    let document = thread.join().unwrap_or_else(|panic| std::panic::resume_unwind(panic))?;
+    writeln!(std::io::stdout(), "{document}").map_err(Failed::other)?;
+    Ok(ExitCode::SUCCESS)
+}
+
+impl TreeArgs {
+    fn work(&self) -> Result<Value, Failed> {
+        let config = self.settings.clone().load()?;
+        let grains = Arc::new(grains::merged(&config.id, &grains::host_facts(), &config.grains, &Map::new()));
+        let clock = Arc::new(SystemClock::new());
+        let context = Context { id: config.id, grains, clock, output_bytes_max: config.output_bytes_max, job: None };
+        let [file_roots, pillar_roots] =
+            [&self.file_root, &self.pillar_root].map(|folders| vec![(BASE.into(), folders.clone())]);
+        let mut settings = StateSettings { local: true, file_roots, pillar_roots, ..config.states };
+        settings.options.retain(|key, _| !["master", "saltenv", "pillarenv"].contains(&key.as_str()));
+        let scratch = tempfile::tempdir().map_err(Failed::other)?;
+        if !matches!(self.task, Task::Assess | Task::AssessAgainstSalt) {
+            return Ok(json!(self.test(&context, &settings, scratch.path())?));
+        }
+        let minions = match &self.grains {
+            Some(path) => minions(path, &context.grains)
+                .map_err(|cause| Failed { line: format!("{}: {cause}", path.display()), code: EXIT_USAGE })?,
+            None => Map::from_iter([(context.id.to_string(), json!(*context.grains))]),
+        };
+        Ok(json!(
+            assess(context, settings, scratch.path().into(), &minions, self.task == Task::AssessAgainstSalt)
+                .map_err(Failed::other)?
+        ))
+    }
+
+    fn test(&self, context: &Context, settings: &StateSettings, scratch: &Path) -> Result<Vec<TestCase>, Failed> {
+        let reader = Engine::new(context.clone(), settings.clone(), scratch.into());
+        let (files, mut cases) = (reader.test_files().map_err(Failed::other)?, Vec::new());
+        for sls in self.sls.iter().filter(|sls| !files.iter().any(|path| sls_of(path) == **sls)) {
+            cases.push(case(sls, "has a test file", Err("no *.test.yaml stands beside this SLS".into())));
+        }
+        for path in files.iter().filter(|path| self.sls.is_empty() || self.sls.contains(&sls_of(path))) {
+            cases.extend(match reader.test_file(path) {
+                Err(cause) => vec![case(path, "is a test", Err(cause))],
+                Ok(test) if self.task == Task::TestThrowaway && test.needs_host() => {
+                    self.on_throwaway_root(&sls_of(path), scratch).map_err(|cause| {
+                        Failed::other(format!(
+                            "no throwaway root: {cause}; it needs root and overlayfs: see --render-only and --here"
+                        ))
+                    })?
+                }
+                Ok(test) => test.run(
+                    context.clone(),
+                    settings.clone(),
+                    Site::local(scratch.into()),
+                    self.task == Task::TestHere,
+                ),
+            });
+        }
+        Ok(cases)
+    }
+
+    /// Runs this program for one test, on an overlay of `/` that ends with it, as do all processes that it starts.
+    fn on_throwaway_root(&self, sls: &str, scratch: &Path) -> std::io::Result<Vec<TestCase>> {
+        let mut command = Command::new("unshare");
+        command.args([
+            "--mount",
+            "--pid",
+            "--ipc",
+            "--uts",
+            "--kill-child",
+            "--mount-proc",
+            "sh",
+            "-c",
+            include_str!("throwaway.sh"),
+            "-",
+        ]);
+        command.arg(scratch).arg(std::env::current_exe()?).args(["tree", "test-here"]);
+        let config = Vec::from_iter(self.settings.config.as_ref().map(std::path::absolute).transpose()?);
+        for (flag, paths) in
+            [("--file-root", &self.file_root), ("--pillar-root", &self.pillar_root), ("--config", &config)]
+        {
+            command.args(paths.iter().flat_map(|path| [flag.as_ref(), path.as_os_str()]));
+        }
+        let output = command.args(["--", sls]).stdin(Stdio::null()).output()?;
+        let said = String::from_utf8_lossy(&output.stderr).trim().replace('\n', "; ");
+        serde_json::from_slice(&output.stdout).map_err(|_| std::io::Error::other(said))
+    }
+}
+
+/// The minions of a file, each with its grains laid over those of this machine.
+fn minions(path: &Path, own: &Map) -> Result<Map, String> {
+    let text = std::fs::read_to_string(path).map_err(|error| error.to_string())?;
+    let written = data::to_json(&data::load(&text, true).map_err(|error| error.to_string())?);
+    let complete = |(id, grains): (&String, &Value)| {
+        let grains =
+            grains.as_object().ok_or_else(|| format!("'{id}' is no minion with a mapping of grains: remove it"))?;
+        Ok((
+            id.clone(),
+            own.clone().into_iter().chain(grains.clone()).chain([("id".into(), json!(id))]).collect::<Value>(),
+        ))
+    };
+    let written = written.as_object().filter(|minions| !minions.is_empty());
+    written.ok_or("it names no minion: write `ID: {GRAIN: VALUE}` for each")?.iter().map(complete).collect()
+}

@@ -1,0 +1,53 @@
+//! Which calls the bridge and shadow mode let a minion take, as a job or from its command line.
+
+use crate::config::salt::SaltSettings;
+use crate::modules::{self, Body, Invocation};
+use saltern_sls::Renderer;
+
+/// Modules whose other functions in Salt run any state or show the pillar, which a grant such as `state.*` is not meant to allow.
+const CLOSED_MODULES: [&str; 5] = ["state", "pillar", "config", "cp", "__filter__"];
+
+/// The functions of the engine and the agent that only look, by the beginnings of their names.
+const LOOKING: [&str; 9] = [
+    "state.test",
+    "state.plan",
+    "state.shadow",
+    "state.show_",
+    "state.running",
+    "pillar.",
+    "config.",
+    "cp.list_",
+    "saltutil.",
+];
+
+/// Whether a call of `function` goes to the bridge.
+pub fn is_bridged(settings: &SaltSettings, function: &str) -> bool {
+    settings.bridge
+        && modules::find(function).is_none()
+        && !Renderer::has(function)
+        && !saltern_bridge::needs_daemons(function)
+        && function.split_once('.').is_some_and(|(module, _)| !CLOSED_MODULES.contains(&module))
+}
+
+/// Why shadow mode forbids a call.
+pub fn shadow_refusal(settings: &SaltSettings, call: &Invocation) -> Option<String> {
+    (settings.shadow && !only_looks(call)).then(|| {
+        format!(
+            "this minion only looks, and {} may change its host: run state.shadow, or set `shadow: false`",
+            call.function
+        )
+    })
+}
+
+fn only_looks(call: &Invocation) -> bool {
+    let Some(function) = modules::find(&call.function).filter(|_| call.nested().is_empty()) else { return false };
+    let is_test = || {
+        let args = function.bind(&call.arguments, &call.keywords);
+        args.is_ok_and(|args| args.flag("test", false) == Ok(true))
+    };
+    function.pure
+        || matches!(function.body, Body::Reads(_))
+        || LOOKING.iter().any(|beginning| call.function.starts_with(beginning))
+        || (matches!(function.name, "state.apply" | "state.highstate" | "state.sls" | "state.sls_id" | "state.top")
+            && is_test())
+}

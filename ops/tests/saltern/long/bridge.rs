@@ -1,0 +1,146 @@
+//! The bridge, `assess --against-salt` and shadow mode, with stock Salt.
+
+use crate::migration::site::{PYTHON_TREE, Site};
+use saltern_lab::fleet::Plan;
+use saltern_lab::fleet::bring_up::Cluster;
+use serde_json::{Value, json};
+use std::process::Command;
+
+/// The Python of the reference Salt, or of the version that `SALTERN_SALT_VERSION` names.
+fn python() -> String {
+    let mut setup = Command::new(concat!(env!("CARGO_MANIFEST_DIR"), "/salt/setup"));
+    let output = setup.args(std::env::var("SALTERN_SALT_VERSION")).output().expect("runs");
+    assert!(output.status.success(), "{}", String::from_utf8_lossy(&output.stderr));
+    String::from_utf8_lossy(&output.stdout).trim().into()
+}
+
+fn bridged() -> String {
+    format!("salt_bridge: true\nsalt_python: {}\n", python())
+}
+
+#[test]
+fn a_tree_with_python_makes_the_same_files_as_under_salt() {
+    let site = Site::new(&bridged(), PYTHON_TREE);
+    let stock = format!("$(dirname {})/salt-call -c stock", python());
+    site.says(&format!("{stock} saltutil.sync_all"), 0, &[]);
+    let theirs = site.states(&format!("{stock} state.apply"), 0);
+    site.says("mv out by-salt; salt-call state.apply test=True; test ! -e out; rm asked", 0, &["Engine: stock Salt"]);
+    let ours = site.states("salt-call state.apply", 0);
+    site.says("diff -r by-salt out; test $(cat asked) = asked; cat out/sign", 0, &["OPEN http r7 switch-r7 Ab"]);
+    let gist = |states: &[Value]| -> Vec<Value> {
+        states.iter().map(|state| json!([state["__id__"], state["result"], state["changes"] != json!({})])).collect()
+    };
+    assert_eq!(gist(&ours), gist(&theirs));
+    let by_salt: Value =
+        ours.iter().filter(|state| state["__engine__"] != "saltern").map(|state| state["__id__"].clone()).collect();
+    assert_eq!(by_salt, json!(["TMP/out/till", "TMP/out/rung", "deaf", "TMP/out/prices", "call", "conf::goal"]));
+    assert!(ours.iter().any(|state| state["__source__"] == "python.sls:3"), "{ours:#?}");
+    let again = site.states("salt-call state.apply", 0);
+    assert!(again.iter().all(|state| state["changes"] == json!({})), "{again:#?}");
+    site.says("salt-call shop.fail", 1, &["ValueError: sold out (_modules/shop.py:8)"]);
+    site.says("salt-call saltutil.sync_modules", 0, &["modules.shop"]);
+    site.says("salt-call saltutil.sync_modules --out=json; rmdir tmp", 0, &["[]"]);
+}
+
+#[test]
+fn a_module_that_misbehaves_ends_its_own_state_and_nothing_else() {
+    let settings = bridged() + "salt_bridge_memory_mib: 256\nsalt_bridge_timeout_seconds: 20";
+    let site = Site::new(&settings, include_str!("../../trees/unruly.txt"));
+    let deeds = [
+        ("prints", "printed"),
+        ("raises", "ValueError: on purpose"),
+        ("exits", "SystemExit: 3"),
+        ("vanishes", "exit status: 4"),
+        ("crashes", "SIGSEGV"),
+        ("hangs", "salt_bridge_timeout_seconds"),
+        ("eats", "salt_bridge_memory_mib"),
+        ("scribbles", "malformed"),
+        ("mumbles", "Malformed state return"),
+        ("absent", "'unruly.absent' was not found"),
+    ];
+    let states = site
+        .states(&format!("salt-call state.apply unruly pillar='{}'", json!({"deeds": deeds.map(|(deed, _)| deed)})), 1);
+    for (number, (deed, said)) in deeds.into_iter().enumerate() {
+        let (own, next) = (&states[2 * number], &states[2 * number + 1]);
+        assert!(own["result"] == (deed == "prints") && own["comment"].to_string().contains(said), "{own:#}");
+        assert!(next["result"] == true && next["comment"] == format!("{} of 21", 2 * number + 1), "{next:#}");
+    }
+    let nothing_is_left = "gone() { ! grep -qs . /proc/$1/cmdline; }
+        for pid in $(cat pids); do soon gone $pid; done; rmdir tmp; mkdir tmp; rm pids";
+    site.says(nothing_is_left, 0, &[]);
+    for signal in ["TERM", "KILL"] {
+        let run = "saltern-minion call state.single unruly.hangs x & soon test -s pids";
+        site.says(&format!("{run}; kill -{signal} $!; wait; {nothing_is_left}"), 0, &[]);
+    }
+}
+
+#[test]
+fn differences_from_salt_are_found_offline_and_on_the_host() {
+    let files = "
+-- salt/top.sls
+base: {'*': [same, other]}
+-- salt/same.sls
+TMP/a: {file.managed: [contents: new, mode: 600]}
+TMP/b: {file.managed: [contents: new, mode: 600]}
+'true': cmd.run
+-- salt/other.sls
+first: test.nop
+TMP/c: {file.managed: [contents: '{{ range(2) }}']}
+{% if 'saltern_version' in grains %}ours{% else %}theirs{% endif %}: test.nop
+-- a
+old
+-- c
+old";
+    let site = Site::new(&format!("shadow: true\nsalt_config_dir: TMP/stock\nsalt_python: {}", python()), files);
+    let parts = [
+        "other.sls:2: for web-1 at TMP/c:file.managed:0:contents: Salt has \"range(0, 2)\"",
+        "same data in 2 renderings",
+    ];
+    site.says("saltern assess salt --against-salt", 1, &parts);
+    site.says("salt-call state.shadow same --out=json", 0, &["\"same\": 3"]);
+    let parts = [
+        "other.sls:2 file.managed 'TMP/c': both would change it, with another diff",
+        "'ours': Salt does not have it",
+        "'theirs': Salt would leave it, Saltern does not have it",
+    ];
+    site.says("salt-call state.shadow", 1, &parts);
+    site.says("grep old a; test ! -e b", 0, &[]);
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn python_runs_on_masters_and_comes_from_them() -> anyhow::Result<()> {
+    let site = Site::new("", PYTHON_TREE);
+    site.write(include_str!("../../trees/masters.txt"));
+    let master_extra = format!(
+        "{}salt_python: {}\nsalt_bridge_timeout_seconds: 120\n",
+        std::fs::read_to_string(site.path().join("master.yaml"))?,
+        python()
+    );
+    let folder = tempfile::tempdir()?;
+    let plan = Plan {
+        masters: 1,
+        minions: 1,
+        folder: folder.path().into(),
+        master_extra,
+        minion_extra: bridged(),
+        ..Plan::default()
+    };
+    let cluster = Cluster::bring_up(plan, &mut |_| {}).await?;
+    let prelude = format!(
+        "export SALTERN_SERVER=unix://{}; run() {{ saltern run -t 300 '*' \"$@\"; }}",
+        cluster.fleet.masters[0].socket().display()
+    );
+    let says = |line: &str, code, parts: &[&str]| site.says(&format!("{prelude}; {line}"), code, parts);
+    says("saltern files push salt; saltern files push pillar --pillar", 0, &[]);
+    // In its first run already, the pillar goes by a grain of the tree.
+    says(
+        "run state.apply; cat out/{sign,till,extra}",
+        0,
+        &["OPEN http r7 switch-r7 Ab\ntill OPEN http\nminion-1 ada 3 kg"],
+    );
+    says("run mine.send test.ping; saltern run -t 300 -G rack:r7 shop.neighbours -o json", 0, &["\"minion-1\": true"]);
+    says("run grains.append cursed twice; saltern minion show minion-1 | grep twice", 0, &[]);
+    says("run state.apply", 1, &["Pillar failed to render", "ext_pillar 1 (stock)"]);
+    says("run grains.delval cursed; run state.show_top", 0, &["extra"]);
+    Ok(())
+}

@@ -1,0 +1,176 @@
+//! Coming from Salt, as far as no Salt is needed: refusals without the bridge, `assess`, `state test`, and what shadow mode forbids.
+
+pub mod site;
+
+use site::{PYTHON_TREE, Site};
+use std::io::{BufRead, BufReader, Write};
+
+#[test]
+fn without_the_bridge_all_that_needs_it_is_named_before_anything_runs() {
+    let site = Site::new("", PYTHON_TREE);
+    let renderers =
+        ["python.sls:1: the renderer 'py' is not built in; with `salt_bridge: true`", "objects.sls:1", "conf.sls:1"];
+    site.says("salt-call state.apply", 1, &renderers);
+    let parts = [
+        "shop/map.jinja:1: the execution function 'shop.sign'",
+        "shop/sign:2: the filter 'sorted_ignorecase'",
+        "shop/init.sls:5: the state function 'till.present' of _states/till.py:1",
+        "shop/init.sls:12: the template engine 'py'",
+        "shop/init.sls:14: the execution function 'shop.is_open'",
+        "shop/init.sls:16: the execution function 'shop.sign'",
+        "_grains/rack.py:1: a module of grains",
+    ];
+    site.says("salt-call state.apply shop", 1, &parts);
+    site.says("salt-call shop.is_open", 1, &["'shop.is_open' is not available"]);
+    site.says("salt-call saltutil.sync_all", 1, &["_modules/shop.py:1: Python is not built in"]);
+    site.says("rm -r salt/_grains; echo 'salt_bridge: true' >> minion.yaml", 0, &[]);
+    for (python, cause) in [("/absent", "No such file"), ("/bin/false", "ended without an answer")] {
+        site.says(
+            &format!("SALTERN_MINION_SALT_PYTHON={python} salt-call state.apply shop"),
+            1,
+            &[cause, "set salt_python"],
+        );
+    }
+    site.says("SALTERN_MINION_SALT_BRIDGE_MEMORY_MIB=1 salt-call test.ping", 78, &["1 is too little for Python"]);
+    site.says("SALTERN_MINION_STATE_ROOT=$PWD/tmp salt-call state.apply shop", 1, &["instead of state_root"]);
+    site.says("salt-call state.low {}", 1, &["'state.low' is not available"]);
+    site.says("test ! -e out -a ! -e asked", 0, &[]);
+}
+
+#[test]
+fn a_branch_for_another_system_needs_no_bridge_but_an_overridden_function_does() {
+    let files = "
+-- salt/a.sls
+TMP/a: {file.managed: [source: salt://a, template: jinja]}
+-- salt/a
+{% if grains.os == 'Windows' %}{{ salt.reg.read_value() }}{% endif %}
+-- salt/b.sls
+{{ salt['test.ping']() }}
+-- salt/_modules/mine_own.py
+__virtualname__ = 'test'
+def ping(): pass";
+    let site = Site::new("salt_python: /absent", files);
+    site.says("salt-call state.apply a; SALTERN_MINION_SALT_BRIDGE=true salt-call state.apply a", 0, &[]);
+    site.says("salt-call state.apply b", 1, &["_modules/mine_own.py:2: the tree's own version"]);
+}
+
+#[test]
+fn an_assessment_names_every_place_and_ends_with_a_verdict() {
+    let site = Site::new("", PYTHON_TREE);
+    let parts = [
+        "file.directory             shop/init.sls:1",
+        "(use labels)\n  pillar:top.sls:3: 'G@rack:r7' decides who gets rack",
+        "came to\n  pillar:rack.sls:1: the renderer 'py'\n  shop/init.sls:19: the state function 'reg.present'\n  shop/init.sls:20:",
+        "Needs the bridge\n  _grains/rack.py:1",
+        "shop/init.sls:12: the template engine 'py'",
+        "Switch, with salt_bridge: true",
+    ];
+    site.says("saltern assess salt --pillar-root pillar", 0, &parts);
+    site.write(
+        "
+-- plain/top.sls
+base: {'*': [a]}
+-- plain/a.sls
+a: {test.nop: [parallel: true]}
+{% if grains.role is defined %}
+b: {test.nop: [require: [test: absent]]}
+{% endif %}
+-- grains.yaml
+db-1: {role: db}
+-- asks/b.sls
+{{ salt['cmd.run']('touch TMP/ran') }}
+-- daemons/c.sls
+a: event.send
+b: {module.run: [publish.publish: []]}
+-- daemons/_runners/x.py",
+    );
+    site.says("saltern assess plain", 0, &["a.sls:1: parallel", "Switch: everything is built in."]);
+    site.says("saltern assess plain --grains grains.yaml", 1, &["Refused\n  a.sls:3:", "Do not switch yet: 1 place"]);
+    site.says("saltern assess asks", 1, &["b.sls:1: cmd.run: it is not run here", "Run shadow mode before you switch"]);
+    let parts = [
+        "'event.send' needs Salt's own daemons",
+        "'publish.publish' is not available to states",
+        "_runners are not loaded",
+    ];
+    site.says("saltern assess daemons", 1, &parts);
+    site.says("saltern assess plain --grains minion.yaml", 64, &["'id' is no minion"]);
+    site.says("saltern assess tmp", 2, &["the tree has no SLS"]);
+    site.says("saltern assess absent", 66, &["absent: No such file"]);
+    site.says("test ! -e ran -a ! -e out -a ! -e data", 0, &[]);
+}
+
+/// A web server that is not ready at the first request.
+fn slow_server() -> u16 {
+    let listener = std::net::TcpListener::bind("127.0.0.1:0").expect("a port");
+    let port = listener.local_addr().expect("bound").port();
+    std::thread::spawn(move || {
+        for (number, mut stream) in listener.incoming().flatten().enumerate() {
+            BufReader::new(&stream).lines().map_while(Result::ok).find(String::is_empty);
+            // `port.open` does not wait for an answer.
+            let _ = write!(stream, "HTTP/1.0 {} -\r\n\r\nhealthy", if number == 0 { 503 } else { 200 });
+        }
+    });
+    port
+}
+
+#[test]
+fn tests_beside_states_pass_and_fail() {
+    let files = "
+-- salt/good/init.sls
+conf: {file.managed: [name: TMP/conf, contents: '{{ grains.os }} {{ pillar.port }}']}
+-- salt/good/init.test.yaml
+given: {grains: {os: Plan9}, pillar: {port: 8080}}
+render: {has: [conf, TMP/conf], lacks: [other], count: 1}
+apply: {twice: clean}
+check:
+  - http.get: {url: 'http://127.0.0.1:PORT/', status: 200, contains: healthy, within: 60s}
+  - port.open: PORT
+  - cmd.run: {args: [cat TMP/conf], equals: Plan9 8080}
+-- salt/bad.sls
+'true': cmd.run
+-- salt/bad.test.yaml
+render: {has: [<other>], lacks: ['true'], count: 2}
+apply: {twice: clean}
+check:
+  - port.open: 1
+  - http.get: {url: 'http://127.0.0.1:PORT/', status: 404}
+  - file.file_exists: TMP/absent
+  - cmd.run: echo said; false
+  - cmd.run: {args: [echo a], contains: b}
+-- salt/typo.test.yaml
+rendre: {}
+-- salt/empty.test.yaml
+-- salt/alone.test.yaml
+render: {}";
+    let site = Site::new("", &files.replace("PORT", &slow_server().to_string()));
+    site.says(
+        "saltern state test good --file-root salt --render-only; test ! -e conf",
+        0,
+        &["5 passed, 0 failed, 5 skipped"],
+    );
+    site.says("cd salt; saltern state test good --here", 0, &["10 passed, 0 failed"]);
+    site.says(
+        "cd salt; saltern state test bad --here --junit ../report",
+        1,
+        &["2 passed, 9 failed", "bad.sls:1: true: Command"],
+    );
+    site.says("cat report", 0, &["tests=\"11\" failures=\"9\"", "name=\"has &lt;other&gt;\"><failure"]);
+    let parts = ["unknown field `rendre`", "it expects nothing", "No matching sls", "0 passed, 4 failed"];
+    site.says("cd salt; saltern state test typo empty alone absent", 1, &parts);
+    site.says("cd tmp; saltern state test", 2, &["the tree has no test"]);
+    site.says("salt-call state.check good", 0, &["good/init.test.yaml: port.open"]);
+    site.says("echo drifted > conf; salt-call state.check good", 1, &["it returned 'drifted'"]);
+    site.says("salt-call state.check alone", 1, &["nothing was checked"]);
+}
+
+#[test]
+fn a_shadow_only_looks() {
+    let site = Site::new("shadow: true\nsalt_python: /bin/false", "\n-- salt/a.sls\nTMP/a: file.managed");
+    for call in
+        ["state.apply a", "state.apply a test=False", "cmd.run 'touch a'", "state.test a pillar={}", "own.function"]
+    {
+        site.says(&format!("salt-call {call}"), 1, &["this minion only looks"]);
+    }
+    site.says("salt-call state.apply a test=True; salt-call test.ping; test ! -e a", 0, &["Result: None"]);
+    site.says("salt-call state.shadow a", 1, &["stock Salt gave no states"]);
+}

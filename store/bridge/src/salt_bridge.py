@@ -1,0 +1,471 @@
+"""Stock Salt's loaders, State class and renderers, for a minion or master that is not Salt's. lib.rs draws the protocol.
+
+The caller keeps requisites, order, files, pillar and the limits. There is no master, event bus or network of Salt's in this process.
+It needs Python 3.9 and Salt 3006, or newer ones.
+"""
+import base64
+import contextlib
+import contextvars
+import copy
+import datetime
+import fnmatch
+import functools
+import importlib
+import inspect
+import json
+import logging
+import math
+import os
+import re
+import select
+import shutil
+import signal
+import sys
+import threading
+import traceback
+from collections import abc
+
+# The private folder of this process: this file, Salt's cache, and the tree's own modules.
+HOME = os.path.dirname(os.path.abspath(__file__))
+# The result of a state above this is cut: the minion must keep it, send it and store it.
+RESULT_BYTES_MAX = 1 << 20
+# A module in a loop can log for ever. The first lines say more than the last ones.
+LOG_LINES_MAX, LOG_CHARS_MAX = 200, 20000
+# Common JSON readers refuse more than 128 levels.
+DEPTH_MAX = 100
+# These write Salt's file of grains, which ends with this process.
+GRAIN_WRITERS = re.compile(r"grains\.(set|append|remove|del)")
+
+
+class Unavailable(Exception):
+    """Salt has no such thing here; the text is the reason."""
+
+
+class Wire:
+    """The socket to the caller. Modules print, read stdin and start programs that do: none of that may touch the protocol."""
+
+    def __init__(self):
+        self.socket, self.pid = os.dup(0), os.getpid()  # a duplicate is not inherited by programs that modules start
+        self.lines = open(self.socket, "rb", closefd=False)
+        self.asking = threading.Lock()                  # modules with threads ask one after the other
+        os.dup2(os.open(os.devnull, os.O_RDONLY), 0)
+        os.register_at_fork(after_in_child=lambda: os.dup2(0, self.socket, inheritable=False))
+
+    def read(self):
+        line = self.lines.readline()
+        return json.loads(line, object_hook=exact) if line.endswith(b"\n") else None
+
+    def write(self, message):
+        if os.getpid() != self.pid:
+            raise RuntimeError("a process that a module forked cannot reach the minion")
+        line = memoryview(encode(message) + b"\n")
+        while line:
+            line = line[os.write(self.socket, line):]
+
+    def ask(self, kind, **fields):
+        with self.asking:
+            self.write({kind: plain(fields)})
+            answer = self.read()
+        if "Err" in answer:
+            raise importlib.import_module("salt.exceptions").CommandExecutionError(answer["Err"])
+        return answer["Ok"]
+
+    def end_with_caller(self):
+        """A caller that was killed leaves neither a running module nor rendered templates behind."""
+        poll = select.poll()
+        poll.register(self.socket, select.POLLHUP)
+        poll.poll()
+        shutil.rmtree(HOME, ignore_errors=True)
+        os.killpg(self.pid, signal.SIGKILL)
+
+
+def encode(message):
+    """Lone surrogates (file names that are not UTF-8) become question marks: strict readers refuse them."""
+    return json.dumps(message, ensure_ascii=False, allow_nan=False, separators=(",", ":")).encode("utf-8", "replace")
+
+
+def exact(mapping):
+    """Undoes `exact` of protocol.rs."""
+    if list(mapping) == ["__bytes__"]:
+        return bytes.fromhex(mapping["__bytes__"])
+    return dict(mapping["__pairs__"]) if list(mapping) == ["__pairs__"] else mapping
+
+
+def plain(value, above=()):
+    """The value as JSON can carry it. Modules return sets, dates, bytes, Salt's own mappings, generators and whole objects."""
+    if value is None or isinstance(value, bool):
+        return value
+    if isinstance(value, str):
+        return str(value)
+    if isinstance(value, int):
+        return int(value) if -(1 << 63) <= value < 1 << 64 else str(value)
+    if isinstance(value, float):
+        return float(value) if math.isfinite(value) else str(value)
+    if isinstance(value, (bytes, bytearray)):
+        try:
+            return value.decode()
+        except UnicodeDecodeError:
+            return "base64:" + base64.b64encode(value).decode()
+    if isinstance(value, (datetime.datetime, datetime.date, datetime.time)):
+        return value.isoformat()
+    if id(value) in above or len(above) >= DEPTH_MAX:
+        return "(contains itself)" if id(value) in above else "(nested too deeply)"
+    above += (id(value),)
+    if isinstance(value, abc.Mapping):
+        try:
+            items = list(value.items())
+        except Exception:                               # Salt's `__grains__` and the like are empty shells once the call is over
+            return str(type(value))
+        return {k if isinstance(k, str) else str(plain(k, above)): plain(v, above) for k, v in items}
+    if isinstance(value, (abc.Sequence, abc.MappingView, abc.Iterator)):
+        return [plain(v, above) for v in value]
+    if isinstance(value, abc.Set):
+        return sorted((plain(v, above) for v in value), key=str)          # the same set gives the same answer
+    return str(value)
+
+
+def shorten(value, chars=2000, items=200):
+    """A huge answer, cut: its form stays, so that a state that worked still says so."""
+    if isinstance(value, str):
+        return value if len(value) <= chars else f"({len(value)} characters)"  # a part of a secret would not be masked
+    if isinstance(value, dict):
+        return {k[:chars]: shorten(v, chars, items) for k, v in list(value.items())[:items]}
+    if isinstance(value, list):
+        return [shorten(v, chars, items) for v in value[:items]]
+    return value
+
+
+class Log(logging.Handler):
+    """Collects what is logged while a request runs."""
+
+    def __init__(self):
+        super().__init__()
+        self.lines = []
+
+    def emit(self, record):
+        if len(self.lines) < LOG_LINES_MAX:
+            with contextlib.suppress(Exception):        # a log call with wrong arguments must not end a state
+                self.lines.append([record.levelname.lower(), shorten(self.format(record), LOG_CHARS_MAX)])
+
+
+class Files:
+    """Stands where Salt's file client expects a file server, and asks the caller. Each public method is one command of Salt's."""
+
+    def __init__(self, wire, environments):
+        self.wire, self.environments = wire, environments
+        self.path = functools.lru_cache(None)(lambda saltenv, path: wire.ask("file", environment=saltenv, path=path))
+
+    def send(self, load, **_options):
+        command = getattr(self, load["cmd"].lstrip("_"), None)
+        return command(**load) if command else {}
+
+    def close(self):
+        pass
+
+    def file_envs(self, **_):
+        return self.environments
+
+    def file_list(self, saltenv, prefix="", **_):
+        return [path for path in self._list(saltenv, prefix) if not path.endswith("/")]
+
+    def dir_list(self, saltenv, prefix="", **_):
+        return [path[:-1] for path in self._list(saltenv, prefix) if path.endswith("/")]
+
+    def file_list_emptydirs(self, saltenv, prefix="", **_):
+        parents = {os.path.dirname(path.rstrip("/")) for path in self._list(saltenv, prefix)}
+        return [path for path in self.dir_list(saltenv, prefix) if path not in parents]
+
+    def file_find(self, saltenv, path, **_):
+        found = self._find(saltenv, path)
+        return {"path": found, "rel": path, "stat": list(os.stat(found))} if found else {"path": "", "rel": ""}
+
+    def file_hash(self, saltenv, path, **_):
+        import salt.utils.hashutils
+        found = self._find(saltenv, path)
+        return {"hsum": salt.utils.hashutils.get_hash(found, "sha256"), "hash_type": "sha256"} if found else ""
+
+    def serve_file(self, saltenv, path, loc, **_):
+        if not (found := self._find(saltenv, path)):
+            return {"data": b"", "dest": ""}
+        with open(found, "rb") as file:
+            file.seek(loc)
+            return {"data": file.read(1 << 20), "dest": path.lstrip("|/")}
+
+    def _find(self, saltenv, path):
+        return self.path(saltenv, os.path.normpath(path.lstrip("|/")))  # a bar marks a path that has no query
+
+    def _list(self, saltenv, prefix):
+        return [path for path in self.wire.ask("list", environment=saltenv) if path.startswith(prefix.strip("/"))]
+
+
+class Salt:
+    """Salt's loaders around the data of one minion. Each `do_` method is one request, its arguments are the fields."""
+
+    def __init__(self, wire):
+        self.wire = wire
+        self.running, self.lowstate, self.found_grains = {}, [], None
+
+    def do_start(self, environments, own, asked):
+        import salt.config, salt.features, salt.fileserver, salt.loader.lazy, salt.pillar, salt.state, salt.template  # noqa: E401
+        self.salt, files = salt, Files(self.wire, environments)
+        salt.fileserver.FSChan = lambda *_args, **_kwargs: files
+        self._answer_for_the_master(re.compile("|".join(map(fnmatch.translate, asked))))
+        self._miss_quickly()
+        with contextlib.suppress(ImportError):          # since 3008, modules get stars in place of pillar data if they don't know better
+            import salt.utils.secret
+            salt.utils.secret.mask_pillar = contextvars.ContextVar("mask_pillar", default=False)
+        for saltenv, path in own:                       # the tree's `_modules` is the loader's `modules`
+            with create(os.path.join(HOME, "own", path[1:])) as target, open(files.path(saltenv, path), "rb") as source:
+                shutil.copyfileobj(source, target)
+
+    def _miss_quickly(self):
+        """Any module may call itself anything, so Salt reads all of them, for seconds, before it says that a function does not exist.
+
+        Here it reads those whose text can give them that name. Nearly every tree has such calls: a database on one host, none on the next.
+        """
+        loader_class = self.salt.loader.lazy.LazyLoader
+        candidates, names = loader_class._iter_files, functools.lru_cache(None)(virtual_names)
+
+        def iter_files(loader, module):
+            for file in candidates(loader, module):
+                if module in file or (found := names(loader.file_mapping[file][0])) is None or module in found:
+                    yield file
+
+        loader_class._iter_files = iter_files
+
+    def _answer_for_the_master(self, asked):
+        """Two doors lead from Salt's code to a master or minion that is not there: named functions, and the pillar.
+
+        The first is closed in the class of all loaders, because Salt makes new ones whenever it likes (`state.single`, reloads).
+        """
+        bridge, found = self, self.salt.loader.lazy.LazyLoader.__getitem__
+
+        def getitem(loader, name):
+            if loader.tag != "module" or not isinstance(name, str):
+                return found(loader, name)
+            if name.startswith("saltutil.refresh_"):    # they tell a daemon that keeps things between runs
+                return lambda *_args, **_kwargs: True
+            if asked.match(name):
+                return lambda *args, **kwargs: bridge._ask(name, *args, **kwargs)
+            return bridge._keeping_grains(found(loader, name)) if GRAIN_WRITERS.match(name) else found(loader, name)
+
+        class Pillar:
+            def __init__(self, *_args, pillar_override=None, **_kwargs):
+                self.override = pillar_override or {}
+
+            def compile_pillar(self, *_args, **_kwargs):
+                return bridge.salt.utils.dictupdate.merge(copy.deepcopy(bridge.pillar), self.override)
+
+            def destroy(self):
+                pass
+
+        self.salt.loader.lazy.LazyLoader.__getitem__ = getitem
+        self.salt.pillar.get_pillar = Pillar
+
+    def _ask(self, function, /, *args, **kwargs):
+        keywords = {name: value for name, value in kwargs.items() if not name.startswith("__")}
+        return self.wire.ask("call", function=function, arguments=args, keywords=keywords)
+
+    def _keeping_grains(self, function):
+        """`function`, after which the minion is told which grains it changed."""
+        @functools.wraps(getattr(function, "func", function))
+        def keeping(*args, **kwargs):
+            before = plain(self.state.functions["grains.items"]())
+            result = function(*args, **kwargs)
+            after = plain(self.state.functions["grains.items"]())
+            for key in before.keys() - after.keys():
+                self._ask("grains.delval", key)
+            for key in (key for key in after if before.get(key) != after[key]):
+                self._ask("grains.setval", key, after[key])
+            return result
+        return keeping
+
+    def do_setup(self, options, grains, pillar, local):
+        """Fresh loaders. They are lazy: a module is read when its first function is called."""
+        config = self.salt.config
+        opts = config.apply_minion_config({
+            "extension_modules": HOME + "/own", "enable_fqdns_grains": False, **options,
+            # Whatever the options say: no master, and no folders of a daemon.
+            "root_dir": "/", "cachedir": HOME, "sock_dir": HOME + "/sock", "pki_dir": HOME + "/pki",
+            "config_dir": HOME, "conf_file": HOME + "/minion", "utils_dirs": [],
+            "file_client": "local", "local": True, "multiprocessing": False, "master_type": "disable",
+        }, config.DEFAULT_MINION_OPTS.copy())
+        self.salt.features.setup_features(opts)
+        if local:
+            os.umask(0o022)                             # that of built-in states, not that of the minion's unit
+            # Modules choose themselves by grains that only Salt finds. The tree's own wait for `do_grains`.
+            self.found_grains = self.found_grains or self.salt.loader.grains({**opts, "extension_modules": HOME + "/none"})
+            of_salt = {key: value for key, value in self.found_grains.items() if key.startswith(("salt", "python"))}
+            grains = {**self.found_grains, **grains, **of_salt}
+        opts["grains"], opts["pillar"] = grains, copy.deepcopy(pillar)
+        self.pillar, self.test = pillar, bool(opts["test"])
+        self.state = self.salt.state.State(opts, initial_pillar=opts["pillar"])
+
+    def do_call(self, function, arguments, keywords):
+        self.state.state_con.pop("retcode", None)
+        if function.startswith("__filter__."):
+            value = self._filter(function.partition(".")[2], arguments, keywords)
+        else:
+            value = self._found(self.state.functions, function)(*arguments, **keywords)
+        return {"value": value, "retcode": self.state.state_con.get("retcode", 0)}
+
+    def _filter(self, name, arguments, keywords):
+        import jinja2, salt.utils.decorators.jinja, salt.utils.jinja, salt.utils.templates  # noqa: E401
+        jinja = jinja2.Environment(extensions=[salt.utils.jinja.SerializerExtension])
+        jinja.filters.update(salt.utils.decorators.jinja.JinjaFilter.salt_jinja_filters)
+        return jinja.call_filter(name, arguments[0], arguments[1:], keywords)
+
+    def do_lacks(self, function, state):
+        loader = self.state.states if state else self.state.functions
+        return None if function.startswith("__filter__.") or function in loader else loader.missing_fun_string(function)
+
+    def do_progress(self, running, lowstate):
+        self.running.update(running)
+        self.lowstate = lowstate or self.lowstate
+
+    def do_state(self, low, test, watch):
+        tag = "_|-".join(str(low[key]) for key in ("state", "__id__", "name", "fun"))
+        if watch and low["state"] + ".mod_watch" not in self.state.states and tag in self.running:
+            return self.running[tag]                    # for a module that cannot react, `watch` is `require`
+        if watch is not None:
+            low = {**low, "sfun": low["fun"], "fun": "mod_watch", "__reqs__": {"watch": watch}}
+        before = self.test
+        self._set_test(test)
+        try:
+            self.state._mod_init(low)
+            result = plain(self.state.call(low, self.lowstate, self.running))
+        finally:
+            self._set_test(before)
+        if isinstance(result, dict) and isinstance(result.get("comment"), str):
+            result["comment"] = in_tree(result["comment"])
+        self.running[tag] = shorten(result) if len(encode(result)) > RESULT_BYTES_MAX else result
+        return self.running[tag]
+
+    def _set_test(self, test):
+        """Every loader has its own copy of the options, some releases give one to every module, and each looks at its own."""
+        if test == self.test:
+            return
+        self.test = test
+        state = self.state
+        inner = vars(state.functions).get("_dunder_salt")                 # since 3008; getattr would look for a module of that name
+        loaders = [state.functions, inner, state.states, state.utils]
+        copies = [state.opts] + [opts for loader in loaders if loader is not None for opts in (loader.opts, loader.pack.get("__opts__"))]
+        copies += [getattr(module, "__opts__", None) for name, module in list(sys.modules.items()) if name.startswith("salt.loaded.")]
+        for opts in copies:
+            if isinstance(opts, dict):
+                opts["test"] = test
+
+    def do_render(self, environment, sls, path, source, names):
+        opts, template, first = self.state.opts, self.salt.template, source.partition("\n")[0]
+        if first.startswith("#!") and not first.startswith("#!/"):
+            pipe = first[2:].strip()
+            for step in template.OLD_STYLE_RENDERERS.get(pipe, pipe).split("|"):
+                if (name := step.split()[0]) not in self.state.rend:  # Salt would take the SLS for empty
+                    raise Unavailable(f"Salt {self.salt.version.__version__} has no renderer '{name}' on this machine")
+        with create(os.path.join(HOME, "sls", os.path.normpath("/" + (path or "text")).lstrip("/"))) as file:
+            file.write(source.encode())
+        with contextlib.ExitStack() as after:
+            after.callback(os.remove, file.name)
+            if "pydsl" in first:                        # this one adds its states to the run that it believes to be in
+                run = self.salt.state.HighState(opts, initial_pillar=self.pillar)
+                run.push_active()
+                after.callback(run.pop_active)
+            return template.compile_template(file.name, self.state.rend, opts["renderer"], opts["renderer_blacklist"],
+                                             opts["renderer_whitelist"], environment, sls, rendered_sls=set(), **(names or {}))
+
+    def do_grains(self):
+        functions, grains = self.salt.loader.grain_funcs(self.state.opts), {}
+        for name in functions:
+            function = functions[name]
+            if ".ext." in function.__module__:
+                wanted = inspect.signature(function).parameters
+                known = {"grains": {**self.state.opts["grains"], **grains}, "proxy": {}}
+                try:
+                    found = function(**{key: value for key, value in known.items() if key in wanted})
+                except Exception as error:              # as in Salt: one that fails does not cost the others
+                    logging.warning("the grain function %s failed: %s", name, describe(error))
+                    continue
+                grains.update(found if isinstance(found, dict) else {})
+        return grains
+
+    def do_ext_pillar(self, name, arguments):
+        modules = self.salt.loader.pillars(self.state.opts, self.state.functions)
+        function = functools.partial(self._module(modules, "ext_pillar", name), self.state.opts["id"], copy.deepcopy(self.pillar))
+        if isinstance(arguments, dict):
+            return function(**arguments)
+        return function(*arguments) if isinstance(arguments, list) else function(arguments)
+
+    def do_top(self, name, arguments):
+        opts = {**self.state.opts, "master_tops": {name: arguments}}
+        return self._module(self.salt.loader.tops(opts), "master_tops", name)(opts=opts, grains=opts["grains"])
+
+    def do_reload(self):
+        importlib.invalidate_caches()
+        self.state.module_refresh()
+
+    def _module(self, loader, kind, name):
+        if name not in loader:
+            raise Unavailable(f"Salt has no {kind} module '{name}' that loads here: install it, or put it into extension_modules")
+        return loader[name]
+
+    def _found(self, loader, fun):
+        if fun not in loader:
+            raise Unavailable(loader.missing_fun_string(fun))
+        return loader[fun]
+
+
+def virtual_names(path):
+    """The names that a module file can take, or None if that cannot be told: all words in quotes where Salt looks for a name."""
+    try:
+        with open(os.path.join(path, "__init__.py") if os.path.isdir(path) else path, encoding="utf-8") as file:
+            text = file.read()
+    except (OSError, ValueError):
+        return None
+    words = []
+    for mark in ("\n__virtualname__", "\n__virtual_aliases__", "\ndef __virtual__"):
+        if (start := text.find(mark)) >= 0:
+            end = re.compile(r"\n\S").search(text, start + 1)
+            words += re.findall(r"""["'](\w+)["']""", text[start:end.start() if end else None])
+    return frozenset(words)
+
+
+def create(path):
+    os.makedirs(os.path.dirname(path), exist_ok=True)
+    return open(path, "wb")
+
+
+def describe(error):
+    """An exception with the last line of the tree's own Python on its way."""
+    if isinstance(error, Unavailable):
+        return str(error)
+    own = [frame for frame in traceback.extract_tb(error.__traceback__) if frame.filename.startswith(HOME + "/own/")]
+    place = f" ({own[-1].filename}:{own[-1].lineno})" if own else ""
+    return in_tree(f"{type(error).__name__}: {error}{place}")
+
+
+def in_tree(text):
+    """The text with the paths that the author knows."""
+    return text.replace(HOME + "/own/", "_").replace(HOME + "/sls/", "")
+
+
+def main():
+    sys.dont_write_bytecode = True                      # Python trusts old bytecode if the second and the size of its source agree
+    wire, log = Wire(), Log()
+    salt = Salt(wire)
+    threading.Thread(target=wire.end_with_caller).start()
+    while (request := wire.read()) is not None:
+        logging.root.handlers[:], log.lines = [log], []  # Salt's own handler would keep every line until the end
+        logging.root.setLevel(logging.WARNING)
+        try:
+            result = {"Ok": plain(getattr(salt, "do_" + request.pop("do"))(**request))}
+        except BaseException as error:                  # also sys.exit and MemoryError
+            result = {"Err": describe(error)}
+        wire.write({"done": {"result": result, "log": log.lines}})
+    threading.Event().wait()
+
+
+if __name__ == "__main__":
+    try:
+        main()
+    finally:
+        os._exit(1)                                     # no exit handlers: they belong to libraries that may hang
