@@ -11,3 +11,12 @@
 # Where it stands. A cluster survives the loss of a region if its voters are in three.
 #region: eu
 #zone: eu-1
+
+# Folders that this master watches, on one master only: for example {base: [/srv/salt]}. See files.md.
+#file_roots: {}
+#pillar_roots: {}
+
+# Git repositories that the leader fetches; the same on every master.
+#gitfs_remotes: []
+#git_pillar: []
+#gitfs_update_interval: 60

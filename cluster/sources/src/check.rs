@@ -14,6 +14,12 @@ pub(crate) const FINDINGS_MAX: usize = 20;
 /// How a pointer of Git LFS begins, and how many bytes it has.
 const LFS_POINTER: (&[u8], RangeInclusive<u64>) = (b"version https://git-lfs.github.com/spec/", 120..=200);
 
+/// Largest SLS file that is parsed, in bytes.
+const SLS_BYTES_MAX: u64 = 128 * 1024;
+
+/// Stack of the thread that parses: Jinja's parser can recurse once for each byte, as in `----a`. Only what is used takes memory.
+const STACK_BYTES: usize = SLS_BYTES_MAX as usize * 2048;
+
 /// A revision that is yet to be made.
 pub(crate) struct Candidate {
     /// In the order of the overlay.
@@ -42,7 +48,7 @@ impl Candidate {
         let revision = overlay(&**repository, &self.sources.iter().map(|source| source.layer).collect::<Vec<_>>())?;
         let checked = layer::check(&open(revision)?)?;
         let before = self.current.map(|current| open(current)?.list("")).transpose()?.unwrap_or_default();
-        self.check_content(&**repository, &checked, &before)?;
+        on_large_stack(|| self.check_content(&**repository, &checked, &before))?;
         let hidden =
             own.iter().filter(|(path, entry)| entry.kind.is_file() && checked.listing.get(*path) != Some(entry));
         let warn = |(path, _)| format!("{path} is hidden by an earlier source: see `saltern files environments`");
@@ -58,7 +64,8 @@ impl Candidate {
         let mut findings = Vec::new();
         for (path, entry) in now.listing.iter().filter(|(path, entry)| before.get(*path) != Some(entry)) {
             let Some(size) = now.sizes.get(&entry.id) else { continue };
-            let is_sls = path.ends_with(".sls") && !self.unchecked.iter().any(|glob| Glob::new(glob).matches(path));
+            let is_exempt = || self.unchecked.iter().any(|glob| Glob::new(glob).matches(path));
+            let is_sls = path.ends_with(".sls") && *size <= SLS_BYTES_MAX && !is_exempt();
             if findings.len() < FINDINGS_MAX && (is_sls || LFS_POINTER.1.contains(size)) {
                 let content = repository.read(entry.id).map_err(|error| error.at(path))?.content;
                 findings.extend(self.finding(path, &content, is_sls));
@@ -74,4 +81,11 @@ impl Candidate {
         let error = is_sls.then(|| saltern_sls::check_syntax(path, content))?.err()?;
         Some(if self.is_confidential { format!("{}: syntax error", error.place) } else { error.to_string() })
     }
+}
+
+/// Runs a parser of foreign text so that neither its recursion nor a panic ends the master.
+fn on_large_stack(parse: impl FnOnce() -> Result<(), RepositoryError> + Send) -> Result<(), RepositoryError> {
+    let thread = std::thread::Builder::new().name(saltern_pillar::RENDER_THREAD.into()).stack_size(STACK_BYTES);
+    let crashed = |_| RepositoryError::Refused("an SLS file crashed the parser: exempt it by sls_check_ignore".into());
+    std::thread::scope(|scope| thread.spawn_scoped(scope, parse)?.join().map_err(crashed)?)
 }

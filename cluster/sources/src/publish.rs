@@ -122,8 +122,8 @@ impl Sources {
                     return Ok(Pushed { commit: Some(current.commit), ..change.outcome() });
                 }
                 Ok(()) => here = Some(current.commit),
-                // A change that brings every layer along mends a revision that all masters have lost.
                 Err(_) if sources == change.sources => {}
+                Err(_) if self.is_lost(tree, &environment).await => self.require_layers(tree, &sources).await?,
                 Err(unavailable) => return Err(unavailable.into()),
             }
         }
@@ -146,6 +146,19 @@ impl Sources {
             .await?;
         tracing::info!(source = change.kind.as_str(), "{pushed}");
         Ok(pushed)
+    }
+
+    /// A revision that all masters have lost is made anew once each of its sources has come to this master again.
+    async fn require_layers(&self, tree: TreeKind, sources: &[Source]) -> Result<(), Failure> {
+        let layers: Vec<_> = sources.iter().map(|source| source.layer).collect();
+        let missing = self.with(tree, move |repository| repository.missing(&layers)).await?;
+        let Some(Source { kind, .. }) = sources.iter().find(|source| missing.contains(&source.layer)) else {
+            return Ok(());
+        };
+        let kind = kind.as_str();
+        Err(invalid(format!(
+            "no master has the source `{kind}` any more: bring it to this master too, or use `saltern files remove`"
+        )))
     }
 
     /// Refuses a push without the right, and notes the attempt in the audit log.

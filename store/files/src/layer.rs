@@ -12,6 +12,9 @@ use std::sync::Arc;
 /// Most links along one path, as on Linux.
 const LINKS_MAX: usize = 40;
 
+/// Most names in the targets of all links that a walk follows: it bounds the work of a crafted commit.
+const LINKED_NAMES_MAX: usize = 1_000_000;
+
 /// How a commit that people made becomes a layer.
 #[derive(Debug, Clone, Copy, Default)]
 pub struct Import<'a> {
@@ -31,7 +34,8 @@ pub fn from_commit(
 ) -> Result<(ObjectId, Vec<String>), RepositoryError> {
     let root = Root { files: read_commit(&**repository, commit)?.tree, modes: None };
     let view = View::of(Arc::clone(repository), root);
-    let mut walk = Walk { view, draft: Draft::default(), tally: Tally::default(), open: Vec::new(), notes: Vec::new() };
+    let (draft, tally, open, notes) = Default::default();
+    let mut walk = Walk { view, draft, tally, linked_names: 0, open, notes };
     let mut top = match walk.resolve(import.root)? {
         Some((real, entry)) if entry.kind == EntryKind::Folder => walk.folder("", &real, entry)?,
         _ => return Err(RepositoryError::Refused(format!("there is no folder {:?}: correct `root`", import.root))),
@@ -107,6 +111,7 @@ struct Walk {
     view: View,
     draft: Draft,
     tally: Tally,
+    linked_names: usize,
     /// The real paths of the folders that are being walked.
     open: Vec<String>,
     notes: Vec<String>,
@@ -148,7 +153,7 @@ impl Walk {
     }
 
     /// The real path of `path` and what stands there, which is no link.
-    fn resolve(&self, path: &str) -> Result<Option<(String, Entry)>, RepositoryError> {
+    fn resolve(&mut self, path: &str) -> Result<Option<(String, Entry)>, RepositoryError> {
         let outside = || RepositoryError::Refused(format!("{path} links out of the repository: commit its target"));
         let mut ahead: Vec<String> = path.rsplit('/').map(Into::into).collect();
         let (mut real, mut links) = (Vec::new(), 0);
@@ -172,6 +177,10 @@ impl Walk {
             }
             real.pop();
             ahead.extend(String::from_utf8_lossy(&target).rsplit('/').map(String::from));
+            self.linked_names += ahead.len();
+            if self.linked_names > LINKED_NAMES_MAX {
+                return Err(RepositoryError::Refused("the commit has too many links: replace some by files".into()));
+            }
         }
         let real = real.join("/");
         Ok(self.view.entry(&real)?.map(|entry| (real, entry)))

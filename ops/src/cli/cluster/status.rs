@@ -173,6 +173,9 @@ fn part_of(member: &MemberStatus) -> String {
     if member.state == MasterState::Draining {
         part += ", draining";
     }
+    if member.files.as_ref().is_some_and(|files| files.lacking > 0) {
+        part += ", lags in files";
+    }
     part
 }
 
@@ -203,7 +206,7 @@ fn facts_of(member: &MemberStatus) -> Value {
         });
     }
     let slowest = member.round_trip.map_or_else(String::new, |way| format!(" (p99 {})", milliseconds(way.p99_us)));
-    json!({
+    let mut facts = json!({
         "role": part_of(member),
         "reachable": member.reachable,
         "state": member.state,
@@ -216,7 +219,14 @@ fn facts_of(member: &MemberStatus) -> Value {
         "zone": member.zone,
         "minions": or_unknown(known(member.minions)),
         "api": member.endpoints.api,
-    })
+    });
+    if let Some(files) = &member.files {
+        facts["files"] = files.to_string().into();
+        if !files.problems.is_empty() {
+            facts["sources"] = files.problems.clone().into();
+        }
+    }
+    facts
 }
 
 #[cfg(test)]
@@ -244,6 +254,7 @@ mod tests {
             quarantined: None,
             last_log: reachable.then_some(120),
             lag: reachable.then_some(0),
+            files: None,
             round_trip_us: reachable.then_some(1_234),
             round_trip: reachable.then_some(RoundTrip { p50_us: 1_230, p99_us: 9_876, count: 100 }),
             minions: reachable.then_some(8),

@@ -82,6 +82,8 @@ pub fn judge_minion(minion: &MinionView) -> Option<Finding> {
 pub fn judge_cluster(status: &ClusterStatus, answered_by: &str, own_version: &str) -> Vec<Finding> {
     let mut findings = vec![quorum(status)];
     findings.extend(status.members.iter().map(member));
+    findings.extend(status.members.iter().filter_map(revisions));
+    findings.extend(status.members.iter().flat_map(sources));
     findings.push(versions(status, own_version));
     findings.push(round_trips(status, answered_by));
     findings.extend(backups(status, answered_by));
@@ -135,6 +137,26 @@ fn member(member: &MemberStatus) -> Finding {
         }
         lag => Finding::fine("members", name, format!("{}, lag {}", member.role, lag.unwrap_or(0))),
     }
+}
+
+fn revisions(member: &MemberStatus) -> Option<Finding> {
+    let (name, files) = (&member.name, member.files.as_ref()?);
+    let text = format!("it {files}");
+    Some(if files.lost > 0 {
+        Finding::wrong("revisions", name, text, "bring back a master that has them, or push the same files again")
+    } else if files.trouble.is_some() {
+        Finding::wrong("revisions", name, text, format!("mend that on {name}; it then catches up by itself"))
+    } else if files.lacking > 0 {
+        Finding::note("revisions", name, text, "it fetches them by itself; meanwhile its minions ask other masters")
+    } else {
+        Finding::fine("revisions", name, text)
+    })
+}
+
+fn sources(member: &MemberStatus) -> impl Iterator<Item = Finding> {
+    let remedy = "mend that; until then the former revision is served";
+    let problems = member.files.iter().flat_map(|files| &files.problems);
+    problems.map(move |problem| Finding::wrong("sources", &member.name, problem.clone(), remedy))
 }
 
 fn versions(status: &ClusterStatus, own: &str) -> Finding {

@@ -129,7 +129,8 @@ fn refusal(words: &[String]) -> Option<String> {
 }
 
 fn documents() -> Vec<PathBuf> {
-    let mut documents = ["README.md", "ops/quickstart.md", "ops/reference.md"].map(|page| root().join(page)).to_vec();
+    let mut documents =
+        ["README.md", "ops/quickstart.md", "ops/reference.md", "ops/files.md"].map(|page| root().join(page)).to_vec();
     let pages = std::fs::read_dir(root().join("ops/runbook")).expect("runbooks").flatten().map(|page| page.path());
     documents.extend(pages.filter(|page| page.extension().is_some_and(|end| end == "md")));
     documents.sort();

@@ -12,7 +12,7 @@ use std::path::{Path, PathBuf};
 const PART_MIN: usize = 8;
 
 /// Where messages are: everything that is installed, and what it stands on.
-const CODE: [&str; 16] = [
+const CODE: [&str; 23] = [
     "ops/src",
     "ops/client/src",
     "ops/drill/src",
@@ -22,23 +22,30 @@ const CODE: [&str; 16] = [
     "cluster/api/src",
     "cluster/consensus/src",
     "cluster/delivery/src",
+    "cluster/files/src",
+    "cluster/pillar/src",
+    "cluster/sources/src",
     "cluster/members/src",
     "minion/src",
     "minion/host/src",
     "minion/modules/src",
     "store/src",
+    "store/files/src",
     "store/sls/src",
+    "store/bridge/src",
+    "minion/assess/src",
     "pubsub/src",
     "pubsub/wire/src",
 ];
 
 /// Where tests are, beside those within the code.
-const TESTS: [&str; 9] = [
+const TESTS: [&str; 10] = [
     "ops/tests/saltern",
     "cluster/tests",
     "minion/tests",
     "minion/modules/tests",
     "store/tests",
+    "store/files/tests",
     "store/sls/tests",
     "pubsub/tests",
     "pubsub/wire/tests",
@@ -196,6 +203,7 @@ impl Said {
         let mut texts = literals(&code);
         let mut scripts = Vec::new();
         files(&root().join("store/tests/scripts"), &mut scripts);
+        files(&root().join("jepsen/tests/real/sources"), &mut scripts);
         for script in scripts {
             let text = std::fs::read_to_string(script).expect("a script");
             texts.extend(text.lines().map(str::trim).filter(|line| line.len() >= PART_MIN).map(str::to_owned));

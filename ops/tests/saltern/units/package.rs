@@ -103,7 +103,7 @@ fn everything_lands(scratch: &Path) {
         let metadata = std::fs::metadata(scratch.join(place)).unwrap_or_else(|error| panic!("{place}: {error}"));
         assert_eq!(metadata.permissions().mode() & 0o7777, mode, "the mode of {place}");
     }
-    for name in ["salt", "salt-key", "salt-run", "salt-call"] {
+    for name in ["salt", "salt-key", "salt-run", "salt-call", "salt-cp"] {
         let link = scratch.join("usr/lib/saltern/bin").join(name);
         let target = std::fs::canonicalize(&link).unwrap_or_else(|error| panic!("{}: {error}", link.display()));
         assert_eq!(target, std::fs::canonicalize(scratch.join("usr/bin/saltern")).expect("there"), "{name}");

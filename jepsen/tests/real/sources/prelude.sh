@@ -1,0 +1,39 @@
+# The words of the transcripts. HOST, SOCKET and DATA hold the address, socket and data folder of masters 1 to 3.
+cd "$LAB" || exit
+umask 022
+export GIT_CONFIG_NOSYSTEM=1 GIT_CONFIG_GLOBAL=/dev/null GIT_TERMINAL_PROMPT=0 GIT_SSL_CAINFO=${DATA[1]}/ca.pem LC_ALL=C no_proxy='*'
+export GIT_AUTHOR_NAME=Ada GIT_AUTHOR_EMAIL=ada@example.org GIT_COMMITTER_NAME=Ada GIT_COMMITTER_EMAIL=ada@example.org
+
+# Repeats a command while it meets an election, as an operator would.
+again() {
+    local code errors=$LAB/errors.$BASHPID
+    for _ in $(seq 60); do
+        "$@" 2>"$errors" && code=0 || code=$?
+        grep -qE 'no quorum|outcome is unknown|ask another master|voters that it needs' "$errors" || break
+        sleep 1
+    done
+    cat "$errors" >&2
+    return "$code"
+}
+
+saltern() { again command saltern --consistent "$@"; }
+token() { saltern token create "$@" >"$LAB/$1.token"; }
+# at MASTER WORDS…
+at() { SALTERN_SERVER=unix://${SOCKET[$1]} saltern "${@:2}"; }
+# as TOKEN WORDS…
+as() { SALTERN_SERVER=https://${HOST[2]} SALTERN_TOKEN=$(cat "$LAB/$1.token") saltern --ca-file "$GIT_SSL_CAINFO" "${@:2}"; }
+# url TOKEN MASTER [PATH]
+url() { echo "https://git:$(cat "$LAB/$1.token")@${HOST[$2]}/git/${3:-files}"; }
+# push TOKEN MASTER WORDS…
+push() { again git push "$(url "$1" "$2")" "${@:3}"; }
+# put PATH LINE…
+put() { mkdir -p "$(dirname "$1")" && printf '%s\n' "${@:2}" >"$1"; }
+commit() { git add -A && git commit -qm "$1"; }
+# Pushes what was changed, and then takes it back.
+try() { commit trial && (trap 'git reset -q --hard HEAD~ && git clean -qffd' EXIT; push ci 1 main); }
+# everywhere CONTENT WORDS…
+everywhere() { for n in 1 2 3; do [ "$(at $n files show "${@:2}")" = "$1" ] || return; done; }
+http() { curl -sS --cacert "$GIT_SSL_CAINFO" -w ' status %{http_code}\n' "$@"; }
+problems() { saltern doctor --no-local -o ndjson | grep '"sources"'; }
+# Has a master read a file with these lines.
+configure() { put trial.yaml "$@" && "$MASTER" check --config trial.yaml --data-dir "$LAB/absent"; }

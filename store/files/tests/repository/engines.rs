@@ -1,0 +1,58 @@
+//! What differs between the engines: disks, and their absence.
+
+use crate::{Shared, content, git, layer_of};
+use saltern_repository::{GitRepository, MemoryRepository, RepositoryError};
+use std::fs;
+use std::sync::Arc;
+
+#[test]
+fn memory_forgets_what_was_not_held() {
+    let memory = Arc::new(MemoryRepository::default());
+    let shared: Shared = memory.clone();
+    let [held, written] = ["held", "written"].map(|text| layer_of(&shared, &[("a", text)]));
+    shared.hold(held).expect("held");
+    memory.lose_power();
+    assert_eq!((content(&shared, held), shared.missing(&[written])), (vec!["a=held".into()], Ok(vec![written])));
+}
+
+#[test]
+fn an_unused_repository_leaves_nothing_on_disk() {
+    let (repository, folder) = git();
+    repository.held().and(repository.size_bytes()).and(repository.collect()).and(repository.verify()).expect("done");
+    assert_eq!(fs::read_dir(&folder).expect("listed").count(), 0);
+}
+
+#[test]
+fn git_itself_finds_nothing_wrong_with_our_objects() {
+    let (repository, _folder) = git();
+    // Git sorts the folder `a` between `a.b` and `a0`.
+    repository.hold(layer_of(&repository, &[("a/x", ""), ("a.b", "1"), ("a0", "2"), ("ä", "3")])).expect("held");
+    let fsck = GitRepository::of(&*repository).expect("git").command(&["fsck", "--strict"]).output().expect("run");
+    assert!(fsck.status.success(), "{fsck:?}");
+}
+
+#[test]
+fn a_flipped_bit_or_a_lost_file_is_corruption() {
+    for (extension, is_lost) in [("pack", false), ("idx", false), ("pack", true), ("idx", true)] {
+        let (repository, folder) = git();
+        repository.hold(layer_of(&repository, &[("a", "1")])).expect("held");
+        let files = fs::read_dir(folder.path().join("files.git/objects/pack")).expect("listed");
+        let path = files.flatten().next().expect("a pack").path().with_extension(extension);
+        let mut bytes = fs::read(&path).expect("read");
+        *bytes.iter_mut().nth_back(60).expect("long enough") ^= 1;
+        fs::remove_file(&path).and_then(|()| if is_lost { Ok(()) } else { fs::write(&path, bytes) }).expect("damaged");
+        let verdict = repository.verify();
+        assert!(matches!(verdict, Err(RepositoryError::Corrupt(_))), "{extension}, lost: {is_lost}: {verdict:?}");
+    }
+}
+
+#[test]
+fn a_folder_that_was_deleted_is_made_again() {
+    let (repository, folder) = git();
+    let commit = layer_of(&repository, &[("a", "1")]);
+    repository.hold(commit).and(repository.read(commit)).expect("held");
+    fs::remove_dir_all(&folder).expect("deleted");
+    assert_eq!(repository.held(), Ok([].into()));
+    repository.hold(layer_of(&repository, &[("b", "2")])).expect("held");
+    assert_eq!(repository.missing(&[commit]), Ok(vec![commit]));
+}

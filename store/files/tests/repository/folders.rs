@@ -1,0 +1,42 @@
+//! Folders that change while they are read. Names, links and modes are in `jepsen/tests/real/sources/`.
+
+use crate::{content, git, refused};
+use saltern_repository::folder::Folder;
+use std::fs;
+use std::os::unix::fs::symlink;
+use tempfile::TempDir;
+
+#[test]
+fn a_file_that_changes_after_its_scan_is_refused_and_then_read_anew() {
+    let ((repository, _disk), root) = (git(), TempDir::new().expect("a folder"));
+    let folder = Folder { path: root.path().into(), ..Folder::default() };
+    fs::write(root.path().join("motd"), "one").expect("written");
+    let scan = folder.scan().expect("scanned");
+    let old = folder.hash(&scan, None).expect("hashed");
+    fs::write(root.path().join("motd"), "three").expect("written");
+    refused(folder.hash(&scan, None), "motd changed while it was read");
+    refused(folder.store(&old, &old.ids(), &*repository), "motd changed while it was read");
+    let new = folder.hash(&folder.scan().expect("scanned"), Some(&old)).expect("hashed");
+    assert_eq!(content(&repository, folder.store(&new, &new.ids(), &*repository).expect("stored")), ["motd=three"]);
+}
+
+#[test]
+fn a_file_that_becomes_a_link_to_a_private_one_is_not_read() {
+    let [root, keys] = [(); 2].map(|()| TempDir::new().expect("a folder"));
+    let private = vec![keys.path().canonicalize().expect("there")];
+    let folder = Folder { path: root.path().into(), private, ..Folder::default() };
+    let (file, key) = (root.path().join("motd"), keys.path().join("key"));
+    fs::write(&file, "public").and(fs::write(&key, "secret")).expect("written");
+    let hashed = folder.hash(&folder.scan().expect("scanned"), None).expect("hashed");
+    fs::remove_file(&file).and(symlink(key, &file)).expect("swapped");
+    let mut sent = Vec::new();
+    refused(folder.write_objects(&hashed, &hashed.ids(), &mut sent), "which is private to the master");
+    assert!(!String::from_utf8_lossy(&sent).contains("secret"));
+}
+
+#[test]
+fn a_link_to_a_folder_above_is_refused() {
+    let root = TempDir::new().expect("a folder");
+    symlink(".", root.path().join("again")).expect("linked");
+    refused(Folder { path: root.path().into(), ..Folder::default() }.scan(), "again is a link that leads in a circle");
+}

@@ -1,0 +1,46 @@
+//! One suite over both engines, what only one of them does, folders, and hostile input.
+
+mod engines;
+mod folders;
+mod fuzz;
+mod suite;
+
+use saltern_repository::{GitRepository, Repository, RepositoryError, View, layer};
+use saltern_wire::files::{Object, ObjectId};
+use std::sync::Arc;
+use tempfile::TempDir;
+
+type Shared = Arc<dyn Repository>;
+
+fn git() -> (Shared, TempDir) {
+    let folder = TempDir::new().expect("a folder");
+    (Arc::new(GitRepository::open(folder.path().join("files.git"))), folder)
+}
+
+fn layer_of(repository: &Shared, files: &[(&str, &str)]) -> ObjectId {
+    let files: Vec<_> = files.iter().map(|(path, text)| (*path, text.as_bytes())).collect();
+    layer::from_files(&**repository, &files).expect("stored")
+}
+
+fn store(repository: &Shared, object: &Object) -> ObjectId {
+    let stream = [object.kind.header(object.content.len() as u64).as_bytes(), &object.content].concat();
+    repository.write(1, &mut &stream[..]).expect("stored");
+    object.id().expect("no collision")
+}
+
+fn view(repository: &Shared, revision: ObjectId) -> View {
+    View::open(Arc::clone(repository), revision).expect("a revision")
+}
+
+/// Every file of a revision, as `path=content`.
+fn content(repository: &Shared, revision: ObjectId) -> Vec<String> {
+    let view = view(repository, revision);
+    let line = |path: String| Some(format!("{path}={}", String::from_utf8_lossy(&view.read(&path).expect("read")?)));
+    view.list("").expect("listed").into_keys().filter_map(line).collect()
+}
+
+#[track_caller]
+fn refused<T>(result: Result<T, RepositoryError>, words: &str) {
+    let error = result.err();
+    assert!(matches!(&error, Some(RepositoryError::Refused(why)) if why.contains(words)), "{error:?}");
+}
