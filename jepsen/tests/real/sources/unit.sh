@@ -13,9 +13,9 @@ systemd-tmpfiles --create /opt/units/saltern-master.tmpfiles
 export HOME=/root
 git config --global user.name Ada && git config --global user.email ada@example.org
 git init -qb main /srv/states && cd /srv/states && echo remote >version && git add . && git commit -qm one
-install -d -m 700 /srv/salt /root/.ssh && echo watched >/srv/salt/motd
-for name in right wrong; do ssh-keygen -qt ed25519 -N '' -f /root/$name; done
-cp /root/right.pub /root/.ssh/authorized_keys
+install -d -m 700 /srv/salt ~/.ssh && echo watched >/srv/salt/motd
+for name in right wrong; do ssh-keygen -qt ed25519 -N '' -f ~/$name; done
+cp ~/right.pub ~/.ssh/authorized_keys
 systemctl start ssh
 
 mkdir -p /etc/saltern
@@ -35,25 +35,25 @@ git_pillar:
 END
 echo "only for this test" | saltern-master init --root-key /tmp/root.key
 systemctl start saltern-master
-update() { saltern files update >/root/said 2>&1 || cat /root/said; }
+update() { saltern files update >~/said 2>&1 || cat ~/said; }
 
-until saltern secret set deploy </root/wrong; do sleep 1; done
+until saltern secret set deploy <~/wrong; do sleep 1; done
 update
-grep 'cannot read /srv/salt.*Permission denied' /root/said
-grep 'gitfs_remotes: .*it asks for a key' /root/said
-grep 'git_pillar: .*Host key verification failed.*known_hosts' /root/said
+grep 'cannot read /srv/salt.*Permission denied' ~/said
+grep 'gitfs_remotes: .*it asks for a key' ~/said
+grep 'git_pillar: .*Host key verification failed.*known_hosts' ~/said
 
 # The command that the message names mends the folder.
-$(grep -o 'setfacl[^`]*' /root/said)
-saltern secret set deploy </root/right
+$(grep -o 'setfacl[^`]*' ~/said)
+saltern secret set deploy <~/right
 update
 test "$(for file in motd version local/version; do saltern files show $file; done | xargs)" = 'watched remote remote'
 
 export GIT_SSL_CAINFO=/var/lib/saltern/master/ca.pem
 url=https://git:$(saltern token create ci --role operator --push files/dev)@127.0.0.1:4511/git/files
 git push "$url" main:dev
-git clone -b dev "$url" /root/copy
-cmp /root/copy/version version
+git clone -b dev "$url" ~/copy
+cmp ~/copy/version version
 
 # gpg starts its agent within the unit, and finds its keys where the unit may write.
 apt-get install -y -qq --no-install-recommends gpg gpg-agent >/dev/null
