@@ -16,6 +16,7 @@ mod account;
 mod alias;
 mod archive;
 mod cmd;
+mod cp;
 mod cron;
 mod disk;
 mod engine;
@@ -59,6 +60,7 @@ pub const FUNCTIONS: &[&[Function]] = &[
     account::FUNCTIONS,
     archive::FUNCTIONS,
     cmd::FUNCTIONS,
+    cp::FUNCTIONS,
     cron::FUNCTIONS,
     disk::FUNCTIONS,
     engine::FUNCTIONS,

@@ -17,8 +17,16 @@ const CURL_OPTIONS: &str = "--disable --silent --show-error --fail --location --
 /// Where a file comes from.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Source<'a> {
-    Tree { saltenv: &'a str, path: &'a str },
+    /// `salt://`.
+    Tree {
+        /// The environment.
+        saltenv: &'a str,
+        /// From its file root.
+        path: &'a str,
+    },
+    /// An absolute path of the host.
     Local(&'a str),
+    /// A download.
     Remote,
 }
 

@@ -9,6 +9,11 @@ pub trait Tree {
     /// Where the content of a file lies on this machine; `None` if the environment has no such file.
     fn file(&self, saltenv: &str, path: &str) -> Result<Option<PathBuf>, Failure>;
 
+    /// The permission bits of a file, where they are not those of [`Tree::file`].
+    fn mode(&self, _saltenv: &str, _path: &str) -> Result<Option<u32>, Failure> {
+        Ok(None)
+    }
+
     /// Everything below a folder, at any depth and through links, by its path from there; `None` if there is no such folder.
     fn list(&self, saltenv: &str, folder: &str) -> Result<Option<Vec<TreeEntry>>, Failure>;
 

@@ -28,8 +28,11 @@ const XATTR_BYTES_MAX: usize = 64 * 1024;
 /// Owner and mode of a file. `None` leaves it as it is, or as a new file gets it.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
 pub struct Permissions {
+    /// The owner.
     pub uid: Option<u32>,
+    /// The group.
     pub gid: Option<u32>,
+    /// The permission, set-id and sticky bits.
     pub mode: Option<u32>,
 }
 

@@ -14,17 +14,27 @@ const QUOTED_CHARS_MAX: usize = 4000;
 /// A program with its arguments. No shell reads them. It runs in the home folder and the environment of a login, with the locale C.
 #[derive(Debug, Clone, Default)]
 pub struct Program {
+    /// Its name or path, then its arguments.
     pub words: Vec<String>,
+    /// The user, if not the minion's.
     pub runas: Option<String>,
+    /// The group, if not the user's own.
     pub group: Option<String>,
+    /// The working folder, from the user's home.
     pub cwd: Option<String>,
+    /// In octal; 022 by default.
     pub umask: Option<String>,
+    /// Variables that win over those of the login.
     pub env: Vec<(String, String)>,
+    /// Whether the variables of the login are left out.
     pub clean_env: bool,
+    /// Its standard input.
     pub stdin: Option<String>,
+    /// When it is ended.
     pub timeout: Option<Duration>,
     /// Whether its errors go to its standard output.
     pub merges_output: bool,
+    /// Bytes of each stream that are kept.
     pub output_bytes_max: usize,
 }
 

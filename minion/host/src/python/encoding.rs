@@ -8,15 +8,21 @@ const ESCAPED: u32 = 0x10_ff00;
 /// How text becomes bytes.
 #[derive(Debug, Clone, Copy)]
 pub enum Encoding {
+    /// UTF-8.
     Utf8 {
+        /// Whether a byte order mark comes first.
         bom: bool,
     },
+    /// UTF-16.
     Utf16 {
+        /// Whether a byte order mark comes first.
         bom: bool,
+        /// Whether the high byte comes first.
         big_endian: bool,
     },
     /// Each character up to this one is a byte.
     UpTo(u8),
+    /// One of the WHATWG Encoding Standard.
     Other(&'static encoding_rs::Encoding),
 }
 

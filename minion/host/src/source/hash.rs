@@ -6,6 +6,7 @@ use std::io::{self, Read};
 /// A hash function.
 #[derive(Debug, Clone, Copy)]
 pub struct Algorithm {
+    /// Its name in Python's `hashlib`.
     pub name: &'static str,
     digits: usize,
     /// The hash in hexadecimal digits.
@@ -22,6 +23,7 @@ const ALGORITHMS: [Algorithm; 6] = [
 ];
 
 impl Algorithm {
+    /// The one with this name.
     pub fn named(name: &str) -> Option<Self> {
         ALGORITHMS.into_iter().find(|algorithm| algorithm.name.eq_ignore_ascii_case(name))
     }
@@ -30,7 +32,9 @@ impl Algorithm {
 /// The hash that a file is expected to have.
 #[derive(Debug, Clone)]
 pub struct Checksum {
+    /// What made it.
     pub algorithm: Algorithm,
+    /// In lower-case hexadecimal.
     pub digits: String,
 }
 
@@ -55,6 +59,7 @@ impl Checksum {
         named.or_else(|| list.lines().find_map(hash))
     }
 
+    /// Whether `content` has this hash.
     pub fn matches(&self, mut content: impl Read) -> io::Result<bool> {
         Ok((self.algorithm.digest)(&mut content)? == self.digits)
     }

@@ -14,6 +14,7 @@ use std::cell::{Cell, OnceCell};
 
 /// The one source that a state takes its content from.
 pub struct Origin {
+    /// As the state names it, with its password.
     pub url: String,
     args: Args,
     checksum: OnceCell<Checksum>,
@@ -42,11 +43,13 @@ impl Origin {
         Err(Failure::Failed(format!("none of the specified sources were found: {}", tried.join(", "))))
     }
 
+    /// This one source, with the hash and signature that `args` name.
     pub fn new(url: String, args: Args) -> Result<Self, Failure> {
         Source::parse(&url, "")?;
         Ok(Self { url, args, checksum: OnceCell::new(), downloaded: Cell::new(None) })
     }
 
+    /// Whether it has to be downloaded.
     pub fn is_remote(&self) -> bool {
         self.source() == Source::Remote
     }
@@ -55,6 +58,12 @@ impl Origin {
     pub fn lacking(&self, host: &Host) -> Option<String> {
         let Source::Local(path) = self.source() else { return None };
         (!host.is_file(path)).then(|| format!("Local file source {path} does not exist"))
+    }
+
+    /// The permission bits that the tree has noted for it.
+    pub fn mode(&self, host: &Host) -> Result<Option<u32>, Failure> {
+        let Source::Tree { saltenv, path } = self.source() else { return Ok(None) };
+        host.tree().mode(saltenv, path)
     }
 
     /// The last part of its path.
@@ -105,6 +114,7 @@ impl Origin {
         Ok(fetched)
     }
 
+    /// Fails unless `fetched` has the hash that the state names, if it names one.
     pub fn check_hash(&self, host: &Host, fetched: &Fetched) -> Result<(), Failure> {
         let Some(Checksum { algorithm, digits }) = self.checksum(host)? else { return Ok(()) };
         let (name, url) = (algorithm.name, without_password(&self.url));

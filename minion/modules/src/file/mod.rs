@@ -8,7 +8,7 @@
 mod accumulated;
 mod attributes;
 mod block;
-mod clean;
+pub(crate) mod clean;
 mod content;
 mod diff;
 mod directory;
