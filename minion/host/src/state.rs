@@ -74,6 +74,16 @@ pub struct Report {
 }
 
 impl State {
+    /// One that does not react to `watch`.
+    pub const fn new(name: &'static str, doc: &'static str, parameters: &'static [Parameter], look: Look) -> Self {
+        Self { name, doc, parameters, look, watch: None }
+    }
+
+    /// The same with a look for when a watched state has changed.
+    pub const fn on_watch(self, look: Look) -> Self {
+        Self { watch: Some(look), ..self }
+    }
+
     /// `name(parameters)`.
     pub fn usage(&self) -> String {
         crate::call::usage(self.name, self.parameters)
@@ -123,6 +133,17 @@ impl Found {
         Ok(Self::Differs(Change::new(Report { result: None, ..foretold }, act)))
     }
 
+    /// The same where the look knows the `changes`. The comments are "SUBJECT is set to be VERB" and "SUBJECT has been VERB".
+    pub fn to_be(
+        subject: &str,
+        verb: &str,
+        changes: Value,
+        act: impl FnOnce(&HostMut) -> Result<(), Failure> + 'static,
+    ) -> Looked {
+        let done = Report::new(format!("{subject} has been {verb}"), changes.clone());
+        Self::differs(Report::new(format!("{subject} is set to be {verb}"), changes), |host| act(host).map(|()| done))
+    }
+
     /// Only `act` can tell what changes.
     pub fn unknown(foretold: Report, act: impl FnOnce(&HostMut) -> Result<Report, Failure> + 'static) -> Looked {
         Ok(Self::Unknown(Change::new(Report { result: None, may_run: true, ..foretold }, act)))
@@ -132,6 +153,11 @@ impl Found {
     pub fn lacking(complaint: String) -> Looked {
         let comment = format!("{complaint}. This state will fail unless an earlier one provides it");
         Self::differs(Report::new(comment, json!({"pending": complaint})), |_| Err(Failure::Failed(complaint)))
+    }
+
+    /// For a look that asks a program or a server, which an earlier state may still bring: its failure is [`Found::lacking`].
+    pub fn or_lacking(looked: Looked) -> Looked {
+        if let Err(Failure::Failed(complaint)) = looked { Self::lacking(complaint) } else { looked }
     }
 
     fn test(self, host: &HostMut) -> Result<Report, Failure> {

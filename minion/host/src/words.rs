@@ -22,6 +22,15 @@ pub fn line(what: &str, text: &str) -> Result<String, ArgumentError> {
     Ok(text.to_owned())
 }
 
+/// The bytes of a size such as `512`, `64k` or `1.5GB`, in powers of 1024.
+pub fn bytes(size: &str) -> Option<i64> {
+    let size = size.trim().to_lowercase();
+    let number = size.trim_end_matches(char::is_alphabetic);
+    let unit = size[number.len()..].trim_end_matches('b');
+    let power = ["", "k", "m", "g", "t"].iter().position(|known| *known == unit)?;
+    Some((number.parse::<f64>().ok()? * (1_u64 << (10 * power)) as f64) as i64)
+}
+
 /// The text of a file with these lines.
 pub fn file_of(lines: impl IntoIterator<Item: AsRef<str>>) -> String {
     lines.into_iter().fold(String::new(), |text, line| text + line.as_ref() + "\n")

@@ -1,6 +1,6 @@
 //! The states `host.*`: names in hosts(5). A changed file has Salt's layout: one line for each address.
 
-use crate::words::file_of;
+use crate::words::{file_of, word};
 use crate::{Args, ArgumentError, Found, Host, Looked, Report, State, parameters};
 use serde_json::json;
 use std::net::IpAddr;
@@ -15,6 +15,7 @@ pub(crate) const STATES: &[State] = &[
         look: |host, args| look(host, args, false),
         watch: None,
     },
+    State::new("host.only", "/etc/hosts gives this address exactly these names.", parameters!("name, hostnames"), only),
     State {
         name: "host.present",
         doc: "/etc/hosts gives this name to these addresses; with clean, to no other.",
@@ -71,7 +72,7 @@ fn look(host: &Host, args: &Args, present: bool) -> Looked {
     let (name, addresses, comment) = (args.word("name", "._-")?, args.texts("ip")?, args.filled_line("comment")?);
     let (mut entries, cleans) = (parse(&host.read_config(FILE)?), args.flag("clean", false)?);
     for address in &addresses {
-        address.parse::<IpAddr>().map_err(|_| ArgumentError(format!("ip has to be an IP address, not {address}")))?;
+        check_address("ip", address)?;
         entry(&mut entries, address);
     }
     let mut changes = json!({});
@@ -102,4 +103,25 @@ fn look(host: &Host, args: &Args, present: bool) -> Looked {
             Ok(Report::new(format!("{verb} host {subject}"), changes))
         },
     )
+}
+
+/// Unlike the other two, it leaves the lines of other addresses as they are.
+fn only(host: &Host, args: &Args) -> Looked {
+    let (address, text) = (args.required_text("name")?, host.read_config(FILE)?);
+    check_address("name", &address)?;
+    let given = args.texts("hostnames")?.join(" ");
+    let names = given.split_whitespace().map(|name| word("a host name", name, "._-")).collect::<Result<Vec<_>, _>>()?;
+    let (old, new) = (entry(&mut parse(&text), &address).names.join(" "), names.join(" "));
+    if old == new {
+        return Found::as_wanted(format!("IP address {address} already set to \"{new}\""));
+    }
+    let mut own = Entry { address: address.clone(), names, ..Entry::default() }.line();
+    let is_about = |line: &str| line.split_whitespace().next() == Some(&address);
+    let kept = file_of(text.lines().filter_map(|line| if is_about(line) { own.take() } else { Some(line.into()) }));
+    let changes = json!({&address: {"old": old, "new": new}});
+    Found::to_be(&address, "changed", changes, |host| host.write(FILE, kept + &file_of(own), 0o644))
+}
+
+fn check_address(what: &str, address: &str) -> Result<IpAddr, ArgumentError> {
+    address.parse().map_err(|_| ArgumentError(format!("{what} has to be an IP address, not {address}")))
 }

@@ -14,34 +14,43 @@
 
 mod account;
 mod alias;
+mod alternatives;
 mod archive;
 mod cmd;
 mod cp;
 mod cron;
+mod debconf;
 mod disk;
 mod engine;
 mod file;
+mod gem;
 mod git;
 mod grains;
 mod hosts;
 mod ini;
 pub mod interfaces;
+mod iptables;
+mod kmod;
 mod locale;
 mod mine;
 mod module;
+mod mount;
 mod network;
 mod pip;
 mod pkg;
 mod ps;
 mod saltutil;
 mod service;
+mod ssh_auth;
 mod ssh_known_hosts;
 mod status;
+mod supervisord;
 mod sys;
 mod sysctl;
 mod system;
 mod test;
 mod timezone;
+mod webutil;
 
 pub use module::module_run_calls;
 pub use saltern_host::*;
@@ -89,24 +98,36 @@ pub const STATES: &[&[State]] = &[
     account::group::STATES,
     account::user::STATES,
     alias::STATES,
+    alternatives::STATES,
     archive::STATES,
     cmd::STATES,
     cron::STATES,
+    debconf::STATES,
     file::STATES,
+    gem::STATES,
     git::STATES,
     hosts::STATES,
     ini::STATES,
+    iptables::STATES,
+    kmod::STATES,
     locale::STATES,
     module::STATES,
+    mount::STATES,
     pip::STATES,
     pip::virtualenv::STATES,
     pkg::STATES,
     pkg::repo::STATES,
+    saltern_servers::docker::STATES,
+    saltern_servers::mysql::STATES,
+    saltern_servers::postgres::STATES,
     service::STATES,
+    ssh_auth::STATES,
     ssh_known_hosts::STATES,
+    supervisord::STATES,
     sysctl::STATES,
     test::STATES,
     timezone::STATES,
+    webutil::STATES,
 ];
 
 /// All state functions.

@@ -3,7 +3,7 @@
 //! **Invariant.** Below a root folder these programs are taken from that folder's `usr/bin`: a test or a swarm cannot reach the
 //! packages, services and users of the machine that it runs on.
 
-use super::{Host, cannot};
+use super::{Host, HostMut, cannot};
 use crate::Failure;
 use crate::process::Program;
 use std::path::Path;
@@ -37,5 +37,12 @@ impl Host {
 
     fn tool_path(&self, name: &str) -> String {
         if self.root == Path::new("/") { name.into() } else { format!("{}/usr/bin/{name}", self.root.display()) }
+    }
+}
+
+impl HostMut {
+    /// Runs a program that has to succeed.
+    pub fn execute(&self, program: &Program) -> Result<(), Failure> {
+        self.run(program)?.checked().map(drop)
     }
 }

@@ -84,6 +84,12 @@ impl dyn Tree {
         self.ask("pillar.get", vec![key.into()], Map::from_iter(keywords))
     }
 
+    /// A setting such as `postgres.port`, from the configuration, the grains or the pillar; `None` if it is missing or empty.
+    pub fn option(&self, name: &str) -> Result<Option<Value>, Failure> {
+        let call = Invocation { function: "config.option".into(), arguments: vec![name.into()], keywords: Map::new() };
+        Ok(self.call(&call).transpose()?.map(|returned| returned.value).filter(crate::python::is_true))
+    }
+
     /// The value of one of the caller's functions.
     pub fn ask(&self, function: &str, arguments: Vec<Value>, keywords: Map) -> Result<Value, Failure> {
         let call = Invocation { function: function.into(), arguments, keywords };

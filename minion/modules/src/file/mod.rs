@@ -14,6 +14,8 @@ mod diff;
 mod directory;
 mod find;
 mod functions;
+mod keyvalue;
+mod line;
 mod lines;
 mod managed;
 mod ownership;
@@ -29,19 +31,23 @@ pub(crate) use ownership::Ownership;
 pub(crate) use queries::QUERIES;
 pub(crate) use text::TextFile;
 
-use crate::{Args, ArgumentError, Failure, Host, HostMut, Look, State, parameters};
-use saltern_wire::function::signature::Parameter;
+use crate::{Args, ArgumentError, Failure, Found, Host, HostMut, State, parameters};
 use std::path::Path;
 
 pub(super) const STATES: &[State] = &[
-    state("file.absent", "Removes a file, a link or a whole folder.", parameters!("name, **kwargs"), paths::absent),
-    state(
+    State::new(
+        "file.absent",
+        "Removes a file, a link or a whole folder.",
+        parameters!("name, **kwargs"),
+        paths::absent,
+    ),
+    State::new(
         "file.accumulated",
         "Collects text for a later file.managed or file.blockreplace of the same run.",
         parameters!("name, filename, text, **kwargs"),
         accumulated::look,
     ),
-    state(
+    State::new(
         "file.append",
         "Adds text at the end of a file, unless it is in there.",
         parameters!(
@@ -50,7 +56,7 @@ pub(super) const STATES: &[State] = &[
         ),
         lines::append,
     ),
-    state(
+    State::new(
         "file.blockreplace",
         "Keeps the text between two markers.",
         parameters!(
@@ -61,13 +67,13 @@ pub(super) const STATES: &[State] = &[
         ),
         block::look,
     ),
-    state(
+    State::new(
         "file.comment",
         "Turns the lines that match into comments.",
         parameters!("name, regex, char='#', backup='.bak', ignore_missing=False"),
         lines::comment,
     ),
-    state(
+    State::new(
         "file.copy",
         "Copies a file or folder of the host, unless the copy is there.",
         parameters!(
@@ -76,7 +82,7 @@ pub(super) const STATES: &[State] = &[
         ),
         paths::copy,
     ),
-    state(
+    State::new(
         "file.directory",
         "Keeps a folder with its owner and mode, and those of its content.",
         parameters!(
@@ -86,8 +92,27 @@ pub(super) const STATES: &[State] = &[
         ),
         directory::look,
     ),
-    state("file.exists", "Fails unless the path exists.", parameters!("name, **kwargs"), paths::exists),
-    state(
+    State::new("file.exists", "Fails unless the path exists.", parameters!("name, **kwargs"), paths::exists),
+    State::new(
+        "file.keyvalue",
+        "Keeps the values of keys in a file with one on each line.",
+        parameters!(
+            "name, key=None, value=None, key_values=None, separator='=', append_if_not_found=False, \
+             prepend_if_not_found=False, search_only=False, show_changes=True, ignore_if_missing=False, count=1, \
+             uncomment=None, key_ignore_case=False, value_ignore_case=False, create_if_missing=False, prune=False"
+        ),
+        keyvalue::look,
+    ),
+    State::new(
+        "file.line",
+        "Ensures, inserts, replaces or deletes one line.",
+        parameters!(
+            "name, content=None, match=None, mode=None, location=None, before=None, after=None, show_changes=True, \
+             backup=False, quiet=False, indent=True, create=False, user=None, group=None, file_mode=None"
+        ),
+        |host, args| Found::or_lacking(line::look(host, args)),
+    ),
+    State::new(
         "file.managed",
         "Keeps a file with its content, owner and mode.",
         parameters!(
@@ -102,8 +127,8 @@ pub(super) const STATES: &[State] = &[
         ),
         managed::look,
     ),
-    state("file.missing", "Fails if the path exists.", parameters!("name, **kwargs"), paths::missing),
-    state(
+    State::new("file.missing", "Fails if the path exists.", parameters!("name, **kwargs"), paths::missing),
+    State::new(
         "file.prepend",
         "Adds text at the beginning of a file, unless it is in there.",
         parameters!(
@@ -112,7 +137,7 @@ pub(super) const STATES: &[State] = &[
         ),
         lines::prepend,
     ),
-    state(
+    State::new(
         "file.recurse",
         "Keeps a folder equal to one of the state tree.",
         parameters!(
@@ -123,13 +148,13 @@ pub(super) const STATES: &[State] = &[
         ),
         recurse::look,
     ),
-    state(
+    State::new(
         "file.rename",
         "Moves a file or folder, if it is still there.",
         parameters!("name, source, force=False, makedirs=False, **kwargs"),
         paths::rename,
     ),
-    state(
+    State::new(
         "file.replace",
         "Replaces what a regular expression matches.",
         parameters!(
@@ -139,7 +164,7 @@ pub(super) const STATES: &[State] = &[
         ),
         replace::look,
     ),
-    state(
+    State::new(
         "file.serialize",
         "Keeps data in a file, as YAML or JSON.",
         parameters!(
@@ -149,7 +174,7 @@ pub(super) const STATES: &[State] = &[
         ),
         managed::serialize,
     ),
-    state(
+    State::new(
         "file.symlink",
         "Keeps a symbolic link.",
         parameters!(
@@ -158,23 +183,19 @@ pub(super) const STATES: &[State] = &[
         ),
         symlink::look,
     ),
-    state(
+    State::new(
         "file.touch",
         "Sets the times of a file, and makes it if it is not there.",
         parameters!("name, atime=None, mtime=None, makedirs=False"),
         paths::touch,
     ),
-    state(
+    State::new(
         "file.uncomment",
         "Takes the comment sign from the lines that match.",
         parameters!("name, regex, char='#', backup='.bak'"),
         lines::uncomment,
     ),
 ];
-
-const fn state(name: &'static str, doc: &'static str, parameters: &'static [Parameter], look: Look) -> State {
-    State { name, doc, parameters, look, watch: None }
-}
 
 /// An argument that is an absolute path, with `~` and `~user` expanded and without a slash at its end.
 pub(crate) fn absolute(host: &Host, args: &Args, argument: &str) -> Result<String, ArgumentError> {

@@ -65,10 +65,14 @@ impl TextFile {
     }
 
     pub(crate) fn write(&self, host: &HostMut, new: &str) -> Result<(), Failure> {
+        self.write_with(host, new, Permissions::default())
+    }
+
+    pub(super) fn write_with(&self, host: &HostMut, new: &str, permissions: Permissions) -> Result<(), Failure> {
         let (path, new) = (host.follow(&self.name)?, encode(&self.args, new)?);
         ensure_parent(host, &self.args, &path, &Ownership::default(), &paths::no_parent(&path))?;
         self.back_up(host, &path)?;
-        host.replace(&path, &mut new.as_slice(), Permissions::default())
+        host.replace(&path, &mut new.as_slice(), permissions)
     }
 
     fn back_up(&self, host: &HostMut, path: &Path) -> Result<(), Failure> {

@@ -9,7 +9,20 @@ use std::collections::BTreeSet;
 use std::sync::Arc;
 
 /// The state modules that react to `watch`. For all others it is a `require`.
-const WATCHING: [&str; 9] = ["at", "cmd", "etcd", "event", "module", "mount", "pkg", "service", "test"];
+const WATCHING: [&str; 12] = [
+    "at",
+    "cmd",
+    "docker_container",
+    "docker_image",
+    "etcd",
+    "event",
+    "module",
+    "mount",
+    "pkg",
+    "service",
+    "supervisord",
+    "test",
+];
 
 /// One call of a state function, which Salt calls a low chunk.
 #[derive(Debug, Clone)]

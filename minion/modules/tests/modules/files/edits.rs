@@ -80,3 +80,16 @@ fn an_indented_line_is_commented_too() {
     host.converges("file.comment", json!({"name": "/f", "regex": "foo"}));
     assert_eq!(host.sh("cat f"), "#  foo");
 }
+
+#[test]
+fn a_line_needs_one_clear_place() {
+    let host = Sandbox::new(r"printf 'a1\r\n  b\r\nc\r\na2\r\n' > f");
+    let line = |after: &str, before: &str| json!({"name": "/f", "mode": "ensure", "content": "x", "after": after, "before": before});
+    host.refuses("file.line", line("a", ""), "make its pattern narrower");
+    host.refuses("file.line", line("z", ""), "No line matches before or after");
+    host.refuses("file.line", line("a1", "a2"), "At most one line may stand between");
+    host.converges("file.line", line("b", ""));
+    host.holds("file.line", line("a1", "a2"));
+    host.converges("file.line", json!({"name": "/f", "mode": "delete", "content": "c", "backup": true}));
+    assert_eq!(host.sh("cat f; ls f.*"), "a1\r\n  b\r\n  x\r\na2\r\nf.2026-06-01-12-00-00");
+}

@@ -34,6 +34,8 @@ fn a_full_disk_fails_the_state_and_keeps_the_old_file() {
         ("file.managed", json!({"name": "/d/f", "source": "salt://r/f"})),
         ("file.append", json!({"name": "/d/f", "text": "more"})),
         ("file.replace", json!({"name": "/d/f", "pattern": "more", "repl": "less"})),
+        ("file.line", json!({"name": "/d/f", "mode": "ensure", "after": "less", "content": "k=1"})),
+        ("file.keyvalue", json!({"name": "/d/f", "key": "k", "value": 2})),
         ("ini.options_present", json!({"name": "/d/f", "sections": {"a": 1}})),
         ("file.recurse", json!({"name": "/d", "source": "salt://r"})),
         ("file.copy", json!({"name": "/d/copy", "source": "/srv/r"})),

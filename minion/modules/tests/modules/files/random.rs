@@ -203,6 +203,28 @@ fn states(folder: &Path, tree: &str, text: &str) -> Vec<(&'static str, Value)> {
             "file.comment",
             json!({"name": files, "regex": ["^a", r"^port \d+$"], "ignore_missing?": yes, "char?": [";"]}),
         ),
+        (
+            "file.line",
+            json!({
+                "name": files, "mode": ["replace", "delete"], "content": ["port 22", " x "], "match?": ["^a", "b +c$", "<x> (y)"],
+                "indent?": no, "create?": yes, "file_mode?": [640],
+            }),
+        ),
+        (
+            "file.line",
+            json!({
+                "name": files, "mode": ["ensure", "insert"], "content": ["x", " old"], "after?": ["BEGIN", "b  c", "^a"],
+                "before": ["END", "port", "b  c"], "location?": ["start", "end"], "indent?": no,
+            }),
+        ),
+        (
+            "file.keyvalue",
+            json!({
+                "name": files, "key_values": [{"a": 1}, {"port": 22, "b": "C"}, {"A": "x"}], "separator": ["=", " = ", " "],
+                "uncomment?": ["#", "# "], "count?": [1, -1], "append_if_not_found?": yes, "prepend_if_not_found?": yes,
+                "key_ignore_case?": yes, "value_ignore_case?": yes, "create_if_missing?": yes, "prune?": [true, false],
+            }),
+        ),
         ("file.uncomment", json!({"name": files, "regex": ["^a", r"port \d+$"], "backup?": no})),
         (
             "file.copy",
@@ -237,6 +259,8 @@ fn on_random_folders_a_look_foretells_each_change_and_a_second_run_makes_none() 
         }
         // A replacement may match its own pattern, and a forced copy is made each time. Through a link two sources share a file.
         let repeats = matches!(case.function, "file.replace" | "file.copy")
+            // Each run takes the first line that matches.
+            || case.function == "file.line" && case.arguments["before"].is_null()
             || case.function == "file.recurse" && before.iter().any(|line| line.contains(" 120777 "));
         if report.result == Some(true) && !repeats {
             assert_eq!(foretold.result.is_none(), after != before, "{about}: {foretold:?}");

@@ -54,7 +54,7 @@ fn excuse(case: &Case, salts: &Value) -> Option<&'static str> {
         "file.recurse" if arguments["user"].is_number() && said.contains("unable to set ownership") => {
             "the owner of a link is a number"
         }
-        "file.managed" | "file.append" | "file.prepend" | "file.recurse" if is_dangling(path) => {
+        "file.managed" | "file.append" | "file.prepend" | "file.recurse" | "file.line" if is_dangling(path) => {
             "a link that leads nowhere"
         }
         "file.directory" if said.contains("not specified, but configured") => {
@@ -73,6 +73,22 @@ fn excuse(case: &Case, salts: &Value) -> Option<&'static str> {
                 && (arguments["append_if_not_found"] == true || arguments["prepend_if_not_found"] == true) =>
         {
             "Salt adds the line in every run"
+        }
+        "file.keyvalue"
+            if !text.is_empty() && !text.ends_with('\n') && salts["changes"].to_string().contains("<EOF>") =>
+        {
+            "Salt appends to an unfinished line"
+        }
+        "file.line"
+            if arguments["content"] == " old" && text.contains("old") && case.run(true).result == Some(true) =>
+        {
+            "Salt adds the line in every run"
+        }
+        "file.line"
+            if salts["changes"] == json!({})
+                && case.run(true).changes.as_object().is_some_and(|it| !it.is_empty() && !it.contains_key("diff")) =>
+        {
+            "Salt does not report a new file or mode"
         }
         "ini.options_present" if text.matches('=').count() > 1 || text.matches("[s]").count() > 1 => {
             "Salt drops repeated lines"

@@ -2,8 +2,10 @@
 
 mod accounts;
 mod facts;
+mod refusals;
 mod repositories;
 mod settings;
+mod ssh_auth;
 pub mod stories;
 
 use crate::common::context;

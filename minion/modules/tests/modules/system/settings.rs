@@ -86,3 +86,31 @@ fn a_hashed_host_is_found_again() {
         "without a user, config has to be absolute",
     );
 }
+
+/// No test may load a module into the kernel that runs it, so two scripts keep the list.
+#[test]
+fn a_kernel_module_is_listed_for_the_boot_once_it_is_loaded() {
+    let host = host(
+        "Debian",
+        r#"mkdir -p proc lib/modules; echo kernel/fs/ext4/ext4.ko > lib/modules/modules.builtin
+        echo "[ \$1 != nonesuch ] && echo \$1 1 0 | tr - _ >> $PWD/proc/modules" > usr/bin/modprobe
+        echo "sed -i /^\$1/d $PWD/proc/modules" > usr/bin/rmmod; chmod +x usr/bin/*"#,
+    );
+    host.holds("kmod.present", json!({"name": "ext4"}));
+    host.converges("kmod.present", json!({"name": "loop"}));
+    let both = json!({"name": "both", "mods": ["loop", "dm-crypt"], "persist": true});
+    host.converges("kmod.present", both.clone());
+    host.refuses("kmod.present", json!({"name": "nonesuch", "persist": true}), "modprobe failed");
+    host.converges("kmod.absent", json!({"name": "loop", "persist": true}));
+    assert_eq!(host.sh("cat etc/modules proc/modules"), "#loop\ndm-crypt\ndm_crypt 1 0");
+    assert_eq!(host.converges("kmod.present", both), json!({"loop": "loaded"}));
+    assert_eq!(host.sh("cat etc/modules"), "loop\ndm-crypt");
+}
+
+#[test]
+fn an_address_gets_exactly_its_names() {
+    let host = host("Debian", r"printf '::1 a\n127.0.0.1   localhost\n::1 b\n' > etc/hosts");
+    host.converges("host.only", json!({"name": "::1", "hostnames": ["b", "c"]}));
+    assert_eq!(host.sh("cat etc/hosts"), "::1\t\tb c\n127.0.0.1   localhost");
+    host.converges("host.only", json!({"name": "::1", "hostnames": []}));
+}

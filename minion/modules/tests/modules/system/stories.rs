@@ -1,4 +1,4 @@
-//! One story for all package managers, one for all init systems, and one of cron.
+//! One story for all package managers, one for all init systems, one of cron and one of Docker.
 //!
 //! `long::machine` tells them to the real programs, and with `SALTERN_RECORD=1` keeps their answers in `recorded/`. Here they are told
 //! to those recordings, and have to run exactly the same commands.
@@ -7,7 +7,7 @@ use super::{HERE, answers, host};
 use crate::files::sandbox::Sandbox;
 use serde_json::json;
 
-const TOOLS: &str = "apt-cache apt-get dpkg-query dnf rpm pacman systemctl rc-service rc-update crontab";
+const TOOLS: &str = "apt-cache apt-get dpkg-query dnf rpm pacman systemctl rc-service rc-update crontab curl";
 
 /// Tells the story of `provider`, to a recording or to the real programs, and returns the transcript.
 pub fn tell(provider: &str, recording: Option<&str>) -> String {
@@ -17,6 +17,7 @@ pub fn tell(provider: &str, recording: Option<&str>) -> String {
         "pacman" => ("Arch", "", packages),
         "systemd" => ("Debian", "mkdir -p run/systemd/system", services),
         "openrc" => ("Gentoo", "mkdir -p run/openrc; touch run/openrc/softlevel", services),
+        "docker" => ("Debian", "", docker),
         _ => ("Debian", "", cron),
     };
     let folder = tempfile::tempdir().expect("a folder");
@@ -116,6 +117,16 @@ fn cron(host: &Sandbox) {
     assert_eq!(host.call("cron.raw_cron root"), "# Lines below here are managed by Salt, do not edit\n");
 }
 
+fn docker(host: &Sandbox) {
+    let web = json!({"name": "web", "image": "base", "environment": ["FROM=state"], "port_bindings": ["8080:80"]});
+    host.converges("docker_container.running", web);
+    let changes = host.run("docker_container.running", &json!({"name": "web", "image": "base"}), true).changes;
+    assert_eq!(changes["container"]["Config"]["Env"], json!({"old": ["FROM=state"], "new": ["FROM=image"]}));
+    host.fails("docker_container.absent", json!({"name": "web"}), "has to be stopped first");
+    host.converges("docker_container.stopped", json!({"name": "web"}));
+    host.converges("docker_container.absent", json!({"name": "web"}));
+}
+
 fn replay(provider: &str) {
     let recording = std::fs::read_to_string(format!("{HERE}/recorded/{provider}.txt")).expect("a recording");
     let transcript = tell(provider, Some(&recording));
@@ -131,6 +142,11 @@ fn packages_come_and_go_with_each_package_manager() {
 #[test]
 fn services_start_and_stop_with_each_init_system() {
     ["systemd", "openrc"].into_iter().for_each(replay);
+}
+
+#[test]
+fn a_container_comes_stops_and_goes() {
+    replay("docker");
 }
 
 #[test]

@@ -1,5 +1,9 @@
 //! The real programs, on the throwaway Debian of `ops/salt/machine`. Each test boots one and runs itself again inside.
 
+mod databases;
+mod docker;
+mod programs;
+
 use crate::files::sandbox::{Sandbox, with};
 use crate::system::stories::tell;
 use crate::system::{HERE, REPOSITORY, answers, handle};
@@ -10,7 +14,8 @@ use std::process::Command;
 
 /// All that the tests install: fetching waits for every running machine, so it is done once.
 const PACKAGES: &str = "dnf rpm createrepo-c pacman-package-manager makepkg libarchive-tools openrc python3-venv \
-                        virtualenv openssh-server gnupg";
+                        virtualenv openssh-server gnupg iptables supervisor apache2-utils ruby debconf-utils postgresql \
+                        mariadb-server docker.io docker-registry busybox-static curl";
 
 /// What stands before and behind a transcript in the output of a machine.
 const CUT: &str = "\n----- transcript -----\n";
@@ -47,6 +52,15 @@ fn provider(name: &str, os_family: &str, more: impl FnOnce(&Sandbox)) {
         println!("{CUT}{}{CUT}", tell(name, None));
         more(machine);
     });
+}
+
+/// The changes that a state makes when one that it watches has changed.
+#[track_caller]
+fn watched(machine: &Sandbox, state: &str, arguments: &serde_json::Value) -> serde_json::Value {
+    let arguments = arguments.as_object().expect("a mapping");
+    let report = find_state(state).expect("a state").run_watch(&machine.host, arguments, false).expect("it reacts");
+    assert_eq!(report.result, Some(true), "{report:?}");
+    report.changes
 }
 
 fn package_files_are_installed_and_verified(machine: &Sandbox, suffix: &str) {
@@ -288,9 +302,11 @@ fn pip_fills_the_environment_of_a_user() {
     });
 }
 
-/// Our own tree, and the public formulas if `SALTERN_FORMULAS` names their folder.
+/// The tree `host`; all trees, which takes much longer, if `SALTERN_FORMULAS` names the folder of the public ones.
 #[test]
 fn stock_salt_and_saltern_leave_equal_machines() {
     let minion = std::env::current_exe().expect("this program").with_file_name("../saltern-minion");
-    println!("{}", run("compare", &[format!("--minion={}", minion.display())]));
+    let mut arguments = vec![format!("--minion={}", minion.display())];
+    arguments.extend(std::env::var_os("SALTERN_FORMULAS").is_none().then(|| "host".into()));
+    println!("{}", run("compare", &arguments));
 }

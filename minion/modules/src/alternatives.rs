@@ -1,0 +1,98 @@
+//! `alternatives.*`: which of several programs a generic name leads to. Debian's and Red Hat's `update-alternatives` take the same commands.
+
+use crate::file::absolute;
+use crate::{Args, ArgumentError, Failure, Found, Host, Looked, Program, State, parameters};
+use serde_json::json;
+
+pub(crate) const STATES: &[State] = &[
+    State::new("alternatives.auto", "The name follows the highest priority.", parameters!("name"), auto),
+    State::new(
+        "alternatives.install",
+        "A path is an alternative for a name.",
+        parameters!("name, link, path, priority"),
+        install,
+    ),
+    State::new("alternatives.remove", "A path is no alternative for a name.", parameters!("name, path"), remove),
+    State::new("alternatives.set", "The name leads to this path.", parameters!("name, path"), set),
+];
+
+/// The alternatives for one name.
+struct Group {
+    name: String,
+    /// What `--display` says; empty if there are none.
+    shown: String,
+}
+
+impl Group {
+    fn read(host: &Host, args: &Args) -> Result<Self, Failure> {
+        let ran = host.query(&command(host, args, "display")?)?;
+        Ok(Self { name: name(args)?, shown: if ran.retcode == 2 { String::new() } else { ran.checked()? } })
+    }
+
+    fn has(&self, path: &str) -> bool {
+        self.shown.lines().any(|line| line.strip_prefix(path).is_some_and(|rest| rest.starts_with(" - ")))
+    }
+
+    fn missing(&self) -> Looked {
+        Found::lacking(format!("Alternative for {} doesn't exist", self.name))
+    }
+}
+
+fn name(args: &Args) -> Result<String, ArgumentError> {
+    args.word("name", "._-+@")
+}
+
+fn current(host: &Host, name: &str) -> Option<String> {
+    host.link(format!("/etc/alternatives/{name}")).map(|path| path.display().to_string())
+}
+
+/// Each action takes those of link, name, path and priority that its function has, in this order.
+fn command(host: &Host, args: &Args, action: &str) -> Result<Program, ArgumentError> {
+    let program = host.tool("update-alternatives").arg(format!("--{action}"));
+    if action == "display" {
+        return Ok(program.arg(name(args)?));
+    }
+    let path = |argument| args.line(argument)?.map(|_| absolute(host, args, argument)).transpose();
+    let priority = args.integer::<i32>("priority")?.map(|priority| priority.to_string());
+    Ok(program.args(path("link")?).arg(name(args)?).args(path("path")?).args(priority))
+}
+
+fn install(host: &Host, args: &Args) -> Looked {
+    let (program, group, path) =
+        (command(host, args, "install")?, Group::read(host, args)?, absolute(host, args, "path")?);
+    let subject = format!("Alternative {path} for {}", group.name);
+    if group.has(&path) {
+        return Found::as_wanted(format!("{subject} is already registered"));
+    }
+    let changes = json!({"name": group.name, "link": args.get("link"), "path": path, "priority": args.get("priority")});
+    Found::to_be(&subject, "registered", changes, move |host| host.execute(&program))
+}
+
+fn remove(host: &Host, args: &Args) -> Looked {
+    let (program, group, path) =
+        (command(host, args, "remove")?, Group::read(host, args)?, absolute(host, args, "path")?);
+    let subject = format!("Alternative {path} for {}", group.name);
+    // One whose file is gone is no longer shown, though the name may still lead to it.
+    if !group.has(&path) && current(host, &group.name).as_ref() != Some(&path) {
+        return Found::as_wanted(format!("{subject} is not registered"));
+    }
+    Found::to_be(&subject, "removed", json!({"removed": path}), move |host| host.execute(&program))
+}
+
+fn set(host: &Host, args: &Args) -> Looked {
+    let (program, name, path) = (command(host, args, "set")?, name(args)?, absolute(host, args, "path")?);
+    if current(host, &name).as_ref() == Some(&path) {
+        return Found::as_wanted(format!("Alternative for {name} already set to {path}"));
+    }
+    let subject = format!("Alternative {path} for {name}");
+    Found::to_be(&subject, "chosen", json!({"path": path}), move |host| host.execute(&program))
+}
+
+fn auto(host: &Host, args: &Args) -> Looked {
+    let (program, group) = (command(host, args, "auto")?, Group::read(host, args)?);
+    let Some(status) = group.shown.lines().next() else { return group.missing() };
+    if status.ends_with(" auto mode") || status.ends_with(" is auto.") {
+        return Found::as_wanted(format!("{} already in auto mode", group.name));
+    }
+    Found::to_be(&group.name, "put in auto mode", json!({"mode": "auto"}), move |host| host.execute(&program))
+}

@@ -1,0 +1,78 @@
+//! The states `gem.*`: Ruby's packages, by the `gem` of the host, of RVM or of rbenv.
+
+use crate::{Args, Failure, Found, Host, Looked, Program, State, parameters, python};
+use serde_json::json;
+
+pub(crate) const STATES: &[State] = &[
+    State::new(
+        "gem.installed",
+        "A gem is installed, in a version that meets the requirement.",
+        parameters!(
+            "name, ruby=None, gem_bin=None, user=None, version=None, rdoc=False, ri=False, pre_releases=False, proxy=None, \
+             source=None"
+        ),
+        |host, args| Found::or_lacking(installed(host, args)),
+    ),
+    State::new(
+        "gem.removed",
+        "No version of a gem is installed.",
+        parameters!("name, ruby=None, user=None, gem_bin=None"),
+        |host, args| Found::or_lacking(removed(host, args)),
+    ),
+];
+
+fn installed(host: &Host, args: &Args) -> Looked {
+    let (name, gem) = (args.word("name", "._-")?, gem(host, args)?);
+    let documents = args.flag("rdoc", false)? && args.flag("ri", false)?;
+    let install = gem
+        .clone()
+        .args(["install", &name])
+        .args((!documents).then_some("--no-document"))
+        .args(args.switches(&[("pre_releases", "--prerelease")])?)
+        .args(args.options(&[("version", "--version"), ("proxy", "--http-proxy"), ("source", "--source")])?);
+    if is_installed(host, args, gem, &name)? {
+        return Found::as_wanted("Gem is already installed.");
+    }
+    Found::to_be(&format!("The gem {name}"), "installed", json!({name: "Installed"}), move |host| {
+        host.execute(&install)
+    })
+}
+
+fn removed(host: &Host, args: &Args) -> Looked {
+    let (name, gem) = (args.word("name", "._-")?, gem(host, args)?);
+    let uninstall = gem.clone().args(["uninstall", &name, "--all", "--executables"]);
+    if !is_installed(host, args, gem, &name)? {
+        return Found::as_wanted("Gem is not installed.");
+    }
+    Found::to_be(&format!("The gem {name}"), "removed", json!({name: "Removed"}), move |host| host.execute(&uninstall))
+}
+
+fn is_installed(host: &Host, args: &Args, gem: Program, name: &str) -> Result<bool, Failure> {
+    let list = gem.args(["list", "--installed", "--exact", name]).args(args.options(&[("version", "--version")])?);
+    let ran = host.query(&list)?;
+    if ran.stdout.ends_with("false") { Ok(false) } else { ran.checked().map(|_| true) }
+}
+
+/// `gem_bin`, else the `gem` of RVM, of rbenv, of the host.
+fn gem(host: &Host, args: &Args) -> Result<Program, Failure> {
+    let (user, ruby) = (args.filled_line("user")?, args.filled_line("ruby")?);
+    let home = user.as_ref().and_then(|user| host.home(user));
+    let rvms = home.iter().map(|home| format!("{home}/.rvm/bin/rvm")).chain(["/usr/local/rvm/bin/rvm".into()]);
+    let rbenv = match (host.tree().option("rbenv.root")?, &home) {
+        (Some(root), _) => python::text(&root),
+        (None, Some(home)) if user.as_deref() != Some("root") => format!("{home}/.rbenv"),
+        (None, _) => "/usr/local/rbenv".into(),
+    };
+    let at = |path: &str| Program::new(host.path(path).to_string_lossy());
+    let program = if let Some(gem_bin) = args.filled_line("gem_bin")? {
+        Program::new(gem_bin)
+    } else if let Some(rvm) = rvms.into_iter().find(|rvm| host.is_file(rvm)) {
+        at(&rvm).args([ruby.as_deref().unwrap_or("default"), "do", "gem"])
+    } else if host.is_file(format!("{rbenv}/bin/rbenv")) {
+        let exec = at(&format!("{rbenv}/bin/rbenv")).args(["exec", "gem"]);
+        exec.env("RBENV_ROOT", rbenv).env("RBENV_VERSION", ruby.unwrap_or_default())
+    } else {
+        host.tool("gem")
+    };
+    Ok(program.runas(user))
+}

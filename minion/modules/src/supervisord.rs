@@ -1,0 +1,98 @@
+//! The states `supervisord.*`: a program of supervisord, or with a colon behind the name a group of them.
+//!
+//! **Caveat.** With `update`, the look has supervisord read its configuration, which starts and stops nothing.
+
+use crate::{Args, Failure, Found, Host, HostMut, Looked, Program, State, parameters};
+use serde_json::json;
+
+pub(crate) const STATES: &[State] = &[
+    State::new(
+        "supervisord.dead",
+        "A program of supervisord does not run.",
+        parameters!("name, user=None, conf_file=None, bin_env=None, **kwargs"),
+        |host, args| Found::or_lacking(dead(host, args)),
+    )
+    .on_watch(|host, args| Found::or_lacking(dead(host, args))),
+    State::new(
+        "supervisord.running",
+        "A program of supervisord runs. It is restarted when a watched state changes.",
+        parameters!("name, restart=False, update=False, user=None, conf_file=None, bin_env=None, **kwargs"),
+        |host, args| Found::or_lacking(running(host, args)),
+    )
+    .on_watch(|host, args| Found::or_lacking(running(host, &args.clone().or("restart", true)))),
+];
+
+struct Service {
+    name: String,
+    supervisorctl: Program,
+}
+
+impl Service {
+    fn read(host: &Host, args: &Args) -> Result<Self, Failure> {
+        let program = match args.filled_line("bin_env")? {
+            Some(folder) if host.is_folder(&folder) => Program::new(format!("{folder}/bin/supervisorctl")),
+            Some(path) => Program::new(path),
+            None => host.tool("supervisorctl"),
+        };
+        Ok(Self {
+            name: args.word("name", "._-:*@+")?.trim_end_matches('*').into(),
+            supervisorctl: program
+                .args(args.options(&[("conf_file", "--configuration")])?)
+                .runas(args.filled_line("user")?),
+        })
+    }
+
+    /// The state of each of its processes; none if supervisord does not know it.
+    fn states(&self, host: &Host) -> Result<Vec<String>, Failure> {
+        const SOME_ARE_STOPPED: i32 = 3;
+        let ran = host.query(&self.supervisorctl.clone().arg("status"))?;
+        let status = if ran.retcode == SOME_ARE_STOPPED { ran.stdout } else { ran.checked()? };
+        let is_own = |name: &str| name == self.name || self.name.ends_with(':') && name.starts_with(&self.name);
+        let rows = status.lines().filter_map(|line| line.split_once(' ')).filter(|(name, _)| is_own(name));
+        Ok(rows.filter_map(|(_, rest)| rest.split_whitespace().next()).map(Into::into).collect())
+    }
+
+    fn group(&self) -> &str {
+        self.name.split(':').next().unwrap_or_default()
+    }
+
+    fn tell(&self, host: &HostMut, action: &str, name: &str) -> Result<(), Failure> {
+        host.execute(&self.supervisorctl.clone().args([action, name]))
+    }
+}
+
+fn running(host: &Host, args: &Args) -> Looked {
+    let service = Service::read(host, args)?;
+    let (states, subject) = (service.states(host)?, format!("Service {}", service.name));
+    let reread = args.flag("update", false)?.then(|| host.output(&service.supervisorctl.clone().arg("reread")));
+    let reread = reread.transpose()?.unwrap_or_default();
+    let is_outdated = reread.lines().any(|line| line.split(':').next() == Some(service.group()));
+    let verb = if states.is_empty() {
+        "added"
+    } else if is_outdated {
+        "updated"
+    } else if states.iter().any(|state| !matches!(state.as_str(), "RUNNING" | "STARTING")) {
+        "started"
+    } else if args.flag("restart", false)? {
+        "restarted"
+    } else {
+        return Found::as_wanted(format!("{subject} is already running"));
+    };
+    Found::to_be(&subject, verb, json!({&service.name: verb}), move |host| {
+        if states.is_empty() || is_outdated {
+            service.tell(host, "update", service.group())?;
+        }
+        service.tell(host, if verb == "restarted" { "restart" } else { "start" }, &service.name)
+    })
+}
+
+fn dead(host: &Host, args: &Args) -> Looked {
+    let service = Service::read(host, args)?;
+    let subject = format!("Service {}", service.name);
+    if !service.states(host)?.iter().any(|state| matches!(state.as_str(), "RUNNING" | "STARTING" | "BACKOFF")) {
+        return Found::as_wanted(format!("{subject} is not running"));
+    }
+    Found::to_be(&subject, "stopped", json!({&service.name: "stopped"}), move |host| {
+        service.tell(host, "stop", &service.name)
+    })
+}

@@ -1,0 +1,82 @@
+//! Debian's Docker daemon and a registry, on the throwaway machine.
+
+use super::{provider, watched};
+use crate::files::sandbox::{Sandbox, with};
+use serde_json::json;
+
+#[test]
+fn docker_gets_images_containers_and_networks() {
+    provider("docker", "Debian", |machine| {
+        images(machine);
+        containers(machine);
+        networks(machine);
+    });
+}
+
+fn images(machine: &Sandbox) {
+    machine.sh(r"mkdir app; printf 'FROM base\nARG V\nENV V=$V\n' > app/Recipe");
+    let app = json!({"name": "localhost:5000/app", "tag": 1});
+    let build = |version| {
+        with(
+            &app,
+            json!({"build": machine.real("/app"), "dockerfile": "Recipe", "kwargs": {"buildargs": {"V": version}}}),
+        )
+    };
+    machine.converges("docker_image.present", build(1));
+    assert_eq!(watched(machine, "docker_image.present", &build(1)), json!({}));
+    assert_ne!(watched(machine, "docker_image.present", &build(2)), json!({}));
+    machine.sh(
+        "docker push localhost:5000/app:1; docker save base > srv/one; docker save base localhost:5000/app > srv/two",
+    );
+    machine.converges("docker_image.absent", json!({"name": "localhost:5000/app:1"}));
+    machine.converges("docker_image.present", app);
+    machine.converges("docker_image.present", json!({"name": "copy", "load": "salt://one"}));
+    machine.fails("docker_image.present", json!({"name": "other", "load": "salt://two"}), "The archive holds");
+    machine.sh("docker rmi localhost:5000/app:1");
+}
+
+fn containers(machine: &Sandbox) {
+    let running = "docker_container.running";
+    machine.sh("docker run -d --name web -p 80:80 -v /srv:/srv -e A=1 --cap-drop mknod base");
+    let web = json!({"name": "web", "image": "base", "publish": "80:80", "binds": "/srv:/srv", "env": "A=1", "cap_drop": "MKNOD"});
+    machine.holds(running, web.clone());
+    // What a killed run leaves.
+    machine.sh("docker create --name web.saltern-new base");
+    for (mistake, says) in [
+        (json!({"memory": 1}), "Docker answers 400"),
+        (json!({"image": "localhost:5000/nonesuch"}), "not found"),
+        (json!({"networks": ["nonesuch"]}), "add a docker_network.present"),
+    ] {
+        machine.fails(running, with(&web, mistake), says);
+        machine.holds(running, web.clone());
+    }
+    let more = json!({
+        "image": "localhost:5000/app:1", "env": {"A": "é \"\\\n"}, "rm": true, "entrypoint": "/bin/serve", "labels": "plain",
+        "healthcheck": {"test": "true"}, "memory": "64m", "mounts": [{"type": "tmpfs", "target": "/a"}],
+    });
+    machine.converges(running, with(&web, more));
+    machine.converges(running, web.clone());
+    let linked = json!({"name": "linked", "image": "base", "links": "web:www", "read_only": true});
+    machine.converges(running, linked.clone());
+    let changes = machine.converges(running, with(&linked, json!({"read_only": null})));
+    assert_eq!(changes["container"], json!({"HostConfig": {"ReadonlyRootfs": {"old": true, "new": null}}}));
+    machine.fails(running, with(&linked, json!({"command": "nonesuch"})), "executable file not found");
+
+    watched(machine, running, &with(&web, json!({"watch_action": "SIGHUP"})));
+    machine.sh("until docker logs web | grep reloaded; do sleep 0.1; done");
+    assert!(watched(machine, running, &web)["container_id"]["removed"].is_array());
+    machine.holds("docker_container.absent", json!({"name": &machine.sh("docker ps -q")[..2], "force": true}));
+}
+
+fn networks(machine: &Sandbox) {
+    let back = json!({"name": "back", "subnet": "10.9.0.0/24"});
+    let db = json!({"name": "db", "image": "base", "networks": [{"back": {"aliases": "store", "ipv4_address": "10.9.0.7"}}]});
+    machine.converges("docker_network.present", back.clone());
+    machine.converges("docker_container.running", db.clone());
+    machine.converges("docker_network.present", with(&back, json!({"containers": ["web"]})));
+    machine.converges("docker_network.present", with(&back, json!({"internal": true})));
+    machine.fails("docker_network.present", with(&back, json!({"subnet": "nonsense"})), "Docker answers");
+    machine.holds("docker_container.running", db);
+    machine.converges("docker_network.absent", json!({"name": "back"}));
+    machine.fails("docker_network.absent", json!({"name": "bridge"}), "is the daemon's own");
+}

@@ -1,0 +1,98 @@
+//! iptables, mount, update-alternatives, debconf, gem, htpasswd and supervisord, on the throwaway machine.
+
+use super::{on_machine, watched};
+use crate::files::sandbox::{Sandbox, with};
+use serde_json::json;
+
+#[test]
+fn the_firewall_mounts_and_small_programs_converge() {
+    on_machine("system", "Debian", |machine| {
+        firewall(machine);
+        mounts(machine);
+        alternatives(machine);
+        supervisord(machine);
+        gems_answers_and_passwords(machine);
+    });
+}
+
+fn firewall(machine: &Sandbox) {
+    let jump =
+        json!({"name": "a", "chain": "INPUT", "jump": "web", "proto": "tcp", "dports": ["!80", 443], "save": true});
+    machine.fails("iptables.append", jump.clone(), "does not exist");
+    machine.converges("iptables.chain_present", json!({"name": "web"}));
+    machine.converges("iptables.append", jump.clone());
+    // As after a run that was killed before it had saved.
+    machine.sh("rm /etc/iptables/rules.v4");
+    assert_eq!(machine.converges("iptables.append", jump.clone()), json!({"a": ["save to /etc/iptables/rules.v4"]}));
+    machine.sh("grep -F -e '-m multiport ! --dports 80,443 -j web' /etc/iptables/rules.v4");
+    let rules = ["DROP", "RETURN"].map(|jump| json!({"name": jump, "chain": "web", "position": 1, "jump": jump}));
+    machine.converges("iptables.insert", json!({"name": "both", "rules": rules}));
+    assert_eq!(machine.sh("iptables -S web"), "-N web\n-A web -j RETURN\n-A web -j DROP");
+    machine.fails("iptables.delete", with(&jump, json!({"nonesuch": 1})), "unknown option");
+    machine.converges("iptables.delete", jump);
+    machine.converges("iptables.flush", json!({"name": "all"}));
+    machine.converges("iptables.chain_absent", json!({"name": "web"}));
+    machine
+        .converges("iptables.set_policy", json!({"name": "a", "family": "ipv6", "chain": "FORWARD", "policy": "DROP"}));
+}
+
+fn mounts(machine: &Sandbox) {
+    let fstab = machine.sh("cat /etc/fstab");
+    let fast = json!({"name": "/mnt/a b", "device": "tmpfs", "fstype": "tmpfs", "mkmnt": true});
+    machine.fails("mount.mounted", with(&fast, json!({"opts": "nonesuch"})), "mount failed");
+    assert_eq!(machine.sh("cat /etc/fstab"), fstab);
+    for opts in ["size=1%,mode=0750,uid=games,nofail", "size=1M,noexec", "size=1M"] {
+        machine.converges("mount.mounted", with(&fast, json!({"opts": opts})));
+        assert_eq!(machine.sh("findmnt '/mnt/a b'").contains("noexec"), opts.contains("noexec"));
+    }
+    watched(machine, "mount.mounted", &fast);
+    machine.fails("mount.mounted", with(&fast, json!({"device": "LABEL=nonesuch"})), "keeps what it has");
+    for folder in ["/usr", "/etc"] {
+        machine.converges("mount.mounted", with(&fast, json!({"device": folder, "fstype": "none", "opts": "bind,ro"})));
+    }
+    let (gone, open) =
+        (json!({"name": "/mnt/a b", "persist": true}), std::fs::File::open("/mnt/a b/passwd").expect("bound"));
+    machine.fails("mount.unmounted", gone.clone(), "busy");
+    drop(open);
+    machine.converges("mount.unmounted", gone);
+    assert_eq!(machine.sh("cat /etc/fstab"), fstab);
+}
+
+fn alternatives(machine: &Sandbox) {
+    let cat = json!({"name": "letter", "path": "/usr/bin/cat"});
+    machine.fails("alternatives.auto", json!({"name": "letter"}), "doesn't exist");
+    machine.converges("alternatives.install", with(&cat, json!({"link": "/opt/letter", "priority": 1})));
+    machine.sh("update-alternatives --install /opt/letter letter /usr/bin/tac 2");
+    machine.converges("alternatives.set", cat.clone());
+    machine.converges("alternatives.auto", json!({"name": "letter"}));
+    machine.converges("alternatives.remove", cat.clone());
+    machine.fails("alternatives.set", cat, "not registered");
+}
+
+fn supervisord(machine: &Sandbox) {
+    let demo = json!({"name": "demo", "update": true});
+    machine.converges("supervisord.running", demo.clone());
+    let pid = machine.sh("supervisorctl pid demo");
+    watched(machine, "supervisord.running", &demo);
+    assert_ne!(machine.sh("supervisorctl pid demo"), pid);
+    machine.sh("sed -i s/1000/2000/ /etc/supervisor/conf.d/example.conf");
+    assert_eq!(machine.converges("supervisord.running", demo), json!({"demo": "updated"}));
+    machine.converges("supervisord.running", json!({"name": "pool:*"}));
+    machine.converges("supervisord.dead", json!({"name": "pool:"}));
+    machine.fails("supervisord.running", json!({"name": "broken"}), "ERROR");
+    machine.fails("supervisord.running", json!({"name": "nonesuch"}), "no such");
+}
+
+fn gems_answers_and_passwords(machine: &Sandbox) {
+    machine.converges("gem.installed", json!({"name": "alpha", "version": "< 2"}));
+    machine.converges("gem.installed", json!({"name": "alpha", "version": 2.0}));
+    machine.converges("gem.removed", json!({"name": "alpha"}));
+    let data = json!({"a/word": {"type": "password", "value": "a #b"}, "a/empty": {"type": "string", "value": ""}});
+    assert_eq!(machine.converges("debconf.set", json!({"name": "a", "data": data}))["a/word"], "(password hidden)");
+    let user = json!({"name": "ada", "htpasswd_file": "/etc/htpasswd"});
+    machine.converges("webutil.user_exists", with(&user, json!({"password": "one", "options": "B"})));
+    machine.holds("webutil.user_exists", with(&user, json!({"password": "two"})));
+    machine.converges("webutil.user_exists", with(&user, json!({"password": "two", "update": true})));
+    machine.sh("htpasswd -vb /etc/htpasswd ada two");
+    machine.converges("webutil.user_absent", user);
+}

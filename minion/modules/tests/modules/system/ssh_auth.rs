@@ -1,0 +1,49 @@
+//! The keys in a user's `authorized_keys`.
+
+use super::host;
+use crate::files::sandbox::{Sandbox, is_root, with};
+use serde_json::json;
+
+fn host_with_ada(script: &str) -> Sandbox {
+    host("Debian", &format!("mkdir ada; echo ada:x:$(id -u):$(id -g)::/ada:/bin/sh > etc/passwd; {script}"))
+}
+
+#[test]
+fn authorized_keys_come_change_and_go_and_other_lines_stay() {
+    let host = host_with_ada(r"printf '# two\nssh-rsa BBBB b\nCCCC\n' > srv/keys; touch srv/none");
+    let key = json!({"name": "AAAA", "user": "ada", "enc": "ed25519", "options": [r#"command="ssh-add \"a b\"""#]});
+    assert_eq!(host.converges("ssh_auth.present", key.clone()), json!({"AAAA": "New"}));
+    assert_eq!(host.sh(r"stat -c %a ada/.ssh ada/.ssh/*; printf '# \377' >> ada/.ssh/authorized_keys"), "700\n600");
+    host.converges("ssh_auth.present", json!({"name": "any", "user": "ada", "source": "salt://keys"}));
+    let whole_line = json!({"name": "no-pty ssh-ed25519 AAAA at work", "user": "ada"});
+    assert_eq!(host.converges("ssh_auth.present", whole_line), json!({"AAAA": "Updated"}));
+    host.converges("ssh_auth.absent", json!({"name": "CCCC", "user": "ada"}));
+    assert_eq!(host.sh("cat -v ada/.ssh/*"), "no-pty ssh-ed25519 AAAA at work\n# M-^?\nssh-rsa BBBB b");
+    let only = json!({"name": "only", "user": "ada", "ssh_keys": ["ssh-rsa BBBB b", "DDDD"]});
+    assert_eq!(host.converges("ssh_auth.manage", only), json!({"AAAA": "Removed", "DDDD": "New"}));
+
+    host.holds("ssh_auth.absent", json!({"name": "AAAA", "user": "nonesuch"}));
+    for (more, says) in [
+        (json!({"user": "nonesuch"}), "User nonesuch does not exist"),
+        (json!({"comment": "a\nssh-rsa EEEE"}), "has to be a single line"),
+        (json!({"options": ["ssh-rsa EEEE"]}), "or its options lack quotes"),
+        (json!({"name": "A!"}), "is no public key in Base64"),
+        (json!({"enc": "rot13"}), "is no type of key"),
+        (json!({"source": "salt://none"}), "No keys detected in"),
+    ] {
+        host.refuses("ssh_auth.present", with(&key, more), says);
+    }
+    host.sh("rm -r ada");
+    host.refuses("ssh_auth.present", key, "is not there: make it first");
+}
+
+#[test]
+fn a_link_does_not_get_a_users_key_into_the_file_of_another() {
+    for (link, target) in [("ada/.ssh", "/other"), ("ada/.ssh/authorized_keys", "/other/authorized_keys")] {
+        if is_root() {
+            let host =
+                host_with_ada(&format!("mkdir -p other $(dirname {link}); ln -s {target} {link}; chown -h 1 {link}"));
+            host.refuses("ssh_auth.present", json!({"name": "AAAA", "user": "ada"}), "it is a link of another user");
+        }
+    }
+}

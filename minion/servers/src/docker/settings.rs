@@ -1,0 +1,191 @@
+//! The arguments of `docker_container.running` as the body of the request that creates a container.
+
+use super::values::*;
+use saltern_host::{Args, ArgumentError, parameters};
+use saltern_wire::function::signature::{self, Parameter};
+use serde_json::{Value, json};
+
+/// An argument, its field in the API, and how it is written.
+pub(super) type Setting = (&'static str, &'static str, Notation);
+
+/// What an image can have too.
+pub(super) const CONFIG: &[Setting] = &[
+    ("command", "Cmd", COMMAND),
+    ("domainname", "Domainname", TEXT),
+    ("entrypoint", "Entrypoint", COMMAND),
+    ("environment", "Env", ENVIRONMENT),
+    ("healthcheck", "Healthcheck", HEALTHCHECK),
+    ("hostname", "Hostname", TEXT),
+    ("labels", "Labels", LABELS),
+    ("mac_address", "MacAddress", TEXT),
+    ("network_disabled", "NetworkDisabled", FLAG),
+    ("ports", "ExposedPorts", PORTS),
+    ("stdin_open", "OpenStdin", FLAG),
+    ("stop_signal", "StopSignal", TEXT),
+    ("stop_timeout", "StopTimeout", NUMBER),
+    ("tty", "Tty", FLAG),
+    ("user", "User", TEXT),
+    ("volumes", "Volumes", VOLUMES),
+    ("working_dir", "WorkingDir", TEXT),
+];
+
+/// What ties a container to its host.
+pub(super) const HOST_CONFIG: &[Setting] = &[
+    ("auto_remove", "AutoRemove", FLAG),
+    ("binds", "Binds", BINDS),
+    ("blkio_weight", "BlkioWeight", NUMBER),
+    ("blkio_weight_device", "BlkioWeightDevice", WEIGHTS),
+    ("cap_add", "CapAdd", TEXTS),
+    ("cap_drop", "CapDrop", TEXTS),
+    ("cgroup_parent", "CgroupParent", TEXT),
+    ("cgroupns", "CgroupnsMode", TEXT),
+    ("cpu_period", "CpuPeriod", NUMBER),
+    ("cpu_quota", "CpuQuota", NUMBER),
+    ("cpu_rt_period", "CpuRealtimePeriod", NUMBER),
+    ("cpu_rt_runtime", "CpuRealtimeRuntime", NUMBER),
+    ("cpu_shares", "CpuShares", NUMBER),
+    ("cpuset_cpus", "CpusetCpus", TEXT),
+    ("cpuset_mems", "CpusetMems", TEXT),
+    ("device_cgroup_rules", "DeviceCgroupRules", TEXTS),
+    ("device_read_bps", "BlkioDeviceReadBps", RATES),
+    ("device_read_iops", "BlkioDeviceReadIOps", RATES),
+    ("device_requests", "DeviceRequests", RECORDS),
+    ("device_write_bps", "BlkioDeviceWriteBps", RATES),
+    ("device_write_iops", "BlkioDeviceWriteIOps", RATES),
+    ("devices", "Devices", DEVICES),
+    ("dns", "Dns", TEXTS),
+    ("dns_opt", "DnsOptions", TEXTS),
+    ("dns_search", "DnsSearch", TEXTS),
+    ("extra_hosts", "ExtraHosts", COLON_PAIRS),
+    ("group_add", "GroupAdd", TEXTS),
+    ("init", "Init", FLAG),
+    ("ipc_mode", "IpcMode", TEXT),
+    ("isolation", "Isolation", TEXT),
+    ("kernel_memory", "KernelMemory", BYTES),
+    ("links", "Links", COLON_PAIRS),
+    ("log_config", "LogConfig", RECORD),
+    ("mem_limit", "Memory", BYTES),
+    ("mem_reservation", "MemoryReservation", BYTES),
+    ("mem_swappiness", "MemorySwappiness", NUMBER),
+    ("memswap_limit", "MemorySwap", BYTES),
+    ("mounts", "Mounts", RECORDS),
+    ("nano_cpus", "NanoCpus", NUMBER),
+    ("network_mode", "NetworkMode", TEXT),
+    ("oom_kill_disable", "OomKillDisable", FLAG),
+    ("oom_score_adj", "OomScoreAdj", NUMBER),
+    ("pid_mode", "PidMode", TEXT),
+    ("pids_limit", "PidsLimit", NUMBER),
+    ("port_bindings", "PortBindings", PORT_BINDINGS),
+    ("privileged", "Privileged", FLAG),
+    ("publish_all_ports", "PublishAllPorts", FLAG),
+    ("read_only", "ReadonlyRootfs", FLAG),
+    ("restart_policy", "RestartPolicy", RESTART),
+    ("runtime", "Runtime", TEXT),
+    ("security_opt", "SecurityOpt", TEXTS),
+    ("shm_size", "ShmSize", BYTES),
+    ("storage_opt", "StorageOpt", PAIRS),
+    ("sysctls", "Sysctls", PAIRS),
+    ("tmpfs", "Tmpfs", TMPFS),
+    ("ulimits", "Ulimits", ULIMITS),
+    ("userns_mode", "UsernsMode", TEXT),
+    ("uts_mode", "UTSMode", TEXT),
+    ("volume_driver", "VolumeDriver", TEXT),
+    ("volumes_from", "VolumesFrom", TEXTS),
+];
+
+/// Names as on Docker's command line, and the arguments that they stand for.
+const ALIASES: &[(&str, &str)] = &[
+    ("cmd", "command"),
+    ("cpuset", "cpuset_cpus"),
+    ("dns_option", "dns_opt"),
+    ("env", "environment"),
+    ("expose", "ports"),
+    ("interactive", "stdin_open"),
+    ("ipc", "ipc_mode"),
+    ("label", "labels"),
+    ("memory", "mem_limit"),
+    ("memory_swap", "memswap_limit"),
+    ("publish", "port_bindings"),
+    ("publish_all", "publish_all_ports"),
+    ("restart", "restart_policy"),
+    ("rm", "auto_remove"),
+    ("security_opts", "security_opt"),
+    ("sysctl", "sysctls"),
+    ("ulimit", "ulimits"),
+    ("user_ns_mode", "userns_mode"),
+    ("volume", "volumes"),
+    ("workdir", "working_dir"),
+];
+
+const OWN: &[Parameter] = parameters!(
+    "name, image, skip_translate=None, ignore_collisions=False, validate_ip_addrs=True, force=False, watch_action='force', \
+     start=True, shutdown_timeout=None, client_timeout=60, networks=None, detach=False, host_config=None, log_driver=None, \
+     log_opt=None"
+);
+
+const COUNT: usize = OWN.len() + CONFIG.len() + HOST_CONFIG.len() + ALIASES.len();
+
+/// Every setting by name in the place of Salt's `**kwargs`, so that an unknown one is refused before the run.
+pub(super) const PARAMETERS: [Parameter; COUNT] = {
+    let (mut all, mut at) = ([signature::value("").or("None"); COUNT], 0);
+    let (config, host_config, aliases) = (OWN.len(), OWN.len() + CONFIG.len(), COUNT - ALIASES.len());
+    while at < COUNT {
+        match at {
+            _ if at < config => all[at] = OWN[at],
+            _ if at < host_config => all[at].name = CONFIG[at - config].0,
+            _ if at < aliases => all[at].name = HOST_CONFIG[at - host_config].0,
+            _ => all[at].name = ALIASES[at - aliases].0,
+        }
+        at += 1;
+    }
+    all
+};
+
+pub(super) fn container(args: &Args) -> Result<Value, ArgumentError> {
+    let args = &without_aliases(args, ALIASES)?;
+    let (mut body, mut host_config) = (fields(args, CONFIG)?, fields(args, HOST_CONFIG)?);
+    let log = fields(args, &[("log_driver", "Type", TEXT), ("log_opt", "Config", PAIRS)])?;
+    if log != json!({}) && args.get("log_config").is_none() {
+        host_config["LogConfig"] = log;
+    }
+    args.mapping("host_config")?.into_iter().for_each(|(field, value)| host_config[field] = value);
+    for (port, _) in host_config["PortBindings"].as_object().into_iter().flatten() {
+        body["ExposedPorts"][port] = json!({});
+    }
+    for path in items(&host_config["Binds"]).iter().filter_map(|bind| bind.as_str()?.split(':').nth(1)) {
+        body["Volumes"][path] = json!({});
+    }
+    if !args.flag("detach", false)? {
+        let has_stdin = body["OpenStdin"] == true;
+        for (field, value) in
+            [("AttachStdout", true), ("AttachStderr", true), ("AttachStdin", has_stdin), ("StdinOnce", has_stdin)]
+        {
+            body[field] = value.into();
+        }
+    }
+    body["Image"] = args.required_text("image")?.into();
+    body["HostConfig"] = host_config;
+    Ok(body)
+}
+
+/// The fields of the arguments that are given. An error leaves the value out, which may be a password.
+pub(super) fn fields(args: &Args, settings: &[Setting]) -> Result<Value, ArgumentError> {
+    let mut fields = json!({});
+    for (argument, field, Notation(read, example)) in settings {
+        let Some(given) = args.get(argument) else { continue };
+        fields[field] =
+            read(given).ok_or_else(|| ArgumentError(format!("{argument} has to be written like {example}")))?;
+    }
+    Ok(fields)
+}
+
+pub(super) fn without_aliases(args: &Args, aliases: &[(&'static str, &'static str)]) -> Result<Args, ArgumentError> {
+    let mut plain = args.clone();
+    for &(alias, name) in aliases {
+        if !args.flag("ignore_collisions", false)? {
+            args.at_most_one(&[alias, name])?;
+        }
+        plain = plain.or(name, args.get(alias).cloned());
+    }
+    Ok(plain)
+}

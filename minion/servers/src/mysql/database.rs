@@ -1,0 +1,45 @@
+//! `mysql_database.*`.
+
+use super::client::{Client, identifier, literal};
+use saltern_host::words::line;
+use saltern_host::{Args, Failure, Found, Host, Looked, python};
+use serde_json::{Value, json};
+
+pub(super) fn present(host: &Host, args: &Args) -> Looked {
+    let (name, client) = (line("name", &args.required_text("name")?)?, Client::new(host, args)?);
+    let (subject, row) = (format!("Database {name}"), find(host, &client, &name)?.unwrap_or_default());
+    let plain = |name: &str| name.to_lowercase().replace("utf8mb3", "utf8");
+    let (mut changes, mut sql) = (json!({}), format!("DATABASE {}", identifier(&name)));
+    for (argument, words) in [("character_set", "CHARACTER SET"), ("collate", "COLLATE")] {
+        let Some(wanted) = args.filled_line(argument)? else { continue };
+        sql += &format!(" {words} {}", literal(&wanted));
+        if plain(&wanted) != plain(&python::text(&row[argument])) {
+            changes[argument] = json!({"before": row[argument], "now": wanted});
+        }
+    }
+    if row.is_null() {
+        return client.change(&subject, "created", json!({name: "Present"}), format!("CREATE {sql}"));
+    }
+    if changes == json!({}) {
+        return Found::as_wanted(format!("{subject} is already present"));
+    }
+    client.change(&subject, "updated", changes, format!("ALTER {sql}"))
+}
+
+pub(super) fn absent(host: &Host, args: &Args) -> Looked {
+    let (name, client) = (line("name", &args.required_text("name")?)?, Client::new(host, args)?);
+    if name.eq_ignore_ascii_case("mysql") {
+        return Err(saltern_host::ArgumentError("the database mysql holds the server's users, and stays".into()).into());
+    }
+    if find(host, &client, &name)?.is_none() {
+        return Found::as_wanted(format!("Database {name} is not present, so it cannot be removed"));
+    }
+    let sql = format!("DROP DATABASE {}", identifier(&name));
+    client.change(&format!("Database {name}"), "removed", json!({name: "Absent"}), sql)
+}
+
+fn find(host: &Host, client: &Client, name: &str) -> Result<Option<Value>, Failure> {
+    let columns = "JSON_OBJECT('character_set', default_character_set_name, 'collate', default_collation_name)";
+    client
+        .row(host, &format!("SELECT {columns} FROM information_schema.schemata WHERE schema_name = {}", literal(name)))
+}

@@ -1,0 +1,57 @@
+//! The states `mysql_*`: databases, users and grants of MariaDB and MySQL, through their client program.
+
+mod client;
+mod database;
+mod grants;
+mod user;
+
+use crate::state;
+use saltern_host::{State, parameters};
+
+/// The states of this module.
+pub const STATES: &[State] = &[
+    state!(
+        "mysql_database.absent",
+        "There is no such database.",
+        parameters!("name, **connection_args"),
+        database::absent,
+    ),
+    state!(
+        "mysql_database.present",
+        "A database exists, with this character set and collation.",
+        parameters!("name, character_set=None, collate=None, **connection_args"),
+        database::present,
+    ),
+    state!(
+        "mysql_grants.absent",
+        "A user lacks these privileges on a database or table.",
+        parameters!(
+            "name, grant=None, database=None, user=None, host='localhost', grant_option=False, escape=True, **connection_args"
+        ),
+        grants::absent,
+    ),
+    state!(
+        "mysql_grants.present",
+        "A user has these privileges on a database or table.",
+        parameters!(
+            "name, grant=None, database=None, user=None, host='localhost', grant_option=False, escape=True, \
+             revoke_first=False, ssl_option=False, **connection_args"
+        ),
+        grants::present,
+    ),
+    state!(
+        "mysql_user.absent",
+        "There is no such user.",
+        parameters!("name, host='localhost', **connection_args"),
+        user::absent,
+    ),
+    state!(
+        "mysql_user.present",
+        "A user exists, with this password.",
+        parameters!(
+            "name, host='localhost', password=None, password_hash=None, allow_passwordless=False, unix_socket=False, \
+             password_column=None, auth_plugin='mysql_native_password', **connection_args"
+        ),
+        user::present,
+    ),
+];

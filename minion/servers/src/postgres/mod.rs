@@ -1,0 +1,98 @@
+//! The states `postgres_*`: roles, databases and what is in them, through `psql`.
+
+mod database;
+mod objects;
+mod password;
+mod privileges;
+mod psql;
+mod role;
+
+use crate::state;
+use saltern_host::{State, parameters};
+
+/// The parameters of a state, and those that say how to reach the server.
+macro_rules! connected {
+    ($own:literal) => {
+        parameters!(concat!($own, ", user=None, db_user=None, db_password=None, db_host=None, db_port=None"))
+    };
+}
+
+/// The states of this module.
+pub const STATES: &[State] = &[
+    state!(
+        "postgres_database.absent",
+        "There is no such database. Its sessions are ended.",
+        connected!("name, maintenance_db=None"),
+        database::absent,
+    ),
+    state!(
+        "postgres_database.present",
+        "A database exists, with this owner and tablespace.",
+        connected!(
+            "name, tablespace=None, encoding=None, lc_collate=None, lc_ctype=None, owner=None, owner_recurse=False, \
+             template=None, maintenance_db=None"
+        ),
+        database::present,
+    ),
+    state!(
+        "postgres_extension.absent",
+        "The database maintenance_db lacks this extension.",
+        connected!("name, if_exists=None, restrict=None, cascade=None, maintenance_db=None"),
+        objects::extension_absent,
+    ),
+    state!(
+        "postgres_extension.present",
+        "The database maintenance_db has this extension.",
+        connected!("name, if_not_exists=None, schema=None, ext_version=None, from_version=None, maintenance_db=None"),
+        objects::extension,
+    ),
+    state!(
+        "postgres_privileges.absent",
+        "A role lacks these privileges on an object, or is no member of a group.",
+        connected!("name, object_name, object_type, privileges=None, prepend='public', maintenance_db=None"),
+        privileges::absent,
+    ),
+    state!(
+        "postgres_privileges.present",
+        "A role has these privileges on an object, or is a member of a group.",
+        connected!(
+            "name, object_name, object_type, privileges=None, grant_option=None, prepend='public', maintenance_db=None"
+        ),
+        privileges::present,
+    ),
+    state!(
+        "postgres_schema.absent",
+        "A database lacks this schema.",
+        connected!("dbname, name"),
+        objects::schema_absent,
+    ),
+    state!(
+        "postgres_schema.present",
+        "A database has this schema; a new one gets this owner.",
+        connected!("dbname, name, owner=None"),
+        objects::schema,
+    ),
+    state!(
+        "postgres_tablespace.absent",
+        "There is no such tablespace.",
+        connected!("name, maintenance_db=None"),
+        objects::tablespace_absent,
+    ),
+    state!(
+        "postgres_tablespace.present",
+        "A tablespace exists, with this owner and these options.",
+        connected!("name, directory, options=None, owner=None, maintenance_db=None"),
+        objects::tablespace,
+    ),
+    state!("postgres_user.absent", "There is no such role.", connected!("name, maintenance_db=None"), role::absent,),
+    state!(
+        "postgres_user.present",
+        "A role exists, with these attributes and this password.",
+        connected!(
+            "name, createdb=None, createroles=None, encrypted=None, superuser=None, replication=None, inherit=None, \
+             login=None, password=None, default_password=None, refresh_password=None, valid_until=None, groups=None, \
+             maintenance_db=None"
+        ),
+        role::present,
+    ),
+];
