@@ -18,24 +18,30 @@ const FLOORS: &[(&str, &str, u8)] = &[
     ("saltern-wire", "pubsub/wire", 1),
     ("saltern-store", "store", 2),
     ("saltern-sls", "store/sls", 2),
+    ("saltern-bridge", "store/bridge", 3),
+    ("saltern-assess", "minion/assess", 4),
     ("saltern-repository", "store/files", 2),
     ("saltern-pubsub", "pubsub", 2),
     ("saltern-host", "minion/host", 2),
+    ("saltern-servers", "minion/servers", 3),
     ("saltern-modules", "minion/modules", 4),
     ("saltern-history", "jepsen/history", 2),
     ("saltern-consensus", "cluster/consensus", 3),
     ("saltern-minion", "minion", 5),
     ("saltern-client", "ops/client", 3),
-    ("saltern-delivery", "cluster/delivery", 4),
+    ("saltern-files", "cluster/files", 4),
+    ("saltern-pillar", "cluster/pillar", 5),
+    ("saltern-delivery", "cluster/delivery", 6),
     ("saltern-lab", "ops/lab", 4),
     ("saltern-swarm", "ops/swarm", 6),
-    ("saltern-members", "cluster/members", 5),
+    ("saltern-sources", "cluster/sources", 6),
+    ("saltern-members", "cluster/members", 7),
     ("saltern-drill", "ops/drill", 5),
-    ("saltern-api", "cluster/api", 6),
+    ("saltern-api", "cluster/api", 8),
     ("saltern-ops", "ops", 6),
-    ("saltern-cluster", "cluster", 7),
-    ("saltern-sim", "jepsen/sim", 8),
-    ("saltern-jepsen", "jepsen", 8),
+    ("saltern-cluster", "cluster", 9),
+    ("saltern-sim", "jepsen/sim", 10),
+    ("saltern-jepsen", "jepsen", 10),
 ];
 
 /// The folders at the top. There is no seventh: a new concern goes where its owner is.
@@ -133,7 +139,7 @@ fn upward_imports(files: &[File]) -> Vec<String> {
 fn no_crate_imports_upward() {
     clean(upward_imports(&repository()));
     let sideways = File::made_up("minion/src/agent.rs", "//! x\nuse saltern_cluster::Node;\n");
-    noticed(&upward_imports(&[sideways]), &["minion/src/agent.rs:2", "saltern-cluster", "floor 3"]);
+    noticed(&upward_imports(&[sideways]), &["minion/src/agent.rs:2", "saltern-cluster", "floor 5"]);
     let manifest = File::made_up("pubsub/wire/Cargo.toml", "[dependencies]\nsaltern-store.workspace = true\n");
     noticed(&upward_imports(&[manifest]), &["pubsub/wire/Cargo.toml", "saltern-store"]);
     let down = File::made_up("cluster/src/a.rs", "//! x\nuse saltern_store::Tables; // saltern_jepsen::real\n");

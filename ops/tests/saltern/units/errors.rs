@@ -12,7 +12,7 @@ use std::path::{Path, PathBuf};
 const PART_MIN: usize = 8;
 
 /// Where messages are: everything that is installed, and what it stands on.
-const CODE: [&str; 23] = [
+const CODE: [&str; 24] = [
     "ops/src",
     "ops/client/src",
     "ops/drill/src",
@@ -28,6 +28,7 @@ const CODE: [&str; 23] = [
     "cluster/members/src",
     "minion/src",
     "minion/host/src",
+    "minion/servers/src",
     "minion/modules/src",
     "store/src",
     "store/files/src",
