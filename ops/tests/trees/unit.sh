@@ -1,6 +1,7 @@
 #!/bin/bash
 # On the throwaway machine: master and minion under their shipped units apply python.txt with the modules of masters.txt.
 set -eux
+test -e /machine/run
 trap '[ $? = 0 ] || journalctl --no-pager -n 30 -u saltern-master -u saltern-minion' EXIT
 soon() { for _ in $(seq 240); do "$@" && return; sleep 0.5; done; false; }
 
@@ -23,12 +24,12 @@ cp -r /opt/site /srv/site
 cd /srv/site
 chmod -R a+rX .
 grep -rl "$1" . | xargs sed -i "s|$1|/srv/site|g"
-printf 'id: m1\ninterface: 127.0.0.1\nsalt_python: /opt/venv/bin/python\nsalt_bridge_timeout_seconds: 120\n' | cat master.yaml - > /etc/saltern/master.yaml
-pin=$(echo 'a passphrase of a test' | runuser -u saltern -- env LD_LIBRARY_PATH=/opt/libraries saltern-master init --root-key /tmp/root.key |
+printf 'id: m1\ndisk_reserve_mib: 16\ninterface: 127.0.0.1\nsalt_python: /opt/venv/bin/python\nsalt_bridge_timeout_seconds: 120\n' | cat master.yaml - > /etc/saltern/master.yaml
+pin=$(echo 'a passphrase of a test' | LD_LIBRARY_PATH=/opt/libraries saltern-master init --root-key /tmp/root.key |
   grep -oE '[0-9a-f]{64}' | head -1)
 printf 'id: web-1\nmaster: 127.0.0.1\nca_fingerprint: "%s"\nsalt_bridge: true\nsalt_python: /opt/venv/bin/python\n' "$pin" > /etc/saltern/minion.yaml
 systemctl start saltern-master saltern-minion
-soon saltern key accept web-1 --yes
+soon saltern key accept web-1
 soon saltern run web-1 test.ping
 saltern files push salt
 saltern files push pillar --pillar
