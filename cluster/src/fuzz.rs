@@ -325,6 +325,17 @@ fn fuzz_api_header() {
     });
 }
 
+/// A minion's return, read as states and laid out.
+#[test]
+fn fuzz_state_return() {
+    saltern_wire::fuzz!("state_return", |bytes: &[u8]| {
+        let value = serde_json::from_slice(bytes).unwrap_or_default();
+        let Some(states) = saltern_delivery::watch::changes::states_of(&value) else { return false };
+        assert!(states.iter().all(|state| state.details(3).len() <= 3));
+        true
+    });
+}
+
 /// The body of a request for a token: an operator's grant allows no empty target set, and judges each minion by itself.
 #[test]
 fn fuzz_token_request() {

@@ -28,7 +28,7 @@ reload:
 /// The command does what no look can foresee, as the scripts of a package do.
 const SURPRISE: &str = "\
 install:
-  cmd.run: [name: 'touch default-site; echo theirs | tee new > colour', cwd: {{ opts.state_root }}, onlyif: 'true']
+  cmd.run: [name: 'cd {{ opts.state_root }} && echo theirs | tee default-site new > colour', onlyif: 'true']
 /default-site: file.absent
 /new:
   file.managed: [contents: ours]

@@ -30,7 +30,12 @@ const JOB_SECONDS: f64 = 0.2;
 const JOB_PAUSE: Duration = Duration::from_millis(60);
 
 /// Runs the burst and says what came of it.
-pub async fn rage(cluster: &mut Cluster, states: &mut States, clock: &(impl Clock + Clone), voice: &mut Voice) -> anyhow::Result<Report> {
+pub async fn rage(
+    cluster: &mut Cluster,
+    states: &mut States,
+    clock: &(impl Clock + Clone),
+    voice: &mut Voice,
+) -> anyhow::Result<Report> {
     let minions = cluster.fleet.minions.len();
     let count = RETURNS_MIN.div_ceil(minions).max(4);
     let leader = leader_of(cluster).await?;

@@ -12,6 +12,7 @@ use axum::response::Response;
 use saltern_delivery::watch::changes::states_of;
 use saltern_wire::api::changes::{Changes, Drift, StateResult, StateStatus};
 use saltern_wire::{JobId, LogicalTime, MinionId, Value};
+use std::collections::BTreeSet;
 use std::sync::Arc;
 
 /// States on one page, lines of each, letters of a line and minions in a list: what a browser lays out without a pause.
@@ -66,7 +67,7 @@ pub(super) fn of_job(all: &Changes) -> Element {
 pub(super) fn of_return(value: &Value) -> Option<Html> {
     let states = states_of(value).filter(|states| !states.is_empty())?;
     let entries = value.as_object()?.values();
-    let revisions: std::collections::BTreeSet<_> = entries.filter_map(|entry| entry["__revision__"].as_str()).collect();
+    let revisions: BTreeSet<_> = entries.filter_map(|entry| entry["__revision__"].as_str()).collect();
     let revisions = some_of(revisions.iter(), MINIONS_MAX, |revision| {
         el("p").class("hint names").text("Revision ").child(el("code").text(short(revision, LETTERS_MAX)))
     });
@@ -80,8 +81,8 @@ fn drift_body(all: &[Drift], now: LogicalTime) -> Html {
     let drifted: Vec<&Drift> = all.iter().filter(|drift| !drift.states.is_empty()).collect();
     let facts = el("dl")
         .class("facts")
-        .child(fact("Looked at", plural(all.len() as u64, "minion")))
-        .child(fact("Drifted", plural(drifted.len() as u64, "minion")))
+        .child(fact("Looked at", count_minions(all)))
+        .child(fact("Drifted", count_minions(drifted.iter().copied())))
         .child(all.iter().map(|drift| drift.looked).min().map(|oldest| fact("Oldest look", ago(oldest, now))));
     let sections = some_of(drifted.into_iter(), STATES_MAX, |drift| {
         let plan = el("a").href(&Path::to("/ui/jobs").part(drift.jid).part(&drift.minion)).text("Its plan");
@@ -91,6 +92,10 @@ fn drift_body(all: &[Drift], now: LogicalTime) -> Html {
             .child(some_of(drift.states.iter(), MINIONS_MAX, |state| entry(state, Html::none())))
     });
     Html::from(hint).and(facts).and(sections)
+}
+
+fn count_minions<'a>(drifts: impl IntoIterator<Item = &'a Drift>) -> String {
+    plural(drifts.into_iter().map(|drift| &drift.minion).collect::<BTreeSet<_>>().len() as u64, "minion")
 }
 
 fn entry(state: &StateResult, minions: Html) -> Element {

@@ -7,6 +7,7 @@ use saltern_store::Tables;
 use saltern_wire::Value;
 use saltern_wire::api::{Failure, FailureCode};
 use saltern_wire::fetch::Revisions;
+use saltern_wire::files::TreeKind;
 use saltern_wire::function::Invocation;
 use saltern_wire::plan::{APPLY_PLAN, PLAN, PlanId};
 
@@ -32,7 +33,15 @@ pub(super) fn complete(
     call.arguments = [PlanId { jid, within }.to_string().into()].into_iter().chain(plan.job.arguments).collect();
     call.keywords = plan.job.keywords;
     *targets &= plan.expected;
-    Ok(plan.job.revisions)
+    // A busy branch must not spoil the plans of others. A minion that does need its files fails for want of them.
+    let own = call.keywords.get("saltenv").and_then(Value::as_str).unwrap_or("base");
+    let mut revisions = plan.job.revisions.unwrap_or_default();
+    revisions.files.retain(|name, commit| {
+        let held = state.environment(TreeKind::Files, name).into_iter();
+        let mut usable = held.flat_map(|held| held.earlier.into_iter().chain([held.current]));
+        name.as_str() == own || usable.any(|revision| revision.commit == *commit)
+    });
+    Ok(Some(revisions))
 }
 
 fn id_in(call: &Invocation) -> Result<PlanId, String> {

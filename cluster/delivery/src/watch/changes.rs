@@ -6,6 +6,7 @@
 use super::view::{ViewError, missing};
 use crate::presence::Presence;
 use crate::target::explain_unmatched;
+use roaring::RoaringBitmap;
 use saltern_store::{StoreError, Tables};
 use saltern_wire::access::Sight;
 use saltern_wire::api::changes::{Change, Changes, Drift, StateResult, StateStatus};
@@ -61,9 +62,13 @@ pub fn changes(state: &Tables, presence: &Presence, id: PlanId, sight: &Sight) -
     let revisions = held.job.revisions.unwrap_or_default();
     let changes = Changes { jid, plan: None, revisions, changes, unchanged, errors, commands, missing: absent };
     let mut grouping = Grouping { changes, distinct: BTreeMap::new(), bytes: 0 };
+    let mut latest = held.opened;
     for (ordinal, minion, progress) in minions.iter().cloned() {
         match state.return_of(&jid, ordinal)? {
-            Some(record) if record.recorded.since(held.opened) <= within => grouping.add(&record),
+            Some(record) if record.recorded.since(held.opened) <= within => {
+                latest = latest.max(record.recorded);
+                grouping.add(&record);
+            }
             late => {
                 let mut absent = missing(state, presence, minion, progress, jid, held.opened);
                 absent.reason = late.map_or(absent.reason, |_| "it answered later".into());
@@ -74,54 +79,60 @@ pub fn changes(state: &Tables, presence: &Presence, id: PlanId, sight: &Sight) -
     }
     let mut changes = grouping.finish();
     let is_whole = changes.missing.is_empty() && minions.len() == targeted;
-    changes.plan = (held.job.function == PLAN).then_some(PlanId { jid, within: (!is_whole).then_some(within) });
+    changes.plan =
+        (held.job.function == PLAN).then_some(PlanId { jid, within: (!is_whole).then(|| latest.since(held.opened)) });
     changes
         .missing
         .extend(explain_unmatched(state, &held.job.unmatched).into_iter().filter(|one| sight.has(&one.minion)));
     Ok(Some(changes))
 }
 
-/// The drift of every minion in `sight` that has answered a plan among the newest few thousand jobs, by id.
+/// The drift of the minions in `sight`, by id: of each one's newest plan for each choice of SLS, among the newest few thousand jobs.
 pub fn drift(state: &Tables, sight: &Sight) -> Result<Vec<Drift>, ViewError> {
     let seen = state.accepted().into_iter().filter(|(_, id)| sight.has(id));
-    let mut unknown: roaring::RoaringBitmap = seen.map(|(ordinal, _)| ordinal.0).collect();
-    let (mut found, mut later_runs, mut before, mut bytes) = (Vec::new(), Vec::new(), None, 0);
+    let seen: RoaringBitmap = seen.map(|(ordinal, _)| ordinal.0).collect();
+    let mut unknown_by_call = BTreeMap::new();
+    let (mut found, mut later_jobs, mut before, mut bytes) = (Vec::new(), Vec::new(), None, 0);
     for _ in 0..PAGES_MAX {
         let page = state.jobs(before, JOBS_PER_PAGE, false)?;
-        let Some(last) = page.last().filter(|_| !unknown.is_empty()) else { break };
+        let Some(last) = page.last() else { break };
         before = Some(last.jid);
-        for held in page.iter().filter(|held| held.job.function.starts_with("state.")) {
-            if held.job.function != PLAN {
-                later_runs.push(held.jid);
-                continue;
+        for job in page.iter().map(|held| &held.job).filter(|job| job.function.starts_with("state.")) {
+            if job.function == PLAN {
+                let call = blake3::hash(json!([job.arguments, job.keywords]).to_string().as_bytes());
+                let unknown = unknown_by_call.entry(*call.as_bytes()).or_insert_with(|| seen.clone());
+                for number in &*unknown & &job.targets {
+                    let Some(drift) = drift_of(state, job.jid, Ordinal(number), &later_jobs)? else { continue };
+                    bytes += json!(drift).to_string().len();
+                    check_size(job.jid, bytes)?;
+                    unknown.remove(number);
+                    found.push(drift);
+                }
             }
-            for number in &unknown & &held.job.targets {
-                let Some(drift) = drift_of(state, held.jid, Ordinal(number), &later_runs)? else { continue };
-                bytes += json!(drift).to_string().len();
-                check_size(held.jid, bytes)?;
-                unknown.remove(number);
-                found.push(drift);
-            }
+            later_jobs.push(job.jid);
         }
     }
     found.sort_by(|one, other| one.minion.cmp(&other.minion));
+    found.dedup_by(|older, newer| older.minion == newer.minion && older.states.is_empty());
     Ok(found)
 }
 
-/// `None` if the minion made no plan in this job.
-fn drift_of(state: &Tables, jid: JobId, ordinal: Ordinal, later_runs: &[JobId]) -> Result<Option<Drift>, StoreError> {
+/// `None` if the minion made no plan in this job. What a later job has mended, or shows itself, is left out.
+fn drift_of(state: &Tables, jid: JobId, ordinal: Ordinal, later_jobs: &[JobId]) -> Result<Option<Drift>, StoreError> {
     let Some(record) = state.return_of(&jid, ordinal)? else { return Ok(None) };
     let Some(mut states) = states_of(&record.outcome.value) else { return Ok(None) };
     states.retain(StateResult::is_drift);
-    for run in later_runs {
+    for run in later_jobs {
         if states.is_empty() {
             break;
         }
         let later = state.return_of(run, ordinal)?.and_then(|record| states_of(&record.outcome.value));
-        let good =
-            later.iter().flatten().filter(|it| matches!(it.status, StateStatus::Changed | StateStatus::Unchanged));
-        let mended: BTreeSet<_> = good.map(|it| (&it.id, &it.function, &it.name)).collect();
-        states.retain(|it| !mended.contains(&(&it.id, &it.function, &it.name)));
+        let newer = later
+            .iter()
+            .flatten()
+            .filter(|it| it.is_drift() || matches!(it.status, StateStatus::Changed | StateStatus::Unchanged));
+        let outdated: BTreeSet<_> = newer.map(|it| (&it.id, &it.function, &it.name)).collect();
+        states.retain(|it| !outdated.contains(&(&it.id, &it.function, &it.name)));
     }
     Ok(Some(Drift { minion: record.minion, jid, looked: record.recorded, states }))
 }

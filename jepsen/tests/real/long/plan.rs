@@ -1,0 +1,58 @@
+//! A plan keeps its pillar and its revision for as long as they are usable, and holds for requisites, folders and edits.
+
+use crate::shell::Shell;
+use saltern_jepsen::real::World;
+
+const TREES: &str = r#"
+mkdir -p salt/site pillar host; echo one > salt/site/index
+echo "base: {'*': [app]}" | tee salt/top.sls > pillar/top.sls
+echo "{port: 80, password: \"{{ secret('db') }}\"}" > pillar/app.sls
+cat > salt/app.sls <<END
+drain: {cmd.run: [name: echo drain >> $LAB/host/log, prereq: [file: port]]}
+port: {file.managed: [name: $LAB/host/port, contents_pillar: port]}
+password: {file.managed: [name: $LAB/host/password, contents_pillar: password]}
+site: {file.recurse: [name: $LAB/host/site, source: salt://site, clean: True]}
+notes: {file.managed: [name: $LAB/host/notes, replace: False, source: salt://site/index]}
+first: {file.append: [name: $LAB/host/notes, text: 'a{{ pillar.port }}']}
+second: {file.append: [name: $LAB/host/notes, text: 'b{{ pillar.port }}']}
+listen: {cmd.wait: [name: echo listen >> $LAB/host/log, listen: [file: site]]}
+watch: {cmd.wait: [name: echo watch >> $LAB/host/log, watch: [file: port]]}
+END
+echo first-password | saltern secret set db --minion minion-1
+saltern files push salt && saltern files push salt --env dev && saltern files push pillar --pillar
+"#;
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_plan_keeps_its_pillar_and_its_revision() -> anyhow::Result<()> {
+    let world = World::up(1, 1).await?;
+    let shell = Shell::of(&world)?;
+    let says = |line: &str, code, parts: &[&str]| shell.says(&format!("set -e; cd $LAB; {line}"), code, parts);
+    let run = |line: &str| says(line, 0, &[]);
+    let plan = |parts: &[&str]| {
+        let printed = says("saltern plan '*' 2>&1", 0, parts)?;
+        assert!(!printed.contains("-password"), "{printed}");
+        anyhow::Ok(printed.rsplit(": ").next().unwrap_or_default().to_owned())
+    };
+    let push_often = |environment| {
+        run(&format!("for n in $(seq 21); do echo $n > salt/n; saltern files push salt --env {environment}; done"))
+    };
+    run(TREES)?;
+    let apply = plan(&[])?;
+    run("sed -i s/80/81/ pillar/app.sls; saltern files push pillar --pillar")?;
+    push_often("dev")?;
+    run(&apply)?;
+    assert_eq!(run("cat host/{port,notes,log} | xargs")?, "80 one a80 b80 drain watch listen");
+
+    run("rm host/log; echo two > host/site/index; echo second-password | saltern secret set db --minion minion-1")?;
+    let apply = plan(&["intended: file.managed", "drift: file.recurse", "+(secret)"])?;
+    run("touch host/site/upload; echo third-password | saltern secret set db --minion minion-1")?;
+    says(&apply, 1, &["refused: file.recurse", "asks for something else than in the plan"])?;
+    assert_eq!(
+        run("cat host/{port,notes,log,password,site/upload} | xargs")?,
+        "81 one a80 b80 a81 b81 drain watch first-password"
+    );
+
+    let apply = plan(&[])?;
+    push_often("base")?;
+    says(&apply, 1, &["of files/base is no longer usable"]).map(drop)
+}
