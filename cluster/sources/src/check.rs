@@ -48,11 +48,12 @@ impl Candidate {
         let revision = overlay(&**repository, &self.sources.iter().map(|source| source.layer).collect::<Vec<_>>())?;
         let checked = layer::check(&open(revision)?)?;
         let before = self.current.map(|current| open(current)?.list("")).transpose()?.unwrap_or_default();
-        on_large_stack(|| self.check_content(&**repository, &checked, &before))?;
+        let mut warnings = on_large_stack(|| self.check_content(&**repository, &checked, &before))?;
         let hidden =
             own.iter().filter(|(path, entry)| entry.kind.is_file() && checked.listing.get(*path) != Some(entry));
         let warn = |(path, _)| format!("{path} is hidden by an earlier source: see `saltern files environments`");
-        Ok((revision, hidden.take(FINDINGS_MAX).map(warn).collect()))
+        warnings.extend(hidden.take(FINDINGS_MAX).map(warn));
+        Ok((revision, warnings))
     }
 
     fn check_content(
@@ -60,18 +61,21 @@ impl Candidate {
         repository: &dyn Repository,
         now: &Checked,
         before: &Listing,
-    ) -> Result<(), RepositoryError> {
-        let mut findings = Vec::new();
+    ) -> Result<Vec<String>, RepositoryError> {
+        let (mut findings, mut warnings) = (Vec::new(), Vec::new());
         for (path, entry) in now.listing.iter().filter(|(path, entry)| before.get(*path) != Some(entry)) {
             let Some(size) = now.sizes.get(&entry.id) else { continue };
             let is_exempt = || self.unchecked.iter().any(|glob| Glob::new(glob).matches(path));
-            let is_sls = path.ends_with(".sls") && *size <= SLS_BYTES_MAX && !is_exempt();
-            if findings.len() < FINDINGS_MAX && (is_sls || LFS_POINTER.1.contains(size)) {
+            let is_sls = path.ends_with(".sls") && !is_exempt();
+            if is_sls && *size > SLS_BYTES_MAX {
+                warnings.push(format!("{path} is not checked: it has more than {} KiB", SLS_BYTES_MAX >> 10));
+            } else if findings.len() < FINDINGS_MAX && (is_sls || LFS_POINTER.1.contains(size)) {
                 let content = repository.read(entry.id).map_err(|error| error.at(path))?.content;
                 findings.extend(self.finding(path, &content, is_sls));
             }
         }
-        if findings.is_empty() { Ok(()) } else { Err(RepositoryError::Refused(findings.join("\n"))) }
+        warnings.truncate(FINDINGS_MAX);
+        if findings.is_empty() { Ok(warnings) } else { Err(RepositoryError::Refused(findings.join("\n"))) }
     }
 
     fn finding(&self, path: &str, content: &[u8], is_sls: bool) -> Option<String> {
@@ -84,7 +88,7 @@ impl Candidate {
 }
 
 /// Runs a parser of foreign text so that neither its recursion nor a panic ends the master.
-fn on_large_stack(parse: impl FnOnce() -> Result<(), RepositoryError> + Send) -> Result<(), RepositoryError> {
+fn on_large_stack<T: Send>(parse: impl FnOnce() -> Result<T, RepositoryError> + Send) -> Result<T, RepositoryError> {
     let thread = std::thread::Builder::new().name(saltern_pillar::RENDER_THREAD.into()).stack_size(STACK_BYTES);
     let crashed = |_| RepositoryError::Refused("an SLS file crashed the parser: exempt it by sls_check_ignore".into());
     std::thread::scope(|scope| thread.spawn_scoped(scope, parse)?.join().map_err(crashed)?)

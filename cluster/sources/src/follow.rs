@@ -106,8 +106,9 @@ impl Followers {
             let is_its_duty = truth.quorum().leader == Some(truth.id()) || self.remotes_failed().await;
             if is_asked || (is_its_duty && truth.clock().monotonic() >= due) {
                 let failures = self.update_remotes().await;
-                let will_pass =
-                    |failure: &Failure| matches!(failure.code, FailureCode::NoQuorum | FailureCode::Unknown);
+                let will_pass = |failure: &Failure| {
+                    matches!(failure.code, FailureCode::NoQuorum | FailureCode::Unknown | FailureCode::Conflict)
+                };
                 let pause =
                     if failures.iter().any(will_pass) { LOOK_EVERY } else { self.sources.config.update_interval };
                 due = truth.clock().monotonic().saturating_add(pause);
@@ -140,11 +141,16 @@ impl Followers {
         all
     }
 
-    /// Reports sources that this master should follow and has no key for, until there are none.
+    /// Reports sources that this master should follow and has no key for. It looks at its start and after each election.
     async fn report_orphans(self: Arc<Self>) {
         let report = |tree| self.report(tree, "configuration", self.orphans(tree)).len();
-        while TreeKind::ALL.map(report) != [0, 0] {
-            tokio::time::sleep(ORPHANS_EVERY).await;
+        let mut elections = self.sources.truth().group().leader_changes();
+        loop {
+            if TreeKind::ALL.map(report) != [0, 0] {
+                tokio::time::sleep(ORPHANS_EVERY).await;
+            } else if elections.changed().await.is_err() {
+                return;
+            }
         }
     }
 

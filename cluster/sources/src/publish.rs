@@ -11,7 +11,7 @@ use saltern_wire::access::{Actor, Grant};
 use saltern_wire::api::files::{Pushed, RemoveSources};
 use saltern_wire::api::{Failure, FailureCode};
 use saltern_wire::environment::{Advance, FileRevision, Source, SourceKind};
-use saltern_wire::files::{Environment, TreeKind};
+use saltern_wire::files::{Environment, ObjectId, TreeKind};
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 use std::time::Duration;
@@ -118,7 +118,7 @@ impl Sources {
         let mut here = None;
         if let Some(current) = current {
             match self.files.require(tree, current.commit).await {
-                Ok(()) if current.sources == sources => {
+                Ok(()) if current.sources == sources && self.is_on_majority(tree, current.commit).await => {
                     return Ok(Pushed { commit: Some(current.commit), ..change.outcome() });
                 }
                 Ok(()) => here = Some(current.commit),
@@ -146,6 +146,12 @@ impl Sources {
             .await?;
         tracing::info!(source = change.kind.as_str(), "{pushed}");
         Ok(pushed)
+    }
+
+    /// Whether a majority of the voters still holds `commit`: disks get lost.
+    async fn is_on_majority(&self, tree: TreeKind, commit: ObjectId) -> bool {
+        let (survey, voters) = (self.files.survey().await, self.truth().group().leader_state().voters);
+        voters.iter().filter(|voter| survey.holds(**voter, tree, commit) == Some(true)).count() > voters.len() / 2
     }
 
     /// A revision that all masters have lost is made anew once each of its sources has come to this master again.

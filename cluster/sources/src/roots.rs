@@ -6,6 +6,7 @@
 use crate::publish::{Change, Sources, blocking, invalid};
 use crate::spool::Room;
 use saltern_repository::folder::{Folder, Hashed, Scan};
+use saltern_repository::{MemoryRepository, layer};
 use saltern_wire::api::{Failure, FailureCode};
 use saltern_wire::environment::{Source, SourceKind};
 use saltern_wire::files::{Environment, TreeKind};
@@ -92,6 +93,17 @@ impl Watched {
         )))
     }
 
+    /// A volume that is not mounted must not take its files out of the environment.
+    fn require_mounted(&self, scans: &[Scan], seen: &[Source]) -> Result<(), Failure> {
+        let nothing = layer::from_files(&MemoryRepository::default(), &[]).map_err(invalid)?;
+        let had_files = |name: &String| seen.iter().any(|source| source.name == *name && source.layer != nothing);
+        let empty = self.folders.iter().zip(scans).filter(|(_, scan)| scan.is_empty());
+        empty
+            .map(|(folder, _)| folder.path.display().to_string())
+            .find(had_files)
+            .map_or(Ok(()), |name| Err(emptied(&name)))
+    }
+
     async fn scan(&mut self, sources: &Sources) -> Result<Vec<Scan>, Failure> {
         let (clock, folders) = (sources.truth().clock(), self.folders.clone());
         let began = clock.monotonic();
@@ -115,9 +127,9 @@ impl Watched {
 
     async fn publish(&mut self, sources: &Sources, scans: &[Scan], seen: Vec<Source>) -> Result<Vec<Source>, Failure> {
         let (tree, kind) = (self.tree, SourceKind::Roots);
+        self.require_mounted(scans, &seen)?;
         if scans.iter().all(Scan::is_empty) {
-            // A volume that is not mounted must not empty the environment.
-            return if seen.is_empty() { Ok(seen) } else { Err(invalid("its folders are empty: put the files back")) };
+            return if seen.is_empty() { Ok(seen) } else { Err(emptied("every folder")) };
         }
         let _writing = sources.files.writing(tree).await;
         let mut layers = Vec::new();
@@ -143,16 +155,27 @@ impl Watched {
 
     async fn store(&mut self, sources: &Sources, index: usize, scan: Scan) -> Result<Source, Failure> {
         let (tree, kind) = (self.tree, SourceKind::Roots);
-        let (folder, before) = (self.folders[index].clone(), self.hashed[index].clone());
-        let hashed = Arc::new(blocking(move || folder.hash(&scan, before.as_deref())).await?);
+        let mut folder = self.folders[index].clone();
+        if tree == TreeKind::Files {
+            // Every minion reads this tree. Resolved each time, because a root may be a link that is switched.
+            folder
+                .private
+                .extend(sources.config.pillar_roots.values().flatten().filter_map(|path| path.canonicalize().ok()));
+        }
+        let (reader, before) = (folder.clone(), self.hashed[index].clone());
+        let hashed = Arc::new(blocking(move || reader.hash(&scan, before.as_deref())).await?);
         self.hashed[index] = Some(Arc::clone(&hashed));
-        let (folder, ids) = (self.folders[index].clone(), hashed.ids());
+        let ids = hashed.ids();
         let missing = sources.with(tree, move |repository| repository.missing(&ids)).await?;
         Room::of(sources, tree).await?.require(hashed.bytes_of(&missing))?;
         let (name, rank) = (folder.path.display().to_string(), sources.config.rank(tree, kind, index));
         let layer = sources.with(tree, move |repository| folder.store(&hashed, &missing, &**repository)).await?;
         Ok(Source { kind, name, rank, layer, commit: None, master: Some(self.master.clone()) })
     }
+}
+
+fn emptied(what: &str) -> Failure {
+    invalid(format!("{what} is empty: put its files back, or leave a file such as .keep in it"))
 }
 
 /// The command that takes the sources of `kind` out of an environment.

@@ -1,6 +1,6 @@
 //! `saltern files push`: the client hashes its folder, asks what this master lacks, and sends that.
 
-use crate::publish::{Change, Pusher, Sources, invalid};
+use crate::publish::{Change, Pusher, Sources, git, invalid};
 use crate::spool::Room;
 use saltern_repository::{RepositoryError, layer};
 use saltern_wire::api::Failure;
@@ -33,8 +33,7 @@ pub struct Upload {
 /// Says which objects a push has to bring.
 pub async fn needs(sources: &Sources, pusher: &Pusher, offer: PushOffer) -> Result<PushNeeds, Failure> {
     let PushOffer { tree, environment, ids } = offer;
-    sources.permit(pusher, tree, &environment, false).await?;
-    sources.confirm().await?;
+    permit(sources, pusher, tree, &environment).await?;
     let replaces = sources.of_kind(tree, &environment, SourceKind::Folder).first().map(|source| source.layer);
     let turn = sources.turn_to_push(pusher).await?;
     let missing = sources.with(tree, move |repository| repository.missing(&ids).inspect(|_| drop(turn))).await?;
@@ -49,7 +48,7 @@ pub async fn receive(
     body: impl AsyncRead + Unpin,
 ) -> Result<Pushed, Failure> {
     let Upload { tree, environment, root, count, replaces, subject } = upload;
-    sources.permit(pusher, tree, &environment, false).await?;
+    let forced = permit(sources, pusher, tree, &environment).await?;
     if count as usize > OBJECTS_MAX {
         return Err(invalid(format!("{count} objects are too many: a tree has at most {TREE_FILES_MAX} files")));
     }
@@ -57,7 +56,7 @@ pub async fn receive(
     let mut objects = Room::of(sources, tree).await?.spool(body).await?;
     let _writing = sources.files.writing(tree).await;
     let stored = sources.with(tree, move |repository| {
-        repository.write(count, &mut objects)?;
+        git(repository)?.receive_objects(count, &mut objects)?;
         match repository.missing(&Vec::from_iter(root.modes.into_iter().chain([root.files])))?.first() {
             Some(id) => Err(RepositoryError::Refused(format!("the push lacks the object {id}: push again"))),
             None => layer::from_root(&**repository, root),
@@ -73,9 +72,24 @@ pub async fn receive(
         seen: Vec::from_iter(replaces.map(source)),
         sources: vec![source(layer)],
         subject: saltern_wire::audit::words(&subject),
-        forced: false,
+        forced,
         actor: Some(pusher.actor.clone()),
         notes: Vec::new(),
     };
     sources.publish(change).await
+}
+
+/// Checks the right, and says whether the push counts as forced: the first folder above other sources hides what they bring.
+async fn permit(
+    sources: &Sources,
+    pusher: &Pusher,
+    tree: TreeKind,
+    environment: &Environment,
+) -> Result<bool, Failure> {
+    sources.permit(pusher, tree, environment, false).await?;
+    sources.confirm().await?;
+    let current = sources.current(tree, environment);
+    let forced = current.is_some_and(|current| current.sources.iter().all(|source| source.kind != SourceKind::Folder));
+    sources.permit(pusher, tree, environment, forced).await?;
+    Ok(forced)
 }

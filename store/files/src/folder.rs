@@ -207,7 +207,10 @@ impl Folder {
         if !self.private.is_empty() {
             let real = fs::read_link(format!("/proc/self/fd/{}", file.as_raw_fd()))?;
             if self.private.iter().any(|private| real.starts_with(private)) {
-                let message = format!("{path} is {}, which is private to the master: remove it", real.display());
+                let message = format!(
+                    "{path} is {}, which is private to the master: remove it, or name it in file_ignore_glob",
+                    real.display()
+                );
                 return Err(RepositoryError::Refused(message));
             }
         }

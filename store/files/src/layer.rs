@@ -3,7 +3,7 @@
 use crate::draft::Draft;
 use crate::engine::{Repository, RepositoryError};
 use crate::limits::Tally;
-use crate::view::{Listing, View, join, read_commit};
+use crate::view::{Listing, View, join, read_commit, read_modes, read_tree};
 use saltern_wire::files::{Entry, EntryKind, FormatError, Modes, Object, ObjectId, ObjectKind, Root, Tree, split_path};
 use saltern_wire::limits::PATH_BYTES_MAX;
 use std::collections::BTreeMap;
@@ -50,8 +50,10 @@ pub fn from_commit(
 
 /// Stores the layer of a tree and a list of modes that are stored already. [`check`] says whether it is sound.
 pub fn from_root(repository: &dyn Repository, root: Root) -> Result<ObjectId, RepositoryError> {
+    // No object is ever stored that gives another one a wrong kind.
+    read_tree(repository, root.files)?;
     let mut draft = Draft::default();
-    let layer = draft.commit(root.files, &crate::view::read_modes(repository, root)?, Vec::new())?;
+    let layer = draft.commit(root.files, &read_modes(repository, root)?, Vec::new())?;
     draft.store(repository)?;
     Ok(layer)
 }

@@ -185,7 +185,8 @@ impl Mirror {
         let (key, mut files) = (options.privkey_secret.as_ref().map(secret).transpose()?, Vec::new());
         for (variable, content) in [("IDENTITY", key.as_deref()), ("KNOWN_HOSTS", options.known_hosts.as_ref())] {
             let Some(content) = content else { continue };
-            let mut file = NamedTempFile::new().map_err(failure)?;
+            // In the copy, which no link may reach and the next process wipes.
+            let mut file = NamedTempFile::new_in(self.repository.path()).map_err(failure)?;
             writeln!(file, "{}", content.trim_end()).map_err(failure)?;
             command.env(variable, file.path());
             files.push(file);

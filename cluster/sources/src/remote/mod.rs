@@ -1,7 +1,8 @@
 //! `gitfs_remotes` and `git_pillar`.
 //!
 //! **Invariants.** The truth is read before the remotes are, so a slow round never replaces what a later one published. A remote
-//! that fails keeps its former layer; if it has none, its environment waits rather than appear without it.
+//! that fails keeps its former layer; if it has none, its environment waits rather than appear without it. A layer that this
+//! master has no remote for is dropped only if all masters have the same remotes.
 
 mod mirror;
 mod refs;
@@ -13,7 +14,7 @@ use saltern_consensus::pki::Credentials;
 use saltern_files::Repositories;
 use saltern_wire::api::Failure;
 use saltern_wire::environment::{ENVIRONMENTS_MAX, Source, SourceKind};
-use saltern_wire::files::{Environment, TreeKind};
+use saltern_wire::files::{Environment, ObjectId, ObjectKind, TreeKind};
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
@@ -37,6 +38,8 @@ impl Remotes {
             Mirror::new(remote, tree, &folder.join(format!("{tree}-{index}.git")), Arc::clone(credentials))
         };
         let mirrors = sources.config.remotes(tree).iter().cloned().enumerate().map(mirror).collect();
+        let configured = format!("{:?}", sources.config.remotes(tree));
+        sources.files.set_remotes(tree, ObjectId::of(ObjectKind::Blob, configured.as_bytes()).ok());
         Self { tree, has_failed: false, mirrors }
     }
 
@@ -85,12 +88,21 @@ impl Remotes {
         let _writing = sources.files.writing(self.tree).await;
         let (environment, mut failures) = (change.environment.clone(), Vec::new());
         let is_lost = !change.seen.is_empty() && sources.is_lost(self.tree, &environment).await;
+        let unknown = self.unknown_layer(&change);
+        if let Some(name) = &unknown
+            && !sources.files.have_same_remotes(self.tree).await
+        {
+            return vec![invalid(format!(
+                "{environment} has {name}, and waits until all masters answer and have the same remotes"
+            ))];
+        }
+        let is_settled = !change.seen.is_empty() && unknown.is_none() && !is_lost;
         for (index, (mirror, listed)) in self.mirrors.iter_mut().zip(listed).enumerate() {
             let Some(mapping) = Mapping::of(&mirror.remote, &environment) else { continue };
             let rank = sources.config.rank(self.tree, KIND, index);
             let former = change.seen.iter().find(|source| source.name == mapping.name && !is_lost);
             let former = former.map(|source| Source { rank, ..source.clone() });
-            let fetched = match step(listed, &environment, &mapping, former.as_ref()) {
+            let fetched = match step(listed, &environment, &mapping, former.as_ref(), is_settled) {
                 Step::Drop => continue,
                 Step::Wait => return failures,
                 Step::Keep => None,
@@ -129,6 +141,13 @@ impl Remotes {
         }
         failures
     }
+
+    /// The name of a layer in the truth that none of this master's remotes would give.
+    fn unknown_layer(&self, change: &Change) -> Option<String> {
+        let mappings = self.mirrors.iter().filter_map(|mirror| Mapping::of(&mirror.remote, &change.environment));
+        let known: BTreeSet<_> = mappings.map(|mapping| mapping.name).collect();
+        change.seen.iter().map(|source| &source.name).find(|name| !known.contains(*name)).cloned()
+    }
 }
 
 /// What to do about one remote in one environment.
@@ -145,15 +164,22 @@ enum Step {
     Fetch(String),
 }
 
-fn step(listed: &Listed, environment: &Environment, mapping: &Mapping, former: Option<&Source>) -> Step {
+/// In an environment that `is_settled`, a remote without a former layer is known not to serve it.
+fn step(
+    listed: &Listed,
+    environment: &Environment,
+    mapping: &Mapping,
+    former: Option<&Source>,
+    is_settled: bool,
+) -> Step {
     let is_base = *environment == Environment::base();
     let Ok((refs, environments)) = listed else {
-        return if former.is_none() && (is_base || mapping.is_explicit) { Step::Wait } else { Step::Keep };
+        return if former.is_none() && (!is_settled || mapping.is_explicit) { Step::Wait } else { Step::Keep };
     };
     match refs.find(mapping).filter(|_| environments.contains(environment)) {
         Some((_, commit)) if former.is_some_and(|former| former.commit == Some(commit)) => Step::Keep,
         Some((reference, _)) => Step::Fetch(reference),
-        None if mapping.is_explicit || is_base => Step::Absent,
+        None if mapping.is_explicit || (is_base && former.is_some()) => Step::Absent,
         None => Step::Drop,
     }
 }

@@ -1,6 +1,6 @@
 //! `git clone` and `git fetch`: `git upload-pack` on a temporary repository that has the truth's branches and borrows the objects.
 
-use super::{BASE_BRANCHES, branches};
+use super::{BASE_BRANCHES, Service, branches};
 use crate::publish::{Pusher, Sources, failure, git, invalid};
 use crate::spool::read_part;
 use saltern_consensus::admission::semaphore::Permit;
@@ -68,7 +68,7 @@ async fn start(
     options: &[&str],
     request: &[u8],
 ) -> Result<Output, Failure> {
-    let branches = branches(sources, tree).await?;
+    let branches = branches(sources, tree, Service::UploadPack).await?;
     let (folder, input) = lay_out(&branches, request).map_err(failure)?;
     let mut command =
         Command::from(GitRepository::open(&folder).command(&["upload-pack", "--stateless-rpc", "--strict"]));

@@ -48,7 +48,7 @@ pub async fn advertise(
     let refs = match service {
         Service::ReceivePack => {
             require_any_right(sources, pusher, tree).await?;
-            protocol::advertise(&branches(sources, tree).await?)
+            protocol::advertise(&branches(sources, tree, service).await?)
         }
         Service::UploadPack => clone::advertise(sources, pusher, tree).await?,
     };
@@ -60,7 +60,7 @@ async fn require_any_right(sources: &Sources, pusher: &Pusher, tree: TreeKind) -
 }
 
 /// The pushed branches as a majority knows them. One that all masters have lost is left out, so that a push brings it back.
-async fn branches(sources: &Sources, tree: TreeKind) -> Result<BTreeMap<String, ObjectId>, Failure> {
+async fn branches(sources: &Sources, tree: TreeKind, service: Service) -> Result<BTreeMap<String, ObjectId>, Failure> {
     sources.confirm().await?;
     let mut branches = BTreeMap::new();
     for record in sources.truth().tables().environments().into_iter().filter(|record| record.tree == tree) {
@@ -68,8 +68,12 @@ async fn branches(sources: &Sources, tree: TreeKind) -> Result<BTreeMap<String, 
         if let Some((name, commit)) = pushed.and_then(|source| Some((source.name, source.commit?)))
             && !sources.is_lost(tree, &record.name).await
         {
-            sources.files.require(tree, record.current.commit).await?;
-            branches.insert(name, commit);
+            match sources.files.require(tree, record.current.commit).await {
+                Ok(()) => _ = branches.insert(name, commit),
+                // A branch that is still on its way here holds up no push to another one.
+                Err(_) if service == Service::ReceivePack => {}
+                Err(unavailable) => return Err(unavailable.into()),
+            }
         }
     }
     Ok(branches)

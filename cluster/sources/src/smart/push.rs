@@ -71,7 +71,11 @@ impl Push<'_> {
         let _turn = sources.turn_to_push(pusher).await?;
         let mut pack = Room::of(sources, tree).await?.spool(pack).await?;
         let _writing = sources.files.writing(tree).await;
-        if commands.updates.iter().any(|update| update.new.is_some())
+        let may_push =
+            |(_, environment): (&str, Environment)| pusher.grant.may_push("", tree, &environment, false).is_ok();
+        let needs_pack =
+            |update: &Update| update.new.is_some() && environment_of(&update.reference).is_ok_and(may_push);
+        if commands.updates.iter().any(needs_pack)
             && let Err(mut failure) = sources.with(tree, move |repository| git(repository)?.receive(&mut pack)).await
         {
             if commands.is_shallow {
@@ -124,7 +128,12 @@ impl Push<'_> {
         }
         let stands = seen.first().and_then(|source| source.commit);
         if stands != update.old && stands != update.new && !sources.is_lost(tree, environment).await {
-            return Err(overtaken(tree, environment, sources.current(tree, environment).as_ref()));
+            let current = sources.current(tree, environment);
+            if let Some(current) = current.as_ref().filter(|_| update.old.is_none()) {
+                // The branch was not advertised if this master lacks it.
+                sources.files.require(tree, current.commit).await?;
+            }
+            return Err(overtaken(tree, environment, current.as_ref()));
         }
         Ok(seen)
     }

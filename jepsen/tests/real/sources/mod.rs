@@ -91,6 +91,7 @@ async fn folders_and_remotes_are_followed_and_their_failures_change_nothing() ->
     site.restart().await?;
     site.tell("roots.txt").and(site.tell("remotes.txt"))?;
     site.restart().await?;
+    site.tell("reconfigured.txt")?;
     let leader = site.world.leader(0).await?;
     site.world.kill_master(leader)?;
     site.tell("interval.txt")

@@ -1,6 +1,7 @@
 //! A bare git repository on disk.
 //!
 //! ```text
+//!   incoming/           packs that git has not accepted yet
 //!   objects/pack/       every object: git syncs a pack before it gets its name, and `hold` syncs this folder
 //!   refs/held/<id>      one ref for each held commit, written after that
 //! ```
@@ -27,6 +28,7 @@ use std::sync::{Mutex, MutexGuard, PoisonError, RwLock, RwLockReadGuard};
 
 const PACKS: &str = "objects/pack";
 const HELD: &str = "refs/held";
+const INCOMING: &str = "incoming";
 
 /// Readers that stay for the next question.
 const IDLE_READERS_MAX: usize = 2;
@@ -96,6 +98,11 @@ impl GitRepository {
         self.index_pack(&[STRICT], |input| Ok(io::copy(pack, input).map(drop)?))
     }
 
+    /// [`Repository::write`] with the same checks. Git trusts objects that are here already, so nothing foreign may get in without them.
+    pub fn receive_objects(&self, count: u32, stream: &mut dyn Read) -> Result<(), RepositoryError> {
+        if count == 0 { Ok(()) } else { self.index_pack(&[STRICT], |input| pack::write(count, stream, input)) }
+    }
+
     /// Writes a pack of exactly the objects `ids`.
     pub fn pack_objects(&self, ids: &[ObjectId], out: &mut dyn Write) -> Result<(), RepositoryError> {
         let command = self.command(&["pack-objects", "--quiet", "--stdout", "--window=0"]);
@@ -153,8 +160,18 @@ impl GitRepository {
     ) -> Result<(), RepositoryError> {
         let _packs = self.keep_packs();
         self.create()?;
-        let command = self.command(&[&["index-pack", "--stdin", "--fix-thin"], options].concat());
-        run(command, feed, &mut io::sink(), |why| RepositoryError::Refused(format!("git refuses the pack: {why}")))
+        fs::create_dir_all(self.path.join(INCOMING))?;
+        let folder = tempfile::tempdir_in(self.path.join(INCOMING))?;
+        let (pack, mut printed) = (folder.path().join("new.pack"), Vec::new());
+        let mut command = self.command(&["index-pack", "--stdin", "--fix-thin"]);
+        command.args(options).arg(&pack);
+        run(command, feed, &mut printed, |why| RepositoryError::Refused(format!("git refuses the pack: {why}")))?;
+        let name: ObjectId = String::from_utf8_lossy(&printed).split_whitespace().nth(1).unwrap_or_default().parse()?;
+        // Git finds a pack by its index, so that comes last.
+        for extension in ["pack", "idx"] {
+            fs::rename(pack.with_extension(extension), self.path.join(PACKS).join(format!("pack-{name}.{extension}")))?;
+        }
+        Ok(())
     }
 
     fn write_synced(&self, folder: &Path, name: &str, content: &str) -> io::Result<()> {
@@ -263,6 +280,7 @@ impl Repository for GitRepository {
             return Ok(());
         }
         let (folder, held) = (self.path.join(PACKS), self.held()?);
+        unless_absent(fs::remove_dir_all(self.path.join(INCOMING)))?;
         // A released ref must not come back after a power loss without its objects.
         sync(&self.path.join(HELD))?;
         let mut command = self.command(&["pack-objects", "--quiet", "--revs", "--delta-base-offset"]);

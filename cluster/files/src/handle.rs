@@ -1,0 +1,239 @@
+//! The handle through which the rest of a master uses files and pillar trees.
+
+use crate::local::{Figures, Local, Repositories};
+use crate::packs::Packs;
+use crate::survey::Survey;
+use crate::{advance, fetch, upkeep};
+use saltern_consensus::mesh::files::{FilesCall, FilesReply, FilesRequest};
+use saltern_consensus::truth::{Lane, PROPOSE_TIMEOUT, Truth};
+use saltern_repository::{Repository, RepositoryError};
+use saltern_store::command::{Command, Effect};
+use saltern_wire::access::Actor;
+use saltern_wire::api::{Failure, FailureCode};
+use saltern_wire::environment::{Advance, FilesCommand};
+use saltern_wire::files::{Environment, ObjectId, TreeKind};
+use saltern_wire::{MasterId, RequestId, Revision};
+use std::collections::BTreeSet;
+use std::path::Path;
+use std::sync::Arc;
+use std::time::Duration;
+use tokio::sync::OwnedRwLockReadGuard;
+use tokio::sync::broadcast::error::RecvError;
+use tokio_util::sync::CancellationToken;
+use tokio_util::task::TaskTracker;
+
+/// How long a reader waits for a revision that is on its way, before it is sent to another master.
+const ARRIVES_WITHIN: Duration = Duration::from_secs(2);
+
+/// Why this master does not serve a revision.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, thiserror::Error)]
+pub enum Unavailable {
+    /// No master serves it.
+    #[error("{0} is not a usable revision: `saltern files log` lists those that are")]
+    Unusable(ObjectId),
+    /// Another master may.
+    #[error("this master does not have the revision {0} yet: try again, or ask another master")]
+    Lacking(ObjectId),
+}
+
+impl From<Unavailable> for Failure {
+    fn from(unavailable: Unavailable) -> Self {
+        let code = match unavailable {
+            Unavailable::Unusable(_) => FailureCode::NotFound,
+            Unavailable::Lacking(_) => FailureCode::Busy,
+        };
+        Self::new(code, unavailable.to_string())
+    }
+}
+
+/// This master's copy of every usable revision. Cloning is cheap.
+#[derive(Clone)]
+pub struct Files {
+    truth: Truth,
+    /// In the order of [`TreeKind::ALL`].
+    trees: [Arc<Local>; 2],
+    packs: Arc<Packs>,
+}
+
+impl Files {
+    /// Starts the tasks that keep `repositories` at what the truth says.
+    pub fn start(
+        truth: &Truth,
+        repositories: &Repositories,
+        data_dir: &Path,
+        tasks: &TaskTracker,
+        stop: &CancellationToken,
+    ) -> Self {
+        let local = |tree| Arc::new(Local::new(tree, truth.clone(), Arc::clone(repositories.of(tree)), data_dir));
+        let packs = Arc::new(Packs::new(tasks.clone(), stop.clone()));
+        let files = Self { truth: truth.clone(), trees: TreeKind::ALL.map(local), packs };
+        tasks.spawn(stop.clone().run_until_cancelled_owned(files.clone().follow()));
+        for local in &files.trees {
+            tasks.spawn(stop.clone().run_until_cancelled_owned(fetch::run(Arc::clone(local))));
+            tasks.spawn(stop.clone().run_until_cancelled_owned(upkeep::run(Arc::clone(local))));
+        }
+        files
+    }
+
+    /// Keeps garbage from being collected. To be held from the first object that is written until [`Files::advance`] returns.
+    pub async fn writing(&self, tree: TreeKind) -> OwnedRwLockReadGuard<()> {
+        self.local(tree).in_use.notify_one();
+        Arc::clone(&self.local(tree).collecting).read_owned().await
+    }
+
+    /// Makes a revision current whose objects were written to this master's repository. Gives the log entry that did.
+    ///
+    /// # Errors
+    ///
+    /// `Conflict` if another revision came first, `NoQuorum` if no majority took it. Only after `Unknown` may it be current.
+    pub async fn advance(
+        &self,
+        actor: Option<Actor>,
+        advance: Advance,
+        request: Option<RequestId>,
+    ) -> Result<Revision, Failure> {
+        let round = advance::replicate(self.local(advance.tree), advance.commit).await?;
+        self.propose(actor, FilesCommand::Advance { advance, holders: round.holders, held_until: round.until }, request)
+            .await
+    }
+
+    /// Removes an environment whose current revision has the version `previous`.
+    pub async fn remove(
+        &self,
+        actor: Option<Actor>,
+        tree: TreeKind,
+        environment: Environment,
+        previous: u64,
+        request: Option<RequestId>,
+    ) -> Result<Revision, Failure> {
+        self.propose(actor, FilesCommand::Remove { tree, environment, previous }, request).await
+    }
+
+    /// Makes sure that `commit` is usable and whole on this disk. Waits a moment for one that is on its way.
+    pub async fn require(&self, tree: TreeKind, commit: ObjectId) -> Result<(), Unavailable> {
+        if !self.truth.tables().is_usable(tree, commit) {
+            // The asker may have it from a master that is ahead of this one.
+            self.truth.confirm(ARRIVES_WITHIN).await.map_err(|_| Unavailable::Lacking(commit))?;
+            if !self.truth.tables().is_usable(tree, commit) {
+                return Err(Unavailable::Unusable(commit));
+            }
+        }
+        if self.local(tree).arrives(commit, ARRIVES_WITHIN).await { Ok(()) } else { Err(Unavailable::Lacking(commit)) }
+    }
+
+    /// Runs `work` on a repository where it may block, and [reports](Self::report) its error.
+    pub async fn with<T: Send + 'static>(
+        &self,
+        tree: TreeKind,
+        work: impl FnOnce(&Arc<dyn Repository>) -> Result<T, RepositoryError> + Send + 'static,
+    ) -> Result<T, RepositoryError> {
+        self.local(tree).with(work).await
+    }
+
+    /// A repository, for a caller that may block.
+    pub fn repository(&self, tree: TreeKind) -> &Arc<dyn Repository> {
+        &self.local(tree).repository
+    }
+
+    /// Has a repository verified after `error`, and fetched anew if it is corrupt.
+    pub fn report(&self, tree: TreeKind, error: &RepositoryError) {
+        self.local(tree).report(error);
+    }
+
+    /// Replaces what surveys say of the sources under `key` in this master's configuration, and logs what is new.
+    pub fn set_problems(&self, tree: TreeKind, key: &str, problems: Vec<String>) {
+        let state = &self.local(tree).state;
+        let known = state.borrow().problems.get(key).cloned().unwrap_or_default();
+        if problems != known {
+            problems.iter().filter(|problem| !known.contains(problem)).for_each(|problem| tracing::warn!("{problem}"));
+            state.send_modify(|state| _ = state.problems.insert(key.into(), problems));
+        }
+    }
+
+    /// Notes a digest of the remotes in this master's configuration.
+    pub fn set_remotes(&self, tree: TreeKind, digest: Option<ObjectId>) {
+        self.local(tree).state.send_modify(|state| state.remotes = digest);
+    }
+
+    /// Whether every master answers, and has the same digest.
+    pub async fn have_same_remotes(&self, tree: TreeKind) -> bool {
+        let local = self.local(tree);
+        let own = local.state.borrow().remotes;
+        let asked = self.truth.mesh().listed().into_iter().map(|master| crate::peers::inventory(local, master));
+        let answers = futures::future::join_all(asked).await;
+        answers.into_iter().all(|answer| answer.is_some_and(|(_, inventory)| inventory.remotes == own))
+    }
+
+    /// The truth that it follows.
+    pub fn truth(&self) -> &Truth {
+        &self.truth
+    }
+
+    /// Asks the masters that answer probes what they hold.
+    pub async fn survey(&self) -> Survey {
+        self.survey_of(&self.truth.reachable()).await
+    }
+
+    /// Asks `masters` what they hold.
+    pub async fn survey_of(&self, masters: &BTreeSet<MasterId>) -> Survey {
+        Survey::take(&self.trees, masters).await
+    }
+
+    /// Figures of one repository.
+    pub fn figures(&self, tree: TreeKind) -> Figures {
+        self.local(tree).figures()
+    }
+
+    /// Answers another master.
+    pub async fn answer(
+        &self,
+        from: MasterId,
+        FilesRequest { tree, call }: FilesRequest,
+    ) -> Result<FilesReply, String> {
+        let local = self.local(tree);
+        match call {
+            FilesCall::Inventory => Ok(FilesReply::Inventory(local.inventory().await)),
+            FilesCall::Offer { commit, until } => advance::answer(local, commit, until).await,
+            FilesCall::Pack { transfer, want, have } => {
+                self.packs.begin(local, from, transfer, want, have);
+                self.packs.read(tree, from, transfer, 0).await
+            }
+            FilesCall::Read { transfer, offset } => self.packs.read(tree, from, transfer, offset).await,
+        }
+    }
+
+    pub(crate) fn local(&self, tree: TreeKind) -> &Arc<Local> {
+        let [files, pillar] = &self.trees;
+        match tree {
+            TreeKind::Files => files,
+            TreeKind::Pillar => pillar,
+        }
+    }
+
+    async fn propose(
+        &self,
+        actor: Option<Actor>,
+        command: FilesCommand,
+        request: Option<RequestId>,
+    ) -> Result<Revision, Failure> {
+        let committed =
+            self.truth.propose_as(actor, Lane::Control, Command::Files(command), request, PROPOSE_TIMEOUT).await?;
+        committed.applied?;
+        Ok(committed.revision)
+    }
+
+    /// Wakes the tasks that fetch whenever other revisions may be usable.
+    async fn follow(self) {
+        let mut entries = self.truth.subscribe();
+        let concerns = |effect: &Effect| matches!(effect, Effect::Files { .. } | Effect::Replaced);
+        let wake = || self.trees.iter().for_each(|local| local.wanted.notify_one());
+        wake();
+        loop {
+            match entries.recv().await {
+                Ok(entry) if !entry.effects.iter().any(concerns) => {}
+                Ok(_) | Err(RecvError::Lagged(_)) => wake(),
+                Err(RecvError::Closed) => return,
+            }
+        }
+    }
+}
