@@ -91,6 +91,14 @@ def exact(mapping):
     return dict(mapping["__pairs__"]) if list(mapping) == ["__pairs__"] else mapping
 
 
+def ordered(value):
+    """The value in the maps that Salt's YAML renderer makes: the filter `yaml` sorts the keys of all others."""
+    import salt.renderers.yaml
+    if isinstance(value, dict):
+        return salt.renderers.yaml.OrderedDict((key, ordered(item)) for key, item in value.items())
+    return [ordered(item) for item in value] if isinstance(value, list) else value
+
+
 def plain(value, above=()):
     """The value as JSON can carry it. Modules return sets, dates, bytes, Salt's own mappings, generators and whole objects."""
     if value is None or isinstance(value, bool):
@@ -297,6 +305,7 @@ class Salt:
             self.found_grains = self.found_grains or self.salt.loader.grains({**opts, "extension_modules": HOME + "/none"})
             of_salt = {key: value for key, value in self.found_grains.items() if key.startswith(("salt", "python"))}
             grains = {**self.found_grains, **grains, **of_salt}
+        pillar = dict(ordered(pillar))
         opts["grains"], opts["pillar"] = grains, copy.deepcopy(pillar)
         self.pillar, self.test = pillar, bool(opts["test"])
         self.state = self.salt.state.State(opts, initial_pillar=opts["pillar"])
@@ -333,7 +342,7 @@ class Salt:
         self._set_test(test)
         try:
             self.state._mod_init(low)
-            result = plain(self.state.call(low, self.lowstate, self.running))
+            result = plain(self.state.call(dict(ordered(low)), self.lowstate, self.running))
         finally:
             self._set_test(before)
         if isinstance(result, dict) and isinstance(result.get("comment"), str):
@@ -367,7 +376,7 @@ class Salt:
         with contextlib.ExitStack() as after:
             after.callback(os.remove, file.name)
             if "pydsl" in first:                        # this one adds its states to the run that it believes to be in
-                run = self.salt.state.HighState(opts, initial_pillar=self.pillar)
+                run = self.salt.state.HighState({**opts, "local_state": True}, initial_pillar=self.pillar)
                 run.push_active()
                 after.callback(run.pop_active)
             return template.compile_template(file.name, self.state.rend, opts["renderer"], opts["renderer_blacklist"],

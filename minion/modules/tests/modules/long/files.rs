@@ -7,6 +7,7 @@ use crate::files::sandbox::{sh, snapshot};
 use serde_json::{Value, json};
 use std::collections::BTreeMap;
 use std::ops::Range;
+use std::os::unix::fs::MetadataExt;
 use std::path::Path;
 
 /// Cases in one run of Salt, which lists all sources for each `file.recurse`.
@@ -90,11 +91,18 @@ fn excuse(case: &Case, salts: &Value) -> Option<&'static str> {
         {
             "Salt does not report a new file or mode"
         }
+        "file.rename" if is_foreign_link(arguments["source"].as_str().unwrap_or_default()) => {
+            "a moved link keeps its owner"
+        }
         "ini.options_present" if text.matches('=').count() > 1 || text.matches("[s]").count() > 1 => {
             "Salt drops repeated lines"
         }
         _ => return None,
     })
+}
+
+fn is_foreign_link(path: &str) -> bool {
+    std::fs::symlink_metadata(path).is_ok_and(|found| found.is_symlink() && (found.uid(), found.gid()) != (0, 0))
 }
 
 fn is_dangling(path: &Path) -> bool {
