@@ -92,9 +92,10 @@ fn zone(host: &Host) -> Result<String, Failure> {
     Ok(linked.or(host.read_text("/etc/timezone")?).map_or("UTC".into(), |zone| zone.trim().into()))
 }
 
-/// Zones with equal rules count as one, like `UTC` and `Etc/UTC`.
-fn has_zone(host: &Host, zone: &str) -> Result<bool, Failure> {
-    Ok(host.is_file(rules(zone)) && host.read(rules(zone))? == host.read(LOCALTIME)?)
+/// By its name, so `UTC` is not `Etc/UTC`; by its rules alone where the host has a copy and no link.
+fn has_zone(host: &Host, name: &str) -> Result<bool, Failure> {
+    let is_named = host.link(LOCALTIME).is_none() || zone(host)? == name;
+    Ok(is_named && host.is_file(rules(name)) && host.read(rules(name))? == host.read(LOCALTIME)?)
 }
 
 fn set_zone(host: &HostMut, zone: &str) -> Result<(), Failure> {
