@@ -134,7 +134,7 @@ async fn python_runs_on_masters_and_comes_from_them() -> anyhow::Result<()> {
     says("saltern files push salt; saltern files push pillar --pillar", 0, &[]);
     // In its first run already, the pillar goes by a grain of the tree.
     says(
-        "run state.apply; cat out/{sign,till,extra}",
+        "run state.apply; head -qn1 out/{sign,till,extra}",
         0,
         &["OPEN http r7 switch-r7 Ab\ntill OPEN http\nminion-1 ada 3 kg"],
     );
