@@ -31,7 +31,7 @@ fn images(machine: &Sandbox) {
     machine.converges("docker_image.absent", json!({"name": "localhost:5000/app:1"}));
     machine.converges("docker_image.present", app);
     machine.converges("docker_image.present", json!({"name": "copy", "load": "salt://one"}));
-    machine.fails("docker_image.present", json!({"name": "other", "load": "salt://two"}), "The archive holds");
+    machine.fails("docker_image.present", json!({"name": "other", "load": "salt://two"}), "or save only one image");
     machine.sh("docker rmi localhost:5000/app:1");
 }
 
