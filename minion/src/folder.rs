@@ -229,7 +229,12 @@ impl Folder {
 
     /// The grains set by `grains.setval`, as JSON, so that people can read and mend them.
     pub fn grains(&self) -> Result<Map, FolderError> {
-        let path = self.root.join("grains");
+        self.map("grains")
+    }
+
+    /// The JSON object in the file `name`; an empty one if there is none.
+    pub fn map(&self, name: &str) -> Result<Map, FolderError> {
+        let path = self.root.join(name);
         let Some(bytes) = self.read(&path, FILE_BYTES_MAX)? else { return Ok(Map::new()) };
         match serde_json::from_slice(&bytes) {
             Ok(Value::Object(map)) => Ok(map),
@@ -240,8 +245,12 @@ impl Folder {
 
     /// Keeps grains set by hand.
     pub fn keep_grains(&self, grains: &Map) -> Result<(), FolderError> {
-        let text = Value::Object(grains.clone()).to_string();
-        self.write(&self.root.join("grains"), text.as_bytes())
+        self.keep_map("grains", grains)
+    }
+
+    /// Puts a JSON object in place of the file `name`.
+    pub fn keep_map(&self, name: &str, map: &Map) -> Result<(), FolderError> {
+        self.write(&self.root.join(name), Value::Object(map.clone()).to_string().as_bytes())
     }
 
     /// The record in the file `name`, `None` if there is none.

@@ -10,7 +10,8 @@
 //!     executor · supervisor      where jobs run
 //!     refusals                   what was not taken, counted
 //!     modules                    what they can do
-//!     states                     runs of states, from folders of this host
+//!     states                     runs of states
+//!     files · masters            the masters' state tree, and how a running function asks for it
 //! ```
 //!
 //! **Invariants.** A job starts at most once in the life of a data folder. An outcome leaves the disk only after the truth
@@ -26,16 +27,20 @@ pub mod config;
 pub mod credit;
 pub mod delivery;
 pub mod executor;
+pub mod files;
 pub mod folder;
 pub mod freshness;
 pub mod grains;
 pub mod journal;
 pub mod ledger;
+pub mod masters;
 pub mod mine;
 pub mod outbox;
+pub mod policy;
 pub mod refusals;
 pub mod reserve;
 pub mod rules;
+mod secrets;
 pub mod states;
 pub mod supervisor;
 pub mod trust;

@@ -9,7 +9,21 @@
 # Whom to trust: `saltern cluster status` on a master shows it.
 #ca_fingerprint: 64 hexadecimal digits
 
-# States and pillar from folders of this host. salt-call always uses them, jobs only with `file_client: local`.
+# States and pillar from folders of this host. They stand in for the masters' with this, and in `salt-call --local`.
 #file_client: local
 #file_roots: {base: [/srv/salt]}
 #pillar_roots: {base: [/srv/pillar]}
+
+# Bytes of the masters' files that are kept between runs.
+#file_cache_bytes_max: 2147483648
+
+# A new machine brings itself up: `saltern enrolment` says what gets its key accepted.
+#autosign_grains: [uuid]
+#startup_states: highstate
+
+# Stock Salt runs what is not built in, such as a tree's own Python.
+#salt_bridge: true
+#salt_python: /opt/saltstack/salt/bin/python3
+
+# Beside a salt-minion: refuse every job that may change this host.
+#shadow: true

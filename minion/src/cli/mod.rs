@@ -6,6 +6,7 @@
 
 mod call;
 mod nested;
+mod tree;
 mod watchdog;
 
 use crate::agent::Agent;
@@ -65,6 +66,9 @@ enum Command {
     },
     /// Runs one function here and now, without a master.
     Call(call::CallArgs),
+    /// Assesses or tests a state tree. `saltern` starts it; people do not.
+    #[command(hide = true)]
+    Tree(tree::TreeArgs),
     /// Prints the fingerprint of this minion's key, to compare with what `saltern key list` shows.
     Fingerprint {
         #[command(flatten)]
@@ -147,6 +151,7 @@ pub fn main(arguments: impl Iterator<Item = OsString>) -> ExitCode {
     let result = match cli.command.unwrap_or(Command::Run { settings: cli.settings }) {
         Command::Run { settings } => settings.load().and_then(run),
         Command::Call(arguments) => call::run(arguments),
+        Command::Tree(arguments) => tree::run(arguments),
         Command::Fingerprint { settings } => settings.load().and_then(|config| fingerprint(&config)),
         Command::Supervise { folder } => supervise_here(folder),
     };
@@ -241,7 +246,7 @@ async fn serve(config: Config) -> Result<ExitCode, Failed> {
     };
     let folder = Folder::open(io.disk.clone(), &config.data_dir).map_err(Failed::config)?;
     let executor = Arc::new(Supervised::new("/proc/self/exe", folder));
-    let (id, masters) = (config.id.clone(), config.masters.clone());
+    let (id, masters, data_dir) = (config.id.clone(), config.masters.clone(), config.data_dir.clone());
     let agent = Agent::start(config, io, executor).map_err(Failed::config)?;
     tracing::info!(%id, fingerprint = %agent.status().fingerprint, ?masters, "saltern-minion {}", env!("CARGO_PKG_VERSION"));
     if let Err(error) = sd_notify::notify(&[sd_notify::NotifyState::Ready]) {
@@ -250,6 +255,7 @@ async fn serve(config: Config) -> Result<ExitCode, Failed> {
     tokio::select! {
         _ = term.recv() => {}
         _ = interrupt.recv() => {}
+        () = crate::masters::serve(&data_dir, agent.relay()) => {}
         never = watchdog::feed(&agent) => match never {},
         // A process without its loop would look alive and take no job; exit, so that the service manager restarts it.
         () = agent.ended() => {

@@ -48,6 +48,14 @@ pub fn host_facts() -> Map {
     facts
 }
 
+/// In the data folder: what the state tree's `_grains` gave at the last run.
+pub const OF_TREE: &str = "grains-of-tree";
+
+/// The facts of the host, under those that the state tree's `_grains` gave.
+pub fn facts_with_tree(folder: &crate::folder::Folder) -> Map {
+    host_facts().into_iter().chain(folder.map(OF_TREE).unwrap_or_default()).collect()
+}
+
 /// The name of this host as the kernel has it.
 pub fn hostname() -> String {
     rustix::system::uname().nodename().to_string_lossy().into_owned()

@@ -12,6 +12,8 @@
 //! it once at most. The loop performs actions in order and stops a job's actions when its journal entry fails: the job is
 //! refused then, with the reason.
 
+use crate::config::salt::SaltSettings;
+use crate::policy;
 use crate::ledger::{Entry, Known, Ledger};
 use crate::modules;
 use crate::trust::{JobRefusal, Trust};
@@ -88,6 +90,8 @@ pub struct Room {
 pub struct Rules {
     /// Whom to obey.
     pub trust: Trust,
+    /// What the bridge and shadow mode let it take.
+    pub salt: SaltSettings,
     ordinal: Option<Ordinal>,
     ledger: Ledger,
     pure_running: BTreeSet<JobId>,
@@ -101,6 +105,7 @@ impl Rules {
     pub fn new(trust: Trust, ledger: Ledger) -> Self {
         Self {
             trust,
+            salt: SaltSettings::default(),
             ordinal: None,
             ledger,
             pure_running: BTreeSet::new(),
@@ -169,7 +174,8 @@ impl Rules {
         }
         let function = modules::find(&job.function);
         // A function that does not exist has no effect either: its answer needs no journal.
-        if function.is_none_or(|function| function.pure) {
+        let is_bridged = policy::is_bridged(&self.salt, &job.function) || self.ledger.get(jid).is_some();
+        if function.map_or(!is_bridged, |function| function.pure) {
             return self.decide_pure(job);
         }
         match self.ledger.get(jid) {
@@ -184,7 +190,7 @@ impl Rules {
             None => {}
         }
         let (opened, expires) = (job.opened, job.expires());
-        if let Some(reason) = &room.refuse {
+        if let Some(reason) = &room.refuse.clone().or_else(|| policy::shadow_refusal(&self.salt, &job.invocation())) {
             let entry = Entry::Refused { jid, expires, reason: reason.clone() };
             self.ledger.apply(&entry);
             return vec![Action::Journal(vec![entry]), Action::Answer(jid, Box::new(refused(reason)))];

@@ -61,6 +61,9 @@ pub struct Highstate {
     /// The function is one of `state.*`, whose failed list is one of compile errors.
     #[arg(skip)]
     compiles: bool,
+    /// Each state names its file, line and revision, which Salt does not print.
+    #[arg(skip)]
+    sources: bool,
 }
 
 /// A set of the three results.
@@ -82,6 +85,11 @@ impl Highstate {
     /// The same, for the returns of `function`.
     pub fn of(self, function: &str) -> Self {
         Self { compiles: function.starts_with("state."), ..self }
+    }
+
+    /// The same, with file, line and revision of each state.
+    pub fn with_sources(self) -> Self {
+        Self { sources: true, ..self }
     }
 
     /// One minion and its run; `None` if the value is not the return of one.
@@ -112,7 +120,7 @@ impl Highstate {
         };
         let by_id = matches!(self.state_output, Mode::FullId | Mode::TerseId | Mode::MixedId | Mode::ChangesId);
         let name = if by_id { state.id } else { state.name };
-        let text = if terse || among(self.state_output_terse) { state.terse(name) } else { state.full(name) };
+        let text = if terse || among(self.state_output_terse) { state.terse(name) } else { state.full(name, self.sources) };
         let notes = [
             ("Warnings", "warnings", BAD),
             ("Asked", "__commands__", TEXT),
@@ -204,10 +212,15 @@ impl<'a> State<'a> {
         )
     }
 
-    fn full(&self, name: &str) -> String {
+    fn full(&self, name: &str, with_source: bool) -> String {
         let [comment, started, ms] = ["comment", "start_time", "duration"].map(|key| plain(&self.data[key]));
         let mut rows = vec!["----------".into(), field("ID", self.id), field("Function", &self.function)];
         rows.extend((name != self.id).then(|| field("Name", name)));
+        rows.extend((self.data["__engine__"] == "salt").then(|| field("Engine", "stock Salt, through the bridge")));
+        if let Some(source) = self.data["__source__"].as_str().filter(|_| with_source) {
+            let revision = self.data["__revision__"].as_str().map(|revision| format!(" in revision {revision:.12}"));
+            rows.push(field("Source", &format!("{source}{}", revision.unwrap_or_default())));
+        }
         rows.extend([field("Result", self.result), field("Comment", comment.trim()), field("Started", &started)]);
         rows.extend([field("Duration", &format!("{ms} ms")), field("Changes", "  ")]);
         let changes = if self.changed { nested::indented(&self.data["changes"], INDENT) } else { String::new() };

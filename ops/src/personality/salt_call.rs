@@ -1,9 +1,10 @@
 //! `salt-call FUNCTION …`: runs a function on this machine, through the program `saltern-minion` that is installed on it.
 //!
-//! It asks no master, with `--local` or without: a function that needs one (`mine.get`) is refused by the minion's program.
+//! Files, pillar and the mine come through the running minion from its master, or with `--local` from this host.
 
 use super::{Common, Refused};
 use crate::cli::CliError;
+use crate::cli::migration::minion_program;
 use clap::FromArgMatches;
 use saltern_wire::Value;
 use std::path::PathBuf;
@@ -15,7 +16,7 @@ pub const REFUSED: &[Refused] = &[
     Refused { flags: &["-d", "--doc", "--documentation"], instead: "run the function sys.doc" },
     Refused { flags: &["-m", "--module-dirs", "--states-dir"], instead: "the functions are part of the program" },
     Refused { flags: &["--return", "--metadata", "--set-metadata"], instead: "nothing is recorded of a local call" },
-    Refused { flags: &["--master"], instead: "no master is asked" },
+    Refused { flags: &["--master"], instead: "the running minion chooses the master" },
     Refused { flags: &["--refresh-grains-cache", "--skip-grains"], instead: "grains are read anew every time" },
     Refused { flags: &["--no-return-event"], instead: "nothing is recorded of a local call" },
 ];
@@ -27,7 +28,7 @@ pub const REFUSED: &[Refused] = &[
     version,
     allow_negative_numbers = true,
     override_usage = "salt-call [options] <function> [arguments]",
-    about = "Salt's command line for one machine: runs a function here, without a master",
+    about = "Salt's command line for one machine: runs a function here",
     after_help = "Example:\n  salt-call grains.item os osrelease --out=json"
 )]
 pub struct Arguments {
@@ -35,7 +36,7 @@ pub struct Arguments {
     function: String,
     /// Its arguments; NAME=VALUE passes one by name
     arguments: Vec<String>,
-    /// Ask no master: it never does
+    /// Ask no master: use file_roots and pillar_roots of this host
     #[arg(long)]
     local: bool,
     /// This machine's minion id
@@ -67,6 +68,7 @@ pub async fn run(matches: &clap::ArgMatches) -> Result<u8, CliError> {
     for (flag, folders) in [("--file-root", &arguments.file_root), ("--pillar-root", &arguments.pillar_root)] {
         command.args(folders.iter().flat_map(|folder| [flag.as_ref(), folder.as_os_str()]));
     }
+    command.args(arguments.local.then_some("--local"));
     command.args(arguments.retcode_passthrough.then_some("--retcode-passthrough"));
     command.args(["--log-level", log_level(arguments.common.log_level.as_deref())]);
     command.arg("--").arg(&arguments.function).args(&arguments.arguments);
@@ -100,11 +102,4 @@ fn log_level(level: Option<&str>) -> &'static str {
         Some("debug" | "trace" | "garbage" | "all") => "debug",
         Some(_) | None => "warn",
     }
-}
-
-/// Beside this program, or wherever the shell would find it.
-fn minion_program() -> PathBuf {
-    let name = PathBuf::from("saltern-minion");
-    let beside = std::env::current_exe().ok().and_then(|exe| Some(exe.parent()?.join(&name)));
-    beside.filter(|path| path.is_file()).unwrap_or(name)
 }

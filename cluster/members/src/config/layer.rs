@@ -2,6 +2,7 @@
 
 use super::value::{Host, Interface, LogFormat, LogLevel, Name, Port, Reach};
 use super::{CONFIG_BYTES_MAX, ConfigError};
+use saltern_sources::config::{Backend, RemoteEntry, Roots};
 use saltern_wire::config::{advice_on_salt_key, unknown_keys};
 use saltern_wire::profile::ProfileChoice;
 use serde::Deserialize;
@@ -98,6 +99,32 @@ layer! {
     audit_file: PathBuf,
     /// The socket of a syslog daemon that the audit log is copied to.
     audit_syslog: PathBuf,
+    /// Whether folders or remotes go first.
+    fileserver_backend: Vec<Backend>,
+    /// Watched folders of files, by environment.
+    file_roots: Roots,
+    /// Watched folders of pillar, by environment.
+    pillar_roots: Roots,
+    /// Paths in watched folders that are left out.
+    file_ignore_glob: Vec<String>,
+    /// SLS files whose syntax is not checked.
+    sls_check_ignore: Vec<String>,
+    /// Git repositories of files.
+    gitfs_remotes: Vec<RemoteEntry>,
+    /// Git repositories of pillar.
+    git_pillar: Vec<RemoteEntry>,
+    /// Seconds between two looks at all remotes.
+    gitfs_update_interval: u64,
+    /// For remotes without that option.
+    gitfs_base: String,
+    /// For remotes without that option.
+    gitfs_root: String,
+    /// For remotes without that option.
+    gitfs_mountpoint: String,
+    /// For remotes without that option.
+    gitfs_saltenv_whitelist: Vec<String>,
+    /// For remotes without that option.
+    gitfs_saltenv_blacklist: Vec<String>,
     /// Seeds the setting of that name.
     keep_jobs_seconds: u64,
     /// Seeds the setting of that name.
@@ -106,6 +133,46 @@ layer! {
     keepalive_interval_ms: u64,
     /// Seeds the setting of that name.
     auto_accept: bool,
+    /// Sources of pillar beside the tree.
+    ext_pillar: Vec<saltern_pillar::External>,
+    /// Whether they come before it.
+    ext_pillar_first: bool,
+    /// The server of the source `vault`.
+    vault: saltern_pillar::Vault,
+    /// The keys for gpg and sops.
+    gpg_keydir: PathBuf,
+    /// Whether templates of the pillar may run commands and read files here.
+    pillar_host_access: bool,
+    /// Whether stock Salt runs what is not built in.
+    salt_bridge: bool,
+    /// A Python that has stock Salt.
+    salt_python: PathBuf,
+    /// Seconds that one module may take.
+    salt_bridge_timeout_seconds: std::num::NonZeroU64,
+    /// Resident memory of one Python, in MiB.
+    salt_bridge_memory_mib: std::num::NonZeroU64,
+    /// More keys of Salt's configuration, for its modules.
+    salt_options: saltern_wire::Map,
+    /// A folder with modules of one's own, in `pillar`, `tops`, `modules` and `utils`.
+    extension_modules: String,
+    /// Modules that add to the top file.
+    master_tops: saltern_wire::Map,
+    /// Whether minions are told only where their pillar fails.
+    pillar_safe_render_error: bool,
+    /// How sources of pillar are merged.
+    pillar_source_merging_strategy: String,
+    /// Whether their lists are joined.
+    pillar_merge_lists: bool,
+    /// Whether an included file wins over its includer.
+    pillar_includes_override_sls: bool,
+    /// The renderers of a pillar file that names none.
+    renderer: String,
+    /// Jinja's options for the pillar.
+    jinja_sls_env: saltern_wire::Map,
+    /// Whether its templates may print what is undefined.
+    allow_undefined: bool,
+    /// Named targets for its top file.
+    nodegroups: saltern_wire::Map,
 }
 
 /// Flags that every command of `saltern-master` takes. Values are checked with the other layers.

@@ -89,11 +89,24 @@ fn reads_fit_their_schemas(world: &World) -> anyhow::Result<String> {
     run(world, 0, &["snapshot", "save", &archive])?;
     let data = world.cluster.fleet.masters[0].data().display().to_string();
     run(world, 0, &["enrolment", "token", "new-*"])?;
+    let pillar = tempfile::tempdir()?;
+    std::fs::write(pillar.path().join("top.sls"), "base: {'*': [web]}")?;
+    std::fs::write(pillar.path().join("web.sls"), "port: 80")?;
+    run(world, 0, &["files", "push", "--pillar", &pillar.path().display().to_string()])?;
     let reports = a_drill_was_run(world, &folder)?;
+    let site = crate::migration::site::Site::new("", "\n-- a.sls\na: lvm.vg_present\n-- b.sls\n-- b.test.yaml\nrender: {}");
+    let states = site.path().display().to_string();
     let reads: Vec<(&str, Vec<&str>)> = vec![
         ("run", vec!["run", "*", "test.ping"]),
         ("plan", vec!["plan", "*", "absent"]),
         ("enrolment-list", vec!["enrolment", "list"]),
+        ("assess", vec!["assess", &states]),
+        ("state-test", vec!["state", "test", "--file-root", &states]),
+        ("files-push", vec!["files", "push", "--pillar", pillar.path().to_str().context("UTF-8")?]),
+        ("files-environments", vec!["files", "environments"]),
+        ("files-list", vec!["files", "list", "--pillar"]),
+        ("files-diff", vec!["files", "diff", "--pillar"]),
+        ("files-log", vec!["files", "log", "--pillar"]),
         ("key-list", vec!["key", "list"]),
         ("key-show", vec!["key", "show", "*"]),
         ("job-list", vec!["job", "list"]),
@@ -107,6 +120,8 @@ fn reads_fit_their_schemas(world: &World) -> anyhow::Result<String> {
         ("cluster-status", vec!["cluster", "status"]),
         ("cluster-forecast", vec!["cluster", "forecast", "--lose", "master-2"]),
         ("config-get", vec!["config", "get"]),
+        ("pillar-explain", vec!["pillar", "explain", "minion-1", "port"]),
+        ("secret-list", vec!["secret", "list"]),
         ("token-list", vec!["token", "list"]),
         ("token-whoami", vec!["token", "whoami"]),
         ("audit", vec!["audit"]),
