@@ -34,7 +34,19 @@ pub enum Fault {
 async fn runs_and_transfers_go_on_at_another_master() -> anyhow::Result<()> {
     let mut lab = Lab::up(3, 2).await?;
     a_transfer_goes_on_where_it_was(&mut lab, 24_000_000).await?;
-    runs_keep_revision_and_pillar(&mut lab, 6, &[Fault::Killed]).await
+    runs_keep_revision_and_pillar(&mut lab, 6, &[Fault::Killed]).await?;
+    a_master_without_the_revision_sends_its_minion_on(&mut lab).await
+}
+
+/// Without the program git a master applies a revision, but never gets its files.
+async fn a_master_without_the_revision_sends_its_minion_on(lab: &mut Lab) -> anyhow::Result<()> {
+    lab.world.kill_master(2)?;
+    lab.world.cluster.fleet.masters[2].environment.insert("PATH".into(), "/nonexistent".into());
+    start(lab, 2).await?;
+    lab.write("salt/news", "only two masters have this")?;
+    lab.push()?;
+    lab.shell.until("saltern minion move minion-1 --to master-3")?;
+    lab.shell.run("salt minion-1 cp.get_file salt://news $LAB/news && cmp $LAB/news $LAB/salt/news").map(drop)
 }
 
 /// Each fault strikes a run of all minions, after files and pillar have moved on.
