@@ -106,3 +106,16 @@ proptest::proptest! {
         let _ = compile(&[("a.sls", &format!("{{% {} %}}kwargs", words.join(" ")))]);
     }
 }
+
+#[test]
+fn no_chain_overflows_the_stack_of_a_rendering() {
+    let error = |text: String| {
+        let thread = std::thread::Builder::new().stack_size(64 << 20);
+        let compiling = thread.spawn(move || compile(&[("a.sls", &text)]).err().unwrap_or_default());
+        compiling.expect("a thread").join().expect("it ends")
+    };
+    let branches = |count| format!("{{% if a %}}{}{{% endif %}}", "{% elif a %}".repeat(count));
+    assert!(error(branches(5_000)).contains("a.sls:1"));
+    assert!(error(branches(5_001)).contains("elif: look the value up in a map"));
+    assert!(error(format!("{{{{ {}a }}}}", "- ".repeat(50_000))).contains("tokens: load large data with import_yaml"));
+}
