@@ -106,6 +106,7 @@ fn fuzz_folder_files() {
         target: testing::job(1, "cmd.run").target,
         output_bytes_max: 1 << 20,
         pid: 7,
+        revisions: None,
         host: None,
     };
     let directory = KeptDirectory { ca: testing::ca().public_key(), directory: testing::directory(3, 1, &[1, 2]) };

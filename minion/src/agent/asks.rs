@@ -24,7 +24,8 @@ impl Core {
                 }
             }
             Ask::MineNames(reply) => drop(reply.send(self.mine.names())),
-            Ask::MineGet(target, function, reply) => self.handle_mine_get(target, function, reply),
+            Ask::Master(call, reply) => self.calls.relayed.handle_call(call, reply, self.io.clock.monotonic()),
+            Ask::Context(reply) => drop(reply.send(self.context())),
             Ask::Refusals(reply) => {
                 let counts = self.refusals.counts().chain(self.frames_refused.rows());
                 drop(reply.send(counts.map(|(reason, count)| (reason.to_owned(), count.into())).collect()));

@@ -45,6 +45,9 @@ const ADOPTED_POLL: Duration = Duration::from_millis(250);
 /// Shortest time between two checks of the data folder while no job comes. The loop is not woken for them.
 const CHECK_FOLDER_EVERY: Duration = Duration::from_secs(5);
 
+/// How often the masters hear how far a run has come. A shorter run tells nothing.
+const PROGRESS_EVERY: Duration = Duration::from_secs(1);
+
 /// The part of its ping interval by which a minion's own may be shorter.
 const PING_SPREAD: u32 = 4;
 
@@ -102,6 +105,8 @@ pub(super) struct Core {
     pub(super) facts: Facts,
     pub(super) running: BTreeMap<JobId, Running>,
     next_look: Duration,
+    /// When the masters are next told how far a run has come.
+    next_progress: Option<Duration>,
     /// When the data folder is checked again.
     next_check: Duration,
     /// How old what is read now may be.
@@ -137,6 +142,7 @@ impl Core {
             }
         }
         let mut rules = Rules::new(trust, ledger);
+        rules.salt = config.states.salt.clone();
         if health == Health::Damaged || (health == Health::New && !just_born) {
             tracing::error!("the journal is damaged or gone; jobs opened before the next keepalive are not run");
             born = folder.be_born(Some(born), io.clock.as_ref(), io.entropy.as_ref())?;
@@ -167,6 +173,7 @@ impl Core {
             calls: Calls::default(),
             running: BTreeMap::new(),
             next_look: now,
+            next_progress: None,
             next_check: now,
             standstill: Standstill::default(),
             standing: None,
@@ -412,6 +419,13 @@ impl Core {
                 self.look_after(jid);
             }
         }
+        if self.next_progress.is_some_and(|due| now >= due) {
+            let progress = self.state_runs().find_map(|jid| Some((jid, self.executor.progress(jid)?)));
+            (self.report.progress, self.next_progress) = (progress, None);
+        }
+        if self.next_progress.is_none() && self.state_runs().next().is_some() {
+            self.next_progress = Some(now + PROGRESS_EVERY);
+        }
         if now >= self.next_check {
             self.next_check = now + CHECK_FOLDER_EVERY;
             self.check_folder();
@@ -426,11 +440,16 @@ impl Core {
         }
     }
 
+    fn state_runs(&self) -> impl Iterator<Item = JobId> {
+        let works = self.running.values().filter_map(|running| running.work.as_ref());
+        works.filter(|work| work.function.starts_with("state.")).map(|work| work.jid)
+    }
+
     /// When [`Core::poll`] has something to do again.
     pub(super) fn deadline(&self) -> Option<Duration> {
         let look = self.running.values().any(|running| running.adopted).then_some(self.next_look);
         let mine = self.mine_due.filter(|_| self.is_accepted());
-        look.into_iter().chain(mine).chain(self.settling.deadline()).min()
+        look.into_iter().chain(mine).chain(self.next_progress).chain(self.settling.deadline()).min()
     }
 
     /// Whether the minion's key is accepted, as far as it knows.

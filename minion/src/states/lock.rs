@@ -4,6 +4,7 @@
 //! disk that does not take it stops nothing.
 
 use crate::modules::{Failure, Host};
+use saltern_wire::JobId;
 use std::fs::{DirBuilder, File, TryLockError};
 use std::io::{self, BufRead, BufReader};
 use std::os::unix::fs::{DirBuilderExt, FileExt, OpenOptionsExt};
@@ -62,6 +63,13 @@ impl RunLock {
     pub(super) fn tell(&self, progress: &str) {
         let _ = self.file.write_all_at(format!("{}, at {progress}\n", self.who).as_bytes(), 0);
     }
+}
+
+/// The state that the job `jid` has come to, if it holds the lock. The state's id is left out: a template may have put a secret there.
+pub fn progress(data_dir: &Path, jid: JobId) -> Option<String> {
+    let holder = RunLock::holder(data_dir).ok()??;
+    let (_, progress) = holder.split_once(&format!(" with jid {jid}, at "))?;
+    progress.split(" '").next().map(Into::into)
 }
 
 fn is_granted(attempt: Result<(), TryLockError>) -> io::Result<bool> {

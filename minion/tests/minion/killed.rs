@@ -243,7 +243,7 @@ async fn a_state_run_goes_on_through_kill_9_and_restart_of_the_minion() {
     let mut minion = Process::start(&cluster, root.path());
     answers(&mut cluster, &master).await;
     for (function, argument, says) in [
-        ("state.apply", "a", "set `file_client: local` on the minion"),
+        ("state.apply", "a", "this master has no files"),
         ("mine.send", "pillar.items", "runs only as a job or call of its own"),
     ] {
         let job = cluster.job(function, vec![json!(argument)]);

@@ -1,4 +1,4 @@
-//! Called as `salt`, `salt-key`, `salt-run` or `salt-call`, the program takes Salt's flags and prints Salt's output.
+//! Called as `salt`, `salt-key`, `salt-run`, `salt-cp` or `salt-call`, the program takes Salt's flags and prints Salt's output.
 //!
 //! ```text
 //!   argv[0] ─▶ of() ─▶ salt · salt_key · salt_run · salt_call      one personality a module: flags, questions, exit code
@@ -12,11 +12,12 @@
 //! real Salt is met byte for byte, or replaced there. A flag of Salt that means nothing here is refused with the reason out of
 //! [`Refused`], never ignored.
 //!
-//! **It refuses** to be more than the four: a personality has no words of its own.
+//! **It refuses** to be more than the five: a personality has no words of its own.
 
 pub mod form;
 mod salt;
 mod salt_call;
+mod salt_cp;
 mod salt_key;
 mod salt_run;
 
@@ -40,11 +41,13 @@ pub enum Personality {
     SaltRun,
     /// Runs a function on this machine.
     SaltCall,
+    /// Copies files to minions.
+    SaltCp,
 }
 
 impl Personality {
     /// All of them.
-    pub const ALL: [Self; 4] = [Self::Salt, Self::SaltKey, Self::SaltRun, Self::SaltCall];
+    pub const ALL: [Self; 5] = [Self::Salt, Self::SaltKey, Self::SaltRun, Self::SaltCall, Self::SaltCp];
 
     /// The name that it is called by.
     pub fn name(self) -> &'static str {
@@ -53,6 +56,7 @@ impl Personality {
             Self::SaltKey => "salt-key",
             Self::SaltRun => "salt-run",
             Self::SaltCall => "salt-call",
+            Self::SaltCp => "salt-cp",
         }
     }
 
@@ -63,6 +67,7 @@ impl Personality {
             Self::SaltKey => salt_key::REFUSED,
             Self::SaltRun => salt_run::REFUSED,
             Self::SaltCall => salt_call::REFUSED,
+            Self::SaltCp => salt_cp::REFUSED,
         }
     }
 
@@ -75,6 +80,7 @@ impl Personality {
                 .mut_arg("log_level", |argument| argument.short(clap::builder::Resettable::Reset)),
             Self::SaltRun => salt_run::Arguments::command(),
             Self::SaltCall => salt_call::Arguments::command(),
+            Self::SaltCp => salt_cp::Arguments::command(),
         }
     }
 }
@@ -217,6 +223,7 @@ pub async fn main(personality: Personality, arguments: Vec<OsString>, entropy: A
         Personality::Salt => run(&matches, entropy, salt::run).await,
         Personality::SaltKey => run(&matches, entropy, salt_key::run).await,
         Personality::SaltRun => run(&matches, entropy, salt_run::run).await,
+        Personality::SaltCp => run(&matches, entropy, salt_cp::run).await,
         Personality::SaltCall => salt_call::run(&matches).await,
     };
     end.unwrap_or_else(|error| {

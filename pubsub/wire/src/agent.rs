@@ -4,6 +4,7 @@
 //! the agents repeat what they were told. An agent that repeats a number ran after that number was drawn, however late its message
 //! arrives. So two agents that know each other ran at the same time, and no clock is needed to say so.
 
+use crate::JobId;
 use crate::value::is_hidden;
 use serde::{Deserialize, Serialize};
 
@@ -24,6 +25,9 @@ pub struct AgentReport {
     /// What is wrong with its data folder, as a sentence.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub trouble: Option<String>,
+    /// The job that runs states, and the state that it has come to.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub progress: Option<(JobId, String)>,
 }
 
 impl AgentReport {
@@ -52,11 +56,13 @@ impl AgentReport {
 
     /// As much of it as a master keeps and shows to operators.
     pub fn bounded(&self) -> Self {
-        let trouble = self
-            .trouble
-            .as_ref()
-            .map(|text| text.chars().filter(|letter| !is_hidden(*letter)).take(TROUBLE_CHARS_MAX).collect());
-        Self { number: self.number, others: self.others.iter().copied().take(OTHERS_MAX).collect(), trouble }
+        let shown = |text: &str| text.chars().filter(|letter| !is_hidden(*letter)).take(TROUBLE_CHARS_MAX).collect();
+        Self {
+            number: self.number,
+            others: self.others.iter().copied().take(OTHERS_MAX).collect(),
+            trouble: self.trouble.as_deref().map(shown),
+            progress: self.progress.as_ref().map(|(jid, text)| (*jid, shown(text))),
+        }
     }
 }
 
