@@ -132,6 +132,16 @@ groups:
           description: Compare the fingerprints, then accept or reject them.
           runbook: ops/runbook/suspicious-minion.md
 
+      - alert: SalternFilesLag
+        expr: saltern_files_revisions_lacking > 0
+        for: 15m
+        labels:
+          severity: warning
+        annotations:
+          summary: "{{ $labels.instance }} lacks {{ $value }} revisions of {{ $labels.tree }}"
+          description: "`saltern doctor` says why."
+          runbook: ops/runbook/files-lag.md
+
       - alert: SalternBackupFails
         expr: saltern_backup_last_good == 0
         for: 15m

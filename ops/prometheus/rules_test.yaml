@@ -334,3 +334,20 @@ tests:
               summary: "saltern: masters are farther from each other than the timing bears"
               description: Set `saltern config set profile auto`, or a slower one.
               runbook: ops/runbook/region-lost.md
+
+  - name: a master lags in files
+    interval: 1m
+    input_series:
+      - series: saltern_files_revisions_lacking{job="saltern", instance="m1", tree="files"}
+        values: 2x30
+    alert_rule_test:
+      - eval_time: 10m
+        alertname: SalternFilesLag
+      - eval_time: 20m
+        alertname: SalternFilesLag
+        exp_alerts:
+          - exp_labels: { severity: warning, job: saltern, instance: m1, tree: files }
+            exp_annotations:
+              summary: "m1 lacks 2 revisions of files"
+              description: "`saltern doctor` says why."
+              runbook: ops/runbook/files-lag.md

@@ -16,10 +16,11 @@ use crate::sound::Soundness;
 use crate::state::{CURRENT, FIRST, Tables, current_text, folder_name};
 use crate::table;
 use saltern_wire::crypto::Signed;
+use saltern_wire::files::{ObjectId, TreeKind};
 use saltern_wire::key::KeyState;
 use saltern_wire::master::Directory;
 use saltern_wire::{LogicalTime, Revision};
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::ops::ControlFlow;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
@@ -68,6 +69,11 @@ impl Export {
     /// The directory of masters at that entry.
     pub fn directory(&self) -> Option<&Signed<Directory>> {
         self.index.directory.as_ref()
+    }
+
+    /// The usable revisions of a tree at that entry.
+    pub fn usable(&self, tree: TreeKind) -> BTreeSet<ObjectId> {
+        self.index.usable(tree).collect()
     }
 
     /// Calls `visit` with every row, table by table, in the order of their keys. Gives what people count, or `None` if the

@@ -39,6 +39,7 @@ pub mod level;
 pub mod log;
 mod machine;
 mod mark;
+pub mod pillar;
 mod shares;
 pub mod snapshot;
 mod sound;

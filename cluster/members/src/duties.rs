@@ -39,7 +39,13 @@ const OVERDUE: Duration = Duration::from_secs(75);
 const TICK_IDLE_SWEEPS: u32 = 60;
 
 /// Starts the duties.
-pub fn start(truth: &Truth, files: &Files, credentials: &Arc<Credentials>, tasks: &TaskTracker, stop: &CancellationToken) {
+pub fn start(
+    truth: &Truth,
+    files: &Files,
+    credentials: &Arc<Credentials>,
+    tasks: &TaskTracker,
+    stop: &CancellationToken,
+) {
     tasks.spawn(until(stop.clone(), probe_all(truth.clone(), Arc::clone(credentials))));
     tasks.spawn(until(stop.clone(), tick_all(truth.clone())));
     tasks.spawn(until(stop.clone(), truth.clone().confirm_all()));

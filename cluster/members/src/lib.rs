@@ -9,9 +9,11 @@
 pub mod audit_export;
 pub mod backup;
 pub mod config;
+mod core_watch;
 mod directory;
 pub mod drill;
 pub mod duties;
+mod failure;
 pub mod founding;
 pub mod membership;
 pub mod node;

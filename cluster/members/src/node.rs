@@ -282,7 +282,9 @@ impl Node {
         request: &MemberRequest,
         name: RequestId,
     ) -> Result<MemberAnswer, saltern_wire::api::Failure> {
-        MemberAdmin { truth: &self.truth, files: &self.files, presence: &self.presence, actor: None }.change(request, name).await
+        MemberAdmin { truth: &self.truth, files: &self.files, presence: &self.presence, actor: None }
+            .change(request, name)
+            .await
     }
 
     /// Has another master lead, as the API does for an operator who does not say which.

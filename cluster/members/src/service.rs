@@ -12,7 +12,9 @@ use saltern_consensus::raft::service::RaftService;
 use saltern_consensus::truth::{Lane, RefusedJoiner, Truth};
 use saltern_delivery::presence::Presence;
 use saltern_delivery::sessions::Sessions;
-use saltern_store::command::{Command, MasterCommand, Refused, SecretCommand};
+use saltern_files::Files;
+use saltern_pillar::Pillars;
+use saltern_store::command::{Command, FilesCommand, MasterCommand, Refused, SecretCommand};
 use saltern_wire::MasterId;
 use saltern_wire::access::{Actor, Role};
 use saltern_wire::io::Link;
@@ -34,6 +36,8 @@ pub struct MasterService {
 /// What stands on the mesh, and answers most of what comes over it.
 struct Above {
     truth: Truth,
+    files: Files,
+    pillar: Pillars,
     presence: Presence,
     credentials: Arc<Credentials>,
 }
@@ -45,9 +49,16 @@ impl MasterService {
     }
 
     /// Serves everything from now on.
-    pub fn complete(&self, truth: Truth, presence: Presence, credentials: Arc<Credentials>) {
+    pub fn complete(
+        &self,
+        truth: Truth,
+        files: Files,
+        pillar: Pillars,
+        presence: Presence,
+        credentials: Arc<Credentials>,
+    ) {
         // A second completion would be the same truth: there is one a process.
-        let _ = self.above.set(Above { truth, presence, credentials });
+        let _ = self.above.set(Above { truth, files, pillar, presence, credentials });
     }
 
     /// Minions may attach from now on.
@@ -72,6 +83,7 @@ fn is_never_forwarded(command: &Command) -> bool {
         command,
         Command::Secret(SecretCommand::Share { .. } | SecretCommand::Shared { .. } | SecretCommand::Rotate { .. })
             | Command::Master(MasterCommand::Refound { .. })
+            | Command::Files(FilesCommand::Forget { .. })
             | Command::Level { .. }
     )
 }
@@ -111,7 +123,7 @@ impl MeshService for MasterService {
         if let Request::Raft(call) = request {
             return self.raft.answer(from, call).await;
         }
-        let Some(Above { truth, presence, credentials }) = self.above.get() else {
+        let Some(Above { truth, files, pillar, presence, credentials }) = self.above.get() else {
             return Response::Failed("this master is starting".into());
         };
         match request {
@@ -166,6 +178,8 @@ impl MeshService for MasterService {
                 Some(sessions) => Response::Dispatched(sessions.dispatch(&minions, to)),
                 None => Response::Failed("this master is starting".into()),
             },
+            Request::Files(request) => or_failed(files.answer(from, request).await, Response::Files),
+            Request::PillarSettings => Response::PillarSettings(pillar.settings_digest()),
             Request::StateSecret => Response::StateSecret(secrets::give(truth, credentials, from).await),
             Request::BeginSignature => or_failed(signing::begin_here(truth, from), Response::SignatureBegun),
             Request::FinishSignature(finish) => {

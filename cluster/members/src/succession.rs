@@ -5,7 +5,9 @@
 
 use crate::config::Config;
 use crate::founding::WEIGHT_ORDINARY;
-use saltern_consensus::pki::ring::{Keyring, check_of};
+use saltern_consensus::pki::ring::Keyring;
+use saltern_consensus::pki::secrets::recover;
+use saltern_store::pillar::SealedSecret;
 use saltern_consensus::pki::{Authority, Credentials, PkiError, certificate_from_pem};
 use saltern_store::command::{Command, MasterCommand, Proposal};
 use saltern_wire::crypto::Identity;
@@ -38,6 +40,8 @@ pub struct Succession {
     pub ca_certificate_pem: String,
     /// Seals secret values of the truth.
     pub state_secret: Zeroizing<[u8; 32]>,
+    /// The secrets of the truth, which the new state secret has to open.
+    pub secrets: Vec<SealedSecret>,
     /// The wall clock: the truth's time jumps there, so that no job gets a name that an earlier one had.
     pub now: LogicalTime,
 }
@@ -56,6 +60,7 @@ impl Succession {
             sharing,
             ca_certificate_pem,
             state_secret,
+            secrets,
             now,
         } = self;
         let (public_key, endpoints) = (identity.public_key(), config.endpoints());
@@ -79,7 +84,7 @@ impl Succession {
         let refound = MasterCommand::Refound {
             cluster,
             ca_certificate_pem: ca_certificate_pem.clone(),
-            secret_check: check_of(&state_secret, entropy),
+            secret_check: recover(authority.key(), &secrets, &state_secret, entropy),
             ca: Some(authority.public_key()),
             level: LEVEL,
             directory: directory.clone(),

@@ -10,6 +10,8 @@ use saltern_pubsub::disk::SystemDisk;
 use saltern_store::kv::Engine;
 use saltern_store::kv::rocks::RocksEngine;
 use saltern_wire::ClusterId;
+use saltern_wire::files::TreeKind;
+use std::path::PathBuf;
 use std::sync::Arc;
 
 /// The two steps.
@@ -31,9 +33,19 @@ pub enum RecoverCommand {
         /// The cluster, as `recover plan` names it
         #[arg(long, value_name = "CLUSTER-ID")]
         confirm: ClusterId,
+        /// A copy of the folder `repositories` of another survivor, for revisions of files that this master lacks
+        #[arg(long, value_name = "COPY", value_parser = copy_of_repositories)]
+        repositories: Vec<PathBuf>,
         #[command(flatten)]
         root_key: HeldRootKey,
     },
+}
+
+/// A mistyped path must not pass for an empty copy: its revisions would be forgotten.
+fn copy_of_repositories(text: &str) -> Result<PathBuf, &'static str> {
+    let path = PathBuf::from(text);
+    let has_any = TreeKind::ALL.iter().any(|tree| path.join(format!("{tree}.git")).is_dir());
+    has_any.then_some(path).ok_or("name the folder that holds files.git or pillar.git")
 }
 
 /// Carries out a step.
@@ -50,10 +62,10 @@ pub async fn run(config: Config, command: RecoverCommand, inputs: Inputs) -> Res
                 text += &format!("{plan}\n\nreport {line}");
                 Ok(text)
             }
-            RecoverCommand::Apply { confirm, .. } => {
+            RecoverCommand::Apply { confirm, repositories, .. } => {
                 let root_key = inputs.root_key.ok_or(Failed::NoInput("root key"))?.key;
                 let edges = (&SystemDisk as _, &SystemEntropy as _, &SystemClock::new() as _);
-                Ok(apply(&config, confirm, root_key, &engine, edges)?.to_string())
+                Ok(apply(&config, confirm, root_key, &repositories, &engine, edges)?.to_string())
             }
         }
     };

@@ -20,6 +20,7 @@ use saltern_members::regions::duty;
 use saltern_pubsub::clock::{SystemClock, SystemEntropy};
 use saltern_pubsub::disk::SystemDisk;
 use saltern_pubsub::zmq::{GateLimits, Needs, Room, ZmqTransport};
+use saltern_sources::{Followers, Sources};
 use saltern_store::kv::rocks::RocksEngine;
 use saltern_store::{FlushBy, StoreError};
 use saltern_wire::LogicalTime;
@@ -53,13 +54,15 @@ fn start_logging(config: &Config) {
     };
 }
 
-/// A panic anywhere ends the process, after its message. A master that lost a task or a thread would go on answering and do
+/// A panic anywhere but in a template ends the process, after its message. A master that lost a task or a thread would go on and do
 /// half of its work, a writer of the log perhaps; peers and the supervisor know how to handle a dead one.
 fn end_on_panic() {
     let say = std::panic::take_hook();
     std::panic::set_hook(Box::new(move |panic| {
         say(panic);
-        std::process::abort();
+        if std::thread::current().name() != Some(saltern_pillar::RENDER_THREAD) {
+            std::process::abort();
+        }
     }));
 }
 
@@ -115,7 +118,7 @@ pub async fn run(config: Config, remedy: &str, beside: impl FnOnce(&Node)) -> Re
         let copy = destination.run(node.truth.clone(), Arc::clone(&node.io.disk), node.data_dir().into());
         node.tasks().spawn(node.stopping().clone().run_until_cancelled_owned(copy));
     }
-    let api = Api::new(&node, token, Some(gate), schedule);
+    let api = Api::new(&node, token, Some(gate), schedule, follow_sources(&config, &node));
     let page = page::certificate(&SystemDisk, &config.data_dir, &page_hosts(&config))?;
     saltern_api::server::serve(&api, unix, tcp, page, &node)?;
     beside(&node);
@@ -172,6 +175,14 @@ pub async fn run(config: Config, remedy: &str, beside: impl FnOnce(&Node)) -> Re
         Some(Failure::Removed(cause)) => Err(Failed::Removed(cause)),
         Some(Failure::Corrupt(cause)) => Err(quarantine(&config, &credentials, &cause, remedy).await),
     }
+}
+
+/// Starts to follow the configured folders and remotes.
+fn follow_sources(config: &Config, node: &Node) -> Arc<Followers> {
+    let sources = Sources::new(node.files.clone(), node.pillar.clone(), config.sources.clone(), &config.data_dir);
+    let mut private = vec![config.data_dir.clone(), config.api_token_file.clone(), "/etc/saltern".into()];
+    private.extend(config.backup.iter().map(|plan| plan.folder.clone()));
+    Followers::start(sources, &node.credentials, &private, node.tasks(), node.stopping())
 }
 
 /// What a browser may call this master by, on its own machine and from others.
@@ -256,6 +267,7 @@ fn edges(
     let clock = Arc::new(GuardedClock::new(Arc::new(SystemClock::new()), drill.clone()));
     let io = Io { transport, clock, entropy, disk: Arc::new(SystemDisk) };
     let edges = Edges {
+        repositories: saltern_files::Repositories::on_disk(&config.data_dir),
         io,
         mesh: Arc::new(GuardedMesh::new(Arc::new(mesh), drill.clone())),
         engine: Arc::new(RocksEngine),
@@ -271,6 +283,7 @@ fn edges(
 fn node_config(config: &Config, drill: &Drill) -> NodeConfig {
     let bind = |port| bind_address(config.interface, port);
     NodeConfig {
+        pillar: config.pillar.clone(),
         data_dir: config.data_dir.clone(),
         bind: Endpoints {
             fanout: bind(config.publish_port),

@@ -1,4 +1,4 @@
-//! Planted bugs: fifteen mistakes, made on purpose, that the harness has to notice.
+//! Planted bugs: mistakes, made on purpose, that the harness has to notice.
 //!
 //! ```text
 //!   if planted::is(Planted::VoteNotPersisted) { return Ok(()) }      at the place where a programmer might have made it
@@ -52,6 +52,8 @@ pub enum Planted {
     WholeKeyEach,
     /// A master that starts votes and follows at once, although its disk may be an older copy.
     OldCopyVotes,
+    /// A revision of files is proposed as soon as one voter holds it.
+    AnnounceBeforeMajority,
 }
 
 /// Whether this bug is chosen: never, in this build.
@@ -75,7 +77,7 @@ mod chosen {
     use std::sync::OnceLock;
 
     /// All of them and their names.
-    pub const ALL: [(Planted, &str); 15] = [
+    pub const ALL: [(Planted, &str); 16] = [
         (Planted::AcknowledgeBeforeFsync, "acknowledge-before-fsync"),
         (Planted::VoteNotPersisted, "vote-not-persisted"),
         (Planted::FollowerAcksDroppedAppend, "follower-acks-dropped-append"),
@@ -91,6 +93,7 @@ mod chosen {
         (Planted::RejectedKeyServed, "rejected-key-served"),
         (Planted::WholeKeyEach, "whole-key-each"),
         (Planted::OldCopyVotes, "old-copy-votes"),
+        (Planted::AnnounceBeforeMajority, "announce-before-majority"),
     ];
 
     /// What a process is told by.

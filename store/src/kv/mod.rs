@@ -63,6 +63,10 @@ pub enum Table {
     Requests,
     /// What is due when: kind, time, subject.
     Timeline,
+    /// Tree, name → an environment with its usable revisions.
+    Environments,
+    /// Ordinal → labels; name → a sealed secret.
+    Pillar,
 }
 
 impl Table {
@@ -70,7 +74,7 @@ impl Table {
     pub const OF_LOG: [Self; 2] = [Self::Log, Self::LogMeta];
 
     /// Tables of a state instance.
-    pub const OF_STATE: [Self; 18] = [
+    pub const OF_STATE: [Self; 20] = [
         Self::Meta,
         Self::Keys,
         Self::Denied,
@@ -89,6 +93,8 @@ impl Table {
         Self::Tokens,
         Self::Requests,
         Self::Timeline,
+        Self::Environments,
+        Self::Pillar,
     ];
 
     /// The name of the column family.
@@ -114,6 +120,8 @@ impl Table {
             Self::Tokens => "tokens",
             Self::Requests => "requests",
             Self::Timeline => "timeline",
+            Self::Environments => "environments",
+            Self::Pillar => "pillar",
         }
     }
 }

@@ -156,7 +156,9 @@ pub(crate) fn permit(
         | Command::Settings(_)
         | Command::Level { .. }
         | Command::Secret(_)
+        | Command::Pillar(_)
         | Command::Access(_) => admin(),
+        Command::Files(command) => super::files::permit(&granted, &actor.name, command),
         // The master reports what an actor did or tried: that is recorded whatever the actor's role.
         Command::Audit(_) => Ok(()),
     };
@@ -166,7 +168,7 @@ pub(crate) fn permit(
 /// What `actor` was given, if that is still good.
 fn granted(index: &Index, time: LogicalTime, actor: &Actor) -> Result<Grant, Refused> {
     let Some(id) = actor.token else {
-        return Ok(Grant { role: actor.role, functions: Vec::new(), targets: Vec::new(), calls: Vec::new() });
+        return Ok(Grant::of(actor.role));
     };
     let ended = || {
         Refused::Denied(format!(

@@ -20,7 +20,7 @@ const BYTES_PER_TICK_MAX: usize = 256 * 1024;
 /// The tables of a round, in order. Frozen: what replicas read alike must not depend on their builds. A table that comes later
 /// is appended behind the level that brings it. Absent: what stands in memory and is compared by whatever it decides, and the
 /// rows of the table of single values, some of which belong to no entry.
-const ROUND: [Table; 16] = [
+const ROUND: [Table; 17] = [
     Table::Keys,
     Table::Denied,
     Table::Minions,
@@ -37,6 +37,7 @@ const ROUND: [Table; 16] = [
     Table::Tokens,
     Table::Requests,
     Table::Timeline,
+    Table::Pillar,
 ];
 
 /// Reads on from where the last tick stopped.

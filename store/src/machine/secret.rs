@@ -17,8 +17,8 @@ use saltern_wire::crypto::threshold::{Custody, Holders, Sharing};
 use saltern_wire::master::Role;
 use std::collections::BTreeSet;
 
-/// Longest check of a state secret: a few bytes, a nonce, a tag, and room for a format that follows.
-const CHECK_BYTES_MAX: usize = 1024;
+/// Longest check of a state secret: a few bytes, a nonce, a tag, and at worst a former key with its name for each secret.
+const CHECK_BYTES_MAX: usize = 1024 + 64 * saltern_wire::limits::SECRETS_MAX;
 
 pub(super) fn apply(tx: &mut Tx<'_>, command: &SecretCommand) -> Result<Reply, Stop> {
     let held = meta::secrets(&tx.over)?;

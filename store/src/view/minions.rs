@@ -2,9 +2,11 @@
 
 use crate::error::StoreError;
 use crate::state::Tables;
-use crate::table::{facts, mine};
+use crate::table::overlay::Read;
+use crate::table::{facts, mine, pillar};
 use roaring::RoaringBitmap;
 use saltern_wire::mine::{MineEntry, MineStamp};
+use saltern_wire::pillar::set_labels;
 use saltern_wire::{LogicalTime, Map, MinionId, Ordinal, Value};
 
 /// Minions whose grains are read before entries may be applied again: a few milliseconds of decoding.
@@ -22,23 +24,23 @@ pub struct FactsRecord {
     pub reported: LogicalTime,
     /// Its program version.
     pub version: String,
-    /// Its grains.
+    /// Its grains, with its labels.
     pub facts: Map,
 }
 
-impl From<facts::FactsRow> for FactsRecord {
-    fn from(row: facts::FactsRow) -> Self {
-        let facts::FactsRow { incarnation, enrolled, reported, version, facts } = row;
-        Self { incarnation, enrolled, reported, version, facts }
-    }
+/// The one place where grains are read, so that no reader sees labels that a minion made up.
+fn labelled(read: &impl Read, ordinal: Ordinal) -> Result<Option<FactsRecord>, StoreError> {
+    let Some(row) = facts::get(read, ordinal)? else { return Ok(None) };
+    let facts::FactsRow { incarnation, enrolled, reported, version, mut facts } = row;
+    set_labels(&mut facts, &pillar::labels(read, ordinal)?);
+    Ok(Some(FactsRecord { incarnation, enrolled, reported, version, facts }))
 }
 
 impl Tables {
     /// What an accepted minion last said about itself; `None` if it is not accepted or has said nothing yet.
     pub fn facts(&self, minion: &MinionId) -> Result<Option<FactsRecord>, StoreError> {
         let Some(ordinal) = self.ordinal_of(minion) else { return Ok(None) };
-        let row = self.reading(|live| facts::get(&live.kv, ordinal))?;
-        Ok(row.map(FactsRecord::from))
+        self.reading(|live| labelled(&live.kv, ordinal))
     }
 
     /// Calls `visit` with each accepted minion by number, with its grains if it has reported any. Reads in pages: entries
@@ -49,11 +51,11 @@ impl Tables {
     ) -> Result<(), StoreError> {
         for page in self.accepted().chunks(FACTS_PER_PAGE) {
             let read = self.reading(|live| {
-                let rows = page.iter().map(|(ordinal, _)| facts::get(&live.kv, *ordinal));
+                let rows = page.iter().map(|(ordinal, _)| labelled(&live.kv, *ordinal));
                 rows.collect::<Result<Vec<_>, _>>()
             })?;
             for ((ordinal, minion), row) in page.iter().zip(read) {
-                visit(*ordinal, minion, row.map(FactsRecord::from).as_ref());
+                visit(*ordinal, minion, row.as_ref());
             }
         }
         Ok(())

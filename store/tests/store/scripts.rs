@@ -115,6 +115,7 @@ impl Stage {
                 changed.retain(|name, value| *value != default[name]);
                 format!("settings {}", Value::from(changed))
             }
+            Effect::Files { tree, environment, commit } => format!("{tree}/{environment} at {commit:?}"),
             Effect::Replaced => "everything".into(),
         }
     }

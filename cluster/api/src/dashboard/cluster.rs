@@ -74,6 +74,9 @@ fn troubles(status: &ClusterStatus, keys_pending: u64) -> Element {
             bad.push(format!("{name} is quarantined: {cause}. On its host: `saltern-master rejoin`."));
         } else if !member.reachable {
             bad.push(format!("{name} does not answer."));
+        } else if let Some(files) = member.files.as_ref().filter(|files| files.lacking > 0) {
+            let text = format!("{name} lacks {} of files or pillar", plural(files.lacking, "revision"));
+            warn.push(Html::from(el("a").href(&Path::to("/ui/files")).text(text)).and("."));
         }
     }
     let voters = voters(status).count();

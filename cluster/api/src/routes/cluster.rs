@@ -8,6 +8,7 @@ use axum::extract::State as Shared;
 use saltern_consensus::admission::Client;
 use saltern_consensus::mesh::message::{Channel, Request, Response};
 use saltern_consensus::truth::{RaftMember, RaftStatus, RefusedJoiner};
+use saltern_files::Survey;
 use saltern_members::duties::PROBE_TIMEOUT;
 use saltern_members::founding::grant;
 use saltern_wire::MasterId;
@@ -24,6 +25,8 @@ const REFUSED_JOIN_PAUSE: Duration = Duration::from_secs(1);
 /// `GET /v1/cluster/status`
 pub async fn status(Shared(api): Shared<Arc<Api>>, _: Fresh) -> Answered<ClusterStatus> {
     let silent = silent_members(&api).await;
+    let answering = api.truth.reachable().into_iter().filter(|id| !silent.contains(id)).collect();
+    let survey = api.files.survey_of(&answering).await;
     api.read_in_steps(move |api, state| {
         let Some(directory) = api.directory() else {
             let message = "this master has not caught up with its cluster yet: try again, or ask another one";
@@ -34,7 +37,7 @@ pub async fn status(Shared(api): Shared<Arc<Api>>, _: Fresh) -> Answered<Cluster
             (member.reachable, member.round_trip_us) = (false, None);
         }
         let newest = raft.members.iter().filter_map(|member| member.last_log).chain([raft.last_log]).max();
-        let members = directory.masters.iter().map(|record| member(api, &raft, newest, record)).collect();
+        let members = directory.masters.iter().map(|record| member(api, &raft, &survey, newest, record)).collect();
         let counts = state.counts();
         Ok(ClusterStatus {
             cluster: directory.cluster,
@@ -113,7 +116,7 @@ pub(crate) fn failure_tolerance(raft: &RaftStatus) -> u32 {
     u32::try_from(reachable.saturating_sub(majority)).unwrap_or(0)
 }
 
-fn member(api: &Api, raft: &RaftStatus, newest: Option<u64>, record: &MasterRecord) -> MemberStatus {
+fn member(api: &Api, raft: &RaftStatus, survey: &Survey, newest: Option<u64>, record: &MasterRecord) -> MemberStatus {
     let held = raft.members.iter().find(|member| member.id == record.id);
     let last_log = held.and_then(|member| member.last_log);
     let reachable = held.is_some_and(|member| member.reachable);
@@ -130,6 +133,7 @@ fn member(api: &Api, raft: &RaftStatus, newest: Option<u64>, record: &MasterReco
         quarantined,
         last_log,
         lag: newest.zip(last_log).map(|(newest, last)| newest.saturating_sub(last)),
+        files: survey.status(record.id),
         round_trip_us: held.and_then(|member| member.round_trip_us),
         round_trip: api.truth.latencies().to(record.id),
         minions: held.filter(|member| member.reachable).and_then(|_| api.presence.sessions_of(record.id)),

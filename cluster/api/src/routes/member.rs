@@ -21,7 +21,7 @@ const LOOK_EVERY: Duration = Duration::from_millis(50);
 
 fn admin<'a>(api: &'a Api, operator: &Operator) -> MemberAdmin<'a> {
     let actor = Some(operator.actor());
-    MemberAdmin { truth: &api.truth, presence: &api.presence, actor }
+    MemberAdmin { truth: &api.truth, files: &api.files, presence: &api.presence, actor }
 }
 
 /// `POST /v1/cluster/members`

@@ -21,6 +21,8 @@ pub mod drills;
 pub mod enrolment;
 pub mod event;
 pub mod extract;
+pub mod files;
+mod git;
 pub mod health;
 pub mod hold;
 pub mod job;
@@ -61,6 +63,7 @@ use saltern_members::backup::schedule::BackupSchedule;
 use saltern_members::drill::Drill;
 use saltern_members::node::Node;
 use saltern_pubsub::zmq::{GateCounters, Violations};
+use saltern_sources::Followers;
 use saltern_store::Tables;
 use saltern_store::command::Command;
 use saltern_wire::RequestId;
@@ -101,6 +104,8 @@ pub struct Api {
     pub truth: Truth,
     /// Revisions of files and pillar.
     pub files: saltern_files::Files,
+    /// Where they come from.
+    followers: Arc<Followers>,
     /// The pillars of minions.
     pub pillar: saltern_pillar::Pillars,
     /// Who this master is.
@@ -158,11 +163,13 @@ impl Api {
         token: Option<Zeroizing<String>>,
         gate: Option<Gate>,
         schedule: Option<BackupSchedule>,
+        followers: Arc<Followers>,
     ) -> Arc<Self> {
         let own_uid = rustix::process::geteuid().as_raw();
         Arc::new(Self {
             truth: node.truth.clone(),
             files: node.files.clone(),
+            followers,
             pillar: node.pillar.clone(),
             credentials: Arc::clone(&node.credentials),
             presence: node.presence.clone(),
@@ -332,6 +339,7 @@ pub fn router(api: Arc<Api>, pages: fn(&Arc<Api>, Patience) -> Router<Arc<Api>>)
     router
         .route("/metrics", guard(get(health::metrics), Some(Role::Viewer), true))
         .route("/readyz", guard(get(health::readyz), None, true))
+        .merge(git::router(&api))
         .merge(pages(&api, patience))
         .route("/livez", get(health::livez))
         .fallback(no_such_path)

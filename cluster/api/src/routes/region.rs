@@ -5,7 +5,7 @@ use crate::http::{Query, Refusal};
 use crate::routes::extract::Fresh;
 use axum::extract::State as Shared;
 use saltern_members::regions::duty;
-use saltern_members::regions::forecast::{Cluster, Loss, forecast};
+use saltern_members::regions::forecast::{Cluster, Loss, forecast, note_on_files};
 use saltern_wire::api::{FailureCode, Forecast};
 use schemars::JsonSchema;
 use serde::Deserialize;
@@ -22,6 +22,7 @@ pub struct Asked {
 /// `GET /v1/cluster/forecast?lose=region:eu`
 pub async fn foretell(Shared(api): Shared<Arc<Api>>, _: Fresh, Query(asked): Query<Asked>) -> Answered<Forecast> {
     let losses = Loss::parse_all(&asked.lose).map_err(|error| Refusal::new(FailureCode::Invalid, error.to_string()))?;
+    let survey = api.files.survey().await;
     api.read(move |api, state| {
         let Some(directory) = api.directory() else {
             let message = "this master has not caught up with its cluster yet: try again, or ask another one";
@@ -35,7 +36,10 @@ pub async fn foretell(Shared(api): Shared<Arc<Api>>, _: Fresh, Query(asked): Que
             timing: api.truth.timing(),
             preferred_region: &state.settings().preferred_region,
         };
-        forecast(&cluster, &losses).map_err(|error| Refusal::new(FailureCode::NotFound, error.to_string()))
+        let mut foretold =
+            forecast(&cluster, &losses).map_err(|error| Refusal::new(FailureCode::NotFound, error.to_string()))?;
+        foretold.notes.extend(note_on_files(&members, &losses, |id| survey.lags(id)));
+        Ok(foretold)
     })
     .await
 }

@@ -30,6 +30,11 @@ pub async fn save(
 ) -> Result<Response, Refusal> {
     let place = place(&api)?;
     api.truth.confirm(CONFIRM_TIMEOUT).await?;
+    let survey = api.files.survey().await;
+    if survey.status(api.truth.id()).is_some_and(|own| own.lacking > own.lost && own.trouble.is_some()) {
+        let message = "this master lacks revisions of files that belong into a backup: ask another master";
+        return Err(Refusal::new(FailureCode::Busy, message));
+    }
     api.note(&operator, "snapshot.save", &api.credentials.name, None).await;
     tracing::info!(operator = operator.name, revision = %api.truth.revision(), "writing an archive for an operator");
     let (sender, receiver) = mpsc::channel(SECTIONS_QUEUED_MAX);
@@ -47,16 +52,15 @@ pub async fn save(
 }
 
 fn send(api: &Api, sender: &mpsc::Sender<io::Result<Bytes>>, _place: OwnedSemaphorePermit) {
-    let machine = api.truth.group().machine();
     let mut sink = |piece: Vec<u8>| {
         let stopping = api.stop.is_cancelled();
         let sent = !stopping && sender.blocking_send(Ok(Bytes::from(piece))).is_ok();
         if sent { ControlFlow::Continue(()) } else { ControlFlow::Break(()) }
     };
-    match write(machine.tables(), machine.snapshots(), &api.credentials, &mut sink) {
+    match write(&api.files, &api.credentials, &mut sink) {
         Ok(written) => tracing::info!(revision = %written.revision, bytes = written.bytes, "wrote an archive"),
         Err(ArchiveWriteError::Unwanted) => tracing::info!("the client stopped reading the archive"),
-        Err(error @ (ArchiveWriteError::Store(_) | ArchiveWriteError::Unfounded)) => {
+        Err(error @ (ArchiveWriteError::Store(_) | ArchiveWriteError::Files(_) | ArchiveWriteError::Unfounded)) => {
             tracing::error!(%error, "an archive was not written to its end");
             // The client may be gone as well.
             let _ = sender.blocking_send(Err(io::Error::other(error.to_string())));

@@ -24,7 +24,7 @@ pub enum Channel {
     Replicate = 1,
     /// Heartbeats, votes, leader transfer.
     Control = 2,
-    /// Snapshots.
+    /// Snapshots, and packs of files.
     Snapshot = 3,
     /// Proposals of the control lane, presence, probes.
     Work = 4,
@@ -132,6 +132,10 @@ pub enum Request {
         /// Which sharing.
         number: u64,
     },
+    /// About revisions of files or pillar. Replied by [`Response::Files`].
+    Files(crate::mesh::files::FilesRequest),
+    /// Replied by [`Response::PillarSettings`].
+    PillarSettings,
     /// Asks minions that are attached to the asked master to move. Replied by [`Response::Dispatched`].
     Dispatch {
         /// Which, by their numbers.
@@ -285,6 +289,10 @@ pub enum Response {
     Part(Hidden),
     /// What became of the wish that minions move, by their numbers.
     Dispatched(Vec<(Ordinal, Dispatch)>),
+    /// About revisions of files or pillar.
+    Files(crate::mesh::files::FilesReply),
+    /// A digest of the settings by which it renders pillar.
+    PillarSettings(String),
     /// The asking master is no member of the cluster any more: this directory does not name it.
     Expelled(Box<Signed<Directory>>),
     /// The question could not be served.

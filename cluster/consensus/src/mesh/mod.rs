@@ -16,6 +16,7 @@
 //! **It refuses** to retry: a call has one deadline and one outcome, and the caller knows whether repeating is harmless.
 
 pub mod caller;
+pub mod files;
 pub mod latency;
 pub mod message;
 pub mod presence;

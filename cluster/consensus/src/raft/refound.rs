@@ -8,8 +8,8 @@
 //! The next start of the core finds itself the only voter, wins an election of one, and with its first entry commits
 //! everything before it: also entries that the log held and that are not known to have been committed.
 //!
-//! **Invariants.** Nothing of the log is removed or rewritten; the two entries go through [`Log::append`] in one call, so that
-//! both are there after a crash or neither, and the durable mark knows of them. The term is above every one that this
+//! **Invariants.** Nothing of the log is removed or rewritten; the new entries go through [`Log::append`] in one call, so that
+//! all are there after a crash or none, and the durable mark knows of them. The term is above every one that this
 //! master has voted in, so that no leader of the former group ever gave these positions to other entries here.
 
 use super::machine::item;
@@ -151,13 +151,13 @@ pub fn begin(log: &Log<LogRecord>, state: &Tables) -> Result<(), RefoundError> {
     Ok(synced(|done| log.purge(state.applied_index(), position, done))?)
 }
 
-/// Writes that `alone`, reached at `mesh`, is the only voter from here on, and behind it `refound`. The index of the latter.
+/// Writes that `alone`, reached at `mesh`, is the only voter from here on, and behind it `refound`. The index of the last entry.
 pub fn carry_on(
     log: &Log<LogRecord>,
     state: &Tables,
     alone: MasterId,
     mesh: &Address,
-    refound: Proposal,
+    refound: Vec<Proposal>,
 ) -> Result<u64, RefoundError> {
     let extent = extent(log, state)?;
     let term = extent.term.max(extent.last_term) + 1;
@@ -172,12 +172,13 @@ pub fn carry_on(
     let membership = openraft::Membership::new(vec![BTreeSet::from([alone.0])], nodes)
         .map_err(|error| RefoundError::Unreadable { what: "the new membership".into(), cause: error.to_string() })?;
     let at = |offset| LogId::new(leader.clone(), extent.last + offset);
-    let entries = vec![
-        LogRecord(Entry::new(at(1), EntryPayload::Membership(membership))),
-        LogRecord(Entry::new(at(2), EntryPayload::Normal(Logged::new(refound)))),
-    ];
+    let proposals = refound.into_iter().map(|proposal| EntryPayload::Normal(Logged::new(proposal)));
+    let payloads = std::iter::once(EntryPayload::Membership(membership)).chain(proposals);
+    let entries: Vec<_> =
+        payloads.zip(1_u64..).map(|(payload, offset)| LogRecord(Entry::new(at(offset), payload))).collect();
+    let last = extent.last + entries.len() as u64;
     synced(|done| log.append(entries, done))?;
-    Ok(extent.last + 2)
+    Ok(last)
 }
 
 /// Starts a write and waits, on this thread, until it is durable.

@@ -49,6 +49,7 @@ impl Scene {
             ttl_ms: 60_000,
             trace: None,
             nested: Vec::new(),
+            revisions: None,
             unmatched: Vec::new(),
         };
         let command = Command::Job(JobCommand::Open { job: Signed::new(&job, &master_key(1)) });
@@ -73,6 +74,8 @@ impl Scene {
             | Command::Level { .. }
             | Command::Secret(_)
             | Command::Access(_)
+            | Command::Files(_)
+            | Command::Pillar(_)
             | Command::Audit(_) => None,
         });
         returns.map(|returns| (returns.len(), returns.iter().map(|(_, part)| part.body.len()).sum())).collect()

@@ -238,6 +238,10 @@ pub fn of_entry(entry: &AppliedEntry, state: &Tables) -> Vec<Event> {
                     event(tag, data);
                 }
             }
+            Effect::Files { tree, environment, commit } => {
+                let data = json!({ "tree": tree, "saltenv": environment, "commit": commit });
+                event(format!("salt/fileserver/{tree}/update"), data);
+            }
             Effect::Settings { settings } => event("salt/config".into(), json!({ "settings": settings })),
             Effect::Released { jid, ordinals } => {
                 event(format!("salt/job/{jid}/batch"), batch_data(*jid, ordinals, state));

@@ -162,6 +162,7 @@ fn is_told(effect: &Effect) -> bool {
         | Effect::Facts { .. }
         | Effect::Mine { .. }
         | Effect::Directory { .. }
+        | Effect::Files { .. }
         | Effect::Settings { .. }
         | Effect::Replaced => true,
     }
@@ -181,6 +182,7 @@ fn weigh(effect: &Effect) -> usize {
         | Effect::JobStands { .. }
         | Effect::JobDone { .. }
         | Effect::Facts { .. }
+        | Effect::Files { .. }
         | Effect::Settings { .. }
         | Effect::Replaced => 0,
     };

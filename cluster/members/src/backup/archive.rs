@@ -1,9 +1,13 @@
-//! Writes the truth of this master as an archive, piece by piece.
+//! Writes the truth of this master, with its usable revisions of files and pillar, as an archive, piece by piece.
 
 use saltern_consensus::pki::Credentials;
-use saltern_store::{Snapshots, StoreError, Tables};
+use saltern_files::Files;
+use saltern_files::backup::Export;
+use saltern_repository::RepositoryError;
+use saltern_store::StoreError;
 use saltern_wire::archive::{ArchiveHead, ArchiveMember, FORMAT, Writer};
 use saltern_wire::crypto::Signed;
+use saltern_wire::files::TreeKind;
 use saltern_wire::master::MasterRecord;
 use saltern_wire::{LogicalTime, Revision};
 use std::ops::ControlFlow;
@@ -14,6 +18,9 @@ pub enum ArchiveWriteError {
     /// The truth cannot be read.
     #[error(transparent)]
     Store(#[from] StoreError),
+    /// A revision cannot be read.
+    #[error(transparent)]
+    Files(#[from] RepositoryError),
     /// There is nothing to back up.
     #[error("this master has not caught up with its cluster yet: try again, or ask another one")]
     Unfounded,
@@ -31,17 +38,19 @@ pub struct Written {
     pub time: LogicalTime,
     /// Length, in bytes.
     pub bytes: u64,
+    /// Whether the current revision of an environment is not in it, because no master has it.
+    pub lacks_files: bool,
 }
 
 /// Writes the truth as it is now to `sink`, a section at a time, and stops when `sink` says so. Blocks for as long as it
 /// takes; entries are applied meanwhile.
 pub fn write(
-    state: &Tables,
-    snapshots: &Snapshots,
+    files: &Files,
     credentials: &Credentials,
     sink: &mut dyn FnMut(Vec<u8>) -> ControlFlow<()>,
 ) -> Result<Written, ArchiveWriteError> {
-    let export = snapshots.export(state)?;
+    let (machine, revisions) = (files.truth().group().machine(), Export::begin(files));
+    let export = machine.snapshots().export(machine.tables())?;
     let signed = export.directory().ok_or(ArchiveWriteError::Unfounded)?;
     let directory = signed.verify(&credentials.ca).map_err(|error| StoreError::Corrupt {
         what: "the directory of masters in the tables".into(),
@@ -67,17 +76,30 @@ pub fn write(
     if pass(begin).is_break() {
         return Err(ArchiveWriteError::Unwanted);
     }
-    let counts = export.rows(&mut |table, key, value| match writer.row(table, key, value) {
+    let mut row = |table: &'static str, key: &[u8], value: &[u8]| match writer.row(table, key, value) {
         Some(section) => pass(section),
         None => ControlFlow::Continue(()),
-    })?;
-    let counts = counts.ok_or(ArchiveWriteError::Unwanted)?;
+    };
+    let mut counts = export.rows(&mut row)?.ok_or(ArchiveWriteError::Unwanted)?;
+    let mut lacks_files = false;
+    for tree in TreeKind::ALL {
+        let usable = export.usable(tree);
+        let commits = revisions.select(tree, &usable)?;
+        for record in machine.tables().environments().iter().filter(|record| record.tree == tree) {
+            if usable.contains(&record.current.commit) && !commits.contains(&record.current.commit) {
+                tracing::error!(%tree, environment = %record.name, "this archive lacks a current revision that no master has");
+                lacks_files = true;
+            }
+        }
+        revisions.rows(tree, &commits, &mut row)?.continue_value().ok_or(ArchiveWriteError::Unwanted)?;
+        counts.insert(format!("{tree}_revisions"), commits.len() as u64);
+    }
     let certificate = credentials.certificate.clone();
     let end = writer.finish(counts, certificate, |seal| Signed::new(seal, &credentials.identity));
     if pass(end).is_break() {
         return Err(ArchiveWriteError::Unwanted);
     }
-    Ok(Written { revision: head.revision, time: head.time, bytes })
+    Ok(Written { revision: head.revision, time: head.time, bytes, lacks_files })
 }
 
 fn member(record: &MasterRecord) -> ArchiveMember {

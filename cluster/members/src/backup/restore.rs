@@ -19,6 +19,9 @@ use saltern_consensus::pki::credentials::{CredentialsError, MASTER_FILE};
 use saltern_consensus::pki::{Authority, PkiError};
 use saltern_consensus::raft::StoredEntry;
 use saltern_consensus::raft::refound::{self, RefoundError};
+use saltern_files::salvage::{Losses, Wanted};
+use saltern_files::{Repositories, backup};
+use saltern_repository::RepositoryError;
 use saltern_store::archive::{Import, check_row};
 use saltern_store::folder::{LOG, SNAPSHOTS, STATE};
 use saltern_store::kv::Engine;
@@ -40,7 +43,7 @@ use zeroize::Zeroizing;
 const RESTORING_FILE: &str = "restoring";
 
 /// What an interrupted restore may have left, besides the credentials.
-const REMAINS: [&str; 4] = [STATE, LOG, SNAPSHOTS, "mark"];
+const REMAINS: [&str; 5] = [STATE, LOG, SNAPSHOTS, Repositories::FOLDER, "mark"];
 
 /// Generations that are passed over: each recovery since the archive was written has raised it by one, and minions follow
 /// higher ones only.
@@ -116,6 +119,9 @@ pub enum RestoreError {
     /// The tables cannot be written.
     #[error(transparent)]
     Store(#[from] StoreError),
+    /// Revisions of files cannot be written.
+    #[error(transparent)]
+    Files(#[from] RepositoryError),
     /// The log cannot be written.
     #[error(transparent)]
     Refound(#[from] RefoundError),
@@ -134,7 +140,7 @@ impl RestoreError {
             Self::OtherKey { .. } => 77,
             Self::Generation { .. } => 64,
             Self::Founding(_) => 78,
-            Self::Store(_) | Self::Refound(_) => 74,
+            Self::Store(_) | Self::Files(_) | Self::Refound(_) => 74,
             Self::Pki(_) => 70,
         }
     }
@@ -157,6 +163,8 @@ pub struct Restored {
     pub name: String,
     /// What the archive is.
     pub archive: Verified,
+    /// What became of files and pillar.
+    pub files: Losses,
     /// The data folder.
     pub data_dir: PathBuf,
 }
@@ -176,6 +184,7 @@ impl fmt::Display for Restored {
             count("returns"),
             count("mine_values")
         )?;
+        write!(f, "{}", self.files)?;
         writeln!(f, "cancelled       {} jobs that were open", count("jobs_open"))?;
         writeln!(f, "data folder     {}", self.data_dir.display())?;
         writeln!(f)?;
@@ -212,13 +221,14 @@ pub fn restore(
         return Err(RestoreError::Generation { wanted: generation, held: archive.head.generation });
     }
     begin(disk, folder, began)?;
-    let state = import(request, Arc::clone(engine), &folder.join(STATE))?;
+    let state = import(request, Arc::clone(engine), folder)?;
+    let files = Wanted::of(&state).gather(folder, &[])?;
     let succession = succession(config, request, &state, &archive, generation, (entropy, clock))?;
     let (cluster, master) = (succession.cluster, succession.master);
     let (credentials, refound) = succession.prepare(config, entropy)?;
     let log: Log<StoredEntry> = Log::open(engine.as_ref(), &folder.join(LOG), FlushBy::Thread, Soundness::new())?;
     refound::begin(&log, &state)?;
-    refound::carry_on(&log, &state, master, &credentials.endpoints.mesh, refound)?;
+    refound::carry_on(&log, &state, master, &credentials.endpoints.mesh, files.entries(refound))?;
     state.flush()?;
     drop((log, state));
     founding::prepare(disk, entropy, folder, &config.api_token_file, &credentials, None)?;
@@ -232,6 +242,7 @@ pub fn restore(
         master,
         name: credentials.name,
         archive,
+        files,
         data_dir: folder.clone(),
     })
 }
@@ -269,6 +280,7 @@ fn succession(
         authority,
         sharing,
         state_secret: Zeroizing::new(draw(entropy)),
+        secrets: state.sealed_secrets()?,
         now: LogicalTime::from_unix_micros(clock.wall_unix_micros()),
     })
 }
@@ -304,15 +316,21 @@ fn verify(request: &RestoreRequest) -> Result<Verified, RestoreError> {
     let mut rows: BTreeMap<String, u64> = BTreeMap::new();
     read(request, &mut |table, key, value| {
         *rows.entry(table.to_owned()).or_default() += 1;
-        check_row(table, key, value)
+        if backup::tree_of(table).is_some() { Ok(()) } else { check_row(table, key, value) }
     })
 }
 
-fn import(request: &RestoreRequest, engine: Arc<dyn Engine>, dir: &Path) -> Result<Arc<Tables>, RestoreError> {
-    let mut import = Import::begin(engine, dir)?;
+fn import(request: &RestoreRequest, engine: Arc<dyn Engine>, folder: &Path) -> Result<Arc<Tables>, RestoreError> {
+    let mut import = Import::begin(engine, &folder.join(STATE))?;
+    let mut packs = backup::Import::begin(folder);
     // Once more with its sums: it may be another file by now.
-    read(request, &mut |table, key, value| import.row(table, key, value))?;
-    Ok(import.finish()?)
+    read(request, &mut |table, key, value| match backup::tree_of(table) {
+        Some(tree) => packs.row(tree, value).map_err(|source| StoreError::Folder { path: folder.into(), source }),
+        None => import.row(table, key, value),
+    })?;
+    let state = import.finish()?;
+    packs.finish(|tree| state.usable(tree))?;
+    Ok(state)
 }
 
 fn read(

@@ -16,7 +16,7 @@ use super::archive::{Written, write};
 use crate::config::BackupPlan;
 use crate::node::Node;
 use saltern_consensus::pki::Credentials;
-use saltern_consensus::truth::Truth;
+use saltern_files::Files;
 use saltern_wire::api::BackupStatus;
 use saltern_wire::io::Clock;
 use saltern_wire::{ClusterId, Revision};
@@ -73,22 +73,22 @@ impl BackupSchedule {
     pub fn start(plan: BackupPlan, node: &Node) -> Self {
         let schedule = Self { plan, clock: Arc::clone(&node.io.clock), came_to: Arc::default() };
         let (working, stop) = (schedule.clone(), node.stopping().clone());
-        let (truth, credentials) = (node.truth.clone(), Arc::clone(&node.credentials));
+        let (files, credentials) = (node.files.clone(), Arc::clone(&node.credentials));
         node.tasks().spawn(async move {
             tokio::select! {
-                () = working.make_all(truth, credentials) => {}
+                () = working.make_all(files, credentials) => {}
                 () = stop.cancelled() => {}
             }
         });
         schedule
     }
 
-    async fn make_all(&self, truth: Truth, credentials: Arc<Credentials>) {
+    async fn make_all(&self, files: Files, credentials: Arc<Credentials>) {
         // One that an earlier process wrote counts: a master that restarts often does not write more often.
         let age = newest(&self.plan.folder, credentials.cluster).ok().flatten().map(|found| self.age(found.modified));
         tokio::time::sleep(self.plan.every.saturating_sub(age.unwrap_or(Duration::MAX))).await;
         loop {
-            let pause = match self.make(&truth, &credentials).await {
+            let pause = match self.make(&files, &credentials).await {
                 Ok(written) => {
                     tracing::info!(revision = %written.revision, bytes = written.bytes, "made a backup");
                     let mut came_to = self.lock();
@@ -110,11 +110,11 @@ impl BackupSchedule {
         }
     }
 
-    async fn make(&self, truth: &Truth, credentials: &Arc<Credentials>) -> Result<Written, BackupError> {
-        truth.confirm(CONFIRM_TIMEOUT).await.map_err(BackupError::Stale)?;
-        let (truth, credentials, plan) = (truth.clone(), Arc::clone(credentials), self.plan.clone());
-        let disk_work = truth.group().machine().disk_work().clone();
-        disk_work.run(move || make_one(&plan, &truth, &credentials)).await.map_err(BackupError::Ended)?
+    async fn make(&self, files: &Files, credentials: &Arc<Credentials>) -> Result<Written, BackupError> {
+        files.truth().confirm(CONFIRM_TIMEOUT).await.map_err(BackupError::Stale)?;
+        let (files, credentials, plan) = (files.clone(), Arc::clone(credentials), self.plan.clone());
+        let disk_work = files.truth().group().machine().disk_work().clone();
+        disk_work.run(move || make_one(&plan, &files, &credentials)).await.map_err(BackupError::Ended)?
     }
 
     /// What the backups came to, for operators.
@@ -156,7 +156,7 @@ impl BackupSchedule {
 }
 
 /// Writes one backup, gives it its name, and removes the oldest ones that are too many.
-fn make_one(plan: &BackupPlan, truth: &Truth, credentials: &Credentials) -> Result<Written, BackupError> {
+fn make_one(plan: &BackupPlan, files: &Files, credentials: &Credentials) -> Result<Written, BackupError> {
     let at = |path: &Path| {
         let path = path.to_path_buf();
         move |source| BackupError::File { path, source }
@@ -167,25 +167,27 @@ fn make_one(plan: &BackupPlan, truth: &Truth, credentials: &Credentials) -> Resu
     options.write(true).create(true).truncate(true).mode(0o600);
     let mut file = options.open(&part).map_err(at(&part))?;
     let mut failed = None;
-    let machine = truth.group().machine();
-    let written =
-        write(machine.tables(), machine.snapshots(), credentials, &mut |piece| match file.write_all(&piece) {
-            Ok(()) => ControlFlow::Continue(()),
-            Err(error) => {
-                failed = Some(error);
-                ControlFlow::Break(())
-            }
-        });
+    let written = write(files, credentials, &mut |piece| match file.write_all(&piece) {
+        Ok(()) => ControlFlow::Continue(()),
+        Err(error) => {
+            failed = Some(error);
+            ControlFlow::Break(())
+        }
+    });
     if let Some(error) = failed {
         // What is there of it is of no use; the next one overwrites it if it stays.
         let _ = std::fs::remove_file(&part);
         return Err(at(&part)(error));
     }
-    let written = written?;
+    let written = written.inspect_err(|_| drop(std::fs::remove_file(&part)))?;
     file.sync_all().map_err(at(&part))?;
     let path = plan.folder.join(name(credentials.cluster, written.revision));
     std::fs::rename(&part, &path).map_err(at(&path))?;
     File::open(&plan.folder).and_then(|folder| folder.sync_all()).map_err(at(&plan.folder))?;
+    if written.lacks_files {
+        // An older one may have the last copy.
+        return Ok(written);
+    }
     let names = kept(&plan.folder, credentials.cluster).map_err(at(&plan.folder))?;
     for name in names.iter().take(names.len().saturating_sub(plan.keep)) {
         let old = plan.folder.join(name);

@@ -10,6 +10,8 @@
 //! changed by `saltern config set`.
 
 pub mod layer;
+mod pillar;
+mod sources;
 mod value;
 
 pub use layer::{Flags, Layer};
@@ -17,6 +19,7 @@ pub use saltern_wire::profile::{Profile, Timing};
 pub use value::{Host, Interface, LogFormat, LogLevel, Name, Port};
 
 use crate::audit_export::Destination;
+use saltern_sources::config::SourcesConfig;
 use saltern_wire::io::Address;
 use saltern_wire::master::Endpoints;
 use saltern_wire::settings::Settings;
@@ -87,8 +90,12 @@ pub struct Config {
     pub backup: Option<BackupPlan>,
     /// Where this master copies the audit log to.
     pub audit_copies: Vec<Destination>,
+    /// The folders and remotes that this master follows.
+    pub sources: SourcesConfig,
     /// Replicated settings as `init` seeds them.
     pub seeds: Settings,
+    /// How it renders pillar.
+    pub pillar: saltern_pillar::PillarConfig,
 }
 
 /// Backups that a master makes by itself.
@@ -186,7 +193,9 @@ impl Config {
 
     /// Fills in what no layer says, and refuses contradictions.
     pub fn finish(layer: Layer, hostname: &str) -> Result<Self, ConfigError> {
+        let sources = sources::of(layer.clone()).map_err(ConfigError::Contradiction)?;
         let contradiction = |cause: String| Err(ConfigError::Contradiction(cause));
+        let pillar = pillar::of(&layer);
         let id = match layer.id {
             Some(name) => name.0,
             None => match Name::parse(&hostname.to_lowercase()) {
@@ -271,6 +280,8 @@ impl Config {
             connections_per_address_max: layer.connections_per_address_max,
             backup,
             audit_copies: audit_copies.into_iter().flatten().collect(),
+            pillar,
+            sources,
             seeds: Settings {
                 keep_jobs_seconds: layer.keep_jobs_seconds.unwrap_or(defaults.keep_jobs_seconds),
                 job_ttl_ms: layer.job_ttl_ms.unwrap_or(defaults.job_ttl_ms),

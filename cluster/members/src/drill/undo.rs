@@ -9,6 +9,7 @@ use super::{Drill, shared_name};
 use crate::membership::change::MemberAdmin;
 use saltern_consensus::truth::{Lane, Truth};
 use saltern_delivery::presence::Presence;
+use saltern_files::Files;
 use saltern_store::command::{Command, KeyCommand};
 use saltern_wire::RequestId;
 use saltern_wire::access::{Actor, Role};
@@ -29,6 +30,7 @@ const ATTEMPT_WITHIN: Duration = Duration::from_secs(5);
 pub(crate) struct Cleanup {
     pub(crate) truth: Truth,
     pub(crate) presence: Presence,
+    pub(crate) files: Files,
 }
 
 /// One thing that is left to do.
@@ -73,7 +75,7 @@ impl Cleanup {
         match &left.undo {
             Undo::Undrain { master } => {
                 let (truth, presence) = (&self.truth, &self.presence);
-                let admin = MemberAdmin { truth, presence, actor: Some(actor) };
+                let admin = MemberAdmin { truth, files: &self.files, presence, actor: Some(actor) };
                 let change = MemberChange::Undrain;
                 let request = MemberRequest { change, master: master.clone(), directory: None, dry_run: false };
                 admin.change(&request, left.name()).await.map(drop).map_err(|failure| failure.message)

@@ -38,6 +38,7 @@ use zeroize::Zeroizing;
 const ANSWER_TIMEOUT: Duration = Duration::from_secs(25);
 
 /// What is moved aside, if it is there. The file `quarantine` follows last.
+/// Repositories stay: they are verified at the start, and may hold one of the two copies of a revision.
 const DOUBTED: [&str; 6] = ["log", "state", "snapshots", "mark", FOUNDING_FILE, DIRECTORY_FILE];
 
 /// The fresh key, before there is a certificate for it.

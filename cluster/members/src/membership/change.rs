@@ -12,12 +12,14 @@ use crate::directory::{self, PlaceError};
 use saltern_consensus::mesh::message::{Channel, Request, Response};
 use saltern_consensus::truth::Truth;
 use saltern_delivery::presence::Presence;
+use saltern_files::Files;
 use saltern_store::command::Refused;
 use saltern_wire::access::Actor;
 use saltern_wire::api::member::{MemberAnswer, MemberChange, MemberRequest, TransferAnswer, TransferRequest};
 use saltern_wire::api::{Failure, FailureCode};
 use saltern_wire::master::{Directory, Role};
 use saltern_wire::{MasterId, RequestId};
+use std::collections::BTreeSet;
 use std::time::Duration;
 
 /// How long a majority may take to say what is committed.
@@ -36,6 +38,8 @@ const LEAD_WITHIN: Duration = Duration::from_secs(5);
 pub struct MemberAdmin<'a> {
     /// Where the change is proposed.
     pub truth: &'a Truth,
+    /// Which masters lack revisions of files.
+    pub files: &'a Files,
     /// Which minions a change would move.
     pub presence: &'a Presence,
     /// On whose behalf; `None` for the master itself.
@@ -47,7 +51,7 @@ impl MemberAdmin<'_> {
     pub async fn change(&self, request: &MemberRequest, name: RequestId) -> Result<MemberAnswer, Failure> {
         self.truth.confirm(CONFIRM_WITHIN).await?;
         let directory = self.directory()?;
-        let plan = self.plan(&directory, request)?;
+        let plan = self.plan(&directory, request).await?;
         if request.dry_run {
             let waits_for = self.waits_for(&plan, &directory);
             return Ok(MemberAnswer { complete: waits_for.is_none(), waits_for, plan: plan.view });
@@ -129,9 +133,29 @@ impl MemberAdmin<'_> {
         Ok(record.id)
     }
 
-    fn plan(&self, directory: &Directory, request: &MemberRequest) -> Result<Plan, Failure> {
-        let planned = self.situation(directory).plan(request.change, &request.master);
-        planned.map_err(|error| Failure::new(FailureCode::NotFound, error.to_string()))
+    async fn plan(&self, directory: &Directory, request: &MemberRequest) -> Result<Plan, Failure> {
+        let (survey, mut situation) = (self.files.survey().await, self.situation(directory));
+        situation.lack_files = situation.reachable.iter().copied().filter(|id| survey.lags(*id)).collect();
+        let planned = situation.plan(request.change, &request.master);
+        let mut plan = planned.map_err(|error| Failure::new(FailureCode::NotFound, error.to_string()))?;
+        if request.change == MemberChange::Remove {
+            let lost = survey.status(self.truth.id()).map_or(0, |own| own.lost);
+            if lost > 0 && plan.next.is_some() && survey.status(plan.view.master).is_none() {
+                plan.view.warnings.push(format!(
+                    "{} may have the last copy of {lost} revisions of files or pillar: bring it back first if you can",
+                    plan.view.name
+                ));
+            }
+            let secrets = self
+                .truth
+                .tables()
+                .sealed_secrets()
+                .map_err(|error| Failure::new(FailureCode::Internal, error.to_string()))?;
+            let names: Vec<String> = secrets.into_iter().map(|secret| secret.record.name).collect();
+            let known = format!("it could read these secrets; give them new values afterwards: {}", names.join(", "));
+            plan.view.warnings.extend((!names.is_empty()).then_some(known));
+        }
+        Ok(plan)
     }
 
     fn situation<'a>(&self, directory: &'a Directory) -> Situation<'a> {
@@ -147,6 +171,7 @@ impl MemberAdmin<'_> {
             voters: group.voters,
             reachable: self.truth.reachable(),
             lag: status.members.iter().filter_map(lag).collect(),
+            lack_files: BTreeSet::new(),
             leader: status.quorum.leader,
             minions: minions.collect(),
         }

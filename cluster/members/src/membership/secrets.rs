@@ -16,7 +16,8 @@
 use saltern_consensus::ca::sharing::{check_own_share, forget_old};
 use saltern_consensus::mesh::message::{Channel, Request, Response};
 use saltern_consensus::pki::Credentials;
-use saltern_consensus::pki::ring::{Hidden, check_of};
+use saltern_consensus::pki::ring::Hidden;
+use saltern_consensus::pki::secrets::DataKeys;
 use saltern_consensus::truth::{Lane, Truth};
 use saltern_store::command::{Command, SecretCommand};
 use saltern_store::view::CertificateAuthority;
@@ -64,7 +65,8 @@ pub(crate) async fn rotate_if_wanted(truth: &Truth, credentials: &Credentials) -
             voters.len()
         ));
     }
-    let secret_check = check_of(&secret, &**truth.entropy());
+    let sealed = truth.tables().sealed_secrets().map_err(|error| error.to_string())?;
+    let secret_check = DataKeys::of(truth.tables(), &credentials.ring)?.hand_on(&sealed, &secret, &**truth.entropy());
     let command = Command::Secret(SecretCommand::Rotate { epoch, secret_check });
     let committed = truth.propose(Lane::Control, command, None).await.map_err(|error| error.to_string())?;
     committed.applied.map_err(|refused| refused.to_string())?;

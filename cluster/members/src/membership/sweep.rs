@@ -14,6 +14,7 @@ use saltern_consensus::pki::Credentials;
 use saltern_consensus::raft::LeaderState;
 use saltern_consensus::space::{DiskSpace, Level};
 use saltern_consensus::truth::Truth;
+use saltern_files::Files;
 use saltern_wire::MasterId;
 use saltern_wire::master::{Directory, MasterState, majority};
 use std::collections::BTreeSet;
@@ -33,7 +34,7 @@ const AWAKE_WITHIN: Duration = Duration::from_millis(1_200);
 const HANDED_OVER: Duration = Duration::from_secs(1);
 
 /// Sweeps for ever; acts while this master leads.
-pub async fn run(truth: Truth, credentials: Arc<Credentials>) {
+pub async fn run(truth: Truth, files: Files, credentials: Arc<Credentials>) {
     let mut absences = Absences::default();
     loop {
         truth.next_period(MEMBERS_EVERY).await;
@@ -42,7 +43,7 @@ pub async fn run(truth: Truth, credentials: Arc<Credentials>) {
             continue;
         }
         relieve(&truth).await;
-        if let Err(cause) = sweep(&truth, &credentials, &mut absences).await {
+        if let Err(cause) = sweep(&truth, &files, &credentials, &mut absences).await {
             tracing::info!(cause, "a change of the masters has to wait; trying again");
             tokio::time::sleep(MEMBERS_EVERY * 2).await;
         }
@@ -69,19 +70,33 @@ impl Look {
         Ok(Some(Self { directory, group, reachable, far }))
     }
 
+    /// A learner gets a vote only with every usable revision of files on its disk.
+    async fn pass_over_lagging(&mut self, files: &Files) {
+        if !self.group.learners.is_empty() {
+            let survey = files.survey().await;
+            self.far.extend(self.group.learners.iter().filter(|id| survey.lags(**id)));
+        }
+    }
+
     fn view(&self, own: MasterId) -> View<'_> {
         View { own, directory: &self.directory, group: &self.group, reachable: &self.reachable, far: &self.far }
     }
 }
 
-async fn sweep(truth: &Truth, credentials: &Credentials, absences: &mut Absences) -> Result<(), String> {
-    let Some(look) = Look::at(truth)? else { return Ok(()) };
+async fn sweep(truth: &Truth, files: &Files, credentials: &Credentials, absences: &mut Absences) -> Result<(), String> {
+    let Some(mut look) = Look::at(truth)? else { return Ok(()) };
     let now = truth.clock().monotonic();
     absences.handle_look(&look.group.voters, &look.reachable, now);
     // One that was decided on by a master that died before it was signed.
     directory::settle(truth).await.map_err(|error| error.to_string())?;
+    let view = look.view(truth.id());
+    if matches!(reconcile::next(&view), Ok(Some(Step::Voters { .. })))
+        || replacement(&view, &truth.tables().settings(), absences, now).is_some()
+    {
+        look.pass_over_lagging(files).await;
+    }
     if let Some(step) = reconcile::next(&look.view(truth.id()))? {
-        return take(truth, step).await;
+        return take(truth, files, step).await;
     }
     if let Some((next, told)) = replacement(&look.view(truth.id()), &truth.tables().settings(), absences, now) {
         tracing::warn!("{told}");
@@ -95,14 +110,15 @@ async fn sweep(truth: &Truth, credentials: &Credentials, absences: &mut Absences
 /// Takes a step. What takes something from a master is decided anew upon everything that is committed: a new leader that has
 /// not yet applied what it holds would throw out a master that has just come in. And before the voters change, those who would
 /// vote are asked at that moment: the last probe may have been answered by one that has died since.
-async fn take(truth: &Truth, step: Step) -> Result<(), String> {
+async fn take(truth: &Truth, files: &Files, step: Step) -> Result<(), String> {
     let group = truth.group();
     let told = |error: saltern_consensus::raft::GroupError| error.to_string();
     match &step {
         Step::Settle | Step::AddLearner(_) | Step::Activate(_) => {}
         Step::HandOver { .. } | Step::Remove(_) | Step::Voters { .. } => {
             truth.confirm(CONFIRM_TIMEOUT).await.map_err(|error| error.to_string())?;
-            let Some(look) = Look::at(truth)? else { return Ok(()) };
+            let Some(mut look) = Look::at(truth)? else { return Ok(()) };
+            look.pass_over_lagging(files).await;
             if reconcile::next(&look.view(truth.id()))?.as_ref() != Some(&step) {
                 return Ok(());
             }

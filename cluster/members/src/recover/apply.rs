@@ -11,18 +11,18 @@
 //! become the recovered master, and the same command finishes what was interrupted. The scratch copy is what decides, so that
 //! a directory or a generation that is in the log and not yet in the tables counts.
 
-use super::RecoverError;
 use super::plan::open;
+use super::{RecoverError, trial};
 use crate::config::Config;
 use crate::succession::Succession;
 use saltern_consensus::pki::credentials::CredentialsError;
 use saltern_consensus::pki::ring::RING_FILE;
 use saltern_consensus::pki::{Authority, Credentials};
 use saltern_consensus::raft::{StoredEntry, refound};
-use saltern_store::Stores;
-use saltern_store::archive::scratch;
+use saltern_files::salvage::{Losses, Wanted};
 use saltern_store::kv::Engine;
 use saltern_store::view::CertificateAuthority;
+use saltern_store::{Stores, Tables};
 use saltern_wire::crypto::threshold::{Custody, Share};
 use saltern_wire::io::{Clock, Disk, Entropy};
 use saltern_wire::master::Directory;
@@ -32,9 +32,6 @@ use std::fmt;
 use std::path::PathBuf;
 use std::sync::Arc;
 use zeroize::Zeroizing;
-
-/// Where the log is tried out, in the data folder. Left over by a crash, it is removed by the next run.
-const SCRATCH: &str = "recover-scratch";
 
 /// What was recovered. Its `Display` is what the operator reads.
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -49,6 +46,8 @@ pub struct Recovered {
     pub name: String,
     /// The last entry that was kept; `None` if an earlier run had done it all but for the last step.
     pub kept: Option<u64>,
+    /// What became of files and pillar.
+    pub files: Losses,
     /// The data folder.
     pub data_dir: PathBuf,
 }
@@ -63,6 +62,7 @@ impl fmt::Display for Recovered {
                 writeln!(f, "kept            what an earlier run of this command kept; it was interrupted at its end")?
             }
         }
+        write!(f, "{}", self.files)?;
         writeln!(f, "data folder     {}", self.data_dir.display())?;
         writeln!(f)?;
         writeln!(f, "Minions come back by themselves. Start it with the same configuration:")?;
@@ -74,10 +74,12 @@ impl fmt::Display for Recovered {
 }
 
 /// Carries the truth of this folder on alone. `confirm` is the cluster that the operator means, `root_key` all of its CA's key.
+/// `copies` are other survivors' folders of repositories.
 pub fn apply(
     config: &Config,
     confirm: ClusterId,
     root_key: Share,
+    copies: &[PathBuf],
     engine: &Arc<dyn Engine>,
     (disk, entropy, clock): (&dyn Disk, &dyn Entropy, &dyn Clock),
 ) -> Result<Recovered, RecoverError> {
@@ -85,7 +87,7 @@ pub fn apply(
     if credentials.cluster != confirm {
         return Err(RecoverError::OtherCluster { held: credentials.cluster, given: confirm });
     }
-    let Tried { ca, directory, custody } = try_out(config, engine, &stores)?;
+    let Tried { ca, directory, custody, secrets, files } = try_out(config, engine, &stores)?;
     if root_key.public_key() != ca.public_key {
         let (held, given) = (ca.public_key.fingerprint(), root_key.public_key().fingerprint());
         return Err(RecoverError::OtherKey { held: held.to_string(), given: given.to_string() });
@@ -111,11 +113,13 @@ pub fn apply(
         sharing: if alone { custody.holders.number } else { custody.next_number() },
         ca_certificate_pem: ca.certificate_pem,
         state_secret,
+        secrets,
         now: LogicalTime::from_unix_micros(clock.wall_unix_micros()),
     };
     let (next, proposal) = succession.prepare(config, entropy)?;
+    let files = files.gather(&config.data_dir, copies)?;
     if !alone {
-        refound::carry_on(&stores.log, &stores.state, next.master, &next.endpoints.mesh, proposal)?;
+        refound::carry_on(&stores.log, &stores.state, next.master, &next.endpoints.mesh, files.entries(proposal))?;
     }
     drop(stores);
     // Without the secrets of rotations that were cut short: the lost masters hold them too, and the next rotation would take one.
@@ -124,7 +128,7 @@ pub fn apply(
     next.store(disk, &config.data_dir)?;
     let kept = (!alone).then_some(extent.last);
     let Credentials { cluster, master, name, .. } = next;
-    Ok(Recovered { cluster, generation, master, name, kept, data_dir: config.data_dir.clone() })
+    Ok(Recovered { cluster, generation, master, name, kept, files, data_dir: config.data_dir.clone() })
 }
 
 /// A state secret that the disks of the lost masters do not hold. It is derived and not drawn, so that a run which finishes an
@@ -139,20 +143,22 @@ struct Tried {
     ca: CertificateAuthority,
     directory: Directory,
     custody: Custody,
+    files: Wanted,
+    secrets: Vec<saltern_store::pillar::SealedSecret>,
 }
 
 fn try_out(config: &Config, engine: &Arc<dyn Engine>, stores: &Stores<StoredEntry>) -> Result<Tried, RecoverError> {
-    let dir = config.data_dir.join(SCRATCH);
-    let copy = scratch(Arc::clone(engine), &stores.state, &dir)?;
-    refound::replay(&stores.log, &copy)?;
+    trial::read(&config.data_dir, engine, stores, tried)?
+}
+
+fn tried(copy: &Tables) -> Result<Tried, RecoverError> {
     let (ca, directory, custody) = (copy.ca(), copy.directory(), copy.ca_custody()?);
-    drop(copy);
-    engine.remove(&dir)?;
+    let secrets = copy.sealed_secrets()?;
     let (Some(ca), Some(directory), Some(custody)) = (ca, directory, custody) else { return Err(RecoverError::Empty) };
     let corrupt = |error: saltern_wire::crypto::SignatureError| saltern_store::StoreError::Corrupt {
         what: "the directory of masters".into(),
         cause: error.to_string(),
     };
     let directory = directory.verify(&ca.public_key).map_err(corrupt)?.into_inner();
-    Ok(Tried { ca, directory, custody })
+    Ok(Tried { ca, directory, custody, secrets, files: Wanted::of(copy) })
 }

@@ -15,6 +15,8 @@
 
 pub mod apply;
 pub mod plan;
+pub mod revisions;
+mod trial;
 
 pub use apply::{Recovered, apply};
 pub use plan::{Plan, Report, report};
@@ -43,6 +45,9 @@ pub enum RecoverError {
     /// The tables or the log cannot be opened.
     #[error(transparent)]
     Store(#[from] StoreError),
+    /// Revisions of files cannot be read or written.
+    #[error(transparent)]
+    Files(#[from] saltern_repository::RepositoryError),
     /// The log cannot be read or carried on.
     #[error(transparent)]
     Refound(#[from] RefoundError),
@@ -102,7 +107,7 @@ impl RecoverError {
             Self::Pki(_) => 70,
             Self::OtherKey { .. } => 77,
             Self::Store(StoreError::Locked { .. }) => 75,
-            Self::Store(_) | Self::File { .. } | Self::Refound(RefoundError::Write(_)) => 74,
+            Self::Store(_) | Self::Files(_) | Self::File { .. } | Self::Refound(RefoundError::Write(_)) => 74,
             Self::Credentials(_) => 78,
         }
     }

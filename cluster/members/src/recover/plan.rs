@@ -1,12 +1,14 @@
 //! What survivors hold, and what follows from it. Reading is separate from judging: [`report`] looks at one disk, [`Plan`] is
 //! a pure function of reports.
 
-use super::RecoverError;
+use super::revisions::Holdings;
+use super::{RecoverError, trial};
 use crate::config::Config;
 use saltern_consensus::pki::Credentials;
 use saltern_consensus::quarantine::Quarantine;
 use saltern_consensus::raft::StoredEntry;
 use saltern_consensus::raft::refound::{self, Extent};
+use saltern_files::salvage::{self, Wanted};
 use saltern_store::kv::Engine;
 use saltern_store::{FlushBy, Stores};
 use saltern_wire::io::Disk;
@@ -41,6 +43,9 @@ pub struct Report {
     pub voters: Vec<(MasterId, String)>,
     /// Who learns.
     pub learners: Vec<(MasterId, String)>,
+    /// Its revisions of files and pillar.
+    #[serde(default)]
+    pub files: Holdings,
 }
 
 /// Looks at the disk of a master that does not run.
@@ -62,6 +67,7 @@ pub fn report(config: &Config, engine: &Arc<dyn Engine>, disk: &dyn Disk) -> Res
         ids.into_iter().map(name).collect()
     };
     let Extent { last, last_term, last_stamp, committed, applied, voters, learners, .. } = extent;
+    let wanted = trial::read(&config.data_dir, engine, &stores, Wanted::of)?;
     Ok(Report {
         cluster: credentials.cluster,
         master: credentials.master,
@@ -74,6 +80,7 @@ pub fn report(config: &Config, engine: &Arc<dyn Engine>, disk: &dyn Disk) -> Res
         applied,
         voters: named(voters),
         learners: named(learners),
+        files: Holdings::new(&wanted, &salvage::whole(&config.data_dir)?),
     })
 }
 
@@ -198,6 +205,8 @@ impl fmt::Display for Plan {
                 best.committed + 1
             )?;
         }
+        let others: Vec<_> = self.survivors[1..].iter().map(|other| (other.name.as_str(), &other.files)).collect();
+        best.files.tell(&others, f)?;
         for other in &self.survivors[1..] {
             let lacks = if other.last > last { format!("entries behind {last}") } else { "nothing".into() };
             writeln!(

@@ -17,6 +17,7 @@ fn report_of(master: u64, (last_term, last, committed): (u64, u64, u64)) -> Repo
         applied: committed,
         voters: (1..=5).map(named).collect(),
         learners: vec![],
+        files: revisions::Holdings::default(),
     }
 }
 

@@ -5,6 +5,7 @@
 //! bound: no minion id, no jid, no user, no path.
 
 mod backup;
+mod files;
 mod moves;
 mod pressure;
 mod regions;
@@ -87,6 +88,8 @@ impl Metrics {
         regions::register(&mut registry, api);
         pressure::register(&mut registry, api);
         backup::register(&mut registry, api);
+        files::register(&mut registry, api);
+        counter(&mut registry, "pillar_renderings", "Pillars that were not found in the cache", api.pillar.renderings());
         moves::register(&mut registry, api);
         traffic::register(&mut registry, api);
         process(&mut registry);

@@ -18,6 +18,8 @@ pub struct Situation<'a> {
     pub reachable: BTreeSet<MasterId>,
     /// Entries that a member lacks, if known.
     pub lag: BTreeMap<MasterId, u64>,
+    /// Masters that answer, and lack a revision of files or pillar that another one has.
+    pub lack_files: BTreeSet<MasterId>,
     /// Who leads.
     pub leader: Option<MasterId>,
     /// Minions attached to a master, if it answers.
@@ -155,6 +157,9 @@ impl<'a> Draft<'a> {
             Some(lag) => self.steps.push(format!("{name} catches up: it lacks {lag} entries")),
             None => self.steps.push(format!("{name} catches up; its progress is not known yet")),
         }
+        if self.situation.lack_files.contains(&subject.id) {
+            self.steps.push(format!("{name} fetches the revisions of files that it lacks"));
+        }
         self.steps.push(format!("{name} votes"));
         if self.after.len().is_multiple_of(2) {
             let (even, odd) = (self.after.len(), self.after.len() - 1);
@@ -277,6 +282,18 @@ impl<'a> Draft<'a> {
             self.refuse(format!(
                 "with {name} {what}, {answer} of {all} voters answer and {need} are needed: writes would stop. Bring {silent} \
                  back first, or {remedy} {silent} instead"
+            ));
+            return false;
+        }
+        let lagging = self.situation.names(self.after.intersection(&self.situation.lack_files).copied());
+        // A master that lags itself may go while another voter has everything: it may be the one that cannot catch up.
+        let enough = if self.situation.lack_files.contains(&self.subject.id) { 1 } else { need };
+        if answer - lagging.len() < enough {
+            self.refuse(format!(
+                "with {name} {what}, {} of {all} voters have every revision of files and {need} are needed. Wait until `saltern \
+                 cluster status` shows that {} caught up",
+                answer - lagging.len(),
+                lagging.join(", ")
             ));
             return false;
         }

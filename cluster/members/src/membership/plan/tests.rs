@@ -9,6 +9,7 @@ fn situation<'a>(directory: &'a Directory, voters: &[u64], reachable: &[u64]) ->
         voters: ids(voters),
         reachable: ids(reachable),
         lag: directory.masters.iter().map(|master| (master.id, 0)).collect(),
+        lack_files: BTreeSet::new(),
         leader: Some(MasterId(1)),
         minions: BTreeMap::from([(MasterId(2), 40)]),
     }

@@ -66,7 +66,7 @@ pub struct View<'a> {
     pub group: &'a LeaderState,
     /// Members that answered the last probe; this one included.
     pub reachable: &'a BTreeSet<MasterId>,
-    /// Masters that are too far away to vote with the timing that the group has.
+    /// Learners that may not vote: too far away for the group's timing, or too far behind in files.
     pub far: &'a BTreeSet<MasterId>,
 }
 

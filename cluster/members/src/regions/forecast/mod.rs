@@ -151,6 +151,20 @@ pub fn forecast(cluster: &Cluster<'_>, losses: &[Loss]) -> Result<Forecast, Loss
     })
 }
 
+/// What `losses` mean for files, if a voter that would be left `lags` in them.
+pub fn note_on_files(members: &[Member], losses: &[Loss], lags: impl Fn(MasterId) -> bool) -> Option<String> {
+    let is_left = |member: &&Member| member.votes && member.reachable && !losses.iter().any(|loss| loss.means(member));
+    let (lagging, whole): (Vec<&Member>, Vec<&Member>) =
+        members.iter().filter(is_left).partition(|member| lags(member.id));
+    let names: Vec<&str> = lagging.iter().map(|member| member.name.as_str()).collect();
+    let meaning = match whole.len() {
+        0 => "No voter that is left would have every revision".to_owned(),
+        whole => format!("Only {whole} of the voters that are left would have every revision"),
+    };
+    (!names.is_empty())
+        .then(|| format!("Lagging in files: {}. {meaning}, and pushes may be refused.", names.join(", ")))
+}
+
 fn figure(count: usize) -> u32 {
     u32::try_from(count).unwrap_or(u32::MAX)
 }

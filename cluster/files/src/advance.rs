@@ -1,0 +1,128 @@
+//! Durable before visible: a revision goes to the disks of a majority, and only then into the log.
+//!
+//! Offers are repeated in rounds until a majority confirms within one round. Confirmations of earlier rounds do not count: their
+//! promise ends earlier, and the voters may have changed.
+
+use crate::local::{Local, OFFER_LASTS};
+use crate::peers::{self, NoReply, WORKING_AFTER};
+use futures::StreamExt;
+use futures::stream::FuturesUnordered;
+use saltern_consensus::mesh::files::{FilesCall, FilesReply};
+use saltern_repository::RepositoryError;
+use saltern_wire::api::{Failure, FailureCode};
+use saltern_wire::files::ObjectId;
+use saltern_wire::master::majority;
+use saltern_wire::planted::{self, Planted};
+use saltern_wire::{LogicalTime, MasterId};
+use std::time::Duration;
+
+/// How long a majority may take to say what is committed.
+const CONFIRM_WITHIN: Duration = Duration::from_secs(5);
+
+/// Rounds in which no majority is even fetching, before the push is refused.
+const STALLED_ROUNDS_MAX: u32 = 8;
+
+/// Pause after such a round.
+const STALLED_PAUSE: Duration = Duration::from_millis(500);
+
+/// How long replication may take while it moves: the largest tree at 3 MB/s.
+const REPLICATE_WITHIN: Duration = Duration::from_secs(3600);
+
+/// What the voters said to one offer.
+pub(crate) struct Round {
+    /// Those that hold the revision.
+    pub(crate) holders: Vec<MasterId>,
+    /// Until when they keep it.
+    pub(crate) until: LogicalTime,
+    needed: usize,
+    fetching: usize,
+    /// Why each of the others does not hold it.
+    causes: Vec<String>,
+}
+
+/// Returns once a majority of the voters holds `commit`, whose objects are in this master's repository.
+pub(crate) async fn replicate(local: &Local, commit: ObjectId) -> Result<Round, Failure> {
+    let truth = &local.truth;
+    local.require_sound().map_err(|cause| Failure::new(FailureCode::Busy, cause))?;
+    // The voters and the time that count are those of now.
+    truth.confirm(CONFIRM_WITHIN).await?;
+    let (deadline, mut stalled) = (truth.clock().monotonic() + REPLICATE_WITHIN, 0);
+    loop {
+        hold(local, commit).await.map_err(|error| Failure::new(FailureCode::Busy, error.to_string()))?;
+        let round = offer(local, commit).await;
+        if round.holders.len() >= round.needed {
+            return Ok(round);
+        }
+        if round.holders.len() + round.fetching < round.needed {
+            stalled += 1;
+            tokio::time::sleep(STALLED_PAUSE).await;
+        }
+        if stalled >= STALLED_ROUNDS_MAX || truth.clock().monotonic() >= deadline {
+            let Round { holders, needed, causes, .. } = round;
+            let message = format!(
+                "the revision {} reached the disks of {} of the {needed} voters that it needs ({}), so nothing changed: look at \
+                 `saltern cluster status`, then push again",
+                commit.short(),
+                holders.len(),
+                causes.join("; ")
+            );
+            return Err(Failure::new(FailureCode::NoQuorum, message));
+        }
+    }
+}
+
+async fn hold(local: &Local, commit: ObjectId) -> Result<(), RepositoryError> {
+    local.keep(commit, local.truth.now().plus(OFFER_LASTS)).await;
+    local.with(move |repository| repository.hold(commit)).await
+}
+
+/// Offers `commit` to every master, this one and learners too, and ends as soon as a majority of the voters holds it.
+async fn offer(local: &Local, commit: ObjectId) -> Round {
+    let truth = &local.truth;
+    let (group, until) = (truth.group().leader_state(), truth.now().plus(OFFER_LASTS));
+    // Between two sets of voters, one more than a majority of both together is a majority of each: they differ by one master.
+    let needed = (majority(group.voters.len()) + usize::from(group.joint)).min(group.voters.len().max(1));
+    let needed = if planted::is(Planted::AnnounceBeforeMajority) { 1 } else { needed };
+    let ask = |master: MasterId| async move {
+        if master == truth.id() {
+            return (master, answer(local, commit, until).await.map_err(NoReply::Failed));
+        }
+        (master, peers::ask(local, master, FilesCall::Offer { commit, until }).await)
+    };
+    let mut replies: FuturesUnordered<_> = truth.mesh().listed().into_iter().map(ask).collect();
+    let mut round = Round { holders: Vec::new(), until, needed, fetching: 0, causes: Vec::new() };
+    while round.holders.len() < needed
+        && let Some((master, reply)) = replies.next().await
+    {
+        let name = peers::name(truth, master);
+        match reply {
+            _ if !group.voters.contains(&master) => {}
+            Ok(FilesReply::Held) => round.holders.push(master),
+            Ok(FilesReply::Working) => {
+                round.fetching += 1;
+                round.causes.push(format!("{name} is still fetching"));
+            }
+            Err(NoReply::Failed(cause)) => round.causes.push(format!("{name}: {cause}")),
+            Ok(_) | Err(NoReply::Silent) => round.causes.push(format!("{name} does not answer")),
+        }
+    }
+    round
+}
+
+/// Answers an offer.
+pub(crate) async fn answer(local: &Local, commit: ObjectId, until: LogicalTime) -> Result<FilesReply, String> {
+    local.require_sound()?;
+    local.keep(commit, until).await;
+    local.held().await.map_err(|error| error.to_string())?;
+    local.wanted.notify_one();
+    if local.arrives(commit, WORKING_AFTER).await {
+        // A ref shows before it is synced.
+        local.with(move |repository| repository.hold(commit)).await.map_err(|error| error.to_string())?;
+        return Ok(FilesReply::Held);
+    }
+    let state = local.state.borrow();
+    if state.fetching {
+        return Ok(FilesReply::Working);
+    }
+    Err(state.trouble.clone().unwrap_or_else(|| "it reaches no master that has the revision".into()))
+}

@@ -1,0 +1,134 @@
+//! Revisions on a master that carries the truth on alone, after a restore or a recovery. The master is stopped; all calls block.
+//!
+//! The log may name revisions that only lost disks had. What a copy of another survivor's repositories or a corrupt one still has
+//! is saved; the rest is forgotten, so that every usable revision is whole again.
+
+use crate::local::{Repositories, spool};
+use saltern_repository::{GitRepository, Repository, RepositoryError};
+use saltern_store::Tables;
+use saltern_store::command::{Command, FilesCommand, Proposal};
+use saltern_wire::environment::EnvironmentRecord;
+use saltern_wire::files::{ObjectId, TreeKind};
+use std::collections::BTreeSet;
+use std::fmt;
+use std::io::Seek;
+use std::path::{Path, PathBuf};
+
+/// Revisions of both trees.
+pub type RevisionSet = BTreeSet<(TreeKind, ObjectId)>;
+
+/// What a data folder holds, verified. A corrupt repository counts as empty.
+pub fn whole(data_dir: &Path) -> Result<RevisionSet, RepositoryError> {
+    let (repositories, mut whole) = (Repositories::on_disk(data_dir), RevisionSet::new());
+    for tree in TreeKind::ALL {
+        if is_sound(&**repositories.of(tree))? {
+            whole.extend(std::iter::repeat(tree).zip(repositories.of(tree).held()?));
+        }
+    }
+    Ok(whole)
+}
+
+fn is_sound(repository: &dyn Repository) -> Result<bool, RepositoryError> {
+    match repository.verify() {
+        Err(RepositoryError::Corrupt(_)) => Ok(false),
+        verified => verified.map(|()| true),
+    }
+}
+
+/// What the truth names.
+#[derive(Debug, Clone, Default, PartialEq, Eq)]
+pub struct Wanted {
+    usable: RevisionSet,
+    /// Every environment.
+    pub environments: Vec<EnvironmentRecord>,
+}
+
+impl Wanted {
+    /// Of `tables`.
+    pub fn of(tables: &Tables) -> Self {
+        let usable = TreeKind::ALL.into_iter().flat_map(|tree| std::iter::repeat(tree).zip(tables.usable(tree)));
+        Self { usable: usable.collect(), environments: tables.environments() }
+    }
+
+    /// Brings what `data_dir` lacks from `copies` of other masters' folders of repositories, and says what is still missing.
+    pub fn gather(self, data_dir: &Path, copies: &[PathBuf]) -> Result<Losses, RepositoryError> {
+        let mut lost = self.usable.clone();
+        for tree in TreeKind::ALL {
+            let path = Repositories::path(data_dir, tree);
+            let (own, aside) = (GitRepository::open(&path), path.with_extension("corrupt"));
+            if !is_sound(&own)? {
+                GitRepository::open(&aside).reset()?;
+                std::fs::rename(&path, &aside)?;
+            }
+            for source in copies.iter().map(|copy| copy.join(format!("{tree}.git"))).chain([aside]) {
+                let source = GitRepository::open(source);
+                let offered = &source.held()? - &own.held()?;
+                for commit in offered.into_iter().filter(|commit| self.usable.contains(&(tree, *commit))) {
+                    // Any other error means that this copy of the revision is damaged.
+                    if let Err(error @ RepositoryError::Io(_)) = copy(&source, &own, commit, data_dir) {
+                        return Err(error);
+                    }
+                }
+            }
+            let held = own.held()?;
+            lost.retain(|(of, commit)| *of != tree || !held.contains(commit));
+        }
+        Ok(Losses { wanted: self, lost })
+    }
+}
+
+fn copy(from: &dyn Repository, to: &dyn Repository, commit: ObjectId, data_dir: &Path) -> Result<(), RepositoryError> {
+    let without = |have: &[ObjectId]| {
+        let mut pack = spool(data_dir);
+        from.pack(&[commit], have, &mut pack)?;
+        pack.rewind()?;
+        to.unpack(&mut pack)?;
+        to.hold(commit)
+    };
+    // To leave revisions out, `from` reads them, and they may be the damaged ones.
+    without(&Vec::from_iter(to.held()?)).or_else(|_| without(&[]))
+}
+
+/// The revisions that the truth names and the disk lacks. Its `Display` is lines for the operator; none without files.
+#[derive(Debug, Clone, Default, PartialEq, Eq)]
+pub struct Losses {
+    wanted: Wanted,
+    lost: RevisionSet,
+}
+
+impl Losses {
+    /// The entries that carry the log on. Lost revisions go first: the master serves as soon as `refound` is applied.
+    pub fn entries(&self, refound: Proposal) -> Vec<Proposal> {
+        if self.lost.is_empty() {
+            return vec![refound];
+        }
+        let command = Command::Files(FilesCommand::Forget { lost: self.lost.iter().copied().collect() });
+        vec![Proposal { request: None, by: refound.by, stamp: refound.stamp, command, actor: None }, refound]
+    }
+}
+
+impl fmt::Display for Losses {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        let usable = self.wanted.usable.len();
+        if usable > 0 {
+            writeln!(f, "files, pillar   {} of {usable} revisions are whole", usable - self.lost.len())?;
+        }
+        for record in &self.wanted.environments {
+            let EnvironmentRecord { tree, name, current, .. } = record;
+            let lost = format!("{tree}/{name} lost its revision {}", current.commit.short());
+            match record.revisions().find(|revision| !self.lost.contains(&(*tree, revision.commit))) {
+                Some(whole) if whole == current => {}
+                Some(whole) => {
+                    writeln!(
+                        f,
+                        "falls back      {lost} and is at {} of {}: push again",
+                        whole.commit.short(),
+                        whole.time
+                    )?;
+                }
+                None => writeln!(f, "removed         {lost} and all earlier ones: push again")?,
+            }
+        }
+        Ok(())
+    }
+}

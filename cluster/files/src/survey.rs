@@ -1,0 +1,69 @@
+//! Which master has which usable revision, asked at one moment. Like presence, it is never in the log: a disk can be lost.
+
+use crate::local::Local;
+use crate::peers;
+use futures::future::join_all;
+use saltern_wire::MasterId;
+use saltern_wire::environment::FilesStatus;
+use saltern_wire::files::{ObjectId, TreeKind};
+use std::collections::{BTreeMap, BTreeSet};
+use std::sync::Arc;
+
+/// What the masters answered.
+#[derive(Debug, Clone, Default, PartialEq, Eq)]
+pub struct Survey {
+    usable: BTreeSet<(TreeKind, ObjectId)>,
+    answers: BTreeMap<MasterId, Answer>,
+}
+
+#[derive(Debug, Clone, Default, PartialEq, Eq)]
+struct Answer {
+    held: BTreeSet<(TreeKind, ObjectId)>,
+    trouble: Option<String>,
+    problems: Vec<String>,
+}
+
+impl Survey {
+    /// Asks `masters`, unless no revision is usable and no source of this master has had a problem.
+    pub(crate) async fn take(trees: &[Arc<Local>], masters: &BTreeSet<MasterId>) -> Self {
+        let of_tree = |local: &Arc<Local>| std::iter::repeat(local.tree).zip(local.usable());
+        let usable: BTreeSet<_> = trees.iter().flat_map(of_tree).collect();
+        if usable.is_empty() && trees.iter().all(|local| local.state.borrow().problems.is_empty()) {
+            return Self::default();
+        }
+        let answers = join_all(masters.iter().map(|master| ask(trees, *master))).await;
+        Self { usable, answers: answers.into_iter().flatten().collect() }
+    }
+
+    /// Whether `master` holds a revision; `None` if it did not answer.
+    pub fn holds(&self, master: MasterId, tree: TreeKind, commit: ObjectId) -> Option<bool> {
+        self.answers.get(&master).map(|answer| answer.held.contains(&(tree, commit)))
+    }
+
+    /// How `master` stands; `None` if it did not answer, or the cluster has no files.
+    pub fn status(&self, master: MasterId) -> Option<FilesStatus> {
+        let answer = self.answers.get(&master)?;
+        let lacking = &self.usable - &answer.held;
+        let lost = lacking.iter().filter(|revision| self.answers.values().all(|other| !other.held.contains(revision)));
+        let trouble = answer.trouble.clone().filter(|_| !lacking.is_empty());
+        let problems = answer.problems.clone();
+        Some(FilesStatus { lacking: lacking.len() as u64, lost: lost.count() as u64, trouble, problems })
+    }
+
+    /// Whether `master` may lack a revision that another one has. One that all lack does not count: waiting for it would block
+    /// every change of the voters.
+    pub fn lags(&self, master: MasterId) -> bool {
+        !self.usable.is_empty() && self.status(master).is_none_or(|status| status.lacking > status.lost)
+    }
+}
+
+async fn ask(trees: &[Arc<Local>], master: MasterId) -> Option<(MasterId, Answer)> {
+    let mut answer = Answer::default();
+    for local in trees {
+        let (_, inventory) = peers::inventory(local, master).await?;
+        answer.held.extend(std::iter::repeat(local.tree).zip(inventory.held));
+        answer.trouble = answer.trouble.or(inventory.trouble);
+        answer.problems.extend(inventory.problems);
+    }
+    Some((master, answer))
+}

@@ -1,0 +1,195 @@
+//! Keeps a repository small and sound: releases what is not usable, collects garbage, and replaces a repository that is corrupt.
+//!
+//! **Invariants.** An offered revision is released only when the applied log has passed the end of its offer: from there on apply
+//! refuses its proposal. A restart forgets offers, so everything stays until those from before it have ended.
+
+use crate::local::{Local, OFFER_LASTS, Repositories};
+use crate::peers;
+use futures::future::join_all;
+use saltern_repository::RepositoryError;
+use saltern_wire::LogicalTime;
+use saltern_wire::limits::REPOSITORY_BYTES_MAX;
+use std::sync::Arc;
+use std::time::Duration;
+
+/// Pause between two looks at a repository that is in use.
+const LOOK_EVERY: Duration = Duration::from_secs(5);
+
+/// Shortest time between two collections of garbage.
+const COLLECT_EVERY: Duration = Duration::from_secs(600);
+
+/// After a collection, the next one waits at least so many times as long as it took.
+const COLLECT_REST_FACTOR: u32 = 100;
+
+/// Growth after which garbage is collected although nothing was released, in bytes.
+const GROWTH_BYTES: u64 = REPOSITORY_BYTES_MAX / 10;
+
+/// Time between two verifications without a suspicion: a copy that has rotted unread must not be counted on.
+const VERIFY_EVERY: Duration = Duration::from_secs(24 * 3600);
+
+/// After a verification, the next one waits so many times as long as it took.
+const VERIFY_REST_FACTOR: u32 = 10;
+
+/// Runs for as long as the master does; waits while it has no files.
+pub(crate) async fn run(local: Arc<Local>) {
+    local.in_use.notified().await;
+    futures::future::join(clean_all(&local), verify_all(&local)).await;
+}
+
+async fn clean_all(local: &Local) {
+    while !local.truth.quorum().fresh {
+        tokio::time::sleep(LOOK_EVERY).await;
+    }
+    // Twice: the master that made an offer may estimate the time ahead of this one.
+    let forgotten_offers_end = local.truth.now().plus(OFFER_LASTS * 2);
+    let mut collector = Collector { not_before: Duration::ZERO, size_bytes: 0, released: false };
+    loop {
+        local.truth.next_period(LOOK_EVERY).await;
+        let cleaned = async {
+            collector.released |= release(local, forgotten_offers_end).await?;
+            collector.collect_if_due(local).await
+        };
+        if let Err(error) = cleaned.await {
+            tracing::warn!(tree = %local.tree, %error, "the repository was not cleaned up; trying again later");
+        }
+    }
+}
+
+/// Collects garbage rarely: a collection rewrites the whole repository, and pushes to this master wait for it.
+struct Collector {
+    /// On the monotonic clock.
+    not_before: Duration,
+    /// The size of the repository after the last collection; 0 before the first look.
+    size_bytes: u64,
+    /// Whether revisions were released since.
+    released: bool,
+}
+
+impl Collector {
+    async fn collect_if_due(&mut self, local: &Local) -> Result<(), RepositoryError> {
+        let now = || local.truth.clock().monotonic();
+        let size = async || local.with(|repository| repository.size_bytes()).await;
+        if now() < self.not_before || local.require_sound().is_err() {
+            return Ok(());
+        }
+        let size_bytes = size().await?;
+        if self.size_bytes == 0 {
+            self.size_bytes = size_bytes.min(REPOSITORY_BYTES_MAX / 2);
+        }
+        // Refused pushes leave objects too, without any release.
+        let due = self.released || size_bytes > self.size_bytes + GROWTH_BYTES;
+        if !due {
+            return Ok(());
+        }
+        if size_bytes > local.room_bytes() {
+            tracing::warn!(tree = %local.tree, needed_bytes = size_bytes, "no room to collect garbage: free space on this disk");
+            self.not_before = now() + COLLECT_EVERY;
+            return Ok(());
+        }
+        let Ok(_no_write) = local.collecting.try_write() else { return Ok(()) };
+        let began = now();
+        let collected = local.with(|repository| repository.collect()).await;
+        self.not_before = now() + COLLECT_EVERY.max(now().saturating_sub(began) * COLLECT_REST_FACTOR);
+        collected?;
+        (self.size_bytes, self.released) = (size().await?, false);
+        tracing::info!(tree = %local.tree, bytes_before = size_bytes, bytes = self.size_bytes, "collected garbage");
+        Ok(())
+    }
+}
+
+/// Releases what is neither usable nor offered; whether there was any.
+async fn release(local: &Local, not_before: LogicalTime) -> Result<bool, RepositoryError> {
+    let held = local.held().await?;
+    let Ok(_no_offer) = local.releasing.try_write() else { return Ok(false) };
+    // The time first: what became usable up to it is then among the usable.
+    let applied = local.truth.tables().time();
+    let mut unwanted = &held - &local.usable();
+    local.state.send_modify(|state| {
+        state.offered.retain(|_, until| applied <= *until);
+        unwanted.retain(|commit| !state.offered.contains_key(commit));
+    });
+    // A pack on its way in is made of differences to what is held.
+    if unwanted.is_empty() || applied <= not_before || local.state.borrow().fetching {
+        return Ok(false);
+    }
+    local.with(move |repository| unwanted.into_iter().try_for_each(|commit| repository.release(commit))).await?;
+    local.held().await.map(|_| true)
+}
+
+/// Verifies at the start, daily, and after an error.
+async fn verify_all(local: &Local) {
+    loop {
+        let began = local.truth.clock().monotonic();
+        let verified = local.with(|repository| repository.verify()).await;
+        let took = local.truth.clock().monotonic().saturating_sub(began);
+        match verified {
+            Ok(()) => {}
+            Err(RepositoryError::Corrupt(cause)) => replace(local, &cause).await,
+            Err(error) => tracing::warn!(tree = %local.tree, %error, "the repository was not verified"),
+        }
+        tokio::time::sleep((took * VERIFY_REST_FACTOR).max(LOOK_EVERY)).await;
+        // Suspicion or not, it is time for the next one.
+        let _ = tokio::time::timeout(VERIFY_EVERY, local.suspect.notified()).await;
+    }
+}
+
+/// Throws a corrupt repository away, as soon as other masters hold all that is usable in it.
+async fn replace(local: &Local, cause: &str) {
+    let cause = format!(
+        "{} is corrupt ({cause}). It is fetched anew once other masters have its revisions; if none has, move it away and push again",
+        Repositories::path(&local.data_dir, local.tree).display()
+    );
+    tracing::error!("{cause}");
+    // First, so that two corrupt masters do not count on each other.
+    local.state.send_modify(|state| state.corrupt = Some(cause));
+    let mut next_repair = Duration::ZERO;
+    loop {
+        if is_dispensable(local).await {
+            match local.with(|repository| repository.reset()).await {
+                Ok(()) => break,
+                Err(error) => tracing::error!(tree = %local.tree, %error, "the corrupt repository was not removed"),
+            }
+        } else if local.truth.clock().monotonic() >= next_repair {
+            if repair(local).await.is_ok() {
+                tracing::warn!(tree = %local.tree, "the damage was in no revision; the repository is sound again");
+                local.state.send_modify(|state| state.corrupt = None);
+                return local.wanted.notify_one();
+            }
+            next_repair = local.truth.clock().monotonic() + COLLECT_EVERY;
+        }
+        tokio::time::sleep(LOOK_EVERY).await;
+    }
+    tracing::warn!(tree = %local.tree, "threw the corrupt repository away; fetching it anew");
+    local.state.send_modify(|state| {
+        state.held.clear();
+        state.corrupt = None;
+        state.resets += 1;
+    });
+    local.wanted.notify_one();
+}
+
+/// Verifies again without the garbage: the damage may be there, or have been a passing error. A collection that fails deletes nothing.
+async fn repair(local: &Local) -> Result<(), RepositoryError> {
+    if local.with(|repository| repository.size_bytes()).await? <= local.room_bytes()
+        && let Ok(_no_write) = local.collecting.try_write()
+    {
+        local.with(|repository| repository.collect()).await?;
+    }
+    local.with(|repository| repository.verify()).await
+}
+
+async fn is_dispensable(local: &Local) -> bool {
+    // Tables that lag do not know all that is usable.
+    if !local.truth.quorum().fresh {
+        return false;
+    }
+    let mut only_here = local.usable();
+    if let Ok(held) = local.held().await {
+        only_here.retain(|commit| held.contains(commit));
+    }
+    let asked = peers::others(&local.truth).into_iter().map(|master| peers::inventory(local, master));
+    for (_, inventory) in join_all(asked).await.into_iter().flatten() {
+        only_here.retain(|commit| !inventory.held.contains(commit));
+    }
+    only_here.is_empty()
+}
