@@ -243,6 +243,24 @@ pub enum Op {
         #[serde(rename = "r")]
         job: Option<JobSeen>,
     },
+    /// A folder was pushed whose files all hold one number.
+    Push {
+        /// The number.
+        #[serde(rename = "k")]
+        number: u64,
+        /// Its revision, if it was acknowledged.
+        #[serde(rename = "r")]
+        commit: Option<String>,
+    },
+    /// A master served the revision of a push: to a client, or under its own name at the end.
+    ReadRevision {
+        /// Which push.
+        #[serde(rename = "k")]
+        number: u64,
+        /// What each file held.
+        #[serde(rename = "r")]
+        found: Vec<String>,
+    },
     /// At the end: the keys as one master holds them.
     FinalKeys {
         /// Minion to state.
@@ -298,6 +316,8 @@ impl Op {
             | Self::Phase { .. }
             | Self::Started { .. }
             | Self::FinalJob { .. }
+            | Self::Push { .. }
+            | Self::ReadRevision { .. }
             | Self::FinalKeys { .. }
             | Self::FinalMine { .. }
             | Self::FinalRegisters { .. }

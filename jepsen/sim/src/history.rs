@@ -43,6 +43,15 @@ pub enum Op {
         #[serde(rename = "v")]
         value: u64,
     },
+    /// A master answered a push.
+    Push {
+        /// Which push.
+        #[serde(rename = "k")]
+        number: u64,
+        /// Why it was not acknowledged.
+        #[serde(rename = "r")]
+        failure: Option<String>,
+    },
     /// An operator accepted a minion's key.
     Accept {
         /// The minion.

@@ -74,6 +74,8 @@ pub struct Load {
     pub batches: bool,
     /// Whether two masters are asked for the same at once, now and then.
     pub doubled: bool,
+    /// Whether jobs that change something run states.
+    pub runs: bool,
 }
 
 impl Operator {
@@ -156,7 +158,11 @@ impl Operator {
             Batch { size, wait_ms, failhard: false }
         });
         let (ttl_ms, seconds) = if is_batch { (TTL_MS, seconds / 10.0) } else { (ttl_ms, seconds) };
-        let (function, argument) = if pure { ("test.echo", "here".into()) } else { ("test.sleep", seconds.into()) };
+        let (function, argument) = match (pure, self.load.runs) {
+            (true, _) => ("test.echo", "here".into()),
+            (false, true) => ("state.apply", crate::runs::SLS.into()),
+            (false, false) => ("test.sleep", seconds.into()),
+        };
         let submit = Submit {
             target: Target { kind: TargetKind::List, expression },
             function: function.into(),

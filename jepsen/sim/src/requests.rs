@@ -67,6 +67,16 @@ pub enum Ask {
     },
     /// Have another master lead.
     HandOver,
+    /// Push a revision with one more number in its list.
+    Append {
+        /// The number.
+        number: u64,
+    },
+    /// Push the files or the pillar for runs of states.
+    Publish {
+        /// What its files hold.
+        number: u64,
+    },
     /// Open a job.
     Submit {
         /// The job.
@@ -171,6 +181,8 @@ async fn answer(node: &Node, ask: Ask) -> Result<Answered, Failure> {
             node.change_members(&change, request).await?;
             Ok(Answered::Done)
         }
+        Ask::Append { number } => Ok(Answered::Written(crate::list::append(&node.files, number).await?, None)),
+        Ask::Publish { number } => Ok(Answered::Written(crate::runs::publish(&node.files, number).await?, None)),
         Ask::HandOver => {
             node.hand_over().await?;
             Ok(Answered::Done)

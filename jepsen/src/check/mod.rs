@@ -17,6 +17,7 @@
 //! | P7 | `availability` | no verdict: how long nothing could be written, and how long minions had no master |
 //! | P8 | `revisions` | revisions rise with real time |
 //! | P9 | `corrupt` | no master runs on a log or a durable mark that is not what was written |
+//! | P12 | `pushes` | an acknowledged revision of files is whole wherever it is served, and on every master at the end |
 //! | | `run` | every fault was seen, enough of every kind was carried out, every process that died came up again |
 //!
 //! Orders are searched for by [`linear`]; everything that masters hold at the end is compared between them.
@@ -40,6 +41,7 @@ mod lists_tests;
 mod mine;
 #[cfg(test)]
 mod mix_tests;
+mod pushes;
 mod reach;
 mod reads;
 mod registers;
@@ -364,6 +366,7 @@ pub fn check(operations: &[Operation]) -> Vec<Violation> {
     starts::check(&facts, &mut found);
     append::check(&facts, &mut found);
     events::check(&facts, &mut found);
+    pushes::check(&facts, &mut found);
     mine::check(&facts, &mut found);
     revisions::check(&facts, &mut found);
     corrupt::check(&facts, &mut found);

@@ -21,7 +21,7 @@ use super::net::Wires;
 use super::net::grudge::Shape;
 use super::net::impairments::Weather;
 use super::workload::Workload::{
-    self, Append, Events, Jobs, Keys, Mine, Reads, Registers, Revoke, Set, Starts, Storms,
+    self, Append, Events, Jobs, Keys, Mine, Pushes, Reads, Registers, Revoke, Set, Starts, Storms,
 };
 use std::ops::Range;
 
@@ -239,6 +239,24 @@ pub fn all() -> Vec<Mix> {
             ..PLAIN
         },
         Mix {
+            name: "files",
+            about: "masters lose their power, die, freeze, are cut off and are replaced in the middle of pushes",
+            workloads: &[Registers, Pushes],
+            nemeses: || {
+                vec![
+                    Box::new(Power::of(&[Who::All])),
+                    Box::new(Kill::new(&[Who::Leader, Who::Majority], 200..1_000)),
+                    Box::new(Pause::new(&[Who::Leader, Who::Follower], 800..3_000)),
+                    Box::new(Power::of(&[Who::Majority, Who::All])),
+                    Box::new(Partition::new(&[Shape::Alone, Shape::OneWay], 1_500..3_000)),
+                    Box::new(Membership::default()),
+                ]
+            },
+            disks: true,
+            calm_ms: 1_000..2_000,
+            ..PLAIN
+        },
+        Mix {
             name: "weather",
             about: "delay, loss, copies and packets out of order, with partitions and kills on top",
             workloads: &[Registers, Append, Reads, Revoke],
@@ -295,7 +313,7 @@ mod tests {
     #[test]
     fn every_workload_is_in_some_mix() {
         let used: BTreeSet<Workload> = all().iter().flat_map(|mix| mix.workloads.iter().copied()).collect();
-        for workload in [Append, Events, Jobs, Keys, Mine, Reads, Registers, Revoke, Set, Starts, Storms] {
+        for workload in [Append, Events, Jobs, Keys, Mine, Pushes, Reads, Registers, Revoke, Set, Starts, Storms] {
             assert!(used.contains(&workload), "{}", workload.name());
         }
     }

@@ -70,6 +70,7 @@ pub async fn read_all(load: &Load) -> anyhow::Result<()> {
         }
         read_master(load, number, &jids).await.with_context(|| format!("what {} holds", port.master))?;
     }
+    super::workload::pushes::read_all(load).await;
     read_marks(site)
 }
 

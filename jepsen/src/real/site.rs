@@ -111,6 +111,11 @@ impl Site {
         Client::new(vec![Server::Unix(self.sockets[number].clone())], Arc::new(SystemEntropy), None)
     }
 
+    /// The unix socket of a master's API.
+    pub fn socket(&self, number: usize) -> &Path {
+        &self.sockets[number]
+    }
+
     /// How many masters there are.
     pub fn masters(&self) -> usize {
         self.sockets.len()

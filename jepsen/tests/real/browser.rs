@@ -16,8 +16,8 @@ use std::path::PathBuf;
 const MINIONS: usize = 3;
 
 /// The pages that show something without being asked for anything.
-const PAGES: [&str; 8] =
-    ["/ui/", "/ui/minions", "/ui/keys", "/ui/jobs", "/ui/run", "/ui/mine", "/ui/events", "/ui/drills"];
+const PAGES: [&str; 9] =
+    ["/ui/", "/ui/minions", "/ui/keys", "/ui/jobs", "/ui/run", "/ui/files", "/ui/mine", "/ui/events", "/ui/drills"];
 
 /// A cluster and a browser on the page of one of its masters.
 struct Visit {
@@ -111,6 +111,18 @@ impl Visit {
         Ok(())
     }
 
+    /// Sees a push arrive without loading anything, and which master does not have it.
+    fn watch_a_push(&mut self, dead: &str) -> anyhow::Result<()> {
+        self.open("/ui/files")?;
+        self.browser.wait_for("This page updates itself.")?;
+        let revision = crate::revisions::steps::push(&self.world, self.own, "for the page")?;
+        self.browser.wait_for(&revision.commit.short())?;
+        self.browser.tab_to("main a[href^='/ui/files?']")?;
+        self.browser.press("Enter")?;
+        self.browser.wait_for("Usable revisions")?;
+        self.browser.wait_for(&format!("{dead} does not answer"))
+    }
+
     /// What every page has to be, however it is looked at.
     fn look_at_every_page(&mut self) -> anyhow::Result<()> {
         let folder = std::env::var_os("SALTERN_SCREENSHOTS").map(PathBuf::from);
@@ -118,6 +130,7 @@ impl Visit {
         let mut pages: Vec<String> = PAGES.map(str::to_owned).to_vec();
         pages.push("/ui/minions/minion-1".into());
         pages.push(format!("/ui/drills/{}", self.report.name));
+        pages.push("/ui/files?environment=base".into());
         pages.push("/ui/mine?function=network.ip_addrs".into());
         pages.push("/ui/run?target=minion-*&function=cmd.run&arguments=uptime".into());
         if let Some(job) = job.as_str() {
@@ -186,6 +199,7 @@ async fn a_key_is_accepted_and_a_job_watched_through_the_leaders_death_by_keyboa
         visit.browser.wait_for(&format!("{name} does not answer."))?;
         visit.browser.wait_for("One more failure of a voting master stops writes.")?;
         visit.read_the_report()?;
+        visit.watch_a_push(&name)?;
         visit.open("/ui/jobs")?;
         visit.look_at_every_page()?;
         visit.require_no_complaints()?;

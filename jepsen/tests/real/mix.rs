@@ -103,6 +103,11 @@ mod on_hosts_of_their_own {
     }
 
     #[test]
+    fn pushes_survive_power_loss_and_the_replacement_of_masters() {
+        holds("files", 9, &["--masters", "3"]);
+    }
+
+    #[test]
     fn keys_are_what_was_decided_wherever_they_are_shown() {
         holds("keys", 4, &[]);
     }

@@ -17,7 +17,7 @@ const PATIENCE: Duration = Duration::from_secs(60);
 const METRICS_BYTES_MAX: usize = 4 * 1024 * 1024;
 
 /// The labels there are. None is an id, a jid, a user or a path: each has few values, and they are known before.
-const LABELS: [&str; 9] = ["class", "peer", "reason", "queue", "lane", "database", "event", "version", "le"];
+const LABELS: [&str; 10] = ["class", "peer", "reason", "queue", "lane", "database", "event", "version", "tree", "le"];
 
 /// Endings that are no unit of the conventions, or none that is written so.
 const NO_UNITS: [&str; 9] = ["ms", "milliseconds", "us", "micros", "minutes", "hours", "kib", "mib", "percent"];

@@ -141,6 +141,8 @@ pub enum Violation {
         /// Whose disks.
         masters: BTreeSet<String>,
     },
+    /// A revision of files is not what was promised.
+    Files(String),
     /// The run does not show anything.
     Empty(String),
 }
@@ -174,6 +176,7 @@ impl fmt::Display for Violation {
                 write!(f, "{master} votes at feature level {stands}, and its version knows {knows}")
             }
             Self::KeyStolen { masters } => write!(f, "P10: the disks of {masters:?} make up the key of the CA"),
+            Self::Files(cause) => write!(f, "P12: {cause}"),
             Self::Empty(cause) => write!(f, "the run shows nothing: {cause}"),
         }
     }
@@ -212,6 +215,7 @@ impl<'a> Facts<'a> {
                 }
                 Op::Begin { masters } => facts.masters.clone_from(masters),
                 Op::Accept { .. } | Op::Reject { .. } | Op::Phase { .. } | Op::Rejoin { .. } | Op::Mine { .. } => {}
+                Op::Push { .. } => {}
                 Op::Submit { request, minions, jid } => {
                     facts.submits.push((operation, request, minions, jid.as_ref()));
                 }

@@ -24,7 +24,7 @@ pub(super) struct Simulation {
     /// How many faults are made in each run
     #[arg(long, default_value_t = FAULTS_DEFAULT)]
     steps: usize,
-    /// What sort of plan, and of cluster: full, classic, wide, power, elections, votes, leaders, minions, clocks, snapshots, rot, wipe, rollback or revocations
+    /// What sort of plan, and of cluster: full, classic, wide, power, elections, votes, leaders, minions, clocks, snapshots, rot, wipe, files, rollback or revocations
     #[arg(long, default_value_t = Nemesis::Full)]
     nemesis: Nemesis,
     /// Breaks something on purpose first, by its name

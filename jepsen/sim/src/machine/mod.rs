@@ -23,12 +23,14 @@ use saltern_consensus::raft::GroupConfig;
 use saltern_consensus::raft::machine::DiskWork;
 use saltern_consensus::truth::Truth;
 use saltern_delivery::sessions::Sessions;
+use saltern_files::Repositories;
 use saltern_members::config::{Config, Layer};
 use saltern_members::founding::{self, FoundingError};
 use saltern_members::node::{Edges, Failure, Node, NodeConfig};
 use saltern_minion::executor::Work;
 use saltern_minion::modules::{Context, Invocation};
 use saltern_minion::{Agent, AgentHandle, Executor, InProcess};
+use saltern_repository::{MemoryRepository, Repository};
 use saltern_store::command::{Command, MasterCommand, Proposal};
 use saltern_store::kv::Engine;
 use saltern_store::kv::memory::MemoryEngine;
@@ -43,7 +45,7 @@ use std::cell::{Cell, RefCell};
 use std::fmt;
 use std::path::{Path, PathBuf};
 use std::rc::Rc;
-use std::sync::Arc;
+use std::sync::{Arc, OnceLock};
 use std::time::Duration;
 use tokio::sync::Notify;
 use tokio::sync::mpsc::UnboundedSender;
@@ -156,7 +158,13 @@ pub struct Master {
     pub fate: RefCell<Option<Fate>>,
     /// Its tables and its log.
     pub engine: MemoryEngine,
-    /// An older copy of them.
+    /// Its revisions of files.
+    pub files: Arc<MemoryRepository>,
+    /// Its revisions of pillar.
+    pub pillar: Arc<MemoryRepository>,
+    /// Whether it lost revisions to a fault, until the world has seen that.
+    pub lost_files: Cell<bool>,
+    /// An older copy of its tables and its log.
     copy: RefCell<Option<MemoryEngine>>,
     common: Common,
 }
@@ -177,6 +185,9 @@ impl Master {
             switch: RefCell::default(),
             fate: RefCell::new(None),
             engine: MemoryEngine::new(),
+            files: Arc::default(),
+            pillar: Arc::default(),
+            lost_files: Cell::new(false),
             copy: RefCell::new(None),
             wall: WallClock::ahead(wall_skew_micros),
             common,
@@ -199,6 +210,8 @@ impl Master {
         self.let_go();
         *self.fate.borrow_mut() = None;
         self.engine.crash_torn(keep);
+        self.files.lose_power();
+        self.pillar.lose_power();
     }
 
     /// Drops what is held here of the boot that runs: it must not outlive it.
@@ -231,9 +244,17 @@ impl Master {
         credentials.store(&self.disk, &self.config.data_dir).map_err(|error| text(&error))
     }
 
-    /// Log, state, snapshots and mark are gone.
+    /// Log, state, snapshots, mark and repositories are gone.
     pub fn wipe(&self) -> Result<(), StoreError> {
+        self.lose_files();
         self.engine.remove(&self.config.data_dir)
+    }
+
+    /// Its repositories are gone.
+    pub fn lose_files(&self) {
+        // Memory does not fail.
+        let _ = (self.files.reset(), self.pillar.reset());
+        self.lost_files.set(true);
     }
 
     /// Keeps a copy of what is durable of log, state, snapshots and mark.
@@ -282,6 +303,7 @@ impl Master {
             mesh: Arc::new(SimTransport::new(Some(credentials.master), switch.connections.clone())),
             io,
             engine: Arc::new(self.engine.clone()),
+            repositories: Repositories { files: self.files.clone(), pillar: self.pillar.clone() },
             flush: FlushBy::Caller,
             disk_work: DiskWork::InPlace,
             group_on: None,
@@ -289,6 +311,7 @@ impl Master {
             connections_max: u64::MAX,
         };
         let node_config = NodeConfig {
+            pillar: Default::default(),
             data_dir: self.config.data_dir.clone(),
             bind: everywhere(&self.config.endpoints()),
             follows_profile: false,
@@ -427,6 +450,7 @@ impl Minion {
             ..saltern_minion::Config::new(self.id.clone())
         };
         let facts = Map::from_iter([("id".to_owned(), Value::from(self.id.as_str()))]);
+        let relay = Arc::new(OnceLock::new());
         let agent = loop {
             let boot = self.boots.get() + 1;
             self.boots.set(boot);
@@ -434,6 +458,7 @@ impl Minion {
             let executor = Counting {
                 inner: InProcess::new(disk, outbox(&config.data_dir), facts.clone()),
                 process: self.host.name(),
+                relay: Arc::clone(&relay),
                 history: self.common.history.clone(),
             };
             let io = io(&self.common, self.host, boot, &self.wall, &self.disk, switch);
@@ -447,6 +472,7 @@ impl Minion {
                 Err(error) => return Err(error.into()),
             }
         };
+        relay.get_or_init(|| agent.relay());
         *self.agent.borrow_mut() = Some(agent);
         std::future::pending().await
     }
@@ -460,6 +486,7 @@ fn outbox(data_dir: &Path) -> PathBuf {
 /// Runs jobs in the process, and writes down every start where no crash of the minion reaches it.
 struct Counting {
     inner: InProcess,
+    relay: Arc<OnceLock<saltern_minion::masters::Relay>>,
     process: String,
     history: History,
 }
@@ -476,7 +503,11 @@ impl Executor for Counting {
     fn start(&self, work: Work, context: Context, ended: UnboundedSender<JobId>) -> std::io::Result<()> {
         let at = turmoil::sim_elapsed().unwrap_or_default();
         self.history.note(self.process.clone(), Op::Start { jid: work.jid.to_string() }, 0, at);
-        self.inner.start(work, context, ended)
+        let Some(relay) = self.relay.get().filter(|_| work.revisions.is_some()) else {
+            return self.inner.start(work, context, ended);
+        };
+        self.inner.start_with(work.clone(), crate::lockstep::run(work, context, relay.clone()), ended);
+        Ok(())
     }
 
     fn is_living(&self, jid: JobId) -> std::io::Result<bool> {

@@ -12,6 +12,7 @@
 
 mod choreography;
 mod classic;
+mod files;
 mod full;
 pub mod shape;
 mod wide;
@@ -95,11 +96,15 @@ pub enum Nemesis {
     Full,
     /// A master is put back to an older copy of its disk, with and without another one away.
     Rollback,
+    /// Operators push files while masters fail, are replaced, and lose their repositories.
+    Files,
+    /// Minions run states under the same faults, while files and pillar move on.
+    Runs,
 }
 
 impl Nemesis {
     /// All of them and their names.
-    pub const ALL: [(Self, &'static str); 14] = [
+    pub const ALL: [(Self, &'static str); 16] = [
         (Self::Classic, "classic"),
         (Self::Wide, "wide"),
         (Self::Power, "power"),
@@ -114,6 +119,8 @@ impl Nemesis {
         (Self::Revocations, "revocations"),
         (Self::Full, "full"),
         (Self::Rollback, "rollback"),
+        (Self::Files, "files"),
+        (Self::Runs, "runs"),
     ];
 }
 
@@ -200,6 +207,10 @@ pub enum Act {
     CopyDisk(Host),
     /// An operator puts that copy back while the machine is down.
     PutBack(Host),
+    /// A master's repositories vanish while it runs.
+    LoseFiles(Host),
+    /// An object in the repository of a master that is down is damaged.
+    RotFiles(Host),
 }
 
 impl fmt::Display for Act {
@@ -234,6 +245,8 @@ impl fmt::Display for Act {
             Self::Remove(host) => write!(f, "remove {host}"),
             Self::CopyDisk(host) => write!(f, "copy-disk {host}"),
             Self::PutBack(host) => write!(f, "put-back {host}"),
+            Self::LoseFiles(host) => write!(f, "lose-files {host}"),
+            Self::RotFiles(host) => write!(f, "rot-files {host}"),
         }
     }
 }
@@ -279,6 +292,7 @@ impl Plan {
             Nemesis::Revocations => draft.revocations(faults),
             Nemesis::Full => draft.full(faults),
             Nemesis::Rollback => draft.rollbacks(faults),
+            Nemesis::Files | Nemesis::Runs => draft.files(faults),
         }
         let mut steps = draft.steps;
         // Stable: what happens at one moment happens as it was drawn, but for the classic plans, whose seeds are kept.

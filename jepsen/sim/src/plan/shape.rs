@@ -55,6 +55,10 @@ pub struct Shape {
     pub level: u32,
     /// Whether operators ask two masters for the same at once, now and then.
     pub doubled: bool,
+    /// Whether operators push files against each other.
+    pub pushes: bool,
+    /// Whether jobs are runs of states.
+    pub runs: bool,
 }
 
 impl Shape {
@@ -75,6 +79,8 @@ impl Shape {
             losses_per_10_000: 0,
             level: LEVEL,
             doubled: false,
+            pushes: false,
+            runs: false,
         }
     }
 
@@ -89,6 +95,11 @@ impl Shape {
             Nemesis::Snapshots => Self { stranger: true, snapshot_entries: 40, log_keep_entries: 5, ..narrow },
             // Half of the older copies catch up from the log, the others by a snapshot.
             Nemesis::Rollback if seed.is_multiple_of(2) => Self { log_keep_entries: 10_000, ..narrow },
+            Nemesis::Files => {
+                let masters = if seed.is_multiple_of(5) { 5 } else { 3 };
+                Self { masters, minions: 2, operators: 1, pushes: true, ..narrow }
+            }
+            Nemesis::Runs => Self { masters: 3, minions: 3, operators: 1, batches: true, runs: true, ..narrow },
             Nemesis::Revocations => Self { stranger: true, ..narrow },
             Nemesis::Power
             | Nemesis::Elections
@@ -135,6 +146,8 @@ impl Shape {
             losses_per_10_000: if rng.random_bool(0.3) { rng.random_range(1..=10) } else { 0 },
             level: LEVEL,
             doubled: false,
+            pushes: false,
+            runs: false,
         }
     }
 
@@ -193,6 +206,8 @@ impl fmt::Display for Shape {
             (self.torn, "torn tails"),
             (self.losses_per_10_000 > 0, "losses"),
             (self.doubled, "asked twice"),
+            (self.pushes, "pushes"),
+            (self.runs, "states"),
         ] {
             if is {
                 write!(f, ", {what}")?;

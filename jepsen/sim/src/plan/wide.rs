@@ -60,7 +60,7 @@ impl Draft {
     }
 
     /// Some masters do not hear some others, until it is mended: halves, a ring with a gap, a bridge, one alone.
-    fn partition(&mut self) {
+    pub(super) fn partition(&mut self) {
         let all: Vec<Host> = self.shape.masters().collect();
         let middle = self.rng.random_range(0..all.len());
         let kind = self.rng.random_range(0..3_u8);

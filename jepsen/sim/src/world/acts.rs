@@ -56,6 +56,8 @@ impl World {
             Act::Wipe(host) => self.damage(host, false)?,
             Act::CopyDisk(host) => self.master(host).iter().for_each(|(_, master)| master.copy_disk()),
             Act::PutBack(host) => self.master(host).iter().for_each(|(_, master)| master.put_back()),
+            Act::LoseFiles(host) => self.damage_files(host, false),
+            Act::RotFiles(host) => self.damage_files(host, true),
             Act::FailDisk(host) => self.refuse(host, ErrorKind::Other),
             Act::FillDisk(host) => self.refuse(host, ErrorKind::StorageFull),
             Act::MendDisk(host) => self.minions_at(host).for_each(|minion| minion.disk.refuse(None)),

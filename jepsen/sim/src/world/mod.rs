@@ -9,7 +9,12 @@
 //! says what is missing.
 
 pub(crate) mod acts;
+mod error;
+mod files;
+mod runs;
 pub(crate) mod trigger;
+
+pub use error::RunError;
 
 use crate::check::{Violation, check};
 use crate::history::{History, Op, Operation};
@@ -19,6 +24,7 @@ use crate::miner::Miner;
 use crate::operator::{Load, Operator};
 use crate::plan::shape::Shape;
 use crate::plan::{Act, FAULTS_DEFAULT, Host, Nemesis, Plan};
+use crate::pusher::Pusher;
 use crate::reads::read_all;
 use crate::requests::{Answered, Ask};
 use crate::watch::Watch;
@@ -118,59 +124,6 @@ impl fmt::Display for Run {
     }
 }
 
-/// Why a run did not come to its end.
-#[derive(Debug, thiserror::Error)]
-pub enum RunError {
-    /// A machine could not be made.
-    #[error("seed {seed}: the simulation cannot begin: {cause}")]
-    Setup {
-        /// The seed.
-        seed: u64,
-        /// What failed.
-        cause: String,
-    },
-    /// Software on a machine ended by itself.
-    #[error("seed {seed}, after {at:?}: {cause}")]
-    Software {
-        /// The seed.
-        seed: u64,
-        /// When.
-        at: Duration,
-        /// What it said.
-        cause: String,
-    },
-    /// Something panicked, which no input may bring about.
-    #[error("seed {seed}, after {at:?}: {cause}")]
-    Panicked {
-        /// The seed.
-        seed: u64,
-        /// When.
-        at: Duration,
-        /// The first panic and its place.
-        cause: String,
-    },
-    /// The cluster did not come together.
-    #[error("seed {seed}: {what} did not happen within {within:?}")]
-    Stuck {
-        /// The seed.
-        seed: u64,
-        /// What was waited for.
-        what: &'static str,
-        /// How long.
-        within: Duration,
-    },
-    /// A master's tables could not be read at the end.
-    #[error("seed {seed}: {master} cannot be read: {cause}")]
-    Read {
-        /// The seed.
-        seed: u64,
-        /// Which.
-        master: String,
-        /// What it said.
-        cause: String,
-    },
-}
-
 /// Runs one seed to its end.
 pub fn run(options: Options) -> Result<Run, RunError> {
     let _bug = planted::choose(options.planted);
@@ -200,6 +153,7 @@ pub fn run(options: Options) -> Result<Run, RunError> {
     world.become_whole()?;
     world.until(SETTLING_MAX, World::is_quiet)?;
     world.until(LIVENESS_MAX, World::all_done)?;
+    world.settle_files()?;
     world.until(AGREEMENT_MAX, World::agree)?;
     world.need("the feature level that every master knows", World::is_risen)?;
     world.look_for_the_rejected()?;
@@ -218,6 +172,7 @@ pub(super) struct World {
     pub(super) minions: Vec<Rc<Minion>>,
     operators: Vec<Operator>,
     miner: Option<Miner>,
+    pusher: Option<Pusher>,
     pub(super) joining: Joining,
     pub(super) serve_rejoins: Joining,
     watch: Watch,
@@ -299,13 +254,14 @@ impl World {
         let mut keys: Vec<_> =
             minions.iter().map(|minion| (minion.id.clone(), Some(minion.host) != rejected)).collect();
         let (batches, doubled) = (shape.batches, shape.doubled);
-        let load = Load { minions: shape.minions().map(Host::name).collect(), batches, doubled };
+        let load = Load { minions: shape.minions().map(Host::name).collect(), batches, doubled, runs: shape.runs };
         let operators = (1..=usize::from(shape.operators)).map(|number| {
             let keys = std::mem::take(&mut keys);
             Operator::new(number, stream(number as u64), keys, load.clone(), history.clone())
         });
         let operators = operators.collect();
         let miner = shape.mine.then(|| Miner::new(stream(100), shape.minions().collect(), history.clone()));
+        let pusher = shape.pushes.then(|| Pusher::new(stream(110), history.clone()));
         let names = shape.masters().map(Host::name).collect();
         history.note("simulation", Op::Begin { masters: names }, 0, Duration::ZERO);
         Ok(Self {
@@ -317,6 +273,7 @@ impl World {
             minions,
             operators,
             miner,
+            pusher,
             joining: Joining::new(stream(101)),
             serve_rejoins: Joining::new(stream(102)),
             watch: Watch::default(),
@@ -342,8 +299,10 @@ impl World {
     fn judge(&self, read: bool) -> Run {
         let history = self.history.operations();
         let mut violations = self.watch.found();
+        violations.extend(self.pusher.iter().flat_map(|pusher| pusher.found.clone()));
         if read {
             violations.extend(check(&history));
+            violations.extend(self.judge_runs());
         }
         Run { violations: violations.into_iter().collect(), history, simulated: self.now() }
     }
@@ -373,6 +332,10 @@ impl World {
         {
             self.watch.note_mined(minion, mined);
         }
+        if let Some(pusher) = &mut self.pusher {
+            pusher.poll(now, &self.masters, self.submitting);
+        }
+        self.publish_trees();
         self.watch_leader();
         let calm = self.down.is_empty() && now >= self.crashed + CALM_AFTER;
         self.watch.look_at_starts(&self.history, &self.masters, calm);

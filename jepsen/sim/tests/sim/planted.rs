@@ -1,4 +1,4 @@
-//! Seven of the planted bugs are caught in a few runs of the simulation; all fifteen: `saltern-sim planted`.
+//! Eight of the planted bugs are caught in a few runs of the simulation; all of them: `saltern-sim planted`.
 //!
 //! Each hunt runs the seed that catches its bug once more without it, and nothing may be broken then.
 
@@ -55,4 +55,9 @@ fn a_mine_that_believes_wall_clocks_is_caught() {
 #[test]
 fn an_older_copy_that_votes_at_once_is_caught() {
     caught(Planted::OldCopyVotes, COMMITTED_IS_LOST);
+}
+
+#[test]
+fn a_revision_that_is_announced_before_a_majority_holds_it_is_caught() {
+    caught(Planted::AnnounceBeforeMajority, &["with 1 of 2 copies"]);
 }

@@ -13,6 +13,7 @@
 //! | [`events`] | listen to every master's stream of events | P2 |
 //! | [`revoke`] | decide on a key and prove it to masters at the same time | P1, P10 |
 //! | [`storms`] | bursts of jobs for the whole swarm | P2, P5 |
+//! | [`pushes`] | push folders against each other, and read their revisions | P12 |
 //! | [`failover`] | watch who leads, and through whom every minion of the swarm works | P7 |
 //!
 //! **Invariants.** A key, a register and a mine value have one writer each, so what a read may show is known. A write is asked for
@@ -26,6 +27,7 @@ pub mod jobs;
 pub mod keys;
 pub mod mine;
 pub mod phantom;
+pub mod pushes;
 pub mod reads;
 pub mod registers;
 pub mod revoke;
@@ -73,6 +75,8 @@ pub enum Workload {
     Revoke,
     /// [`storms`]
     Storms,
+    /// [`pushes`]
+    Pushes,
 }
 
 impl Workload {
@@ -90,6 +94,7 @@ impl Workload {
             Self::Events => "events",
             Self::Revoke => "revoke",
             Self::Storms => "storms",
+            Self::Pushes => "pushes",
         }
     }
 }
@@ -199,6 +204,7 @@ impl Load {
                 }
                 Workload::Mine => drop(clients.spawn(mine::run(self.clone()))),
                 Workload::Append => append::start(self, clients),
+                Workload::Pushes => pushes::start(self, clients),
                 Workload::Events => {
                     for number in 0..self.site.masters() {
                         clients.spawn(events::run(self.clone(), number));
@@ -228,4 +234,5 @@ pub(super) mod stream {
     pub const APPEND: u64 = 800;
     pub const REVOKE: u64 = 900;
     pub const STORMS: u64 = 1_000;
+    pub const PUSHES: u64 = 1_100;
 }

@@ -12,6 +12,7 @@ impl Workload {
             (Self::Registers, Op::SetRegister { .. })
             | (Self::Set, Op::Enrol { .. })
             | (Self::Mine, Op::MineSend { .. })
+            | (Self::Pushes, Op::Push { .. })
             | (Self::Append, Op::Append { .. }) => true,
             (Self::Reads, Op::ReadRegisters { .. }) => by("reads-") || by("session-"),
             (Self::Keys, Op::Decide { changed, .. }) => *changed && by("keys"),

@@ -1,0 +1,53 @@
+//! The plan `files`: what goes wrong with masters and their repositories while operators push.
+
+use super::{Act, Draft, Host};
+use rand::RngExt;
+use std::time::Duration;
+
+/// How long a master may take to have every revision again; no other disk is lost meanwhile.
+const REPAIR: Duration = Duration::from_secs(8);
+
+impl Draft {
+    pub(super) fn files(&mut self, faults: usize) {
+        let mut replaced = 0;
+        for number in 0..faults {
+            self.wait(100..1_200);
+            let host = self.master();
+            match self.rng.random_range(0..10_u8) {
+                _ if number == faults / 2 => self.power_cut(),
+                0..=2 => self.ordinary(),
+                3 => self.partition(),
+                4 => self.freeze(host),
+                5 => self.alone(&[Act::LoseFiles(host)]),
+                6 => self.alone(&[Act::PowerOff(host), Act::RotFiles(host), Act::Start(host)]),
+                7 => self.alone(&[Act::PowerOff(host), Act::Wipe(host), Act::Start(host)]),
+                _ => {
+                    replaced = replaced % self.shape.masters + 1;
+                    self.alone(&[Act::Remove(Host::Master(replaced))]);
+                }
+            }
+        }
+    }
+
+    /// Nothing reaches a master or leaves it for a while, and then everything does.
+    fn freeze(&mut self, host: Host) {
+        self.await_mending();
+        let end = self.now + self.millis(500..5_000);
+        for other in self.shape.masters().filter(|other| *other != host) {
+            self.push(self.now, Act::Stall(host, other));
+            self.push(end, Act::Mend(host, other));
+        }
+        self.now = end;
+    }
+
+    /// Acts that cost a copy of every revision, right after the other faults were mended: some master may still lag.
+    fn alone(&mut self, acts: &[Act]) {
+        self.await_mending();
+        acts.iter().for_each(|act| self.push(self.now, *act));
+        self.now += REPAIR;
+    }
+
+    fn await_mending(&mut self) {
+        self.now = self.busy.values().copied().fold(self.now, Duration::max);
+    }
+}

@@ -1,0 +1,59 @@
+//! P12: every acknowledged revision of files is on every master at the end, and no read shows files of another push in it.
+
+use super::{Facts, Violation};
+use saltern_history::Op;
+use std::collections::BTreeSet;
+
+pub(super) fn check(facts: &Facts<'_>, found: &mut BTreeSet<Violation>) {
+    let mut served = BTreeSet::new();
+    for operation in facts.operations {
+        let Op::ReadRevision { number, found: files } = &operation.op else { continue };
+        served.insert((operation.process.as_str(), *number));
+        if files.iter().any(|file| *file != number.to_string()) {
+            let at = format!("a read of {}, which shows {files:?}", operation.process);
+            found.insert(Violation::Lost { what: format!("a part of push {number}"), at });
+        }
+    }
+    for operation in facts.operations {
+        let Op::Push { number, commit: Some(commit) } = &operation.op else { continue };
+        for master in facts.masters.iter().filter(|master| !served.contains(&(**master, *number))) {
+            found.insert(Violation::Lost {
+                what: format!("push {number} ({commit})"),
+                at: format!("{master}, at the end"),
+            });
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use saltern_history::Operation;
+    use std::collections::BTreeMap;
+
+    #[test]
+    fn a_lost_revision_and_half_a_tree_are_noticed() {
+        let judge = |reader: &str, files: [&str; 2]| {
+            let history = [
+                ("pushes-1", Op::Push { number: 7, commit: Some("abc".into()) }),
+                ("pushes-2", Op::Push { number: 8, commit: None }),
+                ("m1", Op::FinalKeys { keys: BTreeMap::new() }),
+                (reader, Op::ReadRevision { number: 7, found: files.map(String::from).into() }),
+            ];
+            let history = history.map(|(process, op)| Operation {
+                process: process.into(),
+                op,
+                ok: true,
+                revision: 0,
+                begun_ns: 1,
+                ended_ns: 2,
+            });
+            let mut found = BTreeSet::new();
+            check(&Facts::of(&history), &mut found);
+            found.iter().map(ToString::to_string).collect::<String>()
+        };
+        assert_eq!(judge("m1", ["7", "7"]), "");
+        assert!(judge("m1", ["7", "6"]).contains("a part of push 7"));
+        assert!(judge("pushes-1", ["7", "7"]).contains("push 7 (abc)"));
+    }
+}

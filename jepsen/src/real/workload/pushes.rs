@@ -1,0 +1,109 @@
+//! Operators who push folders into the same environment with `saltern files push`, each time at a drawn master.
+//!
+//! Every file of a push holds its number. Each environment takes fewer pushes than it keeps revisions, so every acknowledged one
+//! has to be readable on every master at the end.
+
+use super::{Load, stream};
+use crate::real::site::{Outcome, Site};
+use rand::RngExt;
+use saltern_history::Op;
+use saltern_lab::fleet::binaries::Binaries;
+use saltern_wire::api::files::Pushed;
+use saltern_wire::environment::REVISIONS_KEPT;
+use std::sync::Arc;
+use std::sync::atomic::{AtomicU64, Ordering};
+use std::time::Duration;
+use tokio::task::JoinSet;
+
+/// Clients that push.
+const CLIENTS: u64 = 2;
+
+/// The files of each push.
+const FILES: [&str; 2] = ["top", "folder/below"];
+
+/// How long a push may take.
+const PUSH_WITHIN: Duration = Duration::from_secs(20);
+
+/// How long a read may take.
+const READ_WITHIN: Duration = Duration::from_secs(5);
+
+/// How long the masters have at the end to catch up.
+const CATCH_UP_WITHIN: Duration = Duration::from_secs(60);
+
+pub(super) fn start(load: &Load, clients: &mut JoinSet<()>) {
+    let numbers = Arc::new(AtomicU64::new(0));
+    for client in 0..CLIENTS {
+        clients.spawn(run(load.site.clone(), client, Arc::clone(&numbers)));
+    }
+}
+
+async fn run(site: Site, client: u64, numbers: Arc<AtomicU64>) {
+    let (mut rng, process) = (site.rng(stream::PUSHES + client), format!("pushes-{}", client + 1));
+    while !site.stop.is_cancelled() {
+        let turn = site.turn().await;
+        let (number, begun) = (numbers.fetch_add(1, Ordering::Relaxed), site.now());
+        let pushed = push(&site, rng.random_range(0..site.masters()), number).await;
+        let commit = pushed.inspect_err(|error| tracing::debug!(%error, number, "a push was not acknowledged")).ok();
+        let outcome = if commit.is_some() { Outcome::Done(0) } else { Outcome::Unknown };
+        site.record(&process, Op::Push { number, commit: commit.clone() }, outcome, begun);
+        // At once, and at a master that may be fetching it: it serves all of the revision or nothing.
+        if let Some(commit) = commit
+            && let Some(found) = read(&site, rng.random_range(0..site.masters()), number, &commit).await
+        {
+            site.history.note(&process, Op::ReadRevision { number, found }, 0, site.now());
+        }
+        drop(turn);
+        site.rest(&mut rng, 0..400).await;
+    }
+}
+
+fn environment(number: u64) -> String {
+    format!("round-{}", number / REVISIONS_KEPT as u64)
+}
+
+/// Gives the revision, if it was acknowledged.
+async fn push(site: &Site, master: usize, number: u64) -> anyhow::Result<String> {
+    let tree = tempfile::tempdir_in(&site.folder)?;
+    std::fs::create_dir(tree.path().join("folder"))?;
+    for file in FILES {
+        std::fs::write(tree.path().join(file), format!("{file} {number}"))?;
+    }
+    let mut command = tokio::process::Command::new(Binaries::find()?.cli);
+    command.args(["files", "push", "-o", "json", "--env", &environment(number)]).arg(tree.path());
+    command.env("SALTERN_SERVER", format!("unix://{}", site.socket(master).display())).kill_on_drop(true);
+    let output = tokio::time::timeout(PUSH_WITHIN, command.output()).await??;
+    anyhow::ensure!(output.status.success(), "{}", String::from_utf8_lossy(&output.stderr));
+    let pushed: Pushed = serde_json::from_slice(&output.stdout)?;
+    Ok(pushed.commit.map(|commit| commit.to_string()).unwrap_or_default())
+}
+
+/// What follows the name in each file of a revision, if the master serves it.
+async fn read(site: &Site, master: usize, number: u64, commit: &str) -> Option<Vec<String>> {
+    let (mut client, mut found) = (site.client_of(master), Vec::new());
+    for file in FILES {
+        let path = format!("/v1/files/content?tree=files&environment={}&at={commit}&path={file}", environment(number));
+        let reply = tokio::time::timeout(READ_WITHIN, client.download(&path)).await.ok()?.ok()?;
+        let bytes = reply.bytes(1024, READ_WITHIN).await.ok()?;
+        found.push(String::from_utf8_lossy(&bytes).trim_start_matches(file).trim().to_owned());
+    }
+    Some(found)
+}
+
+/// Reads every acknowledged revision on every master. One that is not served is not written down, and the checker misses it.
+pub async fn read_all(load: &Load) {
+    let site = &load.site;
+    let end = site.now() + CATCH_UP_WITHIN;
+    for operation in site.history.operations() {
+        let Op::Push { number, commit: Some(commit) } = operation.op else { continue };
+        for (master, port) in load.ports.iter().enumerate() {
+            let mut found = read(site, master, number, &commit).await;
+            while found.is_none() && site.now() < end {
+                tokio::time::sleep(Duration::from_millis(200)).await;
+                found = read(site, master, number, &commit).await;
+            }
+            if let Some(found) = found {
+                site.history.note(&port.master, Op::ReadRevision { number, found }, 0, site.now());
+            }
+        }
+    }
+}

@@ -1,0 +1,7 @@
+//! Stories at full size, which only `ops/test --all` runs.
+
+mod pillar;
+mod revisions;
+mod runs;
+mod sources;
+mod plan;

@@ -1,0 +1,98 @@
+//! Revisions of files while every master is replaced, a link breaks under a large pack, and the only copy rots.
+
+use crate::carried::{restore, save};
+use crate::revisions::steps::{
+    block, damage, eventually, everywhere, figure, has, noise, packs, push, repositories, says, unblock,
+};
+use anyhow::{Context, ensure};
+use saltern_jepsen::real::{SETTLE, World, said};
+use saltern_wire::api::ClusterStatus;
+use std::fs;
+
+/// Bytes of a pack that takes many parts.
+const LARGE_BYTES: usize = 12 << 20;
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn every_master_is_replaced_and_none_votes_without_the_revisions() -> anyhow::Result<()> {
+    let mut world = World::up(3, 0).await?;
+    let mut revisions = vec![push(&world, 0, "of the founders")?];
+    for old in 0..3 {
+        let (asked, name) = ((old + 1) % 3, format!("master-{}", old + 1));
+        eventually(async || {
+            let removed = world.saltern(&[asked], &["cluster", "remove", &name, "--yes"])?;
+            ensure!(removed.status.success(), "{}", said(&removed));
+            Ok(())
+        })
+        .await?;
+        world.kill_master(old)?;
+        fs::remove_dir_all(world.cluster.fleet.masters[old].data())?;
+        revisions.push(push(&world, asked, &format!("without {name}"))?);
+        let token = String::from_utf8(world.saltern(&[asked], &["cluster", "join-token"])?.stdout)?;
+        world.cluster.fleet.join(old, token.trim())?;
+        fs::write(repositories(&world, old), "")?;
+        world.start_master(old)?;
+        // The leader calls a learner active only after it has decided against giving it a vote.
+        says(&world, asked, "cluster status -o table", "learner, lags in files").await?;
+        unblock(&world, old)?;
+        world.cluster.wait_for_voters(3).await?;
+        ensure!(revisions.iter().all(|revision| has(&world, old, revision)), "{name} votes without them");
+    }
+    let status = world.cluster.client(0).get::<ClusterStatus>("/v1/cluster/status", "").await?.value;
+    ensure!(status.members.iter().all(|member| member.id.0 > 3), "{status:?}");
+    Ok(())
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_pack_goes_on_where_its_link_broke() -> anyhow::Result<()> {
+    let world = World::up(2, 0).await?;
+    let revision = push(&world, 0, &noise(LARGE_BYTES))?;
+    let fetched = async || figure(&world, 1, "fetched_bytes_total").await;
+    let size = fetched().await?;
+    let sender = world.cluster.fleet.masters[0].process.as_ref().context("it runs")?;
+    block(&world, 1)?;
+    unblock(&world, 1)?;
+    // The sender runs in short slices, so that it cannot finish between two looks.
+    let begun = async {
+        while sender.freeze_whole(SETTLE).await && fetched().await? == size {
+            sender.thaw();
+            tokio::time::sleep(std::time::Duration::from_millis(5)).await;
+        }
+        anyhow::Ok(())
+    };
+    tokio::time::timeout(SETTLE, begun).await.context("the loss of the repository went unnoticed")??;
+    eventually(async || {
+        let log = fs::read_to_string(world.cluster.fleet.masters[1].folder.join("log"))?;
+        ensure!(log.contains("fetching from master-1 failed: it does not answer"), "{log}");
+        Ok(())
+    })
+    .await?;
+    sender.thaw();
+    everywhere(&world, &revision).await?;
+    let again = fetched().await? - size;
+    ensure!(again.abs_diff(size) < 4096, "{again} bytes came for a pack of {size}");
+    Ok(())
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn the_only_copy_is_not_thrown_away_and_a_push_mends_its_loss() -> anyhow::Result<()> {
+    let mut world = World::up(1, 0).await?;
+    let revision = push(&world, 0, "the only copy")?;
+    world.kill_master(0)?;
+    damage(packs(&world, 0)?)?;
+    world.start_master(0)?;
+    says(&world, 0, "doctor", "move it away and push again").await?;
+    let archive = world.folder.path().join("archive");
+    ensure!(save(&world, &[0], &archive).is_err(), "damaged objects went into a backup");
+    ensure!(!packs(&world, 0)?.is_empty(), "the master threw it away");
+    fs::remove_dir_all(repositories(&world, 0))?;
+    says(&world, 0, "doctor", "no master that answers has").await?;
+    save(&world, &[0], &archive).context("keys and jobs are still backed up")?;
+    ensure!(push(&world, 0, &revision.text)?.commit == revision.commit);
+    says(&world, 0, "doctor", "has every revision").await?;
+
+    world.kill_master(0)?;
+    fs::remove_dir_all(world.cluster.fleet.masters[0].data())?;
+    let restored = restore(&world, 0, &archive)?;
+    ensure!(restored.contains("and all earlier ones: push again"), "{restored}");
+    Ok(())
+}

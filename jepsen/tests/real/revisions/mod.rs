@@ -1,0 +1,83 @@
+//! Revisions of files on several masters: they reach a majority before they count, and outlive disks, masters and the cluster.
+
+mod lost;
+pub mod steps;
+
+use anyhow::{Context, ensure};
+use saltern_jepsen::real::{SETTLE, World, said};
+use steps::{block, current, damage, everywhere, figure, has, push, pushed, repositories, says, try_push, unblock};
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_revision_reaches_every_master_whatever_happened_to_it() -> anyhow::Result<()> {
+    let mut world = World::up(3, 0).await?;
+    ensure!(!repositories(&world, 0).exists(), "a cluster without files has a repository");
+    everywhere(&world, &push(&world, 0, "first")?).await?;
+    two_pushes_leave_one_winner(&world).await.context("two at once")?;
+    a_frozen_master_catches_up(&world).await.context("frozen")?;
+    a_master_that_lags_is_shown_and_not_counted_on(&world).await.context("lagging")?;
+    a_corrupt_repository_is_fetched_anew(&mut world).await.context("corrupt")
+}
+
+async fn two_pushes_leave_one_winner(world: &World) -> anyhow::Result<()> {
+    // A busy machine may run them one after the other; then both win, and the next pair tries.
+    for round in 0..20 {
+        let [first, second] = std::thread::scope(|scope| {
+            let threads = [0, 1].map(|at| scope.spawn(move || try_push(world, at, &format!("rival {round}.{at}"))));
+            threads.map(|thread| thread.join().expect("a push does not panic"))
+        });
+        let (won, refused): (Vec<_>, Vec<_>) = [first?, second?].into_iter().partition(|push| push.status.success());
+        let ([won], [refused]) = (won.as_slice(), refused.as_slice()) else {
+            ensure!(refused.is_empty(), "both lost: {refused:?}");
+            continue;
+        };
+        ensure!(refused.status.code() == Some(1) && said(refused).contains("again"), "{}", said(refused));
+        ensure!(current(world, 2).await? == Some(pushed(won)?), "the winner is not current");
+        return Ok(());
+    }
+    anyhow::bail!("no push of twenty pairs was refused")
+}
+
+async fn a_frozen_master_catches_up(world: &World) -> anyhow::Result<()> {
+    let away = (world.leader(0).await? + 1) % 3;
+    let process = world.cluster.fleet.masters[away].process.as_ref().context("it runs")?;
+    ensure!(process.freeze_whole(SETTLE).await, "it does not stop");
+    let revision = push(world, (away + 1) % 3, &steps::noise(2 << 20))?;
+    ensure!((0..3).all(|at| has(world, at, &revision) == (at != away)), "it was acknowledged before two had it");
+    process.thaw();
+    everywhere(world, &revision).await
+}
+
+async fn a_master_that_lags_is_shown_and_not_counted_on(world: &World) -> anyhow::Result<()> {
+    block(world, 2)?;
+    let revision = push(world, 0, "without the third")?;
+    says(world, 0, "cluster status -o table", "lags in files").await?;
+    says(world, 0, "doctor", "mend that on master-3").await?;
+    says(world, 0, "cluster forecast --lose master-2", "Lagging in files: master-3").await?;
+    says(world, 0, "cluster remove master-2 --yes", "1 of 2 voters have every revision of files").await?;
+    says(world, 2, "files show copy", "does not have the revision").await?;
+    let save = format!("snapshot save {}", world.folder.path().join("archive").display());
+    says(world, 2, &save, "lacks revisions of files that belong into a backup").await?;
+    ensure!(figure(world, 2, "revisions_lacking").await? > 0 && figure(world, 0, "revisions_lacking").await? == 0);
+
+    // The log has its quorum, and the files have none.
+    block(world, 1)?;
+    let refused = try_push(world, 0, "alone")?;
+    ensure!(said(&refused).contains("reached the disks of 1 of the 2 voters"), "{}", said(&refused));
+    ensure!(current(world, 0).await? == Some(revision.commit), "a revision with one copy is current");
+    unblock(world, 1)?;
+    unblock(world, 2)?;
+    everywhere(world, &push(world, 0, "together again")?).await?;
+    everywhere(world, &revision).await
+}
+
+async fn a_corrupt_repository_is_fetched_anew(world: &mut World) -> anyhow::Result<()> {
+    let revision = push(world, 0, "before the damage")?;
+    everywhere(world, &revision).await?;
+    world.kill_master(1)?;
+    damage(steps::packs(world, 1)?)?;
+    ensure!(!has(world, 1, &revision), "nothing was damaged");
+    world.start_master(1)?;
+    everywhere(world, &revision).await?;
+    ensure!(figure(world, 1, "resets_total").await? == 1);
+    says(world, 1, "files show copy", "before the damage").await
+}
