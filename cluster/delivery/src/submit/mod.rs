@@ -169,7 +169,11 @@ impl Jobs {
             Some(chosen) => (chosen, Vec::new()),
             None => self.resolve(actor.as_ref(), &submit.target).await?,
         };
-        let revisions = plan::complete(state, &mut call, &mut targets)?;
+        let revisions = match plan::complete(state, &mut call, &mut targets) {
+            // Apply refuses and audits it: a caller without the right learns nothing about plans.
+            Err(_) if plan::is_forbidden(state, actor.as_ref(), &call, &targets) => None,
+            completed => completed?,
+        };
         if targets.is_empty() {
             return Err(no_match(actor.as_ref()));
         }

@@ -4,12 +4,13 @@
 
 use roaring::RoaringBitmap;
 use saltern_store::Tables;
-use saltern_wire::Value;
+use saltern_wire::access::Actor;
 use saltern_wire::api::{Failure, FailureCode};
 use saltern_wire::fetch::Revisions;
 use saltern_wire::files::TreeKind;
 use saltern_wire::function::Invocation;
 use saltern_wire::plan::{APPLY_PLAN, PLAN, PlanId};
+use saltern_wire::{Ordinal, Value};
 
 /// Completes a call of `state.apply_plan` and narrows its targets; gives the plan's revisions. Leaves other calls as they are.
 pub(super) fn complete(
@@ -42,6 +43,13 @@ pub(super) fn complete(
         name.as_str() == own || usable.any(|revision| revision.commit == *commit)
     });
     Ok(Some(revisions))
+}
+
+/// Whether the token of `actor` does not cover the call as it stands.
+pub(super) fn is_forbidden(state: &Tables, actor: Option<&Actor>, call: &Invocation, targets: &RoaringBitmap) -> bool {
+    let Some(token) = actor.and_then(|actor| state.token(actor.token?)) else { return false };
+    let names: Vec<_> = targets.iter().map(|number| state.name_of(Ordinal(number))).collect();
+    token.record.grant.may_run(&token.record.name, call, names.iter().map(Option::as_ref)).is_err()
 }
 
 fn id_in(call: &Invocation) -> Result<PlanId, String> {

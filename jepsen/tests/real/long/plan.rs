@@ -54,5 +54,27 @@ async fn a_plan_keeps_its_pillar_and_its_revision() -> anyhow::Result<()> {
 
     let apply = plan(&[])?;
     push_often("base")?;
-    says(&apply, 1, &["of files/base is no longer usable"]).map(drop)
+    says(&apply, 1, &["of files/base is no longer usable: start again from the current one"]).map(drop)
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_minion_has_one_small_job_of_startup_states_at_a_time() -> anyhow::Result<()> {
+    let mut world = World::up(1, 1).await?;
+    let shell = Shell::of(&world)?;
+    shell.run(r#"cd $LAB; mkdir salt; echo "echo began >> $LAB/log; while test -d $LAB; do sleep 1; done: cmd.run" > salt/slow.sls"#)?;
+    shell.run("saltern files push $LAB/salt")?;
+    for (names, file, says) in [
+        ("x".repeat(5000), "minion-1/log", "sls_list and top_file may have 4096 bytes: use the top file"),
+        ("slow".into(), "log", "began"),
+        ("slow".into(), "minion-1/log", "those of an earlier start still run, or have just run"),
+    ] {
+        let minion = &mut world.cluster.fleet.minions[0];
+        minion.process.take().expect("it runs").kill();
+        minion.environment.insert("SALTERN_MINION_STARTUP_STATES".into(), "sls".into());
+        minion.environment.insert("SALTERN_MINION_SLS_LIST".into(), names);
+        world.cluster.fleet.start_minion(0)?;
+        shell.until(&format!("grep '{says}' $LAB/{file}"))?;
+    }
+    assert_eq!(shell.run("saltern job list -o ndjson | grep -c startup_states")?, "1");
+    Ok(())
 }
