@@ -86,7 +86,8 @@ pub fn resolve(state: &Tables, target: &Target) -> Result<RoaringBitmap, Resolve
         found.extend(ids.filter_map(|id| state.ordinal_of(&id)).map(|ordinal| ordinal.0));
     } else if matcher.needs_grains() {
         state.each_facts(&mut |ordinal, id, facts| {
-            if matcher.matches(id, facts.map_or(&none, |record| &record.facts)) {
+            let by_labels_alone = || state.grains(id).is_ok_and(|grains| matcher.matches(id, &grains));
+            if facts.map_or_else(by_labels_alone, |record| matcher.matches(id, &record.facts)) {
                 found.insert(ordinal.0);
             }
         })?;

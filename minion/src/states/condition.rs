@@ -10,7 +10,12 @@ use saltern_wire::Map;
 const SEARCHED_BYTES_MAX: u64 = 1 << 20;
 
 /// Whether `line` succeeds; `None` if it could not be started, for want of its folder or user.
-pub(super) fn succeeds(host: &HostMut, line: String, mut options: Map) -> Result<Option<bool>, Failure> {
+pub(super) fn succeeds(
+    host: &HostMut,
+    secrets: &saltern_sls::secrets::Secrets,
+    line: String,
+    mut options: Map,
+) -> Result<Option<bool>, Failure> {
     options.retain(|_, value| !value.is_null());
     if options.is_empty()
         && let Some(answer) = without_shell(host, &line)
@@ -29,7 +34,7 @@ pub(super) fn succeeds(host: &HostMut, line: String, mut options: Map) -> Result
     ) {
         Ok(returned) => Ok(Some(returned.value == 0)),
         Err(Failure::Failed(cause)) => {
-            tracing::warn!(cause, "the command of a condition did not run");
+            tracing::warn!(cause = secrets.mask(&cause), "the command of a condition did not run");
             Ok(None)
         }
         Err(failure @ Failure::Arguments(_)) => Err(failure),

@@ -1,4 +1,4 @@
-//! `-E -L -G -C TARGET`, the same wherever minions are chosen.
+//! `-E -L -G -I -J -C TARGET`, the same wherever minions are chosen.
 
 use super::CliError;
 use saltern_wire::target::{Target, TargetKind};
@@ -17,15 +17,23 @@ pub struct TargetOptions {
     /// TARGET is GRAIN:GLOB, for example os:Debian
     #[arg(short = 'G', long = "grain")]
     grain: bool,
-    /// TARGET is words: G@ E@ L@ and globs, joined by and, or, not, ( )
+    /// TARGET is words: G@ E@ L@ I@ J@ and globs, joined by and, or, not, ( )
     #[arg(short = 'C', long = "compound")]
     compound: bool,
+    /// TARGET is KEY:GLOB over the pillar, for example role:web
+    #[arg(short = 'I', long = "pillar")]
+    pillar: bool,
+    /// TARGET is KEY:REGEX over the pillar
+    #[arg(short = 'J', long = "pillar-pcre")]
+    pillar_regex: bool,
 }
 
 impl TargetOptions {
     /// The target, checked here so that a mistake in it reaches no master.
     pub fn target(&self, expression: String) -> Result<Target, CliError> {
         let kind = match (self.regex, self.list, self.grain, self.compound) {
+            _ if self.pillar => TargetKind::Pillar,
+            _ if self.pillar_regex => TargetKind::PillarRegex,
             (true, ..) => TargetKind::Regex,
             (_, true, ..) => TargetKind::List,
             (_, _, true, _) => TargetKind::Grain,
@@ -33,7 +41,7 @@ impl TargetOptions {
             (false, false, false, false) => TargetKind::Glob,
         };
         let target = Target { kind, expression };
-        match target.matcher() {
+        match target.job_matcher() {
             Ok(_) => Ok(target),
             Err(error) => Err(CliError::Usage(error.to_string())),
         }
@@ -49,8 +57,11 @@ pub fn kind_name(kind: TargetKind) -> String {
 pub fn shown(target: &Target) -> saltern_wire::Value {
     match target.kind {
         TargetKind::List => target.expression.split(',').map(str::trim).filter(|name| !name.is_empty()).collect(),
-        TargetKind::Glob | TargetKind::Regex | TargetKind::Grain | TargetKind::Compound => {
-            target.expression.as_str().into()
-        }
+        TargetKind::Glob
+        | TargetKind::Regex
+        | TargetKind::Grain
+        | TargetKind::Compound
+        | TargetKind::Pillar
+        | TargetKind::PillarRegex => target.expression.as_str().into(),
     }
 }

@@ -11,7 +11,6 @@ use axum::Extension;
 use axum::extract::State as Shared;
 use axum::http::HeaderMap;
 use axum::response::Response;
-use saltern_delivery::target::resolve;
 use saltern_wire::api::{FailureCode, Submit};
 use saltern_wire::io::draw;
 use saltern_wire::target::{Target, TargetKind};
@@ -60,12 +59,9 @@ pub async fn show(
     let filled = !wanted.target.is_empty() && !wanted.function.is_empty();
     let request = RequestId::from_bytes(draw(&*api.io.entropy));
     let target = Target { kind: kind(&wanted.kind)?, expression: wanted.target.clone() };
+    let (of, _) = if filled { api.jobs.resolve(Some(&operator.actor()), &target).await? } else { Default::default() };
     let answer = api
         .read(move |_, state| {
-            if !filled {
-                return Ok(Vec::new());
-            }
-            let of = resolve(state, &target).map_err(|error| Refusal::new(FailureCode::Invalid, error.to_string()))?;
             let mut minions: Vec<MinionId> =
                 of.iter().filter_map(|ordinal| state.minion_by_ordinal(Ordinal(ordinal))).collect();
             minions.sort();

@@ -10,6 +10,7 @@
 
 mod judge;
 mod look;
+mod pillar;
 
 use super::{CliError, Global};
 use crate::output::style::{self, BAD, HEAD, TEXT, WARN};
@@ -122,6 +123,10 @@ pub(super) async fn examine(
     let mut findings = judge_cluster(&status, &answer.master, env!("CARGO_PKG_VERSION"));
     let minions = client.get::<saltern_wire::api::MinionList>("/v1/minions", "").await?.value.minions;
     findings.extend(minions.iter().filter_map(judge::judge_minion));
+    // Only admins are answered, and a master that cannot render now shows in other findings.
+    if let Ok(report) = client.get("/v1/pillar", "").await {
+        findings.extend(pillar::judge_pillar(&report.value, &report.master));
+    }
     screen.progress("reaching every port of every master …")?;
     findings.extend(judge_reached(&look::masters(&status).await));
     if !arguments.no_local {

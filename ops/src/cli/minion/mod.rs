@@ -1,5 +1,6 @@
-//! `saltern minion list|show|move`.
+//! `saltern minion list|show|label|move`.
 
+pub(super) mod label;
 pub(super) mod moving;
 
 use super::{CliError, Session};
@@ -26,6 +27,15 @@ pub enum MinionCommand {
     Show {
         /// Which
         id: MinionId,
+    },
+    /// Set facts that a minion cannot invent; targets, top files and templates read them as the grain `labels`
+    #[command(after_help = "Example:\n  saltern minion label web-a role=web canary-\n  saltern run -G labels:role:web test.ping")]
+    Label {
+        /// Which
+        id: MinionId,
+        /// NAME=VALUE sets a label, NAME- removes one
+        #[arg(required = true, value_name = "LABEL")]
+        labels: Vec<String>,
     },
     /// Let minions work through another master; they reach it before they leave the one they have
     #[command(after_help = "Example:\n  saltern minion move 'web-*' --to m2\n  saltern minion move web-a web-b")]
@@ -92,6 +102,7 @@ pub async fn run(command: MinionCommand, session: &mut Session) -> Result<u8, Cl
             let minion: MinionView = session.fresh(answer)?;
             session.screen.show(&Shown(minion))?;
         }
+        MinionCommand::Label { id, labels } => return label::run(id, &labels, session).await,
         MinionCommand::Move { minions, to } => return moving::run(&minions, to, session).await,
     }
     Ok(0)
