@@ -286,7 +286,12 @@ fn load_open(kv: &Arc<dyn Kv>, jid: JobId, stand: Stand) -> Result<OpenJob, Stor
             }
             Progress::Returned | Progress::Failed | Progress::Interrupted => open.returned += 1,
             Progress::Held => return Err(StoreError::corrupt(format!("the open job {jid}"), "a row says held")),
-            Progress::Expired | Progress::Unreachable | Progress::Cancelled | Progress::Skipped | Progress::Superseded | Progress::Killed => {}
+            Progress::Expired
+            | Progress::Unreachable
+            | Progress::Cancelled
+            | Progress::Skipped
+            | Progress::Superseded
+            | Progress::Killed => {}
         }
     }
     *(if holds { &mut open.held } else { &mut open.waiting }) |= untouched;

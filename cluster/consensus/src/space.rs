@@ -17,8 +17,8 @@
 //! the tables' own work and an orderly restart through.
 
 use saltern_store::command::{AccessCommand, Command, FilesCommand, JobCommand, KeyCommand, MasterCommand};
-use saltern_wire::enrolment::EnrolmentCommand;
 use saltern_wire::MasterId;
+use saltern_wire::enrolment::EnrolmentCommand;
 use serde::{Deserialize, Serialize};
 use std::fmt;
 use std::path::{Path, PathBuf};

@@ -126,6 +126,7 @@ impl Loot {
             ttl_ms: 600_000,
             trace: None,
             nested: Vec::new(),
+            revisions: None,
             unmatched: Vec::new(),
         };
         Signed::new(&job, &self.credentials.identity)

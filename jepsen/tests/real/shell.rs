@@ -19,7 +19,7 @@ impl Shell {
     pub fn of(world: &World) -> anyhow::Result<Self> {
         let (lab, fleet) = (world.folder.path().to_owned(), &world.cluster.fleet);
         std::fs::create_dir(lab.join("bin"))?;
-        for name in ["saltern", "salt", "salt-key", "salt-run", "salt-call"] {
+        for name in ["saltern", "salt", "salt-key", "salt-run", "salt-call", "salt-cp"] {
             std::os::unix::fs::symlink(&fleet.binaries().cli, lab.join("bin").join(name))?;
         }
         std::os::unix::fs::symlink(&fleet.binaries().minion, lab.join("bin/saltern-minion"))?;

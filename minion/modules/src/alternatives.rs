@@ -1,7 +1,9 @@
 //! `alternatives.*`: which of several programs a generic name leads to. Debian's and Red Hat's `update-alternatives` take the same commands.
 
 use crate::file::absolute;
-use crate::{Args, ArgumentError, Failure, Found, Host, Looked, Program, State, parameters};
+use crate::{
+    Args, ArgumentError, Failure, Found, Function, Host, HostMut, Looked, Outcomes, Program, State, parameters,
+};
 use serde_json::json;
 
 pub(crate) const STATES: &[State] = &[
@@ -14,6 +16,32 @@ pub(crate) const STATES: &[State] = &[
     ),
     State::new("alternatives.remove", "A path is no alternative for a name.", parameters!("name, path"), remove),
     State::new("alternatives.set", "The name leads to this path.", parameters!("name, path"), set),
+];
+
+pub(crate) const FUNCTIONS: &[Function] = &[
+    Function::writes("alternatives.auto", "Lets a name follow the highest priority.", |host, args| {
+        run(host, args, "auto")
+    }),
+    Function::reads("alternatives.check_exists", "Whether a path is an alternative for a name.", |host, args| {
+        Ok(json!(Group::read(host, args)?.has(&args.required_text("path")?)).into())
+    }),
+    Function::reads("alternatives.check_installed", "Whether a name leads to this path.", |host, args| {
+        Ok(json!(current(host, &name(args)?) == args.text("path")?).into())
+    }),
+    Function::reads("alternatives.display", "Describes the alternatives for a name.", |host, args| {
+        Ok(json!(host.output(&command(host, args, "display")?)?).into())
+    }),
+    Function::writes("alternatives.install", "Adds an alternative.", |host, args| run(host, args, "install")),
+    Function::writes("alternatives.remove", "Removes an alternative.", |host, args| run(host, args, "remove")),
+    Function::writes("alternatives.set", "Chooses an alternative.", |host, args| run(host, args, "set")),
+    Function::reads("alternatives.show_current", "The path that a name leads to, or False.", |host, args| {
+        Ok(current(host, &name(args)?).map_or(json!(false), Into::into).into())
+    }),
+    Function::reads("alternatives.show_link", "The link that stands for a name, or False.", |host, args| {
+        let folder = if host.grain("os_family") == Some("Debian") { "/var/lib/dpkg" } else { "/var/lib" };
+        let record = host.read_config(format!("{folder}/alternatives/{}", name(args)?))?;
+        Ok(record.lines().nth(1).map_or(json!(false), Into::into).into())
+    }),
 ];
 
 /// The alternatives for one name.
@@ -55,6 +83,10 @@ fn command(host: &Host, args: &Args, action: &str) -> Result<Program, ArgumentEr
     let path = |argument| args.line(argument)?.map(|_| absolute(host, args, argument)).transpose();
     let priority = args.integer::<i32>("priority")?.map(|priority| priority.to_string());
     Ok(program.args(path("link")?).arg(name(args)?).args(path("path")?).args(priority))
+}
+
+fn run(host: &HostMut, args: &Args, action: &str) -> Outcomes {
+    Ok(json!(host.run(&command(host, args, action)?)?.checked()?).into())
 }
 
 fn install(host: &Host, args: &Args) -> Looked {

@@ -26,7 +26,10 @@ pub(super) const FUNCTIONS: &[Function] = &[
     function("state.apply", "Applies the SLS that are named, or else those of the top file. test=True only looks."),
     function("state.check", "Runs the checks of the test files beside these SLS, or those of the top file."),
     function("state.apply_plan", "Does what a plan said, and refuses the rest. The master adds the plan's arguments."),
-    function("state.deploy", "state.apply that waits for absent minions, until a newer one of the same SLS replaces it."),
+    function(
+        "state.deploy",
+        "state.apply that waits for absent minions, until a newer one of the same SLS replaces it.",
+    ),
     function("state.high", "Applies declarations that are given as data."),
     function("state.highstate", "Applies the SLS that the top file gives to this minion."),
     function("state.plan", "What state.apply would change, and why. state.apply_plan does exactly that."),

@@ -67,6 +67,7 @@ const RETCODE_UNAVAILABLE: i32 = 254;
 /// All functions by module.
 pub const FUNCTIONS: &[&[Function]] = &[
     account::FUNCTIONS,
+    alternatives::FUNCTIONS,
     archive::FUNCTIONS,
     cmd::FUNCTIONS,
     cp::FUNCTIONS,

@@ -200,8 +200,8 @@ impl Layer {
             "pillar_merge_lists" => self.pillar_merge_lists = Some(truth()?),
             "pillar_includes_override_sls" => self.pillar_includes_override_sls = Some(truth()?),
             "pillar_raise_on_missing" => self.pillar_raise_on_missing = Some(truth()?),
-            "mine_functions" | "grains" | "file_roots" | "pillar_roots" | "salt_options" | "nodegroups" | "jinja_env"
-            | "jinja_sls_env" => return Err(SetError::FileOnly),
+            "mine_functions" | "grains" | "file_roots" | "pillar_roots" | "salt_options" | "nodegroups"
+            | "jinja_env" | "jinja_sls_env" => return Err(SetError::FileOnly),
             _ => return Err(SetError::Unknown),
         }
         Ok(())

@@ -31,7 +31,14 @@ pub struct StateSettings {
 impl Default for StateSettings {
     fn default() -> Self {
         let base = |folder: &str| vec![("base".into(), vec![folder.into()])];
-        Self { local: false, file_roots: base("/srv/salt"), pillar_roots: base("/srv/pillar"), cache_bytes_max: 2 << 30, options: Map::new(), salt: SaltSettings::default() }
+        Self {
+            local: false,
+            file_roots: base("/srv/salt"),
+            pillar_roots: base("/srv/pillar"),
+            cache_bytes_max: 2 << 30,
+            options: Map::new(),
+            salt: SaltSettings::default(),
+        }
     }
 }
 

@@ -13,9 +13,9 @@
 //! refused then, with the reason.
 
 use crate::config::salt::SaltSettings;
-use crate::policy;
 use crate::ledger::{Entry, Known, Ledger};
 use crate::modules;
+use crate::policy;
 use crate::trust::{JobRefusal, Trust};
 use saltern_wire::fanout::Offer;
 use saltern_wire::id::Ordinal;

@@ -22,7 +22,13 @@ use std::time::Duration;
 const RETCODE_FAILED: i32 = 2;
 
 impl Engine {
-    pub(super) fn apply(&self, low: Low, lock: Option<&RunLock>, test: bool, observer: &mut Observer<'_>) -> (Returned, Run) {
+    pub(super) fn apply(
+        &self,
+        low: Low,
+        lock: Option<&RunLock>,
+        test: bool,
+        observer: &mut Observer<'_>,
+    ) -> (Returned, Run) {
         let [failhard, aggregates] = ["failhard", "state_aggregate"].map(|name| self.sources.option(name) == true);
         let (total, clock) = (low.states().count(), &self.host.context.clock);
         let (began, began_at) = (clock.monotonic(), self.sources.templates.now());
@@ -32,7 +38,12 @@ impl Engine {
             self.note_for_salt(run.finished());
             let number = run.finished().len() + 1;
             let progress = run.current().map(|state| {
-                format!("state {number} of {}: {} '{}'", total.max(number), state.full_function(), self.sources.secrets.mask(&state.id))
+                format!(
+                    "state {number} of {}: {} '{}'",
+                    total.max(number),
+                    state.full_function(),
+                    self.sources.secrets.mask(&state.id)
+                )
             });
             if let Some(progress) = progress.filter(|progress| *progress != announced) {
                 tracing::info!("Running {progress}");
@@ -43,7 +54,8 @@ impl Engine {
             if !test && !failhard && !observer.is_guarded() {
                 aggregate.install(&self.host, &run, aggregates);
             }
-            let mut outcome = self.perform(call, observer).unwrap_or_else(|failure| Outcome::Failed(failure.to_string()));
+            let mut outcome =
+                self.perform(call, observer).unwrap_or_else(|failure| Outcome::Failed(failure.to_string()));
             if let (Outcome::State(report), Some(state)) = (&mut outcome, run.current()) {
                 aggregate.credit(state, report);
             }
@@ -72,13 +84,17 @@ impl Engine {
     fn perform(&self, call: Call, observer: &mut Observer<'_>) -> Result<Outcome, Failure> {
         Ok(Outcome::Value(match call {
             Call::State(call) => return observer.call(call).map(Outcome::State),
-            Call::Command { line, options } => condition::succeeds(&self.host, &self.sources.secrets, line, options)?.into(),
+            Call::Command { line, options } => {
+                condition::succeeds(&self.host, &self.sources.secrets, line, options)?.into()
+            }
             Call::Function(call) => modules::call(&self.host, &call)?.value,
             Call::Condition(call) => modules::call(&self.host, &call)
                 .map(|returned| (returned.retcode == 0).then_some(returned.value))?
                 .into(),
             Call::Exists(path) => self.host.metadata(path)?.is_some().into(),
             Call::Sleep { interval, splay } => {
+                // A state that is tried again may be waiting for a mine value.
+                self.sources.mined.take();
                 let extra = Duration::from_secs(self.sources.templates.random() % splay.as_secs().saturating_add(1));
                 self.host.sleep(interval.saturating_add(extra))?.into()
             }
@@ -87,7 +103,8 @@ impl Engine {
 
     pub(super) fn call_state(&self, call: StateCall) -> Result<Report, Failure> {
         let reloads = !call.test && call.state.flag("reload_pillar") == Some(true);
-        let report = if self.is_bridged(&call.state) { self.call_state_in_salt(call) } else { self.call_built_in(call) }?;
+        let report =
+            if self.is_bridged(&call.state) { self.call_state_in_salt(call) } else { self.call_built_in(call) }?;
         if reloads {
             self.sources.forget_pillar();
         }

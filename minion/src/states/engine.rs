@@ -8,15 +8,15 @@ use super::roots::Roots;
 use crate::config::states::StateSettings;
 use crate::files::Remote;
 use crate::masters::Masters;
-use crate::secrets::KnownSecrets;
-use saltern_wire::fetch::Revisions;
 use crate::modules::{self, Body, Context, Failure, HostMut, Invocation, Outcomes, Template, TreeEntry};
+use crate::secrets::KnownSecrets;
 use jiff::tz::TimeZone;
 use jiff::{Timestamp, Zoned};
 use saltern_pubsub::clock::SystemEntropy;
 use saltern_sls::compile::State;
 use saltern_sls::data::{self, from_json, is_binary, pairs, to_json};
 use saltern_sls::{BASE, Minion, Renderer, pillar};
+use saltern_wire::fetch::Revisions;
 use saltern_wire::io::draw;
 use saltern_wire::{Map, Value};
 use serde_json::json;
@@ -69,7 +69,7 @@ pub(super) struct Sources {
     /// The masters' files; `None` where those of this host are used.
     pub remote: Option<Arc<Remote>>,
     /// What the mine has answered: one question gets one answer in a run.
-    mined: RefCell<Vec<(Invocation, Result<Value, String>)>>,
+    pub mined: RefCell<Vec<(Invocation, Result<Value, String>)>>,
     pub templates: Arc<Templates>,
     /// The minion's options, with those of the call.
     pub options: RefCell<Map>,
@@ -108,7 +108,8 @@ impl Engine {
         let Site { data_dir, root, masters, revisions } = site;
         let root = settings.options.get("state_root").and_then(Value::as_str).map_or(root, PathBuf::from);
         let remote = masters.clone().filter(|_| !settings.local);
-        let remote = remote.map(|masters| Arc::new(Remote::new(masters, revisions, &data_dir, settings.cache_bytes_max)));
+        let remote =
+            remote.map(|masters| Arc::new(Remote::new(masters, revisions, &data_dir, settings.cache_bytes_max)));
         let by_environment = |roots: &[(String, Vec<PathBuf>)]| -> Value {
             let paths = |folders: &[PathBuf]| folders.iter().map(|folder| folder.to_string_lossy()).collect::<Value>();
             roots.iter().map(|(name, folders)| (name.clone(), paths(folders))).collect()
@@ -340,8 +341,9 @@ impl saltern_sls::Host for Templates {
         if !Trial::admits(&host.kept(), &call.function) {
             return Err("it is not run on trial".into());
         }
-        if modules::find(&call.function).is_none_or(|function| matches!(function.body, Body::Writes(_) | Body::Later(_)) || (function.is_agents() && !function.pure))
-        {
+        if modules::find(&call.function).is_none_or(|function| {
+            matches!(function.body, Body::Writes(_) | Body::Later(_)) || (function.is_agents() && !function.pure)
+        }) {
             let first = call.arguments.first().or(call.keywords.get("cmd")).and_then(Value::as_str).unwrap_or_default();
             host.kept::<TemplateCommands>().0.borrow_mut().push(format!("{} {first}", call.function));
         }

@@ -7,6 +7,7 @@ use saltern_sls::compile::High;
 use saltern_sls::data::{self, from_json, to_json};
 use saltern_sls::top::{self, TOP, Wanted};
 use saltern_sls::{Document, Error, Renderer};
+use saltern_wire::function::signature;
 use saltern_wire::{Map, Value};
 use serde_json::json;
 
@@ -53,7 +54,12 @@ impl Engine {
     pub fn call(&self, call: &Invocation) -> Outcomes {
         let Some(function) = modules::find(&call.function).filter(|function| matches!(function.body, Body::Engine))
         else {
-            return modules::call(&self.host, call);
+            let mut call = call.clone();
+            // The minion's own `saltenv` counts where the call names none.
+            let takes_saltenv =
+                signature::of(&call.function).is_some_and(|all| all.iter().any(|one| one.name == "saltenv"));
+            call.keywords.extend(takes_saltenv.then(|| ("__env__".into(), self.sources.environment().into())));
+            return modules::call(&self.host, &call);
         };
         let args = function.bind(&call.arguments, &call.keywords)?;
         self.take_options(&args)?;
@@ -172,11 +178,18 @@ impl Engine {
     fn wanted(&self, renderer: &Renderer, args: &Args) -> Result<Vec<Wanted>, Refusal> {
         if args.get("mods").is_none() {
             let path = args.text("topfn")?.unwrap_or_else(|| TOP.into());
-            return Ok(top::select(
-                renderer,
-                path.trim_start_matches("salt://"),
-                self.sources.option("saltenv").as_str(),
-            )?);
+            let only = self.sources.option("saltenv");
+            let mut wanted = top::select(renderer, path.trim_start_matches("salt://"), only.as_str())?;
+            // Those of `master_tops`.
+            for (environment, names) in &self.sources.received_pillar().map_err(refuse)?.tops {
+                let names = names.iter().filter(|_| only.is_null() || only == *environment);
+                wanted.extend(names.map(|sls| Wanted {
+                    environment: environment.clone(),
+                    sls: sls.clone(),
+                    ..Wanted::default()
+                }));
+            }
+            return Ok(wanted);
         }
         let wanted =
             |sls: &str| Wanted { environment: self.sources.environment(), sls: sls.trim().into(), ..Wanted::default() };

@@ -4,6 +4,7 @@ mod agent;
 mod binary;
 mod common;
 mod disk;
+mod files;
 mod killed;
 mod lame;
 mod long;

@@ -2,7 +2,7 @@
 //!
 //! ```text
 //!   saltern [global options] NOUN VERB …
-//!     key · run · job · mine · minion · cluster · snapshot · drill · config · event · token · audit · top · doctor · debug · demo
+//!     key · run · job · files · mine · minion · cluster · snapshot · drill · config · event · token · audit · top · doctor · debug · demo
 //!     completion · man · plan · apply · drift · deploy · enrolment
 //! ```
 //!
@@ -22,6 +22,7 @@ mod drill;
 mod duration;
 mod enrolment;
 mod event;
+pub(crate) mod files;
 pub(crate) mod follow;
 mod global;
 pub(crate) mod job;
@@ -31,17 +32,17 @@ mod manual;
 pub(crate) mod migration;
 mod mine;
 mod minion;
-pub mod progress;
+mod pillar;
 mod plan;
+pub mod progress;
 mod run;
 mod schema;
+mod secret;
 mod session;
 mod snapshot;
 mod story;
 pub(crate) mod tally;
 pub(crate) mod target;
-mod pillar;
-mod secret;
 mod token;
 mod top;
 mod watching;
@@ -165,6 +166,9 @@ enum Asking {
     /// Look at jobs
     #[command(subcommand)]
     Job(job::JobCommand),
+    /// Push states and pillar, and look at their revisions
+    #[command(subcommand)]
+    Files(files::FilesCommand),
     /// Read what minions publish for each other
     #[command(subcommand)]
     Mine(mine::MineCommand),
@@ -340,6 +344,7 @@ impl Asking {
             Self::Plan(command) => plan::run(command, session).await,
             Self::Enrolment(command) => enrolment::run(command, session).await,
             Self::Job(command) => job::run(command, session).await,
+            Self::Files(command) => files::run(command, session).await,
             Self::Mine(command) => mine::run(command, session).await,
             Self::Minion(command) => minion::run(command, session).await,
             Self::Cluster(command) => cluster::run(command, session).await,

@@ -291,7 +291,8 @@ fn may_return(missing: &Missing) -> bool {
         | Progress::Expired
         | Progress::Unreachable
         | Progress::Cancelled
-        | Progress::Skipped | Progress::Superseded
+        | Progress::Skipped
+        | Progress::Superseded
         | Progress::Killed => false,
     }
 }

@@ -8,6 +8,7 @@ use saltern_drill::scenario::Scenario;
 use saltern_wire::Map;
 use saltern_wire::access::TokenRecord;
 use saltern_wire::api::changes::Changes;
+use saltern_wire::api::files::{EnvironmentView, FileChange, FileView, Pushed};
 use saltern_wire::api::member::SecretsView;
 use saltern_wire::api::{
     Forecast, JobPage, JobStory, JobSummary, JobView, JoinTokenView, KeyView, MinionList, MinionView, Missing,
@@ -15,6 +16,7 @@ use saltern_wire::api::{
 };
 use saltern_wire::audit::AuditEntry;
 use saltern_wire::enrolment::Enrolment;
+use saltern_wire::environment::FileRevision;
 use saltern_wire::event::Event;
 use saltern_wire::mine::MineEntry;
 use saltern_wire::settings::Settings;
@@ -43,6 +45,11 @@ pub(super) fn write(folder: &Path) -> io::Result<Vec<PathBuf>> {
         ("drill-run", one::<Report>()),
         ("enrolment-list", list::<Enrolment>()),
         ("event-watch", one::<Event>()),
+        ("files-diff", list::<FileChange>()),
+        ("files-environments", list::<EnvironmentView>()),
+        ("files-list", list::<FileView>()),
+        ("files-log", list::<FileRevision>()),
+        ("files-push", one::<Pushed>()),
         ("job-active", lines::<JobPage, JobSummary>()),
         ("job-list", lines::<JobPage, JobSummary>()),
         ("job-show", one::<JobView>()),

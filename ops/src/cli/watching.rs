@@ -28,6 +28,9 @@ const NO_READ: &str = "--watch repeats what only reads and ends: lists, show, ge
 
 /// Whether a command only reads, and ends by itself.
 pub(super) fn is_read(command: &Asking) -> bool {
+    if let Asking::Files(command) = command {
+        return command.is_read();
+    }
     matches!(
         command,
         Asking::Mine(_)

@@ -120,7 +120,8 @@ impl Highstate {
         };
         let by_id = matches!(self.state_output, Mode::FullId | Mode::TerseId | Mode::MixedId | Mode::ChangesId);
         let name = if by_id { state.id } else { state.name };
-        let text = if terse || among(self.state_output_terse) { state.terse(name) } else { state.full(name, self.sources) };
+        let text =
+            if terse || among(self.state_output_terse) { state.terse(name) } else { state.full(name, self.sources) };
         let notes = [
             ("Warnings", "warnings", BAD),
             ("Asked", "__commands__", TEXT),

@@ -83,6 +83,12 @@ impl Screen {
         put(&mut self.out, text, self.color_out || !self.format.is_for_people())
     }
 
+    /// Writes the content of a file to stdout, unchanged.
+    pub fn bytes(&mut self, bytes: &[u8]) -> io::Result<()> {
+        self.out.write_all(bytes)?;
+        self.out.flush()
+    }
+
     /// Says on stderr what is under way, on one line that the next one replaces; an empty one takes it away. Nothing is said
     /// where stderr is no terminal.
     pub fn progress(&mut self, line: &str) -> io::Result<()> {

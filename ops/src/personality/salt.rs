@@ -21,16 +21,7 @@ use std::time::Duration;
 /// Salt's flags that mean nothing here.
 pub const REFUSED: &[Refused] = &[
     Refused {
-        flags: &[
-            "-P",
-            "--grain-pcre",
-            "-N",
-            "--nodegroup",
-            "-S",
-            "--ipcidr",
-            "-R",
-            "--range",
-        ],
+        flags: &["-P", "--grain-pcre", "-N", "--nodegroup", "-S", "--ipcidr", "-R", "--range"],
         instead: "target by glob, -E, -L, -G, -I, -J or -C",
     },
     Refused { flags: &["-H", "--hosts", "--ssh", "--roster"], instead: "there is no salt-ssh" },

@@ -25,7 +25,10 @@ const SALT_KEYS: &[(&str, &str)] = &[
     ("process_count_max", "minions have `jobs_running_max`"),
     ("autosign_grains_dir autosign_file", "use `saltern enrolment autosign` or `saltern enrolment token`"),
     ("pillar_cache* gpg_cache*", "remove it: masters keep a pillar until something changes that it has read"),
-    ("decrypt_pillar* gpg_decrypt_must_succeed", "masters have `renderer: jinja|yaml|gpg`, and decrypting always has to succeed"),
+    (
+        "decrypt_pillar* gpg_decrypt_must_succeed",
+        "masters have `renderer: jinja|yaml|gpg`, and decrypting always has to succeed",
+    ),
     ("keep_jobs", "masters have `keep_jobs_seconds`"),
     ("publisher_acl* external_auth client_acl*", "make tokens with `saltern token create`"),
     (
@@ -34,10 +37,11 @@ const SALT_KEYS: &[(&str, &str)] = &[
     ),
     ("cluster_* syndic_* order_masters", "masters form a cluster by `saltern-master join`"),
     ("include default_include", "remove it: the files of the `.d` folder beside this one are read"),
+    ("file_* fileserver_* gitfs_* git_pillar_*", "files.md lists the keys for folders and remotes"),
     (
-        "file_* fileserver_* gitfs_* pillar* ext_pillar* saltenv environment state_* startup_states top_file* renderer jinja_* \
+        "pillar* ext_pillar* saltenv environment state_* startup_states top_file* renderer jinja_* \
          schedule beacons reactor* engines nodegroups",
-        "remove it: this version has no file server, schedules or reactors; states.md lists the keys for states",
+        "remove it: this version has no schedules or reactors; states.md lists the keys for states",
     ),
     (
         "transport ipv6 ipc_* tcp_* zmq_* hash_type worker_threads multiprocessing verify_env minion_id_caching grains_cache* \

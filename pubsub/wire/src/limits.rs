@@ -95,3 +95,54 @@ pub const DENIED_KEYS_PER_ID_MAX: usize = 4;
 
 /// Most jobs that may be open at one time.
 pub const OPEN_JOBS_MAX: u32 = 10_000;
+
+/// Most files of a revision, and most folders: masters and minions list them in memory.
+pub const TREE_FILES_MAX: usize = 100_000;
+
+/// Largest file of a revision, in bytes.
+pub const FILE_BYTES_MAX: u64 = 1 << 30;
+
+/// Most bytes that the files of a revision have together.
+pub const TREE_BYTES_MAX: u64 = 10 << 30;
+
+/// Size of a master's repository, in bytes, from which it takes no more pushes.
+pub const REPOSITORY_BYTES_MAX: u64 = 20 << 30;
+
+/// Largest git object that is read into memory, in bytes: one folder with the most files and the longest names fits.
+pub const OBJECT_BYTES_MAX: u64 = 32 << 20;
+
+/// Most names along a path in a revision: walks of trees recurse.
+pub const TREE_DEPTH_MAX: usize = 64;
+
+/// Longest path in a revision, in bytes. It leaves room for a cache folder before it within Linux's 4,096.
+pub const PATH_BYTES_MAX: usize = 1024;
+
+/// Longest name of a file, in bytes, as on Linux.
+pub const FILE_NAME_BYTES_MAX: usize = 255;
+
+/// Largest pillar of one minion with its secrets, encoded, in bytes: master and minion hold it in memory several times.
+pub const PILLAR_BYTES_MAX: usize = 16 * 1024 * 1024;
+
+/// Largest part of a pillar in one reply, in bytes.
+pub const PILLAR_PART_BYTES_MAX: usize = 256 * 1024;
+
+/// Most secrets: every master holds all of them in memory.
+pub const SECRETS_MAX: usize = 4096;
+
+/// Shortest secret, in characters: replacing a shorter one in every return would garble other text.
+pub const SECRET_CHARS_MIN: usize = 8;
+
+/// Largest secret, in bytes: a private key with its chain of certificates.
+pub const SECRET_BYTES_MAX: usize = 32 * 1024;
+
+/// Most labels of one minion.
+pub const LABELS_MAX: usize = 64;
+
+/// Longest name or value of a label, and longest name of a secret, in bytes.
+pub const LABEL_BYTES_MAX: usize = 128;
+
+/// Most bytes of files in one session message: pings and jobs wait behind it.
+pub const FETCH_PART_BYTES_MAX: usize = 256 * 1024;
+
+/// Most objects that a minion asks for in one message: with the longest paths the question is as long as its answer.
+pub const OBJECTS_PER_READ_MAX: usize = 256;

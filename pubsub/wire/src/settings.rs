@@ -64,6 +64,8 @@ pub struct Settings {
     pub drills_allowed: bool,
     /// What the newest canary of a drill wrote; nothing depends on it.
     pub drill_canary: u64,
+    /// Bytes that each minion may leave on a master with `cp.push`; 0 refuses it.
+    pub file_recv_bytes_max: u64,
 }
 
 impl Default for Settings {
@@ -98,6 +100,7 @@ impl Default for Settings {
             api_requests_per_second: 1_000,
             drills_allowed: false,
             drill_canary: 0,
+            file_recv_bytes_max: 0,
         }
     }
 }

@@ -52,6 +52,7 @@ fn job() -> Job {
         ttl_ms: 60_000,
         trace: None,
         nested: Vec::new(),
+        revisions: None,
         unmatched: Vec::new(),
     }
 }

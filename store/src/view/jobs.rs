@@ -111,7 +111,8 @@ impl Tables {
                     | Progress::Unreachable
                     | Progress::Cancelled
                     | Progress::Held
-                    | Progress::Skipped | Progress::Superseded
+                    | Progress::Skipped
+                    | Progress::Superseded
                     | Progress::Killed => false,
                 };
             }

@@ -21,7 +21,7 @@ fn create(number: u8, name: &str, grant: Grant, ttl_ms: u64) -> Command {
 
 fn operator(functions: &[&str], targets: &[&str]) -> Grant {
     let texts = |texts: &[&str]| texts.iter().map(|text| (*text).to_owned()).collect();
-    Grant { role: Role::Operator, functions: texts(functions), targets: texts(targets), calls: Vec::new() }
+    Grant { functions: texts(functions), targets: texts(targets), ..Grant::of(Role::Operator) }
 }
 
 /// An actor with token `number`. It claims more rights than any token has: the claim must not count.

@@ -1,12 +1,12 @@
 //! Jobs: what was asked, how far it is, what came back, and why a minion has not answered.
 
 use super::html::{Element, Html, Path, el};
-use super::{json, states};
 use super::layout::{
     Fresh as Freshness, Mood, Page, Tab, ago, badge, cell, fact, form, live, page, partly_heard, plural, row_name,
     short, span, table, time, wide,
 };
 use super::session::{Posted, Viewer, redirect};
+use super::{json, states};
 use crate::http::{Operator, PathPart, Query, Refusal};
 use crate::routes::extract::{Fresh, RequestName};
 use crate::routes::job::Page as Asked;
@@ -179,7 +179,13 @@ pub async fn show(
 }
 
 /// What the page of one job says.
-pub(super) fn show_body(viewer: &Viewer, view: &JobView, changes: Option<&Changes>, shown: &Shown, now: LogicalTime) -> Html {
+pub(super) fn show_body(
+    viewer: &Viewer,
+    view: &JobView,
+    changes: Option<&Changes>,
+    shown: &Shown,
+    now: LogicalTime,
+) -> Html {
     let job = &view.summary;
     let failed = view.returns.values().filter(|view| !view.success).count();
     let mut facts = el("dl")

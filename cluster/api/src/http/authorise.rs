@@ -89,7 +89,7 @@ impl Operator {
 
     /// Refuses it if it has less than the role `needs`.
     pub fn require(&self, needs: Role) -> Result<(), Refusal> {
-        let grant = Grant { role: self.role, functions: Vec::new(), targets: Vec::new(), calls: Vec::new() };
+        let grant = Grant::of(self.role);
         grant.require(&self.name, needs).map_err(|denied| Refusal::new(FailureCode::Forbidden, denied.to_string()))
     }
 }

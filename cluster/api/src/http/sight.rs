@@ -105,7 +105,7 @@ mod tests {
 
     fn operator(targets: &[&str]) -> Operator {
         let targets = targets.iter().map(|target| (*target).to_owned()).collect();
-        let grant = Grant { role: Role::Viewer, functions: Vec::new(), targets, calls: Vec::new() };
+        let grant = Grant { targets, ..Grant::of(Role::Viewer) };
         Operator { sight: grant.sight(), ..Operator::vouched("ci") }
     }
 

@@ -154,6 +154,13 @@ impl Describe for HeaderMap {}
 impl Describe for PathPart {}
 impl Describe for Response {}
 
+impl Describe for axum::body::Body {
+    fn describe(operation: &mut Operation<'_>) {
+        let schema = json!({ "type": "string", "format": "binary" });
+        operation.fields["requestBody"] = json!({ "content": { "application/octet-stream": { "schema": schema } } });
+    }
+}
+
 impl Describe for RequestName {
     fn describe(operation: &mut Operation<'_>) {
         operation

@@ -2,8 +2,8 @@
 
 use super::openapi::Route;
 use super::{
-    audit, changes, cluster, config, drill, drills, enrolment, event, hold, job, key, member, mine, minion, moves, pillar, region, snapshot, story,
-    token,
+    audit, changes, cluster, config, drill, drills, enrolment, event, files, hold, job, key, member, mine, minion,
+    moves, pillar, region, snapshot, story, token,
 };
 use axum::Json;
 use saltern_wire::Value;
@@ -45,6 +45,17 @@ pub(super) fn routes() -> Vec<Route> {
         Route::get("/v1/secrets", pillar::secrets, "Secrets, without their values"),
         Route::post("/v1/secrets", pillar::set_secret, "Set a secret, or who is given it"),
         Route::post("/v1/secrets/delete", pillar::delete_secret, "Forget a secret"),
+        Route::get("/v1/files/environments", files::environments, "Environments of files and pillar").role(Viewer),
+        Route::get("/v1/files/log", files::log, "The usable revisions of an environment").role(Viewer),
+        Route::get("/v1/files/list", files::list, "The files of a revision").role(Viewer),
+        Route::get("/v1/files/content", files::content, "One file").role(Viewer).streams("application/octet-stream"),
+        Route::get("/v1/files/diff", files::diff, "What changed between two revisions").role(Viewer),
+        Route::post("/v1/files/offer", files::offer, "Which objects the push of a folder has to bring").role(Operator),
+        Route::post("/v1/files/push", files::push, "Push a folder").role(Operator).streams("application/json"),
+        Route::post("/v1/files/remove", files::remove, "Remove an environment, or sources of it").role(Operator),
+        Route::post("/v1/files/update", files::update, "Read folders and remotes now, and list what went wrong")
+            .role(Operator)
+            .streams("application/json"),
         Route::post("/v1/moves", moves::ask, "Have minions work through another master"),
         Route::get("/v1/cluster/status", cluster::status, "The cluster as this master sees it").role(Viewer),
         Route::get("/v1/cluster/forecast", region::foretell, "What the loss of some masters would mean").role(Viewer),

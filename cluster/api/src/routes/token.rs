@@ -20,8 +20,7 @@ pub async fn whoami(
 ) -> Answered<WhoAmI> {
     let held = operator.token.and_then(|id| api.truth.tables().token(id));
     let grant = held.as_ref().map(|held| held.record.grant.clone());
-    let grant =
-        grant.unwrap_or(Grant { role: operator.role, functions: Vec::new(), targets: Vec::new(), calls: Vec::new() });
+    let grant = grant.unwrap_or(Grant::of(operator.role));
     let expires = held.map(|held| held.record.expires);
     Ok(api.answer(WhoAmI { name: operator.name, grant, token: operator.token, expires }))
 }

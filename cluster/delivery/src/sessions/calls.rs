@@ -110,7 +110,9 @@ pub(crate) async fn carry_out(shared: &Shared, caller: &Caller<'_>, call: Call) 
             check_reports(&reports)?;
             shared.inbox.report(caller.asker(), reports).await.map(|revision| (Answer::Done, revision))
         }
-        Call::Files(call) => Ok((Answer::Files(super::files::answer(shared, caller, call).await?), shared.replica.revision())),
+        Call::Files(call) => {
+            Ok((Answer::Files(super::files::answer(shared, caller, call).await?), shared.replica.revision()))
+        }
         Call::Plan(id) => super::states::plan(shared, caller, id).await,
         Call::Startup(agent, startup) => super::states::startup(shared, caller, agent, startup).await,
         Call::Pillar(request) => {

@@ -204,7 +204,18 @@ pub struct Sessions {
 impl Sessions {
     /// Accepts minions on `listener` until `cancel`, which also ends every session. Tasks are tracked by `tasks`.
     pub fn start(parts: Parts, listener: Box<dyn Listener>, tasks: &TaskTracker, cancel: CancellationToken) -> Self {
-        let Parts { replica, io, publisher, credentials, presence, inbox, file_server, pillar, rejections, connections_max } = parts;
+        let Parts {
+            replica,
+            io,
+            publisher,
+            credentials,
+            presence,
+            inbox,
+            file_server,
+            pillar,
+            rejections,
+            connections_max,
+        } = parts;
         let (seated, seated_waiting) = mpsc::channel(SEATED_MAX);
         let (confirmations, confirmations_waiting) = mpsc::channel(HANDSHAKES_MAX);
         tasks.spawn(confirm(Arc::clone(&replica), confirmations_waiting, cancel.clone()));

@@ -30,7 +30,10 @@ impl Outbound {
         let body = match &*self.message {
             ToMinion::Offer(offer) => offer.job.encoded_len(),
             ToMinion::Directory(directory) => directory.encoded_len(),
-            ToMinion::Reply { result: Ok(Answer::Mine(_) | Answer::Pillar(_) | Answer::Plan(_) | Answer::Files(_)), .. } => encode(&*self.message).len(),
+            ToMinion::Reply {
+                result: Ok(Answer::Mine(_) | Answer::Pillar(_) | Answer::Plan(_) | Answer::Files(_)),
+                ..
+            } => encode(&*self.message).len(),
             ToMinion::Reply { result: Ok(Answer::Recorded(recorded)), .. } => recorded.len() * 16,
             ToMinion::Labels(labels) => labels.iter().map(|(name, value)| name.len() + value.len()).sum(),
             ToMinion::Reply { .. }

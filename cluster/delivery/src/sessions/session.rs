@@ -495,10 +495,12 @@ async fn answer(
     let _turn = match &call {
         Call::Plan(_) | Call::Startup(..) => None,
         // A pillar waits for the grains that were sent before it.
-        Call::Pillar(_) | Call::Facts(_) | Call::MineReport(_) => match tokio::time::timeout(left(), who.own_entries.acquire()).await {
-            Ok(turn) => Some(turn.map_err(|_| Refusal::Unknown)?),
-            Err(_) => return Err(late(&shared.rejections)),
-        },
+        Call::Pillar(_) | Call::Facts(_) | Call::MineReport(_) => {
+            match tokio::time::timeout(left(), who.own_entries.acquire()).await {
+                Ok(turn) => Some(turn.map_err(|_| Refusal::Unknown)?),
+                Err(_) => return Err(late(&shared.rejections)),
+            }
+        }
         Call::Accept(_) | Call::Return(_) | Call::Files(_) | Call::MineGet { .. } => None,
     };
     if left().is_zero() {

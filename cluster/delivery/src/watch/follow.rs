@@ -176,7 +176,12 @@ impl Follower {
 
     fn handle_settled(&mut self, ordinal: Ordinal, progress: Progress) {
         match progress {
-            Progress::Expired | Progress::Unreachable | Progress::Cancelled | Progress::Skipped | Progress::Superseded | Progress::Killed => {}
+            Progress::Expired
+            | Progress::Unreachable
+            | Progress::Cancelled
+            | Progress::Skipped
+            | Progress::Superseded
+            | Progress::Killed => {}
             Progress::Waiting | Progress::Accepted | Progress::Held => return,
             // Told with the return itself.
             Progress::Returned | Progress::Failed | Progress::Interrupted => return,
@@ -184,7 +189,8 @@ impl Follower {
         let Some(minion) = self.names.get(&ordinal) else { return };
         if let Entry::Vacant(untold) = self.told.entry(ordinal) {
             untold.insert(Sent::Missing);
-            let missing = missing(self.replica.tables(), &self.presence, minion.clone(), progress, self.jid, self.opened);
+            let missing =
+                missing(self.replica.tables(), &self.presence, minion.clone(), progress, self.jid, self.opened);
             self.queue.push_back(Telling::Event(JobEvent::Missing(missing)));
         }
     }

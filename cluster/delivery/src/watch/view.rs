@@ -233,8 +233,15 @@ mod tests {
             (Progress::Held, Disconnected, Some(since), "its turn has not come"),
             (Progress::Skipped, Connected, None, "skipped: failhard"),
         ] {
-            let whereabouts =
-                Whereabouts { presence, master: None, since, version: None, round_trip_us: None, trouble: None, progress: None };
+            let whereabouts = Whereabouts {
+                presence,
+                master: None,
+                since,
+                version: None,
+                round_trip_us: None,
+                trouble: None,
+                progress: None,
+            };
             assert_eq!(reason(progress, &whereabouts), expect);
         }
     }

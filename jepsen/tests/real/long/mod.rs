@@ -1,7 +1,7 @@
 //! Stories at full size, which only `ops/test --all` runs.
 
 mod pillar;
+mod plan;
 mod revisions;
 mod runs;
 mod sources;
-mod plan;

@@ -171,12 +171,7 @@ impl HostMut {
     }
 
     /// The same for a path that a walk through `folder` found.
-    pub fn set_permissions_below(
-        &self,
-        folder: &Path,
-        path: &Path,
-        permissions: Permissions,
-    ) -> Result<(), Failure> {
+    pub fn set_permissions_below(&self, folder: &Path, path: &Path, permissions: Permissions) -> Result<(), Failure> {
         self.below("set owner and mode of", folder, path, |real| permissions.apply(&name_only(&real)?))
     }
 
@@ -211,12 +206,7 @@ impl HostMut {
     }
 
     /// Does `work` with the place of `path` on this machine. A failure reads `Cannot VERB PATH`.
-    pub fn at<T>(
-        &self,
-        verb: &str,
-        path: &Path,
-        work: impl FnOnce(PathBuf) -> io::Result<T>,
-    ) -> Result<T, Failure> {
+    pub fn at<T>(&self, verb: &str, path: &Path, work: impl FnOnce(PathBuf) -> io::Result<T>) -> Result<T, Failure> {
         let guarded = path.parent().zip(path.file_name()).filter(|_| self.guard.borrow().is_some());
         self.change(|| {
             let done = match guarded {

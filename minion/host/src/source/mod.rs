@@ -189,13 +189,7 @@ impl Origin {
 }
 
 /// Renders `text` with the engine that `template` names. It gets `variables` beneath `defaults` and `context`.
-pub fn render(
-    host: &Host,
-    args: &Args,
-    text: &str,
-    path: Option<&str>,
-    mut variables: Map,
-) -> Result<String, Failure> {
+pub fn render(host: &Host, args: &Args, text: &str, path: Option<&str>, mut variables: Map) -> Result<String, Failure> {
     args.choice("template", &["jinja"])?;
     variables.extend(args.mapping("defaults")?);
     variables.extend(args.mapping("context")?);

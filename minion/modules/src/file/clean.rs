@@ -8,13 +8,13 @@ use std::path::{Path, PathBuf};
 
 /// Globs, and regular expressions behind `E@`.
 #[derive(Default)]
-pub(super) struct Patterns {
+pub(crate) struct Patterns {
     globs: Vec<Glob>,
     regexes: Vec<Regex>,
 }
 
 impl Patterns {
-    pub(super) fn read(args: &Args, argument: &str) -> Result<Self, ArgumentError> {
+    pub(crate) fn read(args: &Args, argument: &str) -> Result<Self, ArgumentError> {
         let mut patterns = Self::default();
         for pattern in args.texts(argument)? {
             match pattern.strip_prefix("E@") {
@@ -25,7 +25,7 @@ impl Patterns {
         Ok(patterns)
     }
 
-    pub(super) fn matches(&self, path: &str) -> Result<bool, Failure> {
+    pub(crate) fn matches(&self, path: &str) -> Result<bool, Failure> {
         let by_glob = self.globs.iter().any(|glob| glob.matches(path));
         self.regexes.iter().try_fold(by_glob, |found, regex| Ok(found || regex.is_in(path)?))
     }

@@ -53,7 +53,7 @@ pub(super) fn look(host: &Host, args: &Args) -> Looked {
         }
     } else if keeps_mode {
         let source = origin.fetch(host)?.path().metadata().map_err(cannot("look at", &origin.url))?;
-        file.ownership.mode = Permissions::of(&source).mode;
+        file.ownership.mode = origin.mode(host)?.or(Permissions::of(&source).mode);
     }
     let content = Content::of_source(host, args, &origin, &file.name)?;
     file.compare(host, Some(content))

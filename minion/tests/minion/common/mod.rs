@@ -523,7 +523,9 @@ fn handle_call(world: &World, call: Call) -> Result<Answer, Refusal> {
                 }
             }
         }
-        Call::Files(_) | Call::Pillar(_) | Call::Plan(_) | Call::Startup(..) => return Err(Refusal::Invalid("this master has no files".into())),
+        Call::Files(_) | Call::Pillar(_) | Call::Plan(_) | Call::Startup(..) => {
+            return Err(Refusal::Invalid("this master has no files".into()));
+        }
         Call::MineGet { function, .. } => {
             let minion = MinionId::new("web-1").expect("an id");
             let found = truth.mine.get(&function).cloned();

@@ -95,6 +95,7 @@ impl Side {
             file_roots: roots(folder.join("files"), &question["files"], &question["roots"]),
             pillar_roots: roots(folder.join("pillar"), &question["pillar_files"], &question["pillar_roots"]),
             options: joined(&[&json!({"saltenv": BASE}), &question["options"]]),
+            ..StateSettings::default()
         };
         Self { question, context, settings, folder: folder.into() }
     }

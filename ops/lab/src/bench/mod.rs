@@ -17,6 +17,7 @@ pub mod gaps;
 pub mod idle;
 pub mod peer;
 pub mod raft;
+pub mod runs;
 pub mod states;
 pub mod threads;
 pub mod work;
@@ -53,6 +54,10 @@ pub enum What {
     Fleet(fleet::Arguments),
     /// States on one host: a run with nothing to change, rendering, memory
     States(states::Arguments),
+    /// One changed file of a large tree, until masters and minions have it
+    Files(runs::Arguments),
+    /// States through masters: on one minion, and a changed line on hundreds
+    Runs(runs::Arguments),
 }
 
 /// How figures are written.
@@ -74,6 +79,8 @@ pub async fn run(arguments: &Arguments) -> anyhow::Result<()> {
         Some(What::Idle(arguments)) => return idle::run(arguments).await,
         Some(What::Fleet(arguments)) => return fleet::run(arguments).await,
         Some(What::States(arguments)) => return states::run(arguments).await,
+        Some(What::Files(arguments)) => return runs::files(arguments).await,
+        Some(What::Runs(arguments)) => return runs::runs(arguments).await,
         None => {}
     }
     let folder = tempfile::Builder::new().prefix("saltern-bench-").tempdir()?;

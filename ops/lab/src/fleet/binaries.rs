@@ -31,7 +31,8 @@ impl Binaries {
         let above = beside.parent().unwrap_or(Path::new(".")).to_path_buf();
         let find = |name: &'static str| {
             let candidates = [beside.join(name), above.join(name)];
-            let found = candidates.into_iter().find(|path| path.is_file() && !path.with_file_name("").ends_with("deps"));
+            let found =
+                candidates.into_iter().find(|path| path.is_file() && !path.with_file_name("").ends_with("deps"));
             found.ok_or_else(|| MissingBinary { name, folder: beside.clone() })
         };
         Ok(Self {

@@ -29,7 +29,9 @@ pub enum MinionCommand {
         id: MinionId,
     },
     /// Set facts that a minion cannot invent; targets, top files and templates read them as the grain `labels`
-    #[command(after_help = "Example:\n  saltern minion label web-a role=web canary-\n  saltern run -G labels:role:web test.ping")]
+    #[command(
+        after_help = "Example:\n  saltern minion label web-a role=web canary-\n  saltern run -G labels:role:web test.ping"
+    )]
     Label {
         /// Which
         id: MinionId,

@@ -94,7 +94,8 @@ fn reads_fit_their_schemas(world: &World) -> anyhow::Result<String> {
     std::fs::write(pillar.path().join("web.sls"), "port: 80")?;
     run(world, 0, &["files", "push", "--pillar", &pillar.path().display().to_string()])?;
     let reports = a_drill_was_run(world, &folder)?;
-    let site = crate::migration::site::Site::new("", "\n-- a.sls\na: lvm.vg_present\n-- b.sls\n-- b.test.yaml\nrender: {}");
+    let site =
+        crate::migration::site::Site::new("", "\n-- a.sls\na: lvm.vg_present\n-- b.sls\n-- b.test.yaml\nrender: {}");
     let states = site.path().display().to_string();
     let reads: Vec<(&str, Vec<&str>)> = vec![
         ("run", vec!["run", "*", "test.ping"]),

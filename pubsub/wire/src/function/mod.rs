@@ -94,7 +94,10 @@ impl Invocation {
         let by_name = self.keywords.keys().filter_map(|name| signature::by_name(parameters, name));
         matches!(self.function.as_str(), "state.single" | "state.high" | "state.template_str" | "git.config_set")
             || by_position.chain(by_name).any(|parameter| {
-                matches!((self.function.as_str(), parameter.name), (_, "pillar") | ("pkg.install", "sources"))
+                matches!(
+                    (self.function.as_str(), parameter.name),
+                    (_, "pillar") | ("pkg.install", "sources") | ("cp.get_file" | "cp.get_dir", "template")
+                )
             })
     }
 

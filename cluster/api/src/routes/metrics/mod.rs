@@ -89,7 +89,12 @@ impl Metrics {
         pressure::register(&mut registry, api);
         backup::register(&mut registry, api);
         files::register(&mut registry, api);
-        counter(&mut registry, "pillar_renderings", "Pillars that were not found in the cache", api.pillar.renderings());
+        counter(
+            &mut registry,
+            "pillar_renderings",
+            "Pillars that were not found in the cache",
+            api.pillar.renderings(),
+        );
         moves::register(&mut registry, api);
         traffic::register(&mut registry, api);
         process(&mut registry);

@@ -40,6 +40,8 @@ pub struct Whereabouts {
     pub round_trip_us: Option<u64>,
     /// What is wrong with its data folder, as it says itself.
     pub trouble: Option<String>,
+    /// The job that runs states on it, and how far that has come.
+    pub progress: Option<(saltern_wire::JobId, String)>,
 }
 
 /// How much of the cluster an answer covers.
@@ -351,6 +353,7 @@ impl Table {
             version: Some(seat.version.clone()),
             round_trip_us: seat.round_trip_us,
             trouble: seat.agent.trouble.clone(),
+            progress: seat.agent.progress.clone(),
         };
         if let Some(seat) = self.seats.get(minion) {
             return at(Presentness::Connected, self.own, seat);
@@ -375,6 +378,7 @@ impl Table {
             version: None,
             round_trip_us: None,
             trouble: None,
+            progress: None,
         }
     }
 

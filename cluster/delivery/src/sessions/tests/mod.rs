@@ -105,8 +105,13 @@ impl Scene {
     }
 
     /// Masters whose gates let in so many connections.
-    pub(super) async fn behind(masters: u64, settings: Settings, file_server: None, pillar: None,
- connections_max: u64) -> Self {
+    pub(super) async fn behind(
+        masters: u64,
+        settings: Settings,
+        file_server: None,
+        pillar: None,
+        connections_max: u64,
+    ) -> Self {
         let network = MemoryNetwork::new();
         let truths = MemoryReplica::found_with(masters, settings);
         let peers = Arc::default();

@@ -7,6 +7,15 @@ use super::Table;
 use crate::parameters;
 
 pub(super) const TABLE: Table = &[
+    ("alternatives.auto", parameters!("name")),
+    ("alternatives.check_exists", parameters!("name, path")),
+    ("alternatives.check_installed", parameters!("name, path")),
+    ("alternatives.display", parameters!("name")),
+    ("alternatives.install", parameters!("name, link, path, priority")),
+    ("alternatives.remove", parameters!("name, path")),
+    ("alternatives.set", parameters!("name, path")),
+    ("alternatives.show_current", parameters!("name")),
+    ("alternatives.show_link", parameters!("name")),
     ("cron.list_tab", parameters!("user")),
     ("cron.ls", parameters!("user")),
     ("cron.raw_cron", parameters!("user")),

@@ -2,6 +2,7 @@
 
 use super::{on_machine, watched};
 use crate::files::sandbox::{Sandbox, with};
+use crate::system::answers;
 use serde_json::json;
 
 #[test]
@@ -62,11 +63,18 @@ fn alternatives(machine: &Sandbox) {
     let cat = json!({"name": "letter", "path": "/usr/bin/cat"});
     machine.fails("alternatives.auto", json!({"name": "letter"}), "doesn't exist");
     machine.converges("alternatives.install", with(&cat, json!({"link": "/opt/letter", "priority": 1})));
-    machine.sh("update-alternatives --install /opt/letter letter /usr/bin/tac 2");
+    machine.call("alternatives.install letter /opt/letter /usr/bin/tac 2");
     machine.converges("alternatives.set", cat.clone());
     machine.converges("alternatives.auto", json!({"name": "letter"}));
     machine.converges("alternatives.remove", cat.clone());
     machine.fails("alternatives.set", cat, "not registered");
+    answers(
+        machine,
+        json!({
+            "alternatives.show_current letter": "/usr/bin/tac", "alternatives.show_link letter": "/opt/letter",
+            "alternatives.check_exists letter /usr/bin/ta": false, "alternatives.check_installed letter /usr/bin/tac": true,
+        }),
+    );
 }
 
 fn supervisord(machine: &Sandbox) {
