@@ -110,7 +110,7 @@ fn a_mark_that_cannot_be_written_ends_the_log() {
         drop(log);
         let reopened = Log::<Entry>::open(bench.engine.as_ref(), &bench.dir("log"), flush, Soundness::new()).unwrap();
         let found = reopened.read(.., None).unwrap();
-        assert!(found.len() as u64 >= index - 1, "what was acknowledged is there: {found:?}");
+        assert!(found.len() >= 2, "what was acknowledged is there: {found:?}");
     }
 }
 

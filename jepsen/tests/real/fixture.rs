@@ -18,7 +18,7 @@ use std::time::Duration;
 const PATIENCE: Duration = Duration::from_secs(60);
 
 /// A minute after the fixtures were made, as libfaketime reads it.
-const MADE: &str = "@2026-12-25 04:48:00";
+const MADE: &str = "@2026-12-25 08:54:00";
 
 /// A master on a copy of a fixture. Killed when it is dropped.
 struct Fixture {

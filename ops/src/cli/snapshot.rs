@@ -78,6 +78,13 @@ pub async fn run(
             let reply = client.download("/v1/snapshot").await?;
             let server = client.server();
             let verified = save(reply, &file, &server).await?;
+            if let Some(count) = verified.end.counts.get("environments_lacking") {
+                screen.note(&format!(
+                    "Saved without the files of {count} environments, which no master has: keep older archives, and see `saltern doctor`."
+                ))?;
+                screen.show(&Inspected { file, verified })?;
+                return Ok(1);
+            }
             if screen.format() == Format::Nested {
                 screen
                     .note("Whole and on the disk. Restoring it needs the root key that `saltern-master init` wrote.")?;

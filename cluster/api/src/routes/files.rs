@@ -5,8 +5,9 @@ use crate::http::{JsonBody, Operator, Query, Refusal};
 use crate::routes::extract::Fresh;
 use axum::Extension;
 use axum::body::Body;
-use axum::extract::State as Shared;
+use axum::extract::{FromRequestParts, State as Shared};
 use axum::http::header::{CONTENT_LENGTH, CONTENT_TYPE};
+use axum::http::request::Parts;
 use axum::response::{IntoResponse, Response};
 use futures::TryStreamExt;
 use saltern_sources::browse::Browser;
@@ -126,25 +127,39 @@ pub async fn diff(
     Ok(api.answer(api.browser(&operator, which).diff(query.from.as_deref(), query.to.as_deref()).await?))
 }
 
+/// A caller that may push to some environment. Other callers are refused before their body is read.
+pub struct MayPush(Pusher);
+
+impl FromRequestParts<Arc<Api>> for MayPush {
+    type Rejection = Refusal;
+
+    async fn from_request_parts(parts: &mut Parts, api: &Arc<Api>) -> Result<Self, Refusal> {
+        let pusher = parts.extensions.get::<Operator>().map(|operator| api.pusher(operator));
+        let pusher = pusher.filter(|pusher| TreeKind::ALL.into_iter().any(|tree| pusher.grant.pushes_to(tree)));
+        let message = "this token may not push to any environment: use one that was made with --push";
+        pusher.map(Self).ok_or_else(|| Refusal::new(FailureCode::Forbidden, message))
+    }
+}
+
 /// `POST /v1/files/offer`
 pub async fn offer(
     Shared(api): Shared<Arc<Api>>,
-    Extension(operator): Extension<Operator>,
+    MayPush(pusher): MayPush,
     JsonBody(offer): JsonBody<PushOffer>,
 ) -> Answered<PushNeeds> {
-    Ok(api.answer(upload::needs(api.sources(), &api.pusher(&operator), offer).await?))
+    Ok(api.answer(upload::needs(api.sources(), &pusher, offer).await?))
 }
 
 /// `POST /v1/files/push`
 pub async fn push(
     Shared(api): Shared<Arc<Api>>,
-    Extension(operator): Extension<Operator>,
+    MayPush(pusher): MayPush,
     Query(Which { tree, environment }): Query<Which>,
     Query(PushQuery { files, modes, count, replaces, subject }): Query<PushQuery>,
     body: Body,
 ) -> Answered<Pushed> {
     let upload = Upload { tree, environment, root: Root { files, modes }, count, replaces, subject };
-    let (sources, pusher) = (Arc::clone(api.sources()), api.pusher(&operator));
+    let sources = Arc::clone(api.sources());
     let pushed = api.detached(async move { upload::receive(&sources, &pusher, upload, reader_of(body)).await });
     Ok(api.answer(pushed.await??))
 }
@@ -152,14 +167,14 @@ pub async fn push(
 /// `POST /v1/files/remove`
 pub async fn remove(
     Shared(api): Shared<Arc<Api>>,
-    Extension(operator): Extension<Operator>,
+    MayPush(pusher): MayPush,
     JsonBody(request): JsonBody<RemoveSources>,
 ) -> Answered<Pushed> {
-    Ok(api.answer(api.sources().remove(&api.pusher(&operator), request).await?))
+    Ok(api.answer(api.sources().remove(&pusher, request).await?))
 }
 
 /// `POST /v1/files/update`
-pub async fn update(Shared(api): Shared<Arc<Api>>) -> Answered<Vec<String>> {
+pub async fn update(Shared(api): Shared<Arc<Api>>, _: MayPush) -> Answered<Vec<String>> {
     Ok(api.answer(api.followers.update().await))
 }
 

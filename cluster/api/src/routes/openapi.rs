@@ -3,6 +3,7 @@
 
 use super::Api;
 use super::extract::{Fresh, FreshnessQuery, RequestName};
+use super::files::MayPush;
 use crate::http::{JsonBody, PathPart, Query, Refusal};
 use axum::extract::State;
 use axum::handler::Handler;
@@ -160,6 +161,8 @@ impl Describe for axum::body::Body {
         operation.fields["requestBody"] = json!({ "content": { "application/octet-stream": { "schema": schema } } });
     }
 }
+
+impl Describe for MayPush {}
 
 impl Describe for RequestName {
     fn describe(operation: &mut Operation<'_>) {

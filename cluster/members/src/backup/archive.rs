@@ -89,6 +89,7 @@ pub fn write(
             if usable.contains(&record.current.commit) && !commits.contains(&record.current.commit) {
                 tracing::error!(%tree, environment = %record.name, "this archive lacks a current revision that no master has");
                 lacks_files = true;
+                *counts.entry("environments_lacking".into()).or_default() += 1;
             }
         }
         revisions.rows(tree, &commits, &mut row)?.continue_value().ok_or(ArchiveWriteError::Unwanted)?;

@@ -47,6 +47,8 @@ fn follow(plan: &Plan) -> Vec<Duration> {
             | Act::CutLeader(_)
             | Act::Trigger
             | Act::CopyDisk(_)
+            | Act::LoseFiles(_)
+            | Act::RotFiles(_)
             | Act::FailDisk(_)
             | Act::FillDisk(_)
             | Act::StepClock(..)

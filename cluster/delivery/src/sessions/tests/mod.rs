@@ -105,13 +105,7 @@ impl Scene {
     }
 
     /// Masters whose gates let in so many connections.
-    pub(super) async fn behind(
-        masters: u64,
-        settings: Settings,
-        file_server: None,
-        pillar: None,
-        connections_max: u64,
-    ) -> Self {
+    pub(super) async fn behind(masters: u64, settings: Settings, connections_max: u64) -> Self {
         let network = MemoryNetwork::new();
         let truths = MemoryReplica::found_with(masters, settings);
         let peers = Arc::default();
@@ -187,6 +181,8 @@ async fn start(
     let publisher = SharedPublisher::new(publisher);
     let listener = io.transport.listen(&Address::new(format!("m{number}"), 4506)).await.expect("a free port");
     let parts = Parts {
+        file_server: None,
+        pillar: None,
         replica: Arc::clone(&replica),
         io: io.clone(),
         publisher: publisher.clone(),
