@@ -4,8 +4,8 @@ use crate::config::salt::SaltSettings;
 use crate::modules::{self, Body, Invocation};
 use saltern_sls::Renderer;
 
-/// Modules whose other functions in Salt run any state or show the pillar, which a grant such as `state.*` is not meant to allow.
-const CLOSED_MODULES: [&str; 5] = ["state", "pillar", "config", "cp", "__filter__"];
+/// Modules whose other functions in Salt run any state or function, or show the pillar, which a grant such as `state.*` is not meant to allow.
+const CLOSED_MODULES: [&str; 6] = ["state", "pillar", "config", "cp", "test", "__filter__"];
 
 /// The functions of the engine and the agent that only look, by the beginnings of their names.
 const LOOKING: [&str; 9] = [
@@ -50,4 +50,16 @@ fn only_looks(call: &Invocation) -> bool {
         || LOOKING.iter().any(|beginning| call.function.starts_with(beginning))
         || (matches!(function.name, "state.apply" | "state.highstate" | "state.sls" | "state.sls_id" | "state.top")
             && is_test())
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_grant_for_the_module_test_reaches_no_other_function_through_the_bridge() {
+        let settings = SaltSettings { bridge: true, ..SaltSettings::default() };
+        assert!(is_bridged(&settings, "lvm.version"));
+        assert!(!is_bridged(&settings, "test.try") && !is_bridged(&settings, "test.get_opts"));
+    }
 }
