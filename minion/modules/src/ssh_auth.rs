@@ -37,7 +37,7 @@ pub(crate) const STATES: &[State] = &[
             "name, ssh_keys, user, enc='ssh-rsa', comment='', source='', options=None, config='.ssh/authorized_keys', \
              fingerprint_hash_type=None, **kwargs"
         ),
-        |host, args| look(host, args, &named_keys(host, args, "ssh_keys")?, |_| true),
+        manage,
     ),
     State::new(
         "ssh_auth.present",
@@ -49,6 +49,16 @@ pub(crate) const STATES: &[State] = &[
         |host, args| look(host, args, &named_keys(host, args, "name")?, |_| false),
     ),
 ];
+
+/// Null, which a loop over a missing pillar leaves, is not the wish to remove every key.
+fn manage(host: &Host, args: &Args) -> Looked {
+    if args.get("ssh_keys").is_none() {
+        return Err(ArgumentError("ssh_keys has no value: write [] to remove every key".into()).into());
+    }
+    let listed = args.texts("ssh_keys")?.join(" ");
+    let goes = |stored: &Key| listed.split_whitespace().all(|word| word != stored.key);
+    look(host, args, &named_keys(host, args, "ssh_keys")?, goes)
+}
 
 /// A line of `authorized_keys`.
 #[derive(PartialEq)]
