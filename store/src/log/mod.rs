@@ -173,6 +173,11 @@ impl<E: LogEntry> Log<E> {
         self.writer.soundness().noted(self.read_checked(range, bytes_max))
     }
 
+    /// Whether reading from `index` on needs no disk.
+    pub fn is_cached(&self, index: u64) -> bool {
+        self.writer.lock().tail.first().is_some_and(|first| first <= index)
+    }
+
     fn read_checked(&self, range: impl RangeBounds<u64>, bytes_max: Option<usize>) -> Result<Vec<E>, StoreError> {
         let start = match range.start_bound() {
             Bound::Included(start) => *start,

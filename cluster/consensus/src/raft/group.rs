@@ -163,7 +163,8 @@ impl Group {
         let raft_config = raft_config(&config).validate().map_err(|error| GroupError::Config(error.to_string()))?;
         let meters = Arc::new(Meters::default());
         let network = NetworkFactory::new(Arc::clone(&mesh), machine.clone(), Arc::clone(&clock), Arc::clone(&meters));
-        let raft = Raft::new(id.0, Arc::new(raft_config), network, RaftLog::new(log.clone()), machine.clone())
+        let raft_log = RaftLog::new(log.clone(), machine.disk_work().clone());
+        let raft = Raft::new(id.0, Arc::new(raft_config), network, raft_log, machine.clone())
             .await
             .map_err(|error| GroupError::Stopped(error.to_string()))?;
         let leader_contact = Arc::new(LeaderContact::new(config.lease(), Arc::clone(&clock)));

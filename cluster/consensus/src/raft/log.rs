@@ -1,5 +1,6 @@
 //! openraft's view of [`saltern_store::Log`].
 
+use crate::raft::machine::DiskWork;
 use crate::raft::types::{Entry, LogId, LogRecord, Types, Vote, pack, unpack};
 use futures::{Stream, TryStreamExt};
 use openraft::storage::{IOFlushed, LogState, RaftLogReader, RaftLogStorage};
@@ -19,12 +20,20 @@ const READ_BYTES_MAX: usize = 2 * 1024 * 1024;
 #[derive(Clone)]
 pub struct RaftLog {
     log: Log<LogRecord>,
+    disk_work: DiskWork,
 }
 
 impl RaftLog {
     /// Wraps an open log.
-    pub fn new(log: Log<LogRecord>) -> Self {
-        Self { log }
+    pub fn new(log: Log<LogRecord>, disk_work: DiskWork) -> Self {
+        Self { log, disk_work }
+    }
+
+    /// As many entries as fit one message. Another thread reads the disk: the group's has heartbeats to send.
+    async fn read_piece(&self, start: u64, end: u64) -> io::Result<Vec<Entry>> {
+        let log = self.clone();
+        let read = move || log.read(start..end, Some(READ_BYTES_MAX));
+        if self.log.is_cached(start) { read() } else { self.disk_work.run(read).await? }
     }
 
     fn read(&self, range: impl RangeBounds<u64>, bytes_max: Option<usize>) -> io::Result<Vec<Entry>> {
@@ -86,7 +95,7 @@ impl RaftLogReader<Types> for RaftLog {
             if start >= end {
                 return Ok(None);
             }
-            let piece = log.read(start..end, Some(READ_BYTES_MAX))?;
+            let piece = log.read_piece(start, end).await?;
             // The reader finds less than was asked for, and stops.
             let next = piece.last().map_or(end, |entry| entry.log_id.index() + 1);
             Ok::<_, io::Error>(Some((futures::stream::iter(piece.into_iter().map(Ok)), (log, next))))
@@ -95,7 +104,7 @@ impl RaftLogReader<Types> for RaftLog {
     }
 
     async fn limited_get_log_entries(&mut self, start: u64, end: u64) -> Result<Vec<Entry>, io::Error> {
-        self.read(start..end, Some(READ_BYTES_MAX))
+        self.read_piece(start, end).await
     }
 
     async fn read_vote(&mut self) -> Result<Option<Vote>, io::Error> {
