@@ -128,7 +128,10 @@ impl From<PlanId> for String {
     }
 }
 
-/// What a deployment is of: its SLS, without what it excludes. One supersedes another of the same scope. `None` for other calls.
+/// The parameters that tell one deployment from another.
+pub const DEPLOYMENT_PARAMETERS: [&str; 5] = ["mods", "exclude", "saltenv", "pillarenv", "pillar"];
+
+/// What a deployment is of: its [`DEPLOYMENT_PARAMETERS`]. One supersedes another of the same scope. `None` for other calls.
 pub fn deployment_scope(call: &Invocation) -> Option<String> {
     let names = |name: &str, position: usize| -> BTreeSet<String> {
         let given = call.keywords.get(name).or(call.arguments.get(position)).unwrap_or_default();
@@ -139,5 +142,6 @@ pub fn deployment_scope(call: &Invocation) -> Option<String> {
         };
         items.iter().filter(|item| !item.is_null()).flat_map(split).collect()
     };
-    (call.function == DEPLOY).then(|| serde_json::json!([names("mods", 0), names("exclude", 1)]).to_string())
+    let parts = DEPLOYMENT_PARAMETERS.into_iter().zip(0..).map(|(name, position)| names(name, position));
+    (call.function == DEPLOY).then(|| serde_json::json!(parts.collect::<Vec<_>>()).to_string())
 }

@@ -96,6 +96,10 @@ pub(super) async fn startup(
     let Some(request) = unused_request(state, caller, agent)? else {
         return Ok((Answer::Done, shared.replica.revision()));
     };
+    // A whole fleet that starts at once must leave places for the jobs of operators.
+    if state.open_jobs().len() > state.settings().open_jobs_max as usize / 2 {
+        return Err(Refusal::Busy { retry_after_ms: RETRY_AFTER_MS });
+    }
     let mut owed = state
         .open_jobs_for(caller.ordinal)
         .into_iter()

@@ -35,13 +35,17 @@ pub(super) fn complete(
     call.keywords = plan.job.keywords;
     *targets &= plan.expected;
     // A busy branch must not spoil the plans of others. A minion that does need its files fails for want of them.
-    let own = call.keywords.get("saltenv").and_then(Value::as_str).unwrap_or("base");
     let mut revisions = plan.job.revisions.unwrap_or_default();
-    revisions.files.retain(|name, commit| {
-        let held = state.environment(TreeKind::Files, name).into_iter();
-        let mut usable = held.flat_map(|held| held.earlier.into_iter().chain([held.current]));
-        name.as_str() == own || usable.any(|revision| revision.commit == *commit)
-    });
+    let trees =
+        [(TreeKind::Files, "saltenv", &mut revisions.files), (TreeKind::Pillar, "pillarenv", &mut revisions.pillar)];
+    for (tree, key, named) in trees {
+        let own = call.keywords.get(key).and_then(Value::as_str).unwrap_or("base");
+        named.retain(|name, commit| {
+            let held = state.environment(tree, name).into_iter();
+            let mut usable = held.flat_map(|held| held.earlier.into_iter().chain([held.current]));
+            name.as_str() == own || usable.any(|revision| revision.commit == *commit)
+        });
+    }
     Ok(Some(revisions))
 }
 

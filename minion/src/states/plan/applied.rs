@@ -1,6 +1,6 @@
 //! What was last applied to this host, which tells drift from intended changes. It holds digests only.
 //!
-//! **Caveats.** It is written at the end of a run, and not synced. Where it is lost, every change counts as intended.
+//! **Caveats.** It is written at the end of a run. Where it is lost, every change counts as intended.
 
 use super::digest::{Digest, Key};
 use super::inputs::Inputs;
@@ -48,6 +48,14 @@ struct Resource {
 impl Applied {
     pub(super) fn load(data_dir: &Path) -> Self {
         std::fs::read(data_dir.join(FILE)).ok().and_then(|bytes| rmp_serde::from_slice(&bytes).ok()).unwrap_or_default()
+    }
+
+    /// Returns once it is on the disk that `jid` has taken up `subject`.
+    pub(super) fn note_job_durably(data_dir: &Path, subject: Digest, jid: JobId) -> io::Result<()> {
+        let mut applied = Self::load(data_dir);
+        applied.note_job(subject, jid);
+        applied.save(data_dir)?;
+        File::open(data_dir)?.sync_all()
     }
 
     /// Changes the record on the disk. A disk that does not take it stops no run.
@@ -111,6 +119,7 @@ impl Applied {
         let fresh = data_dir.join(format!("{FILE}.new"));
         let mut file = File::options().write(true).create(true).truncate(true).mode(0o600).open(&fresh)?;
         file.write_all(&rmp_serde::to_vec(self).map_err(io::Error::other)?)?;
+        file.sync_data()?;
         std::fs::rename(fresh, data_dir.join(FILE))
     }
 }

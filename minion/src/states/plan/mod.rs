@@ -26,7 +26,7 @@ use inputs::Inputs;
 use saltern_sls::compile::{Low, State};
 use saltern_sls::run::{Finished, Report, StateCall};
 use saltern_wire::JobId;
-use saltern_wire::plan::{CAUSE_KEY, DEPLOY, HASH_KEY, PlanId, REFUSED, deployment_scope};
+use saltern_wire::plan::{CAUSE_KEY, DEPLOY, DEPLOYMENT_PARAMETERS, HASH_KEY, PlanId, REFUSED, deployment_scope};
 use saltern_wire::session::{Answer, Call};
 use serde_json::json;
 use std::collections::BTreeMap;
@@ -99,7 +99,8 @@ impl Engine {
         }
         let (_, looked) = self.apply(low.clone(), lock, true, &mut observer);
         let guard = Guard::new(&planned, states, &observer, looked.finished());
-        Applied::update(&self.data_dir, |applied| applied.note_job(begun, jid));
+        Applied::note_job_durably(&self.data_dir, begun, jid)
+            .map_err(|error| format!("{REFUSED}this minion cannot record the plan: {error}"))?;
         let returned = self.apply_and_remember(low, lock, Some(guard));
         if returned.retcode == 0 && !self.host.is_stopped() {
             Applied::update(&self.data_dir, |applied| applied.note_job(done, jid));
@@ -109,7 +110,7 @@ impl Engine {
 
     /// Masters offer deployments in order, but one that is cut off may still offer a superseded one.
     fn deploy(&self, args: &Args, low: Low, lock: Option<&RunLock>) -> Result<Returned, String> {
-        let arguments = ["mods", "exclude"].map(|name| args.get(name).cloned().unwrap_or_default()).into();
+        let arguments = DEPLOYMENT_PARAMETERS.map(|name| args.get(name).cloned().unwrap_or_default()).into();
         let scope = deployment_scope(&Invocation { function: DEPLOY.into(), arguments, ..Invocation::default() });
         let subject = self.key().value(&scope.into());
         if let Some(jid) = self.host.context.job {
