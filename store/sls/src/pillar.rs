@@ -151,6 +151,12 @@ impl Files<'_> {
         let own = Merged { data: own_data(&document)?, sources: vec![source] };
         self.rendered.insert(name.clone(), own.clone());
         let (mut data, place) = (Merged::empty(), document.place(&["include"]));
+        // A minion chooses its grains: with a line break in one, it could include the files of other minions.
+        if document.is_printed("include") {
+            return Err(
+                place.refuse("an expression prints the key 'include': write it out, and print grains with `| json`")
+            );
+        }
         for include in document.list("include")?.iter().flat_map(items) {
             let (sls, options) = pairs(&include).into_iter().next().unwrap_or((include, Value::UNDEFINED));
             let sls = resolve_include(&document.path, &text(&sls)).unwrap_or_else(|| text(&sls));

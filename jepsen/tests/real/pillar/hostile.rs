@@ -50,6 +50,7 @@ fn by_grains(lab: &Lab, thief: &Socket) -> Result<()> {
     let bomb: String = (1..40).map(|level| format!("l{level}: &l{level} [*l{0}, *l{0}]\n", level - 1)).collect();
     for (careless, words) in [
         ("include: [db]", "db.sls:3: no secret 'db/password' is given"),
+        ("tier: {{ grains.tier ~ '\\ninclude: [db]' }}", "gold.sls:1: `saltern pillar show minion-2` tells why"),
         ("{{ raise('only-for-db') }}", "gold.sls:1: `saltern pillar show minion-2` tells why"),
         (&format!("l0: &l0 {{{{ grains.tier }}}}\n{bomb}"), "gold.sls:"),
     ] {

@@ -56,6 +56,14 @@ impl Document {
         self.rendered.place((1..=keys.len()).rev().find_map(|depth| line(&keys[..depth])).copied().unwrap_or(1))
     }
 
+    /// Whether a key of the first level comes out of an expression, and not from the text that the author wrote.
+    pub(crate) fn is_printed(&self, key: &str) -> bool {
+        let Rendered { spans, lines, .. } = &self.rendered;
+        let offset = self.keys.get(&vec![key.to_owned()]).and_then(|line| lines.get(line.saturating_sub(1)));
+        let mut printed = spans.iter().filter(|span| span.kind() != OutputSpanKind::Raw);
+        get(&self.data, key).is_some() && printed.any(|span| offset.is_none_or(|at| span.output_range().contains(at)))
+    }
+
     /// The entries of a document that has to be a map.
     pub(crate) fn entries(&self) -> Result<Vec<(Value, Value)>, Error> {
         if self.data.kind() != ValueKind::Map && self.data.is_true() {
