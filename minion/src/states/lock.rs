@@ -8,7 +8,7 @@ use saltern_wire::JobId;
 use std::fs::{DirBuilder, File, TryLockError};
 use std::io::{self, BufRead, BufReader};
 use std::os::unix::fs::{DirBuilderExt, FileExt, OpenOptionsExt};
-use std::path::Path;
+use std::path::{Path, PathBuf};
 use std::time::Duration;
 
 const FILE: &str = "states.lock";
@@ -31,7 +31,9 @@ impl RunLock {
         DirBuilder::new().recursive(true).mode(0o700).create(data_dir).map_err(unusable)?;
         let file =
             File::options().write(true).create(true).truncate(false).mode(0o600).open(&path).map_err(unusable)?;
-        while !is_granted(file.try_lock()).map_err(unusable)? {
+        // A disk that takes no ticket stops no run.
+        let ticket = host.context.job.filter(|_| queue).and_then(|jid| Ticket::draw(data_dir, jid).ok());
+        while !ticket.as_ref().is_none_or(Ticket::is_first) || !is_granted(file.try_lock()).map_err(unusable)? {
             match Self::holder(data_dir).map_err(unusable)? {
                 Some(holder) if !queue => {
                     return Err(Failure::Failed(format!("{holder}; pass queue=True to wait for it")));
@@ -65,6 +67,36 @@ impl RunLock {
     }
 }
 
+/// A job's place among those that wait. They run in the order of their jids, so that the newest revision is applied last.
+struct Ticket {
+    path: PathBuf,
+    /// Locked while the job waits: the ticket of a killed job does not count.
+    _file: File,
+}
+
+impl Ticket {
+    fn draw(data_dir: &Path, jid: JobId) -> io::Result<Self> {
+        let folder = data_dir.join("states.queue");
+        std::fs::create_dir_all(&folder)?;
+        let path = folder.join(jid.to_string());
+        let file = File::create(&path)?;
+        file.lock()?;
+        Ok(Self { path, _file: file })
+    }
+
+    fn is_first(&self) -> bool {
+        let tickets = self.path.parent().into_iter().flat_map(std::fs::read_dir).flatten().flatten();
+        let mut earlier = tickets.map(|ticket| ticket.path()).filter(|path| *path < self.path).flat_map(File::open);
+        earlier.all(|ticket| is_granted(ticket.try_lock_shared()).unwrap_or(true))
+    }
+}
+
+impl Drop for Ticket {
+    fn drop(&mut self) {
+        let _ = std::fs::remove_file(&self.path);
+    }
+}
+
 /// The state that the job `jid` has come to, if it holds the lock. The state's id is left out: a template may have put a secret there.
 pub fn progress(data_dir: &Path, jid: JobId) -> Option<String> {
     let holder = RunLock::holder(data_dir).ok()??;
@@ -77,5 +109,22 @@ fn is_granted(attempt: Result<(), TryLockError>) -> io::Result<bool> {
         Ok(()) => Ok(true),
         Err(TryLockError::WouldBlock) => Ok(false),
         Err(TryLockError::Error(error)) => Err(error),
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn jobs_wait_for_earlier_ones_that_live() {
+        let folder = tempfile::tempdir().unwrap();
+        let draw =
+            |last: u8| Ticket::draw(folder.path(), format!("2026010100000000000{last}").parse().unwrap()).unwrap();
+        let (later, earlier) = (draw(3), draw(2));
+        File::create(later.path.with_file_name("20260101000000000001")).unwrap();
+        assert!(earlier.is_first() && !later.is_first());
+        drop(earlier);
+        assert!(later.is_first());
     }
 }

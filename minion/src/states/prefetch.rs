@@ -18,7 +18,8 @@ use std::collections::BTreeMap;
 use std::io;
 
 /// With one of these a state may never read its source, so a fault of the source fails that state alone.
-const CONDITIONS: [&str; 7] = ["onlyif", "unless", "creates", "onfail", "if_missing", "create", "replace"];
+const CONDITIONS: [&str; 9] =
+    ["onlyif", "unless", "creates", "if_missing", "onfail", "onfail_any", "onfail_all", "onchanges", "onchanges_any"];
 
 /// Whether a template is being rendered on trial.
 #[derive(Clone, Copy, Default, PartialEq)]
@@ -56,7 +57,7 @@ impl Engine {
             if let Some(cause) = remote.failure().or_else(|| self.sources.mine_failure()) {
                 return Err(vec![refuse(cause)]);
             }
-            errors.extend(fault.filter(|_| !CONDITIONS.iter().any(|key| state.chunk.contains_key(*key))).map(refuse));
+            errors.extend(fault.filter(|_| !is_conditional(state)).map(refuse));
             inputs_hold &= !changes_inputs(state);
         }
         if errors.is_empty() { Ok(()) } else { Err(errors) }
@@ -101,11 +102,18 @@ impl Engine {
     }
 }
 
+/// Whether the state may never read its source.
+fn is_conditional(state: &State) -> bool {
+    let is_off = |key: &&str| state.chunk.get(*key).is_some_and(|value| !value.is_true());
+    CONDITIONS.iter().any(|key| state.chunk.contains_key(*key)) || ["create", "replace"].iter().any(is_off)
+}
+
 /// Fetches all files that the states name, together.
 fn fetch_named(remote: &Remote, low: &Low) -> io::Result<()> {
     let mut wanted = BTreeMap::<String, Vec<String>>::new();
     for state in low.states() {
-        for file in texts_of(state).iter().filter_map(|text| in_tree(state, text)) {
+        let script = (state.full_function() == "cmd.script").then(|| source_of(remote, state).ok().flatten()).flatten();
+        for file in texts_of(state).iter().filter_map(|text| in_tree(state, text)).chain(script) {
             let paths = paths_of(remote, state, &file)?;
             wanted.entry(file.0).or_default().extend(paths);
         }

@@ -17,9 +17,15 @@ pub(super) fn push(host: &HostMut, masters: Option<&dyn Masters>, call: &Invocat
     }
     let own = if args.flag("keep_symlinks", false)? { path.clone() } else { host.resolve(&path).display().to_string() };
     let name = args.text("upload_path")?.unwrap_or(own);
-    let master = files::push(masters, &host.open_existing(&path)?, &name);
+    let file = host.open_existing(&path)?;
+    let version = || file.metadata().ok().map(|found| (found.len(), found.modified().ok()));
+    let pushed = version();
+    let master = files::push(masters, &file, &name);
     let master = master.map_err(|error| failed(format!("Cannot push {path}: {error}")))?;
     if args.flag("remove_source", false)? {
+        if version() != pushed {
+            return Err(failed(format!("{path} changed while it was pushed, and is not removed: push it again")));
+        }
         host.remove(&path)?;
     }
     let path = format!("minions/{}/files/{}", host.context.id, name.trim_start_matches('/'));

@@ -69,6 +69,11 @@ impl LargeFiles {
     }
 
     fn begin(&self, id: ObjectId, size: u64) -> io::Result<Plain> {
+        // The log is on the same disk.
+        let room = self.files.truth().space().room();
+        if room.free_bytes.saturating_sub(size) < room.reserve_bytes {
+            return Err(io::ErrorKind::StorageFull.into());
+        }
         let (file, (tell, written)) = (Arc::new(tempfile::tempfile_in(&self.folder)?), watch::channel(0));
         let writer = Writer { file: Arc::clone(&file), written: tell, stop: self.stop.clone() };
         let plain = self.plain.insert(id, Plain { file, written }, size.max(BYTES_MAX / FILES_MAX));

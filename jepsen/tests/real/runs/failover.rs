@@ -98,8 +98,8 @@ async fn strike(lab: &mut Lab, fault: Fault, gate: &File, jid: &str) -> anyhow::
         return Ok(lab.world.cluster.wait_for_voters(3).await?);
     }
     lab.world.kill_master(struck)?;
-    gate.unlock()?;
     if fault == Fault::Killed {
+        gate.unlock()?;
         restart_first_agent(lab)?;
         lab.ended(other, jid).await?;
     }
@@ -112,8 +112,11 @@ async fn strike(lab: &mut Lab, fault: Fault, gate: &File, jid: &str) -> anyhow::
     start(lab, struck).await?;
     for next in (0..3).filter(|next| fault == Fault::Rolled && *next != struck) {
         lab.world.kill_master(next)?;
+        // Minions fetch the rest from the master that has just restarted, and from the one that restarts next.
+        gate.unlock()?;
         start(lab, next).await?;
     }
+    gate.unlock()?;
     Ok(lab.world.cluster.wait_for_voters(3).await?)
 }
 
