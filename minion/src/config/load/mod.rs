@@ -435,7 +435,7 @@ mod tests {
         let function = loaded(&yaml("compound"), &[]).expect("valid").mine_functions.remove(0);
         assert_eq!(function.readers.map(|readers| readers.to_string()), Some("G@role:web".into()));
         assert!(function.keywords.is_empty(), "the function hears nothing of it: {:?}", function.keywords);
-        let text = loaded(&yaml("pillar"), &[]).expect_err("no such kind").to_string();
-        assert!(text.contains("addr: allow_tgt_type \"pillar\" is none of glob"), "{text}");
+        let text = loaded(&yaml("planet"), &[]).expect_err("no such kind").to_string();
+        assert!(text.contains("addr: allow_tgt_type \"planet\" is none of glob"), "{text}");
     }
 }
