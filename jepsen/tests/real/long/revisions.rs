@@ -86,7 +86,9 @@ async fn the_only_copy_is_not_thrown_away_and_a_push_mends_its_loss() -> anyhow:
     ensure!(!packs(&world, 0)?.is_empty(), "the master threw it away");
     fs::remove_dir_all(repositories(&world, 0))?;
     says(&world, 0, "doctor", "no master that answers has").await?;
-    save(&world, &[0], &archive).context("keys and jobs are still backed up")?;
+    // Keys and jobs are still backed up.
+    let partial = save(&world, &[0], &archive).err().context("a backup without its files passes for a whole one")?;
+    ensure!(partial.to_string().contains("Saved without the files"), "{partial}");
     ensure!(push(&world, 0, &revision.text)?.commit == revision.commit);
     says(&world, 0, "doctor", "has every revision").await?;
 
