@@ -55,7 +55,7 @@ mod starts;
 mod tests;
 
 pub use reads::FRESH_WITHIN;
-pub use run::phases;
+pub use run::{phases, shows_enough};
 
 use jobs::Jobs;
 use linear::{Action, Call};

@@ -7,12 +7,15 @@ use std::collections::{BTreeMap, BTreeSet};
 /// Part of the operations of each phase, and of each kind, in percent, that must have been carried out for the run to say anything.
 const CARRIED_OUT_PERCENT_MIN: usize = 30;
 
+/// What a run asks for before it ends a phase: a little more, because operations that are still under way may fail.
+const CARRIED_OUT_PERCENT_AIM: usize = CARRIED_OUT_PERCENT_MIN + 3;
+
 /// Operations of one kind from which on their part says something: of fewer, one fault may have hit most.
 const KIND_MIN: usize = 20;
 
 pub(super) fn check(facts: &Facts<'_>, found: &mut BTreeSet<Violation>) {
-    check_phases(facts, found);
-    check_kinds(facts, found);
+    check_phases(facts.operations, CARRIED_OUT_PERCENT_MIN, found);
+    check_kinds(facts.operations, CARRIED_OUT_PERCENT_MIN, found);
     let mut strikes = 0;
     for operation in facts.operations {
         if let Op::Restart { member, cause: Some(cause) } = &operation.op {
@@ -49,27 +52,35 @@ pub fn phases(operations: &[Operation]) -> Vec<(String, usize, usize)> {
     phases.into_iter().map(|(_, phase, done, all)| (phase, done, all)).collect()
 }
 
-fn check_phases(facts: &Facts<'_>, found: &mut BTreeSet<Violation>) {
-    let phases = phases(facts.operations);
+/// Whether enough of the operations so far were carried out, in each phase and of each kind.
+pub fn shows_enough(operations: &[Operation]) -> bool {
+    let mut found = BTreeSet::new();
+    check_phases(operations, CARRIED_OUT_PERCENT_AIM, &mut found);
+    check_kinds(operations, CARRIED_OUT_PERCENT_AIM, &mut found);
+    found.is_empty()
+}
+
+fn check_phases(operations: &[Operation], percent_min: usize, found: &mut BTreeSet<Violation>) {
+    let phases = phases(operations);
     if phases.is_empty() {
         found.insert(Violation::Empty("there is no phase".into()));
     }
     for (phase, done, all) in phases {
-        if done * 100 < all * CARRIED_OUT_PERCENT_MIN || all == 0 {
+        if done * 100 < all * percent_min || all == 0 {
             found.insert(Violation::Empty(format!("{done} of {all} operations were carried out in the phase {phase}")));
         }
     }
 }
 
 /// Each kind for itself: the clients that are busiest would hide that another kind was never carried out.
-fn check_kinds(facts: &Facts<'_>, found: &mut BTreeSet<Violation>) {
+fn check_kinds(operations: &[Operation], percent_min: usize, found: &mut BTreeSet<Violation>) {
     let mut kinds: BTreeMap<String, (usize, usize)> = BTreeMap::new();
-    for operation in facts.operations.iter().filter(|operation| operation.op.is_of_a_client()) {
+    for operation in operations.iter().filter(|operation| operation.op.is_of_a_client()) {
         let (done, all) = kinds.entry(operation.op.name()).or_default();
         (*done, *all) = (*done + usize::from(operation.ok), *all + 1);
     }
     for (kind, (done, all)) in kinds {
-        if all >= KIND_MIN && done * 100 < all * CARRIED_OUT_PERCENT_MIN {
+        if all >= KIND_MIN && done * 100 < all * percent_min {
             found.insert(Violation::Empty(format!("{done} of {all} operations of the kind {kind} were carried out")));
         }
     }

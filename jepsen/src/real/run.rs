@@ -42,8 +42,11 @@ const QUIET_PERCENT: u32 = 8;
 /// A quiet phase is at least this long.
 const QUIET_MIN: Duration = Duration::from_secs(2);
 
+/// By how many seconds a phase is prolonged at the most.
+const OVERTIME_SECONDS_MAX: u32 = 30;
+
 /// How long what shows a fault is waited for.
-const OBSERVE: Duration = Duration::from_secs(6);
+const OBSERVE: Duration = Duration::from_secs(30);
 
 /// Pause between two looks at it.
 const LOOK: Duration = Duration::from_millis(100);
@@ -203,6 +206,7 @@ async fn under_load(
     load.start(mix.workloads, options.readers, &mut clients);
     phase(load, "quiet");
     tokio::time::sleep(quiet).await;
+    overtime(load).await;
     phase(load, "faults");
     let mut struck: BTreeMap<String, Struck> = BTreeMap::new();
     let mut next = 0;
@@ -220,9 +224,11 @@ async fn under_load(
         }
         pause(testbed, &mix.calm_ms).await;
     }
+    overtime(load).await;
     phase(load, "healed");
     testbed.make_whole().await?;
     tokio::time::sleep(quiet).await;
+    overtime(load).await;
     load.site.stop.cancel();
     let ended = async {
         while let Some(ended) = clients.join_next().await {
@@ -268,6 +274,16 @@ async fn strike(nemesis: &mut dyn Nemesis, testbed: &mut Testbed, load: &Load) -
     let outcome = if observed { Outcome::Done(0) } else { Outcome::Refused };
     site.record("nemesis", Op::Strike { strike: words, victims }, outcome, begun);
     Ok(observed)
+}
+
+/// Prolongs a phase in which clients have carried out too little: on a busy machine faults take longer, and the calm between them does not.
+async fn overtime(load: &Load) {
+    for _ in 0..OVERTIME_SECONDS_MAX {
+        if check::shows_enough(&load.site.history.operations()) {
+            return;
+        }
+        tokio::time::sleep(Duration::from_secs(1)).await;
+    }
 }
 
 async fn pause(testbed: &mut Testbed, ms: &Range<u64>) {
