@@ -43,6 +43,3 @@ pub mod world;
 
 pub use plan::Nemesis;
 pub use world::{Options, Run, RunError, run};
-
-#[cfg(test)]
-mod tests;

@@ -45,7 +45,8 @@ fn twenty_fresh_seeds_keep_every_promise() {
     println!("{count} seeds from {first} on");
     let outcomes = run_all(&full(first, count), |_| ());
     for outcome in &outcomes {
-        if seeds::keep(&Path::new(env!("CARGO_MANIFEST_DIR")).join("seeds.txt"), outcome).expect("the seeds are there")
+        if seeds::keep(&Path::new(env!("CARGO_MANIFEST_DIR")).join("../seeds.txt"), outcome)
+            .expect("the seeds are there")
         {
             println!("kept in jepsen/seeds.txt: {}", outcome.options);
         }
@@ -64,6 +65,11 @@ fn seeds_that_found_something_keep_every_promise() {
 fn a_master_that_is_put_back_to_an_older_copy_breaks_no_promise() {
     let of_seed = |seed| Options { faults: FAULTS, ..Options::new(Nemesis::Rollback, seed) };
     all_good(&run_all(&(1..=8).map(of_seed).collect::<Vec<_>>(), |_| ()));
+}
+
+#[test]
+fn the_classic_plan_keeps_every_promise() {
+    all_good(&run_all(&[2, 5, 7].map(|seed| Options::new(Nemesis::Classic, seed)), |_| ()));
 }
 
 #[test]
