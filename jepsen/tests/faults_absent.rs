@@ -110,7 +110,7 @@ fn program(folder: &Path, more: &str) -> Vec<u8> {
 }
 
 fn holds(program: &[u8], name: &str) -> bool {
-    program.windows(name.len()).any(|window| window == name.as_bytes())
+    regex::bytes::Regex::new(&regex::escape(name)).expect("a literal").is_match(program)
 }
 
 #[test]

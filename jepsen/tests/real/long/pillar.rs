@@ -10,7 +10,7 @@ use std::fs;
 use std::net::TcpListener;
 use std::path::Path;
 
-/// Where `ops/setup --tests` puts them.
+/// Where `ops/setup --all` puts them.
 const TOOLS: &str = "${XDG_CACHE_HOME:-$HOME/.cache}/saltern/pillar-tools/bin";
 
 const SOURCES: &str = "gpg_keydir: $LAB/keys
@@ -42,7 +42,7 @@ mined: {{ salt.saltutil.runner('mine.get', tgt='*', fun='word') | json }}";
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn every_external_source_is_merged_and_one_that_fails_stops_the_run() -> Result<()> {
     let mut lab = Lab::up(Wish { masters: 1, minions: 1, ..Wish::default() }).await?;
-    let path = lab.run(&format!("test -x {TOOLS}/vault && echo {TOOLS}:$PATH")).context("run ops/setup --tests")?;
+    let path = lab.run(&format!("test -x {TOOLS}/vault && echo {TOOLS}:$PATH")).context("run ops/setup --all")?;
     let free = || TcpListener::bind((lab.world.cluster.fleet.masters[0].address, 0))?.local_addr();
     let (vault, web, folder) = (free()?, free()?, lab.world.folder.path().to_owned());
     let tools = format!("export PATH={path} VAULT_ADDR=http://{vault} VAULT_TOKEN=root");
