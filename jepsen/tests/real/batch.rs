@@ -60,7 +60,15 @@ async fn a_batch_goes_on_to_its_end_without_its_leader_and_without_its_terminal(
     let mut world = World::up(3, MINIONS).await?;
     let file = world.folder.path().join("marks");
     let mark = |word| format!("echo {word} $(date +%s%N) >> {}", file.display());
-    let script = format!("{}; sleep 0.3; {}", mark("begin"), mark("end"));
+    // Minions beyond a number wait, so that the batch is under way at each step below on any machine.
+    let limit = world.folder.path().join("limit");
+    let allow = |minions: usize| std::fs::write(&limit, minions.to_string());
+    allow(2 * WIDTH)?;
+    let (marks, allowed) = (file.display(), limit.display());
+    let wait = format!(
+        "place=$(grep -c begin {marks}); while sleep 0.3 && [ -e {allowed} ]; do [ $place -gt 0$(cat {allowed}) ] || break; done"
+    );
+    let script = format!("{}; {wait}; {}", mark("begin"), mark("end"));
     let mut terminal = Command::new(&world.cluster.fleet.binaries().cli)
         .args(["run", "*", "-b", "10%", "cmd.run", &script])
         .env("SALTERN_SERVER", world.cluster.fleet.server_list())
@@ -80,9 +88,11 @@ async fn a_batch_goes_on_to_its_end_without_its_leader_and_without_its_terminal(
 
     // Another master leads, and what was begun goes on. A pause holds it back, whichever master leads.
     let mut client = world.cluster.client_of(&survivors);
+    allow(begun + WIDTH)?;
     until("it to go on", async || Ok(figures(&file)?.0 >= begun + WIDTH)).await?;
     let paused = world.saltern(&survivors, &["job", "pause", &jid.to_string()])?;
     ensure!(paused.status.success(), "{}", said(&paused));
+    allow(MINIONS)?;
     until(
         "those who have it to be through",
         async || Ok(stands(&jobs::look_up(&mut client, jid).await?)?.running == 0),

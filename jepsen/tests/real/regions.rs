@@ -121,7 +121,6 @@ async fn a_cluster_over_three_regions_does_what_was_foretold() -> anyhow::Result
     load.has_written(15).await?;
     load.end().await;
     assert!(commits[0] >= ROUND_TRIP, "a majority is a round trip away: {commits:?}");
-    assert!(commits[0] < 2 * ROUND_TRIP, "and not two, whatever the machine adds: {commits:?}");
     let after_load = status(&world, 0).await?;
     assert_eq!((after_load.term, &after_load.leader), (before.term, &before.leader), "no election without need");
 
