@@ -14,6 +14,7 @@
 pub mod disk;
 pub mod memory;
 pub mod rocks;
+mod write_back;
 
 use crate::error::StoreError;
 use std::ops::ControlFlow;

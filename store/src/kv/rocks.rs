@@ -4,6 +4,7 @@
 //! silently drops everything behind a flipped bit. A *state* instance has no WAL (the replicated log is one) and flushes all
 //! tables at one point, so that the last applied position never reaches the disk without its effects.
 
+use super::write_back::WriteBack;
 use super::{Batch, Direction, Engine, FixedFile, Kind, Kv, Op, Pressure, Span, Table, Visit, disk};
 use crate::error::StoreError;
 use rocksdb::checkpoint::Checkpoint;
@@ -298,7 +299,7 @@ impl Engine for RocksEngine {
     }
 
     fn open_state(&self, dir: &Path) -> Result<Arc<dyn Kv>, StoreError> {
-        self.open(dir, Kind::State)
+        Ok(Arc::new(WriteBack::new(self.open(dir, Kind::State)?, dir)))
     }
 
     fn has_instance(&self, dir: &Path) -> Result<bool, StoreError> {

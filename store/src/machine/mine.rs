@@ -3,9 +3,9 @@
 
 use super::{Stop, Tx};
 use crate::command::{Effect, MineAffirmation, MineCommand, Refused, Reply};
-use crate::table::mine::{self, MineRow};
+use crate::table::mine;
 use saltern_wire::limits::{FUNCTION_NAME_BYTES_MAX, MINE_VALUE_BYTES_MAX};
-use saltern_wire::mine::MineReport;
+use saltern_wire::mine::{MineReport, MineStamp};
 use saltern_wire::{MinionId, Ordinal};
 use std::collections::BTreeSet;
 
@@ -28,7 +28,7 @@ fn affirm(tx: &mut Tx<'_>, affirmed: &[MineAffirmation]) -> Result<Reply, Stop> 
         }
         let row = mine::get(&tx.over, *minion, function)?;
         if let Some(row) = row.filter(|row| row.stamp == *held && stamp > held) {
-            mine::put(&mut tx.over, *minion, function, &MineRow { stamp: *stamp, value: row.value });
+            mine::put(&mut tx.over, *minion, function, mine::encode(*stamp, row.value.as_ref()));
         }
     }
     Ok(Reply::Done)
@@ -36,40 +36,41 @@ fn affirm(tx: &mut Tx<'_>, affirmed: &[MineAffirmation]) -> Result<Reply, Stop> 
 
 fn report(tx: &mut Tx<'_>, ordinal: &Ordinal, reports: &[MineReport]) -> Result<Reply, Stop> {
     let minion = accepted(tx, *ordinal)?;
-    let mut taken: Vec<(&str, MineRow)> = Vec::new();
+    let mut taken: Vec<(&str, MineStamp, Vec<u8>)> = Vec::new();
     let mut new = BTreeSet::new();
     for report in reports {
         let name = report.function.as_str();
         if name.is_empty() || name.len() > FUNCTION_NAME_BYTES_MAX || name.contains('\0') {
             return Err(Refused::Invalid(format!("{name:?} is no name of a mine function")).into());
         }
-        let held = mine::get(&tx.over, *ordinal, name)?;
+        let held = mine::get(&tx.over, *ordinal, name)?.map(|row| row.stamp);
         if held.is_none() {
             new.insert(name);
         }
-        let before = taken.iter().rev().find(|(found, _)| *found == name).map(|(_, row)| row.stamp);
-        if before.or(held.map(|row| row.stamp)).is_some_and(|stamp| report.stamp <= stamp) {
+        let before = taken.iter().rev().find(|(found, ..)| *found == name).map(|(_, stamp, _)| *stamp);
+        if before.or(held).is_some_and(|stamp| report.stamp <= stamp) {
             continue;
         }
-        let row = MineRow { stamp: report.stamp, value: report.value.clone() };
-        let len = saltern_wire::encode(&row).len();
+        let row = mine::encode(report.stamp, report.value.as_ref());
+        let len = row.len();
         if len > MINE_VALUE_BYTES_MAX + 256 {
             return Err(Refused::Limit(format!(
                 "the mine value {name:?} of {minion} has {len} bytes, the limit is {MINE_VALUE_BYTES_MAX}"
             ))
             .into());
         }
-        taken.push((name, row));
+        taken.push((name, report.stamp, row));
     }
     if !new.is_empty() && mine::count(&tx.over, *ordinal, FUNCTIONS_MAX)? + new.len() > FUNCTIONS_MAX {
         return Err(Refused::Limit(format!("{minion} has {FUNCTIONS_MAX} mine functions, which is the limit")).into());
     }
-    for (name, row) in &taken {
+    let mut functions = BTreeSet::new();
+    for (name, _, row) in taken {
         mine::put(&mut tx.over, *ordinal, name, row);
+        functions.insert(name);
     }
-    let functions: BTreeSet<String> = taken.iter().map(|(name, _)| (*name).to_string()).collect();
     if !functions.is_empty() {
-        tx.effects.push(Effect::Mine { minion, functions: functions.into_iter().collect() });
+        tx.effects.push(Effect::Mine { minion, functions: functions.into_iter().map(String::from).collect() });
     }
     Ok(Reply::Done)
 }

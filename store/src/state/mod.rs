@@ -47,10 +47,16 @@ pub(crate) const FIRST: u64 = 1;
 pub struct Item {
     /// Its place in the log.
     pub index: u64,
-    /// Its whole position, as the caller encodes it. Handed back by [`Tables::position`], never looked into.
+    /// Its whole position, as the caller encodes it. Never looked into; [`Tables::position`] hands back that of a call's last item.
     pub position: Vec<u8>,
     /// What it says.
     pub payload: Payload,
+}
+
+impl Item {
+    fn is_tick(&self) -> bool {
+        matches!(&self.payload, Payload::Proposal(proposal) if proposal.command == Command::Tick)
+    }
 }
 
 /// What an entry says.
@@ -179,6 +185,11 @@ impl Tables {
         live.broken = false;
         self.newest.set(&live.index);
         Ok(done)
+    }
+
+    /// Whether applying `items` now should take no longer than their size suggests: none is a tick, and no reader holds the state.
+    pub fn applies_promptly(&self, items: &[Item]) -> bool {
+        !items.iter().any(Item::is_tick) && self.advancing.try_write().is_ok() && self.live.try_write().is_ok()
     }
 
     /// What `read` finds when all of its views see one revision, and that revision. If an entry is applied during the first
@@ -491,8 +502,7 @@ fn apply_item(tx: &mut Tx<'_>, item: &Item) -> Result<AppliedEntry, StoreError> 
             (applied, tx.effects.split_off(0))
         }
     };
-    let is_tick = matches!(&item.payload, Payload::Proposal(proposal) if proposal.command == Command::Tick);
-    tx.index.chain.advance(item.index, &mut tx.over.trace, is_tick);
+    tx.index.chain.advance(item.index, &mut tx.over.trace, item.is_tick());
     tx.index.applied = item.index;
     tx.index.position = Some(item.position.clone());
     Ok(AppliedEntry { index: item.index, revision: Revision(item.index), time: tx.index.time, applied, effects })

@@ -10,10 +10,10 @@ use serde::{Deserialize, Serialize};
 
 /// The newest report.
 #[derive(Debug, Clone, PartialEq, Serialize, Deserialize)]
-pub(crate) struct MineRow {
+pub(crate) struct MineRow<V = Value> {
     pub(crate) stamp: MineStamp,
     /// `None` is a tombstone.
-    pub(crate) value: Option<Value>,
+    pub(crate) value: Option<V>,
 }
 
 impl Encoded for MineRow {
@@ -28,8 +28,13 @@ pub(crate) fn get(read: &impl Read, ordinal: Ordinal, function: &str) -> Result<
     super::get(read, Table::Mine, &key(ordinal, function))
 }
 
-pub(crate) fn put(over: &mut Overlay, ordinal: Ordinal, function: &str, row: &MineRow) {
-    over.put(Table::Mine, key(ordinal, function), saltern_wire::encode(row));
+/// A row for [`put`], made without a copy of the value.
+pub(crate) fn encode(stamp: MineStamp, value: Option<&Value>) -> Vec<u8> {
+    saltern_wire::codec::encode_as::<MineRow>(&MineRow { stamp, value })
+}
+
+pub(crate) fn put(over: &mut Overlay, ordinal: Ordinal, function: &str, row: Vec<u8>) {
+    over.put(Table::Mine, key(ordinal, function), row);
 }
 
 /// How many functions of a minion are held, tombstones included, counted up to `limit`.
