@@ -3,7 +3,6 @@
 use crate::http::{ConnectionContext, serve_tls, serve_unix};
 use crate::routes::{Api, router};
 use rustls::sign::CertifiedKey;
-use saltern_consensus::admission::rejections::RejectionLog;
 use saltern_consensus::pki::{PkiError, tls};
 use saltern_consensus::replica::Replica;
 use saltern_members::node::Node;
@@ -29,7 +28,7 @@ pub fn serve(
     let (tasks, stop) = (node.tasks(), node.stopping());
     let context = || ConnectionContext::new(router.clone(), Arc::clone(api.rejections()), stop.clone());
     if let Some(gate) = &api.gate {
-        tasks.spawn(report_violations(Arc::clone(&gate.violations), Arc::clone(api.rejections()), stop.clone()));
+        tasks.spawn(report_violations(Arc::clone(&gate.violations), Arc::clone(api), stop.clone()));
     }
     let replica: Arc<dyn Replica> = Arc::new(api.truth.clone());
     tasks.spawn(api.history.clone().listen(api.presence.clone(), replica, stop.clone()));
@@ -39,16 +38,16 @@ pub fn serve(
 }
 
 /// Passes the gate's violations to the rejection log: which peers it refused or disconnected, and why.
-async fn report_violations(violations: Arc<Violations>, rejections: Arc<RejectionLog>, stop: CancellationToken) {
+async fn report_violations(violations: Arc<Violations>, api: Arc<Api>, stop: CancellationToken) {
     loop {
         tokio::select! {
             () = stop.cancelled() => return,
-            () = tokio::time::sleep(VIOLATIONS_EVERY) => {}
+            () = api.truth.next_period(VIOLATIONS_EVERY) => {}
         }
         for violation in violations.take().violations {
             let data =
                 serde_json::json!({ "port": violation.port, "reason": violation.reason, "count": violation.count });
-            rejections.tell("gate", &violation.address.to_string(), data);
+            api.rejections().tell("gate", &violation.address.to_string(), data);
         }
     }
 }

@@ -18,6 +18,7 @@ pub mod ca;
 pub mod integrity;
 pub mod level;
 pub mod mesh;
+pub mod period;
 pub mod pki;
 pub mod quarantine;
 pub mod raft;

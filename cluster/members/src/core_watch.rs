@@ -5,7 +5,7 @@ use std::time::Duration;
 use tokio_util::sync::CancellationToken;
 
 /// How often the Raft core is looked at: a dead one is silent.
-const CORE_WATCH_EVERY: Duration = Duration::from_millis(250);
+const CORE_WATCH_EVERY: Duration = saltern_consensus::period::IDLE;
 
 /// Says who leads whenever that changes, when contact to a majority is lost and found, and when the Raft core has stopped;
 /// the node's owner ends the process for the last.

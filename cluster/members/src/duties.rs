@@ -6,6 +6,7 @@
 
 use crate::membership::{leads, progress, secrets, sweep};
 use saltern_consensus::mesh::message::{Channel, Request, Response};
+use saltern_consensus::period;
 use saltern_consensus::pki::Credentials;
 use saltern_consensus::truth::{Lane, Probed, Truth};
 use saltern_files::Files;
@@ -83,13 +84,12 @@ async fn probe_all(truth: Truth, credentials: Arc<Credentials>) {
 
 /// The pause between two rounds of probes; short while there is a master that is hardly known: it may be waiting for a vote.
 async fn rest(truth: &Truth) {
-    let slices = PROBE_EVERY.as_millis() / PROBE_EVERY_FRESH.as_millis();
-    for _ in 0..slices {
-        truth.next_period(PROBE_EVERY_FRESH).await;
-        let others = truth.mesh().listed();
-        if others.into_iter().any(|id| id != truth.id() && truth.latencies().is_new(id)) {
-            return;
+    let has_new = || truth.mesh().listed().into_iter().any(|id| id != truth.id() && truth.latencies().is_new(id));
+    for _ in 0..PROBE_EVERY.as_millis() / period::IDLE.as_millis() {
+        if has_new() {
+            return truth.next_period(PROBE_EVERY_FRESH).await;
         }
+        truth.next_period(period::IDLE).await;
     }
 }
 

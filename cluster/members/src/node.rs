@@ -476,7 +476,8 @@ async fn follow_directory(
     keeping: DirectoryFile,
     stop: CancellationToken,
 ) {
-    let mut effects = truth.subscribe();
+    let concerns = |effect: &Effect| matches!(effect, Effect::Directory { .. } | Effect::Replaced);
+    let mut effects = truth.group().machine().filtered_effects(concerns, 16);
     let mut known: Option<Directory> = None;
     let mut newest = truth.tables().directory();
     loop {

@@ -8,7 +8,7 @@ use saltern_wire::limits::{HANDSHAKE_TIMEOUT_MS, PEER_MESSAGE_BYTES_MAX};
 use std::sync::Arc;
 use std::time::Duration;
 use tokio::runtime::Handle;
-use tokio::sync::{Semaphore, mpsc};
+use tokio::sync::{Notify, Semaphore, mpsc};
 use tokio_util::sync::CancellationToken;
 use tokio_util::task::{AbortOnDropHandle, TaskTracker};
 
@@ -77,6 +77,8 @@ async fn accept_all(
     stop: CancellationToken,
 ) {
     let farewells = Arc::new(Semaphore::new(FAREWELLS_MAX));
+    let look = Arc::new(Notify::new());
+    let _looks = AbortOnDropHandle::new(tasks.spawn(look_periodically(Arc::clone(&look))));
     loop {
         let accepted = tokio::select! {
             accepted = listener.accept() => accepted,
@@ -84,11 +86,15 @@ async fn accept_all(
         };
         match accepted {
             Ok((from, link)) if service.admits(from) || service.hears_out(from) => {
-                let (service, stop) = (Arc::clone(&service), stop.clone());
+                let (service, look, stop) = (Arc::clone(&service), Arc::clone(&look), stop.clone());
                 let elsewhere = answer_on.clone().map(|runtime| Elsewhere { runtime, tasks: tasks.clone() });
                 tasks.spawn(async move {
                     tokio::select! {
-                        () = serve_link(from, link, service, elsewhere) => {}
+                        () = serve_link(from, link, Arc::clone(&service), elsewhere) => {}
+                        () = expelled(from, &*service, &look) => {
+                            service.note_refused(from, Unfit::Stranger);
+                            tracing::warn!(%from, "closed the link of a master that is no longer one of the cluster");
+                        }
                         () = stop.cancelled() => {}
                     }
                 });
@@ -144,37 +150,36 @@ async fn serve_link(from: MasterId, mut link: Link, service: Arc<dyn MeshService
     let patience = Duration::from_millis(HANDSHAKE_TIMEOUT_MS);
     let hello = tokio::time::timeout(patience, link.receiver.recv()).await;
     let Ok(Ok(hello)) = hello else { return };
-    let serve = async {
-        match Channel::from_hello(&hello) {
-            Some(Channel::Replicate) if !service.admits(from) => {}
-            Some(Channel::Replicate) => service.replicate(from, link).await,
-            Some(channel @ (Channel::Control | Channel::Snapshot | Channel::Work | Channel::Bulk)) => {
-                let others = elsewhere.as_ref().map(|elsewhere| elsewhere.runtime.clone());
-                let answering = answer_all(from, link, Arc::clone(&service), others);
-                match elsewhere.filter(|_| channel != Channel::Control) {
-                    Some(Elsewhere { runtime, tasks }) => {
-                        // It ends with its link, whichever way that goes.
-                        drop(AbortOnDropHandle::new(tasks.spawn_on(answering, &runtime)).await);
-                    }
-                    None => answering.await,
+    match Channel::from_hello(&hello) {
+        Some(Channel::Replicate) if !service.admits(from) => {}
+        Some(Channel::Replicate) => service.replicate(from, link).await,
+        Some(channel @ (Channel::Control | Channel::Snapshot | Channel::Work | Channel::Bulk)) => {
+            let others = elsewhere.as_ref().map(|elsewhere| elsewhere.runtime.clone());
+            let answering = answer_all(from, link, Arc::clone(&service), others);
+            match elsewhere.filter(|_| channel != Channel::Control) {
+                Some(Elsewhere { runtime, tasks }) => {
+                    // It ends with its link, whichever way that goes.
+                    drop(AbortOnDropHandle::new(tasks.spawn_on(answering, &runtime)).await);
                 }
+                None => answering.await,
             }
-            None => tracing::warn!(%from, "a master speaks another version of the mesh; upgrade the older one"),
         }
-    };
-    tokio::select! {
-        () = serve => {}
-        () = expelled(from, &*service) => {
-            service.note_refused(from, Unfit::Stranger);
-            tracing::warn!(%from, "closed the link of a master that is no longer one of the cluster");
-        }
+        None => tracing::warn!(%from, "a master speaks another version of the mesh; upgrade the older one"),
+    }
+}
+
+/// One timer for all links.
+async fn look_periodically(look: Arc<Notify>) {
+    loop {
+        tokio::time::sleep(EXPELLED_EVERY).await;
+        look.notify_waiters();
     }
 }
 
 /// Waits until `from` may not speak to this master any more.
-async fn expelled(from: MasterId, service: &dyn MeshService) {
+async fn expelled(from: MasterId, service: &dyn MeshService, look: &Notify) {
     while service.admits(from) || service.hears_out(from) {
-        tokio::time::sleep(EXPELLED_EVERY).await;
+        look.notified().await;
     }
 }
 

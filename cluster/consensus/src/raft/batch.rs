@@ -16,7 +16,7 @@
 //! proposal was handed to the core is not written. Control overtakes bulk that is not handed over yet.
 
 use crate::raft::group::GroupError;
-use crate::raft::types::{Logged, Raft, Types, Written};
+use crate::raft::types::{Logged, Raft, Types, Writer, Written};
 use futures::future::{Fuse, FusedFuture};
 use futures::stream::{BoxStream, FuturesUnordered};
 use futures::{FutureExt, StreamExt};
@@ -48,7 +48,7 @@ pub(super) struct ProposalBatcher {
 /// A proposal and who waits for what comes of it.
 struct Waiting {
     logged: Logged,
-    answer: oneshot::Sender<Result<Written, GroupError>>,
+    answer: Writer,
 }
 
 impl ProposalBatcher {
@@ -115,15 +115,10 @@ async fn run(raft: Raft, mut queues: Queues) {
         let Some(batch) = batch else { break };
         let Some(last) = batch.last() else { continue };
         under_way.set(overdue(last.logged.mark()).fuse());
-        let (entries, answers): (Vec<_>, Vec<_>) =
-            batch.into_iter().map(|waiting| (waiting.logged, waiting.answer)).unzip();
-        match raft.client_write_many(entries).await {
-            Ok(results) => landing.push(land(results, answers)),
-            Err(fatal) => {
-                for answer in answers {
-                    let _ = answer.send(Err(GroupError::Stopped(fatal.to_string())));
-                }
-            }
+        let entries: Vec<_> = batch.into_iter().map(|waiting| waiting.logged.for_writer(waiting.answer)).collect();
+        match raft.client_write_many(entries.clone()).await {
+            Ok(results) => landing.push(land(results, entries)),
+            Err(fatal) => entries.iter().for_each(|entry| entry.answer(Err(GroupError::Stopped(fatal.to_string())))),
         }
     }
     while landing.next().await.is_some() {}
@@ -137,16 +132,13 @@ async fn overdue(mark: oneshot::Receiver<()>) {
     }
 }
 
-/// Answers every waiter of a batch, in order, as its entries are applied.
+/// Ends when a batch is applied or refused, and answers the writers that apply has not answered.
 ///
 /// A core that stops says so once and ends the stream there, however many still wait: the rest hear that nothing is known. The stream
 /// is fused, since openraft's panics when it is asked again after its end.
-async fn land(
-    results: BoxStream<'static, Result<WriteResult<Types>, Fatal<Types>>>,
-    answers: Vec<oneshot::Sender<Result<Written, GroupError>>>,
-) {
+async fn land(results: BoxStream<'static, Result<WriteResult<Types>, Fatal<Types>>>, entries: Vec<Logged>) {
     let mut results = results.fuse();
-    for answer in answers {
+    for entry in entries {
         let outcome = match results.next().await {
             Some(Ok(Ok(written))) => Ok(written.response),
             Some(Ok(Err(ClientWriteError::ForwardToLeader(to)))) => {
@@ -161,8 +153,7 @@ async fn land(
             }
             Some(Err(fatal)) => Err(GroupError::Stopped(fatal.to_string())),
         };
-        // The caller may have gone.
-        let _ = answer.send(outcome);
+        entry.answer(outcome);
     }
 }
 
@@ -187,7 +178,8 @@ mod tests {
     #[tokio::test]
     async fn everyone_of_a_batch_is_answered_when_the_core_stops_in_its_middle() {
         let (answers, waiting): (Vec<_>, Vec<_>) = (0..6).map(|_| oneshot::channel()).unzip();
-        land(stopping(2), answers).await;
+        let entries = answers.into_iter().map(|writer| Logged::from_bytes(Vec::new()).for_writer(writer));
+        land(stopping(2), entries.collect()).await;
         let mut heard = Vec::new();
         for answered in waiting {
             heard.push(answered.await.expect("an answer"));

@@ -1,10 +1,10 @@
 //! openraft's view of [`saltern_store::Log`].
 
-use crate::raft::machine::DiskWork;
+use crate::raft::machine::{DiskWork, logged};
 use crate::raft::types::{Entry, LogId, LogRecord, Types, Vote, pack, unpack};
 use futures::{Stream, TryStreamExt};
+use openraft::OptionalSend;
 use openraft::storage::{IOFlushed, LogState, RaftLogReader, RaftLogStorage};
-use openraft::{EntryPayload, OptionalSend};
 use saltern_store::Log;
 use saltern_store::log::Done;
 use saltern_wire::fault_point;
@@ -152,11 +152,7 @@ impl RaftLogStorage<Types> for RaftLog {
         I::IntoIter: OptionalSend,
     {
         let records: Vec<LogRecord> = entries.into_iter().map(LogRecord).collect();
-        let mark = |record: &LogRecord| match &record.0.payload {
-            EntryPayload::Normal(logged) => logged.take_mark(),
-            EntryPayload::Blank | EntryPayload::Membership(_) => None,
-        };
-        let marks: Vec<_> = records.iter().filter_map(mark).collect();
+        let marks: Vec<_> = records.iter().filter_map(|record| logged(&record.0)?.take_mark()).collect();
         let done = move |result| {
             callback.io_completed(result);
             for mark in marks {

@@ -1,6 +1,7 @@
 //! openraft's view of [`saltern_store::Tables`]: applies what is committed, and builds and installs snapshots.
 
-use crate::raft::types::{Entry, LogId, Membership, SnapshotMeta, Types, Written, pack, unpack};
+use crate::raft::subscribers::{Filter, Subscribers};
+use crate::raft::types::{Entry, LogId, Logged, Membership, SnapshotMeta, Types, Written, pack, unpack};
 use crate::space::{Level, Space};
 use futures::{Stream, StreamExt};
 use openraft::alias::SnapshotOf;
@@ -23,6 +24,9 @@ const SNAPSHOT_RETRY: Duration = Duration::from_secs(5);
 
 /// Bytes of entries that one batch carries into the state: readers wait for a batch, so it takes milliseconds.
 const APPLY_BYTES_MAX: usize = 1024 * 1024;
+
+/// Bytes of entries that are applied faster than a thread of their own is woken.
+const SHORT_BYTES_MAX: usize = 4 * 1024;
 
 /// Where long disk work runs.
 #[derive(Debug, Clone)]
@@ -49,6 +53,14 @@ impl DiskWork {
             Self::Threads(runtime) => runtime.spawn_blocking(work).await.map_err(io::Error::other),
         }
     }
+
+    /// Runs `work` that takes a moment on one of the runtime's workers, where the tasks that it wakes go on without a hand-over.
+    async fn run_short<T: Send + 'static>(&self, work: impl FnOnce() -> T + Send + 'static) -> io::Result<T> {
+        match self {
+            Self::InPlace => Ok(work()),
+            Self::Threads(runtime) => runtime.spawn(async move { work() }).await.map_err(io::Error::other),
+        }
+    }
 }
 
 /// The state of this master, as openraft drives it.
@@ -58,25 +70,26 @@ pub struct Machine {
     snapshots: Arc<Snapshots>,
     disk_work: DiskWork,
     space: Space,
-    /// Every applied entry with its effects, for subscribers.
-    effects: broadcast::Sender<Arc<AppliedEntry>>,
+    subscribers: Arc<Subscribers>,
     /// Index of the newest applied entry.
     applied: watch::Sender<u64>,
 }
-
-/// Applied entries that a slow listener may lag behind before it is told to read the tables instead.
-const EFFECTS_QUEUE: usize = 8192;
 
 impl Machine {
     /// Over an open state.
     pub fn new(state: Arc<Tables>, snapshots: Arc<Snapshots>, disk_work: DiskWork, space: Space) -> Self {
         let applied = watch::Sender::new(state.applied_index());
-        Self { state, snapshots, disk_work, space, effects: broadcast::Sender::new(EFFECTS_QUEUE), applied }
+        Self { state, snapshots, disk_work, space, subscribers: Arc::new(Subscribers::new()), applied }
     }
 
     /// Hears of every entry that is applied from now on.
     pub fn effects(&self) -> broadcast::Receiver<Arc<AppliedEntry>> {
-        self.effects.subscribe()
+        self.subscribers.subscribe()
+    }
+
+    /// Hears of those that have an effect which passes `filter`, and may lag behind by `lag_max` of them.
+    pub fn filtered_effects(&self, filter: Filter, lag_max: usize) -> broadcast::Receiver<Arc<AppliedEntry>> {
+        self.subscribers.subscribe_to(filter, lag_max)
     }
 
     /// Follows the index of the newest applied entry.
@@ -104,26 +117,42 @@ impl Machine {
         &self.disk_work
     }
 
-    /// Applies a batch and gives the answers to its writers. The group's thread sends them: from here, each would wake that thread.
-    fn apply_batch(&self, batch: Vec<EntryResponder<Types>>) -> io::Result<Vec<(ApplyResponder<Types>, Written)>> {
-        let (entries, responders): (Vec<Entry>, Vec<Option<ApplyResponder<Types>>>) = batch.into_iter().unzip();
-        let items = entries.iter().map(|entry| item(&self.state, entry)).collect::<io::Result<Vec<_>>>()?;
-        let applied = self.state.apply(&items).map_err(io::Error::other)?;
-        let mut answers = Vec::new();
-        let Some(last) = applied.last().map(|entry| entry.index) else { return Ok(answers) };
-        // Before any answer is sent: a writer finds its write applied and need not wait for it.
-        self.applied.send_replace(last);
-        for ((entry, responder), applied) in entries.iter().zip(responders).zip(applied) {
-            if let Some(responder) = responder {
-                let held = matches!(entry.payload, EntryPayload::Normal(_));
-                let answer = held.then(|| applied.applied.clone());
-                let written = Written { revision: Revision(applied.index), time: applied.time, applied: answer };
-                answers.push((responder, written));
-            }
-            // Having no subscriber is fine: effects are hints.
-            let _ = self.effects.send(Arc::new(applied));
+    /// Applies `entries` and tells of them. Never on the group's thread, however short they are: a reader that holds the state, or an
+    /// engine that holds writes, would hold up every heartbeat.
+    async fn apply_elsewhere(&self, entries: Vec<Entry>) -> io::Result<Vec<Written>> {
+        let machine = self.clone();
+        if entries.iter().filter_map(logged).map(Logged::len).sum::<usize>() <= SHORT_BYTES_MAX {
+            let items = items(&self.state, &entries)?;
+            let is_short = self.state.applies_promptly(&items);
+            let work = move || Ok(machine.tell(&entries, machine.apply_items(&items)?));
+            return if is_short { self.disk_work.run_short(work).await? } else { self.disk_work.run(work).await? };
         }
-        Ok(answers)
+        let work = move || io::Result::Ok((machine.apply_items(&items(&machine.state, &entries)?)?, entries));
+        let (applied, entries) = self.disk_work.run(work).await??;
+        // From here: a thread of lower priority would give way to each of the many tasks that it wakes.
+        Ok(self.tell(&entries, applied))
+    }
+
+    fn apply_items(&self, items: &[Item]) -> io::Result<Vec<AppliedEntry>> {
+        self.state.apply(items).map_err(io::Error::other)
+    }
+
+    /// Tells writers and subscribers what `entries` did, and gives the answers for the core.
+    fn tell(&self, entries: &[Entry], applied: Vec<AppliedEntry>) -> Vec<Written> {
+        // Before any answer is sent: a writer finds its write applied and need not wait for it.
+        self.applied.send_replace(self.state.applied_index());
+        let mut answers = Vec::with_capacity(entries.len());
+        for (entry, applied) in entries.iter().zip(applied) {
+            let answer = logged(entry).map(|_| applied.applied.clone());
+            let mut written = Written { revision: Revision(applied.index), time: applied.time, applied: answer };
+            self.subscribers.send(applied);
+            if let Some(writer) = logged(entry).and_then(Logged::take_writer) {
+                // It may have given up.
+                let _ = writer.send(Ok(Written { applied: written.applied.take(), ..written }));
+            }
+            answers.push(written);
+        }
+        answers
     }
 
     /// Announces a job as open before it is committed. Only for the planted bug that publishes too early.
@@ -133,8 +162,7 @@ impl Machine {
         let (revision, time) = (self.state.revision(), self.state.time());
         let effects = vec![Effect::JobOpened { job: job.clone(), jid }];
         let entry = AppliedEntry { index: revision.0, revision, time, applied: Ok(Reply::Done), effects };
-        // There may be no subscriber yet.
-        let _ = self.effects.send(Arc::new(entry));
+        self.subscribers.send(entry);
     }
 
     fn meta(&self) -> io::Result<(Option<LogId>, Membership)> {
@@ -152,9 +180,26 @@ impl Machine {
     }
 }
 
-/// A log entry as the store wants it. Its bytes are what was written (the log checks that), so that a command which does
+/// The proposal in an entry, if it holds one.
+pub(super) fn logged(entry: &Entry) -> Option<&Logged> {
+    match &entry.payload {
+        EntryPayload::Normal(logged) => Some(logged),
+        EntryPayload::Blank | EntryPayload::Membership(_) => None,
+    }
+}
+
+/// Log entries for one call of [`Tables::apply`], which keeps the position of the last one only.
+pub(super) fn items(state: &Tables, entries: &[Entry]) -> io::Result<Vec<Item>> {
+    let mut items = entries.iter().map(|entry| item(state, entry)).collect::<io::Result<Vec<_>>>()?;
+    if let Some((item, entry)) = items.last_mut().zip(entries.last()) {
+        item.position = pack(&entry.log_id);
+    }
+    Ok(items)
+}
+
+/// One of them, without its position. Its bytes are what was written (the log checks that), so that a command which does
 /// not decode is one of a newer build: this master stops until it is upgraded.
-pub(super) fn item(state: &Tables, entry: &Entry) -> io::Result<Item> {
+fn item(state: &Tables, entry: &Entry) -> io::Result<Item> {
     let index = entry.log_id.index();
     let payload = match &entry.payload {
         EntryPayload::Blank => Payload::Blank,
@@ -167,17 +212,14 @@ pub(super) fn item(state: &Tables, entry: &Entry) -> io::Result<Item> {
             Payload::Proposal(proposal.map_err(|error| io::Error::other(state.refuse_entry(index, &error)))?)
         }
     };
-    Ok(Item { index, position: pack(&entry.log_id), payload })
+    Ok(Item { index, position: Vec::new(), payload })
 }
 
 /// Cuts what is ready into batches of bounded size, at least one entry each.
 fn pieces(ready: Vec<EntryResponder<Types>>) -> Vec<Vec<EntryResponder<Types>>> {
     let (mut pieces, mut bytes) = (Vec::<Vec<_>>::new(), 0_usize);
     for (entry, responder) in ready {
-        let len = match &entry.payload {
-            EntryPayload::Normal(logged) => logged.len(),
-            EntryPayload::Blank | EntryPayload::Membership(_) => 0,
-        };
+        let len = logged(&entry).map_or(0, Logged::len);
         bytes += len;
         match pieces.last_mut().filter(|_| bytes <= APPLY_BYTES_MAX) {
             Some(piece) => piece.push((entry, responder)),
@@ -205,11 +247,11 @@ impl RaftStateMachine<Types> for Machine {
         let mut batches = entries.ready_chunks(APPLY_BATCH_MAX);
         while let Some(batch) = batches.next().await {
             for piece in pieces(batch.into_iter().collect::<io::Result<_>>()?) {
-                let machine = self.clone();
-                // Always elsewhere, however short it is: a reader that holds the state, or an engine that holds writes, would hold up the
-                // group's thread, and with it every heartbeat.
-                for (responder, written) in self.disk_work.run(move || machine.apply_batch(piece)).await?? {
-                    responder.send(written);
+                let (entries, responders): (_, Vec<Option<ApplyResponder<Types>>>) = piece.into_iter().unzip();
+                for (responder, written) in responders.into_iter().zip(self.apply_elsewhere(entries).await?) {
+                    if let Some(responder) = responder {
+                        responder.send(written);
+                    }
                 }
             }
         }
@@ -226,14 +268,7 @@ impl RaftStateMachine<Types> for Machine {
         self.applied.send_replace(self.state.applied_index());
         let (revision, time) = (self.state.revision(), self.state.time());
         let effects = vec![Effect::Replaced];
-        // There may be no subscriber yet.
-        let _ = self.effects.send(Arc::new(AppliedEntry {
-            index: revision.0,
-            revision,
-            time,
-            applied: Ok(Reply::Done),
-            effects,
-        }));
+        self.subscribers.send(AppliedEntry { index: revision.0, revision, time, applied: Ok(Reply::Done), effects });
         tracing::info!(index = self.state.applied_index(), "installed a snapshot");
         Ok(())
     }

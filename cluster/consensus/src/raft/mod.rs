@@ -28,6 +28,7 @@ mod restart;
 pub mod runtime;
 pub mod service;
 mod shipping;
+pub mod subscribers;
 mod timers;
 pub mod types;
 

@@ -12,7 +12,7 @@
 //! all are there after a crash or none, and the durable mark knows of them. The term is above every one that this
 //! master has voted in, so that no leader of the former group ever gave these positions to other entries here.
 
-use super::machine::item;
+use super::machine::items;
 use super::types::{Entry, LogId, LogRecord, Logged, Membership, Types, Vote, pack, unpack};
 use openraft::EntryPayload;
 use openraft::alias::LeaderIdOf;
@@ -137,7 +137,7 @@ fn each(
 /// carried on.
 pub fn replay(log: &Log<LogRecord>, copy: &Tables) -> Result<(), RefoundError> {
     each(log, copy.applied_index() + 1, |entry| {
-        copy.apply(&[item(copy, entry)?])?;
+        copy.apply(&items(copy, std::slice::from_ref(entry))?)?;
         Ok(())
     })
 }

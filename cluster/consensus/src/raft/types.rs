@@ -1,5 +1,6 @@
 //! The types that openraft is instantiated with, and their bytes.
 
+use crate::raft::group::GroupError;
 use crate::raft::runtime::Runtime;
 use openraft::alias::{EntryOf, LogIdOf, SnapshotMetaOf, StoredMembershipOf, VoteOf};
 use saltern_store::LogEntry;
@@ -39,23 +40,29 @@ pub type Raft = openraft::Raft<Types, crate::raft::machine::Machine>;
 #[derive(Clone)]
 pub struct Logged(Arc<LoggedInner>);
 
+/// Waits for what comes of a proposal.
+pub(super) type Writer = oneshot::Sender<Result<Written, GroupError>>;
+
+#[derive(Default)]
 struct LoggedInner {
     bytes: Vec<u8>,
     /// What the leader encoded, until it is applied. The log keeps entries long after that, and needs their bytes only.
     proposal: Mutex<Option<Arc<Proposal>>>,
     /// Told when the entry is on this master's disk, if a caller asked.
     synced: Mutex<Option<oneshot::Sender<()>>>,
+    /// The writer, until it is answered: by apply, or by the batcher if the entry does not get there.
+    writer: Mutex<Option<Writer>>,
 }
 
 impl Logged {
     /// Encodes `proposal`.
     pub fn new(proposal: Proposal) -> Self {
         let bytes = saltern_wire::encode(&proposal);
-        Self(Arc::new(LoggedInner { bytes, proposal: Mutex::new(Some(Arc::new(proposal))), synced: Mutex::default() }))
+        Self(Arc::new(LoggedInner { bytes, proposal: Mutex::new(Some(Arc::new(proposal))), ..LoggedInner::default() }))
     }
 
-    fn from_bytes(bytes: Vec<u8>) -> Self {
-        Self(Arc::new(LoggedInner { bytes, proposal: Mutex::default(), synced: Mutex::default() }))
+    pub(super) fn from_bytes(bytes: Vec<u8>) -> Self {
+        Self(Arc::new(LoggedInner { bytes, ..LoggedInner::default() }))
     }
 
     /// The proposal. An error means that the entry comes from a newer version, or that the log is corrupt.
@@ -74,6 +81,25 @@ impl Logged {
     /// Takes the mark, if there is one, to tell the caller that made it.
     pub(super) fn take_mark(&self) -> Option<oneshot::Sender<()>> {
         self.0.synced.lock().unwrap_or_else(PoisonError::into_inner).take()
+    }
+
+    /// Has [`Logged::answer`] answer `writer`.
+    pub(super) fn for_writer(self, writer: Writer) -> Self {
+        *self.0.writer.lock().unwrap_or_else(PoisonError::into_inner) = Some(writer);
+        self
+    }
+
+    /// Takes the writer, if it waits on this master and has no answer yet.
+    pub(super) fn take_writer(&self) -> Option<Writer> {
+        self.0.writer.lock().unwrap_or_else(PoisonError::into_inner).take()
+    }
+
+    /// Answers that writer, if there is one.
+    pub(super) fn answer(&self, outcome: Result<Written, GroupError>) {
+        if let Some(writer) = self.take_writer() {
+            // It may have given up.
+            let _ = writer.send(outcome);
+        }
     }
 
     /// Encoded length, in bytes.
@@ -124,7 +150,7 @@ pub struct Written {
     pub revision: Revision,
     /// The truth's time at the entry.
     pub time: LogicalTime,
-    /// What apply answered; `None` for entries that hold no proposal.
+    /// What apply answered; `None` for entries that hold no proposal, and where the writer has its answer already.
     pub applied: Option<Applied>,
 }
 

@@ -8,6 +8,7 @@ pub mod memory;
 
 use crate::ca::Unsigned;
 use crate::pki::signer::Signable;
+use crate::raft::subscribers::Filter;
 use crate::truth::{Committed, Lane, ProposeError, Quorum, Truth};
 use saltern_store::command::Command;
 use saltern_store::{AppliedEntry, Tables};
@@ -27,6 +28,10 @@ pub trait Replica: Send + Sync + 'static {
     fn tables(&self) -> &Arc<Tables>;
     /// Every entry as it is applied. A subscriber that lags repairs from the tables.
     fn subscribe(&self) -> broadcast::Receiver<Arc<AppliedEntry>>;
+    /// At least the entries with an effect that passes the filter, for a subscriber that stays and may lag behind by so many.
+    fn subscribe_to(&self, _filter: Filter, _lag_max: usize) -> broadcast::Receiver<Arc<AppliedEntry>> {
+        self.subscribe()
+    }
     /// The newest applied entry.
     fn revision(&self) -> Revision;
     /// Whether a majority answers.
@@ -81,6 +86,10 @@ impl Replica for Truth {
 
     fn subscribe(&self) -> broadcast::Receiver<Arc<AppliedEntry>> {
         Truth::subscribe(self)
+    }
+
+    fn subscribe_to(&self, filter: Filter, lag_max: usize) -> broadcast::Receiver<Arc<AppliedEntry>> {
+        self.group().machine().filtered_effects(filter, lag_max)
     }
 
     fn revision(&self) -> Revision {

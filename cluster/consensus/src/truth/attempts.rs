@@ -38,7 +38,8 @@ impl Attempts<'_> {
             }
             let outcome = match state.leader {
                 Some(_) if state.is_self => self.truth.propose_here(proposal.clone(), self.lane, left).await,
-                Some(leader) => self.forward(leader, &proposal, left).await,
+                // Boxed: its future is large, and the leader's own proposals would carry it too.
+                Some(leader) => Box::pin(self.forward(leader, &proposal, left)).await,
                 None => Err(ProposeRefusal::NotLeader(None)),
             };
             match outcome {

@@ -55,7 +55,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::sync::atomic::AtomicU64;
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
-use tokio::sync::{broadcast, watch};
+use tokio::sync::{Notify, broadcast, watch};
 
 /// How long a proposal may take, retries included, before its outcome is called unknown.
 pub const PROPOSE_TIMEOUT: Duration = Duration::from_secs(10);
@@ -117,6 +117,7 @@ struct Inner {
     contact: Mutex<Contact>,
     stamper: Mutex<Stamper>,
     probes: Mutex<BTreeMap<MasterId, Probed>>,
+    missed_probe: Notify,
     latencies: Mutex<Latencies>,
     quarantines: Quarantines,
     lanes: Lanes,
@@ -161,6 +162,7 @@ impl Truth {
             contact: Mutex::new(Contact::new(started)),
             stamper: Mutex::new(stamper),
             probes: Mutex::default(),
+            missed_probe: Notify::new(),
             latencies: Mutex::default(),
             quarantines: Quarantines::default(),
             lanes: Lanes::default(),
@@ -485,7 +487,16 @@ impl Truth {
         if probed.reachable {
             self.latencies().handle_report(of, probed.latencies.clone(), probed.runs);
         }
+        let is_missed = !probed.reachable;
         self.0.probes.lock().unwrap_or_else(PoisonError::into_inner).insert(of, probed);
+        if is_missed {
+            self.0.missed_probe.notify_waiters();
+        }
+    }
+
+    /// Ends when another master has missed a probe since the call.
+    pub fn missed_probe(&self) -> impl Future<Output = ()> + '_ {
+        self.0.missed_probe.notified()
     }
 
     /// Forgets what was probed of masters that are gone: their clocks count no more.
@@ -520,8 +531,7 @@ impl Truth {
     /// Sleeps until this master's clock shows the next multiple of `period`: at most that long. Periodic duties wait like this, so
     /// that one wake-up serves all that are due.
     pub async fn next_period(&self, period: Duration) {
-        let elapsed_micros = self.0.clock.monotonic().as_micros() % period.as_micros().max(1);
-        tokio::time::sleep(period - Duration::from_micros(elapsed_micros as u64)).await;
+        crate::period::next(&*self.0.clock, period).await;
     }
 
     /// This master's random source.

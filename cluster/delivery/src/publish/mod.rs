@@ -20,6 +20,8 @@ use crate::sessions::session::last_words;
 use crate::sessions::{Sessions, SharedPublisher};
 use ledger::{Due, Ledger, Round, Route, route};
 use roaring::RoaringBitmap;
+use saltern_consensus::period;
+use saltern_consensus::raft::subscribers::LAG_MAX;
 use saltern_consensus::replica::Replica;
 use saltern_store::command::Effect;
 use saltern_store::{AppliedEntry, StoreError};
@@ -37,7 +39,6 @@ use std::sync::Arc;
 use std::time::Duration;
 use tokio::sync::broadcast::error::RecvError;
 use tokio::sync::{broadcast, mpsc};
-use tokio::time::MissedTickBehavior;
 use tokio_util::sync::CancellationToken;
 use tokio_util::task::TaskTracker;
 
@@ -54,7 +55,7 @@ const JOBS_PER_ROUND_MAX: usize = 2_000;
 /// The shortest time that a minion has to accept a job, whatever the setting says: a round trip and the fsync of a busy one.
 const OFFER_AGAIN_MS_MIN: u64 = 200;
 
-/// How often contact to a majority is looked at; minions hear of a change within that.
+/// How often a master without a majority looks whether it is back. With one, it looks every [`period::IDLE`].
 const QUORUM_EVERY: Duration = Duration::from_millis(100);
 
 /// Longest life of a fan-out key.
@@ -115,12 +116,11 @@ impl Publishing {
 
     /// Publishes until `cancel`. `seated` names accepted minions that have just been seated.
     async fn run(mut self, mut seated: mpsc::Receiver<Ordinal>, cancel: CancellationToken) {
-        let mut effects = self.replica.subscribe();
+        let mut effects = self.replica.subscribe_to(|effect| !matches!(effect, Effect::Mine { .. }), LAG_MAX);
         self.repair();
-        let mut sweep = ticks(SWEEP_EVERY);
-        let mut quorum = ticks(QUORUM_EVERY);
-        let mut rekey = ticks(REKEY_EVERY);
-        rekey.reset();
+        let mut sweep = pin!(period::next(&*self.clock, SWEEP_EVERY));
+        let mut quorum = pin!(period::next(&*self.clock, QUORUM_EVERY));
+        let mut rekey = pin!(tokio::time::sleep(REKEY_EVERY));
         let mut keepalive = pin!(tokio::time::sleep(Duration::ZERO));
         loop {
             tokio::select! {
@@ -133,13 +133,20 @@ impl Publishing {
                 }
                 Some(ordinal) = seated.recv() => self.handle_seated(ordinal, &mut seated),
                 () = &mut keepalive => keepalive.set(tokio::time::sleep(self.keepalive())),
-                _ = quorum.tick() => {
+                () = &mut quorum => {
                     if self.quorum_changed() {
                         keepalive.set(tokio::time::sleep(self.keepalive()));
                     }
+                    quorum.set(period::next(&*self.clock, if self.quorum { period::IDLE } else { QUORUM_EVERY }));
                 }
-                _ = sweep.tick() => self.sweep(),
-                _ = rekey.tick() => self.rekey(),
+                () = &mut sweep => {
+                    self.sweep();
+                    sweep.set(period::next(&*self.clock, SWEEP_EVERY));
+                }
+                () = &mut rekey => {
+                    self.rekey();
+                    rekey.set(tokio::time::sleep(REKEY_EVERY));
+                }
             }
         }
     }
@@ -457,10 +464,4 @@ impl Publishing {
             send_queue.push(Arc::clone(&message));
         }
     }
-}
-
-fn ticks(every: Duration) -> tokio::time::Interval {
-    let mut ticks = tokio::time::interval(every);
-    ticks.set_missed_tick_behavior(MissedTickBehavior::Delay);
-    ticks
 }

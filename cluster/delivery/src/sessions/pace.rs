@@ -102,6 +102,11 @@ impl Pace {
         }
     }
 
+    /// Whether there has been no handshake for a while, and the rate has recovered from the last ones.
+    pub fn is_idle(&self) -> bool {
+        self.idle >= IDLE_LOOKS_MAX && self.ease >= 1.0
+    }
+
     /// What a handshake takes at present.
     pub fn cost(&self) -> Duration {
         self.costs.iter().min().copied().unwrap_or_default()

@@ -12,6 +12,7 @@
 
 use super::{Sessions, standby};
 use saltern_consensus::mesh::message::{Channel, Request, Response};
+use saltern_consensus::period;
 use saltern_consensus::truth::Truth;
 use saltern_wire::MasterId;
 use saltern_wire::crypto::PublicKey;
@@ -21,7 +22,7 @@ use std::sync::Arc;
 use std::time::Duration;
 use tokio_util::sync::CancellationToken;
 
-/// Pause between two looks.
+/// Pause between two looks, while a master is missed or minions are called home.
 const LOOK_EVERY: Duration = Duration::from_millis(100);
 
 /// How long a doubted master may take to say that it lives: the longest round trip between regions, twice.
@@ -115,7 +116,7 @@ pub async fn follow(truth: Truth, sessions: Sessions, stop: CancellationToken) {
 async fn watch(truth: &Truth, sessions: &Sessions) {
     let mut peers = Peers::default();
     loop {
-        truth.next_period(LOOK_EVERY).await;
+        let missed_probe = truth.missed_probe();
         let mut listed = truth.mesh().listed();
         listed.remove(&truth.id());
         let (sure, now) = (truth.quorum().contact, truth.clock().monotonic());
@@ -131,6 +132,11 @@ async fn watch(truth: &Truth, sessions: &Sessions) {
             if let Step::Tell(peer) = step {
                 tell(sessions, *peer, now);
             }
+        }
+        let pause = if listed.is_subset(&truth.answering()) { period::IDLE } else { LOOK_EVERY };
+        tokio::select! {
+            () = truth.next_period(pause) => {}
+            () = missed_probe => {}
         }
     }
 }
@@ -161,7 +167,7 @@ async fn call_home(truth: &Truth, sessions: &Sessions) {
     let mut last = truth.clock().monotonic();
     let (mut budget, mut called) = (0.0_f64, 0);
     loop {
-        truth.next_period(LOOK_EVERY).await;
+        truth.next_period(if called > 0 { LOOK_EVERY } else { period::IDLE }).await;
         let now = truth.clock().monotonic();
         let settings = truth.tables().settings();
         let per_second = f64::from(settings.failback_per_second);

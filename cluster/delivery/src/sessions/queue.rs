@@ -1,6 +1,6 @@
 //! The queue of minions that want to attach, as the sessions share it: [`Slots`], whose rate follows from the [`Pace`].
 //!
-//! One task looks ten times a second whether the runtime of the sessions keeps up, and sets the rate. At the start a few
+//! One task looks periodically whether the runtime of the sessions keeps up, and sets the rate. At the start a few
 //! handshakes are tried against ourselves, so that the first storm after a restart meets a measured rate.
 
 use super::pace::Pace;
@@ -8,6 +8,7 @@ use super::slots::{SlotCounts, Slots, Verdict};
 use crate::presence::Presence;
 use saltern_consensus::admission::rejections::{Reason, RejectionLog};
 use saltern_consensus::mesh::presence::AttachRoom;
+use saltern_consensus::period;
 use saltern_consensus::replica::Replica;
 use saltern_pubsub::serve::MasterCredentials;
 use saltern_wire::MinionId;
@@ -115,14 +116,16 @@ impl Queue {
         cancel: CancellationToken,
     ) {
         loop {
+            let is_idle = self.lock().pace.is_idle();
+            let pause = if is_idle { period::until_next(&*self.io.clock, period::IDLE) } else { LOOK_EVERY };
             let before = self.io.clock.monotonic();
             tokio::select! {
                 () = cancel.cancelled() => return,
-                () = tokio::time::sleep(LOOK_EVERY) => {}
+                () = tokio::time::sleep(pause) => {}
             }
             let now = self.io.clock.monotonic();
             let highest = replica.tables().settings().attach_per_second;
-            self.look(now, now.saturating_sub(before + LOOK_EVERY), highest);
+            self.look(now, now.saturating_sub(before + pause), highest);
             presence.set_room(self.read().room());
         }
     }

@@ -124,6 +124,11 @@ pub struct ActiveFaults {
 }
 
 impl ActiveFaults {
+    /// Whether no drill has the lease.
+    pub fn is_idle(&self) -> bool {
+        self.lease.is_none()
+    }
+
     /// Takes part in `drill` until `lease_ms` from now.
     pub fn begin(&mut self, drill: &str, title: &str, lease_ms: u64, now: Duration) -> Result<(), LeaseError> {
         self.handle_time(now);

@@ -30,6 +30,7 @@ pub use edges::{GuardedClock, GuardedTransport};
 pub use link_faults::GuardedMesh;
 
 use active_faults::{ActiveFaults, Suffering};
+use saltern_consensus::period;
 use saltern_consensus::space::Quota;
 use saltern_wire::io::Clock;
 use saltern_wire::{MasterId, RequestId};
@@ -93,6 +94,11 @@ impl Drill {
         }))
     }
 
+    /// The machine's clock, which no fault moves.
+    pub fn clock(&self) -> Arc<dyn Clock> {
+        Arc::clone(&self.0.clock)
+    }
+
     /// What the disk seems to have.
     pub fn quota(&self) -> Quota {
         self.0.room.clone()
@@ -101,8 +107,9 @@ impl Drill {
     /// Ends what is over, until `stop`.
     pub async fn follow(self, stop: CancellationToken) {
         loop {
+            let pause = if self.with(|active_faults, _| active_faults.is_idle()) { period::IDLE } else { LOOK_EVERY };
             tokio::select! {
-                () = tokio::time::sleep(LOOK_EVERY) => {}
+                () = period::next(&*self.0.clock, pause) => {}
                 () = stop.cancelled() => return,
             }
             let ended = self.with(|active_faults, now| active_faults.handle_time(now));

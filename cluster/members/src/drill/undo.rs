@@ -45,7 +45,7 @@ pub async fn follow(drill: Drill, cleanup: Cleanup, stop: CancellationToken) {
     let mut left: VecDeque<Left> = VecDeque::new();
     loop {
         tokio::select! {
-            () = tokio::time::sleep(LOOK_EVERY) => {}
+            () = cleanup.truth.next_period(LOOK_EVERY) => {}
             () = stop.cancelled() => return,
         }
         for (drill, undos) in drill.with(super::active_faults::ActiveFaults::take_due) {

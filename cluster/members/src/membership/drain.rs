@@ -12,6 +12,7 @@
 //! that it reaches. No minion is asked while no other master answers. A small fleet moves in less than the full time.
 
 use super::reconcile::{View, successor};
+use saltern_consensus::period;
 use saltern_consensus::truth::Truth;
 use saltern_delivery::sessions::Sessions;
 use saltern_delivery::sessions::roster::SessionId;
@@ -128,7 +129,7 @@ pub async fn follow(truth: Truth, sessions: Sessions, stop: CancellationToken) {
     loop {
         tokio::select! {
             () = stop.cancelled() => return,
-            () = truth.next_period(LOOK_EVERY) => {}
+            () = truth.next_period(if drain.is_some() { LOOK_EVERY } else { period::IDLE }) => {}
         }
         if !truth.is_draining() {
             if drain.take().is_some() {

@@ -17,6 +17,7 @@ pub mod credits;
 use crate::inbox::{Inbox, ROOM_BYTES};
 use crate::sessions::roster::{SendQueue, SessionId};
 use credits::Credits;
+use saltern_consensus::period;
 use saltern_consensus::replica::Replica;
 use saltern_wire::io::Clock;
 use saltern_wire::job::ReturnPart;
@@ -60,13 +61,12 @@ impl Credit {
 
     /// Gives what a quorum that came back, room in the inbox or unused credit allow, until `cancel`.
     pub async fn run(self, cancel: CancellationToken) {
-        let mut ticks = tokio::time::interval(LOOK_EVERY);
-        ticks.set_missed_tick_behavior(tokio::time::MissedTickBehavior::Delay);
         loop {
+            let pause = if self.lock().credits.waiting() > 0 { LOOK_EVERY } else { period::IDLE };
             tokio::select! {
                 biased;
                 () = cancel.cancelled() => return,
-                _ = ticks.tick() => self.give(),
+                () = period::next(&*self.0.clock, pause) => self.give(),
             }
         }
     }
