@@ -11,6 +11,9 @@ use std::process::ExitCode;
 static ALLOCATOR: mimalloc::MiMalloc = mimalloc::MiMalloc;
 
 fn main() -> ExitCode {
+    if let Some(code) = saltern_pillar::run_worker_if_asked() {
+        return code;
+    }
     saltern_wire::fault::start();
     saltern_wire::planted::start();
     // Before anything is opened: the gates' limits follow from it. What the system refuses leaves the limit as it was.

@@ -1,19 +1,26 @@
-//! The last pillar of each minion, with what was read to make it.
+//! The last pillars of each minion, with what was read to make it.
 //!
 //! **Invariants.** Nothing is ever invalidated: an entry is compared with the present each time that it is used. So a push
 //! costs a rendering only for those minions that read a file which it changed.
 
+use crate::error::Unrendered;
 use crate::snapshot::{Revisions, Snapshot};
 use saltern_sls::Tree;
 use saltern_wire::MinionId;
 use saltern_wire::files::ObjectId;
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, VecDeque};
 use std::sync::Arc;
 use std::time::Duration;
 use zeroize::Zeroizing;
 
 /// Bytes of all entries: 10,000 pillars of the usual size.
 const CACHE_BYTES_MAX: usize = 256 << 20;
+
+/// Entries of one minion: its jobs fetch their parts side by side, while targets and pushes ask for other revisions.
+const OF_MINION_MAX: usize = 8;
+
+/// For how long an entry stays beside a newer one of its minion: longer than a transfer takes.
+const SUPERSEDED_FOR: Duration = Duration::from_secs(300);
 
 /// What it takes to remember that a file was read, in bytes, beyond its path.
 const READ_BYTES: usize = 128;
@@ -33,11 +40,16 @@ pub(crate) fn digest_of(paths: &[String]) -> blake3::Hash {
     blake3::hash(paths.join("\0").as_bytes())
 }
 
-/// A rendered pillar.
-pub(crate) struct Entry {
-    /// A [`saltern_wire::pillar::Pillar`].
+/// A [`saltern_wire::pillar::Pillar`], encoded.
+pub(crate) struct Rendered {
     pub encoded: Zeroizing<Vec<u8>>,
     pub digest: blake3::Hash,
+}
+
+/// What came of one rendering.
+pub(crate) struct Entry {
+    /// An error is kept for the request that met it, whose caller may have left meanwhile.
+    pub result: Result<Arc<Rendered>, Unrendered>,
     /// A digest of what the rendering was given.
     pub inputs: blake3::Hash,
     pub revisions: Revisions,
@@ -53,7 +65,8 @@ impl Entry {
     pub(crate) fn holds_at(&self, snapshot: &Snapshot) -> bool {
         let Reads { files, lists, .. } = &self.reads;
         self.revisions == snapshot.revisions
-            || self.revisions.keys().eq(snapshot.revisions.keys())
+            || self.result.is_ok()
+                && self.revisions.keys().eq(snapshot.revisions.keys())
                 && files
                     .iter()
                     .all(|((environment, path), id)| snapshot.id(environment, path).is_ok_and(|now| now == *id))
@@ -63,30 +76,45 @@ impl Entry {
     }
 
     fn bytes(&self) -> usize {
-        self.encoded.len() + self.reads.files.keys().map(|(_, path)| path.len() + READ_BYTES).sum::<usize>()
+        let own = self.result.as_ref().map_or_else(|error| error.cause().len(), |pillar| pillar.encoded.len());
+        own + self
+            .reads
+            .files
+            .keys()
+            .map(|(environment, path)| environment.len() + path.len() + READ_BYTES)
+            .sum::<usize>()
     }
 }
 
-/// One entry a minion; the oldest goes first.
+/// The oldest entry goes first.
 #[derive(Default)]
 pub(crate) struct Cache {
-    entries: BTreeMap<MinionId, Arc<Entry>>,
+    /// The newest first, and never none.
+    entries: BTreeMap<MinionId, VecDeque<Arc<Entry>>>,
     bytes: usize,
 }
 
 impl Cache {
-    pub(crate) fn get(&self, minion: &MinionId) -> Option<Arc<Entry>> {
-        self.entries.get(minion).cloned()
+    /// The newest first.
+    pub(crate) fn get(&self, minion: &MinionId) -> VecDeque<Arc<Entry>> {
+        self.entries.get(minion).cloned().unwrap_or_default()
     }
 
-    pub(crate) fn put(&mut self, minion: MinionId, entry: Arc<Entry>) {
+    pub(crate) fn put(&mut self, minion: &MinionId, entry: Entry) {
+        let own = self.entries.entry(minion.clone()).or_default();
+        let kept = own.iter().take(OF_MINION_MAX - 1).take_while(|old| entry.made < old.made + SUPERSEDED_FOR).count();
+        self.bytes -= own.drain(kept..).map(|old| old.bytes()).sum::<usize>();
         self.bytes += entry.bytes();
-        self.bytes -= self.entries.insert(minion, entry).map_or(0, |before| before.bytes());
+        own.push_front(Arc::new(entry));
         while self.bytes > CACHE_BYTES_MAX
-            && let Some(oldest) =
-                self.entries.iter().min_by_key(|(_, entry)| entry.made).map(|(minion, _)| minion.clone())
+            && let Some((minion, own)) =
+                self.entries.iter_mut().min_by_key(|(_, own)| own.back().map(|entry| entry.made))
         {
-            self.bytes -= self.entries.remove(&oldest).map_or(0, |entry| entry.bytes());
+            self.bytes -= own.pop_back().map_or(0, |entry| entry.bytes());
+            if own.is_empty() {
+                let minion = minion.clone();
+                self.entries.remove(&minion);
+            }
         }
     }
 }

@@ -17,6 +17,10 @@ pub struct PillarConfig {
     pub host_access: bool,
     /// The opposite of `pillar_safe_render_error`: minions are told every cause.
     pub tells_causes: bool,
+    /// `pillar_merge_top_files`: whether other top files than that of `base` count. Unset, those do that no token has pushed.
+    pub merges_tops: Option<bool>,
+    /// The processes that render.
+    pub worker: WorkerConfig,
     /// Stock Salt.
     pub bridge: BridgeConfig,
     /// `vault`. Each master may have one of its own nearby.
@@ -25,6 +29,24 @@ pub struct PillarConfig {
     /// `gpg_keydir`.
     #[serde(skip)]
     pub gpg_keydir: PathBuf,
+}
+
+/// The processes in which this master parses and renders templates.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize)]
+pub struct WorkerConfig {
+    /// One that calls [`crate::run_worker_if_asked`]. Without it templates run in this process, as a simulation needs it.
+    #[serde(skip)]
+    pub program: Option<PathBuf>,
+    /// `pillar_memory_mib`: the memory of each.
+    pub memory_mib: u64,
+    /// `pillar_timeout_seconds`: the time for the templates of one minion.
+    pub timeout_seconds: u64,
+}
+
+impl Default for WorkerConfig {
+    fn default() -> Self {
+        Self { program: None, memory_mib: 512, timeout_seconds: 60 }
+    }
 }
 
 /// How this master uses stock Salt.
@@ -44,7 +66,7 @@ pub struct BridgeConfig {
 
 impl Default for BridgeConfig {
     fn default() -> Self {
-        // A minion hears the cause before its call times out.
+        // As long as any other program of a rendering.
         let process = saltern_bridge::Settings { python: None, timeout_seconds: 15, memory_mib: 512 };
         Self { enabled: false, tops: Map::new(), options: Map::new(), process }
     }

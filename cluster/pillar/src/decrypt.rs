@@ -17,16 +17,20 @@ const ENTRY_BYTES: usize = 128;
 /// The file with the identities of age, within `gpg_keydir`.
 const AGE_KEYS: &str = "age.txt";
 
+/// All that sops gets of the master's environment without `pillar_host_access`: no credentials for any server.
+const SOPS_INHERITS: [&str; 5] = ["PATH", "HOME", "XDG_CONFIG_HOME", "SOPS_AGE_KEY", "SOPS_AGE_KEY_FILE"];
+
 pub(crate) struct Decrypter {
     programs: Programs,
     keydir: PathBuf,
+    host_access: bool,
     /// By the digest of the ciphertext.
     plain: Mutex<BTreeMap<[u8; 32], Zeroizing<Vec<u8>>>>,
 }
 
 impl Decrypter {
-    pub(crate) fn new(programs: Programs, keydir: PathBuf) -> Self {
-        Self { programs, keydir, plain: Mutex::default() }
+    pub(crate) fn new(programs: Programs, keydir: PathBuf, host_access: bool) -> Self {
+        Self { programs, keydir, host_access, plain: Mutex::default() }
     }
 
     fn decrypt(&self, command: &mut Command, ciphertext: &str) -> Result<Vec<u8>, String> {
@@ -54,6 +58,9 @@ impl Decrypt for Decrypter {
 
     fn sops(&self, file: &str) -> Result<Vec<u8>, String> {
         let mut sops = Command::new("sops");
+        if !self.host_access {
+            sops.env_clear().envs(SOPS_INHERITS.into_iter().filter_map(|name| Some((name, std::env::var_os(name)?))));
+        }
         sops.args(["--decrypt", "--input-type", "yaml", "--output-type", "yaml", "/dev/stdin"]);
         sops.envs(Some(("SOPS_AGE_KEY_FILE", self.keydir.join(AGE_KEYS))).filter(|(_, path)| path.exists()));
         self.decrypt(&mut sops, file)

@@ -5,6 +5,10 @@ use saltern_sls::secrets::Secrets;
 use saltern_store::StoreError;
 use saltern_wire::MinionId;
 use saltern_wire::api::{Failure, FailureCode};
+use serde::{Deserialize, Serialize};
+
+/// Bytes that are shown of each end of a long message.
+const SHOWN_BYTES: usize = 500;
 
 /// How those errors of the engine begin that quote names and no values.
 const HARMLESS: [&str; 6] = [
@@ -17,7 +21,7 @@ const HARMLESS: [&str; 6] = [
 ];
 
 /// Why there is no pillar. No text holds a secret.
-#[derive(Debug)]
+#[derive(Debug, Clone, Serialize, Deserialize)]
 pub(crate) enum Unrendered {
     /// This master cannot now; it may later, or another one may.
     Later(String),
@@ -27,21 +31,40 @@ pub(crate) enum Unrendered {
         cause: String,
         /// For all others, if they may not read the cause.
         place: Option<String>,
+        /// Whether minions, and the readers of their returns, may read the cause.
+        is_public: bool,
     },
+}
+
+/// What a template or program said, in one short line. It is masked first: a part of a secret would not be found.
+pub(crate) fn shown(said: &str, secrets: &Secrets) -> String {
+    let mut text = secrets.mask(said);
+    if text.len() > 2 * SHOWN_BYTES {
+        text.replace_range(
+            text.floor_char_boundary(SHOWN_BYTES)..text.ceil_char_boundary(text.len() - SHOWN_BYTES),
+            " … ",
+        );
+    }
+    text.lines().map(str::trim).filter(|line| !line.is_empty()).collect::<Vec<_>>().join(" ")
 }
 
 impl Unrendered {
     /// An error that every reader may know.
     pub(crate) fn plainly(cause: impl Into<String>) -> Self {
-        Self::Broken { cause: cause.into(), place: None }
+        Self::Broken { cause: cause.into(), place: None, is_public: true }
+    }
+
+    /// The error of a source beside the tree.
+    pub(crate) fn of_source(place: &str, cause: &str, secrets: &Secrets) -> Self {
+        Self::Broken { cause: shown(cause, secrets), place: Some(place.into()), is_public: false }
     }
 
     pub(crate) fn of_template(error: &saltern_sls::Error, secrets: &Secrets) -> Self {
         let message = &error.message;
         let is_undefined = message.starts_with('`') && message.contains("` is undefined");
-        let is_harmless =
-            is_undefined || error.place.file.is_empty() || HARMLESS.iter().any(|start| message.starts_with(start));
-        Self::Broken { cause: secrets.mask(&error.to_string()), place: (!is_harmless).then(|| error.place.to_string()) }
+        let is_public = is_undefined || HARMLESS.iter().any(|start| message.starts_with(start));
+        let place = (!error.place.file.is_empty()).then(|| shown(&error.place.to_string(), secrets));
+        Self::Broken { cause: shown(&error.to_string(), secrets), place, is_public }
     }
 
     /// What admins read.
@@ -53,8 +76,17 @@ impl Unrendered {
     /// What all others read.
     pub(crate) fn public(&self, minion: &MinionId) -> String {
         match self {
+            Self::Broken { place: Some(_), is_public: false, .. } => self.without_cause(minion),
+            Self::Broken { cause, .. } | Self::Later(cause) => cause.clone(),
+        }
+    }
+
+    /// What the author of a template reads who is no admin. An author can put a value into any cause, also into a public one.
+    pub(crate) fn without_cause(&self, minion: &MinionId) -> String {
+        match self {
             Self::Broken { place: Some(place), .. } => format!("{place}: `saltern pillar show {minion}` tells why"),
-            Self::Broken { cause, place: None } | Self::Later(cause) => cause.clone(),
+            Self::Broken { place: None, .. } => format!("`saltern pillar show {minion}` tells why"),
+            Self::Later(cause) => cause.clone(),
         }
     }
 

@@ -16,7 +16,9 @@ pub(crate) fn read(host: &Host, External { name, source }: &External, so_far: &V
     let data = match source {
         // An id has no character that a shell looks at, but a program may take it for an option.
         Source::Command(_) if id.starts_with('-') => return Err(format!("the id {id} would be read as an option")),
-        Source::Command(line) => parse(name, &host.master.programs.stdout(&mut shell(&line.replace("%s", id)), &[])?)?,
+        Source::Command(line) => {
+            parse(name, &host.wait_for(|programs| programs.stdout(&mut shell(&line.replace("%s", id)), &[]))?)?
+        }
         Source::Http(http) => parse(name, &download(host, http)?)?,
         Source::Vault(path) => from_vault(host, path, so_far)?,
         Source::Module(arguments) => {
@@ -48,7 +50,7 @@ fn download(host: &Host, http: &Http) -> Result<Vec<u8>, String> {
     options.extend(
         http.username.iter().map(|user| ("user", format!("{user}:{}", http.password.as_deref().unwrap_or("")))),
     );
-    match host.master.programs.get(&options)? {
+    match host.wait_for(|programs| programs.get(&options))? {
         (200, body) => Ok(body),
         (status, _) => Err(format!("the server answered with status {status}")),
     }
@@ -99,7 +101,7 @@ fn ask_vault(host: &Host, vault: &Vault, path: &str) -> Result<Json, String> {
     let mut options = vec![("url", url), ("header", format!("X-Vault-Token: {}", *token))];
     options.extend(vault.namespace.iter().map(|namespace| ("header", format!("X-Vault-Namespace: {namespace}"))));
     options.extend(vault.verify.iter().map(|file| ("cacert", file.clone())));
-    let (status, body) = host.master.programs.get(&options)?;
+    let (status, body) = host.wait_for(|programs| programs.get(&options))?;
     let answer: Json = serde_json::from_slice(&body).unwrap_or_default();
     match status {
         200 | 404 if answer.is_object() && answer["errors"][0].is_null() => Ok(answer["data"].clone()),

@@ -1,14 +1,16 @@
 //! The handle through which the rest of a master uses pillar, and the bounds on rendering.
 //!
-//! **Invariants.** A minion has one rendering at a time, so it cannot take the turns of others. A rendering keeps its turn until
+//! **Invariants.** A minion has one rendering at a time, so it cannot take the turns of others. A rendering keeps its place until
 //! it ends, also if its caller has left: the caller's next attempt finds the result in the cache.
 
+use crate::cache::Rendered;
 use crate::config::PillarConfig;
 use crate::error::Unrendered;
 use crate::master::{Master, lock};
 use crate::programs::Programs;
 use crate::render::{Order, Rendering};
 use crate::snapshot::Revisions;
+use crate::turn::Turn;
 use saltern_consensus::pki::ring::Keyring;
 use saltern_files::Files;
 use saltern_wire::MinionId;
@@ -18,23 +20,32 @@ use std::collections::BTreeMap;
 use std::sync::atomic::Ordering;
 use std::sync::{Arc, Mutex};
 use tokio::runtime::Handle;
-use tokio::sync::Semaphore;
+use tokio::sync::{OwnedSemaphorePermit, Semaphore, oneshot};
 
-/// The name of the threads that render. They hold nothing of the truth and work on what minions wrote, so a panic in one must fail
-/// that pillar and not end the master.
+/// The name of the threads that wait for workers and merge sources. They hold nothing of the truth and parse what servers
+/// wrote, so a panic in one must fail that pillar and not end the master.
 pub const RENDER_THREAD: &str = "pillar";
 
-/// Stack of such a thread, in bytes: macros and includes recurse. Only what is used is backed by memory.
-const STACK_BYTES: usize = 64 << 20;
+/// Stack of such a thread, in bytes: aliases let YAML nest 10,000 deep. The C library reuses stacks of up to 40 MiB.
+const STACK_BYTES: usize = 32 << 20;
 
-/// Renderings at one time. More than there may be cores: with external sources they mostly wait.
-pub(crate) const RENDERINGS_MAX: usize = 8;
+/// Renderings at one time, each with a thread. Beyond [`TURNS_MAX`] they wait for external sources.
+pub(crate) const RENDERINGS_MAX: usize = 64;
+
+/// Renderings that have a [`Turn`], and so the number of workers. Also that of looks into the cache.
+pub(crate) const TURNS_MAX: usize = 8;
+
+/// Renderings for all pushes and doctors together, which outlast them if a template is slow. The other turns stay with minions.
+pub(crate) const CHECKS_MAX: usize = TURNS_MAX / 2;
 
 /// Renders pillars. Cloning is cheap, and it costs nothing until one is asked for.
 #[derive(Clone)]
 pub struct Pillars {
     pub(crate) master: Arc<Master>,
+    pub(crate) checks: Arc<Semaphore>,
+    threads: Arc<Semaphore>,
     turns: Arc<Semaphore>,
+    lookups: Arc<Semaphore>,
     /// One turn for each minion whose pillar is being asked for.
     own_turns: Arc<Mutex<BTreeMap<MinionId, Arc<Semaphore>>>>,
 }
@@ -43,7 +54,15 @@ impl Pillars {
     /// Call it within the runtime that is to wait for programs.
     pub fn new(config: PillarConfig, files: Files, ring: Arc<Keyring>, io: Io) -> Self {
         let master = Arc::new(Master::new(config, files, ring, io, Programs(Handle::current())));
-        Self { master, turns: Arc::new(Semaphore::new(RENDERINGS_MAX)), own_turns: Arc::default() }
+        let [threads, turns, lookups] = [RENDERINGS_MAX, TURNS_MAX, TURNS_MAX].map(|max| Arc::new(Semaphore::new(max)));
+        Self {
+            master,
+            checks: Arc::new(Semaphore::new(CHECKS_MAX)),
+            threads,
+            turns,
+            lookups,
+            own_turns: Arc::default(),
+        }
     }
 
     /// How often this master has rendered a pillar rather than found it in its cache.
@@ -54,6 +73,26 @@ impl Pillars {
     /// Equal on masters that render alike.
     pub fn settings_digest(&self) -> String {
         self.master.config.digest()
+    }
+
+    /// What is wrong with the syntax of an SLS of either tree; only its place if it is `confidential`. It blocks.
+    ///
+    /// # Errors
+    ///
+    /// If this master cannot tell now.
+    pub fn syntax_error(&self, path: &str, content: &[u8], confidential: bool) -> std::io::Result<Option<String>> {
+        match self.master.workers.check_syntax(path, content) {
+            Ok(()) => Ok(None),
+            Err(Unrendered::Later(cause)) => Err(std::io::Error::other(cause)),
+            // Without a line it is no error of the parser, but the end of its worker.
+            Err(Unrendered::Broken { cause, place: Some(place), .. }) if place == path => {
+                Ok(Some(format!("{cause}; or exempt it by sls_check_ignore")))
+            }
+            Err(Unrendered::Broken { place: Some(place), .. }) if confidential => {
+                Ok(Some(format!("{place}: syntax error")))
+            }
+            Err(Unrendered::Broken { cause, .. }) => Ok(Some(cause)),
+        }
     }
 
     /// The current revisions, which are on this disk.
@@ -68,27 +107,66 @@ impl Pillars {
         Ok(revisions)
     }
 
-    /// Runs `work` on a thread of its own, when its turn has come.
+    /// The pillar for the request `asked`. What the cache has does not wait for the renderings of others.
+    pub(crate) async fn rendered(&self, order: Order, asked: u64) -> Result<Arc<Rendered>, Unrendered> {
+        let own = self.own_turn(&order.minion).acquire_owned().await.ok();
+        let (master, wanted) = (Arc::clone(&self.master), order.clone());
+        let lookup = Arc::clone(&self.lookups).acquire_owned().await.ok();
+        let look_up = move || Rendering::prepare(&master, wanted, Turn::new(lookup))?.look_up(Some(asked));
+        match self.master.files.truth().group().machine().disk_work().run(look_up).await.map_err(later)?? {
+            Some(found) => Ok(found),
+            None => self.queue(own, order, move |rendering| rendering.cached(Some(asked))).await,
+        }
+    }
+
+    /// Runs `work` on a thread of its own, when its turn has come, unless the caller has left by then.
     pub(crate) async fn with<T: Send + 'static>(
         &self,
         order: Order,
         work: impl FnOnce(Rendering) -> Result<T, Unrendered> + Send + 'static,
     ) -> Result<T, Unrendered> {
-        let turns = (self.own_turn(&order.minion).acquire_owned().await, Arc::clone(&self.turns).acquire_owned().await);
-        let master = Arc::clone(&self.master);
-        let render = move || {
-            let _turns = turns;
-            work(Rendering::prepare(&master, order)?)
-        };
-        let disk_work = self.master.files.truth().group().machine().disk_work();
-        if disk_work.runtime().is_none() {
+        let own = self.own_turn(&order.minion).acquire_owned().await.ok();
+        let (caller, _waits) = oneshot::channel::<()>();
+        self.queue(
+            own,
+            order,
+            move |rendering| if caller.is_closed() { Err(later("its caller has left")) } else { work(rendering) },
+        )
+        .await
+    }
+
+    async fn queue<T: Send + 'static>(
+        &self,
+        own: Option<OwnedSemaphorePermit>,
+        order: Order,
+        work: impl FnOnce(Rendering) -> Result<T, Unrendered> + Send + 'static,
+    ) -> Result<T, Unrendered> {
+        if self.master.files.truth().group().machine().disk_work().runtime().is_none() {
             // The simulation, whose clocks belong to its one thread.
-            return render();
+            return work(Rendering::prepare(&self.master, order, Turn::new(None))?);
         }
-        let thread = std::thread::Builder::new().name(RENDER_THREAD.into()).stack_size(STACK_BYTES);
-        let done = disk_work.run(|| Ok(thread.spawn(render)?.join()));
-        let joined = done.await.flatten().map_err(|error| Unrendered::Later(error.to_string()))?;
-        joined.unwrap_or_else(|_| Err(Unrendered::plainly("the renderer has crashed: see the master's log")))
+        // What only waits does not keep a master from closing its tables.
+        let (master, threads, turns) =
+            (Arc::downgrade(&self.master), Arc::clone(&self.threads), Arc::clone(&self.turns));
+        let (finish, finished) = oneshot::channel();
+        let start = self.master.programs.0.spawn(async move {
+            let places = (own, threads.acquire_owned().await);
+            let turn = Turn::new(turns.acquire_owned().await.ok());
+            let master = master.upgrade().ok_or_else(|| later("this master is stopping"))?;
+            let render = move || {
+                let _places = places;
+                // The caller may have left.
+                let _ = finish.send(Rendering::prepare(&master, order, turn).and_then(work));
+            };
+            std::thread::Builder::new()
+                .name(RENDER_THREAD.into())
+                .stack_size(STACK_BYTES)
+                .spawn(render)
+                .map(drop)
+                .map_err(later)
+        });
+        start.await.map_err(later)??;
+        finished.await.unwrap_or_else(|_| Err(Unrendered::plainly("the renderer has crashed: see the master's log")))
     }
 
     fn own_turn(&self, minion: &MinionId) -> Arc<Semaphore> {
@@ -96,4 +174,8 @@ impl Pillars {
         turns.retain(|_, turn| Arc::strong_count(turn) > 1);
         Arc::clone(turns.entry(minion.clone()).or_insert_with(|| Arc::new(Semaphore::new(1))))
     }
+}
+
+fn later(cause: impl ToString) -> Unrendered {
+    Unrendered::Later(cause.to_string())
 }

@@ -5,15 +5,19 @@
 
 use crate::cache::{Reads, digest_of};
 use crate::master::{Master, lock};
-use crate::programs::shell;
+use crate::programs::{Programs, shell};
 use crate::snapshot::Snapshot;
+use crate::turn::Turn;
+use crate::worker::{Answer, Answers, Question, Subject};
 use jiff::tz::TimeZone;
 use jiff::{Timestamp, Zoned};
 use roaring::RoaringBitmap;
 use saltern_bridge::{Request, needs_daemons};
-use saltern_sls::data::{self, from_json, map_of};
+use saltern_sls::data::{self, from_json, map_of, pack, unpack};
+use saltern_sls::pillar::{HOST_FUNCTIONS, MINE_FUNCTIONS};
 use saltern_sls::secrets::Secrets;
-use saltern_sls::{Decrypt, Foreign, Minion, Tree, pillar};
+use saltern_sls::top::UNMERGED_PILLAR_TOPS;
+use saltern_sls::{Decrypt, Foreign, Host as _, Minion, Tree, pillar};
 use saltern_wire::function::Invocation;
 use saltern_wire::io::draw;
 use saltern_wire::pillar::Labels;
@@ -21,14 +25,9 @@ use saltern_wire::target::{Target, TargetKind};
 use saltern_wire::{Map, MinionId, Value};
 use serde::Serialize;
 use std::collections::BTreeMap;
-use std::io;
 use std::path::Path;
 use std::sync::{Arc, Mutex};
 use tokio::process::Command;
-
-/// The functions that need `pillar_host_access`.
-const ON_HOST: [&str; 7] =
-    ["cmd.run", "cmd.run_stdout", "cmd.shell", "cmd.retcode", "file.read", "file.file_exists", "file.directory_exists"];
 
 /// What a rendering is given.
 #[derive(Serialize)]
@@ -41,6 +40,8 @@ pub(crate) struct Inputs {
     pub environment: Option<String>,
     /// `pillar=` of the job.
     pub given: Map,
+    /// The environments whose top file counts only under `pillarenv`.
+    pub unmerged: Vec<String>,
 }
 
 pub(crate) struct Host {
@@ -49,6 +50,7 @@ pub(crate) struct Host {
     pub inputs: Inputs,
     pub secrets: Secrets,
     pub reads: Mutex<Reads>,
+    pub turn: Turn,
 }
 
 impl Host {
@@ -57,16 +59,43 @@ impl Host {
         lock(&self.reads).volatile = true;
     }
 
+    /// Runs the program of an external source, while other renderings go on.
+    pub(crate) fn wait_for<T>(&self, run: impl FnOnce(&Programs) -> T) -> T {
+        self.turn.yield_during(&self.master.programs.0, || run(&self.master.programs))
+    }
+
     /// The minion with `pillar`, and that of the job laid over it.
     pub(crate) fn minion(&self, pillar: &data::Value) -> Minion {
+        let [grains, options] = [self.inputs.grains.clone(), self.options()].map(|map| from_json(&map.into(), false));
+        Minion { grains, pillar: self.with_given(pillar), options }
+    }
+
+    /// The same for a worker.
+    pub(crate) fn subject(&self, pillar: &data::Value) -> Subject {
+        Subject {
+            revisions: self.snapshot.revisions.clone(),
+            grains: self.inputs.grains.clone(),
+            pillar: pack(&self.with_given(pillar)),
+            options: self.options(),
+            secrets: self.inputs.secrets.clone(),
+            host_access: self.master.config.host_access,
+            bridge: self.master.config.bridge.enabled,
+        }
+    }
+
+    /// A copy of `pillar` with that of the job laid over it.
+    pub(crate) fn with_given(&self, pillar: &data::Value) -> data::Value {
+        pillar::with_given(pillar, &from_json(&self.inputs.given.clone().into(), false), false)
+    }
+
+    fn options(&self) -> Map {
         let Self { master, inputs, .. } = self;
         let mut options = master.config.options.clone();
         options.insert("id".into(), inputs.minion.as_str().into());
         options.insert("pillarenv".into(), inputs.environment.clone().into());
         options.insert("__role".into(), "master".into());
-        let [grains, given, options] =
-            [inputs.grains.clone(), inputs.given.clone(), options].map(|map| from_json(&map.into(), false));
-        Minion { grains, pillar: pillar::with_given(pillar, &given, false), options }
+        options.insert(UNMERGED_PILLAR_TOPS.into(), inputs.unmerged.clone().into());
+        options
     }
 
     pub(crate) fn ask_salt(&self, minion: &Minion, request: &Request<'_>) -> Result<Value, String> {
@@ -83,7 +112,7 @@ impl Host {
     }
 
     fn is_bridged(&self, function: &str) -> bool {
-        self.master.config.bridge.enabled && !ON_HOST.contains(&function) && !needs_daemons(function)
+        self.master.config.bridge.enabled && !HOST_FUNCTIONS.contains(&function) && !needs_daemons(function)
     }
 
     /// Whether Salt has an execution function. If it cannot be asked the call is let through, and fails with the reason.
@@ -136,32 +165,47 @@ impl Host {
     }
 }
 
-impl Tree for Host {
-    fn environments(&self) -> Vec<String> {
-        self.snapshot.environments()
-    }
-
-    fn read(&self, environment: &str, path: &str) -> io::Result<Option<Vec<u8>>> {
-        saltern_sls::Host::imports(self, environment, path);
-        self.snapshot.read(environment, path)
-    }
-
-    fn list(&self, environment: &str) -> io::Result<Vec<String>> {
-        let paths = self.snapshot.list(environment)?;
-        lock(&self.reads).lists.insert(environment.into(), digest_of(&paths));
-        Ok(paths)
+impl Answers for Host {
+    fn answer(&self, question: Question) -> Result<Answer, String> {
+        Ok(match question {
+            Question::Read { environment, path } => self
+                .snapshot
+                .read(&environment, &path)
+                .map_err(failed)?
+                .map_or(Answer::Value(Value::Null), Answer::Bytes),
+            Question::List { environment } => {
+                let paths = self.snapshot.list(&environment).map_err(failed)?;
+                lock(&self.reads).lists.insert(environment, digest_of(&paths));
+                Answer::Value(paths.into())
+            }
+            Question::Has(function) => Answer::Value(self.has(&function).into()),
+            Question::Call(call) => Answer::Value(self.call(call)?),
+            Question::Foreign { environment, sls, path, source, data } => {
+                let [grains, pillar, options, names] = data.each_ref().map(unpack);
+                let sls = Foreign { environment: &environment, sls: &sls, path: &path, source: &source, names: &names };
+                Answer::Value(self.ask_salt_for_tree(&Minion { grains, pillar, options }, &Request::from(&sls))?)
+            }
+            Question::Now => Answer::Value(self.now().timestamp().as_microsecond().into()),
+            Question::Random => Answer::Value(self.random().into()),
+            Question::Log { level, message } => {
+                self.log(&level, &message);
+                Answer::Value(Value::Null)
+            }
+            Question::Hide(texts) => {
+                self.secrets.hide(texts);
+                Answer::Value(Value::Null)
+            }
+            Question::Gpg(message) => Answer::Bytes(self.master.decrypter.gpg(&message)?),
+            Question::Sops(file) => Answer::Bytes(self.master.decrypter.sops(&file)?),
+        })
     }
 }
 
 impl saltern_sls::Host for Host {
     fn has(&self, function: &str) -> bool {
-        ["mine.get", "saltutil.runner"].contains(&function)
-            || ON_HOST.contains(&function)
+        MINE_FUNCTIONS.contains(&function)
+            || HOST_FUNCTIONS.contains(&function)
             || (self.is_bridged(function) && self.salt_has(function))
-    }
-
-    fn render(&self, minion: &Minion, sls: &Foreign<'_>) -> Option<Result<Value, String>> {
-        self.master.config.bridge.enabled.then(|| self.ask_salt_for_tree(minion, &sls.into()))
     }
 
     fn call(&self, call: Invocation) -> Result<Value, String> {
@@ -173,7 +217,7 @@ impl saltern_sls::Host for Host {
             function if self.is_bridged(function) => {
                 Ok(self.ask_salt_for_tree(&self.minion(&map_of::<&str>([])), &Request::Call(&call))?["value"].clone())
             }
-            function if !ON_HOST.contains(&function) => Err("it is not built in on masters".into()),
+            function if !HOST_FUNCTIONS.contains(&function) => Err("it is not built in on masters".into()),
             _ if !self.master.config.host_access => {
                 Err("it would run on the master: use ext_pillar, or set `pillar_host_access: true` on all masters"
                     .into())
@@ -208,20 +252,6 @@ impl saltern_sls::Host for Host {
             "info" => tracing::info!(minion, says, "a template of the pillar"),
             _ => tracing::warn!(minion, says, "a template of the pillar"),
         }
-    }
-
-    fn secrets(&self) -> Option<&Secrets> {
-        Some(&self.secrets)
-    }
-
-    fn decrypter(&self) -> Option<&dyn Decrypt> {
-        Some(&self.master.decrypter)
-    }
-
-    fn imports(&self, environment: &str, path: &str) {
-        // After an error the snapshot is damaged, and the rendering is dropped.
-        let id = self.snapshot.id(environment, path).unwrap_or_default();
-        lock(&self.reads).files.insert((environment.into(), path.into()), id);
     }
 }
 

@@ -1,17 +1,19 @@
 //! What operators ask about pillars: whom a target means, where a value comes from, and what is wrong.
 //!
-//! **Invariants.** Secrets are masked before anything is shown or matched, so a target cannot spell one out.
+//! **Invariants.** Secrets are masked before anything is shown or matched, so a target cannot spell one out. A target that
+//! depends on what a mask hides is refused.
 
 use crate::error::Unrendered;
-use crate::handle::{Pillars, RENDERINGS_MAX};
-use crate::render::{Order, Rendering, has_reported};
+use crate::handle::{CHECKS_MAX, Pillars, RENDERINGS_MAX, TURNS_MAX};
+use crate::render::{Merging, Order, Rendering, has_reported};
 use crate::snapshot::Revisions;
 use futures::{StreamExt, stream};
 use roaring::RoaringBitmap;
 use saltern_consensus::mesh::message::{Channel, Request, Response};
 use saltern_consensus::pki::secrets::DataKeys;
-use saltern_sls::data::{find, map_of, to_json, unpack};
-use saltern_sls::pillar::exposed;
+use saltern_sls::data::{find, to_json, unpack, unpack_to_json};
+use saltern_sls::top::TOP;
+use saltern_sls::{BASE, Tree};
 use saltern_wire::access::Sight;
 use saltern_wire::api::{Failure, FailureCode};
 use saltern_wire::files::{Environment, ObjectId};
@@ -20,9 +22,6 @@ use saltern_wire::target::Matcher;
 use saltern_wire::{MinionId, Value, decode};
 use std::collections::BTreeMap;
 use std::time::Duration;
-
-/// Renderings of one question at a time: the other turns stay with minions.
-const AT_ONCE: usize = RENDERINGS_MAX / 2;
 
 /// For how long a check renders: a push and the doctor wait for it.
 const CHECK_WITHIN: Duration = Duration::from_secs(3);
@@ -38,14 +37,14 @@ impl Pillars {
     ///
     /// # Errors
     ///
-    /// If the answer depends on a pillar that does not render: `not I@role:db` must not hit a database for that.
+    /// If the answer depends on a pillar that does not render, or on a secret: `not I@role:db` must not hit a database for that.
     pub async fn resolve(&self, matcher: &Matcher, sight: &Sight) -> Result<RoaringBitmap, Failure> {
         let revisions = &self.current().await.map_err(for_admins)?;
         let mut seen = self.master.tables().accepted();
         seen.retain(|(_, minion)| sight.has(minion));
         let decide =
             |(ordinal, minion)| async move { (self.is_meant(&minion, matcher, revisions).await, ordinal, minion) };
-        let (mut answers, mut meant) = (stream::iter(seen).map(decide).buffered(AT_ONCE), RoaringBitmap::new());
+        let (mut answers, mut meant) = (stream::iter(seen).map(decide).buffered(self.at_once()), RoaringBitmap::new());
         while let Some((answer, ordinal, minion)) = answers.next().await {
             let is_meant = answer.map_err(|error| {
                 let cause = self.told(&error, &minion);
@@ -80,10 +79,19 @@ impl Pillars {
     }
 
     /// Warnings for one who pushes `revision`, which is in this master's repository: the minions whose pillar it breaks.
-    pub async fn check(&self, environment: &Environment, revision: ObjectId) -> Vec<String> {
+    pub async fn check(&self, environment: &Environment, revision: ObjectId, for_admin: bool) -> Vec<String> {
         let mut revisions = self.master.tables().revisions().pillar;
         revisions.insert(environment.clone(), revision);
-        let PillarReport { mut errors, rendered, skipped, .. } = self.render_all(&revisions, false).await;
+        let PillarReport { mut errors, rendered, skipped, .. } = self.render_all(&revisions, None, for_admin).await;
+        if self.unmerged(&revisions).await.contains(&environment.to_string()) {
+            // Others must not try their templates on the secrets of minions that `base` does not give them.
+            if for_admin && errors.is_empty() {
+                errors = self.render_all(&revisions, Some(environment), true).await.errors;
+            }
+            errors.push(format!(
+                "this top.sls counts only with pillarenv={environment}: name {environment} in that of base, or see pillar_merge_top_files"
+            ));
+        }
         if skipped > 0 {
             errors.push(format!(
                 "the pillar was tried for {rendered} of {} minions: `saltern doctor` tries more",
@@ -98,11 +106,35 @@ impl Pillars {
         let revisions = self.current().await.map_err(for_admins)?;
         let mut report = PillarReport::default();
         if !revisions.is_empty() || !self.master.config.external.is_empty() {
-            (report, report.exposed) = futures::join!(self.render_all(&revisions, true), self.exposed(&revisions));
+            (report, report.exposed) =
+                futures::join!(self.render_all(&revisions, None, true), self.exposed(&revisions));
         }
+        report.unmerged = self.unmerged(&revisions).await;
         report.differing = self.differing().await;
         self.judge_secrets(&mut report).map_err(for_admins)?;
         Ok(report)
+    }
+
+    /// Renderings of one target at a time.
+    fn at_once(&self) -> usize {
+        if self.master.config.external.is_empty() { TURNS_MAX / 2 } else { RENDERINGS_MAX / 2 }
+    }
+
+    /// The environments with a top file that counts only under `pillarenv`, unless that of `base` speaks for them.
+    async fn unmerged(&self, revisions: &Revisions) -> Vec<String> {
+        let mut others = self.master.unmerged(revisions);
+        if others.is_empty() {
+            return Vec::new();
+        }
+        let (master, revisions) = (self.master.clone(), revisions.clone());
+        let look = move || {
+            let snapshot = master.snapshot(&revisions).ok()?;
+            others.retain(|environment| matches!(snapshot.id(environment, TOP), Ok(Some(_))));
+            let base = String::from_utf8(snapshot.read(BASE, TOP).ok()?.unwrap_or_default()).ok()?;
+            others.retain(|environment| !base.lines().any(|line| line.starts_with(&format!("{environment}:"))));
+            Some(others)
+        };
+        self.master.files.truth().group().machine().disk_work().run(look).await.ok().flatten().unwrap_or_default()
     }
 
     fn has_pillar(&self, minion: &MinionId) -> bool {
@@ -111,24 +143,31 @@ impl Pillars {
 
     async fn is_meant(&self, minion: &MinionId, matcher: &Matcher, revisions: &Revisions) -> Result<bool, Unrendered> {
         let grains = self.master.tables().grains(minion)?;
-        let mut answer = matcher.decides(minion, &grains, None);
+        let answer = matcher.decides(minion, &grains, None);
         if answer.is_none() && has_reported(&grains) {
             let pillar = self.with(Order::plain(minion, revisions), |rendering| masked(&rendering)).await?;
-            answer = matcher.decides(minion, &grains, pillar.as_object());
+            let cause = "what the target compares holds a secret, and only KEY:* can be asked of that";
+            return matcher.decides(minion, &grains, pillar.as_object()).ok_or_else(|| Unrendered::plainly(cause));
         }
         Ok(answer == Some(true))
     }
 
     /// Renders for as many minions as there is time for.
-    async fn render_all(&self, revisions: &Revisions, for_admin: bool) -> PillarReport {
+    async fn render_all(&self, revisions: &Revisions, only: Option<&Environment>, for_admin: bool) -> PillarReport {
         let minions = self.master.tables().accepted();
         let mut report = PillarReport { skipped: minions.len() as u64, ..PillarReport::default() };
         let render = |(_, minion)| async move {
             self.has_pillar(&minion).then_some(())?;
-            Some((self.with(Order::plain(&minion, revisions), |rendering| rendering.cached(None)).await.err(), minion))
+            let order = Order { environment: only.map(ToString::to_string), ..Order::plain(&minion, revisions) };
+            let permit = self.checks.clone().acquire_owned().await;
+            let rendered = self.with(order, move |rendering| {
+                let _permit = permit;
+                rendering.cached(None)
+            });
+            Some((rendered.await.err(), minion))
         };
         let results =
-            stream::iter(minions).map(render).buffer_unordered(AT_ONCE).take_until(tokio::time::sleep(CHECK_WITHIN));
+            stream::iter(minions).map(render).buffer_unordered(CHECKS_MAX).take_until(tokio::time::sleep(CHECK_WITHIN));
         let mut by_cause: BTreeMap<String, BTreeMap<MinionId, Unrendered>> = BTreeMap::new();
         for result in results.collect::<Vec<_>>().await {
             report.skipped -= 1;
@@ -140,20 +179,17 @@ impl Pillars {
         for (cause, mut minions) in by_cause.into_iter().take(ERRORS_MAX) {
             let Some((first, error)) = minions.pop_first() else { continue };
             let others = if minions.is_empty() { String::new() } else { format!(" and {} more", minions.len()) };
-            let cause = if for_admin { cause } else { self.told(&error, &first) };
+            let cause = if for_admin { cause } else { error.without_cause(&first) };
             report.errors.push(format!("the pillar of {first}{others} does not render: {cause}"));
         }
         report
     }
 
-    /// Top files are rendered for the first minion that there is. If they fail, that is among the errors already.
+    /// Top files are rendered for the first minion that there is.
     async fn exposed(&self, revisions: &Revisions) -> Vec<String> {
         let first = self.master.tables().accepted().into_iter().find(|(_, minion)| self.has_pillar(minion));
         let Some((_, minion)) = first else { return Vec::new() };
-        let look = self.with(Order::plain(&minion, revisions), |rendering| {
-            let found = exposed(&rendering.renderer(&map_of::<&str>([]))).unwrap_or_default();
-            Ok(found.iter().map(|exposure| rendering.host.secrets.mask(&exposure.to_string())).collect())
-        });
+        let look = self.with(Order::plain(&minion, revisions), |rendering| rendering.exposed());
         tokio::time::timeout(CHECK_WITHIN * 2, look).await.ok().and_then(Result::ok).unwrap_or_default()
     }
 
@@ -195,17 +231,20 @@ fn for_admins(error: Unrendered) -> Failure {
 fn masked(rendering: &Rendering) -> Result<Value, Unrendered> {
     let pillar: Pillar =
         decode(&rendering.cached(None)?.encoded).map_err(|error| Unrendered::plainly(error.to_string()))?;
-    let mut data = to_json(&unpack(&pillar.data));
-    rendering.host.secrets.hide(pillar.derived);
+    let mut data = unpack_to_json(pillar.data);
+    rendering.host.secrets.hide(pillar.derived.into_iter().chain(pillar.secrets.into_values()));
     rendering.host.secrets.mask_json(&mut data);
     Ok(data)
 }
 
 /// `None` if there is no such key.
 fn view(rendering: &Rendering, key: Option<&str>) -> Result<Option<PillarView>, Unrendered> {
-    let (data, mut origins) = rendering.render(key)?;
-    let Some(found) = key.map_or(Some(data.clone()), |key| find(&data, &key.into(), ":")) else { return Ok(None) };
-    let mut value = to_json(&found);
+    let Merging { data, mut origins, .. } = rendering.render(key)?;
+    let found = match key {
+        Some(key) => find(&unpack(&data), &key.into(), ":").as_ref().map(to_json),
+        None => Some(unpack_to_json(data)),
+    };
+    let Some(mut value) = found else { return Ok(None) };
     for shown in origins.iter_mut().map(|origin| &mut origin.value).chain([&mut value]) {
         rendering.host.secrets.mask_json(shown);
     }

@@ -7,11 +7,14 @@ use crate::decrypt::Decrypter;
 use crate::error::Unrendered;
 use crate::programs::Programs;
 use crate::snapshot::{Revisions, Snapshot};
+use crate::worker::Workers;
 use saltern_consensus::pki::ring::Keyring;
 use saltern_consensus::pki::secrets::DataKeys;
 use saltern_files::Files;
-use saltern_sls::Compiled;
+use saltern_sls::BASE;
 use saltern_store::Tables;
+use saltern_wire::environment::{Source, SourceKind};
+use saltern_wire::files::{Environment, ObjectId, TreeKind};
 use saltern_wire::io::Io;
 use saltern_wire::pillar::{Labels, SecretRecord};
 use saltern_wire::{LogicalTime, MinionId};
@@ -31,11 +34,12 @@ pub(crate) struct Master {
     pub programs: Programs,
     pub decrypter: Decrypter,
     pub bridges: Bridges,
+    pub workers: Arc<Workers>,
     pub cache: Mutex<Cache>,
     /// How often a pillar was rendered.
     pub renderings: AtomicU64,
     /// The most recently used first.
-    snapshots: Mutex<VecDeque<(Arc<Snapshot>, Arc<Compiled>)>>,
+    snapshots: Mutex<VecDeque<Arc<Snapshot>>>,
     secrets: Mutex<Opened>,
 }
 
@@ -48,32 +52,47 @@ struct Opened {
 
 impl Master {
     pub(crate) fn new(config: PillarConfig, files: Files, ring: Arc<Keyring>, io: Io, programs: Programs) -> Self {
-        let decrypter = Decrypter::new(programs.clone(), config.gpg_keydir.clone());
+        let decrypter = Decrypter::new(programs.clone(), config.gpg_keydir.clone(), config.host_access);
+        let workers = Workers::new(config.worker.clone(), io.clock.clone());
         let (cache, renderings, snapshots, secrets) = Default::default();
         let bridges = Bridges::new(config.bridge.clone(), io.clock.clone());
-        Self { bridges, config, files, ring, io, programs, decrypter, cache, renderings, snapshots, secrets }
+        Self { bridges, workers, config, files, ring, io, programs, decrypter, cache, renderings, snapshots, secrets }
     }
 
     pub(crate) fn tables(&self) -> &Tables {
         self.files.truth().tables()
     }
 
-    /// The files at these revisions, and their templates.
-    pub(crate) fn snapshot(&self, revisions: &Revisions) -> Result<(Arc<Snapshot>, Arc<Compiled>), Unrendered> {
+    /// The files at these revisions.
+    pub(crate) fn snapshot(&self, revisions: &Revisions) -> Result<Arc<Snapshot>, Unrendered> {
         let mut kept = lock(&self.snapshots);
-        let place = kept.iter().position(|(snapshot, _)| snapshot.revisions == *revisions && !snapshot.is_damaged());
+        let place = kept.iter().position(|snapshot| snapshot.revisions == *revisions && !snapshot.is_damaged());
         let found = match place.and_then(|place| kept.remove(place)) {
             Some(found) => found,
             None => {
                 let opened =
                     Snapshot::open(&self.files, revisions).map_err(|error| Unrendered::Later(error.to_string()))?;
-                let snapshot = Arc::new(opened);
-                (Arc::clone(&snapshot), Arc::new(Compiled::new(snapshot)))
+                Arc::new(opened)
             }
         };
         kept.push_front(found.clone());
         kept.truncate(SNAPSHOTS_MAX);
         Ok(found)
+    }
+
+    /// The environments whose top file counts only under `pillarenv`: the right to push one must not reach every minion.
+    pub(crate) fn unmerged(&self, revisions: &Revisions) -> Vec<String> {
+        let others = revisions.iter().filter(|(name, _)| name.as_str() != BASE);
+        let unmerged = others
+            .filter(|(name, commit)| !self.config.merges_tops.unwrap_or_else(|| self.is_configured(name, **commit)));
+        unmerged.map(|(name, _)| name.to_string()).collect()
+    }
+
+    /// Whether all of a revision comes from sources that `master.yaml` names, as everything does in Salt.
+    fn is_configured(&self, environment: &Environment, commit: ObjectId) -> bool {
+        let Some(record) = self.tables().environment(TreeKind::Pillar, environment) else { return false };
+        let is_named = |source: &Source| matches!(source.kind, SourceKind::Roots | SourceKind::Remote);
+        record.revisions().any(|revision| revision.commit == commit && revision.sources.iter().all(is_named))
     }
 
     /// The secrets that are given to a minion. One that does not open is missing, which fails the templates that read it.

@@ -12,11 +12,11 @@ use tokio::io::{AsyncRead, AsyncReadExt, AsyncWriteExt};
 use tokio::process::{Child, Command};
 use tokio::runtime::Handle;
 
-/// How long one program may take: the minion hears the cause before its call times out.
+/// How long one program may take.
 const WITHIN: Duration = Duration::from_secs(15);
 
-/// Characters of standard error that a message repeats.
-const SHOWN_CHARS_MAX: usize = 400;
+/// Longest standard error that a message repeats, in bytes. It is never cut here, where secrets are not known.
+const SAID_BYTES_MAX: usize = 64 << 10;
 
 /// No redirection is followed: it would carry the headers to another server.
 const CURL_OPTIONS: &str =
@@ -50,8 +50,11 @@ impl Programs {
         if status.success() {
             return Ok(stdout);
         }
-        let said = String::from_utf8_lossy(&stderr).split_whitespace().collect::<Vec<_>>().join(" ");
-        Err(format!("{} ended with {status}: {said:.SHOWN_CHARS_MAX$}", command.as_std().get_program().display()))
+        let said = match stderr.len() {
+            ..=SAID_BYTES_MAX => String::from_utf8_lossy(&stderr).trim().to_owned(),
+            bytes => format!("it wrote {bytes} bytes of errors"),
+        };
+        Err(format!("{} ended with {status}: {said}", command.as_std().get_program().display()))
     }
 
     /// Status and body of an HTTP GET. `options` are those of `curl`, with `url`.

@@ -1,25 +1,30 @@
 //! One rendering: the tree and the external sources, merged. Everything here blocks.
 
-use crate::cache::Entry;
+use crate::cache::{Entry, Rendered};
 use crate::error::Unrendered;
 use crate::external;
 use crate::host::{Host, Inputs};
 use crate::master::{Master, lock};
 use crate::snapshot::Revisions;
-use saltern_sls::data::{Value, find, map_of, pack, to_json};
+use crate::turn::Turn;
+use crate::worker::{Output, Task};
+use saltern_sls::data::{Value, find, from_json, map_of, pack, to_json, unpack};
+use saltern_sls::pillar;
 use saltern_sls::secrets::Secrets;
-use saltern_sls::{Compiled, Renderer, pillar};
 use saltern_wire::limits::PILLAR_BYTES_MAX;
 use saltern_wire::pillar::{LABELS_GRAIN, Origin, Pillar, set_labels};
 use saltern_wire::value::check_depth;
-use saltern_wire::{Map, MinionId, encode};
-use std::collections::BTreeMap;
+use saltern_wire::{Map, MinionId, Value as Json, encode};
+use std::collections::{BTreeMap, BTreeSet};
 use std::sync::atomic::Ordering;
 use std::sync::{Arc, Mutex};
 use std::time::Duration;
 
 /// For how long targets and checks go by a pillar whose sources may have changed without notice. Runs never do.
 const RECENT: Duration = Duration::from_secs(600);
+
+/// Memory of a pillar, in bytes, above which its rendering keeps its turn while it waits: few such are held at a time.
+const LIGHT_BYTES_MAX: usize = 4 << 20;
 
 /// Which pillar is wanted.
 #[derive(Clone)]
@@ -33,7 +38,7 @@ pub(crate) struct Order {
 }
 
 impl Order {
-    /// All environments, and nothing of a job.
+    /// No `pillarenv`, and nothing of a job.
     pub(crate) fn plain(minion: &MinionId, revisions: &Revisions) -> Self {
         Self { minion: minion.clone(), revisions: revisions.clone(), environment: None, given: Map::new() }
     }
@@ -47,11 +52,10 @@ pub(crate) fn has_reported(grains: &Map) -> bool {
 /// A rendering that is ready to begin.
 pub(crate) struct Rendering {
     pub host: Arc<Host>,
-    compiled: Arc<Compiled>,
 }
 
 impl Rendering {
-    pub(crate) fn prepare(master: &Arc<Master>, order: Order) -> Result<Self, Unrendered> {
+    pub(crate) fn prepare(master: &Arc<Master>, order: Order, turn: Turn) -> Result<Self, Unrendered> {
         let Order { minion, revisions, environment, given } = order;
         let (mut grains, labels) = (master.tables().grains(&minion)?, master.tables().labels(&minion)?);
         if !has_reported(&grains) {
@@ -59,46 +63,64 @@ impl Rendering {
         }
         grains.insert("id".into(), minion.as_str().into());
         set_labels(&mut grains, &labels);
-        let inputs =
-            Inputs { secrets: master.secrets_of(&minion, &labels)?, minion, grains, labels, environment, given };
-        let secrets = Secrets::default();
-        secrets.give(inputs.secrets.clone());
-        let (snapshot, compiled) = master.snapshot(&revisions)?;
-        let host = Host { master: Arc::clone(master), snapshot, inputs, secrets, reads: Mutex::default() };
-        Ok(Self { host: Arc::new(host), compiled })
+        let inputs = Inputs {
+            secrets: master.secrets_of(&minion, &labels)?,
+            minion,
+            grains,
+            labels,
+            environment,
+            given,
+            unmerged: master.unmerged(&revisions),
+        };
+        let (snapshot, secrets) = (master.snapshot(&revisions)?, Secrets::default());
+        let host = Host { master: Arc::clone(master), snapshot, inputs, secrets, reads: Mutex::default(), turn };
+        Ok(Self { host: Arc::new(host) })
     }
 
-    /// The pillar from the cache if it still holds, else rendered. `asked` names the request of a minion.
-    pub(crate) fn cached(&self, asked: Option<u64>) -> Result<Arc<Entry>, Unrendered> {
-        let Host { master, snapshot, inputs: given, reads, .. } = &*self.host;
-        let (inputs, now) = (blake3::hash(&serde_json::to_vec(given).unwrap_or_default()), master.io.clock.monotonic());
-        let is_recent = |entry: &Entry| if asked.is_some() { entry.asked == asked } else { now < entry.made + RECENT };
-        let held = lock(&master.cache).get(&given.minion);
-        if let Some(entry) = held
-            && entry.inputs == inputs
-            && (!entry.reads.volatile || is_recent(&entry))
-            && entry.holds_at(snapshot)
-        {
-            return Ok(entry);
+    /// What the cache has that still holds. `asked` names the request of a minion.
+    pub(crate) fn look_up(&self, asked: Option<u64>) -> Result<Option<Arc<Rendered>>, Unrendered> {
+        let Host { master, snapshot, inputs, .. } = &*self.host;
+        let (digest, now) = (self.digest_of_inputs(), master.io.clock.monotonic());
+        let is_recent = |entry: &Entry| match asked {
+            Some(_) => entry.asked == asked || (entry.result.is_ok() && !entry.reads.volatile),
+            None => entry.result.is_ok() && (!entry.reads.volatile || now < entry.made + RECENT),
+        };
+        let held = lock(&master.cache).get(&inputs.minion);
+        let found = held.iter().find(|entry| entry.inputs == digest && is_recent(entry) && entry.holds_at(snapshot));
+        found.map(|entry| entry.result.clone()).transpose()
+    }
+
+    /// The pillar from the cache, or else rendered and put there.
+    pub(crate) fn cached(&self, asked: Option<u64>) -> Result<Arc<Rendered>, Unrendered> {
+        if let Some(found) = self.look_up(asked)? {
+            return Ok(found);
         }
-        let encoded = self.encode(&self.render(None)?.0)?;
-        let entry = Arc::new(Entry {
-            digest: blake3::hash(&encoded),
-            encoded: encoded.into(),
-            inputs,
-            revisions: snapshot.revisions.clone(),
-            reads: std::mem::take(&mut lock(reads)),
-            asked,
-            made: now,
+        let Host { master, snapshot, inputs, reads, .. } = &*self.host;
+        let result = self.render(None).and_then(|merged| {
+            self.note_files(merged.files)?;
+            let encoded = self.encode(merged.data)?;
+            Ok(Arc::new(Rendered { digest: blake3::hash(&encoded), encoded: encoded.into() }))
         });
-        lock(&master.cache).put(given.minion.clone(), Arc::clone(&entry));
-        Ok(entry)
+        if matches!((&result, asked), (Ok(_), _) | (Err(Unrendered::Broken { .. }), Some(_))) {
+            let entry = Entry {
+                result: result.clone(),
+                inputs: self.digest_of_inputs(),
+                revisions: snapshot.revisions.clone(),
+                reads: std::mem::take(&mut lock(reads)),
+                asked,
+                made: master.io.clock.monotonic(),
+            };
+            lock(&master.cache).put(&inputs.minion, entry);
+        }
+        result
     }
 
     /// The pillar, and where the values of `key` came from.
-    pub(crate) fn render(&self, key: Option<&str>) -> Result<(Value, Vec<Origin>), Unrendered> {
+    pub(crate) fn render<'a>(&'a self, key: Option<&'a str>) -> Result<Merging<'a>, Unrendered> {
         self.host.master.renderings.fetch_add(1, Ordering::Relaxed);
-        let mut merging = Merging { rendering: self, key, data: map_of::<&str>([]), origins: Vec::new() };
+        self.host.secrets.give(self.host.inputs.secrets.clone());
+        let mut merging =
+            Merging { rendering: self, key, data: Map::new().into(), origins: Vec::new(), files: BTreeMap::new() };
         let mut steps = [Merging::add_tree, Merging::add_external];
         if self.host.master.config.external_first {
             steps.reverse();
@@ -107,26 +129,40 @@ impl Rendering {
         if self.host.snapshot.is_damaged() {
             return Err(Unrendered::Later("this master cannot read its copy of the pillar: ask another one".into()));
         }
-        merged.map(|()| (merging.data, merging.origins))
+        merged.map(|()| merging)
     }
 
-    /// A renderer whose templates see `pillar`, with that of the job laid over it.
-    pub(crate) fn renderer(&self, pillar: &Value) -> Renderer {
-        let minion = self.host.minion(pillar);
-        Renderer::sharing(Arc::clone(&self.compiled), self.host.clone(), self.host.clone(), &minion)
+    /// The places at which a grain decides.
+    pub(crate) fn exposed(&self) -> Result<Vec<String>, Unrendered> {
+        Ok(self.perform(Task::Exposed(self.host.subject(&map_of::<&str>([]))))?.exposed)
     }
 
-    fn encode(&self, data: &Value) -> Result<Vec<u8>, Unrendered> {
+    fn perform(&self, task: Task) -> Result<Output, Unrendered> {
+        self.host.master.workers.perform(task, self.host.clone())
+    }
+
+    fn digest_of_inputs(&self) -> blake3::Hash {
+        blake3::hash(&serde_json::to_vec(&self.host.inputs).unwrap_or_default())
+    }
+
+    fn note_files(&self, files: BTreeMap<String, BTreeSet<String>>) -> Result<(), Unrendered> {
+        let Host { snapshot, reads, .. } = &*self.host;
+        // An environment that appears ends every entry, so that those which do not exist need no note.
+        for environment in snapshot.revisions.keys().map(|name| name.as_str()) {
+            for path in files.get(environment).into_iter().flatten() {
+                let id = snapshot.id(environment, path).map_err(|error| Unrendered::Later(error.to_string()))?;
+                lock(reads).files.insert((environment.into(), path.clone()), id);
+            }
+        }
+        Ok(())
+    }
+
+    fn encode(&self, data: Json) -> Result<Vec<u8>, Unrendered> {
         let Inputs { labels, secrets, .. } = &self.host.inputs;
         let mut derived = self.host.secrets.hidden();
         derived.retain(|text| secrets.values().all(|value| value != text));
-        let pillar = Pillar {
-            data: pack(data),
-            labels: labels.clone(),
-            secrets: secrets.clone(),
-            derived,
-            tops: self.tops(data)?,
-        };
+        let pillar =
+            Pillar { tops: self.tops(&data)?, data, labels: labels.clone(), secrets: secrets.clone(), derived };
         check_depth([&pillar.data]).map_err(|error| Unrendered::plainly(error.to_string()))?;
         let encoded = encode(&pillar);
         if encoded.len() > PILLAR_BYTES_MAX {
@@ -138,62 +174,60 @@ impl Rendering {
     }
 
     /// What `master_tops` gives to the minion.
-    fn tops(&self, pillar: &Value) -> Result<BTreeMap<String, Vec<String>>, Unrendered> {
+    fn tops(&self, packed: &Json) -> Result<BTreeMap<String, Vec<String>>, Unrendered> {
         let host = &*self.host;
         if host.master.config.bridge.tops.is_empty() {
             return Ok(BTreeMap::new());
         }
         host.note_volatile();
-        host.master.bridges.tops(host, &host.minion(pillar)).map_err(|cause| Unrendered::Broken {
-            cause: format!("master_tops {}", host.secrets.mask(&cause)),
-            place: Some("master_tops".into()),
-        })
-    }
-
-    fn broken(&self, error: &saltern_sls::Error) -> Unrendered {
-        Unrendered::of_template(error, &self.host.secrets)
+        host.master
+            .bridges
+            .tops(host, &host.minion(&unpack(packed)))
+            .map_err(|cause| Unrendered::of_source("master_tops", &format!("master_tops {cause}"), &host.secrets))
     }
 }
 
 /// A pillar, as far as its sources have been merged.
-struct Merging<'a> {
+pub(crate) struct Merging<'a> {
+    /// Packed, as it comes from a worker and goes to the minion.
+    pub data: Json,
+    pub origins: Vec<Origin>,
+    /// The paths that templates looked at, by environment.
+    files: BTreeMap<String, BTreeSet<String>>,
     rendering: &'a Rendering,
     key: Option<&'a str>,
-    data: Value,
-    origins: Vec<Origin>,
 }
 
 impl Merging<'_> {
     fn add_tree(&mut self) -> Result<(), Unrendered> {
-        let (rendering, renderer) = (self.rendering, self.rendering.renderer(&self.data));
-        let tree = pillar::gather(&renderer, rendering.host.inputs.environment.as_deref());
-        let tree = tree.map_err(|error| rendering.broken(&error))?;
-        for source in tree.sources {
-            let Some((place, value)) = self.key.and_then(|key| source.says(key)) else { continue };
-            let via = source.via.iter().map(ToString::to_string).collect();
-            self.origins.push(Origin {
-                environment: source.environment,
-                place: place.to_string(),
-                via,
-                value: to_json(&value),
-            });
+        let host = &self.rendering.host;
+        let so_far = unpack(&self.data);
+        let (environment, key) = (host.inputs.environment.clone(), self.key.map(str::to_owned));
+        let tree = self.rendering.perform(Task::Render { subject: host.subject(&so_far), environment, key })?;
+        if tree.weight > LIGHT_BYTES_MAX {
+            host.turn.hold();
         }
-        if !self.data.is_true() {
-            self.data = tree.data;
-            return Ok(());
-        }
-        pillar::merge(&renderer, &self.data, &tree.data).map_err(|error| rendering.broken(&error))
+        self.origins.extend(tree.origins);
+        self.files = tree.files;
+        self.data = if so_far.is_true() { self.merged(&so_far, &unpack(&tree.data))? } else { tree.data };
+        Ok(())
+    }
+
+    fn merged(&self, under: &Value, over: &Value) -> Result<Json, Unrendered> {
+        let options = from_json(&self.rendering.host.master.config.options.clone().into(), false);
+        pillar::merge(&options, under, over)
+            .map(|()| pack(under))
+            .map_err(|error| Unrendered::plainly(error.to_string()))
     }
 
     fn add_external(&mut self) -> Result<(), Unrendered> {
-        let (rendering, host) = (self.rendering, &self.rendering.host);
+        let host = &self.rendering.host;
         for (number, source) in (1..).zip(&host.master.config.external) {
             host.note_volatile();
-            let (place, renderer) = (format!("ext_pillar {number} ({})", source.name), rendering.renderer(&self.data));
-            let data = external::read(host, source, renderer.pillar()).map_err(|cause| Unrendered::Broken {
-                cause: format!("{place}: {}", host.secrets.mask(&cause)),
-                place: Some(place.clone()),
-            })?;
+            let place = format!("ext_pillar {number} ({})", source.name);
+            let so_far = unpack(&self.data);
+            let data = external::read(host, source, &host.with_given(&so_far))
+                .map_err(|cause| Unrendered::of_source(&place, &format!("{place}: {cause}"), &host.secrets))?;
             if let Some(value) = self.key.and_then(|key| find(&data, &key.into(), ":")) {
                 self.origins.push(Origin {
                     environment: String::new(),
@@ -202,7 +236,7 @@ impl Merging<'_> {
                     value: to_json(&value),
                 });
             }
-            pillar::merge(&renderer, &self.data, &data).map_err(|error| rendering.broken(&error))?;
+            self.data = self.merged(&so_far, &data)?;
         }
         Ok(())
     }

@@ -19,6 +19,9 @@ const CATCH_UP_WITHIN: Duration = Duration::from_secs(3);
 /// When a minion asks again after this master could not render, in milliseconds.
 const RETRY_AFTER_MS: u64 = 200;
 
+/// When a minion hears that its pillar is still being rendered. Silence would send it to the next master, to begin anew.
+const PENDING_AFTER: Duration = Duration::from_secs(3);
+
 impl Pillars {
     /// A part of the pillar of `minion`, whose session has proved that it has the number `ordinal`.
     pub async fn serve(
@@ -67,7 +70,10 @@ impl Pillars {
         };
         let order =
             Order { minion: minion.clone(), revisions, environment: environment.map(|name| name.to_string()), given };
-        let entry = self.with(order, move |rendering| rendering.cached(Some(asked))).await?;
+        let Ok(rendered) = tokio::time::timeout(PENDING_AFTER, self.rendered(order, asked)).await else {
+            return Ok(PillarPart::PENDING);
+        };
+        let entry = rendered?;
         let rest = usize::try_from(offset).ok().and_then(|offset| entry.encoded.get(offset..)).unwrap_or_default();
         let bytes = rest[..rest.len().min(PILLAR_PART_BYTES_MAX)].to_vec();
         Ok(PillarPart { digest: entry.digest.into(), len: entry.encoded.len() as u64, bytes })

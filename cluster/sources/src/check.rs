@@ -1,5 +1,6 @@
 //! What a revision has to pass before it is offered to the other masters. Only files that changed are read.
 
+use saltern_pillar::Pillars;
 use saltern_repository::layer::{self, Checked};
 use saltern_repository::{Listing, Repository, RepositoryError, View, overlay};
 use saltern_wire::environment::{Source, SourceKind};
@@ -17,9 +18,6 @@ const LFS_POINTER: (&[u8], RangeInclusive<u64>) = (b"version https://git-lfs.git
 /// Largest SLS file that is parsed, in bytes.
 const SLS_BYTES_MAX: u64 = 128 * 1024;
 
-/// Stack of the thread that parses: Jinja's parser can recurse once for each byte, as in `----a`. Only what is used takes memory.
-const STACK_BYTES: usize = SLS_BYTES_MAX as usize * 2048;
-
 /// A revision that is yet to be made.
 pub(crate) struct Candidate {
     /// In the order of the overlay.
@@ -32,6 +30,8 @@ pub(crate) struct Candidate {
     pub(crate) unchecked: Vec<String>,
     /// Whether findings go to readers who may not see the files, so that they must not quote them.
     pub(crate) is_confidential: bool,
+    /// Its workers parse the SLS files.
+    pub(crate) pillars: Pillars,
 }
 
 impl Candidate {
@@ -48,7 +48,7 @@ impl Candidate {
         let revision = overlay(&**repository, &self.sources.iter().map(|source| source.layer).collect::<Vec<_>>())?;
         let checked = layer::check(&open(revision)?)?;
         let before = self.current.map(|current| open(current)?.list("")).transpose()?.unwrap_or_default();
-        let mut warnings = on_large_stack(|| self.check_content(&**repository, &checked, &before))?;
+        let mut warnings = self.check_content(&**repository, &checked, &before)?;
         let hidden =
             own.iter().filter(|(path, entry)| entry.kind.is_file() && checked.listing.get(*path) != Some(entry));
         let warn = |(path, _)| format!("{path} is hidden by an earlier source: see `saltern files environments`");
@@ -71,25 +71,17 @@ impl Candidate {
                 warnings.push(format!("{path} is not checked: it has more than {} KiB", SLS_BYTES_MAX >> 10));
             } else if findings.len() < FINDINGS_MAX && (is_sls || LFS_POINTER.1.contains(size)) {
                 let content = repository.read(entry.id).map_err(|error| error.at(path))?.content;
-                findings.extend(self.finding(path, &content, is_sls));
+                findings.extend(self.finding(path, &content, is_sls)?);
             }
         }
         warnings.truncate(FINDINGS_MAX);
         if findings.is_empty() { Ok(warnings) } else { Err(RepositoryError::Refused(findings.join("\n"))) }
     }
 
-    fn finding(&self, path: &str, content: &[u8], is_sls: bool) -> Option<String> {
+    fn finding(&self, path: &str, content: &[u8], is_sls: bool) -> std::io::Result<Option<String>> {
         if content.starts_with(LFS_POINTER.0) {
-            return Some(format!("{path} is a pointer of Git LFS: run `git lfs pull`, then `saltern files push`"));
+            return Ok(Some(format!("{path} is a pointer of Git LFS: run `git lfs pull`, then `saltern files push`")));
         }
-        let error = is_sls.then(|| saltern_sls::check_syntax(path, content))?.err()?;
-        Some(if self.is_confidential { format!("{}: syntax error", error.place) } else { error.to_string() })
+        if is_sls { self.pillars.syntax_error(path, content, self.is_confidential) } else { Ok(None) }
     }
-}
-
-/// Runs a parser of foreign text so that neither its recursion nor a panic ends the master.
-fn on_large_stack<T: Send>(parse: impl FnOnce() -> Result<T, RepositoryError> + Send) -> Result<T, RepositoryError> {
-    let thread = std::thread::Builder::new().name(saltern_pillar::RENDER_THREAD.into()).stack_size(STACK_BYTES);
-    let crashed = |_| RepositoryError::Refused("an SLS file crashed the parser: exempt it by sls_check_ignore".into());
-    std::thread::scope(|scope| thread.spawn_scoped(scope, parse)?.join().map_err(crashed)?)
 }

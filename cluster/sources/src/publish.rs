@@ -7,7 +7,7 @@ use saltern_consensus::truth::Truth;
 use saltern_files::Files;
 use saltern_pillar::Pillars;
 use saltern_repository::{GitRepository, Repository, RepositoryError};
-use saltern_wire::access::{Actor, Grant};
+use saltern_wire::access::{Actor, Grant, Role};
 use saltern_wire::api::files::{Pushed, RemoveSources};
 use saltern_wire::api::{Failure, FailureCode};
 use saltern_wire::environment::{Advance, FileRevision, Source, SourceKind};
@@ -133,12 +133,13 @@ impl Sources {
             current: here,
             unchecked: self.config.sls_check_ignore.clone(),
             is_confidential: tree == TreeKind::Pillar && actor.is_none(),
+            pillars: self.pillars.clone(),
         };
         let (commit, hidden) = self.with(tree, move |repository| candidate.build(repository)).await?;
         let mut pushed = Pushed { commit: Some(commit), changed: true, ..change.outcome() };
         pushed.warnings.extend(hidden);
-        if tree == TreeKind::Pillar && actor.is_some() {
-            pushed.warnings.extend(self.pillars.check(&environment, commit).await);
+        if let (TreeKind::Pillar, Some(actor)) = (tree, &actor) {
+            pushed.warnings.extend(self.pillars.check(&environment, commit, actor.role == Role::Admin).await);
         }
         let (subject, forced) = (change.subject.clone(), change.forced);
         self.files

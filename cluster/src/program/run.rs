@@ -54,7 +54,7 @@ fn start_logging(config: &Config) {
     };
 }
 
-/// A panic anywhere but in a template ends the process, after its message. A master that lost a task or a thread would go on and do
+/// A panic anywhere but in a pillar ends the process, after its message. A master that lost a task or a thread would go on and do
 /// half of its work, a writer of the log perhaps; peers and the supervisor know how to handle a dead one.
 fn end_on_panic() {
     let say = std::panic::take_hook();
@@ -264,7 +264,7 @@ fn edges(
     let gate = Gate { counters: transport.counters(), violations: transport.violations() };
     let entropy = Arc::new(SystemEntropy);
     let transport = Arc::new(GuardedTransport::new(Arc::new(transport), drill.clone()));
-    let clock = Arc::new(GuardedClock::new(Arc::new(SystemClock::new()), drill.clone()));
+    let clock = Arc::new(GuardedClock::new(drill.clock(), drill.clone()));
     let io = Io { transport, clock, entropy, disk: Arc::new(SystemDisk) };
     let edges = Edges {
         repositories: saltern_files::Repositories::on_disk(&config.data_dir),
@@ -282,8 +282,11 @@ fn edges(
 
 fn node_config(config: &Config, drill: &Drill) -> NodeConfig {
     let bind = |port| bind_address(config.interface, port);
+    let mut pillar = config.pillar.clone();
+    // This very program, even after an upgrade replaced its file.
+    pillar.worker.program = Some("/proc/self/exe".into());
     NodeConfig {
-        pillar: config.pillar.clone(),
+        pillar,
         data_dir: config.data_dir.clone(),
         bind: Endpoints {
             fanout: bind(config.publish_port),

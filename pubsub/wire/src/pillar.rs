@@ -16,6 +16,9 @@ use std::fmt;
 /// The grain that holds the labels. What a minion reports under this name is dropped.
 pub const LABELS_GRAIN: &str = "labels";
 
+/// What stands in the place of a secret.
+pub const MASK: &str = "(secret)";
+
 /// Facts about a minion that only operators set.
 pub type Labels = BTreeMap<String, String>;
 
@@ -73,6 +76,11 @@ pub struct PillarPart {
     /// The part.
     #[serde(with = "serde_bytes")]
     pub bytes: Vec<u8>,
+}
+
+impl PillarPart {
+    /// The master is still rendering, and the minion is to ask again. No encoded pillar is empty.
+    pub const PENDING: Self = Self { digest: [0; 32], len: 0, bytes: Vec::new() };
 }
 
 impl fmt::Debug for PillarPart {
@@ -235,4 +243,7 @@ pub struct PillarReport {
     pub old_secrets: Vec<String>,
     /// The masters whose settings for pillar differ from those of this one.
     pub differing: Vec<String>,
+    /// The environments whose top file counts only with `pillarenv`.
+    #[serde(default)]
+    pub unmerged: Vec<String>,
 }

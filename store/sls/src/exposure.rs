@@ -1,10 +1,11 @@
 //! What a minion could obtain of a pillar by inventing a grain. Its id and its labels it cannot invent.
 //!
-//! **Caveats.** Targets are parsed; templates are only searched for the word, in top files and in files with encrypted values.
+//! **Caveats.** Targets are parsed; templates are only searched for the word, in top files, includes and files with encrypted
+//! values.
 
 use crate::data::{Value, get, items, pairs, text};
 use crate::error::{Error, Place};
-use crate::render::{PGP_BEGIN, Renderer};
+use crate::render::{PGP_BEGIN, Renderer, include_lines};
 use crate::top::{self, TOP};
 use saltern_wire::pillar::LABELS_GRAIN;
 use std::fmt;
@@ -33,8 +34,9 @@ impl fmt::Display for Exposure {
 pub fn exposed(renderer: &Renderer) -> Result<Vec<Exposure>, Error> {
     let mut found = Vec::new();
     for environment in renderer.tree().environments() {
-        for document in top::documents(renderer, &environment, TOP)? {
-            for (name, targets) in document.entries()? {
+        // One environment that is broken must not hide what the others expose.
+        for document in top::documents(renderer, &environment, TOP).unwrap_or_default() {
+            for (name, targets) in pairs(&document.data) {
                 in_targets(renderer, &targets, &|target| document.place(&[&text(&name), target]), &mut found);
             }
         }
@@ -44,7 +46,11 @@ pub fn exposed(renderer: &Renderer) -> Result<Vec<Exposure>, Error> {
                 Ok(Some((path, source))) if source.contains(PGP_BEGIN) => {
                     found.extend(in_template(&path, &source, &sls))
                 }
-                Ok(_) | Err(_) => {}
+                Ok(Some((path, source))) => {
+                    let (all, lines) = (in_template(&path, &source, "which include"), include_lines(&source));
+                    found.extend(all.into_iter().filter(|exposure| lines.contains(&(exposure.place.line - 1))));
+                }
+                Ok(None) | Err(_) => {}
             }
         }
     }

@@ -12,7 +12,8 @@
 //!
 //! **It refuses** renderers other than `jinja`, `yaml` and `json`, unless the host runs them: their source may happen to be valid YAML.
 //!
-//! **Caveats.** A tree is trusted. Templates are bounded in steps and depth against mistakes, not in memory against malice.
+//! **Caveats.** A tree is trusted. Templates are bounded in steps and depth against mistakes, not in memory against malice:
+//! masters render in processes of their own.
 //! `ops/salt/cases/known.txt` lists each recorded answer of Salt that differs here.
 
 pub mod compile;
@@ -28,5 +29,7 @@ pub mod top;
 mod tree;
 
 pub use error::{Error, Place, USE_BRIDGE};
-pub use render::{Compiled, Decrypt, Document, FOREIGN_FILTERS, Foreign, Host, Minion, Renderer, check_syntax};
+pub use render::{
+    Compiled, Decrypt, Document, FOREIGN_FILTERS, Foreign, Host, Minion, Renderer, check_sops_keys, check_syntax,
+};
 pub use tree::{BASE, Tree};

@@ -7,11 +7,18 @@ pub use crate::exposure::{Exposure, exposed};
 use crate::data::{Map, Strategy, Value, deep_copy, find, get, items, pairs, text, update};
 use crate::error::{Error, Place};
 use crate::render::{Document, Renderer, missing_sls};
-use crate::top::{self, TOP, Wanted};
+use crate::top::{self, Wanted};
 use crate::tree::resolve_include;
 use indexmap::IndexMap;
-use std::collections::HashMap;
+use std::collections::{HashMap, HashSet};
 use std::rc::Rc;
+
+/// The execution functions by which a pillar template reads the mine.
+pub const MINE_FUNCTIONS: [&str; 2] = ["mine.get", "saltutil.runner"];
+
+/// The execution functions that a master runs on its host for a pillar template, if it has `pillar_host_access`.
+pub const HOST_FUNCTIONS: [&str; 7] =
+    ["cmd.run", "cmd.run_stdout", "cmd.shell", "cmd.retcode", "file.read", "file.file_exists", "file.directory_exists"];
 
 /// Data of a pillar, and the files that it was merged from.
 #[derive(Clone)]
@@ -67,9 +74,9 @@ pub fn render(renderer: &Renderer, only: Option<&str>) -> Result<Value, Error> {
     Ok(update(&gather(renderer, only)?.data, renderer.pillar(), lists))
 }
 
-/// Lays the map `over` on the map `under`, as the renderer's options say that sources of pillar are merged.
-pub fn merge(renderer: &Renderer, under: &Value, over: &Value) -> Result<(), Error> {
-    strategy(renderer).map(|strategy| strategy.apply(under, over))
+/// Lays the map `over` on the map `under`, as the map `options` says that sources of pillar are merged.
+pub fn merge(options: &Value, under: &Value, over: &Value) -> Result<(), Error> {
+    strategy(options).map(|strategy| strategy.apply(under, over))
 }
 
 /// A copy of `pillar` with the pillar of the command line laid over it. With `lists`, lists are joined.
@@ -82,31 +89,30 @@ pub fn gather(renderer: &Renderer, only: Option<&str>) -> Result<Merged, Error> 
     if let Some(unknown) = only.filter(|only| !renderer.tree().environments().iter().any(|known| known == only)) {
         return Err(Place::default().refuse(format!("the pillar has no environment '{unknown}': see pillar_roots")));
     }
-    let strategy = strategy(renderer)?;
+    let strategy = strategy(&renderer.minion().options)?;
     let mut files = Files { renderer, strategy, rendered: HashMap::new() };
-    let (mut pillar, mut seen) = (Merged::empty(), Vec::new());
-    let mut selected = top::select(renderer, TOP, only)?;
+    let (mut pillar, mut seen) = (Merged::empty(), HashSet::new());
+    let mut selected = top::select_pillar(renderer, only)?;
     for environment in selected.chunk_by_mut(|a, b| a.environment == b.environment) {
         environment.sort_by_key(|wanted| wanted.order);
     }
     for wanted in selected {
-        let name = (wanted.environment.clone(), wanted.sls.clone());
-        if !seen.contains(&name) {
+        if seen.insert((wanted.environment.clone(), wanted.sls.clone())) {
             for sls in renderer.expand(&wanted.environment, &wanted.sls, &wanted.place)? {
                 // An include may have rendered it with defaults, which do not count here.
                 files.rendered.remove(&(wanted.environment.clone(), sls.clone()));
                 let file = files.one(&Wanted { sls, ..wanted.clone() }, &Value::UNDEFINED)?;
                 pillar.add(file.reached_from(&wanted.place), strategy);
             }
-            seen.push(name);
         }
     }
     Ok(pillar)
 }
 
-fn strategy(renderer: &Renderer) -> Result<Strategy, Error> {
-    let lists = renderer.option("pillar_merge_lists").is_true();
-    let strategy = Strategy::named(renderer.option("pillar_source_merging_strategy").as_str(), lists);
+fn strategy(options: &Value) -> Result<Strategy, Error> {
+    let [name, lists] =
+        ["pillar_source_merging_strategy", "pillar_merge_lists"].map(|key| get(options, key).unwrap_or_default());
+    let strategy = Strategy::named(name.as_str(), lists.is_true());
     strategy.map_err(|cause| Place::default().refuse(cause))
 }
 
@@ -150,13 +156,11 @@ impl Files<'_> {
         let source = Source { environment, via: Vec::new(), document: Rc::clone(&document), below: Vec::new() };
         let own = Merged { data: own_data(&document)?, sources: vec![source] };
         self.rendered.insert(name.clone(), own.clone());
-        let (mut data, place) = (Merged::empty(), document.place(&["include"]));
-        // A minion chooses its grains: with a line break in one, it could include the files of other minions.
-        if document.is_printed("include") {
-            return Err(
-                place.refuse("an expression prints the key 'include': write it out, and print grains with `| json`")
-            );
+        if get(&document.data, "include").is_none() {
+            return Ok(own);
         }
+        document.check_includes()?;
+        let (mut data, place) = (Merged::empty(), document.place(&["include"]));
         for include in document.list("include")?.iter().flat_map(items) {
             let (sls, options) = pairs(&include).into_iter().next().unwrap_or((include, Value::UNDEFINED));
             let sls = resolve_include(&document.path, &text(&sls)).unwrap_or_else(|| text(&sls));

@@ -15,8 +15,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::ops::Range;
 use std::sync::{Mutex, MutexGuard, PoisonError};
 
-/// What stands in the place of a secret.
-pub const MASK: &str = "(secret)";
+pub use saltern_wire::pillar::MASK;
 
 /// The secrets of one rendering or run.
 #[derive(Default)]
@@ -59,6 +58,11 @@ impl Secrets {
         in_order.into_values().collect()
     }
 
+    /// How many texts are hidden. It never falls.
+    pub fn len(&self) -> usize {
+        self.lock().hidden.len()
+    }
+
     /// Whether there is nothing to hide.
     pub fn is_empty(&self) -> bool {
         self.lock().hidden.is_empty()
@@ -89,6 +93,9 @@ impl Secrets {
                     let mut key = self.mask(&key);
                     if map.contains_key(&key) {
                         key = key.replacen(MASK, &format!("(secret {})", map.len() + 1), 1);
+                    }
+                    while map.contains_key(&key) {
+                        key.push('_');
                     }
                     map.insert(key, value);
                 }

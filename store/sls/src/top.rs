@@ -12,6 +12,9 @@ use indexmap::IndexMap;
 /// The usual name of the top file.
 pub const TOP: &str = "top.sls";
 
+/// The option that lists the environments whose top file of the pillar counts only under `pillarenv`.
+pub const UNMERGED_PILLAR_TOPS: &str = "__unmerged_pillar_tops";
+
 /// An SLS, or a pattern of them, that is asked for.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
 pub struct Wanted {
@@ -32,14 +35,35 @@ type Targets = IndexMap<String, (Place, Vec<Value>)>;
 
 /// What the top files at `path` give to the renderer's minion, in all environments or in `only` one.
 pub fn select(renderer: &Renderer, path: &str, only: Option<&str>) -> Result<Vec<Wanted>, Error> {
-    let mut environments = only.map_or_else(|| renderer.tree().environments(), |only| vec![only.into()]);
+    let environments = only.map_or_else(|| renderer.tree().environments(), |only| vec![only.into()]);
+    select_among(renderer, environments, only, |home| documents(renderer, home, path))
+}
+
+/// The same for a pillar, whose top files decide what a minion may know.
+pub(crate) fn select_pillar(renderer: &Renderer, only: Option<&str>) -> Result<Vec<Wanted>, Error> {
+    let mut environments = renderer.tree().environments();
+    let unmerged = items(&renderer.option(UNMERGED_PILLAR_TOPS));
+    environments.retain(|name| only.map_or_else(|| !unmerged.contains(&name.as_str().into()), |only| name == only));
+    select_among(renderer, environments, only, |home| {
+        let documents = documents(renderer, home, TOP)?;
+        documents.iter().try_for_each(Document::check_targets)?;
+        Ok(documents)
+    })
+}
+
+fn select_among(
+    renderer: &Renderer,
+    mut environments: Vec<String>,
+    only: Option<&str>,
+    documents_of: impl Fn(&str) -> Result<Vec<Document>, Error>,
+) -> Result<Vec<Wanted>, Error> {
     environments.sort_by_key(|environment| environment != BASE);
     let mut merged: IndexMap<String, Targets> = IndexMap::new();
     for home in environments {
         if merged.contains_key(&home) {
             continue;
         }
-        for document in documents(renderer, &home, path)? {
+        for document in documents_of(&home)? {
             for (environment, targets) in document.entries()? {
                 let environment = text(&environment);
                 if environment == "include" || (environment != home && (home != BASE || only.is_some())) {

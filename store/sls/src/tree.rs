@@ -24,13 +24,15 @@ impl dyn Tree {
     pub(crate) fn text(&self, environment: &str, path: &str) -> io::Result<Option<String>> {
         let Some(bytes) = self.read(environment, path)? else { return Ok(None) };
         let text = String::from_utf8(bytes).map_err(|_| io::Error::other(format!("{path} is not UTF-8")))?;
-        Ok(Some(text.replace("\r\n", "\n")))
+        Ok(Some(if text.contains('\r') { text.replace("\r\n", "\n") } else { text }))
     }
 
     /// Path and text of the SLS `a.b`: `a/b.sls`, or else `a/b/init.sls`.
     pub fn sls(&self, environment: &str, name: &str) -> io::Result<Option<(String, String)>> {
         let stem = name.replace('.', "/");
-        for path in [format!("{stem}.sls"), format!("{}/init.sls", stem.trim_end_matches('/'))] {
+        for path in
+            [[stem.as_str(), ".sls"], [stem.trim_end_matches('/'), "/init.sls"]].iter().map(|parts| parts.concat())
+        {
             if let Some(text) = self.text(environment, &path)? {
                 return Ok(Some((path, text)));
             }

@@ -143,6 +143,12 @@ layer! {
     gpg_keydir: PathBuf,
     /// Whether templates of the pillar may run commands and read files here.
     pillar_host_access: bool,
+    /// Whether the pillar's top file of every environment counts, and not only that of `base`.
+    pillar_merge_top_files: bool,
+    /// The memory of a process that renders templates.
+    pillar_memory_mib: std::num::NonZeroU32,
+    /// The time for the templates of one pillar.
+    pillar_timeout_seconds: std::num::NonZeroU32,
     /// Whether stock Salt runs what is not built in.
     salt_bridge: bool,
     /// A Python that has stock Salt.

@@ -1,11 +1,14 @@
 //! The keys that concern the pillar.
 
 use super::layer::Layer;
-use saltern_pillar::{BridgeConfig, PillarConfig};
+use saltern_pillar::{BridgeConfig, PillarConfig, WorkerConfig};
 use serde_json::json;
 
 /// Not below `/etc`: gpg writes locks and sockets beside its keys.
 const GPG_KEYDIR: &str = "/var/lib/saltern/gpgkeys";
+
+/// With less memory than this a worker may not start.
+const MEMORY_MIB_MIN: u64 = 128;
 
 pub(super) fn of(layer: &Layer) -> PillarConfig {
     let options = [
@@ -26,9 +29,20 @@ pub(super) fn of(layer: &Layer) -> PillarConfig {
         external_first: layer.ext_pillar_first.unwrap_or(false),
         host_access: layer.pillar_host_access.unwrap_or(false),
         tells_causes: !layer.pillar_safe_render_error.unwrap_or(true),
+        merges_tops: layer.pillar_merge_top_files,
+        worker: worker(layer),
         bridge: bridge(layer),
         vault: layer.vault.clone(),
         gpg_keydir: layer.gpg_keydir.clone().unwrap_or_else(|| GPG_KEYDIR.into()),
+    }
+}
+
+fn worker(layer: &Layer) -> WorkerConfig {
+    let usual = WorkerConfig::default();
+    WorkerConfig {
+        memory_mib: layer.pillar_memory_mib.map_or(usual.memory_mib, |mib| u64::from(mib.get()).max(MEMORY_MIB_MIN)),
+        timeout_seconds: layer.pillar_timeout_seconds.map_or(usual.timeout_seconds, |seconds| seconds.get().into()),
+        ..usual
     }
 }
 

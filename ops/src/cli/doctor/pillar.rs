@@ -7,7 +7,7 @@ const CHECK: &str = "pillar";
 
 /// `master` has made the report.
 pub fn judge_pillar(report: &PillarReport, master: &str) -> Vec<Finding> {
-    let PillarReport { rendered, skipped, errors, exposed, old_secrets, differing } = report;
+    let PillarReport { rendered, skipped, errors, exposed, old_secrets, differing, unmerged } = report;
     let broken =
         |error: &String| Finding::wrong(CHECK, master, error, "mend it: no state run starts without its pillar");
     let mut findings: Vec<Finding> = errors.iter().map(broken).collect();
@@ -20,6 +20,12 @@ pub fn judge_pillar(report: &PillarReport, master: &str) -> Vec<Finding> {
     for other in differing {
         let text = format!("its settings differ from those of {master}, so a minion's pillar depends on its master");
         findings.push(Finding::wrong(CHECK, other, text, "give all masters the same keys for pillar in master.yaml"));
+    }
+    for environment in unmerged {
+        let text = format!("the top.sls of {environment} counts only with pillarenv={environment}");
+        let remedy =
+            "name the environment in the top.sls of base, or set `pillar_merge_top_files: true` on all masters";
+        findings.push(Finding::note(CHECK, "cluster", text, remedy));
     }
     for place in exposed {
         let remedy = "if that pillar is private, go by id or by label: G@labels:NAME:VALUE";

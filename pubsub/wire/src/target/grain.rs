@@ -7,6 +7,8 @@
 
 use super::glob::Glob;
 use super::value_text;
+use crate::limits::SECRET_CHARS_MIN;
+use crate::pillar::MASK;
 use crate::{Map, Value};
 
 /// A parsed grain target.
@@ -71,38 +73,61 @@ impl GrainPattern {
 
     /// Whether these grains fit.
     pub fn matches(&self, grains: &Map) -> bool {
-        self.0.iter().any(|split| {
-            let Some((name, rest)) = split.path.split_first() else { return false };
-            grains.get(name).is_some_and(|value| split.found(value, rest))
-        })
+        any(self.0.iter().map(|split| split.found_in(grains, &split.path, false))) == Some(true)
+    }
+
+    /// Whether a pillar fits whose secrets are masked; `None` if that depends on what a mask hides.
+    pub fn decides(&self, pillar: &Map) -> Option<bool> {
+        any(self.0.iter().map(|split| split.found_in(pillar, &split.path, true)))
     }
 }
 
+/// A disjunction in which `None` is unknown.
+fn any(answers: impl Iterator<Item = Option<bool>>) -> Option<bool> {
+    let mut joined = Some(false);
+    for answer in answers {
+        if answer == Some(true) {
+            return answer;
+        }
+        joined = joined.and(answer);
+    }
+    joined
+}
+
 impl Split {
-    /// Follows `path` into `value` and compares what is there. The path is at most [`SPLITS_MAX`] long, which bounds the
-    /// recursion.
-    fn found(&self, value: &Value, path: &[String]) -> bool {
-        let Some((name, rest)) = path.split_first() else { return self.fits(value) };
+    /// Follows `path` into `map` and compares what is there. The path is at most [`SPLITS_MAX`] long, which bounds the
+    /// recursion. In data that is `masked`, a key or value with a mask could be any.
+    fn found_in(&self, map: &Map, path: &[String], masked: bool) -> Option<bool> {
+        let Some((name, rest)) = path.split_first() else { return Some(self.exists) };
+        if let Some(inner) = map.get(name) {
+            return self.found(inner, rest, masked);
+        }
+        let could_be_hidden = masked && name.len() >= SECRET_CHARS_MIN && map.keys().any(|key| key.contains(MASK));
+        (!could_be_hidden).then_some(false)
+    }
+
+    fn found(&self, value: &Value, path: &[String], masked: bool) -> Option<bool> {
+        let Some((name, rest)) = path.split_first() else { return self.fits(value, masked) };
         match value {
-            Value::Object(map) => map.get(name).is_some_and(|inner| self.found(inner, rest)),
+            Value::Object(map) => self.found_in(map, path, masked),
             Value::Array(items) => {
                 let numbered = name.parse::<usize>().ok().and_then(|index| items.get(index));
-                numbered.is_some_and(|item| self.found(item, rest))
-                    || items.iter().filter(|item| item.is_object()).any(|item| self.found(item, path))
+                let in_maps = items.iter().filter_map(Value::as_object).map(|map| self.found_in(map, path, masked));
+                any(numbered.map(|item| self.found(item, rest, masked)).into_iter().chain(in_maps))
             }
-            Value::Null | Value::Bool(_) | Value::Number(_) | Value::String(_) => false,
+            Value::Null | Value::Bool(_) | Value::Number(_) | Value::String(_) => Some(false),
         }
     }
 
-    fn fits(&self, value: &Value) -> bool {
+    fn fits(&self, value: &Value, masked: bool) -> Option<bool> {
         match value {
-            Value::Object(_) => self.exists,
-            Value::Array(items) => items.iter().any(|item| match item {
-                Value::Object(_) | Value::Array(_) => self.exists,
-                Value::Null | Value::Bool(_) | Value::Number(_) | Value::String(_) => self.fits(item),
-            }),
+            Value::Object(_) => Some(self.exists),
+            Value::Array(items) => {
+                any(items.iter().map(|item| if item.is_array() { Some(self.exists) } else { self.fits(item, masked) }))
+            }
+            Value::String(text) if masked && text.contains(MASK) => self.exists.then_some(true),
             Value::Null | Value::Bool(_) | Value::Number(_) | Value::String(_) => {
-                value_text(value).is_some_and(|text| self.value.matches(&text))
+                Some(value_text(value).is_some_and(|text| self.value.matches(&text)))
             }
         }
     }

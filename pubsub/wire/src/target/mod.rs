@@ -273,7 +273,7 @@ impl Matcher {
         self.decides(id, grains, None) == Some(true)
     }
 
-    /// Whether the minion is meant; `None` if that depends on its pillar and none is given.
+    /// Whether the minion is meant; `None` if that depends on its pillar and none is given, or on a masked secret in it.
     pub fn decides(&self, id: &MinionId, grains: &Map, pillar: Option<&Map>) -> Option<bool> {
         self.root.matches(id.as_str(), grains, pillar)
     }
@@ -381,7 +381,7 @@ impl Node {
             Self::Regex(regex) => regex.find(id).is_some_and(|found| found.start() == 0),
             Self::List(names) => names.contains(id),
             Self::Grain(pattern) => pattern.matches(grains),
-            Self::Pillar(pattern) => pattern.matches(pillar?),
+            Self::Pillar(pattern) => pattern.decides(pillar?)?,
             Self::All(nodes) => join(nodes, false)?,
             Self::Any(nodes) => join(nodes, true)?,
             Self::Not(node) => !node.matches(id, grains, pillar)?,

@@ -18,7 +18,7 @@ pub use emit::{Style, dump, serialize};
 pub use merge::find;
 pub(crate) use merge::{Strategy, merge, update};
 pub use minijinja::value::{Value, ValueKind};
-pub use pack::{pack, unpack};
+pub use pack::{pack, unpack, unpack_to_json};
 pub use python::text;
 pub(crate) use values::{List, Map, changeable, error, get, iterate, tuple};
 pub use values::{deep_copy, pairs};

@@ -5,6 +5,7 @@ use crate::data::yaml::{self, KeyLines};
 use crate::data::{Value, ValueKind, from_json, get, items, map_of, pairs};
 use crate::error::{Error, Place};
 use minijinja::{OutputSpan, OutputSpanKind};
+use std::ops::Range;
 
 /// The data of one SLS.
 pub struct Document {
@@ -56,12 +57,10 @@ impl Document {
         self.rendered.place((1..=keys.len()).rev().find_map(|depth| line(&keys[..depth])).copied().unwrap_or(1))
     }
 
-    /// Whether a key of the first level comes out of an expression, and not from the text that the author wrote.
-    pub(crate) fn is_printed(&self, key: &str) -> bool {
-        let Rendered { spans, lines, .. } = &self.rendered;
-        let offset = self.keys.get(&vec![key.to_owned()]).and_then(|line| lines.get(line.saturating_sub(1)));
-        let mut printed = spans.iter().filter(|span| span.kind() != OutputSpanKind::Raw);
-        get(&self.data, key).is_some() && printed.any(|span| offset.is_none_or(|at| span.output_range().contains(at)))
+    /// Its text, and the parts of it that expressions printed, in order.
+    pub(super) fn printed(&self) -> (&str, impl Iterator<Item = Range<usize>>) {
+        let printed = self.rendered.spans.iter().filter(|span| span.kind() != OutputSpanKind::Raw);
+        (&self.rendered.text, printed.map(|span| span.output_range()))
     }
 
     /// The entries of a document that has to be a map.

@@ -1,14 +1,28 @@
 //! Encrypted data in SLS: the renderer `gpg`, and files that sops wrote.
 //!
-//! **Invariants.** What cannot be decrypted is an error: ciphertext never passes for the value.
+//! **Invariants.** What cannot be decrypted is an error: ciphertext never passes for the value. Only messages that stand in
+//! the tree are decrypted.
 
 use super::document::Rendered;
-use super::{Document, Renderer};
-use crate::data::{List, Map, Value, ValueKind, items, pairs, text};
+use super::{Document, Renderer, provenance};
+use crate::data::{List, Map, Value, ValueKind, fits, items, load, pairs, text};
 use crate::error::{Error, Place};
 
 pub(crate) const PGP_BEGIN: &str = "-----BEGIN PGP MESSAGE-----";
-const PGP_END: &str = "-----END PGP MESSAGE-----";
+pub(super) const PGP_END: &str = "-----END PGP MESSAGE-----";
+
+/// What the entry `sops` of a file may hold without naming a server.
+const SOPS_LOCAL: [&str; 9] = [
+    "age",
+    "pgp",
+    "lastmodified",
+    "mac",
+    "mac_only_encrypted",
+    "version",
+    "shamir_threshold",
+    "encrypted_*",
+    "unencrypted_*",
+];
 
 /// Holds the keys of a tree.
 pub trait Decrypt {
@@ -23,6 +37,32 @@ pub(super) fn is_sops(source: &str) -> bool {
     source.contains("\nsops:\n") && source.contains("mac: ENC[")
 }
 
+/// Refuses a file of sops with other keys than those of age and pgp: sops would call the servers that its author names.
+pub fn check_sops_keys(file: &str) -> Result<(), String> {
+    // The parser of sops ends a comment at these, and would see keys that ours does not.
+    if file.contains(['\u{85}', '\u{2028}', '\u{2029}']) {
+        return Err("sops: the file has a line break of Unicode: write it as an escape".into());
+    }
+    let entries = pairs(&load(file, false).map_err(|error| error.to_string())?);
+    let mut own =
+        entries.iter().filter(|(key, _)| text(key).eq_ignore_ascii_case("sops") || key.kind() == ValueKind::Bytes);
+    own.try_for_each(|(_, keys)| check_key_group(keys))
+}
+
+fn check_key_group(group: &Value) -> Result<(), String> {
+    for (name, keys) in pairs(group).iter().filter(|(_, keys)| keys.is_true()) {
+        let name = text(name);
+        if name == "key_groups" {
+            items(keys).iter().try_for_each(check_key_group)?;
+        } else if !SOPS_LOCAL.iter().any(|pattern| fits(pattern, &name)) {
+            return Err(format!(
+                "sops: the master would call a server for '{name}': use age or pgp, or set `pillar_host_access: true` on all masters"
+            ));
+        }
+    }
+    Ok(())
+}
+
 impl Renderer {
     /// A file of sops. It is no template: its checksum covers the values as they were written.
     pub(super) fn sops_document(&self, path: &str, source: &str) -> Result<Document, Error> {
@@ -34,14 +74,24 @@ impl Renderer {
     }
 }
 
-/// Replaces the messages in the values of a document.
-pub(super) fn gpg(mut document: Document, keys: &dyn Decrypt) -> Result<Document, Error> {
-    document.data = decrypt(&document, &document.data, &[], keys)?;
+/// Replaces the messages in the values of a document that came through `pipe`.
+pub(super) fn gpg(mut document: Document, keys: &dyn Decrypt, pipe: &str) -> Result<Document, Error> {
+    let is_literal = matches!(pipe.trim(), "yaml" | "json");
+    let open = |body: &str| -> Result<Vec<u8>, String> {
+        let body = provenance::verified(body)
+            .or(is_literal.then_some(body))
+            .ok_or("gpg: this message does not come from a file of the pillar: write it here, or import its file")?;
+        keys.gpg(&[PGP_BEGIN, &body.replace("\\n", "\n"), PGP_END].concat())
+    };
+    document.data = decrypt(&document, &document.data, &[], &open)?;
     Ok(document)
 }
 
-fn decrypt(document: &Document, value: &Value, path: &[&str], keys: &dyn Decrypt) -> Result<Value, Error> {
-    let below = |key: &str, value: &Value| decrypt(document, value, &[path, &[key]].concat(), keys);
+/// Gives the plain text for the body of a message.
+type Open<'a> = &'a dyn Fn(&str) -> Result<Vec<u8>, String>;
+
+fn decrypt(document: &Document, value: &Value, path: &[&str], open: Open<'_>) -> Result<Value, Error> {
+    let below = |key: &str, value: &Value| decrypt(document, value, &[path, &[key]].concat(), open);
     Ok(match (value.kind(), value.as_str()) {
         (ValueKind::Map, _) => {
             let entries = pairs(value).into_iter().map(|(key, value)| Ok((key.clone(), below(&text(&key), &value)?)));
@@ -52,18 +102,18 @@ fn decrypt(document: &Document, value: &Value, path: &[&str], keys: &dyn Decrypt
             List::value(items.collect::<Result<_, _>>()?)
         }
         (_, Some(text)) if text.contains(PGP_BEGIN) => {
-            messages(text, keys).map_err(|cause| document.deep_place(path).refuse(cause))?
+            messages(text, open).map_err(|cause| document.deep_place(path).refuse(cause))?
         }
         _ => value.clone(),
     })
 }
 
-fn messages(mut text: &str, keys: &dyn Decrypt) -> Result<Value, String> {
+fn messages(mut text: &str, open: Open<'_>) -> Result<Value, String> {
     let mut plain = Vec::new();
     while let Some((before, rest)) = text.split_once(PGP_BEGIN) {
         let (body, after) = rest.split_once(PGP_END).ok_or("gpg: a message has no end")?;
         plain.extend(before.bytes());
-        plain.extend(keys.gpg(&[PGP_BEGIN, &body.replace("\\n", "\n"), PGP_END].concat())?);
+        plain.extend(open(body)?);
         text = after;
     }
     plain.extend(text.bytes());

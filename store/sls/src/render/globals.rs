@@ -5,7 +5,6 @@ use super::{filters, rewrite};
 use crate::data::python::repr;
 use crate::data::values::{check_acyclic, entries_of};
 use crate::data::{Map, Value, ValueKind, changeable, error, items, map_of, text, tuple};
-use indexmap::IndexMap;
 use minijinja::formatting::{FormatStyle, format};
 use minijinja::value::{Kwargs, Object, ObjectRepr, Rest};
 use minijinja::{Environment, Error, State};
@@ -14,17 +13,31 @@ use std::sync::Arc;
 /// The variable that holds the globals and all that the outermost template was given.
 pub(super) const NAMES: &str = "__names";
 
-/// The value of [`NAMES`].
+/// Variables and their values; a later one hides an earlier one. They are too few to be worth hashing.
+pub(super) type Variables = Vec<(Value, Value)>;
+
+/// The context of a template, and the value of [`NAMES`] within it.
 #[derive(Debug)]
 pub(super) struct Names {
-    pub given: IndexMap<Value, Value>,
+    pub given: Variables,
     pub jinja: Arc<Environment<'static>>,
 }
 
 impl Object for Names {
     fn get_value(self: &Arc<Self>, key: &Value) -> Option<Value> {
-        let global = || self.jinja.globals().find(|(name, _)| key.as_str() == Some(name)).map(|(_, value)| value);
-        self.given.get(key).cloned().or_else(global)
+        self.get_value_by_str(key.as_str()?)
+    }
+
+    fn get_value_by_str(self: &Arc<Self>, key: &str) -> Option<Value> {
+        if key == NAMES {
+            return Some(Value::from_dyn_object(Arc::clone(self)));
+        }
+        // Most lookups are for these, and the environment finds them faster.
+        if [rewrite::CHANGEABLE, rewrite::ITERABLE, rewrite::ISOLATED].contains(&key) {
+            return None;
+        }
+        let given = self.given.iter().rfind(|(name, _)| name.as_str() == Some(key)).map(|(_, value)| value.clone());
+        given.or_else(|| self.jinja.globals().find(|(name, _)| *name == key).map(|(_, value)| value))
     }
 }
 

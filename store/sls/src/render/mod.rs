@@ -16,15 +16,18 @@ mod foreign;
 mod functions;
 mod globals;
 mod methods;
+mod outline;
+mod provenance;
 mod rewrite;
 mod salt;
 mod secrets;
 mod syntax;
 
 pub use document::Document;
-pub use encrypted::Decrypt;
 pub(crate) use encrypted::PGP_BEGIN;
+pub use encrypted::{Decrypt, check_sops_keys};
 pub use foreign::{FOREIGN_FILTERS, Foreign};
+pub(crate) use outline::include_lines;
 pub use syntax::check_syntax;
 
 use crate::data::{self, Value, deep_copy, from_json, get, map_of, pairs};
@@ -35,13 +38,14 @@ use crate::tree::Tree;
 use arguments::Arguments;
 use document::Rendered;
 use environment::Settings;
-use indexmap::IndexMap;
+use globals::Variables;
 use minijinja::Environment;
 use saltern_wire::Value as Json;
 use saltern_wire::function::Invocation;
+use std::borrow::Cow;
 use std::cell::RefCell;
 use std::collections::HashMap;
-use std::sync::{Arc, Mutex, PoisonError};
+use std::sync::{Arc, Mutex, OnceLock, PoisonError};
 
 /// How deep renderings may nest through functions such as `slsutil.renderer`, which minijinja does not count.
 const DEPTH_MAX: usize = 16;
@@ -118,12 +122,14 @@ pub struct Compiled {
     keeps_all: bool,
     /// Each keeps the templates that it has compiled.
     environments: Mutex<HashMap<Settings, Arc<Environment<'static>>>>,
+    /// The same templates as files with gpg see them: see [`provenance`].
+    tagged: OnceLock<Arc<Compiled>>,
 }
 
 impl Compiled {
     /// For a tree that never changes.
     pub fn new(tree: Arc<dyn Tree>) -> Self {
-        Self { tree, keeps_all: true, environments: Mutex::default() }
+        Self { tree, keeps_all: true, environments: Mutex::default(), tagged: OnceLock::new() }
     }
 
     /// Whether `source` is the file at `path`, and to be kept.
@@ -191,21 +197,24 @@ impl Renderer {
             None => (usual.as_str().unwrap_or("jinja|yaml"), source),
         };
         let before_gpg = pipe.rsplit_once('|').filter(|(_, last)| last.trim() == "gpg");
-        let (pipe, keys) = match before_gpg.zip(self.0.host.decrypter()) {
-            Some(((pipe, _), keys)) => (pipe, Some(keys)),
-            None => (pipe, None),
-        };
+        let file = Foreign { environment, sls, path, source, names };
+        let Some(((pipe, _), keys)) = before_gpg.zip(self.0.host.decrypter()) else { return self.through(pipe, file) };
+        encrypted::gpg(
+            self.tagging().through(pipe, Foreign { source: &provenance::tagged(source), ..file })?,
+            keys,
+            pipe,
+        )
+    }
+
+    fn through(&self, pipe: &str, file: Foreign<'_>) -> Result<Document, Error> {
+        let Foreign { environment, sls, path, source, names } = file;
         let parse = |text: Rendered| if pipe.contains("json") { text.into_json() } else { text.into_yaml() };
-        let document = match pipe.split('|').map(str::trim).collect::<Vec<_>>()[..] {
+        match pipe.split('|').map(str::trim).collect::<Vec<_>>()[..] {
             ["jinja", "yaml" | "json"] | ["yaml_jinja" | "json_jinja"] => {
-                parse(self.as_sls(environment, sls, path, source, names)?)?
+                parse(self.as_sls(environment, sls, path, source, names)?)
             }
-            ["yaml" | "json"] => parse(Rendered::new(path, source.into(), Vec::new()))?,
-            _ => self.foreign(pipe, Foreign { environment, sls, path, source, names })?,
-        };
-        match keys {
-            Some(keys) => encrypted::gpg(document, keys),
-            None => Ok(document),
+            ["yaml" | "json"] => parse(Rendered::new(path, source.into(), Vec::new())),
+            _ => self.foreign(pipe, file),
         }
     }
 
@@ -263,8 +272,8 @@ impl Renderer {
         self.render(environment, "jinja_sls_env", path, source, names)
     }
 
-    fn names(&self, environment: &str, pillar: &Value) -> IndexMap<Value, Value> {
-        IndexMap::from([
+    fn names(&self, environment: &str, pillar: &Value) -> Variables {
+        Vec::from([
             ("salt".into(), salt::Salt::value(self, environment)),
             ("grains".into(), self.0.minion.grains.clone()),
             ("pillar".into(), pillar.clone()),
@@ -280,9 +289,10 @@ impl Renderer {
         syntax: &str,
         path: &str,
         source: &str,
-        mut names: IndexMap<Value, Value>,
+        names: Variables,
     ) -> Result<Rendered, Error> {
-        let source = source.replace("\r\n", "\n");
+        let source: Cow<'_, str> =
+            if source.contains('\r') { source.replace("\r\n", "\n").into() } else { source.into() };
         let path = if path.is_empty() { "(text)" } else { path };
         let at = |line| Place { file: path.into(), line };
         let own = source.lines().next().and_then(|line| data::load(line.strip_prefix("#jinja2:")?, false).ok());
@@ -297,8 +307,7 @@ impl Renderer {
             rewritten = rewrite::rewrite(&source).map_err(|(line, cause)| at(line).refuse(cause))?;
             jinja.template_from_named_str(path, &rewritten)
         };
-        let given = globals::Names { given: names.clone(), jinja: Arc::clone(&jinja) };
-        names.insert(globals::NAMES.into(), Value::from_object(given));
+        let names = globals::Names { given: names, jinja: Arc::clone(&jinja) };
         if HOSTS.with_borrow(Vec::len) == DEPTH_MAX {
             return Err(at(1).refuse(format!("templates render each other more than {DEPTH_MAX} deep")));
         }

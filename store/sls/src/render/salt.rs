@@ -13,6 +13,19 @@ use std::sync::Arc;
 /// Within templates these start no shell unless they are told to.
 const WITHOUT_SHELL: [&str; 5] = ["cmd.run", "cmd.run_all", "cmd.run_stdout", "cmd.run_stderr", "cmd.retcode"];
 
+/// Parts of the names of those functions of a host that compute their result from their arguments.
+const TRANSFORMING: [&str; 9] = ["hash", "digest", "encode", "decode", "base64", "crypt", "password", "nacl.", "pem"];
+
+/// Whether the result of a function is another form of its arguments. What a command or a server answers to a password is not:
+/// masking it would hide ordinary words on that host from then on.
+fn transforms(function: &str) -> bool {
+    match function.split_once('.') {
+        // These pick values and change none. Within a nested template each filter is followed by itself.
+        Some(("pillar" | "grains" | "config" | "match", _) | ("slsutil", "renderer")) => false,
+        _ => Renderer::has(function) || TRANSFORMING.iter().any(|part| function.contains(part)),
+    }
+}
+
 #[derive(Clone)]
 pub(super) struct Salt {
     renderer: Renderer,
@@ -31,8 +44,7 @@ impl Salt {
 
     fn run(&self, function: &str, values: &[Value]) -> Result<Value, Error> {
         let result = self.dispatch(function, values)?;
-        // These pick values and change none.
-        if !matches!(function.split_once('.'), Some(("pillar" | "grains" | "config" | "match", _))) {
+        if transforms(function) {
             super::secrets::follow(None, values, &result);
         }
         Ok(result)

@@ -2,6 +2,8 @@
 //!
 //! The comparisons with stock Salt need real functions, and are among the tests of the minion.
 
+mod fuzz;
+mod hostile;
 mod mistakes;
 mod secrets;
 mod templates;
@@ -10,7 +12,7 @@ use saltern_sls::compile::{High, Low};
 use saltern_sls::data::from_json;
 use saltern_sls::secrets::Secrets;
 use saltern_sls::top::{self, TOP};
-use saltern_sls::{BASE, Host, Minion, Renderer, Tree};
+use saltern_sls::{BASE, Decrypt, Host, Minion, Renderer, Tree};
 use saltern_wire::function::Invocation;
 use serde_json::{Value, json};
 use std::collections::BTreeMap;
@@ -58,6 +60,21 @@ impl Host for Bare {
 
     fn secrets(&self) -> Option<&Secrets> {
         Some(&self.0)
+    }
+
+    fn decrypter(&self) -> Option<&dyn Decrypt> {
+        Some(self)
+    }
+}
+
+/// The cipher of these tests: a plain text is its message in capitals.
+impl Decrypt for Bare {
+    fn gpg(&self, message: &str) -> Result<Vec<u8>, String> {
+        Ok(message.split("-----").nth(2).unwrap_or_default().trim().to_uppercase().into())
+    }
+
+    fn sops(&self, file: &str) -> Result<Vec<u8>, String> {
+        Ok(file.into())
     }
 }
 

@@ -2,9 +2,11 @@
 
 use super::{Bare, Files};
 use proptest::prelude::*;
-use saltern_sls::data::{Value, from_json, load, pack, unpack};
+use saltern_sls::data::{Value, from_json, load, pack, to_json, unpack, unpack_to_json};
 use saltern_sls::secrets::{MASK, Secrets};
 use saltern_sls::{BASE, Minion, Renderer, pillar};
+use saltern_wire::MinionId;
+use saltern_wire::target::{Target, TargetKind};
 use serde_json::json;
 use std::sync::Arc;
 
@@ -59,6 +61,27 @@ fn keys_numbers_and_folded_lines_are_masked_and_no_entry_is_lost() {
     assert_eq!(value, json!({"(secret)": "(secret)", "(secret 2)": "+a: (secret)\n"}));
 }
 
+#[test]
+fn a_target_is_undecided_where_a_mask_hides_the_answer() {
+    let secrets = Secrets::default();
+    secrets.give([("s".into(), r#"{"env": "production"}"#.into())].into());
+    let mut pillar = json!({"env": "production", "tags": ["production", "eu"], "by": {"production": 1}, "role": "db"});
+    secrets.mask_json(&mut pillar);
+    for (expression, expect) in [
+        ("not I@env:production", None),
+        ("J@env:.secret", None),
+        ("I@tags:us", None),
+        ("I@by:production:1", None),
+        ("I@env:* and I@tags:eu and not I@by:test:1", Some(true)),
+        ("I@env:production and I@role:web", Some(false)),
+    ] {
+        let matcher =
+            Target { kind: TargetKind::Compound, expression: expression.into() }.job_matcher().expect(expression);
+        let id = MinionId::new("db-1").expect("an id");
+        assert_eq!(matcher.decides(&id, &Default::default(), pillar.as_object()), expect, "{expression}");
+    }
+}
+
 proptest! {
     #[test]
     fn no_surroundings_hide_a_secret(secret in "[aä'\\\\-]{8,12}", before in "[aä' \n-]{0,9}", after in "[aä' \n-]{0,9}") {
@@ -70,8 +93,10 @@ proptest! {
 
 #[test]
 fn a_packed_pillar_keeps_bytes_and_the_types_of_keys() {
-    let data = load("{80: a, '80': b, true: [1.5, null], bytes: aGk=, raw: !!binary /w==}", false).expect("YAML");
+    let data =
+        load("{80: a, '80': b, '\"': c, true: [1.5, null], bytes: aGk=, raw: !!binary /w==}", false).expect("YAML");
     assert_eq!(unpack(&pack(&data)), data);
+    assert_eq!(unpack_to_json(pack(&data)), to_json(&data));
 }
 
 #[test]

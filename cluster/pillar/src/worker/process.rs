@@ -1,0 +1,143 @@
+//! One worker, as its master holds it.
+
+use super::program::{ARGUMENT, BEGINS};
+use super::protocol::{Answers, FromWorker, Output, Question, Task, ToWorker, from_worker, send};
+use crate::config::WorkerConfig;
+use crate::error::Unrendered;
+use rustix::fs::{MemfdFlags, memfd_create};
+use rustix::process::Signal;
+use saltern_wire::io::Clock;
+use std::fs::{self, File};
+use std::io::{self, BufReader, ErrorKind, Read, Seek, SeekFrom};
+use std::os::fd::OwnedFd;
+use std::os::unix::net::UnixStream;
+use std::os::unix::process::{CommandExt, ExitStatusExt};
+use std::path::Path;
+use std::process::{Child, Command, Stdio};
+use std::time::Duration;
+
+/// Bytes at the end of a dead worker's standard error that are searched for the cause.
+const TRACE_BYTES_MAX: u64 = 16 << 10;
+
+/// Time for gpg and sops that does not count against the templates: after a restart they open hundreds of messages.
+const DECRYPTING_MAX: Duration = Duration::from_secs(300);
+
+pub(super) struct Process {
+    child: Child,
+    socket: BufReader<UnixStream>,
+    /// Its standard error, in memory: a panic may quote a secret. Writing to it does not wake the master.
+    trace: File,
+    memory_mib: u64,
+    timeout: Duration,
+}
+
+impl Process {
+    pub(super) fn start(program: &Path, config: &WorkerConfig) -> io::Result<Self> {
+        let (memory_mib, timeout) = (config.memory_mib, Duration::from_secs(config.timeout_seconds));
+        let (socket, theirs) = UnixStream::pair()?;
+        socket.set_write_timeout(Some(timeout))?;
+        let trace = File::from(memfd_create("templates", MemfdFlags::CLOEXEC)?);
+        let mut command = Command::new(program);
+        command.arg0("saltern-master").arg(ARGUMENT).arg(memory_mib.to_string()).process_group(0);
+        // By itself the allocator reserves 1 GiB at once, which would count against the limit.
+        command.env_clear().env("MIMALLOC_ARENA_RESERVE", "32MiB");
+        command.envs(std::env::vars_os().filter(|(name, _)| name == "LD_LIBRARY_PATH"));
+        let child = command.stdin(Stdio::piped()).stdout(OwnedFd::from(theirs)).stderr(trace.try_clone()?).spawn()?;
+        Ok(Self { child, socket: BufReader::new(socket), trace, memory_mib, timeout })
+    }
+
+    /// The inner error is that of a template. After the outer one the process is gone.
+    pub(super) fn perform(
+        &mut self,
+        task: Task,
+        master: &dyn Answers,
+        clock: &dyn Clock,
+    ) -> Result<Result<Output, Unrendered>, Unrendered> {
+        self.converse(task, master, clock).map_err(|error| self.end(error.kind()))
+    }
+
+    pub(super) fn is_alive(&mut self) -> bool {
+        matches!(self.child.try_wait(), Ok(None))
+    }
+
+    /// Whether it keeps more than a quarter of its memory, which the next task would lack.
+    pub(super) fn is_swollen(&self) -> bool {
+        let sizes = fs::read_to_string(format!("/proc/{}/statm", self.child.id())).unwrap_or_default();
+        let [resident, shared]: [u64; 2] =
+            [1, 2].map(|field| sizes.split(' ').nth(field).and_then(|pages| pages.parse().ok()).unwrap_or(0));
+        resident.saturating_sub(shared) * (rustix::param::page_size() as u64) > (self.memory_mib << 20) / 4
+    }
+
+    fn converse(
+        &mut self,
+        task: Task,
+        master: &dyn Answers,
+        clock: &dyn Clock,
+    ) -> io::Result<Result<Output, Unrendered>> {
+        self.trace.set_len(0)?;
+        self.trace.rewind()?;
+        let mut for_keys = DECRYPTING_MAX;
+        let (mut deadline, mut message) = (clock.monotonic() + self.timeout, ToWorker::Task(Box::new(task)));
+        loop {
+            let left = deadline.saturating_sub(clock.monotonic());
+            if left.is_zero() {
+                return Err(ErrorKind::TimedOut.into());
+            }
+            self.socket.get_ref().set_read_timeout(Some(left))?;
+            send(self.socket.get_ref(), &message)?;
+            match from_worker(&mut self.socket)? {
+                FromWorker::Question(question @ (Question::Gpg(_) | Question::Sops(_))) => {
+                    let began = clock.monotonic();
+                    message = ToWorker::Answer(master.answer(question));
+                    let took = clock.monotonic().saturating_sub(began).min(for_keys);
+                    (deadline, for_keys) = (deadline + took, for_keys - took);
+                }
+                FromWorker::Question(question) => message = ToWorker::Answer(master.answer(question)),
+                FromWorker::Done(done) => return Ok(done),
+            }
+        }
+    }
+
+    /// Ends a worker whose conversation broke, and tells why and in which file.
+    fn end(&mut self, error: ErrorKind) -> Unrendered {
+        let signal = self.child.kill().and_then(|()| self.child.wait()).ok().and_then(|status| status.signal());
+        let trace = self.end_of_trace().unwrap_or_default();
+        let why = if matches!(error, ErrorKind::TimedOut | ErrorKind::WouldBlock) {
+            let seconds = self.timeout.as_secs();
+            format!(
+                "the templates have not ended after {seconds} s: look at their loops and commands, or raise pillar_timeout_seconds"
+            )
+        } else if error == ErrorKind::InvalidData {
+            "the template gives more or deeper data than a master takes: serve large data as files".into()
+        } else if trace.contains("memory allocation of") {
+            format!(
+                "the template needs more than {} MiB: look at its loops, or raise pillar_memory_mib",
+                self.memory_mib
+            )
+        } else if signal == Some(Signal::KILL.as_raw()) {
+            "the renderer was killed: look whether the master's machine is out of memory".into()
+        } else {
+            "the renderer has crashed: look for huge numbers, and for data or expressions that nest very deep".into()
+        };
+        match trace.lines().rev().find_map(|line| line.strip_prefix(BEGINS)) {
+            Some(path) => {
+                Unrendered::Broken { cause: format!("{path}: {why}"), place: Some(path.into()), is_public: true }
+            }
+            None => Unrendered::plainly(why),
+        }
+    }
+
+    fn end_of_trace(&mut self) -> io::Result<String> {
+        let (start, mut bytes) = (self.trace.metadata()?.len().saturating_sub(TRACE_BYTES_MAX), Vec::new());
+        self.trace.seek(SeekFrom::Start(start))?;
+        self.trace.read_to_end(&mut bytes)?;
+        Ok(String::from_utf8_lossy(&bytes).into_owned())
+    }
+}
+
+impl Drop for Process {
+    fn drop(&mut self) {
+        // It may have ended already.
+        let _ = (self.child.kill(), self.child.wait());
+    }
+}

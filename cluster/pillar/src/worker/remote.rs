@@ -1,0 +1,253 @@
+//! The master's files, functions and keys, as the templates in a worker see them.
+//!
+//! **Invariants.** What would take the master much more memory than its message has bytes is bounded here, before it is sent.
+
+use super::protocol::{Answer, Answers, Question, Subject};
+use crate::error::shown;
+use crate::snapshot::Revisions;
+use jiff::tz::TimeZone;
+use jiff::{Timestamp, Zoned};
+use saltern_sls::data::pack;
+use saltern_sls::secrets::Secrets;
+use saltern_sls::{Decrypt, Foreign, Host, Minion, Tree, check_sops_keys};
+use saltern_wire::Value;
+use saltern_wire::function::Invocation;
+use saltern_wire::value::check_depth;
+use std::collections::{BTreeMap, BTreeSet};
+use std::io;
+use std::sync::atomic::{AtomicUsize, Ordering};
+use std::sync::{Arc, Mutex, PoisonError};
+
+/// Memory that the data of one message may take in the master, in bytes: half a million values.
+const WEIGHT_MAX: usize = 64 << 20;
+
+/// What a value weighs beyond its text, in bytes.
+const VALUE_BYTES: usize = 128;
+
+/// Bytes that templates may make of secrets. Searching for them takes a hundred times as much.
+const DERIVED_BYTES_MAX: usize = 1 << 20;
+
+/// Paths that one rendering may look at: as many as a tree may have files.
+const PATHS_MAX: usize = 100_000;
+
+/// Lines that one rendering may write into the master's log.
+const LOG_LINES_MAX: usize = 200;
+
+/// Files by their path; `None` for one that is absent.
+type Contents = BTreeMap<String, Option<Vec<u8>>>;
+
+/// One tree. The master is asked once for each file.
+pub(super) struct Files {
+    pub revisions: Revisions,
+    master: Arc<dyn Answers>,
+    /// By environment.
+    contents: Mutex<BTreeMap<String, Contents>>,
+}
+
+/// The tree and the host of one task.
+pub(super) struct Remote {
+    pub secrets: Secrets,
+    files: Arc<Files>,
+    host_access: bool,
+    bridge: bool,
+    /// The texts to hide that the master knows by itself.
+    given: BTreeSet<String>,
+    /// How many texts to hide it knows by now.
+    told: AtomicUsize,
+    log_lines: AtomicUsize,
+    /// What was looked at, by environment.
+    paths: Mutex<BTreeMap<String, BTreeSet<String>>>,
+}
+
+/// About how many bytes of memory `values` take. Refuses too many, and too deep ones.
+pub(super) fn weigh<'a>(values: impl Iterator<Item = &'a Value>) -> Result<usize, String> {
+    let mut total = 0;
+    for value in values {
+        check_depth([value]).map_err(|error| error.to_string())?;
+        total += weight(value);
+    }
+    if total > WEIGHT_MAX {
+        return Err(format!("its values take more than {} MiB of memory: serve large data as files", WEIGHT_MAX >> 20));
+    }
+    Ok(total)
+}
+
+fn weight(value: &Value) -> usize {
+    let within: usize = match value {
+        Value::Null | Value::Bool(_) | Value::Number(_) => 0,
+        Value::String(text) => text.len(),
+        Value::Array(items) => items.iter().map(weight).sum(),
+        Value::Object(map) => map.iter().map(|(key, value)| key.len() + weight(value)).sum(),
+    };
+    VALUE_BYTES + within
+}
+
+impl Files {
+    pub(super) fn new(master: Arc<dyn Answers>, revisions: Revisions) -> Self {
+        Self { revisions, master, contents: Mutex::default() }
+    }
+}
+
+impl Tree for Files {
+    fn environments(&self) -> Vec<String> {
+        self.revisions.keys().map(ToString::to_string).collect()
+    }
+
+    fn read(&self, environment: &str, path: &str) -> io::Result<Option<Vec<u8>>> {
+        let mut contents = self.contents.lock().unwrap_or_else(PoisonError::into_inner);
+        if let Some(content) = contents.get(environment).and_then(|files| files.get(path)) {
+            return Ok(content.clone());
+        }
+        let answer = self.master.answer(Question::Read { environment: environment.into(), path: path.into() });
+        let content = answer.map_err(io::Error::other)?.into_bytes();
+        contents.entry(environment.into()).or_default().insert(path.into(), content.clone());
+        Ok(content)
+    }
+
+    fn list(&self, environment: &str) -> io::Result<Vec<String>> {
+        if !self.revisions.keys().any(|known| known.as_str() == environment) {
+            return Ok(Vec::new());
+        }
+        let answer =
+            self.master.answer(Question::List { environment: environment.into() }).map_err(io::Error::other)?;
+        Ok(serde_json::from_value(answer.into_value())?)
+    }
+}
+
+impl Remote {
+    pub(super) fn new(files: Arc<Files>, subject: &Subject) -> Self {
+        let secrets = Secrets::default();
+        secrets.give(subject.secrets.clone());
+        Self {
+            files,
+            host_access: subject.host_access,
+            bridge: subject.bridge,
+            given: secrets.hidden().into_iter().collect(),
+            told: AtomicUsize::new(secrets.len()),
+            log_lines: AtomicUsize::new(0),
+            paths: Mutex::default(),
+            secrets,
+        }
+    }
+
+    /// Tells the master what templates have made of secrets, if there is more of it.
+    pub(super) fn tell_secrets(&self) -> Result<(), String> {
+        if self.told.load(Ordering::Relaxed) == self.secrets.len() {
+            return Ok(());
+        }
+        let mut derived = self.secrets.hidden();
+        derived.retain(|text| !self.given.contains(text));
+        if derived.iter().map(String::len).sum::<usize>() > DERIVED_BYTES_MAX {
+            return Err(format!(
+                "filters make more than {DERIVED_BYTES_MAX} bytes of secrets: apply them to the secret alone"
+            ));
+        }
+        self.told.store(self.secrets.len(), Ordering::Relaxed);
+        self.ask(Question::Hide(derived)).map(drop)
+    }
+
+    pub(super) fn take_paths(&self) -> Result<BTreeMap<String, BTreeSet<String>>, String> {
+        let paths = std::mem::take(&mut *self.paths.lock().unwrap_or_else(PoisonError::into_inner));
+        if paths.values().map(BTreeSet::len).sum::<usize>() > PATHS_MAX {
+            return Err(format!("its templates look for more than {PATHS_MAX} files: look at their loops"));
+        }
+        Ok(paths)
+    }
+
+    /// Whether it is the first look at this path.
+    fn note(&self, environment: &str, path: &str) -> bool {
+        self.paths
+            .lock()
+            .unwrap_or_else(PoisonError::into_inner)
+            .entry(environment.into())
+            .or_default()
+            .insert(path.into())
+    }
+
+    fn ask(&self, question: Question) -> Result<Value, String> {
+        self.files.master.answer(question).map(Answer::into_value)
+    }
+
+    fn foreign(&self, minion: &Minion, sls: &Foreign<'_>) -> Result<Value, String> {
+        let data = Box::new([&minion.grains, &minion.pillar, &minion.options, sls.names].map(pack));
+        weigh(data.iter())?;
+        self.tell_secrets()?;
+        let [environment, sls, path, source] = [sls.environment, sls.sls, sls.path, sls.source].map(String::from);
+        self.ask(Question::Foreign { environment, sls, path, source, data })
+    }
+}
+
+impl Tree for Remote {
+    fn environments(&self) -> Vec<String> {
+        self.files.environments()
+    }
+
+    fn read(&self, environment: &str, path: &str) -> io::Result<Option<Vec<u8>>> {
+        let content = self.files.read(environment, path)?;
+        if self.note(environment, path) && content.is_some() && path.ends_with(".sls") {
+            self.files.master.begin(path);
+        }
+        Ok(content)
+    }
+
+    fn list(&self, environment: &str) -> io::Result<Vec<String>> {
+        self.files.list(environment)
+    }
+}
+
+/// Only files, functions and keys can fail on the master, and a worker that has lost it ends.
+impl Host for Remote {
+    fn has(&self, function: &str) -> bool {
+        self.ask(Question::Has(function.into())).is_ok_and(|has| has == true)
+    }
+
+    fn call(&self, call: Invocation) -> Result<Value, String> {
+        weigh(call.arguments.iter().chain(call.keywords.values()))?;
+        self.tell_secrets()?;
+        self.ask(Question::Call(call))
+    }
+
+    fn render(&self, minion: &Minion, sls: &Foreign<'_>) -> Option<Result<Value, String>> {
+        self.bridge.then(|| self.foreign(minion, sls))
+    }
+
+    fn now(&self) -> Zoned {
+        let micros = self.ask(Question::Now).unwrap_or_default().as_i64().unwrap_or_default();
+        Timestamp::from_microsecond(micros).unwrap_or_default().to_zoned(TimeZone::UTC)
+    }
+
+    fn random(&self) -> u64 {
+        self.ask(Question::Random).unwrap_or_default().as_u64().unwrap_or_default()
+    }
+
+    fn log(&self, level: &str, message: &str) {
+        if self.log_lines.fetch_add(1, Ordering::Relaxed) < LOG_LINES_MAX {
+            let _ = self.ask(Question::Log { level: level.into(), message: shown(message, &self.secrets) });
+        }
+    }
+
+    fn secrets(&self) -> Option<&Secrets> {
+        Some(&self.secrets)
+    }
+
+    fn decrypter(&self) -> Option<&dyn Decrypt> {
+        Some(self)
+    }
+
+    fn imports(&self, environment: &str, path: &str) {
+        self.note(environment, path);
+    }
+}
+
+impl Decrypt for Remote {
+    fn gpg(&self, message: &str) -> Result<Vec<u8>, String> {
+        Ok(self.files.master.answer(Question::Gpg(message.into()))?.into_bytes().unwrap_or_default())
+    }
+
+    fn sops(&self, file: &str) -> Result<Vec<u8>, String> {
+        if !self.host_access {
+            check_sops_keys(file)?;
+        }
+        Ok(self.files.master.answer(Question::Sops(file.into()))?.into_bytes().unwrap_or_default())
+    }
+}

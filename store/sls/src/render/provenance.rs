@@ -1,0 +1,74 @@
+//! Tells the PGP messages that an author wrote from those that a minion made a template print.
+//!
+//! A master that decrypted whatever a grain or mine value holds would open every ciphertext of the tree for any minion. So while
+//! a file with gpg is rendered, each message in the files that it reads carries a keyed hash of itself behind its first line.
+//! That tag survives imports, macros and quoting, and a minion cannot compute it.
+
+use super::encrypted::{PGP_BEGIN, PGP_END};
+use super::{Compiled, Inner, Renderer};
+use crate::tree::Tree;
+use std::hash::{BuildHasher, RandomState};
+use std::io;
+use std::sync::{Arc, LazyLock};
+
+/// The key of SipHash, which never leaves this process.
+static KEY: LazyLock<RandomState> = LazyLock::new(RandomState::new);
+
+/// Hexadecimal digits of a tag.
+const TAG_DIGITS: usize = 16;
+
+/// A tree whose messages have their tags.
+struct Tagged(Arc<dyn Tree>);
+
+impl Renderer {
+    /// This renderer, with the same data of the minion, over tagged files.
+    pub(super) fn tagging(&self) -> Self {
+        let Inner { tree, host, minion, pillar_of_sls, compiled } = &*self.0;
+        let compiled = compiled.tagged.get_or_init(|| Arc::new(Compiled::new(Arc::new(Tagged(compiled.tree.clone())))));
+        Self(Arc::new(Inner {
+            tree: Arc::new(Tagged(tree.clone())),
+            host: host.clone(),
+            minion: minion.clone(),
+            pillar_of_sls: pillar_of_sls.clone(),
+            compiled: compiled.clone(),
+        }))
+    }
+}
+
+/// `source` with a tag in each message that has none yet.
+pub(super) fn tagged(source: &str) -> String {
+    let mut pieces = source.split(PGP_BEGIN);
+    let mut text = pieces.next().unwrap_or_default().to_owned();
+    for piece in pieces {
+        let body = piece.split_once(PGP_END).map(|(body, _)| body).filter(|body| verified(body).is_none());
+        text.extend([PGP_BEGIN, body.map(tag).unwrap_or_default().as_str(), piece]);
+    }
+    text
+}
+
+/// The body of a message without its tag; `None` if it has none, or that of another message.
+pub(super) fn verified(tagged: &str) -> Option<&str> {
+    tagged.split_at_checked(TAG_DIGITS).filter(|(found, body)| *found == tag(body)).map(|(_, body)| body)
+}
+
+/// Covers the characters of base64, which neither quoting nor indenting changes.
+fn tag(body: &str) -> String {
+    let mut content = body.replace("\\n", "").replace("\\r", "");
+    content.retain(|c| c.is_ascii_alphanumeric() || matches!(c, '+' | '/'));
+    format!("{:0TAG_DIGITS$x}", KEY.hash_one(content))
+}
+
+impl Tree for Tagged {
+    fn environments(&self) -> Vec<String> {
+        self.0.environments()
+    }
+
+    fn read(&self, environment: &str, path: &str) -> io::Result<Option<Vec<u8>>> {
+        let file = self.0.read(environment, path)?.map(String::from_utf8);
+        Ok(file.map(|text| text.map_or_else(|binary| binary.into_bytes(), |text| tagged(&text).into_bytes())))
+    }
+
+    fn list(&self, environment: &str) -> io::Result<Vec<String>> {
+        self.0.list(environment)
+    }
+}

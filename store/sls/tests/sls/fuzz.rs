@@ -1,0 +1,66 @@
+//! Fuzz targets: what minions, authors and external sources may give to a pillar, and whatever stands around a secret.
+
+use super::hostile::{CARELESS, WITH_GPG, pillar_with};
+use saltern_sls::data::{load, pack, unpack};
+use saltern_sls::secrets::{MASK, Secrets};
+use saltern_sls::{check_sops_keys, check_syntax};
+use saltern_wire::pillar::check_secret;
+use serde_json::json;
+
+#[test]
+fn fuzz_grain() {
+    saltern_wire::fuzz!("grain", |bytes: &[u8]| {
+        let grain = String::from_utf8_lossy(bytes);
+        let files = CARELESS.into_iter().map(|(path, text, _)| (path, text)).chain([("a.sls", WITH_GPG)]);
+        let got: String =
+            files.filter_map(|(path, text)| Some(pillar_with(path, text, &grain).ok()?.to_string())).collect();
+        assert!(!got.contains("LOOT") || grain.contains("LOOT"), "{got}");
+        !got.is_empty()
+    });
+}
+
+#[test]
+fn fuzz_yaml() {
+    saltern_wire::fuzz!("yaml", |bytes: &[u8]| {
+        let Ok(data) = load(&String::from_utf8_lossy(bytes), true) else { return false };
+        // As it travels from worker to master, and from there to the minion.
+        let at_master = unpack(&pack(&data));
+        assert_eq!(unpack(&pack(&at_master)).len(), at_master.len());
+        true
+    });
+}
+
+#[test]
+fn fuzz_template() {
+    saltern_wire::fuzz!("template", |bytes: &[u8]| check_syntax("a.sls", bytes).is_ok());
+}
+
+#[test]
+fn fuzz_sops() {
+    saltern_wire::fuzz!("sops", |bytes: &[u8]| check_sops_keys(&String::from_utf8_lossy(bytes)).is_ok());
+}
+
+/// An input is a secret, a bar, and the text around it.
+#[test]
+fn fuzz_masking() {
+    saltern_wire::fuzz!("masking", |bytes: &[u8]| {
+        let input = String::from_utf8_lossy(bytes);
+        // A secret with a piece of the mask could come about by masking.
+        let is_fair = |secret: &str| check_secret(secret).is_ok() && !secret.contains(['(', ')']);
+        let Some((secret, around)) = input.split_once('|').filter(|(secret, _)| is_fair(secret)) else { return false };
+        let secrets = Secrets::default();
+        secrets.give([("s".into(), secret.into())].into());
+        for spelling in [secret.to_owned(), json!(secret).to_string()] {
+            let masked = secrets.mask(&[around, spelling.as_str(), around, secret].concat());
+            assert!(
+                masked.contains(MASK) && !masked.contains(secret.trim()) && !masked.contains(&spelling),
+                "{masked}"
+            );
+        }
+        let mut map = json!({MASK: 1, secret: 2, "(secret 2)": 3, around: 4});
+        let entries = map.as_object().map(|map| map.len());
+        secrets.mask_json(&mut map);
+        assert_eq!(map.as_object().map(|map| map.len()), entries, "{map}");
+        true
+    });
+}
