@@ -3,7 +3,8 @@
 //! A run alone does not know enough: the diff of a changed password holds the former one, and `cmd.run` may print a file that a
 //! run wrote last year. So the texts to hide stay in the data folder, sealed under a key of the minion's identity.
 //!
-//! **Invariants.** A secret is in that file before a state can write it anywhere. A minion that was never given one has no file.
+//! **Invariants.** A secret, and what a template made of it, is in that file before a state or command can write it anywhere.
+//! A minion that was never given one has no file.
 //!
 //! **Caveats.** Root on this host can read the identity, and so the file.
 
@@ -19,6 +20,7 @@ use std::fs::File;
 use std::io;
 use std::ops::Deref;
 use std::path::Path;
+use std::sync::atomic::{AtomicUsize, Ordering};
 use std::sync::{Arc, OnceLock};
 
 const FILE: &str = "secrets.sealed";
@@ -36,6 +38,8 @@ pub struct KnownSecrets {
     folder: Folder,
     /// `None` where the data folder holds no identity, as in a swarm: nothing is kept there.
     key: OnceLock<Option<[u8; 32]>>,
+    /// How many texts there were when the file last had them all.
+    kept: AtomicUsize,
 }
 
 impl KnownSecrets {
@@ -45,9 +49,20 @@ impl KnownSecrets {
             secrets: Secrets::default(),
             folder: Folder::at(Arc::new(SystemDisk), data_dir),
             key: OnceLock::new(),
+            kept: AtomicUsize::new(0),
         };
         known.hide(known.read());
+        known.kept.store(known.len(), Ordering::Relaxed);
         known
+    }
+
+    /// [`Self::keep`], at no cost unless this call has made a new text.
+    pub fn keep_new(&self) -> Result<(), String> {
+        if self.len() > self.kept.load(Ordering::Relaxed) {
+            self.keep().map_err(|error| format!("The secrets cannot be noted in the data folder: {error}"))?;
+            self.kept.store(self.len(), Ordering::Relaxed);
+        }
+        Ok(())
     }
 
     /// Adds the new ones to the data folder. Writes only if there are any.

@@ -106,7 +106,7 @@ impl Key {
         let Self { options, enc, key, comment } = self;
         let line = format!("{options} {enc} {key} {comment}\n");
         if BASE64_STANDARD.decode(key).is_err() || Self::parse(&line).as_ref() != Some(self) {
-            return Err(ArgumentError(format!("{key:.30} is no public key in Base64, or its options lack quotes")));
+            return Err(ArgumentError("the name is no public key in Base64, or its options lack quotes".into()));
         }
         Ok(line.trim_start().into())
     }

@@ -78,6 +78,13 @@ async fn evaluate(loop_handle: &LoopHandle, context: &Context, entry: &MineFunct
         keywords: entry.keywords.clone(),
     };
     let outcome = loop_handle.executor.call(context.clone(), call).await;
+    // Other hosts would write the mask into their configuration.
+    if outcome.success && outcome.value.to_string().contains(saltern_wire::pillar::MASK) {
+        return Err(Failure::Failed(format!(
+            "{} gave a value with a secret in it, which the mine does not take: use `saltern secret give`",
+            entry.function
+        )));
+    }
     if outcome.success {
         Ok(match &entry.readers {
             Some(readers) => mine::restrict(outcome.value, readers),

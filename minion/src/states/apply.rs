@@ -82,6 +82,7 @@ impl Engine {
     }
 
     fn perform(&self, call: Call, observer: &mut Observer<'_>) -> Result<Outcome, Failure> {
+        self.sources.keep_secrets()?;
         Ok(Outcome::Value(match call {
             Call::State(call) => return observer.call(call).map(Outcome::State),
             Call::Command { line, options } => {

@@ -246,6 +246,7 @@ impl Sources {
             );
         }
         let value = self.renderer()?.call(&self.environment(), call).transpose().map_err(failed)?.unwrap_or_default();
+        self.keep_secrets()?;
         if is_binary(&value) {
             return Err(Failure::Failed(format!(
                 "{} gave binary data, which functions cannot take: use a source file",
@@ -284,6 +285,7 @@ impl modules::Tree for Sources {
         self.renderer()?
             .file(template.saltenv, template.path.unwrap_or_default(), template.text, &names)
             .map_err(failed)
+            .and_then(|text| self.keep_secrets().map(|()| text))
     }
 
     fn call(&self, call: &Invocation) -> Option<Outcomes> {
@@ -347,6 +349,7 @@ impl saltern_sls::Host for Templates {
             let first = call.arguments.first().or(call.keywords.get("cmd")).and_then(Value::as_str).unwrap_or_default();
             host.kept::<TemplateCommands>().0.borrow_mut().push(format!("{} {first}", call.function));
         }
+        self.secrets.keep_new()?;
         let result = Sources::call_own(&call).unwrap_or_else(|| modules::call(&host, &call));
         result.map(|returned| returned.value).map_err(|failure| failure.to_string())
     }

@@ -10,13 +10,16 @@ use saltern_sls::data::{from_json, unpack};
 use saltern_sls::{Minion, pillar};
 use saltern_wire::files::Environment;
 use saltern_wire::limits::PILLAR_BYTES_MAX;
-use saltern_wire::pillar::{Pillar, PillarRequest, set_labels};
+use saltern_wire::pillar::{Pillar, PillarPart, PillarRequest, set_labels};
 use saltern_wire::session::{Answer, Call};
 use saltern_wire::{Map, decode};
 use std::rc::Rc;
 
 /// How often a transfer begins: another master may render another pillar in the middle of it.
 const ATTEMPTS: usize = 8;
+
+/// How often a master may answer that it is still rendering, which it does every 3 s: ten minutes.
+const PENDING_MAX: usize = 200;
 
 impl Sources {
     /// What the masters have for this minion; nothing where the roots of this host are used.
@@ -33,10 +36,13 @@ impl Sources {
             fetch(&*remote.masters, &request).map_err(|cause| failed(format!("Pillar failed to render: {cause}")))?;
         self.secrets.hide(pillar.derived.iter().cloned());
         self.secrets.give(pillar.secrets.clone());
-        self.secrets
-            .keep()
-            .map_err(|error| failed(format!("The secrets cannot be noted in the data folder: {error}")))?;
+        self.keep_secrets()?;
         Ok(Rc::clone(self.received.borrow_mut().insert(Rc::new(pillar))))
+    }
+
+    /// Call it between a template and whatever uses its result: other jobs and the mine go by the data folder.
+    pub(super) fn keep_secrets(&self) -> Result<(), Failure> {
+        self.secrets.keep_new().map_err(failed)
     }
 
     /// `minion`, which has the pillar of the command line, with its labels and its whole pillar.
@@ -81,12 +87,23 @@ fn fetch(masters: &dyn Masters, request: &PillarRequest) -> Result<Pillar, Strin
 fn transfer(masters: &dyn Masters, request: &PillarRequest) -> Result<Option<Vec<u8>>, String> {
     let mut bytes = Vec::new();
     while bytes.len() < PILLAR_BYTES_MAX {
-        let call = Call::Pillar(PillarRequest { offset: bytes.len() as u64, ..request.clone() });
-        let Answer::Pillar(part) = masters.ask(call)? else { return Err("the master's answer is no pillar".into()) };
+        let part = part(masters, &PillarRequest { offset: bytes.len() as u64, ..request.clone() })?;
         bytes.extend_from_slice(&part.bytes);
         if part.bytes.is_empty() || bytes.len() as u64 >= part.len {
             return Ok((blake3::hash(&bytes) == part.digest).then_some(bytes));
         }
     }
     Ok(None)
+}
+
+fn part(masters: &dyn Masters, request: &PillarRequest) -> Result<PillarPart, String> {
+    for _ in 0..PENDING_MAX {
+        let Answer::Pillar(part) = masters.ask(Call::Pillar(request.clone()))? else {
+            return Err("the master's answer is no pillar".into());
+        };
+        if part != PillarPart::PENDING {
+            return Ok(part);
+        }
+    }
+    Err("the master is still rendering it after ten minutes: run in batches, or look for a slow ext_pillar".into())
 }

@@ -197,5 +197,8 @@ fn output_is_limited_and_says_what_was_cut() {
     let value: Value = serde_json::from_slice(&output.stdout).expect("json");
     let text = value["local"]["stdout"].as_str().expect("a text");
     assert!(text.starts_with("1\n2\n") && text.ends_with("10000"), "{text}");
-    assert!(text.len() < 2300 && text.contains("46846 bytes were cut here: output_bytes_max is 2048"), "{text}");
+    assert!(
+        text.len() < 2300 && text.contains("46849 bytes were cut here: output_bytes_max is 2048 …]\n9797\n"),
+        "{text}"
+    );
 }

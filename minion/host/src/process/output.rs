@@ -41,12 +41,16 @@ impl Output {
             bytes.extend_from_slice(&tail);
             String::from_utf8_lossy(&bytes).into_owned()
         } else {
+            // Secrets are masked line by line, and a piece of one would not be found. Only an overlong line is cut in two.
+            let piece = |at: Option<usize>| at.filter(|bytes| *bytes < self.half / 2);
+            let end = self.head.len() - piece(self.head.iter().rev().position(|byte| *byte == b'\n')).unwrap_or(0);
+            let start = piece(tail.iter().position(|byte| *byte == b'\n')).map_or(0, |at| at + 1);
             format!(
                 "{}\n[… {} bytes were cut here: output_bytes_max is {} …]\n{}",
-                String::from_utf8_lossy(&self.head),
-                self.cut,
+                String::from_utf8_lossy(&self.head[..end]),
+                self.cut + (self.head.len() - end + start) as u64,
                 self.limit,
-                String::from_utf8_lossy(&tail)
+                String::from_utf8_lossy(&tail[start..])
             )
         };
         text.truncate(text.trim_end_matches(['\n', '\r']).len());

@@ -86,7 +86,10 @@ impl Program {
     }
 
     pub(super) fn failed_to_start(&self, error: &std::io::Error) -> Failure {
-        Failure::Failed(format!("Unable to run {:.200}: {error}", self.words.join(" ")))
+        // Whole or not at all: a piece of a secret would not be masked.
+        let line = self.words.join(" ");
+        let shown = [line.as_str(), self.name()].into_iter().find(|text| text.len() <= 200).unwrap_or("the command");
+        Failure::Failed(format!("Unable to run {shown}: {error}"))
     }
 }
 
@@ -115,6 +118,10 @@ impl Ran {
         }
         let said = if self.stderr.is_empty() { &self.stdout } else { &self.stderr };
         let said = &said[said.char_indices().nth_back(QUOTED_CHARS_MAX).map_or(0, |(at, _)| at)..];
+        if self.retcode < 0 {
+            let message = format!("{} was killed by signal {}. {said}", self.program, -self.retcode);
+            return Err(Failure::Failed(message.trim_end().into()));
+        }
         let remedy = if self.retcode == 127 { ": install it" } else { "" };
         Err(Failure::Failed(format!("{} failed with exit code {}: {said}{remedy}", self.program, self.retcode)))
     }

@@ -2,7 +2,7 @@
 
 use crate::modules::Failure;
 use crate::states::engine::{Engine, failed};
-use saltern_bridge::{Request, exact};
+use saltern_bridge::{Request, exact, state_report};
 use saltern_sls::compile::{Low, State};
 use saltern_sls::data::{text, to_json};
 use saltern_sls::run::{Finished, Report, StateCall};
@@ -47,6 +47,10 @@ impl Engine {
             return;
         }
         let mut progress = self.sources.bridged.progress.borrow_mut();
+        // Under a plan the real run follows one that only looked.
+        if finished.len() < progress.results.len() {
+            (progress.results, progress.told) = (Vec::new(), None);
+        }
         for (number, Finished { state, report, .. }) in finished.iter().enumerate().skip(progress.results.len()) {
             let installs = matches!(state.module.as_str(), "pkg" | "pip") || state.flag("reload_modules") == Some(true);
             progress.stale |= installs && report.changed() && report.result.is_some();
@@ -71,9 +75,17 @@ impl Engine {
         low.extend(low.get("umask").cloned().map(|umask| ("__umask__".into(), umask)));
         let watch = changed.map(|changed| changed.iter().map(|other| chunk(other)).collect());
         self.tell_progress()?;
-        let returned = self.host.change(|| self.sources.ask_salt(&Request::State { low, test, watch }))?;
-        report(&returned).ok_or_else(|| {
-            failed(format!("{} gave no result of a state: {:.200}", state.full_function(), returned.to_string()))
+        let answer = self.host.change(|| self.sources.ask_salt(&Request::State { low, test, watch }))?;
+        for input in answer["inputs"].as_array().into_iter().flatten() {
+            self.tree.note(format!("salt {input}"), String::new);
+        }
+        let returned = &answer["returned"];
+        state_report(returned).ok_or_else(|| {
+            failed(format!(
+                "{} gave no result of a state: {:.200}",
+                state.full_function(),
+                self.sources.secrets.mask(&returned.to_string())
+            ))
         })
     }
 
@@ -101,25 +113,4 @@ fn key(state: &State) -> [String; 3] {
 
 fn chunk(state: &State) -> Value {
     state.chunk.iter().map(|(name, value)| (name.clone(), exact(value))).collect()
-}
-
-fn report(returned: &Value) -> Option<Report> {
-    let words = |value: &Value| value.as_str().map_or_else(|| value.to_string(), str::to_owned);
-    let result = returned.get("result")?;
-    let mut changes = returned.get("changes")?.as_object()?.clone();
-    let mut result = (!result.is_null()).then(|| *result == true);
-    // Salt shows these as states of their own.
-    for inner in returned["sub_state_run"].as_array().into_iter().flatten() {
-        let own = report(inner)?;
-        result = if own.failed() { own.result } else { result };
-        changes.extend(own.changed().then(|| (words(&inner["low"]["name"]), own.changes)));
-    }
-    Some(Report {
-        result,
-        may_run: result.is_none() && changes.is_empty(),
-        changes: changes.into(),
-        comment: words(&returned["comment"]),
-        warnings: returned["warnings"].as_array().into_iter().flatten().map(words).collect(),
-        skip_req: returned["skip_req"] == true,
-    })
 }
