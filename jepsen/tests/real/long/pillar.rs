@@ -1,11 +1,14 @@
 //! Pillar from real Vault, sops, gpg and HTTP; and secrets through everything that can happen to masters.
 
 use crate::carried::{master_command, restore};
-use crate::pillar::Lab;
+use crate::pillar::{Lab, ask};
 use anyhow::{Context, Result, ensure};
 use saltern_jepsen::real::{SETTLE, Wish, said};
 use saltern_lab::fleet::process::Process;
+use saltern_minion::masters::{Masters, Socket};
 use saltern_wire::api::ClusterStatus;
+use saltern_wire::pillar::{PillarPart, PillarRequest};
+use saltern_wire::session::{Answer, Call};
 use std::fs;
 use std::net::TcpListener;
 use std::path::Path;
@@ -13,8 +16,7 @@ use std::path::Path;
 /// Where `ops/setup --tests` puts them.
 const TOOLS: &str = "${XDG_CACHE_HOME:-$HOME/.cache}/saltern/pillar-tools/bin";
 
-const SOURCES: &str = "gpg_keydir: $LAB/keys
-pillar_host_access: true
+const SOURCES: &str = "pillar_host_access: true
 vault: {url: 'http://VAULT', token_secret: vault/token}
 ext_pillar:
   - cmd_yaml: 'echo \"command: for-%s\"'
@@ -59,10 +61,16 @@ async fn every_external_source_is_merged_and_one_that_fails_stops_the_run() -> R
         serve(format!("vault server -dev -dev-no-store-token -dev-root-token-id=root -dev-listen-address={vault}"))?;
     let _web = serve(format!("python3 -m http.server -d {}/www -b {} {}", folder.display(), web.ip(), web.port()))?;
     lab.write("www/Linux/minion-1", r#"{"web": "from-http"}"#)?;
+    lab.write("prod/top.sls", "prod: {'*': [stage]}")?;
+    lab.write("prod/stage.sls", "stage: from-prod")?;
     lab.write("inventory.json", r#"{"team": "blue"}"#)?;
     lab.until(&format!("{tools}; curl -f http://{web} && vault kv put secret/minions/minion-1 second=from-kv2"))?;
     lab.run(&format!("{tools}; {ENCRYPT}\n{FILL_VAULT}"))?;
     lab.world.cluster.fleet.masters[0].environment.extend([("PATH".into(), path)]);
+    configure(&mut lab, 0, "gpg_keydir: $LAB/keys\npillar_roots: {prod: [$LAB/prod]}\n").await?;
+    lab.until("saltern pillar show minion-1 | grep from-prod").context("the top file of a watched folder counts")?;
+    lab.push("pillar", &[("top.sls", "base: {'*': [sops]}")])?;
+    lab.says("saltern pillar show minion-1", 0, &["from-sops"]).context("without pillar_host_access")?;
     configure(&mut lab, 0, &SOURCES.replace("VAULT", &vault.to_string()).replace("WEB", &web.to_string())).await?;
     lab.run("salt minion-1 mine.send word from-mine mine_function=test.echo")?;
     lab.push("pillar", &[("top.sls", "base: {'*': [gpg, sops, plain]}"), ("plain.sls", PLAIN)])?;
@@ -105,6 +113,42 @@ async fn every_external_source_is_merged_and_one_that_fails_stops_the_run() -> R
     )?;
     fails("sed -i 6d pillar/gpg.sls; saltern files push --pillar pillar", "gpg.sls:", "gpg ended with")?;
     lab.run("gpgconf --homedir $LAB/keys --kill gpg-agent").map(drop)
+}
+
+/// More minions than a master has workers.
+const CROWD: usize = 10;
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_slow_source_holds_up_no_other_minion_and_a_request_gets_one_rendering() -> Result<()> {
+    let mut lab = Lab::up(Wish { masters: 1, minions: CROWD, ..Wish::default() }).await?;
+    configure(&mut lab, 0, "pillar_timeout_seconds: 2\next_pillar: [cmd_yaml: 'cd $LAB; id=%s; . ./source']\n").await?;
+    lab.write("source", &format!("touch in-$id; until test $(ls -d in-* | wc -l) = {CROWD}; do sleep .3; done"))?;
+    lab.run("salt '*' test.ping && salt '*' saltutil.refresh_pillar")?;
+
+    let minion = Socket::of(&lab.world.cluster.fleet.minions[0].data());
+    let request = |asked| Call::Pillar(PillarRequest { asked, ..PillarRequest::default() });
+    lab.write("source", "echo process: $$")?;
+    let [first, second, again] = [1, 2, 1].map(|asked| ask(&minion, &request(asked)));
+    ensure!(first.is_ok() && first != second && first == again, "{first:?} {second:?} {again:?}");
+
+    lab.write("source", "echo asked >> calls; until test -e go; do sleep .1; done; false")?;
+    ensure!(minion.ask(request(3)) == Ok(Answer::Pillar(PillarPart::PENDING)));
+    lab.write("go", "")?;
+    ensure!(
+        ask(&minion, &request(3)).is_err_and(|cause| cause.contains("ext_pillar 1"))
+            && lab.run("cat $LAB/calls")? == "asked"
+    );
+
+    lab.run("echo Zebra7Quartz9 | saltern secret set a --minion minion-1")?;
+    lab.write("source", "yes Zebra7Quartz9 | head -300 >&2; false")?;
+    let said = lab.says("! saltern pillar show minion-1 2>&1", 0, &["(secret) (secret)"])?;
+    ensure!(said.len() < 1500 && !said.contains(['Z', '9']), "{said}");
+
+    let endless = "{% set s = 'x' * 9000000 %}{% for _ in range(99999) %}{% do s.upper() %}{% endfor %}";
+    lab.write("pillar/top.sls", &format!("{{% if grains.id == 'minion-1' %}}{endless}{{% endif %}}"))?;
+    // On a busy machine even the check of the syntax may meet the limit.
+    lab.until("saltern files push --pillar $LAB/pillar")?;
+    lab.says("! salt minion-1 pillar.ls", 0, &["the templates have not ended after 2 s"]).map(drop)
 }
 
 /// Restarts a master with more lines in its configuration.

@@ -29,6 +29,7 @@ pub fn starts_no_run(lab: &Lab) -> Result<()> {
     for (text, place, cause) in [
         ("a: 1\nb: {{ grains.absent }}", "gold.sls:2", "`grains.absent` is undefined"),
         ("include: [absent]", "gold.sls:1", "No matching sls found for 'absent'"),
+        ("a: b\nsops:\n  hc_vault: [a]\n  mac: ENC[x]", "gold.sls:1", "would call a server for 'hc_vault'"),
         ("a: 1\n{{ 'a' }}: 2", "gold.sls:2", "conflicting ID 'a'"),
         ("a: {{ salt['cmd.run']('touch $LAB/started') }}", "gold.sls:1", "pillar_host_access"),
     ] {

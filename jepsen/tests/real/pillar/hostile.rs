@@ -3,9 +3,9 @@
 use super::Lab;
 use super::secrets::SECOND;
 use anyhow::{Context, Result, ensure};
-use saltern_minion::masters::{Masters, Socket};
+use saltern_minion::masters::{Answered, Masters, Socket};
 use saltern_wire::fetch::{FileAnswer, FileCall, ObjectName, Part, Push, Read};
-use saltern_wire::pillar::PillarRequest;
+use saltern_wire::pillar::{PillarPart, PillarRequest};
 use saltern_wire::session::{Answer, Call};
 use saltern_wire::target::{Target, TargetKind};
 
@@ -24,15 +24,25 @@ pub fn gets_nothing_of_another(lab: &mut Lab) -> Result<()> {
     by_enrolling_under_its_id(lab, &victim)
 }
 
+/// Asks until the master has finished rendering.
+pub fn ask(minion: &Socket, call: &Call) -> Answered {
+    loop {
+        let answer = minion.ask(call.clone());
+        if answer != Ok(Answer::Pillar(PillarPart::PENDING)) {
+            return answer;
+        }
+    }
+}
+
 /// The bytes that the master sends, as text.
 fn pillar(minion: &Socket, request: PillarRequest) -> Result<String> {
-    let answer = minion.ask(Call::Pillar(request));
+    let answer = ask(minion, &Call::Pillar(request));
     let Ok(Answer::Pillar(part)) = answer else { anyhow::bail!("{answer:?}") };
     Ok(String::from_utf8_lossy(&part.bytes).into_owned())
 }
 
 fn refused(minion: &Socket, call: Call, words: &str) -> Result<()> {
-    let answer = minion.ask(call.clone());
+    let answer = ask(minion, &call);
     ensure!(
         answer.as_ref().is_err_and(|cause| cause.contains(words) && !cause.contains("only-for")),
         "{call:?}: {answer:?}"

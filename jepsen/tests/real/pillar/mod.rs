@@ -1,8 +1,11 @@
 //! Pillar, labels and secrets on real processes: what a minion gets, what it cannot get, and what never leaves it.
 
+mod authors;
 mod broken;
 mod hostile;
 mod secrets;
+
+pub use hostile::ask;
 
 use crate::shell::Shell;
 use anyhow::{Result, ensure};
@@ -40,6 +43,18 @@ impl Lab {
         format!("curl -sSf --unix-socket {} http://master", self.world.cluster.fleet.masters[0].socket().display())
     }
 
+    /// A line for the shell that makes a token with these rights, and runs `saltern` with it.
+    fn as_operator(&self, name: &str, rights: &str, line: &str) -> String {
+        let cluster = &self.world.cluster;
+        format!(
+            "saltern token create {name} --role operator {rights} > $LAB/token; chmod 600 $LAB/token
+             saltern --server https://{}:{} --ca-fingerprint {} --token-file $LAB/token {line}; true",
+            cluster.fleet.masters[0].address,
+            cluster.fleet.ports().api,
+            cluster.ca_fingerprint
+        )
+    }
+
     /// Checks whom a target means.
     fn hits(&self, target: &str, minions: &str) -> Result<()> {
         let hit = self.run(&format!("salt {target} test.ping | grep -o '^minion-.' | sort | xargs"))?;
@@ -66,14 +81,16 @@ const TOP: &str = "base:
 async fn a_minion_gets_its_own_pillar_whole_and_no_secret_leaves_it() -> Result<()> {
     // Every minion claims the label that only minion-1 is given.
     let minion_extra = "log_level: debug\ngrains: {labels: {role: db}}\n".into();
-    let master_extra = "log_level: debug\n".into();
+    let master_extra = "log_level: debug\npillar_memory_mib: 128\n".into();
     let mut lab = Lab::up(Wish { masters: 1, minions: 2, master_extra, minion_extra, ..Wish::default() }).await?;
     is_rendered_and_explained(&lab)?;
     is_a_target(&lab)?;
     is_rendered_anew_only_where_it_changed(&lab)?;
     secrets::take_no_exit(&lab)?;
+    authors::stay_in_their_environment(&lab)?;
     hostile::gets_nothing_of_another(&mut lab)?;
-    broken::starts_no_run(&lab)
+    broken::starts_no_run(&lab)?;
+    authors::end_no_master(&lab)
 }
 
 fn is_rendered_and_explained(lab: &Lab) -> Result<()> {
@@ -119,26 +136,16 @@ fn is_a_target(lab: &Lab) -> Result<()> {
     lab.hits("-I 'app:limits:files:40*'", "minion-1")?;
     lab.hits("-J 'me:MINION-(?:2|3)'", "minion-2")?;
     lab.hits("-C 'minion-* and not I@role:db'", "minion-2")?;
-    let cluster = &lab.world.cluster;
-    let as_operator = |name: &str, rights: &str, line: &str| {
-        format!(
-            "saltern token create {name} --role operator {rights} > $LAB/token; chmod 600 $LAB/token
-             saltern --server https://{}:{} --ca-fingerprint {} --token-file $LAB/token {line}; true",
-            cluster.fleet.masters[0].address,
-            cluster.fleet.ports().api,
-            cluster.ca_fingerprint
-        )
-    };
     let (ping, both) =
         ("run -t 120 -I 'me:*' test.ping", "--function test.ping --function pillar.items --target minion-2");
     lab.says(
-        &as_operator("a", "--function test.ping --target '*'", ping),
+        &lab.as_operator("a", "--function test.ping --target '*'", ping),
         0,
         &["a target by pillar reads the pillar: a may not run pillar.items"],
     )?;
-    let seen = lab.says(&as_operator("b", both, ping), 0, &["minion-2:"])?;
+    let seen = lab.says(&lab.as_operator("b", both, ping), 0, &["minion-2:"])?;
     ensure!(!seen.contains("minion-1"), "{seen}");
-    lab.says(&as_operator("c", both, "minion label minion-2 role=db"), 0, &["needs the role admin"]).map(drop)
+    lab.says(&lab.as_operator("c", both, "minion label minion-2 role=db"), 0, &["needs the role admin"]).map(drop)
 }
 
 fn is_rendered_anew_only_where_it_changed(lab: &Lab) -> Result<()> {

@@ -36,6 +36,10 @@ $LAB/out/json: {file.serialize: [serializer: json, dataset: {{ [pillar.password,
 {{ ('echo ' ~ pillar.password | quote ~ ' >&2; false') | json }}: {cmd.run: [unless: 'false {{ pillar.basic }}']}
 ";
 
+/// Writes a new form of the password, and what a command that was given it has answered.
+const WAITS: &str = "{% set word = salt['cmd.shell']('echo wordpres | sed s/s/ss/ #' ~ pillar.password) %}
+echo {{ pillar.password | sha1 }} {{ word }} > $LAB/during; while test -e $LAB/during; do sleep .1; done: cmd.run";
+
 pub fn take_no_exit(lab: &Lab) -> Result<()> {
     lab.says("echo short | saltern secret set db/password", 64, &["at least 8 characters"])?;
     lab.says("printf '\\377' | saltern secret set a", 64, &["; give binary data as base64"])?;
@@ -50,7 +54,15 @@ pub fn take_no_exit(lab: &Lab) -> Result<()> {
         "saltern secret set tls/key --minion minion-1 < $LAB/out/input; cd $LAB/out; echo 0 | tee made plain key json",
     )?;
     lab.push("pillar", &[("db.sls", DB)])?;
-    lab.push("salt", &[("made.jinja", MADE), ("db.sls", STATES), ("fails.sls", "{{ raise(pillar.password) }}")])?;
+    lab.push(
+        "salt",
+        &[
+            ("made.jinja", MADE),
+            ("db.sls", STATES),
+            ("waits.sls", WAITS),
+            ("fails.sls", "{{ raise(pillar.password) }}"),
+        ],
+    )?;
     let mut wanted = vec!["Heron5Basalt".to_owned(), "Otter2Cobalt".to_owned()];
     // The diffs of the second round hold the first password, which the masters have forgotten by then.
     for (password, readers) in [(FIRST, "--label role=db"), (SECOND, "")] {
@@ -63,13 +75,26 @@ pub fn take_no_exit(lab: &Lab) -> Result<()> {
         wanted.extend(lab.run("cat $LAB/out/made")?.lines().map(|line| format!("{line:.12}")));
     }
     lab.write("out/wanted", &wanted.join("\n"))?;
-    lab.hits("-I 'password:Wal*'", "")?;
+    lab.says("! salt -C 'not I@password:Wal*' test.ping", 0, &["what the target compares holds a secret"])?;
+    lab.says(
+        "! salt minion-1 mine.send leak \"cat $LAB/out/plain\" mine_function=cmd.run",
+        0,
+        &["with a secret in it, which the mine"],
+    )?;
+    are_masked_while_their_run_lasts(lab)?;
     read_everything(lab)?;
     save_rows(lab)?;
     let found = lab.run("cd $LAB; grep -rlaF -f out/wanted . | sort | xargs")?;
     let leaks = lab.run("cd $LAB; grep -raF -f out/wanted --exclude-dir=out . | cut -c1-400 | head")?;
     ensure!(found == "./out/input ./out/json ./out/key ./out/made ./out/plain ./out/wanted", "{found}\n{leaks}");
     lab.run("grep -F 'the password is (secret)' $LAB/master-1/log").map(drop)
+}
+
+fn are_masked_while_their_run_lasts(lab: &Lab) -> Result<()> {
+    let jid = lab.start("minion-1 state.apply waits")?;
+    lab.until("test -s $LAB/during")?;
+    lab.says("salt minion-1 cmd.run \"cat $LAB/during\"; rm $LAB/during", 0, &["(secret) wordpress"])?;
+    lab.until(&format!("saltern job show {jid} | grep wordpress")).map(drop)
 }
 
 /// Keeps what `line` prints, in which `sign` shows that it is what was asked for.
@@ -90,7 +115,6 @@ fn read_everything(lab: &Lab) -> Result<()> {
         "salt minion-1 pillar.items unmask=True",
         "salt minion-1 cmd.run \"cd $LAB/out; cat made plain key json\"",
         "salt minion-1 file.read $LAB/out/made",
-        "salt minion-1 mine.send leak \"cat $LAB/out/plain\" mine_function=cmd.run; saltern mine get '*' leak",
         "saltern pillar show minion-1",
         "salt-run pillar.show_pillar minion-1 pillarenv=base",
         "saltern pillar explain minion-1 basic",
