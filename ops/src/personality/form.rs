@@ -5,7 +5,7 @@
 use crate::output::highstate::Highstate;
 use crate::output::json::visible;
 use crate::output::{nested, style, yaml};
-use saltern_wire::value::is_hidden;
+use saltern_wire::value::repr;
 use saltern_wire::{Map, Value};
 use serde::Serialize;
 use serde_json::ser::{CompactFormatter, Formatter, PrettyFormatter};
@@ -88,7 +88,7 @@ impl Form {
                     format!("{}\n", plain(value))
                 }
             },
-            Outputter::Raw => format!("{}\n", python(value)),
+            Outputter::Raw => format!("{}\n", repr(value)),
             Outputter::NewlineValuesOnly => values_only(value),
             Outputter::Quiet => String::new(),
         }
@@ -138,7 +138,7 @@ fn text_lines(name: &str, value: &Value) -> String {
             text.split('\n').map(|line| format!("{}: {}\n", style::clean(name), style::clean(line))).collect()
         }
         Value::Null | Value::Bool(_) | Value::Number(_) | Value::Array(_) | Value::Object(_) => {
-            format!("{}: {}\n", style::clean(name), python(value))
+            format!("{}: {}\n", style::clean(name), repr(value))
         }
     }
 }
@@ -155,44 +155,8 @@ fn values_only(value: &Value) -> String {
 fn plain(value: &Value) -> String {
     match value {
         Value::String(text) => text.split('\n').map(style::clean).collect::<Vec<_>>().join("\n"),
-        Value::Null | Value::Bool(_) | Value::Number(_) | Value::Array(_) | Value::Object(_) => python(value),
+        Value::Null | Value::Bool(_) | Value::Number(_) | Value::Array(_) | Value::Object(_) => repr(value),
     }
-}
-
-/// A value as Python's `repr` writes it. The recursion is as deep as the value, which the JSON parser has bounded to 128.
-pub fn python(value: &Value) -> String {
-    match value {
-        Value::Null => "None".into(),
-        Value::Bool(true) => "True".into(),
-        Value::Bool(false) => "False".into(),
-        Value::Number(number) => number.to_string(),
-        Value::String(text) => quoted(text),
-        Value::Array(items) => format!("[{}]", items.iter().map(python).collect::<Vec<_>>().join(", ")),
-        Value::Object(map) => {
-            let entry = |(name, value): (&String, &Value)| format!("{}: {}", quoted(name), python(value));
-            format!("{{{}}}", map.iter().map(entry).collect::<Vec<_>>().join(", "))
-        }
-    }
-}
-
-/// A text in the quotes that Python chooses: single ones unless there are only single ones inside.
-fn quoted(text: &str) -> String {
-    let quote = if text.contains('\'') && !text.contains('"') { '"' } else { '\'' };
-    let mut out = String::from(quote);
-    for c in text.chars() {
-        match c {
-            '\\' => out.push_str("\\\\"),
-            '\n' => out.push_str("\\n"),
-            '\r' => out.push_str("\\r"),
-            '\t' => out.push_str("\\t"),
-            c if c == quote => out.extend(['\\', c]),
-            c if c.is_control() => out.push_str(&format!("\\x{:02x}", u32::from(c))),
-            c if is_hidden(c) => out.push_str(&format!("\\U{:08x}", u32::from(c))),
-            c => out.push(c),
-        }
-    }
-    out.push(quote);
-    out
 }
 
 #[cfg(test)]
@@ -224,13 +188,6 @@ mod tests {
         for outputter in [Outputter::Txt, Outputter::Raw, Outputter::NewlineValuesOnly, Outputter::Json] {
             let text = Form { outputter, ..Form::default() }.entry("web-a", &json!("\u{1b}]0;title\u{7}"), false);
             assert!(!text.contains('\u{1b}') && !text.contains('\u{7}'), "{outputter:?}: {text:?}");
-        }
-    }
-
-    #[test]
-    fn quotes_are_pythons() {
-        for (text, expect) in [("a", "'a'"), ("it's", "\"it's\""), ("'\"", "'\\'\"'"), ("\\\u{1b}", "'\\\\\\x1b'")] {
-            assert_eq!(quoted(text), expect);
         }
     }
 }

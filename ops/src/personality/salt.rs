@@ -354,7 +354,7 @@ impl Paper {
             return String::new();
         }
         let names: Value = minions.iter().map(|minion| Value::from(minion.as_str())).collect();
-        format!("\nExecuting run on {}\n\n", super::form::python(&names))
+        format!("\nExecuting run on {}\n\n", saltern_wire::value::repr(&names))
     }
 
     fn missing(&self, jid: JobId, missing: &Missing) -> String {

@@ -7,35 +7,11 @@ pub use encoding::Encoding;
 pub use regex::Regex;
 
 use saltern_wire::Value;
+use saltern_wire::value::repr;
 
 /// `str(value)`.
 pub fn text(value: &Value) -> String {
     value.as_str().map_or_else(|| repr(value), str::to_owned)
-}
-
-fn repr(value: &Value) -> String {
-    match value {
-        Value::Null => "None".into(),
-        Value::Bool(true) => "True".into(),
-        Value::Bool(false) => "False".into(),
-        Value::Number(number) => number.to_string(),
-        Value::String(text) => quoted(text),
-        Value::Array(items) => format!("[{}]", items.iter().map(repr).collect::<Vec<_>>().join(", ")),
-        Value::Object(map) => {
-            let pairs: Vec<String> =
-                map.iter().map(|(key, value)| format!("{}: {}", quoted(key), repr(value))).collect();
-            format!("{{{}}}", pairs.join(", "))
-        }
-    }
-}
-
-fn quoted(text: &str) -> String {
-    let text = text.replace('\\', r"\\").replace('\n', r"\n").replace('\r', r"\r").replace('\t', r"\t");
-    if text.contains('\'') && !text.contains('"') {
-        format!("\"{text}\"")
-    } else {
-        format!("'{}'", text.replace('\'', r"\'"))
-    }
 }
 
 /// `bool(value)`.

@@ -3,8 +3,10 @@
 //! Arguments, returns, grains and mine values pass through many readers, each of which wraps them in something of its own. They are
 //! bounded where they come in, so that whatever was taken can be read by all of them.
 
+mod python;
 mod read;
 
+pub use python::{quoted, repr};
 pub use read::{TooComplex, from_word, from_yaml};
 
 use crate::Value;

@@ -3,6 +3,7 @@
 use super::values::{List, Map, error, pairs, sort};
 use minijinja::Error;
 use minijinja::value::{Value, ValueKind};
+use saltern_wire::value::quoted;
 
 /// Python's `str()`.
 pub fn text(value: &Value) -> String {
@@ -84,28 +85,6 @@ pub(crate) fn number(value: &Value) -> String {
         }
         _ => format!("{float:?}"),
     }
-}
-
-/// Text in quotes: single ones, unless only they occur in it.
-fn quoted(text: &str) -> String {
-    let quote = if text.contains('\'') && !text.contains('"') { '"' } else { '\'' };
-    let mut out = String::from(quote);
-    for c in text.chars() {
-        match c {
-            '\\' => out.push_str(r"\\"),
-            '\n' => out.push_str(r"\n"),
-            '\r' => out.push_str(r"\r"),
-            '\t' => out.push_str(r"\t"),
-            c if c == quote => out.extend(['\\', c]),
-            c if c.is_control() || c == '\u{a0}' || c == '\u{ad}' => out.push_str(&format!("\\x{:02x}", c as u32)),
-            c if matches!(c, '\u{2028}' | '\u{2029}' | '\u{feff}' | '\u{200b}'..='\u{200f}') => {
-                out.push_str(&format!("\\u{:04x}", c as u32));
-            }
-            c => out.push(c),
-        }
-    }
-    out.push(quote);
-    out
 }
 
 /// How JSON is written.
