@@ -15,10 +15,12 @@
 //! **Caveats.** It is no sandbox: a module has the rights of the caller. What modules keep in `__context__` is lost with a process.
 //! Keys that are numbers arrive in Python as they are, and come back as text.
 
+mod answer;
 mod process;
 mod protocol;
 mod tree;
 
+pub use answer::{Said, state_report};
 pub use protocol::{Request, exact};
 pub use tree::{OwnPython, Peer};
 

@@ -2,8 +2,7 @@
 //!
 //! Memory is watched instead of limited by `setrlimit`, which every service that a state starts would inherit.
 
-use crate::protocol::Said;
-use crate::{Peer, Settings};
+use crate::{Peer, Said, Settings};
 use rustix::process::{Pid, Signal, kill_process_group};
 use saltern_wire::Value;
 use saltern_wire::io::Clock;
@@ -57,7 +56,9 @@ impl Process {
         socket.set_read_timeout(Some(TICK))?;
         socket.set_write_timeout(Some(TICK))?;
         let mut command = Command::new(settings.python());
-        command.arg("-I").arg(script).current_dir("/").process_group(0).env_clear().env("LANG", "C.UTF-8");
+        command.arg("-s").arg(script).current_dir("/").process_group(0).env_clear().env("LANG", "C.UTF-8");
+        // Modules put sets into their comments, and a plan is applied only if another process says the same.
+        command.env("PYTHONHASHSEED", "0");
         command.envs(INHERITED.into_iter().filter_map(|name| Some((name, std::env::var_os(name)?))));
         // What modules print may hold secrets and has no bound. Salt's daemons drop it too.
         let child = command.stdin(OwnedFd::from(theirs)).stdout(Stdio::null()).stderr(Stdio::null()).spawn()?;
@@ -139,7 +140,7 @@ impl Process {
                 Ok(length) => self.socket.consume(length),
             }
         }
-        serde_json::from_slice(&line).map_err(|_| Breach::Garbage)
+        Said::parse(&line).ok_or(Breach::Garbage)
     }
 
     fn check_limits(&self, peer: &dyn Peer, deadline: Duration) -> Result<(), Breach> {

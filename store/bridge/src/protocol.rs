@@ -1,10 +1,10 @@
-//! What is said to Python, and what it may say.
+//! What is said to Python.
 
 use saltern_sls::Foreign;
 use saltern_sls::data::{self, ValueKind, is_binary, pairs, to_json};
 use saltern_wire::function::Invocation;
 use saltern_wire::{Map, Value};
-use serde::{Deserialize, Serialize};
+use serde::Serialize;
 use serde_json::json;
 
 /// What Salt is asked for.
@@ -24,10 +24,10 @@ pub enum Request<'a> {
     Progress {
         /// More results for `__running__`, by tag.
         running: Map,
-        /// `__lowstate__`; empty to keep it.
+        /// `__lowstate__`, with which a run begins anew; empty to go on.
         lowstate: Vec<Value>,
     },
-    /// One state function; gives its return.
+    /// One state function; gives `{returned, inputs}`, with a digest of each file and rendered template that it got.
     State {
         /// Its low chunk.
         low: Map,
@@ -67,16 +67,6 @@ pub enum Request<'a> {
     },
     /// Reads modules anew, with what has been installed since.
     Reload,
-}
-
-/// A line from Python.
-#[derive(Deserialize)]
-#[serde(rename_all = "snake_case")]
-pub(crate) enum Said {
-    Done { result: Result<Value, String>, log: Vec<(String, String)> },
-    File { environment: String, path: String },
-    List { environment: String },
-    Call(Invocation),
 }
 
 impl<'a> From<&Foreign<'a>> for Request<'a> {

@@ -10,6 +10,7 @@ import copy
 import datetime
 import fnmatch
 import functools
+import hashlib
 import importlib
 import inspect
 import json
@@ -23,7 +24,7 @@ import signal
 import sys
 import threading
 import traceback
-from collections import abc
+from collections import Counter, abc
 
 # The private folder of this process: this file, Salt's cache, and the tree's own modules.
 HOME = os.path.dirname(os.path.abspath(__file__))
@@ -31,8 +32,8 @@ HOME = os.path.dirname(os.path.abspath(__file__))
 RESULT_BYTES_MAX = 1 << 20
 # A module in a loop can log for ever. The first lines say more than the last ones.
 LOG_LINES_MAX, LOG_CHARS_MAX = 200, 20000
-# Common JSON readers refuse more than 128 levels.
-DEPTH_MAX = 100
+# VALUE_DEPTH_MAX of the wire.
+DEPTH_MAX = 64
 # These write Salt's file of grains, which ends with this process.
 GRAIN_WRITERS = re.compile(r"grains\.(set|append|remove|del)")
 
@@ -127,6 +128,8 @@ def plain(value, above=()):
         return {k if isinstance(k, str) else str(plain(k, above)): plain(v, above) for k, v in items}
     if isinstance(value, (abc.Sequence, abc.MappingView, abc.Iterator)):
         return [plain(v, above) for v in value]
+    if inspect.ismodule(value):
+        return f"<module {value.__name__}>"             # without its path, which differs in each process
     if isinstance(value, abc.Set):
         return sorted((plain(v, above) for v in value), key=str)          # the same set gives the same answer
     return str(value)
@@ -141,6 +144,18 @@ def shorten(value, chars=2000, items=200):
     if isinstance(value, list):
         return [shorten(v, chars, items) for v in value[:items]]
     return value
+
+
+def fitting(result):
+    """The result of a state within RESULT_BYTES_MAX, and the same in every process."""
+    text = encode(result)
+    if len(text) > RESULT_BYTES_MAX:
+        parts = [result, *result.get("sub_state_run", ())]  # the part that failed may be among those that are cut
+        result["result"] = min((part["result"] for part in parts), key=[False, None, True].index)
+        text = encode(shorten(result))
+    if len(text) > RESULT_BYTES_MAX:
+        text = encode({"result": result["result"], "comment": shorten(str(result["comment"])), "changes": {"cut": f"({len(text)} bytes)"}})
+    return json.loads(in_tree(text.decode()))
 
 
 class Log(logging.Handler):
@@ -159,8 +174,8 @@ class Log(logging.Handler):
 class Files:
     """Stands where Salt's file client expects a file server, and asks the caller. Each public method is one command of Salt's."""
 
-    def __init__(self, wire, environments):
-        self.wire, self.environments = wire, environments
+    def __init__(self, wire, environments, inputs):
+        self.wire, self.environments, self.inputs = wire, environments, inputs
         self.path = functools.lru_cache(None)(lambda saltenv, path: wire.ask("file", environment=saltenv, path=path))
 
     def send(self, load, **_options):
@@ -189,8 +204,11 @@ class Files:
 
     def file_hash(self, saltenv, path, **_):
         import salt.utils.hashutils
-        found = self._find(saltenv, path)
-        return {"hsum": salt.utils.hashutils.get_hash(found, "sha256"), "hash_type": "sha256"} if found else ""
+        if not (found := self._find(saltenv, path)):
+            return ""
+        digest = salt.utils.hashutils.get_hash(found, "sha256")
+        self.inputs.add(f"{path} {digest}")             # Salt asks for the hash of each file that it is going to use
+        return {"hsum": digest, "hash_type": "sha256"}
 
     def serve_file(self, saltenv, path, loc, **_):
         if not (found := self._find(saltenv, path)):
@@ -212,19 +230,36 @@ class Salt:
     def __init__(self, wire):
         self.wire = wire
         self.running, self.lowstate, self.found_grains = {}, [], None
+        self.inputs = set()                             # digests of the files and rendered templates that this request got
+        self.callables = {}                             # the functions that SLS have given to `cmd.call`, by the text in their place
 
     def do_start(self, environments, own, asked):
         import salt.config, salt.features, salt.fileserver, salt.loader.lazy, salt.pillar, salt.state, salt.template  # noqa: E401
-        self.salt, files = salt, Files(self.wire, environments)
-        salt.fileserver.FSChan = lambda *_args, **_kwargs: files
+        self.salt, self.files = salt, Files(self.wire, environments, self.inputs)
+        salt.fileserver.FSChan = lambda *_args, **_kwargs: self.files
         self._answer_for_the_master(re.compile("|".join(map(fnmatch.translate, asked))))
         self._miss_quickly()
+        engines = importlib.import_module("salt.utils.templates").TEMPLATE_REGISTRY
+        engines.update({name: self._noting_output(engine) for name, engine in engines.items()})
         with contextlib.suppress(ImportError):          # since 3008, modules get stars in place of pillar data if they don't know better
             import salt.utils.secret
             salt.utils.secret.mask_pillar = contextvars.ContextVar("mask_pillar", default=False)
         for saltenv, path in own:                       # the tree's `_modules` is the loader's `modules`
-            with create(os.path.join(HOME, "own", path[1:])) as target, open(files.path(saltenv, path), "rb") as source:
+            with create(os.path.join(HOME, "own", path[1:])) as target, open(self.files.path(saltenv, path), "rb") as source:
                 shutil.copyfileobj(source, target)
+
+    def _noting_output(self, engine):
+        """A template engine whose output counts as an input of the state: a plan must notice another one, also where no diff shows it."""
+        @functools.wraps(engine)
+        def render(*args, **kwargs):
+            rendered = engine(*args, **kwargs)
+            if rendered["result"] and (kwargs.get("to_str") or kwargs.get("string")):
+                self.inputs.add(hashlib.sha256(ascii(rendered["data"]).encode()).hexdigest())
+            elif rendered["result"]:
+                with contextlib.suppress(OSError, TypeError, ValueError):  # text that was asked for by position is no path
+                    self.inputs.add(self.salt.utils.hashutils.get_hash(rendered["data"], "sha256"))
+            return rendered
+        return render
 
     def _miss_quickly(self):
         """Any module may call itself anything, so Salt reads all of them, for seconds, before it says that a function does not exist.
@@ -329,13 +364,21 @@ class Salt:
         return None if function.startswith("__filter__.") or function in loader else loader.missing_fun_string(function)
 
     def do_progress(self, running, lowstate):
+        if lowstate:
+            self.running, self.lowstate = {}, lowstate
         self.running.update(running)
-        self.lowstate = lowstate or self.lowstate
 
     def do_state(self, low, test, watch):
+        return {"returned": self._state(low, test, watch), "inputs": self.inputs}
+
+    def _state(self, low, test, watch):
         tag = "_|-".join(str(low[key]) for key in ("state", "__id__", "name", "fun"))
         if watch and low["state"] + ".mod_watch" not in self.state.states and tag in self.running:
             return self.running[tag]                    # for a module that cannot react, `watch` is `require`
+        if low["state"] == "cmd" and (low["fun"] == "call" or low["fun"] == "wait_call" and watch is not None):
+            if test:                                    # Salt would call it all the same
+                return {"result": None, "changes": {"call": low["name"]}, "comment": f"{low['name']} would be called"}
+            low = {**low, "func": self._callable(low)}
         if watch is not None:
             low = {**low, "sfun": low["fun"], "fun": "mod_watch", "__reqs__": {"watch": watch}}
         before = self.test
@@ -345,10 +388,19 @@ class Salt:
             result = plain(self.state.call(dict(ordered(low)), self.lowstate, self.running))
         finally:
             self._set_test(before)
-        if isinstance(result, dict) and isinstance(result.get("comment"), str):
-            result["comment"] = in_tree(result["comment"])
-        self.running[tag] = shorten(result) if len(encode(result)) > RESULT_BYTES_MAX else result
+        self.running[tag] = fitting(result)
         return self.running[tag]
+
+    def _callable(self, low):
+        """The function of a `cmd.call`. If it has ended with an earlier process, its SLS is rendered again."""
+        environment, stem = low["__env__"], low["__sls__"].replace(".", "/")
+        for path in (stem + ".sls", stem + "/init.sls"):
+            if low.get("func") not in self.callables and (found := self.files.path(environment, path)):
+                with open(found, encoding="utf-8") as file:
+                    self.do_render(environment, low["__sls__"], path, file.read(), None)
+        if low.get("func") not in self.callables:
+            raise Unavailable("func has to be a function, which only an SLS in Python can give")
+        return self.callables[low["func"]]
 
     def _set_test(self, test):
         """Every loader has its own copy of the options, some releases give one to every module, and each looks at its own."""
@@ -373,14 +425,56 @@ class Salt:
                     raise Unavailable(f"Salt {self.salt.version.__version__} has no renderer '{name}' on this machine")
         with create(os.path.join(HOME, "sls", os.path.normpath("/" + (path or "text")).lstrip("/"))) as file:
             file.write(source.encode())
-        with contextlib.ExitStack() as after:
-            after.callback(os.remove, file.name)
-            if "pydsl" in first:                        # this one adds its states to the run that it believes to be in
-                run = self.salt.state.HighState({**opts, "local_state": True}, initial_pillar=self.pillar)
-                run.push_active()
-                after.callback(run.pop_active)
-            return template.compile_template(file.name, self.state.rend, opts["renderer"], opts["renderer_blacklist"],
-                                             opts["renderer_whitelist"], environment, sls, rendered_sls=set(), **(names or {}))
+        render = functools.partial(template.compile_template, file.name, self.state.rend, opts["renderer"], opts["renderer_blacklist"],
+                                   opts["renderer_whitelist"], environment, sls, rendered_sls=set(), **(names or {}))
+        try:
+            data = self._with_pydsl(render) if first.startswith("#!") and "pydsl" in first else render()
+        finally:
+            os.remove(file.name)
+        self._keep_callables(data, f"{environment}:{sls}")
+        return data
+
+    def _with_pydsl(self, render):
+        """pydsl believes to be in a run of Salt's, and copies the states of all that it includes into its own.
+
+        They become includes again, so that an SLS that is also reached in another way is declared once.
+        """
+        from salt.utils import pydsl
+        counts, includes = Counter(), []
+
+        def next_id():
+            """For a state without an ID: the same in a plan and in its run, and wherever its SLS is included."""
+            owner = pydsl.Sls.get_render_stack()[-1].name
+            counts[owner] += 1
+            return f"{owner}-{counts[owner]}"
+
+        pydsl._uuid = next_id
+
+        class Run(self.salt.state.HighState):
+            def get_top(self):                          # the top file is the caller's
+                return {}
+
+            def render_state(self, sls, saltenv, *args, **kwargs):
+                includes.append({saltenv: sls})
+                return super().render_state(sls, saltenv, *args, **kwargs)
+
+        run = Run({**self.state.opts, "local_state": True}, initial_pillar=self.pillar)
+        run.push_active()
+        try:
+            data = {key: body for key, body in render().items() if key not in run.building_highstate}
+        finally:
+            run.pop_active()
+        return {**data, "include": includes + data.get("include", [])} if includes else data
+
+    def _keep_callables(self, data, sls):
+        """Puts a text in place of each function that an SLS gives to `cmd.call`."""
+        for state_id, body in data.items() if isinstance(data, dict) else ():
+            for key in ("cmd", "cmd.call", "cmd.wait_call"):
+                arguments = body.get(key) if isinstance(body, dict) else None
+                for argument in arguments if isinstance(arguments, list) else ():
+                    if isinstance(argument, dict) and callable(argument.get("func")):
+                        name = f"<function of {state_id} in {sls}>"
+                        self.callables[name], argument["func"] = argument["func"], name
 
     def do_grains(self):
         functions, grains = self.salt.loader.grain_funcs(self.state.opts), {}
@@ -410,6 +504,7 @@ class Salt:
 
     def do_reload(self):
         importlib.invalidate_caches()
+        self.state.state_con.pop("pkg.list_pkgs", None)  # built-in states install packages behind Salt's back
         self.state.module_refresh()
 
     def _module(self, loader, kind, name):
@@ -454,17 +549,20 @@ def describe(error):
 
 def in_tree(text):
     """The text with the paths that the author knows."""
-    return text.replace(HOME + "/own/", "_").replace(HOME + "/sls/", "")
+    return text.replace(HOME + "/own/", "_").replace(HOME + "/sls/", "").replace(HOME, "(cachedir)")
 
 
 def main():
     sys.dont_write_bytecode = True                      # Python trusts old bytecode if the second and the size of its source agree
+    os.environ.pop("PYTHONHASHSEED", None)              # it is not meant for the programs that states start
+    sys.path[:] = [folder for folder in sys.path if os.path.realpath(folder) != os.path.realpath(HOME)]
     wire, log = Wire(), Log()
     salt = Salt(wire)
     threading.Thread(target=wire.end_with_caller).start()
     while (request := wire.read()) is not None:
         logging.root.handlers[:], log.lines = [log], []  # Salt's own handler would keep every line until the end
         logging.root.setLevel(logging.WARNING)
+        salt.inputs.clear()
         try:
             result = {"Ok": plain(getattr(salt, "do_" + request.pop("do"))(**request))}
         except BaseException as error:                  # also sys.exit and MemoryError

@@ -60,7 +60,8 @@ impl RecordingTree {
         result
     }
 
-    fn note(&self, question: String, answer: impl FnOnce() -> String) {
+    /// Counts an answer among the inputs of the running function.
+    pub(in crate::states) fn note(&self, question: String, answer: impl FnOnce() -> String) {
         if let Some(answers) = &mut *self.answers.borrow_mut() {
             answers.insert(question, self.key.bytes(answer()));
         }
