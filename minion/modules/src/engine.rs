@@ -21,6 +21,8 @@ pub(super) const FUNCTIONS: &[Function] = &[
     function("saltutil.sync_grains", "saltutil.sync_all for _grains."),
     function("saltutil.sync_modules", "saltutil.sync_all for _modules."),
     function("saltutil.sync_renderers", "saltutil.sync_all for _renderers."),
+    function("saltutil.sync_sdb", "saltutil.sync_all for _sdb."),
+    function("saltutil.sync_serializers", "saltutil.sync_all for _serializers."),
     function("saltutil.sync_states", "saltutil.sync_all for _states."),
     function("saltutil.sync_utils", "saltutil.sync_all for _utils."),
     function("state.apply", "Applies the SLS that are named, or else those of the top file. test=True only looks."),

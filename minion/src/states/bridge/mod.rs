@@ -62,7 +62,8 @@ impl Sources {
     /// The Python that the tree brings along.
     pub(super) fn own_python(&self) -> Result<Ref<'_, OwnPython>, Failure> {
         self.load_python(BASE)?;
-        self.load_python(&self.environment())?;
+        // `saltutil.sync_*` may name several.
+        self.environment().split(',').try_for_each(|environment| self.load_python(environment))?;
         Ok(self.bridged.own.borrow())
     }
 

@@ -10,7 +10,7 @@ use crate::states::engine::{Engine, Site, Sources, failed};
 use saltern_bridge::{OwnPython, Request};
 use saltern_pubsub::disk::SystemDisk;
 use saltern_sls::data::from_json;
-use saltern_sls::{Minion, Place};
+use saltern_sls::{BASE, Minion, Place};
 use saltern_wire::{Map, Value};
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -49,10 +49,15 @@ impl Engine {
 impl Sources {
     /// `saltutil.sync_KIND`: names what has changed since it was last called.
     pub(in crate::states) fn sync(&self, kind: &str) -> Outcomes {
+        let (named, known) = (self.environment(), self.files().environments());
+        if let Some(environment) = named.split(',').find(|name| *name != BASE && !known.iter().any(|one| one == name)) {
+            return Err(failed(format!("there is no environment '{environment}': name one of {known:?}")));
+        }
         let (own, mut synced) = (self.own_python()?, self.folder().map(SYNCED).unwrap_or_default());
         let mut changed = Map::new();
         for folder in OwnPython::FOLDERS.into_iter().filter(|folder| kind == "all" || folder[1..] == *kind) {
             let latest: BTreeMap<_, _> = own.files.iter().map(|(environment, path)| (path, environment)).collect();
+            synced.retain(|path, _| !path.starts_with(folder) || latest.contains_key(&path));
             let mut names = Vec::new();
             for (path, environment) in latest.into_iter().filter(|(path, _)| path.starts_with(folder)) {
                 if !self.settings.salt.bridge {
@@ -70,41 +75,49 @@ impl Sources {
         Ok(changed.shift_remove(kind).unwrap_or(changed.into()).into())
     }
 
-    /// All grains, if those of the tree have changed. By then the masters have them.
+    /// All grains, if those of the tree are not the ones that this call began with. By then the masters have them.
     fn sync_grains(&self) -> Result<Option<Map>, Failure> {
         let (context, salt) = (&self.templates.context, &self.settings.salt);
         let kept = self.folder().map(grains::OF_TREE).unwrap_or_default();
-        if !salt.bridge && kept.is_empty() {
+        let module = if salt.bridge { self.own_python()?.grains() } else { None };
+        if module.is_none() && kept.is_empty() {
             return Ok(None);
         }
-        let module = self.own_python()?.grains();
-        let mut found = Map::new();
-        if let Some(place) = module.filter(|_| salt.bridge) {
-            let [grains, pillar, options] = [&*context.grains, &Map::new(), &*self.options.borrow()]
-                .map(|map| from_json(&map.clone().into(), false));
-            let answer = self.ask_salt_for(&Minion { grains, pillar, options }, &Request::Grains);
-            found = answer
-                .map_err(|cause| failed(place.refuse(cause.to_string())))?
-                .as_object()
-                .cloned()
-                .unwrap_or_default();
-        }
-        if found == kept {
+        let (mut facts, set) = (grains::host_facts(), self.folder().grains().unwrap_or_default());
+        let merged = |facts: &Map| grains::merged(&context.id, facts, &salt.grains, &set);
+        // A module must not see what it gave the last time: one that adds to a list would add again.
+        let found = module.map(|place| self.run_grains(&place, &merged(&facts))).transpose()?.unwrap_or_default();
+        facts.extend(found.clone());
+        let all = merged(&facts);
+        // An earlier run may have been killed after it kept them, and before it told the agent.
+        if found == kept && found.keys().all(|name| context.grains.get(name) == all.get(name)) {
             return Ok(None);
         }
+        self.report_grains(&found, &kept)?;
+        Ok(Some(all))
+    }
+
+    /// What the modules of `_grains` give. `first` is the place of one of them.
+    fn run_grains(&self, first: &Place, known: &Map) -> Result<Map, Failure> {
+        let [grains, pillar, options] =
+            [known, &Map::new(), &*self.options.borrow()].map(|map| from_json(&map.clone().into(), false));
+        let answer = self.ask_salt_for(&Minion { grains, pillar, options }, &Request::Grains);
+        Ok(answer.map_err(|cause| failed(first.refuse(cause.to_string())))?.as_object().cloned().unwrap_or_default())
+    }
+
+    fn report_grains(&self, found: &Map, kept: &Map) -> Result<(), Failure> {
         if let Some(masters) = &self.templates.masters {
-            self.keep(grains::OF_TREE, &found)?;
+            self.keep(grains::OF_TREE, found)?;
             let refresh = Invocation { function: "saltutil.refresh_grains".into(), ..Invocation::default() };
             if let Err(cause) = masters.call_agent(refresh) {
                 // So that the next run tries again.
-                return self.keep(grains::OF_TREE, &kept).and(Err(failed(cause)));
+                return self.keep(grains::OF_TREE, kept).and(Err(failed(cause)));
             }
         } else if self.option("master").is_null() {
             // A user who may not write the data folder has the grains for this call.
-            let _ = self.keep(grains::OF_TREE, &found);
+            let _ = self.keep(grains::OF_TREE, found);
         }
-        let facts = grains::host_facts().into_iter().chain(found).collect();
-        Ok(Some(grains::merged(&context.id, &facts, &salt.grains, &self.folder().grains().unwrap_or_default())))
+        Ok(())
     }
 
     fn folder(&self) -> Folder {

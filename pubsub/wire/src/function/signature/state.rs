@@ -42,6 +42,8 @@ pub(super) const TABLE: Table = &[
     ("saltutil.sync_grains", parameters!("saltenv=None, refresh=True")),
     ("saltutil.sync_modules", parameters!("saltenv=None, refresh=True")),
     ("saltutil.sync_renderers", parameters!("saltenv=None, refresh=True")),
+    ("saltutil.sync_sdb", parameters!("saltenv=None, refresh=True")),
+    ("saltutil.sync_serializers", parameters!("saltenv=None, refresh=True")),
     ("saltutil.sync_states", parameters!("saltenv=None, refresh=True")),
     ("saltutil.sync_utils", parameters!("saltenv=None, refresh=True")),
     (
