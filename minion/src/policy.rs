@@ -20,6 +20,37 @@ const LOOKING: [&str; 9] = [
     "saltutil.",
 ];
 
+/// Modules whose reading functions start no program that their arguments choose, and send those to no other host. Not so `git` (a
+/// URL, a repository's own configuration), `pip` (`bin_env`) and `archive`.
+const CONTAINED_MODULES: [&str; 15] = [
+    "alternatives",
+    "cmd",
+    "cp",
+    "cron",
+    "disk",
+    "file",
+    "group",
+    "pkg",
+    "ps",
+    "service",
+    "status",
+    "sysctl",
+    "system",
+    "timezone",
+    "user",
+];
+
+/// Reading functions that may download the indexes of packages first.
+const REFRESHING: [&str; 5] =
+    ["pkg.available_version", "pkg.latest_version", "pkg.list_repo_pkgs", "pkg.list_upgrades", "pkg.upgrade_available"];
+
+/// Whether a built-in function only reads this host, whatever its arguments are.
+pub fn only_reads(function: &str) -> bool {
+    let is_contained = function.split_once('.').is_some_and(|(module, _)| CONTAINED_MODULES.contains(&module))
+        && !REFRESHING.contains(&function);
+    modules::find(function).is_some_and(|found| found.pure || (is_contained && matches!(found.body, Body::Reads(_))))
+}
+
 /// Whether a call of `function` goes to the bridge.
 pub fn is_bridged(settings: &SaltSettings, function: &str) -> bool {
     settings.bridge
@@ -45,8 +76,7 @@ fn only_looks(call: &Invocation) -> bool {
         let args = function.bind(&call.arguments, &call.keywords);
         args.is_ok_and(|args| args.flag("test", false) == Ok(true))
     };
-    function.pure
-        || matches!(function.body, Body::Reads(_))
+    only_reads(function.name)
         || LOOKING.iter().any(|beginning| call.function.starts_with(beginning))
         || (matches!(function.name, "state.apply" | "state.highstate" | "state.sls" | "state.sls_id" | "state.top")
             && is_test())

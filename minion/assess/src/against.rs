@@ -3,11 +3,11 @@
 //! **Invariants.** No value of a pillar file is shown.
 
 use crate::findings::{FILES, Findings, PILLAR};
-use crate::render::{Rendered, sls_names};
+use crate::render::{Rendered, sls_names, without_includes};
 use crate::{Subject, id};
 use saltern_bridge::{Bridge, Peer, Request};
-use saltern_sls::data::{self, to_json};
-use saltern_sls::{BASE, Minion, Place, Renderer, Tree};
+use saltern_sls::data::{self, from_json, to_json};
+use saltern_sls::{BASE, Document, Minion, Place, Renderer, Tree};
 use saltern_wire::function::Invocation;
 use saltern_wire::migration::FindingKind::{Mismatch, Unknown};
 use saltern_wire::{Map, Value};
@@ -32,15 +32,16 @@ pub(crate) fn all(
     let (files, mut salt, mut same) = (Side { subject, name: FILES, tree: &subject.files }, bridge(), 0);
     // A Salt that does not start is no difference of the tree.
     salt.request(&first.minion, &Request::Reload, &files).map_err(io::Error::other)?;
+    for Rendered { minion, sls } in rendered {
+        for sls in sls.iter().map(String::as_str).chain(["top"]) {
+            same += usize::from(files.compare(&mut salt, minion, sls, findings)?);
+        }
+    }
+    findings.unseen.clear();
     for (function, place) in std::mem::take(&mut findings.foreign) {
         let lacks = salt.request(&first.minion, &Request::Lacks { function: &function, state: true }, &files);
         if let Ok(Value::String(reason)) | Err(reason) = lacks {
             findings.add(Unknown, FILES, &place, format!("the Salt of this machine lacks it too: {reason}"));
-        }
-    }
-    for Rendered { minion, sls } in rendered {
-        for sls in sls.iter().map(String::as_str).chain(["top"]) {
-            same += usize::from(files.compare(&mut salt, minion, sls, findings)?);
         }
     }
     let (pillar, mut salt) = (Side { subject, name: PILLAR, tree: &subject.pillar }, bridge());
@@ -66,12 +67,17 @@ impl Side<'_> {
         salt.forget_minion();
         let request = Request::Render { environment: BASE, sls, path: &path, source: &source, names: Value::Null };
         let head = Place { file: path.clone(), line: 1 };
+        let is_unseen = self.name == FILES && findings.unseen.contains(&path);
         let (kind, place, how) = match (salt.request(minion, &request, self), ours) {
             (Ok(theirs), Ok(ours)) => {
                 let theirs = if theirs.is_null() { Map::new().into() } else { theirs };
                 let Some((keys, how)) = difference(&theirs, &to_json(&ours.data)) else { return Ok(true) };
                 let place = ours.place(&keys.iter().take(2).map(String::as_str).collect::<Vec<_>>());
                 (Mismatch, place, format!("at {}: {}", keys.join(":"), self.shown(&how)))
+            }
+            (Ok(theirs), Err(error)) if is_unseen && error.needs_bridge() => {
+                let document = Document::of(from_json(&theirs, true));
+                return without_includes(self.subject, &renderer, document, Some(&head), findings).map(|()| false);
             }
             (Ok(_), Err(error)) if !error.needs_bridge() => {
                 (Mismatch, error.place, format!("only Salt renders it: {}", self.shown(&error.message)))

@@ -17,6 +17,8 @@ pub(crate) struct Findings {
     pub native: BTreeMap<String, BTreeSet<(String, usize)>>,
     /// By state function that is not: its first place.
     pub foreign: BTreeMap<String, Place>,
+    /// The SLS files that only Salt renders, as long as their states have not been judged.
+    pub unseen: BTreeSet<String>,
 }
 
 impl Findings {
@@ -49,6 +51,10 @@ impl Findings {
     }
 
     pub(crate) fn conclude(mut self) -> Assessment {
+        for file in std::mem::take(&mut self.unseen) {
+            let message = "only Salt renders it: --against-salt judges its states";
+            self.add(FindingKind::Unknown, FILES, &Place { file, line: 1 }, message);
+        }
         // An SLS that refuses a highstate is tried alone too.
         let refused: Vec<_> = self.all.iter().filter(|found| found.kind == FindingKind::Refused).cloned().collect();
         for found in refused {

@@ -36,6 +36,8 @@ use std::sync::Arc;
 pub struct Subject<'a> {
     /// The state tree, in the environment `base`.
     pub files: Arc<dyn Tree>,
+    /// The section of the top file that is meant, if one was named. Both trees are there under that name too.
+    pub environment: Option<&'a str>,
     /// The pillar tree.
     pub pillar: Arc<dyn Tree>,
     /// The Python of the state tree.

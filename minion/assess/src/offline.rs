@@ -1,6 +1,7 @@
 //! A host for renderings that are only trials.
 
-use saltern_sls::{Decrypt, Error, Host};
+use saltern_sls::pillar::{HOST_FUNCTIONS, MINE_FUNCTIONS};
+use saltern_sls::{Decrypt, Error, Host, Renderer};
 use saltern_wire::Value;
 use saltern_wire::function::Invocation;
 use std::sync::Arc;
@@ -14,13 +15,16 @@ pub struct Offline {
     pub host: Arc<dyn Host>,
     /// Whether a function may run.
     pub may_run: fn(&str) -> bool,
-    /// Whether encrypted values pass, as they do on masters. They are not decrypted.
+    /// Whether it stands for a master, which has few functions. Encrypted values pass, and are not decrypted.
     pub for_pillar: bool,
 }
 
 impl Host for Offline {
     fn has(&self, function: &str) -> bool {
-        self.host.has(function)
+        if !self.for_pillar {
+            return self.host.has(function);
+        }
+        Renderer::has(function) || MINE_FUNCTIONS.contains(&function) || HOST_FUNCTIONS.contains(&function)
     }
 
     fn call(&self, call: Invocation) -> Result<Value, String> {

@@ -71,8 +71,13 @@ fn python(tree: &str, place: &Place, findings: &mut Findings) {
 fn text(subject: &Subject<'_>, tree: &str, file: &str, source: &str, findings: &mut Findings) {
     let at = |line| Place { file: file.into(), line };
     let mut foreign = Vec::new();
+    let host = if tree == PILLAR { &subject.pillar_host } else { &subject.host };
     for tag in scan::tags(source) {
-        for used in tag.uses().filter(|used| !subject.host.has(used.name)) {
+        for used in tag.uses().filter(|used| tree == PILLAR && pillar::HOST_FUNCTIONS.contains(&used.name)) {
+            let how = format!("masters run {} only with `pillar_host_access: true`", used.name);
+            findings.add(Differs, tree, &at(used.line), how);
+        }
+        for used in tag.uses().filter(|used| !host.has(used.name)) {
             let (place, what) = (at(used.line), used.what());
             if needs_daemons(used.name) {
                 let kind = if findings.withdraw(tree, &place, &what) { Refused } else { Unreached };

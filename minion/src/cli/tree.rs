@@ -13,6 +13,7 @@ use saltern_sls::{BASE, data};
 use saltern_wire::migration::TestCase;
 use saltern_wire::{Map, Value};
 use serde_json::json;
+use std::collections::BTreeSet;
 use std::io::Write;
 use std::path::{Path, PathBuf};
 use std::process::{Command, ExitCode, Stdio};
@@ -28,6 +29,9 @@ pub(super) struct TreeArgs {
     file_root: Vec<PathBuf>,
     #[arg(long, value_parser = folder)]
     pillar_root: Vec<PathBuf>,
+    /// The environment that the folders stand for.
+    #[arg(long)]
+    saltenv: Option<String>,
     /// A file of grains by minion id.
     #[arg(long)]
     grains: Option<PathBuf>,
@@ -58,10 +62,12 @@ impl TreeArgs {
         let grains = Arc::new(grains::merged(&config.id, &grains::host_facts(), &config.grains, &Map::new()));
         let clock = Arc::new(SystemClock::new());
         let context = Context { id: config.id, grains, clock, output_bytes_max: config.output_bytes_max, job: None };
-        let [file_roots, pillar_roots] =
-            [&self.file_root, &self.pillar_root].map(|folders| vec![(BASE.into(), folders.clone())]);
+        let environments = BTreeSet::from([BASE, self.saltenv.as_deref().unwrap_or(BASE)]);
+        let [file_roots, pillar_roots] = [&self.file_root, &self.pillar_root]
+            .map(|folders| environments.iter().map(|name| (name.to_string(), folders.clone())).collect::<Vec<_>>());
         let mut settings = StateSettings { local: true, file_roots, pillar_roots, ..config.states };
         settings.options.retain(|key, _| !["master", "saltenv", "pillarenv"].contains(&key.as_str()));
+        settings.options.extend(self.saltenv.clone().map(|name| ("saltenv".into(), name.into())));
         let scratch = tempfile::tempdir().map_err(Failed::other)?;
         if !matches!(self.task, Task::Assess | Task::AssessAgainstSalt) {
             return Ok(json!(self.test(&context, &settings, scratch.path())?));
@@ -78,13 +84,16 @@ impl TreeArgs {
     }
 
     fn test(&self, context: &Context, settings: &StateSettings, scratch: &Path) -> Result<Vec<TestCase>, Failed> {
+        if self.task == Task::TestHere && settings.salt.shadow {
+            return Err(Failed::config("--here would change a host whose minion has `shadow: true`: leave it out"));
+        }
         let reader = Engine::new(context.clone(), settings.clone(), scratch.into());
-        let (files, mut cases) = (reader.test_files().map_err(Failed::other)?, Vec::new());
+        let (files, mut cases) = (reader.test_files(BASE).map_err(Failed::other)?, Vec::new());
         for sls in self.sls.iter().filter(|sls| !files.iter().any(|path| sls_of(path) == **sls)) {
             cases.push(case(sls, "has a test file", Err("no *.test.yaml stands beside this SLS".into())));
         }
         for path in files.iter().filter(|path| self.sls.is_empty() || self.sls.contains(&sls_of(path))) {
-            cases.extend(match reader.test_file(path) {
+            cases.extend(match reader.test_file(BASE, path) {
                 Err(cause) => vec![case(path, "is a test", Err(cause))],
                 Ok(test) if self.task == Task::TestThrowaway && test.needs_host() => {
                     self.on_throwaway_root(&sls_of(path), scratch).map_err(|cause| {
@@ -119,7 +128,11 @@ impl TreeArgs {
             include_str!("throwaway.sh"),
             "-",
         ]);
-        command.arg(scratch).arg(std::env::current_exe()?).args(["tree", "test-here"]);
+        command
+            .arg(scratch)
+            .arg(std::env::current_exe()?)
+            .args(["tree", "test-here"])
+            .env("SALTERN_MINION_SHADOW", "false");
         let config = Vec::from_iter(self.settings.config.as_ref().map(std::path::absolute).transpose()?);
         for (flag, paths) in
             [("--file-root", &self.file_root), ("--pillar-root", &self.pillar_root), ("--config", &config)]

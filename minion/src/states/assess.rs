@@ -1,11 +1,11 @@
 //! Joins `saltern_assess` to this program's functions, and to the check that a real run begins with.
 
-use super::check::is_harmless;
 use super::engine::{Engine, Site, failed};
 use super::roots::Roots;
 use crate::config::states::StateSettings;
 use crate::masters::{Masters, Pending, Request, Response};
 use crate::modules::{Context, Failure, find_state};
+use crate::policy::only_reads;
 use saltern_assess::{Offline, Subject};
 use saltern_bridge::Bridge;
 use saltern_sls::Minion;
@@ -45,12 +45,13 @@ pub fn assess(
             [grains, &Map::new().into(), &options.into()].map(|data| from_json(data, false));
         Minion { grains, pillar, options }
     };
-    let may_run: fn(&str) -> bool = if against_salt { |_| true } else { is_harmless };
+    let may_run: fn(&str) -> bool = if against_salt { |_| true } else { only_reads };
     let host = |for_pillar| Arc::new(Offline { host: sources.templates.clone(), may_run, for_pillar });
     let own = sources.own_python()?;
     let subject = Subject {
         files: sources.files(),
         pillar: Arc::new(Roots(sources.settings.pillar_roots.clone())),
+        environment: sources.settings.options.get("saltenv").and_then(Value::as_str),
         own: &own,
         minions: &minions.iter().map(minion).collect::<Vec<_>>(),
         host: host(false),

@@ -10,6 +10,7 @@ use saltern_sls::{Document, Error, Renderer};
 use saltern_wire::function::signature;
 use saltern_wire::{Map, Value};
 use serde_json::json;
+use std::collections::BTreeSet;
 
 /// Salt's retcode of a tree that does not compile.
 const RETCODE_COMPILE: i32 = 1;
@@ -174,6 +175,18 @@ impl Engine {
         Ok(High::of(renderer, &environment, &document)?)
     }
 
+    /// Environment and name of all SLS of the call, with those that only include others.
+    pub(super) fn reached(&self, args: &Args) -> Result<BTreeSet<(String, String)>, Failure> {
+        let renderer = self.renderer()?;
+        let wanted = self.wanted(&renderer, args).map_err(|refusal| match refusal {
+            Refusal::Messages(messages, _) => failed(messages.join("\n")),
+            Refusal::Failure(failure) => failure,
+        })?;
+        wanted.iter().try_for_each(|one| self.sources.load_python(&one.environment))?;
+        let (reached, errors) = High::reached(&renderer, &wanted);
+        errors.first().map_or(Ok(reached), |error| Err(failed(error)))
+    }
+
     /// The SLS that the call names, or else those of the top file.
     fn wanted(&self, renderer: &Renderer, args: &Args) -> Result<Vec<Wanted>, Refusal> {
         if args.get("mods").is_none() {
@@ -204,7 +217,7 @@ fn by_environment(wanted: &[Wanted]) -> Value {
 }
 
 fn distinct<'a>(names: impl Iterator<Item = &'a String>) -> Value {
-    let mut seen = std::collections::BTreeSet::new();
+    let mut seen = BTreeSet::new();
     names.filter(|name| seen.insert(*name)).cloned().collect()
 }
 

@@ -10,7 +10,7 @@ use super::engine::{Engine, failed};
 use crate::modules::{Args, Failure, Invocation, Outcomes, Program, Returned};
 use saltern_wire::{Map, Value};
 use serde_json::json;
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
 /// Stock `salt-call`. The program of that name may be ours.
@@ -78,13 +78,21 @@ fn difference(salt: Option<&Value>, ours: Option<&Value>) -> Option<String> {
     if theirs != own {
         return Some(format!("Salt {theirs}, Saltern {own}"));
     }
-    let (salt, ours) = (salt?, ours?);
-    let aspects = ["diff", "mode", "user", "group"].into_iter();
-    let mut differing: Vec<&str> =
-        aspects.filter(|key| essence(key, &salt["changes"][key]) != essence(key, &ours["changes"][key])).collect();
-    // Of a new file Salt tells only the name.
-    differing.retain(|_| salt["changes"].get("newfile").is_none());
+    let (salt, ours) = (&salt?["changes"], &ours?["changes"]);
+    let mut differing: Vec<String> = differing_aspects(salt, ours).map(String::from).collect();
+    // `file.recurse` and `file.directory` have changes for each path.
+    let paths: BTreeSet<&String> = [salt, ours].into_iter().filter_map(Value::as_object).flat_map(Map::keys).collect();
+    for path in paths.into_iter().filter(|path| path.starts_with('/')) {
+        differing.extend(differing_aspects(&salt[path], &ours[path]).map(|aspect| format!("{aspect} of {path}")));
+    }
     (!differing.is_empty()).then(|| format!("both would change it, with another {}", differing.join(" and ")))
+}
+
+/// Compares the changes of one file. Of a new one Salt tells only the name.
+fn differing_aspects(salt: &Value, ours: &Value) -> impl Iterator<Item = &'static str> {
+    let is_new = [salt, ours].iter().any(|changes| changes.get("newfile").is_some());
+    let aspects: &'static [&'static str] = if is_new { &["newfile"] } else { &["diff", "mode", "user", "group"] };
+    aspects.iter().copied().filter(move |key| essence(key, &salt[*key]) != essence(key, &ours[*key]))
 }
 
 /// Of a diff, how often each line is added: two programs find different diffs between the same texts.

@@ -29,6 +29,9 @@ pub struct AssessArguments {
     /// The minions to render for: what Salt's `grains.items --static --out=json` prints [default: this machine]
     #[arg(long, value_name = "FILE")]
     grains: Option<PathBuf>,
+    /// The environment that the folders are, where the top file has others than base
+    #[arg(long, value_name = "NAME")]
+    saltenv: Option<String>,
     /// Have stock Salt render each SLS too. Runs the tree's Python, and the commands in its templates, on this machine
     #[arg(long)]
     against_salt: bool,
@@ -82,6 +85,7 @@ pub async fn assess(arguments: AssessArguments, screen: &mut Screen) -> Result<u
     let task = if arguments.against_salt { "assess-against-salt" } else { "assess" };
     let mut command = arguments.site.command(task, &arguments.file_root)?;
     command.args(arguments.grains.iter().flat_map(|path| ["--grains".as_ref(), path.as_os_str()]));
+    command.args(arguments.saltenv.iter().map(|name| format!("--saltenv={name}")));
     let assessment: Assessment = match answer(command).await? {
         Ok(assessment) => assessment,
         Err(code) => return Ok(code),

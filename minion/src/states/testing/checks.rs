@@ -150,7 +150,8 @@ impl Function {
         let call = Invocation { function: name.into(), arguments: self.args.clone(), keywords: self.kwargs.clone() };
         let returned = modules::call(host, &call).map_err(|failure| failure.to_string())?;
         let holds = match &self.equals {
-            Some(wanted) => returned.value == *wanted,
+            // A command prints text, where YAML reads a number.
+            Some(wanted) => returned.value == *wanted || returned.value == text(wanted),
             None if name == "cmd.retcode" => returned.value == 0,
             None if name.starts_with("cmd.run") || name == "cmd.shell" => returned.retcode == 0,
             None => returned.retcode == 0 && from_json(&returned.value, false).is_true(),

@@ -3,10 +3,11 @@
 //! **Invariants.** A file that expects nothing, or has a key that is not known, fails. What is not tried is reported as such.
 
 mod checks;
+mod on_host;
 
-use super::engine::{Engine, Site, failed};
+use super::engine::{Engine, Site};
 use crate::config::states::StateSettings;
-use crate::modules::{Args, Context, Invocation, Outcomes, Returned};
+use crate::modules::{Context, Invocation, Outcomes};
 use checks::Check;
 use saltern_sls::compile::{High, Low};
 use saltern_sls::data::{self, to_json};
@@ -20,6 +21,9 @@ use std::sync::Arc;
 
 /// What a test file has in the place of `.sls`.
 const ENDING: &str = ".test.yaml";
+
+/// A likely slip, which must not leave a test out unnoticed.
+const WRONG_ENDING: &str = ".test.yml";
 
 /// A test file.
 #[derive(Default, Deserialize)]
@@ -74,7 +78,7 @@ pub fn case(file: &str, name: impl Into<String>, result: Result<(), String>) -> 
 
 /// The SLS that a test file stands beside.
 pub fn sls_of(path: &str) -> String {
-    let stem = path.strip_suffix(ENDING).unwrap_or(path);
+    let stem = path.strip_suffix(ENDING).or(path.strip_suffix(WRONG_ENDING)).unwrap_or(path);
     stem.strip_suffix("/init").unwrap_or(stem).replace('/', ".")
 }
 
@@ -98,8 +102,6 @@ impl StateTest {
         // Each step has an engine of its own, as each real run has.
         let engine = || {
             let hold = |stopper| stoppers.borrow_mut().push(stopper);
-            // An earlier step has kept the grains of the tree.
-            let _ = std::fs::remove_file(site.data_dir.join(crate::grains::OF_TREE));
             let engine = Engine::with_tree_grains(context.clone(), settings.clone(), site.clone(), &apply, hold);
             engine
                 .inspect(|engine| drop(engine.sources.given_pillar.replace(self.given.pillar.clone())))
@@ -148,49 +150,31 @@ impl StateTest {
 
 impl Engine {
     /// The paths of all test files.
-    pub fn test_files(&self) -> std::io::Result<Vec<String>> {
-        let paths = self.sources.files().list(&self.sources.environment())?;
-        Ok(paths.into_iter().filter(|path| path.ends_with(ENDING)).collect())
+    pub fn test_files(&self, environment: &str) -> std::io::Result<Vec<String>> {
+        let paths = self.sources.files().list(environment)?;
+        let has_sls = |stem: &str| paths.contains(&format!("{stem}.sls"));
+        let is_test = |path: &&String| path.ends_with(ENDING) || path.strip_suffix(WRONG_ENDING).is_some_and(has_sls);
+        Ok(paths.iter().filter(is_test).cloned().collect())
     }
 
     /// Reads a test file.
-    pub fn test_file(&self, path: &str) -> Result<StateTest, String> {
-        let bytes = self.sources.files().read(&self.sources.environment(), path).map_err(|error| error.to_string())?;
+    pub fn test_file(&self, environment: &str, path: &str) -> Result<StateTest, String> {
+        if !path.ends_with(ENDING) {
+            return Err(format!("rename it: the name of a test ends with {ENDING}"));
+        }
+        let bytes = self.sources.files().read(environment, path).map_err(|error| error.to_string())?;
         let data = data::load(&String::from_utf8_lossy(&bytes.unwrap_or_default()), true)
             .map_err(|error| error.to_string())?;
-        let test: Option<StateTest> = serde_json::from_value(to_json(&data)).map_err(|error| error.to_string())?;
+        let mut data = to_json(&data);
+        // `apply:` with nothing behind it is not the same as no `apply`.
+        for part in ["render", "apply"] {
+            if data.get(part).is_some_and(Value::is_null) {
+                data[part] = json!({});
+            }
+        }
+        let test: Option<StateTest> = serde_json::from_value(data).map_err(|error| error.to_string())?;
         let test = test.filter(|test| test.render.is_some() || test.needs_host());
         Ok(StateTest { path: path.into(), ..test.ok_or("it expects nothing: give it render, apply or check")? })
-    }
-
-    /// `state.check`: the checks of the test files beside some SLS, on this host as it is.
-    pub(super) fn run_checks(&self, args: &Args) -> Outcomes {
-        let mut names: Vec<String> =
-            args.texts("mods")?.join(",").split_terminator(',').map(|name| name.trim().into()).collect();
-        let files = self.test_files().map_err(failed)?;
-        if let Some(name) = names.iter().find(|name| !files.iter().any(|path| sls_of(path) == **name)) {
-            return Err(failed(format!("no file *{ENDING} stands beside the SLS '{name}'")));
-        }
-        if names.is_empty() {
-            let shown = self.call(&Invocation { function: "state.show_states".into(), ..Invocation::default() })?;
-            if shown.retcode != 0 {
-                return Ok(shown);
-            }
-            names = serde_json::from_value(shown.value).map_err(failed)?;
-        }
-        let (mut passed, mut failures) = (Vec::new(), Vec::new());
-        for path in files.iter().filter(|path| names.contains(&sls_of(path))) {
-            for check in self.test_file(path).map_err(|cause| failed(format!("{path}: {cause}")))?.check {
-                match check.run(&self.host) {
-                    Ok(()) => passed.push(format!("{path}: {check}")),
-                    Err(cause) => failures.push(format!("{path}: {check}: {cause}")),
-                }
-            }
-        }
-        if passed.is_empty() && failures.is_empty() {
-            return Err(failed(format!("nothing was checked: no file *{ENDING} beside these SLS has `check`")));
-        }
-        Ok(Returned { retcode: (!failures.is_empty()).into(), value: json!({"passed": passed, "failed": failures}) })
     }
 
     /// The states of an SLS, if a run of it would start.

@@ -15,7 +15,7 @@ check: [file.file_exists: TMP/made, cmd.run: test ! -e TMP/kept -a ! -w /proc/sy
 -- salt/b.test.yaml
 check: [cmd.run: test -e TMP/kept -a ! -e TMP/made]
 -- kept";
-    Site::new("", files).says(
+    Site::new("shadow: true", files).says(
         "saltern state test --file-root salt; test -e kept -a ! -e made; rmdir tmp",
         0,
         &["7 passed"],

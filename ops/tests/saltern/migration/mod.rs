@@ -23,6 +23,7 @@ fn without_the_bridge_all_that_needs_it_is_named_before_anything_runs() {
     site.says("salt-call state.apply shop", 1, &parts);
     site.says("salt-call shop.is_open", 1, &["'shop.is_open' is not available"]);
     site.says("salt-call saltutil.sync_all", 1, &["_modules/shop.py:1: Python is not built in"]);
+    site.says("salt-call saltutil.sync_sdb saltenv=base,dve", 1, &["there is no environment 'dve'"]);
     site.says("rm -r salt/_grains; echo 'salt_bridge: true' >> minion.yaml", 0, &[]);
     for (python, cause) in [("/absent", "No such file"), ("/bin/false", "ended without an answer")] {
         site.says(
@@ -63,9 +64,10 @@ fn an_assessment_names_every_place_and_ends_with_a_verdict() {
         "came to\n  pillar:rack.sls:1: the renderer 'py'\n  shop/init.sls:19: the state function 'reg.present'\n  shop/init.sls:20:",
         "Needs the bridge\n  _grains/rack.py:1",
         "shop/init.sls:12: the template engine 'py'",
-        "Switch, with salt_bridge: true",
+        "python.sls:1: only Salt renders it: --against-salt judges its states",
     ];
-    site.says("saltern assess salt --pillar-root pillar", 0, &parts);
+    site.says("saltern assess salt --pillar-root pillar", 1, &parts);
+    site.says("rm salt/*.sls; saltern assess salt --pillar-root pillar", 0, &["Switch, with salt_bridge: true"]);
     site.write(
         "
 -- plain/top.sls
@@ -97,6 +99,51 @@ b: {module.run: [publish.publish: []]}
     site.says("saltern assess tmp", 2, &["the tree has no SLS"]);
     site.says("saltern assess absent", 66, &["absent: No such file"]);
     site.says("test ! -e ran -a ! -e out -a ! -e data", 0, &[]);
+}
+
+#[test]
+fn an_assessment_starts_no_program_of_the_tree_and_vouches_for_nothing_unseen() {
+    let files = "
+-- hostile/a.sls
+{{ salt['pip.list'](bin_env='TMP/hostile/pip') }}
+-- hostile/b.sls
+{{ salt['git.ls_remote'](remote='http://127.0.0.1:1/' ~ salt['file.read']('TMP/minion.yaml')) }}
+-- hostile/pip
+#!/bin/sh
+touch TMP/ran
+-- salt/top.sls
+base: {'db-*': [a]}
+prod: {'db-*': [absent]}
+-- salt/a.sls
+include: [b]
+a: event.send
+{% if grains.id == 'db-2' %}b: schedule.present{% endif %}
+-- salt/b.sls
+#!py
+-- pillar/top.sls
+base: {'*': [a]}
+-- pillar/a.sls
+a: {{ salt['file.file_exists']('/') }}
+b: {{ salt['user.list_users']() }}
+-- grains.yaml
+db-1: {}
+db-2: {}";
+    let site = Site::new("", files);
+    let parts = ["pip.list: it is not run here", "git.ls_remote: it is not run here"];
+    site.says("chmod +x hostile/pip; saltern assess hostile || test ! -e ran", 0, &parts);
+    let parts = [
+        "top.sls:1: no highstate was compiled",
+        "Refused\n  a.sls:2: state 'a': the state function 'event.send'",
+        "pillar:a.sls:1: masters run file.file_exists only with `pillar_host_access: true`",
+        "pillar:a.sls:2: the execution function 'user.list_users'",
+    ];
+    site.says("saltern assess salt --pillar-root pillar", 1, &parts);
+    site.says(
+        "saltern assess salt --grains grains.yaml",
+        1,
+        &["top.sls:2: the environment 'prod'", "a.sls:3: state 'b'"],
+    );
+    site.says("saltern assess salt --grains grains.yaml --saltenv prod", 1, &["top.sls:2: No matching sls"]);
 }
 
 /// A web server that is not ready at the first request.
@@ -164,13 +211,42 @@ render: {}";
 }
 
 #[test]
+fn no_test_beside_a_state_is_left_out_unnoticed() {
+    let files = "
+-- salt/top.sls
+base: {'*': [formula.config, role]}
+-- salt/role.sls
+include: [formula]
+-- salt/formula/init.sls
+include: [.config]
+-- salt/formula/config.sls
+TMP/port: {file.managed: [contents: '80']}
+-- salt/formula/init.test.yaml
+apply:
+check: [cmd.run: {args: [cat TMP/port], equals: 80}]
+-- salt/slip.sls
+-- salt/slip.test.yml
+-- salt/compose.test.yml";
+    let site = Site::new("", files);
+    site.says("cd salt; saltern state test --here", 1, &["slip.test.yml", "rename it", "3 passed, 1 failed"]);
+    site.says("salt-call state.check", 0, &["formula/init.test.yaml: cmd.run"]);
+    site.says("rm salt/role.sls; salt-call state.check", 1, &["No matching sls"]);
+}
+
+#[test]
 fn a_shadow_only_looks() {
     let site = Site::new("shadow: true\nsalt_python: /bin/false", "\n-- salt/a.sls\nTMP/a: file.managed");
-    for call in
-        ["state.apply a", "state.apply a test=False", "cmd.run 'touch a'", "state.test a pillar={}", "own.function"]
-    {
+    for call in [
+        "state.apply a",
+        "state.apply a test=False",
+        "cmd.run 'touch a'",
+        "state.test a pillar={}",
+        "own.function",
+        "pip.list bin_env=/bin/true",
+    ] {
         site.says(&format!("salt-call {call}"), 1, &["this minion only looks"]);
     }
     site.says("salt-call state.apply a test=True; salt-call test.ping; test ! -e a", 0, &["Result: None"]);
+    site.says("saltern state test --here", 78, &["--here would change a host whose minion has `shadow: true`"]);
     site.says("salt-call state.shadow a", 1, &["stock Salt gave no states"]);
 }

@@ -6,7 +6,7 @@ use crate::error::Error;
 use crate::render::{Document, Renderer, missing_sls};
 use crate::top::Wanted;
 use crate::tree::resolve_include;
-use std::collections::HashSet;
+use std::collections::{BTreeSet, HashSet};
 
 /// The `order` of the first state that names none.
 const FIRST_ORDER: i64 = 10_000;
@@ -26,6 +26,13 @@ impl High {
             reader.document(document, &Declaration { environment: environment.into(), ..Declaration::default() });
         reader.errors.extend(read.err());
         reader.finish()
+    }
+
+    /// Environment and name of each SLS that [`High::gather`] comes to, also of those without states, and its errors.
+    pub fn reached(renderer: &Renderer, wanted: &[Wanted]) -> (BTreeSet<(String, String)>, Vec<Error>) {
+        let mut reader = Reader::new(renderer);
+        wanted.iter().for_each(|wanted| reader.include(wanted, &[]));
+        (reader.seen.into_iter().collect(), reader.errors)
     }
 }
 
