@@ -8,8 +8,12 @@ use std::process::Command;
 
 /// The Python of the reference Salt, or of the version that `SALTERN_SALT_VERSION` names.
 fn python() -> String {
+    python_of(&std::env::var("SALTERN_SALT_VERSION").unwrap_or("3008".into()))
+}
+
+fn python_of(version: &str) -> String {
     let mut setup = Command::new(concat!(env!("CARGO_MANIFEST_DIR"), "/salt/setup"));
-    let output = setup.args(std::env::var("SALTERN_SALT_VERSION")).output().expect("runs");
+    let output = setup.arg(version).output().expect("runs");
     assert!(output.status.success(), "{}", String::from_utf8_lossy(&output.stderr));
     String::from_utf8_lossy(&output.stdout).trim().into()
 }
@@ -40,6 +44,24 @@ fn a_tree_with_python_makes_the_same_files_as_under_salt() {
     site.says("salt-call shop.fail", 1, &["ValueError: sold out (_modules/shop.py:8)"]);
     site.says("salt-call saltutil.sync_modules", 0, &["modules.shop"]);
     site.says("salt-call saltutil.sync_modules --out=json; rmdir tmp", 0, &["[]"]);
+    site.says("mv salt/_modules away; salt-call saltutil.sync_modules; mv away salt/_modules", 0, &[]);
+    site.says("salt-call saltutil.sync_modules", 0, &["modules.shop"]);
+}
+
+/// Salt 3008 has dropped this renderer.
+#[test]
+fn pydsl_makes_the_same_files_as_under_salt() {
+    let python = python_of("3006");
+    let site = Site::new(&format!("salt_bridge: true\nsalt_python: {python}"), include_str!("../../trees/pydsl.txt"));
+    let theirs = site.states(&format!("$(dirname {python})/salt-call -c stock state.apply"), 0);
+    site.says("mv out by-salt", 0, &[]);
+    // A function that was called all the same would miss its folder.
+    let looked = site.states("salt-call state.apply test=True", 0);
+    let ours = site.states("salt-call state.apply", 0);
+    site.says("diff -r by-salt out; cat out/{plain,called}", 0, &["extended\nalways 1\nwatching 2"]);
+    let all = |states: &[Value], key: &str| states.iter().map(|state| state[key].clone()).collect::<Vec<_>>();
+    assert_eq!(all(&ours, "name"), all(&theirs, "name"));
+    assert_eq!(all(&ours, "__id__"), all(&looked, "__id__"), "a plan finds its states again");
 }
 
 #[test]
@@ -55,6 +77,8 @@ fn a_module_that_misbehaves_ends_its_own_state_and_nothing_else() {
         ("hangs", "salt_bridge_timeout_seconds"),
         ("eats", "salt_bridge_memory_mib"),
         ("scribbles", "malformed"),
+        ("nests", "nested"),
+        ("floods", "flooded"),
         ("mumbles", "Malformed state return"),
         ("absent", "'unruly.absent' was not found"),
     ];
@@ -63,8 +87,10 @@ fn a_module_that_misbehaves_ends_its_own_state_and_nothing_else() {
     for (number, (deed, said)) in deeds.into_iter().enumerate() {
         let (own, next) = (&states[2 * number], &states[2 * number + 1]);
         assert!(own["result"] == (deed == "prints") && own["comment"].to_string().contains(said), "{own:#}");
-        assert!(next["result"] == true && next["comment"] == format!("{} of 21", 2 * number + 1), "{next:#}");
+        assert!(next["result"] == true && next["comment"] == format!("{} of 25", 2 * number + 1), "{next:#}");
     }
+    assert_eq!(states[24]["comment"], "called", "its function outlives the Python that rendered it");
+    assert!(json!(states).to_string().len() < 1 << 20, "the return of the run has room for all states");
     let nothing_is_left = "gone() { ! grep -qs . /proc/$1/cmdline; }
         for pid in $(cat pids); do soon gone $pid; done; rmdir tmp; mkdir tmp; rm pids";
     site.says(nothing_is_left, 0, &[]);
@@ -87,6 +113,24 @@ TMP/b: {file.managed: [contents: new, mode: 600]}
 first: test.nop
 TMP/c: {file.managed: [contents: '{{ range(2) }}']}
 {% if 'saltern_version' in grains %}ours{% else %}theirs{% endif %}: test.nop
+TMP/d: {file.recurse: [source: salt://d, template: jinja]}
+-- salt/d/other
+{{ range(2) }}
+-- salt/d/theirs
+{{ 'old' if 'saltern_version' in grains else 'new' }}
+-- salt/d/below/new
+-- d/theirs
+old
+-- salt/d/same
+new
+-- salt/unseen.sls
+#!py
+def run():
+    return {'a': 'event.send'}
+-- d/other
+old
+-- d/same
+old
 -- a
 old
 -- c
@@ -94,12 +138,14 @@ old";
     let site = Site::new(&format!("shadow: true\nsalt_config_dir: TMP/stock\nsalt_python: {}", python()), files);
     let parts = [
         "other.sls:2: for web-1 at TMP/c:file.managed:0:contents: Salt has \"range(0, 2)\"",
+        "Refused\n  unseen.sls:1: state 'a': the state function 'event.send'",
         "same data in 2 renderings",
     ];
     site.says("saltern assess salt --against-salt", 1, &parts);
     site.says("salt-call state.shadow same --out=json", 0, &["\"same\": 3"]);
     let parts = [
         "other.sls:2 file.managed 'TMP/c': both would change it, with another diff",
+        "'TMP/d': both would change it, with another diff of TMP/d/other and diff of TMP/d/theirs\n",
         "'ours': Salt does not have it",
         "'theirs': Salt would leave it, Saltern does not have it",
     ];
@@ -111,6 +157,7 @@ old";
 async fn python_runs_on_masters_and_comes_from_them() -> anyhow::Result<()> {
     let site = Site::new("", PYTHON_TREE);
     site.write(include_str!("../../trees/masters.txt"));
+    site.write(include_str!("../../trees/planned.txt"));
     let master_extra = format!(
         "{}salt_python: {}\nsalt_bridge_timeout_seconds: 120\n",
         std::fs::read_to_string(site.path().join("master.yaml"))?,
@@ -119,15 +166,15 @@ async fn python_runs_on_masters_and_comes_from_them() -> anyhow::Result<()> {
     let folder = tempfile::tempdir()?;
     let plan = Plan {
         masters: 1,
-        minions: 1,
+        minions: 2,
         folder: folder.path().into(),
         master_extra,
         minion_extra: bridged(),
         ..Plan::default()
     };
-    let cluster = Cluster::bring_up(plan, &mut |_| {}).await?;
+    let mut cluster = Cluster::bring_up(plan, &mut |_| {}).await?;
     let prelude = format!(
-        "export SALTERN_SERVER=unix://{}; run() {{ saltern run -t 300 '*' \"$@\"; }}",
+        "export SALTERN_SERVER=unix://{}; run() {{ saltern run -t 300 minion-1 \"$@\"; }}",
         cluster.fleet.masters[0].socket().display()
     );
     let says = |line: &str, code, parts: &[&str]| site.says(&format!("{prelude}; {line}"), code, parts);
@@ -142,5 +189,46 @@ async fn python_runs_on_masters_and_comes_from_them() -> anyhow::Result<()> {
     says("run grains.append cursed twice; saltern minion show minion-1 | grep twice", 0, &[]);
     says("run state.apply", 1, &["Pillar failed to render", "ext_pillar 1 (stock)"]);
     says("run grains.delval cursed; run state.show_top", 0, &["extra"]);
+    a_plan_holds_bridged_states(&says);
+    become_shadows(&site, &mut cluster)?;
+    says("soon saltern run '*' test.ping; run cmd.run true", 1, &["this minion only looks"]);
+    let shown = says("saltern run -t 300 '*' state.shadow owner --summary", 1, &[]);
+    let of = |id: &str| shown.split("minion-").find(|block| block.starts_with(id)).unwrap_or_default();
+    assert!(of("1:").contains("same:\n        1"), "{shown}");
+    assert!(of("2:").contains("'TMP/out/native': both would change it, with another diff"), "{shown}");
+    says("grep -x native out/native", 0, &[]);
+    Ok(())
+}
+
+fn a_plan_holds_bridged_states(says: &impl Fn(&str, i32, &[&str]) -> String) {
+    let plan = "saltern plan -t 300 minion-1 planned 2>&1 | tee plan";
+    says(&format!("{plan}; test ! -e out/steady -a ! -e out/counted"), 0, &["intended: shelf.filled TMP/out/steady"]);
+    says("run grains.setval goods rum; echo edited > out/moves", 0, &[]);
+    let refusals = [
+        "TMP/out/asks (planned.sls:4)\n  on minion-1\n    Refused: the state asks for something else",
+        "TMP/out/moves (planned.sls:5)\n  on minion-1\n    Refused: the host has changed",
+    ];
+    says("$(grep -o 'saltern apply .*' plan) -t 300", 1, &refusals);
+    // A module sees the results of the real run, not those of the look before it.
+    says("test ! -e out/asks; cat out/{steady,counted,moves}", 0, &["salt\n[True, True]\nedited"]);
+    says("rm out/counted; echo pepper > salt/shelf; saltern files push salt", 0, &[]);
+    says(plan, 0, &["intended: shelf.filled TMP/out/steady", "drift: shelf.counted"]);
+}
+
+/// Starts each minion anew beside a stock Salt of its own. That of the second has another pillar than our master.
+fn become_shadows(site: &Site, cluster: &mut Cluster) -> anyhow::Result<()> {
+    site.says(
+        "cp -r stock stock-2; cp -r pillar pillar-2; sed -i 's/owner: ada/owner: bob/' pillar-2/shop.sls",
+        0,
+        &[],
+    );
+    site.says(r"sed -i -E 's,/(stock|pillar)\b,&-2,' stock-2/minion", 0, &[]);
+    for (number, stock) in ["stock", "stock-2"].into_iter().enumerate() {
+        let minion = &mut cluster.fleet.minions[number];
+        let config = minion.config().display().to_string();
+        site.says(&format!("(echo shadow: true; echo salt_config_dir: $PWD/{stock}) >> {config}"), 0, &[]);
+        minion.process.take().expect("it runs").kill();
+        cluster.fleet.start_minion(number)?;
+    }
     Ok(())
 }
