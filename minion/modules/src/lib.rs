@@ -50,6 +50,7 @@ mod sysctl;
 mod system;
 mod test;
 mod timezone;
+pub mod trial;
 mod webutil;
 
 pub use module::module_run_calls;

@@ -13,7 +13,6 @@ use std::fs::{self, DirBuilder, File};
 use std::io::{self, BufRead, BufReader};
 use std::os::unix::fs::{DirBuilderExt, MetadataExt, OpenOptionsExt};
 use std::path::{Path, PathBuf};
-use std::sync::atomic::{AtomicBool, Ordering::Relaxed};
 use std::sync::{Mutex, OnceLock};
 
 /// What the smallest file takes on a disk, in bytes.
@@ -25,12 +24,11 @@ pub(super) struct Cache {
     /// The folder, locked from the first use on.
     in_use: OnceLock<File>,
     checked: Mutex<BTreeSet<ObjectId>>,
-    grown: AtomicBool,
 }
 
 impl Cache {
     pub(super) fn new(folder: PathBuf, bytes_max: u64) -> Self {
-        Self { folder, bytes_max, in_use: OnceLock::new(), checked: Mutex::default(), grown: AtomicBool::new(false) }
+        Self { folder, bytes_max, in_use: OnceLock::new(), checked: Mutex::default() }
     }
 
     /// Keeps other calls from removing objects. Comes before any other use.
@@ -68,7 +66,7 @@ impl Cache {
         id: ObjectId,
         mut complete: impl FnMut(&File, u64) -> io::Result<()>,
     ) -> io::Result<()> {
-        self.grown.store(true, Relaxed);
+        File::options().append(true).create(true).open(self.grown_marker())?;
         let partial = self.path(id).with_extension("part");
         let file = File::options().append(true).create(true).mode(0o600).open(&partial)?;
         file.lock()?;
@@ -89,6 +87,11 @@ impl Cache {
         Ok(())
     }
 
+    /// A file that stands until the next trim: the call that added objects may be killed, or not be alone at its end.
+    fn grown_marker(&self) -> PathBuf {
+        self.folder.with_extension("grown")
+    }
+
     /// Removes what was not used for longest, until the rest fits.
     fn trim(&self) -> io::Result<()> {
         let mut objects = Vec::new();
@@ -105,14 +108,14 @@ impl Cache {
                 None => fs::remove_file(path)?,
             }
         }
-        Ok(())
+        fs::remove_file(self.grown_marker())
     }
 }
 
 impl Drop for Cache {
     fn drop(&mut self) {
-        if self.grown.load(Relaxed)
-            && self.in_use.get().is_some_and(|folder| folder.try_lock().is_ok())
+        if self.in_use.get().is_some_and(|folder| folder.try_lock().is_ok())
+            && self.grown_marker().exists()
             && let Err(error) = self.trim()
         {
             tracing::warn!(%error, "{} cannot be cleaned up", self.folder.display());

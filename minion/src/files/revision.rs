@@ -51,11 +51,21 @@ impl Revision {
 
     /// Fetches those of `paths` that are files, in as few messages as their size allows.
     pub fn fetch_files<'a>(&self, paths: impl IntoIterator<Item = &'a String>) -> io::Result<()> {
+        self.fetch(self.files_at(paths)?)
+    }
+
+    /// The same for those of at most `bytes_max`. Larger ones are neither fetched nor hashed.
+    pub fn fetch_small_files<'a>(&self, paths: impl IntoIterator<Item = &'a String>, bytes_max: u64) -> io::Result<()> {
+        let small = self.transfer().at_most(self.files_at(paths)?, bytes_max);
+        self.fetch(small.map_err(|error| io::Error::other(self.note_failure(&error).clone()))?)
+    }
+
+    fn files_at<'a>(&self, paths: impl IntoIterator<Item = &'a String>) -> io::Result<Vec<Wanted>> {
         let mut files = Vec::new();
         for path in paths {
             files.extend(self.entry(path)?.filter(|entry| entry.kind.is_file()).map(|entry| wanted(path, entry)));
         }
-        self.fetch(files)
+        Ok(files)
     }
 
     /// Everything below a folder, sorted. The folders of one depth are fetched together.
@@ -126,13 +136,19 @@ impl Revision {
             Some(_) if wanted.iter().all(|object| self.cache.has(object.kind, object.id)) => return Ok(()),
             Some(cause) => cause,
             None => {
-                let transfer = Transfer { masters: &*self.masters, cache: &self.cache, revision: self.commit };
-                let Err(error) = transfer.fetch(wanted) else { return Ok(()) };
-                self.failure
-                    .get_or_init(|| format!("files of revision {} cannot be fetched: {error}", self.commit.short()))
+                let Err(error) = self.transfer().fetch(wanted) else { return Ok(()) };
+                self.note_failure(&error)
             }
         };
         Err(io::Error::other(cause.clone()))
+    }
+
+    fn transfer(&self) -> Transfer<'_> {
+        Transfer { masters: &*self.masters, cache: &self.cache, revision: self.commit }
+    }
+
+    fn note_failure(&self, error: &io::Error) -> &String {
+        self.failure.get_or_init(|| format!("files of revision {} cannot be fetched: {error}", self.commit.short()))
     }
 }
 

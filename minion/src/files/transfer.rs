@@ -16,6 +16,9 @@ use std::os::unix::fs::FileExt;
 /// How often a push may make no progress: each change of masters sets it back.
 const SETBACKS_MAX: u32 = 8;
 
+/// Whole parts after which twice their length is tried. It doubles with each cut: a trial costs a slow link its session.
+const WHOLE_PARTS_MIN: u32 = 8;
+
 /// An object: by what it is asked for, and by what it is checked.
 pub(super) struct Wanted {
     pub name: ObjectName,
@@ -47,25 +50,46 @@ impl Transfer<'_> {
         Ok(())
     }
 
+    /// Those of `wanted` that have at most `bytes_max`. The master is asked for the sizes of those that are not cached.
+    pub(super) fn at_most(&self, wanted: Vec<Wanted>, bytes_max: u64) -> io::Result<Vec<Wanted>> {
+        let (mut small, mut unknown) = (Vec::new(), Vec::new());
+        for object in wanted {
+            match self.cache.path(object.id).metadata() {
+                Ok(cached) => small.extend((cached.len() <= bytes_max).then_some(object)),
+                Err(_) => unknown.push(object),
+            }
+        }
+        while !unknown.is_empty() {
+            let sizes = parts(self.read(&unknown[..unknown.len().min(OBJECTS_PER_READ_MAX)], 0, 0))?;
+            let answered = unknown.drain(..sizes.len().min(unknown.len())).zip(sizes);
+            small.extend(answered.filter(|(_, part)| part.size <= bytes_max).map(|(object, _)| object));
+        }
+        Ok(small)
+    }
+
     /// Appends the rest of an object to the `held` bytes of `file`.
     fn complete(&self, object: &Wanted, first: &Part, mut file: &File, mut held: u64) -> io::Result<()> {
         if held == 0 {
             file.write_all(&first.body)?;
             held = first.body.len() as u64;
         }
-        let (mut pending, mut length) = (VecDeque::new(), FETCH_PART_BYTES_MAX);
+        let (mut pending, mut offset, mut length) = (VecDeque::new(), held, PartLength::new());
         loop {
-            for offset in (held..first.size).step_by(length).take(WINDOW).skip(pending.len()) {
-                pending.push_back(self.read(std::slice::from_ref(object), offset, length));
+            while pending.len() < WINDOW && offset < first.size {
+                pending.push_back((length.bytes, self.read(std::slice::from_ref(object), offset, length.bytes)));
+                offset += length.bytes as u64;
             }
-            let Some(next) = pending.pop_front() else { return Ok(()) };
+            let Some((asked, next)) = pending.pop_front() else { return Ok(()) };
             let Part { body, .. } = parts(next)?.pop().filter(|part| !part.body.is_empty()).ok_or_else(unfitting)?;
             file.write_all(&body)?;
             held += body.len() as u64;
-            // The agent asks for less where a link is slow. What is on its way then begins at the wrong places.
-            if body.len() != length {
-                length = body.len();
+            if body.len() == asked {
+                length.handle_whole();
+            } else {
+                // The agent asks for less where a link is slow. What is on its way then begins at the wrong places.
+                length.handle_cut(body.len());
                 pending.clear();
+                offset = held;
             }
         }
     }
@@ -73,6 +97,30 @@ impl Transfer<'_> {
     fn read(&self, objects: &[Wanted], offset: u64, length: usize) -> Pending<'_> {
         let objects = objects.iter().map(|object| object.name.clone()).collect();
         send(self.masters, FileCall::Read(Read { revision: self.revision, objects, offset, length }))
+    }
+}
+
+/// How much to ask for at a time: what the link has carried last, and more again after a while.
+struct PartLength {
+    bytes: usize,
+    whole_parts: u32,
+    whole_parts_needed: u32,
+}
+
+impl PartLength {
+    fn new() -> Self {
+        Self { bytes: FETCH_PART_BYTES_MAX, whole_parts: 0, whole_parts_needed: WHOLE_PARTS_MIN }
+    }
+
+    fn handle_whole(&mut self) {
+        self.whole_parts += 1;
+        if self.whole_parts >= self.whole_parts_needed {
+            (self.bytes, self.whole_parts) = ((self.bytes * 2).min(FETCH_PART_BYTES_MAX), 0);
+        }
+    }
+
+    fn handle_cut(&mut self, bytes: usize) {
+        *self = Self { bytes, whole_parts: 0, whole_parts_needed: self.whole_parts_needed.saturating_mul(2) };
     }
 }
 

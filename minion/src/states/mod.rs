@@ -21,6 +21,7 @@ mod condition;
 mod engine;
 mod functions;
 mod lock;
+mod needs;
 mod pillar;
 mod plan;
 mod prefetch;

@@ -1,25 +1,26 @@
 //! Brings what a run needs of the masters before its first state, or refuses the run (P16).
 //!
-//! Every `salt://` that a state names is fetched. Templates of files are rendered once on trial, which fetches their imports and
-//! asks the mine. A trial ends where its template asks the host: an earlier state may still change the answer.
+//! The files that states read are fetched. Their content is made once on trial, which fetches the imports of templates, and asks
+//! pillar and mine. A trial ends where its template asks the host: an earlier state may still change the answer.
 //!
-//! **Caveat.** What a template needs behind that point is fetched when its state runs, from the same revision.
+//! **Caveat.** What a template needs behind that point is fetched when its state runs, from the same revision. So is a large file
+//! of a state that may never read it.
 
+use super::check::arguments_for;
 use super::engine::Engine;
+use super::needs::{Needs, TreeFile, json_chunk};
 use crate::files::Remote;
-use crate::modules::host::Source;
-use crate::modules::{self, Body};
+use crate::modules::{self, Args, Body, Failure, Host, Invocation, find_state, trial};
+use saltern_assess::FileTemplate;
 use saltern_sls::compile::{Low, State};
-use saltern_sls::data::{self, deep_copy, pairs, text, to_json};
-use saltern_sls::{BASE, Error, Place, Renderer, Tree};
-use saltern_wire::Value;
+use saltern_sls::data::text;
+use saltern_sls::{BASE, Error, Place, Renderer};
 use std::cell::Cell;
 use std::collections::BTreeMap;
 use std::io;
 
-/// With one of these a state may never read its source, so a fault of the source fails that state alone.
-const CONDITIONS: [&str; 9] =
-    ["onlyif", "unless", "creates", "if_missing", "onfail", "onfail_any", "onfail_all", "onchanges", "onchanges_any"];
+/// Largest file that is fetched although no state may read it, in bytes. An installer behind `creates` is larger.
+const SPECULATIVE_BYTES_MAX: u64 = 1 << 20;
 
 /// Whether a template is being rendered on trial.
 #[derive(Clone, Copy, Default, PartialEq)]
@@ -42,45 +43,70 @@ impl Trial {
     }
 }
 
-/// A file of the tree: environment and path.
-type File = (String, String);
-
 impl Engine {
     pub(super) fn prefetch(&self, low: &Low, renderer: &Renderer) -> Result<(), Vec<Error>> {
         let Some(remote) = &self.sources.remote else { return Ok(()) };
-        fetch_named(remote, low).map_err(|error| vec![Place::default().refuse(error.to_string())])?;
+        let unplaced = |error: io::Error| vec![Place::default().refuse(error.to_string())];
+        let all = low.states().map(|state| Needs::of(&self.host, remote, state));
+        let all = all.collect::<io::Result<Vec<_>>>().map_err(unplaced)?;
+        fetch(&self.host, remote, &all).map_err(unplaced)?;
         // Templates may change the pillar, which a trial must not.
-        let (renderer, mut errors, mut inputs_hold) = (renderer.fork(), Vec::new(), true);
-        for state in low.states() {
-            let refuse = |cause: String| state.place.refuse(format!("state '{}': {cause}", state.id));
-            let fault = self.try_source(remote, &renderer, state, inputs_hold).err();
-            if let Some(cause) = remote.failure().or_else(|| self.sources.mine_failure()) {
-                return Err(vec![refuse(cause)]);
-            }
-            errors.extend(fault.filter(|_| !is_conditional(state)).map(refuse));
-            inputs_hold &= !changes_inputs(state);
-        }
+        let of_run = self.sources.renderer.replace(Some(renderer.fork()));
+        let errors = self.try_states(remote, &all);
+        self.sources.renderer.replace(of_run);
         if errors.is_empty() { Ok(()) } else { Err(errors) }
     }
 
-    /// Fails if the state's source is missing, or a template that is bound to fail.
-    fn try_source(&self, remote: &Remote, renderer: &Renderer, state: &State, inputs_hold: bool) -> Result<(), String> {
-        let Some(source) = source_of(remote, state).map_err(|error| error.to_string())? else { return Ok(()) };
-        if state.chunk.get("template").and_then(data::Value::as_str) != Some("jinja") {
-            return Ok(());
-        }
-        let (environment, trial) = (environment_of(state), self.host.kept::<Cell<Trial>>());
-        for path in paths_of(remote, state, &source).map_err(|error| error.to_string())? {
-            let bytes = remote.read(&source.0, &path).map_err(|error| error.to_string())?.unwrap_or_default();
-            trial.set(Trial::On);
-            let rendered =
-                renderer.file(&environment, &path, &String::from_utf8_lossy(&bytes), &variables(state, &path));
-            let is_whole = trial.take() == Trial::On;
-            if is_whole && inputs_hold && state.full_function() == "file.managed" && !has_slot(state) {
-                rendered.map_err(|error| error.to_string())?;
+    /// What is bound to fail for want of something from the masters.
+    fn try_states(&self, remote: &Remote, all: &[Needs<'_>]) -> Vec<Error> {
+        let (mut errors, mut pillar_holds, mut inputs_hold) = (Vec::new(), true, true);
+        for needs in all {
+            let refuse = |cause: String| needs.state.place.refuse(format!("state '{}': {cause}", needs.state.id));
+            let mut faults = needs.missing.clone();
+            if faults.is_empty() {
+                let is_final = pillar_holds && (inputs_hold || !needs.has_template()) && !needs.has_slot;
+                let failure = self.try_content(remote, needs).filter(|_| is_final);
+                faults.extend(failure.map(|failure| failure.to_string()));
             }
+            if let Some(cause) = remote.failure().or_else(|| self.sources.mine_failure()) {
+                return vec![refuse(cause)];
+            }
+            if !needs.is_conditional() {
+                errors.extend(faults.into_iter().map(refuse));
+            }
+            pillar_holds &= needs.state.flag("reload_pillar") != Some(true);
+            inputs_hold &= !changes_inputs(needs.state);
         }
-        Ok(())
+        errors
+    }
+
+    /// Why the content of a state cannot be made.
+    fn try_content(&self, remote: &Remote, needs: &Needs<'_>) -> Option<Failure> {
+        let make =
+            |function: &str, args: &Args| self.on_trial(|| trial::make_content(&self.host, function, args))?.err();
+        self.sources.begin(needs.state);
+        if self.is_bridged(needs.state) {
+            // Salt renders these, with variables of its own: the trial only fetches.
+            let renderer = self.renderer().ok()?;
+            for template in FileTemplate::of(remote, needs.state).ok()? {
+                self.on_trial(|| drop(template.render(&renderer)));
+            }
+            None
+        } else if needs.is_recurse() && needs.has_template() {
+            // All are tried: a failure need not stop the run.
+            let files = trial::managed_files(&self.host, &needs.args).ok()?;
+            files.fold(None, |first, args| first.or(make("file.managed", &args)))
+        } else {
+            make(&needs.state.full_function(), &needs.args)
+        }
+    }
+
+    /// What `work` gives; `None` if one of its templates has asked the host.
+    fn on_trial<T>(&self, work: impl FnOnce() -> T) -> Option<T> {
+        let trial = self.host.kept::<Cell<Trial>>();
+        trial.set(Trial::On);
+        let result = work();
+        (trial.take() == Trial::On).then_some(result)
     }
 
     /// Fails if the masters lack the environment of the call. The top file may come from any, unless the call names one.
@@ -102,101 +128,43 @@ impl Engine {
     }
 }
 
-/// Whether the state may never read its source.
-fn is_conditional(state: &State) -> bool {
-    let is_off = |key: &&str| state.chunk.get(*key).is_some_and(|value| !value.is_true());
-    CONDITIONS.iter().any(|key| state.chunk.contains_key(*key)) || ["create", "replace"].iter().any(is_off)
+/// Fetches the files of all states together.
+fn fetch(host: &Host, remote: &Remote, all: &[Needs<'_>]) -> io::Result<()> {
+    let (due, conditional): (Vec<&Needs<'_>>, Vec<_>) = all.iter().partition(|needs| needs.is_due(host));
+    fetch_files(remote, due.iter().flat_map(|needs| &needs.files), None)?;
+    let mentioned = all.iter().flat_map(|needs| &needs.mentioned);
+    fetch_files(remote, conditional.iter().flat_map(|needs| &needs.files).chain(mentioned), Some(SPECULATIVE_BYTES_MAX))
 }
 
-/// Fetches all files that the states name, together.
-fn fetch_named(remote: &Remote, low: &Low) -> io::Result<()> {
-    let mut wanted = BTreeMap::<String, Vec<String>>::new();
-    for state in low.states() {
-        let script = (state.full_function() == "cmd.script").then(|| source_of(remote, state).ok().flatten()).flatten();
-        for file in texts_of(state).iter().filter_map(|text| in_tree(state, text)).chain(script) {
-            let paths = paths_of(remote, state, &file)?;
-            wanted.entry(file.0).or_default().extend(paths);
-        }
+fn fetch_files<'a>(
+    remote: &Remote,
+    files: impl Iterator<Item = &'a TreeFile>,
+    bytes_max: Option<u64>,
+) -> io::Result<()> {
+    let mut by_environment = BTreeMap::<&str, Vec<&String>>::new();
+    for file in files {
+        by_environment.entry(&file.environment).or_default().push(&file.path);
     }
-    for (environment, paths) in wanted {
-        let Some(revision) = remote.revision(&environment)? else { continue };
-        revision.fetch_files(&paths)?;
+    for (environment, paths) in by_environment {
+        let Some(revision) = remote.revision(environment)? else { continue };
+        match bytes_max {
+            Some(bytes_max) => revision.fetch_small_files(paths, bytes_max)?,
+            None => revision.fetch_files(paths)?,
+        }
         revision.modes()?;
     }
     Ok(())
 }
 
-/// The file itself, or for `file.recurse` the files below it.
-fn paths_of(remote: &Remote, state: &State, (environment, path): &File) -> io::Result<Vec<String>> {
-    if state.function != "recurse" {
-        return Ok(vec![path.clone()]);
-    }
-    let entries = remote.entries(environment, path)?.into_iter().flatten();
-    Ok(entries.filter(|entry| !entry.is_folder).map(|entry| format!("{path}/{}", entry.path)).collect())
-}
-
-/// The first `source` that exists; `None` if the state has none, or may take one from outside the tree.
-fn source_of(remote: &Remote, state: &State) -> io::Result<Option<File>> {
-    let by_name = state.full_function() == "cmd.script" && !state.chunk.contains_key("source");
-    let urls: Vec<String> = state.list(if by_name { "name" } else { "source" }).iter().map(text).collect();
-    for url in &urls {
-        // In the name of `cmd.script`, arguments may follow.
-        let url = if by_name { url.split(' ').next().unwrap_or_default() } else { url };
-        let Some((environment, path)) = in_tree(state, url) else { return Ok(None) };
-        if remote.revision(&environment)?.map_or(Ok(None), |revision| revision.entry(&path))?.is_some() {
-            return Ok(Some((environment, path)));
-        }
-    }
-    if urls.is_empty() {
-        return Ok(None);
-    }
-    Err(io::Error::other(format!("Source file {} not found in saltenv '{}'", urls.join(", "), environment_of(state))))
-}
-
-fn in_tree(state: &State, url: &str) -> Option<File> {
-    let environment = url.starts_with("salt://").then(|| environment_of(state))?;
-    let Ok(Source::Tree { saltenv, path }) = Source::parse(url, &environment) else { return None };
-    Some((saltenv.into(), path.into()))
-}
-
-fn environment_of(state: &State) -> String {
-    ["saltenv", "__env__"].iter().find_map(|key| state.chunk.get(*key)?.as_str()).unwrap_or(BASE).into()
-}
-
-/// All texts in the arguments of a state, at any depth.
-fn texts_of(state: &State) -> Vec<String> {
-    let (mut texts, mut open) = (Vec::new(), state.chunk.values().map(to_json).collect::<Vec<_>>());
-    while let Some(value) = open.pop() {
-        match value {
-            Value::String(text) => texts.push(text),
-            Value::Array(items) => open.extend(items),
-            Value::Object(map) => open.extend(map.into_iter().flat_map(|(key, value)| [key.into(), value])),
-            Value::Null | Value::Bool(_) | Value::Number(_) => {}
-        }
-    }
-    texts
-}
-
-fn has_slot(state: &State) -> bool {
-    texts_of(state).iter().any(|text| text.starts_with("__slot__:"))
-}
-
-/// Whether templates of later states may see other grains, pillar, mine values or accumulators than a trial does.
+/// Whether templates of later states may see other grains, mine values or accumulators than a trial does.
 fn changes_inputs(state: &State) -> bool {
-    matches!(state.module.as_str(), "module" | "grains")
-        || state.function == "accumulated"
-        || state.chunk.keys().any(|key| key.starts_with("reload_"))
+    let may_change =
+        |function: &str| modules::find(function).is_none_or(|found| matches!(found.body, Body::Agent | Body::Engine));
+    let calls = if state.module == "module" { module_calls(state) } else { Vec::new() };
+    state.module == "grains" || state.function == "accumulated" || calls.iter().any(|call| may_change(&call.function))
 }
 
-/// The variables that `file.managed` gives to its template.
-fn variables(state: &State, path: &str) -> data::Value {
-    let unset = ["user", "group", "mode", "attrs"].map(|name| (name.to_owned(), data::Value::from(())));
-    let arguments = state.chunk.iter().map(|(name, value)| match name.as_str() {
-        "source" => (name.clone(), format!("salt://{path}").into()),
-        "mode" => (name.clone(), format!("{:0>4}", text(value)).into()),
-        _ => (name.clone(), value.clone()),
-    });
-    let mappings = ["defaults", "context"].into_iter().flat_map(|name| state.list(name));
-    let given = mappings.flat_map(|mapping| pairs(&mapping)).map(|(name, value)| (text(&name), value));
-    deep_copy(&data::map_of(unset.into_iter().chain(arguments).chain(given)))
+fn module_calls(state: &State) -> Vec<Invocation> {
+    let arguments = find_state("module.run").map(|function| arguments_for(function, json_chunk(state)));
+    modules::module_run_calls(&arguments.unwrap_or_default())
 }

@@ -1,21 +1,25 @@
 //! What a minion asks of masters for files, and what it makes of wrong or missing answers.
 
 use saltern_minion::files::Remote;
-use saltern_minion::masters::{Masters, Pending, Request, Response};
+use saltern_minion::masters::{Masters, Pending, Request, Response, Socket};
 use saltern_sls::Tree as _;
 use saltern_wire::fetch::{FileAnswer, FileCall, ObjectName, Part, Read, Revisions};
 use saltern_wire::files::{Commit, Entry, EntryKind, Environment, Object, ObjectId, ObjectKind, Root, Tree};
+use saltern_wire::function::Invocation;
+use saltern_wire::limits::FETCH_PART_BYTES_MAX;
 use saltern_wire::session::{Answer, Call};
+use std::io::{Read as _, Write};
+use std::os::unix::net::UnixListener;
 use std::path::Path;
 use std::sync::{Arc, Mutex};
 
 /// What becomes of the answer to a read.
 type Fault = fn(&Read, &mut Vec<Part>) -> Result<(), String>;
 
-const SOUND: Fault = |_, _| Ok(());
+pub const SOUND: Fault = |_, _| Ok(());
 
 /// Serves one folder of files, and notes what it is asked.
-struct Master {
+pub struct Master {
     objects: Vec<(ObjectName, Object)>,
     commit: ObjectId,
     fault: Fault,
@@ -23,7 +27,7 @@ struct Master {
 }
 
 impl Master {
-    fn of(files: &[(&str, &[u8])], fault: Fault) -> Arc<Self> {
+    pub fn of(files: &[(&str, &[u8])], fault: Fault) -> Arc<Self> {
         let (mut objects, mut folder) = (Vec::new(), Tree::default());
         let mut add = |name, object: Object| {
             objects.push((name, object.clone()));
@@ -40,12 +44,15 @@ impl Master {
         Arc::new(Self { objects, commit, fault, reads: Mutex::default() })
     }
 
-    fn remote(self: &Arc<Self>, folder: &Path, cache_bytes_max: u64) -> Remote {
-        let revisions = Revisions { files: [(Environment::base(), self.commit)].into(), ..Revisions::default() };
-        Remote::new(self.clone(), Some(revisions), folder, cache_bytes_max)
+    pub fn revisions(&self) -> Revisions {
+        Revisions { files: [(Environment::base(), self.commit)].into(), ..Revisions::default() }
     }
 
-    fn take_reads(&self) -> Vec<Read> {
+    fn remote(self: &Arc<Self>, folder: &Path, cache_bytes_max: u64) -> Remote {
+        Remote::new(self.clone(), Some(self.revisions()), folder, cache_bytes_max)
+    }
+
+    pub fn take_reads(&self) -> Vec<Read> {
         std::mem::take(&mut self.reads.lock().expect("locked"))
     }
 }
@@ -53,7 +60,12 @@ impl Master {
 impl Masters for Master {
     fn request(&self, request: Request) -> Pending<'_, Response> {
         let Request::Master(Call::Files(FileCall::Read(read))) = request else { panic!("{request:?}") };
-        let part = |name| {
+        let part = |name: &ObjectName| {
+            let name = &if let ObjectName::Path(path) = name {
+                ObjectName::Path(path.trim_matches('/').into())
+            } else {
+                name.clone()
+            };
             let (_, Object { content, .. }) = self.objects.iter().find(|(known, _)| known == name).expect("known");
             Part {
                 size: content.len() as u64,
@@ -67,7 +79,7 @@ impl Masters for Master {
     }
 }
 
-fn large() -> Vec<u8> {
+pub fn large() -> Vec<u8> {
     (0..500_000u32).flat_map(u32::to_be_bytes).collect()
 }
 
@@ -130,6 +142,8 @@ fn the_next_call_continues_a_broken_transfer_also_in_shorter_parts() {
 fn calls_share_the_cache_and_none_removes_what_another_one_uses() {
     let (folder, content) = (tempfile::tempdir().expect("a folder"), large());
     let master = Master::of(&[("a", &content), ("b", b"small")], SOUND);
+    master.remote(folder.path(), u64::MAX).file("base", "b").expect("fetched");
+    // It adds nothing itself.
     let first = master.remote(folder.path(), 0);
     let in_use = first.file("base", "b").expect("fetched").expect("there");
     std::thread::scope(|scope| {
@@ -143,4 +157,41 @@ fn calls_share_the_cache_and_none_removes_what_another_one_uses() {
     assert!(in_use.exists());
     drop(first);
     assert!(!in_use.exists(), "the last call keeps the bound");
+}
+
+#[test]
+fn parts_grow_again_after_a_slow_moment() {
+    let (folder, content) = (tempfile::tempdir().expect("a folder"), large());
+    let master = Master::of(&[("a", &content)], |read, parts| {
+        if read.offset == FETCH_PART_BYTES_MAX as u64 {
+            parts[0].body.truncate(16_000);
+        }
+        Ok(())
+    });
+    assert!(master.remote(folder.path(), u64::MAX).read("base", "a").expect("read") == Some(content));
+    let mut lengths: Vec<usize> = master.take_reads().iter().map(|read| read.length).collect();
+    lengths.dedup();
+    assert_eq!(lengths, [FETCH_PART_BYTES_MAX, 16_000, 32_000, 64_000]);
+}
+
+#[test]
+fn the_next_agent_gets_no_call_that_might_act_twice() {
+    let at_a_dying_agent = |function: &str, argument: &str| {
+        let folder = tempfile::tempdir().expect("a folder");
+        let listener = UnixListener::bind(folder.path().join("agent.sock")).expect("a socket");
+        std::thread::spawn(move || {
+            for answer in [Vec::new(), saltern_wire::encode(&Response::Agent(Ok(true.into())))] {
+                let (mut stream, _) = listener.accept().expect("a call");
+                stream.read_to_end(&mut Vec::new()).and_then(|_| stream.write_all(&answer)).expect("answered");
+            }
+        });
+        let call = Invocation { function: function.into(), arguments: vec![argument.into()], ..Invocation::default() };
+        Socket::of(folder.path()).call_agent(call)
+    };
+    for (function, argument) in [("mine.get", "*"), ("mine.send", "network.ip_addrs"), ("mine.delete", "a")] {
+        assert_eq!(at_a_dying_agent(function, argument), Ok(true.into()), "{function}");
+    }
+    for (function, argument) in [("mine.send", "cmd.run"), ("mine.update", "")] {
+        assert!(at_a_dying_agent(function, argument).expect_err(function).contains("may or may not have run"));
+    }
 }

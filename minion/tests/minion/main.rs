@@ -8,6 +8,7 @@ mod files;
 mod killed;
 mod lame;
 mod long;
+mod prefetch;
 mod queued;
 mod refused;
 mod standby;

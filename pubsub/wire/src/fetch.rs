@@ -62,7 +62,7 @@ pub struct Read {
     pub objects: Vec<ObjectName>,
     /// Where to begin in the first of them, in bytes.
     pub offset: u64,
-    /// Most bytes of the answer; no more than [`crate::limits::FETCH_PART_BYTES_MAX`] are sent.
+    /// Most bytes of the answer; no more than [`crate::limits::FETCH_PART_BYTES_MAX`] are sent. 0 asks for sizes only.
     pub length: usize,
 }
 

@@ -22,7 +22,7 @@ use saltern_wire::files::{ObjectId, ObjectKind, TreeKind};
 use saltern_wire::limits::{FETCH_PART_BYTES_MAX, OBJECTS_PER_READ_MAX};
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
-use std::time::Duration;
+use std::time::{Duration, UNIX_EPOCH};
 use tokio::sync::{Mutex, Semaphore};
 use tokio_util::sync::CancellationToken;
 use tokio_util::task::TaskTracker;
@@ -134,9 +134,15 @@ impl FileServer {
             )));
         }
         self.files.require(TreeKind::Files, read.revision).await?;
-        let (mut offset, mut room) = (read.offset, read.length.clamp(1, FETCH_PART_BYTES_MAX) as u64);
+        let (mut offset, mut room) = (read.offset, read.length.min(FETCH_PART_BYTES_MAX) as u64);
         let contents = {
             let (_turn, objects) = (self.readers.acquire().await, Arc::clone(&self.objects));
+            if room == 0 {
+                return Ok(self
+                    .files
+                    .with(TreeKind::Files, move |repository| objects.sizes(repository, &read))
+                    .await?);
+            }
             self.files.with(TreeKind::Files, move |repository| objects.find(repository, &read, room)).await?
         };
         let mut parts = Vec::new();
@@ -163,7 +169,12 @@ impl FileServer {
             );
         }
         let folder = Arc::clone(&self.received).lock_owned().await;
-        let stored = tokio::task::spawn_blocking(move || received::store(&folder, &minion, &push, quota)).await;
+        let limits = received::Limits {
+            quota,
+            room_bytes: self.files.local(TreeKind::Files).room_bytes(),
+            now: UNIX_EPOCH + Duration::from_micros(self.files.truth().clock().wall_unix_micros()),
+        };
+        let stored = tokio::task::spawn_blocking(move || received::store(&folder, &minion, &push, limits)).await;
         stored.map_err(|error| error.to_string())?.map_err(|error| error.to_string())
     }
 }
@@ -176,18 +187,9 @@ impl Objects {
         read: &Read,
         mut room: u64,
     ) -> Result<Vec<Content>, RepositoryError> {
-        let (root, view) = self.view(repository, read.revision)?;
         let mut contents = Vec::new();
         for name in &read.objects {
-            let id = match name {
-                ObjectName::Commit => Some(read.revision),
-                ObjectName::Root => Some(root),
-                ObjectName::Modes => view.root().modes,
-                ObjectName::Path(path) => view.entry(path)?.map(|entry| entry.id),
-            };
-            let id =
-                id.ok_or_else(|| RepositoryError::Refused(format!("the revision {} has no {name:?}", read.revision)))?;
-            let content = self.content(&**repository, id)?;
+            let content = self.content(&**repository, self.id(repository, read.revision, name)?)?;
             room = room.saturating_sub(content.size());
             contents.push(content);
             if room == 0 {
@@ -195,6 +197,32 @@ impl Objects {
             }
         }
         Ok(contents)
+    }
+
+    /// An empty part of each object of `read`. No content is read, and no large file is laid out.
+    fn sizes(&self, repository: &Arc<dyn Repository>, read: &Read) -> Result<Vec<Part>, RepositoryError> {
+        let ids = read.objects.iter().map(|name| self.id(repository, read.revision, name));
+        let ids = ids.collect::<Result<Vec<_>, _>>()?;
+        let infos = repository.infos(&ids)?.into_iter().zip(ids);
+        infos
+            .map(|(info, id)| Ok(Part { size: info.ok_or(RepositoryError::Missing(id))?.size, body: Vec::new() }))
+            .collect()
+    }
+
+    fn id(
+        &self,
+        repository: &Arc<dyn Repository>,
+        revision: ObjectId,
+        name: &ObjectName,
+    ) -> Result<ObjectId, RepositoryError> {
+        let (root, view) = self.view(repository, revision)?;
+        let id = match name {
+            ObjectName::Commit => Some(revision),
+            ObjectName::Root => Some(root),
+            ObjectName::Modes => view.root().modes,
+            ObjectName::Path(path) => view.entry(path)?.map(|entry| entry.id),
+        };
+        id.ok_or_else(|| RepositoryError::Refused(format!("the revision {revision} has no {name:?}")))
     }
 
     fn view(

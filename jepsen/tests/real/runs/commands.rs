@@ -101,7 +101,12 @@ async fn a_batch_keeps_its_revision(lab: &Lab) -> anyhow::Result<()> {
 
 fn files_are_copied(lab: &Lab) -> anyhow::Result<()> {
     lab.shell.run("head -c 1500000 /dev/urandom >$LAB/salt/large")?;
+    let unread = "/large: {file.managed: [source: 'salt://large', creates: /]}\n/small: {file.managed: [source: 'salt://small', creates: /]}";
+    lab.write("salt/unread.sls", unread)?;
+    lab.write("salt/small", "a small file")?;
     lab.push()?;
+    let is_cached = |name: &str| format!("test -e $LAB/minion-1/data/objects/$(git hash-object $LAB/salt/{name})");
+    lab.shell.run(&format!("salt minion-1 state.test unread && {} && ! {}", is_cached("small"), is_cached("large")))?;
     let sum = lab.shell.run("sha256sum <$LAB/salt/large | cut -c-64")?;
     let calls = [
         ("get_file salt://large /a/b", 1, "pass makedirs=True"),

@@ -3,7 +3,7 @@
 //! **Invariants.** The command's exit code is the return's retcode; one that was killed by a signal has the signal's number,
 //! negative, as in Salt.
 
-mod script;
+pub(crate) mod script;
 mod states;
 
 pub(super) use states::STATES;

@@ -8,7 +8,7 @@ use std::io::Write;
 use tempfile::TempPath;
 
 /// The content of the script that `source` names.
-pub(super) fn content(host: &Host, args: &Args) -> Result<Vec<u8>, Failure> {
+pub(crate) fn content(host: &Host, args: &Args) -> Result<Vec<u8>, Failure> {
     let origin = Origin::choose(host, &args.clone().with("skip_verify", args.filled("source_hash").is_none()))?;
     match args.filled("template") {
         Some(_) => Ok(origin.render(host, args.keywords().clone())?.into()),

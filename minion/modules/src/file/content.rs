@@ -10,14 +10,14 @@ use serde_json::json;
 use std::io::{self, Read};
 
 /// The wanted content of a file.
-pub(super) enum Content {
+pub(crate) enum Content {
     Bytes(Vec<u8>),
     File(Fetched),
 }
 
 impl Content {
     /// That of a source, rendered if `template` says so.
-    pub(super) fn of_source(host: &Host, args: &Args, origin: &Origin, name: &str) -> Result<Self, Failure> {
+    pub(crate) fn of_source(host: &Host, args: &Args, origin: &Origin, name: &str) -> Result<Self, Failure> {
         if args.filled("template").is_none() {
             return origin.fetch(host).map(Self::File);
         }
@@ -31,7 +31,7 @@ impl Content {
     }
 
     /// That of `contents`, `contents_pillar` or `contents_grains`, if one of them is given.
-    pub(super) fn inline(host: &Host, args: &Args) -> Result<Option<Self>, Failure> {
+    pub(crate) fn inline(host: &Host, args: &Args) -> Result<Option<Self>, Failure> {
         let Some(value) = inline_value(host, args)? else { return Ok(None) };
         if value == json!([]) || !(python::is_true(&value) || args.flag("allow_empty", true)?) {
             return Err(Failure::Failed(format!(
@@ -50,7 +50,7 @@ impl Content {
     }
 
     /// That of `dataset` or `dataset_pillar`; `None` if it is to be merged into a file that has it all.
-    pub(super) fn serialized(host: &Host, args: &Args, name: &str) -> Result<Option<Self>, Failure> {
+    pub(crate) fn serialized(host: &Host, args: &Args, name: &str) -> Result<Option<Self>, Failure> {
         args.at_most_one(&["dataset", "dataset_pillar"])?;
         let argument = args.at_most_one(&["serializer", "formatter"])?.unwrap_or("serializer");
         let format = args.choice(argument, &["yaml", "json"])?.unwrap_or("yaml");

@@ -33,9 +33,7 @@ impl Item {
                 let unset = ["clean", "file_mode", "recurse", "force"];
                 directory::look(host, &unset.into_iter().fold(args, |args, key| args.with(key, Value::Null)))
             }
-            Self::File { source } => {
-                managed::look(host, &args.with("source", source.as_str()).with("mode", given("file_mode")))
-            }
+            Self::File { source } => managed::look(host, &of_file(args, source)),
             Self::Link { target } => {
                 let args = args.with("target", target.as_str()).with("mode", given("sym_mode"));
                 symlink::look(host, &args.with("force", given("force_symlinks")))
@@ -119,6 +117,20 @@ fn act(
         changes.insert("removed".into(), strays.iter().map(|path| path.to_string_lossy()).collect());
     }
     Ok(())
+}
+
+/// The arguments of `file.managed` for each file that `file.recurse` keeps.
+pub fn managed_files(host: &Host, args: &Args) -> Result<impl Iterator<Item = Args> + use<>, Failure> {
+    let (items, args) = (items(host, args, Path::new(&args.required_text("name")?))?, args.clone());
+    Ok(items.into_iter().filter_map(move |(path, item)| match item {
+        Item::File { source } => Some(of_file(args.clone().with("name", path.to_string_lossy()), &source)),
+        Item::Folder | Item::Link { .. } => None,
+    }))
+}
+
+fn of_file(args: Args, source: &str) -> Args {
+    let mode = json!(args.get("file_mode"));
+    args.with("source", source).with("mode", mode)
 }
 
 /// What the first source that exists has for `folder`; with `merge`, what all have, and the earlier one wins.

@@ -8,6 +8,7 @@ use crate::{Args, ArgumentError, Failure, Found, Host, HostMut, Looked, Report};
 use saltern_wire::Map;
 use serde_json::json;
 use std::ffi::OsString;
+use std::os::unix::fs::MetadataExt;
 use std::path::{Path, PathBuf};
 
 /// A file with a zero among this many first bytes is binary, as in Salt.
@@ -26,6 +27,7 @@ pub(crate) struct TextFile {
 
 /// Where the copy of the old content goes if the file is named by a link. Salt's states differ in this.
 pub(super) enum Backup {
+    /// Salt moves this copy through the folder for temporary files. If that is on another file system, the copy loses its owner.
     BesideFile,
     BesideName,
     /// Beside the file, with a link beside the name. This copy belongs to the minion's user.
@@ -64,6 +66,21 @@ impl TextFile {
         })
     }
 
+    /// What a state finds that cannot get the text to add. Salt has made a missing file by then, and later states may count on it;
+    /// but what the tree lacks never becomes an empty file.
+    pub(super) fn without_source(self, failure: Failure) -> Looked {
+        let sources = [self.args.texts("source")?, self.args.texts("sources")?].concat();
+        let is_of_tree = sources.iter().any(|url| url.starts_with("salt://"));
+        if self.bytes.is_some() || is_of_tree || matches!(failure, Failure::Arguments(_)) {
+            return Err(failure);
+        }
+        let changes = json!({"new": self.name});
+        let foretold = Report::new(format!("File {} is set to be created. {failure}", self.name), changes.clone());
+        Found::differs(foretold, move |host| {
+            self.write(host, "").map(|()| Report::new(failure.to_string(), changes).failed())
+        })
+    }
+
     pub(crate) fn write(&self, host: &HostMut, new: &str) -> Result<(), Failure> {
         self.write_with(host, new, Permissions::default())
     }
@@ -82,13 +99,19 @@ impl TextFile {
         let ended = |path: &Path| PathBuf::from(OsString::from_iter([path.as_os_str(), ending.as_ref()]));
         let (name, kept) = (Path::new(&self.name), Permissions::of(&found));
         let (beside, permissions, link) = match backup {
-            Backup::BesideFile => (path, kept, None),
+            Backup::BesideFile if is_on_temporary_file_system(host, path) => (path, kept, None),
+            Backup::BesideFile => (path, Permissions::own().over(kept), None),
             Backup::BesideName => (name, kept, None),
             Backup::Linked => (path, Permissions::own().over(kept), host.link(name)),
         };
         host.replace(&ended(beside), &mut old.as_slice(), permissions)?;
         link.map_or(Ok(()), |target| host.symlink(&ended(name), &ended(&target)))
     }
+}
+
+fn is_on_temporary_file_system(host: &Host, path: &Path) -> bool {
+    let device = |folder: PathBuf| folder.metadata().ok().map(|found| found.dev());
+    device(host.path(path).with_file_name("")) == device(std::env::temp_dir())
 }
 
 /// What a state finds whose file is not there.
@@ -103,7 +126,7 @@ pub(super) fn appended(text: &str, more: &str) -> String {
 }
 
 /// The rendered texts of `source` or `sources`.
-pub(super) fn of_sources(host: &Host, args: &Args) -> Result<Vec<String>, Failure> {
+pub(crate) fn of_sources(host: &Host, args: &Args) -> Result<Vec<String>, Failure> {
     let Some(argument) = args.at_most_one(&["source", "sources"])? else { return Ok(Vec::new()) };
     let hashes = args.list(if argument == "source" { "source_hash" } else { "source_hashes" });
     let render = |(at, url): (usize, String)| {

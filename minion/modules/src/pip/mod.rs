@@ -6,7 +6,7 @@
 //! **Caveats.** For a dry run pip may download a source package and run its build script. With an older pip the state *may run*.
 
 mod functions;
-mod requirements;
+pub(crate) mod requirements;
 mod states;
 pub(crate) mod virtualenv;
 

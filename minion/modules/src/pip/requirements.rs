@@ -145,7 +145,7 @@ pub(super) fn specifiers(args: &Args, parameter: &str) -> Result<Vec<String>, Ar
 }
 
 /// The options for `requirements`. Files of the tree are copied, with those that they name, into a folder that only `user` can read.
-pub(super) fn files(host: &Host, args: &Args) -> Result<(Vec<String>, TempDir), Failure> {
+pub(crate) fn files(host: &Host, args: &Args) -> Result<(Vec<String>, TempDir), Failure> {
     let failed = cannot("write to", std::env::temp_dir());
     let private = Permissions::from_mode(0o700);
     let folder = tempfile::Builder::new().permissions(private).tempdir().map_err(&failed)?;

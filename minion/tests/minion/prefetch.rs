@@ -1,0 +1,151 @@
+//! What a run fetches before its first state, and for what it does not start (P16).
+
+use crate::files::{Master, SOUND, large};
+use saltern_minion::config::states::StateSettings;
+use saltern_minion::masters::{Masters, Pending, Request, Response};
+use saltern_minion::modules::{Context, Invocation};
+use saltern_minion::states::{Engine, Site};
+use saltern_pubsub::clock::SystemClock;
+use saltern_sls::data::{from_json, pack};
+use saltern_wire::fetch::ObjectName;
+use saltern_wire::pillar::{Pillar, PillarPart};
+use saltern_wire::session::{Answer, Call};
+use saltern_wire::{MinionId, encode};
+use serde_json::json;
+use std::path::PathBuf;
+use std::sync::Arc;
+
+const FILES: [(&str, &[u8]); 8] = [
+    ("plain", b"text"),
+    ("fallback", b"other text"),
+    ("broken.jinja", b"\n{{ nothing.at.all }}"),
+    ("asks.jinja", b"{{ salt['file.file_exists']('/first') or nothing.at.all }}"),
+    ("includes.jinja", b"{% include 'plain' %} {{ pillar.port }}"),
+    ("pops.jinja", b"{{ pillar.pop('port') }}"),
+    ("script", b"#!/bin/sh\n"),
+    ("requirements", b"-r absent\n"),
+];
+
+/// Masters that are gone once the first state has acted.
+struct UntilFirstChange {
+    files: Arc<Master>,
+    first: PathBuf,
+}
+
+impl Masters for UntilFirstChange {
+    fn request(&self, request: Request) -> Pending<'_, Response> {
+        if self.first.exists() {
+            return Box::new(|| Err("the masters are gone".into()));
+        }
+        let Request::Master(Call::Pillar(_)) = request else { return self.files.request(request) };
+        let bytes = encode(&Pillar { data: pack(&from_json(&json!({"port": 80}), false)), ..Pillar::default() });
+        let part = PillarPart { digest: blake3::hash(&bytes).into(), len: bytes.len() as u64, bytes };
+        Box::new(|| Ok(Response::Master(Ok(Answer::Pillar(part)))))
+    }
+}
+
+struct Ran {
+    began: bool,
+    retcode: i32,
+    said: String,
+    fetched: Vec<ObjectName>,
+}
+
+/// Runs `state` on line 3, behind two states that leave the inputs of templates alone.
+fn run(state: &str, more_files: &[(&str, &[u8])]) -> Ran {
+    let root = tempfile::tempdir().expect("a folder");
+    let sls = format!(
+        "{{/first: {{file.managed: [contents: a, reload_modules: True]}},\n ping: {{module.run: [test.ping: []]}},\n /last: {{{state}}}}}"
+    );
+    let files = Master::of(&[&FILES[..], more_files, &[("run.sls", sls.as_bytes())]].concat(), SOUND);
+    let first = root.path().join("first");
+    let site = Site {
+        root: root.path().into(),
+        masters: Some(Arc::new(UntilFirstChange { files: files.clone(), first: first.clone() })),
+        revisions: Some(files.revisions()),
+        ..Site::local(root.path().join("data"))
+    };
+    let context = Context {
+        id: MinionId::new("web").expect("an id"),
+        job: None,
+        grains: Arc::default(),
+        clock: Arc::new(SystemClock::new()),
+        output_bytes_max: 1 << 20,
+    };
+    let call = Invocation { function: "state.apply".into(), arguments: vec!["run".into()], ..Invocation::default() };
+    let returned = Engine::at(context, StateSettings::default(), site).call(&call).expect("a return");
+    let fetched = files.take_reads().into_iter().filter(|read| read.length > 0).flat_map(|read| read.objects).collect();
+    Ran { began: first.exists(), retcode: returned.retcode, said: format!("{state}: {}", returned.value), fetched }
+}
+
+#[test]
+fn a_run_that_lacks_something_does_not_start_and_says_where() {
+    let (absent, broken, key) = ("salt://absent not found", "broken.jinja:2", "Pillar nokey does not exist");
+    let cases = [
+        ("file.managed: [source: 'salt://absent', replace: True]", absent),
+        ("file.managed: [source: ['salt://absent': null]]", absent),
+        ("file.managed: [source: 'http://127.0.0.1:1/a', source_hash: 'salt://absent']", absent),
+        ("file.managed: [source: 'salt://plain', signature: 'salt://absent']", absent),
+        ("file.append: [source: ['salt://plain', 'salt://absent']]", absent),
+        ("file.recurse: [source: 'salt://plain']", "salt://plain not found"),
+        ("archive.extracted: [source: 'salt://plain', source_hash: 'salt://absent']", absent),
+        ("pkgrepo.managed: [key_url: 'salt://absent']", absent),
+        ("pkg.installed: [sources: [a: 'salt://absent']]", absent),
+        ("pip.installed: [requirements: 'salt://requirements']", absent),
+        ("cmd.script: [name: 'salt://absent --flag']", absent),
+        ("file.managed: [contents_pillar: [port, nokey]]", key),
+        (
+            "file.accumulated: [filename: /a, text: a, require_in: [file: /a]]}, /a: {file.managed: [contents_pillar: nokey]",
+            key,
+        ),
+        ("file.serialize: [dataset_pillar: nokey]", key),
+        ("file.managed: [source: ['salt://absent', 'salt://broken.jinja'], template: jinja]", broken),
+        ("file.managed: [contents: \"{{ '{%' }} include 'broken.jinja' %}\", template: jinja]", broken),
+        ("file.append: [source: 'salt://broken.jinja']", broken),
+        ("file.recurse: [source: 'salt://', template: jinja]", broken),
+        ("cmd.script: [name: 'salt://broken.jinja --flag', template: jinja]", broken),
+    ];
+    let wrong = cases.into_iter().filter_map(|(state, cause)| {
+        let Ran { began, said, .. } = run(state, &[]);
+        (began || !said.contains("run.sls:3") || !said.contains(cause)).then_some(said)
+    });
+    assert_eq!(wrong.collect::<Vec<_>>(), [""; 0]);
+}
+
+#[test]
+fn a_run_that_has_started_needs_no_master() {
+    let states = [
+        "file.managed: [source: 'salt://includes.jinja', template: jinja]",
+        "file.managed: [source: 'salt://asks.jinja', template: jinja]",
+        "file.managed: [source: 'salt://pops.jinja', template: jinja]",
+        "file.managed: [source: ['/absent', 'salt://plain']]",
+        "file.managed: [source: 'salt://plain', source_hash: 'salt://absent']",
+        "file.managed: [source: 'salt://plain', unless: test -e /absent]",
+        "file.managed: [source: 'salt://absent', creates: /first]",
+        "file.managed: [contents_pillar: nokey, onfail: [file: /first]]",
+        "file.managed: [contents_pillar: port]",
+        "file.absent: [source: 'salt://absent']",
+        "file.append: [name: /first, source: 'salt://includes.jinja']",
+        "file.recurse: [source: 'salt://', template: jinja, exclude_pat: [broken.jinja, pops.jinja]]",
+        "cmd.script: [name: 'salt://script --flag']",
+        "cmd.wait_script: [name: 'salt://absent']",
+    ];
+    let failed = states.into_iter().map(|state| run(state, &[])).filter(|ran| ran.retcode != 0);
+    assert_eq!(failed.map(|ran| ran.said).collect::<Vec<_>>(), [""; 0]);
+}
+
+#[test]
+fn fallbacks_and_large_files_behind_a_condition_are_not_fetched() {
+    let installer = large();
+    for (state, file, is_fetched) in [
+        ("file.managed: [source: ['salt://plain', 'salt://fallback']]", "fallback", false),
+        ("file.recurse: [source: 'salt://', include_pat: plain]", "installer", false),
+        ("file.managed: [source: 'salt://installer', creates: /]", "installer", false),
+        ("file.managed: [source: 'salt://installer', unless: test -e /first]", "installer", false),
+        ("file.managed: [source: 'salt://installer', replace: False]", "installer", true),
+        ("file.managed: [source: 'salt://installer']", "installer", true),
+    ] {
+        let Ran { retcode, said, fetched, .. } = run(state, &[("installer", &installer)]);
+        assert_eq!((retcode, fetched.contains(&ObjectName::Path(file.into()))), (0, is_fetched), "{said}");
+    }
+}
