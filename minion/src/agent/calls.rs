@@ -221,6 +221,14 @@ impl Core {
         }
     }
 
+    fn handle_refused_call(&mut self, purpose: Purpose) {
+        if let Purpose::Relayed(relayed) = purpose {
+            self.calls.relayed.handle_refused(relayed);
+        } else {
+            self.handle_unanswered(purpose);
+        }
+    }
+
     /// No calls for a while: what the master asked for, or a jittered time that grows with each refusal in a row.
     fn wait(&mut self, now: Duration, asked: Option<Duration>) {
         self.calls.refusals = self.calls.refusals.saturating_add(1);
@@ -250,11 +258,11 @@ impl Core {
             }
             Err(refusal @ (Refusal::NoQuorum | Refusal::Unknown | Refusal::NotAccepted)) => {
                 tracing::debug!(%refusal, "a call was refused");
-                self.handle_unanswered(purpose);
+                self.handle_refused_call(purpose);
                 self.wait(now, None);
             }
             Err(Refusal::Busy { retry_after_ms }) => {
-                self.handle_unanswered(purpose);
+                self.handle_refused_call(purpose);
                 self.wait(now, Some(Duration::from_millis(retry_after_ms.min(60_000))));
             }
         }

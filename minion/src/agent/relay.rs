@@ -52,8 +52,13 @@ impl Waiting {
     pub(super) fn handle_unanswered(&mut self, mut relayed: Relayed) {
         relayed.attempts += 1;
         if let (Call::Files(FileCall::Read(read)), 2..) = (&mut relayed.call, relayed.attempts) {
-            read.length = (read.length / 4).max(PART_BYTES_MIN);
+            read.length = (read.length / 4).max(PART_BYTES_MIN).min(read.length);
         }
+        self.0.push_front(relayed);
+    }
+
+    /// Queues a call again that a master has refused for now, which says nothing of the link.
+    pub(super) fn handle_refused(&mut self, relayed: Relayed) {
         self.0.push_front(relayed);
     }
 

@@ -6,13 +6,14 @@
 //!   a thread of a swarm ──── Direct ─────────────────┘
 //! ```
 //!
-//! **Invariants.** Every call is harmless to repeat. The agent repeats it at the next master, and a [`Socket`] at the next agent,
-//! so a function notices neither a failover nor a restart. No answer is an error, never an empty answer.
+//! **Invariants.** The agent repeats a call at the next master, and a [`Socket`] at the next agent, so a function notices neither
+//! a failover nor a restart. Only a call that might act twice fails instead. No answer is an error, never an empty answer.
 
 mod socket;
 
 pub use socket::{Socket, serve};
 
+use crate::modules::{self, Body};
 use futures::future::BoxFuture;
 use saltern_wire::Value;
 use saltern_wire::codec::Encoded;
@@ -28,6 +29,10 @@ pub const PATIENCE: Duration = Duration::from_secs(60);
 
 /// Calls of functions that an agent has on their way at one time. Their answers fill a quarter of the master's send queue.
 pub const WINDOW: usize = 4;
+
+/// Functions of the agent that change something, but nothing more the second time. `mine.update` runs any configured function.
+const IDEMPOTENT: [&str; 5] =
+    ["grains.delval", "grains.setval", "mine.delete", "mine.flush", "saltutil.refresh_grains"];
 
 const UNFITTING: &str = "the agent's answer does not fit the request";
 
@@ -47,6 +52,19 @@ pub enum Request {
     Master(Call),
     /// To run one of the agent's own functions, such as `mine.get`.
     Agent(Invocation),
+}
+
+impl Request {
+    /// Whether sending it twice does no more than sending it once.
+    fn is_repeatable(&self) -> bool {
+        let Self::Agent(call) = self else { return true };
+        let only_reads =
+            |name: &str| modules::find(name).is_some_and(|found| found.pure || matches!(found.body, Body::Reads(_)));
+        match call.sent_to_mine() {
+            Some(sent) => only_reads(&sent.function),
+            None => only_reads(&call.function) || IDEMPOTENT.contains(&call.function.as_str()),
+        }
+    }
 }
 
 impl Encoded for Request {

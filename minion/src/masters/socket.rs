@@ -58,13 +58,19 @@ impl Socket {
 
 impl Masters for Socket {
     fn request(&self, request: Request) -> Pending<'_, Response> {
-        let request = encode(&request);
+        let (is_repeatable, request) = (request.is_repeatable(), encode(&request));
         let mut sent = self.write(&request);
         Box::new(move || {
             let mut waited = Duration::ZERO;
             loop {
+                let may_have_run = sent.is_ok();
                 match sent.and_then(read) {
                     Ok(response) => return Ok(response),
+                    Err(_) if may_have_run && !is_repeatable => {
+                        return Err("the minion stopped before it answered, so the function may or may not have run: \
+                                    call it again if that is safe"
+                            .into());
+                    }
                     Err(error) if waited >= self.patience || !self.data_dir.is_dir() => {
                         return Err(format!(
                             "the minion of {} does not answer ({error}): start saltern-minion and call as its user, or pass --local",
