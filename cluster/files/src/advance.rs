@@ -28,6 +28,9 @@ const STALLED_PAUSE: Duration = Duration::from_millis(500);
 /// How long replication may take while it moves: the largest tree at 3 MB/s.
 const REPLICATE_WITHIN: Duration = Duration::from_secs(3600);
 
+/// Failed packs after which a master tells its trouble although it is trying again: the push must not wait for it.
+const FAILURES_MAX: u32 = 2;
+
 /// What the voters said to one offer.
 pub(crate) struct Round {
     /// Those that hold the revision.
@@ -121,7 +124,7 @@ pub(crate) async fn answer(local: &Local, commit: ObjectId, until: LogicalTime) 
         return Ok(FilesReply::Held);
     }
     let state = local.state.borrow();
-    if state.fetching {
+    if state.fetching && state.failures.get(&commit).is_none_or(|count| *count < FAILURES_MAX) {
         return Ok(FilesReply::Working);
     }
     Err(state.trouble.clone().unwrap_or_else(|| "it reaches no master that has the revision".into()))

@@ -48,9 +48,13 @@ impl<'a> Export<'a> {
         Self { files, _no_release: TreeKind::ALL.map(|tree| files.local(tree).releasing.blocking_read()) }
     }
 
-    /// Those of `usable` that go into the archive: all but the ones that no master has, which must not cost the backup of the rest.
+    /// Those of `usable` that go into the archive: all but the ones that no master has, and none of a corrupt repository.
+    /// Neither must cost the backup of the rest.
     pub fn select(&self, tree: TreeKind, usable: &BTreeSet<ObjectId>) -> Result<Vec<ObjectId>, RepositoryError> {
         let (local, mut looks) = (self.files.local(tree), 0);
+        if local.require_sound().is_err() {
+            return Ok(Vec::new());
+        }
         loop {
             let held = local.repository.held()?;
             match usable.difference(&held).find(|commit| !local.state.borrow().lost.contains(commit)) {

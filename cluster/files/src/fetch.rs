@@ -76,7 +76,10 @@ impl Fetcher {
             local.require_sound()?;
             let held = local.held().await.map_err(|error| error.to_string())?;
             let missing = &self.wanted() - &held;
-            local.state.send_modify(|state| state.lost.retain(|commit| missing.contains(commit)));
+            local.state.send_modify(|state| {
+                state.lost.retain(|commit| missing.contains(commit));
+                state.failures.retain(|commit, _| missing.contains(commit));
+            });
             self.interrupted.take_if(|download| !download.want.iter().any(|commit| missing.contains(commit)));
             if missing.is_empty() {
                 return Ok(());
@@ -85,10 +88,17 @@ impl Fetcher {
                 Some(download) => download,
                 None => self.begin(missing, held).await?,
             };
-            let from = download.from;
+            let (from, want) = (download.from, download.want.clone());
             local.state.send_modify(|state| state.fetching = true);
             if let Err(cause) = self.finish(download).await {
                 self.failed.insert(from);
+                if self.interrupted.as_ref().is_none_or(|download| download.from != from) {
+                    local.state.send_modify(|state| {
+                        for commit in want {
+                            *state.failures.entry(commit).or_default() += 1;
+                        }
+                    });
+                }
                 return Err(format!("fetching from {} failed: {cause}", peers::name(&local.truth, from)));
             }
             self.failed.remove(&from);
@@ -103,8 +113,7 @@ impl Fetcher {
 
     /// The offered and current ones among `revisions`, or else all: a large old revision must not hold them up.
     fn most_urgent(&self, revisions: BTreeSet<ObjectId>) -> Vec<ObjectId> {
-        let current = self.local.truth.tables().revisions();
-        let mut urgent: BTreeSet<ObjectId> = current.files.into_values().chain(current.pillar.into_values()).collect();
+        let mut urgent = self.local.current();
         urgent.extend(self.local.state.borrow().offered.keys().copied());
         urgent.retain(|commit| revisions.contains(commit));
         Vec::from_iter(if urgent.is_empty() { revisions } else { urgent })

@@ -224,15 +224,12 @@ impl Files {
 
     /// Wakes the tasks that fetch whenever other revisions may be usable.
     async fn follow(self) {
-        let mut entries = self.truth.subscribe();
         let concerns = |effect: &Effect| matches!(effect, Effect::Files { .. } | Effect::Replaced);
-        let wake = || self.trees.iter().for_each(|local| local.wanted.notify_one());
-        wake();
+        let mut entries = self.truth.group().machine().filtered_effects(concerns, 1);
         loop {
-            match entries.recv().await {
-                Ok(entry) if !entry.effects.iter().any(concerns) => {}
-                Ok(_) | Err(RecvError::Lagged(_)) => wake(),
-                Err(RecvError::Closed) => return,
+            self.trees.iter().for_each(|local| local.wanted.notify_one());
+            if let Err(RecvError::Closed) = entries.recv().await {
+                return;
             }
         }
     }

@@ -59,7 +59,7 @@ impl Repositories {
 pub struct Figures {
     /// Usable revisions.
     pub usable: u64,
-    /// Those of them that are not here; all, while it is corrupt.
+    /// Those of them that are not here, but for earlier ones that no master has and no job needs; all, while it is corrupt.
     pub lacking: u64,
     /// Bytes of packs that came from other masters.
     pub fetched_bytes: u64,
@@ -75,6 +75,8 @@ pub(crate) struct State {
     pub(crate) offered: BTreeMap<ObjectId, LogicalTime>,
     /// Revisions that no answering master had at the last attempt.
     pub(crate) lost: BTreeSet<ObjectId>,
+    /// For each missing revision, how many packs with it have failed beyond resuming.
+    pub(crate) failures: BTreeMap<ObjectId, u32>,
     /// Whether a pack is on its way in.
     pub(crate) fetching: bool,
     /// Why the last attempt to fetch failed.
@@ -177,6 +179,16 @@ impl Local {
         self.truth.tables().usable(self.tree)
     }
 
+    /// The current revisions of the tree's environments.
+    pub(crate) fn current(&self) -> BTreeSet<ObjectId> {
+        self.truth.tables().revisions().of(self.tree).values().copied().collect()
+    }
+
+    /// The revisions whose loss an operator has to act on: the current ones, and those that open jobs name.
+    pub(crate) fn needed(&self) -> BTreeSet<ObjectId> {
+        &self.current() | &self.truth.tables().revisions_of_open_jobs()
+    }
+
     /// From now on `commit` is not released before the log has passed `until`.
     pub(crate) async fn keep(&self, commit: ObjectId, until: LogicalTime) {
         let _no_release = self.releasing.read().await;
@@ -204,9 +216,11 @@ impl Local {
     }
 
     pub(crate) fn figures(&self) -> Figures {
-        let usable = self.usable();
+        let (usable, lost) = (self.usable(), self.state.borrow().lost.clone());
+        let given_up = if lost.is_empty() { lost } else { &lost - &self.needed() };
         let state = self.state.borrow();
-        let lacking = usable.iter().filter(|commit| state.corrupt.is_some() || !state.held.contains(commit)).count();
+        let expected = &usable - &given_up;
+        let lacking = if state.corrupt.is_some() { usable.len() } else { expected.difference(&state.held).count() };
         let State { fetched_bytes, resets, .. } = *state;
         Figures { usable: usable.len() as u64, lacking: lacking as u64, fetched_bytes, resets }
     }

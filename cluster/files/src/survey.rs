@@ -13,6 +13,9 @@ use std::sync::Arc;
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
 pub struct Survey {
     usable: BTreeSet<(TreeKind, ObjectId)>,
+    /// The current revision of each environment, by `TREE/NAME`.
+    current: BTreeMap<String, (TreeKind, ObjectId)>,
+    needed: BTreeSet<ObjectId>,
     answers: BTreeMap<MasterId, Answer>,
 }
 
@@ -31,8 +34,15 @@ impl Survey {
         if usable.is_empty() && trees.iter().all(|local| local.state.borrow().problems.is_empty()) {
             return Self::default();
         }
+        let mut current = BTreeMap::new();
+        for local in trees {
+            for (name, commit) in local.truth.tables().revisions().of(local.tree) {
+                current.insert(format!("{}/{name}", local.tree), (local.tree, *commit));
+            }
+        }
+        let needed = trees.iter().flat_map(|local| local.needed()).collect();
         let answers = join_all(masters.iter().map(|master| ask(trees, *master))).await;
-        Self { usable, answers: answers.into_iter().flatten().collect() }
+        Self { usable, current, needed, answers: answers.into_iter().flatten().collect() }
     }
 
     /// Whether `master` holds a revision; `None` if it did not answer.
@@ -40,11 +50,13 @@ impl Survey {
         self.answers.get(&master).map(|answer| answer.held.contains(&(tree, commit)))
     }
 
-    /// How `master` stands; `None` if it did not answer, or the cluster has no files.
+    /// How `master` stands; `None` if it did not answer, or the cluster has no files. An earlier revision that is lost counts
+    /// only while an open job names it.
     pub fn status(&self, master: MasterId) -> Option<FilesStatus> {
         let answer = self.answers.get(&master)?;
-        let lacking = &self.usable - &answer.held;
-        let lost = lacking.iter().filter(|revision| self.answers.values().all(|other| !other.held.contains(revision)));
+        let mut lacking = &self.usable - &answer.held;
+        lacking.retain(|revision| !self.is_lost(revision) || self.needed.contains(&revision.1));
+        let lost = lacking.iter().filter(|revision| self.is_lost(revision));
         let trouble = answer.trouble.clone().filter(|_| !lacking.is_empty());
         let problems = answer.problems.clone();
         Some(FilesStatus { lacking: lacking.len() as u64, lost: lost.count() as u64, trouble, problems })
@@ -54,6 +66,20 @@ impl Survey {
     /// every change of the voters.
     pub fn lags(&self, master: MasterId) -> bool {
         !self.usable.is_empty() && self.status(master).is_none_or(|status| status.lacking > status.lost)
+    }
+
+    /// How many usable revisions no answering master has.
+    pub fn lost_revisions(&self) -> usize {
+        self.usable.iter().filter(|revision| self.is_lost(revision)).count()
+    }
+
+    /// The environments whose current revision no answering master has, as `TREE/NAME`.
+    pub fn lost_environments(&self) -> Vec<&str> {
+        self.current.iter().filter(|(_, revision)| self.is_lost(revision)).map(|(name, _)| name.as_str()).collect()
+    }
+
+    fn is_lost(&self, revision: &(TreeKind, ObjectId)) -> bool {
+        self.answers.values().all(|answer| !answer.held.contains(revision))
     }
 }
 

@@ -80,7 +80,7 @@ pub async fn run(
             let verified = save(reply, &file, &server).await?;
             if let Some(count) = verified.end.counts.get("environments_lacking") {
                 screen.note(&format!(
-                    "Saved without the files of {count} environments, which no master has: keep older archives, and see `saltern doctor`."
+                    "Saved without the files of {count} environments, which are lost or corrupt: keep older archives, and see `saltern doctor`."
                 ))?;
                 screen.show(&Inspected { file, verified })?;
                 return Ok(1);

@@ -28,6 +28,11 @@ impl Tables {
         Revisions { files: of(TreeKind::Files), pillar: of(TreeKind::Pillar) }
     }
 
+    /// The revisions that open jobs name, of both trees.
+    pub fn revisions_of_open_jobs(&self) -> BTreeSet<ObjectId> {
+        self.live().index.open.values().flat_map(|open| &open.revisions).copied().collect()
+    }
+
     /// The revisions of a tree that every master has to hold.
     pub fn usable(&self, tree: TreeKind) -> BTreeSet<ObjectId> {
         self.live().index.usable(tree).collect()

@@ -38,8 +38,8 @@ pub struct Written {
     pub time: LogicalTime,
     /// Length, in bytes.
     pub bytes: u64,
-    /// Whether the current revision of an environment is not in it, because no master has it.
-    pub lacks_files: bool,
+    /// Environments whose current revision is not in it: no master has it, or this one's copy is corrupt.
+    pub environments_lacking: u64,
 }
 
 /// Writes the truth as it is now to `sink`, a section at a time, and stops when `sink` says so. Blocks for as long as it
@@ -81,15 +81,15 @@ pub fn write(
         None => ControlFlow::Continue(()),
     };
     let mut counts = export.rows(&mut row)?.ok_or(ArchiveWriteError::Unwanted)?;
-    let mut lacks_files = false;
+    let mut environments_lacking = 0;
     for tree in TreeKind::ALL {
         let usable = export.usable(tree);
         let commits = revisions.select(tree, &usable)?;
         for record in machine.tables().environments().iter().filter(|record| record.tree == tree) {
             if usable.contains(&record.current.commit) && !commits.contains(&record.current.commit) {
-                tracing::error!(%tree, environment = %record.name, "this archive lacks a current revision that no master has");
-                lacks_files = true;
-                *counts.entry("environments_lacking".into()).or_default() += 1;
+                tracing::error!(%tree, environment = %record.name, "this archive lacks a current revision that is lost or corrupt");
+                environments_lacking += 1;
+                counts.insert("environments_lacking".into(), environments_lacking);
             }
         }
         revisions.rows(tree, &commits, &mut row)?.continue_value().ok_or(ArchiveWriteError::Unwanted)?;
@@ -100,7 +100,7 @@ pub fn write(
     if pass(end).is_break() {
         return Err(ArchiveWriteError::Unwanted);
     }
-    Ok(Written { revision: head.revision, time: head.time, bytes, lacks_files })
+    Ok(Written { revision: head.revision, time: head.time, bytes, environments_lacking })
 }
 
 fn member(record: &MasterRecord) -> ArchiveMember {

@@ -2,6 +2,7 @@
 //!
 //! ```text
 //!   <backup_folder>/saltern-<cluster>-<revision, 20 digits>.archive      whole ones, by age
+//!   <backup_folder>/saltern-<cluster>-<revision>-lacks-<N>.archive       the same without the files of N environments
 //!   <backup_folder>/.saltern-….part                                      one under way, or left by a crash
 //! ```
 //!
@@ -36,6 +37,13 @@ const RETRY_AFTER: Duration = Duration::from_secs(60);
 
 /// What names of whole ones end with.
 const SUFFIX: &str = ".archive";
+
+/// What stands in a name before the number of environments whose files are not in the backup.
+const LACKS: &str = "-lacks-";
+
+/// What operators are told of such a one.
+const LACKS_FILES: &str =
+    "it was written without the files of an environment, which are lost or corrupt: see `saltern doctor`";
 
 /// Why a scheduled backup was not made.
 #[derive(Debug, thiserror::Error)]
@@ -92,11 +100,16 @@ impl BackupSchedule {
                 Ok(written) => {
                     tracing::info!(revision = %written.revision, bytes = written.bytes, "made a backup");
                     let mut came_to = self.lock();
-                    came_to.newest = Some(written);
+                    let lacked = came_to.newest.replace(written).map_or(0, |before| before.environments_lacking);
                     came_to.finished = Some(self.clock.monotonic());
-                    came_to.failure = None;
+                    came_to.failure = (written.environments_lacking > 0).then(|| LACKS_FILES.into());
                     came_to.made += 1;
-                    self.plan.every
+                    // A corrupt repository is usually fetched anew by then.
+                    if written.environments_lacking > lacked {
+                        self.plan.every.min(RETRY_AFTER)
+                    } else {
+                        self.plan.every
+                    }
                 }
                 Err(error) => {
                     tracing::error!(%error, folder = %self.plan.folder.display(), "a backup was not made; trying again");
@@ -181,23 +194,35 @@ fn make_one(plan: &BackupPlan, files: &Files, credentials: &Credentials) -> Resu
     }
     let written = written.inspect_err(|_| drop(std::fs::remove_file(&part)))?;
     file.sync_all().map_err(at(&part))?;
-    let path = plan.folder.join(name(credentials.cluster, written.revision));
+    let path = plan.folder.join(name(credentials.cluster, written.revision, written.environments_lacking));
     std::fs::rename(&part, &path).map_err(at(&path))?;
     File::open(&plan.folder).and_then(|folder| folder.sync_all()).map_err(at(&plan.folder))?;
-    if written.lacks_files {
-        // An older one may have the last copy.
-        return Ok(written);
-    }
     let names = kept(&plan.folder, credentials.cluster).map_err(at(&plan.folder))?;
-    for name in names.iter().take(names.len().saturating_sub(plan.keep)) {
+    for name in outdated(&names, plan.keep) {
         let old = plan.folder.join(name);
         std::fs::remove_file(&old).map_err(at(&old))?;
     }
     Ok(written)
 }
 
-fn name(cluster: ClusterId, revision: Revision) -> String {
-    format!("saltern-{cluster}-{:020}{SUFFIX}", revision.0)
+/// Those of `names` before the newest `keep`. One that lacks less than every newer one stays: it may have a last copy.
+fn outdated(names: &[String], keep: usize) -> impl Iterator<Item = &String> {
+    let lacking = |name: &str| parse(name).map(|(_, lacking)| lacking);
+    let old = names.iter().enumerate().take(names.len().saturating_sub(keep));
+    old.filter(move |(at, name)| names[at + 1..].iter().any(|newer| lacking(newer) <= lacking(name)))
+        .map(|(_, name)| name)
+}
+
+fn name(cluster: ClusterId, revision: Revision, lacking: u64) -> String {
+    let lacks = if lacking > 0 { format!("{LACKS}{lacking}") } else { String::new() };
+    format!("saltern-{cluster}-{:020}{lacks}{SUFFIX}", revision.0)
+}
+
+/// A name up to its revision, and how many environments the backup lacks.
+fn parse(name: &str) -> Option<(&str, u64)> {
+    let stem = name.strip_suffix(SUFFIX)?;
+    let (stem, lacking) = stem.split_once(LACKS).unwrap_or((stem, "0"));
+    Some((stem, lacking.parse().ok()?))
 }
 
 /// Names of the backups of `cluster` in `folder`, oldest first.
@@ -206,7 +231,7 @@ fn kept(folder: &Path, cluster: ClusterId) -> std::io::Result<Vec<String>> {
     let mut names = Vec::new();
     for entry in std::fs::read_dir(folder)? {
         let name = entry?.file_name().to_string_lossy().into_owned();
-        let digits = name.strip_prefix(&prefix).and_then(|rest| rest.strip_suffix(SUFFIX));
+        let digits = parse(&name).and_then(|(stem, _)| stem.strip_prefix(&prefix));
         if digits.is_some_and(|digits| digits.len() == 20 && digits.bytes().all(|byte| byte.is_ascii_digit())) {
             names.push(name);
         }
@@ -238,6 +263,7 @@ mod tests {
         let home = tempfile::tempdir().expect("a folder");
         let (ours, other) = (ClusterId::from_bytes([1; 16]), ClusterId::from_bytes([2; 16]));
         assert!(newest(home.path(), ours).expect("read").is_none());
+        let name = |cluster, revision| name(cluster, revision, 0);
         for name in [
             name(ours, Revision(9)),
             name(ours, Revision(100)),

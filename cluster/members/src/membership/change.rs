@@ -12,7 +12,7 @@ use crate::directory::{self, PlaceError};
 use saltern_consensus::mesh::message::{Channel, Request, Response};
 use saltern_consensus::truth::Truth;
 use saltern_delivery::presence::Presence;
-use saltern_files::Files;
+use saltern_files::{Files, Survey};
 use saltern_store::command::Refused;
 use saltern_wire::access::Actor;
 use saltern_wire::api::member::{MemberAnswer, MemberChange, MemberRequest, TransferAnswer, TransferRequest};
@@ -139,13 +139,7 @@ impl MemberAdmin<'_> {
         let planned = situation.plan(request.change, &request.master);
         let mut plan = planned.map_err(|error| Failure::new(FailureCode::NotFound, error.to_string()))?;
         if request.change == MemberChange::Remove {
-            let lost = survey.status(self.truth.id()).map_or(0, |own| own.lost);
-            if lost > 0 && plan.next.is_some() && survey.status(plan.view.master).is_none() {
-                plan.view.warnings.push(format!(
-                    "{} may have the last copy of {lost} revisions of files or pillar: bring it back first if you can",
-                    plan.view.name
-                ));
-            }
+            protect_last_copies(&mut plan, &survey);
             let secrets = self
                 .truth
                 .tables()
@@ -274,4 +268,26 @@ pub(crate) async fn hand_over_here(truth: &Truth, to: Option<MasterId>) -> Resul
 
 fn no_leader(cause: &str) -> Failure {
     Failure::new(FailureCode::Conflict, format!("leadership was not handed over: {cause}"))
+}
+
+/// A master that does not answer may have the revisions that all others lack. Its removal waits while one of them is current.
+fn protect_last_copies(plan: &mut Plan, survey: &Survey) {
+    let (view, lost, environments) = (&mut plan.view, survey.lost_revisions(), survey.lost_environments());
+    if lost == 0 || plan.next.is_none() || survey.status(view.master).is_some() {
+        return;
+    }
+    let name = &view.name;
+    if environments.is_empty() {
+        view.warnings.push(format!(
+            "{name} may have the last copy of {lost} earlier revisions of files or pillar: bring it back first if you can"
+        ));
+        return;
+    }
+    view.refused = Some(format!(
+        "{name} may have the last copy of the current revision of {}. Bring it back first, push those files again, or give \
+         them up with `saltern files remove`",
+        environments.join(", ")
+    ));
+    view.steps.clear();
+    plan.next = None;
 }

@@ -10,6 +10,7 @@ use crate::membership::leads;
 use crate::regions::duty::may_vote;
 use saltern_consensus::ca::{sharing, signing};
 use saltern_consensus::mesh::message::{Channel, Request};
+use saltern_consensus::period;
 use saltern_consensus::pki::Credentials;
 use saltern_consensus::raft::LeaderState;
 use saltern_consensus::space::{DiskSpace, Level};
@@ -21,7 +22,7 @@ use std::collections::BTreeSet;
 use std::sync::Arc;
 use std::time::Duration;
 
-/// Pause between two looks at the membership.
+/// Pause between two looks at the membership, while it may be changing.
 const MEMBERS_EVERY: Duration = Duration::from_millis(250);
 
 /// How long a leader may take to apply everything that is committed before it takes a member out.
@@ -36,8 +37,12 @@ const HANDED_OVER: Duration = Duration::from_secs(1);
 /// Sweeps for ever; acts while this master leads.
 pub async fn run(truth: Truth, files: Files, credentials: Arc<Credentials>) {
     let mut absences = Absences::default();
+    let mut seen = None;
     loop {
-        truth.next_period(MEMBERS_EVERY).await;
+        // Every step is an entry.
+        let is_idle = seen == Some(truth.revision());
+        seen = Some(truth.revision());
+        truth.next_period(if is_idle { period::IDLE } else { MEMBERS_EVERY }).await;
         if !leads(&truth) {
             absences.forget();
             continue;
@@ -98,13 +103,20 @@ async fn sweep(truth: &Truth, files: &Files, credentials: &Credentials, absences
     if let Some(step) = reconcile::next(&look.view(truth.id()))? {
         return take(truth, files, step).await;
     }
+    let mut replaced = Ok(());
     if let Some((next, told)) = replacement(&look.view(truth.id()), &truth.tables().settings(), absences, now) {
-        tracing::warn!("{told}");
-        return put(truth, &next).await;
+        let lost = files.survey().await.lost_environments().join(", ");
+        if lost.is_empty() {
+            tracing::warn!("{told}");
+            return put(truth, &next).await;
+        }
+        replaced = Err(format!(
+            "an absent voter is not replaced while it may have the last copy of {lost}: bring it back, or push those files again"
+        ));
     }
-    // A sharing that has to wait does not hold up a new state secret.
+    // A replacement or a sharing that has to wait does not hold up a new state secret.
     let shared = sharing::share_among(truth, &look.group.voters).await;
-    secrets::rotate_if_wanted(truth, credentials).await.and(shared)
+    secrets::rotate_if_wanted(truth, credentials).await.and(replaced).and(shared)
 }
 
 /// Takes a step. What takes something from a master is decided anew upon everything that is committed: a new leader that has

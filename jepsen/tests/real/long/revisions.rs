@@ -2,10 +2,11 @@
 
 use crate::carried::{restore, save};
 use crate::revisions::steps::{
-    block, damage, eventually, everywhere, figure, has, noise, packs, push, repositories, says, unblock,
+    block, damage, eventually, everywhere, figure, has, noise, packs, push, repositories, says, try_push, unblock,
 };
+use crate::shell::Shell;
 use anyhow::{Context, ensure};
-use saltern_jepsen::real::{SETTLE, World, said};
+use saltern_jepsen::real::{SETTLE, Wish, World, said};
 use saltern_wire::api::ClusterStatus;
 use std::fs;
 
@@ -75,14 +76,25 @@ async fn a_pack_goes_on_where_its_link_broke() -> anyhow::Result<()> {
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn the_only_copy_is_not_thrown_away_and_a_push_mends_its_loss() -> anyhow::Result<()> {
-    let mut world = World::up(1, 0).await?;
+    let backups = tempfile::tempdir()?;
+    let master_extra =
+        format!("backup_folder: {}\nbackup_every_seconds: 1\nbackup_keep: 1\n", backups.path().display());
+    let mut world = World::of(Wish { masters: 1, minions: 0, master_extra, ..Wish::default() }).await?;
+    let shell = Shell::of(&world)?;
+    let in_backups = |line: &str| shell.until(&format!("cd {} && {line}", backups.path().display()));
     let revision = push(&world, 0, "the only copy")?;
+    in_backups("grep -l files.pack *.archive")?;
     world.kill_master(0)?;
     damage(packs(&world, 0)?)?;
     world.start_master(0)?;
     says(&world, 0, "doctor", "move it away and push again").await?;
     let archive = world.folder.path().join("archive");
-    ensure!(save(&world, &[0], &archive).is_err(), "damaged objects went into a backup");
+    says(&world, 0, &format!("snapshot save {}.corrupt", archive.display()), "Saved without the files").await?;
+    says(&world, 0, "cluster status", "written without the files of an environment").await?;
+    // Backups without the files make room for each other, but the last one with them stays.
+    let lacking = in_backups("ls *-lacks-1.archive | grep -m1 .")?;
+    in_backups(&format!("saltern config set file_recv_bytes_max $RANDOM && test ! -e {lacking}"))?;
+    in_backups("grep -l files.pack *.archive")?;
     ensure!(!packs(&world, 0)?.is_empty(), "the master threw it away");
     fs::remove_dir_all(repositories(&world, 0))?;
     says(&world, 0, "doctor", "no master that answers has").await?;
@@ -97,4 +109,48 @@ async fn the_only_copy_is_not_thrown_away_and_a_push_mends_its_loss() -> anyhow:
     let restored = restore(&world, 0, &archive)?;
     ensure!(restored.contains("and all earlier ones: push again"), "{restored}");
     Ok(())
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_master_with_the_last_copy_stays_until_the_files_are_pushed_again() -> anyhow::Result<()> {
+    let mut world = World::up(3, 0).await?;
+    everywhere(&world, &push(&world, 0, "on all")?).await?;
+    block(&world, 1)?;
+    block(&world, 2)?;
+    world.kill_master(0)?;
+    unblock(&world, 1)?;
+    unblock(&world, 2)?;
+    let remove = "cluster remove master-1 --yes";
+    says(&world, 1, remove, "may have the last copy of the current revision of files/base").await?;
+    ensure!(figure(&world, 1, "revisions_lacking").await? == 1);
+    push(&world, 1, "other files")?;
+    says(&world, 1, "doctor", "has every revision").await?;
+    eventually(async || {
+        ensure!(figure(&world, 1, "revisions_lacking").await? == 0, "an earlier revision that is lost alarms");
+        Ok(())
+    })
+    .await?;
+    says(&world, 1, remove, "may have the last copy of 1 earlier revisions").await
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_push_does_not_wait_for_a_master_that_fails_slowly() -> anyhow::Result<()> {
+    let mut world = World::up(2, 0).await?;
+    let path = Shell::of(&world)?.run(
+        r#"mkdir $LAB/slow && cd $LAB/slow && cat > git <<END && chmod +x git && echo $PWD:$PATH
+#!/bin/sh
+case "\$*" in *'index-pack --stdin'*) sleep 1.2; echo 'fatal: a tired disk' >&2; exit 128;; esac
+exec $(command -v git) "\$@"
+END"#,
+    )?;
+    world.kill_master(1)?;
+    world.cluster.fleet.masters[1].environment.insert("PATH".into(), path);
+    world.start_master(1)?;
+    world.cluster.wait_for_serving(1, SETTLE).await?;
+    eventually(async || {
+        let refusal = said(&try_push(&world, 0, "doomed")?);
+        ensure!(refusal.contains("master-2: fetching from master-1 failed"), "{refusal}");
+        Ok(())
+    })
+    .await
 }
