@@ -20,6 +20,7 @@ watch: {cmd.wait: [name: echo watch >> $LAB/host/log, watch: [file: port]]}
 END
 echo first-password | saltern secret set db --minion minion-1
 saltern files push salt && saltern files push salt --env dev && saltern files push pillar --pillar
+saltern files push pillar --pillar --env dev
 "#;
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
@@ -40,6 +41,9 @@ async fn a_plan_keeps_its_pillar_and_its_revision() -> anyhow::Result<()> {
     let apply = plan(&[])?;
     run("sed -i s/80/81/ pillar/app.sls; saltern files push pillar --pillar")?;
     push_often("dev")?;
+    run("saltern files remove --pillar --env dev --yes; mkdir minion-1/data/states.applied.new")?;
+    says(&apply, 1, &["this minion cannot record the plan"])?;
+    run("test ! -e host/log; rmdir minion-1/data/states.applied.new")?;
     run(&apply)?;
     assert_eq!(run("cat host/{port,notes,log} | xargs")?, "80 one a80 b80 drain watch listen");
 
@@ -76,5 +80,21 @@ async fn a_minion_has_one_small_job_of_startup_states_at_a_time() -> anyhow::Res
         shell.until(&format!("grep '{says}' $LAB/{file}"))?;
     }
     assert_eq!(shell.run("saltern job list -o ndjson | grep -c startup_states")?, "1");
+    Ok(())
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn an_absent_minion_gets_each_deployment_with_other_arguments() -> anyhow::Result<()> {
+    let mut world = World::up(1, 1).await?;
+    let shell = Shell::of(&world)?;
+    shell.run(r#"cd $LAB; mkdir salt; echo "echo {{ pillar.user }} >> $LAB/log: cmd.run" > salt/offboard.sls"#)?;
+    shell.run("saltern files push $LAB/salt")?;
+    world.cluster.fleet.minions[0].process.take().expect("it runs").kill();
+    for user in ["alice", "bob"] {
+        shell.says(&format!("saltern deploy -t 1 '*' offboard 'pillar={{user: {user}}}'"), 3, &[])?;
+    }
+    world.cluster.fleet.start_minion(0)?;
+    shell.until("grep bob $LAB/log")?;
+    assert_eq!(shell.run("xargs < $LAB/log")?, "alice bob");
     Ok(())
 }

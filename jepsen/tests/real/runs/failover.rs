@@ -110,6 +110,12 @@ async fn strike(lab: &mut Lab, fault: Fault, gate: &File, jid: &str) -> anyhow::
         fleet.join(struck, &lab.shell.until("saltern cluster join-token")?)?;
     }
     start(lab, struck).await?;
+    if fault == Fault::Replaced {
+        // The new master has to serve a revision that was no longer current when it joined.
+        lab.world.cluster.wait_for_voters(3).await?;
+        lab.shell
+            .until(&format!("saltern minion move minion-1 --to {}", lab.world.cluster.fleet.masters[struck].name))?;
+    }
     for next in (0..3).filter(|next| fault == Fault::Rolled && *next != struck) {
         lab.world.kill_master(next)?;
         // Minions fetch the rest from the master that has just restarted, and from the one that restarts next.
