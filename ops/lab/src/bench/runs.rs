@@ -164,7 +164,8 @@ impl<'a> Testbed<'a> {
     /// Milliseconds of stock Salt for the same states, from a tree that has nothing else.
     fn stock_salt(&self) -> anyhow::Result<f64> {
         self.write_three("stock/tree")?;
-        let output = peer::script("salt").arg(self.path("stock")).arg("1").stderr(Stdio::inherit()).output()?;
+        let output = peer::script("salt").arg(self.path("stock")).arg("1").stderr(Stdio::inherit()).output();
+        let output = output.context("ops/peers/salt: run this in the top folder of the clone")?;
         let said = String::from_utf8(output.stdout)?;
         Ok(said.split(' ').nth(1).context("ops/peers/salt gave no figure")?.parse()?)
     }
