@@ -1,7 +1,10 @@
 //! The states `alias.*`: mail aliases in aliases(5).
+//!
+//! **Invariant.** If `newaliases` has not got through after a change, the next run calls it again.
 
+use crate::host::CACHE_FOLDER;
 use crate::words::{file_of, line};
-use crate::{Args, Found, Host, Looked, Report, State, parameters};
+use crate::{Args, Failure, Found, Host, HostMut, Looked, Report, State, parameters};
 use serde_json::json;
 
 const FILE: &str = "/etc/aliases";
@@ -52,9 +55,9 @@ fn parse(text: &str) -> Vec<Entry> {
 fn look(host: &Host, args: &Args, target: Option<String>) -> Looked {
     let (name, mut entries) = (args.word("name", "._-+@")?, parse(&host.read_config(FILE)?));
     let (foretold, done) = match (entries.iter_mut().find(|entry| entry.name == name), target) {
-        (None, None) => return Found::as_wanted(format!("Alias {name} already absent")),
+        (None, None) => return as_wanted(host, format!("Alias {name} already absent")),
         (Some(entry), Some(target)) if entry.target == target => {
-            return Found::as_wanted(format!("Alias {name} already present"));
+            return as_wanted(host, format!("Alias {name} already present"));
         }
         (Some(_), None) => {
             entries.retain(|entry| entry.name != name);
@@ -72,10 +75,37 @@ fn look(host: &Host, args: &Args, target: Option<String>) -> Looked {
         |Entry { name, target, comment }| if name.is_empty() { comment } else { format!("{name}: {target}{comment}") };
     let changes = json!({"alias": name});
     Found::differs(Report::new(foretold, changes.clone()), move |host| {
-        host.write(FILE, file_of(entries.into_iter().map(line)), 0o644)?;
-        if host.has_tool("newaliases") {
-            host.run(&host.tool("newaliases"))?.checked()?;
+        let has_database = host.has_tool("newaliases");
+        if has_database {
+            host.create_folders(CACHE_FOLDER)?;
+            host.write(outdated_mark(), "", 0o600)?;
         }
+        host.write(FILE, file_of(entries.into_iter().map(line)), 0o644)?;
+        has_database.then(|| rebuild(host)).transpose()?;
         Ok(Report::new(done, changes))
     })
+}
+
+fn as_wanted(host: &Host, comment: String) -> Looked {
+    if !(host.is_file(outdated_mark()) && host.has_tool("newaliases")) {
+        return Found::as_wanted(comment);
+    }
+    let changes = json!({"newaliases": true});
+    Found::differs(Report::new("The database of aliases is set to be rebuilt", changes.clone()), |host| {
+        Ok(match rebuild(host) {
+            Ok(()) => Report::new("The database of aliases has been rebuilt", changes),
+            // The state that made the change has failed for it. This one may be about another alias.
+            Err(failure) => Report { warnings: vec![failure.to_string()], ..Report::unchanged(comment) },
+        })
+    })
+}
+
+fn rebuild(host: &HostMut) -> Result<(), Failure> {
+    host.execute(&host.tool("newaliases"))?;
+    host.remove(outdated_mark())
+}
+
+/// A file that is there while the mail server's database may lag behind [`FILE`].
+fn outdated_mark() -> String {
+    format!("{CACHE_FOLDER}/aliases-outdated")
 }

@@ -1,7 +1,8 @@
 //! The states `locale.*`: the locales that the host has compiled, and the one that it uses.
 
+use crate::host::cannot;
 use crate::words::file_of;
-use crate::{Args, Failure, Found, Host, HostMut, Looked, Report, State, parameters};
+use crate::{Args, Failure, Found, Host, HostMut, Looked, Program, Report, State, parameters};
 use serde_json::json;
 
 const SELECTION: &str = "/etc/locale.gen";
@@ -26,7 +27,7 @@ pub(crate) const STATES: &[State] = &[
 
 fn present(host: &Host, args: &Args) -> Looked {
     let name = args.word("name", "_.@- ")?;
-    if host.output(&host.tool("locale --all-locales"))?.lines().any(|known| normal(known) == normal(&name)) {
+    if is_compiled(host, &name)? {
         return Found::as_wanted(format!("Locale {name} is already present"));
     }
     let changes = json!({"locale": name});
@@ -34,6 +35,10 @@ fn present(host: &Host, args: &Args) -> Looked {
         generate(host, &name)?;
         Ok(Report::new(format!("Generated locale {name}"), changes))
     })
+}
+
+fn is_compiled(host: &Host, name: &str) -> Result<bool, Failure> {
+    Ok(host.output(&host.tool("locale --all-locales"))?.lines().any(|known| normal(known) == normal(name)))
 }
 
 /// `de_DE.UTF-8 UTF-8` and `de_DE.utf8` are one locale.
@@ -63,7 +68,9 @@ fn generate(host: &HostMut, name: &str) -> Result<(), Failure> {
         lines.splice(commented.map_or(lines.len()..lines.len(), |at| at..at + 1), [entry, ""]);
         host.write(SELECTION, file_of(lines), 0o644)?;
     }
-    host.run(&host.tool("locale-gen"))?.checked().map(drop)
+    // It ends with 0 also where it could not write a locale.
+    let said = host.run(&Program { merges_output: true, ..host.tool("locale-gen") })?.checked()?;
+    if is_compiled(host, name)? { Ok(()) } else { Err(cannot("generate", name)(said)) }
 }
 
 fn system(host: &Host, args: &Args) -> Looked {

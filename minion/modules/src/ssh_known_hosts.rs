@@ -108,6 +108,11 @@ impl KnownHosts {
 
     /// Puts `new` in the place of the host's keys of the same types; without new ones, removes all.
     fn replace(&self, host: &HostMut, new: &[Key], hashes: bool) -> Result<Value, Failure> {
+        self.write(host, &self.path, self.text_with(host, new, hashes)?)?;
+        Ok(json!({"old": self.describe(&self.keys()), "new": self.describe(new)}))
+    }
+
+    fn text_with(&self, host: &Host, new: &[Key], hashes: bool) -> Result<String, Failure> {
         let goes = |old: Key| new.is_empty() || new.iter().any(|new| new.enc == old.enc);
         if self.text.contains(char::REPLACEMENT_CHARACTER) {
             return Err(cannot("edit", &self.path)("it is no UTF-8; convert it with iconv"));
@@ -117,7 +122,7 @@ impl KnownHosts {
                 return Some(line.to_owned());
             }
             // Other hosts of the line keep their key.
-            let (names, key) = line.trim().split_once([' ', '\t'])?;
+            let (names, key) = line.trim().split_once(char::is_whitespace)?;
             let others =
                 Vec::from_iter(names.split(',').filter(|name| *name != self.hostname && !name.starts_with('|')));
             (!others.is_empty()).then(|| format!("{} {key}", others.join(",")))
@@ -129,14 +134,16 @@ impl KnownHosts {
             let name = if hashes { hashed(&self.hostname, &salt.as_bytes()[..20]) } else { self.hostname.clone() };
             text += &format!("{name} {enc} {key}\n");
         }
+        Ok(text)
+    }
+
+    fn write(&self, host: &HostMut, path: &Path, text: String) -> Result<(), Failure> {
         if self.user.is_some() {
-            let replace = Program::new("sh").args(["-c", REPLACE, "sh", &host.path(&self.path).to_string_lossy()]);
-            host.run(&replace.runas(self.user.clone()).stdin(text))?.checked()?;
-        } else {
-            self.path.parent().map(|folder| host.create_folders(folder)).transpose()?;
-            host.write(&self.path, text, 0o644)?;
+            let replace = Program::new("sh").args(["-c", REPLACE, "sh", &host.path(path).to_string_lossy()]);
+            return host.execute(&replace.runas(self.user.clone()).stdin(text));
         }
-        Ok(json!({"old": self.describe(&self.keys()), "new": self.describe(new)}))
+        path.parent().map(|folder| host.create_folders(folder)).transpose()?;
+        host.write(path, text, if path == self.path { 0o644 } else { 0o600 })
     }
 }
 
@@ -153,9 +160,15 @@ fn present(host: &Host, args: &Args) -> Looked {
         return Found::as_wanted(format!("{hostname} already exists in {config}"));
     }
     let changes = json!({"old": file.describe(&stored), "new": file.describe(wanted.as_deref().unwrap_or_default())});
+    // Salt hashes a given key with `ssh-keygen -H`, which keeps the file as it was before that.
+    let keeps_plain = hashes && args.filled("key").is_some();
     let done = format!("{hostname}'s key saved to {config}");
     Found::differs(Report::new(format!("Key for {hostname} is set to be added to {config}"), changes), move |host| {
-        Ok(Report::new(done, file.replace(host, &wanted?, hashes)?))
+        let wanted = wanted?;
+        if keeps_plain {
+            file.write(host, &file.path.with_added_extension("old"), file.text_with(host, &wanted, false)?)?;
+        }
+        Ok(Report::new(done, file.replace(host, &wanted, hashes)?))
     })
 }
 

@@ -1,6 +1,8 @@
 //! `sysctl.*`: settings of the kernel, in `/proc/sys` and in the file that restores them at boot.
 //!
-//! **Invariants.** A name cannot lead out of `/proc/sys`. A value is kept for the next boot only after the kernel has taken it.
+//! **Invariant.** A name cannot lead out of `/proc/sys`.
+//!
+//! **Caveat.** As in Salt, the file is written first: it keeps a value that the running kernel refuses, as in an image that is being built.
 
 use crate::words::{file_of, line};
 use crate::{
@@ -104,9 +106,10 @@ fn present(host: &Host, args: &Args) -> Looked {
     let done = Report::new(format!("Updated sysctl value {name} = {value}"), json!({name: value}));
     let foretold = Report::new(format!("Sysctl option {name} set to be changed to {value}"), done.changes.clone());
     Found::differs(foretold, move |host| {
-        (!is_live).then(|| setting.assign(host)).transpose()?;
         config.parent().map(|folder| host.create_folders(folder)).transpose()?;
-        host.write(config, new, 0o644).map(|()| done)
+        host.write(config, new, 0o644)?;
+        (!is_live).then(|| setting.assign(host)).transpose()?;
+        Ok(done)
     })
 }
 

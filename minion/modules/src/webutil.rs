@@ -1,9 +1,17 @@
 //! The states `webutil.*`: users in a file of Apache's `htpasswd`. The password stands on no command line.
+//!
+//! On a full disk `htpasswd` would cut the file short, so it works on a copy. That is written back in place, because containers mount
+//! this one file and must not go on admitting a user that has been removed.
+//!
+//! **Caveat.** With `runas` it works on the file itself, with that user's rights.
 
 use crate::args::check_options;
 use crate::file::absolute;
-use crate::{Args, ArgumentError, Failure, Found, Host, Looked, Program, State, parameters};
+use crate::host::cannot;
+use crate::{Args, ArgumentError, Failure, Found, Host, HostMut, Looked, Program, State, parameters};
 use serde_json::json;
+use std::os::unix::fs::FileExt;
+use std::path::Path;
 
 pub(crate) const STATES: &[State] = &[
     State::new(
@@ -35,11 +43,36 @@ impl User {
         Ok(Self { name, file, runas: args.filled_line("runas")?, is_known })
     }
 
-    fn htpasswd(&self, host: &Host, switches: &str) -> Program {
-        host.tool("htpasswd")
-            .args([switches, &host.path(&self.file).to_string_lossy(), &self.name])
-            .runas(self.runas.clone())
+    fn htpasswd(&self, host: &Host, switches: &str, file: &Path) -> Program {
+        host.tool("htpasswd").args([switches, &file.to_string_lossy(), &self.name]).runas(self.runas.clone())
     }
+
+    fn edit(&self, host: &HostMut, switches: &str, input: &str) -> Result<(), Failure> {
+        let run = |file: &Path| host.execute(&self.htpasswd(host, switches, file).stdin(input));
+        if self.runas.is_some() {
+            return run(&host.path(&self.file));
+        }
+        let copy = tempfile::NamedTempFile::new().map_err(cannot("write to", std::env::temp_dir()))?;
+        std::fs::write(&copy, host.read(&self.file)?.unwrap_or_default()).map_err(cannot("write", copy.path()))?;
+        run(copy.path())?;
+        let edited = std::fs::read(&copy).map_err(cannot("read", copy.path()))?;
+        if !host.is_file(&self.file) {
+            return host.write(&self.file, edited, 0o666 & !host.umask());
+        }
+        host.at("write", &host.follow(&self.file)?, |real| overwrite(&real, &edited))
+    }
+}
+
+/// Writes first what lies behind the old end: if there is no room for that, the file stays as it was.
+fn overwrite(path: &Path, content: &[u8]) -> std::io::Result<()> {
+    let file = std::fs::File::options().write(true).open(path)?;
+    let old_len = file.metadata()?.len();
+    let growth = usize::try_from(old_len).ok().and_then(|end| content.get(end..)).unwrap_or_default();
+    if let Err(error) = file.write_all_at(growth, old_len) {
+        return file.set_len(old_len).and(Err(error));
+    }
+    file.write_all_at(content, 0)?;
+    file.set_len(content.len() as u64)
 }
 
 fn exists(host: &Host, args: &Args) -> Looked {
@@ -47,15 +80,15 @@ fn exists(host: &Host, args: &Args) -> Looked {
     check_options(std::slice::from_ref(&switches), "imBdsp25C0134678", &[])?;
     let password = args.line("password")?.ok_or_else(|| ArgumentError("password is missing".into()));
     if user.is_known && !args.flag("force", false)? {
-        let verify = user.htpasswd(host, "-iv");
+        let verify = user.htpasswd(host, "-iv", &host.path(&user.file));
         if !args.flag("update", false)? || host.query(&verify.stdin(password.clone()? + "\n"))?.retcode == 0 {
             return Found::as_wanted("User already known");
         }
     }
     let switches = if host.is_file(&user.file) { switches } else { switches.replacen('i', "ci", 1) };
-    let add = user.htpasswd(host, &switches).stdin(password? + "\n");
+    let input = password? + "\n";
     let (subject, verb) = (format!("User '{}'", user.name), format!("written to {}", user.file));
-    Found::to_be(&subject, &verb, json!({user.name: true}), move |host| host.execute(&add))
+    Found::to_be(&subject, &verb, json!({&user.name: true}), move |host| user.edit(host, &switches, &input))
 }
 
 fn absent(host: &Host, args: &Args) -> Looked {
@@ -63,7 +96,6 @@ fn absent(host: &Host, args: &Args) -> Looked {
     if !user.is_known {
         return Found::as_wanted("User already not in file");
     }
-    let delete = user.htpasswd(host, "-D");
     let (subject, verb) = (format!("User '{}'", user.name), format!("removed from {}", user.file));
-    Found::to_be(&subject, &verb, json!({user.name: true}), move |host| host.execute(&delete))
+    Found::to_be(&subject, &verb, json!({&user.name: true}), move |host| user.edit(host, "-D", ""))
 }

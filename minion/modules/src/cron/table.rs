@@ -90,7 +90,8 @@ impl Job {
             rest = behind.trim_start();
         }
         let comments = comments.join("\n");
-        let (before, named) = comments.split_once(IDENTIFIER).unwrap_or((&comments, ""));
+        // An earlier identifier is that of a job whose line was deleted by hand.
+        let (before, named) = comments.rsplit_once(IDENTIFIER).unwrap_or((&comments, ""));
         let (identifier, after) = named.split_at(named.find('\n').unwrap_or(named.len()));
         Some(Self {
             times,

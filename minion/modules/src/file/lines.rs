@@ -8,14 +8,22 @@ use crate::{Args, ArgumentError, Failure, Found, Host, Looked};
 pub(super) fn append(host: &Host, args: &Args) -> Looked {
     let name = absolute(host, args, "name")?;
     let file = TextFile::read_or_empty(host, args, &name)?;
-    let more = lacking(args, &file.text, chunks(host, args)?)?;
+    let chunks = match chunks(host, args) {
+        Ok(chunks) => chunks,
+        Err(failure) => return file.without_source(failure),
+    };
+    let more = lacking(args, &file.text, chunks)?;
     let new = text::appended(&file.text, &more);
     file.wanted(new, &format!("File {name} is in correct state"), &format!("Appended {} lines", more.lines().count()))
 }
 
 pub(super) fn prepend(host: &Host, args: &Args) -> Looked {
     let name = absolute(host, args, "name")?;
-    let (file, chunks) = (TextFile::read_or_empty(host, args, &name)?, chunks(host, args)?);
+    let file = TextFile::read_or_empty(host, args, &name)?;
+    let chunks = match chunks(host, args) {
+        Ok(chunks) => chunks,
+        Err(failure) => return file.without_source(failure),
+    };
     let more = if args.flag("header", false)? {
         let header: String = chunks.iter().map(|chunk| python::whole_lines(chunk)).collect();
         if python::whole_lines(&file.text).starts_with(&header) { String::new() } else { header }

@@ -10,6 +10,12 @@ use saltern_wire::target::Glob;
 use saltern_wire::{Map, Value};
 use serde_json::json;
 
+/// Parameters that old trees have, and what to do about them. As in Salt, they fail their state and not the whole run.
+const DROPPED: [(&str, &str); 2] = [
+    ("force", "choose among force_clone, force_checkout, force_fetch and force_reset"),
+    ("always_fetch", "leave it out, since each run asks the remote"),
+];
+
 /// A repository as a state declares it.
 struct Repository {
     args: Args,
@@ -38,6 +44,9 @@ struct Snapshot {
 }
 
 pub(super) fn latest(host: &Host, args: &Args) -> Looked {
+    if let Some((name, remedy)) = DROPPED.iter().find(|(name, _)| args.is_named(name)) {
+        return Err(ArgumentError(format!("Salt has dropped the parameter {name}: {remedy}")).into());
+    }
     let mut repository = Repository::read(host, args)?;
     if let Some(complaint) = super::lacking(host, args)? {
         return Found::lacking(complaint);
@@ -138,7 +147,15 @@ impl Repository {
     }
 
     fn exists(&self, host: &Host) -> Result<bool, Failure> {
-        Ok(host.metadata(format!("{}/{}", self.target, if self.is_bare { "refs" } else { ".git" }))?.is_some())
+        let found = host.metadata(format!("{}/{}", self.target, if self.is_bare { "refs" } else { ".git" }))?;
+        Ok(found.is_some() && !self.is_barely_begun(host)?)
+    }
+
+    /// Whether a clone was killed before it had a place for objects, so that nothing in the target can be lost.
+    fn is_barely_begun(&self, host: &Host) -> Result<bool, Failure> {
+        let own = format!("{}/.git", self.target);
+        let lacks_objects = host.is_folder(&own) && host.symlink_metadata(format!("{own}/objects"))?.is_none();
+        Ok(lacks_objects && host.children(&self.target)?.len() == 1)
     }
 
     /// Whether a clone was killed between its last object and its first file. One that was killed later is the operator's to judge.
@@ -256,7 +273,7 @@ impl Repository {
         let (url, target) = (without_password(&self.url), self.target.clone());
         let mut changes = json!({"new": format!("{url} => {target}")});
         let contents = host.children(&target)?;
-        if !contents.is_empty() {
+        if !contents.is_empty() && !self.is_barely_begun(host)? {
             if !self.args.flag("force_clone", false)? || host.resolve(&target).parent().is_none() {
                 return Err(Failure::Failed(format!(
                     "Target '{target}' exists, is non-empty and is not a git repository: set force_clone to empty it"

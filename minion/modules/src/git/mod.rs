@@ -45,7 +45,7 @@ pub(super) const STATES: &[State] = &[
             "name, target, rev='HEAD', branch=None, user=None, password=None, update_head=True, force_checkout=False, \
              force_clone=False, force_fetch=False, force_reset=False, submodules=False, bare=False, mirror=False, \
              remote='origin', fetch_tags=True, sync_tags=True, depth=None, identity=None, https_user=None, https_pass=None, \
-             refspec_branch='*', refspec_tag='*', output_encoding=None"
+             refspec_branch='*', refspec_tag='*', output_encoding=None, force=None, always_fetch=None"
         ),
         look: latest::latest,
         watch: None,

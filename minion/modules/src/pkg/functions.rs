@@ -131,6 +131,8 @@ fn install(host: &HostMut, args: &Args) -> Outcomes {
         }
     }
     refresh_if(host, args, false)?;
+    // As in Salt, only the state objects to a virtual name.
+    let args = &args.clone().with("resolve_capabilities", true);
     transaction(host, || Installation::plan(host, &wanted, args)?.carry_out(host, args))
 }
 

@@ -66,7 +66,14 @@ impl Installation {
         for package in [&self.missing[..], &self.again].concat() {
             let altered = altered(host, &package.name, args)?.join(", ");
             if !self.is_installed(host, &package, args)? || !altered.is_empty() {
-                let message = format!("The following packages failed to install/update: {package} {altered}");
+                let after = inventory(host)?;
+                let is_virtual = after.provided.contains(&package.name) && !after.installed.contains_key(&package.name);
+                let why = if is_virtual {
+                    "(it is virtual: name its provider, or set resolve_capabilities)"
+                } else {
+                    &altered
+                };
+                let message = format!("The following packages failed to install/update: {package} {why}");
                 return Err(Failure::Failed(message.trim_end().into()));
             }
         }
@@ -77,7 +84,9 @@ impl Installation {
         let (provider, inventory) = (provider(host)?, inventory(host)?);
         let Some(installed) = inventory.installed.get(name) else {
             // Another package stands in only for a name that is purely virtual.
-            let is_provided = matches!(version, Version::Any) && inventory.provided.contains(name);
+            let resolves =
+                matches!(version, Version::Any | Version::Latest) && args.flag("resolve_capabilities", false)?;
+            let is_provided = resolves && inventory.provided.contains(name);
             let is_virtual = is_provided && offers(host, std::slice::from_ref(name), args)?.is_empty();
             return Ok(is_virtual || args.flag("only_upgrade", false)?);
         };

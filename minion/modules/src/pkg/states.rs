@@ -20,7 +20,7 @@ pub(crate) const STATES: &[State] = &[
             "name, version=None, refresh=None, fromrepo=None, skip_verify=False, skip_suggestions=False, pkgs=None, \
              sources=None, allow_updates=False, pkg_verify=False, normalize=True, ignore_epoch=None, reinstall=False, \
              update_holds=False, hold=None, install_recommends=None, only_upgrade=False, debconf=None, \
-             cache_valid_time=0, lock_timeout=120, **kwargs"
+             cache_valid_time=0, lock_timeout=120, resolve_capabilities=False, **kwargs"
         ),
         look: installed,
         watch: Some(installed),

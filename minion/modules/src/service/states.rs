@@ -58,7 +58,7 @@ fn running(host: &Host, args: &Args, wanted: bool) -> Looked {
     let (name, enable) = (name(args)?, args.optional_flag("enable")?);
     let found = status(host, args)?;
     if !found.available && !found.running {
-        return unavailable(&name, wanted.then_some("started"));
+        return unavailable(host, &name, wanted.then_some("started"));
     }
     let switch = enable.filter(|enable| found.enabled == Some(!enable));
     let masks = systemd::masks_to_lift(host, &name, args)?;
@@ -110,7 +110,7 @@ fn restarted(host: &Host, args: &Args) -> Looked {
 fn enabled(host: &Host, args: &Args, wanted: bool) -> Looked {
     let (name, found, (action, state)) = (name(args)?, status(host, args)?, boot(wanted));
     if !found.available {
-        return unavailable(&name, wanted.then_some(state));
+        return unavailable(host, &name, wanted.then_some(state));
     }
     if found.enabled != Some(!wanted) {
         return Found::as_wanted(format!("Service {name} is already {state}, and is in the desired state"));
@@ -137,8 +137,10 @@ fn masked(host: &Host, args: &Args, wanted: bool) -> Looked {
 }
 
 /// A service that does not exist is as dead and as disabled as can be; `goal` is what else it was meant to become.
-fn unavailable(name: &str, goal: Option<&str>) -> Looked {
-    let message = format!("The named service {name} is not available");
+fn unavailable(host: &Host, name: &str, goal: Option<&str>) -> Looked {
+    let is_script = host.has_systemd() && host.is_file(format!("/etc/init.d/{}", name.trim_end_matches(".service")));
+    let remedy = if is_script { ": systemd reads a new init script with service.systemctl_reload" } else { "" };
+    let message = format!("The named service {name} is not available{remedy}");
     let Some(goal) = goal else { return Found::as_wanted(message) };
     let foretold = format!("Service {name} not present; if created in this state run, it would have been {goal}");
     Found::differs(Report::new(foretold, json!({name: true})), |_| Err(Failure::Failed(message)))

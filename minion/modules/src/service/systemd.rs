@@ -19,8 +19,14 @@ impl Provider for Systemd {
         // What systemd has in memory may be older than the files.
         let on_disk = host.query(&host.tool("systemctl is-enabled").arg(unit(name)))?.stdout;
         let file_state = if on_disk == "alias" { property("UnitFileState") } else { &on_disk };
+        // `is-enabled` also answers for an init script. As in Salt, that counts only once systemd has made a unit of it.
+        let has_unit_file = if is_script {
+            host.is_file(format!("/etc/systemd/system/{}", unit(name)))
+        } else {
+            !matches!(file_state, "" | "not-found")
+        };
         Ok(Status {
-            available: is_loaded || is_script || !matches!(file_state, "" | "not-found"),
+            available: is_loaded || has_unit_file,
             running: matches!(property("ActiveState"), "active" | "reloading"),
             changing: matches!(property("ActiveState"), "activating" | "deactivating"),
             enabled: match file_state {

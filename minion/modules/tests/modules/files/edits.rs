@@ -93,3 +93,13 @@ fn a_line_needs_one_clear_place() {
     host.converges("file.line", json!({"name": "/f", "mode": "delete", "content": "c", "backup": true}));
     assert_eq!(host.sh("cat f; ls f.*"), "a1\r\n  b\r\n  x\r\na2\r\nf.2026-06-01-12-00-00");
 }
+
+#[test]
+fn a_missing_source_leaves_an_empty_file_as_in_salt_unless_it_is_of_the_tree() {
+    for state in ["file.append", "file.prepend"] {
+        let host = Sandbox::new("");
+        host.refuses(state, json!({"name": "/f", "source": "salt://nonesuch"}), "nonesuch");
+        host.fails(state, json!({"name": "/f", "source": "/nonesuch"}), "nonesuch");
+        assert_eq!(host.sh("cat f"), "");
+    }
+}

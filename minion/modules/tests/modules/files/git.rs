@@ -126,3 +126,11 @@ fn work_that_is_on_no_branch_or_in_no_index_is_kept() {
         assert_eq!(host.sh("cat w/f; rm -rf w"), "mine");
     }
 }
+
+#[test]
+fn an_argument_that_salt_has_dropped_fails_its_state_and_not_the_run() {
+    let arguments = json!({"name": "/origin", "target": "/clone", "force": true});
+    let state = saltern_modules::find_state("git.latest").expect("a state");
+    assert!(state.bind(arguments.as_object().expect("a mapping")).is_ok());
+    Sandbox::new("").refuses("git.latest", arguments, "Salt has dropped the parameter force: choose");
+}

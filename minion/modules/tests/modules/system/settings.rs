@@ -41,7 +41,8 @@ fn a_kernel_setting_is_made_now_and_kept() {
         }),
     );
     assert_eq!(host.sh("grep -v '#' etc/sysctl.conf").trim(), "net.eth0/1.range = 3");
-    host.refuses("sysctl.present", json!({"name": "net.other", "value": 1}), "The kernel has no setting");
+    host.fails("sysctl.present", json!({"name": "net.other", "value": 1}), "The kernel has no setting");
+    host.sh("grep -x 'net.other = 1' etc/sysctl.conf");
     for name in ["/etc/shadow", ".etc.shadow", "net/../../../etc/shadow", "net.//.//.//.etc.shadow"] {
         host.call_fails(&format!("sysctl.get {name}"), "is no name of a kernel setting");
     }
@@ -76,6 +77,7 @@ fn a_hashed_host_is_found_again() {
     let host = host("Debian", "mkdir etc/ssh; echo 'other,a ssh-rsa AAAA' > etc/ssh/ssh_known_hosts");
     host.converges("ssh_known_hosts.absent", json!({"name": "a"}));
     host.converges("ssh_known_hosts.present", json!({"name": "example.org", "enc": "ssh-ed25519", "key": KEY}));
+    assert_eq!(host.sh("cd etc/ssh; grep -c example *.old; stat -c %a *.old; rm *.old"), "1\n600");
     assert!(!host.sh("cat etc/ssh/*").contains("example"));
     host.holds("ssh_known_hosts.present", json!({"name": "example.org", "fingerprint": FINGERPRINT}));
     host.converges("ssh_known_hosts.absent", json!({"name": "example.org"}));
@@ -113,4 +115,15 @@ fn an_address_gets_exactly_its_names() {
     host.converges("host.only", json!({"name": "::1", "hostnames": ["b", "c"]}));
     assert_eq!(host.sh("cat etc/hosts"), "::1\t\tb c\n127.0.0.1   localhost");
     host.converges("host.only", json!({"name": "::1", "hostnames": []}));
+}
+
+#[test]
+fn a_killed_newaliases_fails_one_state_and_is_called_until_it_succeeds() {
+    let host = host("Debian", "echo 'kill -9 $$' > usr/bin/newaliases; chmod +x usr/bin/*");
+    let alias = json!({"name": "a", "target": "b"});
+    host.fails("alias.present", alias.clone(), "newaliases was killed by signal 9");
+    let report = host.run("alias.present", &alias, false);
+    assert!(report.result == Some(true) && report.warnings.len() == 1, "{report:?}");
+    host.sh("echo true > usr/bin/newaliases");
+    host.converges("alias.present", alias);
 }

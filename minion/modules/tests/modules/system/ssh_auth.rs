@@ -21,7 +21,9 @@ fn authorized_keys_come_change_and_go_and_other_lines_stay() {
     assert_eq!(host.sh("cat -v ada/.ssh/*"), "no-pty ssh-ed25519 AAAA at work\n# M-^?\nssh-rsa BBBB b");
     let only = json!({"name": "only", "user": "ada", "ssh_keys": ["ssh-rsa BBBB b", "DDDD"]});
     host.refuses("ssh_auth.manage", with(&only, json!({"ssh_keys": null})), "write [] to remove every key");
-    assert_eq!(host.converges("ssh_auth.manage", only), json!({"AAAA": "Removed", "DDDD": "New"}));
+    assert_eq!(host.converges("ssh_auth.manage", only.clone()), json!({"AAAA": "Removed", "DDDD": "New"}));
+    let with_source = with(&only, json!({"source": "salt://keys"}));
+    assert_eq!(host.converges("ssh_auth.manage", with_source), json!({"CCCC": "New"}), "listed keys stay");
 
     host.holds("ssh_auth.absent", json!({"name": "AAAA", "user": "nonesuch"}));
     for (more, says) in [

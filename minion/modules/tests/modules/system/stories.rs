@@ -35,7 +35,10 @@ fn packages(host: &Sandbox) {
         host.converges("pkg.installed", json!({"name": "alpha", "version": "<2"})),
         json!({"alpha": came("1.0-1")})
     );
-    host.holds("pkg.installed", json!({"name": "all", "pkgs": ["letter", {"alpha": "1.*"}]}));
+    host.holds(
+        "pkg.installed",
+        json!({"name": "all", "pkgs": ["letter", {"alpha": "1.*"}], "resolve_capabilities": true}),
+    );
     host.holds("pkg.installed", json!({"name": "alpha", "version": "0.9", "allow_updates": true}));
     host.holds("pkg.removed", json!({"name": "alpha", "version": ">=2"}));
     host.fails("pkg.installed", json!({"name": "alpha", "version": 3}), "No repository has alpha=3");

@@ -13,6 +13,12 @@ fn the_firewall_mounts_and_small_programs_converge() {
         alternatives(machine);
         supervisord(machine);
         gems_answers_and_passwords(machine);
+        // As in Salt, a backup keeps its owner only on the file system of /tmp.
+        machine.sh("echo a | tee /etc/f /tmp/f; chown games /etc/f /tmp/f");
+        for name in ["/etc/f", "/tmp/f"] {
+            machine.converges("file.comment", json!({"name": name, "regex": "^a"}));
+        }
+        assert_eq!(machine.sh("stat -c %U /etc/f.bak /tmp/f.bak"), "root\ngames");
     });
 }
 
