@@ -1,6 +1,8 @@
 //! Execution and state functions, called as a minion calls them.
 
 mod common;
+mod faults;
 mod files;
+mod fuzz;
 mod long;
 mod system;

@@ -1,30 +1,14 @@
 //! Full disks, killed runs and hostile users: the old file stays whole, the state says why, and the next run goes on.
 
-use super::sandbox::{Sandbox, allows, is_root, sh};
-use crate::common::context;
+use super::sandbox::{Sandbox, is_root, sh};
+use crate::common::{INNER, again, context, may_mount};
 use saltern_modules::{HostMut, NoTree, all_states, find_state};
 use serde_json::json;
-use std::process::{Command, Output};
 use std::rc::Rc;
-
-/// Set for a test that runs itself again in another process.
-const INNER: &str = "SALTERN_TEST_INNER";
-
-/// Runs the current test again behind `prefix`, a line of shell, with `value` in [`INNER`].
-fn again(prefix: &str, value: &str) -> Output {
-    let (program, thread) = (std::env::current_exe().expect("a program"), std::thread::current());
-    let mut command = Command::new("sh");
-    command.args(["-c", &format!(r#"{prefix} "$0" --exact "$1""#)]).arg(program).args(thread.name());
-    command.env(INNER, value).output().expect("sh")
-}
 
 #[test]
 fn a_full_disk_fails_the_state_and_keeps_the_old_file() {
-    if std::env::var(INNER).is_err() {
-        if allows("unshare -Urm mount -t tmpfs none /tmp") {
-            let output = again("unshare -Urm", "");
-            assert!(String::from_utf8_lossy(&output.stdout).contains("ok. 1 passed"), "{output:?}");
-        }
+    if !may_mount() {
         return;
     }
     let host = Sandbox::new(
@@ -112,7 +96,7 @@ fn a_stopped_run_ends_its_command_and_changes_no_more() {
 
 #[test]
 fn every_state_answers_missing_arguments_with_its_usage() {
-    for state in all_states().filter(|state| state.usage().contains("(name,")) {
+    for state in all_states().filter(|state| !state.usage().contains("(name=")) {
         assert!(
             state.bind(&Default::default()).is_err_and(|message| message.ends_with(&state.usage())),
             "{}",

@@ -1,4 +1,5 @@
-//! Tests that need stock Salt or a throwaway machine.
+//! Tests that need stock Salt, a throwaway machine, or many seconds.
 
+mod faults;
 mod files;
 mod machine;

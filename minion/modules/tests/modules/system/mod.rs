@@ -1,6 +1,7 @@
 //! Packages, services, accounts and settings, below a root folder. What needs a whole machine is in `long::machine`.
 
 mod accounts;
+mod alternatives;
 mod facts;
 mod refusals;
 mod repositories;
@@ -31,11 +32,16 @@ pub fn host(os_family: &str, script: &str) -> Sandbox {
 
 /// A handle for `root`, with the sandbox's `srv` as its file root.
 pub fn handle(sandbox: &Sandbox, os_family: &str, root: &str) -> HostMut {
+    HostMut::new(context_of(os_family), root, Rc::new(Folder(sandbox.real("/srv").into())))
+}
+
+/// A minion with the grains of this `os_family`.
+pub fn context_of(os_family: &str) -> Context {
     let cpuarch = std::env::consts::ARCH;
     let osarch = cpuarch.replace("x86_64", "amd64").replace("aarch64", "arm64");
     let grains = [("os_family", os_family), ("cpuarch", cpuarch), ("osarch", &osarch)];
     let grains = Arc::new(grains.into_iter().map(|(name, value)| (name.into(), json!(value))).collect());
-    HostMut::new(Context { grains, ..context() }, root, Rc::new(Folder(sandbox.real("/srv").into())))
+    Context { grains, ..context() }
 }
 
 /// Each call, as an operator types it, returns its value.

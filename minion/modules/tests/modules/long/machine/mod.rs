@@ -2,6 +2,7 @@
 
 mod databases;
 mod docker;
+mod faults;
 mod programs;
 
 use crate::files::sandbox::{Sandbox, with};
@@ -100,6 +101,8 @@ fn apt_installs_holds_and_purges() {
         machine.converges("pkg.installed", json!({"name": "alpha", "version": "latest", "update_holds": true}));
         assert_eq!(machine.call("pkg.unhold alpha")["alpha"]["changes"]["old"], "hold");
         machine.holds("pkg.installed", json!({"name": "beta,letter", "hold": true, "only_upgrade": true}));
+        machine.fails("pkg.installed", json!({"name": "letter"}), "letter (it is virtual: name its provider");
+        machine.call("pkg.install letter");
         machine.call("pkg.install beta");
         assert_eq!(machine.run("pkg.removed", &json!({"name": "alpha"}), true).changes["beta"]["new"], "removed");
         let oracle = "is() { dpkg --compare-versions $a $1 $b && echo $2; }; is lt -1 || is gt 1 || echo 0";
@@ -203,6 +206,11 @@ fn systemd_restarts_reloads_and_masks() {
         machine.holds("service.running", json!({"name": "dbus", "enable": true}));
         machine.sh("sed -i s/false/true/ /etc/systemd/system/broken.service");
         machine.fails("service.running", json!({"name": "broken"}), "failed to start: its log says why");
+
+        machine.sh("echo '#!/bin/sh' > /etc/init.d/script; chmod +x /etc/init.d/script");
+        machine.fails("service.running", json!({"name": "script"}), "systemd reads a new init script with");
+        machine.call("service.systemctl_reload");
+        machine.converges("service.running", json!({"name": "script"}));
 
         machine.sh("systemctl enable --runtime demo");
         machine.converges("service.enabled", json!({"name": "demo"}));

@@ -1,0 +1,12 @@
+//! The table of [`crate::faults`] that needs no more than a root folder.
+
+use crate::common::may_mount;
+use crate::faults::{self, Root};
+
+#[test]
+fn states_of_files_go_on_after_a_full_disk_or_a_kill() {
+    faults::run_if_victim();
+    if may_mount() {
+        faults::check("files", Root::Folder);
+    }
+}

@@ -1,0 +1,46 @@
+//! The execution functions `alternatives.*`, with Debian's own program below a root folder.
+
+use super::{answers, host};
+use crate::files::sandbox::allows;
+use serde_json::json;
+
+#[test]
+fn alternatives_are_added_chosen_and_removed_by_hand() {
+    if !allows("update-alternatives --help | grep -e --root") {
+        return;
+    }
+    let host = host(
+        "Debian",
+        r#"mkdir -p etc/alternatives var/lib/dpkg/alternatives var/log; touch low high
+        echo "exec update-alternatives --root $PWD \"\$@\"" > usr/bin/update-alternatives; chmod +x usr/bin/*"#,
+    );
+    for (line, current) in [
+        ("install letter /letter /low 1", "/low"),
+        ("install letter /letter /high 2", "/high"),
+        ("set letter /low", "/low"),
+        ("auto letter", "/high"),
+        ("remove letter /high", "/low"),
+    ] {
+        host.call(&format!("alternatives.{line}"));
+        assert_eq!(host.call("alternatives.show_current letter"), current, "{line}");
+    }
+    assert!(host.call("alternatives.display letter").to_string().contains("/low - priority 1"));
+    answers(
+        &host,
+        json!({
+            "alternatives.check_exists letter /low": true, "alternatives.check_exists letter /lo": false,
+            "alternatives.check_installed letter /low": true, "alternatives.check_installed letter /high": false,
+            "alternatives.show_link letter": "/letter", "alternatives.show_link other": false,
+            "alternatives.show_current other": false, "alternatives.check_exists other /low": false,
+        }),
+    );
+    for (line, says) in [
+        ("set letter /high", "not registered"),
+        ("display other", "no alternatives for other"),
+        ("install letter /letter /low first", "priority has to be a whole number"),
+        ("show_link ../status", "is not valid as name"),
+        ("remove letter --all", "is not an absolute path"),
+    ] {
+        host.call_fails(&format!("alternatives.{line}"), says);
+    }
+}
