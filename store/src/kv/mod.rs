@@ -207,6 +207,21 @@ pub enum Op {
     DeleteRange(Table, Vec<u8>, Vec<u8>),
 }
 
+impl Op {
+    fn table(&self) -> Table {
+        let (Self::Put(table, ..) | Self::Delete(table, _) | Self::DeleteRange(table, ..)) = self;
+        *table
+    }
+
+    /// The length of its keys and its value.
+    fn bytes(&self) -> usize {
+        match self {
+            Self::Put(_, first, second) | Self::DeleteRange(_, first, second) => first.len() + second.len(),
+            Self::Delete(_, key) => key.len(),
+        }
+    }
+}
+
 /// Changes that happen together, in order.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
 pub struct Batch {

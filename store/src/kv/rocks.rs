@@ -32,6 +32,8 @@ const MEMTABLE_BLOOM_SHARE: f64 = 0.01;
 const OPEN_FILES_MAX: i32 = 512;
 /// A WAL beyond this size makes RocksDB flush the tables that hold it back, in bytes.
 const WAL_BYTES_MAX: u64 = 128 * 1024 * 1024;
+/// What a write batch adds to each change, about.
+const OP_HEADER_BYTES: usize = 16;
 
 /// The real engine.
 #[derive(Debug, Clone, Copy, Default)]
@@ -237,12 +239,15 @@ impl Kv for RocksKv {
     }
 
     fn write(&self, batch: Batch) -> Result<(), StoreError> {
-        let mut writes = WriteBatch::default();
-        for op in batch.ops {
-            match op {
-                Op::Put(table, key, value) => writes.put_cf(self.family(table)?, key, value),
-                Op::Delete(table, key) => writes.delete_cf(self.family(table)?, key),
-                Op::DeleteRange(table, start, end) => writes.delete_range_cf(self.family(table)?, start, end),
+        let mut writes = WriteBatch::with_capacity_bytes(batch.ops.iter().map(|op| op.bytes() + OP_HEADER_BYTES).sum());
+        for ops in batch.ops.chunk_by(|a, b| a.table() == b.table()) {
+            let family = self.family(ops[0].table())?;
+            for op in ops {
+                match op {
+                    Op::Put(_, key, value) => writes.put_cf(family, key, value),
+                    Op::Delete(_, key) => writes.delete_cf(family, key),
+                    Op::DeleteRange(_, start, end) => writes.delete_range_cf(family, start, end),
+                }
             }
         }
         let mut options = WriteOptions::default();

@@ -8,13 +8,15 @@
 
 use super::{Batch, Direction, Kv, Op, Pressure, Span, Table, Visit};
 use crate::error::StoreError;
-use std::collections::BTreeMap;
-use std::ops::Bound;
+use std::collections::{BTreeMap, HashMap};
 use std::path::{Path, PathBuf};
 use std::sync::{Arc, PoisonError, RwLock, RwLockReadGuard, RwLockWriteGuard};
 
 /// Bytes of keys and values that are kept: the engine takes them in a few milliseconds.
 const BYTES_MAX: usize = 256 * 1024;
+
+/// Rows of a table that a visit looks through. With more, it drains the cache whether they concern it or not.
+const SEARCHED_ROWS_MAX: usize = 64;
 
 /// A state instance with its cache. Dropping it hands the rest to the engine.
 pub(super) struct WriteBack {
@@ -25,7 +27,7 @@ pub(super) struct WriteBack {
 #[derive(Default)]
 struct Cache {
     /// The newest value of each row; `None` for one that was deleted.
-    tables: BTreeMap<Table, BTreeMap<Vec<u8>, Option<Vec<u8>>>>,
+    tables: BTreeMap<Table, HashMap<Vec<u8>, Option<Vec<u8>>>>,
     bytes: usize,
     /// Why the engine lacks rows that are no longer here.
     failure: Option<String>,
@@ -38,10 +40,9 @@ impl Cache {
         self.failure.clone().map_or(Ok(()), |cause| Err(StoreError::engine("writing", &self.dir, cause)))
     }
 
-    fn has_row_in(&self, table: Table, span: &Span) -> bool {
-        let from_start = (Bound::Included(span.start.as_slice()), Bound::Unbounded);
-        let first = self.tables.get(&table).and_then(|rows| rows.range::<[u8], _>(from_start).next());
-        first.is_some_and(|(key, _)| span.contains(key))
+    fn may_have_row_in(&self, table: Table, span: &Span) -> bool {
+        let Some(rows) = self.tables.get(&table) else { return false };
+        rows.len() > SEARCHED_ROWS_MAX || rows.keys().any(|key| span.contains(key))
     }
 
     fn set(&mut self, table: Table, key: Vec<u8>, value: Option<Vec<u8>>) {
@@ -56,11 +57,14 @@ impl Cache {
     fn drain(&mut self, engine: &dyn Kv, later: impl IntoIterator<Item = Op>) -> Result<(), StoreError> {
         self.check()?;
         let mut batch = Batch::default();
-        for (table, rows) in std::mem::take(&mut self.tables) {
+        for (table, rows) in &mut self.tables {
+            // The engine inserts neighbours faster.
+            let mut rows: Vec<_> = rows.drain().collect();
+            rows.sort_unstable();
             for (key, value) in rows {
                 match value {
-                    Some(value) => batch.put(table, key, value),
-                    None => batch.delete(table, key),
+                    Some(value) => batch.put(*table, key, value),
+                    None => batch.delete(*table, key),
                 }
             }
         }
@@ -102,7 +106,7 @@ impl Kv for WriteBack {
     }
 
     fn visit(&self, table: Table, span: &Span, direction: Direction, visit: Visit<'_>) -> Result<(), StoreError> {
-        let is_cached = self.shared()?.has_row_in(table, span);
+        let is_cached = self.shared()?.may_have_row_in(table, span);
         let engine = if is_cached { self.drained()? } else { &*self.engine };
         engine.visit(table, span, direction, visit)
     }
