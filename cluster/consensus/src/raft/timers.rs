@@ -23,7 +23,7 @@ pub(super) async fn run(raft: Raft, metrics: MetricsView, contact: Arc<LeaderCon
     let election = Duration::from_millis(raft.config().election_timeout_min);
     // openraft counts a follower's election timeout from the end of this.
     let leader_lease = Duration::from_millis(raft.config().election_timeout_max);
-    let mut beats = Beats { interval: heartbeat, election, ..Beats::default() };
+    let (mut last_log, mut idle_beats) = (None, 0_u32);
     let mut leader_changes = metrics.leader_changes();
     loop {
         let leading = metrics.leading();
@@ -32,48 +32,58 @@ pub(super) async fn run(raft: Raft, metrics: MetricsView, contact: Arc<LeaderCon
         let until_election = (contact.heard().at + leader_lease + election / 2).saturating_sub(clock.monotonic());
         let follows = !leading.is_self && leading.leader.is_some() && !until_election.is_zero();
         raft.runtime_config().tick(!leads && !follows);
-        let is_due = leads && beats.is_due(metrics.metrics().last_log_index, leading.quorum_age);
-        if leading.is_stopped || (is_due && raft.trigger().heartbeat().await.is_err()) {
+        if leading.is_stopped || (leads && raft.trigger().heartbeat().await.is_err()) {
             return;
         }
-        let pause = if follows { until_election } else { heartbeat };
-        if let Ok(Err(_)) = tokio::time::timeout(pause, leader_changes.changed()).await {
-            return;
+        let log = metrics.metrics().last_log_index;
+        idle_beats = if leads && log == last_log { idle_beats.saturating_add(1) } else { 0 };
+        last_log = log;
+        let pause = async {
+            if idle_beats >= IDLE_AFTER_BEATS && heartbeat * 4 <= election {
+                idle_pause(heartbeat, answered_within(&metrics, heartbeat)).await;
+            } else {
+                tokio::time::sleep(if follows { until_election } else { heartbeat }).await;
+            }
+        };
+        tokio::select! {
+            biased;
+            changed = leader_changes.changed() => if changed.is_err() { return },
+            () = pause => {}
         }
     }
 }
 
-/// Decides, once an interval, whether a leader sends a heartbeat.
-#[derive(Default)]
-struct Beats {
-    interval: Duration,
-    election: Duration,
-    last_log: Option<u64>,
-    /// Intervals since the log grew.
-    idle: u32,
+/// Ends when a majority has answered a message that is younger than `age_max`.
+async fn answered_within(metrics: &MetricsView, age_max: Duration) {
+    loop {
+        let changed = metrics.changed();
+        if metrics.leading().quorum_age.is_some_and(|age| age < age_max) {
+            return;
+        }
+        changed.await;
+    }
 }
 
-impl Beats {
-    /// `quorum_age` is the time since the newest heartbeat was sent that a majority has answered.
-    fn is_due(&mut self, last_log: Option<u64>, quorum_age: Option<Duration>) -> bool {
-        self.idle = if last_log == self.last_log { self.idle.saturating_add(1) } else { 0 };
-        self.last_log = last_log;
-        let is_answered = quorum_age.is_some_and(|age| age < self.interval * 3 / 2);
-        let has_margin = self.interval * 4 <= self.election;
-        !(self.idle >= IDLE_AFTER_BEATS && is_answered && has_margin)
+/// The pause after an idle leader's heartbeat: one interval, or two if it is `answered` in the first.
+async fn idle_pause(interval: Duration, answered: impl Future<Output = ()>) {
+    let both = tokio::time::sleep(interval * 2);
+    if tokio::time::timeout(interval, answered).await.is_ok() {
+        both.await;
     }
 }
 
 #[cfg(test)]
 mod tests {
     use super::*;
+    use saltern_pubsub::clock::SystemClock;
 
-    #[test]
-    fn only_an_idle_leader_leaves_out_a_heartbeat_and_only_after_an_answered_one() {
+    #[tokio::test(start_paused = true)]
+    async fn a_heartbeat_is_left_out_only_after_one_that_was_answered_in_time() {
         let ms = Duration::from_millis;
-        let mut beats = Beats { interval: ms(50), election: ms(200), ..Beats::default() };
-        assert!((0..IDLE_AFTER_BEATS).all(|_| beats.is_due(Some(7), Some(ms(51)))));
-        assert_eq!([51, 102, 153, 51].map(|age| beats.is_due(Some(7), Some(ms(age)))), [false, true, true, false]);
-        assert!(beats.is_due(Some(8), Some(ms(51))));
+        for (answered_ms, pause_ms) in [(1, 100), (49, 100), (51, 50)] {
+            let clock = SystemClock::new();
+            idle_pause(ms(50), tokio::time::sleep(ms(answered_ms))).await;
+            assert_eq!(clock.monotonic(), ms(pause_ms));
+        }
     }
 }
