@@ -1,4 +1,4 @@
-//! The processes in which a master parses and renders templates (ADR 51).
+//! The processes in which a master parses and renders templates (ADR 48).
 //!
 //! ```text
 //!   master: Workers ── process ── Task ──▶ program ── templates: compiled once a revision
