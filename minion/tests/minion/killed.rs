@@ -144,11 +144,11 @@ async fn a_minion_or_supervisor_that_dies_at_any_step_of_a_job_starts_it_once_at
         death("job.start.before", &[Interrupted], &[0]),
         // The supervisor may have got its work before its agent died.
         death("job.start.after", &[Finished, Interrupted], &[0, 1]),
+        death("job.accept.after", &[Finished, Interrupted], &[0, 1]),
         death("job.run.before", &[Interrupted], &[0]),
         death("job.run.after", &[Interrupted], &[1]),
         death("outbox.rename.before", &[Interrupted], &[1]),
         death("outbox.rename.after", &[Finished], &[1]),
-        death("job.accept.after", &[Finished], &[1]),
         death("outbox.send.before", &[Finished], &[1]),
         death("outbox.remove.before", &[Finished], &[1]),
         death("outbox.remove.after", &[Finished], &[1]),
