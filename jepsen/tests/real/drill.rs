@@ -120,11 +120,12 @@ fn passed((output, report): &(Output, Value)) {
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn shipped_drills_pass_on_a_sound_cluster_leave_nothing_behind_and_are_on_record() -> anyhow::Result<()> {
     let regions = ["eu", "us", "ap"].map(str::to_owned).to_vec();
-    let mut world = World::of(Wish { masters: 3, minions: 4, regions, ..Wish::default() }).await?;
+    // Masters that choose their profile restart when a busy machine makes them seem far apart, and then no drill begins.
+    let master_extra = "profile: lan\n".into();
+    let mut world = World::of(Wish { masters: 3, minions: 4, regions, master_extra, ..Wish::default() }).await?;
     let cluster = nothing_begins_that_may_not(&mut world).await?;
     assert_eq!(SHORT.map(|(name, _)| name).to_vec(), SHIPPED.iter().map(|(name, _)| *name).collect::<Vec<_>>());
     for (name, leaves_out) in SHORT {
-        // A busy machine has masters choose another timing, for which they start anew by themselves.
         world.cluster.wait_for_voters(3).await?;
         let leader = world.leader(0).await?;
         let ran = drill(&world, &short(name)?, &cluster, &["--sacrifice", "minion-4"])?;
