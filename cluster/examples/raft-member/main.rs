@@ -30,6 +30,9 @@ const SOCKET_VARIABLE: &str = "SALTERN_BENCH_SOCKET";
 static ALLOCATOR: mimalloc::MiMalloc = mimalloc::MiMalloc;
 
 fn main() -> ExitCode {
+    if let Some(code) = saltern_pillar::run_worker_if_asked() {
+        return code;
+    }
     let arguments = match Arguments::try_parse() {
         Ok(arguments) => arguments,
         Err(error) => error.exit(),
