@@ -43,7 +43,7 @@ struct Tally {
 
 impl Tally {
     fn add(&mut self, name: &Value, salt: &Value, ours: &Value) {
-        match difference(&timeless(salt), &timeless(ours)) {
+        match difference(&timeless(salt), &without_supervisord(timeless(ours))) {
             None if is_refusal(salt) => self.refused_by_both += 1,
             None => self.equal += 1,
             Some(_) if ours["refused"].as_str().is_some_and(|message| message.contains("the renderer 'py")) => {
@@ -60,6 +60,16 @@ fn timeless(answer: &Value) -> Value {
     let parts =
         whole.split(".backup@").map(|part| part.trim_start_matches(|c: char| c.is_ascii_digit() || "-_:".contains(c)));
     serde_json::from_str(&parts.collect::<Vec<_>>().join(".backup@")).expect("JSON")
+}
+
+/// Salt 3008 has dropped the module `supervisord`. It finds no `mod_watch` for these states, and compiles their `watch` to `require`.
+fn without_supervisord(mut low_state: Value) -> Value {
+    for state in low_state.as_array_mut().into_iter().flatten().filter(|state| state["state"] == "supervisord") {
+        if let Some(watch) = state.as_object_mut().and_then(|state| state.shift_remove("watch")) {
+            state["require"] = list(&state["require"]).iter().chain(list(&watch)).cloned().collect();
+        }
+    }
+    low_state
 }
 
 /// Roots and pillar of a tree, as a question has them.
