@@ -1,6 +1,6 @@
 //! One worker, as its master holds it.
 
-use super::program::{ARGUMENT, BEGINS};
+use super::program::{ARGUMENT, BEGINS, EXIT_FAULT};
 use super::protocol::{Answers, FromWorker, Output, Question, Task, ToWorker, from_worker, send};
 use crate::config::WorkerConfig;
 use crate::error::Unrendered;
@@ -100,7 +100,13 @@ impl Process {
 
     /// Ends a worker whose conversation broke, and tells why and in which file.
     fn end(&mut self, error: ErrorKind) -> Unrendered {
-        let signal = self.child.kill().and_then(|()| self.child.wait()).ok().and_then(|status| status.signal());
+        let status = self.child.kill().and_then(|()| self.child.wait()).ok();
+        if let Some(code) = status.and_then(|status| status.code()).filter(|code| *code != i32::from(EXIT_FAULT)) {
+            return Unrendered::Later(format!(
+                "the renderer did not start (exit code {code}): look at this master's limits of tasks and memory"
+            ));
+        }
+        let signal = status.and_then(|status| status.signal());
         let trace = self.end_of_trace().unwrap_or_default();
         let why = if matches!(error, ErrorKind::TimedOut | ErrorKind::WouldBlock) {
             let seconds = self.timeout.as_secs();
@@ -139,5 +145,19 @@ impl Drop for Process {
     fn drop(&mut self) {
         // It may have ended already.
         let _ = (self.child.kill(), self.child.wait());
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_worker_that_cannot_start_is_not_blamed_on_the_template() -> io::Result<()> {
+        let mut worker = Process::start(Path::new("/bin/false"), &WorkerConfig::default())?;
+        worker.child.wait()?;
+        let told = worker.end(ErrorKind::UnexpectedEof);
+        assert!(matches!(&told, Unrendered::Later(why) if why.contains("did not start (exit code 1)")), "{told:?}");
+        Ok(())
     }
 }

@@ -20,8 +20,8 @@ pub(super) const BEGINS: &str = "rendering ";
 /// Macros and includes recurse. Only what is used is backed by memory.
 const STACK_BYTES: usize = 64 << 20;
 
-/// `EX_SOFTWARE` of sysexits.h.
-const EXIT_FAULT: u8 = 70;
+/// How a worker exits that failed at its work: `EX_SOFTWARE` of sysexits.h. Any other code means that it could not start.
+pub(super) const EXIT_FAULT: u8 = 70;
 
 struct Master(UnixStream);
 
@@ -30,7 +30,7 @@ pub fn run_worker_if_asked() -> Option<ExitCode> {
     let mut arguments = std::env::args_os().skip(1);
     arguments.next().filter(|first| first == ARGUMENT)?;
     let memory_mib = arguments.next()?.to_str()?.parse().ok()?;
-    Some(if run(memory_mib).is_ok() { ExitCode::SUCCESS } else { ExitCode::from(EXIT_FAULT) })
+    Some(if run(memory_mib).is_ok() { ExitCode::SUCCESS } else { ExitCode::FAILURE })
 }
 
 fn run(memory_mib: u64) -> io::Result<()> {
