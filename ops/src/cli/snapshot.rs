@@ -120,12 +120,14 @@ async fn save(mut reply: Reply, file: &Path, server: &str) -> Result<Verified, C
     let named = |path: &Path, error: io::Error| {
         CliError::Output(io::Error::new(error.kind(), format!("{}: {error}", path.display())))
     };
+    // Before the file exists: a signal must not leave it behind.
+    let asked = asked_to_end();
     let mut options = OpenOptions::new();
     let mut out =
         options.write(true).create(true).truncate(true).mode(0o600).open(&part).map_err(|error| named(&part, error))?;
     let taken = tokio::select! {
         taken = take(&mut reply, &mut out, &part, server) => taken,
-        code = asked_to_end() => Err(CliError::Interrupted(code)),
+        code = asked => Err(CliError::Interrupted(code)),
     };
     let verified = match taken {
         Ok(verified) => verified,

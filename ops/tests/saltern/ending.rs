@@ -123,8 +123,6 @@ async fn half_an_archive_is_taken_away() {
         while !part.exists() {
             tokio::time::sleep(Duration::from_millis(20)).await;
         }
-        // It listens a moment after it has made the file.
-        tokio::time::sleep(Duration::from_millis(300)).await;
     };
     tokio::time::timeout(PATIENCE, begun).await.expect("it begins");
     send(&child, Signal::TERM);
