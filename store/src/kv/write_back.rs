@@ -187,6 +187,22 @@ mod tests {
         TABLES.map(|table| [0, 1, 2, 3].map(|key| kv.get(table, &[key]).expect("memory")))
     }
 
+    #[test]
+    fn rows_that_the_engine_refused_are_not_read_as_absent() -> Result<(), StoreError> {
+        let (machine, dir) = (MemoryEngine::new(), Path::new("state"));
+        let engine = machine.open_state(dir)?;
+        let cached = WriteBack::new(Arc::clone(&engine), dir);
+        let put = || cached.write(Batch { ops: vec![Op::Put(Table::Mine, vec![1], vec![1])] });
+        put()?;
+        machine.fail_writes(std::io::ErrorKind::StorageFull);
+        assert!(cached.flush().is_err());
+        assert_eq!(engine.get(Table::Mine, &[1])?, None);
+        assert!(cached.get(Table::Mine, &[1]).is_err());
+        assert!(cached.scan(Table::Mine, &Span::between([0], [2]), Direction::Forward, 1).is_err());
+        assert!(put().is_err());
+        Ok(())
+    }
+
     proptest! {
         #[test]
         fn readers_see_every_batch_and_the_engine_only_whole_ones(steps in vec((vec(op(), 1..5), 0..8_usize), 1..12)) {
