@@ -182,11 +182,12 @@ async fn rubbish_before_and_after_the_greeting_is_cut() {
 
 #[tokio::test]
 async fn the_silent_and_the_slow_are_cut_in_time() {
-    let limits = GateLimits { handshake_timeout: Duration::from_millis(300), ..quick() };
-    let mut master = Master::start(limits).await;
+    // Real seconds: the fan-out has a runtime of its own, whose clock a test cannot pause.
+    let mut master = Master::start(GateLimits { handshake_timeout: Duration::from_secs(6), ..quick() }).await;
     let [session, fanout] = master.ports();
     let subscriber = [greeting(), ready(&[("Socket-Type", b"SUB")])].concat();
     let dealer = greeting();
+    let mut held = Vec::new();
     for (address, bytes) in [
         (&session, b"".as_slice()),
         (&fanout, b""),
@@ -195,9 +196,14 @@ async fn the_silent_and_the_slow_are_cut_in_time() {
         (&fanout, &subscriber),
         (&fanout, &[subscriber.as_slice(), b"\x00\x11\x01"].concat()),
     ] {
-        attack(address, bytes).await;
+        let mut stream = TcpStream::connect((address.host(), address.port())).await.expect("connect");
+        stream.write_all(bytes).await.expect("write");
+        held.push(stream);
     }
     until("time-outs", || count(&master.counters.timed_out) == 6).await;
+    for mut stream in held {
+        let _ = soon("the gate closes it", stream.read_to_end(&mut Vec::new())).await;
+    }
     master.still_serves().await;
 }
 

@@ -277,7 +277,7 @@ async fn messages_of_a_session_that_are_repeated_moved_or_changed_end_it_and_are
     assert_eq!(refusals.snapshot(), [("message_tampered", 3)]);
 }
 
-#[tokio::test]
+#[tokio::test(start_paused = true)]
 async fn masters_that_are_none_are_refused_by_their_reason() {
     let refusals = Refusals::default();
     let thief = MasterCredentials { identity: identity(66), ..master_credentials(1, 5, 3) };

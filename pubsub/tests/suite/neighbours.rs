@@ -106,10 +106,8 @@ async fn who_behaves_is_answered_while_others_do_their_worst() {
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn thousands_at_once_each_hear_a_word() {
     const FLEET: usize = 600;
-    // They all shake hands at one time, on a machine that others use as well.
-    let patient = GateLimits { handshake_timeout: Duration::from_secs(30), ..quick() };
     let mut master =
-        Master::start(GateLimits { connections_max: 3000, connections_per_address_max: 3000, ..patient }).await;
+        Master::start(GateLimits { connections_max: 3000, connections_per_address_max: 3000, ..quick() }).await;
     let [session, _] = master.ports();
     let transport = master.transport.clone();
     let mut fleet = JoinSet::new();

@@ -76,7 +76,7 @@ async fn one_address_does_not_take_what_others_need() {
 
 #[tokio::test]
 async fn a_flood_that_proves_nothing_gives_way() {
-    let limits = GateLimits { unproven_max: 8, handshake_timeout: Duration::from_secs(15), ..quick() };
+    let limits = GateLimits { unproven_max: 8, ..quick() };
     let mut master = Master::start(limits).await;
     let [session, fanout] = master.ports();
     let mut flood = Vec::new();
@@ -125,7 +125,7 @@ async fn a_minion_is_not_hurt_by_what_is_no_master() {
     let huge = |hello: &[u8]| [hello, &announce(1 << 40)].concat();
     let long_ready = [greeting(), vec![6], (1_u64 << 35).to_be_bytes().to_vec()].concat();
     let slow: Vec<_> = greeting().iter().map(|byte| vec![*byte]).collect();
-    let endless: Vec<_> = (0..2000).map(|_| vec![0xff; 65_536]).collect();
+    let endless = vec![vec![0xff; 65_536]; 200];
     let cases: [(&str, Vec<Vec<u8>>, &str); 8] = [
         ("silence", vec![], "timed_out"),
         ("one byte at a time", slow, "timed_out"),
@@ -136,8 +136,10 @@ async fn a_minion_is_not_hurt_by_what_is_no_master() {
         ("a name for itself", vec![named], "bad_identity"),
         ("another socket", vec![[greeting(), ready(&[("Socket-Type", b"REP")])].concat()], "bad_frame"),
     ];
-    let transport = zmq(GateLimits { handshake_timeout: Duration::from_millis(400), ..quick() });
+    let hasty = zmq(GateLimits { handshake_timeout: Duration::from_millis(400), ..quick() });
+    let transport = zmq(quick());
     for (what, speech, reason) in cases {
+        let transport = if reason == "timed_out" { &hasty } else { &transport };
         let address = impostor(speech, Duration::from_millis(100)).await;
         let dialled = soon(what, transport.dial(&address)).await;
         let subscribed = soon(what, transport.subscribe(&address, Capability([1; 16]))).await;

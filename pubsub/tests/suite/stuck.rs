@@ -1,7 +1,7 @@
 //! Peers that take nothing, hold on to nothing, or will not end: each is cut in time, and no other peer notices.
 
-use crate::attacks::{Master, announce, attack, count, greeting, ready};
-use crate::support::{connected, pattern, quick, soon, until};
+use crate::attacks::{Master, announce, count, greeting, ready};
+use crate::support::{connected, fast_forward, pattern, quick, soon, until};
 use bytes::Bytes;
 use saltern_pubsub::zmq::GateLimits;
 use saltern_wire::io::{Address, Capability, TransportError};
@@ -72,10 +72,10 @@ async fn a_stranger_is_not_believed_a_large_frame_before_it_has_proved_itself() 
     let mut master = Master::start(GateLimits { unproven_frame_bytes_max: 4096, ..quick() }).await;
     let [session, _] = master.ports();
     let dealer = [greeting(), ready(&[("Socket-Type", b"DEALER")])].concat();
-    attack(&session, &[dealer.clone(), announce(5000), vec![0; 5000]].concat()).await;
-    until("it is cut", || count(&master.counters.oversized) == 1).await;
-    // Its link may have been there for a moment.
-    drop(tokio::time::timeout(Duration::from_millis(200), master.listener.accept()).await);
+    let mut stream = TcpStream::connect((session.host(), session.port())).await.expect("connect");
+    stream.write_all(&[dealer, announce(5000), vec![0; 5000]].concat()).await.expect("write");
+    let _link = soon("accept", master.listener.accept()).await.expect("accept");
+    fast_forward("it is cut", || count(&master.counters.oversized) == 1).await;
     // A peer that has been sent an answer and a second message may send frames of full size.
     let (mut minion, mut served) = connected(&master.transport, &mut *master.listener).await;
     for number in 0..2 {
@@ -90,7 +90,7 @@ async fn a_stranger_is_not_believed_a_large_frame_before_it_has_proved_itself() 
 /// A minion with a large return in its outbox sends it as soon as its own part of the handshake is done.
 #[tokio::test]
 async fn a_large_frame_that_comes_before_the_proof_waits_for_it() {
-    let limits = GateLimits { unproven_frame_bytes_max: 4096, handshake_timeout: Duration::from_secs(5), ..quick() };
+    let limits = GateLimits { unproven_frame_bytes_max: 4096, ..quick() };
     let mut master = Master::start(limits).await;
     let (mut minion, mut served) = connected(&master.transport, &mut *master.listener).await;
     for number in 0..4 {

@@ -17,13 +17,13 @@ pub fn transports() -> [(&'static str, Arc<dyn Transport>); 2] {
     [("memory", Arc::new(MemoryNetwork::new().host("127.0.0.1"))), ("zmq", Arc::new(zmq(quick())))]
 }
 
-/// Limits with time-outs that a test can wait for, and for links that carry anything without a handshake.
+/// Limits with time-outs that no busy machine reaches, and for links that carry anything without a handshake.
 pub fn quick() -> GateLimits {
     GateLimits {
         connections_max: 1000,
         unproven_frame_bytes_max: NOISE_MESSAGE_BYTES_MAX,
-        handshake_timeout: Duration::from_millis(1500),
-        stall_timeout: Duration::from_secs(5),
+        handshake_timeout: PATIENCE / 2,
+        stall_timeout: PATIENCE / 2,
         ..GateLimits::default()
     }
 }
@@ -53,6 +53,13 @@ pub async fn until(what: &str, mut holds: impl FnMut() -> bool) {
         }
     })
     .await;
+}
+
+/// Lets time fly until `holds`: for what a time-out brings about.
+pub async fn fast_forward(what: &str, holds: impl FnMut() -> bool) {
+    tokio::time::pause();
+    until(what, holds).await;
+    tokio::time::resume();
 }
 
 /// Both ends of a new link.

@@ -3,6 +3,7 @@
 use crate::support::{anywhere, connected, ending, pattern, quick, soon, transports, until, zmq};
 use bytes::Bytes;
 use saltern_pubsub::memory::MemoryNetwork;
+use saltern_pubsub::zmq::GateLimits;
 use saltern_wire::io::{Address, Capability, Transport, TransportError};
 use saltern_wire::limits::{FANOUT_FRAME_BYTES_MAX, HANDSHAKE_TIMEOUT_MS, NOISE_MESSAGE_BYTES_MAX};
 use std::time::Duration;
@@ -134,14 +135,7 @@ async fn two_hundred_sessions_at_once_do_not_mix() {
         for number in 0..200 {
             let (transport, address) = (transport.clone(), address.clone());
             sessions.spawn(async move {
-                // On a busy machine two hundred at once may take longer than one of them waits.
-                let mut link = loop {
-                    match transport.dial(&address).await {
-                        Ok(link) => break link,
-                        Err(TransportError::TimedOut { .. }) => {}
-                        Err(error) => panic!("dial: {error}"),
-                    }
-                };
+                let mut link = transport.dial(&address).await.expect("dial");
                 for round in 0..10 {
                     let message = pattern(number * 10 + round, 100 + number);
                     link.sender.send(message.clone()).await.expect("send");
@@ -348,7 +342,7 @@ async fn a_partition_stalls_and_heals_and_a_dial_into_it_times_out() {
 async fn a_peer_that_accepts_and_never_speaks_is_given_up_in_time() {
     let silent = tokio::net::TcpListener::bind("127.0.0.1:0").await.expect("bind");
     let address = Address::new("127.0.0.1", silent.local_addr().expect("address").port());
-    let transport = zmq(quick());
+    let transport = zmq(GateLimits { handshake_timeout: Duration::from_millis(1500), ..quick() });
     let both = async { tokio::join!(transport.dial(&address), transport.subscribe(&address, Capability([1; 16]))) };
     let (dialled, subscribed) = soon("both give up", both).await;
     let (dialled, subscribed) = (dialled.err(), subscribed.err());
