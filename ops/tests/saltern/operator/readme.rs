@@ -11,8 +11,8 @@ use std::process::{Command, Output};
 /// What stands between what two stages print.
 const STAGE: &str = "---- stage ----";
 
-/// How much longer than a reader a busy machine waits wherever the quickstart does.
-const PATIENCE: u32 = 3;
+/// How often the quickstart may sleep while it waits for something, before the test gives up.
+const SLEEPS_MAX: u32 = 180;
 
 /// What each stage prints, at the least. The first word names its first line, so that the two stay in the same order.
 const SAYS: [(&str, &[&str]); 9] = [
@@ -61,7 +61,7 @@ fn run(stages: &[String], home: &Path) -> anyhow::Result<Output> {
         std::os::unix::fs::symlink(program, folder.join(program.file_name().context("a name")?))?;
     }
     let mut script = format!(
-        "exec 2>&1\nip link set lo up || exit\nsleep() {{ command sleep $(($1 * {PATIENCE})); }}\nexport TMPDIR={}\n",
+        "exec 2>&1\nip link set lo up || exit\nsleep() {{ ((++sleeps < {SLEEPS_MAX})) || exit; command sleep $1; }}\nexport TMPDIR={}\n",
         home.display()
     );
     for stage in stages {
