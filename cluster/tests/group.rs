@@ -310,7 +310,8 @@ const FLOOD: usize = 120;
 /// Bytes of each: as many as an entry of the bulk lane may have.
 const FLOOD_BYTES: usize = 200 * 1024;
 
-#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+/// On one thread, so that the flood does not land while the test waits for a core.
+#[tokio::test]
 async fn a_revocation_does_not_wait_for_a_flood_of_returns() {
     let (net, tasks, id) = (Arc::new(Net::default()), TaskTracker::new(), MasterId(1));
     let (group, mesh) = member_with_mesh(id, &net, &tasks).await;
@@ -333,12 +334,8 @@ async fn a_revocation_does_not_wait_for_a_flood_of_returns() {
             proposed
         });
     }
-    let flooded = async {
-        while landed.load(Ordering::Relaxed) == 0 {
-            tokio::time::sleep(Duration::from_millis(1)).await;
-        }
-    };
-    tokio::time::timeout(PATIENCE, flooded).await.expect("the flood begins to land");
+    let first = flood.join_next().await.expect("a flood").expect("no panic");
+    assert!(matches!(first, Ok(_) | Err(ProposeError::Busy)));
     truth.propose(Lane::Control, Command::Tick, None).await.expect("it leads");
     let before = landed.load(Ordering::Relaxed);
     assert!(before < FLOOD / 2, "{before} of {FLOOD} bulk proposals went first");

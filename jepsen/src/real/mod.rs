@@ -35,6 +35,9 @@ use std::time::Duration;
 /// in many times.
 pub const SETTLE: Duration = Duration::from_secs(60);
 
+/// Lines for the masters of a story that an election would spoil: a busy machine causes none with this timing.
+pub const CALM: &str = "heartbeat_ms: 200\nelection_ms_min: 1000\nelection_ms_max: 1500\n";
+
 /// A cluster and the folder it lives in.
 pub struct World {
     /// The cluster. Declared first, so that its processes end before the folder goes.
@@ -82,21 +85,27 @@ impl World {
         Ok(Self { cluster, folder })
     }
 
-    /// The number of the master that leads, as master `asked` sees it.
+    /// The number of the master that leads, as soon as master `asked` knows one.
     pub async fn leader(&self, asked: usize) -> anyhow::Result<usize> {
-        let status = self.cluster.client(asked).get::<ClusterStatus>("/v1/cluster/status", "").await?;
-        let leader = status.value.leader.context("no master leads")?;
+        let leader = eventually(async || {
+            let status = self.cluster.client(asked).get::<ClusterStatus>("/v1/cluster/status", "").await?;
+            status.value.leader.context("no master leads")
+        })
+        .await?;
         let number = self.cluster.fleet.masters.iter().position(|master| master.name == leader);
         number.context("the leader is one of ours")
     }
 
-    /// The number of the master that `minion` is attached to, as master `asked` sees it.
+    /// The number of the master that `minion` is attached to, as soon as master `asked` knows one.
     pub async fn master_of(&self, asked: usize, minion: &str) -> anyhow::Result<usize> {
-        let list = self.cluster.client(asked).get::<MinionList>("/v1/minions", "").await?;
-        let view = list.value.minions.into_iter().find(|view| view.id.as_str() == minion);
-        let view = view.with_context(|| format!("{minion} is not in the list"))?;
-        anyhow::ensure!(view.presence == Presence::Connected, "{minion} is {:?}", view.presence);
-        let name = view.master.context("it is attached somewhere")?;
+        let name = eventually(async || {
+            let list = self.cluster.client(asked).get::<MinionList>("/v1/minions", "").await?;
+            let view = list.value.minions.into_iter().find(|view| view.id.as_str() == minion);
+            let view = view.with_context(|| format!("{minion} is not in the list"))?;
+            anyhow::ensure!(view.presence == Presence::Connected, "{minion} is {:?}", view.presence);
+            view.master.context("it is attached somewhere")
+        })
+        .await?;
         let number = self.cluster.fleet.masters.iter().position(|master| master.name == name);
         number.context("its master is one of ours")
     }
@@ -164,6 +173,21 @@ fn plan(wish: &Wish, folder: &Path) -> Plan {
         minion_extra: wish.minion_extra.clone(),
         environment: faults::environment(),
         ..Plan::default()
+    }
+}
+
+/// Waits until `check` passes, for [`SETTLE`] at most; fails with what it said last.
+pub async fn eventually<T>(mut check: impl AsyncFnMut() -> anyhow::Result<T>) -> anyhow::Result<T> {
+    let mut deadline = std::pin::pin!(tokio::time::sleep(SETTLE));
+    loop {
+        let error = match check().await {
+            Ok(found) => return Ok(found),
+            Err(error) => error,
+        };
+        tokio::select! {
+            () = &mut deadline => return Err(error),
+            () = tokio::time::sleep(Duration::from_millis(100)) => {}
+        }
     }
 }
 

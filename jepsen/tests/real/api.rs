@@ -2,7 +2,7 @@
 //! stream of events resumes at another master where it broke off.
 
 use anyhow::{Context, ensure};
-use saltern_jepsen::real::{Wish, World, said};
+use saltern_jepsen::real::{Wish, World, eventually, said};
 use saltern_lab::fleet::jobs;
 use saltern_wire::JobId;
 use saltern_wire::api::Submit;
@@ -248,15 +248,16 @@ async fn a_stream_goes_on_at_another_master_without_a_hole_or_a_double() -> anyh
     let mut watcher = Running(command.spawn()?);
     let job = jobs::for_all("test.ping", &[]);
     // From the first job on that it hears of, it has to hear of all.
-    let first = loop {
-        let jid = jobs::submit(&mut world.cluster.client(1), &job).await?.jid;
-        tokio::time::sleep(Duration::from_millis(200)).await;
-        if watched(&told)?.iter().any(|(_, tag)| tag.contains(&format!("/{jid}/new"))) {
-            break jid;
-        }
+    let mut early = Vec::new();
+    let first = eventually(async || {
         ensure!(watcher.0.try_wait()?.is_none(), "the watcher ended");
-    };
-    let mut all: Vec<JobId> = vec![first];
+        early.push(submitted(&world, &job).await?);
+        let events = watched(&told)?;
+        let is_told = |jid: &JobId| events.iter().any(|(_, tag)| tag.contains(&format!("/{jid}/new")));
+        early.iter().copied().find(is_told).context("the watcher hears of no job")
+    })
+    .await?;
+    let mut all: Vec<JobId> = early.into_iter().skip_while(|jid| *jid != first).collect();
     for round in 0..30 {
         if round == 12 {
             // The one that it watches: the first that it was named.

@@ -93,10 +93,9 @@ async fn a_batch_goes_on_to_its_end_without_its_leader_and_without_its_terminal(
     let paused = world.saltern(&survivors, &["job", "pause", &jid.to_string()])?;
     ensure!(paused.status.success(), "{}", said(&paused));
     allow(MINIONS)?;
-    until(
-        "those who have it to be through",
-        async || Ok(stands(&jobs::look_up(&mut client, jid).await?)?.running == 0),
-    )
+    until("those who have it to be through", async || {
+        stands(&jobs::look_up(&mut client, jid).await?).map(|batch| batch.stand.paused && batch.running == 0)
+    })
     .await?;
     let view = jobs::look_up(&mut client, jid).await?;
     let batch = stands(&view)?;

@@ -194,7 +194,8 @@ async fn what_operators_decide_outlives_the_leader(stage: &mut Stage) -> anyhow:
     stage.begun(jid, WIDTH + 1).await?;
     stage.saltern(NONE_KILLED, &["job", "pause", &name])?;
     let killed = stage.kill_leader().await?;
-    let batch = stage.stands(killed, jid, "paused and at rest", |batch| batch.running == 0).await?;
+    let batch =
+        stage.stands(killed, jid, "paused and at rest", |batch| batch.stand.paused && batch.running == 0).await?;
     ensure!(batch.stand.paused && batch.held > 0, "it was over before it was paused: {batch:?}");
     let begun = stage.mark(jid).await?.count;
     ensure!(begun + u64::from(batch.held) == MINIONS as u64, "{begun} began, {batch:?}");

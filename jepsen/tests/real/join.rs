@@ -2,7 +2,7 @@
 
 use anyhow::Context;
 use saltern_client::tls::{Trust, client};
-use saltern_jepsen::real::World;
+use saltern_jepsen::real::{SETTLE, World};
 use saltern_lab::fleet::jobs;
 use saltern_wire::api::{AuditPage, ClusterStatus, JoinRequest, JoinSecret, Joiner};
 use saltern_wire::crypto::{Identity, PublicKey};
@@ -64,7 +64,7 @@ fn forgeries(name: &str, key: PublicKey) -> anyhow::Result<Vec<Value>> {
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_stranger_who_names_a_master_and_its_public_key_is_refused_everywhere_and_noted() -> anyhow::Result<()> {
-    let world = World::up(3, 1).await?;
+    let mut world = World::up(3, 1).await?;
     let ca = world.cluster.ca_fingerprint.parse()?;
     let stranger = Stranger(TlsConnector::from(Arc::new(client(&Trust::Fingerprint(ca))?)));
     let port = world.cluster.fleet.ports().api;
@@ -84,7 +84,7 @@ async fn a_stranger_who_names_a_master_and_its_public_key_is_refused_everywhere_
     }
 
     let mut client = world.cluster.client(0);
-    let after = client.get::<ClusterStatus>("/v1/cluster/status", "").await?.value;
+    let after = world.cluster.wait_for_serving(0, SETTLE).await?;
     let places = |status: &ClusterStatus| -> Vec<_> {
         status.members.iter().map(|member| (member.name.clone(), member.endpoints.clone())).collect()
     };

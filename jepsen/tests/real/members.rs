@@ -6,7 +6,7 @@
 
 use anyhow::{Context, ensure};
 use saltern_client::{Client, ClientError};
-use saltern_jepsen::real::{SETTLE, World, assert_exact, said};
+use saltern_jepsen::real::{CALM, SETTLE, World, assert_exact, said};
 use saltern_lab::fleet::bring_up::Cluster;
 use saltern_lab::fleet::burst::Burst;
 use saltern_lab::fleet::process::Ending;
@@ -46,6 +46,7 @@ impl Story {
             masters: MASTERS,
             minions: MINIONS,
             folder: folder.path().to_path_buf(),
+            master_extra: CALM.into(),
             environment: saltern_jepsen::real::faults::environment(),
             ..Plan::default()
         };
@@ -145,10 +146,6 @@ impl Story {
         ensure!(said.contains("nothing to do"), "{said}");
         self.voters(self.members.len()).await
     }
-
-    async fn secrets(&self) -> anyhow::Result<SecretsView> {
-        Ok(self.client().get::<SecretsView>("/v1/cluster/secrets", "").await?.value)
-    }
 }
 
 fn require_removed(ending: &Ending) -> anyhow::Result<()> {
@@ -221,9 +218,9 @@ async fn members_come_and_go_under_load_and_every_acknowledged_write_stays() -> 
     let name = story.name(last);
     let refused = story.world.saltern(&story.members, &["cluster", "remove", &name, "--yes"])?;
     ensure!(refused.status.code() == Some(1) && said(&refused).contains("only master"), "{}", said(&refused));
-    let secrets = story.secrets().await?;
-    ensure!(secrets.epoch == secrets.wanted && secrets.epoch >= 4, "four masters were removed: {secrets:?}");
-    ensure!(secrets.missing.is_empty(), "{secrets:?}");
+    let held = |view: &SecretsView| view.epoch == view.wanted && view.missing.is_empty();
+    let secrets = story.world.cluster.wait(last, "the newest state secret", "/v1/cluster/secrets", held).await?;
+    ensure!(secrets.epoch >= 4, "four masters were removed: {secrets:?}");
     println!("{} writes acknowledged, all of them there; state secret {}", acknowledged.len(), secrets.epoch);
     Ok(())
 }
@@ -318,8 +315,8 @@ async fn demoted_stays_a_learner(story: &mut Story, number: usize) -> anyhow::Re
     let name = story.name(number);
     story.cluster(&["demote", &name, "--yes"])?;
     // Four sweeps of the leader: it would have promoted it by then.
-    tokio::time::sleep(Duration::from_millis(1_000)).await;
-    let status = story.world.cluster.client(number).get::<ClusterStatus>("/v1/cluster/status", "").await?.value;
+    tokio::time::sleep(4 * saltern_consensus::period::IDLE).await;
+    let status = story.world.cluster.wait_for_serving(number, SETTLE).await?;
     let member = status.members.iter().find(|member| member.name == name).context("it is listed")?;
     ensure!(member.role == "learner", "{member:?}");
     Ok(())

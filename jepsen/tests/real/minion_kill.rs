@@ -64,8 +64,8 @@ const DEATHS: [Death; 13] = [
     death(Way::Agent("outbox.remove.before"), &[Returned], &[1]),
 ];
 
-/// How long a job runs that is killed by pid, in seconds: longer than the round takes, unless it is killed.
-const LONG_SECONDS: u32 = 4;
+/// A job that is to be killed by pid runs until this file stands among the marks, or the marks are gone.
+const ALL_KILLED: &str = "all-killed";
 
 /// A round: whether the masters are within reach while the minions are down.
 const ROUNDS: [bool; 3] = [true, false, true];
@@ -82,6 +82,7 @@ async fn after_any_kill_at_any_step_a_job_runs_once_at_most_and_has_one_outcome_
                 .await
                 .with_context(|| format!("round {round}, {:?}", death.way))?;
         }
+        std::fs::write(marks.join(ALL_KILLED), "")?;
         if !reachable {
             world
                 .cluster
@@ -119,15 +120,17 @@ async fn submit_all(world: &World, marks: &Path) -> anyhow::Result<Vec<Submitted
     let mut submitted = Vec::new();
     let mut client = world.cluster.client_of(&[0, 1, 2]);
     for (number, death) in DEATHS.iter().enumerate() {
-        let seconds = match death.way {
+        let work = match death.way {
             Way::Agent(point) | Way::Supervisor(point) => {
                 world.faults_of_minion(number).arm(&format!("{point}=abort"))?;
-                0
+                "true".to_owned()
             }
-            Way::AgentByPid | Way::SupervisorByPid | Way::BothByPid => LONG_SECONDS,
+            Way::AgentByPid | Way::SupervisorByPid | Way::BothByPid => {
+                format!("while [ -d {0} ] && [ ! -e {0}/{ALL_KILLED} ]; do sleep 0.2; done", marks.display())
+            }
         };
         let mark = mark_of(marks, number);
-        let script = format!("echo run >> {}; sleep {seconds}; echo done", mark.display());
+        let script = format!("echo run >> {}; {work}; echo done", mark.display());
         let id = &world.cluster.fleet.minions[number].id;
         let job = jobs::job(TargetKind::List, id, "cmd.run", &[script.into()]);
         submitted.push(jobs::submit(&mut client, &job).await?);

@@ -8,7 +8,7 @@
 
 use anyhow::{Context, ensure};
 use saltern_jepsen::attack::fleet::memory;
-use saltern_jepsen::real::{SETTLE, Wish, World, swarm};
+use saltern_jepsen::real::{CALM, SETTLE, Wish, World, swarm};
 use saltern_lab::fleet::jobs;
 use saltern_pubsub::call::{MinionCredentials, Session, SessionSender};
 use saltern_pubsub::clock::{SystemClock, SystemEntropy};
@@ -60,9 +60,6 @@ const SIGN_OF_LIFE_EVERY: Duration = Duration::from_secs(5);
 
 /// Pause before a job that was refused is asked for again.
 const AGAIN: Duration = Duration::from_millis(20);
-
-/// Timing that a busy machine keeps: what is looked at is how minions fare, not how soon a leader is missed.
-const CALM: &str = "heartbeat_ms: 200\nelection_ms_min: 1000\nelection_ms_max: 1500\n";
 
 /// What a master may grow by: as much as the attack list allows.
 const GROWTH_KIB: u64 = 64 * 1024;

@@ -21,6 +21,7 @@ async fn two_of_three_masters_gone_writes_are_refused_reads_say_they_are_stale_a
     world.cluster.wait_for_connected(0, 3).await?;
     let leader = world.leader(0).await?;
     let left = (leader + 1) % 3;
+    world.cluster.wait_for_connected(left, 3).await?;
     for number in (0..3).filter(|number| *number != left) {
         world.kill_master(number)?;
     }

@@ -5,7 +5,7 @@
 //! fourth one they hear from the directory.
 
 use anyhow::{Context, ensure};
-use saltern_jepsen::real::{SETTLE, World, faults, said, swarm};
+use saltern_jepsen::real::{CALM, SETTLE, World, faults, said, swarm};
 use saltern_lab::fleet::bring_up::Cluster;
 use saltern_lab::fleet::{Fleet, Plan, jobs};
 use saltern_pubsub::clock::SystemClock;
@@ -24,9 +24,6 @@ const JOB_EVERY: Duration = Duration::from_millis(500);
 
 /// No minion moved for so many jobs: it is over. A master calls its minions home ten times a second.
 const STILL_JOBS: usize = 6;
-
-/// Timing that a busy machine keeps: masters that choose another one start anew, and their minions are elsewhere meanwhile.
-const CALM: &str = "heartbeat_ms: 200\nelection_ms_min: 1000\nelection_ms_max: 1500\n";
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn about_a_quarter_of_the_minions_come_to_a_master_that_joins_and_nothing_is_lost_or_doubled()

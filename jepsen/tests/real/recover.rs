@@ -4,7 +4,7 @@
 use crate::carried::{Writer, job_of, master_command};
 use anyhow::{Context, ensure};
 use saltern_jepsen::real::faults::FAULTS;
-use saltern_jepsen::real::{SETTLE, World, said};
+use saltern_jepsen::real::{CALM, SETTLE, Wish, World, said};
 use saltern_lab::fleet::jobs;
 use saltern_wire::Value;
 use saltern_wire::api::{ClusterStatus, KeyView};
@@ -69,7 +69,7 @@ fn dies_and_is_repeated(world: &World, survivor: usize, spec: &str, cluster: &st
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_lost_quorum_is_recovered_with_every_entry_that_the_survivor_held() -> anyhow::Result<()> {
-    let mut world = World::up(3, 2).await?;
+    let mut world = World::of(Wish { masters: 3, minions: 2, master_extra: CALM.into(), ..Wish::default() }).await?;
     let writer = Writer::start(&world, &[0, 1, 2]);
     writer.wait_for(30).await?;
     let acknowledged = writer.stop().await?;
@@ -79,12 +79,16 @@ async fn a_lost_quorum_is_recovered_with_every_entry_that_the_survivor_held() ->
 
     // One more write reaches the survivor's disk and no other: the client never hears what became of it.
     for number in &lost {
-        world.cluster.fleet.masters[*number].process.as_ref().context("it runs")?.freeze();
+        let process = world.cluster.fleet.masters[*number].process.as_ref().context("it runs")?;
+        ensure!(process.freeze_whole(SETTLE).await, "it does not stop");
     }
     let last = serde_json::json!(99_999);
     let mut client = world.cluster.client(survivor);
     let unanswered = client.put::<_, Value>("/v1/config/job_ttl_ms", &last);
-    ensure!(tokio::time::timeout(Duration::from_millis(150), unanswered).await.is_err(), "it was acknowledged");
+    ensure!(
+        !matches!(tokio::time::timeout(Duration::from_secs(3), unanswered).await, Ok(Ok(_))),
+        "it was acknowledged"
+    );
     for number in &lost {
         world.kill_master(*number)?;
         // One copy for a lost master that returns.

@@ -197,7 +197,7 @@ async fn a_learner_in_a_further_site_takes_sessions_publishes_and_serves_reads()
         status.members.iter().find(|member| member.name == name).map(|member| (member.role.clone(), member.state))
     };
     let settled = |status: &ClusterStatus| {
-        role(status, "master-2").is_some_and(|(role, _)| role == "follower")
+        role(status, "master-2").is_some_and(|(role, _)| role == "follower" || role == "leader")
             && role(status, "master-3") == Some(("learner".into(), MasterState::Active))
     };
     cluster.wait(2, "the far master to be an active learner", "/v1/cluster/status", settled).await?;

@@ -2,7 +2,7 @@
 //! one whose state is not that of the others notices by itself.
 
 use anyhow::{Context, ensure};
-use saltern_jepsen::real::{Wish, World, said};
+use saltern_jepsen::real::{CALM, Wish, World, said};
 use saltern_lab::fleet::jobs;
 use saltern_store::kv::rocks::RocksEngine;
 use saltern_store::kv::{Batch, Direction, Engine, Kv, Span, Table};
@@ -25,9 +25,6 @@ const ARRIVED_BYTES: u64 = 3 * 1024 * 1024;
 
 /// How long the slowest step may take on a machine that does something else.
 const PATIENCE: Duration = Duration::from_secs(90);
-
-/// Timing that a busy machine keeps: what is shown is that snapshots do not disturb it.
-const CALM: &str = "heartbeat_ms: 200\nelection_ms_min: 1000\nelection_ms_max: 1500\n";
 
 /// A figure of a master's metrics.
 fn figure(world: &World, master: usize, name: &str) -> anyhow::Result<f64> {

@@ -10,7 +10,6 @@ use saltern_wire::api::{ClusterStatus, MinionList, Presence};
 use saltern_wire::io::Clock;
 use saltern_wire::target::TargetKind;
 use std::collections::BTreeMap;
-use std::process::{Command, Stdio};
 use std::time::Duration;
 
 /// Minions: three and more for each master, however their names fall.
@@ -119,7 +118,7 @@ async fn an_operator_sends_minions_elsewhere_in_the_middle_of_jobs_and_hears_who
     let mut burst = world.burst("moved", JOB_SECONDS)?;
     burst.submit(&mut world.cluster.client(0)).await?;
     started(&burst).await?;
-    let watching = watch(&world, number)?;
+    let mut events = world.cluster.client(number).events("/v1/events", "", None).await?;
 
     // All minions, those that are there already included.
     let there = attached_to(&world, number, number).await?.len();
@@ -127,10 +126,21 @@ async fn an_operator_sends_minions_elsewhere_in_the_middle_of_jobs_and_hears_who
     ensure!(output.status.code() == Some(0), "{}", said(&output));
     let words = String::from_utf8_lossy(&output.stdout).into_owned();
     ensure!(words.starts_with(&format!("moved {} of {MINIONS} minions, {there} ", MINIONS - there)), "{words}");
-    ensure!(attached_to(&world, number, others[0]).await?.len() == MINIONS, "not all of them are there");
-    let event =
-        tokio::time::timeout(SETTLE, tokio::task::spawn_blocking(move || watching.wait_with_output())).await???;
-    let event: serde_json::Value = serde_json::from_slice(&event.stdout)?;
+    let all_there = |list: &MinionList| {
+        list.minions.iter().all(|view| view.presence == Presence::Connected && view.master.as_ref() == Some(&to))
+    };
+    for asked in 0..3 {
+        world.cluster.wait(asked, "all minions to be there", "/v1/minions", all_there).await?;
+    }
+    let moved = async {
+        loop {
+            let event: serde_json::Value = serde_json::from_str(&events.next().await?.data)?;
+            if event["tag"] == "salt/minion/moved" {
+                return anyhow::Ok(event);
+            }
+        }
+    };
+    let event = tokio::time::timeout(SETTLE, moved).await??;
     ensure!(event["data"]["minions"][0]["to"] == to.as_str(), "{event}");
 
     // Back, without a destination: each minion chooses one, and none stays. Repeating the request changes nothing.
@@ -138,7 +148,7 @@ async fn an_operator_sends_minions_elsewhere_in_the_middle_of_jobs_and_hears_who
     let output = world.saltern(&[1], &["minion", "move", "minion-1", "minion-2"])?;
     ensure!(output.status.code() == Some(0), "{}", said(&output));
     ensure!(String::from_utf8_lossy(&output.stdout).starts_with("moved 2 of 2 minions\n"), "{}", said(&output));
-    let list = world.cluster.client(0).get::<MinionList>("/v1/minions", "").await?.value;
+    let list = world.cluster.client(1).get::<MinionList>("/v1/minions", "").await?.value;
     for view in list.minions.iter().filter(|view| ["minion-1", "minion-2"].contains(&view.id.as_str())) {
         ensure!(view.master.as_deref().is_some_and(|master| master != to), "{view:?}");
     }
@@ -211,14 +221,6 @@ async fn columns(world: &mut World, asked: usize) -> anyhow::Result<()> {
     let coverage = format!("connected {} of {MINIONS} (2/3 masters)", MINIONS - 1);
     ensure!(words.contains(&coverage), "{words}");
     Ok(())
-}
-
-/// `saltern event watch` at a master, for the first move that it notices.
-fn watch(world: &World, number: usize) -> anyhow::Result<std::process::Child> {
-    let socket = format!("unix://{}", world.cluster.fleet.masters[number].socket().display());
-    let mut command = Command::new(&world.cluster.fleet.binaries().cli);
-    command.args(["event", "watch", "--tag", "salt/minion/moved", "--count", "1", "-o", "json"]);
-    Ok(command.env("SALTERN_SERVER", socket).env("NO_COLOR", "1").stdout(Stdio::piped()).spawn()?)
 }
 
 fn secs(time: Duration) -> f64 {

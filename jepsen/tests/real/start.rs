@@ -1,8 +1,11 @@
 //! A master that cannot start says why in one line, with the exit code for it, and leaves nothing behind.
 
-use saltern_jepsen::real::{Wish, World, said};
+use saltern_consensus::pki::Credentials;
+use saltern_jepsen::real::{Wish, World, eventually, said};
 use saltern_lab::fleet::binaries::Binaries;
+use saltern_pubsub::disk::SystemDisk;
 use saltern_wire::api::ClusterStatus;
+use saltern_wire::master::MasterState;
 use std::net::TcpListener;
 use std::path::Path;
 use std::process::{Command, Output};
@@ -84,6 +87,14 @@ async fn a_used_port_and_a_used_folder_are_named() -> anyhow::Result<()> {
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn changed_settings_are_refused_with_a_remedy_that_makes_them_take_effect() -> anyhow::Result<()> {
     let mut world = World::masters_of(Wish { masters: 3, ..Wish::default() }).await?;
+    // The remedy depends on the peers that the master has written down.
+    eventually(async || {
+        let held = Credentials::load(&SystemDisk, &world.cluster.fleet.masters[2].data())?;
+        let masters = held.directory.verify(&held.ca)?.masters.clone();
+        anyhow::ensure!(masters.iter().all(|master| master.state == MasterState::Active), "{masters:?}");
+        Ok(())
+    })
+    .await?;
     world.kill_master(2)?;
     let (config, address) = (world.cluster.fleet.masters[2].config(), world.cluster.fleet.masters[2].address);
     let moved = std::net::Ipv4Addr::from_bits(address.to_bits() + 10).to_string();

@@ -1,7 +1,7 @@
 //! What real processes tell Prometheus, systemd and their logs.
 
 use anyhow::{Context, ensure};
-use saltern_jepsen::real::{Wish, World};
+use saltern_jepsen::real::{Wish, World, eventually};
 use saltern_lab::fleet::jobs;
 use saltern_wire::Value;
 use saltern_wire::api::drill::{DrillRequest, DrillView, Fault};
@@ -71,11 +71,14 @@ async fn metrics_are_named_by_the_conventions(world: &World, backups: &Path) -> 
     let found: Vec<String> = found.iter().map(|(name, kind)| format!("{kind} {name}")).collect();
     let told: BTreeSet<&str> = found.iter().map(String::as_str).collect();
     ensure!(listed == told, "ops/prometheus/metrics.txt is not what a master shows, which is\n{}", found.join("\n"));
-    let ready = read(world, "/readyz?verbose").await?;
-    for check in ["quorum", "caught_up", "not_draining", "disk_room"] {
-        ensure!(ready.contains(&format!("[+] {check} ok\n")), "{ready}");
-    }
-    Ok(())
+    eventually(async || {
+        let ready = read(world, "/readyz?verbose").await?;
+        for check in ["quorum", "caught_up", "not_draining", "disk_room"] {
+            ensure!(ready.contains(&format!("[+] {check} ok\n")), "{ready}");
+        }
+        Ok(())
+    })
+    .await
 }
 
 /// Asks until everything has been measured once.

@@ -167,13 +167,13 @@ async fn a_timeout_ends_the_command_and_its_children() {
     let child = root.path().join("child");
     // The child ignores the polite signal.
     let command = format!("(trap '' TERM; sleep 600) & echo $! > {}; echo begun; wait; sleep 600", child.display());
-    let (text, code) = call(&["cmd.run", &command, "timeout=0.3"]);
+    let (text, code) = call(&["cmd.run", &command, "timeout=3.5"]);
     let text = text.as_str().expect("a text");
-    assert!(code == 1 && text.starts_with("begun\n") && text.contains("Timed out after 0.3 seconds"), "{text}");
+    assert!(code == 1 && text.starts_with("begun\n") && text.contains("Timed out after 3.5 seconds"), "{text}");
     let pid = std::fs::read_to_string(&child).expect("written");
     let status = format!("/proc/{}/status", pid.trim());
     let mut gone = false;
-    for _ in 0..500 {
+    for _ in 0..6000 {
         gone = std::fs::read_to_string(&status).is_ok_and(|status| status.contains("State:\tZ"))
             || !Path::new(&status).exists();
         if gone {

@@ -95,7 +95,7 @@ async fn a_job_is_not_forgotten_when_every_master_goes() {
     let folder = tempfile::tempdir().expect("a folder");
     let half = || Reply::Events(vec![returned("web-a", json!(true), 0)], Then::Silence);
     let master = Master::start(folder.path(), "m1", script(&["web-a", "web-b"], half, || Reply::Hangup));
-    let ended = saltern(&[&master.server(), "run", "-t", "1", "*", "test.ping", "-o", "json"]).await;
+    let ended = saltern(&[&master.server(), "run", "-t", "4", "*", "test.ping", "-o", "json"]).await;
     assert_eq!(ended.code, 69, "{}", ended.err);
     let document: serde_json::Value = serde_json::from_str(&ended.out).expect("what is known is printed");
     assert_eq!(document["jid"], JID);

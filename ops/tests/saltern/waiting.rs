@@ -122,7 +122,8 @@ async fn who_does_not_return_is_named_with_the_reason() {
     let stream = || Reply::Events(vec![returned("web-a", json!(true), 0)], Then::Silence);
     let record = || {
         let missing = json!([{"minion": "web-b", "state": "waiting", "reason": "disconnected since 00:06"}]);
-        job(json!({}), missing)
+        let view = json!({"return": true, "retcode": 0, "success": true, "state": "returned", "master": "m1", "duration_ms": 3});
+        job(json!({"web-a": view}), missing)
     };
     let master = Master::start(folder.path(), "m1", script(&["web-a", "web-b"], stream, record));
     let server = master.server();

@@ -4,7 +4,7 @@
 use anyhow::{Context, ensure};
 use saltern_client::Client;
 use saltern_client::server::Server;
-use saltern_jepsen::real::World;
+use saltern_jepsen::real::{SETTLE, World};
 use saltern_pubsub::clock::{SystemClock, SystemEntropy};
 use saltern_wire::JobId;
 use saltern_wire::api::{Answer, JobPage, KeyView};
@@ -69,7 +69,7 @@ impl Watcher {
 async fn ask(socket: PathBuf, query: &'static str, rejected: String, jid: JobId) -> Seen {
     let (mut seen, clock) = (Seen::default(), SystemClock::new());
     let began = clock.monotonic();
-    while clock.monotonic() < began + WATCHED {
+    while clock.monotonic() < began + if seen.fresh == 0 { SETTLE } else { WATCHED } {
         // A client of its own for each question: one that saw an answer asks for nothing older than that.
         let client = || Client::new(vec![Server::Unix(socket.clone())], Arc::new(SystemEntropy), None);
         let keys = client().get::<Vec<KeyView>>("/v1/keys", query).await.ok();

@@ -2,11 +2,11 @@
 
 use crate::carried::{restore, save};
 use crate::revisions::steps::{
-    block, damage, eventually, everywhere, figure, has, noise, packs, push, repositories, says, try_push, unblock,
+    block, damage, everywhere, figure, has, noise, packs, push, repositories, says, try_push, unblock,
 };
 use crate::shell::Shell;
 use anyhow::{Context, ensure};
-use saltern_jepsen::real::{SETTLE, Wish, World, said};
+use saltern_jepsen::real::{SETTLE, Wish, World, eventually, said};
 use saltern_wire::api::ClusterStatus;
 use std::fs;
 

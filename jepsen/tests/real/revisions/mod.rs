@@ -1,40 +1,22 @@
 //! Revisions of files on several masters: they reach a majority before they count, and outlive disks, masters and the cluster.
 
 mod lost;
+mod rivals;
 pub mod steps;
 
 use anyhow::{Context, ensure};
 use saltern_jepsen::real::{SETTLE, World, said};
-use steps::{block, current, damage, everywhere, figure, has, push, pushed, repositories, says, try_push, unblock};
+use steps::{block, current, damage, everywhere, figure, has, push, repositories, says, try_push, unblock};
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_revision_reaches_every_master_whatever_happened_to_it() -> anyhow::Result<()> {
     let mut world = World::up(3, 0).await?;
     ensure!(!repositories(&world, 0).exists(), "a cluster without files has a repository");
     everywhere(&world, &push(&world, 0, "first")?).await?;
-    two_pushes_leave_one_winner(&world).await.context("two at once")?;
+    rivals::two_pushes_leave_one_winner(&world).await.context("two at once")?;
     a_frozen_master_catches_up(&world).await.context("frozen")?;
     a_master_that_lags_is_shown_and_not_counted_on(&world).await.context("lagging")?;
     a_corrupt_repository_is_fetched_anew(&mut world).await.context("corrupt")
-}
-
-async fn two_pushes_leave_one_winner(world: &World) -> anyhow::Result<()> {
-    // A busy machine may run them one after the other; then both win, and the next pair tries.
-    for round in 0..20 {
-        let [first, second] = std::thread::scope(|scope| {
-            let threads = [0, 1].map(|at| scope.spawn(move || try_push(world, at, &format!("rival {round}.{at}"))));
-            threads.map(|thread| thread.join().expect("a push does not panic"))
-        });
-        let (won, refused): (Vec<_>, Vec<_>) = [first?, second?].into_iter().partition(|push| push.status.success());
-        let ([won], [refused]) = (won.as_slice(), refused.as_slice()) else {
-            ensure!(refused.is_empty(), "both lost: {refused:?}");
-            continue;
-        };
-        ensure!(refused.status.code() == Some(1) && said(refused).contains("again"), "{}", said(refused));
-        ensure!(current(world, 2).await? == Some(pushed(won)?), "the winner is not current");
-        return Ok(());
-    }
-    anyhow::bail!("no push of twenty pairs was refused")
 }
 
 async fn a_frozen_master_catches_up(world: &World) -> anyhow::Result<()> {

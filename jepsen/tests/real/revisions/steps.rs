@@ -2,7 +2,7 @@
 
 use anyhow::{Context, ensure};
 use rand::{Rng, SeedableRng};
-use saltern_jepsen::real::{SETTLE, World, said};
+use saltern_jepsen::real::{SETTLE, World, eventually, said};
 use saltern_wire::api::files::{EnvironmentView, Pushed};
 use saltern_wire::files::ObjectId;
 use std::fs;
@@ -60,19 +60,6 @@ pub fn has(world: &World, at: usize, revision: &Revision) -> bool {
     git.env("GIT_DIR", repositories(world, at).join("files.git"));
     let read = git.args(["cat-file", "blob", &format!("refs/held/{}:files/copy", revision.commit)]).output();
     read.is_ok_and(|read| read.status.success() && read.stdout == revision.text.as_bytes())
-}
-
-/// Waits until `check` passes; fails with what it said last.
-pub async fn eventually(mut check: impl AsyncFnMut() -> anyhow::Result<()>) -> anyhow::Result<()> {
-    let deadline = tokio::time::sleep(SETTLE);
-    tokio::pin!(deadline);
-    while let Err(error) = check().await {
-        tokio::select! {
-            () = &mut deadline => return Err(error),
-            () = tokio::time::sleep(Duration::from_millis(100)) => {}
-        }
-    }
-    Ok(())
 }
 
 pub async fn everywhere(world: &World, revision: &Revision) -> anyhow::Result<()> {

@@ -87,7 +87,7 @@ fn push_version(lab: &Lab, version: usize) -> anyhow::Result<()> {
 
 /// Makes the fault, lets the run go on under it, and mends it.
 async fn strike(lab: &mut Lab, fault: Fault, gate: &File, jid: &str) -> anyhow::Result<()> {
-    let struck = master_of_first(lab).await?;
+    let struck = lab.world.master_of(0, "minion-1").await?;
     let other = (struck + 1) % 3;
     if fault == Fault::Frozen {
         let process = lab.world.cluster.fleet.masters[struck].process.as_ref().context("it runs")?;
@@ -171,7 +171,7 @@ pub async fn a_transfer_goes_on_where_it_was(lab: &mut Lab, bytes: u64) -> anyho
 
 /// The job and the master that was killed under it; `None` if the transfer was faster than this process.
 async fn interrupt_transfer(lab: &mut Lab, id: &str, bytes: u64) -> anyhow::Result<Option<(String, usize)>> {
-    let (struck, whole) = (master_of_first(lab).await?, lab.path(&format!("minion-1/data/objects/{id}")));
+    let (struck, whole) = (lab.world.master_of(0, "minion-1").await?, lab.path(&format!("minion-1/data/objects/{id}")));
     let held =
         || whole.with_extension("part").metadata().map_or(bytes * u64::from(whole.exists()), |found| found.len());
     let jid = lab.shell.start("minion-1 state.apply large")?;
@@ -192,18 +192,6 @@ async fn interrupt_transfer(lab: &mut Lab, id: &str, bytes: u64) -> anyhow::Resu
     lab.ended(struck, &jid).await?;
     fs::remove_file(whole)?;
     Ok(None)
-}
-
-async fn master_of_first(lab: &Lab) -> anyhow::Result<usize> {
-    let found = async {
-        loop {
-            match lab.world.master_of(0, "minion-1").await {
-                Ok(master) => return master,
-                Err(_) => tokio::time::sleep(Duration::from_millis(100)).await,
-            }
-        }
-    };
-    tokio::time::timeout(SETTLE, found).await.context("minion-1 is not connected")
 }
 
 async fn start(lab: &mut Lab, master: usize) -> anyhow::Result<()> {

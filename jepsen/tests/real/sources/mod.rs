@@ -9,7 +9,7 @@
 
 use crate::shell::Shell;
 use anyhow::{Context, ensure};
-use saltern_jepsen::real::{Wish, World, said};
+use saltern_jepsen::real::{World, said};
 use std::fs;
 use std::path::Path;
 use std::time::Duration;
@@ -27,8 +27,7 @@ pub struct Site {
 
 impl Site {
     pub async fn up() -> anyhow::Result<Self> {
-        // Masters that choose their profile restart when a busy machine makes them seem far apart.
-        let world = World::of(Wish { masters: 3, master_extra: "profile: lan\n".into(), ..Wish::default() }).await?;
+        let world = World::up(3, 0).await?;
         let (fleet, mut prelude) = (&world.cluster.fleet, String::new());
         for (n, master) in (1..).zip(&fleet.masters) {
             let (socket, data, port) = (master.socket(), master.data(), fleet.ports().api);

@@ -12,6 +12,7 @@ use saltern_wire::api::{
     Presence,
 };
 use saltern_wire::key::KeyState;
+use saltern_wire::master::MasterState;
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -148,11 +149,11 @@ impl Cluster {
             .map_err(|error| UpError::Refused { what: "accepting keys".into(), cause: error.to_string() })
     }
 
-    /// Waits until `count` masters vote, as the first one sees it, and all of them answer with a quorum.
+    /// Waits until `count` masters vote, and have finished joining, as every running master sees it, and each of these has a quorum.
     pub async fn wait_for_voters(&mut self, count: usize) -> Result<(), UpError> {
         let votes = move |status: &ClusterStatus| {
             let voting = status.members.iter().filter(|member| member.role == "leader" || member.role == "follower");
-            voting.filter(|member| member.reachable).count() == count
+            voting.filter(|member| member.reachable && member.state != MasterState::Joining).count() == count
         };
         for number in 0..self.fleet.masters.len() {
             if self.fleet.masters[number].process.is_some() {

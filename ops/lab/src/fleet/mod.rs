@@ -218,11 +218,14 @@ impl Fleet {
     }
 
     fn write_masters(&self) -> Result<(), FleetError> {
+        // Masters that choose their profile restart when a busy machine makes them seem far apart.
+        let are_near = self.relay.is_none() && self.masters.iter().all(|master| master.address.is_loopback());
+        let profile = if are_near && !self.plan.master_extra.contains("profile:") { "profile: lan\n" } else { "" };
         for master in &self.masters {
             make_folder(&master.folder)?;
             let text = format!(
                 "id: {}\ninterface: {}\npublish_port: {}\nret_port: {}\nmesh_port: {}\napi_port: {}\ndata_dir: {}\n\
-                 socket: {}\nregion: {}\nzone: {}\nmesh_advertise: {}\n{}",
+                 socket: {}\nregion: {}\nzone: {}\nmesh_advertise: {}\n{profile}{}",
                 master.name,
                 master.address,
                 self.ports.publish,
