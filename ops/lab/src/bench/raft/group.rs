@@ -21,7 +21,7 @@ pub const REGIONS: [&str; MEMBERS] = ["eu", "us", "ap"];
 pub const MINIONS: u32 = 10_000;
 
 /// The program that the members run, beside this one.
-const PROGRAM: &str = "examples/raft-member";
+const PROGRAM: &str = "raft-member";
 
 /// How long a short question may take.
 pub const ASK_WITHIN: Duration = Duration::from_secs(60);
@@ -166,7 +166,6 @@ fn programs() -> anyhow::Result<Binaries> {
     let exe = std::env::current_exe()?;
     let beside = exe.parent().context("a program has a folder")?;
     let member: PathBuf = beside.join(PROGRAM);
-    let remedy = "build it with `cargo build --release -p saltern-cluster --features bench --example raft-member`";
-    anyhow::ensure!(member.is_file(), "{} is missing: {remedy}", member.display());
+    anyhow::ensure!(member.is_file(), "{} is missing: `ops/bench raft` builds it", member.display());
     Ok(Binaries { cli: exe, master: member.clone(), minion: member.clone(), swarm: member })
 }

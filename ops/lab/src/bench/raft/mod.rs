@@ -8,7 +8,7 @@
 //! Each rate comes with the CPU time per write, summed over all members (`…_cpu_us_N`): that tells more than a rate where
 //! the machine is busy with other things.
 //!
-//! The members are masters in everything (`cluster/examples/raft-member`); the load comes from inside of the leader's process,
+//! The members are masters in everything (`cluster/bench`); the load comes from inside of the leader's process,
 //! so that the figures do not measure a client. Figures go to stdout, one JSON object a line; what is going on goes to stderr.
 //!
 //! **Invariants.** A figure is what was measured in this run. A peer's figure has its name in `peer`, and in `ratio` how many
