@@ -108,8 +108,9 @@ impl Bridge {
             process.exchange(&setup, peer, START_TIME_MAX)??;
         }
         let result = process.exchange(&json!(request), peer, Duration::from_secs(self.settings.timeout_seconds))?;
-        // What this request leaked must not be what ends the next one.
-        if process.resident_mib() <= self.settings.memory_mib / 2 {
+        // What this request leaked must not be what ends the next one, and the next one must not end a daemon that this one started.
+        let has_daemon = matches!(request, Request::State { test: false, .. }) && process.has_left_programs();
+        if !has_daemon && process.resident_mib() <= self.settings.memory_mib / 2 {
             self.warm = Some((process, setup));
         }
         result

@@ -101,6 +101,13 @@ fn a_module_that_misbehaves_ends_its_own_state_and_nothing_else() {
 }
 
 #[test]
+fn a_daemon_outlives_a_later_module_that_ends_python() {
+    let site = Site::new(&bridged(), include_str!("../../trees/unruly.txt"));
+    site.says("salt-call state.apply unruly pillar='{deeds: [starts, vanishes]}'", 1, &["exit status: 4"]);
+    site.says("grep -c sleep /proc/$(cat daemon)/cmdline && kill $(cat daemon)", 0, &[]);
+}
+
+#[test]
 fn differences_from_salt_are_found_offline_and_on_the_host() {
     let files = "
 -- salt/top.sls
