@@ -310,11 +310,9 @@ fn pip_fills_the_environment_of_a_user() {
     });
 }
 
-/// The tree `host`; all trees, which takes much longer, if `SALTERN_FORMULAS` names the folder of the public ones.
+/// Our own trees; the public ones too, which takes much longer, if `SALTERN_FORMULAS` names their folder.
 #[test]
 fn stock_salt_and_saltern_leave_equal_machines() {
     let minion = std::env::current_exe().expect("this program").with_file_name("../saltern-minion");
-    let mut arguments = vec![format!("--minion={}", minion.display())];
-    arguments.extend(std::env::var_os("SALTERN_FORMULAS").is_none().then(|| "host".into()));
-    println!("{}", run("compare", &arguments));
+    println!("{}", run("compare", &[format!("--minion={}", minion.display())]));
 }
