@@ -8,6 +8,9 @@ use std::collections::BTreeSet;
 use std::io;
 use std::path::Path;
 
+/// State functions that use every one of their sources, and render them with Jinja unless told otherwise.
+const JOINING: [&str; 3] = ["file.append", "file.prepend", "file.blockreplace"];
+
 /// A template of the tree that a state names as its source.
 pub struct FileTemplate<'a> {
     state: &'a State,
@@ -17,13 +20,14 @@ pub struct FileTemplate<'a> {
 }
 
 impl<'a> FileTemplate<'a> {
-    /// Those of the first of the state's sources that the tree has.
+    /// Those of the first of the state's sources that the tree has; of all of them, if the state joins its sources.
     pub fn of(tree: &dyn Tree, state: &'a State) -> io::Result<Vec<Self>> {
         let argument = |name: &str| state.chunk.get(name).and_then(Value::as_str);
-        if argument("template") != Some("jinja") {
+        let joins = JOINING.contains(&state.full_function().as_str());
+        if !state.chunk.get("template").map_or(joins, |engine| engine.as_str() == Some("jinja")) {
             return Ok(Vec::new());
         }
-        let urls = [state.list("source"), state.list("name")].concat();
+        let (urls, mut found) = (["source", "sources", "name"].map(|name| state.list(name)).concat(), Vec::new());
         for url in urls.iter().filter_map(|url| url.as_str()?.strip_prefix("salt://")) {
             let usual = argument("saltenv").or(argument("__env__")).unwrap_or(BASE);
             let (path, environment) = url.split_once("?saltenv=").unwrap_or((url, usual));
@@ -33,16 +37,15 @@ impl<'a> FileTemplate<'a> {
                 paths = tree.list(environment)?;
                 paths.retain(|path| path.starts_with(&folder) && !path.ends_with('/'));
             }
-            let mut found = Vec::new();
             for path in paths {
                 let source = read(tree, environment, &path)?;
                 found.extend(source.map(|source| Self { state, environment: environment.into(), path, source }));
             }
-            if !found.is_empty() {
-                return Ok(found);
+            if !joins && !found.is_empty() {
+                break;
             }
         }
-        Ok(Vec::new())
+        Ok(found)
     }
 
     /// What it and its imports name in any branch that is not built in. `seen` holds the files that need no second look.

@@ -5,7 +5,7 @@ use crate::modules::{self, Body, Failure, find_state};
 use saltern_assess::{FileTemplate, Offline};
 use saltern_bridge::{OwnPython, needs_daemons};
 use saltern_sls::compile::{Low, State, is_requisite};
-use saltern_sls::data::{is_binary, text, to_json};
+use saltern_sls::data::{is_binary, pairs, text, to_json};
 use saltern_sls::run::functions_of;
 use saltern_sls::{Error, Place, Renderer};
 use saltern_wire::{Map, Value};
@@ -70,7 +70,7 @@ impl Engine {
             bridged.extend((!objections.of_state.is_empty()).then_some(state));
             errors.extend(objections.into_errors());
             // A template that cannot be read fails where it is fetched.
-            errors.extend(self.check_templates(state, &mut clean).unwrap_or_default());
+            errors.extend(self.check_templates(&own, state, &mut clean).unwrap_or_default());
         }
         // No template names the grains of a tree's own Python, and each would take their absence for an answer.
         errors.extend(own.grains().map(|place| place.needs_bridge("a module of grains")));
@@ -111,7 +111,7 @@ impl Engine {
         let unsupported = UNSUPPORTED.iter().filter(is_set);
         found.refusals.extend(unsupported.map(|key| refuse(format!("the global argument '{key}' is not built in"))));
         for (names, errors) in [(run, &mut found.of_state), (functions_of(state), &mut found.of_functions)] {
-            for name in names.iter().filter(|name| !self.sources.templates.is_built_in(name)) {
+            for name in names.iter().filter(|name| !self.runs_built_in(own, name)) {
                 if needs_daemons(name) {
                     found.refusals.push(refuse(format!("the execution function '{name}' is not available to states")));
                 } else {
@@ -122,12 +122,17 @@ impl Engine {
         found
     }
 
+    /// Whether an execution function is built in, and the tree has no version of its own.
+    fn runs_built_in(&self, own: &OwnPython, function: &str) -> bool {
+        self.sources.templates.is_built_in(function) && !own.functions.contains_key(function)
+    }
+
     /// What the state's templates would miss when it runs. Formulas have branches for other systems, so a template that names
     /// such a thing passes if a trial gets to its end. `clean` holds the imports that name none.
-    fn check_templates(&self, state: &State, clean: &mut BTreeSet<String>) -> Option<Vec<Error>> {
+    fn check_templates(&self, own: &OwnPython, state: &State, clean: &mut BTreeSet<String>) -> Option<Vec<Error>> {
         let (files, templates, mut errors) = (self.sources.files(), &self.sources.templates, Vec::new());
         for template in FileTemplate::of(&*files, state).ok()? {
-            let suspects = template.suspects(&*files, &|name| templates.is_built_in(name), clean).ok()?;
+            let suspects = template.suspects(&*files, &|name| self.runs_built_in(own, name), clean).ok()?;
             if suspects.is_empty() {
                 continue;
             }
@@ -160,8 +165,11 @@ fn foreign_arguments(function: &modules::State, state: &State) -> Vec<String> {
     let serializer = given("serializer").or(given("formatter")).filter(|_| function.name == "file.serialize");
     let serializer = serializer.filter(|name| !["yaml", "json"].contains(&name.to_lowercase().as_str()));
     foreign.extend(serializer.map(|name| format!("the serializer '{name}'")));
-    let scheme =
-        ["s3://", "swift://"].into_iter().find(|scheme| given("source").is_some_and(|url| url.starts_with(scheme)));
+    // Each of these holds one URL, a list of them, or a list of names with theirs.
+    let sources = ["source", "sources", "source_hash", "source_hashes"].into_iter().flat_map(|key| state.list(key));
+    let urls = sources.flat_map(|source| pairs(&source).into_iter().map(|(_, url)| text(&url)).chain([text(&source)]));
+    let urls: Vec<String> = urls.collect();
+    let scheme = ["s3://", "swift://"].into_iter().find(|scheme| urls.iter().any(|url| url.starts_with(scheme)));
     foreign.extend(scheme.map(|scheme| format!("a source in {scheme}")));
     foreign
 }

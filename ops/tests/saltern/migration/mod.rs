@@ -56,6 +56,38 @@ def ping(): pass";
 }
 
 #[test]
+fn what_needs_the_bridge_is_found_in_every_place_that_a_state_reads() {
+    let files = "
+-- salt/a.sls
+TMP/first: file.directory
+TMP/a: {file.append: [sources: [salt://plain, salt://joined]]}
+TMP/b: {file.managed: [source: salt://own, template: jinja]}
+TMP/c: {file.managed: [unless: [fun: test.ping]]}
+ping: {module.run: [test.ping: []]}
+TMP/d: {file.managed: [source: ['s3://bucket/d']]}
+tool: {pkg.installed: [sources: [tool: 'swift://box/tool.deb']]}
+-- salt/plain
+plain
+-- salt/joined
+{{ salt['shop.sign']() }}
+-- salt/own
+{{ salt['test.ping']() }}
+-- salt/_modules/test.py
+def ping(): pass";
+    let site = Site::new("", files);
+    let parts = [
+        "joined:1: the execution function 'shop.sign'",
+        "own:1: the execution function 'test.ping'",
+        "a.sls:4: the execution function 'test.ping'",
+        "a.sls:5: the execution function 'test.ping'",
+        "a.sls:6: a source in s3://",
+        "a.sls:7: a source in swift://",
+    ];
+    site.says("salt-call state.apply a", 1, &parts);
+    site.says("test ! -e first", 0, &[]);
+}
+
+#[test]
 fn an_assessment_names_every_place_and_ends_with_a_verdict() {
     let site = Site::new("", PYTHON_TREE);
     let parts = [
