@@ -126,6 +126,9 @@ fn nest(keys: &[String], data: Value) -> Value {
     keys.iter().rfold(data, |inner, key| Map::value([(key.as_str().into(), inner)].into(), true))
 }
 
+/// The variables by which a template decides what a minion may get. An include can come from a grain, with its `defaults`.
+const TRUSTED: [&str; 5] = ["grains", "opts", "pillar", "salt", "saltenv"];
+
 struct Files<'a> {
     renderer: &'a Renderer,
     strategy: Strategy,
@@ -165,7 +168,13 @@ impl Files<'_> {
             let (sls, options) = pairs(&include).into_iter().next().unwrap_or((include, Value::UNDEFINED));
             let sls = resolve_include(&document.path, &text(&sls)).unwrap_or_else(|| text(&sls));
             let include = Wanted { sls, place: place.clone(), ignore_missing: false, ..wanted.clone() };
-            let mut included = self.all(&include, get(&options, "defaults").as_ref().unwrap_or(defaults))?;
+            let given = get(&options, "defaults").unwrap_or_else(|| defaults.clone());
+            if let Some(name) = TRUSTED.into_iter().find(|name| get(&given, *name).is_some()) {
+                return Err(
+                    place.refuse(format!("the defaults of an include cannot set '{name}': choose another name"))
+                );
+            }
+            let mut included = self.all(&include, &given)?;
             if let Some(key) = get(&options, "key").filter(|key| key.is_true() && included.data.is_true()) {
                 let keys: Vec<String> = text(&key).split(':').map(str::to_owned).collect();
                 included.data = nest(&keys, included.data);

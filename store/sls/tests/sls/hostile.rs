@@ -67,6 +67,15 @@ fn a_grain_adds_no_include_and_no_target() {
 }
 
 #[test]
+fn a_grain_that_names_an_include_forges_no_id_and_no_label() {
+    for name in ["grains", "opts"] {
+        let grain = format!("{{db: {{defaults: {{{name}: {{id: db-1, labels: {{role: db}}}}}}}}}}");
+        let got = pillar_with("a.sls", "include:\n  - {{ grains.x }}", &grain);
+        assert!(got.as_ref().is_err_and(|cause| cause.contains(&format!("cannot set '{name}'"))), "{got:?}");
+    }
+}
+
+#[test]
 fn authors_still_print_lists_values_and_blocks() {
     for (path, text) in [
         ("a.sls", "include: {{ ['os.debian'] | json }}"),
