@@ -40,7 +40,8 @@ impl Document {
         Err(self.place(&[]).refuse("an expression adds to the top file: write targets and entries without macros, and print grains with `| json`"))
     }
 
-    /// `None` if it is the text itself. Output that has its lines to itself, as that of a macro, is no value and is left out.
+    /// `None` if it is the text itself. Output that has its lines to itself, as that of a macro, is no value and is left out,
+    /// unless it is one line of JSON or flow YAML below a key.
     fn outline(&self) -> Option<String> {
         let (text, printed) = self.printed();
         let (mut outline, mut done) = (String::new(), 0);
@@ -48,8 +49,9 @@ impl Document {
             let (before, after) = (text[..start].trim_end_matches(' '), text[end..].trim_start_matches(' '));
             let is_block =
                 (before.is_empty() || before.ends_with('\n')) && (after.is_empty() || after.starts_with('\n'));
+            let is_flow = text[start..end].starts_with(['[', '{']) && !text[start..end].contains('\n');
             outline += &text[done..start];
-            if !is_block {
+            if !is_block || (is_flow && before.trim_end().ends_with(':')) {
                 outline += &format!("{PLACEHOLDER}{start}");
             }
             done = end;

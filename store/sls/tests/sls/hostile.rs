@@ -81,6 +81,8 @@ fn authors_still_print_lists_values_and_blocks() {
         ("a.sls", "include: {{ ['os.debian'] | json }}"),
         ("a.sls", "include:\n  - os.debian: {defaults: {host: {{ grains.x | json }}, b: 'c{{ grains.x }}d'}}"),
         ("a.sls", "include: [os.debian]\n{{ {'a': 1, 'b': 2} | yaml(False) }}\nc:\n  <<: {{ {'d': 1} }}"),
+        ("a.sls", "include:\n  - os.debian:\n      defaults:\n        admins:\n          {{ [grains.x] | yaml }}"),
+        ("top.sls", "base:\n  '*':\n    {{ ['os.debian'] | yaml }}"),
         ("top.sls", "base:\n  '*': {{ ['os.debian'] }}\n  '{{ 'd*' }}': [db]"),
     ] {
         assert_eq!(pillar_with(path, text, "a b").map(|data| data["os"].clone()), Ok("apt".into()), "{text}");
