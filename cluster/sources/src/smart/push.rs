@@ -112,10 +112,18 @@ impl Push<'_> {
                 sources.with(tree, move |repository| import(repository, old, new)).await?;
             let rank = sources.config.rank(tree, kind, 0);
             let source = Source { kind, name: branch.into(), rank, layer, commit: Some(new), master: None };
-            change = Change { sources: vec![source], subject, notes, forced: !is_fast_forward, ..change };
+            let forced = !is_fast_forward || self.disables_top_file(&change.environment);
+            change = Change { sources: vec![source], subject, notes, forced, ..change };
         }
         sources.permit(pusher, tree, &change.environment, change.forced).await?;
         sources.publish(change).await
+    }
+
+    /// Whether this is the first push to a pillar that came from configured sources alone. Its own top file then counts no more.
+    fn disables_top_file(&self, environment: &Environment) -> bool {
+        let is_configured = |source: &Source| matches!(source.kind, SourceKind::Roots | SourceKind::Remote);
+        let current = self.sources.current(self.tree, environment);
+        self.tree == TreeKind::Pillar && current.is_some_and(|current| current.sources.iter().all(is_configured))
     }
 
     /// The source that `update` replaces, if the branch stands where the client believes.
