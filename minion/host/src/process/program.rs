@@ -117,7 +117,11 @@ impl Ran {
             return Ok(self.stdout);
         }
         let said = if self.stderr.is_empty() { &self.stdout } else { &self.stderr };
-        let said = &said[said.char_indices().nth_back(QUOTED_CHARS_MAX).map_or(0, |(at, _)| at)..];
+        // Whole lines only: a piece of a secret would not be masked.
+        let said = match said.char_indices().nth_back(QUOTED_CHARS_MAX) {
+            Some((at, _)) => said[at..].split_once('\n').map_or("(its last line is too long to quote)", |(_, rest)| rest),
+            None => said,
+        };
         if self.retcode < 0 {
             let message = format!("{} was killed by signal {}. {said}", self.program, -self.retcode);
             return Err(Failure::Failed(message.trim_end().into()));
@@ -129,5 +133,21 @@ impl Ran {
     /// As `cmd.run_all` returns it.
     pub fn to_value(&self) -> Value {
         json!({"pid": self.pid, "retcode": self.retcode, "stdout": self.stdout, "stderr": self.stderr})
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_failure_quotes_whole_lines_or_none() {
+        let quoted = |stderr: String| {
+            let ran = Ran { program: "tool".into(), pid: 1, retcode: 1, timed_out: false, stdout: String::new(), stderr };
+            ran.checked().expect_err("it failed").to_string()
+        };
+        let long = "x".repeat(QUOTED_CHARS_MAX - 4);
+        assert!(quoted(format!("a secret\n{long}")).ends_with(&format!("exit code 1: {long}")));
+        assert!(quoted(format!("a secret{long}")).ends_with("too long to quote)"));
     }
 }
