@@ -13,7 +13,7 @@ use saltern_consensus::pki::secrets::DataKeys;
 use saltern_files::Files;
 use saltern_sls::BASE;
 use saltern_store::Tables;
-use saltern_wire::environment::{Source, SourceKind};
+use saltern_wire::environment::Source;
 use saltern_wire::files::{Environment, ObjectId, TreeKind};
 use saltern_wire::io::Io;
 use saltern_wire::pillar::{Labels, SecretRecord};
@@ -91,7 +91,7 @@ impl Master {
     /// Whether all of a revision comes from sources that `master.yaml` names, as everything does in Salt.
     fn is_configured(&self, environment: &Environment, commit: ObjectId) -> bool {
         let Some(record) = self.tables().environment(TreeKind::Pillar, environment) else { return false };
-        let is_named = |source: &Source| matches!(source.kind, SourceKind::Roots | SourceKind::Remote);
+        let is_named = |source: &Source| source.kind.is_configured();
         record.revisions().any(|revision| revision.commit == commit && revision.sources.iter().all(is_named))
     }
 

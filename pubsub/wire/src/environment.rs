@@ -98,6 +98,11 @@ impl SourceKind {
             Self::Remote => "remote",
         }
     }
+
+    /// Whether `master.yaml` names such a source, as it does every source in Salt.
+    pub fn is_configured(self) -> bool {
+        matches!(self, Self::Roots | Self::Remote)
+    }
 }
 
 /// A new current revision for an environment.

@@ -96,9 +96,8 @@ impl Process {
     pub(crate) fn has_left_programs(&self) -> bool {
         let own = self.child.id().to_string();
         let processes = fs::read_dir("/proc").into_iter().flatten().flatten();
-        let others = processes.filter(|entry| {
-            entry.file_name().to_str().is_some_and(|name| name != own && name.parse::<u32>().is_ok())
-        });
+        let others = processes
+            .filter(|entry| entry.file_name().to_str().is_some_and(|name| name != own && name.parse::<u32>().is_ok()));
         others.filter_map(|entry| fs::read_to_string(entry.path().join("stat")).ok()).any(|stat| {
             // Behind the name: state, parent, process group; see proc_pid_stat(5).
             let mut fields = stat.rsplit_once(") ").map_or("", |(_, fields)| fields).split(' ');

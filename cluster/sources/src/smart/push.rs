@@ -121,7 +121,7 @@ impl Push<'_> {
 
     /// Whether this is the first push to a pillar that came from configured sources alone. Its own top file then counts no more.
     fn disables_top_file(&self, environment: &Environment) -> bool {
-        let is_configured = |source: &Source| matches!(source.kind, SourceKind::Roots | SourceKind::Remote);
+        let is_configured = |source: &Source| source.kind.is_configured();
         let current = self.sources.current(self.tree, environment);
         self.tree == TreeKind::Pillar && current.is_some_and(|current| current.sources.iter().all(is_configured))
     }

@@ -119,7 +119,9 @@ impl Ran {
         let said = if self.stderr.is_empty() { &self.stdout } else { &self.stderr };
         // Whole lines only: a piece of a secret would not be masked.
         let said = match said.char_indices().nth_back(QUOTED_CHARS_MAX) {
-            Some((at, _)) => said[at..].split_once('\n').map_or("(its last line is too long to quote)", |(_, rest)| rest),
+            Some((at, _)) => {
+                said[at..].split_once('\n').map_or("(its last line is too long to quote)", |(_, rest)| rest)
+            }
             None => said,
         };
         if self.retcode < 0 {
@@ -143,7 +145,8 @@ mod tests {
     #[test]
     fn a_failure_quotes_whole_lines_or_none() {
         let quoted = |stderr: String| {
-            let ran = Ran { program: "tool".into(), pid: 1, retcode: 1, timed_out: false, stdout: String::new(), stderr };
+            let ran =
+                Ran { program: "tool".into(), pid: 1, retcode: 1, timed_out: false, stdout: String::new(), stderr };
             ran.checked().expect_err("it failed").to_string()
         };
         let long = "x".repeat(QUOTED_CHARS_MAX - 4);
