@@ -69,6 +69,11 @@ impl World {
         Self::of(Wish { masters, minions, ..Wish::default() }).await
     }
 
+    /// Brings up minions, and masters with the timing [`CALM`].
+    pub async fn calm(masters: usize, minions: usize) -> anyhow::Result<Self> {
+        Self::of(Wish { masters, minions, master_extra: CALM.into(), ..Wish::default() }).await
+    }
+
     /// Brings up what is wished for.
     pub async fn of(wish: Wish) -> anyhow::Result<Self> {
         let folder = tempfile::Builder::new().prefix("saltern-test-").tempdir()?;

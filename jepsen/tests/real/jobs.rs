@@ -58,7 +58,7 @@ enum Victim {
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn whichever_master_dies_in_the_middle_no_return_is_lost_or_doubled() -> anyhow::Result<()> {
-    let mut world = World::up(3, 8).await?;
+    let mut world = World::calm(3, 8).await?;
     for victim in [Victim::Leader, Victim::Follower, Victim::Taker, Victim::MasterOfAMinion] {
         let leader = world.leader(0).await?;
         let number = match victim {

@@ -65,7 +65,7 @@ async fn a_key_is_submitted_at_one_master_accepted_at_a_second_and_effective_at_
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_deleted_or_rejected_key_is_gone_everywhere_also_where_the_master_was_down() -> anyhow::Result<()> {
-    let mut world = World::up(3, 4).await?;
+    let mut world = World::calm(3, 4).await?;
     let leader = world.leader(0).await?;
     let away = (leader + 1) % 3;
     let here = (leader + 2) % 3;

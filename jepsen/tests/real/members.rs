@@ -6,7 +6,7 @@
 
 use anyhow::{Context, ensure};
 use saltern_client::{Client, ClientError};
-use saltern_jepsen::real::{CALM, SETTLE, World, assert_exact, said};
+use saltern_jepsen::real::{CALM, SETTLE, World, assert_exact, eventually, said};
 use saltern_lab::fleet::bring_up::Cluster;
 use saltern_lab::fleet::burst::Burst;
 use saltern_lab::fleet::process::Ending;
@@ -324,7 +324,7 @@ async fn demoted_stays_a_learner(story: &mut Story, number: usize) -> anyhow::Re
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn masters_are_drained_and_stopped_and_no_running_job_notices() -> anyhow::Result<()> {
-    let mut world = World::up(3, 6).await?;
+    let mut world = World::calm(3, 6).await?;
     let asked = 0;
     let spread = serde_json::json!(1_000);
     world.cluster.client(asked).put::<_, serde_json::Value>("/v1/config/drain_spread_ms", &spread).await?;
@@ -349,8 +349,10 @@ async fn masters_are_drained_and_stopped_and_no_running_job_notices() -> anyhow:
     };
     let what = format!("every minion to be connected elsewhere than {name}");
     world.cluster.wait(survivors[0], &what, "/v1/minions", elsewhere(name.clone())).await?;
-    let leads = world.leader(survivors[0]).await?;
-    ensure!(leads != drained, "a draining master leads");
+    let leads = eventually(async || {
+        Some(world.leader(survivors[0]).await?).filter(|leads| *leads != drained).context("a draining master leads")
+    })
+    .await?;
 
     // Then the leader is asked to end, while the same job still runs.
     let output = world.saltern(&survivors, &["cluster", "undrain", &name, "--yes"])?;

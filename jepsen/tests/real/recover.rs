@@ -4,7 +4,7 @@
 use crate::carried::{Writer, job_of, master_command};
 use anyhow::{Context, ensure};
 use saltern_jepsen::real::faults::FAULTS;
-use saltern_jepsen::real::{CALM, SETTLE, Wish, World, said};
+use saltern_jepsen::real::{SETTLE, World, said};
 use saltern_lab::fleet::jobs;
 use saltern_wire::Value;
 use saltern_wire::api::{ClusterStatus, KeyView};
@@ -69,7 +69,7 @@ fn dies_and_is_repeated(world: &World, survivor: usize, spec: &str, cluster: &st
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_lost_quorum_is_recovered_with_every_entry_that_the_survivor_held() -> anyhow::Result<()> {
-    let mut world = World::of(Wish { masters: 3, minions: 2, master_extra: CALM.into(), ..Wish::default() }).await?;
+    let mut world = World::calm(3, 2).await?;
     let writer = Writer::start(&world, &[0, 1, 2]);
     writer.wait_for(30).await?;
     let acknowledged = writer.stop().await?;

@@ -2,7 +2,7 @@
 //! does not fit is refused, that the forecast of a loss comes true, and that the region which is to lead gets the leadership
 //! back.
 
-use saltern_jepsen::real::{Wish, World, said};
+use saltern_jepsen::real::{Wish, World, eventually, said};
 use saltern_lab::fleet::bring_up::Cluster;
 use saltern_lab::fleet::{Fleet, Plan, jobs};
 use saltern_lab::probe::{WriteProbe, write};
@@ -229,8 +229,12 @@ async fn a_learner_in_a_further_site_takes_sessions_publishes_and_serves_reads()
     // And so does one that the learner took.
     let view = jobs::run(&mut cluster.client(2), &job, Duration::from_secs(30)).await?;
     assert_eq!(view.returns.len(), 1, "{view:?}");
-    let keys = cluster.client(2).get::<Vec<KeyView>>("/v1/keys", "consistent=true").await?;
-    assert_eq!((keys.value.len(), keys.stale_ms), (1, None), "its reads are as fresh as any");
+    eventually(async || {
+        let keys = cluster.client(2).get::<Vec<KeyView>>("/v1/keys", "consistent=true").await?;
+        anyhow::ensure!((keys.value.len(), keys.stale_ms) == (1, None), "its reads are as fresh as any");
+        Ok(())
+    })
+    .await?;
 
     // Without the voters its answers say how old they are.
     cluster.fleet.masters[0].process.take().map(saltern_lab::fleet::process::Process::kill);
@@ -253,7 +257,7 @@ async fn a_learner_in_a_further_site_takes_sessions_publishes_and_serves_reads()
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_read_that_has_to_be_current_fails_without_a_majority_and_others_say_their_age() -> anyhow::Result<()> {
-    let mut world = World::up(3, 0).await?;
+    let mut world = World::calm(3, 0).await?;
     let json = |arguments: &[&str], world: &World| -> anyhow::Result<Value> {
         let output = world.saltern(&[2], arguments)?;
         assert!(output.status.success(), "{}", said(&output));

@@ -224,7 +224,7 @@ async fn the_audit_log_leaves_as_a_file_and_by_syslog_also_what_was_done_while_t
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_token_is_proved_without_a_quorum_and_its_proof_opens_no_other_connection() -> anyhow::Result<()> {
-    let mut world = World::up(2, 0).await?;
+    let mut world = World::calm(2, 0).await?;
     let bootstrap = std::fs::read_to_string(world.cluster.fleet.masters[0].data().join("api.token"))?;
     let made = token(&world, &["eve", "--role", "viewer"])?;
     world.kill_master(1)?;

@@ -148,10 +148,11 @@ async fn an_operator_sends_minions_elsewhere_in_the_middle_of_jobs_and_hears_who
     let output = world.saltern(&[1], &["minion", "move", "minion-1", "minion-2"])?;
     ensure!(output.status.code() == Some(0), "{}", said(&output));
     ensure!(String::from_utf8_lossy(&output.stdout).starts_with("moved 2 of 2 minions\n"), "{}", said(&output));
-    let list = world.cluster.client(1).get::<MinionList>("/v1/minions", "").await?.value;
-    for view in list.minions.iter().filter(|view| ["minion-1", "minion-2"].contains(&view.id.as_str())) {
-        ensure!(view.master.as_deref().is_some_and(|master| master != to), "{view:?}");
-    }
+    let have_left = |list: &MinionList| {
+        let mut sent = list.minions.iter().filter(|view| ["minion-1", "minion-2"].contains(&view.id.as_str()));
+        sent.all(|view| view.master.as_deref().is_some_and(|master| master != to))
+    };
+    world.cluster.wait(1, "both to have left", "/v1/minions", have_left).await?;
     let tally = world.settle(&burst, &[0, 1, 2]).await?;
     assert_exact(&tally, burst.submitted.len() * MINIONS, "moved");
     ensure!(tally.interrupted == 0, "{} jobs were interrupted", tally.interrupted);

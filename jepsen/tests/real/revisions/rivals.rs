@@ -33,7 +33,11 @@ async fn push(world: &World, at: usize, uploads: &Uploads) -> anyhow::Result<Out
     let mut output = std::pin::pin!(command.env("SALTERN_SERVER", format!("unix://{}", socket.display())).output());
     loop {
         tokio::select! {
-            output = &mut output => return Ok(output?),
+            output = &mut output => {
+                // If it ended before its upload, the other one would wait for ever.
+                uploads.send_modify(|count| *count += 1);
+                return Ok(output?);
+            }
             client = proxy.accept() => {
                 tokio::spawn(forward(client?.0, world.cluster.fleet.masters[at].socket(), uploads.clone()));
             }
