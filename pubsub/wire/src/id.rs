@@ -186,7 +186,9 @@ macro_rules! hex_id {
 
         impl Serialize for $name {
             fn serialize<S: serde::Serializer>(&self, serializer: S) -> Result<S::Ok, S::Error> {
-                serializer.collect_str(self)
+                let mut digits = [0; 32];
+                hex::encode_to_slice(self.0, &mut digits).map_err(serde::ser::Error::custom)?;
+                serializer.serialize_str(str::from_utf8(&digits).map_err(serde::ser::Error::custom)?)
             }
         }
 
@@ -206,6 +208,16 @@ hex_id! {
 hex_id! {
     /// The name of one write, drawn by the client. A retry under the same id finds the first answer.
     RequestId, Request
+}
+
+impl RequestId {
+    /// Begins with 48 bits of the time in milliseconds, like a UUID of version 7 (RFC 9562), so that the ids of a burst are
+    /// neighbours in an ordered table. The other 80 bits make it unique, whatever the clock says.
+    pub fn time_ordered(unix_micros: u64, random: [u8; 10]) -> Self {
+        let mut bytes = (u128::from(unix_micros / 1000) << 80).to_be_bytes();
+        bytes[6..].copy_from_slice(&random);
+        Self(bytes)
+    }
 }
 
 /// Declares a numeric name.
@@ -274,8 +286,21 @@ mod tests {
     }
 
     #[test]
+    fn a_later_request_id_sorts_behind_an_earlier_one_and_keeps_its_random_bits() {
+        let micros = 1_795_392_390_290_128;
+        let (earlier, later) =
+            (RequestId::time_ordered(micros, [0xff; 10]), RequestId::time_ordered(micros + 1000, [0; 10]));
+        assert!(earlier.as_bytes() < later.as_bytes());
+        assert_eq!(
+            RequestId::time_ordered(0x12_000 * 1000, [0xab; 10]).to_string(),
+            format!("000000012000{}", "ab".repeat(10))
+        );
+    }
+
+    #[test]
     fn random_names_round_trip_as_hexadecimal() {
         let id = ClusterId::from_bytes([0xab; 16]);
+        assert_eq!(serde_json::json!(id), "ab".repeat(16));
         assert_eq!(id.to_string().parse(), Ok(id));
         let error = "abc".parse::<ClusterId>().expect_err("too short").to_string();
         assert!(error.contains("is not a cluster id"), "{error}");

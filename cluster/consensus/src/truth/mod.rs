@@ -265,7 +265,9 @@ impl Truth {
         let _under_way = self.0.membership.begin();
         let request = match (lane, request) {
             (_, Some(request)) => Some(request),
-            (Lane::Control, None) => Some(RequestId::from_bytes(draw(&*self.0.entropy))),
+            (Lane::Control, None) => {
+                Some(RequestId::time_ordered(self.0.clock.wall_unix_micros(), draw(&*self.0.entropy)))
+            }
             // Returns, acceptance, facts and mine reports are harmless to repeat by their own nature.
             (Lane::Bulk, None) => None,
         };
