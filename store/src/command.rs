@@ -239,7 +239,7 @@ pub enum MasterCommand {
         /// The directory with the founding master, whose id is 1.
         directory: Signed<Directory>,
         /// What YAML seeded.
-        settings: Settings,
+        settings: Box<Settings>,
         /// The founder's feature level, which is the cluster's from here on.
         level: u32,
     },
@@ -462,7 +462,7 @@ pub enum Effect {
     /// A key was submitted, decided or deleted.
     Key {
         /// The record as it is now; as it was, if deleted.
-        record: saltern_wire::key::KeyRecord,
+        record: Box<saltern_wire::key::KeyRecord>,
         /// Whether it is gone.
         deleted: bool,
     },
@@ -533,7 +533,7 @@ pub enum Effect {
     /// A setting changed.
     Settings {
         /// All of them now.
-        settings: Settings,
+        settings: Box<Settings>,
     },
     /// An environment changed.
     Files {

@@ -12,9 +12,12 @@
 //! replicated log is one). Keys carry their shard (see [`crate::table`]); an engine never looks inside them.
 
 pub mod disk;
+mod key;
 pub mod memory;
 pub mod rocks;
 mod write_back;
+
+pub use key::Key;
 
 use crate::error::StoreError;
 use std::ops::ControlFlow;
@@ -200,9 +203,9 @@ pub enum Direction {
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub enum Op {
     /// Puts a row, replacing what was there.
-    Put(Table, Vec<u8>, Vec<u8>),
+    Put(Table, Key, Vec<u8>),
     /// Removes a row if it is there.
-    Delete(Table, Vec<u8>),
+    Delete(Table, Key),
     /// Removes every row of `[start, end)`.
     DeleteRange(Table, Vec<u8>, Vec<u8>),
 }
@@ -216,8 +219,9 @@ impl Op {
     /// The length of its keys and its value.
     fn bytes(&self) -> usize {
         match self {
-            Self::Put(_, first, second) | Self::DeleteRange(_, first, second) => first.len() + second.len(),
+            Self::Put(_, key, value) => key.len() + value.len(),
             Self::Delete(_, key) => key.len(),
+            Self::DeleteRange(_, start, end) => start.len() + end.len(),
         }
     }
 }
@@ -231,13 +235,13 @@ pub struct Batch {
 
 impl Batch {
     /// Adds a put.
-    pub fn put(&mut self, table: Table, key: impl Into<Vec<u8>>, value: impl Into<Vec<u8>>) {
-        self.ops.push(Op::Put(table, key.into(), value.into()));
+    pub fn put(&mut self, table: Table, key: impl AsRef<[u8]>, value: impl Into<Vec<u8>>) {
+        self.ops.push(Op::Put(table, key.as_ref().into(), value.into()));
     }
 
     /// Adds a removal.
-    pub fn delete(&mut self, table: Table, key: impl Into<Vec<u8>>) {
-        self.ops.push(Op::Delete(table, key.into()));
+    pub fn delete(&mut self, table: Table, key: impl AsRef<[u8]>) {
+        self.ops.push(Op::Delete(table, key.as_ref().into()));
     }
 
     /// Adds the removal of `[start, end)`.

@@ -43,6 +43,8 @@ struct RocksKv {
     db: DB,
     path: PathBuf,
     kind: Kind,
+    /// RocksDB's defaults, which it would otherwise allocate for each row that is read.
+    read_options: ReadOptions,
     /// With the counters of an instance that is open for reading only.
     counted: Option<Options>,
 }
@@ -54,7 +56,7 @@ impl RocksEngine {
         refuse_headless(dir)?;
         let db = DB::open_cf_descriptors(&instance_options(kind), dir, families(kind, &cache, false))
             .map_err(|error| open_error(dir, &error))?;
-        Ok(Arc::new(RocksKv { db, path: dir.to_path_buf(), kind, counted: None }))
+        Ok(Arc::new(RocksKv { db, path: dir.to_path_buf(), kind, read_options: ReadOptions::default(), counted: None }))
     }
 }
 
@@ -185,7 +187,7 @@ impl Kv for RocksKv {
     }
 
     fn get(&self, table: Table, key: &[u8]) -> Result<Option<Vec<u8>>, StoreError> {
-        self.db.get_cf(self.family(table)?, key).map_err(|error| self.fail("reading", &error))
+        self.db.get_cf_opt(self.family(table)?, key, &self.read_options).map_err(|error| self.fail("reading", &error))
     }
 
     fn visit(&self, table: Table, span: &Span, direction: Direction, visit: Visit<'_>) -> Result<(), StoreError> {
@@ -324,7 +326,13 @@ impl Engine for RocksEngine {
         let cache = Cache::new_lru_cache(BLOCK_CACHE_BYTES);
         let db = DB::open_cf_descriptors_read_only(&options, dir, families(kind, &cache, true), false)
             .map_err(|error| open_error(dir, &error))?;
-        Ok(Arc::new(RocksKv { db, path: dir.to_path_buf(), kind, counted: Some(options) }))
+        Ok(Arc::new(RocksKv {
+            db,
+            path: dir.to_path_buf(),
+            kind,
+            read_options: ReadOptions::default(),
+            counted: Some(options),
+        }))
     }
 
     fn make_folder(&self, dir: &Path) -> Result<(), StoreError> {

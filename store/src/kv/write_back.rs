@@ -6,7 +6,7 @@
 //! **Invariants.** Readers see every batch that was written. The engine gets whole batches, in their order, so it always stands
 //! between two of them. Once it has refused one, everything fails.
 
-use super::{Batch, Direction, Kv, Op, Pressure, Span, Table, Visit};
+use super::{Batch, Direction, Key, Kv, Op, Pressure, Span, Table, Visit};
 use crate::error::StoreError;
 use std::collections::{BTreeMap, HashMap};
 use std::path::{Path, PathBuf};
@@ -27,7 +27,7 @@ pub(super) struct WriteBack {
 #[derive(Default)]
 struct Cache {
     /// The newest value of each row; `None` for one that was deleted.
-    tables: BTreeMap<Table, HashMap<Vec<u8>, Option<Vec<u8>>>>,
+    tables: BTreeMap<Table, HashMap<Key, Option<Vec<u8>>>>,
     bytes: usize,
     /// Why the engine lacks rows that are no longer here.
     failure: Option<String>,
@@ -45,7 +45,7 @@ impl Cache {
         rows.len() > SEARCHED_ROWS_MAX || rows.keys().any(|key| span.contains(key))
     }
 
-    fn set(&mut self, table: Table, key: Vec<u8>, value: Option<Vec<u8>>) {
+    fn set(&mut self, table: Table, key: Key, value: Option<Vec<u8>>) {
         let key_bytes = key.len();
         let row_bytes = |value: &Option<Vec<u8>>| key_bytes + value.as_ref().map_or(0, Vec::len);
         self.bytes += row_bytes(&value);
@@ -60,7 +60,7 @@ impl Cache {
         for (table, rows) in &mut self.tables {
             // The engine inserts neighbours faster.
             let mut rows: Vec<_> = rows.drain().collect();
-            rows.sort_unstable();
+            rows.sort_unstable_by(|(first, _), (second, _)| first.cmp(second));
             for (key, value) in rows {
                 match value {
                     Some(value) => batch.put(*table, key, value),
@@ -176,9 +176,9 @@ mod tests {
     fn op() -> impl Strategy<Value = Op> {
         (0..10, 0..TABLES.len(), 0..4_u8, any::<u8>()).prop_map(|(kind, table, key, byte)| match kind {
             0 => Op::DeleteRange(TABLES[table], vec![key], vec![key + 2]),
-            1 | 2 => Op::Delete(TABLES[table], vec![key]),
-            3 => Op::Put(TABLES[table], vec![key], vec![byte; BYTES_MAX / 2]),
-            _ => Op::Put(TABLES[table], vec![key], vec![byte]),
+            1 | 2 => Op::Delete(TABLES[table], [key][..].into()),
+            3 => Op::Put(TABLES[table], [key][..].into(), vec![byte; BYTES_MAX / 2]),
+            _ => Op::Put(TABLES[table], [key][..].into(), vec![byte]),
         })
     }
 
@@ -192,7 +192,7 @@ mod tests {
         let (machine, dir) = (MemoryEngine::new(), Path::new("state"));
         let engine = machine.open_state(dir)?;
         let cached = WriteBack::new(Arc::clone(&engine), dir);
-        let put = || cached.write(Batch { ops: vec![Op::Put(Table::Mine, vec![1], vec![1])] });
+        let put = || cached.write(Batch { ops: vec![Op::Put(Table::Mine, [1][..].into(), vec![1])] });
         put()?;
         machine.fail_writes(std::io::ErrorKind::StorageFull);
         assert!(cached.flush().is_err());

@@ -3,7 +3,7 @@
 
 use super::{Done, FlushBy, LogEntry, Tail};
 use crate::error::StoreError;
-use crate::kv::{Batch, Kv, Table};
+use crate::kv::{Batch, Key, Kv, Table};
 use crate::mark::{self, Mark, MarkRow};
 use crate::sound::Soundness;
 use crate::table::{log_end, log_key};
@@ -371,7 +371,7 @@ impl End {
     }
 }
 
-fn meta_key(name: &str) -> Vec<u8> {
+fn meta_key(name: &str) -> Key {
     table::key(&[name.as_bytes()])
 }
 

@@ -82,7 +82,7 @@ fn submit(
     check_pending(tx.index, record.source.as_ref())?;
     take_denied(tx, minion, &record.fingerprint())?;
     put(tx, &record);
-    tx.effects.push(Effect::Key { record: record.clone(), deleted: false });
+    tx.effects.push(Effect::Key { record: Box::new(record.clone()), deleted: false });
     Ok(Some(record))
 }
 
@@ -118,7 +118,7 @@ fn deny(tx: &mut Tx<'_>, mut record: KeyRecord) -> Result<Option<KeyRecord>, Sto
     }
     record.state = KeyState::Denied;
     put_denied(tx, &record);
-    tx.effects.push(Effect::Key { record: record.clone(), deleted: false });
+    tx.effects.push(Effect::Key { record: Box::new(record.clone()), deleted: false });
     Ok(Some(record))
 }
 
@@ -130,7 +130,7 @@ fn mark_cloned(tx: &mut Tx<'_>, minion: &MinionId, public_key: &PublicKey) -> Op
     }
     let record = KeyRecord { cloned: Some(tx.time), ..held.clone() };
     put(tx, &record);
-    tx.effects.push(Effect::Key { record: record.clone(), deleted: false });
+    tx.effects.push(Effect::Key { record: Box::new(record.clone()), deleted: false });
     Some(record)
 }
 
@@ -155,7 +155,7 @@ pub(super) fn accept(
         (other.state, other.cloned) = (KeyState::Denied, None);
         (other.decided, other.decided_by) = (Some(tx.time), Some(by.into()));
         put_denied(tx, &other);
-        tx.effects.push(Effect::Key { record: other.clone(), deleted: false });
+        tx.effects.push(Effect::Key { record: Box::new(other.clone()), deleted: false });
         forget_minion(tx, ordinal)?;
     }
     decide(tx, &mut record, KeyState::Accepted, by)?;
@@ -189,7 +189,7 @@ fn delete(tx: &mut Tx<'_>, minion: &MinionId, fingerprint: &Fingerprint) -> Resu
             None => return Ok(None),
         },
     };
-    tx.effects.push(Effect::Key { record: record.clone(), deleted: true });
+    tx.effects.push(Effect::Key { record: Box::new(record.clone()), deleted: true });
     forget_minion(tx, record.ordinal)?;
     Ok(Some(record))
 }
@@ -200,14 +200,14 @@ pub(super) fn expire_pending(tx: &mut Tx<'_>, subject: &[u8]) {
     let held = minion.and_then(|minion| tx.index.keys.get(&minion).cloned());
     let Some(record) = held.filter(|held| held.state == KeyState::Pending) else { return };
     remove(tx, &record);
-    tx.effects.push(Effect::Key { record, deleted: true });
+    tx.effects.push(Effect::Key { record: Box::new(record), deleted: true });
 }
 
 /// Removes a denied key whose time has passed. Used by ticks.
 pub(super) fn expire_denied(tx: &mut Tx<'_>, subject: &[u8]) -> Result<(), StoreError> {
     let Some(record) = key::denied_at(&tx.over, subject)? else { return Ok(()) };
     take_denied(tx, &record.minion, &record.fingerprint())?;
-    tx.effects.push(Effect::Key { record, deleted: true });
+    tx.effects.push(Effect::Key { record: Box::new(record), deleted: true });
     Ok(())
 }
 
@@ -224,7 +224,7 @@ fn decide(tx: &mut Tx<'_>, record: &mut KeyRecord, state: KeyState, by: &str) ->
     record.decided = Some(tx.time);
     record.decided_by = Some(by.into());
     put(tx, record);
-    tx.effects.push(Effect::Key { record: record.clone(), deleted: false });
+    tx.effects.push(Effect::Key { record: Box::new(record.clone()), deleted: false });
     Ok(())
 }
 

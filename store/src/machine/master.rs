@@ -38,9 +38,9 @@ pub(super) fn apply(tx: &mut Tx<'_>, command: &MasterCommand) -> Result<Reply, S
             };
             found(tx, row, directory)?;
             super::level::raise(tx, *level)?;
-            if *settings != tx.index.settings {
+            if **settings != tx.index.settings {
                 meta::put_settings(&mut tx.over, settings);
-                tx.index.settings = settings.clone();
+                tx.index.settings.clone_from(settings);
                 tx.effects.push(Effect::Settings { settings: settings.clone() });
             }
             Ok(Reply::Done)

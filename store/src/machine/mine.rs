@@ -43,7 +43,7 @@ fn report(tx: &mut Tx<'_>, ordinal: &Ordinal, reports: &[MineReport]) -> Result<
         if name.is_empty() || name.len() > FUNCTION_NAME_BYTES_MAX || name.contains('\0') {
             return Err(Refused::Invalid(format!("{name:?} is no name of a mine function")).into());
         }
-        let held = mine::get(&tx.over, *ordinal, name)?.map(|row| row.stamp);
+        let held = mine::stamp(&tx.over, *ordinal, name)?;
         if held.is_none() {
             new.insert(name);
         }
@@ -64,13 +64,15 @@ fn report(tx: &mut Tx<'_>, ordinal: &Ordinal, reports: &[MineReport]) -> Result<
     if !new.is_empty() && mine::count(&tx.over, *ordinal, FUNCTIONS_MAX)? + new.len() > FUNCTIONS_MAX {
         return Err(Refused::Limit(format!("{minion} has {FUNCTIONS_MAX} mine functions, which is the limit")).into());
     }
-    let mut functions = BTreeSet::new();
+    let mut functions = Vec::with_capacity(taken.len());
     for (name, _, row) in taken {
         mine::put(&mut tx.over, *ordinal, name, row);
-        functions.insert(name);
+        functions.push(name.to_owned());
     }
+    functions.sort_unstable();
+    functions.dedup();
     if !functions.is_empty() {
-        tx.effects.push(Effect::Mine { minion, functions: functions.into_iter().map(String::from).collect() });
+        tx.effects.push(Effect::Mine { minion, functions });
     }
     Ok(Reply::Done)
 }

@@ -10,7 +10,7 @@ pub(super) fn apply(tx: &mut Tx<'_>, command: &SettingsCommand) -> Result<Reply,
     if changed != tx.index.settings {
         meta::put_settings(&mut tx.over, &changed);
         tx.index.settings = changed.clone();
-        tx.effects.push(Effect::Settings { settings: changed });
+        tx.effects.push(Effect::Settings { settings: Box::new(changed) });
     }
     Ok(Reply::Done)
 }

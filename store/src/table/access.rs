@@ -1,7 +1,7 @@
 //! Tokens of the operators' API. They share a table with join tokens and are told apart by the length of their keys.
 
 use crate::error::StoreError;
-use crate::kv::{Direction, Span, Table};
+use crate::kv::{Direction, Key, Span, Table};
 use crate::table::overlay::{Overlay, Read};
 use saltern_wire::LogicalTime;
 use saltern_wire::access::{Grant, TokenId};
@@ -30,7 +30,7 @@ impl Encoded for AccessRow {
     const KIND: u8 = 78;
 }
 
-fn key(id: TokenId) -> Vec<u8> {
+fn key(id: TokenId) -> Key {
     super::key(&[&[LETTER], &id.0])
 }
 

@@ -2,7 +2,7 @@
 
 use super::meta;
 use crate::error::StoreError;
-use crate::kv::{Direction, Span, Table};
+use crate::kv::{Direction, Key, Span, Table};
 use crate::table::overlay::{Overlay, Read};
 use saltern_wire::audit::{AuditEntry, AuditHead};
 use std::ops::ControlFlow;
@@ -10,7 +10,7 @@ use std::ops::ControlFlow;
 /// Bytes of a key behind the shard.
 pub(crate) const SUBJECT_BYTES: usize = 8;
 
-fn key(number: u64) -> Vec<u8> {
+fn key(number: u64) -> Key {
     super::key(&[&number.to_be_bytes()])
 }
 
@@ -33,7 +33,7 @@ pub(crate) fn visit(
     direction: Direction,
     visit: &mut dyn FnMut(AuditEntry) -> ControlFlow<()>,
 ) -> Result<(), StoreError> {
-    let span = Span::between(key(first), [key(last), vec![0]].concat());
+    let span = Span::between(key(first), [&*key(last), &[0]].concat());
     let mut wrong = None;
     read.visit(Table::Requests, &span, direction, &mut |key, row| {
         if super::subject(key).len() != SUBJECT_BYTES {

@@ -1,7 +1,7 @@
 //! What lets new minions in. The rows share a table with the other tokens, under a letter of their own.
 
 use crate::error::StoreError;
-use crate::kv::{Direction, Span, Table};
+use crate::kv::{Direction, Key, Span, Table};
 use crate::table::overlay::{Overlay, Read};
 use saltern_wire::access::TokenId;
 use saltern_wire::codec::Encoded;
@@ -40,6 +40,6 @@ pub(crate) fn all(read: &impl Read) -> Result<Vec<Enrolment>, StoreError> {
     rows.map(|(_, row)| super::decode(Table::Tokens, row).map(|EnrolmentRow(enrolment)| enrolment)).collect()
 }
 
-fn key(id: TokenId) -> Vec<u8> {
+fn key(id: TokenId) -> Key {
     super::key(&[&[LETTER], &id.0])
 }

@@ -1,7 +1,7 @@
 //! Environments of files and pillar: one row each, with its usable revisions.
 
 use crate::error::StoreError;
-use crate::kv::{Direction, Span, Table};
+use crate::kv::{Direction, Key, Span, Table};
 use crate::table::overlay::{Overlay, Read};
 use saltern_wire::codec::Encoded;
 use saltern_wire::environment::FileRevision;
@@ -31,7 +31,7 @@ impl EnvironmentRow {
         self.revisions.first().filter(|_| !self.removed)
     }
 
-    pub(crate) fn key(&self) -> Vec<u8> {
+    pub(crate) fn key(&self) -> Key {
         super::key(&[self.tree.as_str().as_bytes(), &[0], self.name.as_str().as_bytes()])
     }
 }

@@ -1,7 +1,7 @@
 //! What minions say about themselves: grains, version, incarnation. By ordinal, so that a minion that enrols anew starts empty.
 
 use crate::error::StoreError;
-use crate::kv::Table;
+use crate::kv::{Key, Table};
 use crate::table::overlay::{Overlay, Read};
 use saltern_wire::codec::Encoded;
 use saltern_wire::{LogicalTime, Map, Ordinal};
@@ -22,7 +22,7 @@ impl Encoded for FactsRow {
     const KIND: u8 = 62;
 }
 
-fn key(ordinal: Ordinal) -> Vec<u8> {
+fn key(ordinal: Ordinal) -> Key {
     super::key(&[&ordinal.0.to_be_bytes()])
 }
 

@@ -1,7 +1,7 @@
 //! Jobs as they were opened, which of them are open, how the others ended, and where each minion stands.
 
 use crate::error::StoreError;
-use crate::kv::{Direction, Span, Table};
+use crate::kv::{Direction, Key, Span, Table};
 use crate::table::overlay::{Overlay, Read};
 use roaring::RoaringBitmap;
 use saltern_wire::access::TokenId;
@@ -82,7 +82,7 @@ pub(crate) struct ProgressRow {
     pub(crate) since: LogicalTime,
 }
 
-fn key(jid: JobId) -> Vec<u8> {
+fn key(jid: JobId) -> Key {
     super::key(&[&jid.to_bytes()])
 }
 
@@ -149,7 +149,7 @@ pub(crate) fn put_end(over: &mut Overlay, jid: JobId, row: EndRow) {
 
 /// Everything that stands under the jids from `first` to `last`, in any table whose keys begin with one.
 pub(crate) fn span(first: JobId, last: JobId) -> Span {
-    Span { start: key(first), end: Span::prefix(key(last)).end }
+    Span { start: key(first).into(), end: Span::prefix(key(last)).end }
 }
 
 /// Removes every job from `first` to `last`, all of which are done, with all that was recorded for them.

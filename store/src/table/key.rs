@@ -1,7 +1,7 @@
 //! Minion keys: one that counts per id, and a few denied ones beside it.
 
 use crate::error::StoreError;
-use crate::kv::{Direction, Span, Table};
+use crate::kv::{Direction, Key, Span, Table};
 use crate::table::overlay::{Overlay, Read};
 use saltern_wire::MinionId;
 use saltern_wire::codec::Encoded;
@@ -18,12 +18,12 @@ impl Encoded for KeyRow {
 
 impl KeyRow {
     /// Where it stands if it counts.
-    pub(crate) fn key(&self) -> Vec<u8> {
+    pub(crate) fn key(&self) -> Key {
         super::key(&[self.0.minion.as_str().as_bytes()])
     }
 
     /// Where it stands if it is denied.
-    pub(crate) fn denied_key(&self) -> Vec<u8> {
+    pub(crate) fn denied_key(&self) -> Key {
         super::key(&[&denied_subject(&self.0.minion, &self.0.fingerprint())])
     }
 }

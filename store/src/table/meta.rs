@@ -1,7 +1,7 @@
 //! Single values: where apply stands, counters that never go back, settings, the cluster.
 
 use crate::error::StoreError;
-use crate::kv::Table;
+use crate::kv::{Key, Table};
 use crate::table::chain;
 use crate::table::overlay::{Overlay, Read};
 use saltern_wire::audit::AuditHead;
@@ -127,7 +127,7 @@ fn parse_jid(row: &[u8]) -> Result<JobId, StoreError> {
     JobId::from_bytes(digits).map_err(|error| StoreError::corrupt("the newest jid", error))
 }
 
-fn key(name: &str) -> Vec<u8> {
+fn key(name: &str) -> Key {
     super::key(&[name.as_bytes()])
 }
 

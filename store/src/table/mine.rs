@@ -1,7 +1,7 @@
 //! Mine values: the newest per minion and function, tombstones included.
 
 use crate::error::StoreError;
-use crate::kv::{Direction, Span, Table};
+use crate::kv::{Direction, Key, Span, Table};
 use crate::table::overlay::{Overlay, Read};
 use saltern_wire::codec::Encoded;
 use saltern_wire::mine::MineStamp;
@@ -20,12 +20,25 @@ impl Encoded for MineRow {
     const KIND: u8 = 68;
 }
 
-fn key(ordinal: Ordinal, function: &str) -> Vec<u8> {
+fn key(ordinal: Ordinal, function: &str) -> Key {
     super::key(&[&ordinal.0.to_be_bytes(), function.as_bytes()])
 }
 
 pub(crate) fn get(read: &impl Read, ordinal: Ordinal, function: &str) -> Result<Option<MineRow>, StoreError> {
     super::get(read, Table::Mine, &key(ordinal, function))
+}
+
+/// The stamp of the newest report, without building its value.
+pub(crate) fn stamp(read: &impl Read, ordinal: Ordinal, function: &str) -> Result<Option<MineStamp>, StoreError> {
+    #[derive(Serialize, Deserialize)]
+    struct Stamped {
+        stamp: MineStamp,
+    }
+    impl Encoded for Stamped {
+        const KIND: u8 = MineRow::KIND;
+        const VERSION: u8 = MineRow::VERSION;
+    }
+    Ok(super::get::<Stamped>(read, Table::Mine, &key(ordinal, function))?.map(|row| row.stamp))
 }
 
 /// A row for [`put`], made without a copy of the value.

@@ -31,7 +31,7 @@ pub(crate) mod timeline;
 pub(crate) use check::check;
 
 use crate::error::StoreError;
-use crate::kv::Table;
+use crate::kv::{Key, Table};
 use crate::table::overlay::Read;
 use saltern_wire::codec::Encoded;
 
@@ -39,11 +39,10 @@ use saltern_wire::codec::Encoded;
 const SHARD: [u8; 2] = 0u16.to_be_bytes();
 
 /// A key: the shard and then `parts`.
-pub(crate) fn key(parts: &[&[u8]]) -> Vec<u8> {
-    let mut key = Vec::with_capacity(SHARD.len() + parts.iter().map(|part| part.len()).sum::<usize>());
-    key.extend_from_slice(&SHARD);
+pub(crate) fn key(parts: &[&[u8]]) -> Key {
+    let mut key = Key::from(SHARD.as_slice());
     for part in parts {
-        key.extend_from_slice(part);
+        key.append(part);
     }
     key
 }
@@ -70,12 +69,12 @@ pub(crate) fn bad_key(table: Table) -> StoreError {
 }
 
 /// Key of a log entry.
-pub(crate) fn log_key(index: u64) -> Vec<u8> {
+pub(crate) fn log_key(index: u64) -> Key {
     key(&[&index.to_be_bytes()])
 }
 
 /// Above every log entry.
-pub(crate) fn log_end() -> Vec<u8> {
+pub(crate) fn log_end() -> Key {
     key(&[&[u8::MAX; 9]])
 }
 

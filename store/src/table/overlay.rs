@@ -1,7 +1,7 @@
 //! Changes that are not written yet, over the instance they will be written to: later commands of one call see earlier ones.
 
 use crate::error::StoreError;
-use crate::kv::{Batch, Direction, Kv, Row, Span, Table, Visit};
+use crate::kv::{Batch, Direction, Key, Kv, Row, Span, Table, Visit};
 use crate::table::chain::Trace;
 use crate::table::timeline::Horizons;
 use std::collections::BTreeMap;
@@ -48,7 +48,7 @@ pub(crate) struct Overlay {
     /// From where on there is something in the timeline.
     pub(crate) horizons: Horizons,
     /// Per table: rows put, or `None` for rows deleted.
-    rows: BTreeMap<Table, BTreeMap<Vec<u8>, Option<Vec<u8>>>>,
+    rows: BTreeMap<Table, BTreeMap<Key, Option<Vec<u8>>>>,
     /// Ranges of the base that are gone. Rows put later stand in `rows`.
     cleared: Vec<(Table, Span)>,
 }
@@ -58,13 +58,13 @@ impl Overlay {
         Self { base, trace: Trace::default(), horizons, rows: BTreeMap::new(), cleared: Vec::new() }
     }
 
-    pub(crate) fn put(&mut self, table: Table, key: Vec<u8>, value: impl Into<Vec<u8>>) {
+    pub(crate) fn put(&mut self, table: Table, key: Key, value: impl Into<Vec<u8>>) {
         let value = value.into();
         self.trace.put(table, &key, &value);
         self.rows.entry(table).or_default().insert(key, Some(value));
     }
 
-    pub(crate) fn delete(&mut self, table: Table, key: Vec<u8>) {
+    pub(crate) fn delete(&mut self, table: Table, key: Key) {
         self.trace.delete(table, &key);
         self.rows.entry(table).or_default().insert(key, None);
     }
@@ -113,7 +113,7 @@ impl Overlay {
             None => Bound::Unbounded,
         };
         let rows = rows.range::<[u8], _>((Bound::Included(span.start.as_slice()), end));
-        let rows = rows.map(|(key, value)| (key.as_slice(), value.as_deref()));
+        let rows = rows.map(|(key, value)| (&**key, value.as_deref()));
         match direction {
             Direction::Forward => Box::new(rows),
             Direction::Backward => Box::new(rows.rev()),
@@ -192,12 +192,12 @@ mod tests {
         }
         kv.write(batch).expect("writes");
         let mut over = Overlay::new(kv.clone(), Horizons::default());
-        over.put(Table::Meta, vec![4], [40]);
-        over.put(Table::Meta, vec![5], [50]);
-        over.delete(Table::Meta, vec![1]);
-        over.put(Table::Meta, vec![8], [80]);
+        over.put(Table::Meta, [4][..].into(), [40]);
+        over.put(Table::Meta, [5][..].into(), [50]);
+        over.delete(Table::Meta, [1][..].into());
+        over.put(Table::Meta, [8][..].into(), [80]);
         over.delete_range(Table::Meta, Span::between([7], [9]));
-        over.put(Table::Meta, vec![7], [70]);
+        over.put(Table::Meta, [7][..].into(), [70]);
         assert_eq!(keys(&over, &Span::all(), Direction::Forward), [3, 4, 5, 7, 9]);
         assert_eq!(keys(&over, &Span::all(), Direction::Backward), [9, 7, 5, 4, 3]);
         assert_eq!(keys(&over, &Span::between([4], [9]), Direction::Backward), [7, 5, 4]);

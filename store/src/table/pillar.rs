@@ -1,7 +1,7 @@
 //! Labels by ordinal, so that a machine that enrols under a former id inherits none; secrets by name; and when secrets last changed.
 
 use crate::error::StoreError;
-use crate::kv::{Direction, Span, Table};
+use crate::kv::{Direction, Key, Span, Table};
 use crate::pillar::SealedSecret;
 use crate::table::overlay::{Overlay, Read};
 use saltern_wire::codec::Encoded;
@@ -38,7 +38,7 @@ pub(crate) fn check(subject: &[u8], row: &[u8]) -> Result<(), StoreError> {
     }
 }
 
-fn key(family: u8, subject: &[u8]) -> Vec<u8> {
+fn key(family: u8, subject: &[u8]) -> Key {
     super::key(&[&[family], subject])
 }
 

@@ -2,7 +2,7 @@
 
 use super::timeline::{self, Due};
 use crate::error::StoreError;
-use crate::kv::{Direction, Span, Table};
+use crate::kv::{Direction, Key, Span, Table};
 use crate::table::overlay::{Overlay, Read};
 use roaring::RoaringBitmap;
 use saltern_wire::codec::Encoded;
@@ -48,11 +48,11 @@ impl Encoded for AssemblyRow {
     const KIND: u8 = 66;
 }
 
-fn key(jid: JobId, ordinal: Ordinal) -> Vec<u8> {
+fn key(jid: JobId, ordinal: Ordinal) -> Key {
     super::key(&[&jid.to_bytes(), &ordinal.0.to_be_bytes()])
 }
 
-fn part_key(jid: JobId, ordinal: Ordinal, part: u16) -> Vec<u8> {
+fn part_key(jid: JobId, ordinal: Ordinal, part: u16) -> Key {
     super::key(&[&jid.to_bytes(), &ordinal.0.to_be_bytes(), &part.to_be_bytes()])
 }
 
@@ -78,7 +78,7 @@ pub(crate) fn page(
 ) -> Result<Vec<(Ordinal, ReturnRow)>, StoreError> {
     let mut span = Span::prefix(super::key(&[&jid.to_bytes()]));
     if let Some(after) = after {
-        span.start = [key(jid, after).as_slice(), &[0]].concat();
+        span.start = [&*key(jid, after), &[0]].concat();
     }
     let rows = read.scan(Table::Returns, &span, Direction::Forward, limit)?;
     let parse = |(key, row): &(Vec<u8>, Vec<u8>)| {
@@ -119,11 +119,11 @@ pub(crate) fn incomplete(read: &impl Read, jid: JobId) -> Result<RoaringBitmap, 
     loop {
         let Some((first, _)) = read.scan(Table::Parts, &span, Direction::Forward, 1)?.pop() else { return Ok(found) };
         let ordinal = super::job::ordinal_of(Table::Parts, &first)?;
-        if first == key(jid, ordinal) {
+        if *first == *key(jid, ordinal) {
             found.insert(ordinal.0);
         }
         let Some(next) = ordinal.0.checked_add(1) else { return Ok(found) };
-        span.start = key(jid, Ordinal(next));
+        span.start = key(jid, Ordinal(next)).into();
     }
 }
 
@@ -148,7 +148,7 @@ pub(crate) fn clear_parts(over: &mut Overlay, jid: JobId, ordinal: Ordinal) {
 /// The pieces, put together in the order of their numbers.
 pub(crate) fn join(read: &impl Read, jid: JobId, ordinal: Ordinal) -> Result<Vec<u8>, StoreError> {
     let mut span = Span::prefix(key(jid, ordinal));
-    span.start = part_key(jid, ordinal, 0);
+    span.start = part_key(jid, ordinal, 0).into();
     let rows = read.scan(Table::Parts, &span, Direction::Forward, usize::MAX)?;
     Ok(rows.into_iter().flat_map(|(_, body)| body).collect())
 }

@@ -5,7 +5,7 @@
 //! over all of it each time. [`Horizons`] remember where the live rows begin.
 
 use crate::error::StoreError;
-use crate::kv::{Direction, Span, Table};
+use crate::kv::{Direction, Key, Span, Table};
 use crate::table::overlay::{Overlay, Read};
 use saltern_wire::LogicalTime;
 
@@ -114,7 +114,7 @@ impl Horizons {
     }
 }
 
-fn key(due: Due, time: LogicalTime, subject: &[u8]) -> Vec<u8> {
+fn key(due: Due, time: LogicalTime, subject: &[u8]) -> Key {
     super::key(&[&[due.code()], &time.unix_micros().to_be_bytes(), subject])
 }
 
@@ -140,7 +140,7 @@ pub(crate) fn span_of_retention() -> Span {
 /// Removes everything of a kind up to this one.
 pub(crate) fn delete_upto(over: &mut Overlay, due: Due, time: LogicalTime, subject: &[u8]) {
     let last = key(due, time, subject);
-    over.delete_range(Table::Timeline, Span::between(super::key(&[&[due.code()]]), [last.as_slice(), &[0]].concat()));
+    over.delete_range(Table::Timeline, Span::between(super::key(&[&[due.code()]]), [&*last, &[0]].concat()));
 }
 
 /// Everything of a kind, in order of its time.

@@ -141,7 +141,7 @@ impl MemoryReplica {
             secret_check: vec![1],
             ca_certificate_pem: "-".into(),
             directory: directory(1, 1),
-            settings,
+            settings: Box::new(settings),
             level: saltern_wire::level::LEVEL,
         };
         let first = |command| all[0].apply(Command::Master(command), None).applied.expect("a fresh cluster");

@@ -105,7 +105,7 @@ pub fn init(
         secret_check: check_of(&state_secret, entropy),
         ca_certificate_pem: ca_certificate_pem.clone(),
         directory: directory.clone(),
-        settings: config.seeds.clone(),
+        settings: Box::new(config.seeds.clone()),
         level: saltern_wire::level::LEVEL,
     };
     let proposal = Proposal {

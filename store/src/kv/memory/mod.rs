@@ -167,12 +167,12 @@ impl Instance {
     fn apply(&mut self, op: Op) {
         match op {
             Op::Put(table, key, value) => {
-                self.dirty.insert((table, key.clone()));
-                self.visible.insert((table, key), value);
+                self.dirty.insert((table, key.to_vec()));
+                self.visible.insert((table, key.into()), value);
             }
             Op::Delete(table, key) => {
-                self.visible.remove(&(table, key.clone()));
-                self.dirty.insert((table, key));
+                self.visible.remove(&(table, key.to_vec()));
+                self.dirty.insert((table, key.into()));
             }
             Op::DeleteRange(table, start, end) => {
                 if start >= end {
