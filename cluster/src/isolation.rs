@@ -2,7 +2,8 @@
 //!
 //! ```text
 //!   saltern-group    the Raft core, entries and heartbeats to and from other masters     highest priority
-//!   saltern-common   HTTP, the inbox of returns, what is applied, everything else
+//!   saltern-apply    applies entries, unless they are few and small
+//!   saltern-common   HTTP, the inbox of returns, everything else
 //!   saltern-session  handshakes, sessions, publishing                                    lowest priority
 //! ```
 //!
@@ -25,41 +26,42 @@ pub const END_WITHIN: Duration = Duration::from_millis(500);
 /// Threads of the group. Its tasks hand each message on three or four times, and a second thread would be woken for every one of these.
 const GROUP_THREADS: usize = 1;
 
-/// Starts the process's own runtime. A thread begins with the priority of its parent, and any of them starts one for long work:
-/// here all have the one that the process began with.
+/// Starts the process's own runtime.
 pub fn common() -> io::Result<Runtime> {
-    let nice = rustix::process::getpriority_process(None)?;
-    let begin_even = move || {
-        // Lowering a thread's priority needs no privilege. Raising it does; without it the thread keeps what it inherited.
-        let _ = rustix::process::setpriority_process(None, nice);
-    };
-    start("saltern-common", begin_even, &mut Builder::new_multi_thread())
+    start("saltern-common", keep_priority()?, &mut Builder::new_multi_thread())
 }
 
 /// The runtimes beside the process's own. Dropping them ends what runs there without waiting.
 pub struct Isolation {
-    group: Option<Runtime>,
-    sessions: Option<Runtime>,
+    runtimes: Vec<Runtime>,
+    /// Where the group runs.
+    pub group: Handle,
+    /// Has one blocking thread, and runs no tasks.
+    pub apply: Handle,
+    /// Where sessions and publishing run.
+    pub sessions: Handle,
 }
 
 impl Isolation {
     /// Starts their threads: as many for sessions as there are cores.
     pub fn start() -> io::Result<Self> {
-        let group =
-            start("saltern-group", saltern_store::go_first, Builder::new_multi_thread().worker_threads(GROUP_THREADS))?;
-        let sessions = start("saltern-session", give_way, &mut Builder::new_multi_thread())?;
-        Ok(Self { group: Some(group), sessions: Some(sessions) })
+        let runtimes = [
+            start("saltern-session", give_way, &mut Builder::new_multi_thread())?,
+            start("saltern-group", saltern_store::go_first, Builder::new_multi_thread().worker_threads(GROUP_THREADS))?,
+            start("saltern-apply", keep_priority()?, Builder::new_current_thread().max_blocking_threads(1))?,
+        ];
+        let [sessions, group, apply] = runtimes.each_ref().map(|runtime| runtime.handle().clone());
+        Ok(Self { runtimes: runtimes.into(), group, apply, sessions })
     }
+}
 
-    /// Where the group runs.
-    pub fn group(&self) -> Option<Handle> {
-        self.group.as_ref().map(|runtime| runtime.handle().clone())
-    }
-
-    /// Where sessions and publishing run.
-    pub fn sessions(&self) -> Option<Handle> {
-        self.sessions.as_ref().map(|runtime| runtime.handle().clone())
-    }
+/// What gives a thread the caller's priority. A thread begins with that of its parent, and any thread may start one for long work.
+fn keep_priority() -> io::Result<impl Fn()> {
+    let nice = rustix::process::getpriority_process(None)?;
+    Ok(move || {
+        // Lowering a thread's priority needs no privilege. Raising it does; without it the thread keeps what it inherited.
+        let _ = rustix::process::setpriority_process(None, nice);
+    })
 }
 
 /// Has this thread run after the others.
@@ -77,7 +79,7 @@ fn start(name: &str, first: impl Fn() + Send + Sync + 'static, builder: &mut Bui
 
 impl Drop for Isolation {
     fn drop(&mut self) {
-        for runtime in [self.sessions.take(), self.group.take()].into_iter().flatten() {
+        for runtime in self.runtimes.drain(..) {
             // The end of a runtime waits, which must not be done where other tasks run. Who ends the process waits for long work: were
             // these threads alive then, they would use an engine whose globals are gone.
             match Handle::try_current() {
@@ -96,7 +98,7 @@ mod tests {
     fn each_kind_of_work_has_its_priority_whichever_thread_asks_for_it() {
         let nice = || rustix::process::getpriority_process(None).expect("one's own");
         let (own, common, isolation) = (nice(), common().expect("threads"), Isolation::start().expect("threads"));
-        let (group, sessions) = (isolation.group().expect("it runs"), isolation.sessions().expect("it runs"));
+        let (group, sessions) = (isolation.group.clone(), isolation.sessions.clone());
         let long = common.handle().clone();
         let found = common.block_on(async {
             let [group, sessions] = [group, sessions].map(|runtime| {
@@ -109,6 +111,9 @@ mod tests {
         let ((first, long_of_group), (last, long_of_sessions)) = found;
         assert!(first <= own && last == own + SESSION_NICE, "{first} {own} {last}");
         assert_eq!(long_of_group, own);
+        let apply = isolation.apply.clone();
+        let applying = isolation.group.spawn(async move { apply.spawn_blocking(nice).await.expect("it runs") });
+        assert_eq!(common.block_on(applying).expect("it runs"), own);
         // Without the privilege to raise its priority, it keeps the one that it inherited.
         assert!(long_of_sessions == own || first == own, "{long_of_sessions} {own}");
     }

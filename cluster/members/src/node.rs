@@ -225,9 +225,7 @@ impl Node {
         tasks.spawn(promote::follow(truth.clone(), sessions.clone(), stop.clone()));
         let jobs = Arc::new(Jobs::new(Arc::clone(&replica), &credentials).with_pillar(pillar.clone()));
         sessions.submit_through(Arc::clone(&jobs));
-        let (watch, keeping) = Watch::new(replica, presence.clone(), Arc::clone(truth.rejections()));
-        let stopping = stop.clone();
-        tasks.spawn(async move { stopping.run_until_cancelled(keeping).await });
+        let watch = Watch::new(replica, presence.clone(), Arc::clone(truth.rejections()));
         tracing::info!(master = %credentials.master, name = credentials.name, "this master is running");
         Ok(Self {
             truth,

@@ -136,7 +136,7 @@ pub async fn run(config: Config, remedy: &str, beside: impl FnOnce(&Node)) -> Re
             return Err(start_anew());
         }
         () = node.asked_to_leave().cancelled() => None,
-        never = watchdog::feed(&api, isolation.sessions()) => match never {},
+        never = watchdog::feed(&api, Some(isolation.sessions.clone())) => match never {},
         never = capacity::follow(&node.truth, config.minions_max) => match never {},
     };
     drop(api);
@@ -272,9 +272,9 @@ fn edges(
         mesh: Arc::new(GuardedMesh::new(Arc::new(mesh), drill.clone())),
         engine: Arc::new(RocksEngine),
         flush: FlushBy::Thread,
-        disk_work: DiskWork::Threads(Handle::current()),
-        group_on: isolation.group(),
-        sessions_on: isolation.sessions(),
+        disk_work: DiskWork::Threads { common: Handle::current(), apply: isolation.apply.clone() },
+        group_on: Some(isolation.group.clone()),
+        sessions_on: Some(isolation.sessions.clone()),
         connections_max,
     };
     Ok((edges, gate))

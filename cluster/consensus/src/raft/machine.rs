@@ -1,6 +1,6 @@
 //! openraft's view of [`saltern_store::Tables`]: applies what is committed, and builds and installs snapshots.
 
-use crate::raft::subscribers::{Filter, Subscribers};
+use crate::raft::subscribers::{Filter, LAG_MAX, Observer, Subscribers};
 use crate::raft::types::{Entry, LogId, Logged, Membership, SnapshotMeta, Types, Written, pack, unpack};
 use crate::space::{Level, Space};
 use futures::{Stream, StreamExt};
@@ -31,8 +31,13 @@ const SHORT_BYTES_MAX: usize = 4 * 1024;
 /// Where long disk work runs.
 #[derive(Debug, Clone)]
 pub enum DiskWork {
-    /// On the blocking threads of a runtime: production.
-    Threads(Handle),
+    /// On blocking threads: production.
+    Threads {
+        /// The process's own runtime.
+        common: Handle,
+        /// A runtime with one blocking thread, which applies entries. Threads in turn would each free what the last one allocated.
+        apply: Handle,
+    },
     /// In place: the simulation, which has one thread.
     InPlace,
 }
@@ -41,7 +46,7 @@ impl DiskWork {
     /// The runtime whose threads bear long work, if there is one beside the group's.
     pub fn runtime(&self) -> Option<&Handle> {
         match self {
-            Self::Threads(runtime) => Some(runtime),
+            Self::Threads { common, .. } => Some(common),
             Self::InPlace => None,
         }
     }
@@ -50,15 +55,23 @@ impl DiskWork {
     pub async fn run<T: Send + 'static>(&self, work: impl FnOnce() -> T + Send + 'static) -> io::Result<T> {
         match self {
             Self::InPlace => Ok(work()),
-            Self::Threads(runtime) => runtime.spawn_blocking(work).await.map_err(io::Error::other),
+            Self::Threads { common, .. } => common.spawn_blocking(work).await.map_err(io::Error::other),
         }
     }
 
-    /// Runs `work` that takes a moment on one of the runtime's workers, where the tasks that it wakes go on without a hand-over.
+    /// Runs `work` on the thread that applies entries.
+    async fn run_apply<T: Send + 'static>(&self, work: impl FnOnce() -> T + Send + 'static) -> io::Result<T> {
+        match self {
+            Self::InPlace => Ok(work()),
+            Self::Threads { apply, .. } => apply.spawn_blocking(work).await.map_err(io::Error::other),
+        }
+    }
+
+    /// Runs `work` that takes a moment on a worker of the common runtime, where the tasks that it wakes go on without a hand-over.
     async fn run_short<T: Send + 'static>(&self, work: impl FnOnce() -> T + Send + 'static) -> io::Result<T> {
         match self {
             Self::InPlace => Ok(work()),
-            Self::Threads(runtime) => runtime.spawn(async move { work() }).await.map_err(io::Error::other),
+            Self::Threads { common, .. } => common.spawn(async move { work() }).await.map_err(io::Error::other),
         }
     }
 }
@@ -79,7 +92,7 @@ impl Machine {
     /// Over an open state.
     pub fn new(state: Arc<Tables>, snapshots: Arc<Snapshots>, disk_work: DiskWork, space: Space) -> Self {
         let applied = watch::Sender::new(state.applied_index());
-        Self { state, snapshots, disk_work, space, subscribers: Arc::new(Subscribers::new()), applied }
+        Self { state, snapshots, disk_work, space, subscribers: Arc::new(Subscribers::new(LAG_MAX)), applied }
     }
 
     /// Hears of every entry that is applied from now on.
@@ -90,6 +103,11 @@ impl Machine {
     /// Hears of those that have an effect which passes `filter`, and may lag behind by `lag_max` of them.
     pub fn filtered_effects(&self, filter: Filter, lag_max: usize) -> broadcast::Receiver<Arc<AppliedEntry>> {
         self.subscribers.subscribe_to(filter, lag_max)
+    }
+
+    /// Has `observer` called with every entry that is applied from now on.
+    pub fn observe(&self, observer: Observer) {
+        self.subscribers.observe(observer);
     }
 
     /// Follows the index of the newest applied entry.
@@ -124,28 +142,32 @@ impl Machine {
         if entries.iter().filter_map(logged).map(Logged::len).sum::<usize>() <= SHORT_BYTES_MAX {
             let items = items(&self.state, &entries)?;
             let is_short = self.state.applies_promptly(&items);
-            let work = move || Ok(machine.tell(&entries, machine.apply_items(&items)?));
-            return if is_short { self.disk_work.run_short(work).await? } else { self.disk_work.run(work).await? };
+            let work = move || Ok(machine.tell(&entries, &machine.apply_items(&items)?));
+            return if is_short {
+                self.disk_work.run_short(work).await?
+            } else {
+                self.disk_work.run_apply(work).await?
+            };
         }
         let work = move || io::Result::Ok((machine.apply_items(&items(&machine.state, &entries)?)?, entries));
-        let (applied, entries) = self.disk_work.run(work).await??;
+        let (applied, entries) = self.disk_work.run_apply(work).await??;
         // From here: a thread of lower priority would give way to each of the many tasks that it wakes.
-        Ok(self.tell(&entries, applied))
+        Ok(self.tell(&entries, &applied))
     }
 
-    fn apply_items(&self, items: &[Item]) -> io::Result<Vec<AppliedEntry>> {
-        self.state.apply(items).map_err(io::Error::other)
+    fn apply_items(&self, items: &[Item]) -> io::Result<Vec<Arc<AppliedEntry>>> {
+        Ok(self.subscribers.notify_observers(self.state.apply(items).map_err(io::Error::other)?))
     }
 
     /// Tells writers and subscribers what `entries` did, and gives the answers for the core.
-    fn tell(&self, entries: &[Entry], applied: Vec<AppliedEntry>) -> Vec<Written> {
+    fn tell(&self, entries: &[Entry], applied: &[Arc<AppliedEntry>]) -> Vec<Written> {
         // Before any answer is sent: a writer finds its write applied and need not wait for it.
         self.applied.send_replace(self.state.applied_index());
+        self.subscribers.send(applied);
         let mut answers = Vec::with_capacity(entries.len());
         for (entry, applied) in entries.iter().zip(applied) {
             let answer = logged(entry).map(|_| applied.applied.clone());
             let mut written = Written { revision: Revision(applied.index), time: applied.time, applied: answer };
-            self.subscribers.send(applied);
             if let Some(writer) = logged(entry).and_then(Logged::take_writer) {
                 // It may have given up.
                 let _ = writer.send(Ok(Written { applied: written.applied.take(), ..written }));
@@ -162,7 +184,15 @@ impl Machine {
         let (revision, time) = (self.state.revision(), self.state.time());
         let effects = vec![Effect::JobOpened { job: job.clone(), jid }];
         let entry = AppliedEntry { index: revision.0, revision, time, applied: Ok(Reply::Done), effects };
-        self.subscribers.send(entry);
+        self.subscribers.send(&[Arc::new(entry)]);
+    }
+
+    /// Replaces the state by a snapshot, and returns the entry that says so.
+    fn install(&self, files: &Files) -> Result<Vec<Arc<AppliedEntry>>, StoreError> {
+        self.snapshots.install(&self.state, files)?;
+        let (revision, time, effects) = (self.state.revision(), self.state.time(), vec![Effect::Replaced]);
+        let replaced = AppliedEntry { index: revision.0, revision, time, applied: Ok(Reply::Done), effects };
+        Ok(self.subscribers.notify_observers(vec![replaced]))
     }
 
     fn meta(&self) -> io::Result<(Option<LogId>, Membership)> {
@@ -263,12 +293,10 @@ impl RaftStateMachine<Types> for Machine {
     }
 
     async fn install_snapshot(&mut self, _meta: &SnapshotMeta, files: Files) -> Result<(), io::Error> {
-        let (state, snapshots) = (Arc::clone(&self.state), Arc::clone(&self.snapshots));
-        self.disk_work.run(move || snapshots.install(&state, &files)).await?.map_err(io::Error::other)?;
+        let machine = self.clone();
+        let replaced = self.disk_work.run(move || machine.install(&files)).await?.map_err(io::Error::other)?;
         self.applied.send_replace(self.state.applied_index());
-        let (revision, time) = (self.state.revision(), self.state.time());
-        let effects = vec![Effect::Replaced];
-        self.subscribers.send(AppliedEntry { index: revision.0, revision, time, applied: Ok(Reply::Done), effects });
+        self.subscribers.send(&replaced);
         tracing::info!(index = self.state.applied_index(), "installed a snapshot");
         Ok(())
     }

@@ -4,6 +4,7 @@
 use super::Replica;
 use crate::ca::Unsigned;
 use crate::pki::signer::Signable;
+use crate::raft::subscribers::{Observer, Subscribers};
 use crate::truth::{Committed, Lane, ProposeError, Quorum};
 use saltern_pubsub::clock::SystemClock;
 use saltern_store::command::{Applied, Command, KeyCommand, MasterCommand, Proposal};
@@ -74,7 +75,7 @@ fn directory(version: u64, masters: u64) -> Signed<Directory> {
 
 /// What a test may switch, for all masters together.
 struct Shared {
-    members: Vec<(Arc<Tables>, broadcast::Sender<Arc<AppliedEntry>>)>,
+    members: Vec<(Arc<Tables>, Arc<Subscribers>)>,
     log: Vec<Item>,
     fail: Option<ProposeError>,
     /// Whether proposals wait.
@@ -90,7 +91,7 @@ struct Shared {
 pub struct MemoryReplica {
     id: MasterId,
     state: Arc<Tables>,
-    effects: broadcast::Sender<Arc<AppliedEntry>>,
+    effects: Arc<Subscribers>,
     shared: Arc<Mutex<Shared>>,
     clock: SystemClock,
     quorum: Arc<Mutex<Quorum>>,
@@ -109,7 +110,7 @@ impl MemoryReplica {
         for _ in 0..masters {
             let state = Tables::open(Arc::new(MemoryEngine::new()), Path::new("/state"), Soundness::new())
                 .expect("an empty disk");
-            members.push((state, broadcast::Sender::new(1024)));
+            members.push((state, Arc::new(Subscribers::new(1024))));
         }
         let shared = Shared {
             members: members.clone(),
@@ -120,7 +121,7 @@ impl MemoryReplica {
             held: BTreeMap::new(),
         };
         let shared = Arc::new(Mutex::new(shared));
-        let member = |(id, (state, effects)): (u64, (Arc<Tables>, broadcast::Sender<_>))| Self {
+        let member = |(id, (state, effects)): (u64, (Arc<Tables>, Arc<Subscribers>))| Self {
             id: MasterId(id),
             state,
             effects,
@@ -178,7 +179,7 @@ impl MemoryReplica {
             }
             let entry = state.apply(std::slice::from_ref(&item)).expect("the log is whole").remove(0);
             committed = Some(Committed { revision: entry.revision, time: entry.time, applied: entry.applied.clone() });
-            let _ = effects.send(Arc::new(entry));
+            effects.send(&effects.notify_observers(vec![entry]));
         }
         committed.expect("a master applies it")
     }
@@ -268,6 +269,10 @@ impl Replica for MemoryReplica {
         self.effects.subscribe()
     }
 
+    fn observe(&self, observer: Observer) {
+        self.effects.observe(observer);
+    }
+
     fn revision(&self) -> Revision {
         self.state.revision()
     }
@@ -292,9 +297,7 @@ impl Replica for MemoryReplica {
         }
         let lacking =
             self.shared.lock().expect("no test panics with it").held.remove(&self.place()).unwrap_or_default();
-        for entry in self.state.apply(&lacking).expect("the log is whole") {
-            let _ = self.effects.send(Arc::new(entry));
-        }
+        self.effects.send(&self.effects.notify_observers(self.state.apply(&lacking).expect("the log is whole")));
         Ok(self.revision())
     }
 

@@ -8,7 +8,7 @@ pub mod memory;
 
 use crate::ca::Unsigned;
 use crate::pki::signer::Signable;
-use crate::raft::subscribers::Filter;
+use crate::raft::subscribers::{Filter, Observer};
 use crate::truth::{Committed, Lane, ProposeError, Quorum, Truth};
 use saltern_store::command::Command;
 use saltern_store::{AppliedEntry, Tables};
@@ -32,6 +32,8 @@ pub trait Replica: Send + Sync + 'static {
     fn subscribe_to(&self, _filter: Filter, _lag_max: usize) -> broadcast::Receiver<Arc<AppliedEntry>> {
         self.subscribe()
     }
+    /// Has `observer` called with every entry that is applied from now on. It misses none.
+    fn observe(&self, observer: Observer);
     /// The newest applied entry.
     fn revision(&self) -> Revision;
     /// Whether a majority answers.
@@ -90,6 +92,10 @@ impl Replica for Truth {
 
     fn subscribe_to(&self, filter: Filter, lag_max: usize) -> broadcast::Receiver<Arc<AppliedEntry>> {
         self.group().machine().filtered_effects(filter, lag_max)
+    }
+
+    fn observe(&self, observer: Observer) {
+        self.group().machine().observe(observer);
     }
 
     fn revision(&self) -> Revision {

@@ -33,38 +33,29 @@ const PAGE: usize = 64;
 #[derive(Clone)]
 pub struct Newest {
     ring: Arc<Mutex<Ring>>,
-    pushed: Arc<watch::Sender<u64>>,
+    pushed: Arc<watch::Sender<()>>,
 }
 
 impl Newest {
-    /// Of `replica`, from now on. The task that keeps them is what the second half becomes.
-    pub fn of(replica: &Arc<dyn Replica>) -> (Self, impl Future<Output = ()> + Send + use<>) {
-        // In this order: whatever is applied behind that revision is heard of.
-        let entries = replica.subscribe();
-        let floor = replica.revision().0;
-        let newest = Self { ring: Arc::new(Mutex::new(Ring::new(floor))), pushed: Arc::new(watch::Sender::new(floor)) };
-        let keeping = newest.clone().keep(Arc::clone(replica), entries);
-        (newest, keeping)
+    /// Of `replica`, from now on.
+    pub fn of(replica: &dyn Replica) -> Self {
+        let newest = Self { ring: Arc::new(Mutex::new(Ring::new(0))), pushed: Arc::default() };
+        let kept = newest.clone();
+        replica.observe(Box::new(move |entries| kept.push(entries)));
+        // Under the lock: no entry behind this revision has been pushed yet, and none will be missed.
+        let mut ring = newest.ring();
+        ring.reset(replica.revision().0);
+        drop(ring);
+        newest
     }
 
-    async fn keep(self, replica: Arc<dyn Replica>, mut entries: broadcast::Receiver<Arc<AppliedEntry>>) {
-        loop {
-            let newest = match entries.recv().await {
-                Ok(entry) => {
-                    let mut ring = self.ring();
-                    ring.push(entry);
-                    ring.newest()
-                }
-                Err(RecvError::Lagged(_)) => {
-                    // What is still in the channel is behind this, or told twice, which does nothing.
-                    let floor = replica.revision().0;
-                    self.ring().reset(floor);
-                    floor
-                }
-                Err(RecvError::Closed) => return,
-            };
-            self.pushed.send_replace(newest);
+    fn push(&self, entries: &[Arc<AppliedEntry>]) {
+        let mut ring = self.ring();
+        for entry in entries {
+            ring.push(Arc::clone(entry));
         }
+        drop(ring);
+        self.pushed.send_replace(());
     }
 
     fn ring(&self) -> MutexGuard<'_, Ring> {
@@ -76,7 +67,7 @@ struct Source {
     replica: Arc<dyn Replica>,
     newest: Newest,
     cursor: Cursor,
-    pushed: watch::Receiver<u64>,
+    pushed: watch::Receiver<()>,
     changes: broadcast::Receiver<Change>,
     notices: broadcast::Receiver<Notice>,
     quarantined: Option<broadcast::Receiver<(MasterId, String)>>,
@@ -354,4 +345,27 @@ fn directory_data(directory: &Signed<Directory>) -> Vec<(String, Value)> {
         (format!("salt/master/{}", master.name), data)
     };
     directory.masters.iter().map(data).collect()
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use saltern_consensus::replica::memory::{MemoryReplica, master_key};
+    use saltern_store::command::{Command, KeyCommand};
+
+    #[tokio::test]
+    async fn a_burst_longer_than_a_subscriber_may_lag_leaves_no_gap() {
+        let truth = MemoryReplica::found(1).remove(0);
+        let (before, public_key) = (truth.revision().0, master_key(9).public_key());
+        let (newest, mut subscriber) = (Newest::of(&truth), truth.subscribe());
+        let submit = |number| {
+            let minion = MinionId::new(format!("web-{number}")).expect("an id");
+            truth.apply(Command::Key(KeyCommand::Submit { minion, public_key, source: None }), None).revision.0
+        };
+        let applied: Vec<_> = (0..1100).map(submit).collect();
+        assert!(matches!(subscriber.recv().await, Err(RecvError::Lagged(_))), "the burst was too short");
+        let held = |behind| newest.ring().after(Cursor::behind(behind), usize::MAX);
+        assert_eq!(held(before).expect("no gap").iter().map(|entry| entry.index).collect::<Vec<_>>(), applied);
+        assert_eq!(held(before - 1).err(), Some(Gap { floor: before }), "it began with the master");
+    }
 }

@@ -43,15 +43,10 @@ pub struct Watch {
 }
 
 impl Watch {
-    /// Over this master's truth and presence, and what it notices of offenders; and the task that keeps the newest entries of
-    /// the log for those who watch, until the truth ends.
-    pub fn new(
-        replica: Arc<dyn Replica>,
-        presence: Presence,
-        rejections: Arc<RejectionLog>,
-    ) -> (Self, impl Future<Output = ()> + Send + use<>) {
-        let (newest, keeping) = Newest::of(&replica);
-        (Self { replica, presence, rejections, newest }, keeping)
+    /// Over this master's truth and presence, and what it notices of offenders. From now on the newest entries of the log are kept
+    /// for those who watch.
+    pub fn new(replica: Arc<dyn Replica>, presence: Presence, rejections: Arc<RejectionLog>) -> Self {
+        Self { newest: Newest::of(&*replica), replica, presence, rejections }
     }
 
     /// The answers to a job: first those that are recorded, then each as it comes, `Done` at the end. `None` if there is no

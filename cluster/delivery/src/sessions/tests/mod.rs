@@ -199,9 +199,7 @@ async fn start(
     let sessions = Sessions::start(parts, listener, &tasks, cancel.clone());
     publish::start(Arc::clone(&replica), io, publisher, sessions.clone(), &tasks, cancel.clone());
     let jobs = Jobs::signing_with(Arc::clone(&replica), CLUSTER, Arc::new(master_key(number)));
-    let (watch, keeping) = Watch::new(replica, presence.clone(), Arc::clone(&rejections));
-    let stopping = cancel.clone();
-    tasks.spawn(async move { stopping.run_until_cancelled(keeping).await });
+    let watch = Watch::new(replica, presence.clone(), Arc::clone(&rejections));
     Master { truth, sessions, presence, jobs, watch, rejections, lossy, stop: cancel.drop_guard() }
 }
 

@@ -120,6 +120,7 @@ impl Replica for Founder {
     fn subscribe(&self) -> broadcast::Receiver<Arc<AppliedEntry>> {
         self.effects.subscribe()
     }
+    fn observe(&self, _: saltern_consensus::raft::subscribers::Observer) {}
     fn revision(&self) -> Revision {
         self.state.revision()
     }
