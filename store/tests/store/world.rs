@@ -14,7 +14,6 @@ use saltern_wire::io::Address;
 use saltern_wire::job::{Job, Outcome, OutcomeKind, ReturnPart};
 use saltern_wire::level::LEVEL;
 use saltern_wire::master::{Certificate, Directory, Endpoints, MasterRecord, MasterState};
-use saltern_wire::settings::Settings;
 use saltern_wire::target::{Target, TargetKind};
 use saltern_wire::{ClusterId, JobId, LogicalTime, Map, MasterId, MinionId, Ordinal, RequestId, Value};
 use std::path::{Path, PathBuf};
@@ -273,7 +272,7 @@ pub fn found_at(level: u32) -> Command {
         secret_check: vec![1, 2, 3],
         ca_certificate_pem: "-----BEGIN CERTIFICATE-----".into(),
         directory: directory(1, 1, &[(1, "alpha")]),
-        settings: Settings::default(),
+        settings: Box::default(),
         level,
     })
 }
