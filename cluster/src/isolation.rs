@@ -10,7 +10,7 @@
 //! Where cores are short the operating system goes by these priorities: a late session is a late answer, a late heartbeat is an
 //! election. The fan-out's socket has a thread of its own beside them (`saltern_pubsub::zmq`).
 //!
-//! **Invariants.** What runs on the group's threads takes moments; long work goes to the process's own. The threads are named, so that
+//! **Invariants.** What runs on the group's threads takes moments; long work goes to the next two. The threads are named, so that
 //! an operator who looks at a busy master sees which part of it is busy.
 
 use std::io;
@@ -21,7 +21,7 @@ use tokio::runtime::{Builder, Handle, Runtime};
 const SESSION_NICE: i32 = 5;
 
 /// How long the threads of a runtime may take to end.
-pub const END_WITHIN: Duration = Duration::from_millis(500);
+pub const END_WITHIN: Duration = Duration::from_secs(1);
 
 /// Threads of the group. Its tasks hand each message on three or four times, and a second thread would be woken for every one of these.
 const GROUP_THREADS: usize = 1;

@@ -37,6 +37,6 @@ fn main() -> ExitCode {
         }
     };
     let code = runtime.block_on(main_of(arguments));
-    runtime.shutdown_timeout(isolation::END_WITHIN * 2);
+    runtime.shutdown_timeout(isolation::END_WITHIN);
     ExitCode::from(code)
 }
