@@ -206,7 +206,7 @@ hex_id! {
 }
 
 hex_id! {
-    /// The name of one write, drawn by whoever asks for it. A retry under the same id finds the first answer.
+    /// The name of one write, drawn by the client or a master. A retry under the same id finds the first answer.
     RequestId, Request
 }
 
