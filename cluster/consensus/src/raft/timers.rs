@@ -3,7 +3,7 @@
 //! The tick wakes the core five times in each heartbeat interval, to look whether a heartbeat or an election is due. A leader that
 //! hears a majority needs one timer per heartbeat instead, and a follower that hears its leader one per election timeout.
 //!
-//! A leader whose log has not grown for a while leaves out the heartbeat after one that a majority has answered.
+//! A leader whose log has not grown for a while leaves out two heartbeats after one that a majority has answered.
 //!
 //! **Invariant.** The tick runs whenever an election could be due: openraft alone decides on elections.
 
@@ -16,6 +16,9 @@ use std::time::Duration;
 
 /// Heartbeats without a new entry after which the group counts as idle.
 const IDLE_AFTER_BEATS: u32 = 20;
+
+/// Heartbeat intervals that an idle leader pauses, if an election timeout is at least one more.
+const IDLE_INTERVALS: u32 = 3;
 
 /// Runs until the core has stopped.
 pub(super) async fn run(raft: Raft, metrics: MetricsView, contact: Arc<LeaderContact>, clock: Arc<dyn Clock>) {
@@ -39,7 +42,7 @@ pub(super) async fn run(raft: Raft, metrics: MetricsView, contact: Arc<LeaderCon
         idle_beats = if leads && log == last_log { idle_beats.saturating_add(1) } else { 0 };
         last_log = log;
         let pause = async {
-            if idle_beats >= IDLE_AFTER_BEATS && heartbeat * 4 <= election {
+            if idle_beats >= IDLE_AFTER_BEATS && heartbeat * (IDLE_INTERVALS + 1) <= election {
                 idle_pause(heartbeat, answered_within(&metrics, heartbeat)).await;
             } else {
                 tokio::time::sleep(if follows { until_election } else { heartbeat }).await;
@@ -64,11 +67,11 @@ async fn answered_within(metrics: &MetricsView, age_max: Duration) {
     }
 }
 
-/// The pause after an idle leader's heartbeat: one interval, or two if it is `answered` in the first.
+/// The pause after an idle leader's heartbeat: one interval, or [`IDLE_INTERVALS`] if it is `answered` in the first.
 async fn idle_pause(interval: Duration, answered: impl Future<Output = ()>) {
-    let both = tokio::time::sleep(interval * 2);
+    let all = tokio::time::sleep(interval * IDLE_INTERVALS);
     if tokio::time::timeout(interval, answered).await.is_ok() {
-        both.await;
+        all.await;
     }
 }
 
@@ -78,9 +81,9 @@ mod tests {
     use saltern_pubsub::clock::SystemClock;
 
     #[tokio::test(start_paused = true)]
-    async fn a_heartbeat_is_left_out_only_after_one_that_was_answered_in_time() {
+    async fn heartbeats_are_left_out_only_after_one_that_was_answered_in_time() {
         let ms = Duration::from_millis;
-        for (answered_ms, pause_ms) in [(1, 100), (49, 100), (51, 50)] {
+        for (answered_ms, pause_ms) in [(1, 150), (49, 150), (51, 50)] {
             let clock = SystemClock::new();
             idle_pause(ms(50), tokio::time::sleep(ms(answered_ms))).await;
             assert_eq!(clock.monotonic(), ms(pause_ms));
