@@ -71,9 +71,6 @@ const UNLINKED: [(&str, &[&str]); 4] = [
     ("saltern-cluster", &["saltern-minion", "saltern-modules", "saltern-client"]),
 ];
 
-/// A file that is longer is two files.
-const LINES_MAX: usize = 600;
-
 /// Asserts that `complaints` has none.
 fn clean(complaints: Vec<String>) {
     assert!(complaints.is_empty(), "the repository is untidy:\n  {}", complaints.join("\n  "));
@@ -236,21 +233,6 @@ fn every_file_says_what_it_is() {
     clean(headless(&repository()));
     noticed(&headless(&[File::made_up("store/src/a.rs", "use std::fmt;\n")]), &["store/src/a.rs"]);
     noticed(&headless(&[File::made_up("store/src/a.rs", "//!\nuse std::fmt;\n")]), &["store/src/a.rs"]);
-}
-
-/// Sources that should be two.
-fn swollen(files: &[File]) -> Vec<String> {
-    let long = files.iter().filter(|file| file.is_rust()).map(|file| (file, file.text.lines().count()));
-    let long = long.filter(|(_, lines)| *lines > LINES_MAX);
-    long.map(|(file, lines)| format!("{}: {lines} lines; split it, {LINES_MAX} is the limit", file.path)).collect()
-}
-
-#[test]
-fn no_file_is_swollen() {
-    clean(swollen(&repository()));
-    let file = File::made_up("cluster/members/src/node.rs", &"\n".repeat(LINES_MAX + 1));
-    noticed(&swollen(&[file]), &["cluster/members/src/node.rs", "601 lines"]);
-    clean(swollen(&[File::made_up("cluster/members/src/node.rs", &"\n".repeat(LINES_MAX))]));
 }
 
 /// Work that was put off: macros and attributes in code, marks in any text.

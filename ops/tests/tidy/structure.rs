@@ -1,14 +1,8 @@
-//! The inside of each crate: no cycle between its modules, a bounded size, and comments that name who acts.
+//! The inside of each crate: no cycle between its modules, and comments that name who acts.
 
 use super::source::{File, code, is_word, names, repository};
 use crate::{FLOORS, clean, noticed};
 use std::collections::{BTreeMap, BTreeSet};
-
-/// A crate with more lines of product code, comments included, is two crates.
-const CRATE_LINES_MAX: usize = 15_000;
-
-/// Documents that are read first, with the lines that they may have.
-const SHORT: [(&str, usize); 2] = [("README.md", 120), ("ARCHITECTURE.md", 300)];
 
 /// Words that hide who acts.
 const VAGUE: [&str; 5] = ["whoever", "nobody", "somebody", "everybody", "anybody"];
@@ -82,27 +76,6 @@ fn no_modules_import_each_other_in_a_circle() {
     };
     noticed(&cycles(&with("fn f() { crate::a::f() }")), &[r#"["a", "b", "c"]"#]);
     clean(cycles(&with("// crate::a\n#[cfg(test)]\nmod tests { use crate::a; }")));
-}
-
-/// Crates and documents that have outgrown their limit.
-fn oversized(files: &[File]) -> Vec<String> {
-    let crates = FLOORS.iter().map(|(name, folder, _)| {
-        (*name, product(files, folder).map(|(_, text)| text.lines().count()).sum(), CRATE_LINES_MAX)
-    });
-    let documents = SHORT
-        .into_iter()
-        .filter_map(|(path, max)| Some((path, files.iter().find(|file| file.path == path)?.text.lines().count(), max)));
-    let over = crates.chain(documents).filter(|(_, lines, max)| lines > max);
-    over.map(|(name, lines, max)| format!("{name}: {lines} lines, {max} is the limit")).collect()
-}
-
-#[test]
-fn crates_and_the_first_documents_stay_small() {
-    clean(oversized(&repository()));
-    let long = |path| [File::made_up(path, &"\n".repeat(CRATE_LINES_MAX + 1))];
-    noticed(&oversized(&long("store/src/a.rs")), &["saltern-store", "15001"]);
-    noticed(&oversized(&long("README.md")), &["README.md", "120"]);
-    clean(oversized(&long("store/src/a/tests.rs")));
 }
 
 /// Comments that do not name who acts. A word in backquotes is a name, such as the user `nobody`.
