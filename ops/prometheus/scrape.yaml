@@ -1,35 +1,21 @@
-# How Prometheus asks the masters. Put this into its configuration, with the addresses of your masters and the name of your cluster.
-# The token is one of `saltern token create prometheus --role viewer --ttl 366d`; ca.pem stands in the data folder of each master.
+# How Prometheus scrapes the masters. Add this to its configuration, and replace the targets with your masters.
+#
+# - Name each master by the host that it advertises: `advertise` in master.yaml, or else `interface`. Its certificate is valid for
+#   that host, also after the master was replaced or has rejoined.
+# - Create the token with `saltern token create prometheus --role viewer --ttl 366d > saltern.token`.
+# - saltern-ca.pem is a copy of ca.pem from any master's data directory.
+#
+# A restore from a backup revokes the token and changes ca.pem: replace both files then.
 rule_files:
   - recording.yaml
   - alerts.yaml
 
 scrape_configs:
-  # One job for each master: its certificate bears a name of its own, and a token is sent to no other server.
-  - job_name: saltern-1
+  - job_name: saltern
     scheme: https
     metrics_path: /metrics
     scrape_interval: 15s
     authorization: { credentials_file: saltern.token }
-    tls_config: { ca_file: saltern-ca.pem, server_name: master-1.CLUSTER.saltern }
+    tls_config: { ca_file: saltern-ca.pem }
     static_configs:
-      - targets: ["master-1:4511"]
-        labels: { job: saltern }
-  - job_name: saltern-2
-    scheme: https
-    metrics_path: /metrics
-    scrape_interval: 15s
-    authorization: { credentials_file: saltern.token }
-    tls_config: { ca_file: saltern-ca.pem, server_name: master-2.CLUSTER.saltern }
-    static_configs:
-      - targets: ["master-2:4511"]
-        labels: { job: saltern }
-  - job_name: saltern-3
-    scheme: https
-    metrics_path: /metrics
-    scrape_interval: 15s
-    authorization: { credentials_file: saltern.token }
-    tls_config: { ca_file: saltern-ca.pem, server_name: master-3.CLUSTER.saltern }
-    static_configs:
-      - targets: ["master-3:4511"]
-        labels: { job: saltern }
+      - targets: ["m1.example.org:4511", "m2.example.org:4511", "m3.example.org:4511"]

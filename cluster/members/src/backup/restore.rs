@@ -193,6 +193,11 @@ impl fmt::Display for Restored {
         } else {
             writeln!(f, "Minions follow once they reach it, and obey no master of the former cluster any more.")?;
         }
+        writeln!(f, "All API tokens are revoked, because the backup may be older than a revocation.")?;
+        writeln!(f, "Create new ones for people, CI and Prometheus with `saltern token create`.")?;
+        writeln!(f, "Clients that have a copy of ca.pem need the new one from the data folder.")?;
+        writeln!(f, "If another master watched file_roots or pillar_roots, set them on this one.")?;
+        writeln!(f)?;
         writeln!(f, "Start it with the same configuration:")?;
         writeln!(f, "    saltern-master run")?;
         writeln!(f, "Then let other masters join, with empty data folders:")?;

@@ -97,7 +97,8 @@ impl<'a> Shell<'a> {
             ("m3", "master-3"),
             ("web-1", "minion-1"),
             ("web-*", "minion-*"),
-            ("apt-get install -y saltern-minion", "true"),
+            // Installing a package needs a machine of its own.
+            ("pkg.install", "test.arg"),
             // Last, so that no name is replaced inside the folder's path.
             ("/var/backups", folder.as_str()),
             ("/media/safe", folder.as_str()),
