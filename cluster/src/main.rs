@@ -11,6 +11,7 @@ use std::process::ExitCode;
 static ALLOCATOR: mimalloc::MiMalloc = mimalloc::MiMalloc;
 
 fn main() -> ExitCode {
+    saltern_pubsub::signals::survive_user_signals();
     if let Some(code) = saltern_pillar::run_worker_if_asked() {
         return code;
     }

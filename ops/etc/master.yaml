@@ -12,6 +12,14 @@
 #region: eu
 #zone: eu-1
 
+# Where this master saves a backup every hour. Under systemd, any directory but /var/backups/saltern needs ReadWritePaths=.
+# There are no scheduled backups unless this is set.
+#backup_folder: /var/backups/saltern
+
+# Settings of the whole cluster. Editing one and restarting this master changes it for all masters, like `saltern config set`.
+#auto_accept: false
+#keep_jobs_seconds: 86400
+
 # Folders that this master watches, on one master only: for example {base: [/srv/salt]}. See files.md.
 #file_roots: {}
 #pillar_roots: {}

@@ -286,23 +286,40 @@ pub fn look(watched: &Watched) -> std::io::Result<DiskSpace> {
 
 /// A disk that takes nothing.
 #[derive(Debug, thiserror::Error)]
-#[error("the disk of {} cannot be written: {source}; {}", folder.display(), remedy(source))]
+#[error("the disk of {} cannot be written: {source}; {}", folder.display(), remedy(folder, source))]
 pub struct DiskFault {
     folder: PathBuf,
     source: std::io::Error,
 }
 
-fn remedy(error: &std::io::Error) -> &'static str {
+fn remedy(folder: &Path, error: &std::io::Error) -> String {
     match error.kind() {
         std::io::ErrorKind::StorageFull | std::io::ErrorKind::QuotaExceeded => {
-            "make room there, then start this master"
+            "make room there, then start this master".into()
         }
-        std::io::ErrorKind::ReadOnlyFilesystem => {
-            "mount it for writing (and find out why the kernel made it read-only), then start this master"
-        }
-        std::io::ErrorKind::PermissionDenied => "give the folder to the user that runs this master",
-        _ => "mend or replace the disk; a master whose disk was lost comes back with `saltern-master rejoin --force`",
+        std::io::ErrorKind::ReadOnlyFilesystem => read_only_remedy(folder),
+        std::io::ErrorKind::PermissionDenied => "give the folder to the user that runs this master".into(),
+        _ => "mend or replace the disk; a master whose disk was lost comes back with `saltern-master rejoin --force`"
+            .into(),
     }
+}
+
+/// Returns the text of `error`, from a write in `directory`, with the remedy if the file system is read-only.
+pub fn explain_write_error(directory: &Path, error: &std::io::Error) -> String {
+    if error.kind() == std::io::ErrorKind::ReadOnlyFilesystem {
+        format!("{error}; {}", read_only_remedy(directory))
+    } else {
+        error.to_string()
+    }
+}
+
+/// The usual cause is the systemd unit, whose `ProtectSystem=strict` makes all but the master's own directories read-only.
+fn read_only_remedy(directory: &Path) -> String {
+    format!(
+        "under systemd, add `ReadWritePaths={}` to the section [Service] with `systemctl edit saltern-master`, and restart the \
+         master. Otherwise find out why the file system is read-only, and mount it for writing",
+        directory.display()
+    )
 }
 
 /// Writes and syncs a small file and removes it: whether the folder takes anything at all.

@@ -3,6 +3,7 @@
 //! **Invariants.** Entries leave in order and at least once: the number of the last one that left is written to the data folder after
 //! it. A destination that is away holds up no write; it gets what it missed, as far as `audit_keep_seconds` reaches.
 
+use saltern_consensus::space::explain_write_error;
 use saltern_consensus::truth::Truth;
 use saltern_store::Tables;
 use saltern_wire::io::Disk;
@@ -48,6 +49,8 @@ impl Destination {
         while let Ok(copied) = tokio::task::spawn_blocking(step.clone()).await {
             match &copied {
                 Err(error) if !is_away => {
+                    let (Self::File(path) | Self::Syslog(path)) = &destination;
+                    let error = explain_write_error(path.parent().unwrap_or(path), error);
                     tracing::error!(?destination, %error, "the audit log is not copied; trying again")
                 }
                 Ok(_) if is_away => tracing::info!(?destination, "the audit log is copied again"),

@@ -112,6 +112,7 @@ async fn probe(truth: &Truth, credentials: &Credentials, id: MasterId) {
             runs,
             secret,
             lost_share,
+            configured: _,
         }) => {
             truth.signer().handle_lost_share(id, lost_share);
             let round_trip = after.saturating_sub(before);

@@ -20,4 +20,5 @@ pub mod node;
 pub mod recover;
 pub mod regions;
 pub mod service;
+pub mod settings;
 pub mod succession;

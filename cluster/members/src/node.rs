@@ -15,6 +15,7 @@ pub use crate::failure::{Failure, StartError};
 use crate::membership::change::MemberAdmin;
 use crate::membership::drain;
 use crate::service::MasterService;
+use crate::settings::Applier;
 use saltern_consensus::mesh::server::{MeshService, serve};
 use saltern_consensus::mesh::{Mesh, MeshTransport, Places};
 use saltern_consensus::pki::Credentials;
@@ -41,6 +42,7 @@ use saltern_wire::api::member::{MemberAnswer, MemberRequest, TransferAnswer, Tra
 use saltern_wire::crypto::Signed;
 use saltern_wire::io::{Address, Disk, Io};
 use saltern_wire::master::{Directory, Endpoints};
+use saltern_wire::settings::ConfiguredSettings;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 use std::time::Duration;
@@ -69,6 +71,8 @@ pub struct NodeConfig {
     pub group: GroupConfig,
     /// Whether the cluster's profile decides over the timing once this master knows it.
     pub follows_profile: bool,
+    /// The cluster settings that the configuration sets. See [`crate::settings`].
+    pub configured_settings: ConfiguredSettings,
     /// How the room on the disk is watched; not at all on a disk that has no size.
     pub disk_watch: Option<DiskWatch>,
     /// Its part in drills; the edges are guarded by the same. None in the simulation, which has faults of its own.
@@ -130,6 +134,8 @@ pub struct Node {
     pub io: Io,
     /// Its part in drills.
     pub drill: Option<Drill>,
+    /// The cluster settings that this master's configuration sets.
+    pub configured_settings: ConfiguredSettings,
     data_dir: PathBuf,
     soundness: Soundness,
     tasks: TaskTracker,
@@ -197,6 +203,9 @@ impl Node {
         let publisher = Publisher::new(fanout, credentials.master, identity, Arc::clone(&io.entropy));
         let publisher = SharedPublisher::new(publisher);
         let listener = within(sessions_on.as_ref(), io.transport.listen(&config.bind.session)).await?;
+        let applier = Applier::new(config.configured_settings.clone(), Arc::clone(&io.disk), &config.data_dir);
+        let listener = applier.guard(listener);
+        tasks.spawn(stop.clone().run_until_cancelled_owned(applier.run(truth.clone())));
         let parts = Parts {
             replica: Arc::clone(&replica),
             io: io.clone(),
@@ -238,6 +247,7 @@ impl Node {
             credentials,
             io,
             drill: config.drill,
+            configured_settings: config.configured_settings,
             data_dir: config.data_dir,
             soundness,
             tasks,
@@ -375,7 +385,7 @@ async fn start_group(
         (Err(_), Some(cause)) => return Err(StartError::Corrupt(cause)),
         (Err(error), None) => return Err(error.into()),
     };
-    let service = Arc::new(MasterService::new(raft));
+    let service = Arc::new(MasterService::new(raft, config.configured_settings.clone()));
     service.admit(directory.masters.iter().map(|master| master.id).collect());
     let answering: Arc<dyn MeshService> = Arc::clone(&service) as Arc<dyn MeshService>;
     serve(&*edges.mesh, &config.bind.mesh, answering, answer_on, tasks, stop.clone()).await?;

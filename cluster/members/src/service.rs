@@ -19,6 +19,7 @@ use saltern_wire::MasterId;
 use saltern_wire::access::{Actor, Role};
 use saltern_wire::io::Link;
 use saltern_wire::master::MasterState;
+use saltern_wire::settings::ConfiguredSettings;
 use std::collections::BTreeSet;
 use std::sync::{Arc, OnceLock, PoisonError, RwLock};
 use std::time::Duration;
@@ -31,6 +32,8 @@ pub struct MasterService {
     above: OnceLock<Above>,
     /// The sessions of this master, once it has any.
     sessions: OnceLock<Sessions>,
+    /// The cluster settings that this master's configuration sets.
+    configured: ConfiguredSettings,
 }
 
 /// What stands on the mesh, and answers most of what comes over it.
@@ -44,8 +47,8 @@ struct Above {
 
 impl MasterService {
     /// Serves Raft only, until [`MasterService::complete`].
-    pub fn new(raft: Arc<RaftService>) -> Self {
-        Self { raft, admitted: RwLock::default(), above: OnceLock::new(), sessions: OnceLock::new() }
+    pub fn new(raft: Arc<RaftService>, configured: ConfiguredSettings) -> Self {
+        Self { raft, admitted: RwLock::default(), above: OnceLock::new(), sessions: OnceLock::new(), configured }
     }
 
     /// Serves everything from now on.
@@ -152,6 +155,7 @@ impl MeshService for MasterService {
                 runs: truth.profile(),
                 secret: truth.own_secret(),
                 lost_share: truth.signer().lost_share(truth.id()),
+                configured: self.configured.clone(),
             },
             Request::Presence(update) => Response::Presence(presence.handle_update(from, update)),
             Request::Quarantined(cause) => {

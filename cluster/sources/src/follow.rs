@@ -4,11 +4,14 @@ use crate::check::FINDINGS_MAX;
 use crate::publish::{Sources, invalid};
 use crate::remote::Remotes;
 use crate::roots::{Watched, removal};
+use crate::unwatched::UnwatchedRoots;
 use saltern_consensus::pki::Credentials;
 use saltern_repository::folder::Folder;
+use saltern_wire::MasterId;
 use saltern_wire::api::{Failure, FailureCode};
 use saltern_wire::environment::{Source, SourceKind};
 use saltern_wire::files::TreeKind;
+use std::collections::BTreeSet;
 use std::path::PathBuf;
 use std::sync::Arc;
 use std::time::Duration;
@@ -82,7 +85,17 @@ impl Followers {
         for watched in &self.watched {
             failures.extend(self.update_folders(&mut *watched.lock().await).await);
         }
-        failures.into_iter().map(|failure| failure.message).collect()
+
+        let mut problems: Vec<String> = failures.into_iter().map(|failure| failure.message).collect();
+        for unwatched in self.unwatched_roots(&self.sources.truth().reachable()) {
+            problems.push(format!("{unwatched}; {}", unwatched.remedy()));
+        }
+        problems
+    }
+
+    /// Returns the watched directories whose master is not among the `reachable` ones.
+    pub fn unwatched_roots(&self, reachable: &BTreeSet<MasterId>) -> Vec<UnwatchedRoots> {
+        UnwatchedRoots::find(self.sources.truth(), reachable)
     }
 
     async fn watch(self: Arc<Self>, index: usize) {

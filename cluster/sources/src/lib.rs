@@ -21,7 +21,9 @@ mod remote;
 mod roots;
 pub mod smart;
 mod spool;
+mod unwatched;
 pub mod upload;
 
 pub use follow::Followers;
 pub use publish::{Pusher, Sources};
+pub use unwatched::UnwatchedRoots;

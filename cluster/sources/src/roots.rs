@@ -5,8 +5,10 @@
 
 use crate::publish::{Change, Sources, blocking, invalid};
 use crate::spool::Room;
+use saltern_consensus::truth::Truth;
 use saltern_repository::folder::{Folder, Hashed, Scan};
 use saltern_repository::{MemoryRepository, layer};
+use saltern_wire::MasterId;
 use saltern_wire::api::{Failure, FailureCode};
 use saltern_wire::environment::{Source, SourceKind};
 use saltern_wire::files::{Environment, TreeKind};
@@ -53,7 +55,7 @@ impl Watched {
 
     /// Its key in the configuration.
     pub(crate) fn key(&self) -> String {
-        format!("{} of {}", if self.tree == TreeKind::Files { "file_roots" } else { "pillar_roots" }, self.environment)
+        format!("{} of {}", configuration_key(self.tree), self.environment)
     }
 
     pub(crate) fn pause(&self) -> Duration {
@@ -63,7 +65,7 @@ impl Watched {
     /// Publishes the folders unless the truth has them as they are.
     pub(crate) async fn update(&mut self, sources: &Sources) -> Result<(), Failure> {
         let seen = sources.of_kind(self.tree, &self.environment, SourceKind::Roots);
-        self.require_own(&seen)?;
+        self.require_own(sources, &seen)?;
         let scans = self.scan(sources).await?;
         let now = sources.truth().clock().monotonic();
         if let Some(last) = self.last.as_ref().filter(|last| last.scans == scans) {
@@ -84,8 +86,10 @@ impl Watched {
         outcome.map(drop)
     }
 
-    fn require_own(&self, seen: &[Source]) -> Result<(), Failure> {
-        let other = seen.iter().filter_map(|source| source.master.as_ref()).find(|master| **master != self.master);
+    /// Fails if another master watches this environment. This master takes over from one that has left the cluster.
+    fn require_own(&self, sources: &Sources, seen: &[Source]) -> Result<(), Failure> {
+        let mut watchers = seen.iter().filter_map(|source| source.master.as_ref());
+        let other = watchers.find(|name| **name != self.master && member_id(sources.truth(), name).is_some());
         let Some(other) = other else { return Ok(()) };
         Err(invalid(format!(
             "the master {other} watches this environment: remove the key here; or remove it there, and run `{}`",
@@ -182,4 +186,19 @@ fn emptied(what: &str) -> Failure {
 pub(crate) fn removal(tree: TreeKind, environment: &Environment, kind: SourceKind) -> String {
     let flag = if tree == TreeKind::Pillar { " --pillar" } else { "" };
     format!("saltern files remove --env {environment} --source {}{flag}", kind.as_str())
+}
+
+/// Returns the key of the master's configuration that lists the watched directories of `tree`.
+pub(crate) fn configuration_key(tree: TreeKind) -> &'static str {
+    match tree {
+        TreeKind::Files => "file_roots",
+        TreeKind::Pillar => "pillar_roots",
+    }
+}
+
+/// Returns the id of the master called `name`, or `None` if the cluster has no such master.
+pub(crate) fn member_id(truth: &Truth, name: &str) -> Option<MasterId> {
+    // The state machine verified the list of masters when it stored it.
+    let directory = truth.tables().directory()?.peek().ok()?;
+    directory.masters.iter().filter(|master| master.name == name).map(|master| master.id).max()
 }

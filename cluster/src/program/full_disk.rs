@@ -8,7 +8,7 @@ use saltern_consensus::pki::Credentials;
 use saltern_consensus::space::{self, Level, Watched};
 use saltern_members::config::Config;
 use saltern_members::drill::down;
-use std::os::unix::process::CommandExt;
+use saltern_pubsub::signals::exec_unless_stopping;
 use std::time::Duration;
 
 /// Pause between two looks at the disk, and between two signs of life for systemd.
@@ -16,7 +16,7 @@ const LOOK_EVERY: Duration = Duration::from_millis(500);
 
 /// Puts a program in the place of this one that waits for room and then runs. Returns only if that fails.
 pub fn start_anew() -> std::io::Error {
-    down::same_program().env(down::FULL_VARIABLE, "1").exec()
+    exec_unless_stopping(down::same_program().env(down::FULL_VARIABLE, "1"))
 }
 
 /// Whether this program has taken the place of one that met a full disk.

@@ -11,6 +11,7 @@ mod claim;
 mod drain;
 mod enrolled;
 mod full_disk;
+mod logging;
 mod owner;
 mod recover;
 mod restore;
@@ -185,6 +186,8 @@ enum Failed {
     Newer(String),
     #[error(transparent)]
     Drain(#[from] drain::DrainError),
+    #[error("cannot install signal handlers: {0}")]
+    Signals(std::io::Error),
     #[error("{0}")]
     Removed(String),
     #[error("{0}")]
@@ -203,7 +206,7 @@ impl Failed {
             Self::Passphrase(_) => 66,
             Self::RootKey(_) => 77,
             Self::JoinToken(_) | Self::NoInput(_) => 64,
-            Self::Owner { .. } => 71,
+            Self::Owner { .. } | Self::Signals(_) => 71,
             // The configuration is right, and systemd does not start a master again that ends with 78.
             Self::Start(StartError::Store(StoreError::ReadOnly { .. })) => EXIT_DISK,
             Self::Start(_) | Self::Founding(_) | Self::File { .. } if StoreError::says_full(&self.to_string()) => {

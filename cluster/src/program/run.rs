@@ -1,6 +1,6 @@
 //! `saltern-master run`: starts a master, serves, and shuts it down.
 
-use super::{Failed, capacity, enrolled, full_disk, watchdog};
+use super::{Failed, capacity, enrolled, full_disk, logging, watchdog};
 use crate::isolation::Isolation;
 use saltern_api::routes::{Api, Gate};
 use saltern_consensus::mesh::Mesh;
@@ -11,7 +11,7 @@ use saltern_consensus::raft::GroupConfig;
 use saltern_consensus::raft::machine::DiskWork;
 use saltern_consensus::space::require_writable;
 use saltern_members::backup::schedule::BackupSchedule;
-use saltern_members::config::{Config, LogFormat, LogLevel};
+use saltern_members::config::Config;
 use saltern_members::drill::{Drill, GuardedClock, GuardedMesh, GuardedTransport, down};
 use saltern_members::founding;
 use saltern_members::membership::{removed, wiped};
@@ -19,6 +19,7 @@ use saltern_members::node::{DiskWatch, Edges, Failure, Node, NodeConfig, bind_ad
 use saltern_members::regions::duty;
 use saltern_pubsub::clock::{SystemClock, SystemEntropy};
 use saltern_pubsub::disk::SystemDisk;
+use saltern_pubsub::signals::StopSignals;
 use saltern_pubsub::zmq::{GateLimits, Needs, Room, ZmqTransport};
 use saltern_sources::{Followers, Sources};
 use saltern_store::kv::rocks::RocksEngine;
@@ -26,33 +27,8 @@ use saltern_store::{FlushBy, StoreError};
 use saltern_wire::LogicalTime;
 use saltern_wire::io::{Clock, Io};
 use saltern_wire::master::Endpoints;
-use std::io::IsTerminal;
 use std::sync::Arc;
 use tokio::runtime::Handle;
-use tokio::signal::unix::{SignalKind, signal};
-
-/// What Raft itself says about unreachable peers and elections is for its developers: it is shown at the levels debug and
-/// trace only. Operators hear of the leader and of the quorum from the node.
-fn directives(config: &Config) -> String {
-    match config.log_level {
-        LogLevel::Error | LogLevel::Warning | LogLevel::Info => {
-            format!("{},{}=error", config.log_level.directive(), saltern_consensus::raft::LOG_TARGET)
-        }
-        LogLevel::Debug | LogLevel::Trace => config.log_level.directive().into(),
-    }
-}
-
-fn start_logging(config: &Config) {
-    let filter = tracing_subscriber::EnvFilter::try_from_env("SALTERN_LOG")
-        .unwrap_or_else(|_| tracing_subscriber::EnvFilter::new(directives(config)));
-    let logs = tracing_subscriber::fmt().with_env_filter(filter).with_writer(std::io::stderr).with_target(false);
-    // A second subscriber means that a test set one already.
-    let _ = match config.log_format {
-        LogFormat::Text => logs.with_ansi(std::io::stderr().is_terminal()).try_init(),
-        // One object a line: what is said of, beside the words; what was asked, in its span.
-        LogFormat::Json => logs.json().flatten_event(true).with_span_list(false).try_init(),
-    };
-}
 
 /// A panic anywhere but in a pillar ends the process, after its message. A master that lost a task or a thread would go on and do
 /// half of its work, a writer of the log perhaps; peers and the supervisor know how to handle a dead one.
@@ -69,8 +45,9 @@ fn end_on_panic() {
 /// Runs a master until it is asked to stop or cannot go on. `remedy` is what brings it back if its data cannot be trusted;
 /// `beside` begins once it runs.
 pub async fn run(config: Config, remedy: &str, beside: impl FnOnce(&Node)) -> Result<(), Failed> {
-    start_logging(&config);
+    logging::start(&config);
     end_on_panic();
+    saltern_pubsub::signals::log_user_signals().map_err(Failed::Signals)?;
     let credentials = Arc::new(Credentials::load(&SystemDisk, &config.data_dir)?);
     let doubted = Quarantine::read(&SystemDisk, &config.data_dir);
     let path = || config.data_dir.join(QUARANTINE_FILE).display().to_string();
@@ -122,17 +99,18 @@ pub async fn run(config: Config, remedy: &str, beside: impl FnOnce(&Node)) -> Re
     let page = page::certificate(&SystemDisk, &config.data_dir, &page_hosts(&config))?;
     saltern_api::server::serve(&api, unix, tcp, page, &node)?;
     beside(&node);
+    let mut stop_signals = StopSignals::listen().map_err(Failed::Signals)?;
     // Outside systemd this does nothing.
     let _ = sd_notify::notify(&[sd_notify::NotifyState::Ready]);
     let failure = tokio::select! {
         failure = node.failed() => Some(failure),
-        () = asked_to_stop() => None,
+        () = stop_signals.next() => None,
         profile = duty::turn_to_start(&node.truth) => {
             tracing::info!(%profile, "the cluster has another profile: this process starts anew to run with it");
             // The API holds the tables and keeps them from being closed, and what is not closed is not written: the next process
             // would find the former profile, and start anew without end.
             drop(api);
-            node.stop().await;
+            stop(node).await;
             return Err(start_anew());
         }
         () = node.asked_to_leave().cancelled() => None,
@@ -152,10 +130,10 @@ pub async fn run(config: Config, remedy: &str, beside: impl FnOnce(&Node)) -> Re
         tokio::select! {
             () = node.leave() => {}
             // A second signal cuts the orderly leave short.
-            () = asked_to_stop() => {}
+            () = stop_signals.next() => {}
         }
     }
-    node.stop().await;
+    stop(node).await;
     // The socket is this master's own; the next start would replace it anyway.
     let _ = std::fs::remove_file(&config.socket);
     match failure {
@@ -175,6 +153,11 @@ pub async fn run(config: Config, remedy: &str, beside: impl FnOnce(&Node)) -> Re
         Some(Failure::Removed(cause)) => Err(Failed::Removed(cause)),
         Some(Failure::Corrupt(cause)) => Err(quarantine(&config, &credentials, &cause, remedy).await),
     }
+}
+
+async fn stop(node: Node) {
+    logging::silence_raft();
+    node.stop().await;
 }
 
 /// Starts to follow the configured folders and remotes.
@@ -295,6 +278,7 @@ fn node_config(config: &Config, drill: &Drill) -> NodeConfig {
             api: bind(config.api_port),
         },
         follows_profile: !config.is_own_timing,
+        configured_settings: config.configured_settings.clone(),
         group: GroupConfig {
             heartbeat_ms: config.timing.heartbeat_ms,
             election_ms_min: config.timing.election_ms_min,
@@ -309,17 +293,5 @@ fn node_config(config: &Config, drill: &Drill) -> NodeConfig {
         }),
         drill: Some(drill.clone()),
         level: saltern_wire::level::LEVEL,
-    }
-}
-
-/// Ends when the process is asked to (SIGTERM, or SIGINT from a terminal).
-async fn asked_to_stop() {
-    let (Ok(mut terminate), Ok(mut interrupt)) = (signal(SignalKind::terminate()), signal(SignalKind::interrupt()))
-    else {
-        return std::future::pending().await;
-    };
-    tokio::select! {
-        _ = terminate.recv() => {}
-        _ = interrupt.recv() => {}
     }
 }

@@ -105,7 +105,7 @@ async fn a_cluster_over_three_regions_does_what_was_foretold() -> anyhow::Result
     // busy machine may measure that none of them does.
     let refused = world.saltern(&[0], &["config", "set", "profile", "lan"])?;
     assert_eq!(refused.status.code(), Some(64), "{}", said(&refused));
-    let fitting = ["set the profile geo", "no profile bears more than 250 ms"];
+    let fitting = ["set the profile geo", "at most 250 ms is supported"];
     assert!(fitting.iter().any(|fitting| said(&refused).contains(fitting)), "{}", said(&refused));
 
     // Commits take a round trip, under load there is no election, and the load goes on while that is looked at.

@@ -19,6 +19,7 @@ use crate::supervisor::{Supervised, supervise};
 use clap::{Args, Parser, Subcommand};
 use saltern_pubsub::clock::{SystemClock, SystemEntropy};
 use saltern_pubsub::disk::SystemDisk;
+use saltern_pubsub::signals::{self, StopSignals};
 use saltern_pubsub::zmq::{GateLimits, ZmqTransport};
 use saltern_wire::MinionId;
 use saltern_wire::io::Io;
@@ -29,7 +30,6 @@ use std::path::PathBuf;
 use std::process::ExitCode;
 use std::sync::Arc;
 use std::time::Duration;
-use tokio::signal::unix::{SignalKind, signal};
 use tracing_subscriber::EnvFilter;
 
 /// sysexits.h: the command line is wrong.
@@ -236,8 +236,8 @@ fn run(mut config: Config) -> Result<ExitCode, Failed> {
 }
 
 async fn serve(config: Config) -> Result<ExitCode, Failed> {
-    let mut term = signal(SignalKind::terminate()).map_err(Failed::other)?;
-    let mut interrupt = signal(SignalKind::interrupt()).map_err(Failed::other)?;
+    let mut stop_signals = StopSignals::listen().map_err(Failed::other)?;
+    signals::log_user_signals().map_err(Failed::other)?;
     let io = Io {
         transport: Arc::new(ZmqTransport::new(GateLimits::default()).map_err(Failed::other)?),
         clock: Arc::new(SystemClock::new()),
@@ -253,8 +253,7 @@ async fn serve(config: Config) -> Result<ExitCode, Failed> {
         tracing::debug!(%error, "systemd was not told");
     }
     tokio::select! {
-        _ = term.recv() => {}
-        _ = interrupt.recv() => {}
+        () = stop_signals.next() => {}
         () = crate::masters::serve(&data_dir, agent.relay()) => {}
         never = watchdog::feed(&agent) => match never {},
         // A process without its loop would look alive and take no job; exit, so that the service manager restarts it.

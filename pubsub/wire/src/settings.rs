@@ -1,8 +1,13 @@
-//! Settings that the truth depends on. They are replicated; YAML only seeds them at `saltern-master init`.
+//! The cluster's settings. They are replicated, so every master has the same values.
 
 use crate::profile::{Profile, ProfileChoice};
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
+use std::collections::BTreeMap;
+use std::fmt;
+
+/// The cluster settings that one master's configuration sets, by name.
+pub type ConfiguredSettings = BTreeMap<String, crate::Value>;
 
 /// All replicated settings with their defaults. `saltern config set NAME VALUE` changes one.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
@@ -128,10 +133,47 @@ pub enum SettingError {
     },
 }
 
+/// A key in a master's configuration that is not in effect, because the cluster's setting has another value.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub struct OverriddenSetting {
+    name: String,
+    configured: crate::Value,
+    effective: crate::Value,
+}
+
+impl OverriddenSetting {
+    /// Says how to make the configuration and the cluster agree.
+    pub fn remedy(&self) -> String {
+        let Self { name, configured, .. } = self;
+        format!("run `saltern config set {name} {configured}`, or remove the key and restart this master")
+    }
+}
+
+impl fmt::Display for OverriddenSetting {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        let Self { name, configured, effective } = self;
+        write!(f, "this master's configuration has `{name}: {configured}`, but the cluster's setting is {effective}")
+    }
+}
+
 impl Settings {
+    /// Returns the value of the setting `name`, or `None` if there is no such setting.
+    pub fn get(&self, name: &str) -> Option<crate::Value> {
+        serde_json::to_value(self).ok()?.get(name).cloned()
+    }
+
+    /// Returns the keys of a master's configuration whose values differ from these settings.
+    pub fn overridden(&self, configured: &ConfiguredSettings) -> Vec<OverriddenSetting> {
+        let compare = |(name, configured): (&String, &crate::Value)| {
+            let effective = self.get(name).filter(|effective| effective != configured)?;
+            Some(OverriddenSetting { name: name.clone(), configured: configured.clone(), effective })
+        };
+        configured.iter().filter_map(compare).collect()
+    }
+
     /// A copy with `name` set to `value`.
     pub fn with(&self, name: &str, value: &crate::Value) -> Result<Self, SettingError> {
-        let refuse = |cause: &dyn std::fmt::Display| SettingError::Value {
+        let refuse = |cause: &dyn fmt::Display| SettingError::Value {
             name: name.into(),
             value: value.to_string(),
             cause: cause.to_string(),

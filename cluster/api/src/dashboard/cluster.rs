@@ -89,6 +89,9 @@ fn troubles(status: &ClusterStatus, keys_pending: u64) -> Element {
     if let Some(failure) = status.backup.as_ref().and_then(|backup| backup.failure.as_ref()) {
         warn.push(Html::text(format!("The last scheduled backup failed: {failure}")));
     }
+    for warning in &status.warnings {
+        warn.push(Html::text(format!("{}: {}; {}.", warning.subject, warning.text, warning.remedy)));
+    }
     if keys_pending > 0 {
         let link = el("a").href(&Path::to("/ui/keys")).text(format!("{} to be decided", plural(keys_pending, "key")));
         warn.push(Html::from(link).and("."));

@@ -117,6 +117,13 @@ fn status(text: &str) -> ClusterStatus {
         level: 1,
         backup: None,
         timing: None,
+        warnings: vec![saltern_wire::api::ClusterWarning {
+            check: text.to_owned(),
+            subject: text.to_owned(),
+            text: text.to_owned(),
+            remedy: text.to_owned(),
+            is_error: true,
+        }],
     }
 }
 

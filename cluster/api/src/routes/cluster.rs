@@ -16,6 +16,8 @@ use saltern_wire::api::{
     ClusterStatus, FailureCode, JoinGrant, JoinRequest, JoinTokenRequest, JoinTokenView, MemberStatus,
 };
 use saltern_wire::master::{MasterRecord, MasterState, master_name};
+use saltern_wire::settings::ConfiguredSettings;
+use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -24,7 +26,7 @@ const REFUSED_JOIN_PAUSE: Duration = Duration::from_secs(1);
 
 /// `GET /v1/cluster/status`
 pub async fn status(Shared(api): Shared<Arc<Api>>, _: Fresh) -> Answered<ClusterStatus> {
-    let silent = silent_members(&api).await;
+    let Probes { silent, configured } = probe_members(&api).await;
     let answering = api.truth.reachable().into_iter().filter(|id| !silent.contains(id)).collect();
     let survey = api.files.survey_of(&answering).await;
     api.read_in_steps(move |api, state| {
@@ -54,23 +56,41 @@ pub async fn status(Shared(api): Shared<Arc<Api>>, _: Fresh) -> Answered<Cluster
             timing: Some(saltern_members::regions::duty::status(&api.truth, &directory)),
             directory: (directory.generation, directory.version),
             level: state.level(),
+            warnings: super::warnings::collect(api, &directory, &configured, &answering),
             backup: api.schedule.as_ref().map(|schedule| schedule.status(directory.cluster)),
         })
     })
     .await
 }
 
-/// The members that answered their last probe and do not answer now. That probe may be two seconds old, and an operator decides by
-/// the status whether another master may be stopped.
-pub(super) async fn silent_members(api: &Api) -> Vec<MasterId> {
+/// The results of probing the other masters just now.
+pub(super) struct Probes {
+    /// The masters that answered their last periodic probe, but not this one.
+    pub(super) silent: Vec<MasterId>,
+    /// The cluster settings in the configuration of each master that answered, including this one.
+    configured: BTreeMap<MasterId, ConfiguredSettings>,
+}
+
+/// Probes the masters that answered their last periodic probe. That one may be two seconds old, and an operator decides by the
+/// status whether another master may be stopped.
+pub(super) async fn probe_members(api: &Api) -> Probes {
     // The semaphore is never closed.
     let _place = api.probes.acquire().await;
     let members = api.truth.status().members.into_iter();
     let asked = members.filter(|member| member.reachable && member.id != api.truth.id()).map(|member| async move {
-        let answer = api.truth.mesh().ask(member.id, Channel::Control, &Request::Probe, PROBE_TIMEOUT).await;
-        (!matches!(answer, Ok(Response::Probe { .. }))).then_some(member.id)
+        (member.id, api.truth.mesh().ask(member.id, Channel::Control, &Request::Probe, PROBE_TIMEOUT).await)
     });
-    futures::future::join_all(asked).await.into_iter().flatten().collect()
+
+    let mut probes =
+        Probes { silent: Vec::new(), configured: [(api.truth.id(), api.configured_settings.clone())].into() };
+    for (id, answer) in futures::future::join_all(asked).await {
+        if let Ok(Response::Probe { configured, .. }) = answer {
+            probes.configured.insert(id, configured);
+        } else {
+            probes.silent.push(id);
+        }
+    }
+    probes
 }
 
 /// `POST /v1/cluster/join-token`

@@ -39,6 +39,7 @@ pub mod snapshot;
 pub mod story;
 mod table;
 pub mod token;
+mod warnings;
 
 use crate::http::asking::{self, Asking, Patience, asking, deadline};
 use crate::http::serve::{REQUEST_TIMEOUT, no_such_method, no_such_path};
@@ -150,6 +151,8 @@ pub struct Api {
     pub(crate) backups: Arc<Semaphore>,
     /// What the scheduled backups of this master came to, if it makes any.
     pub(crate) schedule: Option<BackupSchedule>,
+    /// The cluster settings that this master's configuration sets.
+    configured_settings: saltern_wire::settings::ConfiguredSettings,
 }
 
 /// What every handler answers.
@@ -170,6 +173,7 @@ impl Api {
             truth: node.truth.clone(),
             files: node.files.clone(),
             followers,
+            configured_settings: node.configured_settings.clone(),
             pillar: node.pillar.clone(),
             credentials: Arc::clone(&node.credentials),
             presence: node.presence.clone(),

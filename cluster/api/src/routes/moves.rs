@@ -93,7 +93,7 @@ pub async fn ask(
     let directory = api.directory().ok_or_else(|| Refusal::new(FailureCode::NoQuorum, message))?;
     let own = api.truth.id();
     let silent =
-        if request.ask && request.to.is_some() { super::cluster::silent_members(&api).await } else { Vec::new() };
+        if request.ask && request.to.is_some() { super::cluster::probe_members(&api).await.silent } else { Vec::new() };
     let answering = api.truth.answering();
     let answers = |id| id == own || (answering.contains(&id) && !silent.contains(&id));
     // Who only looks wants to know how it went, also if the other master has died meanwhile.

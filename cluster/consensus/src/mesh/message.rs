@@ -268,6 +268,9 @@ pub enum Response {
         /// The number of the sharing of the CA's key in force, if it should hold a share of that and does not.
         #[serde(default, skip_serializing_if = "Option::is_none")]
         lost_share: Option<u64>,
+        /// The cluster settings that its configuration sets.
+        #[serde(default)]
+        configured: saltern_wire::settings::ConfiguredSettings,
     },
     /// Answer to presence.
     Presence(crate::mesh::presence::Heard),

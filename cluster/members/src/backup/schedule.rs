@@ -17,6 +17,7 @@ use super::archive::{Written, write};
 use crate::config::BackupPlan;
 use crate::node::Node;
 use saltern_consensus::pki::Credentials;
+use saltern_consensus::space::explain_write_error;
 use saltern_files::Files;
 use saltern_wire::api::BackupStatus;
 use saltern_wire::io::Clock;
@@ -56,6 +57,16 @@ enum BackupError {
     Stale(saltern_consensus::truth::ProposeError),
     #[error("{0}")]
     Ended(std::io::Error),
+}
+
+impl BackupError {
+    /// Returns the message for operators. `directory` is the configured `backup_folder`.
+    fn explain(&self, directory: &Path) -> String {
+        match self {
+            Self::File { path, source } => format!("{}: {}", path.display(), explain_write_error(directory, source)),
+            Self::Archive(_) | Self::Stale(_) | Self::Ended(_) => self.to_string(),
+        }
+    }
 }
 
 /// The backups of this master. Clones share what they came to.
@@ -112,9 +123,10 @@ impl BackupSchedule {
                     }
                 }
                 Err(error) => {
+                    let error = error.explain(&self.plan.folder);
                     tracing::error!(%error, folder = %self.plan.folder.display(), "a backup was not made; trying again");
                     let mut came_to = self.lock();
-                    came_to.failure = Some(error.to_string());
+                    came_to.failure = Some(error);
                     came_to.failed += 1;
                     self.plan.every.min(RETRY_AFTER)
                 }

@@ -5,7 +5,9 @@ use super::{CONFIG_BYTES_MAX, ConfigError};
 use saltern_sources::config::{Backend, RemoteEntry, Roots};
 use saltern_wire::config::{advice_on_salt_key, unknown_keys};
 use saltern_wire::profile::ProfileChoice;
+use saltern_wire::settings::{ConfiguredSettings, Settings};
 use serde::Deserialize;
+use serde_json::json;
 use std::io::Read;
 use std::path::{Path, PathBuf};
 
@@ -69,9 +71,9 @@ layer! {
     log_level: LogLevel,
     /// How a line of it is written.
     log_format: LogFormat,
-    /// Raft's timing by distance; seeds the setting of that name.
+    /// Raft's timing by distance; a cluster setting.
     profile: ProfileChoice,
-    /// Seeds the setting of that name.
+    /// The cluster setting of that name.
     preferred_region: Name,
     /// Overrides the profile.
     heartbeat_ms: u64,
@@ -125,13 +127,13 @@ layer! {
     gitfs_saltenv_whitelist: Vec<String>,
     /// For remotes without that option.
     gitfs_saltenv_blacklist: Vec<String>,
-    /// Seeds the setting of that name.
+    /// The cluster setting of that name.
     keep_jobs_seconds: u64,
-    /// Seeds the setting of that name.
+    /// The cluster setting of that name.
     job_ttl_ms: u64,
-    /// Seeds the setting of that name.
+    /// The cluster setting of that name.
     keepalive_interval_ms: u64,
-    /// Seeds the setting of that name.
+    /// The cluster setting of that name.
     auto_accept: bool,
     /// Sources of pillar beside the tree.
     ext_pillar: Vec<saltern_pillar::External>,
@@ -179,6 +181,21 @@ layer! {
     allow_undefined: bool,
     /// Named targets for its top file.
     nodegroups: saltern_wire::Map,
+}
+
+impl Layer {
+    /// Returns the keys of this layer that are settings of the whole cluster.
+    pub fn cluster_settings(&self) -> ConfiguredSettings {
+        let keys = [
+            ("auto_accept", json!(self.auto_accept)),
+            ("job_ttl_ms", json!(self.job_ttl_ms)),
+            ("keep_jobs_seconds", json!(self.keep_jobs_seconds)),
+            ("keepalive_interval_ms", json!(self.keepalive_interval_ms)),
+            ("preferred_region", json!(self.preferred_region.as_ref().map(|name| &name.0))),
+            ("profile", json!(self.profile)),
+        ];
+        keys.into_iter().filter(|(_, value)| !value.is_null()).map(|(name, value)| (name.to_owned(), value)).collect()
+    }
 }
 
 /// Flags that every command of `saltern-master` takes. Values are checked with the other layers.
@@ -229,7 +246,7 @@ pub struct Flags {
     /// How a line of the log is written: text or json
     #[arg(long, value_name = "FORMAT", global = true)]
     pub log_format: Option<String>,
-    /// Raft's timing of a new cluster: auto, lan, metro or geo
+    /// Raft's timing for the whole cluster: auto, lan, metro or geo
     #[arg(long, value_name = "PROFILE", global = true)]
     pub profile: Option<String>,
 }
@@ -361,6 +378,9 @@ fn known_keys(message: &str) -> String {
 
 /// What to do about a key that a master does not have.
 fn unknown_key(key: &str) -> String {
+    if Settings::default().get(key).is_some() {
+        return format!("`{key}` is a cluster setting; remove it here and run `saltern config set {key} VALUE`");
+    }
     if let Some(advice) = advice_on_salt_key(key) {
         return format!("`{key}` is a key of Salt that means nothing here; {advice}");
     }

@@ -6,8 +6,7 @@
 //!
 //! Keys bear Salt's names where they mean the same. An unknown key, a value that does not fit and two values that contradict
 //! each other are errors of one line that names the file and line, the variable or the flag; nothing is guessed or ignored.
-//! Settings on which the truth depends are replicated: here they only seed `saltern-master init`, and a running cluster is
-//! changed by `saltern config set`.
+//! A few keys are settings of the whole cluster. [`crate::settings`] explains when their values take effect.
 
 pub mod layer;
 mod pillar;
@@ -22,7 +21,7 @@ use crate::audit_export::Destination;
 use saltern_sources::config::SourcesConfig;
 use saltern_wire::io::Address;
 use saltern_wire::master::Endpoints;
-use saltern_wire::settings::Settings;
+use saltern_wire::settings::{ConfiguredSettings, Settings};
 use std::net::{IpAddr, SocketAddr};
 use std::path::{Path, PathBuf};
 use std::time::Duration;
@@ -68,7 +67,7 @@ pub struct Config {
     pub log_format: LogFormat,
     /// Raft's timing as this file says it: what a master begins with that knows no cluster's yet.
     pub timing: Timing,
-    /// Whether that is no profile's timing: this master keeps it then, whatever the cluster's profile is.
+    /// Whether the configuration sets the timing itself. This master then keeps it, whatever the cluster's profile is.
     pub is_own_timing: bool,
     /// Log entries between two snapshots.
     pub snapshot_entries: u64,
@@ -94,6 +93,8 @@ pub struct Config {
     pub sources: SourcesConfig,
     /// Replicated settings as `init` seeds them.
     pub seeds: Settings,
+    /// The cluster settings that this configuration sets.
+    pub configured_settings: ConfiguredSettings,
     /// How it renders pillar.
     pub pillar: saltern_pillar::PillarConfig,
 }
@@ -196,6 +197,7 @@ impl Config {
         let sources = sources::of(layer.clone()).map_err(ConfigError::Contradiction)?;
         let contradiction = |cause: String| Err(ConfigError::Contradiction(cause));
         let pillar = pillar::of(&layer);
+        let configured_settings = layer.cluster_settings();
         let id = match layer.id {
             Some(name) => name.0,
             None => match Name::parse(&hostname.to_lowercase()) {
@@ -248,11 +250,21 @@ impl Config {
                  election takes at least two heartbeats, and the maximum lies above the minimum"
             ));
         }
-        let is_own_timing = Profile::of(timing).is_none();
+        let is_own_timing = layer.heartbeat_ms.or(layer.election_ms_min).or(layer.election_ms_max).is_some();
+        if is_own_timing && let Some(same) = Profile::of(timing) {
+            // A master that runs with a profile's timing follows the cluster's profile, and so would ignore these keys.
+            return contradiction(format!(
+                "heartbeat_ms, election_ms_min and election_ms_max amount to the profile {same}: remove them, and set \
+                 `profile: {same}` instead"
+            ));
+        }
         let backup = backup(layer.backup_folder, layer.backup_every_seconds, layer.backup_keep)?;
         let audit_copies = [layer.audit_file.map(Destination::File), layer.audit_syslog.map(Destination::Syslog)];
         let data_dir = layer.data_dir.unwrap_or_else(|| PathBuf::from("/var/lib/saltern/master"));
-        let defaults = Settings::default();
+        let mut seeds = Settings::default();
+        for (name, value) in &configured_settings {
+            seeds = seeds.with(name, value).map_err(|error| ConfigError::Contradiction(error.to_string()))?;
+        }
         Ok(Self {
             id,
             interface,
@@ -282,16 +294,8 @@ impl Config {
             audit_copies: audit_copies.into_iter().flatten().collect(),
             pillar,
             sources,
-            seeds: Settings {
-                keep_jobs_seconds: layer.keep_jobs_seconds.unwrap_or(defaults.keep_jobs_seconds),
-                job_ttl_ms: layer.job_ttl_ms.unwrap_or(defaults.job_ttl_ms),
-                keepalive_interval_ms: layer.keepalive_interval_ms.unwrap_or(defaults.keepalive_interval_ms),
-                auto_accept: layer.auto_accept.unwrap_or(defaults.auto_accept),
-                profile,
-                timing: profile.fixed().unwrap_or_default(),
-                preferred_region: layer.preferred_region.map(|name| name.0).unwrap_or_default(),
-                ..defaults
-            },
+            seeds,
+            configured_settings,
         })
     }
 

@@ -182,3 +182,32 @@ fn keys_of_salt_are_named_all_at_once_each_with_what_to_do() {
         ["master.yaml:1: `worker_threads` is a key of Salt", "master.yaml:3: `publisher_acl`", "saltern token create"];
     assert!(expect.iter().all(|part| text.contains(part)), "{text}");
 }
+
+#[test]
+fn every_key_that_is_a_cluster_setting_reaches_the_cluster() {
+    let mut checked = 0;
+    for key in Layer::KEYS {
+        let Some(default) = Settings::default().get(key) else { continue };
+        let value = if default == "" { "eu".into() } else { default };
+
+        let config = load(&format!("id: m1\n{key}: {value}\n")).expect("valid");
+
+        assert_eq!(config.configured_settings, [(key.to_string(), value)].into());
+        checked += 1;
+    }
+    assert!(checked >= 6, "only {checked} keys are cluster settings");
+}
+
+#[test]
+fn a_cluster_setting_without_a_key_is_refused_with_its_command() {
+    let text = refused("id: m1\npending_keys_max: 5\n");
+    assert!(text.contains("saltern config set pending_keys_max VALUE"), "{text}");
+}
+
+#[test]
+fn a_heartbeat_that_the_clusters_profile_would_replace_is_refused() {
+    let text = refused("id: m1\nheartbeat_ms: 50\n");
+    assert!(text.contains("`profile: lan`"), "{text}");
+    assert!(load("id: m1\nheartbeat_ms: 60\n").expect("valid").is_own_timing);
+    assert!(!load("id: m1\nprofile: lan\n").expect("valid").is_own_timing);
+}

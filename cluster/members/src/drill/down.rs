@@ -12,6 +12,7 @@
 //! operators there is no difference to `kill -9` and to `kill -STOP`.
 
 use rustix::process::{Pid, Signal, getpid, getppid, kill_process};
+use saltern_pubsub::signals::exec_unless_stopping;
 use std::io::{self, Write};
 use std::os::unix::process::CommandExt;
 use std::process::{Command, Stdio};
@@ -37,12 +38,13 @@ const THAW_TIMES: u32 = 3;
 const THAW_PAUSE: Duration = Duration::from_millis(300);
 
 /// The same program, arguments, environment and process id, in the place of this one. Returns only if that fails.
+/// A process that has received a stop signal exits instead.
 pub fn exec_again(down: Option<Duration>) -> io::Error {
     let mut command = same_program();
     if let Some(down) = down {
         command.env(DOWN_VARIABLE, down.as_millis().to_string());
     }
-    command.exec()
+    exec_unless_stopping(&mut command)
 }
 
 /// This program with its arguments and environment, without what its predecessor told it.

@@ -65,7 +65,12 @@ async fn choose_timing(truth: &Truth, settings: &Settings, directory: &Directory
     match truth.propose(Lane::Control, Command::Settings(command), None).await {
         Ok(committed) => match committed.applied {
             Ok(_) => {
-                tracing::info!(from = %settings.timing, to = %slower, "masters are far apart: the profile is slower now")
+                tracing::warn!(
+                    from = %settings.timing,
+                    to = %slower,
+                    "switched to a slower profile because of high latency between the masters. If the cause was CPU load and \
+                     not distance, undo this with `saltern config set profile auto`"
+                )
             }
             Err(refused) => tracing::debug!(%refused, "the profile was not changed yet; trying again"),
         },

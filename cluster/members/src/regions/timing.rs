@@ -24,9 +24,9 @@ pub struct Longest {
 pub enum Unfit {
     /// A link is slower than the profile bears.
     #[error(
-        "the profile {profile} bears round trips of {} ms, and one in a hundred between {one} and {other} takes more than \
-         {}: set the profile {fitting}",
-        profile.round_trip_us_max() / 1_000, milliseconds(*p99_us)
+        "p99 latency between {one} and {other} is {}, and the profile {profile} supports at most {} ms. Check the network and \
+         the CPU load of both masters; if they are this far apart, set the profile {fitting}",
+        milliseconds(*p99_us), profile.round_trip_us_max() / 1_000
     )]
     Profile {
         /// What was to be.
@@ -55,8 +55,8 @@ pub enum Unfit {
     },
     /// A link is slower than any profile bears.
     #[error(
-        "one in a hundred round trips between {one} and {other} takes more than {}, and no profile bears more than {} ms: \
-         bring the masters nearer to each other, or repair the link",
+        "p99 latency between {one} and {other} is {}; at most {} ms is supported. Check the network and the CPU load of \
+         both masters",
         milliseconds(*p99_us), Profile::Geo.round_trip_us_max() / 1_000
     )]
     Every {
@@ -176,8 +176,8 @@ mod tests {
         let refused = fits(Profile::Lan, &pairs, &members(&[1, 2, 3]), name).expect_err("too far").to_string();
         assert_eq!(
             refused,
-            "the profile lan bears round trips of 25 ms, and one in a hundred between m1 and m3 takes more than 101.0 ms: \
-             set the profile geo"
+            "p99 latency between m1 and m3 is 101.0 ms, and the profile lan supports at most 25 ms. Check the network and \
+             the CPU load of both masters; if they are this far apart, set the profile geo"
         );
         assert_eq!(fits(Profile::Geo, &pairs, &members(&[1, 2, 3]), name), Ok(()));
         assert_eq!(fits(Profile::Lan, &pairs, &members(&[2, 3]), name), Ok(()), "the far one is not among them");
@@ -188,7 +188,7 @@ mod tests {
         let pairs = world(&[(1, 2, link(260, 300))]);
         let refused = fits(Profile::Geo, &pairs, &members(&[1, 2]), name).expect_err("too far").to_string();
         assert!(
-            refused.contains("m1 and m2 takes more than 300.0 ms, and no profile bears more than 250 ms"),
+            refused.contains("m1 and m2 is 300.0 ms; at most 250 ms is supported. Check the network and the CPU load"),
             "{refused}"
         );
         assert_eq!(measured(&pairs, &members(&[1, 2])), Some(Profile::Geo), "the best there is");

@@ -315,6 +315,7 @@ impl Master {
             data_dir: self.config.data_dir.clone(),
             bind: everywhere(&self.config.endpoints()),
             follows_profile: false,
+            configured_settings: Default::default(),
             group: GroupConfig {
                 snapshot_entries: self.common.shape.snapshot_entries,
                 log_keep_entries: self.common.shape.log_keep_entries,

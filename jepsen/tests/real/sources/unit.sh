@@ -23,6 +23,7 @@ cat >/etc/saltern/master.yaml <<END
 id: m1
 interface: 127.0.0.1
 disk_reserve_mib: 16
+backup_folder: /var/backups/saltern
 file_roots: {base: [/srv/salt]}
 gitfs_remotes:
   - /srv/states:
@@ -54,6 +55,9 @@ url=https://git:$(saltern token create ci --role operator --push files/dev)@127.
 git push "$url" main:dev
 git clone -b dev "$url" ~/copy
 cmp ~/copy/version version
+
+# The unit lets the master write its scheduled backups.
+timeout 120 sh -c 'until ls /var/backups/saltern/*.archive; do sleep 1; done'
 
 # gpg starts its agent within the unit, and finds its keys where the unit may write.
 apt-get install -y -qq --no-install-recommends gpg gpg-agent >/dev/null

@@ -16,10 +16,15 @@ pub(super) async fn run(session: &mut Session) -> Result<u8, CliError> {
     let answer = session.client.get("/v1/cluster/status", "").await?;
     let master = answer.master.clone();
     let status: ClusterStatus = session.fresh(answer)?;
-    let unfit = status.timing.as_ref().and_then(|timing| timing.unfit.clone());
+
+    let mut warnings = Vec::from_iter(status.timing.as_ref().and_then(|timing| timing.unfit.clone()));
+    for warning in &status.warnings {
+        warnings.push(format!("{}: {}; {}", warning.subject, warning.text, warning.remedy));
+    }
+
     session.screen.show(&Status { status, master })?;
-    if let Some(unfit) = unfit {
-        session.screen.warn(&unfit)?;
+    for warning in warnings {
+        session.screen.warn(&warning)?;
     }
     Ok(0)
 }
@@ -286,6 +291,7 @@ mod tests {
             }),
             level: 2,
             backup: None,
+            warnings: Vec::new(),
         };
         Status { status, master: "m1".into() }
     }

@@ -1,8 +1,9 @@
 //! What was measured, judged: pure. A finding names the figure, the limit where there is one, and what to change.
 
 use super::Finding;
-use saltern_wire::api::{ClusterStatus, MemberStatus, MinionView};
+use saltern_wire::api::{ClusterStatus, ClusterWarning, MemberStatus, MinionView};
 use saltern_wire::key::{CLONED, remedy_for_clone};
+use saltern_wire::profile::{Profile, ProfileChoice};
 use std::collections::BTreeMap;
 
 /// Entries that a master may lack before that is worth knowing; what one commits in a few seconds under load.
@@ -86,8 +87,34 @@ pub fn judge_cluster(status: &ClusterStatus, answered_by: &str, own_version: &st
     findings.extend(status.members.iter().flat_map(sources));
     findings.push(versions(status, own_version));
     findings.push(round_trips(status, answered_by));
+    findings.extend(slowed_down(status));
     findings.extend(backups(status, answered_by));
+    findings.extend(status.warnings.iter().map(warning));
     findings
+}
+
+fn warning(warning: &ClusterWarning) -> Finding {
+    let finding = if warning.is_error { Finding::wrong } else { Finding::note };
+    finding(&warning.check, &warning.subject, warning.text.clone(), warning.remedy.clone())
+}
+
+/// Reports a cluster that has chosen a slower profile by itself. It never returns to a faster one without an operator.
+fn slowed_down(status: &ClusterStatus) -> Option<Finding> {
+    let timing = status.timing.as_ref()?;
+    let profile = timing.timing;
+    if timing.profile != ProfileChoice::Auto || profile == Profile::Lan {
+        return None;
+    }
+
+    let text = format!(
+        "the cluster slowed itself from the profile lan to {profile}, so a failover takes longer. It measured high latency \
+         between its masters, which distance or CPU load can cause"
+    );
+    let remedy = format!(
+        "if the masters were overloaded, undo this with `saltern config set profile auto`; if they are far apart, confirm it \
+         with `saltern config set profile {profile}`"
+    );
+    Some(Finding::note("profile", "cluster", text, remedy))
 }
 
 fn quorum(status: &ClusterStatus) -> Finding {
@@ -188,7 +215,8 @@ fn round_trips(status: &ClusterStatus, answered_by: &str) -> Finding {
     );
     let text = format!("{far}; heartbeat {} ms", timing.timing.timing().heartbeat_ms);
     if let Some(unfit) = &timing.unfit {
-        return Finding::wrong("round_trips", "cluster", format!("{text}; {unfit}"), "saltern config set profile auto");
+        let remedy = "relieve the masters or their network, or let the cluster choose: saltern config set profile auto";
+        return Finding::wrong("round_trips", "cluster", format!("{text}; {unfit}"), remedy);
     }
     if timing.other.is_empty() {
         Finding::fine("round_trips", "cluster", text)
@@ -201,7 +229,7 @@ fn round_trips(status: &ClusterStatus, answered_by: &str) -> Finding {
 fn backups(status: &ClusterStatus, answered_by: &str) -> Option<Finding> {
     let backup = status.backup.as_ref()?;
     if let Some(failure) = &backup.failure {
-        let remedy = format!("fix it, or give another folder in backup_folder of {answered_by}");
+        let remedy = format!("fix the cause, or set `backup_folder` on {answered_by} to another directory");
         return Some(Finding::wrong("backups", answered_by, format!("the last backup failed: {failure}"), remedy));
     }
     Some(match backup.age_seconds {
@@ -417,6 +445,20 @@ mod tests {
             s["failure_tolerance"] = json!(0);
         };
         check(&judged(one), "quorum", Verdict::Note, "1 voters");
+    }
+
+    #[test]
+    fn a_cluster_that_slowed_itself_is_reported_with_the_way_back() {
+        let judged = |profile: &str| {
+            let status = status(|s| s["timing"] = json!({"profile": profile, "timing": "geo"}));
+            judge_cluster(&status, "m1", "0.1.0")
+        };
+
+        let slowed = judged("auto");
+        check(&slowed, "profile", Verdict::Note, "slowed itself from the profile lan to geo");
+        check(&slowed, "profile", Verdict::Note, "CPU load");
+        assert!(slowed.iter().flat_map(|finding| &finding.remedy).any(|remedy| remedy.contains("set profile auto")));
+        assert_eq!(faults(&judged("geo")), [], "an operator chose this profile");
     }
 
     #[test]

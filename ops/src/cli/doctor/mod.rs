@@ -104,7 +104,7 @@ pub async fn run(
     let wrong = findings.iter().filter(|finding| finding.verdict == Verdict::Wrong).count();
     screen.show(&Findings(findings))?;
     if wrong > 0 {
-        screen.error(&format!("{wrong} things are wrong"))?;
+        screen.error(&if wrong == 1 { "1 thing is wrong".into() } else { format!("{wrong} things are wrong") })?;
     }
     Ok(u8::from(wrong > 0))
 }

@@ -36,6 +36,7 @@ const LANDS: [(&str, u32); 22] = [
     ("etc/saltern/minion.yaml", 0o644),
     ("etc/saltern/master.d", 0o755),
     ("var/lib/saltern/master", 0o700),
+    ("var/backups/saltern", 0o700),
     ("var/lib/saltern/minion", 0o700),
 ];
 

@@ -438,6 +438,24 @@ pub struct ClusterStatus {
     /// The group's timing; absent from masters that do not say.
     #[serde(default)]
     pub timing: Option<TimingStatus>,
+    /// Problems with settings and with sources of files.
+    #[serde(default)]
+    pub warnings: Vec<ClusterWarning>,
+}
+
+/// A problem of the cluster, with its remedy.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
+pub struct ClusterWarning {
+    /// The check of `saltern doctor` that reports it: `settings` or `sources`.
+    pub check: String,
+    /// The name of the master concerned, or `cluster`.
+    pub subject: String,
+    /// What is wrong.
+    pub text: String,
+    /// What to do about it.
+    pub remedy: String,
+    /// True if something does not work as configured; false if it works but is risky.
+    pub is_error: bool,
 }
 
 /// One member.

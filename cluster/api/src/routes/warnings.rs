@@ -1,0 +1,54 @@
+//! The warnings in the cluster's status: problems that are not visible on any single master's row.
+
+use super::Api;
+use saltern_wire::MasterId;
+use saltern_wire::api::ClusterWarning;
+use saltern_wire::master::{Directory, master_name};
+use saltern_wire::settings::ConfiguredSettings;
+use std::collections::{BTreeMap, BTreeSet};
+
+/// Collects the warnings. `configured` has the cluster settings in the configuration of each master that answered, and
+/// `reachable` the masters that answer.
+pub(super) fn collect(
+    api: &Api,
+    directory: &Directory,
+    configured: &BTreeMap<MasterId, ConfiguredSettings>,
+    reachable: &BTreeSet<MasterId>,
+) -> Vec<ClusterWarning> {
+    let settings = api.truth.tables().settings();
+    let mut warnings = Vec::new();
+
+    for unwatched in api.followers.unwatched_roots(reachable) {
+        warnings.push(ClusterWarning {
+            check: "sources".into(),
+            subject: unwatched.master.clone(),
+            text: unwatched.to_string(),
+            remedy: unwatched.remedy(),
+            is_error: true,
+        });
+    }
+
+    for (master, configured) in configured {
+        for overridden in settings.overridden(configured) {
+            warnings.push(ClusterWarning {
+                check: "settings".into(),
+                subject: master_name(Some(directory), *master),
+                text: overridden.to_string(),
+                remedy: overridden.remedy(),
+                is_error: true,
+            });
+        }
+    }
+
+    if settings.auto_accept {
+        warnings.push(ClusterWarning {
+            check: "settings".into(),
+            subject: "cluster".into(),
+            text: "auto_accept is on: every host that can reach a master becomes a minion and receives its pillar"
+                .into(),
+            remedy: "unless this is a test cluster, run `saltern config set auto_accept false`".into(),
+            is_error: false,
+        });
+    }
+    warnings
+}

@@ -1,0 +1,284 @@
+//! Changes to cluster settings, from `saltern config set` and from a master's configuration.
+//!
+//! A few cluster settings, such as `auto_accept` and `keep_jobs_seconds`, are also keys of `master.yaml`. The cluster has only
+//! one value for each, so the two sources need a rule: **the operator's latest action wins**.
+//!
+//! - A master that starts with a new or edited key writes the value to the cluster. It finds out what was edited from a file
+//!   in its data directory, which holds the values that it has applied before.
+//! - A later `saltern config set` overrides the key, and a restart does not undo that. The master then warns in its log, and
+//!   `saltern doctor` reports the key until it is corrected.
+//! - `auto_accept` errs on the side of off. `false` is applied at every start, and so is the removal of `true`. The master
+//!   accepts no connection from a minion until then.
+//!
+//! ADR 57 explains why a master does not refuse to start instead.
+
+use crate::regions::duty;
+use saltern_consensus::truth::{Lane, Truth};
+use saltern_store::command::{Command, SettingsCommand};
+use saltern_wire::Value;
+use saltern_wire::io::{Address, Disk, Link, Listener, TransportError};
+use saltern_wire::settings::{ConfiguredSettings, SettingError};
+use serde_json::json;
+use std::collections::BTreeSet;
+use std::path::{Path, PathBuf};
+use std::sync::Arc;
+use std::time::Duration;
+use tokio_util::sync::CancellationToken;
+
+/// The file in the data directory that holds the configured values that this master has applied, as a JSON object.
+const APPLIED_FILE: &str = "applied-settings.json";
+
+/// The largest such file that is read, in bytes. It holds a handful of short values.
+const APPLIED_BYTES_MAX: u64 = 64 * 1024;
+
+/// How long one attempt waits for a majority to confirm that this master's settings are current.
+const CONFIRM_TIMEOUT: Duration = Duration::from_secs(5);
+
+/// The pause before the next attempt while there is no quorum. It is short because minions may be waiting.
+const RETRY_WITHOUT_QUORUM: Duration = Duration::from_millis(50);
+
+/// The pause before a rejected value is tried again. A profile, for example, fits only once the round trips are measured.
+const RETRY_REJECTED: Duration = Duration::from_secs(5);
+
+const AUTO_ACCEPT: &str = "auto_accept";
+
+/// Why a setting cannot be changed.
+#[derive(Debug, thiserror::Error)]
+pub enum InvalidSetting {
+    /// The name is unknown, or the value has the wrong type.
+    #[error(transparent)]
+    Malformed(#[from] SettingError),
+    /// The value does not suit this cluster. The text names the reason and the remedy.
+    #[error("{0}")]
+    Unsuitable(String),
+}
+
+/// Checks a new value against what this master knows of the cluster, and returns the commands that set it, in order.
+///
+/// There are two commands when `profile` becomes `auto` and the round trips are measured: the second one sets `timing`.
+pub fn plan_change(truth: &Truth, name: &str, value: &Value) -> Result<Vec<Command>, InvalidSetting> {
+    let changed = truth.tables().settings().with(name, value)?;
+    let set = |name: &str, value: Value| Command::Settings(SettingsCommand::Set { name: name.into(), value });
+    let mut commands = vec![set(name, value.clone())];
+
+    let Some(directory) = truth.tables().directory().and_then(|signed| signed.peek().ok()) else {
+        return Ok(commands);
+    };
+    match name {
+        "timing" => {
+            let reason = "the timing follows the setting profile: set that to auto, lan, metro or geo";
+            return Err(InvalidSetting::Unsuitable(reason.into()));
+        }
+        "profile" => match changed.profile.fixed() {
+            Some(profile) => duty::check_profile(truth, &directory, profile)
+                .map_err(|unfit| InvalidSetting::Unsuitable(unfit.to_string()))?,
+            None => commands.extend(duty::measured_profile(truth, &directory).map(|fits| set("timing", json!(fits)))),
+        },
+        "preferred_region" => {
+            let regions: BTreeSet<&str> = directory.masters.iter().map(|master| master.region.as_str()).collect();
+            let region = changed.preferred_region.as_str();
+            if !region.is_empty() && !regions.contains(region) {
+                let known = Vec::from_iter(regions).join(", ");
+                let reason = format!("no master is in the region {region:?}; there are {known}, and \"\" for none");
+                return Err(InvalidSetting::Unsuitable(reason));
+            }
+        }
+        _ => {}
+    }
+    Ok(commands)
+}
+
+/// Returns the values that a starting master must write to the cluster, given those that it has `applied` before.
+fn changes(configured: &ConfiguredSettings, applied: &ConfiguredSettings) -> ConfiguredSettings {
+    let mut changes = configured.clone();
+    changes.retain(|name, value| applied.get(name) != Some(value));
+
+    let must_be_off = match configured.get(AUTO_ACCEPT) {
+        Some(value) => *value == json!(false),
+        None => applied.get(AUTO_ACCEPT) == Some(&json!(true)),
+    };
+    if must_be_off {
+        changes.insert(AUTO_ACCEPT.into(), json!(false));
+    }
+    changes
+}
+
+/// Why one attempt to write a configured value failed.
+enum NotWritten {
+    /// There is no quorum, or the answer was lost.
+    Unavailable,
+    /// The cluster does not accept the value at present.
+    Rejected(String),
+}
+
+/// The task that writes a starting master's edited keys to the cluster.
+pub(crate) struct Applier {
+    configured: ConfiguredSettings,
+    /// The content of [`APPLIED_FILE`].
+    applied: ConfiguredSettings,
+    /// The values that are still to be written.
+    pending: ConfiguredSettings,
+    /// Cancelled once minions may connect.
+    minions_allowed: CancellationToken,
+    disk: Arc<dyn Disk>,
+    path: PathBuf,
+}
+
+impl Applier {
+    /// Compares `configured` with what this master has applied before. Without a readable record, every key counts as new.
+    pub(crate) fn new(configured: ConfiguredSettings, disk: Arc<dyn Disk>, data_dir: &Path) -> Self {
+        let path = data_dir.join(APPLIED_FILE);
+        let record = disk.read(&path, APPLIED_BYTES_MAX).ok().flatten();
+        let applied = record.and_then(|bytes| serde_json::from_slice(&bytes).ok()).unwrap_or_default();
+        let pending = changes(&configured, &applied);
+
+        let applier = Self { configured, applied, pending, minions_allowed: CancellationToken::new(), disk, path };
+        applier.allow_minions_if_safe();
+        applier
+    }
+
+    /// Wraps the listener for minions, so that it turns them away while `auto_accept` may still be on against the configuration.
+    pub(crate) fn guard(&self, listener: Box<dyn Listener>) -> Box<dyn Listener> {
+        Box::new(GuardedListener { listener, minions_allowed: self.minions_allowed.clone() })
+    }
+
+    /// Writes the pending values, and then warns of configured values that the cluster overrides. Waits for a quorum.
+    pub(crate) async fn run(mut self, truth: Truth) {
+        if self.configured.is_empty() && self.applied.is_empty() {
+            return;
+        }
+
+        confirm(&truth).await;
+        for (name, value) in self.pending.clone() {
+            // `auto_accept` sorts first, so a value that is rejected for a long time does not keep minions out.
+            self.write(&truth, &name, &value).await;
+            self.pending.remove(&name);
+            self.allow_minions_if_safe();
+            self.save_progress();
+        }
+        self.save_progress();
+
+        for overridden in truth.tables().settings().overridden(&self.configured) {
+            tracing::warn!("{overridden}; {}", overridden.remedy());
+        }
+    }
+
+    /// Tries until the cluster has `value`, or until an operator has set the setting to something else.
+    async fn write(&self, truth: &Truth, name: &str, value: &Value) {
+        let current = || truth.tables().settings().get(name);
+        let before = current();
+        if before.as_ref() == Some(value) {
+            return;
+        }
+
+        let mut is_logged = false;
+        while current() == before {
+            match try_write(truth, name, value).await {
+                Ok(()) => {
+                    tracing::info!(setting = name, %value, "changed a cluster setting to match this master's configuration");
+                    return;
+                }
+                Err(NotWritten::Unavailable) => tokio::time::sleep(RETRY_WITHOUT_QUORUM).await,
+                Err(NotWritten::Rejected(reason)) => {
+                    if !is_logged {
+                        is_logged = true;
+                        tracing::error!(
+                            "`{name}: {value}` in this master's configuration is not in effect yet: {reason}"
+                        );
+                    }
+                    tokio::time::sleep(RETRY_REJECTED).await;
+                }
+            }
+            confirm(truth).await;
+        }
+    }
+
+    fn allow_minions_if_safe(&self) {
+        if self.pending.get(AUTO_ACCEPT) != Some(&json!(false)) {
+            self.minions_allowed.cancel();
+        }
+    }
+
+    /// Records every configured value that is no longer pending as applied.
+    fn save_progress(&mut self) {
+        let mut applied = self.configured.clone();
+        applied.retain(|name, _| !self.pending.contains_key(name));
+        if applied == self.applied {
+            return;
+        }
+
+        match self.disk.replace(&self.path, json!(applied).to_string().as_bytes()) {
+            Ok(()) => self.applied = applied,
+            Err(error) => {
+                tracing::warn!(%error, "cannot record the applied settings; the next start will apply them again")
+            }
+        }
+    }
+}
+
+/// Waits until this master has applied everything that the cluster has acknowledged.
+async fn confirm(truth: &Truth) {
+    while truth.confirm(CONFIRM_TIMEOUT).await.is_err() || truth.tables().cluster().is_none() {
+        tokio::time::sleep(RETRY_WITHOUT_QUORUM).await;
+    }
+}
+
+async fn try_write(truth: &Truth, name: &str, value: &Value) -> Result<(), NotWritten> {
+    let commands = plan_change(truth, name, value).map_err(|error| NotWritten::Rejected(error.to_string()))?;
+    for command in commands {
+        let committed = truth.propose(Lane::Control, command, None).await.map_err(|_| NotWritten::Unavailable)?;
+        committed.applied.map_err(|refused| NotWritten::Rejected(refused.to_string()))?;
+    }
+    Ok(())
+}
+
+/// A listener that closes every connection until minions are allowed. A minion then tries another master, or tries again.
+struct GuardedListener {
+    listener: Box<dyn Listener>,
+    minions_allowed: CancellationToken,
+}
+
+#[async_trait::async_trait]
+impl Listener for GuardedListener {
+    async fn accept(&mut self) -> Result<Link, TransportError> {
+        loop {
+            let link = self.listener.accept().await?;
+            if self.minions_allowed.is_cancelled() {
+                return Ok(link);
+            }
+        }
+    }
+
+    fn address(&self) -> Address {
+        self.listener.address()
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[track_caller]
+    fn check(applied: Value, configured: Value, expected: Value) {
+        let parse = |settings: Value| serde_json::from_value(settings).expect("an object");
+        assert_eq!(json!(changes(&parse(configured), &parse(applied))), expected);
+    }
+
+    #[test]
+    fn only_new_and_edited_keys_are_written() {
+        check(json!({}), json!({"job_ttl_ms": 5}), json!({"job_ttl_ms": 5}));
+        check(json!({"job_ttl_ms": 4}), json!({"job_ttl_ms": 5}), json!({"job_ttl_ms": 5}));
+        check(json!({"job_ttl_ms": 5}), json!({"job_ttl_ms": 5}), json!({}));
+        check(json!({"job_ttl_ms": 5}), json!({}), json!({}));
+    }
+
+    #[test]
+    fn auto_accept_errs_on_the_side_of_off() {
+        let (on, off) = (json!({"auto_accept": true}), json!({"auto_accept": false}));
+        check(off.clone(), off.clone(), off.clone());
+        check(on.clone(), json!({}), off.clone());
+        check(on.clone(), on.clone(), json!({}));
+        check(off, json!({}), json!({}));
+        check(json!({}), json!({}), json!({}));
+    }
+}

@@ -1,0 +1,59 @@
+//! Watched directories whose master is offline or has left the cluster. Edits in them are no longer published.
+
+use crate::roots::{configuration_key, member_id, removal};
+use saltern_consensus::truth::Truth;
+use saltern_wire::MasterId;
+use saltern_wire::environment::SourceKind;
+use saltern_wire::files::{Environment, TreeKind};
+use std::collections::BTreeSet;
+use std::fmt;
+
+/// The `file_roots` or `pillar_roots` of one environment, which no running master watches.
+#[derive(Debug, Clone)]
+pub struct UnwatchedRoots {
+    /// The name of the master that published them last.
+    pub master: String,
+    /// Whether that master still belongs to the cluster.
+    is_member: bool,
+    tree: TreeKind,
+    environment: Environment,
+}
+
+impl UnwatchedRoots {
+    /// Finds all such roots. `reachable` are the masters that answer.
+    pub(crate) fn find(truth: &Truth, reachable: &BTreeSet<MasterId>) -> Vec<Self> {
+        let mut found = Vec::new();
+        for record in truth.tables().environments() {
+            let roots = record.current.sources.iter().find(|source| source.kind == SourceKind::Roots);
+            let Some(master) = roots.and_then(|source| source.master.clone()) else { continue };
+
+            let id = member_id(truth, &master);
+            if !id.is_some_and(|id| reachable.contains(&id)) {
+                found.push(Self { master, is_member: id.is_some(), tree: record.tree, environment: record.name });
+            }
+        }
+        found
+    }
+
+    /// Says how to get edits published again.
+    pub fn remedy(&self) -> String {
+        let (master, key) = (&self.master, configuration_key(self.tree));
+        if self.is_member {
+            format!(
+                "start {master} again. If it is lost, run `saltern cluster remove {master}` and set `{key}` on another master"
+            )
+        } else {
+            let removal = removal(self.tree, &self.environment, SourceKind::Roots);
+            format!("set `{key}` on another master and restart it, or stop serving these files with `{removal}`")
+        }
+    }
+}
+
+impl fmt::Display for UnwatchedRoots {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        let Self { master, environment, .. } = self;
+        let key = configuration_key(self.tree);
+        let reason = if self.is_member { "does not answer" } else { "is no longer in the cluster" };
+        write!(f, "{key} of {environment}: edits are not published, because the master {master} {reason}")
+    }
+}
