@@ -18,12 +18,13 @@ use saltern_wire::api::{
 };
 use saltern_wire::codec::decode_bounded;
 use saltern_wire::crypto::{Identity, PublicKey};
+use saltern_wire::fuzz::Limits;
 use saltern_wire::io::Address;
 use saltern_wire::key::{KeyRecord, KeyState};
 use saltern_wire::limits::{API_BODY_BYTES_MAX, PEER_MESSAGE_BYTES_MAX};
 use saltern_wire::master::Endpoints;
 use saltern_wire::settings::Settings;
-use saltern_wire::target::Target;
+use saltern_wire::target::{Budget, Target};
 use saltern_wire::trace::TraceParent;
 use saltern_wire::{LogicalTime, Map, MasterId, MinionId, Ordinal, RequestId, Revision, Value, encode};
 use serde::de::DeserializeOwned;
@@ -162,7 +163,7 @@ fn fuzz_api_body() {
     let join = [b"join\n".to_vec(), serde_json::to_vec(&join).expect("JSON")].concat();
     saltern_wire::keep!("api_body", "join", join);
     let keys = keys();
-    saltern_wire::fuzz!("api_body", |bytes: &[u8]| {
+    saltern_wire::fuzz!("api_body", Limits::TARGET, |bytes: &[u8]| {
         let Some(at) = bytes.iter().position(|byte| *byte == b'\n') else { return false };
         let (route, json) = (String::from_utf8_lossy(&bytes[..at]).into_owned(), &bytes[at + 1..]);
         let decide = |decision| {
@@ -174,7 +175,7 @@ fn fuzz_api_body() {
         match route.as_str() {
             "submit" => body::<Submit>(json).and_then(|wanted| {
                 submit::check(&wanted, "root").ok()?;
-                wanted.target.matcher().ok().map(drop)
+                wanted.target.matcher(&mut Budget::full()).ok().map(drop)
             }),
             "accept" => decide(Decision::Accept),
             "reject" => decide(Decision::Reject),
@@ -203,7 +204,7 @@ fn fuzz_api_query() {
     ] {
         saltern_wire::keep!("api_query", name, query.as_bytes().to_vec());
     }
-    saltern_wire::fuzz!("api_query", |bytes: &[u8]| {
+    saltern_wire::fuzz!("api_query", Limits::TARGET, |bytes: &[u8]| {
         let Ok(uri) = String::from_utf8_lossy(bytes).parse::<Uri>() else { return false };
         fn read<T: DeserializeOwned>(uri: &Uri) -> Option<T> {
             axum::extract::Query::<T>::try_from_uri(uri).ok().map(|query| query.0)
@@ -212,7 +213,9 @@ fn fuzz_api_query() {
         match uri.path() {
             "/v1/jobs" => fresh && read::<job::Page>(&uri).is_some(),
             "/v1/mine" => {
-                fresh && read::<mine::MineQuery>(&uri).is_some_and(|wanted| wanted.target().matcher().is_ok())
+                fresh
+                    && read::<mine::MineQuery>(&uri)
+                        .is_some_and(|wanted| wanted.target().matcher(&mut Budget::full()).is_ok())
             }
             _ => fresh,
         }
@@ -342,7 +345,7 @@ fn fuzz_token_request() {
     let made = br#"{"name":"ci","role":"operator","functions":["test.*","[a-c]x"],"targets":["web-*"],"ttl_ms":60000}"#;
     saltern_wire::keep!("token_request", "operator", made[..]);
     let (web, db) = ("web-1".parse().expect("an id"), "db-1".parse().expect("an id"));
-    saltern_wire::fuzz!("token_request", |bytes: &[u8]| {
+    saltern_wire::fuzz!("token_request", Limits::TARGET, |bytes: &[u8]| {
         let Some(request) = body::<TokenRequest>(bytes) else { return false };
         let grant = request.grant();
         if grant.check().is_err() || check_name(&request.name).is_err() {

@@ -11,23 +11,28 @@ use crate::turn::Turn;
 use crate::worker::{Answer, Answers, Question, Subject};
 use jiff::tz::TimeZone;
 use jiff::{Timestamp, Zoned};
-use roaring::RoaringBitmap;
 use saltern_bridge::{Request, needs_daemons};
 use saltern_sls::data::{self, from_json, map_of, pack, unpack};
 use saltern_sls::pillar::{HOST_FUNCTIONS, MINE_FUNCTIONS};
 use saltern_sls::secrets::Secrets;
 use saltern_sls::top::UNMERGED_PILLAR_TOPS;
 use saltern_sls::{Decrypt, Foreign, Host as _, Minion, Tree, pillar};
+use saltern_store::view::MineReader;
+use saltern_wire::access::Sight;
 use saltern_wire::function::Invocation;
 use saltern_wire::io::draw;
+use saltern_wire::limits::PILLAR_BYTES_MAX;
 use saltern_wire::pillar::Labels;
-use saltern_wire::target::{Target, TargetKind};
+use saltern_wire::target::{Budget, Target, TargetKind};
 use saltern_wire::{Map, MinionId, Value};
 use serde::Serialize;
 use std::collections::BTreeMap;
 use std::path::Path;
 use std::sync::{Arc, Mutex};
 use tokio::process::Command;
+
+/// Most bytes of one answer to `mine.get`: no larger message reaches a worker.
+const MINE_BYTES_MAX: usize = 2 * PILLAR_BYTES_MAX;
 
 /// What a rendering is given.
 #[derive(Serialize)]
@@ -51,6 +56,8 @@ pub(crate) struct Host {
     pub secrets: Secrets,
     pub reads: Mutex<Reads>,
     pub turn: Turn,
+    /// Pays for all calls of `mine.get` in this rendering. Their targets may come from grains.
+    pub target_budget: Mutex<Budget>,
 }
 
 impl Host {
@@ -127,17 +134,17 @@ impl Host {
         let kind = argument(call, first + 2, "tgt_type").unwrap_or("glob");
         let kind = TargetKind::named(kind).ok_or_else(|| format!("the tgt_type '{kind}' is not built in"))?;
         let target = Target { kind, expression: argument(call, first, "tgt")?.into() };
-        let (matcher, tables) = (target.matcher().map_err(failed)?, self.master.tables());
-        let mut meant = RoaringBitmap::new();
-        for (ordinal, id) in tables.accepted() {
-            let grains = if matcher.needs_grains() { tables.grains(&id).map_err(failed)? } else { Map::new() };
-            meant.extend(matcher.matches(&id, &grains).then_some(ordinal.0));
-        }
-        let Inputs { minion, grains, .. } = &self.inputs;
-        let allows = |readers: &Target| readers.matcher().is_ok_and(|readers| readers.matches(minion, grains));
-        let entries = tables.mine(&meant, argument(call, first + 1, "fun")?).map_err(failed)?.into_iter();
-        let readable = entries.filter(|entry| entry.readers.as_ref().is_none_or(allows));
-        Ok(readable.map(|entry| (entry.minion.to_string(), entry.value)).collect())
+        let function = argument(call, first + 1, "fun")?;
+        let tables = self.master.tables();
+        let budget = &mut *lock(&self.target_budget);
+
+        // The matcher is dropped before the next call, so a loop in a template pays for steps but not for memory.
+        let matcher = target.stored_matcher(budget).map_err(failed)?;
+        let owners = tables.select(&matcher, &Sight::default(), budget).map_err(failed)?;
+
+        let reader = MineReader { minion: &self.inputs.minion, grains: &self.inputs.grains, budget };
+        let entries = tables.gather_mine(&owners, function, Some(reader), MINE_BYTES_MAX).map_err(failed)?;
+        Ok(entries.into_iter().map(|entry| (entry.minion.to_string(), entry.value)).collect())
     }
 
     fn command(&self, call: &Invocation) -> Result<Value, String> {

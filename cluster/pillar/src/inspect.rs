@@ -5,10 +5,12 @@
 
 use crate::error::Unrendered;
 use crate::handle::{CHECKS_MAX, Pillars, RENDERINGS_MAX, TURNS_MAX};
+use crate::matching::PillarTarget;
 use crate::render::{Merging, Order, Rendering, has_reported};
 use crate::snapshot::Revisions;
 use futures::{StreamExt, stream};
 use roaring::RoaringBitmap;
+use saltern_consensus::admission::workers::FairWorkers;
 use saltern_consensus::mesh::message::{Channel, Request, Response};
 use saltern_consensus::pki::secrets::DataKeys;
 use saltern_sls::data::{find, to_json, unpack, unpack_to_json};
@@ -18,9 +20,10 @@ use saltern_wire::access::Sight;
 use saltern_wire::api::{Failure, FailureCode};
 use saltern_wire::files::{Environment, ObjectId};
 use saltern_wire::pillar::{Pillar, PillarReport, PillarView};
-use saltern_wire::target::Matcher;
+use saltern_wire::target::{Budget, Matcher};
 use saltern_wire::{MinionId, Value, decode};
 use std::collections::BTreeMap;
+use std::sync::Arc;
 use std::time::Duration;
 
 /// For how long a check renders: a push and the doctor wait for it.
@@ -38,21 +41,23 @@ impl Pillars {
     /// # Errors
     ///
     /// If the answer depends on a pillar that does not render, or on a secret: `not I@role:db` must not hit a database for that.
-    pub async fn resolve(&self, matcher: &Matcher, sight: &Sight) -> Result<RoaringBitmap, Failure> {
+    /// Also if matching exceeds `budget`. Long matching takes the turns of `caller` at `workers`.
+    pub async fn resolve(
+        &self,
+        matcher: Matcher,
+        budget: Budget,
+        sight: &Sight,
+        workers: &FairWorkers,
+        caller: &str,
+    ) -> Result<RoaringBitmap, Failure> {
+        let target = &PillarTarget::new(matcher, budget, workers, caller);
         let revisions = &self.current().await.map_err(for_admins)?;
         let mut seen = self.master.tables().accepted();
         seen.retain(|(_, minion)| sight.has(minion));
-        let decide =
-            |(ordinal, minion)| async move { (self.is_meant(&minion, matcher, revisions).await, ordinal, minion) };
+        let decide = |(ordinal, minion)| async move { (self.is_meant(&minion, target, revisions).await, ordinal) };
         let (mut answers, mut meant) = (stream::iter(seen).map(decide).buffered(self.at_once()), RoaringBitmap::new());
-        while let Some((answer, ordinal, minion)) = answers.next().await {
-            let is_meant = answer.map_err(|error| {
-                let cause = self.told(&error, &minion);
-                error.failure(format!(
-                    "the target needs the pillar of {minion}: {cause}; mend it, or add 'and not {minion}' with -C"
-                ))
-            })?;
-            meant.extend(is_meant.then_some(ordinal.0));
+        while let Some((is_meant, ordinal)) = answers.next().await {
+            meant.extend(is_meant?.then_some(ordinal.0));
         }
         Ok(meant)
     }
@@ -141,13 +146,26 @@ impl Pillars {
         self.master.tables().grains(minion).is_ok_and(|grains| has_reported(&grains))
     }
 
-    async fn is_meant(&self, minion: &MinionId, matcher: &Matcher, revisions: &Revisions) -> Result<bool, Unrendered> {
-        let grains = self.master.tables().grains(minion)?;
-        let answer = matcher.decides(minion, &grains, None);
+    async fn is_meant(
+        &self,
+        minion: &MinionId,
+        target: &PillarTarget<'_>,
+        revisions: &Revisions,
+    ) -> Result<bool, Failure> {
+        let unrendered = |error: Unrendered| {
+            let cause = self.told(&error, minion);
+            error.failure(format!(
+                "the target needs the pillar of {minion}: {cause}; mend it, or add 'and not {minion}' with -C"
+            ))
+        };
+
+        let grains = Arc::new(self.master.tables().grains(minion).map_err(|error| unrendered(error.into()))?);
+        let answer = target.decides(minion, &grains, Value::Null).await?;
         if answer.is_none() && has_reported(&grains) {
-            let pillar = self.with(Order::plain(minion, revisions), |rendering| masked(&rendering)).await?;
+            let pillar = self.with(Order::plain(minion, revisions), |rendering| masked(&rendering)).await;
+            let answer = target.decides(minion, &grains, pillar.map_err(unrendered)?).await?;
             let cause = "what the target compares holds a secret, and only KEY:* can be asked of that";
-            return matcher.decides(minion, &grains, pillar.as_object()).ok_or_else(|| Unrendered::plainly(cause));
+            return answer.ok_or_else(|| unrendered(Unrendered::plainly(cause)));
         }
         Ok(answer == Some(true))
     }

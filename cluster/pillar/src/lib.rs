@@ -22,6 +22,7 @@ mod handle;
 mod host;
 mod inspect;
 mod master;
+mod matching;
 mod programs;
 mod render;
 mod serve;

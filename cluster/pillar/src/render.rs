@@ -73,7 +73,15 @@ impl Rendering {
             unmerged: master.unmerged(&revisions),
         };
         let (snapshot, secrets) = (master.snapshot(&revisions)?, Secrets::default());
-        let host = Host { master: Arc::clone(master), snapshot, inputs, secrets, reads: Mutex::default(), turn };
+        let host = Host {
+            master: Arc::clone(master),
+            snapshot,
+            inputs,
+            secrets,
+            reads: Mutex::default(),
+            turn,
+            target_budget: Mutex::default(),
+        };
         Ok(Self { host: Arc::new(host) })
     }
 

@@ -216,7 +216,7 @@ async fn scripts_get_one_document_true_exit_codes_and_the_jobs_that_they_ask_for
     ] {
         assert_eq!(shell.run(&format!("saltern job list {filter} -o ndjson"))?.lines().count(), count, "{filter}");
     }
-    shell.says("saltern job list --minion $(printf %05000d 0)", 64, &["a glob of minions or functions may have"])?;
+    shell.says("saltern job list --minion $(printf %05000d 0)", 64, &["the glob is blank or too long"])?;
     let found = document(
         "salt-run jobs.list_jobs 'search_function=test.*,cmd.*' 'search_target=minion-?' start_time=1d --out=json",
     )?;

@@ -17,7 +17,7 @@ pub mod states;
 use saltern_wire::crypto::Fingerprint;
 use saltern_wire::io::Address;
 use saltern_wire::mine::{ALLOW, ALLOW_KIND};
-use saltern_wire::target::{Target, TargetKind};
+use saltern_wire::target::{Budget, Target, TargetKind};
 use saltern_wire::{Map, MinionId, Value};
 use std::path::PathBuf;
 use std::time::Duration;
@@ -118,7 +118,7 @@ impl MineFunction {
         };
         let Value::String(expression) = expression else { return Err(format!("{ALLOW} {expression} is no target")) };
         let readers = Target { kind, expression };
-        readers.matcher().map_err(|error| format!("{ALLOW}: {error}"))?;
+        readers.stored_matcher(&mut Budget::full()).map_err(|error| format!("{ALLOW}: {error}"))?;
         Ok(Some(readers))
     }
 }

@@ -10,7 +10,7 @@ use saltern_pubsub::clock::SystemClock;
 use saltern_wire::api::{JobPage, JobSummary, JobView, KeyView, Missing};
 use saltern_wire::io::Clock;
 use saltern_wire::key::KeyState;
-use saltern_wire::target::Target;
+use saltern_wire::target::{Budget, Target, TargetError};
 use saltern_wire::{JobId, LogicalTime, MinionId, Ordinal};
 
 /// Most jobs that a master gives in one page.
@@ -122,14 +122,20 @@ pub async fn catch_up(tally: &mut Tally, session: &mut Session) -> Result<Vec<Mi
 
 /// The ids that `target` lists and that no accepted minion has.
 pub async fn unmatched(target: &Target, session: &mut Session) -> Result<Vec<Missing>, CliError> {
-    if target.unmatched(|_| false).is_empty() {
+    let unmatched = |is_accepted: &dyn Fn(&MinionId) -> bool| -> Result<Vec<MinionId>, TargetError> {
+        let mut budget = Budget::full();
+        Ok(target.job_matcher(&mut budget)?.unmatched(is_accepted, &mut budget)?)
+    };
+    let invalid = |error: TargetError| CliError::Usage(error.to_string());
+
+    if unmatched(&|_| false).map_err(invalid)?.is_empty() {
         return Ok(Vec::new());
     }
     let answer = session.client.get("/v1/keys", "").await?;
     let keys: Vec<KeyView> = session.fresh(answer)?;
     let state =
         |id: &MinionId| keys.iter().find(|key| key.minion == *id && key.state != KeyState::Denied).map(|key| key.state);
-    let ids = target.unmatched(|id| state(id) == Some(KeyState::Accepted));
+    let ids = unmatched(&|id| state(id) == Some(KeyState::Accepted)).map_err(invalid)?;
     Ok(ids.iter().map(|id| Missing::unmatched(id.clone(), state(id))).collect())
 }
 

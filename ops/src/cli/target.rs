@@ -1,7 +1,7 @@
 //! `-E -L -G -I -J -C TARGET`, the same wherever minions are chosen.
 
 use super::CliError;
-use saltern_wire::target::{Target, TargetKind};
+use saltern_wire::target::{Budget, Target, TargetKind};
 
 /// How a target is read; a glob unless told otherwise.
 #[derive(Debug, Clone, Default, PartialEq, Eq, clap::Args)]
@@ -41,7 +41,7 @@ impl TargetOptions {
             (false, false, false, false) => TargetKind::Glob,
         };
         let target = Target { kind, expression };
-        match target.job_matcher() {
+        match target.job_matcher(&mut Budget::full()) {
             Ok(_) => Ok(target),
             Err(error) => Err(CliError::Usage(error.to_string())),
         }

@@ -12,7 +12,7 @@ use crate::cli::{CliError, EXIT_NO_MATCH, Session, batch, lookup};
 use saltern_wire::api::{FailureCode, Missing, ReturnView, Submit, Submitted};
 use saltern_wire::job::Progress;
 use saltern_wire::rolling::{Batch, BatchSize};
-use saltern_wire::target::{Target, TargetKind};
+use saltern_wire::target::{Budget, Target, TargetKind};
 use saltern_wire::{JobId, Map, MinionId, Value};
 use serde_json::json;
 use std::collections::BTreeSet;
@@ -145,7 +145,7 @@ impl Arguments {
         let names = || self.expression.split([',', ' ']).filter(|name| !name.is_empty()).collect::<Vec<_>>().join(",");
         let expression = if kind == TargetKind::List { names() } else { self.expression.clone() };
         let target = Target { kind, expression };
-        match target.job_matcher() {
+        match target.job_matcher(&mut Budget::full()) {
             Ok(_) => Ok(target),
             Err(error) => Err(CliError::Usage(error.to_string())),
         }

@@ -17,12 +17,16 @@
 //! - `SALTERN_FUZZ_KEEP=1` writes what [`keep!`](crate::keep) is given to the corpus, which is then committed.
 //! - Every file of a corpus is run as it is first, and has to be accepted; one whose name begins with `refused` is an input
 //!   that once did harm, and only has to do none.
+//! - Every input has to keep the [`Limits`] of its target: peak memory and steps, as functions of its length. The most expensive
+//!   input so far is mutated further, so a run climbs towards the worst case. A crate with fuzz targets has `allocation-counter`
+//!   among its dev-dependencies; as it sets the global allocator, this crate cannot bring it along.
 //!
 //! **Invariants.** A target that panics fails, and its shrunk input is printed in hexadecimal. What a target does for one
 //! input depends on nothing else, so that the same seed (`BOLERO_RANDOM_SEED`, printed) gives the same end.
 
 pub use bolero;
 
+use crate::limits::{TARGET_MEMORY_BYTES_MAX, TARGET_STEPS_MAX};
 use std::panic::{AssertUnwindSafe, catch_unwind, resume_unwind};
 use std::path::Path;
 use std::time::Duration;
@@ -59,12 +63,68 @@ const LENGTHS: [u64; 16] = [
     u64::MAX,
 ];
 
-/// Runs a fuzz target: `fuzz!("parser", |bytes: &[u8]| -> bool)`. See [the module](crate::fuzz).
+/// Every so many scripts, one is applied to the most expensive input too.
+const CLIMB_EVERY: u64 = 8;
+
+/// What one input may cost: a fixed amount, and so much more for each of its bytes.
+#[derive(Debug, Clone, Copy)]
+pub struct Limits {
+    /// Peak memory of the calling thread for the empty input, in bytes.
+    pub bytes: u64,
+    /// Further peak memory for each byte of input.
+    pub bytes_per_byte: u64,
+    /// Steps for the empty input.
+    pub steps: u64,
+    /// Further steps for each byte of input.
+    pub steps_per_byte: u64,
+}
+
+impl Limits {
+    /// The limits of a plain decoder, which counts no steps.
+    ///
+    /// serde reserves up to 1 MiB for each sequence that claims to be long. One byte of input may become a value of 72 bytes, in a
+    /// vector that doubles, and targets hold a decoded input twice to compare it.
+    pub const DECODER: Self = Self { bytes: 4 << 20, bytes_per_byte: 512, steps: 0, steps_per_byte: 0 };
+
+    /// The limits of a parser that compiles a target. A counted repetition is expensive at any length, so they are those of its
+    /// budget, with room for the compiler of one regular expression.
+    pub const TARGET: Self = Self {
+        bytes: TARGET_MEMORY_BYTES_MAX as u64 + (4 << 20),
+        bytes_per_byte: 0,
+        steps: TARGET_STEPS_MAX,
+        steps_per_byte: 0,
+    };
+}
+
+/// What a target reports about one input. A `bool` converts to it, with no steps.
+#[derive(Debug, Clone, Copy)]
+pub struct Verdict {
+    /// Whether the parser took the input.
+    pub accepted: bool,
+    /// The steps that its budget counted.
+    pub steps: u64,
+}
+
+impl From<bool> for Verdict {
+    fn from(accepted: bool) -> Self {
+        Self { accepted, steps: 0 }
+    }
+}
+
+/// Runs a closure and returns the peak of the memory that it allocated, in bytes.
+pub type Measure = fn(&mut dyn FnMut()) -> u64;
+
+/// Runs a fuzz target: `fuzz!("parser", |bytes: &[u8]| -> bool)`, or `fuzz!("parser", limits, target)` for one that is no plain
+/// decoder. See [the module](crate::fuzz).
 #[macro_export]
 macro_rules! fuzz {
-    ($parser:literal, $target:expr) => {{
-        let mut run =
-            $crate::fuzz::Run::new($parser, concat!(env!("CARGO_MANIFEST_DIR"), "/tests/corpus/", $parser), $target);
+    ($parser:literal, $target:expr) => {
+        $crate::fuzz!($parser, $crate::fuzz::Limits::DECODER, $target)
+    };
+    ($parser:literal, $limits:expr, $target:expr) => {{
+        let folder = concat!(env!("CARGO_MANIFEST_DIR"), "/tests/corpus/", $parser);
+        let measure: $crate::fuzz::Measure = |work| ::allocation_counter::measure(work).bytes_max;
+        let mut run = $crate::fuzz::Run::new($parser, folder, $limits, measure, $target);
         let (executions, time) = $crate::fuzz::effort();
         $crate::fuzz::bolero::check!()
             .with_iterations(executions)
@@ -108,16 +168,41 @@ pub struct Run<F> {
     parser: &'static str,
     corpus: Vec<Vec<u8>>,
     target: F,
+    limits: Limits,
+    measure: Measure,
+    /// The input that came closest to its limits.
+    costliest: Option<Costliest>,
+    scripts: u64,
     executions: u64,
     accepted: u64,
     /// The last input that failed: when the run ends by it, the smallest that was found.
     failed: Option<Vec<u8>>,
 }
 
-impl<F: FnMut(&[u8]) -> bool> Run<F> {
+/// An input and what it cost.
+struct Costliest {
+    input: Vec<u8>,
+    bytes: u64,
+    steps: u64,
+    /// The shares of the two limits that it used, added up.
+    score: f64,
+}
+
+impl<F: FnMut(&[u8]) -> V, V: Into<Verdict>> Run<F> {
     /// Reads the corpus in `folder` and runs each file as it is.
-    pub fn new(parser: &'static str, folder: &str, target: F) -> Self {
-        let mut run = Self { parser, corpus: Vec::new(), target, executions: 0, accepted: 0, failed: None };
+    pub fn new(parser: &'static str, folder: &str, limits: Limits, measure: Measure, target: F) -> Self {
+        let mut run = Self {
+            parser,
+            corpus: Vec::new(),
+            target,
+            limits,
+            measure,
+            costliest: None,
+            scripts: 0,
+            executions: 0,
+            accepted: 0,
+            failed: None,
+        };
         let files = std::fs::read_dir(folder).unwrap_or_else(|error| panic!("{folder}: {error}"));
         let mut files: Vec<_> = files.flatten().map(|file| file.path()).collect();
         files.sort();
@@ -136,25 +221,56 @@ impl<F: FnMut(&[u8]) -> bool> Run<F> {
     pub fn execute(&mut self, script: &[u8]) {
         let input = mutate(&self.corpus, script);
         self.try_one(&input);
+
+        self.scripts += 1;
+        if self.scripts.is_multiple_of(CLIMB_EVERY)
+            && let Some(costliest) = &self.costliest
+        {
+            let input = mutate(std::slice::from_ref(&costliest.input), script);
+            self.try_one(&input);
+        }
     }
 
     /// Says what was run.
     pub fn report(self) {
         println!("fuzz {}: {} executions, {} accepted", self.parser, self.executions, self.accepted);
+        if let Some(Costliest { input, bytes, steps, .. }) = &self.costliest {
+            println!("  the most expensive input has {} bytes: {bytes} bytes of memory, {steps} steps", input.len());
+        }
     }
 
     fn try_one(&mut self, input: &[u8]) -> bool {
         self.executions += 1;
+
+        // The panic is caught inside the measurement, which does not survive unwinding.
         let target = &mut self.target;
-        match catch_unwind(AssertUnwindSafe(|| target(input))) {
-            Ok(accepted) => {
-                self.accepted += u64::from(accepted);
-                accepted
-            }
-            Err(panic) => {
-                self.failed = Some(input.to_vec());
-                resume_unwind(panic)
-            }
+        let mut outcome = Ok(Verdict::from(false));
+        let bytes = (self.measure)(&mut || outcome = catch_unwind(AssertUnwindSafe(|| target(input).into())));
+        let Verdict { accepted, steps } = outcome.unwrap_or_else(|panic| {
+            self.failed = Some(input.to_vec());
+            resume_unwind(panic)
+        });
+
+        self.check_cost(input, bytes, steps);
+        self.accepted += u64::from(accepted);
+        accepted
+    }
+
+    /// Panics if `input` exceeded the limits, and remembers it if it is the most expensive one so far.
+    fn check_cost(&mut self, input: &[u8], bytes: u64, steps: u64) {
+        let len = input.len() as u64;
+        let bytes_max = self.limits.bytes + self.limits.bytes_per_byte * len;
+        let steps_max = self.limits.steps + self.limits.steps_per_byte * len;
+        if bytes > bytes_max || steps > steps_max {
+            self.failed = Some(input.to_vec());
+            panic!(
+                "{len} bytes took {bytes} bytes of memory (limit {bytes_max}) and {steps} steps (limit {steps_max})"
+            );
+        }
+
+        let score = bytes as f64 / bytes_max.max(1) as f64 + steps as f64 / steps_max.max(1) as f64;
+        if self.costliest.as_ref().is_none_or(|costliest| score > costliest.score) {
+            self.costliest = Some(Costliest { input: input.to_vec(), bytes, steps, score });
         }
     }
 }
@@ -269,6 +385,26 @@ fn change(input: &mut Vec<u8>, corpus: &[Vec<u8>], script: &mut Script<'_>) {
 mod tests {
     use super::*;
 
+    const MEASURE: Measure = |work| allocation_counter::measure(work).bytes_max;
+
+    #[test]
+    fn an_input_that_exceeds_a_limit_fails_the_run() {
+        let folder = concat!(env!("CARGO_MANIFEST_DIR"), "/tests/corpus/target");
+        let limits = Limits { bytes: 1000, bytes_per_byte: 10, steps: 100, steps_per_byte: 1 };
+        let passes = |bytes: usize, steps: u64| {
+            let mut run = Run::new("test", folder, limits, MEASURE, |input: &[u8]| {
+                let is_tried = input == b"!";
+                std::hint::black_box(vec![0_u8; if is_tried { bytes } else { 0 }]);
+                Verdict { accepted: true, steps: if is_tried { steps } else { 0 } }
+            });
+            catch_unwind(AssertUnwindSafe(|| run.execute(&[255, b'!']))).is_ok()
+        };
+
+        assert!(passes(1010, 101));
+        assert!(!passes(1011, 101));
+        assert!(!passes(1010, 102));
+    }
+
     #[test]
     fn a_script_says_what_becomes_of_an_input() {
         let corpus = vec![b"abcdef".to_vec(), b"123".to_vec()];
@@ -304,7 +440,7 @@ mod tests {
         std::fs::create_dir_all(&folder).expect("a folder");
         std::fs::write(folder.join("one"), b"good").expect("a file");
         let folder = folder.to_str().expect("a name");
-        let mut run = Run::new("test", folder, |bytes: &[u8]| {
+        let mut run = Run::new("test", folder, Limits::DECODER, MEASURE, |bytes: &[u8]| {
             assert_ne!(bytes.first(), Some(&b'G'), "harm");
             true
         });
@@ -314,7 +450,7 @@ mod tests {
         assert!(harm.is_err());
         assert_eq!(run.failed.as_deref(), Some(b"G\x01".as_slice()));
         run.failed = None;
-        let refused = catch_unwind(|| Run::new("test", folder, |_: &[u8]| false).report());
+        let refused = catch_unwind(|| Run::new("test", folder, Limits::DECODER, MEASURE, |_: &[u8]| false).report());
         assert!(refused.is_err(), "a corpus holds valid inputs");
         std::fs::remove_dir_all(folder).expect("it was there");
     }

@@ -61,9 +61,15 @@ pub const FUNCTION_NAME_BYTES_MAX: usize = 128;
 /// Longest target expression, in bytes: a `-L` list of a few thousand names fits.
 pub const TARGET_BYTES_MAX: usize = 64 * 1024;
 
-/// Longest single glob in a target, in bytes: four times a minion id, for sets and for values of grains. It bounds the cost
-/// of matching, which is its length times the length of what is matched.
+/// Longest single glob in a target, in bytes: four times a minion id, for sets and for values of grains.
 pub const TARGET_GLOB_BYTES_MAX: usize = 1024;
+
+/// Most steps that one request may spend on compiling and matching targets. That is 5,000 for each of 10,000 minions, or some
+/// hundred globs.
+pub const TARGET_STEPS_MAX: u64 = 50_000_000;
+
+/// Most memory for the compiled target of one request, in bytes. The longest list of ids takes about a tenth of it.
+pub const TARGET_MEMORY_BYTES_MAX: usize = 16 * 1024 * 1024;
 
 /// Most nested parentheses in a compound target: the parser recurses.
 pub const TARGET_DEPTH_MAX: usize = 32;

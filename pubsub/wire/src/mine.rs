@@ -38,6 +38,11 @@ pub fn open(held: Value) -> (Value, Option<Target>) {
     }
 }
 
+/// Returns which minions may read the mine value `held`, if it restricts them.
+pub fn readers_of(held: &Value) -> Option<Target> {
+    held.as_object().filter(|map| map.contains_key(RESTRICTED)).and_then(readers)
+}
+
 /// The minions that [`ALLOW`] names. If that is malformed, none: the expression is empty, which is not a valid target.
 fn readers(map: &Map) -> Option<Target> {
     let kind = match map.get(ALLOW_KIND) {
@@ -109,7 +114,7 @@ mod tests {
         assert_eq!(held(json!({ ALLOW: "web-*" })).1, Some(Target::glob("web-*")));
         for unclear in [json!({ ALLOW: "web-*", ALLOW_KIND: "pillar" }), json!({ ALLOW: 5 })] {
             let readers = held(unclear.clone()).1.expect("readers are limited");
-            assert!(readers.matcher().is_err(), "{unclear}: {readers:?}");
+            assert!(readers.matcher(&mut crate::target::Budget::full()).is_err(), "{unclear}: {readers:?}");
         }
     }
 }

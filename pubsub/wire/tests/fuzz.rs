@@ -6,6 +6,7 @@ use saltern_wire::codec::{Encoded, decode, encode};
 use saltern_wire::crypto::{Fingerprint, Identity, PublicKey, Signed};
 use saltern_wire::fanout::frame::{FrameOpener, FrameSealer};
 use saltern_wire::fanout::{Broadcast, FanoutKey, Keepalive, Offer};
+use saltern_wire::fuzz::{Limits, Verdict};
 use saltern_wire::io::{Address, Capability};
 use saltern_wire::job::{Job, Outcome, OutcomeKind, Recorded, ReturnPart};
 use saltern_wire::level::LEVEL;
@@ -14,7 +15,7 @@ use saltern_wire::mine::{MineEntry, MineReport, MineStamp};
 use saltern_wire::session::{
     Answer, Attach, Call, Grant, KeyStatus, MoveReason, Refusal, SessionRole, ToMaster, ToMinion,
 };
-use saltern_wire::target::{Target, TargetKind};
+use saltern_wire::target::{Budget, Target, TargetKind};
 use saltern_wire::{
     ClusterId, JobId, LogicalTime, Map, MasterId, MinionId, Ordinal, RequestId, Revision, Value, fuzz, keep,
 };
@@ -266,28 +267,34 @@ fn fuzz_target() {
         (2, "list", "web-1,db-2,x"),
         (3, "grain", "nested:a:b*"),
         (4, "compound", "G@os:Deb* and not ( web* or L@a,b ) and E@db\\d"),
+        (4, "pillar", "I@nested:a:*b?* or J@os:(?:deb|ubu)[\\w-]{1,3}"),
     ] {
         keep!("target", name, [&[kind], expression.as_bytes()].concat());
     }
     let ids = ["web-1.example.x", "a", "db-2"].map(|id| MinionId::new(id).expect("valid"));
     let grains = map();
-    fuzz!("target", |bytes: &[u8]| {
-        let Some((kind, expression)) = bytes.split_first() else { return false };
+    fuzz!("target", Limits::TARGET, |bytes: &[u8]| {
+        let Some((kind, expression)) = bytes.split_first() else { return Verdict::from(false) };
         let kind = kinds[usize::from(*kind) % kinds.len()];
         let target = Target { kind, expression: String::from_utf8_lossy(expression).into_owned() };
-        match target.matcher() {
+
+        let mut budget = Budget::full();
+        let mut compiled = None;
+        let kept = allocation_counter::measure(|| compiled = Some(target.job_matcher(&mut budget))).bytes_current;
+        let accepted = match compiled.expect("it ran") {
             Ok(matcher) => {
-                for id in &ids {
-                    let said = matcher.matches(id, &grains);
-                    assert_eq!(matcher.matches(id, &grains), said);
-                }
-                true
+                assert!(kept <= budget.bytes() as i64, "it holds {kept} bytes and was charged for {}", budget.bytes());
+                ids.iter().all(|id| matcher.decides(id, &grains, Some(&grains), &mut budget).is_ok())
             }
             Err(error) => {
                 assert!(!error.to_string().is_empty());
                 false
             }
-        }
+        };
+
+        let has_regex = kind == TargetKind::Regex || ["E@", "J@"].iter().any(|word| target.expression.contains(word));
+        assert!(has_regex || budget.steps() <= 1_000 + 1_000 * bytes.len() as u64, "{} steps", budget.steps());
+        Verdict { accepted, steps: budget.steps() }
     });
 }
 

@@ -55,10 +55,14 @@ impl Tables {
         self.live().index.names.get(&ordinal).cloned()
     }
 
-    /// Every number that a minion with a `wanted` id has or had.
-    pub fn ordinals_ever(&self, wanted: impl Fn(&MinionId) -> bool) -> RoaringBitmap {
+    /// Every number that a minion with a `wanted` id has or had. Stops at the first error of `wanted`.
+    pub fn ordinals_ever<E>(&self, mut wanted: impl FnMut(&MinionId) -> Result<bool, E>) -> Result<RoaringBitmap, E> {
         let names = self.live().index.names.clone();
-        names.iter().filter(|(_, id)| wanted(id)).map(|(ordinal, _)| ordinal.0).collect()
+        let mut found = RoaringBitmap::new();
+        for (ordinal, id) in names.iter() {
+            found.extend(wanted(id)?.then_some(ordinal.0));
+        }
+        Ok(found)
     }
 
     /// The number of an accepted minion.

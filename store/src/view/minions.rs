@@ -9,9 +9,6 @@ use saltern_wire::mine::{MineEntry, MineStamp};
 use saltern_wire::pillar::set_labels;
 use saltern_wire::{LogicalTime, Map, MinionId, Ordinal, Value};
 
-/// Minions whose grains are read before entries may be applied again: a few milliseconds of decoding.
-const FACTS_PER_PAGE: usize = 128;
-
 /// What an accepted minion last said about itself.
 #[derive(Debug, Clone, PartialEq)]
 pub struct FactsRecord {
@@ -41,24 +38,6 @@ impl Tables {
     pub fn facts(&self, minion: &MinionId) -> Result<Option<FactsRecord>, StoreError> {
         let Some(ordinal) = self.ordinal_of(minion) else { return Ok(None) };
         self.reading(|live| labelled(&live.kv, ordinal))
-    }
-
-    /// Calls `visit` with each accepted minion by number, with its grains if it has reported any. Reads in pages: entries
-    /// are applied in between. For targets that do not look at grains, [`Tables::accepted`] is a hundred times cheaper.
-    pub fn each_facts(
-        &self,
-        visit: &mut dyn FnMut(Ordinal, &MinionId, Option<&FactsRecord>),
-    ) -> Result<(), StoreError> {
-        for page in self.accepted().chunks(FACTS_PER_PAGE) {
-            let read = self.reading(|live| {
-                let rows = page.iter().map(|(ordinal, _)| labelled(&live.kv, *ordinal));
-                rows.collect::<Result<Vec<_>, _>>()
-            })?;
-            for ((ordinal, minion), row) in page.iter().zip(read) {
-                visit(*ordinal, minion, row.as_ref());
-            }
-        }
-        Ok(())
     }
 
     /// The newest values that `of` (those of them that are accepted) have reported under `function`, by minion id.

@@ -13,6 +13,7 @@ mod keys;
 mod minions;
 mod pillar;
 mod rolling;
+mod targets;
 
 pub use access::HeldToken;
 pub use audit::AuditPiece;
@@ -20,6 +21,7 @@ pub use cluster::{CertificateAuthority, Counts, JoinedMaster, Secrets};
 pub use jobs::{JobRecord, JobSummary, OrphanPart, Owed};
 pub use minions::FactsRecord;
 pub use rolling::Offers;
+pub use targets::{MineReader, SelectError};
 
 use crate::state::Tables;
 use saltern_wire::Revision;

@@ -11,6 +11,7 @@ use super::minions::labelled;
 use super::session::{Posted, Viewer, redirect};
 use crate::http::{JsonBody, Operator, Query, Refusal};
 use crate::routes::extract::{Fresh, RequestName};
+use crate::routes::filter::GlobFilter;
 use crate::routes::key::{self, Decision};
 use crate::routes::{Api, step_name};
 use axum::Extension;
@@ -20,8 +21,7 @@ use saltern_wire::access::Role;
 use saltern_wire::api::{FailureCode, KeyDecision, KeySelection, KeyView};
 use saltern_wire::io::draw;
 use saltern_wire::key::KeyState;
-use saltern_wire::target::Target;
-use saltern_wire::{LogicalTime, Map, RequestId};
+use saltern_wire::{LogicalTime, RequestId};
 use serde::Deserialize;
 use std::sync::Arc;
 
@@ -73,8 +73,7 @@ pub(super) fn list_body(
     now: LogicalTime,
 ) -> Result<Html, Refusal> {
     let pattern = if wanted.id.is_empty() { "*" } else { &wanted.id };
-    let matcher =
-        Target::glob(pattern).matcher().map_err(|error| Refusal::new(FailureCode::Invalid, error.to_string()))?;
+    let matching = GlobFilter::new(pattern)?.select(keys, |key| key.minion.as_str())?;
     let mut body = Html::none();
     for (state, title, none) in [
         (KeyState::Pending, "To be decided", "No key waits for a decision."),
@@ -82,8 +81,7 @@ pub(super) fn list_body(
         (KeyState::Denied, "Denied", "No second key came for an id that belongs to another one."),
         (KeyState::Rejected, "Rejected", "No key is rejected."),
     ] {
-        let of: Vec<&KeyView> =
-            keys.iter().filter(|key| key.state == state && matcher.matches(&key.minion, &Map::new())).collect();
+        let of: Vec<&KeyView> = matching.iter().copied().filter(|key| key.state == state).collect();
         body = body.and(el("h2").text(title));
         if of.is_empty() {
             body = body.and(el("p").class("empty").text(none));

@@ -9,17 +9,17 @@ use super::layout::{
 use super::session::Viewer;
 use crate::http::{Operator, PathPart, Query, Refusal};
 use crate::routes::extract::Fresh;
+use crate::routes::filter::GlobFilter;
 use crate::routes::{Api, minion};
 use axum::Extension;
 use axum::extract::State as Shared;
 use axum::response::Response;
 use saltern_delivery::presence::history::Past;
 use saltern_wire::access::Role;
-use saltern_wire::api::{FailureCode, MinionList, MinionView, Presence};
+use saltern_wire::api::{MinionList, MinionView, Presence};
 use saltern_wire::key::CLONED;
 use saltern_wire::master::master_name;
 use saltern_wire::mine::MineEntry;
-use saltern_wire::target::Target;
 use saltern_wire::{LogicalTime, Map, MinionId};
 use serde::Deserialize;
 use std::sync::Arc;
@@ -64,14 +64,12 @@ pub async fn list(
 /// What the list says.
 pub(super) fn list_body(list: &MinionList, wanted: &Parameters, now: LogicalTime) -> Result<Html, Refusal> {
     let pattern = if wanted.id.is_empty() { "*" } else { &wanted.id };
-    let matcher =
-        Target::glob(pattern).matcher().map_err(|error| Refusal::new(FailureCode::Invalid, error.to_string()))?;
+    let matching = GlobFilter::new(pattern)?.select(&list.minions, |minion| minion.id.as_str())?;
     let fits = |minion: &&MinionView| {
-        matcher.matches(&minion.id, &Map::new())
-            && (wanted.presence.is_empty() || word(minion.presence) == wanted.presence)
+        (wanted.presence.is_empty() || word(minion.presence) == wanted.presence)
             && (wanted.master.is_empty() || minion.master.as_deref() == Some(wanted.master.as_str()))
     };
-    let fitting: Vec<&MinionView> = list.minions.iter().filter(fits).collect();
+    let fitting: Vec<&MinionView> = matching.into_iter().filter(fits).collect();
     let rest: Vec<&MinionView> =
         fitting.iter().copied().filter(|minion| minion.id.as_str() > wanted.after.as_str()).collect();
     let connected = list.minions.iter().filter(|minion| minion.presence == Presence::Connected).count();

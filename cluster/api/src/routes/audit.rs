@@ -25,6 +25,12 @@ const PAGE_MAX: usize = 1000;
 /// Longest pattern of an action.
 const PATTERN_BYTES_MAX: usize = 256;
 
+/// Most steps that such a pattern may take for an action of [`ACTION_BYTES`]. Apply waits while a page matches thousands of them.
+const PATTERN_STEPS_MAX: u64 = 1_000;
+
+/// More than the length of any action. Their names come from the code, not from a client.
+const ACTION_BYTES: usize = 64;
+
 /// How long a note may take: what was done does not wait for it any longer.
 const NOTE_WITHIN: Duration = Duration::from_secs(3);
 
@@ -67,6 +73,9 @@ pub async fn list(
         ));
     }
     let action = wanted.action.as_deref().map(Glob::new);
+    if action.as_ref().is_some_and(|action| action.steps_max(ACTION_BYTES) > PATTERN_STEPS_MAX) {
+        return invalid("the pattern of an action is too expensive: use fewer ? and [...] between its stars".into());
+    }
     api.read(move |api, state| {
         let now = api.truth.now().max(state.time());
         let fits = |entry: &AuditEntry| {

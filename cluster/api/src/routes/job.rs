@@ -1,6 +1,7 @@
 //! Jobs: submit, list, show, watch.
 
 use super::event::stream;
+use super::filter::GlobFilter;
 use super::{Answered, Api};
 use crate::http::{JsonBody, Operator, PathPart, Query, Refusal};
 use crate::routes::extract::{Fresh, RequestName};
@@ -18,8 +19,6 @@ use saltern_store::Tables;
 use saltern_store::command::Reply;
 use saltern_store::view::JobSummary as Held;
 use saltern_wire::api::{FailureCode, JobEvent, JobPage, JobState, JobSummary, JobView, Submit, Submitted};
-use saltern_wire::limits::TARGET_GLOB_BYTES_MAX;
-use saltern_wire::target::Glob;
 use saltern_wire::trace::{TRACE_HEADER, TraceParent};
 use saltern_wire::{JobId, LogicalTime, Ordinal, RequestId};
 use schemars::JsonSchema;
@@ -110,24 +109,24 @@ pub async fn list(
         let message = format!("a page of {limit} jobs: ask for 1 to {PAGE_MAX}, and for the rest with `before`");
         return Err(Refusal::new(FailureCode::Invalid, message));
     }
-    if [&page.minion, &page.function].into_iter().flatten().any(|glob| glob.len() > TARGET_GLOB_BYTES_MAX) {
-        let message =
-            format!("a glob of minions or functions may have {TARGET_GLOB_BYTES_MAX} bytes: give a shorter one");
-        return Err(Refusal::new(FailureCode::Invalid, message));
-    }
     api.read(move |_, state| {
-        let named = page.minion.as_deref().map(Glob::new);
-        let named = named.map(|glob| state.ordinals_ever(|id| glob.matches(id.as_str()) && operator.sees(id)));
+        let named = page.minion.as_deref().map(|glob| named_minions(state, glob, &operator)).transpose()?;
         job_page(state, named.or_else(|| operator.seen(state)).as_ref(), &page, limit)
     })
     .await
+}
+
+/// Returns the ordinals of the present and former minions that fit `glob` and that `operator` may read.
+fn named_minions(state: &Tables, glob: &str, operator: &Operator) -> Result<RoaringBitmap, Refusal> {
+    let mut filter = GlobFilter::new(glob)?;
+    state.ordinals_ever(|id| Ok(operator.sees(id) && filter.matches(id.as_str())?))
 }
 
 /// The newest jobs that `page` asks for and that are for any of `seen`, if that is given: as many as asked for, and no more than
 /// fit. The page says where the next one begins.
 fn job_page(state: &Tables, seen: Option<&RoaringBitmap>, page: &Page, limit: usize) -> Result<JobPage, Refusal> {
     let (mut jobs, mut bytes, mut before, mut looked_at) = (Vec::new(), 0, page.before, 0);
-    let function = page.function.as_deref().map(Glob::new);
+    let mut function = page.function.as_deref().map(GlobFilter::new).transpose()?;
     loop {
         let wanted = (limit - jobs.len()).min(PAGE_STEP);
         let held = state.jobs(before, wanted + 1, page.active)?;
@@ -140,7 +139,7 @@ fn job_page(state: &Tables, seen: Option<&RoaringBitmap>, page: &Page, limit: us
                 return Ok(JobPage { jobs, next: None });
             }
             if seen.is_some_and(|seen| seen.is_disjoint(&job.job.targets))
-                || function.as_ref().is_some_and(|glob| !glob.matches(&job.job.function))
+                || !function.as_mut().map_or(Ok(true), |filter| filter.matches(&job.job.function))?
                 || page.user.as_ref().is_some_and(|user| *user != job.job.user)
                 || page.since.is_some_and(|since| job.opened < since)
                 || page.until.is_some_and(|until| job.opened > until)

@@ -3,6 +3,7 @@
 //! A decision is made about exact (id, fingerprint) pairs, never about a pattern: what the operator's selection means is
 //! settled here, against the newest state, and a key that changed meanwhile is skipped by the truth.
 
+use super::filter::GlobFilter;
 use super::{Answered, Api, step_name};
 use crate::http::{JsonBody, Operator, Refusal};
 use crate::routes::extract::{Fresh, RequestName};
@@ -13,8 +14,7 @@ use saltern_store::command::{Command, KeyCommand, Reply};
 use saltern_wire::api::{FailureCode, KeyChanges, KeyDecision, KeySelection, KeyView};
 use saltern_wire::crypto::Fingerprint;
 use saltern_wire::key::{KeyRecord, KeyState, remedy_for_clone};
-use saltern_wire::target::Target;
-use saltern_wire::{Map, MinionId, RequestId};
+use saltern_wire::{MinionId, RequestId};
 use std::sync::Arc;
 
 /// Keys in one log entry: an entry has to stay below its limit with the longest ids there are.
@@ -199,11 +199,7 @@ fn choose(keys: &[KeyRecord], decision: Decision, wanted: &KeyDecision) -> Resul
     let selected: Vec<&KeyRecord> = match &wanted.select {
         KeySelection::All => keys.iter().filter(applies).collect(),
         KeySelection::Glob(glob) => {
-            let matcher = Target::glob(glob.as_str())
-                .matcher()
-                .map_err(|error| Refusal::new(FailureCode::Invalid, error.to_string()))?;
-            let named = |key: &&KeyRecord| matcher.matches(&key.minion, &Map::new());
-            let matching: Vec<&KeyRecord> = keys.iter().filter(named).collect();
+            let matching = GlobFilter::new(glob)?.select(keys, |key| key.minion.as_str())?;
             let selected: Vec<&KeyRecord> = matching.iter().copied().filter(|key| applies(key)).collect();
             if selected.is_empty() {
                 return Err(nothing(decision, wanted, &format!("{glob:?}"), &matching));

@@ -5,11 +5,11 @@ use crate::http::{Operator, Query, Refusal};
 use crate::routes::extract::Fresh;
 use axum::Extension;
 use axum::extract::State as Shared;
-use saltern_delivery::target::{gather_mine, resolve};
-use saltern_wire::api::FailureCode;
+use saltern_delivery::target::failure_of_selection;
+use saltern_wire::api::{Failure, FailureCode};
 use saltern_wire::limits::FUNCTION_NAME_BYTES_MAX;
 use saltern_wire::mine::MineEntry;
-use saltern_wire::target::{Target, TargetKind};
+use saltern_wire::target::{Budget, Target, TargetKind};
 use schemars::JsonSchema;
 use serde::Deserialize;
 use std::sync::Arc;
@@ -48,19 +48,19 @@ pub async fn list(
         return Err(Refusal::new(FailureCode::Invalid, message));
     }
     let target = wanted.target();
+    let tables = Arc::clone(api.truth.tables());
+    let sight = operator.sight.clone();
+    let select = move || {
+        let mut budget = Budget::full();
+        tables.select(&target.matcher(&mut budget)?, &sight, &mut budget)
+    };
+
+    // The target is matched first, because apply may have to wait for the read below.
+    let owners = api.jobs.matching().run(&operator.name, select).await.map_err(Failure::from)?;
+    let owners = owners.map_err(failure_of_selection)?;
+
     api.read(move |_, state| {
-        let mut of = resolve(state, &target).map_err(|error| Refusal::new(FailureCode::Invalid, error.to_string()))?;
-        if let Some(seen) = operator.seen(state) {
-            of &= seen;
-        }
-        let entries = gather_mine(state, &of, &wanted.function, None, MINE_BYTES_MAX)?;
-        entries.ok_or_else(|| {
-            let message = format!(
-                "the mine values of {} for {target} exceed {MINE_BYTES_MAX} bytes: narrow the target",
-                wanted.function
-            );
-            Refusal::new(FailureCode::Invalid, message)
-        })
+        Ok(state.gather_mine(&owners, &wanted.function, None, MINE_BYTES_MAX).map_err(failure_of_selection)?)
     })
     .await
 }

@@ -22,6 +22,7 @@ pub mod enrolment;
 pub mod event;
 pub mod extract;
 pub mod files;
+pub(crate) mod filter;
 mod git;
 pub mod health;
 pub mod hold;
@@ -266,8 +267,10 @@ impl Api {
         F: FnOnce(&Api, &Tables) -> Result<T, Refusal> + Send + 'static,
     {
         let (api, asking) = (Arc::clone(self), asking());
-        let _turn = self.turn_to_read().await?;
+        let turn = self.turn_to_read().await?;
         let reading = tokio::task::spawn_blocking(move || {
+            // The read goes on after its request has timed out, so it keeps its turn until it ends.
+            let _turn = turn;
             let value = read(&api, api.truth.tables())?;
             Ok(api.answer_to(asking.as_ref(), value))
         });

@@ -5,6 +5,7 @@
 //! | [`rate`] | requests over time | token buckets |
 //! | [`budget`] | bytes or places in use | refuses a peer that would hold more than it leaves free |
 //! | [`semaphore`] | work in progress | peers wait in turn, each in a queue of its own |
+//! | [`workers`] | threads for long computations | a fair semaphore whose places are held until the work ends |
 //! | [`connections`] | connections that have proved nothing yet | overall and for each source |
 //!
 //! [`rejections`] counts and reports what they refuse.
@@ -14,6 +15,7 @@ pub mod connections;
 pub mod rate;
 pub mod rejections;
 pub mod semaphore;
+pub mod workers;
 
 use std::fmt;
 use std::net::IpAddr;

@@ -17,6 +17,7 @@ use saltern_wire::crypto::Signature;
 use saltern_wire::{LogicalTime, MasterId, RequestId, Revision};
 use std::sync::Arc;
 use std::time::Duration;
+use tokio::runtime::Handle;
 use tokio::sync::broadcast;
 
 /// This master's copy of the truth, and the way to change it.
@@ -42,6 +43,10 @@ pub trait Replica: Send + Sync + 'static {
     fn now(&self) -> LogicalTime;
     /// Hears of masters that quarantine themselves, where masters hear of each other.
     fn quarantined(&self) -> Option<broadcast::Receiver<(MasterId, String)>> {
+        None
+    }
+    /// Returns the runtime whose blocking threads take long work, or `None` if such work runs in place, as in the simulation.
+    fn blocking_runtime(&self) -> Option<Handle> {
         None
     }
     /// Has a majority of the masters sign with the CA's key.
@@ -112,6 +117,10 @@ impl Replica for Truth {
 
     fn quarantined(&self) -> Option<broadcast::Receiver<(MasterId, String)>> {
         Some(self.quarantines().subscribe())
+    }
+
+    fn blocking_runtime(&self) -> Option<Handle> {
+        self.group().machine().disk_work().runtime().cloned()
     }
 
     async fn sign(&self, wanted: &Signable) -> Result<Signature, Unsigned> {

@@ -5,20 +5,19 @@
 
 use crate::inbox::{Asker, late, settle, unreadable};
 use crate::sessions::Shared;
-use crate::target::{Reader, gather_mine, resolve};
 use saltern_consensus::truth::Lane;
 use saltern_store::command::{Command, MinionCommand};
 use saltern_wire::job::ReturnPart;
 use saltern_wire::limits::{
     FACTS_BYTES_MAX, FUNCTION_NAME_BYTES_MAX, MINE_VALUE_BYTES_MAX, RETURN_BYTES_MAX, RETURN_PART_BYTES_MAX,
-    SESSION_MESSAGE_BYTES_MAX,
 };
-use saltern_wire::mine::{MineEntry, MineReport};
+use saltern_wire::mine::MineReport;
 use saltern_wire::pillar::LABELS_GRAIN;
 use saltern_wire::session::{Answer, Call, Refusal};
-use saltern_wire::target::Target;
 use saltern_wire::value::check_depth;
 use saltern_wire::{Map, MinionId, Ordinal, Revision};
+use std::sync::Arc;
+use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::Duration;
 
 /// Most items of one call: what an entry of acceptances holds, and far more than a minion has open.
@@ -26,9 +25,6 @@ const ITEMS_MAX: usize = 4096;
 
 /// Most parts of one return: the largest return in the largest parts, and one for the remainder.
 const PARTS_MAX: usize = RETURN_BYTES_MAX / RETURN_PART_BYTES_MAX + 1;
-
-/// Bytes of a reply that mine values may fill; the rest is for its envelope.
-const MINE_REPLY_BYTES_MAX: usize = SESSION_MESSAGE_BYTES_MAX / 2;
 
 /// An accepted minion that asks.
 pub struct Caller<'a> {
@@ -42,6 +38,8 @@ pub struct Caller<'a> {
     pub(crate) version: &'a str,
     /// When it no longer waits, by this master's monotonic clock.
     pub(crate) deadline: Duration,
+    /// Steps that its targets took and that its session has not been charged for yet.
+    pub(crate) unpaid_steps: &'a Arc<AtomicU64>,
 }
 
 impl Caller<'_> {
@@ -93,6 +91,14 @@ pub(crate) fn cost_of_target(shared: &Shared) -> u32 {
     u32::try_from(shared.replica.tables().counts().accepted / UNIT_MINIONS).unwrap_or(u32::MAX)
 }
 
+/// Steps of matching that a unit covers. A call that spends a full budget costs a session more than two seconds of its share.
+const UNIT_STEPS: u64 = 10_000;
+
+/// Returns what the steps in `unpaid_steps` cost, and resets them. They are known only after a call, so the next message pays.
+pub(crate) fn take_cost_of_steps(unpaid_steps: &AtomicU64) -> u32 {
+    u32::try_from(unpaid_steps.swap(0, Ordering::Relaxed) / UNIT_STEPS).unwrap_or(u32::MAX)
+}
+
 /// Carries out one call; the answer goes with a revision at which it holds.
 pub(crate) async fn carry_out(shared: &Shared, caller: &Caller<'_>, call: Call) -> Result<(Answer, Revision), Refusal> {
     match call {
@@ -108,6 +114,7 @@ pub(crate) async fn carry_out(shared: &Shared, caller: &Caller<'_>, call: Call) 
         Call::Facts(facts) => report_facts(shared, caller, facts).await.map(|revision| (Answer::Done, revision)),
         Call::MineReport(reports) => {
             check_reports(&reports)?;
+            super::mine::check_readers(shared, caller, &reports).await?;
             shared.inbox.report(caller.asker(), reports).await.map(|revision| (Answer::Done, revision))
         }
         Call::Files(call) => {
@@ -122,7 +129,7 @@ pub(crate) async fn carry_out(shared: &Shared, caller: &Caller<'_>, call: Call) 
         Call::MineGet { target, function } => {
             // Taken before the read: what is read is at least that new.
             let revision = shared.replica.revision();
-            mine_get(shared, caller.minion, &target, &function).map(|entries| (Answer::Mine(entries), revision))
+            super::mine::get(shared, caller, target, function).await.map(|entries| (Answer::Mine(entries), revision))
         }
     }
 }
@@ -207,20 +214,6 @@ pub(crate) async fn report_facts(shared: &Shared, caller: &Caller<'_>, mut facts
         facts,
     });
     settle(shared.replica.propose_within(Lane::Bulk, command, None, left()).await).map(|(_, revision)| revision)
-}
-
-fn mine_get(shared: &Shared, minion: &MinionId, target: &Target, function: &str) -> Result<Vec<MineEntry>, Refusal> {
-    let state = shared.replica.tables();
-    let whose = resolve(state, target).map_err(|error| Refusal::Invalid(error.to_string()))?;
-    let grains = state.facts(minion).map_err(|error| unreadable(&error))?.map(|held| held.facts).unwrap_or_default();
-    let reader = Reader { minion, grains };
-    let entries = gather_mine(state, &whose, function, Some(&reader), MINE_REPLY_BYTES_MAX);
-    let entries = entries.map_err(|error| unreadable(&error))?;
-    entries.ok_or_else(|| {
-        Refusal::Invalid(format!(
-            "the mine values of {function} for {target} exceed {MINE_REPLY_BYTES_MAX} bytes: narrow the target"
-        ))
-    })
 }
 
 #[cfg(test)]

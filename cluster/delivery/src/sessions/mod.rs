@@ -36,6 +36,7 @@ pub mod flow_control;
 mod freshness;
 pub mod key_status;
 pub mod limits;
+mod mine;
 pub mod moves;
 pub mod outbound;
 mod pace;
@@ -46,6 +47,7 @@ pub mod session;
 mod slots;
 pub mod standby;
 mod states;
+mod values;
 mod writer;
 
 pub use queue::QueueState;
@@ -59,6 +61,7 @@ use crate::sessions::limits::Limits;
 use crate::sessions::queue::Queue;
 use crate::sessions::roster::Session;
 use saltern_consensus::admission::rejections::{Reason, RejectionLog};
+use saltern_consensus::admission::workers::FairWorkers;
 use saltern_consensus::replica::Replica;
 use saltern_files::FileServer;
 use saltern_pillar::Pillars;
@@ -171,6 +174,9 @@ pub struct Shared {
     pub(crate) limits: Mutex<Limits>,
     queue: Arc<Queue>,
     pub(crate) facts: Semaphore,
+    /// Compiles and matches the targets of minions, off the runtime of the sessions.
+    matching: FairWorkers,
+    value_memory: values::ValueMemory,
     /// Tells publishing of accepted minions that have just been seated.
     pub(crate) seated: mpsc::Sender<Ordinal>,
     credentials: MasterCredentials,
@@ -230,6 +236,8 @@ impl Sessions {
         let shared = Arc::new(Shared {
             contact: AtomicBool::new(replica.quorum().fresh),
             closed: AtomicBool::new(false),
+            matching: FairWorkers::new(replica.blocking_runtime()),
+            value_memory: values::ValueMemory::new(),
             replica,
             io,
             publisher,

@@ -12,7 +12,9 @@
 //! that is not accepted gets answers to pings and nothing else.
 
 use crate::inbox::{late, settle, unreadable};
-use crate::sessions::calls::{Caller, carry_out, cost_of, cost_of_strays, cost_of_target, report_facts};
+use crate::sessions::calls::{
+    Caller, carry_out, cost_of, cost_of_strays, cost_of_target, report_facts, take_cost_of_steps,
+};
 use crate::sessions::enrolment::redeem;
 use crate::sessions::flow_control::ReturnWindow;
 use crate::sessions::key_status::farewell;
@@ -37,7 +39,7 @@ use saltern_wire::session::{
 use saltern_wire::{LogicalTime, MasterId, MinionId, Ordinal, Revision};
 use std::pin::pin;
 use std::sync::Arc;
-use std::sync::atomic::{AtomicBool, Ordering};
+use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 use std::time::Duration;
 use tokio::sync::Semaphore;
 use tokio_util::sync::CancellationToken;
@@ -94,7 +96,17 @@ pub(crate) async fn run(shared: Arc<Shared>, served: ServedSession, opening: Ope
     let role = attach.role;
     tracing::debug!(%minion, ?role, "a minion attached");
     let own_entries = Semaphore::new(1);
-    let who = Who { minion, public_key, id, peer, attach, send_queue, shown: AtomicBool::new(false), own_entries };
+    let who = Who {
+        minion,
+        public_key,
+        id,
+        peer,
+        attach,
+        send_queue,
+        shown: AtomicBool::new(false),
+        own_entries,
+        unpaid_steps: Arc::default(),
+    };
     let who = Arc::new(who);
     let reader = Reader {
         shared: &shared,
@@ -145,6 +157,8 @@ struct Who {
     /// Allows one unbatched write (grains, mine values) at a time, so a minion with many of them cannot take the few permits that all
     /// minions share.
     own_entries: Semaphore,
+    /// Steps that its targets took and that its share has not been charged for yet.
+    unpaid_steps: Arc<AtomicU64>,
     /// Whether presence was told of this session.
     shown: AtomicBool,
 }
@@ -215,6 +229,7 @@ impl Reader<'_> {
                         silence.set(tokio::time::sleep(silence_max(self.role)));
                         let now = self.shared.io.clock.monotonic();
                         gives_way = patient && self.shared.failover_priority.is_on(now);
+                        let cost = cost.saturating_add(take_cost_of_steps(&self.who.unpaid_steps));
                         let wait = self.share.spend(cost, &self.who.minion, &self.shared.rejections, now);
                         if !wait.is_zero() {
                             pause.set(tokio::time::sleep(wait.min(PAUSE_MAX)));
@@ -492,6 +507,9 @@ async fn answer(
     call: Call,
 ) -> Result<(Answer, Revision), Refusal> {
     let left = || deadline.saturating_sub(shared.io.clock.monotonic());
+    let _memory = shared.value_memory.reserve(ordinal, &call).inspect_err(|_| {
+        shared.rejections.refuse_of(Reason::SessionCalls, who.minion.as_str());
+    })?;
     let _turn = match &call {
         Call::Plan(_) | Call::Startup(..) => None,
         // A pillar waits for the grains that were sent before it.
@@ -507,7 +525,14 @@ async fn answer(
         return Err(late(&shared.rejections));
     }
     let incarnation = who.attach.incarnation;
-    let caller = Caller { minion: &who.minion, ordinal, incarnation, version: &who.attach.version, deadline };
+    let caller = Caller {
+        minion: &who.minion,
+        ordinal,
+        incarnation,
+        version: &who.attach.version,
+        deadline,
+        unpaid_steps: &who.unpaid_steps,
+    };
     carry_out(shared, &caller, call).await
 }
 
@@ -580,7 +605,14 @@ async fn settle_incarnation(shared: &Shared, who: &Who, ordinal: Ordinal) -> Res
     }
     let incarnation = who.attach.incarnation;
     let deadline = shared.io.clock.monotonic() + PROPOSE_TIMEOUT;
-    let caller = Caller { minion: &who.minion, ordinal, incarnation, version: &who.attach.version, deadline };
+    let caller = Caller {
+        minion: &who.minion,
+        ordinal,
+        incarnation,
+        version: &who.attach.version,
+        deadline,
+        unpaid_steps: &who.unpaid_steps,
+    };
     // Its grains follow in a call of its own; until then the old ones are the best there is.
     report_facts(shared, &caller, before.map(|facts| facts.facts).unwrap_or_default()).await?;
     held()?.map(|facts| facts.enrolled).ok_or(Refusal::Unknown)

@@ -8,12 +8,14 @@
 //! **It refuses** to sign what does not fit a fan-out frame, and invalid function names.
 
 mod kill;
-mod pillar;
 mod plan;
+mod resolve;
 mod rolling;
 
-use crate::target::{ResolveError, explain_unmatched, resolve};
+use crate::target::explain_unmatched;
 use roaring::RoaringBitmap;
+use saltern_consensus::admission::semaphore::FairSemaphore;
+use saltern_consensus::admission::workers::FairWorkers;
 use saltern_consensus::pki::Credentials;
 use saltern_consensus::replica::Replica;
 use saltern_consensus::truth::{Lane, PROPOSE_TIMEOUT, ProposeError};
@@ -28,10 +30,9 @@ use saltern_wire::job::Job;
 use saltern_wire::limits::{FUNCTION_NAME_BYTES_MAX, JOB_BYTES_MAX, NAME_BYTES_MAX};
 use saltern_wire::plan::{DEPLOY, DEPLOY_TTL_MS};
 use saltern_wire::rolling::{Rolling, WHOLE_MS};
-use saltern_wire::target::Target;
 use saltern_wire::trace::TraceParent;
 use saltern_wire::value::check_depth;
-use saltern_wire::{ClusterId, JobId, LogicalTime, MasterId, MinionId, Ordinal, RequestId, Revision};
+use saltern_wire::{ClusterId, JobId, LogicalTime, MasterId, MinionId, RequestId, Revision};
 use std::sync::{Arc, Mutex, PoisonError};
 use std::time::Duration;
 
@@ -53,6 +54,10 @@ const CONFIRM_WITHIN: Duration = Duration::from_secs(3);
 
 /// The least that is waited for it: a master that has just woken hears of its leader within that.
 const CUT_OFF: Duration = Duration::from_millis(150);
+
+/// Targets by pillar that are resolved at one time, and those of one caller that may wait.
+const PILLAR_TARGETS_MAX: usize = 4;
+const PILLAR_TARGETS_WAITING_MAX: usize = 256;
 
 /// What happens when nothing matches, in Salt's words.
 pub const NO_MATCH: &str = "No minions matched the target. No command was sent, no jid was assigned.";
@@ -107,6 +112,9 @@ pub struct Jobs {
     identity: Arc<Identity>,
     mint: Mutex<Mint>,
     pillar: Option<saltern_pillar::Pillars>,
+    /// Matches the targets of operators. Minions have threads of their own, so they cannot delay a job.
+    matching: FairWorkers,
+    pillar_targets: FairSemaphore<String>,
 }
 
 impl Jobs {
@@ -118,7 +126,9 @@ impl Jobs {
     /// For a master of `cluster` whose key is `identity`.
     pub fn signing_with(replica: Arc<dyn Replica>, cluster: ClusterId, identity: Arc<Identity>) -> Self {
         let mint = Mutex::new(Mint::new(replica.id(), LogicalTime::ZERO));
-        Self { replica, cluster, identity, mint, pillar: None }
+        let matching = FairWorkers::new(replica.blocking_runtime());
+        let pillar_targets = FairSemaphore::new(PILLAR_TARGETS_MAX, PILLAR_TARGETS_WAITING_MAX);
+        Self { replica, cluster, identity, mint, pillar: None, matching, pillar_targets }
     }
 
     /// Opens a job for `user`. `request` names the submission: asked again, it answers the first job.
@@ -277,28 +287,6 @@ impl Jobs {
     }
 }
 
-/// The minions that `target` means, and the ids that it lists in vain. Grains are matched only where the actor may read them:
-/// otherwise a refusal would tell the grains of the other minions, letter by letter.
-fn resolve_for(
-    actor: Option<&Actor>,
-    state: &Tables,
-    target: &Target,
-) -> Result<(RoaringBitmap, Vec<MinionId>), Failure> {
-    let found = resolve(state, target).map_err(|error| match error {
-        ResolveError::Target(error) => Failure::new(FailureCode::Invalid, error.to_string()),
-        ResolveError::Store(error) => Failure::new(FailureCode::Internal, error.to_string()),
-    })?;
-    let token = actor.and_then(|actor| state.token(actor.token?));
-    let sight = token.map(|token| token.record.grant.sight()).unwrap_or_default();
-    // Apply refuses a job that lists an id outside of the token's targets, whether a minion has that id or not.
-    let unmatched = target.unmatched(|id| state.ordinal_of(id).is_some() && sight.has(id));
-    if sight.is_whole() || !target.matcher().is_ok_and(|matcher| matcher.needs_grains()) {
-        return Ok((found, unmatched));
-    }
-    let is_seen = |number: &u32| state.name_of(Ordinal(*number)).is_some_and(|id| sight.has(&id));
-    Ok((found.iter().filter(is_seen).collect(), unmatched))
-}
-
 /// The answer for a job that was opened.
 pub fn submitted(state: &Tables, jid: JobId, targeted: Vec<MinionId>) -> Submitted {
     let job = state.signed_job(&jid).ok().flatten().and_then(|signed| signed.peek().ok());
@@ -384,6 +372,7 @@ pub fn failure_of(error: ProposeError) -> Failure {
 #[cfg(test)]
 mod tests {
     use super::*;
+    use saltern_wire::target::Target;
     use saltern_wire::{Map, Value};
 
     #[test]

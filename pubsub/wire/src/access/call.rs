@@ -7,7 +7,8 @@ use super::{AccessError, PATTERNS_MAX, shown};
 use crate::Value;
 use crate::function::{Invocation, signature};
 use crate::limits::FUNCTION_NAME_BYTES_MAX;
-use crate::target::Glob;
+use crate::target::regex_cost::{self, ParseError, Subject};
+use crate::target::{Budget, Glob, OverBudget};
 use regex::{Regex, RegexBuilder};
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
@@ -40,8 +41,8 @@ enum Slot<'a> {
 }
 
 impl CallPattern {
-    /// Refuses patterns that are too many or no regular expressions.
-    pub(super) fn check(&self) -> Result<(), AccessError> {
+    /// Refuses patterns that are too many, no regular expressions, or too expensive to compile.
+    pub(super) fn check(&self, budget: &mut Budget) -> Result<(), AccessError> {
         if !(1..=FUNCTION_NAME_BYTES_MAX).contains(&self.function.len()) {
             return Err(AccessError::Pattern(shown(&self.function), "functions", FUNCTION_NAME_BYTES_MAX));
         }
@@ -49,8 +50,12 @@ impl CallPattern {
         if count > PATTERNS_MAX {
             return Err(AccessError::Many(count, "arguments"));
         }
-        let wrong = self.args.iter().chain(self.kwargs.values()).find(|pattern| anchored(pattern).is_none());
-        wrong.map_or(Ok(()), |pattern| Err(AccessError::Regex(shown(pattern))))
+        for pattern in self.args.iter().chain(self.kwargs.values()) {
+            if anchored(pattern, budget).map_err(|over| AccessError::Cost("arguments", over))?.is_none() {
+                return Err(AccessError::Regex(shown(pattern)));
+            }
+        }
+        Ok(())
     }
 
     /// Whether it is about `function`.
@@ -59,19 +64,32 @@ impl CallPattern {
     }
 
     /// Whether the arguments of `call`, whose function it covers, fit.
-    pub(super) fn allows(&self, call: &Invocation) -> bool {
+    pub(super) fn allows(&self, call: &Invocation, budget: &mut Budget) -> Result<bool, OverBudget> {
         let patterns = slots(&call.function, &self.args, &self.kwargs);
         let given = slots(&call.function, &call.arguments, &call.keywords);
-        let fits = |(slot, pattern): &(Slot<'_>, &String)| {
+        if !given.iter().all(|(slot, _)| patterns.iter().any(|(at, _)| at == slot)) {
+            return Ok(false);
+        }
+
+        for (slot, pattern) in &patterns {
             let mut values = given.iter().filter(|(at, _)| at == slot).map(|(_, value)| *value);
             let text = match values.next() {
                 None | Some(Value::Null) => String::new(),
                 Some(Value::String(text)) => text.clone(),
                 Some(other) => other.to_string(),
             };
-            values.next().is_none() && anchored(pattern).is_some_and(|regex| regex.is_match(&text))
-        };
-        given.iter().all(|(slot, _)| patterns.iter().any(|(at, _)| at == slot)) && patterns.iter().all(fits)
+            if values.next().is_some() {
+                return Ok(false);
+            }
+
+            // This runs in apply. It charges for the worst case, which does not depend on the version of the engine.
+            let Some((regex, steps_per_byte)) = anchored(pattern, budget)? else { return Ok(false) };
+            budget.spend(steps_per_byte.saturating_mul(text.len() as u64))?;
+            if !regex.is_match(&text) {
+                return Ok(false);
+            }
+        }
+        Ok(true)
     }
 }
 
@@ -97,10 +115,16 @@ fn slots<'a, T>(
     (0..).map(slot).zip(positional).chain(named.into_iter().map(|(name, thing)| (Slot::Named(name), thing))).collect()
 }
 
-fn anchored(pattern: &str) -> Option<Regex> {
-    let build = |pattern: &str| RegexBuilder::new(pattern).size_limit(REGEX_BYTES_MAX).build().ok();
+/// Compiles `pattern` to match all of a text, and returns it with the most steps that it takes for a byte. `None` if it is invalid.
+fn anchored(pattern: &str, budget: &mut Budget) -> Result<Option<(Regex, u64)>, OverBudget> {
     // By itself first: `a)|(b` would break out of the anchors.
-    build(pattern).and_then(|_| build(&format!(r"\A(?:{pattern})\z")))
+    let nodes = match regex_cost::parse(pattern, Subject::Argument, budget) {
+        Ok(parsed) => parsed.nodes,
+        Err(ParseError::Syntax(_)) => return Ok(None),
+        Err(ParseError::Cost(over)) => return Err(over),
+    };
+    let regex = RegexBuilder::new(&format!(r"\A(?:{pattern})\z")).size_limit(REGEX_BYTES_MAX).build();
+    Ok(regex.ok().map(|regex| (regex, nodes)))
 }
 
 #[cfg(test)]
@@ -124,14 +148,14 @@ mod tests {
         ] {
             let words: Vec<String> = words.iter().map(|word| (*word).into()).collect();
             assert_eq!(
-                pattern.allows(&Invocation::from_words("cmd.run", &words).expect("a call")),
-                allowed,
+                pattern.allows(&Invocation::from_words("cmd.run", &words).expect("a call"), &mut Budget::full()),
+                Ok(allowed),
                 "{words:?}"
             );
         }
-        assert_eq!(pattern.check(), Ok(()));
+        assert_eq!(pattern.check(&mut Budget::full()), Ok(()));
         assert_eq!(
-            CallPattern { args: vec!["a)|(b".into()], ..pattern }.check(),
+            CallPattern { args: vec!["a)|(b".into()], ..pattern }.check(&mut Budget::full()),
             Err(AccessError::Regex("a)|(b".into()))
         );
     }

@@ -24,15 +24,20 @@ use crate::access::proof::public_key_of;
 use crate::crypto::PublicKey;
 use crate::function::Invocation;
 use crate::limits::{FUNCTION_NAME_BYTES_MAX, MINION_ID_BYTES_MAX, NAME_BYTES_MAX};
-use crate::target::Glob;
+use crate::target::{Budget, Glob, OverBudget};
 use crate::{LogicalTime, MinionId};
 use schemars::JsonSchema;
 use serde::{Deserialize, Deserializer, Serialize, Serializer};
 use std::fmt;
 use std::str::FromStr;
+use std::sync::Arc;
 
 /// Most patterns of one kind in a grant: every minion of a job is held against each of them, in apply.
 pub const PATTERNS_MAX: usize = 64;
+
+/// Most steps that all globs of one kind in a grant may take for one name, in the worst case. Reads match them against every minion,
+/// without a budget of their own.
+const GLOB_STEPS_MAX: u64 = 32_000;
 
 /// What patterns of minions are called.
 const TARGETS: &str = "targets";
@@ -111,6 +116,9 @@ pub enum AccessError {
     /// A pattern of an argument that cannot be compiled.
     #[error("{0:?} is no regular expression, or too large a one: close its brackets, and use no look-around")]
     Regex(String),
+    /// Patterns that are too expensive together.
+    #[error("the patterns of {0} are too expensive: they need {1}; use fewer or simpler ones")]
+    Cost(&'static str, OverBudget),
     /// A pattern of pushes that can match nothing.
     #[error("{0:?} is no right to push: write files/ or pillar/ and a glob of environments, with + first for force")]
     Push(String),
@@ -188,6 +196,16 @@ pub enum Denied {
         /// Whom it may reach.
         allowed: String,
     },
+    /// The patterns could not be checked within the budget.
+    #[error(
+        "checking this job against the patterns of {who} needs {over}: pass shorter arguments, target fewer minions, or ask an admin for a token with simpler patterns"
+    )]
+    Cost {
+        /// Who asked.
+        who: String,
+        /// The limit that was reached.
+        over: OverBudget,
+    },
     /// No pattern of pushes fits.
     #[error("{who} may not {verb} here: its rights to push are {has}; ask an admin for a token with --push {needs}")]
     Push {
@@ -236,7 +254,8 @@ impl Grant {
         if self.calls.len() > PATTERNS_MAX {
             return Err(AccessError::Many(self.calls.len(), "calls"));
         }
-        self.calls.iter().try_for_each(CallPattern::check)?;
+        let mut budget = Budget::full();
+        self.calls.iter().try_for_each(|pattern| pattern.check(&mut budget))?;
         let lists =
             [("functions", &self.functions, FUNCTION_NAME_BYTES_MAX), (TARGETS, &self.targets, MINION_ID_BYTES_MAX)];
         for (what, patterns, bytes_max) in lists {
@@ -258,6 +277,10 @@ impl Grant {
             if let Some(wrong) = patterns.iter().find(|text| !good(text)) {
                 return Err(AccessError::Pattern(shown(wrong), what, bytes_max));
             }
+            let steps: u64 = patterns.iter().map(|pattern| Glob::new(pattern).steps_max(bytes_max)).sum();
+            if steps > GLOB_STEPS_MAX {
+                return Err(AccessError::Cost(what, OverBudget::Steps(GLOB_STEPS_MAX)));
+            }
         }
         Ok(())
     }
@@ -270,7 +293,8 @@ impl Grant {
             Role::Operator => false,
         };
         let is_whole = is_whole || self.targets.iter().any(|pattern| pattern == "*");
-        Sight((!is_whole).then(|| self.targets.clone()))
+        let compile = |pattern: &String| (pattern.clone(), Glob::new(pattern));
+        Sight((!is_whole).then(|| self.targets.iter().map(compile).collect()))
     }
 
     /// Whether `who`, to whom this was given, has at least the role `needs`.
@@ -290,12 +314,18 @@ impl Grant {
         if self.role == Role::Admin {
             return Ok(());
         }
-        self.may_call(who, call)?;
+        let mut budget = Budget::full();
+        self.may_call(who, call, &mut budget)?;
         let globs: Vec<Glob> = self.targets.iter().map(|pattern| Glob::new(pattern)).collect();
         let mut is_empty = true;
         for minion in minions {
             is_empty = false;
-            let fits = minion.is_some_and(|minion| globs.iter().any(|glob| glob.matches(minion.as_str())));
+            let fits = match minion {
+                Some(minion) => {
+                    any_within(who, globs.iter().map(|glob| glob.matches_within(minion.as_str(), &mut budget)))?
+                }
+                None => false,
+            };
             if !fits {
                 let minion = minion.map_or_else(|| "a minion without a name".into(), MinionId::to_string);
                 return Err(Denied::Target { who: who.into(), minion, allowed: list(&self.targets) });
@@ -313,13 +343,13 @@ impl Grant {
     }
 
     /// Patterns of arguments bind also where a glob of functions matches.
-    fn may_call(&self, who: &str, call: &Invocation) -> Result<(), Denied> {
+    fn may_call(&self, who: &str, call: &Invocation, budget: &mut Budget) -> Result<(), Denied> {
         let (who, function) = (who.to_owned(), shown(&call.function));
         let patterns: Vec<&CallPattern> = self.calls.iter().filter(|pattern| pattern.covers(&call.function)).collect();
         if patterns.is_empty() && !self.functions.iter().any(|glob| Glob::new(glob).matches(&call.function)) {
             return Err(Denied::Function { who, function, allowed: list(&self.runnable()) });
         }
-        if !patterns.is_empty() && !patterns.iter().any(|pattern| pattern.allows(call)) {
+        if !patterns.is_empty() && !any_within(&who, patterns.iter().map(|pattern| pattern.allows(call, budget)))? {
             let allowed: Vec<String> = patterns.iter().map(ToString::to_string).collect();
             return Err(Denied::Arguments { who, function, allowed: list(&allowed) });
         }
@@ -327,9 +357,15 @@ impl Grant {
     }
 }
 
+/// Returns whether any pattern fits. Denies `who` if the budget runs out before one does.
+fn any_within(who: &str, mut answers: impl Iterator<Item = Result<bool, OverBudget>>) -> Result<bool, Denied> {
+    let decisive = answers.find(|answer| *answer != Ok(false));
+    decisive.unwrap_or(Ok(false)).map_err(|over| Denied::Cost { who: who.into(), over })
+}
+
 /// The minions whose data a client may read. The default is all of them.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
-pub struct Sight(Option<Vec<String>>);
+pub struct Sight(Option<Arc<[(String, Glob)]>>);
 
 impl Sight {
     /// Whether it covers all minions.
@@ -339,15 +375,16 @@ impl Sight {
 
     /// Whether that of `minion` is among it.
     pub fn has(&self, minion: &MinionId) -> bool {
-        let fits = |patterns: &Vec<String>| patterns.iter().any(|glob| Glob::new(glob).matches(minion.as_str()));
-        self.0.as_ref().is_none_or(fits)
+        self.0.as_ref().is_none_or(|patterns| patterns.iter().any(|(_, glob)| glob.matches(minion.as_str())))
     }
 }
 
 impl fmt::Display for Sight {
     /// The patterns, as they stand in a sentence.
     fn fmt(&self, out: &mut fmt::Formatter<'_>) -> fmt::Result {
-        out.pad(&self.0.as_deref().map_or_else(|| "all".into(), list))
+        let Some(patterns) = &self.0 else { return out.pad("all") };
+        let texts: Vec<String> = patterns.iter().map(|(text, _)| text.clone()).collect();
+        out.pad(&list(&texts))
     }
 }
 

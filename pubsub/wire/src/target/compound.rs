@@ -11,13 +11,16 @@
 //! no opening one inside the same word, so that `(E@web-(a|b) or db*)` reads as people mean it. Only parentheses recurse, at
 //! most [`TARGET_DEPTH_MAX`] deep.
 
-use super::{Node, TargetError, shown};
+use super::{Compiler, Node, TargetError, shown};
 use crate::limits::TARGET_DEPTH_MAX;
+use std::collections::BTreeSet;
 
 /// Parses a compound expression.
-pub(super) fn parse(text: &str) -> Result<Node, TargetError> {
+pub(super) fn parse(text: &str, compiler: Compiler<'_>) -> Result<Node, TargetError> {
     let words = words(text);
-    let mut parser = Parser { words: &words, at: 0, open: Vec::new() };
+    compiler.budget.keep(words.capacity() * size_of::<Word<'_>>())?;
+
+    let mut parser = Parser { words: &words, at: 0, open: Vec::new(), compiler };
     let node = parser.any()?;
     match parser.peek() {
         None => Ok(node),
@@ -81,7 +84,8 @@ fn unopened(word: &str) -> usize {
     (body.len() + open + usize::from(escaped)).min(word.len())
 }
 
-struct Parser<'a> {
+struct Parser<'a, 'b> {
+    compiler: Compiler<'b>,
     words: &'a [Word<'a>],
     at: usize,
     /// Positions of the parentheses that are open.
@@ -91,7 +95,7 @@ struct Parser<'a> {
 /// What can begin an operand.
 const OPERAND: &str = "a glob, G@, E@, L@, 'not' or '('";
 
-impl<'a> Parser<'a> {
+impl<'a> Parser<'a, '_> {
     fn peek(&self) -> Option<Word<'a>> {
         self.words.get(self.at).copied()
     }
@@ -107,7 +111,7 @@ impl<'a> Parser<'a> {
         while self.take_if("or") {
             nodes.push(self.all()?);
         }
-        Ok(single(nodes, Node::Any))
+        Ok(single(merge_ids(nodes), Node::Any))
     }
 
     fn all(&mut self) -> Result<Node, TargetError> {
@@ -115,7 +119,7 @@ impl<'a> Parser<'a> {
         while self.take_if("and") || self.peek().is_some_and(|word| word.text == "not") {
             nodes.push(self.not()?);
         }
-        Ok(single(nodes, Node::All))
+        Ok(single(merge_excluded_ids(nodes), Node::All))
     }
 
     fn not(&mut self) -> Result<Node, TargetError> {
@@ -130,10 +134,12 @@ impl<'a> Parser<'a> {
     fn word(&mut self) -> Result<Node, TargetError> {
         let Some(word) = self.peek() else { return Err(self.ended(OPERAND)) };
         self.at += 1;
+        // The node is held in a vector that grows by doubling, and is copied once when ids are merged.
+        self.compiler.budget.keep(4 * size_of::<Node>())?;
         match word.text {
             "(" => self.parenthesis(word.position),
             ")" | "and" | "or" => Err(word.unexpected(OPERAND)),
-            _ => operand(word),
+            _ => operand(word, &mut self.compiler),
         }
     }
 
@@ -163,6 +169,38 @@ impl<'a> Parser<'a> {
     }
 }
 
+/// Turns `a or b or c` into one set of ids, so that thousands of them cost one lookup for each minion.
+fn merge_ids(nodes: Vec<Node>) -> Vec<Node> {
+    let mut ids = BTreeSet::new();
+    let mut merged = Vec::new();
+    for node in nodes {
+        if let Node::Ids(more) = node { ids.extend(more) } else { merged.push(node) }
+    }
+    if !ids.is_empty() {
+        merged.insert(0, Node::Ids(ids));
+    }
+    merged
+}
+
+/// Turns `not a and not b` into one set of ids. It comes first, so that the grains of an excluded minion are never matched.
+fn merge_excluded_ids(nodes: Vec<Node>) -> Vec<Node> {
+    let mut ids = BTreeSet::new();
+    let mut merged = Vec::new();
+    for mut node in nodes {
+        if let Node::Not(inner) = &mut node
+            && let Node::Ids(more) = inner.as_mut()
+        {
+            ids.extend(std::mem::take(more));
+        } else {
+            merged.push(node);
+        }
+    }
+    if !ids.is_empty() {
+        merged.insert(0, Node::Not(Box::new(Node::Ids(ids))));
+    }
+    merged
+}
+
 /// One node stays itself.
 fn single(mut nodes: Vec<Node>, join: fn(Vec<Node>) -> Node) -> Node {
     match nodes.pop() {
@@ -176,22 +214,22 @@ fn single(mut nodes: Vec<Node>, join: fn(Vec<Node>) -> Node) -> Node {
 }
 
 /// Reads one word that is neither an operator nor a parenthesis.
-fn operand(word: Word<'_>) -> Result<Node, TargetError> {
+fn operand(word: Word<'_>, compiler: &mut Compiler<'_>) -> Result<Node, TargetError> {
     let Word { text, position } = word;
     let mut chars = text.chars();
-    let (Some(engine), Some('@')) = (chars.next(), chars.next()) else { return Node::glob(text, position) };
+    let (Some(engine), Some('@')) = (chars.next(), chars.next()) else { return compiler.glob(text, position) };
     let body = chars.as_str();
     if body.is_empty() && matches!(engine, 'G' | 'E' | 'L') {
         return Err(word.unexpected("something after the '@', without a space"));
     }
     let unsupported = |meaning| TargetError::Unsupported { word: shown(text), position, engine, meaning };
     match engine {
-        'G' => Node::grain(body, position + 2),
-        'E' => Node::regex(body, position + 2),
-        'L' => Node::list(body, position + 2),
+        'G' => compiler.grain(body, position + 2),
+        'E' => compiler.regex(body, position + 2),
+        'L' => compiler.list(body, position + 2),
         'P' => Err(unsupported("regular expression over a grain")),
-        'I' => Node::pillar(body, position + 2),
-        'J' => Node::pillar_regex(body, position + 2),
+        'I' => compiler.pillar(body, position + 2),
+        'J' => compiler.pillar_regex(body, position + 2),
         'S' => Err(unsupported("subnet")),
         'N' => Err(unsupported("node group")),
         'R' => Err(unsupported("range")),

@@ -4,16 +4,34 @@
 //! value `fe80::1` of `ip6`, and `disk:sda:*` finds that `disk` has `sda`. A list matches if one element does; an object
 //! matches only `*`, which asks whether the grain exists. Upper and lower case are the same in values, as in Salt, so that
 //! `True`, `true` and a boolean agree; in names of grains they are not.
+//!
+//! The grain `id` is always the id under which the minion's key was accepted, whatever the minion has reported.
 
+use super::TargetError;
+use super::budget::{Budget, OverBudget};
 use super::glob::Glob;
-use super::value_text;
+use super::regex::Regex;
+use super::regex_cost::Subject;
 use crate::limits::SECRET_CHARS_MIN;
 use crate::pillar::MASK;
 use crate::{Map, Value};
+use std::borrow::Cow;
+
+/// Most colons that are tried as the dividing one: grains nest two or three deep, an IPv6 address adds seven.
+const SPLITS_MAX: usize = 16;
+
+/// Steps to look up a short name in a map.
+const LOOKUP_STEPS: u64 = 8;
+
+/// Steps to visit one value.
+const VALUE_STEPS: u64 = 4;
+
+/// Whether a pattern fits. `None` means that the answer depends on a masked secret.
+type Decision = Result<Option<bool>, OverBudget>;
 
 /// A parsed grain target.
 #[derive(Debug, Clone)]
-pub struct GrainPattern(Vec<Split>);
+pub(super) struct GrainPattern(Vec<Split>);
 
 /// One way to divide the text: this path, this value.
 #[derive(Debug, Clone)]
@@ -27,108 +45,146 @@ struct Split {
 #[derive(Debug, Clone)]
 enum Pattern {
     Glob(Glob),
-    Regex(regex::Regex),
+    Regex(Regex),
 }
-
-impl Pattern {
-    fn matches(&self, text: &str) -> bool {
-        match self {
-            Self::Glob(glob) => glob.matches(text),
-            Self::Regex(regex) => regex.find(text).is_some_and(|found| found.start() == 0),
-        }
-    }
-}
-
-/// Most colons that are tried as the dividing one: grains nest two or three deep, an IPv6 address adds seven.
-const SPLITS_MAX: usize = 16;
 
 impl GrainPattern {
-    /// Parses `text`; `None` if it has no colon, no grain before it or nothing behind it.
-    pub fn new(text: &str) -> Option<Self> {
-        Self::split(text, |value| Some(Pattern::Glob(Glob::new(&value.to_lowercase()))))
+    /// Returns whether `text` has a colon, with a name before it and a value after it.
+    pub(super) fn is_well_formed(text: &str) -> bool {
+        text.split_once(':').is_some_and(|(name, value)| !name.is_empty() && !value.is_empty())
     }
 
-    /// The same with a regular expression for the value. A colon behind which none compiles does not divide.
-    pub fn regex(text: &str) -> Option<Self> {
-        Self::split(text, |value| super::compile(value, 1, true).ok().map(Pattern::Regex))
-    }
-
-    fn split(text: &str, parse: fn(&str) -> Option<Pattern>) -> Option<Self> {
-        let (name, value) = text.split_once(':')?;
-        if name.is_empty() || value.is_empty() {
-            return None;
-        }
+    /// Parses `name:glob`.
+    pub(super) fn glob(text: &str, budget: &mut Budget) -> Result<Self, OverBudget> {
         let mut splits = Vec::new();
-        for (at, _) in text.match_indices(':').take(SPLITS_MAX) {
-            let (path, value) = (&text[..at], &text[at + 1..]);
-            let Some(pattern) = parse(value) else { continue };
-            splits.push(Split {
-                path: path.split(':').map(str::to_owned).collect(),
-                value: pattern,
-                exists: value == "*",
-            });
+        for (path, value) in divisions(text) {
+            let glob = Glob::new_within(&value.to_lowercase(), budget)?;
+            splits.push(Split::new(path, value, Pattern::Glob(glob), budget)?);
         }
-        Some(Self(splits))
+        splits.shrink_to_fit();
+        Ok(Self(splits))
     }
 
-    /// Whether these grains fit.
-    pub fn matches(&self, grains: &Map) -> bool {
-        any(self.0.iter().map(|split| split.found_in(grains, &split.path, false))) == Some(true)
+    /// Parses `name:regex`. The text after the first colon has to compile. A later colon divides only if the text after it does.
+    pub(super) fn regex(text: &str, position: usize, budget: &mut Budget) -> Result<Self, TargetError> {
+        let mut splits = Vec::new();
+        for (path, value) in divisions(text) {
+            match Regex::new(value, position, Subject::Value, budget) {
+                Ok(regex) => splits.push(Split::new(path, value, Pattern::Regex(regex), budget)?),
+                Err(TargetError::Regex { .. }) if !splits.is_empty() => {}
+                Err(error) => return Err(error),
+            }
+        }
+        splits.shrink_to_fit();
+        Ok(Self(splits))
     }
 
-    /// Whether a pillar fits whose secrets are masked; `None` if that depends on what a mask hides.
-    pub fn decides(&self, pillar: &Map) -> Option<bool> {
-        any(self.0.iter().map(|split| split.found_in(pillar, &split.path, true)))
+    /// Returns whether the grains of the minion `id` fit.
+    pub(super) fn matches(&self, id: &str, grains: &Map, budget: &mut Budget) -> Result<bool, OverBudget> {
+        let found = any(self.0.iter().map(|split| match split.path.split_first() {
+            Some((name, rest)) if name == "id" => split.found(&id.into(), rest, false, budget),
+            Some(_) | None => split.found_in(grains, &split.path, false, budget),
+        }));
+        Ok(found? == Some(true))
     }
+
+    /// Returns whether a pillar fits whose secrets are masked.
+    pub(super) fn decides(&self, pillar: &Map, budget: &mut Budget) -> Decision {
+        any(self.0.iter().map(|split| split.found_in(pillar, &split.path, true, budget)))
+    }
+}
+
+/// Returns each way to divide `text` into a path and a value.
+fn divisions(text: &str) -> impl Iterator<Item = (&str, &str)> {
+    text.match_indices(':').take(SPLITS_MAX).map(|(at, _)| (&text[..at], &text[at + 1..]))
 }
 
 /// A disjunction in which `None` is unknown.
-fn any(answers: impl Iterator<Item = Option<bool>>) -> Option<bool> {
+fn any(answers: impl IntoIterator<Item = Decision>) -> Decision {
     let mut joined = Some(false);
     for answer in answers {
+        let answer = answer?;
         if answer == Some(true) {
-            return answer;
+            return Ok(answer);
         }
         joined = joined.and(answer);
     }
-    joined
+    Ok(joined)
 }
 
 impl Split {
+    fn new(path: &str, value: &str, pattern: Pattern, budget: &mut Budget) -> Result<Self, OverBudget> {
+        let names: Vec<String> = path.split(':').map(str::to_owned).collect();
+        budget.spend(16 * names.len() as u64)?;
+        budget.keep(size_of::<Self>() + names.capacity() * size_of::<String>() + path.len())?;
+        Ok(Self { path: names, value: pattern, exists: value == "*" })
+    }
+
     /// Follows `path` into `map` and compares what is there. The path is at most [`SPLITS_MAX`] long, which bounds the
     /// recursion. In data that is `masked`, a key or value with a mask could be any.
-    fn found_in(&self, map: &Map, path: &[String], masked: bool) -> Option<bool> {
-        let Some((name, rest)) = path.split_first() else { return Some(self.exists) };
+    fn found_in(&self, map: &Map, path: &[String], masked: bool, budget: &mut Budget) -> Decision {
+        let Some((name, rest)) = path.split_first() else { return Ok(Some(self.exists)) };
+        budget.spend(LOOKUP_STEPS + name.len() as u64 / 8)?;
         if let Some(inner) = map.get(name) {
-            return self.found(inner, rest, masked);
+            return self.found(inner, rest, masked, budget);
         }
-        let could_be_hidden = masked && name.len() >= SECRET_CHARS_MIN && map.keys().any(|key| key.contains(MASK));
-        (!could_be_hidden).then_some(false)
+
+        if masked && name.len() >= SECRET_CHARS_MIN {
+            for key in map.keys() {
+                budget.spend(VALUE_STEPS + key.len() as u64 / 4)?;
+                if key.contains(MASK) {
+                    return Ok(None);
+                }
+            }
+        }
+        Ok(Some(false))
     }
 
-    fn found(&self, value: &Value, path: &[String], masked: bool) -> Option<bool> {
-        let Some((name, rest)) = path.split_first() else { return self.fits(value, masked) };
+    fn found(&self, value: &Value, path: &[String], masked: bool, budget: &mut Budget) -> Decision {
+        let Some((name, rest)) = path.split_first() else { return self.fits(value, masked, budget) };
         match value {
-            Value::Object(map) => self.found_in(map, path, masked),
+            Value::Object(map) => self.found_in(map, path, masked, budget),
             Value::Array(items) => {
+                budget.spend((name.len() + items.len()) as u64)?;
                 let numbered = name.parse::<usize>().ok().and_then(|index| items.get(index));
-                let in_maps = items.iter().filter_map(Value::as_object).map(|map| self.found_in(map, path, masked));
-                any(numbered.map(|item| self.found(item, rest, masked)).into_iter().chain(in_maps))
+                let by_number = numbered.map(|item| self.found(item, rest, masked, budget));
+                let maps = items.iter().filter_map(Value::as_object);
+                any(by_number.into_iter().chain(maps.map(|map| self.found_in(map, path, masked, budget))))
             }
-            Value::Null | Value::Bool(_) | Value::Number(_) | Value::String(_) => Some(false),
+            Value::Null | Value::Bool(_) | Value::Number(_) | Value::String(_) => Ok(Some(false)),
         }
     }
 
-    fn fits(&self, value: &Value, masked: bool) -> Option<bool> {
-        match value {
-            Value::Object(_) => Some(self.exists),
+    /// Compares a value as Python prints it, in lower case.
+    fn fits(&self, value: &Value, masked: bool, budget: &mut Budget) -> Decision {
+        budget.spend(VALUE_STEPS)?;
+        let text: Cow<'_, str> = match value {
+            Value::Object(_) => return Ok(Some(self.exists)),
             Value::Array(items) => {
-                any(items.iter().map(|item| if item.is_array() { Some(self.exists) } else { self.fits(item, masked) }))
+                budget.spend(items.len() as u64)?;
+                let fits = |item: &Value| {
+                    if item.is_array() { Ok(Some(self.exists)) } else { self.fits(item, masked, budget) }
+                };
+                return any(items.iter().map(fits));
             }
-            Value::String(text) if masked && text.contains(MASK) => self.exists.then_some(true),
-            Value::Null | Value::Bool(_) | Value::Number(_) | Value::String(_) => {
-                Some(value_text(value).is_some_and(|text| self.value.matches(&text)))
+            Value::Null => "none".into(),
+            Value::Bool(true) => "true".into(),
+            Value::Bool(false) => "false".into(),
+            Value::Number(number) => number.to_string().into(),
+            Value::String(text) => {
+                // Outside ASCII, each character is looked up in a table.
+                let steps = if text.is_ascii() { text.len() / 4 } else { text.len() * 2 };
+                budget.spend(steps as u64)?;
+                if masked && text.contains(MASK) {
+                    return Ok(self.exists.then_some(true));
+                }
+                text.to_lowercase().into()
             }
+        };
+
+        match &self.value {
+            Pattern::Glob(glob) => glob.matches_within(&text, budget).map(Some),
+            Pattern::Regex(regex) => regex.matches(&text, budget).map(Some),
         }
     }
 }
@@ -182,11 +238,11 @@ mod tests {
             ("nets:1:name:eth1", true),
             ("absent:*", false),
         ] {
-            let pattern = GrainPattern::new(text).expect(text);
-            assert_eq!(pattern.matches(&grains), expect, "{text}");
+            let pattern = GrainPattern::glob(text, &mut Budget::full()).expect(text);
+            assert_eq!(pattern.matches("web-1", &grains, &mut Budget::full()), Ok(expect), "{text}");
         }
         for bad in ["", "os", ":", "os:", ":Debian"] {
-            assert!(GrainPattern::new(bad).is_none(), "{bad:?}");
+            assert!(!GrainPattern::is_well_formed(bad), "{bad:?}");
         }
     }
 }

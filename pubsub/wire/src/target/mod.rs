@@ -1,29 +1,35 @@
 //! Whom a job is for: Salt's targeting, parsed once and matched against ids and grains.
 //!
 //! ```text
-//!   Target {kind, expression}  ── matcher() ──▶  Matcher ── matches(id, grains) ──▶ bool
-//!        as the operator wrote it                a tree of nodes, parsed and bounded
+//!   Target {kind, expression}  ── matcher(budget) ──▶  Matcher ── matches(id, grains, budget) ──▶ bool
+//!        as the operator wrote it                      a tree of nodes
 //! ```
 //!
 //! [`glob`] is Python's `fnmatch`, [`grain`] Salt's `grain:glob` with nesting and lists, [`compound`] the words and their
 //! precedence. A regular expression is matched from the start of the id, like Python's `re.match`.
 //!
 //! **Invariants.** Parsing ends on every input, without a panic and within the bounds of [`crate::limits`]; an error names
-//! the word, its position (characters, from 1) and the remedy. Matching takes time linear in what is matched times the
-//! length of the expression, so that an expression from a hostile minion (`mine.get`) cannot stall a master.
+//! the word, its position (characters, from 1) and the remedy. Parsing, compiling and matching all draw on one
+//! [`Budget`], because a target may come from a hostile minion (`mine.get`). Running out of it is an error, never a non-match.
 //!
 //! **It refuses** look-around and back-references (the engine has none), and Salt's matchers that need what this crate does
 //! not hold: node groups, subnets, ranges and regular expressions over grains. They are named in the refusal.
 
+mod budget;
 pub mod compound;
 pub mod glob;
 pub mod grain;
+mod regex;
+pub(crate) mod regex_cost;
 
+use self::regex::Regex;
+use crate::Map;
 use crate::id::{IdError, MinionId};
 use crate::limits::{TARGET_BYTES_MAX, TARGET_DEPTH_MAX, TARGET_GLOB_BYTES_MAX};
-use crate::{Map, Value};
+pub use budget::{Budget, OverBudget};
 pub use glob::Glob;
 use grain::GrainPattern;
+use regex_cost::Subject;
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 use std::collections::BTreeSet;
@@ -93,6 +99,11 @@ pub enum TargetError {
         /// Length found, in bytes.
         len: usize,
     },
+    /// Compiling or matching it exceeds the budget.
+    #[error(
+        "the target is too expensive: it needs {0}; use fewer or simpler patterns, or name the minions by a list or a label"
+    )]
+    Cost(#[from] OverBudget),
     /// One glob is longer than [`TARGET_GLOB_BYTES_MAX`].
     #[error(
         "the glob {glob:?}… at position {position} has {len} bytes, the limit is {TARGET_GLOB_BYTES_MAX}: for many names use -L or L@"
@@ -208,48 +219,49 @@ impl Target {
         Self { kind: TargetKind::Glob, expression: expression.into() }
     }
 
-    /// Parses the expression. The result matches any number of minions. One that looks at pillar is refused: with `mine.get` a
-    /// minion could spell out the pillar of another one.
-    pub fn matcher(&self) -> Result<Matcher, TargetError> {
-        let matcher = self.job_matcher()?;
-        if matcher.needs_pillar() { Err(TargetError::PillarIsPrivate) } else { Ok(matcher) }
+    /// Compiles the expression within `budget`. The result matches any number of minions.
+    ///
+    /// A target by pillar is refused: with `mine.get` a minion could spell out the pillar of another one.
+    pub fn matcher(&self, budget: &mut Budget) -> Result<Matcher, TargetError> {
+        self.compile(Compiler { budget, allows_pillar: false })
     }
 
-    /// Parses the target of a job, which may look at pillar.
-    pub fn job_matcher(&self) -> Result<Matcher, TargetError> {
+    /// Compiles the target of a job, which may match pillar.
+    pub fn job_matcher(&self, budget: &mut Budget) -> Result<Matcher, TargetError> {
+        self.compile(Compiler { budget, allows_pillar: true })
+    }
+
+    /// Compiles a target that is stored and compiled again for every reader, such as `allow_tgt`.
+    ///
+    /// It has to fit [`Budget::small`]. Its steps are charged to `budget` too, but not its memory: drop the matcher before compiling
+    /// the next one.
+    pub fn stored_matcher(&self, budget: &mut Budget) -> Result<Matcher, TargetError> {
+        let mut own = Budget::small();
+        let matcher = self.matcher(&mut own);
+        budget.spend(own.steps())?;
+        matcher
+    }
+
+    fn compile(&self, mut compiler: Compiler<'_>) -> Result<Matcher, TargetError> {
         let text = self.expression.as_str();
         if text.len() > TARGET_BYTES_MAX {
             return Err(TargetError::Long { len: text.len() });
         }
+        compiler.budget.spend(PARSE_STEPS * text.len() as u64)?;
         if text.trim().is_empty() {
             return Err(TargetError::Empty);
         }
+
         let root = match self.kind {
-            TargetKind::Glob => Node::glob(text, 1)?,
-            TargetKind::Regex => Node::regex(text, 1)?,
-            TargetKind::List => Node::list(text, 1)?,
-            TargetKind::Grain => Node::grain(text, 1)?,
-            TargetKind::Compound => compound::parse(text)?,
-            TargetKind::Pillar => Node::pillar(text, 1)?,
-            TargetKind::PillarRegex => Node::pillar_regex(text, 1)?,
+            TargetKind::Glob => compiler.glob(text, 1)?,
+            TargetKind::Regex => compiler.regex(text, 1)?,
+            TargetKind::List => compiler.list(text, 1)?,
+            TargetKind::Grain => compiler.grain(text, 1)?,
+            TargetKind::Compound => compound::parse(text, compiler)?,
+            TargetKind::Pillar => compiler.pillar(text, 1)?,
+            TargetKind::PillarRegex => compiler.pillar_regex(text, 1)?,
         };
         Ok(Matcher { needs_grains: root.needs_grains(), root })
-    }
-
-    /// The ids that the target asks for by name, in a list or an `L@` that no `not` stands before, and that `is_accepted` denies.
-    pub fn unmatched(&self, is_accepted: impl Fn(&MinionId) -> bool) -> Vec<MinionId> {
-        let Ok(matcher) = self.job_matcher() else { return Vec::new() };
-        let (mut nodes, mut named) = (vec![&matcher.root], BTreeSet::new());
-        while let Some(node) = nodes.pop() {
-            match node {
-                Node::List(names) => named.extend(names.iter().filter_map(|name| MinionId::new(name.as_str()).ok())),
-                Node::All(inner) | Node::Any(inner) => nodes.extend(inner),
-                Node::Glob(_) | Node::Regex(_) | Node::Grain(_) | Node::Pillar(_) | Node::Not(_) => {}
-            }
-        }
-        // An unknown machine has unknown grains, so they do not rule it out.
-        named.retain(|id| !is_accepted(id) && (matcher.needs_grains || matcher.matches(id, &Map::new())));
-        named.into_iter().collect()
     }
 }
 
@@ -268,14 +280,48 @@ pub struct Matcher {
 }
 
 impl Matcher {
-    /// Whether the minion is meant. `grains` may be empty if [`Matcher::needs_grains`] is false.
-    pub fn matches(&self, id: &MinionId, grains: &Map) -> bool {
-        self.decides(id, grains, None) == Some(true)
+    /// Returns whether the minion is meant. `grains` may be empty if [`Matcher::needs_grains`] is false.
+    pub fn matches(&self, id: &MinionId, grains: &Map, budget: &mut Budget) -> Result<bool, OverBudget> {
+        Ok(self.decides(id, grains, None, budget)? == Some(true))
     }
 
-    /// Whether the minion is meant; `None` if that depends on its pillar and none is given, or on a masked secret in it.
-    pub fn decides(&self, id: &MinionId, grains: &Map, pillar: Option<&Map>) -> Option<bool> {
-        self.root.matches(id.as_str(), grains, pillar)
+    /// Returns whether the minion is meant; `None` if that depends on its pillar and none is given, or on a masked secret in it.
+    pub fn decides(
+        &self,
+        id: &MinionId,
+        grains: &Map,
+        pillar: Option<&Map>,
+        budget: &mut Budget,
+    ) -> Result<Option<bool>, OverBudget> {
+        self.root.matches(id.as_str(), grains, pillar, budget)
+    }
+
+    /// Returns the ids that the target asks for by name, in a list or an `L@` that no `not` stands before, and that `is_accepted`
+    /// denies.
+    pub fn unmatched(
+        &self,
+        is_accepted: impl Fn(&MinionId) -> bool,
+        budget: &mut Budget,
+    ) -> Result<Vec<MinionId>, OverBudget> {
+        let mut nodes = vec![&self.root];
+        let mut named = BTreeSet::new();
+        while let Some(node) = nodes.pop() {
+            match node {
+                Node::List(names) => named.extend(names.iter().filter_map(|name| MinionId::new(name.as_str()).ok())),
+                Node::All(inner) | Node::Any(inner) => nodes.extend(inner),
+                Node::Ids(_) | Node::Glob(_) | Node::Regex(_) | Node::Grain(_) | Node::Pillar(_) | Node::Not(_) => {}
+            }
+        }
+
+        let no_grains = Map::new();
+        let mut unmatched = Vec::new();
+        for id in named {
+            // An unknown machine has unknown grains, so they do not rule it out.
+            if !is_accepted(&id) && (self.needs_grains || self.matches(&id, &no_grains, budget)?) {
+                unmatched.push(id);
+            }
+        }
+        Ok(unmatched)
     }
 
     /// Whether the answer may depend on pillar.
@@ -288,11 +334,10 @@ impl Matcher {
         self.needs_grains
     }
 
-    /// The ids, sorted, if the whole target is a list of them: the caller may look them up instead of asking every minion,
-    /// and can say which of them do not exist.
+    /// The ids, sorted, if the target only names ids: the caller may look them up instead of asking every minion.
     pub fn listed(&self) -> Option<impl Iterator<Item = &str>> {
         match &self.root {
-            Node::List(names) => Some(names.iter().map(String::as_str)),
+            Node::List(names) | Node::Ids(names) => Some(names.iter().map(String::as_str)),
             Node::Glob(_)
             | Node::Regex(_)
             | Node::Grain(_)
@@ -308,7 +353,9 @@ impl Matcher {
 #[derive(Debug, Clone)]
 enum Node {
     Glob(Glob),
-    Regex(regex::Regex),
+    /// Globs without a wildcard. Unlike the ids of a list, they are not reported if no minion has them.
+    Ids(BTreeSet<String>),
+    Regex(Regex),
     List(BTreeSet<String>),
     Grain(GrainPattern),
     Pillar(GrainPattern),
@@ -317,80 +364,119 @@ enum Node {
     Not(Box<Node>),
 }
 
-/// Memory that one compiled regular expression may take, in bytes: counted repetitions multiply, and a target comes from
-/// outside.
-const REGEX_BYTES_MAX: usize = 1024 * 1024;
+/// Steps to divide one byte of a target into words and ids.
+const PARSE_STEPS: u64 = 16;
 
-impl Node {
-    fn glob(text: &str, position: usize) -> Result<Self, TargetError> {
+/// Steps to visit one node.
+const NODE_STEPS: u64 = 2;
+
+/// Memory of a set of ids, in bytes: the first node of its tree, and each entry apart from its text.
+const SET_BYTES: usize = 320;
+const SET_ENTRY_BYTES: usize = 64;
+
+/// Turns words into nodes and charges for them.
+struct Compiler<'a> {
+    budget: &'a mut Budget,
+    allows_pillar: bool,
+}
+
+impl Compiler<'_> {
+    fn glob(&mut self, text: &str, position: usize) -> Result<Node, TargetError> {
         bounded(text, position)?;
-        Ok(Self::Glob(Glob::new(text)))
+        let glob = Glob::new_within(text, self.budget)?;
+        let Some(id) = glob.as_text() else { return Ok(Node::Glob(glob)) };
+        self.budget.keep(SET_BYTES)?;
+        Ok(Node::Ids([id.to_owned()].into()))
     }
 
-    fn regex(text: &str, position: usize) -> Result<Self, TargetError> {
-        compile(text, position, false).map(Self::Regex)
+    fn regex(&mut self, text: &str, position: usize) -> Result<Node, TargetError> {
+        Regex::new(text, position, Subject::Id, self.budget).map(Node::Regex)
     }
 
-    fn list(text: &str, position: usize) -> Result<Self, TargetError> {
+    fn list(&mut self, text: &str, position: usize) -> Result<Node, TargetError> {
+        self.budget.keep(SET_BYTES)?;
         let mut names = BTreeSet::new();
         let mut at = position;
         for piece in text.split_inclusive(|c: char| c == ',' || c.is_whitespace()) {
             let name = piece.trim_end_matches(|c: char| c == ',' || c.is_whitespace());
             if !name.is_empty() {
                 let id = MinionId::new(name).map_err(|cause| TargetError::Listed { position: at, cause })?;
+                self.budget.keep(SET_ENTRY_BYTES + name.len())?;
                 names.insert(id.as_str().to_owned());
             }
             at += piece.chars().count();
         }
-        if names.is_empty() { Err(TargetError::Empty) } else { Ok(Self::List(names)) }
+        if names.is_empty() { Err(TargetError::Empty) } else { Ok(Node::List(names)) }
     }
 
-    fn grain(text: &str, position: usize) -> Result<Self, TargetError> {
+    fn grain(&mut self, text: &str, position: usize) -> Result<Node, TargetError> {
         bounded(text, position)?;
-        let pattern = GrainPattern::new(text);
-        pattern.map(Self::Grain).ok_or_else(|| TargetError::Grain { word: shown(text), position })
+        if !GrainPattern::is_well_formed(text) {
+            return Err(TargetError::Grain { word: shown(text), position });
+        }
+        Ok(Node::Grain(GrainPattern::glob(text, self.budget)?))
     }
 
-    fn pillar(text: &str, position: usize) -> Result<Self, TargetError> {
+    fn pillar(&mut self, text: &str, position: usize) -> Result<Node, TargetError> {
+        self.check_pillar(text, position)?;
+        Ok(Node::Pillar(GrainPattern::glob(text, self.budget)?))
+    }
+
+    fn pillar_regex(&mut self, text: &str, position: usize) -> Result<Node, TargetError> {
+        self.check_pillar(text, position)?;
+        GrainPattern::regex(text, position, self.budget).map(Node::Pillar)
+    }
+
+    fn check_pillar(&self, text: &str, position: usize) -> Result<(), TargetError> {
         bounded(text, position)?;
-        GrainPattern::new(text).map(Self::Pillar).ok_or_else(|| TargetError::Pillar { word: shown(text), position })
+        if !GrainPattern::is_well_formed(text) {
+            return Err(TargetError::Pillar { word: shown(text), position });
+        }
+        if self.allows_pillar { Ok(()) } else { Err(TargetError::PillarIsPrivate) }
     }
+}
 
-    fn pillar_regex(text: &str, position: usize) -> Result<Self, TargetError> {
-        bounded(text, position)?;
-        compile(text.split_once(':').unwrap_or_default().1, position, true)?;
-        GrainPattern::regex(text).map(Self::Pillar).ok_or_else(|| TargetError::Pillar { word: shown(text), position })
-    }
+impl Node {
+    fn matches(
+        &self,
+        id: &str,
+        grains: &Map,
+        pillar: Option<&Map>,
+        budget: &mut Budget,
+    ) -> Result<Option<bool>, OverBudget> {
+        budget.spend(NODE_STEPS)?;
 
-    fn matches(&self, id: &str, grains: &Map, pillar: Option<&Map>) -> Option<bool> {
         // One node with the `decisive` answer settles a conjunction or disjunction, whatever is unknown of the others.
-        let join = |nodes: &[Self], decisive: bool| {
+        let mut join = |nodes: &[Self], decisive: bool| {
             let mut joined = Some(!decisive);
             for node in nodes {
-                match node.matches(id, grains, pillar) {
-                    Some(answer) if answer == decisive => return Some(decisive),
+                match node.matches(id, grains, pillar, budget)? {
+                    Some(answer) if answer == decisive => return Ok(Some(decisive)),
                     Some(_) => {}
                     None => joined = None,
                 }
             }
-            joined
+            Ok(joined)
         };
-        Some(match self {
-            Self::Glob(glob) => glob.matches(id),
-            // The leftmost match begins at 0 exactly if some match begins there: Python's `re.match`.
-            Self::Regex(regex) => regex.find(id).is_some_and(|found| found.start() == 0),
-            Self::List(names) => names.contains(id),
-            Self::Grain(pattern) => pattern.matches(grains),
-            Self::Pillar(pattern) => pattern.decides(pillar?)?,
-            Self::All(nodes) => join(nodes, false)?,
-            Self::Any(nodes) => join(nodes, true)?,
-            Self::Not(node) => !node.matches(id, grains, pillar)?,
-        })
+        match self {
+            Self::All(nodes) => join(nodes, false),
+            Self::Any(nodes) => join(nodes, true),
+            Self::Not(node) => Ok(node.matches(id, grains, pillar, budget)?.map(|answer| !answer)),
+            Self::Glob(glob) => glob.matches_within(id, budget).map(Some),
+            Self::Regex(regex) => regex.matches(id, budget).map(Some),
+            Self::List(names) | Self::Ids(names) => {
+                // A B-tree compares about twice as often as a binary search.
+                budget.spend(2 * u64::from(names.len().max(2).ilog2()))?;
+                Ok(Some(names.contains(id)))
+            }
+            Self::Grain(pattern) => pattern.matches(id, grains, budget).map(Some),
+            Self::Pillar(pattern) => pillar.map_or(Ok(None), |pillar| pattern.decides(pillar, budget)),
+        }
     }
 
     fn needs_pillar(&self) -> bool {
         match self {
-            Self::Glob(_) | Self::Regex(_) | Self::List(_) | Self::Grain(_) => false,
+            Self::Glob(_) | Self::Ids(_) | Self::Regex(_) | Self::List(_) | Self::Grain(_) => false,
             Self::Pillar(_) => true,
             Self::All(nodes) | Self::Any(nodes) => nodes.iter().any(Self::needs_pillar),
             Self::Not(node) => node.needs_pillar(),
@@ -399,19 +485,12 @@ impl Node {
 
     fn needs_grains(&self) -> bool {
         match self {
-            Self::Glob(_) | Self::Regex(_) | Self::List(_) => false,
+            Self::Glob(_) | Self::Ids(_) | Self::Regex(_) | Self::List(_) => false,
             Self::Grain(_) | Self::Pillar(_) => true,
             Self::All(nodes) | Self::Any(nodes) => nodes.iter().any(Self::needs_grains),
             Self::Not(node) => node.needs_grains(),
         }
     }
-}
-
-fn compile(text: &str, position: usize, ignore_case: bool) -> Result<regex::Regex, TargetError> {
-    let mut builder = regex::RegexBuilder::new(text);
-    let built =
-        builder.case_insensitive(ignore_case).size_limit(REGEX_BYTES_MAX).dfa_size_limit(REGEX_BYTES_MAX).build();
-    built.map_err(|error| TargetError::Regex { expression: shown(text), position, cause: regex_cause(&error) })
 }
 
 /// Refuses a glob that is too long to be one.
@@ -427,30 +506,7 @@ fn shown(text: &str) -> String {
     text.chars().take(80).collect()
 }
 
-/// The last line of the regex crate's message, which is the sentence; in our words where people come with Python's habits.
-fn regex_cause(error: &regex::Error) -> String {
-    let text = error.to_string();
-    if text.contains("look-around") {
-        return "look-ahead and look-behind are not supported; use -C with 'not' instead".into();
-    }
-    if text.contains("backreferences") {
-        return "back-references are not supported; write the alternatives out".into();
-    }
-    let last = text.lines().last().unwrap_or_default();
-    last.trim_start_matches("error: ").to_owned()
-}
-
-/// How a grain's value reads when it is compared with a glob: as Python prints it, in lower case.
-fn value_text(value: &Value) -> Option<String> {
-    match value {
-        Value::Null => Some("none".into()),
-        Value::Bool(true) => Some("true".into()),
-        Value::Bool(false) => Some("false".into()),
-        Value::Number(number) => Some(number.to_string().to_lowercase()),
-        Value::String(text) => Some(text.to_lowercase()),
-        Value::Array(_) | Value::Object(_) => None,
-    }
-}
-
+#[cfg(test)]
+mod cost_tests;
 #[cfg(test)]
 mod tests;

@@ -12,15 +12,20 @@ fn grains() -> Map {
     serde_json::from_value(json!({"os": "Debian", "roles": ["web"], "dc": {"region": "eu"}})).expect("an object")
 }
 
+fn is_meant(matcher: &Matcher, id: &str) -> bool {
+    matcher.matches(&MinionId::new(id).expect("an id"), &grains(), &mut Budget::full()).expect("it is cheap")
+}
+
 /// Which of four minions are meant; all have the same grains.
 fn matched(kind: TargetKind, expression: &str) -> Vec<&'static str> {
-    let matcher = target(kind, expression).matcher().unwrap_or_else(|error| panic!("{expression}: {error}"));
+    let matcher =
+        target(kind, expression).matcher(&mut Budget::full()).unwrap_or_else(|error| panic!("{expression}: {error}"));
     let all = ["web-a", "web-b", "db-a", "db-b.example.org"];
-    all.into_iter().filter(|id| matcher.matches(&MinionId::new(*id).expect("an id"), &grains())).collect()
+    all.into_iter().filter(|id| is_meant(&matcher, id)).collect()
 }
 
 fn refused(kind: TargetKind, expression: &str) -> String {
-    match target(kind, expression).matcher() {
+    match target(kind, expression).matcher(&mut Budget::full()) {
         Ok(matcher) => panic!("{expression:?} was taken as {matcher:?}"),
         Err(error) => error.to_string(),
     }
@@ -83,15 +88,31 @@ fn grains_are_asked_for_only_when_they_matter() {
         (TargetKind::Compound, "web* and not ( db* or G@os:* )", true),
         (TargetKind::Compound, "web* and E@a or L@b", false),
     ] {
-        assert_eq!(target(kind, expression).matcher().expect(expression).needs_grains(), expect, "{expression}");
+        assert_eq!(
+            target(kind, expression).matcher(&mut Budget::full()).expect(expression).needs_grains(),
+            expect,
+            "{expression}"
+        );
+    }
+}
+
+#[test]
+fn the_grain_id_is_the_real_id_whatever_the_minion_reports() {
+    let id = MinionId::new("web-a").expect("an id");
+    for reported in [json!({"id": "db-a"}), json!({"id": ["db-a"]}), json!({"id": {"name": "db-a"}}), json!({})] {
+        let grains = reported.as_object().expect("a map");
+        for (expression, expect) in [("id:web-a", true), ("id:db-a", false), ("id:name:db-a", false)] {
+            let matcher = target(TargetKind::Grain, expression).matcher(&mut Budget::full()).expect(expression);
+            assert_eq!(matcher.matches(&id, grains, &mut Budget::full()), Ok(expect), "{expression} on {reported}");
+        }
     }
 }
 
 #[test]
 fn a_list_gives_its_names() {
-    let matcher = target(TargetKind::List, "b,a,b").matcher().expect("a list");
+    let matcher = target(TargetKind::List, "b,a,b").matcher(&mut Budget::full()).expect("a list");
     assert_eq!(matcher.listed().map(Iterator::collect::<Vec<_>>), Some(vec!["a", "b"]));
-    assert!(target(TargetKind::Glob, "a").matcher().expect("a glob").listed().is_none());
+    assert!(target(TargetKind::Glob, "a*").matcher(&mut Budget::full()).expect("a glob").listed().is_none());
 }
 
 #[test]
@@ -107,7 +128,7 @@ fn mistakes_are_named_with_their_place_and_remedy() {
         (Regex, "web(", &["position 1", "unclosed group"]),
         (Regex, "web(?!-a)", &["look-ahead", "not supported", "-C"]),
         (Regex, r"(a)\1", &["back-references", "not supported"]),
-        (Regex, "(a{1000}){1000}", &["position 1", "size limit"]),
+        (Regex, "(a{1000}){1000}", &["too expensive", "1024", "KiB of memory"]),
         (Compound, "web* and P@os:Deb.*", &["P@", "position 10", "not supported yet", "G@"]),
         (Compound, "I@role:web", &["only jobs are targeted by pillar"]),
         (Compound, "S@10.0.0.0/8", &["S@", "not supported yet"]),
@@ -135,18 +156,18 @@ fn mistakes_are_named_with_their_place_and_remedy() {
 #[test]
 fn bounds_are_kept_to_the_byte() {
     let nested = |depth: usize| format!("{}web*{}", "( ".repeat(depth), " )".repeat(depth));
-    assert!(target(TargetKind::Compound, &nested(TARGET_DEPTH_MAX)).matcher().is_ok());
+    assert!(target(TargetKind::Compound, &nested(TARGET_DEPTH_MAX)).matcher(&mut Budget::full()).is_ok());
     let deep = refused(TargetKind::Compound, &nested(TARGET_DEPTH_MAX + 1));
     assert!(deep.contains("position 65 is nested deeper than") && deep.contains("32"), "{deep}");
 
     let names = |count: usize| (0..count).map(|n| format!("minion{n:05}")).collect::<Vec<_>>().join(",");
-    assert!(target(TargetKind::List, &names(5_000)).matcher().is_ok());
+    assert!(target(TargetKind::List, &names(5_000)).matcher(&mut Budget::full()).is_ok());
     let long = refused(TargetKind::List, &names(6_000));
     assert!(long.contains("the target has ") && long.contains("65536"), "{long}");
 
-    assert!(target(TargetKind::Glob, &"a".repeat(TARGET_GLOB_BYTES_MAX)).matcher().is_ok());
+    assert!(target(TargetKind::Glob, &"a".repeat(TARGET_GLOB_BYTES_MAX)).matcher(&mut Budget::full()).is_ok());
     assert!(refused(TargetKind::Glob, &"a".repeat(TARGET_GLOB_BYTES_MAX + 1)).contains("-L"));
-    assert!(target(TargetKind::Compound, &format!("{}a", "not ".repeat(10_000))).matcher().is_ok());
+    assert!(target(TargetKind::Compound, &format!("{}a", "not ".repeat(10_000))).matcher(&mut Budget::full()).is_ok());
 }
 
 #[test]
@@ -188,8 +209,8 @@ fn expressions() -> impl Strategy<Value = (String, bool)> {
 proptest! {
     #[test]
     fn no_text_breaks_the_parser(kind in kinds(), text in any::<String>()) {
-        if let Ok(matcher) = target(kind, &text).matcher() {
-            matcher.matches(&MinionId::new("web-a").expect("an id"), &grains());
+        if let Ok(matcher) = target(kind, &text).matcher(&mut Budget::full()) {
+            is_meant(&matcher, "web-a");
         }
     }
 
@@ -197,14 +218,14 @@ proptest! {
     fn no_heap_of_words_breaks_the_parser(
         text in "(not |and |or |\\( ?| ?\\)|G@os:[a-z*]{1,3} |E@w[.(|)]{0,3} |L@a,b |web\\* |\\[ |ä ){0,40}"
     ) {
-        if let Ok(matcher) = target(TargetKind::Compound, &text).matcher() {
-            matcher.matches(&MinionId::new("web-a").expect("an id"), &grains());
+        if let Ok(matcher) = target(TargetKind::Compound, &text).matcher(&mut Budget::full()) {
+            is_meant(&matcher, "web-a");
         }
     }
 
     #[test]
     fn a_compound_means_its_boolean_value((text, expect) in expressions()) {
-        let matcher = target(TargetKind::Compound, &text).matcher().map_err(|error| TestCaseError::fail(error.to_string()))?;
-        prop_assert_eq!(matcher.matches(&MinionId::new("web-a").expect("an id"), &grains()), expect, "{}", text);
+        let matcher = target(TargetKind::Compound, &text).matcher(&mut Budget::full()).map_err(|error| TestCaseError::fail(error.to_string()))?;
+        prop_assert_eq!(is_meant(&matcher, "web-a"), expect, "{}", text);
     }
 }

@@ -4,12 +4,16 @@ use super::hostile::{CARELESS, WITH_GPG, pillar_with};
 use saltern_sls::data::{load, pack, unpack};
 use saltern_sls::secrets::{MASK, Secrets};
 use saltern_sls::{check_sops_keys, check_syntax};
+use saltern_wire::fuzz::Limits;
 use saltern_wire::pillar::check_secret;
 use serde_json::json;
 
+/// Aliases may expand a document of any length to 32 MiB, and these targets hold it in up to four forms.
+const YAML: Limits = Limits { bytes: 128 << 20, ..Limits::DECODER };
+
 #[test]
 fn fuzz_grain() {
-    saltern_wire::fuzz!("grain", |bytes: &[u8]| {
+    saltern_wire::fuzz!("grain", YAML, |bytes: &[u8]| {
         let grain = String::from_utf8_lossy(bytes);
         let files = CARELESS.into_iter().map(|(path, text, _)| (path, text)).chain([("a.sls", WITH_GPG)]);
         let got: String =
@@ -21,7 +25,7 @@ fn fuzz_grain() {
 
 #[test]
 fn fuzz_yaml() {
-    saltern_wire::fuzz!("yaml", |bytes: &[u8]| {
+    saltern_wire::fuzz!("yaml", YAML, |bytes: &[u8]| {
         let Ok(data) = load(&String::from_utf8_lossy(bytes), true) else { return false };
         // As it travels from worker to master, and from there to the minion.
         let at_master = unpack(&pack(&data));

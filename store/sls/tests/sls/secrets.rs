@@ -6,7 +6,7 @@ use saltern_sls::data::{Value, from_json, load, pack, to_json, unpack, unpack_to
 use saltern_sls::secrets::{MASK, Secrets};
 use saltern_sls::{BASE, Minion, Renderer, pillar};
 use saltern_wire::MinionId;
-use saltern_wire::target::{Target, TargetKind};
+use saltern_wire::target::{Budget, Target, TargetKind};
 use serde_json::json;
 use std::sync::Arc;
 
@@ -75,10 +75,15 @@ fn a_target_is_undecided_where_a_mask_hides_the_answer() {
         ("I@env:* and I@tags:eu and not I@by:test:1", Some(true)),
         ("I@env:production and I@role:web", Some(false)),
     ] {
-        let matcher =
-            Target { kind: TargetKind::Compound, expression: expression.into() }.job_matcher().expect(expression);
+        let matcher = Target { kind: TargetKind::Compound, expression: expression.into() }
+            .job_matcher(&mut Budget::full())
+            .expect(expression);
         let id = MinionId::new("db-1").expect("an id");
-        assert_eq!(matcher.decides(&id, &Default::default(), pillar.as_object()), expect, "{expression}");
+        assert_eq!(
+            matcher.decides(&id, &Default::default(), pillar.as_object(), &mut Budget::full()),
+            Ok(expect),
+            "{expression}"
+        );
     }
 }
 

@@ -9,6 +9,7 @@ mod keys;
 mod liveness;
 mod standby;
 mod storm;
+mod targets;
 
 use super::*;
 use crate::presence::PeerChannel;

@@ -1,0 +1,65 @@
+//! The glob by which a client filters a list of keys, minions, jobs or audit entries.
+
+use crate::http::Refusal;
+use saltern_wire::api::FailureCode;
+use saltern_wire::limits::TARGET_GLOB_BYTES_MAX;
+use saltern_wire::target::{Budget, Glob, OverBudget};
+
+/// A glob with one budget for the whole list. The budget is small, so a filter may run on a runtime's thread or while apply waits.
+pub(crate) struct GlobFilter {
+    glob: Glob,
+    budget: Budget,
+}
+
+impl GlobFilter {
+    /// Compiles `pattern`. Refuses one that is empty or too long.
+    pub(crate) fn new(pattern: &str) -> Result<Self, Refusal> {
+        if pattern.trim().is_empty() || pattern.len() > TARGET_GLOB_BYTES_MAX {
+            let message = format!(
+                "the glob is blank or too long ({} bytes): give one of up to {TARGET_GLOB_BYTES_MAX} bytes, or '*' for all",
+                pattern.len()
+            );
+            return Err(Refusal::new(FailureCode::Invalid, message));
+        }
+
+        let mut budget = Budget::small();
+        let glob = Glob::new_within(pattern, &mut budget).map_err(too_expensive)?;
+        Ok(Self { glob, budget })
+    }
+
+    /// Returns whether `text` fits. Refuses the request once the budget is spent.
+    pub(crate) fn matches(&mut self, text: &str) -> Result<bool, Refusal> {
+        self.glob.matches_within(text, &mut self.budget).map_err(too_expensive)
+    }
+
+    /// Returns the `items` whose `text` fits.
+    pub(crate) fn select<'a, T>(&mut self, items: &'a [T], text: impl Fn(&T) -> &str) -> Result<Vec<&'a T>, Refusal> {
+        let mut selected = Vec::new();
+        for item in items {
+            if self.matches(text(item))? {
+                selected.push(item);
+            }
+        }
+        Ok(selected)
+    }
+}
+
+fn too_expensive(over: OverBudget) -> Refusal {
+    let message = format!("the glob is too expensive: it needs {over}; use fewer ? and [...] between its stars");
+    Refusal::new(FailureCode::Invalid, message)
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn one_budget_covers_the_whole_list() {
+        let ids = vec!["a".repeat(253); 20_000];
+        let select = |pattern: &str| GlobFilter::new(pattern)?.select(&ids, String::as_str).map(|found| found.len());
+
+        assert_eq!(select("*prod*"), Ok(0));
+        let refusal = select(&format!("*{}b*", "?".repeat(100))).expect_err("it is too slow");
+        assert!(refusal.0.message.contains("the glob is too expensive"), "{refusal:?}");
+    }
+}

@@ -1,0 +1,75 @@
+//! Bounds the memory that decoded grains and mine values take while their calls wait.
+//!
+//! One byte of a message can become a value of 72 bytes, and a session may have dozens of calls in flight. So the length of a message
+//! does not bound what a minion can make a master hold.
+
+use super::RETRY_AFTER_MS;
+use saltern_consensus::admission::budget::{FairBudget, Reservation};
+use saltern_wire::session::{Call, Refusal};
+use saltern_wire::{Ordinal, Value};
+
+/// Memory for the large calls of all minions, in bytes. One minion gets half, which holds the largest call that an agent makes.
+const TOTAL_BYTES: usize = 64 << 20;
+
+/// Calls whose values take less are not counted, so that a fleet can report ordinary grains all at once.
+const SMALL_BYTES: usize = 512 << 10;
+
+/// The memory that large calls share.
+pub(super) struct ValueMemory(FairBudget<Ordinal>);
+
+impl ValueMemory {
+    pub(super) fn new() -> Self {
+        Self(FairBudget::new(TOTAL_BYTES))
+    }
+
+    /// Reserves memory for the values in `call`, if they are large. Refuses the call as busy if `minion` has no room left.
+    pub(super) fn reserve(&self, minion: Ordinal, call: &Call) -> Result<Option<Reservation<Ordinal>>, Refusal> {
+        let count: usize = if let Call::Facts(grains) = call {
+            grains.values().map(|value| 1 + count_values(value)).sum()
+        } else if let Call::MineReport(reports) = call {
+            reports.iter().filter_map(|report| report.value.as_ref()).map(count_values).sum()
+        } else {
+            0
+        };
+
+        let bytes = count * size_of::<Value>();
+        if bytes < SMALL_BYTES {
+            return Ok(None);
+        }
+        self.0.take(minion, bytes).map(Some).ok_or(Refusal::Busy { retry_after_ms: RETRY_AFTER_MS })
+    }
+}
+
+/// Counts `value` and everything in it, including the keys of maps. The decoder has bounded the depth.
+fn count_values(value: &Value) -> usize {
+    match value {
+        Value::Null | Value::Bool(_) | Value::Number(_) | Value::String(_) => 1,
+        Value::Array(items) => 1 + items.iter().map(count_values).sum::<usize>(),
+        Value::Object(map) => 1 + map.values().map(|value| 1 + count_values(value)).sum::<usize>(),
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use saltern_wire::Map;
+    use saltern_wire::limits::FACTS_BYTES_MAX;
+
+    fn grains(count: usize) -> Call {
+        Call::Facts(Map::from_iter([("a".to_owned(), vec![0; count].into())]))
+    }
+
+    #[test]
+    fn one_minion_holds_a_few_large_calls_and_leaves_room_for_others() {
+        let memory = ValueMemory::new();
+        let largest = grains(FACTS_BYTES_MAX / 2);
+
+        let held: Vec<_> = (0..64).map_while(|_| memory.reserve(Ordinal(1), &largest).ok()).collect();
+        assert!((2..8).contains(&held.len()), "{}", held.len());
+        assert!(memory.reserve(Ordinal(1), &grains(1000)).is_ok());
+        assert!(memory.reserve(Ordinal(2), &largest).is_ok());
+
+        drop(held);
+        assert!(memory.reserve(Ordinal(1), &largest).is_ok());
+    }
+}

@@ -1,0 +1,51 @@
+//! Matches one target against many pillars within one budget, without holding up the runtime.
+
+use saltern_consensus::admission::workers::FairWorkers;
+use saltern_wire::api::{Failure, FailureCode};
+use saltern_wire::target::{Budget, Matcher, OverBudget, TargetError};
+use saltern_wire::{Map, MinionId, Value};
+use std::sync::Arc;
+use tokio::sync::Mutex;
+
+/// A compiled target, and the budget that all minions share.
+pub(crate) struct PillarTarget<'a> {
+    matcher: Arc<Matcher>,
+    budget: Arc<Mutex<Budget>>,
+    workers: &'a FairWorkers,
+    caller: &'a str,
+}
+
+impl<'a> PillarTarget<'a> {
+    pub(crate) fn new(matcher: Matcher, budget: Budget, workers: &'a FairWorkers, caller: &'a str) -> Self {
+        Self { matcher: Arc::new(matcher), budget: Arc::new(Mutex::new(budget)), workers, caller }
+    }
+
+    /// Returns whether the target means `minion`; `None` if that depends on a secret, or on a `pillar` that is given as null.
+    pub(crate) async fn decides(
+        &self,
+        minion: &MinionId,
+        grains: &Arc<Map>,
+        pillar: Value,
+    ) -> Result<Option<bool>, Failure> {
+        // Thousands of minions may be decided without a rendering, and so without any other pause.
+        tokio::task::yield_now().await;
+        let mut budget = Arc::clone(&self.budget).lock_owned().await;
+
+        let mut quick = Budget::quick();
+        let answer = self.matcher.decides(minion, grains, pillar.as_object(), &mut quick);
+        budget.spend(quick.steps()).map_err(too_expensive)?;
+        if let Ok(answer) = answer {
+            return Ok(answer);
+        }
+
+        let matcher = Arc::clone(&self.matcher);
+        let minion = minion.clone();
+        let grains = Arc::clone(grains);
+        let decide = move || matcher.decides(&minion, &grains, pillar.as_object(), &mut budget);
+        self.workers.run(self.caller, decide).await?.map_err(too_expensive)
+    }
+}
+
+fn too_expensive(over: OverBudget) -> Failure {
+    Failure::new(FailureCode::Invalid, TargetError::Cost(over).to_string())
+}

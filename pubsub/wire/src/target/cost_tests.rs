@@ -1,0 +1,160 @@
+//! What targets and the patterns of tokens may cost: hostile ones are refused within the budget, and large honest ones fit it.
+
+use crate::access::{AccessError, CallPattern, Denied, Grant, Role};
+use crate::function::Invocation;
+use crate::limits::{TARGET_BYTES_MAX, TARGET_MEMORY_BYTES_MAX};
+use crate::target::{Budget, Target, TargetError, TargetKind};
+use crate::{Map, MinionId};
+use serde_json::json;
+
+/// What the compiler of one regular expression may take beside the budget, in bytes.
+const COMPILER_BYTES: usize = 4 << 20;
+
+fn compound(expression: String) -> Target {
+    Target { kind: TargetKind::Compound, expression }
+}
+
+/// Returns the longest target that joins copies of `word` with `or`.
+fn filled(word: &str) -> Target {
+    compound(vec![word; (TARGET_BYTES_MAX + 4) / (word.len() + 4)].join(" or "))
+}
+
+fn joined(count: usize, separator: &str, word: impl Fn(usize) -> String) -> String {
+    (0..count).map(word).collect::<Vec<_>>().join(separator)
+}
+
+fn id(number: usize) -> MinionId {
+    MinionId::new(format!("web-{number:05}.example.org")).expect("an id")
+}
+
+fn map(value: serde_json::Value) -> Map {
+    serde_json::from_value(value).expect("an object")
+}
+
+#[test]
+fn no_target_takes_more_memory_than_the_budget() {
+    let wide: String = ('\u{4e00}'..).step_by(2).take(10_000).collect();
+    let refused = [
+        filled(r"J@a:::::::::::::::\w{19}"),
+        filled(r"E@(?u)\w{19}"),
+        filled("E@a{9999}"),
+        filled(r"J@a:[\x00-\x{10FFFF}]"),
+        filled(&format!("G@a:::::::::::::::{}", "?".repeat(1000))),
+        compound(format!("E@(?u){}", r"\w".repeat(10_000))),
+        compound(format!("E@(?i){}", r"\p{Any}".repeat(100))),
+        compound(format!("E@[{wide}]")),
+        compound(format!("E@({}){{9999}}", ["abcdefgh"; 2000].join("|"))),
+        compound("E@((((a{9999}){9999}){9999}){9999}){9999}".into()),
+    ];
+    let either = ["a", "?", "L@a", "E@a", "G@a:b", "(not a)", "[a]*[a]*[a]", &"[".repeat(1000)].map(filled);
+    let regexes = ["a", ".", "a|", "()", "a*", "[ab]", r"\b", "(?i)a", "ä"]
+        .map(|piece| compound(format!("E@{}", piece.repeat(43_000 / piece.len()))));
+
+    for (number, target) in refused.iter().chain(&either).chain(&regexes).enumerate() {
+        let mut error = None;
+        let peak = allocation_counter::measure(|| error = target.job_matcher(&mut Budget::full()).err()).bytes_max;
+
+        assert!(peak as usize <= TARGET_MEMORY_BYTES_MAX + COMPILER_BYTES, "{target:.40} took {peak} bytes");
+        let is_too_expensive = matches!(error, Some(TargetError::Cost(_)));
+        assert!(is_too_expensive || (error.is_none() && number >= refused.len()), "{target:.40}: {error:?}");
+    }
+}
+
+#[test]
+fn a_target_by_pillar_is_refused_before_it_is_compiled_where_it_is_not_allowed() {
+    let mut budget = Budget::full();
+    let refused = compound(r"J@a:::::::::::::::\w{19}".into()).matcher(&mut budget);
+
+    assert_eq!(refused.err(), Some(TargetError::PillarIsPrivate));
+    assert!(budget.steps() < 1_000, "{} steps", budget.steps());
+}
+
+#[test]
+fn a_spent_budget_is_an_error_even_under_not() {
+    let data = map(json!({"x": "a".repeat(100_000)}));
+    let slow_glob = format!("x:*{}b*", "?".repeat(1000));
+    for expression in [format!("G@{slow_glob}"), format!("not G@{slow_glob}"), "not J@x:a*a{999}b".into()] {
+        let mut budget = Budget::small();
+        let matcher = compound(expression).job_matcher(&mut budget).expect("it compiles");
+
+        assert!(matcher.decides(&id(0), &data, Some(&data), &mut budget).is_err());
+    }
+}
+
+#[test]
+fn large_honest_targets_fit_the_budget_on_ten_thousand_minions() {
+    let grains = map(json!({"os": "Debian", "roles": ["web", "cache"], "rack": "r999"}));
+    for (expression, expect) in [
+        (format!("L@{}", joined(2_900, ",", |n| id(n).to_string())), 2_900),
+        (joined(2_500, " or ", |n| id(n).to_string()), 2_500),
+        (joined(2_000, " and ", |n| format!("not {}", id(n))), 8_000),
+        (joined(500, " or ", |n| format!("web-{n:04}?.*")), 5_000),
+        (joined(100, " or ", |n| format!("G@rack:r{n}")), 0),
+        (format!(r"E@web-({})\.", joined(3_000, "|", |n| format!("{n:05}"))), 3_000),
+        (r"G@os:Deb* and G@roles:web and E@\w{1,63}-\d+\..*\.org$ and not *-0000[0-9].*".into(), 9_990),
+    ] {
+        let target = compound(expression);
+        let mut budget = Budget::full();
+        let matcher = target.matcher(&mut budget).unwrap_or_else(|error| panic!("{target:.40}: {error}"));
+
+        let mut meant = 0;
+        for number in 0..10_000 {
+            let matches = matcher.matches(&id(number), &grains, &mut budget);
+            meant += usize::from(matches.unwrap_or_else(|over| panic!("{target:.40}: {over}")));
+        }
+        println!("{target:.40}: {} steps, {} bytes", budget.steps(), budget.bytes());
+        assert_eq!(meant, expect, "{target:.40}");
+    }
+}
+
+#[test]
+fn an_ordinary_glob_fits_the_quick_budget_on_ten_thousand_minions() {
+    let mut budget = Budget::quick();
+    let matcher = Target::glob("web-*.org").matcher(&mut budget).expect("a glob");
+
+    assert!((0..10_000).all(|number| matcher.matches(&id(number), &Map::new(), &mut budget) == Ok(true)));
+}
+
+#[test]
+fn stored_targets_add_up_in_the_budget_of_their_reader() {
+    let stored = compound("E@a{9999}".into());
+    let mut budget = Budget::small();
+
+    let compiled = (0..1000).take_while(|_| stored.stored_matcher(&mut budget).is_ok()).count();
+    assert!((1..100).contains(&compiled), "{compiled}");
+}
+
+fn operator(targets: Vec<String>, argument_patterns: &[&str]) -> Grant {
+    let args = argument_patterns.iter().map(|pattern| (*pattern).to_owned()).collect();
+    let calls = vec![CallPattern { function: "test.arg".into(), args, kwargs: Default::default() }];
+    Grant { targets, calls, ..Grant::of(Role::Operator) }
+}
+
+#[test]
+fn a_grant_with_expensive_patterns_is_refused_when_it_is_made() {
+    let slow_globs = operator(vec![format!("*{}b*", "?".repeat(100)); 64], &[]);
+    assert!(matches!(slow_globs.check(), Err(AccessError::Cost("targets", _))));
+
+    let slow_regex = operator(vec!["*".into()], &[&format!("(?i){}", r"\p{Any}".repeat(100))]);
+    assert!(matches!(slow_regex.check(), Err(AccessError::Cost("arguments", _))));
+}
+
+#[test]
+fn a_large_honest_grant_reaches_ten_thousand_minions() {
+    let targets = (0..63).map(|team| format!("*-team{team}-*")).chain(["web-*".into()]).collect();
+    let grant = operator(targets, &[r"[\w.-]{1,15}"]);
+    assert_eq!(grant.check(), Ok(()));
+
+    let minions: Vec<MinionId> = (0..10_000).map(id).collect();
+    let call = Invocation::from_words("test.arg", &["nginx".into()]).expect("a call");
+    assert_eq!(grant.may_run("ci", &call, minions.iter().map(Some)), Ok(()));
+}
+
+#[test]
+fn an_argument_that_is_too_expensive_to_check_is_denied() {
+    let grant = operator(vec!["*".into()], &["[ab]*a[ab]{999}"]);
+    let call = Invocation::from_words("test.arg", &["ab".repeat(100_000)]).expect("a call");
+
+    let denied = grant.may_run("ci", &call, [Some(&id(0))].into_iter());
+    assert!(matches!(denied, Err(Denied::Cost { .. })), "{denied:?}");
+}

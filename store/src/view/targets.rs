@@ -1,0 +1,186 @@
+//! Matches targets against the accepted minions, and reads the mine values that a minion is allowed to read.
+//!
+//! Both can take long, so they hold the tables for only a few rows at a time and match outside the lock. Call them neither within
+//! [`Tables::at_one_revision`] nor, with a full budget, on the threads of an async runtime.
+
+use crate::error::StoreError;
+use crate::state::Tables;
+use roaring::RoaringBitmap;
+use saltern_wire::access::Sight;
+use saltern_wire::mine::MineEntry;
+use saltern_wire::target::{Budget, Matcher, OverBudget, Target, TargetError};
+use saltern_wire::{Map, MinionId};
+use std::collections::BTreeMap;
+
+/// What an entry of mine data weighs beyond its texts, in bytes: field names and stamp.
+const MINE_ENTRY_OVERHEAD: usize = 64;
+
+/// Minions whose mine values are read at one time. A value of 256 KiB can take 10 MiB once it is decoded.
+const MINE_STEP: usize = 2;
+
+/// Why minions were not selected, or their mine values not read.
+#[derive(Debug, thiserror::Error)]
+pub enum SelectError {
+    /// The target is invalid or too expensive.
+    #[error(transparent)]
+    Target(#[from] TargetError),
+    /// The budget ran out, and most of it went to the grains of one minion.
+    #[error(
+        "the target is too expensive: it needs {over}, most of them for the grains of {minion}; use simpler patterns, or write it as -C 'not {minion} and (…)'"
+    )]
+    Grains {
+        /// The limit that was reached.
+        over: OverBudget,
+        /// The minion that took more than half of the steps.
+        minion: MinionId,
+    },
+    /// The budget ran out while the `allow_tgt` of mine values were matched.
+    #[error(
+        "checking who may read these mine values needs {over}; the most expensive allow_tgt is that of {minion}: simplify it, or narrow the target"
+    )]
+    Readers {
+        /// The limit that was reached.
+        over: OverBudget,
+        /// The minion whose `allow_tgt` took the most steps.
+        minion: MinionId,
+    },
+    /// The mine values do not fit into the answer.
+    #[error("the mine values of {function:.128} for this target exceed {bytes_max} bytes: narrow the target")]
+    Large {
+        /// The mine function.
+        function: String,
+        /// The limit of the answer.
+        bytes_max: usize,
+    },
+    /// The tables cannot be read.
+    #[error(transparent)]
+    Store(#[from] StoreError),
+}
+
+impl From<OverBudget> for SelectError {
+    fn from(over: OverBudget) -> Self {
+        Self::Target(over.into())
+    }
+}
+
+/// A minion that asks for mine values.
+#[derive(Debug)]
+pub struct MineReader<'a> {
+    /// Its id.
+    pub minion: &'a MinionId,
+    /// Its grains.
+    pub grains: &'a Map,
+    /// The budget of its request, which pays for every `allow_tgt` that is matched.
+    pub budget: &'a mut Budget,
+}
+
+impl Tables {
+    /// Returns the ordinals of the accepted minions in `sight` that `matcher` means, whether they are connected or not.
+    ///
+    /// Minions outside `sight` are not matched at all, so not even a spent budget says anything about their grains.
+    pub fn select(&self, matcher: &Matcher, sight: &Sight, budget: &mut Budget) -> Result<RoaringBitmap, SelectError> {
+        if let Some(listed) = matcher.listed() {
+            let ids = listed.filter_map(|name| MinionId::new(name).ok()).filter(|id| sight.has(id));
+            return Ok(ids.filter_map(|id| self.ordinal_of(&id)).map(|ordinal| ordinal.0).collect());
+        }
+
+        let accepted = self.accepted();
+        let mut found = RoaringBitmap::new();
+        let mut costliest = (0, None);
+        for (ordinal, id) in accepted.iter().filter(|(_, id)| sight.has(id)) {
+            let grains = if matcher.needs_grains() { self.grains(id)? } else { Map::new() };
+            let steps_before = budget.steps();
+            let is_meant = matcher.matches(id, &grains, budget);
+            costliest = costliest.max((budget.steps() - steps_before, Some(id)));
+
+            match (is_meant, costliest) {
+                (Ok(is_meant), _) => found.extend(is_meant.then_some(ordinal.0)),
+                (Err(over), (steps, Some(minion))) if matcher.needs_grains() && steps > budget.steps() / 2 => {
+                    return Err(SelectError::Grains { over, minion: minion.clone() });
+                }
+                (Err(over), _) => return Err(over.into()),
+            }
+        }
+        Ok(found)
+    }
+
+    /// Returns the values that the minions `of` have reported under `function`, sorted by minion id.
+    ///
+    /// A `reader` gets only the values that it may read, without their `allow_tgt`. Operators pass `None` and get all. Fails if the
+    /// values are longer than `bytes_max` as JSON, or if the reader's budget runs out.
+    pub fn gather_mine(
+        &self,
+        of: &RoaringBitmap,
+        function: &str,
+        reader: Option<MineReader<'_>>,
+        bytes_max: usize,
+    ) -> Result<Vec<MineEntry>, SelectError> {
+        let mut check = reader.map(|reader| ReadCheck { reader, verdicts: BTreeMap::new(), costliest: None });
+        let mut gathered = Vec::new();
+        let mut bytes = 0;
+
+        let mut left = of.iter().peekable();
+        while left.peek().is_some() {
+            let some: RoaringBitmap = left.by_ref().take(MINE_STEP).collect();
+            for mut entry in self.mine(&some, function)? {
+                if let Some(check) = &mut check
+                    && let Some(readers) = entry.readers.take()
+                    && !check.allows(&entry.minion, &readers)?
+                {
+                    continue;
+                }
+
+                bytes += weight(&entry);
+                if bytes > bytes_max {
+                    return Err(SelectError::Large { function: function.into(), bytes_max });
+                }
+                gathered.push(entry);
+            }
+        }
+
+        gathered.sort_unstable_by(|one, other| one.minion.cmp(&other.minion));
+        Ok(gathered)
+    }
+}
+
+/// Returns about how long `entry` is in an answer, in bytes.
+fn weight(entry: &MineEntry) -> usize {
+    let readers = entry.readers.as_ref().map_or(0, |readers| readers.expression.len());
+    entry.value.to_string().len() + entry.minion.as_str().len() + entry.function.len() + readers + MINE_ENTRY_OVERHEAD
+}
+
+/// Matches one reader against the `allow_tgt` of many minions.
+struct ReadCheck<'a> {
+    reader: MineReader<'a>,
+    /// The verdicts so far, by digest of the target. A fleet usually shares one `allow_tgt`, which is then compiled once.
+    verdicts: BTreeMap<[u8; 32], bool>,
+    /// The most steps that one `allow_tgt` took, and its owner.
+    costliest: Option<(u64, MinionId)>,
+}
+
+impl ReadCheck<'_> {
+    /// Returns whether `readers`, the `allow_tgt` of `owner`, means the reader. A malformed one means no minion.
+    fn allows(&mut self, owner: &MinionId, readers: &Target) -> Result<bool, SelectError> {
+        let mut hasher = blake3::Hasher::new();
+        hasher.update(readers.kind.as_str().as_bytes()).update(b"@").update(readers.expression.as_bytes());
+        let digest = *hasher.finalize().as_bytes();
+        if let Some(verdict) = self.verdicts.get(&digest) {
+            return Ok(*verdict);
+        }
+
+        let MineReader { minion, grains, budget } = &mut self.reader;
+        let steps_before = budget.steps();
+        let verdict = match readers.stored_matcher(budget) {
+            Ok(matcher) => matcher.matches(minion, grains, budget),
+            Err(TargetError::Cost(over)) => Err(over),
+            Err(_) => Ok(false),
+        };
+
+        let own = (budget.steps() - steps_before, owner.clone());
+        let costliest = self.costliest.take().into_iter().fold(own, Ord::max);
+        let verdict = verdict.map_err(|over| SelectError::Readers { over, minion: costliest.1.clone() })?;
+        self.costliest = Some(costliest);
+        self.verdicts.insert(digest, verdict);
+        Ok(verdict)
+    }
+}
