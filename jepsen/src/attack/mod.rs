@@ -4,6 +4,7 @@
 //!   strangers   4505 and 4506, without any secret        rogues      with keys of their own, or as a minion gone bad
 //!   operators   4510 and 4511                            fleet       the jobs, sessions and memory that must not notice
 //!   rights      first of all: every route, function and call, by a stranger, a small operator and a hostile minion
+//!   cost        in a run of its own: the most expensive inputs, through every route and call that takes one
 //! ```
 //!
 //! Each attack goes on from its own tasks for the whole run, from some ten thousand addresses, against every master.
@@ -11,6 +12,7 @@
 //! no master grows by more than 64 MiB, every job completes, every session of the fleet
 //! stands from beginning to end, every attack struck, and the masters closed in time the connections that they have to close.
 
+pub mod cost;
 pub mod fleet;
 pub mod operators;
 pub mod report;
@@ -33,6 +35,9 @@ use std::time::Duration;
 use strangers::{STRANGERS, Stranger};
 use testbed::{Dice, Testbed};
 use tokio::task::JoinSet;
+
+/// The memory of a master under attack (`RLIMIT_DATA`), in bytes.
+pub const MASTER_DATA_BYTES_MAX: u64 = 640 << 20;
 
 /// Tasks of each attack that waits for the master; those that strike quickly have fewer.
 const WORKERS: u64 = 12;
@@ -61,7 +66,9 @@ pub async fn run(options: Options) -> anyhow::Result<Report> {
     saltern_pubsub::zmq::raise_descriptor_limit()?;
     // Left to choose, masters on a busy machine restart with a slower timing, which would count as sessions that did not stand.
     let master_extra = "profile: geo\n".into();
-    let mut world = World::of(Wish { masters: 3, minions: options.minions, master_extra, ..Wish::default() }).await?;
+    let master_data_bytes_max = Some(MASTER_DATA_BYTES_MAX);
+    let wish = Wish { masters: 3, minions: options.minions, master_extra, master_data_bytes_max, ..Wish::default() };
+    let mut world = World::of(wish).await?;
     let ca = world.cluster.ca_fingerprint.parse().context("the CA's fingerprint")?;
     let testbed = Arc::new(Testbed::new(&world.cluster.fleet, ca));
     let rogues = Arc::new(enrolled(&mut world, &testbed, options.seed).await?);
@@ -115,7 +122,7 @@ pub async fn run(options: Options) -> anyhow::Result<Report> {
 }
 
 /// Rogues whose keys an operator has accepted.
-async fn enrolled(world: &mut World, testbed: &Testbed, seed: u64) -> anyhow::Result<Rogues> {
+pub async fn enrolled(world: &mut World, testbed: &Testbed, seed: u64) -> anyhow::Result<Rogues> {
     let rogues = Rogues::new(testbed, &mut Dice::new(seed, 0))?;
     rogues.enrol(testbed).await?;
     world

@@ -50,9 +50,52 @@ pub struct Tried {
 
 /// Headers and form field by which a request is authenticated.
 #[derive(Default)]
-struct Login {
-    headers: String,
-    form_key: String,
+pub(super) struct Login {
+    pub(super) headers: String,
+    pub(super) form_key: String,
+}
+
+impl Login {
+    /// Creates a token with the name and options in `grant`, and signs in to the web UI with it.
+    pub(super) async fn create(
+        world: &World,
+        testbed: &Testbed,
+        speaker: &Speaker,
+        dice: &mut Dice,
+        grant: &str,
+    ) -> anyhow::Result<Self> {
+        let made = world.saltern(&[0], &["token", "create"].into_iter().chain(grant.split(' ')).collect::<Vec<_>>())?;
+        ensure!(made.status.success(), "{}", said(&made));
+        let token = String::from_utf8(made.stdout)?.trim().to_owned();
+
+        let (_, answer) =
+            Self::default().ask(testbed, speaker, dice, "POST /ui/login", &format!("token={token}")).await?;
+        let cookie = between(&answer, "set-cookie: ", ";")?;
+        let login =
+            Self { headers: format!("\r\nAuthorization: Bearer {token}\r\nCookie: {cookie}"), ..Self::default() };
+
+        let (_, page) = login.ask(testbed, speaker, dice, "GET /ui/jobs", "").await?;
+        Ok(Self { form_key: between(between(&page, "name=\"form_key\"", ">")?, "value=\"", "\"")?.into(), ..login })
+    }
+
+    /// Waits out the limits of rates: a request that was not looked at proves nothing.
+    async fn ask(
+        &self,
+        testbed: &Testbed,
+        speaker: &Speaker,
+        dice: &mut Dice,
+        line: &str,
+        body: &str,
+    ) -> anyhow::Result<(u16, String)> {
+        let head = format!("{line} HTTP/1.1\r\nContent-Type: application/json{}", self.headers);
+        for _ in 0..100 {
+            match speaker.ask(testbed.targets[0].api, &head, body, dice).await? {
+                (429 | 503 | 504, _) => tokio::time::sleep(super::PAUSE).await,
+                answer => return Ok(answer),
+            }
+        }
+        anyhow::bail!("the master is too busy for {line}")
+    }
 }
 
 struct Attack<'a> {
@@ -97,28 +140,12 @@ impl Attack<'_> {
         self.tried.breaches.extend((!held).then_some(what));
     }
 
-    /// Waits out the limits of rates: a request that was not looked at proves nothing.
     async fn ask(&mut self, login: &Login, line: &str, body: &str) -> anyhow::Result<(u16, String)> {
-        let head = format!("{line} HTTP/1.1\r\nContent-Type: application/json{}", login.headers);
-        for _ in 0..100 {
-            match self.speaker.ask(self.testbed.targets[0].api, &head, body, &mut self.dice).await? {
-                (429 | 503 | 504, _) => tokio::time::sleep(super::PAUSE).await,
-                answer => return Ok(answer),
-            }
-        }
-        anyhow::bail!("the master is too busy for {line}")
+        login.ask(self.testbed, self.speaker, &mut self.dice, line, body).await
     }
 
     async fn sign_in(&mut self, world: &World, grant: &str) -> anyhow::Result<Login> {
-        let made = world.saltern(&[0], &["token", "create"].into_iter().chain(grant.split(' ')).collect::<Vec<_>>())?;
-        ensure!(made.status.success(), "{}", said(&made));
-        let token = String::from_utf8(made.stdout)?.trim().to_owned();
-        let (_, answer) = self.ask(&Login::default(), "POST /ui/login", &format!("token={token}")).await?;
-        let cookie = between(&answer, "set-cookie: ", ";")?;
-        let login =
-            Login { headers: format!("\r\nAuthorization: Bearer {token}\r\nCookie: {cookie}"), ..Login::default() };
-        let (_, page) = self.ask(&login, "GET /ui/jobs", "").await?;
-        Ok(Login { form_key: between(between(&page, "name=\"form_key\"", ">")?, "value=\"", "\"")?.into(), ..login })
+        Login::create(world, self.testbed, self.speaker, &mut self.dice, grant).await
     }
 
     async fn routes(&mut self, small: &Login, viewer: &Login) -> anyhow::Result<()> {
@@ -225,10 +252,15 @@ impl Attack<'_> {
 }
 
 /// Each path, with the text that names its handlers: `get(…).post(…)`.
-fn routes() -> impl Iterator<Item = (&'static str, &'static str)> {
-    let calls = ROUTERS.iter().flat_map(|source| source.split(".route(").skip(1));
+pub(super) fn routes() -> impl Iterator<Item = (&'static str, &'static str)> {
     let rows = TABLE.split("Route::").skip(1).filter_map(|row| Some((row.split('"').nth(1)?, row.split('"').next()?)));
-    rows.chain(calls.filter_map(|call| call.split("))").next()?.trim_start().strip_prefix('"')?.split_once('"')))
+    rows.chain(ROUTERS.into_iter().flat_map(routes_in))
+}
+
+/// The same for the calls of `.route(…)` in the source of one router.
+pub(super) fn routes_in(source: &'static str) -> impl Iterator<Item = (&'static str, &'static str)> {
+    let calls = source.split(".route(").skip(1);
+    calls.filter_map(|call| call.split("))").next()?.trim_start().strip_prefix('"')?.split_once('"'))
 }
 
 fn job(kind: TargetKind, target: &str, function: &str, words: &[&str]) -> Submit {

@@ -144,12 +144,26 @@ impl Rogues {
 
     /// Makes these calls as an accepted minion, one after the other, and gives their answers.
     pub async fn call(&self, target: Target, calls: Vec<Call>) -> anyhow::Result<Vec<Result<Answer, Refusal>>> {
-        let (mut session, _) = self.granted(target, &*self.accepted[0].lock().await).await?;
+        self.call_as(0, target, calls).await
+    }
+
+    /// The same as the accepted rogue `number`. It pings while it waits, so that the master keeps its session.
+    pub async fn call_as(
+        &self,
+        number: usize,
+        target: Target,
+        calls: Vec<Call>,
+    ) -> anyhow::Result<Vec<Result<Answer, Refusal>>> {
+        let (mut session, _) = self.granted(target, &*self.accepted[number].lock().await).await?;
         let mut answers = Vec::new();
         for (sequence, call) in (0..).zip(calls) {
             session.sender.send(&ToMaster::Call { sequence, deadline_ms: 60_000, call }).await?;
             answers.push(loop {
-                if let ToMinion::Reply { result, .. } = session.receiver.recv().await? {
+                let Ok(message) = tokio::time::timeout(PATIENCE / 2, session.receiver.recv()).await else {
+                    session.sender.send(&ToMaster::Ping { sequence, round_trip_us: None }).await?;
+                    continue;
+                };
+                if let ToMinion::Reply { result, .. } = message? {
                     break result;
                 }
             });

@@ -24,6 +24,8 @@ impl AttackList {
         let options = attack::Options { seed: self.seed, time, minions: self.minions };
         let report = super::runtime()?.block_on(attack::run(options))?;
         println!("{report}");
-        Ok(if report.faults().is_empty() { ExitCode::SUCCESS } else { ExitCode::FAILURE })
+        let cost = super::runtime()?.block_on(attack::cost::run())?;
+        println!("{cost}");
+        Ok(if report.faults().is_empty() && cost.faults().is_empty() { ExitCode::SUCCESS } else { ExitCode::FAILURE })
     }
 }

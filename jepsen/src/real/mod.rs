@@ -59,6 +59,8 @@ pub struct Wish {
     pub distances: Option<Distances>,
     /// Lines for every master's configuration.
     pub master_extra: String,
+    /// The limit of each master's memory (`RLIMIT_DATA`), in bytes.
+    pub master_data_bytes_max: Option<u64>,
     /// Lines for every minion's configuration.
     pub minion_extra: String,
 }
@@ -175,6 +177,7 @@ fn plan(wish: &Wish, folder: &Path) -> Plan {
         distances: wish.distances.clone(),
         folder: folder.to_path_buf(),
         master_extra: wish.master_extra.clone(),
+        master_data_bytes_max: wish.master_data_bytes_max,
         minion_extra: wish.minion_extra.clone(),
         environment: faults::environment(),
         ..Plan::default()

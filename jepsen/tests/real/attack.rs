@@ -3,7 +3,13 @@
 //! The short form; `saltern-jepsen attack --seconds 300` is the long one.
 
 use saltern_jepsen::attack::report::GROWTH_KIB_MAX;
-use saltern_jepsen::attack::{Options, run};
+use saltern_jepsen::attack::testbed::Testbed;
+use saltern_jepsen::attack::{Options, cost, enrolled, run};
+use saltern_jepsen::real::World;
+use saltern_wire::Map;
+use saltern_wire::mine::{MineReport, MineStamp, restrict};
+use saltern_wire::session::{Answer, Call};
+use saltern_wire::target::{Target, TargetKind};
 use std::time::Duration;
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
@@ -16,5 +22,41 @@ async fn whatever_strangers_do_the_fleets_jobs_complete() -> anyhow::Result<()> 
     assert_eq!(faults, Vec::<String>::new(), "the limit of memory is {GROWTH_KIB_MAX} KiB");
     let struck: u64 = report.strikes.values().map(|strikes| strikes.done + strikes.cut).sum();
     assert!(struck > 300, "only {struck} strikes");
+    Ok(())
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn the_most_expensive_inputs_end_no_master_and_lose_no_job() -> anyhow::Result<()> {
+    let report = cost::run().await?;
+    println!("{report}");
+    assert!(report.faults().is_empty());
+    Ok(())
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_minion_that_reports_the_id_of_another_is_matched_by_its_own() -> anyhow::Result<()> {
+    let mut world = World::calm(1, 0).await?;
+    let testbed = Testbed::new(&world.cluster.fleet, world.cluster.ca_fingerprint.parse()?);
+    let rogues = enrolled(&mut world, &testbed, 1).await?;
+    let by_id = |id: &str| Target { kind: TargetKind::Grain, expression: format!("id:{id}") };
+    let report = |function: &str, value| MineReport {
+        function: function.into(),
+        value: Some(value),
+        stamp: MineStamp { incarnation: 1, counter: 1 },
+    };
+
+    let lie = Call::Facts(Map::from_iter([("id".into(), "db-1".into())]));
+    let reports = vec![report("open", 1.into()), report("private", restrict(2.into(), &by_id("db-1")))];
+    let stored = rogues.call(testbed.targets[0], vec![lie, Call::MineReport(reports)]).await?;
+    assert_eq!(stored, [Ok(Answer::Done), Ok(Answer::Done)]);
+
+    let mut counts = Vec::new();
+    for (target, function) in [(by_id("rogue-0"), "open"), (by_id("db-1"), "open"), (Target::glob("*"), "private")] {
+        let answers =
+            rogues.call(testbed.targets[0], vec![Call::MineGet { target, function: function.into() }]).await?;
+        let [Ok(Answer::Mine(entries))] = answers.as_slice() else { anyhow::bail!("{answers:?}") };
+        counts.push(entries.len());
+    }
+    assert_eq!(counts, [1, 0, 0]);
     Ok(())
 }

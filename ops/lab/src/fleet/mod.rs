@@ -58,6 +58,8 @@ pub struct Plan {
     pub folder: PathBuf,
     /// Lines for every master's configuration.
     pub master_extra: String,
+    /// The limit of each master's memory (`RLIMIT_DATA`), in bytes.
+    pub master_data_bytes_max: Option<u64>,
     /// Lines for every minion's configuration.
     pub minion_extra: String,
     /// Environment variables of every member; [`FOLDER_PLACEHOLDER`] in a value becomes the member's folder.
@@ -280,8 +282,13 @@ impl Fleet {
     /// Starts a master that was initialised or joined.
     pub fn start_master(&mut self, number: usize) -> Result<(), FleetError> {
         let master = &mut self.masters[number];
-        let arguments = ["run".into(), "-c".into(), master.config().display().to_string()];
-        let program = &self.binaries.master;
+        let mut arguments = vec!["run".into(), "-c".into(), master.config().display().to_string()];
+        let mut program = self.binaries.master.as_path();
+        if let Some(bytes) = self.plan.master_data_bytes_max {
+            // The limit has to hold from the start: it does not cover what the allocator has reserved before.
+            arguments.splice(0..0, [format!("--data={bytes}"), program.display().to_string()]);
+            program = Path::new("prlimit");
+        }
         let process = Process::start(&master.name, program, &arguments, &master.folder, &master.environment)?;
         master.process = Some(process);
         Ok(())

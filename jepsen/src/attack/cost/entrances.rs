@@ -1,0 +1,171 @@
+//! Says for every route and every call of a minion whether it takes an input whose cost its sender controls.
+//!
+//! **Invariants.** A new route fails the test below until it is listed, and a new call does not compile until it has an arm in
+//! [`of_call`]. A run fails unless it has sent each kind of input through every entrance that is listed for it.
+
+use saltern_wire::session::Call;
+
+/// A kind of input that can be small and still cost much.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
+pub enum Input {
+    /// A target, a glob or a regular expression.
+    Target,
+    /// A request that makes the master render pillar.
+    Pillar,
+    /// A commit that the master imports.
+    Commit,
+}
+
+/// The names of the calls that take such an input.
+const MINE_GET: &str = "call MineGet";
+const MINE_REPORT: &str = "call MineReport";
+const PILLAR: &str = "call Pillar";
+
+impl Input {
+    /// Returns the routes and calls that take this input.
+    pub fn entrances(self) -> &'static [&'static str] {
+        match self {
+            Self::Target => &[
+                MINE_GET,
+                MINE_REPORT,
+                "POST /v1/jobs",
+                "GET /v1/jobs",
+                "GET /v1/mine",
+                "GET /v1/audit",
+                "POST /v1/keys/accept",
+                "POST /v1/keys/reject",
+                "POST /v1/keys/delete",
+                "POST /v1/tokens",
+                "POST /v1/secrets",
+                "POST /v1/enrolments",
+                "GET /ui/run",
+                "POST /ui/run",
+                "GET /ui/mine",
+                "GET /ui/minions",
+                "GET /ui/keys",
+            ],
+            Self::Pillar => &[PILLAR, "POST /v1/jobs", "GET /v1/minions/{id}/pillar", "GET /v1/pillar"],
+            Self::Commit => &[
+                "POST /v1/files/offer",
+                "POST /v1/files/push",
+                "POST /v1/files/update",
+                "POST /git/{tree}/{service}",
+                "POST /git/update",
+            ],
+        }
+    }
+}
+
+/// Returns the name under which `call` is listed as an entrance, or `None` if its cost is bounded by its length.
+pub fn of_call(call: &Call) -> Option<&'static str> {
+    match call {
+        Call::MineGet { .. } => Some(MINE_GET),
+        Call::MineReport(_) => Some(MINE_REPORT),
+        Call::Pillar(_) => Some(PILLAR),
+        Call::Accept(_) | Call::Return(_) | Call::Facts(_) | Call::Files(_) | Call::Plan(_) | Call::Startup(..) => None,
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::attack::rights::{routes, routes_in};
+    use std::collections::BTreeSet;
+
+    /// The routes that take no target, import no commit and render no pillar.
+    const OTHER_ROUTES: &[&str] = &[
+        "GET /v1/openapi.json",
+        "GET /v1/whoami",
+        "GET /v1/keys",
+        "GET /v1/enrolments",
+        "DELETE /v1/enrolments/{id}",
+        "GET /v1/jobs/{jid}",
+        "GET /v1/jobs/{jid}/events",
+        "GET /v1/jobs/{jid}/story",
+        "POST /v1/jobs/{jid}/pause",
+        "POST /v1/jobs/{jid}/resume",
+        "POST /v1/jobs/{jid}/kill",
+        "GET /v1/jobs/{jid}/changes",
+        "GET /v1/drift",
+        "GET /v1/minions",
+        "GET /v1/minions/{id}",
+        "POST /v1/minions/{id}/labels",
+        "GET /v1/secrets",
+        "POST /v1/secrets/delete",
+        "GET /v1/files/environments",
+        "GET /v1/files/log",
+        "GET /v1/files/list",
+        "GET /v1/files/content",
+        "GET /v1/files/diff",
+        "POST /v1/files/remove",
+        "POST /v1/moves",
+        "GET /v1/cluster/status",
+        "GET /v1/cluster/forecast",
+        "GET /v1/cluster/secrets",
+        "POST /v1/cluster/join-token",
+        "POST /v1/cluster/join",
+        "POST /v1/cluster/members",
+        "POST /v1/cluster/transfer-leader",
+        "POST /v1/cluster/rotate-secrets",
+        "POST /v1/master/stop",
+        "GET /v1/config",
+        "PUT /v1/config/{name}",
+        "GET /v1/drill",
+        "POST /v1/drill",
+        "GET /v1/drills",
+        "GET /v1/drills/{name}",
+        "POST /v1/drills/{name}",
+        "GET /v1/tokens",
+        "DELETE /v1/tokens/{id}",
+        "GET /v1/events",
+        "GET /v1/snapshot",
+        "GET /metrics",
+        "GET /readyz",
+        "GET /livez",
+        "GET /ui/",
+        "GET /ui/minions/{id}",
+        "GET /ui/jobs",
+        "GET /ui/jobs/{jid}",
+        "GET /ui/jobs/{jid}/{minion}",
+        "GET /ui/drift",
+        "GET /ui/files",
+        "GET /ui/events",
+        "GET /ui/drills",
+        "GET /ui/drills/{name}",
+        "GET /ui/jobs/{jid}/change",
+        "POST /ui/jobs/{jid}/change",
+        "GET /ui/keys/decide",
+        "POST /ui/keys/decide",
+        "GET /ui/stream/events",
+        "GET /ui/stream/jobs/{jid}",
+        "POST /ui/logout",
+        "POST /ui/login",
+        "GET /ui/login",
+        "GET /ui/asset/{name}",
+        "GET /",
+        "GET /ui",
+        "GET /git/{tree}/info/refs",
+    ];
+
+    #[test]
+    fn every_route_is_classified() {
+        let mut served = BTreeSet::new();
+        for (path, handlers) in routes().chain(routes_in(include_str!("../../../../cluster/api/src/routes/git.rs"))) {
+            for method in ["GET", "POST", "PUT", "DELETE"] {
+                if handlers.contains(&format!("{}(", method.to_lowercase())) {
+                    served.insert(format!("{method} {path}"));
+                }
+            }
+        }
+
+        let entrances = [Input::Target, Input::Pillar, Input::Commit].into_iter().flat_map(Input::entrances);
+        let listed = entrances.filter(|name| !name.starts_with("call ")).chain(OTHER_ROUTES);
+        let listed: BTreeSet<String> = listed.map(|name| (*name).to_owned()).collect();
+
+        let differing: Vec<&String> = served.symmetric_difference(&listed).collect();
+        assert!(
+            differing.is_empty(),
+            "add these to `Input::entrances` or OTHER_ROUTES, or remove them: {differing:#?}"
+        );
+    }
+}

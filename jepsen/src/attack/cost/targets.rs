@@ -1,0 +1,192 @@
+//! The most expensive targets, globs and patterns of tokens, through every entrance that takes one.
+//!
+//! The largest accepted inputs are searched for with the master's own budget, so they follow any change of the limits.
+
+use super::Verdict::{self, Accepted, Refused};
+use super::entrances::Input;
+use super::{Attack, Attempt};
+use anyhow::ensure;
+use futures::future::try_join_all;
+use saltern_lab::fleet::jobs;
+use saltern_wire::access::{Grant, PATTERNS_MAX};
+use saltern_wire::crypto::Identity;
+use saltern_wire::limits::{TARGET_BYTES_MAX, TARGET_GLOB_BYTES_MAX, TARGET_STEPS_MAX};
+use saltern_wire::mine::{MineReport, MineStamp, restrict};
+use saltern_wire::session::Call;
+use saltern_wire::target::{Budget, Target, TargetKind};
+use saltern_wire::{Map, RequestId, Value};
+use serde_json::json;
+use std::sync::atomic::Ordering;
+
+/// A word that compiles to much memory.
+const LARGE_WORD: &str = r"E@(?u)\w{19}";
+
+/// Wildcards in the glob that is slow on the grain `x`. It takes one step for each of them and each byte of the grain.
+const WILDCARDS: usize = 1000;
+
+/// Requests that are sent at the same time. Without a limit on the work in progress, they would fill a master's memory.
+const FLOOD: usize = 64;
+
+/// The longest target that fits into the head of a request once it is escaped, in bytes.
+const QUERY_BYTES_MAX: usize = 10_000;
+
+/// Sends them all.
+pub(super) async fn send(attack: &Attack<'_>) -> anyhow::Result<()> {
+    // The slow glob spends 96 % of a budget on this grain.
+    let grain_bytes = usize::try_from(TARGET_STEPS_MAX)? / WILDCARDS * 96 / 100;
+    let grains = Map::from_iter([("x".to_owned(), Value::from("a".repeat(grain_bytes)))]);
+    let answer = attack.ask_as(0, Call::Facts(grains)).await?;
+    ensure!(answer.is_ok(), "the long grain was not stored: {answer:?}");
+
+    let slow_word = format!("G@x:*{}b*", "?".repeat(WILDCARDS));
+    let largest = largest(LARGE_WORD, |target| target.matcher(&mut Budget::full()).is_ok());
+    for (what, target, expected) in [
+        ("the slowest target", repeated(&slow_word, 1), Accepted),
+        ("twice the slowest target", repeated(&slow_word, 2), Refused),
+        ("the largest target", largest.clone(), Accepted),
+        ("the longest target", repeated("E@a?", TARGET_BYTES_MAX / 8 - 2), Accepted),
+        ("600 large regular expressions", repeated(LARGE_WORD, 600), Refused),
+        ("100 regular expressions with many colons", repeated(r"J@a:::::::::::::::\w{19}", 100), Refused),
+    ] {
+        send_target(attack, what, &target, expected).await?;
+    }
+
+    let query = format!("kind=compound&function=f&target={}", escaped(&largest.expression));
+    try_join_all((0..FLOOD).map(|_| get(attack, "GET /v1/mine", "a flood of the largest target", Accepted, &query)))
+        .await?;
+
+    send_stored(attack, &slow_word).await?;
+    send_globs(attack).await?;
+    send_grants(attack).await
+}
+
+/// Sends `target` through the entrances that take a target of any kind.
+async fn send_target(attack: &Attack<'_>, what: &str, target: &Target, expected: Verdict) -> anyhow::Result<()> {
+    call(attack, what, expected, Call::MineGet { target: target.clone(), function: "f".into() }).await?;
+
+    let job = jobs::job(target.kind, &target.expression, "test.ping", &[]);
+    post(attack, "POST /v1/jobs", what, expected, &serde_json::to_string(&job)?).await?;
+
+    let query = format!("kind=compound&function=test.ping&target={}", escaped(&target.expression));
+    let request = RequestId::from_bytes(u128::from(attack.requests.load(Ordering::Relaxed)).to_be_bytes());
+    let form = format!("form_key={}&request={request}&{query}", attack.login.form_key);
+    post(attack, "POST /ui/run", what, expected, &form).await?;
+
+    if target.expression.len() <= QUERY_BYTES_MAX {
+        get(attack, "GET /v1/mine", what, expected, &query).await?;
+        get(attack, "GET /ui/run", what, expected, &query).await?;
+    }
+    Ok(())
+}
+
+/// Stores expensive targets as `allow_tgt`, and has a reader compile and match those that were accepted.
+async fn send_stored(attack: &Attack<'_>, slow_word: &str) -> anyhow::Result<()> {
+    let largest = largest(LARGE_WORD, |target| target.stored_matcher(&mut Budget::full()).is_ok());
+    let cases = [
+        ("the largest allow_tgt", largest, Accepted, Accepted),
+        ("an allow_tgt that is slow for its reader", repeated(slow_word, 2), Accepted, Refused),
+        ("an allow_tgt of 400 large regular expressions", repeated(LARGE_WORD, 400), Refused, Accepted),
+    ];
+    for (counter, (what, readers, when_stored, when_read)) in (1..).zip(cases) {
+        let function = format!("stored-{counter}");
+        let value = Some(restrict(Value::Null, &readers));
+        let report = MineReport { function: function.clone(), value, stamp: MineStamp { incarnation: 1, counter } };
+        call(attack, what, when_stored, Call::MineReport(vec![report])).await?;
+        call(attack, what, when_read, Call::MineGet { target: Target::glob("*"), function }).await?;
+    }
+    Ok(())
+}
+
+/// Sends a slow glob that matches nothing, and one that is too long, through the entrances that take a single glob.
+async fn send_globs(attack: &Attack<'_>) -> anyhow::Result<()> {
+    let too_long = "?".repeat(TARGET_GLOB_BYTES_MAX + 1);
+    for (what, glob, expected) in
+        [("a slow glob", "*?????????#*", Accepted), ("a long glob", too_long.as_str(), Refused)]
+    {
+        for (entrance, parameter) in [
+            ("GET /v1/jobs", "minion"),
+            ("GET /v1/jobs", "function"),
+            ("GET /v1/audit", "action"),
+            ("GET /ui/minions", "id"),
+            ("GET /ui/keys", "id"),
+            ("GET /ui/mine", "function=f&target"),
+        ] {
+            get(attack, entrance, what, expected, &format!("{parameter}={}", escaped(glob))).await?;
+        }
+        for entrance in ["POST /v1/keys/accept", "POST /v1/keys/reject", "POST /v1/keys/delete"] {
+            post(attack, entrance, what, expected, &json!({"select": {"glob": glob}}).to_string()).await?;
+        }
+
+        let enrolment = json!({"keys": [Identity::from_seed([7; 32]).public_key()], "minions": glob});
+        post(attack, "POST /v1/enrolments", what, expected, &enrolment.to_string()).await?;
+    }
+
+    let query = format!("action=*{}b*", escaped(&"?".repeat(200)));
+    get(attack, "GET /v1/audit", "a slower glob", Refused, &query).await
+}
+
+/// Sends the patterns that are stored with tokens and secrets.
+async fn send_grants(attack: &Attack<'_>) -> anyhow::Result<()> {
+    let globs = |count: usize| vec!["*?????????#*".to_owned(); count];
+    let is_accepted = |count: &usize| Grant { targets: globs(*count), ..Grant::viewer() }.check().is_ok();
+    let most = (1..=PATTERNS_MAX).take_while(is_accepted).count();
+    for (what, count, expected) in [("the slowest globs", most, Accepted), ("one glob more", most + 1, Refused)] {
+        let token =
+            json!({"name": format!("globs-{count}"), "role": "viewer", "targets": globs(count), "ttl_ms": 60_000});
+        post(attack, "POST /v1/tokens", what, expected, &token.to_string()).await?;
+
+        let secret = json!({"name": "globs", "value": "a secret value", "readers": {"minions": globs(count)}});
+        post(attack, "POST /v1/secrets", what, expected, &secret.to_string()).await?;
+    }
+
+    for (what, calls, expected) in
+        [("large patterns of arguments", 1, Accepted), ("too many of them", PATTERNS_MAX, Refused)]
+    {
+        let calls = vec![json!({"function": "test.arg", "args": vec![r"\w{15}"; PATTERNS_MAX]}); calls];
+        let name = format!("calls-{}", calls.len());
+        let token = json!({"name": name, "role": "operator", "targets": ["*"], "calls": calls, "ttl_ms": 60_000});
+        post(attack, "POST /v1/tokens", what, expected, &token.to_string()).await?;
+    }
+    Ok(())
+}
+
+/// Returns `count` copies of `word` joined by `or`, and one minion that exists.
+fn repeated(word: &str, count: usize) -> Target {
+    Target { kind: TargetKind::Compound, expression: format!("{word} or ").repeat(count) + "minion-1" }
+}
+
+/// Returns the target with the most copies of `word` that `is_accepted` allows.
+fn largest(word: &str, is_accepted: impl Fn(&Target) -> bool) -> Target {
+    let counts: Vec<usize> = (1..TARGET_BYTES_MAX / word.len()).collect();
+    repeated(word, counts.partition_point(|count| is_accepted(&repeated(word, *count))))
+}
+
+/// Percent-encodes every byte of `text`.
+fn escaped(text: &str) -> String {
+    text.bytes().map(|byte| format!("%{byte:02x}")).collect()
+}
+
+async fn get(
+    attack: &Attack<'_>,
+    entrance: &'static str,
+    what: &str,
+    expected: Verdict,
+    query: &str,
+) -> anyhow::Result<()> {
+    attack.request(Attempt { input: Input::Target, entrance, what: what.into(), expected }, "", query, "").await
+}
+
+async fn post(
+    attack: &Attack<'_>,
+    entrance: &'static str,
+    what: &str,
+    expected: Verdict,
+    body: &str,
+) -> anyhow::Result<()> {
+    attack.request(Attempt { input: Input::Target, entrance, what: what.into(), expected }, "", "", body).await
+}
+
+async fn call(attack: &Attack<'_>, what: &str, expected: Verdict, call: Call) -> anyhow::Result<()> {
+    let answer = attack.ask_as(0, call.clone()).await?;
+    attack.note_call(Input::Target, &call, what, expected, &answer)
+}
