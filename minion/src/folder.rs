@@ -6,6 +6,7 @@
 //!   minion_id        the id that it last ran under, as text
 //!   born             its incarnation, drawn when the folder was made
 //!   directory        the newest directory of masters that it verified, with the CA key it verified it under
+//!   routes           which masters answered at which address, if some address is not the directory's
 //!   facts            which grains were reported to the truth last, and as whom
 //!   mine             the counter of its mine reports and the names it reported
 //!   grains           grains set by `grains.setval`
@@ -17,6 +18,7 @@
 //!
 //! Everything here goes through [`Disk`], so that the simulation keeps it in memory; only [`lock`] needs a real file.
 
+use crate::attach::Routes;
 use saltern_wire::codec::{CodecError, Encoded, decode, encode};
 use saltern_wire::crypto::{Identity, PublicKey, Signed};
 use saltern_wire::id::Ordinal;
@@ -215,6 +217,16 @@ impl Folder {
     /// Keeps a directory.
     pub fn keep_directory(&self, kept: &KeptDirectory) -> Result<(), FolderError> {
         self.write(&self.root.join("directory"), &encode(kept))
+    }
+
+    /// Returns the saved routes to the masters, which are empty if none were saved.
+    pub fn routes(&self) -> Result<Routes, FolderError> {
+        Ok(self.read_record(&self.root.join("routes"))?.unwrap_or_default())
+    }
+
+    /// Saves the routes to the masters.
+    pub fn keep_routes(&self, routes: &Routes) -> Result<(), FolderError> {
+        self.write(&self.root.join("routes"), &encode(routes))
     }
 
     /// Which grains were reported last.

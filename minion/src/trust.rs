@@ -9,7 +9,7 @@ use crate::folder::KeptDirectory;
 use saltern_wire::crypto::{Fingerprint, PublicKey, SignatureError, Signed, Verified};
 use saltern_wire::handshake::Expectation;
 use saltern_wire::job::Job;
-use saltern_wire::master::{Certificate, Directory, MasterRecord, MasterState};
+use saltern_wire::master::{Certificate, Directory, MasterRecord};
 use saltern_wire::{ClusterId, MasterId};
 
 /// Why a directory is refused.
@@ -141,10 +141,9 @@ impl Trust {
         }
     }
 
-    /// Masters that may be attached to.
-    pub fn active_masters(&self) -> impl Iterator<Item = &MasterRecord> {
-        let masters = self.directory.iter().flat_map(|directory| directory.masters.iter());
-        masters.filter(|master| master.state == MasterState::Active)
+    /// All masters of the newest directory, in any state.
+    pub fn masters(&self) -> impl Iterator<Item = &MasterRecord> {
+        self.directory.iter().flat_map(|directory| directory.masters.iter())
     }
 
     /// Checks a job against the directory.

@@ -8,6 +8,9 @@
 # The address that minions and the other masters reach this one by. Never 0.0.0.0: it is told to others.
 #interface: 192.0.2.1
 
+# The host that minions and the other masters are told, if it is not the interface's. Minions behind a proxy do not need it.
+#advertise: m1.example.org
+
 # Where it stands. A cluster survives the loss of a region if its voters are in three.
 #region: eu
 #zone: eu-1

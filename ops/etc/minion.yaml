@@ -6,6 +6,10 @@
 # Some masters of the cluster; it learns the others from them.
 #master: [m1.example.org, m2.example.org, m3.example.org]
 
+# The port of the masters' fan-out, if it is forwarded under another number; by default each master names its own. For masters
+# that share one host, give a port for each address of `master`: {'gw.example.org:14506': 14505, 'gw.example.org:24506': 24505}.
+#publish_port: 4505
+
 # Whom to trust: `saltern cluster status` on a master shows it.
 #ca_fingerprint: 64 hexadecimal digits
 

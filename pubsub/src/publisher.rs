@@ -59,7 +59,7 @@ impl Publisher {
 
     /// Draws a capability that lets one connection subscribe. The session that hands it out revokes it when it ends.
     pub fn admit(&self) -> Capability {
-        let capability = Capability(draw(&*self.entropy));
+        let capability = Capability::issue(&*self.entropy);
         self.fanout.admit(capability);
         capability
     }

@@ -2,9 +2,13 @@
 //!
 //! A session's sending half is not cancel safe, so a task of its own owns it, fed through a bounded queue. A master that
 //! does not drain the queue is as good as gone. Dropping the connection ends the task and closes everything.
+//!
+//! If the subscription cannot be opened, the connection reports that to the master, which then sends jobs and keepalives through
+//! the session. The connection keeps trying to subscribe, so the rest of the agent sees the same events in both cases.
 
+use super::subscription::Subscription;
 use crate::attach::{Patience, Vitals};
-use futures::FutureExt;
+use crate::config::publish_port::PublishPort;
 use futures::future::BoxFuture;
 use saltern_pubsub::call::{Session, SessionReceiver, SessionSender};
 use saltern_pubsub::subscriber::{RefusedFrames, Subscriber};
@@ -34,7 +38,7 @@ pub(super) enum Event {
     Session(Box<ToMinion>),
     /// The master says something to everyone.
     Broadcast(Box<Broadcast>),
-    /// The subscription stands.
+    /// The master's broadcasts arrive from now on, over the fan-out or through the session.
     Subscribed,
     /// It is over.
     Lost(String),
@@ -66,6 +70,10 @@ pub(super) struct Connection {
     outgoing: mpsc::Sender<ToMaster>,
     broken: oneshot::Receiver<String>,
     fanout: FanoutState,
+    /// The attempts to subscribe, until one succeeds.
+    subscription: Option<Subscription>,
+    /// Whether the master has confirmed that it sends its broadcasts through the session.
+    session_delivery: bool,
     rekeys: Vec<FanoutKey>,
     _writer: DropGuard,
 }
@@ -95,6 +103,8 @@ impl Connection {
             outgoing,
             broken,
             fanout: FanoutState::None,
+            subscription: None,
+            session_delivery: false,
             rekeys: Vec::new(),
             _writer: token.drop_guard(),
         }
@@ -121,22 +131,52 @@ impl Connection {
 
     /// Tells the master what the agent says of itself, if that has changed.
     pub(super) fn report(&mut self, report: &AgentReport) {
-        if self.reported != *report && self.send(ToMaster::Report(report.clone())) {
-            self.reported = report.clone();
+        let report = AgentReport { fanout_error: self.fanout_error().map(str::to_owned), ..report.clone() };
+        if self.reported != report && self.send(ToMaster::Report(report.clone())) {
+            self.reported = report;
         }
     }
 
     /// Subscribes with a grant, in place of an earlier subscription.
-    pub(super) fn subscribe(&mut self, mut grant: Grant, io: &Io) {
-        // A master that listens everywhere cannot know under which name it was reached.
-        let anywhere = matches!(grant.address.host(), "" | "0.0.0.0" | "::");
-        if anywhere {
-            grant.address = Address::new(self.address.host(), grant.address.port());
-        }
-        let (transport, clock, key) = (io.transport.clone(), io.clock.clone(), self.certificate.public_key);
+    pub(super) fn subscribe(&mut self, mut grant: Grant, publish_port: &PublishPort, io: &Io) {
+        grant.address = publish_port.fanout_address(&self.address, grant.address.port());
+        let subscription = Subscription::new(grant, self.certificate.public_key, io.clone());
+
         self.rekeys.clear();
-        self.fanout =
-            FanoutState::Opening(async move { Subscriber::open(transport.as_ref(), &grant, key, clock).await }.boxed());
+        self.fanout = FanoutState::Opening(subscription.attempt());
+        self.subscription = Some(subscription);
+    }
+
+    /// Returns why the fan-out cannot be reached, while that is so.
+    fn fanout_error(&self) -> Option<&str> {
+        self.subscription.as_ref()?.error()
+    }
+
+    /// Asks the master for delivery through the session, and schedules the next attempt to subscribe.
+    fn handle_subscribe_error(&mut self, error: &TransportError) {
+        self.fanout = FanoutState::None;
+        let Some(subscription) = &mut self.subscription else { return };
+
+        let newest_key = std::mem::take(&mut self.rekeys).pop();
+        subscription.handle_failure(error, newest_key);
+        self.fanout = FanoutState::Opening(subscription.attempt());
+
+        // The agent reports only on its primary session, and this one may still be about to take over.
+        self.report(&self.reported.clone());
+    }
+
+    /// Turns a message of the session into an event. A keepalive in the session takes the place of one on the fan-out.
+    fn event_of(&mut self, message: ToMinion) -> Event {
+        match message {
+            ToMinion::Keepalive(keepalive) if self.fanout_error().is_some() => {
+                if std::mem::replace(&mut self.session_delivery, true) {
+                    Event::Broadcast(Box::new(Broadcast::Keepalive(keepalive)))
+                } else {
+                    Event::Subscribed
+                }
+            }
+            message => Event::Session(Box::new(message)),
+        }
     }
 
     /// Takes a new fan-out key.
@@ -158,6 +198,18 @@ impl Connection {
 
     /// The next event. Cancel safe.
     pub(super) async fn next(&mut self) -> Event {
+        if self.session_delivery {
+            self.vitals.waive_keepalive();
+        }
+        loop {
+            if let Some(event) = self.step().await {
+                return event;
+            }
+        }
+    }
+
+    /// Waits until something happens. Returns `None` if the agent need not know of it. Cancel safe.
+    async fn step(&mut self) -> Option<Event> {
         let fanout = &mut self.fanout;
         let fanout_event = async {
             match fanout {
@@ -166,11 +218,11 @@ impl Connection {
                 FanoutState::Open(subscriber) => Ok(subscriber.recv().await),
             }
         };
-        tokio::select! {
+        let event = tokio::select! {
             biased;
             cause = &mut self.broken => Event::Lost(cause.unwrap_or_else(|_| "the sending task is gone".into())),
             message = self.receiver.recv() => match message {
-                Ok(message) => Event::Session(Box::new(message)),
+                Ok(message) => self.event_of(message),
                 Err(error) => Event::Lost(error.to_string()),
             },
             event = fanout_event => match event {
@@ -179,11 +231,19 @@ impl Connection {
                 Err(Ok(mut subscriber)) => {
                     self.rekeys.drain(..).for_each(|key| subscriber.rekey(key));
                     self.fanout = FanoutState::Open(Box::new(subscriber));
+                    self.session_delivery = false;
+                    if let Some(subscription) = self.subscription.take() {
+                        subscription.handle_success();
+                    }
                     Event::Subscribed
                 }
-                Err(Err(error)) => Event::Lost(format!("fan-out: {error}")),
+                Err(Err(error)) => {
+                    self.handle_subscribe_error(&error);
+                    return None;
+                }
             },
-        }
+        };
+        Some(event)
     }
 }
 

@@ -151,7 +151,11 @@ impl Core {
         }
         let home = Home { region: config.region.clone(), zone: config.zone.clone() };
         let mut candidates = Candidates::new(config.id.clone(), home, &config.masters);
-        candidates.handle_directory(rules.trust.active_masters());
+        candidates.handle_directory(rules.trust.masters());
+        match folder.routes() {
+            Ok(routes) => candidates.restore_routes(routes),
+            Err(error) => tracing::warn!(%error, "the saved addresses of masters are not used; they are learned again"),
+        }
         let (asks, asks_inlet) = mpsc::channel(64);
         let (ended, ended_inlet) = mpsc::unbounded_channel();
         let mine_functions = Arc::new(config.mine_functions.clone());
@@ -412,6 +416,11 @@ impl Core {
 
     /// Does what is due by the clock.
     pub(super) fn poll(&mut self, now: Duration) {
+        if let Some(routes) = self.candidates.take_changed_routes()
+            && let Err(error) = self.folder.keep_routes(&routes)
+        {
+            tracing::warn!(%error, "the addresses of masters could not be saved");
+        }
         if self.running.values().any(|running| running.adopted) && now >= self.next_look {
             self.next_look = now + ADOPTED_POLL;
             let adopted = self.running.iter().filter(|(_, running)| running.adopted);

@@ -61,6 +61,7 @@ impl Core {
     /// A session stands with a master whose certificate was checked: may it be obeyed?
     pub(super) fn handle_session(&mut self, connection: &mut Connection, now: Duration) {
         connection.reported = self.report.clone();
+        self.candidates.handle_answer(&connection.address, connection.certificate.master);
         let place = self.rules.trust.place(&connection.certificate);
         if place == Place::Absent {
             self.refusals.count("master_not_in_directory", now);
@@ -140,7 +141,7 @@ impl Core {
             }
             ToMinion::Grant(grant) => {
                 self.handle_grant();
-                connection.subscribe(grant, &self.io);
+                connection.subscribe(grant, &self.config.publish_port, &self.io);
                 Fate::Stay
             }
             ToMinion::Labels(labels) => {
@@ -166,6 +167,8 @@ impl Core {
             }
             // Said on the session that waits, about the one that is worked through.
             ToMinion::Promote { .. } => Fate::Stay,
+            // The master sent it before it heard that this minion has reached the fan-out.
+            ToMinion::Keepalive(_) => Fate::Stay,
         }
     }
 
@@ -195,7 +198,7 @@ impl Core {
                 if self.rules.trust.generation() != generation {
                     self.facts.handle_generation();
                 }
-                let masters = self.rules.trust.active_masters();
+                let masters = self.rules.trust.masters();
                 self.candidates.handle_directory(masters);
             }
         }

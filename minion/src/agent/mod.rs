@@ -30,6 +30,7 @@ mod run;
 mod standby;
 mod standstill;
 mod startup;
+mod subscription;
 
 use crate::config::Config;
 use crate::executor::Executor;
@@ -79,7 +80,7 @@ pub struct Status {
     pub attached: Option<Attached>,
     /// What the truth thinks of its key, as far as it has heard.
     pub standing: Option<KeyStatus>,
-    /// Whether it listens to its master's fan-out.
+    /// Whether it gets its master's broadcasts: over the fan-out, or through the session if it cannot reach the fan-out.
     pub subscribed: bool,
     /// The master with which a second session waits.
     pub standby: Option<Attached>,

@@ -13,18 +13,21 @@
 //! through the old master until the new fan-out is up, and stays there if that fails. When other masters report a master as dead, the
 //! minion pings it once more before believing them.
 //!
+//! Behind a proxy the minion cannot always tell which master an address leads to. If another master answers, it closes that session
+//! before it attaches and dials again, a bounded number of times ([`crate::attach::Search`]).
+//!
 //! **It refuses** a standby session with the primary session's master, under any address, or with a master outside the directory.
 
 use super::connection::{Connection, Event};
 use super::core::Core;
 use super::hear::{Fate, Wish};
 use super::run::{Loop, Missed, Phase, dialling};
-use crate::attach::{Pulse, StandbyTarget, jittered};
+use crate::attach::{Pulse, Search, StandbyTarget, jittered};
 use crate::trust::Place;
 use futures::future::BoxFuture;
 use saltern_pubsub::call::Session;
 use saltern_wire::MasterId;
-use saltern_wire::io::{Address, draw};
+use saltern_wire::io::draw;
 use saltern_wire::session::{KeyStatus, MoveReason, SessionRole, ToMaster, ToMinion};
 use std::time::Duration;
 
@@ -241,7 +244,8 @@ impl Loop {
             }
             Err(Missed::Failed(error)) => {
                 tracing::debug!(master = %wanted.address, %error, "could not open a second session");
-                return self.refuse_standby(&wanted.address, Duration::ZERO, now);
+                self.core.candidates.handle_unanswered(&wanted.address);
+                return self.refuse_standby(wanted.master, Duration::ZERO, now);
             }
         };
         let master = session.certificate.master;
@@ -249,9 +253,29 @@ impl Loop {
         let patience = if matches!(purpose, Purpose::Standby { .. }) { patience.of_standby() } else { patience };
         let mut connection = Connection::new(session, wanted.address.clone(), patience, now, &self.tasks);
         self.core.handle_session(&mut connection, now);
-        if master == primary || master != wanted.master || connection.admit_by.is_some() {
+        let mut purpose = purpose;
+        if master != wanted.master {
+            let is_leaving = matches!(purpose, Purpose::Takeover { .. });
+            match self.core.candidates.search(&wanted, master, primary, is_leaving) {
+                Search::Redial(next) => return self.dial_standby(next, purpose),
+                Search::GiveUp => {
+                    let address = &wanted.address;
+                    tracing::warn!(master = %wanted.master, %address, "no second session: only other masters answer");
+                    return self.refuse_standby(wanted.master, REVIEW_EVERY, now);
+                }
+                Search::Settle => {
+                    let random = self.core.random();
+                    self.core.candidates.handle_standby_failure(wanted.master, Duration::ZERO, now, random);
+                    if let Purpose::Standby { preferred } = &mut purpose {
+                        // The next review finds out whether this master is better than the primary one, too.
+                        *preferred = false;
+                    }
+                }
+            }
+        }
+        if master == primary || connection.admit_by.is_some() {
             tracing::warn!(%master, address = %wanted.address, "another master answers there than the directory says");
-            return self.refuse_standby(&wanted.address, REVIEW_EVERY, now);
+            return self.refuse_standby(wanted.master, REVIEW_EVERY, now);
         }
         let role = match purpose {
             Purpose::Standby { preferred } => SessionRole::Standby { primary, preferred },
@@ -264,10 +288,10 @@ impl Loop {
         self.standby = Standby::Open { connection: Box::new(connection), purpose, accepted: false, review };
     }
 
-    /// There is no second session at this address for a while.
-    fn refuse_standby(&mut self, address: &Address, asked: Duration, now: Duration) {
+    /// There is no second session with this master for a while.
+    fn refuse_standby(&mut self, master: MasterId, asked: Duration, now: Duration) {
         let random = self.core.random();
-        self.core.candidates.handle_standby_failure(address, asked, now, random);
+        self.core.candidates.handle_standby_failure(master, asked, now, random);
         let delay = self.core.standby_delay();
         self.standby = Standby::Waiting { at: Some(now + delay) };
     }
@@ -277,7 +301,7 @@ impl Loop {
             return;
         };
         tracing::info!(master = %connection.certificate.master, reason, ?purpose, "left the second session");
-        self.refuse_standby(&connection.address, asked, now);
+        self.refuse_standby(connection.certificate.master, asked, now);
     }
 
     /// Something happened on the second session.
@@ -310,6 +334,7 @@ impl Loop {
                     self.credit_standby = Some(bytes);
                     Fate::Stay
                 }
+                ToMinion::Keepalive(_) => Fate::Leave("it sent a keepalive that was not asked for".into()),
                 ToMinion::Credit { .. } => Fate::Leave("it gave credit to a standby session".into()),
                 message @ (ToMinion::Grant(_) | ToMinion::Rekey(_) | ToMinion::Offer(_) | ToMinion::Reply { .. }) => {
                     if takes_over.is_some() {
@@ -392,10 +417,7 @@ impl Loop {
         }
         let candidates = &self.core.candidates;
         let wanted = match wish.to {
-            Some(master) => candidates.address_of(master).map(|address| {
-                let address = address.clone();
-                StandbyTarget { address, master, preferred: false }
-            }),
+            Some(master) => candidates.require(master),
             None => candidates.standby(primary, false, now).or_else(|| candidates.elsewhere(primary)),
         };
         match wanted {

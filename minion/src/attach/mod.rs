@@ -2,6 +2,7 @@
 //!
 //! ```text
 //!   candidates   configured addresses + active masters of the directory: whom to dial, and where the standby session waits
+//!   route        which masters an address leads to: their own, a forwarded one, or a load balancer's
 //!   choice       what makes one master better than another: how near it is, how fast, and this minion's own order
 //!   vitals       one attached master's signs of life: pongs on the session, keepalives on the fan-out, quorum
 //! ```
@@ -13,10 +14,12 @@
 
 mod candidates;
 mod choice;
+mod route;
 mod vitals;
 
-pub use candidates::{BACKOFF_MAX, Candidates, Choice, StandbyTarget};
+pub use candidates::{BACKOFF_MAX, Candidates, Choice, Search, StandbyTarget};
 pub use choice::{Apart, Home, Place, Tier, apart};
+pub use route::Routes;
 pub use vitals::{NO_QUORUM_PATIENCE, NO_QUORUM_SPREAD, Patience, Pulse, Vitals};
 
 use std::time::Duration;

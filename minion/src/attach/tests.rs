@@ -114,14 +114,14 @@ fn a_standby_session_waits_in_another_failure_domain() {
 fn a_master_that_fails_as_standby_is_passed_over_for_a_while() {
     let mut candidates = at_home("web-1");
     let own = if candidates.choose(seconds(1)).expect("five").address.host() == "m1" { 1 } else { 2 };
-    let third = Address::new("m3", 4506);
-    candidates.handle_standby_failure(&third, Duration::ZERO, seconds(1), 0);
+    let third = MasterId(3);
+    candidates.handle_standby_failure(third, Duration::ZERO, seconds(1), 0);
     let (next, _) = standby(&candidates, own, 1).expect("another");
     assert!(next == 4 || next == 5, "no other zone here: another region, not {next}");
     let again = candidates.standby_again(seconds(1)).expect("a time");
     assert!(again >= seconds(16) && again <= seconds(24), "{again:?}");
     assert_eq!(standby(&candidates, own, 30), Some((3, false)));
-    candidates.handle_standby_failure(&third, seconds(100), seconds(30), 0);
+    candidates.handle_standby_failure(third, seconds(100), seconds(30), 0);
     assert_ne!(standby(&candidates, own, 100), Some((3, false)), "it asked for it");
     assert_eq!(standby(&candidates, own, 130), Some((3, false)));
 }

@@ -218,6 +218,12 @@ impl Vitals {
         self.handle_quorum(keepalive.quorum, now);
     }
 
+    /// Stops waiting for the next keepalive. Keepalives that come through the session may queue behind a download, and pings
+    /// already show whether the session is alive.
+    pub fn waive_keepalive(&mut self) {
+        self.keepalive_due = None;
+    }
+
     fn handle_quorum(&mut self, quorum: bool, now: Duration) {
         self.no_quorum_since = if quorum { None } else { self.no_quorum_since.or(Some(now)) };
     }

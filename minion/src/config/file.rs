@@ -12,6 +12,8 @@ pub struct Layer {
     pub id: Option<String>,
     /// Salt's `master`: one address or a list.
     pub master: Option<OneOrMany>,
+    /// Salt's `publish_port`: one port, or a mapping from addresses of `master` to ports.
+    pub publish_port: Option<Value>,
     /// SHA-256 of the cluster CA's key, 64 hexadecimal digits; shown by `saltern cluster status`.
     pub ca_fingerprint: Option<String>,
     /// The data folder.
@@ -160,6 +162,7 @@ impl Layer {
         match name {
             "id" => self.id = Some(text.into()),
             "master" => self.master = Some(OneOrMany::One(text.into())),
+            "publish_port" => self.publish_port = number()?.map(Value::from),
             "ca_fingerprint" => self.ca_fingerprint = Some(text.into()),
             "data_dir" => self.data_dir = Some(text.into()),
             "log_level" => self.log_level = Some(text.into()),
@@ -216,6 +219,7 @@ impl Layer {
         }
         put(&mut self.id, over.id);
         put(&mut self.master, over.master);
+        put(&mut self.publish_port, over.publish_port);
         put(&mut self.ca_fingerprint, over.ca_fingerprint);
         put(&mut self.data_dir, over.data_dir);
         put(&mut self.mine_interval, over.mine_interval);

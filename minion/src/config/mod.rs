@@ -10,6 +10,7 @@
 
 pub mod file;
 pub mod load;
+pub mod publish_port;
 pub mod salt;
 pub mod startup;
 pub mod states;
@@ -42,6 +43,8 @@ pub struct Config {
     pub id_is_hostname: bool,
     /// Masters to start from; the directory adds the others.
     pub masters: Vec<Address>,
+    /// The ports at which it reaches the masters' fan-outs, where they differ from the masters' own.
+    pub publish_port: publish_port::PublishPort,
     /// SHA-256 of the cluster CA's public key; what every master has to prove.
     pub ca_fingerprint: Option<Fingerprint>,
     /// Where key, journal and outbox live.
@@ -130,6 +133,7 @@ impl Config {
             id,
             id_is_hostname: false,
             masters: Vec::new(),
+            publish_port: publish_port::PublishPort::default(),
             ca_fingerprint: None,
             data_dir: PathBuf::from("/var/lib/saltern/minion"),
             mine_functions: Vec::new(),

@@ -5,6 +5,7 @@ mod binary;
 mod common;
 mod disk;
 mod files;
+mod forwarded;
 mod killed;
 mod lame;
 mod long;

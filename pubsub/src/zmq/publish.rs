@@ -17,7 +17,7 @@ use super::inner::PrivateFolder;
 use super::limiter::ConnectionLimiter;
 use super::limits::GateLimits;
 use super::pub_reader::{self, Subscribers};
-use super::violation::{ViolationLog, count};
+use super::violation::{CutReason, ViolationLog, count};
 use super::{gate, subscriber_task};
 use bytes::Bytes;
 use saltern_wire::io::{Address, Capability, Fanout, TransportError};
@@ -90,16 +90,16 @@ impl Hub {
     }
 
     /// Uses up a capability. The token is cancelled when it is revoked.
-    pub(super) fn redeem(&self, capability: Capability) -> Option<CancellationToken> {
+    pub(super) fn redeem(&self, capability: Capability) -> Result<CancellationToken, CutReason> {
         let mut rights = self.rights();
-        let right = rights.get_mut(&capability)?;
-        match right {
-            Right::Unused => {
+        match rights.get_mut(&capability) {
+            Some(right @ Right::Unused) => {
                 let revoked = CancellationToken::new();
                 *right = Right::Used(revoked.clone());
-                Some(revoked)
+                Ok(revoked)
             }
-            Right::Used(_) => None,
+            None if capability.is_well_formed() => Err(CutReason::Misrouted),
+            Some(Right::Used(_)) | None => Err(CutReason::Capability),
         }
     }
 

@@ -62,7 +62,9 @@ async fn open(
     write_all(&outer, &mut message(&key)).await.map_err(|error| closed(&error))?;
     let welcome = match reader.next().await {
         Ok(welcome) => welcome,
-        Err(StreamError::Closed) => return Err(closed(&"the gate closed it: the capability is unknown or used")),
+        Err(StreamError::Closed) => {
+            return Err(closed(&"the gate closed it: the capability is unknown or used, or another master answered"));
+        }
         Err(error) => {
             let refused = closed(&error);
             blame(error);

@@ -63,7 +63,7 @@ async fn admit(hub: &Arc<Hub>, outer: &TcpStream) -> Result<Admitted, CutReason>
     let first = reader.next().await?.whole_message().map_err(StreamError::from)?;
     let key = first.body().strip_prefix(&[SUBSCRIBE]).and_then(|key| key.try_into().ok());
     let capability = Capability(key.ok_or(StreamError::Frame(FrameError::Subscription))?);
-    let revoked = hub.redeem(capability).ok_or(CutReason::Capability)?;
+    let revoked = hub.redeem(capability)?;
     let ticket = Ticket { hub: hub.clone(), capability };
     if !reader.into_buffer().is_empty() {
         return Err(StreamError::Frame(FrameError::Subscription).into());

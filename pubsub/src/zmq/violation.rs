@@ -61,6 +61,8 @@ counters! {
     bad_frame,
     /// Cut: no capability, an unknown or a used one.
     bad_capability,
+    /// Cut: a well-formed capability that is not valid here. Behind a load balancer it is usually another master's.
+    misrouted,
     /// Heartbeats that were answered.
     heartbeats,
     /// Cut: its capability was revoked.
@@ -93,6 +95,8 @@ pub(super) enum CutReason {
     Crowded,
     #[error("its capability is unknown or used")]
     Capability,
+    #[error("its capability is for another master, or was withdrawn")]
+    Misrouted,
     #[error("its capability was revoked")]
     Revoked,
     #[error("it did not drain its queue")]
@@ -130,6 +134,7 @@ impl CutReason {
             Self::TimedOut(_) => (&counters.timed_out, Some("timed_out")),
             Self::Crowded => (&counters.refused_unproven, Some("refused_unproven")),
             Self::Capability => (&counters.bad_capability, Some("bad_capability")),
+            Self::Misrouted => (&counters.misrouted, None),
             Self::Revoked => (&counters.revoked, None),
             Self::Evicted => (&counters.evicted, Some("evicted")),
             Self::Gapped => (&counters.gapped, None),

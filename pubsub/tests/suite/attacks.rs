@@ -225,6 +225,19 @@ async fn a_subscription_without_a_capability_is_cut() {
 }
 
 #[tokio::test]
+async fn a_capability_of_another_master_is_refused_and_its_sender_is_not_named_as_an_offender() {
+    let mut master = Master::start(quick()).await;
+    let capability = Capability::issue(&saltern_pubsub::clock::SystemEntropy);
+
+    let subscribed = soon("the refusal", master.transport.subscribe(&master.fanout.address(), capability)).await;
+
+    assert!(subscribed.is_err());
+    until("the count", || count(&master.counters.misrouted) == 1).await;
+    assert_eq!(master.transport.violations().top(), []);
+    master.still_serves().await;
+}
+
+#[tokio::test]
 async fn a_subscriber_that_speaks_after_its_welcome_is_cut() {
     let mut master = Master::start(quick()).await;
     let [_, fanout] = master.ports();

@@ -28,6 +28,10 @@ pub struct AgentReport {
     /// The job that runs states, and the state that it has come to.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub progress: Option<(JobId, String)>,
+    /// Why it cannot subscribe to the fan-out of this session's master. While this is set, the master sends every job and every
+    /// keepalive through the session.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub fanout_error: Option<String>,
 }
 
 impl AgentReport {
@@ -62,6 +66,7 @@ impl AgentReport {
             others: self.others.iter().copied().take(OTHERS_MAX).collect(),
             trouble: self.trouble.as_deref().map(shown),
             progress: self.progress.as_ref().map(|(jid, text)| (*jid, shown(text))),
+            fanout_error: self.fanout_error.as_deref().map(shown),
         }
     }
 }

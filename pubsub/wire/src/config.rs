@@ -10,7 +10,6 @@ const SALT_KEYS: &[(&str, &str)] = &[
         "remove it: minions choose a master, fail over and try again by themselves",
     ),
     ("master_port", "write the port behind the host in `master`, as HOST:PORT"),
-    ("publish_port", "remove it: each master tells its minions that port"),
     (
         "master_finger verify_master_* master_sign_* always_verify_signature",
         "minions pin the cluster by `ca_fingerprint`",

@@ -247,6 +247,24 @@ pub trait Listener: Send + 'static {
 #[derive(Clone, Copy, PartialEq, Eq, Hash, PartialOrd, Ord, Serialize, Deserialize)]
 pub struct Capability(pub [u8; 16]);
 
+impl Capability {
+    /// The first bytes of every capability that a master issues. They are no secret; the other 112 bits are.
+    const PREFIX: [u8; 2] = [0xfa, 0x45];
+
+    /// Draws a new capability.
+    pub fn issue(entropy: &dyn Entropy) -> Self {
+        let mut bytes: [u8; 16] = draw(entropy);
+        bytes[..Self::PREFIX.len()].copy_from_slice(&Self::PREFIX);
+        Self(bytes)
+    }
+
+    /// Returns whether it has the form that [`Capability::issue`] gives. This grants nothing. It only lets a gate tell a minion
+    /// that a load balancer sent to the wrong master from a peer that sends garbage.
+    pub fn is_well_formed(&self) -> bool {
+        self.0.starts_with(&Self::PREFIX)
+    }
+}
+
 impl fmt::Debug for Capability {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         f.write_str("Capability(…)")

@@ -16,7 +16,7 @@ use crate::Map;
 use crate::agent::AgentReport;
 use crate::codec::Encoded;
 use crate::crypto::Signed;
-use crate::fanout::{FanoutKey, Offer};
+use crate::fanout::{FanoutKey, Keepalive, Offer};
 use crate::fetch::{FileAnswer, FileCall};
 use crate::freshness::{FreshnessProof, Nonce};
 use crate::id::{JobId, MasterId, Ordinal, Revision};
@@ -252,6 +252,9 @@ pub enum ToMinion {
     Rekey(FanoutKey),
     /// A job that the minion still owes an answer for.
     Offer(Offer),
+    /// A keepalive for a minion that has reported [`AgentReport::fanout_error`]. The first one confirms that the master now sends
+    /// every job through the session.
+    Keepalive(Keepalive),
     /// Answer to a ping.
     Pong {
         /// The ping's number.
@@ -333,7 +336,8 @@ pub enum KeyStatus {
 /// The right to listen to one master's fan-out.
 #[derive(Debug, Clone, PartialEq, Serialize, Deserialize)]
 pub struct Grant {
-    /// Where it is. The host is the one the minion dialled unless the master names another.
+    /// The master's own address for it. A minion uses only the port, with the host at which it reached the session, because the
+    /// master cannot know how it is reached from the minion's network.
     pub address: Address,
     /// Opens the gate, once.
     pub capability: Capability,

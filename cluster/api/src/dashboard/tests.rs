@@ -144,6 +144,7 @@ fn minion_view(text: &str) -> MinionView {
         coverage: HEARD,
         cloned: None,
         trouble: None,
+        fanout_error: None,
     }
 }
 

@@ -73,6 +73,7 @@ fn view(api: &Api, directory: Option<&Directory>, ordinal: Ordinal, id: MinionId
     MinionView {
         cloned: api.truth.tables().cloned_since(&id),
         trouble: whereabouts.trouble,
+        fanout_error: whereabouts.fanout_error,
         id,
         ordinal,
         presence: whereabouts.presence,

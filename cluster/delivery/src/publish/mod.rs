@@ -258,8 +258,9 @@ impl Publishing {
         let route = route(roster.count_of(&waiting), roster.counts().accepted);
         let sent = route == Route::Fanout && self.publish(&Broadcast::Job(offer.clone()));
         let roster = self.sessions.roster();
-        // A frame reaches all subscribers. Only minions that may not have subscribed yet also get an offer.
-        let whom = if sent { waiting & roster.seated_since(now.saturating_sub(SUBSCRIBING)) } else { waiting };
+        // A frame reaches all subscribers. Only minions that cannot subscribe, or may not have yet, also get an offer.
+        let unsubscribed = || roster.without_fanout() | roster.seated_since(now.saturating_sub(SUBSCRIBING));
+        let whom = if sent { waiting & unsubscribed() } else { waiting };
         let message = Arc::new(ToMinion::Offer(offer));
         for (seat, send_queue) in roster.targeted(&whom) {
             if seat.enrolled <= opened {
@@ -308,13 +309,24 @@ impl Publishing {
 
     /// Offers their open jobs to those who have just come: a herd costs one look at each job, not one a minion.
     fn handle_seated(&mut self, first: Ordinal, seated: &mut mpsc::Receiver<Ordinal>) {
+        let mut newcomers = RoaringBitmap::new();
         let mut next = Some(first);
         while let Some(ordinal) = next {
+            newcomers.insert(ordinal.0);
             self.known.insert(ordinal.0);
             self.ledger.seat(ordinal);
             self.tell_labels(ordinal);
             next = seated.try_recv().ok();
         }
+
+        // A minion without the fan-out waits for a first keepalive, which confirms that its session carries every job.
+        let without_fanout = newcomers & self.sessions.roster().without_fanout();
+        if !without_fanout.is_empty()
+            && let Some(keepalive) = self.current_keepalive(self.sequence)
+        {
+            self.send_keepalive(keepalive, &without_fanout);
+        }
+
         let attached = self.sessions.roster().ordinals();
         self.offer_seated(&attached);
     }
@@ -415,28 +427,48 @@ impl Publishing {
 
     /// Publishes a keepalive; answers how long it is to the next.
     fn keepalive(&mut self) -> Duration {
+        if let Some(keepalive) = self.current_keepalive(self.sequence + 1) {
+            self.sequence = keepalive.sequence;
+            self.publish(&Broadcast::Keepalive(keepalive.clone()));
+            self.send_keepalive(keepalive, &self.sessions.roster().without_fanout());
+        }
+        self.keepalive_interval()
+    }
+
+    fn keepalive_interval(&self) -> Duration {
+        Duration::from_millis(self.replica.tables().settings().keepalive_interval_ms.max(1))
+    }
+
+    /// Builds a keepalive that describes this moment. Returns `None` before the cluster is known here, because a minion could not
+    /// check it against anything.
+    fn current_keepalive(&self, sequence: u64) -> Option<Keepalive> {
         let state = self.replica.tables();
-        let interval = Duration::from_millis(state.settings().keepalive_interval_ms.max(1));
-        // Before the cluster is known here, there is nothing that a minion could check a keepalive against.
-        let Some(cluster) = state.cluster() else { return interval };
+        let cluster = state.cluster()?;
         let held = state.directory().and_then(|signed| signed.peek().ok());
         let directory = held.map_or((0, 0), |held| (held.generation, held.version));
         let window = self.sessions.reconnect_window();
         let window_ms = u64::try_from(window.as_millis()).unwrap_or(u64::MAX);
-        self.sequence += 1;
-        let keepalive = Keepalive {
+
+        Some(Keepalive {
             cluster,
-            sequence: self.sequence,
+            sequence,
             newest_job: self.newest_job,
             time: self.replica.now(),
             directory,
             quorum: self.quorum,
             reconnect_window_ms: window_ms,
-            next_ms: u64::try_from(interval.as_millis()).unwrap_or(u64::MAX),
+            next_ms: u64::try_from(self.keepalive_interval().as_millis()).unwrap_or(u64::MAX),
             level: state.level(),
-        };
-        self.publish(&Broadcast::Keepalive(keepalive));
-        interval
+        })
+    }
+
+    /// Sends a keepalive through the sessions of `minions`. A session whose queue is nearly full goes without this one.
+    fn send_keepalive(&self, keepalive: Keepalive, minions: &RoaringBitmap) {
+        let message = Arc::new(ToMinion::Keepalive(keepalive));
+        let now = self.clock.monotonic();
+        for (_, send_queue) in self.sessions.roster().targeted(minions) {
+            send_queue.offer(Arc::clone(&message), now);
+        }
     }
 
     /// Sends a frame to all; says whether it left.

@@ -383,7 +383,7 @@ impl Shared {
         }
     }
 
-    /// Where minions find this master's fan-out: as the directory says, which is what the operator named.
+    /// This master's own address for its fan-out: as the directory says, which is what the operator named.
     fn fanout_address(&self) -> Address {
         let directory = self.replica.tables().directory().and_then(|signed| signed.peek().ok());
         let own = directory.as_ref().and_then(|directory| directory.master(self.replica.id()));
@@ -557,7 +557,7 @@ enum OpenError {
     },
 }
 
-/// Handshake and first message, each under its limit; `None` if the minion was given a slot instead.
+/// Handshake and first message, each under its limit; `None` if the minion was given a slot instead, or left.
 async fn open(shared: &Shared, link: Link) -> Result<Option<(ServedSession, Attach)>, OpenError> {
     let within = Duration::from_millis(HANDSHAKE_TIMEOUT_MS);
     let peer = link.peer.clone();
@@ -588,6 +588,11 @@ async fn open(shared: &Shared, link: Link) -> Result<Option<(ServedSession, Atta
             | ToMaster::Enrol(_)
             | ToMaster::AskNewest { .. },
         )) => Err(OpenError::NotAttached { peer }),
+        Ok(Err(saltern_pubsub::channel::SessionError::Transport(TransportError::Closed { .. }))) => {
+            // Minions do this routinely when a load balancer has sent them to a master that they did not want.
+            tracing::debug!(%peer, "a minion left before it attached");
+            Ok(None)
+        }
         Ok(Err(error)) => Err(error.into()),
         Err(_) => {
             let after_ms = HANDSHAKE_TIMEOUT_MS * u64::from(PATIENCE);

@@ -41,6 +41,7 @@ impl Outbound {
             | ToMinion::Newest(_)
             | ToMinion::Grant(_)
             | ToMinion::Rekey(_)
+            | ToMinion::Keepalive(_)
             | ToMinion::Pong { .. }
             | ToMinion::Credit { .. }
             | ToMinion::Promote { .. }

@@ -199,6 +199,8 @@ struct SessionTable {
     by_key: BTreeMap<PublicKey, Session>,
     accepted: BTreeMap<u32, PublicKey>,
     ordinals: RoaringBitmap,
+    /// Those of `ordinals` whose minions cannot reach the fan-out.
+    without_fanout: RoaringBitmap,
     /// When seats were given lately, and to which number; some have left by now.
     recent: VecDeque<(Duration, u32)>,
     /// Those that wait.
@@ -254,6 +256,9 @@ impl Roster {
         }
         session.seat = Some(seat);
         session.shown = true;
+        if session.agent.fanout_error.is_some() {
+            table.without_fanout.insert(seat.ordinal.0);
+        }
         table.accepted.insert(seat.ordinal.0, *key);
         table.ordinals.insert(seat.ordinal.0);
         table.recent.push_back((seat.given, seat.ordinal.0));
@@ -277,9 +282,22 @@ impl Roster {
 
     /// What the session's agent says of itself from now on, if the session is still the one of its key.
     pub fn set_agent(&self, key: &PublicKey, id: SessionId, agent: AgentReport) {
-        if let Some(session) = self.lock().by_key.get_mut(key).filter(|session| session.id == id) {
-            session.agent = agent;
+        let mut table = self.lock();
+        let Some(session) = table.by_key.get_mut(key).filter(|session| session.id == id) else { return };
+        let lacks_fanout = agent.fanout_error.is_some();
+        session.agent = agent;
+
+        let Some(seat) = session.seat else { return };
+        if lacks_fanout {
+            table.without_fanout.insert(seat.ordinal.0);
+        } else {
+            table.without_fanout.remove(seat.ordinal.0);
         }
+    }
+
+    /// Returns the numbers of the accepted minions that cannot reach the fan-out and need everything through their sessions.
+    pub fn without_fanout(&self) -> RoaringBitmap {
+        self.lock().without_fanout.clone()
     }
 
     /// The sessions that wait, and are `wanted`.
@@ -403,6 +421,7 @@ impl SessionTable {
         {
             self.accepted.remove(&seat.ordinal.0);
             self.ordinals.remove(seat.ordinal.0);
+            self.without_fanout.remove(seat.ordinal.0);
         }
         Some(session)
     }

@@ -124,6 +124,7 @@ pub(crate) async fn run(shared: Arc<Shared>, served: ServedSession, opening: Ope
         seating: false,
         proving: false,
         enrolled: false,
+        caught_up: false,
         work: FuturesUnordered::new(),
         share: Share::new(shared.io.clock.monotonic()),
         window: ReturnWindow::new(shared.credit.clone(), id),
@@ -201,6 +202,8 @@ struct Reader<'a> {
     proving: bool,
     /// Whether the minion has had its one attempt to enrol.
     enrolled: bool,
+    /// Whether the minion was offered its open jobs again because it cannot reach the fan-out.
+    caught_up: bool,
     work: FuturesUnordered<BoxFuture<'static, Done>>,
     /// Its requests, counted against its limit.
     share: Share,
@@ -381,6 +384,7 @@ impl Reader<'_> {
             ToMaster::Report(agent) => {
                 self.agent = agent.bounded();
                 self.shared.roster.set_agent(&self.who.public_key, self.who.id, self.agent.clone());
+                self.catch_up();
                 self.compare_agents();
             }
             ToMaster::Call { sequence, deadline_ms, call } => self.handle_call(sequence, deadline_ms, call),
@@ -395,6 +399,20 @@ impl Reader<'_> {
                 self.work.push(work.map(|()| Done::Called).boxed());
             }
             ToMaster::Attach(_) => self.end("a session attaches once", RETRY_AFTER_MS),
+        }
+    }
+
+    /// Has publishing offer the open jobs again to a minion that reports that it cannot reach the fan-out, where it may have missed
+    /// some. This happens once in a session, so that a minion cannot make publishing repeat the work at will.
+    fn catch_up(&mut self) {
+        if let Some(KeyStatus::Accepted { ordinal }) = self.told
+            && self.agent.fanout_error.is_some()
+            && !self.role.is_standby()
+            && !self.caught_up
+        {
+            self.caught_up = true;
+            // If the channel is full, the sweep and the next keepalive do the same a little later.
+            let _ = self.shared.seated.try_send(ordinal);
         }
     }
 

@@ -314,6 +314,7 @@ mod tests {
                 version: None,
                 round_trip_us: None,
                 trouble: None,
+                fanout_error: None,
                 progress: None,
             },
             at: Some("m2".into()),

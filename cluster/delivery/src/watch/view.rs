@@ -240,6 +240,7 @@ mod tests {
                 version: None,
                 round_trip_us: None,
                 trouble: None,
+                fanout_error: None,
                 progress: None,
             };
             assert_eq!(reason(progress, &whereabouts), expect);

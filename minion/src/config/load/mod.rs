@@ -1,6 +1,7 @@
 //! Merges the layers of configuration and checks the result. Every error is one line that names the place and the remedy.
 
 use super::file::{Layer, SetError};
+use super::publish_port::PublishPort;
 use super::states::StateSettings;
 use super::{CONFIG_BYTES_MAX, CONFIG_PATH_DEFAULT, Config, MineFunction, SESSION_PORT_DEFAULT};
 use crate::grains;
@@ -190,6 +191,10 @@ fn check(layer: Layer, hostname: &str) -> Result<Config, ConfigError> {
         if !config.masters.contains(&address) {
             config.masters.push(address);
         }
+    }
+    if let Some(value) = &layer.publish_port {
+        config.publish_port =
+            PublishPort::parse(value, &config.masters).map_err(|cause| refuse("publish_port", &cause))?;
     }
     if let Some(text) = &layer.ca_fingerprint {
         config.ca_fingerprint = Some(text.trim().parse().map_err(|error| refuse("ca_fingerprint", &error))?);
@@ -390,6 +395,31 @@ mod tests {
         }
         let text = loaded(&"# \n".repeat(1 << 20), &[]).expect_err("too long").to_string();
         assert!(text.contains("the file is longer than "), "{text}");
+    }
+
+    #[test]
+    fn publish_port_is_one_port_or_one_for_each_address() {
+        let fanout = |yaml: &str, environment: &[(&str, &str)], session: &str| {
+            let config = loaded(&format!("master: [gw, 'gw:14506']\n{yaml}"), environment).expect(yaml);
+            config.publish_port.fanout_address(&session.parse().expect("an address"), 4505).to_string()
+        };
+        assert_eq!(fanout("", &[], "gw:14506"), "gw:4505");
+        assert_eq!(fanout("publish_port: 5505", &[], "gw:14506"), "gw:5505");
+        assert_eq!(fanout("", &[("SALTERN_MINION_PUBLISH_PORT", "5505")], "gw:4506"), "gw:5505");
+        assert_eq!(fanout("publish_port: {gw: 5505, 'gw:14506': 14505}", &[], "gw:4506"), "gw:5505");
+        assert_eq!(fanout("publish_port:\n  gw:14506: 14505", &[], "gw:14506"), "gw:14505");
+        assert_eq!(fanout("publish_port: {'gw:14506': 14505}", &[], "m2:4506"), "m2:4505");
+
+        for (yaml, expected) in [
+            ("publish_port: 0", "publish_port: 0 is not a port"),
+            ("publish_port: 70000", "70000 is not a port"),
+            ("publish_port: [1, 2]", "is not a port"),
+            ("publish_port: {gw: soon}", "\"soon\" is not a port"),
+            ("publish_port: {'gw:7': 4505}", "gw:7 is not listed in `master`"),
+        ] {
+            let text = loaded(&format!("master: gw\n{yaml}"), &[]).expect_err(yaml).to_string();
+            assert!(text.contains(expected), "{yaml}: {text}");
+        }
     }
 
     #[test]

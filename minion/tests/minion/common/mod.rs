@@ -466,7 +466,24 @@ async fn serve_session(mut world: World, link: Link, mut says: broadcast::Receiv
                     world.truth.lock().expect("sound").roles.push((world.id, role));
                     world.standing.mark_changed();
                 }
-                Ok(ToMaster::Report(_) | ToMaster::Enrol(_)) => {}
+                Ok(ToMaster::Report(report)) => {
+                    let mut truth = world.truth.lock().expect("sound");
+                    if report.fanout_error.is_some() {
+                        said.push(ToMinion::Keepalive(Keepalive {
+                            cluster: CLUSTER,
+                            sequence: 0,
+                            newest_job: None,
+                            time: LogicalTime::from_unix_micros(1_795_392_390_000_000),
+                            directory: (1, 1),
+                            quorum: true,
+                            reconnect_window_ms: 0,
+                            next_ms: 500,
+                            level: truth.level,
+                        }));
+                    }
+                    truth.fanout_error = report.fanout_error;
+                }
+                Ok(ToMaster::Enrol(_)) => {}
                 Ok(ToMaster::AskNewest { nonce }) => {
                     let held = world.directory.borrow().peek().expect("whole");
                     let (cluster, directory) = (held.cluster, (held.generation, held.version));

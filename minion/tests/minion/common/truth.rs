@@ -32,6 +32,8 @@ pub struct Truth {
     pub slots: Vec<(MasterId, Slot)>,
     /// What a master says before it proves that its directory is the newest.
     pub before_proof: Vec<ToMinion>,
+    /// Why the minion cannot reach a fan-out, according to its last report.
+    pub fanout_error: Option<String>,
 }
 
 impl Default for Truth {
@@ -52,6 +54,7 @@ impl Default for Truth {
             lame: BTreeMap::new(),
             slots: Vec::new(),
             before_proof: Vec::new(),
+            fanout_error: None,
         }
     }
 }

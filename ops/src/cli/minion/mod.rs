@@ -138,6 +138,7 @@ fn about(minion: &MinionView) -> String {
     let parts = [
         minion.cloned.map(|_| CLONED.to_owned()),
         minion.trouble.as_deref().map(|trouble| style::paint(BAD, &style::clean(trouble))),
+        minion.fanout_error.as_deref().map(|error| format!("no fan-out ({})", style::clean(error))),
         master,
         minion.since.map(|since| format!("since {since}")),
         minion.round_trip_us.filter(|_| connected).map(milliseconds),
@@ -269,6 +270,7 @@ mod tests {
             coverage: None,
             cloned: None,
             trouble: None,
+            fanout_error: None,
         }
     }
 

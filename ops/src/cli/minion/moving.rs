@@ -188,6 +188,7 @@ mod tests {
             coverage: None,
             cloned: None,
             trouble: None,
+            fanout_error: None,
         }
     }
 

@@ -394,6 +394,9 @@ pub struct MinionView {
     /// What is wrong with its data folder, as it says itself.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub trouble: Option<String>,
+    /// Why it cannot reach its master's fan-out, as it says itself. It gets every job through its session instead.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub fanout_error: Option<String>,
     /// Its grains; only in `/v1/minions/{id}`.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub grains: Option<Map>,

@@ -16,6 +16,8 @@ struct Came {
 pub(super) fn register(registry: &mut Registry, api: &Api) {
     let help = "Sessions that wait here for minions that work through another master";
     count(registry, "sessions_standby", help, api.sessions.roster().counts().standby);
+    let help = "Minions that cannot reach this master's fan-out and get every job through their sessions";
+    count(registry, "sessions_without_fanout", help, api.sessions.roster().without_fanout().len());
     let moves = api.sessions.moves();
     let came: Family<Came, Counter> = Family::default();
     for (reason, count) in moves.counts() {

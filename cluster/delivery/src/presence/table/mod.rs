@@ -40,6 +40,8 @@ pub struct Whereabouts {
     pub round_trip_us: Option<u64>,
     /// What is wrong with its data folder, as it says itself.
     pub trouble: Option<String>,
+    /// Why it cannot reach its master's fan-out, as it says itself.
+    pub fanout_error: Option<String>,
     /// The job that runs states on it, and how far that has come.
     pub progress: Option<(saltern_wire::JobId, String)>,
 }
@@ -353,6 +355,7 @@ impl Table {
             version: Some(seat.version.clone()),
             round_trip_us: seat.round_trip_us,
             trouble: seat.agent.trouble.clone(),
+            fanout_error: seat.agent.fanout_error.clone(),
             progress: seat.agent.progress.clone(),
         };
         if let Some(seat) = self.seats.get(minion) {
@@ -378,6 +381,7 @@ impl Table {
             version: None,
             round_trip_us: None,
             trouble: None,
+            fanout_error: None,
             progress: None,
         }
     }

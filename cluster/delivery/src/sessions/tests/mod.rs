@@ -10,6 +10,7 @@ mod liveness;
 mod standby;
 mod storm;
 mod targets;
+mod without_fanout;
 
 use super::*;
 use crate::presence::PeerChannel;

@@ -1,0 +1,89 @@
+//! The attempts to subscribe to one master's fan-out.
+//!
+//! An attempt fails if the port is not forwarded, or if a load balancer sends the connection to another master than the one that
+//! holds the session. The first retries follow quickly, because a balancer soon picks the right master. The pause then doubles, so
+//! a closed port costs little.
+
+use futures::FutureExt;
+use futures::future::BoxFuture;
+use saltern_pubsub::subscriber::Subscriber;
+use saltern_wire::crypto::PublicKey;
+use saltern_wire::fanout::FanoutKey;
+use saltern_wire::io::{Io, TransportError};
+use saltern_wire::session::Grant;
+use std::time::Duration;
+
+/// The pause before the first retry. Ten attempts fit into the first half minute.
+const PAUSE_FIRST: Duration = Duration::from_millis(50);
+
+/// The longest pause, which is how long a minion may take to notice that a firewall was opened.
+const PAUSE_MAX: Duration = Duration::from_secs(300);
+
+/// The number of failures at which the log warns. A balancer before three masters misses that often for 2 % of the sessions.
+const FAILURES_UNTIL_WARNING: u32 = 10;
+
+/// A grant that has not been used yet.
+pub(super) struct Subscription {
+    grant: Grant,
+    master_key: PublicKey,
+    io: Io,
+    failures: u32,
+    /// The first failure. Later ones do not replace it, because every change is sent to all masters.
+    error: Option<String>,
+}
+
+impl Subscription {
+    /// Prepares to subscribe at `grant.address`, to the master whose certified key is `master_key`.
+    pub(super) fn new(grant: Grant, master_key: PublicKey, io: Io) -> Self {
+        Self { grant, master_key, io, failures: 0, error: None }
+    }
+
+    /// Returns why subscribing fails, or `None` before the first failure.
+    pub(super) fn error(&self) -> Option<&str> {
+        self.error.as_deref()
+    }
+
+    /// Returns the next attempt, which begins with the pause that the earlier failures call for.
+    pub(super) fn attempt(&self) -> BoxFuture<'static, Result<Subscriber, TransportError>> {
+        let doublings = self.failures.checked_sub(1);
+        let pause = doublings.map(|count| PAUSE_FIRST.saturating_mul(2_u32.saturating_pow(count)).min(PAUSE_MAX));
+        let grant = self.grant.clone();
+        let master_key = self.master_key;
+        let io = self.io.clone();
+
+        async move {
+            if let Some(pause) = pause {
+                tokio::time::sleep(pause).await;
+            }
+            Subscriber::open(io.transport.as_ref(), &grant, master_key, io.clock.clone()).await
+        }
+        .boxed()
+    }
+
+    /// Records a failed attempt. `newest_key` is the fan-out's key, if it changed during the attempt.
+    pub(super) fn handle_failure(&mut self, error: &TransportError, newest_key: Option<FanoutKey>) {
+        if let Some(key) = newest_key {
+            self.grant.key = key;
+        }
+        self.failures = self.failures.saturating_add(1);
+
+        let address = &self.grant.address;
+        if self.error.is_none() {
+            self.error = Some(error.to_string());
+            tracing::info!(%address, %error, "cannot reach the master's fan-out; jobs come through the session meanwhile");
+        } else if self.failures == FAILURES_UNTIL_WARNING {
+            tracing::warn!(
+                %address,
+                %error,
+                "still cannot reach the master's fan-out; let that port through, or set `publish_port` to the forwarded port"
+            );
+        }
+    }
+
+    /// Ends the attempts after one has succeeded.
+    pub(super) fn handle_success(self) {
+        if self.failures > 0 {
+            tracing::info!(address = %self.grant.address, failures = self.failures, "reached the master's fan-out");
+        }
+    }
+}

@@ -1,0 +1,84 @@
+//! Which masters an address leads to.
+//!
+//! The directory names each master's own address, which a minion behind NAT or a proxy cannot reach. So the minion also remembers
+//! which master proved itself at each address that it dialled. An address at which several masters have answered is a load balancer.
+
+use saltern_wire::MasterId;
+use saltern_wire::codec::Encoded;
+use saltern_wire::io::Address;
+use serde::{Deserialize, Serialize};
+use std::collections::{BTreeMap, BTreeSet};
+
+/// The masters that have answered at each address, as the data directory keeps them across restarts.
+#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
+pub struct Routes {
+    pub(super) answered: BTreeMap<Address, BTreeSet<MasterId>>,
+}
+
+impl Encoded for Routes {
+    const KIND: u8 = 211;
+}
+
+/// What is known about where one address leads.
+#[derive(Debug, Clone, Default)]
+pub(super) struct Route {
+    /// The masters for which the directory names this address.
+    pub(super) listed: BTreeSet<MasterId>,
+    /// The masters that have proved themselves at this address.
+    pub(super) answered: BTreeSet<MasterId>,
+}
+
+/// How likely an address is to lead to a certain master. The most likely comes first.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
+pub(super) enum Prospect {
+    /// That master has answered there, and no other.
+    Proven,
+    /// The directory names it, and nothing suggests that the directory's addresses are unreachable.
+    Listed,
+    /// It is configured and has not been tried.
+    Untried,
+    /// It is a load balancer, which leads to that master sooner or later.
+    Balancer,
+    /// It is configured, and only one other master has answered there so far. It may still be a load balancer.
+    PossibleBalancer,
+    /// No master has ever answered there, and a dial has failed or will probably time out.
+    Doubtful,
+}
+
+impl Route {
+    fn masters(&self) -> impl Iterator<Item = MasterId> {
+        self.listed.union(&self.answered).copied()
+    }
+
+    /// Returns the master behind this address, if exactly one is known.
+    pub(super) fn sole_master(&self) -> Option<MasterId> {
+        self.masters().next().filter(|_| !self.is_balancer())
+    }
+
+    /// Returns whether several masters are behind this address.
+    pub(super) fn is_balancer(&self) -> bool {
+        self.masters().count() > 1
+    }
+
+    /// Rates this address as a way to `master`, or returns `None` if it is another master's own address.
+    ///
+    /// `is_doubtful` says that a dial has failed or will probably time out.
+    pub(super) fn prospect(&self, master: MasterId, is_doubtful: bool) -> Option<Prospect> {
+        let leads_elsewhere = self.sole_master().is_some_and(|sole| sole != master);
+        if leads_elsewhere {
+            return self.listed.is_empty().then_some(Prospect::PossibleBalancer);
+        }
+
+        Some(if self.answered.is_empty() && is_doubtful {
+            Prospect::Doubtful
+        } else if self.is_balancer() {
+            Prospect::Balancer
+        } else if !self.answered.is_empty() {
+            Prospect::Proven
+        } else if self.listed.is_empty() {
+            Prospect::Untried
+        } else {
+            Prospect::Listed
+        })
+    }
+}

@@ -1,0 +1,275 @@
+//! A minion that cannot reach the masters' own addresses, only a gateway with forwarded ports or a load balancer.
+
+use crate::common::{Cluster, Master};
+use saltern_minion::config::publish_port::PublishPort;
+use saltern_minion::{Agent, AgentHandle, InProcess, Status};
+use saltern_pubsub::disk::SystemDisk;
+use saltern_wire::MasterId;
+use saltern_wire::io::{Address, Capability, Fanout, Io, Link, LinkReceiver, Listener, Transport, TransportError};
+use saltern_wire::session::{MoveReason, ToMinion};
+use std::collections::{BTreeMap, BTreeSet};
+use std::sync::{Arc, Mutex, MutexGuard};
+use std::time::Duration;
+
+/// The minion's network. `gw:N4506` and `gw:N4505` lead to master N, `lb` is a round-robin balancer, and all else is dropped.
+struct Outside {
+    inner: Arc<dyn Transport>,
+    state: Mutex<OutsideState>,
+}
+
+#[derive(Default)]
+struct OutsideState {
+    /// The masters that the balancer chooses from.
+    pool: Vec<u16>,
+    /// How many connections the balancer has had on each port.
+    turns: BTreeMap<u16, usize>,
+    /// Whether a firewall drops connections to fan-outs.
+    drops_fanout: bool,
+    /// The addresses at which a session was dialled, in order.
+    dialled: Vec<Address>,
+}
+
+impl Outside {
+    fn state(&self) -> MutexGuard<'_, OutsideState> {
+        self.state.lock().expect("no test panicked inside")
+    }
+
+    fn destination(&self, address: &Address) -> Option<Address> {
+        let mut state = self.state();
+        let port = address.port() % 10_000;
+        let master = match address.host() {
+            _ if port == 4505 && state.drops_fanout => return None,
+            "gw" if address.port() > 10_000 => address.port() / 10_000,
+            "lb" => {
+                let turn = *state.turns.entry(port).and_modify(|turn| *turn += 1).or_default();
+                state.pool[turn % state.pool.len()]
+            }
+            _ => return None,
+        };
+        Some(Address::new(format!("m{master}"), port))
+    }
+
+    async fn forward(&self, address: &Address) -> Result<Address, TransportError> {
+        if let Some(destination) = self.destination(address) {
+            return Ok(destination);
+        }
+        tokio::time::sleep(Duration::from_secs(5)).await;
+        Err(TransportError::TimedOut { peer: address.to_string(), after_ms: 5_000 })
+    }
+}
+
+#[async_trait::async_trait]
+impl Transport for Outside {
+    async fn dial(&self, address: &Address) -> Result<Link, TransportError> {
+        self.state().dialled.push(address.clone());
+        self.inner.dial(&self.forward(address).await?).await
+    }
+
+    async fn subscribe(
+        &self,
+        address: &Address,
+        capability: Capability,
+    ) -> Result<Box<dyn LinkReceiver>, TransportError> {
+        self.inner.subscribe(&self.forward(address).await?, capability).await
+    }
+
+    async fn listen(&self, bind: &Address) -> Result<Box<dyn Listener>, TransportError> {
+        self.inner.listen(bind).await
+    }
+
+    async fn fanout(&self, bind: &Address) -> Result<Arc<dyn Fanout>, TransportError> {
+        self.inner.fanout(bind).await
+    }
+}
+
+/// Three masters, and the network and data directory of one minion.
+struct Scene {
+    cluster: Cluster,
+    masters: Vec<Master>,
+    outside: Arc<Outside>,
+    directory: tempfile::TempDir,
+}
+
+const GATEWAY: [&str; 3] = ["gw:14506", "gw:24506", "gw:34506"];
+const BALANCER: [&str; 1] = ["lb:4506"];
+
+impl Scene {
+    async fn new() -> Self {
+        let cluster = Cluster::new(&[1, 2, 3]);
+        let masters = vec![cluster.master(1).await, cluster.master(2).await, cluster.master(3).await];
+        let state = Mutex::new(OutsideState { pool: vec![1, 2, 3], ..OutsideState::default() });
+        let outside = Arc::new(Outside { inner: cluster.io().transport, state });
+        Self { cluster, masters, outside, directory: tempfile::tempdir().expect("a directory") }
+    }
+
+    /// Starts the minion with these addresses. Each fan-out is one port below its session.
+    fn start(&self, addresses: &[&str], standby: bool) -> AgentHandle {
+        let mut config = self.cluster.config(self.directory.path(), &[]);
+        config.masters = addresses.iter().map(|text| text.parse().expect("an address")).collect();
+        let ports = config.masters.iter().map(|address| (address.clone(), address.port() - 1));
+        config.publish_port = PublishPort::PerAddress(ports.collect());
+        config.standby = standby;
+
+        let executor = InProcess::new(Arc::new(SystemDisk), config.data_dir.join("outbox"), Default::default());
+        let io = Io { transport: self.outside.clone(), ..self.cluster.io() };
+        Agent::start(config, io, Arc::new(executor)).expect("starts")
+    }
+
+    fn master(&self, id: MasterId) -> &Master {
+        self.masters.iter().find(|master| master.id == id).expect("one of the three")
+    }
+
+    /// Kills a master and takes it out of the balancer's pool.
+    fn kill(&self, id: MasterId) {
+        self.master(id).kill();
+        self.outside.state().pool.retain(|master| u64::from(*master) != id.0);
+    }
+
+    /// Checks that a job which `master` publishes only on its fan-out returns.
+    async fn assert_fanout_works(&mut self, master: MasterId) {
+        let job = self.cluster.job("test.ping", vec![]);
+        self.master(master).publish(&job, &self.masters[0].identity);
+        assert!(self.cluster.outcome(job.jid).await.success);
+    }
+
+    fn dials_of_own_addresses(&self) -> usize {
+        self.outside.state().dialled.iter().filter(|address| address.host().starts_with('m')).count()
+    }
+}
+
+/// Waits, on the paused clock, until the minion gets jobs from a master and its status fits.
+async fn wait(minion: &AgentHandle, seconds: u64, fits: impl Fn(&Status) -> bool) -> Status {
+    let wait = minion.wait_for(|status| status.subscribed && status.attached.is_some() && fits(status));
+    let status = tokio::time::timeout(Duration::from_secs(seconds), wait).await;
+    status.unwrap_or_else(|_| panic!("not within {seconds} s: {:?}", minion.status())).expect("running")
+}
+
+fn primary(status: &Status) -> MasterId {
+    status.attached.as_ref().expect("attached").master
+}
+
+fn standby(status: &Status) -> Option<MasterId> {
+    status.standby.as_ref().map(|standby| standby.master)
+}
+
+#[tokio::test(start_paused = true)]
+async fn the_standby_session_is_with_another_master_and_takes_over() {
+    for addresses in [GATEWAY.as_slice(), &BALANCER] {
+        let mut scene = Scene::new().await;
+        let minion = scene.start(addresses, true);
+        let before = wait(&minion, 11, |status| status.standby.is_some()).await;
+        assert_ne!(standby(&before), Some(primary(&before)));
+        scene.assert_fanout_works(primary(&before)).await;
+
+        scene.kill(primary(&before));
+
+        let after = wait(&minion, 1, |status| Some(primary(status)) == standby(&before)).await;
+        tokio::time::sleep(Duration::from_secs(5)).await;
+        scene.assert_fanout_works(primary(&after)).await;
+        let again = wait(&minion, 30, |status| status.standby.is_some()).await;
+        assert_eq!(BTreeSet::from([Some(primary(&before)), Some(primary(&again)), standby(&again)]).len(), 3);
+        assert_eq!(scene.dials_of_own_addresses(), 0, "{addresses:?}");
+        minion.stop().await;
+    }
+}
+
+#[tokio::test(start_paused = true)]
+async fn failover_and_restart_do_not_wait_for_the_masters_own_addresses() {
+    for addresses in [GATEWAY.as_slice(), &BALANCER] {
+        let scene = Scene::new().await;
+        let minion = scene.start(addresses, false);
+        let first = primary(&wait(&minion, 1, |_| true).await);
+
+        scene.kill(first);
+        wait(&minion, 1, |status| primary(status) != first).await;
+        minion.stop().await;
+
+        let minion = scene.start(addresses, false);
+        wait(&minion, 1, |_| true).await;
+        assert_eq!(scene.dials_of_own_addresses(), 0, "{addresses:?}");
+        minion.stop().await;
+    }
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_move_reaches_the_named_master_and_a_drain_any_other() {
+    for addresses in [GATEWAY.as_slice(), &BALANCER] {
+        let scene = Scene::new().await;
+        let minion = scene.start(addresses, false);
+        let mut current = primary(&wait(&minion, 1, |_| true).await);
+
+        for to in [Some(3), Some(1), Some(2), Some(1), None] {
+            let to = to.map(MasterId);
+            let reason = if to.is_some() { MoveReason::Asked } else { MoveReason::Drain };
+            scene.master(current).tell(ToMinion::Move { to, reason, within_ms: 10_000 });
+            let arrived = |status: &Status| to.map_or(primary(status) != current, |to| primary(status) == to);
+            current = primary(&wait(&minion, 1, arrived).await);
+        }
+        minion.stop().await;
+    }
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_minion_without_a_fanout_keeps_its_session_and_subscribes_once_it_can() {
+    let mut scene = Scene::new().await;
+    scene.outside.state().drops_fanout = true;
+    let minion = scene.start(&GATEWAY, true);
+    let before = wait(&minion, 30, |status| status.standby.is_some()).await;
+    assert!(scene.cluster.truth().fanout_error.as_ref().is_some_and(|error| error.contains("gw:")));
+
+    tokio::time::sleep(Duration::from_secs(600)).await;
+    assert_eq!(minion.status(), before);
+
+    // A move needs no fan-out either.
+    let to = standby(&before);
+    scene.master(primary(&before)).tell(ToMinion::Move { to, reason: MoveReason::Asked, within_ms: 10_000 });
+    let moved = wait(&minion, 10, |status| Some(primary(status)) == to).await;
+
+    scene.outside.state().drops_fanout = false;
+    scene.cluster.until("the subscription", |truth| truth.fanout_error.is_none().then_some(())).await;
+    scene.assert_fanout_works(primary(&moved)).await;
+    assert_eq!(minion.status().attempts, 1);
+    minion.stop().await;
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_minion_with_one_forwarded_master_stays_and_seldom_looks_for_the_others() {
+    let mut scene = Scene::new().await;
+    let minion = scene.start(&GATEWAY[..1], true);
+    wait(&minion, 1, |_| true).await;
+
+    tokio::time::sleep(Duration::from_secs(1_800)).await;
+    let dials = scene.outside.state().dialled.len();
+    tokio::time::sleep(Duration::from_secs(1_800)).await;
+
+    let dials = scene.outside.state().dialled.len() - dials;
+    assert!(dials <= 70, "{dials} dials in half an hour");
+    assert_eq!((minion.status().attempts, minion.status().standby), (1, None));
+    scene.assert_fanout_works(MasterId(1)).await;
+
+    // While its master is down, the unreachable addresses delay its return by one dial timeout at most.
+    scene.master(MasterId(1)).kill();
+    tokio::time::sleep(Duration::from_secs(120)).await;
+    scene.masters[0] = scene.cluster.master(1).await;
+    wait(&minion, 11, |_| true).await;
+    minion.stop().await;
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_minion_that_knows_one_master_by_an_alias_still_finds_the_others() {
+    let cluster = Cluster::new(&[1, 2, 3]);
+    let masters = [cluster.master(1).await, cluster.master(2).await, cluster.master(3).await];
+    let directory = tempfile::tempdir().expect("a directory");
+    let mut config = cluster.config(directory.path(), &[]);
+    config.masters = vec![Address::new("localhost", 4506)];
+
+    // On the host of master 1, `localhost` is another name for that master.
+    let executor = InProcess::new(Arc::new(SystemDisk), config.data_dir.join("outbox"), Default::default());
+    let io = Io { transport: Arc::new(cluster.network.host("m1")), ..cluster.io() };
+    let minion = Agent::start(config, io, Arc::new(executor)).expect("starts");
+
+    let before = wait(&minion, 11, |status| status.standby.is_some()).await;
+    masters[0].kill();
+    wait(&minion, 1, |status| Some(primary(status)) == standby(&before)).await;
+    minion.stop().await;
+}
