@@ -155,12 +155,23 @@ pub struct Client {
     patience: Option<Duration>,
     /// Whether every read is to be confirmed by a majority.
     consistent: bool,
+    /// Whether the next connection to the same server may lead to another master.
+    may_be_balanced: bool,
 }
 
 impl Client {
     /// A client of `servers`, tried in their order.
     pub fn new(servers: Vec<Server>, entropy: Arc<dyn Entropy>, request: Option<RequestId>) -> Self {
-        Self { servers, at: 0, revision: Revision(0), entropy, request, patience: None, consistent: false }
+        Self {
+            servers,
+            at: 0,
+            revision: Revision(0),
+            entropy,
+            request,
+            patience: None,
+            consistent: false,
+            may_be_balanced: false,
+        }
     }
 
     /// Tells every server from now on for how long an answer is waited for.
@@ -171,6 +182,12 @@ impl Client {
     /// Asks every server from now on for answers that a majority confirms to be current.
     pub fn set_consistent(&mut self, consistent: bool) {
         self.consistent = consistent;
+    }
+
+    /// Allows that a single HTTPS server is a load balancer. The client then repeats a request, under the same request id, after
+    /// every failure that another master might not have. This changes nothing for a client with several servers or a socket.
+    pub fn allow_balancer(&mut self) {
+        self.may_be_balanced = matches!(self.servers.as_slice(), [Server::Https { .. }]);
     }
 
     /// The server that answered last.
@@ -321,7 +338,7 @@ impl Client {
             if tried.iter().any(|(_, error)| error.is_unsure()) {
                 unsure = tried.iter().filter(|(_, error)| error.is_unsure()).cloned().collect();
             }
-            if !tried.iter().any(|(_, error)| error.is_passing()) {
+            if !self.may_be_balanced && !tried.iter().any(|(_, error)| error.is_passing()) {
                 break;
             }
         }

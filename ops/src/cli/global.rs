@@ -85,6 +85,7 @@ impl Global {
     pub fn client(&self, entropy: Arc<dyn Entropy>) -> Result<Client, CliError> {
         let mut client = Client::new(self.servers()?, entropy, self.request_id);
         client.set_consistent(self.consistent);
+        client.allow_balancer();
         Ok(client)
     }
 

@@ -79,6 +79,23 @@ pub fn judge_minion(minion: &MinionView) -> Option<Finding> {
     minion.trouble.as_ref().map(|trouble| Finding::wrong("minions", id, trouble, remedy))
 }
 
+/// Reports the minions that cannot reach a fan-out. They share one finding, because one firewall rule or proxy is usually the cause.
+pub fn judge_fanout(minions: &[MinionView]) -> Option<Finding> {
+    let mut affected = minions.iter().filter_map(|minion| Some((&minion.id, minion.fanout_error.as_ref()?)));
+    let (first, error) = affected.next()?;
+    let subject = match affected.count() {
+        0 => first.to_string(),
+        others => format!("{first} and {others} more"),
+    };
+
+    let text = format!(
+        "cannot reach the master's fan-out ({error}); every job goes through the session instead, which is slower in a large fleet"
+    );
+    let remedy = "let the masters' publish_port through, or set `publish_port` on the minions to the forwarded port; \
+                  `saltern minion list` names the minions, and the runbook proxy.md has the details";
+    Some(Finding::note("minions", &subject, text, remedy))
+}
+
 /// What the masters say of the cluster.
 pub fn judge_cluster(status: &ClusterStatus, answered_by: &str, own_version: &str) -> Vec<Finding> {
     let mut findings = vec![quorum(status)];
@@ -274,6 +291,21 @@ pub fn judge_reached(reached: &[Reached]) -> Vec<Finding> {
         findings.extend(clock_of(master));
     }
     findings
+}
+
+/// Reports that this machine is outside the masters' network: the API answered at `server`, but no port of any master's own address
+/// is open from here. Closed ports say nothing about the masters then.
+pub fn judge_outside(reached: &[Reached], server: &str) -> Option<Finding> {
+    let mut ports = reached.iter().flat_map(|master| &master.ports);
+    let is_outside = server.starts_with("https://") && ports.all(|(_, _, error)| error.is_some());
+
+    is_outside.then(|| {
+        let text = format!(
+            "the cluster answers at {server}, but the masters' own addresses are not reachable from here, so their ports, \
+             certificates and clocks were not checked"
+        );
+        Finding::note("ports", "cluster", text, "run `saltern doctor` on a master to check them")
+    })
 }
 
 fn certificate(master: &Reached) -> Option<Finding> {

@@ -123,12 +123,17 @@ pub(super) async fn examine(
     let mut findings = judge_cluster(&status, &answer.master, env!("CARGO_PKG_VERSION"));
     let minions = client.get::<saltern_wire::api::MinionList>("/v1/minions", "").await?.value.minions;
     findings.extend(minions.iter().filter_map(judge::judge_minion));
+    findings.extend(judge::judge_fanout(&minions));
     // Only admins are answered, and a master that cannot render now shows in other findings.
     if let Ok(report) = client.get("/v1/pillar", "").await {
         findings.extend(pillar::judge_pillar(&report.value, &report.master));
     }
     screen.progress("reaching every port of every master …")?;
-    findings.extend(judge_reached(&look::masters(&status).await));
+    let reached = look::masters(&status).await;
+    match judge::judge_outside(&reached, &client.server()) {
+        Some(finding) => findings.push(finding),
+        None => findings.extend(judge_reached(&reached)),
+    }
     if !arguments.no_local {
         screen.progress("measuring this machine …")?;
         let local = look::machine(&arguments.data_dir).await;
