@@ -33,6 +33,7 @@ mod mix;
 mod neighbours;
 mod pillar;
 mod plan;
+mod proxy;
 mod queue;
 mod quorum;
 mod rebalance;
