@@ -251,6 +251,7 @@ fn fuzz_mesh_message() {
         agent: Default::default(),
     };
     let update = PresenceUpdate {
+        congestion_refusal: None,
         boot: 1,
         sequence: 2,
         whole: true,

@@ -23,6 +23,9 @@
 #auto_accept: false
 #keep_jobs_seconds: 86400
 
+# The TCP congestion control algorithm of its connections; `system` leaves the choice to the kernel. See links.md.
+#tcp_congestion: bbr
+
 # Folders that this master watches, on one master only: for example {base: [/srv/salt]}. See files.md.
 #file_roots: {}
 #pillar_roots: {}

@@ -21,6 +21,9 @@
 # Bytes of the masters' files that are kept between runs.
 #file_cache_bytes_max: 2147483648
 
+# The TCP congestion control algorithm of its connections; `system` leaves the choice to the kernel. See links.md.
+#tcp_congestion: bbr
+
 # A new machine brings itself up: `saltern enrolment` says what gets its key accepted.
 #autosign_grains: [uuid]
 #startup_states: highstate

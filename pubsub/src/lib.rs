@@ -20,6 +20,7 @@
 pub mod call;
 pub mod channel;
 pub mod clock;
+pub mod congestion;
 pub mod disk;
 pub mod memory;
 pub mod publisher;

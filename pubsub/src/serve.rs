@@ -3,14 +3,14 @@
 //! What comes out is an identity that was proven, not one that is accepted: that is for the truth to say. A [`Caller`] is
 //! a peer that has proved nothing yet and may still be sent away with a slot, before any cryptography.
 
-use crate::channel::{MessageReceiver, MessageSender, SessionError};
+use crate::channel::{MessageReceiver, MessageSender, SessionError, in_time};
 use crate::clock::SystemClock;
 use bytes::Bytes;
 use saltern_wire::MinionId;
 use saltern_wire::crypto::{Identity, PublicKey, Signed};
 use saltern_wire::handshake::Responder;
 use saltern_wire::handshake::slot::{Slot, Ticket};
-use saltern_wire::io::{Clock, Entropy, Link, TransportError};
+use saltern_wire::io::{Clock, Entropy, Link};
 use saltern_wire::master::Certificate;
 use saltern_wire::session::{ToMaster, ToMinion};
 use std::time::Duration;
@@ -139,20 +139,5 @@ impl ServedSession {
             caller.serve(credentials, entropy, &SystemClock::new(), timeout).await
         };
         in_time(&peer, timeout, serving).await
-    }
-}
-
-/// Waits for `work` with `peer`, but not longer than `timeout`.
-async fn in_time<T>(
-    peer: &str,
-    timeout: Duration,
-    work: impl Future<Output = Result<T, SessionError>>,
-) -> Result<T, SessionError> {
-    match tokio::time::timeout(timeout, work).await {
-        Ok(outcome) => outcome,
-        Err(_) => {
-            let after_ms = u64::try_from(timeout.as_millis()).unwrap_or(u64::MAX);
-            Err(TransportError::TimedOut { peer: peer.to_owned(), after_ms }.into())
-        }
     }
 }

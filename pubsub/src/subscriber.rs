@@ -3,6 +3,7 @@
 //! Session and fan-out are two connections, so the first frames of a new key may come before the key does. They are signed
 //! by the master all the same, and wait here, a bounded number of them, until the session brings the key.
 
+use crate::channel::CHUNK_BYTES;
 use bytes::Bytes;
 use saltern_wire::crypto::PublicKey;
 use saltern_wire::fanout::frame::{FrameOpener, OpenError};
@@ -48,6 +49,8 @@ pub struct Subscriber {
     parked_bytes: usize,
     ready: VecDeque<Broadcast>,
     refused: RefusedFrames,
+    /// How much of an incomplete frame [`Subscriber::poll_progress`] has reported since the last genuine one, in bytes.
+    reported_bytes: usize,
 }
 
 impl Subscriber {
@@ -68,6 +71,7 @@ impl Subscriber {
             parked_bytes: 0,
             ready: VecDeque::new(),
             refused: RefusedFrames::default(),
+            reported_bytes: 0,
         })
     }
 
@@ -75,11 +79,25 @@ impl Subscriber {
     pub async fn recv(&mut self) -> Result<Broadcast, TransportError> {
         loop {
             if let Some(broadcast) = self.ready.pop_front() {
+                self.reported_bytes = 0;
                 return Ok(broadcast);
             }
             let frame = self.link.recv().await?;
             self.handle_frame(frame);
         }
+    }
+
+    /// Returns whether another [`CHUNK_BYTES`] of an incomplete frame have arrived since this last returned `true`.
+    ///
+    /// These bytes are not authenticated. Only a genuine frame resets the count, so forged bytes can pass for progress at most
+    /// `FANOUT_FRAME_BYTES_MAX / CHUNK_BYTES` times in a row.
+    pub fn poll_progress(&mut self) -> bool {
+        let arrived = self.link.partial_bytes();
+        let has_advanced = arrived >= self.reported_bytes + CHUNK_BYTES;
+        if has_advanced {
+            self.reported_bytes = arrived;
+        }
+        has_advanced
     }
 
     /// Takes a new key that came through the session, and opens what waited for it.

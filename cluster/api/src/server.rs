@@ -6,6 +6,7 @@ use rustls::sign::CertifiedKey;
 use saltern_consensus::pki::{PkiError, tls};
 use saltern_consensus::replica::Replica;
 use saltern_members::node::Node;
+use saltern_pubsub::congestion::Congestion;
 use saltern_pubsub::zmq::Violations;
 use std::sync::Arc;
 use std::time::Duration;
@@ -20,6 +21,7 @@ pub fn serve(
     api: &Arc<Api>,
     unix: UnixListener,
     tcp: TcpListener,
+    congestion: Congestion,
     page: Arc<CertifiedKey>,
     node: &Node,
 ) -> Result<(), PkiError> {
@@ -33,7 +35,7 @@ pub fn serve(
     let replica: Arc<dyn Replica> = Arc::new(api.truth.clone());
     tasks.spawn(api.history.clone().listen(api.presence.clone(), replica, stop.clone()));
     tasks.spawn(serve_unix(unix, context(), tasks.clone()));
-    tasks.spawn(serve_tls(tcp, tls, context(), tasks.clone()));
+    tasks.spawn(serve_tls(tcp, congestion, tls, context(), tasks.clone()));
     Ok(())
 }
 

@@ -63,7 +63,9 @@ pub async fn run(config: Config, remedy: &str, beside: impl FnOnce(&Node)) -> Re
     // Everything that follows writes; what the stores would say of a disk that takes nothing is harder to read.
     require_writable(&config.data_dir)?;
     let founding = founding::pending(&SystemDisk, &config.data_dir)?;
-    let mesh = Mesh::new(Arc::new(TlsMesh::of(&credentials)?.from_interface(config.interface)));
+    let mesh = Mesh::new(Arc::new(
+        TlsMesh::of(&credentials)?.from_interface(config.interface).with_congestion(config.tcp_congestion.clone()),
+    ));
     if let Some(directory) = removed::look(&credentials, &mesh).await {
         return Err(Failed::Removed(removed_words(&credentials, directory.generation, directory.version)));
     }
@@ -97,7 +99,7 @@ pub async fn run(config: Config, remedy: &str, beside: impl FnOnce(&Node)) -> Re
     }
     let api = Api::new(&node, token, Some(gate), schedule, follow_sources(&config, &node));
     let page = page::certificate(&SystemDisk, &config.data_dir, &page_hosts(&config))?;
-    saltern_api::server::serve(&api, unix, tcp, page, &node)?;
+    saltern_api::server::serve(&api, unix, tcp, config.tcp_congestion.clone(), page, &node)?;
     beside(&node);
     let mut stop_signals = StopSignals::listen().map_err(Failed::Signals)?;
     // Outside systemd this does nothing.
@@ -206,7 +208,9 @@ async fn take_no_part(config: &Config, credentials: &Credentials, cause: &str, r
     let _ = sd_notify::notify(&[sd_notify::NotifyState::Status(&status)]);
     match (TlsMesh::of(credentials), credentials.directory.verify(&credentials.ca)) {
         (Ok(transport), Ok(directory)) => {
-            let mesh = Mesh::new(Arc::new(transport.from_interface(config.interface)));
+            let mesh = Mesh::new(Arc::new(
+                transport.from_interface(config.interface).with_congestion(config.tcp_congestion.clone()),
+            ));
             mesh.learn(&directory);
             let told = tell_peers(&mesh, &directory, credentials.master, cause).await;
             tracing::info!(told, "told the other masters");
@@ -228,6 +232,7 @@ fn gate_limits(config: &Config) -> Result<GateLimits, Failed> {
     if let Some(wanted) = config.connections_per_address_max {
         limits.connections_per_address_max = usize::try_from(wanted).unwrap_or(usize::MAX);
     }
+    limits.congestion = config.tcp_congestion.clone();
     let (connections, descriptors) = (limits.connections_max, room.descriptors);
     tracing::info!(connections, descriptors, "connections of minions that each of the two ports has room for");
     Ok(limits)
@@ -240,7 +245,8 @@ fn edges(
     isolation: &Isolation,
     drill: &Drill,
 ) -> Result<(Edges, Gate), Failed> {
-    let mesh = TlsMesh::of(credentials)?.from_interface(config.interface);
+    let mesh =
+        TlsMesh::of(credentials)?.from_interface(config.interface).with_congestion(config.tcp_congestion.clone());
     let connections_max = u64::try_from(limits.connections_max).unwrap_or(u64::MAX);
     let transport = ZmqTransport::new(limits)
         .map_err(|source| Failed::File { path: std::env::temp_dir().display().to_string(), source })?;

@@ -8,7 +8,7 @@ use super::relay::{Relayed, Waiting};
 use crate::attach::jittered;
 use crate::credit::{Credit, InFlight};
 use crate::delivery::{Flight, Loaded};
-use crate::masters::WINDOW;
+use crate::masters::READS_MAX;
 use saltern_wire::io::draw;
 use saltern_wire::limits::{RETURN_PART_BYTES_MAX, RETURN_PART_OVERHEAD_BYTES};
 use saltern_wire::mine::{MineReport, MineStamp};
@@ -17,11 +17,14 @@ use saltern_wire::{JobId, fault_point};
 use std::collections::BTreeMap;
 use std::time::Duration;
 
-/// How long an answer is waited for: several elections.
+/// How long an answer is waited for: several elections. The time starts again whenever a slow, long message advances.
 const CALL_DEADLINE: Duration = Duration::from_secs(20);
 
 /// Return calls on their way at one time: one is being committed while others travel. More would only wait at the master.
 const RETURN_CALLS_MAX: usize = 4;
+
+/// Calls of functions on their way at one time, besides reads of files. Their answers fill half of the master's send queue.
+const RELAYED_CALLS_MAX: usize = 4;
 
 /// Jobs in one call of acceptance.
 const ACCEPT_JOBS_MAX: usize = 1_000;
@@ -76,6 +79,25 @@ impl Calls {
         calls.into_iter().chain(self.relayed.deadline()).chain(wait).chain(refused).min()
     }
 
+    /// Restarts the time of every call: the call or its answer may be the long message that is advancing, or wait behind it.
+    pub(super) fn handle_congestion(&mut self, now: Duration) {
+        for call in self.on_the_way.values_mut() {
+            call.expires = now + CALL_DEADLINE;
+            if let Purpose::Relayed(relayed) = &mut call.purpose {
+                relayed.renew(now);
+            }
+        }
+        self.relayed.renew(now);
+    }
+
+    /// Takes the oldest call of a function for which there is room.
+    fn next_relayed(&mut self) -> Option<Relayed> {
+        let reads = self.has(|purpose| matches!(purpose, Purpose::Relayed(relayed) if relayed.is_read()));
+        let others = self.has(|purpose| matches!(purpose, Purpose::Relayed(relayed) if !relayed.is_read()));
+
+        self.relayed.next_call(|relayed| if relayed.is_read() { reads < READS_MAX } else { others < RELAYED_CALLS_MAX })
+    }
+
     fn has(&self, of: impl Fn(&Purpose) -> bool) -> usize {
         self.on_the_way.values().filter(|call| of(&call.purpose)).count()
     }
@@ -83,7 +105,10 @@ impl Calls {
 
 impl Core {
     /// The calls that may go now. Call it only while attached to a master that is obeyed.
-    pub(super) fn next_calls(&mut self, now: Duration) -> Vec<ToMaster> {
+    ///
+    /// Large returns and the calls of functions wait until the minion has `subscribed` to that master's fan-out. On a slow link
+    /// they would fill the queue and make the handshake of the subscription time out.
+    pub(super) fn next_calls(&mut self, subscribed: bool, now: Duration) -> Vec<ToMaster> {
         let mut messages = Vec::new();
         let Some(KeyStatus::Accepted { ordinal }) = self.standing else { return messages };
         if now < self.calls.not_before {
@@ -96,7 +121,7 @@ impl Core {
         if let Some((grains, digest)) = self.facts.next_call(ordinal) {
             messages.push(self.call(Call::Facts(grains), Purpose::Facts(digest), now));
         }
-        self.next_returns(&mut messages, now);
+        self.next_returns(&mut messages, subscribed, now);
         if self.calls.has(|purpose| matches!(purpose, Purpose::Mine(_))) == 0
             && let Some(reports) = self.mine.next_call()
         {
@@ -104,16 +129,14 @@ impl Core {
             let stamps = reports.iter().map(stamp).collect();
             messages.push(self.call(Call::MineReport(reports), Purpose::Mine(stamps), now));
         }
-        while self.calls.has(|purpose| matches!(purpose, Purpose::Relayed(_))) < WINDOW
-            && let Some(relayed) = self.calls.relayed.next_call()
-        {
+        while subscribed && let Some(relayed) = self.calls.next_relayed() {
             messages.push(self.call(relayed.call.clone(), Purpose::Relayed(relayed), now));
         }
         messages
     }
 
     /// Calls with returns, as far as the master lets them; what it does not, it is asked for.
-    fn next_returns(&mut self, messages: &mut Vec<ToMaster>, now: Duration) {
+    fn next_returns(&mut self, messages: &mut Vec<ToMaster>, subscribed: bool, now: Duration) {
         while self.calls.has(|purpose| matches!(purpose, Purpose::Return(..))) < RETURN_CALLS_MAX {
             let (delivery, outbox) = (&mut self.delivery, &mut self.outbox);
             let load = |jid, room| {
@@ -126,7 +149,7 @@ impl Core {
                 })
             };
             let Some((parts, flight)) = delivery.next_call(self.calls.credit.room(), load) else {
-                if self.delivery.is_short() {
+                if subscribed && self.delivery.is_short() {
                     let bytes = self.waiting_bytes();
                     messages.extend(self.calls.credit.want(bytes).map(|bytes| ToMaster::Want { bytes }));
                 }
@@ -168,7 +191,8 @@ impl Core {
 
     /// The session ended: nothing on its way has an answer any more.
     pub(super) fn handle_session_over(&mut self) {
-        for call in std::mem::take(&mut self.calls.on_the_way).into_values() {
+        // Newest first, because each goes to the front of its queue: the parts of a file keep their order.
+        for call in std::mem::take(&mut self.calls.on_the_way).into_values().rev() {
             self.handle_unanswered(call.purpose);
         }
         (self.calls.not_before, self.calls.refusals, self.calls.refused) = (Duration::ZERO, 0, None);
@@ -221,14 +245,6 @@ impl Core {
         }
     }
 
-    fn handle_refused_call(&mut self, purpose: Purpose) {
-        if let Purpose::Relayed(relayed) = purpose {
-            self.calls.relayed.handle_refused(relayed);
-        } else {
-            self.handle_unanswered(purpose);
-        }
-    }
-
     /// No calls for a while: what the master asked for, or a jittered time that grows with each refusal in a row.
     fn wait(&mut self, now: Duration, asked: Option<Duration>) {
         self.calls.refusals = self.calls.refusals.saturating_add(1);
@@ -258,11 +274,11 @@ impl Core {
             }
             Err(refusal @ (Refusal::NoQuorum | Refusal::Unknown | Refusal::NotAccepted)) => {
                 tracing::debug!(%refusal, "a call was refused");
-                self.handle_refused_call(purpose);
+                self.handle_unanswered(purpose);
                 self.wait(now, None);
             }
             Err(Refusal::Busy { retry_after_ms }) => {
-                self.handle_refused_call(purpose);
+                self.handle_unanswered(purpose);
                 self.wait(now, Some(Duration::from_millis(retry_after_ms.min(60_000))));
             }
         }

@@ -11,6 +11,7 @@ use crate::attach::{Patience, Vitals};
 use crate::config::publish_port::PublishPort;
 use futures::future::BoxFuture;
 use saltern_pubsub::call::{Session, SessionReceiver, SessionSender};
+use saltern_pubsub::channel::Received;
 use saltern_pubsub::subscriber::{RefusedFrames, Subscriber};
 use saltern_wire::agent::AgentReport;
 use saltern_wire::crypto::{PublicKey, Verified};
@@ -36,6 +37,8 @@ const OFFERS_HELD_MAX: usize = 128;
 pub(super) enum Event {
     /// The master says something.
     Session(Box<ToMinion>),
+    /// Another chunk of a long message has arrived on the session.
+    Progress,
     /// The master says something to everyone.
     Broadcast(Box<Broadcast>),
     /// The master's broadcasts arrive from now on, over the fan-out or through the session.
@@ -196,6 +199,14 @@ impl Connection {
         }
     }
 
+    /// Returns whether more of a long frame has arrived on the fan-out since this was last called.
+    pub(super) fn poll_fanout_progress(&mut self) -> bool {
+        match &mut self.fanout {
+            FanoutState::Open(subscriber) => subscriber.poll_progress(),
+            FanoutState::None | FanoutState::Opening(_) => false,
+        }
+    }
+
     /// The next event. Cancel safe.
     pub(super) async fn next(&mut self) -> Event {
         if self.session_delivery {
@@ -221,8 +232,9 @@ impl Connection {
         let event = tokio::select! {
             biased;
             cause = &mut self.broken => Event::Lost(cause.unwrap_or_else(|_| "the sending task is gone".into())),
-            message = self.receiver.recv() => match message {
-                Ok(message) => self.event_of(message),
+            message = self.receiver.recv_or_progress() => match message {
+                Ok(Received::Message(message)) => self.event_of(message),
+                Ok(Received::Progress) => Event::Progress,
                 Err(error) => Event::Lost(error.to_string()),
             },
             event = fanout_event => match event {

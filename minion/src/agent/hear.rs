@@ -111,6 +111,7 @@ impl Core {
                 }
                 Fate::Stay
             }
+            ToMinion::Receiving => Fate::Stay,
             ToMinion::OtherAgent { number } => {
                 self.report.note_other(number);
                 Fate::Stay
@@ -272,7 +273,10 @@ impl Core {
         now: Duration,
     ) -> Fate {
         match broadcast {
-            Broadcast::Job(offer) => self.handle_offer(offer, now),
+            Broadcast::Job(offer) => {
+                connection.vitals.handle_fanout_heard(now);
+                self.handle_offer(offer, now)
+            }
             Broadcast::Keepalive(keepalive) => self.handle_keepalive(connection, &keepalive, now),
         }
     }

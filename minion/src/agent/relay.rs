@@ -13,18 +13,24 @@ const WAITING_MAX: usize = 256;
 /// How long a read of the mine waits: several elections.
 const MINE_PATIENCE: Duration = Duration::from_secs(20);
 
-/// The shortest part of a file that is asked for, in bytes: two seconds at 64 kbit/s.
-const PART_BYTES_MIN: usize = 16 * 1024;
-
 /// One call of a function.
 pub(super) struct Relayed {
     pub call: Call,
     reply: oneshot::Sender<Answered>,
     give_up: Duration,
-    attempts: u32,
 }
 
 impl Relayed {
+    /// Returns whether the call reads files.
+    pub(super) fn is_read(&self) -> bool {
+        matches!(self.call, Call::Files(FileCall::Read(_)))
+    }
+
+    /// Restarts the time for which the call waits for a master.
+    pub(super) fn renew(&mut self, now: Duration) {
+        self.give_up = now + patience(&self.call);
+    }
+
     /// Tells the function, unless it has ended meanwhile.
     pub(super) fn answer(self, answered: Answered) {
         let _ = self.reply.send(answered);
@@ -37,8 +43,7 @@ pub(super) struct Waiting(VecDeque<Relayed>);
 
 impl Waiting {
     pub(super) fn handle_call(&mut self, call: Call, reply: oneshot::Sender<Answered>, now: Duration) {
-        let patience = if matches!(call, Call::MineGet { .. }) { MINE_PATIENCE } else { PATIENCE };
-        let relayed = Relayed { call, reply, give_up: now + patience, attempts: 0 };
+        let relayed = Relayed { give_up: now + patience(&call), call, reply };
         if matches!(relayed.call, Call::Accept(_) | Call::Return(_) | Call::Facts(_) | Call::MineReport(_)) {
             relayed.answer(Err("only the agent itself reports to masters".into()));
         } else if self.0.len() >= WAITING_MAX {
@@ -48,22 +53,22 @@ impl Waiting {
         }
     }
 
-    /// Queues a call again. On a slow link a long answer looks like a silent master, so a read that fails again asks for less.
-    pub(super) fn handle_unanswered(&mut self, mut relayed: Relayed) {
-        relayed.attempts += 1;
-        if let (Call::Files(FileCall::Read(read)), 2..) = (&mut relayed.call, relayed.attempts) {
-            read.length = (read.length / 4).max(PART_BYTES_MIN).min(read.length);
+    /// Queues a call again that was not answered, or was refused for now.
+    pub(super) fn handle_unanswered(&mut self, relayed: Relayed) {
+        self.0.push_front(relayed);
+    }
+
+    /// Takes the first call that `may_go`.
+    pub(super) fn next_call(&mut self, may_go: impl Fn(&Relayed) -> bool) -> Option<Relayed> {
+        let position = self.0.iter().position(may_go)?;
+        self.0.remove(position)
+    }
+
+    /// Restarts the time for which each call waits for a master.
+    pub(super) fn renew(&mut self, now: Duration) {
+        for relayed in &mut self.0 {
+            relayed.renew(now);
         }
-        self.0.push_front(relayed);
-    }
-
-    /// Queues a call again that a master has refused for now, which says nothing of the link.
-    pub(super) fn handle_refused(&mut self, relayed: Relayed) {
-        self.0.push_front(relayed);
-    }
-
-    pub(super) fn next_call(&mut self) -> Option<Relayed> {
-        self.0.pop_front()
     }
 
     /// Gives up the calls whose time is over.
@@ -80,4 +85,8 @@ impl Waiting {
     pub(super) fn deadline(&self) -> Option<Duration> {
         self.0.iter().map(|relayed| relayed.give_up).min()
     }
+}
+
+fn patience(call: &Call) -> Duration {
+    if matches!(call, Call::MineGet { .. }) { MINE_PATIENCE } else { PATIENCE }
 }

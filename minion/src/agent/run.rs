@@ -164,6 +164,12 @@ impl Loop {
 
     /// Does what is due at `now`, and sends what may go.
     fn poll(&mut self, now: Duration) {
+        if let Phase::Attached(connection) = &mut self.phase
+            && connection.poll_fanout_progress()
+        {
+            connection.vitals.handle_fanout_heard(now);
+            self.handle_congestion(now);
+        }
         self.core.poll(now);
         self.core.poll_calls(now);
         if let Phase::Away { at } = self.phase
@@ -213,7 +219,7 @@ impl Loop {
             }
             if leave.is_none() && connection.admit_by.is_none() {
                 connection.report(&self.core.report);
-                for message in self.core.next_calls(now) {
+                for message in self.core.next_calls(self.subscribed, now) {
                     if !connection.send(message) {
                         leave = Some("it does not drain its queue".to_owned());
                     }
@@ -270,6 +276,7 @@ impl Loop {
                 self.fail(&address, Duration::ZERO, now);
             }
             Ok(session) => {
+                self.core.report.congestion_refusal = self.core.io.transport.congestion_refusal();
                 let patience = self.core.patience();
                 let mut connection = Connection::new(session, address, patience, now, &self.tasks);
                 self.core.handle_session(&mut connection, now);
@@ -289,10 +296,16 @@ impl Loop {
         let now = self.core.io.clock.monotonic();
         let Phase::Attached(connection) = &mut self.phase else { return };
         let mut is_directory = false;
+        let mut is_congested = false;
         let fate = match event {
             Event::Session(message) => {
                 is_directory = matches!(*message, ToMinion::Directory(_));
+                is_congested = matches!(*message, ToMinion::Receiving);
                 self.core.handle_message(connection, *message, now)
+            }
+            Event::Progress => {
+                is_congested = connection.vitals.handle_chunk(now);
+                Fate::Stay
             }
             Event::Broadcast(broadcast) if connection.admit_by.is_none() => {
                 self.core.handle_broadcast(connection, *broadcast, now)
@@ -308,6 +321,9 @@ impl Loop {
         if let Phase::Attached(connection) = &self.phase {
             self.core.frames_refused.handle_current(connection.frames_refused());
         }
+        if is_congested {
+            self.handle_congestion(now);
+        }
         if is_directory {
             self.review_standby(now);
         }
@@ -317,6 +333,17 @@ impl Loop {
             Fate::Bye(reason, retry_after) => self.leave(&reason, Some(retry_after), MoveReason::Drain, now),
             Fate::Move(wish) => self.handle_wish(wish, now),
         }
+    }
+
+    /// Gives more time to everything that shares the link with a long message that is advancing slowly.
+    fn handle_congestion(&mut self, now: Duration) {
+        if let Phase::Attached(connection) = &mut self.phase {
+            connection.vitals.handle_congestion(now);
+        }
+        if let Standby::Open { connection, .. } = &mut self.standby {
+            connection.vitals.handle_congestion(now);
+        }
+        self.core.calls.handle_congestion(now);
     }
 
     /// Drops the connection; what was on its way waits again.

@@ -327,6 +327,7 @@ impl Loop {
                 | ToMinion::Newest(_)
                 | ToMinion::Labels(_)
                 | ToMinion::OtherAgent { .. }
+                | ToMinion::Receiving
                 | ToMinion::Bye { .. }
                 | ToMinion::Move { .. }) => self.core.handle_message(connection, message, now),
                 ToMinion::Credit { bytes } if takes_over.is_some() => {
@@ -347,6 +348,10 @@ impl Loop {
             Event::Subscribed => {
                 connection.vitals.handle_subscribed(now);
                 return self.take_over(takes_over.unwrap_or(MoveReason::Lost), now);
+            }
+            Event::Progress => {
+                connection.vitals.handle_chunk(now);
+                Fate::Stay
             }
             Event::Broadcast(_) => Fate::Stay,
             Event::Lost(cause) => Fate::Leave(cause),

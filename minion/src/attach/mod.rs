@@ -36,4 +36,6 @@ pub fn jittered(most: Duration, random: u64) -> Duration {
 }
 
 #[cfg(test)]
+mod congestion_tests;
+#[cfg(test)]
 mod tests;

@@ -1,4 +1,7 @@
 //! The signs of life of one attached master, and when their absence means that it is gone. Pure.
+//!
+//! A long message on a slow link delays pongs and keepalives: on its own connection, and on every other one that shares the
+//! link. While such a message advances, the link counts as *congested*, and a late sign of life is waited for a little longer.
 
 use super::STABLE;
 use saltern_wire::fanout::Keepalive;
@@ -41,6 +44,13 @@ const PING_WITHIN: Duration = Duration::from_secs(15);
 /// A keepalive proves life as a pong does, at no extra cost, so it postpones the next ping. By this many intervals at most, because the
 /// session and the fan-out are separate connections.
 const PING_PUT_OFF_MAX: u32 = 2;
+
+/// A message that takes this long to arrive shows that the link is congested.
+const SLOW_MESSAGE: Duration = Duration::from_millis(100);
+
+/// The most that congestion adds to the wait for a sign of life. A download from one master must not hide for ever that
+/// another master, or the fan-out, has failed.
+const CONGESTION_GRACE_MAX: Duration = Duration::from_secs(20);
 
 /// How patient to be with an attached master.
 #[derive(Debug, Clone, Copy)]
@@ -98,6 +108,10 @@ pub struct Vitals {
     /// What the master owes us, and until when.
     owes: Option<(Duration, &'static str)>,
     stable: bool,
+    /// When the first chunk of the message that is still arriving came.
+    receiving_since: Option<Duration>,
+    /// When the link was last seen to be congested.
+    congested: Option<Duration>,
 }
 
 impl Vitals {
@@ -117,6 +131,8 @@ impl Vitals {
             no_quorum_since: None,
             owes: Some((now + KEY_STATUS_WITHIN, "it did not send the status of this minion's key")),
             stable: false,
+            receiving_since: None,
+            congested: None,
         }
     }
 
@@ -129,10 +145,39 @@ impl Vitals {
     /// pings only now and then, to measure the round trip. Without a standby session the minion keeps its usual ping rate, because it
     /// then takes longer to give up on a silent master.
     pub fn handle_heard(&mut self, now: Duration) {
+        self.receiving_since = None;
         self.waiting_since = self.waiting_since.map(|_| now);
         if self.hasty {
             self.put_off_ping(self.patience.ping_interval * WORKING_PING_FACTOR, now);
         }
+    }
+
+    /// Counts a chunk of a long message on the session as a sign of life. Returns whether the message is slow to arrive.
+    pub fn handle_chunk(&mut self, now: Duration) -> bool {
+        let since = self.receiving_since.unwrap_or(now);
+        self.handle_heard(now);
+        self.receiving_since = Some(since);
+        now.saturating_sub(since) >= SLOW_MESSAGE
+    }
+
+    /// Counts a job on the fan-out, or a part of one, as a sign of life: the next keepalive may be queued behind it.
+    pub fn handle_fanout_heard(&mut self, now: Duration) {
+        self.keepalive_due = self.keepalive_due.map(|(_, patience)| (now + patience, patience));
+    }
+
+    /// Notes that a long message is advancing slowly on some connection of this minion, in either direction.
+    pub fn handle_congestion(&mut self, now: Duration) {
+        self.congested = Some(now);
+    }
+
+    /// Postpones `due` until `patience` after the link was last congested, by at most [`CONGESTION_GRACE_MAX`].
+    fn with_grace(&self, due: Duration, patience: Duration) -> Duration {
+        self.congested.map_or(due, |congested| (congested + patience).clamp(due, due + CONGESTION_GRACE_MAX))
+    }
+
+    /// Returns when the oldest unanswered ping, which has waited `since`, times out.
+    fn pong_due(&self, since: Duration) -> Duration {
+        self.with_grace(since + self.ping_timeout(), self.ping_timeout())
     }
 
     /// A sign of life at `now` makes the next ping wait for an interval, but not for longer than `most` after the one before. The first
@@ -144,7 +189,7 @@ impl Vitals {
         }
     }
 
-    /// The master answered the ping `sequence`. Gives the round trip if it was the newest.
+    /// The master answered the ping `sequence`. Gives the round trip if it was the newest, and did not wait behind a long message.
     pub fn handle_pong(&mut self, sequence: u64, quorum: bool, now: Duration) -> Option<Duration> {
         self.handle_quorum(quorum, now);
         // Not the answer to a ping: it tells of its quorum, and lives.
@@ -155,7 +200,8 @@ impl Vitals {
         // An older ping's answer shows life just now; the younger ones may still be in flight on a slow link.
         self.waiting_since = (sequence < self.sequence).then_some(now);
         self.doubted = self.doubted.filter(|(asked, _)| sequence < *asked);
-        (sequence == self.sequence).then(|| now.saturating_sub(self.pinged))
+        let was_delayed = self.congested.is_some_and(|congested| congested >= self.pinged);
+        (sequence == self.sequence && !was_delayed).then(|| now.saturating_sub(self.pinged))
     }
 
     /// Other masters say that this one does not answer. It is pinged at once, and counts as gone if it has not answered when it
@@ -238,7 +284,7 @@ impl Vitals {
     pub fn poll(&mut self, now: Duration) -> Pulse {
         self.forgive(now);
         if let Some(since) = self.waiting_since
-            && now.saturating_sub(since) >= self.ping_timeout()
+            && now >= self.pong_due(since)
         {
             return Pulse::Gone(format!("no answer on the session for {} ms", now.saturating_sub(since).as_millis()));
         }
@@ -248,12 +294,12 @@ impl Vitals {
             return Pulse::Gone("it was reported as down and did not answer a ping".to_owned());
         }
         if let Some((due, patience)) = self.keepalive_due
-            && now >= due
+            && now >= self.with_grace(due, patience)
         {
             return Pulse::Gone(format!("no keepalive for {} ms", patience.as_millis()));
         }
         if let Some((due, what)) = self.owes
-            && now >= due
+            && now >= self.with_grace(due, self.ping_timeout())
         {
             return Pulse::Gone(what.to_owned());
         }
@@ -291,13 +337,13 @@ impl Vitals {
     fn sign_due(&self) -> Duration {
         let mut due = self.next_ping;
         if let Some(since) = self.waiting_since {
-            due = due.min(since + self.ping_timeout());
+            due = due.min(self.pong_due(since));
         }
-        if let Some((keepalive_due, _)) = self.keepalive_due {
-            due = due.min(keepalive_due);
+        if let Some((keepalive_due, patience)) = self.keepalive_due {
+            due = due.min(self.with_grace(keepalive_due, patience));
         }
         if let Some((owed, _)) = self.owes {
-            due = due.min(owed);
+            due = due.min(self.with_grace(owed, self.ping_timeout()));
         }
         if let Some((_, doubted)) = self.doubted {
             due = due.min(doubted);

@@ -238,8 +238,9 @@ fn run(mut config: Config) -> Result<ExitCode, Failed> {
 async fn serve(config: Config) -> Result<ExitCode, Failed> {
     let mut stop_signals = StopSignals::listen().map_err(Failed::other)?;
     signals::log_user_signals().map_err(Failed::other)?;
+    let limits = GateLimits { congestion: config.tcp_congestion.clone(), ..GateLimits::default() };
     let io = Io {
-        transport: Arc::new(ZmqTransport::new(GateLimits::default()).map_err(Failed::other)?),
+        transport: Arc::new(ZmqTransport::new(limits).map_err(Failed::other)?),
         clock: Arc::new(SystemClock::new()),
         entropy: Arc::new(SystemEntropy),
         disk: Arc::new(Reserve::of(&config.data_dir)),

@@ -40,6 +40,8 @@ pub struct Layer {
     pub keepalive_silence_ms_max: Option<u64>,
     /// Milliseconds for opening a session.
     pub dial_timeout_ms: Option<u64>,
+    /// The TCP congestion control algorithm of its connections, or `system` for the kernel's default.
+    pub tcp_congestion: Option<String>,
     /// Bytes of unsent returns.
     pub outbox_bytes_max: Option<u64>,
     /// Bytes of the masters' files that are kept between runs.
@@ -176,6 +178,7 @@ impl Layer {
             "ping_timeout_ms" => self.ping_timeout_ms = number()?,
             "keepalive_silence_ms_max" => self.keepalive_silence_ms_max = number()?,
             "dial_timeout_ms" => self.dial_timeout_ms = number()?,
+            "tcp_congestion" => self.tcp_congestion = Some(text.into()),
             "file_cache_bytes_max" => self.file_cache_bytes_max = number()?,
             "outbox_bytes_max" => self.outbox_bytes_max = number()?,
             "outbox_age_seconds_max" => self.outbox_age_seconds_max = number()?,
@@ -231,6 +234,7 @@ impl Layer {
         put(&mut self.ping_timeout_ms, over.ping_timeout_ms);
         put(&mut self.keepalive_silence_ms_max, over.keepalive_silence_ms_max);
         put(&mut self.dial_timeout_ms, over.dial_timeout_ms);
+        put(&mut self.tcp_congestion, over.tcp_congestion);
         put(&mut self.file_cache_bytes_max, over.file_cache_bytes_max);
         put(&mut self.outbox_bytes_max, over.outbox_bytes_max);
         put(&mut self.outbox_age_seconds_max, over.outbox_age_seconds_max);

@@ -15,6 +15,7 @@ pub mod salt;
 pub mod startup;
 pub mod states;
 
+use saltern_pubsub::congestion::Congestion;
 use saltern_wire::crypto::Fingerprint;
 use saltern_wire::io::Address;
 use saltern_wire::mine::{ALLOW, ALLOW_KIND};
@@ -72,6 +73,8 @@ pub struct Config {
     pub keepalive_silence_max: Duration,
     /// How long opening a session may take.
     pub dial_timeout: Duration,
+    /// The TCP congestion control algorithm of its connections.
+    pub tcp_congestion: Congestion,
     /// Bytes of returns that may wait on disk before new jobs are refused.
     pub outbox_bytes_max: u64,
     /// How long a return may wait before new jobs are refused.
@@ -147,6 +150,7 @@ impl Config {
             ping_timeout: Duration::from_secs(6),
             keepalive_silence_max: Duration::from_secs(12),
             dial_timeout: Duration::from_secs(5),
+            tcp_congestion: Congestion::default(),
             outbox_bytes_max: 256 * 1024 * 1024,
             outbox_age_max: Duration::from_secs(7 * 24 * 3600),
             jobs_running_max: 256,

@@ -12,6 +12,7 @@
 mod cache;
 mod revision;
 mod transfer;
+mod window;
 
 pub use revision::Revision;
 pub use transfer::push;

@@ -3,8 +3,10 @@
 use super::cache::Cache;
 use super::lock;
 use super::transfer::{Transfer, Wanted};
+use super::window::Window;
 use crate::masters::Masters;
 use crate::modules::TreeEntry;
+use saltern_pubsub::clock::SystemClock;
 use saltern_wire::fetch::ObjectName;
 use saltern_wire::files::{Commit, Entry, EntryKind, FormatError, Modes, ObjectId, ObjectKind, Root, Tree, split_path};
 use std::collections::BTreeMap;
@@ -18,6 +20,7 @@ pub struct Revision {
     pub commit: ObjectId,
     masters: Arc<dyn Masters>,
     cache: Arc<Cache>,
+    window: Mutex<Window>,
     root: OnceLock<Root>,
     modes: OnceLock<Modes>,
     folders: Mutex<BTreeMap<ObjectId, Arc<Tree>>>,
@@ -28,7 +31,7 @@ pub struct Revision {
 impl Revision {
     pub(super) fn new(commit: ObjectId, masters: Arc<dyn Masters>, cache: Arc<Cache>) -> Self {
         let (root, modes, folders, failure) = Default::default();
-        Self { commit, masters, cache, root, modes, folders, failure }
+        Self { commit, masters, cache, window: Mutex::default(), root, modes, folders, failure }
     }
 
     /// What is at `path`. A path that leads out of the tree finds nothing.
@@ -144,7 +147,13 @@ impl Revision {
     }
 
     fn transfer(&self) -> Transfer<'_> {
-        Transfer { masters: &*self.masters, cache: &self.cache, revision: self.commit }
+        Transfer {
+            masters: &*self.masters,
+            cache: &self.cache,
+            revision: self.commit,
+            window: &self.window,
+            clock: SystemClock::new(),
+        }
     }
 
     fn note_failure(&self, error: &io::Error) -> &String {

@@ -1,23 +1,26 @@
 //! Moves objects between a master and this host: many small ones in a message, a large one in pipelined parts.
 //!
-//! **Invariant.** A master sends only what was asked for, and at most [`WINDOW`] parts are asked for at a time.
+//! **Invariant.** A master sends only what was asked for, and no more is asked for at a time than the [`Window`] allows.
 
 use super::cache::{Cache, id_of};
-use crate::masters::{Masters, Pending, WINDOW};
+use super::lock;
+use super::window::Window;
+use crate::masters::{Masters, Pending, READS_MAX};
+use saltern_pubsub::clock::SystemClock;
 use saltern_wire::fetch::{FileAnswer, FileCall, ObjectName, Part, Push, Read};
 use saltern_wire::files::{ObjectId, ObjectKind};
+use saltern_wire::io::Clock;
 use saltern_wire::limits::{FETCH_PART_BYTES_MAX, FILE_BYTES_MAX, OBJECTS_PER_READ_MAX};
 use saltern_wire::session::{Answer, Call};
 use std::collections::{BTreeSet, VecDeque};
 use std::fs::File;
 use std::io::{self, Write};
 use std::os::unix::fs::FileExt;
+use std::sync::Mutex;
+use std::time::Duration;
 
 /// How often a push may make no progress: each change of masters sets it back.
 const SETBACKS_MAX: u32 = 8;
-
-/// Whole parts after which twice their length is tried. It doubles with each cut: a trial costs a slow link its session.
-const WHOLE_PARTS_MIN: u32 = 8;
 
 /// An object: by what it is asked for, and by what it is checked.
 pub(super) struct Wanted {
@@ -31,6 +34,17 @@ pub(super) struct Transfer<'a> {
     pub masters: &'a dyn Masters,
     pub cache: &'a Cache,
     pub revision: ObjectId,
+    /// Shared by the transfers of one revision, so that each file starts with what the last one has learned of the link.
+    pub window: &'a Mutex<Window>,
+    pub clock: SystemClock,
+}
+
+/// A read whose answer has not been taken yet.
+struct Request<'a> {
+    pending: Pending<'a>,
+    /// The bytes that were asked for.
+    length: usize,
+    sent: Duration,
 }
 
 impl Transfer<'_> {
@@ -42,7 +56,8 @@ impl Transfer<'_> {
         let mut lacking = wanted.as_slice();
         while !lacking.is_empty() {
             let asked = &lacking[..lacking.len().min(OBJECTS_PER_READ_MAX)];
-            for (object, first) in asked.iter().zip(parts(self.read(asked, 0, FETCH_PART_BYTES_MAX))?) {
+            let request = self.read(asked, 0, self.window().single_request_bytes());
+            for (object, first) in asked.iter().zip(self.receive(request)?) {
                 self.cache.add(object.kind, object.id, |file, held| self.complete(object, &first, file, held))?;
                 lacking = &lacking[1..];
             }
@@ -60,7 +75,7 @@ impl Transfer<'_> {
             }
         }
         while !unknown.is_empty() {
-            let sizes = parts(self.read(&unknown[..unknown.len().min(OBJECTS_PER_READ_MAX)], 0, 0))?;
+            let sizes = self.receive(self.read(&unknown[..unknown.len().min(OBJECTS_PER_READ_MAX)], 0, 0))?;
             let answered = unknown.drain(..sizes.len().min(unknown.len())).zip(sizes);
             small.extend(answered.filter(|(_, part)| part.size <= bytes_max).map(|(object, _)| object));
         }
@@ -73,54 +88,58 @@ impl Transfer<'_> {
             file.write_all(&first.body)?;
             held = first.body.len() as u64;
         }
-        let (mut pending, mut offset, mut length) = (VecDeque::new(), held, PartLength::new());
+
+        let mut requests: VecDeque<Request<'_>> = VecDeque::new();
+        let mut requested_bytes = 0;
         loop {
-            while pending.len() < WINDOW && offset < first.size {
-                pending.push_back((length.bytes, self.read(std::slice::from_ref(object), offset, length.bytes)));
-                offset += length.bytes as u64;
+            // Fill the window.
+            let window = self.window();
+            while requests.len() < READS_MAX && window.has_room(requested_bytes) {
+                let offset = held + requested_bytes as u64;
+                let remaining = usize::try_from(first.size.saturating_sub(offset)).unwrap_or(usize::MAX);
+                if remaining == 0 {
+                    break;
+                }
+                let length = window.part_bytes().min(remaining);
+                requests.push_back(self.read(std::slice::from_ref(object), offset, length));
+                requested_bytes += length;
             }
-            let Some((asked, next)) = pending.pop_front() else { return Ok(()) };
-            let Part { body, .. } = parts(next)?.pop().filter(|part| !part.body.is_empty()).ok_or_else(unfitting)?;
-            file.write_all(&body)?;
-            held += body.len() as u64;
-            if body.len() == asked {
-                length.handle_whole();
-            } else {
-                // The agent asks for less where a link is slow. What is on its way then begins at the wrong places.
-                length.handle_cut(body.len());
-                pending.clear();
-                offset = held;
+
+            // Append the oldest part.
+            let Some(request) = requests.pop_front() else { return Ok(()) };
+            let length = request.length;
+            let part = self.receive(request)?.pop().filter(|part| !part.body.is_empty()).ok_or_else(unfitting)?;
+            file.write_all(&part.body)?;
+            held += part.body.len() as u64;
+            requested_bytes -= length;
+
+            // A master may send less than was asked for. The other requests then begin at the wrong offsets.
+            if part.body.len() != length {
+                requests.clear();
+                requested_bytes = 0;
+                *lock(self.window) = Window::default();
             }
         }
     }
 
-    fn read(&self, objects: &[Wanted], offset: u64, length: usize) -> Pending<'_> {
+    fn read(&self, objects: &[Wanted], offset: u64, length: usize) -> Request<'_> {
         let objects = objects.iter().map(|object| object.name.clone()).collect();
-        send(self.masters, FileCall::Read(Read { revision: self.revision, objects, offset, length }))
-    }
-}
-
-/// How much to ask for at a time: what the link has carried last, and more again after a while.
-struct PartLength {
-    bytes: usize,
-    whole_parts: u32,
-    whole_parts_needed: u32,
-}
-
-impl PartLength {
-    fn new() -> Self {
-        Self { bytes: FETCH_PART_BYTES_MAX, whole_parts: 0, whole_parts_needed: WHOLE_PARTS_MIN }
+        let read = Read { revision: self.revision, objects, offset, length };
+        Request { sent: self.clock.monotonic(), pending: send(self.masters, FileCall::Read(read)), length }
     }
 
-    fn handle_whole(&mut self) {
-        self.whole_parts += 1;
-        if self.whole_parts >= self.whole_parts_needed {
-            (self.bytes, self.whole_parts) = ((self.bytes * 2).min(FETCH_PART_BYTES_MAX), 0);
-        }
+    /// Waits for the answer to `request`, and adapts the window to how long it took.
+    fn receive(&self, request: Request<'_>) -> io::Result<Vec<Part>> {
+        let parts = parts(request.pending)?;
+
+        let bytes = parts.iter().map(|part| part.body.len()).sum();
+        let latency = self.clock.monotonic().saturating_sub(request.sent);
+        lock(self.window).handle_answer(bytes, latency);
+        Ok(parts)
     }
 
-    fn handle_cut(&mut self, bytes: usize) {
-        *self = Self { bytes, whole_parts: 0, whole_parts_needed: self.whole_parts_needed.saturating_mul(2) };
+    fn window(&self) -> Window {
+        *lock(self.window)
     }
 }
 

@@ -27,8 +27,8 @@ use tokio::runtime::Handle;
 /// How long one call waits for a master, or for the agent: several failovers.
 pub const PATIENCE: Duration = Duration::from_secs(60);
 
-/// Calls of functions that an agent has on their way at one time. Their answers fill a quarter of the master's send queue.
-pub const WINDOW: usize = 4;
+/// Reads of files that an agent has on their way at one time. The master holds only a few of their answers in memory.
+pub const READS_MAX: usize = 16;
 
 /// Functions of the agent that change something, but nothing more the second time. `mine.update` runs any configured function.
 const IDEMPOTENT: [&str; 5] =

@@ -153,25 +153,24 @@ fn calls_share_the_cache_and_none_removes_what_another_one_uses() {
             });
         }
     });
-    assert_eq!(master.take_reads().iter().filter(|read| read.offset == 1 << 20).count(), 1);
+    assert_eq!(master.take_reads().iter().filter(|read| read.offset + read.length as u64 == 2_000_000).count(), 1);
     assert!(in_use.exists());
     drop(first);
     assert!(!in_use.exists(), "the last call keeps the bound");
 }
 
 #[test]
-fn parts_grow_again_after_a_slow_moment() {
-    let (folder, content) = (tempfile::tempdir().expect("a folder"), large());
-    let master = Master::of(&[("a", &content)], |read, parts| {
-        if read.offset == FETCH_PART_BYTES_MAX as u64 {
-            parts[0].body.truncate(16_000);
-        }
-        Ok(())
-    });
+fn a_file_begins_with_a_small_part_and_parts_grow_on_a_fast_link() {
+    let folder = tempfile::tempdir().expect("a folder");
+    let content = large();
+    let master = Master::of(&[("a", &content)], SOUND);
+
     assert!(master.remote(folder.path(), u64::MAX).read("base", "a").expect("read") == Some(content));
-    let mut lengths: Vec<usize> = master.take_reads().iter().map(|read| read.length).collect();
-    lengths.dedup();
-    assert_eq!(lengths, [FETCH_PART_BYTES_MAX, 16_000, 32_000, 64_000]);
+
+    let reads = master.take_reads().into_iter().filter(|read| read.objects == [ObjectName::Path("a".into())]);
+    let lengths: Vec<usize> = reads.map(|read| read.length).collect();
+    assert!(lengths[0] < FETCH_PART_BYTES_MAX / 2 && lengths.contains(&FETCH_PART_BYTES_MAX), "{lengths:?}");
+    assert_eq!(lengths.iter().sum::<usize>(), 2_000_000, "no byte is requested twice");
 }
 
 #[test]

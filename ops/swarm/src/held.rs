@@ -184,6 +184,10 @@ impl LinkReceiver for CutReceiver {
         self.note_message();
         message
     }
+
+    fn partial_bytes(&self) -> usize {
+        self.inner.partial_bytes()
+    }
 }
 
 /// What a master is accused of that was reached and did not say its first words.

@@ -1,10 +1,13 @@
 //! Typed, encrypted messages over a link, in two halves that two tasks may own.
 //!
 //! ```text
-//!   message → encode → chunks of at most 65,518 bytes → (flag 1 · chunk) → Noise → link
+//!   message → encode → chunks of at most 8 KiB → (flag 1 · chunk) → Noise → link
 //! ```
 //!
 //! The flag is 1 while more chunks of the same message follow and 0 on its last; it lies inside the encryption.
+//!
+//! Chunks are small so that both ends can follow the progress of a long message on a slow link. Each chunk is authenticated,
+//! so only the peer itself can show progress.
 //!
 //! **Invariants.** A joined message never exceeds `SESSION_MESSAGE_BYTES_MAX`. An error of a half is final for the session,
 //! with one exception: [`SessionError::Large`] on sending, after which nothing was sent and the session goes on.
@@ -14,8 +17,9 @@ use saltern_wire::codec::{CodecError, Encoded, decode, encode};
 use saltern_wire::handshake::slot::Slot;
 use saltern_wire::handshake::{CipherError, HandshakeError, ReceiveCipher, SendCipher};
 use saltern_wire::io::{LinkReceiver, LinkSender, TransportError};
-use saltern_wire::limits::{NOISE_BODY_BYTES_MAX, SESSION_MESSAGE_BYTES_MAX};
+use saltern_wire::limits::SESSION_MESSAGE_BYTES_MAX;
 use std::marker::PhantomData;
+use std::time::Duration;
 
 /// Why a session did not open, or is over.
 #[derive(Debug, thiserror::Error)]
@@ -81,8 +85,17 @@ pub enum SessionError {
     },
 }
 
-/// Plain bytes of a message in one chunk: a Noise body less the flag.
-const CHUNK_BYTES_MAX: usize = NOISE_BODY_BYTES_MAX - 1;
+/// What has arrived on a session.
+#[derive(Debug, PartialEq, Eq)]
+pub enum Received<T> {
+    /// A complete message.
+    Message(T),
+    /// Another [`CHUNK_BYTES`] of a message that is still incomplete.
+    Progress,
+}
+
+/// Plain bytes of a message in one chunk: half a second at 128 kbit/s. A receiver accepts any size that Noise allows.
+pub const CHUNK_BYTES: usize = 8 * 1024;
 
 /// The flag of a message's last chunk.
 const LAST: u8 = 0;
@@ -106,6 +119,17 @@ impl<T: Encoded> MessageSender<T> {
 
     /// Sends one message, waiting for room. Not cancel safe: a send that is dropped before it is done ends the session.
     pub async fn send(&mut self, message: &T) -> Result<(), SessionError> {
+        self.send_chunks(message, None).await
+    }
+
+    /// Sends one message like [`Self::send`], however long that takes, provided that it keeps moving.
+    ///
+    /// Fails with [`TransportError::TimedOut`] if there is no room for the next chunk within `stall_timeout`.
+    pub async fn send_unless_stalled(&mut self, message: &T, stall_timeout: Duration) -> Result<(), SessionError> {
+        self.send_chunks(message, Some(stall_timeout)).await
+    }
+
+    async fn send_chunks(&mut self, message: &T, stall_timeout: Option<Duration>) -> Result<(), SessionError> {
         if self.torn {
             return Err(SessionError::Torn { peer: self.peer.clone() });
         }
@@ -115,15 +139,19 @@ impl<T: Encoded> MessageSender<T> {
             return Err(SessionError::Large { peer: self.peer.clone(), len, max });
         }
         self.torn = true;
-        let mut chunks = body.chunks(CHUNK_BYTES_MAX).peekable();
-        let mut plaintext = Vec::with_capacity(1 + len.min(CHUNK_BYTES_MAX));
+        let mut chunks = body.chunks(CHUNK_BYTES).peekable();
+        let mut plaintext = Vec::with_capacity(1 + len.min(CHUNK_BYTES));
         while let Some(chunk) = chunks.next() {
             plaintext.clear();
             plaintext.push(if chunks.peek().is_some() { MORE } else { LAST });
             plaintext.extend_from_slice(chunk);
             let sealed = self.cipher.encrypt(&plaintext);
             let sealed = sealed.map_err(|source| SessionError::Cipher { peer: self.peer.clone(), source })?;
-            self.link.send(Bytes::from(sealed)).await?;
+            let sending = self.link.send(Bytes::from(sealed));
+            match stall_timeout {
+                Some(timeout) => in_time(&self.peer, timeout, async { Ok(sending.await?) }).await?,
+                None => sending.await?,
+            }
         }
         self.torn = false;
         Ok(())
@@ -152,11 +180,25 @@ impl<T: Encoded> MessageReceiver<T> {
     /// The next message. Cancel safe. An error is final.
     pub async fn recv(&mut self) -> Result<T, SessionError> {
         loop {
+            if let Received::Message(message) = self.recv_or_progress().await? {
+                return Ok(message);
+            }
+        }
+    }
+
+    /// Returns the next message, or reports that a long one has advanced. Cancel safe. An error is final.
+    pub async fn recv_or_progress(&mut self) -> Result<Received<T>, SessionError> {
+        // Progress is counted in bytes, so that a peer cannot keep a session alive with tiny chunks.
+        let chunks_before = self.joined.len() / CHUNK_BYTES;
+        loop {
             let sealed = self.link.recv().await?;
             let plaintext = self.cipher.decrypt(&sealed);
             let plaintext = plaintext.map_err(|source| SessionError::Cipher { peer: self.peer.clone(), source })?;
             if let Some(message) = self.handle_chunk(&plaintext)? {
-                return Ok(message);
+                return Ok(Received::Message(message));
+            }
+            if self.joined.len() / CHUNK_BYTES > chunks_before {
+                return Ok(Received::Progress);
             }
         }
     }
@@ -190,6 +232,21 @@ impl<T: Encoded> MessageReceiver<T> {
     /// The other end's address, for people.
     pub fn peer(&self) -> &str {
         &self.peer
+    }
+}
+
+/// Waits for `work` with `peer`, but not longer than `timeout`.
+pub(crate) async fn in_time<T>(
+    peer: &str,
+    timeout: Duration,
+    work: impl Future<Output = Result<T, SessionError>>,
+) -> Result<T, SessionError> {
+    match tokio::time::timeout(timeout, work).await {
+        Ok(outcome) => outcome,
+        Err(_) => {
+            let after_ms = u64::try_from(timeout.as_millis()).unwrap_or(u64::MAX);
+            Err(TransportError::TimedOut { peer: peer.to_owned(), after_ms }.into())
+        }
     }
 }
 

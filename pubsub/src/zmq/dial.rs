@@ -33,7 +33,8 @@ async fn open(
 ) -> Result<Link, TransportError> {
     let peer = address.to_string();
     let closed = |cause: String| TransportError::Closed { peer: peer.clone(), cause };
-    let outer = gate::connect(address, limits.handshake_timeout).await?;
+    let outer = gate::connect(address, limits).await?;
+    gate::limit_unsent(&outer).map_err(|error| closed(error.to_string()))?;
     let called = called.reached(&outer)?;
     let mut reader = FrameReader::new(&outer, READY_BYTES_MAX);
     if let Err(error) = shake_hands(&mut reader, "DEALER", &[], "ROUTER").await {

@@ -10,8 +10,9 @@
 //! **Invariants.** Running out of file descriptors slows accepting down and ends nothing.
 
 use super::limiter::{ConnectionLimiter, Permit};
-use super::limits::UNACKNOWLEDGED_MS_MAX;
+use super::limits::{GateLimits, UNACKNOWLEDGED_MS_MAX};
 use super::violation::{CutReason, ViolationLog, count};
+use crate::congestion::Congestion;
 use saltern_wire::io::{Address, TransportError};
 use socket2::{Domain, Protocol, SockRef, Socket, TcpKeepalive, Type};
 use std::net::SocketAddr;
@@ -25,6 +26,9 @@ pub(super) const BACKLOG: i32 = 4096;
 
 /// How long accepting rests when the system has no descriptor or memory for another connection.
 const ACCEPT_REST: Duration = Duration::from_millis(100);
+
+/// Most unsent bytes of a session in the kernel: four seconds at 128 kbit/s.
+const UNSENT_BYTES_MAX: u32 = 64 * 1024;
 
 /// Binds a port. The error is at once what the system says.
 pub(super) async fn bind(address: &Address) -> Result<(std::net::TcpListener, Address), TransportError> {
@@ -88,8 +92,9 @@ pub(super) fn close_port(listener: &std::net::TcpListener) {
     let _ = SockRef::from(listener).shutdown(std::net::Shutdown::Both);
 }
 
-/// Sets up a connection: no delay, and a silent or unreachable peer is noticed by the system.
-pub(super) fn tune(stream: &TcpStream) -> std::io::Result<()> {
+/// Sets up a connection: its congestion control, no delay, and a silent or unreachable peer is noticed by the system.
+pub(super) fn tune(stream: &TcpStream, congestion: &Congestion) -> std::io::Result<()> {
+    congestion.select(stream);
     let keepalive =
         TcpKeepalive::new().with_time(Duration::from_secs(15)).with_interval(Duration::from_secs(5)).with_retries(3);
     let socket = SockRef::from(stream);
@@ -98,8 +103,16 @@ pub(super) fn tune(stream: &TcpStream) -> std::io::Result<()> {
     socket.set_tcp_user_timeout(Some(Duration::from_millis(UNACKNOWLEDGED_MS_MAX)))
 }
 
-/// Connects to `address`, whose name is looked up anew each time. Each of its addresses gets an equal part of `within`.
-pub(super) async fn connect(address: &Address, within: Duration) -> Result<TcpStream, TransportError> {
+/// Limits the bytes that wait unsent in the kernel for a session's connection. Bytes in flight are not limited.
+///
+/// A write then completes when the link makes progress, and not only when a third of a large send buffer has drained.
+pub(super) fn limit_unsent(stream: &TcpStream) -> std::io::Result<()> {
+    SockRef::from(stream).set_tcp_notsent_lowat(UNSENT_BYTES_MAX)
+}
+
+/// Connects to `address`, whose name is looked up anew each time. Each of its addresses gets an equal part of the handshake's time.
+pub(super) async fn connect(address: &Address, limits: &GateLimits) -> Result<TcpStream, TransportError> {
+    let within = limits.handshake_timeout;
     let peer = address.to_string();
     let after_ms = u64::try_from(within.as_millis()).unwrap_or(u64::MAX);
     let timed_out = || TransportError::TimedOut { peer: peer.clone(), after_ms };
@@ -111,7 +124,7 @@ pub(super) async fn connect(address: &Address, within: Duration) -> Result<TcpSt
     let mut failure = refuse(std::io::Error::new(std::io::ErrorKind::NotFound, "the name has no address"));
     for candidate in candidates {
         failure = match tokio::time::timeout(share, TcpStream::connect(candidate)).await {
-            Ok(Ok(stream)) => match tune(&stream) {
+            Ok(Ok(stream)) => match tune(&stream, &limits.congestion) {
                 Ok(()) => return Ok(stream),
                 Err(error) => TransportError::Closed { peer: peer.clone(), cause: error.to_string() },
             },

@@ -1,5 +1,6 @@
 //! What the gate lets through, and how much of it.
 
+use crate::congestion::Congestion;
 use saltern_wire::limits::{FANOUT_FRAME_BYTES_MAX, HANDSHAKE_TIMEOUT_MS};
 use std::time::Duration;
 
@@ -39,6 +40,8 @@ pub struct GateLimits {
     pub stall_timeout: Duration,
     /// Most bytes that wait for one subscriber; above it the subscriber is cut.
     pub subscriber_queue_bytes_max: usize,
+    /// The congestion control algorithm of every connection.
+    pub congestion: Congestion,
 }
 
 impl GateLimits {
@@ -70,6 +73,7 @@ impl Default for GateLimits {
             handshake_timeout: Duration::from_millis(HANDSHAKE_TIMEOUT_MS),
             stall_timeout: Duration::from_millis(UNACKNOWLEDGED_MS_MAX),
             subscriber_queue_bytes_max: 4 * FANOUT_FRAME_BYTES_MAX,
+            congestion: Congestion::default(),
         }
     }
 }

@@ -61,6 +61,7 @@ pub struct ZmqTransport {
 impl ZmqTransport {
     /// A transport whose gate has `limits`. Fails if no private folder can be made in the system's place for temporary files.
     pub fn new(limits: GateLimits) -> std::io::Result<Self> {
+        limits.congestion.probe();
         let folder = Arc::new(PrivateFolder::make()?);
         let sockets = Arc::new(Sockets::new(folder.clone()));
         Ok(Self { limits, violation_log: ViolationLog::default(), folder, sockets })
@@ -97,5 +98,9 @@ impl Transport for ZmqTransport {
 
     async fn fanout(&self, bind: &Address) -> Result<Arc<dyn Fanout>, TransportError> {
         publish::fanout(bind, self.limits.clone(), self.violation_log.clone(), self.folder.clone()).await
+    }
+
+    fn congestion_refusal(&self) -> Option<String> {
+        self.limits.congestion.refusal()
     }
 }

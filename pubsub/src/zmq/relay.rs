@@ -19,14 +19,15 @@ use bytes::{Bytes, BytesMut};
 use saltern_wire::io::{LinkReceiver, TransportError};
 use saltern_wire::limits::NOISE_MESSAGE_BYTES_MAX;
 use std::net::SocketAddr;
+use std::sync::atomic::{AtomicUsize, Ordering::Relaxed};
 use std::sync::{Arc, OnceLock};
 use std::time::Duration;
 use tokio::net::TcpStream;
 use tokio::sync::{Semaphore, mpsc};
 use tokio_util::sync::CancellationToken;
 
-/// Bytes under way in one direction: four of the largest messages, enough for 20 MB/s at 10 ms and small enough for
-/// thousands of sessions.
+/// Bytes between a link's end and its TCP socket, in one direction: four of the largest messages, and small enough for
+/// thousands of sessions. Bytes in flight on the network do not count, so this does not limit a long link.
 const WINDOW_BYTES: u32 = 256 * 1024;
 
 /// Counted for each message beside its bytes, so that empty messages are bounded as well.
@@ -60,6 +61,8 @@ pub(super) struct Flow {
     cause: OnceLock<String>,
     /// Both halves of the link are dropped.
     dropped: CancellationToken,
+    /// The bytes of a subscription's next frame that have arrived.
+    partial_bytes: AtomicUsize,
 }
 
 /// What a message takes of a window.
@@ -71,7 +74,21 @@ impl Flow {
     pub(super) fn new(peer: String) -> Arc<Self> {
         let window = || Semaphore::new(WINDOW_BYTES as usize);
         let [proven, over, dropped] = [(); 3].map(|()| CancellationToken::new());
-        Arc::new(Self { peer, outbound: window(), inbound: window(), proven, over, cause: OnceLock::new(), dropped })
+        Arc::new(Self {
+            peer,
+            outbound: window(),
+            inbound: window(),
+            proven,
+            over,
+            cause: OnceLock::new(),
+            dropped,
+            partial_bytes: AtomicUsize::new(0),
+        })
+    }
+
+    /// Records how many bytes of a subscription's next frame have arrived.
+    pub(super) fn set_partial_bytes(&self, bytes: usize) {
+        self.partial_bytes.store(bytes, Relaxed);
     }
 
     /// Waits for room for a message of `len` bytes.
@@ -142,6 +159,10 @@ impl LinkReceiver for Inbox {
         let message = self.queue.recv().await.ok_or_else(|| self.flow.closed())?;
         self.flow.taken(message.len());
         Ok(message)
+    }
+
+    fn partial_bytes(&self) -> usize {
+        self.flow.partial_bytes.load(Relaxed)
     }
 }
 

@@ -84,7 +84,8 @@ impl Entrance {
 
     /// The stranger's handshake.
     async fn admit(&self, outer: TcpStream, number: Number) -> Result<Streams, CutReason> {
-        gate::tune(&outer).map_err(|error| CutReason::Failed(error.into()))?;
+        gate::tune(&outer, &self.limits.congestion).map_err(|error| CutReason::Failed(error.into()))?;
+        gate::limit_unsent(&outer).map_err(|error| CutReason::Failed(error.into()))?;
         let mut reader = FrameReader::new(&outer, READY_BYTES_MAX);
         shake_hands(&mut reader, "ROUTER", &[], "DEALER").await?;
         let outer_ahead = reader.into_buffer();

@@ -105,10 +105,16 @@ impl<'a, S: Stream> FrameReader<'a, S> {
 
     /// The next frame. Cancel safe.
     pub(super) async fn next(&mut self) -> Result<Frame, StreamError> {
+        self.next_with_progress(|_| {}).await
+    }
+
+    /// Returns the next frame, and tells `progress` how many of its bytes have arrived before each wait. Cancel safe.
+    pub(super) async fn next_with_progress(&mut self, progress: impl Fn(usize)) -> Result<Frame, StreamError> {
         loop {
             if let Some(frame) = take_frame(&mut self.buffer, self.body_bytes_max)? {
                 return Ok(frame);
             }
+            progress(self.buffer.len());
             let missing = missing(&self.buffer, self.body_bytes_max);
             self.read(missing).await?;
         }

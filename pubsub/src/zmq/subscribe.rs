@@ -16,7 +16,6 @@ use saltern_wire::io::{Address, Capability, LinkReceiver, TransportError};
 use saltern_wire::limits::FANOUT_FRAME_BYTES_MAX;
 use std::net::SocketAddr;
 use std::sync::Arc;
-use std::time::Duration;
 use tokio::net::TcpStream;
 
 /// First byte of a subscription in ZMTP 3.0.
@@ -31,7 +30,7 @@ pub(super) async fn subscribe(
     sockets: &Sockets,
 ) -> Result<Box<dyn LinkReceiver>, TransportError> {
     let called = Called::default();
-    let opening = open(address, capability, &violation_log, sockets, &called, limits.handshake_timeout);
+    let opening = open(address, capability, &violation_log, sockets, &called, limits);
     gate::in_time(address, limits.handshake_timeout, &violation_log, &called, opening).await
 }
 
@@ -41,12 +40,12 @@ async fn open(
     violation_log: &ViolationLog,
     sockets: &Sockets,
     called: &Called,
-    within: Duration,
+    limits: &GateLimits,
 ) -> Result<Box<dyn LinkReceiver>, TransportError> {
     let peer = address.to_string();
     let closed =
         |cause: &dyn std::fmt::Display| TransportError::Closed { peer: peer.clone(), cause: cause.to_string() };
-    let outer = gate::connect(address, within).await?;
+    let outer = gate::connect(address, limits).await?;
     let master = called.reached(&outer)?;
     let blame = |error: StreamError| {
         violation_log.ended(master.ip(), master.port(), &error.into());
@@ -110,7 +109,7 @@ async fn relay(
 
 async fn carry(mut frames: FrameReader<'_, TcpStream>, inward: MuxSender<'_>, flow: &Flow) -> CutReason {
     loop {
-        let frame = match frames.next().await {
+        let frame = match frames.next_with_progress(|bytes| flow.set_partial_bytes(bytes)).await {
             Ok(frame) => frame,
             Err(error) => return error.into(),
         };

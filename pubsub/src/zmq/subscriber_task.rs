@@ -57,7 +57,7 @@ impl Drop for Ticket {
 
 /// Handshake, capability, and a queue of its own once the PUB reader is connected.
 async fn admit(hub: &Arc<Hub>, outer: &TcpStream) -> Result<Admitted, CutReason> {
-    gate::tune(outer).map_err(|error| CutReason::Failed(error.into()))?;
+    gate::tune(outer, &hub.limits.congestion).map_err(|error| CutReason::Failed(error.into()))?;
     let mut reader = FrameReader::new(outer, READY_BYTES_MAX);
     shake_hands(&mut reader, "PUB", &[], "SUB").await?;
     let first = reader.next().await?.whole_message().map_err(StreamError::from)?;

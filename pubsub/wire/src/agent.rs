@@ -25,6 +25,9 @@ pub struct AgentReport {
     /// What is wrong with its data folder, as a sentence.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub trouble: Option<String>,
+    /// Why its kernel refuses the configured `tcp_congestion`, if it does.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub congestion_refusal: Option<String>,
     /// The job that runs states, and the state that it has come to.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub progress: Option<(JobId, String)>,
@@ -65,6 +68,7 @@ impl AgentReport {
             number: self.number,
             others: self.others.iter().copied().take(OTHERS_MAX).collect(),
             trouble: self.trouble.as_deref().map(shown),
+            congestion_refusal: self.congestion_refusal.as_deref().map(shown),
             progress: self.progress.as_ref().map(|(jid, text)| (*jid, shown(text))),
             fanout_error: self.fanout_error.as_deref().map(shown),
         }

@@ -232,6 +232,12 @@ pub trait LinkSender: Send + 'static {
 pub trait LinkReceiver: Send + 'static {
     /// The next message. An error is final. Cancel safe.
     async fn recv(&mut self) -> Result<Bytes, TransportError>;
+    /// Returns how many bytes of a subscription's next frame have arrived. They are not authenticated yet.
+    ///
+    /// Sessions need no such count, because they are sent in small chunks. A transport that delivers frames at once returns 0.
+    fn partial_bytes(&self) -> usize {
+        0
+    }
 }
 
 /// Accepts links.
@@ -301,6 +307,10 @@ pub trait Transport: Send + Sync + 'static {
     ) -> Result<Box<dyn LinkReceiver>, TransportError>;
     /// Opens a fan-out.
     async fn fanout(&self, bind: &Address) -> Result<Arc<dyn Fanout>, TransportError>;
+    /// Returns why the kernel refuses the configured `tcp_congestion`, as a sentence for operators, if it does.
+    fn congestion_refusal(&self) -> Option<String> {
+        None
+    }
 }
 
 #[cfg(test)]

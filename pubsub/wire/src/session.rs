@@ -307,6 +307,9 @@ pub enum ToMinion {
         /// How long the minion may take, in milliseconds; then it stays where it is.
         within_ms: u64,
     },
+    /// A long message of the minion is still arriving. The minion's pings wait behind that message, so this notice takes the
+    /// place of pongs.
+    Receiving,
 }
 
 impl Encoded for ToMinion {

@@ -94,6 +94,7 @@ fn member(text: &str) -> MemberStatus {
         minions: Some(3),
         version: Some(text.to_owned()),
         level: None,
+        congestion_refusal: None,
     }
 }
 
@@ -145,6 +146,7 @@ fn minion_view(text: &str) -> MinionView {
         cloned: None,
         trouble: None,
         fanout_error: None,
+        congestion_refusal: None,
     }
 }
 

@@ -18,6 +18,7 @@ use hyper_util::rt::{TokioIo, TokioTimer};
 use saltern_consensus::admission::Client;
 use saltern_consensus::admission::budget::FairBudget;
 use saltern_consensus::admission::rejections::{Reason, RejectionLog};
+use saltern_pubsub::congestion::Congestion;
 use saltern_pubsub::zmq::source;
 use saltern_wire::access::proof::{ChannelBinding, EXPORTER_LABEL};
 use saltern_wire::api::FailureCode;
@@ -114,6 +115,7 @@ pub async fn serve_unix(listener: UnixListener, context: ConnectionContext, task
 /// Serves HTTPS until cancelled.
 pub async fn serve_tls(
     listener: TcpListener,
+    congestion: Congestion,
     tls: Arc<rustls::ServerConfig>,
     context: ConnectionContext,
     tasks: TaskTracker,
@@ -130,6 +132,7 @@ pub async fn serve_tls(
                 // Closed before any cryptography.
                 let Some(place) = context.enter(&client) else { continue };
                 prepare(&stream);
+                congestion.select(&stream);
                 let handshake = acceptor.accept(stream);
                 let context = context.clone();
                 let connection = async move {

@@ -159,6 +159,7 @@ fn member(api: &Api, raft: &RaftStatus, survey: &Survey, newest: Option<u64>, re
         minions: held.filter(|member| member.reachable).and_then(|_| api.presence.sessions_of(record.id)),
         version: held.and_then(|member| member.version.clone()),
         level: held.and_then(|member| member.level),
+        congestion_refusal: api.presence.congestion_refusal_of(record.id),
     }
 }
 

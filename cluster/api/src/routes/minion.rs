@@ -74,6 +74,7 @@ fn view(api: &Api, directory: Option<&Directory>, ordinal: Ordinal, id: MinionId
         cloned: api.truth.tables().cloned_since(&id),
         trouble: whereabouts.trouble,
         fanout_error: whereabouts.fanout_error,
+        congestion_refusal: whereabouts.congestion_refusal,
         id,
         ordinal,
         presence: whereabouts.presence,

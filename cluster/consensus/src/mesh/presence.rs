@@ -48,6 +48,9 @@ pub struct PresenceUpdate {
     /// How many minions the sender could take on.
     #[serde(default)]
     pub room: AttachRoom,
+    /// Why the sender's kernel refuses the configured `tcp_congestion`, if it does.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub congestion_refusal: Option<String>,
 }
 
 /// How many minions a master could take on, as it measures it.

@@ -8,6 +8,7 @@ use crate::mesh::{MeshListener, MeshTransport};
 use crate::pki::{self, Credentials, PkiError};
 use bytes::Bytes;
 use futures::{SinkExt, StreamExt};
+use saltern_pubsub::congestion::Congestion;
 use saltern_wire::MasterId;
 use saltern_wire::io::{Address, Link, LinkReceiver, LinkSender, TransportError};
 use saltern_wire::limits::{HANDSHAKE_TIMEOUT_MS, PEER_MESSAGE_BYTES_MAX};
@@ -40,6 +41,7 @@ pub struct TlsMesh {
     identify: Identify,
     name_of: NameOf,
     source: Option<IpAddr>,
+    congestion: Congestion,
 }
 
 /// Reads the master's number from the certificate that a peer proved to own.
@@ -67,7 +69,13 @@ impl TlsMesh {
         identify: Identify,
         name_of: NameOf,
     ) -> Self {
-        Self { client, server, identify, name_of, source: None }
+        Self { client, server, identify, name_of, source: None, congestion: Congestion::default() }
+    }
+
+    /// Selects `congestion` on every connection, instead of the default.
+    pub fn with_congestion(mut self, congestion: Congestion) -> Self {
+        self.congestion = congestion;
+        self
     }
 
     /// The same, dialling from `interface`: on a host with several addresses the others see the one it was told to use. A
@@ -107,7 +115,7 @@ impl MeshTransport for TlsMesh {
         let peer = address.to_string();
         let closed = |cause: String| TransportError::Closed { peer: peer.clone(), cause };
         let stream = self.connect(address).await.map_err(|error| closed(error.to_string()))?;
-        tune(&stream).map_err(|error| closed(error.to_string()))?;
+        tune(&stream, &self.congestion).map_err(|error| closed(error.to_string()))?;
         let name = rustls::pki_types::ServerName::try_from((self.name_of)(master))
             .map_err(|error| TransportError::Protocol { peer: peer.clone(), cause: error.to_string() })?;
         let tls = TlsConnector::from(Arc::clone(&self.client));
@@ -198,7 +206,7 @@ impl Failed {
 }
 
 async fn handshake(mesh: &TlsMesh, stream: TcpStream, from: SocketAddr) -> Result<(MasterId, Link), String> {
-    tune(&stream).map_err(|error| error.to_string())?;
+    tune(&stream, &mesh.congestion).map_err(|error| error.to_string())?;
     let tls = TlsAcceptor::from(Arc::clone(&mesh.server));
     let stream = tls.accept(stream).await.map_err(|error| error.to_string())?;
     let certificates = stream.get_ref().1.peer_certificates().unwrap_or_default();
@@ -208,7 +216,8 @@ async fn handshake(mesh: &TlsMesh, stream: TcpStream, from: SocketAddr) -> Resul
 }
 
 /// Small messages at once, and a dead peer noticed by the kernel as well.
-fn tune(stream: &TcpStream) -> std::io::Result<()> {
+fn tune(stream: &TcpStream, congestion: &Congestion) -> std::io::Result<()> {
+    congestion.select(stream);
     stream.set_nodelay(true)?;
     let socket = socket2::SockRef::from(stream);
     let probes = socket2::TcpKeepalive::new()

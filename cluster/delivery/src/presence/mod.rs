@@ -130,6 +130,11 @@ impl Presence {
         self.lock().room_of_others(now)
     }
 
+    /// Returns why the kernel of `master` refuses the configured `tcp_congestion`, if that master has reported so.
+    pub fn congestion_refusal_of(&self, master: MasterId) -> Option<String> {
+        self.lock().congestion_refusal_of(master)
+    }
+
     /// What changes for the cluster as a whole, from now on.
     pub fn subscribe(&self) -> broadcast::Receiver<Change> {
         self.shared.changes.subscribe()
@@ -237,6 +242,7 @@ impl Presence {
         let at = self.shared.replica.now();
         let change = {
             let mut table = self.lock();
+            table.set_congestion_refusal(self.shared.io.transport.congestion_refusal());
             if whole {
                 table.resync();
             }

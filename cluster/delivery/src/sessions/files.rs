@@ -9,6 +9,11 @@ use saltern_wire::fetch::{FileAnswer, FileCall};
 use saltern_wire::session::{MoveReason, Refusal, ToMinion};
 use std::sync::Arc;
 
+/// Parts of files that one session may have in memory, being read or queued, besides the one that is being sent.
+///
+/// A minion requests many more, to keep a long link full. The others wait as requests, which are small.
+pub(super) const READ_AHEAD_PARTS: usize = 2;
+
 /// What a call counts for in its session's share, in bytes. A minion may read about 160 MiB or 15,000 files a second.
 pub(super) fn weight(call: &FileCall) -> usize {
     match call {

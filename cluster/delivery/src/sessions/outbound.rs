@@ -43,6 +43,7 @@ impl Outbound {
             | ToMinion::Rekey(_)
             | ToMinion::Keepalive(_)
             | ToMinion::Pong { .. }
+            | ToMinion::Receiving
             | ToMinion::Credit { .. }
             | ToMinion::Promote { .. }
             | ToMinion::OtherAgent { .. }

@@ -21,7 +21,7 @@ use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use std::sync::atomic::{AtomicBool, AtomicUsize, Ordering};
 use std::sync::{Arc, Mutex, MutexGuard, OnceLock, PoisonError};
 use std::time::Duration;
-use tokio::sync::{Notify, mpsc};
+use tokio::sync::{Notify, OwnedSemaphorePermit, mpsc};
 use tokio_util::sync::CancellationToken;
 
 /// Most messages that wait for one minion. A minion that drains nothing is ended long before the memory is felt: messages
@@ -42,8 +42,8 @@ pub const RECENT_MAX: Duration = Duration::from_secs(60);
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
 pub struct SessionId(pub u64);
 
-/// A message that waits, with the bytes that it counts for.
-type Waiting = (Outbound, usize);
+/// A message that waits, with the bytes that it counts for and a permit that is released when it leaves the queue.
+type Waiting = (Outbound, usize, Option<OwnedSemaphorePermit>);
 
 /// The end of a send queue that a session's writer drains.
 pub struct QueueReceiver {
@@ -54,7 +54,7 @@ pub struct QueueReceiver {
 impl QueueReceiver {
     /// The next message; `None` once all senders are gone. Cancel safe.
     pub async fn recv(&mut self) -> Option<Outbound> {
-        let (outbound, bytes) = self.queue.recv().await?;
+        let (outbound, bytes, _permit) = self.queue.recv().await?;
         self.bytes.fetch_sub(bytes, Ordering::Relaxed);
         Some(outbound)
     }
@@ -92,10 +92,15 @@ impl SendQueue {
 
     /// Queues a message that must arrive; a full queue ends the session.
     pub fn push(&self, message: Arc<ToMinion>) {
+        self.push_holding(message, None);
+    }
+
+    /// Queues a message like [`Self::push`], and holds `permit` until the writer takes the message.
+    pub fn push_holding(&self, message: Arc<ToMinion>, permit: Option<OwnedSemaphorePermit>) {
         if self.0.ended.is_cancelled() {
             return;
         }
-        if !self.queue(Outbound { message, since: None }, QUEUE_BYTES_MAX) {
+        if !self.queue(Outbound { message, since: None }, QUEUE_BYTES_MAX, permit) {
             self.note_unread();
             self.end(vec![ToMinion::Bye {
                 reason: "the minion does not read what it is sent".into(),
@@ -108,16 +113,16 @@ impl SendQueue {
     /// its time is as of `now`, monotonic.
     pub fn offer(&self, offer: Arc<ToMinion>, now: Duration) -> bool {
         let room = self.0.queue.capacity() > QUEUE_RESERVE && !self.0.ended.is_cancelled();
-        room && self.queue(Outbound { message: offer, since: Some(now) }, QUEUE_BYTES_MAX / 4 * 3)
+        room && self.queue(Outbound { message: offer, since: Some(now) }, QUEUE_BYTES_MAX / 4 * 3, None)
     }
 
     /// Queues a message, unless the places are taken or more than `bytes_max` would wait. A message that nothing waits in front of
     /// always fits.
-    fn queue(&self, outbound: Outbound, bytes_max: usize) -> bool {
+    fn queue(&self, outbound: Outbound, bytes_max: usize, permit: Option<OwnedSemaphorePermit>) -> bool {
         let bytes = outbound.weight();
         let before = self.0.bytes.fetch_add(bytes, Ordering::Relaxed);
         let fits = before == 0 || before + bytes <= bytes_max;
-        let queued = fits && self.0.queue.try_send((outbound, bytes)).is_ok();
+        let queued = fits && self.0.queue.try_send((outbound, bytes, permit)).is_ok();
         if !queued {
             self.0.bytes.fetch_sub(bytes, Ordering::Relaxed);
         }

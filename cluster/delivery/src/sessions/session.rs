@@ -16,6 +16,7 @@ use crate::sessions::calls::{
     Caller, carry_out, cost_of, cost_of_strays, cost_of_target, report_facts, take_cost_of_steps,
 };
 use crate::sessions::enrolment::redeem;
+use crate::sessions::files::READ_AHEAD_PARTS;
 use crate::sessions::flow_control::ReturnWindow;
 use crate::sessions::key_status::farewell;
 use crate::sessions::limits::{PROOF_COST, Share, full, network_of, source_of};
@@ -28,10 +29,12 @@ use futures::stream::FuturesUnordered;
 use futures::{FutureExt, StreamExt};
 use saltern_consensus::admission::rejections::Reason;
 use saltern_consensus::truth::{Lane, PROPOSE_TIMEOUT};
+use saltern_pubsub::channel::Received;
 use saltern_pubsub::serve::{ServedReceiver, ServedSession};
 use saltern_store::command::{Command, KeyCommand};
 use saltern_wire::agent::AgentReport;
 use saltern_wire::crypto::PublicKey;
+use saltern_wire::fetch::FileCall;
 use saltern_wire::freshness::Nonce;
 use saltern_wire::session::{
     Answer, Attach, Call, Grant, KeyStatus, MoveReason, Refusal, SessionRole, ToMaster, ToMinion,
@@ -62,6 +65,9 @@ const PAUSE_MAX: Duration = Duration::from_secs(2);
 
 /// Pause before what a missing quorum prevented is tried again.
 const AGAIN_AFTER: Duration = Duration::from_secs(1);
+
+/// The least time between two notices that a long message is still arriving. A minion waits 4 s for a sign of life.
+const RECEIVING_NOTICE_INTERVAL: Duration = Duration::from_millis(500);
 
 /// How a session begins.
 pub(crate) struct Opening {
@@ -128,6 +134,8 @@ pub(crate) async fn run(shared: Arc<Shared>, served: ServedSession, opening: Ope
         work: FuturesUnordered::new(),
         share: Share::new(shared.io.clock.monotonic()),
         window: ReturnWindow::new(shared.credit.clone(), id),
+        read_ahead: Arc::new(Semaphore::new(READ_AHEAD_PARTS)),
+        notice_due: None,
     };
     tokio::join!(write(&shared, sender, drain, &who.send_queue), reader.run(receiver));
     if who.send_queue.is_unread() {
@@ -209,6 +217,10 @@ struct Reader<'a> {
     share: Share,
     /// Its returns under way.
     window: ReturnWindow,
+    /// One permit for each part of a file that is being read or waits in the send queue.
+    read_ahead: Arc<Semaphore>,
+    /// While a long message arrives: when the minion is next told so.
+    notice_due: Option<Duration>,
 }
 
 impl Reader<'_> {
@@ -225,8 +237,13 @@ impl Reader<'_> {
                 () = self.who.send_queue.ended() => return,
                 () = self.who.send_queue.recheck().notified() => self.look(),
                 Some(done) = self.work.next() => self.handle_done(done),
-                received = receiver.recv(), if pause.is_elapsed() && !gives_way => match received {
-                    Ok(message) => {
+                received = receiver.recv_or_progress(), if pause.is_elapsed() && !gives_way => match received {
+                    Ok(Received::Progress) => {
+                        silence.set(tokio::time::sleep(silence_max(self.role)));
+                        self.handle_progress();
+                    }
+                    Ok(Received::Message(message)) => {
+                        self.notice_due = None;
                         let (cost, patient) = (self.cost(&message), is_patient(&message));
                         self.handle_message(message);
                         silence.set(tokio::time::sleep(silence_max(self.role)));
@@ -250,6 +267,16 @@ impl Reader<'_> {
                     return self.end("silent for too long", 0);
                 }
             }
+        }
+    }
+
+    /// Tells the minion that its long message is advancing, if that message is slow to arrive.
+    fn handle_progress(&mut self) {
+        let now = self.shared.io.clock.monotonic();
+        let due = self.notice_due.get_or_insert(now + RECEIVING_NOTICE_INTERVAL);
+        if now >= *due {
+            *due = now + RECEIVING_NOTICE_INTERVAL;
+            self.who.send_queue.push(Arc::new(ToMinion::Receiving));
         }
     }
 
@@ -496,13 +523,20 @@ impl Reader<'_> {
         }
         let charge = if let Call::Return(parts) = &call { Some(self.window.charge(parts)) } else { None };
         let (shared, who) = (Arc::clone(self.shared), Arc::clone(self.who));
-        let deadline = now + Duration::from_millis(deadline_ms.min(CALL_DEADLINE_MS_MAX));
+        let timeout = Duration::from_millis(deadline_ms.min(CALL_DEADLINE_MS_MAX));
+        let read_ahead = matches!(call, Call::Files(FileCall::Read(_))).then(|| Arc::clone(&self.read_ahead));
         let answer = async move {
+            // A read waits until earlier parts have left. That time is the link's, and does not count against the deadline.
+            let (permit, started) = match read_ahead {
+                Some(read_ahead) => (read_ahead.acquire_owned().await.ok(), shared.io.clock.monotonic()),
+                None => (None, now),
+            };
+            let deadline = started + timeout;
             let (result, revision) = match answer(&shared, &who, ordinal, deadline, call).await {
                 Ok((answer, revision)) => (Ok(answer), revision),
                 Err(refusal) => (Err(refusal), shared.replica.revision()),
             };
-            who.send_queue.push(Arc::new(ToMinion::Reply { sequence, revision, result }));
+            who.send_queue.push_holding(Arc::new(ToMinion::Reply { sequence, revision, result }), permit);
             drop(charge);
             Done::Called
         };

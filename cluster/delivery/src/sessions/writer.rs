@@ -2,13 +2,19 @@
 
 use super::roster::{QueueReceiver, SendQueue};
 use super::{RETRY_AFTER_MS, Shared};
+use saltern_pubsub::channel::SessionError;
 use saltern_pubsub::serve::{ServedSender, ServedSession};
 use saltern_wire::fault_point;
+use saltern_wire::io::TransportError;
 use saltern_wire::session::{Answer, ToMinion};
 use std::time::Duration;
 
-/// How long one message may take to leave. The transport's queue is full for that long when the minion does not read.
-const SEND_WITHIN: Duration = Duration::from_secs(10);
+/// How long a message may make no progress. The transport's queue is full for that long when the minion does not read.
+/// The kernel takes up to 96 KiB at a time, which is this long at about 50 kbit/s.
+const STALL_TIMEOUT: Duration = Duration::from_secs(15);
+
+/// How long the message that is being sent may still take once its session has been ended.
+const FINISH_WITHIN: Duration = Duration::from_secs(10);
 
 /// How long the last words may take.
 const LAST_WORDS_WITHIN: Duration = Duration::from_secs(1);
@@ -31,21 +37,25 @@ pub(super) async fn write(shared: &Shared, mut sender: ServedSender, mut drain: 
         let Some(outbound) = outbound else { break };
         let quorum = || shared.replica.quorum().fresh;
         let Some(message) = outbound.open(shared.io.clock.monotonic(), quorum) else { continue };
-        match tokio::time::timeout(SEND_WITHIN, sender.send(&message)).await {
-            Ok(Ok(())) => {
+        let sent = tokio::select! {
+            biased;
+            sent = sender.send_unless_stalled(&message, STALL_TIMEOUT) => sent,
+            // A minion that reads slowly must not keep a session open that has been ended.
+            () = overdue(send_queue) => return,
+        };
+        match sent {
+            Ok(()) => {
                 if let ToMinion::Reply { result: Ok(Answer::Recorded(_)), .. } = &*message {
                     fault_point!("return.acknowledge.after");
                 }
             }
-            Ok(Err(saltern_pubsub::channel::SessionError::Large { len, max, .. })) => {
+            Err(SessionError::Large { len, max, .. }) => {
                 tracing::error!(peer = sender.peer(), len, max, "a message is too long for a session and was not sent");
             }
-            Ok(Err(_)) => {
-                send_queue.end(Vec::new());
-                return;
-            }
-            Err(_) => {
-                send_queue.note_unread();
+            Err(error) => {
+                if matches!(error, SessionError::Transport(TransportError::TimedOut { .. })) {
+                    send_queue.note_unread();
+                }
                 send_queue.end(Vec::new());
                 return;
             }
@@ -62,4 +72,10 @@ pub(super) async fn write(shared: &Shared, mut sender: ServedSender, mut drain: 
             Ok(Err(_)) | Err(_) => return,
         }
     }
+}
+
+/// Completes when the session has been ended and the message that is being sent has had its time to leave.
+async fn overdue(send_queue: &SendQueue) {
+    send_queue.ended().await;
+    tokio::time::sleep(FINISH_WITHIN).await;
 }

@@ -315,6 +315,7 @@ mod tests {
                 round_trip_us: None,
                 trouble: None,
                 fanout_error: None,
+                congestion_refusal: None,
                 progress: None,
             },
             at: Some("m2".into()),

@@ -241,6 +241,7 @@ mod tests {
                 round_trip_us: None,
                 trouble: None,
                 fanout_error: None,
+                congestion_refusal: None,
                 progress: None,
             };
             assert_eq!(reason(progress, &whereabouts), expect);

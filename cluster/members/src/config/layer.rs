@@ -2,6 +2,7 @@
 
 use super::value::{Host, Interface, LogFormat, LogLevel, Name, Port, Reach};
 use super::{CONFIG_BYTES_MAX, ConfigError};
+use saltern_pubsub::congestion::Congestion;
 use saltern_sources::config::{Backend, RemoteEntry, Roots};
 use saltern_wire::config::{advice_on_salt_key, unknown_keys};
 use saltern_wire::profile::ProfileChoice;
@@ -57,6 +58,8 @@ layer! {
     minions_max: u64,
     /// Most connections from one address, on each of the two ports for minions.
     connections_per_address_max: u64,
+    /// The TCP congestion control algorithm of its connections, or `system` for the kernel's default.
+    tcp_congestion: Congestion,
     /// The data folder.
     data_dir: PathBuf,
     /// The API's unix socket.

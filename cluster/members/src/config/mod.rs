@@ -18,6 +18,7 @@ pub use saltern_wire::profile::{Profile, Timing};
 pub use value::{Host, Interface, LogFormat, LogLevel, Name, Port};
 
 use crate::audit_export::Destination;
+use saltern_pubsub::congestion::Congestion;
 use saltern_sources::config::SourcesConfig;
 use saltern_wire::io::Address;
 use saltern_wire::master::Endpoints;
@@ -85,6 +86,8 @@ pub struct Config {
     /// Most connections from one address on each of the two ports for minions, loopback included; three quarters of all if not
     /// set. See [`saltern_pubsub::zmq::GateLimits`].
     pub connections_per_address_max: Option<u64>,
+    /// The TCP congestion control algorithm of its connections.
+    pub tcp_congestion: Congestion,
     /// Scheduled backups, if this master makes any.
     pub backup: Option<BackupPlan>,
     /// Where this master copies the audit log to.
@@ -290,6 +293,7 @@ impl Config {
             disk_reserve_mib: layer.disk_reserve_mib,
             minions_max: layer.minions_max,
             connections_per_address_max: layer.connections_per_address_max,
+            tcp_congestion: layer.tcp_congestion.unwrap_or_default(),
             backup,
             audit_copies: audit_copies.into_iter().flatten().collect(),
             pillar,

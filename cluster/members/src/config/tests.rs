@@ -42,6 +42,16 @@ fn salts_keys_mean_what_they_mean_there() {
 }
 
 #[test]
+fn tcp_congestion_is_bbr_unless_it_names_another_algorithm() {
+    let congestion = |yaml| load(yaml).map(|config| config.tcp_congestion);
+
+    assert_eq!(congestion("id: m1\n").ok(), "bbr".parse().ok());
+    assert_eq!(congestion("id: m1\ntcp_congestion: system\n").ok(), "system".parse().ok());
+    let error = congestion("id: m1\ntcp_congestion: BBR 2\n").expect_err("no name").to_string();
+    assert!(error.contains("is not a congestion control algorithm"), "{error}");
+}
+
+#[test]
 fn a_folder_makes_a_plan_of_backups_and_nothing_else_does() {
     let plan = |folder: &str, seconds, keep| {
         Some(BackupPlan { folder: folder.into(), every: Duration::from_secs(seconds), keep })

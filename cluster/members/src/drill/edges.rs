@@ -75,6 +75,10 @@ impl Transport for GuardedTransport {
         let inner = self.inner.fanout(bind).await?;
         Ok(Arc::new(GuardedFanout { inner, drill: self.drill.clone(), held: Mutex::default() }))
     }
+
+    fn congestion_refusal(&self) -> Option<String> {
+        self.inner.congestion_refusal()
+    }
 }
 
 struct GuardedListener {

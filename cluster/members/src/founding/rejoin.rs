@@ -235,7 +235,9 @@ async fn obtain(
         }
     };
     let request = RejoinRequest::new(old.master, joiner(config, &identity, saltern_wire::level::LEVEL), &identity);
-    let mesh = Mesh::new(Arc::new(TlsMesh::of(&old)?.from_interface(config.interface)));
+    let mesh = Mesh::new(Arc::new(
+        TlsMesh::of(&old)?.from_interface(config.interface).with_congestion(config.tcp_congestion.clone()),
+    ));
     mesh.learn(&directory);
     let (grant, by) = ask_all(&mesh, &peers, request).await?;
     let unusable = |cause: String| RejoinError::Grant { master: by.clone(), cause };

@@ -251,6 +251,9 @@ fn check(layer: Layer, hostname: &str) -> Result<Config, ConfigError> {
         let ms = config.ping_interval.as_millis();
         return Err(refuse("ping_interval_ms", &format!("{ms} is out of range: 10 to 10000 milliseconds")));
     }
+    if let Some(name) = &layer.tcp_congestion {
+        config.tcp_congestion = name.parse().map_err(|error| refuse("tcp_congestion", &error))?;
+    }
     if let Some(bytes) = layer.outbox_bytes_max {
         config.outbox_bytes_max = bytes;
     }

@@ -265,6 +265,7 @@ mod tests {
             minions: reachable.then_some(8),
             version: reachable.then(|| "0.1.0".into()),
             level: reachable.then_some(2),
+            congestion_refusal: None,
         }
     }
 

@@ -8,6 +8,7 @@
 //! What is measured is in [`look`], what it means in [`judge`], which is pure. It changes nothing but a file of its own in the
 //! data folder, which it takes away again.
 
+mod congestion;
 mod judge;
 mod look;
 mod pillar;
@@ -61,7 +62,7 @@ pub enum Verdict {
 /// One thing that was looked at.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 pub struct Finding {
-    /// What: quorum, members, clock, disk, limits, ports, certificates, versions, round_trips, backups, minions.
+    /// What: quorum, members, clock, disk, limits, ports, certificates, versions, round_trips, backups, minions, congestion.
     pub check: String,
     /// Whose: the cluster, a master or minion by name, or this machine.
     pub subject: String,
@@ -124,6 +125,7 @@ pub(super) async fn examine(
     let minions = client.get::<saltern_wire::api::MinionList>("/v1/minions", "").await?.value.minions;
     findings.extend(minions.iter().filter_map(judge::judge_minion));
     findings.extend(judge::judge_fanout(&minions));
+    findings.extend(congestion::judge(&status.members, &minions));
     // Only admins are answered, and a master that cannot render now shows in other findings.
     if let Ok(report) = client.get("/v1/pillar", "").await {
         findings.extend(pillar::judge_pillar(&report.value, &report.master));

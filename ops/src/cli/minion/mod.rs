@@ -271,6 +271,7 @@ mod tests {
             cloned: None,
             trouble: None,
             fanout_error: None,
+            congestion_refusal: None,
         }
     }
 

@@ -32,6 +32,8 @@ const LANDS: [(&str, u32); 22] = [
     ("usr/lib/sysusers.d/saltern-master.conf", 0o644),
     ("usr/lib/tmpfiles.d/saltern-master.conf", 0o644),
     ("usr/lib/tmpfiles.d/saltern-minion.conf", 0o644),
+    ("usr/lib/modules-load.d/saltern-master.conf", 0o644),
+    ("usr/lib/modules-load.d/saltern-minion.conf", 0o644),
     ("etc/saltern/master.yaml", 0o644),
     ("etc/saltern/minion.yaml", 0o644),
     ("etc/saltern/master.d", 0o755),

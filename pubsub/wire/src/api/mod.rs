@@ -397,6 +397,9 @@ pub struct MinionView {
     /// Why it cannot reach its master's fan-out, as it says itself. It gets every job through its session instead.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub fanout_error: Option<String>,
+    /// Why its kernel refuses the configured `tcp_congestion`, if it does.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub congestion_refusal: Option<String>,
     /// Its grains; only in `/v1/minions/{id}`.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub grains: Option<Map>,
@@ -507,4 +510,7 @@ pub struct MemberStatus {
     /// The newest feature level that its program knows, if it answers.
     #[serde(default)]
     pub level: Option<u32>,
+    /// Why its kernel refuses the configured `tcp_congestion`, if it does.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub congestion_refusal: Option<String>,
 }

@@ -42,6 +42,8 @@ pub struct Whereabouts {
     pub trouble: Option<String>,
     /// Why it cannot reach its master's fan-out, as it says itself.
     pub fanout_error: Option<String>,
+    /// Why its kernel refuses the configured `tcp_congestion`, if it does.
+    pub congestion_refusal: Option<String>,
     /// The job that runs states on it, and how far that has come.
     pub progress: Option<(saltern_wire::JobId, String)>,
 }
@@ -120,6 +122,8 @@ impl Change {
 struct Peer {
     /// What it could take on.
     room: AttachRoom,
+    /// Why its kernel refuses the configured `tcp_congestion`, if it does.
+    congestion_refusal: Option<String>,
     /// When it was last heard; from the start of the table until then.
     heard: Duration,
     /// Whether it was heard at all.
@@ -153,6 +157,8 @@ pub struct Table {
     gone: BTreeMap<MinionId, (MasterId, LogicalTime)>,
     /// What this master could take on.
     room: AttachRoom,
+    /// Why this master's kernel refuses the configured `tcp_congestion`, if it does.
+    congestion_refusal: Option<String>,
 }
 
 impl Table {
@@ -165,6 +171,7 @@ impl Table {
             peers: BTreeMap::new(),
             gone: BTreeMap::new(),
             room: AttachRoom::default(),
+            congestion_refusal: None,
         }
     }
 
@@ -179,6 +186,19 @@ impl Table {
     /// What this master could take on now; the others hear of it with the next message.
     pub fn set_room(&mut self, room: AttachRoom) {
         self.room = room;
+    }
+
+    /// Records why this master's kernel refuses the configured `tcp_congestion`. The others get it with the next message.
+    pub fn set_congestion_refusal(&mut self, refusal: Option<String>) {
+        self.congestion_refusal = refusal;
+    }
+
+    /// Returns why the kernel of `master` refuses the configured `tcp_congestion`, if that master has reported so.
+    pub fn congestion_refusal_of(&self, master: MasterId) -> Option<String> {
+        if master == self.own {
+            return self.congestion_refusal.clone();
+        }
+        self.peers.get(&master)?.congestion_refusal.clone()
     }
 
     /// What the other masters that answer could take on together.
@@ -243,6 +263,7 @@ impl Table {
         peer.heard = now;
         peer.known = true;
         peer.room = update.room;
+        peer.congestion_refusal = update.congestion_refusal;
         let follows = peer.last.is_some_and(|(boot, last)| boot == update.boot && update.sequence == last + 1);
         if !update.whole && !follows {
             // Its seats stay as they were; the whole list that now follows corrects them.
@@ -293,7 +314,8 @@ impl Table {
             Departure { minion: minion.clone(), at }
         });
         let (departed, room) = (departed.collect(), self.room);
-        Some(PresenceUpdate { boot, sequence: owed.sequence, whole, attached, departed, room })
+        let congestion_refusal = self.congestion_refusal.clone();
+        Some(PresenceUpdate { boot, sequence: owed.sequence, whole, attached, departed, room, congestion_refusal })
     }
 
     /// What became of the last message to `to`; `None` if it is not known to have arrived.
@@ -356,6 +378,7 @@ impl Table {
             round_trip_us: seat.round_trip_us,
             trouble: seat.agent.trouble.clone(),
             fanout_error: seat.agent.fanout_error.clone(),
+            congestion_refusal: seat.agent.congestion_refusal.clone(),
             progress: seat.agent.progress.clone(),
         };
         if let Some(seat) = self.seats.get(minion) {
@@ -382,6 +405,7 @@ impl Table {
             round_trip_us: None,
             trouble: None,
             fanout_error: None,
+            congestion_refusal: None,
             progress: None,
         }
     }

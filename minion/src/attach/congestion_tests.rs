@@ -1,0 +1,78 @@
+//! How long a master is waited for while a long message advances on a slow link.
+
+use super::{Patience, Pulse, Vitals};
+use std::time::Duration;
+
+const PATIENCE: Patience = Patience {
+    ping_interval: Duration::from_secs(3),
+    ping_timeout: Duration::from_secs(6),
+    keepalive_silence_max: Duration::from_secs(12),
+    no_quorum: Duration::from_secs(7),
+};
+
+/// Calls `each_second` with a subscribed session that gets no pong and no keepalive. Returns when and why it is given up.
+fn given_up(each_second: impl Fn(&mut Vitals, Duration)) -> (u64, String) {
+    let mut vitals = Vitals::new(PATIENCE, Duration::ZERO);
+    vitals.handle_subscribed(Duration::ZERO);
+    for second in 0..1_000 {
+        let now = Duration::from_secs(second);
+        each_second(&mut vitals, now);
+        if let Pulse::Gone(reason) = vitals.poll(now) {
+            return (second, reason);
+        }
+    }
+    panic!("the master was never given up");
+}
+
+fn receive_chunk(vitals: &mut Vitals, now: Duration) {
+    if vitals.handle_chunk(now) {
+        vitals.handle_congestion(now);
+    }
+}
+
+#[test]
+fn a_master_that_freezes_during_a_download_is_given_up_one_ping_timeout_after_its_last_chunk() {
+    let (second, reason) = given_up(|vitals, now| {
+        if now.as_secs() <= 15 {
+            receive_chunk(vitals, now);
+        }
+    });
+
+    assert_eq!(second, 15 + 6, "{reason}");
+}
+
+#[test]
+fn a_download_does_not_hide_a_dead_fan_out_for_ever() {
+    let (second, reason) = given_up(receive_chunk);
+
+    assert_eq!(second, 12 + 20);
+    assert!(reason.contains("no keepalive"), "{reason}");
+}
+
+#[test]
+fn a_download_from_another_master_extends_the_wait_for_a_pong_by_a_bounded_time() {
+    assert_eq!(given_up(|_, _| {}).0, 3 + 6);
+    assert_eq!(given_up(Vitals::handle_congestion).0, 3 + 6 + 20);
+}
+
+#[test]
+fn chunks_of_messages_that_arrive_quickly_are_no_congestion() {
+    let mut vitals = Vitals::new(PATIENCE, Duration::ZERO);
+    for second in 0..5 {
+        let now = Duration::from_secs(second);
+        assert!(!vitals.handle_chunk(now));
+        assert!(!vitals.handle_chunk(now + Duration::from_millis(10)));
+        vitals.handle_heard(now + Duration::from_millis(20));
+    }
+}
+
+#[test]
+fn a_pong_that_waited_behind_a_download_measures_no_round_trip() {
+    let mut vitals = Vitals::new(PATIENCE, Duration::ZERO);
+    assert_eq!(vitals.poll(Duration::from_secs(3)), Pulse::Ping(1));
+    vitals.handle_congestion(Duration::from_secs(4));
+    assert_eq!(vitals.handle_pong(1, true, Duration::from_secs(5)), None);
+
+    assert_eq!(vitals.poll(Duration::from_secs(6)), Pulse::Ping(2));
+    assert_eq!(vitals.handle_pong(2, true, Duration::from_secs(7)), Some(Duration::from_secs(1)));
+}

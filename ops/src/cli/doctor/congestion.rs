@@ -1,0 +1,34 @@
+//! Findings about masters and minions whose kernel refuses the configured `tcp_congestion`.
+
+use super::Finding;
+use saltern_wire::api::{MemberStatus, MinionView};
+use std::collections::BTreeMap;
+
+/// The most hosts that one finding names.
+const NAMES_MAX: usize = 5;
+
+const REMEDY: &str = "until then, transfers over long or lossy links may be many times slower; \
+                      to accept that, set `tcp_congestion: system` there";
+
+/// Returns one note for each distinct refusal: a fleet that was made from one image has the same refusal everywhere.
+pub fn judge(masters: &[MemberStatus], minions: &[MinionView]) -> Vec<Finding> {
+    let masters = masters.iter().map(|master| (master.name.as_str(), &master.congestion_refusal));
+    let minions = minions.iter().map(|minion| (minion.id.as_str(), &minion.congestion_refusal));
+
+    let mut hosts_by_refusal: BTreeMap<&str, Vec<&str>> = BTreeMap::new();
+    for (name, refusal) in masters.chain(minions) {
+        if let Some(refusal) = refusal {
+            hosts_by_refusal.entry(refusal).or_default().push(name);
+        }
+    }
+
+    let mut findings = Vec::new();
+    for (refusal, hosts) in hosts_by_refusal {
+        let mut subject = hosts[..hosts.len().min(NAMES_MAX)].join(", ");
+        if hosts.len() > NAMES_MAX {
+            subject += &format!(" and {} more", hosts.len() - NAMES_MAX);
+        }
+        findings.push(Finding::note("congestion", &subject, refusal, REMEDY));
+    }
+    findings
+}
