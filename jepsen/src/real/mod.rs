@@ -8,10 +8,8 @@ pub mod browser;
 pub mod disks;
 pub mod faults;
 mod figures;
-pub mod inside;
 pub mod mix;
 pub mod nemesis;
-pub mod net;
 pub mod report;
 pub mod run;
 mod settle;
@@ -19,6 +17,8 @@ pub mod site;
 pub mod swarm;
 pub mod testbed;
 pub mod workload;
+
+pub use saltern_lab::{inside, net};
 
 use anyhow::Context;
 use faults::Control;

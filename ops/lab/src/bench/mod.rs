@@ -6,6 +6,7 @@
 //!   raft   ── `ops/bench raft`: the replicated core alone
 //!   idle   ── `ops/bench idle`: masters with nothing to do
 //!   fleet  ── `ops/bench fleet`: three masters and thousands of minions
+//!   links  ── `ops/bench links`: a minion behind a long, lossy or slow link
 //! ```
 //!
 //! **Invariants.** A figure is what was measured in this run; the load average of the machine stands beside it. Nothing here is
@@ -15,6 +16,7 @@ pub mod figure;
 pub mod fleet;
 pub mod gaps;
 pub mod idle;
+pub mod links;
 pub mod peer;
 pub mod raft;
 pub mod runs;
@@ -58,6 +60,8 @@ pub enum What {
     Files(runs::Arguments),
     /// States through masters: on one minion, and a changed line on hundreds
     Runs(runs::Arguments),
+    /// Downloads over a long and lossy link, and over a slow one; needs root
+    Links(links::Arguments),
 }
 
 /// How figures are written.
@@ -81,6 +85,7 @@ pub async fn run(arguments: &Arguments) -> anyhow::Result<()> {
         Some(What::States(arguments)) => return states::run(arguments).await,
         Some(What::Files(arguments)) => return runs::files(arguments).await,
         Some(What::Runs(arguments)) => return runs::runs(arguments).await,
+        Some(What::Links(arguments)) => return links::run(arguments).await,
         None => {}
     }
     let folder = tempfile::Builder::new().prefix("saltern-bench-").tempdir()?;

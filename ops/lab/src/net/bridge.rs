@@ -11,7 +11,7 @@
 
 use super::grudge::{Grudge, LOSS_PERCENT, Pair};
 use super::{Host, NetError};
-use crate::real::inside::tool;
+use crate::inside::tool;
 use std::collections::{BTreeMap, BTreeSet};
 use std::fmt::Write as _;
 use std::net::Ipv4Addr;

@@ -1,5 +1,5 @@
-//! A TUN device: a network interface whose packets this process reads and writes. With `disks/shutdown.rs` the only code
-//! here that is not memory-safe by construction.
+//! A TUN device: a network interface whose packets this process reads and writes. The only code of this crate
+//! that is not memory-safe by construction.
 
 use rustix::ioctl::{Opcode, Setter, ioctl};
 use std::fs::File;

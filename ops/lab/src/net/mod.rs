@@ -16,6 +16,7 @@
 //! packet was dropped does not count. The APIs of the masters are unix sockets, which no grudge reaches: clients see every master as it
 //! is, as operators on the masters' own hosts do.
 
+pub mod access;
 mod bridge;
 pub mod grudge;
 pub mod impairments;
@@ -23,9 +24,10 @@ mod switch;
 mod tun;
 
 use super::inside::{Absent, tool};
+use crate::fleet::process::MEMBER_VARIABLE;
+use access::AccessLink;
 use grudge::Grudge;
 use impairments::Weather;
-use saltern_lab::fleet::process::MEMBER_VARIABLE;
 use std::collections::BTreeSet;
 use std::io::Write;
 use std::net::Ipv4Addr;
@@ -34,6 +36,9 @@ use std::path::{Path, PathBuf};
 
 /// The first three numbers of every address.
 const NETWORK: [u8; 3] = [10, 77, 0];
+
+/// The last number of the address of the run itself.
+const OWN_HOST: usize = 250;
 
 /// One host.
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -94,7 +99,7 @@ impl Net {
         let mut hosts: Vec<Host> = (1..=masters).map(|number| named(format!("master-{number}"), number)).collect();
         hosts.extend((1..=minions).map(|number| named(format!("minion-{number}"), 100 + number)));
         hosts.push(named("swarm".into(), 200));
-        hosts.push(Host { namespace: None, address: address(250) });
+        hosts.push(Host { namespace: None, address: address(OWN_HOST) });
         let mut script = "set -e\nip link set lo up\nmkdir -p /run/netns\nmount -t tmpfs none /run/netns\n".to_owned();
         for name in hosts.iter().filter_map(|host| host.namespace.as_ref()) {
             script.push_str(&format!("ip netns add {name}\nip -n {name} link set lo up\n"));
@@ -125,6 +130,38 @@ impl Net {
     /// The host of a minion.
     pub fn minion(&self, number: usize) -> Option<usize> {
         (number < self.minions).then_some(self.masters + number)
+    }
+
+    /// Returns the address of the run itself.
+    pub fn own_address(&self) -> Ipv4Addr {
+        address(OWN_HOST)
+    }
+
+    /// Puts `host` behind `link`, which replaces an earlier one. Fails on a bridge, which cannot delay packets.
+    pub fn set_access_link(&mut self, host: usize, link: AccessLink) -> Result<(), NetError> {
+        match &self.link {
+            Link::Bridge { .. } => Err(NetError::Lay("an access link needs Wires::Switch, not a bridge".into())),
+            Link::Switch(switch) => {
+                switch.set_access_link(host, link);
+                Ok(())
+            }
+        }
+    }
+
+    /// Makes `algorithm` the congestion control of new connections between hosts, whatever the kernel's default is.
+    ///
+    /// This changes routes and no setting of the kernel. A process can still select another algorithm for a connection.
+    pub fn set_default_congestion(&self, algorithm: &str) -> Result<(), NetError> {
+        let device = match self.link {
+            Link::Bridge { .. } => "eth0",
+            Link::Switch(_) => "tun0",
+        };
+        let mut script = "set -e\n".to_owned();
+        for host in &self.hosts {
+            let namespace = host.namespace.as_ref().map(|name| format!("-n {name}")).unwrap_or_default();
+            script += &format!("ip {namespace} route replace {}/24 dev {device} congctl {algorithm}\n", address(0));
+        }
+        tool("sh", &["-s"], &script).map(drop).map_err(NetError::Lay)
     }
 
     /// Makes `grudge` the only one.

@@ -4,17 +4,19 @@
 //!   host ─ tun0 ─▶ reader (a task a host) ─▶ Impairments::send ─▶ heap by arrival ─▶ carrier (one task) ─ tun0 ─▶ host
 //! ```
 //!
-//! **Invariants.** What becomes of a packet is decided by [`Impairments`](super::impairments::Impairments) alone. The heap is bounded: what finds it
+//! **Invariants.** What becomes of a packet is decided by [`Impairments`](super::impairments::Impairments) and by the
+//! [access links](super::access) of its sender and receiver alone. The heap is bounded: what finds it
 //! full is lost, as in a router. The switch has a thread of its own, so that busy clients do not delay packets.
 
+use super::access::{AccessLink, Direction};
 use super::grudge::{Grudge, Pair};
 use super::impairments::{Felt, Impairments, Weather};
 use super::{Host, NetError, tun};
-use crate::real::inside::tool;
+use crate::inside::tool;
 use saltern_pubsub::clock::SystemClock;
 use saltern_wire::io::Clock;
 use std::cmp::Reverse;
-use std::collections::BinaryHeap;
+use std::collections::{BTreeMap, BinaryHeap};
 use std::fs::File;
 use std::io::Write;
 use std::net::Ipv4Addr;
@@ -37,6 +39,16 @@ struct State {
     impairments: Impairments,
     under_way: BinaryHeap<Travelling>,
     count: u64,
+    /// The access links by host, in the direction away from it.
+    uplinks: BTreeMap<usize, Direction>,
+    /// The access links by host, in the direction towards it.
+    downlinks: BTreeMap<usize, Direction>,
+    seed: u64,
+}
+
+/// Returns when a packet that reaches an access link at `now` has passed it. A host without one adds no time.
+fn pass(direction: Option<&mut Direction>, packet: &[u8], now: Duration) -> Option<Duration> {
+    direction.map_or(Some(now), |direction| direction.pass(packet.len(), now))
 }
 
 struct Shared {
@@ -61,7 +73,9 @@ impl Shared {
         };
         let now = self.clock.monotonic();
         let mut state = self.lock();
-        for at in state.impairments.send((from, to) as Pair, now) {
+        let Some(sent) = pass(state.uplinks.get_mut(&from), packet, now) else { return };
+        for at in state.impairments.send((from, to) as Pair, sent) {
+            let Some(at) = pass(state.downlinks.get_mut(&to), packet, at) else { continue };
             if state.under_way.len() < UNDER_WAY_MAX {
                 state.count += 1;
                 let number = state.count;
@@ -121,7 +135,14 @@ impl Switch {
             tool("sh", &["-s"], &script).map_err(NetError::Lay)?;
         }
         let impairments = Impairments::new(weather, seed);
-        let state = Mutex::new(State { impairments, under_way: BinaryHeap::new(), count: 0 });
+        let state = Mutex::new(State {
+            impairments,
+            under_way: BinaryHeap::new(),
+            count: 0,
+            uplinks: BTreeMap::new(),
+            downlinks: BTreeMap::new(),
+            seed,
+        });
         let addresses = hosts.iter().map(|host| host.address).collect();
         let shared = Arc::new(Shared { state, sent: Notify::new(), clock: SystemClock::new(), addresses });
         let stop = CancellationToken::new();
@@ -140,6 +161,16 @@ impl Switch {
 
     pub(super) fn apply(&self, grudge: &Grudge) {
         self.shared.lock().impairments.apply(grudge);
+    }
+
+    pub(super) fn set_access_link(&self, host: usize, link: AccessLink) {
+        let mut state = self.shared.lock();
+
+        // Each new link loses other packets than the one before.
+        let seed = state.seed.wrapping_add(2);
+        state.seed = seed;
+        state.uplinks.insert(host, Direction::new(link, seed));
+        state.downlinks.insert(host, Direction::new(link, seed.wrapping_add(1)));
     }
 
     pub(super) fn dropped(&self) -> u64 {

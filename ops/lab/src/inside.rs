@@ -51,12 +51,12 @@ pub fn enter() -> Result<Option<ExitStatus>, Absent> {
 }
 
 /// Programs of the administrator may be where only root's PATH looks.
-pub(super) fn with_tools(command: &mut Command) -> &mut Command {
+fn with_tools(command: &mut Command) -> &mut Command {
     command.env("PATH", format!("{}:/usr/sbin:/sbin", std::env::var("PATH").unwrap_or_default()))
 }
 
 /// Runs a program of the administrator with `input`, and gives what it printed; what it complained of is the error.
-pub(super) fn tool(program: &str, arguments: &[&str], input: &str) -> Result<String, String> {
+pub fn tool(program: &str, arguments: &[&str], input: &str) -> Result<String, String> {
     use std::io::Write;
     let mut command = Command::new(program);
     command.args(arguments).stdin(Stdio::piped()).stdout(Stdio::piped()).stderr(Stdio::piped());

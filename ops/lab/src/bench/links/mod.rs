@@ -1,0 +1,123 @@
+//! `ops/bench links`: one minion behind a long, lossy or slow link. It needs root, for network namespaces.
+//!
+//! **Invariants.** CUBIC is the default of every route, as on Debian, so Saltern has to select BBR itself. A download is timed
+//! from the submission of its job to the return, on a new session and with an empty cache, and counts only if the minion then
+//! has the right content. Plain TCP with BBR crosses the same link in the same run, as the anchor.
+
+pub mod testbed;
+
+use super::Output;
+use super::figure::{Aim, Figure, Side};
+use crate::inside;
+use crate::measure::percentile;
+use crate::net::access::AccessLink;
+use anyhow::ensure;
+use std::num::NonZeroU64;
+use std::time::Duration;
+use testbed::{SLOW_LINK, Testbed};
+
+/// The size of the file on the long link.
+const LONG_FILE_BYTES: usize = 10_000_000;
+
+/// The size of the file on the slow link: a little over a minute.
+const SLOW_FILE_BYTES: usize = 1_000_000;
+
+/// A geostationary satellite. Its queue holds one round trip's worth of bytes.
+const LONG_LINK: AccessLink = AccessLink {
+    bits_per_second: NonZeroU64::new(20_000_000).unwrap(),
+    queue_bytes: 1_500_000,
+    round_trip: Duration::from_millis(600),
+    loss_percent: 0,
+};
+
+/// The arguments of `ops/bench links`.
+#[derive(Debug, Clone, clap::Args)]
+pub struct Arguments {
+    /// Measure only these
+    #[arg(long, value_enum, value_delimiter = ',')]
+    only: Vec<Case>,
+    /// One round instead of three
+    #[arg(long)]
+    quick: bool,
+    /// How figures are written
+    #[arg(short, long, value_enum, default_value_t = Output::Table)]
+    output: Output,
+}
+
+#[derive(Debug, Clone, Copy, PartialEq, Eq, clap::ValueEnum)]
+enum Case {
+    /// 10 MB at 20 Mbit/s, 600 ms and 1 % loss
+    Loss1,
+    /// The same at 5 % loss
+    Loss5,
+    /// 1 MB at 128 kbit/s and 600 ms
+    Slow,
+}
+
+/// Runs the benchmark in namespaces of its own.
+pub async fn run(arguments: &Arguments) -> anyhow::Result<()> {
+    if let Some(status) = inside::enter()? {
+        ensure!(status.success(), "the benchmark failed in its namespaces: {status}");
+        return Ok(());
+    }
+
+    // The second master holds the minion's standby session.
+    let mut testbed = Testbed::start(2, "", "").await?;
+    let is_chosen = |case| arguments.only.is_empty() || arguments.only.contains(&case);
+    if is_chosen(Case::Loss1) {
+        measure_long_link(&mut testbed, arguments, 1, 20.0).await?;
+    }
+    if is_chosen(Case::Loss5) {
+        measure_long_link(&mut testbed, arguments, 5, 35.0).await?;
+    }
+    if is_chosen(Case::Slow) {
+        measure_slow_link(&mut testbed, arguments).await?;
+    }
+    Ok(())
+}
+
+/// Prints the median times of a download and of plain TCP, and the sessions that were lost in all rounds.
+async fn measure_long_link(
+    testbed: &mut Testbed,
+    arguments: &Arguments,
+    loss_percent: u32,
+    seconds_max: f64,
+) -> anyhow::Result<()> {
+    let mut ours = Vec::new();
+    let mut plain = Vec::new();
+    let mut lost = 0;
+    for _ in 0..if arguments.quick { 1 } else { 3 } {
+        testbed.connect_through(AccessLink { loss_percent, ..LONG_LINK }).await?;
+        let download = testbed.download(LONG_FILE_BYTES).await?.as_secs_f64();
+        lost += testbed.lost_sessions().len();
+        let anchor = testbed.plain_tcp(LONG_FILE_BYTES).await?.as_secs_f64();
+
+        eprintln!("… {loss_percent} % loss: {download:.1} s, plain TCP {anchor:.1} s");
+        ours.push(download);
+        plain.push(anchor);
+    }
+
+    let name = format!("download_10mb_loss_{loss_percent}_s");
+    let ours = percentile(ours, 50);
+    with_aim(Figure::new(&name, ours, "s"), seconds_max).print(arguments.output);
+    Figure::new(name, percentile(plain, 50), "s").of_peer("tcp-bbr", ours).print(arguments.output);
+    Figure::new(format!("sessions_lost_loss_{loss_percent}"), lost as f64, "sessions").print(arguments.output);
+    Ok(())
+}
+
+async fn measure_slow_link(testbed: &mut Testbed, arguments: &Arguments) -> anyhow::Result<()> {
+    testbed.connect_through(SLOW_LINK).await?;
+    let took = testbed.download(SLOW_FILE_BYTES).await?;
+    let lost = testbed.lost_sessions();
+
+    for line in &lost {
+        eprintln!("… {line}");
+    }
+    Figure::seconds("download_1mb_128_kbit_s", took).print(arguments.output);
+    with_aim(Figure::new("sessions_lost_128_kbit", lost.len() as f64, "sessions"), 0.0).print(arguments.output);
+    Ok(())
+}
+
+fn with_aim(figure: Figure, at_most: f64) -> Figure {
+    Figure { aim: Some(Aim::new(Side::AtMost, at_most, figure.value)), ..figure }
+}

@@ -1,0 +1,183 @@
+//! Masters, and one minion behind an access link, each in a network namespace: for the benchmark and for tests.
+//!
+//! The process must be in a mount and a network namespace of its own ([`crate::inside`]). The masters reach each other
+//! without delay, and every route defaults to CUBIC.
+
+use crate::fleet::binaries::Binaries;
+use crate::fleet::bring_up::Cluster;
+use crate::fleet::process::Process;
+use crate::fleet::{Plan, jobs};
+use crate::inside::tool;
+use crate::net::access::AccessLink;
+use crate::net::impairments::Weather;
+use crate::net::{Net, Wires, starter};
+use anyhow::{Context, anyhow, ensure};
+use saltern_pubsub::clock::{SystemClock, SystemEntropy};
+use saltern_pubsub::congestion::Congestion;
+use saltern_wire::Value;
+use saltern_wire::api::{JobState, Submit};
+use saltern_wire::io::{Clock, Entropy};
+use std::fs;
+use std::num::NonZeroU64;
+use std::process::Command;
+use std::time::Duration;
+use tempfile::TempDir;
+use tokio::io::AsyncWriteExt;
+use tokio::net::TcpListener;
+
+/// A slow satellite or mobile link. Its queue holds four seconds' worth of bytes, as those of modems often do.
+pub const SLOW_LINK: AccessLink = AccessLink {
+    bits_per_second: NonZeroU64::new(128_000).unwrap(),
+    queue_bytes: 64_000,
+    round_trip: Duration::from_millis(600),
+    loss_percent: 0,
+};
+
+/// The longest time that a job or the minion's sessions are waited for.
+const PATIENCE: Duration = Duration::from_secs(600);
+
+/// The pause between two checks of a condition.
+const POLL: Duration = Duration::from_millis(100);
+
+/// A running cluster and its network.
+pub struct Testbed {
+    /// The processes. Declared first, so that they end before their network and directory go.
+    pub cluster: Cluster,
+    net: Net,
+    directory: TempDir,
+}
+
+impl Testbed {
+    /// Starts `masters` masters and the minion, on a fast link, with extra lines for their configuration files.
+    pub async fn start(masters: usize, master_extra: &str, minion_extra: &str) -> anyhow::Result<Self> {
+        let directory = tempfile::Builder::new().prefix("saltern-links-").tempdir()?;
+        let net = Net::lay(masters, 1, Wires::Switch(Weather::CLEAR), 1)?;
+        net.set_default_congestion("cubic")?;
+
+        let found = Binaries::find()?;
+        let starters = directory.path().join("bin");
+        let master = starter(&starters, &found.master)?;
+        let minion = starter(&starters, &found.minion)?;
+
+        let plan = Plan {
+            masters,
+            minions: 1,
+            folder: directory.path().into(),
+            // With this timing a busy machine causes no elections.
+            master_extra: format!("heartbeat_ms: 200\nelection_ms_min: 2000\nelection_ms_max: 3000\n{master_extra}"),
+            minion_extra: format!("standby_delay_ms_max: 1000\n{minion_extra}"),
+            programs: Some(Binaries { master, minion, ..found }),
+            addresses: net.masters(),
+            ..Plan::default()
+        };
+        let cluster = Cluster::bring_up(plan, &mut |_| {}).await?;
+        Ok(Self { cluster, net, directory })
+    }
+
+    /// Puts the minion behind `link` and restarts it, so that its connections know nothing of the former link.
+    ///
+    /// Returns when the minion has its session, its subscription and, if there are several masters, its standby session.
+    pub async fn connect_through(&mut self, link: AccessLink) -> anyhow::Result<()> {
+        self.cluster.fleet.minions[0].process = None;
+        let host = self.net.minion(0).context("the network has no minion")?;
+        self.net.set_access_link(host, link)?;
+        self.cluster.fleet.start_minion(0)?;
+
+        let connections = if self.cluster.fleet.masters.len() > 1 { 3 } else { 2 };
+        let connected = async {
+            while self.congestion_algorithms("minion-1")?.len() < connections {
+                tokio::time::sleep(POLL * 5).await;
+            }
+            anyhow::Ok(())
+        };
+        tokio::time::timeout(PATIENCE, connected).await.context("the minion did not connect")??;
+
+        // The last handshake takes a few round trips after its TCP connection is established.
+        tokio::time::sleep(link.round_trip * 5).await;
+        self.run_job(jobs::for_all("test.ping", &[])).await.map(drop)
+    }
+
+    /// Pushes a new file of random bytes, and returns how long the job takes that copies it to the minion.
+    pub async fn download(&self, bytes: usize) -> anyhow::Result<Duration> {
+        let tree = self.directory.path().join("salt");
+        let mut content = vec![0; bytes];
+        SystemEntropy.fill(&mut content);
+        fs::create_dir_all(&tree)?;
+        fs::write(tree.join("file"), &content)?;
+        self.saltern(&["files", "push", &tree.to_string_lossy()])?;
+
+        let copy = self.directory.path().join("copy");
+        let job = jobs::for_all("cp.get_file", &["salt://file".into(), copy.to_string_lossy().into()]);
+        let clock = SystemClock::new();
+        let returned = self.run_job(job).await?;
+        let took = clock.monotonic();
+
+        ensure!(fs::read(&copy).is_ok_and(|copied| copied == content), "the file was not copied: {returned}");
+        Ok(took)
+    }
+
+    /// Returns how long `bytes` take to reach the minion's host over a new TCP connection with BBR.
+    pub async fn plain_tcp(&self, bytes: usize) -> anyhow::Result<Duration> {
+        let listener = TcpListener::bind((self.net.own_address(), 0)).await?;
+        let address = listener.local_addr()?;
+        let script = format!("wc -c </dev/tcp/{}/{}", address.ip(), address.port());
+        let receiver = tokio::task::spawn_blocking(move || on_host("minion-1", &["bash", "-c", &script]));
+
+        let (mut stream, _) = tokio::time::timeout(PATIENCE, listener.accept()).await??;
+        let bbr = Congestion::default();
+        bbr.select(&stream);
+        if let Some(refusal) = bbr.refusal() {
+            return Err(anyhow!(refusal));
+        }
+
+        let clock = SystemClock::new();
+        stream.write_all(&vec![0; bytes]).await?;
+        stream.shutdown().await?;
+        let received = receiver.await??;
+        let took = clock.monotonic();
+
+        ensure!(received.trim() == bytes.to_string(), "{} of {bytes} bytes arrived", received.trim());
+        Ok(took)
+    }
+
+    /// Runs `job` and returns the minion's return value.
+    pub async fn run_job(&self, job: Submit) -> anyhow::Result<Value> {
+        let mut client = self.cluster.client(0);
+        let jid = jobs::submit(&mut client, &job).await?.jid;
+        let view = jobs::wait(&mut client, jid, PATIENCE).await?;
+
+        let lost = self.lost_sessions();
+        ensure!(view.summary.state == JobState::Done, "{} did not finish; lost sessions: {lost:#?}", job.function);
+        let returned = view.returns.into_values().next();
+        Ok(returned.with_context(|| format!("{} has no return; lost sessions: {lost:#?}", job.function))?.value)
+    }
+
+    /// Returns the minion's log lines about each primary or standby session that it has lost since it was last started.
+    pub fn lost_sessions(&self) -> Vec<String> {
+        let log = self.cluster.fleet.minions[0].process.as_ref().map(Process::said).unwrap_or_default();
+        log.lines().filter(|line| line.contains(" left ")).map(str::to_owned).collect()
+    }
+
+    /// Returns the congestion control algorithm (BBR, CUBIC or Reno) of each TCP connection on the host of `member`.
+    pub fn congestion_algorithms(&self, member: &str) -> anyhow::Result<Vec<String>> {
+        let is_algorithm = |word: &&str| ["bbr", "cubic", "reno"].contains(word);
+        let sockets = on_host(member, &["ss", "--tcp", "--info", "--numeric", "state", "established"])?;
+        Ok(sockets.split_whitespace().filter(is_algorithm).map(str::to_owned).collect())
+    }
+
+    /// Runs `saltern` against the first master, and returns its standard output.
+    pub fn saltern(&self, arguments: &[&str]) -> anyhow::Result<String> {
+        let fleet = &self.cluster.fleet;
+        let server = format!("unix://{}", fleet.masters[0].socket().display());
+        let output = Command::new(&fleet.binaries().cli).args(arguments).env("SALTERN_SERVER", server).output()?;
+
+        ensure!(output.status.success(), "saltern {arguments:?}: {}", String::from_utf8_lossy(&output.stderr));
+        Ok(String::from_utf8(output.stdout)?)
+    }
+}
+
+/// Runs `command` in the network namespace of `member`, and returns its standard output.
+fn on_host(member: &str, command: &[&str]) -> anyhow::Result<String> {
+    let namespace = format!("--net=/run/netns/{member}");
+    tool("nsenter", &[&[namespace.as_str()], command].concat(), "").map_err(|error| anyhow!(error))
+}
