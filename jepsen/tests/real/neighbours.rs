@@ -100,7 +100,7 @@ impl Testbed {
 }
 
 /// A session of an accepted minion that has gone bad.
-async fn rogue(world: &World, name: &str) -> anyhow::Result<Session> {
+pub async fn rogue(world: &World, name: &str) -> anyhow::Result<Session> {
     let fleet = &world.cluster.fleet;
     let credentials = MinionCredentials {
         identity: Identity::from_seed(*blake3::hash(name.as_bytes()).as_bytes()),
