@@ -1,7 +1,8 @@
 //! Which revision of files and pillar each environment has, and which earlier ones stay usable.
 //!
 //! **Invariants.** A revision follows exactly the one that its maker read: of two made from the same one, the second is refused.
-//! Usable are the newest [`REVISIONS_KEPT`] of each environment, and those that open work names.
+//! Usable are the newest [`REVISIONS_KEPT`] of each environment, and those that open work names. A token adds an environment
+//! only while it leaves at least as many free as it has, and the last ones are for admins (ADR 50).
 
 use super::{Stop, Tx};
 use crate::command::{Effect, Refused, Reply};
@@ -19,11 +20,18 @@ use saltern_wire::files::{Environment, ObjectId, TreeKind};
 use saltern_wire::{LogicalTime, MasterId};
 use std::collections::BTreeSet;
 
+/// Environments of each tree that only an admin may add.
+const ENVIRONMENTS_RESERVED: usize = 16;
+
 pub(super) fn apply(tx: &mut Tx<'_>, command: &FilesCommand, actor: Option<&Actor>) -> Result<Reply, Stop> {
     match command {
         FilesCommand::Advance { advance, holders, held_until } => {
             let mut row = unmoved(tx.index, advance.tree, &advance.environment, advance.previous)?;
             check_limits(tx.index, advance)?;
+            if advance.previous.is_none() {
+                check_share(tx.index, advance, actor)?;
+                row.creator = actor.filter(|actor| actor.role != Role::Admin).map(|actor| actor.name.clone());
+            }
             check_holders(tx, advance.commit, holders, *held_until)?;
             let revision = FileRevision {
                 commit: advance.commit,
@@ -135,7 +143,13 @@ fn unmoved(
     previous: Option<u64>,
 ) -> Result<EnvironmentRow, Refused> {
     let row = index.environments.get(&(tree, name.clone())).cloned();
-    let row = row.unwrap_or_else(|| EnvironmentRow { tree, name: name.clone(), removed: true, revisions: Vec::new() });
+    let row = row.unwrap_or_else(|| EnvironmentRow {
+        tree,
+        name: name.clone(),
+        removed: true,
+        creator: None,
+        revisions: Vec::new(),
+    });
     if row.current().map(|current| current.version) == previous {
         return Ok(row);
     }
@@ -164,6 +178,34 @@ fn check_limits(index: &Index, advance: &Advance) -> Result<(), Refused> {
     if advance.previous.is_none() && present >= ENVIRONMENTS_MAX {
         return Err(Refused::Conflict(format!(
             "there are {ENVIRONMENTS_MAX} environments of {tree}, which is the limit: remove one before you add {environment}"
+        )));
+    }
+    Ok(())
+}
+
+/// Refuses a new environment that would take the reserve of admins, or more than half of what a token has found free.
+fn check_share(index: &Index, advance: &Advance, actor: Option<&Actor>) -> Result<(), Refused> {
+    if actor.is_some_and(|actor| actor.role == Role::Admin) {
+        return Ok(());
+    }
+
+    let Advance { tree, environment, .. } = advance;
+    let present = || index.environments.values().filter(|row| row.tree == *tree && !row.removed);
+    let free = (ENVIRONMENTS_MAX - ENVIRONMENTS_RESERVED).saturating_sub(present().count());
+    if free == 0 {
+        return Err(Refused::Conflict(format!(
+            "only an admin may add the last {ENVIRONMENTS_RESERVED} of the {ENVIRONMENTS_MAX} environments of {tree}: remove one \
+             before you add {environment}"
+        )));
+    }
+
+    // Watched directories and remotes have no token: an admin has configured them.
+    let Some(Actor { name, .. }) = actor else { return Ok(()) };
+    let owned = present().filter(|row| row.creator.as_ref() == Some(name)).count();
+    if owned >= free {
+        return Err(Refused::Conflict(format!(
+            "token {name:?} has added {owned} environments of {tree}, which is its share while {free} are free: remove one \
+             before you add {environment}"
         )));
     }
     Ok(())

@@ -159,9 +159,16 @@ fn environments_and_their_sources_are_bounded() {
         propose(&mut world, Advance { sources: Vec::new(), ..new.clone() }),
         "would have 0 sources: give it 1 to 128, with names of at most 512 bytes",
     );
-    for number in 0..ENVIRONMENTS_MAX {
-        let environment = Environment::new(format!("e{number}")).unwrap();
-        propose(&mut world, Advance { environment, ..new.clone() }).unwrap();
+
+    let named = |number: usize| Advance { environment: Environment::new(format!("e{number}")).unwrap(), ..new.clone() };
+    for number in 0..240 {
+        propose(&mut world, named(number)).unwrap();
     }
-    refused(propose(&mut world, new), "remove one before you add base");
+    refused(propose(&mut world, named(240)), "only an admin may add the last 16");
+
+    let admin = Actor { name: "root".into(), role: Role::Admin, token: None };
+    for number in 240..ENVIRONMENTS_MAX {
+        world.run_as(admin.clone(), held_by(&world, 1, named(number))).unwrap();
+    }
+    refused(world.run_as(admin, held_by(&world, 1, new)), "remove one before you add base");
 }
