@@ -30,6 +30,13 @@
 #file_roots: {}
 #pillar_roots: {}
 
+# Files and directories outside those that links may lead to.
+#file_link_targets: []
+#pillar_link_targets: []
+
+# MiB from which the repository of files, and that of pillar, takes only small pushes; the same on every master.
+#repository_mib: 20480
+
 # Git repositories that the leader fetches; the same on every master.
 #gitfs_remotes: []
 #git_pillar: []

@@ -18,6 +18,10 @@
 #file_roots: {base: [/srv/salt]}
 #pillar_roots: {base: [/srv/pillar]}
 
+# Files and directories outside those that links may lead to.
+#file_link_targets: []
+#pillar_link_targets: []
+
 # Bytes of the masters' files that are kept between runs.
 #file_cache_bytes_max: 2147483648
 

@@ -6,7 +6,7 @@ use crate::survey::Survey;
 use crate::{advance, fetch, upkeep};
 use saltern_consensus::mesh::files::{FilesCall, FilesReply, FilesRequest};
 use saltern_consensus::truth::{Lane, PROPOSE_TIMEOUT, Truth};
-use saltern_repository::{Repository, RepositoryError};
+use saltern_repository::{Repository, RepositoryError, TreeCache};
 use saltern_store::command::{Command, Effect};
 use saltern_wire::access::Actor;
 use saltern_wire::api::{Failure, FailureCode};
@@ -133,6 +133,21 @@ impl Files {
     /// A repository, for a caller that may block.
     pub fn repository(&self, tree: TreeKind) -> &Arc<dyn Repository> {
         &self.local(tree).repository
+    }
+
+    /// The cache of parsed directories that the long-lived views of a repository share.
+    pub fn tree_cache(&self, tree: TreeKind) -> Arc<TreeCache> {
+        Arc::clone(&self.local(tree).tree_cache)
+    }
+
+    /// How often the garbage of a repository was collected since this master started.
+    pub fn collections(&self, tree: TreeKind) -> u64 {
+        self.local(tree).state.borrow().collections
+    }
+
+    /// Has garbage collected as soon as the pause after the last collection is over.
+    pub fn request_collection(&self, tree: TreeKind) {
+        self.local(tree).state.send_modify(|state| state.wants_collection = true);
     }
 
     /// Has a repository verified after `error`, and fetched anew if it is corrupt.

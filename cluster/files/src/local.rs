@@ -2,7 +2,7 @@
 
 use saltern_consensus::mesh::files::Inventory;
 use saltern_consensus::truth::Truth;
-use saltern_repository::{GitRepository, Repository, RepositoryError};
+use saltern_repository::{GitRepository, Repository, RepositoryError, TreeCache};
 use saltern_wire::LogicalTime;
 use saltern_wire::files::{ObjectId, TreeKind};
 use std::collections::{BTreeMap, BTreeSet};
@@ -89,12 +89,18 @@ pub(crate) struct State {
     pub(crate) corrupt: Option<String>,
     pub(crate) fetched_bytes: u64,
     pub(crate) resets: u64,
+    /// How often garbage was collected since this master started.
+    pub(crate) collections: u64,
+    /// Whether a pusher waits for the space that a collection may free.
+    pub(crate) wants_collection: bool,
 }
 
 pub(crate) struct Local {
     pub(crate) tree: TreeKind,
     pub(crate) truth: Truth,
     pub(crate) repository: Arc<dyn Repository>,
+    /// Shared by all views that outlive a request.
+    pub(crate) tree_cache: Arc<TreeCache>,
     pub(crate) data_dir: PathBuf,
     pub(crate) state: watch::Sender<State>,
     /// Written while revisions are released, read by offers and backups.
@@ -117,6 +123,7 @@ impl Local {
             tree,
             truth,
             repository,
+            tree_cache: Arc::default(),
             data_dir: data_dir.into(),
             state: watch::Sender::default(),
             releasing: RwLock::default(),

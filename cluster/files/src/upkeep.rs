@@ -77,7 +77,7 @@ impl Collector {
             self.size_bytes = size_bytes.min(REPOSITORY_BYTES_MAX / 2);
         }
         // Refused pushes leave objects too, without any release.
-        let due = self.released || size_bytes > self.size_bytes + GROWTH_BYTES;
+        let due = self.released || size_bytes > self.size_bytes + GROWTH_BYTES || local.state.borrow().wants_collection;
         if !due {
             return Ok(());
         }
@@ -91,6 +91,10 @@ impl Collector {
         let collected = local.with(|repository| repository.collect()).await;
         self.not_before = now() + COLLECT_EVERY.max(now().saturating_sub(began) * COLLECT_REST_FACTOR);
         collected?;
+        local.state.send_modify(|state| {
+            state.collections += 1;
+            state.wants_collection = false;
+        });
         (self.size_bytes, self.released) = (size().await?, false);
         tracing::info!(tree = %local.tree, bytes_before = size_bytes, bytes = self.size_bytes, "collected garbage");
         Ok(())

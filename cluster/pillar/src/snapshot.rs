@@ -30,7 +30,8 @@ impl Snapshot {
     pub(crate) fn open(files: &Files, revisions: &Revisions) -> Result<Self, RepositoryError> {
         let mut views = BTreeMap::new();
         for (environment, revision) in revisions {
-            let view = View::open(Arc::clone(files.repository(TreeKind::Pillar)), *revision);
+            let repository = Arc::clone(files.repository(TreeKind::Pillar));
+            let view = View::open_with(repository, *revision, files.tree_cache(TreeKind::Pillar));
             views.insert(environment.to_string(), view.inspect_err(|error| files.report(TreeKind::Pillar, error))?);
         }
         let (revisions, files) = (revisions.clone(), files.clone());

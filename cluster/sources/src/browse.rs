@@ -7,7 +7,7 @@ use saltern_wire::api::files::{FileChange, FileView};
 use saltern_wire::api::{Failure, FailureCode};
 use saltern_wire::environment::FileRevision;
 use saltern_wire::files::{Environment, ObjectId, TreeKind, split_path};
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::BTreeSet;
 use std::sync::Arc;
 use std::time::Duration;
 use tokio::io::DuplexStream;
@@ -47,10 +47,11 @@ impl Browser<'_> {
     /// What stands at and below `path` in the revision whose id begins with `at`, or in the current one.
     pub async fn list(&self, at: Option<&str>, path: &str) -> Result<Vec<FileView>, Failure> {
         let (path, commit) = (split_path(path).map_err(invalid)?.join("/"), self.find(at)?.0);
-        let all = self.read(&[commit], move |repository| describe(repository, commit)).await?;
+        let mut found = self.read(&[commit], move |repository| describe(repository, commit)).await?;
         let below = format!("{path}/");
         let wanted = |file: &FileView| path.is_empty() || file.path == path || file.path.starts_with(&below);
-        let found: Vec<_> = all.into_values().filter(wanted).collect();
+        found.retain(wanted);
+        found.shrink_to_fit();
         if found.is_empty() && !path.is_empty() { Err(self.no_file(&path)) } else { Ok(found) }
     }
 
@@ -101,7 +102,8 @@ impl Browser<'_> {
             self.sources.files.require(self.tree, *commit).await?;
         }
         // The turn goes with the work, which outlives a request that is cancelled.
-        self.sources.with(self.tree, move |repository| read(repository).inspect(|_| drop(turn))).await
+        let work = move |repository: &Arc<dyn Repository>| read(repository).inspect(|_| drop(turn));
+        self.sources.walk(self.tree, Some(&self.reader.actor), work).await
     }
 
     /// The revision that `digits` name, and the one before it.
@@ -127,14 +129,22 @@ impl Browser<'_> {
     }
 }
 
-fn describe(repository: &Arc<dyn Repository>, commit: ObjectId) -> Result<BTreeMap<String, FileView>, RepositoryError> {
+/// All files and directories of a revision, sorted by path.
+fn describe(repository: &Arc<dyn Repository>, commit: ObjectId) -> Result<Vec<FileView>, RepositoryError> {
     let view = View::open(Arc::clone(repository), commit)?;
     let (Checked { listing, sizes }, modes) = (layer::check(&view)?, view.modes()?);
+    drop(view);
     let views = listing.into_iter().map(|(path, entry)| {
         let mode = format!("{:04o}", modes.of(&path, entry.kind));
-        (path.clone(), FileView { path, size: sizes.get(&entry.id).copied(), mode, id: entry.id })
+        FileView { path, size: sizes.get(&entry.id).copied(), mode, id: entry.id }
     });
     Ok(views.collect())
+}
+
+/// The file at `path` among the sorted views `all`; `None` if there is none, or a directory.
+fn file_at<'a>(all: &'a [FileView], path: &str) -> Option<&'a FileView> {
+    let index = all.binary_search_by(|file| file.path.as_str().cmp(path)).ok()?;
+    Some(&all[index]).filter(|file| file.size.is_some())
 }
 
 fn changes(
@@ -145,8 +155,8 @@ fn changes(
     let before = from.map(|from| describe(repository, from)).transpose()?.unwrap_or_default();
     let after = describe(repository, to)?;
     let mut changes = Vec::new();
-    for path in before.keys().chain(after.keys()).collect::<BTreeSet<_>>() {
-        let [old, new] = [&before, &after].map(|all| all.get(path).filter(|file| file.size.is_some()));
+    for path in before.iter().chain(&after).map(|file| &file.path).collect::<BTreeSet<_>>() {
+        let [old, new] = [&before, &after].map(|all| file_at(all, path));
         if old == new {
             continue;
         }

@@ -36,7 +36,8 @@ pub struct Followers {
 }
 
 impl Followers {
-    /// Starts a task for each watched environment, and one for all remotes. No link in a folder may lead to what is `private`.
+    /// Starts a task for each watched environment, and one for all remotes. What is `private` is not published even if a
+    /// watched directory contains it.
     pub fn start(
         sources: Arc<Sources>,
         credentials: &Arc<Credentials>,
@@ -44,18 +45,18 @@ impl Followers {
         tasks: &TaskTracker,
         stop: &CancellationToken,
     ) -> Arc<Self> {
-        let private: Vec<_> =
-            private.iter().chain([&"/proc".into()]).filter_map(|path| path.canonicalize().ok()).collect();
+        let private: Vec<_> = private.iter().filter_map(|path| path.canonicalize().ok()).collect();
         let (config, master) = (&sources.config, credentials.name.clone());
-        let folder = |path: &PathBuf| Folder {
+        let folder = |tree, path: &PathBuf| Folder {
             path: path.clone(),
             ignored: config.file_ignore_glob.clone(),
+            links: config.links(tree),
             private: private.clone(),
         };
         let (mut watched, mut remotes) = (Vec::new(), Vec::new());
         for tree in TreeKind::ALL {
             for (environment, paths) in config.roots(tree) {
-                let folders = paths.iter().map(folder).collect();
+                let folders = paths.iter().map(|path| folder(tree, path)).collect();
                 watched.push(Mutex::new(Watched::new(tree, environment.clone(), master.clone(), folders)));
             }
             if !config.remotes(tree).is_empty() {

@@ -21,6 +21,7 @@ mod remote;
 mod roots;
 pub mod smart;
 mod spool;
+mod turns;
 mod unwatched;
 pub mod upload;
 

@@ -2,7 +2,8 @@
 
 use crate::check::{Candidate, FINDINGS_MAX};
 use crate::config::SourcesConfig;
-use saltern_consensus::admission::semaphore::{FairSemaphore, Permit};
+use crate::spool::Accounts;
+use crate::turns::{Turn, Turns};
 use saltern_consensus::truth::Truth;
 use saltern_files::Files;
 use saltern_pillar::Pillars;
@@ -10,7 +11,7 @@ use saltern_repository::{GitRepository, Repository, RepositoryError};
 use saltern_wire::access::{Actor, Grant, Role};
 use saltern_wire::api::files::{Pushed, RemoveSources};
 use saltern_wire::api::{Failure, FailureCode};
-use saltern_wire::environment::{Advance, FileRevision, Source, SourceKind};
+use saltern_wire::environment::{Advance, ENVIRONMENTS_MAX, FileRevision, Source, SourceKind};
 use saltern_wire::files::{Environment, ObjectId, TreeKind};
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
@@ -22,11 +23,17 @@ const CONFIRM_WITHIN: Duration = Duration::from_secs(5);
 /// How often an overlay is made anew because a source of another kind moved meanwhile.
 const ATTEMPTS_MAX: u32 = 5;
 
-/// Pushes at one time, and reads: each has processes of git, and lists a tree in memory.
+/// Pushes at one time, and reads: each has processes of git.
 const TRANSFERS_MAX: usize = 4;
 
 /// Transfers of one caller that wait for their turn, and for how long.
 const WAITING_MAX: (usize, Duration) = (32, Duration::from_secs(30));
+
+/// Walks through a whole tree at one time. Each may take about 100 MiB of memory.
+const WALKS_MAX: usize = 2;
+
+/// Walks of one caller that wait for their turn. The master itself has one for each watched environment of both trees.
+const WALKS_WAITING_MAX: usize = 4 * ENVIRONMENTS_MAX;
 
 /// What all sources of a master share.
 pub struct Sources {
@@ -34,8 +41,10 @@ pub struct Sources {
     pub(crate) config: SourcesConfig,
     pub(crate) data_dir: PathBuf,
     pillars: Pillars,
-    pushes: FairSemaphore<String>,
-    reads: FairSemaphore<String>,
+    pub(crate) accounts: Accounts,
+    pushes: Turns,
+    reads: Turns,
+    walks: Turns,
 }
 
 /// An operator with its rights. They are checked early to spare work; apply checks them again.
@@ -66,8 +75,10 @@ pub(crate) struct Change {
 impl Sources {
     /// Starts nothing.
     pub fn new(files: Files, pillars: Pillars, config: SourcesConfig, data_dir: &Path) -> Arc<Self> {
-        let [pushes, reads] = [(); 2].map(|()| FairSemaphore::new(TRANSFERS_MAX, WAITING_MAX.0));
-        Arc::new(Self { files, config, data_dir: data_dir.into(), pillars, pushes, reads })
+        let [pushes, reads] = [(); 2].map(|()| Turns::new(TRANSFERS_MAX, WAITING_MAX.0));
+        let walks = Turns::new(WALKS_MAX, WALKS_WAITING_MAX);
+        let accounts = Accounts::default();
+        Arc::new(Self { files, config, data_dir: data_dir.into(), pillars, accounts, pushes, reads, walks })
     }
 
     /// Takes one kind of source out of an environment, or all of them.
@@ -134,10 +145,12 @@ impl Sources {
             unchecked: self.config.sls_check_ignore.clone(),
             is_confidential: tree == TreeKind::Pillar && actor.is_none(),
             pillars: self.pillars.clone(),
+            clock: Arc::clone(self.truth().clock()),
         };
-        let (commit, hidden) = self.with(tree, move |repository| candidate.build(repository)).await?;
+        let built = self.walk(tree, actor.as_ref(), move |repository| candidate.build(repository)).await?;
+        let (commit, warnings) = self.with(tree, move |repository| built.check_content(&**repository)).await?;
         let mut pushed = Pushed { commit: Some(commit), changed: true, ..change.outcome() };
-        pushed.warnings.extend(hidden);
+        pushed.warnings.extend(warnings);
         if let (TreeKind::Pillar, Some(actor)) = (tree, &actor) {
             pushed.warnings.extend(self.pillars.check(&environment, commit, actor.role == Role::Admin).await);
         }
@@ -182,12 +195,12 @@ impl Sources {
         Err(Failure::new(FailureCode::Forbidden, denied.to_string()))
     }
 
-    pub(crate) async fn turn_to_push(&self, pusher: &Pusher) -> Result<Permit<String>, Failure> {
+    pub(crate) async fn turn_to_push(&self, pusher: &Pusher) -> Result<Turn, Failure> {
         turn(&self.pushes, pusher).await
     }
 
     /// Refuses a reader without the right. Rights to read are by tree: environments share objects, and include each other.
-    pub(crate) async fn turn_to_read(&self, reader: &Pusher, tree: TreeKind) -> Result<Permit<String>, Failure> {
+    pub(crate) async fn turn_to_read(&self, reader: &Pusher, tree: TreeKind) -> Result<Turn, Failure> {
         if reader.grant.pushes_to(tree) || (tree == TreeKind::Files && reader.grant.sight().is_whole()) {
             return turn(&self.reads, reader).await;
         }
@@ -195,6 +208,23 @@ impl Sources {
         let message = format!("{who} may not read the tree {tree}: ask an admin for a token with --push {tree}/base");
         self.truth().note_denied(reader.actor.clone(), "files.read".into(), tree.to_string(), message.clone()).await;
         Err(Failure::new(FailureCode::Forbidden, message))
+    }
+
+    /// Waits until `actor` may walk through a whole tree. `None` is this master. The wait ends, because every walk has a deadline.
+    pub(crate) async fn turn_to_walk(&self, actor: Option<&Actor>) -> Result<Turn, Failure> {
+        self.walks.enter(actor.map_or("", |actor| &actor.name)).await.ok_or_else(busy)
+    }
+
+    /// Runs `work`, which walks through a whole tree, in the turn of `actor`.
+    pub(crate) async fn walk<T: Send + 'static>(
+        &self,
+        tree: TreeKind,
+        actor: Option<&Actor>,
+        work: impl FnOnce(&Arc<dyn Repository>) -> Result<T, RepositoryError> + Send + 'static,
+    ) -> Result<T, Failure> {
+        let turn = self.turn_to_walk(actor).await?;
+        // The turn goes with the work, which outlives a request that is cancelled.
+        self.with(tree, move |repository| work(repository).inspect(|_| drop(turn))).await
     }
 
     pub(crate) fn truth(&self) -> &Truth {
@@ -253,11 +283,13 @@ impl Change {
     }
 }
 
-async fn turn(places: &FairSemaphore<String>, caller: &Pusher) -> Result<Permit<String>, Failure> {
-    let entered = tokio::time::timeout(WAITING_MAX.1, places.enter(caller.actor.name.clone())).await;
-    let busy =
-        || Failure::new(FailureCode::Busy, "this master has too many transfers of files: try again, or ask another");
-    entered.ok().and_then(Result::ok).ok_or_else(busy)
+async fn turn(places: &Turns, caller: &Pusher) -> Result<Turn, Failure> {
+    let entered = tokio::time::timeout(WAITING_MAX.1, places.enter(&caller.actor.name)).await;
+    entered.ok().flatten().ok_or_else(busy)
+}
+
+fn busy() -> Failure {
+    Failure::new(FailureCode::Busy, "this master has too many transfers of files: try again, or ask another")
 }
 
 pub(crate) fn overtaken(tree: TreeKind, environment: &Environment, current: Option<&FileRevision>) -> Failure {

@@ -171,7 +171,7 @@ impl Watched {
         self.hashed[index] = Some(Arc::clone(&hashed));
         let ids = hashed.ids();
         let missing = sources.with(tree, move |repository| repository.missing(&ids)).await?;
-        Room::of(sources, tree).await?.require(hashed.bytes_of(&missing))?;
+        Room::of(sources, tree, None).await?.require(hashed.bytes_of(&missing))?;
         let (name, rank) = (folder.path.display().to_string(), sources.config.rank(tree, kind, index));
         let layer = sources.with(tree, move |repository| folder.store(&hashed, &missing, &**repository)).await?;
         Ok(Source { kind, name, rank, layer, commit: None, master: Some(self.master.clone()) })

@@ -1,10 +1,16 @@
 //! Room for what is pushed. A body goes to a file first, so that a slow client holds up neither git nor a clean-up.
+//!
+//! A token may grow a repository only while it leaves at least as much free as it uses, and the last tenth is for admins. A token
+//! uses what only its own revisions reach, and what it has sent to this master since garbage was last collected (ADR 50).
 
-use crate::publish::{Sources, failure, invalid};
+use crate::publish::{Sources, failure, git, invalid};
+use saltern_wire::access::{Actor, Role};
 use saltern_wire::api::{Failure, FailureCode};
 use saltern_wire::files::TreeKind;
-use saltern_wire::limits::REPOSITORY_BYTES_MAX;
+use std::collections::BTreeMap;
 use std::fs::File;
+use std::sync::atomic::{AtomicU64, Ordering};
+use std::sync::{Arc, Mutex, PoisonError};
 use std::time::Duration;
 use tokio::io::{AsyncRead, AsyncReadExt, AsyncSeekExt, AsyncWriteExt};
 
@@ -16,27 +22,90 @@ const PART_BYTES: u64 = 256 * 1024;
 /// What a full repository still takes: only new revisions push old ones out.
 const SMALL_PUSH_BYTES: u64 = 1 << 20;
 
+/// One part in so many of a repository is for admins and configured sources.
+const RESERVED_PART: u64 = 10;
+
+/// Small pushes may take a token beyond the largest share by one part in so many of the repository.
+const OVERDRAFT_PART: u64 = 100;
+
+/// While a repository fills less than one part in so many, a token is taken to use all of it, which spares a walk of git.
+const UNMEASURED_PART: u64 = 20;
+
+/// An upper bound of the bytes that each token uses of each repository.
+#[derive(Default)]
+pub(crate) struct Accounts(Mutex<BTreeMap<(TreeKind, String), Account>>);
+
+struct Account {
+    /// How often garbage had been collected when the account was opened. The next collection ends it.
+    collections: u64,
+    used_bytes: Arc<AtomicU64>,
+}
+
+impl Accounts {
+    fn used_bytes(&self, tree: TreeKind, name: &str, collections: u64) -> Arc<AtomicU64> {
+        let mut accounts = self.0.lock().unwrap_or_else(PoisonError::into_inner);
+        accounts.retain(|(of, _), account| *of != tree || account.collections >= collections);
+        let account = accounts.entry((tree, name.to_owned()));
+        Arc::clone(&account.or_insert_with(|| Account { collections, used_bytes: Arc::default() }).used_bytes)
+    }
+}
+
 /// How much a repository may grow.
 pub(crate) struct Room<'a> {
     sources: &'a Sources,
     tree: TreeKind,
     left_bytes: u64,
+    /// `None` for admins and configured sources.
+    share: Option<Share>,
+}
+
+/// What one token may use.
+struct Share {
+    name: String,
+    /// Shared with the token's other pushes.
+    used_bytes: Arc<AtomicU64>,
+    bytes_max: u64,
 }
 
 impl<'a> Room<'a> {
-    pub(crate) async fn of(sources: &'a Sources, tree: TreeKind) -> Result<Self, Failure> {
+    /// Measures the room of `actor`. `None` stands for the configured sources.
+    pub(crate) async fn of(sources: &'a Sources, tree: TreeKind, actor: Option<&Actor>) -> Result<Self, Failure> {
+        let capacity = sources.config.repository_bytes_max;
+        let collections = sources.files.collections(tree);
         let size = sources.with(tree, |repository| repository.size_bytes()).await?;
-        Ok(Self { sources, tree, left_bytes: REPOSITORY_BYTES_MAX.saturating_sub(size).max(SMALL_PUSH_BYTES) })
+        let Some(Actor { name, .. }) = actor.filter(|actor| actor.role != Role::Admin) else {
+            let left_bytes = capacity.saturating_sub(size).max(SMALL_PUSH_BYTES);
+            return Ok(Self { sources, tree, left_bytes, share: None });
+        };
+
+        let measured = if size < capacity / UNMEASURED_PART { size } else { measure(sources, tree, name).await? };
+        let used_bytes = sources.accounts.used_bytes(tree, name, collections);
+        let used = used_bytes.fetch_max(measured, Ordering::Relaxed).max(measured);
+
+        let left_bytes = left_of_share(capacity, size, used);
+        let share = Share { name: name.clone(), used_bytes, bytes_max: used + left_bytes };
+        Ok(Self { sources, tree, left_bytes, share: Some(share) })
     }
 
-    /// Refuses `bytes` more if the repository would pass its limit, or take the reserve of the disk, which the log needs.
+    /// Charges `bytes` that are about to be stored to the token, or refuses them if they exceed its share.
+    pub(crate) fn reserve(&self, bytes: u64) -> Result<(), Failure> {
+        let Some(share) = &self.share else { return Ok(()) };
+        let add = |used: u64| used.checked_add(bytes).filter(|sum| *sum <= share.bytes_max);
+        let reserved = share.used_bytes.fetch_update(Ordering::Relaxed, Ordering::Relaxed, add);
+        reserved.map(drop).map_err(|_| self.refuse())
+    }
+
+    /// Charges `bytes` that are stored already to the token.
+    pub(crate) fn record(&self, bytes: u64) {
+        if let Some(share) = &self.share {
+            share.used_bytes.fetch_add(bytes, Ordering::Relaxed);
+        }
+    }
+
+    /// Refuses `bytes` more if they exceed the room, or take the reserve of the disk, which the log needs.
     pub(crate) fn require(&self, bytes: u64) -> Result<(), Failure> {
         if bytes > self.left_bytes {
-            return Err(invalid(format!(
-                "the repository of {} would exceed {} GiB: take large files out of trees and their history, or remove environments",
-                self.tree,
-                REPOSITORY_BYTES_MAX >> 30
-            )));
+            return Err(self.refuse());
         }
         let disk = self.sources.truth().space().room();
         if bytes > disk.free_bytes.saturating_sub(disk.reserve_bytes) {
@@ -63,6 +132,51 @@ impl<'a> Room<'a> {
         file.rewind().await.map_err(failure)?;
         Ok(file.into_std().await)
     }
+
+    /// Says what is full, and has garbage collected, which may be all that is in the way.
+    fn refuse(&self) -> Failure {
+        let Self { sources, tree, .. } = *self;
+        sources.files.request_collection(tree);
+
+        let remedy = "take large files out of trees and their history, remove environments, or raise repository_mib";
+        match &self.share {
+            Some(Share { name, used_bytes, bytes_max }) => invalid(format!(
+                "token {name:?} would exceed its share of {} MiB of the repository of {tree}, of which it uses {} MiB, with \
+                 refused and removed pushes until the next clean-up: {remedy}",
+                bytes_max >> 20,
+                used_bytes.load(Ordering::Relaxed) >> 20
+            )),
+            None => invalid(format!(
+                "the repository of {tree} would exceed {} MiB: {remedy}",
+                sources.config.repository_bytes_max >> 20
+            )),
+        }
+    }
+}
+
+/// The bytes that a token may add to a repository of `size` bytes, of which it has `used` some.
+fn left_of_share(capacity: u64, size: u64, used: u64) -> u64 {
+    let for_tokens = capacity - capacity / RESERVED_PART;
+    let largest_share = for_tokens / 2;
+
+    // `used` counts deltas as expanded, so it can be larger than `size`.
+    let free = for_tokens.saturating_sub(size.max(used));
+    let left = free.saturating_sub(used) / 2;
+    if used < largest_share + capacity / OVERDRAFT_PART { left.max(SMALL_PUSH_BYTES) } else { left }
+}
+
+/// The bytes on this master's disk that only the revisions of the token `name` need.
+async fn measure(sources: &Sources, tree: TreeKind, name: &str) -> Result<u64, Failure> {
+    let name = saltern_wire::audit::words(name);
+    let mut own = Vec::new();
+    let mut others = Vec::new();
+    for record in sources.truth().tables().environments().iter().filter(|record| record.tree == tree) {
+        for revision in record.revisions() {
+            let commits = if revision.by == name { &mut own } else { &mut others };
+            commits.push(revision.commit);
+        }
+    }
+    sources.with(tree, move |repository| git(repository)?.exclusive_bytes(&own, &others)).await
 }
 
 /// The next `bytes` of `body`; fewer at its end.
@@ -71,5 +185,36 @@ pub(crate) async fn read_part(body: impl AsyncRead + Unpin, bytes: u64) -> Resul
     match tokio::time::timeout(PART_WITHIN, body.take(bytes).read_to_end(&mut part)).await {
         Ok(Ok(_)) => Ok(part),
         Ok(Err(_)) | Err(_) => Err(invalid("the request broke off or stalled: try again")),
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    const CAPACITY: u64 = 20 << 30;
+
+    /// Pushes as much as is allowed until nothing is, and returns what the token uses then.
+    fn fill(size_before: u64) -> u64 {
+        let mut used = 0;
+        loop {
+            match left_of_share(CAPACITY, size_before + used, used) {
+                0 => return used,
+                left => used += left,
+            }
+        }
+    }
+
+    #[test]
+    fn a_greedy_token_leaves_half_to_the_others() {
+        let used = fill(0);
+
+        assert_eq!(used >> 30, 9);
+        assert_eq!(left_of_share(CAPACITY, used, 0) >> 30, 4);
+    }
+
+    #[test]
+    fn a_full_repository_takes_small_pushes_of_a_modest_token() {
+        assert_eq!(left_of_share(CAPACITY, CAPACITY, 1 << 30), SMALL_PUSH_BYTES);
     }
 }

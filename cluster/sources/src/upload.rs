@@ -1,6 +1,6 @@
 //! `saltern files push`: the client hashes its folder, asks what this master lacks, and sends that.
 
-use crate::publish::{Change, Pusher, Sources, git, invalid};
+use crate::publish::{Change, Pusher, Sources, failure, git, invalid};
 use crate::spool::Room;
 use saltern_repository::{RepositoryError, layer};
 use saltern_wire::api::Failure;
@@ -53,10 +53,13 @@ pub async fn receive(
         return Err(invalid(format!("{count} objects are too many: a tree has at most {TREE_FILES_MAX} files")));
     }
     let _turn = sources.turn_to_push(pusher).await?;
-    let mut objects = Room::of(sources, tree).await?.spool(body).await?;
+    let actor = Some(&pusher.actor);
+    let mut objects = Room::of(sources, tree, actor).await?.spool(body).await?;
     let _writing = sources.files.writing(tree).await;
-    let stored = sources.with(tree, move |repository| {
-        git(repository)?.receive_objects(count, &mut objects)?;
+    // The client may have taken long, so the room is measured again.
+    Room::of(sources, tree, actor).await?.reserve(objects.metadata().map_err(failure)?.len())?;
+    sources.with(tree, move |repository| git(repository)?.receive_objects(count, &mut objects)).await?;
+    let stored = sources.walk(tree, actor, move |repository| {
         match repository.missing(&Vec::from_iter(root.modes.into_iter().chain([root.files])))?.first() {
             Some(id) => Err(RepositoryError::Refused(format!("the push lacks the object {id}: push again"))),
             None => layer::from_root(&**repository, root),

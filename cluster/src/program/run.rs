@@ -166,6 +166,7 @@ async fn stop(node: Node) {
 fn follow_sources(config: &Config, node: &Node) -> Arc<Followers> {
     let sources = Sources::new(node.files.clone(), node.pillar.clone(), config.sources.clone(), &config.data_dir);
     let mut private = vec![config.data_dir.clone(), config.api_token_file.clone(), "/etc/saltern".into()];
+    private.push(config.pillar.gpg_keydir.clone());
     private.extend(config.backup.iter().map(|plan| plan.folder.clone()));
     Followers::start(sources, &node.credentials, &private, node.tasks(), node.stopping())
 }

@@ -3,6 +3,7 @@
 use saltern_wire::config::list_items;
 use saltern_wire::{Map, Value};
 use serde::Deserialize;
+use std::path::PathBuf;
 
 /// One layer of configuration.
 #[derive(Debug, Clone, Default, PartialEq, Deserialize)]
@@ -74,6 +75,10 @@ pub struct Layer {
     pub file_roots: Option<Map>,
     /// Salt's `pillar_roots`.
     pub pillar_roots: Option<Map>,
+    /// Files and directories outside `file_roots` that its links may lead to.
+    pub file_link_targets: Option<Vec<PathBuf>>,
+    /// Files and directories outside `pillar_roots` that its links may lead to.
+    pub pillar_link_targets: Option<Vec<PathBuf>>,
     /// Salt's `saltenv`.
     pub saltenv: Option<String>,
     /// Salt's `pillarenv`.
@@ -206,8 +211,16 @@ impl Layer {
             "pillar_merge_lists" => self.pillar_merge_lists = Some(truth()?),
             "pillar_includes_override_sls" => self.pillar_includes_override_sls = Some(truth()?),
             "pillar_raise_on_missing" => self.pillar_raise_on_missing = Some(truth()?),
-            "mine_functions" | "grains" | "file_roots" | "pillar_roots" | "salt_options" | "nodegroups"
-            | "jinja_env" | "jinja_sls_env" => return Err(SetError::FileOnly),
+            "mine_functions"
+            | "grains"
+            | "file_roots"
+            | "pillar_roots"
+            | "salt_options"
+            | "nodegroups"
+            | "jinja_env"
+            | "jinja_sls_env"
+            | "file_link_targets"
+            | "pillar_link_targets" => return Err(SetError::FileOnly),
             _ => return Err(SetError::Unknown),
         }
         Ok(())
@@ -251,6 +264,8 @@ impl Layer {
         put(&mut self.file_client, over.file_client);
         put(&mut self.file_roots, over.file_roots);
         put(&mut self.pillar_roots, over.pillar_roots);
+        put(&mut self.file_link_targets, over.file_link_targets);
+        put(&mut self.pillar_link_targets, over.pillar_link_targets);
         put(&mut self.saltenv, over.saltenv);
         put(&mut self.pillarenv, over.pillarenv);
         put(&mut self.failhard, over.failhard);

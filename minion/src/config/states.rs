@@ -19,6 +19,12 @@ pub struct StateSettings {
     pub file_roots: Folders,
     /// The pillar tree.
     pub pillar_roots: Folders,
+    /// Files and directories outside `file_roots` that its links may lead to.
+    #[serde(default)]
+    pub file_link_targets: Vec<PathBuf>,
+    /// Files and directories outside `pillar_roots` that its links may lead to.
+    #[serde(default)]
+    pub pillar_link_targets: Vec<PathBuf>,
     /// Bytes of the masters' files that are kept between runs.
     pub cache_bytes_max: u64,
     /// The other keys, as templates see them in `opts`.
@@ -35,6 +41,8 @@ impl Default for StateSettings {
             local: false,
             file_roots: base("/srv/salt"),
             pillar_roots: base("/srv/pillar"),
+            file_link_targets: Vec::new(),
+            pillar_link_targets: Vec::new(),
             cache_bytes_max: 2 << 30,
             options: Map::new(),
             salt: SaltSettings::default(),
@@ -82,7 +90,17 @@ impl StateSettings {
                 *roots = written.iter().map(environment).collect::<Result<_, _>>().map_err(|cause| (key, cause))?;
             }
         }
+        settings.file_link_targets = link_targets("file_link_targets", layer.file_link_targets.as_deref())?;
+        settings.pillar_link_targets = link_targets("pillar_link_targets", layer.pillar_link_targets.as_deref())?;
         Ok(settings)
+    }
+}
+
+fn link_targets(key: &'static str, written: Option<&[PathBuf]>) -> Result<Vec<PathBuf>, (&'static str, String)> {
+    let targets = written.unwrap_or_default();
+    match targets.iter().find(|target| target.is_relative()) {
+        Some(target) => Err((key, format!("{target:?} is not an absolute path"))),
+        None => Ok(targets.to_vec()),
     }
 }
 

@@ -50,7 +50,7 @@ pub fn assess(
     let own = sources.own_python()?;
     let subject = Subject {
         files: sources.files(),
-        pillar: Arc::new(Roots(sources.settings.pillar_roots.clone())),
+        pillar: Arc::new(Roots::of_pillar(&sources.settings)),
         environment: sources.settings.options.get("saltenv").and_then(Value::as_str),
         own: &own,
         minions: &minions.iter().map(minion).collect::<Vec<_>>(),

@@ -127,7 +127,7 @@ impl Engine {
             remote,
             mined: RefCell::default(),
             bridged: Bridged::new(data_dir.clone()),
-            roots: Arc::new(Roots(settings.file_roots.clone())),
+            roots: Arc::new(Roots::of_files(&settings)),
             templates: Arc::new(Templates {
                 secrets: Arc::clone(&secrets),
                 context: context.clone(),
@@ -219,8 +219,7 @@ impl Sources {
             let renderer = Renderer::new(files, self.templates.clone(), &self.with_received(minion)?);
             return Ok(self.renderer.borrow_mut().insert(renderer).clone());
         }
-        let of_pillar =
-            Renderer::new(Arc::new(Roots(self.settings.pillar_roots.clone())), self.templates.clone(), &minion);
+        let of_pillar = Renderer::new(Arc::new(Roots::of_pillar(&self.settings)), self.templates.clone(), &minion);
         // A function that a pillar template calls may ask for the pillar, and must not begin to render it again.
         self.renderer.replace(Some(of_pillar.clone()));
         let pillar = pillar::render(&of_pillar, self.option("pillarenv").as_str());

@@ -11,16 +11,17 @@ use crate::cli::{CliError, Session, lookup};
 use base64::Engine;
 use base64::prelude::BASE64_STANDARD;
 use saltern_lab::fleet::jobs;
+use saltern_repository::boundary::Boundary;
 use saltern_wire::api::Submit;
 use saltern_wire::target::{Target, TargetKind};
 use saltern_wire::{MinionId, Value};
 use serde_json::json;
 use sha2::{Digest, Sha256};
 use std::collections::BTreeMap;
+use std::io::{self, Read};
 use std::os::unix::fs::MetadataExt;
 use std::path::{Path, PathBuf};
 use std::time::Duration;
-use std::{fs, io};
 
 /// Bytes in one job: as base64, and with the longest target, they fit it.
 const CHUNK_BYTES: usize = 120 * 1024;
@@ -64,6 +65,9 @@ pub struct Arguments {
     /// Give the copies the modes of their sources
     #[arg(short = 'C', long)]
     chunked: bool,
+    /// A file or directory outside the sources that links may lead to; repeatable
+    #[arg(long, value_name = "PATH")]
+    link_target: Vec<PathBuf>,
     /// Taken for the sake of scripts: nothing is compressed
     #[arg(short, long)]
     no_compression: bool,
@@ -91,20 +95,23 @@ struct Parts {
 impl Parts {
     fn of(arguments: &Arguments) -> Result<Self, CliError> {
         let mut parts = Self { with_modes: arguments.chunked, ..Self::default() };
+        let links = crate::cli::files::links(arguments.sources.clone(), arguments.link_target.clone())?;
         for source in &arguments.sources {
             let mut dest = PathBuf::from(&arguments.dest);
             if arguments.sources.len() > 1 || source.is_dir() || arguments.dest.ends_with('/') {
                 dest.extend(source.file_name());
             }
-            parts
-                .add(source, &dest)
+            Boundary::new(source, &links, &[])
+                .and_then(|boundary| parts.add(&boundary, source, Path::new(""), &dest))
                 .map_err(|error| CliError::Input { path: source.clone(), cause: error.to_string() })?;
         }
         Ok(parts)
     }
 
-    fn add(&mut self, source: &Path, dest: &Path) -> io::Result<()> {
-        let found = fs::metadata(source)?;
+    /// Adds `source`, which lies at `inside` in the directory of `boundary`.
+    fn add(&mut self, boundary: &Boundary<'_>, source: &Path, inside: &Path, dest: &Path) -> io::Result<()> {
+        let file = boundary.open(inside)?;
+        let found = file.metadata()?;
         self.bytes += found.len().max(ENTRY_BYTES);
         if self.bytes > BYTES_MAX {
             let remedy = "put it into the state tree, and run cp.get_file or cp.get_dir";
@@ -112,13 +119,16 @@ impl Parts {
         }
         if found.is_dir() {
             self.keywords.push(json!({ "dest": dest.to_string_lossy() }));
-            let names = fs::read_dir(source)?.map(|entry| Ok(entry?.file_name())).collect::<io::Result<Vec<_>>>()?;
-            return names.iter().try_for_each(|name| self.add(&source.join(name), &dest.join(name)));
+            let add = |name: std::ffi::OsString| {
+                self.add(boundary, &source.join(&name), &inside.join(&name), &dest.join(&name))
+            };
+            return boundary.names(inside)?.into_iter().try_for_each(add);
         }
         if !found.is_file() {
             return Err(io::Error::other(format!("{} is neither a file nor a folder", source.display())));
         }
-        let content = fs::read(source)?;
+        let mut content = Vec::new();
+        file.take(BYTES_MAX).read_to_end(&mut content)?;
         for start in (0..content.len().max(1)).step_by(CHUNK_BYTES) {
             let end = content.len().min(start + CHUNK_BYTES);
             self.keywords.push(json!({

@@ -33,11 +33,12 @@ impl Draft {
         self.add(Commit { tree, parents, subject: "Revision".into() }.to_object())
     }
 
-    /// Stores those objects that `repository` lacks.
-    pub(crate) fn store(&self, repository: &dyn Repository) -> Result<(), RepositoryError> {
+    /// Stores those objects that `repository` lacks, and returns their size in bytes.
+    pub(crate) fn store(&self, repository: &dyn Repository) -> Result<u64, RepositoryError> {
         let missing = repository.missing(&self.objects.keys().copied().collect::<Vec<_>>())?;
         let mut stream = Vec::new();
         missing.iter().try_for_each(|id| write_object(&self.objects[id], &mut stream))?;
-        repository.write(missing.len() as u32, &mut stream.as_slice())
+        repository.write(missing.len() as u32, &mut stream.as_slice())?;
+        Ok(stream.len() as u64)
     }
 }

@@ -5,25 +5,24 @@
 //!                   metadata        ids                        what the repository lacks
 //! ```
 //!
-//! As Salt's `roots` does, it follows links and takes ignored files, nested clones and empty folders. It leaves out `.git`,
-//! and with a note dangling links, sockets, pipes and devices.
+//! As Salt's `roots` does, it takes ignored files, nested clones and empty folders. It follows links as far as
+//! [`crate::boundary`] allows. It leaves out `.git`, and with a note dangling links, sockets, pipes and devices.
 
+use crate::boundary::{Boundary, Links, open_in, open_real};
+use crate::budget::Budget;
 use crate::draft::Draft;
 use crate::engine::{Info, Repository, RepositoryError};
 use crate::layer::{circle, dangling, from_root};
-use crate::limits::Tally;
 use crate::stream::{copy_hashed, write_object};
 use crate::view::join;
-use rustix::fs::{Mode, OFlags};
+use rustix::fs::{AtFlags, Dir, FileType, OFlags, Stat};
 use saltern_wire::files::{Entry, EntryKind, Modes, ObjectId, ObjectKind, Root, Tree, check_name};
-use saltern_wire::target::Glob;
 use std::collections::BTreeMap;
-use std::fs::{self, File, Metadata};
+use std::fs::File;
 use std::io::{self, BufWriter, Read, Write};
-use std::os::fd::AsRawFd;
-use std::os::unix::ffi::OsStrExt;
-use std::os::unix::fs::MetadataExt;
+use std::os::fd::OwnedFd;
 use std::path::{Path, PathBuf};
+use std::sync::Arc;
 
 /// A folder to read.
 #[derive(Debug, Clone, Default)]
@@ -32,14 +31,16 @@ pub struct Folder {
     pub path: PathBuf,
     /// Globs of paths inside it that are left out.
     pub ignored: Vec<String>,
-    /// Real paths that must not be read, wherever a link leads: a master's own keys and data.
+    /// Where its links may lead.
+    pub links: Links,
+    /// Real paths that are not read even if they lie inside a named directory: a master's own keys and data.
     pub private: Vec<PathBuf>,
 }
 
 /// The metadata of all that is in a folder. Two are equal if nothing changed between them.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Scan {
-    top: Nodes,
+    top: Arc<Nodes>,
     /// What was left out, and why.
     pub notes: Vec<String>,
 }
@@ -51,7 +52,8 @@ pub struct Hashed {
     objects: Objects,
 }
 
-type Nodes = BTreeMap<String, Node>;
+/// Sorted by name.
+type Nodes = Vec<(String, Node)>;
 
 #[derive(Debug, Clone, PartialEq, Eq)]
 enum Node {
@@ -77,9 +79,14 @@ struct Objects {
 }
 
 impl Stamp {
-    fn of(file: &Metadata) -> Self {
-        let changed = (file.ctime(), file.ctime_nsec());
-        Self { inode: (file.dev(), file.ino()), changed, size: file.len(), mode: file.mode() & 0o7777 }
+    /// The types of these fields differ between architectures.
+    fn of(file: &Stat) -> Self {
+        Self {
+            inode: (file.st_dev as _, file.st_ino as _),
+            changed: (file.st_ctime as _, file.st_ctime_nsec as _),
+            size: file.st_size as _,
+            mode: file.st_mode & 0o7777,
+        }
     }
 }
 
@@ -106,23 +113,27 @@ impl Hashed {
 impl Folder {
     /// Reads names and metadata, and holds them to the limits.
     pub fn scan(&self) -> Result<Scan, RepositoryError> {
-        let ignored = self.ignored.iter().map(|glob| Glob::new(glob)).collect();
-        let mut walk = Walk { root: &self.path, ignored, tally: Tally::default(), open: Vec::new(), notes: Vec::new() };
-        let top = walk.folder("")?;
+        let boundary = self.boundary()?;
+        let directory = boundary.open("").map_err(|error| unreadable(&self.path, "", &error))?;
+        let budget = Budget::for_host()?;
+
+        let mut walk = Walk { root: &self.path, boundary, budget, open: Vec::new(), notes: Vec::new() };
+        let top = walk.folder("", &directory.into())?;
         walk.notes.sort();
-        Ok(Scan { top, notes: walk.notes })
+        Ok(Scan { top: Arc::new(top), notes: walk.notes })
     }
 
     /// Computes the ids of what `scan` found. Files that are as they were `before` are not read.
     pub fn hash(&self, scan: &Scan, before: Option<&Hashed>) -> Result<Hashed, RepositoryError> {
         let mut objects = Objects::default();
-        let files = self.hash_folder("", &scan.top, before, &mut objects)?.id;
+        let files = self.hash_folder(&self.boundary()?, "", &scan.top, before, &mut objects)?.id;
         let modes = if objects.modes.0.is_empty() { None } else { Some(objects.draft.add(objects.modes.to_object())?) };
         Ok(Hashed { root: Root { files, modes }, objects })
     }
 
     /// Writes the objects `ids` as [`Repository::write`] reads them.
     pub fn write_objects(&self, hashed: &Hashed, ids: &[ObjectId], out: &mut dyn Write) -> Result<(), RepositoryError> {
+        let boundary = self.boundary()?;
         for id in ids {
             if let Some(object) = hashed.objects.draft.objects.get(id) {
                 write_object(object, out)?;
@@ -130,7 +141,7 @@ impl Folder {
             }
             let (path, stamp) = hashed.objects.blobs.get(id).ok_or(RepositoryError::Missing(*id))?;
             out.write_all(ObjectKind::Blob.header(stamp.size).as_bytes())?;
-            self.read(path, *stamp, |file| Ok(Some(io::copy(&mut file.take(stamp.size), out)?)))?;
+            self.read(&boundary, path, *stamp, |file| Ok(Some(io::copy(&mut file.take(stamp.size), out)?)))?;
         }
         Ok(out.flush()?)
     }
@@ -155,8 +166,13 @@ impl Folder {
         from_root(repository, hashed.root)
     }
 
+    fn boundary(&self) -> Result<Boundary<'_>, RepositoryError> {
+        Boundary::new(&self.path, &self.links, &self.ignored).map_err(|error| unreadable(&self.path, "", &error))
+    }
+
     fn hash_folder(
         &self,
+        boundary: &Boundary<'_>,
         folder: &str,
         nodes: &Nodes,
         before: Option<&Hashed>,
@@ -166,8 +182,8 @@ impl Folder {
         for (name, node) in nodes {
             let path = join(folder, name);
             let entry = match node {
-                Node::Folder(nodes) => self.hash_folder(&path, nodes, before, objects)?,
-                Node::File(stamp) => self.hash_file(path, *stamp, before, objects)?,
+                Node::Folder(nodes) => self.hash_folder(boundary, &path, nodes, before, objects)?,
+                Node::File(stamp) => self.hash_file(boundary, path, *stamp, before, objects)?,
             };
             tree.entries.insert(name.clone(), entry);
         }
@@ -176,6 +192,7 @@ impl Folder {
 
     fn hash_file(
         &self,
+        boundary: &Boundary<'_>,
         path: String,
         stamp: Stamp,
         before: Option<&Hashed>,
@@ -184,7 +201,7 @@ impl Folder {
         let info = Info { kind: ObjectKind::Blob, size: stamp.size };
         let id = match before.and_then(|before| before.objects.ids.get(&stamp)) {
             Some(id) => *id,
-            None => self.read(&path, stamp, |file| copy_hashed(info, file, &mut io::sink()))?,
+            None => self.read(boundary, &path, stamp, |file| copy_hashed(info, file, &mut io::sink()))?,
         };
         let kind = if stamp.mode & 0o100 == 0 { EntryKind::File } else { EntryKind::Executable };
         if stamp.mode != kind.default_mode() {
@@ -195,82 +212,118 @@ impl Folder {
         Ok(Entry { kind, id })
     }
 
-    /// Has `read` read the file that was scanned. The checks are made on the open file, because links can change.
+    /// Has `read` read the file that was scanned. Its path is judged again, because links can change.
     fn read<T>(
         &self,
+        boundary: &Boundary<'_>,
         path: &str,
         stamp: Stamp,
         read: impl FnOnce(&mut File) -> Result<Option<T>, RepositoryError>,
     ) -> Result<T, RepositoryError> {
-        let opened = rustix::fs::open(self.path.join(path), OFlags::CLOEXEC | OFlags::NONBLOCK, Mode::empty());
-        let mut file = File::from(opened.map_err(|error| unreadable(&self.path, path, &error.into()))?);
-        if !self.private.is_empty() {
-            let real = fs::read_link(format!("/proc/self/fd/{}", file.as_raw_fd()))?;
-            if self.private.iter().any(|private| real.starts_with(private)) {
-                let message = format!(
-                    "{path} is {}, which is private to the master: remove it, or name it in file_ignore_glob",
-                    real.display()
-                );
-                return Err(RepositoryError::Refused(message));
-            }
+        let failed = |error: io::Error| unreadable(&self.path, path, &error);
+        let real = boundary.resolve(path).map_err(failed)?;
+        if self.private.iter().any(|private| real.starts_with(private)) {
+            return Err(RepositoryError::Refused(format!(
+                "{path} is {}, which is private to the master: remove it, or name it in file_ignore_glob",
+                real.display()
+            )));
         }
-        match read(&mut file).map_err(|error| error.at(path))? {
-            Some(value) if Stamp::of(&file.metadata()?) == stamp => Ok(value),
+
+        let mut file = open_real(&real).map_err(failed)?;
+        let is_unchanged = |file: &File| rustix::fs::fstat(file).is_ok_and(|found| Stamp::of(&found) == stamp);
+        let value = if is_unchanged(&file) { read(&mut file).map_err(|error| error.at(path))? } else { None };
+        match value {
+            Some(value) if is_unchanged(&file) => Ok(value),
             _ => Err(RepositoryError::Refused(format!("{path} changed while it was read: try again"))),
         }
     }
 }
 
+/// A scan. It lists directories through descriptors, so that a swapped link cannot show it the names in another one.
 struct Walk<'a> {
     root: &'a Path,
-    ignored: Vec<Glob>,
-    tally: Tally,
+    boundary: Boundary<'a>,
+    budget: Budget,
     /// The inodes of the folders that are being walked.
     open: Vec<(u64, u64)>,
     notes: Vec<String>,
 }
 
 impl Walk<'_> {
-    fn folder(&mut self, path: &str) -> Result<Nodes, RepositoryError> {
+    fn folder(&mut self, path: &str, directory: &OwnedFd) -> Result<Nodes, RepositoryError> {
         let root = self.root;
-        let failed = |error| unreadable(root, path, &error);
-        let inode = Stamp::of(&fs::metadata(root.join(path)).map_err(failed)?).inode;
+        let failed = |error: rustix::io::Errno| unreadable(root, path, &error.into());
+        let inode = Stamp::of(&rustix::fs::fstat(directory).map_err(failed)?).inode;
         if self.open.contains(&inode) {
             return Err(circle(path));
         }
+
         self.open.push(inode);
         let mut nodes = Nodes::new();
-        for entry in fs::read_dir(root.join(path)).map_err(failed)? {
-            let name = entry.map_err(failed)?.file_name();
-            let inner = join(path, &name.to_string_lossy());
-            if name == ".git" || self.ignored.iter().any(|glob| glob.matches(&inner)) {
+        for entry in Dir::read_from(directory).map_err(failed)? {
+            self.budget.step()?;
+            let entry = entry.map_err(failed)?;
+            let name = entry.file_name().to_bytes();
+            let inner = join(path, &String::from_utf8_lossy(name));
+            if matches!(name, b"." | b".." | b".git") || self.boundary.ignores(&inner) {
                 continue;
             }
-            let name = check_name(name.as_bytes()).map_err(|error| RepositoryError::from(error).at(path))?;
-            nodes.extend(self.node(&inner)?.map(|node| (name.to_owned(), node)));
+            let name = check_name(name).map_err(|error| RepositoryError::from(error).at(path))?;
+            nodes.extend(self.node(&inner, directory, name)?.map(|node| (name.to_owned(), node)));
         }
         self.open.pop();
+
+        nodes.sort_unstable_by(|(left, _), (right, _)| left.cmp(right));
+        nodes.shrink_to_fit();
         Ok(nodes)
     }
 
-    fn node(&mut self, path: &str) -> Result<Option<Node>, RepositoryError> {
-        let found = fs::metadata(self.root.join(path));
-        self.tally.count(path, found.as_ref().is_ok_and(Metadata::is_dir))?;
+    fn node(&mut self, path: &str, directory: &OwnedFd, name: &str) -> Result<Option<Node>, RepositoryError> {
+        let found = self.find(path, directory, name);
+        self.budget.count(path, matches!(found, Ok(Found::Folder(_))))?;
         match found {
-            Ok(found) if found.is_dir() => return Ok(Some(Node::Folder(self.folder(path)?))),
-            Ok(found) if found.is_file() => {
-                self.tally.add_bytes(path, found.len())?;
-                return Ok(Some(Node::File(Stamp::of(&found))));
+            Ok(Found::Folder(inner)) => return Ok(Some(Node::Folder(self.folder(path, &inner)?))),
+            Ok(Found::File(stamp)) => {
+                self.budget.add_bytes(path, stamp.size)?;
+                return Ok(Some(Node::File(stamp)));
             }
-            Ok(_) => self.notes.push(format!("{path} is left out: it is neither a file nor a folder")),
+            Ok(Found::Other) => self.notes.push(format!("{path} is left out: it is neither a file nor a folder")),
             Err(error) if error.kind() == io::ErrorKind::NotFound => self.notes.push(dangling(path)),
             Err(error) => return Err(unreadable(self.root, path, &error)),
         }
         Ok(None)
     }
+
+    /// Examines `name` in `directory`, which appears at `path`. A link is followed if the boundary allows it.
+    fn find(&self, path: &str, directory: &OwnedFd, name: &str) -> io::Result<Found> {
+        let mut found = rustix::fs::statat(directory, name, AtFlags::SYMLINK_NOFOLLOW)?;
+        let mut target = None;
+        if FileType::from_raw_mode(found.st_mode) == FileType::Symlink {
+            let real = self.boundary.resolve(path)?;
+            found = rustix::fs::lstat(&real)?;
+            target = Some(real);
+        }
+
+        Ok(match (FileType::from_raw_mode(found.st_mode), target) {
+            (FileType::RegularFile, _) => Found::File(Stamp::of(&found)),
+            (FileType::Directory, Some(real)) => Found::Folder(open_real(&real)?.into()),
+            (FileType::Directory, None) => Found::Folder(open_in(directory, Path::new(name), OFlags::DIRECTORY)?),
+            _ => Found::Other,
+        })
+    }
+}
+
+enum Found {
+    File(Stamp),
+    Folder(OwnedFd),
+    Other,
 }
 
 fn unreadable(root: &Path, path: &str, error: &io::Error) -> RepositoryError {
+    if error.kind() == io::ErrorKind::Other {
+        // The boundary has named the link and the remedy.
+        return RepositoryError::Refused(error.to_string());
+    }
     let remedy = if error.kind() == io::ErrorKind::PermissionDenied {
         let user = rustix::process::geteuid().as_raw();
         format!("allow it with `setfacl -R -m u:{user}:rX,d:u:{user}:rX {}`", root.display())

@@ -1,19 +1,17 @@
 //! Layers: what one source gives to an environment, in the shape of a revision.
 
+use crate::boundary::LINKS_MAX;
+use crate::budget::Budget;
 use crate::draft::Draft;
 use crate::engine::{Repository, RepositoryError};
-use crate::limits::Tally;
-use crate::view::{Listing, View, join, read_commit, read_modes, read_tree};
+use crate::view::{Listing, View, join, read_commit, read_modes};
 use saltern_wire::files::{Entry, EntryKind, FormatError, Modes, Object, ObjectId, ObjectKind, Root, Tree, split_path};
 use saltern_wire::limits::PATH_BYTES_MAX;
 use std::collections::BTreeMap;
 use std::sync::Arc;
 
-/// Most links along one path, as on Linux.
-const LINKS_MAX: usize = 40;
-
-/// Most names in the targets of all links that a walk follows: it bounds the work of a crafted commit.
-const LINKED_NAMES_MAX: usize = 1_000_000;
+/// The sizes of so many files are asked for between two checks of the deadline.
+const SIZES_AT_ONCE: usize = 80;
 
 /// How a commit that people made becomes a layer.
 #[derive(Debug, Clone, Copy, Default)]
@@ -26,16 +24,27 @@ pub struct Import<'a> {
     pub keeps_history: bool,
 }
 
-/// Stores the layer of `commit`, with its links followed. Also gives a note for each thing that was left out.
+/// A commit that was stored as a layer.
+#[derive(Debug)]
+pub struct Imported {
+    /// The layer.
+    pub layer: ObjectId,
+    /// A note for each thing that was left out.
+    pub notes: Vec<String>,
+    /// The size of the objects that were added to the repository, in bytes.
+    pub stored_bytes: u64,
+}
+
+/// Stores the layer of `commit`, with its links followed. One budget covers the whole walk, also what is read behind links.
 pub fn from_commit(
     repository: &Arc<dyn Repository>,
     commit: ObjectId,
     import: Import<'_>,
-) -> Result<(ObjectId, Vec<String>), RepositoryError> {
+) -> Result<Imported, RepositoryError> {
     let root = Root { files: read_commit(&**repository, commit)?.tree, modes: None };
     let view = View::of(Arc::clone(repository), root);
-    let (draft, tally, open, notes) = Default::default();
-    let mut walk = Walk { view, draft, tally, linked_names: 0, open, notes };
+    let budget = Budget::for_repository(&**repository)?;
+    let mut walk = Walk { view, draft: Draft::default(), budget, open: Vec::new(), notes: Vec::new() };
     let mut top = match walk.resolve(import.root)? {
         Some((real, entry)) if entry.kind == EntryKind::Folder => walk.folder("", &real, entry)?,
         _ => return Err(RepositoryError::Refused(format!("there is no folder {:?}: correct `root`", import.root))),
@@ -44,14 +53,14 @@ pub fn from_commit(
         top = walk.draft.folder(&Tree { entries: [(name.to_owned(), top)].into() })?;
     }
     let layer = walk.draft.commit(top.id, &Modes::default(), Vec::from_iter(import.keeps_history.then_some(commit)))?;
-    walk.draft.store(&**repository)?;
-    Ok((layer, walk.notes))
+    let stored_bytes = walk.draft.store(&**repository)?;
+    Ok(Imported { layer, notes: walk.notes, stored_bytes })
 }
 
 /// Stores the layer of a tree and a list of modes that are stored already. [`check`] says whether it is sound.
 pub fn from_root(repository: &dyn Repository, root: Root) -> Result<ObjectId, RepositoryError> {
     // No object is ever stored that gives another one a wrong kind.
-    read_tree(repository, root.files)?;
+    Budget::default().read_tree(repository, root.files)?;
     let mut draft = Draft::default();
     let layer = draft.commit(root.files, &read_modes(repository, root)?, Vec::new())?;
     draft.store(repository)?;
@@ -93,16 +102,23 @@ pub struct Checked {
 
 /// Looks at every entry of a layer or revision.
 pub fn check(view: &View) -> Result<Checked, RepositoryError> {
-    let listing = view.list("")?;
+    let mut budget = Budget::for_repository(view.repository())?;
+    let listing = view.list_within("", &mut budget)?;
     let files = || listing.iter().filter(|(_, entry)| entry.kind != EntryKind::Folder);
-    let infos = view.repository().infos(&files().map(|(_, entry)| entry.id).collect::<Vec<_>>())?;
-    let (mut tally, mut sizes) = (Tally::default(), BTreeMap::new());
+
+    let mut infos = Vec::new();
+    for ids in files().map(|(_, entry)| entry.id).collect::<Vec<_>>().chunks(SIZES_AT_ONCE) {
+        budget.step()?;
+        infos.extend(view.repository().infos(ids)?);
+    }
+
+    let mut sizes = BTreeMap::new();
     for ((path, entry), info) in files().zip(infos) {
         let info = info.ok_or(RepositoryError::Missing(entry.id))?;
         if !entry.kind.is_file() || info.kind != ObjectKind::Blob {
             return Err(RepositoryError::from(FormatError::Malformed("file")).at(path));
         }
-        tally.add_bytes(path, info.size)?;
+        budget.add_bytes(path, info.size)?;
         sizes.insert(entry.id, info.size);
     }
     Ok(Checked { listing, sizes })
@@ -112,8 +128,7 @@ pub fn check(view: &View) -> Result<Checked, RepositoryError> {
 struct Walk {
     view: View,
     draft: Draft,
-    tally: Tally,
-    linked_names: usize,
+    budget: Budget,
     /// The real paths of the folders that are being walked.
     open: Vec<String>,
     notes: Vec<String>,
@@ -127,7 +142,7 @@ impl Walk {
         }
         self.open.push(real.to_owned());
         let mut tree = Tree::default();
-        for (name, entry) in &self.view.folder(folder.id).map_err(|error| error.at(real))?.entries {
+        for (name, entry) in &self.view.folder(folder.id, &mut self.budget).map_err(|error| error.at(real))?.entries {
             let followed = self.entry(&join(path, name), &join(real, name), *entry)?;
             tree.entries.extend(followed.map(|entry| (name.clone(), entry)));
         }
@@ -136,7 +151,10 @@ impl Walk {
     }
 
     fn entry(&mut self, path: &str, real: &str, entry: Entry) -> Result<Option<Entry>, RepositoryError> {
-        self.tally.count(path, entry.kind == EntryKind::Folder)?;
+        // A link is counted as its target.
+        if entry.kind != EntryKind::Link {
+            self.budget.count(path, entry.kind == EntryKind::Folder)?;
+        }
         match entry.kind {
             EntryKind::File | EntryKind::Executable => Ok(Some(entry)),
             EntryKind::Folder => self.folder(path, real, entry).map(Some),
@@ -147,6 +165,7 @@ impl Walk {
             EntryKind::Link => match self.resolve(real)? {
                 Some((real, target)) => self.entry(path, &real, target),
                 None => {
+                    self.budget.count(path, false)?;
                     self.notes.push(dangling(path));
                     Ok(None)
                 }
@@ -158,34 +177,48 @@ impl Walk {
     fn resolve(&mut self, path: &str) -> Result<Option<(String, Entry)>, RepositoryError> {
         let outside = || RepositoryError::Refused(format!("{path} links out of the repository: commit its target"));
         let mut ahead: Vec<String> = path.rsplit('/').map(Into::into).collect();
-        let (mut real, mut links) = (Vec::new(), 0);
+        let top = Entry { kind: EntryKind::Folder, id: self.view.root().files };
+        let mut real: Vec<(String, Entry)> = Vec::new();
+        let mut links = 0;
+
         while let Some(name) = ahead.pop() {
+            self.budget.step()?;
             match name.as_str() {
                 "" | "." => continue,
-                ".." => _ = real.pop().ok_or_else(outside)?,
-                _ => real.push(name),
+                ".." => {
+                    real.pop().ok_or_else(outside)?;
+                    continue;
+                }
+                _ => {}
             }
-            let Some(entry) = self.view.entry(&real.join("/"))? else { return Ok(None) };
+
+            let parent = real.last().map_or(top, |(_, entry)| *entry);
+            if parent.kind != EntryKind::Folder {
+                return Ok(None);
+            }
+            let Some(entry) = self.view.folder(parent.id, &mut self.budget)?.entries.get(&name).copied() else {
+                return Ok(None);
+            };
             if entry.kind != EntryKind::Link {
+                real.push((name, entry));
                 continue;
             }
+
             links += 1;
             if links > LINKS_MAX {
                 return Err(circle(path));
             }
-            let target = self.view.repository().read(entry.id)?.content;
+            let target = self.budget.read(self.view.repository(), entry.id, ObjectKind::Blob)?;
             if target.starts_with(b"/") || target.len() > PATH_BYTES_MAX {
                 return Err(outside());
             }
-            real.pop();
             ahead.extend(String::from_utf8_lossy(&target).rsplit('/').map(String::from));
-            self.linked_names += ahead.len();
-            if self.linked_names > LINKED_NAMES_MAX {
-                return Err(RepositoryError::Refused("the commit has too many links: replace some by files".into()));
-            }
         }
-        let real = real.join("/");
-        Ok(self.view.entry(&real)?.map(|entry| (real, entry)))
+
+        let entry = real.last().map_or(top, |(_, entry)| *entry);
+        let real = real.iter().map(|(name, _)| name.as_str()).collect::<Vec<_>>().join("/");
+        split_path(&real)?;
+        Ok(Some((real, entry)))
     }
 }
 

@@ -8,23 +8,27 @@
 //! ```
 //!
 //! **Invariants.** A held commit is whole and survives a power loss. The same files give the same ids, on every master and in both
-//! engines. Every walk is bounded by the limits of a tree.
+//! engines. Every walk has one budget of memory, steps and time, and every git process has limits (ADR 50).
 //!
 //! **It refuses** to know about Raft, the network and which revision is current. Every call may block.
 
+pub mod boundary;
+mod budget;
 mod draft;
 mod engine;
 pub mod folder;
 mod git;
 pub mod layer;
-mod limits;
 mod memory;
 mod overlay;
+mod recent;
 mod stream;
 mod view;
 
+pub use budget::TREE_PATHS_BYTES_MAX;
 pub use engine::{Info, Repository, RepositoryError};
-pub use git::GitRepository;
+pub use git::{ForeignPack, GitRepository};
 pub use memory::MemoryRepository;
 pub use overlay::overlay;
-pub use view::{Listing, View, read_commit};
+pub use recent::Recent;
+pub use view::{Listing, TreeCache, View, read_commit};

@@ -1,8 +1,9 @@
 //! One revision out of several layers: as in Salt, the first one that has a path wins.
 
+use crate::budget::Budget;
 use crate::draft::Draft;
 use crate::engine::{Repository, RepositoryError};
-use crate::view::{join, read_modes, read_root, read_tree};
+use crate::view::{join, read_modes, read_root};
 use saltern_wire::files::{Entry, EntryKind, Modes, ObjectId, Tree};
 use std::collections::BTreeMap;
 
@@ -13,7 +14,8 @@ pub fn overlay(repository: &dyn Repository, layers: &[ObjectId]) -> Result<Objec
     }
     let roots = layers.iter().map(|layer| read_root(repository, *layer)).collect::<Result<Vec<_>, _>>()?;
     let layer_modes = roots.iter().map(|root| read_modes(repository, *root)).collect::<Result<_, _>>()?;
-    let mut merge = Merge { repository, layer_modes, modes: Modes::default(), draft: Draft::default() };
+    let budget = Budget::for_repository(repository)?;
+    let mut merge = Merge { repository, budget, layer_modes, modes: Modes::default(), draft: Draft::default() };
     let tops = roots.iter().map(|root| Entry { kind: EntryKind::Folder, id: root.files });
     let files = merge.folders("", tops.enumerate().collect())?;
     let revision = merge.draft.commit(files.id, &merge.modes, layers.to_vec())?;
@@ -26,6 +28,7 @@ type Candidates = Vec<(usize, Entry)>;
 
 struct Merge<'a> {
     repository: &'a dyn Repository,
+    budget: Budget,
     layer_modes: Vec<Modes>,
     modes: Modes,
     draft: Draft,
@@ -35,7 +38,7 @@ impl Merge<'_> {
     fn folders(&mut self, path: &str, folders: Candidates) -> Result<Entry, RepositoryError> {
         let mut by_name: BTreeMap<String, Candidates> = BTreeMap::new();
         for (layer, folder) in folders {
-            for (name, entry) in read_tree(self.repository, folder.id)?.entries {
+            for (name, entry) in self.budget.read_tree(self.repository, folder.id)?.entries {
                 by_name.entry(name).or_default().push((layer, entry));
             }
         }

@@ -4,7 +4,8 @@ use saltern_wire::files::ObjectId;
 use std::collections::BTreeMap;
 use std::sync::{Mutex, MutexGuard, PoisonError};
 
-pub(super) struct Recent<V> {
+/// Values by object id. It can be shared between threads.
+pub struct Recent<V> {
     weight_max: u64,
     inner: Mutex<Inner<V>>,
 }
@@ -17,11 +18,13 @@ struct Inner<V> {
 }
 
 impl<V: Clone> Recent<V> {
-    pub(super) fn new(weight_max: u64) -> Self {
+    /// Makes an empty cache whose values may weigh `weight_max` together.
+    pub fn new(weight_max: u64) -> Self {
         Self { weight_max, inner: Mutex::new(Inner { by_use: BTreeMap::new(), uses: BTreeMap::new(), weight: 0 }) }
     }
 
-    pub(super) fn get(&self, id: ObjectId) -> Option<V> {
+    /// Returns the value of `id`, and marks it as used.
+    pub fn get(&self, id: ObjectId) -> Option<V> {
         let mut inner = self.lock();
         let (value, weight) = inner.take(id)?;
         inner.put(id, value.clone(), weight);
@@ -29,7 +32,7 @@ impl<V: Clone> Recent<V> {
     }
 
     /// Gives the value that is kept now: one that was there before stays.
-    pub(super) fn insert(&self, id: ObjectId, value: V, weight: u64) -> V {
+    pub fn insert(&self, id: ObjectId, value: V, weight: u64) -> V {
         let mut inner = self.lock();
         let (value, weight) = inner.take(id).unwrap_or((value, weight));
         while inner.weight + weight > self.weight_max
@@ -41,7 +44,8 @@ impl<V: Clone> Recent<V> {
         value
     }
 
-    pub(super) fn remove(&self, id: ObjectId) {
+    /// Drops the value of `id`.
+    pub fn remove(&self, id: ObjectId) {
         self.lock().take(id);
     }
 

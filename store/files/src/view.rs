@@ -1,30 +1,63 @@
 //! The files of one revision, by path.
 
+use crate::budget::{self, Budget, read_as};
 use crate::engine::{Repository, RepositoryError};
-use crate::limits::Tally;
-use saltern_wire::files::{Commit, Entry, EntryKind, FormatError, Modes, ObjectId, ObjectKind, Root, Tree, split_path};
+use crate::recent::Recent;
+use saltern_wire::files::{Commit, Entry, EntryKind, Modes, ObjectId, ObjectKind, Root, Tree, split_path};
 use std::collections::BTreeMap;
 use std::sync::{Arc, Mutex, PoisonError};
+
+/// Bytes of parsed directories in one [`TreeCache`]. The largest directory fits.
+const CACHE_BYTES_MAX: u64 = 32 << 20;
+
+/// What a cached directory, and each of its entries, takes in memory beside the names, in bytes.
+const TREE_OVERHEAD_BYTES: u64 = 768;
+const ENTRY_OVERHEAD_BYTES: u64 = 100;
+
+/// Largest commit that is parsed, in bytes.
+const COMMIT_BYTES_MAX: usize = 4 << 20;
 
 /// Files and folders by their whole path.
 pub type Listing = BTreeMap<String, Entry>;
 
-/// A revision or a layer, opened for reading. It remembers the folders that it has read.
+/// The directories of one repository that were parsed lately. Views that live long share one, so that their number does not matter.
+pub struct TreeCache {
+    trees: Recent<Arc<Tree>>,
+    /// Held while a directory is read, so that only one at a time takes memory outside the cache.
+    loading: Mutex<()>,
+}
+
+impl Default for TreeCache {
+    fn default() -> Self {
+        Self { trees: Recent::new(CACHE_BYTES_MAX), loading: Mutex::default() }
+    }
+}
+
+/// A revision or a layer, opened for reading.
 pub struct View {
     repository: Arc<dyn Repository>,
     root: Root,
-    folders: Mutex<BTreeMap<ObjectId, Arc<Tree>>>,
+    cache: Arc<TreeCache>,
 }
 
 impl View {
-    /// Opens `revision`.
+    /// Opens `revision` with a cache of its own.
     pub fn open(repository: Arc<dyn Repository>, revision: ObjectId) -> Result<Self, RepositoryError> {
+        Self::open_with(repository, revision, Arc::default())
+    }
+
+    /// Opens `revision` with the shared `cache` of `repository`.
+    pub fn open_with(
+        repository: Arc<dyn Repository>,
+        revision: ObjectId,
+        cache: Arc<TreeCache>,
+    ) -> Result<Self, RepositoryError> {
         let root = read_root(&*repository, revision)?;
-        Ok(Self::of(repository, root))
+        Ok(Self { repository, root, cache })
     }
 
     pub(crate) fn of(repository: Arc<dyn Repository>, root: Root) -> Self {
-        Self { repository, root, folders: Mutex::default() }
+        Self { repository, root, cache: Arc::default() }
     }
 
     /// The repository that it reads.
@@ -40,11 +73,12 @@ impl View {
     /// What stands at `path`. The empty path is the top folder.
     pub fn entry(&self, path: &str) -> Result<Option<Entry>, RepositoryError> {
         let mut entry = Entry { kind: EntryKind::Folder, id: self.root.files };
+        let mut budget = Budget::default();
         for name in split_path(path)? {
             if entry.kind != EntryKind::Folder {
                 return Ok(None);
             }
-            let Some(next) = self.folder(entry.id)?.entries.get(name).copied() else { return Ok(None) };
+            let Some(next) = self.folder(entry.id, &mut budget)?.entries.get(name).copied() else { return Ok(None) };
             entry = next;
         }
         Ok(Some(entry))
@@ -58,14 +92,18 @@ impl View {
 
     /// All files and folders below the folder `prefix`.
     pub fn list(&self, prefix: &str) -> Result<Listing, RepositoryError> {
+        self.list_within(prefix, &mut Budget::for_repository(self.repository())?)
+    }
+
+    pub(crate) fn list_within(&self, prefix: &str, budget: &mut Budget) -> Result<Listing, RepositoryError> {
         let top = self.entry(prefix)?.filter(|entry| entry.kind == EntryKind::Folder);
         let prefix = split_path(prefix)?.join("/");
         let mut open = Vec::from_iter(top.map(|top| (prefix, top.id)));
-        let (mut found, mut tally) = (Vec::new(), Tally::default());
+        let mut found = Vec::new();
         while let Some((folder, id)) = open.pop() {
-            for (name, entry) in &self.folder(id).map_err(|error| error.at(&folder))?.entries {
+            for (name, entry) in &self.folder(id, budget).map_err(|error| error.at(&folder))?.entries {
                 let path = join(&folder, name);
-                tally.count(&path, entry.kind == EntryKind::Folder)?;
+                budget.count(&path, entry.kind == EntryKind::Folder)?;
                 if entry.kind == EntryKind::Folder {
                     open.push((path.clone(), entry.id));
                 }
@@ -80,38 +118,43 @@ impl View {
         read_modes(self.repository(), self.root)
     }
 
-    pub(crate) fn folder(&self, id: ObjectId) -> Result<Arc<Tree>, RepositoryError> {
-        let folders = || self.folders.lock().unwrap_or_else(PoisonError::into_inner);
-        if let Some(tree) = folders().get(&id) {
-            return Ok(Arc::clone(tree));
+    /// Returns the directory `id`. Reading it is charged to `budget`, unless it is cached.
+    pub(crate) fn folder(&self, id: ObjectId, budget: &mut Budget) -> Result<Arc<Tree>, RepositoryError> {
+        let TreeCache { trees, loading } = &*self.cache;
+        if let Some(tree) = trees.get(id) {
+            return Ok(tree);
         }
-        let tree = Arc::new(read_tree(self.repository(), id)?);
-        folders().insert(id, Arc::clone(&tree));
-        Ok(tree)
+
+        // Another thread may load the same directory while this one waits.
+        let _loading = loading.lock().unwrap_or_else(PoisonError::into_inner);
+        if let Some(tree) = trees.get(id) {
+            return Ok(tree);
+        }
+
+        let tree = budget.read_tree(self.repository(), id)?;
+        let entries_bytes: u64 = tree.entries.keys().map(|name| name.len() as u64 + ENTRY_OVERHEAD_BYTES).sum();
+        Ok(trees.insert(id, Arc::new(tree), TREE_OVERHEAD_BYTES + entries_bytes))
     }
 }
 
 /// The commit `id`.
 pub fn read_commit(repository: &dyn Repository, id: ObjectId) -> Result<Commit, RepositoryError> {
-    Ok(Commit::parse(&read_as(repository, id, ObjectKind::Commit)?)?)
+    let content = read_as(repository, id, ObjectKind::Commit)?;
+    if content.len() > COMMIT_BYTES_MAX {
+        let limit = COMMIT_BYTES_MAX >> 20;
+        return Err(RepositoryError::Refused(format!(
+            "the commit {id} has more than {limit} MiB: shorten its message"
+        )));
+    }
+    Ok(Commit::parse(&content)?)
 }
 
 pub(crate) fn read_root(repository: &dyn Repository, revision: ObjectId) -> Result<Root, RepositoryError> {
     Ok(Root::parse(&read_as(repository, read_commit(repository, revision)?.tree, ObjectKind::Tree)?)?)
 }
 
-pub(crate) fn read_tree(repository: &dyn Repository, id: ObjectId) -> Result<Tree, RepositoryError> {
-    Ok(Tree::parse(&read_as(repository, id, ObjectKind::Tree)?)?)
-}
-
 pub(crate) fn read_modes(repository: &dyn Repository, root: Root) -> Result<Modes, RepositoryError> {
-    let Some(id) = root.modes else { return Ok(Modes::default()) };
-    Ok(Modes::parse(&read_as(repository, id, ObjectKind::Blob)?)?)
-}
-
-fn read_as(repository: &dyn Repository, id: ObjectId, kind: ObjectKind) -> Result<Vec<u8>, RepositoryError> {
-    let object = repository.read(id)?;
-    if object.kind == kind { Ok(object.content) } else { Err(FormatError::Malformed(kind.as_str()).into()) }
+    root.modes.map_or(Ok(Modes::default()), |id| budget::read_modes(repository, id))
 }
 
 pub(crate) fn join(folder: &str, name: &str) -> String {

@@ -3,9 +3,8 @@
 //! **Invariants.** A part is served as soon as it is written, so no minion waits for the end of a gigabyte. The files have no names:
 //! the kernel frees their room when they leave the cache, and after a crash.
 
-use super::recent::Recent;
 use crate::handle::Files;
-use saltern_repository::RepositoryError;
+use saltern_repository::{Recent, RepositoryError};
 use saltern_wire::files::{ObjectId, TreeKind};
 use std::fs::File;
 use std::io::{self, Write};

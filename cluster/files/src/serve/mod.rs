@@ -10,12 +10,10 @@
 
 mod large;
 mod received;
-mod recent;
 
 use crate::handle::{Files, Unavailable};
 use large::LargeFiles;
-use recent::Recent;
-use saltern_repository::{Repository, RepositoryError, View, read_commit};
+use saltern_repository::{Recent, Repository, RepositoryError, TreeCache, View, read_commit};
 use saltern_wire::MinionId;
 use saltern_wire::fetch::{FileAnswer, FileCall, ObjectName, Part, Push, Read};
 use saltern_wire::files::{ObjectId, ObjectKind, TreeKind};
@@ -36,7 +34,7 @@ const MEMORY_BYTES_MAX: u64 = 64 << 20;
 /// What an object in memory weighs besides its content, in bytes.
 const OBJECT_OVERHEAD_BYTES: u64 = 256;
 
-/// Revisions whose folders stay parsed.
+/// Revisions that stay open. Their parsed directories are in one shared cache.
 const VIEWS_MAX: u64 = 8;
 
 /// Reads that hold a thread at one time.
@@ -88,6 +86,7 @@ pub struct FileServer {
 struct Objects {
     /// By revision: the id of its commit's tree, and its folders.
     views: Recent<(ObjectId, Arc<View>)>,
+    trees: Arc<TreeCache>,
     contents: Recent<Content>,
 }
 
@@ -100,11 +99,16 @@ enum Content {
 impl FileServer {
     /// For the master `name`.
     pub fn new(files: Files, name: &str, data_dir: &Path, tasks: &TaskTracker, stop: &CancellationToken) -> Self {
+        let trees = files.tree_cache(TreeKind::Files);
         Self {
             large: LargeFiles::new(files.clone(), data_dir, tasks, stop),
             files,
             name: name.into(),
-            objects: Arc::new(Objects { views: Recent::new(VIEWS_MAX), contents: Recent::new(MEMORY_BYTES_MAX) }),
+            objects: Arc::new(Objects {
+                views: Recent::new(VIEWS_MAX),
+                trees,
+                contents: Recent::new(MEMORY_BYTES_MAX),
+            }),
             readers: Semaphore::new(READERS_MAX),
             received: Arc::new(Mutex::new(data_dir.join("minions"))),
         }
@@ -233,7 +237,7 @@ impl Objects {
         if let Some(view) = self.views.get(revision) {
             return Ok(view);
         }
-        let view = Arc::new(View::open(Arc::clone(repository), revision)?);
+        let view = Arc::new(View::open_with(Arc::clone(repository), revision, Arc::clone(&self.trees))?);
         Ok(self.views.insert(revision, (read_commit(&**repository, revision)?.tree, view), 1))
     }
 

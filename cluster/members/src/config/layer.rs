@@ -112,6 +112,12 @@ layer! {
     pillar_roots: Roots,
     /// Paths in watched folders that are left out.
     file_ignore_glob: Vec<String>,
+    /// Files and directories outside `file_roots` that its links may lead to.
+    file_link_targets: Vec<PathBuf>,
+    /// Files and directories outside `pillar_roots` that its links may lead to.
+    pillar_link_targets: Vec<PathBuf>,
+    /// MiB from which the repository of files, and that of pillar, takes only small pushes.
+    repository_mib: std::num::NonZeroU32,
     /// SLS files whose syntax is not checked.
     sls_check_ignore: Vec<String>,
     /// Git repositories of files.

@@ -2,6 +2,7 @@
 
 use super::Layer;
 use saltern_sources::config::{RemoteEntry, RemoteOptions, SourcesConfig};
+use saltern_wire::limits::REPOSITORY_BYTES_MAX;
 use std::time::Duration;
 
 /// Salt's default of `gitfs_update_interval`.
@@ -23,6 +24,9 @@ pub(super) fn of(layer: Layer) -> Result<SourcesConfig, String> {
         file_roots: layer.file_roots.unwrap_or_default(),
         pillar_roots: layer.pillar_roots.unwrap_or_default(),
         file_ignore_glob: layer.file_ignore_glob.unwrap_or_default(),
+        file_link_targets: layer.file_link_targets.unwrap_or_default(),
+        pillar_link_targets: layer.pillar_link_targets.unwrap_or_default(),
+        repository_bytes_max: layer.repository_mib.map_or(REPOSITORY_BYTES_MAX, |mib| u64::from(mib.get()) << 20),
         sls_check_ignore: layer.sls_check_ignore.unwrap_or_default(),
         gitfs_remotes: files.collect::<Result<_, _>>()?,
         git_pillar: pillar.collect::<Result<_, _>>()?,

@@ -4,6 +4,7 @@ mod remote;
 
 pub use remote::{Location, RefType, Remote, RemoteEntry, RemoteOptions};
 
+use saltern_repository::boundary::Links;
 use saltern_wire::environment::{SOURCES_MAX, SourceKind};
 use saltern_wire::files::{Environment, TreeKind};
 use serde::Deserialize;
@@ -36,6 +37,12 @@ pub struct SourcesConfig {
     pub pillar_roots: Roots,
     /// Globs of paths in watched folders that are left out.
     pub file_ignore_glob: Vec<String>,
+    /// Files and directories outside `file_roots` that its links may lead to.
+    pub file_link_targets: Vec<PathBuf>,
+    /// The same for `pillar_roots`.
+    pub pillar_link_targets: Vec<PathBuf>,
+    /// The size from which each of the two repositories takes only small pushes, in bytes.
+    pub repository_bytes_max: u64,
     /// Globs of SLS files whose syntax is not checked.
     pub sls_check_ignore: Vec<String>,
     /// Remotes of files.
@@ -62,6 +69,17 @@ impl SourcesConfig {
         if let Some(folder) = folders.find(|folder| folder.is_relative() || folder.to_string_lossy().contains('*')) {
             return Err(format!("{} cannot be watched: name a folder by its absolute path", folder.display()));
         }
+        for tree in TreeKind::ALL {
+            let Links { roots, targets, option } = self.links(tree);
+            if let Some(target) = targets.iter().find(|target| target.is_relative()) {
+                return Err(format!("{option} has the relative path {}: make it absolute", target.display()));
+            }
+            if roots.is_empty() && !targets.is_empty() {
+                return Err(format!(
+                    "{option} has no effect, because this master watches no directory of {tree}: remove it"
+                ));
+            }
+        }
         if self.update_interval.is_zero() {
             return Err("gitfs_update_interval is 0: give it at least 1 second".into());
         }
@@ -73,6 +91,15 @@ impl SourcesConfig {
             TreeKind::Files => &self.file_roots,
             TreeKind::Pillar => &self.pillar_roots,
         }
+    }
+
+    /// Where the links in the watched directories of `tree` may lead.
+    pub(crate) fn links(&self, tree: TreeKind) -> Links {
+        let (targets, option) = match tree {
+            TreeKind::Files => (&self.file_link_targets, "file_link_targets"),
+            TreeKind::Pillar => (&self.pillar_link_targets, "pillar_link_targets"),
+        };
+        Links { roots: self.roots(tree).values().flatten().cloned().collect(), targets: targets.clone(), option }
     }
 
     pub(crate) fn remotes(&self, tree: TreeKind) -> &[Remote] {

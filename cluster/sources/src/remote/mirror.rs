@@ -7,7 +7,7 @@ use crate::spool::Room;
 use base64::prelude::{BASE64_STANDARD, Engine};
 use rustix::process::{Pid, Signal, kill_process_group};
 use saltern_consensus::pki::{Credentials, secrets};
-use saltern_repository::layer::{self, Import};
+use saltern_repository::layer::{self, Import, Imported};
 use saltern_repository::{GitRepository, Repository, RepositoryError, View, read_commit};
 use saltern_wire::api::Failure;
 use saltern_wire::files::{ObjectId, TreeKind};
@@ -101,7 +101,8 @@ impl Mirror {
         self.fetches = fetches.map(|count| count + 1);
 
         let mirror: Arc<dyn Repository> = self.repository.clone();
-        let (fetched, ids) = blocking(move || import(&mirror, commit, &mapping)).await?;
+        let turn = sources.turn_to_walk(None).await?;
+        let (fetched, ids) = blocking(move || import(&mirror, commit, &mapping).inspect(|_| drop(turn))).await?;
         self.copy_out(sources, ids).await?;
         Ok(fetched)
     }
@@ -114,7 +115,7 @@ impl Mirror {
         let (mirror, mut pack) =
             (Arc::clone(&self.repository), tempfile::tempfile_in(&sources.data_dir).map_err(failure)?);
         let mut pack = blocking(move || mirror.pack_objects(&missing, &mut pack).map(|()| pack)).await?;
-        Room::of(sources, self.tree).await?.require(pack.stream_position().map_err(failure)?)?;
+        Room::of(sources, self.tree, None).await?.require(pack.stream_position().map_err(failure)?)?;
         pack.rewind().map_err(failure)?;
         sources.with(self.tree, move |repository| repository.unpack(&mut pack)).await
     }
@@ -160,7 +161,7 @@ impl Mirror {
     async fn watch_room(&self, sources: &Sources) -> Result<(), Failure> {
         loop {
             tokio::time::sleep(ROOM_EVERY).await;
-            Room::of(sources, self.tree).await?.require(1)?;
+            Room::of(sources, self.tree, None).await?.require(1)?;
         }
     }
 
@@ -202,7 +203,7 @@ fn import(
     mapping: &Mapping,
 ) -> Result<(Fetched, Vec<ObjectId>), RepositoryError> {
     let import = Import { root: &mapping.root, mountpoint: &mapping.mountpoint, keeps_history: false };
-    let (layer, notes) = layer::from_commit(mirror, commit, import)?;
+    let Imported { layer, notes, .. } = layer::from_commit(mirror, commit, import)?;
     let view = View::open(Arc::clone(mirror), layer)?;
     let mut ids = BTreeSet::from([layer, read_commit(&**mirror, layer)?.tree, view.root().files]);
     ids.extend(layer::check(&view)?.listing.values().map(|entry| entry.id));

@@ -3,7 +3,7 @@
 use super::{BASE_BRANCHES, Service, branches};
 use crate::publish::{Pusher, Sources, failure, git, invalid};
 use crate::spool::read_part;
-use saltern_consensus::admission::semaphore::Permit;
+use crate::turns::Turn;
 use saltern_repository::GitRepository;
 use saltern_wire::api::Failure;
 use saltern_wire::files::{ObjectId, TreeKind};
@@ -13,19 +13,25 @@ use std::io::{self, Read};
 use std::pin::Pin;
 use std::process::Stdio;
 use std::task::{Context, Poll};
+use std::time::Duration;
 use tempfile::TempDir;
 use tokio::io::{AsyncRead, AsyncReadExt, ReadBuf};
 use tokio::process::{Child, ChildStdout, Command};
+use tokio::time::Sleep;
 
 /// Longest request, in bytes: 50 for each commit that the client wants or has.
 const REQUEST_BYTES_MAX: u64 = 4 << 20;
+
+/// How long one answer may take: a full repository at 3 MB/s.
+const ANSWER_WITHIN: Duration = Duration::from_secs(2 * 3600);
 
 const GZIP_MAGIC: [u8; 2] = [0x1f, 0x8b];
 
 /// What `git upload-pack` prints. Dropping it ends the process.
 struct Output {
     stdout: ChildStdout,
-    _owned: (Child, TempDir, Permit<String>),
+    deadline: Pin<Box<Sleep>>,
+    _owned: (Child, TempDir, Turn),
 }
 
 impl AsyncRead for Output {
@@ -34,6 +40,9 @@ impl AsyncRead for Output {
         context: &mut Context<'_>,
         buffer: &mut ReadBuf<'_>,
     ) -> Poll<io::Result<()>> {
+        if self.deadline.as_mut().poll(context).is_ready() {
+            return Poll::Ready(Err(io::ErrorKind::TimedOut.into()));
+        }
         Pin::new(&mut self.stdout).poll_read(context, buffer)
     }
 }
@@ -64,7 +73,7 @@ pub(super) async fn advertise(sources: &Sources, reader: &Pusher, tree: TreeKind
 async fn start(
     sources: &Sources,
     tree: TreeKind,
-    turn: Permit<String>,
+    turn: Turn,
     options: &[&str],
     request: &[u8],
 ) -> Result<Output, Failure> {
@@ -79,7 +88,7 @@ async fn start(
     command.args(options).arg(folder.path()).stdin(input).stdout(Stdio::piped()).stderr(Stdio::null());
     let mut child = command.kill_on_drop(true).spawn().map_err(failure)?;
     let Some(stdout) = child.stdout.take() else { unreachable!("it is piped") };
-    Ok(Output { stdout, _owned: (child, folder, turn) })
+    Ok(Output { stdout, deadline: Box::pin(tokio::time::sleep(ANSWER_WITHIN)), _owned: (child, folder, turn) })
 }
 
 /// A repository with nothing but `branches`, and `request` as a file.

@@ -2,14 +2,15 @@
 
 use super::protocol::{Commands, Update};
 use super::{BASE_BRANCHES, require_any_right};
-use crate::publish::{Change, Pusher, Sources, git, invalid, overtaken};
+use crate::publish::{Change, Pusher, Sources, blocking, git, invalid, overtaken};
 use crate::spool::{Room, read_part};
 use saltern_repository::layer::{self, Import};
-use saltern_repository::{Repository, RepositoryError, read_commit};
+use saltern_repository::{ForeignPack, Repository, RepositoryError, read_commit};
 use saltern_wire::api::files::Pushed;
 use saltern_wire::api::{Failure, FailureCode};
 use saltern_wire::environment::{Source, SourceKind};
 use saltern_wire::files::{Environment, ObjectId, TreeKind};
+use std::fs::File;
 use std::sync::Arc;
 use tokio::io::{AsyncRead, AsyncReadExt};
 
@@ -58,6 +59,7 @@ struct Imported {
     layer: ObjectId,
     subject: String,
     notes: Vec<String>,
+    stored_bytes: u64,
     is_fast_forward: bool,
 }
 
@@ -69,14 +71,16 @@ impl Push<'_> {
     ) -> Result<Vec<Result<Pushed, Failure>>, Failure> {
         let Self { sources, pusher, tree } = *self;
         let _turn = sources.turn_to_push(pusher).await?;
-        let mut pack = Room::of(sources, tree).await?.spool(pack).await?;
+        let pack = Room::of(sources, tree, Some(&pusher.actor)).await?.spool(pack).await?;
         let _writing = sources.files.writing(tree).await;
+        // The client may have taken long, so the room is measured again.
+        let room = Room::of(sources, tree, Some(&pusher.actor)).await?;
         let may_push =
             |(_, environment): (&str, Environment)| pusher.grant.may_push("", tree, &environment, false).is_ok();
         let needs_pack =
             |update: &Update| update.new.is_some() && environment_of(&update.reference).is_ok_and(may_push);
         if commands.updates.iter().any(needs_pack)
-            && let Err(mut failure) = sources.with(tree, move |repository| git(repository)?.receive(&mut pack)).await
+            && let Err(mut failure) = self.store(pack, &room).await
         {
             if commands.is_shallow {
                 failure.message += "\nthis clone is shallow: run `git fetch --unshallow`, then push again";
@@ -85,12 +89,18 @@ impl Push<'_> {
         }
         let mut outcomes = Vec::new();
         for update in &commands.updates {
-            outcomes.push(self.update(update).await);
+            outcomes.push(self.update(update, &room).await);
         }
         Ok(outcomes)
     }
 
-    async fn update(&self, update: &Update) -> Result<Pushed, Failure> {
+    async fn store(&self, pack: File, room: &Room<'_>) -> Result<(), Failure> {
+        let pack = blocking(move || ForeignPack::measure(pack)).await?;
+        room.reserve(pack.stored_bytes_max())?;
+        self.sources.with(self.tree, move |repository| git(repository)?.receive(pack)).await
+    }
+
+    async fn update(&self, update: &Update, room: &Room<'_>) -> Result<Pushed, Failure> {
         let Self { sources, pusher, tree } = *self;
         let (branch, environment) = environment_of(&update.reference)?;
         sources.permit(pusher, tree, &environment, false).await?;
@@ -108,8 +118,11 @@ impl Push<'_> {
             notes: Vec::new(),
         };
         if let Some(new) = update.new {
-            let Imported { layer, subject, notes, is_fast_forward } =
-                sources.with(tree, move |repository| import(repository, old, new)).await?;
+            // The size of a layer is known only once it is stored, so the layers of earlier branches are judged here.
+            room.reserve(0)?;
+            let Imported { layer, subject, notes, stored_bytes, is_fast_forward } =
+                sources.walk(tree, Some(&pusher.actor), move |repository| import(repository, old, new)).await?;
+            room.record(stored_bytes);
             let rank = sources.config.rank(tree, kind, 0);
             let source = Source { kind, name: branch.into(), rank, layer, commit: Some(new), master: None };
             let forced = !is_fast_forward || self.disables_top_file(&change.environment);
@@ -156,8 +169,9 @@ fn import(repository: &Arc<dyn Repository>, old: Option<ObjectId>, new: ObjectId
         Some(old) => repository.missing(&[old])?.is_empty() && git(repository)?.is_ancestor(old, new)?,
         None => true,
     };
-    let (layer, notes) = layer::from_commit(repository, new, Import { keeps_history: true, ..Import::default() })?;
-    Ok(Imported { layer, subject, notes, is_fast_forward })
+    let layer::Imported { layer, notes, stored_bytes } =
+        layer::from_commit(repository, new, Import { keeps_history: true, ..Import::default() })?;
+    Ok(Imported { layer, subject, notes, stored_bytes, is_fast_forward })
 }
 
 fn environment_of(reference: &str) -> Result<(&str, Environment), Failure> {

@@ -95,3 +95,22 @@ async fn folders_and_remotes_are_followed_and_their_failures_change_nothing() ->
     site.world.kill_master(leader)?;
     site.tell("interval.txt")
 }
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn links_lead_only_into_the_directories_that_were_named() -> anyhow::Result<()> {
+    let mut site = Site::up().await?;
+    let configured = site.tell("links-configure.txt");
+    for story in ["links.txt", "links-allowed.txt", "links-private.txt"] {
+        site.restart().await?;
+        site.tell(story)?;
+    }
+    configured
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn one_token_takes_neither_all_environments_nor_all_space() -> anyhow::Result<()> {
+    let mut site = Site::up().await?;
+    site.tell("shares-environments.txt")?;
+    site.restart().await?;
+    site.tell("shares-space.txt")
+}

@@ -263,6 +263,24 @@ fn a_signal_ends_a_run_that_is_busy_in_a_template() {
 }
 
 #[test]
+fn a_link_in_a_local_tree_leads_outside_only_to_a_named_target() {
+    let site = Site::new(&[("salt/top.sls", "{}"), ("shared/motd", "hello"), ("shared/web.sls", "a: test.nop")]);
+    std::os::unix::fs::symlink("../shared", site.path("salt/linked")).expect("linked");
+
+    for line in ["cp.get_file_str salt://linked/motd", "state.show_sls linked.web"] {
+        let (_, value, said) = ended(site.start(line));
+        assert!(
+            format!("{value} {said}").contains("allow its target with file_link_targets"),
+            "{line}: {value} {said}"
+        );
+    }
+
+    site.write("minion.yaml", &(site.read("minion.yaml") + "file_link_targets: [TMP/shared]\n"));
+    assert_eq!(site.call("cp.get_file_str salt://linked/motd"), "hello");
+    site.call("state.apply linked.web");
+}
+
+#[test]
 fn conditions_that_need_no_shell_are_answered_as_a_shell_does() {
     let site = Site::new(&[("file", "a b\n"), ("empty", ""), ("folder/x", "")]);
     std::os::unix::fs::symlink("file", site.path("link")).expect("linked");

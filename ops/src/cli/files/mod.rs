@@ -3,6 +3,8 @@
 mod pages;
 mod push;
 
+pub(crate) use push::links;
+
 use super::{CliError, Session};
 use crate::output::style::clean;
 use clap::builder::{PossibleValuesParser, TypedValueParser};

@@ -3,6 +3,7 @@
 use super::Which;
 use crate::cli::{CliError, Session};
 use saltern_repository::RepositoryError;
+use saltern_repository::boundary::Links;
 use saltern_repository::folder::{Folder, Hashed};
 use saltern_wire::api::FailureCode;
 use saltern_wire::api::files::{PushNeeds, PushOffer, Pushed};
@@ -20,7 +21,7 @@ const BUFFER_BYTES: usize = 256 * 1024;
 /// What is pushed, and where.
 #[derive(Debug, clap::Args)]
 pub struct PushArguments {
-    /// The folder; links in it are followed, and .git is left out
+    /// The folder; links that stay inside it are followed, and .git is left out
     folder: PathBuf,
     /// What changed, for `saltern files log` [default: the folder's path]
     #[arg(long, short, value_name = "TEXT")]
@@ -28,6 +29,9 @@ pub struct PushArguments {
     /// A glob of paths to leave out, such as '*.swp'; repeatable
     #[arg(long, value_name = "GLOB")]
     exclude: Vec<String>,
+    /// A file or directory outside the folder that links may lead to; repeatable
+    #[arg(long, value_name = "PATH")]
+    link_target: Vec<PathBuf>,
     #[command(flatten)]
     which: Which,
 }
@@ -41,9 +45,10 @@ struct Push {
 
 /// Pushes, and goes on at the next master if one fails.
 pub(super) async fn run(arguments: PushArguments, session: &mut Session) -> Result<Pushed, CliError> {
-    let PushArguments { folder: path, message, exclude, which } = arguments;
+    let PushArguments { folder: path, message, exclude, link_target, which } = arguments;
     let subject = message.unwrap_or_else(|| path.canonicalize().as_ref().unwrap_or(&path).display().to_string());
-    let folder = Folder { path, ignored: exclude, private: Vec::new() };
+    let links = links(vec![path.clone()], link_target)?;
+    let folder = Folder { path, ignored: exclude, links, private: Vec::new() };
     let scan = folder.scan().map_err(|error| unreadable(&folder, &error))?;
     if scan.is_empty() {
         let cause = "there is nothing to push; `saltern files remove` takes files away".into();
@@ -113,6 +118,14 @@ impl Push {
             (answer, _) => session.fresh(answer?),
         }
     }
+}
+
+/// Where the links in the directories `roots` may lead. `targets` are the values of `--link-target`, which have to exist.
+pub(crate) fn links(roots: Vec<PathBuf>, targets: Vec<PathBuf>) -> Result<Links, CliError> {
+    for path in &targets {
+        std::fs::metadata(path).map_err(|error| CliError::Input { path: path.clone(), cause: error.to_string() })?;
+    }
+    Ok(Links { roots, targets, option: "--link-target" })
 }
 
 /// Whether another master may do better.

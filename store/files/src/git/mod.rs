@@ -9,13 +9,16 @@
 //! **Invariants.** Until the first write there is no folder and no process. A clean-up deletes a pack only after its successor
 //! is synced. A full disk or a killed git is never reported as corruption.
 
+mod foreign;
 mod pack;
 mod program;
 mod reader;
 
+pub use foreign::ForeignPack;
+
 use crate::engine::{Info, Repository, RepositoryError};
 use crate::stream::check_readable;
-use program::{run, text};
+use program::{Git, Limits, run, text};
 use reader::Reader;
 use saltern_wire::files::{Object, ObjectId};
 use std::any::Any;
@@ -25,6 +28,7 @@ use std::io::{self, Read, Write};
 use std::path::{Path, PathBuf};
 use std::process::Command;
 use std::sync::{Mutex, MutexGuard, PoisonError, RwLock, RwLockReadGuard};
+use std::time::Duration;
 
 const PACKS: &str = "objects/pack";
 const HELD: &str = "refs/held";
@@ -35,6 +39,9 @@ const IDLE_READERS_MAX: usize = 2;
 
 /// Git's checks of foreign objects, less the harmless flaws that old histories have.
 const STRICT: &str = "--strict=zeroPaddedFilemode=ignore,badTimezone=ignore,missingSpaceBeforeDate=ignore";
+
+/// How long git may take to check the objects of a pushed directory: the largest tree at 6 MB/s.
+const OBJECTS_WITHIN: Duration = Duration::from_secs(1800);
 
 /// The engine of production.
 pub struct GitRepository {
@@ -88,33 +95,61 @@ impl GitRepository {
         Ok(self.write_synced(&self.path, "HEAD", "ref: refs/heads/main\n")?)
     }
 
-    /// `git` with `arguments` on this repository, with no configuration or environment of the machine.
+    /// `git` with `arguments` on this repository, with no configuration or environment of the machine. Its memory and its
+    /// processor time are limited; the caller gives it a deadline.
     pub fn command(&self, arguments: &[&str]) -> Command {
-        program::command(&self.path, arguments)
+        self.git(arguments).command
     }
 
     /// Stores the pack of a `git push`, if its objects are well-formed and refer to nothing that is absent.
-    pub fn receive(&self, pack: &mut dyn Read) -> Result<(), RepositoryError> {
-        self.index_pack(&[STRICT], |input| Ok(io::copy(pack, input).map(drop)?))
+    pub fn receive(&self, mut pack: ForeignPack) -> Result<(), RepositoryError> {
+        let limits = Limits::foreign(pack.index_within());
+        self.index_pack(&[STRICT], limits, |input| Ok(io::copy(&mut pack.file, input).map(drop)?))
     }
 
     /// [`Repository::write`] with the same checks. Git trusts objects that are here already, so nothing foreign may get in without them.
     pub fn receive_objects(&self, count: u32, stream: &mut dyn Read) -> Result<(), RepositoryError> {
-        if count == 0 { Ok(()) } else { self.index_pack(&[STRICT], |input| pack::write(count, stream, input)) }
+        if count == 0 {
+            return Ok(());
+        }
+        self.index_pack(&[STRICT], Limits::foreign(OBJECTS_WITHIN), |input| pack::write(count, stream, input))
     }
 
-    /// Writes a pack of exactly the objects `ids`.
+    /// Writes a pack of exactly the objects `ids`. It has no deltas, so those of a remote do not reach another repository.
     pub fn pack_objects(&self, ids: &[ObjectId], out: &mut dyn Write) -> Result<(), RepositoryError> {
-        let command = self.command(&["pack-objects", "--quiet", "--stdout", "--window=0"]);
-        run(command, text(&lines(ids)), out, RepositoryError::Corrupt)
+        let git = self.git(&["pack-objects", "--quiet", "--stdout", "--window=0", "--no-reuse-delta"]);
+        run(git, text(&lines(ids)), out, RepositoryError::Corrupt)
     }
 
     /// Whether the commit `old` is in the history of the commit `new`.
     pub fn is_ancestor(&self, old: ObjectId, new: ObjectId) -> Result<bool, RepositoryError> {
-        let command = self.command(&["rev-list", "--max-count=1", "--stdin"]);
+        let git = self.git(&["rev-list", "--max-count=1", "--stdin"]);
         let mut dropped = Vec::new();
-        run(command, text(&format!("{old}\n^{new}\n")), &mut dropped, |_| RepositoryError::Missing(new))?;
+        run(git, text(&format!("{old}\n^{new}\n")), &mut dropped, |_| RepositoryError::Missing(new))?;
         Ok(dropped.is_empty())
+    }
+
+    /// The bytes on disk of all that the held commits `own` reach and the held commits `others` do not. Commits that are not held
+    /// are ignored.
+    pub fn exclusive_bytes(&self, own: &[ObjectId], others: &[ObjectId]) -> Result<u64, RepositoryError> {
+        let _packs = self.keep_packs();
+        let held = self.held()?;
+        let own = lines(own.iter().filter(|id| held.contains(id)));
+        if own.is_empty() {
+            return Ok(0);
+        }
+
+        let revisions = own + &excluded(others.iter().filter(|id| held.contains(id)));
+        let git = self.git(&["rev-list", "--objects", "--disk-usage", "--stdin"]);
+        let mut printed = Vec::new();
+        run(git, text(&revisions), &mut printed, RepositoryError::Corrupt)?;
+
+        let printed = String::from_utf8_lossy(&printed);
+        printed.trim().parse().map_err(|_| RepositoryError::Io(format!("git printed {printed:?} instead of a size")))
+    }
+
+    fn git(&self, arguments: &[&str]) -> Git {
+        Git::new(&self.path, arguments, Limits::REPOSITORY)
     }
 
     fn exists(&self) -> bool {
@@ -156,6 +191,7 @@ impl GitRepository {
     fn index_pack(
         &self,
         options: &[&str],
+        limits: Limits,
         feed: impl FnOnce(&mut dyn Write) -> Result<(), RepositoryError>,
     ) -> Result<(), RepositoryError> {
         let _packs = self.keep_packs();
@@ -163,9 +199,9 @@ impl GitRepository {
         fs::create_dir_all(self.path.join(INCOMING))?;
         let folder = tempfile::tempdir_in(self.path.join(INCOMING))?;
         let (pack, mut printed) = (folder.path().join("new.pack"), Vec::new());
-        let mut command = self.command(&["index-pack", "--stdin", "--fix-thin"]);
-        command.args(options).arg(&pack);
-        run(command, feed, &mut printed, |why| RepositoryError::Refused(format!("git refuses the pack: {why}")))?;
+        let mut git = Git::new(&self.path, &["index-pack", "--stdin", "--fix-thin"], limits);
+        git.command.args(options).arg(&pack);
+        run(git, feed, &mut printed, |why| RepositoryError::Refused(format!("git refuses the pack: {why}")))?;
         let name: ObjectId = String::from_utf8_lossy(&printed).split_whitespace().nth(1).unwrap_or_default().parse()?;
         // Git finds a pack by its index, so that comes last.
         for extension in ["pack", "idx"] {
@@ -191,7 +227,7 @@ impl GitRepository {
 
     /// Walks all that `revisions` reach, and fails if an object is absent.
     fn walk(&self, revisions: &str, blame: impl FnOnce(String) -> RepositoryError) -> Result<(), RepositoryError> {
-        run(self.command(&["rev-list", "--objects", "--quiet", "--stdin"]), text(revisions), &mut io::sink(), blame)
+        run(self.git(&["rev-list", "--objects", "--quiet", "--stdin"]), text(revisions), &mut io::sink(), blame)
     }
 }
 
@@ -225,7 +261,11 @@ impl Repository for GitRepository {
     }
 
     fn write(&self, count: u32, stream: &mut dyn Read) -> Result<(), RepositoryError> {
-        if count == 0 { Ok(()) } else { self.index_pack(&[], |input| pack::write(count, stream, input)) }
+        if count == 0 {
+            Ok(())
+        } else {
+            self.index_pack(&[], Limits::REPOSITORY, |input| pack::write(count, stream, input))
+        }
     }
 
     fn pack(&self, want: &[ObjectId], have: &[ObjectId], out: &mut dyn Write) -> Result<(), RepositoryError> {
@@ -240,11 +280,11 @@ impl Repository for GitRepository {
         let revisions = lines(want) + &excluded(have.iter().filter(|id| held.contains(id)));
         // `--shallow` makes deltas against `have` although revisions do not descend from each other.
         let arguments = ["pack-objects", "--quiet", "--stdout", "--revs", "--thin", "--shallow", "--delta-base-offset"];
-        run(self.command(&arguments), text(&revisions), out, RepositoryError::Corrupt)
+        run(self.git(&arguments), text(&revisions), out, RepositoryError::Corrupt)
     }
 
     fn unpack(&self, pack: &mut dyn Read) -> Result<(), RepositoryError> {
-        self.index_pack(&[], |input| Ok(io::copy(pack, input).map(drop)?))
+        self.index_pack(&[], Limits::REPOSITORY, |input| Ok(io::copy(pack, input).map(drop)?))
     }
 
     fn hold(&self, commit: ObjectId) -> Result<(), RepositoryError> {
@@ -283,10 +323,10 @@ impl Repository for GitRepository {
         unless_absent(fs::remove_dir_all(self.path.join(INCOMING)))?;
         // A released ref must not come back after a power loss without its objects.
         sync(&self.path.join(HELD))?;
-        let mut command = self.command(&["pack-objects", "--quiet", "--revs", "--delta-base-offset"]);
-        command.arg(folder.join("pack"));
+        let mut git = self.git(&["pack-objects", "--quiet", "--revs", "--delta-base-offset"]);
+        git.command.arg(folder.join("pack"));
         let mut name = Vec::new();
-        run(command, text(&lines(&held)), &mut name, RepositoryError::Corrupt)?;
+        run(git, text(&lines(&held)), &mut name, RepositoryError::Corrupt)?;
         sync(&folder)?;
         let kept = format!("pack-{}.", String::from_utf8_lossy(&name).trim().parse::<ObjectId>()?);
         // An index sorts before its pack, so none is ever left without one.
@@ -301,9 +341,9 @@ impl Repository for GitRepository {
         let held = self.held()?;
         // Not `git fsck`, which also objects to the content of files such as .gitmodules.
         for stem in self.names(PACKS)?.iter().filter_map(|name| name.strip_suffix(".idx")) {
-            let mut command = self.command(&["index-pack", "--verify"]);
-            command.arg(self.path.join(PACKS).join(format!("{stem}.pack")));
-            run(command, text(""), &mut io::sink(), RepositoryError::Corrupt)?;
+            let mut git = self.git(&["index-pack", "--verify"]);
+            git.command.arg(self.path.join(PACKS).join(format!("{stem}.pack")));
+            run(git, text(""), &mut io::sink(), RepositoryError::Corrupt)?;
         }
         if held.is_empty() { Ok(()) } else { self.walk(&lines(&held), RepositoryError::Corrupt) }
     }

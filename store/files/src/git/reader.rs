@@ -1,12 +1,11 @@
 //! One `git cat-file` that answers many questions: starting a process costs as much as reading a hundred objects.
 
-use super::program::{Process, command};
+use super::program::{Channel, Git, Limits, Process};
 use crate::engine::{Info, RepositoryError};
 use crate::stream::{BUFFER_BYTES, copy_hashed, parse_info};
 use saltern_wire::files::ObjectId;
-use std::io::{BufRead, BufReader, Read, Write};
+use std::io::{self, BufRead, BufReader, Read, Write};
 use std::path::Path;
-use std::process::{ChildStdin, ChildStdout};
 
 /// Questions that are sent before answers are read. They fit the smallest pipe, so neither side can block the other.
 const QUESTIONS_MAX: usize = 80;
@@ -14,14 +13,15 @@ const QUESTIONS_MAX: usize = 80;
 /// After an error it may be out of step, and has to be dropped.
 pub(super) struct Reader {
     process: Process,
-    input: ChildStdin,
-    output: BufReader<ChildStdout>,
+    input: Channel,
+    output: BufReader<Channel>,
 }
 
 impl Reader {
     pub(super) fn start(repository: &Path) -> Result<Self, RepositoryError> {
         let format = "--batch-command=%(objecttype) %(objectsize)";
-        let (process, input, output) = Process::start(command(repository, &["cat-file", format, "--buffer"]))?;
+        let git = Git::new(repository, &["cat-file", format, "--buffer"], Limits::READER);
+        let (process, input, output) = Process::start(git)?;
         Ok(Self { process, input, output: BufReader::with_capacity(BUFFER_BYTES, output) })
     }
 
@@ -51,11 +51,11 @@ impl Reader {
         if found != id {
             return Err(RepositoryError::Corrupt(format!("the content of {id} does not match its id")));
         }
-        self.output.read_exact(&mut [b'\n']).map_err(|_| self.why_ended())
+        self.output.read_exact(&mut [b'\n']).map_err(|error| self.why_failed(error))
     }
 
     fn ask(&mut self, questions: String) -> Result<(), RepositoryError> {
-        self.input.write_all((questions + "flush\n").as_bytes()).map_err(|_| self.why_ended())
+        self.input.write_all((questions + "flush\n").as_bytes()).map_err(|error| self.why_failed(error))
     }
 
     fn header(&mut self) -> Result<Option<Info>, RepositoryError> {
@@ -64,6 +64,11 @@ impl Reader {
             return Err(self.why_ended());
         }
         Ok(parse_info(line.trim_end()))
+    }
+
+    /// A git that has timed out is still running, so it must not be waited for.
+    fn why_failed(&mut self, error: io::Error) -> RepositoryError {
+        if error.kind() == io::ErrorKind::TimedOut { error.into() } else { self.why_ended() }
     }
 
     fn why_ended(&mut self) -> RepositoryError {

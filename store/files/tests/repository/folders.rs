@@ -21,16 +21,15 @@ fn a_file_that_changes_after_its_scan_is_refused_and_then_read_anew() {
 }
 
 #[test]
-fn a_file_that_becomes_a_link_to_a_private_one_is_not_read() {
+fn a_file_that_becomes_a_link_to_the_outside_is_not_read() {
     let [root, keys] = [(); 2].map(|()| TempDir::new().expect("a folder"));
-    let private = vec![keys.path().canonicalize().expect("there")];
-    let folder = Folder { path: root.path().into(), private, ..Folder::default() };
+    let folder = Folder { path: root.path().into(), ..Folder::default() };
     let (file, key) = (root.path().join("motd"), keys.path().join("key"));
     fs::write(&file, "public").and(fs::write(&key, "secret")).expect("written");
     let hashed = folder.hash(&folder.scan().expect("scanned"), None).expect("hashed");
     fs::remove_file(&file).and(symlink(key, &file)).expect("swapped");
     let mut sent = Vec::new();
-    refused(folder.write_objects(&hashed, &hashed.ids(), &mut sent), "which is private to the master");
+    refused(folder.write_objects(&hashed, &hashed.ids(), &mut sent), "which is outside the tree");
     assert!(!String::from_utf8_lossy(&sent).contains("secret"));
 }
 

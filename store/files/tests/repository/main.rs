@@ -3,6 +3,8 @@
 mod engines;
 mod folders;
 mod fuzz;
+mod links;
+mod packs;
 mod suite;
 
 use saltern_repository::{GitRepository, Repository, RepositoryError, View, layer};

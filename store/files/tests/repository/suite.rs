@@ -2,7 +2,7 @@
 
 use crate::{Shared, content, layer_of, refused, store, view};
 use saltern_repository::{RepositoryError, layer, overlay};
-use saltern_wire::files::{Entry, EntryKind, Modes, Object, ObjectId, ObjectKind, Root, Tree};
+use saltern_wire::files::{Commit, Entry, EntryKind, Modes, Object, ObjectId, ObjectKind, Root, Tree};
 use saltern_wire::limits::OBJECT_BYTES_MAX;
 
 macro_rules! over_both {
@@ -30,6 +30,8 @@ over_both!(
     the_first_layer_wins_with_its_mode,
     a_large_file_is_copied_and_not_read,
     crafted_trees_are_refused,
+    what_is_read_behind_links_is_charged_to_the_walk,
+    every_name_in_a_link_is_a_step,
 );
 
 fn pack(from: &Shared, want: ObjectId, have: &[ObjectId]) -> Vec<u8> {
@@ -112,9 +114,46 @@ fn crafted_trees_are_refused(here: &Shared, _: &Shared) {
     let nested = |names: &[String], depth| (0..depth).fold(file, |inner, _| folder(names, inner));
     refused(check(nested(&hundred, 6)), "more than 100000 files");
     refused(check(nested(&hundred, 2)), "more than 10 GiB");
+    let long: Vec<_> = (0..200).map(|n| format!("{n:0255}")).collect();
+    refused(check(nested(&long, 2)), "the paths of the tree have more than 8 MiB");
     refused(check(nested(&["x".repeat(255)], 5)), "a path may have 64 names and 1024 bytes");
     for (name, words) in [("..", "leads out"), ("a/b", "leads out"), (".GIT", "reserved"), ("a\nb", "line break")] {
         refused(check(nested(&[name.into()], 1)), words);
     }
     refused(check(folder(&["link".into()], Entry { kind: EntryKind::Link, ..file })), "link: a file is malformed");
+    let modes = store(here, &Object { kind: ObjectKind::Blob, content: b"0 a\n".repeat(100_001) });
+    let root = Root { files: nested(&hundred, 1).id, modes: Some(modes) };
+    refused(layer::from_root(&**here, root), "the list of modes is longer than a tree can be");
+}
+
+fn what_is_read_behind_links_is_charged_to_the_walk(here: &Shared, _: &Shared) {
+    let blob = |text: String| store(here, &Object { kind: ObjectKind::Blob, content: text.into_bytes() });
+    let folder = |tree: Tree| Entry { kind: EntryKind::Folder, id: store(here, &tree.to_object()) };
+    let file = Entry { kind: EntryKind::File, id: blob(String::new()) };
+
+    // Only `served` is imported. Its links look into directories of 6 MB each, and find nothing there.
+    let mut top = Tree::default();
+    let mut served = Tree::default();
+    for name in ["a", "b", "c"] {
+        let entries = (0..22_000).map(|number| (format!("{}{number}", name.repeat(245)), file)).collect();
+        top.entries.insert(name.into(), folder(Tree { entries }));
+        served.entries.insert(name.into(), Entry { kind: EntryKind::Link, id: blob(format!("../{name}/absent")) });
+    }
+    top.entries.insert("served".into(), folder(served));
+    let commit = store(here, &Commit { tree: folder(top).id, parents: Vec::new(), subject: "a".into() }.to_object());
+
+    let imported = layer::from_commit(here, commit, layer::Import { root: "served", ..Default::default() });
+
+    refused(imported, "the directories and links of the tree have more than 16 MiB");
+}
+
+fn every_name_in_a_link_is_a_step(here: &Shared, _: &Shared) {
+    let target = Object { kind: ObjectKind::Blob, content: format!(".{}absent", "/".repeat(1_000)).into_bytes() };
+    let link = Entry { kind: EntryKind::Link, id: store(here, &target) };
+    let tree = Tree { entries: (0..2_500).map(|number| (number.to_string(), link)).collect() };
+    let commit = Commit { tree: store(here, &tree.to_object()), parents: Vec::new(), subject: "a".into() };
+
+    let imported = layer::from_commit(here, store(here, &commit.to_object()), layer::Import::default());
+
+    refused(imported, "steps: replace some links by files");
 }

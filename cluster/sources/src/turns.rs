@@ -1,0 +1,68 @@
+//! A fixed number of slots for expensive work, of which one caller may hold only half.
+
+use saltern_consensus::admission::semaphore::{FairSemaphore, Permit};
+use std::collections::BTreeMap;
+use std::sync::{Arc, Mutex, PoisonError, Weak};
+
+/// The slots. Callers that wait are served round robin.
+pub(crate) struct Turns {
+    all: FairSemaphore<String>,
+    /// The shares of the callers that hold a slot or wait for one.
+    shares: Mutex<BTreeMap<String, Weak<FairSemaphore<()>>>>,
+    share: usize,
+    waiting_max: usize,
+}
+
+/// A slot. Dropping it frees the slot.
+pub(crate) struct Turn {
+    _slot: Permit<String>,
+    _of_share: Permit<()>,
+    _share: Arc<FairSemaphore<()>>,
+}
+
+impl Turns {
+    /// Makes `slots` slots, at least two. Each caller may have `waiting_max` requests waiting.
+    pub(crate) fn new(slots: usize, waiting_max: usize) -> Self {
+        Self { all: FairSemaphore::new(slots, waiting_max), shares: Mutex::default(), share: slots / 2, waiting_max }
+    }
+
+    /// Waits for a slot. Returns `None` if too many requests of `caller` are waiting. Cancel safe.
+    pub(crate) async fn enter(&self, caller: &str) -> Option<Turn> {
+        let share = self.share_of(caller);
+        let of_share = share.enter(()).await.ok()?;
+        let slot = self.all.enter(caller.to_owned()).await.ok()?;
+        Some(Turn { _slot: slot, _of_share: of_share, _share: share })
+    }
+
+    fn share_of(&self, caller: &str) -> Arc<FairSemaphore<()>> {
+        let mut shares = self.shares.lock().unwrap_or_else(PoisonError::into_inner);
+        shares.retain(|_, share| share.strong_count() > 0);
+        if let Some(share) = shares.get(caller).and_then(Weak::upgrade) {
+            return share;
+        }
+
+        let share = Arc::new(FairSemaphore::new(self.share, self.waiting_max));
+        shares.insert(caller.to_owned(), Arc::downgrade(&share));
+        share
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use std::time::Duration;
+
+    #[tokio::test]
+    async fn one_caller_leaves_half_of_the_slots_to_the_others() {
+        let turns = Turns::new(4, 8);
+        let enter_now = async |caller| tokio::time::timeout(Duration::ZERO, turns.enter(caller)).await.ok().flatten();
+
+        let held = [enter_now("ada").await, enter_now("ada").await];
+
+        assert!(held.iter().all(Option::is_some));
+        assert!(enter_now("ada").await.is_none());
+        assert!(enter_now("root").await.is_some());
+        drop(held);
+        assert!(enter_now("ada").await.is_some());
+    }
+}

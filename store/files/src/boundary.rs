@@ -1,0 +1,234 @@
+//! The one rule for links in a directory of the host that is read as a tree.
+//!
+//! The reader of a tree can usually read more than its author, who can put a link anywhere in it. So **a link may lead only into
+//! the directories that were named**: those of the tree, and the link targets that an option or a setting adds. What is left out
+//! of a directory (`.git` and ignored paths) does not count as named.
+//!
+//! A named path may itself pass through links, and those can come with a commit too. Inside a git checkout or another named
+//! directory such a link must stay there. Elsewhere, a link of root or of the reader may lead anywhere, and a link of another
+//! user must stay below the directory that holds it.
+//!
+//! **Invariant.** A path is first resolved to its real path and judged. That real path is then opened name by name without following
+//! links, so a link that is swapped in meanwhile makes the read fail instead of redirecting it.
+
+use rustix::fs::{Dir, Mode, OFlags};
+use saltern_wire::target::Glob;
+use std::cell::OnceCell;
+use std::ffi::OsString;
+use std::fs::{self, File};
+use std::io;
+use std::os::fd::{AsFd, OwnedFd};
+use std::os::unix::ffi::OsStringExt;
+use std::os::unix::fs::MetadataExt;
+use std::path::{Component, Path, PathBuf};
+
+/// Most links along one path, as on Linux.
+pub(crate) const LINKS_MAX: usize = 40;
+
+/// Where the links of a directory may lead, apart from the directory itself.
+#[derive(Debug, Clone, Default)]
+pub struct Links {
+    /// All directories of the same tree.
+    pub roots: Vec<PathBuf>,
+    /// Further files and directories that the operator has allowed.
+    pub targets: Vec<PathBuf>,
+    /// The option or setting that adds to `targets`, for error messages.
+    pub option: &'static str,
+}
+
+/// A named directory, or a named file, through which nothing outside the boundary can be opened.
+pub struct Boundary<'a> {
+    root: PathBuf,
+    links: &'a Links,
+    ignored: Vec<Glob>,
+    /// The real paths of `links.roots` and `links.targets`. Most trees never need them.
+    real_roots: OnceCell<Vec<PathBuf>>,
+    real_targets: OnceCell<Vec<PathBuf>>,
+}
+
+impl<'a> Boundary<'a> {
+    /// Resolves `named`. `ignored` are globs of the paths that are left out of the tree.
+    ///
+    /// # Errors
+    ///
+    /// Those of the system, or one of the kind `Other` if a link on the way to `named` breaks the rule.
+    pub fn new(named: &Path, links: &'a Links, ignored: &[String]) -> io::Result<Self> {
+        let mut boundary = Self {
+            root: PathBuf::new(),
+            links,
+            ignored: ignored.iter().map(|glob| Glob::new(glob)).collect(),
+            real_roots: OnceCell::new(),
+            real_targets: OnceCell::new(),
+        };
+        boundary.root = NamedPath::resolve(named, links, &|real| boundary.is_in_target(real))?;
+        Ok(boundary)
+    }
+
+    /// Returns the real path of `path`, which is relative to the named directory. The empty path is the directory itself.
+    ///
+    /// # Errors
+    ///
+    /// Those of the system, such as `NotFound` for a dangling link, or one of the kind `Other` if a link breaks the rule.
+    pub fn resolve(&self, path: impl AsRef<Path>) -> io::Result<PathBuf> {
+        let path = path.as_ref();
+        let direct: PathBuf = self.root.join(path).components().collect();
+        let real = direct.canonicalize()?;
+
+        let has_no_link = real == direct && real.starts_with(&self.root);
+        if has_no_link || self.allows(&real) { Ok(real) } else { Err(leads_outside(path, &real, self.links)) }
+    }
+
+    /// Opens the file or directory at `path` for reading. A pipe is opened without waiting for a writer.
+    ///
+    /// # Errors
+    ///
+    /// As [`Boundary::resolve`], and if a link was swapped in meanwhile.
+    pub fn open(&self, path: impl AsRef<Path>) -> io::Result<File> {
+        open_real(&self.resolve(path)?)
+    }
+
+    /// Returns the names in the directory at `path`, in no order.
+    ///
+    /// # Errors
+    ///
+    /// As [`Boundary::open`].
+    pub fn names(&self, path: impl AsRef<Path>) -> io::Result<Vec<OsString>> {
+        let mut names = Vec::new();
+        for entry in Dir::new(self.open(path)?)? {
+            let name = OsString::from_vec(entry?.file_name().to_bytes().to_vec());
+            if name != "." && name != ".." {
+                names.push(name);
+            }
+        }
+        Ok(names)
+    }
+
+    /// Whether `path`, relative to the named directory, matches an ignored glob.
+    pub(crate) fn ignores(&self, path: &str) -> bool {
+        self.ignored.iter().any(|glob| glob.matches(path))
+    }
+
+    fn allows(&self, real: &Path) -> bool {
+        let is_published = |root: &PathBuf| {
+            let Ok(inside) = real.strip_prefix(root) else { return false };
+            let mut paths = inside.ancestors().filter(|path| !path.as_os_str().is_empty());
+            !has_git(inside) && !paths.any(|path| self.ignores(&path.to_string_lossy()))
+        };
+        let real_roots = || self.resolve_all(&self.links.roots, &|real| self.is_in_target(real));
+
+        is_published(&self.root)
+            || self.real_roots.get_or_init(real_roots).iter().any(is_published)
+            || self.is_in_target(real)
+    }
+
+    fn is_in_target(&self, real: &Path) -> bool {
+        let targets = self.real_targets.get_or_init(|| self.resolve_all(&self.links.targets, &|_| false));
+        targets.iter().any(|target| real.strip_prefix(target).is_ok_and(|inside| !has_git(inside)))
+    }
+
+    /// Leaves out the paths that are absent or break the rule: no link may lead there.
+    fn resolve_all(&self, named: &[PathBuf], is_allowed: &dyn Fn(&Path) -> bool) -> Vec<PathBuf> {
+        named.iter().filter_map(|path| NamedPath::resolve(path, self.links, is_allowed).ok()).collect()
+    }
+}
+
+/// The resolution of a path that an operator has named, which judges each link on its way.
+struct NamedPath<'a> {
+    links: &'a Links,
+    /// Whether any link may lead to this real path.
+    is_allowed: &'a dyn Fn(&Path) -> bool,
+    followed: usize,
+}
+
+impl<'a> NamedPath<'a> {
+    fn resolve(named: &Path, links: &'a Links, is_allowed: &'a dyn Fn(&Path) -> bool) -> io::Result<PathBuf> {
+        Self { links, is_allowed, followed: 0 }.walk(PathBuf::new(), &std::path::absolute(named)?)
+    }
+
+    /// Returns the real path of `path`, which is relative to the real path `real`.
+    fn walk(&mut self, mut real: PathBuf, path: &Path) -> io::Result<PathBuf> {
+        for component in path.components() {
+            match component {
+                Component::Prefix(_) | Component::RootDir => real = "/".into(),
+                Component::CurDir => {}
+                Component::ParentDir => _ = real.pop(),
+                Component::Normal(name) => {
+                    let next = real.join(name);
+                    real = if fs::symlink_metadata(&next)?.is_symlink() { self.follow(&real, &next)? } else { next };
+                }
+            }
+        }
+        Ok(real)
+    }
+
+    /// Returns the real target of `link`, which lies in the directory `holder`.
+    fn follow(&mut self, holder: &Path, link: &Path) -> io::Result<PathBuf> {
+        self.followed += 1;
+        if self.followed > LINKS_MAX {
+            return Err(rustix::io::Errno::LOOP.into());
+        }
+
+        // Owner and target come from one descriptor, so that they belong to the same link.
+        let opened = open_without_links(link, OFlags::PATH)?;
+        let owner = opened.metadata()?.uid();
+        let written = rustix::fs::readlinkat(&opened, "", Vec::new())?;
+        let written = OsString::from_vec(written.into_bytes());
+        let target = self.walk(holder.into(), Path::new(&written))?;
+
+        if self.may_lead(holder, owner, &target) || (self.is_allowed)(&target) {
+            Ok(target)
+        } else {
+            Err(leads_outside(link, &target, self.links))
+        }
+    }
+
+    /// Whether a link of the user `owner` in the directory `holder` may lead to `target`.
+    fn may_lead(&self, holder: &Path, owner: u32, target: &Path) -> bool {
+        let stays_in = |directory: &Path| target.strip_prefix(directory).is_ok_and(|inside| !has_git(inside));
+
+        let named = self.links.roots.iter().chain(&self.links.targets).filter_map(|path| path.canonicalize().ok());
+        if !named.filter(|named| holder.starts_with(named)).all(|named| stays_in(&named)) {
+            return false;
+        }
+
+        match holder.ancestors().find(|above| above.join(".git").exists()) {
+            Some(checkout) => stays_in(checkout),
+            None => owner == 0 || owner == rustix::process::geteuid().as_raw() || stays_in(holder),
+        }
+    }
+}
+
+/// Opens the real path `real` for reading, and fails if any of its names is a link by now.
+pub(crate) fn open_real(real: &Path) -> io::Result<File> {
+    open_without_links(real, OFlags::RDONLY | OFlags::NONBLOCK | OFlags::NOCTTY)
+}
+
+/// Opens `name` in `directory`, and does not follow it if it is a link.
+pub(crate) fn open_in(directory: impl AsFd, name: &Path, flags: OFlags) -> io::Result<OwnedFd> {
+    Ok(rustix::fs::openat(directory, name, flags | OFlags::NOFOLLOW | OFlags::CLOEXEC, Mode::empty())?)
+}
+
+fn open_without_links(real: &Path, flags: OFlags) -> io::Result<File> {
+    let passing = OFlags::PATH | OFlags::DIRECTORY;
+    let mut directory = open_in(rustix::fs::CWD, Path::new("/"), passing)?;
+    for name in real.parent().into_iter().flat_map(Path::iter).skip(1) {
+        directory = open_in(&directory, Path::new(name), passing)?;
+    }
+
+    let name = real.file_name().map_or(Path::new("."), Path::new);
+    Ok(open_in(&directory, name, flags)?.into())
+}
+
+/// Whether `path` passes through a `.git`, which may hold the credentials of a checkout.
+fn has_git(path: &Path) -> bool {
+    path.iter().any(|name| name.eq_ignore_ascii_case(".git"))
+}
+
+fn leads_outside(path: &Path, target: &Path, links: &Links) -> io::Error {
+    io::Error::other(format!(
+        "{} links to {}, which is outside the tree: remove the link, or allow its target with {}",
+        path.display(),
+        target.display(),
+        links.option
+    ))
+}

@@ -1,0 +1,146 @@
+//! Where the links in a directory may lead.
+
+use crate::{content, git, refused};
+use saltern_repository::RepositoryError;
+use saltern_repository::boundary::Links;
+use saltern_repository::folder::Folder;
+use std::fs;
+use std::os::unix::fs::{lchown, symlink};
+use std::path::PathBuf;
+use std::sync::atomic::{AtomicBool, Ordering};
+use tempfile::TempDir;
+
+const OUTSIDE: &str = "which is outside the tree";
+
+/// A host with the file `tree/motd`, and the file `keys/key` beside that tree.
+struct Host(TempDir);
+
+impl Host {
+    fn new() -> Self {
+        let host = Self(TempDir::new().expect("a directory"));
+        host.write("tree/motd", "hello");
+        host.write("keys/key", "secret");
+        host
+    }
+
+    fn path(&self, name: &str) -> PathBuf {
+        self.0.path().join(name)
+    }
+
+    fn write(&self, name: &str, text: &str) {
+        fs::create_dir_all(self.path(name).parent().expect("a parent")).expect("made");
+        fs::write(self.path(name), text).expect("written");
+    }
+
+    fn link(&self, name: &str, target: &str) {
+        symlink(target, self.path(name)).expect("linked");
+    }
+
+    fn folder(&self, name: &str, targets: &[&str]) -> Folder {
+        let targets = targets.iter().map(|target| self.path(target)).collect();
+        let links = Links { roots: vec![self.path(name)], targets, option: "--link-target" };
+        Folder { path: self.path(name), links, ..Folder::default() }
+    }
+}
+
+/// Every file that `folder` publishes, as `path=content`.
+fn published(folder: &Folder) -> Result<Vec<String>, RepositoryError> {
+    let (repository, _disk) = git();
+    let hashed = folder.hash(&folder.scan()?, None)?;
+    Ok(content(&repository, folder.store(&hashed, &hashed.ids(), &*repository)?))
+}
+
+#[test]
+fn a_link_leads_outside_only_to_a_named_target() {
+    for (target, file) in [("../keys/key", "link=secret"), ("../keys", "link/key=secret")] {
+        let host = Host::new();
+        host.link("tree/link", target);
+
+        refused(published(&host.folder("tree", &[])), OUTSIDE);
+        assert_eq!(published(&host.folder("tree", &["keys"])), Ok(vec![file.into(), "motd=hello".into()]));
+    }
+}
+
+#[test]
+fn a_link_in_a_named_target_is_judged_too() {
+    let host = Host::new();
+    host.write("shared/logo", "public");
+    host.link("shared/key", "../keys/key");
+    host.link("tree/shared", "../shared");
+
+    refused(published(&host.folder("tree", &["shared"])), OUTSIDE);
+}
+
+#[test]
+fn a_link_does_not_publish_what_is_left_out() {
+    for hidden in [".git/config", "private/token"] {
+        let host = Host::new();
+        host.write(&format!("tree/{hidden}"), "secret");
+        host.link("tree/link", hidden);
+
+        refused(published(&Folder { ignored: vec!["private".into()], ..host.folder("tree", &[]) }), OUTSIDE);
+    }
+}
+
+#[test]
+fn a_named_link_that_came_with_a_checkout_stays_in_it() {
+    let host = Host::new();
+    host.write("checkout/.git/config", "secret");
+    host.write("checkout/states/motd", "hello");
+    host.link("checkout/honest", "states");
+    host.link("checkout/hostile", "../keys");
+    host.link("checkout/curious", ".git");
+    host.link("current", "checkout/hostile");
+
+    assert_eq!(published(&host.folder("checkout/honest", &[])), Ok(vec!["motd=hello".into()]));
+    for named in ["checkout/hostile", "checkout/curious", "current"] {
+        refused(published(&host.folder(named, &[])), OUTSIDE);
+    }
+}
+
+#[test]
+fn a_named_link_of_another_user_stays_below_its_directory() {
+    let host = Host::new();
+    host.write("deploy/releases/7/motd", "hello");
+    let links = [("deploy/current", "releases/7"), ("deploy/beside", "../tree"), ("deploy/above", "..")];
+    links.iter().for_each(|(name, target)| host.link(name, target));
+    assert_eq!(published(&host.folder("deploy/beside", &[])), Ok(vec!["motd=hello".into()]));
+
+    // Only root can give a link away.
+    if links.iter().all(|(name, _)| lchown(host.path(name), Some(65534), None).is_ok()) {
+        assert_eq!(published(&host.folder("deploy/current", &[])), Ok(vec!["motd=hello".into()]));
+        refused(published(&host.folder("deploy/beside", &[])), OUTSIDE);
+        refused(published(&host.folder("deploy/above", &[])), OUTSIDE);
+    }
+}
+
+#[test]
+fn a_directory_that_is_swapped_with_a_link_never_leaks_names_or_content() {
+    let host = Host::new();
+    host.write("tree/inner/key", "public");
+    fs::create_dir(host.path("keys/secret-name")).expect("made");
+    host.link("swap", host.path("keys").to_str().expect("UTF-8"));
+    let folder = host.folder("tree", &[]);
+    let is_over = AtomicBool::new(false);
+
+    let mut seen = Vec::new();
+    std::thread::scope(|scope| {
+        scope.spawn(|| {
+            use rustix::fs::{CWD, RenameFlags, renameat_with};
+            while !is_over.load(Ordering::Relaxed) {
+                renameat_with(CWD, host.path("tree/inner"), CWD, host.path("swap"), RenameFlags::EXCHANGE)
+                    .expect("swapped");
+            }
+        });
+        for _ in 0..3_000 {
+            let Ok(scan) = folder.scan() else { continue };
+            seen.extend_from_slice(format!("{scan:?}").as_bytes());
+            let Ok(hashed) = folder.hash(&scan, None) else { continue };
+            // A refusal is fine. What was written until then counts.
+            let _ = folder.write_objects(&hashed, &hashed.ids(), &mut seen);
+        }
+        is_over.store(true, Ordering::Relaxed);
+    });
+
+    assert!(!String::from_utf8_lossy(&seen).contains("secret"));
+}
