@@ -9,6 +9,7 @@ mod batch_fleet;
 mod browser;
 mod carried;
 mod cloned;
+mod commits;
 mod corrupt;
 mod crash;
 mod custody;
