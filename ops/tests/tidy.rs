@@ -5,6 +5,7 @@
 
 mod tidy {
     pub mod manifest;
+    mod paths;
     pub mod source;
     mod structure;
 }

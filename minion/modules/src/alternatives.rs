@@ -2,7 +2,7 @@
 
 use crate::file::absolute;
 use crate::{
-    Args, ArgumentError, Failure, Found, Function, Host, HostMut, Looked, Outcomes, Program, State, parameters,
+    Access, Args, ArgumentError, Failure, Found, Function, Host, HostMut, Looked, Outcomes, Program, State, parameters,
 };
 use serde_json::json;
 
@@ -82,7 +82,12 @@ fn command(host: &Host, args: &Args, action: &str) -> Result<Program, ArgumentEr
     }
     let path = |argument| args.line(argument)?.map(|_| absolute(host, args, argument)).transpose();
     let priority = args.integer::<i32>("priority")?.map(|priority| priority.to_string());
-    Ok(program.args(path("link")?).arg(name(args)?).args(path("path")?).args(priority))
+    Ok(program
+        .uses(path("link")?, Access::Entry)
+        .args(path("link")?)
+        .arg(name(args)?)
+        .args(path("path")?)
+        .args(priority))
 }
 
 fn run(host: &HostMut, args: &Args, action: &str) -> Outcomes {

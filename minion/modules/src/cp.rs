@@ -8,6 +8,7 @@ use crate::source::{self, Algorithm, Origin};
 use crate::{Args, ArgumentError, Failure, Function, Host, HostMut, Outcomes, Returned};
 use base64::Engine;
 use base64::prelude::BASE64_STANDARD;
+use rustix::fs::OFlags;
 use saltern_wire::files::Environment;
 use saltern_wire::{Map, Value};
 use serde_json::json;
@@ -28,6 +29,7 @@ pub(super) const FUNCTIONS: &[Function] = &[
 fn get_file(host: &HostMut, args: &Args) -> Outcomes {
     let (url, dest) = (path_argument(host, args, "path")?, destination(host, args)?);
     let Some(origin) = origin(host, args, &url)? else { return nothing("") };
+    host.check_parents(&dest)?;
     let is_folder = dest.ends_with('/') || host.is_folder(&dest);
     let dest = if is_folder { Path::new(&dest).join(origin.file_name()) } else { dest.into() };
     if let Some(folder) = dest.parent().filter(|folder| !host.is_folder(folder)) {
@@ -102,8 +104,8 @@ fn receive(host: &HostMut, args: &Args) -> Outcomes {
     if !args.flag("append", false)? {
         host.remove(&partial)?;
     }
-    host.at("write", &partial, |real| {
-        std::fs::File::options().append(true).create(true).open(real)?.write_all(&chunk)
+    host.at("write", &partial, |place| {
+        place.open(OFlags::WRONLY | OFlags::APPEND | OFlags::CREATE)?.write_all(&chunk)
     })?;
     let Some(wanted) = args.text("sha256")? else { return Ok(json!({}).into()) };
     let (found, mut content) = (sha256(host.open_existing(&partial)?), host.open_existing(&partial)?);
@@ -146,7 +148,7 @@ fn copy(host: &HostMut, origin: &Origin, dest: &Path) -> Result<Value, Failure> 
 fn origin(host: &Host, args: &Args, url: &str) -> Result<Option<Origin>, Failure> {
     let exists = match Source::parse(url, args.saltenv())? {
         Source::Tree { saltenv, path } => host.tree().file(saltenv, path)?.is_some(),
-        Source::Local(path) => host.is_file(path),
+        Source::Local(path) => host.metadata(path)?.is_some_and(|found| found.is_file()),
         Source::Remote => true,
     };
     let args = args.clone().with("skip_verify", args.filled("source_hash").is_none());

@@ -1,6 +1,6 @@
 //! `disk.*`: how full the file systems are, by `df`, and what is on block devices. Nothing here formats or wipes.
 
-use crate::{Args, ArgumentError, Failure, Function, Host, Outcomes};
+use crate::{Access, Args, ArgumentError, Failure, Function, Host, Outcomes};
 use saltern_wire::{Map, Value};
 use serde_json::json;
 
@@ -53,7 +53,7 @@ fn percent(host: &Host, args: &Args) -> Outcomes {
 fn blkid(host: &Host, args: &Args) -> Outcomes {
     let blkid =
         host.tool("blkid").args(args.options(&[("token", "--match-token")])?).arg("--").args(args.text("device")?);
-    let ran = host.query(&blkid)?;
+    let ran = host.query(&blkid.uses(args.text("device")?, Access::ByName))?;
     if ran.retcode == 2 {
         return Ok(json!({}).into());
     }

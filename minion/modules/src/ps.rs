@@ -4,6 +4,7 @@
 //! `ps.pkill` spares the process that runs it, and those above.
 
 use crate::host::cannot;
+use crate::paths::LastLink;
 use crate::timezone::{formatted, now};
 use crate::{Args, ArgumentError, Failure, Function, Host, HostMut, Outcomes};
 use rustix::process::{Pid, Signal, kill_process};
@@ -204,7 +205,8 @@ fn virtual_memory(_: &Host, _: &Args) -> Outcomes {
 
 fn disk_usage(host: &Host, args: &Args) -> Outcomes {
     let path = args.required_text("path")?;
-    let found = rustix::fs::statvfs(host.path(&path)).map_err(cannot("measure", &path))?;
+    let handle = host.resolver().handle(path.as_ref(), LastLink::Follow).map_err(cannot("measure", &path))?;
+    let found = rustix::fs::fstatvfs(handle).map_err(cannot("measure", &path))?;
     let blocks = [found.f_blocks, found.f_blocks.saturating_sub(found.f_bfree), found.f_bavail];
     let [total, used, free] = blocks.map(|blocks| blocks * found.f_frsize);
     Ok(usage(total, used, free).into())

@@ -1,6 +1,6 @@
 //! The states `ssh_auth.*`: the keys in a user's `authorized_keys`.
 //!
-//! **Invariants.** No link of the user is followed to that file, neither for reading nor for writing. Other lines keep their bytes.
+//! **Invariant.** Other lines keep their bytes.
 
 use crate::host::{Permissions, cannot};
 use crate::words::{line, word};
@@ -8,7 +8,6 @@ use crate::{Args, ArgumentError, Failure, Found, Host, HostMut, Looked, State, p
 use base64::prelude::{BASE64_STANDARD, Engine};
 use saltern_wire::Map;
 use std::io::Read;
-use std::os::fd::AsRawFd;
 use std::path::{Path, PathBuf};
 
 /// Bytes of a file of keys. Its user decides about its size.
@@ -176,7 +175,7 @@ fn look(host: &Host, args: &Args, wanted: &[Key], goes: impl Fn(&Key) -> bool) -
     if changes.is_empty() {
         return Found::as_wanted(format!("{subject} is in correct state"));
     }
-    Found::to_be(&subject, "updated", changes.into(), move |host| host.guarding(&file.home, || file.write(host, &new)))
+    Found::to_be(&subject, "updated", changes.into(), move |host| file.write(host, &new))
 }
 
 struct KeyFile {
@@ -191,17 +190,13 @@ impl KeyFile {
         let Some(home) = host.home(user) else { return Ok(None) };
         let config = args.filled_line("config")?.unwrap_or(".ssh/authorized_keys".into());
         let parts: Vec<String> = config.split("%%").map(|part| part.replace("%u", user).replace("%h", &home)).collect();
-        let path = host.guarding(home.as_ref(), || host.follow(Path::new(&home).join(parts.join("%"))))?;
+        let path = host.follow(Path::new(&home).join(parts.join("%")))?;
         let owner = Permissions { uid: host.uid(user), gid: host.primary_gid(user), mode: None };
         Ok(Some(Self { home: host.resolve(home), path, owner }))
     }
 
     fn read(&self, host: &Host) -> Result<Vec<u8>, Failure> {
         let (Some(file), mut bytes) = (host.open(&self.path)?, Vec::new()) else { return Ok(Vec::new()) };
-        let opened = std::fs::read_link(format!("/proc/self/fd/{}", file.as_raw_fd()));
-        if opened.map_err(cannot("read", &self.path))? != host.path(&self.path) {
-            return Err(cannot("read", &self.path)("it has just been moved, or replaced by a link"));
-        }
         file.take(FILE_BYTES_MAX + 1).read_to_end(&mut bytes).map_err(cannot("read", &self.path))?;
         if bytes.len() as u64 > FILE_BYTES_MAX {
             return Err(cannot("read", &self.path)(format!("it is larger than {} MiB", FILE_BYTES_MAX >> 20)));

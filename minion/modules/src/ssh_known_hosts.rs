@@ -3,9 +3,9 @@
 //! **Invariants.** Of scanned keys, a fingerprint admits only the one that has it. A user's file is read and written as that user, who
 //! therefore gains nothing by putting a link in its place.
 
-use crate::host::cannot;
+use crate::host::{Permissions, cannot};
 use crate::words::file_of;
-use crate::{Args, ArgumentError, Failure, Found, Host, HostMut, Looked, Program, Report, State, parameters};
+use crate::{Access, Args, ArgumentError, Failure, Found, Host, HostMut, Looked, Program, Report, State, parameters};
 use base64::prelude::{BASE64_STANDARD, BASE64_STANDARD_NO_PAD, Engine};
 use hmac::{Hmac, KeyInit, Mac};
 use saltern_wire::Value;
@@ -86,13 +86,16 @@ impl KnownHosts {
         let (config, home) =
             (args.filled_line("config")?.unwrap_or(default.into()), user.as_ref().and_then(|user| host.home(user)));
         let path = Path::new(home.as_deref().unwrap_or_default()).join(&config);
+        host.check_parents(&path)?;
         let text = match &user {
             None if path.is_relative() => {
                 return Err(ArgumentError(format!("without a user, config has to be absolute, not {config}")).into());
             }
             None => host.read_config(&path)?,
             Some(_) if home.is_none() || !host.is_file(&path) => String::new(),
-            Some(_) => host.output(&Program::new("cat").arg(host.path(&path).to_string_lossy()).runas(user.clone()))?,
+            Some(_) => {
+                host.output(&Program::new("cat").path_arg("", host.path(&path), Access::Open).runas(user.clone()))?
+            }
         };
         Ok(Self { user, config, path, text, hostname })
     }
@@ -138,8 +141,13 @@ impl KnownHosts {
     }
 
     fn write(&self, host: &HostMut, path: &Path, text: String) -> Result<(), Failure> {
+        if self.user.as_ref().is_some_and(|user| host.uid(user) == Some(0)) {
+            // A shell that runs as root would follow any user's link.
+            host.create_folders_with(path.parent().unwrap_or(path), Permissions::mode(0o700))?;
+            return host.write(path, text, 0o600);
+        }
         if self.user.is_some() {
-            let replace = Program::new("sh").args(["-c", REPLACE, "sh", &host.path(path).to_string_lossy()]);
+            let replace = Program::new("sh").args(["-c", REPLACE, "sh"]).path_arg("", host.path(path), Access::ByName);
             return host.execute(&replace.runas(self.user.clone()).stdin(text));
         }
         path.parent().map(|folder| host.create_folders(folder)).transpose()?;

@@ -1,6 +1,7 @@
 //! `status.*`: how the host is doing, read from `/proc` when asked; nothing is kept at rest.
 
 use super::{Args, Body, Context, Failure, Function, Outcomes};
+use crate::paths::{LastLink, Resolver};
 use crate::timezone::{formatted, now};
 use saltern_wire::{Map, Value};
 use serde_json::json;
@@ -64,7 +65,8 @@ fn diskusage(_: &Context, args: &Args) -> Outcomes {
     }
     let mut usage = Map::new();
     for path in paths {
-        match rustix::fs::statvfs(path.as_str()) {
+        let handle = Resolver::machine().handle(path.as_ref(), LastLink::Follow);
+        match handle.and_then(|handle| Ok(rustix::fs::fstatvfs(handle)?)) {
             // Pseudo file systems have no blocks.
             Ok(found) if found.f_blocks == 0 && named.is_empty() => {}
             Ok(found) => {

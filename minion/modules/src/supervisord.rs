@@ -2,7 +2,7 @@
 //!
 //! **Caveat.** With `update`, the look has supervisord read its configuration, which starts and stops nothing.
 
-use crate::{Args, Failure, Found, Host, HostMut, Looked, Program, State, parameters};
+use crate::{Access, Args, Failure, Found, Host, HostMut, Looked, Program, State, parameters};
 use serde_json::json;
 
 pub(crate) const STATES: &[State] = &[
@@ -38,6 +38,7 @@ impl Service {
             name: args.word("name", "._-:*@+")?.trim_end_matches('*').into(),
             supervisorctl: program
                 .args(args.options(&[("conf_file", "--configuration")])?)
+                .uses(args.filled_line("conf_file")?, Access::ByName)
                 .runas(args.filled_line("user")?),
         })
     }

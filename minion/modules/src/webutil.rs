@@ -8,7 +8,9 @@
 use crate::args::check_options;
 use crate::file::absolute;
 use crate::host::cannot;
-use crate::{Args, ArgumentError, Failure, Found, Host, HostMut, Looked, Program, State, parameters};
+use crate::paths::Place;
+use crate::{Access, Args, ArgumentError, Failure, Found, Host, HostMut, Looked, Program, State, parameters};
+use rustix::fs::OFlags;
 use serde_json::json;
 use std::os::unix::fs::FileExt;
 use std::path::Path;
@@ -44,7 +46,7 @@ impl User {
     }
 
     fn htpasswd(&self, host: &Host, switches: &str, file: &Path) -> Program {
-        host.tool("htpasswd").args([switches, &file.to_string_lossy(), &self.name]).runas(self.runas.clone())
+        host.tool("htpasswd").arg(switches).path_arg("", file, Access::Create).arg(&self.name).runas(self.runas.clone())
     }
 
     fn edit(&self, host: &HostMut, switches: &str, input: &str) -> Result<(), Failure> {
@@ -59,13 +61,13 @@ impl User {
         if !host.is_file(&self.file) {
             return host.write(&self.file, edited, 0o666 & !host.umask());
         }
-        host.at("write", &host.follow(&self.file)?, |real| overwrite(&real, &edited))
+        host.at("write", &host.follow(&self.file)?, |place| overwrite(place, &edited))
     }
 }
 
 /// Writes first what lies behind the old end: if there is no room for that, the file stays as it was.
-fn overwrite(path: &Path, content: &[u8]) -> std::io::Result<()> {
-    let file = std::fs::File::options().write(true).open(path)?;
+fn overwrite(place: &Place<'_>, content: &[u8]) -> std::io::Result<()> {
+    let file = place.open(OFlags::WRONLY)?;
     let old_len = file.metadata()?.len();
     let growth = usize::try_from(old_len).ok().and_then(|end| content.get(end..)).unwrap_or_default();
     if let Err(error) = file.write_all_at(growth, old_len) {

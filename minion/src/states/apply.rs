@@ -92,7 +92,7 @@ impl Engine {
             Call::Condition(call) => modules::call(&self.host, &call)
                 .map(|returned| (returned.retcode == 0).then_some(returned.value))?
                 .into(),
-            Call::Exists(path) => self.host.metadata(path)?.is_some().into(),
+            Call::Exists(path) => self.host.file_type(path)?.is_some().into(),
             Call::Sleep { interval, splay } => {
                 // A state that is tried again may be waiting for a mine value.
                 self.sources.mined.take();

@@ -69,7 +69,7 @@ impl<'a> Needs<'a> {
     /// Whether it reads them on the host as that is now.
     pub(super) fn is_due(&self, host: &Host) -> bool {
         let paths = self.guarding_paths();
-        !self.has_condition() && (paths.is_empty() || paths.iter().any(|path| matches!(host.metadata(path), Ok(None))))
+        !self.has_condition() && (paths.is_empty() || paths.iter().any(|path| matches!(host.file_type(path), Ok(None))))
     }
 
     pub(super) fn has_template(&self) -> bool {

@@ -163,6 +163,10 @@ fn minions_push_within_their_quota(lab: &Lab) -> anyhow::Result<()> {
     lab.shell.run("saltern config set file_recv_bytes_max 500000")?;
     push("/srv/parts", 0, "master-1")?;
     push("/srv/parts upload_path=../../minion-1/files/x", 1, "contains `..`")?;
+    if rustix::process::geteuid().is_root() {
+        lab.shell.run("cd $LAB/swarm/roots/web-1/srv && ln -s parts planted && chown -h 1 planted")?;
+        push("/srv/planted", 1, "who does not own the target")?;
+    }
     push("/srv/parts upload_path=again", 1, "exceed file_recv_bytes_max")?;
     push("/srv/parts remove_source=True", 0, "minions/web-1/files/srv/parts")?;
     lab.shell

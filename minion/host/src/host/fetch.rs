@@ -4,6 +4,7 @@
 //! command line and in no message.
 
 use super::{Host, cannot, read};
+use crate::paths::{LastLink, Resolver};
 use crate::process::{self, Program};
 use crate::{ArgumentError, Failure};
 use std::fs::File;
@@ -55,18 +56,25 @@ impl<'a> Source<'a> {
 #[derive(Debug)]
 pub struct Fetched {
     path: PathBuf,
+    /// Whether a job named the path, so that every use has to apply the rule for links.
+    is_local: bool,
     _download: Option<TempPath>,
 }
 
 impl Fetched {
-    /// Where it lies.
+    /// Where it lies. Give it to a program with [`Program::path_arg`].
     pub fn path(&self) -> &Path {
         &self.path
     }
 
     /// Opens it for reading.
     pub fn open(&self) -> Result<File, Failure> {
-        File::open(&self.path).map_err(cannot("read", &self.path))
+        let file = if self.is_local {
+            Resolver::machine().locate(&self.path, LastLink::Follow).and_then(|place| read::open_regular(&place))
+        } else {
+            File::open(&self.path)
+        };
+        file.map_err(cannot("read", &self.path))
     }
 
     /// All of it.
@@ -83,16 +91,19 @@ impl Host {
 
     /// The same; without `verify_ssl` any certificate is accepted.
     pub fn fetch_with(&self, url: &str, saltenv: &str, verify_ssl: bool) -> Result<Fetched, Failure> {
-        let path = match Source::parse(url, saltenv)? {
+        let source = Source::parse(url, saltenv)?;
+        let path = match source {
             Source::Tree { saltenv, path } => {
                 let missing = || Failure::Failed(format!("Source file {url} not found in saltenv '{saltenv}'"));
                 self.tree.file(saltenv, path)?.ok_or_else(missing)?
             }
-            Source::Local(path) if self.is_file(path) => self.followed(Path::new(path)),
+            Source::Local(path) if self.metadata(path)?.is_some_and(|found| found.is_file()) => {
+                self.followed(Path::new(path))
+            }
             Source::Local(path) => return Err(Failure::Failed(format!("Local file source {path} does not exist"))),
             Source::Remote => return self.download(url, verify_ssl).map_err(cannot("download", without_password(url))),
         };
-        Ok(Fetched { path, _download: None })
+        Ok(Fetched { path, is_local: matches!(source, Source::Local(_)), _download: None })
     }
 
     fn download(&self, url: &str, verify_ssl: bool) -> Result<Fetched, Failure> {
@@ -106,7 +117,7 @@ impl Host {
             .stdin(format!("url = \"{quoted}\"\n"));
         // Not as the state's `runas`: the file is the minion's.
         self.wait(process::run(&self.context, &curl))?.checked()?;
-        Ok(Fetched { path: file.path().to_owned(), _download: Some(file.into_temp_path()) })
+        Ok(Fetched { path: file.path().to_owned(), is_local: false, _download: Some(file.into_temp_path()) })
     }
 }
 

@@ -1,14 +1,13 @@
 //! The two handles through which functions reach their host: [`Host`] looks, [`HostMut`] changes.
 //!
 //! Both block, and belong to one thread and one run. Paths are given as the host sees them; with a root folder other than `/` they
-//! lead below that folder, also through links and `..`.
+//! lead below that folder, also through links and `..`. Every method resolves them by the rule of [`crate::paths`].
 //!
 //! **Caveats.** Programs are not confined to the root folder. That a program given to [`Host::query`] changes nothing is its
 //! caller's promise.
 
 mod accounts;
 mod fetch;
-mod links;
 mod read;
 mod tools;
 mod tree;
@@ -44,8 +43,6 @@ pub struct Host {
     kept: Slots,
     /// The state's own `runas` and `umask`.
     login: RefCell<(Option<String>, Option<String>)>,
-    /// Within [`Host::guarding`]: the links that lead to its folder.
-    guard: RefCell<Option<Vec<PathBuf>>>,
     stopped: CancellationToken,
     runtime: OnceCell<std::io::Result<Runtime>>,
 }
@@ -140,8 +137,8 @@ impl Host {
 impl HostMut {
     /// The host below `root`, which is `/` except in tests and swarms.
     pub fn new(context: Context, root: impl Into<PathBuf>, tree: Rc<dyn Tree>) -> Self {
-        let (cached, kept, login, guard, stopped, runtime) = Default::default();
-        Self(Host { context, root: root.into(), tree, cached, kept, login, guard, stopped, runtime })
+        let (cached, kept, login, stopped, runtime) = Default::default();
+        Self(Host { context, root: root.into(), tree, cached, kept, login, stopped, runtime })
     }
 
     /// Sets `runas` and `umask`, which every state may have, until they are set again. A program's own win.

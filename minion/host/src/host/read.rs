@@ -2,17 +2,15 @@
 
 use super::Host;
 use crate::Failure;
+use crate::paths::{LastLink, Place, Refusal, Resolver, present};
 use crate::process::PATH;
-use rustix::fs::{Mode, OFlags};
+use rustix::fs::OFlags;
 use saltern_wire::target::Glob;
 use std::fmt::Display;
-use std::fs::{self, File, Metadata};
-use std::io::{self, ErrorKind, Read};
+use std::fs::{File, FileType, Metadata};
+use std::io::{self, Read};
 use std::os::unix::fs::MetadataExt;
-use std::path::{Component, Path, PathBuf};
-
-/// Links that are followed in one path, as in Linux.
-const LINKS_MAX: usize = 40;
+use std::path::{Path, PathBuf};
 
 /// Bytes of a file that is read as a whole, to be edited or rendered. Copies and hashes stream, and have no limit.
 const WHOLE_BYTES_MAX: u64 = 256 << 20;
@@ -23,63 +21,91 @@ pub fn cannot<E: Display>(verb: &str, path: impl AsRef<Path>) -> impl Fn(E) -> F
 }
 
 impl Host {
-    /// Where `path` lies on this machine. A link at its end is not followed.
+    /// Returns the resolver for the paths of this host.
+    pub fn resolver(&self) -> Resolver<'_> {
+        Resolver::below(&self.root)
+    }
+
+    /// Returns the name of `path` for a program, which is not confined to the root directory. A link at its end is not followed.
+    ///
+    /// The result is not checked: declare it with [`Program::uses`](crate::Program::uses) or `Program::path_arg`.
     pub fn path(&self, path: impl AsRef<Path>) -> PathBuf {
         let path = path.as_ref();
+        match path.parent().zip(path.file_name()) {
+            Some((parent, name)) if self.root != Path::new("/") => self.followed(parent).join(name),
+            Some(_) | None => self.followed(path),
+        }
+    }
+
+    /// Does the same as [`Host::path`] for a program that follows a link at the end.
+    pub fn followed(&self, path: &Path) -> PathBuf {
         if self.root == Path::new("/") {
             return self.root.join(path);
         }
-        match (path.parent(), path.file_name()) {
-            (Some(parent), Some(name)) => self.below_root(&self.resolve(parent)).join(name),
-            _ => self.below_root(&self.resolve(path)),
-        }
+        // A refused link stays in the path, where the check of the program finds it.
+        let path = self.follow(path).unwrap_or_else(|_| path.into());
+        self.root.join(path.strip_prefix("/").unwrap_or(&path))
     }
 
-    /// `path` without links, `.` and `..`, as far as it exists.
+    /// Returns `path` without links, `.` and `..`, as far as it exists. Fails on a link that the rule refuses.
+    pub fn follow(&self, path: impl AsRef<Path>) -> Result<PathBuf, Failure> {
+        self.resolver().follow(path.as_ref()).map_err(cannot("follow", path))
+    }
+
+    /// Does the same through the links of all users. The result is for comparing and showing: never read or change it.
     pub fn resolve(&self, path: impl AsRef<Path>) -> PathBuf {
-        self.trace(path.as_ref()).0
-    }
-
-    /// The same, and the links that were followed.
-    pub(super) fn trace(&self, path: &Path) -> (PathBuf, Vec<PathBuf>) {
-        let (mut resolved, mut links) = (PathBuf::from("/"), Vec::new());
-        self.descend(&mut resolved, path, &mut links);
-        (resolved, links)
+        self.resolver().follow_unchecked(path.as_ref())
     }
 
     /// What is at `path`, behind links.
     pub fn metadata(&self, path: impl AsRef<Path>) -> Result<Option<Metadata>, Failure> {
-        present(fs::metadata(self.followed(path.as_ref()))).map_err(cannot("look at", path))
+        self.inspect(path.as_ref(), LastLink::Follow).map_err(cannot("look at", path))
     }
 
     /// What is at `path`, which may be a link.
     pub fn symlink_metadata(&self, path: impl AsRef<Path>) -> Result<Option<Metadata>, Failure> {
-        present(fs::symlink_metadata(self.path(&path))).map_err(cannot("look at", path))
+        self.inspect(path.as_ref(), LastLink::Keep).map_err(cannot("look at", path))
     }
 
-    /// Whether `path` leads to a folder.
+    /// Returns the type of what `path` leads to, or `None` if there is nothing.
+    ///
+    /// A link at the end is followed whichever user controls it. This reveals only the type, and tests for a user's
+    /// `venv/bin/python` need it. Whatever then reads or changes the file applies the rule in full.
+    pub fn file_type(&self, path: impl AsRef<Path>) -> Result<Option<FileType>, Failure> {
+        let found = match self.symlink_metadata(&path)? {
+            Some(link) if link.is_symlink() => self.symlink_metadata(self.resolve(&path))?,
+            other => other,
+        };
+        Ok(found.map(|found| found.file_type()).filter(|found| !found.is_symlink()))
+    }
+
+    /// Whether `path` leads to a folder, as [`Host::file_type`] tells it.
     pub fn is_folder(&self, path: impl AsRef<Path>) -> bool {
-        self.followed(path.as_ref()).is_dir()
+        matches!(self.file_type(path), Ok(Some(found)) if found.is_dir())
     }
 
-    /// Whether `path` leads to a regular file.
+    /// Whether `path` leads to a regular file, as [`Host::file_type`] tells it.
     pub fn is_file(&self, path: impl AsRef<Path>) -> bool {
-        self.followed(path.as_ref()).is_file()
+        matches!(self.file_type(path), Ok(Some(found)) if found.is_file())
+    }
+
+    /// Fails if a link before the last name of `path` is refused, which `is_file`, `is_folder` and `link` answer with "no".
+    pub fn check_parents(&self, path: impl AsRef<Path>) -> Result<(), Failure> {
+        match self.resolver().handle(path.as_ref(), LastLink::Keep) {
+            Err(error) if Refusal::caused(&error) => Err(cannot("look at", path)(error)),
+            Ok(_) | Err(_) => Ok(()),
+        }
     }
 
     /// The target of the link at `path`, if there is one.
     pub fn link(&self, path: impl AsRef<Path>) -> Option<PathBuf> {
-        fs::read_link(self.path(path)).ok()
+        self.resolver().locate(path.as_ref(), LastLink::Keep).and_then(|place| place.read_link()).ok()
     }
 
     /// Opens a regular file for reading. A pipe or a device, which might never end, is refused.
     pub fn open(&self, path: impl AsRef<Path>) -> Result<Option<File>, Failure> {
-        let open = || {
-            let flags = OFlags::RDONLY | OFlags::NONBLOCK | OFlags::NOCTTY | OFlags::CLOEXEC;
-            let file = File::from(rustix::fs::open(self.followed(path.as_ref()), flags, Mode::empty())?);
-            if file.metadata()?.is_file() { Ok(file) } else { Err(io::Error::other("it is no regular file")) }
-        };
-        present(open()).map_err(cannot("read", path))
+        let place = self.resolver().locate(path.as_ref(), LastLink::Follow);
+        present(place.and_then(|place| open_regular(&place))).map_err(cannot("read", path))
     }
 
     /// The same for a file that has to be there.
@@ -100,8 +126,9 @@ impl Host {
     /// The paths of what is in a folder, sorted; none if it is not there.
     pub fn children(&self, folder: impl AsRef<Path>) -> Result<Vec<PathBuf>, Failure> {
         let folder = folder.as_ref();
-        let list = || fs::read_dir(self.followed(folder))?.map(|entry| Ok(folder.join(entry?.file_name()))).collect();
-        let mut children: Vec<PathBuf> = present(list()).map_err(cannot("list", folder))?.unwrap_or_default();
+        let names = self.resolver().locate(folder, LastLink::Follow).and_then(|place| place.list());
+        let names = present(names).map_err(cannot("list", folder))?.unwrap_or_default();
+        let mut children: Vec<PathBuf> = names.iter().map(|name| folder.join(name)).collect();
         children.sort();
         Ok(children)
     }
@@ -135,8 +162,16 @@ impl Host {
             paths = paths.iter().map(|folder| self.children(folder)).collect::<Result<Vec<_>, _>>()?.concat();
             paths.retain(|path| fits(&path.file_name().unwrap_or_default().to_string_lossy()));
         }
-        paths.retain(|path| self.path(path).symlink_metadata().is_ok());
-        Ok(paths)
+
+        let mut existing = Vec::new();
+        for path in paths {
+            match self.resolver().handle(&path, LastLink::Keep) {
+                Ok(_) => existing.push(path),
+                Err(error) if Refusal::caused(&error) => return Err(cannot("look at", path)(error)),
+                Err(_) => {}
+            }
+        }
+        Ok(existing)
     }
 
     /// The path of the program that this name would run.
@@ -145,31 +180,15 @@ impl Host {
         PATH.split(':').map(|folder| Path::new(folder).join(name)).find(runs).map(|path| path.display().to_string())
     }
 
-    /// Where `path` leads on this machine.
-    pub fn followed(&self, path: &Path) -> PathBuf {
-        if self.root == Path::new("/") { self.root.join(path) } else { self.below_root(&self.resolve(path)) }
+    fn inspect(&self, path: &Path, last: LastLink) -> io::Result<Option<Metadata>> {
+        present(self.resolver().handle(path, last).and_then(|handle| handle.metadata()))
     }
+}
 
-    fn below_root(&self, path: &Path) -> PathBuf {
-        self.root.join(path.strip_prefix("/").unwrap_or(path))
-    }
-
-    fn descend(&self, at: &mut PathBuf, path: &Path, links: &mut Vec<PathBuf>) {
-        for part in path.components() {
-            match part {
-                Component::RootDir => *at = "/".into(),
-                Component::ParentDir => drop(at.pop()),
-                Component::CurDir | Component::Prefix(_) => {}
-                Component::Normal(name) => match fs::read_link(self.below_root(&at.join(name))) {
-                    Ok(target) if links.len() < LINKS_MAX => {
-                        links.push(at.join(name));
-                        self.descend(at, &target, links);
-                    }
-                    Ok(_) | Err(_) => at.push(name),
-                },
-            }
-        }
-    }
+/// Opens the file at `place` for reading, if it is a regular one.
+pub(super) fn open_regular(place: &Place<'_>) -> io::Result<File> {
+    let file = place.open(OFlags::RDONLY)?;
+    if file.metadata()?.is_file() { Ok(file) } else { Err(io::Error::other("it is no regular file")) }
 }
 
 /// All bytes of a file.
@@ -180,11 +199,4 @@ pub(super) fn whole(file: File) -> io::Result<Vec<u8>> {
     let mut bytes = Vec::new();
     (&file).read_to_end(&mut bytes)?;
     Ok(bytes)
-}
-
-pub(super) fn present<T>(result: io::Result<T>) -> io::Result<Option<T>> {
-    match result {
-        Err(error) if matches!(error.kind(), ErrorKind::NotFound | ErrorKind::NotADirectory) => Ok(None),
-        other => other.map(Some),
-    }
 }

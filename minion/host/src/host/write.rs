@@ -6,18 +6,16 @@
 //! **Caveat.** A file that cannot be replaced, because it is a mount point (`/etc/hosts` in a container) or the kernel's, is
 //! written in place.
 
-use super::links::pinned;
-use super::read::present;
 use super::{HostMut, cannot};
 use crate::Failure;
+use crate::paths::{LastLink, Place, TemporaryName, present};
 use rustix::fs::{AtFlags, Gid, Mode, OFlags, Uid, XattrFlags};
 use std::fs::{self, File};
 use std::io::{self, ErrorKind, Read, Seek};
 use std::os::fd::AsRawFd;
 use std::os::unix::ffi::OsStrExt;
-use std::os::unix::fs::{DirBuilderExt, MetadataExt, OpenOptionsExt, PermissionsExt};
-use std::path::{Path, PathBuf};
-use tempfile::TempPath;
+use std::os::unix::fs::{MetadataExt, PermissionsExt};
+use std::path::{Component, Path, PathBuf};
 
 /// Where states keep backups of files, and what they know of archives.
 pub const CACHE_FOLDER: &str = "/var/cache/saltern-minion";
@@ -98,9 +96,10 @@ impl HostMut {
         let path: PathBuf = path.as_ref().components().collect();
         match self.symlink_metadata(&path)? {
             None => Ok(()),
-            Some(found) if !found.is_dir() => self.at("remove", &path, fs::remove_file),
-            Some(_) if self.resolve(&path) == Path::new("/") => Err(cannot("remove", path)("it is the root folder")),
-            Some(_) => self.at("remove", &path, fs::remove_dir_all),
+            Some(found) if found.is_dir() && self.resolve(&path) == Path::new("/") => {
+                Err(cannot("remove", path)("it is the root folder"))
+            }
+            Some(_) => self.at("remove", &path, Place::remove_all),
         }
     }
 
@@ -111,11 +110,14 @@ impl HostMut {
 
     /// The same, with `permissions` for each folder that is made.
     pub fn create_folders_with(&self, path: &Path, permissions: Permissions) -> Result<(), Failure> {
+        // `is_folder` would take a refused link for the directory.
+        self.follow(path)?;
+
         let missing: Vec<&Path> = path.ancestors().take_while(|folder| !self.is_folder(folder)).collect();
         for folder in missing.into_iter().rev().filter(|folder| !self.is_folder(folder)) {
-            self.at("make the folder", folder, |real| {
-                fs::DirBuilder::new().mode(0o700).create(&real)?;
-                let made = name_only(&real)?;
+            self.at("make the folder", folder, |place| {
+                place.create_directory()?;
+                let made = place.open(OFlags::PATH | OFlags::DIRECTORY)?;
                 let inherited = made.metadata()?.mode() & Mode::SGID.bits();
                 permissions.or(Permissions::mode(0o777 & !self.umask() | inherited)).apply(&made)
             })?;
@@ -131,55 +133,55 @@ impl HostMut {
         }
         let permissions =
             permissions.over(old.as_ref().map_or(Permissions::mode(0o666 & !self.umask()), Permissions::of));
-        self.at("write", path, |real| {
-            if ["/proc", "/sys"].iter().any(|kernels| self.path(path).starts_with(kernels)) {
-                return overwrite(&real, content, Permissions::default());
+        self.at("write", path, |place| {
+            if self.root() == Path::new("/")
+                && ["/proc", "/sys"].iter().any(|kernels| place.path().starts_with(kernels))
+            {
+                return overwrite(place, content, Permissions::default());
             }
-            let successor = successor(&real)?;
-            let mut file = File::options().read(true).write(true).create_new(true).mode(0o600).open(&successor)?;
+            let successor = successor(place)?;
+            let mut file = successor.place.open(OFlags::RDWR | OFlags::CREATE | OFlags::EXCL)?;
             // Tells it from what a killed run left. Some file systems have no locks.
             let _ = file.try_lock();
             io::copy(content, &mut file)?;
             Permissions { mode: None, ..permissions }.apply(&file)?;
             if old.is_some() {
-                copy_attributes(&real, &file);
+                copy_attributes(place, &file);
             }
             permissions.apply(&file)?;
             file.sync_all()?;
-            match successor.persist(&real) {
-                Err(refused) if refused.error.kind() == ErrorKind::ResourceBusy => {
+            match successor.persist(place) {
+                Err(refused) if refused.kind() == ErrorKind::ResourceBusy => {
                     file.rewind()?;
-                    overwrite(&real, &mut file, permissions)
+                    overwrite(place, &mut file, permissions)
                 }
-                other => Ok(other?),
+                other => other,
             }
         })
     }
 
     /// Puts a symbolic link at `path`, in one step also where a file or another link is.
     pub fn symlink(&self, path: &Path, target: &Path) -> Result<(), Failure> {
-        self.at("make the link", path, |real| {
-            let successor = successor(&real)?;
-            std::os::unix::fs::symlink(target, &successor)?;
-            Ok(successor.persist(real)?)
+        self.at("make the link", path, |place| {
+            let successor = successor(place)?;
+            successor.place.create_symlink(target)?;
+            successor.persist(place)
         })
     }
 
     /// Sets owner and mode of what is at `path`. A link gets the owner itself, and has no mode.
     pub fn set_permissions(&self, path: &Path, permissions: Permissions) -> Result<(), Failure> {
-        self.at("set owner and mode of", path, |real| permissions.apply(&name_only(&real)?))
+        self.at("set owner and mode of", path, |place| permissions.apply(&place.handle()?))
     }
 
     /// The same for a path that a walk through `folder` found.
     pub fn set_permissions_below(&self, folder: &Path, path: &Path, permissions: Permissions) -> Result<(), Failure> {
-        self.below("set owner and mode of", folder, path, |real| permissions.apply(&name_only(&real)?))
+        self.below("set owner and mode of", folder, path, |place| permissions.apply(&place.handle()?))
     }
 
     /// Removes what a walk through `folder` found.
     pub fn remove_below(&self, folder: &Path, path: &Path) -> Result<(), Failure> {
-        self.below("remove", folder, path, |real| {
-            if real.symlink_metadata()?.is_dir() { fs::remove_dir_all(real) } else { fs::remove_file(real) }
-        })
+        self.below("remove", folder, path, Place::remove_all)
     }
 
     /// Makes a folder within [`CACHE_FOLDER`] that only the minion can enter.
@@ -190,75 +192,73 @@ impl HostMut {
 
     /// Does `work` on `path`, reached from `folder` without following a link. The folder's owner may have put one on the way since
     /// the walk, to steer root to `/etc`. What is no longer there is passed over.
-    fn below(
-        &self,
+    fn below<'a>(
+        &'a self,
         verb: &str,
         folder: &Path,
         path: &Path,
-        work: impl FnOnce(PathBuf) -> io::Result<()>,
+        work: impl FnOnce(&Place<'a>) -> io::Result<()>,
     ) -> Result<(), Failure> {
-        let reach = |real| {
+        let reach = || {
             let way = path.strip_prefix(folder).map_err(io::Error::other)?;
-            let Some((between, name)) = way.parent().zip(way.file_name()) else { return work(real) };
-            pinned(&self.followed(folder), between, name.as_ref(), work)
+            let last = if path == folder { LastLink::Keep } else { LastLink::Follow };
+            let mut place = self.resolver().locate(folder, last)?;
+            for component in way.components() {
+                let Component::Normal(name) = component else {
+                    return Err(io::Error::other(format!("it may lie outside of {}", folder.display())));
+                };
+                place = place.child(name)?;
+            }
+            work(&place)
         };
-        self.change(|| present(reach(self.path(path))).map(drop).map_err(cannot(verb, path)))
+        self.change(|| present(reach()).map(drop).map_err(cannot(verb, path)))
     }
 
-    /// Does `work` with the place of `path` on this machine. A failure reads `Cannot VERB PATH`.
-    pub fn at<T>(&self, verb: &str, path: &Path, work: impl FnOnce(PathBuf) -> io::Result<T>) -> Result<T, Failure> {
-        let guarded = path.parent().zip(path.file_name()).filter(|_| self.guard.borrow().is_some());
+    /// Does `work` at the place of `path`, where a link at the end is not followed. A failure reads `Cannot VERB PATH`.
+    pub fn at<'a, T>(
+        &'a self,
+        verb: &str,
+        path: &Path,
+        work: impl FnOnce(&Place<'a>) -> io::Result<T>,
+    ) -> Result<T, Failure> {
         self.change(|| {
-            let done = match guarded {
-                Some((parent, name)) => pinned(self.root(), &self.follow(parent)?, name.as_ref(), work),
-                None => work(self.path(path)),
-            };
-            done.map_err(cannot(verb, path))
+            let place = self.resolver().locate(path, LastLink::Keep);
+            place.and_then(|place| work(&place)).map_err(cannot(verb, path))
         })
     }
 }
 
-/// A descriptor that names what is at `path`, without opening it or following a link.
-fn name_only(path: &Path) -> io::Result<File> {
-    Ok(rustix::fs::open(path, OFlags::PATH | OFlags::NOFOLLOW | OFlags::CLOEXEC, Mode::empty())?.into())
-}
-
-/// A free name beside `path`, which `run-parts`, `sudo` and `*.conf` pass over. What a killed run left of its own is removed.
-fn successor(path: &Path) -> io::Result<TempPath> {
-    let name = blake3::hash(path.file_name().unwrap_or_default().as_bytes()).to_hex();
-    let successor = path.with_file_name(format!(".saltern-{:.16}~", name.as_str()));
-    let left = rustix::fs::open(&successor, OFlags::NOFOLLOW | OFlags::NONBLOCK | OFlags::CLOEXEC, Mode::empty());
-    let is_in_use =
-        left.is_ok_and(|left| matches!(File::from(left).try_lock_shared(), Err(fs::TryLockError::WouldBlock)));
-    if is_in_use || present(fs::remove_file(&successor)).is_err() {
+/// A free name beside `place`, which `run-parts`, `sudo` and `*.conf` pass over. What a killed run left of its own is removed.
+fn successor<'a>(place: &Place<'a>) -> io::Result<TemporaryName<'a>> {
+    let name = blake3::hash(place.path().file_name().unwrap_or_default().as_bytes()).to_hex();
+    let successor = place.sibling(format!(".saltern-{:.16}~", name.as_str()));
+    let left = successor.open(OFlags::RDONLY);
+    let is_in_use = left.is_ok_and(|left| matches!(left.try_lock_shared(), Err(fs::TryLockError::WouldBlock)));
+    if is_in_use || present(successor.remove_file()).is_err() {
         // Another job writes the same file, or a user has taken the name.
-        let random = tempfile::Builder::new()
-            .prefix(".saltern-")
-            .rand_bytes(16)
-            .suffix("~")
-            .make_in(path.with_file_name(""), |_| Ok(()));
-        return Ok(random?.into_temp_path());
+        return Ok(TemporaryName::new(place.sibling(TemporaryName::random("~")?)));
     }
-    TempPath::try_from_path(successor)
+    Ok(TemporaryName::new(successor))
 }
 
-fn overwrite(path: &Path, content: &mut dyn Read, permissions: Permissions) -> io::Result<()> {
-    let flags = OFlags::WRONLY | OFlags::TRUNC | OFlags::NOFOLLOW | OFlags::CLOEXEC;
-    let mut file = File::from(rustix::fs::open(path, flags, Mode::empty())?);
+fn overwrite(place: &Place<'_>, content: &mut dyn Read, permissions: Permissions) -> io::Result<()> {
+    let mut file = place.open(OFlags::WRONLY)?;
+    file.set_len(0)?;
     permissions.apply(&file)?;
     io::copy(content, &mut file).map(drop)
 }
 
 /// Hands ACLs, the SELinux label and users' attributes on, where the file system has them. Capabilities end with the content.
-fn copy_attributes(old: &Path, new: &File) {
+fn copy_attributes(old: &Place<'_>, new: &File) {
     // What the folder's default ACL gave it, the old file may not have had.
     let _ = rustix::fs::fremovexattr(new, "system.posix_acl_access");
+    let Ok(old) = old.open(OFlags::RDONLY) else { return };
     let (mut names, mut value) = (vec![0u8; XATTR_BYTES_MAX], vec![0u8; XATTR_BYTES_MAX]);
-    let len = rustix::fs::llistxattr(old, &mut names[..]).unwrap_or(0);
+    let len = rustix::fs::flistxattr(&old, &mut names[..]).unwrap_or(0);
     let is_kept =
         |name: &&[u8]| name.starts_with(b"user.") || name.starts_with(b"system.") || *name == b"security.selinux";
     for name in names[..len].split(|byte| *byte == 0).filter(is_kept) {
-        if let Ok(len) = rustix::fs::lgetxattr(old, name, &mut value[..]) {
+        if let Ok(len) = rustix::fs::fgetxattr(&old, name, &mut value[..]) {
             let _ = rustix::fs::fsetxattr(new, name, &value[..len], XattrFlags::empty());
         }
     }

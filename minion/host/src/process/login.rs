@@ -9,8 +9,10 @@
 //! variable stands on a command line.
 
 use super::Program;
+use super::paths::CheckedPaths;
 use crate::{ArgumentError, Failure};
 use saltern_wire::config::list_items;
+use std::os::fd::AsRawFd;
 use std::path::{Path, PathBuf};
 use tokio::process::Command;
 
@@ -30,8 +32,8 @@ pub(super) struct Login {
     switch: Vec<String>,
     /// The user that it changes to.
     pub(super) uid: Option<u32>,
-    folder: PathBuf,
-    umask: u32,
+    pub(super) folder: PathBuf,
+    pub(super) umask: u32,
     /// The host's, the user's, the locale and those of `env=`; the later one wins.
     variables: Vec<(String, String)>,
 }
@@ -86,15 +88,19 @@ impl Login {
         Ok(Self { switch, uid, folder, umask, variables })
     }
 
-    /// Runs `program`, with its arguments, in these surroundings.
-    pub(super) fn command(&self, program: &[String]) -> Command {
+    /// Runs the checked command line in these surroundings.
+    pub(super) fn command(&self, checked: &CheckedPaths) -> Command {
         let carrier = |number: usize| format!("SALTERN_ENV_{number}");
         let export = |name: String| format!("export \"${name}\"; unset {name}; ");
         let exports: String = (0..self.variables.len()).map(carrier).map(export).collect();
-        let script = format!("cd \"$1\" || exit; shift; unset OLDPWD; umask {:03o}; {exports}exec \"$@\"", self.umask);
+        let enter = if checked.directory.is_some() { "" } else { "cd \"$1\" || exit; " };
+        let script = format!("{enter}shift; unset OLDPWD; umask {:03o}; {exports}exec \"$@\"", self.umask);
         let words = [&self.switch[..], &["/bin/sh".into(), "-c".into(), script, "sh".into()]].concat();
         let mut command = Command::new(&words[0]);
-        command.args(&words[1..]).arg(&self.folder).args(program).current_dir("/").env_clear().env("PATH", PATH);
+        command.args(&words[1..]).arg(&self.folder).args(&checked.words).current_dir("/").env_clear().env("PATH", PATH);
+        if let Some(directory) = &checked.directory {
+            command.current_dir(format!("/proc/self/fd/{}", directory.as_raw_fd())).env("PWD", &self.folder);
+        }
         command.envs((0..).map(carrier).zip(self.variables.iter().map(|(name, value)| format!("{name}={value}"))));
         command
     }

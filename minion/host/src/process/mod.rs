@@ -5,15 +5,18 @@
 
 mod login;
 mod output;
+mod paths;
 mod program;
 
 pub use login::PATH;
+pub use paths::{Access, PathUse};
 pub use program::{Program, Ran};
 
 use crate::remains::{self, JOB_VARIABLE};
 use crate::{Context, Failure};
 use login::Login;
 use output::Output;
+use paths::CheckedPaths;
 use rustix::process::{Pid, Signal, kill_process_group};
 use std::os::unix::process::ExitStatusExt;
 use std::process::Stdio;
@@ -28,7 +31,8 @@ const GRACE: Duration = Duration::from_secs(2);
 /// Runs `program` to its end.
 pub async fn run(context: &Context, program: &Program) -> Result<Ran, Failure> {
     let (login, mark) = (Login::read(program).await?, mark(context));
-    let mut command = command(program, &login, &mark);
+    let checked = CheckedPaths::of(program, &login)?;
+    let mut command = command(program, &login, &checked, &mark);
     let (reader, stdout) = open_pipe(&login)?;
     let mut readers = vec![reader];
     let stderr = if program.merges_output {
@@ -39,12 +43,14 @@ pub async fn run(context: &Context, program: &Program) -> Result<Ran, Failure> {
         stderr
     };
     command.stdout(stdout).stderr(stderr);
-    execute(program, &mark, command, readers).await
+    Ok(checked.restore_names(execute(program, &mark, command, readers).await?))
 }
 
-/// Starts `program` without its output, and returns its pid.
+/// Starts `program` without its output, and returns its pid. It must have no pinned arguments, which end with this call.
 pub async fn start(context: &Context, program: &Program) -> Result<Option<u32>, Failure> {
-    let mut command = command(program, &Login::read(program).await?, &mark(context));
+    let login = Login::read(program).await?;
+    let checked = CheckedPaths::of(program, &login)?;
+    let mut command = command(program, &login, &checked, &mark(context));
     let child = command.stdout(Stdio::null()).stderr(Stdio::null()).spawn();
     Ok(child.map_err(|error| program.failed_to_start(&error))?.id())
 }
@@ -55,8 +61,8 @@ fn mark(context: &Context) -> String {
     context.job.map_or_else(local, |jid| jid.to_string())
 }
 
-fn command(program: &Program, login: &Login, mark: &str) -> Command {
-    let mut command = login.command(&program.words);
+fn command(program: &Program, login: &Login, checked: &CheckedPaths, mark: &str) -> Command {
+    let mut command = login.command(checked);
     command.env(JOB_VARIABLE, mark).process_group(0);
     command.stdin(if program.stdin.is_some() { Stdio::piped() } else { Stdio::null() });
     command

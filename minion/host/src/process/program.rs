@@ -1,8 +1,10 @@
 //! A program to run, and how it ended.
 
+use super::paths::{Access, PathUse};
 use crate::Failure;
 use saltern_wire::Value;
 use serde_json::json;
+use std::path::{Path, PathBuf};
 use std::time::Duration;
 
 /// Bytes of output that are kept for parsing: the list of all files of a large archive fits.
@@ -36,6 +38,8 @@ pub struct Program {
     pub merges_output: bool,
     /// Bytes of each stream that are kept.
     pub output_bytes_max: usize,
+    /// The paths that are checked for other users' links before it starts.
+    pub paths: Vec<PathUse>,
 }
 
 impl Program {
@@ -52,6 +56,21 @@ impl Program {
     /// Adds arguments.
     pub fn args(mut self, words: impl IntoIterator<Item: Into<String>>) -> Self {
         self.words.extend(words.into_iter().map(Into::into));
+        self
+    }
+
+    /// Adds the argument `prefix` + `path`, and declares that the program uses this path of the machine.
+    ///
+    /// A relative path starts at the working directory. The program does not start if a link in the path is refused.
+    pub fn path_arg(mut self, prefix: &str, path: impl AsRef<Path>, access: Access) -> Self {
+        let path = path.as_ref();
+        self.paths.push(PathUse { path: path.into(), access, word: Some(self.words.len()) });
+        self.arg(format!("{prefix}{}", path.display()))
+    }
+
+    /// Declares paths that the program learns in another way than by [`Program::path_arg`]. They are checked, but not pinned.
+    pub fn uses(mut self, paths: impl IntoIterator<Item: Into<PathBuf>>, access: Access) -> Self {
+        self.paths.extend(paths.into_iter().map(|path| PathUse { path: path.into(), access, word: None }));
         self
     }
 

@@ -7,7 +7,7 @@ mod hash;
 pub use hash::{Algorithm, Checksum};
 
 use crate::host::{Fetched, Host, Source, Template, cannot, without_password};
-use crate::process::Program;
+use crate::process::{Access, Program};
 use crate::{Args, ArgumentError, Failure, python};
 use saltern_wire::{Map, Value};
 use std::cell::{Cell, OnceCell};
@@ -57,7 +57,9 @@ impl Origin {
     /// A complaint if it is a file of the host that is not there, or not yet.
     pub fn lacking(&self, host: &Host) -> Option<String> {
         let Source::Local(path) = self.source() else { return None };
-        (!host.is_file(path)).then(|| format!("Local file source {path} does not exist"))
+        // Fetching it reports a refused link.
+        (!host.is_file(path) && host.check_parents(path).is_ok())
+            .then(|| format!("Local file source {path} does not exist"))
     }
 
     /// The permission bits that the tree has noted for it.
@@ -146,7 +148,7 @@ impl Origin {
     fn exists(&self, host: &Host) -> Result<bool, Failure> {
         Ok(match self.source() {
             Source::Tree { saltenv, path } => host.tree().file(saltenv, path)?.is_some(),
-            Source::Local(path) => host.is_file(path),
+            Source::Local(path) => host.check_parents(path).map(|()| host.is_file(path))?,
             Source::Remote => self.get(host, &self.url).map(|fetched| self.downloaded.set(Some(fetched))).is_ok(),
         })
     }
@@ -162,8 +164,9 @@ impl Origin {
             .args(["--batch", "--no-autostart", "--no-auto-key-retrieve", "--trust-model=always", "--status-fd=1"])
             .args(self.args.text("gnupghome")?.map(|folder| format!("--homedir={folder}")))
             .args(keyring.into_iter().flatten())
-            .args(["--verify", "--"])
-            .args(detached.iter().chain([signed]).map(|file| file.path().to_string_lossy()));
+            .uses(self.args.text("gnupghome")?.into_iter().chain(self.args.text("keyring")?), Access::ByName)
+            .args(["--verify", "--"]);
+        let gpg = detached.iter().chain([signed]).fold(gpg, |gpg, file| gpg.path_arg("", file.path(), Access::Open));
         let ran = host.query(&gpg)?;
         // VALIDSIG names the key and its primary key, but stands behind expired and revoked ones too.
         let good = ran.stdout.split("\n[GNUPG:] NEWSIG").filter(|signature| signature.contains("\n[GNUPG:] GOODSIG "));

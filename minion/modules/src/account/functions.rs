@@ -1,7 +1,7 @@
 //! The execution functions `user.*` and `group.*`.
 
 use super::{Group, NAME_SIGNS, Row, User, group, name, names, user};
-use crate::{Args, Function, Host, HostMut, Outcomes, Program};
+use crate::{Access, Args, Function, Host, HostMut, Outcomes, Program};
 use saltern_wire::Value;
 use serde_json::json;
 use std::collections::BTreeSet;
@@ -78,6 +78,7 @@ fn usermod(host: &HostMut, args: &Args) -> Outcomes {
     let usermod = host
         .tool("usermod")
         .args(args.options(&options)?)
+        .uses(args.filled_line("home")?, Access::ByName)
         .args(args.get("groups").map(|_| groups))
         .args(args.switches(&[("persist", "--move-home"), ("append", "--append")])?);
     run(host, &usermod.arg(name(args)?))

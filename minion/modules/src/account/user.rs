@@ -5,7 +5,7 @@
 use super::password::Password;
 use super::{GECOS, Group, Row, Update, User, attributes, name, names, number};
 use crate::host::Permissions;
-use crate::{Args, ArgumentError, Failure, Found, Host, HostMut, Looked, Program, Report, State, parameters};
+use crate::{Access, Args, ArgumentError, Failure, Found, Host, HostMut, Looked, Program, Report, State, parameters};
 use saltern_wire::Value;
 use serde_json::json;
 use std::collections::BTreeSet;
@@ -97,6 +97,7 @@ fn useradd(host: &Host, args: &Args) -> Result<Program, Failure> {
         .args(uid_options(args)?)
         .args(group)
         .args(args.options(&[("home", "--home-dir"), ("shell", "--shell")])?)
+        .uses(args.filled_line("home")?, Access::ByName)
         .args(args.switches(&[("system", "--system"), ("nologinit", "--no-log-init")])?)
         .arg(if args.flag("createhome", true)? { "--create-home" } else { "--no-create-home" })
         .args([comment_option(&gecos(Default::default(), args)?), name]))
@@ -159,9 +160,10 @@ fn compare(host: &Host, user: &User, args: &Args) -> Result<Update, Failure> {
     let home = args.filled_line("home")?.unwrap_or_else(|| user.home.clone());
     if home != user.home {
         let moves = args.flag("persist_home", false)?.then(|| "--move-home".into());
-        update.add("home", home.as_str(), usermod([format!("--home={home}")].into_iter().chain(moves).collect()));
+        let program = usermod([format!("--home={home}")].into_iter().chain(moves).collect());
+        update.add("home", home.as_str(), program.uses([&home], Access::ByName));
     }
-    if args.flag("createhome", true)? && host.metadata(&home)?.is_none() {
+    if args.flag("createhome", true)? && host.file_type(&home)?.is_none() {
         update.changes.insert(NO_HOME.into(), home.into());
     }
     if let Some(shell) = args.filled_line("shell")?.filter(|shell| *shell != user.shell) {

@@ -12,7 +12,6 @@ use crate::source::Origin;
 use crate::{Args, ArgumentError, Change, Failure, Fetched, Found, Host, HostMut, Looked, Report};
 use serde_json::json;
 use std::cell::OnceCell;
-use std::collections::BTreeSet;
 use std::path::{Path, PathBuf};
 
 /// The version in the record while an archive is being unpacked.
@@ -59,12 +58,12 @@ pub(super) fn look(host: &Host, args: &Args) -> Looked {
     args.at_most_one(&["skip_files_list_verify", "skip_verify"])?;
     args.at_most_one(&["clean", "clean_parent"])?;
     let (name, record) = (absolute(host, args, "name")?, Record::read(host, args)?);
-    if host.is_file(&name) {
+    if host.metadata(&name)?.is_some_and(|found| found.is_file()) {
         return Err(cannot("extract to", name)("it is a file"));
     }
     if args.filled("if_missing").is_some() && !record.is(UNFINISHED) {
         let path = absolute(host, args, "if_missing")?;
-        if host.metadata(&path)?.is_some() {
+        if host.file_type(&path)?.is_some() {
             return Found::as_wanted(format!("Path {path} exists"));
         }
     }
@@ -90,8 +89,11 @@ impl Extraction {
         if is_known && args.flag("skip_files_list_verify", false)? && host.is_folder(&self.folder) {
             return Found::as_wanted("The archive has the hash of the one that was extracted");
         }
-        let list =
-            if is_known { self.record.list.clone() } else { self.format.list(host, args, self.archive(host)?)? };
+        let list = if is_known {
+            self.record.list.clone()
+        } else {
+            self.format.list(host, args, self.archive(host)?.path())?
+        };
         let members = self.format.members(&list)?;
         self.check_top_level(&members)?;
         let (is_complete, in_the_way) = self.survey(host, &members)?;
@@ -121,15 +123,15 @@ impl Extraction {
     }
 
     /// The archive on this machine, fetched and checked once.
-    fn archive(&self, host: &Host) -> Result<&Path, Failure> {
+    fn archive(&self, host: &Host) -> Result<&Fetched, Failure> {
         if let Some(archive) = self.archive.get() {
-            return Ok(archive.path());
+            return Ok(archive);
         }
         let archive = self.origin.fetch(host)?;
         if !self.origin.is_remote() {
             self.origin.check_hash(host, &archive)?;
         }
-        Ok(self.archive.get_or_init(|| archive).path())
+        Ok(self.archive.get_or_init(|| archive))
     }
 
     /// What tells this archive from an earlier one of the same source. A download without a hash is taken to stay the same.
@@ -140,9 +142,10 @@ impl Extraction {
         if self.origin.is_remote() && !self.args.flag("use_etag", false)? {
             return Ok("unverified".into());
         }
-        let path = self.archive(host)?;
-        let hash = std::fs::File::open(path).and_then(|file| Ok(blake3::Hasher::new().update_reader(file)?.finalize()));
-        Ok(hash.map_err(cannot("read", path))?.to_string())
+        let archive = self.archive(host)?;
+        let mut hasher = blake3::Hasher::new();
+        hasher.update_reader(archive.open()?).map_err(cannot("read", archive.path()))?;
+        Ok(hasher.finalize().to_string())
     }
 
     fn check_top_level(&self, members: &[Member]) -> Result<(), Failure> {
@@ -219,7 +222,11 @@ impl Extraction {
 
     fn give_to_owner(&self, host: &HostMut, paths: &[PathBuf]) -> Result<(), Failure> {
         let owner = self.owner.permissions(host)?;
-        paths.iter().try_for_each(|path| host.set_permissions_below(&self.folder, path, owner))
+
+        // A directory comes after its content. Once it is the user's, the hard links in it may be refused.
+        let mut paths = Vec::from_iter(paths);
+        paths.sort();
+        paths.iter().rev().try_for_each(|path| host.set_permissions_below(&self.folder, path, owner))
     }
 
     fn extract(&self, host: &HostMut, members: &[Member], mut removed: Vec<PathBuf>) -> Result<Report, Failure> {
@@ -241,10 +248,7 @@ impl Extraction {
             host.create_folders_with(folder, Permissions { gid: None, ..owner })?;
             changes["directories_created"] = json!([format!("{}/", folder.display())]);
         }
-        // An archive need not list its folders, and the programs write through a link in the place of one.
-        let parents: BTreeSet<&Path> = members.iter().filter_map(|member| member.path.parent()).collect();
-        host.guarding(folder, || parents.iter().try_for_each(|parent| host.follow(folder.join(parent)).map(drop)))?;
-        self.format.unpack(host, args, archive, folder)?;
+        self.format.unpack(host, args, archive.path(), members, folder)?;
         if self.format == Format::Zip && !args.flag("extract_perms", true)? {
             for member in members {
                 let mode = if member.kind == Kind::Folder { 0o777 } else { 0o666 } & !host.umask();

@@ -1,6 +1,7 @@
 //! Listing and unpacking, by GNU `tar` and Info-ZIP's `unzip`.
 
-use crate::{Args, ArgumentError, Failure, Host, HostMut, Program};
+use crate::{Access, Args, ArgumentError, Failure, Host, HostMut, Program};
+use std::collections::BTreeSet;
 use std::ffi::OsString;
 use std::os::unix::ffi::OsStringExt;
 use std::path::{Component, Path, PathBuf};
@@ -57,7 +58,7 @@ impl Format {
                     "--show-transformed-names",
                 ])
             }
-            Self::Zip => unzip().args(["-Z1", &archive.to_string_lossy()]),
+            Self::Zip => unzip().arg("-Z1").path_arg("", archive, Access::Open),
         };
         host.query(&program)?.checked()
     }
@@ -84,8 +85,15 @@ impl Format {
         Ok(members)
     }
 
-    /// Unpacks into an existing folder, over what is there.
-    pub(super) fn unpack(self, host: &HostMut, args: &Args, archive: &Path, folder: &Path) -> Result<(), Failure> {
+    /// Unpacks `members` into an existing folder, over what is there.
+    pub(super) fn unpack(
+        self,
+        host: &HostMut,
+        args: &Args,
+        archive: &Path,
+        members: &[Member],
+        folder: &Path,
+    ) -> Result<(), Failure> {
         let program = match self {
             Self::Tar => tar(args, archive)?.arg("-x"),
             Self::Zip => {
@@ -98,9 +106,10 @@ impl Format {
                 };
                 let excluded = super::names(args, "excludes")?;
                 let unzip = unzip().env("UNZIP", password).arg("-o").args(args.words("options")?).args(["-d", "."]);
-                unzip.arg(archive.to_string_lossy()).args((!excluded.is_empty()).then_some("-x")).args(excluded)
+                unzip.path_arg("", archive, Access::Open).args((!excluded.is_empty()).then_some("-x")).args(excluded)
             }
         };
+        let program = program.uses(parents(members.iter().map(|member| member.path.as_path())), Access::ByName);
         let program = program.runas(args.text("runas")?).cwd(Some(host.followed(folder).display().to_string()));
         host.run(&program)?.checked().map(drop)
     }
@@ -119,7 +128,12 @@ pub(super) fn top_level(members: &[Member]) -> Vec<Member> {
         let path: PathBuf = member.path.iter().take(1).collect();
         Member { kind: if path == member.path { member.kind } else { Kind::Folder }, path }
     };
-    members.iter().map(top).collect::<std::collections::BTreeSet<_>>().into_iter().collect()
+    members.iter().map(top).collect::<BTreeSet<_>>().into_iter().collect()
+}
+
+/// Returns the directories that hold `members`. An archive need not list them, and the programs write through a link in their place.
+pub(super) fn parents<'a>(members: impl Iterator<Item = &'a Path>) -> BTreeSet<&'a Path> {
+    members.filter_map(Path::parent).map(|parent| parent.strip_prefix("/").unwrap_or(parent)).collect()
 }
 
 /// The words of `options`, without the short options in `dropped`. A first word of letters, such as `xzf`, gets a dash.
@@ -136,7 +150,10 @@ pub(super) fn tar_options(args: &Args, dropped: &str) -> Result<Vec<String>, Arg
 }
 
 fn tar(args: &Args, archive: &Path) -> Result<Program, ArgumentError> {
-    Ok(Program::new("tar").args(["--force-local", "-f", &archive.to_string_lossy()]).args(tar_options(args, "xvf")?))
+    Ok(Program::new("tar")
+        .arg("--force-local")
+        .path_arg("--file=", archive, Access::Open)
+        .args(tar_options(args, "xvf")?))
 }
 
 fn unzip() -> Program {
@@ -144,7 +161,7 @@ fn unzip() -> Program {
 }
 
 /// The first text of a line that is quoted as in C.
-fn unquoted(line: &str) -> PathBuf {
+pub(super) fn unquoted(line: &str) -> PathBuf {
     let (mut rest, mut name) = (line.split_once('"').unwrap_or_default().1.as_bytes(), Vec::new());
     loop {
         let (byte, len) = match rest {

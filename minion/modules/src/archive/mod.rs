@@ -7,12 +7,12 @@ mod format;
 
 use crate::args::check_options;
 use crate::file::absolute;
-use crate::{Args, ArgumentError, Failure, Function, Host, HostMut, Outcomes, Program, State, parameters};
+use crate::{Access, Args, ArgumentError, Failure, Function, Host, HostMut, Outcomes, Program, State, parameters};
 use format::{Format, Kind, Member};
 use saltern_wire::Value;
 use saltern_wire::target::Glob;
 use serde_json::json;
-use std::path::Path;
+use std::path::{Path, PathBuf};
 
 pub(super) const STATES: &[State] = &[State {
     name: "archive.extracted",
@@ -67,9 +67,9 @@ fn trimmed(args: &Args, names: impl Iterator<Item = String>) -> Result<Value, Ar
     Ok(names.take(most.unwrap_or(usize::MAX)).collect())
 }
 
-/// `sources` with patterns expanded, behind the `--` that keeps them from being options.
+/// `sources` with patterns expanded.
 fn sources(host: &Host, args: &Args) -> Result<Vec<String>, Failure> {
-    let mut words = vec!["--".to_owned()];
+    let mut words = Vec::new();
     for name in names(args, "sources")? {
         let base = args.text("cwd")?.filter(|_| !name.starts_with('/')).unwrap_or_default();
         let pattern = Path::new(&base).join(&name);
@@ -81,11 +81,15 @@ fn sources(host: &Host, args: &Args) -> Result<Vec<String>, Failure> {
     Ok(words)
 }
 
+/// Runs `program` in `cwd` and as `runas`, and returns what it printed.
+fn run(host: &HostMut, args: &Args, program: Program) -> Result<String, Failure> {
+    let cwd = args.text("cwd")?.map(|cwd| host.path(cwd).display().to_string());
+    host.run(&program.cwd(cwd).runas(args.text("runas")?))?.checked()
+}
+
 fn lines(host: &HostMut, args: &Args, program: Program) -> Outcomes {
     let program = Program { merges_output: true, output_bytes_max: host.context.output_bytes_max, ..program };
-    let cwd = args.text("cwd")?.map(|cwd| host.path(cwd).display().to_string());
-    let said = host.run(&program.cwd(cwd).runas(args.text("runas")?))?.checked()?;
-    Ok(Value::from_iter(said.lines()).into())
+    Ok(Value::from_iter(run(host, args, program)?.lines()).into())
 }
 
 fn tar(host: &HostMut, args: &Args) -> Outcomes {
@@ -93,19 +97,67 @@ fn tar(host: &HostMut, args: &Args) -> Outcomes {
     let long =
         ["exclude", "strip-components", "zstd", "numeric-owner", "no-same-owner", "one-file-system", "acls", "xattrs"];
     check_options(&options, "cxtrudvzjJaphkmoS", &long)?;
-    let tar = Program::new("tar").args(["--force-local".into(), format!("--file={}", args.required_text("tarfile")?)]);
-    let tar = tar.args(args.text("dest")?.map(|folder| format!("--directory={folder}")));
-    lines(host, args, tar.args(options).args(sources(host, args)?))
+    let has = |letters: &str| {
+        options.iter().any(|option| !option.starts_with("--") && option.contains(|letter| letters.contains(letter)))
+    };
+
+    // With -a, the name of the archive chooses its compression.
+    let tarfile = args.required_text("tarfile")?;
+    let tarfile_access = match (has("cru"), has("a")) {
+        (true, true) => Access::ByName,
+        (true, false) => Access::Create,
+        (false, _) => Access::Open,
+    };
+    let mut tar = Program::new("tar").arg("--force-local").path_arg("--file=", &tarfile, tarfile_access);
+
+    let dest = args.text("dest")?;
+    if let Some(dest) = &dest {
+        tar = tar.path_arg("--directory=", dest, Access::Open);
+    }
+    let dest = Path::new(dest.as_deref().unwrap_or_default());
+
+    let sources = sources(host, args)?;
+    if has("x") {
+        let members = members_to_extract(host, args, &tarfile)?;
+        let parents = format::parents(members.iter().map(PathBuf::as_path));
+        tar = tar.uses(parents.into_iter().map(|parent| dest.join(parent)), Access::ByName);
+    } else if has("crud") {
+        let access = if has("h") { Access::Tree } else { Access::Entry };
+        tar = tar.uses(sources.iter().map(|source| dest.join(source)), access);
+    }
+    lines(host, args, tar.args(&options).arg("--").args(sources))
+}
+
+/// Returns the names under which `tar` with these options would extract the members of `tarfile`.
+fn members_to_extract(host: &HostMut, args: &Args, tarfile: &str) -> Result<Vec<PathBuf>, Failure> {
+    let list = Program::new("tar")
+        .arg("--force-local")
+        .path_arg("--file=", tarfile, Access::Open)
+        .args(format::tar_options(args, "xvf")?)
+        .args(["--list", "--quoting-style=c", "--show-transformed-names"]);
+    Ok(run(host, args, list)?.lines().map(format::unquoted).collect())
 }
 
 fn gzip(host: &HostMut, args: &Args, program: &str, argument: &str) -> Outcomes {
     let options = args.words("options")?;
     check_options(&options, "fknNqv123456789", &["best", "fast", "force", "keep", "verbose"])?;
-    lines(host, args, Program::new(program).args(options).arg(absolute(host, args, argument)?))
+    // With -f, gzip follows a link at the last name.
+    let file = absolute(host, args, argument)?;
+    lines(
+        host,
+        args,
+        Program::new(program).args(options).path_arg("", &file, Access::Entry).uses([file], Access::ByName),
+    )
 }
 
 fn zip(host: &HostMut, args: &Args) -> Outcomes {
-    lines(host, args, Program::new("zip").arg("-r").arg(absolute(host, args, "zip_file")?).args(sources(host, args)?))
+    let archive = absolute(host, args, "zip_file")?;
+    let sources = sources(host, args)?;
+
+    // zip adds an extension to a name that has none, and follows every link among its sources.
+    let zip = Program::new("zip").uses([archive.clone(), format!("{archive}.zip")], Access::ByName);
+    let zip = zip.arg("-r").path_arg("", &archive, Access::Entry).uses(&sources, Access::Tree);
+    lines(host, args, zip.arg("--").args(sources))
 }
 
 fn unzip(host: &HostMut, args: &Args) -> Outcomes {
@@ -115,9 +167,9 @@ fn unzip(host: &HostMut, args: &Args) -> Outcomes {
     let excluded: Vec<Glob> = names(args, "excludes")?.iter().map(|name| Glob::new(name)).collect();
     let names =
         trimmed(args, members.iter().map(Member::name).filter(|name| !excluded.iter().any(|glob| glob.matches(name))))?;
-    let mkdir = Program::new("mkdir").args(["-p", &host.path(&folder).to_string_lossy()]);
+    let mkdir = Program::new("mkdir").arg("-p").path_arg("", host.path(&folder), Access::ByName);
     host.run(&mkdir.runas(args.text("runas")?))?.checked()?;
-    Format::Zip.unpack(host, args, archive.path(), folder.as_ref())?;
+    Format::Zip.unpack(host, args, archive.path(), &members, folder.as_ref())?;
     Ok(names.into())
 }
 

@@ -121,6 +121,7 @@ fn program(context: &Context, args: &Args, words: Vec<String>) -> Result<Program
         timeout: args.seconds("timeout")?,
         merges_output: false,
         output_bytes_max: context.output_bytes_max,
+        paths: Vec::new(),
     })
 }
 

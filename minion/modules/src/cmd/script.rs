@@ -1,11 +1,12 @@
 //! Scripts: fetched, perhaps rendered, and run from a temporary file that only their user can read.
 
 use crate::host::{Permissions, cannot};
+use crate::paths::{Refusal, TemporaryFile};
 use crate::source::Origin;
 use crate::{Args, Failure, Host, Program};
 use saltern_wire::Value;
 use std::io::Write;
-use tempfile::TempPath;
+use std::path::Path;
 
 /// The content of the script that `source` names.
 pub(crate) fn content(host: &Host, args: &Args) -> Result<Vec<u8>, Failure> {
@@ -16,17 +17,27 @@ pub(crate) fn content(host: &Host, args: &Args) -> Result<Vec<u8>, Failure> {
     }
 }
 
-/// Writes a script for the user of `program`: into its `cwd` if it has one, which is the way round a `/tmp` with `noexec`.
-pub(super) fn write(host: &Host, program: &Program, content: &[u8]) -> Result<TempPath, Failure> {
-    let folder = program.cwd.as_ref().map_or_else(std::env::temp_dir, Into::into);
+/// Writes a script for the user of `program`.
+///
+/// The script goes into `cwd`, which is the way round a `/tmp` with `noexec`. If another user could replace it there, it goes into
+/// the temporary directory.
+pub(super) fn write(host: &Host, program: &Program, content: &[u8]) -> Result<TemporaryFile, Failure> {
     let uid = program.runas.as_ref().and_then(|user| host.uid(user));
-    let write = || -> std::io::Result<TempPath> {
-        let mut file = tempfile::NamedTempFile::with_prefix_in(".saltern-", &folder)?;
+    let write_into = |directory: &Path| -> std::io::Result<TemporaryFile> {
+        let (script, mut file) = TemporaryFile::create(directory, "", uid, uid)?;
         file.write_all(content)?;
-        Permissions { uid, ..Permissions::mode(0o500) }.apply(file.as_file())?;
-        Ok(file.into_temp_path())
+        Permissions { uid, ..Permissions::mode(0o500) }.apply(&file)?;
+        Ok(script)
     };
-    write().map_err(cannot("write the script to", folder))
+
+    if let Some(cwd) = program.cwd.as_deref().map(Path::new).filter(|cwd| cwd.is_absolute()) {
+        match write_into(cwd) {
+            Err(error) if Refusal::caused(&error) => {}
+            written => return written.map_err(cannot("write the script to", cwd)),
+        }
+    }
+    let directory = std::env::temp_dir();
+    write_into(&directory).map_err(cannot("write the script to", &directory))
 }
 
 /// The words of `args`, which is a list or a line. No shell reads them: the right to run one script is no right to run more.
@@ -35,6 +46,6 @@ pub(super) fn arguments(args: &Args) -> Result<Vec<String>, Failure> {
 }
 
 /// Lets `shell`, which ends in `-c`, run a script with `words` as they are and with `line` as the shell reads it.
-pub(super) fn command(shell: Program, script: &TempPath, line: &str, words: Vec<String>) -> Program {
-    shell.arg(format!(r#""$0" "$@" {line}"#)).arg(script.to_string_lossy()).args(words)
+pub(super) fn command(shell: Program, script: &TemporaryFile, line: &str, words: Vec<String>) -> Program {
+    shell.arg(format!(r#""$0" "$@" {line}"#)).arg(script.path().to_string_lossy()).args(words)
 }

@@ -3,7 +3,7 @@
 use super::script;
 use crate::host::without_password;
 use crate::process;
-use crate::{Args, Change, Failure, Found, Host, HostMut, Looked, Program, Report, State, parameters, python};
+use crate::{Access, Args, Change, Failure, Found, Host, HostMut, Looked, Program, Report, State, parameters, python};
 use saltern_wire::{Map, Value};
 use serde_json::json;
 
@@ -76,7 +76,7 @@ fn look_at_script(host: &Host, args: &Args) -> Looked {
         let report = execute(host, args, program, format!("Command '{}' run", without_password(&name)))?;
         if args.flag("bg", false)? {
             // The shell may not have opened it yet.
-            let _ = file.keep();
+            file.keep();
         }
         Ok(report)
     })
@@ -110,6 +110,12 @@ fn shell(host: &Host, args: &Args) -> Result<Program, Failure> {
 /// Moves `program` below another root, with `/dev`, `/proc` and `/sys` in a mount namespace that ends with it.
 fn chroot(mut program: Program, root: String) -> Program {
     const ENTER: &str = r#"for it in dev proc sys; do [ ! -d "$0/$it" ] || mount --rbind "/$it" "$0/$it" || exit; done; exec chroot "$@""#;
+    // The shell of that root runs with the permissions of `runas`, but the mounts are made as root.
+    let is_root = program.runas.as_deref().is_none_or(|user| matches!(user, "root" | "0"));
+    let shell_access = if is_root { Access::Execute } else { Access::ByName };
+    let mount_points = ["dev", "proc", "sys"].map(|name| format!("{root}/{name}"));
+    program = program.uses([&root], shell_access).uses(mount_points, Access::ByName);
+
     let owner: Vec<String> =
         [program.runas.take().or(Some("0".into())), program.group.take()].into_iter().flatten().collect();
     let (owner, folder) = (format!("--userspec={}", owner.join(":")), program.cwd.take().unwrap_or_else(|| "/".into()));

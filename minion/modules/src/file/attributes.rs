@@ -1,7 +1,8 @@
 //! The arguments `attrs` (the flags of `chattr`) and `selinux` (the file's label; no rule is added to the policy).
 
 use crate::host::cannot;
-use crate::{Args, ArgumentError, Failure, Host, HostMut, Program};
+use crate::paths::LastLink;
+use crate::{Access, Args, ArgumentError, Failure, Host, HostMut, Program};
 use saltern_wire::{Map, Value};
 use serde_json::json;
 use std::collections::BTreeSet;
@@ -22,7 +23,7 @@ pub(super) fn wanted_flags(args: &Args) -> Result<Option<BTreeSet<char>>, Argume
 }
 
 fn flags(host: &Host, path: &Path) -> Result<BTreeSet<char>, Failure> {
-    let line = host.query(&Program::new("lsattr").args(["-d", &host.path(path).to_string_lossy()]))?.checked()?;
+    let line = host.query(&Program::new("lsattr").arg("-d").path_arg("", host.path(path), Access::Entry))?.checked()?;
     Ok(line.chars().take_while(|flag| *flag != ' ').filter(|flag| FLAGS.contains(*flag)).collect())
 }
 
@@ -33,7 +34,10 @@ fn relabelled(host: &Host, args: &Args, path: &Path) -> Result<Option<(String, S
         return Ok(None);
     }
     let mut label = [0u8; 4096];
-    let len = rustix::fs::lgetxattr(host.path(path), LABEL, &mut label[..])
+    let len = host
+        .resolver()
+        .locate(path, LastLink::Keep)
+        .and_then(|place| Ok(rustix::fs::lgetxattr(place.pinned_path(), LABEL, &mut label[..])?))
         .map_err(cannot("read the SELinux label of", path))?;
     let old = String::from_utf8_lossy(&label[..len]).trim_end_matches('\0').to_owned();
     let parts = ["seuser", "serole", "setype", "serange"].into_iter().zip(old.splitn(4, ':'));
@@ -70,7 +74,7 @@ pub(super) fn around(
     let done = work().and_then(|()| {
         let Some((_, new)) = relabelled(host, args, path)? else { return Ok(()) };
         let flags = rustix::fs::XattrFlags::empty();
-        host.at("label", path, |real| Ok(rustix::fs::lsetxattr(real, LABEL, new.as_bytes(), flags)?))
+        host.at("label", path, |place| Ok(rustix::fs::lsetxattr(place.pinned_path(), LABEL, new.as_bytes(), flags)?))
     });
     done.and(wanted.map_or(Ok(()), |wanted| set_flags(host, path, &wanted)))
 }
@@ -82,7 +86,7 @@ fn set_flags(host: &HostMut, path: &Path, wanted: &BTreeSet<char>) -> Result<(),
     let word = |flag: &char| format!("{}{flag}", if wanted.contains(flag) { '+' } else { '-' });
     let words: Vec<String> = flags(host, path)?.symmetric_difference(wanted).map(word).collect();
     if !words.is_empty() {
-        host.run(&Program::new("chattr").args(words).arg(host.path(path).to_string_lossy()))?.checked()?;
+        host.run(&Program::new("chattr").args(words).path_arg("", host.path(path), Access::Entry))?.checked()?;
     }
     Ok(())
 }

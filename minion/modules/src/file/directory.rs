@@ -4,6 +4,7 @@ use super::{Ownership, absolute, clean, ensure_parent, ownership, paths, recurse
 use crate::{Args, ArgumentError, Failure, Found, Host, HostMut, Looked, Report, python};
 use saltern_wire::{Map, Value};
 use serde_json::json;
+use std::os::unix::fs::MetadataExt;
 use std::path::{Path, PathBuf};
 
 const RECURSE_WORDS: [&str; 6] = ["user", "group", "mode", "ignore_files", "ignore_dirs", "silent"];
@@ -66,9 +67,15 @@ impl Wanted {
             let behind = (follows && found.is_symlink()).then(|| host.follow(&path)).transpose()?;
             let found = if behind.is_some() { host.metadata(&path)? } else { Some(found) };
             let Some((ownership, found)) = ownership.zip(found) else { continue };
+            let mut ownership = ownership.clone();
+            if path == folder && found.is_symlink() {
+                // Given to a user who does not own its target, the link would be refused from then on.
+                let target_owner = host.metadata(folder)?.map(|target| target.uid());
+                ownership.user.take_if(|user| host.uid(user) != target_owner);
+            }
             let changes = ownership.changes(host, &found);
             if !changes.is_empty() {
-                mends.push(Mend { path, behind, ownership: ownership.clone(), changes });
+                mends.push(Mend { path, behind, ownership, changes });
             }
         }
         Ok(mends)
@@ -83,6 +90,7 @@ pub(super) fn look(host: &Host, args: &Args) -> Looked {
         return create(host, args.clone(), name, wanted.own);
     }
     let folder = PathBuf::from(&name);
+    host.follow(&folder)?;
     let mends = wanted.mends(host, args, &folder)?;
     let mut strays = Vec::new();
     if args.flag("clean", false)? {

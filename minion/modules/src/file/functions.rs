@@ -3,10 +3,11 @@
 use super::queries::{self, answer, not_found};
 use super::{Ownership, TextFile, absolute, block, lines, ownership, paths, replace, symlink};
 use crate::host::{Permissions, cannot};
+use crate::paths::{LastLink, Place};
 use crate::{Args, Failure, Function, HostMut, Look, Outcomes};
+use rustix::fs::OFlags;
 use saltern_wire::Value;
 use serde_json::json;
-use std::fs::{self, File};
 use std::io::Write;
 use std::os::unix::fs::FileExt;
 use std::path::{Path, PathBuf};
@@ -28,8 +29,10 @@ pub(crate) const FUNCTIONS: &[Function] = &[
         chown(host, args, false)
     }),
     Function::writes("file.link", "Makes a hard link.", |host, args| {
-        let source = host.path(absolute(host, args, "src")?);
-        host.at("make the link", absolute(host, args, "path")?.as_ref(), |real| fs::hard_link(source, real))?;
+        let source = absolute(host, args, "src")?;
+        host.at("make the link", absolute(host, args, "path")?.as_ref(), |place| {
+            place.create_hard_link(&host.resolver().locate(source.as_ref(), LastLink::Keep)?)
+        })?;
         answer(true)
     }),
     Function::writes("file.makedirs", "Makes the folders of a path up to its last slash.", |host, args| {
@@ -57,8 +60,11 @@ pub(crate) const FUNCTIONS: &[Function] = &[
         },
     ),
     Function::writes("file.rename", "Renames a file or folder.", |host, args| {
-        let to = host.path(absolute(host, args, "dst")?);
-        host.at("rename", absolute(host, args, "src")?.as_ref(), |real| fs::rename(real, to)).and(answer(true))
+        let to = absolute(host, args, "dst")?;
+        host.at("rename", absolute(host, args, "src")?.as_ref(), |place| {
+            place.rename(&host.resolver().locate(to.as_ref(), LastLink::Keep)?)
+        })?;
+        answer(true)
     }),
     Function::writes(
         "file.replace",
@@ -68,7 +74,7 @@ pub(crate) const FUNCTIONS: &[Function] = &[
         },
     ),
     Function::writes("file.rmdir", "Removes an empty folder.", |host, args| {
-        host.at("remove", absolute(host, args, "path")?.as_ref(), fs::remove_dir).and(answer(true))
+        host.at("remove", absolute(host, args, "path")?.as_ref(), Place::remove_directory).and(answer(true))
     }),
     Function::writes("file.set_mode", "Sets the mode of a file.", |host, args| {
         let mode = ownership::mode(args, "mode")?;
@@ -84,8 +90,7 @@ pub(crate) const FUNCTIONS: &[Function] = &[
     }),
     Function::writes("file.truncate", "Cuts a file to a length in bytes.", |host, args| {
         let (path, length) = (host.follow(absolute(host, args, "path")?)?, args.integer("length")?.unwrap_or(0));
-        host.at("truncate", &path, |real| File::options().write(true).open(real)?.set_len(length))
-            .and(answer(Value::Null))
+        host.at("truncate", &path, |place| place.open(OFlags::WRONLY)?.set_len(length)).and(answer(Value::Null))
     }),
     Function::writes("file.uncomment", "Takes the comment sign from the lines that match.", |host, args| {
         edit(host, args, lines::uncomment)
@@ -109,8 +114,8 @@ fn given_lines(args: &Args) -> Result<(String, usize), Failure> {
 /// In place, so that a program that has the file open goes on writing to it.
 fn append(host: &HostMut, args: &Args) -> Outcomes {
     let (path, (text, count)) = (absolute(host, args, "path")?, given_lines(args)?);
-    host.at("append to", &host.follow(&path)?, |real| {
-        let (mut file, mut last) = (File::options().read(true).append(true).open(real)?, *b"\n");
+    host.at("append to", &host.follow(&path)?, |place| {
+        let (mut file, mut last) = (place.open(OFlags::RDWR | OFlags::APPEND)?, *b"\n");
         file.read_at(&mut last, file.metadata()?.len().saturating_sub(1))?;
         file.write_all(if last == *b"\n" { text } else { format!("\n{text}") }.as_bytes())
     })?;

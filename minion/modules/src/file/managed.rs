@@ -3,6 +3,7 @@
 use super::content::Content;
 use super::{Ownership, absolute, attributes, diff, ensure_parent, ownership};
 use crate::host::{CACHE_FOLDER, Permissions, cannot};
+use crate::paths::TemporaryFile;
 use crate::source::Origin;
 use crate::{Args, Failure, Found, Host, HostMut, Looked, Program, Report};
 use saltern_wire::{Map, Value};
@@ -52,7 +53,7 @@ pub(super) fn look(host: &Host, args: &Args) -> Looked {
             return file.compare(host, None);
         }
     } else if keeps_mode {
-        let source = origin.fetch(host)?.path().metadata().map_err(cannot("look at", &origin.url))?;
+        let source = origin.fetch(host)?.open()?.metadata().map_err(cannot("look at", &origin.url))?;
         file.ownership.mode = origin.mode(host)?.or(Permissions::of(&source).mode);
     }
     let content = Content::of_source(host, args, &origin, &file.name)?;
@@ -159,9 +160,10 @@ impl Managed {
             return attributes::around(host, args, path, || host.set_permissions(path, permissions));
         };
         if host.link(path).is_some()
-            && let Some(behind) = host.metadata(path)?.filter(Metadata::is_file)
+            && let Ok(Some(behind)) = host.metadata(path)
+            && behind.is_file()
         {
-            // What replaces a link is as private as the file that the link led to, and never set-id.
+            // What replaces a link is as private as the file that the link led to, and never set-id. A refused link passes nothing on.
             let behind = Permissions::of(&behind);
             permissions = permissions.or(Permissions { mode: behind.mode.map(|mode| mode & 0o777), ..behind });
         }
@@ -176,15 +178,16 @@ impl Managed {
         for command in self.args.filled("check_cmd").map_or(Ok(Vec::new()), |_| self.args.texts("check_cmd"))? {
             let folder = self.args.filled_text("tmp_dir")?.map_or_else(std::env::temp_dir, |folder| host.path(folder));
             let (suffix, mut content) = (self.args.text("tmp_ext")?.unwrap_or_default(), content.open()?);
-            let copy = tempfile::NamedTempFile::with_suffix_in(suffix, &folder).and_then(|mut copy| {
-                io::copy(&mut content, &mut copy)?;
-                Permissions { mode: permissions.mode.map(|mode| mode & 0o770), ..permissions }.apply(copy.as_file())?;
-                Ok(copy.into_temp_path())
+            let reader = host.with_login(Program::default()).runas.and_then(|user| host.uid(&user));
+            let copy = TemporaryFile::create(&folder, &suffix, reader, permissions.uid).and_then(|(copy, mut file)| {
+                io::copy(&mut content, &mut file)?;
+                Permissions { mode: permissions.mode.map(|mode| mode & 0o770), ..permissions }.apply(&file)?;
+                Ok(copy)
             });
             let copy = copy.map_err(cannot("write a copy for check_cmd to", folder))?;
             let line = format!("{} \"$1\"", command.trim_end());
             let shell = host.grain("shell").unwrap_or("/bin/sh");
-            let ran = host.run(&Program::new(shell).args(["-c", &line, shell, &copy.to_string_lossy()]))?;
+            let ran = host.run(&Program::new(shell).args(["-c", &line, shell, &copy.path().to_string_lossy()]))?;
             if ran.retcode != 0 {
                 let said: String = [ran.stdout, ran.stderr]
                     .iter()

@@ -1,7 +1,7 @@
 //! `file.*`: files, folders and links. This file has the table of states; [`functions`] has what people run by hand.
 //!
-//! **Invariants.** Content is replaced in one step, with its owner and mode already set. A state that works through a folder does
-//! not follow the links of other users in it, unless it is told to. Names in a folder may be any bytes.
+//! **Invariants.** Content is replaced in one step, with its owner and mode already set. Links are followed by the rule of
+//! [`crate::paths`]. Names in a folder may be any bytes.
 //!
 //! **Caveat.** An edited file is a new file: other hard links keep the old content.
 
@@ -221,6 +221,7 @@ fn ensure_parent(
     folders: &Ownership,
     complaint: &str,
 ) -> Result<(), Failure> {
+    host.check_parents(path)?;
     match path.parent().filter(|parent| !host.is_folder(parent)) {
         None => Ok(()),
         Some(parent) if args.flag("makedirs", false)? => host.create_folders_with(parent, folders.permissions(host)?),

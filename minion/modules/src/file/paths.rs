@@ -2,10 +2,10 @@
 
 use super::{Ownership, absolute, ensure_parent, ownership};
 use crate::host::Permissions;
-use crate::{Args, ArgumentError, Failure, Found, Host, HostMut, Looked, Program, Report};
-use rustix::fs::{AtFlags, CWD, Timespec, Timestamps, UTIME_NOW};
+use crate::paths::LastLink;
+use crate::{Access, Args, ArgumentError, Failure, Found, Host, HostMut, Looked, Program, Report};
+use rustix::fs::{Timespec, Timestamps, UTIME_NOW};
 use serde_json::json;
-use std::fs;
 use std::io::{self, ErrorKind};
 use std::os::unix::fs::MetadataExt;
 use std::path::{Component, Path, PathBuf};
@@ -27,7 +27,7 @@ pub(super) fn absent(host: &Host, args: &Args) -> Looked {
 
 pub(super) fn exists(host: &Host, args: &Args) -> Looked {
     let name = absolute(host, args, "name")?;
-    match host.metadata(&name)? {
+    match host.file_type(&name)? {
         Some(_) => Found::as_wanted(format!("Path {name} exists")),
         None => Err(Failure::Failed(format!("Specified path {name} does not exist"))),
     }
@@ -35,7 +35,7 @@ pub(super) fn exists(host: &Host, args: &Args) -> Looked {
 
 pub(super) fn missing(host: &Host, args: &Args) -> Looked {
     let name = absolute(host, args, "name")?;
-    match host.metadata(&name)? {
+    match host.file_type(&name)? {
         Some(_) => Err(Failure::Failed(format!("Specified path {name} exists"))),
         None => Found::as_wanted(format!("Path {name} is missing")),
     }
@@ -60,7 +60,7 @@ pub(super) fn touch(host: &Host, args: &Args) -> Looked {
         let [last_access, last_modification] =
             times.map(|time| Timespec { tv_sec: time.unwrap_or(0), tv_nsec: time.map_or(UTIME_NOW, |_| 0) });
         let times = Timestamps { last_access, last_modification };
-        host.at("touch", &path, |real| Ok(rustix::fs::utimensat(CWD, real, &times, AtFlags::SYMLINK_NOFOLLOW)?))?;
+        host.at("touch", &path, |place| place.set_times(&times))?;
         Ok(report)
     })
 }
@@ -167,13 +167,14 @@ pub(super) fn move_over(host: &HostMut, args: &Args, from: &Path, to: &Path) -> 
     let aside = to.with_added_extension("saltern-old~");
     let is_in_the_way = (host.is_folder(from) || host.is_folder(to)) && host.symlink_metadata(to)?.is_some();
     let is_moved = host.at("move", from, |from| {
-        let (to, aside) = (host.path(to), host.path(&aside));
+        let to = host.resolver().locate(to, LastLink::Keep)?;
+        let aside = to.sibling(aside.file_name().unwrap_or_default());
         if is_in_the_way {
-            fs::rename(&to, &aside)?;
+            to.rename(&aside)?;
         }
-        let Err(error) = fs::rename(from, &to) else { return Ok(true) };
+        let Err(error) = from.rename(&to) else { return Ok(true) };
         if is_in_the_way {
-            fs::rename(aside, to)?;
+            aside.rename(&to)?;
         }
         if may_copy && error.kind() == ErrorKind::CrossesDevices { Ok(false) } else { Err(error) }
     })?;
@@ -181,8 +182,8 @@ pub(super) fn move_over(host: &HostMut, args: &Args, from: &Path, to: &Path) -> 
         return if is_in_the_way { host.remove(aside) } else { Ok(()) };
     }
     build_beside(host, to, |unfinished| {
-        let paths = [from, unfinished].map(|path| host.path(path).display().to_string());
-        host.run(&Program::new("cp").args(["-aT", "--"]).args(paths))?.checked().map(drop)
+        let copy = Program::new("cp").args(["-aT", "--"]).path_arg("", host.path(from), Access::Entry);
+        host.execute(&copy.path_arg("", host.path(unfinished), Access::Entry))
     })?;
     host.remove(from)
 }

@@ -2,9 +2,10 @@
 
 use super::{TextFile, expand_home, find, paths, replace};
 use crate::host::cannot;
+use crate::paths::LastLink;
 use crate::python::Regex;
 use crate::source::{Algorithm, Checksum};
-use crate::{Args, ArgumentError, Failure, Function, Host, Outcomes, Program, Returned};
+use crate::{Access, Args, ArgumentError, Failure, Function, Host, Outcomes, Program, Returned};
 use saltern_wire::Value;
 use serde_json::json;
 use std::fs::Metadata;
@@ -90,8 +91,10 @@ pub(super) fn not_found(path: &str) -> Failure {
     Failure::Failed(format!("Path not found: {path}"))
 }
 
-pub(super) fn path(host: &Host, args: &Args) -> Result<String, ArgumentError> {
-    Ok(expand_home(host, &args.required_text("path")?))
+pub(super) fn path(host: &Host, args: &Args) -> Result<String, Failure> {
+    let path = expand_home(host, &args.required_text("path")?);
+    host.check_parents(&path)?;
+    Ok(path)
 }
 
 /// The letter of `find -type` and Salt's word for what a file is.
@@ -110,7 +113,7 @@ pub(super) fn kind(found: &Metadata) -> (char, &'static str) {
 
 fn stats(host: &Host, args: &Args) -> Result<Value, Failure> {
     let (path, follows) = (path(host, args)?, args.flag("follow_symlinks", true)?);
-    let target = if follows { host.resolve(&path) } else { paths::normalized(path.as_ref()) };
+    let target = if follows { host.follow(&path)? } else { paths::normalized(path.as_ref()) };
     let found = host.symlink_metadata(&target)?.or(host.symlink_metadata(&path)?).ok_or_else(|| not_found(&path))?;
     let time = |seconds: i64, nanos: i64| seconds as f64 + nanos as f64 / 1e9;
     let mut stats = json!({
@@ -199,7 +202,8 @@ fn readdir(host: &Host, args: &Args) -> Outcomes {
 
 fn readlink(host: &Host, args: &Args) -> Outcomes {
     let path = path(host, args)?;
-    let target = std::fs::read_link(host.path(&path)).map_err(cannot("read the link", &path))?;
+    let target = host.resolver().locate(path.as_ref(), LastLink::Keep).and_then(|place| place.read_link());
+    let target = target.map_err(cannot("read the link", &path))?;
     answer(if args.flag("canonicalize", false)? { host.resolve(&path) } else { target }.to_string_lossy())
 }
 
@@ -215,7 +219,7 @@ fn grep(host: &Host, args: &Args) -> Outcomes {
     let paths = Some(host.glob(&path)?).filter(|paths| !paths.is_empty()).ok_or_else(|| not_found(&path))?;
     let grep =
         Program::new("grep").args(options).args([format!("--regexp={}", args.required_text("pattern")?), "--".into()]);
-    let grep = grep.args(paths.iter().map(|path| host.followed(path).display().to_string()));
+    let grep = paths.iter().fold(grep, |grep, path| grep.path_arg("", host.followed(path), Access::Open));
     let ran = host.query(&Program { output_bytes_max: host.context.output_bytes_max, ..grep })?;
     Ok(Returned { value: ran.to_value(), retcode: ran.retcode })
 }

@@ -25,10 +25,11 @@ impl Item {
     fn look(&self, host: &Host, args: &Args, path: &Path) -> Looked {
         let given = |argument: &str| json!(args.get(argument));
         let args = args.clone().with("name", path.to_string_lossy()).with("makedirs", true);
-        host.follow(path.parent().filter(|_| *self != Self::Folder).unwrap_or(path))?;
         match self {
             // The link keeps its owner, by which it is trusted.
-            Self::Folder if host.link(path).is_some() && host.is_folder(path) => Found::as_wanted(""),
+            Self::Folder if host.link(path).is_some() && host.is_folder(path) => {
+                host.follow(path).and(Found::as_wanted(""))
+            }
             Self::Folder => {
                 let unset = ["clean", "file_mode", "recurse", "force"];
                 directory::look(host, &unset.into_iter().fold(args, |args, key| args.with(key, Value::Null)))
@@ -73,7 +74,7 @@ pub(super) fn look(host: &Host, args: &Args) -> Looked {
         let foretold = if item.displaces(host, args, &path)? {
             json!({"diff": "Replaced by what the source has"})
         } else {
-            match host.guarding(&folder, || item.look(host, args, &path))? {
+            match item.look(host, args, &path)? {
                 Found::AsWanted(_) => continue,
                 found @ (Found::Differs(_) | Found::Unknown(_)) => found.foretell().changes,
             }
@@ -90,7 +91,7 @@ pub(super) fn look(host: &Host, args: &Args) -> Looked {
     let args = args.clone();
     Found::differs(Report::new(format!("The directory {name} is set to be updated"), changes), move |host| {
         let mut changes = Map::new();
-        Ok(match host.guarding(&folder, || act(host, &args, &folder, &differing, &strays, &mut changes)) {
+        Ok(match act(host, &args, &folder, &differing, &strays, &mut changes) {
             Ok(()) => Report::new(format!("Recursively updated {name}"), changes),
             Err(failure) => Report::new(failure.to_string(), changes).failed(),
         })

@@ -8,6 +8,7 @@ use crate::{Args, ArgumentError, Failure, Found, Host, HostMut, Looked, Report};
 use saltern_wire::Map;
 use serde_json::json;
 use std::ffi::OsString;
+use std::fs::Metadata;
 use std::os::unix::fs::MetadataExt;
 use std::path::{Path, PathBuf};
 
@@ -110,8 +111,8 @@ impl TextFile {
 }
 
 fn is_on_temporary_file_system(host: &Host, path: &Path) -> bool {
-    let device = |folder: PathBuf| folder.metadata().ok().map(|found| found.dev());
-    device(host.path(path).with_file_name("")) == device(std::env::temp_dir())
+    let device = |found: Option<Metadata>| found.map(|found| found.dev());
+    device(host.metadata(path.with_file_name("")).ok().flatten()) == device(std::env::temp_dir().metadata().ok())
 }
 
 /// What a state finds whose file is not there.

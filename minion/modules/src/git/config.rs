@@ -22,6 +22,7 @@ pub(super) fn items(host: &Host, git: &Git, words: &[&str]) -> Result<Vec<String
 
 fn lacking(host: &Host, args: &Args) -> Result<Option<String>, Failure> {
     let folder = args.filled("repo").map(|_| absolute(host, args, "repo")).transpose()?;
+    folder.as_ref().map(|folder| host.check_parents(folder)).transpose()?;
     Ok(super::lacking(host, args)?
         .or(folder.filter(|it| !host.is_folder(it)).map(|it| format!("There is no repository at {it}"))))
 }

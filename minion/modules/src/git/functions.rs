@@ -8,7 +8,7 @@ use super::program::{Git, refs, word};
 use crate::args::check_options;
 use crate::file::absolute;
 use crate::host::without_password;
-use crate::{Args, Failure, Function, Host, HostMut, Outcomes, Program};
+use crate::{Access, Args, Failure, Function, Host, HostMut, Outcomes, Program};
 use saltern_wire::Value;
 use serde_json::json;
 use std::collections::BTreeMap;
@@ -55,7 +55,8 @@ pub(crate) const FUNCTIONS: &[Function] = &[
         host.run(&init.args(options(args, "q initial-branch shared")?).arg(&git.folder))?.checked().map(text)
     }),
     Function::reads("git.is_worktree", "Returns whether a folder is a linked worktree.", |host, args| {
-        let pointer = host.read_text(format!("{}/.git", absolute(host, args, "cwd")?)).ok().flatten();
+        let file = format!("{}/.git", absolute(host, args, "cwd")?);
+        let pointer = host.read_text(host.follow(file)?).ok().flatten();
         Ok(json!(pointer.is_some_and(|pointer| pointer.contains("/worktrees/"))).into())
     }),
     Function::reads("git.list_branches", "Returns the local branches, or the remote ones.", |host, args| {
@@ -135,7 +136,9 @@ fn clone(host: &HostMut, args: &Args) -> Outcomes {
     let git = open(host, args)?;
     let folder = args.filled_text("name")?.map_or_else(|| git.folder.clone(), |name| format!("{}/{name}", git.folder));
     let options = options(args, "bo bare mirror branch origin depth single-branch recursive recurse-submodules")?;
-    host.run(&git.anywhere(&["clone"]).args(options).args(word(args, "url")?).arg(folder))?.checked().map(done)
+    host.run(&git.anywhere(&["clone"]).args(options).args(word(args, "url")?).path_arg("", folder, Access::ByName))?
+        .checked()
+        .map(done)
 }
 
 fn config_get(host: &Host, args: &Args) -> Outcomes {

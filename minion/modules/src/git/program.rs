@@ -5,7 +5,7 @@
 
 use crate::file::absolute;
 use crate::host::{Permissions, cannot};
-use crate::{Args, ArgumentError, Failure, Host, HostMut, Program};
+use crate::{Access, Args, ArgumentError, Failure, Host, HostMut, Program};
 use std::collections::BTreeMap;
 use tempfile::{NamedTempFile, TempPath};
 
@@ -45,10 +45,16 @@ impl Git {
             } else {
                 host.path(absolute(host, &Args::default().with("identity", identity), "identity")?)
             };
+            program = program.uses([&path], Access::ByName);
             ssh += &format!(" -i \"$IDENTITY_{number}\"");
             program = program.env(format!("IDENTITY_{number}"), path.to_string_lossy()).env("GIT_SSH_COMMAND", &ssh);
         }
-        Ok(Self { program, folder: host.followed(folder.as_ref()).display().to_string(), _keys: keys })
+
+        // git turns its paths into absolute ones and opens them by name, so pinning them would not help.
+        let folder = host.followed(folder.as_ref());
+        let local_remote = Some(url.trim_start_matches("file://")).filter(|path| path.starts_with('/'));
+        program = program.uses([folder.join(".git")], Access::ByName).uses(local_remote, Access::ByName);
+        Ok(Self { program, folder: folder.display().to_string(), _keys: keys })
     }
 
     /// The same, but it never takes a repository above its folder for its own.

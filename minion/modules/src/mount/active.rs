@@ -3,7 +3,7 @@
 use super::fstab::Entry;
 use crate::host::cannot;
 use crate::python::{self, Regex};
-use crate::{Args, Failure, Host};
+use crate::{Access, Args, Failure, Host};
 use saltern_wire::Value;
 use std::os::unix::fs::MetadataExt;
 
@@ -33,7 +33,7 @@ impl Active {
     pub(super) fn at(host: &Host, name: &str) -> Result<Option<Self>, Failure> {
         let findmnt =
             host.tool("findmnt --json --list --nofsroot --output SOURCE,OPTIONS,UUID,LABEL,PARTUUID,PARTLABEL");
-        let ran = host.query(&findmnt.args(["--mountpoint", name]))?;
+        let ran = host.query(&findmnt.arg("--mountpoint").path_arg("", name, Access::ByName))?;
         if ran.retcode == 1 && ran.stderr.is_empty() {
             return Ok(None);
         }

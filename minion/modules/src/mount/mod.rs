@@ -8,7 +8,7 @@ mod fstab;
 
 use crate::file::{Ownership, absolute};
 use crate::words::{file_of, line};
-use crate::{Args, Failure, Found, Host, HostMut, Looked, Program, State, parameters};
+use crate::{Access, Args, Failure, Found, Host, HostMut, Looked, Program, State, parameters};
 use active::Active;
 use fstab::{Entry, unescaped};
 use serde_json::json;
@@ -160,11 +160,12 @@ fn may_exist(host: &Host, device: &str) -> Result<bool, Failure> {
 fn mount(host: &Host, args: &Args, entry: &Entry, more_options: &str) -> Result<Program, Failure> {
     let options = entry.options.join(",") + more_options;
     let mount = host.tool("mount").args(["-o", &options, "-t", &entry.fstype, "--", &entry.device, &entry.name]);
-    Ok(mount.runas(args.filled_line("user")?))
+    let mount = mount.uses(Some(&entry.device).filter(|device| active::is_path(device)), Access::ByName);
+    Ok(mount.uses([&entry.name], Access::ByName).runas(args.filled_line("user")?))
 }
 
 fn umount(host: &Host, args: &Args, name: &str) -> Result<Program, Failure> {
-    Ok(host.tool("umount").arg(name).runas(args.filled_line("user")?))
+    Ok(host.tool("umount").path_arg("", name, Access::ByName).runas(args.filled_line("user")?))
 }
 
 /// NFS and FUSE take new options only with a new mount.

@@ -14,7 +14,7 @@ pub(crate) use functions::FUNCTIONS;
 pub(crate) use states::STATES;
 
 use crate::host::cannot;
-use crate::{Args, ArgumentError, Failure, Host, Program};
+use crate::{Access, Args, ArgumentError, Failure, Host, Program};
 use saltern_wire::Value;
 use std::collections::BTreeMap;
 
@@ -24,6 +24,10 @@ type Packages = BTreeMap<String, String>;
 /// Parameters that reach pip as variables, because a URL may hold a password.
 const VARIABLES: [(&str, &str); 3] =
     [("index_url", "PIP_INDEX_URL"), ("extra_index_url", "PIP_EXTRA_INDEX_URL"), ("proxy", "PIP_PROXY")];
+
+/// Parameters that may name a local file or directory.
+const PATHS: &str =
+    "cache_dir cert download_cache editable find_links log pip_cache_dir pip_download_cache source target";
 
 /// The pip of one Python environment.
 #[derive(Clone)]
@@ -57,6 +61,14 @@ impl Pip {
         }
         for (name, value) in args.texts_by_name("env_vars")? {
             program = program.env(name, value);
+        }
+        for name in PATHS.split_whitespace() {
+            program = program.uses(args.texts(name)?, Access::ByName);
+        }
+        program = program.uses(args.items("requirements")?, Access::ByName);
+        if args.filled("cwd").is_some() {
+            // `python -m pip` looks for pip in the working directory first.
+            program = program.uses(["pip"], Access::Execute);
         }
         let program = program.args(["--disable-pip-version-check", "--no-input"]).args(args.texts("global_options")?);
         Ok(Self {

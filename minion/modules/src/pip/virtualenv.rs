@@ -2,7 +2,7 @@
 
 use super::Pip;
 use super::requirements::{Request, specifiers};
-use crate::{Args, ArgumentError, Failure, Found, Host, HostMut, Looked, Program, Report, State, parameters};
+use crate::{Access, Args, ArgumentError, Failure, Found, Host, HostMut, Looked, Program, Report, State, parameters};
 use serde_json::json;
 
 pub(crate) const STATES: &[State] = &[State {
@@ -73,6 +73,8 @@ fn creation(host: &Host, folder: &str, clears: bool, args: &Args) -> Result<Prog
         .args(args.switches(&[("system_site_packages", "--system-site-packages")])?)
         .args(args.options(&[("prompt", "--prompt")])?)
         .args(clears.then_some("--clear"))
-        .arg(folder)
+        .path_arg("", folder, Access::Execute)
+        .uses(args.filled_line("python")?.filter(|python| python.contains('/')), Access::Execute)
+        .uses(args.texts("extra_search_dir")?, Access::Execute)
         .runas(args.filled_line("user")?))
 }

@@ -6,7 +6,7 @@
 use super::inventory;
 use super::provider::{Altered, Inventory, Item, Offer, Provider, Versions};
 use super::version::Scheme;
-use crate::{Args, Failure, Host, HostMut, Program, Ran};
+use crate::{Access, Args, Failure, Host, HostMut, Program, Ran};
 use saltern_wire::{Map, Value};
 use std::collections::BTreeMap;
 use std::os::unix::fs::MetadataExt;
@@ -151,7 +151,7 @@ impl Provider for Apt {
     fn install(&self, host: &HostMut, items: &[Item], again: bool, args: &Args) -> Result<(), Failure> {
         if let Some(url) = args.filled_line("debconf")? {
             let answers = host.fetch(&url, args.saltenv())?;
-            host.run(&host.tool("debconf-set-selections").arg(answers.path().to_string_lossy()))?.checked()?;
+            host.run(&host.tool("debconf-set-selections").path_arg("", answers.path(), Access::Open))?.checked()?;
         }
         let is_pinned = items.iter().any(|item| !matches!(item, Item::Named(_)));
         let install = installer(host, args)?

@@ -96,7 +96,8 @@ impl Installation {
             Version::Latest => self.latest.get(name).is_none_or(|offer| !newer(scheme, &offer.candidate, installed)),
             Version::Within(constraint) => installed.split(',').any(|have| constraint.allows(scheme, have, or_newer)),
             Version::File(url) => {
-                let packed = provider.version_in(host, &fetch(host, url, &mut self.files, args)?.to_string_lossy())?;
+                let packed =
+                    provider.version_in(host, &fetch(host, url, &mut self.files, args)?.path().to_string_lossy())?;
                 installed.split(',').any(|have| have == packed) || (or_newer && !newer(scheme, &packed, installed))
             }
         })
@@ -121,11 +122,11 @@ fn fetch<'a>(
     url: &str,
     files: &'a mut BTreeMap<String, Fetched>,
     args: &Args,
-) -> Result<&'a Path, Failure> {
+) -> Result<&'a Fetched, Failure> {
     if !files.contains_key(url) {
         files.insert(url.into(), host.fetch(url, args.saltenv())?);
     }
-    Ok(files[url].path())
+    Ok(&files[url])
 }
 
 /// What the package manager is asked for. A file gets a name in `folder` that ends as it has to.
@@ -154,7 +155,9 @@ fn item(
         }
         Version::File(url) => {
             let copy = folder.join(format!("{name}{}", provider.suffix()));
-            std::fs::copy(fetch(host, url, files, args)?, &copy).map_err(cannot("write", &copy))?;
+            let mut package = fetch(host, url, files, args)?.open()?;
+            let copied = std::fs::File::create(&copy).and_then(|mut file| std::io::copy(&mut package, &mut file));
+            copied.map_err(cannot("write", &copy))?;
             Ok(Item::File(copy.display().to_string()))
         }
     }

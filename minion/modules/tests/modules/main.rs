@@ -4,5 +4,6 @@ mod common;
 mod faults;
 mod files;
 mod fuzz;
+mod links;
 mod long;
 mod system;

@@ -23,6 +23,7 @@ struct Wanted {
 
 pub(super) fn running(host: &Host, args: &Args) -> Looked {
     let wanted = Wanted::read(host, args)?;
+    wanted.check_bind_sources(host)?;
     let old = wanted.daemon.container(host, &wanted.name)?;
     let image = wanted.daemon.image(host, &wanted.image)?;
     let new_image = image.as_ref().map_or(wanted.image.as_str(), id);
@@ -87,6 +88,21 @@ impl Wanted {
             starts: args.flag("start", true)?,
             shutdown_timeout_s: args.integer("shutdown_timeout")?,
         })
+    }
+
+    /// Refuses a bind mount whose source another user has redirected. The daemon would follow any link.
+    fn check_bind_sources(&self, host: &Host) -> Result<(), Failure> {
+        let binds = self.body["HostConfig"]["Binds"].as_array().into_iter().flatten();
+        for source in binds.filter_map(|bind| bind.as_str()?.split(':').next()).filter(|source| source.starts_with('/'))
+        {
+            // The daemon may reach what a minion that is not root cannot.
+            if let Err(error) = host.resolver().follow(source.as_ref())
+                && error.kind() != std::io::ErrorKind::PermissionDenied
+            {
+                return Err(Failure::Failed(format!("Cannot bind {source}: {error}")));
+            }
+        }
+        Ok(())
     }
 
     fn keep(&self, host: &HostMut, container: &Value) -> Result<(), Failure> {

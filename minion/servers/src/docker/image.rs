@@ -1,7 +1,7 @@
 //! `docker_image.*`. An image has changed if its name has come to stand for another id.
 
 use super::daemon::{self, Daemon, id};
-use saltern_host::{Args, Failure, Found, Host, HostMut, Looked, Program, Report, parameters};
+use saltern_host::{Access, Args, Failure, Found, Host, HostMut, Looked, Program, Report, parameters};
 use serde_json::json;
 use std::path::Path;
 
@@ -40,13 +40,14 @@ fn build(docker: Program, args: &Args, reference: &str) -> Result<Program, Failu
         // Without a value on the command line, the client takes that of its environment.
         program = program.arg(format!("--build-arg={name}")).env(name, value);
     }
-    Ok(program.args(["--", &folder]))
+    let dockerfile = args.filled_line("dockerfile")?.map(|file| Path::new(&folder).join(file));
+    Ok(program.uses(dockerfile, Access::ByName).arg("--").path_arg("", &folder, Access::ByName))
 }
 
 fn load(host: &HostMut, daemon: &Daemon, args: &Args, reference: &str) -> Result<(), Failure> {
     let archive = host.fetch(&args.required_text("load")?, args.saltenv())?;
     let said = host
-        .run(&daemon.client(host).args(["load", "--quiet", "--input", &archive.path().to_string_lossy()]))?
+        .run(&daemon.client(host).args(["load", "--quiet", "--input"]).path_arg("", archive.path(), Access::Open))?
         .checked()?;
     let loaded: Vec<&str> =
         said.lines().filter_map(|line| line.strip_prefix("Loaded image")?.rsplit(' ').next()).collect();

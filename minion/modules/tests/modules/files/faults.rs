@@ -122,7 +122,7 @@ fn root_does_not_write_through_a_link_that_a_user_planted() {
             "mkdir -p d etc srv/r/sub; echo secret >etc/f; touch srv/r/f srv/r/sub/f; tar -C srv/r -cf a.tar sub/f",
         );
         host.sh(&format!("{plant}; chown -h 1 d/*"));
-        host.fails(state, arguments.clone(), "it is a link of another user");
+        host.fails(state, arguments.clone(), "that belongs to uid 1");
         assert_eq!(host.sh("cat etc/f; stat -c %u etc/f; chown -h 0 d/*"), "secret\n0");
         assert_eq!([(); 2].map(|()| host.run(state, &arguments, false).result), [Some(true); 2]);
     }

@@ -46,7 +46,7 @@ fn excuse(case: &Case, salts: &Value) -> Option<&'static str> {
     let is_passed_over = |(key, word)| !arguments[key].is_null() && !recursed.contains::<&str>(word);
     Some(match case.function {
         _ if said.contains("An exception occurred") => "Salt crashes",
-        "file.recurse" if case.run(true).comment.contains("a link of another user") => "a link of another user",
+        "file.directory" if path.is_symlink() && !arguments["user"].is_null() => "a link to a folder keeps its owner",
         "file.recurse"
             if !sh(&case.folder, &format!("find '{0}' '{0}/' -type l -xtype d || :", path.display())).is_empty() =>
         {
@@ -124,6 +124,7 @@ fn random_file_states_leave_what_stock_salt_leaves() {
             let verdict = match (salts["result"].as_bool(), report.result) {
                 (Some(false), Some(false)) => Some("refused by both"),
                 (Some(true), Some(true)) if is_equal => Some("equal"),
+                _ if report.comment.contains("who does not own the target") => Some("a link of another user"),
                 _ => excuse,
             };
             *tally.entry(verdict.unwrap_or("different")).or_default() += 1;

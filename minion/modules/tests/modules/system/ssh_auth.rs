@@ -46,7 +46,7 @@ fn a_link_does_not_get_a_users_key_into_the_file_of_another() {
         if is_root() {
             let host =
                 host_with_ada(&format!("mkdir -p other $(dirname {link}); ln -s {target} {link}; chown -h 1 {link}"));
-            host.refuses("ssh_auth.present", json!({"name": "AAAA", "user": "ada"}), "it is a link of another user");
+            host.refuses("ssh_auth.present", json!({"name": "AAAA", "user": "ada"}), "that belongs to uid 1");
         }
     }
 }

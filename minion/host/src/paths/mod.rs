@@ -1,0 +1,232 @@
+//! Resolves every path that a function or state uses, so that a local user cannot redirect the minion with a link.
+//!
+//! The kernel is never asked to follow a symbolic link that a user could have made. A [`Resolver`] opens one name at a time,
+//! relative to the descriptor of its directory, and applies one rule to each link:
+//!
+//! > A link that another user controls is followed only to something that this user owns.
+//!
+//! A user controls a link if the user owns it, or owns its directory and so can rename it. "Another user" excludes root and the
+//! minion's own user. If the target does not exist, the last directory that does exist takes its place.
+//!
+//! The result is a [`Place`]: an open directory and a name in it. Its operations never follow a link, so renaming something after
+//! the check cannot redirect them. ADR 52 has the reasons and the limits.
+
+mod place;
+mod temporary;
+mod walk;
+
+pub use place::Place;
+pub(crate) use place::pinned_path;
+pub use temporary::TemporaryFile;
+pub(crate) use temporary::TemporaryName;
+
+use rustix::fs::{CWD, Mode, OFlags, ResolveFlags};
+use rustix::io::Errno;
+use std::collections::BTreeSet;
+use std::fs::{self, File, Metadata};
+use std::io::{self, ErrorKind};
+use std::os::unix::fs::MetadataExt;
+use std::path::{Component, Path, PathBuf};
+use walk::Walk;
+
+/// Opens a descriptor that only identifies a file, a directory or a link. It needs no permission on the file and never blocks.
+const HANDLE: OFlags = OFlags::PATH.union(OFlags::NOFOLLOW).union(OFlags::CLOEXEC);
+
+/// The mode bits that let a group or all users write. An ACL that lets a user write also sets the group's bit.
+const WRITABLE_BY_OTHERS: u32 = 0o022;
+
+/// What to do if the last name of a path is a symbolic link.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub enum LastLink {
+    /// Go on to its target, if the rule allows that.
+    Follow,
+    /// Stop at the link itself.
+    Keep,
+}
+
+/// Resolves paths below one root directory. Relative paths start there too, and neither links nor `..` lead above it.
+///
+/// Every method fails with a [`Refusal`] inside its [`io::Error`] if a link breaks the rule of this module.
+#[derive(Debug, Clone, Copy)]
+pub struct Resolver<'a> {
+    root: &'a Path,
+    also_trusted: Option<u32>,
+}
+
+/// The error for a path that another user could abuse. The message says which part of the path, and what to do.
+#[derive(Debug, thiserror::Error)]
+#[error("{0}")]
+pub struct Refusal(String);
+
+/// A path that was resolved for a program, with what decides how the program may be given it.
+pub(crate) struct Examined<'a> {
+    /// `None` if the directory of the last name does not exist.
+    pub(crate) place: Option<Place<'a>>,
+    /// Whether another user could make the same path lead elsewhere before the program opens it.
+    pub(crate) can_be_redirected: bool,
+}
+
+impl Refusal {
+    /// Returns whether `error` is a refusal rather than an error of the system.
+    pub fn caused(error: &io::Error) -> bool {
+        error.get_ref().is_some_and(|cause| cause.is::<Self>())
+    }
+
+    fn error(message: String) -> io::Error {
+        io::Error::other(Self(message))
+    }
+}
+
+impl<'a> Resolver<'a> {
+    /// Creates a resolver for which `root` stands for `/`.
+    pub fn below(root: &'a Path) -> Self {
+        Self { root, also_trusted: None }
+    }
+
+    /// Creates a resolver that sees paths as the programs of this machine do.
+    pub fn machine() -> Self {
+        Self::below(Path::new("/"))
+    }
+
+    /// Also trusts the user `uid`. This is for paths that a program opens with no more than that user's permissions.
+    pub(crate) fn trusting(self, uid: Option<u32>) -> Self {
+        Self { also_trusted: uid, ..self }
+    }
+
+    /// Returns the directory and the name at which `path` ends. The name need not exist.
+    ///
+    /// Fails with [`ErrorKind::NotFound`] or [`ErrorKind::NotADirectory`] if there is no such directory.
+    pub fn locate(self, path: &Path, last: LastLink) -> io::Result<Place<'a>> {
+        if let Some((parent, name)) = path.parent().zip(path.file_name())
+            && let Some(directory) = self.open_without_links(parent, OFlags::DIRECTORY)
+        {
+            let place = Place::new(self, directory?, name.into(), absolute(path));
+            if last == LastLink::Keep || place.holds_no_link() {
+                return Ok(place);
+            }
+        }
+        Walk::along(self, path, last)?.into_place()
+    }
+
+    /// Returns an `O_PATH` descriptor of what is at `path`, which is good for `fstat` and `fstatfs`.
+    pub fn handle(self, path: &Path, last: LastLink) -> io::Result<File> {
+        let flags = match last {
+            LastLink::Follow => OFlags::empty(),
+            LastLink::Keep => OFlags::NOFOLLOW,
+        };
+        self.open_without_links(path, flags).unwrap_or_else(|| Walk::along(self, path, last)?.into_handle())
+    }
+
+    /// Returns the absolute path to which `path` leads, without links, `.` and `..`. Names that do not exist are kept.
+    pub fn follow(self, path: &Path) -> io::Result<PathBuf> {
+        if self.open_without_links(path, OFlags::empty()).is_some() {
+            return Ok(absolute(path));
+        }
+        Ok(Walk::along(self, path, LastLink::Follow)?.path())
+    }
+
+    /// Does the same as [`Resolver::follow`], but follows the links of all users. The result is for comparing and showing only.
+    pub(crate) fn follow_unchecked(self, path: &Path) -> PathBuf {
+        if self.open_without_links(path, OFlags::empty()).is_some() {
+            return absolute(path);
+        }
+        Walk::unchecked(self, path).map_or_else(|_| absolute(path), |walk| walk.path())
+    }
+
+    /// Applies the rule to `path` and to every link in the tree below it, for a program that follows them all.
+    pub(crate) fn check_tree(self, path: &Path) -> io::Result<()> {
+        let mut pending = vec![self.follow(path)?];
+        let mut visited = BTreeSet::new();
+
+        while let Some(directory) = pending.pop() {
+            if !visited.insert(directory.clone()) {
+                continue;
+            }
+            let names = present(self.locate(&directory, LastLink::Follow).and_then(|place| place.list()))?;
+            for name in names.unwrap_or_default() {
+                pending.push(self.follow(&directory.join(name))?);
+            }
+        }
+        Ok(())
+    }
+
+    /// Resolves `path`, and finds out whether another user could redirect it.
+    pub(crate) fn examine(self, path: &Path, last: LastLink) -> io::Result<Examined<'a>> {
+        let walk = Walk::along(self, path, last)?;
+        let can_be_redirected = walk.can_be_redirected();
+        Ok(Examined { place: present(walk.into_place())?, can_be_redirected })
+    }
+
+    /// Fails with a [`Refusal`] that ends in `remedy` if another user can change, replace or create what is at `path`.
+    ///
+    /// A sticky directory such as `/tmp` passes, because other users cannot touch the files that the minion creates in it.
+    /// A minion that is not root only applies the rule for links: its directories are often shared with a group on purpose.
+    pub(crate) fn require_private(self, path: &Path, remedy: &str) -> io::Result<()> {
+        let walk = Walk::along(self, path, LastLink::Follow)?;
+        match walk.exposure().filter(|_| rustix::process::geteuid().is_root()) {
+            None => Ok(()),
+            Some(exposure) => Err(Refusal::error(format!("{exposure}. {remedy}"))),
+        }
+    }
+
+    /// Opens `path` as an `O_PATH` descriptor in one system call. Most paths contain no link, so this keeps state runs fast.
+    ///
+    /// Returns `None` if the path needs a [`Walk`]: it contains a link or `..`, or the kernel has no `openat2` (before Linux 5.6).
+    fn open_without_links(self, path: &Path, flags: OFlags) -> Option<io::Result<File>> {
+        if path.components().any(|component| component == Component::ParentDir) {
+            return None;
+        }
+        let mut real = self.root.to_owned();
+        real.extend(names(path));
+
+        let flags = flags | OFlags::PATH | OFlags::CLOEXEC;
+        match rustix::fs::openat2(CWD, &real, flags, Mode::empty(), ResolveFlags::NO_SYMLINKS) {
+            Ok(handle) => Some(Ok(handle.into())),
+            // The lookup ended before it met a link. The last two come from a mount whose server is gone.
+            Err(error @ (Errno::NOENT | Errno::NOTDIR | Errno::STALE | Errno::NOTCONN)) => Some(Err(error.into())),
+            Err(_) => None,
+        }
+    }
+
+    fn trusts(self, uid: u32) -> bool {
+        uid == 0 || Some(uid) == self.also_trusted || uid == rustix::process::geteuid().as_raw()
+    }
+
+    /// Returns whether the kernel keeps users from making hard links to files that they cannot write.
+    fn protects_hard_links(self) -> bool {
+        fs::read(self.root.join("proc/sys/fs/protected_hardlinks")).is_ok_and(|value| value.starts_with(b"1"))
+    }
+
+    /// Returns "user NAME" for a message, or "uid NUMBER" for a user that is not in `/etc/passwd`.
+    fn describe_user(self, uid: u32) -> String {
+        let users = fs::read_to_string(self.root.join("etc/passwd")).unwrap_or_default();
+        let number = uid.to_string();
+        let row = users.lines().find(|row| row.split(':').nth(2) == Some(&number));
+        row.and_then(|row| row.split(':').next()).map_or_else(|| format!("uid {uid}"), |name| format!("user {name}"))
+    }
+}
+
+/// Turns the errors for "there is no such file" into `None`.
+pub(crate) fn present<T>(result: io::Result<T>) -> io::Result<Option<T>> {
+    match result {
+        Err(error) if matches!(error.kind(), ErrorKind::NotFound | ErrorKind::NotADirectory) => Ok(None),
+        other => other.map(Some),
+    }
+}
+
+/// Returns the components of `path` other than `/` and `.`.
+fn names(path: &Path) -> impl Iterator<Item = Component<'_>> {
+    path.components().filter(|component| !matches!(component, Component::RootDir | Component::CurDir))
+}
+
+fn absolute(path: &Path) -> PathBuf {
+    std::iter::once(Component::RootDir).chain(names(path)).collect()
+}
+
+fn is_writable_by_others(metadata: &Metadata) -> bool {
+    metadata.mode() & WRITABLE_BY_OTHERS != 0
+}
+
+fn is_sticky_directory(metadata: &Metadata) -> bool {
+    metadata.is_dir() && metadata.mode() & Mode::SVTX.bits() != 0
+}

@@ -1,0 +1,275 @@
+//! Follows a path one name at a time through descriptors, and applies the rule for links.
+
+use super::{HANDLE, LastLink, Place, Refusal, Resolver, is_sticky_directory, is_writable_by_others};
+use rustix::fs::{FsWord, Mode, OFlags, PROC_SUPER_MAGIC, openat};
+use rustix::io::Errno;
+use std::ffi::{OsStr, OsString};
+use std::fs::{File, Metadata};
+use std::io;
+use std::os::unix::ffi::OsStringExt;
+use std::os::unix::fs::MetadataExt;
+use std::path::{Component, Path, PathBuf};
+
+/// Links that are followed in one path, as in Linux.
+const LINKS_MAX: usize = 40;
+
+/// The type of sysfs, from statfs(2).
+const SYSFS_MAGIC: FsWord = 0x6265_6572;
+
+/// The state of resolving one path.
+pub(super) struct Walk<'a> {
+    resolver: Resolver<'a>,
+    root: Step,
+    /// What exists of the path so far, below the root. `..` removes a step and does not ask the kernel.
+    steps: Vec<Step>,
+    /// The names after the last step, which do not exist.
+    missing: Vec<OsString>,
+    links_followed: usize,
+    applies_rule: bool,
+    /// Whether the target of a user's link is being resolved. That link is judged by where its target ends.
+    is_inside_user_link: bool,
+    /// The first directory on the way in which another user can replace the next name, with its owner if that is the user.
+    exposed: Option<(PathBuf, Option<u32>)>,
+}
+
+struct Step {
+    name: OsString,
+    handle: File,
+    metadata: Metadata,
+    /// The user's link that led here. A later `..` must not leave what that user owns.
+    reached_by: Option<UserLink>,
+}
+
+/// A symbolic link that at least one other user controls.
+struct UserLink {
+    path: PathBuf,
+    target: PathBuf,
+    /// The owner of the link, if that user is not trusted.
+    owner: Option<u32>,
+    /// The owner of its directory, if that user is not trusted.
+    directory_owner: Option<u32>,
+}
+
+impl Step {
+    fn new(name: &OsStr, handle: File) -> io::Result<Self> {
+        Ok(Self { name: name.into(), metadata: handle.metadata()?, handle, reached_by: None })
+    }
+}
+
+impl<'a> Walk<'a> {
+    /// Resolves `path` under the rule.
+    pub(super) fn along(resolver: Resolver<'a>, path: &Path, last: LastLink) -> io::Result<Self> {
+        let mut walk = Self::at_root(resolver)?;
+        walk.descend(path, last)?;
+        Ok(walk)
+    }
+
+    /// Resolves `path` through the links of all users.
+    pub(super) fn unchecked(resolver: Resolver<'a>, path: &Path) -> io::Result<Self> {
+        let mut walk = Self { applies_rule: false, ..Self::at_root(resolver)? };
+        walk.descend(path, LastLink::Follow)?;
+        Ok(walk)
+    }
+
+    /// Returns the absolute path that was reached.
+    pub(super) fn path(&self) -> PathBuf {
+        let mut path = PathBuf::from("/");
+        path.extend(self.steps.iter().map(|step| &step.name).chain(&self.missing));
+        path
+    }
+
+    pub(super) fn can_be_redirected(&self) -> bool {
+        self.exposed.is_some()
+    }
+
+    /// Says who else can change the way or what it ends at, as in "user ada can change /srv/app". `None` if no other user can.
+    pub(super) fn exposure(mut self) -> Option<String> {
+        if self.missing.is_empty() {
+            self.note_exposure(true);
+        }
+        let (path, owner) = self.exposed?;
+        let who = owner.map_or_else(|| "other users".into(), |uid| self.resolver.describe_user(uid));
+        Some(format!("{who} can change {path:?}"))
+    }
+
+    pub(super) fn into_handle(mut self) -> io::Result<File> {
+        if !self.missing.is_empty() {
+            return Err(Errno::NOENT.into());
+        }
+        Ok(self.steps.pop().unwrap_or(self.root).handle)
+    }
+
+    pub(super) fn into_place(mut self) -> io::Result<Place<'a>> {
+        let path = self.path();
+        let name = match self.missing.pop() {
+            Some(_) if !self.current().metadata.is_dir() => return Err(Errno::NOTDIR.into()),
+            Some(name) => name,
+            None => self.steps.pop().map_or_else(|| ".".into(), |step| step.name),
+        };
+        Ok(Place::new(self.resolver, self.into_handle()?, name, path))
+    }
+
+    fn at_root(resolver: Resolver<'a>) -> io::Result<Self> {
+        let root = rustix::fs::open(resolver.root, OFlags::PATH | OFlags::DIRECTORY | OFlags::CLOEXEC, Mode::empty())?;
+        Ok(Self {
+            resolver,
+            root: Step::new(OsStr::new("/"), root.into())?,
+            steps: Vec::new(),
+            missing: Vec::new(),
+            links_followed: 0,
+            applies_rule: true,
+            is_inside_user_link: false,
+            exposed: None,
+        })
+    }
+
+    fn current(&self) -> &Step {
+        self.steps.last().unwrap_or(&self.root)
+    }
+
+    fn descend(&mut self, path: &Path, last: LastLink) -> io::Result<()> {
+        let mut components = path.components().peekable();
+        while let Some(component) = components.next() {
+            match component {
+                Component::RootDir => self.steps.clear(),
+                Component::CurDir | Component::Prefix(_) => {}
+                Component::ParentDir => self.ascend()?,
+                Component::Normal(name) => self.enter(name, components.peek().is_none().then_some(last))?,
+            }
+        }
+        Ok(())
+    }
+
+    fn ascend(&mut self) -> io::Result<()> {
+        if self.missing.pop().is_some() {
+            return Ok(());
+        }
+        match self.steps.pop().and_then(|step| step.reached_by) {
+            Some(link) if !self.is_inside_user_link => self.arrive_by(link),
+            Some(_) | None => Ok(()),
+        }
+    }
+
+    /// Goes to `name` in the current directory. `last` is `None` if more names follow.
+    fn enter(&mut self, name: &OsStr, last: Option<LastLink>) -> io::Result<()> {
+        if !self.missing.is_empty() {
+            self.missing.push(name.into());
+            return Ok(());
+        }
+
+        let step = self.look_up(name)?;
+        self.note_exposure(step.as_ref().is_some_and(|step| self.untrusted_owner(&step.metadata).is_none()));
+
+        match step {
+            None => self.missing.push(name.into()),
+            Some(link) if link.metadata.is_symlink() && last != Some(LastLink::Keep) => {
+                self.follow(&link, last.is_some())?;
+            }
+            Some(step) => self.steps.push(step),
+        }
+        Ok(())
+    }
+
+    fn look_up(&self, name: &OsStr) -> io::Result<Option<Step>> {
+        // Only a lookup with O_DIRECTORY triggers an automount.
+        let directory = &self.current().handle;
+        let handle = match openat(directory, name, HANDLE | OFlags::DIRECTORY, Mode::empty()) {
+            Err(Errno::NOTDIR) => openat(directory, name, HANDLE, Mode::empty()),
+            other => other,
+        };
+        match handle {
+            Ok(handle) => Step::new(name, handle.into()).map(Some),
+            Err(Errno::NOENT | Errno::NOTDIR) => Ok(None),
+            Err(error) => Err(error.into()),
+        }
+    }
+
+    fn follow(&mut self, link: &Step, is_last: bool) -> io::Result<()> {
+        self.links_followed += 1;
+        if self.links_followed > LINKS_MAX {
+            return Err(Errno::LOOP.into());
+        }
+
+        // The target is read through the descriptor, so it belongs to the link whose owner is judged.
+        let target = rustix::fs::readlinkat(&link.handle, "", Vec::new())?;
+        let target = PathBuf::from(OsString::from_vec(target.into_bytes()));
+        let user_link = self.as_user_link(link, &target);
+
+        let was_inside = self.is_inside_user_link;
+        self.is_inside_user_link |= user_link.is_some();
+        if !is_last && self.is_in_proc() {
+            // A link such as /proc/1/root leads into another mount namespace, where only the kernel can follow it.
+            let handle = openat(&self.current().handle, &link.name, OFlags::PATH | OFlags::CLOEXEC, Mode::empty())?;
+            self.steps.push(Step::new(&link.name, handle.into())?);
+        } else {
+            self.descend(&target, LastLink::Follow)?;
+        }
+        self.is_inside_user_link = was_inside;
+
+        user_link.map_or(Ok(()), |link| self.arrive_by(link))
+    }
+
+    /// Returns `link` with the users who control it, or `None` if it may lead anywhere.
+    fn as_user_link(&self, link: &Step, target: &Path) -> Option<UserLink> {
+        let owner = self.untrusted_owner(&link.metadata);
+        let directory_owner = self.untrusted_owner(&self.current().metadata);
+        if !self.applies_rule || owner.or(directory_owner).is_none() {
+            return None;
+        }
+
+        // In a user namespace, the kernel's own links (/proc/self and all of /sys) seem to belong to the overflow user.
+        if self.is_on(SYSFS_MAGIC) || (self.steps.len() == 1 && self.is_on(PROC_SUPER_MAGIC)) {
+            return None;
+        }
+        Some(UserLink { path: self.path().join(&link.name), target: target.into(), owner, directory_owner })
+    }
+
+    /// Applies the rule: each user who controls `link` has to own the place that the walk has reached.
+    fn arrive_by(&mut self, link: UserLink) -> io::Result<()> {
+        let target_owner = self.current().metadata.uid();
+        for (controller, relation) in [(link.owner, "that belongs to"), (link.directory_owner, "in a directory of")] {
+            if let Some(uid) = controller.filter(|uid| *uid != target_owner) {
+                return Err(Refusal::error(format!(
+                    "{:?} is a symbolic link to {:?} {relation} {}, who does not own the target. \
+                     Remove the link, or use the path of its target",
+                    link.path,
+                    link.target,
+                    self.resolver.describe_user(uid),
+                )));
+            }
+        }
+
+        if let Some(step) = self.steps.last_mut() {
+            step.reached_by = Some(link);
+        }
+        Ok(())
+    }
+
+    /// Remembers the current step if another user can change it. In a sticky directory, an entry of a trusted user is safe.
+    fn note_exposure(&mut self, is_entry_trusted: bool) {
+        if self.exposed.is_some() {
+            return;
+        }
+        let metadata = &self.current().metadata;
+        let owner = self.untrusted_owner(metadata);
+        let is_shared = is_writable_by_others(metadata) && !(is_sticky_directory(metadata) && is_entry_trusted);
+        if owner.is_some() || is_shared {
+            self.exposed = Some((self.path(), owner));
+        }
+    }
+
+    /// Returns the owner unless it is trusted. The owner of `/` is: a user namespace may show the real root under another uid.
+    fn untrusted_owner(&self, metadata: &Metadata) -> Option<u32> {
+        Some(metadata.uid()).filter(|uid| *uid != self.root.metadata.uid() && !self.resolver.trusts(*uid))
+    }
+
+    fn is_in_proc(&self) -> bool {
+        self.steps.first().is_some_and(|step| step.name == "proc")
+            && self.resolver.root == Path::new("/")
+            && self.is_on(PROC_SUPER_MAGIC)
+    }
+
+    fn is_on(&self, file_system: FsWord) -> bool {
+        rustix::fs::fstatfs(&self.current().handle).is_ok_and(|found| found.f_type == file_system)
+    }
+}

@@ -1,0 +1,258 @@
+//! Which links are followed, what a refusal says, hard links, races, and the files that root runs.
+
+use super::REFUSED;
+use crate::common::{INNER, context};
+use crate::files::sandbox::{Sandbox, is_root};
+use rustix::fs::{CWD, RenameFlags, renameat_with};
+use saltern_modules::{HostMut, Invocation, NoTree};
+use serde_json::{Value, json};
+use std::os::unix::process::CommandExt;
+use std::process::Command;
+use std::rc::Rc;
+use std::sync::atomic::{AtomicBool, Ordering};
+
+/// Returns a host with `/victim/shadow`, which is root's, and `/ada`, which belongs to uid 1 with all that `script` puts there.
+fn host_with_ada(script: &str) -> Option<Sandbox> {
+    let script = format!(
+        "mkdir ada victim etc; echo ada:x:1:1::/ada:/bin/sh > etc/passwd; echo classified > victim/shadow
+         {script}
+         chown -hR 1 ada"
+    );
+    is_root().then(|| Sandbox::new(&script))
+}
+
+/// Repeats `work` while another thread exchanges two names as fast as it can.
+fn while_exchanging(first: &str, second: &str, rounds: usize, mut work: impl FnMut()) {
+    struct Stop<'a>(&'a AtomicBool);
+    impl Drop for Stop<'_> {
+        fn drop(&mut self) {
+            self.0.store(true, Ordering::Relaxed);
+        }
+    }
+
+    let is_done = AtomicBool::new(false);
+    std::thread::scope(|scope| {
+        let _stop = Stop(&is_done);
+        scope.spawn(|| {
+            while !is_done.load(Ordering::Relaxed) {
+                renameat_with(CWD, first, CWD, second, RenameFlags::EXCHANGE).expect("exchanged");
+            }
+        });
+        (0..rounds).for_each(|_| work());
+    });
+}
+
+#[test]
+fn a_link_in_the_path_of_a_state_gives_its_owner_nothing_of_roots() {
+    let links = "ln -s /victim/shadow ada/.bashrc; ln -s /victim ada/.ssh; ln -s /victim ada/app
+                 mkdir -m 1777 tmp; ln -s /victim tmp/app; chown -h 1 tmp/app";
+    let Some(host) = host_with_ada(links) else { return };
+
+    for (state, arguments) in [
+        ("file.managed", json!({"name": "/ada/.bashrc", "user": "ada", "replace": false})),
+        ("file.managed", json!({"name": "/ada/.ssh/shadow", "user": "ada", "contents": "x", "follow_symlinks": false})),
+        ("file.directory", json!({"name": "/ada/app", "user": "ada", "recurse": ["user"]})),
+        ("file.managed", json!({"name": "/tmp/app/shadow", "user": "ada", "contents": "x"})),
+    ] {
+        host.refuses(state, arguments, REFUSED);
+    }
+}
+
+#[test]
+fn a_refusal_names_the_link_its_owner_its_target_and_the_remedy() {
+    let Some(host) = host_with_ada("ln -s ../victim ada/app") else { return };
+
+    host.call_fails(
+        "file.read /ada/app/shadow",
+        "Cannot read /ada/app/shadow: \"/ada/app\" is a symbolic link to \"../victim\" that belongs to user ada, who does not own \
+         the target. Remove the link, or use the path of its target",
+    );
+}
+
+#[test]
+fn a_user_can_link_to_what_that_user_owns() {
+    let links = "mkdir -p ada/v1 data; ln -s v1 ada/current; ln -s ../../data ada/v1/data; ln -s v1/new ada/dangling; chown 1 data";
+    let Some(host) = host_with_ada(links) else { return };
+
+    for name in ["/ada/current/f", "/ada/current/data/f", "/ada/dangling"] {
+        host.converges("file.managed", json!({"name": name, "contents": "x", "user": "ada"}));
+    }
+    assert_eq!(host.sh("cat ada/v1/f data/f ada/v1/new"), "x\nx\nx");
+}
+
+#[test]
+fn no_detour_leads_from_a_users_link_to_roots_files() {
+    let links = "ln -s /victim trusted; ln -s /ada/direct indirect; mkdir victim/hers; chown 1 victim/hers; cd ada
+                 ln -s /victim direct; ln -s /trusted via-root; ln -s absent/../../victim via-absent; ln -s /victim/hers hers
+                 ln -s loop loop; cd ..";
+    let Some(host) = host_with_ada(links) else { return };
+
+    for directory in ["/indirect", "/ada/via-root", "/ada/via-absent", "/ada/hers/.."] {
+        host.call_fails(&format!("file.read {directory}/shadow"), REFUSED);
+    }
+    host.call_fails("file.read /ada/loop", "Too many levels of symbolic links");
+}
+
+#[test]
+fn roots_links_lead_anywhere() {
+    let Some(host) = host_with_ada("ln -s /ada to-ada; ln -s victim lib; ln -s /lib/shadow etc/alternative") else {
+        return;
+    };
+
+    host.converges("file.managed", json!({"name": "/to-ada/f", "contents": "x"}));
+    host.converges("file.append", json!({"name": "/etc/alternative", "text": "x"}));
+    assert_eq!(host.sh("cat ada/f victim/shadow"), "x\nclassified\nx");
+
+    // The link has to stay root's, or the next run would refuse it.
+    host.converges("file.directory", json!({"name": "/lib", "user": "ada", "recurse": ["user"]}));
+}
+
+#[test]
+fn the_links_of_this_machine_are_followed() {
+    let host = HostMut::new(context(), "/", Rc::new(NoTree));
+    for path in ["/proc/self/status", "/proc/mounts", "/proc/self/root/etc/passwd", "/proc/self/exe", "/bin/sh"] {
+        assert!(host.open(path).expect(path).is_some(), "{path}");
+    }
+}
+
+#[test]
+fn a_minion_that_is_not_root_follows_its_own_links_and_roots() {
+    if let Ok(root) = std::env::var(INNER) {
+        let host = HostMut::new(context(), root, Rc::new(NoTree));
+        for path in ["/ada/own/shadow", "/roots/shadow"] {
+            assert_eq!(host.read_text(path), Ok(Some("classified\n".into())));
+        }
+        host.write("/ada/f", "x", 0o644).expect("written");
+        assert!(host.read("/others/shadow").expect_err("refused").to_string().contains(REFUSED));
+        return;
+    }
+    let links = "ln -s /victim ada/own; ln -s /victim roots; ln -s /victim others; chown -h 2 others";
+    let Some(host) = host_with_ada(links) else { return };
+
+    // The user may have no access to the directory of the test program.
+    let mut inner = Command::new("/proc/self/exe");
+    inner.args(["--nocapture", "--exact"]).args(std::thread::current().name());
+    let output = inner.env(INNER, host.real("")).current_dir("/").uid(1).gid(1).output().expect("started");
+    assert!(String::from_utf8_lossy(&output.stdout).contains("ok. 1 passed"), "{output:?}");
+}
+
+#[test]
+fn a_users_link_to_roots_file_can_be_tested_replaced_and_removed() {
+    let Some(host) = host_with_ada("ln -s /victim/shadow ada/python; ln -s /victim ada/app") else { return };
+
+    assert_eq!(host.call("file.file_exists /ada/python"), true);
+    host.holds("file.exists", json!({"name": "/ada/python"}));
+    host.converges("file.managed", json!({"name": "/ada/python", "contents": "x", "follow_symlinks": false}));
+    host.converges("file.absent", json!({"name": "/ada"}));
+    assert_eq!(host.sh("cat victim/shadow"), "classified");
+}
+
+#[test]
+fn a_hard_link_is_refused_where_a_user_could_have_made_it() {
+    let Some(host) = host_with_ada("mkdir -p proc/sys/fs; echo 0 > proc/sys/fs/protected_hardlinks") else { return };
+    host.sh("ln victim/shadow ada/f; echo a > ada/own; ln ada/own ada/too; chown 1 ada/own");
+    let recursive = json!({"name": "/ada", "user": "ada", "recurse": ["user"]});
+
+    for call in ["read /ada/f", "append /ada/f x", "truncate /ada/f 0", "set_mode /ada/f 666", "grep /ada/f c"] {
+        host.call_fails(&format!("file.{call}"), "fs.protected_hardlinks");
+    }
+    host.refuses("file.directory", recursive.clone(), "fs.protected_hardlinks");
+    assert_eq!(host.call("file.read /ada/own"), "a\n");
+    assert_eq!(host.call("file.read /victim/shadow"), "classified\n");
+
+    host.sh("echo 1 > proc/sys/fs/protected_hardlinks");
+    host.converges("file.directory", recursive);
+}
+
+#[test]
+fn a_user_who_exchanges_a_directory_for_a_link_never_wins_the_race() {
+    let Some(host) = host_with_ada("mkdir ada/d; echo own > ada/d/shadow; ln -s ../victim ada/l") else { return };
+    let before = host.sh("ls -ln victim; cat victim/*");
+    let calls: [(&str, Value); 7] = [
+        ("file.read", json!(["/ada/d/shadow"])),
+        ("file.append", json!(["/ada/d/shadow", "x"])),
+        ("file.write", json!(["/ada/d/shadow", "x"])),
+        ("file.chown", json!(["/ada/d/shadow", "1", "1"])),
+        ("file.grep", json!(["/ada/d/shadow", "."])),
+        ("cmd.run", json!(["cat shadow", host.real("/ada/d")])),
+        ("archive.tar", json!(["cf", host.real("/ada/d/a.tar"), host.real("/etc")])),
+    ];
+
+    while_exchanging(&host.real("/ada/d"), &host.real("/ada/l"), 60, || {
+        for (function, arguments) in &calls {
+            let arguments = arguments.as_array().expect("a list").clone();
+            let call = Invocation { function: (*function).into(), arguments, ..Invocation::default() };
+            let returned = format!("{:?}", saltern_modules::call(&host.host, &call));
+            assert!(!returned.contains("classified"), "{function}: {returned}");
+        }
+    });
+    assert_eq!(host.sh("ls -ln victim; cat victim/*"), before);
+}
+
+#[test]
+fn root_runs_no_script_from_a_directory_that_a_user_can_write() {
+    let script = r#"echo 'pwd; dirname "$0"' > srv/s; mkdir -m 777 open; mkdir ada/roots"#;
+    let Some(host) = host_with_ada(script) else { return };
+    host.sh("chown 0 ada/roots");
+    let temporary = std::env::temp_dir().canonicalize().expect("a directory");
+
+    for cwd in ["/ada", "/ada/roots", "/open"].map(|cwd| host.real(cwd)) {
+        let expected = format!("{cwd}\n{}", temporary.display());
+        assert_eq!(host.call(&format!("cmd.script salt://s cwd={cwd}"))["stdout"], expected);
+        assert_eq!(host.run("cmd.script", &json!({"name": "salt://s", "cwd": cwd}), false).changes["stdout"], expected);
+    }
+
+    // Where only the user of the script can write, `cwd` still avoids a temporary directory with `noexec`.
+    for (cwd, user) in [(host.real("/victim"), "root"), (host.real("/ada"), "daemon")] {
+        assert_eq!(
+            host.call(&format!("cmd.script salt://s cwd={cwd} runas={user}"))["stdout"],
+            format!("{cwd}\n{cwd}")
+        );
+    }
+}
+
+#[test]
+fn root_runs_no_program_that_a_user_can_replace() {
+    let script =
+        r#"mkdir ada/bin; printf '#!/bin/sh\necho []; touch "$0.ran"' > ada/bin/python; chmod +x ada/bin/python"#;
+    let Some(host) = host_with_ada(script) else { return };
+    let program = host.real("/ada/bin/python");
+
+    for (state, arguments) in [
+        ("pip.installed", json!({"name": "a", "bin_env": host.real("/ada")})),
+        ("pip.installed", json!({"name": "a", "cwd": host.real("/ada")})),
+        ("virtualenv.managed", json!({"name": host.real("/ada/venv")})),
+        ("cmd.run", json!({"name": "true", "shell": program})),
+        ("file.managed", json!({"name": "/f", "contents": "x", "check_cmd": "sh", "tmp_dir": "/ada"})),
+    ] {
+        host.refuses(state, arguments, "user daemon can change");
+    }
+
+    host.run("cmd.run", &json!({"name": "true", "shell": program, "runas": "daemon"}), false);
+    assert_eq!(host.sh("stat -c %u ada/bin/python.ran"), "1");
+}
+
+#[test]
+fn the_owner_of_a_file_cannot_replace_the_copy_that_check_cmd_gets() {
+    let Some(host) = host_with_ada("mkdir -m 1777 tmp") else { return };
+    let check = r#"f() { runuser -u daemon -- cat "$1" && ! runuser -u daemon -- rm -f "$1"; }; f"#;
+
+    host.converges(
+        "file.managed",
+        json!({"name": "/f", "contents": "x", "user": 1, "check_cmd": check, "tmp_dir": "/tmp"}),
+    );
+    assert_eq!(host.sh("ls -A tmp"), "");
+}
+
+#[test]
+fn an_archive_is_neither_packed_nor_unpacked_through_a_users_link() {
+    let script = "ln -s ../victim ada/sub; mkdir srv/sub; echo x > srv/sub/shadow; cd srv; tar -cf ../a.tar sub/shadow
+                  zip -q ../a.zip sub/shadow; cd ..";
+    let Some(host) = host_with_ada(script) else { return };
+
+    for call in ["tar xf @/a.tar dest=@/ada", "unzip /a.zip /ada", "zip @/b.zip @/ada", "tar chf @/b.tar @/ada"] {
+        host.call_fails(&format!("archive.{call}"), REFUSED);
+    }
+    host.call("archive.tar cf @/ada/c.tar sub cwd=/ada");
+    assert_eq!(host.sh("cat victim/shadow; tar -tf ada/c.tar"), "classified\nsub");
+}

@@ -1,0 +1,69 @@
+//! Functions and states reach files through `saltern_host`, which applies the rule for links, and not by name.
+
+use super::source::{File, code, repository};
+use crate::{clean, noticed};
+
+/// The code that handles the paths that jobs name.
+const CHECKED: [&str; 3] = ["minion/modules/src/", "minion/servers/src/", "minion/src/states/"];
+
+/// Files that may open paths by name, because no job chooses those paths.
+const ALLOWED: [&str; 12] = [
+    // Fixed paths in /proc, /sys and /etc.
+    "minion/modules/src/interfaces.rs",
+    "minion/modules/src/status.rs",
+    "minion/src/states/engine.rs",
+    // Temporary files that the minion has just created.
+    "minion/modules/src/pip/requirements.rs",
+    "minion/modules/src/pkg/install.rs",
+    "minion/modules/src/pkg/repo/keys.rs",
+    "minion/modules/src/webutil.rs",
+    // The minion's data directory and its state tree.
+    "minion/src/states/lock.rs",
+    "minion/src/states/plan/applied.rs",
+    "minion/src/states/plan/digest.rs",
+    "minion/src/states/plan/inputs.rs",
+    "minion/src/states/roots.rs",
+];
+
+/// What may follow `fs::`, because it takes a descriptor or the pinned path of a `Place`.
+const HARMLESS: [&str; 3] = ["fstatvfs", "lgetxattr", "lsetxattr"];
+
+/// Returns whether `line` calls a function that resolves a path by name.
+fn opens_by_name(line: &str) -> bool {
+    let calls_fs_function = line.split("fs::").skip(1).any(|rest| {
+        rest.starts_with(|first: char| first.is_ascii_lowercase())
+            && !HARMLESS.iter().any(|name| rest.starts_with(name))
+    });
+    let opens_file = ["File::open", "File::create", "File::options", "OpenOptions", "DirBuilder", ".canonicalize("];
+    calls_fs_function || opens_file.iter().any(|call| line.contains(call))
+}
+
+fn direct_file_access(files: &[File]) -> Vec<String> {
+    let is_checked = |file: &&File| {
+        file.is_rust()
+            && CHECKED.iter().any(|directory| file.path.starts_with(directory))
+            && !ALLOWED.contains(&file.path.as_str())
+    };
+
+    let mut complaints = Vec::new();
+    for file in files.iter().filter(is_checked) {
+        let code = code(&file.text);
+        let product_code = code.split("#[cfg(test)]").next().unwrap_or_default();
+        for (index, _) in product_code.lines().enumerate().filter(|(_, line)| opens_by_name(line)) {
+            complaints.push(format!(
+                "{}:{}: opens a path by name and so follows any user's link; use Host, HostMut or a Place",
+                file.path,
+                index + 1
+            ));
+        }
+    }
+    complaints
+}
+
+#[test]
+fn functions_open_no_path_by_name() {
+    clean(direct_file_access(&repository()));
+    for offence in ["std::fs::read(path)", "tokio::fs::write(path, text)", "File::open(path)"] {
+        noticed(&direct_file_access(&[File::made_up("minion/modules/src/a.rs", offence)]), &["a.rs:1", "by name"]);
+    }
+}
