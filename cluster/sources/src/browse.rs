@@ -1,4 +1,6 @@
 //! Revisions as operators read them: lists, content and differences.
+//!
+//! Lists and differences come in pages, sorted by path, because an answer stays in memory until its client has read it.
 
 use crate::publish::{Pusher, Sources, invalid, no_environment};
 use saltern_repository::layer::{self, Checked};
@@ -6,8 +8,8 @@ use saltern_repository::{Repository, RepositoryError, View};
 use saltern_wire::api::files::{FileChange, FileView};
 use saltern_wire::api::{Failure, FailureCode};
 use saltern_wire::environment::FileRevision;
-use saltern_wire::files::{Environment, ObjectId, TreeKind, split_path};
-use std::collections::BTreeSet;
+use saltern_wire::files::{Environment, Modes, ObjectId, TreeKind, split_path};
+use std::ops::Bound;
 use std::sync::Arc;
 use std::time::Duration;
 use tokio::io::DuplexStream;
@@ -18,6 +20,15 @@ const DIFF_FILE_BYTES_MAX: u64 = 256 * 1024;
 
 /// Files of one answer whose lines are compared.
 const DIFFS_MAX: usize = 100;
+
+/// Bytes of diffs after which no further lines are compared for an answer.
+const DIFFS_BYTES_MAX: usize = 2 << 20;
+
+/// About the most bytes of JSON in one page. Even with the longest paths, a page that is not the last has over 1,000 entries.
+const PAGE_BYTES_MAX: usize = 4 << 20;
+
+/// The JSON of one [`FileView`] without its path, in bytes.
+const VIEW_BYTES: usize = 100;
 
 /// After this time the diff of one file is correct, but not the shortest.
 const DIFF_WITHIN: Duration = Duration::from_millis(50);
@@ -44,15 +55,15 @@ impl Browser<'_> {
         Ok(record.ok_or_else(|| no_environment(self.tree, &self.environment))?.revisions().cloned().collect())
     }
 
-    /// What stands at and below `path` in the revision whose id begins with `at`, or in the current one.
-    pub async fn list(&self, at: Option<&str>, path: &str) -> Result<Vec<FileView>, Failure> {
+    /// One page of what stands at and below `path` in the revision whose id begins with `at`, or in the current one. It begins
+    /// behind the path `after`.
+    pub async fn list(&self, at: Option<&str>, path: &str, after: String) -> Result<Vec<FileView>, Failure> {
         let (path, commit) = (split_path(path).map_err(invalid)?.join("/"), self.find(at)?.0);
-        let mut found = self.read(&[commit], move |repository| describe(repository, commit)).await?;
-        let below = format!("{path}/");
-        let wanted = |file: &FileView| path.is_empty() || file.path == path || file.path.starts_with(&below);
-        found.retain(wanted);
-        found.shrink_to_fit();
-        if found.is_empty() && !path.is_empty() { Err(self.no_file(&path)) } else { Ok(found) }
+        let must_exist = !path.is_empty() && after.is_empty();
+
+        let top = path.clone();
+        let found = self.read(&[commit], move |repository| list_page(repository, commit, &top, &after)).await?;
+        if found.is_empty() && must_exist { Err(self.no_file(&path)) } else { Ok(found) }
     }
 
     /// The size and content of a file. The content comes while the future runs, and ends early after a failure.
@@ -86,10 +97,11 @@ impl Browser<'_> {
     }
 
     /// The files that differ between `from` (by default the revision before `to`) and `to` (by default the current one).
-    pub async fn diff(&self, from: Option<&str>, to: Option<&str>) -> Result<Vec<FileChange>, Failure> {
+    /// Returns one page, which begins behind the path `after`.
+    pub async fn diff(&self, from: Option<&str>, to: Option<&str>, after: String) -> Result<Vec<FileChange>, Failure> {
         let (to, before) = self.find(to)?;
         let from = if from.is_some() { Some(self.find(from)?.0) } else { before };
-        self.read(&[to, from.unwrap_or(to)], move |repository| changes(repository, from, to)).await
+        self.read(&[to, from.unwrap_or(to)], move |repository| changes(repository, from, to, &after)).await
     }
 
     async fn read<T: Send + 'static>(
@@ -129,44 +141,88 @@ impl Browser<'_> {
     }
 }
 
-/// All files and directories of a revision, sorted by path.
-fn describe(repository: &Arc<dyn Repository>, commit: ObjectId) -> Result<Vec<FileView>, RepositoryError> {
-    let view = View::open(Arc::clone(repository), commit)?;
-    let (Checked { listing, sizes }, modes) = (layer::check(&view)?, view.modes()?);
-    drop(view);
-    let views = listing.into_iter().map(|(path, entry)| {
-        let mode = format!("{:04o}", modes.of(&path, entry.kind));
-        FileView { path, size: sizes.get(&entry.id).copied(), mode, id: entry.id }
-    });
-    Ok(views.collect())
+/// All files and directories of a revision.
+struct Described {
+    checked: Checked,
+    modes: Modes,
 }
 
-/// The file at `path` among the sorted views `all`; `None` if there is none, or a directory.
-fn file_at<'a>(all: &'a [FileView], path: &str) -> Option<&'a FileView> {
-    let index = all.binary_search_by(|file| file.path.as_str().cmp(path)).ok()?;
-    Some(&all[index]).filter(|file| file.size.is_some())
+impl Described {
+    fn of(repository: &Arc<dyn Repository>, commit: ObjectId) -> Result<Self, RepositoryError> {
+        let view = View::open(Arc::clone(repository), commit)?;
+        Ok(Self { checked: layer::check(&view)?, modes: view.modes()? })
+    }
+
+    /// The paths that sort behind `after`, in their order.
+    fn paths_after(&self, after: &str) -> impl Iterator<Item = &str> {
+        self.checked.listing.range::<str, _>((Bound::Excluded(after), Bound::Unbounded)).map(|(path, _)| path.as_str())
+    }
+
+    fn view(&self, path: &str) -> Option<FileView> {
+        let entry = self.checked.listing.get(path)?;
+        let mode = format!("{:04o}", self.modes.of(path, entry.kind));
+        Some(FileView { path: path.into(), size: self.checked.sizes.get(&entry.id).copied(), mode, id: entry.id })
+    }
+}
+
+fn list_page(
+    repository: &Arc<dyn Repository>,
+    commit: ObjectId,
+    top: &str,
+    after: &str,
+) -> Result<Vec<FileView>, RepositoryError> {
+    let all = Described::of(repository, commit)?;
+    let below = format!("{top}/");
+
+    let mut page = Vec::new();
+    let mut page_bytes = 0;
+    for path in all.paths_after(after).filter(|path| top.is_empty() || *path == top || path.starts_with(&below)) {
+        page.extend(all.view(path));
+        page_bytes += path.len() + VIEW_BYTES;
+        if page_bytes >= PAGE_BYTES_MAX {
+            break;
+        }
+    }
+    Ok(page)
 }
 
 fn changes(
     repository: &Arc<dyn Repository>,
     from: Option<ObjectId>,
     to: ObjectId,
+    after: &str,
 ) -> Result<Vec<FileChange>, RepositoryError> {
-    let before = from.map(|from| describe(repository, from)).transpose()?.unwrap_or_default();
-    let after = describe(repository, to)?;
-    let mut changes = Vec::new();
-    for path in before.iter().chain(&after).map(|file| &file.path).collect::<BTreeSet<_>>() {
-        let [old, new] = [&before, &after].map(|all| file_at(all, path));
+    let older = from.map(|from| Described::of(repository, from)).transpose()?;
+    let newer = Described::of(repository, to)?;
+    let mut paths: Vec<&str> = older.iter().chain([&newer]).flat_map(|all| all.paths_after(after)).collect();
+    paths.sort();
+    paths.dedup();
+
+    let mut page = Vec::new();
+    let mut page_bytes = 0;
+    let mut diffs_bytes = 0;
+    for path in paths {
+        let [old, new] = [older.as_ref(), Some(&newer)].map(|all| all?.view(path).filter(|file| file.size.is_some()));
         if old == new {
             continue;
         }
-        let texts = if changes.len() < DIFFS_MAX { text(repository, old)?.zip(text(repository, new)?) } else { None };
+
+        let compares_lines = page.len() < DIFFS_MAX && diffs_bytes < DIFFS_BYTES_MAX;
+        let texts =
+            if compares_lines { text(repository, old.as_ref())?.zip(text(repository, new.as_ref())?) } else { None };
         let diff = texts.map(|(old, new)| {
             similar::TextDiff::configure().timeout(DIFF_WITHIN).diff_lines(&old, &new).unified_diff().to_string()
         });
-        changes.push(FileChange { path: path.clone(), old: old.cloned(), new: new.cloned(), diff });
+        diffs_bytes += diff.as_ref().map_or(0, String::len);
+        page.push(FileChange { path: path.into(), old, new, diff });
+
+        // A change names its path three times.
+        page_bytes += 3 * (path.len() + VIEW_BYTES);
+        if page_bytes >= PAGE_BYTES_MAX {
+            break;
+        }
     }
-    Ok(changes)
+    Ok(page)
 }
 
 /// The content of `file` if it is a small text. A file that is absent has no lines.

@@ -96,12 +96,12 @@ impl Candidate {
         let revision = overlay(&**repository, &all)?;
         let checked = layer::check(&open(revision)?)?;
 
-        let before = self.current.map(|current| open(current)?.list("")).transpose()?.unwrap_or_default();
+        let before = self.current.map(|current| open(current)?.list_uncached()).transpose()?.unwrap_or_default();
         let (to_check, mut warnings) = self.changed_files(&checked, &before);
         drop(before);
 
         if !own.is_empty() && own.len() < all.len() {
-            let own = open(overlay(&**repository, &own)?)?.list("")?;
+            let own = open(overlay(&**repository, &own)?)?.list_uncached()?;
             let hidden =
                 own.iter().filter(|(path, entry)| entry.kind.is_file() && checked.listing.get(*path) != Some(entry));
             let warn = |(path, _)| format!("{path} is hidden by an earlier source: see `saltern files environments`");

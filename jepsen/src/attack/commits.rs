@@ -114,7 +114,7 @@ impl Commits {
         for route in ["diff", "list"] {
             let (of_ada, of_bob) = tokio::try_join!(ada.get(route), bob.get(route))?;
             for answer in [of_ada, of_bob] {
-                expect(tried, &format!("the {route} of the largest tree"), &answer, MARKER);
+                expect(tried, &format!("the {route} of the largest tree"), &answer, "\"path\":");
             }
         }
 

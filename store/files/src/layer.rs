@@ -103,7 +103,7 @@ pub struct Checked {
 /// Looks at every entry of a layer or revision.
 pub fn check(view: &View) -> Result<Checked, RepositoryError> {
     let mut budget = Budget::for_repository(view.repository())?;
-    let listing = view.list_within("", &mut budget)?;
+    let listing = view.list_within(&mut budget)?;
     let files = || listing.iter().filter(|(_, entry)| entry.kind != EntryKind::Folder);
 
     let mut infos = Vec::new();

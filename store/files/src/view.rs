@@ -92,10 +92,23 @@ impl View {
 
     /// All files and folders below the folder `prefix`.
     pub fn list(&self, prefix: &str) -> Result<Listing, RepositoryError> {
-        self.list_within(prefix, &mut Budget::for_repository(self.repository())?)
+        let found = self.entries_below(prefix, &mut Budget::for_repository(self.repository())?)?;
+        Ok(found.into_iter().collect())
     }
 
-    pub(crate) fn list_within(&self, prefix: &str, budget: &mut Budget) -> Result<Listing, RepositoryError> {
+    /// All files and folders, for a caller that needs nothing else of this view. The parsed directories are freed before the
+    /// listing is built, which saves a third of the memory.
+    pub fn list_uncached(&self) -> Result<Listing, RepositoryError> {
+        self.list_within(&mut Budget::for_repository(self.repository())?)
+    }
+
+    /// [`View::list_uncached`] as a part of a longer walk.
+    pub(crate) fn list_within(&self, budget: &mut Budget) -> Result<Listing, RepositoryError> {
+        let found = Self::of(Arc::clone(&self.repository), self.root).entries_below("", budget)?;
+        Ok(found.into_iter().collect())
+    }
+
+    fn entries_below(&self, prefix: &str, budget: &mut Budget) -> Result<Vec<(String, Entry)>, RepositoryError> {
         let top = self.entry(prefix)?.filter(|entry| entry.kind == EntryKind::Folder);
         let prefix = split_path(prefix)?.join("/");
         let mut open = Vec::from_iter(top.map(|top| (prefix, top.id)));
@@ -110,7 +123,7 @@ impl View {
                 found.push((path, *entry));
             }
         }
-        Ok(found.into_iter().collect())
+        Ok(found)
     }
 
     /// The modes that git does not keep.

@@ -53,6 +53,14 @@ pub struct DiffQuery {
     to: Option<String>,
 }
 
+/// Names a page of a list that is sorted by path.
+#[derive(Debug, Default, Deserialize, JsonSchema)]
+#[serde(default)]
+pub struct PageQuery {
+    /// The last path of the page before. A page with fewer than 1,000 entries is the last one.
+    after: String,
+}
+
 /// Describes a pushed folder.
 #[derive(Debug, Deserialize, JsonSchema)]
 pub struct PushQuery {
@@ -97,9 +105,10 @@ pub async fn list(
     Extension(operator): Extension<Operator>,
     Query(which): Query<Which>,
     Query(query): Query<PathQuery>,
+    Query(page): Query<PageQuery>,
     _: Fresh,
 ) -> Answered<Vec<FileView>> {
-    Ok(api.answer(api.browser(&operator, which).list(query.at.as_deref(), &query.path).await?))
+    Ok(api.answer(api.browser(&operator, which).list(query.at.as_deref(), &query.path, page.after).await?))
 }
 
 /// `GET /v1/files/content`
@@ -122,9 +131,10 @@ pub async fn diff(
     Extension(operator): Extension<Operator>,
     Query(which): Query<Which>,
     Query(query): Query<DiffQuery>,
+    Query(page): Query<PageQuery>,
     _: Fresh,
 ) -> Answered<Vec<FileChange>> {
-    Ok(api.answer(api.browser(&operator, which).diff(query.from.as_deref(), query.to.as_deref()).await?))
+    Ok(api.answer(api.browser(&operator, which).diff(query.from.as_deref(), query.to.as_deref(), page.after).await?))
 }
 
 /// A caller that may push to some environment. Other callers are refused before their body is read.

@@ -10,12 +10,15 @@ use crate::output::style::clean;
 use clap::builder::{PossibleValuesParser, TypedValueParser};
 use pages::{Changes, Environments, Listing, Log};
 use saltern_client::{ClientError, query};
-use saltern_wire::api::files::{EnvironmentView, Pushed, RemoveSources};
+use saltern_wire::api::files::{EnvironmentView, FileChange, FileView, Pushed, RemoveSources};
 use saltern_wire::api::{Failure, FailureCode};
-use saltern_wire::environment::SourceKind;
+use saltern_wire::environment::{FileRevision, SourceKind};
 use saltern_wire::files::{Environment, TreeKind};
 use serde::de::DeserializeOwned;
 use std::time::Duration;
+
+/// A page of a list with fewer entries is the last one.
+const FULL_PAGE_MIN: usize = 1_000;
 
 /// How long a master may be silent in the middle of a file.
 const SILENCE_MAX: Duration = Duration::from_secs(60);
@@ -128,14 +131,16 @@ pub async fn run(command: FilesCommand, session: &mut Session) -> Result<u8, Cli
             session.screen.show(&page)?;
         }
         FilesCommand::List { path, at, which } => {
-            let page = Listing(read("list", &which.query(&[("path", path.map(bare)), ("at", at)]), session).await?);
+            let page = Listing(list(&which.query(&[("path", path.map(bare))]), at, session).await?);
             session.screen.show(&page)?;
         }
         FilesCommand::Show { path, at, which } => {
             show(&which.query(&[("path", Some(bare(path))), ("at", at)]), session).await?
         }
         FilesCommand::Diff { from, to, which } => {
-            let page = Changes(read("diff", &which.query(&[("from", from), ("to", to)]), session).await?);
+            let to = pinned(&which.query(&[]), to, session).await?;
+            let parameters = which.query(&[("from", from), ("to", Some(to))]);
+            let page = Changes(read_pages("diff", &parameters, |change: &FileChange| &change.path, session).await?);
             session.screen.show(&page)?;
         }
         FilesCommand::Log(which) => {
@@ -173,6 +178,50 @@ pub(crate) async fn update(session: &mut Session) -> Result<bool, CliError> {
     let problems: Vec<String> = session.client.upload("/v1/files/update", tokio::io::empty()).await?.value;
     problems.iter().try_for_each(|problem| session.screen.error(&clean(problem)))?;
     Ok(problems.is_empty())
+}
+
+/// Lists the files that `parameters` name in the revision `at`, or in the current one.
+pub(crate) async fn list(
+    parameters: &str,
+    at: Option<String>,
+    session: &mut Session,
+) -> Result<Vec<FileView>, CliError> {
+    let at = pinned(parameters, at, session).await?;
+    read_pages(
+        "list",
+        &format!("{parameters}&{}", query(&[("at", at.as_str())])),
+        |file: &FileView| &file.path,
+        session,
+    )
+    .await
+}
+
+/// Returns `revision`, or else the current revision of the environment, so that all pages come from the same one.
+async fn pinned(parameters: &str, revision: Option<String>, session: &mut Session) -> Result<String, CliError> {
+    if let Some(revision) = revision {
+        return Ok(revision);
+    }
+    let log: Vec<FileRevision> = read("log", parameters, session).await?;
+    Ok(log.first().map(|current| current.commit.to_string()).unwrap_or_default())
+}
+
+/// Reads all pages of `/v1/files/WHAT`.
+async fn read_pages<T: DeserializeOwned>(
+    what: &str,
+    parameters: &str,
+    path_of: fn(&T) -> &String,
+    session: &mut Session,
+) -> Result<Vec<T>, CliError> {
+    let mut all: Vec<T> = Vec::new();
+    loop {
+        let after = query(&[("after", all.last().map_or("", |last| path_of(last).as_str()))]);
+        let page: Vec<T> = read(what, &format!("{parameters}&{after}"), session).await?;
+        let is_last = page.len() < FULL_PAGE_MIN;
+        all.extend(page);
+        if is_last {
+            return Ok(all);
+        }
+    }
 }
 
 /// Reads `/v1/files/WHAT`.

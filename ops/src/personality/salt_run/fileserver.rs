@@ -32,7 +32,7 @@ pub(super) async fn run(verb: &str, mut given: Given, session: &mut Session) -> 
 
 /// As in Salt, an environment that does not exist has none.
 async fn paths(saltenv: &str, wanted: fn(&FileView) -> bool, session: &mut Session) -> Result<Value, CliError> {
-    let listed: Vec<FileView> = match files::read("list", &query(&[("environment", saltenv)]), session).await {
+    let listed: Vec<FileView> = match files::list(&query(&[("environment", saltenv)]), None, session).await {
         Err(error) if error.refusal() == Some(FailureCode::NotFound) => Vec::new(),
         listed => listed?,
     };
