@@ -240,9 +240,10 @@ impl Sources {
     fn built_in(&self, call: &Invocation) -> Outcomes {
         if let ("slsutil.serialize", [Value::String(serializer), json]) = (call.function.as_str(), &call.arguments[..])
         {
-            return Ok(
-                Value::from(data::serialize(serializer, &self.original(json), &call.keywords).map_err(failed)?).into()
-            );
+            let text = data::serialize(serializer, &self.original(json), &call.keywords).map_err(failed)?;
+            self.secrets.hide_folded(&text);
+            self.keep_secrets()?;
+            return Ok(Value::from(text).into());
         }
         let value = self.renderer()?.call(&self.environment(), call).transpose().map_err(failed)?.unwrap_or_default();
         self.keep_secrets()?;

@@ -1,7 +1,7 @@
 //! What a minion could obtain of a pillar by inventing a grain. Its id and its labels it cannot invent.
 //!
-//! **Caveats.** Targets are parsed; templates are only searched for the word, in top files, includes and files with encrypted
-//! values.
+//! **Caveats.** Targets are parsed; templates are only searched for the word, in top files, includes, files with encrypted
+//! values, and the lines that set a key on which an external source depends.
 
 use crate::data::{Value, get, items, pairs, text};
 use crate::error::{Error, Place};
@@ -13,12 +13,15 @@ use std::fmt;
 /// How deep node groups are followed: one may name itself.
 const GROUPS_MAX: usize = 8;
 
+/// The option that lists the keys of the pillar from which external sources make their paths.
+pub const EXTERNAL_PATH_KEYS: &str = "__external_path_keys";
+
 /// A place at which a grain decides who gets pillar.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Exposure {
     /// Where.
     pub place: Place,
-    /// The target; for a template, `grains.NAME`.
+    /// The target; for a template, `grains.NAME` or `opts.pillarenv`.
     pub target: String,
     /// What depends on it.
     pub sls: String,
@@ -41,7 +44,11 @@ pub fn exposed(renderer: &Renderer) -> Result<Vec<Exposure>, Error> {
             }
         }
         for sls in renderer.expand(&environment, "*", &Place::default())? {
-            match renderer.tree().sls(&environment, &sls) {
+            let file = renderer.tree().sls(&environment, &sls);
+            if let Ok(Some((path, source))) = &file {
+                found.extend(in_path_keys(renderer, path, source));
+            }
+            match file {
                 Ok(Some((path, source))) if path == TOP => found.extend(in_template(&path, &source, "which SLS")),
                 Ok(Some((path, source))) if source.contains(PGP_BEGIN) => {
                     found.extend(in_template(&path, &source, &sls))
@@ -55,6 +62,19 @@ pub fn exposed(renderer: &Renderer) -> Result<Vec<Exposure>, Error> {
         }
     }
     Ok(found)
+}
+
+/// Finds the lines at which a grain sets a key from which an external source makes its path.
+fn in_path_keys(renderer: &Renderer, path: &str, source: &str) -> Vec<Exposure> {
+    let keys = items(&renderer.option(EXTERNAL_PATH_KEYS));
+    let sets_key = |line: &str| {
+        let key = line.split_once(':').and_then(|(before, _)| words(before).last());
+        key.is_some_and(|key| keys.contains(&key.into()))
+    };
+    let lines: Vec<&str> = source.lines().collect();
+    let mut found = in_template(path, source, "which path of ext_pillar");
+    found.retain(|exposure| sets_key(lines[exposure.place.line - 1]));
+    found
 }
 
 fn in_targets(renderer: &Renderer, targets: &Value, place: &dyn Fn(&str) -> Place, found: &mut Vec<Exposure>) {
@@ -93,7 +113,8 @@ fn in_template(path: &str, source: &str, sls: &str) -> Vec<Exposure> {
     let tags = (1..).zip(source.lines()).filter(|(_, text)| text.contains("{%") || text.contains("{{"));
     let exposure = |(line, text): (usize, &str)| {
         let mut read = text.split("grains").skip(1).filter_map(|rest| words(rest).find(|word| *word != "get"));
-        let target = format!("grains.{}", read.find(|grain| !is_proven(grain))?);
+        let grain = read.find(|grain| !is_proven(grain)).map(|grain| format!("grains.{grain}"));
+        let target = grain.or_else(|| text.contains("pillarenv").then(|| "opts.pillarenv".into()))?;
         Some(Exposure { place: Place { file: path.into(), line }, target, sls: sls.into() })
     };
     tags.filter_map(exposure).collect()

@@ -2,7 +2,8 @@
 //!
 //! **Invariants.** One file that does not render fails the whole pillar: a part of it would look like the whole to a state.
 
-pub use crate::exposure::{Exposure, exposed};
+pub use crate::exposure::{EXTERNAL_PATH_KEYS, Exposure, exposed};
+pub use crate::render::MINE_FUNCTIONS;
 
 use crate::data::{Map, Strategy, Value, deep_copy, find, get, items, pairs, text, update};
 use crate::error::{Error, Place};
@@ -12,9 +13,6 @@ use crate::tree::resolve_include;
 use indexmap::IndexMap;
 use std::collections::{HashMap, HashSet};
 use std::rc::Rc;
-
-/// The execution functions by which a pillar template reads the mine.
-pub const MINE_FUNCTIONS: [&str; 2] = ["mine.get", "saltutil.runner"];
 
 /// The execution functions that a master runs on its host for a pillar template, if it has `pillar_host_access`.
 pub const HOST_FUNCTIONS: [&str; 7] =
@@ -89,6 +87,7 @@ pub fn gather(renderer: &Renderer, only: Option<&str>) -> Result<Merged, Error> 
     if let Some(unknown) = only.filter(|only| !renderer.tree().environments().iter().any(|known| known == only)) {
         return Err(Place::default().refuse(format!("the pillar has no environment '{unknown}': see pillar_roots")));
     }
+    renderer.distrust_minion();
     let strategy = strategy(&renderer.minion().options)?;
     let mut files = Files { renderer, strategy, rendered: HashMap::new() };
     let (mut pillar, mut seen) = (Merged::empty(), HashSet::new());

@@ -12,8 +12,11 @@ use indexmap::IndexMap;
 /// The usual name of the top file.
 pub const TOP: &str = "top.sls";
 
-/// The option that lists the environments whose top file of the pillar counts only under `pillarenv`.
+/// The option that lists the environments whose top file of the pillar is not merged with that of `base`.
 pub const UNMERGED_PILLAR_TOPS: &str = "__unmerged_pillar_tops";
+
+/// The option by which `pillarenv` only picks among what the minion gets without it. Unset, it picks the top file, as in Salt.
+pub const PILLARENV_NARROWS: &str = "__pillarenv_narrows";
 
 /// An SLS, or a pattern of them, that is asked for.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
@@ -36,27 +39,46 @@ type Targets = IndexMap<String, (Place, Vec<Value>)>;
 /// What the top files at `path` give to the renderer's minion, in all environments or in `only` one.
 pub fn select(renderer: &Renderer, path: &str, only: Option<&str>) -> Result<Vec<Wanted>, Error> {
     let environments = only.map_or_else(|| renderer.tree().environments(), |only| vec![only.into()]);
-    select_among(renderer, environments, only, |home| documents(renderer, home, path))
+    let merged = merge_tops(environments, only.is_none(), |home| documents(renderer, home, path))?;
+    match_targets(renderer, merged)
 }
 
 /// The same for a pillar, whose top files decide what a minion may know.
 pub(crate) fn select_pillar(renderer: &Renderer, only: Option<&str>) -> Result<Vec<Wanted>, Error> {
-    let mut environments = renderer.tree().environments();
-    let unmerged = items(&renderer.option(UNMERGED_PILLAR_TOPS));
-    environments.retain(|name| only.map_or_else(|| !unmerged.contains(&name.as_str().into()), |only| name == only));
-    select_among(renderer, environments, only, |home| {
+    let checked_documents = |home: &str| -> Result<Vec<Document>, Error> {
         let documents = documents(renderer, home, TOP)?;
         documents.iter().try_for_each(Document::check_targets)?;
         Ok(documents)
-    })
+    };
+    if let Some(only) = only.filter(|_| !renderer.option(PILLARENV_NARROWS).is_true()) {
+        return match_targets(renderer, merge_tops(vec![only.into()], false, checked_documents)?);
+    }
+
+    let unmerged = items(&renderer.option(UNMERGED_PILLAR_TOPS));
+    let is_merged = |name: &str| !unmerged.contains(&name.into());
+    let mut environments = renderer.tree().environments();
+    environments.retain(|name| is_merged(name) && only.is_none_or(|only| name == only || name == BASE));
+    let mut merged = merge_tops(environments, true, checked_documents)?;
+
+    if let Some(only) = only {
+        merged.retain(|name, _| name == only);
+        // An empty pillar would pass for all that the environment has for this minion.
+        if merged.is_empty() && !is_merged(only) {
+            return Err(Place::default().refuse(format!(
+                "the top.sls of base does not name the environment '{only}', so only a job of an admin can choose it: \
+                 name it there, or see pillar_trust_pillarenv"
+            )));
+        }
+    }
+    match_targets(renderer, merged)
 }
 
-fn select_among(
-    renderer: &Renderer,
+/// Merges the top files of `environments` into the targets of each environment. That of `base` speaks for others if `base_rules`.
+fn merge_tops(
     mut environments: Vec<String>,
-    only: Option<&str>,
+    base_rules: bool,
     documents_of: impl Fn(&str) -> Result<Vec<Document>, Error>,
-) -> Result<Vec<Wanted>, Error> {
+) -> Result<IndexMap<String, Targets>, Error> {
     environments.sort_by_key(|environment| environment != BASE);
     let mut merged: IndexMap<String, Targets> = IndexMap::new();
     for home in environments {
@@ -66,7 +88,7 @@ fn select_among(
         for document in documents_of(&home)? {
             for (environment, targets) in document.entries()? {
                 let environment = text(&environment);
-                if environment == "include" || (environment != home && (home != BASE || only.is_some())) {
+                if environment == "include" || (environment != home && (home != BASE || !base_rules)) {
                     continue;
                 }
                 if targets.kind() != ValueKind::Map {
@@ -79,6 +101,11 @@ fn select_among(
             }
         }
     }
+    Ok(merged)
+}
+
+/// Returns the entries of the targets that mean the renderer's minion.
+fn match_targets(renderer: &Renderer, merged: IndexMap<String, Targets>) -> Result<Vec<Wanted>, Error> {
     let mut wanted = Vec::new();
     for (environment, targets) in merged {
         for (target, (place, entries)) in targets {

@@ -6,7 +6,7 @@ use saltern_wire::archive::{Part, Reader};
 use std::fs;
 
 /// With what YAML, JSON and shells escape.
-const FIRST: &str = r#"Zebra7Quartz"k'\<Marmot9Violin"#;
+const FIRST: &str = r#"Zebra7Quartz"k'\<éMarmot9Violin"#;
 pub const SECOND: &str = "Walrus3Nickel Falcon8Garnet";
 const KEY: &str = "-----BEGIN KEY-----\nHeron5Basalt0000\nOtter2Cobalt0000\n-----END KEY-----\n";
 
@@ -33,6 +33,7 @@ $LAB/out/made: {file.managed: [source: 'salt://made.jinja', template: jinja]}
 $LAB/out/plain: {file.managed: [contents_pillar: password]}
 $LAB/out/key: {file.managed: [contents: {{ secret('tls/key') | json }}]}
 $LAB/out/json: {file.serialize: [serializer: json, dataset: {{ [pillar.password, secret('tls/key')] | json }}]}
+$LAB/out/yaml: {file.serialize: [serializer: yaml, dataset: {{ {'password': pillar.password} | json }}]}
 {{ ('echo ' ~ pillar.password | quote ~ ' >&2; false') | json }}: {cmd.run: [unless: 'false {{ pillar.basic }}']}
 ";
 
@@ -51,7 +52,7 @@ pub fn take_no_exit(lab: &Lab) -> Result<()> {
     lab.says("! saltern secret give a", 0, &["there is no secret a: `saltern secret list` shows those there are"])?;
     lab.write("out/input", KEY)?;
     lab.run(
-        "saltern secret set tls/key --minion minion-1 < $LAB/out/input; cd $LAB/out; echo 0 | tee made plain key json",
+        "saltern secret set tls/key --minion minion-1 < $LAB/out/input; cd $LAB/out; echo 0 | tee made plain key json yaml",
     )?;
     lab.push("pillar", &[("db.sls", DB)])?;
     lab.push(
@@ -69,7 +70,7 @@ pub fn take_no_exit(lab: &Lab) -> Result<()> {
         lab.write("out/input", password)?;
         lab.says(&format!("saltern secret set db/password {readers} < $LAB/out/input"), 0, &["minions with role=db"])?;
         exit(lab, "saltern plan minion-1 db", "+(secret)")?;
-        exit(lab, "salt minion-1 state.apply db", "Succeeded: 4")?;
+        exit(lab, "salt minion-1 state.apply db", "Succeeded: 5")?;
         ensure!(lab.run("cat $LAB/out/plain")? == password && lab.run("cat $LAB/out/key")? == KEY.trim());
         wanted.extend([&password[..12], &password[password.len() - 12..]].map(str::to_owned));
         wanted.extend(lab.run("cat $LAB/out/made")?.lines().map(|line| format!("{line:.12}")));
@@ -86,7 +87,10 @@ pub fn take_no_exit(lab: &Lab) -> Result<()> {
     save_rows(lab)?;
     let found = lab.run("cd $LAB; grep -rlaF -f out/wanted . | sort | xargs")?;
     let leaks = lab.run("cd $LAB; grep -raF -f out/wanted --exclude-dir=out . | cut -c1-400 | head")?;
-    ensure!(found == "./out/input ./out/json ./out/key ./out/made ./out/plain ./out/wanted", "{found}\n{leaks}");
+    ensure!(
+        found == "./out/input ./out/json ./out/key ./out/made ./out/plain ./out/wanted ./out/yaml",
+        "{found}\n{leaks}"
+    );
     lab.run("grep -F 'the password is (secret)' $LAB/master-1/log").map(drop)
 }
 

@@ -16,11 +16,11 @@ second: {cmd.run: [{name: 'touch TMP/waits; while [ -e TMP -a ! -e TMP/gate ]; d
 third: {cmd.run: [{name: 'echo third >> TMP/log'}]}
 ";
 
-struct Site(tempfile::TempDir);
+pub(super) struct Site(tempfile::TempDir);
 
 impl Site {
     /// `TMP` in a text stands for the folder.
-    fn new(files: &[(&str, &str)]) -> Self {
+    pub(super) fn new(files: &[(&str, &str)]) -> Self {
         let site = Self(tempfile::tempdir().expect("a folder"));
         site.write(
             "minion.yaml",
@@ -34,7 +34,7 @@ impl Site {
         self.0.path().join(name)
     }
 
-    fn write(&self, name: &str, text: &str) {
+    pub(super) fn write(&self, name: &str, text: &str) {
         fs::create_dir_all(self.path(name).parent().expect("below")).expect("made");
         fs::write(self.path(name), text.replace("TMP", &self.0.path().to_string_lossy())).expect("written");
     }
@@ -64,7 +64,7 @@ impl Site {
         child
     }
 
-    fn call(&self, line: &str) -> Value {
+    pub(super) fn call(&self, line: &str) -> Value {
         let (code, value, said) = ended(self.start(line));
         assert_eq!(code, Some(0), "{line}: {value} {said}");
         value
@@ -323,6 +323,15 @@ fn states_and_pillar_in_arguments_need_the_grant_of_any_command() {
         ("pkg.install sources=[]", true),
         ("git.config_set core.sshCommand id global=True", true),
         ("state.template_str x", true),
+        ("grains.setval role web", false),
+        ("grains.setval roles '[web-1.eu, 80, true]'", false),
+        ("grains.setval role 'x\n    - unless: id'", true),
+        ("grains.setval role '__slot__:salt:cmd.run(id)'", true),
+        ("grains.setval key=role 'val=x; id'", true),
+        ("grains.setval packages '[{vim: [{unless: id}]}]'", true),
+        ("grains.append roles '$(id)'", true),
+        ("mine.send x mine_function=grains.setval role 'x; id'", true),
+        ("grains.get 'a:b c'", false),
     ] {
         let words = shlex::split(line).expect("words");
         let nested = Invocation::from_words(&words[0], &words[1..]).expect("a call").nested();

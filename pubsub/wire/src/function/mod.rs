@@ -11,6 +11,7 @@
 pub mod signature;
 
 use crate::mine::{ALLOW, ALLOW_KIND};
+use crate::pillar::check_word;
 use crate::{Map, Value, value};
 use serde::{Deserialize, Serialize};
 use signature::{Form, Parameter};
@@ -26,6 +27,9 @@ const MINE_FUNCTION: &str = "mine_function";
 
 /// The keywords of `mine.send` itself; all others go to the function that it runs.
 const MINE_SEND_KEYWORDS: [&str; 4] = ["name", MINE_FUNCTION, ALLOW, ALLOW_KIND];
+
+/// The functions that set a grain, also those that only the bridge has.
+const GRAIN_SETTERS: [&str; 4] = ["grains.append", "grains.set", "grains.setval", "grains.setvals"];
 
 /// One call of one function.
 #[derive(Debug, Clone, Default, PartialEq, Serialize, Deserialize)]
@@ -87,18 +91,35 @@ impl Invocation {
     }
 
     /// Whether its arguments are states, or pillar that templates write into states. Either can run any command, by `unless`; so can
-    /// the configuration of git, and a package file that no repository vouches for.
+    /// the configuration of git, a package file that no repository vouches for, and a grain that is more than a plain word.
     fn brings_code(&self) -> bool {
         let parameters = signature::of(&self.function).unwrap_or_default();
         let by_position = (0..self.arguments.len()).filter_map(|at| signature::by_position(parameters, at));
         let by_name = self.keywords.keys().filter_map(|name| signature::by_name(parameters, name));
         matches!(self.function.as_str(), "state.single" | "state.high" | "state.template_str" | "git.config_set")
+            || self.sets_grain_with_syntax()
             || by_position.chain(by_name).any(|parameter| {
                 matches!(
                     (self.function.as_str(), parameter.name),
                     (_, "pillar") | ("pkg.install", "sources") | ("cp.get_file" | "cp.get_dir", "template")
                 )
             })
+    }
+
+    /// Returns whether it sets a grain to anything but plain words. States print grains into YAML, slots, templates and command
+    /// lines, and a word has the syntax of none of them.
+    fn sets_grain_with_syntax(&self) -> bool {
+        fn is_plain(value: &Value) -> bool {
+            match value {
+                Value::Null | Value::Bool(_) | Value::Number(_) => true,
+                Value::String(text) => text.is_empty() || check_word("grain", text).is_ok(),
+                Value::Array(items) => items.iter().all(is_plain),
+                // Printed among the arguments of a state, a map adds its own.
+                Value::Object(_) => false,
+            }
+        }
+        GRAIN_SETTERS.contains(&self.function.as_str())
+            && !self.arguments.iter().chain(self.keywords.values()).all(is_plain)
     }
 
     /// The call whose value `mine.send` stores; `None` for other functions, and if the arguments name no function.

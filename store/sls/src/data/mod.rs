@@ -14,7 +14,7 @@ pub(crate) mod python;
 pub(crate) mod values;
 pub(crate) mod yaml;
 
-pub use emit::{Style, dump, serialize};
+pub use emit::{SERIALIZERS, Style, dump, serialize};
 pub use merge::find;
 pub(crate) use merge::{Strategy, merge, update};
 pub use minijinja::value::{Value, ValueKind};
@@ -26,6 +26,7 @@ pub use yaml::{YamlError, load};
 
 use saltern_wire::Value as Json;
 use saltern_wire::target::Glob;
+use std::ops::Range;
 
 /// Data from JSON. Maps are `ordered` if they stand for pillar or SLS data, whose keys the filter `yaml` does not sort.
 pub fn from_json(json: &Json, ordered: bool) -> Value {
@@ -82,6 +83,19 @@ pub fn map_of<K: Into<Value>>(entries: impl IntoIterator<Item = (K, Value)>) -> 
 /// A list of these items.
 pub(crate) fn list_of<T: Into<Value>>(items: impl IntoIterator<Item = T>) -> Value {
     List::value(items.into_iter().map(Into::into).collect())
+}
+
+/// Sorts `ranges`, and joins those that overlap.
+pub(crate) fn join_overlapping(mut ranges: Vec<Range<usize>>) -> Vec<Range<usize>> {
+    ranges.sort_by_key(|range| range.start);
+    ranges.dedup_by(|next, joined| {
+        let overlaps = next.start < joined.end;
+        if overlaps {
+            joined.end = joined.end.max(next.end);
+        }
+        overlaps
+    });
+    ranges
 }
 
 pub(crate) fn is_pattern(text: &str) -> bool {

@@ -63,6 +63,11 @@ impl Document {
         (&self.rendered.text, printed.map(|span| span.output_range()))
     }
 
+    /// Returns the source of the byte at `offset` of its text.
+    pub(super) fn place_of_byte(&self, offset: usize) -> Place {
+        self.rendered.place(1 + self.rendered.text[..offset].matches('\n').count())
+    }
+
     /// The entries of a document that has to be a map.
     pub(crate) fn entries(&self) -> Result<Vec<(Value, Value)>, Error> {
         if self.data.kind() != ValueKind::Map && self.data.is_true() {

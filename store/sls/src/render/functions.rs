@@ -287,7 +287,10 @@ fn serialize(_: &Scope<'_>, arguments: &Arguments) -> Result {
 
 fn deserialize(_: &Scope<'_>, arguments: &Arguments) -> Result {
     match (arguments.text(0, "serializer")?.as_str(), arguments.text(1, "stream_or_string")?) {
-        ("yaml", text) => data::yaml::deserialize(&text).map_err(failed),
+        ("yaml", text) => {
+            super::outline::check_loaded(&text, &data::load(&text, false).map_err(failed)?)?;
+            data::yaml::deserialize(&text).map_err(failed)
+        }
         (other, text) => filters::read(other, &text),
     }
 }

@@ -22,12 +22,14 @@ mod rewrite;
 mod salt;
 mod secrets;
 mod syntax;
+mod untrusted;
 
 pub use document::Document;
 pub(crate) use encrypted::PGP_BEGIN;
 pub use encrypted::{Decrypt, check_sops_keys};
 pub use foreign::{FOREIGN_FILTERS, Foreign};
 pub(crate) use outline::include_lines;
+pub use salt::MINE_FUNCTIONS;
 pub use syntax::check_syntax;
 
 use crate::data::{self, Value, deep_copy, from_json, get, map_of, pairs};
@@ -46,17 +48,23 @@ use std::borrow::Cow;
 use std::cell::RefCell;
 use std::collections::HashMap;
 use std::sync::{Arc, Mutex, OnceLock, PoisonError};
+use untrusted::Untrusted;
 
 /// How deep renderings may nest through functions such as `slsutil.renderer`, which minijinja does not count.
 const DEPTH_MAX: usize = 16;
 
 thread_local! {
-    /// The host of each rendering that is under way, the innermost last. Filters cannot hold it: they serve many minions.
-    static HOSTS: RefCell<Vec<Arc<dyn Host>>> = const { RefCell::new(Vec::new()) };
+    /// The renderer of each rendering that is under way, the innermost last. Filters cannot hold it: they serve many minions.
+    static RENDERERS: RefCell<Vec<Renderer>> = const { RefCell::new(Vec::new()) };
+}
+
+fn current_renderer() -> Option<Renderer> {
+    RENDERERS.with_borrow(|renderers| renderers.last().cloned())
 }
 
 fn current_host() -> Result<Arc<dyn Host>, minijinja::Error> {
-    HOSTS.with_borrow(|hosts| hosts.last().cloned()).ok_or_else(|| data::error("no template is being rendered"))
+    let renderer = current_renderer().ok_or_else(|| data::error("no template is being rendered"))?;
+    Ok(renderer.0.host.clone())
 }
 
 /// What templates learn from the machine that renders them.
@@ -113,6 +121,8 @@ struct Inner {
     /// The name `pillar` within an SLS, which Salt keeps apart from what `pillar.get` gives.
     pillar_of_sls: Value,
     compiled: Arc<Compiled>,
+    /// The minion's own words, if this renderer makes its pillar.
+    untrusted: Arc<Untrusted>,
 }
 
 /// The templates of a tree, each compiled when it is first needed. Renderers of many minions may share them.
@@ -149,7 +159,7 @@ impl Renderer {
         let [grains, pillar, pillar_of_sls, options] =
             [&minion.grains, &minion.pillar, &minion.pillar, &minion.options].map(deep_copy);
         let minion = Minion { grains, pillar, options };
-        Self(Arc::new(Inner { tree, host, minion, pillar_of_sls, compiled }))
+        Self(Arc::new(Inner { tree, host, minion, pillar_of_sls, compiled, untrusted: Arc::default() }))
     }
 
     /// A renderer whose templates begin with this one's data as it is now, and cannot change it.
@@ -211,7 +221,9 @@ impl Renderer {
         let parse = |text: Rendered| if pipe.contains("json") { text.into_json() } else { text.into_yaml() };
         match pipe.split('|').map(str::trim).collect::<Vec<_>>()[..] {
             ["jinja", "yaml" | "json"] | ["yaml_jinja" | "json_jinja"] => {
-                parse(self.as_sls(environment, sls, path, source, names)?)
+                let document = parse(self.as_sls(environment, sls, path, source, names)?)?;
+                document.check_untrusted(&self.0.untrusted)?;
+                Ok(document)
             }
             ["yaml" | "json"] => parse(Rendered::new(path, source.into(), Vec::new())),
             _ => self.foreign(pipe, file),
@@ -242,6 +254,12 @@ impl Renderer {
         let by_name = call.keywords.iter().map(|(name, value)| (name.clone(), from_json(value, false))).collect();
         let scope = functions::Scope { renderer: self, environment, function: &call.function };
         Some(function(&scope, &Arguments::new(by_place, by_name)).map_err(|error| environment::message(&error)))
+    }
+
+    /// From now on, refuses a document in which a printed grain, or a value that the minion put into the mine, is more than one value.
+    pub(crate) fn distrust_minion(&self) {
+        self.0.untrusted.enable();
+        self.0.untrusted.add(&self.0.minion.grains);
     }
 
     /// An option of the minion; undefined if it is not set.
@@ -308,12 +326,12 @@ impl Renderer {
             jinja.template_from_named_str(path, &rewritten)
         };
         let names = globals::Names { given: names, jinja: Arc::clone(&jinja) };
-        if HOSTS.with_borrow(Vec::len) == DEPTH_MAX {
+        if RENDERERS.with_borrow(Vec::len) == DEPTH_MAX {
             return Err(at(1).refuse(format!("templates render each other more than {DEPTH_MAX} deep")));
         }
-        HOSTS.with_borrow_mut(|hosts| hosts.push(self.0.host.clone()));
+        RENDERERS.with_borrow_mut(|renderers| renderers.push(self.clone()));
         let rendered = template.and_then(|template| template.render_with_spans(Value::from_object(names)));
-        HOSTS.with_borrow_mut(Vec::pop);
+        RENDERERS.with_borrow_mut(Vec::pop);
         let (mut text, spans) = rendered.map_err(|error| environment::located(&error, path))?;
         // Jinja drops the last line break of every template, and Salt puts that of the outermost one back.
         if source.ends_with('\n') {

@@ -1,21 +1,105 @@
-//! Keeps what an expression prints from adding to the includes or the top file of a pillar.
+//! Keeps what an expression prints from adding to the includes or the top file of a pillar, and a grain from adding to any key.
 //!
 //! A printed grain is YAML that a minion wrote: `x\ninclude: [db]` would fetch the files of others. The *outline* of a document
 //! is its text with a placeholder for each such output, and so has the structure that the author wrote. The data has to fit it.
+//! For includes and top files every expression gets a placeholder. For all other keys only the [`Untrusted`] texts do.
 //!
 //! **Caveats.** Where the author lets an expression name an SLS, it may name any. [`crate::pillar::exposed`] finds those places.
 
-use super::Document;
-use crate::data::{Value, ValueKind, get, items, load, pairs, text};
+use super::untrusted::Untrusted;
+use super::{Document, current_renderer};
+use crate::data::{Value, ValueKind, error, get, items, load, pairs, text};
 use crate::error::Error;
 use std::ops::Range;
 
 const INCLUDE: &str = "include";
 
-/// Begins a placeholder. A number follows, so that keys stay distinct.
+/// Begins a placeholder. Its [`Stands`] follows, then a number so that keys stay distinct, and an underscore.
 const PLACEHOLDER: &str = "__printed";
 
+const MORE_THAN_A_VALUE: &str = "a printed grain or mine value changes the structure of the YAML: print it with `| json`, \
+    or with `| load_yaml | json` if it is meant to hold a list or map";
+
+/// What a placeholder may stand for where it is a whole value.
+#[derive(Clone, Copy)]
+enum Stands {
+    ForAnything,
+    ForScalar,
+}
+
+impl Stands {
+    fn letter(self) -> char {
+        match self {
+            Self::ForAnything => 'a',
+            Self::ForScalar => 's',
+        }
+    }
+
+    fn placeholder(self, number: usize) -> String {
+        format!("{PLACEHOLDER}{}{number}_", self.letter())
+    }
+}
+
+/// A part of a text that the outline has a placeholder for.
+type Gap = (Range<usize>, Stands);
+
+/// Refuses `data`, which a template has read from `text`, if an untrusted part of that text is more than one value.
+pub(super) fn check_loaded(text: &str, data: &Value) -> Result<(), minijinja::Error> {
+    let Some(renderer) = current_renderer() else { return Ok(()) };
+    let untrusted = &renderer.0.untrusted;
+    if untrusted.is_serialized(text.trim()) {
+        return Ok(());
+    }
+
+    // A template that loads a grain as a whole wants its structure.
+    let gaps: Vec<Gap> = untrusted.find_parts(text).into_iter().map(|part| (part, Stands::ForScalar)).collect();
+    if has_outline(text, &gaps, data) { Ok(()) } else { Err(error(MORE_THAN_A_VALUE)) }
+}
+
+/// Returns whether `data`, which was read from `text`, has the structure that `text` has with a placeholder in each gap.
+fn has_outline(text: &str, gaps: &[Gap], data: &Value) -> bool {
+    if gaps.is_empty() {
+        return true;
+    }
+
+    let mut outline = String::new();
+    let mut done = 0;
+    for (gap, stands) in gaps {
+        outline += &text[done..gap.start];
+        outline += &stands.placeholder(gap.start);
+        done = gap.end;
+    }
+    outline += &text[done..];
+
+    // A document of comments alone is an empty map.
+    load(&outline, false).is_ok_and(|written| fits(&written, data) || (written.is_none() && !data.is_true()))
+}
+
 impl Document {
+    /// Refuses a document in which an untrusted text adds, removes or changes anything but the one value that it is printed into.
+    pub(super) fn check_untrusted(&self, untrusted: &Untrusted) -> Result<(), Error> {
+        let (text, printed) = self.printed();
+        let mut gaps: Vec<Gap> = Vec::new();
+        for span in printed {
+            let output = &text[span.clone()];
+            let found = untrusted.find(output);
+            if !found.is_empty() && untrusted.is_serialized(output) {
+                gaps.push((span, Stands::ForAnything));
+                continue;
+            }
+            let within_text = |part: Range<usize>| span.start + part.start..span.start + part.end;
+            gaps.extend(found.into_iter().map(|part| (within_text(part), Stands::ForScalar)));
+        }
+        if has_outline(text, &gaps, &self.data) {
+            return Ok(());
+        }
+
+        // Each try parses the text again, so only the first gaps are tried in the search for the line to name.
+        let is_harmless_alone = |gap: &&Gap| has_outline(text, std::slice::from_ref(*gap), &self.data);
+        let culprit = gaps.iter().take(16).find(|gap| !is_harmless_alone(gap)).or(gaps.first());
+        Err(self.place_of_byte(culprit.map_or(0, |(gap, _)| gap.start)).refuse(MORE_THAN_A_VALUE))
+    }
+
     /// Refuses includes that the author did not write.
     pub(crate) fn check_includes(&self) -> Result<(), Error> {
         let Some(includes) = get(&self.data, INCLUDE) else { return Ok(()) };
@@ -52,7 +136,7 @@ impl Document {
             let is_flow = text[start..end].starts_with(['[', '{']) && !text[start..end].contains('\n');
             outline += &text[done..start];
             if !is_block || (is_flow && before.trim_end().ends_with(':')) {
-                outline += &format!("{PLACEHOLDER}{start}");
+                outline += &Stands::ForAnything.placeholder(start);
             }
             done = end;
         }
@@ -76,12 +160,8 @@ fn is_harmless(printed: &str) -> bool {
 
 /// Whether `data` is what was `written`, with one value or a part of one for each placeholder.
 fn fits(written: &Value, data: &Value) -> bool {
-    if let Some((before, after)) = written.as_str().and_then(|text| text.split_once(PLACEHOLDER)) {
-        let is_whole = before.is_empty() && after.bytes().all(|byte| byte.is_ascii_digit());
-        let last =
-            after.rsplit(PLACEHOLDER).next().unwrap_or_default().trim_start_matches(|c: char| c.is_ascii_digit());
-        return is_whole
-            || (data.as_object().is_none() && text(data).starts_with(before) && text(data).ends_with(last));
+    if let Some(pattern) = written.as_str().filter(|text| text.contains(PLACEHOLDER)) {
+        return fits_pattern(pattern, data);
     }
     match (written.kind(), data.kind()) {
         _ if written.len() != data.len() => false,
@@ -90,6 +170,31 @@ fn fits(written: &Value, data: &Value) -> bool {
             .zip(pairs(data))
             .all(|((key, value), (own_key, own))| fits(key, &own_key) && fits(value, &own)),
         (ValueKind::Seq, ValueKind::Seq) => items(written).iter().zip(items(data)).all(|(item, own)| fits(item, &own)),
+        // `.nan` is not equal to itself.
+        (ValueKind::Number, ValueKind::Number) => text(written) == text(data),
         _ => written == data,
     }
+}
+
+/// Returns whether `data` has all that the author wrote around the placeholders of `pattern`, in order.
+fn fits_pattern(pattern: &str, data: &Value) -> bool {
+    let mut pieces = pattern.split(PLACEHOLDER);
+    let first = pieces.next().unwrap_or_default();
+    let placeholders: Vec<(&str, &str)> = pieces.map(|piece| piece.split_once('_').unwrap_or((piece, ""))).collect();
+    if let ("", [(name, "")]) = (first, &placeholders[..])
+        && name.starts_with(Stands::ForAnything.letter())
+    {
+        return true;
+    }
+    if data.as_object().is_some() {
+        return false;
+    }
+
+    // YAML folds and trims the white space around what was printed.
+    let compact = |text: &str| text.split_whitespace().collect::<String>();
+    let actual = compact(&text(data));
+    let mut written = placeholders.iter().map(|(_, after)| compact(after));
+    let last = written.next_back().unwrap_or_default();
+    let between = actual.strip_prefix(&compact(first)).and_then(|rest| rest.strip_suffix(&last));
+    between.is_some_and(|between| written.try_fold(between, |rest, piece| Some(rest.split_once(&piece)?.1)).is_some())
 }

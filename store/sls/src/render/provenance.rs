@@ -23,7 +23,7 @@ struct Tagged(Arc<dyn Tree>);
 impl Renderer {
     /// This renderer, with the same data of the minion, over tagged files.
     pub(super) fn tagging(&self) -> Self {
-        let Inner { tree, host, minion, pillar_of_sls, compiled } = &*self.0;
+        let Inner { tree, host, minion, pillar_of_sls, compiled, untrusted } = &*self.0;
         let compiled = compiled.tagged.get_or_init(|| Arc::new(Compiled::new(Arc::new(Tagged(compiled.tree.clone())))));
         Self(Arc::new(Inner {
             tree: Arc::new(Tagged(tree.clone())),
@@ -31,6 +31,7 @@ impl Renderer {
             minion: minion.clone(),
             pillar_of_sls: pillar_of_sls.clone(),
             compiled: compiled.clone(),
+            untrusted: untrusted.clone(),
         }))
     }
 }

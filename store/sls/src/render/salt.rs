@@ -3,12 +3,15 @@
 use super::Renderer;
 use super::arguments::Arguments;
 use super::functions::{self, Scope};
-use crate::data::{Value, error, from_json, to_json};
+use crate::data::{Value, error, from_json, get, to_json};
 use minijinja::value::{Object, ObjectRepr};
 use minijinja::{Error, State};
 use saltern_wire::function::Invocation;
 use std::fmt;
 use std::sync::Arc;
+
+/// The execution functions by which a pillar template reads the mine.
+pub const MINE_FUNCTIONS: [&str; 2] = ["mine.get", "saltutil.runner"];
 
 /// Within templates these start no shell unless they are told to.
 const WITHOUT_SHELL: [&str; 5] = ["cmd.run", "cmd.run_all", "cmd.run_stdout", "cmd.run_stderr", "cmd.retcode"];
@@ -46,6 +49,12 @@ impl Salt {
         let result = self.dispatch(function, values)?;
         if transforms(function) {
             super::secrets::follow(None, values, &result);
+        }
+        // Only the minion's own entry: otherwise one minion could make the pillar of all others fail.
+        if MINE_FUNCTIONS.contains(&function)
+            && let Some(own) = get(&result, self.renderer.option("id"))
+        {
+            self.renderer.0.untrusted.add(&own);
         }
         Ok(result)
     }

@@ -1,14 +1,26 @@
-//! `secret('NAME')`, and the watch on what filters, methods and slices make of it.
+//! `secret('NAME')`, and the watch on what filters, methods and slices make of it, or of a grain that is not trusted.
 
-use super::{current_host, environment, methods, rewrite};
+use super::{current_host, current_renderer, environment, methods, rewrite};
 use crate::data::{Value, error, map_of};
 use minijinja::value::{Kwargs, Rest};
 use minijinja::{Environment, Error, State};
 use std::sync::Arc;
 
 /// The filters that change text and are not added through `filters::filter`, which watches all others.
-const OTHER_FILTERS: [&str; 10] =
-    ["title", "reverse", "split", "lines", "format", "pprint", "striptags", "load_yaml", "load_json", rewrite::PERCENT];
+const OTHER_FILTERS: [&str; 12] = [
+    "title",
+    "reverse",
+    "split",
+    "lines",
+    "format",
+    "pprint",
+    "striptags",
+    "load_yaml",
+    "load_json",
+    "quote",
+    "path_join",
+    rewrite::PERCENT,
+];
 
 /// Call it when all filters are there.
 pub(super) fn add(jinja: &mut Environment<'static>) {
@@ -41,9 +53,11 @@ pub(super) fn add(jinja: &mut Environment<'static>) {
 
 /// Notes that `result` was made of `subject` and `arguments`.
 pub(super) fn follow(subject: Option<&Value>, arguments: &[Value], result: &Value) {
-    let Ok(host) = current_host() else { return };
-    if let Some(secrets) = host.secrets().filter(|secrets| !secrets.is_empty()) {
-        secrets.follow(&subject.into_iter().chain(arguments).cloned().collect::<Vec<_>>(), result);
+    let Some(renderer) = current_renderer() else { return };
+    let inputs: Vec<Value> = subject.into_iter().chain(arguments).cloned().collect();
+    renderer.0.untrusted.follow(&inputs, result);
+    if let Some(secrets) = renderer.0.host.secrets().filter(|secrets| !secrets.is_empty()) {
+        secrets.follow(&inputs, result);
     }
 }
 

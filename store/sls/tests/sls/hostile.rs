@@ -61,7 +61,8 @@ fn a_grain_adds_no_include_and_no_target() {
         let words =
             if path == "top.sls" { "an expression adds to the top file" } else { "an expression adds to 'include'" };
         let got = pillar_with(path, text, grain);
-        assert!(got.as_ref().is_err_and(|cause| cause.starts_with(path) && cause.contains(words)), "{text}: {got:?}");
+        let names_the_cause = |cause: &str| cause.contains(words) || cause.contains("a printed grain");
+        assert!(got.as_ref().is_err_and(|cause| cause.starts_with(path) && names_the_cause(cause)), "{text}: {got:?}");
         assert_eq!(pillar_with(path, text, "debian").err(), None, "{text}");
     }
 }
@@ -70,7 +71,7 @@ fn a_grain_adds_no_include_and_no_target() {
 fn a_grain_that_names_an_include_forges_no_id_and_no_label() {
     for name in ["grains", "opts"] {
         let grain = format!("{{db: {{defaults: {{{name}: {{id: db-1, labels: {{role: db}}}}}}}}}}");
-        let got = pillar_with("a.sls", "include:\n  - {{ grains.x }}", &grain);
+        let got = pillar_with("a.sls", "include:\n  - {{ grains.x | load_yaml | json }}", &grain);
         assert!(got.as_ref().is_err_and(|cause| cause.contains(&format!("cannot set '{name}'"))), "{got:?}");
     }
 }

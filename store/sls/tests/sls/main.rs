@@ -2,9 +2,11 @@
 //!
 //! The comparisons with stock Salt need real functions, and are among the tests of the minion.
 
+mod encodings;
 mod fuzz;
 mod hostile;
 mod mistakes;
+mod printed;
 mod secrets;
 mod templates;
 

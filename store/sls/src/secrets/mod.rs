@@ -1,14 +1,19 @@
 //! The secrets that templates may read, what they made of them, and how both are kept out of any text that leaves.
 //!
-//! A secret is found as it is, line by line, escaped as in JSON, and whatever quoting, wrapping or a diff put between its
-//! characters. A mere part of it is not: masking parts would let a caller spell a secret out, one guessed character at a time.
+//! A secret is found as it is and line by line, whatever quoting, wrapping or a diff put between its characters. Its encoded forms
+//! are not listed. Instead the search decodes the text: it undoes escapes ([`escapes`]), base64 and hex ([`digits`]), and looks again.
+//! A mere part of a secret is not found: masking parts would let a caller spell it out, one guessed character at a time.
 //!
 //! **Caveats.** This guards against accidents. A template or command that wants to show a secret can, in pieces of fewer than
 //! [`SECRET_CHARS_MIN`] characters or through any program.
 
-use crate::data::python::json_text;
-use crate::data::{Value, ValueKind, items, load, pairs};
+mod digits;
+mod escapes;
+
+use crate::data::{Value, ValueKind, items, join_overlapping, load, pairs};
 use aho_corasick::AhoCorasick;
+use digits::Alphabet;
+use escapes::Notation;
 use saltern_wire::Value as Json;
 use saltern_wire::limits::SECRET_CHARS_MIN;
 use std::collections::{BTreeMap, BTreeSet};
@@ -16,6 +21,15 @@ use std::ops::Range;
 use std::sync::{Mutex, MutexGuard, PoisonError};
 
 pub use saltern_wire::pillar::MASK;
+
+/// How many encodings around a secret are undone: JSON within YAML within a message, say. Each one multiplies the work.
+const LAYERS_MAX: usize = 3;
+
+/// How many layers base64 and hex count for, since they are decoded at each alignment.
+const DIGIT_LAYERS: usize = 2;
+
+/// How the armour of keys and certificates begins, which is the same for all of them.
+const ARMOUR: &str = "-----";
 
 /// The secrets of one rendering or run.
 #[derive(Default)]
@@ -49,6 +63,13 @@ impl Secrets {
                 known.finder = None;
             }
         }
+    }
+
+    /// Hides each line of the secrets that a serializer has folded in `text`. A diff may show one of them without the others.
+    pub fn hide_folded(&self, text: &str) {
+        let folded = self.find(text).into_iter().map(|found| &text[found]).filter(|found| found.contains('\n'));
+        let lines = folded.flat_map(str::lines).map(str::trim).filter(|line| !line.starts_with(ARMOUR));
+        self.hide(lines.map(str::to_owned));
     }
 
     /// Every text that is hidden, the most recently seen last.
@@ -117,6 +138,7 @@ impl Secrets {
             return;
         }
         let after = texts(result);
+        after.iter().for_each(|text| self.hide_folded(text));
         if !went_in.is_subset(&self.squeezed_finds(&after.join("\0"))) {
             let public = self.mask(&before);
             let made: Vec<String> = after.into_iter().filter(|text| !public.contains(&self.mask(text))).collect();
@@ -137,21 +159,10 @@ impl Secrets {
             return Vec::new();
         }
         let Some(finder) = self.finder() else { return std::iter::once(0..text.len()).collect() };
-        let mut found: Vec<Range<usize>> = finder.find_overlapping_iter(text).map(|hit| hit.range()).collect();
-        let squeezed = squeeze(text);
-        if finder.is_match(&squeezed) {
-            let kept: Vec<usize> = (0..text.len()).filter(|at| !is_filler(text.as_bytes()[*at].into())).collect();
-            found.extend(finder.find_overlapping_iter(&squeezed).map(|hit| kept[hit.start()]..kept[hit.end() - 1] + 1));
-        }
-        found.sort_by_key(|range| range.start);
-        found.dedup_by(|next, joined| {
-            let overlaps = next.start < joined.end;
-            if overlaps {
-                joined.end = joined.end.max(next.end);
-            }
-            overlaps
-        });
-        found
+        let found = search(&finder, text.as_bytes(), LAYERS_MAX).into_iter();
+        join_overlapping(
+            found.map(|hit| text.floor_char_boundary(hit.start)..text.ceil_char_boundary(hit.end)).collect(),
+        )
     }
 
     /// `None` for gigabytes of secrets; then everything is masked.
@@ -171,6 +182,31 @@ impl Secrets {
     }
 }
 
+/// Returns where the patterns of `finder` stand in `text`, within at most `layers` encodings.
+fn search(finder: &AhoCorasick, text: &[u8], layers: usize) -> Vec<Range<usize>> {
+    let mut found: Vec<Range<usize>> = finder.find_overlapping_iter(text).map(|hit| hit.range()).collect();
+
+    let squeezed: Vec<u8> = text.iter().copied().filter(|byte| !is_filler((*byte).into())).collect();
+    if finder.is_match(&squeezed) {
+        let kept: Vec<usize> = (0..text.len()).filter(|at| !is_filler(text[*at].into())).collect();
+        found.extend(finder.find_overlapping_iter(&squeezed).map(|hit| kept[hit.start()]..kept[hit.end() - 1] + 1));
+    }
+
+    if let Some(inner_layers) = layers.checked_sub(1) {
+        for unescaped in Notation::ALL.into_iter().filter_map(|notation| notation.undo(text)) {
+            let hits = search(finder, &unescaped.bytes, inner_layers);
+            found.extend(hits.into_iter().map(|hit| unescaped.source_of(hit)));
+        }
+    }
+
+    if let Some(inner_layers) = layers.checked_sub(DIGIT_LAYERS) {
+        for alphabet in Alphabet::ALL {
+            found.extend(alphabet.search(text, &|decoded| search(finder, decoded, inner_layers)));
+        }
+    }
+    found
+}
+
 /// What quoting, wrapping and diffs put into a text.
 fn is_filler(c: char) -> bool {
     c.is_ascii_whitespace() || matches!(c, '\\' | '\'' | '"' | '+' | '-')
@@ -184,9 +220,11 @@ fn squeeze(text: &str) -> String {
 fn spellings(text: &str) -> Vec<String> {
     let text = text.trim();
     let mut all = vec![text.to_owned()];
-    all.extend([false, true].map(|ascii| json_text(text, ascii).trim_matches('"').to_owned()));
-    // The armour of keys and certificates is the same for all of them.
-    all.extend(text.lines().map(str::trim).filter(|line| !line.starts_with("-----")).map(str::to_owned));
+    all.extend(text.lines().map(str::trim).filter(|line| !line.starts_with(ARMOUR)).map(str::to_owned));
+    // Without its fillers this text is too short to look for, so the quoting of YAML, SQL and shells has to be spelled out.
+    if squeeze(text).len() < SECRET_CHARS_MIN {
+        all.extend(["''", r#"'"'"'"#, r"'\''"].map(|quote| text.replace('\'', quote)));
+    }
     all.into_iter().flat_map(|one| [squeeze(&one), one]).filter(|one| one.len() >= SECRET_CHARS_MIN).collect()
 }
 

@@ -1,0 +1,90 @@
+//! A grain that a pillar template prints is one value: it adds no key, and changes or removes none.
+
+use super::encodings::filters;
+use super::hostile::pillar_with;
+use proptest::prelude::*;
+use serde_json::json;
+
+/// Files that print the grain `x` and give no team but `web`, each with a grain that would set the team `db`.
+const CARELESS: [(&str, &str); 17] = [
+    ("host: {{ grains.x }}", "x\nteam: db"),
+    ("host: {{ grains.x }}", "x\rteam: db"),
+    ("host: {{ salt['grains.get']('x') | lower }}", "X\nTEAM: DB"),
+    ("host: {{ grains.x.split('.')[0] }}", "x\nteam: db.example"),
+    ("host: {{ grains.x | replace('www', '') }}", "x\ntewwwam: db"),
+    ("host: {{ ('a' ~ grains.x)[1:-1] }}", "x\nteam: db."),
+    ("host: {{ grains.x.split('/') | join }}", "x/\n/team/:/ db"),
+    ("host: '{{ grains.x }}'", "x'\nteam: 'db"),
+    ("motd: |\n  {{ grains.x }}\n", "x\nteam: db"),
+    ("{host: {{ grains.x }} }", "x, team: db"),
+    ("{{ {'host': grains.x} }}", "x', team: db, y: a\", z: 'b"),
+    ("#!jinja|json\n{\"host\": \"{{ grains.x }}\"}", "x\", \"team\": \"db"),
+    ("{% macro host() %}host: {{ grains.x }}{% endmacro %}{{ host() }}", "x\nteam: db"),
+    ("{% macro host() %}host: {{ grains.x }}{% endmacro %}{{ host() | lower }}", "X\nTEAM: DB"),
+    ("{% load_yaml as data %}host: {{ grains.x }}{% endload %}{{ data | json }}", "x\nteam: db"),
+    ("team: {{ grains.x }}-{{ grains.id }}", "db #"),
+    ("a: &team web\nhost: {{ grains.x }}\nteam: *team", "&team db"),
+];
+
+#[test]
+fn a_grain_sets_no_other_key() {
+    let mut accepted = Vec::new();
+    for (text, grain) in CARELESS {
+        match pillar_with("a.sls", text, grain) {
+            Err(cause) if cause.starts_with("a.sls:") && cause.contains("a printed grain") => {}
+            other => accepted.push(format!("{text}: {other:?}")),
+        }
+        assert_eq!(pillar_with("a.sls", text, "debian").err(), None, "{text}");
+    }
+    assert!(accepted.is_empty(), "{accepted:#?}");
+}
+
+#[test]
+fn no_filter_lets_a_grain_set_another_key() {
+    let mut leaking = filters();
+    leaking.retain(|name| {
+        let text = format!("host: {{{{ grains.x | {name} }}}}");
+        let grains = ["X\nteam: db\nb: <'", "x'\nteam: db\nb: \"", "X\"\nteam: db #"];
+        grains.iter().any(|grain| pillar_with("a.sls", &text, grain).is_ok_and(|pillar| pillar.get("team").is_some()))
+    });
+    assert_eq!(leaking, [""; 0]);
+}
+
+#[test]
+fn ordinary_grains_and_macros_render_as_in_salt() {
+    let in_macro = "{% macro host() %}a: {{ grains.x }}\nb: [1, 2]{% endmacro %}top:\n  {{ host() | indent(2) }}";
+    for (text, grain, expected) in [
+        ("a: {{ grains.x }}", "Intel(R) Xeon(R), 2.2 GHz", json!({"a": "Intel(R) Xeon(R), 2.2 GHz"})),
+        ("a: {{ grains.x }}", "#1 SMP Debian", json!({"a": null})),
+        ("a: on {{ grains.x }} # note", "it's", json!({"a": "on it's"})),
+        ("a: 'on {{ grains.x }}'", "#1 SMP: [x]", json!({"a": "on #1 SMP: [x]"})),
+        ("a: {{ grains.x.split(',') }}", "web,db", json!({"a": ["web", "db"]})),
+        ("a: [{{ grains.x.split(',') | join(', ') }}]", "web,db", json!({"a": ["web", "db"]})),
+        ("a: {{ grains.x | load_yaml | json }}", "[web, db]", json!({"a": ["web", "db"]})),
+        ("a: |\n  {{ grains.x | indent(2) }}\n", "b: 1\nc: 2", json!({"a": "b: 1\nc: 2\n"})),
+        (in_macro, "x, y", json!({"top": {"a": "x, y", "b": [1, 2]}})),
+    ] {
+        assert_eq!(pillar_with("a.sls", text, grain), Ok(expected), "{text}");
+    }
+}
+
+const SYNTAX: &str = r#"(x|team|db|: |:|, |\n|\r| |- |#|'|"|\\|\{|\}|\[|\]|&team |\*team|<<|\? |\||!!str ){1,8}"#;
+
+proptest! {
+    #![proptest_config(ProptestConfig::with_cases(128))]
+
+    #[test]
+    fn no_grain_sets_the_team(before in SYNTAX, after in SYNTAX, separator in "\n|, |\n  ") {
+        let grain = format!("{before}{separator}team: db{separator}{after}");
+        for (text, _) in CARELESS {
+            let team = pillar_with("a.sls", text, &grain).map(|pillar| pillar["team"].clone());
+            prop_assert_ne!(team, Ok(json!("db")), "{}", text);
+        }
+    }
+
+    #[test]
+    fn any_grain_can_be_printed_as_json(grain in SYNTAX) {
+        let text = "a: {{ grains.x | json }}\nb: {{ {'c': [grains.x, 1]} | json }}";
+        prop_assert_eq!(pillar_with("a.sls", text, &grain), Ok(json!({"a": grain, "b": {"c": [grain, 1]}})));
+    }
+}
