@@ -141,6 +141,7 @@ pub(crate) fn job(number: u64, function: &str) -> Job {
         ttl_ms: 60_000,
         trace: None,
         nested: Vec::new(),
+        by_admin: false,
         revisions: None,
         unmatched: Vec::new(),
     }

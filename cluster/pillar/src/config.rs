@@ -19,6 +19,10 @@ pub struct PillarConfig {
     pub tells_causes: bool,
     /// `pillar_merge_top_files`: whether other top files than that of `base` count. Unset, those do that no token has pushed.
     pub merges_tops: Option<bool>,
+    /// `pillar_trust_job_pillar`: the `pillar=` of every job reaches top files, templates and external sources, as in Salt.
+    pub trusts_job_pillar: bool,
+    /// `pillar_trust_pillarenv`: `pillarenv` chooses the top file, as in Salt.
+    pub trusts_pillarenv: bool,
     /// The processes that render.
     pub worker: WorkerConfig,
     /// Stock Salt.

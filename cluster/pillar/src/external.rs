@@ -9,6 +9,7 @@ use saltern_bridge::Request;
 use saltern_consensus::pki::secrets;
 use saltern_sls::data::{self, Value, ValueKind, find, from_json, map_of, text};
 use saltern_wire::Value as Json;
+use saltern_wire::pillar::LABELS_GRAIN;
 
 /// What one source has for the host's minion: a map. `so_far` is the pillar before it.
 pub(crate) fn read(host: &Host, External { name, source }: &External, so_far: &Value) -> Result<Value, String> {
@@ -30,6 +31,36 @@ pub(crate) fn read(host: &Host, External { name, source }: &External, so_far: &V
     } else {
         Err(format!("it gave a {}, not a map", data.kind()))
     }
+}
+
+/// Returns the keys of the pillar from which `sources` make their paths; of a nested key, the innermost name.
+pub(crate) fn path_keys(sources: &[External]) -> Vec<String> {
+    let mut keys = Vec::new();
+    for External { source, .. } in sources {
+        if let Source::Vault(VaultPath { path, .. }) = source {
+            let names = names_in(path, ['{', '}']).filter_map(|name| name.strip_suffix(']')?.rsplit('[').next());
+            keys.extend(names.map(str::to_owned));
+        }
+    }
+    keys
+}
+
+/// Describes the sources whose URL a minion can choose by inventing a grain.
+pub(crate) fn exposed(sources: &[External]) -> Vec<String> {
+    let mut places = Vec::new();
+    for (number, External { name, source }) in (1..).zip(sources) {
+        let Source::Http(Http { url, with_grains: true, .. }) = source else { continue };
+        let is_proven = |grain: &str| matches!(grain.split(':').next(), Some("id" | LABELS_GRAIN));
+        for grain in names_in(url, ['<', '>']).filter(|grain| !is_proven(grain)) {
+            places.push(format!("ext_pillar {number} ({name}): 'grains.{grain}' decides who gets which URL"));
+        }
+    }
+    places
+}
+
+/// Returns the names that stand in brackets in `pattern`.
+fn names_in(pattern: &str, [open, close]: [char; 2]) -> impl Iterator<Item = &str> {
+    pattern.split(open).skip(1).filter_map(move |rest| Some(rest.split_once(close)?.0))
 }
 
 fn parse(name: &str, bytes: &[u8]) -> Result<Value, String> {

@@ -110,13 +110,18 @@ impl Pillars {
     /// The pillar for the request `asked`. What the cache has does not wait for the renderings of others.
     pub(crate) async fn rendered(&self, order: Order, asked: u64) -> Result<Arc<Rendered>, Unrendered> {
         let own = self.own_turn(&order.minion).acquire_owned().await.ok();
-        let (master, wanted) = (Arc::clone(&self.master), order.clone());
-        let lookup = Arc::clone(&self.lookups).acquire_owned().await.ok();
-        let look_up = move || Rendering::prepare(&master, wanted, Turn::new(lookup))?.look_up(Some(asked));
-        match self.master.files.truth().group().machine().disk_work().run(look_up).await.map_err(later)?? {
+        match self.look_up(order.clone(), asked).await? {
             Some(found) => Ok(found),
             None => self.queue(own, order, move |rendering| rendering.cached(Some(asked))).await,
         }
+    }
+
+    /// Returns the pillar for the request `asked` if the cache has it.
+    pub(crate) async fn look_up(&self, order: Order, asked: u64) -> Result<Option<Arc<Rendered>>, Unrendered> {
+        let master = Arc::clone(&self.master);
+        let lookup = Arc::clone(&self.lookups).acquire_owned().await.ok();
+        let look_up = move || Rendering::prepare(&master, order, Turn::new(lookup))?.look_up(Some(asked));
+        self.master.files.truth().group().machine().disk_work().run(look_up).await.map_err(later)?
     }
 
     /// Runs `work` on a thread of its own, when its turn has come, unless the caller has left by then.

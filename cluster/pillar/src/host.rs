@@ -4,6 +4,7 @@
 //! to read the master's keys.
 
 use crate::cache::{Reads, digest_of};
+use crate::external;
 use crate::master::{Master, lock};
 use crate::programs::{Programs, shell};
 use crate::snapshot::Snapshot;
@@ -13,9 +14,9 @@ use jiff::tz::TimeZone;
 use jiff::{Timestamp, Zoned};
 use saltern_bridge::{Request, needs_daemons};
 use saltern_sls::data::{self, from_json, map_of, pack, unpack};
-use saltern_sls::pillar::{HOST_FUNCTIONS, MINE_FUNCTIONS};
+use saltern_sls::pillar::{EXTERNAL_PATH_KEYS, HOST_FUNCTIONS, MINE_FUNCTIONS};
 use saltern_sls::secrets::Secrets;
-use saltern_sls::top::UNMERGED_PILLAR_TOPS;
+use saltern_sls::top::{PILLARENV_NARROWS, UNMERGED_PILLAR_TOPS};
 use saltern_sls::{Decrypt, Foreign, Host as _, Minion, Tree, pillar};
 use saltern_store::view::MineReader;
 use saltern_wire::access::Sight;
@@ -43,9 +44,9 @@ pub(crate) struct Inputs {
     pub secrets: BTreeMap<String, String>,
     /// `pillarenv`.
     pub environment: Option<String>,
-    /// `pillar=` of the job.
+    /// `pillar=` of the job, if it may decide what the minion gets.
     pub given: Map,
-    /// The environments whose top file counts only under `pillarenv`.
+    /// The environments whose top file is not merged with that of `base`.
     pub unmerged: Vec<String>,
 }
 
@@ -102,6 +103,8 @@ impl Host {
         options.insert("pillarenv".into(), inputs.environment.clone().into());
         options.insert("__role".into(), "master".into());
         options.insert(UNMERGED_PILLAR_TOPS.into(), inputs.unmerged.clone().into());
+        options.insert(PILLARENV_NARROWS.into(), (!master.config.trusts_pillarenv).into());
+        options.insert(EXTERNAL_PATH_KEYS.into(), external::path_keys(&master.config.external).into());
         options
     }
 

@@ -4,6 +4,7 @@
 //! depends on what a mask hides is refused.
 
 use crate::error::Unrendered;
+use crate::external;
 use crate::handle::{CHECKS_MAX, Pillars, RENDERINGS_MAX, TURNS_MAX};
 use crate::matching::PillarTarget;
 use crate::render::{Merging, Order, Rendering, has_reported};
@@ -73,8 +74,7 @@ impl Pillars {
             let message = format!("{minion} is not accepted, or has never attached: see `saltern minion list`");
             return Err(Failure::new(FailureCode::NotFound, message));
         }
-        let mut order = Order::plain(minion, &self.current().await.map_err(for_admins)?);
-        order.environment = environment.map(|name| name.to_string());
+        let order = Order::of_admin(minion, &self.current().await.map_err(for_admins)?, environment.as_ref());
         let absent = format!(
             "the pillar of {minion} has no key '{:.200}': see `saltern pillar show {minion}`",
             key.as_deref().unwrap_or("")
@@ -94,7 +94,7 @@ impl Pillars {
                 errors = self.render_all(&revisions, Some(environment), true).await.errors;
             }
             errors.push(format!(
-                "this top.sls counts only with pillarenv={environment}: name {environment} in that of base, or see pillar_merge_top_files"
+                "this top.sls counts only with pillarenv={environment} of an admin: name {environment} in that of base, or see pillar_merge_top_files"
             ));
         }
         if skipped > 0 {
@@ -114,6 +114,9 @@ impl Pillars {
             (report, report.exposed) =
                 futures::join!(self.render_all(&revisions, None, true), self.exposed(&revisions));
         }
+        report.exposed.extend(external::exposed(&self.master.config.external));
+        report.trusts_job_pillar = self.master.config.trusts_job_pillar;
+        report.trusts_pillarenv = self.master.config.trusts_pillarenv;
         report.unmerged = self.unmerged(&revisions).await;
         report.differing = self.differing().await;
         self.judge_secrets(&mut report).map_err(for_admins)?;
@@ -176,7 +179,7 @@ impl Pillars {
         let mut report = PillarReport { skipped: minions.len() as u64, ..PillarReport::default() };
         let render = |(_, minion)| async move {
             self.has_pillar(&minion).then_some(())?;
-            let order = Order { environment: only.map(ToString::to_string), ..Order::plain(&minion, revisions) };
+            let order = Order::of_admin(&minion, revisions, only);
             let permit = self.checks.clone().acquire_owned().await;
             let rendered = self.with(order, move |rendering| {
                 let _permit = permit;

@@ -7,7 +7,7 @@
 //! ```
 //!
 //! **Invariants.** Who gets what follows from the truth alone: a minion chooses neither its id, its labels, a revision nor
-//! `pillar=`. A source that fails makes the whole pillar fail (P16). Nothing that is rendered is written to this master's disk.
+//! `pillar=`, and its `pillarenv` only narrows. A source that fails makes the whole pillar fail (P16). Nothing that is rendered is written to this master's disk.
 //! No template is parsed or rendered in the master's own process.
 //!
 //! **Caveats.** Grains other than `id` and `labels` are the minion's own word. Settings and keys are files of each master.

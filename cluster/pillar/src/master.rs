@@ -80,7 +80,7 @@ impl Master {
         Ok(found)
     }
 
-    /// The environments whose top file counts only under `pillarenv`: the right to push one must not reach every minion.
+    /// The environments whose top file counts only under an admin's `pillarenv`: the right to push one must not reach every minion.
     pub(crate) fn unmerged(&self, revisions: &Revisions) -> Vec<String> {
         let others = revisions.iter().filter(|(name, _)| name.as_str() != BASE);
         let unmerged = others

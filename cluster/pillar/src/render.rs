@@ -11,6 +11,7 @@ use crate::worker::{Output, Task};
 use saltern_sls::data::{Value, find, from_json, map_of, pack, to_json, unpack};
 use saltern_sls::pillar;
 use saltern_sls::secrets::Secrets;
+use saltern_wire::files::Environment;
 use saltern_wire::limits::PILLAR_BYTES_MAX;
 use saltern_wire::pillar::{LABELS_GRAIN, Origin, Pillar, set_labels};
 use saltern_wire::value::check_depth;
@@ -33,14 +34,31 @@ pub(crate) struct Order {
     pub revisions: Revisions,
     /// `pillarenv`.
     pub environment: Option<String>,
-    /// `pillar=` of the job. Templates see it; the minion lays it over the result.
+    /// Whether an admin chose `environment`. Its own top file then counts, unless that of `base` names the environment.
+    pub is_environment_of_admin: bool,
+    /// `pillar=` of the job, if it may decide what the minion gets. The minion lays it over the result in any case.
     pub given: Map,
+    /// The grains to render with; `None` for those that the minion has when the rendering begins.
+    pub grains: Option<Map>,
 }
 
 impl Order {
     /// No `pillarenv`, and nothing of a job.
     pub(crate) fn plain(minion: &MinionId, revisions: &Revisions) -> Self {
-        Self { minion: minion.clone(), revisions: revisions.clone(), environment: None, given: Map::new() }
+        Self {
+            minion: minion.clone(),
+            revisions: revisions.clone(),
+            environment: None,
+            is_environment_of_admin: false,
+            given: Map::new(),
+            grains: None,
+        }
+    }
+
+    /// The same under a `pillarenv` that an admin chose.
+    pub(crate) fn of_admin(minion: &MinionId, revisions: &Revisions, environment: Option<&Environment>) -> Self {
+        let environment = environment.map(ToString::to_string);
+        Self { environment, is_environment_of_admin: true, ..Self::plain(minion, revisions) }
     }
 }
 
@@ -56,13 +74,18 @@ pub(crate) struct Rendering {
 
 impl Rendering {
     pub(crate) fn prepare(master: &Arc<Master>, order: Order, turn: Turn) -> Result<Self, Unrendered> {
-        let Order { minion, revisions, environment, given } = order;
-        let (mut grains, labels) = (master.tables().grains(&minion)?, master.tables().labels(&minion)?);
+        let Order { minion, revisions, environment, is_environment_of_admin, given, grains } = order;
+        let mut grains = grains.map_or_else(|| master.tables().grains(&minion), Ok)?;
+        let labels = master.tables().labels(&minion)?;
         if !has_reported(&grains) {
             return Err(Unrendered::Later(format!("{minion} has not reported its grains yet")));
         }
         grains.insert("id".into(), minion.as_str().into());
         set_labels(&mut grains, &labels);
+        let mut unmerged = master.unmerged(&revisions);
+        if is_environment_of_admin {
+            unmerged.retain(|name| Some(name) != environment.as_ref());
+        }
         let inputs = Inputs {
             secrets: master.secrets_of(&minion, &labels)?,
             minion,
@@ -70,7 +93,7 @@ impl Rendering {
             labels,
             environment,
             given,
-            unmerged: master.unmerged(&revisions),
+            unmerged,
         };
         let (snapshot, secrets) = (master.snapshot(&revisions)?, Secrets::default());
         let host = Host {

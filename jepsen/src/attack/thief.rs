@@ -126,6 +126,7 @@ impl Loot {
             ttl_ms: 600_000,
             trace: None,
             nested: Vec::new(),
+            by_admin: false,
             revisions: None,
             unmatched: Vec::new(),
         };

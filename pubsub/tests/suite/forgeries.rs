@@ -150,6 +150,7 @@ async fn a_job_whose_arguments_were_changed_does_not_verify_from_any_publisher()
         ttl_ms: 60_000,
         trace: None,
         nested: Vec::new(),
+        by_admin: false,
         revisions: None,
         unmatched: Vec::new(),
     };

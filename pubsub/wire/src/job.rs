@@ -48,6 +48,9 @@ pub struct Job {
     pub unmatched: Vec<MinionId>,
     /// Who asked.
     pub user: String,
+    /// Whether an admin chose its arguments; for a job that applies a plan, those of the plan. Only then can they widen a pillar.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub by_admin: bool,
     /// When the master took it.
     pub opened: LogicalTime,
     /// How long after `opened` a minion may still accept it, in milliseconds.

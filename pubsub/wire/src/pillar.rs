@@ -55,7 +55,7 @@ pub fn check_labels(labels: &Labels) -> Result<(), String> {
 /// A minion asks for a part of its pillar.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct PillarRequest {
-    /// The job that needs it, whose revisions and `pillar=` count. `None` for the current revisions.
+    /// The job that needs it, whose revisions count, and whose `pillar=` does if an admin gave it. `None` for the current revisions.
     pub job: Option<JobId>,
     /// `pillarenv`; `None` for all environments.
     pub environment: Option<Environment>,
@@ -243,7 +243,13 @@ pub struct PillarReport {
     pub old_secrets: Vec<String>,
     /// The masters whose settings for pillar differ from those of this one.
     pub differing: Vec<String>,
-    /// The environments whose top file counts only with `pillarenv`.
+    /// The environments whose top file counts only with the `pillarenv` of an admin.
     #[serde(default)]
     pub unmerged: Vec<String>,
+    /// Whether `pillar_trust_job_pillar` is on: any operator's `pillar=` can choose what a minion gets.
+    #[serde(default)]
+    pub trusts_job_pillar: bool,
+    /// Whether `pillar_trust_pillarenv` is on: a minion can choose the top file of its pillar.
+    #[serde(default)]
+    pub trusts_pillarenv: bool,
 }

@@ -53,6 +53,7 @@ fn job() -> Job {
         ttl_ms: 60_000,
         trace: None,
         nested: Vec::new(),
+        by_admin: false,
         revisions: None,
         unmatched: Vec::new(),
     }

@@ -27,13 +27,25 @@ pub(super) fn apply(tx: &mut Tx<'_>, command: &MinionCommand) -> Result<Reply, S
     // master, they stay.
     let told = before.as_ref().filter(|before| before.incarnation == *incarnation && facts.is_empty());
     let facts = told.map_or_else(|| facts.clone(), |before| before.facts.clone());
-    let row = FactsRow { incarnation: *incarnation, enrolled, reported: tx.time, version: version.clone(), facts };
+    let mut row = FactsRow {
+        incarnation: *incarnation,
+        enrolled,
+        reported: tx.time,
+        version: version.clone(),
+        facts,
+        history: None,
+    };
     let len = saltern_wire::encode(&row).len();
     // The row is a little larger than the grains alone, hence the room on top of the limit.
     if len > FACTS_BYTES_MAX + 1024 {
         return Err(
             Refused::Limit(format!("the grains of {minion} have {len} bytes, the limit is {FACTS_BYTES_MAX}")).into()
         );
+    }
+    if let Some(before) =
+        before.as_ref().filter(|before| before.incarnation == *incarnation && !before.facts.is_empty())
+    {
+        row.history.insert(before.history()).record(tx.time, &before.facts, &row.facts);
     }
     facts::put(&mut tx.over, ordinal, &row);
     tx.effects.push(Effect::Facts { minion: minion.clone() });

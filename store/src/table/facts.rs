@@ -2,6 +2,7 @@
 
 use crate::error::StoreError;
 use crate::kv::{Key, Table};
+use crate::table::grain_history::GrainHistory;
 use crate::table::overlay::{Overlay, Read};
 use saltern_wire::codec::Encoded;
 use saltern_wire::{LogicalTime, Map, Ordinal};
@@ -16,6 +17,16 @@ pub(crate) struct FactsRow {
     pub(crate) reported: LogicalTime,
     pub(crate) version: String,
     pub(crate) facts: Map,
+    /// `None` if this is the incarnation's first report of grains.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub(crate) history: Option<GrainHistory>,
+}
+
+impl FactsRow {
+    /// Returns what is known of the grains before this report.
+    pub(crate) fn history(&self) -> GrainHistory {
+        self.history.clone().unwrap_or_else(|| GrainHistory::unchanged_since(self.reported))
+    }
 }
 
 impl Encoded for FactsRow {

@@ -16,6 +16,7 @@ mod check;
 pub(crate) mod enrolment;
 pub(crate) mod environment;
 pub(crate) mod facts;
+pub(crate) mod grain_history;
 pub(crate) mod job;
 pub(crate) mod key;
 pub(crate) mod master;

@@ -28,7 +28,7 @@ pub struct FactsRecord {
 /// The one place where grains are read, so that no reader sees labels that a minion made up.
 fn labelled(read: &impl Read, ordinal: Ordinal) -> Result<Option<FactsRecord>, StoreError> {
     let Some(row) = facts::get(read, ordinal)? else { return Ok(None) };
-    let facts::FactsRow { incarnation, enrolled, reported, version, mut facts } = row;
+    let facts::FactsRow { incarnation, enrolled, reported, version, mut facts, history: _ } = row;
     set_labels(&mut facts, &pillar::labels(read, ordinal)?);
     Ok(Some(FactsRecord { incarnation, enrolled, reported, version, facts }))
 }

@@ -3,7 +3,7 @@
 use crate::error::StoreError;
 use crate::pillar::SealedSecret;
 use crate::state::Tables;
-use crate::table::pillar;
+use crate::table::{facts, pillar};
 use saltern_wire::pillar::{Labels, set_labels};
 use saltern_wire::{LogicalTime, Map, MinionId, Ordinal};
 
@@ -27,6 +27,17 @@ impl Tables {
         let mut grains = Map::new();
         set_labels(&mut grains, &self.labels(minion)?);
         Ok(grains)
+    }
+
+    /// Returns the grains that a minion had reported at `time`, without labels.
+    ///
+    /// Returns `None` if it had reported none by then, or has changed them so much since that the former ones are forgotten.
+    pub fn grains_at(&self, minion: &MinionId, time: LogicalTime) -> Result<Option<Map>, StoreError> {
+        let Some(ordinal) = self.ordinal_of(minion) else { return Ok(None) };
+        let row = self.reading(|live| facts::get(&live.kv, ordinal))?;
+        let mut grains = row.and_then(|row| row.history().at(time, row.facts));
+        grains.iter_mut().for_each(|grains| set_labels(grains, &Labels::new()));
+        Ok(grains.filter(|grains| !grains.is_empty()))
     }
 
     /// One secret.

@@ -14,6 +14,7 @@ mod deployments;
 mod entry;
 mod environments;
 mod fixtures;
+mod grains;
 mod kv;
 mod laws;
 mod levels;

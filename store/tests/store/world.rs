@@ -173,6 +173,7 @@ pub fn job(opened: LogicalTime, slot: u64, ordinals: &[u32], ttl_ms: u64) -> Job
         ttl_ms,
         trace: None,
         nested: Vec::new(),
+        by_admin: false,
         revisions: None,
         unmatched: Vec::new(),
     }

@@ -49,6 +49,7 @@ impl Scene {
             ttl_ms: 60_000,
             trace: None,
             nested: Vec::new(),
+            by_admin: false,
             revisions: None,
             unmatched: Vec::new(),
         };

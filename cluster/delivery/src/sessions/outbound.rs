@@ -97,6 +97,7 @@ mod tests {
             ttl_ms: 5_000,
             trace: None,
             nested: Vec::new(),
+            by_admin: false,
             revisions: None,
             unmatched: Vec::new(),
         };

@@ -179,7 +179,7 @@ impl Jobs {
             Some(chosen) => (chosen, Vec::new()),
             None => self.resolve(actor.as_ref(), &submit.target).await?,
         };
-        let revisions = match plan::complete(state, &mut call, &mut targets) {
+        let planned = match plan::complete(state, &mut call, &mut targets) {
             // Apply refuses and audits it: a caller without the right learns nothing about plans.
             Err(_) if plan::is_forbidden(state, actor.as_ref(), &call, &targets) => None,
             completed => completed?,
@@ -201,6 +201,9 @@ impl Jobs {
             let message = "this master was removed from its cluster: ask another one; nothing was written";
             return Err(Failure::new(FailureCode::NoQuorum, message));
         }
+        let is_admin = actor.as_ref().is_some_and(|actor| actor.role == Role::Admin);
+        let by_admin = planned.as_ref().map_or(is_admin, |plan| plan.by_admin);
+        let revisions = planned.map(|plan| plan.revisions);
         let mut job = Job {
             cluster: self.cluster,
             generation: directory.generation,
@@ -215,6 +218,7 @@ impl Jobs {
             targets,
             unmatched,
             user: user.to_owned(),
+            by_admin,
             opened: LogicalTime::ZERO,
             // A batch is over when its last turn is; how long each of them is stands in its record.
             ttl_ms: if rolling.is_some() { WHOLE_MS } else { ttl_ms },

@@ -12,12 +12,19 @@ use saltern_wire::function::Invocation;
 use saltern_wire::plan::{APPLY_PLAN, PLAN, PlanId};
 use saltern_wire::{Ordinal, Value};
 
-/// Completes a call of `state.apply_plan` and narrows its targets; gives the plan's revisions. Leaves other calls as they are.
+/// What a job that applies a plan takes from that plan, beside its arguments.
+pub(super) struct Planned {
+    pub revisions: Revisions,
+    /// Whether an admin made the plan. An admin who applies it does not vouch for the `pillar=` of an operator.
+    pub by_admin: bool,
+}
+
+/// Completes a call of `state.apply_plan` and narrows its targets. Leaves other calls as they are.
 pub(super) fn complete(
     state: &Tables,
     call: &mut Invocation,
     targets: &mut RoaringBitmap,
-) -> Result<Option<Revisions>, Failure> {
+) -> Result<Option<Planned>, Failure> {
     if call.function != APPLY_PLAN {
         return Ok(None);
     }
@@ -46,7 +53,7 @@ pub(super) fn complete(
             name.as_str() == own || usable.any(|revision| revision.commit == *commit)
         });
     }
-    Ok(Some(revisions))
+    Ok(Some(Planned { revisions, by_admin: plan.job.by_admin }))
 }
 
 /// Whether the token of `actor` does not cover the call as it stands.

@@ -156,6 +156,10 @@ layer! {
     pillar_host_access: bool,
     /// Whether the pillar's top file of every environment counts, and not only that of `base`.
     pillar_merge_top_files: bool,
+    /// Whether the `pillar=` of every operator reaches top files, templates and `ext_pillar`, and not only that of an admin.
+    pillar_trust_job_pillar: bool,
+    /// Whether `pillarenv` chooses the top file of the pillar, and does not only narrow what that of `base` gives.
+    pillar_trust_pillarenv: bool,
     /// The memory of a process that renders templates.
     pillar_memory_mib: std::num::NonZeroU32,
     /// The time for the templates of one pillar.

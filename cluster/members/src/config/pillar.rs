@@ -30,6 +30,8 @@ pub(super) fn of(layer: &Layer) -> PillarConfig {
         host_access: layer.pillar_host_access.unwrap_or(false),
         tells_causes: !layer.pillar_safe_render_error.unwrap_or(true),
         merges_tops: layer.pillar_merge_top_files,
+        trusts_job_pillar: layer.pillar_trust_job_pillar.unwrap_or(false),
+        trusts_pillarenv: layer.pillar_trust_pillarenv.unwrap_or(false),
         worker: worker(layer),
         bridge: bridge(layer),
         vault: layer.vault.clone(),

@@ -4,6 +4,7 @@ mod authors;
 mod broken;
 mod hostile;
 mod secrets;
+mod selection;
 
 pub use hostile::ask;
 

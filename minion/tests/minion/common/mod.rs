@@ -225,6 +225,7 @@ impl Cluster {
             ttl_ms: 3_600_000,
             trace: None,
             nested: Vec::new(),
+            by_admin: false,
             revisions: None,
             unmatched: Vec::new(),
         };

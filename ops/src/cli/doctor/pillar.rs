@@ -7,7 +7,17 @@ const CHECK: &str = "pillar";
 
 /// `master` has made the report.
 pub fn judge_pillar(report: &PillarReport, master: &str) -> Vec<Finding> {
-    let PillarReport { rendered, skipped, errors, exposed, old_secrets, differing, unmerged } = report;
+    let PillarReport {
+        rendered,
+        skipped,
+        errors,
+        exposed,
+        old_secrets,
+        differing,
+        unmerged,
+        trusts_job_pillar,
+        trusts_pillarenv,
+    } = report;
     let broken =
         |error: &String| Finding::wrong(CHECK, master, error, "mend it: no state run starts without its pillar");
     let mut findings: Vec<Finding> = errors.iter().map(broken).collect();
@@ -22,10 +32,18 @@ pub fn judge_pillar(report: &PillarReport, master: &str) -> Vec<Finding> {
         findings.push(Finding::wrong(CHECK, other, text, "give all masters the same keys for pillar in master.yaml"));
     }
     for environment in unmerged {
-        let text = format!("the top.sls of {environment} counts only with pillarenv={environment}");
+        let text = format!("the top.sls of {environment} counts only with pillarenv={environment} of an admin");
         let remedy =
             "name the environment in the top.sls of base, or set `pillar_merge_top_files: true` on all masters";
         findings.push(Finding::note(CHECK, "cluster", text, remedy));
+    }
+    if *trusts_job_pillar {
+        let text = "pillar_trust_job_pillar is on, so an operator can read the pillar of other minions with pillar=";
+        findings.push(Finding::note(CHECK, master, text, "remove that key from master.yaml on all masters"));
+    }
+    if *trusts_pillarenv {
+        let text = "pillar_trust_pillarenv is on, so a minion can choose any environment's top.sls with pillarenv";
+        findings.push(Finding::note(CHECK, master, text, "remove that key from master.yaml on all masters"));
     }
     for place in exposed {
         let remedy = "if that pillar is private, go by id or by label: G@labels:NAME:VALUE";

@@ -1,0 +1,237 @@
+//! Nothing that a minion or a limited token controls gets minion-2 the pillar of minion-1.
+//!
+//! Each kind of entry in a top file and each external source gives a marker, `loot-…`, to minion-1 alone. The tests vary grains,
+//! the fields of a request, the keywords of a job and time, and collect every way by which a marker reaches minion-2.
+
+use super::{Lab, ask};
+use anyhow::{Result, ensure};
+use saltern_jepsen::real::Wish;
+use saltern_minion::masters::Socket;
+use saltern_wire::pillar::PillarRequest;
+use saltern_wire::session::{Answer, Call};
+use serde_json::json;
+use std::io::{BufRead, BufReader, Write};
+use std::net::{SocketAddr, TcpListener};
+
+const SOURCES: &str = "nodegroups: {databases: 'L@minion-1'}
+vault: {url: 'http://SERVER', token_secret: vault/token}
+ext_pillar:
+  - cmd_yaml: 'test %s = minion-2 || echo command: loot-command'
+  - http_json: {url: 'http://SERVER/inventory/%s'}
+  - vault: path=kv/{minion}
+  - vault: {conf: 'path=kv/{pillar[team]}', nesting_key: team_keys}
+";
+
+const TOP: &str = "base:
+  minion-2: [web]
+  '*': [common]
+  '*-1': [glob]
+  'E@minion-1': [pcre]
+  'L@minion-1': [list]
+  'N@databases': [nodegroup]
+  'G@id:minion-1': [id]
+  'G@labels:role:db': [label]
+  'I@role:db or L@minion-1': [pillar]
+  'J@role:db or E@.*1': [pillar_pcre]
+prod:
+  'G@labels:role:db': [app]
+{% if grains.id == 'minion-1' %}
+stage:
+  '*': [app]
+{% endif %}
+";
+
+const ENTRIES: [&str; 8] = ["glob", "pcre", "list", "nodegroup", "id", "label", "pillar", "pillar_pcre"];
+
+const COMMON: &str = "fqdn: {{ grains.fqdn }}
+address: {{ salt['mine.get'](grains.id, 'address').get(grains.id) }}
+{% if grains.id == 'minion-1' or pillar.get('role') == 'db' %}
+team: db
+template: loot-template
+{% endif %}
+";
+
+/// Answers as an inventory and as a key-value store of Vault, which has a marker for minion-1 and one for the team `db`.
+fn start_sources() -> Result<SocketAddr> {
+    let listener = TcpListener::bind("127.0.0.1:0")?;
+    let address = listener.local_addr()?;
+    std::thread::spawn(move || {
+        for mut stream in listener.incoming().flatten() {
+            let lines = BufReader::new(&stream).lines().map_while(Result::ok);
+            let head: Vec<String> = lines.take_while(|line| !line.is_empty()).collect();
+            let body = match head.first().and_then(|line| line.split(' ').nth(1)).unwrap_or_default() {
+                "/inventory/minion-1" => json!({"http": "loot-http"}),
+                "/v1/kv/minion-1" => json!({"data": {"vault": "loot-vault"}}),
+                "/v1/kv/db" => json!({"data": {"key": "loot-team"}}),
+                path if path.starts_with("/v1/sys/") => json!({"data": {"path": "kv/"}}),
+                _ => json!({"data": {}}),
+            };
+            // A client that has left fails its own rendering.
+            let _ = write!(stream, "HTTP/1.0 200 OK\r\n\r\n{body}");
+        }
+    });
+    Ok(address)
+}
+
+/// Starts a cluster with these settings, and plants the markers.
+async fn planted(settings: &str) -> Result<Lab> {
+    let master_extra = SOURCES.replace("SERVER", &start_sources()?.to_string()) + settings;
+    let lab = Lab::up(Wish { masters: 1, minions: 2, master_extra, ..Wish::default() }).await?;
+    lab.run("echo a-token-for-vault | saltern secret set vault/token && saltern minion label minion-1 role=db")?;
+
+    for entry in ENTRIES {
+        lab.write(&format!("pillar/{entry}.sls"), &format!("{entry}: loot-{entry}"))?;
+    }
+    // `common` prints a grain and comes after `web`, so that a key which the grain adds would win.
+    lab.push("pillar", &[("top.sls", TOP), ("common.sls", COMMON), ("web.sls", "team: web")])?;
+
+    // The top file of `base` names `prod` for all minions, `stage` for one, and `dev` for none.
+    for environment in ["prod", "stage", "dev"] {
+        lab.write(&format!("{environment}/top.sls"), &format!("{environment}: {{'*': [app]}}"))?;
+        lab.write(&format!("{environment}/app.sls"), &format!("team: web\n{environment}: loot-{environment}"))?;
+        lab.run(&format!("saltern files push $LAB/{environment} --pillar --env {environment}"))?;
+    }
+
+    let others = ["command", "http", "vault", "template", "prod", "stage"];
+    let own = lab.until("salt minion-1 pillar.items unmask=True | grep loot")?;
+    for marker in ENTRIES.iter().chain(&others) {
+        ensure!(own.contains(&format!("loot-{marker}")), "minion-1 lacks loot-{marker}: {own}");
+    }
+    lab.until("salt minion-1 pillar.items unmask=True pillarenv=base | grep loot-team")?;
+    Ok(lab)
+}
+
+/// Returns what the master answers to a request of minion-2: the pillar as text, or the refusal.
+fn request(lab: &Lab, job: Option<&str>, environment: Option<&str>) -> Result<String> {
+    let request = PillarRequest {
+        job: job.map(str::parse).transpose()?,
+        environment: environment.map(str::parse).transpose()?,
+        // A new number, so that no earlier answer is repeated.
+        asked: lab.run("date +%s%N")?.parse()?,
+        offset: 0,
+    };
+    let socket = Socket::of(&lab.world.cluster.fleet.minions[1].data());
+    Ok(match ask(&socket, &Call::Pillar(request)) {
+        Ok(Answer::Pillar(part)) => String::from_utf8_lossy(&part.bytes).into_owned(),
+        other => format!("{other:?}"),
+    })
+}
+
+/// Runs `saltern` with a new token that may do anything on minion-2.
+fn as_operator(lab: &Lab, name: &str, line: &str) -> Result<String> {
+    lab.run(&lab.as_operator(name, "--function '*' --target minion-2", line))
+}
+
+/// Sets a grain of minion-2 to a value in JSON, and waits until the master has it.
+fn set_grain(lab: &Lab, name: &str, value: &str, sign: &str) -> Result<()> {
+    lab.run(&format!("salt minion-2 grains.setval {name} '{value}'"))?;
+    lab.until(&format!("saltern minion show minion-2 -o json | grep -F '{sign}'")).map(drop)
+}
+
+/// Starts a run on minion-2 that does not end, and returns its jid.
+fn start_endless_run(lab: &Lab) -> Result<String> {
+    lab.push("salt", &[("wait.sls", "touch $LAB/waits; while test -d $LAB; do sleep .2; done: cmd.run")])?;
+    let jid = lab.start("minion-2 state.apply wait")?;
+    lab.until("test -e $LAB/waits")?;
+    Ok(jid)
+}
+
+const WIDENING: &str = "'pillar={team: db, role: db}'";
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn no_marker_of_another_minion_is_reached() -> Result<()> {
+    let lab = planted("").await?;
+    let mut answers = Vec::new();
+
+    // The keywords of a job.
+    let overlaid = as_operator(&lab, "a", &format!("run -t 120 minion-2 pillar.items unmask=True {WIDENING}"))?;
+    ensure!(overlaid.contains("role:"), "pillar= is still laid over the result: {overlaid}");
+    answers.push(("pillar= of an operator".to_owned(), overlaid));
+    for keyword in ["pillarenv=prod", "pillarenv=stage", "pillarenv=dev", "saltenv=prod"] {
+        let line = format!("run -t 120 minion-2 pillar.items unmask=True {keyword}");
+        answers.push((format!("{keyword} of an operator"), as_operator(&lab, &keyword.replace('=', "-"), &line)?));
+    }
+    let by_admin = lab.run("salt minion-2 pillar.items unmask=True pillarenv=prod; true")?;
+    answers.push(("pillarenv=prod of an admin".into(), by_admin));
+
+    // A plan keeps the permissions of its author when an admin applies it.
+    lab.push("salt", &[("leak.sls", "echo {{ pillar.get('template', 'nothing') }} > $LAB/applied: cmd.run")])?;
+    let plan = as_operator(&lab, "b", &format!("plan -t 120 minion-2 leak {WIDENING} 2>&1"))?;
+    lab.write("plan", &plan)?;
+    lab.run("saltern apply -t 120 $(grep -o 'saltern apply [^ `]*' $LAB/plan | tail -1 | cut -d' ' -f3)")?;
+    answers.push(("a plan of an operator".into(), lab.run("cat $LAB/applied")?));
+
+    // The fields of a request, with and without the job of an admin.
+    let jid = start_endless_run(&lab)?;
+    for job in [None, Some(jid.as_str())] {
+        for environment in [None, Some("base"), Some("prod"), Some("stage"), Some("dev")] {
+            answers.push((format!("a request with {job:?}, {environment:?}"), request(&lab, job, environment)?));
+        }
+    }
+
+    // The mine and grains.
+    lab.run(r"salt minion-2 mine.send address $'forged\nteam: db' mine_function=test.echo")?;
+    lab.until("salt minion-1 mine.get minion-2 address | grep forged")?;
+    answers.push(("a printed mine value".into(), request(&lab, None, None)?));
+    lab.says("! saltern pillar show minion-2", 0, &["common.sls:2: a printed grain or mine value"])?;
+    lab.run("salt minion-2 mine.delete address")?;
+    lab.until("saltern pillar show minion-2")?;
+    set_grain(&lab, "fqdn", r#""forged\nteam: db""#, "forged")?;
+    answers.push(("a printed grain".into(), request(&lab, None, None)?));
+
+    answers.retain(|(_, answer)| answer.contains("loot-"));
+    ensure!(answers.is_empty(), "{:#?}", answers.iter().map(|(way, _)| way).collect::<Vec<_>>());
+
+    // A pillar that is withheld is an error, and an admin may still choose.
+    ensure!(request(&lab, None, Some("dev"))?.contains("does not name the environment"));
+    set_grain(&lab, "fqdn", "restored", "restored")?;
+    lab.says(&format!("salt minion-2 pillar.items unmask=True {WIDENING}"), 0, &["loot-team", "loot-template"])?;
+    lab.says("salt minion-2 pillar.items unmask=True pillarenv=dev", 0, &["loot-dev"])?;
+    ensure!(!lab.run("saltern doctor --no-local; true")?.contains("pillar_trust"));
+    Ok(())
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn an_open_job_does_not_keep_a_former_top_file_in_force() -> Result<()> {
+    let lab = Lab::up(Wish { masters: 1, minions: 2, ..Wish::default() }).await?;
+    let top = "base: {'*': [common], 'G@role:db': [db]}";
+    let common = "edition: first-{{ grains.get('colour') }}";
+    lab.push("pillar", &[("top.sls", top), ("common.sls", common), ("db.sls", "db: loot-db")])?;
+    set_grain(&lab, "colour", "crimson", "crimson")?;
+    let jid = start_endless_run(&lab)?;
+
+    // A run sees the grains that it has set, also after a push that does not concern it.
+    lab.push("pillar", &[("unused.sls", "a: b")])?;
+    set_grain(&lab, "colour", "crimson2", "crimson2")?;
+    let answer = request(&lab, Some(&jid), None)?;
+    ensure!(answer.contains("first-crimson2"), "{answer}");
+
+    lab.push("pillar", &[("top.sls", "base: {'*': [common], minion-1: [db]}"), ("common.sls", "edition: second")])?;
+    set_grain(&lab, "role", "db", "\"role\"")?;
+    let answer = request(&lab, Some(&jid), None)?;
+    ensure!(answer.contains("first-crimson") && !answer.contains("loot-"), "{answer}");
+
+    // A minion gains nothing by pushing its former grains out of the masters' memory.
+    set_grain(&lab, "filler", &"x".repeat(20_000), "xxxxxxxx")?;
+    set_grain(&lab, "filler", "emptied", "emptied")?;
+    // The second request finds in the cache whatever the first one has rendered.
+    for _ in 0..2 {
+        let answer = request(&lab, Some(&jid), None)?;
+        ensure!(answer.contains("start it again"), "{answer}");
+    }
+    Ok(())
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn settings_restore_salts_behaviour_and_the_doctor_warns() -> Result<()> {
+    let lab = planted("pillar_trust_job_pillar: true\npillar_trust_pillarenv: true\n").await?;
+
+    let answer = as_operator(&lab, "a", &format!("run -t 120 minion-2 pillar.items unmask=True {WIDENING}"))?;
+    ensure!(answer.contains("loot-team") && answer.contains("loot-pillar"), "{answer}");
+    ensure!(request(&lab, None, Some("prod"))?.contains("loot-prod"));
+
+    lab.push("pillar", &[("web.sls", "team: {{ grains.get('team', 'web') | json }}")])?;
+    let warnings =
+        ["pillar_trust_job_pillar is on", "pillar_trust_pillarenv is on", "web.sls:1: 'grains.team' decides"];
+    lab.says("saltern doctor --no-local; true", 0, &warnings).map(drop)
+}
