@@ -219,7 +219,11 @@ impl Scene {
                     self.delivery.add(jid, Source::Memory(Arc::new(parts)));
                 }
                 Action::RunPure(job) => self.rules.handle_pure_done(job.jid),
-                Action::Inside(_) | Action::Accept(_) | Action::Ignore(..) => {}
+                Action::Inside(_)
+                | Action::Accept(_)
+                | Action::Claim(_)
+                | Action::Conclude(..)
+                | Action::Ignore(..) => {}
             }
         }
     }

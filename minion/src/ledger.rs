@@ -31,6 +31,22 @@ pub enum Entry {
         /// What it runs, for people.
         function: String,
     },
+    /// The minion claims a slot for this batched job. The job does not start before a [`Entry::Confirmed`].
+    Claimed {
+        /// Which job.
+        jid: JobId,
+        /// When the cluster took it.
+        opened: LogicalTime,
+        /// When it can no longer be accepted.
+        expires: LogicalTime,
+        /// What it runs, for people.
+        function: String,
+    },
+    /// The cluster confirmed the slot of a claimed job. The job starts after this is on disk.
+    Confirmed {
+        /// Which job.
+        jid: JobId,
+    },
     /// The job was refused and never starts.
     Refused {
         /// Which job.
@@ -40,7 +56,7 @@ pub enum Entry {
         /// What the operator is told.
         reason: String,
     },
-    /// The job's outcome is committed.
+    /// The job's outcome is committed, or its slot was denied.
     Settled {
         /// Which job.
         jid: JobId,
@@ -69,6 +85,15 @@ pub enum Known {
         /// What it runs.
         function: String,
     },
+    /// A batched job that has not started, because the cluster has not confirmed its slot yet.
+    Claimed {
+        /// When the cluster took it.
+        opened: LogicalTime,
+        /// When it can no longer be accepted.
+        expires: LogicalTime,
+        /// What it runs.
+        function: String,
+    },
     /// Refused.
     Refused {
         /// When it can no longer be accepted.
@@ -86,7 +111,22 @@ pub enum Known {
 impl Known {
     fn expires(&self) -> LogicalTime {
         match self {
-            Self::Accepted { expires, .. } | Self::Refused { expires, .. } | Self::Settled { expires } => *expires,
+            Self::Accepted { expires, .. }
+            | Self::Claimed { expires, .. }
+            | Self::Refused { expires, .. }
+            | Self::Settled { expires } => *expires,
+        }
+    }
+
+    /// Returns whether the masters may still wait for this minion, so that the job must not be forgotten.
+    pub fn is_open(&self) -> bool {
+        matches!(self, Self::Accepted { .. } | Self::Claimed { .. })
+    }
+
+    /// Turns a claimed job into one that may have started.
+    fn confirm(&mut self) {
+        if let Self::Claimed { opened, expires, function } = self {
+            *self = Self::Accepted { opened: *opened, expires: *expires, function: std::mem::take(function) };
         }
     }
 }
@@ -107,6 +147,14 @@ impl Ledger {
             Entry::Accepted { jid, opened, expires, function } => {
                 self.jobs.insert(jid, Known::Accepted { opened, expires, function });
             }
+            Entry::Claimed { jid, opened, expires, function } => {
+                self.jobs.insert(jid, Known::Claimed { opened, expires, function });
+            }
+            Entry::Confirmed { jid } => {
+                if let Some(known) = self.jobs.get_mut(&jid) {
+                    known.confirm();
+                }
+            }
             Entry::Refused { jid, expires, reason } => {
                 self.jobs.insert(jid, Known::Refused { expires, reason });
             }
@@ -120,7 +168,11 @@ impl Ledger {
                 self.floor_opened = self.floor_opened.max(opened);
                 self.lost = false;
             }
-            Entry::Lost => self.lost = true,
+            Entry::Lost => {
+                self.lost = true;
+                // A confirmation may be among the missing records, so any claimed job may have started.
+                self.jobs.values_mut().for_each(Known::confirm);
+            }
         }
     }
 
@@ -144,11 +196,23 @@ impl Ledger {
         self.jobs.remove(&jid);
     }
 
+    /// Takes back an [`Entry::Confirmed`] that did not reach the disk, so that the job is only claimed again.
+    pub fn retract_confirmation(&mut self, jid: JobId) {
+        if let Some(Known::Accepted { opened, expires, function }) = self.jobs.get(&jid).cloned() {
+            self.jobs.insert(jid, Known::Claimed { opened, expires, function });
+        }
+    }
+
+    /// Returns the batched jobs whose slots are not confirmed yet, oldest first.
+    pub fn claimed_jobs(&self) -> impl Iterator<Item = JobId> {
+        self.jobs.iter().filter(|(_, known)| matches!(known, Known::Claimed { .. })).map(|(jid, _)| *jid)
+    }
+
     /// Jobs that were taken and are not settled, oldest first, with when the cluster took them.
     pub fn open_jobs(&self) -> impl Iterator<Item = (JobId, LogicalTime, &str)> {
         self.jobs.iter().filter_map(|(jid, known)| match known {
             Known::Accepted { opened, function, .. } => Some((*jid, *opened, function.as_str())),
-            Known::Refused { .. } | Known::Settled { .. } => None,
+            Known::Claimed { .. } | Known::Refused { .. } | Known::Settled { .. } => None,
         })
     }
 
@@ -168,8 +232,7 @@ impl Ledger {
         let before = self.jobs.len();
         let mut floor = self.floor_expires;
         self.jobs.retain(|_, known| {
-            let open = matches!(known, Known::Accepted { .. });
-            let gone = !open && known.expires().plus(REMEMBER_AFTER_EXPIRY) < time;
+            let gone = !known.is_open() && known.expires().plus(REMEMBER_AFTER_EXPIRY) < time;
             if gone {
                 floor = floor.max(known.expires());
             }
@@ -179,7 +242,7 @@ impl Ledger {
             let mut closed: Vec<(LogicalTime, JobId)> = self
                 .jobs
                 .iter()
-                .filter(|(_, known)| !matches!(known, Known::Accepted { .. }))
+                .filter(|(_, known)| !known.is_open())
                 .map(|(jid, known)| (known.expires(), *jid))
                 .collect();
             closed.sort();
@@ -204,6 +267,9 @@ impl Ledger {
             match known.clone() {
                 Known::Accepted { opened, expires, function } => {
                     entries.push(Entry::Accepted { jid, opened, expires, function });
+                }
+                Known::Claimed { opened, expires, function } => {
+                    entries.push(Entry::Claimed { jid, opened, expires, function });
                 }
                 Known::Refused { expires, reason } => entries.push(Entry::Refused { jid, expires, reason }),
                 Known::Settled { expires } => {

@@ -139,6 +139,7 @@ pub(crate) fn job(number: u64, function: &str) -> Job {
         user: "root".into(),
         opened: time(number),
         ttl_ms: 60_000,
+        batched: false,
         trace: None,
         nested: Vec::new(),
         by_admin: false,

@@ -499,13 +499,13 @@ pub enum Effect {
         /// Whose turn it is.
         ordinals: RoaringBitmap,
     },
-    /// An operator paused, resumed or ended a job, or it ended at a minion that failed.
+    /// An operator paused, resumed or ended a job, or it ended at a minion that failed, or paused at one that was lost.
     JobStands {
         /// Which job.
         jid: JobId,
         /// How it stands now.
         stand: Stand,
-        /// Which operator; `None` if the job's own rule ended it.
+        /// Which operator; `None` if the job's own rule paused or ended it.
         by: Option<String>,
     },
     /// Every targeted minion of the job is settled.

@@ -88,6 +88,11 @@ impl OpenJob {
         [&self.waiting, &self.accepted, &self.held].iter().any(|whom| whom.contains(ordinal.0))
     }
 
+    /// Returns whether this is a batch in which `ordinal` has claimed its slot and not answered yet, so that it may be running the job.
+    pub(crate) fn has_confirmed_slot(&self, ordinal: Ordinal) -> bool {
+        self.rolls.is_some() && self.accepted.contains(ordinal.0)
+    }
+
     /// Whether every minion is settled.
     pub(crate) fn is_done(&self) -> bool {
         self.waiting.is_empty() && self.accepted.is_empty() && self.held.is_empty()

@@ -124,6 +124,7 @@ impl Loot {
             user: "root".into(),
             opened,
             ttl_ms: 600_000,
+            batched: false,
             trace: None,
             nested: Vec::new(),
             by_admin: false,

@@ -12,6 +12,7 @@ use crate::masters::READS_MAX;
 use saltern_wire::io::draw;
 use saltern_wire::limits::{RETURN_PART_BYTES_MAX, RETURN_PART_OVERHEAD_BYTES};
 use saltern_wire::mine::{MineReport, MineStamp};
+use saltern_wire::rolling::SlotVerdict;
 use saltern_wire::session::{Answer, Call, KeyStatus, Refusal, ToMaster};
 use saltern_wire::{JobId, fault_point};
 use std::collections::BTreeMap;
@@ -29,6 +30,12 @@ const RELAYED_CALLS_MAX: usize = 4;
 /// Jobs in one call of acceptance.
 const ACCEPT_JOBS_MAX: usize = 1_000;
 
+/// Claims of slots in flight at one time. Each answer carries a job, so this bounds what a master queues for the session.
+const CLAIM_CALLS_MAX: usize = 4;
+
+/// Pause before a slot is claimed again after an answer that the minion could not act on. Each claim costs a log entry.
+const CLAIM_AGAIN: Duration = Duration::from_secs(2);
+
 /// Longest wait after a refusal.
 const WAIT_MAX: Duration = Duration::from_secs(5);
 
@@ -45,6 +52,7 @@ const REFUSALS_MIN: u32 = 3;
 /// What a call is about.
 enum Purpose {
     Accept(Vec<JobId>),
+    Claim(JobId),
     Return(Flight, InFlight),
     Facts([u8; 32]),
     Mine(Vec<(String, MineStamp)>),
@@ -65,6 +73,7 @@ pub(super) struct Calls {
     credit: Credit,
     pub(super) relayed: Waiting,
     not_before: Duration,
+    claims_not_before: Duration,
     refusals: u32,
     /// Nothing was taken since, and until when that is borne.
     refused: Option<(Duration, Duration)>,
@@ -75,8 +84,9 @@ impl Calls {
     pub(super) fn deadline(&self, now: Duration) -> Option<Duration> {
         let calls = self.on_the_way.values().map(|call| call.expires).min();
         let wait = (self.not_before > now).then_some(self.not_before);
+        let claims = (self.claims_not_before > now).then_some(self.claims_not_before);
         let refused = self.refused.filter(|_| self.refusals >= REFUSALS_MIN).map(|(_, until)| until);
-        calls.into_iter().chain(self.relayed.deadline()).chain(wait).chain(refused).min()
+        calls.into_iter().chain(self.relayed.deadline()).chain(wait).chain(claims).chain(refused).min()
     }
 
     /// Restarts the time of every call: the call or its answer may be the long message that is advancing, or wait behind it.
@@ -118,6 +128,7 @@ impl Core {
             let jids: Vec<JobId> = self.to_accept.iter().copied().take(ACCEPT_JOBS_MAX).collect();
             messages.push(self.call(Call::Accept(jids.clone()), Purpose::Accept(jids), now));
         }
+        self.next_claims(&mut messages, now);
         if let Some((grains, digest)) = self.facts.next_call(ordinal) {
             messages.push(self.call(Call::Facts(grains), Purpose::Facts(digest), now));
         }
@@ -133,6 +144,44 @@ impl Core {
             messages.push(self.call(relayed.call.clone(), Purpose::Relayed(relayed), now));
         }
         messages
+    }
+
+    /// Claims the slots of the oldest batched jobs that have no claim in flight.
+    fn next_claims(&mut self, messages: &mut Vec<ToMaster>, now: Duration) {
+        if self.to_claim.is_empty() || now < self.calls.claims_not_before {
+            return;
+        }
+
+        let in_flight = self.calls.has(|purpose| matches!(purpose, Purpose::Claim(_)));
+        let is_unasked =
+            |jid: &JobId| self.calls.has(|purpose| matches!(purpose, Purpose::Claim(asked) if asked == jid)) == 0;
+        let unasked = self.to_claim.iter().copied().filter(is_unasked);
+        let jids: Vec<JobId> = unasked.take(CLAIM_CALLS_MAX.saturating_sub(in_flight)).collect();
+
+        for jid in jids {
+            messages.push(self.call(Call::ClaimSlot(jid), Purpose::Claim(jid), now));
+        }
+    }
+
+    /// Starts or gives up a batched job, as the masters' answer to its claim says.
+    fn handle_slot(&mut self, jid: JobId, verdict: &SlotVerdict) {
+        fault_point!("job.accept.after");
+        if *verdict == SlotVerdict::Denied {
+            tracing::warn!(%jid, "did not start a batched job: its slot has expired, or the job was ended");
+        }
+
+        self.to_claim.remove(&jid);
+        let actions = self.rules.handle_slot(jid, verdict);
+        self.perform(actions);
+
+        // The job is back in the set if the journal could not be written.
+        if self.to_claim.contains(&jid) {
+            self.delay_claims();
+        }
+    }
+
+    fn delay_claims(&mut self) {
+        self.calls.claims_not_before = self.io.clock.monotonic() + CLAIM_AGAIN;
     }
 
     /// Calls with returns, as far as the master lets them; what it does not, it is asked for.
@@ -167,7 +216,7 @@ impl Core {
         let parts = self.delivery.len() as u64 + bytes / RETURN_PART_BYTES_MAX as u64;
         let under_way = self.calls.on_the_way.values().filter_map(|call| match &call.purpose {
             Purpose::Return(flight, _) => Some(flight.bytes as u64),
-            Purpose::Accept(_) | Purpose::Facts(_) | Purpose::Mine(_) | Purpose::Relayed(_) => None,
+            Purpose::Accept(_) | Purpose::Claim(_) | Purpose::Facts(_) | Purpose::Mine(_) | Purpose::Relayed(_) => None,
         });
         (bytes + parts * RETURN_PART_OVERHEAD_BYTES as u64).saturating_sub(under_way.sum())
     }
@@ -233,8 +282,8 @@ impl Core {
     /// What a call carried waits again.
     fn handle_unanswered(&mut self, purpose: Purpose) {
         match purpose {
-            // They are still in `to_accept`.
-            Purpose::Accept(_) => {}
+            // They are still in `to_accept` or `to_claim`.
+            Purpose::Accept(_) | Purpose::Claim(_) => {}
             Purpose::Return(flight, charge) => {
                 self.calls.credit.handle_over(charge);
                 self.delivery.handle_failed(&flight);
@@ -290,6 +339,7 @@ impl Core {
                 self.to_accept.retain(|jid| !jids.contains(jid));
                 fault_point!("job.accept.after");
             }
+            (Purpose::Claim(jid), Answer::Slot(verdict)) => self.handle_slot(jid, &verdict),
             (Purpose::Return(flight, charge), Answer::Recorded(verdicts)) => {
                 self.calls.credit.handle_over(charge);
                 let settled = self.delivery.handle_recorded(&flight, &verdicts);
@@ -317,6 +367,11 @@ impl Core {
             Purpose::Accept(jids) => {
                 tracing::warn!(reason, "the master refused the report of accepted jobs");
                 self.to_accept.retain(|jid| !jids.contains(jid));
+            }
+            // An earlier claim may have been committed, so the minion cannot give up without a verdict.
+            Purpose::Claim(jid) => {
+                tracing::warn!(%jid, reason, "the master refused the claim of a slot");
+                self.delay_claims();
             }
             Purpose::Return(flight, charge) => {
                 self.calls.credit.handle_over(charge);

@@ -98,6 +98,8 @@ pub(super) struct Core {
     pub(super) frames_refused: Frames,
     /// Jobs whose acceptance the truth may not have.
     pub(super) to_accept: BTreeSet<JobId>,
+    /// Batched jobs that wait for the masters to confirm or deny their slots.
+    pub(super) to_claim: BTreeSet<JobId>,
     pub(super) candidates: Candidates,
     pub(super) calls: Calls,
     pub(super) mine: MineValues,
@@ -174,6 +176,7 @@ impl Core {
             refusals: Refusals::default(),
             frames_refused: Frames::default(),
             to_accept: BTreeSet::new(),
+            to_claim: BTreeSet::new(),
             calls: Calls::default(),
             running: BTreeMap::new(),
             next_look: now,
@@ -216,6 +219,7 @@ impl Core {
             self.running.insert(jid, running);
             self.look_after(jid);
         }
+        self.to_claim = self.rules.ledger().claimed_jobs().filter(|jid| !self.delivery.contains(*jid)).collect();
         Ok(())
     }
 
@@ -252,6 +256,8 @@ impl Core {
         let waiting = self.outbox.bytes();
         let oldest = self.rules.ledger().open_jobs().find(|(jid, _, _)| self.outbox.contains(*jid));
         let age = oldest.map_or(Duration::ZERO, |(_, opened, _)| self.rules.time().since(opened));
+        // A claimed job starts without another check, so it counts from its offer on.
+        let running = self.running.len() + self.to_claim.len();
         let refuse = if waiting >= config.outbox_bytes_max {
             Some(format!(
                 "{waiting} bytes of results wait to be committed, outbox_bytes_max is {}",
@@ -260,12 +266,8 @@ impl Core {
         } else if age >= config.outbox_age_max {
             let days = age.as_secs() / 86_400;
             Some(format!("a result has waited for {days} days to be committed, longer than outbox_age_seconds_max"))
-        } else if self.running.len() >= config.jobs_running_max {
-            Some(format!(
-                "{} jobs run here already, jobs_running_max is {}",
-                self.running.len(),
-                config.jobs_running_max
-            ))
+        } else if running >= config.jobs_running_max {
+            Some(format!("{running} jobs run here already, jobs_running_max is {}", config.jobs_running_max))
         } else {
             None
         };
@@ -309,6 +311,8 @@ impl Core {
                 }
                 Action::RunPure(job) => self.run_pure(&job),
                 Action::Accept(jid) => drop(self.to_accept.insert(jid)),
+                Action::Claim(jid) => drop(self.to_claim.insert(jid)),
+                Action::Conclude(jid, outcome) => self.put(jid, *outcome),
                 Action::Answer(jid, outcome) => {
                     tracing::warn!(%jid, reason = %outcome.value, "refused a job");
                     self.answer_from_memory(jid, &outcome);

@@ -105,7 +105,7 @@ impl Core {
             }
         }
         let function = match self.rules.ledger().get(jid) {
-            Some(Known::Accepted { function, .. }) => function.clone(),
+            Some(Known::Accepted { function, .. } | Known::Claimed { function, .. }) => function.clone(),
             Some(Known::Refused { .. } | Known::Settled { .. }) | None => "the function".into(),
         };
         tracing::warn!(%jid, function, "a job was interrupted by a crash");

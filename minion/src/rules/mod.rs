@@ -4,6 +4,7 @@
 //!   offer ─ for me? ─ genuine? ─ in time? ─┬─ pure ──────────────▶ RunPure
 //!                                          ├─ known ─────────────▶ Accept again · Answer again · nothing
 //!                                          ├─ no room ───────────▶ Journal(Refused), Answer
+//!                                          ├─ batched ───────────▶ Journal(Claimed), Claim; see `slot`
 //!                                          └─ new ───────────────▶ Journal(Accepted), Start, Accept
 //! ```
 //!
@@ -11,6 +12,8 @@
 //! or that is below its floor, never starts: any order of offers, through any master, before and after any restart, starts
 //! it once at most. The loop performs actions in order and stops a job's actions when its journal entry fails: the job is
 //! refused then, with the reason.
+
+mod slot;
 
 use crate::config::salt::SaltSettings;
 use crate::ledger::{Entry, Known, Ledger};
@@ -20,6 +23,7 @@ use crate::trust::{JobRefusal, Trust};
 use saltern_wire::fanout::Offer;
 use saltern_wire::id::Ordinal;
 use saltern_wire::job::{Job, Outcome, OutcomeKind};
+use saltern_wire::planted::{self, Planted};
 use saltern_wire::{JobId, LogicalTime, Value};
 use std::collections::{BTreeSet, VecDeque};
 
@@ -43,6 +47,10 @@ pub enum Action {
     RunPure(Box<Job>),
     /// Tell the masters that the job was accepted.
     Accept(JobId),
+    /// Ask the masters to confirm the slot of a batched job, until they answer.
+    Claim(JobId),
+    /// Write the outcome of a journalled job that does not start to the outbox.
+    Conclude(JobId, Box<Outcome>),
     /// Send an outcome that is kept in memory only.
     Answer(JobId, Box<Outcome>),
     /// The job is not obeyed; the agent reports why.
@@ -168,21 +176,25 @@ impl Rules {
     /// A genuine job for this minion, in time.
     fn decide(&mut self, job: Job, room: &Room) -> Vec<Action> {
         let jid = job.jid;
-        if job.invocation().nested() != job.nested {
-            let reason = "its arguments name a call that the masters did not judge; run the same version on both sides";
+        // A job whose slot is claimed is never refused: the masters would ignore the refusal.
+        let is_claimed = matches!(self.ledger.get(jid), Some(Known::Claimed { .. }));
+        if !is_claimed && let Some(reason) = unjudged_call(&job) {
             return vec![Action::Answer(jid, Box::new(refused(reason)))];
         }
         let function = modules::find(&job.function);
         // A function that does not exist has no effect either: its answer needs no journal.
         let is_bridged = policy::is_bridged(&self.salt, &job.function) || self.ledger.get(jid).is_some();
-        if function.map_or(!is_bridged, |function| function.pure) {
+        // A pure function in a batch is journalled too. If it ran again after a crash, the first run's return could free its slot.
+        if !job.batched && function.map_or(!is_bridged, |function| function.pure) {
             return self.decide_pure(job);
         }
         match self.ledger.get(jid) {
             // The master has not heard of the acceptance, or has not applied it yet: saying it twice is harmless.
             Some(Known::Accepted { .. }) => return vec![Action::Accept(jid)],
             Some(Known::Refused { reason, .. }) => return vec![Action::Answer(jid, Box::new(refused(reason)))],
-            Some(Known::Settled { .. }) => return vec![Action::Ignore(Some(jid), Ignored::Known)],
+            Some(Known::Claimed { .. } | Known::Settled { .. }) => {
+                return vec![Action::Ignore(Some(jid), Ignored::Known)];
+            }
             None if self.ledger.is_lost() => return vec![Action::Ignore(Some(jid), Ignored::JournalLost)],
             None if self.ledger.is_below_floor(job.opened, job.expires()) => {
                 return vec![Action::Ignore(Some(jid), Ignored::TooOld)];
@@ -195,12 +207,14 @@ impl Rules {
             self.ledger.apply(&entry);
             return vec![Action::Journal(vec![entry]), Action::Answer(jid, Box::new(refused(reason)))];
         }
+        if job.batched && !planted::is(Planted::StartBeforeSlotConfirmed) {
+            let entry = Entry::Claimed { jid, opened, expires, function: job.function };
+            self.ledger.apply(&entry);
+            return vec![Action::Journal(vec![entry]), Action::Claim(jid)];
+        }
         let entry = Entry::Accepted { jid, opened, expires, function: job.function.clone() };
         self.ledger.apply(&entry);
-        let job = Box::new(job);
-        let inside = function.is_some_and(|function| function.is_agents());
-        let start = if inside { Action::Inside(job) } else { Action::Start(job) };
-        vec![Action::Journal(vec![entry]), start, Action::Accept(jid)]
+        vec![Action::Journal(vec![entry]), start(job), Action::Accept(jid)]
     }
 
     fn decide_pure(&mut self, job: Job) -> Vec<Action> {
@@ -235,7 +249,14 @@ impl Rules {
         let mut actions = Vec::new();
         for entry in entries {
             let (jid, expires, reason) = match entry {
-                Entry::Accepted { jid, expires, .. } => {
+                // An answer that is only in memory could free the slot after a restarted agent has started the job. So the
+                // minion keeps the slot and tries again.
+                Entry::Confirmed { jid } => {
+                    self.ledger.retract_confirmation(*jid);
+                    actions.push(Action::Claim(*jid));
+                    continue;
+                }
+                Entry::Accepted { jid, expires, .. } | Entry::Claimed { jid, expires, .. } => {
                     (*jid, *expires, format!("its journal cannot be written: {cause}"))
                 }
                 Entry::Refused { jid, expires, reason } => (*jid, *expires, reason.clone()),
@@ -250,7 +271,7 @@ impl Rules {
 
     /// These outcomes are committed: the entries to journal before they leave the disk.
     pub fn handle_settled(&mut self, jids: &[JobId]) -> Vec<Entry> {
-        let open = |jid: &&JobId| matches!(self.ledger.get(**jid), Some(Known::Accepted { .. }));
+        let open = |jid: &&JobId| self.ledger.get(**jid).is_some_and(Known::is_open);
         let entries: Vec<Entry> = jids.iter().filter(open).map(|jid| Entry::Settled { jid: *jid }).collect();
         entries.iter().for_each(|entry| self.ledger.apply(entry));
         entries
@@ -261,6 +282,18 @@ impl Rules {
         self.ledger.apply(&Entry::Lost);
         vec![Entry::Lost]
     }
+}
+
+/// Returns the action that starts a journalled job.
+fn start(job: Job) -> Action {
+    let inside = modules::find(&job.function).is_some_and(|function| function.is_agents());
+    if inside { Action::Inside(Box::new(job)) } else { Action::Start(Box::new(job)) }
+}
+
+/// Returns why `job` must not run if its arguments name a call that the masters did not check permissions for.
+fn unjudged_call(job: &Job) -> Option<&'static str> {
+    let reason = "its arguments name a call that the masters did not judge; run the same version on both sides";
+    (job.invocation().nested() != job.nested).then_some(reason)
 }
 
 /// The outcome of a job that was not taken.

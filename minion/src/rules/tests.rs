@@ -254,6 +254,7 @@ proptest! {
                         started[usize::try_from(number).expect("small")] += 1;
                     }
                     Action::Inside(_) | Action::RunPure(_) | Action::Accept(_) | Action::Answer(..) | Action::Ignore(..) => {}
+                    Action::Claim(_) | Action::Conclude(..) => {}
                 }
             }
         }

@@ -1,6 +1,7 @@
 //! Stories of one minion, one file a subject.
 
 mod agent;
+mod batch;
 mod binary;
 mod common;
 mod disk;

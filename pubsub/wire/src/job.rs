@@ -55,6 +55,10 @@ pub struct Job {
     pub opened: LogicalTime,
     /// How long after `opened` a minion may still accept it, in milliseconds.
     pub ttl_ms: u64,
+    /// Whether the job runs in a batch. A minion then starts it only after the cluster has confirmed its slot
+    /// ([`crate::session::Call::ClaimSlot`]).
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub batched: bool,
     /// The trace that it is a part of, if the client named one.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub trace: Option<TraceParent>,

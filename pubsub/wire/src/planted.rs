@@ -54,6 +54,8 @@ pub enum Planted {
     OldCopyVotes,
     /// A revision of files is proposed as soon as one voter holds it.
     AnnounceBeforeMajority,
+    /// A minion starts a batched job when it is offered, before the cluster has confirmed its slot.
+    StartBeforeSlotConfirmed,
 }
 
 /// Whether this bug is chosen: never, in this build.
@@ -77,7 +79,7 @@ mod chosen {
     use std::sync::OnceLock;
 
     /// All of them and their names.
-    pub const ALL: [(Planted, &str); 16] = [
+    pub const ALL: [(Planted, &str); 17] = [
         (Planted::AcknowledgeBeforeFsync, "acknowledge-before-fsync"),
         (Planted::VoteNotPersisted, "vote-not-persisted"),
         (Planted::FollowerAcksDroppedAppend, "follower-acks-dropped-append"),
@@ -94,6 +96,7 @@ mod chosen {
         (Planted::WholeKeyEach, "whole-key-each"),
         (Planted::OldCopyVotes, "old-copy-votes"),
         (Planted::AnnounceBeforeMajority, "announce-before-majority"),
+        (Planted::StartBeforeSlotConfirmed, "start-before-slot-confirmed"),
     ];
 
     /// What a process is told by.

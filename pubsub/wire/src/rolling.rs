@@ -1,8 +1,8 @@
 //! Rolling jobs: a job that goes to a limited number of minions at a time.
 //!
-//! What the operator wrote is part of the job's record, not of the job that the minions see: a minion is offered the job when
-//! its turn has come, and to it the job is like any other. Whose turn it is stands in the truth, so that no master, and no
-//! operator's terminal, has to live until the end.
+//! The batch's options are part of the job's record. The job that minions see says only that it is batched. A minion is offered
+//! the job when its turn has come, and starts it when the cluster has confirmed its slot ([`SlotVerdict`]). The turns are
+//! replicated, so no master and no operator's terminal has to live until the end.
 //!
 //! ```text
 //!   held ──(a place is free)──▶ waiting ──▶ accepted ──▶ returned …      the turn ends, and `wait` later its place is free
@@ -11,6 +11,8 @@
 //!     └──(job kill)──▶ killed
 //! ```
 
+use crate::crypto::Signed;
+use crate::job::Job;
 use schemars::JsonSchema;
 use serde::{Deserialize, Deserializer, Serialize, Serializer};
 use std::fmt;
@@ -23,9 +25,10 @@ pub const WAIT_MS_MAX: u64 = 24 * 3600 * 1000;
 /// minion. Who was not offered it by then is expired.
 pub const WHOLE_MS: u64 = 7 * 24 * 3600 * 1000;
 
-/// The last part of a turn, in milliseconds, in which it is offered no more: an acceptance that was begun in time is in the log
-/// before the place is given to another. What apply does not notice of a leader's death, and the longest wait of a minion that
-/// was refused, fit in.
+/// The last part of a turn, in milliseconds, in which the job is no longer offered.
+///
+/// It gives a minion that got its offer in time the chance to claim its slot, even across an election. A later claim is denied,
+/// so the batch's size does not depend on this margin.
 pub const TURN_CLOSES_MS: u64 = 10_000;
 
 /// All of something, in hundredths of a percent.
@@ -161,6 +164,18 @@ pub struct Stand {
     /// No minion's turn comes any more.
     #[serde(default)]
     pub ending: Option<Ending>,
+}
+
+/// The cluster's answer to a minion that claims its slot in a batch.
+#[derive(Debug, Clone, PartialEq, Serialize, Deserialize)]
+pub enum SlotVerdict {
+    /// The minion holds the slot until its return is committed, and may start this job. The answer carries the job so that an
+    /// agent that restarted after the offer can still run it.
+    Confirmed(Signed<Job>),
+    /// The minion holds the slot, but the job was killed since. It must not start the job, and still owes a return.
+    Killed,
+    /// The minion holds no slot and never will. It must not start the job, and owes no return.
+    Denied,
 }
 
 /// Where a rolling job stands.

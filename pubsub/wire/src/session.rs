@@ -172,6 +172,9 @@ impl MoveReason {
 pub enum Call {
     /// These jobs are in my journal, on disk. Replied by [`Answer::Done`] once replicated.
     Accept(Vec<JobId>),
+    /// Accepts a batched job, and asks whether the minion may start it. Replied by [`Answer::Slot`] once the acceptance is
+    /// committed and applied.
+    ClaimSlot(JobId),
     /// Parts of returns. Replied by [`Answer::Recorded`] once committed, in the same order.
     Return(Vec<ReturnPart>),
     /// My grains. Replied by [`Answer::Done`].
@@ -210,6 +213,8 @@ pub enum Answer {
     Pillar(crate::pillar::PillarPart),
     /// The hash of each state.
     Plan(Vec<String>),
+    /// Whether the minion may start a batched job.
+    Slot(crate::rolling::SlotVerdict),
 }
 
 /// Why a call was not carried out. Nothing was written unless it says so.

@@ -51,6 +51,7 @@ fn job() -> Job {
         user: "root".into(),
         opened: LogicalTime::from_unix_micros(9),
         ttl_ms: 60_000,
+        batched: false,
         trace: None,
         nested: Vec::new(),
         by_admin: false,

@@ -42,6 +42,11 @@ pub(super) fn open(
     if let Some(rolling) = &rolling {
         rolling::check(rolling)?;
     }
+    // Minions wait for their slots only if the signed job tells them to.
+    if intent.batched != rolling.is_some() {
+        let message = format!("the job {} must be marked as batched exactly if it is opened in a batch", intent.jid);
+        return Err(Refused::Invalid(message).into());
+    }
     let scope = deployment_scope(&intent.invocation());
     if scope.is_some() && rolling.is_some() {
         let message = "a deployment takes no batch, whose places absent minions would keep: apply a plan in batches";
@@ -166,6 +171,7 @@ pub(super) fn lose(tx: &mut Tx<'_>, ordinal: Ordinal) -> Result<(), StoreError> 
     let owed: Vec<JobId> =
         tx.index.open.iter().filter(|(_, open)| open.is_owed_by(ordinal)).map(|(jid, _)| *jid).collect();
     for jid in owed {
+        rolling::pause_if_running(tx, jid, ordinal);
         settle(tx, jid, ordinal, Progress::Unreachable)?;
         close_if_done(tx, jid)?;
     }

@@ -3,7 +3,7 @@
 //!
 //! A refusal is weaker than a result. A minion whose disk takes nothing refuses what it is offered, and forgets that with its process; if
 //! the refusal is still on its way when the job is offered again, the minion runs it. Then the result stands, whichever of the two comes
-//! first.
+//! first. In a batch, such a late refusal is ignored once the minion has claimed its slot: it would free the slot while the job runs.
 //!
 //! A return that cannot be read, or whose pieces do not fit their digest, is settled as failed with the reason as its value:
 //! refusing it would refuse the returns of other minions in the same entry, and dropping it would leave the job open.
@@ -37,7 +37,12 @@ fn record_part(tx: &mut Tx<'_>, ordinal: Ordinal, part: &ReturnPart) -> Result<R
     match job::standing(tx, part.jid, ordinal)? {
         Involvement::NoJob => return orphan::keep(tx, ordinal, part),
         Involvement::Untargeted => return Ok(Recorded::Untargeted),
-        Involvement::Owing => {}
+        Involvement::Owing => {
+            let may_be_running = tx.index.open.get(&part.jid).is_some_and(|open| open.has_confirmed_slot(ordinal));
+            if may_be_running && is_refusal(part.parts, &part.body) {
+                return Ok(Recorded::Duplicate);
+            }
+        }
         Involvement::Settled => {
             if let Some(held) = returns::get(&tx.over, part.jid, ordinal)? {
                 let refused = [is_refusal(held.parts, &held.body), is_refusal(part.parts, &part.body)];

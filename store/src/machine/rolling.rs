@@ -9,10 +9,10 @@
 //!   a failure with failhard · End ─▶ held minions are skipped · killed
 //! ```
 //!
-//! **Invariants.** Never more than `width` minions are waiting, accepted or resting. A place is free again when its minion is
-//! settled: by an answer, by the end of its turn if it has not accepted, by the loss of its key; a minion that has accepted
-//! keeps its place until it answers, however long it is away, because it may be running. While the log stands still, turns
-//! stand still with it: a minion that accepted meanwhile could not say so. The lowest numbers come first. Work per command is
+//! **Invariants.** Never more than `width` minions are waiting, accepted or resting. A minion starts only after its acceptance
+//! is applied here (P17), so the slot of a waiting minion can safely expire. A minion that has accepted keeps its slot until it
+//! answers, however long it is offline, because it may be running. If it loses its key or its journal, the batch pauses. While the
+//! log stands still, turns stand still with it: no minion could claim its slot meanwhile. The lowest numbers come first. Work per command is
 //! bounded: what is left goes on with the next tick.
 //!
 //! **It refuses** to pause a job that went to all its minions at once: there is nothing to hold back.
@@ -37,8 +37,8 @@ const STEP_MAX: usize = 4096;
 /// A log without an entry for so long stood still: while a job is open, the leader proposes a tick every second.
 const STOOD_STILL: Duration = Duration::from_secs(5);
 
-/// Time passed from `before` to that of the present command. Without a leader or a quorum meanwhile, minions may have accepted offers
-/// that the log does not show, so every current turn starts again in full. Writes one row per place on offer, once after an outage.
+/// Time passed from `before` to that of the present command. Without a leader or a quorum meanwhile, minions could not claim
+/// their slots, so every current turn starts again in full. Writes one row per place on offer, once after an outage.
 pub(super) fn handle_passed(tx: &mut Tx<'_>, before: LogicalTime) {
     let time = tx.time;
     if time.since(before) < STOOD_STILL {
@@ -175,6 +175,20 @@ pub(super) fn note_failure(tx: &mut Tx<'_>, jid: JobId) {
     let failhard = open.rolls.as_ref().is_some_and(|rolls| rolls.rolling.failhard);
     if failhard && open.stand.ending.is_none() && !open.held.is_empty() {
         let stand = Stand { ending: Some(Ending::Failhard), ..open.stand };
+        put_stand(tx, jid, stand, None);
+    }
+}
+
+/// Pauses a batch that is about to lose a minion with a confirmed slot.
+///
+/// That minion may still be running the job and will never say so. Only an operator can find out, so the slot is not given to
+/// another minion before the operator resumes the batch.
+pub(super) fn pause_if_running(tx: &mut Tx<'_>, jid: JobId, ordinal: Ordinal) {
+    let Some(open) = tx.index.open.get(&jid) else { return };
+
+    let gives_out_slots = !open.held.is_empty() && !open.stand.paused && open.stand.ending.is_none();
+    if gives_out_slots && open.has_confirmed_slot(ordinal) {
+        let stand = Stand { paused: true, ..open.stand };
         put_stand(tx, jid, stand, None);
     }
 }

@@ -6,8 +6,8 @@ use crate::kv::Kv;
 use crate::state::Tables;
 use crate::table::job::{self, JobRow};
 use roaring::RoaringBitmap;
-use saltern_wire::rolling::{BatchView, Stand, TURN_CLOSES_MS};
-use saltern_wire::{JobId, LogicalTime};
+use saltern_wire::rolling::{BatchView, SlotVerdict, Stand, TURN_CLOSES_MS};
+use saltern_wire::{JobId, LogicalTime, Ordinal};
 use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::time::Duration;
@@ -34,6 +34,24 @@ impl Tables {
     pub fn batch_of(&self, jid: &JobId) -> Option<BatchView> {
         let live = self.live();
         live.index.open.get(jid).and_then(view)
+    }
+
+    /// Returns whether the minion `ordinal` may start the batched job `jid`.
+    ///
+    /// Call this only after the minion's acceptance has been applied to these tables. Before that, a minion that is about to get its
+    /// slot looks like one that has lost it. Fails if the job's row cannot be read.
+    pub fn slot_verdict(&self, jid: &JobId, ordinal: Ordinal) -> Result<SlotVerdict, StoreError> {
+        let is_killed = {
+            let live = self.live();
+            let batch = live.index.open.get(jid).filter(|open| open.has_confirmed_slot(ordinal));
+            let Some(batch) = batch else { return Ok(SlotVerdict::Denied) };
+            batch.is_killed()
+        };
+
+        if is_killed {
+            return Ok(SlotVerdict::Killed);
+        }
+        Ok(self.signed_job(jid)?.map_or(SlotVerdict::Denied, SlotVerdict::Confirmed))
     }
 }
 

@@ -11,8 +11,9 @@ use saltern_store::command::{Command, Effect, JobCommand, Refused};
 use saltern_wire::job::Progress::{
     self, Accepted, Expired, Failed, Held, Killed, Returned, Skipped, Unreachable, Waiting,
 };
+use saltern_wire::job::{Job, Outcome, OutcomeKind};
 use saltern_wire::level::LEVEL;
-use saltern_wire::rolling::{BatchSize, Ending, Rolling, WHOLE_MS};
+use saltern_wire::rolling::{BatchSize, Ending, Rolling, SlotVerdict, WHOLE_MS};
 use saltern_wire::{JobId, LogicalTime, Ordinal};
 
 const NAMES: [&str; 10] = ["a", "b", "c", "d", "e", "f", "g", "h", "i", "j"];
@@ -30,7 +31,7 @@ fn begin(bench: &Bench) -> World {
 
 fn roll(now: LogicalTime, slot: u64, rolling: Rolling) -> (JobId, Command) {
     let all: Vec<u32> = (1..=NAMES.len() as u32).collect();
-    let intent = job(now, slot, &all, WHOLE_MS);
+    let intent = Job { batched: true, ..job(now, slot, &all, WHOLE_MS) };
     assert_eq!(intent.cluster, cluster());
     (intent.jid, Command::Job(JobCommand::Roll { job: sign(&intent), rolling }))
 }
@@ -119,8 +120,8 @@ fn turns_come_as_places_become_free() {
     }
 }
 
-/// Turns end by the log's time, and what minions take without a leader is in no log: without a break, the first tick after it
-/// would give their places to others while they are at work.
+/// Turns end by the log's time, and minions cannot claim their slots without a leader: without a break, the first tick after it
+/// would expire minions that did nothing wrong.
 #[test]
 fn turns_stand_still_while_the_log_does() {
     for bench in Bench::both() {
@@ -144,6 +145,89 @@ fn turns_stand_still_while_the_log_does() {
         // 1 did not take it after all.
         assert_eq!(idle(&mut world, 2), [3]);
         assert_eq!(standing(&world, jid)[..3], [Expired, Accepted, Waiting]);
+    }
+}
+
+/// Commits the minion's acceptance and returns what a master then tells it.
+fn claim(world: &mut World, jid: JobId, ordinal: u32) -> SlotVerdict {
+    world.run(take(jid, ordinal)).unwrap();
+    world.state.slot_verdict(&jid, Ordinal(ordinal)).unwrap()
+}
+
+#[test]
+fn only_a_minion_that_still_has_its_slot_may_start() {
+    let mut world = begin(&Bench::memory());
+    let jid = open(&mut world, rolling("2"));
+    let confirmed = SlotVerdict::Confirmed(world.state.signed_job(&jid).unwrap().unwrap());
+
+    assert_eq!(claim(&mut world, jid, 1), confirmed);
+    assert_eq!(claim(&mut world, jid, 3), SlotVerdict::Denied, "it has no slot yet");
+
+    assert_eq!(idle(&mut world, 61), [3]);
+    assert_eq!(claim(&mut world, jid, 2), SlotVerdict::Denied, "its slot expired");
+    assert_eq!(claim(&mut world, jid, 1), confirmed, "a confirmed slot does not expire");
+
+    world.run(pause(jid, true)).unwrap();
+    assert_eq!(claim(&mut world, jid, 3), confirmed, "it got its slot before the pause");
+
+    world.run(done(jid, 3, true)).unwrap();
+    assert_eq!(claim(&mut world, jid, 3), SlotVerdict::Denied, "its return freed the slot");
+}
+
+#[test]
+fn no_minion_may_start_after_a_kill() {
+    let mut world = begin(&Bench::memory());
+    let jid = open(&mut world, rolling("2"));
+    world.run(take(jid, 1)).unwrap();
+
+    world.run(end(jid)).unwrap();
+
+    assert_eq!(claim(&mut world, jid, 1), SlotVerdict::Killed, "it missed the first answer and asks again");
+    assert_eq!(claim(&mut world, jid, 2), SlotVerdict::Denied);
+}
+
+/// An agent with a full disk refuses the job and restarts. The next agent claims the slot while the refusal is still in transit.
+#[test]
+fn a_late_refusal_does_not_free_a_confirmed_slot() {
+    let mut world = begin(&Bench::memory());
+    let jid = open(&mut world, rolling("1"));
+    let refusal = parts(jid, &Outcome { kind: OutcomeKind::Refused, ..outcome("disk full", false) });
+    world.run(take(jid, 1)).unwrap();
+
+    assert_eq!(released(&world.apply(record(1, refusal.clone()))), [0; 0]);
+    assert_eq!(standing(&world, jid)[0], Accepted);
+
+    assert_eq!(released(&world.apply(done(jid, 1, true))), [2]);
+    assert_eq!(released(&world.apply(record(2, refusal))), [3], "a refusal frees a slot that was never claimed");
+}
+
+#[test]
+fn losing_a_minion_that_may_be_running_pauses_the_batch() {
+    for loss in [delete("a"), facts("a", 2, "debian")] {
+        let mut world = begin(&Bench::memory());
+        world.run(facts("a", 1, "debian")).unwrap();
+        let jid = open(&mut world, rolling("1"));
+        world.run(take(jid, 1)).unwrap();
+
+        assert_eq!(released(&world.apply(loss)), [0; 0]);
+        assert_eq!(idle(&mut world, 120), [0; 0]);
+        assert_eq!(standing(&world, jid)[..2], [Unreachable, Held]);
+        assert!(world.state.batch_of(&jid).unwrap().stand.paused);
+
+        assert_eq!(released(&world.apply(pause(jid, false))), [2], "the operator has checked the host");
+    }
+}
+
+#[test]
+fn a_batch_must_be_signed_as_one() {
+    let mut world = begin(&Bench::memory());
+    let plain = job(world.now, 1, &[1, 2], WHOLE_MS);
+    let batched = Job { batched: true, ..plain.clone() };
+
+    let commands =
+        [JobCommand::Roll { job: sign(&plain), rolling: rolling("1") }, JobCommand::Open { job: sign(&batched) }];
+    for command in commands {
+        assert!(matches!(world.run(Command::Job(command)), Err(Refused::Invalid(_))));
     }
 }
 
@@ -271,7 +355,7 @@ fn many_turns_are_let_come_and_ended_in_bounded_steps() {
     world.run(crate::world::set("pending_keys_max", serde_json::json!(ALL))).unwrap();
     world.enrol(&names);
     let all: Vec<u32> = (1..=ALL).collect();
-    let intent = job(world.now, 1, &all, WHOLE_MS);
+    let intent = Job { batched: true, ..job(world.now, 1, &all, WHOLE_MS) };
     let jid = intent.jid;
     let mut steps = vec![
         released(&world.apply(Command::Job(JobCommand::Roll { job: sign(&intent), rolling: rolling("100%") }))).len(),

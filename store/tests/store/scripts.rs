@@ -274,6 +274,7 @@ impl Stage {
         let slot = self.jobs.len() as u64 + 1;
         let whole = if rolling.is_some() { WHOLE_MS } else { ttl * 1000 };
         let mut intent = job(self.worlds[0].now, slot, &ordinals, whole);
+        intent.batched = rolling.is_some();
         if foreign {
             intent.cluster = saltern_wire::ClusterId::from_bytes([8; 16]);
         }

@@ -171,6 +171,7 @@ pub fn job(opened: LogicalTime, slot: u64, ordinals: &[u32], ttl_ms: u64) -> Job
         user: "ops".into(),
         opened,
         ttl_ms,
+        batched: false,
         trace: None,
         nested: Vec::new(),
         by_admin: false,

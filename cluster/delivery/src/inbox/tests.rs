@@ -47,6 +47,7 @@ impl Scene {
             user: "root".into(),
             opened,
             ttl_ms: 60_000,
+            batched: false,
             trace: None,
             nested: Vec::new(),
             by_admin: false,

@@ -9,13 +9,14 @@ use saltern_consensus::truth::Lane;
 use saltern_store::command::{Command, MinionCommand};
 use saltern_wire::job::ReturnPart;
 use saltern_wire::limits::{
-    FACTS_BYTES_MAX, FUNCTION_NAME_BYTES_MAX, MINE_VALUE_BYTES_MAX, RETURN_BYTES_MAX, RETURN_PART_BYTES_MAX,
+    FACTS_BYTES_MAX, FUNCTION_NAME_BYTES_MAX, JOB_BYTES_MAX, MINE_VALUE_BYTES_MAX, RETURN_BYTES_MAX,
+    RETURN_PART_BYTES_MAX,
 };
 use saltern_wire::mine::MineReport;
 use saltern_wire::pillar::LABELS_GRAIN;
 use saltern_wire::session::{Answer, Call, Refusal};
 use saltern_wire::value::check_depth;
-use saltern_wire::{Map, MinionId, Ordinal, Revision};
+use saltern_wire::{JobId, Map, MinionId, Ordinal, Revision};
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::Duration;
@@ -53,6 +54,8 @@ impl Caller<'_> {
 pub(crate) fn cost_of(call: &Call) -> u32 {
     let bytes: usize = match call {
         Call::Accept(jobs) => jobs.len() * 32,
+        // The answer carries the job.
+        Call::ClaimSlot(_) => JOB_BYTES_MAX,
         Call::Return(parts) => parts.iter().map(|part| part.body.len() + RETURN_COST_BYTES).sum(),
         Call::Facts(_) => FACTS_BYTES_MAX,
         Call::MineReport(reports) => reports.len() * 1024,
@@ -106,6 +109,7 @@ pub(crate) async fn carry_out(shared: &Shared, caller: &Caller<'_>, call: Call) 
             bounded(jobs.len(), "jobs")?;
             shared.inbox.accept(caller.asker(), jobs).await.map(|revision| (Answer::Done, revision))
         }
+        Call::ClaimSlot(jid) => claim_slot(shared, caller, jid).await,
         Call::Return(parts) => {
             check_parts(&parts)?;
             let recorded = shared.inbox.record(caller.asker(), parts).await?;
@@ -132,6 +136,20 @@ pub(crate) async fn carry_out(shared: &Shared, caller: &Caller<'_>, call: Call) 
             super::mine::get(shared, caller, target, function).await.map(|entries| (Answer::Mine(entries), revision))
         }
     }
+}
+
+/// Commits the minion's acceptance of a batched job, and answers whether the minion holds its slot after that entry.
+async fn claim_slot(shared: &Shared, caller: &Caller<'_>, jid: JobId) -> Result<(Answer, Revision), Refusal> {
+    let accepted_at = shared.inbox.accept(caller.asker(), vec![jid]).await?;
+
+    // A minion takes a denial as final, so tables that lack the acceptance must not answer.
+    let tables = shared.replica.tables();
+    if tables.revision() < accepted_at {
+        return Err(Refusal::Unknown);
+    }
+
+    let verdict = tables.slot_verdict(&jid, caller.ordinal).map_err(|error| unreadable(&error))?;
+    Ok((Answer::Slot(verdict), accepted_at))
 }
 
 fn bounded(len: usize, what: &str) -> Result<(), Refusal> {
@@ -219,9 +237,9 @@ pub(crate) async fn report_facts(shared: &Shared, caller: &Caller<'_>, mut facts
 #[cfg(test)]
 mod tests {
     use super::*;
+    use saltern_wire::LogicalTime;
     use saltern_wire::limits::VALUE_DEPTH_MAX;
     use saltern_wire::mine::MineStamp;
-    use saltern_wire::{JobId, LogicalTime};
 
     #[test]
     fn what_nests_too_deep_for_its_readers_is_refused_where_it_comes_in() {

@@ -31,7 +31,7 @@ impl Outbound {
             ToMinion::Offer(offer) => offer.job.encoded_len(),
             ToMinion::Directory(directory) => directory.encoded_len(),
             ToMinion::Reply {
-                result: Ok(Answer::Mine(_) | Answer::Pillar(_) | Answer::Plan(_) | Answer::Files(_)),
+                result: Ok(Answer::Mine(_) | Answer::Pillar(_) | Answer::Plan(_) | Answer::Files(_) | Answer::Slot(_)),
                 ..
             } => encode(&*self.message).len(),
             ToMinion::Reply { result: Ok(Answer::Recorded(recorded)), .. } => recorded.len() * 16,
@@ -95,6 +95,7 @@ mod tests {
             user: "root".into(),
             opened: LogicalTime::ZERO,
             ttl_ms: 5_000,
+            batched: false,
             trace: None,
             nested: Vec::new(),
             by_admin: false,

@@ -546,7 +546,7 @@ impl Reader<'_> {
 
 /// Whether a minion that has sent this loses nothing if what it sends next is read later.
 fn is_patient(message: &ToMaster) -> bool {
-    matches!(message, ToMaster::Call { call: Call::Accept(_) | Call::Return(_), .. })
+    matches!(message, ToMaster::Call { call: Call::Accept(_) | Call::ClaimSlot(_) | Call::Return(_), .. })
 }
 
 /// Carries out a call before its deadline; unbatched writes of a session go one at a time. A call that times out is refused if it was
@@ -571,7 +571,7 @@ async fn answer(
                 Err(_) => return Err(late(&shared.rejections)),
             }
         }
-        Call::Accept(_) | Call::Return(_) | Call::Files(_) | Call::MineGet { .. } => None,
+        Call::Accept(_) | Call::ClaimSlot(_) | Call::Return(_) | Call::Files(_) | Call::MineGet { .. } => None,
     };
     if left().is_zero() {
         return Err(late(&shared.rejections));

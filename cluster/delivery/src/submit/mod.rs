@@ -222,6 +222,7 @@ impl Jobs {
             opened: LogicalTime::ZERO,
             // A batch is over when its last turn is; how long each of them is stands in its record.
             ttl_ms: if rolling.is_some() { WHOLE_MS } else { ttl_ms },
+            batched: rolling.is_some(),
             trace,
         };
         for attempt in 0..NAMING_ATTEMPTS {

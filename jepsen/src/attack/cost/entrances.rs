@@ -62,7 +62,13 @@ pub fn of_call(call: &Call) -> Option<&'static str> {
         Call::MineGet { .. } => Some(MINE_GET),
         Call::MineReport(_) => Some(MINE_REPORT),
         Call::Pillar(_) => Some(PILLAR),
-        Call::Accept(_) | Call::Return(_) | Call::Facts(_) | Call::Files(_) | Call::Plan(_) | Call::Startup(..) => None,
+        Call::Accept(_)
+        | Call::ClaimSlot(_)
+        | Call::Return(_)
+        | Call::Facts(_)
+        | Call::Files(_)
+        | Call::Plan(_)
+        | Call::Startup(..) => None,
     }
 }
 

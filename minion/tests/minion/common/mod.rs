@@ -223,6 +223,7 @@ impl Cluster {
             user: "root".into(),
             opened,
             ttl_ms: 3_600_000,
+            batched: false,
             trace: None,
             nested: Vec::new(),
             by_admin: false,
@@ -512,6 +513,10 @@ fn handle_call(world: &World, call: Call) -> Result<Answer, Refusal> {
     }
     match call {
         Call::Accept(jids) => truth.accepted.extend(jids),
+        Call::ClaimSlot(jid) => {
+            *truth.claims.entry(jid).or_default() += 1;
+            return truth.slot_verdicts.get(&jid).cloned().map(Answer::Slot).ok_or(Refusal::Unknown);
+        }
         Call::Facts(facts) => truth.facts = Some(facts),
         Call::Return(parts) => {
             let mut verdicts = Vec::new();

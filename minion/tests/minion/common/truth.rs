@@ -3,6 +3,7 @@
 use saltern_wire::handshake::slot::Slot;
 use saltern_wire::job::Outcome;
 use saltern_wire::mine::MineStamp;
+use saltern_wire::rolling::SlotVerdict;
 use saltern_wire::session::{Refusal, SessionRole, ToMinion};
 use saltern_wire::{JobId, Map, MasterId, Value};
 use std::collections::{BTreeMap, BTreeSet};
@@ -12,6 +13,10 @@ pub struct Truth {
     pub returns: BTreeMap<JobId, Vec<(Outcome, MasterId)>>,
     pub(super) parts: BTreeMap<(JobId, [u8; 32]), BTreeMap<u16, Vec<u8>>>,
     pub accepted: BTreeSet<JobId>,
+    /// How often the slot of each batched job was claimed.
+    pub claims: BTreeMap<JobId, u32>,
+    /// The answers to those claims. The outcome of a claim without one is unknown.
+    pub slot_verdicts: BTreeMap<JobId, SlotVerdict>,
     pub facts: Option<Map>,
     pub mine: BTreeMap<String, (MineStamp, Option<Value>)>,
     pub refuse: Option<Refusal>,
@@ -42,6 +47,8 @@ impl Default for Truth {
             returns: BTreeMap::new(),
             parts: BTreeMap::new(),
             accepted: BTreeSet::new(),
+            claims: BTreeMap::new(),
+            slot_verdicts: BTreeMap::new(),
             facts: None,
             mine: BTreeMap::new(),
             refuse: None,

@@ -3,7 +3,7 @@
 use super::jobs::{give_back, is_offer};
 use super::*;
 use saltern_wire::job::{Progress, Recorded};
-use saltern_wire::rolling::Batch;
+use saltern_wire::rolling::{Batch, SlotVerdict};
 
 #[tokio::test(start_paused = true)]
 async fn a_minion_hears_of_a_batch_when_its_turn_has_come() {
@@ -31,4 +31,24 @@ async fn a_minion_hears_of_a_batch_when_its_turn_has_come() {
     assert_eq!(peeked.jid, jid);
     assert_eq!(give_back(&mut second, jid).await, Recorded::Committed);
     assert!(state.tables().job(&jid).expect("readable").expect("held").done.is_some());
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_slot_is_confirmed_only_to_the_minion_that_holds_it() {
+    let scene = Scene::new(2).await;
+    let (mut first, _) = scene.join(0, "web-1").await;
+    let (mut second, _) = scene.join(1, "web-2").await;
+    let batch = Some(Batch { size: "1".parse().expect("a size"), wait_ms: 0, failhard: false });
+    let submit = Submit { batch, ..submission("*", Some(60_000)) };
+    let request = RequestId::from_bytes([121; 16]);
+    let jid = scene.masters[1].jobs.submit(submit, "root", request).await.expect("a good job").0.jid;
+    let job = first.offered().await.job;
+    assert!(job.peek().expect("a job").batched);
+
+    assert_eq!(second.call(Call::ClaimSlot(jid)).await.1, Ok(Answer::Slot(SlotVerdict::Denied)));
+    assert_eq!(first.call(Call::ClaimSlot(jid)).await.1, Ok(Answer::Slot(SlotVerdict::Confirmed(job))));
+
+    let progress = scene.masters[0].truth.replica().tables().progress(&jid).expect("readable");
+    let progress: Vec<Progress> = progress.into_iter().map(|(.., progress)| progress).collect();
+    assert_eq!(progress, [Progress::Accepted, Progress::Held]);
 }

@@ -1,0 +1,80 @@
+//! A minion starts a batched job only after the masters have confirmed its slot (P17).
+
+use crate::common::{Cluster, Master};
+use saltern_wire::crypto::Signed;
+use saltern_wire::job::{Job, OutcomeKind};
+use saltern_wire::rolling::SlotVerdict;
+use saltern_wire::session::KeyStatus;
+use serde_json::json;
+use std::time::Duration;
+
+/// Offers a batched `test.echo` and waits until the minion has repeated its claim, which gets no verdict.
+async fn offer_batched(cluster: &mut Cluster, master: &Master, minion: &saltern_minion::AgentHandle) -> Job {
+    minion.wait_for(|status| matches!(status.standing, Some(KeyStatus::Accepted { .. }))).await.expect("running");
+
+    let job = Job { batched: true, ..cluster.job("test.echo", vec![json!("ran")]) };
+    master.offer(&job, &master.identity);
+    cluster.until("a repeated claim", |truth| (*truth.claims.get(&job.jid)? >= 2).then_some(())).await;
+
+    assert!(cluster.truth().returns.is_empty(), "the job ran without a slot");
+    job
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_claim_survives_a_restart_of_the_agent_and_the_loss_of_its_master() {
+    let mut cluster = Cluster::new(&[1, 2]);
+    let first = cluster.master(1).await;
+    let directory = tempfile::tempdir().expect("a directory");
+    let minion = cluster.minion(cluster.config(directory.path(), &[1, 2]));
+    let job = offer_batched(&mut cluster, &first, &minion).await;
+
+    minion.stop().await;
+    first.kill();
+    cluster.truth().slot_verdicts.insert(job.jid, SlotVerdict::Confirmed(Signed::new(&job, &first.identity)));
+    let _second = cluster.master(2).await;
+    let minion = cluster.minion(cluster.config(directory.path(), &[1, 2]));
+
+    let outcome = cluster.outcome(job.jid).await;
+    assert_eq!((outcome.kind, outcome.value), (OutcomeKind::Finished, json!("ran")));
+    minion.stop().await;
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_job_whose_slot_is_denied_never_runs_and_returns_nothing() {
+    let mut cluster = Cluster::new(&[1]);
+    let master = cluster.master(1).await;
+    let directory = tempfile::tempdir().expect("a directory");
+    let minion = cluster.minion(cluster.config(directory.path(), &[1]));
+    let job = offer_batched(&mut cluster, &master, &minion).await;
+
+    let claims_before = cluster.truth().claims[&job.jid];
+    cluster.truth().slot_verdicts.insert(job.jid, SlotVerdict::Denied);
+    tokio::time::sleep(Duration::from_secs(30)).await;
+
+    // Neither a restart nor a late offer brings the job back.
+    minion.stop().await;
+    let minion = cluster.minion(cluster.config(directory.path(), &[1]));
+    tokio::time::sleep(Duration::from_secs(30)).await;
+    master.offer(&job, &master.identity);
+    tokio::time::sleep(Duration::from_secs(30)).await;
+
+    assert_eq!(cluster.truth().claims[&job.jid], claims_before + 1);
+    assert!(cluster.truth().returns.is_empty());
+    minion.stop().await;
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_job_that_was_killed_before_its_start_fails_without_running() {
+    let mut cluster = Cluster::new(&[1]);
+    let master = cluster.master(1).await;
+    let directory = tempfile::tempdir().expect("a directory");
+    let minion = cluster.minion(cluster.config(directory.path(), &[1]));
+    let job = offer_batched(&mut cluster, &master, &minion).await;
+
+    cluster.truth().slot_verdicts.insert(job.jid, SlotVerdict::Killed);
+
+    let outcome = cluster.outcome(job.jid).await;
+    assert_eq!((outcome.kind, outcome.success), (OutcomeKind::Finished, false));
+    assert!(outcome.value.to_string().contains("was not started: it was killed"), "{outcome:?}");
+    minion.stop().await;
+}
