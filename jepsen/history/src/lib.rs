@@ -15,6 +15,7 @@
 
 pub mod edn;
 mod op;
+pub mod overlap;
 
 pub use op::{JobAsked, JobSeen, Op, ReadMode, digest};
 

@@ -3,6 +3,7 @@
 //! A variant's fields stand in the line under `k` (about what), `v` and `v2` (arguments) and `r` (what was observed), so that a
 //! third-party checker can read it without knowing Saltern.
 
+use crate::overlap::Execution;
 use saltern_wire::Value;
 use serde::{Deserialize, Serialize};
 use std::collections::{BTreeMap, BTreeSet};
@@ -234,6 +235,18 @@ pub enum Op {
         #[serde(rename = "r")]
         times: u64,
     },
+    /// At the end: when the minions ran a batched job, as they recorded it.
+    BatchRan {
+        /// The submission.
+        #[serde(rename = "k")]
+        token: String,
+        /// The size of the batch, in minions.
+        #[serde(rename = "v")]
+        size: u64,
+        /// One for each start.
+        #[serde(rename = "r")]
+        executions: Vec<Execution>,
+    },
     /// At the end: one job as one master holds it.
     FinalJob {
         /// The job.
@@ -315,6 +328,7 @@ impl Op {
             | Self::RanCorrupt { .. }
             | Self::Phase { .. }
             | Self::Started { .. }
+            | Self::BatchRan { .. }
             | Self::FinalJob { .. }
             | Self::Push { .. }
             | Self::ReadRevision { .. }

@@ -76,6 +76,12 @@ pub enum Op {
         #[serde(rename = "k")]
         jid: String,
     },
+    /// A function that a minion had started finished, or died with the minion.
+    End {
+        /// The job.
+        #[serde(rename = "k")]
+        jid: String,
+    },
     /// A fault was made or mended.
     Fault {
         /// Which.
@@ -127,6 +133,10 @@ pub struct JobSeen {
     pub pure: bool,
     /// Whether its time to be accepted may have ended within the run.
     pub may_expire: bool,
+    /// How many minions may run it at one time, if it is batched.
+    pub batch_size: Option<u64>,
+    /// Whether it is a batch that is paused.
+    pub paused: bool,
     /// Who has to answer.
     pub expected: BTreeSet<String>,
     /// Where each of them stands.

@@ -32,7 +32,7 @@ const fn hunt(bug: Planted, nemesis: Nemesis, faults: usize) -> Hunt {
 }
 
 /// How each of them is looked for.
-pub const HUNTS: [Hunt; 16] = [
+pub const HUNTS: [Hunt; 17] = [
     hunt(Planted::AcknowledgeBeforeFsync, Nemesis::Power, 12),
     hunt(Planted::VoteNotPersisted, Nemesis::Votes, 16),
     hunt(Planted::FollowerAcksDroppedAppend, Nemesis::Power, 12),
@@ -49,6 +49,7 @@ pub const HUNTS: [Hunt; 16] = [
     hunt(Planted::WholeKeyEach, Nemesis::Full, 4),
     hunt(Planted::OldCopyVotes, Nemesis::Rollback, 4),
     hunt(Planted::AnnounceBeforeMajority, Nemesis::Files, 4),
+    hunt(Planted::StartBeforeSlotConfirmed, Nemesis::Batches, 12),
 ];
 
 /// How a hunt ended. Its `Display` is a row of the table in RESULTS.md.

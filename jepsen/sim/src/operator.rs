@@ -25,6 +25,10 @@ pub const TTL_MS: u64 = 24 * 3_600_000;
 /// How long the others may wait: shorter than some faults take.
 const TTL_MS_SHORT: std::ops::Range<u64> = 500..3_000;
 
+/// How long a job runs that outlasts an unclaimed slot, in seconds: longer than [`TTL_MS_SHORT`] and the ten seconds for which a slot is
+/// kept beyond its time to live.
+const OUTLASTS_SLOT_SECONDS: f64 = 15.0;
+
 /// How often two masters are asked, where that is done.
 const DOUBLED: f64 = 0.3;
 
@@ -72,6 +76,8 @@ pub struct Load {
     pub minions: Vec<String>,
     /// Whether some jobs go to so many minions at a time.
     pub batches: bool,
+    /// Whether most jobs are batches whose slots expire sooner than some of the jobs finish.
+    pub short_slots: bool,
     /// Whether two masters are asked for the same at once, now and then.
     pub doubled: bool,
     /// Whether jobs that change something run states.
@@ -152,12 +158,21 @@ impl Operator {
         let seconds = f64::from(self.rng.random_range(0..1_500_u32)) / 1_000.0;
         let ttl_ms = if self.rng.random_bool(0.1) { self.rng.random_range(TTL_MS_SHORT) } else { TTL_MS };
         // Turn by turn, so each of them is short.
-        let is_batch = self.load.batches && self.rng.random_bool(0.2);
+        let is_batch = self.load.batches && self.rng.random_bool(if self.load.short_slots { 0.9 } else { 0.2 });
         let batch = is_batch.then(|| {
-            let (size, wait_ms) = (BatchSize::Minions(self.rng.random_range(1..=3)), self.rng.random_range(0..100));
+            let size_max = if self.load.short_slots { 2 } else { 3 };
+            let (size, wait_ms) =
+                (BatchSize::Minions(self.rng.random_range(1..=size_max)), self.rng.random_range(0..100));
             Batch { size, wait_ms, failhard: false }
         });
-        let (ttl_ms, seconds) = if is_batch { (TTL_MS, seconds / 10.0) } else { (ttl_ms, seconds) };
+        let (ttl_ms, seconds) = match (is_batch, self.load.short_slots) {
+            (false, _) => (ttl_ms, seconds),
+            (true, false) => (TTL_MS, seconds / 10.0),
+            (true, true) => {
+                let seconds = if self.rng.random_bool(0.6) { OUTLASTS_SLOT_SECONDS } else { seconds };
+                (self.rng.random_range(TTL_MS_SHORT), seconds)
+            }
+        };
         let (function, argument) = match (pure, self.load.runs) {
             (true, _) => ("test.echo", "here".into()),
             (false, true) => ("state.apply", crate::runs::SLS.into()),

@@ -54,7 +54,9 @@ fn job_seen(state: &Tables, summary: &JobSummary) -> Result<Option<JobSeen>, Sto
         request: record.job.user.clone(),
         pure: saltern_minion::modules::find(&record.job.function)
             .is_none_or(|function| function.pure || function.is_agents()),
-        may_expire: record.job.ttl_ms < TTL_MS,
+        may_expire: record.batch.map_or(record.job.ttl_ms, |batch| batch.rolling.turn_ms) < TTL_MS,
+        batch_size: record.batch.map(|batch| batch.rolling.size.of(record.expected.len())),
+        paused: record.batch.is_some_and(|batch| batch.stand.paused),
         expected: record.expected.iter().map(name).collect(),
         progress: progress.collect(),
         returns,

@@ -18,6 +18,7 @@
 //! | P8 | `revisions` | revisions rise with real time |
 //! | P9 | `corrupt` | no master runs on a log or a durable mark that is not what was written |
 //! | P12 | `pushes` | an acknowledged revision of files is whole wherever it is served, and on every master at the end |
+//! | P17 | `batches` | no batched job ran on more minions at one time than its size allows |
 //! | | `run` | every fault was seen, enough of every kind was carried out, every process that died came up again |
 //!
 //! Orders are searched for by [`linear`]; everything that masters hold at the end is compared between them.
@@ -29,6 +30,7 @@ mod append;
 pub mod availability;
 #[cfg(test)]
 mod availability_tests;
+mod batches;
 mod corrupt;
 #[cfg(test)]
 mod differential;
@@ -60,6 +62,7 @@ pub use run::{phases, shows_enough};
 use jobs::Jobs;
 use linear::{Action, Call};
 use revisions::Known;
+use saltern_history::overlap::Overlap;
 use saltern_history::{Op, Operation};
 use std::collections::{BTreeMap, BTreeSet};
 use std::fmt;
@@ -104,6 +107,8 @@ pub enum Violation {
         /// The minion.
         minion: String,
     },
+    /// A batched job ran on too many minions at one time.
+    Overlap(Overlap),
     /// A targeted minion's state is not what it must be.
     Outcome {
         /// The job.
@@ -218,6 +223,7 @@ impl fmt::Display for Violation {
             Self::RefusedRan { token, at } => write!(f, "the submission {token} was refused and was seen at {at}"),
             Self::StartedTwice { token, minion, times } => write!(f, "{minion} started {token} {times} times"),
             Self::StartedUnasked { token, minion } => write!(f, "{minion} started {token}, which was not meant for it"),
+            Self::Overlap(overlap) => write!(f, "{overlap}"),
             Self::Outcome { jid, minion, at, cause } => write!(f, "{minion} in {jid} at {at}: {cause}"),
             Self::Key { minion, at, cause } => write!(f, "the key of {minion} at {at}: {cause}"),
             Self::Mine { minion, at, cause } => write!(f, "the mine of {minion} at {at}: {cause}"),
@@ -245,6 +251,7 @@ impl Violation {
             Self::SubmittedTwice { token, jids } => jids.iter().map(String::as_str).chain([token.as_str()]).collect(),
             Self::RefusedRan { token, .. } => vec![token],
             Self::StartedTwice { token, minion, .. } | Self::StartedUnasked { token, minion } => vec![token, minion],
+            Self::Overlap(overlap) => vec![&overlap.job],
             Self::Outcome { jid, minion, .. } => vec![jid, minion],
             Self::Key { minion, .. }
             | Self::Mine { minion, .. }
@@ -364,6 +371,7 @@ pub fn check(operations: &[Operation]) -> Vec<Violation> {
     returns::check(&jobs, &mut found);
     reach::check(&jobs.reach, &mut found);
     starts::check(&facts, &mut found);
+    batches::check(&facts, &mut found);
     append::check(&facts, &mut found);
     events::check(&facts, &mut found);
     pushes::check(&facts, &mut found);

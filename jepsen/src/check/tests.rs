@@ -1,6 +1,7 @@
 //! The checker finds what it is for: histories that are right pass, and each doctored one is found out.
 
 use super::{Verdict, Violation, check};
+use saltern_history::overlap::Execution;
 use saltern_history::{JobAsked, JobSeen, NEVER, Op, Operation, read, to_bytes};
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -137,6 +138,19 @@ fn a_job_missing_at_a_consistent_read_is_found() {
         }
     });
     assert_found(&found, |violation| matches!(violation, Violation::Lost { what, .. } if what.contains("10")));
+}
+
+#[test]
+fn a_batch_of_one_that_ran_on_two_minions_at_once_is_found() {
+    let with_second_start = |start| {
+        let first = Execution { minion: "minion-1".into(), start: 0, end: 2 };
+        let second = Execution { minion: "minion-2".into(), start, end: 4 };
+        let op = Op::BatchRan { token: "jobs-1-1".into(), size: 1, executions: vec![first, second] };
+        check(&[good(), vec![operation("disk", op, 100, 100)]].concat())
+    };
+
+    assert_eq!(with_second_start(3), []);
+    assert_found(&with_second_start(1), |violation| matches!(violation, Violation::Overlap(_)));
 }
 
 #[test]

@@ -6,6 +6,7 @@
 
 pub mod browser;
 pub mod disks;
+pub mod execution_log;
 pub mod faults;
 mod figures;
 pub mod mix;

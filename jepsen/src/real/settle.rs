@@ -1,6 +1,7 @@
 //! The end of a run: waits until no job is open, and reads what every master and every minion's disk hold.
 
-use super::workload::{Load, append, keys, mine, registers};
+use super::workload::{Load, append, keys, mine, registers, starts};
+use crate::real::execution_log;
 use crate::real::site::Site;
 use crate::real::workload::jobs;
 use crate::real::workload::mine::FUNCTION;
@@ -71,7 +72,8 @@ pub async fn read_all(load: &Load) -> anyhow::Result<()> {
         read_master(load, number, &jids).await.with_context(|| format!("what {} holds", port.master))?;
     }
     super::workload::pushes::read_all(load).await;
-    read_marks(site)
+    read_marks(site)?;
+    read_batches(site)
 }
 
 /// A job whose arguments name its submission.
@@ -167,6 +169,20 @@ fn read_marks(site: &Site) -> anyhow::Result<()> {
         let times = u64::try_from(times).unwrap_or(u64::MAX);
         let (token, minion) = (token.to_owned(), minion.to_owned());
         site.history.note("disk", Op::Started { token, minion, times }, 0, at);
+    }
+    Ok(())
+}
+
+/// Records when the minions ran each batched job.
+fn read_batches(site: &Site) -> anyhow::Result<()> {
+    let at = site.now();
+    for entry in std::fs::read_dir(site.folder.join(starts::BATCH_LOGS))? {
+        let entry = entry?;
+        let name = entry.file_name().to_string_lossy().into_owned();
+        let (token, size) = name.split_once('.').with_context(|| format!("{name} is not named TOKEN.SIZE"))?;
+
+        let executions = execution_log::read(&entry.path())?;
+        site.history.note("disk", Op::BatchRan { token: token.to_owned(), size: size.parse()?, executions }, 0, at);
     }
     Ok(())
 }

@@ -198,6 +198,7 @@ impl Testbed {
             super::nemesis::clock::forget(&mut minion.environment);
         }
         std::fs::create_dir_all(folder.join("marks"))?;
+        std::fs::create_dir_all(folder.join(super::workload::starts::BATCH_LOGS))?;
         let sockets = cluster.fleet.masters.iter().map(Master::socket).collect();
         let site = Site::new(sockets, folder, wanted.seed);
         let rng = site.rng(1);

@@ -6,6 +6,7 @@ mod attack;
 mod backup;
 mod batch;
 mod batch_fleet;
+mod batch_slot;
 mod browser;
 mod carried;
 mod cloned;

@@ -1,6 +1,7 @@
 //! EDN: every kind of operation comes back from it, and a checker that knows Jepsen only reads it.
 
 use super::{read, write};
+use crate::overlap::Execution;
 use crate::{JobAsked, JobSeen, NEVER, Op, Operation, ReadMode};
 use adya::{History, Opts, Valid, Workload};
 use std::collections::{BTreeMap, BTreeSet};
@@ -50,6 +51,7 @@ fn all() -> Vec<Operation> {
         Op::Restart { member: text("m1"), cause: None },
         Op::Phase { phase: text("faults") },
         Op::Started { token: text("t"), minion: text("m"), times: 1 },
+        Op::BatchRan { token: text("t"), size: 1, executions: vec![Execution { minion: text("m"), start: 0, end: 1 }] },
         Op::FinalJob { jid: text("1"), job: Some(seen) },
         Op::FinalKeys { keys: BTreeMap::new() },
         Op::FinalMine { counters: BTreeMap::from([(text("m"), 3)]) },
@@ -90,7 +92,7 @@ fn a_process_does_one_thing_at_a_time_and_none_after_an_unknown_outcome() {
     }
     let counts = [":type :invoke", ":type :fail", ":type :info"].map(|kind| text.matches(kind).count());
     // Two operations of the nemesis have an :info at either end.
-    assert_eq!(counts, [22, 1, 5]);
+    assert_eq!(counts, [23, 1, 5]);
 }
 
 #[test]

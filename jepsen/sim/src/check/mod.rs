@@ -7,6 +7,7 @@
 //! | P3 | no minion starts a jid twice, and none that no master knows |
 //! | P4, P5 | every targeted minion ends in exactly one state; a finished return was started; nothing contradicts it |
 //! | P8 | revisions rise with real time: what was acknowledged before something else began stands before it in the log |
+//! | P17 | no batched job runs on more minions at one time than its size allows |
 //! | | at the end every master holds the same rows |
 //!
 //! What has to hold at any moment, and not only at the end, is looked at by [`crate::watch`].
@@ -15,6 +16,7 @@
 //! ever led, or when fewer than 30 % of the submissions were acknowledged.
 
 use crate::history::{JobSeen, NEVER, Op, Operation};
+use saltern_history::overlap::{self, Execution, Overlap};
 use std::collections::{BTreeMap, BTreeSet};
 use std::fmt;
 
@@ -59,6 +61,8 @@ pub enum Violation {
         /// The job.
         jid: String,
     },
+    /// A batched job ran on too many minions at one time.
+    Overlap(Overlap),
     /// Two masters disagree.
     Differs {
         /// About what.
@@ -155,6 +159,7 @@ impl fmt::Display for Violation {
             Self::RefusedRan { request, jid } => write!(f, "the request {request} was refused and has the job {jid}"),
             Self::StartedTwice { minion, jid } => write!(f, "{minion} started {jid} twice"),
             Self::StartedUnknown { minion, jid } => write!(f, "{minion} started {jid}, which no master holds"),
+            Self::Overlap(overlap) => write!(f, "{overlap}"),
             Self::Differs { what, masters } => write!(f, "the masters disagree about {what}: {masters}"),
             Self::Outcome { jid, minion, cause } => write!(f, "{minion} in {jid}: {cause}"),
             Self::OutOfOrder { earlier, later } => write!(f, "{later} began after {earlier} was acknowledged"),
@@ -191,6 +196,8 @@ struct Facts<'a> {
     /// Every master there is.
     masters: BTreeSet<String>,
     starts: BTreeMap<(&'a String, &'a String), usize>,
+    /// By jid. An execution without an end in the history never ends.
+    executions: BTreeMap<&'a String, Vec<Execution>>,
     /// Jid, then master.
     jobs: BTreeMap<&'a String, BTreeMap<&'a String, &'a JobSeen>>,
     keys: BTreeMap<&'a String, &'a BTreeMap<String, String>>,
@@ -219,7 +226,17 @@ impl<'a> Facts<'a> {
                 Op::Submit { request, minions, jid } => {
                     facts.submits.push((operation, request, minions, jid.as_ref()));
                 }
-                Op::Start { jid } => *facts.starts.entry((process, jid)).or_default() += 1,
+                Op::Start { jid } => {
+                    *facts.starts.entry((process, jid)).or_default() += 1;
+                    let execution = Execution { minion: process.clone(), start: operation.begun_ns, end: u64::MAX };
+                    facts.executions.entry(jid).or_default().push(execution);
+                }
+                Op::End { jid } => {
+                    let executions = facts.executions.entry(jid).or_default();
+                    if let Some(execution) = executions.iter_mut().rfind(|execution| execution.minion == *process) {
+                        execution.end = operation.begun_ns;
+                    }
+                }
                 Op::Fault { fault } => {
                     facts.faults += 1;
                     facts.rotten.extend(fault.strip_prefix("rot "));
@@ -242,6 +259,7 @@ pub fn check(history: &[Operation]) -> Vec<Violation> {
     check_submits(&facts, &mut found);
     check_order(history, &mut found);
     check_starts(&facts, &mut found);
+    check_batches(&facts, &mut found);
     check_outcomes(&facts, &mut found);
     check_keys(&facts, &mut found);
     check_agreement(&facts, &mut found);
@@ -340,6 +358,17 @@ fn check_starts(facts: &Facts<'_>, found: &mut BTreeSet<Violation>) {
     }
 }
 
+fn check_batches(facts: &Facts<'_>, found: &mut BTreeSet<Violation>) {
+    for (jid, executions) in &facts.executions {
+        let size = facts.jobs.get(jid).and_then(|masters| masters.values().find_map(|job| job.batch_size));
+        if let Some(size) = size
+            && let Err(overlap) = overlap::check(jid, size, executions)
+        {
+            found.insert(Violation::Overlap(overlap));
+        }
+    }
+}
+
 fn check_outcomes(facts: &Facts<'_>, found: &mut BTreeSet<Violation>) {
     for (jid, masters) in &facts.jobs {
         for job in masters.values() {
@@ -348,7 +377,12 @@ fn check_outcomes(facts: &Facts<'_>, found: &mut BTreeSet<Violation>) {
             };
             let waits =
                 |(minion, state): (&String, &String)| state == "waiting" && facts.rotten.contains(minion.as_str());
-            let waits_for_rotten = job.progress.iter().any(waits);
+            // A batch pauses when it loses a minion that may be running, and no simulated operator resumes it.
+            let pauses = |(minion, state): (&String, &String)| {
+                let was_lost = state == "unreachable" || job.returns.contains_key(minion);
+                job.paused && was_lost && facts.rotten.contains(minion.as_str())
+            };
+            let waits_for_rotten = job.progress.iter().any(waits) || job.progress.iter().any(pauses);
             for minion in job.expected.symmetric_difference(&job.progress.keys().cloned().collect()) {
                 wrong(minion, "it is targeted and has no state, or has one and is not targeted".into());
             }

@@ -16,6 +16,8 @@ fn job(request: &str) -> JobSeen {
         request: request.into(),
         pure: false,
         may_expire: false,
+        batch_size: None,
+        paused: false,
         expected: names(&["minion-1", "minion-2"]),
         progress: state("returned"),
         returns: state("finished true"),
@@ -267,4 +269,23 @@ fn a_master_that_was_not_read_is_found() {
         let begin = position(history, |op| matches!(op, Op::Begin { .. }));
         history[begin].op = Op::Begin { masters: names(&["m1", "m2", "m3", "m4"]) };
     });
+}
+
+#[test]
+fn a_batch_of_one_that_ran_on_two_minions_at_once_is_found() {
+    // Both minions of the good history start at 22. The second one is moved to 40.
+    let run_as_batch = |history: &mut Vec<Operation>, first_ends_ns: u64| {
+        each_job(history, |job| job.batch_size = Some(1));
+        let second = position(history, |op| matches!(op, Op::Start { .. })) + 1;
+        history[second].begun_ns = 40;
+
+        let end = Operation { op: Op::End { jid: JID.into() }, begun_ns: first_ends_ns, ..history[second - 1].clone() };
+        history.push(end);
+    };
+
+    let mut history = good();
+    run_as_batch(&mut history, 39);
+    assert_eq!(check(&history), []);
+
+    expect("ran on minion-1, minion-2 at one time", |history| run_as_batch(history, 41));
 }

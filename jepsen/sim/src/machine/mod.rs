@@ -4,10 +4,12 @@
 //! boots. Everything else belongs to one boot and goes with it. [`Master::crash`] is called after the machine's runtime is
 //! gone: it loses what was not synced.
 
+mod executions;
 pub(crate) mod joining;
 
 use crate::edges::{SimClock, SimDisk, SimEntropy, WallClock};
-use crate::history::{History, Op};
+use crate::history::History;
+use crate::machine::executions::Executions;
 use crate::machine::joining::Fresh;
 use crate::net::SimTransport;
 use crate::plan::Host;
@@ -397,6 +399,7 @@ pub struct Minion {
     pub wall: WallClock,
     /// What it remembers.
     pub disk: SimDisk,
+    executions: Executions,
     ca_fingerprint: Fingerprint,
     common: Common,
 }
@@ -411,6 +414,7 @@ impl Minion {
             agent: RefCell::new(None),
             switch: RefCell::default(),
             disk: SimDisk::default(),
+            executions: Executions::new(host.name(), common.history.clone()),
             ca_fingerprint,
             wall: WallClock::ahead(wall_skew_micros),
             common,
@@ -418,8 +422,9 @@ impl Minion {
     }
 
     /// The process is gone, and its runtime with it.
-    pub fn crash(&self) {
+    pub fn crash(&self, now: Duration) {
         *self.agent.borrow_mut() = None;
+        self.executions.end_all(now);
     }
 
     /// So is its power.
@@ -458,9 +463,8 @@ impl Minion {
             let disk: Arc<dyn Disk> = Arc::new(self.disk.clone());
             let executor = Counting {
                 inner: InProcess::new(disk, outbox(&config.data_dir), facts.clone()),
-                process: self.host.name(),
                 relay: Arc::clone(&relay),
-                history: self.common.history.clone(),
+                executions: self.executions.clone(),
             };
             let io = io(&self.common, self.host, boot, &self.wall, &self.disk, switch);
             match Agent::start(config.clone(), io, Arc::new(executor)) {
@@ -484,12 +488,11 @@ fn outbox(data_dir: &Path) -> PathBuf {
     data_dir.join("outbox")
 }
 
-/// Runs jobs in the process, and writes down every start where no crash of the minion reaches it.
+/// Runs jobs in the process, and writes down every start and end where no crash of the minion reaches it.
 struct Counting {
     inner: InProcess,
     relay: Arc<OnceLock<saltern_minion::masters::Relay>>,
-    process: String,
-    history: History,
+    executions: Executions,
 }
 
 impl Executor for Counting {
@@ -502,12 +505,12 @@ impl Executor for Counting {
     }
 
     fn start(&self, work: Work, context: Context, ended: UnboundedSender<JobId>) -> std::io::Result<()> {
-        let at = turmoil::sim_elapsed().unwrap_or_default();
-        self.history.note(self.process.clone(), Op::Start { jid: work.jid.to_string() }, 0, at);
-        let Some(relay) = self.relay.get().filter(|_| work.revisions.is_some()) else {
-            return self.inner.start(work, context, ended);
+        let run: BoxFuture<'static, Outcome> = match self.relay.get().filter(|_| work.revisions.is_some()) {
+            Some(relay) => Box::pin(crate::lockstep::run(work.clone(), context, relay.clone())),
+            None => self.inner.call(context, work.invocation()),
         };
-        self.inner.start_with(work.clone(), crate::lockstep::run(work, context, relay.clone()), ended);
+        let recorded = self.executions.record(work.jid, run);
+        self.inner.start_with(work, recorded, ended);
         Ok(())
     }
 

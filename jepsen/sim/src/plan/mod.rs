@@ -10,6 +10,7 @@
 //! **Invariants.** At most one master is down at a time, except when all lose power together. A link has at most one fault at a
 //! time. Everything is mended by the end of the plan.
 
+mod batches;
 mod choreography;
 mod classic;
 mod files;
@@ -100,11 +101,13 @@ pub enum Nemesis {
     Files,
     /// Minions run states under the same faults, while files and pillar move on.
     Runs,
+    /// Minions are cut off in one direction for longer than a slot in a batch is kept, while leaders and agents are killed.
+    Batches,
 }
 
 impl Nemesis {
     /// All of them and their names.
-    pub const ALL: [(Self, &'static str); 16] = [
+    pub const ALL: [(Self, &'static str); 17] = [
         (Self::Classic, "classic"),
         (Self::Wide, "wide"),
         (Self::Power, "power"),
@@ -121,6 +124,7 @@ impl Nemesis {
         (Self::Rollback, "rollback"),
         (Self::Files, "files"),
         (Self::Runs, "runs"),
+        (Self::Batches, "batches"),
     ];
 }
 
@@ -293,6 +297,7 @@ impl Plan {
             Nemesis::Full => draft.full(faults),
             Nemesis::Rollback => draft.rollbacks(faults),
             Nemesis::Files | Nemesis::Runs => draft.files(faults),
+            Nemesis::Batches => draft.batches(faults),
         }
         let mut steps = draft.steps;
         // Stable: what happens at one moment happens as it was drawn, but for the classic plans, whose seeds are kept.

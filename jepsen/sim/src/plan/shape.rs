@@ -45,6 +45,8 @@ pub struct Shape {
     pub operators: u8,
     /// Whether some jobs go to so many minions at a time.
     pub batches: bool,
+    /// Whether most jobs are batches whose slots expire sooner than some of the jobs finish.
+    pub short_slots: bool,
     /// Whether mine values are written and read.
     pub mine: bool,
     /// Whether a disk that loses power may keep a beginning of what was not synced.
@@ -74,6 +76,7 @@ impl Shape {
             log_keep_entries: 20,
             operators: 3,
             batches: false,
+            short_slots: false,
             mine: false,
             torn: false,
             losses_per_10_000: 0,
@@ -100,6 +103,7 @@ impl Shape {
                 Self { masters, minions: 2, operators: 1, pushes: true, ..narrow }
             }
             Nemesis::Runs => Self { masters: 3, minions: 3, operators: 1, batches: true, runs: true, ..narrow },
+            Nemesis::Batches => Self { operators: 1, batches: true, short_slots: true, ..narrow },
             Nemesis::Revocations => Self { stranger: true, ..narrow },
             Nemesis::Power
             | Nemesis::Elections
@@ -141,6 +145,7 @@ impl Shape {
             log_keep_entries: rng.random_range(0..=40),
             operators: rng.random_range(1..=3),
             batches: rng.random_bool(0.5),
+            short_slots: false,
             mine: rng.random_bool(0.5),
             torn: rng.random_bool(0.7),
             losses_per_10_000: if rng.random_bool(0.3) { rng.random_range(1..=10) } else { 0 },
@@ -202,6 +207,7 @@ impl fmt::Display for Shape {
         for (is, what) in [
             (self.stranger, "a stranger"),
             (self.batches, "batches"),
+            (self.short_slots, "short slots"),
             (self.mine, "mine"),
             (self.torn, "torn tails"),
             (self.losses_per_10_000 > 0, "losses"),

@@ -394,6 +394,6 @@ impl World {
         for master in self.masters.iter().filter(|master| master.host == host) {
             master.crash(&mut keep);
         }
-        self.minions.iter().filter(|minion| minion.host == host).for_each(|minion| minion.crash());
+        self.minions.iter().filter(|minion| minion.host == host).for_each(|minion| minion.crash(self.crashed));
     }
 }

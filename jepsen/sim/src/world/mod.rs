@@ -254,7 +254,13 @@ impl World {
         let mut keys: Vec<_> =
             minions.iter().map(|minion| (minion.id.clone(), Some(minion.host) != rejected)).collect();
         let (batches, doubled) = (shape.batches, shape.doubled);
-        let load = Load { minions: shape.minions().map(Host::name).collect(), batches, doubled, runs: shape.runs };
+        let load = Load {
+            minions: shape.minions().map(Host::name).collect(),
+            batches,
+            short_slots: shape.short_slots,
+            doubled,
+            runs: shape.runs,
+        };
         let operators = (1..=usize::from(shape.operators)).map(|number| {
             let keys = std::mem::take(&mut keys);
             Operator::new(number, stream(number as u64), keys, load.clone(), history.clone())

@@ -1,4 +1,4 @@
-//! Eight of the planted bugs are caught in a few runs of the simulation; all of them: `saltern-sim planted`.
+//! Nine of the planted bugs are caught in a few runs of the simulation; all of them: `saltern-sim planted`.
 //!
 //! Each hunt runs the seed that catches its bug once more without it, and nothing may be broken then.
 
@@ -60,4 +60,9 @@ fn an_older_copy_that_votes_at_once_is_caught() {
 #[test]
 fn a_revision_that_is_announced_before_a_majority_holds_it_is_caught() {
     caught(Planted::AnnounceBeforeMajority, &["with 1 of 2 copies"]);
+}
+
+#[test]
+fn a_minion_that_starts_before_its_slot_is_confirmed_is_caught() {
+    caught(Planted::StartBeforeSlotConfirmed, &["P17"]);
 }

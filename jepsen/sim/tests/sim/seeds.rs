@@ -68,6 +68,12 @@ fn a_master_that_is_put_back_to_an_older_copy_breaks_no_promise() {
 }
 
 #[test]
+fn no_batch_exceeds_its_size_while_claims_and_their_answers_are_lost() {
+    let of_seed = |seed| Options { faults: 2 * FAULTS, ..Options::new(Nemesis::Batches, seed) };
+    all_good(&run_all(&[1, 2, 3].map(of_seed), |_| ()));
+}
+
+#[test]
 fn the_classic_plan_keeps_every_promise() {
     all_good(&run_all(&[2, 5, 7].map(|seed| Options::new(Nemesis::Classic, seed)), |_| ()));
 }

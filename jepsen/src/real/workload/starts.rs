@@ -1,13 +1,15 @@
 //! The oracle of starts: jobs for minions that are processes of their own, each of whose starts appends a line to a file. How often
-//! something ran is known from the disk, whatever masters and minions report.
+//! something ran is known from the disk, whatever masters and minions report. Some of the jobs run in batches, and record their ends too.
 
 use super::{Load, jobs, stream};
+use crate::real::execution_log;
 use rand::RngExt;
 use rand::seq::IndexedRandom;
 use saltern_history::{JobAsked, digest};
 use saltern_lab::fleet::process::MEMBER_VARIABLE;
 use saltern_wire::Value;
 use saltern_wire::api::Submit;
+use saltern_wire::rolling::{Batch, BatchSize};
 use std::collections::BTreeSet;
 use std::path::Path;
 
@@ -19,6 +21,12 @@ const SIZES: [usize; 8] = [0, 0, 40, 200, 1_000, 4_000, 60_000, 300_000];
 
 /// How long a job takes after it has left its mark, in seconds: some are under way when their minion is struck.
 const TAKES: [&str; 4] = ["0", "0", "0.2", "0.6"];
+
+/// The directory of a run that holds an [`execution_log`] for each batched job, named `TOKEN.SIZE`.
+pub const BATCH_LOGS: &str = "batches";
+
+/// The size of a batch. A job has at most two minions, so only a batch of one holds a minion back.
+const BATCH_SIZE: u32 = 1;
 
 pub(super) async fn run(load: Load, number: u64) {
     let site = &load.site;
@@ -35,11 +43,14 @@ pub(super) async fn run(load: Load, number: u64) {
         let takes = TAKES.choose(&mut rng).copied().unwrap_or("0");
         // A job that changes nothing is run again after a crash, instead of being reported as interrupted.
         let pure = rng.random_bool(0.2);
-        let (job, returns) = if pure {
+        let batched = minions.len() > 1 && rng.random_bool(0.5);
+        let (mut job, returns) = if pure {
             (jobs::of("test.echo", token.clone(), &minions), token.clone())
         } else {
-            (script(&site.folder, &token, size, takes, &minions), format!("{token} {}", "x".repeat(size)))
+            let job = script(&site.folder, &token, size, takes, batched, &minions);
+            (job, format!("{token} {}", "x".repeat(size)))
         };
+        job.batch = batched.then_some(Batch { size: BatchSize::Minions(BATCH_SIZE), wait_ms: 0, failhard: false });
         let asked = JobAsked { pure, minions, expect: digest(&Value::String(returns)), ttl_ms: jobs::TTL_MS };
         if let Some(jid) = jobs::submit(&load, &process, &token, &job, asked, &mut rng).await {
             load.recent.add(jid);
@@ -53,10 +64,13 @@ pub(super) async fn run(load: Load, number: u64) {
 }
 
 /// A job that leaves its mark and returns its token with some filling.
-fn script(folder: &Path, token: &str, size: usize, takes: &str, minions: &BTreeSet<String>) -> Submit {
+fn script(folder: &Path, token: &str, size: usize, takes: &str, batched: bool, minions: &BTreeSet<String>) -> Submit {
     let mark = format!("'{}'/{token}.${MEMBER_VARIABLE}", folder.join("marks").display());
-    let text =
-        format!(": {token}; echo $$ >>{mark}; sleep {takes}; printf '{token} '; head -c {size} /dev/zero | tr '\\0' x");
+    let mut work = format!("sleep {takes}");
+    if batched {
+        work = execution_log::record(&folder.join(BATCH_LOGS).join(format!("{token}.{BATCH_SIZE}")), &work);
+    }
+    let text = format!(": {token}; echo $$ >>{mark}; {work}; printf '{token} '; head -c {size} /dev/zero | tr '\\0' x");
     jobs::of("cmd.run", text, minions)
 }
 
@@ -67,7 +81,7 @@ mod tests {
 
     #[test]
     fn a_job_names_its_submission() {
-        let job = script(Path::new("/tmp/a"), "starts-1-7", 10, "0", &BTreeSet::from(["minion-1".to_owned()]));
+        let job = script(Path::new("/tmp/a"), "starts-1-7", 10, "0", true, &BTreeSet::from(["minion-1".to_owned()]));
         assert_eq!(token_of(&job.function, &job.arguments).as_deref(), Some("starts-1-7"));
     }
 }

@@ -6,7 +6,7 @@
 //! `unshare`. Packets are dropped there by address and port, on arrival, so that the sender gets no error.
 
 mod listeners;
-mod namespace;
+pub mod namespace;
 mod stale;
 
 use crate::again;

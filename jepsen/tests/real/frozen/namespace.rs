@@ -43,6 +43,11 @@ pub fn cut(address: Ipv4Addr, ports: Ports, direction: Direction) -> anyhow::Res
         Direction::ToMinions => to,
         Direction::FromMinions => from,
     };
+    drop_arriving(&rules)
+}
+
+/// Drops the arriving packets that match `rules`: lines of nftables that end in `counter drop`.
+pub fn drop_arriving(rules: &str) -> anyhow::Result<()> {
     nft(&format!(
         "table inet cut {{\n chain arriving {{\n type filter hook input priority 0; policy accept;\n{rules}\n }}\n}}\n"
     ))
@@ -70,7 +75,7 @@ fn nft(script: &str) -> anyhow::Result<()> {
 }
 
 /// A program of the administrator, which may be where only root's PATH looks.
-fn tool(name: &str) -> Command {
+pub fn tool(name: &str) -> Command {
     let mut command = Command::new(name);
     command.env("PATH", format!("{}:/usr/sbin:/sbin", std::env::var("PATH").unwrap_or_default()));
     command

@@ -1,0 +1,54 @@
+//! Records in the history when a simulated minion starts a job and when the job stops running.
+
+use crate::history::{History, Op};
+use crate::socket::lock;
+use futures::future::BoxFuture;
+use saltern_wire::JobId;
+use saltern_wire::job::Outcome;
+use std::collections::BTreeSet;
+use std::sync::{Arc, Mutex};
+use std::time::Duration;
+
+/// The jobs that run on one minion. Clones share them, and they outlive a boot so that a crash can end them.
+#[derive(Clone)]
+pub(super) struct Executions {
+    minion: String,
+    history: History,
+    running: Arc<Mutex<BTreeSet<JobId>>>,
+}
+
+impl Executions {
+    pub(super) fn new(minion: String, history: History) -> Self {
+        Self { minion, history, running: Arc::default() }
+    }
+
+    /// Records the start of `jid` now, and returns a future that awaits `run` and then records the end.
+    pub(super) fn record(&self, jid: JobId, run: BoxFuture<'static, Outcome>) -> BoxFuture<'static, Outcome> {
+        lock(&self.running).insert(jid);
+        self.history.note(&self.minion, Op::Start { jid: jid.to_string() }, 0, simulated_now());
+
+        let this = self.clone();
+        Box::pin(async move {
+            let outcome = run.await;
+            lock(&this.running).remove(&jid);
+            this.note_end(jid, simulated_now());
+            outcome
+        })
+    }
+
+    /// Records the end of every running job, because the minion's process has died.
+    pub(super) fn end_all(&self, now: Duration) {
+        let running = std::mem::take(&mut *lock(&self.running));
+        for jid in running {
+            self.note_end(jid, now);
+        }
+    }
+
+    fn note_end(&self, jid: JobId, at: Duration) {
+        self.history.note(&self.minion, Op::End { jid: jid.to_string() }, 0, at);
+    }
+}
+
+fn simulated_now() -> Duration {
+    turmoil::sim_elapsed().unwrap_or_default()
+}

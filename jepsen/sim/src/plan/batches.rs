@@ -1,0 +1,43 @@
+//! The plan `batches`: faults between the offer of a batched job and its start.
+
+use super::{Act, Draft, Host};
+use rand::RngExt;
+use saltern_wire::rolling::TURN_CLOSES_MS;
+use std::time::Duration;
+
+/// Faults in one round: the cut, a dead leader, and two restarts of agents.
+const FAULTS_PER_ROUND: usize = 4;
+
+impl Draft {
+    pub(super) fn batches(&mut self, faults: usize) {
+        for round in 0..faults.div_ceil(FAULTS_PER_ROUND) {
+            self.wait(200..1_000);
+            let minion = Host::Minion(self.minion());
+            let mended = self.now + self.millis(TURN_CLOSES_MS + 2_000..TURN_CLOSES_MS + 5_000);
+
+            // Even rounds lose the minion's claims. Odd rounds lose the answers to them.
+            for master in self.shape.masters() {
+                let (from, to) = if round.is_multiple_of(2) { (minion, master) } else { (master, minion) };
+                self.push(self.now, Act::CutOneWay(from, to));
+                self.push(mended, Act::Mend(from, to));
+            }
+
+            self.wait(2_000..6_000);
+            let down_ms = self.rng.random_range(200..2_000);
+            self.push(self.now, Act::KillLeader(down_ms));
+
+            // The first restart finds unanswered claims in the journal. The second one hits any minion at any step.
+            self.now = mended;
+            self.restart(minion);
+            self.wait(500..2_000);
+            let any = Host::Minion(self.minion());
+            self.restart(any);
+        }
+    }
+
+    fn restart(&mut self, minion: Host) {
+        self.push(self.now, Act::Kill(minion));
+        self.now += Duration::from_millis(200);
+        self.push(self.now, Act::Start(minion));
+    }
+}
