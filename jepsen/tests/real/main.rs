@@ -53,6 +53,7 @@ mod shell;
 mod signals;
 mod slow_links;
 mod snapshot;
+mod socket;
 mod sources;
 mod standby;
 mod start;

@@ -4,7 +4,7 @@
 //! with the [`Reply`] that holds it.
 
 use crate::AttemptError;
-use crate::server::Server;
+use crate::server::{Server, Token};
 use bytes::Bytes;
 use http_body_util::combinators::UnsyncBoxBody;
 use http_body_util::{BodyExt, Full, Limited};
@@ -15,7 +15,8 @@ use hyper_util::rt::TokioIo;
 use rustls::pki_types::ServerName;
 use saltern_wire::RequestId;
 use saltern_wire::access::proof::{ChannelBinding, EXPORTER_LABEL};
-use saltern_wire::api::{DEADLINE_HEADER, REQUEST_HEADER};
+use saltern_wire::api::{CA_HEADER, DEADLINE_HEADER, REQUEST_HEADER};
+use saltern_wire::crypto::Fingerprint;
 use std::io;
 use std::time::Duration;
 use tokio::io::{AsyncRead, AsyncWrite};
@@ -100,7 +101,11 @@ pub(crate) async fn send_stream(server: &Server, ask: &Ask, upload: Option<Body>
     match server {
         Server::Unix(path) => {
             let stream = connected(UnixStream::connect(path)).await?;
-            exchange(stream, ask, upload, "localhost", None).await
+            exchange(stream, ask, upload, "localhost", None, &[]).await
+        }
+        Server::UnixWith { path, token, authorities } => {
+            let stream = connected(UnixStream::connect(path)).await?;
+            exchange(stream, ask, upload, "localhost", token.as_ref().map(Token::bearer), authorities).await
         }
         Server::Https { address, tls, token } => {
             let name = ServerName::try_from(address.host().to_owned())
@@ -115,7 +120,7 @@ pub(crate) async fn send_stream(server: &Server, ask: &Ask, upload: Option<Body>
             let exported = stream.get_ref().1.export_keying_material([0; 32], EXPORTER_LABEL, None);
             let binding = ChannelBinding(exported.map_err(|error| unreachable(error.to_string(), false))?);
             let proof = token.as_ref().map(|token| token.header(&binding));
-            exchange(stream, ask, upload, &address.to_string(), proof).await
+            exchange(stream, ask, upload, &address.to_string(), proof, &[]).await
         }
     }
 }
@@ -138,14 +143,15 @@ async fn exchange<S>(
     ask: &Ask,
     upload: Option<Body>,
     host: &str,
-    proof: Option<String>,
+    authorization: Option<String>,
+    authorities: &[Fingerprint],
 ) -> Result<Reply, AttemptError>
 where
     S: AsyncRead + AsyncWrite + Unpin + Send + 'static,
 {
     let within = if upload.is_some() { Duration::MAX } else { FIRST_BYTE_TIMEOUT };
-    let request =
-        request(ask, host, proof)?.map(|json| upload.unwrap_or_else(|| json.map_err(io::Error::other).boxed_unsync()));
+    let request = request(ask, host, authorization, authorities)?
+        .map(|json| upload.unwrap_or_else(|| json.map_err(io::Error::other).boxed_unsync()));
     let handshake = hyper::client::conn::http1::handshake(TokioIo::new(stream)).await;
     let (mut sender, connection) = handshake.map_err(|error| broken(&error, false))?;
     // The connection's own error comes back to the sender as well.
@@ -162,7 +168,12 @@ where
     }
 }
 
-fn request(ask: &Ask, host: &str, proof: Option<String>) -> Result<Request<Full<Bytes>>, AttemptError> {
+fn request(
+    ask: &Ask,
+    host: &str,
+    authorization: Option<String>,
+    authorities: &[Fingerprint],
+) -> Result<Request<Full<Bytes>>, AttemptError> {
     let mut builder = Request::builder().method(ask.method.clone()).uri(&ask.target).header(HOST, host);
     let accept = if ask.target.contains("/events") { "text/event-stream" } else { "application/json" };
     builder = builder.header(ACCEPT, accept);
@@ -178,8 +189,12 @@ fn request(ask: &Ask, host: &str, proof: Option<String>) -> Result<Request<Full<
     if let Some(last_event) = &ask.last_event {
         builder = builder.header("last-event-id", last_event);
     }
-    if let Some(proof) = proof {
-        let mut value = HeaderValue::try_from(proof)
+    if !authorities.is_empty() {
+        let fingerprints: Vec<String> = authorities.iter().map(Fingerprint::to_string).collect();
+        builder = builder.header(CA_HEADER, fingerprints.join(","));
+    }
+    if let Some(authorization) = authorization {
+        let mut value = HeaderValue::try_from(authorization)
             .map_err(|error| AttemptError::Malformed(format!("the token does not fit a header: {error}")))?;
         value.set_sensitive(true);
         builder = builder.header(AUTHORIZATION, value);

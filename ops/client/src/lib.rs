@@ -9,7 +9,7 @@
 //!
 //! **Invariants.** Every write carries one request id over all of its attempts, so asking the next master, or the same one
 //! again, finds the first answer instead of writing twice. Reads hand back the newest revision seen, so that another master
-//! never shows older state than the last one did. A token is never sent: an `https` server whose certificate was verified gets
+//! never shows older state than the last one did. A token never crosses the network: an `https` server whose certificate was verified gets
 //! a proof of it that is good on that connection only.
 //!
 //! **It refuses** plain `http`, unbounded answers, and to call an unknown outcome a failure: if a write may have happened and

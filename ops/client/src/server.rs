@@ -2,6 +2,7 @@
 
 use rustls::ClientConfig;
 use saltern_wire::access::proof::{ChannelBinding, TokenProof};
+use saltern_wire::crypto::Fingerprint;
 use saltern_wire::io::Address;
 use std::fmt;
 use std::path::PathBuf;
@@ -92,6 +93,11 @@ impl Token {
     pub(super) fn header(&self, binding: &ChannelBinding) -> String {
         TokenProof::new(&self.0, binding).to_string()
     }
+
+    /// Returns the value of the `authorization` header on a unix socket, which has no TLS session to bind a proof to.
+    pub(super) fn bearer(&self) -> String {
+        format!("Bearer {}", self.0)
+    }
 }
 
 impl fmt::Debug for Token {
@@ -105,6 +111,15 @@ impl fmt::Debug for Token {
 pub enum Server {
     /// On this machine; the kernel tells the master who asks.
     Unix(PathBuf),
+    /// On this machine, with a token or a CA that the operator named.
+    UnixWith {
+        /// The socket.
+        path: PathBuf,
+        /// Who asks. With a token, the user of this process counts for nothing.
+        token: Option<Token>,
+        /// The CAs of which the master has to have one; any master will do if there are none.
+        authorities: Vec<Fingerprint>,
+    },
     /// Over TLS.
     Https {
         /// Where.
@@ -116,10 +131,20 @@ pub enum Server {
     },
 }
 
+impl Server {
+    /// Returns the token under which requests go to this server, if there is one.
+    pub fn token(&self) -> Option<&Token> {
+        match self {
+            Self::Unix(_) => None,
+            Self::UnixWith { token, .. } | Self::Https { token, .. } => token.as_ref(),
+        }
+    }
+}
+
 impl fmt::Display for Server {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         match self {
-            Self::Unix(path) => write!(f, "unix://{}", path.display()),
+            Self::Unix(path) | Self::UnixWith { path, .. } => write!(f, "unix://{}", path.display()),
             Self::Https { address, .. } => write!(f, "https://{address}"),
         }
     }

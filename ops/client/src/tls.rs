@@ -27,6 +27,29 @@ pub enum Trust<'a> {
     File(&'a Path),
 }
 
+impl Trust<'_> {
+    /// Returns the fingerprints of the trusted CAs, for a connection without TLS.
+    ///
+    /// Fails if the file cannot be read, or holds no certificate that could be that of a cluster's CA.
+    pub fn fingerprints(&self) -> Result<Vec<Fingerprint>, TrustError> {
+        let path = match self {
+            Self::Fingerprint(fingerprint) => return Ok(vec![*fingerprint]),
+            Self::File(path) => path,
+        };
+
+        let refuse = |cause: String| TrustError::File { path: path.display().to_string(), cause };
+        let mut fingerprints = Vec::new();
+        for certificate in CertificateDer::pem_file_iter(path).map_err(|error| refuse(error.to_string()))? {
+            fingerprints.extend(fingerprint_of(&certificate.map_err(|error| refuse(error.to_string()))?));
+        }
+        if fingerprints.is_empty() {
+            Err(refuse("it holds no certificate of an ed25519 key".into()))
+        } else {
+            Ok(fingerprints)
+        }
+    }
+}
+
 /// Why TLS cannot be set up.
 #[derive(Debug, thiserror::Error)]
 pub enum TrustError {
@@ -84,9 +107,14 @@ impl TimeProvider for Timeless {
 
 /// Whether a certificate holds the ed25519 key with this fingerprint.
 fn holds(certificate: &CertificateDer<'_>, fingerprint: Fingerprint) -> bool {
-    let Ok((_, parsed)) = X509Certificate::from_der(certificate) else { return false };
+    fingerprint_of(certificate) == Some(fingerprint)
+}
+
+/// Returns the fingerprint of a certificate's key, if that has the length of an ed25519 key.
+fn fingerprint_of(certificate: &CertificateDer<'_>) -> Option<Fingerprint> {
+    let (_, parsed) = X509Certificate::from_der(certificate).ok()?;
     let key = parsed.public_key().subject_public_key.data.as_ref();
-    <[u8; 32]>::try_from(key).is_ok_and(|key| PublicKey(key).fingerprint() == fingerprint)
+    Some(PublicKey(key.try_into().ok()?).fingerprint())
 }
 
 /// Verifies a chain whose root is known by its fingerprint only.

@@ -40,7 +40,7 @@ pub struct Global {
     /// A master's API, repeatable: unix:///PATH or https://HOST[:4511]; tried in this order
     #[arg(long, global = true, env = unless_empty("SALTERN_SERVER"), value_name = "URL", default_value = SOCKET_DEFAULT)]
     server: Vec<ServerList>,
-    /// A file with the bearer token for https (or the variable SALTERN_TOKEN)
+    /// A file with the token to act under, also on a unix socket (or the variable SALTERN_TOKEN)
     #[arg(long, global = true, env = unless_empty("SALTERN_TOKEN_FILE"), value_name = "FILE")]
     pub token_file: Option<PathBuf>,
     /// Trust the masters of the cluster whose CA has this fingerprint
@@ -96,15 +96,19 @@ impl Global {
             let message = format!("{count} servers are named; name 1 to {SERVERS_MAX} with --server");
             return Err(CliError::Usage(message));
         }
+        // The token is read once: its file may be a pipe.
+        let token = self.token()?;
         let mut https = None;
         let mut servers = Vec::with_capacity(count);
         for address in self.addresses() {
             servers.push(match address {
-                ServerAddress::Unix(path) => Server::Unix(path.clone()),
+                ServerAddress::Unix(path) => {
+                    Server::UnixWith { path: path.clone(), token: token.clone(), authorities: self.authorities()? }
+                }
                 ServerAddress::Https(address) => {
-                    let (tls, token) = match &https {
+                    let tls = match &https {
                         Some(known) => known,
-                        None => https.insert((Arc::new(self.tls()?), self.token()?)),
+                        None => https.insert(Arc::new(self.tls()?)),
                     };
                     Server::Https { address: address.clone(), tls: tls.clone(), token: token.clone() }
                 }
@@ -113,17 +117,13 @@ impl Global {
         Ok(servers)
     }
 
-    /// The token, where there is one.
-    pub fn token_if_any(&self) -> Result<Option<Token>, CliError> {
-        self.token()
-    }
-
     /// What may help a caller who was denied: the kernel vouches for callers of a socket, a token for those over https.
     pub fn advice_when_denied(&self) -> &'static str {
         if self.addresses().any(|server| matches!(server, ServerAddress::Https(_))) {
             "Over https a token proves who asks: --token-file FILE, or the variable SALTERN_TOKEN."
         } else {
-            "On the unix socket, root and the user that the master runs as may ask."
+            "On the unix socket, root and the user that the master runs as may ask. A token counts instead of the user: check \
+             --token-file, SALTERN_TOKEN_FILE and SALTERN_TOKEN."
         }
     }
 
@@ -131,15 +131,21 @@ impl Global {
         self.server.iter().flat_map(|list| &list.0)
     }
 
+    fn trust(&self) -> Option<Trust<'_>> {
+        self.ca_fingerprint.map(Trust::Fingerprint).or(self.ca_file.as_deref().map(Trust::File))
+    }
+
+    /// Returns the fingerprints of the CAs that the operator named, if any.
+    fn authorities(&self) -> Result<Vec<Fingerprint>, CliError> {
+        let Some(trust) = self.trust() else { return Ok(Vec::new()) };
+        trust.fingerprints().map_err(|error| CliError::Usage(error.to_string()))
+    }
+
     fn tls(&self) -> Result<rustls::ClientConfig, CliError> {
-        let trust = match (&self.ca_fingerprint, &self.ca_file) {
-            (Some(fingerprint), _) => Trust::Fingerprint(*fingerprint),
-            (None, Some(file)) => Trust::File(file),
-            (None, None) => {
-                let message = "an https server needs --ca-fingerprint HEX or --ca-file FILE; \
-                               `saltern cluster status` on a master shows the fingerprint";
-                return Err(CliError::Usage(message.into()));
-            }
+        let Some(trust) = self.trust() else {
+            let message = "an https server needs --ca-fingerprint HEX or --ca-file FILE; \
+                           `saltern cluster status` on a master shows the fingerprint";
+            return Err(CliError::Usage(message.into()));
         };
         tls::client(&trust).map_err(|error| CliError::Usage(error.to_string()))
     }
@@ -148,13 +154,10 @@ impl Global {
         if let Some(path) = &self.token_file {
             return token_from(path).map(Some);
         }
-        match std::env::var("SALTERN_TOKEN") {
-            Ok(text) if text.is_empty() => Ok(None),
-            Ok(text) => match Token::new(&text) {
-                Some(token) => Ok(Some(token)),
-                None => Err(CliError::Usage("SALTERN_TOKEN holds no token: one word of visible ASCII".into())),
-            },
-            Err(_) => Ok(None),
+        let Some(text) = std::env::var_os("SALTERN_TOKEN").filter(|text| !text.is_empty()) else { return Ok(None) };
+        match text.to_str().and_then(Token::new) {
+            Some(token) => Ok(Some(token)),
+            None => Err(CliError::Usage("SALTERN_TOKEN holds no token: one word of visible ASCII".into())),
         }
     }
 }

@@ -17,6 +17,7 @@
 
 pub mod asking;
 pub mod authorise;
+pub mod cluster;
 pub mod extract;
 pub mod listen;
 pub mod rate;

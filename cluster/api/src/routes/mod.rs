@@ -351,6 +351,7 @@ pub fn router(api: Arc<Api>, pages: fn(&Arc<Api>, Patience) -> Router<Arc<Api>>)
         .route("/livez", get(health::livez))
         .fallback(no_such_path)
         .method_not_allowed_fallback(no_such_method)
+        .layer(from_fn_with_state(api.credentials.ca_fingerprint(), crate::http::cluster::require_own_ca))
         .layer(from_fn_with_state(Arc::clone(&api), health::count))
         .with_state(api)
 }

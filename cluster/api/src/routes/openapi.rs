@@ -23,7 +23,8 @@ use std::sync::Arc;
 const ABOUT: &str = "The operators' API of a Saltern master, the same at each of them. Every answer says how far the answering \
     master had applied the log (`revision`); a client that hands it back as a parameter never reads back in time. Writes are named by \
     `saltern-request`: repeated under the same name they find the first answer. Over HTTPS a bearer token says who asks; on the unix \
-    socket the kernel does. `x-saltern-role` is the least role that an operation needs.";
+    socket the kernel does, unless a token is sent. A request with the header `saltern-ca` is refused unless that lists the \
+    fingerprint of this cluster's CA. `x-saltern-role` is the least role that an operation needs.";
 
 /// One method of one path.
 pub(super) struct Route {

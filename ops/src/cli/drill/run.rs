@@ -105,7 +105,9 @@ async fn prepare(
     entropy: Arc<dyn Entropy>,
 ) -> Result<Prepared, CliError> {
     let seed = arguments.seed.unwrap_or_else(|| u64::from_be_bytes(draw(&*entropy)) >> 12);
-    let Discovery { clients, status } = Clients::discover(global.servers()?, global.token_if_any()?, entropy).await?;
+    let servers = global.servers()?;
+    let token = servers.iter().find_map(|server| server.token()).cloned();
+    let Discovery { clients, status } = Clients::discover(servers, token, entropy).await?;
     let mut scene = Scene::of(&status);
     let mut digest = String::new();
     for name in clients.names() {

@@ -46,6 +46,10 @@ use std::collections::BTreeMap;
 /// Header that names a write; 32 hexadecimal digits.
 pub const REQUEST_HEADER: &str = "saltern-request";
 
+/// Header that names the cluster for which a request is meant: the fingerprints of one or more CAs, separated by commas. A master
+/// with another CA refuses the request. Clients send it on the unix socket, where no certificate identifies the cluster.
+pub const CA_HEADER: &str = "saltern-ca";
+
 /// Header that says for how many milliseconds the client waits: what is not begun by then is not done any more.
 pub const DEADLINE_HEADER: &str = "saltern-deadline-ms";
 
