@@ -7,7 +7,7 @@ use roaring::RoaringBitmap;
 use saltern_wire::access::{Actor, Grant, TokenId};
 use saltern_wire::api::{Failure, FailureCode};
 use saltern_wire::codec::Encoded;
-use saltern_wire::crypto::threshold::Holders;
+use saltern_wire::crypto::threshold::{Accusation, DealerCommitment, Holders};
 use saltern_wire::crypto::{Fingerprint, PublicKey, Signed};
 pub use saltern_wire::environment::FilesCommand;
 use saltern_wire::files::{Environment, ObjectId, TreeKind};
@@ -328,8 +328,11 @@ pub enum SecretCommand {
         /// The number of the secret that is to go.
         epoch: u64,
     },
-    /// Puts a new secret in force, which a majority of the voters holds on disk: every secret value, sealed with it. Join
-    /// tokens that were not used yet end. Refused unless `epoch` is exactly one above the one in force.
+    /// Commits the cluster to the next secret, in the place of one that was drawn before. Masters keep no other secret.
+    /// Refused unless that secret is wanted, and a master of the current directory signed for it.
+    Draw(crate::secret::DrawnSecret),
+    /// Puts the secret of the last `Draw` in force, once a majority of the voters holds it on disk. Join tokens that were not used
+    /// yet end. Refused for any other secret, and if a master was removed since the `Draw`.
     Rotate {
         /// The number of the new secret.
         epoch: u64,
@@ -338,13 +341,22 @@ pub enum SecretCommand {
         secret_check: Vec<u8>,
     },
     /// The CA's key is to be held by these masters from now on, a majority of which signs. Replaces a sharing that is under way.
-    /// Refused: dealers that do not make up the key, holders that are no masters, fewer holders than the directory calls for.
+    /// Refused: dealers that do not make up the key, holders that are no masters, fewer holders than the directory calls for,
+    /// commitments that do not fit the dealers' shares.
     Share {
         /// Holders whose shares make up the key, as many as have to sign together.
         dealers: Vec<MasterId>,
         /// Who is to hold shares.
         holders: Vec<MasterId>,
+        /// The number for which the dealers made their commitments. Refused unless it is the next one.
+        #[serde(default)]
+        number: u64,
+        /// One commitment for each dealer, in their order.
+        #[serde(default)]
+        commitments: Vec<DealerCommitment>,
     },
+    /// Records that a holder of the CA's key dealt wrongly, so that operators see it and leaders prefer other dealers.
+    Accuse(Accusation),
     /// Puts the sharing that is under way in force: so many of its holders as have to sign together have their shares on disk.
     /// Refused if these are not shares of the CA's key.
     Shared {
@@ -453,6 +465,11 @@ pub enum Refused {
     /// The actor lacks the permission.
     #[error("{0}")]
     Denied(String),
+    /// The caller has used the request id for a different request.
+    #[error(
+        "this request id was already used for a different request, so nothing was done: repeat that request unchanged, or use a new id"
+    )]
+    RequestIdReused,
 }
 
 /// What a command did that subscribers may want to know. Effects are hints: tables are facts, a lost effect is repaired by a
@@ -555,7 +572,7 @@ impl From<Refused> for Failure {
             Refused::Invalid(_) => FailureCode::Invalid,
             Refused::NotFound(_) => FailureCode::NotFound,
             Refused::NoTargets => FailureCode::NoMatch,
-            Refused::Conflict(_) => FailureCode::Conflict,
+            Refused::Conflict(_) | Refused::RequestIdReused => FailureCode::Conflict,
             Refused::Limit(_) => FailureCode::Busy,
             Refused::Token(_) => FailureCode::Denied,
             Refused::Denied(_) => FailureCode::Forbidden,

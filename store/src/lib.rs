@@ -40,6 +40,7 @@ pub mod log;
 mod machine;
 mod mark;
 pub mod pillar;
+pub mod secret;
 mod shares;
 pub mod snapshot;
 mod sound;

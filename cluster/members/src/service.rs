@@ -84,8 +84,13 @@ fn or_failed<T>(done: Result<T, String>, answer: impl FnOnce(T) -> Response) -> 
 fn is_never_forwarded(command: &Command) -> bool {
     matches!(
         command,
-        Command::Secret(SecretCommand::Share { .. } | SecretCommand::Shared { .. } | SecretCommand::Rotate { .. })
-            | Command::Master(MasterCommand::Refound { .. })
+        Command::Secret(
+            SecretCommand::Share { .. }
+                | SecretCommand::Accuse(_)
+                | SecretCommand::Shared { .. }
+                | SecretCommand::Draw(_)
+                | SecretCommand::Rotate { .. }
+        ) | Command::Master(MasterCommand::Refound { .. })
             | Command::Files(FilesCommand::Forget { .. })
             | Command::Level { .. }
     )
@@ -174,22 +179,28 @@ impl MeshService for MasterService {
             }
             Request::Known { master } => Response::Known(wiped::known(truth, master).await),
             Request::HandOver { to } => Response::HandingOver(change::hand_over_here(truth, to).await),
-            Request::KeepSecret { epoch, secret } => match secrets::keep(truth, credentials, epoch, &secret.0).await {
-                Ok(()) => Response::Done,
-                Err(cause) => Response::Failed(cause),
-            },
+            Request::KeepSecret { epoch, secret } => {
+                or_failed(secrets::accept(truth, credentials, from, epoch, &secret.0).await, |()| Response::Done)
+            }
             Request::Dispatch { minions, to } => match self.sessions.get() {
                 Some(sessions) => Response::Dispatched(sessions.dispatch(&minions, to)),
                 None => Response::Failed("this master is starting".into()),
             },
             Request::Files(request) => or_failed(files.answer(from, request).await, Response::Files),
             Request::PillarSettings => Response::PillarSettings(pillar.settings_digest()),
-            Request::StateSecret => Response::StateSecret(secrets::give(truth, credentials, from).await),
+            Request::StateSecret => or_failed(secrets::give(truth, credentials, from).await, Response::StateSecret),
             Request::BeginSignature => or_failed(signing::begin_here(truth, from), Response::SignatureBegun),
             Request::FinishSignature(finish) => {
                 or_failed(signing::finish_here(truth, from, &finish).await, Response::SignaturePart)
             }
-            Request::FormShare { number } => or_failed(sharing::form_here(truth, number).await, Response::ShareFormed),
+            Request::CommitToSharing { from: in_force, sharing: next } => {
+                or_failed(sharing::commit_here(truth, in_force, &next).await, Response::DealerCommitment)
+            }
+            Request::FormShare { number } => match sharing::form_here(truth, number).await {
+                Ok(public) => Response::ShareFormed(public),
+                Err(sharing::FormError::Dealers(faults)) => Response::DealersFailed(faults),
+                Err(sharing::FormError::Holder(cause)) => Response::Failed(cause),
+            },
             Request::DealPart { number } => {
                 let part = sharing::deal_here(truth, from, number).await;
                 or_failed(part, |part| Response::Part(Hidden(part.to_bytes())))

@@ -35,7 +35,7 @@ impl Thief {
             let (_, truth) = open.as_ref()?;
             (truth.tables().ca()?.public_key, truth.tables().ca_custody().ok()??)
         };
-        let Custody { holders, sharing } = custody;
+        let Custody { holders, sharing, .. } = custody;
         let under_way = sharing.map(|sharing| (sharing.number, sharing.threshold));
         let disk = Keyring::load_shares(&master.disk, &master.config.data_dir).ok()?;
         for (number, threshold) in [Some((holders.number, holders.threshold)), under_way].into_iter().flatten() {

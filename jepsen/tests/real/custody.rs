@@ -71,7 +71,12 @@ async fn forward(hostile: &Credentials, command: Command) -> anyhow::Result<Appl
 async fn a_hostile_follower_is_not_dealt_the_key_and_is_audited_under_its_own_number() -> anyhow::Result<()> {
     let mut world = World::up(3, 0).await?;
     let hostile = credentials(&world, 2)?;
-    let share = SecretCommand::Share { dealers: vec![MasterId(1), hostile.master], holders: vec![hostile.master] };
+    let share = SecretCommand::Share {
+        dealers: vec![MasterId(1), hostile.master],
+        holders: vec![hostile.master],
+        number: 9,
+        commitments: Vec::new(),
+    };
     let refound = MasterCommand::Refound {
         cluster: hostile.cluster,
         ca_certificate_pem: String::new(),

@@ -205,18 +205,107 @@ hex_id! {
     ClusterId, Cluster
 }
 
-hex_id! {
-    /// The name of one write, drawn by the client or a master. A retry under the same id finds the first answer.
-    RequestId, Request
+/// The name of one write, drawn by the client or a master. A retry under the same id finds the first answer.
+///
+/// As text it has 32 hexadecimal digits. A master [binds](Self::bind) the id that a client sent to that client and its request.
+#[derive(Clone, Copy, PartialEq, Eq, Hash, PartialOrd, Ord, JsonSchema)]
+#[schemars(with = "String", extend("pattern" = "^[0-9a-f]{32}$"))]
+pub struct RequestId {
+    bytes: [u8; 16],
+    digest: Option<u64>,
 }
 
 impl RequestId {
+    /// Wraps 16 bytes, which the caller drew from its entropy.
+    pub const fn from_bytes(bytes: [u8; 16]) -> Self {
+        Self { bytes, digest: None }
+    }
+
+    /// Returns the 16 bytes under which the first answer is stored.
+    pub const fn as_bytes(&self) -> &[u8; 16] {
+        &self.bytes
+    }
+
+    /// Returns the digest of the request that this id is bound to, if it is bound.
+    pub const fn digest(&self) -> Option<u64> {
+        self.digest
+    }
+
+    /// Binds an id that a client sent to the `caller` and to the `content` of its request.
+    ///
+    /// The bytes of the result depend on this id and on `caller`, so callers never find each other's answers. The digest also depends
+    /// on `content`, so the state machine can tell a retry from another request under the same id. It has 64 bits, because a
+    /// collision could only mislead the caller that made it.
+    pub fn bind(self, caller: &str, content: &[u8]) -> Self {
+        let mut hasher = blake3::Hasher::new_derive_key("saltern 2026 request of a caller");
+        let key = *hasher.update(&self.bytes).update(caller.as_bytes()).finalize().as_bytes();
+        let digest = *blake3::keyed_hash(&key, content).as_bytes();
+        Self {
+            bytes: std::array::from_fn(|at| key[at]),
+            digest: Some(u64::from_be_bytes(std::array::from_fn(|at| digest[at]))),
+        }
+    }
+
+    /// Returns the id `bytes`, bound to the same request as this one: for a further step or attempt of that request.
+    pub const fn with_bytes(self, bytes: [u8; 16]) -> Self {
+        Self { bytes, digest: self.digest }
+    }
+
     /// Begins with 48 bits of the time in milliseconds, like a UUID of version 7 (RFC 9562), so that the ids of a burst are
     /// neighbours in an ordered table. The other 80 bits make it unique, whatever the clock says.
     pub fn time_ordered(unix_micros: u64, random: [u8; 10]) -> Self {
         let mut bytes = (u128::from(unix_micros / 1000) << 80).to_be_bytes();
         bytes[6..].copy_from_slice(&random);
-        Self(bytes)
+        Self::from_bytes(bytes)
+    }
+}
+
+impl fmt::Display for RequestId {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.write_str(&hex::encode(self.bytes))
+    }
+}
+
+impl fmt::Debug for RequestId {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        fmt::Display::fmt(self, f)
+    }
+}
+
+impl FromStr for RequestId {
+    type Err = IdError;
+    fn from_str(text: &str) -> Result<Self, IdError> {
+        let mut bytes = [0; 16];
+        hex::decode_to_slice(text, &mut bytes).map_err(|_| IdError::Request(text.chars().take(40).collect()))?;
+        Ok(Self::from_bytes(bytes))
+    }
+}
+
+/// In the log, the 16 hexadecimal digits of the digest follow the 32 of a bound id.
+impl Serialize for RequestId {
+    fn serialize<S: serde::Serializer>(&self, serializer: S) -> Result<S::Ok, S::Error> {
+        let mut bytes = [0; 24];
+        bytes[..16].copy_from_slice(&self.bytes);
+        bytes[16..].copy_from_slice(&self.digest.unwrap_or(0).to_be_bytes());
+
+        let mut digits = [0; 48];
+        hex::encode_to_slice(bytes, &mut digits).map_err(serde::ser::Error::custom)?;
+        let digits = if self.digest.is_some() { &digits[..] } else { &digits[..32] };
+        serializer.serialize_str(str::from_utf8(digits).map_err(serde::ser::Error::custom)?)
+    }
+}
+
+impl<'de> Deserialize<'de> for RequestId {
+    fn deserialize<D: Deserializer<'de>>(deserializer: D) -> Result<Self, D::Error> {
+        let text = String::deserialize(deserializer)?;
+        let Some((id, digits)) = text.split_at_checked(32).filter(|(_, digits)| !digits.is_empty()) else {
+            return text.parse().map_err(serde::de::Error::custom);
+        };
+
+        let id: Self = id.parse().map_err(serde::de::Error::custom)?;
+        let mut digest = [0; 8];
+        hex::decode_to_slice(digits, &mut digest).map_err(serde::de::Error::custom)?;
+        Ok(Self { digest: Some(u64::from_be_bytes(digest)), ..id })
     }
 }
 
@@ -305,5 +394,22 @@ mod tests {
         let error = "abc".parse::<ClusterId>().expect_err("too short").to_string();
         assert!(error.contains("is not a cluster id"), "{error}");
         assert!("zz".repeat(16).parse::<RequestId>().is_err());
+    }
+
+    #[test]
+    fn a_bound_request_id_depends_on_the_caller_and_its_digest_on_the_content() {
+        let sent = RequestId::from_bytes([7; 16]);
+        let bound = sent.bind("root", b"ping");
+        assert_eq!(bound, sent.bind("root", b"ping"));
+        assert_ne!(bound.as_bytes(), sent.bind("ci", b"ping").as_bytes());
+
+        let other_content = sent.bind("root", b"reboot");
+        assert_eq!(bound.as_bytes(), other_content.as_bytes());
+        assert_ne!(bound.digest(), other_content.digest());
+
+        for id in [sent, bound] {
+            let text = serde_json::to_string(&id).expect("it is encoded");
+            assert_eq!(serde_json::from_str::<RequestId>(&text).expect("it is decoded"), id);
+        }
     }
 }

@@ -154,6 +154,13 @@ pub(crate) fn describe(index: &Index, command: &Command) -> (String, String) {
         Command::Settings(SettingsCommand::Set { name, value }) => ("config.set", format!("{name} = {value}")),
         Command::Level { level } => ("level.raise", level.to_string()),
         Command::Secret(SecretCommand::Want { epoch }) => ("secret.rotate", format!("the one after {epoch}")),
+        Command::Secret(SecretCommand::Draw(drawn)) => {
+            ("secret.draw", format!("{}, signed by master {}", drawn.epoch, drawn.drawer))
+        }
+        Command::Secret(SecretCommand::Accuse(accusation)) => (
+            "ca.wrong-part",
+            format!("dealt by master {}, reported by master {}", accusation.dealer, accusation.witness),
+        ),
         Command::Secret(SecretCommand::Rotate { epoch, .. }) => ("secret.put", epoch.to_string()),
         Command::Secret(SecretCommand::Share { holders, .. }) => {
             let holders: Vec<String> = holders.iter().map(ToString::to_string).collect();

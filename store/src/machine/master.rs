@@ -122,7 +122,7 @@ fn check(listed: &Directory, cluster: ClusterId) -> Result<(), Refused> {
     Ok(())
 }
 
-fn unfounded() -> Refused {
+pub(super) fn unfounded() -> Refused {
     Refused::NotFound("there is no cluster yet; run `saltern-master init`".into())
 }
 
@@ -156,6 +156,11 @@ fn join(tx: &mut Tx<'_>, secret_hash: &[u8; 32], name: &str, public_key: PublicK
     let token = master::token(&tx.over, secret_hash)?.ok_or_else(|| refuse("the join token is unknown or used up"))?;
     if token.expires <= tx.time {
         return Err(refuse(&format!("the join token ended at {}", token.expires)).into());
+    }
+    // A master that was just removed can still derive every join token. All of them end with the rotation.
+    let secrets = meta::secrets(&tx.over)?;
+    if secrets.wanted > secrets.epoch {
+        return Err(refuse("the state secret is being changed, which ends every join token").into());
     }
     let listed = listed(tx)?;
     let mut stale = Vec::new();
@@ -346,6 +351,13 @@ fn replace_directory(tx: &mut Tx<'_>, directory: &Signed<Directory>) -> Result<R
     }
     if removed {
         super::secret::want_anew(tx)?;
+        // The removed master may have begun a join of its own, to complete it later and be given the new secret.
+        for (id, row) in &rows {
+            let replaces_listed = row.replaces.is_some_and(|gone| next.master(gone).is_some());
+            if held.master(*id).is_none() && next.master(*id).is_none() && !replaces_listed {
+                master::delete(&mut tx.over, *id);
+            }
+        }
     }
     put_directory(tx, directory);
     Ok(Reply::Done)

@@ -1,7 +1,7 @@
 //! The only place where the truth changes.
 //!
 //! ```text
-//!   Proposal ─▶ time = max(stamp, last + 1 µs) ─▶ known request id? ─▶ first answer, no effects
+//!   Proposal ─▶ time = max(stamp, last + 1 µs) ─▶ known request id? ─▶ first answer, or a refusal for another request; no effects
 //!                                               └▶ key · minion · job · rolling · record · mine · master · settings · secret · access · audit · tick
 //!                                                    └▶ Applied (the answer)  +  Vec<Effect> (hints)  +  rows in the overlay
 //! ```
@@ -189,6 +189,6 @@ fn remember(tx: &mut Tx<'_>, request: RequestId, applied: &Applied) {
             Answer::Whole(applied.clone())
         }
     };
-    table::request::put(&mut tx.over, request, &RequestRow { answer, revision: tx.entry });
+    table::request::put(&mut tx.over, request, &RequestRow { answer, revision: tx.entry, digest: request.digest() });
     timeline::put(&mut tx.over, Due::Request, tx.time, request.as_bytes());
 }

@@ -56,6 +56,7 @@ pub(super) fn apply(tx: &mut Tx<'_>, cluster: ClusterId, ca: CaRow, directory: &
     let next_id = tx.index.next_master.max(founder.id.0.saturating_add(1)).saturating_add(IDS_SKIPPED);
     masters::put_next_master(tx, next_id);
     super::secret::hold_alone(tx, founder.id, ca.public_key)?;
+    super::secret::forget_drawn(tx)?;
     let row = CaRow { cluster, ..ca };
     meta::put_ca(&mut tx.over, &row);
     tx.index.ca = Some(row);

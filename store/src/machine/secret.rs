@@ -2,7 +2,7 @@
 //!
 //! The truth holds numbers and what is sealed, never a secret. `wanted` is above `epoch` while a rotation is due or under way.
 //! A master that leaves raises `wanted` by one, whatever it is: a secret that was handed out before, and may have reached
-//! the one that left, is followed by another one.
+//! the one that left, never comes into force. The next secret is first committed to ([`DrawnSecret`]), and then put in force.
 //!
 //! The CA's key is shared among the voters ([`saltern_wire::crypto::threshold`]). Which shares are to be dealt, by whom and to
 //! whom, is decided here, so that a dealer gives parts of nothing else.
@@ -10,10 +10,11 @@
 use super::{Stop, Tx};
 use crate::command::{Refused, Reply, SecretCommand};
 use crate::error::StoreError;
+use crate::secret::DrawnSecret;
 use crate::table::{master, meta};
 use saltern_wire::MasterId;
 use saltern_wire::crypto::PublicKey;
-use saltern_wire::crypto::threshold::{Custody, Holders, Sharing};
+use saltern_wire::crypto::threshold::{Accusation, Custody, DealerCommitment, Holders, Sharing, public_share};
 use saltern_wire::master::Role;
 use std::collections::BTreeSet;
 
@@ -29,35 +30,66 @@ pub(super) fn apply(tx: &mut Tx<'_>, command: &SecretCommand) -> Result<Reply, S
             }
             Ok(Reply::Done)
         }
-        SecretCommand::Rotate { epoch, secret_check } => {
-            if *epoch != held.epoch + 1 {
-                let cause = format!("the state secret {} is in force, {epoch} does not follow it", held.epoch);
-                return Err(Refused::Conflict(cause).into());
-            }
-            if secret_check.is_empty() || secret_check.len() > CHECK_BYTES_MAX {
-                let found = secret_check.len();
-                let cause = format!("the check of a state secret has 1 to {CHECK_BYTES_MAX} bytes, this one {found}");
-                return Err(Refused::Invalid(cause).into());
-            }
-            let Some(mut ca) = tx.index.ca.clone() else {
-                return Err(Refused::NotFound("there is no cluster yet; run `saltern-master init`".into()).into());
-            };
-            ca.secret_check.clone_from(secret_check);
-            meta::put_ca(&mut tx.over, &ca);
-            tx.index.ca = Some(ca);
-            meta::put_secrets(&mut tx.over, meta::SecretsRow { epoch: *epoch, wanted: held.wanted.max(*epoch) });
-            end_tokens(tx)?;
-            Ok(Reply::Done)
+        SecretCommand::Draw(drawn) => draw(tx, held, drawn),
+        SecretCommand::Rotate { epoch, secret_check } => rotate(tx, held, *epoch, secret_check),
+        SecretCommand::Share { dealers, holders, number, commitments } => {
+            share(tx, Sharing::new(*number, dealers.clone(), holders.clone()), commitments)
         }
-        SecretCommand::Share { dealers, holders } => share(tx, dealers, holders),
+        SecretCommand::Accuse(accusation) => accuse(tx, *accusation),
         SecretCommand::Shared { holders } => shared(tx, holders),
     }
+}
+
+fn draw(tx: &mut Tx<'_>, held: meta::SecretsRow, drawn: &DrawnSecret) -> Result<Reply, Stop> {
+    let epoch = drawn.epoch;
+    if epoch != held.epoch + 1 || epoch > held.wanted {
+        let cause = format!("the state secret {} is in force, and {epoch} is not wanted as its successor", held.epoch);
+        return Err(Refused::Conflict(cause).into());
+    }
+    if drawn.secret_check.is_empty() || drawn.secret_check.len() > CHECK_BYTES_MAX {
+        let found = drawn.secret_check.len();
+        let cause = format!("the check of a state secret has 1 to {CHECK_BYTES_MAX} bytes, this one {found}");
+        return Err(Refused::Invalid(cause).into());
+    }
+    if !drawn.is_signed_for(&super::master::held(tx)?) {
+        let cause =
+            format!("the state secret {epoch} is not signed by a master of the current directory: draw it again");
+        return Err(Refused::Conflict(cause).into());
+    }
+
+    meta::put_secrets(&mut tx.over, meta::SecretsRow { drawn: Some(drawn.clone()), ..held });
+    Ok(Reply::Done)
+}
+
+fn rotate(tx: &mut Tx<'_>, held: meta::SecretsRow, epoch: u64, secret_check: &[u8]) -> Result<Reply, Stop> {
+    let Some(drawn) = held.drawn.filter(|drawn| drawn.epoch == epoch && drawn.secret_check == secret_check) else {
+        let cause = format!("this state secret {epoch} is not the one that the log has committed to: draw it again");
+        return Err(Refused::Conflict(cause).into());
+    };
+
+    let mut ca = tx.index.ca.clone().ok_or_else(super::master::unfounded)?;
+    ca.secret_check = drawn.secret_check;
+    meta::put_ca(&mut tx.over, &ca);
+    tx.index.ca = Some(ca);
+
+    meta::put_secrets(&mut tx.over, meta::SecretsRow { epoch, wanted: held.wanted, drawn: None });
+    end_tokens(tx)?;
+    Ok(Reply::Done)
+}
+
+/// Drops the commitment to the next secret, because a master that is no longer trusted may know that secret.
+pub(super) fn forget_drawn(tx: &mut Tx<'_>) -> Result<(), StoreError> {
+    let held = meta::secrets(&tx.over)?;
+    if held.drawn.is_some() {
+        meta::put_secrets(&mut tx.over, meta::SecretsRow { drawn: None, ..held });
+    }
+    Ok(())
 }
 
 /// All of the CA's key is with one master: the founder, or the one that carries the truth on alone.
 pub(super) fn hold_alone(tx: &mut Tx<'_>, holder: MasterId, ca: PublicKey) -> Result<(), StoreError> {
     let number = meta::ca_custody(&tx.over)?.map_or(1, |held| held.next_number());
-    let row = Custody { holders: Holders::alone(number, holder, ca), sharing: None };
+    let row = Custody::of(Holders::alone(number, holder, ca));
     meta::put_ca_custody(&mut tx.over, &row);
     Ok(())
 }
@@ -67,8 +99,9 @@ fn ca_custody(tx: &Tx<'_>) -> Result<Custody, Stop> {
     Ok(meta::ca_custody(&tx.over)?.ok_or_else(missing)?)
 }
 
-fn share(tx: &mut Tx<'_>, dealers: &[MasterId], holders: &[MasterId]) -> Result<Reply, Stop> {
+fn share(tx: &mut Tx<'_>, sharing: Sharing, commitments: &[DealerCommitment]) -> Result<Reply, Stop> {
     let held = ca_custody(tx)?;
+    let Sharing { number, dealers, holders, threshold } = &sharing;
     let (dealing, holding): (BTreeSet<_>, BTreeSet<_>) = (dealers.iter().collect(), holders.iter().collect());
     let fit = dealing.len() == dealers.len() && dealing.iter().all(|dealer| held.holders.contains(**dealer));
     if !fit || dealers.len() != usize::from(held.holders.threshold) {
@@ -80,20 +113,44 @@ fn share(tx: &mut Tx<'_>, dealers: &[MasterId], holders: &[MasterId]) -> Result<
     if !listed || holders.is_empty() {
         return Err(Refused::Invalid("the CA's key is held by masters of the directory only, each once".into()).into());
     }
-    let threshold = u16::try_from(holders.len() / 2 + 1).unwrap_or(u16::MAX);
     // Holders leave by a directory, which a majority signs and the audit log shows, and not on the leader's word alone.
     let stays = |holder: MasterId| directory.master(holder).is_some_and(|record| record.role == Role::Voter);
     let staying = held.holders.shares.iter().filter(|(holder, _)| stays(*holder)).count();
-    if usize::from(threshold) <= staying / 2 {
+    if usize::from(*threshold) <= staying / 2 {
         let cause = format!(
             "{threshold} masters would sign with the CA's key while the directory lists {staying} of its holders as voters: \
              remove or demote masters first"
         );
         return Err(Refused::Conflict(cause).into());
     }
-    let number = held.next_number();
-    let sharing = Sharing { number, dealers: dealers.to_vec(), holders: holders.to_vec(), threshold };
-    meta::put_ca_custody(&mut tx.over, &Custody { sharing: Some(sharing), ..held });
+
+    if *number != held.next_number() {
+        let cause = format!("the next sharing of the CA's key has the number {}, not {number}", held.next_number());
+        return Err(Refused::Conflict(cause).into());
+    }
+    for (at, dealer) in dealers.iter().enumerate() {
+        if !commitments.get(at).is_some_and(|commitment| commitment.fits_share(*dealer, &held.holders, &sharing)) {
+            let cause = format!("the sharing has no commitment that fits the share of the dealer {dealer}");
+            return Err(Refused::Invalid(cause).into());
+        }
+    }
+
+    let commitments = commitments[..dealers.len()].to_vec();
+    meta::put_ca_custody(&mut tx.over, &Custody { sharing: Some(sharing), commitments, ..held });
+    Ok(Reply::Done)
+}
+
+fn accuse(tx: &mut Tx<'_>, accusation: Accusation) -> Result<Reply, Stop> {
+    let mut held = ca_custody(tx)?;
+    if !held.holders.contains(accusation.dealer) {
+        let cause = format!("master {} holds no share of the CA's key, so it has not dealt", accusation.dealer);
+        return Err(Refused::Conflict(cause).into());
+    }
+
+    // One report for each holder bounds the row.
+    held.accusations.retain(|earlier| earlier.dealer != accusation.dealer && held.holders.contains(earlier.dealer));
+    held.accusations.push(accusation);
+    meta::put_ca_custody(&mut tx.over, &held);
     Ok(Reply::Done)
 }
 
@@ -107,17 +164,19 @@ fn shared(tx: &mut Tx<'_>, holders: &Holders) -> Result<Reply, Stop> {
     let fit = ids.len() == holders.shares.len() && ids.iter().all(|holder| sharing.holders.contains(holder));
     let ca = tx.index.ca.as_ref().map(|ca| ca.public_key);
     let made_up = ca.is_some_and(|ca| holders.fit(&ca).is_ok());
-    if !fit || holders.threshold != sharing.threshold || !made_up {
+    let as_committed =
+        || holders.shares.iter().all(|(holder, public)| public_share(&held.commitments, *holder) == Ok(*public));
+    if !fit || holders.threshold != sharing.threshold || !made_up || !as_committed() {
         return Err(Refused::Invalid("these are not the shares of the CA's key that were to be dealt".into()).into());
     }
-    meta::put_ca_custody(&mut tx.over, &Custody { holders: holders.clone(), sharing: None });
+    meta::put_ca_custody(&mut tx.over, &Custody { accusations: held.accusations, ..Custody::of(holders.clone()) });
     Ok(Reply::Done)
 }
 
-/// A master has left: the secret that it knows is to go.
+/// A master has left: the secret that it knows is to go, and so is one that it may have been handed.
 pub(super) fn want_anew(tx: &mut Tx<'_>) -> Result<(), Stop> {
     let held = meta::secrets(&tx.over)?;
-    meta::put_secrets(&mut tx.over, meta::SecretsRow { wanted: held.wanted.max(held.epoch) + 1, ..held });
+    meta::put_secrets(&mut tx.over, meta::SecretsRow { wanted: held.wanted.max(held.epoch) + 1, drawn: None, ..held });
     Ok(())
 }
 

@@ -75,10 +75,13 @@ impl Encoded for DirectoryRow {
 }
 
 /// Which state secret is in force, and which one is to be.
-#[derive(Debug, Clone, Copy, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub(crate) struct SecretsRow {
     pub(crate) epoch: u64,
     pub(crate) wanted: u64,
+    /// The secret that is being handed out.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub(crate) drawn: Option<crate::secret::DrawnSecret>,
 }
 
 impl Encoded for SecretsRow {

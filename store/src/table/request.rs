@@ -1,6 +1,6 @@
 //! First answers by request id: what makes a retried write harmless.
 
-use crate::command::Applied;
+use crate::command::{Applied, Refused};
 use crate::error::StoreError;
 use crate::kv::Table;
 use crate::table::overlay::{Overlay, Read};
@@ -23,14 +23,24 @@ pub(crate) struct RequestRow {
     pub(crate) answer: Answer,
     /// Log index of the command that it answered.
     pub(crate) revision: u64,
+    /// The digest of the request that was answered ([`RequestId::digest`]).
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub(crate) digest: Option<u64>,
 }
 
 impl Encoded for RequestRow {
     const KIND: u8 = 71;
 }
 
+/// Returns the first answer under this id. If that answered a different request, the row holds a refusal instead.
 pub(crate) fn get(read: &impl Read, request: RequestId) -> Result<Option<RequestRow>, StoreError> {
-    super::get(read, Table::Requests, &super::key(&[request.as_bytes()]))
+    let mut found: Option<RequestRow> = super::get(read, Table::Requests, &super::key(&[request.as_bytes()]))?;
+    if let Some(row) = &mut found
+        && row.digest != request.digest()
+    {
+        row.answer = Answer::Whole(Err(Refused::RequestIdReused));
+    }
+    Ok(found)
 }
 
 pub(crate) fn put(over: &mut Overlay, request: RequestId, row: &RequestRow) {

@@ -98,6 +98,11 @@ impl Tables {
         })
     }
 
+    /// Returns the commitment to the next state secret, while that secret is being handed out.
+    pub fn drawn_secret(&self) -> Result<Option<crate::secret::DrawnSecret>, StoreError> {
+        self.reading(|live| Ok(meta::secrets(&live.kv)?.drawn))
+    }
+
     /// Who holds the CA's key; `None` before the cluster was founded.
     pub fn ca_custody(&self) -> Result<Option<Custody>, StoreError> {
         self.reading(|live| meta::ca_custody(&live.kv))
@@ -152,6 +157,7 @@ impl Tables {
     }
 
     /// What the request was answered first, and at which revision; `None` if it was never applied or 24 h have passed.
+    /// The answer is [`crate::command::Refused::RequestIdReused`] if the id was used for a different request.
     pub fn answer_to(&self, request: RequestId) -> Result<Option<(Revision, Applied)>, StoreError> {
         self.reading(|live| {
             let Some(row) = request::get(&live.kv, request)? else { return Ok(None) };

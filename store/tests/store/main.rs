@@ -20,6 +20,7 @@ mod laws;
 mod levels;
 mod logs;
 mod marks;
+mod requests;
 mod retention;
 mod rolling;
 mod rot;

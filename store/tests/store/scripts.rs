@@ -5,14 +5,15 @@
 //! `lead SECONDS` does so with the ticks of a leader; jobs and tokens have names.
 
 use crate::world::{
-    Bench, World, ca, digest, directory, facts, fingerprint, found, here, id, job, mine, outcome, parts, public_key,
-    set, sign,
+    Bench, World, ca, digest, directory, facts, fingerprint, found, here, id, identity, job, mine, outcome, parts,
+    public_key, set, sign,
 };
 use goldenscript::{ArgumentConsumer, Context};
 use saltern_store::AppliedEntry;
 use saltern_store::command::{
-    Command, Effect, JobCommand, KeyCommand, MasterCommand, MineAffirmation, MineCommand, Reply,
+    Command, Effect, JobCommand, KeyCommand, MasterCommand, MineAffirmation, MineCommand, Reply, SecretCommand,
 };
+use saltern_store::secret::DrawnSecret;
 use saltern_wire::crypto::Signed;
 use saltern_wire::job::{Outcome, OutcomeKind, ReturnPart};
 use saltern_wire::key::KeyRecord;
@@ -211,6 +212,14 @@ impl Stage {
                 let (ttl_ms, uses) = (ttl.parse::<u64>()? * 1000, uses.parse()?);
                 Command::Master(MasterCommand::Token { secret_hash: hash(next(args)?), ttl_ms, uses })
             }
+            "draw" => {
+                let epoch = next(args)?.parse()?;
+                let listed = self.worlds[0].state.directory().ok_or("there is no cluster")?.peek()?;
+                let drawer = &listed.masters[0];
+                let drawn = DrawnSecret::new(epoch, vec![7], &listed, drawer.id, &identity(&drawer.name, 0));
+                Command::Secret(SecretCommand::Draw(drawn))
+            }
+            "rotate" => Command::Secret(SecretCommand::Rotate { epoch: next(args)?.parse()?, secret_check: vec![7] }),
             "join" => {
                 let number = args.take_key("key").unwrap_or("0").parse()?;
                 let (secret_hash, name) = (hash(next(args)?), next(args)?);

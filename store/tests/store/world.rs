@@ -122,9 +122,14 @@ pub fn id(name: &str) -> MinionId {
 
 /// A key that belongs to `name`; another `number` is another key.
 pub fn public_key(name: &str, number: u8) -> PublicKey {
+    identity(name, number).public_key()
+}
+
+/// The secret half of [`public_key`].
+pub fn identity(name: &str, number: u8) -> Identity {
     let mut seed = *blake3::hash(name.as_bytes()).as_bytes();
     seed[0] = number;
-    Identity::from_seed(seed).public_key()
+    Identity::from_seed(seed)
 }
 
 pub fn fingerprint(name: &str) -> Fingerprint {

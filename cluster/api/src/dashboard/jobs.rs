@@ -457,7 +457,7 @@ pub async fn change(
     PathPart(jid): PathPart,
     Extension(posted): Extension<Posted>,
 ) -> Result<Response, Refusal> {
-    let name = RequestName(posted.field("request").parse::<RequestId>()?);
+    let name = RequestName::new(posted.field("request").parse::<RequestId>()?);
     let (api, operator, part) = (Shared(api), Extension(operator), PathPart(jid.clone()));
     let fresh = match posted.field("what") {
         "kill" => Freshness::of(hold::kill(api, operator, part, name).await?).0,

@@ -271,7 +271,7 @@ pub async fn decide(
     let (mut changed, mut revision) = (0, 0);
     for (at, select) in keys.into_iter().enumerate() {
         let at = u32::try_from(at).unwrap_or(u32::MAX);
-        let name = RequestName(step_name(request, at.saturating_mul(STEPS_OF_ONE)));
+        let name = RequestName::new(step_name(request, at.saturating_mul(STEPS_OF_ONE)));
         // The question named the key in the state that it is in: whatever that is, it is what was decided about.
         let wanted = JsonBody(KeyDecision { select, include_decided: true });
         let (api, operator) = (Shared(Arc::clone(&api)), Extension(operator.clone()));

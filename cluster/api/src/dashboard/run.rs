@@ -201,7 +201,8 @@ pub async fn submit(
         subset: None,
     };
     let answer =
-        job::submit(Shared(api), Extension(operator), RequestName(request), HeaderMap::new(), JsonBody(submit)).await?;
+        job::submit(Shared(api), Extension(operator), RequestName::new(request), HeaderMap::new(), JsonBody(submit))
+            .await?;
     let (fresh, submitted) = Freshness::of(answer);
     Ok(redirect(&Path::to("/ui/jobs").part(submitted.jid).ask("revision", fresh.revision)))
 }

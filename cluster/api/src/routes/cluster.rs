@@ -97,9 +97,10 @@ pub(super) async fn probe_members(api: &Api) -> Probes {
 pub async fn join_token(
     Shared(api): Shared<Arc<Api>>,
     Extension(operator): Extension<Operator>,
-    RequestName(name): RequestName,
+    name: RequestName,
     JsonBody(request): JsonBody<JoinTokenRequest>,
 ) -> Answered<JoinTokenView> {
+    let name = name.bind(&api, &operator, "cluster.join-token", &request)?;
     let (view, _) = grant::create_token(&api.truth, Some(operator.actor()), &api.credentials, &request, name).await?;
     tracing::info!(uses = request.uses, expires = %view.expires, operator = operator.name, "made a join token");
     Ok(api.answer(view))
@@ -109,14 +110,17 @@ pub async fn join_token(
 pub async fn join(
     Shared(api): Shared<Arc<Api>>,
     Extension(client): Extension<Client>,
-    RequestName(name): RequestName,
+    name: RequestName,
     JsonBody(request): JsonBody<JoinRequest>,
 ) -> Answered<JoinGrant> {
     let Some(_place) = api.joins.take(client.clone(), 1) else {
         return Err(Refusal::new(FailureCode::Busy, "other machines are joining through this master: try again"));
     };
     let granted = match grant::examine_join(&api.truth, &request).await {
-        Ok(applicant) => grant::issue(&api.truth, &api.credentials, &applicant, Some(name)).await,
+        Ok(applicant) => {
+            let name = name.bind_joiner(&api, &request)?;
+            grant::issue(&api.truth, &api.credentials, &applicant, Some(name)).await
+        }
         Err(refusal) => {
             api.truth.note_refused_joiner(RefusedJoiner::Stranger(client), &request.joiner.name, &refusal).await;
             Err(refusal)

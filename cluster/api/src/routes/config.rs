@@ -21,9 +21,10 @@ pub async fn set(
     Shared(api): Shared<Arc<Api>>,
     Extension(operator): Extension<Operator>,
     PathPart(setting): PathPart,
-    RequestName(name): RequestName,
+    name: RequestName,
     JsonBody(value): JsonBody<Value>,
 ) -> Answered<Settings> {
+    let name = name.bind(&api, &operator, "config.set", &(&setting, &value))?;
     let commands = settings::plan_change(&api.truth, &setting, &value).map_err(|error| refusal(&error))?;
     for (step, command) in (0..).zip(commands) {
         api.propose(&operator, command, step_name(name, step)).await?.applied?;

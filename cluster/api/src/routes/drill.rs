@@ -35,7 +35,7 @@ pub async fn show(Shared(api): Shared<Arc<Api>>, _: Fresh) -> Answered<DrillView
 pub async fn ask(
     Shared(api): Shared<Arc<Api>>,
     Extension(operator): Extension<Operator>,
-    RequestName(name): RequestName,
+    name: RequestName,
     JsonBody(request): JsonBody<DrillRequest>,
 ) -> Answered<DrillView> {
     let drill = of(&api)?.clone();
@@ -75,6 +75,7 @@ pub async fn ask(
         }
         DrillRequest::Canary { drill: id, value } => {
             drill.with(|active_faults, now| active_faults.require(&id, now))?;
+            let name = name.bind(&api, &operator, "drill.canary", &(&id, value))?;
             let command = Command::Settings(SettingsCommand::Set { name: "drill_canary".into(), value: json!(value) });
             // Without an actor: the audit log has room for what people do, and an hour of canary writes would fill it.
             let entry = api.truth.propose_as(None, Lane::Control, command, Some(name), api.left()).await?;

@@ -20,9 +20,10 @@ pub async fn list(Shared(api): Shared<Arc<Api>>, _: Fresh) -> Answered<Vec<Enrol
 pub async fn allow(
     Shared(api): Shared<Arc<Api>>,
     Extension(operator): Extension<Operator>,
-    RequestName(name): RequestName,
+    name: RequestName,
     JsonBody(request): JsonBody<EnrolmentRequest>,
 ) -> Answered<Vec<TokenId>> {
+    let name = name.bind(&api, &operator, "enrolment.allow", &request)?;
     let ids = request.keys.iter().map(id_of).collect();
     let command = Command::Key(KeyCommand::Enrolment(EnrolmentCommand::Allow(request)));
     api.propose(&operator, command, name).await?.applied?;
@@ -34,9 +35,10 @@ pub async fn revoke(
     Shared(api): Shared<Arc<Api>>,
     Extension(operator): Extension<Operator>,
     PathPart(id): PathPart,
-    RequestName(name): RequestName,
+    name: RequestName,
 ) -> Answered<TokenId> {
     let id = id.parse::<TokenId>().map_err(|error| Refusal::new(FailureCode::Invalid, error.to_string()))?;
+    let name = name.bind(&api, &operator, "enrolment.revoke", &id)?;
     api.propose(&operator, Command::Key(KeyCommand::Enrolment(EnrolmentCommand::Revoke(id))), name).await?.applied?;
     Ok(api.answer(id))
 }

@@ -1,17 +1,18 @@
 //! Extractors that need the master's state: the request id of a write, and the freshness that a read asks for.
 
-use crate::http::Query;
 use crate::http::asking::asking;
 use crate::http::refusal::Refusal;
+use crate::http::{Operator, Query};
 use crate::routes::Api;
 use axum::extract::FromRequestParts;
 use axum::http::request::Parts;
 use saltern_consensus::truth::ProposeError;
-use saltern_wire::api::{FailureCode, REQUEST_HEADER};
+use saltern_store::command::Refused;
+use saltern_wire::api::{FailureCode, JoinRequest, REQUEST_HEADER};
 use saltern_wire::io::draw;
 use saltern_wire::{RequestId, Revision};
 use schemars::JsonSchema;
-use serde::Deserialize;
+use serde::{Deserialize, Serialize};
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -22,8 +23,54 @@ pub const FRESH_TIMEOUT: Duration = Duration::from_secs(5);
 /// once, one that is cut off should say so soon.
 const CUT_OFF_TIMEOUT: Duration = Duration::from_secs(1);
 
-/// The name of a write, from its header. Without one a name is drawn, and a retry is another write.
-pub struct RequestName(pub RequestId);
+/// The request id that a client sent with a write. Without one an id is drawn, and a retry is another write.
+///
+/// Clients choose these ids freely, so a handler gets at the id only by binding it to the caller and the request.
+pub struct RequestName(RequestId);
+
+impl RequestName {
+    /// Wraps the id that a form of the web UI sent.
+    pub fn new(sent: RequestId) -> Self {
+        Self(sent)
+    }
+
+    /// Returns the id under which `operator` does `action` with these `arguments`.
+    ///
+    /// `arguments` are what the client sent and sends again in a retry, never what a master resolved or drew. Their digest goes into
+    /// the log, so they must not hold a secret that could be guessed.
+    ///
+    /// Fails with `Conflict` if `operator` has used the id for a different request. This master may not know that yet; then the
+    /// state machine refuses the proposal in the same words.
+    pub fn bind(
+        self,
+        api: &Api,
+        operator: &Operator,
+        action: &str,
+        arguments: &impl Serialize,
+    ) -> Result<RequestId, Refusal> {
+        let caller = match operator.token {
+            Some(token) => format!("token {token}"),
+            None => format!("user {}", operator.name),
+        };
+        self.bind_to(api, &caller, action, arguments)
+    }
+
+    /// Does the same as [`RequestName::bind`] for a machine that joins as a master, which is known by its key.
+    pub fn bind_joiner(self, api: &Api, request: &JoinRequest) -> Result<RequestId, Refusal> {
+        self.bind_to(api, &format!("joiner {}", request.joiner.public_key.fingerprint()), "cluster.join", request)
+    }
+
+    fn bind_to(self, api: &Api, caller: &str, action: &str, arguments: &impl Serialize) -> Result<RequestId, Refusal> {
+        let content = serde_json::to_vec(&(action, arguments))
+            .map_err(|error| Refusal::new(FailureCode::Internal, error.to_string()))?;
+        let bound = self.0.bind(caller, &content);
+
+        if let Some((_, Err(reused @ Refused::RequestIdReused))) = api.truth.tables().answer_to(bound)? {
+            return Err(reused.into());
+        }
+        Ok(bound)
+    }
+}
 
 impl FromRequestParts<Arc<Api>> for RequestName {
     type Rejection = Refusal;

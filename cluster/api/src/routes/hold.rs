@@ -12,24 +12,27 @@ use axum::Extension;
 use axum::extract::State as Shared;
 use roaring::RoaringBitmap;
 use saltern_store::command::{Command, JobCommand};
+use saltern_wire::JobId;
 use saltern_wire::api::{FailureCode, Killed};
 use saltern_wire::job::Progress;
 use saltern_wire::rolling::BatchView;
-use saltern_wire::{JobId, RequestId};
 use std::sync::Arc;
 
 /// The step of a kill that holds turns back while it is looked up who has it.
 const STEP_HOLD: u32 = 2;
 
-/// The step of a kill that ends the job for those who have not accepted it. Its other step has the request's own name.
-const STEP_END: u32 = 1;
+/// The step of a kill that ends the job for those who have not accepted it. Every kill takes it, so it has the request's own name.
+const STEP_END: u32 = 0;
+
+/// The step of a kill that asks minions to stop the job.
+const STEP_STOP: u32 = 1;
 
 /// `POST /v1/jobs/{jid}/pause`
 pub async fn pause(
     Shared(api): Shared<Arc<Api>>,
     Extension(operator): Extension<Operator>,
     PathPart(jid): PathPart,
-    RequestName(name): RequestName,
+    name: RequestName,
 ) -> Answered<BatchView> {
     hold(&api, jid.parse()?, true, &operator, name).await
 }
@@ -39,12 +42,13 @@ pub async fn resume(
     Shared(api): Shared<Arc<Api>>,
     Extension(operator): Extension<Operator>,
     PathPart(jid): PathPart,
-    RequestName(name): RequestName,
+    name: RequestName,
 ) -> Answered<BatchView> {
     hold(&api, jid.parse()?, false, &operator, name).await
 }
 
-async fn hold(api: &Arc<Api>, jid: JobId, paused: bool, operator: &Operator, name: RequestId) -> Answered<BatchView> {
+async fn hold(api: &Arc<Api>, jid: JobId, paused: bool, operator: &Operator, name: RequestName) -> Answered<BatchView> {
+    let name = name.bind(api, operator, if paused { "job.pause" } else { "job.resume" }, &jid)?;
     let by = operator.name.clone();
     let committed = api.propose(operator, Command::Job(JobCommand::Pause { jid, paused, by }), name).await?;
     committed.applied?;
@@ -60,14 +64,16 @@ pub async fn kill(
     Shared(api): Shared<Arc<Api>>,
     Extension(operator): Extension<Operator>,
     PathPart(jid): PathPart,
-    RequestName(name): RequestName,
+    name: RequestName,
 ) -> Answered<Killed> {
     let jid: JobId = jid.parse()?;
-    if let Some(submitted) = submitted_before(&api, name)? {
+    let name = name.bind(&api, &operator, "job.kill", &jid)?;
+    if let Some(submitted) = submitted_before(&api, step_name(name, STEP_STOP))? {
         let spared = spared(&api, jid)?;
         return Ok(api.answer(Killed { killed: jid, spared, jid: Some(submitted.jid), targeted: submitted.targeted }));
     }
-    let ended_before = api.truth.tables().answer_to(step_name(name, STEP_END))?.is_some();
+    let ended = api.truth.tables().answer_to(step_name(name, STEP_END))?;
+    let ended_before = ended.map(|(_, applied)| applied).transpose()?.is_some();
     if api.truth.tables().batch_of(&jid).is_some_and(|batch| batch.stand.ending.is_none()) && !ended_before {
         // Pause first: a minion whose turn came between the read and the kill would run the job and not be asked to stop. If the pause
         // is refused, the job has ended meanwhile and no more turns come.
@@ -95,7 +101,7 @@ pub async fn kill(
     if running.is_empty() {
         return Ok(api.answer(Killed { killed: jid, spared, jid: None, targeted: Vec::new() }));
     }
-    let (submitted, _) = api.jobs.kill(jid, running, operator.actor(), name, api.left()).await?;
+    let (submitted, _) = api.jobs.kill(jid, running, operator.actor(), step_name(name, STEP_STOP), api.left()).await?;
     Ok(api.answer(Killed { killed: jid, spared, jid: Some(submitted.jid), targeted: submitted.targeted }))
 }
 

@@ -72,12 +72,13 @@ pub struct ReturnPage {
 pub async fn submit(
     Shared(api): Shared<Arc<Api>>,
     Extension(operator): Extension<Operator>,
-    RequestName(name): RequestName,
+    name: RequestName,
     headers: HeaderMap,
     JsonBody(submit): JsonBody<Submit>,
 ) -> Answered<Submitted> {
     // One that cannot be read is passed over, as the recommendation says.
     let trace = headers.get(TRACE_HEADER).and_then(|text| text.to_str().ok()?.parse::<TraceParent>().ok());
+    let name = name.bind(&api, &operator, "job.start", &submit)?;
     if let Some(submitted) = submitted_before(&api, name)? {
         return Ok(api.answer(submitted));
     }

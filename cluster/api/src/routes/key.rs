@@ -11,10 +11,10 @@ use axum::Extension;
 use axum::extract::State as Shared;
 use saltern_store::Tables;
 use saltern_store::command::{Command, KeyCommand, Reply};
+use saltern_wire::MinionId;
 use saltern_wire::api::{FailureCode, KeyChanges, KeyDecision, KeySelection, KeyView};
 use saltern_wire::crypto::Fingerprint;
 use saltern_wire::key::{KeyRecord, KeyState, remedy_for_clone};
-use saltern_wire::{MinionId, RequestId};
 use std::sync::Arc;
 
 /// Keys in one log entry: an entry has to stay below its limit with the longest ids there are.
@@ -81,7 +81,7 @@ pub async fn list(
 pub async fn accept(
     Shared(api): Shared<Arc<Api>>,
     Extension(operator): Extension<Operator>,
-    RequestName(name): RequestName,
+    name: RequestName,
     JsonBody(decision): JsonBody<KeyDecision>,
 ) -> Answered<KeyChanges> {
     decide(&api, Decision::Accept, &decision, operator, name).await
@@ -91,7 +91,7 @@ pub async fn accept(
 pub async fn reject(
     Shared(api): Shared<Arc<Api>>,
     Extension(operator): Extension<Operator>,
-    RequestName(name): RequestName,
+    name: RequestName,
     JsonBody(decision): JsonBody<KeyDecision>,
 ) -> Answered<KeyChanges> {
     decide(&api, Decision::Reject, &decision, operator, name).await
@@ -101,7 +101,7 @@ pub async fn reject(
 pub async fn delete(
     Shared(api): Shared<Arc<Api>>,
     Extension(operator): Extension<Operator>,
-    RequestName(name): RequestName,
+    name: RequestName,
     JsonBody(decision): JsonBody<KeyDecision>,
 ) -> Answered<KeyChanges> {
     decide(&api, Decision::Delete, &decision, operator, name).await
@@ -112,8 +112,15 @@ async fn decide(
     decision: Decision,
     wanted: &KeyDecision,
     operator: Operator,
-    name: RequestId,
+    name: RequestName,
 ) -> Answered<KeyChanges> {
+    let action = match decision {
+        Decision::Accept => "key.accept",
+        Decision::Reject => "key.reject",
+        Decision::Delete => "key.delete",
+    };
+    let name = name.bind(api, &operator, action, wanted)?;
+
     let mut changed = Vec::new();
     // A retry first finds what the steps of the first attempt did: the selection would mean something else by now.
     let mut step = 0;

@@ -5,10 +5,13 @@ use crate::http::{JsonBody, Operator, Refusal};
 use crate::routes::extract::{Fresh, RequestName};
 use axum::Extension;
 use axum::extract::State as Shared;
+use saltern_consensus::ca::sharing;
 use saltern_members::membership::change::MemberAdmin;
 use saltern_store::command::{Command, SecretCommand};
 use saltern_wire::api::FailureCode;
-use saltern_wire::api::member::{MemberAnswer, MemberRequest, SecretsView, TransferAnswer, TransferRequest};
+use saltern_wire::api::member::{
+    MemberAnswer, MemberRequest, SecretsView, TransferAnswer, TransferRequest, WrongDealer,
+};
 use saltern_wire::master::master_name;
 use std::sync::Arc;
 use std::time::Duration;
@@ -28,9 +31,11 @@ fn admin<'a>(api: &'a Api, operator: &Operator) -> MemberAdmin<'a> {
 pub async fn change(
     Shared(api): Shared<Arc<Api>>,
     Extension(operator): Extension<Operator>,
-    RequestName(name): RequestName,
+    name: RequestName,
     JsonBody(request): JsonBody<MemberRequest>,
 ) -> Answered<MemberAnswer> {
+    // A client that repeats the command plans again, so the version of the directory is no part of the request.
+    let name = name.bind(&api, &operator, "cluster.members", &(request.change, &request.master))?;
     let answer = admin(&api, &operator).change(&request, name).await?;
     if !request.dry_run {
         let (change, master) = (request.change, &answer.plan.name);
@@ -62,8 +67,9 @@ pub async fn secrets(Shared(api): Shared<Arc<Api>>, _: Fresh) -> Answered<Secret
 pub async fn rotate(
     Shared(api): Shared<Arc<Api>>,
     Extension(operator): Extension<Operator>,
-    RequestName(name): RequestName,
+    name: RequestName,
 ) -> Answered<SecretsView> {
+    let name = name.bind(&api, &operator, "secret.rotate", &())?;
     let before = api.truth.tables().secrets()?;
     let committed = api.propose(&operator, Command::Secret(SecretCommand::Want { epoch: before.epoch }), name).await?;
     committed.applied?;
@@ -95,5 +101,21 @@ fn secrets_view(api: &Api) -> Result<SecretsView, Refusal> {
     let (holders, missing): (Vec<_>, Vec<_>) =
         directory.masters.iter().map(|master| master.id).partition(|id| holds(*id));
     let names = |ids: Vec<_>| ids.into_iter().map(|id| master_name(Some(&directory), id)).collect();
-    Ok(SecretsView { epoch: secrets.epoch, wanted: secrets.wanted, holders: names(holders), missing: names(missing) })
+
+    let accusations = sharing::accusations(&api.truth).map_err(|cause| Refusal::new(FailureCode::Internal, cause))?;
+    let wrong_dealers = accusations
+        .iter()
+        .filter_map(|accusation| {
+            let dealer = directory.master(accusation.dealer)?.name.clone();
+            Some(WrongDealer { dealer, witness: master_name(Some(&directory), accusation.witness) })
+        })
+        .collect();
+
+    Ok(SecretsView {
+        epoch: secrets.epoch,
+        wanted: secrets.wanted,
+        holders: names(holders),
+        missing: names(missing),
+        wrong_dealers,
+    })
 }

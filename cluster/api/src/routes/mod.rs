@@ -8,7 +8,7 @@
 //! **Invariants.** An answer's revision is never older than anything in it, so that a client that hands it back never reads
 //! back in time; a list shows exactly that revision, so that the events after it are all that it lacks. Selections (which keys) are resolved
 //! against local state into exact names before anything is proposed. A write that is retried under its request id finds the
-//! first answer.
+//! first answer; request ids are bound to the caller and the request first ([`extract::RequestName`]).
 //!
 //! **It refuses** to hold a list in a stream: pages are bounded, streams are counted and end with the master.
 
@@ -366,5 +366,5 @@ pub(crate) fn step_name(request: RequestId, step: u32) -> RequestId {
     hasher.update(request.as_bytes()).update(&step.to_be_bytes());
     let mut bytes = [0; 16];
     hasher.finalize_xof().fill(&mut bytes);
-    RequestId::from_bytes(bytes)
+    request.with_bytes(bytes)
 }

@@ -167,8 +167,10 @@ impl Describe for MayPush {}
 
 impl Describe for RequestName {
     fn describe(operation: &mut Operation<'_>) {
-        operation
-            .header::<RequestId>(REQUEST_HEADER, "Names the write: a retry under that name finds the first answer");
+        operation.header::<RequestId>(
+            REQUEST_HEADER,
+            "Names the write: the same caller's retry finds the first answer, and a different request is refused",
+        );
     }
 }
 

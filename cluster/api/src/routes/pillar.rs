@@ -48,9 +48,10 @@ pub async fn label(
     Shared(api): Shared<Arc<Api>>,
     Extension(operator): Extension<Operator>,
     PathPart(id): PathPart,
-    RequestName(request): RequestName,
+    request: RequestName,
     JsonBody(change): JsonBody<LabelChange>,
 ) -> Answered<Labels> {
+    let request = request.bind(&api, &operator, "minion.label", &(&id, &change))?;
     let minion = MinionId::new(id)?;
     let removed: Labels = change.remove.iter().map(|name| (name.clone(), name.clone())).collect();
     check_labels(&change.set).and(check_labels(&removed)).map_err(invalid)?;
@@ -69,29 +70,47 @@ pub async fn secrets(Shared(api): Shared<Arc<Api>>, _: Fresh) -> Answered<Vec<Se
 pub async fn set_secret(
     Shared(api): Shared<Arc<Api>>,
     Extension(operator): Extension<Operator>,
-    RequestName(request): RequestName,
+    request: RequestName,
     JsonBody(SetSecret { name, value, readers }): JsonBody<SetSecret>,
 ) -> Answered<SecretRecord> {
     check_word("name of a secret", &name).and(readers.iter().try_for_each(Readers::check)).map_err(invalid)?;
-    let value = match value {
-        Some(value) => Some(seal(&api, &value).await?),
+    // A digest of the value would let a reader of the log test guesses. A retry's value is compared below instead.
+    let request = request.bind(&api, &operator, "secret.set", &(&name, value.is_some(), &readers))?;
+    let sealed = match &value {
+        Some(value) => Some(seal(&api, value).await?),
         None => None,
     };
-    let command = PillarCommand::SetSecret { name: name.clone(), value, readers };
-    api.propose(&operator, Command::Pillar(command), request).await?.applied?;
+    let command = PillarCommand::SetSecret { name: name.clone(), value: sealed, readers };
+    let committed = api.propose(&operator, Command::Pillar(command), request).await?;
+    committed.applied?;
+
     let gone =
         || Refusal::new(FailureCode::Conflict, format!("the secret {name} has been deleted since: set it again"));
-    Ok(api.answer(api.truth.tables().sealed_secret(&name)?.ok_or_else(gone)?.record))
+    let held = api.truth.tables().sealed_secret(&name)?.ok_or_else(gone)?;
+    if let Some(value) = &value
+        && held.record.set != committed.time
+    {
+        let opened = DataKeys::of(api.truth.tables(), &api.credentials.ring).and_then(|keys| keys.open(&held));
+        if *opened.map_err(|cause| Refusal::new(FailureCode::Busy, cause))? != *value {
+            let message = format!(
+                "the secret {name} has another value: this request id was already used for a different value, or the secret was \
+                 set again since. To set this value, use a new id"
+            );
+            return Err(Refusal::new(FailureCode::Conflict, message));
+        }
+    }
+    Ok(api.answer(held.record))
 }
 
 /// `POST /v1/secrets/delete`
 pub async fn delete_secret(
     Shared(api): Shared<Arc<Api>>,
     Extension(operator): Extension<Operator>,
-    RequestName(request): RequestName,
+    request: RequestName,
     JsonBody(secret): JsonBody<SecretName>,
 ) -> Answered<SecretName> {
     check_word("name of a secret", &secret.name).map_err(invalid)?;
+    let request = request.bind(&api, &operator, "secret.delete", &secret.name)?;
     let command = PillarCommand::DeleteSecret { name: secret.name.clone() };
     api.propose(&operator, Command::Pillar(command), request).await?.applied?;
     Ok(api.answer(secret))

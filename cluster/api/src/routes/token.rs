@@ -34,9 +34,11 @@ pub async fn list(Shared(api): Shared<Arc<Api>>, _: Fresh) -> Answered<Vec<Token
 pub async fn create(
     Shared(api): Shared<Arc<Api>>,
     Extension(operator): Extension<Operator>,
-    RequestName(name): RequestName,
+    name: RequestName,
     JsonBody(request): JsonBody<TokenRequest>,
 ) -> Answered<NewToken> {
+    // A client that repeats the command draws another token. It is told below that the first one is lost.
+    let name = name.bind(&api, &operator, "token.create", &TokenRequest { brought: None, ..request.clone() })?;
     let grant = request.grant();
     let drawn = match &request.brought {
         Some(_) => None,
@@ -66,8 +68,9 @@ pub async fn revoke(
     Shared(api): Shared<Arc<Api>>,
     Extension(operator): Extension<Operator>,
     PathPart(which): PathPart,
-    RequestName(name): RequestName,
+    name: RequestName,
 ) -> Answered<TokenRecord> {
+    let name = name.bind(&api, &operator, "token.revoke", &which)?;
     let record = find(api.truth.tables(), &which)?;
     api.propose(&operator, Command::Access(AccessCommand::Revoke { id: record.id }), name).await?.applied?;
     tracing::info!(token = %record.id, name = record.name, operator = operator.name, "revoked an API token");

@@ -1,28 +1,32 @@
 //! Deals shares of the CA's key to the voters.
 //!
 //! ```text
-//!   leader ─ Share { dealers, holders } is committed
+//!   leader ─ CommitToSharing ─▶ each dealer                              its commitment
+//!          ─ Share { dealers, holders, commitments } is committed
 //!          ─ FormShare ─▶ each new holder ─ DealPart ─▶ each dealer      its part, over mutual TLS
-//!                                         ─ adds up, keeps its share on disk ─▶ its public half
+//!                                         ─ checks each part, adds up, keeps its share on disk ─▶ its public half
 //!          ─ Shared { holders } is committed ─▶ every master erases older shares
 //! ```
 //!
 //! **Invariants.** Who deals to whom is read in the log, not in a message. Before a sharing is in force, as many of its holders as
 //! sign together have their shares on disk. Cut short at any step, the shares in force are the ones of before, and the leader's
 //! next sweep begins another sharing. A dealer gives parts only if the holders are the voters, as it knows them itself.
+//! A holder keeps a share only if every part fits its dealer's commitment in the log. A dealer that fails is passed over where enough
+//! other dealers exist, and one that deals wrongly is also reported to operators (ADR 53).
 
 use super::signing::{custody, told};
-use crate::mesh::message::{Channel, Request, Response};
+use crate::mesh::message::{Channel, DealerFault, Request, Response};
 use crate::pki::ring::{Hidden, Keyring};
 use crate::pki::signer::in_place;
 use crate::truth::{Lane, Truth};
 use saltern_store::command::{Command, SecretCommand};
 use saltern_wire::MasterId;
 use saltern_wire::crypto::PublicKey;
-use saltern_wire::crypto::threshold::{Custody, Holders, Share, Sharing};
+use saltern_wire::crypto::threshold::{Accusation, Custody, DealerCommitment, Holders, Share, Sharing, public_share};
+use saltern_wire::limits::MASTERS_MAX;
 use saltern_wire::master::{Role, majority};
 use saltern_wire::planted::{self, Planted};
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 use std::time::Duration;
 use zeroize::Zeroizing;
@@ -35,6 +39,57 @@ const DEAL_WITHIN: Duration = Duration::from_secs(3);
 
 /// How long it may take to make sure of what was decided.
 const CONFIRM_WITHIN: Duration = Duration::from_secs(2);
+
+/// Why a holder has no share.
+#[derive(Debug)]
+pub enum FormError {
+    /// These dealers gave no valid part.
+    Dealers(Vec<(MasterId, DealerFault)>),
+    /// The holder itself failed, for this reason.
+    Holder(String),
+}
+
+/// What the leader knows against the dealers.
+#[derive(Debug, Default)]
+struct Suspects {
+    /// Dealers that the log reports for dealing wrongly.
+    accused: BTreeSet<MasterId>,
+    /// How many attempts each dealer has spoilt.
+    failures: BTreeMap<MasterId, u32>,
+}
+
+impl Suspects {
+    fn read(truth: &Truth) -> Result<Self, String> {
+        let accused = accusations(truth)?.iter().map(|accusation| accusation.dealer).collect();
+        Ok(Self { accused, failures: truth.signer().dealer_failures().clone() })
+    }
+
+    fn contains(&self, dealer: MasterId) -> bool {
+        self.accused.contains(&dealer) || self.failures.contains_key(&dealer)
+    }
+
+    /// Returns the `need` most reliable of the `candidates`. Among equals it prefers those that are `staying`: a leaving master may
+    /// be gone in a moment.
+    fn choose_dealers(&self, candidates: &[MasterId], staying: &BTreeSet<MasterId>, need: usize) -> Vec<MasterId> {
+        let mut dealers = candidates.to_vec();
+        dealers.sort_by_key(|dealer| {
+            let failures = self.failures.get(dealer).copied().unwrap_or(0);
+            (self.accused.contains(dealer), failures, !staying.contains(dealer), *dealer)
+        });
+        dealers.truncate(need);
+        // The same dealers in another order would be another sharing.
+        dealers.sort_unstable();
+        dealers
+    }
+}
+
+/// Returns the reports of wrong dealing that still count: those of witnesses that have not been removed.
+pub fn accusations(truth: &Truth) -> Result<Vec<Accusation>, String> {
+    let directory = in_place(truth.tables())?;
+    let mut accusations = custody(truth)?.accusations;
+    accusations.retain(|accusation| directory.master(accusation.witness).is_some());
+    Ok(accusations)
+}
 
 /// Whether the key is to be shared out anew: a holder is not `wanted`, a wanted master answers and has no share (or has `lost`
 /// it), or more masters have to sign than a majority of the wanted ones.
@@ -72,45 +127,164 @@ pub async fn share_among(truth: &Truth, voters: &BTreeSet<MasterId>) -> Result<(
     if !is_due(&held, &wanted, &reachable, &lost) {
         return Ok(());
     }
+
     let need = usize::from(held.threshold);
-    let mut dealers: Vec<MasterId> = held.shares.iter().map(|(holder, _)| *holder).collect();
-    dealers.retain(|holder| reachable.contains(holder) && !lost.contains(holder));
-    // Prefer dealers that stay: a leaving master may be gone in a moment.
-    dealers.sort_by_key(|dealer| (!wanted.contains(dealer), *dealer));
-    dealers.truncate(need);
-    if dealers.len() < need {
-        return Err(format!("{} holders of the CA's key answer and {need} are needed", dealers.len()));
+    let mut candidates: Vec<MasterId> = held.shares.iter().map(|(holder, _)| *holder).collect();
+    candidates.retain(|holder| reachable.contains(holder) && !lost.contains(holder));
+    if candidates.len() < need {
+        return Err(format!("{} holders of the CA's key answer and {need} are needed", candidates.len()));
     }
-    let holders: Vec<MasterId> = wanted.iter().copied().collect();
-    let under_way = || -> Result<Option<Sharing>, String> {
-        let sharing = custody(truth)?.sharing;
-        Ok(sharing.filter(|sharing| sharing.dealers == dealers && sharing.holders == holders))
-    };
-    // An interrupted sharing is resumed: a holder that already has its share gives the same answer.
-    if under_way()?.is_none() {
-        propose(truth, SecretCommand::Share { dealers: dealers.clone(), holders: holders.clone() }).await?;
-    }
-    let Some(Sharing { number, threshold, .. }) = under_way()? else {
-        return Err("the CA's key is being shared out by another leader".into());
-    };
-    let formed = holders.iter().map(async |holder| (*holder, form_at(truth, *holder, number).await));
-    let (mut shares, mut failed) = (Vec::new(), Vec::new());
+    let dealers = Suspects::read(truth)?.choose_dealers(&candidates, &wanted, need);
+    let (sharing, commitments) = begin(truth, dealers, wanted.iter().copied().collect()).await?;
+
+    let formed = sharing.holders.iter().map(async |holder| (*holder, form_at(truth, *holder, sharing.number).await));
+    let mut shares = Vec::new();
+    let mut failed = Vec::new();
+    let mut has_dealer_failed = false;
     for (holder, answer) in futures::future::join_all(formed).await {
         match answer {
-            Ok(public) => shares.push((holder, public)),
-            Err(cause) => failed.push(format!("master {holder}: {cause}")),
+            Ok(public) if public_share(&commitments, holder) == Ok(public) => shares.push((holder, public)),
+            Ok(_) => failed.push(format!("master {holder}: its share does not fit the dealers' commitments")),
+            Err(FormError::Holder(cause)) => failed.push(format!("master {holder}: {cause}")),
+            Err(FormError::Dealers(faults)) => {
+                for dealer in &sharing.dealers {
+                    let Some((_, fault)) = faults.iter().find(|(named, _)| named == dealer) else { continue };
+                    failed.push(note_fault(truth, Accusation { dealer: *dealer, witness: holder }, fault).await);
+                    has_dealer_failed = true;
+                }
+            }
         }
     }
+
+    // A dealer must not decide who goes without a share, as long as others can deal in its place.
+    let suspects = Suspects::read(truth)?;
+    if has_dealer_failed && candidates.iter().filter(|dealer| !suspects.contains(**dealer)).count() >= need {
+        return Err(format!("the CA's key has to be dealt by other masters ({})", failed.join("; ")));
+    }
+    let Sharing { number, threshold, .. } = sharing;
     if shares.len() < usize::from(threshold) {
-        let (have, all, why) = (shares.len(), holders.len(), failed.join("; "));
+        let (have, all, why) = (shares.len(), wanted.len(), failed.join("; "));
         return Err(format!(
             "{have} of {all} masters hold their new share of the CA's key, {threshold} are needed ({why})"
         ));
     }
+
     let masters = shares.len();
     propose(truth, SecretCommand::Shared { holders: Holders { number, threshold, shares } }).await?;
+    truth.signer().dealer_failures().clear();
     tracing::info!(number, masters, threshold, "the CA's key is shared out anew");
     Ok(())
+}
+
+/// Commits a sharing from `dealers` to `holders` to the log, unless it is there already. Returns it with the dealers' commitments.
+async fn begin(
+    truth: &Truth,
+    dealers: Vec<MasterId>,
+    holders: Vec<MasterId>,
+) -> Result<(Sharing, Vec<DealerCommitment>), String> {
+    let custody = custody(truth)?;
+
+    // An interrupted sharing is resumed: a holder that already has its share gives the same answer. The dealers are asked again,
+    // because a former leader may have logged commitments that they never made.
+    if let Some(sharing) = &custody.sharing
+        && sharing.dealers == dealers
+        && sharing.holders == holders
+        && collect_commitments(truth, &custody.holders, sharing).await? == custody.commitments
+    {
+        return Ok((sharing.clone(), custody.commitments));
+    }
+
+    let number = custody.next_number();
+    let sharing = Sharing::new(number, dealers.clone(), holders.clone());
+    let commitments = collect_commitments(truth, &custody.holders, &sharing).await?;
+    propose(truth, SecretCommand::Share { dealers, holders, number, commitments: commitments.clone() }).await?;
+    Ok((sharing, commitments))
+}
+
+/// Asks each dealer of `sharing` for its commitment, and checks that against the dealer's share in `held`.
+async fn collect_commitments(
+    truth: &Truth,
+    held: &Holders,
+    sharing: &Sharing,
+) -> Result<Vec<DealerCommitment>, String> {
+    let asked =
+        sharing.dealers.iter().map(async |dealer| (*dealer, commit_at(truth, *dealer, held.number, sharing).await));
+
+    let mut commitments = Vec::new();
+    let mut failed = Vec::new();
+    for (dealer, answer) in futures::future::join_all(asked).await {
+        let fault = match answer {
+            Ok(commitment) if commitment.fits_share(dealer, held, sharing) => {
+                commitments.push(commitment);
+                continue;
+            }
+            Ok(_) => DealerFault::Wrong,
+            Err(cause) => DealerFault::Unavailable(cause),
+        };
+        failed.push(note_fault(truth, Accusation { dealer, witness: truth.id() }, &fault).await);
+    }
+    if failed.is_empty() { Ok(commitments) } else { Err(failed.join("; ")) }
+}
+
+/// Counts a failure against a dealer, and reports the dealer in the log if it dealt wrongly. Returns the failure in words.
+async fn note_fault(truth: &Truth, accusation: Accusation, fault: &DealerFault) -> String {
+    let Accusation { dealer, witness } = accusation;
+    *truth.signer().dealer_failures().entry(dealer).or_default() += 1;
+
+    match fault {
+        DealerFault::Unavailable(cause) => format!("master {witness} got nothing from the dealer {dealer}: {cause}"),
+        DealerFault::Wrong => {
+            if Suspects::read(truth).is_ok_and(|suspects| !suspects.accused.contains(&dealer)) {
+                tracing::warn!(%dealer, %witness, "a master dealt a wrong part of the CA's key: see `saltern doctor`");
+                if let Err(cause) = propose(truth, SecretCommand::Accuse(accusation)).await {
+                    tracing::warn!(%dealer, cause, "the report of a wrong part is not in the audit log");
+                }
+            }
+            format!("master {witness} got a wrong part from the dealer {dealer}")
+        }
+    }
+}
+
+async fn commit_at(truth: &Truth, dealer: MasterId, from: u64, sharing: &Sharing) -> Result<DealerCommitment, String> {
+    if dealer == truth.id() {
+        return commit_here(truth, from, sharing).await;
+    }
+    let request = Request::CommitToSharing { from, sharing: sharing.clone() };
+    match truth.mesh().ask(dealer, Channel::Work, &request, DEAL_WITHIN).await {
+        Ok(Response::DealerCommitment(commitment)) => Ok(commitment),
+        other => Err(told(other)),
+    }
+}
+
+/// Commits to the polynomial from which this master would deal its share of the sharing `from` in `sharing`.
+///
+/// A commitment reveals no secret, so any master may ask. Fails if `from` is not in force, or if this master has lost its share.
+pub async fn commit_here(truth: &Truth, from: u64, sharing: &Sharing) -> Result<DealerCommitment, String> {
+    if sharing.dealers.len().max(sharing.holders.len()).max(usize::from(sharing.threshold)) > MASTERS_MAX {
+        return Err(format!("a sharing of the CA's key is among at most {MASTERS_MAX} masters"));
+    }
+    truth.confirm(CONFIRM_WITHIN).await.map_err(|error| error.to_string())?;
+    let held = custody(truth)?.holders;
+    if held.number != from {
+        return Err(format!("the sharing {} of the CA's key is in force, not {from}", held.number));
+    }
+
+    Ok(DealerCommitment::new(&own_share(truth, &held)?, truth.id(), &as_dealt(sharing)))
+}
+
+/// Returns this master's share, unless it is damaged: a damaged share must not make its holder look hostile.
+fn own_share(truth: &Truth, held: &Holders) -> Result<Share, String> {
+    let share = truth.signer().share(held.number)?;
+    if held.share_of(truth.id()) != Some(share.public_key()) {
+        return Err(format!("this master's share of the sharing {} is damaged", held.number));
+    }
+    Ok(share)
+}
+
+/// Returns `sharing`, unless the planted bug gives every holder all of what a dealer has.
+fn as_dealt(sharing: &Sharing) -> Sharing {
+    let threshold = if planted::is(Planted::WholeKeyEach) { 1 } else { sharing.threshold };
+    Sharing { threshold, ..sharing.clone() }
 }
 
 async fn propose(truth: &Truth, command: SecretCommand) -> Result<(), String> {
@@ -118,38 +292,64 @@ async fn propose(truth: &Truth, command: SecretCommand) -> Result<(), String> {
     committed.map_err(|error| error.to_string())?.applied.map(drop).map_err(|refused| refused.to_string())
 }
 
-async fn form_at(truth: &Truth, holder: MasterId, number: u64) -> Result<PublicKey, String> {
+async fn form_at(truth: &Truth, holder: MasterId, number: u64) -> Result<PublicKey, FormError> {
     if holder == truth.id() {
         return form_here(truth, number).await;
     }
     match truth.mesh().ask(holder, Channel::Work, &Request::FormShare { number }, FORM_WITHIN).await {
         Ok(Response::ShareFormed(public)) => Ok(public),
-        other => Err(told(other)),
+        Ok(Response::DealersFailed(faults)) => Err(FormError::Dealers(faults)),
+        other => Err(FormError::Holder(told(other))),
     }
 }
 
 /// Gathers this master's share of the sharing `number`, and answers its public half once it is on disk.
-pub async fn form_here(truth: &Truth, number: u64) -> Result<PublicKey, String> {
+pub async fn form_here(truth: &Truth, number: u64) -> Result<PublicKey, FormError> {
     if let Ok(held) = truth.signer().share(number) {
         return Ok(held.public_key());
     }
-    let sharing = under_way(truth, number).await?;
-    let parts = sharing.dealers.iter().map(async |dealer| {
-        if *dealer == truth.id() {
-            return deal_here(truth, *dealer, number).await;
+    let (sharing, custody) = under_way(truth, number).await.map_err(FormError::Holder)?;
+
+    let dealers = sharing.dealers.iter().zip(&custody.commitments);
+    let asked = dealers.map(|(dealer, commitment)| fetch_part(truth, *dealer, number, commitment));
+    let mut parts = Vec::new();
+    let mut faults = Vec::new();
+    for (dealer, answer) in sharing.dealers.iter().zip(futures::future::join_all(asked).await) {
+        match answer {
+            Ok(part) => parts.push(part),
+            Err(fault) => faults.push((*dealer, fault)),
         }
-        match truth.mesh().ask(*dealer, Channel::Work, &Request::DealPart { number }, DEAL_WITHIN).await {
-            Ok(Response::Part(Hidden(part))) => Share::from_bytes(&part).map_err(|error| error.to_string()),
-            other => Err(told(other)),
-        }
-    });
-    let share = Share::add_up(&futures::future::try_join_all(parts).await?);
+    }
+    if !faults.is_empty() {
+        return Err(FormError::Dealers(faults));
+    }
+
+    let share = Share::add_up(&parts);
     let (shares, bytes) = (Arc::clone(truth.signer().shares()), share.to_bytes());
-    let in_force = custody(truth)?.holders.number;
+    let in_force = custody.holders.number;
     let keep = move || keep_share(&shares, in_force, number, &bytes);
     let kept = truth.group().machine().disk_work().run(keep).await;
-    kept.and_then(|kept| kept).map_err(|error| format!("a share of the CA's key cannot be kept on disk: {error}"))?;
+    kept.and_then(|kept| kept)
+        .map_err(|error| FormError::Holder(format!("a share of the CA's key cannot be kept on disk: {error}")))?;
     Ok(share.public_key())
+}
+
+/// Asks `dealer` for this master's part of the sharing `number`, and checks the part against the dealer's `commitment`.
+async fn fetch_part(
+    truth: &Truth,
+    dealer: MasterId,
+    number: u64,
+    commitment: &DealerCommitment,
+) -> Result<Share, DealerFault> {
+    let part = if dealer == truth.id() {
+        deal_here(truth, dealer, number).await.map_err(DealerFault::Unavailable)?
+    } else {
+        match truth.mesh().ask(dealer, Channel::Work, &Request::DealPart { number }, DEAL_WITHIN).await {
+            Ok(Response::Part(Hidden(part))) => Share::from_bytes(&part).map_err(|_| DealerFault::Wrong)?,
+            other => return Err(DealerFault::Unavailable(told(other))),
+        }
+    };
+    if commitment.fits_part(truth.id(), &part) { Ok(part) } else { Err(DealerFault::Wrong) }
 }
 
 /// Keeps the share of the sharing `number`, and erases those of sharings that were given up before it. A later one may have been
@@ -161,8 +361,7 @@ fn keep_share(shares: &Keyring, in_force: u64, number: u64, share: &Zeroizing<[u
 
 /// What `holder` is given of this master's share.
 pub async fn deal_here(truth: &Truth, holder: MasterId, number: u64) -> Result<Share, String> {
-    let sharing = under_way(truth, number).await?;
-    let held = custody(truth)?.holders;
+    let (sharing, custody) = under_way(truth, number).await?;
     if !sharing.dealers.contains(&truth.id()) || !sharing.holders.contains(&holder) {
         return Err(format!("the sharing {number} is not between this master and {holder}"));
     }
@@ -171,19 +370,17 @@ pub async fn deal_here(truth: &Truth, holder: MasterId, number: u64) -> Result<S
     if !is_called_for(&sharing.holders, &truth.group().leader_state().voters, &listed) {
         return Err(format!("the holders of the sharing {number} are not the voters that this master knows"));
     }
-    let share = truth.signer().share(held.number)?;
-    if planted::is(Planted::WholeKeyEach) {
-        // Every holder gets all of what this master has.
-        let alone = Sharing { threshold: 1, ..sharing };
-        return Ok(share.part_for(truth.id(), holder, &alone));
-    }
-    Ok(share.part_for(truth.id(), holder, &sharing))
+    Ok(own_share(truth, &custody.holders)?.part_for(truth.id(), holder, &as_dealt(&sharing)))
 }
 
-async fn under_way(truth: &Truth, number: u64) -> Result<Sharing, String> {
+/// Returns the sharing `number` if it is under way, with the custody as it was at the same point of the log.
+async fn under_way(truth: &Truth, number: u64) -> Result<(Sharing, Custody), String> {
     truth.confirm(CONFIRM_WITHIN).await.map_err(|error| error.to_string())?;
-    let sharing = custody(truth)?.sharing.filter(|sharing| sharing.number == number);
-    sharing.ok_or_else(|| format!("the sharing {number} of the CA's key is over, or was replaced by another one"))
+    let custody = custody(truth)?;
+    match custody.sharing.clone() {
+        Some(sharing) if sharing.number == number => Ok((sharing, custody)),
+        Some(_) | None => Err(format!("the sharing {number} of the CA's key is over, or was replaced by another one")),
+    }
 }
 
 /// Notes whether this master has lost its share. The leader reads that in its next probe, and shares the key out anew.
@@ -256,6 +453,20 @@ mod tests {
             let holders = Vec::from_iter(ids(holders));
             assert_eq!(is_called_for(&holders, &ids(&[1, 2, 3]), &ids(listed)), deals, "{holders:?} of {listed:?}");
         }
+    }
+
+    #[test]
+    fn accused_and_failing_dealers_are_chosen_only_if_no_others_exist() {
+        let candidates = Vec::from_iter(ids(&[1, 2, 3, 4]));
+        let staying = ids(&[1, 2, 4]);
+        let choose =
+            |suspects: &Suspects, need| BTreeSet::from_iter(suspects.choose_dealers(&candidates, &staying, need));
+        assert_eq!(choose(&Suspects::default(), 3), ids(&[1, 2, 4]));
+
+        let suspects = Suspects { accused: ids(&[1]), failures: [(MasterId(2), 5)].into() };
+        assert_eq!(choose(&suspects, 2), ids(&[3, 4]));
+        assert_eq!(choose(&suspects, 3), ids(&[2, 3, 4]));
+        assert_eq!(choose(&suspects, 4), ids(&[1, 2, 3, 4]));
     }
 
     #[test]

@@ -9,7 +9,7 @@ use bytes::Bytes;
 use saltern_store::command::{Applied, Proposal};
 use saltern_wire::api::{Failure, JoinGrant, Joiner};
 use saltern_wire::codec::{Encoded, encode};
-use saltern_wire::crypto::threshold::PartialSignature;
+use saltern_wire::crypto::threshold::{DealerCommitment, PartialSignature, Sharing};
 use saltern_wire::crypto::{Identity, PublicKey, Signature, SignatureError, Signed};
 use saltern_wire::master::Directory;
 use saltern_wire::profile::Profile;
@@ -110,6 +110,7 @@ pub enum Request {
         to: Option<MasterId>,
     },
     /// Keep this state secret: it is about to be in force. Asked by the leader; replied by [`Response::Done`] once on disk.
+    /// Refused unless it is the secret that the log has committed to.
     KeepSecret {
         /// Its number.
         epoch: u64,
@@ -122,7 +123,15 @@ pub enum Request {
     BeginSignature,
     /// The asked master's part of a signature that the asker began with it. Replied by [`Response::SignaturePart`].
     FinishSignature(Box<Finish>),
-    /// Gather your share of this sharing of the CA's key. Asked by the leader; replied by [`Response::ShareFormed`].
+    /// Asks a dealer for its commitment to a sharing that the leader is about to propose. Replied by [`Response::DealerCommitment`].
+    CommitToSharing {
+        /// The number of the sharing in force, whose shares are to be dealt.
+        from: u64,
+        /// The new sharing.
+        sharing: Sharing,
+    },
+    /// Gather your share of this sharing of the CA's key. Asked by the leader; replied by [`Response::ShareFormed`] or
+    /// [`Response::DealersFailed`].
     FormShare {
         /// Which sharing.
         number: u64,
@@ -280,7 +289,7 @@ pub enum Response {
     Known(Option<bool>),
     /// Who is going to lead, or why no other master can.
     HandingOver(Result<MasterId, String>),
-    /// The state secret in force and its number; `None` if the answering master does not hold it, or does not give it.
+    /// The state secret in force and its number; `None` if the answering master does not hold it.
     StateSecret(Option<(u64, Hidden)>),
     /// What the answering master committed to for a signature.
     SignatureBegun(Began),
@@ -288,6 +297,10 @@ pub enum Response {
     SignaturePart(PartialSignature),
     /// The public half of its share of the CA's key, which is on its disk.
     ShareFormed(PublicKey),
+    /// The dealers from which the answering master got no valid part, so that it has no share.
+    DealersFailed(Vec<(MasterId, DealerFault)>),
+    /// The answering master's commitment to its polynomial.
+    DealerCommitment(DealerCommitment),
     /// A part of the asking master's share of the CA's key.
     Part(Hidden),
     /// What became of the wish that minions move, by their numbers.
@@ -300,6 +313,15 @@ pub enum Response {
     Expelled(Box<Signed<Directory>>),
     /// The question could not be served.
     Failed(String),
+}
+
+/// How a dealer failed in a sharing of the CA's key.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+pub enum DealerFault {
+    /// The dealer refused or did not answer, for this reason.
+    Unavailable(String),
+    /// The dealer's commitment does not fit its share, or its part does not fit its commitment.
+    Wrong,
 }
 
 /// A proposal that is in the log and applied at the leader.

@@ -91,6 +91,11 @@ pub(super) fn check_carrying(secret: &[u8; 32], carried: &[u8], entropy: &dyn En
     Sealer::new(*secret).seal(CHECK.0, &Zeroizing::new([CHECK.1, carried].concat()), draw(entropy))
 }
 
+/// Checks that `secret` is the one for which `check` was made.
+pub fn opens(secret: &[u8; 32], check: &[u8]) -> bool {
+    Sealer::new(*secret).open(CHECK.0, check).is_ok()
+}
+
 /// What [`check_carrying`] was given.
 pub(super) fn carried_by(secret: &[u8; 32], check: &[u8]) -> Zeroizing<Vec<u8>> {
     let plain = Sealer::new(*secret).open(CHECK.0, check).unwrap_or_default();
@@ -147,8 +152,12 @@ impl Keyring {
 
     /// The state secret that is in force: the one that opens the truth's check. `None` if this master does not hold it.
     pub fn in_force(&self, ca: &CertificateAuthority) -> Option<Zeroizing<[u8; 32]>> {
-        let opens = |kept: &&Kept| Sealer::new(*kept.secret).open(CHECK.0, &ca.secret_check).is_ok();
-        self.lock().iter().rev().find(opens).map(|kept| kept.secret.clone())
+        self.opening(&ca.secret_check)
+    }
+
+    /// Returns the state secret for which `check` was made, if this master holds it.
+    pub fn opening(&self, check: &[u8]) -> Option<Zeroizing<[u8; 32]>> {
+        self.lock().iter().rev().find(|kept| opens(&kept.secret, check)).map(|kept| kept.secret.clone())
     }
 
     /// The secret of this number, if this master holds it: what a rotation that was cut short drew, or a share.
@@ -163,11 +172,22 @@ impl Keyring {
 
     /// Keeps a secret, durably before this returns; harmless to repeat. Blocks for a sync of the disk.
     pub fn keep(&self, epoch: u64, secret: &Zeroizing<[u8; 32]>) -> std::io::Result<()> {
+        self.keep_instead(epoch, secret, None)
+    }
+
+    /// Keeps a secret as [`Keyring::keep`] does, and forgets `superseded`, an earlier candidate for the same number.
+    pub fn keep_instead(
+        &self,
+        epoch: u64,
+        secret: &Zeroizing<[u8; 32]>,
+        superseded: Option<&Zeroizing<[u8; 32]>>,
+    ) -> std::io::Result<()> {
         let mut kept = self.lock();
         if kept.iter().any(|held| held.epoch == epoch && held.secret == *secret) {
             return Ok(());
         }
         let mut next = kept.clone();
+        next.retain(|held| held.epoch != epoch || Some(&held.secret) != superseded);
         next.push(Kept { epoch, secret: secret.clone() });
         if next.len() > SECRETS_MAX {
             // The oldest goes; the one in force is among the newest.
@@ -281,6 +301,16 @@ mod tests {
         ring.keep(1, &secret(2)).expect("again");
         assert_eq!((ring.in_force(&ca_under(2)), ring.in_force(&ca_under(1))), (Some(secret(2)), Some(secret(1))));
         assert_eq!((ring.candidate(1), ring.candidate(2)), (Some(secret(2)), None));
+    }
+
+    #[test]
+    fn candidates_that_replace_each_other_never_push_out_the_secret_in_force() {
+        let ring = Keyring::new(&secret(1));
+        for byte in 2..100 {
+            ring.keep_instead(1, &secret(byte), ring.candidate(1).as_ref()).expect("kept");
+        }
+        assert_eq!(ring.in_force(&ca_under(1)), Some(secret(1)));
+        assert_eq!((ring.in_force(&ca_under(98)), ring.candidate(1)), (None, Some(secret(99))));
     }
 
     #[test]

@@ -10,7 +10,7 @@ use saltern_wire::freshness::Newest;
 use saltern_wire::master::{Certificate, Directory};
 use serde::{Deserialize, Serialize};
 use std::collections::BTreeMap;
-use std::sync::{Arc, Mutex, PoisonError};
+use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 
 /// Signatures that one master has begun here and not finished. If it begins more, it loses its own oldest.
 const BEGUN_MAX: usize = 256;
@@ -21,6 +21,8 @@ pub struct Signer {
     begun: Mutex<Begun>,
     /// Masters that have lost their share, this one included, with the number of its sharing.
     lost: Mutex<BTreeMap<MasterId, u64>>,
+    /// How many attempts at a sharing each dealer has spoilt since this master last completed one as the leader.
+    dealer_failures: Mutex<BTreeMap<MasterId, u32>>,
 }
 
 /// What was committed to, by asking master and number.
@@ -53,7 +55,12 @@ pub struct Finish {
 impl Signer {
     /// With the shares that this master holds.
     pub fn new(shares: Arc<Keyring>) -> Self {
-        Self { shares, begun: Mutex::default(), lost: Mutex::default() }
+        Self { shares, begun: Mutex::default(), lost: Mutex::default(), dealer_failures: Mutex::default() }
+    }
+
+    /// Locks the count of failures of each dealer.
+    pub(crate) fn dealer_failures(&self) -> MutexGuard<'_, BTreeMap<MasterId, u32>> {
+        self.dealer_failures.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
     /// The sharing whose share `master` has lost, as it said last.

@@ -431,6 +431,7 @@ pub fn settle(outcome: Result<Committed, ProposeError>) -> Result<(Reply, Revisi
             | Refused::Conflict(_)
             | Refused::Limit(_)
             | Refused::Token(_)
+            | Refused::RequestIdReused
             | Refused::Denied(_)),
         ) => Err(Refusal::Invalid(refused.to_string())),
     }

@@ -277,6 +277,7 @@ impl Jobs {
             }
             Err(Refused::NoTargets) => return Err(Failure::new(FailureCode::NoMatch, NO_MATCH)),
             Err(Refused::Conflict(_)) => return Ok(None),
+            Err(refused @ Refused::RequestIdReused) => refused.into(),
             Err(refused @ Refused::Limit(_)) => Failure::new(FailureCode::Busy, refused.to_string()),
             Err(refused @ Refused::Denied(_)) => Failure::new(FailureCode::Forbidden, refused.to_string()),
             Err(refused @ Refused::NotFound(_)) => Failure::new(FailureCode::NotFound, refused.to_string()),
@@ -356,7 +357,7 @@ fn named(request: RequestId, attempt: u8) -> RequestId {
     let mut bytes = *request.as_bytes();
     let hash = blake3::hash(&[request.as_bytes().as_slice(), &[attempt]].concat());
     bytes.copy_from_slice(&hash.as_bytes()[..16]);
-    RequestId::from_bytes(bytes)
+    request.with_bytes(bytes)
 }
 
 /// A proposal that failed, in the words of the API.

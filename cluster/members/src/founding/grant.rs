@@ -182,6 +182,14 @@ async fn admit(
     let bearer = Bearer { cluster: credentials.cluster, master, public_key, endpoints };
     let pki = |error: saltern_consensus::pki::PkiError| Failure::new(FailureCode::Internal, error.to_string());
     let tls = bearer.tls_certificate_pem(&credentials.ca, &|_| signature).map_err(pki)?;
+
+    // Signing takes time, and the joiner may have been removed meanwhile. It must not get the secret that followed.
+    let secret = state_secret(replica, credentials)?;
+    if signed_directory(replica)?.1.master(master).is_none() {
+        let message = format!("the master {master} left the directory meanwhile: join again with a token");
+        return Err(Failure::new(FailureCode::Conflict, message));
+    }
+
     tracing::info!(%master, name = newcomer.name, "gave a joining master its certificates");
     let grant = JoinGrant {
         cluster: credentials.cluster,
@@ -190,7 +198,7 @@ async fn admit(
         ca_certificate_pem: credentials.ca_certificate_pem.clone(),
         tls_certificate_pem: tls,
         certificate,
-        state_secret: hex::encode(state_secret(replica, credentials)?.as_slice()),
+        state_secret: hex::encode(secret.as_slice()),
         directory,
         level: replica.tables().level(),
     };

@@ -1,27 +1,30 @@
 //! Rotates the state secret. The secret in force is always on the disks of a majority, and never in the log.
 //!
 //! ```text
-//!   wanted > epoch ─▶ leader draws a secret, keeps it ─▶ every master of the directory keeps it (mesh, mutual TLS, on disk)
-//!      ─ a majority of the voters did ─▶ Rotate { epoch + 1, a check that it opens } is committed: in force
+//!   wanted > epoch ─▶ leader draws a secret ─▶ Draw { epoch + 1, a check that it opens, the leader's signature } is committed
+//!      ─▶ every master of the directory keeps the secret if it opens that check (mesh, mutual TLS, on disk)
+//!      ─ a majority of the voters did ─▶ Rotate is committed: in force
 //!      ─ a master that missed it ─▶ asks any other master, which first makes sure that the asker is still one of the cluster
 //! ```
 //!
 //! **Invariants.** A secret is on the disks of a majority of the voters before anything is sealed with it alone, and travels
-//! only inside mutual TLS, to masters of the newest directory. A master killed at any step holds what it kept: a rotation
-//! that was cut short is begun again by the next sweep, with the same secret if this leader drew one. A master that was removed
-//! while a rotation was under way is followed by another rotation (`saltern_store`'s machine raises `wanted` once more).
+//! only inside mutual TLS, to masters of the newest directory. A master keeps no secret that the log has not committed to,
+//! and one candidate at a time. A rotation that was cut short is begun again by the next sweep, with the same secret only if this leader
+//! drew it. The removal of a master voids the commitment, so no secret that it chose or was handed comes into force afterwards.
 //!
-//! **It does not** take back what a master has read. Why: ADR 0012.
+//! **It does not** take back what a master has read. Why: ADR 0012 and ADR 0053.
 
 use saltern_consensus::ca::sharing::{check_own_share, forget_old};
 use saltern_consensus::mesh::message::{Channel, Request, Response};
 use saltern_consensus::pki::Credentials;
-use saltern_consensus::pki::ring::Hidden;
+use saltern_consensus::pki::ring::{Hidden, check_of, opens};
 use saltern_consensus::pki::secrets::DataKeys;
 use saltern_consensus::truth::{Lane, Truth};
 use saltern_store::command::{Command, SecretCommand};
+use saltern_store::secret::DrawnSecret;
 use saltern_store::view::CertificateAuthority;
 use saltern_wire::MasterId;
+use saltern_wire::access::{Actor, Role};
 use saltern_wire::io::draw;
 use saltern_wire::master::{Directory, majority};
 use std::collections::BTreeSet;
@@ -38,6 +41,17 @@ const CONFIRM_WITHIN: Duration = Duration::from_secs(3);
 /// How often a master looks whether it holds the secret in force.
 const CURRENT_EVERY: Duration = Duration::from_millis(500);
 
+/// What came of asking the other masters for the secret in force.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+enum Fetched {
+    /// This master holds the secret now.
+    Held,
+    /// A master that may hold the secret did not answer, or the secret could not be stored.
+    Unknown,
+    /// Every other master answered, and none gave the secret.
+    Lost,
+}
+
 /// Changes the secret if that is wanted. Call it at the leader.
 pub(crate) async fn rotate_if_wanted(truth: &Truth, credentials: &Credentials) -> Result<(), String> {
     let state = Arc::clone(truth.tables());
@@ -53,9 +67,19 @@ pub(crate) async fn rotate_if_wanted(truth: &Truth, credentials: &Credentials) -
     if held.wanted <= held.epoch {
         return Ok(());
     }
-    let epoch = held.epoch + 1;
-    let secret = credentials.ring.candidate(epoch).unwrap_or_else(|| Zeroizing::new(draw(&**truth.entropy())));
-    keep(truth, credentials, epoch, &secret).await?;
+
+    // A secret is reused only if the log says that this master drew it, and no master was removed since.
+    let logged = truth.tables().drawn_secret().map_err(|error| error.to_string())?;
+    let own = logged.filter(|drawn| drawn.drawer == truth.id());
+    let resumed = own.and_then(|drawn| Some((credentials.ring.opening(&drawn.secret_check)?, drawn)));
+    let (secret, DrawnSecret { epoch, secret_check, .. }) = match resumed {
+        Some(resumed) => resumed,
+        None => draw_next(truth, credentials, &directory, held.epoch + 1).await?,
+    };
+    if !keep_drawn(truth, credentials, epoch, &secret).await? {
+        return Err(format!("the state secret {epoch} was given up before it was handed out"));
+    }
+
     let keepers = hand_out(truth, &directory, epoch, &secret).await;
     let voters = truth.group().leader_state().voters;
     let (held_by, need) = (voters.intersection(&keepers).count(), majority(voters.len()));
@@ -65,13 +89,43 @@ pub(crate) async fn rotate_if_wanted(truth: &Truth, credentials: &Credentials) -
             voters.len()
         ));
     }
-    let sealed = truth.tables().sealed_secrets().map_err(|error| error.to_string())?;
-    let secret_check = DataKeys::of(truth.tables(), &credentials.ring)?.hand_on(&sealed, &secret, &**truth.entropy());
-    let command = Command::Secret(SecretCommand::Rotate { epoch, secret_check });
-    let committed = truth.propose(Lane::Control, command, None).await.map_err(|error| error.to_string())?;
-    committed.applied.map_err(|refused| refused.to_string())?;
+
+    propose(truth, SecretCommand::Rotate { epoch, secret_check }).await?;
     tracing::info!(epoch, masters = keepers.len(), "a new state secret is in force");
     Ok(())
+}
+
+/// Draws the secret number `epoch` for the masters of `directory`, and commits the log to it.
+async fn draw_next(
+    truth: &Truth,
+    credentials: &Credentials,
+    directory: &Directory,
+    epoch: u64,
+) -> Result<(Zeroizing<[u8; 32]>, DrawnSecret), String> {
+    let ca = truth.tables().ca().ok_or("there is no cluster yet")?;
+    let is_lost = credentials.ring.in_force(&ca).is_none() && ask_all(truth, credentials).await == Fetched::Lost;
+
+    let entropy = &**truth.entropy();
+    let secret: Zeroizing<[u8; 32]> = Zeroizing::new(draw(entropy));
+    let secret_check = if is_lost {
+        // A hostile leader can put a secret in force that only it knows. That must not block the rotation after its removal.
+        tracing::error!(
+            "no master holds the state secret in force, so it is replaced: set all values of `saltern secret` again"
+        );
+        check_of(&secret, entropy)
+    } else {
+        let sealed = truth.tables().sealed_secrets().map_err(|error| error.to_string())?;
+        DataKeys::of(truth.tables(), &credentials.ring)?.hand_on(&sealed, &secret, entropy)
+    };
+
+    let drawn = DrawnSecret::new(epoch, secret_check, directory, truth.id(), &credentials.identity);
+    propose(truth, SecretCommand::Draw(drawn.clone())).await?;
+    Ok((secret, drawn))
+}
+
+async fn propose(truth: &Truth, command: SecretCommand) -> Result<(), String> {
+    let committed = truth.propose(Lane::Control, Command::Secret(command), None).await;
+    committed.map_err(|error| error.to_string())?.applied.map(drop).map_err(|refused| refused.to_string())
 }
 
 /// Gives the secret to every other master of the directory; answers who keeps it, this master included.
@@ -91,25 +145,75 @@ async fn hand_out(
     kept.into_iter().flatten().chain([truth.id()]).collect()
 }
 
-/// Puts a secret on this master's disk.
-pub async fn keep(
+/// Serves [`Request::KeepSecret`] from the master `sender`. A secret that the log has not committed to is refused and audited.
+pub async fn accept(
+    truth: &Truth,
+    credentials: &Credentials,
+    sender: MasterId,
+    epoch: u64,
+    secret: &Zeroizing<[u8; 32]>,
+) -> Result<(), String> {
+    truth.confirm(CONFIRM_WITHIN).await.map_err(|error| error.to_string())?;
+    if keep_drawn(truth, credentials, epoch, secret).await? {
+        return Ok(());
+    }
+    // A slow follower gets the request after a majority has put the secret in force. It fetches the secret by itself.
+    if truth.tables().ca().is_some_and(|ca| opens(secret, &ca.secret_check)) {
+        return Err(format!("the state secret {epoch} is in force already"));
+    }
+
+    let cause =
+        format!("the log has not committed to this state secret: if master {sender} goes on sending such, remove it");
+    let actor = Actor { name: format!("master {sender}"), role: Role::Admin, token: None };
+    truth.note_denied(actor, "secret.keep".into(), epoch.to_string(), cause.clone()).await;
+    Err(cause)
+}
+
+/// Stores `secret` in the place of the previous candidate, if the log has committed to it. Returns whether it has.
+async fn keep_drawn(
     truth: &Truth,
     credentials: &Credentials,
     epoch: u64,
     secret: &Zeroizing<[u8; 32]>,
+) -> Result<bool, String> {
+    // Read the ring before the log: whatever the ring held by then belongs to an earlier commitment, never to a later one.
+    let superseded = credentials.ring.candidate(epoch);
+    let drawn = truth.tables().drawn_secret().map_err(|error| error.to_string())?;
+    if !drawn.is_some_and(|drawn| drawn.epoch == epoch && opens(secret, &drawn.secret_check)) {
+        return Ok(false);
+    }
+
+    keep(truth, credentials, epoch, secret, superseded).await?;
+    Ok(true)
+}
+
+/// Puts a secret on this master's disk, and erases the candidate that it supersedes.
+async fn keep(
+    truth: &Truth,
+    credentials: &Credentials,
+    epoch: u64,
+    secret: &Zeroizing<[u8; 32]>,
+    superseded: Option<Zeroizing<[u8; 32]>>,
 ) -> Result<(), String> {
     let (ring, secret) = (Arc::clone(&credentials.ring), secret.clone());
-    let kept = truth.group().machine().disk_work().run(move || ring.keep(epoch, &secret)).await;
+    let kept =
+        truth.group().machine().disk_work().run(move || ring.keep_instead(epoch, &secret, superseded.as_ref())).await;
     kept.and_then(|kept| kept).map_err(|error| format!("a state secret cannot be kept on disk: {error}"))
 }
 
-/// The secret in force, for `asker`, if the newest directory names it.
-pub async fn give(truth: &Truth, credentials: &Credentials, asker: MasterId) -> Option<(u64, Hidden)> {
-    truth.confirm(CONFIRM_WITHIN).await.ok()?;
-    directory(truth)?.master(asker)?;
-    let epoch = truth.tables().secrets().ok()?.epoch;
-    let secret = credentials.ring.in_force(&truth.tables().ca()?)?;
-    Some((epoch, Hidden(secret)))
+/// Returns the secret in force and its number for `asker`, or `None` if this master does not hold it.
+///
+/// Fails if no majority confirms that this master is current, or if the newest directory does not name `asker`.
+pub async fn give(truth: &Truth, credentials: &Credentials, asker: MasterId) -> Result<Option<(u64, Hidden)>, String> {
+    truth.confirm(CONFIRM_WITHIN).await.map_err(|error| error.to_string())?;
+    let epoch = truth.tables().secrets().map_err(|error| error.to_string())?.epoch;
+    let secret = truth.tables().ca().and_then(|ca| credentials.ring.in_force(&ca));
+
+    // Read the directory last: then the secret is from a time when the asker was listed.
+    if !directory(truth).is_some_and(|directory| directory.master(asker).is_some()) {
+        return Err(format!("master {asker} is not in the directory"));
+    }
+    Ok(secret.map(|secret| (epoch, Hidden(secret))))
 }
 
 /// Looks for ever whether this master holds the state secret in force, and asks for it if not; and erases what is to be forgotten.
@@ -138,7 +242,7 @@ pub(crate) async fn keep_current(truth: Truth, credentials: Arc<Credentials>) {
                     }
                 }
             }
-            None => ask_all(&truth, &credentials).await,
+            None => _ = ask_all(&truth, &credentials).await,
         }
     }
 }
@@ -151,17 +255,33 @@ async fn read_off(truth: &Truth) -> Option<(CertificateAuthority, u64)> {
 }
 
 /// Asks the other masters for the secret in force, until one gives one that opens the truth's check.
-async fn ask_all(truth: &Truth, credentials: &Credentials) {
-    for other in truth.mesh().listed().into_iter().filter(|id| *id != truth.id()) {
+async fn ask_all(truth: &Truth, credentials: &Credentials) -> Fetched {
+    let asked_for = truth.tables().ca();
+    let mut others = truth.mesh().listed();
+    others.extend(directory(truth).iter().flat_map(|directory| &directory.masters).map(|master| master.id));
+    others.remove(&truth.id());
+
+    let mut fetched = Fetched::Lost;
+    for other in others {
         let answer = truth.mesh().ask(other, Channel::Work, &Request::StateSecret, CONFIRM_WITHIN * 2).await;
-        let Ok(Response::StateSecret(Some((epoch, secret)))) = answer else { continue };
-        if let Err(cause) = keep(truth, credentials, epoch, &secret.0).await {
-            return tracing::warn!(cause, "trying again");
+        let Ok(Response::StateSecret(given)) = answer else {
+            fetched = Fetched::Unknown;
+            continue;
+        };
+
+        // The number comes from the log as well: the other master may lie about both.
+        let Some((ca, epoch)) = read_off(truth).await else { return Fetched::Unknown };
+        let Some((_, Hidden(secret))) = given.filter(|(_, given)| opens(&given.0, &ca.secret_check)) else { continue };
+        if let Err(cause) = keep(truth, credentials, epoch, &secret, None).await {
+            tracing::warn!(cause, "trying again");
+            return Fetched::Unknown;
         }
-        if truth.tables().ca().is_some_and(|ca| credentials.ring.in_force(&ca).is_some()) {
-            return tracing::info!(from = %other, epoch, "was given the state secret in force");
-        }
+        tracing::info!(from = %other, epoch, "was given the state secret in force");
+        return Fetched::Held;
     }
+
+    // Answers about different secrets do not show that one of them is lost.
+    if truth.tables().ca() == asked_for { fetched } else { Fetched::Unknown }
 }
 
 fn directory(truth: &Truth) -> Option<Directory> {

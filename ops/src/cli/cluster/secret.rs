@@ -4,7 +4,7 @@ use super::{CliError, Session};
 use crate::output::table::Table;
 use crate::output::{Page, document};
 use saltern_wire::Value;
-use saltern_wire::api::member::SecretsView;
+use saltern_wire::api::member::{SecretsView, WrongDealer};
 
 /// Asks for a new state secret, or, with `show`, where the one in force stands.
 pub(super) async fn run(show: bool, yes: bool, session: &mut Session) -> Result<u8, CliError> {
@@ -34,7 +34,7 @@ impl Page for Secrets {
     }
 
     fn nested(&self) -> String {
-        let SecretsView { epoch, wanted, holders, missing } = &self.0;
+        let SecretsView { epoch, wanted, holders, missing, wrong_dealers } = &self.0;
         let mut out = format!("state secret {epoch} is in force\n");
         if wanted > epoch {
             out += &format!("state secret {wanted} is pending: the leader distributes it, look again in a moment\n");
@@ -42,6 +42,10 @@ impl Page for Secrets {
         out += &format!("held by: {}\n", holders.join(", "));
         if !missing.is_empty() {
             out += &format!("not known to be held by: {} (each asks for it once it is reached)\n", missing.join(", "));
+        }
+        for WrongDealer { dealer, witness } in wrong_dealers {
+            out +=
+                &format!("{dealer} dealt a wrong part of the CA's key, as {witness} reports: see `saltern doctor`\n");
         }
         out
     }

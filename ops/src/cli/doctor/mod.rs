@@ -9,6 +9,7 @@
 //! data folder, which it takes away again.
 
 mod congestion;
+mod dealers;
 mod judge;
 mod look;
 mod pillar;
@@ -126,6 +127,9 @@ pub(super) async fn examine(
     findings.extend(minions.iter().filter_map(judge::judge_minion));
     findings.extend(judge::judge_fanout(&minions));
     findings.extend(congestion::judge(&status.members, &minions));
+    if let Ok(secrets) = client.get::<saltern_wire::api::member::SecretsView>("/v1/cluster/secrets", "").await {
+        findings.extend(secrets.value.wrong_dealers.iter().map(dealers::judge_dealer));
+    }
     // Only admins are answered, and a master that cannot render now shows in other findings.
     if let Ok(report) = client.get("/v1/pillar", "").await {
         findings.extend(pillar::judge_pillar(&report.value, &report.master));

@@ -251,6 +251,6 @@ fn one_request_id_names_one_write(world: &World) -> anyhow::Result<()> {
     ensure!(status == 200, "{made}");
     let lost = (409, "conflict", "this request made the token \"once\" before, and its secret is lost");
     refused(world, ("POST /v1/tokens", &id, token("once", 60_000, ""), lost))?;
-    let other = (409, "conflict", "this request id named another write before: draw a new one");
+    let other = (409, "conflict", "this request id was already used for a different request");
     refused(world, ("POST /v1/keys/accept", &id, r#"{"select": "all"}"#.into(), other))
 }

@@ -132,4 +132,16 @@ pub struct SecretsView {
     pub holders: Vec<String>,
     /// Masters of the directory that are not known to hold it yet: they ask for it as soon as they are reached.
     pub missing: Vec<String>,
+    /// Masters that were reported for dealing a wrong part of the CA's key.
+    #[serde(default)]
+    pub wrong_dealers: Vec<WrongDealer>,
+}
+
+/// A report that a master dealt a wrong part of the CA's key. It stands until one of the two masters is removed.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
+pub struct WrongDealer {
+    /// The name of the master that dealt.
+    pub dealer: String,
+    /// The name of the master that found the fault.
+    pub witness: String,
 }

@@ -4,7 +4,8 @@
 //!
 //! Every query takes `revision=N` (read at least that far) and every answer carries one. Errors are `{"error": Failure}` with
 //! the HTTP status of [`FailureCode::status`]. Writes take the header `saltern-request` (a [`crate::RequestId`]): a retry
-//! under the same id finds the first answer. Any request takes the header `saltern-deadline-ms`: for how long the client waits.
+//! by the same caller under the same id finds the first answer, and another request under that id is refused.
+//! Any request takes the header `saltern-deadline-ms`: for how long the client waits.
 
 mod audit;
 pub mod changes;

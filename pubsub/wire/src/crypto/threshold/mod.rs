@@ -9,10 +9,14 @@
 //! Shares are points of a polynomial whose value at zero is the key (Shamir's secret sharing); a master's id is its place on it.
 //! When the holders change, each dealer hides its weighted share in a polynomial of its own, and a new holder adds up the values
 //! that it is given. So the key is never assembled, its public half stays what it was, and shares from before and after do not
-//! fit together.
+//! fit together. Each dealer publishes a [`DealerCommitment`], against which the holders check its parts.
 //!
 //! **Invariant.** A master that answers for a [`Sharing`] twice gives the same parts: its polynomial follows from its share and
 //! from everything that the sharing says. Who may ask, and for which sharing, is the caller's affair.
+
+mod feldman;
+
+pub use feldman::{Accusation, DealerCommitment, public_share};
 
 use super::identity::{PublicKey, Signature};
 use crate::codec::{Encoded, encode};
@@ -77,6 +81,14 @@ pub struct Sharing {
     pub threshold: u16,
 }
 
+impl Sharing {
+    /// Describes a sharing after which a majority of `holders` signs.
+    pub fn new(number: u64, dealers: Vec<MasterId>, holders: Vec<MasterId>) -> Self {
+        let threshold = u16::try_from(holders.len() / 2 + 1).unwrap_or(u16::MAX);
+        Self { number, dealers, holders, threshold }
+    }
+}
+
 impl Encoded for Sharing {
     const KIND: u8 = 22;
 }
@@ -88,6 +100,12 @@ pub struct Custody {
     pub holders: Holders,
     /// What is under way.
     pub sharing: Option<Sharing>,
+    /// The commitments of the dealers of `sharing`, in their order. Empty while no sharing is under way.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub commitments: Vec<DealerCommitment>,
+    /// The holders that were reported for dealing wrongly, with at most one report for each.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub accusations: Vec<Accusation>,
 }
 
 impl Encoded for Custody {
@@ -95,6 +113,11 @@ impl Encoded for Custody {
 }
 
 impl Custody {
+    /// Returns the custody of `holders`, with no sharing under way and no accusations.
+    pub fn of(holders: Holders) -> Self {
+        Self { holders, sharing: None, commitments: Vec::new(), accusations: Vec::new() }
+    }
+
     /// A number that no sharing of this key had.
     pub fn next_number(&self) -> u64 {
         self.sharing.as_ref().map_or(0, |sharing| sharing.number).max(self.holders.number) + 1
@@ -140,14 +163,21 @@ impl Share {
     /// What the dealer `own` gives to `holder`.
     pub fn part_for(&self, own: MasterId, holder: MasterId, sharing: &Sharing) -> Self {
         let at = place(holder);
-        let (mut value, mut power) = (weight(&sharing.dealers, own, Scalar::ZERO) * self.scalar(), at);
+        let coefficients = self.polynomial(own, sharing);
+        Self::of(coefficients.iter().rev().fold(Scalar::ZERO, |value, coefficient| value * at + coefficient))
+    }
+
+    /// Returns the coefficients of the polynomial of the dealer `own`, lowest degree first. The first is its weighted share.
+    fn polynomial(&self, own: MasterId, sharing: &Sharing) -> Zeroizing<Vec<Scalar>> {
+        let mut coefficients = Zeroizing::new(Vec::with_capacity(usize::from(sharing.threshold)));
+        coefficients.push(weight(&sharing.dealers, own, Scalar::ZERO) * self.scalar());
+
         let said = encode(sharing);
         for degree in 1..sharing.threshold {
             let mut hasher = blake3::Hasher::new_keyed(&self.0);
-            value += scalar_of(hasher.update(b"saltern sharing").update(&degree.to_be_bytes()).update(&said)) * power;
-            power *= at;
+            coefficients.push(scalar_of(hasher.update(b"saltern sharing").update(&degree.to_be_bytes()).update(&said)));
         }
-        Self::of(value)
+        coefficients
     }
 
     /// A holder's new share, from one part of every dealer.

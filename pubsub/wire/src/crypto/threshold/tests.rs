@@ -144,3 +144,42 @@ fn bytes_that_are_no_share_are_refused() {
     let shown = format!("{share:?}");
     assert!(!shown.contains(&hex::encode(share.to_bytes().as_slice())), "{shown}");
 }
+
+#[test]
+fn commitments_accept_the_right_parts_and_predict_the_new_shares() {
+    let before = Held::whole().pass_on(&[1], &[1, 2, 3]);
+    let after = before.pass_on(&[3, 1], &[1, 2, 4, 5, 6]);
+    let sharing = Sharing::new(after.holders.number, ids(&[3, 1]), ids(&[1, 2, 4, 5, 6]));
+
+    let mut commitments = Vec::new();
+    for dealer in sharing.dealers.iter().copied() {
+        let share = &before.shares[&dealer];
+        let commitment = DealerCommitment::new(share, dealer, &sharing);
+        assert!(commitment.fits_share(dealer, &before.holders, &sharing));
+        for holder in sharing.holders.iter().copied() {
+            assert!(commitment.fits_part(holder, &share.part_for(dealer, holder, &sharing)));
+        }
+        commitments.push(commitment);
+    }
+
+    for (holder, share) in &after.shares {
+        assert_eq!(public_share(&commitments, *holder), Ok(share.public_key()));
+    }
+}
+
+#[test]
+fn commitments_expose_a_wrong_part_a_wrong_share_and_a_wrong_degree() {
+    let held = Held::whole().pass_on(&[1], &[1, 2, 3]);
+    let dealer = MasterId(1);
+    let share = &held.shares[&dealer];
+    let sharing = Sharing::new(3, ids(&[1, 2]), ids(&[1, 2, 3]));
+
+    let commitment = DealerCommitment::new(share, dealer, &sharing);
+    assert!(!commitment.fits_part(MasterId(2), &share.part_for(dealer, MasterId(3), &sharing)));
+
+    let of_another_share = DealerCommitment::new(&held.shares[&MasterId(3)], dealer, &sharing);
+    assert!(!of_another_share.fits_share(dealer, &held.holders, &sharing));
+
+    let of_higher_degree = DealerCommitment::new(share, dealer, &Sharing { threshold: 3, ..sharing.clone() });
+    assert!(!of_higher_degree.fits_share(dealer, &held.holders, &sharing));
+}
