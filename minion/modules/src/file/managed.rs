@@ -30,7 +30,7 @@ pub(super) fn look(host: &Host, args: &Args) -> Looked {
     if let Some(comment) = file.left_out(host)? {
         return Found::as_wanted(comment);
     }
-    if host.is_file(&file.name) && !args.flag("replace", true)? {
+    if !args.flag("replace", true)? && host.is_file(&file.name) {
         return file.compare(host, None);
     }
     if !has_source {
@@ -72,12 +72,17 @@ pub(super) fn serialize(host: &Host, args: &Args) -> Looked {
 impl Managed {
     fn find(host: &Host, args: &Args, mode: Option<u32>) -> Result<Self, Failure> {
         let name = absolute(host, args, "name")?;
-        let is_followed = args.flag("follow_symlinks", true)? && host.link(&name).is_some();
-        let path = if is_followed { host.follow(&name)? } else { name.clone().into() };
+        let mut path = PathBuf::from(&name);
+        let mut found = host.symlink_metadata(&path)?;
+        if args.flag("follow_symlinks", true)? && found.as_ref().is_some_and(Metadata::is_symlink) {
+            path = host.follow(&name)?;
+            found = host.symlink_metadata(&path)?;
+        }
+
         let ownership = Ownership::read(args)?.with_mode(mode);
         ownership.of_parents(args)?;
         attributes::wanted_flags(args)?;
-        Ok(Self { args: args.clone(), found: host.symlink_metadata(&path)?, name, path, ownership })
+        Ok(Self { args: args.clone(), found, name, path, ownership })
     }
 
     /// The comment for a file that `create: False` leaves out.
@@ -86,7 +91,7 @@ impl Managed {
         if !self.args.flag("create", true)? && !host.is_file(name) {
             return Ok(Some(format!("File {name} is not present and is not set for creation")));
         }
-        if host.is_folder(name) {
+        if self.found.as_ref().is_some_and(|found| !found.is_file()) && host.is_folder(name) {
             return Err(Failure::Failed(format!("Specified target {name} is a directory")));
         }
         Ok(None)
