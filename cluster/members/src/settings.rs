@@ -8,11 +8,14 @@
 //! - A later `saltern config set` overrides the key, and a restart does not undo that. The master then warns in its log, and
 //!   `saltern doctor` reports the key until it is corrected.
 //! - `auto_accept` errs on the side of off. `false` is applied at every start, and so is the removal of `true`. The master
-//!   accepts no connection from a minion until then.
+//!   accepts no connection from a minion until then. `true` is applied only if it is an edit: a new master that joins with an
+//!   old file does not turn the setting back on.
 //!
 //! ADR 57 explains why a master does not refuse to start instead.
 
 use crate::regions::duty;
+use futures::StreamExt;
+use futures::stream::FuturesUnordered;
 use saltern_consensus::truth::{Lane, Truth};
 use saltern_store::command::{Command, SettingsCommand};
 use saltern_wire::Value;
@@ -26,7 +29,7 @@ use std::time::Duration;
 use tokio_util::sync::CancellationToken;
 
 /// The file in the data directory that holds the configured values that this master has applied, as a JSON object.
-const APPLIED_FILE: &str = "applied-settings.json";
+pub(crate) const APPLIED_FILE: &str = "applied-settings.json";
 
 /// The largest such file that is read, in bytes. It holds a handful of short values.
 const APPLIED_BYTES_MAX: u64 = 64 * 1024;
@@ -103,6 +106,15 @@ fn changes(configured: &ConfiguredSettings, applied: &ConfiguredSettings) -> Con
     changes
 }
 
+/// Returns the content of [`APPLIED_FILE`] for a data directory that `init`, `join` or `restore` creates, or `None` if it needs none.
+///
+/// `auto_accept: true` counts as applied from the beginning. Otherwise a replaced master would reopen a cluster that an operator has
+/// closed, and removing the key between `init` and the first start would leave the new cluster open.
+pub(crate) fn initial_record(configured: &ConfiguredSettings) -> Option<String> {
+    let is_on = configured.get(AUTO_ACCEPT) == Some(&json!(true));
+    is_on.then(|| json!({ AUTO_ACCEPT: true }).to_string())
+}
+
 /// Why one attempt to write a configured value failed.
 enum NotWritten {
     /// There is no quorum, or the answer was lost.
@@ -142,54 +154,34 @@ impl Applier {
         Box::new(GuardedListener { listener, minions_allowed: self.minions_allowed.clone() })
     }
 
-    /// Writes the pending values, and then warns of configured values that the cluster overrides. Waits for a quorum.
+    /// Warns of configured values that the cluster overrides, and writes the pending values. Waits for a quorum.
     pub(crate) async fn run(mut self, truth: Truth) {
         if self.configured.is_empty() && self.applied.is_empty() {
             return;
         }
-
         confirm(&truth).await;
+
+        let mut unedited = self.configured.clone();
+        unedited.retain(|name, _| !self.pending.contains_key(name));
+        for overridden in truth.tables().settings().overridden(&unedited) {
+            tracing::warn!("{overridden}; {}", overridden.remedy());
+        }
+
+        // The values are written concurrently, because the cluster may reject one of them for ever.
+        let mut writes = FuturesUnordered::new();
         for (name, value) in self.pending.clone() {
-            // `auto_accept` sorts first, so a value that is rejected for a long time does not keep minions out.
-            self.write(&truth, &name, &value).await;
+            let truth = truth.clone();
+            writes.push(async move {
+                write(&truth, &name, &value).await;
+                name
+            });
+        }
+
+        self.save_progress();
+        while let Some(name) = writes.next().await {
             self.pending.remove(&name);
             self.allow_minions_if_safe();
             self.save_progress();
-        }
-        self.save_progress();
-
-        for overridden in truth.tables().settings().overridden(&self.configured) {
-            tracing::warn!("{overridden}; {}", overridden.remedy());
-        }
-    }
-
-    /// Tries until the cluster has `value`, or until an operator has set the setting to something else.
-    async fn write(&self, truth: &Truth, name: &str, value: &Value) {
-        let current = || truth.tables().settings().get(name);
-        let before = current();
-        if before.as_ref() == Some(value) {
-            return;
-        }
-
-        let mut is_logged = false;
-        while current() == before {
-            match try_write(truth, name, value).await {
-                Ok(()) => {
-                    tracing::info!(setting = name, %value, "changed a cluster setting to match this master's configuration");
-                    return;
-                }
-                Err(NotWritten::Unavailable) => tokio::time::sleep(RETRY_WITHOUT_QUORUM).await,
-                Err(NotWritten::Rejected(reason)) => {
-                    if !is_logged {
-                        is_logged = true;
-                        tracing::error!(
-                            "`{name}: {value}` in this master's configuration is not in effect yet: {reason}"
-                        );
-                    }
-                    tokio::time::sleep(RETRY_REJECTED).await;
-                }
-            }
-            confirm(truth).await;
         }
     }
 
@@ -203,6 +195,11 @@ impl Applier {
     fn save_progress(&mut self) {
         let mut applied = self.configured.clone();
         applied.retain(|name, _| !self.pending.contains_key(name));
+
+        // If the master stops now, its next start must still notice that `auto_accept: true` was removed.
+        if self.pending.contains_key(AUTO_ACCEPT) {
+            applied.extend(self.applied.get(AUTO_ACCEPT).map(|value| (AUTO_ACCEPT.to_owned(), value.clone())));
+        }
         if applied == self.applied {
             return;
         }
@@ -213,6 +210,34 @@ impl Applier {
                 tracing::warn!(%error, "cannot record the applied settings; the next start will apply them again")
             }
         }
+    }
+}
+
+/// Tries to set `name` until the cluster has `value`, or until an operator has set it to something else.
+async fn write(truth: &Truth, name: &str, value: &Value) {
+    let current = || truth.tables().settings().get(name);
+    let before = current();
+    if before.as_ref() == Some(value) {
+        return;
+    }
+
+    let mut is_logged = false;
+    while current() == before {
+        match try_write(truth, name, value).await {
+            Ok(()) => {
+                tracing::info!(setting = name, %value, "changed a cluster setting to match this master's configuration");
+                return;
+            }
+            Err(NotWritten::Unavailable) => tokio::time::sleep(RETRY_WITHOUT_QUORUM).await,
+            Err(NotWritten::Rejected(reason)) => {
+                if !is_logged {
+                    is_logged = true;
+                    tracing::error!("`{name}: {value}` in this master's configuration is not in effect yet: {reason}");
+                }
+                tokio::time::sleep(RETRY_REJECTED).await;
+            }
+        }
+        confirm(truth).await;
     }
 }
 
@@ -280,5 +305,14 @@ mod tests {
         check(on.clone(), on.clone(), json!({}));
         check(off, json!({}), json!({}));
         check(json!({}), json!({}), json!({}));
+    }
+
+    #[test]
+    fn a_new_master_does_not_turn_auto_accept_on_but_notices_its_removal() {
+        let configured = ConfiguredSettings::from([(AUTO_ACCEPT.to_owned(), json!(true))]);
+        let record: Value = serde_json::from_str(&initial_record(&configured).expect("a record")).expect("JSON");
+
+        check(record.clone(), json!(configured), json!({}));
+        check(record, json!({}), json!({"auto_accept": false}));
     }
 }

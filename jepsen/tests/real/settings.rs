@@ -3,7 +3,7 @@
 use crate::again;
 use crate::shell::Shell;
 use anyhow::ensure;
-use saltern_jepsen::real::{Wish, World, eventually};
+use saltern_jepsen::real::{CALM, Wish, World, eventually};
 
 /// Kills master `number`, replaces `old` by `new` in its configuration, and starts it again.
 fn restart_with(world: &mut World, number: usize, old: &str, new: &str) -> anyhow::Result<()> {
@@ -49,6 +49,35 @@ async fn turning_auto_accept_off_in_the_file_keeps_out_a_minion_that_is_already_
     shell.run("saltern config set auto_accept true")?;
     restart_with(&mut world, 0, "auto_accept: false", "auto_accept: false")?;
     shell.until("saltern --consistent config get auto_accept | grep -i false")?;
+    Ok(())
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_replaced_master_with_the_old_file_does_not_turn_auto_accept_back_on() -> anyhow::Result<()> {
+    let wish = Wish { masters: 3, master_extra: format!("{CALM}auto_accept: true\n"), ..Wish::default() };
+    let mut world = World::masters_of(wish).await?;
+    let shell = Shell::of(&world)?;
+    shell.until("saltern config set auto_accept false")?;
+
+    world.kill_master(2)?;
+    shell.until("saltern cluster remove master-3 --yes")?;
+    std::fs::remove_dir_all(world.cluster.fleet.masters[2].data())?;
+    let token = world.cluster.join_token(1).await?;
+    world.cluster.fleet.join(2, &token)?;
+    world.start_master(2)?;
+
+    wait_for_log(&world, 2, "has `auto_accept: true`, but the cluster's setting is false").await?;
+    shell.until("saltern --consistent config get auto_accept | grep -i false")?;
+    Ok(())
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_rejected_value_does_not_hold_back_the_other_edits() -> anyhow::Result<()> {
+    let mut world = World::masters_of(Wish { masters: 1, ..Wish::default() }).await?;
+
+    restart_with(&mut world, 0, "profile: lan", "preferred_region: mars\nprofile: auto")?;
+
+    Shell::of(&world)?.until("saltern config get profile | grep auto")?;
     Ok(())
 }
 

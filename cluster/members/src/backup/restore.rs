@@ -236,7 +236,7 @@ pub fn restore(
     refound::carry_on(&log, &state, master, &credentials.endpoints.mesh, files.entries(refound))?;
     state.flush()?;
     drop((log, state));
-    founding::prepare(disk, entropy, folder, &config.api_token_file, &credentials, None)?;
+    founding::prepare(disk, entropy, config, &credentials, None)?;
     let marker = folder.join(RESTORING_FILE);
     disk.remove(&marker).map_err(|source| RestoreError::File { path: marker, source })?;
     Ok(Restored {

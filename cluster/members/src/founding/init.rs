@@ -134,7 +134,7 @@ pub fn init(
         state_secret,
         directory,
     };
-    super::prepare(disk, entropy, &config.data_dir, &config.api_token_file, &credentials, Some(&proposal))?;
+    super::prepare(disk, entropy, config, &credentials, Some(&proposal))?;
     Ok(Founded {
         cluster,
         name: config.id.clone(),

@@ -127,7 +127,7 @@ pub async fn join(config: &Config, token: &str, disk: &dyn Disk, entropy: &dyn E
         };
         let unusable = |cause: String| JoinError::Grant { address: address.clone(), cause };
         let credentials = accept(config, identity, grant, token.ca_fingerprint).map_err(unusable)?;
-        prepare(disk, entropy, &config.data_dir, &config.api_token_file, &credentials, None)?;
+        prepare(disk, entropy, config, &credentials, None)?;
         return Ok(Joined {
             cluster: credentials.cluster,
             master: credentials.master,

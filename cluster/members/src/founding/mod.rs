@@ -24,6 +24,8 @@ pub use init::{Founded, WEIGHT_ORDINARY, init};
 pub use join::{JoinError, Joined, accept, join, joiner};
 pub use rejoin::{RejoinError, Rejoined, rejoin};
 
+use crate::config::Config;
+use crate::settings;
 use saltern_consensus::pki::credentials::{self, CredentialsError, MASTER_FILE};
 use saltern_consensus::pki::ring::{RING_FILE, SHARES_FILE};
 use saltern_consensus::pki::{Credentials, PkiError};
@@ -120,6 +122,7 @@ pub fn require_vacant(disk: &dyn Disk, folder: &Path) -> Result<(), FoundingErro
         let remains = credentials::FILES.contains(&name.as_str())
             || name == FOUNDING_FILE
             || name == "api.token"
+            || name == settings::APPLIED_FILE
             || name == RING_FILE
             || name == SHARES_FILE;
         if !remains && !name.ends_with(TEMPORARY_SUFFIX) {
@@ -134,11 +137,12 @@ pub fn require_vacant(disk: &dyn Disk, folder: &Path) -> Result<(), FoundingErro
 pub(crate) fn prepare(
     disk: &dyn Disk,
     entropy: &dyn Entropy,
-    folder: &Path,
-    api_token_file: &Path,
+    config: &Config,
     credentials: &Credentials,
     founding: Option<&Proposal>,
 ) -> Result<(), FoundingError> {
+    let folder = config.data_dir.as_path();
+    let api_token_file = config.api_token_file.as_path();
     let existed = folder.exists();
     let mut written: Vec<PathBuf> = Vec::new();
     let outcome = (|| {
@@ -155,6 +159,17 @@ pub(crate) fn prepare(
             written.push(path.clone());
             disk.replace(&path, &saltern_wire::encode(proposal)).map_err(unusable)?;
         }
+
+        // An interrupted attempt may have left a record of another configuration.
+        let record_path = folder.join(settings::APPLIED_FILE);
+        match settings::initial_record(&config.configured_settings) {
+            Some(record) => {
+                written.push(record_path.clone());
+                disk.replace(&record_path, record.as_bytes()).map_err(unusable)?;
+            }
+            None => disk.remove(&record_path).map_err(unusable)?,
+        }
+
         Ok(credentials.store(disk, folder)?)
     })();
     if outcome.is_err() {

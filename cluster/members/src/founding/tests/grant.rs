@@ -214,7 +214,7 @@ async fn a_machine_with_a_token_becomes_a_master_and_the_token_is_used_up() {
     assert_eq!(*credentials.state_secret, *founder.credentials.state_secret);
     assert_eq!(
         names(&home.path().join("m2")),
-        ["api.token", "ca.pem", "identity.key", "master.json", "state.secret", "tls.pem"]
+        ["api.token", "applied-settings.json", "ca.pem", "identity.key", "master.json", "state.secret", "tls.pem"]
     );
     let directory = founder.directory();
     let states: Vec<_> =
