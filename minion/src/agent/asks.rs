@@ -44,6 +44,8 @@ impl Core {
     }
 
     fn kill(&mut self, jid: JobId) -> Result<Option<u32>, String> {
+        self.calls.abandon_claim(jid);
+
         let Some(running) = self.running.get(&jid) else { return Ok(None) };
         let pid = self.executor.started(jid).or_else(|| running.work.clone()).map_or(0, |work| work.pid);
         if let Some(token) = &running.token {

@@ -89,6 +89,14 @@ impl Calls {
         calls.into_iter().chain(self.relayed.deadline()).chain(wait).chain(claims).chain(refused).min()
     }
 
+    /// Ignores the answer to the claim of `jid` that is in flight, if there is one. The slot is then claimed again.
+    ///
+    /// A kill comes through the fan-out and can overtake a confirmation on the session, which would start the job after the kill
+    /// found nothing to stop. The answer to a new claim knows of the kill.
+    pub(super) fn abandon_claim(&mut self, jid: JobId) {
+        self.on_the_way.retain(|_, call| !matches!(call.purpose, Purpose::Claim(claimed) if claimed == jid));
+    }
+
     /// Restarts the time of every call: the call or its answer may be the long message that is advancing, or wait behind it.
     pub(super) fn handle_congestion(&mut self, now: Duration) {
         for call in self.on_the_way.values_mut() {
@@ -163,7 +171,7 @@ impl Core {
         }
     }
 
-    /// Starts or gives up a batched job, as the masters' answer to its claim says.
+    /// Starts or gives up a batched job, according to the masters' answer to its claim.
     fn handle_slot(&mut self, jid: JobId, verdict: &SlotVerdict) {
         fault_point!("job.accept.after");
         if *verdict == SlotVerdict::Denied {

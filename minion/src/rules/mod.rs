@@ -176,9 +176,9 @@ impl Rules {
     /// A genuine job for this minion, in time.
     fn decide(&mut self, job: Job, room: &Room) -> Vec<Action> {
         let jid = job.jid;
-        // A job whose slot is claimed is never refused: the masters would ignore the refusal.
-        let is_claimed = matches!(self.ledger.get(jid), Some(Known::Claimed { .. }));
-        if !is_claimed && let Some(reason) = unjudged_call(&job) {
+        // A job that is claimed or started is never refused: in a batch the masters would ignore the refusal, and keep the slot.
+        let is_taken = self.ledger.get(jid).is_some_and(Known::is_open);
+        if !is_taken && let Some(reason) = unjudged_call(&job) {
             return vec![Action::Answer(jid, Box::new(refused(reason)))];
         }
         let function = modules::find(&job.function);

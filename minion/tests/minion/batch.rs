@@ -1,10 +1,11 @@
 //! A minion starts a batched job only after the masters have confirmed its slot (P17).
 
 use crate::common::{Cluster, Master};
+use saltern_wire::Revision;
 use saltern_wire::crypto::Signed;
 use saltern_wire::job::{Job, OutcomeKind};
 use saltern_wire::rolling::SlotVerdict;
-use saltern_wire::session::KeyStatus;
+use saltern_wire::session::{Answer, KeyStatus, ToMinion};
 use serde_json::json;
 use std::time::Duration;
 
@@ -75,6 +76,31 @@ async fn a_job_that_was_killed_before_its_start_fails_without_running() {
 
     let outcome = cluster.outcome(job.jid).await;
     assert_eq!((outcome.kind, outcome.success), (OutcomeKind::Finished, false));
+    assert!(outcome.value.to_string().contains("was not started: it was killed"), "{outcome:?}");
+    minion.stop().await;
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_confirmation_that_the_kill_has_overtaken_starts_nothing() {
+    let mut cluster = Cluster::new(&[1]);
+    let master = cluster.master(1).await;
+    let directory = tempfile::tempdir().expect("a directory");
+    let minion = cluster.minion(cluster.config(directory.path(), &[1]));
+    let job = offer_batched(&mut cluster, &master, &minion).await;
+
+    // The answer to one claim is delayed. The job is killed before any further claim.
+    cluster.truth().unanswered_claims = Some(Vec::new());
+    let sequence = cluster.until("a claim", |truth| truth.unanswered_claims.as_ref()?.first().copied()).await;
+    cluster.truth().unanswered_claims = None;
+    cluster.truth().slot_verdicts.insert(job.jid, SlotVerdict::Killed);
+
+    let kill = cluster.job("saltutil.kill_job", vec![json!(job.jid.to_string())]);
+    master.offer(&kill, &master.identity);
+    cluster.outcome(kill.jid).await;
+    let confirmation = Answer::Slot(SlotVerdict::Confirmed(Signed::new(&job, &master.identity)));
+    master.tell(ToMinion::Reply { sequence, revision: Revision(1), result: Ok(confirmation) });
+
+    let outcome = cluster.outcome(job.jid).await;
     assert!(outcome.value.to_string().contains("was not started: it was killed"), "{outcome:?}");
     minion.stop().await;
 }

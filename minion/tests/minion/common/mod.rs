@@ -447,6 +447,12 @@ async fn serve_session(mut world: World, link: Link, mut says: broadcast::Receiv
                 Ok(ToMaster::Call { .. }) if !works => panic!("a session that waits makes no calls"),
                 Ok(ToMaster::Call { .. }) if world.lame() == Some(Lame::Deaf) => {}
                 Ok(ToMaster::Call { sequence, call, .. }) => {
+                    if let Call::ClaimSlot(_) = call
+                        && let Some(unanswered) = &mut world.truth.lock().expect("sound").unanswered_claims
+                    {
+                        unanswered.push(sequence);
+                        continue;
+                    }
                     if let (Call::Return(parts), Some(left)) = (&call, &mut credit) {
                         let bytes: usize = parts.iter().map(|part| part.body.len() + RETURN_PART_OVERHEAD_BYTES).sum();
                         if bytes > RETURN_WINDOW_BYTES {

@@ -17,6 +17,8 @@ pub struct Truth {
     pub claims: BTreeMap<JobId, u32>,
     /// The answers to those claims. The outcome of a claim without one is unknown.
     pub slot_verdicts: BTreeMap<JobId, SlotVerdict>,
+    /// While this is `Some`, claims get no answer, and their sequence numbers are collected here.
+    pub unanswered_claims: Option<Vec<u64>>,
     pub facts: Option<Map>,
     pub mine: BTreeMap<String, (MineStamp, Option<Value>)>,
     pub refuse: Option<Refusal>,
@@ -49,6 +51,7 @@ impl Default for Truth {
             accepted: BTreeSet::new(),
             claims: BTreeMap::new(),
             slot_verdicts: BTreeMap::new(),
+            unanswered_claims: None,
             facts: None,
             mine: BTreeMap::new(),
             refuse: None,
