@@ -9,6 +9,7 @@ use saltern_wire::api::{JobStory, Presence as Presentness, StoryKind, StoryStep}
 use saltern_wire::job::{Progress, ReturnRecord};
 use saltern_wire::key::{CLONED, remedy_for_clone};
 use saltern_wire::master::Directory;
+use saltern_wire::rolling::TURN_CLOSES_MS;
 use saltern_wire::{JobId, LogicalTime, MinionId, Revision};
 
 /// What is known of one minion's part.
@@ -30,7 +31,7 @@ pub struct Known {
     pub revision: Revision,
     /// For how many minions it is.
     pub targeted: u64,
-    /// How long it may be accepted, in milliseconds.
+    /// How long it may be accepted, in milliseconds. In a batch this counts from the beginning of the minion's turn.
     pub ttl_ms: u64,
     /// Whether it goes to so many minions at a time.
     pub rolling: bool,
@@ -76,7 +77,7 @@ pub fn known(
         opened: job.opened,
         revision: job.revision,
         targeted: job.expected.len(),
-        ttl_ms: job.job.ttl_ms,
+        ttl_ms: job.batch.map_or(job.job.ttl_ms, |batch| batch.rolling.turn_ms.saturating_sub(TURN_CLOSES_MS)),
         rolling: job.batch.is_some(),
         progress,
         enrolled: state.facts(minion)?.map(|facts| facts.enrolled),
@@ -165,13 +166,14 @@ fn middle(known: &Known) -> Vec<StoryStep> {
         Progress::Returned | Progress::Failed | Progress::Interrupted => answered(known),
         Progress::Held => vec![presence(known)],
         Progress::Waiting => {
+            let offered = if known.rolling { "its turn came" } else { "the job was opened" };
             let text = match known.whereabouts.presence {
                 Presentness::Connected => format!(
-                    "not accepted yet: its master offers it again every {} ms until {} ms after the job was opened",
+                    "not accepted yet: its master offers it again every {} ms until {} ms after {offered}",
                     known.offer_again_ms, known.ttl_ms
                 ),
                 Presentness::Disconnected | Presentness::Unknown => format!(
-                    "not delivered: whichever master it attaches to offers it, until {} ms after the job was opened",
+                    "not delivered: whichever master it attaches to offers it, until {} ms after {offered}",
                     known.ttl_ms
                 ),
             };
@@ -191,6 +193,11 @@ fn middle(known: &Known) -> Vec<StoryStep> {
                 },
             ),
         ],
+        Progress::Expired if known.rolling => {
+            let text =
+                format!("expired: {minion} did not claim its slot within {} ms, so it never started", known.ttl_ms);
+            vec![presence(known), step(Some(since), StoryKind::Ended, text)]
+        }
         Progress::Expired => {
             let text = format!(
                 "expired: the cluster did not hear within {} ms that {minion} had accepted it; a result that comes later still counts",
@@ -262,6 +269,13 @@ fn remedy(known: &Known) -> Option<String> {
         (Progress::Held, _) if !known.rolling => Some("it owes an older deployment first: saltern job active".into()),
         (Progress::Held, _) => Some(format!(
             "saltern job show {jid} says who is at work; a paused one goes on with saltern job resume {jid}"
+        )),
+        (Progress::Accepted, Presentness::Disconnected) if known.rolling => Some(format!(
+            "{minion} keeps its slot in the batch until it answers. Bring it back; or, if it is off for good, run \
+             `saltern key delete {minion}` and `saltern job resume {jid}`"
+        )),
+        (Progress::Unreachable, _) if known.rolling => Some(format!(
+            "if the batch is paused, make sure that the job no longer runs on {minion}, then run `saltern job resume {jid}`"
         )),
         (Progress::Waiting, Presentness::Connected) => None,
         (Progress::Waiting | Progress::Accepted, Presentness::Unknown) => {
@@ -377,6 +391,20 @@ mod tests {
             assert_eq!(found.is_some(), remedy.is_some(), "{progress:?}");
             assert!(found.unwrap_or_default().contains(remedy.unwrap_or_default()), "{progress:?}");
         }
+    }
+
+    #[test]
+    fn a_batch_explains_expired_kept_and_lost_slots() {
+        let in_batch = |progress| {
+            let mut known = Known { rolling: true, progress: (progress, at(9)), ..waiting() };
+            known.whereabouts.presence = Presentness::Disconnected;
+            format!("{:?}", story(&known))
+        };
+
+        assert!(in_batch(Progress::Waiting).contains("until 60000 ms after its turn came"));
+        assert!(in_batch(Progress::Expired).contains("so it never started"));
+        assert!(in_batch(Progress::Accepted).contains("saltern key delete web-b"));
+        assert!(in_batch(Progress::Unreachable).contains("saltern job resume"));
     }
 
     #[test]
