@@ -125,12 +125,22 @@ impl<'a> Room<'a> {
                 break;
             }
             size += part.len() as u64;
-            self.require(size)?;
+            if let Err(refusal) = self.require(size) {
+                drop(file);
+                self.discard(body).await;
+                return Err(refusal);
+            }
             file.write_all(&part).await.map_err(failure)?;
         }
         file.flush().await.map_err(failure)?;
         file.rewind().await.map_err(failure)?;
         Ok(file.into_std().await)
+    }
+
+    /// Reads the rest of a refused body, up to the size of a repository. A client that is cut off does not show the refusal.
+    async fn discard(&self, body: impl AsyncRead + Unpin) {
+        let mut body = body.take(self.sources.config.repository_bytes_max);
+        while read_part(&mut body, PART_BYTES).await.is_ok_and(|part| !part.is_empty()) {}
     }
 
     /// Says what is full, and has garbage collected, which may be all that is in the way.
