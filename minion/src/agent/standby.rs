@@ -244,8 +244,10 @@ impl Loop {
             }
             Err(Missed::Failed(error)) => {
                 tracing::debug!(master = %wanted.address, %error, "could not open a second session");
-                self.core.candidates.handle_unanswered(&wanted.address);
-                return self.refuse_standby(wanted.master, Duration::ZERO, now);
+                return match self.core.candidates.handle_unanswered(&wanted) {
+                    Some(next) => self.dial_standby(next, purpose),
+                    None => self.refuse_standby(wanted.master, Duration::ZERO, now),
+                };
             }
         };
         let master = session.certificate.master;

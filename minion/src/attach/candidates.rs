@@ -44,6 +44,9 @@ const STANDBY_AGAIN_MAX: Duration = Duration::from_secs(300);
 /// dial timeout, while a load balancer needs about this long to drop a dead master.
 const DOUBTFUL_DELAY: Duration = Duration::from_secs(2);
 
+/// Failures that a doubtful address is charged in advance, so that a configured address which failed once still comes first.
+const DOUBTFUL_HANDICAP: u32 = 2;
+
 /// Dials in a search for one master after which an address that leads to a single other master no longer counts as a possible
 /// load balancer. A balancer before three masters that chooses at random is overlooked in 1 % of the searches.
 const PROBES_MAX: u32 = 4;
@@ -76,12 +79,6 @@ struct Mark {
     useless_until: Duration,
     /// What it gave us for the time `not_before`: it expects us then.
     ticket: Option<Ticket>,
-}
-
-impl Mark {
-    fn all_failures(&self) -> u32 {
-        self.failures.saturating_add(self.standby_failures)
-    }
 }
 
 /// What is known of one active master.
@@ -139,7 +136,7 @@ pub struct StandbyTarget {
     pub preferred: bool,
     /// Whether an operator named this master, so that no other will do.
     pub required: bool,
-    /// How many dials of this search have reached another master.
+    /// How many dials of this search have not reached it.
     pub misses: u32,
 }
 
@@ -372,9 +369,9 @@ impl Candidates {
 
         let mut rated = Vec::new();
         for (address, mark) in &self.marks {
-            match mark.route.prospect(master, self.is_doubtful(mark) || mark.all_failures() > 0) {
-                Some(Prospect::PossibleBalancer) if misses >= PROBES_MAX => {}
-                Some(prospect) => rated.push(((prospect, mark.all_failures()), address)),
+            match self.rate(mark, master) {
+                Some((Prospect::PossibleBalancer, _)) if misses >= PROBES_MAX => {}
+                Some(rating) => rated.push((rating, address)),
                 None => {}
             }
         }
@@ -385,19 +382,29 @@ impl Candidates {
         Some(StandbyTarget { address: (*address).clone(), master, preferred: false, required: false, misses })
     }
 
+    /// Rates an address as a way to `master`: by its prospect, and then by its failures. Lower is better.
+    fn rate(&self, mark: &Mark, master: MasterId) -> Option<(Prospect, u32)> {
+        let is_doubtful = self.is_doubtful(mark);
+        let prospect = mark.route.prospect(master, is_doubtful || mark.standby_failures > 0)?;
+        let handicap = if is_doubtful { DOUBTFUL_HANDICAP } else { 0 };
+        Some((prospect, mark.standby_failures.saturating_add(handicap)))
+    }
+
     /// Decides how the search for `wanted` goes on after the master `answered` has answered instead. `is_leaving` says that the
     /// minion has to leave `primary`, so that any other master is better than a delay.
     pub fn search(&self, wanted: &StandbyTarget, answered: MasterId, primary: MasterId, is_leaving: bool) -> Search {
-        let misses = wanted.misses + 1;
         let will_do = !wanted.required && answered != primary && self.masters.contains_key(&answered);
-        if will_do && (is_leaving || misses >= DIALS_UNTIL_SETTLING) {
+        if will_do && (is_leaving || wanted.misses + 1 >= DIALS_UNTIL_SETTLING) {
             return Search::Settle;
         }
+        self.redial(wanted).map_or(Search::GiveUp, Search::Redial)
+    }
 
-        match self.target(wanted.master, misses).filter(|_| misses < DIALS_MAX) {
-            Some(next) => Search::Redial(StandbyTarget { address: next.address, misses, ..wanted.clone() }),
-            None => Search::GiveUp,
-        }
+    /// Returns the next dial of the search for `wanted`, or `None` if the search has had all its dials.
+    fn redial(&self, wanted: &StandbyTarget) -> Option<StandbyTarget> {
+        let misses = wanted.misses + 1;
+        let next = self.target(wanted.master, misses).filter(|_| misses < DIALS_MAX)?;
+        Some(StandbyTarget { address: next.address, misses, ..wanted.clone() })
     }
 
     fn merit(&self, master: &Master) -> Merit {
@@ -427,11 +434,16 @@ impl Candidates {
         self.masters.get(&master)?.round_trip()
     }
 
-    /// Records that no master answered a dial for a standby session at `address`.
-    pub fn handle_unanswered(&mut self, address: &Address) {
-        if let Some(mark) = self.marks.get_mut(address) {
-            mark.standby_failures = mark.standby_failures.saturating_add(1);
-        }
+    /// Records that no master answered the dial for `wanted`. Returns where to go on if a configured address is more promising
+    /// now, because the silent one may belong to another master.
+    pub fn handle_unanswered(&mut self, wanted: &StandbyTarget) -> Option<StandbyTarget> {
+        let failed = self.marks.get_mut(&wanted.address)?;
+        failed.standby_failures = failed.standby_failures.saturating_add(1);
+
+        let next = self.redial(wanted)?;
+        let failed_rating = self.rate(self.marks.get(&wanted.address)?, wanted.master)?;
+        let next_mark = self.marks.get(&next.address)?;
+        (next_mark.configured && self.rate(next_mark, wanted.master)? < failed_rating).then_some(next)
     }
 
     /// The master does not hold a standby session now, or was lost with it. `asked` is how long it wants to be left alone.

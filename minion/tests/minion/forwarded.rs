@@ -210,6 +210,24 @@ async fn a_move_reaches_the_named_master_and_a_drain_any_other() {
 }
 
 #[tokio::test(start_paused = true)]
+async fn addresses_that_failed_while_their_masters_were_down_are_tried_again() {
+    let mut scene = Scene::new().await;
+    scene.masters.iter().for_each(Master::kill);
+    let minion = scene.start(&GATEWAY, false);
+    tokio::time::sleep(Duration::from_secs(20)).await;
+    scene.masters[0] = scene.cluster.master(1).await;
+    wait(&minion, 6, |_| true).await;
+
+    // Master 2 stays down, and the minion cannot know which of the two untested addresses is its.
+    scene.masters[2] = scene.cluster.master(3).await;
+    let to = Some(MasterId(3));
+    scene.masters[0].tell(ToMinion::Move { to, reason: MoveReason::Asked, within_ms: 10_000 });
+
+    wait(&minion, 1, |status| Some(primary(status)) == to).await;
+    minion.stop().await;
+}
+
+#[tokio::test(start_paused = true)]
 async fn a_minion_without_a_fanout_keeps_its_session_and_subscribes_once_it_can() {
     let mut scene = Scene::new().await;
     scene.outside.state().drops_fanout = true;
