@@ -124,6 +124,11 @@ fn root_does_not_write_through_a_link_that_a_user_planted() {
         host.sh(&format!("{plant}; chown -h 1 d/*"));
         host.fails(state, arguments.clone(), "that belongs to uid 1");
         assert_eq!(host.sh("cat etc/f; stat -c %u etc/f; chown -h 0 d/*"), "secret\n0");
+
+        // Root's links are followed as long as their directory is root's too.
+        let mut arguments = arguments;
+        arguments.as_object_mut().expect("a mapping").remove("user");
+        host.sh("chown 0 d");
         assert_eq!([(); 2].map(|()| host.run(state, &arguments, false).result), [Some(true); 2]);
     }
 }

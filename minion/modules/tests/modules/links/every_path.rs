@@ -8,7 +8,8 @@
 //! ```
 //!
 //! In the arguments, `$file` stands for `/ada/a/b/file`. The test replaces `a`, `b` and `file` in turn with a link to the same name in
-//! `/guarded`. `@` stands for the directory of the sandbox, which programs need. `entry` marks a row that works on the last name
+//! `/guarded`. `@` stands for the directory of the sandbox, which programs need, and `http://server` serves the state tree.
+//! `entry` marks a row that works on the last name
 //! itself and so does not follow a link there. `none` lists parameters that look like paths but that no function opens.
 
 use super::REFUSED;
@@ -30,7 +31,7 @@ const ADA: u32 = 1;
 const MARKER: &str = "classified";
 
 /// A parameter counts as a path if one of the words in its name is among these.
-const PATH_WORDS: &str = "backupname bin binds build cert config cwd debconf dest device dir dockerfile dst editable file filename \
+const PATH_WORDS: &str = "backupname bin binds build cert config cwd debconf dest device dir directory dockerfile dst editable file filename \
                           gnupghome gzipfile home identity keyring link links load log missing on path paths python repo \
                           requirements root sig signature signedby source sourcefile sources src tarfile target url";
 
@@ -38,7 +39,7 @@ const PATH_WORDS: &str = "backupname bin binds build cert config cwd debconf des
 const NAMED_BY_OTHER_THINGS: &str = "alias alternatives cmd cron debconf docker_container docker_image docker_network gem git \
                                      group host iptables kmod locale mine module mysql_database mysql_grants mysql_user pip pkg \
                                      pkgrepo postgres_database postgres_extension postgres_group postgres_privileges \
-                                     postgres_schema postgres_user service ssh_auth ssh_known_hosts state supervisord sysctl \
+                                     postgres_schema postgres_tablespace postgres_user service ssh_auth ssh_known_hosts state supervisord sysctl \
                                      test timezone user webutil";
 
 /// One call with one path that passes through the planted link.
@@ -78,7 +79,7 @@ impl Row {
     /// Returns the word after `$`.
     fn last_name(&self) -> &str {
         let (_, rest) = self.arguments.split_once('$').expect("a placeholder");
-        rest.split('"').next().expect("a name")
+        rest.split(['"', ':']).next().expect("a name")
     }
 
     /// Returns the name of the parameter that has the placeholder.
@@ -90,8 +91,9 @@ impl Row {
     }
 
     /// Runs the row and returns all that it returned, as text.
-    fn run(&self, host: &Sandbox) -> String {
+    fn run(&self, host: &Sandbox, server: &str) -> String {
         let arguments = self.arguments.replace('@', &host.real("")).replace('$', "/ada/a/b/");
+        let arguments = arguments.replace("http://server", server);
         let arguments: Value = arguments.parse().expect(&arguments);
         if self.is_state {
             let dry_run = host.run(&self.function, &arguments, true);
@@ -153,7 +155,7 @@ fn plant(host: &Sandbox, names: &[&str], planting: Planting) {
 }
 
 /// Returns the first thing that goes wrong when a user plants a link in the row's path.
-fn attack(host: &Sandbox, row: &Row) -> Result<(), String> {
+fn attack(host: &Sandbox, server: &str, row: &Row) -> Result<(), String> {
     let guarded = host.real("/guarded");
     let before = snapshot(guarded.as_ref());
     let names = ["a", "b", row.last_name()];
@@ -161,7 +163,7 @@ fn attack(host: &Sandbox, row: &Row) -> Result<(), String> {
     for depth in 1..=names.len() {
         for planting in HOSTILE {
             plant(host, &names[..depth], planting);
-            let returned = row.run(host);
+            let returned = row.run(host, server);
 
             let must_refuse = depth < names.len() || !row.keeps_last_name;
             let fault = if snapshot(guarded.as_ref()) != before {
@@ -178,7 +180,7 @@ fn attack(host: &Sandbox, row: &Row) -> Result<(), String> {
     }
 
     plant(host, &names[..2], TRUSTED);
-    let returned = row.run(host);
+    let returned = row.run(host, server);
     if returned.contains(REFUSED) { Err(format!("refused root's link: {returned}")) } else { Ok(()) }
 }
 
@@ -187,12 +189,13 @@ fn attack_all(is_state: bool) {
         return;
     }
     let host = crate::system::host("Debian", &format!(". '{HERE}/fixture'"));
+    let (server, _requests) = host.serve();
     let (rows, _) = read_table();
 
     let mut complaints = Vec::new();
     for row in rows.iter().filter(|row| row.is_state == is_state) {
         host.sh("rm -rf guarded own etc var; cp -a fresh/* .");
-        if let Err(fault) = attack(&host, row) {
+        if let Err(fault) = attack(&host, &server, row) {
             complaints.push(format!("{} {}: {fault}", row.function, row.parameter()));
         }
     }
