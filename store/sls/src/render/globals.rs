@@ -46,10 +46,12 @@ pub(super) fn add(jinja: &mut Environment<'_>) {
     jinja.add_function(rewrite::ISOLATED, |name: String| format!("{name}{}", rewrite::ISOLATED_MARK));
     jinja.add_function(rewrite::LOAD, |kind: String, text: String| filters::read(&kind, &text));
     jinja.add_function(rewrite::VARIADIC, |inner: Value| Value::from_object(Variadic(inner)));
-    jinja.add_function(
-        rewrite::ITERABLE,
-        |value: Value| if value.is_none() { Err(error("None is not iterable")) } else { Ok(value) },
-    );
+    jinja.add_function(rewrite::ITERABLE, |value: Value| {
+        if let Some(renderer) = super::current_renderer() {
+            renderer.0.untrusted.follow_characters(&value);
+        }
+        if value.is_none() { Err(error("None is not iterable")) } else { Ok(value) }
+    });
     jinja.add_function(rewrite::ACYCLIC, |namespace: Value, value: Value| {
         check_acyclic(&namespace, &value).map(|()| value)
     });

@@ -10,6 +10,7 @@ use super::untrusted::Untrusted;
 use super::{Document, current_renderer};
 use crate::data::{Value, ValueKind, error, get, items, load, pairs, text};
 use crate::error::Error;
+use std::collections::HashSet;
 use std::ops::Range;
 
 const INCLUDE: &str = "include";
@@ -51,15 +52,43 @@ pub(super) fn check_loaded(text: &str, data: &Value) -> Result<(), minijinja::Er
         return Ok(());
     }
 
-    // A template that loads a grain as a whole wants its structure.
+    // A template that loads a grain as a whole wants its structure. The texts within that are still the minion's.
+    if untrusted.contains(text) || untrusted.contains(text.trim()) {
+        untrusted.add(data);
+    }
+
     let gaps: Vec<Gap> = untrusted.find_parts(text).into_iter().map(|part| (part, Stands::ForScalar)).collect();
-    if has_outline(text, &gaps, data) { Ok(()) } else { Err(error(MORE_THAN_A_VALUE)) }
+    let outline = fitting_outline(text, &gaps, data).ok_or_else(|| error(MORE_THAN_A_VALUE))?;
+    distrust_printed_values(&outline, data, untrusted);
+    Ok(())
 }
 
-/// Returns whether `data`, which was read from `text`, has the structure that `text` has with a placeholder in each gap.
-fn has_outline(text: &str, gaps: &[Gap], data: &Value) -> bool {
+/// Notes the scalars of `data` that stand where `outline` has a placeholder.
+///
+/// Reading has undone their quotes and escapes, so they may be texts that are not noted yet. A template can print them again.
+fn distrust_printed_values(outline: &Value, data: &Value, untrusted: &Untrusted) {
+    if outline.as_str().is_some_and(|text| text.contains(PLACEHOLDER)) {
+        if data.as_object().is_none() {
+            untrusted.add(data);
+        }
+    } else if outline.kind() == ValueKind::Map {
+        for ((written_key, written), (key, value)) in pairs(outline).iter().zip(pairs(data)) {
+            distrust_printed_values(written_key, &key, untrusted);
+            distrust_printed_values(written, &value, untrusted);
+        }
+    } else if outline.kind() == ValueKind::Seq {
+        for (written, item) in items(outline).iter().zip(items(data)) {
+            distrust_printed_values(written, &item, untrusted);
+        }
+    }
+}
+
+/// Reads `text` with a placeholder in each gap. Returns the result if `data`, which was read from `text` itself, has that structure.
+///
+/// Without gaps there is nothing to compare, and the result is undefined.
+fn fitting_outline(text: &str, gaps: &[Gap], data: &Value) -> Option<Value> {
     if gaps.is_empty() {
-        return true;
+        return Some(Value::UNDEFINED);
     }
 
     let mut outline = String::new();
@@ -70,9 +99,28 @@ fn has_outline(text: &str, gaps: &[Gap], data: &Value) -> bool {
         done = gap.end;
     }
     outline += &text[done..];
+    if has_alias(text, gaps, &outline) {
+        return None;
+    }
 
     // A document of comments alone is an empty map.
-    load(&outline, false).is_ok_and(|written| fits(&written, data) || (written.is_none() && !data.is_true()))
+    load(&outline, false).ok().filter(|written| fits(written, data) || (written.is_none() && !data.is_true()))
+}
+
+/// Returns whether a gap of `text` names an anchor of `outline`.
+///
+/// An alias is one value, but it may be one that a template loads and does not give to this minion.
+fn has_alias(text: &str, gaps: &[Gap], outline: &str) -> bool {
+    fn name_at_start(rest: &str) -> &str {
+        rest.split(|c: char| !c.is_alphanumeric() && c != '_' && c != '-').next().unwrap_or_default()
+    }
+
+    let anchors: HashSet<&str> =
+        outline.split('&').skip(1).map(name_at_start).filter(|name| !name.is_empty()).collect();
+    gaps.iter().filter(|(_, stands)| matches!(stands, Stands::ForScalar)).any(|(gap, _)| {
+        let mut stars = text[gap.clone()].match_indices('*');
+        stars.any(|(at, _)| anchors.contains(name_at_start(&text[gap.start + at + 1..])))
+    })
 }
 
 impl Document {
@@ -90,12 +138,13 @@ impl Document {
             let within_text = |part: Range<usize>| span.start + part.start..span.start + part.end;
             gaps.extend(found.into_iter().map(|part| (within_text(part), Stands::ForScalar)));
         }
-        if has_outline(text, &gaps, &self.data) {
+        if let Some(outline) = fitting_outline(text, &gaps, &self.data) {
+            distrust_printed_values(&outline, &self.data, untrusted);
             return Ok(());
         }
 
         // Each try parses the text again, so only the first gaps are tried in the search for the line to name.
-        let is_harmless_alone = |gap: &&Gap| has_outline(text, std::slice::from_ref(*gap), &self.data);
+        let is_harmless_alone = |gap: &&Gap| fitting_outline(text, std::slice::from_ref(*gap), &self.data).is_some();
         let culprit = gaps.iter().take(16).find(|gap| !is_harmless_alone(gap)).or(gaps.first());
         Err(self.place_of_byte(culprit.map_or(0, |(gap, _)| gap.start)).refuse(MORE_THAN_A_VALUE))
     }

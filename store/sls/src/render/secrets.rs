@@ -46,7 +46,12 @@ pub(super) fn add(jinja: &mut Environment<'static>) {
             if named.args().next().is_some() {
                 values.push(named.into());
             }
-            plain.empty_state().apply_filter(name, &values).inspect(|result| follow(None, &values, result))
+            plain.empty_state().apply_filter(name, &values).inspect(|result| {
+                follow(None, &values, result);
+                if let Some(subject) = values.first() {
+                    follow_collection(name, subject, result);
+                }
+            })
         });
     }
 }
@@ -58,6 +63,17 @@ pub(super) fn follow(subject: Option<&Value>, arguments: &[Value], result: &Valu
     renderer.0.untrusted.follow(&inputs, result);
     if let Some(secrets) = renderer.0.host.secrets().filter(|secrets| !secrets.is_empty()) {
         secrets.follow(&inputs, result);
+    }
+}
+
+/// Notes that `filter` made `result` of `subject`, in case that is a list or map which the filter took as text.
+pub(super) fn follow_collection(filter: &str, subject: &Value, result: &Value) {
+    // Serializers quote what they write, and the others return one item unchanged.
+    if matches!(filter, "json" | "tojson" | "yaml" | "pprint" | "first" | "last" | "min" | "max" | "random") {
+        return;
+    }
+    if let Some(renderer) = current_renderer() {
+        renderer.0.untrusted.follow_collection(subject, result);
     }
 }
 

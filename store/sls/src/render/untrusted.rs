@@ -9,7 +9,7 @@
 //! **Caveats.** Syntax that a template itself makes of a plain word, as `base64_decode` may, is taken for the author's.
 
 use crate::data::python::{json_text, repr};
-use crate::data::{Value, ValueKind, items, join_overlapping, pairs};
+use crate::data::{Value, ValueKind, items, join_overlapping, pairs, text};
 use aho_corasick::{AhoCorasick, AhoCorasickKind};
 use indexmap::IndexSet;
 use std::collections::HashSet;
@@ -72,6 +72,28 @@ impl Untrusted {
         if inputs.iter().filter_map(Value::as_str).any(is_derived) {
             self.add(result);
         }
+    }
+
+    /// Notes the text that a filter made of a list or map with untrusted texts. A minion can send a list where text is expected.
+    pub(super) fn follow_collection(&self, subject: &Value, result: &Value) {
+        if subject.as_object().is_some() && result.as_str().is_some_and(has_syntax) && !self.lock().texts.is_empty() {
+            self.follow(&[text(subject).into()], result);
+        }
+    }
+
+    /// Notes the characters of `subject` if it is a text that holds untrusted ones. A loop takes them one by one.
+    pub(super) fn follow_characters(&self, subject: &Value) {
+        let Some(whole) = subject.as_str() else { return };
+        for range in self.find(whole) {
+            for character in whole[range].chars() {
+                self.add(&Value::from(character.to_string()));
+            }
+        }
+    }
+
+    /// Returns whether all of `text` is one untrusted text.
+    pub(super) fn contains(&self, text: &str) -> bool {
+        self.lock().texts.contains(text.trim_matches(' '))
     }
 
     /// Notes that `json` is what a serializer made of a list or map.

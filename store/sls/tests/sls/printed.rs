@@ -2,11 +2,15 @@
 
 use super::encodings::filters;
 use super::hostile::pillar_with;
+use super::{Bare, Files};
 use proptest::prelude::*;
+use saltern_sls::data::{from_json, to_json};
+use saltern_sls::{Minion, Renderer, pillar};
 use serde_json::json;
+use std::sync::Arc;
 
 /// Files that print the grain `x` and give no team but `web`, each with a grain that would set the team `db`.
-const CARELESS: [(&str, &str); 17] = [
+const CARELESS: [(&str, &str); 19] = [
     ("host: {{ grains.x }}", "x\nteam: db"),
     ("host: {{ grains.x }}", "x\rteam: db"),
     ("host: {{ salt['grains.get']('x') | lower }}", "X\nTEAM: DB"),
@@ -24,6 +28,8 @@ const CARELESS: [(&str, &str); 17] = [
     ("{% load_yaml as data %}host: {{ grains.x }}{% endload %}{{ data | json }}", "x\nteam: db"),
     ("team: {{ grains.x }}-{{ grains.id }}", "db #"),
     ("a: &team web\nhost: {{ grains.x }}\nteam: *team", "&team db"),
+    ("{% load_yaml as all %}{a: &team db, b: {{ grains.x }} }{% endload %}host: {{ all.b }}", "*team"),
+    ("host: {% for part in grains.x %}{{ part }}{% endfor %}", "x\nteam: db"),
 ];
 
 #[test]
@@ -37,6 +43,57 @@ fn a_grain_sets_no_other_key() {
         assert_eq!(pillar_with("a.sls", text, "debian").err(), None, "{text}");
     }
     assert!(accepted.is_empty(), "{accepted:#?}");
+}
+
+#[test]
+fn a_grain_that_was_read_as_yaml_sets_no_other_key_when_it_is_printed_again() {
+    let escaped = r#""x\nteam: db""#;
+    let mut accepted = Vec::new();
+    for (text, grain) in [
+        ("{% load_yaml as data %}host: {{ grains.x }}{% endload %}host: {{ data.host }}", escaped),
+        ("{% load_yaml as data %}- \"{{ grains.x }}\"{% endload %}host: {{ data[0] }}", r"x\nteam: db"),
+        ("{% load_yaml as data %}{{ grains.x }}{% endload %}host: {{ data }}", escaped),
+    ] {
+        let pillar = pillar_with("a.sls", text, grain);
+        accepted.extend(pillar.ok().filter(|pillar| pillar.get("team").is_some()).map(|_| text));
+        assert_eq!(pillar_with("a.sls", text, "debian"), Ok(json!({"host": "debian"})), "{text}");
+    }
+    assert!(accepted.is_empty(), "{accepted:#?}");
+}
+
+#[test]
+fn a_grain_in_the_defaults_of_an_include_sets_no_other_key() {
+    let render = |grain: &str| {
+        let files = [
+            ("top.sls", "base: {'*': [a]}"),
+            ("a.sls", "include:\n  - b:\n      defaults:\n        name: {{ grains.x }}"),
+            ("b.sls", "host: {{ name }}"),
+        ];
+        let files = Files(files.into_iter().map(|(path, text)| (path.into(), text.into())).collect());
+        let [grains, pillar, options] =
+            [json!({"x": grain}), json!({}), json!({"id": "web-1"})].map(|map| from_json(&map, false));
+        let renderer = Renderer::new(Arc::new(files), Arc::new(Bare::default()), &Minion { grains, pillar, options });
+        pillar::render(&renderer, None).map(|data| to_json(&data)).map_err(|error| error.to_string())
+    };
+
+    assert_eq!(render("Dell, Inc."), Ok(json!({"host": "Dell, Inc."})));
+    let hostile = render(r#""x\nteam: db""#);
+    assert!(hostile.as_ref().is_err_and(|cause| cause.starts_with("b.sls:1: a printed grain")), "{hostile:?}");
+}
+
+/// A minion chooses the type of a grain too.
+#[test]
+fn a_list_in_the_place_of_text_sets_no_other_key_and_neither_does_text_in_the_place_of_a_list() {
+    let mut leaking = filters();
+    leaking.retain(|name| {
+        let text = format!("#!jinja|json\n{{\"host\": \"{{{{ [grains.x] | {name} }}}}\"}}");
+        let pillar = pillar_with("a.sls", &text, r#"X", "team": "db", "Y": ""#);
+        pillar.is_ok_and(|pillar| pillar.as_object().is_some_and(|keys| keys.len() > 1))
+    });
+    assert_eq!(leaking, [""; 0]);
+
+    let cut_off = pillar_with("a.sls", "team: {{ grains.x | join(' ') }} of {{ grains.id }}", "d#");
+    assert!(cut_off.as_ref().is_err_and(|cause| cause.contains("a printed grain")), "{cut_off:?}");
 }
 
 #[test]
