@@ -38,6 +38,11 @@ async fn one_caller_never_gets_the_answer_of_another() -> anyhow::Result<()> {
 
     shell.says(&format!("saltern run minion-1 test.echo root-ran --request-id {id}"), 0, &["root-ran"])?;
     shell.says(&format!("saltern run minion-1 test.echo again --request-id {id} 2>&1"), 1, &[REUSED])?;
+
+    for command in ["key list", "secret list", "files update", "doctor"] {
+        let line = format!("saltern {command} --request-id {id} 2>&1");
+        shell.says(&line, 64, &["this command sends no such write: leave it out"])?;
+    }
     Ok(())
 }
 

@@ -277,7 +277,10 @@ impl CliError {
 pub async fn main(cli: Cli, aliases: fn() -> Vec<clap::Command>, entropy: Arc<dyn Entropy>) -> u8 {
     let mut screen = Screen::standard(cli.global.output, cli.global.color);
     let advice = cli.global.advice_when_denied();
-    let end = if let Command::Asks(command) = cli.command {
+    let end = if cli.global.request_id.is_some() && !cli.command.takes_request_id() {
+        let message = "--request-id repeats a write whose outcome was unknown, and this command sends no such write: leave it out";
+        Err(CliError::Usage(message.into()))
+    } else if let Command::Asks(command) = cli.command {
         match cli.global.client(entropy) {
             Ok(client) => {
                 let mut session = Session::new(client, screen);
@@ -317,6 +320,20 @@ pub async fn main(cli: Cli, aliases: fn() -> Vec<clap::Command>, entropy: Arc<dy
 }
 
 impl Command {
+    /// Returns whether the command sends a write under a request id.
+    fn takes_request_id(&self) -> bool {
+        let Self::Asks(command) = self else { return false };
+
+        // Uploads carry no id: repeating one is harmless.
+        let is_upload = matches!(command, Asking::Files(files::FilesCommand::Push(_) | files::FilesCommand::Update));
+        let is_read = watching::is_read(command)
+            || matches!(
+                command,
+                Asking::Top(_) | Asking::Event(_) | Asking::Pillar(_) | Asking::Secret(secret::SecretCommand::List)
+            );
+        !is_upload && !is_read
+    }
+
     /// Carries out what needs no session, or one of its own.
     async fn run(self, global: &Global, entropy: &Arc<dyn Entropy>, screen: &mut Screen) -> Result<u8, CliError> {
         let entropy = Arc::clone(entropy);
