@@ -59,7 +59,8 @@ impl Host {
 
     /// What is at `path`, behind links.
     pub fn metadata(&self, path: impl AsRef<Path>) -> Result<Option<Metadata>, Failure> {
-        self.inspect(path.as_ref(), LastLink::Follow).map_err(cannot("look at", path))
+        let found = self.inspect(path.as_ref(), LastLink::Follow).map_err(cannot("look at", &path))?;
+        Ok(found.filter(|found| found.is_dir() || !names_directory(path.as_ref())))
     }
 
     /// What is at `path`, which may be a link.
@@ -76,7 +77,8 @@ impl Host {
             Some(link) if link.is_symlink() => self.symlink_metadata(self.resolve(&path))?,
             other => other,
         };
-        Ok(found.map(|found| found.file_type()).filter(|found| !found.is_symlink()))
+        let found = found.map(|found| found.file_type()).filter(|found| !found.is_symlink());
+        Ok(found.filter(|found| found.is_dir() || !names_directory(path.as_ref())))
     }
 
     /// Whether `path` leads to a folder, as [`Host::file_type`] tells it.
@@ -105,7 +107,8 @@ impl Host {
     /// Opens a regular file for reading. A pipe or a device, which might never end, is refused.
     pub fn open(&self, path: impl AsRef<Path>) -> Result<Option<File>, Failure> {
         let place = self.resolver().locate(path.as_ref(), LastLink::Follow);
-        present(place.and_then(|place| open_regular(&place))).map_err(cannot("read", path))
+        let file = present(place.and_then(|place| open_regular(&place))).map_err(cannot("read", &path))?;
+        Ok(file.filter(|_| !names_directory(path.as_ref())))
     }
 
     /// The same for a file that has to be there.
@@ -183,6 +186,11 @@ impl Host {
     fn inspect(&self, path: &Path, last: LastLink) -> io::Result<Option<Metadata>> {
         present(self.resolver().handle(path, last).and_then(|handle| handle.metadata()))
     }
+}
+
+/// Returns whether `path` ends in `/` or `/.`, so that only a directory can be meant.
+fn names_directory(path: &Path) -> bool {
+    matches!(path.as_os_str().as_encoded_bytes(), [.., b'/'] | [.., b'/', b'.'])
 }
 
 /// Opens the file at `place` for reading, if it is a regular one.
