@@ -1,6 +1,6 @@
 //! Functions and states reach files through `saltern_host`, which applies the rule for links, and not by name.
 
-use super::source::{File, code, repository};
+use super::source::{File, code, is_word, repository};
 use crate::{clean, noticed};
 
 /// The code that handles the paths that jobs name.
@@ -30,12 +30,17 @@ const HARMLESS: [&str; 3] = ["fstatvfs", "lgetxattr", "lsetxattr"];
 
 /// Returns whether `line` calls a function that resolves a path by name.
 fn opens_by_name(line: &str) -> bool {
-    let calls_fs_function = line.split("fs::").skip(1).any(|rest| {
+    // What follows `word` wherever it begins a name, and so is not the end of `Refs::` or `TemporaryFile::`.
+    let after = |word: &'static str| {
+        let starts = line.match_indices(word).map(|(at, _)| at).filter(|at| !line[..*at].ends_with(is_word));
+        starts.map(move |at| &line[at + word.len()..])
+    };
+    let calls_fs_function = after("fs::").any(|rest| {
         rest.starts_with(|first: char| first.is_ascii_lowercase())
             && !HARMLESS.iter().any(|name| rest.starts_with(name))
     });
-    let opens_file = ["File::open", "File::create", "File::options", "OpenOptions", "DirBuilder", ".canonicalize("];
-    calls_fs_function || opens_file.iter().any(|call| line.contains(call))
+    let opens_file = ["File::open", "File::create", "File::options", "OpenOptions", "DirBuilder", "canonicalize("];
+    calls_fs_function || opens_file.into_iter().any(|call| after(call).next().is_some())
 }
 
 fn direct_file_access(files: &[File]) -> Vec<String> {
