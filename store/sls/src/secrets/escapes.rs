@@ -3,6 +3,7 @@
 //! Each notation is undone by itself. A writer escapes the escape character of its own notation and no other, so a secret that
 //! holds `%41` survives the undoing of backslashes, and one that holds `\n` the undoing of percent signs.
 
+use crate::data::join_overlapping;
 use std::ops::Range;
 
 /// A way of writing characters as escapes.
@@ -18,20 +19,6 @@ pub(super) enum Notation {
     Entity,
 }
 
-/// A text with its escapes undone.
-pub(super) struct Unescaped {
-    /// The result, which need not be UTF-8.
-    pub bytes: Vec<u8>,
-    /// In order.
-    escapes: Vec<Escape>,
-}
-
-/// Where one escape stands in the source, and where its meaning stands in the result.
-struct Escape {
-    source: Range<usize>,
-    result: Range<usize>,
-}
-
 /// What one escape stands for.
 enum Meaning {
     Character(char),
@@ -41,42 +28,75 @@ enum Meaning {
 impl Notation {
     pub(super) const ALL: [Self; 4] = [Self::Backslash, Self::BackslashBytes, Self::Percent, Self::Entity];
 
-    /// Undoes the escapes of this notation. Returns `None` if `text` has none.
-    pub(super) fn undo(self, text: &[u8]) -> Option<Unescaped> {
-        let sign = match self {
-            Self::Backslash => b'\\',
-            // Without a number, the result would be that of `Backslash`.
-            Self::BackslashBytes if !text.windows(2).any(|pair| matches!(pair, [b'\\', b'x' | b'0'..=b'3'])) => {
-                return None;
-            }
-            Self::BackslashBytes => b'\\',
-            Self::Percent => b'%',
-            Self::Entity => b'&',
-        };
-        if !text.contains(&sign) {
+    /// Undoes the escapes of this notation. The result need not be UTF-8. Returns `None` if `text` has no escapes.
+    pub(super) fn undo(self, text: &[u8]) -> Option<Vec<u8>> {
+        // Without a number, the result of `BackslashBytes` would be that of `Backslash`.
+        let has_byte_number = || text.windows(2).any(|pair| matches!(pair, [b'\\', b'x' | b'0'..=b'3']));
+        if !text.contains(&self.sign()) || (matches!(self, Self::BackslashBytes) && !has_byte_number()) {
             return None;
         }
 
         let mut bytes = Vec::with_capacity(text.len());
-        let mut escapes = Vec::new();
-        let mut at = 0;
-        while let Some(&byte) = text.get(at) {
-            let escape = if byte == sign { self.read(&text[at + 1..]) } else { None };
-            let Some((meaning, length)) = escape else {
-                bytes.push(byte);
-                at += 1;
-                continue;
-            };
-
-            let start = bytes.len();
+        let mut has_escape = false;
+        for (source, meaning) in self.pieces(text) {
+            has_escape |= source.len() > 1;
             match meaning {
                 Meaning::Character(character) => bytes.extend(character.encode_utf8(&mut [0; 4]).bytes()),
                 Meaning::Byte(byte) => bytes.push(byte),
             }
-            escapes.push(Escape { source: at..at + 1 + length, result: start..bytes.len() });
-            at += 1 + length;
         }
-        (!escapes.is_empty()).then_some(Unescaped { bytes, escapes })
+        has_escape.then_some(bytes)
+    }
+
+    /// Returns the parts of `text` from which [`Notation::undo`] made these `ranges` of its result. No range may be empty.
+    ///
+    /// This reads `text` again, because a table of its escapes could take 16 times as much memory as `text` itself.
+    pub(super) fn sources_of(self, text: &[u8], ranges: Vec<Range<usize>>) -> Vec<Range<usize>> {
+        let mut pieces = self.pieces(text);
+        let mut source = 0..0;
+        let mut result_length = 0;
+        let mut source_of_byte = |at: usize| {
+            while result_length <= at {
+                let Some((next, meaning)) = pieces.next() else { break };
+                source = next;
+                result_length += match meaning {
+                    Meaning::Character(character) => character.len_utf8(),
+                    Meaning::Byte(_) => 1,
+                };
+            }
+            source.clone()
+        };
+
+        // The pieces are read only once, so the ranges have to be in order.
+        let mut sources = Vec::new();
+        for range in join_overlapping(ranges) {
+            let start = source_of_byte(range.start).start;
+            sources.push(start..source_of_byte(range.end - 1).end);
+        }
+        sources
+    }
+
+    /// Splits `text` into escapes and single bytes, each with its place and meaning.
+    fn pieces(self, text: &[u8]) -> impl Iterator<Item = (Range<usize>, Meaning)> {
+        let sign = self.sign();
+        let mut at = 0;
+        std::iter::from_fn(move || {
+            let start = at;
+            let byte = *text.get(start)?;
+            let escape = if byte == sign { self.read(&text[start + 1..]) } else { None };
+            let (meaning, length) = escape.unwrap_or((Meaning::Byte(byte), 0));
+            at += 1 + length;
+            Some((start..at, meaning))
+        })
+    }
+
+    /// Returns the byte that begins an escape.
+    fn sign(self) -> u8 {
+        match self {
+            Self::Backslash | Self::BackslashBytes => b'\\',
+            Self::Percent => b'%',
+            Self::Entity => b'&',
+        }
     }
 
     /// Reads the escape whose sign stands right before `rest`. Returns its meaning, and its length without the sign.
@@ -86,25 +106,6 @@ impl Notation {
             Self::BackslashBytes => byte_number(rest).or_else(|| letter(rest)),
             Self::Percent => byte(rest.get(..2)?, 16).map(|byte| (byte, 2)),
             Self::Entity => entity(rest),
-        }
-    }
-}
-
-impl Unescaped {
-    /// Returns the part of the source that a range of the result was made from. The range must not be empty.
-    pub(super) fn source_of(&self, range: Range<usize>) -> Range<usize> {
-        self.source_of_byte(range.start).start..self.source_of_byte(range.end - 1).end
-    }
-
-    fn source_of_byte(&self, at: usize) -> Range<usize> {
-        let begun = self.escapes.partition_point(|escape| escape.result.start <= at);
-        match self.escapes[..begun].last() {
-            None => at..at + 1,
-            Some(escape) if at < escape.result.end => escape.source.clone(),
-            Some(escape) => {
-                let start = escape.source.end + (at - escape.result.end);
-                start..start + 1
-            }
         }
     }
 }

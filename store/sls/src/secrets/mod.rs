@@ -193,9 +193,9 @@ fn search(finder: &AhoCorasick, text: &[u8], layers: usize) -> Vec<Range<usize>>
     }
 
     if let Some(inner_layers) = layers.checked_sub(1) {
-        for unescaped in Notation::ALL.into_iter().filter_map(|notation| notation.undo(text)) {
-            let hits = search(finder, &unescaped.bytes, inner_layers);
-            found.extend(hits.into_iter().map(|hit| unescaped.source_of(hit)));
+        for notation in Notation::ALL {
+            let Some(unescaped) = notation.undo(text) else { continue };
+            found.extend(notation.sources_of(text, search(finder, &unescaped, inner_layers)));
         }
     }
 

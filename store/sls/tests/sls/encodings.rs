@@ -147,6 +147,17 @@ fn only_the_secret_is_masked_in_each_kind_of_escape() {
     }
 }
 
+/// Masters mask whole pillars, in which an author can put megabytes of escapes.
+#[test]
+fn masking_a_text_of_escapes_takes_little_more_memory_than_the_text() {
+    let secrets = hiding("Walrus3Nickel");
+    let text = r"\".repeat(1 << 18);
+
+    let allocated = allocation_counter::measure(|| assert_eq!(secrets.mask(&text).len(), text.len()));
+
+    assert!(allocated.bytes_max < 6 * text.len() as u64, "{allocated:?}");
+}
+
 #[test]
 fn a_secret_of_few_letters_is_masked_with_its_quotes_doubled() {
     let secrets = hiding("a-b-c-d-e'f");
