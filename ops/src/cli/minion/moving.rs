@@ -31,7 +31,9 @@ pub(super) async fn run(wanted: &[String], to: Option<String>, session: &mut Ses
     let answer = session.client.get("/v1/minions", "").await?;
     let list: MinionList = session.fresh(answer)?;
     let ids: Vec<&str> = wanted.iter().map(String::as_str).filter(|word| MinionId::new(*word).is_ok()).collect();
-    let unmatched = lookup::unmatched(&Target { kind: TargetKind::List, expression: ids.join(",") }, session).await?;
+    let named = Target { kind: TargetKind::List, expression: ids.join(",") };
+    // With globs only, the list is empty, and an empty target is an error.
+    let unmatched = if ids.is_empty() { Vec::new() } else { lookup::unmatched(&named, session).await? };
     let mut known = wanted.to_vec();
     known.retain(|word| !unmatched.iter().any(|missing| missing.minion.as_str() == word));
     let chosen = choose(&list.minions, if known.is_empty() { wanted } else { &known })?;
