@@ -84,7 +84,8 @@ impl Commits {
         expect(tried, "links to huge directories, fetched", &update(world, too_much).await?, too_much);
         self.git(&["update-ref", "-d", "refs/heads/fetched"], Stdio::null()).await?;
 
-        let bomb = Objects::linked_directories(40)?;
+        let mut bomb = linked;
+        bomb.deltas = vec![bomb.deltas[0].clone(); 40];
         expect(tried, "a pack that expands to gigabytes", &author.push(&bomb, None).await?, "expands to more than");
 
         let long = Objects::long_paths()?;
