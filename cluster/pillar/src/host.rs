@@ -31,6 +31,7 @@ use std::collections::BTreeMap;
 use std::path::Path;
 use std::sync::{Arc, Mutex};
 use tokio::process::Command;
+use tokio::sync::OwnedSemaphorePermit;
 
 /// Most bytes of one answer to `mine.get`: no larger message reaches a worker.
 const MINE_BYTES_MAX: usize = 2 * PILLAR_BYTES_MAX;
@@ -57,6 +58,8 @@ pub(crate) struct Host {
     pub secrets: Secrets,
     pub reads: Mutex<Reads>,
     pub turn: Turn,
+    /// The place for a large pillar, once this rendering has one in memory.
+    pub large_place: Mutex<Option<OwnedSemaphorePermit>>,
     /// Pays for all calls of `mine.get` in this rendering. Their targets may come from grains.
     pub target_budget: Mutex<Budget>,
 }

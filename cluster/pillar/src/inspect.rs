@@ -6,6 +6,7 @@
 use crate::error::Unrendered;
 use crate::external;
 use crate::handle::{CHECKS_MAX, Pillars, RENDERINGS_MAX, TURNS_MAX};
+use crate::master::lock;
 use crate::matching::PillarTarget;
 use crate::render::{Merging, Order, Rendering, has_reported};
 use crate::snapshot::Revisions;
@@ -26,6 +27,7 @@ use saltern_wire::{MinionId, Value, decode};
 use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::time::Duration;
+use tokio::sync::OwnedSemaphorePermit;
 
 /// For how long a check renders: a push and the doctor wait for it.
 const CHECK_WITHIN: Duration = Duration::from_secs(3);
@@ -166,7 +168,8 @@ impl Pillars {
         let answer = target.decides(minion, &grains, Value::Null).await?;
         if answer.is_none() && has_reported(&grains) {
             let pillar = self.with(Order::plain(minion, revisions), |rendering| masked(&rendering)).await;
-            let answer = target.decides(minion, &grains, pillar.map_err(unrendered)?).await?;
+            let (pillar, _place) = pillar.map_err(unrendered)?;
+            let answer = target.decides(minion, &grains, pillar).await?;
             let cause = "what the target compares holds a secret, and only KEY:* can be asked of that";
             return answer.ok_or_else(|| unrendered(Unrendered::plainly(cause)));
         }
@@ -249,13 +252,17 @@ fn for_admins(error: Unrendered) -> Failure {
     error.failure(error.cause().into())
 }
 
-fn masked(rendering: &Rendering) -> Result<Value, Unrendered> {
-    let pillar: Pillar =
-        decode(&rendering.cached(None)?.encoded).map_err(|error| Unrendered::plainly(error.to_string()))?;
+/// Returns the pillar with its secrets masked. If it is large, it comes with the place that it needs until it is dropped.
+fn masked(rendering: &Rendering) -> Result<(Value, Option<OwnedSemaphorePermit>), Unrendered> {
+    let rendered = rendering.cached(None)?;
+    let own_place = lock(&rendering.host.large_place).take();
+    let place = own_place.or_else(|| rendering.host.master.workers.large.admit(rendered.encoded.len()));
+
+    let pillar: Pillar = decode(&rendered.encoded).map_err(|error| Unrendered::plainly(error.to_string()))?;
     let mut data = unpack_to_json(pillar.data);
     rendering.host.secrets.hide(pillar.derived.into_iter().chain(pillar.secrets.into_values()));
     rendering.host.secrets.mask_json(&mut data);
-    Ok(data)
+    Ok((data, place))
 }
 
 /// `None` if there is no such key.

@@ -21,6 +21,7 @@ mod external;
 mod handle;
 mod host;
 mod inspect;
+mod large;
 mod master;
 mod matching;
 mod programs;

@@ -4,6 +4,7 @@ use crate::cache::{Entry, Rendered};
 use crate::error::Unrendered;
 use crate::external;
 use crate::host::{Host, Inputs};
+use crate::large::SMALL_WEIGHT_BYTES;
 use crate::master::{Master, lock};
 use crate::snapshot::Revisions;
 use crate::turn::Turn;
@@ -103,6 +104,7 @@ impl Rendering {
             secrets,
             reads: Mutex::default(),
             turn,
+            large_place: Mutex::default(),
             target_budget: Mutex::default(),
         };
         Ok(Self { host: Arc::new(host) })
@@ -238,6 +240,8 @@ impl Merging<'_> {
         if tree.weight > LIGHT_BYTES_MAX {
             host.turn.hold();
         }
+        // It has its turn for good by now, so it never waits for one while others wait for this place.
+        *lock(&host.large_place) = tree.large_place.filter(|_| tree.weight > SMALL_WEIGHT_BYTES);
         self.origins.extend(tree.origins);
         self.files = tree.files;
         self.data = if so_far.is_true() { self.merged(&so_far, &unpack(&tree.data))? } else { tree.data };

@@ -24,7 +24,7 @@ impl AttackList {
         let options = attack::Options { seed: self.seed, time, minions: self.minions };
         let report = super::runtime()?.block_on(attack::run(options))?;
         println!("{report}");
-        let cost = super::runtime()?.block_on(attack::cost::run())?;
+        let cost = super::runtime()?.block_on(attack::cost::run(attack::cost::ATTACKED))?;
         println!("{cost}");
         Ok(if report.faults().is_empty() && cost.faults().is_empty() { ExitCode::SUCCESS } else { ExitCode::FAILURE })
     }

@@ -2,6 +2,7 @@
 //!
 //! The short form; `saltern-jepsen attack --seconds 300` is the long one.
 
+use saltern_jepsen::attack::cost::entrances::Input;
 use saltern_jepsen::attack::report::GROWTH_KIB_MAX;
 use saltern_jepsen::attack::testbed::Testbed;
 use saltern_jepsen::attack::{Options, cost, enrolled, run};
@@ -26,8 +27,17 @@ async fn whatever_strangers_do_the_fleets_jobs_complete() -> anyhow::Result<()> 
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn the_most_expensive_inputs_end_no_master_and_lose_no_job() -> anyhow::Result<()> {
-    let report = cost::run().await?;
+async fn the_most_expensive_targets_end_no_master_and_lose_no_job() -> anyhow::Result<()> {
+    withstands(&[Input::Target]).await
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn the_most_expensive_pillar_ends_no_master_and_loses_no_job() -> anyhow::Result<()> {
+    withstands(&[Input::Pillar]).await
+}
+
+async fn withstands(inputs: &'static [Input]) -> anyhow::Result<()> {
+    let report = cost::run(inputs).await?;
     println!("{report}");
     assert!(report.faults().is_empty());
     Ok(())

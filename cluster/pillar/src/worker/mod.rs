@@ -21,6 +21,7 @@ pub(crate) use protocol::{Answer, Answers, Output, Question, Subject, Task};
 
 use crate::config::WorkerConfig;
 use crate::error::Unrendered;
+use crate::large::LargePlace;
 use process::Process;
 use saltern_wire::io::Clock;
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError, Weak};
@@ -36,6 +37,7 @@ pub(crate) struct Workers {
     clock: Arc<dyn Clock>,
     /// Each with the time of its last task, the warmest last.
     idle: Mutex<Vec<(Process, Duration)>>,
+    pub large: LargePlace,
 }
 
 /// For tasks that ask nothing.
@@ -44,7 +46,7 @@ struct NoAnswers;
 impl Workers {
     /// Call it within a runtime. It starts no process yet.
     pub(crate) fn new(config: WorkerConfig, clock: Arc<dyn Clock>) -> Arc<Self> {
-        let workers = Arc::new(Self { config, clock, idle: Mutex::default() });
+        let workers = Arc::new(Self { config, clock, idle: Mutex::default(), large: LargePlace::default() });
         if workers.config.program.is_some() {
             tokio::spawn(end_idle(Arc::downgrade(&workers)));
         }
@@ -61,7 +63,7 @@ impl Workers {
             tracing::warn!(%error, "no process for templates can be started");
             Unrendered::Later(format!("this master cannot start a process for templates: {error}"))
         })?;
-        let done = process.perform(task, &*master, &*self.clock)?;
+        let done = process.perform(task, &*master, &*self.clock, &self.large)?;
         if !process.is_swollen() {
             self.idle().push((process, self.clock.monotonic()));
         }

@@ -4,6 +4,7 @@ use super::program::{ARGUMENT, BEGINS, EXIT_FAULT};
 use super::protocol::{Answers, FromWorker, Output, Question, Task, ToWorker, from_worker, send};
 use crate::config::WorkerConfig;
 use crate::error::Unrendered;
+use crate::large::LargePlace;
 use rustix::fs::{MemfdFlags, memfd_create};
 use rustix::process::Signal;
 use saltern_wire::io::Clock;
@@ -52,8 +53,9 @@ impl Process {
         task: Task,
         master: &dyn Answers,
         clock: &dyn Clock,
+        large: &LargePlace,
     ) -> Result<Result<Output, Unrendered>, Unrendered> {
-        self.converse(task, master, clock).map_err(|error| self.end(error.kind()))
+        self.converse(task, master, clock, large).map_err(|error| self.end(error.kind()))
     }
 
     pub(super) fn is_alive(&mut self) -> bool {
@@ -73,6 +75,7 @@ impl Process {
         task: Task,
         master: &dyn Answers,
         clock: &dyn Clock,
+        large: &LargePlace,
     ) -> io::Result<Result<Output, Unrendered>> {
         self.trace.set_len(0)?;
         self.trace.rewind()?;
@@ -85,7 +88,7 @@ impl Process {
             }
             self.socket.get_ref().set_read_timeout(Some(left))?;
             send(self.socket.get_ref(), &message)?;
-            match from_worker(&mut self.socket)? {
+            match from_worker(&mut self.socket, large)? {
                 FromWorker::Question(question @ (Question::Gpg(_) | Question::Sops(_))) => {
                     let began = clock.monotonic();
                     message = ToWorker::Answer(master.answer(question));

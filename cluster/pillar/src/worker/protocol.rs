@@ -1,6 +1,7 @@
 //! What a master and its worker say to each other. Both are the same program, so none of it has a history.
 
 use crate::error::Unrendered;
+use crate::large::LargePlace;
 use crate::snapshot::Revisions;
 use saltern_wire::codec::Encoded;
 use saltern_wire::function::Invocation;
@@ -10,6 +11,7 @@ use saltern_wire::{Map, Value, decode, encode};
 use serde::{Deserialize, Serialize};
 use std::collections::{BTreeMap, BTreeSet};
 use std::io::{self, Read, Write};
+use tokio::sync::OwnedSemaphorePermit;
 
 /// Longest message, in bytes: the largest pillar, and as much again for what goes with it.
 const MESSAGE_BYTES_MAX: usize = 2 * PILLAR_BYTES_MAX;
@@ -55,6 +57,9 @@ pub(crate) struct Output {
     pub exposed: Vec<String>,
     /// The paths that were looked at, by environment.
     pub files: BTreeMap<String, BTreeSet<String>>,
+    /// On the master, the place for a large pillar, if it was needed to decode this one.
+    #[serde(skip)]
+    pub large_place: Option<OwnedSemaphorePermit>,
 }
 
 /// What templates need of the master: the methods of `Tree`, `Host` and `Decrypt`.
@@ -139,23 +144,34 @@ pub(super) fn send(mut socket: impl Write, message: &impl Encoded) -> io::Result
     socket.write_all(&[body.len().to_be_bytes().as_slice(), body.as_slice()].concat())
 }
 
-/// From a worker, which is held to [`MESSAGE_BYTES_MAX`].
-pub(super) fn from_worker(socket: impl Read) -> io::Result<FromWorker> {
-    receive(socket, MESSAGE_BYTES_MAX)
+/// From a worker, which is held to [`MESSAGE_BYTES_MAX`]. A long message waits in the worker until `large` admits it.
+pub(super) fn from_worker(mut socket: impl Read, large: &LargePlace) -> io::Result<FromWorker> {
+    let length = receive_length(&mut socket)?;
+    if length > MESSAGE_BYTES_MAX {
+        return Err(io::ErrorKind::InvalidData.into());
+    }
+
+    let place = large.admit(length);
+    let mut message = receive_body(socket, length)?;
+    if let FromWorker::Done(Ok(output)) = &mut message {
+        output.large_place = place;
+    }
+    Ok(message)
 }
 
 /// From the master. What the mine answers may be longer than a pillar.
-pub(super) fn from_master(socket: impl Read) -> io::Result<ToWorker> {
-    receive(socket, usize::MAX)
+pub(super) fn from_master(mut socket: impl Read) -> io::Result<ToWorker> {
+    let length = receive_length(&mut socket)?;
+    receive_body(socket, length)
 }
 
-fn receive<T: Encoded>(mut socket: impl Read, bytes_max: usize) -> io::Result<T> {
+fn receive_length(mut socket: impl Read) -> io::Result<usize> {
     let mut length = [0; size_of::<usize>()];
     socket.read_exact(&mut length)?;
-    let length = usize::from_be_bytes(length);
-    if length > bytes_max {
-        return Err(io::ErrorKind::InvalidData.into());
-    }
+    Ok(usize::from_be_bytes(length))
+}
+
+fn receive_body<T: Encoded>(mut socket: impl Read, length: usize) -> io::Result<T> {
     let mut body = vec![0; length];
     socket.read_exact(&mut body)?;
     decode(&body).map_err(|_| io::ErrorKind::InvalidData.into())

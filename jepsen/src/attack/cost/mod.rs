@@ -23,7 +23,7 @@ use std::fmt;
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::sync::{Mutex, PoisonError};
 
-/// The kinds of input that a run has to send through all of their entrances.
+/// The kinds of input that a complete run sends.
 pub const ATTACKED: &[Input] = &[Input::Target, Input::Pillar];
 
 /// Minions that the other user's jobs run on.
@@ -58,6 +58,8 @@ pub struct Attempt {
 /// What came of a run.
 #[derive(Debug)]
 pub struct Report {
+    /// The kinds of input that had to go through all of their entrances.
+    pub inputs: &'static [Input],
     /// Each attempt with its verdict and the beginning of its answer.
     pub attempts: Vec<(Attempt, Verdict, String)>,
     /// The other user's jobs.
@@ -83,8 +85,8 @@ pub struct Attack<'a> {
     attempts: Mutex<Vec<(Attempt, Verdict, String)>>,
 }
 
-/// Brings up three masters, attacks the first, and reports what came of it.
-pub async fn run() -> anyhow::Result<Report> {
+/// Brings up three masters, sends these kinds of `inputs` to the first, and reports what came of it.
+pub async fn run(inputs: &'static [Input]) -> anyhow::Result<Report> {
     let wish = Wish {
         masters: 3,
         minions: MINIONS,
@@ -110,14 +112,14 @@ pub async fn run() -> anyhow::Result<Report> {
 
     let clients = (0..3).map(|number| world.cluster.client(number)).collect();
     let working = tokio::spawn(fleet::work(clients, MINIONS, testbed.over.clone()));
-    let error = attack.send_all().await.err().map(|error| format!("{error:#}"));
+    let error = attack.send_all(inputs).await.err().map(|error| format!("{error:#}"));
     testbed.over.cancel();
     let jobs = working.await.context("the other user's jobs")?;
 
     let attempts = attack.attempts.into_inner().unwrap_or_else(PoisonError::into_inner);
     let processes = world.cluster.fleet.masters.iter().filter_map(|master| master.process.as_ref());
     let peaks_kib = processes.map(|process| peak_kib(process.id()).unwrap_or(0)).collect();
-    Ok(Report { attempts, jobs, peaks_kib, dead: world.cluster.fleet.first_dead(), error })
+    Ok(Report { inputs, attempts, jobs, peaks_kib, dead: world.cluster.fleet.first_dead(), error })
 }
 
 /// Returns the peak of a process's resident memory, in KiB.
@@ -127,10 +129,15 @@ fn peak_kib(pid: u32) -> Option<u64> {
 }
 
 impl Attack<'_> {
-    /// Sends every kind of input in [`ATTACKED`].
-    pub async fn send_all(&self) -> anyhow::Result<()> {
-        targets::send(self).await.context("sending targets")?;
-        pillar::send(self).await.context("asking for pillar")
+    /// Sends these kinds of `inputs`.
+    pub async fn send_all(&self, inputs: &[Input]) -> anyhow::Result<()> {
+        if inputs.contains(&Input::Target) {
+            targets::send(self).await.context("sending targets")?;
+        }
+        if inputs.contains(&Input::Pillar) {
+            pillar::send(self).await.context("asking for pillar")?;
+        }
+        Ok(())
     }
 
     /// Records the verdict on `attempt`, and the beginning of the master's `answer`.
@@ -200,7 +207,7 @@ impl Report {
             }
         }
 
-        for input in ATTACKED {
+        for input in self.inputs {
             for entrance in input.entrances() {
                 if !self.attempts.iter().any(|(attempt, ..)| attempt.input == *input && attempt.entrance == *entrance) {
                     faults.push(format!("{entrance} was sent no {input:?}"));

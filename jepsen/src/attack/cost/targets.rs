@@ -25,7 +25,7 @@ const LARGE_WORD: &str = r"E@(?u)\w{19}";
 const WILDCARDS: usize = 1000;
 
 /// Requests that are sent at the same time. Without a limit on the work in progress, they would fill a master's memory.
-const FLOOD: usize = 64;
+const FLOOD: usize = 40;
 
 /// The longest target that fits into the head of a request once it is escaped, in bytes.
 const QUERY_BYTES_MAX: usize = 10_000;
