@@ -4,16 +4,17 @@
 //! holds the session. The first retries follow quickly, because a balancer soon picks the right master. The pause then doubles, so
 //! a closed port costs little.
 
+use crate::attach::jittered;
 use futures::FutureExt;
 use futures::future::BoxFuture;
 use saltern_pubsub::subscriber::Subscriber;
 use saltern_wire::crypto::PublicKey;
 use saltern_wire::fanout::FanoutKey;
-use saltern_wire::io::{Io, TransportError};
+use saltern_wire::io::{Io, TransportError, draw};
 use saltern_wire::session::Grant;
 use std::time::Duration;
 
-/// The pause before the first retry. Ten attempts fit into the first half minute.
+/// The longest pause before the first retry. Ten attempts fit into the first half minute.
 const PAUSE_FIRST: Duration = Duration::from_millis(50);
 
 /// The longest pause, which is how long a minion may take to notice that a firewall was opened.
@@ -45,8 +46,7 @@ impl Subscription {
 
     /// Returns the next attempt, which begins with the pause that the earlier failures call for.
     pub(super) fn attempt(&self) -> BoxFuture<'static, Result<Subscriber, TransportError>> {
-        let doublings = self.failures.checked_sub(1);
-        let pause = doublings.map(|count| PAUSE_FIRST.saturating_mul(2_u32.saturating_pow(count)).min(PAUSE_MAX));
+        let pause = self.pause();
         let grant = self.grant.clone();
         let master_key = self.master_key;
         let io = self.io.clone();
@@ -58,6 +58,17 @@ impl Subscription {
             Subscriber::open(io.transport.as_ref(), &grant, master_key, io.clock.clone()).await
         }
         .boxed()
+    }
+
+    /// Draws the pause before the next attempt, or returns `None` before the first one.
+    ///
+    /// The pause is random because minions that lost the same master would otherwise retry in the same order, and a round-robin
+    /// balancer would repeat the same wrong choice for each of them.
+    fn pause(&self) -> Option<Duration> {
+        let doublings = self.failures.checked_sub(1)?;
+        let longest = PAUSE_FIRST.saturating_mul(2_u32.saturating_pow(doublings)).min(PAUSE_MAX);
+        let random = u64::from_be_bytes(draw(self.io.entropy.as_ref()));
+        Some(jittered(longest, random))
     }
 
     /// Records a failed attempt. `newest_key` is the fan-out's key, if it changed during the attempt.
