@@ -14,7 +14,7 @@ use std::process::Command;
 const SUPPRESSED: &str = "custom-library-search-path";
 
 /// What must be there after an installation, with its mode.
-const LANDS: [(&str, u32); 22] = [
+const LANDS: [(&str, u32); 25] = [
     ("usr/bin/saltern", 0o755),
     ("usr/bin/saltern-master", 0o755),
     ("usr/bin/saltern-minion", 0o755),
