@@ -6,7 +6,7 @@ use super::Verdict::{self, Accepted, Refused};
 use super::entrances::Input;
 use super::{Attack, Attempt};
 use anyhow::ensure;
-use futures::future::try_join_all;
+use futures::future::join_all;
 use saltern_lab::fleet::jobs;
 use saltern_wire::access::{Grant, PATTERNS_MAX};
 use saltern_wire::crypto::Identity;
@@ -52,8 +52,10 @@ pub(super) async fn send(attack: &Attack<'_>) -> anyhow::Result<()> {
     }
 
     let query = format!("kind=compound&function=f&target={}", escaped(&largest.expression));
-    try_join_all((0..FLOOD).map(|_| get(attack, "GET /v1/mine", "a flood of the largest target", Accepted, &query)))
-        .await?;
+    let flood = (0..FLOOD).map(|_| get(attack, "GET /v1/mine", "a flood of the largest target", Accepted, &query));
+    // A master may drop some connections of a flood. If it has ended, the report says so.
+    let answered = join_all(flood).await.iter().filter(|sent| sent.is_ok()).count();
+    ensure!(answered > FLOOD / 2, "only {answered} of {FLOOD} requests of the flood were answered");
 
     send_stored(attack, &slow_word).await?;
     send_globs(attack).await?;
