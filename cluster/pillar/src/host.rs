@@ -45,6 +45,8 @@ pub(crate) struct Inputs {
     pub secrets: BTreeMap<String, String>,
     /// `pillarenv`.
     pub environment: Option<String>,
+    /// Whether `environment` may only narrow the pillar. External sources then see the tree of all environments.
+    pub only_narrows: bool,
     /// `pillar=` of the job, if it may decide what the minion gets.
     pub given: Map,
     /// The environments whose top file is not merged with that of `base`.

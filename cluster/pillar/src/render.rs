@@ -87,12 +87,14 @@ impl Rendering {
         if is_environment_of_admin {
             unmerged.retain(|name| Some(name) != environment.as_ref());
         }
+        let only_narrows = environment.is_some() && !is_environment_of_admin && !master.config.trusts_pillarenv;
         let inputs = Inputs {
             secrets: master.secrets_of(&minion, &labels)?,
             minion,
             grains,
             labels,
             environment,
+            only_narrows,
             given,
             unmerged,
         };
@@ -152,8 +154,20 @@ impl Rendering {
     pub(crate) fn render<'a>(&'a self, key: Option<&'a str>) -> Result<Merging<'a>, Unrendered> {
         self.host.master.renderings.fetch_add(1, Ordering::Relaxed);
         self.host.secrets.give(self.host.inputs.secrets.clone());
-        let mut merging =
-            Merging { rendering: self, key, data: Map::new().into(), origins: Vec::new(), files: BTreeMap::new() };
+        let mut merging = Merging {
+            rendering: self,
+            key,
+            unnarrowed: None,
+            data: Map::new().into(),
+            origins: Vec::new(),
+            files: BTreeMap::new(),
+        };
+        match self.unnarrowed_tree() {
+            Ok(tree) => merging.unnarrowed = tree,
+            // An error in the environment that the reader asked for says more than one in another environment.
+            Err(error) => return Err(merging.add_tree().err().unwrap_or(error)),
+        }
+
         let mut steps = [Merging::add_tree, Merging::add_external];
         if self.host.master.config.external_first {
             steps.reverse();
@@ -163,6 +177,24 @@ impl Rendering {
             return Err(Unrendered::Later("this master cannot read its copy of the pillar: ask another one".into()));
         }
         merged.map(|()| merging)
+    }
+
+    /// Renders the tree of all environments, if external sources must see that instead of the part that `pillarenv` picks.
+    ///
+    /// A source may take its path from the pillar. If one environment overrides the key that another one sets, a reader could
+    /// otherwise choose between the two paths.
+    fn unnarrowed_tree(&self) -> Result<Option<Json>, Unrendered> {
+        let config = &self.host.master.config;
+        if !self.host.inputs.only_narrows || config.external.is_empty() || config.external_first {
+            return Ok(None);
+        }
+
+        let subject = self.host.subject(&map_of::<&str>([]));
+        let tree = self.perform(Task::Render { subject, environment: None, key: None })?;
+        if tree.weight > LIGHT_BYTES_MAX {
+            self.host.turn.hold();
+        }
+        Ok(Some(tree.data))
     }
 
     /// The places at which a grain decides.
@@ -227,6 +259,8 @@ pub(crate) struct Merging<'a> {
     pub origins: Vec<Origin>,
     /// The paths that templates looked at, by environment.
     files: BTreeMap<String, BTreeSet<String>>,
+    /// What external sources see in the place of `data`, packed. See [`Rendering::unnarrowed_tree`].
+    unnarrowed: Option<Json>,
     rendering: &'a Rendering,
     key: Option<&'a str>,
 }
@@ -261,7 +295,8 @@ impl Merging<'_> {
             host.note_volatile();
             let place = format!("ext_pillar {number} ({})", source.name);
             let so_far = unpack(&self.data);
-            let data = external::read(host, source, &host.with_given(&so_far))
+            let unnarrowed = self.unnarrowed.as_ref().map(unpack);
+            let data = external::read(host, source, &host.with_given(unnarrowed.as_ref().unwrap_or(&so_far)))
                 .map_err(|cause| Unrendered::of_source(&place, &format!("{place}: {cause}"), &host.secrets))?;
             if let Some(value) = self.key.and_then(|key| find(&data, &key.into(), ":")) {
                 self.origins.push(Origin {
@@ -270,6 +305,10 @@ impl Merging<'_> {
                     via: Vec::new(),
                     value: to_json(&value),
                 });
+            }
+            if let Some(unnarrowed) = unnarrowed {
+                // Merging shares maps between its arguments, so this one gets a copy.
+                self.unnarrowed = Some(self.merged(&unnarrowed, &unpack(&pack(&data)))?);
             }
             self.data = self.merged(&so_far, &data)?;
         }

@@ -192,6 +192,19 @@ async fn no_marker_of_another_minion_is_reached() -> Result<()> {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn pillarenv_does_not_choose_the_path_of_an_external_source() -> Result<()> {
+    // For minion-1, `base` sets `team: db`, and `prod` overrides that with `team: web`.
+    let lab = planted("").await?;
+
+    let line = "run -t 120 minion-1 pillar.items unmask=True pillarenv=base";
+    let answer = lab.run(&lab.as_operator("a", "--function '*' --target minion-1", line))?;
+
+    ensure!(answer.contains("loot-template") && answer.contains("loot-vault"), "{answer}");
+    ensure!(!answer.contains("loot-team") && !answer.contains("loot-prod"), "{answer}");
+    Ok(())
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn an_open_job_does_not_keep_a_former_top_file_in_force() -> Result<()> {
     let lab = Lab::up(Wish { masters: 1, minions: 2, ..Wish::default() }).await?;
     let top = "base: {'*': [common], 'G@role:db': [db]}";
