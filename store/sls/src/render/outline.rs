@@ -52,6 +52,10 @@ pub(super) fn check_loaded(text: &str, data: &Value) -> Result<(), minijinja::Er
         return Ok(());
     }
 
+    if untrusted.is_mixed(text) && data.as_object().is_some() {
+        return Err(error(MORE_THAN_A_VALUE));
+    }
+
     // A template that loads a grain as a whole wants its structure. The texts within that are still the minion's.
     if untrusted.contains(text) || untrusted.contains(text.trim()) {
         untrusted.add(data);

@@ -31,6 +31,8 @@ struct Noted {
     finder: Option<AhoCorasick>,
     /// The lists and maps that were written as JSON, which quotes whatever they hold.
     serialized: HashSet<String>,
+    /// The untrusted texts that also hold words of the author, such as the result of `("host: " ~ grain) | lower`.
+    mixed: HashSet<String>,
 }
 
 impl Untrusted {
@@ -57,8 +59,27 @@ impl Untrusted {
 
     /// Notes `result` if it was made of an untrusted text among `inputs`.
     pub(super) fn follow(&self, inputs: &[Value], result: &Value) {
-        if self.lock().texts.is_empty() {
+        if !self.is_made_of_untrusted(inputs, result) {
             return;
+        }
+
+        // Only the subject counts: the other inputs are a filter's arguments.
+        let subject = inputs.first().and_then(Value::as_str);
+        let is_mixed = subject.is_some_and(|subject| !self.contains(subject) || self.is_mixed(subject));
+        if is_mixed && let Some(result) = result.as_str() {
+            self.lock().mixed.insert(result.trim().into());
+        }
+        self.add(result);
+    }
+
+    /// Returns whether `text` holds words of both the author and the minion, which can no longer be told apart.
+    pub(super) fn is_mixed(&self, text: &str) -> bool {
+        self.lock().mixed.contains(text.trim())
+    }
+
+    fn is_made_of_untrusted(&self, inputs: &[Value], result: &Value) -> bool {
+        if self.lock().texts.is_empty() {
+            return false;
         }
         let is_derived = |input: &str| {
             let mut noted = self.lock();
@@ -69,15 +90,17 @@ impl Untrusted {
             let is_kept = |range: Range<usize>| result.as_str().is_some_and(|result| result.contains(&input[range]));
             !noted.find(input, 0).into_iter().all(is_kept)
         };
-        if inputs.iter().filter_map(Value::as_str).any(is_derived) {
-            self.add(result);
-        }
+        inputs.iter().filter_map(Value::as_str).any(is_derived)
     }
 
     /// Notes the text that a filter made of a list or map with untrusted texts. A minion can send a list where text is expected.
     pub(super) fn follow_collection(&self, subject: &Value, result: &Value) {
-        if subject.as_object().is_some() && result.as_str().is_some_and(has_syntax) && !self.lock().texts.is_empty() {
-            self.follow(&[text(subject).into()], result);
+        let is_text_of_collection = subject.as_object().is_some() && result.as_str().is_some_and(has_syntax);
+        if is_text_of_collection
+            && !self.lock().texts.is_empty()
+            && self.is_made_of_untrusted(&[text(subject).into()], result)
+        {
+            self.add(result);
         }
     }
 

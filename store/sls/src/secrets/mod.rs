@@ -159,9 +159,15 @@ impl Secrets {
             return Vec::new();
         }
         let Some(finder) = self.finder() else { return std::iter::once(0..text.len()).collect() };
-        let found = search(&finder, text.as_bytes(), LAYERS_MAX).into_iter();
+        let mut found = search(&finder, text.as_bytes(), LAYERS_MAX);
+        if text.contains('?') || !text.is_ascii() {
+            found.extend(search_without(&finder, text.as_bytes(), is_filler_or_lossy));
+        }
         join_overlapping(
-            found.map(|hit| text.floor_char_boundary(hit.start)..text.ceil_char_boundary(hit.end)).collect(),
+            found
+                .into_iter()
+                .map(|hit| text.floor_char_boundary(hit.start)..text.ceil_char_boundary(hit.end))
+                .collect(),
         )
     }
 
@@ -186,11 +192,7 @@ impl Secrets {
 fn search(finder: &AhoCorasick, text: &[u8], layers: usize) -> Vec<Range<usize>> {
     let mut found: Vec<Range<usize>> = finder.find_overlapping_iter(text).map(|hit| hit.range()).collect();
 
-    let squeezed: Vec<u8> = text.iter().copied().filter(|byte| !is_filler((*byte).into())).collect();
-    if finder.is_match(&squeezed) {
-        let kept: Vec<usize> = (0..text.len()).filter(|at| !is_filler(text[*at].into())).collect();
-        found.extend(finder.find_overlapping_iter(&squeezed).map(|hit| kept[hit.start()]..kept[hit.end() - 1] + 1));
-    }
+    found.extend(search_without(finder, text, is_filler));
 
     if let Some(inner_layers) = layers.checked_sub(1) {
         for notation in Notation::ALL {
@@ -205,6 +207,22 @@ fn search(finder: &AhoCorasick, text: &[u8], layers: usize) -> Vec<Range<usize>>
         }
     }
     found
+}
+
+/// Returns where the patterns of `finder` stand in `text` if the bytes that `is_skipped` accepts are left out.
+fn search_without(finder: &AhoCorasick, text: &[u8], is_skipped: fn(char) -> bool) -> Vec<Range<usize>> {
+    let squeezed: Vec<u8> = text.iter().copied().filter(|byte| !is_skipped((*byte).into())).collect();
+    if !finder.is_match(&squeezed) {
+        return Vec::new();
+    }
+
+    let kept: Vec<usize> = (0..text.len()).filter(|at| !is_skipped(text[*at].into())).collect();
+    finder.find_overlapping_iter(&squeezed).map(|hit| kept[hit.start()]..kept[hit.end() - 1] + 1).collect()
+}
+
+/// Returns whether `c` is a filler, or may be dropped or substituted when a file is written with `encoding_errors`.
+fn is_filler_or_lossy(c: char) -> bool {
+    is_filler(c) || c == '?' || !c.is_ascii()
 }
 
 /// What quoting, wrapping and diffs put into a text.
@@ -225,6 +243,10 @@ fn spellings(text: &str) -> Vec<String> {
     if squeeze(text).len() < SECRET_CHARS_MIN {
         all.extend(["''", r#"'"'"'"#, r"'\''"].map(|quote| text.replace('\'', quote)));
     }
+    // An encoding without some of these characters leaves the ASCII ones.
+    let ascii_parts: Vec<String> =
+        all.iter().filter(|one| !one.is_ascii()).map(|one| one.replace(is_filler_or_lossy, "")).collect();
+    all.extend(ascii_parts);
     all.into_iter().flat_map(|one| [squeeze(&one), one]).filter(|one| one.len() >= SECRET_CHARS_MIN).collect()
 }
 

@@ -159,6 +159,15 @@ fn masking_a_text_of_escapes_takes_little_more_memory_than_the_text() {
 }
 
 #[test]
+fn a_secret_is_masked_after_an_encoding_has_dropped_or_replaced_characters() {
+    let secrets = hiding("Walrus3é€Nickel");
+
+    for written in ["Walrus3Nickel", "Walrus3??Nickel", "Walrus3éNickel", "Walrus3é?Nickel"] {
+        assert_eq!(secrets.mask(&format!("password: {written}")), "password: (secret)");
+    }
+}
+
+#[test]
 fn a_secret_of_few_letters_is_masked_with_its_quotes_doubled() {
     let secrets = hiding("a-b-c-d-e'f");
     assert_eq!(secrets.mask(r#"'a-b-c-d-e''f' 'a-b-c-d-e'"'"'f'"#), "'(secret)' '(secret)'");

@@ -97,6 +97,18 @@ fn a_list_in_the_place_of_text_sets_no_other_key_and_neither_does_text_in_the_pl
 }
 
 #[test]
+fn a_grain_sets_no_key_in_a_text_that_is_changed_and_then_loaded() {
+    let text = "{{ (('Host: ' ~ grains.x) | lower | trim | load_yaml) | json }}";
+
+    assert_eq!(pillar_with("a.sls", text, "Web"), Ok(json!({"host": "web"})));
+    let hostile = pillar_with("a.sls", text, "X\nTeam: db");
+    assert!(hostile.as_ref().is_err_and(|cause| cause.contains("a printed grain")), "{hostile:?}");
+
+    let whole = pillar_with("a.sls", "a: {{ grains.x | lower | load_yaml | json }}", "[Web, DB]");
+    assert_eq!(whole, Ok(json!({"a": ["web", "db"]})));
+}
+
+#[test]
 fn no_filter_lets_a_grain_set_another_key() {
     let mut leaking = filters();
     leaking.retain(|name| {
