@@ -12,7 +12,6 @@
 //! no master grows by more than 64 MiB, every job completes, every session of the fleet
 //! stands from beginning to end, every attack struck, and the masters closed in time the connections that they have to close.
 
-pub mod commits;
 pub mod cost;
 pub mod fleet;
 pub mod operators;

@@ -36,7 +36,8 @@ async fn the_most_expensive_pillar_ends_no_master_and_loses_no_job() -> anyhow::
     withstands(&[Input::Pillar]).await
 }
 
-async fn withstands(inputs: &'static [Input]) -> anyhow::Result<()> {
+/// Sends these kinds of `inputs` to masters with little memory, and fails unless everything held.
+pub async fn withstands(inputs: &'static [Input]) -> anyhow::Result<()> {
     let report = cost::run(inputs).await?;
     println!("{report}");
     assert!(report.faults().is_empty());

@@ -10,7 +10,6 @@ mod batch_slot;
 mod browser;
 mod carried;
 mod cloned;
-mod commits;
 mod corrupt;
 mod crash;
 mod custody;

@@ -6,6 +6,7 @@
 //! To attack another kind of [`Input`], write a function that sends it and calls [`Attack::note`] for each answer. Call it in
 //! [`Attack::send_all`], and add the kind to [`ATTACKED`].
 
+mod commits;
 pub mod entrances;
 mod pillar;
 mod targets;
@@ -17,6 +18,7 @@ use super::testbed::{Dice, Testbed};
 use super::{MASTER_DATA_BYTES_MAX, enrolled, fleet};
 use crate::real::{Wish, World};
 use anyhow::Context;
+use commits::Commits;
 use entrances::Input;
 use saltern_wire::session::{Answer, Call, Refusal};
 use std::fmt;
@@ -24,7 +26,7 @@ use std::sync::atomic::{AtomicU64, Ordering};
 use std::sync::{Mutex, PoisonError};
 
 /// The kinds of input that a complete run sends.
-pub const ATTACKED: &[Input] = &[Input::Target, Input::Pillar];
+pub const ATTACKED: &[Input] = &[Input::Target, Input::Pillar, Input::Commit];
 
 /// Minions that the other user's jobs run on.
 const MINIONS: usize = 2;
@@ -81,16 +83,20 @@ pub struct Attack<'a> {
     rogues: Rogues,
     /// An admin's token, so that no input is refused for want of a permission.
     login: Login,
+    /// The remote and the watched directory that the masters follow, if commits are attacked.
+    commits: Option<Commits>,
     requests: AtomicU64,
     attempts: Mutex<Vec<(Attempt, Verdict, String)>>,
 }
 
 /// Brings up three masters, sends these kinds of `inputs` to the first, and reports what came of it.
 pub async fn run(inputs: &'static [Input]) -> anyhow::Result<Report> {
+    let commits = if inputs.contains(&Input::Commit) { Some(Commits::prepare().await?) } else { None };
+    let sources = commits.as_ref().map(Commits::configuration).unwrap_or_default();
     let wish = Wish {
         masters: 3,
         minions: MINIONS,
-        master_extra: "profile: geo\npillar_timeout_seconds: 600\n".into(),
+        master_extra: format!("profile: geo\npillar_timeout_seconds: 600\n{sources}"),
         master_data_bytes_max: Some(MASTER_DATA_BYTES_MAX),
         ..Wish::default()
     };
@@ -106,6 +112,7 @@ pub async fn run(inputs: &'static [Input]) -> anyhow::Result<Report> {
         speaker,
         rogues,
         login,
+        commits,
         requests: AtomicU64::new(2),
         attempts: Mutex::default(),
     };
@@ -136,6 +143,9 @@ impl Attack<'_> {
         }
         if inputs.contains(&Input::Pillar) {
             pillar::send(self).await.context("asking for pillar")?;
+        }
+        if let Some(commits) = &self.commits {
+            commits.send(self).await.context("sending commits")?;
         }
         Ok(())
     }

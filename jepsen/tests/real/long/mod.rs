@@ -1,5 +1,6 @@
 //! Stories at full size, which only `ops/test --all` runs.
 
+mod commits;
 mod pillar;
 mod plan;
 mod revisions;

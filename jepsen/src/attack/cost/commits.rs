@@ -1,16 +1,17 @@
 //! Hostile commits, and the most expensive commit that masters accept, through every entrance that takes one.
 //!
 //! The entrances are `git push`, the upload of `saltern files push`, a remote and a watched directory. The attackers are two
-//! authors whose tokens may push only to environments of their own. The caller watches the masters and the other users meanwhile.
+//! authors whose tokens may push only to environments of their own.
 
-use super::rights::Tried;
+use super::entrances::Input;
+use super::{Attack, Attempt, Verdict};
 use crate::real::{World, said};
 use anyhow::{Context, ensure};
 use flate2::Compression;
 use flate2::write::ZlibEncoder;
 use saltern_repository::TREE_PATHS_BYTES_MAX;
 use saltern_wire::files::{Commit, Object, ObjectId, ObjectKind};
-use saltern_wire::limits::TREE_FILES_MAX;
+use saltern_wire::limits::{API_BODY_BYTES_MAX, TREE_FILES_MAX};
 use sha1::{Digest, Sha1};
 use std::fs;
 use std::io::Write;
@@ -32,6 +33,13 @@ const TRIES: usize = 300;
 
 /// Words of an answer that ask the client to try again.
 const PASSING: [&str; 5] = ["no quorum", "outcome is unknown", "ask another", "voters that it needs", "push again"];
+
+// The entrances. A remote and a watched directory are read when a route asks for it.
+const GIT_PUSH: &str = "POST /git/{tree}/{service}";
+const OFFER: &str = "POST /v1/files/offer";
+const UPLOAD: &str = "POST /v1/files/push";
+const UPDATE: &str = "POST /v1/files/update";
+const WEBHOOK: &str = "POST /git/update";
 
 // The modes of entries in a tree object.
 const FILE: &str = "100644";
@@ -63,44 +71,53 @@ impl Commits {
         format!("gitfs_remotes: [{remote:?}]\ngitfs_update_interval: 3600\nfile_roots: {{watched: [{watched:?}]}}\n")
     }
 
-    /// Sends all commits. A breach is a hostile commit that was not refused by name, or an acceptable one that was refused.
-    pub async fn attack(&self, world: &World) -> anyhow::Result<Tried> {
-        let ada = Author::new(world, "ada")?;
-        let bob = Author::new(world, "bob")?;
-        let mut tried = Tried::default();
+    /// Sends all commits, and notes each answer in `attack`.
+    pub async fn send(&self, attack: &Attack<'_>) -> anyhow::Result<()> {
+        let ada = Author::new(attack.world, "ada")?;
+        let bob = Author::new(attack.world, "bob")?;
 
-        self.send_hostile(world, &ada, &mut tried).await?;
-        self.send_largest(world, &ada, &bob, &mut tried).await?;
-        Ok(tried)
+        self.send_hostile(attack, &ada).await?;
+        self.send_largest(attack, &ada, &bob).await
     }
 
-    async fn send_hostile(&self, world: &World, author: &Author, tried: &mut Tried) -> anyhow::Result<()> {
+    async fn send_hostile(&self, attack: &Attack<'_>, author: &Author) -> anyhow::Result<()> {
+        let world = attack.world;
+        let expect = |entrance, what: &str, answer: &str, words: &str| {
+            note(attack, entrance, what, Verdict::Refused, answer, words)
+        };
         let too_much = "directories and links of the tree have more than";
         let too_long = "paths of the tree have more than";
 
         let linked = Objects::linked_directories(16)?;
-        expect(tried, "links to huge directories, pushed", &author.push(&linked, None).await?, too_much);
+        expect(GIT_PUSH, "links to huge directories, pushed", &author.push(&linked, None).await?, too_much);
         self.serve_remote(&linked).await?;
-        expect(tried, "links to huge directories, fetched", &update(world, too_much).await?, too_much);
+        expect(UPDATE, "links to huge directories, fetched", &update(world, too_much).await?, too_much);
         self.git(&["update-ref", "-d", "refs/heads/fetched"], Stdio::null()).await?;
 
         let mut bomb = linked;
         bomb.deltas = vec![bomb.deltas[0].clone(); 40];
-        expect(tried, "a pack that expands to gigabytes", &author.push(&bomb, None).await?, "expands to more than");
+        expect(GIT_PUSH, "a pack that expands to gigabytes", &author.push(&bomb, None).await?, "expands to more than");
 
         let long = Objects::long_paths()?;
-        expect(tried, "long paths, pushed", &author.push(&long, None).await?, too_long);
-        expect(tried, "long paths, uploaded", &author.upload(&long, None).await?, too_long);
+        expect(GIT_PUSH, "long paths, pushed", &author.push(&long, None).await?, too_long);
+        expect(UPLOAD, "long paths, uploaded", &author.upload(&long, None).await?, too_long);
         self.watch_copies("long", &vec!["x".repeat(255); 3].join("/"), 200)?;
-        expect(tried, "long paths, watched", &update(world, too_long).await?, too_long);
+        expect(UPDATE, "long paths, watched", &update(world, too_long).await?, too_long);
         self.watch("harmless")?;
 
         let modes = Objects::endless_modes()?;
-        expect(tried, "millions of modes, uploaded", &author.upload(&modes, None).await?, "list of modes is longer");
+        expect(UPLOAD, "millions of modes, uploaded", &author.upload(&modes, None).await?, "list of modes is longer");
         Ok(())
     }
 
-    async fn send_largest(&self, world: &World, ada: &Author, bob: &Author, tried: &mut Tried) -> anyhow::Result<()> {
+    async fn send_largest(&self, attack: &Attack<'_>, ada: &Author, bob: &Author) -> anyhow::Result<()> {
+        let world = attack.world;
+        let expect = |entrance, what: &str, answer: &str, words: &str| {
+            note(attack, entrance, what, Verdict::Accepted, answer, words)
+        };
+
+        expect(OFFER, "an offer of the most objects", &bob.offer_most_objects().await?, "\"missing\":");
+
         // The second revision changes every file, so that masters compare two such trees.
         let first = Objects::largest(FILE)?;
         let second = Objects::largest(EXECUTABLE)?;
@@ -108,21 +125,29 @@ impl Commits {
         for objects in [&first, &second] {
             let replaces = bob.folder_layer().await?;
             let (pushed, uploaded) = tokio::try_join!(ada.push(objects, previous), bob.upload(objects, replaces))?;
-            expect(tried, "the largest tree, pushed", &pushed, "ok refs/heads/ada");
-            expect(tried, "the largest tree, uploaded", &uploaded, "\"changed\":true");
+            expect(GIT_PUSH, "the largest tree, pushed", &pushed, "ok refs/heads/ada");
+            expect(UPLOAD, "the largest tree, uploaded", &uploaded, "\"changed\":true");
             previous = Some(objects.commit()?.id()?);
         }
         for route in ["diff", "list"] {
             let (of_ada, of_bob) = tokio::try_join!(ada.get(route), bob.get(route))?;
             for answer in [of_ada, of_bob] {
-                expect(tried, &format!("the {route} of the largest tree"), &answer, "\"path\":");
+                expect(GIT_PUSH, &format!("the {route} of the largest tree"), &answer, "\"path\":");
             }
         }
 
         self.serve_remote(&first).await?;
+        // The webhook answers with an empty body, and then fetches.
+        let refusal = ada.post("/git/update", "application/json", b"{}").await?;
+        expect(
+            WEBHOOK,
+            "the largest tree, announced",
+            if refusal.is_empty() { "accepted" } else { &refusal },
+            "accepted",
+        );
         self.watch_copies("largest", "", PATH_BYTES - "000/".len())?;
         for environment in ["fetched", "watched"] {
-            expect(tried, &format!("the largest tree, {environment}"), &arrival(world, environment).await?, "arrived");
+            expect(UPDATE, &format!("the largest tree, {environment}"), &arrival(world, environment).await?, "arrived");
         }
         self.watch("harmless")
     }
@@ -171,11 +196,10 @@ impl Commits {
     }
 }
 
-fn expect(tried: &mut Tried, what: &str, answer: &str, words: &str) {
-    tried.count += 1;
-    if !answer.contains(words) {
-        tried.breaches.push(format!("{what}: expected {words:?}, got {answer:.600}"));
-    }
+/// Notes an attempt. It got the `expected` verdict if its answer contains `words`.
+fn note(attack: &Attack<'_>, entrance: &'static str, what: &str, expected: Verdict, answer: &str, words: &str) {
+    let verdict = if answer.contains(words) { expected } else { Verdict::Failed };
+    attack.note(Attempt { input: Input::Commit, entrance, what: what.into(), expected }, verdict, answer);
 }
 
 /// Runs `saltern` as an admin at the master with this `number`, and returns all that it prints.
@@ -257,6 +281,13 @@ impl Author {
         route.extend(objects.modes.map(|id| format!("&modes={id}")));
         route.extend(replaces.map(|id| format!("&replaces={id}")));
         self.post(&route, "application/octet-stream", &body).await
+    }
+
+    /// Offers as many unknown objects as fit into a request. An id takes 43 bytes of JSON.
+    async fn offer_most_objects(&self) -> anyhow::Result<String> {
+        let ids: Vec<String> = (0..API_BODY_BYTES_MAX / 44).map(|number| format!("{number:040x}")).collect();
+        let offer = serde_json::json!({ "tree": "files", "environment": self.name, "ids": ids }).to_string();
+        self.post("/v1/files/offer", "application/json", offer.as_bytes()).await
     }
 
     /// The layer that the next upload replaces.

@@ -1,0 +1,9 @@
+//! The part of the attack list that sends commits. With development builds it takes several minutes.
+
+use crate::attack::withstands;
+use saltern_jepsen::attack::cost::entrances::Input;
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn hostile_and_expensive_commits_end_no_master_and_lose_no_job() -> anyhow::Result<()> {
+    withstands(&[Input::Commit]).await
+}
