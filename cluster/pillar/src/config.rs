@@ -94,6 +94,23 @@ pub struct External {
     pub(crate) source: Source,
 }
 
+/// Returns the keys of the pillar from which `sources` make their paths; of a nested key, the innermost name.
+pub(crate) fn path_keys(sources: &[External]) -> Vec<String> {
+    let mut keys = Vec::new();
+    for External { source, .. } in sources {
+        if let Source::Vault(VaultPath { path, .. }) = source {
+            let names = names_in(path, ['{', '}']).filter_map(|name| name.strip_suffix(']')?.rsplit('[').next());
+            keys.extend(names.map(str::to_owned));
+        }
+    }
+    keys
+}
+
+/// Returns the names that stand in brackets in `pattern`.
+pub(crate) fn names_in(pattern: &str, [open, close]: [char; 2]) -> impl Iterator<Item = &str> {
+    pattern.split(open).skip(1).filter_map(move |rest| Some(rest.split_once(close)?.0))
+}
+
 /// Where external pillar comes from.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize)]
 pub(crate) enum Source {

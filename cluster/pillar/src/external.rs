@@ -2,7 +2,7 @@
 //!
 //! **Invariants.** A source that fails is an error, where Salt logs it and goes on without its data.
 
-use crate::config::{External, Http, Source, Vault, VaultPath};
+use crate::config::{External, Http, Source, Vault, VaultPath, names_in};
 use crate::host::Host;
 use crate::programs::shell;
 use saltern_bridge::Request;
@@ -33,18 +33,6 @@ pub(crate) fn read(host: &Host, External { name, source }: &External, so_far: &V
     }
 }
 
-/// Returns the keys of the pillar from which `sources` make their paths; of a nested key, the innermost name.
-pub(crate) fn path_keys(sources: &[External]) -> Vec<String> {
-    let mut keys = Vec::new();
-    for External { source, .. } in sources {
-        if let Source::Vault(VaultPath { path, .. }) = source {
-            let names = names_in(path, ['{', '}']).filter_map(|name| name.strip_suffix(']')?.rsplit('[').next());
-            keys.extend(names.map(str::to_owned));
-        }
-    }
-    keys
-}
-
 /// Describes the sources whose URL a minion can choose by inventing a grain.
 pub(crate) fn exposed(sources: &[External]) -> Vec<String> {
     let mut places = Vec::new();
@@ -56,11 +44,6 @@ pub(crate) fn exposed(sources: &[External]) -> Vec<String> {
         }
     }
     places
-}
-
-/// Returns the names that stand in brackets in `pattern`.
-fn names_in(pattern: &str, [open, close]: [char; 2]) -> impl Iterator<Item = &str> {
-    pattern.split(open).skip(1).filter_map(move |rest| Some(rest.split_once(close)?.0))
 }
 
 fn parse(name: &str, bytes: &[u8]) -> Result<Value, String> {

@@ -4,7 +4,7 @@
 //! to read the master's keys.
 
 use crate::cache::{Reads, digest_of};
-use crate::external;
+use crate::config::path_keys;
 use crate::master::{Master, lock};
 use crate::programs::{Programs, shell};
 use crate::snapshot::Snapshot;
@@ -109,7 +109,7 @@ impl Host {
         options.insert("__role".into(), "master".into());
         options.insert(UNMERGED_PILLAR_TOPS.into(), inputs.unmerged.clone().into());
         options.insert(PILLARENV_NARROWS.into(), (!master.config.trusts_pillarenv).into());
-        options.insert(EXTERNAL_PATH_KEYS.into(), external::path_keys(&master.config.external).into());
+        options.insert(EXTERNAL_PATH_KEYS.into(), path_keys(&master.config.external).into());
         options
     }
 

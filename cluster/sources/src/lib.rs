@@ -12,6 +12,7 @@
 //!
 //! **It refuses** to keep branches on disk: they are read from the truth, so they move by apply alone.
 
+mod accounts;
 pub mod browse;
 mod check;
 pub mod config;

@@ -1,8 +1,8 @@
 //! The one way from new layers to a current revision.
 
+use crate::accounts::Accounts;
 use crate::check::{Candidate, FINDINGS_MAX};
 use crate::config::SourcesConfig;
-use crate::spool::Accounts;
 use crate::turns::{Turn, Turns};
 use saltern_consensus::truth::Truth;
 use saltern_files::Files;

@@ -7,10 +7,9 @@ use crate::publish::{Sources, failure, git, invalid};
 use saltern_wire::access::{Actor, Role};
 use saltern_wire::api::{Failure, FailureCode};
 use saltern_wire::files::TreeKind;
-use std::collections::BTreeMap;
 use std::fs::File;
+use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
-use std::sync::{Arc, Mutex, PoisonError};
 use std::time::Duration;
 use tokio::io::{AsyncRead, AsyncReadExt, AsyncSeekExt, AsyncWriteExt};
 
@@ -30,25 +29,6 @@ const OVERDRAFT_PART: u64 = 100;
 
 /// While a repository fills less than one part in so many, a token is taken to use all of it, which spares a walk of git.
 const UNMEASURED_PART: u64 = 20;
-
-/// An upper bound of the bytes that each token uses of each repository.
-#[derive(Default)]
-pub(crate) struct Accounts(Mutex<BTreeMap<(TreeKind, String), Account>>);
-
-struct Account {
-    /// How often garbage had been collected when the account was opened. The next collection ends it.
-    collections: u64,
-    used_bytes: Arc<AtomicU64>,
-}
-
-impl Accounts {
-    fn used_bytes(&self, tree: TreeKind, name: &str, collections: u64) -> Arc<AtomicU64> {
-        let mut accounts = self.0.lock().unwrap_or_else(PoisonError::into_inner);
-        accounts.retain(|(of, _), account| *of != tree || account.collections >= collections);
-        let account = accounts.entry((tree, name.to_owned()));
-        Arc::clone(&account.or_insert_with(|| Account { collections, used_bytes: Arc::default() }).used_bytes)
-    }
-}
 
 /// How much a repository may grow.
 pub(crate) struct Room<'a> {

@@ -76,6 +76,7 @@ pub mod target;
 pub mod time;
 pub mod trace;
 pub mod value;
+mod word;
 
 pub use codec::{CodecError, decode, encode};
 pub use id::{ClusterId, JobId, MasterId, MinionId, Ordinal, RequestId, Revision};

@@ -5,7 +5,9 @@
 
 use crate::codec::Encoded;
 use crate::files::Environment;
-use crate::limits::{LABEL_BYTES_MAX, LABELS_MAX, SECRET_BYTES_MAX, SECRET_CHARS_MIN};
+pub use crate::word::check_word;
+
+use crate::limits::{LABELS_MAX, SECRET_BYTES_MAX, SECRET_CHARS_MIN};
 use crate::target::Glob;
 use crate::{JobId, LogicalTime, Map, MinionId, Value};
 use schemars::JsonSchema;
@@ -28,18 +30,6 @@ pub fn set_labels(grains: &mut Map, labels: &Labels) {
     if !labels.is_empty() {
         grains.insert(LABELS_GRAIN.into(), labels.clone().into_iter().collect());
     }
-}
-
-/// Checks the name of a secret, or the name or value of a label. None of them needs quoting in a target, a path or YAML.
-pub fn check_word(what: &str, word: &str) -> Result<(), String> {
-    let is_plain = word.bytes().all(|byte| byte.is_ascii_alphanumeric() || b"._-/".contains(&byte));
-    if is_plain && word.starts_with(char::is_alphanumeric) && word.len() <= LABEL_BYTES_MAX {
-        return Ok(());
-    }
-    let shown: String = word.chars().take(80).collect();
-    Err(format!(
-        "{shown:?} is no {what}: use up to {LABEL_BYTES_MAX} of a-z A-Z 0-9 . _ - and /, a letter or digit first"
-    ))
 }
 
 /// Checks the number, names and values of labels.

@@ -11,7 +11,7 @@
 pub mod signature;
 
 use crate::mine::{ALLOW, ALLOW_KIND};
-use crate::pillar::check_word;
+use crate::word::check_word;
 use crate::{Map, Value, value};
 use serde::{Deserialize, Serialize};
 use signature::{Form, Parameter};
