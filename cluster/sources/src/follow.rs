@@ -45,7 +45,9 @@ impl Followers {
         tasks: &TaskTracker,
         stop: &CancellationToken,
     ) -> Arc<Self> {
-        let private: Vec<_> = private.iter().filter_map(|path| path.canonicalize().ok()).collect();
+        // A directory of keys or backups may be created after the master has started.
+        let resolve = |path: &PathBuf| path.canonicalize().ok().or_else(|| path.is_absolute().then(|| path.clone()));
+        let private: Vec<PathBuf> = private.iter().filter_map(resolve).collect();
         let (config, master) = (&sources.config, credentials.name.clone());
         let folder = |tree, path: &PathBuf| Folder {
             path: path.clone(),
