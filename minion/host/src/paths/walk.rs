@@ -28,6 +28,8 @@ pub(super) struct Walk<'a> {
     applies_rule: bool,
     /// Whether the target of a user's link is being resolved. That link is judged by where its target ends.
     is_inside_user_link: bool,
+    /// The path of the first user's link that was followed.
+    first_user_link: Option<PathBuf>,
     /// The first directory on the way in which another user can replace the next name, with its owner if that is the user.
     exposed: Option<(PathBuf, Option<u32>)>,
 }
@@ -119,6 +121,7 @@ impl<'a> Walk<'a> {
             links_followed: 0,
             applies_rule: true,
             is_inside_user_link: false,
+            first_user_link: None,
             exposed: None,
         })
     }
@@ -195,6 +198,11 @@ impl<'a> Walk<'a> {
         let target = PathBuf::from(OsString::from_vec(target.into_bytes()));
         let user_link = self.as_user_link(link, &target);
 
+        self.refuse_proc_behind_user_link(link)?;
+        if self.first_user_link.is_none() {
+            self.first_user_link = user_link.as_ref().map(|link| link.path.clone());
+        }
+
         let was_inside = self.is_inside_user_link;
         self.is_inside_user_link |= user_link.is_some();
         if !is_last && self.is_in_proc() {
@@ -207,6 +215,20 @@ impl<'a> Walk<'a> {
         self.is_inside_user_link = was_inside;
 
         user_link.map_or(Ok(()), |link| self.arrive_by(link))
+    }
+
+    /// Fails if a user's link has led to `link` in `/proc`.
+    ///
+    /// `/proc/PID/cwd` can lead into that user's mount namespace, where any file of root's may be mounted in the user's directory.
+    fn refuse_proc_behind_user_link(&self, link: &Step) -> io::Result<()> {
+        match &self.first_user_link {
+            Some(first) if self.is_on(PROC_SUPER_MAGIC) => Err(Refusal::error(format!(
+                "{first:?} is a symbolic link that another user controls, and it leads through the kernel's link {:?}. \
+                 Remove the link, or use the path of its target",
+                self.path().join(&link.name),
+            ))),
+            Some(_) | None => Ok(()),
+        }
     }
 
     /// Returns `link` with the users who control it, or `None` if it may lead anywhere.

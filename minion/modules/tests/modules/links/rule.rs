@@ -115,6 +115,19 @@ fn the_links_of_this_machine_are_followed() {
     }
 }
 
+/// Such a link could end in the user's mount namespace, where root's files can be mounted in a directory of that user.
+#[test]
+fn a_users_link_may_not_lead_through_a_link_in_proc() {
+    let links = r#"echo mine > ada/f; ln -s "$PWD/ada" ada/direct; ln -s "/proc/self/root$PWD/ada" ada/detour"#;
+    let Some(sandbox) = host_with_ada(links) else { return };
+    let host = HostMut::new(context(), "/", Rc::new(NoTree));
+
+    assert_eq!(host.read_text(sandbox.real("/ada/direct/f")), Ok(Some("mine\n".into())));
+
+    let refusal = host.read(sandbox.real("/ada/detour/f")).expect_err("refused").to_string();
+    assert!(refusal.contains("leads through the kernel's link"), "{refusal}");
+}
+
 #[test]
 fn a_minion_that_is_not_root_follows_its_own_links_and_roots() {
     if let Ok(root) = std::env::var(INNER) {
