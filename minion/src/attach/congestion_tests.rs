@@ -76,3 +76,18 @@ fn a_pong_that_waited_behind_a_download_measures_no_round_trip() {
     assert_eq!(vitals.poll(Duration::from_secs(6)), Pulse::Ping(2));
     assert_eq!(vitals.handle_pong(2, true, Duration::from_secs(7)), Some(Duration::from_secs(1)));
 }
+
+#[test]
+fn a_master_that_is_reported_as_down_is_kept_while_its_download_advances() {
+    let (second, reason) = given_up(|vitals, now| {
+        if now.as_secs() <= 10 {
+            receive_chunk(vitals, now);
+        }
+        if now.as_secs() == 5 {
+            vitals.handle_doubt(Duration::ZERO, now);
+        }
+    });
+
+    assert_eq!(second, 10 + 1);
+    assert!(reason.contains("reported as down"), "{reason}");
+}

@@ -289,7 +289,7 @@ impl Vitals {
             return Pulse::Gone(format!("no answer on the session for {} ms", now.saturating_sub(since).as_millis()));
         }
         if let Some((_, due)) = self.doubted
-            && now >= due
+            && now >= self.with_grace(due, DENY_WITHIN)
         {
             return Pulse::Gone("it was reported as down and did not answer a ping".to_owned());
         }
@@ -346,7 +346,7 @@ impl Vitals {
             due = due.min(self.with_grace(owed, self.ping_timeout()));
         }
         if let Some((_, doubted)) = self.doubted {
-            due = due.min(doubted);
+            due = due.min(self.with_grace(doubted, DENY_WITHIN));
         }
         due
     }
