@@ -9,7 +9,7 @@ use saltern_wire::api::FailureCode;
 use saltern_wire::api::files::{PushNeeds, PushOffer, Pushed};
 use saltern_wire::files::ObjectId;
 use std::io::BufWriter;
-use std::path::PathBuf;
+use std::path::{Path, PathBuf};
 use std::sync::Arc;
 use tokio_util::io::SyncIoBridge;
 
@@ -125,7 +125,38 @@ pub(crate) fn links(roots: Vec<PathBuf>, targets: Vec<PathBuf>) -> Result<Links,
     for path in &targets {
         std::fs::metadata(path).map_err(|error| CliError::Input { path: path.clone(), cause: error.to_string() })?;
     }
+    for root in &roots {
+        refuse_link_to_elsewhere(root, &targets)?;
+    }
     Ok(Links { roots, targets, option: "--link-target" })
+}
+
+/// Refuses `root` if it is a link that does not lead to one of `targets`, or to something below the directory that holds it.
+///
+/// In an unpacked archive or a CI artifact, the named directory itself may be a link that came with a commit. That link belongs
+/// to the user who pushes, and no checkout is around it, so nothing else tells it from a link that the user has made.
+fn refuse_link_to_elsewhere(root: &Path, targets: &[PathBuf]) -> Result<(), CliError> {
+    // Collecting the components drops a trailing slash, with which the link would be followed.
+    let link: PathBuf = root.components().collect();
+    if !link.is_symlink() {
+        return Ok(());
+    }
+    // The reader of the tree reports a dangling link.
+    let Ok(real) = link.canonicalize() else { return Ok(()) };
+
+    let holder = Path::new(".").join(&link).parent().and_then(|holder| holder.canonicalize().ok());
+    let stays_below = holder.is_some_and(|holder| real.starts_with(&holder) && real != holder);
+    let is_named =
+        targets.iter().filter_map(|target| target.canonicalize().ok()).any(|target| real.starts_with(target));
+    if stays_below || is_named {
+        return Ok(());
+    }
+
+    let cause = format!(
+        "it links to {}, which is outside the tree: name that path instead, or allow it with --link-target",
+        real.display()
+    );
+    Err(CliError::Input { path: root.into(), cause })
 }
 
 /// Whether another master may do better.
