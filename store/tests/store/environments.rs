@@ -170,5 +170,5 @@ fn environments_and_their_sources_are_bounded() {
     for number in 240..ENVIRONMENTS_MAX {
         world.run_as(admin.clone(), held_by(&world, 1, named(number))).unwrap();
     }
-    refused(world.run_as(admin, held_by(&world, 1, new)), "remove one before you add base");
+    refused(world.run_as(admin, held_by(&world, 1, new)), "which is the limit: remove one before you add base");
 }

@@ -217,7 +217,7 @@ fn a_cluster_setting_without_a_key_is_refused_with_its_command() {
 #[test]
 fn a_heartbeat_that_the_clusters_profile_would_replace_is_refused() {
     let text = refused("id: m1\nheartbeat_ms: 50\n");
-    assert!(text.contains("`profile: lan`"), "{text}");
+    assert!(text.contains("election_ms_max amount to the profile lan: remove them, and set `profile: lan`"), "{text}");
     assert!(load("id: m1\nheartbeat_ms: 60\n").expect("valid").is_own_timing);
     assert!(!load("id: m1\nprofile: lan\n").expect("valid").is_own_timing);
 }

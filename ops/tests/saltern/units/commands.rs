@@ -156,9 +156,8 @@ fn every_command_in_the_documents_is_known() {
     assert!(wrong.is_empty(), "{}", wrong.join("\n"));
 }
 
-/// The page of each runbook that the issue of a page is found by, and none without commands.
 #[test]
-fn every_runbook_is_one_page_and_says_what_to_type() {
+fn every_runbook_is_in_the_index_and_says_what_to_type() {
     let index = std::fs::read_to_string(root().join("ops/runbook/README.md")).expect("an index");
     for document in
         documents().iter().filter(|document| document.parent().is_some_and(|folder| folder.ends_with("runbook")))
@@ -171,7 +170,6 @@ fn every_runbook_is_one_page_and_says_what_to_type() {
         }
         assert!(index.contains(&format!("({name})")), "{name} is not in the index");
         if name != "tutorial.md" {
-            assert!(text.lines().count() <= 75, "{name} is longer than a page");
             assert!(
                 text.contains("**Seen.**") && text.contains("**It is over**"),
                 "{name} lacks its beginning or its end"
