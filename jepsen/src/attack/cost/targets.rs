@@ -8,7 +8,7 @@ use super::{Attack, Attempt};
 use anyhow::ensure;
 use futures::future::join_all;
 use saltern_lab::fleet::jobs;
-use saltern_wire::access::{Grant, PATTERNS_MAX};
+use saltern_wire::access::{CallPattern, Grant, PATTERNS_MAX, Role};
 use saltern_wire::crypto::Identity;
 use saltern_wire::limits::{TARGET_BYTES_MAX, TARGET_GLOB_BYTES_MAX, TARGET_STEPS_MAX};
 use saltern_wire::mine::{MineReport, MineStamp, restrict};
@@ -141,10 +141,18 @@ async fn send_grants(attack: &Attack<'_>) -> anyhow::Result<()> {
         post(attack, "POST /v1/secrets", what, expected, &secret.to_string()).await?;
     }
 
-    for (what, calls, expected) in
-        [("large patterns of arguments", 1, Accepted), ("too many of them", PATTERNS_MAX, Refused)]
-    {
-        let calls = vec![json!({"function": "test.arg", "args": vec![r"\w{15}"; PATTERNS_MAX]}); calls];
+    let call = |count: usize| CallPattern {
+        function: "test.arg".into(),
+        args: vec![r"\w{15}".into(); count],
+        kwargs: Default::default(),
+    };
+    let grant = |count| Grant { targets: vec!["*".into()], calls: vec![call(count)], ..Grant::of(Role::Operator) };
+    let most = (1..=PATTERNS_MAX).take_while(|count| grant(*count).check().is_ok()).count();
+    ensure!(most > 0, "no large pattern of an argument is accepted");
+    for (what, calls, expected) in [
+        ("the largest patterns of arguments", vec![call(most)], Accepted),
+        ("too many of them", vec![call(PATTERNS_MAX); PATTERNS_MAX], Refused),
+    ] {
         let name = format!("calls-{}", calls.len());
         let token = json!({"name": name, "role": "operator", "targets": ["*"], "calls": calls, "ttl_ms": 60_000});
         post(attack, "POST /v1/tokens", what, expected, &token.to_string()).await?;

@@ -18,6 +18,10 @@ use std::fmt;
 /// Memory that one compiled pattern may take, in bytes: apply compiles those of a function for each of its jobs.
 const REGEX_BYTES_MAX: usize = 1024 * 1024;
 
+/// How many times the compilation of a pattern is charged. It happens in apply, where it delays every other write, so a token's
+/// patterns get only this fraction of the time that a target may take: about 30 ms.
+const COMPILE_WEIGHT: u64 = 8;
+
 /// Functions that an operator may run with certain arguments only. An argument counts the same by position and by name; one that is left
 /// out counts as empty text, and one that is no text as its JSON.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
@@ -117,12 +121,16 @@ fn slots<'a, T>(
 
 /// Compiles `pattern` to match all of a text, and returns it with the most steps that it takes for a byte. `None` if it is invalid.
 fn anchored(pattern: &str, budget: &mut Budget) -> Result<Option<(Regex, u64)>, OverBudget> {
+    let steps_before = budget.steps();
+
     // By itself first: `a)|(b` would break out of the anchors.
     let nodes = match regex_cost::parse(pattern, Subject::Argument, budget) {
         Ok(parsed) => parsed.nodes,
         Err(ParseError::Syntax(_)) => return Ok(None),
         Err(ParseError::Cost(over)) => return Err(over),
     };
+    budget.spend((budget.steps() - steps_before).saturating_mul(COMPILE_WEIGHT - 1))?;
+
     let regex = RegexBuilder::new(&format!(r"\A(?:{pattern})\z")).size_limit(REGEX_BYTES_MAX).build();
     Ok(regex.ok().map(|regex| (regex, nodes)))
 }
@@ -130,6 +138,17 @@ fn anchored(pattern: &str, budget: &mut Budget) -> Result<Option<(Regex, u64)>, 
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn patterns_that_would_hold_up_apply_are_refused_and_ordinary_ones_are_not() {
+        let check = |pattern: &str| {
+            let args = vec![pattern.to_owned(); 32];
+            CallPattern { function: "test.arg".into(), args, kwargs: BTreeMap::new() }.check(&mut Budget::full())
+        };
+
+        assert_eq!(check(r"[\w.-]+"), Ok(()));
+        assert!(matches!(check(r"\w{15}"), Err(AccessError::Cost(..))));
+    }
 
     #[test]
     fn every_argument_has_to_fit_its_pattern_whole_in_any_spelling() {
