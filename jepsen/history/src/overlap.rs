@@ -20,7 +20,7 @@ pub struct Execution {
     pub end: u64,
 }
 
-/// More executions at one time than a batch allows.
+/// A violation of P17: a job ran on more minions at one time than its batch's size allows.
 #[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord)]
 pub struct Overlap {
     /// The job.

@@ -44,7 +44,7 @@ pub struct Config {
     pub id_is_hostname: bool,
     /// Masters to start from; the directory adds the others.
     pub masters: Vec<Address>,
-    /// The ports at which it reaches the masters' fan-outs, where they differ from the masters' own.
+    /// The ports at which the minion reaches the masters' fan-outs, where they differ from the masters' own.
     pub publish_port: publish_port::PublishPort,
     /// SHA-256 of the cluster CA's public key; what every master has to prove.
     pub ca_fingerprint: Option<Fingerprint>,

@@ -18,7 +18,7 @@ use saltern_wire::{Map, RequestId, Value};
 use serde_json::json;
 use std::sync::atomic::Ordering;
 
-/// A word that compiles to much memory.
+/// One term of a compound target whose regular expression takes much memory once it is compiled.
 const LARGE_WORD: &str = r"E@(?u)\w{19}";
 
 /// Wildcards in the glob that is slow on the grain `x`. It takes one step for each of them and each byte of the grain.

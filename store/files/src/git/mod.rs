@@ -115,7 +115,7 @@ impl GitRepository {
         self.index_pack(&[STRICT], Limits::foreign(OBJECTS_WITHIN), |input| pack::write(count, stream, input))
     }
 
-    /// Writes a pack of exactly the objects `ids`. It has no deltas, so those of a remote do not reach another repository.
+    /// Writes a pack of exactly the objects `ids`. The pack has no deltas, so a remote's expensive deltas are never copied.
     pub fn pack_objects(&self, ids: &[ObjectId], out: &mut dyn Write) -> Result<(), RepositoryError> {
         let git = self.git(&["pack-objects", "--quiet", "--stdout", "--window=0", "--no-reuse-delta"]);
         run(git, text(&lines(ids)), out, RepositoryError::Corrupt)
