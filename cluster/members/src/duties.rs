@@ -9,7 +9,7 @@ use saltern_consensus::mesh::message::{Channel, Request, Response};
 use saltern_consensus::period;
 use saltern_consensus::pki::Credentials;
 use saltern_consensus::truth::{Lane, Probed, Truth};
-use saltern_files::Files;
+use saltern_fileserver::Files;
 use saltern_store::Check;
 use saltern_store::command::Command;
 use saltern_wire::MasterId;

@@ -12,7 +12,7 @@ use saltern_consensus::raft::service::RaftService;
 use saltern_consensus::truth::{Lane, RefusedJoiner, Truth};
 use saltern_delivery::presence::Presence;
 use saltern_delivery::sessions::Sessions;
-use saltern_files::Files;
+use saltern_fileserver::Files;
 use saltern_pillar::Pillars;
 use saltern_store::command::{Command, FilesCommand, MasterCommand, Refused, SecretCommand};
 use saltern_wire::MasterId;

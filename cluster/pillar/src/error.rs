@@ -1,6 +1,6 @@
 //! Why there is no pillar, and how much of that a reader may know.
 
-use saltern_files::Unavailable;
+use saltern_fileserver::Unavailable;
 use saltern_sls::secrets::Secrets;
 use saltern_store::StoreError;
 use saltern_wire::MinionId;

@@ -12,7 +12,7 @@ use crate::render::{Order, Rendering};
 use crate::snapshot::Revisions;
 use crate::turn::Turn;
 use saltern_consensus::pki::ring::Keyring;
-use saltern_files::Files;
+use saltern_fileserver::Files;
 use saltern_wire::MinionId;
 use saltern_wire::files::TreeKind;
 use saltern_wire::io::Io;

@@ -10,7 +10,7 @@ use crate::snapshot::{Revisions, Snapshot};
 use crate::worker::Workers;
 use saltern_consensus::pki::ring::Keyring;
 use saltern_consensus::pki::secrets::DataKeys;
-use saltern_files::Files;
+use saltern_fileserver::Files;
 use saltern_sls::BASE;
 use saltern_store::Tables;
 use saltern_wire::environment::Source;

@@ -1,6 +1,6 @@
 //! The pillar tree at one revision of each environment, in memory as far as it was read.
 
-use saltern_files::Files;
+use saltern_fileserver::Files;
 use saltern_repository::{RepositoryError, View};
 use saltern_sls::Tree;
 use saltern_wire::files::{EntryKind, Environment, ObjectId, TreeKind, split_path};

@@ -3,7 +3,7 @@
 //! ```text
 //!   git push ───────────── smart ──┐
 //!   saltern files push ─── upload ─┤ layers
-//!   file_roots ─────────── roots ──┼────────▶ publish: overlay ─▶ check ─▶ replicate and propose (cluster/files)
+//!   file_roots ─────────── roots ──┼────────▶ publish: overlay ─▶ check ─▶ replicate and propose (cluster/fileserver)
 //!   gitfs_remotes ──────── remote ─┘
 //! ```
 //!

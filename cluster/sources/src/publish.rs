@@ -5,7 +5,7 @@ use crate::check::{Candidate, FINDINGS_MAX};
 use crate::config::SourcesConfig;
 use crate::turns::{Turn, Turns};
 use saltern_consensus::truth::Truth;
-use saltern_files::Files;
+use saltern_fileserver::Files;
 use saltern_pillar::Pillars;
 use saltern_repository::{GitRepository, Repository, RepositoryError};
 use saltern_wire::access::{Actor, Grant, Role};

@@ -257,7 +257,7 @@ fn edges(
     let clock = Arc::new(GuardedClock::new(drill.clock(), drill.clone()));
     let io = Io { transport, clock, entropy, disk: Arc::new(SystemDisk) };
     let edges = Edges {
-        repositories: saltern_files::Repositories::on_disk(&config.data_dir),
+        repositories: saltern_fileserver::Repositories::on_disk(&config.data_dir),
         io,
         mesh: Arc::new(GuardedMesh::new(Arc::new(mesh), drill.clone())),
         engine: Arc::new(RocksEngine),

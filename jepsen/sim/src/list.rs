@@ -1,6 +1,6 @@
 //! A list of numbers in a tree of files: the master's side of a simulated push.
 
-use saltern_files::Files;
+use saltern_fileserver::Files;
 use saltern_repository::{Repository, RepositoryError, View, layer};
 use saltern_wire::Revision;
 use saltern_wire::api::{Failure, FailureCode};

@@ -4,7 +4,7 @@
 //! revision, so each number can be held against the revision that the job names.
 
 use crate::check::Violation;
-use saltern_files::Files;
+use saltern_fileserver::Files;
 use saltern_repository::{MemoryRepository, Repository, RepositoryError, layer};
 use saltern_store::{StoreError, Tables};
 use saltern_wire::api::{Failure, FailureCode};

@@ -10,7 +10,7 @@ use crate::routes::Api;
 use crate::routes::extract::Fresh;
 use axum::extract::State as Shared;
 use axum::response::Response;
-use saltern_files::Survey;
+use saltern_fileserver::Survey;
 use saltern_wire::api::FailureCode;
 use saltern_wire::environment::{EnvironmentRecord, FileRevision, Source};
 use saltern_wire::files::{Environment, ObjectId, TreeKind};

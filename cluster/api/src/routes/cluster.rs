@@ -8,7 +8,7 @@ use axum::extract::State as Shared;
 use saltern_consensus::admission::Client;
 use saltern_consensus::mesh::message::{Channel, Request, Response};
 use saltern_consensus::truth::{RaftMember, RaftStatus, RefusedJoiner};
-use saltern_files::Survey;
+use saltern_fileserver::Survey;
 use saltern_members::duties::PROBE_TIMEOUT;
 use saltern_members::founding::grant;
 use saltern_wire::MasterId;

@@ -105,7 +105,7 @@ pub struct Api {
     /// The replicated truth.
     pub truth: Truth,
     /// Revisions of files and pillar.
-    pub files: saltern_files::Files,
+    pub files: saltern_fileserver::Files,
     /// Where they come from.
     followers: Arc<Followers>,
     /// The pillars of minions.

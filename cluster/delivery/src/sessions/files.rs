@@ -3,7 +3,7 @@
 use super::calls::Caller;
 use super::{RETRY_AFTER_MS, Shared};
 use crate::inbox::late;
-use saltern_files::Unserved;
+use saltern_fileserver::Unserved;
 use saltern_wire::api::moves::MOVE_WITHIN_MS;
 use saltern_wire::fetch::{FileAnswer, FileCall};
 use saltern_wire::session::{MoveReason, Refusal, ToMinion};

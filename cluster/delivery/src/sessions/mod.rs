@@ -63,7 +63,7 @@ use crate::sessions::roster::Session;
 use saltern_consensus::admission::rejections::{Reason, RejectionLog};
 use saltern_consensus::admission::workers::FairWorkers;
 use saltern_consensus::replica::Replica;
-use saltern_files::FileServer;
+use saltern_fileserver::FileServer;
 use saltern_pillar::Pillars;
 use saltern_pubsub::publisher::Publisher;
 use saltern_pubsub::serve::{Caller, MasterCredentials, ServedSession};

@@ -1,8 +1,8 @@
 //! Writes the truth of this master, with its usable revisions of files and pillar, as an archive, piece by piece.
 
 use saltern_consensus::pki::Credentials;
-use saltern_files::Files;
-use saltern_files::backup::Export;
+use saltern_fileserver::Files;
+use saltern_fileserver::backup::Export;
 use saltern_repository::RepositoryError;
 use saltern_store::StoreError;
 use saltern_wire::archive::{ArchiveHead, ArchiveMember, FORMAT, Writer};

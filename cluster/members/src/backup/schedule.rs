@@ -18,7 +18,7 @@ use crate::config::BackupPlan;
 use crate::node::Node;
 use saltern_consensus::pki::Credentials;
 use saltern_consensus::space::explain_write_error;
-use saltern_files::Files;
+use saltern_fileserver::Files;
 use saltern_wire::api::BackupStatus;
 use saltern_wire::io::Clock;
 use saltern_wire::{ClusterId, Revision};

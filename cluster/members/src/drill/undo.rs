@@ -9,7 +9,7 @@ use super::{Drill, shared_name};
 use crate::membership::change::MemberAdmin;
 use saltern_consensus::truth::{Lane, Truth};
 use saltern_delivery::presence::Presence;
-use saltern_files::Files;
+use saltern_fileserver::Files;
 use saltern_store::command::{Command, KeyCommand};
 use saltern_wire::RequestId;
 use saltern_wire::access::{Actor, Role};

@@ -12,7 +12,7 @@ use crate::directory::{self, PlaceError};
 use saltern_consensus::mesh::message::{Channel, Request, Response};
 use saltern_consensus::truth::Truth;
 use saltern_delivery::presence::Presence;
-use saltern_files::{Files, Survey};
+use saltern_fileserver::{Files, Survey};
 use saltern_store::command::Refused;
 use saltern_wire::access::Actor;
 use saltern_wire::api::member::{MemberAnswer, MemberChange, MemberRequest, TransferAnswer, TransferRequest};

@@ -15,7 +15,7 @@ use saltern_consensus::pki::Credentials;
 use saltern_consensus::raft::LeaderState;
 use saltern_consensus::space::{DiskSpace, Level};
 use saltern_consensus::truth::Truth;
-use saltern_files::Files;
+use saltern_fileserver::Files;
 use saltern_wire::MasterId;
 use saltern_wire::master::{Directory, MasterState, majority};
 use std::collections::BTreeSet;

@@ -19,7 +19,7 @@ use saltern_consensus::pki::credentials::CredentialsError;
 use saltern_consensus::pki::ring::RING_FILE;
 use saltern_consensus::pki::{Authority, Credentials};
 use saltern_consensus::raft::{StoredEntry, refound};
-use saltern_files::salvage::{Losses, Wanted};
+use saltern_fileserver::salvage::{Losses, Wanted};
 use saltern_store::kv::Engine;
 use saltern_store::view::CertificateAuthority;
 use saltern_store::{Stores, Tables};

@@ -8,7 +8,7 @@ use saltern_consensus::pki::Credentials;
 use saltern_consensus::quarantine::Quarantine;
 use saltern_consensus::raft::StoredEntry;
 use saltern_consensus::raft::refound::{self, Extent};
-use saltern_files::salvage::{self, Wanted};
+use saltern_fileserver::salvage::{self, Wanted};
 use saltern_store::kv::Engine;
 use saltern_store::{FlushBy, Stores};
 use saltern_wire::io::Disk;

@@ -1,6 +1,6 @@
 //! Which revisions of files and pillar survive, for the plan of a recovery. Pure.
 
-use saltern_files::salvage::{RevisionSet, Wanted};
+use saltern_fileserver::salvage::{RevisionSet, Wanted};
 use saltern_wire::files::TreeKind;
 use serde::{Deserialize, Serialize};
 use std::collections::{BTreeMap, BTreeSet};

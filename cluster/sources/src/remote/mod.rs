@@ -11,7 +11,7 @@ use crate::publish::{Change, Sources, invalid};
 use mirror::{Fetched, Mirror};
 use refs::{Mapping, Refs};
 use saltern_consensus::pki::Credentials;
-use saltern_files::Repositories;
+use saltern_fileserver::Repositories;
 use saltern_wire::api::Failure;
 use saltern_wire::environment::{ENVIRONMENTS_MAX, Source, SourceKind};
 use saltern_wire::files::{Environment, ObjectId, ObjectKind, TreeKind};

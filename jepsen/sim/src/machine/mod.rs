@@ -25,7 +25,7 @@ use saltern_consensus::raft::GroupConfig;
 use saltern_consensus::raft::machine::DiskWork;
 use saltern_consensus::truth::Truth;
 use saltern_delivery::sessions::Sessions;
-use saltern_files::Repositories;
+use saltern_fileserver::Repositories;
 use saltern_members::config::{Config, Layer};
 use saltern_members::founding::{self, FoundingError};
 use saltern_members::node::{Edges, Failure, Node, NodeConfig};
