@@ -25,7 +25,7 @@ use std::process::ExitCode;
 const SOCKET_VARIABLE: &str = "SALTERN_BENCH_SOCKET";
 
 /// Entries and batches of 100 KiB and more come and go by the thousand a second, across threads: a third of what a return
-/// costs was spent in the C library's allocator (`ops/adr/0010-an-allocator-for-the-master.md`).
+/// costs was spent in the C library's allocator (`ops/docs/adr/0010-an-allocator-for-the-master.md`).
 #[global_allocator]
 static ALLOCATOR: mimalloc::MiMalloc = mimalloc::MiMalloc;
 

@@ -6,7 +6,7 @@ use saltern_cluster::program::{Arguments, main_of};
 use std::process::ExitCode;
 
 /// Entries and batches of 100 KiB and more come and go by the thousand a second, across threads: a third of what a return
-/// costs was spent in the C library's allocator (`ops/adr/0010-an-allocator-for-the-master.md`).
+/// costs was spent in the C library's allocator (`ops/docs/adr/0010-an-allocator-for-the-master.md`).
 #[global_allocator]
 static ALLOCATOR: mimalloc::MiMalloc = mimalloc::MiMalloc;
 

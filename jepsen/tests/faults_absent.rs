@@ -1,6 +1,6 @@
 //! Fault points are where they are said to be, and neither they nor planted bugs are in any release.
 //!
-//! A release is `cargo build --release -p saltern-cluster -p saltern-minion -p saltern-ops`. Three things keep both out of
+//! A release is `cargo build --release -p saltern-cluster -p saltern-minion -p saltern-cli`. Three things keep both out of
 //! it: no crate of it asks for the features, they do not compile without debug assertions, and without them the macro and the
 //! question leave nothing behind. Each has a test, and each test a control that shows that it can fail.
 
@@ -35,7 +35,7 @@ fn features_of_wire(packages: &[&str]) -> String {
 
 #[test]
 fn no_package_of_a_release_asks_for_fault_points_or_planted_bugs() {
-    let release = ["saltern-cluster", "saltern-minion", "saltern-ops", "saltern-swarm"];
+    let release = ["saltern-cluster", "saltern-minion", "saltern-cli", "saltern-swarm"];
     let mut trees: Vec<String> = release.iter().map(|package| features_of_wire(&[package])).collect();
     trees.push(features_of_wire(&release));
     let tests = features_of_wire(&["saltern-jepsen"]);

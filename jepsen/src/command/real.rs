@@ -1,6 +1,6 @@
 //! `saltern-jepsen real`: a mix of workloads and nemeses over real processes on hosts of their own.
 //!
-//! The last line of what it prints is the run as JSON, for `ops/campaign`. Where the machine does not allow namespaces or mounts it
+//! The last line of what it prints is the run as JSON, for `jepsen/campaign`. Where the machine does not allow namespaces or mounts it
 //! prints `skipped: REASON` and ends with 69: such a run did not pass. `--probe` asks for that beforehand, in a second.
 
 use crate::check::Verdict;

@@ -5,7 +5,7 @@ use anyhow::Context;
 use saltern_jepsen::attack::rights::between;
 use saltern_jepsen::real::{Wish, World};
 
-const DIFFERENCES: &str = include_str!("../../../ops/src/personality/DIFFERENCES.md");
+const DIFFERENCES: &str = include_str!("../../../ops/docs/reference/differences-from-salt.md");
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn every_documented_difference_is_one() -> anyhow::Result<()> {

@@ -1,5 +1,5 @@
 //! Mixes of workloads and nemeses on hosts of their own, short: `saltern-jepsen real` is run as a person runs it. The long form
-//! is `ops/campaign`.
+//! is `jepsen/campaign`.
 //!
 //! A machine that allows no namespaces or mounts cannot run them, and then they fail with the reason: a test that returned would count
 //! as passed. `ops/test` asks beforehand, leaves them out there and says so.

@@ -7,7 +7,7 @@ use saltern_lab::fleet::bring_up::Cluster;
 use saltern_lab::fleet::{Fleet, Plan, jobs};
 use saltern_lab::probe::{WriteProbe, write};
 use saltern_lab::relay::Distances;
-use saltern_ops::demo::regions::foretold;
+use saltern_cli::demo::regions::foretold;
 use saltern_pubsub::clock::SystemClock;
 use saltern_wire::Value;
 use saltern_wire::api::{Answer, ClusterStatus, KeyView, MinionList};

@@ -45,7 +45,7 @@ async fn directories_of_a_lost_master_are_reported_until_another_master_takes_th
 fn start_prometheus(world: &World, shell: &Shell, address: &str) -> anyhow::Result<Process> {
     let lab = world.folder.path();
     let fleet = &world.cluster.fleet;
-    let shipped = Path::new(env!("CARGO_MANIFEST_DIR")).join("../ops/prometheus");
+    let shipped = Path::new(env!("CARGO_MANIFEST_DIR")).join("../ops/deploy/prometheus");
 
     let mut config = fs::read_to_string(shipped.join("scrape.yaml"))?.replace("15s", "1s");
     for (number, master) in (1..).zip(&fleet.masters) {

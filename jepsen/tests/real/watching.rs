@@ -66,11 +66,11 @@ async fn metrics_are_named_by_the_conventions(world: &World, backups: &Path) -> 
             ensure!(LABELS.contains(&label), "{line}: {label} is no label of ours");
         }
     }
-    let listed = include_str!("../../../ops/prometheus/metrics.txt");
+    let listed = include_str!("../../../ops/deploy/prometheus/metrics.txt");
     let listed: BTreeSet<&str> = listed.lines().filter(|line| !line.starts_with('#') && !line.is_empty()).collect();
     let found: Vec<String> = found.iter().map(|(name, kind)| format!("{kind} {name}")).collect();
     let told: BTreeSet<&str> = found.iter().map(String::as_str).collect();
-    ensure!(listed == told, "ops/prometheus/metrics.txt is not what a master shows, which is\n{}", found.join("\n"));
+    ensure!(listed == told, "ops/deploy/prometheus/metrics.txt is not what a master shows, which is\n{}", found.join("\n"));
     eventually(async || {
         let ready = read(world, "/readyz?verbose").await?;
         for check in ["quorum", "caught_up", "not_draining", "disk_room"] {

@@ -14,7 +14,7 @@
 //!
 //! **Caveats.** A tree is trusted. Templates are bounded in steps and depth against mistakes, not in memory against malice:
 //! masters render in processes of their own.
-//! `ops/salt/cases/known.txt` lists each recorded answer of Salt that differs here.
+//! `jepsen/salt/cases/known.txt` lists each recorded answer of Salt that differs here.
 
 pub mod compile;
 pub mod data;

@@ -144,7 +144,7 @@ fn tally(questions: &[Value], of_salt: &[Value], asked: &str, answered: &str) ->
 
 #[test]
 fn public_trees_render_and_compile_as_in_salt() {
-    let folder = std::env::var_os("SALTERN_FORMULAS").expect("SALTERN_FORMULAS names public trees: see ops/states.md");
+    let folder = std::env::var_os("SALTERN_FORMULAS").expect("SALTERN_FORMULAS names public trees: see ops/docs/guide/states.md");
     let mut trees: Vec<PathBuf> =
         std::fs::read_dir(folder).expect("a folder").flatten().map(|entry| entry.path()).collect();
     trees.sort();

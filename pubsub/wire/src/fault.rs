@@ -21,7 +21,7 @@
 #[cfg(all(feature = "faults", not(debug_assertions)))]
 compile_error!(
     "fault points are for tests and never part of a release: build it without the feature `faults` \
-     (`cargo build --release -p saltern-cluster -p saltern-minion -p saltern-ops`)"
+     (`cargo build --release -p saltern-cluster -p saltern-minion -p saltern-cli`)"
 );
 
 /// A named place.

@@ -16,7 +16,7 @@
 #[cfg(all(feature = "planted", not(debug_assertions)))]
 compile_error!(
     "planted bugs are for tests and never part of a release: build it without the feature `planted` \
-     (`cargo build --release -p saltern-cluster -p saltern-minion -p saltern-ops`)"
+     (`cargo build --release -p saltern-cluster -p saltern-minion -p saltern-cli`)"
 );
 
 /// What may be broken on purpose.

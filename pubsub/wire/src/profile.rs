@@ -51,7 +51,7 @@ impl Profile {
     pub const ALL: [Self; 3] = [Self::Lan, Self::Metro, Self::Geo];
 
     /// Its timing. The write gap after a leader's death is about the longest silence, a share of another one, and some round
-    /// trips: [why geo is what it is](../../../ops/adr/0016-profiles-by-setting-and-restart.md).
+    /// trips: [why geo is what it is](../../../ops/docs/adr/0016-profiles-by-setting-and-restart.md).
     pub fn timing(self) -> Timing {
         let (heartbeat_ms, election_ms_min, election_ms_max) = match self {
             Self::Lan => (50, 200, 250),

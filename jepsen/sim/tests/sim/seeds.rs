@@ -14,7 +14,7 @@ use std::path::Path;
 /// Faults of a run here: enough for a power cut of all masters in the middle, few enough for eighty runs.
 const FAULTS: usize = 4;
 
-/// Machines of a cluster here. Larger ones run in campaigns (`ops/campaign`): they cost several times as much.
+/// Machines of a cluster here. Larger ones run in campaigns (`jepsen/campaign`): they cost several times as much.
 const HOSTS_MAX: usize = 7;
 
 /// The first `count` seeds from `first` on whose clusters are small enough.

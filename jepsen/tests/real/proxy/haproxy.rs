@@ -241,7 +241,7 @@ fn lay_network() -> anyhow::Result<Net> {
 
 /// Starts HAProxy with a file of the runbook, in which only the masters' addresses are replaced.
 fn start_haproxy(config: &str, folder: &Path) -> anyhow::Result<Process> {
-    let shipped = Path::new(env!("CARGO_MANIFEST_DIR")).join("../ops/runbook").join(config);
+    let shipped = Path::new(env!("CARGO_MANIFEST_DIR")).join("../ops/docs/runbook").join(config);
     let path = folder.join(config);
     std::fs::create_dir_all(folder)?;
     std::fs::write(&path, std::fs::read_to_string(shipped)?.replace("10.1.0.", "10.77.0."))?;

@@ -1,4 +1,4 @@
-//! The recorded answers of stock Salt in `ops/salt/cases`, asked of the engine with the real functions.
+//! The recorded answers of stock Salt in `jepsen/salt/cases`, asked of the engine with the real functions.
 //!
 //! `known.txt` there lists what differs, and why. A new difference fails, and so does a line that is no longer true.
 

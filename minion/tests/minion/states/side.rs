@@ -1,4 +1,4 @@
-//! Our side of a comparison with stock Salt: answers the questions of `ops/salt/salt-side`, in its forms.
+//! Our side of a comparison with stock Salt: answers the questions of `jepsen/salt/salt-side`, in its forms.
 
 use base64::prelude::{BASE64_STANDARD, Engine as _};
 use saltern_minion::config::states::{Folders, StateSettings};
@@ -17,9 +17,9 @@ use std::sync::Arc;
 
 type Answer = Result<Value, String>;
 
-/// A file of `ops/salt`.
+/// A file of `jepsen/salt`.
 pub fn reference(name: &str) -> PathBuf {
-    Path::new(env!("CARGO_MANIFEST_DIR")).join("../ops/salt").join(name)
+    Path::new(env!("CARGO_MANIFEST_DIR")).join("../jepsen/salt").join(name)
 }
 
 pub fn answer(question: &Value) -> Value {

@@ -49,7 +49,7 @@ pub struct Arguments {
     /// Three rounds instead of seven
     #[arg(long)]
     quick: bool,
-    /// With runs: measure stock Salt too, which ops/salt/setup installs
+    /// With runs: measure stock Salt too, which jepsen/salt/setup installs
     #[arg(long)]
     peers: bool,
     /// How figures are written

@@ -49,7 +49,7 @@ const PART: &str = "{% from 'map.jinja' import app with context %}
 /// What `ops/bench states` may be told.
 #[derive(Debug, Clone, clap::Args)]
 pub struct Arguments {
-    /// Measure stock Salt too, which ops/salt/setup installs
+    /// Measure stock Salt too, which jepsen/salt/setup installs
     #[arg(long)]
     peers: bool,
     /// A folder of public formulas, which are rendered besides the generated tree
@@ -119,7 +119,7 @@ fn salt_call(folder: &Path) -> anyhow::Result<Command> {
 }
 
 fn stock_salt_call(folder: &Path) -> anyhow::Result<Command> {
-    let setup = Command::new("ops/salt/setup").stderr(Stdio::inherit()).output().context("ops/salt/setup")?;
+    let setup = Command::new("jepsen/salt/setup").stderr(Stdio::inherit()).output().context("jepsen/salt/setup")?;
     ensure!(setup.status.success(), "stock Salt could not be installed");
     let mut command = Command::new(Path::new(String::from_utf8(setup.stdout)?.trim()).with_file_name("salt-call"));
     command.arg("-c").arg(folder).args(["--local", "--out=json"]);

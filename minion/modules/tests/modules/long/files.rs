@@ -25,7 +25,7 @@ fn salt(base: &Path, seeds: Range<u32>) -> Value {
     let (high, root) = (Value::from_iter(seeds.map(declare)), base.join("srv"));
     let question = json!({"do": "call", "function": "state.high", "args": [high], "roots": [root], "timeout_s": 900});
     std::fs::write(base.join("question"), format!("{question}\n")).expect("written");
-    let tools = concat!(env!("CARGO_MANIFEST_DIR"), "/../../ops/salt");
+    let tools = concat!(env!("CARGO_MANIFEST_DIR"), "/../../jepsen/salt");
     // Python writes the bytes of a name that is no UTF-8 as halves of surrogate pairs.
     let answer = sh(base, &format!("'{tools}/setup' >&2; '{tools}/salt-side' <question")).replace(r"\udc", r"\u00");
     let states = answer.parse::<Value>().expect("JSON")["value"].take();
@@ -37,7 +37,7 @@ fn salt(base: &Path, seeds: Range<u32>) -> Value {
         .collect()
 }
 
-/// Why Saltern may differ from Salt in this case, which has not run yet. `ops/states-files.md` lists the same.
+/// Why Saltern may differ from Salt in this case, which has not run yet. `ops/docs/reference/states-files.md` lists the same.
 fn excuse(case: &Case, salts: &Value) -> Option<&'static str> {
     let (arguments, said) = (&case.arguments, salts["comment"].as_str().unwrap_or_default());
     let path = Path::new(arguments["name"].as_str().expect("a name"));

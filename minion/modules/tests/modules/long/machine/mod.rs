@@ -1,4 +1,4 @@
-//! The real programs, on the throwaway Debian of `ops/salt/machine`. Each test boots one and runs itself again inside.
+//! The real programs, on the throwaway Debian of `jepsen/salt/machine`. Each test boots one and runs itself again inside.
 
 mod databases;
 mod docker;
@@ -21,7 +21,7 @@ const PACKAGES: &str = "dnf rpm createrepo-c pacman-package-manager makepkg liba
 /// What stands before and behind a transcript in the output of a machine.
 const CUT: &str = "\n----- transcript -----\n";
 
-/// Runs a program of `ops/salt`, and returns what it said. `ops/test` leaves these tests out where no machine boots.
+/// Runs a program of `jepsen/salt`, and returns what it said. `ops/test` leaves these tests out where no machine boots.
 fn run(program: &str, arguments: &[String]) -> String {
     let output = Command::new(format!("{REPOSITORY}/ops/salt/{program}")).args(arguments).output().expect("started");
     let [stdout, stderr] = [&output.stdout, &output.stderr].map(|bytes| String::from_utf8_lossy(bytes).into_owned());

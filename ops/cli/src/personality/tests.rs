@@ -1,0 +1,133 @@
+//! The command lines of Salt's programs, and the file that says where ours differ.
+
+use super::*;
+
+const DIFFERENCES: &str = include_str!("../../../docs/reference/differences-from-salt.md");
+
+fn parse(line: &str) -> Result<clap::ArgMatches, clap::Error> {
+    let words: Vec<&str> = line.split(' ').collect();
+    of(words[0]).expect("a personality").command().try_get_matches_from(words)
+}
+
+#[test]
+fn the_name_decides() {
+    for (argument, expect) in [
+        ("/usr/bin/salt", Some(Personality::Salt)),
+        ("salt-key", Some(Personality::SaltKey)),
+        ("./salt-run", Some(Personality::SaltRun)),
+        ("salt-call", Some(Personality::SaltCall)),
+        ("saltern", None),
+        ("salt-ssh", None),
+        ("", None),
+    ] {
+        assert_eq!(of(argument), expect, "{argument}");
+    }
+}
+
+#[test]
+fn the_command_lines_are_sound() {
+    for personality in Personality::ALL {
+        personality.command().debug_assert();
+        let help = personality.command().render_long_help().to_string();
+        assert!(help.contains("Example"), "{} has no example:\n{help}", personality.name());
+    }
+}
+
+#[test]
+fn what_salts_operators_type_is_taken() {
+    for line in [
+        "salt * test.ping",
+        "salt * test.ping --out=json --static",
+        "salt * test.ping --out json --out-indent -1",
+        "salt -v web-a cmd.run_all uptime",
+        "salt -b 1 * test.ping",
+        "salt --batch-size 10% --batch-wait 2.5 --failhard * test.ping",
+        "salt --summary --async --show-jid -t 30 * test.ping",
+        "salt -L web-a,web-b cmd.run uptime cwd=/tmp -l quiet",
+        "salt -G os:Debian --subset 3 test.ping --no-color",
+        "salt -C G@os:Debian test.ping --hide-timeout",
+        "salt -E web-.* test.arg -1 -2.5 --force-color",
+        "salt-key",
+        "salt-key -L",
+        "salt-key -l pre --out=json",
+        "salt-key -l un",
+        "salt-key -a web-a -y",
+        "salt-key -A -y --include-rejected",
+        "salt-key -r web-a --include-accepted",
+        "salt-key -d web-a -q -y",
+        "salt-key -D",
+        "salt-key -F",
+        "salt-key -f web-a",
+        "salt-run manage.status --out=json",
+        "salt-run jobs.lookup_jid 20261123000630290107",
+        "salt-run jobs.list_jobs search_function=test.*",
+        "salt-run state.event pretty=True count=3",
+        "salt-run -l quiet mine.get * network.ip_addrs",
+        "salt-call --local test.ping --out=json",
+        "salt-call grains.item os -l debug",
+    ] {
+        parse(line).unwrap_or_else(|error| panic!("{line}: {error}"));
+    }
+    for line in
+        ["salt *", "salt -G -E x test.ping", "salt-key -a x -d y", "salt-run", "salt -b 0 * test.ping", "salt-call"]
+    {
+        assert!(parse(line).is_err(), "{line} was taken");
+    }
+}
+
+#[test]
+fn a_flag_of_salts_that_means_nothing_is_named_with_what_to_do() {
+    for (line, flag, part) in [
+        ("salt --return=mysql * test.ping", "--return", "jobs.lookup_jid"),
+        ("salt -N group1 test.ping", "-N", "-G"),
+        ("salt -c /etc/other * test.ping", "-c", "SALTERN_SERVER"),
+        ("salt-key --gen-keys=x", "--gen-keys", "own key"),
+        ("salt-call --states-dir=x test.ping", "--states-dir", "part of the program"),
+    ] {
+        let error = parse(line).expect_err(line);
+        assert_eq!(error.kind(), ErrorKind::UnknownArgument, "{line}: {error}");
+        let Some(ContextValue::String(found)) = error.get(ContextKind::InvalidArg) else { panic!("{line}: {error}") };
+        let personality = of(line.split(' ').next().expect("a word")).expect("a personality");
+        let refused = refused(personality, found).unwrap_or_else(|| panic!("{line}: {found} is not known"));
+        assert!(refused.flags.contains(&flag) && refused.instead.contains(part), "{line}: {refused:?}");
+    }
+}
+
+#[test]
+fn no_flag_is_both_taken_and_refused() {
+    for personality in Personality::ALL {
+        let command = personality.command();
+        let mut taken: Vec<String> = vec!["-h".into(), "--help".into(), "--version".into()];
+        for argument in command.get_arguments() {
+            taken.extend(argument.get_short_and_visible_aliases().unwrap_or_default().iter().map(|c| format!("-{c}")));
+            taken.extend(argument.get_long_and_visible_aliases().unwrap_or_default().iter().map(|c| format!("--{c}")));
+        }
+        for flag in personality.refused().iter().flat_map(|refused| refused.flags) {
+            assert!(!taken.contains(&(*flag).to_owned()), "{} takes {flag} and refuses it", personality.name());
+        }
+    }
+}
+
+/// Every flag that is refused stands in the file of differences, and no other.
+#[test]
+fn the_file_of_differences_names_every_refused_flag() {
+    let listed: Vec<(String, String)> = DIFFERENCES
+        .lines()
+        .filter_map(|line| line.strip_prefix("| `")?.strip_suffix(" |"))
+        .filter_map(|line| line.split_once("` | "))
+        .filter(|(program, _)| program.starts_with('-') || program.contains(" -"))
+        .map(|(flags, instead)| (flags.to_owned(), instead.to_owned()))
+        .collect();
+    let mut wanted = Vec::new();
+    for (name, refused) in
+        Personality::ALL.iter().map(|one| (one.name(), one.refused())).chain([("all", REFUSED_BY_ALL)])
+    {
+        wanted.extend(refused.iter().map(|one| (format!("{name} {}", one.flags.join(" ")), one.instead.to_owned())));
+    }
+    for row in &wanted {
+        assert!(listed.contains(row), "DIFFERENCES.md lacks: | `{}` | {} |", row.0, row.1);
+    }
+    for row in &listed {
+        assert!(wanted.contains(row), "DIFFERENCES.md names what is not refused: {row:?}");
+    }
+}

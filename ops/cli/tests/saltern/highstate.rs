@@ -1,0 +1,85 @@
+//! The returns of state runs as they are printed: against what stock Salt printed, and through `salt-call`.
+
+use clap::Parser;
+use saltern_cli::output::highstate::Highstate;
+use saltern_cli::output::style::plain;
+use serde_json::{Value, json};
+use std::os::unix::process::CommandExt;
+use std::path::Path;
+
+#[derive(Parser)]
+struct Flags {
+    #[command(flatten)]
+    states: Highstate,
+}
+
+#[test]
+fn a_run_is_printed_as_salt_printed_it() {
+    let folder = Path::new(env!("CARGO_MANIFEST_DIR")).join("../../jepsen/salt/cases/output");
+    let cases: Vec<_> = std::fs::read_dir(folder).expect("cases").flatten().collect();
+    assert!(cases.len() >= 7);
+    for file in cases {
+        let case = std::fs::read_to_string(file.path()).expect("a case");
+        let section = |name: &str| case.split("\n@@ ").find_map(|section| section.strip_prefix(name)).expect(name);
+        let [ask, answer] =
+            ["ask\n", "answer\n"].map(|name| serde_json::from_str::<Value>(section(name)).expect("JSON"));
+        let flags = ask["options"].as_object().into_iter().flatten().map(|(name, value)| match value {
+            value if value == true => format!("--{}", name.replace('_', "-")),
+            value => format!("--{}={}", name.replace('_', "-"), value.to_string().trim_matches('"')),
+        });
+        let states = answer["states"].as_array().expect("states").iter().enumerate().rev().map(|(number, state)| {
+            let [function, id, name] = ["function", "id", "name"].map(|key| state[key].as_str().expect("text"));
+            let mut state = state.clone();
+            (state["__run_num__"], state["start_time"], state["duration"]) =
+                (json!(number), json!("12:00:00.000000"), json!(1.0));
+            (function.replace('.', &format!("_|-{id}_|-{name}_|-")), state)
+        });
+        let printed =
+            Flags::parse_from(["salt".into()].into_iter().chain(flags)).states.entry("local", &states.collect(), false);
+        assert_eq!(plain(&printed.expect("a run")), section("text\n"), "{:?}", file.path());
+    }
+}
+
+#[test]
+fn a_minion_does_not_steer_the_terminal_by_its_states() {
+    let bell = "\u{7}";
+    let run = json!({"a\u{7}_|-\u{7}_|-b\u{7}_|-c": {"result": 5, "comment": [bell], "duration": bell, "changes": {bell: bell}}});
+    assert!(!Highstate::default().entry("web", &run, false).expect("a run").contains(bell));
+}
+
+#[test]
+fn salt_call_applies_a_local_tree() {
+    let folder = tempfile::tempdir().expect("a folder");
+    let sls = "{{ pillar.who }}: test.fail_without_changes";
+    for (name, text) in
+        [("top.sls", "base: {'*': [data]}"), ("data.sls", "who: me"), ("a.sls", sls), ("minion.yaml", "id: web")]
+    {
+        std::fs::write(folder.path().join(name), text).expect("written");
+    }
+    for (line, code, expect) in [
+        ("state.apply a", 1, "local:\n----------\n          ID: me\n"),
+        ("state.apply a --state-output=terse --retcode-passthrough", 2, "local:\n  Name: me - Function: test.fail_"),
+        ("state.apply a --out=nested", 1, "local:\n    ----------\n    test_|-me_|-me_|-fail_without_changes:\n"),
+        (
+            "state.apply b",
+            1,
+            "local:\n    Data failed to compile:\n----------\n    No matching sls found for 'b' in env 'base'\n",
+        ),
+    ] {
+        let mut command = std::process::Command::new(env!("CARGO_BIN_EXE_saltern"));
+        command
+            .arg0("salt-call")
+            .current_dir(&folder)
+            .args(["--local", "--file-root=.", "--pillar-root=."])
+            .args(line.split(' '));
+        let output = command
+            .env("SALTERN_MINION_CONFIG", "minion.yaml")
+            .env("SALTERN_MINION_DATA_DIR", folder.path())
+            .output()
+            .expect("ran");
+        assert!(
+            output.status.code() == Some(code) && output.stdout.starts_with(expect.as_bytes()),
+            "{line}: {output:?}"
+        );
+    }
+}

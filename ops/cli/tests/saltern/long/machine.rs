@@ -1,0 +1,35 @@
+//! What needs root and mounts of its own.
+
+use crate::migration::site::{PYTHON_TREE, Site};
+
+#[test]
+fn a_state_test_leaves_nothing_of_its_throwaway_root() {
+    let files = "
+-- salt/a.sls
+TMP/kept: file.absent
+echo once >> TMP/made: {cmd.run: [creates: TMP/made]}
+-- salt/a.test.yaml
+apply: {twice: clean}
+check: [file.file_exists: TMP/made, cmd.run: test ! -e TMP/kept -a ! -w /proc/sys/kernel/panic]
+-- salt/b.sls
+-- salt/b.test.yaml
+check: [cmd.run: test -e TMP/kept -a ! -e TMP/made]
+-- kept";
+    Site::new("shadow: true", files).says(
+        "saltern state test --file-root salt; test -e kept -a ! -e made; rmdir tmp",
+        0,
+        &["7 passed"],
+    );
+}
+
+#[test]
+fn the_bridge_works_under_the_shipped_units() {
+    let site = Site::new("", PYTHON_TREE);
+    site.write(include_str!("../../trees/masters.txt"));
+    let line = r#"python=$($root/jepsen/salt/setup)
+        rocksdb=$(ldd $(which saltern-master) | grep -oP '\S+(?=/librocksdb)' || true)
+        TMPDIR=/tmp $root/jepsen/salt/machine -p git -x . -m $PWD:/opt/site -m $root/ops/deploy/systemd:/opt/units -m $root/ops/cli/tests/trees:/opt/story \
+            -m $(dirname $(which saltern)):/opt/programs ${rocksdb:+-m $rocksdb:/opt/libraries} -m ${python%/bin/*}:/opt/salt \
+            -m $($python -c 'import sys; print(sys.base_prefix)'):/opt/python bash /opt/story/unit.sh $PWD"#;
+    site.says(&format!("root=$(realpath {}/../..); {line}", env!("CARGO_MANIFEST_DIR")), 0, &[]);
+}
