@@ -60,7 +60,9 @@ async fn restarting_for_another_profile_logs_no_error() -> anyhow::Result<()> {
         eventually(async || has_restarted(&master.said()).then_some(()).context("no restart yet")).await?;
 
         let log = master.said();
-        ensure!(!log.contains("raft stopped"), "{log}");
+        let is_raft_error = |line: &&str| line.contains("ERROR") && line.contains("raft stopped");
+        let errors: Vec<&str> = log.lines().filter(is_raft_error).collect();
+        ensure!(errors.is_empty(), "master {number} logged {errors:#?}");
     }
     Ok(())
 }

@@ -10,6 +10,7 @@ use crate::raft::types::{Raft, SnapshotMeta, Types, Vote, pack, unpack};
 use crate::space::{Level, Space};
 use bytes::Bytes;
 use futures::{FutureExt, StreamExt};
+use openraft::error::Fatal;
 use openraft::raft::{
     AppendEntriesRequest, AppendEntriesResponse, StreamAppendResult, TransferLeaderRequest, VoteRequest, VoteResponse,
 };
@@ -232,6 +233,8 @@ impl RaftService {
                                 break;
                             }
                         }
+                        // This master was asked to stop while the leader was still sending entries.
+                        Some(Err(Fatal::Stopped)) => return,
                         Some(Err(error)) => {
                             tracing::error!(%error, "the Raft core stopped while appending");
                             return;
