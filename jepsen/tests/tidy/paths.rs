@@ -4,7 +4,7 @@ use super::source::{File, code, is_word, repository};
 use crate::{clean, noticed};
 
 /// The code that handles the paths that jobs name.
-const CHECKED: [&str; 3] = ["minion/modules/src/", "minion/servers/src/", "minion/src/states/"];
+const CHECKED: [&str; 2] = ["minion/modules/src/", "minion/src/states/"];
 
 /// Files that may open paths by name, because no job chooses those paths.
 const ALLOWED: [&str; 12] = [

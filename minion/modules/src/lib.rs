@@ -11,6 +11,10 @@
 //! **Invariants.** The table [`FUNCTIONS`] is what `sys.doc`, `sys.list_functions` and the choice of where a function runs
 //! read from; parameters stand in [`signature`], where masters read them too. An unknown function and wrong arguments are failed
 //! returns in words, never errors of the minion.
+//!
+//! The states for PostgreSQL, MySQL and Docker reach their server through a program of the host
+//! (`psql`, `mysql`, `curl`), so the minion links no driver. They put no password on a command line
+//! or in a result, and they never mistake a server that does not answer for an empty one.
 
 mod account;
 mod alias;
@@ -21,6 +25,7 @@ mod cp;
 mod cron;
 mod debconf;
 mod disk;
+mod docker;
 mod engine;
 mod file;
 mod gem;
@@ -35,9 +40,11 @@ mod locale;
 mod mine;
 mod module;
 mod mount;
+mod mysql;
 mod network;
 mod pip;
 mod pkg;
+mod postgres;
 mod ps;
 mod saltutil;
 mod service;
@@ -64,6 +71,19 @@ use std::sync::Arc;
 
 /// Salt's retcode of a function that is not available.
 const RETCODE_UNAVAILABLE: i32 = 254;
+
+/// Declares a state that manages something inside a server.
+///
+/// An earlier state of the same run may install that server. So if the server does not answer, a
+/// dry run reports a missing prerequisite, and a real run fails.
+macro_rules! server_state {
+    ($name:literal, $doc:literal, $parameters:expr, $check:expr $(,)?) => {
+        saltern_host::State::new($name, $doc, $parameters, |host, args| {
+            saltern_host::Found::or_lacking($check(host, args))
+        })
+    };
+}
+use server_state;
 
 /// All functions by module.
 pub const FUNCTIONS: &[&[Function]] = &[
@@ -119,9 +139,9 @@ pub const STATES: &[&[State]] = &[
     pip::virtualenv::STATES,
     pkg::STATES,
     pkg::repo::STATES,
-    saltern_servers::docker::STATES,
-    saltern_servers::mysql::STATES,
-    saltern_servers::postgres::STATES,
+    docker::STATES,
+    mysql::STATES,
+    postgres::STATES,
     service::STATES,
     ssh_auth::STATES,
     ssh_known_hosts::STATES,

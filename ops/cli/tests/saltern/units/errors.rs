@@ -12,7 +12,7 @@ use std::path::{Path, PathBuf};
 const PART_MIN: usize = 8;
 
 /// Where messages are: everything that is installed, and what it stands on.
-const CODE: [&str; 24] = [
+const CODE: &[&str] = &[
     "ops/cli/src",
     "ops/client/src",
     "ops/drill/src",
@@ -28,7 +28,6 @@ const CODE: [&str; 24] = [
     "cluster/members/src",
     "minion/src",
     "minion/host/src",
-    "minion/servers/src",
     "minion/modules/src",
     "store/src",
     "store/repository/src",

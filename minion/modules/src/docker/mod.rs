@@ -12,28 +12,28 @@ mod network;
 mod settings;
 mod values;
 
-use crate::state;
+use crate::server_state;
 use saltern_host::{Found, State, parameters};
 
 /// The states of this module.
 pub const STATES: &[State] = &[
-    state!("docker_container.absent", "There is no such container.", parameters!("name, force=False"), container::absent),
-    state!(
+    server_state!("docker_container.absent", "There is no such container.", parameters!("name, force=False"), container::absent),
+    server_state!(
         "docker_container.running",
         "A container runs, with this image and these settings. One that has others is replaced.",
         &settings::PARAMETERS,
         container::running,
     )
     .on_watch(|host, args| Found::or_lacking(container::watched(host, args))),
-    state!(
+    server_state!(
         "docker_container.stopped",
         "Containers do not run.",
         parameters!("name=None, containers=None, shutdown_timeout=None, unpause=False, error_on_absent=True, **kwargs"),
         container::stopped,
     )
     .on_watch(|host, args| Found::or_lacking(container::stopped(host, args))),
-    state!("docker_image.absent", "There are no such images.", parameters!("name=None, images=None, force=False"), image::absent),
-    state!(
+    server_state!("docker_image.absent", "There are no such images.", parameters!("name=None, images=None, force=False"), image::absent),
+    server_state!(
         "docker_image.present",
         "An image is there: pulled, built or loaded. With force, or when a watched state changes, that is done anew.",
         parameters!(
@@ -43,8 +43,8 @@ pub const STATES: &[State] = &[
         image::present,
     )
     .on_watch(|host, args| Found::or_lacking(image::present(host, &args.clone().with("force", true)))),
-    state!("docker_network.absent", "There is no such network.", parameters!("name"), network::absent),
-    state!(
+    server_state!("docker_network.absent", "There is no such network.", parameters!("name"), network::absent),
+    server_state!(
         "docker_network.present",
         "A network exists with these settings and containers. One that has other settings is replaced.",
         parameters!(

@@ -5,24 +5,24 @@ mod database;
 mod grants;
 mod user;
 
-use crate::state;
+use crate::server_state;
 use saltern_host::{State, parameters};
 
 /// The states of this module.
 pub const STATES: &[State] = &[
-    state!(
+    server_state!(
         "mysql_database.absent",
         "There is no such database.",
         parameters!("name, **connection_args"),
         database::absent,
     ),
-    state!(
+    server_state!(
         "mysql_database.present",
         "A database exists, with this character set and collation.",
         parameters!("name, character_set=None, collate=None, **connection_args"),
         database::present,
     ),
-    state!(
+    server_state!(
         "mysql_grants.absent",
         "A user lacks these privileges on a database or table.",
         parameters!(
@@ -30,7 +30,7 @@ pub const STATES: &[State] = &[
         ),
         grants::absent,
     ),
-    state!(
+    server_state!(
         "mysql_grants.present",
         "A user has these privileges on a database or table.",
         parameters!(
@@ -39,13 +39,13 @@ pub const STATES: &[State] = &[
         ),
         grants::present,
     ),
-    state!(
+    server_state!(
         "mysql_user.absent",
         "There is no such user.",
         parameters!("name, host='localhost', **connection_args"),
         user::absent,
     ),
-    state!(
+    server_state!(
         "mysql_user.present",
         "A user exists, with this password.",
         parameters!(

@@ -5,9 +5,9 @@ mod objects;
 mod password;
 mod privileges;
 mod psql;
-mod role;
+mod user;
 
-use crate::state;
+use crate::server_state;
 use saltern_host::{State, parameters};
 
 /// The parameters of a state, and those that say how to reach the server.
@@ -19,13 +19,13 @@ macro_rules! connected {
 
 /// The states of this module.
 pub const STATES: &[State] = &[
-    state!(
+    server_state!(
         "postgres_database.absent",
         "There is no such database. Its sessions are ended.",
         connected!("name, maintenance_db=None"),
         database::absent,
     ),
-    state!(
+    server_state!(
         "postgres_database.present",
         "A database exists, with this owner and tablespace.",
         connected!(
@@ -34,25 +34,25 @@ pub const STATES: &[State] = &[
         ),
         database::present,
     ),
-    state!(
+    server_state!(
         "postgres_extension.absent",
         "The database maintenance_db lacks this extension.",
         connected!("name, if_exists=None, restrict=None, cascade=None, maintenance_db=None"),
         objects::extension_absent,
     ),
-    state!(
+    server_state!(
         "postgres_extension.present",
         "The database maintenance_db has this extension.",
         connected!("name, if_not_exists=None, schema=None, ext_version=None, from_version=None, maintenance_db=None"),
         objects::extension,
     ),
-    state!(
+    server_state!(
         "postgres_privileges.absent",
         "A role lacks these privileges on an object, or is no member of a group.",
         connected!("name, object_name, object_type, privileges=None, prepend='public', maintenance_db=None"),
         privileges::absent,
     ),
-    state!(
+    server_state!(
         "postgres_privileges.present",
         "A role has these privileges on an object, or is a member of a group.",
         connected!(
@@ -60,32 +60,32 @@ pub const STATES: &[State] = &[
         ),
         privileges::present,
     ),
-    state!(
+    server_state!(
         "postgres_schema.absent",
         "A database lacks this schema.",
         connected!("dbname, name"),
         objects::schema_absent,
     ),
-    state!(
+    server_state!(
         "postgres_schema.present",
         "A database has this schema; a new one gets this owner.",
         connected!("dbname, name, owner=None"),
         objects::schema,
     ),
-    state!(
+    server_state!(
         "postgres_tablespace.absent",
         "There is no such tablespace.",
         connected!("name, maintenance_db=None"),
         objects::tablespace_absent,
     ),
-    state!(
+    server_state!(
         "postgres_tablespace.present",
         "A tablespace exists, with this owner and these options.",
         connected!("name, directory, options=None, owner=None, maintenance_db=None"),
         objects::tablespace,
     ),
-    state!("postgres_user.absent", "There is no such role.", connected!("name, maintenance_db=None"), role::absent,),
-    state!(
+    server_state!("postgres_user.absent", "There is no such role.", connected!("name, maintenance_db=None"), user::absent,),
+    server_state!(
         "postgres_user.present",
         "A role exists, with these attributes and this password.",
         connected!(
@@ -93,6 +93,6 @@ pub const STATES: &[State] = &[
              login=None, password=None, default_password=None, refresh_password=None, valid_until=None, groups=None, \
              maintenance_db=None"
         ),
-        role::present,
+        user::present,
     ),
 ];
