@@ -5,7 +5,7 @@
 
 use crate::data::{Value, get, items, pairs, text};
 use crate::error::{Error, Place};
-use crate::render::{PGP_BEGIN, Renderer, include_lines};
+use crate::jinja::{PGP_BEGIN, Renderer, include_lines};
 use crate::top::{self, TOP};
 use saltern_wire::pillar::LABELS_GRAIN;
 use std::fmt;

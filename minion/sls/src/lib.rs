@@ -20,16 +20,16 @@ pub mod compile;
 pub mod data;
 mod error;
 mod exposure;
+mod jinja;
 mod matcher;
 pub mod pillar;
-mod render;
 pub mod run;
 pub mod secrets;
 pub mod top;
 mod tree;
 
 pub use error::{Error, Place, USE_BRIDGE};
-pub use render::{
+pub use jinja::{
     Compiled, Decrypt, Document, FOREIGN_FILTERS, Foreign, Host, Minion, Renderer, check_sops_keys, check_syntax,
 };
 pub use tree::{BASE, Tree};

@@ -3,11 +3,11 @@
 //! **Invariants.** One file that does not render fails the whole pillar: a part of it would look like the whole to a state.
 
 pub use crate::exposure::{EXTERNAL_PATH_KEYS, Exposure, exposed};
-pub use crate::render::MINE_FUNCTIONS;
+pub use crate::jinja::MINE_FUNCTIONS;
 
 use crate::data::{Map, Strategy, Value, deep_copy, find, get, items, pairs, text, update};
 use crate::error::{Error, Place};
-use crate::render::{Document, Renderer, missing_sls};
+use crate::jinja::{Document, Renderer, missing_sls};
 use crate::top::{self, Wanted};
 use crate::tree::resolve_include;
 use indexmap::IndexMap;

@@ -5,7 +5,7 @@
 
 use crate::data::{Value, ValueKind, get, items, pairs, text};
 use crate::error::{Error, Place};
-use crate::render::{Document, Renderer};
+use crate::jinja::{Document, Renderer};
 use crate::tree::BASE;
 use indexmap::IndexMap;
 

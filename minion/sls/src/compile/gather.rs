@@ -3,7 +3,7 @@
 use super::high::{Body, Declaration, High};
 use crate::data::{Value, ValueKind, get, items, list_of, map_of, pairs, text};
 use crate::error::Error;
-use crate::render::{Document, Renderer, missing_sls};
+use crate::jinja::{Document, Renderer, missing_sls};
 use crate::top::Wanted;
 use crate::tree::resolve_include;
 use std::collections::{BTreeSet, HashSet};

@@ -42,7 +42,7 @@ pub(super) fn add(environment: &mut Environment<'_>) {
 }
 
 /// A digest in hexadecimal.
-pub(in crate::render) fn digest(algorithm: &str, bytes: &[u8]) -> Result {
+pub(in crate::jinja) fn digest(algorithm: &str, bytes: &[u8]) -> Result {
     Ok(Value::from(match algorithm {
         "md5" => hex::encode(md5::Md5::digest(bytes)),
         "sha1" => hex::encode(sha1::Sha1::digest(bytes)),

@@ -2,7 +2,7 @@
 
 use super::{Arguments, Result, filter};
 use crate::data::{Value, error, from_json, iterate, list_of, text};
-use crate::render::{Host, current_host};
+use crate::jinja::{Host, current_host};
 use jiff::civil::DateTime;
 use jiff::fmt::strtime::{BrokenDownTime, Config, PosixCustom};
 use jiff::{Timestamp, Zoned};
@@ -34,7 +34,7 @@ pub(super) fn add(environment: &mut Environment<'_>) {
     });
 }
 
-pub(in crate::render) fn strftime(time: &Zoned, format: &str) -> Result {
+pub(in crate::jinja) fn strftime(time: &Zoned, format: &str) -> Result {
     let config = Config::new().custom(PosixCustom::new()).lenient(true);
     // Python's `%f` has six digits always.
     let text = BrokenDownTime::from(time).to_string_with_config(&config, format.replace("%f", "%6f"));
@@ -42,7 +42,7 @@ pub(in crate::render) fn strftime(time: &Zoned, format: &str) -> Result {
 }
 
 /// `random.get_str`.
-pub(in crate::render) fn random_text(host: &dyn Host, arguments: &Arguments) -> Result {
+pub(in crate::jinja) fn random_text(host: &dyn Host, arguments: &Arguments) -> Result {
     let allowed = |c: &char| match c {
         'a'..='z' => arguments.flag(2, "lowercase", true),
         'A'..='Z' => arguments.flag(3, "uppercase", true),

@@ -2,7 +2,7 @@
 
 use super::filter;
 use crate::data::{Value, error, iterate, text};
-use crate::render::methods::{capitalize, center};
+use crate::jinja::methods::{capitalize, center};
 use minijinja::Environment;
 use minijinja::value::{Kwargs, Rest};
 

@@ -37,7 +37,7 @@ pub(super) fn add(environment: &mut Environment<'_>) {
     });
 }
 
-pub(in crate::render) fn subnet(text: &str) -> Result<IpNet> {
+pub(in crate::jinja) fn subnet(text: &str) -> Result<IpNet> {
     network(text).ok_or_else(|| error(format!("'{text}' is no network")))
 }
 

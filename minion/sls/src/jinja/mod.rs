@@ -1,4 +1,4 @@
-//! Salt's templates, rendered for one minion.
+//! The Jinja renderer: Salt's templates, rendered for one minion.
 //!
 //! ```text
 //!   source ── rewrite ── minijinja ── text ── YAML ──▶ Document: data, and the source line of each state

@@ -3,7 +3,7 @@
 use super::{Result, filter, is_list};
 use crate::data::values::sort;
 use crate::data::{List, Value, ValueKind, error, find, iterate, list_of, map_of, pairs, text, tuple};
-use crate::render::arguments::NAMED;
+use crate::jinja::arguments::NAMED;
 use minijinja::value::Rest;
 use minijinja::{Environment, State};
 
