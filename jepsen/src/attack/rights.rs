@@ -11,7 +11,8 @@ use crate::real::{SETTLE, World, said};
 use anyhow::{Context, ensure};
 use saltern_lab::fleet::jobs;
 use saltern_wire::api::Submit;
-use saltern_wire::function::{KILL_JOB, MINE_SEND, signature};
+use saltern_wire::catalog;
+use saltern_wire::function::{KILL_JOB, MINE_SEND};
 use saltern_wire::job::{Outcome, OutcomeKind, Recorded, ReturnPart};
 use saltern_wire::limits::VALUE_DEPTH_MAX;
 use saltern_wire::mine::{MineReport, MineStamp};
@@ -192,7 +193,7 @@ impl Attack<'_> {
         let jid = self.jid.to_string();
         let own = |function: &str, words: &[&str]| job(TargetKind::Glob, OWN, function, words);
         let mut jobs = vec![(own(KILL_JOB, &[&jid]), false), (own(KILL_JOB, &[&format!("jid={jid}")]), false)];
-        for (function, _) in signature::all() {
+        for (function, _) in catalog::all() {
             let granted = GRANTED.contains(function);
             jobs.push((job(TargetKind::Glob, VICTIM, function, &[]), false));
             jobs.push((own(function, &[]), granted));

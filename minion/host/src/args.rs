@@ -3,7 +3,7 @@
 //! Values arrive as JSON, positional and by keyword. What does not fit is refused with the function's usage, so that the
 //! operator can mend the command from the answer alone.
 
-use saltern_wire::function::signature::{self, Form, Parameter};
+use saltern_wire::catalog::{self, Form, Parameter};
 use saltern_wire::{Map, Value};
 
 /// Bound arguments.
@@ -28,7 +28,7 @@ impl Args {
         let plumbing = plumbing.map(|(key, value)| (key.clone(), value.clone())).collect();
         let mut args = Self { plumbing, ..Self::default() };
         for (position, value) in positional.iter().enumerate() {
-            match signature::by_position(parameters, position) {
+            match catalog::by_position(parameters, position) {
                 Some(parameter) if parameter.is_single() => {
                     drop(args.named.insert(parameter.name.into(), value.clone()))
                 }
@@ -43,7 +43,7 @@ impl Args {
             }
         }
         for (key, value) in keywords.iter().filter(|(key, _)| !key.starts_with("__")) {
-            let Some(parameter) = signature::by_name(parameters, key) else {
+            let Some(parameter) = catalog::by_name(parameters, key) else {
                 return Err(ArgumentError(format!("it has no parameter {key:?}")));
             };
             let bound = if parameter.is_single() { &mut args.named } else { &mut args.keywords };
@@ -276,7 +276,7 @@ pub fn check_options(options: &[String], letters: &str, names: &[&str]) -> Resul
 mod tests {
     use super::*;
     use serde_json::json;
-    use signature::{text, value};
+    use catalog::{text, value};
 
     const PARAMETERS: &[Parameter] = &[text("cmd"), text("cwd").or("None"), value("timeout").or("None")];
 

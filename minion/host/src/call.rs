@@ -1,7 +1,7 @@
 //! What every function gets and gives.
 
 use crate::ArgumentError;
-use saltern_wire::function::signature::Parameter;
+use saltern_wire::catalog::Parameter;
 use saltern_wire::io::Clock;
 use saltern_wire::{JobId, Map, MinionId, Value};
 use std::sync::Arc;

@@ -3,7 +3,7 @@
 use crate::call::usage;
 use crate::{Args, Context, Failure, Host, HostMut, Outcomes};
 use futures::future::BoxFuture;
-use saltern_wire::function::signature::{self, Parameter};
+use saltern_wire::catalog::{self, Parameter};
 use saltern_wire::{Map, Value};
 
 /// How a function runs.
@@ -51,7 +51,7 @@ impl Function {
 
     /// What it takes.
     pub fn parameters(&self) -> &'static [Parameter] {
-        signature::of(self.name).unwrap_or(signature::ANYTHING)
+        catalog::of(self.name).unwrap_or(catalog::ANYTHING)
     }
 
     /// `name(parameters)`.

@@ -11,7 +11,7 @@
 
 use crate::host::{Host, HostMut};
 use crate::{Args, Failure};
-use saltern_wire::function::signature::Parameter;
+use saltern_wire::catalog::Parameter;
 use saltern_wire::{Map, Value};
 use serde_json::json;
 

@@ -9,7 +9,7 @@
 //! A [`State`] is a look at the host and an act on it, through [`Host`] and [`HostMut`]. They stand in [`STATES`].
 //!
 //! **Invariants.** The table [`FUNCTIONS`] is what `sys.doc`, `sys.list_functions` and the choice of where a function runs
-//! read from; parameters stand in [`signature`], where masters read them too. An unknown function and wrong arguments are failed
+//! read from; parameters stand in [`catalog`], where masters read them too. An unknown function and wrong arguments are failed
 //! returns in words, never errors of the minion.
 //!
 //! The states for PostgreSQL, MySQL and Docker reach their server through a program of the host
@@ -64,7 +64,7 @@ pub use module::module_run_calls;
 pub use saltern_host::*;
 
 use saltern_wire::Value;
-use saltern_wire::function::signature;
+use saltern_wire::catalog;
 use saltern_wire::job::{Outcome, OutcomeKind};
 use std::rc::Rc;
 use std::sync::Arc;
@@ -244,7 +244,7 @@ pub fn unavailable(function: &str) -> Outcome {
 pub fn outcome(function: &str, result: Outcomes, duration_ms: u64) -> Outcome {
     let (value, retcode) = match result {
         Ok(returned) => (returned.value, returned.retcode),
-        Err(failure) => (failure.explain(function, signature::of(function).unwrap_or(signature::ANYTHING)).into(), 1),
+        Err(failure) => (failure.explain(function, catalog::of(function).unwrap_or(catalog::ANYTHING)).into(), 1),
     };
     Outcome { kind: OutcomeKind::Finished, success: retcode == 0, retcode, value, duration_ms }
 }
@@ -258,7 +258,7 @@ mod tests {
     fn the_table_is_complete_and_has_no_doubles() {
         let names: BTreeSet<&str> = all().map(|function| function.name).collect();
         assert_eq!(names.len(), all().count(), "a name stands twice");
-        assert_eq!(names, signature::all().map(|(name, _)| *name).collect(), "each function has its parameters");
+        assert_eq!(names, catalog::all().map(|(name, _)| *name).collect(), "each function has its parameters");
         for function in all() {
             assert!(!function.doc.is_empty() && function.name.len() <= saltern_wire::limits::FUNCTION_NAME_BYTES_MAX);
         }

@@ -8,7 +8,7 @@
 use crate::{
     Args, ArgumentError, Failure, Found, Host, HostMut, Invocation, Looked, Report, State, parameters, python,
 };
-use saltern_wire::function::signature::{self, Form};
+use saltern_wire::catalog::{self, Form};
 use saltern_wire::{Map, Value};
 use serde_json::json;
 
@@ -54,7 +54,7 @@ fn new_form(args: &Args) -> Vec<(String, Invocation)> {
 /// As in Salt, an argument that the function does not name is passed over.
 fn old_form(args: &Args) -> Result<Invocation, ArgumentError> {
     let mut call = Invocation { function: args.required_text("name")?, ..Invocation::default() };
-    let Some(parameters) = signature::of(&call.function) else {
+    let Some(parameters) = catalog::of(&call.function) else {
         return Ok(Invocation { keywords: args.keywords().clone(), ..call });
     };
     for parameter in parameters {
@@ -116,7 +116,7 @@ fn run(host: &HostMut, call: &Invocation) -> Result<Value, Failure> {
     let name = &call.function;
     let result = if crate::find(name).is_some() { Some(crate::call(host, call)) } else { host.tree().call(call) };
     let result = result.ok_or_else(|| Failure::Failed(format!("Unavailable function: {name}.")))?;
-    let parameters = signature::of(name).unwrap_or(signature::ANYTHING);
+    let parameters = catalog::of(name).unwrap_or(catalog::ANYTHING);
     Ok(result
         .map_err(|failure| Failure::Failed(format!("'{name}' failed: {}", failure.explain(name, parameters))))?
         .value)

@@ -7,7 +7,7 @@ use saltern_sls::compile::High;
 use saltern_sls::data::{self, from_json, to_json};
 use saltern_sls::top::{self, TOP, Wanted};
 use saltern_sls::{Document, Error, Renderer};
-use saltern_wire::function::signature;
+use saltern_wire::catalog;
 use saltern_wire::{Map, Value};
 use serde_json::json;
 use std::collections::BTreeSet;
@@ -58,7 +58,7 @@ impl Engine {
             let mut call = call.clone();
             // The minion's own `saltenv` counts where the call names none.
             let takes_saltenv =
-                signature::of(&call.function).is_some_and(|all| all.iter().any(|one| one.name == "saltenv"));
+                catalog::of(&call.function).is_some_and(|all| all.iter().any(|one| one.name == "saltenv"));
             call.keywords.extend(takes_saltenv.then(|| ("__env__".into(), self.sources.environment().into())));
             return modules::call(&self.host, &call);
         };

@@ -6,7 +6,7 @@ use crate::modules::host::Source;
 use crate::modules::{self, Args, Host, find_state, trial};
 use saltern_sls::compile::State;
 use saltern_sls::data::to_json;
-use saltern_wire::function::signature::ANYTHING;
+use saltern_wire::catalog::ANYTHING;
 use saltern_wire::{Map, Value};
 use std::io;
 

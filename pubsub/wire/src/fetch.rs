@@ -6,7 +6,8 @@
 
 use crate::Value;
 use crate::files::{Environment, ObjectId, TreeKind};
-use crate::function::{Invocation, signature};
+use crate::catalog;
+use crate::function::Invocation;
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 use std::collections::BTreeMap;
@@ -37,7 +38,7 @@ impl Revisions {
         matches!(call.function.split('.').next(), Some("state" | "cp" | "pillar" | "config"))
             || call.function.starts_with("saltutil.sync_")
             // It may be one of the tree's own modules.
-            || signature::of(&call.function).is_none()
+            || catalog::of(&call.function).is_none()
             || texts.any(|text| text.starts_with("salt://"))
     }
 }

@@ -8,7 +8,8 @@
 //!   config                                lists of servers, and keys of Salt's files
 //!   trace                                 W3C trace context
 //!   files                                 revisions of files and pillar, as git objects
-//!   function                              parameters of functions, and how typed words become arguments
+//!   catalog                               the execution functions and their parameters
+//!   function                              calls of functions, and how typed words become arguments
 //!   value                                 how deep values may nest, and which letters are shown by number
 //!   audit                                 who did what, each entry bound to the one before it
 //!   master · session · fanout · api       the conversations: master⇄minion, master→all minions, master⇄operator
@@ -40,6 +41,7 @@ pub mod agent;
 pub mod api;
 pub mod archive;
 pub mod audit;
+pub mod catalog;
 pub mod codec;
 pub mod config;
 pub mod crypto;

@@ -2,7 +2,7 @@
 
 use super::values::*;
 use saltern_host::{Args, ArgumentError, parameters};
-use saltern_wire::function::signature::{self, Parameter};
+use saltern_wire::catalog::{self, Parameter};
 use serde_json::{Value, json};
 
 /// An argument, its field in the API, and how it is written.
@@ -127,7 +127,7 @@ const COUNT: usize = OWN.len() + CONFIG.len() + HOST_CONFIG.len() + ALIASES.len(
 
 /// Every setting by name in the place of Salt's `**kwargs`, so that an unknown one is refused before the run.
 pub(super) const PARAMETERS: [Parameter; COUNT] = {
-    let (mut all, mut at) = ([signature::value("").or("None"); COUNT], 0);
+    let (mut all, mut at) = ([catalog::value("").or("None"); COUNT], 0);
     let (config, host_config, aliases) = (OWN.len(), OWN.len() + CONFIG.len(), COUNT - ALIASES.len());
     while at < COUNT {
         match at {

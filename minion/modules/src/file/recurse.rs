@@ -4,7 +4,7 @@ use super::clean::{self, Patterns};
 use super::{absolute, directory, managed, symlink};
 use crate::host::Source;
 use crate::{Args, ArgumentError, Failure, Found, Host, HostMut, Looked, Report, TreeEntry};
-use saltern_wire::function::signature::ANYTHING;
+use saltern_wire::catalog::ANYTHING;
 use saltern_wire::{Map, Value};
 use serde_json::json;
 use std::collections::BTreeMap;

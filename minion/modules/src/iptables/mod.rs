@@ -8,7 +8,7 @@ mod rule;
 use crate::python::{self, Regex};
 use crate::words::file_of;
 use crate::{Args, ArgumentError, Failure, Found, Host, HostMut, Looked, Program, State, parameters};
-use saltern_wire::function::signature::Parameter;
+use saltern_wire::catalog::Parameter;
 use serde_json::json;
 use std::path::PathBuf;
 

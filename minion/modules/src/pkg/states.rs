@@ -5,7 +5,7 @@ use super::provider::Item;
 use super::wanted::{Version, Wanted};
 use super::{hold_change, inventory, observe, provider, refresh_if, refresh_once, removable, version_of};
 use crate::{Args, Failure, Found, Host, HostMut, Looked, Report, State, parameters};
-use saltern_wire::function::signature::Parameter;
+use saltern_wire::catalog::Parameter;
 use saltern_wire::{Map, Value};
 use serde_json::json;
 

@@ -5,7 +5,8 @@
 
 use super::{AccessError, PATTERNS_MAX, shown};
 use crate::Value;
-use crate::function::{Invocation, signature};
+use crate::catalog;
+use crate::function::Invocation;
 use crate::limits::FUNCTION_NAME_BYTES_MAX;
 use crate::target::regex_cost::{self, ParseError, Subject};
 use crate::target::{Budget, Glob, OverBudget};
@@ -111,8 +112,8 @@ fn slots<'a, T>(
     positional: &'a [T],
     named: impl IntoIterator<Item = (&'a String, &'a T)>,
 ) -> Vec<(Slot<'a>, &'a T)> {
-    let parameters = signature::of(function).unwrap_or_default();
-    let slot = |position| match signature::by_position(parameters, position) {
+    let parameters = catalog::of(function).unwrap_or_default();
+    let slot = |position| match catalog::by_position(parameters, position) {
         Some(parameter) if parameter.is_single() => Slot::Named(parameter.name),
         Some(_) | None => Slot::Position(position),
     };

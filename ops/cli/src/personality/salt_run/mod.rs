@@ -12,7 +12,7 @@ mod pillar;
 use super::{Common, Refused};
 use crate::cli::{CliError, Session};
 use saltern_wire::function::Invocation;
-use saltern_wire::function::signature::ANY_TEXT;
+use saltern_wire::catalog::ANY_TEXT;
 use saltern_wire::{Map, Value};
 
 /// Salt's flags that mean nothing here.

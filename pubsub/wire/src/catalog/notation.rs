@@ -8,11 +8,7 @@ use super::{Form, Parameter, text};
 #[macro_export]
 macro_rules! parameters {
     ($list:expr) => {
-        &const {
-            $crate::function::signature::notation::parse::<{ $crate::function::signature::notation::count($list) }>(
-                $list,
-            )
-        }
+        &const { $crate::catalog::notation::parse::<{ $crate::catalog::notation::count($list) }>($list) }
     };
 }
 

@@ -5,16 +5,14 @@
 //!            at the accepting master    and nested calls
 //! ```
 //!
-//! **Invariants.** Words are split once, by the table in [`signature`]. A word for a parameter that takes text arrives byte for byte.
+//! **Invariants.** Words are split once, by the table in [`catalog`]. A word for a parameter that takes text arrives byte for byte.
 //! A job names every call that it makes, and a minion that reads another one out of its arguments refuses the job.
 
-pub mod signature;
-
+use crate::catalog::{self, Form, Parameter};
 use crate::mine::{ALLOW, ALLOW_KIND};
 use crate::word::check_word;
 use crate::{Map, Value, value};
 use serde::{Deserialize, Serialize};
-use signature::{Form, Parameter};
 
 /// Runs a function and stores its value in the mine.
 pub const MINE_SEND: &str = "mine.send";
@@ -62,7 +60,7 @@ impl Invocation {
         if function == MINE_SEND {
             return Self::mine_send_from_words(words);
         }
-        Self::split(function, signature::of(function).unwrap_or(signature::ANYTHING), words)
+        Self::split(function, catalog::of(function).unwrap_or(catalog::ANYTHING), words)
     }
 
     /// As [`Invocation::from_words`], for a function with these parameters.
@@ -74,8 +72,8 @@ impl Invocation {
         let mut call = Self { function: function.into(), ..Self::default() };
         for (word, named) in words.iter().zip(keywords_among(words, parameters)) {
             match named {
-                Some((name, word)) => call.put_keyword(name, read(signature::by_name(parameters, name), word)?)?,
-                None => call.arguments.push(read(signature::by_position(parameters, call.arguments.len()), word)?),
+                Some((name, word)) => call.put_keyword(name, read(catalog::by_name(parameters, name), word)?)?,
+                None => call.arguments.push(read(catalog::by_position(parameters, call.arguments.len()), word)?),
             }
         }
         Ok(call)
@@ -93,9 +91,9 @@ impl Invocation {
     /// Whether its arguments are states, or pillar that templates write into states. Either can run any command, by `unless`; so can
     /// the configuration of git, a package file that no repository vouches for, and a grain that is more than a plain word.
     fn brings_code(&self) -> bool {
-        let parameters = signature::of(&self.function).unwrap_or_default();
-        let by_position = (0..self.arguments.len()).filter_map(|at| signature::by_position(parameters, at));
-        let by_name = self.keywords.keys().filter_map(|name| signature::by_name(parameters, name));
+        let parameters = catalog::of(&self.function).unwrap_or_default();
+        let by_position = (0..self.arguments.len()).filter_map(|at| catalog::by_position(parameters, at));
+        let by_name = self.keywords.keys().filter_map(|name| catalog::by_name(parameters, name));
         matches!(self.function.as_str(), "state.single" | "state.high" | "state.template_str" | "git.config_set")
             || self.sets_grain_with_syntax()
             || by_position.chain(by_name).any(|parameter| {
@@ -157,7 +155,7 @@ impl Invocation {
             }
         }
         let function = call.sent_to_mine().unwrap_or_default().function;
-        let inner = Self::split(&function, signature::of(&function).unwrap_or(signature::ANYTHING), &passed_on)?;
+        let inner = Self::split(&function, catalog::of(&function).unwrap_or(catalog::ANYTHING), &passed_on)?;
         call.arguments.extend(inner.arguments);
         call.keywords.extend(inner.keywords);
         Ok(call)
@@ -166,7 +164,7 @@ impl Invocation {
 
 /// Name and value of each word that is a keyword argument.
 fn keywords_among<'a>(words: &'a [String], parameters: &[Parameter]) -> Vec<Option<(&'a str, &'a str)>> {
-    let form = |name: &str| signature::by_name(parameters, name).map(|parameter| parameter.form);
+    let form = |name: &str| catalog::by_name(parameters, name).map(|parameter| parameter.form);
     let takes_rest = parameters.iter().any(|parameter| parameter.form == Form::Rest);
     let named = |word: &'a String| keyword(word).filter(|(name, _)| !takes_rest || form(name).is_some());
     let mut named: Vec<_> = words.iter().map(named).collect();
