@@ -18,7 +18,7 @@ use saltern_wire::api::{
 };
 use saltern_wire::codec::decode_bounded;
 use saltern_wire::crypto::{Identity, PublicKey};
-use saltern_wire::fuzz::Limits;
+use saltern_wire::testing::fuzz::Limits;
 use saltern_wire::io::Address;
 use saltern_wire::key::{KeyRecord, KeyState};
 use saltern_wire::limits::{API_BODY_BYTES_MAX, PEER_MESSAGE_BYTES_MAX};

@@ -15,8 +15,8 @@ fn main() -> ExitCode {
     if let Some(code) = saltern_pillar::run_worker_if_asked() {
         return code;
     }
-    saltern_wire::fault::start();
-    saltern_wire::planted::start();
+    saltern_wire::testing::fault::start();
+    saltern_wire::testing::planted::start();
     // Before anything is opened: the gates' limits follow from it. What the system refuses leaves the limit as it was.
     let descriptors = saltern_pubsub::zmq::raise_descriptor_limit();
     let arguments = match Arguments::try_parse() {

@@ -5,8 +5,8 @@
 //! question leave nothing behind. Each has a test, and each test a control that shows that it can fail.
 
 use saltern_lab::fleet::binaries::Binaries;
-use saltern_wire::fault::{POINTS, Program};
-use saltern_wire::planted;
+use saltern_wire::testing::fault::{POINTS, Program};
+use saltern_wire::testing::planted;
 use std::collections::{BTreeMap, BTreeSet};
 use std::fmt::Write as _;
 use std::path::{Path, PathBuf};
@@ -82,12 +82,13 @@ fn neither_compiles_without_debug_assertions() {
 /// A program that passes every fault point and asks for every planted bug, compiled without the features; `more` is added to
 /// its `main`.
 fn program(folder: &Path, more: &str) -> Vec<u8> {
-    let module = |name: &str| root().join("pubsub/wire/src").join(name).display().to_string();
-    let mut text = format!(
-        "#[path = {:?}]\npub mod fault;\n#[path = {:?}]\npub mod planted;\nfn main() {{\n    fault::start();\n    planted::start();\n",
-        module("fault.rs"),
-        module("planted.rs")
-    );
+    // The macro `fault_point!` expects its module at `crate::testing::fault`.
+    let testing = root().join("pubsub/wire/src/testing");
+    let mut text = format!("#[path = {:?}]\n", testing.display().to_string());
+    text.push_str("pub mod testing {\n    pub mod fault;\n    pub mod planted;\n}\n");
+    text.push_str("use testing::{fault, planted};\n");
+    text.push_str("fn main() {\n    fault::start();\n    planted::start();\n");
+
     for (bug, _) in planted::ALL {
         let _ = writeln!(text, "    assert!(!planted::is(planted::Planted::{bug:?}));");
     }

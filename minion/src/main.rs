@@ -4,7 +4,7 @@ use std::process::ExitCode;
 
 fn main() -> ExitCode {
     saltern_pubsub::signals::survive_user_signals();
-    saltern_wire::fault::start();
-    saltern_wire::planted::start();
+    saltern_wire::testing::fault::start();
+    saltern_wire::testing::planted::start();
     saltern_minion::cli::main(std::env::args_os())
 }

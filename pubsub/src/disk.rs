@@ -6,7 +6,7 @@
 //! One writer per file: two that replace the same file at the same time would share its temporary name.
 
 use saltern_wire::io::Disk;
-use saltern_wire::planted::{self, Planted};
+use saltern_wire::testing::planted::{self, Planted};
 use std::fs::{DirBuilder, File, OpenOptions};
 use std::io::{Error, ErrorKind, Read, Result, Write};
 use std::os::unix::fs::{DirBuilderExt, OpenOptionsExt};

@@ -14,7 +14,7 @@ use entry::{Entry, entries, entry};
 use saltern_store::command::Command;
 use saltern_store::kv::memory::MemoryEngine;
 use saltern_store::{FlushBy, Log, Snapshots, Soundness, StoreError};
-use saltern_wire::fault;
+use saltern_wire::testing::fault;
 use std::path::Path;
 use std::sync::mpsc::channel;
 use std::sync::{Mutex, MutexGuard, PoisonError};

@@ -12,7 +12,7 @@ use saltern_repository::RepositoryError;
 use saltern_wire::api::{Failure, FailureCode};
 use saltern_wire::files::ObjectId;
 use saltern_wire::master::majority;
-use saltern_wire::planted::{self, Planted};
+use saltern_wire::testing::planted::{self, Planted};
 use saltern_wire::{LogicalTime, MasterId};
 use std::time::Duration;
 

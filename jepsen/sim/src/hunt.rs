@@ -8,7 +8,7 @@
 use crate::plan::Nemesis;
 use crate::process::outcome;
 use crate::world::Options;
-use saltern_wire::planted::{Planted, name};
+use saltern_wire::testing::planted::{Planted, name};
 use std::fmt;
 use std::path::Path;
 use std::time::Duration;

@@ -51,7 +51,7 @@ pub fn keep(path: &Path, outcome: &Outcome) -> Result<bool> {
 mod tests {
     use super::*;
     use crate::Nemesis;
-    use saltern_wire::planted::Planted;
+    use saltern_wire::testing::planted::Planted;
     use std::time::Duration;
 
     fn outcome(options: Options, broken: &[&str]) -> Outcome {

@@ -11,7 +11,7 @@ use saltern_wire::JobId;
 use saltern_wire::api::{JobPage, JobView};
 use saltern_wire::job::Progress;
 use saltern_wire::rolling::{Batch, BatchView, Ending};
-use saltern_wire::swarm::Mark;
+use saltern_wire::testing::swarm::Mark;
 use std::process::{Command, Stdio};
 use std::time::Duration;
 

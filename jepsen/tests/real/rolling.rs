@@ -81,7 +81,7 @@ async fn attach(world: &World, extra: String) -> anyhow::Result<Swarm> {
     })?;
     swarm.wait("every key to be pending", SETTLE, |figures| figures.pending == SWARM).await?;
     world.cluster.accept_all(0).await?;
-    let waits = |figures: &saltern_wire::swarm::Figures| figures.ready == SWARM && figures.standby == SWARM;
+    let waits = |figures: &saltern_wire::testing::swarm::Figures| figures.ready == SWARM && figures.standby == SWARM;
     swarm.wait("every minion to work, with a second session", SETTLE, waits).await?;
     Ok(swarm)
 }
@@ -167,7 +167,7 @@ async fn settle(world: &World, swarm: &mut Swarm, submitted: &[Submitted]) -> an
             ensure!(*first == view.returns, "{}: two masters hold different returns", job.jid);
         }
     }
-    let committed = |figures: &saltern_wire::swarm::Figures| figures.waiting == 0;
+    let committed = |figures: &saltern_wire::testing::swarm::Figures| figures.waiting == 0;
     let figures = swarm.wait("every outcome to be committed", SETTLE, committed).await?;
     ensure!(figures.doubled == 0, "{} jobs began twice on a minion", figures.doubled);
     let due = (submitted.len() * SWARM) as u64;

@@ -50,7 +50,7 @@ async fn three_hundred_minions_change_masters_and_nothing_is_lost_or_doubled() -
     }
     let killed = killed.context("it was killed")?;
     let moved =
-        |figures: &saltern_wire::swarm::Figures| figures.ready == MINIONS && !figures.masters.contains_key(name);
+        |figures: &saltern_wire::testing::swarm::Figures| figures.ready == MINIONS && !figures.masters.contains_key(name);
     swarm.wait("every minion to work through a survivor", SETTLE, moved).await?;
     steps.end("a master is killed in the middle of jobs, and every minion works through a survivor");
     // The count covers all minions, and on a busy machine it is not only those of the dead master that dial again.
@@ -246,7 +246,7 @@ async fn a_swarm_storms_on_command() -> anyhow::Result<()> {
     ensure!(swarm.order("freeze 3").await?.minions == 3);
     let mut client = world.cluster.client(0);
     let marked = jobs::submit(&mut client, &jobs::for_all("test.echo", &[serde_json::json!("mark:frozen")])).await?;
-    let mark = |done: saltern_wire::swarm::Done| done.mark.map_or(0, |mark| mark.count);
+    let mark = |done: saltern_wire::testing::swarm::Done| done.mark.map_or(0, |mark| mark.count);
     let ran = async {
         while mark(swarm.order("mark frozen").await?) < FEW as u64 - 3 {
             tokio::time::sleep(Duration::from_millis(20)).await;

@@ -4,7 +4,7 @@ use super::core::Core;
 use super::loop_handle::Ask;
 use crate::executor::Work;
 use saltern_wire::JobId;
-use saltern_wire::planted::{self, Planted};
+use saltern_wire::testing::planted::{self, Planted};
 
 impl Core {
     /// Answers what a function of the agent asks.

@@ -23,7 +23,7 @@ use crate::trust::{JobRefusal, Trust};
 use saltern_wire::fanout::Offer;
 use saltern_wire::id::Ordinal;
 use saltern_wire::job::{Job, Outcome, OutcomeKind};
-use saltern_wire::planted::{self, Planted};
+use saltern_wire::testing::planted::{self, Planted};
 use saltern_wire::{JobId, LogicalTime, Value};
 use std::collections::{BTreeSet, VecDeque};
 

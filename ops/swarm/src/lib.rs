@@ -13,7 +13,7 @@
 //! Everything is real but four things: functions run inside the worker and are harmless ([`work`]); the small files of a
 //! worker's minions stand in one log that is synced for all who wait at one time ([`pool`]), as one disk does for one host;
 //! and because in a real fleet they have processors of their own, a signature that one minion of a worker has found genuine is
-//! not checked again by its neighbours ([`saltern_wire::crypto::memo`]), and none begins with a call while others still hear of it
+//! not checked again by its neighbours ([`saltern_wire::testing::memo`]), and none begins with a call while others still hear of it
 //! ([`call_scheduler`]).
 //!
 //! **Invariants.** A minion of a swarm keeps key, journal and outbox over restarts of the swarm; a second swarm in the same

@@ -3,7 +3,7 @@
 use saltern_minion::agent::Status;
 use saltern_wire::io::Clock;
 use saltern_wire::session::KeyStatus;
-use saltern_wire::swarm::{Event, Figures, Line};
+use saltern_wire::testing::swarm::{Event, Figures, Line};
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use tokio::sync::mpsc::UnboundedSender;
 use tokio::sync::watch;

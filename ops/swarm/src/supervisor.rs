@@ -10,7 +10,7 @@
 
 use crate::Plan;
 use crate::orders::Order;
-use saltern_wire::swarm::{Done, Figures, Line};
+use saltern_wire::testing::swarm::{Done, Figures, Line};
 use std::collections::VecDeque;
 use std::ffi::OsString;
 use std::path::{Path, PathBuf};

@@ -15,7 +15,7 @@ use saltern_minion::modules::{self, Context, Failure, Invocation};
 use saltern_minion::outbox;
 use saltern_wire::io::{Clock, Disk};
 use saltern_wire::job::Outcome;
-use saltern_wire::swarm::Mark;
+use saltern_wire::testing::swarm::Mark;
 use saltern_wire::{JobId, Map};
 use std::collections::{BTreeMap, BTreeSet};
 use std::io;

@@ -23,14 +23,11 @@
 //!   crypto/threshold                      one key that several masters hold in shares
 //!   archive                               a whole truth in one file: backups
 //!   io                                    the traits of the edges: clock, entropy, transport, disk
-//!   fault                                 named places at which tests make a process die; nothing in a release
-//!   planted                               mistakes made on purpose, for the harness to find; nothing in a release
-//!   swarm                                 what many minions in one process say of themselves
 //!   level                                 which of all this every master of a cluster understands
-//!   fuzz                                  what fuzz targets share; only in tests
+//!   testing                               fault points, planted bugs, fuzzing and support for the swarm
 //! ```
 //!
-//! **Invariants.** Nothing here (but `fault`, `planted` and `fuzz`, in tests) performs I/O, starts a task, reads a clock or draws a
+//! **Invariants.** Nothing here (except [`testing`], in tests) performs I/O, starts a task, reads a clock or draws a
 //! random number: callers bring all of that as arguments. Whatever parses bytes from outside bounds them by [`limits`] first and
 //! returns an error that names the offending value. A type whose name ends in `Id` is valid once it exists.
 //!
@@ -49,13 +46,10 @@ pub mod enrolment;
 pub mod environment;
 pub mod event;
 pub mod fanout;
-pub mod fault;
 pub mod fetch;
 pub mod files;
 pub mod freshness;
 pub mod function;
-#[cfg(feature = "fuzzing")]
-pub mod fuzz;
 pub mod handshake;
 pub mod id;
 pub mod io;
@@ -68,13 +62,12 @@ pub mod migration;
 pub mod mine;
 pub mod pillar;
 pub mod plan;
-pub mod planted;
 pub mod profile;
 pub mod rolling;
 pub mod session;
 pub mod settings;
-pub mod swarm;
 pub mod target;
+pub mod testing;
 pub mod time;
 pub mod trace;
 pub mod value;

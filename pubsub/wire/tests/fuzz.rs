@@ -1,12 +1,12 @@
 //! Fuzz targets of everything that is read from outside by this crate's own public functions. How they work, and how to run
-//! them for long: `saltern_wire::fuzz`.
+//! them for long: `saltern_wire::testing::fuzz`.
 
 use roaring::RoaringBitmap;
 use saltern_wire::codec::{Encoded, decode, encode};
 use saltern_wire::crypto::{Fingerprint, Identity, PublicKey, Signed};
 use saltern_wire::fanout::frame::{FrameOpener, FrameSealer};
 use saltern_wire::fanout::{Broadcast, FanoutKey, Keepalive, Offer};
-use saltern_wire::fuzz::{Limits, Verdict};
+use saltern_wire::testing::fuzz::{Limits, Verdict};
 use saltern_wire::io::{Address, Capability};
 use saltern_wire::job::{Job, Outcome, OutcomeKind, Recorded, ReturnPart};
 use saltern_wire::level::LEVEL;

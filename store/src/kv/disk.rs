@@ -4,7 +4,7 @@ use super::FixedFile;
 use crate::error::StoreError;
 use rustix::fs::{FlockOperation, fcntl_lock};
 use rustix::io::Errno;
-use saltern_wire::planted::{self, Planted};
+use saltern_wire::testing::planted::{self, Planted};
 use std::fs::{self, File, OpenOptions};
 use std::io::{ErrorKind, Read, Seek, SeekFrom, Write};
 use std::os::unix::fs::FileExt;

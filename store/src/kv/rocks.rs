@@ -14,7 +14,7 @@ use rocksdb::{
     DBRecoveryMode, FlushOptions, LogLevel, Options, ReadOptions, WriteBatch, WriteOptions,
 };
 use saltern_wire::level::Newer;
-use saltern_wire::planted::{self, Planted};
+use saltern_wire::testing::planted::{self, Planted};
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 

@@ -30,7 +30,7 @@ use crate::sound::Soundness;
 use crate::table::{log_index, log_key};
 use crate::{frame, table};
 use saltern_wire::level::Newer;
-use saltern_wire::planted::{self, Planted};
+use saltern_wire::testing::planted::{self, Planted};
 use size::Sizes;
 use std::collections::VecDeque;
 use std::io;

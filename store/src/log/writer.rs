@@ -10,7 +10,7 @@ use crate::table::{log_end, log_key};
 use crate::urgent::go_first;
 use crate::{frame, table};
 use saltern_wire::fault_point;
-use saltern_wire::planted::{self, Planted};
+use saltern_wire::testing::planted::{self, Planted};
 use std::path::{Path, PathBuf};
 use std::sync::{Arc, Condvar, Mutex, MutexGuard, PoisonError};
 use std::thread::JoinHandle;

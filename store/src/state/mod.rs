@@ -28,7 +28,7 @@ use crate::table::overlay::Overlay;
 use saltern_wire::codec::CodecError;
 use saltern_wire::key::KeyState;
 use saltern_wire::level::{LEVEL, Newer};
-use saltern_wire::planted::{self, Planted};
+use saltern_wire::testing::planted::{self, Planted};
 use saltern_wire::{LogicalTime, Revision, fault_point};
 use std::ops::ControlFlow;
 use std::path::{Path, PathBuf};

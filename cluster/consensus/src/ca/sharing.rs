@@ -25,7 +25,7 @@ use saltern_wire::crypto::PublicKey;
 use saltern_wire::crypto::threshold::{Accusation, Custody, DealerCommitment, Holders, Share, Sharing, public_share};
 use saltern_wire::limits::MASTERS_MAX;
 use saltern_wire::master::{Role, majority};
-use saltern_wire::planted::{self, Planted};
+use saltern_wire::testing::planted::{self, Planted};
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 use std::time::Duration;

@@ -19,7 +19,7 @@ use saltern_store::Log;
 use saltern_store::command::Proposal;
 use saltern_store::kv::Pressure;
 use saltern_wire::io::{Address, Clock};
-use saltern_wire::planted::{self, Planted};
+use saltern_wire::testing::planted::{self, Planted};
 use saltern_wire::profile::Timing;
 use saltern_wire::{MasterId, Revision};
 use std::collections::{BTreeMap, BTreeSet};

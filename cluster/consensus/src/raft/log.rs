@@ -8,7 +8,7 @@ use openraft::storage::{IOFlushed, LogState, RaftLogReader, RaftLogStorage};
 use saltern_store::Log;
 use saltern_store::log::Done;
 use saltern_wire::fault_point;
-use saltern_wire::planted::{self, Planted};
+use saltern_wire::testing::planted::{self, Planted};
 use std::fmt::Debug;
 use std::io;
 use std::ops::{Bound, RangeBounds};

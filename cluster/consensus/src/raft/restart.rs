@@ -22,7 +22,7 @@ use crate::raft::types::{LogId, Raft, Types, Vote, pack};
 use openraft::raft::{VoteRequest, VoteResponse};
 use saltern_wire::MasterId;
 use saltern_wire::io::Clock;
-use saltern_wire::planted::{self, Planted};
+use saltern_wire::testing::planted::{self, Planted};
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::time::Duration;

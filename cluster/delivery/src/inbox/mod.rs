@@ -32,7 +32,7 @@ use saltern_wire::io::Clock;
 use saltern_wire::job::{Recorded, ReturnPart};
 use saltern_wire::limits::RETURN_BATCH_BYTES_MAX;
 use saltern_wire::mine::MineReport;
-use saltern_wire::planted::{self, Planted};
+use saltern_wire::testing::planted::{self, Planted};
 use saltern_wire::session::Refusal;
 use saltern_wire::{JobId, Ordinal, Revision};
 use std::sync::Arc;

@@ -31,7 +31,7 @@ use saltern_wire::fanout::{Broadcast, Keepalive, Offer};
 use saltern_wire::io::{Clock, Entropy, Io, draw};
 use saltern_wire::job::Job;
 use saltern_wire::key::{KeyRecord, KeyState};
-use saltern_wire::planted::{self, Planted};
+use saltern_wire::testing::planted::{self, Planted};
 use saltern_wire::session::{KeyStatus, ToMinion};
 use saltern_wire::{JobId, LogicalTime, Ordinal, fault_point};
 use std::pin::pin;

@@ -2,7 +2,7 @@
 
 use saltern_wire::crypto::PublicKey;
 use saltern_wire::key::{KeyRecord, KeyState};
-use saltern_wire::planted::{self, Planted};
+use saltern_wire::testing::planted::{self, Planted};
 use saltern_wire::session::KeyStatus;
 
 /// The standing of `key` among the records of the id it claims; `None` if the truth has never seen it there.

@@ -71,7 +71,7 @@ use saltern_store::StoreError;
 use saltern_wire::crypto::PublicKey;
 use saltern_wire::io::{Address, Io, Link, Listener, TransportError};
 use saltern_wire::limits::HANDSHAKE_TIMEOUT_MS;
-use saltern_wire::planted::{self, Planted};
+use saltern_wire::testing::planted::{self, Planted};
 use saltern_wire::session::{Attach, KeyStatus, ToMaster, ToMinion};
 use saltern_wire::{MasterId, MinionId, Ordinal};
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};

@@ -18,7 +18,7 @@ use saltern_consensus::truth::Truth;
 use saltern_store::folder::{LOG, SNAPSHOTS, STATE};
 use saltern_wire::MasterId;
 use saltern_wire::master::{Directory, MasterState};
-use saltern_wire::planted::{self, Planted};
+use saltern_wire::testing::planted::{self, Planted};
 use std::path::Path;
 use std::sync::Arc;
 use std::time::Duration;

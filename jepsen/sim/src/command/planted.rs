@@ -5,7 +5,7 @@
 use crate::hunt::{HUNTS, Hunt, SEEDS_MAX};
 use anyhow::Context;
 use clap::Args;
-use saltern_wire::planted;
+use saltern_wire::testing::planted;
 use std::process::ExitCode;
 
 #[derive(Args)]

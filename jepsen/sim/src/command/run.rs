@@ -9,7 +9,7 @@ use crate::plan::shape::Shape;
 use crate::{Nemesis, Options, history, process, seeds};
 use anyhow::Context;
 use clap::Args;
-use saltern_wire::planted;
+use saltern_wire::testing::planted;
 use std::path::{Path, PathBuf};
 use std::process::ExitCode;
 

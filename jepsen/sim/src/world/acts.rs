@@ -15,7 +15,7 @@ use saltern_wire::MasterId;
 use saltern_wire::api::member::{MemberChange, MemberRequest};
 use saltern_wire::level::LEVEL;
 use saltern_wire::master::MasterState;
-use saltern_wire::planted::{self, Planted};
+use saltern_wire::testing::planted::{self, Planted};
 use std::collections::BTreeSet;
 use std::io::ErrorKind;
 use std::rc::Rc;

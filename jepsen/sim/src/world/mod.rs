@@ -35,7 +35,7 @@ use saltern_consensus::raft::runtime::seed_elections;
 use saltern_members::founding;
 use saltern_wire::crypto::Identity;
 use saltern_wire::master::{MasterState, VOTERS_MAX};
-use saltern_wire::planted::{self, Planted};
+use saltern_wire::testing::planted::{self, Planted};
 use saltern_wire::session::KeyStatus;
 use saltern_wire::{RequestId, Revision};
 use std::cell::Cell;

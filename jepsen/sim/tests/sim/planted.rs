@@ -3,7 +3,7 @@
 //! Each hunt runs the seed that catches its bug once more without it, and nothing may be broken then.
 
 use saltern_sim::hunt::Hunt;
-use saltern_wire::planted::Planted;
+use saltern_wire::testing::planted::Planted;
 use std::path::Path;
 
 /// Runs that one hunt may take.

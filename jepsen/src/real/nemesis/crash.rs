@@ -1,4 +1,4 @@
-//! Crashes at the fault points of the code ([`saltern_wire::fault`]): one nemesis for each point.
+//! Crashes at the fault points of the code ([`saltern_wire::testing::fault`]): one nemesis for each point.
 //!
 //! A process aborts, panics, gets an error or stalls at its point. Now and then it is killed once more while it recovers.
 //!
@@ -12,7 +12,7 @@ use async_trait::async_trait;
 use rand::RngExt;
 use saltern_lab::fleet::Environment;
 use saltern_lab::fleet::process::Process;
-use saltern_wire::fault::{POINTS, Point, Program};
+use saltern_wire::testing::fault::{POINTS, Point, Program};
 use std::collections::BTreeSet;
 use std::ops::Range;
 use std::time::Duration;

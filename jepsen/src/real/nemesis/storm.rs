@@ -5,7 +5,7 @@ use crate::real::inside::Absent;
 use crate::real::testbed::Testbed;
 use anyhow::Context;
 use async_trait::async_trait;
-use saltern_wire::swarm::Figures;
+use saltern_wire::testing::swarm::Figures;
 use std::ops::Range;
 
 /// What minions are told, in turn.

@@ -11,7 +11,7 @@ use crate::check::availability::{Availability, measure};
 use crate::check::{Verdict, Violation};
 use saltern_history::{Op, Operation};
 use saltern_lab::measure::Spread;
-use saltern_wire::planted::ALL;
+use saltern_wire::testing::planted::ALL;
 use serde::{Deserialize, Serialize};
 use serde_json::{Value, json};
 use std::collections::{BTreeMap, BTreeSet};

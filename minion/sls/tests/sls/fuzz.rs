@@ -4,7 +4,7 @@ use super::hostile::{CARELESS, WITH_GPG, pillar_with};
 use saltern_sls::data::{load, pack, unpack};
 use saltern_sls::secrets::{MASK, Secrets};
 use saltern_sls::{check_sops_keys, check_syntax};
-use saltern_wire::fuzz::Limits;
+use saltern_wire::testing::fuzz::Limits;
 use saltern_wire::pillar::check_secret;
 use serde_json::json;
 

@@ -5,7 +5,7 @@
 
 use super::bring_up::Cluster;
 use super::process::{FOLDER_VARIABLE, MEMBER_VARIABLE};
-use saltern_wire::swarm::{Done, Event, Figures, Line};
+use saltern_wire::testing::swarm::{Done, Event, Figures, Line};
 use std::fs::File;
 use std::path::{Path, PathBuf};
 use std::process::Stdio;

@@ -3,7 +3,7 @@
 //! Every signature covers a context string (what sort of statement this is) before the statement, so that bytes signed as
 //! one thing never verify as another.
 
-use super::memo;
+use crate::testing::memo;
 use crate::codec::{CodecError, Encoded, decode, encode};
 use ed25519_dalek::{Signer, SigningKey, VerifyingKey};
 use schemars::JsonSchema;

@@ -1,12 +1,11 @@
 //! Signatures and encryption.
 //!
 //! [`identity`] signs, [`seal`] encrypts secrets at rest;
-//! [`threshold`] has several masters sign with one key that none of them holds;
-//! [`memo`] spares a swarm the same check again. Keys are arguments, nonces are counters or come from the caller's entropy; nothing
-//! here draws a random number.
+//! [`threshold`] has several masters sign with one key that none of them holds.
+//! Keys are arguments, nonces are counters or come from the caller's entropy; nothing here draws a
+//! random number.
 
 pub mod identity;
-pub mod memo;
 pub mod seal;
 pub mod threshold;
 

@@ -191,7 +191,7 @@ mod tests {
         engine.crash();
         assert!(engine.rot(&dir, 1) && !engine.rot(&dir, 4), "there is no fifth entry");
         assert!(matches!(engine.open_log(&dir).err(), Some(StoreError::Corrupt { .. })));
-        let _bug = saltern_wire::planted::choose(Some(saltern_wire::planted::Planted::DefaultWalRecovery));
+        let _bug = saltern_wire::testing::planted::choose(Some(saltern_wire::testing::planted::Planted::DefaultWalRecovery));
         let again = engine.open_log(&dir).expect("the default recovery says nothing");
         assert_eq!(held(again.as_ref()), [1, 2], "and drops what was behind it");
     }

@@ -18,7 +18,7 @@ pub use self::faults::Hanging;
 use self::faults::Hung;
 use super::{Batch, Direction, Engine, FixedFile, Kind, Kv, Op, Span, Table, Visit};
 use crate::error::StoreError;
-use saltern_wire::planted::{self, Planted};
+use saltern_wire::testing::planted::{self, Planted};
 use std::collections::{BTreeMap, BTreeSet};
 use std::io;
 use std::ops::Bound;

@@ -10,7 +10,7 @@ use saltern_client::Client;
 use saltern_pubsub::clock::SystemClock;
 use saltern_wire::api::ClusterStatus;
 use saltern_wire::io::Clock;
-use saltern_wire::swarm::Figures;
+use saltern_wire::testing::swarm::Figures;
 use std::collections::BTreeMap;
 use std::io::{Read, Write};
 use std::path::Path;

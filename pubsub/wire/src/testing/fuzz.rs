@@ -115,31 +115,31 @@ impl From<bool> for Verdict {
 pub type Measure = fn(&mut dyn FnMut()) -> u64;
 
 /// Runs a fuzz target: `fuzz!("parser", |bytes: &[u8]| -> bool)`, or `fuzz!("parser", limits, target)` for one that is no plain
-/// decoder. See [the module](crate::fuzz).
+/// decoder. See [the module](crate::testing::fuzz).
 #[macro_export]
 macro_rules! fuzz {
     ($parser:literal, $target:expr) => {
-        $crate::fuzz!($parser, $crate::fuzz::Limits::DECODER, $target)
+        $crate::fuzz!($parser, $crate::testing::fuzz::Limits::DECODER, $target)
     };
     ($parser:literal, $limits:expr, $target:expr) => {{
         let folder = concat!(env!("CARGO_MANIFEST_DIR"), "/tests/corpus/", $parser);
-        let measure: $crate::fuzz::Measure = |work| ::allocation_counter::measure(work).bytes_max;
-        let mut run = $crate::fuzz::Run::new($parser, folder, $limits, measure, $target);
-        let (executions, time) = $crate::fuzz::effort();
-        $crate::fuzz::bolero::check!()
+        let measure: $crate::testing::fuzz::Measure = |work| ::allocation_counter::measure(work).bytes_max;
+        let mut run = $crate::testing::fuzz::Run::new($parser, folder, $limits, measure, $target);
+        let (executions, time) = $crate::testing::fuzz::effort();
+        $crate::testing::fuzz::bolero::check!()
             .with_iterations(executions)
             .with_test_time(time)
-            .with_max_len($crate::fuzz::SCRIPT_BYTES_MAX)
+            .with_max_len($crate::testing::fuzz::SCRIPT_BYTES_MAX)
             .for_each(|script: &[u8]| run.execute(script));
         run.report();
     }};
 }
 
-/// Offers a valid input to the corpus: `keep!("parser", "name", bytes)`. See [the module](crate::fuzz).
+/// Offers a valid input to the corpus: `keep!("parser", "name", bytes)`. See [the module](crate::testing::fuzz).
 #[macro_export]
 macro_rules! keep {
     ($parser:literal, $name:expr, $bytes:expr) => {
-        $crate::fuzz::keep_in(concat!(env!("CARGO_MANIFEST_DIR"), "/tests/corpus/", $parser), $name, &$bytes)
+        $crate::testing::fuzz::keep_in(concat!(env!("CARGO_MANIFEST_DIR"), "/tests/corpus/", $parser), $name, &$bytes)
     };
 }
 

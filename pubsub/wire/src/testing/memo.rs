@@ -37,19 +37,19 @@ pub fn turn_on(count_max: usize) {
 }
 
 /// What a check depends on, as a digest; `None` while nothing is remembered.
-pub(super) fn digest_of(key: &[u8; 32], framed: &[u8], signature: &[u8; 64]) -> Option<[u8; 32]> {
+pub(crate) fn digest_of(key: &[u8; 32], framed: &[u8], signature: &[u8; 64]) -> Option<[u8; 32]> {
     MEMO.get()?;
     // Both have a fixed length, so no two checks give the same bytes.
     Some(*blake3::Hasher::new().update(key).update(signature).update(framed).finalize().as_bytes())
 }
 
 /// Whether it was found genuine before.
-pub(super) fn is_known(digest: &[u8; 32]) -> bool {
+pub(crate) fn is_known(digest: &[u8; 32]) -> bool {
     MEMO.get().is_some_and(|memo| memo.lock().unwrap_or_else(PoisonError::into_inner).known.contains(digest))
 }
 
 /// It was found genuine.
-pub(super) fn note(digest: [u8; 32]) {
+pub(crate) fn note(digest: [u8; 32]) {
     if let Some(memo) = MEMO.get() {
         memo.lock().unwrap_or_else(PoisonError::into_inner).note(digest);
     }

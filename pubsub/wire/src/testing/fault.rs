@@ -115,19 +115,19 @@ const fn same(a: &[u8], b: &[u8]) -> bool {
     true
 }
 
-/// Passes a fault point. See [the module](crate::fault).
+/// Passes a fault point. See [the module](crate::testing::fault).
 #[cfg(feature = "faults")]
 #[macro_export]
 macro_rules! fault_point {
     ($name:literal) => {{
-        const PLACE: usize = $crate::fault::place_of($name).expect("a name in POINTS");
+        const PLACE: usize = $crate::testing::fault::place_of($name).expect("a name in POINTS");
         // Its only outcome that needs an answer is refused at this point when it is armed.
-        let _ = $crate::fault::pass(PLACE);
+        let _ = $crate::testing::fault::pass(PLACE);
     }};
     ($name:literal, $cause:ident => $otherwise:expr) => {{
-        const PLACE: usize = $crate::fault::place_of($name).expect("a name in POINTS");
-        const _: () = assert!($crate::fault::POINTS[PLACE].fallible, "a point that takes an error");
-        if let Err($cause) = $crate::fault::pass(PLACE) {
+        const PLACE: usize = $crate::testing::fault::place_of($name).expect("a name in POINTS");
+        const _: () = assert!($crate::testing::fault::POINTS[PLACE].fallible, "a point that takes an error");
+        if let Err($cause) = $crate::testing::fault::pass(PLACE) {
             $otherwise
         }
     }};
