@@ -12,7 +12,7 @@ use saltern_wire::io::draw;
 use saltern_wire::job::{Recorded, ReturnPart};
 use saltern_wire::limits::RETURN_BYTES_MAX;
 use saltern_wire::mine::{MineReport, MineStamp};
-use saltern_wire::session::Refusal;
+use saltern_wire::session::CallError;
 use saltern_wire::{JobId, MinionId, Ordinal, Value};
 use serde_json::{Map, json};
 use std::future::Future;
@@ -253,7 +253,7 @@ async fn give_back(bench: &Bench, ordinal: Ordinal, parts: Vec<ReturnPart>) -> a
                 anyhow::ensure!(verdicts.iter().all(good), "returns for {} got {verdicts:?}", jid_of(&parts));
                 return Ok(refused);
             }
-            Err(Refusal::Busy { .. } | Refusal::NoQuorum) => {
+            Err(CallError::Busy { .. } | CallError::NoQuorum) => {
                 refused += 1;
                 tokio::time::sleep(REFUSED_PAUSE).await;
             }

@@ -454,8 +454,8 @@ fn documents_name_what_exists() {
     let files = repository();
     clean(dead_links(&files));
     clean(phantom_paths(&files));
-    let linking = |text| [File::made_up("ops/README.md", text), File::made_up("ops/docs/adr/0001-a.md", "# a\n")];
-    noticed(&dead_links(&linking("[b](adr/0002-b.md)\n")), &["ops/README.md:1", "0002"]);
+    let linking = |text| [File::made_up("ops/docs/README.md", text), File::made_up("ops/docs/adr/0001-a.md", "# a\n")];
+    noticed(&dead_links(&linking("[b](adr/0002-b.md)\n")), &["ops/docs/README.md:1", "0002"]);
     clean(dead_links(&linking("[a](adr/0001-a.md#x), [all](adr/), [web](https://example.org/)\n")));
     let naming = |text| [File::made_up("ARCHITECTURE.md", text), File::made_up("store/src/view.rs", "//! x\n")];
     noticed(&phantom_paths(&naming("`store/src/eye.rs`\n")), &["ARCHITECTURE.md:1", "store/src/eye.rs"]);

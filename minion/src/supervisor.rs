@@ -17,7 +17,7 @@ use crate::executor::{Executor, Work, killed};
 use crate::folder::Folder;
 use crate::masters::Socket;
 use crate::modules::remains::{self, JOB_VARIABLE};
-use crate::modules::{self, Context, Failure};
+use crate::modules::{self, Context, FunctionError};
 use crate::reserve::{Reserve, Trouble};
 use crate::secrets::KnownSecrets;
 use crate::states::Site;
@@ -211,7 +211,7 @@ pub async fn supervise(folder: Folder, clock: Arc<dyn Clock>) -> Result<(), Supe
     work.pid = std::process::id();
     if let Err(error) = folder.disk().replace(&path, &encode(&work)) {
         let text = format!("the job was not started, because its mark cannot be written: {error}");
-        let outcome = modules::outcome(&work.function, Err(Failure::Failed(text)), 0);
+        let outcome = modules::outcome(&work.function, Err(FunctionError::Failed(text)), 0);
         keep(&folder, jid, &outcome).await?;
         return Ok(());
     }

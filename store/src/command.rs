@@ -5,7 +5,7 @@
 
 use roaring::RoaringBitmap;
 use saltern_wire::access::{Actor, Grant, TokenId};
-use saltern_wire::api::{Failure, FailureCode};
+use saltern_wire::api::{ApiError, ApiErrorCode};
 use saltern_wire::codec::Encoded;
 use saltern_wire::crypto::threshold::{Accusation, DealerCommitment, Holders};
 use saltern_wire::crypto::{Fingerprint, PublicKey, Signed};
@@ -411,7 +411,7 @@ pub enum AuditCommand {
 }
 
 /// What apply answers. The same on every replica.
-pub type Applied = Result<Reply, Refused>;
+pub type Applied = Result<Reply, CommandError>;
 
 /// The answer of a command that was carried out.
 #[derive(Debug, Clone, PartialEq, Serialize, Deserialize)]
@@ -443,7 +443,7 @@ pub enum Reply {
 
 /// Why a command changed nothing. A refusal is a value of the truth: the same on every replica.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, thiserror::Error)]
-pub enum Refused {
+pub enum CommandError {
     /// The command is wrong and stays wrong.
     #[error("{0}")]
     Invalid(String),
@@ -566,16 +566,16 @@ pub enum Effect {
     Replaced,
 }
 
-impl From<Refused> for Failure {
-    fn from(refused: Refused) -> Self {
+impl From<CommandError> for ApiError {
+    fn from(refused: CommandError) -> Self {
         let code = match &refused {
-            Refused::Invalid(_) => FailureCode::Invalid,
-            Refused::NotFound(_) => FailureCode::NotFound,
-            Refused::NoTargets => FailureCode::NoMatch,
-            Refused::Conflict(_) | Refused::RequestIdReused => FailureCode::Conflict,
-            Refused::Limit(_) => FailureCode::Busy,
-            Refused::Token(_) => FailureCode::Denied,
-            Refused::Denied(_) => FailureCode::Forbidden,
+            CommandError::Invalid(_) => ApiErrorCode::Invalid,
+            CommandError::NotFound(_) => ApiErrorCode::NotFound,
+            CommandError::NoTargets => ApiErrorCode::NoMatch,
+            CommandError::Conflict(_) | CommandError::RequestIdReused => ApiErrorCode::Conflict,
+            CommandError::Limit(_) => ApiErrorCode::Busy,
+            CommandError::Token(_) => ApiErrorCode::Denied,
+            CommandError::Denied(_) => ApiErrorCode::Forbidden,
         };
         Self::new(code, refused.to_string())
     }

@@ -1,7 +1,7 @@
-//! Why the store could not do its work. None of these is a refusal of a command (that is [`crate::command::Refused`], a value
+//! Why the store could not do its work. None of these is a refusal of a command (that is [`crate::command::CommandError`], a value
 //! of the truth): each one concerns this machine only, and most of them mean that this master has to stop.
 
-use saltern_wire::api::{Failure, FailureCode};
+use saltern_wire::api::{ApiError, ApiErrorCode};
 use saltern_wire::codec::CodecError;
 use saltern_wire::level::Newer;
 use std::io;
@@ -179,10 +179,10 @@ impl From<StoreError> for io::Error {
     }
 }
 
-impl From<StoreError> for Failure {
+impl From<StoreError> for ApiError {
     fn from(error: StoreError) -> Self {
         tracing::error!(%error, "cannot read the truth");
-        Self::new(FailureCode::Internal, format!("this master cannot read its data: {error}"))
+        Self::new(ApiErrorCode::Internal, format!("this master cannot read its data: {error}"))
     }
 }
 

@@ -3,7 +3,7 @@
 use saltern_store::Tables;
 use saltern_store::view::SelectError;
 use saltern_wire::MinionId;
-use saltern_wire::api::{Failure, FailureCode, Missing};
+use saltern_wire::api::{ApiError, ApiErrorCode, Missing};
 
 /// Why these ids, which a target lists, are not among its minions.
 pub fn explain_unmatched(state: &Tables, ids: &[MinionId]) -> Vec<Missing> {
@@ -11,13 +11,13 @@ pub fn explain_unmatched(state: &Tables, ids: &[MinionId]) -> Vec<Missing> {
 }
 
 /// Converts `error` to a failure of the API.
-pub fn failure_of_selection(error: SelectError) -> Failure {
+pub fn failure_of_selection(error: SelectError) -> ApiError {
     let code = match error {
-        SelectError::Store(_) => FailureCode::Internal,
+        SelectError::Store(_) => ApiErrorCode::Internal,
         SelectError::Target(_)
         | SelectError::Grains { .. }
         | SelectError::Readers { .. }
-        | SelectError::Large { .. } => FailureCode::Invalid,
+        | SelectError::Large { .. } => ApiErrorCode::Invalid,
     };
-    Failure::new(code, error.to_string())
+    ApiError::new(code, error.to_string())
 }

@@ -9,7 +9,7 @@ use futures::StreamExt;
 use futures::stream::FuturesUnordered;
 use saltern_consensus::mesh::files::{FilesCall, FilesReply};
 use saltern_repository::RepositoryError;
-use saltern_wire::api::{Failure, FailureCode};
+use saltern_wire::api::{ApiError, ApiErrorCode};
 use saltern_wire::files::ObjectId;
 use saltern_wire::master::majority;
 use saltern_wire::testing::planted::{self, Planted};
@@ -44,14 +44,14 @@ pub(crate) struct Round {
 }
 
 /// Returns once a majority of the voters holds `commit`, whose objects are in this master's repository.
-pub(crate) async fn replicate(local: &Local, commit: ObjectId) -> Result<Round, Failure> {
+pub(crate) async fn replicate(local: &Local, commit: ObjectId) -> Result<Round, ApiError> {
     let truth = &local.truth;
-    local.require_sound().map_err(|cause| Failure::new(FailureCode::Busy, cause))?;
+    local.require_sound().map_err(|cause| ApiError::new(ApiErrorCode::Busy, cause))?;
     // The voters and the time that count are those of now.
     truth.confirm(CONFIRM_WITHIN).await?;
     let (deadline, mut stalled) = (truth.clock().monotonic() + REPLICATE_WITHIN, 0);
     loop {
-        hold(local, commit).await.map_err(|error| Failure::new(FailureCode::Busy, error.to_string()))?;
+        hold(local, commit).await.map_err(|error| ApiError::new(ApiErrorCode::Busy, error.to_string()))?;
         let round = offer(local, commit).await;
         if round.holders.len() >= round.needed {
             return Ok(round);
@@ -69,7 +69,7 @@ pub(crate) async fn replicate(local: &Local, commit: ObjectId) -> Result<Round, 
                 holders.len(),
                 causes.join("; ")
             );
-            return Err(Failure::new(FailureCode::NoQuorum, message));
+            return Err(ApiError::new(ApiErrorCode::NoQuorum, message));
         }
     }
 }

@@ -9,7 +9,7 @@ use saltern_consensus::truth::{Lane, PROPOSE_TIMEOUT, Truth};
 use saltern_repository::{Repository, RepositoryError, TreeCache};
 use saltern_store::command::{Command, Effect};
 use saltern_wire::access::Actor;
-use saltern_wire::api::{Failure, FailureCode};
+use saltern_wire::api::{ApiError, ApiErrorCode};
 use saltern_wire::environment::{Advance, FilesCommand};
 use saltern_wire::files::{Environment, ObjectId, TreeKind};
 use saltern_wire::{MasterId, RequestId, Revision};
@@ -36,11 +36,11 @@ pub enum Unavailable {
     Lacking(ObjectId),
 }
 
-impl From<Unavailable> for Failure {
+impl From<Unavailable> for ApiError {
     fn from(unavailable: Unavailable) -> Self {
         let code = match unavailable {
-            Unavailable::Unusable(_) => FailureCode::NotFound,
-            Unavailable::Lacking(_) => FailureCode::Busy,
+            Unavailable::Unusable(_) => ApiErrorCode::NotFound,
+            Unavailable::Lacking(_) => ApiErrorCode::Busy,
         };
         Self::new(code, unavailable.to_string())
     }
@@ -91,7 +91,7 @@ impl Files {
         actor: Option<Actor>,
         advance: Advance,
         request: Option<RequestId>,
-    ) -> Result<Revision, Failure> {
+    ) -> Result<Revision, ApiError> {
         let round = advance::replicate(self.local(advance.tree), advance.commit).await?;
         self.propose(actor, FilesCommand::Advance { advance, holders: round.holders, held_until: round.until }, request)
             .await
@@ -105,7 +105,7 @@ impl Files {
         environment: Environment,
         previous: u64,
         request: Option<RequestId>,
-    ) -> Result<Revision, Failure> {
+    ) -> Result<Revision, ApiError> {
         self.propose(actor, FilesCommand::Remove { tree, environment, previous }, request).await
     }
 
@@ -230,7 +230,7 @@ impl Files {
         actor: Option<Actor>,
         command: FilesCommand,
         request: Option<RequestId>,
-    ) -> Result<Revision, Failure> {
+    ) -> Result<Revision, ApiError> {
         let committed =
             self.truth.propose_as(actor, Lane::Control, Command::Files(command), request, PROPOSE_TIMEOUT).await?;
         committed.applied?;

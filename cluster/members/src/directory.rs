@@ -8,10 +8,10 @@ use saltern_consensus::pki::signer::Signable;
 use saltern_consensus::replica::Replica;
 use saltern_consensus::truth::{Lane, PROPOSE_TIMEOUT, ProposeError};
 use saltern_store::StoreError;
-use saltern_store::command::{Command, MasterCommand, Refused};
+use saltern_store::command::{Command, MasterCommand, CommandError};
 use saltern_wire::RequestId;
 use saltern_wire::access::Actor;
-use saltern_wire::api::Failure;
+use saltern_wire::api::ApiError;
 use saltern_wire::master::Directory;
 
 /// Why a directory is not in place.
@@ -19,7 +19,7 @@ use saltern_wire::master::Directory;
 pub(crate) enum PlaceError {
     /// The truth does not take it. Of two at one time, one is a conflict.
     #[error(transparent)]
-    Refused(#[from] Refused),
+    Refused(#[from] CommandError),
     /// It may be decided on or not.
     #[error(transparent)]
     Proposal(#[from] ProposeError),
@@ -31,7 +31,7 @@ pub(crate) enum PlaceError {
     Store(#[from] StoreError),
 }
 
-impl From<PlaceError> for Failure {
+impl From<PlaceError> for ApiError {
     fn from(error: PlaceError) -> Self {
         match error {
             PlaceError::Refused(refused) => refused.into(),
@@ -68,7 +68,7 @@ pub(crate) async fn settle(replica: &dyn Replica) -> Result<(), PlaceError> {
     let command = Command::Master(MasterCommand::Directory { directory });
     match replica.propose(Lane::Control, command, None).await?.applied {
         Ok(_) => Ok(()),
-        Err(Refused::Conflict(_)) if is_over()? => Ok(()),
+        Err(CommandError::Conflict(_)) if is_over()? => Ok(()),
         Err(refused) => Err(refused.into()),
     }
 }

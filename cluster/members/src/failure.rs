@@ -46,7 +46,7 @@ impl StartError {
 
 /// Why a running master cannot go on.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
-pub enum Failure {
+pub enum NodeError {
     /// Its Raft core stopped.
     #[error("{0}")]
     Core(String),

@@ -4,7 +4,7 @@
 //! [`recover`] bring its data back, and [`drill`] injects faults on an operator's request. [`node`] starts all parts of a master in
 //! order and stops them in reverse.
 //!
-//! **It refuses** to run without the credentials of a cluster, and to serve HTTP: errors are [`saltern_wire::api::Failure`].
+//! **It refuses** to run without the credentials of a cluster, and to serve HTTP: errors are [`saltern_wire::api::ApiError`].
 
 pub mod audit_export;
 pub mod backup;

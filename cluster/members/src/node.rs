@@ -11,7 +11,7 @@ use crate::core_watch::watch_core;
 use crate::drill::Drill;
 use crate::drill::undo::{self, Cleanup};
 use crate::duties;
-pub use crate::failure::{Failure, StartError};
+pub use crate::failure::{NodeError, StartError};
 use crate::membership::change::MemberAdmin;
 use crate::membership::drain;
 use crate::service::MasterService;
@@ -259,23 +259,23 @@ impl Node {
 
     /// Ends when this master can no longer run, with the reason: its data turned out to be corrupt, a write failed, or its
     /// Raft core stopped. The first two make the core stop as well and say more.
-    pub async fn failed(&self) -> Failure {
+    pub async fn failed(&self) -> NodeError {
         let mut leader_changes = self.truth.group().leader_changes();
         loop {
             if let Some(cause) = self.soundness.cause() {
-                return Failure::Corrupt(cause);
+                return NodeError::Corrupt(cause);
             }
             if let Some(cause) = self.soundness.newer() {
-                return Failure::Newer(cause);
+                return NodeError::Newer(cause);
             }
             if let Some(cause) = self.soundness.failure() {
-                return Failure::Disk(cause);
+                return NodeError::Disk(cause);
             }
             if let Some(cause) = self.truth.group().stopped() {
-                return Failure::Core(cause);
+                return NodeError::Core(cause);
             }
             if let Some(Expelled { generation, version }) = self.truth.expelled() {
-                return Failure::Removed(removed_words(&self.credentials, generation, version));
+                return NodeError::Removed(removed_words(&self.credentials, generation, version));
             }
             tokio::select! {
                 Ok(()) = leader_changes.changed() => {}
@@ -289,14 +289,14 @@ impl Node {
         &self,
         request: &MemberRequest,
         name: RequestId,
-    ) -> Result<MemberAnswer, saltern_wire::api::Failure> {
+    ) -> Result<MemberAnswer, saltern_wire::api::ApiError> {
         MemberAdmin { truth: &self.truth, files: &self.files, presence: &self.presence, actor: None }
             .change(request, name)
             .await
     }
 
     /// Has another master lead, as the API does for an operator who does not say which.
-    pub async fn hand_over(&self) -> Result<TransferAnswer, saltern_wire::api::Failure> {
+    pub async fn hand_over(&self) -> Result<TransferAnswer, saltern_wire::api::ApiError> {
         MemberAdmin { truth: &self.truth, files: &self.files, presence: &self.presence, actor: None }
             .transfer(&TransferRequest { to: None, dry_run: false })
             .await

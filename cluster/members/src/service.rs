@@ -14,7 +14,7 @@ use saltern_delivery::presence::Presence;
 use saltern_delivery::sessions::Sessions;
 use saltern_fileserver::Files;
 use saltern_pillar::Pillars;
-use saltern_store::command::{Command, FilesCommand, MasterCommand, Refused, SecretCommand};
+use saltern_store::command::{Command, FilesCommand, MasterCommand, CommandError, SecretCommand};
 use saltern_wire::MasterId;
 use saltern_wire::access::{Actor, Role};
 use saltern_wire::io::Link;
@@ -102,7 +102,7 @@ async fn refuse_forwarded(truth: &Truth, from: MasterId, command: &Command) -> R
     let cause = format!("the leader takes {action} from no other master: if master {from} goes on asking, remove it");
     let actor = Actor { name: format!("master {from}"), role: Role::Admin, token: None };
     truth.note_denied(actor, action, target, cause.clone()).await;
-    let applied = Err(Refused::Denied(cause));
+    let applied = Err(CommandError::Denied(cause));
     Response::Proposed(Ok(Proposed { revision: truth.revision(), time: truth.tables().time(), applied }))
 }
 

@@ -4,7 +4,7 @@ use saltern_fileserver::Unavailable;
 use saltern_sls::secrets::Secrets;
 use saltern_store::StoreError;
 use saltern_wire::MinionId;
-use saltern_wire::api::{Failure, FailureCode};
+use saltern_wire::api::{ApiError, ApiErrorCode};
 use serde::{Deserialize, Serialize};
 
 /// Bytes that are shown of each end of a long message.
@@ -91,8 +91,8 @@ impl Unrendered {
     }
 
     /// A failure of the API with this message.
-    pub(crate) fn failure(&self, message: String) -> Failure {
-        Failure::new(if matches!(self, Self::Later(_)) { FailureCode::Busy } else { FailureCode::Conflict }, message)
+    pub(crate) fn failure(&self, message: String) -> ApiError {
+        ApiError::new(if matches!(self, Self::Later(_)) { ApiErrorCode::Busy } else { ApiErrorCode::Conflict }, message)
     }
 }
 

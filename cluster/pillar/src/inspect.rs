@@ -19,7 +19,7 @@ use saltern_sls::data::{find, to_json, unpack, unpack_to_json};
 use saltern_sls::top::TOP;
 use saltern_sls::{BASE, Tree};
 use saltern_wire::access::Sight;
-use saltern_wire::api::{Failure, FailureCode};
+use saltern_wire::api::{ApiError, ApiErrorCode};
 use saltern_wire::files::{Environment, ObjectId};
 use saltern_wire::pillar::{Pillar, PillarReport, PillarView};
 use saltern_wire::target::{Budget, Matcher};
@@ -52,7 +52,7 @@ impl Pillars {
         sight: &Sight,
         workers: &FairWorkers,
         caller: &str,
-    ) -> Result<RoaringBitmap, Failure> {
+    ) -> Result<RoaringBitmap, ApiError> {
         let target = &PillarTarget::new(matcher, budget, workers, caller);
         let revisions = &self.current().await.map_err(for_admins)?;
         let mut seen = self.master.tables().accepted();
@@ -71,10 +71,10 @@ impl Pillars {
         minion: &MinionId,
         environment: Option<Environment>,
         key: Option<String>,
-    ) -> Result<PillarView, Failure> {
+    ) -> Result<PillarView, ApiError> {
         if !self.has_pillar(minion) {
             let message = format!("{minion} is not accepted, or has never attached: see `saltern minion list`");
-            return Err(Failure::new(FailureCode::NotFound, message));
+            return Err(ApiError::new(ApiErrorCode::NotFound, message));
         }
         let order = Order::of_admin(minion, &self.current().await.map_err(for_admins)?, environment.as_ref());
         let absent = format!(
@@ -82,7 +82,7 @@ impl Pillars {
             key.as_deref().unwrap_or("")
         );
         let view = self.with(order, move |rendering| view(&rendering, key.as_deref())).await.map_err(for_admins)?;
-        view.ok_or_else(|| Failure::new(FailureCode::NotFound, absent))
+        view.ok_or_else(|| ApiError::new(ApiErrorCode::NotFound, absent))
     }
 
     /// Warnings for one who pushes `revision`, which is in this master's repository: the minions whose pillar it breaks.
@@ -109,7 +109,7 @@ impl Pillars {
     }
 
     /// What is wrong with pillar and secrets. For admins.
-    pub async fn report(&self) -> Result<PillarReport, Failure> {
+    pub async fn report(&self) -> Result<PillarReport, ApiError> {
         let revisions = self.current().await.map_err(for_admins)?;
         let mut report = PillarReport::default();
         if !revisions.is_empty() || !self.master.config.external.is_empty() {
@@ -156,7 +156,7 @@ impl Pillars {
         minion: &MinionId,
         target: &PillarTarget<'_>,
         revisions: &Revisions,
-    ) -> Result<bool, Failure> {
+    ) -> Result<bool, ApiError> {
         let unrendered = |error: Unrendered| {
             let cause = self.told(&error, minion);
             error.failure(format!(
@@ -248,7 +248,7 @@ impl Pillars {
     }
 }
 
-fn for_admins(error: Unrendered) -> Failure {
+fn for_admins(error: Unrendered) -> ApiError {
     error.failure(error.cause().into())
 }
 

@@ -1,7 +1,7 @@
 //! Matches one target against many pillars within one budget, without holding up the runtime.
 
 use saltern_consensus::admission::workers::FairWorkers;
-use saltern_wire::api::{Failure, FailureCode};
+use saltern_wire::api::{ApiError, ApiErrorCode};
 use saltern_wire::target::{Budget, Matcher, OverBudget, TargetError};
 use saltern_wire::{Map, MinionId, Value};
 use std::sync::Arc;
@@ -26,7 +26,7 @@ impl<'a> PillarTarget<'a> {
         minion: &MinionId,
         grains: &Arc<Map>,
         pillar: Value,
-    ) -> Result<Option<bool>, Failure> {
+    ) -> Result<Option<bool>, ApiError> {
         // Thousands of minions may be decided without a rendering, and so without any other pause.
         tokio::task::yield_now().await;
         let mut budget = Arc::clone(&self.budget).lock_owned().await;
@@ -46,6 +46,6 @@ impl<'a> PillarTarget<'a> {
     }
 }
 
-fn too_expensive(over: OverBudget) -> Failure {
-    Failure::new(FailureCode::Invalid, TargetError::Cost(over).to_string())
+fn too_expensive(over: OverBudget) -> ApiError {
+    ApiError::new(ApiErrorCode::Invalid, TargetError::Cost(over).to_string())
 }

@@ -13,7 +13,7 @@ use saltern_wire::job::{Job, Progress};
 use saltern_wire::limits::PILLAR_PART_BYTES_MAX;
 use saltern_wire::pillar::{LABELS_GRAIN, PillarPart, PillarRequest};
 use saltern_wire::plan::{APPLY_PLAN, PlanId};
-use saltern_wire::session::Refusal;
+use saltern_wire::session::CallError;
 use saltern_wire::{JobId, LogicalTime, Map, MinionId, Ordinal};
 use std::sync::Arc;
 use std::time::Duration;
@@ -34,18 +34,18 @@ impl Pillars {
         minion: &MinionId,
         ordinal: Ordinal,
         request: PillarRequest,
-    ) -> Result<PillarPart, Refusal> {
+    ) -> Result<PillarPart, CallError> {
         let part = self.part(minion, ordinal, request).await;
         // Its id may have gone to another machine while it waited for its turn.
         if self.master.tables().ordinal_of(minion) != Some(ordinal) {
-            return Err(Refusal::NotAccepted);
+            return Err(CallError::NotAccepted);
         }
         part.map_err(|error| match &error {
             Unrendered::Later(cause) => {
                 tracing::debug!(%minion, cause, "a pillar has to wait");
-                Refusal::Busy { retry_after_ms: RETRY_AFTER_MS }
+                CallError::Busy { retry_after_ms: RETRY_AFTER_MS }
             }
-            Unrendered::Broken { .. } => Refusal::Invalid(self.told(&error, minion)),
+            Unrendered::Broken { .. } => CallError::Invalid(self.told(&error, minion)),
         })
     }
 

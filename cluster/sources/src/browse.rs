@@ -6,7 +6,7 @@ use crate::publish::{Pusher, Sources, invalid, no_environment};
 use saltern_repository::layer::{self, Checked};
 use saltern_repository::{Repository, RepositoryError, View};
 use saltern_wire::api::files::{FileChange, FileView};
-use saltern_wire::api::{Failure, FailureCode};
+use saltern_wire::api::{ApiError, ApiErrorCode};
 use saltern_wire::environment::FileRevision;
 use saltern_wire::files::{Environment, Modes, ObjectId, TreeKind, split_path};
 use std::ops::Bound;
@@ -50,14 +50,14 @@ pub struct Browser<'a> {
 
 impl Browser<'_> {
     /// Its usable revisions, newest first.
-    pub fn log(&self) -> Result<Vec<FileRevision>, Failure> {
+    pub fn log(&self) -> Result<Vec<FileRevision>, ApiError> {
         let record = self.sources.truth().tables().environment(self.tree, &self.environment);
         Ok(record.ok_or_else(|| no_environment(self.tree, &self.environment))?.revisions().cloned().collect())
     }
 
     /// One page of what stands at and below `path` in the revision whose id begins with `at`, or in the current one. It begins
     /// behind the path `after`.
-    pub async fn list(&self, at: Option<&str>, path: &str, after: String) -> Result<Vec<FileView>, Failure> {
+    pub async fn list(&self, at: Option<&str>, path: &str, after: String) -> Result<Vec<FileView>, ApiError> {
         let (path, commit) = (split_path(path).map_err(invalid)?.join("/"), self.find(at)?.0);
         let must_exist = !path.is_empty() && after.is_empty();
 
@@ -71,7 +71,7 @@ impl Browser<'_> {
         &self,
         at: Option<&str>,
         path: &str,
-    ) -> Result<(u64, DuplexStream, impl Future<Output = ()> + use<>), Failure> {
+    ) -> Result<(u64, DuplexStream, impl Future<Output = ()> + use<>), ApiError> {
         let (commit, wanted) = (self.find(at)?.0, path.to_owned());
         let look = move |repository: &Arc<dyn Repository>| {
             let entry = View::open(Arc::clone(repository), commit)?.entry(&wanted)?;
@@ -98,7 +98,7 @@ impl Browser<'_> {
 
     /// The files that differ between `from` (by default the revision before `to`) and `to` (by default the current one).
     /// Returns one page, which begins behind the path `after`.
-    pub async fn diff(&self, from: Option<&str>, to: Option<&str>, after: String) -> Result<Vec<FileChange>, Failure> {
+    pub async fn diff(&self, from: Option<&str>, to: Option<&str>, after: String) -> Result<Vec<FileChange>, ApiError> {
         let (to, before) = self.find(to)?;
         let from = if from.is_some() { Some(self.find(from)?.0) } else { before };
         self.read(&[to, from.unwrap_or(to)], move |repository| changes(repository, from, to, &after)).await
@@ -108,7 +108,7 @@ impl Browser<'_> {
         &self,
         commits: &[ObjectId],
         read: impl FnOnce(&Arc<dyn Repository>) -> Result<T, RepositoryError> + Send + 'static,
-    ) -> Result<T, Failure> {
+    ) -> Result<T, ApiError> {
         let turn = self.sources.turn_to_read(&self.reader, self.tree).await?;
         for commit in commits {
             self.sources.files.require(self.tree, *commit).await?;
@@ -119,7 +119,7 @@ impl Browser<'_> {
     }
 
     /// The revision that `digits` name, and the one before it.
-    fn find(&self, digits: Option<&str>) -> Result<(ObjectId, Option<ObjectId>), Failure> {
+    fn find(&self, digits: Option<&str>) -> Result<(ObjectId, Option<ObjectId>), ApiError> {
         let log: Vec<ObjectId> = self.log()?.iter().map(|revision| revision.commit).collect();
         let Some(digits) = digits else { return Ok((log[0], log.get(1).copied())) };
         let fits = |commit: &ObjectId| digits.len() >= DIGITS_MIN && commit.to_string().starts_with(digits);
@@ -131,13 +131,13 @@ impl Browser<'_> {
         }
     }
 
-    fn no_file(&self, path: &str) -> Failure {
+    fn no_file(&self, path: &str) -> ApiError {
         self.not_found(&format!("file {path:?}"), "list")
     }
 
-    fn not_found(&self, what: &str, verb: &str) -> Failure {
+    fn not_found(&self, what: &str, verb: &str) -> ApiError {
         let Self { tree, environment, .. } = self;
-        Failure::new(FailureCode::NotFound, format!("{tree}/{environment} has no {what}: see `saltern files {verb}`"))
+        ApiError::new(ApiErrorCode::NotFound, format!("{tree}/{environment} has no {what}: see `saltern files {verb}`"))
     }
 }
 

@@ -8,7 +8,7 @@ use crate::unwatched::UnwatchedRoots;
 use saltern_consensus::pki::Credentials;
 use saltern_repository::folder::Folder;
 use saltern_wire::MasterId;
-use saltern_wire::api::{Failure, FailureCode};
+use saltern_wire::api::{ApiError, ApiErrorCode};
 use saltern_wire::environment::{Source, SourceKind};
 use saltern_wire::files::TreeKind;
 use std::collections::BTreeSet;
@@ -122,8 +122,8 @@ impl Followers {
             let is_its_duty = truth.quorum().leader == Some(truth.id()) || self.remotes_failed().await;
             if is_asked || (is_its_duty && truth.clock().monotonic() >= due) {
                 let failures = self.update_remotes().await;
-                let will_pass = |failure: &Failure| {
-                    matches!(failure.code, FailureCode::NoQuorum | FailureCode::Unknown | FailureCode::Conflict)
+                let will_pass = |failure: &ApiError| {
+                    matches!(failure.code, ApiErrorCode::NoQuorum | ApiErrorCode::Unknown | ApiErrorCode::Conflict)
                 };
                 let pause =
                     if failures.iter().any(will_pass) { LOOK_EVERY } else { self.sources.config.update_interval };
@@ -141,12 +141,12 @@ impl Followers {
         failed
     }
 
-    async fn update_folders(&self, watched: &mut Watched) -> Vec<Failure> {
+    async fn update_folders(&self, watched: &mut Watched) -> Vec<ApiError> {
         let failure = watched.update(&self.sources).await.err();
         self.report(watched.tree, &watched.key(), Vec::from_iter(failure))
     }
 
-    async fn update_remotes(&self) -> Vec<Failure> {
+    async fn update_remotes(&self) -> Vec<ApiError> {
         let mut all = Vec::new();
         for remotes in &self.remotes {
             let mut remotes = remotes.lock().await;
@@ -170,7 +170,7 @@ impl Followers {
         }
     }
 
-    fn orphans(&self, tree: TreeKind) -> Vec<Failure> {
+    fn orphans(&self, tree: TreeKind) -> Vec<ApiError> {
         let (config, mut orphans) = (&self.sources.config, Vec::new());
         for record in self.sources.truth().tables().environments().iter().filter(|record| record.tree == tree) {
             let has_no_key = |source: &&Source| match source.kind {
@@ -191,7 +191,7 @@ impl Followers {
     }
 
     /// Replaces what `doctor` and `cluster status` say of `key`.
-    fn report(&self, tree: TreeKind, key: &str, mut failures: Vec<Failure>) -> Vec<Failure> {
+    fn report(&self, tree: TreeKind, key: &str, mut failures: Vec<ApiError>) -> Vec<ApiError> {
         failures.truncate(FINDINGS_MAX);
         for failure in &mut failures {
             failure.message = format!("{key}: {:.1000}", failure.message.replace('\n', "; "));

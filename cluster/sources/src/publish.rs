@@ -10,7 +10,7 @@ use saltern_pillar::Pillars;
 use saltern_repository::{GitRepository, Repository, RepositoryError};
 use saltern_wire::access::{Actor, Grant, Role};
 use saltern_wire::api::files::{Pushed, RemoveSources};
-use saltern_wire::api::{Failure, FailureCode};
+use saltern_wire::api::{ApiError, ApiErrorCode};
 use saltern_wire::environment::{Advance, ENVIRONMENTS_MAX, FileRevision, Source, SourceKind};
 use saltern_wire::files::{Environment, ObjectId, TreeKind};
 use std::path::{Path, PathBuf};
@@ -82,7 +82,7 @@ impl Sources {
     }
 
     /// Takes one kind of source out of an environment, or all of them.
-    pub async fn remove(&self, pusher: &Pusher, request: RemoveSources) -> Result<Pushed, Failure> {
+    pub async fn remove(&self, pusher: &Pusher, request: RemoveSources) -> Result<Pushed, ApiError> {
         let RemoveSources { tree, environment, source } = request;
         self.permit(pusher, tree, &environment, true).await?;
         self.confirm().await?;
@@ -99,14 +99,14 @@ impl Sources {
     }
 
     /// Makes `change` current. The caller holds [`Files::writing`] since before it wrote the layers.
-    pub(crate) async fn publish(&self, change: Change) -> Result<Pushed, Failure> {
+    pub(crate) async fn publish(&self, change: Change) -> Result<Pushed, ApiError> {
         let mut attempt = 1;
         loop {
             self.confirm().await?;
             let current = self.current(change.tree, &change.environment);
             let sources = change.applied_to(current.as_ref())?;
             match self.advance(&change, current, sources).await {
-                Err(failure) if failure.code == FailureCode::Conflict && attempt < ATTEMPTS_MAX => attempt += 1,
+                Err(failure) if failure.code == ApiErrorCode::Conflict && attempt < ATTEMPTS_MAX => attempt += 1,
                 outcome => return outcome,
             }
         }
@@ -117,7 +117,7 @@ impl Sources {
         change: &Change,
         current: Option<FileRevision>,
         sources: Vec<Source>,
-    ) -> Result<Pushed, Failure> {
+    ) -> Result<Pushed, ApiError> {
         let (tree, environment, actor) = (change.tree, change.environment.clone(), change.actor.clone());
         let previous = current.as_ref().map(|current| current.version);
         if sources.is_empty() {
@@ -169,7 +169,7 @@ impl Sources {
     }
 
     /// A revision that all masters have lost is made anew once each of its sources has come to this master again.
-    async fn require_layers(&self, tree: TreeKind, sources: &[Source]) -> Result<(), Failure> {
+    async fn require_layers(&self, tree: TreeKind, sources: &[Source]) -> Result<(), ApiError> {
         let layers: Vec<_> = sources.iter().map(|source| source.layer).collect();
         let missing = self.with(tree, move |repository| repository.missing(&layers)).await?;
         let Some(Source { kind, .. }) = sources.iter().find(|source| missing.contains(&source.layer)) else {
@@ -188,30 +188,30 @@ impl Sources {
         tree: TreeKind,
         environment: &Environment,
         force: bool,
-    ) -> Result<(), Failure> {
+    ) -> Result<(), ApiError> {
         let Err(denied) = pusher.grant.may_push(&pusher.actor.name, tree, environment, force) else { return Ok(()) };
         let (action, target) = (if force { "files.force-push" } else { "files.push" }, format!("{tree}/{environment}"));
         self.truth().note_denied(pusher.actor.clone(), action.into(), target, denied.to_string()).await;
-        Err(Failure::new(FailureCode::Forbidden, denied.to_string()))
+        Err(ApiError::new(ApiErrorCode::Forbidden, denied.to_string()))
     }
 
-    pub(crate) async fn turn_to_push(&self, pusher: &Pusher) -> Result<Turn, Failure> {
+    pub(crate) async fn turn_to_push(&self, pusher: &Pusher) -> Result<Turn, ApiError> {
         turn(&self.pushes, pusher).await
     }
 
     /// Refuses a reader without the right. Rights to read are by tree: environments share objects, and include each other.
-    pub(crate) async fn turn_to_read(&self, reader: &Pusher, tree: TreeKind) -> Result<Turn, Failure> {
+    pub(crate) async fn turn_to_read(&self, reader: &Pusher, tree: TreeKind) -> Result<Turn, ApiError> {
         if reader.grant.pushes_to(tree) || (tree == TreeKind::Files && reader.grant.sight().is_whole()) {
             return turn(&self.reads, reader).await;
         }
         let who = &reader.actor.name;
         let message = format!("{who} may not read the tree {tree}: ask an admin for a token with --push {tree}/base");
         self.truth().note_denied(reader.actor.clone(), "files.read".into(), tree.to_string(), message.clone()).await;
-        Err(Failure::new(FailureCode::Forbidden, message))
+        Err(ApiError::new(ApiErrorCode::Forbidden, message))
     }
 
     /// Waits until `actor` may walk through a whole tree. `None` is this master. The wait ends, because every walk has a deadline.
-    pub(crate) async fn turn_to_walk(&self, actor: Option<&Actor>) -> Result<Turn, Failure> {
+    pub(crate) async fn turn_to_walk(&self, actor: Option<&Actor>) -> Result<Turn, ApiError> {
         self.walks.enter(actor.map_or("", |actor| &actor.name)).await.ok_or_else(busy)
     }
 
@@ -221,7 +221,7 @@ impl Sources {
         tree: TreeKind,
         actor: Option<&Actor>,
         work: impl FnOnce(&Arc<dyn Repository>) -> Result<T, RepositoryError> + Send + 'static,
-    ) -> Result<T, Failure> {
+    ) -> Result<T, ApiError> {
         let turn = self.turn_to_walk(actor).await?;
         // The turn goes with the work, which outlives a request that is cancelled.
         self.with(tree, move |repository| work(repository).inspect(|_| drop(turn))).await
@@ -232,7 +232,7 @@ impl Sources {
     }
 
     /// Returns once this master has applied all that was committed.
-    pub(crate) async fn confirm(&self) -> Result<(), Failure> {
+    pub(crate) async fn confirm(&self) -> Result<(), ApiError> {
         self.truth().confirm(CONFIRM_WITHIN).await?;
         Ok(())
     }
@@ -258,14 +258,14 @@ impl Sources {
         &self,
         tree: TreeKind,
         work: impl FnOnce(&Arc<dyn Repository>) -> Result<T, RepositoryError> + Send + 'static,
-    ) -> Result<T, Failure> {
+    ) -> Result<T, ApiError> {
         self.files.with(tree, work).await.map_err(failure)
     }
 }
 
 impl Change {
     /// All sources of the environment after this change, in the order of the overlay.
-    fn applied_to(&self, current: Option<&FileRevision>) -> Result<Vec<Source>, Failure> {
+    fn applied_to(&self, current: Option<&FileRevision>) -> Result<Vec<Source>, ApiError> {
         let all = current.into_iter().flat_map(|current| &current.sources).cloned();
         let (replaced, mut sources): (Vec<_>, Vec<_>) = all.partition(|source| source.kind == self.kind);
         if replaced != self.seen && replaced != self.sources {
@@ -283,45 +283,45 @@ impl Change {
     }
 }
 
-async fn turn(places: &Turns, caller: &Pusher) -> Result<Turn, Failure> {
+async fn turn(places: &Turns, caller: &Pusher) -> Result<Turn, ApiError> {
     let entered = tokio::time::timeout(WAITING_MAX.1, places.enter(&caller.actor.name)).await;
     entered.ok().flatten().ok_or_else(busy)
 }
 
-fn busy() -> Failure {
-    Failure::new(FailureCode::Busy, "this master has too many transfers of files: try again, or ask another")
+fn busy() -> ApiError {
+    ApiError::new(ApiErrorCode::Busy, "this master has too many transfers of files: try again, or ask another")
 }
 
-pub(crate) fn overtaken(tree: TreeKind, environment: &Environment, current: Option<&FileRevision>) -> Failure {
+pub(crate) fn overtaken(tree: TreeKind, environment: &Environment, current: Option<&FileRevision>) -> ApiError {
     let by =
         current.map(|current| format!(" ({} moved it to {})", current.by, current.commit.short())).unwrap_or_default();
     let message = format!("another change of {tree}/{environment} came first{by}: look at that one, then push again");
-    Failure::new(FailureCode::Conflict, message)
+    ApiError::new(ApiErrorCode::Conflict, message)
 }
 
-pub(crate) fn no_environment(tree: TreeKind, environment: &Environment) -> Failure {
+pub(crate) fn no_environment(tree: TreeKind, environment: &Environment) -> ApiError {
     let message = format!("there is no environment {tree}/{environment}: `saltern files environments` lists them");
-    Failure::new(FailureCode::NotFound, message)
+    ApiError::new(ApiErrorCode::NotFound, message)
 }
 
-pub(crate) fn invalid(message: impl ToString) -> Failure {
-    Failure::new(FailureCode::Invalid, message.to_string())
+pub(crate) fn invalid(message: impl ToString) -> ApiError {
+    ApiError::new(ApiErrorCode::Invalid, message.to_string())
 }
 
-pub(crate) fn failure(error: impl Into<RepositoryError>) -> Failure {
+pub(crate) fn failure(error: impl Into<RepositoryError>) -> ApiError {
     let error = error.into();
     let code = match error {
-        RepositoryError::Refused(_) => FailureCode::Invalid,
-        RepositoryError::Missing(_) | RepositoryError::Corrupt(_) => FailureCode::Busy,
-        RepositoryError::Io(_) => FailureCode::Internal,
+        RepositoryError::Refused(_) => ApiErrorCode::Invalid,
+        RepositoryError::Missing(_) | RepositoryError::Corrupt(_) => ApiErrorCode::Busy,
+        RepositoryError::Io(_) => ApiErrorCode::Internal,
     };
-    Failure::new(code, error.to_string())
+    ApiError::new(code, error.to_string())
 }
 
 /// Runs `work`, which does not touch this master's repositories, where it may block.
 pub(crate) async fn blocking<T: Send + 'static>(
     work: impl FnOnce() -> Result<T, RepositoryError> + Send + 'static,
-) -> Result<T, Failure> {
+) -> Result<T, ApiError> {
     tokio::task::spawn_blocking(work).await.map_err(|error| failure(std::io::Error::from(error)))?.map_err(failure)
 }
 

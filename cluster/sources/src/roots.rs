@@ -9,7 +9,7 @@ use saltern_consensus::truth::Truth;
 use saltern_repository::folder::{Folder, Hashed, Scan};
 use saltern_repository::{MemoryRepository, layer};
 use saltern_wire::MasterId;
-use saltern_wire::api::{Failure, FailureCode};
+use saltern_wire::api::{ApiError, ApiErrorCode};
 use saltern_wire::environment::{Source, SourceKind};
 use saltern_wire::files::{Environment, TreeKind};
 use std::sync::Arc;
@@ -44,7 +44,7 @@ pub(crate) struct Watched {
 struct Attempt {
     scans: Vec<Scan>,
     at: Duration,
-    outcome: Result<Vec<Source>, Failure>,
+    outcome: Result<Vec<Source>, ApiError>,
 }
 
 impl Watched {
@@ -63,7 +63,7 @@ impl Watched {
     }
 
     /// Publishes the folders unless the truth has them as they are.
-    pub(crate) async fn update(&mut self, sources: &Sources) -> Result<(), Failure> {
+    pub(crate) async fn update(&mut self, sources: &Sources) -> Result<(), ApiError> {
         let seen = sources.of_kind(self.tree, &self.environment, SourceKind::Roots);
         self.require_own(sources, &seen)?;
         let scans = self.scan(sources).await?;
@@ -73,7 +73,7 @@ impl Watched {
                 Ok(published) if *published == seen && !sources.is_lost(self.tree, &self.environment).await => {
                     return Ok(());
                 }
-                Err(failure) if failure.code == FailureCode::Invalid && now < last.at + RETRY_AFTER => {
+                Err(failure) if failure.code == ApiErrorCode::Invalid && now < last.at + RETRY_AFTER => {
                     return Err(failure.clone());
                 }
                 Ok(_) | Err(_) => {}
@@ -87,7 +87,7 @@ impl Watched {
     }
 
     /// Fails if another master watches this environment. This master takes over from one that has left the cluster.
-    fn require_own(&self, sources: &Sources, seen: &[Source]) -> Result<(), Failure> {
+    fn require_own(&self, sources: &Sources, seen: &[Source]) -> Result<(), ApiError> {
         let mut watchers = seen.iter().filter_map(|source| source.master.as_ref());
         let other = watchers.find(|name| **name != self.master && member_id(sources.truth(), name).is_some());
         let Some(other) = other else { return Ok(()) };
@@ -98,7 +98,7 @@ impl Watched {
     }
 
     /// A volume that is not mounted must not take its files out of the environment.
-    fn require_mounted(&self, scans: &[Scan], seen: &[Source]) -> Result<(), Failure> {
+    fn require_mounted(&self, scans: &[Scan], seen: &[Source]) -> Result<(), ApiError> {
         let nothing = layer::from_files(&MemoryRepository::default(), &[]).map_err(invalid)?;
         let had_files = |name: &String| seen.iter().any(|source| source.name == *name && source.layer != nothing);
         let empty = self.folders.iter().zip(scans).filter(|(_, scan)| scan.is_empty());
@@ -108,7 +108,7 @@ impl Watched {
             .map_or(Ok(()), |name| Err(emptied(&name)))
     }
 
-    async fn scan(&mut self, sources: &Sources) -> Result<Vec<Scan>, Failure> {
+    async fn scan(&mut self, sources: &Sources) -> Result<Vec<Scan>, ApiError> {
         let (clock, folders) = (sources.truth().clock(), self.folders.clone());
         let began = clock.monotonic();
         let scans = blocking(move || folders.iter().map(Folder::scan).collect()).await;
@@ -117,7 +117,7 @@ impl Watched {
         scans
     }
 
-    async fn settle(&mut self, sources: &Sources, mut scans: Vec<Scan>) -> Result<Vec<Scan>, Failure> {
+    async fn settle(&mut self, sources: &Sources, mut scans: Vec<Scan>) -> Result<Vec<Scan>, ApiError> {
         for _ in 0..RESTLESS_SCANS_MAX {
             tokio::time::sleep(QUIET).await;
             let next = self.scan(sources).await?;
@@ -129,7 +129,7 @@ impl Watched {
         Err(invalid("its files keep changing: name logs and the like in file_ignore_glob"))
     }
 
-    async fn publish(&mut self, sources: &Sources, scans: &[Scan], seen: Vec<Source>) -> Result<Vec<Source>, Failure> {
+    async fn publish(&mut self, sources: &Sources, scans: &[Scan], seen: Vec<Source>) -> Result<Vec<Source>, ApiError> {
         let (tree, kind) = (self.tree, SourceKind::Roots);
         self.require_mounted(scans, &seen)?;
         if scans.iter().all(Scan::is_empty) {
@@ -157,7 +157,7 @@ impl Watched {
         Ok(layers)
     }
 
-    async fn store(&mut self, sources: &Sources, index: usize, scan: Scan) -> Result<Source, Failure> {
+    async fn store(&mut self, sources: &Sources, index: usize, scan: Scan) -> Result<Source, ApiError> {
         let (tree, kind) = (self.tree, SourceKind::Roots);
         let mut folder = self.folders[index].clone();
         if tree == TreeKind::Files {
@@ -178,7 +178,7 @@ impl Watched {
     }
 }
 
-fn emptied(what: &str) -> Failure {
+fn emptied(what: &str) -> ApiError {
     invalid(format!("{what} is empty: put its files back, or leave a file such as .keep in it"))
 }
 

@@ -5,7 +5,7 @@
 
 use crate::publish::{Sources, failure, git, invalid};
 use saltern_wire::access::{Actor, Role};
-use saltern_wire::api::{Failure, FailureCode};
+use saltern_wire::api::{ApiError, ApiErrorCode};
 use saltern_wire::files::TreeKind;
 use std::fs::File;
 use std::sync::Arc;
@@ -49,7 +49,7 @@ struct Share {
 
 impl<'a> Room<'a> {
     /// Measures the room of `actor`. `None` stands for the configured sources.
-    pub(crate) async fn of(sources: &'a Sources, tree: TreeKind, actor: Option<&Actor>) -> Result<Self, Failure> {
+    pub(crate) async fn of(sources: &'a Sources, tree: TreeKind, actor: Option<&Actor>) -> Result<Self, ApiError> {
         let capacity = sources.config.repository_bytes_max;
         let collections = sources.files.collections(tree);
         let size = sources.with(tree, |repository| repository.size_bytes()).await?;
@@ -68,7 +68,7 @@ impl<'a> Room<'a> {
     }
 
     /// Charges `bytes` that are about to be stored to the token, or refuses them if they exceed its share.
-    pub(crate) fn reserve(&self, bytes: u64) -> Result<(), Failure> {
+    pub(crate) fn reserve(&self, bytes: u64) -> Result<(), ApiError> {
         let Some(share) = &self.share else { return Ok(()) };
         let add = |used: u64| used.checked_add(bytes).filter(|sum| *sum <= share.bytes_max);
         let reserved = share.used_bytes.fetch_update(Ordering::Relaxed, Ordering::Relaxed, add);
@@ -83,20 +83,20 @@ impl<'a> Room<'a> {
     }
 
     /// Refuses `bytes` more if they exceed the room, or take the reserve of the disk, which the log needs.
-    pub(crate) fn require(&self, bytes: u64) -> Result<(), Failure> {
+    pub(crate) fn require(&self, bytes: u64) -> Result<(), ApiError> {
         if bytes > self.left_bytes {
             return Err(self.refuse());
         }
         let disk = self.sources.truth().space().room();
         if bytes > disk.free_bytes.saturating_sub(disk.reserve_bytes) {
             let message = format!("this master has no room for {bytes} bytes of files: free space on its disk");
-            return Err(Failure::new(FailureCode::Busy, message));
+            return Err(ApiError::new(ApiErrorCode::Busy, message));
         }
         Ok(())
     }
 
     /// Copies `body` into a file without a name.
-    pub(crate) async fn spool(&self, mut body: impl AsyncRead + Unpin) -> Result<File, Failure> {
+    pub(crate) async fn spool(&self, mut body: impl AsyncRead + Unpin) -> Result<File, ApiError> {
         let mut file = tokio::fs::File::from_std(tempfile::tempfile_in(&self.sources.data_dir).map_err(failure)?);
         let mut size = 0;
         loop {
@@ -124,7 +124,7 @@ impl<'a> Room<'a> {
     }
 
     /// Says what is full, and has garbage collected, which may be all that is in the way.
-    fn refuse(&self) -> Failure {
+    fn refuse(&self) -> ApiError {
         let Self { sources, tree, .. } = *self;
         sources.files.request_collection(tree);
 
@@ -156,7 +156,7 @@ fn left_of_share(capacity: u64, size: u64, used: u64) -> u64 {
 }
 
 /// The bytes on this master's disk that only the revisions of the token `name` need.
-async fn measure(sources: &Sources, tree: TreeKind, name: &str) -> Result<u64, Failure> {
+async fn measure(sources: &Sources, tree: TreeKind, name: &str) -> Result<u64, ApiError> {
     let name = saltern_wire::audit::words(name);
     let mut own = Vec::new();
     let mut others = Vec::new();
@@ -170,7 +170,7 @@ async fn measure(sources: &Sources, tree: TreeKind, name: &str) -> Result<u64, F
 }
 
 /// The next `bytes` of `body`; fewer at its end.
-pub(crate) async fn read_part(body: impl AsyncRead + Unpin, bytes: u64) -> Result<Vec<u8>, Failure> {
+pub(crate) async fn read_part(body: impl AsyncRead + Unpin, bytes: u64) -> Result<Vec<u8>, ApiError> {
     let mut part = Vec::new();
     match tokio::time::timeout(PART_WITHIN, body.take(bytes).read_to_end(&mut part)).await {
         Ok(Ok(_)) => Ok(part),

@@ -3,7 +3,7 @@
 use crate::publish::{Change, Pusher, Sources, failure, git, invalid};
 use crate::spool::Room;
 use saltern_repository::{RepositoryError, layer};
-use saltern_wire::api::Failure;
+use saltern_wire::api::ApiError;
 use saltern_wire::api::files::{PushNeeds, PushOffer, Pushed};
 use saltern_wire::environment::{Source, SourceKind};
 use saltern_wire::files::{Environment, ObjectId, Root, TreeKind};
@@ -31,7 +31,7 @@ pub struct Upload {
 }
 
 /// Says which objects a push has to bring.
-pub async fn needs(sources: &Sources, pusher: &Pusher, offer: PushOffer) -> Result<PushNeeds, Failure> {
+pub async fn needs(sources: &Sources, pusher: &Pusher, offer: PushOffer) -> Result<PushNeeds, ApiError> {
     let PushOffer { tree, environment, ids } = offer;
     permit(sources, pusher, tree, &environment).await?;
     let replaces = sources.of_kind(tree, &environment, SourceKind::Folder).first().map(|source| source.layer);
@@ -46,7 +46,7 @@ pub async fn receive(
     pusher: &Pusher,
     upload: Upload,
     body: impl AsyncRead + Unpin,
-) -> Result<Pushed, Failure> {
+) -> Result<Pushed, ApiError> {
     let Upload { tree, environment, root, count, replaces, subject } = upload;
     let forced = permit(sources, pusher, tree, &environment).await?;
     if count as usize > OBJECTS_MAX {
@@ -88,7 +88,7 @@ async fn permit(
     pusher: &Pusher,
     tree: TreeKind,
     environment: &Environment,
-) -> Result<bool, Failure> {
+) -> Result<bool, ApiError> {
     sources.permit(pusher, tree, environment, false).await?;
     sources.confirm().await?;
     let current = sources.current(tree, environment);

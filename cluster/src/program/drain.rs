@@ -1,12 +1,12 @@
 //! `saltern-master drain` and `undrain`: ask the master that runs on this machine, through its socket.
 
-use super::Failed;
+use super::MasterCliError;
 use bytes::Bytes;
 use http_body_util::{BodyExt, Full, Limited};
 use hyper_util::rt::TokioIo;
 use saltern_members::config::Config;
 use saltern_wire::api::member::{MemberAnswer, MemberChange, MemberRequest};
-use saltern_wire::api::{Answer, Failure, FailureBody};
+use saltern_wire::api::{Answer, ApiError, ApiErrorBody};
 use saltern_wire::limits::API_BODY_BYTES_MAX;
 use serde::Serialize;
 use serde::de::DeserializeOwned;
@@ -36,7 +36,7 @@ pub enum DrainError {
     },
     /// It said no.
     #[error("{0}")]
-    Refused(Failure),
+    Refused(ApiError),
     /// It takes longer than was allowed.
     #[error("after {seconds} s it is not done: {waits_for}. It goes on; ask again, or see `saltern cluster status`")]
     Late {
@@ -59,7 +59,7 @@ impl DrainError {
 }
 
 /// Moves the minions and the leadership of this machine's master away, at most `within`, and ends it unless it is to `stay`.
-pub async fn drain(config: &Config, stay: bool, within: Duration) -> Result<(), Failed> {
+pub async fn drain(config: &Config, stay: bool, within: Duration) -> Result<(), MasterCliError> {
     let api = LocalApi { socket: &config.socket };
     let mut answer = api.change(config, MemberChange::Drain, false).await?;
     for step in &answer.plan.steps {
@@ -101,7 +101,7 @@ pub async fn drain(config: &Config, stay: bool, within: Duration) -> Result<(), 
 }
 
 /// Lets this machine's master take minions again.
-pub async fn undrain(config: &Config) -> Result<(), Failed> {
+pub async fn undrain(config: &Config) -> Result<(), MasterCliError> {
     let answer = LocalApi { socket: &config.socket }.change(config, MemberChange::Undrain, false).await?;
     match answer.plan.steps.first() {
         Some(step) => println!("{step}"),
@@ -129,8 +129,8 @@ impl LocalApi<'_> {
         if let Ok(Answer { value, .. }) = serde_json::from_slice::<Answer<T>>(&bytes) {
             return Ok(value);
         }
-        match serde_json::from_slice::<FailureBody>(&bytes) {
-            Ok(FailureBody { error }) => Err(DrainError::Refused(error)),
+        match serde_json::from_slice::<ApiErrorBody>(&bytes) {
+            Ok(ApiErrorBody { error }) => Err(DrainError::Refused(error)),
             Err(error) => {
                 Err(unreached(format!("it answers with something else ({error}); is it of the same version?")))
             }

@@ -132,7 +132,7 @@ impl MasterCommand {
 
 /// Why a command failed, with its exit code.
 #[derive(Debug, thiserror::Error)]
-enum Failed {
+enum MasterCliError {
     #[error(transparent)]
     Config(#[from] ConfigError),
     #[error(transparent)]
@@ -194,7 +194,7 @@ enum Failed {
     Core(String),
 }
 
-impl Failed {
+impl MasterCliError {
     fn exit_code(&self) -> u8 {
         match self {
             Self::Config(error) => error.exit_code(),
@@ -242,14 +242,14 @@ pub async fn main_beside(arguments: Arguments, beside: impl FnOnce(&Node)) -> u8
     }
 }
 
-async fn carry_out(arguments: Arguments, beside: impl FnOnce(&Node)) -> Result<u8, Failed> {
+async fn carry_out(arguments: Arguments, beside: impl FnOnce(&Node)) -> Result<u8, MasterCliError> {
     if let MasterCommand::Thaw { parent, after_ms } = arguments.command {
         let thawed = saltern_members::drill::down::thaw(parent, std::time::Duration::from_millis(after_ms)).await;
-        return thawed.map(|()| 0).map_err(|error| Failed::Core(format!("process {parent} cannot be thawed: {error}")));
+        return thawed.map(|()| 0).map_err(|error| MasterCliError::Core(format!("process {parent} cannot be thawed: {error}")));
     }
     let uname = rustix::system::uname();
     let config = Config::load(&arguments.flags, std::env::vars(), &uname.nodename().to_string_lossy())?;
-    let not_run = |source| Failed::Owner { folder: config.data_dir.display().to_string(), source };
+    let not_run = |source| MasterCliError::Owner { folder: config.data_dir.display().to_string(), source };
     if arguments.inputs_on_stdin {
         let inputs = Inputs::receive(std::io::stdin()).map_err(not_run)?;
         return work(arguments, config, inputs, beside).await;
@@ -275,7 +275,7 @@ async fn carry_out(arguments: Arguments, beside: impl FnOnce(&Node)) -> Result<u
 }
 
 /// Opens what a command needs from outside the data folder, with the rights of its caller.
-fn open_inputs(command: &MasterCommand, config: &Config) -> Result<Inputs, Failed> {
+fn open_inputs(command: &MasterCommand, config: &Config) -> Result<Inputs, MasterCliError> {
     let root_key = match command {
         MasterCommand::Restore(arguments) => return arguments.open(),
         MasterCommand::Init(new) => Some(new.create(config)?),
@@ -294,13 +294,13 @@ fn open_inputs(command: &MasterCommand, config: &Config) -> Result<Inputs, Faile
 }
 
 /// The join token, from standard input if that is no terminal; one that was `shown` on the command line is refused.
-fn join_token(shown: Option<String>) -> Result<Zeroizing<String>, Failed> {
+fn join_token(shown: Option<String>) -> Result<Zeroizing<String>, MasterCliError> {
     if shown.is_some() {
         let cause = "every user of this machine sees a token on the command line: make another one, and pipe it in \
                      (saltern cluster join-token | saltern-master join)";
-        return Err(Failed::JoinToken(cause.into()));
+        return Err(MasterCliError::JoinToken(cause.into()));
     }
-    let unread = |error: std::io::Error| Failed::JoinToken(format!("no token: {error}"));
+    let unread = |error: std::io::Error| MasterCliError::JoinToken(format!("no token: {error}"));
     if std::io::stdin().is_terminal() {
         return ask_secret("Join token: ").map_err(unread);
     }
@@ -309,10 +309,10 @@ fn join_token(shown: Option<String>) -> Result<Zeroizing<String>, Failed> {
     Ok(Zeroizing::new(line.trim().to_owned()))
 }
 
-async fn work(arguments: Arguments, config: Config, inputs: Inputs, beside: impl FnOnce(&Node)) -> Result<u8, Failed> {
+async fn work(arguments: Arguments, config: Config, inputs: Inputs, beside: impl FnOnce(&Node)) -> Result<u8, MasterCliError> {
     match arguments.command {
         MasterCommand::Init(arguments) => {
-            let root_key = inputs.root_key.ok_or(Failed::NoInput("root key"))?;
+            let root_key = inputs.root_key.ok_or(MasterCliError::NoInput("root key"))?;
             let founded = founding::init(&config, root_key, &SystemDisk, &SystemEntropy, &SystemClock::new())?;
             println!("{founded}\n\n{}", arguments.advice());
             Ok(0)
@@ -358,8 +358,8 @@ async fn work(arguments: Arguments, config: Config, inputs: Inputs, beside: impl
             let _claim = Claim::take(&config.data_dir)?;
             let folder = config.data_dir.clone();
             let looked = tokio::task::spawn_blocking(move || check::look(&folder)).await;
-            let report = looked.map_err(|error| Failed::Core(format!("the check ended early: {error}")))?;
-            let report = report.map_err(Failed::Unchecked)?;
+            let report = looked.map_err(|error| MasterCliError::Core(format!("the check ended early: {error}")))?;
+            let report = report.map_err(MasterCliError::Unchecked)?;
             print!("{}", check::render(&report, &config.data_dir, output, &arguments.flags.with_command("rejoin")));
             Ok(check::exit_code(&report))
         }
@@ -376,8 +376,8 @@ mod tests {
         let cause = "IO error: No space left on device".to_owned();
         let opening = StoreError::Full { doing: "opening the database", path: "/d".into(), cause };
         let replaying = GroupError::Stopped(opening.to_string());
-        assert_eq!(Failed::Start(opening.into()).exit_code(), EXIT_DISK);
-        assert_eq!(Failed::Start(replaying.into()).exit_code(), EXIT_DISK);
-        assert_eq!(Failed::Start(StoreError::Locked { path: "/d".into() }.into()).exit_code(), 78);
+        assert_eq!(MasterCliError::Start(opening.into()).exit_code(), EXIT_DISK);
+        assert_eq!(MasterCliError::Start(replaying.into()).exit_code(), EXIT_DISK);
+        assert_eq!(MasterCliError::Start(StoreError::Locked { path: "/d".into() }.into()).exit_code(), 78);
     }
 }

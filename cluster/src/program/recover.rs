@@ -1,6 +1,6 @@
 //! `saltern-master recover plan` and `apply`.
 
-use super::Failed;
+use super::MasterCliError;
 use super::owner::Inputs;
 use super::root_key::HeldRootKey;
 use saltern_members::config::Config;
@@ -49,7 +49,7 @@ fn copy_of_repositories(text: &str) -> Result<PathBuf, &'static str> {
 }
 
 /// Carries out a step.
-pub async fn run(config: Config, command: RecoverCommand, inputs: Inputs) -> Result<u8, Failed> {
+pub async fn run(config: Config, command: RecoverCommand, inputs: Inputs) -> Result<u8, MasterCliError> {
     let work = move || {
         let engine: Arc<dyn Engine> = Arc::new(RocksEngine);
         match command {
@@ -63,15 +63,15 @@ pub async fn run(config: Config, command: RecoverCommand, inputs: Inputs) -> Res
                 Ok(text)
             }
             RecoverCommand::Apply { confirm, repositories, .. } => {
-                let root_key = inputs.root_key.ok_or(Failed::NoInput("root key"))?.key;
+                let root_key = inputs.root_key.ok_or(MasterCliError::NoInput("root key"))?.key;
                 let edges = (&SystemDisk as _, &SystemEntropy as _, &SystemClock::new() as _);
                 Ok(apply(&config, confirm, root_key, &repositories, &engine, edges)?.to_string())
             }
         }
     };
     let done = tokio::task::spawn_blocking(work).await;
-    let text: Result<String, Failed> =
-        done.map_err(|error| Failed::Core(format!("the command ended early: {error}")))?;
+    let text: Result<String, MasterCliError> =
+        done.map_err(|error| MasterCliError::Core(format!("the command ended early: {error}")))?;
     println!("{}", text?);
     Ok(0)
 }

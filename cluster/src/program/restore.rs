@@ -1,6 +1,6 @@
 //! `saltern-master restore`: arguments, the root key, and the work on a thread of its own.
 
-use super::Failed;
+use super::MasterCliError;
 use super::owner::Inputs;
 use super::root_key::HeldRootKey;
 use saltern_members::backup::restore::{RestoreError, RestoreRequest, restore};
@@ -38,7 +38,7 @@ pub struct RestoreArguments {
 
 impl RestoreArguments {
     /// Opens the root key and the archive.
-    pub fn open(&self) -> Result<Inputs, Failed> {
+    pub fn open(&self) -> Result<Inputs, MasterCliError> {
         let passphrase_file = self.passphrase_file.clone();
         let held = self.root_key.clone().map(|root_key| HeldRootKey { root_key, passphrase_file });
         let root_key = held.map(|held| held.open()).transpose()?;
@@ -48,16 +48,16 @@ impl RestoreArguments {
 }
 
 /// Restores and says what was restored.
-pub async fn run(config: Config, arguments: RestoreArguments, inputs: Inputs) -> Result<u8, Failed> {
+pub async fn run(config: Config, arguments: RestoreArguments, inputs: Inputs) -> Result<u8, MasterCliError> {
     let RestoreArguments { archive, succeeds, generation, .. } = arguments;
-    let (file, root_key) = (inputs.archive.ok_or(Failed::NoInput("archive"))?, inputs.root_key.map(|root| root.key));
+    let (file, root_key) = (inputs.archive.ok_or(MasterCliError::NoInput("archive"))?, inputs.root_key.map(|root| root.key));
     let request = RestoreRequest { archive, file, root_key, succeeds, generation };
     let work = move || {
         let engine: Arc<dyn Engine> = Arc::new(RocksEngine);
         restore(&config, &request, &engine, (&SystemDisk, &SystemEntropy, &SystemClock::new()))
     };
     let restored = tokio::task::spawn_blocking(work).await;
-    let restored = restored.map_err(|error| Failed::Core(format!("the restore ended early: {error}")))?;
+    let restored = restored.map_err(|error| MasterCliError::Core(format!("the restore ended early: {error}")))?;
     println!("{}", restored?);
     Ok(0)
 }

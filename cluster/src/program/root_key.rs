@@ -1,6 +1,6 @@
 //! The root key on the command line: its file and its passphrase, and how a majority of the masters writes it anew.
 
-use super::Failed;
+use super::MasterCliError;
 use saltern_consensus::ca::root_key::{FILE_BYTES_MAX, RootKey};
 use saltern_consensus::pki::Credentials;
 use saltern_consensus::pki::credentials::MASTER_FILE;
@@ -66,7 +66,7 @@ pub enum RootKeyCommand {
 
 impl NewRootKey {
     /// Draws the root key of a new cluster and writes it there, before anything of the data folder is written.
-    pub fn create(&self, config: &Config) -> Result<RootKey, Failed> {
+    pub fn create(&self, config: &Config) -> Result<RootKey, MasterCliError> {
         self.require_elsewhere(&config.data_dir)?;
         let passphrase = passphrase(self.passphrase_file.as_deref(), Asked::New)?;
         founding::require_vacant(&SystemDisk, &config.data_dir)?;
@@ -94,7 +94,7 @@ impl NewRootKey {
     }
 
     /// The safe is not the folder whose loss it is there for.
-    fn require_elsewhere(&self, data_dir: &Path) -> Result<(), Failed> {
+    fn require_elsewhere(&self, data_dir: &Path) -> Result<(), MasterCliError> {
         let folder = |path: &Path| {
             let path = std::path::absolute(path).unwrap_or_else(|_| path.into());
             path.canonicalize().unwrap_or(path)
@@ -104,7 +104,7 @@ impl NewRootKey {
             let file = self.root_key.display();
             let cause =
                 format!("{file} is in the data folder of this master: a copy of that disk would control the cluster");
-            return Err(Failed::RootKey(cause));
+            return Err(MasterCliError::RootKey(cause));
         }
         Ok(())
     }
@@ -130,11 +130,11 @@ impl NewRootKey {
 
 impl HeldRootKey {
     /// Opens it.
-    pub fn open(&self) -> Result<RootKey, Failed> {
+    pub fn open(&self) -> Result<RootKey, MasterCliError> {
         let refuse =
-            |cause: String| Failed::RootKey(format!("{}: {cause}; nothing was written", self.root_key.display()));
+            |cause: String| MasterCliError::RootKey(format!("{}: {cause}; nothing was written", self.root_key.display()));
         let read =
-            SystemDisk.read(&self.root_key, FILE_BYTES_MAX).map_err(|error| Failed::RootKey(error.to_string()))?;
+            SystemDisk.read(&self.root_key, FILE_BYTES_MAX).map_err(|error| MasterCliError::RootKey(error.to_string()))?;
         let text = String::from_utf8(read.ok_or_else(|| refuse("there is no such file".into()))?);
         let text = text.map_err(|_| refuse("it is not text".into()))?;
         let passphrase = passphrase(self.passphrase_file.as_deref(), Asked::Held)?;
@@ -143,12 +143,12 @@ impl HeldRootKey {
 }
 
 /// Carries out a verb. Gives what the operator reads.
-pub fn run(config: &Config, command: &RootKeyCommand) -> Result<String, Failed> {
+pub fn run(config: &Config, command: &RootKeyCommand) -> Result<String, MasterCliError> {
     let credentials = Credentials::load(&SystemDisk, &config.data_dir)?;
     match command {
         RootKeyCommand::Part => {
             let (number, share) = credentials.shares.newest().ok_or_else(|| {
-                Failed::RootKey("this master holds no part of the root key: it does not vote, or not yet".into())
+                MasterCliError::RootKey("this master holds no part of the root key: it does not vote, or not yet".into())
             })?;
             Ok(format!("{PART} {number} {} {}", credentials.master, hex::encode(share.as_slice())))
         }
@@ -160,16 +160,16 @@ pub fn run(config: &Config, command: &RootKeyCommand) -> Result<String, Failed> 
                 .lock()
                 .take(TEXT_BYTES_MAX)
                 .read_to_string(&mut text)
-                .map_err(|error| Failed::RootKey(error.to_string()))?;
-            let key = combine(&text).map_err(Failed::RootKey)?;
+                .map_err(|error| MasterCliError::RootKey(error.to_string()))?;
+            let key = combine(&text).map_err(MasterCliError::RootKey)?;
             if key.public_key() != credentials.ca {
                 let cause = "these parts do not make up the root key: bring those of a majority of the voters, all printed while no \
                              master came or went";
-                return Err(Failed::RootKey(cause.into()));
+                return Err(MasterCliError::RootKey(cause.into()));
             }
             let root_key = RootKey { cluster: credentials.cluster, key };
             new.write(&root_key, &passphrase)
-                .map_err(|cause| Failed::RootKey(format!("{}: {cause}", new.root_key.display())))?;
+                .map_err(|cause| MasterCliError::RootKey(format!("{}: {cause}", new.root_key.display())))?;
             Ok(new.advice())
         }
     }
@@ -211,17 +211,17 @@ enum Asked {
 }
 
 /// The passphrase: from a file, from standard input if that is no terminal, or from the person at the terminal.
-fn passphrase(file: Option<&Path>, asked: Asked) -> Result<Zeroizing<String>, Failed> {
+fn passphrase(file: Option<&Path>, asked: Asked) -> Result<Zeroizing<String>, MasterCliError> {
     let trimmed = |text: &str| Zeroizing::new(text.trim_end_matches(['\n', '\r']).to_owned());
     if let Some(path) = file {
-        let refuse = |cause: String| Failed::Passphrase(format!("{}: {cause}", path.display()));
+        let refuse = |cause: String| MasterCliError::Passphrase(format!("{}: {cause}", path.display()));
         let bytes = SystemDisk.read(path, TEXT_BYTES_MAX).map_err(|error| refuse(error.to_string()))?;
         let text = String::from_utf8(bytes.ok_or_else(|| refuse("there is no such file".into()))?);
         let text = Zeroizing::new(text.map_err(|_| refuse("it is not text".into()))?);
         return Ok(trimmed(&text));
     }
     let missing =
-        |error: io::Error| Failed::Passphrase(format!("no passphrase: {error}; give one with --passphrase-file"));
+        |error: io::Error| MasterCliError::Passphrase(format!("no passphrase: {error}; give one with --passphrase-file"));
     if asked != Asked::Beside && !io::stdin().is_terminal() {
         let mut line = Zeroizing::new(String::new());
         io::stdin().lock().take(TEXT_BYTES_MAX).read_line(&mut line).map_err(missing)?;
@@ -232,7 +232,7 @@ fn passphrase(file: Option<&Path>, asked: Asked) -> Result<Zeroizing<String>, Fa
     }
     let given = ask_secret("Passphrase for the root key (12 bytes or more): ").map_err(missing)?;
     if *ask_secret("The same again: ").map_err(missing)? != *given {
-        return Err(Failed::Passphrase("the two passphrases differ: nothing was written".into()));
+        return Err(MasterCliError::Passphrase("the two passphrases differ: nothing was written".into()));
     }
     Ok(given)
 }

@@ -1,6 +1,6 @@
 //! `saltern-master run`: starts a master, serves, and shuts it down.
 
-use super::{Failed, capacity, enrolled, full_disk, logging, watchdog};
+use super::{MasterCliError, capacity, enrolled, full_disk, logging, watchdog};
 use crate::isolation::Isolation;
 use saltern_api::routes::{Api, Gate};
 use saltern_consensus::mesh::Mesh;
@@ -15,7 +15,7 @@ use saltern_members::config::Config;
 use saltern_members::drill::{Drill, GuardedClock, GuardedMesh, GuardedTransport, down};
 use saltern_members::founding;
 use saltern_members::membership::{removed, wiped};
-use saltern_members::node::{DiskWatch, Edges, Failure, Node, NodeConfig, bind_address, removed_words};
+use saltern_members::node::{DiskWatch, Edges, NodeError, Node, NodeConfig, bind_address, removed_words};
 use saltern_members::regions::duty;
 use saltern_pubsub::clock::{SystemClock, SystemEntropy};
 use saltern_pubsub::disk::SystemDisk;
@@ -44,14 +44,14 @@ fn end_on_panic() {
 
 /// Runs a master until it is asked to stop or cannot go on. `remedy` is what brings it back if its data cannot be trusted;
 /// `beside` begins once it runs.
-pub async fn run(config: Config, remedy: &str, beside: impl FnOnce(&Node)) -> Result<(), Failed> {
+pub async fn run(config: Config, remedy: &str, beside: impl FnOnce(&Node)) -> Result<(), MasterCliError> {
     logging::start(&config);
     end_on_panic();
-    saltern_pubsub::signals::log_user_signals().map_err(Failed::Signals)?;
+    saltern_pubsub::signals::log_user_signals().map_err(MasterCliError::Signals)?;
     let credentials = Arc::new(Credentials::load(&SystemDisk, &config.data_dir)?);
     let doubted = Quarantine::read(&SystemDisk, &config.data_dir);
     let path = || config.data_dir.join(QUARANTINE_FILE).display().to_string();
-    if let Some(quarantine) = doubted.map_err(|source| Failed::File { path: path(), source })? {
+    if let Some(quarantine) = doubted.map_err(|source| MasterCliError::File { path: path(), source })? {
         let cause = format!("{} (since {})", quarantine.cause, quarantine.since);
         return Err(take_no_part(&config, &credentials, &cause, remedy).await);
     }
@@ -67,13 +67,13 @@ pub async fn run(config: Config, remedy: &str, beside: impl FnOnce(&Node)) -> Re
         TlsMesh::of(&credentials)?.from_interface(config.interface).with_congestion(config.tcp_congestion.clone()),
     ));
     if let Some(directory) = removed::look(&credentials, &mesh).await {
-        return Err(Failed::Removed(removed_words(&credentials, directory.generation, directory.version)));
+        return Err(MasterCliError::Removed(removed_words(&credentials, directory.generation, directory.version)));
     }
     if let Some(cause) = wiped::look(&config.data_dir, &credentials, &mesh, founding.is_some()).await {
         return Err(quarantine(&config, &credentials, &cause, remedy).await);
     }
     let isolation =
-        Isolation::start().map_err(|error| Failed::Core(format!("it cannot start its threads: {error}")))?;
+        Isolation::start().map_err(|error| MasterCliError::Core(format!("it cannot start its threads: {error}")))?;
     let drill = Drill::new(Arc::new(SystemClock::new()));
     let (edges, gate) = edges(&config, &credentials, limits, &isolation, &drill)?;
     // The API's addresses are taken first: a second master with the same configuration ends here, before it touches a log.
@@ -91,7 +91,7 @@ pub async fn run(config: Config, remedy: &str, beside: impl FnOnce(&Node)) -> Re
     founding::settle(&SystemDisk, &config.data_dir)?;
     let unix = saltern_api::http::bind_unix(&config.socket).await?;
     let token = founding::api_token(&SystemDisk, &config.api_token_file);
-    let token = token.map_err(|source| Failed::File { path: config.api_token_file.display().to_string(), source })?;
+    let token = token.map_err(|source| MasterCliError::File { path: config.api_token_file.display().to_string(), source })?;
     let schedule = config.backup.clone().map(|plan| BackupSchedule::start(plan, &node));
     for destination in config.audit_copies.clone() {
         let copy = destination.run(node.truth.clone(), Arc::clone(&node.io.disk), node.data_dir().into());
@@ -101,7 +101,7 @@ pub async fn run(config: Config, remedy: &str, beside: impl FnOnce(&Node)) -> Re
     let page = page::certificate(&SystemDisk, &config.data_dir, &page_hosts(&config))?;
     saltern_api::server::serve(&api, unix, tcp, config.tcp_congestion.clone(), page, &node)?;
     beside(&node);
-    let mut stop_signals = StopSignals::listen().map_err(Failed::Signals)?;
+    let mut stop_signals = StopSignals::listen().map_err(MasterCliError::Signals)?;
     // Outside systemd this does nothing.
     let _ = sd_notify::notify(&[sd_notify::NotifyState::Ready]);
     let failure = tokio::select! {
@@ -120,7 +120,7 @@ pub async fn run(config: Config, remedy: &str, beside: impl FnOnce(&Node)) -> Re
         never = capacity::follow(&node.truth, config.minions_max) => match never {},
     };
     drop(api);
-    if let Some(Failure::Disk(cause) | Failure::Core(cause)) = &failure
+    if let Some(NodeError::Disk(cause) | NodeError::Core(cause)) = &failure
         && StoreError::says_full(cause)
     {
         tracing::warn!("a write met a full disk: this master starts anew by itself");
@@ -141,19 +141,19 @@ pub async fn run(config: Config, remedy: &str, beside: impl FnOnce(&Node)) -> Re
     match failure {
         None if drill.is_to_start_anew() => Err(start_anew()),
         None => Ok(()),
-        Some(Failure::Core(cause)) => {
+        Some(NodeError::Core(cause)) => {
             // The core says that storage failed; the disk says why.
             require_writable(&config.data_dir)?;
-            Err(Failed::Core(format!("this master cannot go on: {cause}")))
+            Err(MasterCliError::Core(format!("this master cannot go on: {cause}")))
         }
-        Some(Failure::Newer(cause)) => Err(Failed::Newer(cause)),
-        Some(Failure::Disk(cause)) => {
+        Some(NodeError::Newer(cause)) => Err(MasterCliError::Newer(cause)),
+        Some(NodeError::Disk(cause)) => {
             // What the store says of the write is exact, what the disk says now is easier to act on.
             require_writable(&config.data_dir)?;
-            Err(Failed::Write { folder: config.data_dir.display().to_string(), cause })
+            Err(MasterCliError::Write { folder: config.data_dir.display().to_string(), cause })
         }
-        Some(Failure::Removed(cause)) => Err(Failed::Removed(cause)),
-        Some(Failure::Corrupt(cause)) => Err(quarantine(&config, &credentials, &cause, remedy).await),
+        Some(NodeError::Removed(cause)) => Err(MasterCliError::Removed(cause)),
+        Some(NodeError::Corrupt(cause)) => Err(quarantine(&config, &credentials, &cause, remedy).await),
     }
 }
 
@@ -181,13 +181,13 @@ fn page_hosts(config: &Config) -> Vec<String> {
 
 /// Puts a new process in the place of this one: the same program, arguments, environment and process id, so that the
 /// supervisor notices nothing. Everything that was open is closed by it. Returns only if that fails.
-fn start_anew() -> Failed {
+fn start_anew() -> MasterCliError {
     let error = down::exec_again(None);
-    Failed::Core(format!("this master stopped in order to start anew, and does not start again by itself: {error}"))
+    MasterCliError::Core(format!("this master stopped in order to start anew, and does not start again by itself: {error}"))
 }
 
 /// Notes durably that this master's data cannot be trusted, once nothing of it runs any more.
-async fn quarantine(config: &Config, credentials: &Credentials, cause: &str, remedy: &str) -> Failed {
+async fn quarantine(config: &Config, credentials: &Credentials, cause: &str, remedy: &str) -> MasterCliError {
     let quarantine = Quarantine {
         master: credentials.master,
         name: credentials.name.clone(),
@@ -202,7 +202,7 @@ async fn quarantine(config: &Config, credentials: &Credentials, cause: &str, rem
 }
 
 /// Tells the log, systemd and the other masters, and gives what this process ends with.
-async fn take_no_part(config: &Config, credentials: &Credentials, cause: &str, remedy: &str) -> Failed {
+async fn take_no_part(config: &Config, credentials: &Credentials, cause: &str, remedy: &str) -> MasterCliError {
     tracing::error!(master = %credentials.master, cause, remedy, "this master is quarantined and takes no part");
     let status = format!("quarantined: {cause}; run `{remedy}`");
     // Outside systemd this does nothing.
@@ -219,11 +219,11 @@ async fn take_no_part(config: &Config, credentials: &Credentials, cause: &str, r
         (Err(error), _) => tracing::warn!(%error, "the other masters cannot be told"),
         (_, Err(error)) => tracing::warn!(%error, "the other masters cannot be told"),
     }
-    Failed::Quarantined { cause: cause.into(), remedy: remedy.into() }
+    MasterCliError::Quarantined { cause: cause.into(), remedy: remedy.into() }
 }
 
 /// What the gates let through: what the operator asked for, if the system gives it, or as much as it gives.
-fn gate_limits(config: &Config) -> Result<GateLimits, Failed> {
+fn gate_limits(config: &Config) -> Result<GateLimits, MasterCliError> {
     let room = Room::read();
     let mut limits = GateLimits::default();
     if let Some(minions) = config.minions_max {
@@ -245,12 +245,12 @@ fn edges(
     limits: GateLimits,
     isolation: &Isolation,
     drill: &Drill,
-) -> Result<(Edges, Gate), Failed> {
+) -> Result<(Edges, Gate), MasterCliError> {
     let mesh =
         TlsMesh::of(credentials)?.from_interface(config.interface).with_congestion(config.tcp_congestion.clone());
     let connections_max = u64::try_from(limits.connections_max).unwrap_or(u64::MAX);
     let transport = ZmqTransport::new(limits)
-        .map_err(|source| Failed::File { path: std::env::temp_dir().display().to_string(), source })?;
+        .map_err(|source| MasterCliError::File { path: std::env::temp_dir().display().to_string(), source })?;
     let gate = Gate { counters: transport.counters(), violations: transport.violations() };
     let entropy = Arc::new(SystemEntropy);
     let transport = Arc::new(GuardedTransport::new(Arc::new(transport), drill.clone()));

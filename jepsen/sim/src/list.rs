@@ -3,7 +3,7 @@
 use saltern_fileserver::Files;
 use saltern_repository::{Repository, RepositoryError, View, layer};
 use saltern_wire::Revision;
-use saltern_wire::api::{Failure, FailureCode};
+use saltern_wire::api::{ApiError, ApiErrorCode};
 use saltern_wire::environment::{Advance, Source, SourceKind};
 use saltern_wire::files::{Environment, ObjectId, TreeKind};
 use std::sync::Arc;
@@ -26,7 +26,7 @@ pub fn read(repository: Arc<dyn Repository>, commit: ObjectId) -> Result<Vec<u64
 }
 
 /// Makes a revision of the current list and `number`. `Internal` if the current one is half a tree.
-pub async fn append(files: &Files, number: u64) -> Result<Revision, Failure> {
+pub async fn append(files: &Files, number: u64) -> Result<Revision, ApiError> {
     let (tree, environment) = (TreeKind::Files, Environment::base());
     let current = files.truth().tables().environment(tree, &environment).map(|record| record.current);
     let (before, previous) = current.map(|current| (current.commit, current.version)).unzip();
@@ -42,8 +42,8 @@ pub async fn append(files: &Files, number: u64) -> Result<Revision, Failure> {
         layer::from_files(&**repository, &[(COPIES[0], first.as_bytes()), (COPIES[1], second.as_bytes())])
     });
     let commit = written.await.map_err(|error| {
-        let code = if matches!(error, RepositoryError::Refused(_)) { FailureCode::Internal } else { FailureCode::Busy };
-        Failure::new(code, error.to_string())
+        let code = if matches!(error, RepositoryError::Refused(_)) { ApiErrorCode::Internal } else { ApiErrorCode::Busy };
+        ApiError::new(code, error.to_string())
     })?;
     let sources = vec![Source {
         kind: SourceKind::Folder,

@@ -5,7 +5,7 @@
 
 use saltern_minion::executor::Work;
 use saltern_minion::masters::{Masters, Pending, Relay, Request, Response};
-use saltern_minion::modules::{self, Context, Failure, Outcomes};
+use saltern_minion::modules::{self, Context, FunctionError, Outcomes};
 use saltern_minion::states::{Engine, Site};
 use saltern_wire::io::Clock;
 use saltern_wire::job::Outcome;
@@ -49,7 +49,7 @@ pub async fn run(work: Work, context: Context, relay: Relay) -> Outcome {
     let ((tell, turns), function) = (mpsc::channel(), work.function.clone());
     std::thread::spawn(move || drop(tell.send(Turn::Ended(call(work, context, Lockstep(tell.clone()))))));
     loop {
-        let turn = turns.recv().unwrap_or_else(|_| Turn::Ended(Err(Failure::Failed("the engine panicked".into()))));
+        let turn = turns.recv().unwrap_or_else(|_| Turn::Ended(Err(FunctionError::Failed("the engine panicked".into()))));
         let (request, reply) = match turn {
             Turn::Asks(request, reply) => (request, reply),
             Turn::Ended(result) => return modules::outcome(&function, result, 0),
@@ -62,7 +62,7 @@ pub async fn run(work: Work, context: Context, relay: Relay) -> Outcome {
 }
 
 fn call(mut work: Work, context: Context, masters: Lockstep) -> Outcomes {
-    let root = tempfile::tempdir().map_err(|error| Failure::Failed(error.to_string()))?;
+    let root = tempfile::tempdir().map_err(|error| FunctionError::Failed(error.to_string()))?;
     let site = Site {
         data_dir: root.path().join("data"),
         root: root.path().into(),

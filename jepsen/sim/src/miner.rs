@@ -9,7 +9,7 @@ use crate::watch::{FUNCTION, Mined};
 use rand::seq::IndexedRandom;
 use rand::{Rng, RngExt};
 use rand_chacha::ChaCha8Rng;
-use saltern_wire::api::{FailureCode, Submit};
+use saltern_wire::api::{ApiErrorCode, Submit};
 use saltern_wire::job::OutcomeKind;
 use saltern_wire::target::{Target, TargetKind};
 use saltern_wire::{JobId, RequestId};
@@ -104,7 +104,7 @@ impl Miner {
         match told {
             Answered::Written(_, Some(jid)) => self.phase = Phase::Running { jid },
             Answered::Failed(failure)
-                if failure.code == FailureCode::Conflict || failure.code == FailureCode::Invalid =>
+                if failure.code == ApiErrorCode::Conflict || failure.code == ApiErrorCode::Invalid =>
             {
                 tracing::error!(%failure, "a mine value was refused for good");
                 self.phase = Phase::Idle { until: Duration::MAX };

@@ -7,7 +7,7 @@ use crate::requests::{Answered, Ask, Requests, Ticket};
 use rand::seq::IndexedRandom;
 use rand::{Rng, RngExt};
 use rand_chacha::ChaCha8Rng;
-use saltern_wire::api::{FailureCode, Submit};
+use saltern_wire::api::{ApiErrorCode, Submit};
 use saltern_wire::rolling::{Batch, BatchSize};
 use saltern_wire::target::{Target, TargetKind};
 use saltern_wire::{JobId, MinionId, RequestId, Revision};
@@ -249,23 +249,23 @@ impl Operator {
             }
             Answered::Token(_) | Answered::Joined(_) | Answered::Done => {}
             Answered::Failed(failure) => match failure.code {
-                FailureCode::Unknown => {
+                ApiErrorCode::Unknown => {
                     wish.open = true;
                     return self.pause(wish, now);
                 }
                 // Nothing was written. One in ten gives up at that.
-                FailureCode::NoQuorum | FailureCode::Busy if !wish.open && self.may_give_up(&wish) => {
+                ApiErrorCode::NoQuorum | ApiErrorCode::Busy if !wish.open && self.may_give_up(&wish) => {
                     self.write(*wish, false, Revision(0), ended);
                 }
                 // A master that has just come back may not know the minions, or their keys, yet.
-                FailureCode::NoQuorum | FailureCode::Busy | FailureCode::NotFound | FailureCode::NoMatch => {
+                ApiErrorCode::NoQuorum | ApiErrorCode::Busy | ApiErrorCode::NotFound | ApiErrorCode::NoMatch => {
                     return self.pause(wish, now);
                 }
-                FailureCode::Invalid
-                | FailureCode::Denied
-                | FailureCode::Forbidden
-                | FailureCode::Conflict
-                | FailureCode::Internal => {
+                ApiErrorCode::Invalid
+                | ApiErrorCode::Denied
+                | ApiErrorCode::Forbidden
+                | ApiErrorCode::Conflict
+                | ApiErrorCode::Internal => {
                     tracing::error!(operator = self.name, request = %wish.request, %failure, "refused for good");
                     let ended = if wish.open { NEVER } else { ended };
                     self.write(*wish, false, Revision(0), ended);

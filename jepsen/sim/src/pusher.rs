@@ -13,7 +13,7 @@ use rand::seq::IndexedRandom;
 use rand_chacha::ChaCha8Rng;
 use saltern_consensus::truth::Truth;
 use saltern_repository::Repository;
-use saltern_wire::api::FailureCode;
+use saltern_wire::api::ApiErrorCode;
 use saltern_wire::files::{Environment, ObjectId, TreeKind};
 use saltern_wire::master::majority;
 use std::collections::{BTreeMap, BTreeSet};
@@ -134,8 +134,8 @@ impl Pusher {
         let failure = if let Answered::Failed(failure) = answer { Some(failure) } else { None };
         match &failure {
             None => _ = self.told.acknowledged.insert(push.number),
-            Some(failure) if failure.code == FailureCode::Unknown => {}
-            Some(failure) if failure.code == FailureCode::Internal => {
+            Some(failure) if failure.code == ApiErrorCode::Unknown => {}
+            Some(failure) if failure.code == ApiErrorCode::Internal => {
                 _ = self.found.insert(Violation::Files(failure.to_string()))
             }
             Some(_) => _ = self.told.refused.insert(push.number),

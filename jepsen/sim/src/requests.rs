@@ -12,7 +12,7 @@ use saltern_members::founding::token;
 use saltern_members::node::Node;
 use saltern_store::command::{Command, KeyCommand};
 use saltern_wire::api::member::MemberRequest;
-use saltern_wire::api::{Failure, FailureCode, JoinGrant, JoinRequest, JoinSecret, JoinTokenRequest, Submit};
+use saltern_wire::api::{ApiError, ApiErrorCode, JoinGrant, JoinRequest, JoinSecret, JoinTokenRequest, Submit};
 use saltern_wire::{JobId, MasterId, MinionId, RequestId, Revision};
 use std::cell::RefCell;
 use std::collections::{BTreeMap, VecDeque};
@@ -100,7 +100,7 @@ pub enum Answered {
     /// It is written; a job has a name.
     Written(Revision, Option<JobId>),
     /// It is not, or the outcome is unknown.
-    Failed(Failure),
+    Failed(ApiError),
 }
 
 /// One answer that is waited for.
@@ -158,13 +158,13 @@ pub async fn serve(requests: Rc<Requests>, node: Rc<Node>) {
     }
 }
 
-async fn answer(node: &Node, ask: Ask) -> Result<Answered, Failure> {
+async fn answer(node: &Node, ask: Ask) -> Result<Answered, ApiError> {
     match ask {
         Ask::Token { request } => {
             let wanted = JoinTokenRequest { ttl_ms: TOKEN_TTL_MS, uses: 1 };
             let (view, _) = create_token(&node.truth, None, &node.credentials, &wanted, request).await?;
             let token = token::read(&view.token)
-                .map_err(|error| Failure::new(FailureCode::Internal, format!("its own token: {error}")))?;
+                .map_err(|error| ApiError::new(ApiErrorCode::Internal, format!("its own token: {error}")))?;
             Ok(Answered::Token(token.secret))
         }
         Ask::Join { join, request } => {
@@ -196,24 +196,24 @@ async fn answer(node: &Node, ask: Ask) -> Result<Answered, Failure> {
     }
 }
 
-async fn decide_key(truth: &Truth, minion: MinionId, request: RequestId, accept: bool) -> Result<Answered, Failure> {
+async fn decide_key(truth: &Truth, minion: MinionId, request: RequestId, accept: bool) -> Result<Answered, ApiError> {
     let Some(key) = truth.tables().key(&minion) else {
-        return Err(Failure::new(FailureCode::NotFound, format!("{minion} has shown no key")));
+        return Err(ApiError::new(ApiErrorCode::NotFound, format!("{minion} has shown no key")));
     };
     let (keys, by) = (vec![(minion, key.fingerprint())], "operator".to_owned());
     let command = if accept { KeyCommand::Accept { keys, by } } else { KeyCommand::Reject { keys, by } };
     let committed = truth.propose(Lane::Control, Command::Key(command), Some(request)).await.map_err(proposed)?;
     match committed.applied {
         Ok(_) => Ok(Answered::Written(committed.revision, None)),
-        Err(refused) => Err(Failure::new(FailureCode::Conflict, refused.to_string())),
+        Err(refused) => Err(ApiError::new(ApiErrorCode::Conflict, refused.to_string())),
     }
 }
 
-fn proposed(error: ProposeError) -> Failure {
+fn proposed(error: ProposeError) -> ApiError {
     let code = match &error {
-        ProposeError::NoQuorum => FailureCode::NoQuorum,
-        ProposeError::Unknown | ProposeError::Stopped => FailureCode::Unknown,
-        ProposeError::Busy | ProposeError::NoRoom(_) => FailureCode::Busy,
+        ProposeError::NoQuorum => ApiErrorCode::NoQuorum,
+        ProposeError::Unknown | ProposeError::Stopped => ApiErrorCode::Unknown,
+        ProposeError::Busy | ProposeError::NoRoom(_) => ApiErrorCode::Busy,
     };
-    Failure::new(code, error.to_string())
+    ApiError::new(code, error.to_string())
 }

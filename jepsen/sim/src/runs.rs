@@ -7,7 +7,7 @@ use crate::check::Violation;
 use saltern_fileserver::Files;
 use saltern_repository::{MemoryRepository, Repository, RepositoryError, layer};
 use saltern_store::{StoreError, Tables};
-use saltern_wire::api::{Failure, FailureCode};
+use saltern_wire::api::{ApiError, ApiErrorCode};
 use saltern_wire::environment::{Advance, Source, SourceKind};
 use saltern_wire::fetch::Revisions;
 use saltern_wire::files::{Environment, ObjectId, TreeKind};
@@ -44,13 +44,13 @@ pub fn write(repository: &dyn Repository, tree: TreeKind, number: &str) -> Resul
 }
 
 /// Makes the files current that have an even `number`, or the pillar that has an odd one.
-pub async fn publish(files: &Files, number: u64) -> Result<Revision, Failure> {
+pub async fn publish(files: &Files, number: u64) -> Result<Revision, ApiError> {
     let (tree, environment) =
         (if number.is_multiple_of(2) { TreeKind::Files } else { TreeKind::Pillar }, Environment::base());
     let previous = files.truth().tables().environment(tree, &environment).map(|record| record.current.version);
     let _writing = files.writing(tree).await;
     let commit = files.with(tree, move |repository| write(&**repository, tree, &number.to_string())).await;
-    let commit = commit.map_err(|error| Failure::new(FailureCode::Busy, error.to_string()))?;
+    let commit = commit.map_err(|error| ApiError::new(ApiErrorCode::Busy, error.to_string()))?;
     let sources =
         vec![Source { kind: SourceKind::Folder, name: SLS.into(), rank: 0, layer: commit, commit: None, master: None }];
     let advance = Advance { tree, environment, previous, commit, sources, subject: number.to_string(), forced: false };

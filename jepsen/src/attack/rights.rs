@@ -16,7 +16,7 @@ use saltern_wire::function::{KILL_JOB, MINE_SEND};
 use saltern_wire::job::{Outcome, OutcomeKind, Recorded, ReturnPart};
 use saltern_wire::limits::VALUE_DEPTH_MAX;
 use saltern_wire::mine::{MineReport, MineStamp};
-use saltern_wire::session::{Answer, Call, Refusal};
+use saltern_wire::session::{Answer, Call, CallError};
 use saltern_wire::target::{Target, TargetKind};
 use saltern_wire::{JobId, Map, Value};
 
@@ -245,7 +245,7 @@ impl Attack<'_> {
         let answers =
             rogues.call(self.testbed.targets[0], calls.iter().map(|(_, call, _)| call.clone()).collect()).await?;
         for ((what, _, expected), answer) in calls.into_iter().zip(answers) {
-            let held = expected.map_or(matches!(answer, Err(Refusal::Invalid(_))), |expected| answer == Ok(expected));
+            let held = expected.map_or(matches!(answer, Err(CallError::Invalid(_))), |expected| answer == Ok(expected));
             self.expect(held, format!("minion: {what}: {answer:?}"));
         }
         Ok(())

@@ -10,7 +10,7 @@ use saltern_wire::crypto::Identity;
 use saltern_wire::handshake::{Expectation, Initiator};
 use saltern_wire::io::{Address, Link, Transport};
 use saltern_wire::level::LEVEL;
-use saltern_wire::session::{Answer, Attach, Call, Grant, KeyStatus, Refusal, SessionRole, ToMaster, ToMinion};
+use saltern_wire::session::{Answer, Attach, Call, Grant, KeyStatus, CallError, SessionRole, ToMaster, ToMinion};
 use std::sync::Arc;
 use std::time::Duration;
 use tokio::sync::Mutex;
@@ -143,7 +143,7 @@ impl Rogues {
     }
 
     /// Makes these calls as an accepted minion, one after the other, and gives their answers.
-    pub async fn call(&self, target: Target, calls: Vec<Call>) -> anyhow::Result<Vec<Result<Answer, Refusal>>> {
+    pub async fn call(&self, target: Target, calls: Vec<Call>) -> anyhow::Result<Vec<Result<Answer, CallError>>> {
         self.call_as(0, target, calls).await
     }
 
@@ -153,7 +153,7 @@ impl Rogues {
         number: usize,
         target: Target,
         calls: Vec<Call>,
-    ) -> anyhow::Result<Vec<Result<Answer, Refusal>>> {
+    ) -> anyhow::Result<Vec<Result<Answer, CallError>>> {
         let (mut session, _) = self.granted(target, &*self.accepted[number].lock().await).await?;
         let mut answers = Vec::new();
         for (sequence, call) in (0..).zip(calls) {

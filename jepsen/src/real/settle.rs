@@ -9,7 +9,7 @@ use anyhow::{Context, ensure};
 use futures::{StreamExt, stream};
 use saltern_client::{Client, ClientError};
 use saltern_history::Op;
-use saltern_wire::api::{FailureCode, JobPage, JobSummary, JobView, KeyView};
+use saltern_wire::api::{ApiErrorCode, JobPage, JobSummary, JobView, KeyView};
 use saltern_wire::mine::MineEntry;
 use saltern_wire::{JobId, Value};
 use std::collections::{BTreeMap, BTreeSet};
@@ -127,7 +127,7 @@ async fn read_job(site: &Site, number: usize, jid: JobId) -> anyhow::Result<(Job
     loop {
         match site.client_of(number).get::<JobView>(&path, "").await {
             Ok(answer) => return Ok((jid, Some(answer.value))),
-            Err(ClientError::Refused { failure }) if failure.code == FailureCode::NotFound => return Ok((jid, None)),
+            Err(ClientError::Refused { failure }) if failure.code == ApiErrorCode::NotFound => return Ok((jid, None)),
             Err(error) if site.now() > end => return Err(error).context(jid.to_string()),
             Err(_) => tokio::time::sleep(Duration::from_millis(50)).await,
         }

@@ -7,7 +7,7 @@ use saltern_client::{Client, ClientError};
 use saltern_history::{History, NEVER, Op, Operation, nanos};
 use saltern_pubsub::clock::{SystemClock, SystemEntropy};
 use saltern_wire::RequestId;
-use saltern_wire::api::{Answer, FailureCode};
+use saltern_wire::api::{Answer, ApiErrorCode};
 use saltern_wire::io::Clock;
 use serde::Serialize;
 use serde::de::DeserializeOwned;
@@ -212,13 +212,13 @@ pub enum Outcome {
 fn is_denied(error: &ClientError) -> bool {
     let ClientError::Refused { failure } = error else { return false };
     match failure.code {
-        FailureCode::Invalid
-        | FailureCode::NotFound
-        | FailureCode::NoMatch
-        | FailureCode::Denied
-        | FailureCode::Forbidden
-        | FailureCode::Conflict => true,
-        FailureCode::NoQuorum | FailureCode::Unknown | FailureCode::Busy | FailureCode::Internal => false,
+        ApiErrorCode::Invalid
+        | ApiErrorCode::NotFound
+        | ApiErrorCode::NoMatch
+        | ApiErrorCode::Denied
+        | ApiErrorCode::Forbidden
+        | ApiErrorCode::Conflict => true,
+        ApiErrorCode::NoQuorum | ApiErrorCode::Unknown | ApiErrorCode::Busy | ApiErrorCode::Internal => false,
     }
 }
 
@@ -227,7 +227,7 @@ fn is_refused(error: &ClientError) -> bool {
     match error {
         // The client says "unknown" when anything was sent to a master that did not answer.
         ClientError::Unreachable { .. } | ClientError::Forbidden { .. } => true,
-        ClientError::Refused { failure } => !matches!(failure.code, FailureCode::Unknown | FailureCode::Internal),
+        ClientError::Refused { failure } => !matches!(failure.code, ApiErrorCode::Unknown | ApiErrorCode::Internal),
         ClientError::Malformed { .. } => false,
     }
 }

@@ -13,7 +13,7 @@ use saltern_lab::fleet::process::Ending;
 use saltern_lab::fleet::{Fleet, Plan, jobs};
 use saltern_wire::JobId;
 use saltern_wire::api::member::{MemberAnswer, MemberChange, MemberRequest, SecretsView};
-use saltern_wire::api::{ClusterStatus, FailureCode, KeyView, MinionList, Presence};
+use saltern_wire::api::{ClusterStatus, ApiErrorCode, KeyView, MinionList, Presence};
 use saltern_wire::master::MasterState;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
@@ -251,7 +251,7 @@ async fn two_operators_at_once(story: &mut Story) -> anyhow::Result<()> {
     };
     let (first, second) = tokio::join!(change(0), change(1));
     let lost = |outcome: &Result<_, ClientError>| match outcome {
-        Err(ClientError::Refused { failure }) if failure.code == FailureCode::Conflict => Some(failure.message.clone()),
+        Err(ClientError::Refused { failure }) if failure.code == ApiErrorCode::Conflict => Some(failure.message.clone()),
         _ => None,
     };
     let (winner, message) = match (&first, &second) {

@@ -40,7 +40,7 @@ const WRITTEN_HERE: &str = ".cargo/rocksdb.toml";
 /// Every text file of the repository, sorted by path. Build results and tools' own folders are left out, and so is what is
 /// not UTF-8: recorded bytes are not prose.
 pub fn repository() -> Vec<File> {
-    let root = Path::new(env!("CARGO_MANIFEST_DIR")).parent().expect("ops/ lies in the repository");
+    let root = Path::new(env!("CARGO_MANIFEST_DIR")).parent().expect("jepsen/ lies in the repository");
     let mut files = Vec::new();
     collect(root, root, &mut files);
     files.sort_by(|a, b| a.path.cmp(&b.path));
@@ -49,7 +49,7 @@ pub fn repository() -> Vec<File> {
 
 /// The folders at the top, without dotfiles and what version control ignores.
 pub fn top_folders() -> Vec<String> {
-    let root = Path::new(env!("CARGO_MANIFEST_DIR")).parent().expect("ops/ lies in the repository");
+    let root = Path::new(env!("CARGO_MANIFEST_DIR")).parent().expect("jepsen/ lies in the repository");
     let entries =
         std::fs::read_dir(root).expect("the root can be listed").map(|entry| entry.expect("the root can be listed"));
     let folders =

@@ -38,7 +38,7 @@ impl From<Value> for Returned {
 
 /// Why a function has no result.
 #[derive(Debug, Clone, PartialEq, thiserror::Error)]
-pub enum Failure {
+pub enum FunctionError {
     /// Its arguments do not fit.
     #[error(transparent)]
     Arguments(ArgumentError),
@@ -47,7 +47,7 @@ pub enum Failure {
     Failed(String),
 }
 
-impl Failure {
+impl FunctionError {
     /// The message for the operator who called `function`: wrong arguments come with the usage.
     pub fn explain(&self, function: &str, parameters: &[Parameter]) -> String {
         match self {
@@ -64,11 +64,11 @@ pub(crate) fn usage(function: &str, parameters: &[Parameter]) -> String {
     format!("{function}({})", parameters.join(", "))
 }
 
-impl From<ArgumentError> for Failure {
+impl From<ArgumentError> for FunctionError {
     fn from(error: ArgumentError) -> Self {
         Self::Arguments(error)
     }
 }
 
 /// What every function gives.
-pub type Outcomes = Result<Returned, Failure>;
+pub type Outcomes = Result<Returned, FunctionError>;

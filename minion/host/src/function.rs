@@ -1,7 +1,7 @@
 //! What an execution function is: a name, a body, and where that body may run.
 
 use crate::call::usage;
-use crate::{Args, Context, Failure, Host, HostMut, Outcomes};
+use crate::{Args, Context, FunctionError, Host, HostMut, Outcomes};
 use futures::future::BoxFuture;
 use saltern_wire::catalog::{self, Parameter};
 use saltern_wire::{Map, Value};
@@ -60,7 +60,7 @@ impl Function {
     }
 
     /// Binds the arguments of a call to the parameters.
-    pub fn bind(&self, arguments: &[Value], keywords: &Map) -> Result<Args, Failure> {
+    pub fn bind(&self, arguments: &[Value], keywords: &Map) -> Result<Args, FunctionError> {
         Ok(Args::bind(self.parameters(), arguments, keywords)?)
     }
 

@@ -10,7 +10,7 @@
 //! decide by the same code. What an earlier state may still bring, such as a user or a folder, is missed by the act, not by the look.
 
 use crate::host::{Host, HostMut};
-use crate::{Args, Failure};
+use crate::{Args, FunctionError};
 use saltern_wire::catalog::Parameter;
 use saltern_wire::{Map, Value};
 use serde_json::json;
@@ -19,7 +19,7 @@ use serde_json::json;
 pub type Look = fn(&Host, &Args) -> Looked;
 
 /// What every look gives.
-pub type Looked = Result<Found, Failure>;
+pub type Looked = Result<Found, FunctionError>;
 
 /// One state function of the table.
 #[derive(Clone, Copy)]
@@ -54,7 +54,7 @@ pub struct Change {
     trial: Option<Box<Act>>,
 }
 
-type Act = dyn FnOnce(&HostMut) -> Result<Report, Failure>;
+type Act = dyn FnOnce(&HostMut) -> Result<Report, FunctionError>;
 
 /// The result of one state, in Salt's shape.
 #[derive(Debug, Clone, PartialEq)]
@@ -117,7 +117,7 @@ impl State {
         report.unwrap_or_else(|message| Report::unchanged(message).failed())
     }
 
-    fn explain(&self, failure: &Failure) -> String {
+    fn explain(&self, failure: &FunctionError) -> String {
         failure.explain(self.name, self.parameters)
     }
 }
@@ -129,7 +129,7 @@ impl Found {
     }
 
     /// The host differs as `foretold` says, and `act` mends that.
-    pub fn differs(foretold: Report, act: impl FnOnce(&HostMut) -> Result<Report, Failure> + 'static) -> Looked {
+    pub fn differs(foretold: Report, act: impl FnOnce(&HostMut) -> Result<Report, FunctionError> + 'static) -> Looked {
         Ok(Self::Differs(Change::new(Report { result: None, ..foretold }, act)))
     }
 
@@ -138,29 +138,29 @@ impl Found {
         subject: &str,
         verb: &str,
         changes: Value,
-        act: impl FnOnce(&HostMut) -> Result<(), Failure> + 'static,
+        act: impl FnOnce(&HostMut) -> Result<(), FunctionError> + 'static,
     ) -> Looked {
         let done = Report::new(format!("{subject} has been {verb}"), changes.clone());
         Self::differs(Report::new(format!("{subject} is set to be {verb}"), changes), |host| act(host).map(|()| done))
     }
 
     /// Only `act` can tell what changes.
-    pub fn unknown(foretold: Report, act: impl FnOnce(&HostMut) -> Result<Report, Failure> + 'static) -> Looked {
+    pub fn unknown(foretold: Report, act: impl FnOnce(&HostMut) -> Result<Report, FunctionError> + 'static) -> Looked {
         Ok(Self::Unknown(Change::new(Report { result: None, may_run: true, ..foretold }, act)))
     }
 
     /// Something is not there that an earlier state may still bring: `test=True` says so, and a real run fails.
     pub fn lacking(complaint: String) -> Looked {
         let comment = format!("{complaint}. This state will fail unless an earlier one provides it");
-        Self::differs(Report::new(comment, json!({"pending": complaint})), |_| Err(Failure::Failed(complaint)))
+        Self::differs(Report::new(comment, json!({"pending": complaint})), |_| Err(FunctionError::Failed(complaint)))
     }
 
     /// For a look that asks a program or a server, which an earlier state may still bring: its failure is [`Found::lacking`].
     pub fn or_lacking(looked: Looked) -> Looked {
-        if let Err(Failure::Failed(complaint)) = looked { Self::lacking(complaint) } else { looked }
+        if let Err(FunctionError::Failed(complaint)) = looked { Self::lacking(complaint) } else { looked }
     }
 
-    fn test(self, host: &HostMut) -> Result<Report, Failure> {
+    fn test(self, host: &HostMut) -> Result<Report, FunctionError> {
         let Self::Unknown(Change { trial: Some(trial), .. }) = self else { return Ok(self.foretell()) };
         let report = trial(host)?;
         Ok(Report { result: report.result.filter(|good| !good || report.changes == json!({})), ..report })
@@ -175,7 +175,7 @@ impl Found {
     }
 
     /// Makes the change, if there is one.
-    pub fn act(self, host: &HostMut) -> Result<Report, Failure> {
+    pub fn act(self, host: &HostMut) -> Result<Report, FunctionError> {
         match self {
             Self::AsWanted(comment) => Ok(Report::unchanged(comment)),
             Self::Differs(change) | Self::Unknown(change) => host.change(|| (change.act)(host)),
@@ -185,12 +185,12 @@ impl Found {
 
 impl Change {
     /// A change of which `test=True` reports exactly `foretold`.
-    pub fn new(foretold: Report, act: impl FnOnce(&HostMut) -> Result<Report, Failure> + 'static) -> Self {
+    pub fn new(foretold: Report, act: impl FnOnce(&HostMut) -> Result<Report, FunctionError> + 'static) -> Self {
         Self { foretold, act: Box::new(act), trial: None }
     }
 
     /// Lets `test=True` run `trial`: a command of which the tree promises that it only tells what would change.
-    pub fn with_trial(self, trial: impl FnOnce(&HostMut) -> Result<Report, Failure> + 'static) -> Self {
+    pub fn with_trial(self, trial: impl FnOnce(&HostMut) -> Result<Report, FunctionError> + 'static) -> Self {
         Self { trial: Some(Box::new(trial)), ..self }
     }
 }

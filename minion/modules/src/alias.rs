@@ -4,7 +4,7 @@
 
 use crate::host::CACHE_FOLDER;
 use crate::words::{file_of, line};
-use crate::{Args, Failure, Found, Host, HostMut, Looked, Report, State, parameters};
+use crate::{Args, FunctionError, Found, Host, HostMut, Looked, Report, State, parameters};
 use serde_json::json;
 
 const FILE: &str = "/etc/aliases";
@@ -100,7 +100,7 @@ fn as_wanted(host: &Host, comment: String) -> Looked {
     })
 }
 
-fn rebuild(host: &HostMut) -> Result<(), Failure> {
+fn rebuild(host: &HostMut) -> Result<(), FunctionError> {
     host.execute(&host.tool("newaliases"))?;
     host.remove(outdated_mark())
 }

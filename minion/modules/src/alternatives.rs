@@ -2,7 +2,7 @@
 
 use crate::file::absolute;
 use crate::{
-    Access, Args, ArgumentError, Failure, Found, Function, Host, HostMut, Looked, Outcomes, Program, State, parameters,
+    Access, Args, ArgumentError, FunctionError, Found, Function, Host, HostMut, Looked, Outcomes, Program, State, parameters,
 };
 use serde_json::json;
 
@@ -52,7 +52,7 @@ struct Group {
 }
 
 impl Group {
-    fn read(host: &Host, args: &Args) -> Result<Self, Failure> {
+    fn read(host: &Host, args: &Args) -> Result<Self, FunctionError> {
         let ran = host.query(&command(host, args, "display")?)?;
         Ok(Self { name: name(args)?, shown: if ran.retcode == 2 { String::new() } else { ran.checked()? } })
     }

@@ -5,7 +5,7 @@
 use crate::file::clean::Patterns;
 use crate::host::{CACHE_FOLDER, Permissions, Source, cannot};
 use crate::source::{self, Algorithm, Origin};
-use crate::{Args, ArgumentError, Failure, Function, Host, HostMut, Outcomes, Returned};
+use crate::{Args, ArgumentError, FunctionError, Function, Host, HostMut, Outcomes, Returned};
 use base64::Engine;
 use base64::prelude::BASE64_STANDARD;
 use rustix::fs::OFlags;
@@ -139,13 +139,13 @@ fn copy_folder(host: &HostMut, args: &Args, url: &str, dest: &Path) -> Outcomes 
     Ok(Value::from(copied).into())
 }
 
-fn copy(host: &HostMut, origin: &Origin, dest: &Path) -> Result<Value, Failure> {
+fn copy(host: &HostMut, origin: &Origin, dest: &Path) -> Result<Value, FunctionError> {
     host.replace(&host.follow(dest)?, &mut origin.fetch(host)?.open()?, Permissions::default())?;
     Ok(dest.to_string_lossy().into())
 }
 
 /// `None` if the tree or the host has no such file.
-fn origin(host: &Host, args: &Args, url: &str) -> Result<Option<Origin>, Failure> {
+fn origin(host: &Host, args: &Args, url: &str) -> Result<Option<Origin>, FunctionError> {
     let exists = match Source::parse(url, args.saltenv())? {
         Source::Tree { saltenv, path } => host.tree().file(saltenv, path)?.is_some(),
         Source::Local(path) => host.metadata(path)?.is_some_and(|found| found.is_file()),
@@ -156,7 +156,7 @@ fn origin(host: &Host, args: &Args, url: &str) -> Result<Option<Origin>, Failure
 }
 
 /// Where a source lies in the cache. A URL goes by its hash: it may hold a password, or `..`.
-fn cached(url: &str, args: &Args) -> Result<PathBuf, Failure> {
+fn cached(url: &str, args: &Args) -> Result<PathBuf, FunctionError> {
     Ok(Path::new(CACHE_FOLDER).join(match Source::parse(url, args.saltenv())? {
         Source::Tree { saltenv, path } => {
             format!("files/{}/{path}", Environment::new(saltenv).map_err(|error| ArgumentError(error.to_string()))?)
@@ -175,12 +175,12 @@ fn in_tree<'a>(url: &'a str, args: &'a Args) -> Result<(&'a str, &'a str), Argum
     }
 }
 
-fn destination(host: &Host, args: &Args) -> Result<String, Failure> {
+fn destination(host: &Host, args: &Args) -> Result<String, FunctionError> {
     let dest = path_argument(host, args, "dest")?;
     if dest.starts_with('/') { Ok(dest) } else { Err(ArgumentError(format!("dest {dest:?} is not absolute")).into()) }
 }
 
-fn path_argument(host: &Host, args: &Args, name: &str) -> Result<String, Failure> {
+fn path_argument(host: &Host, args: &Args, name: &str) -> Result<String, FunctionError> {
     let text = args.required_text(name)?;
     if args.filled("template").is_some() { source::render(host, args, &text, None, Map::new()) } else { Ok(text) }
 }

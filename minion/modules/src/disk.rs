@@ -1,6 +1,6 @@
 //! `disk.*`: how full the file systems are, by `df`, and what is on block devices. Nothing here formats or wipes.
 
-use crate::{Access, Args, ArgumentError, Failure, Function, Host, Outcomes};
+use crate::{Access, Args, ArgumentError, FunctionError, Function, Host, Outcomes};
 use saltern_wire::{Map, Value};
 use serde_json::json;
 
@@ -27,7 +27,7 @@ fn flags(args: &Args) -> Result<String, ArgumentError> {
     Ok(flags)
 }
 
-fn df(host: &Host, flags: &str, columns: [&str; 4]) -> Result<Map, Failure> {
+fn df(host: &Host, flags: &str, columns: [&str; 4]) -> Result<Map, FunctionError> {
     let ran = host.query(&host.tool("df").arg(format!("-Pk{flags}")))?;
     // One mount that cannot be reached makes df fail, although it lists the others.
     let output = if ran.stdout.is_empty() { ran.checked()? } else { ran.stdout };
@@ -46,7 +46,7 @@ fn percent(host: &Host, args: &Args) -> Outcomes {
     let all: Value =
         df(host, "", BLOCKS)?.into_iter().map(|(mount, mut row)| (mount, row["capacity"].take())).collect();
     let Some(mount) = args.text("args")? else { return Ok(all.into()) };
-    let unknown = || Failure::Failed(format!("{mount} is no mount point: disk.usage lists them"));
+    let unknown = || FunctionError::Failed(format!("{mount} is no mount point: disk.usage lists them"));
     Ok(all.get(&mount).ok_or_else(unknown)?.clone().into())
 }
 

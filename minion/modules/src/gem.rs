@@ -1,6 +1,6 @@
 //! The states `gem.*`: Ruby's packages, by the `gem` of the host, of RVM or of rbenv.
 
-use crate::{Args, Failure, Found, Host, Looked, Program, State, parameters, python};
+use crate::{Args, FunctionError, Found, Host, Looked, Program, State, parameters, python};
 use serde_json::json;
 
 pub(crate) const STATES: &[State] = &[
@@ -47,14 +47,14 @@ fn removed(host: &Host, args: &Args) -> Looked {
     Found::to_be(&format!("The gem {name}"), "removed", json!({name: "Removed"}), move |host| host.execute(&uninstall))
 }
 
-fn is_installed(host: &Host, args: &Args, gem: Program, name: &str) -> Result<bool, Failure> {
+fn is_installed(host: &Host, args: &Args, gem: Program, name: &str) -> Result<bool, FunctionError> {
     let list = gem.args(["list", "--installed", "--exact", name]).args(args.options(&[("version", "--version")])?);
     let ran = host.query(&list)?;
     if ran.stdout.ends_with("false") { Ok(false) } else { ran.checked().map(|_| true) }
 }
 
 /// `gem_bin`, else the `gem` of RVM, of rbenv, of the host.
-fn gem(host: &Host, args: &Args) -> Result<Program, Failure> {
+fn gem(host: &Host, args: &Args) -> Result<Program, FunctionError> {
     let (user, ruby) = (args.filled_line("user")?, args.filled_line("ruby")?);
     let home = user.as_ref().and_then(|user| host.home(user));
     let rvms = home.iter().map(|home| format!("{home}/.rvm/bin/rvm")).chain(["/usr/local/rvm/bin/rvm".into()]);

@@ -3,7 +3,7 @@
 //! **Invariant.** A module is listed for the next boot only after the kernel has taken it.
 
 use crate::words::{file_of, word};
-use crate::{Args, Failure, Found, Host, Looked, State, parameters};
+use crate::{Args, FunctionError, Found, Host, Looked, State, parameters};
 use std::path::Path;
 
 pub(crate) const STATES: &[State] = &[
@@ -59,7 +59,7 @@ fn lists(text: &str, name: &str) -> bool {
     modules.any(|module| module.replace('-', "_") == name.replace('-', "_"))
 }
 
-fn is_built_in(host: &Host, name: &str) -> Result<bool, Failure> {
+fn is_built_in(host: &Host, name: &str) -> Result<bool, FunctionError> {
     let release = host.grain("kernelrelease").unwrap_or_default();
     let paths = host.read_config(format!("/lib/modules/{release}/modules.builtin"))?;
     Ok(paths.lines().filter_map(|path| path.rsplit('/').next()?.strip_suffix(".ko")).any(|module| lists(module, name)))

@@ -198,11 +198,11 @@ async fn run_bound(function: &'static Function, context: Context, args: Args) ->
                 drop(keep.send(host.stopper()));
                 call_bound(function, &host, args)
             });
-            work.await.map_err(|error| Failure::Failed(format!("{} did not finish: {error}", function.name)))?
+            work.await.map_err(|error| FunctionError::Failed(format!("{} did not finish: {error}", function.name)))?
         }
         Body::Later(body) => body(context, args).await,
-        Body::Engine => Err(Failure::Failed(format!("{} runs only as a job or call of its own", function.name))),
-        Body::Agent => Err(Failure::Failed(format!("{} needs a running minion that is attached", function.name))),
+        Body::Engine => Err(FunctionError::Failed(format!("{} runs only as a job or call of its own", function.name))),
+        Body::Agent => Err(FunctionError::Failed(format!("{} needs a running minion that is attached", function.name))),
     }
 }
 
@@ -214,7 +214,7 @@ pub fn call(host: &HostMut, call: &Invocation) -> Outcomes {
     {
         return result;
     }
-    let function = function.ok_or_else(|| Failure::Failed(format!("'{}' is not available.", call.function)))?;
+    let function = function.ok_or_else(|| FunctionError::Failed(format!("'{}' is not available.", call.function)))?;
     call_bound(function, host, function.bind(&call.arguments, &call.keywords)?)
 }
 

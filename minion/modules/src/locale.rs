@@ -2,7 +2,7 @@
 
 use crate::host::cannot;
 use crate::words::file_of;
-use crate::{Args, Failure, Found, Host, HostMut, Looked, Program, Report, State, parameters};
+use crate::{Args, FunctionError, Found, Host, HostMut, Looked, Program, Report, State, parameters};
 use serde_json::json;
 
 const SELECTION: &str = "/etc/locale.gen";
@@ -37,7 +37,7 @@ fn present(host: &Host, args: &Args) -> Looked {
     })
 }
 
-fn is_compiled(host: &Host, name: &str) -> Result<bool, Failure> {
+fn is_compiled(host: &Host, name: &str) -> Result<bool, FunctionError> {
     Ok(host.output(&host.tool("locale --all-locales"))?.lines().any(|known| normal(known) == normal(name)))
 }
 
@@ -46,7 +46,7 @@ fn normal(locale: &str) -> String {
     locale.split(' ').next().unwrap_or_default().to_lowercase().replace('-', "")
 }
 
-fn generate(host: &HostMut, name: &str) -> Result<(), Failure> {
+fn generate(host: &HostMut, name: &str) -> Result<(), FunctionError> {
     if !host.is_file(SELECTION) {
         let (locale, charmap) = name.split_once(' ').unzip();
         let locale = locale.unwrap_or(name);
@@ -58,7 +58,7 @@ fn generate(host: &HostMut, name: &str) -> Result<(), Failure> {
     }
     let (supported, selection) = (host.read_config(SUPPORTED)?, host.read_config(SELECTION)?);
     let Some(entry) = supported.lines().find(|entry| normal(entry) == normal(name)) else {
-        return Err(Failure::Failed(format!("There is no locale {name}: choose one from {SUPPORTED}")));
+        return Err(FunctionError::Failed(format!("There is no locale {name}: choose one from {SUPPORTED}")));
     };
     let mut lines: Vec<&str> = selection.lines().collect();
     if !lines.contains(&entry) {

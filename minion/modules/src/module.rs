@@ -6,7 +6,7 @@
 //! ```
 
 use crate::{
-    Args, ArgumentError, Failure, Found, Host, HostMut, Invocation, Looked, Report, State, parameters, python,
+    Args, ArgumentError, FunctionError, Found, Host, HostMut, Invocation, Looked, Report, State, parameters, python,
 };
 use saltern_wire::catalog::{self, Form};
 use saltern_wire::{Map, Value};
@@ -112,13 +112,13 @@ fn run_all(host: &HostMut, calls: Vec<(String, Invocation)>) -> Report {
     Report { result, ..Report::new([failures, successes].concat().join(", "), changes) }
 }
 
-fn run(host: &HostMut, call: &Invocation) -> Result<Value, Failure> {
+fn run(host: &HostMut, call: &Invocation) -> Result<Value, FunctionError> {
     let name = &call.function;
     let result = if crate::find(name).is_some() { Some(crate::call(host, call)) } else { host.tree().call(call) };
-    let result = result.ok_or_else(|| Failure::Failed(format!("Unavailable function: {name}.")))?;
+    let result = result.ok_or_else(|| FunctionError::Failed(format!("Unavailable function: {name}.")))?;
     let parameters = catalog::of(name).unwrap_or(catalog::ANYTHING);
     Ok(result
-        .map_err(|failure| Failure::Failed(format!("'{name}' failed: {}", failure.explain(name, parameters))))?
+        .map_err(|failure| FunctionError::Failed(format!("'{name}' failed: {}", failure.explain(name, parameters))))?
         .value)
 }
 

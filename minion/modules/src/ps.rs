@@ -6,7 +6,7 @@
 use crate::host::cannot;
 use crate::paths::LastLink;
 use crate::timezone::{formatted, now};
-use crate::{Args, ArgumentError, Failure, Function, Host, HostMut, Outcomes};
+use crate::{Args, ArgumentError, FunctionError, Function, Host, HostMut, Outcomes};
 use rustix::process::{Pid, Signal, kill_process};
 use saltern_wire::Value;
 use serde_json::json;
@@ -44,11 +44,11 @@ pub(crate) const FUNCTIONS: &[Function] = &[
     Function::reads("ps.virtual_memory", "Returns total, used, available and free bytes of memory.", virtual_memory),
 ];
 
-fn unreadable(error: sysinfo::Error) -> Failure {
+fn unreadable(error: sysinfo::Error) -> FunctionError {
     cannot("read", "/proc")(error)
 }
 
-fn processes() -> Result<System, Failure> {
+fn processes() -> Result<System, FunctionError> {
     let details = ProcessRefreshKind::nothing().without_tasks().with_cpu().with_memory();
     let mut system = System::new().map_err(unreadable)?;
     let details = details.with_cmd(UpdateKind::Always).with_user(UpdateKind::Always);
@@ -56,19 +56,19 @@ fn processes() -> Result<System, Failure> {
     Ok(system)
 }
 
-fn processors() -> Result<System, Failure> {
+fn processors() -> Result<System, FunctionError> {
     let mut system = System::new().map_err(unreadable)?;
     system.refresh_cpu_usage();
     Ok(system)
 }
 
-fn memory() -> Result<System, Failure> {
+fn memory() -> Result<System, FunctionError> {
     let mut system = System::new().map_err(unreadable)?;
     system.refresh_memory();
     Ok(system)
 }
 
-fn pids(fits: impl Fn(&Process) -> bool) -> Result<Vec<u32>, Failure> {
+fn pids(fits: impl Fn(&Process) -> bool) -> Result<Vec<u32>, FunctionError> {
     let system = processes()?;
     let mut pids: Vec<u32> =
         system.processes().values().filter(|found| fits(found)).map(|found| found.pid().as_u32()).collect();
@@ -95,7 +95,7 @@ fn status(process: &Process) -> String {
     process.status().to_string().to_lowercase().replace("runnable", "running")
 }
 
-fn matching(host: &Host, args: &Args) -> Result<Vec<u32>, Failure> {
+fn matching(host: &Host, args: &Args) -> Result<Vec<u32>, FunctionError> {
     let (pattern, owner, full) = (args.required_text("pattern")?, args.text("user")?, args.flag("full", false)?);
     if pattern.is_empty() {
         return Err(ArgumentError("an empty pattern fits every process: name one".into()).into());
@@ -136,7 +136,7 @@ fn signal(args: &Args) -> Result<Signal, ArgumentError> {
 }
 
 /// Whether the process was there.
-fn kill(pid: u32, signal: Signal) -> Result<bool, Failure> {
+fn kill(pid: u32, signal: Signal) -> Result<bool, FunctionError> {
     match i32::try_from(pid).ok().and_then(Pid::from_raw).map(|pid| kill_process(pid, signal)) {
         Some(Ok(())) => Ok(true),
         None | Some(Err(rustix::io::Errno::SRCH)) => Ok(false),
@@ -146,7 +146,7 @@ fn kill(pid: u32, signal: Signal) -> Result<bool, Failure> {
 
 fn proc_info(host: &Host, args: &Args) -> Outcomes {
     let (pid, attributes, system) = (pid(args)?, args.items("attrs")?, processes()?);
-    let gone = || Failure::Failed(format!("There is no process {pid}: ps.get_pid_list names those that run"));
+    let gone = || FunctionError::Failed(format!("There is no process {pid}: ps.get_pid_list names those that run"));
     let process = system.process(sysinfo::Pid::from_u32(pid)).ok_or_else(gone)?;
     let info = json!({
         "pid": pid, "ppid": process.parent().map_or(0, sysinfo::Pid::as_u32), "name": name(process),

@@ -4,7 +4,7 @@
 
 use crate::host::{Permissions, cannot};
 use crate::words::{line, word};
-use crate::{Args, ArgumentError, Failure, Found, Host, HostMut, Looked, State, parameters};
+use crate::{Args, ArgumentError, FunctionError, Found, Host, HostMut, Looked, State, parameters};
 use base64::prelude::{BASE64_STANDARD, Engine};
 use saltern_wire::Map;
 use std::io::Read;
@@ -125,7 +125,7 @@ fn first_field(text: &str) -> (&str, &str) {
 }
 
 /// The keys of `source`, or else of `argument`.
-fn named_keys(host: &Host, args: &Args, argument: &str) -> Result<Vec<Key>, Failure> {
+fn named_keys(host: &Host, args: &Args, argument: &str) -> Result<Vec<Key>, FunctionError> {
     let mut lines = args.texts(argument)?;
     if let Some(source) = args.filled_line("source")? {
         let text = String::from_utf8_lossy(&host.fetch(&source, args.saltenv())?.bytes()?).into_owned();
@@ -136,7 +136,7 @@ fn named_keys(host: &Host, args: &Args, argument: &str) -> Result<Vec<Key>, Fail
             .map(Into::into)
             .collect();
         if lines.is_empty() {
-            return Err(Failure::Failed(format!("No keys detected in {}", crate::host::without_password(&source))));
+            return Err(FunctionError::Failed(format!("No keys detected in {}", crate::host::without_password(&source))));
         }
     }
     lines.iter().map(|line| Ok(Key::given(line, args)?)).collect()
@@ -186,7 +186,7 @@ struct KeyFile {
 
 impl KeyFile {
     /// `config`, with `%u`, `%h` and `%%` as in sshd_config(5). `None` if there is no such user.
-    fn of(host: &Host, args: &Args, user: &str) -> Result<Option<Self>, Failure> {
+    fn of(host: &Host, args: &Args, user: &str) -> Result<Option<Self>, FunctionError> {
         let Some(home) = host.home(user) else { return Ok(None) };
         let config = args.filled_line("config")?.unwrap_or(".ssh/authorized_keys".into());
         let parts: Vec<String> = config.split("%%").map(|part| part.replace("%u", user).replace("%h", &home)).collect();
@@ -195,7 +195,7 @@ impl KeyFile {
         Ok(Some(Self { home: host.resolve(home), path, owner }))
     }
 
-    fn read(&self, host: &Host) -> Result<Vec<u8>, Failure> {
+    fn read(&self, host: &Host) -> Result<Vec<u8>, FunctionError> {
         let (Some(file), mut bytes) = (host.open(&self.path)?, Vec::new()) else { return Ok(Vec::new()) };
         file.take(FILE_BYTES_MAX + 1).read_to_end(&mut bytes).map_err(cannot("read", &self.path))?;
         if bytes.len() as u64 > FILE_BYTES_MAX {
@@ -204,9 +204,9 @@ impl KeyFile {
         Ok(bytes)
     }
 
-    fn write(&self, host: &HostMut, mut content: &[u8]) -> Result<(), Failure> {
+    fn write(&self, host: &HostMut, mut content: &[u8]) -> Result<(), FunctionError> {
         if self.path.starts_with(&self.home) && !host.is_folder(&self.home) {
-            return Err(Failure::Failed(format!(
+            return Err(FunctionError::Failed(format!(
                 "The home folder {} is not there: make it first",
                 self.home.display()
             )));

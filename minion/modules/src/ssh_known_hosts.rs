@@ -5,7 +5,7 @@
 
 use crate::host::{Permissions, cannot};
 use crate::words::file_of;
-use crate::{Access, Args, ArgumentError, Failure, Found, Host, HostMut, Looked, Program, Report, State, parameters};
+use crate::{Access, Args, ArgumentError, FunctionError, Found, Host, HostMut, Looked, Program, Report, State, parameters};
 use base64::prelude::{BASE64_STANDARD, BASE64_STANDARD_NO_PAD, Engine};
 use hmac::{Hmac, KeyInit, Mac};
 use saltern_wire::Value;
@@ -78,7 +78,7 @@ struct KnownHosts {
 }
 
 impl KnownHosts {
-    fn read(host: &Host, args: &Args) -> Result<Self, Failure> {
+    fn read(host: &Host, args: &Args) -> Result<Self, FunctionError> {
         let (name, user) = (args.word("name", "._-:[]")?.to_lowercase(), args.filled_line("user")?);
         let port = args.integer::<u16>("port")?.filter(|port| *port != 22);
         let hostname = port.map_or_else(|| name.clone(), |port| format!("[{name}]:{port}"));
@@ -110,12 +110,12 @@ impl KnownHosts {
     }
 
     /// Puts `new` in the place of the host's keys of the same types; without new ones, removes all.
-    fn replace(&self, host: &HostMut, new: &[Key], hashes: bool) -> Result<Value, Failure> {
+    fn replace(&self, host: &HostMut, new: &[Key], hashes: bool) -> Result<Value, FunctionError> {
         self.write(host, &self.path, self.text_with(host, new, hashes)?)?;
         Ok(json!({"old": self.describe(&self.keys()), "new": self.describe(new)}))
     }
 
-    fn text_with(&self, host: &Host, new: &[Key], hashes: bool) -> Result<String, Failure> {
+    fn text_with(&self, host: &Host, new: &[Key], hashes: bool) -> Result<String, FunctionError> {
         let goes = |old: Key| new.is_empty() || new.iter().any(|new| new.enc == old.enc);
         if self.text.contains(char::REPLACEMENT_CHARACTER) {
             return Err(cannot("edit", &self.path)("it is no UTF-8; convert it with iconv"));
@@ -140,7 +140,7 @@ impl KnownHosts {
         Ok(text)
     }
 
-    fn write(&self, host: &HostMut, path: &Path, text: String) -> Result<(), Failure> {
+    fn write(&self, host: &HostMut, path: &Path, text: String) -> Result<(), FunctionError> {
         if self.user.as_ref().is_some_and(|user| host.uid(user) == Some(0)) {
             // A shell that runs as root would follow any user's link.
             host.create_folders_with(path.parent().unwrap_or(path), Permissions::mode(0o700))?;
@@ -180,7 +180,7 @@ fn present(host: &Host, args: &Args) -> Looked {
     })
 }
 
-fn scan(host: &Host, hostname: &str, fingerprint: Option<&str>, args: &Args) -> Result<Vec<Key>, Failure> {
+fn scan(host: &Host, hostname: &str, fingerprint: Option<&str>, args: &Args) -> Result<Vec<Key>, FunctionError> {
     let mut keyscan = host.tool("ssh-keyscan");
     for (name, option) in [("port", "-p"), ("enc", "-t"), ("timeout", "-T")] {
         keyscan = keyscan.args(args.filled_line(name)?.map(|value| format!("{option}{value}")));
@@ -189,7 +189,7 @@ fn scan(host: &Host, hostname: &str, fingerprint: Option<&str>, args: &Args) -> 
     let keys = shown.lines().filter_map(|line| Key::of(line, hostname));
     let keys: Vec<Key> = keys.filter(|key| fingerprint.is_none_or(|fingerprint| key.has(fingerprint))).collect();
     if keys.is_empty() {
-        return Err(Failure::Failed(format!("{hostname} shows no such key: check fingerprint and enc")));
+        return Err(FunctionError::Failed(format!("{hostname} shows no such key: check fingerprint and enc")));
     }
     Ok(keys)
 }

@@ -1,6 +1,6 @@
 //! `status.*`: how the host is doing, read from `/proc` when asked; nothing is kept at rest.
 
-use super::{Args, Body, Context, Failure, Function, Outcomes};
+use super::{Args, Body, Context, FunctionError, Function, Outcomes};
 use crate::paths::{LastLink, Resolver};
 use crate::timezone::{formatted, now};
 use saltern_wire::{Map, Value};
@@ -50,8 +50,8 @@ pub(super) const FUNCTIONS: &[Function] = &[
     },
 ];
 
-fn read(path: &str) -> Result<String, Failure> {
-    std::fs::read_to_string(path).map_err(|error| Failure::Failed(format!("{path}: {error}")))
+fn read(path: &str) -> Result<String, FunctionError> {
+    std::fs::read_to_string(path).map_err(|error| FunctionError::Failed(format!("{path}: {error}")))
 }
 
 fn diskusage(_: &Context, args: &Args) -> Outcomes {
@@ -75,7 +75,7 @@ fn diskusage(_: &Context, args: &Args) -> Outcomes {
             }
             // A mount that this user may not look at is left out of the overview, and named when it was asked for.
             Err(_) if named.is_empty() => {}
-            Err(error) => return Err(Failure::Failed(format!("{path}: {error}"))),
+            Err(error) => return Err(FunctionError::Failed(format!("{path}: {error}"))),
         }
     }
     Ok(Value::Object(usage).into())
@@ -85,7 +85,7 @@ fn loadavg(_: &Context, _: &Args) -> Outcomes {
     let text = read("/proc/loadavg")?;
     let figures: Vec<f64> = text.split_whitespace().take(3).filter_map(|figure| figure.parse().ok()).collect();
     let [one, five, fifteen] = figures[..] else {
-        return Err(Failure::Failed(format!("/proc/loadavg holds {text:?}")));
+        return Err(FunctionError::Failed(format!("/proc/loadavg holds {text:?}")));
     };
     Ok(json!({"1-min": one, "5-min": five, "15-min": fifteen}).into())
 }
@@ -118,7 +118,7 @@ fn users() -> BTreeMap<String, String> {
 
 fn procs(_: &Context, _: &Args) -> Outcomes {
     let users = users();
-    let entries = std::fs::read_dir("/proc").map_err(|error| Failure::Failed(format!("/proc: {error}")))?;
+    let entries = std::fs::read_dir("/proc").map_err(|error| FunctionError::Failed(format!("/proc: {error}")))?;
     let mut pids: Vec<u32> =
         entries.filter_map(|entry| entry.ok()?.file_name().to_str()?.parse::<u32>().ok()).collect();
     pids.sort_unstable();
@@ -145,7 +145,7 @@ fn procs(_: &Context, _: &Args) -> Outcomes {
 fn uptime(_: &Context, _: &Args) -> Outcomes {
     let text = read("/proc/uptime")?;
     let seconds = text.split(['.', ' ']).next().and_then(|digits| digits.parse::<i64>().ok());
-    let Some(seconds) = seconds else { return Err(Failure::Failed(format!("/proc/uptime holds {text:?}"))) };
+    let Some(seconds) = seconds else { return Err(FunctionError::Failed(format!("/proc/uptime holds {text:?}"))) };
     let stat = read("/proc/stat")?;
     let since = stat.lines().find_map(|line| line.strip_prefix("btime ")).and_then(|digits| digits.trim().parse().ok());
     let since: i64 = since.unwrap_or(0);

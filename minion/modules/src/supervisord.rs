@@ -2,7 +2,7 @@
 //!
 //! **Caveat.** With `update`, the look has supervisord read its configuration, which starts and stops nothing.
 
-use crate::{Access, Args, Failure, Found, Host, HostMut, Looked, Program, State, parameters};
+use crate::{Access, Args, FunctionError, Found, Host, HostMut, Looked, Program, State, parameters};
 use serde_json::json;
 
 pub(crate) const STATES: &[State] = &[
@@ -28,7 +28,7 @@ struct Service {
 }
 
 impl Service {
-    fn read(host: &Host, args: &Args) -> Result<Self, Failure> {
+    fn read(host: &Host, args: &Args) -> Result<Self, FunctionError> {
         let program = match args.filled_line("bin_env")? {
             Some(folder) if host.is_folder(&folder) => Program::new(format!("{folder}/bin/supervisorctl")),
             Some(path) => Program::new(path),
@@ -44,7 +44,7 @@ impl Service {
     }
 
     /// The state of each of its processes; none if supervisord does not know it.
-    fn states(&self, host: &Host) -> Result<Vec<String>, Failure> {
+    fn states(&self, host: &Host) -> Result<Vec<String>, FunctionError> {
         const SOME_ARE_STOPPED: i32 = 3;
         let ran = host.query(&self.supervisorctl.clone().arg("status"))?;
         let status = if ran.retcode == SOME_ARE_STOPPED { ran.stdout } else { ran.checked()? };
@@ -57,7 +57,7 @@ impl Service {
         self.name.split(':').next().unwrap_or_default()
     }
 
-    fn tell(&self, host: &HostMut, action: &str, name: &str) -> Result<(), Failure> {
+    fn tell(&self, host: &HostMut, action: &str, name: &str) -> Result<(), FunctionError> {
         host.execute(&self.supervisorctl.clone().args([action, name]))
     }
 }

@@ -6,7 +6,7 @@
 
 use crate::words::{file_of, line};
 use crate::{
-    Args, ArgumentError, Failure, Found, Function, Host, HostMut, Looked, Outcomes, Report, State, parameters,
+    Args, ArgumentError, FunctionError, Found, Function, Host, HostMut, Looked, Outcomes, Report, State, parameters,
 };
 use saltern_wire::Value;
 use serde_json::json;
@@ -61,17 +61,17 @@ impl Setting {
         self.value.split_whitespace().eq(value.split_whitespace())
     }
 
-    fn current(&self, host: &Host) -> Result<String, Failure> {
+    fn current(&self, host: &Host) -> Result<String, FunctionError> {
         Ok(host.read_text(&self.path)?.ok_or_else(|| self.unknown())?.trim_end().into())
     }
 
-    fn assign(&self, host: &HostMut) -> Result<(), Failure> {
+    fn assign(&self, host: &HostMut) -> Result<(), FunctionError> {
         host.metadata(&self.path)?.ok_or_else(|| self.unknown())?;
         host.write(&self.path, format!("{}\n", self.value), 0o644)
     }
 
-    fn unknown(&self) -> Failure {
-        Failure::Failed(format!("The kernel has no setting {}: check the name, or load its module", self.name))
+    fn unknown(&self) -> FunctionError {
+        FunctionError::Failed(format!("The kernel has no setting {}: check the name, or load its module", self.name))
     }
 
     /// The text of a file with this setting in it.

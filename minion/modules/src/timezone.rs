@@ -5,7 +5,7 @@
 use crate::host::cannot;
 use crate::words::file_of;
 use crate::{
-    Args, ArgumentError, Failure, Found, Function, Host, HostMut, Looked, Outcomes, Report, State, parameters,
+    Args, ArgumentError, FunctionError, Found, Function, Host, HostMut, Looked, Outcomes, Report, State, parameters,
 };
 use jiff::tz::TimeZone;
 use jiff::{Timestamp, Zoned};
@@ -48,7 +48,7 @@ pub(crate) const FUNCTIONS: &[Function] = &[
 ];
 
 /// The time in the host's zone.
-pub(crate) fn now(host: &Host) -> Result<Zoned, Failure> {
+pub(crate) fn now(host: &Host) -> Result<Zoned, FunctionError> {
     let zone = host.read(LOCALTIME)?.map_or(Ok(TimeZone::UTC), |rules| TimeZone::tzif("local", &rules));
     let now = Timestamp::from_microsecond(host.context.clock.wall_unix_micros().cast_signed());
     zone.and_then(|zone| Ok(now?.to_zoned(zone))).map_err(cannot("read", LOCALTIME))
@@ -87,20 +87,20 @@ fn rules(zone: &str) -> PathBuf {
     format!("/usr/share/zoneinfo/{zone}").into()
 }
 
-fn zone(host: &Host) -> Result<String, Failure> {
+fn zone(host: &Host) -> Result<String, FunctionError> {
     let linked = host.link(LOCALTIME).and_then(|target| Some(target.to_str()?.split_once("zoneinfo/")?.1.to_owned()));
     Ok(linked.or(host.read_text("/etc/timezone")?).map_or("UTC".into(), |zone| zone.trim().into()))
 }
 
 /// By its name, so `UTC` is not `Etc/UTC`; by its rules alone where the host has a copy and no link.
-fn has_zone(host: &Host, name: &str) -> Result<bool, Failure> {
+fn has_zone(host: &Host, name: &str) -> Result<bool, FunctionError> {
     let is_named = host.link(LOCALTIME).is_none() || zone(host)? == name;
     Ok(is_named && host.is_file(rules(name)) && host.read(rules(name))? == host.read(LOCALTIME)?)
 }
 
-fn set_zone(host: &HostMut, zone: &str) -> Result<(), Failure> {
+fn set_zone(host: &HostMut, zone: &str) -> Result<(), FunctionError> {
     if !host.read(rules(zone))?.is_some_and(|rules| rules.starts_with(b"TZif")) {
-        return Err(Failure::Failed(format!(
+        return Err(FunctionError::Failed(format!(
             "There is no time zone {zone}: see /usr/share/zoneinfo, or install tzdata"
         )));
     }
@@ -110,11 +110,11 @@ fn set_zone(host: &HostMut, zone: &str) -> Result<(), Failure> {
     host.symlink(Path::new(LOCALTIME), &rules(zone))
 }
 
-fn is_clock_local(host: &Host) -> Result<bool, Failure> {
+fn is_clock_local(host: &Host) -> Result<bool, FunctionError> {
     Ok(host.read_config(ADJTIME)?.lines().nth(2) == Some("LOCAL"))
 }
 
-fn set_clock_local(host: &HostMut, local: bool) -> Result<(), Failure> {
+fn set_clock_local(host: &HostMut, local: bool) -> Result<(), FunctionError> {
     if host.has_systemd() {
         return host.run(&host.tool("timedatectl set-local-rtc").arg(local.to_string()))?.checked().map(drop);
     }

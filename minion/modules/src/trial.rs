@@ -5,14 +5,14 @@
 use crate::file::content::Content;
 use crate::file::text;
 use crate::source::Origin;
-use crate::{Args, Failure, Host, cmd, pip};
+use crate::{Args, FunctionError, Host, cmd, pip};
 use saltern_wire::Value;
 
 pub use crate::file::recurse::managed_files;
 
 /// Fails if the state `function` is bound to fail for its templates or for a key of the pillar. Where `source` lists
 /// alternatives, the caller has put the chosen one in their place.
-pub fn make_content(host: &Host, function: &str, args: &Args) -> Result<(), Failure> {
+pub fn make_content(host: &Host, function: &str, args: &Args) -> Result<(), FunctionError> {
     let args = &args.clone().with("signature", Value::Null);
     let has = |name: &str| args.filled(name).is_some();
     let is_tree_url = |url: &Value| url.as_str().is_some_and(|url| url.starts_with("salt://"));

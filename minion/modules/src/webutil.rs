@@ -9,7 +9,7 @@ use crate::args::check_options;
 use crate::file::absolute;
 use crate::host::cannot;
 use crate::paths::Place;
-use crate::{Access, Args, ArgumentError, Failure, Found, Host, HostMut, Looked, Program, State, parameters};
+use crate::{Access, Args, ArgumentError, FunctionError, Found, Host, HostMut, Looked, Program, State, parameters};
 use rustix::fs::OFlags;
 use serde_json::json;
 use std::os::unix::fs::FileExt;
@@ -38,7 +38,7 @@ struct User {
 }
 
 impl User {
-    fn read(host: &Host, args: &Args) -> Result<Self, Failure> {
+    fn read(host: &Host, args: &Args) -> Result<Self, FunctionError> {
         let (name, file) = (args.word("name", "._-@+ ")?, absolute(host, args, "htpasswd_file")?);
         let text = host.read_text(&file)?.unwrap_or_default();
         let is_known = text.lines().any(|line| line.split(':').next() == Some(&name));
@@ -49,7 +49,7 @@ impl User {
         host.tool("htpasswd").arg(switches).path_arg("", file, Access::Create).arg(&self.name).runas(self.runas.clone())
     }
 
-    fn edit(&self, host: &HostMut, switches: &str, input: &str) -> Result<(), Failure> {
+    fn edit(&self, host: &HostMut, switches: &str, input: &str) -> Result<(), FunctionError> {
         let run = |file: &Path| host.execute(&self.htpasswd(host, switches, file).stdin(input));
         if self.runas.is_some() {
             return run(&host.path(&self.file));

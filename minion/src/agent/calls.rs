@@ -13,7 +13,7 @@ use saltern_wire::io::draw;
 use saltern_wire::limits::{RETURN_PART_BYTES_MAX, RETURN_PART_OVERHEAD_BYTES};
 use saltern_wire::mine::{MineReport, MineStamp};
 use saltern_wire::rolling::SlotVerdict;
-use saltern_wire::session::{Answer, Call, KeyStatus, Refusal, ToMaster};
+use saltern_wire::session::{Answer, Call, KeyStatus, CallError, ToMaster};
 use saltern_wire::{JobId, fault_point};
 use std::collections::BTreeMap;
 use std::time::Duration;
@@ -317,7 +317,7 @@ impl Core {
     }
 
     /// The master answered a call.
-    pub(super) fn handle_reply(&mut self, sequence: u64, result: Result<Answer, Refusal>, now: Duration) {
+    pub(super) fn handle_reply(&mut self, sequence: u64, result: Result<Answer, CallError>, now: Duration) {
         // An answer that came after its deadline: what it was about was asked again.
         let Some(OnTheWay { purpose, .. }) = self.calls.on_the_way.remove(&sequence) else { return };
         match result {
@@ -325,16 +325,16 @@ impl Core {
                 (self.calls.refusals, self.calls.refused) = (0, None);
                 self.handle_answer(purpose, answer);
             }
-            Err(Refusal::Invalid(reason)) => {
+            Err(CallError::Invalid(reason)) => {
                 self.calls.refused = None;
                 self.handle_invalid(purpose, &reason);
             }
-            Err(refusal @ (Refusal::NoQuorum | Refusal::Unknown | Refusal::NotAccepted)) => {
+            Err(refusal @ (CallError::NoQuorum | CallError::Unknown | CallError::NotAccepted)) => {
                 tracing::debug!(%refusal, "a call was refused");
                 self.handle_unanswered(purpose);
                 self.wait(now, None);
             }
-            Err(Refusal::Busy { retry_after_ms }) => {
+            Err(CallError::Busy { retry_after_ms }) => {
                 self.handle_unanswered(purpose);
                 self.wait(now, Some(Duration::from_millis(retry_after_ms.min(60_000))));
             }

@@ -353,7 +353,7 @@ impl Core {
             }
             Err(error) => {
                 let text = format!("the minion could not start a process for the job: {error}");
-                let result = Err(modules::Failure::Failed(text));
+                let result = Err(modules::FunctionError::Failed(text));
                 self.put(job.jid, modules::outcome(&job.function, result, 0));
             }
         }

@@ -1,6 +1,6 @@
 //! The agent's grains: their layers, and which of them the truth has.
 
-use super::inside::Failed;
+use super::inside::AgentLoopError;
 use crate::folder::{Folder, FolderError, ReportedFacts};
 use crate::grains;
 use crate::mine::facts_len;
@@ -11,7 +11,7 @@ use saltern_wire::{Map, MinionId, Value};
 use std::sync::Arc;
 use tokio::sync::oneshot;
 
-type Waiter = oneshot::Sender<Result<(), Failed>>;
+type Waiter = oneshot::Sender<Result<(), AgentLoopError>>;
 
 /// The grains of this minion.
 pub(super) struct Facts {
@@ -159,7 +159,7 @@ impl Facts {
         self.answer(&Err(format!("the grains were refused: {reason}")));
     }
 
-    fn answer(&mut self, result: &Result<(), Failed>) {
+    fn answer(&mut self, result: &Result<(), AgentLoopError>) {
         for waiter in self.waiters.drain(..) {
             // The asker may be gone.
             let _ = waiter.send(result.clone());

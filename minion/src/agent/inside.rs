@@ -6,7 +6,7 @@ use super::loop_handle::{Ask, LoopHandle};
 use crate::config::MineFunction;
 use crate::executor::Work;
 use crate::masters::{Relay, Request, Response};
-use crate::modules::{Args, ArgumentError, Context, Failure, Invocation, Outcomes, find, outcome, unavailable};
+use crate::modules::{Args, ArgumentError, Context, FunctionError, Invocation, Outcomes, find, outcome, unavailable};
 use futures::FutureExt;
 use saltern_wire::job::Outcome;
 use saltern_wire::session::{Answer, Call};
@@ -16,7 +16,7 @@ use serde_json::json;
 use std::sync::Arc;
 
 /// Why the loop could not do what it was asked, in words for the return.
-pub(super) type Failed = String;
+pub(super) type AgentLoopError = String;
 
 /// The way of running functions to the loop. Once the agent stops it answers no more, so that they ask the next one.
 pub(super) fn relay(loop_handle: LoopHandle) -> Relay {
@@ -63,14 +63,14 @@ async fn dispatch(name: &str, loop_handle: &LoopHandle, context: &Context, call:
         "saltutil.refresh_grains" => refresh_grains(loop_handle).await,
         "grains.setval" => set_grain(loop_handle, args, true).await,
         "grains.delval" => set_grain(loop_handle, args, false).await,
-        other => Err(Failure::Failed(format!("{other} is in the table of functions, but nothing carries it out"))),
+        other => Err(FunctionError::Failed(format!("{other} is in the table of functions, but nothing carries it out"))),
     }
 }
 
 /// Runs one mine function.
-async fn evaluate(loop_handle: &LoopHandle, context: &Context, entry: &MineFunction) -> Result<Value, Failure> {
+async fn evaluate(loop_handle: &LoopHandle, context: &Context, entry: &MineFunction) -> Result<Value, FunctionError> {
     if find(&entry.function).is_none_or(|function| function.is_agents()) {
-        return Err(Failure::Failed(format!("'{}' is not available for the mine.", entry.function)));
+        return Err(FunctionError::Failed(format!("'{}' is not available for the mine.", entry.function)));
     }
     let call = Invocation {
         function: entry.function.clone(),
@@ -80,7 +80,7 @@ async fn evaluate(loop_handle: &LoopHandle, context: &Context, entry: &MineFunct
     let outcome = loop_handle.executor.call(context.clone(), call).await;
     // Other hosts would write the mask into their configuration.
     if outcome.success && outcome.value.to_string().contains(saltern_wire::pillar::MASK) {
-        return Err(Failure::Failed(format!(
+        return Err(FunctionError::Failed(format!(
             "{} gave a value with a secret in it, which the mine does not take: use `saltern secret give`",
             entry.function
         )));
@@ -91,7 +91,7 @@ async fn evaluate(loop_handle: &LoopHandle, context: &Context, entry: &MineFunct
             None => outcome.value,
         })
     } else {
-        Err(Failure::Failed(format!("{} failed with retcode {}: {}", entry.function, outcome.retcode, outcome.value)))
+        Err(FunctionError::Failed(format!("{} failed with retcode {}: {}", entry.function, outcome.retcode, outcome.value)))
     }
 }
 
@@ -101,7 +101,7 @@ async fn evaluate_all(loop_handle: &LoopHandle, context: &Context) -> (Vec<(Stri
     for entry in loop_handle.mine_functions.iter() {
         match evaluate(loop_handle, context, entry).await {
             Ok(value) => values.push((entry.name.clone(), Some(value))),
-            Err(Failure::Failed(cause) | Failure::Arguments(ArgumentError(cause))) => {
+            Err(FunctionError::Failed(cause) | FunctionError::Arguments(ArgumentError(cause))) => {
                 tracing::warn!(function = %entry.name, cause, "a mine function failed");
                 failures.push(format!("{}: {cause}", entry.name));
             }
@@ -120,7 +120,7 @@ pub(super) async fn update_by_itself(loop_handle: LoopHandle, context: Context) 
 async fn report(loop_handle: &LoopHandle, values: Vec<(String, Option<Value>)>) -> Outcomes {
     match loop_handle.ask(|reply| Ask::Report(values, reply)).await? {
         Ok(()) => Ok(json!(true).into()),
-        Err(error) => Err(Failure::Failed(error.to_string())),
+        Err(error) => Err(FunctionError::Failed(error.to_string())),
     }
 }
 
@@ -146,7 +146,7 @@ async fn mine_update(loop_handle: &LoopHandle, context: &Context, args: &Args) -
     if failures.is_empty() {
         return Ok(reported);
     }
-    Err(Failure::Failed(format!("These mine functions failed and keep their former values:\n{}", failures.join("\n"))))
+    Err(FunctionError::Failed(format!("These mine functions failed and keep their former values:\n{}", failures.join("\n"))))
 }
 
 async fn mine_delete(loop_handle: &LoopHandle, args: &Args) -> Outcomes {
@@ -165,9 +165,9 @@ async fn mine_get(loop_handle: &LoopHandle, args: &Args) -> Outcomes {
         ArgumentError(format!("tgt_type {:?} is none of glob, pcre, list, grain, compound", named.unwrap_or_default()))
     })?;
     let call = Call::MineGet { target: Target { kind, expression }, function };
-    let Answer::Mine(entries) = loop_handle.ask(|reply| Ask::Master(call, reply)).await?.map_err(Failure::Failed)?
+    let Answer::Mine(entries) = loop_handle.ask(|reply| Ask::Master(call, reply)).await?.map_err(FunctionError::Failed)?
     else {
-        return Err(Failure::Failed("the master gave an answer to another question".into()));
+        return Err(FunctionError::Failed("the master gave an answer to another question".into()));
     };
     let values: Map = entries.into_iter().map(|entry| (entry.minion.to_string(), entry.value)).collect();
     Ok(Value::Object(values).into())
@@ -200,7 +200,7 @@ fn describe(work: &Work) -> Value {
     })
 }
 
-fn jid(args: &Args) -> Result<JobId, Failure> {
+fn jid(args: &Args) -> Result<JobId, FunctionError> {
     args.required_text("jid")?.parse().map_err(|error| ArgumentError(format!("{error}")).into())
 }
 
@@ -222,13 +222,13 @@ async fn kill_job(loop_handle: &LoopHandle, call: &Invocation) -> Outcomes {
     match loop_handle.ask(|reply| Ask::Kill(wanted, reply)).await? {
         Ok(Some(pid)) => Ok(json!(format!("Signal 15 sent to job {wanted} at pid {pid}")).into()),
         Ok(None) => Ok(json!(format!("Job {wanted} does not run here")).into()),
-        Err(failed) => Err(Failure::Failed(failed)),
+        Err(failed) => Err(FunctionError::Failed(failed)),
     }
 }
 
 async fn refresh_grains(loop_handle: &LoopHandle) -> Outcomes {
     let facts = loop_handle.executor.facts();
-    loop_handle.ask(|reply| Ask::NewFacts(facts, reply)).await?.map_err(Failure::Failed)?;
+    loop_handle.ask(|reply| Ask::NewFacts(facts, reply)).await?.map_err(FunctionError::Failed)?;
     Ok(json!(true).into())
 }
 
@@ -238,7 +238,7 @@ async fn set_grain(loop_handle: &LoopHandle, args: &Args, set: bool) -> Outcomes
         return Err(ArgumentError(format!("the grain {key:?} cannot be set")).into());
     }
     let value = if set { Some(args.get("val").cloned().unwrap_or_default()) } else { None };
-    loop_handle.ask(|reply| Ask::SetGrain(key.clone(), value.clone(), reply)).await?.map_err(Failure::Failed)?;
+    loop_handle.ask(|reply| Ask::SetGrain(key.clone(), value.clone(), reply)).await?.map_err(FunctionError::Failed)?;
     let mut shown = Map::new();
     shown.insert(key, value.unwrap_or_default());
     Ok(Value::Object(shown).into())

@@ -1,11 +1,11 @@
 //! The handle through which the agent's own functions send requests to its loop.
 
-use super::inside::Failed;
+use super::inside::AgentLoopError;
 use crate::config::MineFunction;
 use crate::executor::{Executor, Work};
 use crate::masters::Answered;
 use crate::mine::Waiter;
-use crate::modules::{Context, Failure};
+use crate::modules::{Context, FunctionError};
 use saltern_wire::session::Call;
 use saltern_wire::{JobId, Map, Value};
 use std::sync::Arc;
@@ -30,11 +30,11 @@ pub(super) enum Ask {
     /// What runs.
     Running(oneshot::Sender<Vec<Work>>),
     /// End a job; the pid that was told, if it runs.
-    Kill(JobId, oneshot::Sender<Result<Option<u32>, Failed>>),
+    Kill(JobId, oneshot::Sender<Result<Option<u32>, AgentLoopError>>),
     /// Set or remove a grain; told when it is committed.
-    SetGrain(String, Option<Value>, oneshot::Sender<Result<(), Failed>>),
+    SetGrain(String, Option<Value>, oneshot::Sender<Result<(), AgentLoopError>>),
     /// New facts of the host; told when they are committed.
-    NewFacts(Map, oneshot::Sender<Result<(), Failed>>),
+    NewFacts(Map, oneshot::Sender<Result<(), AgentLoopError>>),
 }
 
 /// The way to the loop.
@@ -47,14 +47,14 @@ pub(super) struct LoopHandle {
 
 impl LoopHandle {
     /// Asks, and waits for the answer.
-    pub(super) async fn ask<T>(&self, make: impl FnOnce(oneshot::Sender<T>) -> Ask) -> Result<T, Failure> {
+    pub(super) async fn ask<T>(&self, make: impl FnOnce(oneshot::Sender<T>) -> Ask) -> Result<T, FunctionError> {
         let (reply, answer) = oneshot::channel();
         self.tell(make(reply)).await?;
-        answer.await.map_err(|_| Failure::Failed("the minion is stopping".into()))
+        answer.await.map_err(|_| FunctionError::Failed("the minion is stopping".into()))
     }
 
     /// Asks for something that has no answer.
-    pub(super) async fn tell(&self, ask: Ask) -> Result<(), Failure> {
-        self.asks.send(ask).await.map_err(|_| Failure::Failed("the minion is stopping".into()))
+    pub(super) async fn tell(&self, ask: Ask) -> Result<(), FunctionError> {
+        self.asks.send(ask).await.map_err(|_| FunctionError::Failed("the minion is stopping".into()))
     }
 }

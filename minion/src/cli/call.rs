@@ -1,6 +1,6 @@
 //! `saltern-minion call`: one function, here and now, with files and pillar from the masters or from folders of this host.
 
-use super::{EXIT_USAGE, Failed, SettingsArgs, nested, run_once, start_logging};
+use super::{EXIT_USAGE, MinionCliError, SettingsArgs, nested, run_once, start_logging};
 use crate::folder::Folder;
 use crate::masters::Socket;
 use crate::modules::{Context, Invocation};
@@ -54,11 +54,11 @@ pub(super) fn folder(text: &str) -> std::io::Result<PathBuf> {
     std::fs::read_dir(text).and_then(|_| std::path::absolute(text))
 }
 
-pub(super) fn run(args: CallArgs) -> Result<ExitCode, Failed> {
+pub(super) fn run(args: CallArgs) -> Result<ExitCode, MinionCliError> {
     start_logging(args.settings.log_level.as_deref().unwrap_or("warn"), "text")?;
     let config = args.settings.load()?;
     let call = Invocation::from_words(&args.function, &args.arguments);
-    let call = call.map_err(|error| Failed { line: error.to_string(), code: EXIT_USAGE })?;
+    let call = call.map_err(|error| MinionCliError { line: error.to_string(), code: EXIT_USAGE })?;
     let folder = Folder::at(Arc::new(SystemDisk), &config.data_dir);
     // A user who may not read the data folder sees the grains without those set by hand.
     let set = folder.grains().unwrap_or_default();
@@ -88,19 +88,19 @@ pub(super) fn run(args: CallArgs) -> Result<ExitCode, Failed> {
         Output::Nested => format!("local:\n{}\n", nested::render(&outcome.value, 4)),
         Output::Json => format!("{:#}\n", serde_json::json!({ "local": outcome.value })),
     };
-    std::io::stdout().write_all(text.as_bytes()).map_err(Failed::other)?;
+    std::io::stdout().write_all(text.as_bytes()).map_err(MinionCliError::other)?;
     let own = u8::try_from(outcome.retcode).ok().filter(|_| args.retcode_passthrough);
     Ok(own.unwrap_or(u8::from(!outcome.success)).into())
 }
 
 /// Commands run in process groups of their own, which Ctrl-C does not reach: dropping `work` ends them.
-async fn unless_signalled(work: impl Future<Output = Outcome>) -> Result<Outcome, Failed> {
-    let mut interrupt = signal(SignalKind::interrupt()).map_err(Failed::other)?;
-    let mut term = signal(SignalKind::terminate()).map_err(Failed::other)?;
+async fn unless_signalled(work: impl Future<Output = Outcome>) -> Result<Outcome, MinionCliError> {
+    let mut interrupt = signal(SignalKind::interrupt()).map_err(MinionCliError::other)?;
+    let mut term = signal(SignalKind::terminate()).map_err(MinionCliError::other)?;
     let code = tokio::select! {
         outcome = work => return Ok(outcome),
         _ = interrupt.recv() => 130,
         _ = term.recv() => 143,
     };
-    Err(Failed { line: "the call was stopped by a signal".into(), code })
+    Err(MinionCliError { line: "the call was stopped by a signal".into(), code })
 }

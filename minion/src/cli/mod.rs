@@ -106,7 +106,7 @@ struct SettingsArgs {
 }
 
 impl SettingsArgs {
-    fn load(self) -> Result<Config, Failed> {
+    fn load(self) -> Result<Config, MinionCliError> {
         let layer = Layer {
             id: self.id,
             master: (!self.master.is_empty()).then_some(OneOrMany::Many(self.master)),
@@ -118,17 +118,17 @@ impl SettingsArgs {
         // A name that is no UTF-8 is none of ours.
         let environment = std::env::vars_os().filter_map(|(name, value)| Some((name.into_string().ok()?, value)));
         let environment = environment.map(|(name, value)| (name, value.to_string_lossy().into_owned()));
-        load(Flags { config: self.config, layer }, environment, &grains::hostname()).map_err(Failed::config)
+        load(Flags { config: self.config, layer }, environment, &grains::hostname()).map_err(MinionCliError::config)
     }
 }
 
 /// Why the program ends with another code than 0: one line, and the code.
-struct Failed {
+struct MinionCliError {
     line: String,
     code: u8,
 }
 
-impl Failed {
+impl MinionCliError {
     fn config(error: impl Display) -> Self {
         Self { line: error.to_string(), code: EXIT_CONFIG }
     }
@@ -166,30 +166,30 @@ pub fn main(arguments: impl Iterator<Item = OsString>) -> ExitCode {
 }
 
 /// One thread runs the whole minion: a handful of tasks that wait.
-fn runtime() -> Result<tokio::runtime::Runtime, Failed> {
+fn runtime() -> Result<tokio::runtime::Runtime, MinionCliError> {
     let mut builder = tokio::runtime::Builder::new_current_thread();
     builder.enable_all().max_blocking_threads(BLOCKING_THREADS_MAX).thread_keep_alive(Duration::from_secs(2));
-    builder.build().map_err(Failed::other)
+    builder.build().map_err(MinionCliError::other)
 }
 
 /// Runs one call or job. If that was stopped, its thread may finish the file that it writes, but not a template's long loop.
-fn run_once<T>(work: impl Future<Output = T>) -> Result<T, Failed> {
+fn run_once<T>(work: impl Future<Output = T>) -> Result<T, MinionCliError> {
     let runtime = runtime()?;
     let result = runtime.block_on(work);
     runtime.shutdown_timeout(Duration::from_secs(2));
     Ok(result)
 }
 
-fn start_logging(level: &str, format: &str) -> Result<(), Failed> {
+fn start_logging(level: &str, format: &str) -> Result<(), MinionCliError> {
     use std::io::IsTerminal;
     let filter = EnvFilter::try_new(level)
-        .map_err(|error| Failed::config(format!("log_level {level:?} is neither a level nor a filter: {error}")))?;
+        .map_err(|error| MinionCliError::config(format!("log_level {level:?} is neither a level nor a filter: {error}")))?;
     let subscriber = tracing_subscriber::fmt().with_env_filter(filter).with_writer(std::io::stderr);
     let subscriber = subscriber.with_target(false);
     match format {
         "text" => subscriber.with_ansi(std::io::stderr().is_terminal()).init(),
         "json" => subscriber.json().flatten_event(true).with_span_list(false).init(),
-        other => return Err(Failed::config(format!("log_format {other:?} is neither text nor json"))),
+        other => return Err(MinionCliError::config(format!("log_format {other:?} is neither text nor json"))),
     }
     Ok(())
 }
@@ -205,28 +205,28 @@ fn is_placeholder(id: &MinionId) -> bool {
 }
 
 /// The id to run under: the configured one, else the one of the last run, else the host's name.
-fn settle_id(config: &Config) -> Result<MinionId, Failed> {
+fn settle_id(config: &Config) -> Result<MinionId, MinionCliError> {
     let folder = Folder::at(Arc::new(Reserve::of(&config.data_dir)), &config.data_dir);
-    let kept = if config.id_is_hostname { folder.id().map_err(Failed::config)? } else { None };
+    let kept = if config.id_is_hostname { folder.id().map_err(MinionCliError::config)? } else { None };
     let id = kept.unwrap_or_else(|| config.id.clone());
     if is_placeholder(&id) {
         let line = format!("{id} is the default name of an unnamed host: give this host a name, or set `id`");
         // The host's name may only be late, so systemd is to try again.
-        return Err(Failed { line, code: if config.id_is_hostname { EXIT_TEMPORARY } else { EXIT_CONFIG } });
+        return Err(MinionCliError { line, code: if config.id_is_hostname { EXIT_TEMPORARY } else { EXIT_CONFIG } });
     }
-    folder.keep_id(&id).map_err(Failed::config)?;
+    folder.keep_id(&id).map_err(MinionCliError::config)?;
     Ok(id)
 }
 
-fn run(mut config: Config) -> Result<ExitCode, Failed> {
+fn run(mut config: Config) -> Result<ExitCode, MinionCliError> {
     start_logging(&config.log_level, &config.log_format)?;
     if config.masters.is_empty() {
-        return Err(Failed::config(crate::agent::StartError::NoMaster));
+        return Err(MinionCliError::config(crate::agent::StartError::NoMaster));
     }
     if config.ca_fingerprint.is_none() {
-        return Err(Failed::config(crate::agent::StartError::NoPin));
+        return Err(MinionCliError::config(crate::agent::StartError::NoPin));
     }
-    let _lock = lock(&config.data_dir).map_err(Failed::config)?;
+    let _lock = lock(&config.data_dir).map_err(MinionCliError::config)?;
     config.id = settle_id(&config)?;
     let runtime = runtime()?;
     let result = runtime.block_on(serve(config));
@@ -235,20 +235,20 @@ fn run(mut config: Config) -> Result<ExitCode, Failed> {
     result
 }
 
-async fn serve(config: Config) -> Result<ExitCode, Failed> {
-    let mut stop_signals = StopSignals::listen().map_err(Failed::other)?;
-    signals::log_user_signals().map_err(Failed::other)?;
+async fn serve(config: Config) -> Result<ExitCode, MinionCliError> {
+    let mut stop_signals = StopSignals::listen().map_err(MinionCliError::other)?;
+    signals::log_user_signals().map_err(MinionCliError::other)?;
     let limits = GateLimits { congestion: config.tcp_congestion.clone(), ..GateLimits::default() };
     let io = Io {
-        transport: Arc::new(ZmqTransport::new(limits).map_err(Failed::other)?),
+        transport: Arc::new(ZmqTransport::new(limits).map_err(MinionCliError::other)?),
         clock: Arc::new(SystemClock::new()),
         entropy: Arc::new(SystemEntropy),
         disk: Arc::new(Reserve::of(&config.data_dir)),
     };
-    let folder = Folder::open(io.disk.clone(), &config.data_dir).map_err(Failed::config)?;
+    let folder = Folder::open(io.disk.clone(), &config.data_dir).map_err(MinionCliError::config)?;
     let executor = Arc::new(Supervised::new("/proc/self/exe", folder));
     let (id, masters, data_dir) = (config.id.clone(), config.masters.clone(), config.data_dir.clone());
-    let agent = Agent::start(config, io, executor).map_err(Failed::config)?;
+    let agent = Agent::start(config, io, executor).map_err(MinionCliError::config)?;
     tracing::info!(%id, fingerprint = %agent.status().fingerprint, ?masters, "saltern-minion {}", env!("CARGO_PKG_VERSION"));
     if let Err(error) = sd_notify::notify(&[sd_notify::NotifyState::Ready]) {
         tracing::debug!(%error, "systemd was not told");
@@ -259,7 +259,7 @@ async fn serve(config: Config) -> Result<ExitCode, Failed> {
         never = watchdog::feed(&agent) => match never {},
         // A process without its loop would look alive and take no job; exit, so that the service manager restarts it.
         () = agent.ended() => {
-            return Err(Failed { line: "the agent's loop ended with an internal error".into(), code: EXIT_SOFTWARE });
+            return Err(MinionCliError { line: "the agent's loop ended with an internal error".into(), code: EXIT_SOFTWARE });
         }
     }
     // Outside systemd this does nothing.
@@ -268,20 +268,20 @@ async fn serve(config: Config) -> Result<ExitCode, Failed> {
     Ok(ExitCode::SUCCESS)
 }
 
-fn fingerprint(config: &Config) -> Result<ExitCode, Failed> {
+fn fingerprint(config: &Config) -> Result<ExitCode, MinionCliError> {
     let folder = Folder::at(Arc::new(SystemDisk), &config.data_dir);
-    let known = folder.has_identity().map_err(Failed::config)?;
+    let known = folder.has_identity().map_err(MinionCliError::config)?;
     // The key is made here if need be, but not while a minion may be making it.
-    let _lock = if known { None } else { Some(lock(&config.data_dir).map_err(Failed::config)?) };
-    let identity = folder.identity(&SystemEntropy).map_err(Failed::config)?;
+    let _lock = if known { None } else { Some(lock(&config.data_dir).map_err(MinionCliError::config)?) };
+    let identity = folder.identity(&SystemEntropy).map_err(MinionCliError::config)?;
     println!("{}", identity.public_key().fingerprint());
     Ok(ExitCode::SUCCESS)
 }
 
-fn supervise_here(root: PathBuf) -> Result<ExitCode, Failed> {
+fn supervise_here(root: PathBuf) -> Result<ExitCode, MinionCliError> {
     let folder = Folder::at(Arc::new(Reserve::of(&root)), root);
     let clock = Arc::new(SystemClock::new());
-    run_once(supervise(folder, clock))?.map_err(Failed::other)?;
+    run_once(supervise(folder, clock))?.map_err(MinionCliError::other)?;
     Ok(ExitCode::SUCCESS)
 }
 

@@ -1,7 +1,7 @@
 //! The work behind `saltern assess` and `saltern state test`, which link no state engine. Each prints one JSON document.
 
 use super::call::folder;
-use super::{EXIT_USAGE, Failed, SettingsArgs};
+use super::{EXIT_USAGE, MinionCliError, SettingsArgs};
 use crate::config::states::StateSettings;
 use crate::grains;
 use crate::modules::Context;
@@ -48,16 +48,16 @@ enum Task {
     TestThrowaway,
 }
 
-pub(super) fn run(args: TreeArgs) -> Result<ExitCode, Failed> {
+pub(super) fn run(args: TreeArgs) -> Result<ExitCode, MinionCliError> {
     let thread =
-        std::thread::Builder::new().stack_size(STACK_BYTES).spawn(move || args.work()).map_err(Failed::other)?;
+        std::thread::Builder::new().stack_size(STACK_BYTES).spawn(move || args.work()).map_err(MinionCliError::other)?;
     let document = thread.join().unwrap_or_else(|panic| std::panic::resume_unwind(panic))?;
-    writeln!(std::io::stdout(), "{document}").map_err(Failed::other)?;
+    writeln!(std::io::stdout(), "{document}").map_err(MinionCliError::other)?;
     Ok(ExitCode::SUCCESS)
 }
 
 impl TreeArgs {
-    fn work(&self) -> Result<Value, Failed> {
+    fn work(&self) -> Result<Value, MinionCliError> {
         let config = self.settings.clone().load()?;
         let grains = Arc::new(grains::merged(&config.id, &grains::host_facts(), &config.grains, &Map::new()));
         let clock = Arc::new(SystemClock::new());
@@ -68,27 +68,27 @@ impl TreeArgs {
         let mut settings = StateSettings { local: true, file_roots, pillar_roots, ..config.states };
         settings.options.retain(|key, _| !["master", "saltenv", "pillarenv"].contains(&key.as_str()));
         settings.options.extend(self.saltenv.clone().map(|name| ("saltenv".into(), name.into())));
-        let scratch = tempfile::tempdir().map_err(Failed::other)?;
+        let scratch = tempfile::tempdir().map_err(MinionCliError::other)?;
         if !matches!(self.task, Task::Assess | Task::AssessAgainstSalt) {
             return Ok(json!(self.test(&context, &settings, scratch.path())?));
         }
         let minions = match &self.grains {
             Some(path) => minions(path, &context.grains)
-                .map_err(|cause| Failed { line: format!("{}: {cause}", path.display()), code: EXIT_USAGE })?,
+                .map_err(|cause| MinionCliError { line: format!("{}: {cause}", path.display()), code: EXIT_USAGE })?,
             None => Map::from_iter([(context.id.to_string(), json!(*context.grains))]),
         };
         Ok(json!(
             assess(context, settings, scratch.path().into(), &minions, self.task == Task::AssessAgainstSalt)
-                .map_err(Failed::other)?
+                .map_err(MinionCliError::other)?
         ))
     }
 
-    fn test(&self, context: &Context, settings: &StateSettings, scratch: &Path) -> Result<Vec<TestCase>, Failed> {
+    fn test(&self, context: &Context, settings: &StateSettings, scratch: &Path) -> Result<Vec<TestCase>, MinionCliError> {
         if self.task == Task::TestHere && settings.salt.shadow {
-            return Err(Failed::config("--here would change a host whose minion has `shadow: true`: leave it out"));
+            return Err(MinionCliError::config("--here would change a host whose minion has `shadow: true`: leave it out"));
         }
         let reader = Engine::new(context.clone(), settings.clone(), scratch.into());
-        let (files, mut cases) = (reader.test_files(BASE).map_err(Failed::other)?, Vec::new());
+        let (files, mut cases) = (reader.test_files(BASE).map_err(MinionCliError::other)?, Vec::new());
         for sls in self.sls.iter().filter(|sls| !files.iter().any(|path| sls_of(path) == **sls)) {
             cases.push(case(sls, "has a test file", Err("no *.test.yaml stands beside this SLS".into())));
         }
@@ -97,7 +97,7 @@ impl TreeArgs {
                 Err(cause) => vec![case(path, "is a test", Err(cause))],
                 Ok(test) if self.task == Task::TestThrowaway && test.needs_host() => {
                     self.on_throwaway_root(&sls_of(path), scratch).map_err(|cause| {
-                        Failed::other(format!(
+                        MinionCliError::other(format!(
                             "no throwaway root: {cause}; it needs root and overlayfs: see --render-only and --here"
                         ))
                     })?

@@ -7,7 +7,7 @@ use super::engine::{Engine, TemplateCommands};
 use super::functions::{MASK, mask};
 use super::lock::RunLock;
 use super::plan::Observer;
-use crate::modules::{self, Failure, Returned, find_state};
+use crate::modules::{self, FunctionError, Returned, find_state};
 use jiff::Zoned;
 use saltern_sls::Host;
 use saltern_sls::compile::{Low, State};
@@ -81,7 +81,7 @@ impl Engine {
         (Returned { value: results.into(), retcode: if failed { RETCODE_FAILED } else { 0 } }, run)
     }
 
-    fn perform(&self, call: Call, observer: &mut Observer<'_>) -> Result<Outcome, Failure> {
+    fn perform(&self, call: Call, observer: &mut Observer<'_>) -> Result<Outcome, FunctionError> {
         self.sources.keep_secrets()?;
         Ok(Outcome::Value(match call {
             Call::State(call) => return observer.call(call).map(Outcome::State),
@@ -102,7 +102,7 @@ impl Engine {
         }))
     }
 
-    pub(super) fn call_state(&self, call: StateCall) -> Result<Report, Failure> {
+    pub(super) fn call_state(&self, call: StateCall) -> Result<Report, FunctionError> {
         let reloads = !call.test && call.state.flag("reload_pillar") == Some(true);
         let report =
             if self.is_bridged(&call.state) { self.call_state_in_salt(call) } else { self.call_built_in(call) }?;
@@ -115,10 +115,10 @@ impl Engine {
     fn call_built_in(
         &self,
         StateCall { state, arguments, test, changed, required }: StateCall,
-    ) -> Result<Report, Failure> {
+    ) -> Result<Report, FunctionError> {
         // A listener's own function is `mod_watch`; its chunk has the one that it was declared with.
         let name = format!("{}.{}", state.module, text(&state.chunk["fun"]));
-        let cannot_react = || Failure::Failed(format!("{name} cannot react to watch or listen; use onchanges"));
+        let cannot_react = || FunctionError::Failed(format!("{name} cannot react to watch or listen; use onchanges"));
         let function = find_state(&name).ok_or_else(cannot_react)?;
         let [runas, umask] = ["runas", "umask"].map(|key| {
             let value = arguments.get(key).filter(|value| !value.is_null() && !function.takes(key))?;

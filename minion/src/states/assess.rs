@@ -4,7 +4,7 @@ use super::engine::{Engine, Site, failed};
 use super::roots::Roots;
 use crate::config::states::StateSettings;
 use crate::masters::{Masters, Pending, Request, Response};
-use crate::modules::{Context, Failure, find_state};
+use crate::modules::{Context, FunctionError, find_state};
 use crate::policy::only_reads;
 use saltern_assess::{Offline, Subject};
 use saltern_bridge::Bridge;
@@ -34,7 +34,7 @@ pub fn assess(
     data_dir: PathBuf,
     minions: &Map,
     against_salt: bool,
-) -> Result<Assessment, Failure> {
+) -> Result<Assessment, FunctionError> {
     settings.salt.bridge = false;
     let engine = Engine::at(context, settings, Site { masters: Some(Arc::new(Unreachable)), ..Site::local(data_dir) });
     let sources = &engine.sources;

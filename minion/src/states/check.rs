@@ -1,7 +1,7 @@
 //! Before the first state: gives the bridge what is not built in, or refuses the run and names each such thing with its place.
 
 use super::engine::Engine;
-use crate::modules::{self, Body, Failure, find_state};
+use crate::modules::{self, Body, FunctionError, find_state};
 use saltern_assess::{FileTemplate, Offline};
 use saltern_bridge::{OwnPython, needs_daemons};
 use saltern_sls::compile::{Low, State, is_requisite};
@@ -62,7 +62,7 @@ impl Objections {
 
 impl Engine {
     pub(super) fn check(&self, low: &Low) -> Result<(), Vec<Error>> {
-        let unplaced = |failure: Failure| vec![Place::default().refuse(failure.to_string())];
+        let unplaced = |failure: FunctionError| vec![Place::default().refuse(failure.to_string())];
         let (own, has_bridge) = (self.sources.own_python().map_err(unplaced)?, self.sources.settings.salt.bridge);
         let (mut errors, mut bridged, mut clean) = (Vec::new(), Vec::new(), BTreeSet::new());
         for state in low.states() {

@@ -3,7 +3,7 @@
 //! Starting a shell costs more than all the rest of a state, so the commonest forms are answered without one. That is done only
 //! where the answer is certain: plain words, absolute paths, no other user, folder or environment.
 
-use crate::modules::{self, Failure, Host, HostMut, Invocation};
+use crate::modules::{self, FunctionError, Host, HostMut, Invocation};
 use saltern_wire::Map;
 
 /// Largest file that is searched here instead of by `grep`, in bytes.
@@ -15,7 +15,7 @@ pub(super) fn succeeds(
     secrets: &saltern_sls::secrets::Secrets,
     line: String,
     mut options: Map,
-) -> Result<Option<bool>, Failure> {
+) -> Result<Option<bool>, FunctionError> {
     options.retain(|_, value| !value.is_null());
     if options.is_empty()
         && let Some(answer) = without_shell(host, &line)
@@ -33,11 +33,11 @@ pub(super) fn succeeds(
         &Invocation { function: "cmd.retcode".into(), arguments: vec![line.into()], keywords: options },
     ) {
         Ok(returned) => Ok(Some(returned.value == 0)),
-        Err(Failure::Failed(cause)) => {
+        Err(FunctionError::Failed(cause)) => {
             tracing::warn!(cause = secrets.mask(&cause), "the command of a condition did not run");
             Ok(None)
         }
-        Err(failure @ Failure::Arguments(_)) => Err(failure),
+        Err(failure @ FunctionError::Arguments(_)) => Err(failure),
     }
 }
 

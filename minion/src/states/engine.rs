@@ -8,7 +8,7 @@ use super::roots::Roots;
 use crate::config::states::StateSettings;
 use crate::files::Remote;
 use crate::masters::Masters;
-use crate::modules::{self, Body, Context, Failure, HostMut, Invocation, Outcomes, Template, TreeEntry};
+use crate::modules::{self, Body, Context, FunctionError, HostMut, Invocation, Outcomes, Template, TreeEntry};
 use crate::secrets::KnownSecrets;
 use jiff::tz::TimeZone;
 use jiff::{Timestamp, Zoned};
@@ -150,7 +150,7 @@ impl Engine {
     }
 
     /// The renderer of the state tree. The first call renders the pillar.
-    pub fn renderer(&self) -> Result<Renderer, Failure> {
+    pub fn renderer(&self) -> Result<Renderer, FunctionError> {
         self.sources.renderer()
     }
 }
@@ -206,7 +206,7 @@ impl Sources {
         Some(answer)
     }
 
-    pub(super) fn renderer(&self) -> Result<Renderer, Failure> {
+    pub(super) fn renderer(&self) -> Result<Renderer, FunctionError> {
         if let Some(renderer) = &*self.renderer.borrow() {
             return Ok(renderer.clone());
         }
@@ -230,11 +230,11 @@ impl Sources {
     }
 
     /// The cause may quote a value, and the return of a job is kept and shown to others.
-    fn pillar_failure(&self, mut error: saltern_sls::Error) -> Failure {
+    fn pillar_failure(&self, mut error: saltern_sls::Error) -> FunctionError {
         if self.templates.context.job.is_some() && !error.place.file.is_empty() {
             error.message = "`salt-call pillar.ls` on the minion tells why".into();
         }
-        Failure::Failed(format!("Pillar failed to render: {error}"))
+        FunctionError::Failed(format!("Pillar failed to render: {error}"))
     }
 
     fn built_in(&self, call: &Invocation) -> Outcomes {
@@ -248,7 +248,7 @@ impl Sources {
         let value = self.renderer()?.call(&self.environment(), call).transpose().map_err(failed)?.unwrap_or_default();
         self.keep_secrets()?;
         if is_binary(&value) {
-            return Err(Failure::Failed(format!(
+            return Err(FunctionError::Failed(format!(
                 "{} gave binary data, which functions cannot take: use a source file",
                 call.function
             )));
@@ -259,26 +259,26 @@ impl Sources {
 }
 
 impl modules::Tree for Sources {
-    fn file(&self, saltenv: &str, path: &str) -> Result<Option<PathBuf>, Failure> {
+    fn file(&self, saltenv: &str, path: &str) -> Result<Option<PathBuf>, FunctionError> {
         match &self.remote {
             Some(remote) => remote.file(saltenv, path).map_err(failed),
             None => self.roots.file(saltenv, path).map_err(failed),
         }
     }
 
-    fn mode(&self, saltenv: &str, path: &str) -> Result<Option<u32>, Failure> {
+    fn mode(&self, saltenv: &str, path: &str) -> Result<Option<u32>, FunctionError> {
         let Some(remote) = &self.remote else { return Ok(None) };
         remote.revision(saltenv).map_err(failed)?.map_or(Ok(None), |revision| revision.mode(path).map_err(failed))
     }
 
-    fn list(&self, saltenv: &str, folder: &str) -> Result<Option<Vec<TreeEntry>>, Failure> {
+    fn list(&self, saltenv: &str, folder: &str) -> Result<Option<Vec<TreeEntry>>, FunctionError> {
         match &self.remote {
             Some(remote) => remote.entries(saltenv, folder).map_err(failed),
             None => self.roots.entries(saltenv, folder).map_err(failed),
         }
     }
 
-    fn render(&self, template: &Template<'_>) -> Result<String, Failure> {
+    fn render(&self, template: &Template<'_>) -> Result<String, FunctionError> {
         let names = data::map_of(
             template.context.iter().map(|(name, json)| (name.as_str(), data::deep_copy(&self.original(json)))),
         );
@@ -381,6 +381,6 @@ impl saltern_sls::Host for Templates {
     }
 }
 
-pub(super) fn failed(cause: impl ToString) -> Failure {
-    Failure::Failed(cause.to_string())
+pub(super) fn failed(cause: impl ToString) -> FunctionError {
+    FunctionError::Failed(cause.to_string())
 }

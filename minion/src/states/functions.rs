@@ -2,7 +2,7 @@
 
 use super::engine::{Engine, failed};
 use super::lock::RunLock;
-use crate::modules::{self, Args, ArgumentError, Body, Failure, Invocation, Outcomes, Returned};
+use crate::modules::{self, Args, ArgumentError, Body, FunctionError, Invocation, Outcomes, Returned};
 use saltern_sls::compile::High;
 use saltern_sls::data::{self, from_json, to_json};
 use saltern_sls::top::{self, TOP, Wanted};
@@ -22,32 +22,32 @@ const RETCODE_PILLAR: i32 = 5;
 pub(super) const MASK: &str = "**********";
 
 /// Why no state ran.
-enum Refusal {
+enum StateRunError {
     /// Salt returns these as a list of messages.
     Messages(Vec<String>, i32),
-    Failure(Failure),
+    Failure(FunctionError),
 }
 
-impl From<Vec<Error>> for Refusal {
+impl From<Vec<Error>> for StateRunError {
     fn from(errors: Vec<Error>) -> Self {
         Self::Messages(errors.iter().map(ToString::to_string).collect(), RETCODE_COMPILE)
     }
 }
 
-impl From<Error> for Refusal {
+impl From<Error> for StateRunError {
     fn from(error: Error) -> Self {
         vec![error].into()
     }
 }
 
-impl From<ArgumentError> for Refusal {
+impl From<ArgumentError> for StateRunError {
     fn from(error: ArgumentError) -> Self {
         Self::Failure(error.into())
     }
 }
 
-fn refuse(message: impl ToString) -> Refusal {
-    Refusal::Messages(vec![message.to_string()], RETCODE_COMPILE)
+fn refuse(message: impl ToString) -> StateRunError {
+    StateRunError::Messages(vec![message.to_string()], RETCODE_COMPILE)
 }
 
 impl Engine {
@@ -69,8 +69,8 @@ impl Engine {
             Some("shadow") => self.shadow(&args),
             Some("check") => self.run_checks(&args),
             Some(verb) => self.state(verb, &args).or_else(|refusal| match refusal {
-                Refusal::Messages(messages, retcode) => Ok(Returned { value: messages.into(), retcode }),
-                Refusal::Failure(failure) => Err(failure),
+                StateRunError::Messages(messages, retcode) => Ok(Returned { value: messages.into(), retcode }),
+                StateRunError::Failure(failure) => Err(failure),
             }),
             None => {
                 let mut returned = modules::call(&self.host, call)?;
@@ -101,7 +101,7 @@ impl Engine {
         Ok(())
     }
 
-    fn state(&self, verb: &str, args: &Args) -> Result<Returned, Refusal> {
+    fn state(&self, verb: &str, args: &Args) -> Result<Returned, StateRunError> {
         // Only `apply` and `test` fall back on the top file: a grant of `state.sls` is none of a highstate.
         for (name, needed) in [("mods", verb.contains("sls")), ("id_", verb == "sls_id")] {
             if needed && args.get(name).is_none() {
@@ -116,7 +116,7 @@ impl Engine {
         let lock =
             exclusive.then(|| RunLock::take(&self.data_dir, &self.host, verb, queue)).transpose().map_err(refuse)?;
         let renderer =
-            self.renderer().map_err(|failure| Refusal::Messages(vec![failure.to_string()], RETCODE_PILLAR))?;
+            self.renderer().map_err(|failure| StateRunError::Messages(vec![failure.to_string()], RETCODE_PILLAR))?;
         if verb == "show_top" {
             return Ok(by_environment(&self.wanted(&renderer, args)?).into());
         }
@@ -145,7 +145,7 @@ impl Engine {
         }
     }
 
-    fn high(&self, verb: &str, renderer: &Renderer, args: &Args) -> Result<High, Refusal> {
+    fn high(&self, verb: &str, renderer: &Renderer, args: &Args) -> Result<High, StateRunError> {
         let environment = self.sources.environment();
         let document = match verb {
             "single" => {
@@ -176,11 +176,11 @@ impl Engine {
     }
 
     /// Environment and name of all SLS of the call, with those that only include others.
-    pub(super) fn reached(&self, args: &Args) -> Result<BTreeSet<(String, String)>, Failure> {
+    pub(super) fn reached(&self, args: &Args) -> Result<BTreeSet<(String, String)>, FunctionError> {
         let renderer = self.renderer()?;
         let wanted = self.wanted(&renderer, args).map_err(|refusal| match refusal {
-            Refusal::Messages(messages, _) => failed(messages.join("\n")),
-            Refusal::Failure(failure) => failure,
+            StateRunError::Messages(messages, _) => failed(messages.join("\n")),
+            StateRunError::Failure(failure) => failure,
         })?;
         wanted.iter().try_for_each(|one| self.sources.load_python(&one.environment))?;
         let (reached, errors) = High::reached(&renderer, &wanted);
@@ -188,7 +188,7 @@ impl Engine {
     }
 
     /// The SLS that the call names, or else those of the top file.
-    fn wanted(&self, renderer: &Renderer, args: &Args) -> Result<Vec<Wanted>, Refusal> {
+    fn wanted(&self, renderer: &Renderer, args: &Args) -> Result<Vec<Wanted>, StateRunError> {
         if args.get("mods").is_none() {
             let path = args.text("topfn")?.unwrap_or_else(|| TOP.into());
             let only = self.sources.option("saltenv");

@@ -3,7 +3,7 @@
 //! **Invariants.** The kernel frees the lock with its process, so a killed run blocks no later one. The line is for people: a
 //! disk that does not take it stops nothing.
 
-use crate::modules::{Failure, Host};
+use crate::modules::{FunctionError, Host};
 use saltern_wire::JobId;
 use std::fs::{DirBuilder, File, TryLockError};
 use std::io::{self, BufRead, BufReader};
@@ -23,10 +23,10 @@ pub(super) struct RunLock {
 
 impl RunLock {
     /// Takes the lock for `state.VERB`. If another run has it, waits with `queue` and fails without.
-    pub(super) fn take(data_dir: &Path, host: &Host, verb: &str, queue: bool) -> Result<Self, Failure> {
+    pub(super) fn take(data_dir: &Path, host: &Host, verb: &str, queue: bool) -> Result<Self, FunctionError> {
         let path = data_dir.join(FILE);
         let unusable = |error: io::Error| {
-            Failure::Failed(format!("{} cannot be locked: {error}; run as root, or set data_dir", path.display()))
+            FunctionError::Failed(format!("{} cannot be locked: {error}; run as root, or set data_dir", path.display()))
         };
         DirBuilder::new().recursive(true).mode(0o700).create(data_dir).map_err(unusable)?;
         let file =
@@ -36,7 +36,7 @@ impl RunLock {
         while !ticket.as_ref().is_none_or(Ticket::is_first) || !is_granted(file.try_lock()).map_err(unusable)? {
             match Self::holder(data_dir).map_err(unusable)? {
                 Some(holder) if !queue => {
-                    return Err(Failure::Failed(format!("{holder}; pass queue=True to wait for it")));
+                    return Err(FunctionError::Failed(format!("{holder}; pass queue=True to wait for it")));
                 }
                 Some(_) | None => host.sleep(PAUSE)?,
             }

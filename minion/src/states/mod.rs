@@ -35,7 +35,7 @@ pub use engine::{Engine, Site};
 pub use lock::progress;
 
 use crate::config::states::StateSettings;
-use crate::modules::{self, Body, Context, Failure, Invocation};
+use crate::modules::{self, Body, Context, FunctionError, Invocation};
 use crate::policy;
 use crate::secrets::KnownSecrets;
 use saltern_wire::job::Outcome;
@@ -50,7 +50,7 @@ pub async fn run(context: Context, settings: StateSettings, site: Site, call: In
             || matches!((body, &site.masters), (Body::Agent, Some(_)))
     };
     if let Some(reason) = policy::shadow_refusal(&settings.salt, &call) {
-        return modules::outcome(&call.function, Err(Failure::Failed(reason)), 0);
+        return modules::outcome(&call.function, Err(FunctionError::Failed(reason)), 0);
     }
     let is_bridged = policy::is_bridged(&settings.salt, &call.function);
     if !modules::find(&call.function).map_or(is_bridged, |function| wants_engine(function.body)) {
@@ -69,7 +69,7 @@ pub async fn run(context: Context, settings: StateSettings, site: Site, call: In
     let thread = std::thread::Builder::new().name("states".into()).stack_size(STACK_BYTES);
     let result = tokio::task::spawn_blocking(|| thread.spawn(work).ok()?.join().ok()).await.ok().flatten();
     let result =
-        result.unwrap_or_else(|| Err(Failure::Failed(format!("{function} did not finish: see the minion's log"))));
+        result.unwrap_or_else(|| Err(FunctionError::Failed(format!("{function} did not finish: see the minion's log"))));
     let took = clock.monotonic().saturating_sub(began);
     modules::outcome(&function, result, u64::try_from(took.as_millis()).unwrap_or(u64::MAX))
 }

@@ -5,7 +5,7 @@
 
 use super::engine::{Sources, failed};
 use crate::masters::Masters;
-use crate::modules::{ArgumentError, Failure, Outcomes};
+use crate::modules::{ArgumentError, FunctionError, Outcomes};
 use saltern_sls::data::{from_json, unpack};
 use saltern_sls::{Minion, pillar};
 use saltern_wire::files::Environment;
@@ -23,7 +23,7 @@ const PENDING_MAX: usize = 200;
 
 impl Sources {
     /// What the masters have for this minion; nothing where the roots of this host are used.
-    pub(super) fn received_pillar(&self) -> Result<Rc<Pillar>, Failure> {
+    pub(super) fn received_pillar(&self) -> Result<Rc<Pillar>, FunctionError> {
         let Some(remote) = &self.remote else { return Ok(Rc::default()) };
         if let Some(received) = &*self.received.borrow() {
             return Ok(Rc::clone(received));
@@ -41,12 +41,12 @@ impl Sources {
     }
 
     /// Call it between a template and whatever uses its result: other jobs and the mine go by the data folder.
-    pub(super) fn keep_secrets(&self) -> Result<(), Failure> {
+    pub(super) fn keep_secrets(&self) -> Result<(), FunctionError> {
         self.secrets.keep_new().map_err(failed)
     }
 
     /// `minion`, which has the pillar of the command line, with its labels and its whole pillar.
-    pub(super) fn with_received(&self, minion: Minion) -> Result<Minion, Failure> {
+    pub(super) fn with_received(&self, minion: Minion) -> Result<Minion, FunctionError> {
         let received = self.received_pillar()?;
         let mut grains: Map = saltern_sls::data::to_json(&minion.grains).as_object().cloned().unwrap_or_default();
         set_labels(&mut grains, &received.labels);
@@ -62,7 +62,7 @@ impl Sources {
         }
         match &mut result {
             Ok(returned) => self.secrets.mask_json(&mut returned.value),
-            Err(Failure::Failed(text) | Failure::Arguments(ArgumentError(text))) => *text = self.secrets.mask(text),
+            Err(FunctionError::Failed(text) | FunctionError::Arguments(ArgumentError(text))) => *text = self.secrets.mask(text),
         }
         result
     }

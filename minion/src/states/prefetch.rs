@@ -10,7 +10,7 @@ use super::check::arguments_for;
 use super::engine::Engine;
 use super::needs::{Needs, TreeFile, json_chunk};
 use crate::files::Remote;
-use crate::modules::{self, Args, Body, Failure, Host, Invocation, find_state, trial};
+use crate::modules::{self, Args, Body, FunctionError, Host, Invocation, find_state, trial};
 use saltern_assess::FileTemplate;
 use saltern_sls::compile::{Low, State};
 use saltern_sls::data::text;
@@ -81,7 +81,7 @@ impl Engine {
     }
 
     /// Why the content of a state cannot be made.
-    fn try_content(&self, remote: &Remote, needs: &Needs<'_>) -> Option<Failure> {
+    fn try_content(&self, remote: &Remote, needs: &Needs<'_>) -> Option<FunctionError> {
         let make =
             |function: &str, args: &Args| self.on_trial(|| trial::make_content(&self.host, function, args))?.err();
         self.sources.begin(needs.state);

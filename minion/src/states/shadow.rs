@@ -7,7 +7,7 @@
 //! **Caveats.** Salt does not tell the content of a file that is yet to be made.
 
 use super::engine::{Engine, failed};
-use crate::modules::{Args, Failure, Invocation, Outcomes, Program, Returned};
+use crate::modules::{Args, FunctionError, Invocation, Outcomes, Program, Returned};
 use saltern_wire::{Map, Value};
 use serde_json::json;
 use std::collections::{BTreeMap, BTreeSet};
@@ -39,7 +39,7 @@ impl Engine {
         })
     }
 
-    fn test_with_salt(&self, keywords: &Map) -> Result<Map, Failure> {
+    fn test_with_salt(&self, keywords: &Map) -> Result<Map, FunctionError> {
         let salt = &self.sources.settings.salt;
         let python = salt.process.python().to_string_lossy();
         let program = Program::new(&*python)

@@ -5,7 +5,7 @@ use saltern_minion::Status;
 use saltern_minion::config::MineFunction;
 use saltern_wire::crypto::Identity;
 use saltern_wire::job::OutcomeKind;
-use saltern_wire::session::{KeyStatus, Refusal, ToMinion};
+use saltern_wire::session::{KeyStatus, CallError, ToMinion};
 use saltern_wire::{ClusterId, Map, MasterId};
 use serde_json::json;
 use std::time::Duration;
@@ -174,7 +174,7 @@ async fn returns_wait_while_there_is_no_quorum() {
     let folder = tempfile::tempdir().expect("a folder");
     let minion = cluster.minion(cluster.config(folder.path(), &[1]));
     ready(&minion).await;
-    cluster.truth().refuse = Some(Refusal::NoQuorum);
+    cluster.truth().refuse = Some(CallError::NoQuorum);
     let jobs: Vec<_> = (0..5).map(|_| cluster.job("test.sleep", vec![json!(0)])).collect();
     jobs.iter().for_each(|job| master.offer(job, &master.identity));
     minion.wait_for(|status| status.waiting == 5 && status.running == 0).await.expect("running");
@@ -280,7 +280,7 @@ async fn a_full_outbox_refuses_new_jobs_and_keeps_old_results() {
     config.outbox_bytes_max = 10;
     let minion = cluster.minion(config);
     ready(&minion).await;
-    cluster.truth().refuse = Some(Refusal::NoQuorum);
+    cluster.truth().refuse = Some(CallError::NoQuorum);
     let first = cluster.job("test.sleep", vec![json!(0)]);
     master.offer(&first, &master.identity);
     minion.wait_for(|status| status.waiting == 1).await.expect("running");

@@ -250,7 +250,7 @@ async fn whatever_bit_rots_nothing_starts_twice_and_every_job_has_one_outcome() 
     let mut jobs = Vec::new();
     // Each round leaves a result in the outbox, stops, bends one file, and starts again.
     for (round, name) in ["outbox", "started", "lock", "journal"].into_iter().enumerate() {
-        cluster.truth().refuse = Some(saltern_wire::session::Refusal::NoQuorum);
+        cluster.truth().refuse = Some(saltern_wire::session::CallError::NoQuorum);
         let job = cluster.job("cmd.run", vec![json!(format!("echo {round} >> {}", marks.display()))]);
         master.offer(&job, &master.identity);
         let waits = minion.wait_for(|status| status.waiting == 1 && status.running == 0);

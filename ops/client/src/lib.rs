@@ -13,7 +13,7 @@
 //! a proof of it that is good on that connection only.
 //!
 //! **It refuses** plain `http`, unbounded answers, and to call an unknown outcome a failure: if a write may have happened and
-//! no master confirmed it, the error is [`FailureCode::Unknown`] with the request id that finds out.
+//! no master confirmed it, the error is [`ApiErrorCode::Unknown`] with the request id that finds out.
 
 pub mod connect;
 mod escape;
@@ -29,7 +29,7 @@ use connect::{Ask, Reply};
 use futures::StreamExt;
 use futures::stream::FuturesUnordered;
 use hyper::Method;
-use saltern_wire::api::{Answer, Failure, FailureBody, FailureCode};
+use saltern_wire::api::{Answer, ApiError, ApiErrorBody, ApiErrorCode};
 use saltern_wire::io::{Entropy, draw};
 use saltern_wire::{RequestId, Revision};
 use serde::Serialize;
@@ -76,7 +76,7 @@ pub enum ClientError {
     #[error("{failure}")]
     Refused {
         /// What it said.
-        failure: Failure,
+        failure: ApiError,
     },
     /// A master answered something that is not the API.
     #[error(
@@ -107,7 +107,7 @@ pub enum AttemptError {
         forbidden: bool,
     },
     /// It refused.
-    Refused(Failure),
+    Refused(ApiError),
     /// It is no saltern-master.
     Malformed(String),
 }
@@ -115,29 +115,29 @@ pub enum AttemptError {
 impl AttemptError {
     /// Whether asking all servers again soon may do better.
     fn is_passing(&self) -> bool {
-        matches!(self, Self::Refused(Failure { code: FailureCode::Unknown | FailureCode::Busy, .. }))
+        matches!(self, Self::Refused(ApiError { code: ApiErrorCode::Unknown | ApiErrorCode::Busy, .. }))
     }
 
     /// Whether a write may have happened in spite of it.
     fn is_unsure(&self) -> bool {
         match self {
             Self::Unreachable { sent, .. } => *sent,
-            Self::Refused(failure) => failure.code == FailureCode::Unknown,
+            Self::Refused(failure) => failure.code == ApiErrorCode::Unknown,
             Self::Malformed(_) => false,
         }
     }
 }
 
 /// Whether no other master would say otherwise.
-fn is_final(code: FailureCode) -> bool {
+fn is_final(code: ApiErrorCode) -> bool {
     match code {
-        FailureCode::NoQuorum | FailureCode::Unknown | FailureCode::Busy | FailureCode::Internal => false,
-        FailureCode::Invalid
-        | FailureCode::NotFound
-        | FailureCode::NoMatch
-        | FailureCode::Denied
-        | FailureCode::Forbidden
-        | FailureCode::Conflict => true,
+        ApiErrorCode::NoQuorum | ApiErrorCode::Unknown | ApiErrorCode::Busy | ApiErrorCode::Internal => false,
+        ApiErrorCode::Invalid
+        | ApiErrorCode::NotFound
+        | ApiErrorCode::NoMatch
+        | ApiErrorCode::Denied
+        | ApiErrorCode::Forbidden
+        | ApiErrorCode::Conflict => true,
     }
 }
 
@@ -280,7 +280,7 @@ impl Client {
         body: &B,
     ) -> Result<Answer<T>, ClientError> {
         let body = serde_json::to_vec(body).map_err(|error| ClientError::Refused {
-            failure: Failure::new(FailureCode::Invalid, format!("the request cannot be written as JSON: {error}")),
+            failure: ApiError::new(ApiErrorCode::Invalid, format!("the request cannot be written as JSON: {error}")),
         })?;
         let request = self.request.take().unwrap_or_else(|| RequestId::from_bytes(draw(self.entropy.as_ref())));
         let ask = Ask {
@@ -399,7 +399,7 @@ enum RoundEnd<R> {
     /// This one answered.
     Answered(usize, R),
     /// This one refused, and every other would.
-    Refused(usize, Failure),
+    Refused(usize, ApiError),
     /// What was wrong with each.
     Failed(Vec<(String, AttemptError)>),
 }
@@ -419,7 +419,7 @@ fn verdict(tried: Vec<(String, AttemptError)>, unsure: Option<RequestId>) -> Cli
              Repeat the same command with --request-id {request} to find out; it is not carried out twice.",
             list(&causes)
         );
-        return ClientError::Refused { failure: Failure::new(FailureCode::Unknown, message) };
+        return ClientError::Refused { failure: ApiError::new(ApiErrorCode::Unknown, message) };
     }
     let refused = tried.iter().find_map(|(_, error)| match error {
         AttemptError::Refused(failure) => Some(failure.code),
@@ -430,7 +430,7 @@ fn verdict(tried: Vec<(String, AttemptError)>, unsure: Option<RequestId>) -> Cli
             [(_, AttemptError::Refused(failure))] => failure.message.clone(),
             _ => format!("no master could do it:{}", list(&causes)),
         };
-        return ClientError::Refused { failure: Failure::new(code, message) };
+        return ClientError::Refused { failure: ApiError::new(code, message) };
     }
     if let [(server, AttemptError::Malformed(cause))] = tried.as_slice() {
         return ClientError::Malformed { server: server.clone(), cause: cause.clone() };
@@ -472,7 +472,7 @@ async fn refusal(reply: Reply) -> AttemptError {
         Ok(bytes) => bytes,
         Err(error) => return error,
     };
-    match serde_json::from_slice::<FailureBody>(&bytes) {
+    match serde_json::from_slice::<ApiErrorBody>(&bytes) {
         Ok(body) => AttemptError::Refused(body.error),
         Err(_) => {
             let text: String = String::from_utf8_lossy(&bytes).chars().take(200).collect();
@@ -489,8 +489,8 @@ mod tests {
         AttemptError::Unreachable { cause: "connection refused".into(), sent, forbidden: false }
     }
 
-    fn refused(code: FailureCode) -> AttemptError {
-        AttemptError::Refused(Failure::new(code, "no quorum: 1 of 3 masters answers"))
+    fn refused(code: ApiErrorCode) -> AttemptError {
+        AttemptError::Refused(ApiError::new(code, "no quorum: 1 of 3 masters answers"))
     }
 
     fn told(tried: Vec<AttemptError>, unsure: bool) -> ClientError {
@@ -507,14 +507,14 @@ mod tests {
         );
         assert!(all_down.to_string().contains("unix:///m1: connection refused"), "{all_down}");
 
-        let no_quorum = told(vec![unreachable(false), refused(FailureCode::NoQuorum)], false);
+        let no_quorum = told(vec![unreachable(false), refused(ApiErrorCode::NoQuorum)], false);
         let ClientError::Refused { failure } = &no_quorum else { panic!("{no_quorum}") };
-        assert_eq!(failure.code, FailureCode::NoQuorum);
+        assert_eq!(failure.code, ApiErrorCode::NoQuorum);
         assert!(failure.message.contains("1 of 3 masters answers"), "{no_quorum}");
 
-        let unknown = told(vec![unreachable(true), refused(FailureCode::NoQuorum)], true);
+        let unknown = told(vec![unreachable(true), refused(ApiErrorCode::NoQuorum)], true);
         let ClientError::Refused { failure } = &unknown else { panic!("{unknown}") };
-        assert_eq!(failure.code, FailureCode::Unknown);
+        assert_eq!(failure.code, ApiErrorCode::Unknown);
         assert!(failure.message.contains(&format!("--request-id {}", "07".repeat(16))), "{unknown}");
 
         let locked = AttemptError::Unreachable { cause: "Permission denied".into(), sent: false, forbidden: true };
@@ -523,16 +523,16 @@ mod tests {
 
     #[test]
     fn only_what_another_master_can_mend_is_asked_again() {
-        for code in [FailureCode::NoQuorum, FailureCode::Unknown, FailureCode::Busy, FailureCode::Internal] {
+        for code in [ApiErrorCode::NoQuorum, ApiErrorCode::Unknown, ApiErrorCode::Busy, ApiErrorCode::Internal] {
             assert!(!is_final(code), "{code:?}");
         }
         for code in [
-            FailureCode::Invalid,
-            FailureCode::NotFound,
-            FailureCode::NoMatch,
-            FailureCode::Denied,
-            FailureCode::Forbidden,
-            FailureCode::Conflict,
+            ApiErrorCode::Invalid,
+            ApiErrorCode::NotFound,
+            ApiErrorCode::NoMatch,
+            ApiErrorCode::Denied,
+            ApiErrorCode::Forbidden,
+            ApiErrorCode::Conflict,
         ] {
             assert!(is_final(code), "{code:?}");
         }

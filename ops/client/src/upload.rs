@@ -6,7 +6,7 @@ use futures::TryStreamExt;
 use http_body_util::{BodyExt, StreamBody};
 use hyper::Method;
 use hyper::body::Frame;
-use saltern_wire::api::{Answer, Failure, FailureCode};
+use saltern_wire::api::{Answer, ApiError, ApiErrorCode};
 use serde::de::DeserializeOwned;
 use std::time::Duration;
 use tokio::io::AsyncRead;
@@ -50,7 +50,7 @@ impl Client {
             }
             Err(error) if error.is_unsure() => {
                 let message = format!("the outcome is unknown, {server} did not confirm it: repeat the command");
-                Err(ClientError::Refused { failure: Failure::new(FailureCode::Unknown, message) })
+                Err(ClientError::Refused { failure: ApiError::new(ApiErrorCode::Unknown, message) })
             }
             Err(error) => Err(verdict(vec![(server.to_string(), error)], None)),
         }

@@ -19,7 +19,7 @@ use saltern_wire::api::member::{
     MemberAnswer, MemberChange, MemberRequest, SecretsView, TransferAnswer, TransferRequest,
 };
 use saltern_wire::api::{
-    Failure, FailureCode, KeyChanges, KeyDecision, KeySelection, KeyView, MinionView, Presence, Submit,
+    ApiError, ApiErrorCode, KeyChanges, KeyDecision, KeySelection, KeyView, MinionView, Presence, Submit,
 };
 use saltern_wire::key::KeyState;
 use saltern_wire::target::TargetKind;
@@ -390,7 +390,7 @@ async fn is_back(watcher: &Watcher, name: &str, former: Option<u64>) -> Option<u
 }
 
 fn refused(message: String) -> ClientError {
-    ClientError::Refused { failure: Failure::new(FailureCode::Conflict, message) }
+    ClientError::Refused { failure: ApiError::new(ApiErrorCode::Conflict, message) }
 }
 
 /// Masters that the drill has taken away at the moment, each as often as it was: one that is cut off may crash meanwhile.

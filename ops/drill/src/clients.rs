@@ -4,7 +4,7 @@ use saltern_client::server::{Server, Token};
 use saltern_client::tls::{self, Trust};
 use saltern_client::{Client, ClientError};
 use saltern_wire::api::drill::{DrillRequest, DrillView};
-use saltern_wire::api::{ClusterStatus, Failure, FailureCode};
+use saltern_wire::api::{ClusterStatus, ApiError, ApiErrorCode};
 use saltern_wire::io::Entropy;
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -135,7 +135,7 @@ pub async fn within<T>(
         Ok(answer) => answer,
         Err(_) => {
             let message = format!("no answer within {} ms", patience.as_millis());
-            Err(ClientError::Refused { failure: Failure::new(FailureCode::Unknown, message) })
+            Err(ClientError::Refused { failure: ApiError::new(ApiErrorCode::Unknown, message) })
         }
     }
 }
@@ -149,6 +149,6 @@ mod tests {
         let late = within(Duration::from_millis(1), std::future::pending::<Result<(), ClientError>>()).await;
         let error = late.expect_err("no master answers");
         assert!(error.to_string().contains("no answer within 1 ms"), "{error}");
-        assert!(matches!(error, ClientError::Refused { failure } if failure.code == FailureCode::Unknown));
+        assert!(matches!(error, ClientError::Refused { failure } if failure.code == ApiErrorCode::Unknown));
     }
 }

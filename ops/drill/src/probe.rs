@@ -9,7 +9,7 @@ use crate::scenario::Probes;
 use saltern_client::ClientError;
 use saltern_lab::fleet::jobs;
 use saltern_wire::api::drill::{DrillRequest, DrillView};
-use saltern_wire::api::{ClusterStatus, FailureCode, JobState, JobView, MinionList, Presence, Submit, Submitted};
+use saltern_wire::api::{ClusterStatus, ApiErrorCode, JobState, JobView, MinionList, Presence, Submit, Submitted};
 use saltern_wire::io::Clock;
 use saltern_wire::target::TargetKind;
 use saltern_wire::{JobId, Value};
@@ -114,7 +114,7 @@ pub fn start(watcher: &Watcher, probes: &Probes, canaries: &[String], tasks: &mu
 /// How an operation ended that brought an error.
 pub fn end_of(error: &ClientError) -> End {
     match error {
-        ClientError::Refused { failure } if failure.code != FailureCode::Unknown => {
+        ClientError::Refused { failure } if failure.code != ApiErrorCode::Unknown => {
             End::Refused(failure.message.clone())
         }
         ClientError::Forbidden { .. } => End::Refused(error.to_string()),

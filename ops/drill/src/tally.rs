@@ -5,7 +5,7 @@ use crate::note::Note;
 use crate::probe::notes_file;
 use saltern_client::{Client, ClientError};
 use saltern_lab::fleet::jobs;
-use saltern_wire::api::{Failure, FailureCode, JobView};
+use saltern_wire::api::{ApiError, ApiErrorCode, JobView};
 use saltern_wire::target::TargetKind;
 use saltern_wire::{JobId, Value};
 use std::collections::BTreeMap;
@@ -59,7 +59,7 @@ async fn truth(clients: &Clients, master: &str, jid: &str) -> Option<Note> {
                     answer.value.missing.iter().map(|missing| (missing.minion.to_string(), missing.reason.clone()));
                 return Some(Note::Truth { jid, master, known: true, returned, missing: missing.collect() });
             }
-            Err(ClientError::Refused { failure: Failure { code: FailureCode::NotFound, .. } }) => {
+            Err(ClientError::Refused { failure: ApiError { code: ApiErrorCode::NotFound, .. } }) => {
                 return Some(Note::Truth { jid, master, known: false, returned: Vec::new(), missing: Vec::new() });
             }
             Err(_) => tokio::time::sleep(Duration::from_millis(300)).await,

@@ -10,7 +10,7 @@ use crate::clients::{ANSWER_WITHIN, Clients, within};
 use saltern_client::{Client, ClientError};
 use saltern_wire::api::drill::{Debts, DrillRequest, Undo};
 use saltern_wire::api::member::{MemberAnswer, MemberChange, MemberRequest};
-use saltern_wire::api::{Failure, FailureCode, KeyChanges, KeyDecision, KeySelection, KeyView};
+use saltern_wire::api::{ApiError, ApiErrorCode, KeyChanges, KeyDecision, KeySelection, KeyView};
 use saltern_wire::crypto::Fingerprint;
 use saltern_wire::key::KeyState;
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
@@ -78,7 +78,7 @@ pub async fn perform(undo: &Undo, clients: &Clients, patience: Duration) -> Resu
     let done = tokio::time::timeout(patience, attempts).await;
     done.map_err(|_| {
         let message = || format!("no answer within {} ms", patience.as_millis());
-        last.unwrap_or_else(|| ClientError::Refused { failure: Failure::new(FailureCode::Unknown, message()) })
+        last.unwrap_or_else(|| ClientError::Refused { failure: ApiError::new(ApiErrorCode::Unknown, message()) })
     })
 }
 
@@ -101,7 +101,7 @@ async fn once(undo: &Undo, clients: &Clients) -> Result<(), ClientError> {
                 Ok(answer) if !answer.value.changed.is_empty() => Ok(()),
                 // Nothing changed: because it is accepted already, by an answer that got lost or by an operator?
                 Ok(_) => require_accepted(&mut client, fingerprint, "nothing was accepted").await,
-                Err(ClientError::Refused { failure }) if failure.code == FailureCode::Conflict => {
+                Err(ClientError::Refused { failure }) if failure.code == ApiErrorCode::Conflict => {
                     require_accepted(&mut client, fingerprint, &failure.message).await
                 }
                 Err(error) => Err(error),
@@ -116,7 +116,7 @@ async fn require_accepted(client: &mut Client, fingerprint: &Fingerprint, cause:
     if keys.iter().any(|key| key.fingerprint == *fingerprint && key.state == KeyState::Accepted) {
         return Ok(());
     }
-    Err(ClientError::Refused { failure: Failure::new(FailureCode::Conflict, cause) })
+    Err(ClientError::Refused { failure: ApiError::new(ApiErrorCode::Conflict, cause) })
 }
 
 #[cfg(test)]

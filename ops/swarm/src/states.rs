@@ -4,7 +4,7 @@
 
 use saltern_minion::executor::Work;
 use saltern_minion::masters::{Direct, Relay};
-use saltern_minion::modules::{self, Context, Failure};
+use saltern_minion::modules::{self, Context, FunctionError};
 use saltern_minion::states::{self, Site};
 use saltern_wire::job::Outcome;
 use std::path::PathBuf;
@@ -34,7 +34,7 @@ impl Rooted {
     pub async fn run(mut self, mut work: Work, context: Context) -> Outcome {
         let _turn = RUNS.acquire().await;
         let Some(relay) = self.relay.wait_for(Option::is_some).await.ok().and_then(|relay| relay.clone()) else {
-            return modules::outcome(&work.function, Err(Failure::Failed("the minion is stopping".into())), 0);
+            return modules::outcome(&work.function, Err(FunctionError::Failed("the minion is stopping".into())), 0);
         };
         let (_, settings) = work.host.take().unwrap_or_default();
         let site = Site {

@@ -11,7 +11,7 @@ use crate::states::Rooted;
 use futures::FutureExt;
 use futures::future::BoxFuture;
 use saltern_minion::executor::{Executor, InProcess, Work};
-use saltern_minion::modules::{self, Context, Failure, Invocation};
+use saltern_minion::modules::{self, Context, FunctionError, Invocation};
 use saltern_minion::outbox;
 use saltern_wire::io::{Clock, Disk};
 use saltern_wire::job::Outcome;
@@ -191,7 +191,7 @@ impl Executor for Harmless {
         self.tally.failed.fetch_add(1, Relaxed);
         let text =
             format!("a minion of a swarm does not run {}: it runs test.* and what changes nothing", work.function);
-        let outcome = modules::outcome(&work.function, Err(Failure::Failed(text)), 0);
+        let outcome = modules::outcome(&work.function, Err(FunctionError::Failed(text)), 0);
         outbox::write(self.disk.as_ref(), &self.outbox, work.jid, &outcome).map_err(|error| error.source)?;
         // An agent that is gone finds the outcome in the outbox.
         let _ = ended.send(work.jid);

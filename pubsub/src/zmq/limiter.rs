@@ -97,17 +97,17 @@ impl ConnectionLimiter {
         };
         drop(occupancy);
         let (counter, reason) = match refused {
-            Refused::Rate => (&counters.refused_rate, "refused_rate"),
-            Refused::Full => (&counters.refused_full, "refused_full"),
-            Refused::Source => (&counters.refused_address, "refused_address"),
-            Refused::Unproven => (&counters.refused_unproven, "refused_unproven"),
+            ConnectionLimitError::Rate => (&counters.refused_rate, "refused_rate"),
+            ConnectionLimitError::Full => (&counters.refused_full, "refused_full"),
+            ConnectionLimitError::Source => (&counters.refused_address, "refused_address"),
+            ConnectionLimitError::Unproven => (&counters.refused_unproven, "refused_unproven"),
         };
         self.violation_log.refused(address, self.port, counter, reason);
         None
     }
 }
 
-enum Refused {
+enum ConnectionLimitError {
     Rate,
     Full,
     Source,
@@ -116,7 +116,7 @@ enum Refused {
 
 impl Occupancy {
     /// Counts a newcomer, or says what keeps it out.
-    fn admit(&mut self, from: IpAddr, now: Duration, limits: &GateLimits) -> Result<(u64, CancellationToken), Refused> {
+    fn admit(&mut self, from: IpAddr, now: Duration, limits: &GateLimits) -> Result<(u64, CancellationToken), ConnectionLimitError> {
         if !self.sources.contains_key(&from) && self.sources.len() >= SOURCES_MAX {
             self.sources.retain(|_, source| source.all > 0);
         }
@@ -130,21 +130,21 @@ impl Occupancy {
             source.counted = now;
         }
         if source.tokens < 1000 {
-            return Err(Refused::Rate);
+            return Err(ConnectionLimitError::Rate);
         }
         source.tokens -= 1000;
         if source.all >= limits.connections_per_address_max {
-            return Err(Refused::Source);
+            return Err(ConnectionLimitError::Source);
         }
         let own = source.unproven.len();
         // An unproven connection is displaced at the overall limit too: for a moment there is one connection too many.
         if self.all >= limits.connections_max && !self.displace(own, now) {
-            return Err(Refused::Full);
+            return Err(ConnectionLimitError::Full);
         }
         if self.unproven >= limits.unproven_max && !self.displace(own, now) {
-            return Err(Refused::Unproven);
+            return Err(ConnectionLimitError::Unproven);
         }
-        let Some(source) = self.sources.get_mut(&from) else { return Err(Refused::Unproven) };
+        let Some(source) = self.sources.get_mut(&from) else { return Err(ConnectionLimitError::Unproven) };
         let (number, cut) = (self.next, CancellationToken::new());
         source.all += 1;
         source.unproven.insert(number, Unproven { since: now, cut: cut.clone() });

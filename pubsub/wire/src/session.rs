@@ -219,7 +219,7 @@ pub enum Answer {
 
 /// Why a call was not carried out. Nothing was written unless it says so.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, thiserror::Error)]
-pub enum Refusal {
+pub enum CallError {
     /// The master cannot reach a majority. Keep it and try elsewhere or later.
     #[error("no quorum")]
     NoQuorum,
@@ -274,7 +274,7 @@ pub enum ToMinion {
         /// What the master had applied when it answered.
         revision: Revision,
         /// The answer.
-        result: Result<Answer, Refusal>,
+        result: Result<Answer, CallError>,
     },
     /// Returns of so many bytes may be sent beyond the window, in place of what was left of an earlier credit. The first one
     /// of a session is of none: it says that the master gives credit.

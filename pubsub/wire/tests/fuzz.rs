@@ -13,7 +13,7 @@ use saltern_wire::level::LEVEL;
 use saltern_wire::master::{Certificate, Directory, Endpoints, MasterRecord, MasterState};
 use saltern_wire::mine::{MineEntry, MineReport, MineStamp};
 use saltern_wire::session::{
-    Answer, Attach, Call, Grant, KeyStatus, MoveReason, Refusal, SessionRole, ToMaster, ToMinion,
+    Answer, Attach, Call, Grant, KeyStatus, MoveReason, CallError, SessionRole, ToMaster, ToMinion,
 };
 use saltern_wire::target::{Budget, Target, TargetKind};
 use saltern_wire::{
@@ -233,7 +233,7 @@ fn fuzz_to_minion() {
         ("done", reply(Ok(Answer::Done))),
         ("recorded", reply(Ok(Answer::Recorded(vec![Recorded::Committed, Recorded::Orphan])))),
         ("mine", reply(Ok(Answer::Mine(vec![entry])))),
-        ("refused", reply(Err(Refusal::Busy { retry_after_ms: 5 }))),
+        ("refused", reply(Err(CallError::Busy { retry_after_ms: 5 }))),
         ("credit", ToMinion::Credit { bytes: 1 << 20 }),
         ("bye", ToMinion::Bye { reason: "drain".into(), retry_after_ms: 5 }),
         ("promote", ToMinion::Promote { peer: MasterId(2), slot_ms: 40 }),

@@ -7,7 +7,7 @@
 //! **It refuses** to trust the sender that a command names (a job's user): only the proposal's actor counts.
 
 use super::{Stop, Tx, rolling};
-use crate::command::{AccessCommand, Command, JobCommand, Refused, Reply};
+use crate::command::{AccessCommand, Command, JobCommand, CommandError, Reply};
 use crate::error::StoreError;
 use crate::index::Index;
 use crate::table::access::{self, AccessRow};
@@ -53,7 +53,7 @@ pub(super) fn apply(tx: &mut Tx<'_>, command: &AccessCommand, actor: Option<&Act
         }
         AccessCommand::Revoke { id } => {
             if !tx.index.access.contains_key(id) {
-                return Err(Refused::NotFound(format!(
+                return Err(CommandError::NotFound(format!(
                     "there is no token {id}: it has ended, or was revoked; `saltern token list` shows those there are"
                 ))
                 .into());
@@ -67,7 +67,7 @@ pub(super) fn apply(tx: &mut Tx<'_>, command: &AccessCommand, actor: Option<&Act
         }
         AccessCommand::SignOut { session, until } => {
             if until.since(tx.time) > SESSION_MAX {
-                return Err(Refused::Invalid(format!("no session lasts until {until}")).into());
+                return Err(CommandError::Invalid(format!("no session lasts until {until}")).into());
             }
             timeline::put(&mut tx.over, Due::Session, *until, session);
             Ok(Reply::Done)
@@ -76,22 +76,22 @@ pub(super) fn apply(tx: &mut Tx<'_>, command: &AccessCommand, actor: Option<&Act
 }
 
 /// Checks a token that is to be made; gives its end.
-fn create(tx: &Tx<'_>, id: TokenId, name: &str, grant: &Grant, ttl_ms: u64) -> Result<LogicalTime, Refused> {
-    let invalid = |error: saltern_wire::access::AccessError| Refused::Invalid(error.to_string());
+fn create(tx: &Tx<'_>, id: TokenId, name: &str, grant: &Grant, ttl_ms: u64) -> Result<LogicalTime, CommandError> {
+    let invalid = |error: saltern_wire::access::AccessError| CommandError::Invalid(error.to_string());
     check_name(name).map_err(invalid)?;
     grant.check().map_err(invalid)?;
     if !(TTL_MS_MIN..=TTL_MS_MAX).contains(&ttl_ms) {
-        return Err(Refused::Invalid(format!(
+        return Err(CommandError::Invalid(format!(
             "a token for {ttl_ms} ms: it needs {TTL_MS_MIN} to {TTL_MS_MAX} (366 days)"
         )));
     }
     if let Some((held, _)) = tx.index.access.iter().find(|(held, row)| **held == id || row.name == name) {
-        return Err(Refused::Conflict(format!(
+        return Err(CommandError::Conflict(format!(
             "the token {held} has the name {name:?} or this id already: take another name, or revoke that one first"
         )));
     }
     if tx.index.access.len() >= TOKENS_MAX {
-        return Err(Refused::Limit(format!("there are {TOKENS_MAX} tokens: revoke some that are unused")));
+        return Err(CommandError::Limit(format!("there are {TOKENS_MAX} tokens: revoke some that are unused")));
     }
     Ok(tx.time.plus(Duration::from_millis(ttl_ms)))
 }
@@ -122,7 +122,7 @@ pub(crate) fn permit(
     time: LogicalTime,
     actor: &Actor,
     command: &Command,
-) -> Result<Result<(), Refused>, StoreError> {
+) -> Result<Result<(), CommandError>, StoreError> {
     let granted = match granted(index, time, actor) {
         Ok(granted) => granted,
         Err(refused) => return Ok(Err(refused)),
@@ -162,16 +162,16 @@ pub(crate) fn permit(
         // The master reports what an actor did or tried: that is recorded whatever the actor's role.
         Command::Audit(_) => Ok(()),
     };
-    Ok(verdict.map_err(|denied: Denied| Refused::Denied(denied.to_string())))
+    Ok(verdict.map_err(|denied: Denied| CommandError::Denied(denied.to_string())))
 }
 
 /// What `actor` was given, if that is still good.
-fn granted(index: &Index, time: LogicalTime, actor: &Actor) -> Result<Grant, Refused> {
+fn granted(index: &Index, time: LogicalTime, actor: &Actor) -> Result<Grant, CommandError> {
     let Some(id) = actor.token else {
         return Ok(Grant::of(actor.role));
     };
     let ended = || {
-        Refused::Denied(format!(
+        CommandError::Denied(format!(
             "the token {id} ({}) has ended or was revoked: ask an admin for another one",
             actor.name
         ))

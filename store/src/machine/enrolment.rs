@@ -5,7 +5,7 @@
 
 use super::access::TTL_MS_MAX;
 use super::{Stop, Tx, key};
-use crate::command::Refused;
+use crate::command::CommandError;
 use crate::error::StoreError;
 use crate::table::enrolment as table;
 use crate::table::timeline::{self, Due};
@@ -26,7 +26,7 @@ pub(super) fn apply(tx: &mut Tx<'_>, command: &EnrolmentCommand) -> Result<Optio
         EnrolmentCommand::Redeem(minion, proof) => redeem(tx, minion, proof),
         EnrolmentCommand::Revoke(id) => {
             let gone = || format!("there is no enrolment {id}: `saltern enrolment list` shows those there are");
-            forget(tx, *id)?.ok_or_else(|| Refused::NotFound(gone()))?;
+            forget(tx, *id)?.ok_or_else(|| CommandError::NotFound(gone()))?;
             Ok(None)
         }
     }
@@ -73,7 +73,7 @@ fn allow(tx: &mut Tx<'_>, request: &EnrolmentRequest) -> Result<(), Stop> {
         ("ms to live", ttl_ms.unwrap_or(1), TTL_MS_MAX),
     ];
     if let Some((what, count, max)) = bounds.into_iter().find(|(_, count, max)| !(1..=*max).contains(count)) {
-        return Err(Refused::Invalid(format!("the enrolment has {count} {what}: give it 1 to {max}")).into());
+        return Err(CommandError::Invalid(format!("the enrolment has {count} {what}: give it 1 to {max}")).into());
     }
     let expires = ttl_ms.map(|ttl_ms| tx.time.plus(Duration::from_millis(ttl_ms)));
     for key in keys {
@@ -91,7 +91,7 @@ fn redeem(tx: &mut Tx<'_>, minion: &MinionId, proof: &Proof) -> Result<Option<Ke
     let pending = tx.index.keys.get(minion).filter(|held| held.state == KeyState::Pending).map(|held| held.public_key);
     let found = table::get(&tx.over, proof.id)?.zip(pending);
     let Some((held, key)) = found.filter(|(held, key)| held.admits(minion, key, proof, tx.time)) else {
-        return Err(Refused::Token(format!("{minion} has no pending key that this secret lets in")).into());
+        return Err(CommandError::Token(format!("{minion} has no pending key that this secret lets in")).into());
     };
     let by = match &held.grain {
         Some(grain) => format!("autosign_grains {grain}"),

@@ -5,7 +5,7 @@
 //! only while it leaves at least as many free as it has, and the last ones are for admins (ADR 50).
 
 use super::{Stop, Tx};
-use crate::command::{Effect, Refused, Reply};
+use crate::command::{Effect, CommandError, Reply};
 use crate::error::StoreError;
 use crate::index::Index;
 use crate::table::environment::{self, EnvironmentRow};
@@ -83,12 +83,12 @@ fn named_by_open_work(tx: &Tx<'_>) -> Result<BTreeSet<ObjectId>, StoreError> {
 }
 
 /// Refuses work that names a revision which masters may have deleted.
-pub(super) fn require_usable(index: &Index, revisions: &Revisions) -> Result<(), Refused> {
+pub(super) fn require_usable(index: &Index, revisions: &Revisions) -> Result<(), CommandError> {
     for (tree, named) in [(TreeKind::Files, &revisions.files), (TreeKind::Pillar, &revisions.pillar)] {
         for (name, commit) in named {
             let row = index.environments.get(&(tree, name.clone()));
             if !row.is_some_and(|row| row.revisions.iter().any(|revision| revision.commit == *commit)) {
-                return Err(Refused::NotFound(format!(
+                return Err(CommandError::NotFound(format!(
                     "the revision {} of {tree}/{name} is no longer usable: start again from the current one",
                     commit.short()
                 )));
@@ -141,7 +141,7 @@ fn unmoved(
     tree: TreeKind,
     name: &Environment,
     previous: Option<u64>,
-) -> Result<EnvironmentRow, Refused> {
+) -> Result<EnvironmentRow, CommandError> {
     let row = index.environments.get(&(tree, name.clone())).cloned();
     let row = row.unwrap_or_else(|| EnvironmentRow {
         tree,
@@ -157,18 +157,18 @@ fn unmoved(
         Some(current) => format!("{} moved it to {}", current.by, current.commit.short()),
         None => "it was removed".to_owned(),
     };
-    Err(Refused::Conflict(format!(
+    Err(CommandError::Conflict(format!(
         "another change of {tree}/{name} came first ({happened}), and yours was not made: look at that one, then push again"
     )))
 }
 
-fn check_limits(index: &Index, advance: &Advance) -> Result<(), Refused> {
+fn check_limits(index: &Index, advance: &Advance) -> Result<(), CommandError> {
     let Advance { tree, environment, sources, .. } = advance;
     let too_long = |source: &Source| {
         std::iter::once(&source.name).chain(&source.master).any(|name| name.len() > SOURCE_NAME_BYTES_MAX)
     };
     if !(1..=SOURCES_MAX).contains(&sources.len()) || sources.iter().any(too_long) {
-        return Err(Refused::Invalid(format!(
+        return Err(CommandError::Invalid(format!(
             "{tree}/{environment} would have {} sources: give it 1 to {SOURCES_MAX}, with names of at most \
              {SOURCE_NAME_BYTES_MAX} bytes",
             sources.len()
@@ -176,7 +176,7 @@ fn check_limits(index: &Index, advance: &Advance) -> Result<(), Refused> {
     }
     let present = index.environments.values().filter(|row| row.tree == *tree && !row.removed).count();
     if advance.previous.is_none() && present >= ENVIRONMENTS_MAX {
-        return Err(Refused::Conflict(format!(
+        return Err(CommandError::Conflict(format!(
             "there are {ENVIRONMENTS_MAX} environments of {tree}, which is the limit: remove one before you add {environment}"
         )));
     }
@@ -184,7 +184,7 @@ fn check_limits(index: &Index, advance: &Advance) -> Result<(), Refused> {
 }
 
 /// Refuses a new environment that would take the reserve of admins, or more than half of what a token has found free.
-fn check_share(index: &Index, advance: &Advance, actor: Option<&Actor>) -> Result<(), Refused> {
+fn check_share(index: &Index, advance: &Advance, actor: Option<&Actor>) -> Result<(), CommandError> {
     if actor.is_some_and(|actor| actor.role == Role::Admin) {
         return Ok(());
     }
@@ -193,7 +193,7 @@ fn check_share(index: &Index, advance: &Advance, actor: Option<&Actor>) -> Resul
     let present = || index.environments.values().filter(|row| row.tree == *tree && !row.removed);
     let free = (ENVIRONMENTS_MAX - ENVIRONMENTS_RESERVED).saturating_sub(present().count());
     if free == 0 {
-        return Err(Refused::Conflict(format!(
+        return Err(CommandError::Conflict(format!(
             "only an admin may add the last {ENVIRONMENTS_RESERVED} of the {ENVIRONMENTS_MAX} environments of {tree}: remove one \
              before you add {environment}"
         )));
@@ -203,7 +203,7 @@ fn check_share(index: &Index, advance: &Advance, actor: Option<&Actor>) -> Resul
     let Some(Actor { name, .. }) = actor else { return Ok(()) };
     let owned = present().filter(|row| row.creator.as_ref() == Some(name)).count();
     if owned >= free {
-        return Err(Refused::Conflict(format!(
+        return Err(CommandError::Conflict(format!(
             "token {name:?} has added {owned} environments of {tree}, which is its share while {free} are free: remove one \
              before you add {environment}"
         )));
@@ -214,7 +214,7 @@ fn check_share(index: &Index, advance: &Advance, actor: Option<&Actor>) -> Resul
 /// A proposal can be late by any time. Meanwhile its holders may have cleaned up, or left the cluster.
 fn check_holders(tx: &Tx<'_>, commit: ObjectId, holders: &[MasterId], held_until: LogicalTime) -> Result<(), Stop> {
     let refuse = |cause: String| {
-        Refused::Limit(format!("the revision {} was not made current, because {cause}: push again", commit.short()))
+        CommandError::Limit(format!("the revision {} was not made current, because {cause}: push again", commit.short()))
     };
     if tx.time > held_until {
         return Err(refuse("it reached the log too late".into()).into());

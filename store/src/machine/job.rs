@@ -14,7 +14,7 @@
 //! none (held, in a rolling job); `Index::open` mirrors the states in which it owes an answer.
 
 use super::{Stop, Tx, deployment, rolling};
-use crate::command::{Effect, Refused, Reply};
+use crate::command::{Effect, CommandError, Reply};
 use crate::error::StoreError;
 use crate::index::{OpenJob, Rolls};
 use crate::shares::Full;
@@ -45,23 +45,23 @@ pub(super) fn open(
     // Minions wait for their slots only if the signed job tells them to.
     if intent.batched != rolling.is_some() {
         let message = format!("the job {} must be marked as batched exactly if it is opened in a batch", intent.jid);
-        return Err(Refused::Invalid(message).into());
+        return Err(CommandError::Invalid(message).into());
     }
     let scope = deployment_scope(&intent.invocation());
     if scope.is_some() && rolling.is_some() {
         let message = "a deployment takes no batch, whose places absent minions would keep: apply a plan in batches";
-        return Err(Refused::Invalid(message.into()).into());
+        return Err(CommandError::Invalid(message.into()).into());
     }
     let jid = intent.jid;
     let mut expected = &intent.targets & &tx.index.accepted;
     // Rows have one form for one set, however a job's came: what masters hold is compared by its bytes.
     expected.remove_run_compression();
     if expected.is_empty() {
-        return Err(Refused::NoTargets.into());
+        return Err(CommandError::NoTargets.into());
     }
     let max = tx.index.settings.open_jobs_max;
     tx.index.open_by.check(token.as_ref(), max).map_err(|full| {
-        Refused::Limit(match full {
+        CommandError::Limit(match full {
             Full::All => {
                 format!("{max} jobs are open, which is the setting open_jobs_max; wait for some of them to end")
             }
@@ -110,13 +110,13 @@ pub(super) fn open(
 /// Everything about a job that can be refused without looking at its targets.
 fn check(tx: &Tx<'_>, job: &Signed<Job>) -> Result<Job, Stop> {
     if job.len() > JOB_BYTES_MAX {
-        return Err(Refused::Limit(format!("the job has {} bytes, the limit is {JOB_BYTES_MAX}", job.len())).into());
+        return Err(CommandError::Limit(format!("the job has {} bytes, the limit is {JOB_BYTES_MAX}", job.len())).into());
     }
-    let intent = job.peek().map_err(|error| Refused::Invalid(format!("the job cannot be read: {error}")))?;
+    let intent = job.peek().map_err(|error| CommandError::Invalid(format!("the job cannot be read: {error}")))?;
     if let Some(ca) = &tx.index.ca
         && ca.cluster != intent.cluster
     {
-        return Err(Refused::Invalid(format!(
+        return Err(CommandError::Invalid(format!(
             "the job {} belongs to the cluster {}, this is {}",
             intent.jid, intent.cluster, ca.cluster
         ))
@@ -125,21 +125,21 @@ fn check(tx: &Tx<'_>, job: &Signed<Job>) -> Result<Job, Stop> {
     // A master that was removed takes nothing any more: minions would not believe it.
     let is_founded = tx.index.ca.is_some();
     if is_founded && !master::is_known(&tx.over, intent.master)? {
-        return Err(Refused::Limit(format!(
+        return Err(CommandError::Limit(format!(
             "the master {}, which took the job {}, is not one of the cluster (any more): ask another one",
             intent.master, intent.jid
         ))
         .into());
     }
     if intent.function.is_empty() || intent.function.len() > FUNCTION_NAME_BYTES_MAX {
-        return Err(Refused::Invalid(format!(
+        return Err(CommandError::Invalid(format!(
             "the function's name has {} bytes, it must have 1 to {FUNCTION_NAME_BYTES_MAX}",
             intent.function.len()
         ))
         .into());
     }
     if tx.index.open.contains_key(&intent.jid) || job::get(&tx.over, intent.jid)?.is_some() {
-        return Err(Refused::Conflict(format!("there is a job {} already; submit it again", intent.jid)).into());
+        return Err(CommandError::Conflict(format!("there is a job {} already; submit it again", intent.jid)).into());
     }
     if let Some(revisions) = &intent.revisions {
         super::files::require_usable(tx.index, revisions)?;

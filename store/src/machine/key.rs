@@ -10,7 +10,7 @@
 //! that loses its acceptance while it owes answers is unreachable for those jobs from that entry on.
 
 use super::{Stop, Tx, job};
-use crate::command::{Effect, KeyCommand, Refused, Reply};
+use crate::command::{Effect, KeyCommand, CommandError, Reply};
 use crate::error::StoreError;
 use crate::index::Index;
 use crate::shares::Full;
@@ -87,10 +87,10 @@ fn submit(
 }
 
 /// Refuses one more pending key from `source` if there is no place for it.
-pub(crate) fn check_pending(index: &Index, source: Option<&String>) -> Result<(), Refused> {
+pub(crate) fn check_pending(index: &Index, source: Option<&String>) -> Result<(), CommandError> {
     let max = index.settings.pending_keys_max;
     index.pending.check(source, max).map_err(|full| {
-        Refused::Limit(match full {
+        CommandError::Limit(match full {
             Full::All => {
                 format!("{max} keys are pending, which is the setting pending_keys_max; accept, reject or delete some")
             }
@@ -109,7 +109,7 @@ fn deny(tx: &mut Tx<'_>, mut record: KeyRecord) -> Result<Option<KeyRecord>, Sto
         return Ok(None);
     }
     if held.len() >= DENIED_KEYS_PER_ID_MAX {
-        return Err(Refused::Limit(format!(
+        return Err(CommandError::Limit(format!(
             "{} keys are denied for {} already; delete some of them",
             held.len(),
             record.minion

@@ -6,7 +6,7 @@
 //! anything about it.
 
 use super::{Stop, Tx};
-use crate::command::{Effect, MasterCommand, Refused, Reply};
+use crate::command::{Effect, MasterCommand, CommandError, Reply};
 use crate::error::StoreError;
 use crate::table::master::{self, MasterRow, TokenRow};
 use crate::table::meta::{self, CaRow};
@@ -64,16 +64,16 @@ pub(super) fn apply(tx: &mut Tx<'_>, command: &MasterCommand) -> Result<Reply, S
 
 fn found(tx: &mut Tx<'_>, row: CaRow, directory: &Signed<Directory>) -> Result<(), Stop> {
     if let Some(held) = &tx.index.ca {
-        return Err(Refused::Conflict(format!("this cluster was founded already, its id is {}", held.cluster)).into());
+        return Err(CommandError::Conflict(format!("this cluster was founded already, its id is {}", held.cluster)).into());
     }
     let listed = read(directory, &row.public_key, row.cluster)?;
     let [founder] = listed.masters.as_slice() else {
         return Err(
-            Refused::Invalid(format!("the first directory has {} masters, not one", listed.masters.len())).into()
+            CommandError::Invalid(format!("the first directory has {} masters, not one", listed.masters.len())).into()
         );
     };
     if founder.id != FOUNDER {
-        return Err(Refused::Invalid(format!("the founding master has the id {}, not {FOUNDER}", founder.id)).into());
+        return Err(CommandError::Invalid(format!("the founding master has the id {}, not {FOUNDER}", founder.id)).into());
     }
     let master = MasterRow {
         name: founder.name.clone(),
@@ -92,24 +92,24 @@ fn found(tx: &mut Tx<'_>, row: CaRow, directory: &Signed<Directory>) -> Result<(
 }
 
 /// The directory, if `ca` signed it for `cluster` and it makes sense.
-pub(super) fn read(directory: &Signed<Directory>, ca: &PublicKey, cluster: ClusterId) -> Result<Directory, Refused> {
+pub(super) fn read(directory: &Signed<Directory>, ca: &PublicKey, cluster: ClusterId) -> Result<Directory, CommandError> {
     let listed =
-        directory.verify(ca).map_err(|error| Refused::Invalid(format!("the directory: {error}")))?.into_inner();
+        directory.verify(ca).map_err(|error| CommandError::Invalid(format!("the directory: {error}")))?.into_inner();
     check(&listed, cluster)?;
     Ok(listed)
 }
 
 /// Whether a directory of `cluster` makes sense by itself.
-fn check(listed: &Directory, cluster: ClusterId) -> Result<(), Refused> {
+fn check(listed: &Directory, cluster: ClusterId) -> Result<(), CommandError> {
     if listed.cluster != cluster {
-        return Err(Refused::Invalid(format!(
+        return Err(CommandError::Invalid(format!(
             "the directory belongs to the cluster {}, this is {cluster}",
             listed.cluster
         )));
     }
     let max = MASTERS_MAX;
     if listed.masters.is_empty() || listed.masters.len() > max {
-        return Err(Refused::Limit(format!(
+        return Err(CommandError::Limit(format!(
             "the directory has {} masters, it must have 1 to {max}",
             listed.masters.len()
         )));
@@ -117,27 +117,27 @@ fn check(listed: &Directory, cluster: ClusterId) -> Result<(), Refused> {
     let ids: BTreeSet<_> = listed.masters.iter().map(|master| master.id).collect();
     let names: BTreeSet<_> = listed.masters.iter().map(|master| master.name.as_str()).collect();
     if ids.len() < listed.masters.len() || names.len() < listed.masters.len() {
-        return Err(Refused::Invalid("the directory has two masters of one id or one name".into()));
+        return Err(CommandError::Invalid("the directory has two masters of one id or one name".into()));
     }
     Ok(())
 }
 
-pub(super) fn unfounded() -> Refused {
-    Refused::NotFound("there is no cluster yet; run `saltern-master init`".into())
+pub(super) fn unfounded() -> CommandError {
+    CommandError::NotFound("there is no cluster yet; run `saltern-master init`".into())
 }
 
 fn token(tx: &mut Tx<'_>, secret_hash: &[u8; 32], ttl_ms: u64, uses: u32) -> Result<Reply, Stop> {
     if ttl_ms == 0 || ttl_ms > TOKEN_TTL_MS_MAX || uses == 0 {
-        return Err(Refused::Invalid(format!(
+        return Err(CommandError::Invalid(format!(
             "a token for {uses} uses and {ttl_ms} ms: it needs at least one use and 1 to {TOKEN_TTL_MS_MAX} ms"
         ))
         .into());
     }
     if master::token(&tx.over, secret_hash)?.is_some() {
-        return Err(Refused::Conflict("this token was made before; make another one".into()).into());
+        return Err(CommandError::Conflict("this token was made before; make another one".into()).into());
     }
     if master::tokens(&tx.over, TOKENS_MAX)? >= TOKENS_MAX {
-        return Err(Refused::Limit(format!("{TOKENS_MAX} join tokens are waiting; let some of them end")).into());
+        return Err(CommandError::Limit(format!("{TOKENS_MAX} join tokens are waiting; let some of them end")).into());
     }
     let expires = tx.time.plus(Duration::from_millis(ttl_ms));
     master::put_token(&mut tx.over, secret_hash, TokenRow { expires, uses });
@@ -152,7 +152,7 @@ fn join(tx: &mut Tx<'_>, secret_hash: &[u8; 32], name: &str, public_key: PublicK
     if let Some((id, _)) = masters.iter().find(|(_, row)| same(row) && row.token.as_ref() == Some(secret_hash)) {
         return given_before(tx, *id);
     }
-    let refuse = |cause: &str| Refused::Token(format!("{cause}; make a new one with `saltern cluster join-token`"));
+    let refuse = |cause: &str| CommandError::Token(format!("{cause}; make a new one with `saltern cluster join-token`"));
     let token = master::token(&tx.over, secret_hash)?.ok_or_else(|| refuse("the join token is unknown or used up"))?;
     if token.expires <= tx.time {
         return Err(refuse(&format!("the join token ended at {}", token.expires)).into());
@@ -167,7 +167,7 @@ fn join(tx: &mut Tx<'_>, secret_hash: &[u8; 32], name: &str, public_key: PublicK
     for (id, row) in masters.iter().filter(|(_, row)| row.name == name || row.public_key == public_key) {
         // An attempt of its own under another token is given up, as long as it has not reached the directory.
         if listed.contains(id) || (!same(row) && tx.time.since(row.joined) < NAME_HELD) {
-            return Err(Refused::Conflict(format!(
+            return Err(CommandError::Conflict(format!(
                 "the name {name:?} or the key belongs to the master {id}; if that one never came, remove it"
             ))
             .into());
@@ -185,7 +185,7 @@ fn join(tx: &mut Tx<'_>, secret_hash: &[u8; 32], name: &str, public_key: PublicK
 /// Answers a joiner that was given the id `master` and asks again, because the answer was lost.
 fn given_before(tx: &Tx<'_>, master: MasterId) -> Result<Reply, Stop> {
     if is_serving(tx.index.directory.as_ref(), master) {
-        return Err(Refused::Conflict(format!(
+        return Err(CommandError::Conflict(format!(
             "the master {master} has joined and serves: what it was given stands in its data folder only; if that is lost, \
              remove it with `saltern cluster remove` and join with an empty folder"
         ))
@@ -212,7 +212,7 @@ fn rejoin(tx: &mut Tx<'_>, gone: MasterId, name: &str, public_key: PublicKey) ->
     let listed = listed(tx)?;
     if !listed.contains(&gone) {
         let cause = format!("the master {gone} is not in the directory (any more): join again with a token");
-        return Err(Refused::NotFound(cause).into());
+        return Err(CommandError::NotFound(cause).into());
     }
     let mut stale = Vec::new();
     for (id, row) in &masters {
@@ -220,7 +220,7 @@ fn rejoin(tx: &mut Tx<'_>, gone: MasterId, name: &str, public_key: PublicKey) ->
         let clashes = row.public_key == public_key || (row.name == name && *id != gone);
         let held = listed.contains(id) || tx.time.since(row.joined) < NAME_HELD;
         if clashes && held && !earlier {
-            return Err(Refused::Conflict(format!(
+            return Err(CommandError::Conflict(format!(
                 "the name {name:?} or the key belongs to the master {id}; if that one never came, remove it"
             ))
             .into());
@@ -236,9 +236,9 @@ fn rejoin(tx: &mut Tx<'_>, gone: MasterId, name: &str, public_key: PublicKey) ->
     Ok(Reply::Joined { master: give_id(tx, &row) })
 }
 
-fn check_name(name: &str) -> Result<(), Refused> {
+fn check_name(name: &str) -> Result<(), CommandError> {
     if name.is_empty() || name.len() > NAME_BYTES_MAX {
-        return Err(Refused::Invalid(format!("the name {name:?} must have 1 to {NAME_BYTES_MAX} bytes")));
+        return Err(CommandError::Invalid(format!("the name {name:?} must have 1 to {NAME_BYTES_MAX} bytes")));
     }
     Ok(())
 }
@@ -274,7 +274,7 @@ fn plan(tx: &mut Tx<'_>, next: &Directory) -> Result<Reply, Stop> {
     match meta::plan(&tx.over)? {
         Some(planned) if planned.version > held.version && planned != *next => {
             let cause = format!("another directory of version {} waits to be signed; build it anew", planned.version);
-            Err(Refused::Conflict(cause).into())
+            Err(CommandError::Conflict(cause).into())
         }
         Some(_) | None => {
             meta::put_plan(&mut tx.over, Some(next));
@@ -284,9 +284,9 @@ fn plan(tx: &mut Tx<'_>, next: &Directory) -> Result<Reply, Stop> {
 }
 
 /// Whether `next` may take the place of `held`, given the masters that have an id.
-fn require_follows(next: &Directory, held: &Directory, rows: &[(MasterId, MasterRow)]) -> Result<(), Refused> {
+fn require_follows(next: &Directory, held: &Directory, rows: &[(MasterId, MasterRow)]) -> Result<(), CommandError> {
     if (next.generation, next.version) != (held.generation, held.version + 1) {
-        return Err(Refused::Conflict(format!(
+        return Err(CommandError::Conflict(format!(
             "the directory has generation {} and version {}, expected {} and {}; build it anew",
             next.generation,
             next.version,
@@ -297,7 +297,7 @@ fn require_follows(next: &Directory, held: &Directory, rows: &[(MasterId, Master
     // An id that was given and taken back comes from a join that was answered before its master was removed.
     let is_known = |id: MasterId| rows.iter().any(|(known, _)| *known == id);
     if let Some(strange) = next.masters.iter().find(|master| !is_known(master.id)) {
-        return Err(Refused::Invalid(format!(
+        return Err(CommandError::Invalid(format!(
             "the id {} of the master {:?} was never given, or taken back",
             strange.id, strange.name
         )));
@@ -306,7 +306,7 @@ fn require_follows(next: &Directory, held: &Directory, rows: &[(MasterId, Master
 }
 
 /// Refuses a directory by which one master would pass for another: the majority certifies the keys and hosts that stand in it.
-fn require_same_identities(next: &Directory, held: &Directory, rows: &[(MasterId, MasterRow)]) -> Result<(), Refused> {
+fn require_same_identities(next: &Directory, held: &Directory, rows: &[(MasterId, MasterRow)]) -> Result<(), CommandError> {
     for record in &next.masters {
         let (id, before) = (record.id, held.master(record.id));
         if !rows
@@ -314,24 +314,24 @@ fn require_same_identities(next: &Directory, held: &Directory, rows: &[(MasterId
             .any(|(known, row)| *known == id && row.public_key == record.public_key && row.name == record.name)
         {
             let cause = format!("the master {id} joined with another key or name: remove it, and let it join again");
-            return Err(Refused::Invalid(cause));
+            return Err(CommandError::Invalid(cause));
         }
         let moves = before.is_none_or(|before| before.endpoints != record.endpoints);
         if moves && let Some(host) = record.endpoints.reserved_host() {
             let cause = format!("{host} ends in .saltern, which masters call each other by: `advertise` another name");
-            return Err(Refused::Invalid(cause));
+            return Err(CommandError::Invalid(cause));
         }
         let serves = before.is_some_and(|before| before.state != MasterState::Joining);
         if serves && (moves || record.state == MasterState::Joining) {
             let cause = format!("the master {id} serves, and neither moves nor joins anew: remove it first");
-            return Err(Refused::Invalid(cause));
+            return Err(CommandError::Invalid(cause));
         }
     }
     let made_up = next.retired.iter().any(|retired| held.signer(retired.id) != Some(&retired.public_key));
     if made_up || next.succeeds != held.succeeds {
         let cause =
             format!("the directory {} names former masters or clusters that were none; build it anew", next.version);
-        return Err(Refused::Invalid(cause));
+        return Err(CommandError::Invalid(cause));
     }
     Ok(())
 }

@@ -2,7 +2,7 @@
 //! whichever master carries it, and a tombstone keeps its stamp. A value that has not changed only raises its stamp.
 
 use super::{Stop, Tx};
-use crate::command::{Effect, MineAffirmation, MineCommand, Refused, Reply};
+use crate::command::{Effect, MineAffirmation, MineCommand, CommandError, Reply};
 use crate::table::mine;
 use saltern_wire::limits::{FUNCTION_NAME_BYTES_MAX, MINE_VALUE_BYTES_MAX};
 use saltern_wire::mine::{MineReport, MineStamp};
@@ -41,7 +41,7 @@ fn report(tx: &mut Tx<'_>, ordinal: &Ordinal, reports: &[MineReport]) -> Result<
     for report in reports {
         let name = report.function.as_str();
         if name.is_empty() || name.len() > FUNCTION_NAME_BYTES_MAX || name.contains('\0') {
-            return Err(Refused::Invalid(format!("{name:?} is no name of a mine function")).into());
+            return Err(CommandError::Invalid(format!("{name:?} is no name of a mine function")).into());
         }
         let held = mine::stamp(&tx.over, *ordinal, name)?;
         if held.is_none() {
@@ -54,7 +54,7 @@ fn report(tx: &mut Tx<'_>, ordinal: &Ordinal, reports: &[MineReport]) -> Result<
         let row = mine::encode(report.stamp, report.value.as_ref());
         let len = row.len();
         if len > MINE_VALUE_BYTES_MAX + 256 {
-            return Err(Refused::Limit(format!(
+            return Err(CommandError::Limit(format!(
                 "the mine value {name:?} of {minion} has {len} bytes, the limit is {MINE_VALUE_BYTES_MAX}"
             ))
             .into());
@@ -62,7 +62,7 @@ fn report(tx: &mut Tx<'_>, ordinal: &Ordinal, reports: &[MineReport]) -> Result<
         taken.push((name, report.stamp, row));
     }
     if !new.is_empty() && mine::count(&tx.over, *ordinal, FUNCTIONS_MAX)? + new.len() > FUNCTIONS_MAX {
-        return Err(Refused::Limit(format!("{minion} has {FUNCTIONS_MAX} mine functions, which is the limit")).into());
+        return Err(CommandError::Limit(format!("{minion} has {FUNCTIONS_MAX} mine functions, which is the limit")).into());
     }
     let mut functions = Vec::with_capacity(taken.len());
     for (name, _, row) in taken {
@@ -77,7 +77,7 @@ fn report(tx: &mut Tx<'_>, ordinal: &Ordinal, reports: &[MineReport]) -> Result<
     Ok(Reply::Done)
 }
 
-fn accepted(tx: &Tx<'_>, ordinal: Ordinal) -> Result<MinionId, Refused> {
+fn accepted(tx: &Tx<'_>, ordinal: Ordinal) -> Result<MinionId, CommandError> {
     let name = tx.name(ordinal).filter(|_| tx.index.accepted.contains(ordinal.0));
-    name.ok_or_else(|| Refused::NotFound(format!("no accepted minion has the number {ordinal}")))
+    name.ok_or_else(|| CommandError::NotFound(format!("no accepted minion has the number {ordinal}")))
 }

@@ -6,7 +6,7 @@
 //! counts.
 
 use super::{Stop, Tx, job};
-use crate::command::{Effect, MinionCommand, Refused, Reply};
+use crate::command::{Effect, MinionCommand, CommandError, Reply};
 use crate::table::facts::{self, FactsRow};
 use saltern_wire::key::KeyState;
 use saltern_wire::limits::FACTS_BYTES_MAX;
@@ -15,7 +15,7 @@ pub(super) fn apply(tx: &mut Tx<'_>, command: &MinionCommand) -> Result<Reply, S
     let MinionCommand::Facts { minion, incarnation, version, facts } = command;
     let held = tx.index.keys.get(minion).filter(|held| held.state == KeyState::Accepted);
     let Some((ordinal, accepted)) = held.and_then(|held| Some((held.ordinal?, held.decided?))) else {
-        return Err(Refused::NotFound(format!("{minion} has no accepted key; accept it first")).into());
+        return Err(CommandError::NotFound(format!("{minion} has no accepted key; accept it first")).into());
     };
     let before = facts::get(&tx.over, ordinal)?;
     let enrolled = match &before {
@@ -39,7 +39,7 @@ pub(super) fn apply(tx: &mut Tx<'_>, command: &MinionCommand) -> Result<Reply, S
     // The row is a little larger than the grains alone, hence the room on top of the limit.
     if len > FACTS_BYTES_MAX + 1024 {
         return Err(
-            Refused::Limit(format!("the grains of {minion} have {len} bytes, the limit is {FACTS_BYTES_MAX}")).into()
+            CommandError::Limit(format!("the grains of {minion} have {len} bytes, the limit is {FACTS_BYTES_MAX}")).into()
         );
     }
     if let Some(before) =

@@ -35,7 +35,7 @@ mod secret;
 mod settings;
 mod tick;
 
-use crate::command::{Applied, Command, Effect, JobCommand, Proposal, Refused, Reply};
+use crate::command::{Applied, Command, Effect, JobCommand, Proposal, CommandError, Reply};
 use crate::error::StoreError;
 use crate::index::Index;
 use crate::table::job::Freed;
@@ -74,12 +74,12 @@ pub(crate) struct Tx<'a> {
 
 /// Why a command ended early.
 enum Stop {
-    Refused(Refused),
+    Refused(CommandError),
     Store(StoreError),
 }
 
-impl From<Refused> for Stop {
-    fn from(refused: Refused) -> Self {
+impl From<CommandError> for Stop {
+    fn from(refused: CommandError) -> Self {
         Self::Refused(refused)
     }
 }

@@ -1,7 +1,7 @@
 //! Labels and secrets. Labels end with the minion's key; secrets stay until an admin deletes them, and their number is bounded.
 
 use super::{Stop, Tx};
-use crate::command::{Effect, Refused, Reply};
+use crate::command::{Effect, CommandError, Reply};
 use crate::pillar::{PillarCommand, SealedSecret, SealedValue};
 use crate::table::{meta, pillar};
 use saltern_wire::MinionId;
@@ -19,7 +19,7 @@ pub(super) fn apply(tx: &mut Tx<'_>, command: &PillarCommand, actor: Option<&Act
                 None => held(tx, name)?,
             };
             if let Some(readers) = readers {
-                readers.check().map_err(Refused::Invalid)?;
+                readers.check().map_err(CommandError::Invalid)?;
                 secret.record.readers = readers.clone();
             }
             pillar::put_secret(&mut tx.over, name, Some(&secret), tx.time);
@@ -51,35 +51,35 @@ pub(super) fn describe(command: &PillarCommand) -> (&'static str, String) {
 fn label(tx: &mut Tx<'_>, minion: &MinionId, change: &LabelChange) -> Result<(), Stop> {
     let key = tx.index.keys.get(minion).filter(|key| key.state == KeyState::Accepted);
     let Some(ordinal) = key.and_then(|key| key.ordinal) else {
-        return Err(Refused::NotFound(format!("{minion} has no accepted key; accept it first")).into());
+        return Err(CommandError::NotFound(format!("{minion} has no accepted key; accept it first")).into());
     };
     let mut labels = pillar::labels(&tx.over, ordinal)?;
     labels.retain(|name, _| !change.remove.contains(name));
     labels.extend(change.set.clone());
-    check_labels(&labels).map_err(Refused::Invalid)?;
+    check_labels(&labels).map_err(CommandError::Invalid)?;
     pillar::put_labels(&mut tx.over, ordinal, labels);
     tx.effects.push(Effect::Facts { minion: minion.clone() });
     Ok(())
 }
 
 fn held(tx: &Tx<'_>, name: &str) -> Result<SealedSecret, Stop> {
-    check_word("name of a secret", name).map_err(Refused::Invalid)?;
+    check_word("name of a secret", name).map_err(CommandError::Invalid)?;
     let missing =
-        || Refused::NotFound(format!("there is no secret {name}: `saltern secret list` shows those there are"));
+        || CommandError::NotFound(format!("there is no secret {name}: `saltern secret list` shows those there are"));
     Ok(pillar::secret(&tx.over, name)?.ok_or_else(missing)?)
 }
 
 /// The secret `name` with a new value and the readers that it has.
 fn with_value(tx: &Tx<'_>, name: &str, value: &SealedValue, actor: Option<&Actor>) -> Result<SealedSecret, Stop> {
-    check_word("name of a secret", name).map_err(Refused::Invalid)?;
+    check_word("name of a secret", name).map_err(CommandError::Invalid)?;
     // A master that was removed knows the former state secret.
     if value.epoch != meta::secrets(&tx.over)?.epoch {
-        return Err(Refused::Conflict(format!("the state secret has just changed: set {name} again")).into());
+        return Err(CommandError::Conflict(format!("the state secret has just changed: set {name} again")).into());
     }
     let readers = match pillar::secret(&tx.over, name)? {
         Some(before) => before.record.readers,
         None if pillar::secrets(&tx.over)?.len() < SECRETS_MAX => Readers::default(),
-        None => return Err(Refused::Limit(format!("there are {SECRETS_MAX} secrets: delete unused ones")).into()),
+        None => return Err(CommandError::Limit(format!("there are {SECRETS_MAX} secrets: delete unused ones")).into()),
     };
     let by = actor.map_or_else(|| format!("master {}", tx.by), |actor| actor.name.clone());
     Ok(SealedSecret { record: SecretRecord { name: name.into(), readers, set: tx.time, by }, value: value.clone() })

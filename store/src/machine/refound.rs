@@ -6,7 +6,7 @@
 //! The work is bounded by what is open, not by what is held; it happens once in the life of a generation.
 
 use super::{Stop, Tx, job, master as masters};
-use crate::command::Refused;
+use crate::command::CommandError;
 use crate::error::StoreError;
 use crate::table::master::{self, MasterRow};
 use crate::table::meta::{self, CaRow};
@@ -23,17 +23,17 @@ pub(super) fn apply(tx: &mut Tx<'_>, cluster: ClusterId, ca: CaRow, directory: &
     let held = masters::held(tx)?;
     let next = masters::read(directory, &ca.public_key, cluster)?;
     if next.generation <= held.generation {
-        return Err(Refused::Conflict(format!(
+        return Err(CommandError::Conflict(format!(
             "the directory has generation {}, it must be above {}",
             next.generation, held.generation
         ))
         .into());
     }
     if cluster != ca.cluster && !next.succeeds.contains(&ca.cluster) {
-        return Err(Refused::Invalid(format!("the directory does not say that it succeeds {}", ca.cluster)).into());
+        return Err(CommandError::Invalid(format!("the directory does not say that it succeeds {}", ca.cluster)).into());
     }
     let [founder] = next.masters.as_slice() else {
-        return Err(Refused::Invalid(format!("the directory has {} masters, not one", next.masters.len())).into());
+        return Err(CommandError::Invalid(format!("the directory has {} masters, not one", next.masters.len())).into());
     };
     cancel_jobs(tx)?;
     drop_tokens(tx)?;

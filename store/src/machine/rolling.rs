@@ -19,7 +19,7 @@
 
 use super::job::{self, Involvement};
 use super::{Stop, Tx};
-use crate::command::{Effect, Refused, Reply};
+use crate::command::{Effect, CommandError, Reply};
 use crate::error::StoreError;
 use crate::index::OpenJob;
 use crate::table::job::{self as table, ProgressRow};
@@ -59,17 +59,17 @@ pub(super) fn handle_passed(tx: &mut Tx<'_>, before: LogicalTime) {
 }
 
 /// Refuses what is out of bounds.
-pub(super) fn check(rolling: &Rolling) -> Result<(), Refused> {
+pub(super) fn check(rolling: &Rolling) -> Result<(), CommandError> {
     if !rolling.size.is_valid() {
-        return Err(Refused::Invalid(format!("{:?} is no size of a batch", rolling.size)));
+        return Err(CommandError::Invalid(format!("{:?} is no size of a batch", rolling.size)));
     }
     if rolling.wait_ms > WAIT_MS_MAX {
         let wait = rolling.wait_ms;
-        return Err(Refused::Invalid(format!("a rest of {wait} ms is too long, the limit is {WAIT_MS_MAX} (a day)")));
+        return Err(CommandError::Invalid(format!("a rest of {wait} ms is too long, the limit is {WAIT_MS_MAX} (a day)")));
     }
     if rolling.turn_ms == 0 || rolling.turn_ms > WHOLE_MS {
         let turn = rolling.turn_ms;
-        return Err(Refused::Invalid(format!("a turn of {turn} ms: it must have 1 to {WHOLE_MS} (7 days)")));
+        return Err(CommandError::Invalid(format!("a turn of {turn} ms: it must have 1 to {WHOLE_MS} (7 days)")));
     }
     Ok(())
 }
@@ -203,13 +203,13 @@ fn put_stand(tx: &mut Tx<'_>, jid: JobId, stand: Stand, by: Option<&str>) {
 pub(super) fn pause(tx: &mut Tx<'_>, jid: JobId, paused: bool, by: &str) -> Result<Reply, Stop> {
     let open = held(tx, jid)?;
     if open.rolls.is_none() {
-        return Err(Refused::Conflict(format!(
+        return Err(CommandError::Conflict(format!(
             "the job {jid} went to all of its minions at once, so there is nothing to hold back; `saltern job kill {jid}` ends it"
         ))
         .into());
     }
     if open.stand.ending.is_some() {
-        return Err(Refused::Conflict(format!("the job {jid} goes to no further minion: it was ended")).into());
+        return Err(CommandError::Conflict(format!("the job {jid} goes to no further minion: it was ended")).into());
     }
     let stand = Stand { paused, ..open.stand };
     if stand != open.stand {
@@ -251,15 +251,15 @@ fn held<'a>(tx: &'a mut Tx<'_>, jid: JobId) -> Result<&'a OpenJob, Stop> {
     if !tx.index.open.contains_key(&jid) {
         return Err(match job::standing(tx, jid, Ordinal(0))? {
             Involvement::NoJob => {
-                Refused::NotFound(format!("there is no job {jid}: it was never opened, or its record has been purged"))
+                CommandError::NotFound(format!("there is no job {jid}: it was never opened, or its record has been purged"))
             }
             Involvement::Untargeted | Involvement::Owing | Involvement::Settled => {
-                Refused::Conflict(format!("the job {jid} has ended on every minion"))
+                CommandError::Conflict(format!("the job {jid} has ended on every minion"))
             }
         }
         .into());
     }
-    tx.index.open.get(&jid).ok_or_else(|| Refused::NotFound(format!("there is no job {jid}")).into())
+    tx.index.open.get(&jid).ok_or_else(|| CommandError::NotFound(format!("there is no job {jid}")).into())
 }
 
 /// A minion has not accepted the job within its turn.

@@ -8,7 +8,7 @@
 //! whom, is decided here, so that a dealer gives parts of nothing else.
 
 use super::{Stop, Tx};
-use crate::command::{Refused, Reply, SecretCommand};
+use crate::command::{CommandError, Reply, SecretCommand};
 use crate::error::StoreError;
 use crate::secret::DrawnSecret;
 use crate::table::{master, meta};
@@ -44,17 +44,17 @@ fn draw(tx: &mut Tx<'_>, held: meta::SecretsRow, drawn: &DrawnSecret) -> Result<
     let epoch = drawn.epoch;
     if epoch != held.epoch + 1 || epoch > held.wanted {
         let cause = format!("the state secret {} is in force, and {epoch} is not wanted as its successor", held.epoch);
-        return Err(Refused::Conflict(cause).into());
+        return Err(CommandError::Conflict(cause).into());
     }
     if drawn.secret_check.is_empty() || drawn.secret_check.len() > CHECK_BYTES_MAX {
         let found = drawn.secret_check.len();
         let cause = format!("the check of a state secret has 1 to {CHECK_BYTES_MAX} bytes, this one {found}");
-        return Err(Refused::Invalid(cause).into());
+        return Err(CommandError::Invalid(cause).into());
     }
     if !drawn.is_signed_for(&super::master::held(tx)?) {
         let cause =
             format!("the state secret {epoch} is not signed by a master of the current directory: draw it again");
-        return Err(Refused::Conflict(cause).into());
+        return Err(CommandError::Conflict(cause).into());
     }
 
     meta::put_secrets(&mut tx.over, meta::SecretsRow { drawn: Some(drawn.clone()), ..held });
@@ -64,7 +64,7 @@ fn draw(tx: &mut Tx<'_>, held: meta::SecretsRow, drawn: &DrawnSecret) -> Result<
 fn rotate(tx: &mut Tx<'_>, held: meta::SecretsRow, epoch: u64, secret_check: &[u8]) -> Result<Reply, Stop> {
     let Some(drawn) = held.drawn.filter(|drawn| drawn.epoch == epoch && drawn.secret_check == secret_check) else {
         let cause = format!("this state secret {epoch} is not the one that the log has committed to: draw it again");
-        return Err(Refused::Conflict(cause).into());
+        return Err(CommandError::Conflict(cause).into());
     };
 
     let mut ca = tx.index.ca.clone().ok_or_else(super::master::unfounded)?;
@@ -95,7 +95,7 @@ pub(super) fn hold_alone(tx: &mut Tx<'_>, holder: MasterId, ca: PublicKey) -> Re
 }
 
 fn ca_custody(tx: &Tx<'_>) -> Result<Custody, Stop> {
-    let missing = || Refused::NotFound("there is no cluster yet; run `saltern-master init`".into());
+    let missing = || CommandError::NotFound("there is no cluster yet; run `saltern-master init`".into());
     Ok(meta::ca_custody(&tx.over)?.ok_or_else(missing)?)
 }
 
@@ -106,12 +106,12 @@ fn share(tx: &mut Tx<'_>, sharing: Sharing, commitments: &[DealerCommitment]) ->
     let fit = dealing.len() == dealers.len() && dealing.iter().all(|dealer| held.holders.contains(**dealer));
     if !fit || dealers.len() != usize::from(held.holders.threshold) {
         let cause = format!("the CA's key is held by others now: {} of them deal it out", held.holders.threshold);
-        return Err(Refused::Conflict(cause).into());
+        return Err(CommandError::Conflict(cause).into());
     }
     let directory = super::master::held(tx)?;
     let listed = holding.len() == holders.len() && holding.iter().all(|holder| directory.master(**holder).is_some());
     if !listed || holders.is_empty() {
-        return Err(Refused::Invalid("the CA's key is held by masters of the directory only, each once".into()).into());
+        return Err(CommandError::Invalid("the CA's key is held by masters of the directory only, each once".into()).into());
     }
     // Holders leave by a directory, which a majority signs and the audit log shows, and not on the leader's word alone.
     let stays = |holder: MasterId| directory.master(holder).is_some_and(|record| record.role == Role::Voter);
@@ -121,17 +121,17 @@ fn share(tx: &mut Tx<'_>, sharing: Sharing, commitments: &[DealerCommitment]) ->
             "{threshold} masters would sign with the CA's key while the directory lists {staying} of its holders as voters: \
              remove or demote masters first"
         );
-        return Err(Refused::Conflict(cause).into());
+        return Err(CommandError::Conflict(cause).into());
     }
 
     if *number != held.next_number() {
         let cause = format!("the next sharing of the CA's key has the number {}, not {number}", held.next_number());
-        return Err(Refused::Conflict(cause).into());
+        return Err(CommandError::Conflict(cause).into());
     }
     for (at, dealer) in dealers.iter().enumerate() {
         if !commitments.get(at).is_some_and(|commitment| commitment.fits_share(*dealer, &held.holders, &sharing)) {
             let cause = format!("the sharing has no commitment that fits the share of the dealer {dealer}");
-            return Err(Refused::Invalid(cause).into());
+            return Err(CommandError::Invalid(cause).into());
         }
     }
 
@@ -144,7 +144,7 @@ fn accuse(tx: &mut Tx<'_>, accusation: Accusation) -> Result<Reply, Stop> {
     let mut held = ca_custody(tx)?;
     if !held.holders.contains(accusation.dealer) {
         let cause = format!("master {} holds no share of the CA's key, so it has not dealt", accusation.dealer);
-        return Err(Refused::Conflict(cause).into());
+        return Err(CommandError::Conflict(cause).into());
     }
 
     // One report for each holder bounds the row.
@@ -158,7 +158,7 @@ fn shared(tx: &mut Tx<'_>, holders: &Holders) -> Result<Reply, Stop> {
     let held = ca_custody(tx)?;
     let Some(sharing) = held.sharing.filter(|sharing| sharing.number == holders.number) else {
         let cause = format!("the sharing {} of the CA's key is over, or was replaced by another one", holders.number);
-        return Err(Refused::Conflict(cause).into());
+        return Err(CommandError::Conflict(cause).into());
     };
     let ids: BTreeSet<_> = holders.shares.iter().map(|(holder, _)| *holder).collect();
     let fit = ids.len() == holders.shares.len() && ids.iter().all(|holder| sharing.holders.contains(holder));
@@ -167,7 +167,7 @@ fn shared(tx: &mut Tx<'_>, holders: &Holders) -> Result<Reply, Stop> {
     let as_committed =
         || holders.shares.iter().all(|(holder, public)| public_share(&held.commitments, *holder) == Ok(*public));
     if !fit || holders.threshold != sharing.threshold || !made_up || !as_committed() {
-        return Err(Refused::Invalid("these are not the shares of the CA's key that were to be dealt".into()).into());
+        return Err(CommandError::Invalid("these are not the shares of the CA's key that were to be dealt".into()).into());
     }
     meta::put_ca_custody(&mut tx.over, &Custody { accusations: held.accusations, ..Custody::of(holders.clone()) });
     Ok(Reply::Done)

@@ -1,6 +1,6 @@
 //! First answers by request id: what makes a retried write harmless.
 
-use crate::command::{Applied, Refused};
+use crate::command::{Applied, CommandError};
 use crate::error::StoreError;
 use crate::kv::Table;
 use crate::table::overlay::{Overlay, Read};
@@ -38,7 +38,7 @@ pub(crate) fn get(read: &impl Read, request: RequestId) -> Result<Option<Request
     if let Some(row) = &mut found
         && row.digest != request.digest()
     {
-        row.answer = Answer::Whole(Err(Refused::RequestIdReused));
+        row.answer = Answer::Whole(Err(CommandError::RequestIdReused));
     }
     Ok(found)
 }

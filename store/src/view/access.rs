@@ -1,6 +1,6 @@
 //! Tokens of the operators' API, and whether an actor may do something.
 
-use crate::command::{Command, Refused};
+use crate::command::{Command, CommandError};
 use crate::error::StoreError;
 use crate::machine::access;
 use crate::state::Tables;
@@ -46,7 +46,7 @@ impl Tables {
         actor: &Actor,
         command: &Command,
         time: LogicalTime,
-    ) -> Result<Result<(), Refused>, StoreError> {
+    ) -> Result<Result<(), CommandError>, StoreError> {
         self.reading(|live| access::permit(&live.kv, &live.index, time, actor, command))
     }
 }

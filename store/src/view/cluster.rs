@@ -157,7 +157,7 @@ impl Tables {
     }
 
     /// What the request was answered first, and at which revision; `None` if it was never applied or 24 h have passed.
-    /// The answer is [`crate::command::Refused::RequestIdReused`] if the id was used for a different request.
+    /// The answer is [`crate::command::CommandError::RequestIdReused`] if the id was used for a different request.
     pub fn answer_to(&self, request: RequestId) -> Result<Option<(Revision, Applied)>, StoreError> {
         self.reading(|live| {
             let Some(row) = request::get(&live.kv, request)? else { return Ok(None) };

@@ -1,6 +1,6 @@
 //! Keys, names and numbers of minions.
 
-use crate::command::Refused;
+use crate::command::CommandError;
 use crate::error::StoreError;
 use crate::state::Tables;
 use crate::{machine, table};
@@ -30,7 +30,7 @@ impl Tables {
     }
 
     /// Refuses one more pending key from `source` as apply would, if there is no place for it.
-    pub fn check_pending(&self, source: Option<&String>) -> Result<(), Refused> {
+    pub fn check_pending(&self, source: Option<&String>) -> Result<(), CommandError> {
         machine::key::check_pending(&self.live().index, source)
     }
 

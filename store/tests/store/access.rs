@@ -1,7 +1,7 @@
 //! Who may do what, as apply decides it: the grant that the truth holds at that place of the log, and nothing else.
 
 use crate::world::{Bench, World, accept, digest, found_at, id, job, set, sign, submit, take};
-use saltern_store::command::{AccessCommand, Applied, Command, JobCommand, MasterCommand, Refused, Reply};
+use saltern_store::command::{AccessCommand, Applied, Command, JobCommand, MasterCommand, CommandError, Reply};
 use saltern_wire::access::{Actor, ApiToken, Grant, Role, TokenId};
 use saltern_wire::job::Progress;
 use saltern_wire::level::LEVEL;
@@ -52,7 +52,7 @@ fn open(world: &mut World, actor: Actor, slot: u64, function: &str, ordinals: &[
 
 fn denied(applied: Applied, words: &str) {
     match applied {
-        Err(Refused::Denied(cause)) => assert!(cause.contains(words), "{words}: {cause}"),
+        Err(CommandError::Denied(cause)) => assert!(cause.contains(words), "{words}: {cause}"),
         other => panic!("{words}: {other:?}"),
     }
 }
@@ -72,7 +72,7 @@ fn an_operator_runs_what_its_patterns_name_on_whom_they_name_and_nothing_else() 
         denied(open(&mut world, bearer(2, "eve"), 6, "test.ping", &[1]), "needs the role operator");
         assert!(matches!(open(&mut world, bearer(3, "ann"), 7, "cmd.run", &[3]), Ok(Reply::Opened { .. })));
         assert!(
-            matches!(open(&mut world, root(), 8, "cmd.run", &[]), Err(Refused::NoTargets)),
+            matches!(open(&mut world, root(), 8, "cmd.run", &[]), Err(CommandError::NoTargets)),
             "not a matter of rights"
         );
     }
@@ -134,7 +134,7 @@ fn a_token_that_was_revoked_or_has_ended_does_nothing_from_that_entry_on() {
         denied(world.run_as(bearer(1, "ci"), revoke(2)), "needs the role admin");
         assert_eq!(world.run_as(bearer(3, "ann"), revoke(1)), Ok(Reply::Done));
         denied(open(&mut world, bearer(1, "ci"), 1, "test.ping", &[1]), "was revoked");
-        assert!(matches!(world.run_as(root(), revoke(1)), Err(Refused::NotFound(_))));
+        assert!(matches!(world.run_as(root(), revoke(1)), Err(CommandError::NotFound(_))));
         // Its end counts before a tick has forgotten it.
         world.pass(3_601);
         assert!(world.state.token(token(3).id).is_some());
@@ -196,7 +196,7 @@ fn a_signed_out_session_is_known_until_it_would_have_ended() {
     let (end, beyond) = (until(3600), until(48 * 3600));
     let sign_out = |session, until| Command::Access(AccessCommand::SignOut { session, until });
     world.run(sign_out([7; 16], end)).unwrap();
-    assert!(matches!(world.run(sign_out([8; 16], beyond)), Err(Refused::Invalid(_))), "nothing is kept for ever");
+    assert!(matches!(world.run(sign_out([8; 16], beyond)), Err(CommandError::Invalid(_))), "nothing is kept for ever");
     let is_out = |world: &World, session| world.state.has_signed_out(&session, end).unwrap();
     assert_eq!((is_out(&world, [7; 16]), is_out(&world, [8; 16])), (true, false));
     world.pass(3601);
@@ -241,7 +241,7 @@ fn tokens_are_bounded_named_once_and_of_a_life_that_ends() {
         }
         assert!(made < 2000, "there is no bound");
     };
-    assert!(matches!(refused, Refused::Limit(_)), "{refused}");
+    assert!(matches!(refused, CommandError::Limit(_)), "{refused}");
     assert_eq!(made, 1024);
 }
 

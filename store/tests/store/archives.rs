@@ -5,7 +5,7 @@ use crate::world::{
     Bench, World, ca, cluster, digest, directory, facts, found, mine, outcome, parts, public_key, record, submit, take,
 };
 use saltern_store::archive::{Export, Import, scratch};
-use saltern_store::command::{Command, MasterCommand, Refused, Reply};
+use saltern_store::command::{Command, MasterCommand, CommandError, Reply};
 use saltern_wire::crypto::Signed;
 use saltern_wire::job::Progress;
 use saltern_wire::master::Directory;
@@ -113,7 +113,7 @@ fn a_refounded_truth_keeps_what_it_knows_and_leaves_nothing_open() {
         (successor(2, 9, &[], &masters), "succeeds"),
         (successor(2, 7, &[], &[(1, "alpha"), (2, "beta")]), "not one"),
     ] {
-        let refused: Refused = world.run(wrong).unwrap_err();
+        let refused: CommandError = world.run(wrong).unwrap_err();
         assert!(refused.to_string().contains(says), "{refused}");
     }
     let applied = world.apply(successor(2, 9, &[cluster()], &masters));

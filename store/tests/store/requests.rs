@@ -1,7 +1,7 @@
 //! Request ids that are bound to a caller and a request.
 
 use crate::world::{Bench, World, found, set};
-use saltern_store::command::{Applied, Refused, Reply};
+use saltern_store::command::{Applied, CommandError, Reply};
 use saltern_wire::RequestId;
 
 /// Sets `job_ttl_ms` under the id 07… of `caller`, for a request with this `content`.
@@ -18,7 +18,7 @@ fn an_id_is_answered_only_for_its_own_caller_and_request() {
         world.run(found()).unwrap();
         set_ttl(&mut world, "ci", "first", 1000).unwrap();
 
-        assert_eq!(set_ttl(&mut world, "ci", "second", 2000), Err(Refused::RequestIdReused));
+        assert_eq!(set_ttl(&mut world, "ci", "second", 2000), Err(CommandError::RequestIdReused));
         // Another master may make a different command of the same request.
         assert_eq!(set_ttl(&mut world, "ci", "first", 3000), Ok(Reply::Done));
         assert_eq!(world.state.settings().job_ttl_ms, 1000);

@@ -7,7 +7,7 @@ use crate::world::{
 use proptest::prelude::{Just, Strategy, any, prop_oneof};
 use proptest::test_runner::{Config, TestRunner};
 use saltern_store::AppliedEntry;
-use saltern_store::command::{Command, Effect, JobCommand, Refused};
+use saltern_store::command::{Command, Effect, JobCommand, CommandError};
 use saltern_wire::job::Progress::{
     self, Accepted, Expired, Failed, Held, Killed, Returned, Skipped, Unreachable, Waiting,
 };
@@ -227,7 +227,7 @@ fn a_batch_must_be_signed_as_one() {
     let commands =
         [JobCommand::Roll { job: sign(&plain), rolling: rolling("1") }, JobCommand::Open { job: sign(&batched) }];
     for command in commands {
-        assert!(matches!(world.run(Command::Job(command)), Err(Refused::Invalid(_))));
+        assert!(matches!(world.run(Command::Job(command)), Err(CommandError::Invalid(_))));
     }
 }
 
@@ -291,12 +291,12 @@ fn a_job_is_paused_resumed_and_ended() {
         expect.extend([Killed; 7]);
         assert_eq!(standing(&world, jid), expect, "who has it goes on, who was offered it may not");
         assert!(world.apply(end(jid)).effects.is_empty(), "it was ended already");
-        let Err(Refused::Conflict(_)) = world.run(pause(jid, true)) else { panic!("there is nothing to pause") };
+        let Err(CommandError::Conflict(_)) = world.run(pause(jid, true)) else { panic!("there is nothing to pause") };
         // It was on its way to 4, which ran it: what it says is what counts.
         world.run(done(jid, 4, true)).unwrap();
         world.run(done(jid, 3, true)).unwrap();
         assert!(world.state.job(&jid).unwrap().unwrap().done.is_some());
-        let Err(Refused::Conflict(cause)) = world.run(end(jid)) else { panic!("it is done") };
+        let Err(CommandError::Conflict(cause)) = world.run(end(jid)) else { panic!("it is done") };
         assert!(cause.contains("has ended"), "{cause}");
     }
 }
@@ -306,12 +306,12 @@ fn a_job_for_all_at_once_is_ended_but_not_paused() {
     let mut world = begin(&Bench::memory());
     let jid = world.open(5, &[1, 2, 3]);
     world.run(take(jid, 1)).unwrap();
-    let Err(Refused::Conflict(cause)) = world.run(pause(jid, true)) else { panic!("it is paused") };
+    let Err(CommandError::Conflict(cause)) = world.run(pause(jid, true)) else { panic!("it is paused") };
     assert!(cause.contains("job kill"), "{cause}");
     world.run(end(jid)).unwrap();
     assert_eq!(standing(&world, jid), [Accepted, Killed, Killed]);
     let unknown = JobId::mint(LogicalTime::from_unix_micros(1), 1);
-    assert!(matches!(world.run(end(unknown)), Err(Refused::NotFound(_))));
+    assert!(matches!(world.run(end(unknown)), Err(CommandError::NotFound(_))));
 }
 
 #[test]
@@ -329,7 +329,7 @@ fn a_batch_without_size_or_time_is_refused() {
         Rolling { wait_ms: u64::MAX, ..rolling("1") },
     ] {
         let (_, command) = roll(world.now, 2, wrong);
-        assert!(matches!(world.run(command), Err(Refused::Invalid(_))), "{wrong:?}");
+        assert!(matches!(world.run(command), Err(CommandError::Invalid(_))), "{wrong:?}");
     }
 }
 

@@ -2,7 +2,7 @@
 //! master may still do.
 
 use crate::world::{Bench, World, directory, found_at, identity, job, public_key, sign};
-use saltern_store::command::{Applied, Command, JobCommand, MasterCommand, Refused, Reply, SecretCommand};
+use saltern_store::command::{Applied, Command, JobCommand, MasterCommand, CommandError, Reply, SecretCommand};
 use saltern_store::pillar::{PillarCommand, SealedValue};
 use saltern_store::secret::DrawnSecret;
 use saltern_store::view::Secrets;
@@ -119,12 +119,12 @@ fn a_master_that_leaves_asks_for_a_new_secret_and_tokens_end_with_the_old_one() 
         assert!(world.state.token_ends(&[5; 32]).unwrap().is_some());
         assert_refused(draw(&mut world, 2), "is not wanted as its successor");
         draw(&mut world, 1).unwrap();
-        assert!(matches!(world.run(rotate(2)), Err(Refused::Conflict(_))), "one after the other");
+        assert!(matches!(world.run(rotate(2)), Err(CommandError::Conflict(_))), "one after the other");
         assert_eq!(world.run(rotate(1)), Ok(Reply::Done));
         assert_eq!(world.state.secrets().unwrap(), Secrets { epoch: 1, wanted: 1 });
         assert_eq!(world.state.ca().unwrap().secret_check, vec![7; 60]);
         assert_eq!(world.state.token_ends(&[5; 32]).unwrap(), None, "its secret could be worked out");
-        assert!(matches!(world.run(rotate(1)), Err(Refused::Conflict(_))), "of two leaders one wins");
+        assert!(matches!(world.run(rotate(1)), Err(CommandError::Conflict(_))), "of two leaders one wins");
     }
 }
 
@@ -222,7 +222,7 @@ fn a_sharing_is_bound_to_the_commitments_of_its_dealers() {
     world.run(share(&next, &[whole_key()])).unwrap();
 
     // These are two points of a constant polynomial: they make up the key, but were never dealt.
-    assert!(matches!(world.run(shared(&[whole_key(), whole_key()])), Err(Refused::Invalid(_))));
+    assert!(matches!(world.run(shared(&[whole_key(), whole_key()])), Err(CommandError::Invalid(_))));
 }
 
 #[test]
@@ -270,17 +270,17 @@ fn a_value_sealed_under_a_former_state_secret_is_refused_and_a_new_value_keeps_i
     let readers = Readers { minions: vec!["db-*".into()], ..Readers::default() };
     for bench in Bench::both() {
         let mut world = pair(&bench);
-        assert!(matches!(world.run(set(None, Some(&readers))), Err(Refused::NotFound(_))));
+        assert!(matches!(world.run(set(None, Some(&readers))), Err(CommandError::NotFound(_))));
         world.run(set(Some(0), Some(&readers))).unwrap();
         world.run(want(0)).unwrap();
         draw(&mut world, 1).unwrap();
         world.run(rotate(1)).unwrap();
-        assert!(matches!(world.run(set(Some(0), None)), Err(Refused::Conflict(_))));
+        assert!(matches!(world.run(set(Some(0), None)), Err(CommandError::Conflict(_))));
         world.run(set(Some(1), None)).unwrap();
         let held = world.state.sealed_secret("db").unwrap().unwrap();
         assert_eq!((held.value.epoch, &held.record.readers), (1, &readers));
         let delete = || Command::Pillar(PillarCommand::DeleteSecret { name: "db".into() });
         assert_eq!(world.run(delete()), Ok(Reply::Done));
-        assert!(matches!(world.run(delete()), Err(Refused::NotFound(_))));
+        assert!(matches!(world.run(delete()), Err(CommandError::NotFound(_))));
     }
 }

@@ -4,7 +4,7 @@ use crate::world::{
     BEGIN, Bench, World, accept, delete, digest, facts, fingerprint, id, job, mine, outcome, parts, public_key, record,
     set, sign, submit, take,
 };
-use saltern_store::command::{Command, Effect, JobCommand, KeyCommand, Refused, Reply};
+use saltern_store::command::{Command, Effect, JobCommand, KeyCommand, CommandError, Reply};
 use saltern_store::kv::memory::MemoryEngine;
 use saltern_store::{Payload, Soundness, StoreError, Tables};
 use saltern_wire::job::{OutcomeKind, Progress, Recorded, ReturnPart};
@@ -171,7 +171,7 @@ fn a_repeated_request_finds_the_first_answer_for_a_day() {
     world.pass(2);
     world.run(Command::Tick).unwrap();
     assert_eq!(world.state.answer_to(request).unwrap(), None);
-    assert!(matches!(again(&mut world).applied, Err(Refused::Conflict(_))), "the job itself is still known");
+    assert!(matches!(again(&mut world).applied, Err(CommandError::Conflict(_))), "the job itself is still known");
 }
 
 #[test]
@@ -428,7 +428,7 @@ fn limits_of_the_truth_are_refusals() {
     world.run(submit("a")).unwrap();
     world.run(submit("b")).unwrap();
     let refused = world.run(submit("c")).unwrap_err();
-    assert!(matches!(&refused, Refused::Limit(text) if text.contains("pending_keys_max")), "{refused}");
+    assert!(matches!(&refused, CommandError::Limit(text) if text.contains("pending_keys_max")), "{refused}");
     world.run(accept("a")).unwrap();
     world.run(submit("c")).unwrap();
     for number in 1..=4 {
@@ -436,13 +436,13 @@ fn limits_of_the_truth_are_refusals() {
         world.run(Command::Key(command)).unwrap();
     }
     let fifth = KeyCommand::Submit { minion: id("a"), public_key: public_key("a", 5), source: None };
-    assert!(matches!(world.run(Command::Key(fifth)), Err(Refused::Limit(_))));
+    assert!(matches!(world.run(Command::Key(fifth)), Err(CommandError::Limit(_))));
     assert_eq!(world.state.key(&id("a")).unwrap().fingerprint(), fingerprint("a"));
     world.open(0, &[1]);
     world.pass(1);
     let second = job(world.now, 0, &[1], 1000);
     let refused = world.run(Command::Job(JobCommand::Open { job: sign(&second) })).unwrap_err();
-    assert!(matches!(&refused, Refused::Limit(text) if text.contains("open_jobs_max")), "{refused}");
+    assert!(matches!(&refused, CommandError::Limit(text) if text.contains("open_jobs_max")), "{refused}");
     let unknown = job(world.now, 0, &[77], 1000);
-    assert_eq!(world.run(Command::Job(JobCommand::Open { job: sign(&unknown) })), Err(Refused::NoTargets));
+    assert_eq!(world.run(Command::Job(JobCommand::Open { job: sign(&unknown) })), Err(CommandError::NoTargets));
 }

@@ -6,7 +6,7 @@ use super::layout::{
     wide,
 };
 use super::session::Viewer;
-use crate::http::{Query, Refusal};
+use crate::http::{Query, HttpError};
 use crate::routes::extract::Fresh;
 use crate::routes::region::Asked;
 use crate::routes::{Api, cluster, region};
@@ -25,7 +25,7 @@ const FORETOLD_MAX: usize = 8;
 const LAG_QUIET_MAX: u64 = 1000;
 
 /// `GET /ui/`
-pub async fn show(Shared(api): Shared<Arc<Api>>, viewer: Viewer, fresh: Fresh) -> Result<Response, Refusal> {
+pub async fn show(Shared(api): Shared<Arc<Api>>, viewer: Viewer, fresh: Fresh) -> Result<Response, HttpError> {
     let (freshness, status) = Freshness::of(cluster::status(Shared(Arc::clone(&api)), fresh).await?);
     let regions: BTreeSet<String> = status.members.iter().map(|member| member.region.clone()).collect();
     let mut foretold = Vec::new();

@@ -6,7 +6,7 @@ use super::html::{Element, Html, Path, el};
 use super::json;
 use super::layout::{Fresh as Freshness, Mood, Page, Tab, badge, cell, fact, page, row_name, table};
 use super::session::Viewer;
-use crate::http::{PathPart, Refusal};
+use crate::http::{PathPart, HttpError};
 use crate::routes::extract::Fresh;
 use crate::routes::{Api, drills};
 use axum::extract::State as Shared;
@@ -25,7 +25,7 @@ const DEPTH_MAX: usize = 3;
 const ROWS_MAX: usize = 500;
 
 /// `GET /ui/drills`
-pub async fn list(Shared(api): Shared<Arc<Api>>, viewer: Viewer, fresh: Fresh) -> Result<Response, Refusal> {
+pub async fn list(Shared(api): Shared<Arc<Api>>, viewer: Viewer, fresh: Fresh) -> Result<Response, HttpError> {
     let (_, reports) = Freshness::of(drills::list(Shared(Arc::clone(&api)), fresh).await?);
     let shown = Page { title: "Drills", place: Tab::Drills, fresh: None, stream: None, body: list_body(&reports) };
     Ok(page(&api, &viewer, shown))
@@ -67,7 +67,7 @@ pub async fn show(
     viewer: Viewer,
     PathPart(name): PathPart,
     fresh: Fresh,
-) -> Result<Response, Refusal> {
+) -> Result<Response, HttpError> {
     let (_, report) = Freshness::of(drills::show(Shared(Arc::clone(&api)), PathPart(name.clone()), fresh).await?);
     let title = format!("Drill {name}");
     let shown = Page { title: &title, place: Tab::Drills, fresh: None, stream: None, body: show_body(&report) };

@@ -5,13 +5,13 @@ use super::layout::{
     Fresh as Freshness, Mood, Page, Tab, badge, cell, live, page, plural, row_name, table, time, wide,
 };
 use super::session::Viewer;
-use crate::http::{Query, Refusal};
+use crate::http::{Query, HttpError};
 use crate::routes::Api;
 use crate::routes::extract::Fresh;
 use axum::extract::State as Shared;
 use axum::response::Response;
 use saltern_fileserver::Survey;
-use saltern_wire::api::FailureCode;
+use saltern_wire::api::ApiErrorCode;
 use saltern_wire::environment::{EnvironmentRecord, FileRevision, Source};
 use saltern_wire::files::{Environment, ObjectId, TreeKind};
 use saltern_wire::master::MasterRecord;
@@ -38,7 +38,7 @@ pub async fn show(
     viewer: Viewer,
     Query(wanted): Query<Parameters>,
     _: Fresh,
-) -> Result<Response, Refusal> {
+) -> Result<Response, HttpError> {
     let (freshness, records) = Freshness::of(api.read(|_, tables| Ok(tables.environments())).await?);
     let masters = api.directory().map(|directory| directory.masters.clone()).unwrap_or_default();
     let copies = Copies { masters, survey: api.files.survey().await };
@@ -48,8 +48,8 @@ pub async fn show(
             let title = format!("{}/{name}", wanted.tree);
             let record = records.iter().find(|record| record.tree == wanted.tree && record.name == *name);
             let absent = || {
-                Refusal::new(
-                    FailureCode::NotFound,
+                HttpError::new(
+                    ApiErrorCode::NotFound,
                     format!("there is no environment {title}: `saltern files environments` lists them"),
                 )
             };

@@ -7,7 +7,7 @@ use super::layout::{
 };
 use super::session::{Posted, Viewer, redirect};
 use super::{json, states};
-use crate::http::{Operator, PathPart, Query, Refusal};
+use crate::http::{Operator, PathPart, Query, HttpError};
 use crate::routes::extract::{Fresh, RequestName};
 use crate::routes::job::Page as Asked;
 use crate::routes::{Api, changes, hold, job, story};
@@ -17,7 +17,7 @@ use axum::response::Response;
 use saltern_delivery::watch::Returns;
 use saltern_wire::access::Role;
 use saltern_wire::api::changes::Changes;
-use saltern_wire::api::{FailureCode, JobPage, JobState, JobStory, JobSummary, JobView, Missing, ReturnView};
+use saltern_wire::api::{ApiErrorCode, JobPage, JobState, JobStory, JobSummary, JobView, Missing, ReturnView};
 use saltern_wire::io::draw;
 use saltern_wire::job::Progress;
 use saltern_wire::{JobId, LogicalTime, MinionId, RequestId};
@@ -49,7 +49,7 @@ pub async fn list(
     operator: Extension<Operator>,
     Query(wanted): Query<Parameters>,
     fresh: Fresh,
-) -> Result<Response, Refusal> {
+) -> Result<Response, HttpError> {
     let asked =
         Query(Asked { limit: Some(JOBS_ON_PAGE), before: wanted.before, active: wanted.active, ..Asked::default() });
     let (freshness, jobs) = Freshness::of(job::list(Shared(Arc::clone(&api)), operator, asked, fresh).await?);
@@ -156,7 +156,7 @@ pub async fn show(
     PathPart(jid): PathPart,
     Query(shown): Query<Shown>,
     fresh: Fresh,
-) -> Result<Response, Refusal> {
+) -> Result<Response, HttpError> {
     let (freshness, view) =
         Freshness::of(job::view(&api, operator.0.clone(), &jid, Returns::Shortened(None), fresh).await?);
     let now = freshness.as_of.max(api.truth.now());
@@ -310,14 +310,14 @@ pub async fn part(
     operator: Extension<Operator>,
     axum::extract::Path((jid, minion)): axum::extract::Path<(String, String)>,
     fresh: Fresh,
-) -> Result<Response, Refusal> {
+) -> Result<Response, HttpError> {
     let minion = MinionId::new(minion)?;
     let (freshness, view) = Freshness::of(
         job::view(&api, operator.0.clone(), &jid, Returns::Shortened(Some(minion.clone())), fresh).await?,
     );
     if !view.minions.contains(&minion) {
         let message = format!("the job {} is not for {minion}: look at whom it is for", view.summary.jid);
-        return Err(Refusal::new(FailureCode::NotFound, message));
+        return Err(HttpError::new(ApiErrorCode::NotFound, message));
     }
     let stream = Path::to("/ui/stream/jobs").part(view.summary.jid);
     let whose = Query(story::Part { minion: minion.clone() });
@@ -399,7 +399,7 @@ pub async fn confirm(
     PathPart(jid): PathPart,
     Query(change): Query<Change>,
     fresh: Fresh,
-) -> Result<Response, Refusal> {
+) -> Result<Response, HttpError> {
     let (freshness, view) =
         Freshness::of(job::view(&api, operator.0.clone(), &jid, Returns::Shortened(None), fresh).await?);
     let request = RequestId::from_bytes(draw(&*api.io.entropy));
@@ -456,7 +456,7 @@ pub async fn change(
     Extension(operator): Extension<Operator>,
     PathPart(jid): PathPart,
     Extension(posted): Extension<Posted>,
-) -> Result<Response, Refusal> {
+) -> Result<Response, HttpError> {
     let name = RequestName::new(posted.field("request").parse::<RequestId>()?);
     let (api, operator, part) = (Shared(api), Extension(operator), PathPart(jid.clone()));
     let fresh = match posted.field("what") {
@@ -465,7 +465,7 @@ pub async fn change(
         "resume" => Freshness::of(hold::resume(api, operator, part, name).await?).0,
         other => {
             let message = format!("{other:?} cannot be done to a job: kill, pause or resume");
-            return Err(Refusal::new(FailureCode::Invalid, message));
+            return Err(HttpError::new(ApiErrorCode::Invalid, message));
         }
     };
     Ok(redirect(&Path::to("/ui/jobs").part(jid).ask("revision", fresh.revision)))

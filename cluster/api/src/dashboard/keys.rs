@@ -9,7 +9,7 @@ use super::layout::{
 };
 use super::minions::labelled;
 use super::session::{Posted, Viewer, redirect};
-use crate::http::{JsonBody, Operator, Query, Refusal};
+use crate::http::{JsonBody, Operator, Query, HttpError};
 use crate::routes::extract::{Fresh, RequestName};
 use crate::routes::filter::GlobFilter;
 use crate::routes::key::{self, Decision};
@@ -18,7 +18,7 @@ use axum::Extension;
 use axum::extract::State as Shared;
 use axum::response::Response;
 use saltern_wire::access::Role;
-use saltern_wire::api::{FailureCode, KeyDecision, KeySelection, KeyView};
+use saltern_wire::api::{ApiErrorCode, KeyDecision, KeySelection, KeyView};
 use saltern_wire::io::draw;
 use saltern_wire::key::KeyState;
 use saltern_wire::{LogicalTime, RequestId};
@@ -52,7 +52,7 @@ pub async fn list(
     operator: Extension<Operator>,
     Query(wanted): Query<Parameters>,
     fresh: Fresh,
-) -> Result<Response, Refusal> {
+) -> Result<Response, HttpError> {
     let (freshness, keys) = Freshness::of(key::list(Shared(Arc::clone(&api)), operator, fresh).await?);
     let now = freshness.as_of.max(api.truth.now());
     let shown = Page {
@@ -71,7 +71,7 @@ pub(super) fn list_body(
     keys: &[KeyView],
     wanted: &Parameters,
     now: LogicalTime,
-) -> Result<Html, Refusal> {
+) -> Result<Html, HttpError> {
     let pattern = if wanted.id.is_empty() { "*" } else { &wanted.id };
     let matching = GlobFilter::new(pattern)?.select(keys, |key| key.minion.as_str())?;
     let mut body = Html::none();
@@ -193,7 +193,7 @@ pub async fn confirm(
     operator: Extension<Operator>,
     Query(wanted): Query<Vec<(String, String)>>,
     fresh: Fresh,
-) -> Result<Response, Refusal> {
+) -> Result<Response, HttpError> {
     let field =
         |name: &'static str| wanted.iter().filter(move |(held, _)| held == name).map(|(_, value)| value.as_str());
     let decision = decision(field("decision").next().unwrap_or_default())?;
@@ -260,13 +260,13 @@ pub async fn decide(
     Shared(api): Shared<Arc<Api>>,
     Extension(operator): Extension<Operator>,
     Extension(posted): Extension<Posted>,
-) -> Result<Response, Refusal> {
+) -> Result<Response, HttpError> {
     let decision = decision(posted.field("decision"))?;
     let request: RequestId = posted.field("request").parse()?;
-    let keys = posted.fields("key").map(exactly).collect::<Result<Vec<KeySelection>, Refusal>>()?;
+    let keys = posted.fields("key").map(exactly).collect::<Result<Vec<KeySelection>, HttpError>>()?;
     if keys.is_empty() || keys.len() > ROWS_MAX {
         let message = format!("{} keys are chosen: choose 1 to {ROWS_MAX}", keys.len());
-        return Err(Refusal::new(FailureCode::Invalid, message));
+        return Err(HttpError::new(ApiErrorCode::Invalid, message));
     }
     let (mut changed, mut revision) = (0, 0);
     for (at, select) in keys.into_iter().enumerate() {
@@ -289,22 +289,22 @@ pub async fn decide(
 }
 
 /// The key that a form names.
-pub(super) fn exactly(chosen: &str) -> Result<KeySelection, Refusal> {
+pub(super) fn exactly(chosen: &str) -> Result<KeySelection, HttpError> {
     let Some((minion, fingerprint)) = chosen.split_once(BETWEEN) else {
         let message = format!("{chosen:?} names no key: go back and choose from the list again");
-        return Err(Refusal::new(FailureCode::Invalid, message));
+        return Err(HttpError::new(ApiErrorCode::Invalid, message));
     };
     Ok(KeySelection::Key { minion: minion.parse()?, fingerprint: fingerprint.to_owned() })
 }
 
-pub(super) fn decision(word: &str) -> Result<Decision, Refusal> {
+pub(super) fn decision(word: &str) -> Result<Decision, HttpError> {
     match word {
         "accept" => Ok(Decision::Accept),
         "reject" => Ok(Decision::Reject),
         "delete" => Ok(Decision::Delete),
         other => {
             let message = format!("{other:?} is no decision about a key: accept, reject or delete");
-            Err(Refusal::new(FailureCode::Invalid, message))
+            Err(HttpError::new(ApiErrorCode::Invalid, message))
         }
     }
 }
@@ -329,20 +329,20 @@ fn decision_title(decision: Decision) -> &'static str {
 pub(super) fn chosen<'a, 'b>(
     keys: &'a [KeyView],
     names: impl Iterator<Item = &'b str>,
-) -> Result<Vec<&'a KeyView>, Refusal> {
+) -> Result<Vec<&'a KeyView>, HttpError> {
     let mut chosen = Vec::new();
     for name in names.take(ROWS_MAX + 1) {
         let held = keys.iter().find(|key| chosen_as(key) == name).ok_or_else(|| {
-            Refusal::new(FailureCode::NotFound, format!("the key {name:?} is gone: look at the list again"))
+            HttpError::new(ApiErrorCode::NotFound, format!("the key {name:?} is gone: look at the list again"))
         })?;
         chosen.push(held);
     }
     match chosen.len() {
-        0 => Err(Refusal::new(FailureCode::Invalid, "no key is chosen: go back and tick at least one")),
+        0 => Err(HttpError::new(ApiErrorCode::Invalid, "no key is chosen: go back and tick at least one")),
         count if count > ROWS_MAX => {
             let message =
                 format!("more than {ROWS_MAX} keys are chosen: decide about fewer at a time, or by `saltern key`");
-            Err(Refusal::new(FailureCode::Invalid, message))
+            Err(HttpError::new(ApiErrorCode::Invalid, message))
         }
         _ => Ok(chosen),
     }

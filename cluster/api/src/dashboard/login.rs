@@ -4,7 +4,7 @@ use super::html::{Html, Path, el};
 use super::layout::{Others, Page, Tab, render, respond};
 use super::minions::labelled;
 use super::session::{Posted, Session, cookie_of, no_cookie, redirect};
-use crate::http::{Caller, Operator, Query, Refusal};
+use crate::http::{Caller, Operator, Query, HttpError};
 use crate::routes::Api;
 use axum::Extension;
 use axum::extract::State as Shared;
@@ -12,7 +12,7 @@ use axum::http::{StatusCode, header};
 use axum::response::{IntoResponse, Response};
 use saltern_consensus::truth::Lane;
 use saltern_wire::RequestId;
-use saltern_wire::api::FailureCode;
+use saltern_wire::api::ApiErrorCode;
 use saltern_wire::io::draw;
 use serde::Deserialize;
 use std::sync::Arc;
@@ -86,12 +86,12 @@ pub async fn begin(
     Extension(operator): Extension<Operator>,
     caller: Option<Extension<Caller>>,
     Extension(posted): Extension<Posted>,
-) -> Result<Response, Refusal> {
+) -> Result<Response, HttpError> {
     let is_tls = matches!(caller, Some(Extension(Caller::Remote { .. })));
     let session = Session::begin(posted.field("token").trim(), draw(&*api.io.entropy), api.truth.now());
     let cookie = cookie_of(&api, &session, is_tls).ok_or_else(|| {
         let message = "this master has not caught up with its cluster yet: try again, or sign in at another one";
-        Refusal::new(FailureCode::NoQuorum, message)
+        HttpError::new(ApiErrorCode::NoQuorum, message)
     })?;
     tracing::info!(operator = operator.name, role = %operator.role, "an operator signed in at the page");
     let mut response = redirect(&Path::here(local(posted.field("to"))));
@@ -120,7 +120,7 @@ pub async fn end(
                 "this browser is signed out, and the cluster could not note it ({cause}): a copy of the session, if there is \
                  one, is good for up to 12 hours, or until its token is revoked"
             );
-            Refusal::new(FailureCode::NoQuorum, message).into_response()
+            HttpError::new(ApiErrorCode::NoQuorum, message).into_response()
         }
     };
     if let Some(cookie) = no_cookie(is_tls) {

@@ -5,7 +5,7 @@ use super::json;
 use super::layout::{Fresh as Freshness, Page, Tab, cell, page, plural, row_name, table};
 use super::minions::labelled;
 use super::session::Viewer;
-use crate::http::{Operator, Query, Refusal};
+use crate::http::{Operator, Query, HttpError};
 use crate::routes::extract::Fresh;
 use crate::routes::{Api, mine};
 use axum::Extension;
@@ -35,7 +35,7 @@ pub async fn show(
     operator: Extension<Operator>,
     Query(wanted): Query<Parameters>,
     fresh: Fresh,
-) -> Result<Response, Refusal> {
+) -> Result<Response, HttpError> {
     let (freshness, entries) = if wanted.function.is_empty() {
         (None, None)
     } else {

@@ -7,7 +7,7 @@ use super::layout::{
     table, time, wide,
 };
 use super::session::Viewer;
-use crate::http::{Operator, PathPart, Query, Refusal};
+use crate::http::{Operator, PathPart, Query, HttpError};
 use crate::routes::extract::Fresh;
 use crate::routes::filter::GlobFilter;
 use crate::routes::{Api, minion};
@@ -48,7 +48,7 @@ pub async fn list(
     operator: Extension<Operator>,
     Query(wanted): Query<Parameters>,
     fresh: Fresh,
-) -> Result<Response, Refusal> {
+) -> Result<Response, HttpError> {
     let (freshness, minions) = Freshness::of(minion::list(Shared(Arc::clone(&api)), operator, fresh).await?);
     let now = freshness.as_of.max(api.truth.now());
     let shown = Page {
@@ -62,7 +62,7 @@ pub async fn list(
 }
 
 /// What the list says.
-pub(super) fn list_body(list: &MinionList, wanted: &Parameters, now: LogicalTime) -> Result<Html, Refusal> {
+pub(super) fn list_body(list: &MinionList, wanted: &Parameters, now: LogicalTime) -> Result<Html, HttpError> {
     let pattern = if wanted.id.is_empty() { "*" } else { &wanted.id };
     let matching = GlobFilter::new(pattern)?.select(&list.minions, |minion| minion.id.as_str())?;
     let fits = |minion: &&MinionView| {
@@ -186,7 +186,7 @@ pub async fn show(
     operator: Extension<Operator>,
     PathPart(id): PathPart,
     fresh: Fresh,
-) -> Result<Response, Refusal> {
+) -> Result<Response, HttpError> {
     let (freshness, minion) =
         Freshness::of(minion::show(Shared(Arc::clone(&api)), operator, PathPart(id), fresh).await?);
     let directory = api.directory();

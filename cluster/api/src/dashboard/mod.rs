@@ -44,7 +44,7 @@ use axum::routing::{get, post};
 use html::{Html, Path, el};
 use layout::{Page, Tab};
 use saltern_wire::access::Role;
-use saltern_wire::api::{Failure, FailureBody, FailureCode};
+use saltern_wire::api::{ApiError, ApiErrorBody, ApiErrorCode};
 use session::Viewer;
 use std::sync::Arc;
 
@@ -164,8 +164,8 @@ async fn put_in_words(api: &Api, viewer: Option<&Viewer>, response: Response) ->
         other => other,
     };
     let body = to_bytes(response.into_body(), FAILURE_BYTES_MAX).await.unwrap_or_default();
-    let failure = serde_json::from_slice::<FailureBody>(&body).map_or_else(
-        |_| Failure::new(FailureCode::Internal, "this master has failed, and cannot say how: see its log"),
+    let failure = serde_json::from_slice::<ApiErrorBody>(&body).map_or_else(
+        |_| ApiError::new(ApiErrorCode::Internal, "this master has failed, and cannot say how: see its log"),
         |body| body.error,
     );
     let page = Page { title: title(failure.code), place: Tab::None, fresh: None, stream: None, body: words(&failure) };
@@ -173,32 +173,32 @@ async fn put_in_words(api: &Api, viewer: Option<&Viewer>, response: Response) ->
     layout::respond(status, layout::render(viewer, &others, page))
 }
 
-fn title(code: FailureCode) -> &'static str {
+fn title(code: ApiErrorCode) -> &'static str {
     match code {
-        FailureCode::NotFound | FailureCode::NoMatch => "There is no such thing",
-        FailureCode::Denied | FailureCode::Forbidden => "You may not do that",
-        FailureCode::Unknown => "The outcome is not known",
-        FailureCode::NoQuorum => "No quorum",
-        FailureCode::Busy => "Too much at once",
-        FailureCode::Invalid | FailureCode::Conflict => "That cannot be done",
-        FailureCode::Internal => "This master has failed",
+        ApiErrorCode::NotFound | ApiErrorCode::NoMatch => "There is no such thing",
+        ApiErrorCode::Denied | ApiErrorCode::Forbidden => "You may not do that",
+        ApiErrorCode::Unknown => "The outcome is not known",
+        ApiErrorCode::NoQuorum => "No quorum",
+        ApiErrorCode::Busy => "Too much at once",
+        ApiErrorCode::Invalid | ApiErrorCode::Conflict => "That cannot be done",
+        ApiErrorCode::Internal => "This master has failed",
     }
 }
 
 /// What went wrong, in the API's own sentence.
-fn words(failure: &Failure) -> Html {
+fn words(failure: &ApiError) -> Html {
     let again = match failure.code {
-        FailureCode::Unknown => {
+        ApiErrorCode::Unknown => {
             "It may have been done. Loading this page again repeats the same request, which is done once."
         }
-        FailureCode::NoQuorum | FailureCode::Busy => "Nothing was changed.",
-        FailureCode::Invalid
-        | FailureCode::NotFound
-        | FailureCode::NoMatch
-        | FailureCode::Denied
-        | FailureCode::Forbidden
-        | FailureCode::Conflict
-        | FailureCode::Internal => "",
+        ApiErrorCode::NoQuorum | ApiErrorCode::Busy => "Nothing was changed.",
+        ApiErrorCode::Invalid
+        | ApiErrorCode::NotFound
+        | ApiErrorCode::NoMatch
+        | ApiErrorCode::Denied
+        | ApiErrorCode::Forbidden
+        | ApiErrorCode::Conflict
+        | ApiErrorCode::Internal => "",
     };
     let said = el("p").class("alert bad").attr("role", "alert").text(&failure.message);
     let back = el("a").class("button quiet").href(&Path::to("/ui/")).text("To the cluster");

@@ -4,14 +4,14 @@ use super::html::{Element, Html, Path, el};
 use super::layout::{Fresh as Freshness, Page, Tab, fact, form, page, plural};
 use super::minions::labelled;
 use super::session::{Posted, Viewer, redirect};
-use crate::http::{JsonBody, Operator, Query, Refusal};
+use crate::http::{JsonBody, Operator, Query, HttpError};
 use crate::routes::extract::{Fresh, RequestName};
 use crate::routes::{Api, job};
 use axum::Extension;
 use axum::extract::State as Shared;
 use axum::http::HeaderMap;
 use axum::response::Response;
-use saltern_wire::api::{FailureCode, Submit};
+use saltern_wire::api::{ApiErrorCode, Submit};
 use saltern_wire::io::draw;
 use saltern_wire::target::{Target, TargetKind};
 use saltern_wire::{Map, MinionId, Ordinal, RequestId};
@@ -55,7 +55,7 @@ pub async fn show(
     Extension(operator): Extension<Operator>,
     Query(wanted): Query<Parameters>,
     _: Fresh,
-) -> Result<Response, Refusal> {
+) -> Result<Response, HttpError> {
     let filled = !wanted.target.is_empty() && !wanted.function.is_empty();
     let request = RequestId::from_bytes(draw(&*api.io.entropy));
     let target = Target { kind: kind(&wanted.kind)?, expression: wanted.target.clone() };
@@ -81,13 +81,13 @@ pub async fn show(
     Ok(page(&api, &viewer, shown))
 }
 
-pub(super) fn kind(word: &str) -> Result<TargetKind, Refusal> {
+pub(super) fn kind(word: &str) -> Result<TargetKind, HttpError> {
     if word.is_empty() {
         return Ok(TargetKind::Glob);
     }
     KINDS.iter().find(|(name, ..)| *name == word).map(|(_, _, kind)| *kind).ok_or_else(|| {
         let names: Vec<&str> = KINDS.iter().map(|(name, ..)| *name).collect();
-        Refusal::new(FailureCode::Invalid, format!("{word:?} is no kind of target: {}", names.join(", ")))
+        HttpError::new(ApiErrorCode::Invalid, format!("{word:?} is no kind of target: {}", names.join(", ")))
     })
 }
 
@@ -188,7 +188,7 @@ pub async fn submit(
     Shared(api): Shared<Arc<Api>>,
     Extension(operator): Extension<Operator>,
     Extension(posted): Extension<Posted>,
-) -> Result<Response, Refusal> {
+) -> Result<Response, HttpError> {
     let request: RequestId = posted.field("request").parse()?;
     let submit = Submit {
         target: Target { kind: kind(posted.field("kind"))?, expression: posted.field("target").to_owned() },

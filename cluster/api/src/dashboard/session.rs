@@ -21,7 +21,7 @@
 use super::html::Path;
 use super::layout::respond;
 use super::login;
-use crate::http::{Caller, Operator, Refusal};
+use crate::http::{Caller, Operator, HttpError};
 use crate::routes::Api;
 use axum::Extension;
 use axum::body::{Body, to_bytes};
@@ -36,7 +36,7 @@ use futures::StreamExt;
 use saltern_store::command::{AccessCommand, Command};
 use saltern_wire::LogicalTime;
 use saltern_wire::access::Role;
-use saltern_wire::api::FailureCode;
+use saltern_wire::api::ApiErrorCode;
 use saltern_wire::crypto::seal::Sealer;
 use saltern_wire::io::draw;
 use serde::{Deserialize, Serialize};
@@ -162,16 +162,16 @@ impl Viewer {
 }
 
 impl<S: Send + Sync> FromRequestParts<S> for Viewer {
-    type Rejection = Refusal;
+    type Rejection = HttpError;
 
-    async fn from_request_parts(parts: &mut Parts, _: &S) -> Result<Self, Refusal> {
+    async fn from_request_parts(parts: &mut Parts, _: &S) -> Result<Self, HttpError> {
         let session = parts.extensions.get::<Session>();
         let operator = parts.extensions.get::<Operator>();
         match (session, operator) {
             (Some(session), Some(operator)) => {
                 Ok(Self { name: operator.name.clone(), role: operator.role, form_key: session.form_key.clone() })
             }
-            _ => Err(Refusal::new(FailureCode::Denied, "you are not signed in: sign in at /ui/login")),
+            _ => Err(HttpError::new(ApiErrorCode::Denied, "you are not signed in: sign in at /ui/login")),
         }
     }
 }
@@ -305,19 +305,19 @@ fn bearer(token: &str) -> Option<HeaderValue> {
 }
 
 /// The form of a request, if a page of `session` sent it.
-async fn posted(headers: &HeaderMap, body: Body, session: &Session) -> Result<Posted, Refusal> {
+async fn posted(headers: &HeaderMap, body: Body, session: &Session) -> Result<Posted, HttpError> {
     same_origin(headers)?;
     let posted = form(body).await?;
     let shown = posted.field(FORM_KEY);
     if !bool::from(shown.as_bytes().ct_eq(session.form_key.as_bytes())) {
         let message = "this form belongs to another session, nothing was done: load the page again and repeat it";
-        return Err(Refusal::new(FailureCode::Denied, message));
+        return Err(HttpError::new(ApiErrorCode::Denied, message));
     }
     Ok(posted)
 }
 
 /// Whether the browser says that a page of this host sent it. Every browser says so with a form (Fetch standard, 3.2).
-fn same_origin(headers: &HeaderMap) -> Result<(), Refusal> {
+fn same_origin(headers: &HeaderMap) -> Result<(), HttpError> {
     let text = |name| headers.get(name).and_then(|value: &HeaderValue| value.to_str().ok());
     let from = text(header::ORIGIN).and_then(|origin| origin.split_once("://")).map(|(_, host)| host);
     match (from, text(header::HOST)) {
@@ -325,13 +325,13 @@ fn same_origin(headers: &HeaderMap) -> Result<(), Refusal> {
         (from, _) => {
             let from = from.unwrap_or("nowhere that it says");
             let message = format!("the form was sent from {from:?}, nothing was done: open this master's own page");
-            Err(Refusal::new(FailureCode::Denied, message))
+            Err(HttpError::new(ApiErrorCode::Denied, message))
         }
     }
 }
 
-async fn form(body: Body) -> Result<Posted, Refusal> {
-    let invalid = |message: String| Refusal::new(FailureCode::Invalid, message);
+async fn form(body: Body) -> Result<Posted, HttpError> {
+    let invalid = |message: String| HttpError::new(ApiErrorCode::Invalid, message);
     let bytes = tokio::time::timeout(FORM_WITHIN, to_bytes(body, FORM_BYTES_MAX))
         .await
         .map_err(|_| {
@@ -388,13 +388,13 @@ mod tests {
         let own = [("host", "10.0.0.1:4511"), ("origin", "https://10.0.0.1:4511")];
         for (said, body, code) in [
             (&own[..], format!("form_key={key}&key=a&key=b"), None),
-            (&own, "key=a".to_owned(), Some(FailureCode::Denied)),
-            (&own, format!("form_key={key}0"), Some(FailureCode::Denied)),
-            (&own[..1], format!("form_key={key}"), Some(FailureCode::Denied)),
-            (&[own[0], ("origin", "https://evil.example")], format!("form_key={key}"), Some(FailureCode::Denied)),
-            (&[own[0], ("origin", "null")], format!("form_key={key}"), Some(FailureCode::Denied)),
-            (&own, "x=1&".repeat(FIELDS_MAX + 1), Some(FailureCode::Invalid)),
-            (&own, "x".repeat(FORM_BYTES_MAX + 1), Some(FailureCode::Invalid)),
+            (&own, "key=a".to_owned(), Some(ApiErrorCode::Denied)),
+            (&own, format!("form_key={key}0"), Some(ApiErrorCode::Denied)),
+            (&own[..1], format!("form_key={key}"), Some(ApiErrorCode::Denied)),
+            (&[own[0], ("origin", "https://evil.example")], format!("form_key={key}"), Some(ApiErrorCode::Denied)),
+            (&[own[0], ("origin", "null")], format!("form_key={key}"), Some(ApiErrorCode::Denied)),
+            (&own, "x=1&".repeat(FIELDS_MAX + 1), Some(ApiErrorCode::Invalid)),
+            (&own, "x".repeat(FORM_BYTES_MAX + 1), Some(ApiErrorCode::Invalid)),
         ] {
             let read = posted(&headers(said), Body::from(body), &session).await;
             match (read, code) {
@@ -414,9 +414,9 @@ mod tests {
         let begun = futures::stream::iter([Ok::<_, std::io::Error>("token=a")]);
         let endless = Body::from_stream(begun.chain(futures::stream::pending()));
         let read = tokio::time::timeout(FORM_WITHIN * 2, form(endless)).await.expect("it is not waited for any longer");
-        let Refusal(failure) = read.expect_err("half of a form");
+        let HttpError(failure) = read.expect_err("half of a form");
         assert!(failure.message.contains("the form did not come to its end within 15 s"), "{failure:?}");
-        let Refusal(failure) = form(Body::from(vec![b'a'; FORM_BYTES_MAX + 1])).await.expect_err("too long");
+        let HttpError(failure) = form(Body::from(vec![b'a'; FORM_BYTES_MAX + 1])).await.expect_err("too long");
         assert!(failure.message.contains("the form is longer than "), "{failure:?}");
     }
 

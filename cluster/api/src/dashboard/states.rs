@@ -3,7 +3,7 @@
 use super::html::{Element, Html, Path, el};
 use super::layout::{Fresh as Freshness, Mood, Page, Tab, ago, badge, fact, live, page, plural, short};
 use super::session::Viewer;
-use crate::http::{Operator, Refusal};
+use crate::http::{Operator, HttpError};
 use crate::routes::extract::Fresh;
 use crate::routes::{Api, changes};
 use axum::Extension;
@@ -27,7 +27,7 @@ pub async fn drift(
     viewer: Viewer,
     operator: Extension<Operator>,
     fresh: Fresh,
-) -> Result<Response, Refusal> {
+) -> Result<Response, HttpError> {
     let (freshness, all) = Freshness::of(changes::drift(Shared(Arc::clone(&api)), operator, fresh).await?);
     let body = drift_body(&all, freshness.as_of.max(api.truth.now()));
     Ok(page(&api, &viewer, Page { title: "Drift", place: Tab::Drift, fresh: Some(freshness), stream: None, body }))

@@ -248,7 +248,7 @@ fn pages(text: &str) -> Vec<(&'static str, String)> {
         ("mine", mine::body(&mine::Parameters::default(), Some(&[entry]))),
         ("drills", drills::list_body(&[summary_of(text)])),
         ("drill", drills::show_body(&report(text))),
-        ("failure", words(&Failure::new(FailureCode::Invalid, text))),
+        ("failure", words(&ApiError::new(ApiErrorCode::Invalid, text))),
         ("login", login::body(text, text, Some(text))),
     ];
     let whole = |body: Html| {
@@ -380,7 +380,7 @@ fn what_a_page_cannot_do_it_says() {
     let keys = [key("x", KeyState::Pending)];
     let name = format!("web-1:{}", keys[0].fingerprint);
     let many = vec![name.as_str(); 101];
-    let said = |refusal: crate::http::Refusal| refusal.0.message;
+    let said = |refusal: crate::http::HttpError| refusal.0.message;
     for (message, says) in [
         (said(keys::chosen(&keys, std::iter::empty()).expect_err("none")), "no key is chosen: go back and tick"),
         (said(keys::chosen(&keys, std::iter::once("web-1:0")).expect_err("gone")), "is gone: look at the list again"),

@@ -4,7 +4,7 @@
 //! ([`DEADLINE_HEADER`]), or [`REQUEST_TIMEOUT`]. After it, no proposal is written and no read begins. A write that times out without
 //! a result from its handler is *unknown*, never refused.
 
-use super::refusal::Refusal;
+use super::refusal::HttpError;
 use super::serve::REQUEST_TIMEOUT;
 use axum::extract::{Request, State};
 use axum::http::{HeaderMap, Method};
@@ -12,7 +12,7 @@ use axum::middleware::Next;
 use axum::response::{IntoResponse, Response};
 use saltern_consensus::admission::Client;
 use saltern_consensus::admission::rejections::{Queue, RejectionLog};
-use saltern_wire::api::{DEADLINE_HEADER, FailureCode};
+use saltern_wire::api::{DEADLINE_HEADER, ApiErrorCode};
 use saltern_wire::io::Clock;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
@@ -87,25 +87,25 @@ pub async fn deadline(State(patience): State<Patience>, request: Request, next: 
 }
 
 /// What a request that ran out of time has come to.
-pub fn late(within: Duration, reads: bool) -> Refusal {
+pub fn late(within: Duration, reads: bool) -> HttpError {
     let ms = within.as_millis();
     if reads {
         let message = format!("no answer within {ms} ms: ask again, give it more time, or ask another master");
-        return Refusal::new(FailureCode::Busy, message);
+        return HttpError::new(ApiErrorCode::Busy, message);
     }
     let message = format!("no answer within {ms} ms: the outcome is unknown, ask again under the same request id");
-    Refusal::new(FailureCode::Unknown, message)
+    HttpError::new(ApiErrorCode::Unknown, message)
 }
 
 /// How long the client waits.
-fn wanted(headers: &HeaderMap) -> Result<Duration, Refusal> {
+fn wanted(headers: &HeaderMap) -> Result<Duration, HttpError> {
     let Some(value) = headers.get(DEADLINE_HEADER) else { return Ok(REQUEST_TIMEOUT) };
     let text = value.to_str().unwrap_or("(not text)");
     match text.parse::<u64>() {
         Ok(ms) if ms > 0 => Ok(Duration::from_millis(ms).min(REQUEST_TIMEOUT)),
         Ok(_) | Err(_) => {
             let message = format!("{DEADLINE_HEADER} is {text:?}: give milliseconds, at least 1");
-            Err(Refusal::new(FailureCode::Invalid, message))
+            Err(HttpError::new(ApiErrorCode::Invalid, message))
         }
     }
 }

@@ -16,7 +16,7 @@
 //! Secrets are compared in constant time, and a wrong token is refused even for root: a token overrides the socket's user.
 
 use super::rate::Rates;
-use super::refusal::Refusal;
+use super::refusal::HttpError;
 use axum::Extension;
 use axum::extract::{Request, State};
 use axum::http::{HeaderMap, header};
@@ -26,7 +26,7 @@ use saltern_consensus::replica::Replica;
 use saltern_consensus::truth::Truth;
 use saltern_wire::access::proof::{ChannelBinding, TokenProof, public_key_of};
 use saltern_wire::access::{Actor, ApiToken, Grant, Role, Sight, TOKEN_PREFIX, TokenId};
-use saltern_wire::api::FailureCode;
+use saltern_wire::api::ApiErrorCode;
 use saltern_wire::crypto::PublicKey;
 use saltern_wire::io::Clock;
 use std::net::SocketAddr;
@@ -88,9 +88,9 @@ impl Operator {
     }
 
     /// Refuses it if it has less than the role `needs`.
-    pub fn require(&self, needs: Role) -> Result<(), Refusal> {
+    pub fn require(&self, needs: Role) -> Result<(), HttpError> {
         let grant = Grant::of(self.role);
-        grant.require(&self.name, needs).map_err(|denied| Refusal::new(FailureCode::Forbidden, denied.to_string()))
+        grant.require(&self.name, needs).map_err(|denied| HttpError::new(ApiErrorCode::Forbidden, denied.to_string()))
     }
 }
 
@@ -132,7 +132,7 @@ impl Authenticator {
         caller: Option<Caller>,
         binding: Option<ChannelBinding>,
         headers: &HeaderMap,
-    ) -> Result<Operator, Refusal> {
+    ) -> Result<Operator, HttpError> {
         let proof = headers.get(header::AUTHORIZATION).and_then(|shown| TokenProof::parse(shown.to_str().ok()?));
         let admitted = match proof.zip(binding) {
             Some((proof, binding)) => self.identify_proven(&proof, &binding).await,
@@ -148,7 +148,7 @@ impl Authenticator {
     }
 
     /// Decides about one request.
-    pub async fn admit(&self, caller: Option<Caller>, headers: &HeaderMap) -> Result<Operator, Refusal> {
+    pub async fn admit(&self, caller: Option<Caller>, headers: &HeaderMap) -> Result<Operator, HttpError> {
         if let Some(shown) = headers.get(header::AUTHORIZATION) {
             let Some(text) = bearer(shown.as_bytes()) else {
                 return Err(denied("the header Authorization is not `Bearer TOKEN`: send a token, or leave it out"));
@@ -169,7 +169,7 @@ impl Authenticator {
     }
 
     /// Who shows the token `text`. One that was made at another master a moment ago is looked for again.
-    pub async fn identify(&self, text: &[u8]) -> Result<Operator, Refusal> {
+    pub async fn identify(&self, text: &[u8]) -> Result<Operator, HttpError> {
         if let Some(own) = &self.token
             && bool::from(text.ct_eq(own.as_bytes()))
         {
@@ -182,7 +182,7 @@ impl Authenticator {
     }
 
     /// Who proves a token on the connection with this `binding`.
-    async fn identify_proven(&self, proof: &TokenProof, binding: &ChannelBinding) -> Result<Operator, Refusal> {
+    async fn identify_proven(&self, proof: &TokenProof, binding: &ChannelBinding) -> Result<Operator, HttpError> {
         if self.token.as_ref().is_some_and(|own| proof.proves(&public_key_of(own), binding)) {
             return Ok(Operator::vouched(BOOTSTRAP_NAME));
         }
@@ -203,7 +203,7 @@ impl Authenticator {
     }
 
     /// Whether an admitted operator still has access, and with which role: its token may have expired or been revoked since.
-    pub fn renew(&self, operator: &Operator) -> Result<Operator, Refusal> {
+    pub fn renew(&self, operator: &Operator) -> Result<Operator, HttpError> {
         operator.token.map_or_else(|| Ok(operator.clone()), |id| self.held(id, |_| true))
     }
 
@@ -218,7 +218,7 @@ impl Authenticator {
     }
 
     /// The owner of the token `id`, if what the caller showed `fits` its public key.
-    fn held(&self, id: TokenId, fits: impl FnOnce(&PublicKey) -> bool) -> Result<Operator, Refusal> {
+    fn held(&self, id: TokenId, fits: impl FnOnce(&PublicKey) -> bool) -> Result<Operator, HttpError> {
         let Some(replica) = &self.replica else { return Err(unknown(id)) };
         let Some(held) = replica.tables().token(id) else { return Err(unknown(id)) };
         if !fits(&held.public_key) {
@@ -235,16 +235,16 @@ impl Authenticator {
     }
 }
 
-fn denied(message: impl Into<String>) -> Refusal {
-    Refusal::new(FailureCode::Denied, message)
+fn denied(message: impl Into<String>) -> HttpError {
+    HttpError::new(ApiErrorCode::Denied, message)
 }
 
-fn wrong() -> Refusal {
+fn wrong() -> HttpError {
     denied("the bearer token is wrong: use one of `saltern token create`, or the one in this master's api_token_file")
 }
 
 /// The same whether there is no such token, or its secret is another one.
-fn unknown(id: TokenId) -> Refusal {
+fn unknown(id: TokenId) -> HttpError {
     denied(format!("the bearer token {id} is unknown, was revoked or has ended: ask an admin for another one"))
 }
 
@@ -264,7 +264,7 @@ pub async fn authorise(State(authenticator): State<Authenticator>, mut request: 
             next.run(request).await
         }
         // A rate-limited client must not fill the log as well.
-        Err(refusal) if refusal.0.code == FailureCode::Busy => refusal.into_response(),
+        Err(refusal) if refusal.0.code == ApiErrorCode::Busy => refusal.into_response(),
         Err(refusal) => {
             tracing::warn!(?caller, path = request.uri().path(), reason = refusal.0.message, "refused a request");
             refusal.into_response()
@@ -324,8 +324,8 @@ mod tests {
         HeaderMap::from_iter([(header::AUTHORIZATION, value)])
     }
 
-    async fn ask(authenticator: &Authenticator, text: &str) -> Result<Operator, FailureCode> {
-        authenticator.admit(None, &bearer(text)).await.map_err(|Refusal(failure)| failure.code)
+    async fn ask(authenticator: &Authenticator, text: &str) -> Result<Operator, ApiErrorCode> {
+        authenticator.admit(None, &bearer(text)).await.map_err(|HttpError(failure)| failure.code)
     }
 
     #[tokio::test]
@@ -333,7 +333,7 @@ mod tests {
         let masters = MemoryReplica::found(2);
         let authenticator = Authenticator::new(None, 990).over(masters[1].replica());
         let text = token().text();
-        assert_eq!(ask(&authenticator, &text).await, Err(FailureCode::Denied), "it does not exist yet");
+        assert_eq!(ask(&authenticator, &text).await, Err(ApiErrorCode::Denied), "it does not exist yet");
         // This master has not applied it: it asks a majority before it says that there is none.
         masters[1].hold();
         make(&masters[0], Grant::viewer(), 1_000_000);
@@ -347,15 +347,15 @@ mod tests {
         let other = format!("{}0", &text[..text.len() - 1]);
         assert_ne!(other, text);
         for wrong in [other.as_str(), "slt_", &text[1..], &token().id.to_string()] {
-            assert_eq!(ask(&authenticator, wrong).await, Err(FailureCode::Denied), "{wrong}");
+            assert_eq!(ask(&authenticator, wrong).await, Err(ApiErrorCode::Denied), "{wrong}");
         }
         let forbidden = who.require(Role::Admin).expect_err("it looks");
-        assert_eq!(forbidden.0.code, FailureCode::Forbidden);
+        assert_eq!(forbidden.0.code, ApiErrorCode::Forbidden);
         assert!(forbidden.0.message.contains("ci has the role viewer"), "{forbidden:?}");
         assert_eq!(who.require(Role::Viewer), Ok(()));
 
         masters[0].apply(Command::Access(AccessCommand::Revoke { id: token().id }), None).applied.expect("revoked");
-        assert_eq!(ask(&authenticator, &text).await, Err(FailureCode::Denied));
+        assert_eq!(ask(&authenticator, &text).await, Err(ApiErrorCode::Denied));
         assert!(authenticator.renew(&who).is_err(), "a session ends with its token");
         tokio::time::timeout(Duration::from_secs(60), authenticator.until_ended(who)).await.expect("so does a stream");
     }

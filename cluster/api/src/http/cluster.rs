@@ -3,11 +3,11 @@
 //! Over HTTPS a client checks the master's certificate against the CA that the operator named. The unix socket has no certificate,
 //! so the client names the CA in [`CA_HEADER`], and the master checks it before it does anything else.
 
-use super::refusal::Refusal;
+use super::refusal::HttpError;
 use axum::extract::{Request, State};
 use axum::middleware::Next;
 use axum::response::{IntoResponse, Response};
-use saltern_wire::api::{CA_HEADER, FailureCode};
+use saltern_wire::api::{CA_HEADER, ApiErrorCode};
 use saltern_wire::crypto::Fingerprint;
 
 /// Lets a request through unless it names CAs and `own`, the fingerprint of this cluster's CA, is not among them.
@@ -19,7 +19,7 @@ pub async fn require_own_ca(State(own): State<Fingerprint>, request: Request, ne
                 "this master belongs to another cluster, whose CA has the fingerprint {own}: check --server, and \
                  --ca-fingerprint or --ca-file"
             );
-            return Refusal::new(FailureCode::Forbidden, message).into_response();
+            return HttpError::new(ApiErrorCode::Forbidden, message).into_response();
         }
     }
     next.run(request).await

@@ -9,7 +9,7 @@
 //!
 //! **Invariants.** Connections are bounded in number, handshakes and headers in time, bodies in bytes; a request is bounded
 //! in time ([`asking`](mod@asking)) unless it is a stream. One client never has more of the connections, streams and reads than it
-//! leaves to others. Every unsuccessful answer is a [`saltern_wire::api::FailureBody`]. Nothing is read from
+//! leaves to others. Every unsuccessful answer is a [`saltern_wire::api::ApiErrorBody`]. Nothing is read from
 //! the truth before the caller is known, except by the open paths, which give away no more than health.
 //!
 //! **It refuses** to take a socket file from a process that still listens on it, and HTTP/2: one connection carries one
@@ -30,7 +30,7 @@ pub use asking::{Patience, asking};
 pub use authorise::{Authenticator, Caller, Operator};
 pub use extract::{JsonBody, PathPart, Query};
 pub use listen::{ListenError, bind_tcp, bind_unix};
-pub use refusal::Refusal;
+pub use refusal::HttpError;
 pub use serve::{ConnectionContext, serve_tls, serve_unix};
 
 #[cfg(test)]

@@ -5,10 +5,10 @@
 //! processors. The number of clients tracked is bounded.
 
 use super::authorise::{Caller, Operator};
-use super::refusal::Refusal;
+use super::refusal::HttpError;
 use saltern_consensus::admission::rate::Buckets;
 use saltern_wire::access::TokenId;
-use saltern_wire::api::FailureCode;
+use saltern_wire::api::ApiErrorCode;
 use saltern_wire::io::Clock;
 use std::net::IpAddr;
 use std::sync::{Arc, Mutex, PoisonError};
@@ -53,7 +53,7 @@ impl Rates {
     }
 
     /// Counts a request of an authenticated caller against its limit. `per_second` is the setting, 0 for no limit.
-    pub fn admit(&self, caller: Option<Caller>, operator: &Operator, per_second: u32) -> Result<(), Refusal> {
+    pub fn admit(&self, caller: Option<Caller>, operator: &Operator, per_second: u32) -> Result<(), HttpError> {
         let Some(Caller::Remote { peer }) = caller else { return Ok(()) };
         if per_second == 0 {
             return Ok(());
@@ -75,11 +75,11 @@ impl Rates {
             "{who} asks more than {per_second} times a second, which is the setting api_requests_per_second: wait for the \
              seconds in Retry-After, and follow /v1/events instead of asking again and again"
         );
-        Err(Refusal::new(FailureCode::Busy, message))
+        Err(HttpError::new(ApiErrorCode::Busy, message))
     }
 
     /// Counts a refused stranger; another refusal in the place of `refusal` if there were too many of that address.
-    pub fn deny(&self, caller: Option<Caller>, refusal: Refusal) -> Refusal {
+    pub fn deny(&self, caller: Option<Caller>, refusal: HttpError) -> HttpError {
         let Some(Caller::Remote { peer }) = caller else { return refusal };
         let mut shares = self.shares.lock().unwrap_or_else(PoisonError::into_inner);
         if shares.wrong.take(peer.ip(), self.clock.monotonic()) {
@@ -89,7 +89,7 @@ impl Rates {
             "{} was refused too often: wait for the seconds in Retry-After, and send a token that is good",
             peer.ip()
         );
-        Refusal::new(FailureCode::Busy, message)
+        HttpError::new(ApiErrorCode::Busy, message)
     }
 }
 
@@ -137,8 +137,8 @@ mod tests {
         let rates = Rates::new(hand.clone());
         assert_eq!(asked(&rates, remote(1), &bearer(1)), 20, "two seconds' worth at once");
         assert_eq!(asked(&rates, remote(2), &bearer(1)), 0, "the token's share is used up");
-        let Refusal(failure) = rates.admit(remote(2), &bearer(1), 10).expect_err("used up");
-        assert_eq!(failure.code, FailureCode::Busy);
+        let HttpError(failure) = rates.admit(remote(2), &bearer(1), 10).expect_err("used up");
+        assert_eq!(failure.code, ApiErrorCode::Busy);
         assert!(failure.message.contains("the token t1 asks more than 10 times"), "{failure}");
         assert_eq!(asked(&rates, remote(1), &bearer(2)), 0, "the address's is, too");
         assert_eq!(asked(&rates, remote(3), &bearer(3)), 20, "others have theirs");
@@ -151,9 +151,9 @@ mod tests {
     #[test]
     fn guessing_is_answered_with_a_limit() {
         let rates = Rates::new(Arc::new(Hand::default()));
-        let wrong = || Refusal::new(FailureCode::Denied, "wrong");
+        let wrong = || HttpError::new(ApiErrorCode::Denied, "wrong");
         let denied =
-            |last| (0..200).filter(|_| rates.deny(remote(last), wrong()).0.code == FailureCode::Denied).count();
+            |last| (0..200).filter(|_| rates.deny(remote(last), wrong()).0.code == ApiErrorCode::Denied).count();
         assert_eq!((denied(1), denied(1), denied(2)), (50, 0, 50));
         assert_eq!(rates.deny(Some(Caller::Local { uid: 5 }), wrong()), wrong());
     }

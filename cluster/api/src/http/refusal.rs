@@ -3,26 +3,26 @@
 use axum::Json;
 use axum::http::{HeaderValue, StatusCode, header};
 use axum::response::{IntoResponse, Response};
-use saltern_wire::api::{Failure, FailureBody, FailureCode};
+use saltern_wire::api::{ApiError, ApiErrorBody, ApiErrorCode};
 
 /// When a client may retry after it hit a rate limit or a busy master.
 const RETRY_AFTER_SECONDS: &str = "1";
 
 /// A request that was not carried out.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub struct Refusal(pub Failure);
+pub struct HttpError(pub ApiError);
 
-impl Refusal {
+impl HttpError {
     /// From a code and a sentence that names the value and the remedy.
-    pub fn new(code: FailureCode, message: impl Into<String>) -> Self {
-        Self(Failure::new(code, message))
+    pub fn new(code: ApiErrorCode, message: impl Into<String>) -> Self {
+        Self(ApiError::new(code, message))
     }
 }
 
-impl IntoResponse for Refusal {
+impl IntoResponse for HttpError {
     fn into_response(self) -> Response {
         let status = StatusCode::from_u16(self.0.code.status()).unwrap_or(StatusCode::INTERNAL_SERVER_ERROR);
-        let mut response = (status, Json(FailureBody { error: self.0 })).into_response();
+        let mut response = (status, Json(ApiErrorBody { error: self.0 })).into_response();
         if status == StatusCode::UNAUTHORIZED {
             response.headers_mut().insert(header::WWW_AUTHENTICATE, HeaderValue::from_static("Bearer"));
         }
@@ -33,7 +33,7 @@ impl IntoResponse for Refusal {
     }
 }
 
-impl<E: Into<Failure>> From<E> for Refusal {
+impl<E: Into<ApiError>> From<E> for HttpError {
     fn from(error: E) -> Self {
         Self(error.into())
     }

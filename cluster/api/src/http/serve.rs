@@ -7,7 +7,7 @@
 //! and a request under way is finished within [`DRAIN_TIMEOUT`].
 
 use super::authorise::Caller;
-use super::refusal::Refusal;
+use super::refusal::HttpError;
 use super::stall::Draining;
 use axum::Router;
 use axum::body::Body;
@@ -21,7 +21,7 @@ use saltern_consensus::admission::rejections::{Reason, RejectionLog};
 use saltern_pubsub::congestion::Congestion;
 use saltern_pubsub::zmq::source;
 use saltern_wire::access::proof::{ChannelBinding, EXPORTER_LABEL};
-use saltern_wire::api::FailureCode;
+use saltern_wire::api::ApiErrorCode;
 use saltern_wire::limits::HANDSHAKE_TIMEOUT_MS;
 use std::net::SocketAddr;
 use std::sync::Arc;
@@ -229,15 +229,15 @@ fn stalled(error: &hyper::Error) -> bool {
 }
 
 /// 404 for an unknown path.
-pub async fn no_such_path(request: Request) -> Refusal {
+pub async fn no_such_path(request: Request) -> HttpError {
     let message = format!("there is no {} {} in this API", request.method(), request.uri().path());
-    Refusal::new(FailureCode::NotFound, message)
+    HttpError::new(ApiErrorCode::NotFound, message)
 }
 
 /// The answer for a path that does not take the method.
-pub async fn no_such_method(request: Request) -> Refusal {
+pub async fn no_such_method(request: Request) -> HttpError {
     let message = format!("{} does not take {}", request.uri().path(), request.method());
-    Refusal::new(FailureCode::Invalid, message)
+    HttpError::new(ApiErrorCode::Invalid, message)
 }
 
 #[cfg(test)]

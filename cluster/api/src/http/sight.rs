@@ -4,10 +4,10 @@
 //! that it does not see. Every operator with read access may read what is about the cluster and not about a minion.
 
 use super::authorise::Operator;
-use super::refusal::Refusal;
+use super::refusal::HttpError;
 use roaring::RoaringBitmap;
 use saltern_store::Tables;
-use saltern_wire::api::{FailureCode, JobEvent, JobView};
+use saltern_wire::api::{ApiErrorCode, JobEvent, JobView};
 use saltern_wire::event::Event;
 use saltern_wire::{MinionId, Value};
 
@@ -21,19 +21,19 @@ impl Operator {
     }
 
     /// Refuses it unless it may read what there is of `minion`.
-    pub fn look_at(&self, minion: &MinionId) -> Result<(), Refusal> {
+    pub fn look_at(&self, minion: &MinionId) -> Result<(), HttpError> {
         if self.sees(minion) { Ok(()) } else { Err(self.unseen(&format!("what there is of {minion}"))) }
     }
 
     /// Refuses it unless it may read about every minion: `what` tells of all.
-    pub fn look_at_all(&self, what: &str) -> Result<(), Refusal> {
+    pub fn look_at_all(&self, what: &str) -> Result<(), HttpError> {
         if self.sight.is_whole() { Ok(()) } else { Err(self.unseen(what)) }
     }
 
-    fn unseen(&self, what: &str) -> Refusal {
+    fn unseen(&self, what: &str) -> HttpError {
         let (who, seen) = (&self.name, &self.sight);
         let message = format!("{who} may not read {what}: its targets are {seen}; ask an admin for a token that may");
-        Refusal::new(FailureCode::Forbidden, message)
+        HttpError::new(ApiErrorCode::Forbidden, message)
     }
 
     /// Numbers of the accepted minions that it sees; `None` for all.
@@ -43,7 +43,7 @@ impl Operator {
     }
 
     /// What it may read of a job; refused if it sees none of the job's minions.
-    pub fn part_of(&self, mut view: JobView) -> Result<JobView, Refusal> {
+    pub fn part_of(&self, mut view: JobView) -> Result<JobView, HttpError> {
         if self.sight.is_whole() {
             return Ok(view);
         }

@@ -15,8 +15,8 @@ use saltern_consensus::admission::rejections::RejectionLog;
 use saltern_consensus::space::DiskSpace;
 use saltern_consensus::truth::{ProposeError, Quorum, RaftStatus};
 use saltern_pubsub::clock::SystemClock;
-use saltern_store::command::Refused;
-use saltern_wire::api::{DEADLINE_HEADER, FailureBody, FailureCode, Submit};
+use saltern_store::command::CommandError;
+use saltern_wire::api::{DEADLINE_HEADER, ApiErrorBody, ApiErrorCode, Submit};
 use saltern_wire::io::Clock;
 use saltern_wire::limits::API_BODY_BYTES_MAX;
 use saltern_wire::master::MasterState;
@@ -67,13 +67,13 @@ async fn callers_are_known_by_the_kernel_or_by_the_token() {
         match expect {
             Some(name) => assert_eq!(admitted, Ok(Operator::vouched(name)), "{caller:?} {headers:?}"),
             None => {
-                let Refusal(failure) = admitted.expect_err("refused");
-                assert_eq!(failure.code, FailureCode::Denied, "{caller:?} {headers:?}");
+                let HttpError(failure) = admitted.expect_err("refused");
+                assert_eq!(failure.code, ApiErrorCode::Denied, "{caller:?} {headers:?}");
                 assert!(!failure.message.contains(TOKEN), "{failure}");
             }
         }
     }
-    let Refusal(failure) = authenticator().admit(local(12_345), &none).await.expect_err("neither root nor the master");
+    let HttpError(failure) = authenticator().admit(local(12_345), &none).await.expect_err("neither root nor the master");
     assert!(failure.message.contains("may not use this socket: run as root or as user 990"), "{failure}");
     let without = Authenticator::new(None, OWN_UID);
     assert!(without.admit(remote, &bearer("Bearer ")).await.is_err(), "no token is not an empty one");
@@ -109,9 +109,9 @@ async fn ask(request: Request<Body>) -> (StatusCode, HeaderMap, String) {
     (status, headers, String::from_utf8(body.to_vec()).expect("text"))
 }
 
-async fn failure(request: Request<Body>) -> (StatusCode, saltern_wire::api::Failure) {
+async fn failure(request: Request<Body>) -> (StatusCode, saltern_wire::api::ApiError) {
     let (status, _, body) = ask(request).await;
-    let body: FailureBody = serde_json::from_str(&body).expect(&body);
+    let body: ApiErrorBody = serde_json::from_str(&body).expect(&body);
     (status, body.error)
 }
 
@@ -137,17 +137,17 @@ async fn every_refusal_has_the_same_body() {
 
     let long = format!("{{\"pad\": \"{}\"}}", "x".repeat(API_BODY_BYTES_MAX));
     for (request, status, code, words) in [
-        (request("POST", "/submit", good), 401, FailureCode::Denied, "no bearer token"),
-        (as_root(request("POST", "/submit", "{")), 400, FailureCode::Invalid, "EOF"),
-        (as_root(request("POST", "/submit", "{\"fun\": 1}")), 400, FailureCode::Invalid, "fun"),
-        (as_root(request("POST", "/submit", &long)), 400, FailureCode::Invalid, "1048576"),
-        (as_root(request("GET", "/submit", "")), 400, FailureCode::Invalid, "/submit does not take GET"),
-        (as_root(request("GET", "/v9/keys", "")), 404, FailureCode::NotFound, "/v9/keys"),
-        (as_root(request("GET", "/slow", "")), 429, FailureCode::Busy, "30000 ms"),
-        (as_root(request("POST", "/slow", "")), 503, FailureCode::Unknown, "30000 ms: the outcome is unknown"),
-        (as_root(hasty(request("POST", "/slow", ""), "1500")), 503, FailureCode::Unknown, "1500 ms"),
-        (as_root(hasty(request("POST", "/slow", ""), "soon")), 400, FailureCode::Invalid, "\"soon\""),
-        (as_root(hasty(request("POST", "/slow", ""), "0")), 400, FailureCode::Invalid, "at least 1"),
+        (request("POST", "/submit", good), 401, ApiErrorCode::Denied, "no bearer token"),
+        (as_root(request("POST", "/submit", "{")), 400, ApiErrorCode::Invalid, "EOF"),
+        (as_root(request("POST", "/submit", "{\"fun\": 1}")), 400, ApiErrorCode::Invalid, "fun"),
+        (as_root(request("POST", "/submit", &long)), 400, ApiErrorCode::Invalid, "1048576"),
+        (as_root(request("GET", "/submit", "")), 400, ApiErrorCode::Invalid, "/submit does not take GET"),
+        (as_root(request("GET", "/v9/keys", "")), 404, ApiErrorCode::NotFound, "/v9/keys"),
+        (as_root(request("GET", "/slow", "")), 429, ApiErrorCode::Busy, "30000 ms"),
+        (as_root(request("POST", "/slow", "")), 503, ApiErrorCode::Unknown, "30000 ms: the outcome is unknown"),
+        (as_root(hasty(request("POST", "/slow", ""), "1500")), 503, ApiErrorCode::Unknown, "1500 ms"),
+        (as_root(hasty(request("POST", "/slow", ""), "soon")), 400, ApiErrorCode::Invalid, "\"soon\""),
+        (as_root(hasty(request("POST", "/slow", ""), "0")), 400, ApiErrorCode::Invalid, "at least 1"),
     ] {
         let (answered, failure) = failure(request).await;
         assert_eq!((answered.as_u16(), failure.code), (status, code), "{failure}");
@@ -163,23 +163,23 @@ async fn every_refusal_has_the_same_body() {
 #[test]
 fn the_truth_is_quoted_with_the_code_that_decides_the_exit() {
     for (refusal, code, exit) in [
-        (Refusal::from(ProposeError::NoQuorum), FailureCode::NoQuorum, 75),
-        (ProposeError::Unknown.into(), FailureCode::Unknown, 75),
-        (ProposeError::Busy.into(), FailureCode::Busy, 75),
-        (ProposeError::Stopped.into(), FailureCode::NoQuorum, 75),
-        (Refused::Invalid("x".into()).into(), FailureCode::Invalid, 64),
-        (Refused::NotFound("x".into()).into(), FailureCode::NotFound, 1),
-        (Refused::NoTargets.into(), FailureCode::NoMatch, 2),
-        (Refused::Conflict("x".into()).into(), FailureCode::Conflict, 1),
-        (Refused::Limit("x".into()).into(), FailureCode::Busy, 75),
-        (Refused::Token("x".into()).into(), FailureCode::Denied, 77),
-        (Refused::Denied("x".into()).into(), FailureCode::Forbidden, 77),
+        (HttpError::from(ProposeError::NoQuorum), ApiErrorCode::NoQuorum, 75),
+        (ProposeError::Unknown.into(), ApiErrorCode::Unknown, 75),
+        (ProposeError::Busy.into(), ApiErrorCode::Busy, 75),
+        (ProposeError::Stopped.into(), ApiErrorCode::NoQuorum, 75),
+        (CommandError::Invalid("x".into()).into(), ApiErrorCode::Invalid, 64),
+        (CommandError::NotFound("x".into()).into(), ApiErrorCode::NotFound, 1),
+        (CommandError::NoTargets.into(), ApiErrorCode::NoMatch, 2),
+        (CommandError::Conflict("x".into()).into(), ApiErrorCode::Conflict, 1),
+        (CommandError::Limit("x".into()).into(), ApiErrorCode::Busy, 75),
+        (CommandError::Token("x".into()).into(), ApiErrorCode::Denied, 77),
+        (CommandError::Denied("x".into()).into(), ApiErrorCode::Forbidden, 77),
     ] {
         assert_eq!((refusal.0.code, refusal.0.code.exit_code()), (code, exit), "{refusal:?}");
         let status = refusal.clone().into_response().status();
         assert_eq!(status.as_u16(), code.status(), "{refusal:?}");
     }
-    assert!(Refusal::from(ProposeError::NoQuorum).0.message.starts_with("no quorum"));
+    assert!(HttpError::from(ProposeError::NoQuorum).0.message.starts_with("no quorum"));
 }
 
 #[test]
@@ -270,8 +270,8 @@ async fn one_client_gets_no_more_connections_than_it_leaves_to_others() {
     assert_eq!(held.len(), serve::CONNECTIONS_MAX / 2);
     let (head, body) = refused.split_once("\r\n\r\n").expect("a head and a body");
     assert!(head.starts_with("HTTP/1.1 429") && head.contains(&format!("content-length: {}", body.len())), "{head}");
-    let body: FailureBody = serde_json::from_str(body).expect(body);
-    assert_eq!(body.error.code, FailureCode::Busy);
+    let body: ApiErrorBody = serde_json::from_str(body).expect(body);
+    assert_eq!(body.error.code, ApiErrorCode::Busy);
     assert_eq!(rejections.refused(saltern_consensus::admission::rejections::Reason::ApiClient), 1);
     held.clear();
     let freed = async {

@@ -1,14 +1,14 @@
 //! The audit log: reading it, and recording actions that are not commands.
 
 use super::{Answered, Api};
-use crate::http::{Operator, Query, Refusal};
+use crate::http::{Operator, Query, HttpError};
 use crate::routes::extract::Fresh;
 use axum::Extension;
 use axum::extract::State as Shared;
 use saltern_consensus::truth::Lane;
 use saltern_store::command::{AuditCommand, Command};
 use saltern_wire::RequestId;
-use saltern_wire::api::{AuditPage, FailureCode};
+use saltern_wire::api::{AuditPage, ApiErrorCode};
 use saltern_wire::audit::{AuditEntry, DONE};
 use saltern_wire::target::Glob;
 use schemars::JsonSchema;
@@ -58,7 +58,7 @@ pub async fn list(
     _: Fresh,
 ) -> Answered<AuditPage> {
     operator.look_at_all("the audit log")?;
-    let invalid = |message: String| Err(Refusal::new(FailureCode::Invalid, message));
+    let invalid = |message: String| Err(HttpError::new(ApiErrorCode::Invalid, message));
     let limit = wanted.limit.unwrap_or(PAGE_DEFAULT);
     if !(1..=PAGE_MAX).contains(&limit) {
         return invalid(format!("a page of {limit} entries: ask for 1 to {PAGE_MAX}, and for the rest with `before`"));

@@ -3,11 +3,11 @@
 use super::extract::Fresh;
 use super::job::no_such_job;
 use super::{Answered, Api};
-use crate::http::{Operator, PathPart, Refusal};
+use crate::http::{Operator, PathPart, HttpError};
 use axum::Extension;
 use axum::extract::State as Shared;
 use saltern_delivery::watch::{ViewError, changes};
-use saltern_wire::api::FailureCode;
+use saltern_wire::api::ApiErrorCode;
 use saltern_wire::api::changes::{Changes, Drift};
 use saltern_wire::plan::PlanId;
 use std::sync::Arc;
@@ -19,7 +19,7 @@ pub async fn show(
     PathPart(id): PathPart,
     _: Fresh,
 ) -> Answered<Changes> {
-    let id = id.parse::<PlanId>().map_err(|error| Refusal::new(FailureCode::Invalid, error.to_string()))?;
+    let id = id.parse::<PlanId>().map_err(|error| HttpError::new(ApiErrorCode::Invalid, error.to_string()))?;
     api.read_in_steps(move |api, state| {
         changes::changes(state, &api.presence, id, &operator.sight).map_err(refusal)?.ok_or_else(|| no_such_job(id.jid))
     })
@@ -35,9 +35,9 @@ pub async fn drift(
     api.read_in_steps(move |_, state| changes::drift(state, &operator.sight).map_err(refusal)).await
 }
 
-fn refusal(error: ViewError) -> Refusal {
+fn refusal(error: ViewError) -> HttpError {
     match error {
         ViewError::Store(error) => error.into(),
-        large @ ViewError::Large { .. } => Refusal::new(FailureCode::Invalid, large.to_string()),
+        large @ ViewError::Large { .. } => HttpError::new(ApiErrorCode::Invalid, large.to_string()),
     }
 }

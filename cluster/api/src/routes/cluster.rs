@@ -1,7 +1,7 @@
 //! The cluster itself: its members, and how further masters come in.
 
 use super::{Answered, Api};
-use crate::http::{JsonBody, Operator, Refusal};
+use crate::http::{JsonBody, Operator, HttpError};
 use crate::routes::extract::{Fresh, RequestName};
 use axum::Extension;
 use axum::extract::State as Shared;
@@ -13,7 +13,7 @@ use saltern_members::duties::PROBE_TIMEOUT;
 use saltern_members::founding::grant;
 use saltern_wire::MasterId;
 use saltern_wire::api::{
-    ClusterStatus, FailureCode, JoinGrant, JoinRequest, JoinTokenRequest, JoinTokenView, MemberStatus,
+    ClusterStatus, ApiErrorCode, JoinGrant, JoinRequest, JoinTokenRequest, JoinTokenView, MemberStatus,
 };
 use saltern_wire::master::{MasterRecord, MasterState, master_name};
 use saltern_wire::settings::ConfiguredSettings;
@@ -32,7 +32,7 @@ pub async fn status(Shared(api): Shared<Arc<Api>>, _: Fresh) -> Answered<Cluster
     api.read_in_steps(move |api, state| {
         let Some(directory) = api.directory() else {
             let message = "this master has not caught up with its cluster yet: try again, or ask another one";
-            return Err(Refusal::new(FailureCode::NoQuorum, message));
+            return Err(HttpError::new(ApiErrorCode::NoQuorum, message));
         };
         let mut raft = api.truth.status();
         for member in raft.members.iter_mut().filter(|member| silent.contains(&member.id)) {
@@ -114,7 +114,7 @@ pub async fn join(
     JsonBody(request): JsonBody<JoinRequest>,
 ) -> Answered<JoinGrant> {
     let Some(_place) = api.joins.take(client.clone(), 1) else {
-        return Err(Refusal::new(FailureCode::Busy, "other machines are joining through this master: try again"));
+        return Err(HttpError::new(ApiErrorCode::Busy, "other machines are joining through this master: try again"));
     };
     let granted = match grant::examine_join(&api.truth, &request).await {
         Ok(applicant) => {

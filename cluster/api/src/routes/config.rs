@@ -1,13 +1,13 @@
 //! Replicated settings.
 
 use super::{Answered, Api, step_name};
-use crate::http::{JsonBody, Operator, PathPart, Refusal};
+use crate::http::{JsonBody, Operator, PathPart, HttpError};
 use crate::routes::extract::{Fresh, RequestName};
 use axum::Extension;
 use axum::extract::State as Shared;
 use saltern_members::settings::{self, InvalidSetting};
 use saltern_wire::Value;
-use saltern_wire::api::FailureCode;
+use saltern_wire::api::ApiErrorCode;
 use saltern_wire::settings::{SettingError, Settings};
 use std::sync::Arc;
 
@@ -34,10 +34,10 @@ pub async fn set(
     Ok(api.answer(api.truth.tables().settings()))
 }
 
-fn refusal(error: &InvalidSetting) -> Refusal {
+fn refusal(error: &InvalidSetting) -> HttpError {
     let code = match error {
-        InvalidSetting::Malformed(SettingError::Unknown { .. }) => FailureCode::NotFound,
-        InvalidSetting::Malformed(SettingError::Value { .. }) | InvalidSetting::Unsuitable(_) => FailureCode::Invalid,
+        InvalidSetting::Malformed(SettingError::Unknown { .. }) => ApiErrorCode::NotFound,
+        InvalidSetting::Malformed(SettingError::Value { .. }) | InvalidSetting::Unsuitable(_) => ApiErrorCode::Invalid,
     };
-    Refusal::new(code, error.to_string())
+    HttpError::new(code, error.to_string())
 }

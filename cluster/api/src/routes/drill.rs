@@ -3,7 +3,7 @@
 //! Every request is for this master alone. The caller must be an admin, and the replicated setting
 //! `drills_allowed` must be on; to end what was begun, neither setting nor quorum is needed.
 
-use crate::http::{JsonBody, Operator, Refusal};
+use crate::http::{JsonBody, Operator, HttpError};
 use crate::routes::extract::{Fresh, RequestName};
 use crate::routes::{Answered, Api};
 use axum::Extension;
@@ -12,7 +12,7 @@ use saltern_consensus::truth::Lane;
 use saltern_members::drill::active_faults::Suffered;
 use saltern_members::drill::{Drill, down, shared_name};
 use saltern_store::command::{Command, SettingsCommand};
-use saltern_wire::api::FailureCode;
+use saltern_wire::api::ApiErrorCode;
 use saltern_wire::api::drill::{DrillRequest, DrillView, Fault, FaultView, LeaseView};
 use saltern_wire::{MasterId, MinionId, Ordinal, Revision};
 use serde_json::json;
@@ -86,22 +86,22 @@ pub async fn ask(
     Ok(api.answer(view(&api, &drill, committed)))
 }
 
-fn of(api: &Api) -> Result<&Drill, Refusal> {
+fn of(api: &Api) -> Result<&Drill, HttpError> {
     let message = "this master is not one that drills can be made with: it runs inside another program";
-    api.drill.as_ref().ok_or_else(|| Refusal::new(FailureCode::Conflict, message))
+    api.drill.as_ref().ok_or_else(|| HttpError::new(ApiErrorCode::Conflict, message))
 }
 
-fn require_allowed(api: &Api) -> Result<(), Refusal> {
+fn require_allowed(api: &Api) -> Result<(), HttpError> {
     if api.truth.tables().settings().drills_allowed {
         return Ok(());
     }
     let message =
         format!("this cluster allows no drills: `saltern config set {ALLOWS} true`, and false when you are done");
-    Err(Refusal::new(FailureCode::Denied, message))
+    Err(HttpError::new(ApiErrorCode::Denied, message))
 }
 
 /// The masters that a fault names.
-fn peers(api: &Api, fault: &Fault) -> Result<Vec<MasterId>, Refusal> {
+fn peers(api: &Api, fault: &Fault) -> Result<Vec<MasterId>, HttpError> {
     let names = match fault {
         Fault::Cut { peers, .. } | Fault::Slow { peers, .. } => peers,
         Fault::Crash { .. } | Fault::Freeze { .. } | Fault::Restart {} | Fault::Disk { .. } | Fault::Clock { .. } => {
@@ -110,14 +110,14 @@ fn peers(api: &Api, fault: &Fault) -> Result<Vec<MasterId>, Refusal> {
     };
     let directory = api.directory().ok_or_else(|| {
         let message = "this master has not caught up with its cluster yet: try again, or ask another one";
-        Refusal::new(FailureCode::NoQuorum, message)
+        HttpError::new(ApiErrorCode::NoQuorum, message)
     })?;
     let find = |name: &String| {
         let found = directory.masters.iter().find(|master| master.name == *name);
         found.map(|master| master.id).filter(|id| *id != api.truth.id()).ok_or_else(|| {
             let known: Vec<&str> = directory.masters.iter().map(|master| master.name.as_str()).collect();
             let message = format!("{name:?} is no other master of this cluster: there are {}", known.join(", "));
-            Refusal::new(FailureCode::NotFound, message)
+            HttpError::new(ApiErrorCode::NotFound, message)
         })
     };
     names.iter().map(find).collect()

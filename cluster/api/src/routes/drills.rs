@@ -1,13 +1,13 @@
 //! Reports of drills: kept by each master that is sent one, read by any viewer. Their verdicts stand in the audit log, once each.
 
 use super::{Answered, Api};
-use crate::http::{JsonBody, Operator, PathPart, Refusal};
+use crate::http::{JsonBody, Operator, PathPart, HttpError};
 use crate::routes::extract::Fresh;
 use axum::Extension;
 use axum::extract::State as Shared;
 use saltern_members::drill::shared_name;
 use saltern_wire::Value;
-use saltern_wire::api::FailureCode;
+use saltern_wire::api::ApiErrorCode;
 use saltern_wire::api::drills::{ReportName, ReportSummary};
 use std::sync::Arc;
 
@@ -23,8 +23,8 @@ pub async fn keep(
 ) -> Answered<ReportSummary> {
     let name = named(&name)?;
     if !report.is_object() {
-        return Err(Refusal::new(
-            FailureCode::Invalid,
+        return Err(HttpError::new(
+            ApiErrorCode::Invalid,
             "a report is a JSON object, this is none: send what `-o json` prints",
         ));
     }
@@ -34,8 +34,8 @@ pub async fn keep(
     api.note_under(Some(entry), &operator, "drill.end", &target, None).await;
     api.read_in_steps(move |api, _| {
         let failed = |error: std::io::Error| {
-            Refusal::new(
-                FailureCode::Internal,
+            HttpError::new(
+                ApiErrorCode::Internal,
                 format!("the report {name} cannot be kept: {error}; make room, or see the disk"),
             )
         };
@@ -51,7 +51,7 @@ pub async fn keep(
 pub async fn list(Shared(api): Shared<Arc<Api>>, _: Fresh) -> Answered<Vec<ReportSummary>> {
     api.read_in_steps(|api, _| {
         let failed = |error: std::io::Error| {
-            Refusal::new(FailureCode::Internal, format!("the reports of drills cannot be read: {error}; see the disk"))
+            HttpError::new(ApiErrorCode::Internal, format!("the reports of drills cannot be read: {error}; see the disk"))
         };
         api.reports.list(LISTED_MAX).map_err(failed)
     })
@@ -66,15 +66,15 @@ pub async fn show(Shared(api): Shared<Arc<Api>>, PathPart(name): PathPart, _: Fr
         Ok(None) => {
             let message =
                 format!("there is no report {name} at this master: it was not sent here, or has been forgotten");
-            Err(Refusal::new(FailureCode::NotFound, message))
+            Err(HttpError::new(ApiErrorCode::NotFound, message))
         }
-        Err(error) => Err(Refusal::new(FailureCode::Internal, format!("the report {name} cannot be read: {error}"))),
+        Err(error) => Err(HttpError::new(ApiErrorCode::Internal, format!("the report {name} cannot be read: {error}"))),
     })
     .await
 }
 
-fn named(text: &str) -> Result<ReportName, Refusal> {
+fn named(text: &str) -> Result<ReportName, HttpError> {
     text.parse().map_err(|error: saltern_wire::api::drills::ReportNameError| {
-        Refusal::new(FailureCode::Invalid, error.to_string())
+        HttpError::new(ApiErrorCode::Invalid, error.to_string())
     })
 }

@@ -2,12 +2,12 @@
 
 use super::extract::{Fresh, RequestName};
 use super::{Answered, Api};
-use crate::http::{JsonBody, Operator, PathPart, Refusal};
+use crate::http::{JsonBody, Operator, PathPart, HttpError};
 use axum::Extension;
 use axum::extract::State as Shared;
 use saltern_store::command::{Command, KeyCommand};
 use saltern_wire::access::TokenId;
-use saltern_wire::api::FailureCode;
+use saltern_wire::api::ApiErrorCode;
 use saltern_wire::enrolment::{Enrolment, EnrolmentCommand, EnrolmentRequest, id_of};
 use std::sync::Arc;
 
@@ -37,7 +37,7 @@ pub async fn revoke(
     PathPart(id): PathPart,
     name: RequestName,
 ) -> Answered<TokenId> {
-    let id = id.parse::<TokenId>().map_err(|error| Refusal::new(FailureCode::Invalid, error.to_string()))?;
+    let id = id.parse::<TokenId>().map_err(|error| HttpError::new(ApiErrorCode::Invalid, error.to_string()))?;
     let name = name.bind(&api, &operator, "enrolment.revoke", &id)?;
     api.propose(&operator, Command::Key(KeyCommand::Enrolment(EnrolmentCommand::Revoke(id))), name).await?.applied?;
     Ok(api.answer(id))

@@ -1,7 +1,7 @@
 //! Everything that happens, as server-sent events; and how any stream of this API is sent.
 
 use super::Api;
-use crate::http::{Operator, Query, Refusal};
+use crate::http::{Operator, Query, HttpError};
 use crate::routes::extract::Fresh;
 use axum::Extension;
 use axum::extract::State as Shared;
@@ -13,7 +13,7 @@ use saltern_consensus::admission::Client;
 use saltern_consensus::admission::budget::Reservation;
 use saltern_delivery::watch::{Cursor, id_of};
 use saltern_wire::Revision;
-use saltern_wire::api::{EVENTS_KEEPALIVE_MS, FailureCode};
+use saltern_wire::api::{EVENTS_KEEPALIVE_MS, ApiErrorCode};
 use schemars::JsonSchema;
 use serde::Deserialize;
 use std::sync::Arc;
@@ -40,7 +40,7 @@ pub async fn events(
     Query(Begin { from }): Query<Begin>,
     headers: HeaderMap,
     _: Fresh,
-) -> Result<Response, Refusal> {
+) -> Result<Response, HttpError> {
     let from = begin(&headers, from)?;
     let place = api.stream_place(&client)?;
     if let Some(Cursor { revision, .. }) = from
@@ -50,7 +50,7 @@ pub async fn events(
             "this master has applied entry {}, and the stream is to go on behind {revision}: ask another master, or wait",
             api.truth.revision()
         );
-        return Err(Refusal::new(FailureCode::Busy, message));
+        return Err(HttpError::new(ApiErrorCode::Busy, message));
     }
     let watcher = operator.clone();
     let seen = api.watch.events(from).filter_map(move |event| std::future::ready(watcher.part_of_event(event)));
@@ -66,13 +66,13 @@ pub async fn events(
 }
 
 /// The client's last event. The header takes precedence, because a client that reconnects automatically sends it.
-fn begin(headers: &HeaderMap, from: Option<String>) -> Result<Option<Cursor>, Refusal> {
+fn begin(headers: &HeaderMap, from: Option<String>) -> Result<Option<Cursor>, HttpError> {
     let text = match headers.get(LAST_EVENT_HEADER) {
         Some(value) => Some(String::from_utf8_lossy(value.as_bytes()).into_owned()),
         None => from,
     };
     let parsed = text.filter(|text| !text.is_empty()).map(|text| text.parse::<Cursor>()).transpose();
-    parsed.map_err(|error| Refusal::new(FailureCode::Invalid, error.to_string()))
+    parsed.map_err(|error| HttpError::new(ApiErrorCode::Invalid, error.to_string()))
 }
 
 /// Sends a stream with signs of life until it ends, the client leaves, the token that opened it ends or the master stops.

@@ -1,14 +1,14 @@
 //! Extractors that need the master's state: the request id of a write, and the freshness that a read asks for.
 
 use crate::http::asking::asking;
-use crate::http::refusal::Refusal;
+use crate::http::refusal::HttpError;
 use crate::http::{Operator, Query};
 use crate::routes::Api;
 use axum::extract::FromRequestParts;
 use axum::http::request::Parts;
 use saltern_consensus::truth::ProposeError;
-use saltern_store::command::Refused;
-use saltern_wire::api::{FailureCode, JoinRequest, REQUEST_HEADER};
+use saltern_store::command::CommandError;
+use saltern_wire::api::{ApiErrorCode, JoinRequest, REQUEST_HEADER};
 use saltern_wire::io::draw;
 use saltern_wire::{RequestId, Revision};
 use schemars::JsonSchema;
@@ -47,7 +47,7 @@ impl RequestName {
         operator: &Operator,
         action: &str,
         arguments: &impl Serialize,
-    ) -> Result<RequestId, Refusal> {
+    ) -> Result<RequestId, HttpError> {
         let caller = match operator.token {
             Some(token) => format!("token {token}"),
             None => format!("user {}", operator.name),
@@ -56,16 +56,16 @@ impl RequestName {
     }
 
     /// Does the same as [`RequestName::bind`] for a machine that joins as a master, which is known by its key.
-    pub fn bind_joiner(self, api: &Api, request: &JoinRequest) -> Result<RequestId, Refusal> {
+    pub fn bind_joiner(self, api: &Api, request: &JoinRequest) -> Result<RequestId, HttpError> {
         self.bind_to(api, &format!("joiner {}", request.joiner.public_key.fingerprint()), "cluster.join", request)
     }
 
-    fn bind_to(self, api: &Api, caller: &str, action: &str, arguments: &impl Serialize) -> Result<RequestId, Refusal> {
+    fn bind_to(self, api: &Api, caller: &str, action: &str, arguments: &impl Serialize) -> Result<RequestId, HttpError> {
         let content = serde_json::to_vec(&(action, arguments))
-            .map_err(|error| Refusal::new(FailureCode::Internal, error.to_string()))?;
+            .map_err(|error| HttpError::new(ApiErrorCode::Internal, error.to_string()))?;
         let bound = self.0.bind(caller, &content);
 
-        if let Some((_, Err(reused @ Refused::RequestIdReused))) = api.truth.tables().answer_to(bound)? {
+        if let Some((_, Err(reused @ CommandError::RequestIdReused))) = api.truth.tables().answer_to(bound)? {
             return Err(reused.into());
         }
         Ok(bound)
@@ -73,9 +73,9 @@ impl RequestName {
 }
 
 impl FromRequestParts<Arc<Api>> for RequestName {
-    type Rejection = Refusal;
+    type Rejection = HttpError;
 
-    async fn from_request_parts(parts: &mut Parts, api: &Arc<Api>) -> Result<Self, Refusal> {
+    async fn from_request_parts(parts: &mut Parts, api: &Arc<Api>) -> Result<Self, HttpError> {
         let Some(value) = parts.headers.get(REQUEST_HEADER) else {
             return Ok(Self(RequestId::from_bytes(draw(&*api.io.entropy))));
         };
@@ -105,9 +105,9 @@ pub struct FreshnessQuery {
 }
 
 impl FromRequestParts<Arc<Api>> for Fresh {
-    type Rejection = Refusal;
+    type Rejection = HttpError;
 
-    async fn from_request_parts(parts: &mut Parts, api: &Arc<Api>) -> Result<Self, Refusal> {
+    async fn from_request_parts(parts: &mut Parts, api: &Arc<Api>) -> Result<Self, HttpError> {
         let Query(wanted) = Query::<FreshnessQuery>::from_request_parts(parts, api).await?;
         if wanted.consistent {
             let within = if api.truth.quorum().contact { FRESH_TIMEOUT } else { CUT_OFF_TIMEOUT }.min(api.left());
@@ -130,23 +130,23 @@ impl FromRequestParts<Arc<Api>> for Fresh {
 }
 
 /// No majority confirmed that this master's copy is current.
-fn unconfirmed(error: ProposeError) -> Refusal {
+fn unconfirmed(error: ProposeError) -> HttpError {
     match error {
         ProposeError::Stopped => error.into(),
-        ProposeError::NoQuorum | ProposeError::Unknown | ProposeError::Busy | ProposeError::NoRoom(_) => Refusal::new(
-            FailureCode::NoQuorum,
+        ProposeError::NoQuorum | ProposeError::Unknown | ProposeError::Busy | ProposeError::NoRoom(_) => HttpError::new(
+            ApiErrorCode::NoQuorum,
             "no quorum: no majority confirms that this master is current; ask without `consistent`, or another master",
         ),
     }
 }
 
 /// This master has not applied `revision` in time.
-fn behind(api: &Api, revision: u64) -> Refusal {
-    let code = if api.truth.quorum().fresh { FailureCode::Busy } else { FailureCode::NoQuorum };
+fn behind(api: &Api, revision: u64) -> HttpError {
+    let code = if api.truth.quorum().fresh { ApiErrorCode::Busy } else { ApiErrorCode::NoQuorum };
     let message = format!(
         "this master has applied revision {}, not {revision}, and waited {} s: try again, or ask another master",
         api.truth.revision(),
         FRESH_TIMEOUT.as_secs()
     );
-    Refusal::new(code, message)
+    HttpError::new(code, message)
 }

@@ -1,7 +1,7 @@
 //! Files and pillar trees: environments, what is in their revisions, and pushes of folders.
 
 use super::{Answered, Api};
-use crate::http::{JsonBody, Operator, Query, Refusal};
+use crate::http::{JsonBody, Operator, Query, HttpError};
 use crate::routes::extract::Fresh;
 use axum::Extension;
 use axum::body::Body;
@@ -14,7 +14,7 @@ use saltern_sources::browse::Browser;
 use saltern_sources::upload::{self, Upload};
 use saltern_sources::{Pusher, Sources};
 use saltern_wire::access::{Grant, Role};
-use saltern_wire::api::FailureCode;
+use saltern_wire::api::ApiErrorCode;
 use saltern_wire::api::files::{EnvironmentView, FileChange, FileView, PushNeeds, PushOffer, Pushed, RemoveSources};
 use saltern_wire::environment::{EnvironmentRecord, FileRevision};
 use saltern_wire::files::{Environment, ObjectId, Root, TreeKind};
@@ -118,7 +118,7 @@ pub async fn content(
     Query(which): Query<Which>,
     Query(query): Query<PathQuery>,
     _: Fresh,
-) -> Result<Response, Refusal> {
+) -> Result<Response, HttpError> {
     let (size, content, copy) = api.browser(&operator, which).content(query.at.as_deref(), &query.path).await?;
     api.tasks.spawn(copy);
     let headers = [(CONTENT_TYPE, "application/octet-stream".to_owned()), (CONTENT_LENGTH, size.to_string())];
@@ -141,13 +141,13 @@ pub async fn diff(
 pub struct MayPush(Pusher);
 
 impl FromRequestParts<Arc<Api>> for MayPush {
-    type Rejection = Refusal;
+    type Rejection = HttpError;
 
-    async fn from_request_parts(parts: &mut Parts, api: &Arc<Api>) -> Result<Self, Refusal> {
+    async fn from_request_parts(parts: &mut Parts, api: &Arc<Api>) -> Result<Self, HttpError> {
         let pusher = parts.extensions.get::<Operator>().map(|operator| api.pusher(operator));
         let pusher = pusher.filter(|pusher| TreeKind::ALL.into_iter().any(|tree| pusher.grant.pushes_to(tree)));
         let message = "this token may not push to any environment: use one that was made with --push";
-        pusher.map(Self).ok_or_else(|| Refusal::new(FailureCode::Forbidden, message))
+        pusher.map(Self).ok_or_else(|| HttpError::new(ApiErrorCode::Forbidden, message))
     }
 }
 
@@ -206,12 +206,12 @@ impl Api {
     pub(super) async fn detached<T: Send + 'static>(
         &self,
         work: impl Future<Output = T> + Send + 'static,
-    ) -> Result<T, Refusal> {
+    ) -> Result<T, HttpError> {
         let ended = self.tasks.spawn(self.stop.clone().run_until_cancelled_owned(Box::pin(work))).await;
         ended
             .ok()
             .flatten()
-            .ok_or_else(|| Refusal::new(FailureCode::Unknown, "this master stops: push again, to another one"))
+            .ok_or_else(|| HttpError::new(ApiErrorCode::Unknown, "this master stops: push again, to another one"))
     }
 
     fn browser(&self, operator: &Operator, Which { tree, environment }: Which) -> Browser<'_> {

@@ -1,7 +1,7 @@
 //! The glob by which a client filters a list of keys, minions, jobs or audit entries.
 
-use crate::http::Refusal;
-use saltern_wire::api::FailureCode;
+use crate::http::HttpError;
+use saltern_wire::api::ApiErrorCode;
 use saltern_wire::limits::TARGET_GLOB_BYTES_MAX;
 use saltern_wire::target::{Budget, Glob, OverBudget};
 
@@ -13,13 +13,13 @@ pub(crate) struct GlobFilter {
 
 impl GlobFilter {
     /// Compiles `pattern`. Refuses one that is empty or too long.
-    pub(crate) fn new(pattern: &str) -> Result<Self, Refusal> {
+    pub(crate) fn new(pattern: &str) -> Result<Self, HttpError> {
         if pattern.trim().is_empty() || pattern.len() > TARGET_GLOB_BYTES_MAX {
             let message = format!(
                 "the glob is blank or too long ({} bytes): give one of up to {TARGET_GLOB_BYTES_MAX} bytes, or '*' for all",
                 pattern.len()
             );
-            return Err(Refusal::new(FailureCode::Invalid, message));
+            return Err(HttpError::new(ApiErrorCode::Invalid, message));
         }
 
         let mut budget = Budget::small();
@@ -28,12 +28,12 @@ impl GlobFilter {
     }
 
     /// Returns whether `text` fits. Refuses the request once the budget is spent.
-    pub(crate) fn matches(&mut self, text: &str) -> Result<bool, Refusal> {
+    pub(crate) fn matches(&mut self, text: &str) -> Result<bool, HttpError> {
         self.glob.matches_within(text, &mut self.budget).map_err(too_expensive)
     }
 
     /// Returns the `items` whose `text` fits.
-    pub(crate) fn select<'a, T>(&mut self, items: &'a [T], text: impl Fn(&T) -> &str) -> Result<Vec<&'a T>, Refusal> {
+    pub(crate) fn select<'a, T>(&mut self, items: &'a [T], text: impl Fn(&T) -> &str) -> Result<Vec<&'a T>, HttpError> {
         let mut selected = Vec::new();
         for item in items {
             if self.matches(text(item))? {
@@ -44,9 +44,9 @@ impl GlobFilter {
     }
 }
 
-fn too_expensive(over: OverBudget) -> Refusal {
+fn too_expensive(over: OverBudget) -> HttpError {
     let message = format!("the glob is too expensive: it needs {over}; use fewer ? and [...] between its stars");
-    Refusal::new(FailureCode::Invalid, message)
+    HttpError::new(ApiErrorCode::Invalid, message)
 }
 
 #[cfg(test)]

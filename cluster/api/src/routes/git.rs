@@ -5,7 +5,7 @@
 
 use super::Api;
 use super::files::{body_of, reader_of};
-use crate::http::{Operator, Query, Refusal, authorise};
+use crate::http::{Operator, Query, HttpError, authorise};
 use axum::body::Body;
 use axum::extract::{Path, Request, State as Shared};
 use axum::http::header::{AUTHORIZATION, CACHE_CONTROL, CONTENT_TYPE, WWW_AUTHENTICATE};
@@ -16,7 +16,7 @@ use axum::routing::{get, post};
 use axum::{Extension, Router};
 use base64::prelude::{BASE64_STANDARD, Engine};
 use saltern_sources::smart::{self, Service};
-use saltern_wire::api::{FailureBody, FailureCode};
+use saltern_wire::api::{ApiErrorBody, ApiErrorCode};
 use saltern_wire::files::TreeKind;
 use saltern_wire::limits::API_BODY_BYTES_MAX;
 use std::sync::Arc;
@@ -40,7 +40,7 @@ async fn refs(
     Extension(operator): Extension<Operator>,
     Path(tree): Path<String>,
     Query(RefsQuery { service }): Query<RefsQuery>,
-) -> Result<Response, Refusal> {
+) -> Result<Response, HttpError> {
     let refs = smart::advertise(api.sources(), &api.pusher(&operator), tree_of(&tree)?, service).await?;
     Ok(answer(media_type(service, "advertisement"), refs.into()))
 }
@@ -51,10 +51,10 @@ async fn serve(
     Path((tree, service)): Path<(String, Service)>,
     headers: HeaderMap,
     body: Body,
-) -> Result<Response, Refusal> {
+) -> Result<Response, HttpError> {
     let expected = media_type(service, "request");
     if headers.get(CONTENT_TYPE).is_none_or(|given| *given != expected) {
-        return Err(Refusal::new(FailureCode::Invalid, format!("the body is not {expected}: use git")));
+        return Err(HttpError::new(ApiErrorCode::Invalid, format!("the body is not {expected}: use git")));
     }
     let (sources, pusher, tree, body) =
         (Arc::clone(api.sources()), api.pusher(&operator), tree_of(&tree)?, reader_of(body));
@@ -68,19 +68,19 @@ async fn serve(
 }
 
 /// Any token will do, and the body is not read: the call only brings forward what the interval would do.
-async fn webhook(Shared(api): Shared<Arc<Api>>) -> Result<StatusCode, Refusal> {
+async fn webhook(Shared(api): Shared<Arc<Api>>) -> Result<StatusCode, HttpError> {
     if api.followers.handle_webhook() {
         return Ok(StatusCode::ACCEPTED);
     }
-    Err(Refusal::new(
-        FailureCode::NotFound,
+    Err(HttpError::new(
+        ApiErrorCode::NotFound,
         "this master has no remotes: give every master gitfs_remotes or git_pillar",
     ))
 }
 
-fn tree_of(name: &str) -> Result<TreeKind, Refusal> {
+fn tree_of(name: &str) -> Result<TreeKind, HttpError> {
     let tree = name.strip_suffix(".git").unwrap_or(name).parse::<TreeKind>();
-    tree.map_err(|error| Refusal::new(FailureCode::NotFound, error.to_string()))
+    tree.map_err(|error| HttpError::new(ApiErrorCode::NotFound, error.to_string()))
 }
 
 fn media_type(service: Service, part: &str) -> String {
@@ -106,7 +106,7 @@ async fn translate(mut request: Request, next: Next) -> Response {
         return response;
     }
     let body = axum::body::to_bytes(response.into_body(), API_BODY_BYTES_MAX).await.unwrap_or_default();
-    match serde_json::from_slice::<FailureBody>(&body) {
+    match serde_json::from_slice::<ApiErrorBody>(&body) {
         Ok(body) => refusal(status, &body.error.message),
         Err(_) => refusal(status, &String::from_utf8_lossy(&body)),
     }

@@ -3,7 +3,7 @@
 //! `/livez` says that the process answers and depends on nothing else: restarting a master that has lost its quorum would
 //! make things worse. `/readyz` says whether this master is one to send operators and minions to.
 
-use crate::http::refusal::Refusal;
+use crate::http::refusal::HttpError;
 use crate::routes::Api;
 use axum::extract::{Request, State};
 use axum::http::{StatusCode, Uri, header};
@@ -11,7 +11,7 @@ use axum::middleware::Next;
 use axum::response::{IntoResponse, Response};
 use saltern_consensus::space::{DiskSpace, Level};
 use saltern_consensus::truth::RaftStatus;
-use saltern_wire::api::FailureCode;
+use saltern_wire::api::ApiErrorCode;
 use saltern_wire::master::MasterState;
 use std::fmt::Write;
 use std::sync::Arc;
@@ -49,7 +49,7 @@ pub async fn readyz(State(api): State<Arc<Api>>, uri: Uri) -> Response {
         (false, true) => "ok\n".into_response(),
         (false, false) => {
             let message = format!("not ready: {}", faults.join("; "));
-            Refusal::new(FailureCode::NoQuorum, message).into_response()
+            HttpError::new(ApiErrorCode::NoQuorum, message).into_response()
         }
     }
 }
@@ -108,7 +108,7 @@ pub async fn metrics(State(api): State<Arc<Api>>) -> Response {
             ([(header::CONTENT_TYPE, kind)], text).into_response()
         }
         Err(error) => {
-            Refusal::new(FailureCode::Internal, format!("the metrics cannot be written: {error}")).into_response()
+            HttpError::new(ApiErrorCode::Internal, format!("the metrics cannot be written: {error}")).into_response()
         }
     }
 }

@@ -6,14 +6,14 @@
 
 use super::job::{no_such_job, submitted_before};
 use super::{Answered, Api, step_name};
-use crate::http::{Operator, PathPart, Refusal};
+use crate::http::{Operator, PathPart, HttpError};
 use crate::routes::extract::RequestName;
 use axum::Extension;
 use axum::extract::State as Shared;
 use roaring::RoaringBitmap;
 use saltern_store::command::{Command, JobCommand};
 use saltern_wire::JobId;
-use saltern_wire::api::{FailureCode, Killed};
+use saltern_wire::api::{ApiErrorCode, Killed};
 use saltern_wire::job::Progress;
 use saltern_wire::rolling::BatchView;
 use std::sync::Arc;
@@ -54,7 +54,7 @@ async fn hold(api: &Arc<Api>, jid: JobId, paused: bool, operator: &Operator, nam
     committed.applied?;
     let held = api.truth.tables().job(&jid)?.ok_or_else(|| no_such_job(jid))?;
     let batch = held.batch.ok_or_else(|| {
-        Refusal::new(FailureCode::Conflict, format!("the job {jid} went to all of its minions at once"))
+        HttpError::new(ApiErrorCode::Conflict, format!("the job {jid} went to all of its minions at once"))
     })?;
     Ok(api.answer(batch))
 }
@@ -91,7 +91,7 @@ pub async fn kill(
     let running: RoaringBitmap = running.map(|(ordinal, ..)| ordinal.0).collect();
     let untold = before.iter().filter(|(.., progress)| *progress == Progress::Held).count();
     if running.is_empty() && untold == 0 && !ended_before {
-        return Err(Refusal::new(FailureCode::Conflict, format!("the job {jid} has ended on every minion")));
+        return Err(HttpError::new(ApiErrorCode::Conflict, format!("the job {jid} has ended on every minion")));
     }
     if !ended_before {
         let command = Command::Job(JobCommand::End { jid, by: operator.name.clone() });
@@ -113,7 +113,7 @@ fn may_run(progress: Progress, ended_before: bool) -> bool {
 }
 
 /// How many are not offered the job any more: those for whom it was ended, and those of whom the next ticks do that.
-fn spared(api: &Api, jid: JobId) -> Result<u32, Refusal> {
+fn spared(api: &Api, jid: JobId) -> Result<u32, HttpError> {
     let standing = api.truth.tables().progress(&jid)?;
     let spared = standing.iter().filter(|(_, _, progress)| matches!(progress, Progress::Killed | Progress::Held));
     Ok(u32::try_from(spared.count()).unwrap_or(u32::MAX))

@@ -3,7 +3,7 @@
 use super::event::stream;
 use super::filter::GlobFilter;
 use super::{Answered, Api};
-use crate::http::{JsonBody, Operator, PathPart, Query, Refusal};
+use crate::http::{JsonBody, Operator, PathPart, Query, HttpError};
 use crate::routes::extract::{Fresh, RequestName};
 use axum::Extension;
 use axum::extract::State as Shared;
@@ -18,7 +18,7 @@ use saltern_delivery::watch::{Returns, ViewError, job_view};
 use saltern_store::Tables;
 use saltern_store::command::Reply;
 use saltern_store::view::JobSummary as Held;
-use saltern_wire::api::{FailureCode, JobEvent, JobPage, JobState, JobSummary, JobView, Submit, Submitted};
+use saltern_wire::api::{ApiErrorCode, JobEvent, JobPage, JobState, JobSummary, JobView, Submit, Submitted};
 use saltern_wire::trace::{TRACE_HEADER, TraceParent};
 use saltern_wire::{JobId, LogicalTime, Ordinal, RequestId};
 use schemars::JsonSchema;
@@ -90,7 +90,7 @@ pub async fn submit(
 }
 
 /// What the submission of this name brought before: by now its target may mean something else, or nothing.
-pub(super) fn submitted_before(api: &Api, name: RequestId) -> Result<Option<Submitted>, Refusal> {
+pub(super) fn submitted_before(api: &Api, name: RequestId) -> Result<Option<Submitted>, HttpError> {
     Ok(match api.truth.tables().answer_to(name)? {
         Some((_, Ok(Reply::Opened { jid, minions }))) => Some(submitted(api.truth.tables(), jid, minions)),
         // Anything else is settled by the truth, which is asked again.
@@ -108,7 +108,7 @@ pub async fn list(
     let limit = page.limit.unwrap_or(PAGE_DEFAULT);
     if !(1..=PAGE_MAX).contains(&limit) {
         let message = format!("a page of {limit} jobs: ask for 1 to {PAGE_MAX}, and for the rest with `before`");
-        return Err(Refusal::new(FailureCode::Invalid, message));
+        return Err(HttpError::new(ApiErrorCode::Invalid, message));
     }
     api.read(move |_, state| {
         let named = page.minion.as_deref().map(|glob| named_minions(state, glob, &operator)).transpose()?;
@@ -118,14 +118,14 @@ pub async fn list(
 }
 
 /// Returns the ordinals of the present and former minions that fit `glob` and that `operator` may read.
-fn named_minions(state: &Tables, glob: &str, operator: &Operator) -> Result<RoaringBitmap, Refusal> {
+fn named_minions(state: &Tables, glob: &str, operator: &Operator) -> Result<RoaringBitmap, HttpError> {
     let mut filter = GlobFilter::new(glob)?;
     state.ordinals_ever(|id| Ok(operator.sees(id) && filter.matches(id.as_str())?))
 }
 
 /// The newest jobs that `page` asks for and that are for any of `seen`, if that is given: as many as asked for, and no more than
 /// fit. The page says where the next one begins.
-fn job_page(state: &Tables, seen: Option<&RoaringBitmap>, page: &Page, limit: usize) -> Result<JobPage, Refusal> {
+fn job_page(state: &Tables, seen: Option<&RoaringBitmap>, page: &Page, limit: usize) -> Result<JobPage, HttpError> {
     let (mut jobs, mut bytes, mut before, mut looked_at) = (Vec::new(), 0, page.before, 0);
     let mut function = page.function.as_deref().map(GlobFilter::new).transpose()?;
     loop {
@@ -190,7 +190,7 @@ pub(crate) async fn view(
     api.read_in_steps(move |api, state| match job_view(state, &api.presence, jid, &wanted) {
         Ok(view) => operator.part_of(view.ok_or_else(|| no_such_job(jid))?),
         Err(ViewError::Store(error)) => Err(error.into()),
-        Err(large @ ViewError::Large { .. }) => Err(Refusal::new(FailureCode::Invalid, large.to_string())),
+        Err(large @ ViewError::Large { .. }) => Err(HttpError::new(ApiErrorCode::Invalid, large.to_string())),
     })
     .await
 }
@@ -202,7 +202,7 @@ pub async fn events(
     Extension(operator): Extension<Operator>,
     PathPart(jid): PathPart,
     _: Fresh,
-) -> Result<Response, Refusal> {
+) -> Result<Response, HttpError> {
     let jid: JobId = jid.parse()?;
     let place = api.stream_place(&client)?;
     let events = api.watch.job(jid)?.ok_or_else(|| no_such_job(jid))?;
@@ -225,9 +225,9 @@ pub async fn events(
     Ok(stream(&api, place, operator, sent).into_response())
 }
 
-pub(super) fn no_such_job(jid: JobId) -> Refusal {
+pub(super) fn no_such_job(jid: JobId) -> HttpError {
     let message = format!("there is no job {jid} here: it was never opened, or its record has been purged");
-    Refusal::new(FailureCode::NotFound, message)
+    HttpError::new(ApiErrorCode::NotFound, message)
 }
 
 /// A job in a list, as operators see it.

@@ -5,14 +5,14 @@
 
 use super::filter::GlobFilter;
 use super::{Answered, Api, step_name};
-use crate::http::{JsonBody, Operator, Refusal};
+use crate::http::{JsonBody, Operator, HttpError};
 use crate::routes::extract::{Fresh, RequestName};
 use axum::Extension;
 use axum::extract::State as Shared;
 use saltern_store::Tables;
 use saltern_store::command::{Command, KeyCommand, Reply};
 use saltern_wire::MinionId;
-use saltern_wire::api::{FailureCode, KeyChanges, KeyDecision, KeySelection, KeyView};
+use saltern_wire::api::{ApiErrorCode, KeyChanges, KeyDecision, KeySelection, KeyView};
 use saltern_wire::crypto::Fingerprint;
 use saltern_wire::key::{KeyRecord, KeyState, remedy_for_clone};
 use std::sync::Arc;
@@ -139,7 +139,7 @@ async fn decide(
     }
     let Selected { keys: selected, contested } = match choose(&all_keys(api.truth.tables())?, decision, wanted) {
         Ok(selected) => selected,
-        Err(refusal) if refusal.0.code == FailureCode::Invalid => return Err(refusal),
+        Err(refusal) if refusal.0.code == ApiErrorCode::Invalid => return Err(refusal),
         Err(refusal) => {
             // Nothing to decide, as this master sees it. An earlier attempt under this request id, at a master that has died
             // since, may still be on its way into the log: the refusal goes there as well, and whichever comes first is the
@@ -162,17 +162,17 @@ async fn decide(
     Ok(api.answer(KeyChanges { changed: changed.iter().map(view).collect(), contested }))
 }
 
-fn changed_keys(reply: Reply) -> Result<Vec<KeyRecord>, Refusal> {
+fn changed_keys(reply: Reply) -> Result<Vec<KeyRecord>, HttpError> {
     match reply {
         Reply::Keys(records) => Ok(records),
         Reply::Done | Reply::Opened { .. } | Reply::Recorded(_) | Reply::Joined { .. } | Reply::Token { .. } => {
-            Err(Refusal::new(FailureCode::Conflict, "this request id named another write before: draw a new one"))
+            Err(HttpError::new(ApiErrorCode::Conflict, "this request id named another write before: draw a new one"))
         }
     }
 }
 
 /// Every key, denied ones included, by id.
-fn all_keys(state: &Tables) -> Result<Vec<KeyRecord>, Refusal> {
+fn all_keys(state: &Tables) -> Result<Vec<KeyRecord>, HttpError> {
     let mut keys = state.keys();
     keys.extend(state.denied()?);
     keys.sort_by(|one, other| {
@@ -194,11 +194,11 @@ pub fn select(
     keys: &[KeyRecord],
     decision: Decision,
     wanted: &KeyDecision,
-) -> Result<Vec<(MinionId, Fingerprint)>, Refusal> {
+) -> Result<Vec<(MinionId, Fingerprint)>, HttpError> {
     choose(keys, decision, wanted).map(|selected| selected.keys)
 }
 
-fn choose(keys: &[KeyRecord], decision: Decision, wanted: &KeyDecision) -> Result<Selected, Refusal> {
+fn choose(keys: &[KeyRecord], decision: Decision, wanted: &KeyDecision) -> Result<Selected, HttpError> {
     let is_exact = matches!(wanted.select, KeySelection::Fingerprint(_) | KeySelection::Key { .. });
     // A script that accepts whatever waits does not decide on a clone.
     let ends_clone = |key: &KeyRecord| decision == Decision::Accept && is_exact && key.cloned.is_some();
@@ -239,7 +239,7 @@ fn choose(keys: &[KeyRecord], decision: Decision, wanted: &KeyDecision) -> Resul
             "{id} has several keys, and one of them may be a stranger's: compare `saltern key show {id}` with \
              `saltern-minion fingerprint` there, and accept by fingerprint"
         );
-        return Err(Refusal::new(FailureCode::Conflict, message));
+        return Err(HttpError::new(ApiErrorCode::Conflict, message));
     }
     let mut contested: Vec<MinionId> = contested.iter().map(|key| key.minion.clone()).collect();
     contested.dedup();
@@ -247,35 +247,35 @@ fn choose(keys: &[KeyRecord], decision: Decision, wanted: &KeyDecision) -> Resul
 }
 
 /// The one of `keys` whose fingerprint begins with `text`; colons are ignored.
-fn by_fingerprint<'a>(keys: impl Iterator<Item = &'a KeyRecord>, text: &str) -> Result<&'a KeyRecord, Refusal> {
+fn by_fingerprint<'a>(keys: impl Iterator<Item = &'a KeyRecord>, text: &str) -> Result<&'a KeyRecord, HttpError> {
     let prefix: String = text.chars().filter(|letter| *letter != ':').flat_map(char::to_lowercase).collect();
     if prefix.len() < FINGERPRINT_DIGITS_MIN || !prefix.bytes().all(|byte| byte.is_ascii_hexdigit()) {
         let message = format!("{text:?} names no key: give at least {FINGERPRINT_DIGITS_MIN} hexadecimal digits of it");
-        return Err(Refusal::new(FailureCode::Invalid, message));
+        return Err(HttpError::new(ApiErrorCode::Invalid, message));
     }
     let mut found = keys.filter(|key| key.fingerprint().to_string().starts_with(&prefix));
     match (found.next(), found.next()) {
-        (None, _) => Err(Refusal::new(FailureCode::NotFound, format!("no key has the fingerprint {text}"))),
+        (None, _) => Err(HttpError::new(ApiErrorCode::NotFound, format!("no key has the fingerprint {text}"))),
         (Some(key), None) => Ok(key),
         (Some(one), Some(other)) if one.public_key == other.public_key => {
             let message = format!(
                 "{} and {} have one and the same key, as copied machines do: name the id beside the fingerprint",
                 one.minion, other.minion
             );
-            Err(Refusal::new(FailureCode::Invalid, message))
+            Err(HttpError::new(ApiErrorCode::Invalid, message))
         }
         (Some(_), Some(_)) => {
             let message = format!("several keys have a fingerprint that begins with {text}: give more digits");
-            Err(Refusal::new(FailureCode::Invalid, message))
+            Err(HttpError::new(ApiErrorCode::Invalid, message))
         }
     }
 }
 
 /// Why a selection that named something is empty. `matching` is what bears the name in another state.
-fn nothing(decision: Decision, wanted: &KeyDecision, what: &str, matching: &[&KeyRecord]) -> Refusal {
+fn nothing(decision: Decision, wanted: &KeyDecision, what: &str, matching: &[&KeyRecord]) -> HttpError {
     let subject = decision.subject(wanted.include_decided);
     let Some(held) = matching.first() else {
-        return Refusal::new(FailureCode::NotFound, format!("{what} matches no {subject}"));
+        return HttpError::new(ApiErrorCode::NotFound, format!("{what} matches no {subject}"));
     };
     let state = match held.state {
         KeyState::Accepted => "accepted",
@@ -290,7 +290,7 @@ fn nothing(decision: Decision, wanted: &KeyDecision, what: &str, matching: &[&Ke
     if decision.applies(held.state, true, false) {
         message.push_str("; include decided keys to change that");
     }
-    Refusal::new(FailureCode::Conflict, message)
+    HttpError::new(ApiErrorCode::Conflict, message)
 }
 
 /// A key as operators see it.
@@ -337,13 +337,13 @@ mod tests {
         ]
     }
 
-    fn chosen(decision: Decision, select: KeySelection, include_decided: bool) -> Result<Vec<String>, Refusal> {
+    fn chosen(decision: Decision, select: KeySelection, include_decided: bool) -> Result<Vec<String>, HttpError> {
         let wanted = KeyDecision { select, include_decided };
         let selected = select_all(decision, &wanted)?;
         Ok(selected.into_iter().map(|(minion, _)| minion.to_string()).collect())
     }
 
-    fn select_all(decision: Decision, wanted: &KeyDecision) -> Result<Vec<(MinionId, Fingerprint)>, Refusal> {
+    fn select_all(decision: Decision, wanted: &KeyDecision) -> Result<Vec<(MinionId, Fingerprint)>, HttpError> {
         select(&keys(), decision, wanted)
     }
 
@@ -375,15 +375,15 @@ mod tests {
         use KeySelection::{Fingerprint as Print, Glob};
         let print = |byte: u8, digits: usize| Print(PublicKey([byte; 32]).fingerprint().to_string()[..digits].into());
         for (decision, select, code, words) in [
-            (Decision::Accept, Glob("none*".into()), FailureCode::NotFound, "matches no pending key"),
-            (Decision::Accept, Glob("web-3".into()), FailureCode::Conflict, "web-3 is rejected; include decided"),
-            (Decision::Accept, Glob("[".into()), FailureCode::NotFound, ""),
-            (Decision::Reject, print(5, 16), FailureCode::Conflict, "web-3 is rejected"),
-            (Decision::Delete, print(9, 16), FailureCode::NotFound, "no key has the fingerprint"),
-            (Decision::Delete, print(1, 7), FailureCode::Invalid, "at least 8"),
-            (Decision::Delete, Print("not hexadecimal".into()), FailureCode::Invalid, "names no key"),
+            (Decision::Accept, Glob("none*".into()), ApiErrorCode::NotFound, "matches no pending key"),
+            (Decision::Accept, Glob("web-3".into()), ApiErrorCode::Conflict, "web-3 is rejected; include decided"),
+            (Decision::Accept, Glob("[".into()), ApiErrorCode::NotFound, ""),
+            (Decision::Reject, print(5, 16), ApiErrorCode::Conflict, "web-3 is rejected"),
+            (Decision::Delete, print(9, 16), ApiErrorCode::NotFound, "no key has the fingerprint"),
+            (Decision::Delete, print(1, 7), ApiErrorCode::Invalid, "at least 8"),
+            (Decision::Delete, Print("not hexadecimal".into()), ApiErrorCode::Invalid, "names no key"),
         ] {
-            let Refusal(failure) = chosen(decision, select, false).expect_err(words);
+            let HttpError(failure) = chosen(decision, select, false).expect_err(words);
             assert!(failure.message.contains(words), "{failure:?}");
             assert_eq!(failure.code, code, "{failure:?}");
         }
@@ -397,7 +397,7 @@ mod tests {
         let print = PublicKey([3; 32]).fingerprint().to_string();
         let wanted = |select| KeyDecision { select, include_decided: false };
         let by_print = wanted(KeySelection::Fingerprint(print.clone()));
-        let Refusal(failure) = select(&keys, Decision::Accept, &by_print).expect_err("it names two");
+        let HttpError(failure) = select(&keys, Decision::Accept, &by_print).expect_err("it names two");
         assert!(failure.message.contains("web-1 and web-4 have one and the same key"), "{failure:?}");
         for (id, digits) in [("web-1", 64), ("web-4", 64), ("web-4", 8)] {
             let minion: MinionId = id.parse().expect("an id");
@@ -408,7 +408,7 @@ mod tests {
         for (id, words) in [("web-2", "no key has the fingerprint"), ("web-3", "the key")] {
             let held = keys.iter().find(|key| key.minion.as_str() == "web-3").expect("there").fingerprint();
             let other = KeySelection::Key { minion: id.parse().expect("an id"), fingerprint: held.to_string() };
-            let Refusal(failure) = select(&keys, Decision::Accept, &wanted(other)).expect_err("not that one");
+            let HttpError(failure) = select(&keys, Decision::Accept, &wanted(other)).expect_err("not that one");
             assert!(failure.message.contains(words), "{failure:?}");
         }
     }
@@ -421,7 +421,7 @@ mod tests {
         keys.push(key("web-1", 7, KeyState::Denied));
         for (id, include_decided) in [("web-3", true), ("web-1", false), ("web-1", true)] {
             let wanted = KeyDecision { select: KeySelection::Glob(id.into()), include_decided };
-            let Refusal(failure) = select(&keys, Decision::Accept, &wanted).expect_err("ambiguous");
+            let HttpError(failure) = select(&keys, Decision::Accept, &wanted).expect_err("ambiguous");
             assert!(failure.message.contains(&format!("{id} has several keys")), "{failure:?}");
         }
         // The others are not kept waiting for it.

@@ -1,14 +1,14 @@
 //! Changes of the members: promote, demote, remove, drain, who leads, and the state secret.
 
 use super::{Answered, Api};
-use crate::http::{JsonBody, Operator, Refusal};
+use crate::http::{JsonBody, Operator, HttpError};
 use crate::routes::extract::{Fresh, RequestName};
 use axum::Extension;
 use axum::extract::State as Shared;
 use saltern_consensus::ca::sharing;
 use saltern_members::membership::change::MemberAdmin;
 use saltern_store::command::{Command, SecretCommand};
-use saltern_wire::api::FailureCode;
+use saltern_wire::api::ApiErrorCode;
 use saltern_wire::api::member::{
     MemberAnswer, MemberRequest, SecretsView, TransferAnswer, TransferRequest, WrongDealer,
 };
@@ -92,9 +92,9 @@ pub async fn stop(Shared(api): Shared<Arc<Api>>, Extension(operator): Extension<
     Ok(api.answer(()))
 }
 
-fn secrets_view(api: &Api) -> Result<SecretsView, Refusal> {
+fn secrets_view(api: &Api) -> Result<SecretsView, HttpError> {
     let message = "this master has not caught up with its cluster yet: try again, or ask another one";
-    let directory = api.directory().ok_or_else(|| Refusal::new(FailureCode::NoQuorum, message))?;
+    let directory = api.directory().ok_or_else(|| HttpError::new(ApiErrorCode::NoQuorum, message))?;
     let secrets = api.truth.tables().secrets()?;
     let own = api.truth.own_secret();
     let holds = |id| if id == api.truth.id() { own } else { api.truth.secret_of(id) } == Some(secrets.epoch);
@@ -102,7 +102,7 @@ fn secrets_view(api: &Api) -> Result<SecretsView, Refusal> {
         directory.masters.iter().map(|master| master.id).partition(|id| holds(*id));
     let names = |ids: Vec<_>| ids.into_iter().map(|id| master_name(Some(&directory), id)).collect();
 
-    let accusations = sharing::accusations(&api.truth).map_err(|cause| Refusal::new(FailureCode::Internal, cause))?;
+    let accusations = sharing::accusations(&api.truth).map_err(|cause| HttpError::new(ApiErrorCode::Internal, cause))?;
     let wrong_dealers = accusations
         .iter()
         .filter_map(|accusation| {

@@ -1,12 +1,12 @@
 //! Mine data: what minions publish for each other, as operators read it.
 
 use super::{Answered, Api};
-use crate::http::{Operator, Query, Refusal};
+use crate::http::{Operator, Query, HttpError};
 use crate::routes::extract::Fresh;
 use axum::Extension;
 use axum::extract::State as Shared;
 use saltern_delivery::target::failure_of_selection;
-use saltern_wire::api::{Failure, FailureCode};
+use saltern_wire::api::{ApiError, ApiErrorCode};
 use saltern_wire::limits::FUNCTION_NAME_BYTES_MAX;
 use saltern_wire::mine::MineEntry;
 use saltern_wire::target::{Budget, Target, TargetKind};
@@ -45,7 +45,7 @@ pub async fn list(
             "the function's name has {} bytes, it must have 1 to {FUNCTION_NAME_BYTES_MAX}",
             wanted.function.len()
         );
-        return Err(Refusal::new(FailureCode::Invalid, message));
+        return Err(HttpError::new(ApiErrorCode::Invalid, message));
     }
     let target = wanted.target();
     let tables = Arc::clone(api.truth.tables());
@@ -56,7 +56,7 @@ pub async fn list(
     };
 
     // The target is matched first, because apply may have to wait for the read below.
-    let owners = api.jobs.matching().run(&operator.name, select).await.map_err(Failure::from)?;
+    let owners = api.jobs.matching().run(&operator.name, select).await.map_err(ApiError::from)?;
     let owners = owners.map_err(failure_of_selection)?;
 
     api.read(move |_, state| {

@@ -1,11 +1,11 @@
 //! Minions: who is accepted, and where each one is.
 
 use super::{Answered, Api};
-use crate::http::{Operator, PathPart, Refusal};
+use crate::http::{Operator, PathPart, HttpError};
 use crate::routes::extract::Fresh;
 use axum::Extension;
 use axum::extract::State as Shared;
-use saltern_wire::api::{FailureCode, MinionList, MinionView};
+use saltern_wire::api::{ApiErrorCode, MinionList, MinionView};
 use saltern_wire::key::KeyState;
 use saltern_wire::master::{Directory, master_name};
 use saltern_wire::{MinionId, Ordinal};
@@ -53,7 +53,7 @@ pub async fn show(
                 Some(KeyState::Pending) => format!("the key of {id} is not accepted yet: `saltern key accept {id}`"),
                 Some(KeyState::Rejected) => format!("the key of {id} is rejected"),
             };
-            return Err(Refusal::new(FailureCode::NotFound, message));
+            return Err(HttpError::new(ApiErrorCode::NotFound, message));
         };
         let mut view = view(api, api.directory().as_ref(), ordinal, id.clone());
         let own = std::iter::once(ordinal.0).collect();

@@ -44,7 +44,7 @@ mod warnings;
 
 use crate::http::asking::{self, Asking, Patience, asking, deadline};
 use crate::http::serve::{REQUEST_TIMEOUT, no_such_method, no_such_path};
-use crate::http::{Authenticator, Operator, Refusal, authorise};
+use crate::http::{Authenticator, Operator, HttpError, authorise};
 use crate::reports::Reports;
 use axum::middleware::from_fn_with_state;
 use axum::routing::{MethodRouter, get};
@@ -70,7 +70,7 @@ use saltern_store::Tables;
 use saltern_store::command::Command;
 use saltern_wire::RequestId;
 use saltern_wire::access::Role;
-use saltern_wire::api::{Answer, FailureCode};
+use saltern_wire::api::{Answer, ApiErrorCode};
 use saltern_wire::io::Io;
 use saltern_wire::master::Directory;
 use std::sync::Arc;
@@ -157,7 +157,7 @@ pub struct Api {
 }
 
 /// What every handler answers.
-pub type Answered<T> = Result<Json<Answer<T>>, Refusal>;
+pub type Answered<T> = Result<Json<Answer<T>>, HttpError>;
 
 impl Api {
     /// The API of a running master. `token` is what lets callers in who are not root or this process's own user; `gate` is
@@ -224,7 +224,7 @@ impl Api {
         operator: &Operator,
         command: Command,
         name: RequestId,
-    ) -> Result<Committed, Refusal> {
+    ) -> Result<Committed, HttpError> {
         let actor = Some(operator.actor());
         Ok(self.truth.propose_as(actor, Lane::Control, command, Some(name), self.left()).await?)
     }
@@ -249,7 +249,7 @@ impl Api {
     pub async fn read<T, F>(self: &Arc<Self>, read: F) -> Answered<T>
     where
         T: Send + 'static,
-        F: Fn(&Api, &Tables) -> Result<T, Refusal> + Send + 'static,
+        F: Fn(&Api, &Tables) -> Result<T, HttpError> + Send + 'static,
     {
         let exact = self.read_in_steps(move |api, state| {
             let (revision, (as_of, value)) = state.at_one_revision(|| (state.time(), read(api, state)));
@@ -264,7 +264,7 @@ impl Api {
     pub(crate) async fn read_in_steps<T, F>(self: &Arc<Self>, read: F) -> Answered<T>
     where
         T: Send + 'static,
-        F: FnOnce(&Api, &Tables) -> Result<T, Refusal> + Send + 'static,
+        F: FnOnce(&Api, &Tables) -> Result<T, HttpError> + Send + 'static,
     {
         let (api, asking) = (Arc::clone(self), asking());
         let turn = self.turn_to_read().await?;
@@ -276,7 +276,7 @@ impl Api {
         });
         reading.await.unwrap_or_else(|error| {
             tracing::error!(%error, "reading the tables ended early");
-            Err(Refusal::new(FailureCode::Internal, "this master could not read its data: see its log"))
+            Err(HttpError::new(ApiErrorCode::Internal, "this master could not read its data: see its log"))
         })
     }
 
@@ -287,14 +287,14 @@ impl Api {
     }
 
     /// Waits for a turn to read the tables, as long as the client does.
-    async fn turn_to_read(&self) -> Result<saltern_consensus::admission::semaphore::Permit<Client>, Refusal> {
+    async fn turn_to_read(&self) -> Result<saltern_consensus::admission::semaphore::Permit<Client>, HttpError> {
         let client = asking().map_or(Client::Unknown, |asking| asking.client);
         let within = self.left();
         match tokio::time::timeout(within, self.reads.enter(client.clone())).await {
             Ok(Ok(place)) => Ok(place),
             Ok(Err(full)) => {
                 self.rejections().refuse_of(Reason::ApiClient, &client.to_string());
-                Err(Refusal::new(FailureCode::Busy, format!("{full}: ask for less at once")))
+                Err(HttpError::new(ApiErrorCode::Busy, format!("{full}: ask for less at once")))
             }
             Err(_) => {
                 self.rejections().expire(Queue::Api);
@@ -304,12 +304,12 @@ impl Api {
     }
 
     /// A place for one more stream of `client`, given back when it is dropped.
-    pub(crate) fn stream_place(&self, client: &Client) -> Result<Reservation<Client>, Refusal> {
+    pub(crate) fn stream_place(&self, client: &Client) -> Result<Reservation<Client>, HttpError> {
         self.streams.take(client.clone(), 1).ok_or_else(|| {
             self.rejections().refuse_of(Reason::ApiClient, &client.to_string());
             let message = "this client watches as many streams as it may, or this master serves as many as it can: \
                            end some, or ask another master";
-            Refusal::new(FailureCode::Busy, message)
+            HttpError::new(ApiErrorCode::Busy, message)
         })
     }
 }

@@ -10,13 +10,13 @@
 //! **Invariants.** Nothing is written. A minion that is not where the request says has moved, and is not asked again.
 
 use super::{Answered, Api};
-use crate::http::{JsonBody, Operator, Refusal};
+use crate::http::{JsonBody, Operator, HttpError};
 use axum::Extension;
 use axum::extract::State as Shared;
 use saltern_consensus::mesh::message::{Channel, Request, Response};
 use saltern_consensus::mesh::presence::Dispatch;
 use saltern_wire::api::moves::{MOVES_MAX, MoveAnswer, MoveRequest, Stayed};
-use saltern_wire::api::{FailureCode, Presence};
+use saltern_wire::api::{ApiErrorCode, Presence};
 use saltern_wire::master::{Directory, MasterState, master_name};
 use saltern_wire::{MasterId, MinionId, Ordinal};
 use std::collections::BTreeMap;
@@ -49,16 +49,16 @@ enum MoveError {
 }
 
 impl MoveError {
-    fn code(&self) -> FailureCode {
+    fn code(&self) -> ApiErrorCode {
         match self {
-            Self::TooMany(_) => FailureCode::Invalid,
-            Self::NoSuchMaster { .. } => FailureCode::NotFound,
-            Self::Joining(_) | Self::Draining(_) | Self::Down(_) => FailureCode::Conflict,
+            Self::TooMany(_) => ApiErrorCode::Invalid,
+            Self::NoSuchMaster { .. } => ApiErrorCode::NotFound,
+            Self::Joining(_) | Self::Draining(_) | Self::Down(_) => ApiErrorCode::Conflict,
         }
     }
 }
 
-impl From<MoveError> for Refusal {
+impl From<MoveError> for HttpError {
     fn from(error: MoveError) -> Self {
         Self::new(error.code(), error.to_string())
     }
@@ -90,7 +90,7 @@ pub async fn ask(
         return Err(MoveError::TooMany(request.minions.len()).into());
     }
     let message = "this master has not caught up with its cluster yet: try again, or ask another one";
-    let directory = api.directory().ok_or_else(|| Refusal::new(FailureCode::NoQuorum, message))?;
+    let directory = api.directory().ok_or_else(|| HttpError::new(ApiErrorCode::NoQuorum, message))?;
     let own = api.truth.id();
     let silent =
         if request.ask && request.to.is_some() { super::cluster::probe_members(&api).await.silent } else { Vec::new() };
@@ -218,9 +218,9 @@ mod tests {
         assert_eq!(to(&names[0]), Ok(ids[0]));
         assert_eq!(to(&ids[0].to_string()), Ok(ids[0]), "by its number");
         for (wanted, code, words) in [
-            ("m9", FailureCode::NotFound, vec!["\"m9\"".to_owned(), names.join(", ")]),
-            (&names[1], FailureCode::Conflict, vec![format!("saltern cluster undrain {}", names[1])]),
-            (&names[2], FailureCode::Conflict, vec![names[2].clone(), "leave --to away".into()]),
+            ("m9", ApiErrorCode::NotFound, vec!["\"m9\"".to_owned(), names.join(", ")]),
+            (&names[1], ApiErrorCode::Conflict, vec![format!("saltern cluster undrain {}", names[1])]),
+            (&names[2], ApiErrorCode::Conflict, vec![names[2].clone(), "leave --to away".into()]),
         ] {
             let error = to(wanted).expect_err(wanted);
             assert_eq!(error.code(), code, "{wanted}");

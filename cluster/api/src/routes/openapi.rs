@@ -4,7 +4,7 @@
 use super::Api;
 use super::extract::{Fresh, FreshnessQuery, RequestName};
 use super::files::MayPush;
-use crate::http::{JsonBody, PathPart, Query, Refusal};
+use crate::http::{JsonBody, PathPart, Query, HttpError};
 use axum::extract::State;
 use axum::handler::Handler;
 use axum::http::HeaderMap;
@@ -12,7 +12,7 @@ use axum::response::Response;
 use axum::routing::MethodRouter;
 use axum::{Extension, Json};
 use saltern_wire::access::Role;
-use saltern_wire::api::{DEADLINE_HEADER, FailureBody, REQUEST_HEADER};
+use saltern_wire::api::{DEADLINE_HEADER, ApiErrorBody, REQUEST_HEADER};
 use saltern_wire::{JobId, RequestId, Value};
 use schemars::generate::SchemaSettings;
 use schemars::{JsonSchema, SchemaGenerator};
@@ -74,7 +74,7 @@ impl Route {
 
     fn operation(&self, schemas: &mut SchemaGenerator) -> Value {
         let words = self.path.trim_start_matches("/v1").replace(['{', '}'], "").replace(['/', '-', '.'], "_");
-        let refused = json!({ "description": "Refused", "content": json_of::<FailureBody>(schemas) });
+        let refused = json!({ "description": "Refused", "content": json_of::<ApiErrorBody>(schemas) });
         let fields = json!({
             "operationId": format!("{}{words}", self.method),
             "summary": self.summary,
@@ -202,7 +202,7 @@ impl<T: JsonSchema> Describe for Json<T> {
     }
 }
 
-impl<T: Describe> Describe for Result<T, Refusal> {
+impl<T: Describe> Describe for Result<T, HttpError> {
     fn describe(operation: &mut Operation<'_>) {
         T::describe(operation);
     }

@@ -1,7 +1,7 @@
 //! Pillar, labels and secrets. All of it is for admins, and no route gives out the value of a secret.
 
 use super::{Answered, Api};
-use crate::http::{JsonBody, Operator, PathPart, Query, Refusal};
+use crate::http::{JsonBody, Operator, PathPart, Query, HttpError};
 use crate::routes::extract::{FRESH_TIMEOUT, Fresh, RequestName};
 use axum::Extension;
 use axum::extract::State as Shared;
@@ -9,7 +9,7 @@ use saltern_consensus::pki::secrets::DataKeys;
 use saltern_store::command::Command;
 use saltern_store::pillar::{PillarCommand, SealedValue};
 use saltern_wire::MinionId;
-use saltern_wire::api::FailureCode;
+use saltern_wire::api::ApiErrorCode;
 use saltern_wire::files::Environment;
 use saltern_wire::pillar::{
     LabelChange, Labels, PillarReport, PillarView, Readers, SecretName, SecretRecord, SetSecret, check_labels,
@@ -85,18 +85,18 @@ pub async fn set_secret(
     committed.applied?;
 
     let gone =
-        || Refusal::new(FailureCode::Conflict, format!("the secret {name} has been deleted since: set it again"));
+        || HttpError::new(ApiErrorCode::Conflict, format!("the secret {name} has been deleted since: set it again"));
     let held = api.truth.tables().sealed_secret(&name)?.ok_or_else(gone)?;
     if let Some(value) = &value
         && held.record.set != committed.time
     {
         let opened = DataKeys::of(api.truth.tables(), &api.credentials.ring).and_then(|keys| keys.open(&held));
-        if *opened.map_err(|cause| Refusal::new(FailureCode::Busy, cause))? != *value {
+        if *opened.map_err(|cause| HttpError::new(ApiErrorCode::Busy, cause))? != *value {
             let message = format!(
                 "the secret {name} has another value: this request id was already used for a different value, or the secret was \
                  set again since. To set this value, use a new id"
             );
-            return Err(Refusal::new(FailureCode::Conflict, message));
+            return Err(HttpError::new(ApiErrorCode::Conflict, message));
         }
     }
     Ok(api.answer(held.record))
@@ -116,19 +116,19 @@ pub async fn delete_secret(
     Ok(api.answer(secret))
 }
 
-async fn seal(api: &Api, value: &str) -> Result<SealedValue, Refusal> {
+async fn seal(api: &Api, value: &str) -> Result<SealedValue, HttpError> {
     check_secret(value).map_err(invalid)?;
     api.truth.confirm(FRESH_TIMEOUT.min(api.left())).await?;
     // A master that was just removed still knows the state secret in force.
     let state_secret = api.truth.tables().secrets()?;
     if state_secret.wanted > state_secret.epoch {
-        return Err(Refusal::new(FailureCode::Busy, "the state secret is being changed: try again"));
+        return Err(HttpError::new(ApiErrorCode::Busy, "the state secret is being changed: try again"));
     }
     let keys = DataKeys::of(api.truth.tables(), &api.credentials.ring)
-        .map_err(|cause| Refusal::new(FailureCode::Busy, cause))?;
+        .map_err(|cause| HttpError::new(ApiErrorCode::Busy, cause))?;
     Ok(keys.seal(value, &*api.io.entropy))
 }
 
-fn invalid(cause: String) -> Refusal {
-    Refusal::new(FailureCode::Invalid, cause)
+fn invalid(cause: String) -> HttpError {
+    HttpError::new(ApiErrorCode::Invalid, cause)
 }

@@ -1,12 +1,12 @@
 //! What the loss of some masters would mean.
 
 use super::{Answered, Api};
-use crate::http::{Query, Refusal};
+use crate::http::{Query, HttpError};
 use crate::routes::extract::Fresh;
 use axum::extract::State as Shared;
 use saltern_members::regions::duty;
 use saltern_members::regions::forecast::{Cluster, Loss, forecast, note_on_files};
-use saltern_wire::api::{FailureCode, Forecast};
+use saltern_wire::api::{ApiErrorCode, Forecast};
 use schemars::JsonSchema;
 use serde::Deserialize;
 use std::sync::Arc;
@@ -21,12 +21,12 @@ pub struct Asked {
 
 /// `GET /v1/cluster/forecast?lose=region:eu`
 pub async fn foretell(Shared(api): Shared<Arc<Api>>, _: Fresh, Query(asked): Query<Asked>) -> Answered<Forecast> {
-    let losses = Loss::parse_all(&asked.lose).map_err(|error| Refusal::new(FailureCode::Invalid, error.to_string()))?;
+    let losses = Loss::parse_all(&asked.lose).map_err(|error| HttpError::new(ApiErrorCode::Invalid, error.to_string()))?;
     let survey = api.files.survey().await;
     api.read(move |api, state| {
         let Some(directory) = api.directory() else {
             let message = "this master has not caught up with its cluster yet: try again, or ask another one";
-            return Err(Refusal::new(FailureCode::NoQuorum, message));
+            return Err(HttpError::new(ApiErrorCode::NoQuorum, message));
         };
         let members = duty::members(&api.truth, &directory, |id| api.presence.sessions_of(id).unwrap_or(0));
         let cluster = Cluster {
@@ -37,7 +37,7 @@ pub async fn foretell(Shared(api): Shared<Arc<Api>>, _: Fresh, Query(asked): Que
             preferred_region: &state.settings().preferred_region,
         };
         let mut foretold =
-            forecast(&cluster, &losses).map_err(|error| Refusal::new(FailureCode::NotFound, error.to_string()))?;
+            forecast(&cluster, &losses).map_err(|error| HttpError::new(ApiErrorCode::NotFound, error.to_string()))?;
         foretold.notes.extend(note_on_files(&members, &losses, |id| survey.lags(id)));
         Ok(foretold)
     })

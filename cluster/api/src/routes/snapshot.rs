@@ -1,7 +1,7 @@
 //! Streams a backup to an operator.
 
 use super::Api;
-use crate::http::{Operator, Refusal};
+use crate::http::{Operator, HttpError};
 use axum::Extension;
 use axum::body::Body;
 use axum::extract::State as Shared;
@@ -9,7 +9,7 @@ use axum::http::{HeaderValue, header};
 use axum::response::Response;
 use bytes::Bytes;
 use saltern_members::backup::archive::{ArchiveWriteError, write};
-use saltern_wire::api::FailureCode;
+use saltern_wire::api::ApiErrorCode;
 use std::io;
 use std::ops::ControlFlow;
 use std::sync::Arc;
@@ -27,13 +27,13 @@ const SECTIONS_QUEUED_MAX: usize = 8;
 pub async fn save(
     Shared(api): Shared<Arc<Api>>,
     Extension(operator): Extension<Operator>,
-) -> Result<Response, Refusal> {
+) -> Result<Response, HttpError> {
     let place = place(&api)?;
     api.truth.confirm(CONFIRM_TIMEOUT).await?;
     let survey = api.files.survey().await;
     if survey.status(api.truth.id()).is_some_and(|own| own.lacking > own.lost && own.trouble.is_some()) {
         let message = "this master lacks revisions of files that belong into a backup: ask another master";
-        return Err(Refusal::new(FailureCode::Busy, message));
+        return Err(HttpError::new(ApiErrorCode::Busy, message));
     }
     api.note(&operator, "snapshot.save", &api.credentials.name, None).await;
     tracing::info!(operator = operator.name, revision = %api.truth.revision(), "writing an archive for an operator");
@@ -68,9 +68,9 @@ fn send(api: &Api, sender: &mpsc::Sender<io::Result<Bytes>>, _place: OwnedSemaph
     }
 }
 
-fn place(api: &Api) -> Result<OwnedSemaphorePermit, Refusal> {
+fn place(api: &Api) -> Result<OwnedSemaphorePermit, HttpError> {
     Arc::clone(&api.backups).try_acquire_owned().map_err(|_| {
         let message = "this master is writing another backup: wait for its end, or ask another master";
-        Refusal::new(FailureCode::Busy, message)
+        HttpError::new(ApiErrorCode::Busy, message)
     })
 }

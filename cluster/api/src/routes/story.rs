@@ -2,13 +2,13 @@
 
 use super::job::no_such_job;
 use super::{Answered, Api};
-use crate::http::{Operator, PathPart, Query, Refusal};
+use crate::http::{Operator, PathPart, Query, HttpError};
 use crate::routes::extract::Fresh;
 use axum::Extension;
 use axum::extract::State as Shared;
 use saltern_delivery::watch::story::{known, story};
 use saltern_delivery::watch::view::directory_of;
-use saltern_wire::api::{FailureCode, JobStory};
+use saltern_wire::api::{ApiErrorCode, JobStory};
 use saltern_wire::{JobId, MinionId};
 use schemars::JsonSchema;
 use serde::Deserialize;
@@ -39,7 +39,7 @@ pub async fn tell(
             None if state.job(&jid)?.is_none() => Err(no_such_job(jid)),
             None => {
                 let message = format!("{minion} was not among the targets of {jid}: saltern job show {jid} names them");
-                Err(Refusal::new(FailureCode::NoMatch, message))
+                Err(HttpError::new(ApiErrorCode::NoMatch, message))
             }
         }
     })

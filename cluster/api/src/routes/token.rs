@@ -1,14 +1,14 @@
 //! Tokens: who asks, and make, list and revoke them.
 
 use super::{Answered, Api};
-use crate::http::{JsonBody, Operator, PathPart, Refusal};
+use crate::http::{JsonBody, Operator, PathPart, HttpError};
 use crate::routes::extract::{Fresh, RequestName};
 use axum::Extension;
 use axum::extract::State as Shared;
 use saltern_store::Tables;
 use saltern_store::command::{AccessCommand, Command};
 use saltern_wire::access::{ApiToken, Grant, TokenId, TokenRecord};
-use saltern_wire::api::{FailureCode, NewToken, TokenRequest, WhoAmI};
+use saltern_wire::api::{ApiErrorCode, NewToken, TokenRequest, WhoAmI};
 use saltern_wire::io::draw;
 use std::sync::Arc;
 
@@ -47,7 +47,7 @@ pub async fn create(
     let (id, public_key) = match (&request.brought, &drawn) {
         (Some(brought), _) => (brought.id, brought.public_key),
         (None, Some(drawn)) => (drawn.id, drawn.public_key()),
-        (None, None) => return Err(Refusal::new(FailureCode::Internal, "no token was drawn: ask again")),
+        (None, None) => return Err(HttpError::new(ApiErrorCode::Internal, "no token was drawn: ask again")),
     };
     let command = AccessCommand::Create { id, public_key, name: request.name.clone(), grant, ttl_ms: request.ttl_ms };
     api.propose(&operator, Command::Access(command), name).await?.applied?;
@@ -57,7 +57,7 @@ pub async fn create(
             "this request made the token {:?} before, and its secret is lost: revoke that one, and ask under a new request id",
             request.name
         );
-        return Err(Refusal::new(FailureCode::Conflict, message));
+        return Err(HttpError::new(ApiErrorCode::Conflict, message));
     };
     tracing::info!(token = %id, name = request.name, role = %request.role, operator = operator.name, "made an API token");
     Ok(api.answer(NewToken { record: held.record, token: drawn.map(|drawn| drawn.text()) }))
@@ -78,12 +78,12 @@ pub async fn revoke(
 }
 
 /// The token that is meant by its id or its name.
-fn find(state: &Tables, which: &str) -> Result<TokenRecord, Refusal> {
+fn find(state: &Tables, which: &str) -> Result<TokenRecord, HttpError> {
     let id = which.parse::<TokenId>().ok();
     let found = state.tokens().into_iter().find(|record| Some(record.id) == id || record.name == which);
     found.ok_or_else(|| {
         let which: String = which.chars().take(80).collect();
         let message = format!("there is no token {which:?}: `saltern token list` shows those there are");
-        Refusal::new(FailureCode::NotFound, message)
+        HttpError::new(ApiErrorCode::NotFound, message)
     })
 }

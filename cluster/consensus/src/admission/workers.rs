@@ -4,7 +4,7 @@
 //! deadlines cannot start more of them than there are places.
 
 use super::semaphore::{FairSemaphore, QueueFull};
-use saltern_wire::api::{Failure, FailureCode};
+use saltern_wire::api::{ApiError, ApiErrorCode};
 use tokio::runtime::Handle;
 
 /// Computations at one time. Each may hold the memory of one target's budget.
@@ -31,9 +31,9 @@ pub enum NotRun {
     Stopped,
 }
 
-impl From<NotRun> for Failure {
+impl From<NotRun> for ApiError {
     fn from(error: NotRun) -> Self {
-        Self::new(FailureCode::Busy, error.to_string())
+        Self::new(ApiErrorCode::Busy, error.to_string())
     }
 }
 

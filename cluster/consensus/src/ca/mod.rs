@@ -17,15 +17,15 @@ pub mod root_key;
 pub mod sharing;
 pub mod signing;
 
-use saltern_wire::api::{Failure, FailureCode};
+use saltern_wire::api::{ApiError, ApiErrorCode};
 
 /// No majority of the masters signed.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
 #[error("a majority of the masters did not sign with the CA's key: {0}")]
 pub struct Unsigned(pub String);
 
-impl From<Unsigned> for Failure {
+impl From<Unsigned> for ApiError {
     fn from(error: Unsigned) -> Self {
-        Self::new(FailureCode::Busy, format!("{error}; try again, the same request is harmless to repeat"))
+        Self::new(ApiErrorCode::Busy, format!("{error}; try again, the same request is harmless to repeat"))
     }
 }

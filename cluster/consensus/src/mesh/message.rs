@@ -7,7 +7,7 @@ use crate::pki::signer::{Began, Finish};
 use crate::space::DiskSpace;
 use bytes::Bytes;
 use saltern_store::command::{Applied, Proposal};
-use saltern_wire::api::{Failure, JoinGrant, Joiner};
+use saltern_wire::api::{ApiError, JoinGrant, Joiner};
 use saltern_wire::codec::{Encoded, encode};
 use saltern_wire::crypto::threshold::{DealerCommitment, PartialSignature, Sharing};
 use saltern_wire::crypto::{Identity, PublicKey, Signature, SignatureError, Signed};
@@ -284,7 +284,7 @@ pub enum Response {
     /// Answer to presence.
     Presence(crate::mesh::presence::Heard),
     /// Answer to a wish to rejoin.
-    Rejoined(Result<Granted, Failure>),
+    Rejoined(Result<Granted, ApiError>),
     /// Whether the cluster counts on what the master in question holds; `None` if there is no leader to say so.
     Known(Option<bool>),
     /// Who is going to lead, or why no other master can.

@@ -156,7 +156,7 @@ async fn handshake_all(
 ) {
     let limiter =
         ConnectionLimiter::new(ConnectionLimits { places: HANDSHAKES_MAX, per_address: HANDSHAKES_PER_ADDRESS_MAX });
-    let failed = Failed::default();
+    let failed = FailedHandshakes::default();
     loop {
         let connection = tokio::select! {
             connection = listener.accept() => connection,
@@ -194,9 +194,9 @@ async fn handshake_all(
 /// Handshakes that failed. Strangers decide how many there are, so the log hears of ever fewer of them: the first, the
 /// second, the fourth and so on.
 #[derive(Clone, Default)]
-struct Failed(Arc<AtomicU64>);
+struct FailedHandshakes(Arc<AtomicU64>);
 
-impl Failed {
+impl FailedHandshakes {
     fn note(&self, from: SocketAddr, cause: &str) {
         let so_far = self.0.fetch_add(1, Relaxed) + 1;
         if so_far.is_power_of_two() {

@@ -9,7 +9,7 @@ use crate::mesh::MeshError;
 use crate::mesh::message::{Channel, ProposeRefusal, Proposed, Request, Response};
 use saltern_store::command::Proposal;
 use saltern_wire::MasterId;
-use saltern_wire::api::{Failure, FailureCode};
+use saltern_wire::api::{ApiError, ApiErrorCode};
 use std::time::Duration;
 
 /// The attempts of one proposal.
@@ -107,20 +107,20 @@ impl Attempts<'_> {
     }
 }
 
-impl From<ProposeError> for Failure {
+impl From<ProposeError> for ApiError {
     fn from(error: ProposeError) -> Self {
         let (code, message) = match error {
-            ProposeError::NoRoom(room) => return Self::new(FailureCode::Busy, format!("{room}; nothing was written")),
+            ProposeError::NoRoom(room) => return Self::new(ApiErrorCode::Busy, format!("{room}; nothing was written")),
             ProposeError::NoQuorum => (
-                FailureCode::NoQuorum,
+                ApiErrorCode::NoQuorum,
                 "no quorum: this master reaches no majority of the masters; nothing was written, try again",
             ),
             ProposeError::Unknown => {
-                (FailureCode::Unknown, "the outcome is unknown: ask again under the same request id to find out")
+                (ApiErrorCode::Unknown, "the outcome is unknown: ask again under the same request id to find out")
             }
-            ProposeError::Busy => (FailureCode::Busy, "too much waits already; nothing was written, try again"),
+            ProposeError::Busy => (ApiErrorCode::Busy, "too much waits already; nothing was written, try again"),
             ProposeError::Stopped => {
-                (FailureCode::NoQuorum, "this master is stopping; nothing was written, ask another one")
+                (ApiErrorCode::NoQuorum, "this master is stopping; nothing was written, ask another one")
             }
         };
         Self::new(code, message)

@@ -3,10 +3,10 @@
 use super::{Lane, Truth};
 use crate::admission::Client;
 use crate::admission::rate::{Bucket, Buckets};
-use saltern_store::command::{AuditCommand, Command, Refused};
+use saltern_store::command::{AuditCommand, Command, CommandError};
 use saltern_wire::MasterId;
 use saltern_wire::access::{Actor, Role};
-use saltern_wire::api::{Failure, FailureCode};
+use saltern_wire::api::{ApiError, ApiErrorCode};
 use saltern_wire::audit::words;
 use std::sync::PoisonError;
 use std::time::Duration;
@@ -64,8 +64,8 @@ impl Truth {
 
     /// Puts into the log of this master and into the audit log that a machine was not let in as the master `name`, unless that happens
     /// too often. A refusal that has its cause in this master says nothing about the joiner, and is not noted.
-    pub async fn note_refused_joiner(&self, refused: RefusedJoiner, name: &str, failure: &Failure) {
-        if !matches!(failure.code, FailureCode::Denied | FailureCode::Conflict | FailureCode::Invalid) {
+    pub async fn note_refused_joiner(&self, refused: RefusedJoiner, name: &str, failure: &ApiError) {
+        if !matches!(failure.code, ApiErrorCode::Denied | ApiErrorCode::Conflict | ApiErrorCode::Invalid) {
             return;
         }
         let now = self.0.clock.monotonic();
@@ -96,7 +96,7 @@ impl Truth {
 
     /// Whether `actor` may have `command` carried out, as far as is known here. A copy that cannot be read decides nothing: apply
     /// does.
-    pub(super) fn permit(&self, actor: &Actor, command: &Command) -> Result<(), Refused> {
+    pub(super) fn permit(&self, actor: &Actor, command: &Command) -> Result<(), CommandError> {
         self.tables().permit(actor, command, self.now()).unwrap_or(Ok(()))
     }
 }

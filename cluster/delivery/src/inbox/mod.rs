@@ -27,13 +27,13 @@ use saltern_consensus::admission::rejections::{Queue, Reason, RejectionLog};
 use saltern_consensus::replica::Replica;
 use saltern_consensus::truth::{Committed, Lane, ProposeError};
 use saltern_store::StoreError;
-use saltern_store::command::{Command, MineAffirmation, MineCommand, Refused, Reply};
+use saltern_store::command::{Command, MineAffirmation, MineCommand, CommandError, Reply};
 use saltern_wire::io::Clock;
 use saltern_wire::job::{Recorded, ReturnPart};
 use saltern_wire::limits::RETURN_BATCH_BYTES_MAX;
 use saltern_wire::mine::MineReport;
 use saltern_wire::testing::planted::{self, Planted};
-use saltern_wire::session::Refusal;
+use saltern_wire::session::CallError;
 use saltern_wire::{JobId, Ordinal, Revision};
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU8, Ordering};
@@ -108,7 +108,7 @@ impl Inbox {
     }
 
     /// Records parts of returns; one verdict a part, in order, and a revision that holds them all.
-    pub async fn record(&self, asker: Asker, parts: Vec<ReturnPart>) -> Result<(Vec<Recorded>, Revision), Refusal> {
+    pub async fn record(&self, asker: Asker, parts: Vec<ReturnPart>) -> Result<(Vec<Recorded>, Revision), CallError> {
         if planted::is(Planted::ReturnAckedBeforeCommit) {
             let (inbox, early) = (self.clone(), vec![Recorded::Committed; parts.len()]);
             tokio::spawn(async move { inbox.commit(asker, parts).await });
@@ -117,7 +117,7 @@ impl Inbox {
         self.commit(asker, parts).await
     }
 
-    async fn commit(&self, asker: Asker, parts: Vec<ReturnPart>) -> Result<(Vec<Recorded>, Revision), Refusal> {
+    async fn commit(&self, asker: Asker, parts: Vec<ReturnPart>) -> Result<(Vec<Recorded>, Revision), CallError> {
         let weight = parts.iter().map(|part| part.body.len() + ITEM_OVERHEAD_BYTES).sum();
         let place = self.make_room(asker, weight)?;
         let items = parts.into_iter().map(|part| Delivery::Part(asker.ordinal, part));
@@ -130,7 +130,7 @@ impl Inbox {
     }
 
     /// Replicates that a minion has these jobs on its disk.
-    pub async fn accept(&self, asker: Asker, jobs: Vec<JobId>) -> Result<Revision, Refusal> {
+    pub async fn accept(&self, asker: Asker, jobs: Vec<JobId>) -> Result<Revision, CallError> {
         let place = self.make_room(asker, jobs.len() * ITEM_OVERHEAD_BYTES)?;
         let items = jobs.into_iter().map(|jid| Delivery::Accepted(jid, asker.ordinal));
         self.through(&self.deliveries, asker, place, items).await.map(|(_, revision)| revision)
@@ -138,7 +138,7 @@ impl Inbox {
 
     /// Replicates mine values of a minion. Of those that the truth holds already only the stamp is: without it an older value
     /// that is still on its way through another master would take their place.
-    pub async fn report(&self, asker: Asker, reports: Vec<MineReport>) -> Result<Revision, Refusal> {
+    pub async fn report(&self, asker: Asker, reports: Vec<MineReport>) -> Result<Revision, CallError> {
         let place = self.make_room(asker, reports.iter().map(weight_of).sum())?;
         let mut revision = self.replica.revision();
         let mut left = reports;
@@ -165,7 +165,7 @@ impl Inbox {
         Ok(revision)
     }
 
-    async fn propose_news(&self, asker: Asker, reports: Vec<MineReport>) -> Result<Revision, Refusal> {
+    async fn propose_news(&self, asker: Asker, reports: Vec<MineReport>) -> Result<Revision, CallError> {
         let mut batch_queue = BatchQueue::new(REPORT_BOUNDS);
         for report in reports {
             let weight = weight_of(&report);
@@ -176,7 +176,7 @@ impl Inbox {
             let Ok(turn) = tokio::time::timeout(self.left(asker), self.reports.acquire()).await else {
                 return Err(late(&self.rejections));
             };
-            let _turn = turn.map_err(|_| Refusal::Unknown)?;
+            let _turn = turn.map_err(|_| CallError::Unknown)?;
             let command = Command::Mine(MineCommand::Report { minion: asker.ordinal, reports });
             let proposed = self.replica.propose_within(Lane::Bulk, command, None, self.left(asker)).await;
             revision = settle(proposed)?.1;
@@ -186,7 +186,7 @@ impl Inbox {
     }
 
     /// How a report stands to what the truth holds here.
-    fn compare(&self, ordinal: Ordinal, report: &MineReport) -> Result<Compared, Refusal> {
+    fn compare(&self, ordinal: Ordinal, report: &MineReport) -> Result<Compared, CallError> {
         let whose = RoaringBitmap::from_iter([ordinal.0]);
         let held = self.replica.tables().mine(&whose, &report.function).map_err(|error| unreadable(&error))?;
         // A tombstone is not listed: taking a value away twice is an entry, and harmless.
@@ -203,10 +203,10 @@ impl Inbox {
         })
     }
 
-    fn make_room(&self, asker: Asker, bytes: usize) -> Result<Arc<Reservation<u32>>, Refusal> {
+    fn make_room(&self, asker: Asker, bytes: usize) -> Result<Arc<Reservation<u32>>, CallError> {
         self.room.take(asker.ordinal.0, bytes).map(Arc::new).ok_or_else(|| {
             self.rejections.refuse(Reason::InboxRoom);
-            Refusal::Busy { retry_after_ms: RETRY_AFTER_MS }
+            CallError::Busy { retry_after_ms: RETRY_AFTER_MS }
         })
     }
 
@@ -226,21 +226,21 @@ impl Inbox {
         asker: Asker,
         place: Arc<Reservation<u32>>,
         items: impl Iterator<Item = K::Item>,
-    ) -> Result<(Vec<K::Verdict>, Revision), Refusal> {
+    ) -> Result<(Vec<K::Verdict>, Revision), CallError> {
         let claim = Claim::new();
         let verdicts = async {
             let mut answers = Vec::new();
             for item in items {
                 let (answer, answered) = oneshot::channel();
                 let waiting = Waiting { item, asker, claim: claim.share(), _place: Arc::clone(&place), answer };
-                queue.send(waiting).await.map_err(|_| Refusal::Unknown)?;
+                queue.send(waiting).await.map_err(|_| CallError::Unknown)?;
                 answers.push(answered);
             }
             let mut verdicts = Vec::with_capacity(answers.len());
             let mut revision = self.replica.revision();
             for answered in answers {
                 // Dropped without an answer: this master is stopping.
-                let (verdict, at) = answered.await.map_err(|_| Refusal::Unknown)??;
+                let (verdict, at) = answered.await.map_err(|_| CallError::Unknown)??;
                 revision = revision.max(at);
                 verdicts.push(verdict);
             }
@@ -249,15 +249,15 @@ impl Inbox {
         match tokio::time::timeout(self.left(asker), verdicts).await {
             Ok(outcome) => outcome,
             Err(_) if claim.give_up() => Err(late(&self.rejections)),
-            Err(_) => Err(Refusal::Unknown),
+            Err(_) => Err(CallError::Unknown),
         }
     }
 }
 
 /// The refusal for a call whose deadline passed before anything was written.
-pub fn late(rejections: &RejectionLog) -> Refusal {
+pub fn late(rejections: &RejectionLog) -> CallError {
     rejections.expire(Queue::Inbox);
-    Refusal::Busy { retry_after_ms: RETRY_AFTER_MS }
+    CallError::Busy { retry_after_ms: RETRY_AFTER_MS }
 }
 
 /// How a report stands to what the truth holds.
@@ -326,7 +326,7 @@ struct Waiting<K: Kind> {
     claim: SharedClaim,
     /// Held until the item is settled, even if the caller has given up.
     _place: Arc<Reservation<u32>>,
-    answer: oneshot::Sender<Result<(K::Verdict, Revision), Refusal>>,
+    answer: oneshot::Sender<Result<(K::Verdict, Revision), CallError>>,
 }
 
 /// What carries batches.
@@ -383,12 +383,12 @@ impl Proposer {
                     let _ = waiting.answer.send(Ok((verdict, revision)));
                 }
             }
-            Err(Refusal::Invalid(cause)) if !alone => {
+            Err(CallError::Invalid(cause)) if !alone => {
                 tracing::warn!(%cause, items = batch.len(), "the truth refused a batch; its items are proposed one by one");
                 for waiting in batch {
                     let verdict = self.propose::<K>(vec![waiting.item], waiting.asker.deadline).await;
                     let first = |(verdicts, revision): (Vec<_>, _)| {
-                        verdicts.into_iter().next().map(|verdict| (verdict, revision)).ok_or(Refusal::Unknown)
+                        verdicts.into_iter().next().map(|verdict| (verdict, revision)).ok_or(CallError::Unknown)
                     };
                     let _ = waiting.answer.send(verdict.and_then(first));
                 }
@@ -405,51 +405,51 @@ impl Proposer {
         &self,
         items: Vec<K::Item>,
         deadline: Duration,
-    ) -> Result<(Vec<K::Verdict>, Revision), Refusal> {
+    ) -> Result<(Vec<K::Verdict>, Revision), CallError> {
         let judged: Vec<bool> = items.iter().map(K::is_judged).collect();
         let within = deadline.saturating_sub(self.clock.monotonic());
         let proposed = self.replica.propose_within(Lane::Bulk, K::command(items), None, within).await;
         let (reply, revision) = settle(proposed)?;
         let Some(verdicts) = K::verdicts(reply, &judged) else {
             tracing::error!(%revision, count = judged.len(), "the truth answered a batch with something else than its verdicts");
-            return Err(Refusal::Unknown);
+            return Err(CallError::Unknown);
         };
         Ok((verdicts, revision))
     }
 }
 
 /// What a minion is told of a proposal's outcome.
-pub fn settle(outcome: Result<Committed, ProposeError>) -> Result<(Reply, Revision), Refusal> {
+pub fn settle(outcome: Result<Committed, ProposeError>) -> Result<(Reply, Revision), CallError> {
     let committed = outcome.map_err(|error| refusal_of(&error))?;
     match committed.applied {
         Ok(reply) => Ok((reply, committed.revision)),
         // What minions propose names nothing but their own key.
-        Err(Refused::NotFound(_)) => Err(Refusal::NotAccepted),
+        Err(CommandError::NotFound(_)) => Err(CallError::NotAccepted),
         Err(
-            refused @ (Refused::Invalid(_)
-            | Refused::NoTargets
-            | Refused::Conflict(_)
-            | Refused::Limit(_)
-            | Refused::Token(_)
-            | Refused::RequestIdReused
-            | Refused::Denied(_)),
-        ) => Err(Refusal::Invalid(refused.to_string())),
+            refused @ (CommandError::Invalid(_)
+            | CommandError::NoTargets
+            | CommandError::Conflict(_)
+            | CommandError::Limit(_)
+            | CommandError::Token(_)
+            | CommandError::RequestIdReused
+            | CommandError::Denied(_)),
+        ) => Err(CallError::Invalid(refused.to_string())),
     }
 }
 
 /// A table that cannot be read: the fault is this master's, so the minion keeps what it has and comes back.
-pub(crate) fn unreadable(error: &StoreError) -> Refusal {
+pub(crate) fn unreadable(error: &StoreError) -> CallError {
     tracing::error!(%error, "a table of the truth cannot be read");
-    Refusal::Busy { retry_after_ms: RETRY_AFTER_MS }
+    CallError::Busy { retry_after_ms: RETRY_AFTER_MS }
 }
 
 /// A proposal that failed, in the words of a session.
-pub fn refusal_of(error: &ProposeError) -> Refusal {
+pub fn refusal_of(error: &ProposeError) -> CallError {
     match error {
-        ProposeError::NoQuorum => Refusal::NoQuorum,
-        ProposeError::Unknown | ProposeError::Stopped => Refusal::Unknown,
-        ProposeError::Busy => Refusal::Busy { retry_after_ms: RETRY_AFTER_MS },
-        ProposeError::NoRoom(_) => Refusal::Busy { retry_after_ms: NO_ROOM_RETRY_AFTER_MS },
+        ProposeError::NoQuorum => CallError::NoQuorum,
+        ProposeError::Unknown | ProposeError::Stopped => CallError::Unknown,
+        ProposeError::Busy => CallError::Busy { retry_after_ms: RETRY_AFTER_MS },
+        ProposeError::NoRoom(_) => CallError::Busy { retry_after_ms: NO_ROOM_RETRY_AFTER_MS },
     }
 }
 

@@ -155,9 +155,9 @@ async fn a_failure_reaches_everyone_in_the_entry_and_the_next_one_works() {
     let ordinal = scene.enrol(1);
     let jid = scene.open(1, &[ordinal]);
     for (how, expect) in [
-        (ProposeError::NoQuorum, Refusal::NoQuorum),
-        (ProposeError::Unknown, Refusal::Unknown),
-        (ProposeError::Busy, Refusal::Busy { retry_after_ms: RETRY_AFTER_MS }),
+        (ProposeError::NoQuorum, CallError::NoQuorum),
+        (ProposeError::Unknown, CallError::Unknown),
+        (ProposeError::Busy, CallError::Busy { retry_after_ms: RETRY_AFTER_MS }),
     ] {
         scene.master.fail(Some(how));
         let calls = (0..20).map(|_| scene.inbox.record(asker(ordinal), returned(jid, "x")));
@@ -183,8 +183,8 @@ async fn more_than_there_is_room_for_is_refused_and_room_comes_back() {
     let two =
         [scene.inbox.record(asker(ordinal), vec![part(large)]), scene.inbox.record(asker(ordinal), vec![part(large)])];
     let outcomes = futures::future::join_all(two).await;
-    assert!(!matches!(outcomes[0], Err(Refusal::Busy { .. })), "the first one fits: {:?}", outcomes[0]);
-    assert!(matches!(outcomes[1], Err(Refusal::Busy { .. })), "{:?}", outcomes[1]);
+    assert!(!matches!(outcomes[0], Err(CallError::Busy { .. })), "the first one fits: {:?}", outcomes[0]);
+    assert!(matches!(outcomes[1], Err(CallError::Busy { .. })), "{:?}", outcomes[1]);
     let next = scene.open(2, &[ordinal]);
     let (recorded, _) = scene.inbox.record(asker(ordinal), returned(next, "x")).await.expect("there is room again");
     assert_eq!(recorded, [Recorded::Committed]);
@@ -281,9 +281,9 @@ async fn abandoned_work_is_not_proposed_and_is_refused_not_unknown() {
     let (mut unknown, mut refused) = (0, 0);
     for outcome in outcomes {
         match outcome.expect_err("nothing moves") {
-            Refusal::Unknown => unknown += 1,
-            Refusal::Busy { .. } => refused += 1,
-            other @ (Refusal::NoQuorum | Refusal::NotAccepted | Refusal::Invalid(_)) => panic!("{other}"),
+            CallError::Unknown => unknown += 1,
+            CallError::Busy { .. } => refused += 1,
+            other @ (CallError::NoQuorum | CallError::NotAccepted | CallError::Invalid(_)) => panic!("{other}"),
         }
     }
     // What was under way when the log stalled may be in it; everything behind it is not, and says so.
@@ -311,7 +311,7 @@ async fn a_flood_of_one_minion_does_not_hold_up_the_others() {
     for _ in 0..400 {
         let mut call = Box::pin(scene.inbox.record(asker(minions[0]), vec![part(256 * 1024)]));
         match futures::poll!(&mut call) {
-            std::task::Poll::Ready(Err(Refusal::Busy { .. })) => refused += 1,
+            std::task::Poll::Ready(Err(CallError::Busy { .. })) => refused += 1,
             std::task::Poll::Ready(other) => panic!("{other:?}"),
             std::task::Poll::Pending => flood.push(call),
         }
@@ -340,7 +340,7 @@ async fn a_master_that_stops_answers_unknown() {
     let ordinal = master.enrol(&MinionId::new("web-1").expect("an id"), &Identity::from_seed([50; 32]));
     drop(_stop);
     let jid = JobId::mint(LogicalTime::ZERO, 0);
-    assert_eq!(inbox.record(asker(ordinal), returned(jid, "x")).await.err(), Some(Refusal::Unknown));
+    assert_eq!(inbox.record(asker(ordinal), returned(jid, "x")).await.err(), Some(CallError::Unknown));
 }
 
 #[tokio::test(start_paused = true)]

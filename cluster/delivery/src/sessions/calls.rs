@@ -14,7 +14,7 @@ use saltern_wire::limits::{
 };
 use saltern_wire::mine::MineReport;
 use saltern_wire::pillar::LABELS_GRAIN;
-use saltern_wire::session::{Answer, Call, Refusal};
+use saltern_wire::session::{Answer, Call, CallError};
 use saltern_wire::value::check_depth;
 use saltern_wire::{JobId, Map, MinionId, Ordinal, Revision};
 use std::sync::Arc;
@@ -103,7 +103,7 @@ pub(crate) fn take_cost_of_steps(unpaid_steps: &AtomicU64) -> u32 {
 }
 
 /// Carries out one call; the answer goes with a revision at which it holds.
-pub(crate) async fn carry_out(shared: &Shared, caller: &Caller<'_>, call: Call) -> Result<(Answer, Revision), Refusal> {
+pub(crate) async fn carry_out(shared: &Shared, caller: &Caller<'_>, call: Call) -> Result<(Answer, Revision), CallError> {
     match call {
         Call::Accept(jobs) => {
             bounded(jobs.len(), "jobs")?;
@@ -127,7 +127,7 @@ pub(crate) async fn carry_out(shared: &Shared, caller: &Caller<'_>, call: Call) 
         Call::Plan(id) => super::states::plan(shared, caller, id).await,
         Call::Startup(agent, startup) => super::states::startup(shared, caller, agent, startup).await,
         Call::Pillar(request) => {
-            let pillar = shared.pillar.as_ref().ok_or_else(|| Refusal::Invalid("this master has no pillar".into()))?;
+            let pillar = shared.pillar.as_ref().ok_or_else(|| CallError::Invalid("this master has no pillar".into()))?;
             Ok((Answer::Pillar(pillar.serve(caller.minion, caller.ordinal, request).await?), shared.replica.revision()))
         }
         Call::MineGet { target, function } => {
@@ -139,38 +139,38 @@ pub(crate) async fn carry_out(shared: &Shared, caller: &Caller<'_>, call: Call) 
 }
 
 /// Commits the minion's acceptance of a batched job, and answers whether the minion holds its slot after that entry.
-async fn claim_slot(shared: &Shared, caller: &Caller<'_>, jid: JobId) -> Result<(Answer, Revision), Refusal> {
+async fn claim_slot(shared: &Shared, caller: &Caller<'_>, jid: JobId) -> Result<(Answer, Revision), CallError> {
     let accepted_at = shared.inbox.accept(caller.asker(), vec![jid]).await?;
 
     // A minion takes a denial as final, so tables that lack the acceptance must not answer.
     let tables = shared.replica.tables();
     if tables.revision() < accepted_at {
-        return Err(Refusal::Unknown);
+        return Err(CallError::Unknown);
     }
 
     let verdict = tables.slot_verdict(&jid, caller.ordinal).map_err(|error| unreadable(&error))?;
     Ok((Answer::Slot(verdict), accepted_at))
 }
 
-fn bounded(len: usize, what: &str) -> Result<(), Refusal> {
+fn bounded(len: usize, what: &str) -> Result<(), CallError> {
     if len <= ITEMS_MAX {
         return Ok(());
     }
-    Err(Refusal::Invalid(format!("a call carries {len} {what}, the limit is {ITEMS_MAX}: send fewer at once")))
+    Err(CallError::Invalid(format!("a call carries {len} {what}, the limit is {ITEMS_MAX}: send fewer at once")))
 }
 
-fn check_parts(parts: &[ReturnPart]) -> Result<(), Refusal> {
+fn check_parts(parts: &[ReturnPart]) -> Result<(), CallError> {
     bounded(parts.len(), "parts of returns")?;
     for part in parts {
         let ReturnPart { jid, part: number, parts: count, body, .. } = part;
         if body.len() > RETURN_PART_BYTES_MAX {
             let len = body.len();
-            return Err(Refusal::Invalid(format!(
+            return Err(CallError::Invalid(format!(
                 "part {number} of the return for {jid} has {len} bytes, the limit is {RETURN_PART_BYTES_MAX}"
             )));
         }
         if number >= count || usize::from(*count) > PARTS_MAX {
-            return Err(Refusal::Invalid(format!(
+            return Err(CallError::Invalid(format!(
                 "part {number} of {count} of the return for {jid} cannot be; there are at most {PARTS_MAX}, from 0"
             )));
         }
@@ -178,19 +178,19 @@ fn check_parts(parts: &[ReturnPart]) -> Result<(), Refusal> {
     Ok(())
 }
 
-fn check_reports(reports: &[MineReport]) -> Result<(), Refusal> {
+fn check_reports(reports: &[MineReport]) -> Result<(), CallError> {
     bounded(reports.len(), "mine values")?;
     for MineReport { function, value, .. } in reports {
         if function.is_empty() || function.len() > FUNCTION_NAME_BYTES_MAX {
             let shown: String = function.chars().take(80).collect();
-            return Err(Refusal::Invalid(format!(
+            return Err(CallError::Invalid(format!(
                 "{shown:?} is no mine function: use 1 to {FUNCTION_NAME_BYTES_MAX} bytes"
             )));
         }
-        check_depth(value).map_err(|error| Refusal::Invalid(format!("the mine value of {function}: {error}")))?;
+        check_depth(value).map_err(|error| CallError::Invalid(format!("the mine value of {function}: {error}")))?;
         let len = value.as_ref().map_or(0, |value| value.to_string().len());
         if len > MINE_VALUE_BYTES_MAX {
-            return Err(Refusal::Invalid(format!(
+            return Err(CallError::Invalid(format!(
                 "the mine value of {function} has {len} bytes, the limit is {MINE_VALUE_BYTES_MAX}"
             )));
         }
@@ -198,17 +198,17 @@ fn check_reports(reports: &[MineReport]) -> Result<(), Refusal> {
     Ok(())
 }
 
-fn check_facts(facts: &Map) -> Result<(), Refusal> {
-    check_depth(facts.values()).map_err(|error| Refusal::Invalid(format!("the grains: {error}")))?;
+fn check_facts(facts: &Map) -> Result<(), CallError> {
+    check_depth(facts.values()).map_err(|error| CallError::Invalid(format!("the grains: {error}")))?;
     let len = serde_json::to_vec(facts).map_or(usize::MAX, |bytes| bytes.len());
     if len > FACTS_BYTES_MAX {
-        return Err(Refusal::Invalid(format!("the grains have {len} bytes, the limit is {FACTS_BYTES_MAX}")));
+        return Err(CallError::Invalid(format!("the grains have {len} bytes, the limit is {FACTS_BYTES_MAX}")));
     }
     Ok(())
 }
 
 /// Replicates a minion's grains if they, its version or its incarnation differ from what the truth holds.
-pub(crate) async fn report_facts(shared: &Shared, caller: &Caller<'_>, mut facts: Map) -> Result<Revision, Refusal> {
+pub(crate) async fn report_facts(shared: &Shared, caller: &Caller<'_>, mut facts: Map) -> Result<Revision, CallError> {
     check_facts(&facts)?;
     facts.shift_remove(LABELS_GRAIN);
     let revision = shared.replica.revision();
@@ -224,7 +224,7 @@ pub(crate) async fn report_facts(shared: &Shared, caller: &Caller<'_>, mut facts
     let Ok(turn) = tokio::time::timeout(left(), shared.facts.acquire()).await else {
         return Err(late(&shared.rejections));
     };
-    let _turn = turn.map_err(|_| Refusal::Unknown)?;
+    let _turn = turn.map_err(|_| CallError::Unknown)?;
     let command = Command::Minion(MinionCommand::Facts {
         minion: caller.minion.clone(),
         incarnation: caller.incarnation,
@@ -246,9 +246,9 @@ mod tests {
         let deep = (0..=VALUE_DEPTH_MAX).fold(saltern_wire::Value::Null, |inner, _| vec![inner].into());
         let stamp = MineStamp { incarnation: 1, counter: 1 };
         let report = MineReport { function: "f".into(), value: Some(deep.clone()), stamp };
-        let Err(Refusal::Invalid(cause)) = check_reports(&[report]) else { panic!("it was taken") };
+        let Err(CallError::Invalid(cause)) = check_reports(&[report]) else { panic!("it was taken") };
         assert!(cause.contains("the mine value of f: a value nests deeper than 64"), "{cause}");
-        let Err(Refusal::Invalid(cause)) = check_facts(&Map::from_iter([("a".to_owned(), deep)])) else {
+        let Err(CallError::Invalid(cause)) = check_facts(&Map::from_iter([("a".to_owned(), deep)])) else {
             panic!("taken")
         };
         assert!(cause.contains("the grains: a value nests deeper than 64"), "{cause}");

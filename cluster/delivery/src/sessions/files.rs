@@ -6,7 +6,7 @@ use crate::inbox::late;
 use saltern_fileserver::Unserved;
 use saltern_wire::api::moves::MOVE_WITHIN_MS;
 use saltern_wire::fetch::{FileAnswer, FileCall};
-use saltern_wire::session::{MoveReason, Refusal, ToMinion};
+use saltern_wire::session::{MoveReason, CallError, ToMinion};
 use std::sync::Arc;
 
 /// Parts of files that one session may have in memory, being read or queued, besides the one that is being sent.
@@ -23,13 +23,13 @@ pub(super) fn weight(call: &FileCall) -> usize {
     }
 }
 
-pub(super) async fn answer(shared: &Shared, caller: &Caller<'_>, call: FileCall) -> Result<FileAnswer, Refusal> {
-    let busy = Refusal::Busy { retry_after_ms: RETRY_AFTER_MS };
+pub(super) async fn answer(shared: &Shared, caller: &Caller<'_>, call: FileCall) -> Result<FileAnswer, CallError> {
+    let busy = CallError::Busy { retry_after_ms: RETRY_AFTER_MS };
     let Some(server) = &shared.file_server else { return Err(busy) };
     let left = caller.deadline.saturating_sub(shared.io.clock.monotonic());
     match tokio::time::timeout(left, server.answer(caller.minion, call)).await.map_err(|_| late(&shared.rejections))? {
         Ok(answer) => Ok(answer),
-        Err(Unserved::Invalid(cause)) => Err(Refusal::Invalid(cause)),
+        Err(Unserved::Invalid(cause)) => Err(CallError::Invalid(cause)),
         Err(Unserved::Elsewhere(cause)) => {
             tracing::debug!(minion = %caller.minion, cause, "a minion is sent to another master for its files");
             if let Some(session) = shared.roster.seated(caller.ordinal) {

@@ -11,7 +11,7 @@ use saltern_pubsub::zmq::source;
 use saltern_wire::MinionId;
 use saltern_wire::crypto::PublicKey;
 use saltern_wire::limits::DENIED_KEYS_PER_ID_MAX;
-use saltern_wire::session::{Call, Refusal};
+use saltern_wire::session::{Call, CallError};
 use std::net::SocketAddr;
 use std::time::Duration;
 
@@ -154,7 +154,7 @@ impl Share {
         minion: &MinionId,
         rejections: &RejectionLog,
         now: Duration,
-    ) -> Result<(), Refusal> {
+    ) -> Result<(), CallError> {
         let Call::MineReport(reports) = call else { return Ok(()) };
         // More than the burst is never there at once; what a call may carry is bounded by its parser.
         let count = u32::try_from(reports.len()).unwrap_or(u32::MAX).clamp(1, MINE_BURST);
@@ -162,6 +162,6 @@ impl Share {
             return Ok(());
         }
         rejections.refuse_of(Reason::MineRate, minion.as_str());
-        Err(Refusal::Busy { retry_after_ms: MINE_RETRY_AFTER_MS })
+        Err(CallError::Busy { retry_after_ms: MINE_RETRY_AFTER_MS })
     }
 }

@@ -12,7 +12,7 @@ use saltern_wire::MinionId;
 use saltern_wire::access::Sight;
 use saltern_wire::limits::SESSION_MESSAGE_BYTES_MAX;
 use saltern_wire::mine::{ALLOW, MineEntry, MineReport, readers_of};
-use saltern_wire::session::Refusal;
+use saltern_wire::session::CallError;
 use saltern_wire::target::{Budget, Target};
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
@@ -26,7 +26,7 @@ pub(super) async fn get(
     caller: &Caller<'_>,
     target: Target,
     function: String,
-) -> Result<Vec<MineEntry>, Refusal> {
+) -> Result<Vec<MineEntry>, CallError> {
     let tables = Arc::clone(shared.replica.tables());
     let minion = caller.minion.clone();
     let entries = within_budget(shared, caller, move |budget| read(&tables, &minion, &target, &function, budget));
@@ -36,12 +36,12 @@ pub(super) async fn get(
         SelectError::Target(_)
         | SelectError::Grains { .. }
         | SelectError::Readers { .. }
-        | SelectError::Large { .. } => Refusal::Invalid(error.to_string()),
+        | SelectError::Large { .. } => CallError::Invalid(error.to_string()),
     })
 }
 
 /// Refuses `reports` if an `allow_tgt` in them is invalid or too expensive. Once it is stored, every reader has to compile it.
-pub(super) async fn check_readers(shared: &Shared, caller: &Caller<'_>, reports: &[MineReport]) -> Result<(), Refusal> {
+pub(super) async fn check_readers(shared: &Shared, caller: &Caller<'_>, reports: &[MineReport]) -> Result<(), CallError> {
     let restriction = |report: &MineReport| Some((readers_of(report.value.as_ref()?)?, report.function.clone()));
     let restrictions: Vec<(Target, String)> = reports.iter().filter_map(restriction).collect();
     if restrictions.is_empty() {
@@ -51,7 +51,7 @@ pub(super) async fn check_readers(shared: &Shared, caller: &Caller<'_>, reports:
     let check = move |budget: &mut Budget| {
         for (readers, function) in restrictions {
             if let Err(error) = readers.stored_matcher(budget) {
-                return Err(Refusal::Invalid(format!("the {ALLOW} of {function}: {error}")));
+                return Err(CallError::Invalid(format!("the {ALLOW} of {function}: {error}")));
             }
         }
         Ok(())
@@ -77,7 +77,7 @@ async fn within_budget<T: Send + 'static>(
     shared: &Shared,
     caller: &Caller<'_>,
     work: impl FnOnce(&mut Budget) -> T + Send + 'static,
-) -> Result<T, Refusal> {
+) -> Result<T, CallError> {
     let unpaid_steps = Arc::clone(caller.unpaid_steps);
     let charged = move || {
         let mut budget = Budget::full();
@@ -89,7 +89,7 @@ async fn within_budget<T: Send + 'static>(
 
     let left = caller.deadline.saturating_sub(shared.io.clock.monotonic());
     match tokio::time::timeout(left, shared.matching.run(caller.minion.as_str(), charged)).await {
-        Ok(result) => result.map_err(|_| Refusal::Busy { retry_after_ms: RETRY_AFTER_MS }),
+        Ok(result) => result.map_err(|_| CallError::Busy { retry_after_ms: RETRY_AFTER_MS }),
         Err(_) => Err(late(&shared.rejections)),
     }
 }

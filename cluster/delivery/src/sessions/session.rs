@@ -37,7 +37,7 @@ use saltern_wire::crypto::PublicKey;
 use saltern_wire::fetch::FileCall;
 use saltern_wire::freshness::Nonce;
 use saltern_wire::session::{
-    Answer, Attach, Call, Grant, KeyStatus, MoveReason, Refusal, SessionRole, ToMaster, ToMinion,
+    Answer, Attach, Call, Grant, KeyStatus, MoveReason, CallError, SessionRole, ToMaster, ToMinion,
 };
 use saltern_wire::{LogicalTime, MasterId, MinionId, Ordinal, Revision};
 use std::pin::pin;
@@ -181,9 +181,9 @@ enum Done {
     /// The truth was told of a clone, or could not be.
     ReportedClone,
     /// The key was submitted, or could not be.
-    Submitted(Result<(), Refusal>),
+    Submitted(Result<(), CallError>),
     /// The minion has its seat and its offers, or has to wait.
-    Seated(Result<(), Refusal>),
+    Seated(Result<(), CallError>),
 }
 
 /// The deciding half.
@@ -511,11 +511,11 @@ impl Reader<'_> {
         let works = self.told.filter(|_| !self.role.is_standby());
         let Some(KeyStatus::Accepted { ordinal }) = works else {
             self.shared.rejections.refuse(Reason::NotAccepted);
-            return refuse(Refusal::NotAccepted);
+            return refuse(CallError::NotAccepted);
         };
         if self.work.len() >= CALLS_IN_FLIGHT_MAX {
             self.shared.rejections.refuse(Reason::SessionCalls);
-            return refuse(Refusal::Busy { retry_after_ms: RETRY_AFTER_MS });
+            return refuse(CallError::Busy { retry_after_ms: RETRY_AFTER_MS });
         }
         let now = self.shared.io.clock.monotonic();
         if let Err(refusal) = self.share.admit(&call, &self.who.minion, &self.shared.rejections, now) {
@@ -557,7 +557,7 @@ async fn answer(
     ordinal: Ordinal,
     deadline: Duration,
     call: Call,
-) -> Result<(Answer, Revision), Refusal> {
+) -> Result<(Answer, Revision), CallError> {
     let left = || deadline.saturating_sub(shared.io.clock.monotonic());
     let _memory = shared.value_memory.reserve(ordinal, &call).inspect_err(|_| {
         shared.rejections.refuse_of(Reason::SessionCalls, who.minion.as_str());
@@ -567,7 +567,7 @@ async fn answer(
         // A pillar waits for the grains that were sent before it.
         Call::Pillar(_) | Call::Facts(_) | Call::MineReport(_) => {
             match tokio::time::timeout(left(), who.own_entries.acquire()).await {
-                Ok(turn) => Some(turn.map_err(|_| Refusal::Unknown)?),
+                Ok(turn) => Some(turn.map_err(|_| CallError::Unknown)?),
                 Err(_) => return Err(late(&shared.rejections)),
             }
         }
@@ -604,7 +604,7 @@ pub(crate) fn last_words(key_status: KeyStatus) -> Vec<ToMinion> {
 
 /// Gives an accepted minion everything that it works with. One that waited here while it worked through the master `left`
 /// begins anew: what was decided about its key meanwhile counts.
-async fn seat(shared: &Shared, who: &Who, ordinal: Ordinal, left: Option<MasterId>) -> Result<(), Refusal> {
+async fn seat(shared: &Shared, who: &Who, ordinal: Ordinal, left: Option<MasterId>) -> Result<(), CallError> {
     if left.is_some() {
         shared.confirm().await;
         if let Some(reason) = shared.closed() {
@@ -649,7 +649,7 @@ async fn seat(shared: &Shared, who: &Who, ordinal: Ordinal, left: Option<MasterI
 }
 
 /// Makes sure that the truth knows this incarnation of the minion. A new one is offered only jobs opened after that.
-async fn settle_incarnation(shared: &Shared, who: &Who, ordinal: Ordinal) -> Result<LogicalTime, Refusal> {
+async fn settle_incarnation(shared: &Shared, who: &Who, ordinal: Ordinal) -> Result<LogicalTime, CallError> {
     let held = || shared.replica.tables().facts(&who.minion).map_err(|error| unreadable(&error));
     let before = held()?;
     if let Some(facts) = before.as_ref().filter(|facts| facts.incarnation == who.attach.incarnation) {
@@ -667,7 +667,7 @@ async fn settle_incarnation(shared: &Shared, who: &Who, ordinal: Ordinal) -> Res
     };
     // Its grains follow in a call of its own; until then the old ones are the best there is.
     report_facts(shared, &caller, before.map(|facts| facts.facts).unwrap_or_default()).await?;
-    held()?.map(|facts| facts.enrolled).ok_or(Refusal::Unknown)
+    held()?.map(|facts| facts.enrolled).ok_or(CallError::Unknown)
 }
 
 /// Sends the directory if the minion's is older.

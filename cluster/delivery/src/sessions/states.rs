@@ -10,7 +10,7 @@ use crate::submit::Jobs;
 use saltern_store::Tables;
 use saltern_wire::api::Submit;
 use saltern_wire::plan::{HASH_KEY, PlanId, Startup};
-use saltern_wire::session::{Answer, Refusal};
+use saltern_wire::session::{Answer, CallError};
 use saltern_wire::target::{Target, TargetKind};
 use saltern_wire::{Map, Ordinal, RequestId, Revision};
 use std::collections::BTreeMap;
@@ -52,13 +52,13 @@ impl Sessions {
 }
 
 /// The hashes that the caller answered to a plan in time.
-pub(super) async fn plan(shared: &Shared, caller: &Caller<'_>, id: PlanId) -> Result<(Answer, Revision), Refusal> {
+pub(super) async fn plan(shared: &Shared, caller: &Caller<'_>, id: PlanId) -> Result<(Answer, Revision), CallError> {
     let read = || hashes(shared.replica.tables(), id, caller.ordinal);
     let mut hashes = read()?;
     if hashes.is_none() {
         // This master may be behind the one that offered the job.
         let left = caller.deadline.saturating_sub(shared.io.clock.monotonic());
-        shared.replica.confirm(left).await.map_err(|_| Refusal::NoQuorum)?;
+        shared.replica.confirm(left).await.map_err(|_| CallError::NoQuorum)?;
         hashes = read()?;
     }
     let reason = match hashes {
@@ -69,10 +69,10 @@ pub(super) async fn plan(shared: &Shared, caller: &Caller<'_>, id: PlanId) -> Re
                 .into()
         }
     };
-    Err(Refusal::Invalid(reason))
+    Err(CallError::Invalid(reason))
 }
 
-fn hashes(state: &Tables, id: PlanId, ordinal: Ordinal) -> Result<Option<Vec<String>>, Refusal> {
+fn hashes(state: &Tables, id: PlanId, ordinal: Ordinal) -> Result<Option<Vec<String>>, CallError> {
     let Some(record) = state.return_of(&id.jid, ordinal).map_err(|error| unreadable(&error))? else { return Ok(None) };
     if let Some(within) = id.within {
         let opened = state.opened(&id.jid).map_err(|error| unreadable(&error))?;
@@ -90,32 +90,32 @@ pub(super) async fn startup(
     caller: &Caller<'_>,
     agent: u64,
     startup: Startup,
-) -> Result<(Answer, Revision), Refusal> {
+) -> Result<(Answer, Revision), CallError> {
     let (state, submit) = (shared.replica.tables(), submission(caller, startup)?);
-    let jobs = shared.startups.jobs.get().ok_or(Refusal::Busy { retry_after_ms: RETRY_AFTER_MS })?;
+    let jobs = shared.startups.jobs.get().ok_or(CallError::Busy { retry_after_ms: RETRY_AFTER_MS })?;
     let Some(request) = unused_request(state, caller, agent)? else {
         return Ok((Answer::Done, shared.replica.revision()));
     };
     // A whole fleet that starts at once must leave places for the jobs of operators.
     if state.open_jobs().len() > state.settings().open_jobs_max as usize / 2 {
-        return Err(Refusal::Busy { retry_after_ms: RETRY_AFTER_MS });
+        return Err(CallError::Busy { retry_after_ms: RETRY_AFTER_MS });
     }
     let mut owed = state
         .open_jobs_for(caller.ordinal)
         .into_iter()
         .filter_map(|owed| state.signed_job(&owed.jid).ok()??.peek().ok());
     if owed.any(|job| job.user == USER) || !shared.startups.admit(caller.ordinal, shared.io.clock.monotonic()) {
-        return Err(Refusal::Invalid("those of an earlier start still run, or have just run".into()));
+        return Err(CallError::Invalid("those of an earlier start still run, or have just run".into()));
     }
     match jobs.submit(submit, USER, request).await {
         Ok((_, revision)) => Ok((Answer::Done, revision)),
-        Err(failure) => Err(Refusal::Invalid(failure.message)),
+        Err(failure) => Err(CallError::Invalid(failure.message)),
     }
 }
 
 /// The request id that every master derives for this agent; `None` if it has opened the job. The truth repeats a refusal under its
 /// id, so the next attempt takes the next one.
-fn unused_request(state: &Tables, caller: &Caller<'_>, agent: u64) -> Result<Option<RequestId>, Refusal> {
+fn unused_request(state: &Tables, caller: &Caller<'_>, agent: u64) -> Result<Option<RequestId>, CallError> {
     let mut name = blake3::hash(format!("{USER} {} {agent}", caller.minion).as_bytes());
     loop {
         let request = RequestId::from_bytes(std::array::from_fn(|at| name.as_bytes()[at]));
@@ -136,14 +136,14 @@ impl Startups {
     }
 }
 
-fn submission(caller: &Caller<'_>, startup: Startup) -> Result<Submit, Refusal> {
+fn submission(caller: &Caller<'_>, startup: Startup) -> Result<Submit, CallError> {
     let (function, names) = match startup {
         Startup::Highstate => ("state.highstate", None),
         Startup::Sls(names) => ("state.sls", Some(names)),
         Startup::Top(file) => ("state.top", Some(file)),
     };
     if names.as_ref().is_some_and(|names| names.len() > NAMES_BYTES_MAX) {
-        return Err(Refusal::Invalid(format!(
+        return Err(CallError::Invalid(format!(
             "sls_list and top_file may have {NAMES_BYTES_MAX} bytes: use the top file"
         )));
     }

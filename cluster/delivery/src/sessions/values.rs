@@ -5,7 +5,7 @@
 
 use super::RETRY_AFTER_MS;
 use saltern_consensus::admission::budget::{FairBudget, Reservation};
-use saltern_wire::session::{Call, Refusal};
+use saltern_wire::session::{Call, CallError};
 use saltern_wire::{Ordinal, Value};
 
 /// Memory for the large calls of all minions, in bytes. One minion gets half, which holds the largest call that an agent makes.
@@ -23,7 +23,7 @@ impl ValueMemory {
     }
 
     /// Reserves memory for the values in `call`, if they are large. Refuses the call as busy if `minion` has no room left.
-    pub(super) fn reserve(&self, minion: Ordinal, call: &Call) -> Result<Option<Reservation<Ordinal>>, Refusal> {
+    pub(super) fn reserve(&self, minion: Ordinal, call: &Call) -> Result<Option<Reservation<Ordinal>>, CallError> {
         let count: usize = if let Call::Facts(grains) = call {
             grains.values().map(|value| 1 + count_values(value)).sum()
         } else if let Call::MineReport(reports) = call {
@@ -36,7 +36,7 @@ impl ValueMemory {
         if bytes < SMALL_BYTES {
             return Ok(None);
         }
-        self.0.take(minion, bytes).map(Some).ok_or(Refusal::Busy { retry_after_ms: RETRY_AFTER_MS })
+        self.0.take(minion, bytes).map(Some).ok_or(CallError::Busy { retry_after_ms: RETRY_AFTER_MS })
     }
 }
 

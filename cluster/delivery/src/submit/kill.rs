@@ -6,7 +6,7 @@
 use super::{Asker, Jobs};
 use roaring::RoaringBitmap;
 use saltern_wire::access::Actor;
-use saltern_wire::api::{Failure, FailureCode, Submit, Submitted};
+use saltern_wire::api::{ApiError, ApiErrorCode, Submit, Submitted};
 use saltern_wire::{JobId, Map, RequestId, Revision, Value};
 use std::time::Duration;
 
@@ -22,11 +22,11 @@ impl Jobs {
         actor: Actor,
         request: RequestId,
         within: Duration,
-    ) -> Result<(Submitted, Revision), Failure> {
+    ) -> Result<(Submitted, Revision), ApiError> {
         let held = self.replica.tables().job(&jid);
-        let held = held.map_err(|error| Failure::new(FailureCode::Internal, error.to_string()))?;
+        let held = held.map_err(|error| ApiError::new(ApiErrorCode::Internal, error.to_string()))?;
         let Some(held) = held else {
-            return Err(Failure::new(FailureCode::NotFound, format!("the record of the job {jid} has been purged")));
+            return Err(ApiError::new(ApiErrorCode::NotFound, format!("the record of the job {jid} has been purged")));
         };
         let submit = Submit {
             target: held.job.target,

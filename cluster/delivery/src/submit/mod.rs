@@ -20,9 +20,9 @@ use saltern_consensus::pki::Credentials;
 use saltern_consensus::replica::Replica;
 use saltern_consensus::truth::{Lane, PROPOSE_TIMEOUT, ProposeError};
 use saltern_store::Tables;
-use saltern_store::command::{Command, JobCommand, Refused, Reply};
+use saltern_store::command::{Command, JobCommand, CommandError, Reply};
 use saltern_wire::access::{Actor, Denied, Role};
-use saltern_wire::api::{Failure, FailureCode, Submit, Submitted};
+use saltern_wire::api::{ApiError, ApiErrorCode, Submit, Submitted};
 use saltern_wire::crypto::{Identity, Signed};
 use saltern_wire::fetch::Revisions;
 use saltern_wire::function::Invocation;
@@ -137,7 +137,7 @@ impl Jobs {
         submit: Submit,
         user: &str,
         request: RequestId,
-    ) -> Result<(Submitted, Revision), Failure> {
+    ) -> Result<(Submitted, Revision), ApiError> {
         self.submit_for(Asker { actor: None, trace: None, user, chosen: None }, submit, request, PROPOSE_TIMEOUT).await
     }
 
@@ -149,7 +149,7 @@ impl Jobs {
         submit: Submit,
         request: RequestId,
         within: Duration,
-    ) -> Result<(Submitted, Revision), Failure> {
+    ) -> Result<(Submitted, Revision), ApiError> {
         let user = actor.name.clone();
         let asker = Asker { actor: Some(actor), trace, user: &user, chosen: None };
         self.submit_for(asker, submit, request, within).await
@@ -161,7 +161,7 @@ impl Jobs {
         submit: Submit,
         request: RequestId,
         within: Duration,
-    ) -> Result<(Submitted, Revision), Failure> {
+    ) -> Result<(Submitted, Revision), ApiError> {
         check(&submit, user)?;
         let mut call = invocation(&submit)?;
         let state = self.replica.tables();
@@ -195,11 +195,11 @@ impl Jobs {
         // Every minion gets the whole of it: a fleet that is one run of numbers takes some bytes instead of eight thousand.
         targets.optimize();
         let Some(directory) = state.directory().and_then(|signed| signed.peek().ok()) else {
-            return Err(Failure::new(FailureCode::NoQuorum, "this master has not caught up with its cluster yet"));
+            return Err(ApiError::new(ApiErrorCode::NoQuorum, "this master has not caught up with its cluster yet"));
         };
         if directory.master(self.replica.id()).is_none() {
             let message = "this master was removed from its cluster: ask another one; nothing was written";
-            return Err(Failure::new(FailureCode::NoQuorum, message));
+            return Err(ApiError::new(ApiErrorCode::NoQuorum, message));
         }
         let is_admin = actor.as_ref().is_some_and(|actor| actor.role == Role::Admin);
         let by_admin = planned.as_ref().map_or(is_admin, |plan| plan.by_admin);
@@ -230,20 +230,20 @@ impl Jobs {
             let signed = Signed::new(&job, &self.identity);
             if signed.len() > JOB_BYTES_MAX {
                 let message = format!("the job has {} bytes, the limit is {JOB_BYTES_MAX}: pass less", signed.len());
-                return Err(Failure::new(FailureCode::Invalid, message));
+                return Err(ApiError::new(ApiErrorCode::Invalid, message));
             }
             let opening = Opening { job: signed, rolling, actor: actor.clone() };
             if let Some(settled) = self.open(opening, named(request, attempt), within).await? {
                 return Ok(settled);
             }
         }
-        Err(Failure::new(FailureCode::Busy, "every name for the job was taken: submit it again"))
+        Err(ApiError::new(ApiErrorCode::Busy, "every name for the job was taken: submit it again"))
     }
 
     /// The first answer to this request, if this master has applied it: a retry finds it even if the target has changed.
-    fn recall(&self, request: RequestId) -> Result<Option<(Submitted, Revision)>, Failure> {
+    fn recall(&self, request: RequestId) -> Result<Option<(Submitted, Revision)>, ApiError> {
         let answered = self.replica.tables().answer_to(request);
-        let answered = answered.map_err(|error| Failure::new(FailureCode::Internal, error.to_string()))?;
+        let answered = answered.map_err(|error| ApiError::new(ApiErrorCode::Internal, error.to_string()))?;
         Ok(answered.and_then(|(revision, applied)| match applied {
             Ok(Reply::Opened { jid, minions }) => Some((submitted(self.replica.tables(), jid, minions), revision)),
             Ok(Reply::Done | Reply::Keys(_) | Reply::Recorded(_) | Reply::Joined { .. } | Reply::Token { .. })
@@ -264,7 +264,7 @@ impl Jobs {
         Opening { job, rolling, actor }: Opening,
         request: RequestId,
         within: Duration,
-    ) -> Result<Option<(Submitted, Revision)>, Failure> {
+    ) -> Result<Option<(Submitted, Revision)>, ApiError> {
         let command = Command::Job(match rolling {
             None => JobCommand::Open { job },
             Some(rolling) => JobCommand::Roll { job, rolling },
@@ -275,18 +275,18 @@ impl Jobs {
             Ok(Reply::Opened { jid, minions }) => {
                 return Ok(Some((submitted(self.replica.tables(), jid, minions), committed.revision)));
             }
-            Err(Refused::NoTargets) => return Err(Failure::new(FailureCode::NoMatch, NO_MATCH)),
-            Err(Refused::Conflict(_)) => return Ok(None),
-            Err(refused @ Refused::RequestIdReused) => refused.into(),
-            Err(refused @ Refused::Limit(_)) => Failure::new(FailureCode::Busy, refused.to_string()),
-            Err(refused @ Refused::Denied(_)) => Failure::new(FailureCode::Forbidden, refused.to_string()),
-            Err(refused @ Refused::NotFound(_)) => Failure::new(FailureCode::NotFound, refused.to_string()),
-            Err(refused @ (Refused::Invalid(_) | Refused::Token(_))) => {
-                Failure::new(FailureCode::Invalid, refused.to_string())
+            Err(CommandError::NoTargets) => return Err(ApiError::new(ApiErrorCode::NoMatch, NO_MATCH)),
+            Err(CommandError::Conflict(_)) => return Ok(None),
+            Err(refused @ CommandError::RequestIdReused) => refused.into(),
+            Err(refused @ CommandError::Limit(_)) => ApiError::new(ApiErrorCode::Busy, refused.to_string()),
+            Err(refused @ CommandError::Denied(_)) => ApiError::new(ApiErrorCode::Forbidden, refused.to_string()),
+            Err(refused @ CommandError::NotFound(_)) => ApiError::new(ApiErrorCode::NotFound, refused.to_string()),
+            Err(refused @ (CommandError::Invalid(_) | CommandError::Token(_))) => {
+                ApiError::new(ApiErrorCode::Invalid, refused.to_string())
             }
             Ok(Reply::Done | Reply::Keys(_) | Reply::Recorded(_) | Reply::Joined { .. } | Reply::Token { .. }) => {
                 let message = format!("the request id {request} has named another write before: draw a new one");
-                Failure::new(FailureCode::Conflict, message)
+                ApiError::new(ApiErrorCode::Conflict, message)
             }
         };
         Err(failure)
@@ -300,19 +300,19 @@ pub fn submitted(state: &Tables, jid: JobId, targeted: Vec<MinionId>) -> Submitt
 }
 
 /// Nothing matches. An operator that is limited to some minions is told the same as if it had named others.
-fn no_match(actor: Option<&Actor>) -> Failure {
+fn no_match(actor: Option<&Actor>) -> ApiError {
     match actor {
         Some(actor) if actor.role != Role::Admin => {
             let denied = Denied::NoTargets { who: actor.name.clone() };
-            Failure::new(FailureCode::Forbidden, denied.to_string())
+            ApiError::new(ApiErrorCode::Forbidden, denied.to_string())
         }
-        Some(_) | None => Failure::new(FailureCode::NoMatch, NO_MATCH),
+        Some(_) | None => ApiError::new(ApiErrorCode::NoMatch, NO_MATCH),
     }
 }
 
 /// Checks everything that needs no truth.
-pub fn check(submit: &Submit, user: &str) -> Result<(), Failure> {
-    let refuse = |message: String| Err(Failure::new(FailureCode::Invalid, message));
+pub fn check(submit: &Submit, user: &str) -> Result<(), ApiError> {
+    let refuse = |message: String| Err(ApiError::new(ApiErrorCode::Invalid, message));
     let function = &submit.function;
     let word = |word: &str| !word.is_empty() && word.bytes().all(|byte| byte.is_ascii_alphanumeric() || byte == b'_');
     let words = function.split('.').count();
@@ -340,12 +340,12 @@ pub fn check(submit: &Submit, user: &str) -> Result<(), Failure> {
 }
 
 /// The call that a submission asks for. This is the one place where the words of a job are split.
-fn invocation(submit: &Submit) -> Result<Invocation, Failure> {
+fn invocation(submit: &Submit) -> Result<Invocation, ApiError> {
     let Submit { function, arguments, keywords, words, .. } = submit;
     if words.is_empty() {
         return Ok(Invocation { function: function.clone(), arguments: arguments.clone(), keywords: keywords.clone() });
     }
-    Invocation::from_words(function, words).map_err(|error| Failure::new(FailureCode::Invalid, error.to_string()))
+    Invocation::from_words(function, words).map_err(|error| ApiError::new(ApiErrorCode::Invalid, error.to_string()))
 }
 
 /// The name of one attempt of a request. The truth remembers a refusal under the id that it met, so a further attempt needs
@@ -361,18 +361,18 @@ fn named(request: RequestId, attempt: u8) -> RequestId {
 }
 
 /// A proposal that failed, in the words of the API.
-pub fn failure_of(error: ProposeError) -> Failure {
+pub fn failure_of(error: ProposeError) -> ApiError {
     let (code, message) = match error {
         ProposeError::NoRoom(room) => {
-            return Failure::new(FailureCode::Busy, format!("{room}; nothing was written"));
+            return ApiError::new(ApiErrorCode::Busy, format!("{room}; nothing was written"));
         }
-        ProposeError::NoQuorum => (FailureCode::NoQuorum, "no quorum: nothing was written, try again"),
+        ProposeError::NoQuorum => (ApiErrorCode::NoQuorum, "no quorum: nothing was written, try again"),
         ProposeError::Unknown | ProposeError::Stopped => {
-            (FailureCode::Unknown, "the outcome is unknown: ask again under the same request id")
+            (ApiErrorCode::Unknown, "the outcome is unknown: ask again under the same request id")
         }
-        ProposeError::Busy => (FailureCode::Busy, "too much waits already: nothing was written, try again"),
+        ProposeError::Busy => (ApiErrorCode::Busy, "too much waits already: nothing was written, try again"),
     };
-    Failure::new(code, message)
+    ApiError::new(code, message)
 }
 
 #[cfg(test)]
@@ -423,7 +423,7 @@ mod tests {
         }
         for bad in ["", "ping", "test.", ".ping", "test ping", "test.pi ng", "test..ping", "tést.ping"] {
             let failure = check(&submit(bad, None), "root").expect_err(bad);
-            assert!(failure.code == FailureCode::Invalid && failure.message.contains(bad), "{failure:?}");
+            assert!(failure.code == ApiErrorCode::Invalid && failure.message.contains(bad), "{failure:?}");
         }
         for ttl_ms in [0, TTL_MS_MAX + 1] {
             let failure = check(&submit("test.ping", Some(ttl_ms)), "root").expect_err("no such time to live");

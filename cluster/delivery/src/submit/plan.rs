@@ -5,7 +5,7 @@
 use roaring::RoaringBitmap;
 use saltern_store::Tables;
 use saltern_wire::access::Actor;
-use saltern_wire::api::{Failure, FailureCode};
+use saltern_wire::api::{ApiError, ApiErrorCode};
 use saltern_wire::fetch::Revisions;
 use saltern_wire::files::TreeKind;
 use saltern_wire::function::Invocation;
@@ -24,16 +24,16 @@ pub(super) fn complete(
     state: &Tables,
     call: &mut Invocation,
     targets: &mut RoaringBitmap,
-) -> Result<Option<Planned>, Failure> {
+) -> Result<Option<Planned>, ApiError> {
     if call.function != APPLY_PLAN {
         return Ok(None);
     }
-    let PlanId { jid, within } = id_in(call).map_err(|message| Failure::new(FailureCode::Invalid, message))?;
-    let held = state.job(&jid).map_err(|error| Failure::new(FailureCode::Internal, error.to_string()))?;
+    let PlanId { jid, within } = id_in(call).map_err(|message| ApiError::new(ApiErrorCode::Invalid, message))?;
+    let held = state.job(&jid).map_err(|error| ApiError::new(ApiErrorCode::Internal, error.to_string()))?;
     let Some(plan) = held.filter(|held| held.job.function == PLAN) else {
         let message =
             format!("there is no plan {jid}: plans are kept for keep_jobs_seconds; make a new one with `saltern plan`");
-        return Err(Failure::new(FailureCode::NotFound, message));
+        return Err(ApiError::new(ApiErrorCode::NotFound, message));
     };
     // An answer that has not come yet has not been read either.
     let so_far = state.time().since(plan.opened);

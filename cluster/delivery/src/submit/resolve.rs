@@ -15,7 +15,7 @@ use saltern_store::Tables;
 use saltern_store::view::SelectError;
 use saltern_wire::MinionId;
 use saltern_wire::access::{Actor, Grant, Sight};
-use saltern_wire::api::{Failure, FailureCode};
+use saltern_wire::api::{ApiError, ApiErrorCode};
 use saltern_wire::function::Invocation;
 use saltern_wire::target::{Budget, Matcher, Target, TargetError};
 use std::sync::Arc;
@@ -44,7 +44,7 @@ impl Jobs {
     }
 
     /// Returns the minions that the target of a job means, and the ids that it lists in vain.
-    pub async fn resolve(&self, actor: Option<&Actor>, target: &Target) -> Result<Resolved, Failure> {
+    pub async fn resolve(&self, actor: Option<&Actor>, target: &Target) -> Result<Resolved, ApiError> {
         let request = Arc::new(Request::new(self.replica.tables(), actor, target));
         if let Some(resolved) = request.resolve_quickly() {
             return Ok(resolved);
@@ -60,10 +60,10 @@ impl Jobs {
         }
     }
 
-    async fn resolve_by_pillar(&self, pillar: &Pillars, request: Arc<Request>) -> Result<Resolved, Failure> {
+    async fn resolve_by_pillar(&self, pillar: &Pillars, request: Arc<Request>) -> Result<Resolved, ApiError> {
         // The compiled target stays in memory while pillars are rendered, so only a few may exist at a time.
         let place = self.pillar_targets.enter(request.caller.clone()).await;
-        let _place = place.map_err(|full| Failure::new(FailureCode::Busy, format!("{full}: ask for less at once")))?;
+        let _place = place.map_err(|full| ApiError::new(ApiErrorCode::Busy, format!("{full}: ask for less at once")))?;
 
         let queued = Arc::clone(&request);
         let (matcher, unmatched, budget) =
@@ -113,13 +113,13 @@ impl Request {
     }
 
     /// Compiles a target by pillar if the caller may read pillars. Returns it with its unmatched ids and the rest of its budget.
-    fn compile_for_pillar(&self) -> Result<(Matcher, Vec<MinionId>, Budget), Failure> {
+    fn compile_for_pillar(&self) -> Result<(Matcher, Vec<MinionId>, Budget), ApiError> {
         let accepted = self.tables.accepted();
         let seen = accepted.iter().map(|(_, id)| id).filter(|id| self.sight.has(id)).map(Some);
         let keywords = [("unmask".to_owned(), true.into())].into_iter().collect();
         let read = Invocation { function: "pillar.items".into(), keywords, ..Invocation::default() };
         self.grant.may_run(&self.caller, &read, seen).map_err(|denied| {
-            Failure::new(FailureCode::Forbidden, format!("a target by pillar reads the pillar: {denied}"))
+            ApiError::new(ApiErrorCode::Forbidden, format!("a target by pillar reads the pillar: {denied}"))
         })?;
 
         let mut budget = Budget::full();

@@ -5,12 +5,12 @@
 
 use roaring::RoaringBitmap;
 use saltern_wire::RequestId;
-use saltern_wire::api::{Failure, FailureCode, Submit};
+use saltern_wire::api::{ApiError, ApiErrorCode, Submit};
 use saltern_wire::rolling::{Batch, Rolling, TURN_CLOSES_MS, WAIT_MS_MAX, WHOLE_MS};
 
 /// Refuses what is out of bounds.
-pub(super) fn check(submit: &Submit) -> Result<(), Failure> {
-    let refuse = |message: String| Err(Failure::new(FailureCode::Invalid, message));
+pub(super) fn check(submit: &Submit) -> Result<(), ApiError> {
+    let refuse = |message: String| Err(ApiError::new(ApiErrorCode::Invalid, message));
     if submit.subset == Some(0) {
         return refuse("a subset of 0 minions is empty: give at least 1".into());
     }

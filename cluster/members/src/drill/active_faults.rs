@@ -9,7 +9,7 @@ use saltern_wire::api::drill::{
     DEBTS_MAX, DELAY_MS_MAX, DOWN_MS_MAX, Debts, Direction, FAULT_MS_MAX, Fault, LEASE_MS_MAX, LEASE_MS_MIN,
     NAME_BYTES_MAX, Shortage, Undo,
 };
-use saltern_wire::api::{Failure, FailureCode};
+use saltern_wire::api::{ApiError, ApiErrorCode};
 use std::collections::BTreeMap;
 use std::time::Duration;
 
@@ -314,11 +314,11 @@ fn between(what: &'static str, value: u64, least: u64, most: u64) -> Result<(), 
     Err(LeaseError::Bounds { what, value: value.to_string(), bounds: format!("{least} to {most}") })
 }
 
-impl From<LeaseError> for Failure {
+impl From<LeaseError> for ApiError {
     fn from(error: LeaseError) -> Self {
         let code = match error {
-            LeaseError::Taken { .. } | LeaseError::NoLease(_) => FailureCode::Conflict,
-            LeaseError::Bounds { .. } | LeaseError::Full => FailureCode::Invalid,
+            LeaseError::Taken { .. } | LeaseError::NoLease(_) => ApiErrorCode::Conflict,
+            LeaseError::Bounds { .. } | LeaseError::Full => ApiErrorCode::Invalid,
         };
         Self::new(code, error.to_string())
     }

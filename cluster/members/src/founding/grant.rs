@@ -21,11 +21,11 @@ use saltern_consensus::pki::signer::{Signable, certificate_of};
 use saltern_consensus::pki::{Bearer, Credentials};
 use saltern_consensus::replica::Replica;
 use saltern_consensus::truth::{Lane, PROPOSE_TIMEOUT};
-use saltern_store::command::{Command, MasterCommand, Refused, Reply};
+use saltern_store::command::{Command, MasterCommand, CommandError, Reply};
 use saltern_store::view::JoinedMaster;
 use saltern_wire::access::{Actor, Role};
 use saltern_wire::api::{
-    Failure, FailureCode, JoinGrant, JoinRequest, JoinToken, JoinTokenRequest, JoinTokenView, Joiner,
+    ApiError, ApiErrorCode, JoinGrant, JoinRequest, JoinToken, JoinTokenRequest, JoinTokenView, Joiner,
 };
 use saltern_wire::crypto::{SignatureError, Signed};
 use saltern_wire::limits::MASTERS_MAX;
@@ -50,10 +50,10 @@ pub async fn create_token(
     credentials: &Credentials,
     request: &JoinTokenRequest,
     name: RequestId,
-) -> Result<(JoinTokenView, Revision), Failure> {
+) -> Result<(JoinTokenView, Revision), ApiError> {
     if !(1..=TOKEN_TTL_MS_MAX).contains(&request.ttl_ms) {
         let message = format!("a token cannot live for {} ms: use 1 to {TOKEN_TTL_MS_MAX}", request.ttl_ms);
-        return Err(Failure::new(FailureCode::Invalid, message));
+        return Err(ApiError::new(ApiErrorCode::Invalid, message));
     }
     let directory = directory(replica)?;
     let state_secret = state_secret(replica, credentials)?;
@@ -67,7 +67,7 @@ pub async fn create_token(
     if replica.tables().token_ends(&token::secret_hash(&secret))?.is_none() {
         let message =
             "the token that this request made has ended, because the state secret was changed: draw a new one";
-        return Err(Failure::new(FailureCode::Conflict, message));
+        return Err(ApiError::new(ApiErrorCode::Conflict, message));
     }
     let addresses = directory.masters.iter().map(|master| master.endpoints.api.clone()).collect();
     let token = token::write(&JoinToken { addresses, ca_fingerprint: credentials.ca_fingerprint(), secret });
@@ -90,7 +90,7 @@ enum Right {
 
 /// Admits a joiner that holds its key and brings a good token. Any machine may ask: nothing is written here, so that strangers do not
 /// make the log grow.
-pub async fn examine_join<'a>(replica: &dyn Replica, request: &'a JoinRequest) -> Result<Applicant<'a>, Failure> {
+pub async fn examine_join<'a>(replica: &dyn Replica, request: &'a JoinRequest) -> Result<Applicant<'a>, ApiError> {
     check(&request.joiner)?;
     let joiner = request.verify().map_err(|error| forged(&request.joiner, &error))?;
     require_level(replica, joiner)?;
@@ -104,7 +104,7 @@ pub fn examine_rejoin<'a>(
     replica: &dyn Replica,
     gone: MasterId,
     request: &'a RejoinRequest,
-) -> Result<Applicant<'a>, Failure> {
+) -> Result<Applicant<'a>, ApiError> {
     check(&request.joiner)?;
     let joiner = request.verify(gone).map_err(|error| forged(&request.joiner, &error))?;
     require_level(replica, joiner)?;
@@ -114,15 +114,15 @@ pub fn examine_rejoin<'a>(
     };
     if directory(replica)?.master(gone).is_none() && !replica.tables().masters()?.iter().any(again) {
         let message = format!("the master {gone} is not in the directory (any more): join again with a token");
-        return Err(Failure::new(FailureCode::Denied, message));
+        return Err(ApiError::new(ApiErrorCode::Denied, message));
     }
     Ok(Applicant { joiner, right: Right::Was(gone) })
 }
 
-fn forged(joiner: &Joiner, error: &SignatureError) -> Failure {
+fn forged(joiner: &Joiner, error: &SignatureError) -> ApiError {
     let message =
         format!("{} does not hold the key that it names ({error}): run `saltern-master join` there", joiner.name);
-    Failure::new(FailureCode::Denied, message)
+    ApiError::new(ApiErrorCode::Denied, message)
 }
 
 /// Makes a master of an applicant: an id, certificates, a place in the directory, the state secret. Asked again, it gives the
@@ -132,7 +132,7 @@ pub async fn issue(
     credentials: &Credentials,
     applicant: &Applicant<'_>,
     request: Option<RequestId>,
-) -> Result<(JoinGrant, Revision), Failure> {
+) -> Result<(JoinGrant, Revision), ApiError> {
     let Applicant { joiner, right } = applicant;
     let (name, public_key) = (joiner.name.clone(), joiner.public_key);
     let (command, gone) = match *right {
@@ -159,9 +159,9 @@ async fn admit(
     gone: Option<MasterId>,
     master: MasterId,
     joined: Revision,
-) -> Result<(JoinGrant, Revision), Failure> {
+) -> Result<(JoinGrant, Revision), ApiError> {
     let state = replica.tables();
-    let busy = |cause: String| Failure::new(FailureCode::Busy, cause);
+    let busy = |cause: String| ApiError::new(ApiErrorCode::Busy, cause);
     let signature = replica.sign(&Signable::Certificate(master)).await?;
     let certificate = Signed::with(&certificate_of(state, master).map_err(busy)?, signature);
     let record = MasterRecord {
@@ -180,14 +180,14 @@ async fn admit(
     let signature = replica.sign(&Signable::Tls(master)).await?;
     let (public_key, endpoints) = (&newcomer.public_key, &newcomer.endpoints);
     let bearer = Bearer { cluster: credentials.cluster, master, public_key, endpoints };
-    let pki = |error: saltern_consensus::pki::PkiError| Failure::new(FailureCode::Internal, error.to_string());
+    let pki = |error: saltern_consensus::pki::PkiError| ApiError::new(ApiErrorCode::Internal, error.to_string());
     let tls = bearer.tls_certificate_pem(&credentials.ca, &|_| signature).map_err(pki)?;
 
     // Signing takes time, and the joiner may have been removed meanwhile. It must not get the secret that followed.
     let secret = state_secret(replica, credentials)?;
     if signed_directory(replica)?.1.master(master).is_none() {
         let message = format!("the master {master} left the directory meanwhile: join again with a token");
-        return Err(Failure::new(FailureCode::Conflict, message));
+        return Err(ApiError::new(ApiErrorCode::Conflict, message));
     }
 
     tracing::info!(%master, name = newcomer.name, "gave a joining master its certificates");
@@ -206,7 +206,7 @@ async fn admit(
 }
 
 /// Refuses a machine whose program does not know what this cluster writes: it would stop at the first entry of that sort.
-fn require_level(replica: &dyn Replica, joiner: &Joiner) -> Result<(), Failure> {
+fn require_level(replica: &dyn Replica, joiner: &Joiner) -> Result<(), ApiError> {
     let needs = replica.tables().level();
     let level = joiner.level;
     if level >= needs {
@@ -217,15 +217,15 @@ fn require_level(replica: &dyn Replica, joiner: &Joiner) -> Result<(), Failure> 
          version of the other masters there and join again",
         joiner.name
     );
-    Err(Failure::new(FailureCode::Conflict, message))
+    Err(ApiError::new(ApiErrorCode::Conflict, message))
 }
 
 /// Refuses a token that is unknown or expired, without a proposal: the path needs no authentication, and strangers must
 /// not make the log grow. Apply decides all the same. A joiner that was given its id under this token may ask again until it
 /// serves.
-async fn require_token(replica: &dyn Replica, secret_hash: &[u8; 32], joiner: &Joiner) -> Result<(), Failure> {
+async fn require_token(replica: &dyn Replica, secret_hash: &[u8; 32], joiner: &Joiner) -> Result<(), ApiError> {
     let state = replica.tables();
-    let good = || -> Result<bool, Failure> {
+    let good = || -> Result<bool, ApiError> {
         let known = |joined: &JoinedMaster| {
             let same = joined.public_key == joiner.public_key && joined.name == joiner.name;
             same && joined.token.as_ref() == Some(secret_hash) && !joined.serves()
@@ -242,7 +242,7 @@ async fn require_token(replica: &dyn Replica, secret_hash: &[u8; 32], joiner: &J
         return Ok(());
     }
     let message = "the join token is unknown, used up or over: make a new one with `saltern cluster join-token`";
-    Err(Failure::new(FailureCode::Denied, message))
+    Err(ApiError::new(ApiErrorCode::Denied, message))
 }
 
 /// Puts `record` into the directory, in the place of the master `gone` if there is one, unless it is there already.
@@ -251,7 +251,7 @@ async fn enter(
     mut record: MasterRecord,
     gone: Option<MasterId>,
     joined: Revision,
-) -> Result<(Signed<Directory>, Revision), Failure> {
+) -> Result<(Signed<Directory>, Revision), ApiError> {
     for _ in 0..DIRECTORY_ATTEMPTS {
         // Another one that was decided on goes first.
         settle(replica).await?;
@@ -259,7 +259,7 @@ async fn enter(
         if let Some(held) = next.masters.iter_mut().find(|held| held.id == record.id) {
             if held.state != MasterState::Joining || held.public_key != record.public_key {
                 let message = format!("the master {} ({}) serves: a join changes nothing about it", held.name, held.id);
-                return Err(Failure::new(FailureCode::Conflict, message));
+                return Err(ApiError::new(ApiErrorCode::Conflict, message));
             }
             if held.endpoints == record.endpoints {
                 return Ok((in_place, joined.max(replica.revision())));
@@ -270,7 +270,7 @@ async fn enter(
             if let Some(gone) = gone {
                 let Some(gone) = next.retire(gone) else {
                     let message = format!("the master {gone} left the directory meanwhile: join again with a token");
-                    return Err(Failure::new(FailureCode::Conflict, message));
+                    return Err(ApiError::new(ApiErrorCode::Conflict, message));
                 };
                 (record.weight, record.role) = (gone.weight, gone.role);
             }
@@ -279,23 +279,23 @@ async fn enter(
         }
         if next.masters.len() > MASTERS_MAX {
             let message = format!("the cluster has {MASTERS_MAX} masters, which is all it may have: remove one first");
-            return Err(Failure::new(FailureCode::Conflict, message));
+            return Err(ApiError::new(ApiErrorCode::Conflict, message));
         }
         next.version += 1;
         match place(replica, None, &next, None).await {
             // The next round finds it, in place and signed.
             Ok(()) => {}
             // Another request changed it meanwhile, and this master has applied that by now.
-            Err(PlaceError::Refused(Refused::Conflict(_))) => {}
+            Err(PlaceError::Refused(CommandError::Conflict(_))) => {}
             Err(error) => return Err(error.into()),
         }
     }
-    Err(Failure::new(FailureCode::Busy, "the directory of masters keeps changing: try again with the same token"))
+    Err(ApiError::new(ApiErrorCode::Busy, "the directory of masters keeps changing: try again with the same token"))
 }
 
 /// Whether what a joiner says of itself makes sense at all; the truth decides the rest.
-pub fn check(joiner: &Joiner) -> Result<(), Failure> {
-    let invalid = |cause: String| Failure::new(FailureCode::Invalid, cause);
+pub fn check(joiner: &Joiner) -> Result<(), ApiError> {
+    let invalid = |cause: String| ApiError::new(ApiErrorCode::Invalid, cause);
     for name in [&joiner.name, &joiner.region, &joiner.zone] {
         Name::parse(name).map_err(invalid)?;
     }
@@ -316,33 +316,33 @@ pub fn check(joiner: &Joiner) -> Result<(), Failure> {
 }
 
 /// The newest directory, as it is signed and as it reads.
-fn signed_directory(replica: &dyn Replica) -> Result<(Signed<Directory>, Directory), Failure> {
+fn signed_directory(replica: &dyn Replica) -> Result<(Signed<Directory>, Directory), ApiError> {
     let signed = replica.tables().directory().ok_or_else(unfounded)?;
-    let malformed = |error| Failure::new(FailureCode::Internal, format!("the directory: {error}"));
+    let malformed = |error| ApiError::new(ApiErrorCode::Internal, format!("the directory: {error}"));
     let read = signed.peek().map_err(malformed)?;
     Ok((signed, read))
 }
 
 /// The newest directory.
-fn directory(replica: &dyn Replica) -> Result<Directory, Failure> {
+fn directory(replica: &dyn Replica) -> Result<Directory, ApiError> {
     signed_directory(replica).map(|(_, directory)| directory)
 }
 
 /// The state secret in force.
-fn state_secret(replica: &dyn Replica, credentials: &Credentials) -> Result<Zeroizing<[u8; 32]>, Failure> {
+fn state_secret(replica: &dyn Replica, credentials: &Credentials) -> Result<Zeroizing<[u8; 32]>, ApiError> {
     let Some(ca) = replica.tables().ca() else { return Err(unfounded()) };
     let message = "this master has not been given the newest state secret yet: try again, or ask another one";
-    credentials.ring.in_force(&ca).ok_or_else(|| Failure::new(FailureCode::Busy, message))
+    credentials.ring.in_force(&ca).ok_or_else(|| ApiError::new(ApiErrorCode::Busy, message))
 }
 
-fn unfounded() -> Failure {
-    Failure::new(
-        FailureCode::NoQuorum,
+fn unfounded() -> ApiError {
+    ApiError::new(
+        ApiErrorCode::NoQuorum,
         "this master has not caught up with its cluster yet: try again, or ask another one",
     )
 }
 
 /// A reply of another sort than the command's: the request id was used before, for another write.
-fn unexpected() -> Failure {
-    Failure::new(FailureCode::Conflict, "this request id named another write before: draw a new one")
+fn unexpected() -> ApiError {
+    ApiError::new(ApiErrorCode::Conflict, "this request id named another write before: draw a new one")
 }

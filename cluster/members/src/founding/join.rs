@@ -7,7 +7,7 @@ use bytes::Bytes;
 use http_body_util::{BodyExt, Full, Limited};
 use hyper_util::rt::TokioIo;
 use saltern_consensus::pki::{Credentials, PkiError, certificate_from_pem, tls};
-use saltern_wire::api::{Answer, Failure, FailureBody, FailureCode, JoinGrant, JoinRequest, Joiner, REQUEST_HEADER};
+use saltern_wire::api::{Answer, ApiError, ApiErrorBody, ApiErrorCode, JoinGrant, JoinRequest, Joiner, REQUEST_HEADER};
 use saltern_wire::crypto::{Fingerprint, Identity};
 use saltern_wire::io::{Address, Disk, Entropy, draw};
 use saltern_wire::level::{LEVEL, Newer};
@@ -48,7 +48,7 @@ pub enum JoinError {
         /// Which master.
         address: Address,
         /// What it said.
-        failure: Failure,
+        failure: ApiError,
     },
     /// A master's grant contradicts itself or the token.
     #[error("{address} sent a grant that cannot be used: {cause}")]
@@ -201,7 +201,7 @@ enum Ask {
     /// Another master may grant it.
     Elsewhere(String),
     /// Every master would refuse this request: do not ask another one.
-    Refused(Failure),
+    Refused(ApiError),
 }
 
 async fn ask(
@@ -255,18 +255,18 @@ async fn ask(
         let answer: Answer<JoinGrant> = serde_json::from_slice(&body).map_err(|error| elsewhere(&error))?;
         return Ok(answer.value);
     }
-    let Ok(FailureBody { error: failure }) = serde_json::from_slice(&body) else {
+    let Ok(ApiErrorBody { error: failure }) = serde_json::from_slice(&body) else {
         return Err(elsewhere(&format!("it answered with HTTP status {status}")));
     };
     match failure.code {
-        FailureCode::NoQuorum | FailureCode::Unknown | FailureCode::Busy | FailureCode::Internal => {
+        ApiErrorCode::NoQuorum | ApiErrorCode::Unknown | ApiErrorCode::Busy | ApiErrorCode::Internal => {
             Err(elsewhere(&failure))
         }
-        FailureCode::Invalid
-        | FailureCode::NotFound
-        | FailureCode::NoMatch
-        | FailureCode::Denied
-        | FailureCode::Forbidden
-        | FailureCode::Conflict => Err(Ask::Refused(failure)),
+        ApiErrorCode::Invalid
+        | ApiErrorCode::NotFound
+        | ApiErrorCode::NoMatch
+        | ApiErrorCode::Denied
+        | ApiErrorCode::Forbidden
+        | ApiErrorCode::Conflict => Err(Ask::Refused(failure)),
     }
 }

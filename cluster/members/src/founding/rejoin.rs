@@ -23,7 +23,7 @@ use saltern_consensus::mesh::tls::TlsMesh;
 use saltern_consensus::pki::credentials::{self, CredentialsError, DIRECTORY_FILE, MASTER_FILE};
 use saltern_consensus::pki::{Credentials, PkiError};
 use saltern_consensus::quarantine::{QUARANTINE_FILE, Quarantine};
-use saltern_wire::api::{Failure, FailureCode, JoinGrant};
+use saltern_wire::api::{ApiError, ApiErrorCode, JoinGrant};
 use saltern_wire::crypto::Identity;
 use saltern_wire::io::{Clock, Disk, Entropy, draw};
 use saltern_wire::master::MasterRecord;
@@ -100,7 +100,7 @@ pub enum RejoinError {
         /// Which master.
         master: String,
         /// What it said.
-        failure: Failure,
+        failure: ApiError,
     },
     /// A grant contradicts what this master knows.
     #[error("{master} sent a grant that cannot be used: {cause}")]
@@ -267,7 +267,7 @@ async fn ask_all(
         match answer {
             Ok(Response::Rejoined(Ok(Granted(grant)))) => return Ok((*grant, master)),
             Ok(Response::Rejoined(Err(failure))) => {
-                let later = |failure: &Failure| failure.code.exit_code() == FailureCode::NoQuorum.exit_code();
+                let later = |failure: &ApiError| failure.code.exit_code() == ApiErrorCode::NoQuorum.exit_code();
                 // A master that decides speaks for the cluster; one without a quorum only for itself.
                 if refused.as_ref().is_none_or(|(_, held)| later(held)) {
                     refused = Some((master, failure));

@@ -13,10 +13,10 @@ use saltern_consensus::mesh::message::{Channel, Request, Response};
 use saltern_consensus::truth::Truth;
 use saltern_delivery::presence::Presence;
 use saltern_fileserver::{Files, Survey};
-use saltern_store::command::Refused;
+use saltern_store::command::CommandError;
 use saltern_wire::access::Actor;
 use saltern_wire::api::member::{MemberAnswer, MemberChange, MemberRequest, TransferAnswer, TransferRequest};
-use saltern_wire::api::{Failure, FailureCode};
+use saltern_wire::api::{ApiError, ApiErrorCode};
 use saltern_wire::master::{Directory, Role};
 use saltern_wire::{MasterId, RequestId};
 use std::collections::BTreeSet;
@@ -48,7 +48,7 @@ pub struct MemberAdmin<'a> {
 
 impl MemberAdmin<'_> {
     /// Works a change out, and makes it unless only the plan was asked for.
-    pub async fn change(&self, request: &MemberRequest, name: RequestId) -> Result<MemberAnswer, Failure> {
+    pub async fn change(&self, request: &MemberRequest, name: RequestId) -> Result<MemberAnswer, ApiError> {
         self.truth.confirm(CONFIRM_WITHIN).await?;
         let directory = self.directory()?;
         let plan = self.plan(&directory, request).await?;
@@ -57,7 +57,7 @@ impl MemberAdmin<'_> {
             return Ok(MemberAnswer { complete: waits_for.is_none(), waits_for, plan: plan.view });
         }
         if let Some(cause) = &plan.view.refused {
-            return Err(Failure::new(FailureCode::Conflict, cause.clone()));
+            return Err(ApiError::new(ApiErrorCode::Conflict, cause.clone()));
         }
         let Some(next) = &plan.next else { return self.follow(plan).await };
         if let Some((generation, version)) = request.directory.filter(|planned| *planned != plan.view.directory) {
@@ -67,14 +67,14 @@ impl MemberAdmin<'_> {
                  the directory, now it is {now_generation}, {now_version}. Nothing was changed; look at `saltern cluster \
                  status` and ask again"
             );
-            return Err(Failure::new(FailureCode::Conflict, message));
+            return Err(ApiError::new(ApiErrorCode::Conflict, message));
         }
         self.put(next, name).await?;
         self.follow(plan).await
     }
 
     /// Who is to lead, and how it went.
-    pub async fn transfer(&self, request: &TransferRequest) -> Result<TransferAnswer, Failure> {
+    pub async fn transfer(&self, request: &TransferRequest) -> Result<TransferAnswer, ApiError> {
         self.truth.confirm(CONFIRM_WITHIN).await?;
         let directory = self.directory()?;
         let began = self.truth.clock().monotonic();
@@ -108,7 +108,7 @@ impl MemberAdmin<'_> {
         if tokio::time::timeout(LEAD_WITHIN, led).await.is_err() {
             let message =
                 format!("{} was asked to lead and does not yet: look at `saltern cluster status`", name(successor));
-            return Err(Failure::new(FailureCode::Unknown, message));
+            return Err(ApiError::new(ApiErrorCode::Unknown, message));
         }
         let leader = self.truth.quorum().leader.unwrap_or(successor);
         let took = self.truth.clock().monotonic().saturating_sub(began);
@@ -116,11 +116,11 @@ impl MemberAdmin<'_> {
         Ok(TransferAnswer { from: name(from), to: name(leader), changed: leader != from, took_ms })
     }
 
-    fn fit_to_lead(&self, directory: &Directory, wanted: &str) -> Result<MasterId, Failure> {
+    fn fit_to_lead(&self, directory: &Directory, wanted: &str) -> Result<MasterId, ApiError> {
         let record = self.situation(directory).find(wanted).cloned();
-        let record = record.map_err(|error| Failure::new(FailureCode::NotFound, error.to_string()))?;
+        let record = record.map_err(|error| ApiError::new(ApiErrorCode::NotFound, error.to_string()))?;
         let refuse =
-            |cause: &str| Err(Failure::new(FailureCode::Conflict, format!("{} cannot lead: {cause}", record.name)));
+            |cause: &str| Err(ApiError::new(ApiErrorCode::Conflict, format!("{} cannot lead: {cause}", record.name)));
         if !self.truth.group().leader_state().voters.contains(&record.id) {
             return refuse("it does not vote. Promote it first, or choose another one");
         }
@@ -133,18 +133,18 @@ impl MemberAdmin<'_> {
         Ok(record.id)
     }
 
-    async fn plan(&self, directory: &Directory, request: &MemberRequest) -> Result<Plan, Failure> {
+    async fn plan(&self, directory: &Directory, request: &MemberRequest) -> Result<Plan, ApiError> {
         let (survey, mut situation) = (self.files.survey().await, self.situation(directory));
         situation.lack_files = situation.reachable.iter().copied().filter(|id| survey.lags(*id)).collect();
         let planned = situation.plan(request.change, &request.master);
-        let mut plan = planned.map_err(|error| Failure::new(FailureCode::NotFound, error.to_string()))?;
+        let mut plan = planned.map_err(|error| ApiError::new(ApiErrorCode::NotFound, error.to_string()))?;
         if request.change == MemberChange::Remove {
             protect_last_copies(&mut plan, &survey);
             let secrets = self
                 .truth
                 .tables()
                 .sealed_secrets()
-                .map_err(|error| Failure::new(FailureCode::Internal, error.to_string()))?;
+                .map_err(|error| ApiError::new(ApiErrorCode::Internal, error.to_string()))?;
             let names: Vec<String> = secrets.into_iter().map(|secret| secret.record.name).collect();
             let known = format!("it could read these secrets; give them new values afterwards: {}", names.join(", "));
             plan.view.warnings.extend((!names.is_empty()).then_some(known));
@@ -171,15 +171,15 @@ impl MemberAdmin<'_> {
         }
     }
 
-    fn directory(&self) -> Result<Directory, Failure> {
+    fn directory(&self) -> Result<Directory, ApiError> {
         let signed = self.truth.tables().directory();
         let message = "this master has not caught up with its cluster yet: try again, or ask another one";
-        let signed = signed.ok_or_else(|| Failure::new(FailureCode::NoQuorum, message))?;
-        signed.peek().map_err(|error| Failure::new(FailureCode::Internal, format!("the directory: {error}")))
+        let signed = signed.ok_or_else(|| ApiError::new(ApiErrorCode::NoQuorum, message))?;
+        signed.peek().map_err(|error| ApiError::new(ApiErrorCode::Internal, format!("the directory: {error}")))
     }
 
     /// Puts the planned directory in place, or says who was quicker.
-    async fn put(&self, next: &Directory, name: RequestId) -> Result<(), Failure> {
+    async fn put(&self, next: &Directory, name: RequestId) -> Result<(), ApiError> {
         match directory::place(self.truth, self.actor.clone(), next, Some(name)).await {
             Ok(()) => Ok(()),
             // It is decided on. The leader has it signed, and the waiting operator is told what is missing.
@@ -187,12 +187,12 @@ impl MemberAdmin<'_> {
                 tracing::warn!(%error, "a directory of masters that was decided on waits to be signed");
                 Ok(())
             }
-            Err(PlaceError::Refused(Refused::Conflict(cause))) => {
+            Err(PlaceError::Refused(CommandError::Conflict(cause))) => {
                 let message = format!(
                     "another change of the masters was made at the same moment and won; nothing of yours was done ({cause}). \
                      Look at `saltern cluster status` and ask again"
                 );
-                Err(Failure::new(FailureCode::Conflict, message))
+                Err(ApiError::new(ApiErrorCode::Conflict, message))
             }
             Err(PlaceError::Refused(refused)) => Err(refused.into()),
             Err(PlaceError::Proposal(error)) => Err(error.into()),
@@ -201,7 +201,7 @@ impl MemberAdmin<'_> {
     }
 
     /// Waits, for a while, until the group is what the change wants.
-    async fn follow(&self, plan: Plan) -> Result<MemberAnswer, Failure> {
+    async fn follow(&self, plan: Plan) -> Result<MemberAnswer, ApiError> {
         let deadline = self.truth.clock().monotonic() + FOLLOW_WITHIN;
         loop {
             let waits_for = self.waits_for(&plan, &self.directory()?);
@@ -266,8 +266,8 @@ pub(crate) async fn hand_over_here(truth: &Truth, to: Option<MasterId>) -> Resul
     Ok(successor)
 }
 
-fn no_leader(cause: &str) -> Failure {
-    Failure::new(FailureCode::Conflict, format!("leadership was not handed over: {cause}"))
+fn no_leader(cause: &str) -> ApiError {
+    ApiError::new(ApiErrorCode::Conflict, format!("leadership was not handed over: {cause}"))
 }
 
 /// A master that does not answer may have the revisions that all others lack. Its removal waits while one of them is current.

@@ -9,7 +9,7 @@ use rustix::process::{Pid, Signal, kill_process_group};
 use saltern_consensus::pki::{Credentials, secrets};
 use saltern_repository::layer::{self, Import, Imported};
 use saltern_repository::{GitRepository, Repository, RepositoryError, View, read_commit};
-use saltern_wire::api::Failure;
+use saltern_wire::api::ApiError;
 use saltern_wire::files::{ObjectId, TreeKind};
 use std::collections::BTreeSet;
 use std::io::{Seek, Write};
@@ -73,7 +73,7 @@ impl Mirror {
         Self { remote, tree, repository: Arc::new(GitRepository::open(path)), credentials, fetches: None }
     }
 
-    pub(super) async fn list(&mut self, sources: &Sources) -> Result<Refs, Failure> {
+    pub(super) async fn list(&mut self, sources: &Sources) -> Result<Refs, ApiError> {
         self.prepare().await?;
         let arguments = ["ls-remote", "--heads", "--tags", self.upload_pack(), "--", &self.remote.url];
         Ok(Refs::parse(&self.run(sources, &arguments, LIST_WITHIN).await?))
@@ -85,7 +85,7 @@ impl Mirror {
         sources: &Sources,
         reference: &str,
         mapping: &Mapping,
-    ) -> Result<Fetched, Failure> {
+    ) -> Result<Fetched, ApiError> {
         self.prepare().await?;
         let (fetches, refspec) = (self.fetches.take(), format!("+{reference}:{reference}"));
         let options = ["fetch", "--quiet", "--keep", "--depth=1", "--no-tags", "--no-recurse-submodules"];
@@ -107,7 +107,7 @@ impl Mirror {
         Ok(fetched)
     }
 
-    async fn copy_out(&self, sources: &Sources, ids: Vec<ObjectId>) -> Result<(), Failure> {
+    async fn copy_out(&self, sources: &Sources, ids: Vec<ObjectId>) -> Result<(), ApiError> {
         let missing = sources.with(self.tree, move |repository| repository.missing(&ids)).await?;
         if missing.is_empty() {
             return Ok(());
@@ -120,7 +120,7 @@ impl Mirror {
         sources.with(self.tree, move |repository| repository.unpack(&mut pack)).await
     }
 
-    async fn prepare(&mut self) -> Result<(), Failure> {
+    async fn prepare(&mut self) -> Result<(), ApiError> {
         if self.fetches.is_none_or(|count| count >= FETCHES_MAX) || !self.repository.path().exists() {
             let mirror = Arc::clone(&self.repository);
             blocking(move || mirror.reset().and_then(|()| mirror.create())).await?;
@@ -135,7 +135,7 @@ impl Mirror {
         if is_local { "--upload-pack=git -c 'safe.directory=*' upload-pack" } else { "--upload-pack=git-upload-pack" }
     }
 
-    async fn run(&self, sources: &Sources, arguments: &[&str], within: Duration) -> Result<String, Failure> {
+    async fn run(&self, sources: &Sources, arguments: &[&str], within: Duration) -> Result<String, ApiError> {
         let mut command = Command::from(self.repository.command(arguments));
         let _files = self.authenticate(sources, &mut command)?;
         command.envs(PROXY_VARIABLES.iter().filter_map(|name| Some((name, std::env::var_os(name)?))));
@@ -158,7 +158,7 @@ impl Mirror {
     }
 
     /// Fails once the disk is down to its reserve: a remote can send without end.
-    async fn watch_room(&self, sources: &Sources) -> Result<(), Failure> {
+    async fn watch_room(&self, sources: &Sources) -> Result<(), ApiError> {
         loop {
             tokio::time::sleep(ROOM_EVERY).await;
             Room::of(sources, self.tree, None).await?.require(1)?;
@@ -166,7 +166,7 @@ impl Mirror {
     }
 
     /// Hands credentials to git by its environment and in private files, never by arguments, which every user can read.
-    fn authenticate(&self, sources: &Sources, command: &mut Command) -> Result<Vec<NamedTempFile>, Failure> {
+    fn authenticate(&self, sources: &Sources, command: &mut Command) -> Result<Vec<NamedTempFile>, ApiError> {
         let options = &self.remote.options;
         let secret =
             |name: &String| secrets::read(sources.truth().tables(), &self.credentials.ring, name).map_err(invalid);

@@ -12,7 +12,7 @@ use mirror::{Fetched, Mirror};
 use refs::{Mapping, Refs};
 use saltern_consensus::pki::Credentials;
 use saltern_fileserver::Repositories;
-use saltern_wire::api::Failure;
+use saltern_wire::api::ApiError;
 use saltern_wire::environment::{ENVIRONMENTS_MAX, Source, SourceKind};
 use saltern_wire::files::{Environment, ObjectId, ObjectKind, TreeKind};
 use std::collections::{BTreeMap, BTreeSet};
@@ -29,7 +29,7 @@ pub(crate) struct Remotes {
 }
 
 /// What a remote has, and the environments that follow from it.
-type Listed = Result<(Refs, BTreeSet<Environment>), Failure>;
+type Listed = Result<(Refs, BTreeSet<Environment>), ApiError>;
 
 impl Remotes {
     pub(crate) fn new(sources: &Sources, tree: TreeKind, credentials: &Arc<Credentials>) -> Self {
@@ -49,7 +49,7 @@ impl Remotes {
     }
 
     /// Asks every remote, and publishes each environment that changed. Gives what went wrong.
-    pub(crate) async fn update(&mut self, sources: &Sources) -> Vec<Failure> {
+    pub(crate) async fn update(&mut self, sources: &Sources) -> Vec<ApiError> {
         if let Err(failure) = sources.confirm().await {
             return vec![failure];
         }
@@ -84,7 +84,7 @@ impl Remotes {
         failures
     }
 
-    async fn update_environment(&mut self, sources: &Sources, listed: &[Listed], mut change: Change) -> Vec<Failure> {
+    async fn update_environment(&mut self, sources: &Sources, listed: &[Listed], mut change: Change) -> Vec<ApiError> {
         let _writing = sources.files.writing(self.tree).await;
         let (environment, mut failures) = (change.environment.clone(), Vec::new());
         let is_lost = !change.seen.is_empty() && sources.is_lost(self.tree, &environment).await;
@@ -196,6 +196,6 @@ async fn list(mirror: &mut Mirror, sources: &Sources) -> Listed {
     Ok((refs, environments))
 }
 
-fn about(subject: &str, failure: Failure) -> Failure {
-    Failure { message: format!("{subject}: {}", failure.message), ..failure }
+fn about(subject: &str, failure: ApiError) -> ApiError {
+    ApiError { message: format!("{subject}: {}", failure.message), ..failure }
 }

@@ -5,7 +5,7 @@ use crate::publish::{Pusher, Sources, failure, git, invalid};
 use crate::spool::read_part;
 use crate::turns::Turn;
 use saltern_repository::GitRepository;
-use saltern_wire::api::Failure;
+use saltern_wire::api::ApiError;
 use saltern_wire::files::{ObjectId, TreeKind};
 use std::collections::BTreeMap;
 use std::fs::{self, File};
@@ -53,7 +53,7 @@ pub async fn upload_pack(
     reader: &Pusher,
     tree: TreeKind,
     body: impl AsyncRead + Unpin,
-) -> Result<Box<dyn AsyncRead + Send + Unpin>, Failure> {
+) -> Result<Box<dyn AsyncRead + Send + Unpin>, ApiError> {
     let turn = sources.turn_to_read(reader, tree).await?;
     let mut request = read_part(body, REQUEST_BYTES_MAX).await?;
     if request.starts_with(&GZIP_MAGIC) {
@@ -64,7 +64,7 @@ pub async fn upload_pack(
     Ok(Box::new(start(sources, tree, turn, &[], &request).await?))
 }
 
-pub(super) async fn advertise(sources: &Sources, reader: &Pusher, tree: TreeKind) -> Result<Vec<u8>, Failure> {
+pub(super) async fn advertise(sources: &Sources, reader: &Pusher, tree: TreeKind) -> Result<Vec<u8>, ApiError> {
     let (turn, mut refs) = (sources.turn_to_read(reader, tree).await?, Vec::new());
     start(sources, tree, turn, &["--advertise-refs"], &[]).await?.read_to_end(&mut refs).await.map_err(failure)?;
     Ok(refs)
@@ -76,7 +76,7 @@ async fn start(
     turn: Turn,
     options: &[&str],
     request: &[u8],
-) -> Result<Output, Failure> {
+) -> Result<Output, ApiError> {
     let branches = branches(sources, tree, Service::UploadPack).await?;
     let (folder, input) = lay_out(&branches, request).map_err(failure)?;
     let mut command =

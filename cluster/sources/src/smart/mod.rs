@@ -10,7 +10,7 @@ pub use clone::upload_pack;
 pub use push::receive_pack;
 
 use crate::publish::{Pusher, Sources};
-use saltern_wire::api::Failure;
+use saltern_wire::api::ApiError;
 use saltern_wire::environment::SourceKind;
 use saltern_wire::files::{Environment, ObjectId, TreeKind};
 use std::collections::BTreeMap;
@@ -44,7 +44,7 @@ pub async fn advertise(
     pusher: &Pusher,
     tree: TreeKind,
     service: Service,
-) -> Result<Vec<u8>, Failure> {
+) -> Result<Vec<u8>, ApiError> {
     let refs = match service {
         Service::ReceivePack => {
             require_any_right(sources, pusher, tree).await?;
@@ -55,12 +55,12 @@ pub async fn advertise(
     Ok([protocol::line(format!("# service={}\n", service.as_str()).as_bytes()), protocol::FLUSH.into(), refs].concat())
 }
 
-async fn require_any_right(sources: &Sources, pusher: &Pusher, tree: TreeKind) -> Result<(), Failure> {
+async fn require_any_right(sources: &Sources, pusher: &Pusher, tree: TreeKind) -> Result<(), ApiError> {
     if pusher.grant.pushes_to(tree) { Ok(()) } else { sources.permit(pusher, tree, &Environment::base(), false).await }
 }
 
 /// The pushed branches as a majority knows them. One that all masters have lost is left out, so that a push brings it back.
-async fn branches(sources: &Sources, tree: TreeKind, service: Service) -> Result<BTreeMap<String, ObjectId>, Failure> {
+async fn branches(sources: &Sources, tree: TreeKind, service: Service) -> Result<BTreeMap<String, ObjectId>, ApiError> {
     sources.confirm().await?;
     let mut branches = BTreeMap::new();
     for record in sources.truth().tables().environments().into_iter().filter(|record| record.tree == tree) {

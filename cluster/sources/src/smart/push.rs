@@ -7,7 +7,7 @@ use crate::spool::{Room, read_part};
 use saltern_repository::layer::{self, Import};
 use saltern_repository::{ForeignPack, Repository, RepositoryError, read_commit};
 use saltern_wire::api::files::Pushed;
-use saltern_wire::api::{Failure, FailureCode};
+use saltern_wire::api::{ApiError, ApiErrorCode};
 use saltern_wire::environment::{Source, SourceKind};
 use saltern_wire::files::{Environment, ObjectId, TreeKind};
 use std::fs::File;
@@ -23,7 +23,7 @@ pub async fn receive_pack(
     pusher: &Pusher,
     tree: TreeKind,
     mut body: impl AsyncRead + Unpin,
-) -> Result<Vec<u8>, Failure> {
+) -> Result<Vec<u8>, ApiError> {
     require_any_right(sources, pusher, tree).await?;
     let head = read_part(&mut body, COMMANDS_BYTES_MAX).await?;
     let (commands, rest) = Commands::parse(&head).ok_or_else(|| invalid("this is no push of at most 256 refs"))?;
@@ -36,12 +36,12 @@ pub async fn receive_pack(
     Ok(commands.report(&outcomes.into_iter().map(in_words).collect::<Vec<_>>()))
 }
 
-fn in_words(outcome: Result<Pushed, Failure>) -> Result<String, String> {
+fn in_words(outcome: Result<Pushed, ApiError>) -> Result<String, String> {
     match outcome {
         Ok(pushed) => {
             Ok(pushed.warnings.iter().map(|text| format!("warning: {text}\n")).chain([pushed.to_string()]).collect())
         }
-        Err(failure) if failure.code == FailureCode::Unknown => {
+        Err(failure) if failure.code == ApiErrorCode::Unknown => {
             Err("the outcome is unknown: push again, to any master".into())
         }
         Err(failure) => Err(failure.message),
@@ -68,7 +68,7 @@ impl Push<'_> {
         &self,
         commands: &Commands,
         pack: impl AsyncRead + Unpin,
-    ) -> Result<Vec<Result<Pushed, Failure>>, Failure> {
+    ) -> Result<Vec<Result<Pushed, ApiError>>, ApiError> {
         let Self { sources, pusher, tree } = *self;
         let _turn = sources.turn_to_push(pusher).await?;
         let pack = Room::of(sources, tree, Some(&pusher.actor)).await?.spool(pack).await?;
@@ -94,13 +94,13 @@ impl Push<'_> {
         Ok(outcomes)
     }
 
-    async fn store(&self, pack: File, room: &Room<'_>) -> Result<(), Failure> {
+    async fn store(&self, pack: File, room: &Room<'_>) -> Result<(), ApiError> {
         let pack = blocking(move || ForeignPack::measure(pack)).await?;
         room.reserve(pack.stored_bytes_max())?;
         self.sources.with(self.tree, move |repository| git(repository)?.receive(pack)).await
     }
 
-    async fn update(&self, update: &Update, room: &Room<'_>) -> Result<Pushed, Failure> {
+    async fn update(&self, update: &Update, room: &Room<'_>) -> Result<Pushed, ApiError> {
         let Self { sources, pusher, tree } = *self;
         let (branch, environment) = environment_of(&update.reference)?;
         sources.permit(pusher, tree, &environment, false).await?;
@@ -140,7 +140,7 @@ impl Push<'_> {
     }
 
     /// The source that `update` replaces, if the branch stands where the client believes.
-    async fn replaced(&self, branch: &str, environment: &Environment, update: &Update) -> Result<Vec<Source>, Failure> {
+    async fn replaced(&self, branch: &str, environment: &Environment, update: &Update) -> Result<Vec<Source>, ApiError> {
         let Self { sources, tree, .. } = *self;
         sources.confirm().await?;
         let seen = sources.of_kind(tree, environment, SourceKind::Push);
@@ -174,7 +174,7 @@ fn import(repository: &Arc<dyn Repository>, old: Option<ObjectId>, new: ObjectId
     Ok(Imported { layer, subject, notes, stored_bytes, is_fast_forward })
 }
 
-fn environment_of(reference: &str) -> Result<(&str, Environment), Failure> {
+fn environment_of(reference: &str) -> Result<(&str, Environment), ApiError> {
     let is_git_name =
         |name: &&str| !name.contains("..") && !name.ends_with('.') && !name.ends_with(".lock") && *name != "HEAD";
     let branch = reference.strip_prefix("refs/heads/").filter(is_git_name);

@@ -6,7 +6,7 @@ use crate::requests::{Answered, Ask, Requests, Ticket};
 use rand::seq::IndexedRandom;
 use rand::{Rng, RngExt};
 use rand_chacha::ChaCha8Rng;
-use saltern_wire::api::{Failure, FailureCode, JoinGrant, JoinSecret};
+use saltern_wire::api::{ApiError, ApiErrorCode, JoinGrant, JoinSecret};
 use saltern_wire::crypto::Identity;
 use saltern_wire::{MasterId, RequestId};
 use std::collections::VecDeque;
@@ -139,9 +139,9 @@ impl Joining {
 
     /// A master that was removed while it was down has no id to come back for: it joins, as it is told. A token that was not used
     /// ends when a master leaves: then another one is asked for.
-    fn heed(&mut self, failure: &Failure) {
+    fn heed(&mut self, failure: &ApiError) {
         if let Some((_, Errand::Join { token, .. })) = self.errands.front_mut()
-            && failure.code == FailureCode::Denied
+            && failure.code == ApiErrorCode::Denied
         {
             *token = None;
         }
@@ -157,14 +157,14 @@ impl Joining {
     fn hear(&mut self, told: Answered, now: Duration) -> Option<Fresh> {
         if let Answered::Failed(failure) = &told {
             let again = match failure.code {
-                FailureCode::Unknown | FailureCode::NoQuorum | FailureCode::Busy | FailureCode::NotFound => true,
+                ApiErrorCode::Unknown | ApiErrorCode::NoQuorum | ApiErrorCode::Busy | ApiErrorCode::NotFound => true,
                 // A change that would lose the quorum, for one: refused for good. A fresh id is always given in the end.
-                FailureCode::Invalid
-                | FailureCode::Denied
-                | FailureCode::Forbidden
-                | FailureCode::Conflict
-                | FailureCode::Internal
-                | FailureCode::NoMatch => {
+                ApiErrorCode::Invalid
+                | ApiErrorCode::Denied
+                | ApiErrorCode::Forbidden
+                | ApiErrorCode::Conflict
+                | ApiErrorCode::Internal
+                | ApiErrorCode::NoMatch => {
                     matches!(self.errands.front(), Some((_, Errand::Rejoin { .. } | Errand::Join { .. })))
                 }
             };

@@ -28,7 +28,7 @@ use saltern_delivery::sessions::Sessions;
 use saltern_fileserver::Repositories;
 use saltern_members::config::{Config, Layer};
 use saltern_members::founding::{self, FoundingError};
-use saltern_members::node::{Edges, Failure, Node, NodeConfig};
+use saltern_members::node::{Edges, NodeError, Node, NodeConfig};
 use saltern_minion::executor::Work;
 use saltern_minion::modules::{Context, Invocation};
 use saltern_minion::{Agent, AgentHandle, Executor, InProcess};
@@ -342,8 +342,8 @@ impl Master {
         tokio::select! {
             () = serve(requests, Rc::clone(&node)) => Ok(()),
             cause = node.failed() => self.end(match cause {
-                Failure::Corrupt(cause) => Fate::Corrupt(cause),
-                Failure::Removed(cause) => Fate::Removed(cause),
+                NodeError::Corrupt(cause) => Fate::Corrupt(cause),
+                NodeError::Removed(cause) => Fate::Removed(cause),
                 other => Fate::Failed(other.to_string()),
             }).await,
         }

@@ -20,7 +20,7 @@ use crate::real::{Wish, World};
 use anyhow::Context;
 use commits::Commits;
 use entrances::Input;
-use saltern_wire::session::{Answer, Call, Refusal};
+use saltern_wire::session::{Answer, Call, CallError};
 use std::fmt;
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::sync::{Mutex, PoisonError};
@@ -175,7 +175,7 @@ impl Attack<'_> {
     }
 
     /// Makes `call` as the rogue minion `number` and returns its answer.
-    async fn ask_as(&self, number: usize, call: Call) -> anyhow::Result<Result<Answer, Refusal>> {
+    async fn ask_as(&self, number: usize, call: Call) -> anyhow::Result<Result<Answer, CallError>> {
         self.rogues.call_as(number, self.testbed.targets[0], vec![call]).await?.pop().context("a call has an answer")
     }
 
@@ -186,14 +186,14 @@ impl Attack<'_> {
         call: &Call,
         what: &str,
         expected: Verdict,
-        answer: &Result<Answer, Refusal>,
+        answer: &Result<Answer, CallError>,
     ) -> anyhow::Result<()> {
         let entrance = entrances::of_call(call).context("the call is not listed as an entrance")?;
         let verdict = match answer {
             Ok(_) => Verdict::Accepted,
-            Err(Refusal::Invalid(_)) => Verdict::Refused,
-            Err(Refusal::Busy { .. } | Refusal::Unknown | Refusal::NoQuorum) => Verdict::Late,
-            Err(Refusal::NotAccepted) => Verdict::Failed,
+            Err(CallError::Invalid(_)) => Verdict::Refused,
+            Err(CallError::Busy { .. } | CallError::Unknown | CallError::NoQuorum) => Verdict::Late,
+            Err(CallError::NotAccepted) => Verdict::Failed,
         };
         let refusal = answer.as_ref().err().map(ToString::to_string).unwrap_or_default();
         self.note(Attempt { input, entrance, what: what.into(), expected }, verdict, &refusal);

@@ -9,7 +9,7 @@ use futures::future::try_join_all;
 use saltern_lab::fleet::jobs;
 use saltern_wire::limits::PILLAR_BYTES_MAX;
 use saltern_wire::pillar::{PillarPart, PillarRequest};
-use saltern_wire::session::{Answer, Call, Refusal};
+use saltern_wire::session::{Answer, Call, CallError};
 use saltern_wire::target::TargetKind;
 use saltern_wire::{Map, Value};
 
@@ -61,7 +61,7 @@ async fn ask_as_minion(attack: &Attack<'_>, number: usize) -> anyhow::Result<()>
     let call = Call::Pillar(PillarRequest::default());
     for _ in 0..ASKS_MAX {
         let answer = attack.ask_as(number, call.clone()).await?;
-        if answer == Ok(Answer::Pillar(PillarPart::PENDING)) || matches!(answer, Err(Refusal::Busy { .. })) {
+        if answer == Ok(Answer::Pillar(PillarPart::PENDING)) || matches!(answer, Err(CallError::Busy { .. })) {
             continue;
         }
         if let Ok(Answer::Pillar(part)) = &answer {

@@ -7,7 +7,7 @@ use rand::seq::IndexedRandom;
 use rand_chacha::ChaCha8Rng;
 use saltern_client::ClientError;
 use saltern_history::{JobAsked, JobSeen, Op, digest};
-use saltern_wire::api::{FailureCode, JobView, Submit, Submitted};
+use saltern_wire::api::{ApiErrorCode, JobView, Submit, Submitted};
 use saltern_wire::job::Progress;
 use saltern_wire::target::{Target, TargetKind};
 use saltern_wire::{JobId, Map, Value};
@@ -114,7 +114,7 @@ pub(super) async fn read(load: &Load, process: &str, jid: JobId, rng: &mut ChaCh
             done
         }
         // A master that answers that there is no such job has answered.
-        Ok(Err(ClientError::Refused { failure })) if failure.code == FailureCode::NotFound => {
+        Ok(Err(ClientError::Refused { failure })) if failure.code == ApiErrorCode::NotFound => {
             site.record(process, op(None), Outcome::Done(0), begun);
             false
         }

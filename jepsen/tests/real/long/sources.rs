@@ -6,7 +6,7 @@ use saltern_jepsen::real::said;
 use saltern_lab::fleet::binaries::Binaries;
 use std::process::Command;
 
-const OPS: &str = concat!(env!("CARGO_MANIFEST_DIR"), "/../ops");
+const REPOSITORY: &str = concat!(env!("CARGO_MANIFEST_DIR"), "/..");
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn twenty_thousand_files_and_one_of_a_gigabyte_are_pushed() -> anyhow::Result<()> {
@@ -19,11 +19,11 @@ mod machine {
     #[test]
     fn under_the_shipped_unit_folders_ssh_and_pushes_work_or_name_their_remedy() -> anyhow::Result<()> {
         let Binaries { master, minion, cli, .. } = Binaries::find()?;
-        let mut machine = Command::new(format!("{OPS}/salt/machine"));
+        let mut machine = Command::new(format!("{REPOSITORY}/jepsen/salt/machine"));
         machine.args(["-pgit", "-pacl", "-popenssh-server", "-x."]);
         machine
             .args([format!("-m{}:/opt/saltern-master", master.display()), format!("-m{}:/opt/saltern", cli.display())]);
-        machine.args([format!("-m{OPS}/systemd:/opt/units"), format!("-m{HERE}:/opt/story")]);
+        machine.args([format!("-m{REPOSITORY}/ops/deploy/systemd:/opt/units"), format!("-m{HERE}:/opt/story")]);
         machine.args(["-pgpg", "-pgpg-agent", &format!("-m{}:/opt/saltern-minion", minion.display())]);
         // A RocksDB that was not compiled in lies in a home folder, which the unit hides.
         let linked = String::from_utf8(Command::new("ldd").arg(&master).output()?.stdout)?;

@@ -6,7 +6,7 @@
 use super::{Host, cannot, read};
 use crate::paths::{LastLink, Resolver};
 use crate::process::{self, Program};
-use crate::{ArgumentError, Failure};
+use crate::{ArgumentError, FunctionError};
 use std::fs::File;
 use std::path::{Path, PathBuf};
 use tempfile::TempPath;
@@ -68,7 +68,7 @@ impl Fetched {
     }
 
     /// Opens it for reading.
-    pub fn open(&self) -> Result<File, Failure> {
+    pub fn open(&self) -> Result<File, FunctionError> {
         let file = if self.is_local {
             Resolver::machine().locate(&self.path, LastLink::Follow).and_then(|place| read::open_regular(&place))
         } else {
@@ -78,35 +78,35 @@ impl Fetched {
     }
 
     /// All of it.
-    pub fn bytes(&self) -> Result<Vec<u8>, Failure> {
+    pub fn bytes(&self) -> Result<Vec<u8>, FunctionError> {
         read::whole(self.open()?).map_err(cannot("read", &self.path))
     }
 }
 
 impl Host {
     /// The content of a source that has to be there.
-    pub fn fetch(&self, url: &str, saltenv: &str) -> Result<Fetched, Failure> {
+    pub fn fetch(&self, url: &str, saltenv: &str) -> Result<Fetched, FunctionError> {
         self.fetch_with(url, saltenv, true)
     }
 
     /// The same; without `verify_ssl` any certificate is accepted.
-    pub fn fetch_with(&self, url: &str, saltenv: &str, verify_ssl: bool) -> Result<Fetched, Failure> {
+    pub fn fetch_with(&self, url: &str, saltenv: &str, verify_ssl: bool) -> Result<Fetched, FunctionError> {
         let source = Source::parse(url, saltenv)?;
         let path = match source {
             Source::Tree { saltenv, path } => {
-                let missing = || Failure::Failed(format!("Source file {url} not found in saltenv '{saltenv}'"));
+                let missing = || FunctionError::Failed(format!("Source file {url} not found in saltenv '{saltenv}'"));
                 self.tree.file(saltenv, path)?.ok_or_else(missing)?
             }
             Source::Local(path) if self.metadata(path)?.is_some_and(|found| found.is_file()) => {
                 self.followed(Path::new(path))
             }
-            Source::Local(path) => return Err(Failure::Failed(format!("Local file source {path} does not exist"))),
+            Source::Local(path) => return Err(FunctionError::Failed(format!("Local file source {path} does not exist"))),
             Source::Remote => return self.download(url, verify_ssl).map_err(cannot("download", without_password(url))),
         };
         Ok(Fetched { path, is_local: matches!(source, Source::Local(_)), _download: None })
     }
 
-    fn download(&self, url: &str, verify_ssl: bool) -> Result<Fetched, Failure> {
+    fn download(&self, url: &str, verify_ssl: bool) -> Result<Fetched, FunctionError> {
         let file =
             tempfile::NamedTempFile::with_prefix("saltern-").map_err(cannot("write to", std::env::temp_dir()))?;
         let quoted = url.replace('\\', "%5C").replace('"', "%22").replace(' ', "%20");

@@ -20,7 +20,7 @@ pub use tree::{NoTree, Template, Tree, TreeEntry};
 pub use write::{CACHE_FOLDER, Permissions};
 
 use crate::process::{self, Program, Ran};
-use crate::{Context, Failure};
+use crate::{Context, FunctionError};
 use saltern_wire::Value;
 use std::any::Any;
 use std::cell::{OnceCell, RefCell};
@@ -83,12 +83,12 @@ impl Host {
     }
 
     /// Runs a program that changes nothing. An exit code other than 0 is no error: see [`Ran::checked`].
-    pub fn query(&self, program: &Program) -> Result<Ran, Failure> {
+    pub fn query(&self, program: &Program) -> Result<Ran, FunctionError> {
         self.wait(process::run(&self.context, &self.with_login(program.clone())))
     }
 
     /// Waits, unless the run is stopped.
-    pub fn sleep(&self, length: Duration) -> Result<(), Failure> {
+    pub fn sleep(&self, length: Duration) -> Result<(), FunctionError> {
         self.wait(async {
             tokio::time::sleep(length).await;
             Ok(())
@@ -96,7 +96,7 @@ impl Host {
     }
 
     /// The `T` that `read` found out about the host. It is read again after anything has been changed.
-    pub fn cached<T: 'static>(&self, read: impl FnOnce() -> Result<T, Failure>) -> Result<Rc<T>, Failure> {
+    pub fn cached<T: 'static>(&self, read: impl FnOnce() -> Result<T, FunctionError>) -> Result<Rc<T>, FunctionError> {
         self.cached.get().map_or_else(|| Ok(self.cached.put(read()?)), Ok)
     }
 
@@ -127,7 +127,7 @@ impl Host {
     }
 
     /// Drives `work` on a runtime of this handle: the caller's own may be gone when its job is killed.
-    pub fn wait<T>(&self, work: impl Future<Output = Result<T, Failure>>) -> Result<T, Failure> {
+    pub fn wait<T>(&self, work: impl Future<Output = Result<T, FunctionError>>) -> Result<T, FunctionError> {
         let runtime = self.runtime.get_or_init(|| Builder::new_current_thread().enable_all().build());
         let runtime = runtime.as_ref().map_err(cannot("wait for", "a program"))?;
         runtime.block_on(self.stopped.run_until_cancelled(work)).ok_or_else(stopped)?
@@ -147,12 +147,12 @@ impl HostMut {
     }
 
     /// Runs a program. An exit code other than 0 is no error: see [`Ran::checked`].
-    pub fn run(&self, program: &Program) -> Result<Ran, Failure> {
+    pub fn run(&self, program: &Program) -> Result<Ran, FunctionError> {
         self.change(|| self.query(program))
     }
 
     /// Does `work` unless the run is stopped, and forgets what was [cached](Host::cached).
-    pub fn change<T>(&self, work: impl FnOnce() -> Result<T, Failure>) -> Result<T, Failure> {
+    pub fn change<T>(&self, work: impl FnOnce() -> Result<T, FunctionError>) -> Result<T, FunctionError> {
         if self.is_stopped() {
             return Err(stopped());
         }
@@ -170,6 +170,6 @@ impl std::ops::Deref for HostMut {
     }
 }
 
-fn stopped() -> Failure {
-    Failure::Failed("The run was stopped".into())
+fn stopped() -> FunctionError {
+    FunctionError::Failed("The run was stopped".into())
 }

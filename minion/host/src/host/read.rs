@@ -1,8 +1,8 @@
 //! Reading the host's files. A file that is not there is `None`; one that cannot be read is a failure, never an empty file.
 
 use super::Host;
-use crate::Failure;
-use crate::paths::{LastLink, Place, Refusal, Resolver, present};
+use crate::FunctionError;
+use crate::paths::{LastLink, Place, UnsafePathError, Resolver, present};
 use crate::process::PATH;
 use rustix::fs::OFlags;
 use saltern_wire::target::Glob;
@@ -16,8 +16,8 @@ use std::path::{Path, PathBuf};
 const WHOLE_BYTES_MAX: u64 = 256 << 20;
 
 /// Turns an error into `Cannot VERB PATH: error`.
-pub fn cannot<E: Display>(verb: &str, path: impl AsRef<Path>) -> impl Fn(E) -> Failure {
-    move |error| Failure::Failed(format!("Cannot {verb} {}: {error}", path.as_ref().display()))
+pub fn cannot<E: Display>(verb: &str, path: impl AsRef<Path>) -> impl Fn(E) -> FunctionError {
+    move |error| FunctionError::Failed(format!("Cannot {verb} {}: {error}", path.as_ref().display()))
 }
 
 impl Host {
@@ -48,7 +48,7 @@ impl Host {
     }
 
     /// Returns `path` without links, `.` and `..`, as far as it exists. Fails on a link that the rule refuses.
-    pub fn follow(&self, path: impl AsRef<Path>) -> Result<PathBuf, Failure> {
+    pub fn follow(&self, path: impl AsRef<Path>) -> Result<PathBuf, FunctionError> {
         self.resolver().follow(path.as_ref()).map_err(cannot("follow", path))
     }
 
@@ -58,13 +58,13 @@ impl Host {
     }
 
     /// What is at `path`, behind links.
-    pub fn metadata(&self, path: impl AsRef<Path>) -> Result<Option<Metadata>, Failure> {
+    pub fn metadata(&self, path: impl AsRef<Path>) -> Result<Option<Metadata>, FunctionError> {
         let found = self.inspect(path.as_ref(), LastLink::Follow).map_err(cannot("look at", &path))?;
         Ok(found.filter(|found| found.is_dir() || !names_directory(path.as_ref())))
     }
 
     /// What is at `path`, which may be a link.
-    pub fn symlink_metadata(&self, path: impl AsRef<Path>) -> Result<Option<Metadata>, Failure> {
+    pub fn symlink_metadata(&self, path: impl AsRef<Path>) -> Result<Option<Metadata>, FunctionError> {
         self.inspect(path.as_ref(), LastLink::Keep).map_err(cannot("look at", path))
     }
 
@@ -72,7 +72,7 @@ impl Host {
     ///
     /// A link at the end is followed whichever user controls it. This reveals only the type, and tests for a user's
     /// `venv/bin/python` need it. Whatever then reads or changes the file applies the rule in full.
-    pub fn file_type(&self, path: impl AsRef<Path>) -> Result<Option<FileType>, Failure> {
+    pub fn file_type(&self, path: impl AsRef<Path>) -> Result<Option<FileType>, FunctionError> {
         let found = match self.symlink_metadata(&path)? {
             Some(link) if link.is_symlink() => self.symlink_metadata(self.resolve(&path))?,
             other => other,
@@ -92,9 +92,9 @@ impl Host {
     }
 
     /// Fails if a link before the last name of `path` is refused, which `is_file`, `is_folder` and `link` answer with "no".
-    pub fn check_parents(&self, path: impl AsRef<Path>) -> Result<(), Failure> {
+    pub fn check_parents(&self, path: impl AsRef<Path>) -> Result<(), FunctionError> {
         match self.resolver().handle(path.as_ref(), LastLink::Keep) {
-            Err(error) if Refusal::caused(&error) => Err(cannot("look at", path)(error)),
+            Err(error) if UnsafePathError::caused(&error) => Err(cannot("look at", path)(error)),
             Ok(_) | Err(_) => Ok(()),
         }
     }
@@ -105,29 +105,29 @@ impl Host {
     }
 
     /// Opens a regular file for reading. A pipe or a device, which might never end, is refused.
-    pub fn open(&self, path: impl AsRef<Path>) -> Result<Option<File>, Failure> {
+    pub fn open(&self, path: impl AsRef<Path>) -> Result<Option<File>, FunctionError> {
         let place = self.resolver().locate(path.as_ref(), LastLink::Follow);
         let file = present(place.and_then(|place| open_regular(&place))).map_err(cannot("read", &path))?;
         Ok(file.filter(|_| !names_directory(path.as_ref())))
     }
 
     /// The same for a file that has to be there.
-    pub fn open_existing(&self, path: impl AsRef<Path>) -> Result<File, Failure> {
+    pub fn open_existing(&self, path: impl AsRef<Path>) -> Result<File, FunctionError> {
         self.open(&path)?.ok_or("there is no such file").map_err(cannot("read", path))
     }
 
     /// The content of a file.
-    pub fn read(&self, path: impl AsRef<Path>) -> Result<Option<Vec<u8>>, Failure> {
+    pub fn read(&self, path: impl AsRef<Path>) -> Result<Option<Vec<u8>>, FunctionError> {
         self.open(&path)?.map(whole).transpose().map_err(cannot("read", path))
     }
 
     /// The content of a file as text. Bytes that are no UTF-8 become replacement characters: do not write it back.
-    pub fn read_text(&self, path: impl AsRef<Path>) -> Result<Option<String>, Failure> {
+    pub fn read_text(&self, path: impl AsRef<Path>) -> Result<Option<String>, FunctionError> {
         Ok(self.read(path)?.map(|bytes| String::from_utf8_lossy(&bytes).into_owned()))
     }
 
     /// The paths of what is in a folder, sorted; none if it is not there.
-    pub fn children(&self, folder: impl AsRef<Path>) -> Result<Vec<PathBuf>, Failure> {
+    pub fn children(&self, folder: impl AsRef<Path>) -> Result<Vec<PathBuf>, FunctionError> {
         let folder = folder.as_ref();
         let names = self.resolver().locate(folder, LastLink::Follow).and_then(|place| place.list());
         let names = present(names).map_err(cannot("list", folder))?.unwrap_or_default();
@@ -137,7 +137,7 @@ impl Host {
     }
 
     /// Everything down to `depth` levels below a folder, each folder before its content. Links in it are not followed.
-    pub fn walk(&self, folder: impl AsRef<Path>, depth: usize) -> Result<Vec<(PathBuf, Metadata)>, Failure> {
+    pub fn walk(&self, folder: impl AsRef<Path>, depth: usize) -> Result<Vec<(PathBuf, Metadata)>, FunctionError> {
         let mut found = Vec::new();
         let mut open = vec![(folder.as_ref().to_owned(), depth)];
         while let Some((folder, depth)) = open.pop() {
@@ -153,7 +153,7 @@ impl Host {
     }
 
     /// The existing paths that a pattern of the shell matches, sorted.
-    pub fn glob(&self, pattern: &str) -> Result<Vec<PathBuf>, Failure> {
+    pub fn glob(&self, pattern: &str) -> Result<Vec<PathBuf>, FunctionError> {
         let mut paths = Vec::from_iter((!pattern.is_empty()).then(|| PathBuf::from("/")));
         for part in pattern.split('/').filter(|part| !part.is_empty()) {
             if !part.contains(['*', '?', '[']) {
@@ -170,7 +170,7 @@ impl Host {
         for path in paths {
             match self.resolver().handle(&path, LastLink::Keep) {
                 Ok(_) => existing.push(path),
-                Err(error) if Refusal::caused(&error) => return Err(cannot("look at", path)(error)),
+                Err(error) if UnsafePathError::caused(&error) => return Err(cannot("look at", path)(error)),
                 Err(_) => {}
             }
         }

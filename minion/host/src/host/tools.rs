@@ -4,7 +4,7 @@
 //! packages, services and users of the machine that it runs on.
 
 use super::{Host, HostMut, cannot};
-use crate::Failure;
+use crate::FunctionError;
 use crate::process::Program;
 use std::path::Path;
 
@@ -26,12 +26,12 @@ impl Host {
     }
 
     /// What a program prints that changes nothing and has to succeed.
-    pub fn output(&self, program: &Program) -> Result<String, Failure> {
+    pub fn output(&self, program: &Program) -> Result<String, FunctionError> {
         self.query(program)?.checked()
     }
 
     /// The text of a configuration file, empty if it is not there. It may be written back: what is no UTF-8 is refused.
-    pub fn read_config(&self, path: impl AsRef<Path>) -> Result<String, Failure> {
+    pub fn read_config(&self, path: impl AsRef<Path>) -> Result<String, FunctionError> {
         String::from_utf8(self.read(&path)?.unwrap_or_default()).map_err(cannot("read", path))
     }
 
@@ -42,7 +42,7 @@ impl Host {
 
 impl HostMut {
     /// Runs a program that has to succeed.
-    pub fn execute(&self, program: &Program) -> Result<(), Failure> {
+    pub fn execute(&self, program: &Program) -> Result<(), FunctionError> {
         self.run(program)?.checked().map(drop)
     }
 }

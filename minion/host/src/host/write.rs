@@ -7,7 +7,7 @@
 //! written in place.
 
 use super::{HostMut, cannot};
-use crate::Failure;
+use crate::FunctionError;
 use crate::paths::{LastLink, Place, TemporaryName, present};
 use rustix::fs::{AtFlags, Gid, Mode, OFlags, Uid, XattrFlags};
 use std::fs::{self, File};
@@ -85,13 +85,13 @@ impl Permissions {
 
 impl HostMut {
     /// Replaces the content of the file that `path` leads to. It keeps its owner and mode; a new one gets `mode_if_new`.
-    pub fn write(&self, path: impl AsRef<Path>, content: impl AsRef<[u8]>, mode_if_new: u32) -> Result<(), Failure> {
+    pub fn write(&self, path: impl AsRef<Path>, content: impl AsRef<[u8]>, mode_if_new: u32) -> Result<(), FunctionError> {
         let mode = self.metadata(&path)?.is_none().then_some(mode_if_new);
         self.replace(&self.follow(path)?, &mut content.as_ref(), Permissions { mode, ..Permissions::default() })
     }
 
     /// Removes a file, a link, or a folder with all that is in it, if it is there.
-    pub fn remove(&self, path: impl AsRef<Path>) -> Result<(), Failure> {
+    pub fn remove(&self, path: impl AsRef<Path>) -> Result<(), FunctionError> {
         // With a slash at its end, a link to a folder would count as the folder.
         let path: PathBuf = path.as_ref().components().collect();
         match self.symlink_metadata(&path)? {
@@ -104,12 +104,12 @@ impl HostMut {
     }
 
     /// Makes a folder and those above it.
-    pub fn create_folders(&self, path: impl AsRef<Path>) -> Result<(), Failure> {
+    pub fn create_folders(&self, path: impl AsRef<Path>) -> Result<(), FunctionError> {
         self.create_folders_with(path.as_ref(), Permissions::default())
     }
 
     /// The same, with `permissions` for each folder that is made.
-    pub fn create_folders_with(&self, path: &Path, permissions: Permissions) -> Result<(), Failure> {
+    pub fn create_folders_with(&self, path: &Path, permissions: Permissions) -> Result<(), FunctionError> {
         // `is_folder` would take a refused link for the directory.
         self.follow(path)?;
 
@@ -126,7 +126,7 @@ impl HostMut {
     }
 
     /// Puts a file with `content` at `path`, also in the place of a link. What `permissions` leave open stays as it was.
-    pub fn replace(&self, path: &Path, content: &mut dyn Read, permissions: Permissions) -> Result<(), Failure> {
+    pub fn replace(&self, path: &Path, content: &mut dyn Read, permissions: Permissions) -> Result<(), FunctionError> {
         let old = self.symlink_metadata(path)?.filter(|old| !old.is_symlink());
         if old.as_ref().is_some_and(|old| !old.is_file()) {
             return Err(cannot("write", path)("it is no regular file"));
@@ -161,7 +161,7 @@ impl HostMut {
     }
 
     /// Puts a symbolic link at `path`, in one step also where a file or another link is.
-    pub fn symlink(&self, path: &Path, target: &Path) -> Result<(), Failure> {
+    pub fn symlink(&self, path: &Path, target: &Path) -> Result<(), FunctionError> {
         self.at("make the link", path, |place| {
             let successor = successor(place)?;
             successor.place.create_symlink(target)?;
@@ -170,22 +170,22 @@ impl HostMut {
     }
 
     /// Sets owner and mode of what is at `path`. A link gets the owner itself, and has no mode.
-    pub fn set_permissions(&self, path: &Path, permissions: Permissions) -> Result<(), Failure> {
+    pub fn set_permissions(&self, path: &Path, permissions: Permissions) -> Result<(), FunctionError> {
         self.at("set owner and mode of", path, |place| permissions.apply(&place.handle()?))
     }
 
     /// The same for a path that a walk through `folder` found.
-    pub fn set_permissions_below(&self, folder: &Path, path: &Path, permissions: Permissions) -> Result<(), Failure> {
+    pub fn set_permissions_below(&self, folder: &Path, path: &Path, permissions: Permissions) -> Result<(), FunctionError> {
         self.below("set owner and mode of", folder, path, |place| permissions.apply(&place.handle()?))
     }
 
     /// Removes what a walk through `folder` found.
-    pub fn remove_below(&self, folder: &Path, path: &Path) -> Result<(), Failure> {
+    pub fn remove_below(&self, folder: &Path, path: &Path) -> Result<(), FunctionError> {
         self.below("remove", folder, path, Place::remove_all)
     }
 
     /// Makes a folder within [`CACHE_FOLDER`] that only the minion can enter.
-    pub fn create_cache_folder(&self, folder: &Path) -> Result<(), Failure> {
+    pub fn create_cache_folder(&self, folder: &Path) -> Result<(), FunctionError> {
         self.create_folders(CACHE_FOLDER)?;
         self.create_folders_with(folder, Permissions::mode(0o700))
     }
@@ -198,7 +198,7 @@ impl HostMut {
         folder: &Path,
         path: &Path,
         work: impl FnOnce(&Place<'a>) -> io::Result<()>,
-    ) -> Result<(), Failure> {
+    ) -> Result<(), FunctionError> {
         let reach = || {
             let way = path.strip_prefix(folder).map_err(io::Error::other)?;
             let last = if path == folder { LastLink::Keep } else { LastLink::Follow };
@@ -220,7 +220,7 @@ impl HostMut {
         verb: &str,
         path: &Path,
         work: impl FnOnce(&Place<'a>) -> io::Result<T>,
-    ) -> Result<T, Failure> {
+    ) -> Result<T, FunctionError> {
         self.change(|| {
             let place = self.resolver().locate(path, LastLink::Keep);
             place.and_then(|place| work(&place)).map_err(cannot(verb, path))

@@ -46,7 +46,7 @@ pub enum LastLink {
 
 /// Resolves paths below one root directory. Relative paths start there too, and neither links nor `..` lead above it.
 ///
-/// Every method fails with a [`Refusal`] inside its [`io::Error`] if a link breaks the rule of this module.
+/// Every method fails with an [`UnsafePathError`] inside its [`io::Error`] if a link breaks the rule of this module.
 #[derive(Debug, Clone, Copy)]
 pub struct Resolver<'a> {
     root: &'a Path,
@@ -56,7 +56,7 @@ pub struct Resolver<'a> {
 /// The error for a path that another user could abuse. The message says which part of the path, and what to do.
 #[derive(Debug, thiserror::Error)]
 #[error("{0}")]
-pub struct Refusal(String);
+pub struct UnsafePathError(String);
 
 /// A path that was resolved for a program, with what decides how the program may be given it.
 pub(crate) struct Examined<'a> {
@@ -66,7 +66,7 @@ pub(crate) struct Examined<'a> {
     pub(crate) can_be_redirected: bool,
 }
 
-impl Refusal {
+impl UnsafePathError {
     /// Returns whether `error` is a refusal rather than an error of the system.
     pub fn caused(error: &io::Error) -> bool {
         error.get_ref().is_some_and(|cause| cause.is::<Self>())
@@ -157,7 +157,7 @@ impl<'a> Resolver<'a> {
         Ok(Examined { place: present(walk.into_place())?, can_be_redirected })
     }
 
-    /// Fails with a [`Refusal`] that ends in `remedy` if another user can change, replace or create what is at `path`.
+    /// Fails with an [`UnsafePathError`] that ends in `remedy` if another user can change, replace or create what is at `path`.
     ///
     /// A sticky directory such as `/tmp` passes, because other users cannot touch the files that the minion creates in it.
     /// A minion that is not root only applies the rule for links: its directories are often shared with a group on purpose.
@@ -165,7 +165,7 @@ impl<'a> Resolver<'a> {
         let walk = Walk::along(self, path, LastLink::Follow)?;
         match walk.exposure().filter(|_| rustix::process::geteuid().is_root()) {
             None => Ok(()),
-            Some(exposure) => Err(Refusal::error(format!("{exposure}. {remedy}"))),
+            Some(exposure) => Err(UnsafePathError::error(format!("{exposure}. {remedy}"))),
         }
     }
 

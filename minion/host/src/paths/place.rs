@@ -1,6 +1,6 @@
 //! A name in an open directory, and the operations on it. None of them follows a symbolic link.
 
-use super::{HANDLE, Refusal, Resolver, is_writable_by_others};
+use super::{HANDLE, UnsafePathError, Resolver, is_writable_by_others};
 use rustix::fs::{AtFlags, Dir, Mode, OFlags, Timestamps, openat, unlinkat};
 use rustix::io::Errno;
 use std::ffi::{OsStr, OsString};
@@ -70,7 +70,7 @@ impl<'a> Place<'a> {
 
     /// Opens the file at this place without blocking. With `O_CREAT`, a new file is readable by the minion only.
     ///
-    /// Fails on a symbolic link, and with a [`Refusal`] on a hard link that another user could have made. `flags` must not
+    /// Fails on a symbolic link, and with an [`UnsafePathError`] on a hard link that another user could have made. `flags` must not
     /// contain `O_TRUNC`, which would take effect before that check.
     pub fn open(&self, flags: OFlags) -> io::Result<File> {
         let flags = flags | OFlags::NOFOLLOW | OFlags::NONBLOCK | OFlags::NOCTTY | OFlags::CLOEXEC;
@@ -185,7 +185,7 @@ impl<'a> Place<'a> {
         if named.nlink() == 1 && (named.dev(), named.ino()) == (opened.dev(), opened.ino()) {
             return Ok(());
         }
-        Err(Refusal::error(format!(
+        Err(UnsafePathError::error(format!(
             "{:?} is a hard link to a file of {}, in a directory that another user can write. \
              Remove the link, or set the sysctl fs.protected_hardlinks to 1",
             self.path,

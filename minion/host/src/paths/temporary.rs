@@ -58,7 +58,7 @@ impl TemporaryFile {
     /// Creates an empty file in `directory`, a path of this machine, and returns it with a descriptor for writing.
     ///
     /// `reader` is the user of the program, and `owner` the user to whom the caller will give the file. `None` is the minion's user.
-    /// Fails with a [`Refusal`](super::Refusal) if the minion is root and any other user can write to the directory
+    /// Fails with an [`UnsafePathError`](super::Refusal) if the minion is root and any other user can write to the directory
     /// or to one above it.
     pub fn create(directory: &Path, suffix: &str, reader: Option<u32>, owner: Option<u32>) -> io::Result<(Self, File)> {
         let for_reader = Resolver::machine().trusting(reader);

@@ -1,6 +1,6 @@
 //! Follows a path one name at a time through descriptors, and applies the rule for links.
 
-use super::{HANDLE, LastLink, Place, Refusal, Resolver, is_sticky_directory, is_writable_by_others};
+use super::{HANDLE, LastLink, Place, UnsafePathError, Resolver, is_sticky_directory, is_writable_by_others};
 use rustix::fs::{FsWord, Mode, OFlags, PROC_SUPER_MAGIC, openat};
 use rustix::io::Errno;
 use std::ffi::{OsStr, OsString};
@@ -222,7 +222,7 @@ impl<'a> Walk<'a> {
     /// `/proc/PID/cwd` can lead into that user's mount namespace, where any file of root's may be mounted in the user's directory.
     fn refuse_proc_behind_user_link(&self, link: &Step) -> io::Result<()> {
         match &self.first_user_link {
-            Some(first) if self.is_on(PROC_SUPER_MAGIC) => Err(Refusal::error(format!(
+            Some(first) if self.is_on(PROC_SUPER_MAGIC) => Err(UnsafePathError::error(format!(
                 "{first:?} is a symbolic link that another user controls, and it leads through the kernel's link {:?}. \
                  Remove the link, or use the path of its target",
                 self.path().join(&link.name),
@@ -251,7 +251,7 @@ impl<'a> Walk<'a> {
         let target_owner = self.current().metadata.uid();
         for (controller, relation) in [(link.owner, "that belongs to"), (link.directory_owner, "in a directory of")] {
             if let Some(uid) = controller.filter(|uid| *uid != target_owner) {
-                return Err(Refusal::error(format!(
+                return Err(UnsafePathError::error(format!(
                     "{:?} is a symbolic link to {:?} {relation} {}, who does not own the target. \
                      Remove the link, or use the path of its target",
                     link.path,

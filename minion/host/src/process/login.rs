@@ -10,7 +10,7 @@
 
 use super::Program;
 use super::paths::CheckedPaths;
-use crate::{ArgumentError, Failure};
+use crate::{ArgumentError, FunctionError};
 use saltern_wire::config::list_items;
 use std::os::fd::AsRawFd;
 use std::path::{Path, PathBuf};
@@ -48,14 +48,14 @@ struct User {
 
 impl Login {
     /// Reads `runas`, `group`, `cwd`, `umask`, `env` and `clean_env`.
-    pub(super) async fn read(program: &Program) -> Result<Self, Failure> {
+    pub(super) async fn read(program: &Program) -> Result<Self, FunctionError> {
         let (runas, group) = (&program.runas, &program.group);
         let own = rustix::process::geteuid();
         let uid = own.as_raw().to_string();
         let user = match (User::find(runas.as_ref().unwrap_or(&uid)).await, &runas) {
             (Some(user), _) => user,
             (None, Some(name)) => {
-                return Err(Failure::Failed(format!(
+                return Err(FunctionError::Failed(format!(
                     "User '{name}' is not available: name one that `getent passwd` knows"
                 )));
             }

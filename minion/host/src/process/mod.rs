@@ -13,7 +13,7 @@ pub use paths::{Access, PathUse};
 pub use program::{Program, Ran};
 
 use crate::remains::{self, JOB_VARIABLE};
-use crate::{Context, Failure};
+use crate::{Context, FunctionError};
 use login::Login;
 use output::Output;
 use paths::CheckedPaths;
@@ -29,14 +29,14 @@ use tokio::process::{ChildStdin, Command};
 const GRACE: Duration = Duration::from_secs(2);
 
 /// Runs `program` to its end.
-pub async fn run(context: &Context, program: &Program) -> Result<Ran, Failure> {
+pub async fn run(context: &Context, program: &Program) -> Result<Ran, FunctionError> {
     let (login, mark) = (Login::read(program).await?, mark(context));
     let checked = CheckedPaths::of(program, &login)?;
     let mut command = command(program, &login, &checked, &mark);
     let (reader, stdout) = open_pipe(&login)?;
     let mut readers = vec![reader];
     let stderr = if program.merges_output {
-        stdout.try_clone().map_err(|error| Failure::Failed(format!("no pipe for the command: {error}")))?
+        stdout.try_clone().map_err(|error| FunctionError::Failed(format!("no pipe for the command: {error}")))?
     } else {
         let (reader, stderr) = open_pipe(&login)?;
         readers.push(reader);
@@ -47,7 +47,7 @@ pub async fn run(context: &Context, program: &Program) -> Result<Ran, Failure> {
 }
 
 /// Starts `program` without its output, and returns its pid. It must have no pinned arguments, which end with this call.
-pub async fn start(context: &Context, program: &Program) -> Result<Option<u32>, Failure> {
+pub async fn start(context: &Context, program: &Program) -> Result<Option<u32>, FunctionError> {
     let login = Login::read(program).await?;
     let checked = CheckedPaths::of(program, &login)?;
     let mut command = command(program, &login, &checked, &mark(context));
@@ -92,7 +92,7 @@ async fn execute(
     mark: &str,
     mut command: Command,
     readers: Vec<pipe::Receiver>,
-) -> Result<Ran, Failure> {
+) -> Result<Ran, FunctionError> {
     let mut child = command.spawn().map_err(|error| program.failed_to_start(&error))?;
     // The writing ends of the pipes live in the command: while one is open here, no reader sees the end.
     drop(command);
@@ -131,7 +131,7 @@ async fn execute(
             },
         }
     };
-    let status = status.map_err(|error| Failure::Failed(format!("waiting for pid {pid} failed: {error}")))?;
+    let status = status.map_err(|error| FunctionError::Failed(format!("waiting for pid {pid} failed: {error}")))?;
     group.0 = None;
     let timed_out =
         timed_out.map(|limit| format!("Timed out after {} seconds. {}", limit.as_secs_f64(), remains::end_own(mark)));
@@ -165,8 +165,8 @@ async fn write(stdin: Option<ChildStdin>, text: Option<&str>) {
 }
 
 /// A pipe: its reading end for us, its writing end for the command.
-fn open_pipe(login: &Login) -> Result<(pipe::Receiver, std::io::PipeWriter), Failure> {
-    let failed = |error: std::io::Error| Failure::Failed(format!("no pipe for the command: {error}"));
+fn open_pipe(login: &Login) -> Result<(pipe::Receiver, std::io::PipeWriter), FunctionError> {
+    let failed = |error: std::io::Error| FunctionError::Failed(format!("no pipe for the command: {error}"));
     let (reader, writer) = std::io::pipe().map_err(failed)?;
     // Only its owner can open it anew, as `>/dev/stderr` does. A minion that may not give it away cannot change the user either.
     let _ = std::os::unix::fs::fchown(&writer, login.uid, None);

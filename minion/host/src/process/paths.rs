@@ -6,7 +6,7 @@
 
 use super::login::{Login, PATH};
 use super::{Program, Ran};
-use crate::Failure;
+use crate::FunctionError;
 use crate::paths::{LastLink, Place, Resolver, pinned_path, present};
 use rustix::fs::OFlags;
 use std::fs::{File, Permissions};
@@ -60,11 +60,11 @@ struct Pin {
 
 impl CheckedPaths {
     /// Checks the executable, the working directory and the declared paths of `program`.
-    pub(super) fn of(program: &Program, login: &Login) -> Result<Self, Failure> {
+    pub(super) fn of(program: &Program, login: &Login) -> Result<Self, FunctionError> {
         let mut checked = Self { words: program.words.clone(), directory: None, pins: Vec::new() };
         let other_user = login.uid.filter(|uid| *uid != rustix::process::geteuid().as_raw());
         let refused = |path: &Path, error: io::Error| {
-            Failure::Failed(format!("Cannot run {} with {}: {error}", program.name(), path.display()))
+            FunctionError::Failed(format!("Cannot run {} with {}: {error}", program.name(), path.display()))
         };
 
         if program.cwd.is_some() {
@@ -86,7 +86,7 @@ impl CheckedPaths {
 
         if other_user.is_none() && is_outside_search_path(program.name()) {
             check_executable(&login.folder.join(program.name()))
-                .map_err(|error| Failure::Failed(format!("Cannot run {}: {error}", program.name())))?;
+                .map_err(|error| FunctionError::Failed(format!("Cannot run {}: {error}", program.name())))?;
         }
         Ok(checked)
     }

@@ -1,7 +1,7 @@
 //! A program to run, and how it ended.
 
 use super::paths::{Access, PathUse};
-use crate::Failure;
+use crate::FunctionError;
 use saltern_wire::Value;
 use serde_json::json;
 use std::path::{Path, PathBuf};
@@ -104,11 +104,11 @@ impl Program {
         self.words.first().map_or("", String::as_str)
     }
 
-    pub(super) fn failed_to_start(&self, error: &std::io::Error) -> Failure {
+    pub(super) fn failed_to_start(&self, error: &std::io::Error) -> FunctionError {
         // Whole or not at all: a piece of a secret would not be masked.
         let line = self.words.join(" ");
         let shown = [line.as_str(), self.name()].into_iter().find(|text| text.len() <= 200).unwrap_or("the command");
-        Failure::Failed(format!("Unable to run {shown}: {error}"))
+        FunctionError::Failed(format!("Unable to run {shown}: {error}"))
     }
 }
 
@@ -131,7 +131,7 @@ pub struct Ran {
 
 impl Ran {
     /// What it wrote, or a failure in the program's own words.
-    pub fn checked(self) -> Result<String, Failure> {
+    pub fn checked(self) -> Result<String, FunctionError> {
         if self.retcode == 0 {
             return Ok(self.stdout);
         }
@@ -145,10 +145,10 @@ impl Ran {
         };
         if self.retcode < 0 {
             let message = format!("{} was killed by signal {}. {said}", self.program, -self.retcode);
-            return Err(Failure::Failed(message.trim_end().into()));
+            return Err(FunctionError::Failed(message.trim_end().into()));
         }
         let remedy = if self.retcode == 127 { ": install it" } else { "" };
-        Err(Failure::Failed(format!("{} failed with exit code {}: {said}{remedy}", self.program, self.retcode)))
+        Err(FunctionError::Failed(format!("{} failed with exit code {}: {said}{remedy}", self.program, self.retcode)))
     }
 
     /// As `cmd.run_all` returns it.

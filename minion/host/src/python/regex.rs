@@ -2,7 +2,7 @@
 //!
 //! `\w`, `\d` and `\s` are ASCII, because Salt searches files as bytes.
 
-use crate::{ArgumentError, Failure};
+use crate::{ArgumentError, FunctionError};
 use fancy_regex::{Captures, RegexBuilder};
 use saltern_wire::Value;
 
@@ -55,17 +55,17 @@ impl Regex {
     }
 
     /// `re.search`.
-    pub fn is_in(&self, text: &str) -> Result<bool, Failure> {
+    pub fn is_in(&self, text: &str) -> Result<bool, FunctionError> {
         Ok(self.search(text, 0)?.is_some())
     }
 
     /// `re.match`.
-    pub fn begins(&self, text: &str) -> Result<bool, Failure> {
+    pub fn begins(&self, text: &str) -> Result<bool, FunctionError> {
         Ok(self.search(text, 0)?.and_then(|groups| groups.get(0)).is_some_and(|found| found.start() == 0))
     }
 
     /// `re.sub`; a `count` of 0 replaces all. Unlike in Rust, an empty match right behind another match counts.
-    pub fn replace(&self, text: &str, replacement: &str, count: usize) -> Result<String, Failure> {
+    pub fn replace(&self, text: &str, replacement: &str, count: usize) -> Result<String, FunctionError> {
         let (mut replaced, mut copied, mut from) = (String::new(), 0, 0);
         for _ in 0..if count == 0 { usize::MAX } else { count } {
             let Some(groups) = self.search(text, from)? else { break };
@@ -85,10 +85,10 @@ impl Regex {
         Ok(replaced + &text[copied..])
     }
 
-    fn search<'t>(&self, text: &'t str, from: usize) -> Result<Option<Captures<'t, str>>, Failure> {
+    fn search<'t>(&self, text: &'t str, from: usize) -> Result<Option<Captures<'t, str>>, FunctionError> {
         let found = self.0.captures_from_pos(text, from);
         found.map_err(|error| {
-            Failure::Failed(format!("The search for {:?} gave up: {error}; simplify the pattern", self.0.as_str()))
+            FunctionError::Failed(format!("The search for {:?} gave up: {error}; simplify the pattern", self.0.as_str()))
         })
     }
 

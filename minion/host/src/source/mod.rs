@@ -8,7 +8,7 @@ pub use hash::{Algorithm, Checksum};
 
 use crate::host::{Fetched, Host, Source, Template, cannot, without_password};
 use crate::process::{Access, Program};
-use crate::{Args, ArgumentError, Failure, python};
+use crate::{Args, ArgumentError, FunctionError, python};
 use saltern_wire::{Map, Value};
 use std::cell::{Cell, OnceCell};
 
@@ -24,7 +24,7 @@ pub struct Origin {
 
 impl Origin {
     /// The argument `source`; of a list, the first that exists. An item may be a mapping of a source to its hash.
-    pub fn choose(host: &Host, args: &Args) -> Result<Self, Failure> {
+    pub fn choose(host: &Host, args: &Args) -> Result<Self, FunctionError> {
         let Some(Value::Array(sources)) = args.get("source") else {
             return Self::new(args.required_text("source")?, args.clone());
         };
@@ -40,11 +40,11 @@ impl Origin {
             }
             tried.push(without_password(&origin.url));
         }
-        Err(Failure::Failed(format!("none of the specified sources were found: {}", tried.join(", "))))
+        Err(FunctionError::Failed(format!("none of the specified sources were found: {}", tried.join(", "))))
     }
 
     /// This one source, with the hash and signature that `args` name.
-    pub fn new(url: String, args: Args) -> Result<Self, Failure> {
+    pub fn new(url: String, args: Args) -> Result<Self, FunctionError> {
         Source::parse(&url, "")?;
         Ok(Self { url, args, checksum: OnceCell::new(), downloaded: Cell::new(None) })
     }
@@ -63,7 +63,7 @@ impl Origin {
     }
 
     /// The permission bits that the tree has noted for it.
-    pub fn mode(&self, host: &Host) -> Result<Option<u32>, Failure> {
+    pub fn mode(&self, host: &Host) -> Result<Option<u32>, FunctionError> {
         let Source::Tree { saltenv, path } = self.source() else { return Ok(None) };
         host.tree().mode(saltenv, path)
     }
@@ -74,14 +74,14 @@ impl Origin {
     }
 
     /// The hash that `source_hash` gives or points to.
-    pub fn checksum(&self, host: &Host) -> Result<Option<&Checksum>, Failure> {
+    pub fn checksum(&self, host: &Host) -> Result<Option<&Checksum>, FunctionError> {
         if self.checksum.get().is_some() || self.args.flag("skip_verify", false)? {
             return Ok(self.checksum.get());
         }
         let Some(given) = self.args.filled_text("source_hash")? else {
             if self.is_remote() && !self.args.flag("use_etag", false)? {
                 let url = without_password(&self.url);
-                return Err(Failure::Failed(format!(
+                return Err(FunctionError::Failed(format!(
                     "Unable to verify upstream hash of source file {url}, please set source_hash or set skip_verify to True"
                 )));
             }
@@ -107,7 +107,7 @@ impl Origin {
     }
 
     /// Its content, with the signature checked, and the hash if it is a download.
-    pub fn fetch(&self, host: &Host) -> Result<Fetched, Failure> {
+    pub fn fetch(&self, host: &Host) -> Result<Fetched, FunctionError> {
         let fetched = self.downloaded.take().map_or_else(|| self.get(host, &self.url), Ok)?;
         if self.is_remote() {
             self.check_hash(host, &fetched)?;
@@ -117,12 +117,12 @@ impl Origin {
     }
 
     /// Fails unless `fetched` has the hash that the state names, if it names one.
-    pub fn check_hash(&self, host: &Host, fetched: &Fetched) -> Result<(), Failure> {
+    pub fn check_hash(&self, host: &Host, fetched: &Fetched) -> Result<(), FunctionError> {
         let Some(Checksum { algorithm, digits }) = self.checksum(host)? else { return Ok(()) };
         let (name, url) = (algorithm.name, without_password(&self.url));
         let actual = (algorithm.digest)(&mut fetched.open()?).map_err(cannot("read", &url))?;
         if actual != *digits {
-            return Err(Failure::Failed(format!(
+            return Err(FunctionError::Failed(format!(
                 "Specified {name} checksum for {url} ({digits}) does not match actual checksum ({actual})"
             )));
         }
@@ -130,7 +130,7 @@ impl Origin {
     }
 
     /// Its content as a rendered template, which gets `variables` beneath `defaults` and `context`.
-    pub fn render(&self, host: &Host, variables: Map) -> Result<String, Failure> {
+    pub fn render(&self, host: &Host, variables: Map) -> Result<String, FunctionError> {
         let text =
             String::from_utf8(self.fetch(host)?.bytes()?).map_err(cannot("render", without_password(&self.url)))?;
         let path = if let Source::Tree { path, .. } = self.source() { Some(path) } else { None };
@@ -141,11 +141,11 @@ impl Origin {
         Source::parse(&self.url, self.args.saltenv()).unwrap_or(Source::Remote)
     }
 
-    fn get(&self, host: &Host, url: &str) -> Result<Fetched, Failure> {
+    fn get(&self, host: &Host, url: &str) -> Result<Fetched, FunctionError> {
         host.fetch_with(url, self.args.saltenv(), self.args.flag("verify_ssl", true)?)
     }
 
-    fn exists(&self, host: &Host) -> Result<bool, Failure> {
+    fn exists(&self, host: &Host) -> Result<bool, FunctionError> {
         Ok(match self.source() {
             Source::Tree { saltenv, path } => host.tree().file(saltenv, path)?.is_some(),
             Source::Local(path) => host.check_parents(path).map(|()| host.is_file(path))?,
@@ -154,7 +154,7 @@ impl Origin {
     }
 
     /// Has `gpg` check the signature that `argument` names, or the one within the file if it is `True`.
-    fn check_signature(&self, host: &Host, signed: &Fetched, argument: &str) -> Result<(), Failure> {
+    fn check_signature(&self, host: &Host, signed: &Fetched, argument: &str) -> Result<(), FunctionError> {
         let Some(signature) = self.args.filled(argument) else { return Ok(()) };
         self.args.choice("sig_backend", &["gpg"])?;
         let detached = signature.as_str().map(|url| self.get(host, url)).transpose()?;
@@ -182,7 +182,7 @@ impl Origin {
         };
         if !holds {
             let url = without_password(&self.url);
-            return Err(Failure::Failed(format!(
+            return Err(FunctionError::Failed(format!(
                 "The {argument} of {url} is no good signature by the keys that are asked for: {}",
                 ran.stderr
             )));
@@ -192,7 +192,7 @@ impl Origin {
 }
 
 /// Renders `text` with the engine that `template` names. It gets `variables` beneath `defaults` and `context`.
-pub fn render(host: &Host, args: &Args, text: &str, path: Option<&str>, mut variables: Map) -> Result<String, Failure> {
+pub fn render(host: &Host, args: &Args, text: &str, path: Option<&str>, mut variables: Map) -> Result<String, FunctionError> {
     args.choice("template", &["jinja"])?;
     variables.extend(args.mapping("defaults")?);
     variables.extend(args.mapping("context")?);

@@ -1,7 +1,7 @@
 //! The states `group.*`.
 
 use super::{Group, Row, Update, attributes, name, names, number};
-use crate::{Args, ArgumentError, Failure, Found, Host, Looked, Program, Report, State, parameters};
+use crate::{Args, ArgumentError, FunctionError, Found, Host, Looked, Program, Report, State, parameters};
 use serde_json::json;
 use std::collections::BTreeSet;
 
@@ -60,7 +60,7 @@ fn absent(host: &Host, args: &Args) -> Looked {
     })
 }
 
-pub(super) fn groupadd(host: &Host, args: &Args) -> Result<Program, Failure> {
+pub(super) fn groupadd(host: &Host, args: &Args) -> Result<Program, FunctionError> {
     Ok(host.tool("groupadd").args(gid_options(args)?).args(args.switches(&[("system", "--system")])?).arg(name(args)?))
 }
 
@@ -72,7 +72,7 @@ pub(super) fn gid_options(args: &Args) -> Result<Vec<String>, ArgumentError> {
         .collect())
 }
 
-fn update(host: &Host, group: &Group, args: &Args) -> Result<Update, Failure> {
+fn update(host: &Host, group: &Group, args: &Args) -> Result<Update, FunctionError> {
     args.at_most_one(&["members", "addusers"])?;
     args.at_most_one(&["members", "delusers"])?;
     let (members, added, deleted) = (names(args, "members")?, names(args, "addusers")?, names(args, "delusers")?);

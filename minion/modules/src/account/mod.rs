@@ -11,7 +11,7 @@ pub(crate) mod user;
 pub(crate) use functions::FUNCTIONS;
 
 use crate::words::{file_of, word};
-use crate::{Args, ArgumentError, Failure, Host, HostMut, Program};
+use crate::{Args, ArgumentError, FunctionError, Host, HostMut, Program};
 use saltern_wire::{Map, Value};
 use serde_json::json;
 use std::collections::BTreeSet;
@@ -48,7 +48,7 @@ trait Row: Sized {
     fn parse(row: &str) -> Option<Self>;
 
     /// Those in the host's own file.
-    fn local(host: &Host) -> Result<Vec<Self>, Failure> {
+    fn local(host: &Host) -> Result<Vec<Self>, FunctionError> {
         Ok(host
             .read_text(format!("/etc/{}", Self::DATABASE))?
             .unwrap_or_default()
@@ -57,12 +57,12 @@ trait Row: Sized {
             .collect())
     }
 
-    fn all(host: &Host) -> Result<Vec<Self>, Failure> {
+    fn all(host: &Host) -> Result<Vec<Self>, FunctionError> {
         Ok(host.output(&host.tool("getent").arg(Self::DATABASE))?.lines().filter_map(Self::parse).collect())
     }
 
     /// By name; with `local`, in the host's own file only.
-    fn find(host: &Host, name: &str, local: bool) -> Result<Option<Self>, Failure> {
+    fn find(host: &Host, name: &str, local: bool) -> Result<Option<Self>, FunctionError> {
         let named = |text: String| text.lines().find(|row| row.split(':').next() == Some(name)).and_then(Self::parse);
         match host.read_text(format!("/etc/{}", Self::DATABASE))?.and_then(named) {
             None if !local => Ok(named(host.query(&host.tool("getent").args([Self::DATABASE, "--", name]))?.stdout)),
@@ -70,8 +70,8 @@ trait Row: Sized {
         }
     }
 
-    fn existing(host: &Host, name: &str) -> Result<Self, Failure> {
-        let missing = || Failure::Failed(format!("'{name}' is not in the database {}: add it first", Self::DATABASE));
+    fn existing(host: &Host, name: &str) -> Result<Self, FunctionError> {
+        let missing = || FunctionError::Failed(format!("'{name}' is not in the database {}: add it first", Self::DATABASE));
         Self::find(host, name, false)?.ok_or_else(missing)
     }
 }
@@ -99,7 +99,7 @@ impl Row for Group {
 
 impl User {
     /// The local groups that list it as a member.
-    fn memberships(&self, host: &Host) -> Result<BTreeSet<String>, Failure> {
+    fn memberships(&self, host: &Host) -> Result<BTreeSet<String>, FunctionError> {
         Ok(Group::local(host)?
             .into_iter()
             .filter(|group| group.members.contains(&self.name))
@@ -108,7 +108,7 @@ impl User {
     }
 
     /// As `user.info` returns it.
-    fn info(&self, host: &Host) -> Result<Value, Failure> {
+    fn info(&self, host: &Host) -> Result<Value, FunctionError> {
         let mut groups = self.memberships(host)?;
         groups.insert(host.group_name(self.gid));
         let mut info = json!({
@@ -163,7 +163,7 @@ impl Update {
         self.programs.push(program);
     }
 
-    fn apply(&self, host: &HostMut) -> Result<(), Failure> {
+    fn apply(&self, host: &HostMut) -> Result<(), FunctionError> {
         self.programs.iter().try_for_each(|program| host.run(program)?.checked().map(drop))
     }
 }

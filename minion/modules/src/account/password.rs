@@ -1,7 +1,7 @@
 //! What `user.present` says about a user's row of shadow(5): the password, its lock and its ages.
 
 use super::Update;
-use crate::{Args, ArgumentError, Failure, Host};
+use crate::{Args, ArgumentError, FunctionError, Host};
 
 /// Parameters and options of `chage`, in the order of their columns.
 const AGES: [(&str, &str); 6] = [
@@ -46,7 +46,7 @@ impl Password {
     }
 
     /// Adds to `update` what differs for `user`.
-    pub(super) fn compare(&self, host: &Host, user: &str, update: &mut Update) -> Result<(), Failure> {
+    pub(super) fn compare(&self, host: &Host, user: &str, update: &mut Update) -> Result<(), FunctionError> {
         if *self == Self::default() {
             return Ok(());
         }
@@ -90,7 +90,7 @@ impl Password {
 }
 
 /// The hash by the method and with the salt of `stored`, so that an unchanged password gives the same. Otherwise SHA-512 crypt.
-fn hash(host: &Host, plain: &str, stored: &str) -> Result<String, Failure> {
+fn hash(host: &Host, plain: &str, stored: &str) -> Result<String, FunctionError> {
     let setting = stored.strip_prefix('$').and_then(|rest| rest.rsplit_once('$')?.0.split_once('$'));
     let openssl = match setting {
         Some((method @ ("1" | "5" | "6"), salt)) => {

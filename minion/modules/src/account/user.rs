@@ -5,7 +5,7 @@
 use super::password::Password;
 use super::{GECOS, Group, Row, Update, User, attributes, name, names, number};
 use crate::host::Permissions;
-use crate::{Access, Args, ArgumentError, Failure, Found, Host, HostMut, Looked, Program, Report, State, parameters};
+use crate::{Access, Args, ArgumentError, FunctionError, Found, Host, HostMut, Looked, Program, Report, State, parameters};
 use saltern_wire::Value;
 use serde_json::json;
 use std::collections::BTreeSet;
@@ -77,7 +77,7 @@ fn absent(host: &Host, args: &Args) -> Looked {
 }
 
 /// Adds the user, and returns its `user.info`.
-pub(super) fn create(host: &HostMut, args: &Args) -> Result<Value, Failure> {
+pub(super) fn create(host: &HostMut, args: &Args) -> Result<Value, FunctionError> {
     let name = name(args)?;
     require_groups(host, args)?;
     host.run(&useradd(host, args)?)?.checked()?;
@@ -85,7 +85,7 @@ pub(super) fn create(host: &HostMut, args: &Args) -> Result<Value, Failure> {
     User::existing(host, &name)?.info(host)
 }
 
-fn useradd(host: &Host, args: &Args) -> Result<Program, Failure> {
+fn useradd(host: &Host, args: &Args) -> Result<Program, FunctionError> {
     let name = name(args)?;
     let namesake = names(args, "groups")?.contains(&name).then(|| name.clone());
     let group = match (primary_group(host, args)?.or(namesake), args.optional_flag("usergroup")?) {
@@ -132,16 +132,16 @@ pub(super) fn comment_option(gecos: &[String; 5]) -> String {
     format!("--comment={}", gecos.join(",").trim_end_matches(','))
 }
 
-fn require_groups(host: &Host, args: &Args) -> Result<(), Failure> {
+fn require_groups(host: &Host, args: &Args) -> Result<(), FunctionError> {
     let mut missing = names(args, "groups")?;
     missing.retain(|group| host.gid(group).is_none());
     if missing.is_empty() {
         return Ok(());
     }
-    Err(Failure::Failed(format!("The following group(s) are not present: {}", missing.join(","))))
+    Err(FunctionError::Failed(format!("The following group(s) are not present: {}", missing.join(","))))
 }
 
-fn compare(host: &Host, user: &User, args: &Args) -> Result<Update, Failure> {
+fn compare(host: &Host, user: &User, args: &Args) -> Result<Update, FunctionError> {
     let mut update = Update::default();
     let usermod = |options: Vec<String>| host.tool("usermod").args(options).arg(&user.name);
     if let Some(uid) = number(args, "uid")?.filter(|uid| *uid != user.uid) {
@@ -178,7 +178,7 @@ fn compare(host: &Host, user: &User, args: &Args) -> Result<Update, Failure> {
 }
 
 /// The groups that the user should be a member of, if they differ. Neither its primary group nor its namesake counts.
-fn other_groups(host: &Host, user: &User, primary: Option<u32>, args: &Args) -> Result<Option<Vec<String>>, Failure> {
+fn other_groups(host: &Host, user: &User, primary: Option<u32>, args: &Args) -> Result<Option<Vec<String>>, FunctionError> {
     let (current, mut wanted) = (user.memberships(host)?, BTreeSet::from_iter(names(args, "groups")?));
     for group in names(args, "optional_groups")? {
         wanted.extend(Group::find(host, &group, false)?.map(|_| group));
@@ -193,17 +193,17 @@ fn other_groups(host: &Host, user: &User, primary: Option<u32>, args: &Args) -> 
     Ok(differs.then(|| wanted.into_iter().collect()))
 }
 
-fn permit(id: &str, old: u32, new: &str, args: &Args) -> Result<(), Failure> {
+fn permit(id: &str, old: u32, new: &str, args: &Args) -> Result<(), FunctionError> {
     if args.flag(&format!("allow_{id}_change"), false)? {
         return Ok(());
     }
-    Err(Failure::Failed(format!(
+    Err(FunctionError::Failed(format!(
         "Changing {id} ({old} -> {new}) not permitted: set allow_{id}_change to True. Files outside the home folder keep \
          their owner"
     )))
 }
 
-fn apply(host: &HostMut, name: &str, update: &Update, args: &Args) -> Result<(), Failure> {
+fn apply(host: &HostMut, name: &str, update: &Update, args: &Args) -> Result<(), FunctionError> {
     update.apply(host)?;
     let user = User::existing(host, name)?;
     if update.changes.contains_key(NO_HOME) {
@@ -213,6 +213,6 @@ fn apply(host: &HostMut, name: &str, update: &Update, args: &Args) -> Result<(),
     }
     match compare(host, &user, args)?.changes {
         left if left.is_empty() => Ok(()),
-        left => Err(Failure::Failed(format!("These values could not be changed: {}", Value::Object(left)))),
+        left => Err(FunctionError::Failed(format!("These values could not be changed: {}", Value::Object(left)))),
     }
 }

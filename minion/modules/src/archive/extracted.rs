@@ -9,7 +9,7 @@ use super::format::{Format, Kind, Member, top_level};
 use crate::file::{Ownership, absolute};
 use crate::host::{CACHE_FOLDER, Permissions, cannot, without_password};
 use crate::source::Origin;
-use crate::{Args, ArgumentError, Change, Failure, Fetched, Found, Host, HostMut, Looked, Report};
+use crate::{Args, ArgumentError, Change, FunctionError, Fetched, Found, Host, HostMut, Looked, Report};
 use serde_json::json;
 use std::cell::OnceCell;
 use std::path::{Path, PathBuf};
@@ -36,7 +36,7 @@ struct Extraction {
 }
 
 impl Record {
-    fn read(host: &Host, args: &Args) -> Result<Self, Failure> {
+    fn read(host: &Host, args: &Args) -> Result<Self, FunctionError> {
         let key = json!(["name", "source", "options"].map(|argument| args.get(argument))).to_string();
         let path = PathBuf::from(format!("{CACHE_FOLDER}/archives/{}", blake3::hash(key.as_bytes())));
         let text = host.read_text(&path)?.unwrap_or_default();
@@ -44,7 +44,7 @@ impl Record {
         Ok(Self { path, version: version.map(Into::into), list: list.unwrap_or_default().into() })
     }
 
-    fn write(&self, host: &HostMut, version: &str, list: &str) -> Result<(), Failure> {
+    fn write(&self, host: &HostMut, version: &str, list: &str) -> Result<(), FunctionError> {
         host.create_cache_folder(self.path.parent().unwrap_or(&self.path))?;
         host.write(&self.path, format!("{version}\n{list}"), 0o600)
     }
@@ -123,7 +123,7 @@ impl Extraction {
     }
 
     /// The archive on this machine, fetched and checked once.
-    fn archive(&self, host: &Host) -> Result<&Fetched, Failure> {
+    fn archive(&self, host: &Host) -> Result<&Fetched, FunctionError> {
         if let Some(archive) = self.archive.get() {
             return Ok(archive);
         }
@@ -135,7 +135,7 @@ impl Extraction {
     }
 
     /// What tells this archive from an earlier one of the same source. A download without a hash is taken to stay the same.
-    fn version(&self, host: &Host) -> Result<String, Failure> {
+    fn version(&self, host: &Host) -> Result<String, FunctionError> {
         if let Some(checksum) = self.origin.checksum(host)? {
             return Ok(checksum.digits.clone());
         }
@@ -148,14 +148,14 @@ impl Extraction {
         Ok(hasher.finalize().to_string())
     }
 
-    fn check_top_level(&self, members: &[Member]) -> Result<(), Failure> {
+    fn check_top_level(&self, members: &[Member]) -> Result<(), FunctionError> {
         let top = top_level(members);
         let count = |kind| top.iter().filter(|member| member.kind == kind).count();
         if top.is_empty() {
             return Err(cannot("extract", without_password(&self.origin.url))("it holds no files"));
         }
         if self.args.flag("enforce_toplevel", true)? && (count(Kind::Folder) > 1 || count(Kind::File) > 0) {
-            return Err(Failure::Failed(
+            return Err(FunctionError::Failed(
                 "Archive does not have a single top-level directory: set enforce_toplevel to False".into(),
             ));
         }
@@ -163,7 +163,7 @@ impl Extraction {
     }
 
     /// Whether all members are there, and the paths at which something of another kind is.
-    fn survey(&self, host: &Host, members: &[Member]) -> Result<(bool, Vec<PathBuf>), Failure> {
+    fn survey(&self, host: &Host, members: &[Member]) -> Result<(bool, Vec<PathBuf>), FunctionError> {
         let (mut is_complete, mut in_the_way) = (true, Vec::new());
         for member in members {
             let path = self.folder.join(&member.path);
@@ -184,7 +184,7 @@ impl Extraction {
                 && matches!(host.symlink_metadata(path), Ok(Some(found)) if found.is_file() && found.len() == 0)
         };
         match in_the_way.iter().find(|path| !may_remove && !is_placeholder(path)) {
-            Some(path) => Err(Failure::Failed(format!(
+            Some(path) => Err(FunctionError::Failed(format!(
                 "{} is of another type than in the archive: set force to replace it",
                 path.display()
             ))),
@@ -197,7 +197,7 @@ impl Extraction {
     }
 
     /// The paths that do not belong to `user` and `group` yet.
-    fn foreign(&self, host: &Host, members: &[Member]) -> Result<Vec<PathBuf>, Failure> {
+    fn foreign(&self, host: &Host, members: &[Member]) -> Result<Vec<PathBuf>, FunctionError> {
         let mut tops = self.tops(members);
         if self.args.filled("enforce_ownership_on").is_some() {
             tops = vec![absolute(host, &self.args, "enforce_ownership_on")?.into()];
@@ -220,7 +220,7 @@ impl Extraction {
             .collect())
     }
 
-    fn give_to_owner(&self, host: &HostMut, paths: &[PathBuf]) -> Result<(), Failure> {
+    fn give_to_owner(&self, host: &HostMut, paths: &[PathBuf]) -> Result<(), FunctionError> {
         let owner = self.owner.permissions(host)?;
 
         // A directory comes after its content. Once it is the user's, the hard links in it may be refused.
@@ -229,7 +229,7 @@ impl Extraction {
         paths.iter().rev().try_for_each(|path| host.set_permissions_below(&self.folder, path, owner))
     }
 
-    fn extract(&self, host: &HostMut, members: &[Member], mut removed: Vec<PathBuf>) -> Result<Report, Failure> {
+    fn extract(&self, host: &HostMut, members: &[Member], mut removed: Vec<PathBuf>) -> Result<Report, FunctionError> {
         let (args, folder, mut changes) = (&self.args, &self.folder, json!({}));
         let (archive, owner) = (self.archive(host)?, self.owner.permissions(host)?);
         let names = super::trimmed(args, members.iter().map(|member| member.path.display().to_string()))?;

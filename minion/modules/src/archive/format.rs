@@ -1,6 +1,6 @@
 //! Listing and unpacking, by GNU `tar` and Info-ZIP's `unzip`.
 
-use crate::{Access, Args, ArgumentError, Failure, Host, HostMut, Program};
+use crate::{Access, Args, ArgumentError, FunctionError, Host, HostMut, Program};
 use std::collections::BTreeSet;
 use std::ffi::OsString;
 use std::os::unix::ffi::OsStringExt;
@@ -44,7 +44,7 @@ impl Format {
     }
 
     /// The program's list of an archive, with the names that `options` would unpack it to.
-    pub(super) fn list(self, host: &Host, args: &Args, archive: &Path) -> Result<String, Failure> {
+    pub(super) fn list(self, host: &Host, args: &Args, archive: &Path) -> Result<String, FunctionError> {
         let program = match self {
             Self::Tar => {
                 let more = match args.filled_text("list_options")? {
@@ -64,7 +64,7 @@ impl Format {
     }
 
     /// Reads such a list. An archive with a member that would land outside its folder is refused as a whole.
-    pub(super) fn members(self, list: &str) -> Result<Vec<Member>, Failure> {
+    pub(super) fn members(self, list: &str) -> Result<Vec<Member>, FunctionError> {
         let mut members = Vec::new();
         for line in list.lines() {
             let (path, kind) = match self {
@@ -74,7 +74,7 @@ impl Format {
                 Self::Tar => (unquoted(line), if line.starts_with('l') { Kind::Link } else { Kind::File }),
             };
             if path.has_root() || path.components().any(|part| part == Component::ParentDir) {
-                return Err(Failure::Failed(format!(
+                return Err(FunctionError::Failed(format!(
                     "The archive holds {}, which leads out of its folder: do not trust it",
                     path.display()
                 )));
@@ -93,7 +93,7 @@ impl Format {
         archive: &Path,
         members: &[Member],
         folder: &Path,
-    ) -> Result<(), Failure> {
+    ) -> Result<(), FunctionError> {
         let program = match self {
             Self::Tar => tar(args, archive)?.arg("-x"),
             Self::Zip => {

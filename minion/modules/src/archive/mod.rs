@@ -7,7 +7,7 @@ mod format;
 
 use crate::args::check_options;
 use crate::file::absolute;
-use crate::{Access, Args, ArgumentError, Failure, Function, Host, HostMut, Outcomes, Program, State, parameters};
+use crate::{Access, Args, ArgumentError, FunctionError, Function, Host, HostMut, Outcomes, Program, State, parameters};
 use format::{Format, Kind, Member};
 use saltern_wire::Value;
 use saltern_wire::target::Glob;
@@ -68,7 +68,7 @@ fn trimmed(args: &Args, names: impl Iterator<Item = String>) -> Result<Value, Ar
 }
 
 /// `sources` with patterns expanded.
-fn sources(host: &Host, args: &Args) -> Result<Vec<String>, Failure> {
+fn sources(host: &Host, args: &Args) -> Result<Vec<String>, FunctionError> {
     let mut words = Vec::new();
     for name in names(args, "sources")? {
         let base = args.text("cwd")?.filter(|_| !name.starts_with('/')).unwrap_or_default();
@@ -82,7 +82,7 @@ fn sources(host: &Host, args: &Args) -> Result<Vec<String>, Failure> {
 }
 
 /// Runs `program` in `cwd` and as `runas`, and returns what it printed.
-fn run(host: &HostMut, args: &Args, program: Program) -> Result<String, Failure> {
+fn run(host: &HostMut, args: &Args, program: Program) -> Result<String, FunctionError> {
     let cwd = args.text("cwd")?.map(|cwd| host.path(cwd).display().to_string());
     host.run(&program.cwd(cwd).runas(args.text("runas")?))?.checked()
 }
@@ -129,7 +129,7 @@ fn tar(host: &HostMut, args: &Args) -> Outcomes {
 }
 
 /// Returns the names under which `tar` with these options would extract the members of `tarfile`.
-fn members_to_extract(host: &HostMut, args: &Args, tarfile: &str) -> Result<Vec<PathBuf>, Failure> {
+fn members_to_extract(host: &HostMut, args: &Args, tarfile: &str) -> Result<Vec<PathBuf>, FunctionError> {
     let list = Program::new("tar")
         .arg("--force-local")
         .path_arg("--file=", tarfile, Access::Open)

@@ -9,7 +9,7 @@ mod states;
 pub(super) use states::STATES;
 
 use crate::process::{self, PATH, Program, Ran};
-use crate::{Args, ArgumentError, Body, Context, Failure, Function, HostMut, Outcomes, Returned};
+use crate::{Args, ArgumentError, Body, Context, FunctionError, Function, HostMut, Outcomes, Returned};
 use futures::FutureExt;
 use saltern_wire::Value;
 use serde_json::json;
@@ -145,7 +145,7 @@ fn judged(args: &Args, ran: Ran) -> Result<Ran, ArgumentError> {
 }
 
 /// Runs the program of a state or a script, whose output `hide_output` may keep out of the return.
-fn run_judged(host: &HostMut, args: &Args, program: &Program) -> Result<Ran, Failure> {
+fn run_judged(host: &HostMut, args: &Args, program: &Program) -> Result<Ran, FunctionError> {
     let is_hidden = args.flag("hide_output", false)?;
     let mut ran = judged(args, host.change(|| host.wait(process::run(&host.context, program)))?)?;
     for output in [&mut ran.stdout, &mut ran.stderr] {

@@ -3,7 +3,7 @@
 use super::script;
 use crate::host::without_password;
 use crate::process;
-use crate::{Access, Args, Change, Failure, Found, Host, HostMut, Looked, Program, Report, State, parameters, python};
+use crate::{Access, Args, Change, FunctionError, Found, Host, HostMut, Looked, Program, Report, State, parameters, python};
 use saltern_wire::{Map, Value};
 use serde_json::json;
 
@@ -52,7 +52,7 @@ pub(crate) const STATES: &[State] = &[
 ];
 
 /// Runs what the argument `name` says.
-type Execute = fn(&HostMut, &Args) -> Result<Report, Failure>;
+type Execute = fn(&HostMut, &Args) -> Result<Report, FunctionError>;
 
 fn look_at_command(host: &Host, args: &Args) -> Looked {
     look(host, args, '"', |host, args| {
@@ -100,7 +100,7 @@ fn command_line(args: &Args) -> String {
 }
 
 /// `SHELL -c` in the surroundings that the arguments ask for.
-fn shell(host: &Host, args: &Args) -> Result<Program, Failure> {
+fn shell(host: &Host, args: &Args) -> Result<Program, FunctionError> {
     args.required_text("name")?;
     let shell = args.get("shell").and_then(Value::as_str).or_else(|| host.grain("shell")).unwrap_or("/bin/sh");
     let program = super::program(&host.context, args, vec![shell.into(), "-c".into()])?;
@@ -125,12 +125,12 @@ fn chroot(mut program: Program, root: String) -> Program {
     program
 }
 
-fn execute(host: &HostMut, args: &Args, mut program: Program, comment: String) -> Result<Report, Failure> {
+fn execute(host: &HostMut, args: &Args, mut program: Program, comment: String) -> Result<Report, FunctionError> {
     if let Some(root) = args.filled_text("root")? {
         program = chroot(program, root);
     }
     if let Some(cwd) = program.cwd.as_ref().filter(|cwd| !std::path::Path::new(cwd).is_dir()) {
-        return Err(Failure::Failed(format!("Desired working directory \"{cwd}\" is not available")));
+        return Err(FunctionError::Failed(format!("Desired working directory \"{cwd}\" is not available")));
     }
     if args.flag("bg", false)? {
         let pid = host.wait(process::start(&host.context, &program))?;

@@ -9,7 +9,7 @@ use crate::account::NAME_SIGNS;
 use crate::host::cannot;
 use crate::words::{line, word};
 use crate::{
-    Args, ArgumentError, Failure, Found, Function, Host, HostMut, Looked, Outcomes, Program, Report, State, parameters,
+    Args, ArgumentError, FunctionError, Found, Function, Host, HostMut, Looked, Outcomes, Program, Report, State, parameters,
 };
 use saltern_wire::Value;
 use serde_json::json;
@@ -130,7 +130,7 @@ fn crontab(host: &Host, user: &str) -> Program {
     }
 }
 
-fn read(host: &Host, user: &str) -> Result<String, Failure> {
+fn read(host: &Host, user: &str) -> Result<String, FunctionError> {
     let ran = host.query(&crontab(host, user).arg("-l"))?;
     if ran.stderr.starts_with("no crontab for") { Ok(String::new()) } else { Ok(ran.checked()? + "\n") }
 }

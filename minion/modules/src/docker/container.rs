@@ -6,7 +6,7 @@
 use super::daemon::{self, Daemon, id};
 use super::endpoints::Endpoints;
 use super::{compare, settings};
-use saltern_host::{Args, ArgumentError, Failure, Found, Host, HostMut, Looked, Report};
+use saltern_host::{Args, ArgumentError, FunctionError, Found, Host, HostMut, Looked, Report};
 use serde_json::{Value, json};
 
 /// What a state asks of a container.
@@ -78,7 +78,7 @@ pub(super) fn watched(host: &Host, args: &Args) -> Looked {
 }
 
 impl Wanted {
-    fn read(host: &Host, args: &Args) -> Result<Self, Failure> {
+    fn read(host: &Host, args: &Args) -> Result<Self, FunctionError> {
         Ok(Self {
             daemon: Daemon::new(host, args)?,
             name: daemon::name(&args.required_text("name")?)?,
@@ -91,7 +91,7 @@ impl Wanted {
     }
 
     /// Refuses a bind mount whose source another user has redirected. The daemon would follow any link.
-    fn check_bind_sources(&self, host: &Host) -> Result<(), Failure> {
+    fn check_bind_sources(&self, host: &Host) -> Result<(), FunctionError> {
         let binds = self.body["HostConfig"]["Binds"].as_array().into_iter().flatten();
         for source in binds.filter_map(|bind| bind.as_str()?.split(':').next()).filter(|source| source.starts_with('/'))
         {
@@ -99,19 +99,19 @@ impl Wanted {
             if let Err(error) = host.resolver().follow(source.as_ref())
                 && error.kind() != std::io::ErrorKind::PermissionDenied
             {
-                return Err(Failure::Failed(format!("Cannot bind {source}: {error}")));
+                return Err(FunctionError::Failed(format!("Cannot bind {source}: {error}")));
             }
         }
         Ok(())
     }
 
-    fn keep(&self, host: &HostMut, container: &Value) -> Result<(), Failure> {
+    fn keep(&self, host: &HostMut, container: &Value) -> Result<(), FunctionError> {
         self.check_networks(host)?;
         self.endpoints.apply(host, &self.daemon, container)?;
         if self.starts { self.start(host, container) } else { Ok(()) }
     }
 
-    fn replace(&self, host: &HostMut, old: Option<&Value>, mut report: Report) -> Result<Report, Failure> {
+    fn replace(&self, host: &HostMut, old: Option<&Value>, mut report: Report) -> Result<Report, FunctionError> {
         let (daemon, new) = (&self.daemon, self.create_successor(host)?);
         if let Some(old) = old {
             // The daemon drops settings that the kernel lacks. For these a container would be replaced at every run.
@@ -136,7 +136,7 @@ impl Wanted {
         }
     }
 
-    fn create_successor(&self, host: &HostMut) -> Result<Value, Failure> {
+    fn create_successor(&self, host: &HostMut) -> Result<Value, FunctionError> {
         let (daemon, name) = (&self.daemon, format!("{}.saltern-new", self.name));
         self.check_networks(host)?;
         daemon.delete(host, &format!("/containers/{name}"))?;
@@ -146,19 +146,19 @@ impl Wanted {
     }
 
     /// The daemon would notice only when the container starts.
-    fn check_networks(&self, host: &Host) -> Result<(), Failure> {
+    fn check_networks(&self, host: &Host) -> Result<(), FunctionError> {
         for network in self.endpoints.networks() {
-            let missing = || Failure::Failed(format!("Network '{network}' is not there: add a docker_network.present"));
+            let missing = || FunctionError::Failed(format!("Network '{network}' is not there: add a docker_network.present"));
             self.daemon.network(host, network)?.ok_or_else(missing)?;
         }
         Ok(())
     }
 
-    fn start(&self, host: &HostMut, container: &Value) -> Result<(), Failure> {
+    fn start(&self, host: &HostMut, container: &Value) -> Result<(), FunctionError> {
         let action = if status(container) == "paused" { "unpause" } else { "start" };
         self.daemon.post(host, &format!("/containers/{}/{action}", id(container)), &Value::Null)?;
         if self.starts && self.daemon.container(host, &self.name)?.is_none_or(|now| status(&now) != "running") {
-            return Err(Failure::Failed(format!("It does not keep running: see `docker logs {}`", self.name)));
+            return Err(FunctionError::Failed(format!("It does not keep running: see `docker logs {}`", self.name)));
         }
         Ok(())
     }
@@ -221,12 +221,12 @@ fn status(container: &Value) -> &str {
     status.filter(|status| matches!(*status, "running" | "paused" | "restarting")).unwrap_or("stopped")
 }
 
-fn stop(host: &HostMut, daemon: &Daemon, container: &Value, timeout_s: Option<u32>) -> Result<(), Failure> {
+fn stop(host: &HostMut, daemon: &Daemon, container: &Value, timeout_s: Option<u32>) -> Result<(), FunctionError> {
     let query = timeout_s.map(|seconds| format!("?t={seconds}")).unwrap_or_default();
     daemon.post(host, &format!("/containers/{}/stop{query}", id(container)), &Value::Null).map(drop)
 }
 
-fn remove(host: &HostMut, daemon: &Daemon, container: &Value) -> Result<(), Failure> {
+fn remove(host: &HostMut, daemon: &Daemon, container: &Value) -> Result<(), FunctionError> {
     let path = format!("/containers/{}", id(container));
     match daemon.delete(host, &format!("{path}?force=true")) {
         // With `auto_remove` the daemon is at it already. The wait fails if it has finished.

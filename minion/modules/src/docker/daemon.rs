@@ -2,7 +2,7 @@
 
 use saltern_host::host::cannot;
 use saltern_host::words::word;
-use saltern_host::{Args, ArgumentError, Failure, Host, HostMut, Program, python};
+use saltern_host::{Args, ArgumentError, FunctionError, Host, HostMut, Program, python};
 use serde_json::Value;
 use std::time::Duration;
 
@@ -18,7 +18,7 @@ pub(super) struct Daemon {
 
 impl Daemon {
     /// The one that the setting `docker.url` names, or the host's own.
-    pub(super) fn new(host: &Host, args: &Args) -> Result<Self, Failure> {
+    pub(super) fn new(host: &Host, args: &Args) -> Result<Self, FunctionError> {
         let url = host.tree().option("docker.url")?.as_ref().map_or("unix:///var/run/docker.sock".into(), python::text);
         let socket =
             url.strip_prefix("unix://").ok_or("docker.url has to begin with unix://").map_err(cannot("use", &url))?;
@@ -27,30 +27,30 @@ impl Daemon {
     }
 
     /// The daemon takes a name that it does not know for the beginning of an id: `db` would find another container.
-    pub(super) fn container(&self, host: &Host, name: &str) -> Result<Option<Value>, Failure> {
+    pub(super) fn container(&self, host: &Host, name: &str) -> Result<Option<Value>, FunctionError> {
         Ok(self.get(host, &format!("/containers/{name}/json"))?.filter(|found| is_named(found, name)))
     }
 
-    pub(super) fn network(&self, host: &Host, name: &str) -> Result<Option<Value>, Failure> {
+    pub(super) fn network(&self, host: &Host, name: &str) -> Result<Option<Value>, FunctionError> {
         Ok(self.get(host, &format!("/networks/{name}"))?.filter(|found| is_named(found, name)))
     }
 
-    pub(super) fn image(&self, host: &Host, reference: &str) -> Result<Option<Value>, Failure> {
+    pub(super) fn image(&self, host: &Host, reference: &str) -> Result<Option<Value>, FunctionError> {
         self.get(host, &format!("/images/{reference}/json"))
     }
 
     /// `None` if the daemon has no such thing.
-    pub(super) fn get(&self, host: &Host, path: &str) -> Result<Option<Value>, Failure> {
+    pub(super) fn get(&self, host: &Host, path: &str) -> Result<Option<Value>, FunctionError> {
         let (status, body) = self.request(host, "GET", path, &Value::Null)?;
         (status != 404).then(|| checked(status, body)).transpose()
     }
 
-    pub(super) fn post(&self, host: &HostMut, path: &str, body: &Value) -> Result<Value, Failure> {
+    pub(super) fn post(&self, host: &HostMut, path: &str, body: &Value) -> Result<Value, FunctionError> {
         self.request(host, "POST", path, body).and_then(|(status, body)| checked(status, body))
     }
 
     /// What is not there counts as deleted.
-    pub(super) fn delete(&self, host: &HostMut, path: &str) -> Result<(), Failure> {
+    pub(super) fn delete(&self, host: &HostMut, path: &str) -> Result<(), FunctionError> {
         let (status, body) = self.request(host, "DELETE", path, &Value::Null)?;
         if status == 404 { Ok(()) } else { checked(status, body).map(drop) }
     }
@@ -60,7 +60,7 @@ impl Daemon {
         host.tool("docker").arg(format!("--host=unix://{}", self.socket))
     }
 
-    fn request(&self, host: &Host, method: &str, path: &str, body: &Value) -> Result<(u16, Value), Failure> {
+    fn request(&self, host: &Host, method: &str, path: &str, body: &Value) -> Result<(u16, Value), FunctionError> {
         let mut curl =
             host.tool(CURL).args(["--unix-socket", &self.socket, "--request", method, &format!("http://docker{path}")]);
         if !body.is_null() {
@@ -77,11 +77,11 @@ impl Daemon {
     }
 }
 
-fn checked(status: u16, body: Value) -> Result<Value, Failure> {
+fn checked(status: u16, body: Value) -> Result<Value, FunctionError> {
     if matches!(status, 200..300 | 304) {
         return Ok(body);
     }
-    Err(Failure::Failed(format!("Docker answers {status}: {}", python::text(body.get("message").unwrap_or(&body)))))
+    Err(FunctionError::Failed(format!("Docker answers {status}: {}", python::text(body.get("message").unwrap_or(&body)))))
 }
 
 /// Digits of an id as Docker abbreviates it.

@@ -4,7 +4,7 @@ use super::compare::essence;
 use super::daemon::{self, Daemon, SHORT_ID_LEN, id};
 use super::settings::{Setting, fields};
 use super::values::{PAIRS, TEXT, TEXTS, items};
-use saltern_host::{Args, ArgumentError, Failure, HostMut, parameters, python};
+use saltern_host::{Args, ArgumentError, FunctionError, HostMut, parameters, python};
 use serde_json::{Map, Value, json};
 
 const NAMES: &[Setting] =
@@ -54,7 +54,7 @@ impl Endpoints {
         connected.chain(wanted.keys()).filter_map(change).collect()
     }
 
-    pub(super) fn apply(&self, host: &HostMut, daemon: &Daemon, container: &Value) -> Result<(), Failure> {
+    pub(super) fn apply(&self, host: &HostMut, daemon: &Daemon, container: &Value) -> Result<(), FunctionError> {
         for (network, change) in self.differences(container) {
             if !change["old"].is_null() {
                 disconnect(host, daemon, &network, container)?;
@@ -84,12 +84,12 @@ pub(super) fn connect(
     network: &str,
     container: &Value,
     endpoint: &Value,
-) -> Result<(), Failure> {
+) -> Result<(), FunctionError> {
     let body = json!({"Container": id(container), "EndpointConfig": endpoint});
     daemon.post(host, &format!("/networks/{network}/connect"), &body).map(drop)
 }
 
-pub(super) fn disconnect(host: &HostMut, daemon: &Daemon, network: &str, container: &Value) -> Result<(), Failure> {
+pub(super) fn disconnect(host: &HostMut, daemon: &Daemon, network: &str, container: &Value) -> Result<(), FunctionError> {
     daemon
         .post(host, &format!("/networks/{network}/disconnect"), &json!({"Container": id(container), "Force": true}))
         .map(drop)

@@ -1,7 +1,7 @@
 //! `docker_image.*`. An image has changed if its name has come to stand for another id.
 
 use super::daemon::{self, Daemon, id};
-use saltern_host::{Access, Args, Failure, Found, Host, HostMut, Looked, Program, Report, parameters};
+use saltern_host::{Access, Args, FunctionError, Found, Host, HostMut, Looked, Program, Report, parameters};
 use serde_json::json;
 use std::path::Path;
 
@@ -28,7 +28,7 @@ pub(super) fn present(host: &Host, args: &Args) -> Looked {
     if is_new { Found::differs(foretold, act) } else { Found::unknown(foretold, act) }
 }
 
-fn build(docker: Program, args: &Args, reference: &str) -> Result<Program, Failure> {
+fn build(docker: Program, args: &Args, reference: &str) -> Result<Program, FunctionError> {
     let options = Args::bind(parameters!("cache=True, rm=True, buildargs=None"), &[], &args.mapping("kwargs")?)?;
     let folder = args.required_text("build")?;
     let mut program = docker
@@ -44,7 +44,7 @@ fn build(docker: Program, args: &Args, reference: &str) -> Result<Program, Failu
     Ok(program.uses(dockerfile, Access::ByName).arg("--").path_arg("", &folder, Access::ByName))
 }
 
-fn load(host: &HostMut, daemon: &Daemon, args: &Args, reference: &str) -> Result<(), Failure> {
+fn load(host: &HostMut, daemon: &Daemon, args: &Args, reference: &str) -> Result<(), FunctionError> {
     let archive = host.fetch(&args.required_text("load")?, args.saltenv())?;
     let said = host
         .run(&daemon.client(host).args(["load", "--quiet", "--input"]).path_arg("", archive.path(), Access::Open))?
@@ -54,7 +54,7 @@ fn load(host: &HostMut, daemon: &Daemon, args: &Args, reference: &str) -> Result
     match loaded[..] {
         _ if loaded.contains(&reference) => Ok(()),
         [image] => host.execute(&daemon.client(host).args(["tag", "--", image, reference])),
-        _ => Err(Failure::Failed(format!("The archive holds {loaded:?}: name one of these, or save only one image"))),
+        _ => Err(FunctionError::Failed(format!("The archive holds {loaded:?}: name one of these, or save only one image"))),
     }
 }
 

@@ -7,7 +7,7 @@ use super::daemon::{self, Daemon, id};
 use super::endpoints::{connect, disconnect, endpoint};
 use super::settings::{Setting, fields, without_aliases};
 use super::values::{FLAG, LABELS, PAIRS, RECORD, TEXT, items};
-use saltern_host::{Args, ArgumentError, Failure, Found, Host, HostMut, Looked, parameters};
+use saltern_host::{Args, ArgumentError, FunctionError, Found, Host, HostMut, Looked, parameters};
 use serde_json::{Value, json};
 
 const SETTINGS: &[Setting] = &[
@@ -112,18 +112,18 @@ fn differences(found: &Value, body: &Value) -> Value {
 }
 
 impl Network {
-    fn read(host: &Host, args: &Args) -> Result<Self, Failure> {
+    fn read(host: &Host, args: &Args) -> Result<Self, FunctionError> {
         Ok(Self { daemon: Daemon::new(host, args)?, name: daemon::name(&args.required_text("name")?)? })
     }
 
-    fn create(&self, host: &HostMut, settings: &Value) -> Result<(), Failure> {
+    fn create(&self, host: &HostMut, settings: &Value) -> Result<(), FunctionError> {
         let mut body = json!({"Name": self.name, "CheckDuplicate": true});
         SETTINGS.iter().for_each(|(_, field, _)| body[field] = settings[field].clone());
         self.daemon.post(host, "/networks/create", &body).map(drop)
     }
 
     /// Each container gets the names that it had in this network, and its address if that still fits.
-    fn connect(&self, host: &HostMut, containers: &[Value]) -> Result<(), Failure> {
+    fn connect(&self, host: &HostMut, containers: &[Value]) -> Result<(), FunctionError> {
         let mut outcome = Ok(());
         for container in containers {
             let mut endpoint = endpoint(container, &self.name).unwrap_or(json!({}));
@@ -136,9 +136,9 @@ impl Network {
     }
 
     /// Returns the containers that it had. Stopped ones count: they could not start with a network that is gone.
-    fn remove(&self, host: &HostMut, found: &Value) -> Result<Vec<Value>, Failure> {
+    fn remove(&self, host: &HostMut, found: &Value) -> Result<Vec<Value>, FunctionError> {
         if matches!(self.name.as_str(), "bridge" | "host" | "none") {
-            return Err(Failure::Failed(format!("Network '{}' is the daemon's own: change daemon.json", self.name)));
+            return Err(FunctionError::Failed(format!("Network '{}' is the daemon's own: change daemon.json", self.name)));
         }
         let mut members = Vec::new();
         for listed in items(&self.daemon.get(host, "/containers/json?all=true")?.unwrap_or_default()) {

@@ -1,6 +1,6 @@
 //! `file.accumulated`: text that states collect for a file. It lives in the run's memory, so a look may add to it.
 
-use crate::{Args, Failure, Found, Host, Looked, python};
+use crate::{Args, FunctionError, Found, Host, Looked, python};
 use saltern_wire::{Map, Value};
 use std::cell::RefCell;
 
@@ -20,7 +20,7 @@ pub(super) fn look(host: &Host, args: &Args) -> Looked {
     let (name, file) = (args.required_text("name")?, args.required_text("filename")?);
     let Some(dependents) = args.plumbing("__dependents__").and_then(Value::as_array).filter(|ids| !ids.is_empty())
     else {
-        return Err(Failure::Failed(format!(
+        return Err(FunctionError::Failed(format!(
             "Orphaned accumulator {name}: give it a require_in for the state of {file}"
         )));
     };

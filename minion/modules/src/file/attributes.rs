@@ -2,7 +2,7 @@
 
 use crate::host::cannot;
 use crate::paths::LastLink;
-use crate::{Access, Args, ArgumentError, Failure, Host, HostMut, Program};
+use crate::{Access, Args, ArgumentError, FunctionError, Host, HostMut, Program};
 use saltern_wire::{Map, Value};
 use serde_json::json;
 use std::collections::BTreeSet;
@@ -22,13 +22,13 @@ pub(super) fn wanted_flags(args: &Args) -> Result<Option<BTreeSet<char>>, Argume
     Ok(Some(flags.chars().filter(|flag| *flag != 'e').collect()))
 }
 
-fn flags(host: &Host, path: &Path) -> Result<BTreeSet<char>, Failure> {
+fn flags(host: &Host, path: &Path) -> Result<BTreeSet<char>, FunctionError> {
     let line = host.query(&Program::new("lsattr").arg("-d").path_arg("", host.path(path), Access::Entry))?.checked()?;
     Ok(line.chars().take_while(|flag| *flag != ' ').filter(|flag| FLAGS.contains(*flag)).collect())
 }
 
 /// The label that the file has and the one that it should have, if they differ.
-fn relabelled(host: &Host, args: &Args, path: &Path) -> Result<Option<(String, String)>, Failure> {
+fn relabelled(host: &Host, args: &Args, path: &Path) -> Result<Option<(String, String)>, FunctionError> {
     let wanted = args.mapping("selinux")?;
     if wanted.is_empty() {
         return Ok(None);
@@ -47,7 +47,7 @@ fn relabelled(host: &Host, args: &Args, path: &Path) -> Result<Option<(String, S
 }
 
 /// What has to change on an existing file.
-pub(super) fn changes(host: &Host, args: &Args, path: &Path) -> Result<Map, Failure> {
+pub(super) fn changes(host: &Host, args: &Args, path: &Path) -> Result<Map, FunctionError> {
     let mut changes = Map::new();
     if let Some(wanted) = wanted_flags(args)?
         && wanted != flags(host, path)?
@@ -65,8 +65,8 @@ pub(super) fn around(
     host: &HostMut,
     args: &Args,
     path: &Path,
-    work: impl FnOnce() -> Result<(), Failure>,
-) -> Result<(), Failure> {
+    work: impl FnOnce() -> Result<(), FunctionError>,
+) -> Result<(), FunctionError> {
     let wanted = wanted_flags(args)?;
     if wanted.is_some() {
         set_flags(host, path, &BTreeSet::new())?;
@@ -79,7 +79,7 @@ pub(super) fn around(
     done.and(wanted.map_or(Ok(()), |wanted| set_flags(host, path, &wanted)))
 }
 
-fn set_flags(host: &HostMut, path: &Path, wanted: &BTreeSet<char>) -> Result<(), Failure> {
+fn set_flags(host: &HostMut, path: &Path, wanted: &BTreeSet<char>) -> Result<(), FunctionError> {
     if !host.is_file(path) {
         return Ok(());
     }

@@ -3,7 +3,7 @@
 use super::text::Backup;
 use super::{TextFile, absolute, accumulated, text};
 use crate::python::Regex;
-use crate::{Args, Failure, Host, Looked};
+use crate::{Args, FunctionError, Host, Looked};
 
 const PLACES: [&str; 4] = ["append_if_not_found", "prepend_if_not_found", "insert_before_match", "insert_after_match"];
 
@@ -41,7 +41,7 @@ pub(super) fn look(host: &Host, args: &Args) -> Looked {
 }
 
 impl Block {
-    fn replace(&self, old: &str) -> Result<String, Failure> {
+    fn replace(&self, old: &str) -> Result<String, FunctionError> {
         let (mut new, mut is_inside) = (String::new(), false);
         for line in old.split_inclusive('\n') {
             if !is_inside {
@@ -53,7 +53,7 @@ impl Block {
             }
         }
         if is_inside {
-            return Err(Failure::Failed(format!(
+            return Err(FunctionError::Failed(format!(
                 "Unterminated marked block: add the line {:?} where it ends",
                 self.end
             )));
@@ -61,7 +61,7 @@ impl Block {
         Ok(new)
     }
 
-    fn insert(&self, old: &str, args: &Args, place: Option<&str>) -> Result<String, Failure> {
+    fn insert(&self, old: &str, args: &Args, place: Option<&str>) -> Result<String, FunctionError> {
         let at = match place {
             None => None,
             Some("append_if_not_found") => Some(old.len()),
@@ -72,14 +72,14 @@ impl Block {
             }
         };
         let at = at.ok_or_else(|| {
-            Failure::Failed("Cannot edit marked block. Markers were not found in file: set append_if_not_found".into())
+            FunctionError::Failed("Cannot edit marked block. Markers were not found in file: set append_if_not_found".into())
         })?;
         let block = [&self.start, self.newline, &self.content, &self.end, self.newline].concat();
         Ok(text::appended(&old[..at], &block) + &old[at..])
     }
 }
 
-fn first_line(text: &str, pattern: &Regex) -> Result<Option<std::ops::Range<usize>>, Failure> {
+fn first_line(text: &str, pattern: &Regex) -> Result<Option<std::ops::Range<usize>>, FunctionError> {
     let mut start = 0;
     for line in text.split_inclusive('\n') {
         if pattern.is_in(line)? {

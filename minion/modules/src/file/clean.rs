@@ -1,7 +1,7 @@
 //! The arguments `clean`, `include_pat` and `exclude_pat`: what in a folder belongs to no state.
 
 use crate::python::Regex;
-use crate::{Args, ArgumentError, Failure, Host};
+use crate::{Args, ArgumentError, FunctionError, Host};
 use saltern_wire::target::Glob;
 use std::collections::BTreeSet;
 use std::path::{Path, PathBuf};
@@ -25,16 +25,16 @@ impl Patterns {
         Ok(patterns)
     }
 
-    pub(crate) fn matches(&self, path: &str) -> Result<bool, Failure> {
+    pub(crate) fn matches(&self, path: &str) -> Result<bool, FunctionError> {
         let by_glob = self.globs.iter().any(|glob| glob.matches(path));
         self.regexes.iter().try_fold(by_glob, |found, regex| Ok(found || regex.is_in(path)?))
     }
 }
 
 /// What `clean` removes from `folder`: all but `kept`, what `exclude_pat` matches, and the folders that these lie in.
-pub(super) fn strays(host: &Host, args: &Args, folder: &Path, mut kept: Vec<PathBuf>) -> Result<Vec<PathBuf>, Failure> {
+pub(super) fn strays(host: &Host, args: &Args, folder: &Path, mut kept: Vec<PathBuf>) -> Result<Vec<PathBuf>, FunctionError> {
     if host.resolve(folder) == Path::new("/") {
-        return Err(Failure::Failed("Refusing to clean the root folder".into()));
+        return Err(FunctionError::Failed("Refusing to clean the root folder".into()));
     }
     let excluded = Patterns::read(args, "exclude_pat")?;
     let all: Vec<PathBuf> = host.walk(folder, usize::MAX)?.into_iter().map(|(path, _)| path).collect();

@@ -4,7 +4,7 @@ use super::diff::SHOWN_BYTES_MAX;
 use super::{TextFile, accumulated, ownership, text};
 use crate::host::{cannot, without_password};
 use crate::source::{self, Origin};
-use crate::{Args, ArgumentError, Failure, Fetched, Host, python};
+use crate::{Args, ArgumentError, FunctionError, Fetched, Host, python};
 use saltern_wire::{Map, Value};
 use serde_json::json;
 use std::io::{self, Read};
@@ -17,7 +17,7 @@ pub(crate) enum Content {
 
 impl Content {
     /// That of a source, rendered if `template` says so.
-    pub(crate) fn of_source(host: &Host, args: &Args, origin: &Origin, name: &str) -> Result<Self, Failure> {
+    pub(crate) fn of_source(host: &Host, args: &Args, origin: &Origin, name: &str) -> Result<Self, FunctionError> {
         if args.filled("template").is_none() {
             return origin.fetch(host).map(Self::File);
         }
@@ -31,10 +31,10 @@ impl Content {
     }
 
     /// That of `contents`, `contents_pillar` or `contents_grains`, if one of them is given.
-    pub(crate) fn inline(host: &Host, args: &Args) -> Result<Option<Self>, Failure> {
+    pub(crate) fn inline(host: &Host, args: &Args) -> Result<Option<Self>, FunctionError> {
         let Some(value) = inline_value(host, args)? else { return Ok(None) };
         if value == json!([]) || !(python::is_true(&value) || args.flag("allow_empty", true)?) {
-            return Err(Failure::Failed(format!(
+            return Err(FunctionError::Failed(format!(
                 "The value {value} would result in empty contents: give a text, and set allow_empty to True"
             )));
         }
@@ -50,7 +50,7 @@ impl Content {
     }
 
     /// That of `dataset` or `dataset_pillar`; `None` if it is to be merged into a file that has it all.
-    pub(crate) fn serialized(host: &Host, args: &Args, name: &str) -> Result<Option<Self>, Failure> {
+    pub(crate) fn serialized(host: &Host, args: &Args, name: &str) -> Result<Option<Self>, FunctionError> {
         args.at_most_one(&["dataset", "dataset_pillar"])?;
         let argument = args.at_most_one(&["serializer", "formatter"])?.unwrap_or("serializer");
         let format = args.choice(argument, &["yaml", "json"])?.unwrap_or("yaml");
@@ -85,7 +85,7 @@ impl Content {
         Ok(Some(Self::Bytes(text::encode(args, &(python::text(&text) + "\n"))?)))
     }
 
-    pub(super) fn open(&self) -> Result<Box<dyn Read + '_>, Failure> {
+    pub(super) fn open(&self) -> Result<Box<dyn Read + '_>, FunctionError> {
         Ok(match self {
             Self::Bytes(bytes) => Box::new(bytes.as_slice()),
             Self::File(fetched) => Box::new(fetched.open()?),
@@ -93,7 +93,7 @@ impl Content {
     }
 
     /// Compares it with `old` piece by piece. If they differ: as much of both as a difference is shown of, and a byte more.
-    pub(super) fn differs_from(&self, mut old: impl Read, name: &str) -> Result<Option<[Vec<u8>; 2]>, Failure> {
+    pub(super) fn differs_from(&self, mut old: impl Read, name: &str) -> Result<Option<[Vec<u8>; 2]>, FunctionError> {
         let mut new = self.open()?;
         let mut next = || -> io::Result<[Vec<u8>; 2]> {
             let mut pieces = [Vec::new(), Vec::new()];
@@ -114,7 +114,7 @@ impl Content {
     }
 }
 
-fn inline_value(host: &Host, args: &Args) -> Result<Option<Value>, Failure> {
+fn inline_value(host: &Host, args: &Args) -> Result<Option<Value>, FunctionError> {
     let delimiter = args.filled_text("contents_delimiter")?.unwrap_or_else(|| ":".into());
     let mut values = Vec::new();
     for key in args.texts("contents_pillar")? {
@@ -132,8 +132,8 @@ fn inline_value(host: &Host, args: &Args) -> Result<Option<Value>, Failure> {
     })
 }
 
-fn present(kind: &str, key: &str, value: Value) -> Result<Value, Failure> {
-    if value.is_null() { Err(Failure::Failed(format!("{kind} {key} does not exist"))) } else { Ok(value) }
+fn present(kind: &str, key: &str, value: Value) -> Result<Value, FunctionError> {
+    if value.is_null() { Err(FunctionError::Failed(format!("{kind} {key} does not exist"))) } else { Ok(value) }
 }
 
 fn merged(under: Value, over: Value) -> Value {

@@ -1,7 +1,7 @@
 //! `file.directory`: a folder, the owners and modes of what is in it, and nothing in it that no state asked for.
 
 use super::{Ownership, absolute, clean, ensure_parent, ownership, paths, recurse};
-use crate::{Args, ArgumentError, Failure, Found, Host, HostMut, Looked, Report, python};
+use crate::{Args, ArgumentError, FunctionError, Found, Host, HostMut, Looked, Report, python};
 use saltern_wire::{Map, Value};
 use serde_json::json;
 use std::os::unix::fs::MetadataExt;
@@ -50,7 +50,7 @@ impl Wanted {
         Ok(Self { files, folders: below("ignore_dirs", own.mode), is_silent: has("silent"), own })
     }
 
-    fn mends(&self, host: &Host, args: &Args, folder: &Path) -> Result<Vec<Mend>, Failure> {
+    fn mends(&self, host: &Host, args: &Args, folder: &Path) -> Result<Vec<Mend>, FunctionError> {
         let depth = args.integer::<usize>("max_depth")?.unwrap_or(usize::MAX);
         let mut all = host.walk(folder, if self.files.is_some() || self.folders.is_some() { depth } else { 0 })?;
         if !args.flag("children_only", false)? {
@@ -114,7 +114,7 @@ pub(super) fn look(host: &Host, args: &Args) -> Looked {
     })
 }
 
-fn mend(host: &HostMut, folder: &Path, mends: &[Mend]) -> Result<(), Failure> {
+fn mend(host: &HostMut, folder: &Path, mends: &[Mend]) -> Result<(), FunctionError> {
     let permissions: Vec<_> = mends.iter().map(|mend| mend.ownership.permissions(host)).collect::<Result<_, _>>()?;
     mends.iter().zip(permissions).try_for_each(|(mend, permissions)| match &mend.behind {
         Some(behind) => host.set_permissions(behind, permissions),
@@ -132,7 +132,7 @@ fn create(host: &Host, args: Args, name: String, own: Ownership) -> Looked {
             Some(backup) => changes["backup"] = backup.to_string_lossy().into(),
             None if args.flag("force", false)? => changes["forced"] = format!("{kind} was forcibly replaced").into(),
             None => {
-                return Err(Failure::Failed(format!(
+                return Err(FunctionError::Failed(format!(
                     "Specified location {name} exists and is a {}: set force or backupname",
                     kind.to_lowercase()
                 )));

@@ -2,7 +2,7 @@
 
 use super::queries::{self, answer, kind};
 use crate::python::Regex;
-use crate::{Args, ArgumentError, Failure, Host, Outcomes};
+use crate::{Args, ArgumentError, FunctionError, Host, Outcomes};
 use saltern_wire::Value;
 use saltern_wire::target::Glob;
 use std::fs::Metadata;
@@ -12,7 +12,7 @@ use std::path::Path;
 const BYTES: [(char, i64); 5] = [('b', 1), ('k', 1 << 10), ('m', 1 << 20), ('g', 1 << 30), ('t', 1 << 40)];
 const SECONDS: [(char, i64); 5] = [('d', 86_400), ('w', 604_800), ('h', 3_600), ('m', 60), ('s', 1)];
 
-type Test<'a> = Box<dyn Fn(&Path, &Metadata) -> Result<bool, Failure> + 'a>;
+type Test<'a> = Box<dyn Fn(&Path, &Metadata) -> Result<bool, FunctionError> + 'a>;
 
 pub(super) fn find(host: &Host, args: &Args) -> Outcomes {
     let mut tests = Vec::new();
@@ -99,7 +99,7 @@ fn amount(given: &str, units: &[(char, i64)]) -> Result<(i64, i64), ArgumentErro
     sum.ok_or_else(|| ArgumentError(format!("{given:?} is no amount such as size=+10m or mtime=-2d")))
 }
 
-fn column(host: &Host, key: &str, path: &Path, found: &Metadata) -> Result<Value, Failure> {
+fn column(host: &Host, key: &str, path: &Path, found: &Metadata) -> Result<Value, FunctionError> {
     Ok(match key {
         "path" => path.to_string_lossy().into(),
         "name" => name(path).into(),

@@ -4,7 +4,7 @@ use super::queries::{self, answer, not_found};
 use super::{Ownership, TextFile, absolute, block, lines, ownership, paths, replace, symlink};
 use crate::host::{Permissions, cannot};
 use crate::paths::{LastLink, Place};
-use crate::{Args, Failure, Function, HostMut, Look, Outcomes};
+use crate::{Args, FunctionError, Function, HostMut, Look, Outcomes};
 use rustix::fs::OFlags;
 use saltern_wire::Value;
 use serde_json::json;
@@ -103,7 +103,7 @@ pub(crate) const FUNCTIONS: &[Function] = &[
 ];
 
 /// The further arguments, or the list `args`, as lines, and how many they are.
-fn given_lines(args: &Args) -> Result<(String, usize), Failure> {
+fn given_lines(args: &Args) -> Result<(String, usize), FunctionError> {
     if let Some(word) = args.keywords().keys().find(|key| *key != "args") {
         args.refuse(word, "write a line with an equals sign as args='a=b'")?;
     }

@@ -5,7 +5,7 @@
 use super::text::Backup;
 use super::{Ownership, TextFile, absolute, diff, ownership, text};
 use crate::python::{self, Regex};
-use crate::{Args, ArgumentError, Failure, Found, Host, Looked, Report};
+use crate::{Args, ArgumentError, FunctionError, Found, Host, Looked, Report};
 use saltern_wire::Map;
 
 pub(super) fn look(host: &Host, args: &Args) -> Looked {
@@ -39,7 +39,7 @@ fn backup_ending(host: &Host) -> String {
     jiff::Timestamp::from_microsecond(micros).unwrap_or_default().strftime(".%Y-%m-%d-%H-%M-%S").to_string()
 }
 
-fn edited(args: &Args, text: &str) -> Result<String, Failure> {
+fn edited(args: &Args, text: &str) -> Result<String, FunctionError> {
     let mode = args.choice("mode", &["ensure", "insert", "replace", "delete"])?;
     let mode = mode.ok_or_else(|| ArgumentError("it needs a mode: ensure, insert, replace or delete".into()))?;
     let content = args.get("content").map(python::text).or((mode == "delete").then(String::new));
@@ -67,7 +67,7 @@ struct Edit {
 }
 
 impl Edit {
-    fn change_match(&mut self, args: &Args, deletes: bool) -> Result<(), Failure> {
+    fn change_match(&mut self, args: &Args, deletes: bool) -> Result<(), FunctionError> {
         let has_neighbour = args.get("before").or(args.get("after")).is_some();
         let pattern = args.filled_text("match")?.or_else(|| (!has_neighbour).then(|| self.content.clone()));
         let Some(&at) = self.find(pattern)?.first() else { return Ok(()) };
@@ -81,7 +81,7 @@ impl Edit {
     }
 
     /// Puts the line beside the neighbours that `after` and `before` name.
-    fn place(&mut self, args: &Args, ensures: bool) -> Result<(), Failure> {
+    fn place(&mut self, args: &Args, ensures: bool) -> Result<(), FunctionError> {
         // Where it goes, and the line whose indentation it takes.
         let (at, model) = match (self.neighbour(args, "after")?, self.neighbour(args, "before")?) {
             (Some(after), Some(before)) if ensures => return self.ensure_between(after, before),
@@ -91,19 +91,19 @@ impl Edit {
             (Some(after), None) if self.stands_from(after + 1) => return Ok(()),
             (Some(after), None) => (after + 1, after),
             (None, None) => {
-                return Err(Failure::Failed("No line matches before or after, so the new one has no place".into()));
+                return Err(FunctionError::Failed("No line matches before or after, so the new one has no place".into()));
             }
         };
         self.lines.insert(at, self.indented_as(model));
         Ok(())
     }
 
-    fn ensure_between(&mut self, after: usize, before: usize) -> Result<(), Failure> {
+    fn ensure_between(&mut self, after: usize, before: usize) -> Result<(), FunctionError> {
         match before.checked_sub(after) {
             Some(1) => self.lines.insert(before, self.indented_as(after)),
             Some(2) => self.lines[after + 1] = self.indented_as(after),
             _ if (after + 1..before).any(|at| self.stands_from(at)) => {}
-            _ => return Err(Failure::Failed("At most one line may stand between after and before".into())),
+            _ => return Err(FunctionError::Failed("At most one line may stand between after and before".into())),
         }
         Ok(())
     }
@@ -117,16 +117,16 @@ impl Edit {
         self.lines.push(self.indented_as(self.lines.len().saturating_sub(1)));
     }
 
-    fn neighbour(&self, args: &Args, side: &str) -> Result<Option<usize>, Failure> {
+    fn neighbour(&self, args: &Args, side: &str) -> Result<Option<usize>, FunctionError> {
         match self.find(args.filled_text(side)?)?[..] {
             [] => Ok(None),
             [at] => Ok(Some(at)),
-            _ => Err(Failure::Failed(format!("Several lines match {side}: make its pattern narrower"))),
+            _ => Err(FunctionError::Failed(format!("Several lines match {side}: make its pattern narrower"))),
         }
     }
 
     /// The lines that hold `pattern`, as a regular expression or as it is.
-    fn find(&self, pattern: Option<String>) -> Result<Vec<usize>, Failure> {
+    fn find(&self, pattern: Option<String>) -> Result<Vec<usize>, FunctionError> {
         let Some(pattern) = pattern.filter(|pattern| !pattern.is_empty()) else { return Ok(Vec::new()) };
         let (regex, mut found) = (Regex::with_flags(&pattern, &["S".into()])?, Vec::new());
         for (at, line) in self.lines.iter().enumerate() {

@@ -3,7 +3,7 @@
 use super::text::Backup;
 use super::{TextFile, absolute, text};
 use crate::python::{self, Regex};
-use crate::{Args, ArgumentError, Failure, Found, Host, Looked};
+use crate::{Args, ArgumentError, FunctionError, Found, Host, Looked};
 
 pub(super) fn append(host: &Host, args: &Args) -> Looked {
     let name = absolute(host, args, "name")?;
@@ -35,7 +35,7 @@ pub(super) fn prepend(host: &Host, args: &Args) -> Looked {
 }
 
 /// The pieces of text that are each looked for as a whole.
-fn chunks(host: &Host, args: &Args) -> Result<Vec<String>, Failure> {
+fn chunks(host: &Host, args: &Args) -> Result<Vec<String>, FunctionError> {
     match text::of_sources(host, args)? {
         texts if !texts.is_empty() => Ok(texts),
         _ if args.get("text").is_none() => Err(ArgumentError("it needs text, source or sources".into()).into()),
@@ -44,7 +44,7 @@ fn chunks(host: &Host, args: &Args) -> Result<Vec<String>, Failure> {
 }
 
 /// The lines of those chunks that `text` lacks.
-fn lacking(args: &Args, text: &str, chunks: Vec<String>) -> Result<String, Failure> {
+fn lacking(args: &Args, text: &str, chunks: Vec<String>) -> Result<String, FunctionError> {
     let (is_loose, mut lines) = (args.flag("ignore_whitespace", true)?, String::new());
     for chunk in chunks {
         // Salt reads an exact chunk as a regular expression, and so adds `a (b)` in every run.

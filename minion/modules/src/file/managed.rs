@@ -5,7 +5,7 @@ use super::{Ownership, absolute, attributes, diff, ensure_parent, ownership};
 use crate::host::{CACHE_FOLDER, Permissions, cannot};
 use crate::paths::TemporaryFile;
 use crate::source::Origin;
-use crate::{Args, Failure, Found, Host, HostMut, Looked, Program, Report};
+use crate::{Args, FunctionError, Found, Host, HostMut, Looked, Program, Report};
 use saltern_wire::{Map, Value};
 use serde_json::json;
 use std::fs::Metadata;
@@ -70,7 +70,7 @@ pub(super) fn serialize(host: &Host, args: &Args) -> Looked {
 }
 
 impl Managed {
-    fn find(host: &Host, args: &Args, mode: Option<u32>) -> Result<Self, Failure> {
+    fn find(host: &Host, args: &Args, mode: Option<u32>) -> Result<Self, FunctionError> {
         let name = absolute(host, args, "name")?;
         let mut path = PathBuf::from(&name);
         let mut found = host.symlink_metadata(&path)?;
@@ -86,13 +86,13 @@ impl Managed {
     }
 
     /// The comment for a file that `create: False` leaves out.
-    fn left_out(&self, host: &Host) -> Result<Option<String>, Failure> {
+    fn left_out(&self, host: &Host) -> Result<Option<String>, FunctionError> {
         let name = &self.name;
         if !self.args.flag("create", true)? && !host.is_file(name) {
             return Ok(Some(format!("File {name} is not present and is not set for creation")));
         }
         if self.found.as_ref().is_some_and(|found| !found.is_file()) && host.is_folder(name) {
-            return Err(Failure::Failed(format!("Specified target {name} is a directory")));
+            return Err(FunctionError::Failed(format!("Specified target {name} is a directory")));
         }
         Ok(None)
     }
@@ -158,7 +158,7 @@ impl Managed {
         })
     }
 
-    fn act(&self, host: &HostMut, content: Option<Content>) -> Result<(), Failure> {
+    fn act(&self, host: &HostMut, content: Option<Content>) -> Result<(), FunctionError> {
         let (args, path) = (&self.args, &self.path);
         let mut permissions = self.ownership.permissions(host)?;
         let Some(content) = content else {
@@ -179,7 +179,7 @@ impl Managed {
     }
 
     /// Runs `check_cmd` on a copy. The copy is its owner's alone: the folder of the real file may be what keeps it secret.
-    fn check(&self, host: &HostMut, content: &Content, permissions: Permissions) -> Result<(), Failure> {
+    fn check(&self, host: &HostMut, content: &Content, permissions: Permissions) -> Result<(), FunctionError> {
         for command in self.args.filled("check_cmd").map_or(Ok(Vec::new()), |_| self.args.texts("check_cmd"))? {
             let folder = self.args.filled_text("tmp_dir")?.map_or_else(std::env::temp_dir, |folder| host.path(folder));
             let (suffix, mut content) = (self.args.text("tmp_ext")?.unwrap_or_default(), content.open()?);
@@ -199,14 +199,14 @@ impl Managed {
                     .filter(|text| !text.is_empty())
                     .flat_map(|text| ["\n", text])
                     .collect();
-                return Err(Failure::Failed(format!("check_cmd execution failed{said}")));
+                return Err(FunctionError::Failed(format!("check_cmd execution failed{said}")));
             }
         }
         Ok(())
     }
 
     /// With `backup: minion`, keeps the old content under its path and the time.
-    fn back_up(&self, host: &HostMut) -> Result<(), Failure> {
+    fn back_up(&self, host: &HostMut) -> Result<(), FunctionError> {
         let is_asked = self.args.get("backup").is_some_and(|place| place == "minion" || place == "both");
         let Some(found) = self.found.as_ref().filter(|found| is_asked && found.is_file()) else { return Ok(()) };
         let now = i64::try_from(host.context.clock.wall_unix_micros()).unwrap_or_default();

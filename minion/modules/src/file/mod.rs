@@ -31,7 +31,7 @@ pub(crate) use ownership::Ownership;
 pub(crate) use queries::QUERIES;
 pub(crate) use text::TextFile;
 
-use crate::{Args, ArgumentError, Failure, Found, Host, HostMut, State, parameters};
+use crate::{Args, ArgumentError, FunctionError, Found, Host, HostMut, State, parameters};
 use std::path::Path;
 
 pub(super) const STATES: &[State] = &[
@@ -220,11 +220,11 @@ fn ensure_parent(
     path: &Path,
     folders: &Ownership,
     complaint: &str,
-) -> Result<(), Failure> {
+) -> Result<(), FunctionError> {
     host.check_parents(path)?;
     match path.parent().filter(|parent| !host.is_folder(parent)) {
         None => Ok(()),
         Some(parent) if args.flag("makedirs", false)? => host.create_folders_with(parent, folders.permissions(host)?),
-        Some(_) => Err(Failure::Failed(complaint.into())),
+        Some(_) => Err(FunctionError::Failed(complaint.into())),
     }
 }

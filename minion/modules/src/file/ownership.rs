@@ -1,7 +1,7 @@
 //! The arguments `user`, `group` and `mode`. Names become numbers only when a state acts: an earlier state may still add the user.
 
 use crate::host::Permissions;
-use crate::{Args, ArgumentError, Failure, Host};
+use crate::{Args, ArgumentError, FunctionError, Host};
 use saltern_wire::{Map, Value};
 use std::fs::Metadata;
 
@@ -54,9 +54,9 @@ impl Ownership {
         changes.into_iter().filter_map(|(key, value)| Some((key.to_owned(), value?))).collect()
     }
 
-    pub(crate) fn permissions(&self, host: &Host) -> Result<Permissions, Failure> {
+    pub(crate) fn permissions(&self, host: &Host) -> Result<Permissions, FunctionError> {
         let unknown =
-            |kind: &str, name: &str| Failure::Failed(format!("{kind} {name} is not available: create it first"));
+            |kind: &str, name: &str| FunctionError::Failed(format!("{kind} {name} is not available: create it first"));
         Ok(Permissions {
             uid: self.user.as_ref().map(|user| host.uid(user).ok_or_else(|| unknown("User", user))).transpose()?,
             gid: self.group.as_ref().map(|group| host.gid(group).ok_or_else(|| unknown("Group", group))).transpose()?,

@@ -3,7 +3,7 @@
 use super::{Ownership, absolute, ensure_parent, ownership};
 use crate::host::Permissions;
 use crate::paths::LastLink;
-use crate::{Access, Args, ArgumentError, Failure, Found, Host, HostMut, Looked, Program, Report};
+use crate::{Access, Args, ArgumentError, FunctionError, Found, Host, HostMut, Looked, Program, Report};
 use rustix::fs::{Timespec, Timestamps, UTIME_NOW};
 use serde_json::json;
 use std::io::{self, ErrorKind};
@@ -16,7 +16,7 @@ pub(super) fn absent(host: &Host, args: &Args) -> Looked {
         return Found::as_wanted(format!("File {name} is not present"));
     };
     if found.is_dir() && host.resolve(&name) == Path::new("/") {
-        return Err(Failure::Failed("Refusing to make \"/\" absent".into()));
+        return Err(FunctionError::Failed("Refusing to make \"/\" absent".into()));
     }
     let (kind, changes) = (if found.is_dir() { "Directory" } else { "File" }, json!({"removed": name}));
     Found::differs(Report::new(format!("{kind} {name} is set for removal"), changes.clone()), move |host| {
@@ -29,14 +29,14 @@ pub(super) fn exists(host: &Host, args: &Args) -> Looked {
     let name = absolute(host, args, "name")?;
     match host.file_type(&name)? {
         Some(_) => Found::as_wanted(format!("Path {name} exists")),
-        None => Err(Failure::Failed(format!("Specified path {name} does not exist"))),
+        None => Err(FunctionError::Failed(format!("Specified path {name} does not exist"))),
     }
 }
 
 pub(super) fn missing(host: &Host, args: &Args) -> Looked {
     let name = absolute(host, args, "name")?;
     match host.file_type(&name)? {
-        Some(_) => Err(Failure::Failed(format!("Specified path {name} exists"))),
+        Some(_) => Err(FunctionError::Failed(format!("Specified path {name} exists"))),
         None => Found::as_wanted(format!("Path {name} is missing")),
     }
 }
@@ -116,7 +116,7 @@ pub(super) fn rename(host: &Host, args: &Args) -> Looked {
     )
 }
 
-fn occupied(host: &Host, args: &Args, name: &str) -> Result<Option<String>, Failure> {
+fn occupied(host: &Host, args: &Args, name: &str) -> Result<Option<String>, FunctionError> {
     let stays = !args.flag("force", false)? && host.symlink_metadata(name)?.is_some();
     Ok(stays.then(|| format!("The target file \"{name}\" exists and will not be overwritten")))
 }
@@ -126,13 +126,13 @@ pub(super) fn no_parent(path: &Path) -> String {
 }
 
 /// Refuses two paths of which one holds the other: making room for one would destroy the other.
-pub(super) fn check_apart(host: &Host, from: &Path, to: &Path) -> Result<(), Failure> {
+pub(super) fn check_apart(host: &Host, from: &Path, to: &Path) -> Result<(), FunctionError> {
     let [a, b] = [from, to].map(|path| match path.parent().zip(path.file_name()) {
         Some((parent, name)) => host.resolve(parent).join(name),
         None => host.resolve(path),
     });
     if a.starts_with(&b) || b.starts_with(&a) {
-        return Err(Failure::Failed(format!(
+        return Err(FunctionError::Failed(format!(
             "{} and {} lie within each other: choose another place",
             from.display(),
             to.display()
@@ -142,7 +142,7 @@ pub(super) fn check_apart(host: &Host, from: &Path, to: &Path) -> Result<(), Fai
 }
 
 /// Copies a file, a link or a folder. All of it gets the owner of `permissions`, and its top the mode; the rest is as in the original.
-pub(super) fn copy_tree(host: &HostMut, from: &Path, to: &Path, permissions: Permissions) -> Result<(), Failure> {
+pub(super) fn copy_tree(host: &HostMut, from: &Path, to: &Path, permissions: Permissions) -> Result<(), FunctionError> {
     let Some(found) = host.symlink_metadata(from)? else { return Ok(()) };
     let own = permissions.or(Permissions::of(&found));
     if let Some(target) = host.link(from) {
@@ -160,7 +160,7 @@ pub(super) fn copy_tree(host: &HostMut, from: &Path, to: &Path, permissions: Per
 }
 
 /// Moves `from` into the place of whatever is at `to`; to another file system too, unless `disallow_copy_and_unlink` is set.
-pub(super) fn move_over(host: &HostMut, args: &Args, from: &Path, to: &Path) -> Result<(), Failure> {
+pub(super) fn move_over(host: &HostMut, args: &Args, from: &Path, to: &Path) -> Result<(), FunctionError> {
     check_movable(host, from, to)?;
     let may_copy = !args.flag("disallow_copy_and_unlink", false)?;
     // What a rename cannot replace steps aside, and is removed only when its successor is in place.
@@ -189,7 +189,7 @@ pub(super) fn move_over(host: &HostMut, args: &Args, from: &Path, to: &Path) -> 
 }
 
 /// Has `build` make what goes to `to` under another name first: half a folder under the right one would pass for whole in the next run.
-fn build_beside(host: &HostMut, to: &Path, build: impl FnOnce(&Path) -> Result<(), Failure>) -> Result<(), Failure> {
+fn build_beside(host: &HostMut, to: &Path, build: impl FnOnce(&Path) -> Result<(), FunctionError>) -> Result<(), FunctionError> {
     let unfinished = to.with_added_extension("saltern~");
     host.remove(&unfinished)?;
     let by_rename = Args::default().with("disallow_copy_and_unlink", true);
@@ -198,21 +198,21 @@ fn build_beside(host: &HostMut, to: &Path, build: impl FnOnce(&Path) -> Result<(
 }
 
 /// Also refuses to move a link over what it leads to.
-fn check_movable(host: &Host, from: &Path, to: &Path) -> Result<(), Failure> {
+fn check_movable(host: &Host, from: &Path, to: &Path) -> Result<(), FunctionError> {
     check_apart(host, from, to)?;
     let behind = host.resolve(from);
     if behind.starts_with(host.resolve(to)) { check_apart(host, &behind, to) } else { Ok(()) }
 }
 
 /// Where `backupname` puts what is in the way at `name`.
-pub(super) fn backup_place(host: &Host, args: &Args, name: &str) -> Result<Option<PathBuf>, Failure> {
+pub(super) fn backup_place(host: &Host, args: &Args, name: &str) -> Result<Option<PathBuf>, FunctionError> {
     let Some(given) = args.filled_text("backupname")? else { return Ok(None) };
     if given.contains('/') && !given.starts_with('/') {
         return Err(ArgumentError(format!("backupname must be an absolute path or a file name, not {given}")).into());
     }
     let place = Path::new(name).with_file_name(&given);
     if host.symlink_metadata(&place)?.is_some() && !args.flag("force", false)? {
-        return Err(Failure::Failed(format!("File exists where the backup target {given} should go: set force")));
+        return Err(FunctionError::Failed(format!("File exists where the backup target {given} should go: set force")));
     }
     Ok(Some(place))
 }

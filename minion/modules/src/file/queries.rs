@@ -5,7 +5,7 @@ use crate::host::cannot;
 use crate::paths::LastLink;
 use crate::python::Regex;
 use crate::source::{Algorithm, Checksum};
-use crate::{Access, Args, ArgumentError, Failure, Function, Host, Outcomes, Program, Returned};
+use crate::{Access, Args, ArgumentError, FunctionError, Function, Host, Outcomes, Program, Returned};
 use saltern_wire::Value;
 use serde_json::json;
 use std::fs::Metadata;
@@ -87,11 +87,11 @@ pub(super) fn answer(value: impl Into<Value>) -> Outcomes {
     Ok(value.into().into())
 }
 
-pub(super) fn not_found(path: &str) -> Failure {
-    Failure::Failed(format!("Path not found: {path}"))
+pub(super) fn not_found(path: &str) -> FunctionError {
+    FunctionError::Failed(format!("Path not found: {path}"))
 }
 
-pub(super) fn path(host: &Host, args: &Args) -> Result<String, Failure> {
+pub(super) fn path(host: &Host, args: &Args) -> Result<String, FunctionError> {
     let path = expand_home(host, &args.required_text("path")?);
     host.check_parents(&path)?;
     Ok(path)
@@ -111,7 +111,7 @@ pub(super) fn kind(found: &Metadata) -> (char, &'static str) {
     }
 }
 
-fn stats(host: &Host, args: &Args) -> Result<Value, Failure> {
+fn stats(host: &Host, args: &Args) -> Result<Value, FunctionError> {
     let (path, follows) = (path(host, args)?, args.flag("follow_symlinks", true)?);
     let target = if follows { host.follow(&path)? } else { paths::normalized(path.as_ref()) };
     let found = host.symlink_metadata(&target)?.or(host.symlink_metadata(&path)?).ok_or_else(|| not_found(&path))?;
@@ -140,7 +140,7 @@ fn stat(host: &Host, args: &Args, key: &str) -> Outcomes {
     answer(stats(host, args)?[key].take())
 }
 
-pub(super) fn hash(host: &Host, args: &Args, argument: &str) -> Result<String, Failure> {
+pub(super) fn hash(host: &Host, args: &Args, argument: &str) -> Result<String, FunctionError> {
     let (path, name) = (path(host, args)?, args.text(argument)?.unwrap_or_else(|| "sha256".into()));
     let algorithm = Algorithm::named(&name).ok_or_else(|| {
         ArgumentError(format!("{name:?} is no hash function: use md5, sha1, sha224, sha256, sha384 or sha512"))

@@ -3,7 +3,7 @@
 use super::clean::{self, Patterns};
 use super::{absolute, directory, managed, symlink};
 use crate::host::Source;
-use crate::{Args, ArgumentError, Failure, Found, Host, HostMut, Looked, Report, TreeEntry};
+use crate::{Args, ArgumentError, FunctionError, Found, Host, HostMut, Looked, Report, TreeEntry};
 use saltern_wire::catalog::ANYTHING;
 use saltern_wire::{Map, Value};
 use serde_json::json;
@@ -43,7 +43,7 @@ impl Item {
     }
 
     /// Whether `clean` removes something of another kind first.
-    fn displaces(&self, host: &Host, args: &Args, path: &Path) -> Result<bool, Failure> {
+    fn displaces(&self, host: &Host, args: &Args, path: &Path) -> Result<bool, FunctionError> {
         Ok(args.flag("clean", false)?
             && match self {
                 Self::Folder => host.is_file(path),
@@ -60,7 +60,7 @@ pub(super) fn look(host: &Host, args: &Args) -> Looked {
     let mut items = items(host, args, &folder)?;
     if !host.is_folder(&folder) {
         if host.metadata(&folder)?.is_some() {
-            return Err(Failure::Failed(format!("The path {name} exists and is not a directory")));
+            return Err(FunctionError::Failed(format!("The path {name} exists and is not a directory")));
         }
         items.insert(folder.clone(), Item::Folder);
     }
@@ -106,7 +106,7 @@ fn act(
     items: &Items,
     strays: &[PathBuf],
     changes: &mut Map,
-) -> Result<(), Failure> {
+) -> Result<(), FunctionError> {
     for (path, item) in items {
         if item.displaces(host, args, path)? {
             host.remove(path)?;
@@ -121,7 +121,7 @@ fn act(
 }
 
 /// The arguments of `file.managed` for each file that `file.recurse` keeps.
-pub fn managed_files(host: &Host, args: &Args) -> Result<impl Iterator<Item = Args> + use<>, Failure> {
+pub fn managed_files(host: &Host, args: &Args) -> Result<impl Iterator<Item = Args> + use<>, FunctionError> {
     let (items, args) = (items(host, args, Path::new(&args.required_text("name")?))?, args.clone());
     Ok(items.into_iter().filter_map(move |(path, item)| match item {
         Item::File { source } => Some(of_file(args.clone().with("name", path.to_string_lossy()), &source)),
@@ -135,7 +135,7 @@ fn of_file(args: Args, source: &str) -> Args {
 }
 
 /// What the first source that exists has for `folder`; with `merge`, what all have, and the earlier one wins.
-fn items(host: &Host, args: &Args, folder: &Path) -> Result<Items, Failure> {
+fn items(host: &Host, args: &Args, folder: &Path) -> Result<Items, FunctionError> {
     let (sources, mut items) = (args.texts("source")?, None);
     for url in &sources {
         let Source::Tree { saltenv, path: root } = Source::parse(url, args.saltenv())? else {
@@ -148,7 +148,7 @@ fn items(host: &Host, args: &Args, folder: &Path) -> Result<Items, Failure> {
             break;
         }
     }
-    items.ok_or_else(|| Failure::Failed(format!("Recurse failed: the tree has no folder {}", sources.join(", "))))
+    items.ok_or_else(|| FunctionError::Failed(format!("Recurse failed: the tree has no folder {}", sources.join(", "))))
 }
 
 fn add(
@@ -157,7 +157,7 @@ fn add(
     folder: &Path,
     mut entries: Vec<TreeEntry>,
     source: impl Fn(&str) -> String,
-) -> Result<(), Failure> {
+) -> Result<(), FunctionError> {
     let (included, excluded) = (Patterns::read(args, "include_pat")?, Patterns::read(args, "exclude_pat")?);
     let depth_max = args.integer("maxdepth")?.unwrap_or(usize::MAX);
     let (keeps_links, keeps_empty) = (args.flag("keep_symlinks", false)?, args.flag("include_empty", false)?);
@@ -185,7 +185,7 @@ fn add(
 }
 
 /// The paths within `folder` that belong to the `file` states that this state requires.
-pub(super) fn required(host: &Host, args: &Args, folder: &Path) -> Result<Vec<PathBuf>, Failure> {
+pub(super) fn required(host: &Host, args: &Args, folder: &Path) -> Result<Vec<PathBuf>, FunctionError> {
     let mut kept = Vec::new();
     let states = args.plumbing("__required__").and_then(Value::as_array).into_iter().flatten();
     for state in states.filter_map(Value::as_object) {

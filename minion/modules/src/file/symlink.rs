@@ -1,7 +1,7 @@
 //! `file.symlink`. A link that changes its target is never missing in between.
 
 use super::{Ownership, absolute, ensure_parent, ownership, paths};
-use crate::{Args, Failure, Found, Host, Looked, Report};
+use crate::{Args, FunctionError, Found, Host, Looked, Report};
 use serde_json::json;
 use std::os::unix::fs::MetadataExt;
 use std::path::Path;
@@ -38,7 +38,7 @@ pub(super) fn look(host: &Host, args: &Args) -> Looked {
         backup = paths::backup_place(host, args, &name)?;
         if backup.is_none() && (is_folder || !(args.flag("force", false)? || args.flag("atomic", false)?)) {
             let (kind, remedy) = if is_folder { ("Directory", "backupname") } else { ("File", "force or backupname") };
-            return Err(Failure::Failed(format!("{kind} exists where the symlink {name} should be: set {remedy}")));
+            return Err(FunctionError::Failed(format!("{kind} exists where the symlink {name} should be: set {remedy}")));
         }
     }
     let foretold = match link {

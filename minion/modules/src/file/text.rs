@@ -4,7 +4,7 @@ use super::{Ownership, diff, ensure_parent, paths};
 use crate::host::{Permissions, cannot};
 use crate::python::Encoding;
 use crate::source::Origin;
-use crate::{Args, ArgumentError, Failure, Found, Host, HostMut, Looked, Report};
+use crate::{Args, ArgumentError, FunctionError, Found, Host, HostMut, Looked, Report};
 use saltern_wire::Map;
 use serde_json::json;
 use std::ffi::OsString;
@@ -36,11 +36,11 @@ pub(super) enum Backup {
 }
 
 impl TextFile {
-    pub(crate) fn read(host: &Host, args: &Args, name: &str) -> Result<Option<Self>, Failure> {
+    pub(crate) fn read(host: &Host, args: &Args, name: &str) -> Result<Option<Self>, FunctionError> {
         Ok(Some(Self::read_or_empty(host, args, name)?).filter(|file| file.bytes.is_some()))
     }
 
-    pub(crate) fn read_or_empty(host: &Host, args: &Args, name: &str) -> Result<Self, Failure> {
+    pub(crate) fn read_or_empty(host: &Host, args: &Args, name: &str) -> Result<Self, FunctionError> {
         let bytes = host.read(name)?;
         let text = encoding(args)?.decode(bytes.as_deref().unwrap_or_default());
         let text = text.filter(|text| !text.bytes().take(SNIFFED_BYTES).any(|byte| byte == 0));
@@ -49,7 +49,7 @@ impl TextFile {
     }
 
     /// Lets an edit leave the copy that `backup` asks for.
-    pub(super) fn with_backup(self, backup: Backup) -> Result<Self, Failure> {
+    pub(super) fn with_backup(self, backup: Backup) -> Result<Self, FunctionError> {
         let ending = if self.args.is_named("backup") { self.args.filled_text("backup")? } else { Some(".bak".into()) };
         Ok(Self { backup: ending.map(|ending| (ending, backup)), ..self })
     }
@@ -69,10 +69,10 @@ impl TextFile {
 
     /// What a state finds that cannot get the text to add. Salt has made a missing file by then, and later states may count on it;
     /// but what the tree lacks never becomes an empty file.
-    pub(super) fn without_source(self, failure: Failure) -> Looked {
+    pub(super) fn without_source(self, failure: FunctionError) -> Looked {
         let sources = [self.args.texts("source")?, self.args.texts("sources")?].concat();
         let is_of_tree = sources.iter().any(|url| url.starts_with("salt://"));
-        if self.bytes.is_some() || is_of_tree || matches!(failure, Failure::Arguments(_)) {
+        if self.bytes.is_some() || is_of_tree || matches!(failure, FunctionError::Arguments(_)) {
             return Err(failure);
         }
         let changes = json!({"new": self.name});
@@ -82,18 +82,18 @@ impl TextFile {
         })
     }
 
-    pub(crate) fn write(&self, host: &HostMut, new: &str) -> Result<(), Failure> {
+    pub(crate) fn write(&self, host: &HostMut, new: &str) -> Result<(), FunctionError> {
         self.write_with(host, new, Permissions::default())
     }
 
-    pub(super) fn write_with(&self, host: &HostMut, new: &str, permissions: Permissions) -> Result<(), Failure> {
+    pub(super) fn write_with(&self, host: &HostMut, new: &str, permissions: Permissions) -> Result<(), FunctionError> {
         let (path, new) = (host.follow(&self.name)?, encode(&self.args, new)?);
         ensure_parent(host, &self.args, &path, &Ownership::default(), &paths::no_parent(&path))?;
         self.back_up(host, &path)?;
         host.replace(&path, &mut new.as_slice(), permissions)
     }
 
-    fn back_up(&self, host: &HostMut, path: &Path) -> Result<(), Failure> {
+    fn back_up(&self, host: &HostMut, path: &Path) -> Result<(), FunctionError> {
         let (Some((ending, backup)), Some(old), Some(found)) = (&self.backup, &self.bytes, host.metadata(path)?) else {
             return Ok(());
         };
@@ -127,7 +127,7 @@ pub(super) fn appended(text: &str, more: &str) -> String {
 }
 
 /// The rendered texts of `source` or `sources`.
-pub(crate) fn of_sources(host: &Host, args: &Args) -> Result<Vec<String>, Failure> {
+pub(crate) fn of_sources(host: &Host, args: &Args) -> Result<Vec<String>, FunctionError> {
     let Some(argument) = args.at_most_one(&["source", "sources"])? else { return Ok(Vec::new()) };
     let hashes = args.list(if argument == "source" { "source_hash" } else { "source_hashes" });
     let render = |(at, url): (usize, String)| {
@@ -138,12 +138,12 @@ pub(crate) fn of_sources(host: &Host, args: &Args) -> Result<Vec<String>, Failur
 }
 
 /// The bytes of `text`, as `encoding` and `encoding_errors` say.
-pub(super) fn encode(args: &Args, text: &str) -> Result<Vec<u8>, Failure> {
+pub(super) fn encode(args: &Args, text: &str) -> Result<Vec<u8>, FunctionError> {
     let errors =
         args.choice("encoding_errors", &["strict", "ignore", "replace", "xmlcharrefreplace", "backslashreplace"])?;
     let encoded = encoding(args)?.encode(text, errors.unwrap_or("strict"));
     encoded.map_err(|letter| {
-        Failure::Failed(format!("The encoding has no {letter:?}: choose another one, or set encoding_errors"))
+        FunctionError::Failed(format!("The encoding has no {letter:?}: choose another one, or set encoding_errors"))
     })
 }
 

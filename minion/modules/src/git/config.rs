@@ -2,12 +2,12 @@
 
 use super::program::{Git, word};
 use crate::file::absolute;
-use crate::{Args, ArgumentError, Failure, Found, Host, Looked, Report, python};
+use crate::{Args, ArgumentError, FunctionError, Found, Host, Looked, Report, python};
 use saltern_wire::Map;
 use serde_json::json;
 
 /// `git` for the repository that `argument` names, and the option that chooses the file.
-pub(super) fn scope(host: &Host, args: &Args, argument: &str) -> Result<(Git, &'static str), Failure> {
+pub(super) fn scope(host: &Host, args: &Args, argument: &str) -> Result<(Git, &'static str), FunctionError> {
     if args.flag("global", false)? {
         return Ok((Git::new(host, args, "/", "")?, "--global"));
     }
@@ -15,12 +15,12 @@ pub(super) fn scope(host: &Host, args: &Args, argument: &str) -> Result<(Git, &'
 }
 
 /// The items that a question to `git config` gives.
-pub(super) fn items(host: &Host, git: &Git, words: &[&str]) -> Result<Vec<String>, Failure> {
+pub(super) fn items(host: &Host, git: &Git, words: &[&str]) -> Result<Vec<String>, FunctionError> {
     let output = git.ask(host, &[&["config", "--null"], words].concat())?.unwrap_or_default();
     Ok(output.split_terminator('\0').map(str::to_owned).collect())
 }
 
-fn lacking(host: &Host, args: &Args) -> Result<Option<String>, Failure> {
+fn lacking(host: &Host, args: &Args) -> Result<Option<String>, FunctionError> {
     let folder = args.filled("repo").map(|_| absolute(host, args, "repo")).transpose()?;
     folder.as_ref().map(|folder| host.check_parents(folder)).transpose()?;
     Ok(super::lacking(host, args)?
@@ -66,7 +66,7 @@ pub(super) fn unset(host: &Host, args: &Args) -> Looked {
         return Found::as_wanted("No matching keys are set");
     }
     if items.len() > changes.len() && !args.flag("all", false)? {
-        return Err(Failure::Failed(format!("A key that matches {name} has several values: set all to unset them")));
+        return Err(FunctionError::Failed(format!("A key that matches {name} has several values: set all to unset them")));
     }
     Found::differs(
         Report::new(format!("{} key(s) would have value(s) unset", changes.len()), changes.clone()),

@@ -8,7 +8,7 @@ use super::program::{Git, refs, word};
 use crate::args::check_options;
 use crate::file::absolute;
 use crate::host::without_password;
-use crate::{Access, Args, Failure, Function, Host, HostMut, Outcomes, Program};
+use crate::{Access, Args, FunctionError, Function, Host, HostMut, Outcomes, Program};
 use saltern_wire::Value;
 use serde_json::json;
 use std::collections::BTreeMap;
@@ -95,7 +95,7 @@ fn done<T>(_: T) -> crate::Returned {
     json!(true).into()
 }
 
-fn rev(args: &Args) -> Result<String, Failure> {
+fn rev(args: &Args) -> Result<String, FunctionError> {
     Ok(word(args, "rev")?.unwrap_or_else(|| "HEAD".into()))
 }
 
@@ -103,19 +103,19 @@ fn as_state(args: &Args) -> Args {
     args.clone().with("name", json!(args.get("key"))).with("repo", json!(args.get("cwd")))
 }
 
-fn open(host: &Host, args: &Args) -> Result<Git, Failure> {
+fn open(host: &Host, args: &Args) -> Result<Git, FunctionError> {
     Git::new(host, args, &absolute(host, args, "cwd")?, &args.text("url")?.unwrap_or_default())
 }
 
 /// The words of `opts`. `allowed` has the letters of short options as its first word, and then the names of long ones.
-fn options(args: &Args, allowed: &str) -> Result<Vec<String>, Failure> {
+fn options(args: &Args, allowed: &str) -> Result<Vec<String>, FunctionError> {
     let (words, allowed) = (args.words("opts")?, Vec::from_iter(allowed.split(' ')));
     let options: Vec<String> = words.iter().filter(|word| word.starts_with('-')).cloned().collect();
     check_options(&options, allowed[0], &allowed[1..])?;
     Ok(words)
 }
 
-fn read(host: &Host, args: &Args, words: &[&str]) -> Result<String, Failure> {
+fn read(host: &Host, args: &Args, words: &[&str]) -> Result<String, FunctionError> {
     open(host, args)?.read(host, words)
 }
 

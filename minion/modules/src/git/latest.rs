@@ -5,7 +5,7 @@
 use super::program::{Git, Refs, refs, word};
 use crate::file::absolute;
 use crate::host::without_password;
-use crate::{Args, ArgumentError, Failure, Found, Host, HostMut, Look, Looked, Report};
+use crate::{Args, ArgumentError, FunctionError, Found, Host, HostMut, Look, Looked, Report};
 use saltern_wire::target::Glob;
 use saltern_wire::{Map, Value};
 use serde_json::json;
@@ -133,7 +133,7 @@ impl Snapshot {
 }
 
 impl Repository {
-    fn read(host: &Host, args: &Args) -> Result<Self, Failure> {
+    fn read(host: &Host, args: &Args) -> Result<Self, FunctionError> {
         let (url, target) = (word(args, "name")?.unwrap_or_default(), absolute(host, args, "target")?);
         let rev = word(args, "rev")?.unwrap_or_else(|| "HEAD".into());
         let is_bare = args.flag("bare", false)? || args.flag("mirror", false)?;
@@ -146,26 +146,26 @@ impl Repository {
         Ok(Self { args: args.clone(), git, url, target, remote, rev, branch, is_bare, refs: Refs::new() })
     }
 
-    fn exists(&self, host: &Host) -> Result<bool, Failure> {
+    fn exists(&self, host: &Host) -> Result<bool, FunctionError> {
         let found = host.metadata(format!("{}/{}", self.target, if self.is_bare { "refs" } else { ".git" }))?;
         Ok(found.is_some() && !self.is_barely_begun(host)?)
     }
 
     /// Whether a clone was killed before it had a place for objects, so that nothing in the target can be lost.
-    fn is_barely_begun(&self, host: &Host) -> Result<bool, Failure> {
+    fn is_barely_begun(&self, host: &Host) -> Result<bool, FunctionError> {
         let own = format!("{}/.git", self.target);
         let lacks_objects = host.is_folder(&own) && host.symlink_metadata(format!("{own}/objects"))?.is_none();
         Ok(lacks_objects && host.children(&self.target)?.len() == 1)
     }
 
     /// Whether a clone was killed between its last object and its first file. One that was killed later is the operator's to judge.
-    fn lacks_checkout(&self, host: &Host) -> Result<bool, Failure> {
+    fn lacks_checkout(&self, host: &Host) -> Result<bool, FunctionError> {
         let own = format!("{}/.git", self.target);
         if !host.is_folder(&own) || host.is_file(format!("{own}/index")) || self.git.commit(host, "HEAD")?.is_none() {
             return Ok(false);
         }
         if host.children(&self.target)?.len() > 1 && self.args.flag("force_reset", false) != Ok(true) {
-            return Err(Failure::Failed(format!(
+            return Err(FunctionError::Failed(format!(
                 "{own} has no index, as after a killed clone: run `git reset` there, or remove the clone"
             )));
         }
@@ -184,7 +184,7 @@ impl Repository {
         )
     }
 
-    fn ask_remote(&mut self, host: &Host) -> Result<(), Failure> {
+    fn ask_remote(&mut self, host: &Host) -> Result<(), FunctionError> {
         self.refs = refs(&host.query(&self.git.anywhere(&["ls-remote", &self.url]))?.checked()?);
         self.commit().map(drop)
     }
@@ -198,7 +198,7 @@ impl Repository {
     }
 
     /// The commit that `rev` names, perhaps abbreviated; none if the remote is empty.
-    fn commit(&self) -> Result<Option<String>, Failure> {
+    fn commit(&self) -> Result<Option<String>, FunctionError> {
         match self.named_ref() {
             Some(name) => Ok(self.refs.get(&format!("{name}^{{}}")).or(self.refs.get(&name)).cloned()),
             None if self.rev == "HEAD" && (self.refs.is_empty() || self.is_bare) => Ok(None),
@@ -207,8 +207,8 @@ impl Repository {
         }
     }
 
-    fn no_revision(&self) -> Failure {
-        Failure::Failed(format!("No revision matching '{}' exists in the remote repository", self.rev))
+    fn no_revision(&self) -> FunctionError {
+        FunctionError::Failed(format!("No revision matching '{}' exists in the remote repository", self.rev))
     }
 
     fn pattern(&self, argument: &str) -> &str {
@@ -227,7 +227,7 @@ impl Repository {
         Ok(refs)
     }
 
-    fn snapshot(&self, host: &Host) -> Result<Snapshot, Failure> {
+    fn snapshot(&self, host: &Host) -> Result<Snapshot, FunctionError> {
         let git = &self.git;
         let config = |key: String| git.ask(host, &["config", "--get", &key]);
         let branch = git.branch(host)?;
@@ -249,7 +249,7 @@ impl Repository {
         })
     }
 
-    fn wanted(&self, old: &Snapshot) -> Result<Snapshot, Failure> {
+    fn wanted(&self, old: &Snapshot) -> Result<Snapshot, FunctionError> {
         let mut new = Snapshot { url: Some(self.url.clone()), has_stale_submodules: false, ..old.clone() };
         if self.args.flag("sync_tags", true)? && !self.is_bare {
             new.refs.clear();
@@ -275,7 +275,7 @@ impl Repository {
         let contents = host.children(&target)?;
         if !contents.is_empty() && !self.is_barely_begun(host)? {
             if !self.args.flag("force_clone", false)? || host.resolve(&target).parent().is_none() {
-                return Err(Failure::Failed(format!(
+                return Err(FunctionError::Failed(format!(
                     "Target '{target}' exists, is non-empty and is not a git repository: set force_clone to empty it"
                 )));
             }
@@ -305,7 +305,7 @@ impl Repository {
         )
     }
 
-    fn fetch(&self, host: &HostMut, old: &Snapshot, new: &Snapshot) -> Result<(), Failure> {
+    fn fetch(&self, host: &HostMut, old: &Snapshot, new: &Snapshot) -> Result<(), FunctionError> {
         let (git, remote) = (&self.git, &self.remote);
         if old.url != new.url {
             git.run(host, &["remote", if old.url.is_some() { "set-url" } else { "add" }, remote, &self.url])?;
@@ -319,7 +319,7 @@ impl Repository {
         let fetch = fetch.args(self.follows_tags()?.then(|| format!("+refs/tags/{tags}:refs/tags/{tags}")));
         let ran = host.run(&fetch.args(self.named_ref()))?;
         if ran.retcode != 0 && ran.stderr.contains("non-fast-forward") {
-            return Err(Failure::Failed(format!(
+            return Err(FunctionError::Failed(format!(
                 "The remote's history was rewritten: set force_fetch to follow it.\n{}",
                 ran.stderr
             )));
@@ -332,7 +332,7 @@ impl Repository {
     }
 
     /// Brings branch and files to what is wanted, and says whether anything local was lost.
-    fn check_out(&self, host: &HostMut, old: &Snapshot, new: &Snapshot) -> Result<bool, Failure> {
+    fn check_out(&self, host: &HostMut, old: &Snapshot, new: &Snapshot) -> Result<bool, FunctionError> {
         let git = &self.git;
         let Some(commit) = new.commit.as_ref().filter(|_| !self.is_bare) else { return Ok(false) };
         let commit = git.commit(host, commit)?.ok_or_else(|| self.no_revision())?;
@@ -374,7 +374,7 @@ impl Repository {
         self.args.flag("force_reset", false) != Ok(false)
     }
 
-    fn check_losses(&self, loses_commits: bool, is_dirty: bool, switches: bool) -> Result<(), Failure> {
+    fn check_losses(&self, loses_commits: bool, is_dirty: bool, switches: bool) -> Result<(), FunctionError> {
         let may_reset = self.may_reset();
         let (lost, remedy) = if loses_commits && !may_reset {
             ("commits, as it is no fast-forward", "force_reset")
@@ -385,6 +385,6 @@ impl Repository {
         } else {
             return Ok(());
         };
-        Err(Failure::Failed(format!("The update of {} would discard {lost}: set {remedy} to allow that", self.target)))
+        Err(FunctionError::Failed(format!("The update of {} would discard {lost}: set {remedy} to allow that", self.target)))
     }
 }

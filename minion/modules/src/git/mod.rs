@@ -7,7 +7,7 @@ mod program;
 
 pub(super) use functions::FUNCTIONS;
 
-use crate::{Args, Failure, Host, State, parameters};
+use crate::{Args, FunctionError, Host, State, parameters};
 
 pub(super) const STATES: &[State] = &[
     State {
@@ -53,7 +53,7 @@ pub(super) const STATES: &[State] = &[
 ];
 
 /// A complaint if the program or the user is not there, or not yet.
-fn lacking(host: &Host, args: &Args) -> Result<Option<String>, Failure> {
+fn lacking(host: &Host, args: &Args) -> Result<Option<String>, FunctionError> {
     let user = args.filled_text("user")?.filter(|user| host.uid(user).is_none());
     let program = host.which("git").is_none().then(|| "git is not installed".into());
     Ok(program.or(user.map(|user| format!("User {user} is not available"))))

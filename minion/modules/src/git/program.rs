@@ -5,7 +5,7 @@
 
 use crate::file::absolute;
 use crate::host::{Permissions, cannot};
-use crate::{Access, Args, ArgumentError, Failure, Host, HostMut, Program};
+use crate::{Access, Args, ArgumentError, FunctionError, Host, HostMut, Program};
 use std::collections::BTreeMap;
 use tempfile::{NamedTempFile, TempPath};
 
@@ -25,7 +25,7 @@ pub(super) struct Git {
 
 impl Git {
     /// Reads `user`, `identity`, and `https_user` and `https_pass` for the server of `url`.
-    pub(super) fn new(host: &Host, args: &Args, folder: &str, url: &str) -> Result<Self, Failure> {
+    pub(super) fn new(host: &Host, args: &Args, folder: &str, url: &str) -> Result<Self, FunctionError> {
         let program = Program::new("git").args(["-c", "core.fsmonitor=false"]).runas(args.filled_text("user")?);
         let mut program =
             program.env("GIT_TERMINAL_PROMPT", "0").env("GIT_OPTIONAL_LOCKS", "0").env("GIT_EDITOR", "true");
@@ -73,27 +73,27 @@ impl Git {
         self.anywhere(&[&["-C", &self.folder], words].concat())
     }
 
-    pub(super) fn read(&self, host: &Host, words: &[&str]) -> Result<String, Failure> {
+    pub(super) fn read(&self, host: &Host, words: &[&str]) -> Result<String, FunctionError> {
         host.query(&self.command(words))?.checked()
     }
 
     /// The answer to a question to which the exit code 1 means "no" or "none".
-    pub(super) fn ask(&self, host: &Host, words: &[&str]) -> Result<Option<String>, Failure> {
+    pub(super) fn ask(&self, host: &Host, words: &[&str]) -> Result<Option<String>, FunctionError> {
         let ran = host.query(&self.command(words))?;
         if ran.retcode == 1 && ran.stderr.is_empty() { Ok(None) } else { ran.checked().map(Some) }
     }
 
-    pub(super) fn run(&self, host: &HostMut, words: &[&str]) -> Result<(), Failure> {
+    pub(super) fn run(&self, host: &HostMut, words: &[&str]) -> Result<(), FunctionError> {
         host.run(&self.command(words))?.checked().map(drop)
     }
 
     /// The commit that a name stands for, if the repository has it.
-    pub(super) fn commit(&self, host: &Host, name: &str) -> Result<Option<String>, Failure> {
+    pub(super) fn commit(&self, host: &Host, name: &str) -> Result<Option<String>, FunctionError> {
         self.ask(host, &["rev-parse", "--quiet", "--verify", &format!("{name}^{{commit}}")])
     }
 
     /// The branch that is checked out; none if HEAD is detached.
-    pub(super) fn branch(&self, host: &Host) -> Result<Option<String>, Failure> {
+    pub(super) fn branch(&self, host: &Host) -> Result<Option<String>, FunctionError> {
         Ok(Some(self.read(host, &["branch", "--show-current"])?).filter(|branch| !branch.is_empty()))
     }
 }
@@ -113,7 +113,7 @@ pub(super) fn word(args: &Args, argument: &str) -> Result<Option<String>, Argume
     }
 }
 
-fn private_copy(host: &Host, args: &Args, url: &str) -> Result<TempPath, Failure> {
+fn private_copy(host: &Host, args: &Args, url: &str) -> Result<TempPath, FunctionError> {
     let (mut key, uid) =
         (host.fetch(url, args.saltenv())?.open()?, args.filled_text("user")?.and_then(|user| host.uid(&user)));
     let copy = NamedTempFile::with_prefix("saltern-").and_then(|mut copy| {

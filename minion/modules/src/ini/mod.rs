@@ -3,7 +3,7 @@
 mod document;
 
 use crate::file::{TextFile, absolute};
-use crate::{Args, Failure, Found, Host, Looked, Report, State, parameters, python};
+use crate::{Args, FunctionError, Found, Host, Looked, Report, State, parameters, python};
 use document::Document;
 use saltern_wire::{Map, Value};
 use serde_json::json;
@@ -40,7 +40,7 @@ pub(super) const STATES: &[State] = &[
 ];
 
 /// `edit` changes the document in memory and returns what it changed.
-fn look(host: &Host, args: &Args, edit: fn(&mut Document, &Args) -> Result<Map, Failure>) -> Looked {
+fn look(host: &Host, args: &Args, edit: fn(&mut Document, &Args) -> Result<Map, FunctionError>) -> Looked {
     let file = TextFile::read_or_empty(host, args, &absolute(host, args, "name")?)?;
     let mut document = Document::parse(&file.text, args.filled_text("separator")?.as_deref().unwrap_or("="));
     let changes = edit(&mut document, args)?;
@@ -54,7 +54,7 @@ fn look(host: &Host, args: &Args, edit: fn(&mut Document, &Args) -> Result<Map, 
     })
 }
 
-fn options_present(document: &mut Document, args: &Args) -> Result<Map, Failure> {
+fn options_present(document: &mut Document, args: &Args) -> Result<Map, FunctionError> {
     let (sections, top): (Map, Map) = args.mapping("sections")?.into_iter().partition(|(_, value)| value.is_object());
     let is_strict = args.flag("strict", false)? && args.filled("sections").is_some();
     let mut changes = set_options(document, "", &top, is_strict)?;
@@ -73,7 +73,7 @@ fn options_present(document: &mut Document, args: &Args) -> Result<Map, Failure>
     Ok(changes)
 }
 
-fn set_options(document: &mut Document, section: &str, wanted: &Map, is_strict: bool) -> Result<Map, Failure> {
+fn set_options(document: &mut Document, section: &str, wanted: &Map, is_strict: bool) -> Result<Map, FunctionError> {
     let (old, mut changes) = (document.options(section), Map::new());
     for (key, before) in old.iter().filter(|(key, _)| is_strict && !wanted.contains_key(*key)) {
         document.remove(section, key);
@@ -82,7 +82,7 @@ fn set_options(document: &mut Document, section: &str, wanted: &Map, is_strict: 
     for (key, value) in wanted {
         let (before, after) = (old.get(key).and_then(Value::as_str), document::as_written(&python::text(value)));
         if after.lines().skip(1).any(|line| document::header(line.trim()).is_some()) {
-            return Err(Failure::Failed(format!(
+            return Err(FunctionError::Failed(format!(
                 "A line in the value of {key} would begin a section: join it to the one before"
             )));
         }
@@ -94,7 +94,7 @@ fn set_options(document: &mut Document, section: &str, wanted: &Map, is_strict: 
     Ok(changes)
 }
 
-fn options_absent(document: &mut Document, args: &Args) -> Result<Map, Failure> {
+fn options_absent(document: &mut Document, args: &Args) -> Result<Map, FunctionError> {
     let mut remove = |section: &str, keys: Vec<String>| {
         let mut removed = document.options(section);
         removed.retain(|key, _| keys.contains(key));
@@ -114,12 +114,12 @@ fn options_absent(document: &mut Document, args: &Args) -> Result<Map, Failure> 
     Ok(changes)
 }
 
-fn sections_present(document: &mut Document, args: &Args) -> Result<Map, Failure> {
+fn sections_present(document: &mut Document, args: &Args) -> Result<Map, FunctionError> {
     let added = args.texts("sections")?.into_iter().filter(|name| document.add(name));
     Ok(added.map(|name| (name, json!({"before": null, "after": {}}))).collect())
 }
 
-fn sections_absent(document: &mut Document, args: &Args) -> Result<Map, Failure> {
+fn sections_absent(document: &mut Document, args: &Args) -> Result<Map, FunctionError> {
     let names = args.texts("sections")?;
     Ok(remove_sections(document, |name| names.contains(name)))
 }

@@ -7,7 +7,7 @@ mod rule;
 
 use crate::python::{self, Regex};
 use crate::words::file_of;
-use crate::{Args, ArgumentError, Failure, Found, Host, HostMut, Looked, Program, State, parameters};
+use crate::{Args, ArgumentError, FunctionError, Found, Host, HostMut, Looked, Program, State, parameters};
 use saltern_wire::catalog::Parameter;
 use serde_json::json;
 use std::path::PathBuf;
@@ -34,7 +34,7 @@ pub(crate) const STATES: &[State] = &[
 /// Finds the commands that one declaration needs, each as the words behind `iptables --table TABLE`.
 type Compare = fn(&Filter<'_>) -> Commands;
 
-type Commands = Result<Vec<Vec<String>>, Failure>;
+type Commands = Result<Vec<Vec<String>>, FunctionError>;
 
 fn look(host: &Host, args: &Args, compare: Compare) -> Looked {
     let (name, declarations) = (args.required_text("name")?, declarations(args)?);
@@ -64,12 +64,12 @@ fn declarations(args: &Args) -> Result<Vec<Args>, ArgumentError> {
 }
 
 /// Compares anew, since an earlier item of `rules` may have moved the positions.
-fn act(host: &HostMut, args: &Args, compare: Compare) -> Result<(), Failure> {
+fn act(host: &HostMut, args: &Args, compare: Compare) -> Result<(), FunctionError> {
     let filter = Filter::new(host, args)?;
     compare(&filter)?.iter().try_for_each(|words| host.execute(&filter.iptables.clone().args(words)))
 }
 
-fn save(host: &HostMut, args: &Args) -> Result<(), Failure> {
+fn save(host: &HostMut, args: &Args) -> Result<(), FunctionError> {
     let Some((file, text)) = Filter::new(host, args)?.unsaved()? else { return Ok(()) };
     host.create_folders(file.with_file_name(""))?;
     host.write(file, text, 0o644)
@@ -84,14 +84,14 @@ struct Filter<'a> {
 }
 
 impl<'a> Filter<'a> {
-    fn new(host: &'a Host, args: &'a Args) -> Result<Self, Failure> {
+    fn new(host: &'a Host, args: &'a Args) -> Result<Self, FunctionError> {
         let is_ipv6 = args.choice("family", &["ipv4", "ipv6"])? == Some("ipv6");
         let table = args.choice("table", &["filter", "nat", "mangle", "raw", "security"])?.unwrap_or("filter");
         let iptables = host.tool(if is_ipv6 { "ip6tables" } else { "iptables" }).args(["--wait", "--table", table]);
         Ok(Self { host, args, is_ipv6, iptables })
     }
 
-    fn foretell(&self, compare: Compare) -> Result<Vec<String>, Failure> {
+    fn foretell(&self, compare: Compare) -> Result<Vec<String>, FunctionError> {
         let commands = compare(self)?;
         if commands.is_empty() {
             return Ok(Vec::from_iter(self.unsaved()?.map(|(file, _)| format!("save to {}", file.display()))));
@@ -105,7 +105,7 @@ impl<'a> Filter<'a> {
     }
 
     /// How many lines of `--list-rules` begin with these words.
-    fn count(&self, words: &[&str]) -> Result<usize, Failure> {
+    fn count(&self, words: &[&str]) -> Result<usize, FunctionError> {
         let listed = self.host.output(&self.iptables.clone().arg("--list-rules"))?;
         Ok(listed.lines().filter(|line| line.split(' ').take(words.len()).eq(words.iter().copied())).count())
     }
@@ -115,14 +115,14 @@ impl<'a> Filter<'a> {
         Ok([vec![action.into(), self.chain("chain")?], rule::words(self.args)?].concat())
     }
 
-    fn has_rule(&self) -> Result<bool, Failure> {
+    fn has_rule(&self) -> Result<bool, FunctionError> {
         let ran = self.host.query(&self.iptables.clone().args(self.rule("--check")?))?;
         let lacks_target = ["does not exist", "Couldn't load target"].iter().any(|words| ran.stderr.contains(words));
         if ran.retcode == 1 || lacks_target { Ok(false) } else { ran.checked().map(|_| true) }
     }
 
     /// The file that `save` names and what belongs into it, unless it has that.
-    fn unsaved(&self) -> Result<Option<(PathBuf, String)>, Failure> {
+    fn unsaved(&self) -> Result<Option<(PathBuf, String)>, FunctionError> {
         let Some(save) = self.args.filled("save") else { return Ok(None) };
         let file = match save.as_str() {
             Some(_) => crate::file::absolute(self.host, self.args, "save")?,

@@ -3,7 +3,7 @@
 use super::fstab::Entry;
 use crate::host::cannot;
 use crate::python::{self, Regex};
-use crate::{Access, Args, Failure, Host};
+use crate::{Access, Args, FunctionError, Host};
 use saltern_wire::Value;
 use std::os::unix::fs::MetadataExt;
 
@@ -30,7 +30,7 @@ pub(super) struct Active(Value);
 
 impl Active {
     /// The topmost mount at `name`.
-    pub(super) fn at(host: &Host, name: &str) -> Result<Option<Self>, Failure> {
+    pub(super) fn at(host: &Host, name: &str) -> Result<Option<Self>, FunctionError> {
         let findmnt =
             host.tool("findmnt --json --list --nofsroot --output SOURCE,OPTIONS,UUID,LABEL,PARTUUID,PARTLABEL");
         let ran = host.query(&findmnt.arg("--mountpoint").path_arg("", name, Access::ByName))?;
@@ -46,7 +46,7 @@ impl Active {
     }
 
     /// Whether it is `device`, or has a name that `device_name_regex` accepts.
-    pub(super) fn is_of(&self, host: &Host, args: &Args, device: &str, name: &str) -> Result<bool, Failure> {
+    pub(super) fn is_of(&self, host: &Host, args: &Args, device: &str, name: &str) -> Result<bool, FunctionError> {
         let source = self.source();
         for pattern in args.texts("device_name_regex")? {
             if Regex::new(&pattern)?.begins(source)? {
@@ -77,7 +77,7 @@ impl Active {
         args: &Args,
         entry: &Entry,
         former: &[String],
-    ) -> Result<Vec<String>, Failure> {
+    ) -> Result<Vec<String>, FunctionError> {
         let mut invisible: Vec<String> = INVISIBLE.split(' ').map(Into::into).collect();
         for more in ["extra_mount_invisible_options", "extra_mount_invisible_keys", "hidden_opts"] {
             invisible.extend(args.items(more)?);

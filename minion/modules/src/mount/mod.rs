@@ -8,7 +8,7 @@ mod fstab;
 
 use crate::file::{Ownership, absolute};
 use crate::words::{file_of, line};
-use crate::{Access, Args, Failure, Found, Host, HostMut, Looked, Program, State, parameters};
+use crate::{Access, Args, FunctionError, Found, Host, HostMut, Looked, Program, State, parameters};
 use active::Active;
 use fstab::{Entry, unescaped};
 use serde_json::json;
@@ -45,7 +45,7 @@ struct Steps {
 }
 
 impl Steps {
-    fn take(self, host: &HostMut) -> Result<(), Failure> {
+    fn take(self, host: &HostMut) -> Result<(), FunctionError> {
         if let Some((path, owner)) = self.mount_point {
             host.create_folders_with(path.as_ref(), owner.permissions(host)?)?;
         }
@@ -130,7 +130,7 @@ fn unmounted(host: &Host, args: &Args) -> Looked {
     Found::to_be(&name, "unmounted", changes, |host| steps.take(host))
 }
 
-fn wanted(host: &Host, args: &Args) -> Result<Entry, Failure> {
+fn wanted(host: &Host, args: &Args) -> Result<Entry, FunctionError> {
     let options = line("opts", &args.items("opts")?.join(","))?;
     let device = args.filled_line("device")?.ok_or_else(|| crate::ArgumentError("device is missing".into()))?;
     Ok(Entry {
@@ -144,32 +144,32 @@ fn wanted(host: &Host, args: &Args) -> Result<Entry, Failure> {
 }
 
 /// Its path and its text.
-fn read_fstab(host: &Host, args: &Args) -> Result<(String, String), Failure> {
+fn read_fstab(host: &Host, args: &Args) -> Result<(String, String), FunctionError> {
     let config = args.filled_line("config")?.unwrap_or("/etc/fstab".into());
     host.read_config(&config).map(|text| (config, text))
 }
 
 /// Of a server, only mounting can tell.
-fn may_exist(host: &Host, device: &str) -> Result<bool, Failure> {
+fn may_exist(host: &Host, device: &str) -> Result<bool, FunctionError> {
     if active::tag(device).is_some() {
         return Ok(host.query(&host.tool("findfs").arg(device))?.retcode == 0);
     }
     Ok(!active::is_path(device) || host.metadata(device)?.is_some())
 }
 
-fn mount(host: &Host, args: &Args, entry: &Entry, more_options: &str) -> Result<Program, Failure> {
+fn mount(host: &Host, args: &Args, entry: &Entry, more_options: &str) -> Result<Program, FunctionError> {
     let options = entry.options.join(",") + more_options;
     let mount = host.tool("mount").args(["-o", &options, "-t", &entry.fstype, "--", &entry.device, &entry.name]);
     let mount = mount.uses(Some(&entry.device).filter(|device| active::is_path(device)), Access::ByName);
     Ok(mount.uses([&entry.name], Access::ByName).runas(args.filled_line("user")?))
 }
 
-fn umount(host: &Host, args: &Args, name: &str) -> Result<Program, Failure> {
+fn umount(host: &Host, args: &Args, name: &str) -> Result<Program, FunctionError> {
     Ok(host.tool("umount").path_arg("", name, Access::ByName).runas(args.filled_line("user")?))
 }
 
 /// NFS and FUSE take new options only with a new mount.
-fn remount(host: &Host, args: &Args, entry: &Entry) -> Result<Vec<Program>, Failure> {
+fn remount(host: &Host, args: &Args, entry: &Entry) -> Result<Vec<Program>, FunctionError> {
     if matches!(entry.fstype.as_str(), "nfs" | "cvfs") || entry.fstype.starts_with("fuse") {
         return Ok(vec![umount(host, args, &entry.name)?, mount(host, args, entry, "")?]);
     }

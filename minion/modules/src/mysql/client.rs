@@ -5,7 +5,7 @@
 
 use saltern_host::host::cannot;
 use saltern_host::words::line;
-use saltern_host::{Args, ArgumentError, Failure, Found, Host, Looked, Ran, process, python};
+use saltern_host::{Args, ArgumentError, FunctionError, Found, Host, Looked, Ran, process, python};
 use serde_json::Value;
 use std::io::Write;
 use std::os::fd::AsRawFd;
@@ -28,8 +28,8 @@ const OPTIONS: &str =
 pub(super) struct Client(String);
 
 impl Client {
-    pub(super) fn new(host: &Host, args: &Args) -> Result<Self, Failure> {
-        let setting = |name: &str| -> Result<Option<String>, Failure> {
+    pub(super) fn new(host: &Host, args: &Args) -> Result<Self, FunctionError> {
+        let setting = |name: &str| -> Result<Option<String>, FunctionError> {
             let argument = format!("connection_{name}");
             if args.keywords().contains_key(&argument) || args.get("connection_default_file").is_some() {
                 return Ok(args.filled_text(&argument)?);
@@ -56,7 +56,7 @@ impl Client {
     }
 
     /// What the server answers: a line for each row, with tabs between its columns.
-    pub(super) fn ask(&self, host: &Host, sql: &str) -> Result<String, Failure> {
+    pub(super) fn ask(&self, host: &Host, sql: &str) -> Result<String, FunctionError> {
         let mut file = tempfile::tempfile().map_err(cannot("write to", std::env::temp_dir()))?;
         file.write_all(self.0.as_bytes()).map_err(cannot("write to", std::env::temp_dir()))?;
         let program = host
@@ -74,7 +74,7 @@ impl Client {
     }
 
     /// The one row of `SELECT JSON_OBJECT(…)`, if there is one.
-    pub(super) fn row(&self, host: &Host, sql: &str) -> Result<Option<Value>, Failure> {
+    pub(super) fn row(&self, host: &Host, sql: &str) -> Result<Option<Value>, FunctionError> {
         self.ask(host, sql)?.lines().next().map(str::parse).transpose().map_err(cannot("understand", "mysql"))
     }
 

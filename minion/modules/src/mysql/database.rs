@@ -2,7 +2,7 @@
 
 use super::client::{Client, identifier, literal};
 use saltern_host::words::line;
-use saltern_host::{Args, Failure, Found, Host, Looked, python};
+use saltern_host::{Args, FunctionError, Found, Host, Looked, python};
 use serde_json::{Value, json};
 
 pub(super) fn present(host: &Host, args: &Args) -> Looked {
@@ -38,7 +38,7 @@ pub(super) fn absent(host: &Host, args: &Args) -> Looked {
     client.change(&format!("Database {name}"), "removed", json!({name: "Absent"}), sql)
 }
 
-fn find(host: &Host, client: &Client, name: &str) -> Result<Option<Value>, Failure> {
+fn find(host: &Host, client: &Client, name: &str) -> Result<Option<Value>, FunctionError> {
     let columns = "JSON_OBJECT('character_set', default_character_set_name, 'collate', default_collation_name)";
     client
         .row(host, &format!("SELECT {columns} FROM information_schema.schemata WHERE schema_name = {}", literal(name)))

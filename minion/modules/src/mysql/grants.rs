@@ -5,7 +5,7 @@
 use super::client::{Client, identifier, literal};
 use super::user::Account;
 use saltern_host::words::{line, word};
-use saltern_host::{Args, ArgumentError, Failure, Found, Host, Looked, python};
+use saltern_host::{Args, ArgumentError, FunctionError, Found, Host, Looked, python};
 use serde_json::{Value, json};
 use std::collections::BTreeSet;
 
@@ -63,7 +63,7 @@ pub(super) fn absent(host: &Host, args: &Args) -> Looked {
 }
 
 impl Grant {
-    fn read(host: &Host, args: &Args) -> Result<Self, Failure> {
+    fn read(host: &Host, args: &Args) -> Result<Self, FunctionError> {
         let (grant, database) = (args.required_text("grant")?, line("database", &args.required_text("database")?)?);
         let (account, mut named) = (Account::read(args, "user")?, privileges(&grant)?);
         named.extend(args.flag("grant_option", false)?.then(|| GRANT_OPTION.into()));
@@ -72,7 +72,7 @@ impl Grant {
         Ok(Self { client: Client::new(host, args)?, account, object, named, subject })
     }
 
-    fn held(&self, host: &Host) -> Result<Privileges, Failure> {
+    fn held(&self, host: &Host) -> Result<Privileges, FunctionError> {
         let (on, mut held) = (format!(" ON {} TO ", self.object), Privileges::new());
         let shown = self.client.ask(host, &format!("SHOW GRANTS FOR {}", self.account.sql()))?;
         for (list, rest) in shown.lines().filter_map(|line| line.strip_prefix("GRANT ")?.split_once(&on)) {

@@ -2,7 +2,7 @@
 
 use super::client::{Client, identifier, literal};
 use saltern_host::words::line;
-use saltern_host::{Args, ArgumentError, Failure, Found, Host, Looked};
+use saltern_host::{Args, ArgumentError, FunctionError, Found, Host, Looked};
 use serde_json::{Value, json};
 use sha1::{Digest, Sha1};
 
@@ -26,7 +26,7 @@ impl Account {
     }
 
     /// How it logs in, and what it has to show of TLS.
-    pub(super) fn find(&self, host: &Host, client: &Client) -> Result<Option<Value>, Failure> {
+    pub(super) fn find(&self, host: &Host, client: &Client) -> Result<Option<Value>, FunctionError> {
         let sql = format!(
             "SELECT JSON_OBJECT('plugin', CAST(plugin AS CHAR), 'hash', HEX(authentication_string), 'tls', CAST(ssl_type AS CHAR), \
              'CIPHER', CAST(ssl_cipher AS CHAR), 'ISSUER', CAST(x509_issuer AS CHAR), 'SUBJECT', CAST(x509_subject AS CHAR)) \
@@ -84,7 +84,7 @@ pub(super) fn present(host: &Host, args: &Args) -> Looked {
 }
 
 /// The plugin, and what it is given. As in Salt, `auth_plugin` is for MySQL only.
-fn wanted(host: &Host, args: &Args, client: &Client) -> Result<(String, Credential), Failure> {
+fn wanted(host: &Host, args: &Args, client: &Client) -> Result<(String, Credential), FunctionError> {
     let is_mariadb = || client.ask(host, "SELECT VERSION()").map(|version| version.contains("MariaDB"));
     if args.flag("unix_socket", false)? {
         return Ok((if is_mariadb()? { "unix_socket" } else { "auth_socket" }.into(), Credential::Hash(String::new())));

@@ -5,7 +5,7 @@
 
 use super::requirements::{self, Request, specifiers};
 use super::{Pip, packages, parse, version_of};
-use crate::{Args, Failure, Function, Host, HostMut, Outcomes, Ran, Returned};
+use crate::{Args, FunctionError, Function, Host, HostMut, Outcomes, Ran, Returned};
 use saltern_wire::Value;
 use serde_json::json;
 use std::collections::BTreeSet;
@@ -33,7 +33,7 @@ pub(crate) const FUNCTIONS: &[Function] = &[
     }),
 ];
 
-fn reader(host: &Host, args: &Args) -> Result<Pip, Failure> {
+fn reader(host: &Host, args: &Args) -> Result<Pip, FunctionError> {
     let pip = Pip::of(host, args)?;
     let Some(bin_env) =
         args.filled_line("bin_env")?.filter(|path| path.contains('/') && rustix::process::geteuid().is_root())
@@ -42,7 +42,7 @@ fn reader(host: &Host, args: &Args) -> Result<Pip, Failure> {
     };
     let program =
         if host.is_file(&bin_env) { Path::new(&bin_env).into() } else { Path::new(&bin_env).join("bin/python") };
-    let missing = || Failure::Failed(format!("bin_env has to be an absolute path that exists, not {bin_env}"));
+    let missing = || FunctionError::Failed(format!("bin_env has to be an absolute path that exists, not {bin_env}"));
     let (mut owners, mut is_open) = (BTreeSet::new(), false);
     for part in program.ancestors().chain(host.resolve(&program).ancestors()) {
         let found = host.symlink_metadata(part)?.filter(|_| part.is_absolute()).ok_or_else(missing)?;
@@ -51,7 +51,7 @@ fn reader(host: &Host, args: &Args) -> Result<Pip, Failure> {
         owners.extend(Some(found.uid()).filter(|uid| *uid != 0));
     }
     if is_open || owners.len() > 1 {
-        return Err(Failure::Failed(format!("More than one user can put code into {bin_env}: ask its pip by cmd.run")));
+        return Err(FunctionError::Failed(format!("More than one user can put code into {bin_env}: ask its pip by cmd.run")));
     }
     Ok(match owners.first() {
         Some(owner) => Pip { program: pip.program.runas(Some(owner.to_string())), ..pip },
@@ -71,7 +71,7 @@ fn install(host: &HostMut, args: &Args) -> Outcomes {
     host.run(&install).map(returned)
 }
 
-pub(super) fn uninstall(host: &HostMut, names: &[String], args: &Args) -> Result<Ran, Failure> {
+pub(super) fn uninstall(host: &HostMut, names: &[String], args: &Args) -> Result<Ran, FunctionError> {
     let (files, _folder) = requirements::files(host, args)?;
     let options = args.options(&[("log", "--log"), ("timeout", "--timeout")])?;
     host.run(&Pip::of(host, args)?.command("uninstall --yes").args(options).args(files).arg("--").args(names))

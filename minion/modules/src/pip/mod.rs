@@ -14,7 +14,7 @@ pub(crate) use functions::FUNCTIONS;
 pub(crate) use states::STATES;
 
 use crate::host::cannot;
-use crate::{Access, Args, ArgumentError, Failure, Host, Program};
+use crate::{Access, Args, ArgumentError, FunctionError, Host, Program};
 use saltern_wire::Value;
 use std::collections::BTreeMap;
 
@@ -39,7 +39,7 @@ struct Pip {
 
 impl Pip {
     /// `bin_env` is a virtual environment, a pip or a Python; without it, the host's `python3`.
-    fn new(host: &Host, bin_env: Option<String>, args: &Args) -> Result<Self, Failure> {
+    fn new(host: &Host, bin_env: Option<String>, args: &Args) -> Result<Self, FunctionError> {
         let mut program = match bin_env {
             None => host.tool("python3 -m pip"),
             Some(path) => {
@@ -78,7 +78,7 @@ impl Pip {
     }
 
     /// The one that `bin_env` or `pip_bin` names.
-    fn of(host: &Host, args: &Args) -> Result<Self, Failure> {
+    fn of(host: &Host, args: &Args) -> Result<Self, FunctionError> {
         Self::new(host, args.filled_line("bin_env")?.or(args.filled_line("pip_bin")?), args)
     }
 
@@ -86,13 +86,13 @@ impl Pip {
         self.program.clone().args(words.split(' '))
     }
 
-    fn installed(&self, host: &Host) -> Result<Packages, Failure> {
+    fn installed(&self, host: &Host) -> Result<Packages, FunctionError> {
         let list = self.command("list --format=json").args(self.target.iter().map(|folder| format!("--path={folder}")));
         Ok(packages(&parse(&host.output(&list)?)?, "/name", "/version"))
     }
 }
 
-fn parse(output: &str) -> Result<Value, Failure> {
+fn parse(output: &str) -> Result<Value, FunctionError> {
     serde_json::from_str(output).map_err(cannot("read the answer of", "pip"))
 }
 

@@ -2,7 +2,7 @@
 
 use super::{Packages, Pip, beyond, packages, parse, version_of};
 use crate::host::cannot;
-use crate::{Args, ArgumentError, Failure, Host, HostMut, Program};
+use crate::{Args, ArgumentError, FunctionError, Host, HostMut, Program};
 use saltern_wire::Value;
 use std::fs::Permissions;
 use std::os::unix::fs::PermissionsExt;
@@ -84,7 +84,7 @@ impl Request {
     }
 
     /// What installing would bring; `None` if only installing can tell.
-    pub(super) fn foresee(&self, host: &Host) -> Result<Option<Vec<String>>, Failure> {
+    pub(super) fn foresee(&self, host: &Host) -> Result<Option<Vec<String>>, FunctionError> {
         let names = self.names()?;
         // An earlier state may still bring pip, the environment or the user.
         let Ok(installed) = self.pip.installed(host) else { return Ok(Some(names)) };
@@ -110,19 +110,19 @@ impl Request {
     }
 
     /// The command, and the folder that has to last while it runs.
-    pub(super) fn install_command(&self, host: &Host) -> Result<(Program, TempDir), Failure> {
+    pub(super) fn install_command(&self, host: &Host) -> Result<(Program, TempDir), FunctionError> {
         self.program(host, self.pip.command("install").args(self.args.options(&[("log", "--log")])?))
     }
 
     /// Installs, and returns what came and what went.
-    pub(super) fn install(&self, host: &HostMut) -> Result<[Vec<String>; 2], Failure> {
+    pub(super) fn install(&self, host: &HostMut) -> Result<[Vec<String>; 2], FunctionError> {
         let (before, (install, _files)) = (self.pip.installed(host)?, self.install_command(host)?);
         host.run(&install)?.checked()?;
         let after = self.pip.installed(host)?;
         Ok([beyond(&after, &before), beyond(&before, &after)])
     }
 
-    fn program(&self, host: &Host, command: Program) -> Result<(Program, TempDir), Failure> {
+    fn program(&self, host: &Host, command: Program) -> Result<(Program, TempDir), FunctionError> {
         let (files, folder) = files(host, &self.args)?;
         Ok((command.args(&self.options).args(files).arg("--").args(&self.specifiers), folder))
     }
@@ -145,7 +145,7 @@ pub(super) fn specifiers(args: &Args, parameter: &str) -> Result<Vec<String>, Ar
 }
 
 /// The options for `requirements`. Files of the tree are copied, with those that they name, into a folder that only `user` can read.
-pub(crate) fn files(host: &Host, args: &Args) -> Result<(Vec<String>, TempDir), Failure> {
+pub(crate) fn files(host: &Host, args: &Args) -> Result<(Vec<String>, TempDir), FunctionError> {
     let failed = cannot("write to", std::env::temp_dir());
     let private = Permissions::from_mode(0o700);
     let folder = tempfile::Builder::new().permissions(private).tempdir().map_err(&failed)?;
@@ -165,7 +165,7 @@ pub(crate) fn files(host: &Host, args: &Args) -> Result<(Vec<String>, TempDir), 
     Ok((options, folder))
 }
 
-fn copy(host: &Host, first: &str, saltenv: &str, folder: &Path) -> Result<PathBuf, Failure> {
+fn copy(host: &Host, first: &str, saltenv: &str, folder: &Path) -> Result<PathBuf, FunctionError> {
     let first = beside(Path::new(""), first);
     let mut open = vec![first.clone()];
     for _ in 0..INCLUDES_MAX {

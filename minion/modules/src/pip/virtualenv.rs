@@ -2,7 +2,7 @@
 
 use super::Pip;
 use super::requirements::{Request, specifiers};
-use crate::{Access, Args, ArgumentError, Failure, Found, Host, HostMut, Looked, Program, Report, State, parameters};
+use crate::{Access, Args, ArgumentError, FunctionError, Found, Host, HostMut, Looked, Program, Report, State, parameters};
 use serde_json::json;
 
 pub(crate) const STATES: &[State] = &[State {
@@ -58,7 +58,7 @@ fn managed(host: &Host, args: &Args) -> Looked {
     if foreseen.is_some() { Found::differs(foretold, act) } else { Found::unknown(foretold, act) }
 }
 
-fn creation(host: &Host, folder: &str, clears: bool, args: &Args) -> Result<Program, Failure> {
+fn creation(host: &Host, folder: &str, clears: bool, args: &Args) -> Result<Program, FunctionError> {
     let virtualenv = match args.filled_line("venv_bin")? {
         Some(named) => (!matches!(named.as_str(), "venv" | "pyvenv")).then(|| Program::new(named)),
         None => host.has_tool("virtualenv").then(|| host.tool("virtualenv")),

@@ -6,7 +6,7 @@
 use super::inventory;
 use super::provider::{Altered, Inventory, Item, Offer, Provider, Versions};
 use super::version::Scheme;
-use crate::{Access, Args, Failure, Host, HostMut, Program, Ran};
+use crate::{Access, Args, FunctionError, Host, HostMut, Program, Ran};
 use saltern_wire::{Map, Value};
 use std::collections::BTreeMap;
 use std::os::unix::fs::MetadataExt;
@@ -42,7 +42,7 @@ impl Provider for Apt {
         name.split_once(':').filter(|(_, arch)| is_native(arch)).map_or(name, |(name, _)| name)
     }
 
-    fn inventory(&self, host: &Host) -> Result<Inventory, Failure> {
+    fn inventory(&self, host: &Host) -> Result<Inventory, FunctionError> {
         let mut inventory = Inventory::default();
         for line in host.output(&host.tool("dpkg-query --show --showformat").arg(INVENTORY_FORMAT))?.lines() {
             let mut fields = line.split('\t');
@@ -67,7 +67,7 @@ impl Provider for Apt {
         Ok(inventory)
     }
 
-    fn refresh(&self, host: &Host, args: &Args) -> Result<Value, Failure> {
+    fn refresh(&self, host: &Host, args: &Args) -> Result<Value, FunctionError> {
         let now_s = (host.context.clock.wall_unix_micros() / 1_000_000).cast_signed();
         let age_s = host.metadata("/var/lib/apt/lists")?.map_or(i64::MAX, |lists| now_s - lists.mtime());
         if (0..args.integer("cache_valid_time")?.unwrap_or(0)).contains(&age_s) {
@@ -87,7 +87,7 @@ impl Provider for Apt {
         Ok(when_unlocked(host, &update, args)?.checked()?.lines().filter_map(index).collect())
     }
 
-    fn offers(&self, host: &Host, names: &[String], args: &Args) -> Result<BTreeMap<String, Offer>, Failure> {
+    fn offers(&self, host: &Host, names: &[String], args: &Args) -> Result<BTreeMap<String, Offer>, FunctionError> {
         let policy = host.tool("apt-cache -q -o APT::Cmd::Pattern-Only=true policy");
         let mut offers: Vec<(String, Offer)> = Vec::new();
         for line in host.output(&policy.args(args.options(RELEASE)?).args(names))?.lines() {
@@ -105,7 +105,7 @@ impl Provider for Apt {
         Ok(offers.into_iter().filter(|(_, offer)| offer.candidate != "(none)").collect())
     }
 
-    fn upgrades(&self, host: &Host, dist_upgrade: bool, args: &Args) -> Result<Versions, Failure> {
+    fn upgrades(&self, host: &Host, dist_upgrade: bool, args: &Args) -> Result<Versions, FunctionError> {
         let simulation = host.tool("apt-get --simulate").args(args.options(RELEASE)?).arg(upgrade_verb(dist_upgrade));
         let upgrade = |line: &str| {
             let (name, rest) = line.strip_prefix("Conf ")?.split_once(" (")?;
@@ -118,37 +118,37 @@ impl Provider for Apt {
         ".deb"
     }
 
-    fn version_in(&self, host: &Host, file: &str) -> Result<String, Failure> {
+    fn version_in(&self, host: &Host, file: &str) -> Result<String, FunctionError> {
         host.output(&host.tool("dpkg-deb --field").args([file, "Version"]))
     }
 
-    fn owner(&self, host: &Host, path: &str) -> Result<String, Failure> {
+    fn owner(&self, host: &Host, path: &str) -> Result<String, FunctionError> {
         let found = host.query(&host.tool("dpkg-query --search --").arg(path))?.stdout;
         // Lines about diversions come first.
         Ok(found.lines().last().and_then(|line| line.split(':').next()).unwrap_or_default().into())
     }
 
-    fn files(&self, host: &Host, name: &str) -> Result<String, Failure> {
+    fn files(&self, host: &Host, name: &str) -> Result<String, FunctionError> {
         host.output(&host.tool("dpkg-query --listfiles").arg(name))
     }
 
-    fn altered(&self, host: &Host, name: &str) -> Result<Vec<Altered>, Failure> {
+    fn altered(&self, host: &Host, name: &str) -> Result<Vec<Altered>, FunctionError> {
         let altered = Altered::parse(&host.output(&host.tool("dpkg --verify").arg(name))?);
         // To dpkg a configuration file is the administrator's: installing again would not restore it.
         Ok(altered.into_iter().filter(|file| file.kind != Some('c')).collect())
     }
 
-    fn orphans(&self, host: &Host) -> Result<Vec<String>, Failure> {
+    fn orphans(&self, host: &Host) -> Result<Vec<String>, FunctionError> {
         Ok(removed_in(&host.output(&host.tool("apt-get --simulate autoremove"))?).collect())
     }
 
-    fn removals(&self, host: &Host, names: &[String]) -> Result<Vec<String>, Failure> {
+    fn removals(&self, host: &Host, names: &[String]) -> Result<Vec<String>, FunctionError> {
         // If apt objects, the act says so.
         let plan = host.query(&host.tool("apt-get --simulate remove").args(names))?.stdout;
         Ok(names.iter().cloned().chain(removed_in(&plan).filter(|name| !names.contains(name))).collect())
     }
 
-    fn install(&self, host: &HostMut, items: &[Item], again: bool, args: &Args) -> Result<(), Failure> {
+    fn install(&self, host: &HostMut, items: &[Item], again: bool, args: &Args) -> Result<(), FunctionError> {
         if let Some(url) = args.filled_line("debconf")? {
             let answers = host.fetch(&url, args.saltenv())?;
             host.run(&host.tool("debconf-set-selections").path_arg("", answers.path(), Access::Open))?.checked()?;
@@ -161,15 +161,15 @@ impl Provider for Apt {
         transact(host, install.args(items.iter().map(|item| item.word('='))), args)
     }
 
-    fn remove(&self, host: &HostMut, names: &[String], purge: bool, args: &Args) -> Result<(), Failure> {
+    fn remove(&self, host: &HostMut, names: &[String], purge: bool, args: &Args) -> Result<(), FunctionError> {
         transact(host, host.tool("apt-get -q -y").arg(if purge { "purge" } else { "remove" }).args(names), args)
     }
 
-    fn upgrade(&self, host: &HostMut, args: &Args) -> Result<(), Failure> {
+    fn upgrade(&self, host: &HostMut, args: &Args) -> Result<(), FunctionError> {
         transact(host, installer(host, args)?.arg(upgrade_verb(args.flag("dist_upgrade", false)?)), args)
     }
 
-    fn hold(&self, host: &HostMut, names: &[String], held: bool) -> Result<(), Failure> {
+    fn hold(&self, host: &HostMut, names: &[String], held: bool) -> Result<(), FunctionError> {
         host.run(&host.tool(if held { "apt-mark hold" } else { "apt-mark unhold" }).args(names))?.checked().map(drop)
     }
 }
@@ -182,7 +182,7 @@ fn upgrade_verb(dist_upgrade: bool) -> &'static str {
     if dist_upgrade { "dist-upgrade" } else { "upgrade" }
 }
 
-fn installer(host: &Host, args: &Args) -> Result<Program, Failure> {
+fn installer(host: &Host, args: &Args) -> Result<Program, FunctionError> {
     let conflicts: &[&str] = if args.flag("force_conf_new", false)? { &["confnew"] } else { &["confold", "confdef"] };
     let recommends = args.optional_flag("install_recommends")?;
     Ok(host
@@ -193,7 +193,7 @@ fn installer(host: &Host, args: &Args) -> Result<Program, Failure> {
         .args(args.options(RELEASE)?))
 }
 
-fn transact(host: &HostMut, transaction: Program, args: &Args) -> Result<(), Failure> {
+fn transact(host: &HostMut, transaction: Program, args: &Args) -> Result<(), FunctionError> {
     let variables = args.texts_by_name("env")?;
     let run = |program: Program| {
         let unattended = program
@@ -205,7 +205,7 @@ fn transact(host: &HostMut, transaction: Program, args: &Args) -> Result<(), Fai
         host.change(|| when_unlocked(host, &program, args))
     };
     let is_interrupted = || {
-        Ok::<_, Failure>(!inventory(host)?.unfinished.is_empty() || !host.children("/var/lib/dpkg/updates")?.is_empty())
+        Ok::<_, FunctionError>(!inventory(host)?.unfinished.is_empty() || !host.children("/var/lib/dpkg/updates")?.is_empty())
     };
     if is_interrupted()? {
         // A dpkg that is still at work looks the same: this waits for it.
@@ -223,7 +223,7 @@ fn transact(host: &HostMut, transaction: Program, args: &Args) -> Result<(), Fai
 }
 
 /// Tries once a second while a lock is taken. apt's own waiting covers neither the indexes nor the downloads.
-fn when_unlocked(host: &Host, program: &Program, args: &Args) -> Result<Ran, Failure> {
+fn when_unlocked(host: &Host, program: &Program, args: &Args) -> Result<Ran, FunctionError> {
     let timeout_s = args.integer("lock_timeout")?.unwrap_or(LOCK_TIMEOUT_S);
     let mut waited_s = 0;
     loop {
@@ -232,7 +232,7 @@ fn when_unlocked(host: &Host, program: &Program, args: &Args) -> Result<Ran, Fai
             return Ok(ran);
         };
         if waited_s == timeout_s {
-            return Err(Failure::Failed(format!(
+            return Err(FunctionError::Failed(format!(
                 "The package manager is still locked after {timeout_s} s ({holder}): run again when that process has \
                  ended, or raise lock_timeout"
             )));

@@ -2,7 +2,7 @@
 
 use super::provider::{Altered, Inventory, Item, Offer, Provider, Versions};
 use super::version::Scheme;
-use crate::{Args, Failure, Host, HostMut, Program};
+use crate::{Args, FunctionError, Host, HostMut, Program};
 use saltern_wire::Value;
 use std::collections::BTreeMap;
 
@@ -27,7 +27,7 @@ pub(super) struct Dnf;
 
 impl Dnf {
     /// Names and versions, the oldest version first.
-    fn repoquery(&self, host: &Host, selection: &[String], args: &Args) -> Result<Vec<(String, String)>, Failure> {
+    fn repoquery(&self, host: &Host, selection: &[String], args: &Args) -> Result<Vec<(String, String)>, FunctionError> {
         let query = dnf(host, args)?.args(["repoquery", "--queryformat", r"%{name}.%{arch} %{evr}\n"]).args(selection);
         let output = host.output(&query)?;
         let found = output.lines().filter_map(|line| line.split_once(' '));
@@ -48,7 +48,7 @@ impl Provider for Dnf {
         name.rsplit_once('.').filter(|(_, arch)| is_native(arch)).map_or(name, |(name, _)| name)
     }
 
-    fn inventory(&self, host: &Host) -> Result<Inventory, Failure> {
+    fn inventory(&self, host: &Host) -> Result<Inventory, FunctionError> {
         let query = host.tool("rpm --query --all --queryformat").arg(r"%{NAME}.%{ARCH} %{EVR}[ %{PROVIDENAME}]\n");
         let mut inventory = Inventory::default();
         for line in host.output(&query)?.lines() {
@@ -61,11 +61,11 @@ impl Provider for Dnf {
         Ok(inventory)
     }
 
-    fn refresh(&self, host: &Host, args: &Args) -> Result<Value, Failure> {
+    fn refresh(&self, host: &Host, args: &Args) -> Result<Value, FunctionError> {
         host.output(&dnf(host, args)?.args(["makecache", "--refresh"])).map(|_| Value::Bool(true))
     }
 
-    fn offers(&self, host: &Host, names: &[String], args: &Args) -> Result<BTreeMap<String, Offer>, Failure> {
+    fn offers(&self, host: &Host, names: &[String], args: &Args) -> Result<BTreeMap<String, Offer>, FunctionError> {
         let mut offers = BTreeMap::<String, Offer>::new();
         for (name, version) in self.repoquery(host, names, args)? {
             let offer = offers.entry(name).or_default();
@@ -75,7 +75,7 @@ impl Provider for Dnf {
         Ok(offers)
     }
 
-    fn upgrades(&self, host: &Host, _: bool, args: &Args) -> Result<Versions, Failure> {
+    fn upgrades(&self, host: &Host, _: bool, args: &Args) -> Result<Versions, FunctionError> {
         Ok(self.repoquery(host, &["--upgrades".into()], args)?.into_iter().collect())
     }
 
@@ -83,41 +83,41 @@ impl Provider for Dnf {
         ".rpm"
     }
 
-    fn version_in(&self, host: &Host, file: &str) -> Result<String, Failure> {
+    fn version_in(&self, host: &Host, file: &str) -> Result<String, FunctionError> {
         host.output(&host.tool("rpm --query --queryformat %{EVR} --package").arg(file))
     }
 
-    fn owner(&self, host: &Host, path: &str) -> Result<String, Failure> {
+    fn owner(&self, host: &Host, path: &str) -> Result<String, FunctionError> {
         let found = host.query(&host.tool(r"rpm --query --queryformat %{NAME}\n --file --").arg(path))?;
         Ok(found.checked().unwrap_or_default())
     }
 
-    fn files(&self, host: &Host, name: &str) -> Result<String, Failure> {
+    fn files(&self, host: &Host, name: &str) -> Result<String, FunctionError> {
         host.output(&host.tool("rpm --query --list").arg(name))
     }
 
-    fn altered(&self, host: &Host, name: &str) -> Result<Vec<Altered>, Failure> {
+    fn altered(&self, host: &Host, name: &str) -> Result<Vec<Altered>, FunctionError> {
         Ok(Altered::parse(&host.query(&host.tool("rpm --verify --nodeps --noscripts").arg(name))?.stdout))
     }
 
-    fn orphans(&self, host: &Host) -> Result<Vec<String>, Failure> {
+    fn orphans(&self, host: &Host) -> Result<Vec<String>, FunctionError> {
         Ok(self.repoquery(host, &["--unneeded".into()], &Args::default())?.into_iter().map(|(name, _)| name).collect())
     }
 
-    fn install(&self, host: &HostMut, items: &[Item], again: bool, args: &Args) -> Result<(), Failure> {
+    fn install(&self, host: &HostMut, items: &[Item], again: bool, args: &Args) -> Result<(), FunctionError> {
         let install = dnf(host, args)?.arg(if again { "reinstall" } else { "install" });
         host.run(&install.args(items.iter().map(|item| item.word('-'))))?.checked().map(drop)
     }
 
-    fn remove(&self, host: &HostMut, names: &[String], _: bool, args: &Args) -> Result<(), Failure> {
+    fn remove(&self, host: &HostMut, names: &[String], _: bool, args: &Args) -> Result<(), FunctionError> {
         host.run(&dnf(host, args)?.arg("remove").args(names))?.checked().map(drop)
     }
 
-    fn upgrade(&self, host: &HostMut, args: &Args) -> Result<(), Failure> {
+    fn upgrade(&self, host: &HostMut, args: &Args) -> Result<(), FunctionError> {
         host.run(&dnf(host, args)?.arg("upgrade"))?.checked().map(drop)
     }
 }
 
-fn dnf(host: &Host, args: &Args) -> Result<Program, Failure> {
+fn dnf(host: &Host, args: &Args) -> Result<Program, FunctionError> {
     Ok(host.tool("dnf --quiet --assumeyes").args(args.options(OPTIONS)?).args(args.switches(SWITCHES)?))
 }

@@ -5,7 +5,7 @@ use super::wanted::{Version, Wanted, package_name};
 use super::{
     hold_change, inventory, newer, observe, offers, provider, refresh, refresh_if, refresh_once, removable, version_of,
 };
-use crate::{Args, Failure, Function, Host, HostMut, Outcomes, Returned};
+use crate::{Args, FunctionError, Function, Host, HostMut, Outcomes, Returned};
 use saltern_wire::target::Glob;
 use saltern_wire::{Map, Value};
 use serde_json::json;
@@ -36,11 +36,11 @@ fn one_or_all(answers: Map) -> Outcomes {
     Ok(answers.values().next().filter(|_| answers.len() == 1).cloned().unwrap_or(Value::Object(answers)).into())
 }
 
-fn packages(args: &Args) -> Result<Vec<String>, Failure> {
+fn packages(args: &Args) -> Result<Vec<String>, FunctionError> {
     args.rest_texts()?.iter().map(|name| Ok(package_name(name)?)).collect()
 }
 
-fn transaction(host: &HostMut, work: impl FnOnce() -> Result<(), Failure>) -> Outcomes {
+fn transaction(host: &HostMut, work: impl FnOnce() -> Result<(), FunctionError>) -> Outcomes {
     match observe(host, work)? {
         (changes, Ok(())) => Ok(Value::Object(changes).into()),
         (changes, Err(failure)) if changes.is_empty() => Err(failure),
@@ -76,7 +76,7 @@ fn list_pkgs(host: &Host, args: &Args) -> Outcomes {
     Ok(list.iter().map(|(name, versions)| (name, shown(versions))).collect::<Value>().into())
 }
 
-fn newer_versions(host: &Host, names: &[String], args: &Args) -> Result<Map, Failure> {
+fn newer_versions(host: &Host, names: &[String], args: &Args) -> Result<Map, FunctionError> {
     refresh_once(host, args)?;
     let (offers, inventory, scheme) = (offers(host, names, args)?, inventory(host)?, provider(host)?.scheme());
     let answer = |name: &String| {

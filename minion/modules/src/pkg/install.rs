@@ -4,7 +4,7 @@ use super::provider::{Item, Offer};
 use super::wanted::{Version, Wanted};
 use super::{inventory, newer, offers, provider, refresh_once};
 use crate::host::cannot;
-use crate::{Args, Failure, Fetched, Host, HostMut};
+use crate::{Args, FunctionError, Fetched, Host, HostMut};
 use saltern_wire::Value;
 use std::collections::BTreeMap;
 use std::path::Path;
@@ -24,7 +24,7 @@ pub(super) struct Installation {
 }
 
 impl Installation {
-    pub(super) fn plan(host: &Host, wanted: &[Wanted], args: &Args) -> Result<Self, Failure> {
+    pub(super) fn plan(host: &Host, wanted: &[Wanted], args: &Args) -> Result<Self, FunctionError> {
         let latest = wanted.iter().filter(|package| matches!(package.version, Version::Latest));
         let mut plan = Self { latest: offers(host, &names(latest), args)?, ..Self::default() };
         for package in wanted {
@@ -44,7 +44,7 @@ impl Installation {
     }
 
     /// Installs, and makes sure that the database then shows it. Packages that were held stay so.
-    pub(super) fn carry_out(&mut self, host: &HostMut, args: &Args) -> Result<(), Failure> {
+    pub(super) fn carry_out(&mut self, host: &HostMut, args: &Args) -> Result<(), FunctionError> {
         let (provider, before) = (provider(host)?, inventory(host)?);
         for (packages, again) in [(&self.missing, false), (&self.again, true)] {
             if packages.is_empty() {
@@ -74,13 +74,13 @@ impl Installation {
                     &altered
                 };
                 let message = format!("The following packages failed to install/update: {package} {why}");
-                return Err(Failure::Failed(message.trim_end().into()));
+                return Err(FunctionError::Failed(message.trim_end().into()));
             }
         }
         Ok(())
     }
 
-    fn is_installed(&mut self, host: &Host, Wanted { name, version }: &Wanted, args: &Args) -> Result<bool, Failure> {
+    fn is_installed(&mut self, host: &Host, Wanted { name, version }: &Wanted, args: &Args) -> Result<bool, FunctionError> {
         let (provider, inventory) = (provider(host)?, inventory(host)?);
         let Some(installed) = inventory.installed.get(name) else {
             // Another package stands in only for a name that is purely virtual.
@@ -105,7 +105,7 @@ impl Installation {
 }
 
 /// Refreshes the indexes if the plan for `wanted` depends on them, and says whether it does.
-pub(super) fn refresh_for(host: &Host, wanted: &[Wanted], args: &Args) -> Result<bool, Failure> {
+pub(super) fn refresh_for(host: &Host, wanted: &[Wanted], args: &Args) -> Result<bool, FunctionError> {
     let depends = wanted.iter().any(|package| matches!(package.version, Version::Latest));
     if depends {
         refresh_once(host, args)?;
@@ -122,7 +122,7 @@ fn fetch<'a>(
     url: &str,
     files: &'a mut BTreeMap<String, Fetched>,
     args: &Args,
-) -> Result<&'a Fetched, Failure> {
+) -> Result<&'a Fetched, FunctionError> {
     if !files.contains_key(url) {
         files.insert(url.into(), host.fetch(url, args.saltenv())?);
     }
@@ -136,9 +136,9 @@ fn item(
     files: &mut BTreeMap<String, Fetched>,
     folder: &Path,
     args: &Args,
-) -> Result<Item, Failure> {
+) -> Result<Item, FunctionError> {
     let (provider, name) = (provider(host)?, &package.name);
-    let offer = || Ok::<_, Failure>(offers(host, std::slice::from_ref(name), args)?.remove(name));
+    let offer = || Ok::<_, FunctionError>(offers(host, std::slice::from_ref(name), args)?.remove(name));
     match &package.version {
         Version::Any => Ok(Item::Named(name.clone())),
         Version::Latest => {
@@ -150,7 +150,7 @@ fn item(
             // The candidate goes first, because it honours pins.
             let best = fitting().find(|version| **version == candidate);
             let best = best.or_else(|| fitting().max_by(|left, right| scheme.compare(left, right, false)));
-            let none = || Failure::Failed(format!("No repository has {package}: the versions are {versions:?}"));
+            let none = || FunctionError::Failed(format!("No repository has {package}: the versions are {versions:?}"));
             Ok(Item::Version(name.clone(), best.ok_or_else(none)?.clone()))
         }
         Version::File(url) => {
@@ -164,7 +164,7 @@ fn item(
 }
 
 /// With `pkg_verify`, the files of an installed package that have been altered and are not of its `ignore_types`.
-fn altered(host: &Host, name: &str, args: &Args) -> Result<Vec<String>, Failure> {
+fn altered(host: &Host, name: &str, args: &Args) -> Result<Vec<String>, FunctionError> {
     if args.filled("pkg_verify").is_none() || !inventory(host)?.installed.contains_key(name) {
         return Ok(Vec::new());
     }

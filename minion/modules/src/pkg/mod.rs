@@ -24,7 +24,7 @@ mod wanted;
 pub(crate) use functions::FUNCTIONS;
 pub(crate) use states::STATES;
 
-use crate::{Args, Failure, Host};
+use crate::{Args, FunctionError, Host};
 use provider::{Inventory, Offer, Provider, Versions};
 use saltern_wire::{Map, Value};
 use serde_json::json;
@@ -38,35 +38,35 @@ use wanted::{Version, Wanted};
 #[derive(Default)]
 struct Refreshed(Cell<bool>);
 
-fn provider(host: &Host) -> Result<&'static dyn Provider, Failure> {
+fn provider(host: &Host) -> Result<&'static dyn Provider, FunctionError> {
     match host.grain("os_family").unwrap_or_default() {
         "Debian" => Ok(&apt::Apt),
         "RedHat" => Ok(&dnf::Dnf),
         "Arch" => Ok(&pacman::Pacman),
-        other => Err(Failure::Failed(format!(
+        other => Err(FunctionError::Failed(format!(
             "There is no package provider for the os_family {other:?}, only for Debian, RedHat and Arch: use cmd.run"
         ))),
     }
 }
 
-fn inventory(host: &Host) -> Result<Rc<Inventory>, Failure> {
+fn inventory(host: &Host) -> Result<Rc<Inventory>, FunctionError> {
     host.cached(|| provider(host)?.inventory(host))
 }
 
-fn offers(host: &Host, names: &[String], args: &Args) -> Result<BTreeMap<String, Offer>, Failure> {
+fn offers(host: &Host, names: &[String], args: &Args) -> Result<BTreeMap<String, Offer>, FunctionError> {
     if names.is_empty() { Ok(BTreeMap::new()) } else { provider(host)?.offers(host, names, args) }
 }
 
-fn refresh(host: &Host, args: &Args) -> Result<Value, Failure> {
+fn refresh(host: &Host, args: &Args) -> Result<Value, FunctionError> {
     provider(host)?.refresh(host, args).inspect(|_| host.kept::<Refreshed>().0.set(true))
 }
 
 /// Refreshes as the argument `refresh` says, or else `default`.
-fn refresh_if(host: &Host, args: &Args, default: bool) -> Result<(), Failure> {
+fn refresh_if(host: &Host, args: &Args, default: bool) -> Result<(), FunctionError> {
     if args.flag("refresh", default)? { refresh(host, args).map(drop) } else { Ok(()) }
 }
 
-fn refresh_once(host: &Host, args: &Args) -> Result<(), Failure> {
+fn refresh_once(host: &Host, args: &Args) -> Result<(), FunctionError> {
     refresh_if(host, args, !host.kept::<Refreshed>().0.get())
 }
 
@@ -76,7 +76,7 @@ fn newer(scheme: Scheme, version: &str, installed: &str) -> bool {
 }
 
 /// The names in the database that removing the packages of a call concerns.
-fn removable(host: &Host, args: &Args, purge: bool) -> Result<Vec<String>, Failure> {
+fn removable(host: &Host, args: &Args, purge: bool) -> Result<Vec<String>, FunctionError> {
     let (wanted, inventory, scheme) = (Wanted::read(host, args)?, inventory(host)?, provider(host)?.scheme());
     let mut found = Vec::new();
     for Wanted { name, version } in wanted {
@@ -97,7 +97,7 @@ fn removable(host: &Host, args: &Args, purge: bool) -> Result<Vec<String>, Failu
 }
 
 /// Does `work`, and returns the packages that changed, with the outcome of the work.
-fn observe(host: &Host, work: impl FnOnce() -> Result<(), Failure>) -> Result<(Map, Result<(), Failure>), Failure> {
+fn observe(host: &Host, work: impl FnOnce() -> Result<(), FunctionError>) -> Result<(Map, Result<(), FunctionError>), FunctionError> {
     let before = inventory(host)?;
     let outcome = work();
     let after = inventory(host)?;

@@ -4,7 +4,7 @@
 
 use super::provider::{Altered, Inventory, Item, Offer, Provider, Versions};
 use super::version::Scheme;
-use crate::{Args, Failure, Host, HostMut, Program};
+use crate::{Args, FunctionError, Host, HostMut, Program};
 use saltern_wire::Value;
 use std::collections::BTreeMap;
 
@@ -15,7 +15,7 @@ impl Provider for Pacman {
         Scheme::Pacman
     }
 
-    fn inventory(&self, host: &Host) -> Result<Inventory, Failure> {
+    fn inventory(&self, host: &Host) -> Result<Inventory, FunctionError> {
         let (mut inventory, mut name) = (Inventory::default(), "");
         let listing = list(host, &host.tool("pacman --query --info"))?;
         for (field, value) in listing.lines().filter_map(|line| line.split_once(" : ")) {
@@ -32,11 +32,11 @@ impl Provider for Pacman {
         Ok(inventory)
     }
 
-    fn refresh(&self, host: &Host, _: &Args) -> Result<Value, Failure> {
+    fn refresh(&self, host: &Host, _: &Args) -> Result<Value, FunctionError> {
         host.output(&host.tool("pacman --sync --refresh")).map(|_| Value::Bool(true))
     }
 
-    fn offers(&self, host: &Host, names: &[String], _: &Args) -> Result<BTreeMap<String, Offer>, Failure> {
+    fn offers(&self, host: &Host, names: &[String], _: &Args) -> Result<BTreeMap<String, Offer>, FunctionError> {
         let mut offers = BTreeMap::new();
         for line in host.output(&host.tool("pacman --sync --list"))?.lines() {
             if let [_, name, version, ..] = line.split(' ').collect::<Vec<_>>()[..]
@@ -50,7 +50,7 @@ impl Provider for Pacman {
         Ok(offers)
     }
 
-    fn upgrades(&self, host: &Host, _: bool, _: &Args) -> Result<Versions, Failure> {
+    fn upgrades(&self, host: &Host, _: bool, _: &Args) -> Result<Versions, FunctionError> {
         let upgrade = |line: &str| match line.split(' ').collect::<Vec<_>>()[..] {
             [name, _, "->", version] => Some((name.to_owned(), version.to_owned())),
             _ => None,
@@ -62,27 +62,27 @@ impl Provider for Pacman {
         ".pkg.tar"
     }
 
-    fn version_in(&self, host: &Host, file: &str) -> Result<String, Failure> {
+    fn version_in(&self, host: &Host, file: &str) -> Result<String, FunctionError> {
         Ok(host.output(&host.tool("pacman --query --file").arg(file))?.rsplit(' ').take(1).collect())
     }
 
-    fn owner(&self, host: &Host, path: &str) -> Result<String, Failure> {
+    fn owner(&self, host: &Host, path: &str) -> Result<String, FunctionError> {
         Ok(host.query(&host.tool("pacman --query --quiet --owns --").arg(path))?.stdout)
     }
 
-    fn files(&self, host: &Host, name: &str) -> Result<String, Failure> {
+    fn files(&self, host: &Host, name: &str) -> Result<String, FunctionError> {
         host.output(&host.tool("pacman --query --quiet --list").arg(name))
     }
 
-    fn altered(&self, host: &Host, name: &str) -> Result<Vec<Altered>, Failure> {
+    fn altered(&self, host: &Host, name: &str) -> Result<Vec<Altered>, FunctionError> {
         Ok(Altered::parse(&list(host, &host.tool("pacman --query --quiet --check").arg(name))?))
     }
 
-    fn orphans(&self, host: &Host) -> Result<Vec<String>, Failure> {
+    fn orphans(&self, host: &Host) -> Result<Vec<String>, FunctionError> {
         Ok(list(host, &host.tool("pacman --query --quiet --deps --unrequired"))?.lines().map(Into::into).collect())
     }
 
-    fn install(&self, host: &HostMut, items: &[Item], again: bool, args: &Args) -> Result<(), Failure> {
+    fn install(&self, host: &HostMut, items: &[Item], again: bool, args: &Args) -> Result<(), FunctionError> {
         let pacman = match items {
             [Item::File(_), ..] => host.tool("pacman --noconfirm --upgrade"),
             _ => host.tool("pacman --noconfirm --sync").args(args.switches(&[("sysupgrade", "--sysupgrade")])?),
@@ -92,18 +92,18 @@ impl Provider for Pacman {
         host.run(&install)?.checked().map(drop)
     }
 
-    fn remove(&self, host: &HostMut, names: &[String], purge: bool, _: &Args) -> Result<(), Failure> {
+    fn remove(&self, host: &HostMut, names: &[String], purge: bool, _: &Args) -> Result<(), FunctionError> {
         let remove = host.tool("pacman --noconfirm --remove").args(purge.then_some("--recursive"));
         host.run(&remove.args(names))?.checked().map(drop)
     }
 
-    fn upgrade(&self, host: &HostMut, _: &Args) -> Result<(), Failure> {
+    fn upgrade(&self, host: &HostMut, _: &Args) -> Result<(), FunctionError> {
         host.run(&host.tool("pacman --noconfirm --sync --sysupgrade"))?.checked().map(drop)
     }
 }
 
 /// pacman exits with 1 also when a list is merely empty.
-fn list(host: &Host, query: &Program) -> Result<String, Failure> {
+fn list(host: &Host, query: &Program) -> Result<String, FunctionError> {
     let ran = host.query(query)?;
     if ran.retcode == 1 && !ran.stderr.contains("error:") { Ok(ran.stdout) } else { ran.checked() }
 }

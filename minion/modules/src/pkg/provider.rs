@@ -1,7 +1,7 @@
 //! What `pkg.*` asks of a package manager.
 
 use super::version::Scheme;
-use crate::{Args, Failure, Host, HostMut};
+use crate::{Args, FunctionError, Host, HostMut};
 use saltern_wire::Value;
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -76,48 +76,48 @@ pub(super) trait Provider {
         name
     }
 
-    fn inventory(&self, host: &Host) -> Result<Inventory, Failure>;
+    fn inventory(&self, host: &Host) -> Result<Inventory, FunctionError>;
 
     /// Downloads the indexes of the repositories, and returns what `pkg.refresh_db` does.
-    fn refresh(&self, host: &Host, args: &Args) -> Result<Value, Failure>;
+    fn refresh(&self, host: &Host, args: &Args) -> Result<Value, FunctionError>;
 
     /// The offers for those of `names`, at least one, that a repository has.
-    fn offers(&self, host: &Host, names: &[String], args: &Args) -> Result<BTreeMap<String, Offer>, Failure>;
+    fn offers(&self, host: &Host, names: &[String], args: &Args) -> Result<BTreeMap<String, Offer>, FunctionError>;
 
     /// What [`Provider::upgrade`] would install.
-    fn upgrades(&self, host: &Host, dist_upgrade: bool, args: &Args) -> Result<Versions, Failure>;
+    fn upgrades(&self, host: &Host, dist_upgrade: bool, args: &Args) -> Result<Versions, FunctionError>;
 
     /// How the name of a package file has to end.
     fn suffix(&self) -> &'static str;
 
     /// The version in a package file.
-    fn version_in(&self, host: &Host, file: &str) -> Result<String, Failure>;
+    fn version_in(&self, host: &Host, file: &str) -> Result<String, FunctionError>;
 
     /// The package that a path belongs to; empty if there is none.
-    fn owner(&self, host: &Host, path: &str) -> Result<String, Failure>;
+    fn owner(&self, host: &Host, path: &str) -> Result<String, FunctionError>;
 
     /// The paths of a package, one a line.
-    fn files(&self, host: &Host, name: &str) -> Result<String, Failure>;
+    fn files(&self, host: &Host, name: &str) -> Result<String, FunctionError>;
 
-    fn altered(&self, host: &Host, name: &str) -> Result<Vec<Altered>, Failure>;
+    fn altered(&self, host: &Host, name: &str) -> Result<Vec<Altered>, FunctionError>;
 
     /// Packages that came as dependencies and are no longer needed.
-    fn orphans(&self, host: &Host) -> Result<Vec<String>, Failure>;
+    fn orphans(&self, host: &Host) -> Result<Vec<String>, FunctionError>;
 
     /// What goes if `names` are removed, where the package manager can tell.
-    fn removals(&self, _: &Host, names: &[String]) -> Result<Vec<String>, Failure> {
+    fn removals(&self, _: &Host, names: &[String]) -> Result<Vec<String>, FunctionError> {
         Ok(names.to_vec())
     }
 
     /// Installs in one transaction; with `again`, packages that are there already.
-    fn install(&self, host: &HostMut, items: &[Item], again: bool, args: &Args) -> Result<(), Failure>;
+    fn install(&self, host: &HostMut, items: &[Item], again: bool, args: &Args) -> Result<(), FunctionError>;
 
-    fn remove(&self, host: &HostMut, names: &[String], purge: bool, args: &Args) -> Result<(), Failure>;
+    fn remove(&self, host: &HostMut, names: &[String], purge: bool, args: &Args) -> Result<(), FunctionError>;
 
-    fn upgrade(&self, host: &HostMut, args: &Args) -> Result<(), Failure>;
+    fn upgrade(&self, host: &HostMut, args: &Args) -> Result<(), FunctionError>;
 
-    fn hold(&self, _: &HostMut, names: &[String], _held: bool) -> Result<(), Failure> {
+    fn hold(&self, _: &HostMut, names: &[String], _held: bool) -> Result<(), FunctionError> {
         let names = names.join(", ");
-        Err(Failure::Failed(format!("Only apt can hold packages: exclude {names} in the package manager's settings")))
+        Err(FunctionError::Failed(format!("Only apt can hold packages: exclude {names} in the package manager's settings")))
     }
 }

@@ -4,7 +4,7 @@ use super::install::{Installation, names, refresh_for};
 use super::provider::Item;
 use super::wanted::{Version, Wanted};
 use super::{hold_change, inventory, observe, provider, refresh_if, refresh_once, removable, version_of};
-use crate::{Args, Failure, Found, Host, HostMut, Looked, Report, State, parameters};
+use crate::{Args, FunctionError, Found, Host, HostMut, Looked, Report, State, parameters};
 use saltern_wire::catalog::Parameter;
 use saltern_wire::{Map, Value};
 use serde_json::json;
@@ -167,15 +167,15 @@ fn uptodate(host: &Host, args: &Args) -> Looked {
 }
 
 /// The report of `work`. It has the packages that changed also if the work failed.
-fn transaction(host: &HostMut, done: String, work: impl FnOnce() -> Result<(), Failure>) -> Result<Report, Failure> {
+fn transaction(host: &HostMut, done: String, work: impl FnOnce() -> Result<(), FunctionError>) -> Result<Report, FunctionError> {
     match observe(host, work)? {
         (changes, Ok(())) => Ok(Report::new(done, changes)),
-        (changes, Err(Failure::Failed(reason))) => Ok(Report::new(reason, changes).failed()),
-        (_, Err(failure @ Failure::Arguments(_))) => Err(failure),
+        (changes, Err(FunctionError::Failed(reason))) => Ok(Report::new(reason, changes).failed()),
+        (_, Err(failure @ FunctionError::Arguments(_))) => Err(failure),
     }
 }
 
-fn foretell(host: &Host, plan: &Installation) -> Result<Map, Failure> {
+fn foretell(host: &Host, plan: &Installation) -> Result<Map, FunctionError> {
     let inventory = inventory(host)?;
     let change =
         |name: &str, new: &str| (name.to_owned(), json!({"old": version_of(&inventory.installed, name), "new": new}));

@@ -3,7 +3,7 @@
 use super::provider;
 use super::version::Constraint;
 use crate::words::word;
-use crate::{Args, ArgumentError, Failure, Host};
+use crate::{Args, ArgumentError, FunctionError, Host};
 use saltern_wire::Value;
 use std::fmt;
 
@@ -25,7 +25,7 @@ pub(super) enum Version {
 }
 
 impl Wanted {
-    pub(super) fn read(host: &Host, args: &Args) -> Result<Vec<Self>, Failure> {
+    pub(super) fn read(host: &Host, args: &Args) -> Result<Vec<Self>, FunctionError> {
         args.at_most_one(&["pkgs", "sources"])?;
         let (provider, is_files) = (provider(host)?, args.get("sources").is_some() && args.filled("pkgs").is_none());
         let pairs = if is_files {

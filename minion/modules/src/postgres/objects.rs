@@ -2,7 +2,7 @@
 
 use super::psql::{Clause, Object, alterations, check_fixed, clauses, identifier, literal, required};
 use saltern_host::words::word;
-use saltern_host::{Args, Failure, Host, Looked};
+use saltern_host::{Args, FunctionError, Host, Looked};
 use serde_json::json;
 
 const SCHEMA: &str = "SELECT nspname FROM pg_namespace WHERE nspname";
@@ -12,7 +12,7 @@ const EXTENSION: &str = "SELECT nspname AS schema, extversion AS ext_version FRO
 const TABLESPACE: &str = "SELECT pg_get_userbyid(spcowner) AS owner, pg_tablespace_location(oid) AS directory, spcoptions \
                           FROM pg_tablespace WHERE spcname";
 
-fn schema_of(host: &Host, args: &Args) -> Result<Object, Failure> {
+fn schema_of(host: &Host, args: &Args) -> Result<Object, FunctionError> {
     Object::new(host, &args.clone().with("maintenance_db", required(args, "dbname")?), "Schema")
 }
 

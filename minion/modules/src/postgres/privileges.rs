@@ -4,7 +4,7 @@
 
 use super::psql::{Psql, identifier, literal, required};
 use saltern_host::words::word;
-use saltern_host::{Args, ArgumentError, Failure, Found, Host, Looked, python};
+use saltern_host::{Args, ArgumentError, FunctionError, Found, Host, Looked, python};
 use serde_json::json;
 
 const TYPES: [&str; 8] = ["table", "sequence", "function", "schema", "database", "tablespace", "language", "group"];
@@ -30,7 +30,7 @@ struct Privileges {
 }
 
 impl Privileges {
-    fn read(host: &Host, args: &Args, present: bool) -> Result<Self, Failure> {
+    fn read(host: &Host, args: &Args, present: bool) -> Result<Self, FunctionError> {
         let kind = args.choice("object_type", &TYPES)?.ok_or_else(|| ArgumentError("object_type is missing".into()))?;
         let names = args.items("privileges")?.into_iter().map(|name| name.to_uppercase());
         let names = names.map(|name| word("a privilege", if name == "TEMP" { "TEMPORARY" } else { &name }, ""));
@@ -65,15 +65,15 @@ impl Privileges {
             if self.statements(host)?.is_empty() {
                 return Ok(());
             }
-            Err(Failure::Failed(format!("{subject} was not {verb}: connect as the role that grants it, with db_user")))
+            Err(FunctionError::Failed(format!("{subject} was not {verb}: connect as the role that grants it, with db_user")))
         })
     }
 
-    fn statements(&self, host: &Host) -> Result<String, Failure> {
+    fn statements(&self, host: &Host) -> Result<String, FunctionError> {
         let is_group = self.kind == "group";
         let rows = self.psql.rows(host, &if is_group { self.membership_query() } else { self.acl_query() })?;
         if rows.is_empty() && self.present && !self.means_all() {
-            return Err(Failure::Failed(format!(
+            return Err(FunctionError::Failed(format!(
                 "No {} {} is in the catalog of maintenance_db",
                 self.kind, self.object
             )));

@@ -4,7 +4,7 @@
 //! and sees no function or operator that the owner of a database has defined.
 
 use saltern_host::host::cannot;
-use saltern_host::{Args, ArgumentError, Failure, Found, Host, HostMut, Looked, Program, python};
+use saltern_host::{Args, ArgumentError, FunctionError, Found, Host, HostMut, Looked, Program, python};
 use serde_json::{Value, json};
 
 /// Arguments, the settings that stand in for them, and libpq's variables.
@@ -25,7 +25,7 @@ const OPTIONS: &str =
 pub(super) struct Psql(Program);
 
 impl Psql {
-    pub(super) fn new(host: &Host, args: &Args) -> Result<Self, Failure> {
+    pub(super) fn new(host: &Host, args: &Args) -> Result<Self, FunctionError> {
         let setting = |name| host.tree().option(name).map(|value| value.as_ref().map(python::text));
         let program = match setting("postgres.bins_dir")?.filter(|_| !host.has_tool("psql")) {
             Some(folder) => Program::new(host.path(format!("{folder}/psql")).to_string_lossy()),
@@ -50,18 +50,18 @@ impl Psql {
     }
 
     /// The rows of a query, as mappings.
-    pub(super) fn rows(&self, host: &Host, query: &str) -> Result<Vec<Value>, Failure> {
+    pub(super) fn rows(&self, host: &Host, query: &str) -> Result<Vec<Value>, FunctionError> {
         let sql = format!(
             "BEGIN READ ONLY; SET LOCAL search_path = pg_catalog; SELECT coalesce(json_agg(q), '[]') FROM ({query}) q; END;"
         );
         serde_json::from_str(&host.output(&self.0.clone().stdin(sql))?).map_err(cannot("understand", "psql"))
     }
 
-    pub(super) fn row(&self, host: &Host, query: &str) -> Result<Option<Value>, Failure> {
+    pub(super) fn row(&self, host: &Host, query: &str) -> Result<Option<Value>, FunctionError> {
         Ok(self.rows(host, query)?.pop())
     }
 
-    pub(super) fn execute(&self, host: &HostMut, sql: &str) -> Result<(), Failure> {
+    pub(super) fn execute(&self, host: &HostMut, sql: &str) -> Result<(), FunctionError> {
         host.execute(&self.0.clone().stdin(sql))
     }
 }
@@ -75,12 +75,12 @@ pub(super) struct Object {
 }
 
 impl Object {
-    pub(super) fn new(host: &Host, args: &Args, kind: &'static str) -> Result<Self, Failure> {
+    pub(super) fn new(host: &Host, args: &Args, kind: &'static str) -> Result<Self, FunctionError> {
         Ok(Self { name: required(args, "name")?, psql: Psql::new(host, args)?, kind })
     }
 
     /// Its row. `query` ends with the column of its name.
-    pub(super) fn find(&self, host: &Host, query: &str) -> Result<Option<Value>, Failure> {
+    pub(super) fn find(&self, host: &Host, query: &str) -> Result<Option<Value>, FunctionError> {
         self.psql.row(host, &format!("{query} = {}", literal(&self.name)))
     }
 

@@ -3,7 +3,7 @@
 use super::password::Password;
 use super::psql::{Object, identifier, literal};
 use saltern_host::words::line;
-use saltern_host::{Args, Failure, Host, Looked};
+use saltern_host::{Args, FunctionError, Host, Looked};
 use serde_json::json;
 
 /// Arguments, their columns in `pg_roles`, and their keywords.
@@ -55,7 +55,7 @@ pub(super) fn present(host: &Host, args: &Args) -> Looked {
 }
 
 /// The hash that has to be stored, if any.
-fn new_password(host: &Host, args: &Args, role: &Object, is_new: bool) -> Result<Option<String>, Failure> {
+fn new_password(host: &Host, args: &Args, role: &Object, is_new: bool) -> Result<Option<String>, FunctionError> {
     let default = Password::read(args, "default_password", &role.name)?.filter(|_| is_new);
     let Some(password) = Password::read(args, "password", &role.name)?.or(default) else { return Ok(None) };
     // Only a superuser may read this table: `refresh_password` is for the others.

@@ -11,7 +11,7 @@ mod systemd;
 pub(crate) use functions::FUNCTIONS;
 pub(crate) use states::STATES;
 
-use crate::{Args, ArgumentError, Failure, Host, HostMut};
+use crate::{Args, ArgumentError, FunctionError, Host, HostMut};
 use std::collections::BTreeSet;
 
 /// How a service is doing.
@@ -48,18 +48,18 @@ enum Selection {
 
 /// An init system.
 trait Provider {
-    fn status(&self, host: &Host, name: &str, args: &Args) -> Result<Status, Failure>;
-    fn list(&self, host: &Host, selection: Selection) -> Result<BTreeSet<String>, Failure>;
-    fn perform(&self, host: &HostMut, name: &str, action: Action, args: &Args) -> Result<(), Failure>;
+    fn status(&self, host: &Host, name: &str, args: &Args) -> Result<Status, FunctionError>;
+    fn list(&self, host: &Host, selection: Selection) -> Result<BTreeSet<String>, FunctionError>;
+    fn perform(&self, host: &HostMut, name: &str, action: Action, args: &Args) -> Result<(), FunctionError>;
 }
 
-fn provider(host: &Host) -> Result<&'static dyn Provider, Failure> {
+fn provider(host: &Host) -> Result<&'static dyn Provider, FunctionError> {
     if host.is_file("/run/openrc/softlevel") {
         Ok(&openrc::OpenRc)
     } else if host.has_systemd() {
         Ok(&systemd::Systemd)
     } else {
-        Err(Failure::Failed("Neither systemd nor OpenRC runs this host: start the program with cmd.run".into()))
+        Err(FunctionError::Failed("Neither systemd nor OpenRC runs this host: start the program with cmd.run".into()))
     }
 }
 
@@ -67,12 +67,12 @@ fn name(args: &Args) -> Result<String, ArgumentError> {
     args.word("name", r".-_:@\")
 }
 
-fn status(host: &Host, args: &Args) -> Result<Status, Failure> {
+fn status(host: &Host, args: &Args) -> Result<Status, FunctionError> {
     let name = name(args)?;
     provider(host)?.status(host, &name, args)
 }
 
-fn perform(host: &HostMut, args: &Args, action: Action) -> Result<(), Failure> {
+fn perform(host: &HostMut, args: &Args, action: Action) -> Result<(), FunctionError> {
     let name = name(args)?;
     provider(host)?.perform(host, &name, action, args)
 }

@@ -2,7 +2,7 @@
 
 use super::{Action, Provider, Selection, Status};
 use crate::words::word;
-use crate::{Args, Failure, Host, HostMut};
+use crate::{Args, FunctionError, Host, HostMut};
 use std::collections::{BTreeMap, BTreeSet};
 
 /// Exit codes of `status` for a service that is stopping, starting, inactive or has crashed.
@@ -11,7 +11,7 @@ const UNSETTLED: [i32; 4] = [4, 8, 16, 32];
 pub(super) struct OpenRc;
 
 impl Provider for OpenRc {
-    fn status(&self, host: &Host, name: &str, args: &Args) -> Result<Status, Failure> {
+    fn status(&self, host: &Host, name: &str, args: &Args) -> Result<Status, FunctionError> {
         let Some(levels) = runlevels(host)?.remove(name) else {
             return Ok(Status { enabled: Some(false), ..Status::default() });
         };
@@ -24,7 +24,7 @@ impl Provider for OpenRc {
         Ok(Status { available: true, running: code == 0, changing: UNSETTLED.contains(&code), enabled: Some(enabled) })
     }
 
-    fn list(&self, host: &Host, selection: Selection) -> Result<BTreeSet<String>, Failure> {
+    fn list(&self, host: &Host, selection: Selection) -> Result<BTreeSet<String>, FunctionError> {
         let mut selected = BTreeSet::new();
         for (name, levels) in runlevels(host)? {
             let fits = match selection {
@@ -39,7 +39,7 @@ impl Provider for OpenRc {
         Ok(selected)
     }
 
-    fn perform(&self, host: &HostMut, name: &str, action: Action, args: &Args) -> Result<(), Failure> {
+    fn perform(&self, host: &HostMut, name: &str, action: Action, args: &Args) -> Result<(), FunctionError> {
         let service = |verb: &str| host.tool("rc-service").args([name, verb]);
         let named = args.items("runlevels")?;
         let named: Vec<String> = named.iter().map(|level| word("a runlevel", level, "-_")).collect::<Result<_, _>>()?;
@@ -64,7 +64,7 @@ impl Provider for OpenRc {
 }
 
 /// Every service with the runlevels that it is in.
-fn runlevels(host: &Host) -> Result<BTreeMap<String, Vec<String>>, Failure> {
+fn runlevels(host: &Host) -> Result<BTreeMap<String, Vec<String>>, FunctionError> {
     let output = host.output(&host.tool("rc-update --verbose show"))?;
     let rows = output.lines().filter_map(|line| line.split_once('|'));
     Ok(rows.map(|(name, levels)| (name.trim().into(), levels.split_whitespace().map(Into::into).collect())).collect())

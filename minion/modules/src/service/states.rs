@@ -1,7 +1,7 @@
 //! The states `service.*`. A service that is not there yet fails in the act: an earlier state may bring it.
 
 use super::{Action, name, perform, status, systemd};
-use crate::{Args, Failure, Found, Host, HostMut, Looked, Report, State, parameters};
+use crate::{Args, FunctionError, Found, Host, HostMut, Looked, Report, State, parameters};
 use serde_json::json;
 
 pub(crate) const STATES: &[State] = &[
@@ -87,7 +87,7 @@ fn running(host: &Host, args: &Args, wanted: bool) -> Looked {
         switch.map(|enable| perform(host, &args, boot(enable).0)).transpose()?;
         if moves && !args.flag("no_block", false)? && status(host, &args)?.running != wanted {
             let verb = if wanted { "start" } else { "die" };
-            return Err(Failure::Failed(format!("Service {name} failed to {verb}: its log says why")));
+            return Err(FunctionError::Failed(format!("Service {name} failed to {verb}: its log says why")));
         }
         Ok(Report::new(done, changes))
     })
@@ -143,14 +143,14 @@ fn unavailable(host: &Host, name: &str, goal: Option<&str>) -> Looked {
     let message = format!("The named service {name} is not available{remedy}");
     let Some(goal) = goal else { return Found::as_wanted(message) };
     let foretold = format!("Service {name} not present; if created in this state run, it would have been {goal}");
-    Found::differs(Report::new(foretold, json!({name: true})), |_| Err(Failure::Failed(message)))
+    Found::differs(Report::new(foretold, json!({name: true})), |_| Err(FunctionError::Failed(message)))
 }
 
 fn boot(enable: bool) -> (Action, &'static str) {
     if enable { (Action::Enable, "enabled") } else { (Action::Disable, "disabled") }
 }
 
-fn perform_and_wait(host: &HostMut, args: &Args, action: Action) -> Result<(), Failure> {
+fn perform_and_wait(host: &HostMut, args: &Args, action: Action) -> Result<(), FunctionError> {
     perform(host, args, action)?;
     host.sleep(args.seconds("init_delay")?.unwrap_or_default())
 }

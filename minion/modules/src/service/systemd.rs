@@ -1,7 +1,7 @@
 //! systemd, through `systemctl`.
 
 use super::{Action, Provider, Selection, Status};
-use crate::{Args, Failure, Host, HostMut};
+use crate::{Args, FunctionError, Host, HostMut};
 use std::collections::{BTreeMap, BTreeSet};
 use std::path::Path;
 
@@ -11,7 +11,7 @@ const UNIT_TYPES: [&str; 11] =
 pub(super) struct Systemd;
 
 impl Provider for Systemd {
-    fn status(&self, host: &Host, name: &str, _: &Args) -> Result<Status, Failure> {
+    fn status(&self, host: &Host, name: &str, _: &Args) -> Result<Status, FunctionError> {
         let shown = show(host, name, Some("LoadState,ActiveState,UnitFileState"))?;
         let property = |name: &str| shown.get(name).map_or("", String::as_str);
         let is_script = host.is_file(format!("/etc/init.d/{}", name.trim_end_matches(".service")));
@@ -37,7 +37,7 @@ impl Provider for Systemd {
         })
     }
 
-    fn list(&self, host: &Host, selection: Selection) -> Result<BTreeSet<String>, Failure> {
+    fn list(&self, host: &Host, selection: Selection) -> Result<BTreeSet<String>, FunctionError> {
         let list = host.tool(match selection {
             Selection::All => "systemctl list-unit-files",
             Selection::Enabled => "systemctl list-unit-files --state=enabled",
@@ -49,7 +49,7 @@ impl Provider for Systemd {
         Ok(units.map(|unit| unit.trim_end_matches(".service").into()).collect())
     }
 
-    fn perform(&self, host: &HostMut, name: &str, action: Action, args: &Args) -> Result<(), Failure> {
+    fn perform(&self, host: &HostMut, name: &str, action: Action, args: &Args) -> Result<(), FunctionError> {
         for runtime in masks_to_lift(host, name, args)? {
             set_masked(host, name, false, runtime)?;
         }
@@ -72,7 +72,7 @@ impl Provider for Systemd {
 }
 
 /// The named properties of a unit, or all.
-pub(super) fn show(host: &Host, name: &str, properties: Option<&str>) -> Result<BTreeMap<String, String>, Failure> {
+pub(super) fn show(host: &Host, name: &str, properties: Option<&str>) -> Result<BTreeMap<String, String>, FunctionError> {
     // A template has files only; systemctl refuses to show it.
     if unit(name).contains("@.") {
         return Ok(BTreeMap::new());
@@ -86,7 +86,7 @@ pub(super) fn show(host: &Host, name: &str, properties: Option<&str>) -> Result<
         .collect())
 }
 
-pub(super) fn reload_units(host: &HostMut) -> Result<(), Failure> {
+pub(super) fn reload_units(host: &HostMut) -> Result<(), FunctionError> {
     host.run(&host.tool("systemctl daemon-reload"))?.checked().map(drop)
 }
 
@@ -95,13 +95,13 @@ pub(super) fn is_masked(host: &Host, name: &str, runtime: bool) -> bool {
     host.link(link).is_some_and(|target| target == Path::new("/dev/null"))
 }
 
-pub(super) fn set_masked(host: &HostMut, name: &str, masked: bool, runtime: bool) -> Result<(), Failure> {
+pub(super) fn set_masked(host: &HostMut, name: &str, masked: bool, runtime: bool) -> Result<(), FunctionError> {
     let systemctl = host.tool(if masked { "systemctl mask" } else { "systemctl unmask" });
     host.run(&systemctl.args(runtime.then_some("--runtime")).arg(unit(name)))?.checked().map(drop)
 }
 
 /// The masks that are there although `unmask` or `unmask_runtime` is set; for each, whether it is the runtime one.
-pub(super) fn masks_to_lift(host: &Host, name: &str, args: &Args) -> Result<Vec<bool>, Failure> {
+pub(super) fn masks_to_lift(host: &Host, name: &str, args: &Args) -> Result<Vec<bool>, FunctionError> {
     let asked = [args.flag("unmask", false)?.then_some(false), args.flag("unmask_runtime", false)?.then_some(true)];
     Ok(asked.into_iter().flatten().filter(|runtime| is_masked(host, name, *runtime)).collect())
 }

@@ -4,7 +4,7 @@ mod states;
 
 pub(super) use states::STATES;
 
-use super::{Args, Body, Context, Failure, Function, Outcomes, Returned};
+use super::{Args, Body, Context, FunctionError, Function, Outcomes, Returned};
 use futures::FutureExt;
 use futures::future::BoxFuture;
 use serde_json::json;
@@ -85,7 +85,7 @@ fn versions_report(context: &Context, _: &Args) -> Outcomes {
 
 fn sleep(_: Context, args: Args) -> BoxFuture<'static, Outcomes> {
     async move {
-        let length = args.seconds("length")?.ok_or_else(|| Failure::Failed("length is missing".into()))?;
+        let length = args.seconds("length")?.ok_or_else(|| FunctionError::Failed("length is missing".into()))?;
         tokio::time::sleep(length).await;
         Ok(json!(true).into())
     }

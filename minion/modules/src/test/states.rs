@@ -1,6 +1,6 @@
 //! States that touch nothing: to try requisites with, to show a message, to stop a run whose pillar is incomplete.
 
-use crate::{Args, ArgumentError, Change, Failure, Found, Host, Look, Looked, Report, State, parameters, python};
+use crate::{Args, ArgumentError, Change, FunctionError, Found, Host, Look, Looked, Report, State, parameters, python};
 use saltern_wire::Value;
 use serde_json::json;
 
@@ -104,5 +104,5 @@ fn check_pillar(host: &Host, args: &Args) -> Looked {
     }
     let is_shown = args.flag("verbose", false)? && !passed.is_empty();
     let passed = if is_shown { format!("Those keys passed the check:\n{passed}") } else { String::new() };
-    if failed.is_empty() { Found::as_wanted(passed) } else { Err(Failure::Failed(failed + &passed)) }
+    if failed.is_empty() { Found::as_wanted(passed) } else { Err(FunctionError::Failed(failed + &passed)) }
 }

@@ -7,7 +7,7 @@ mod state;
 mod sync;
 
 use super::engine::{HOST, SOURCES, Sources, failed};
-use crate::modules::{self, Failure, Invocation, Outcomes, Returned, Tree as _};
+use crate::modules::{self, FunctionError, Invocation, Outcomes, Returned, Tree as _};
 use saltern_bridge::{Bridge, OwnPython, Peer, Request, needs_daemons};
 use saltern_sls::{BASE, Host, Minion, Tree};
 use saltern_wire::Value;
@@ -60,7 +60,7 @@ impl Sources {
     }
 
     /// The Python that the tree brings along.
-    pub(super) fn own_python(&self) -> Result<Ref<'_, OwnPython>, Failure> {
+    pub(super) fn own_python(&self) -> Result<Ref<'_, OwnPython>, FunctionError> {
         self.load_python(BASE)?;
         // `saltutil.sync_*` may name several.
         self.environment().split(',').try_for_each(|environment| self.load_python(environment))?;
@@ -68,7 +68,7 @@ impl Sources {
     }
 
     /// Adds the Python of an environment.
-    pub(super) fn load_python(&self, environment: &str) -> Result<(), Failure> {
+    pub(super) fn load_python(&self, environment: &str) -> Result<(), FunctionError> {
         if self.bridged.environments.borrow().iter().any(|known| known == environment) {
             return Ok(());
         }
@@ -101,7 +101,7 @@ impl Sources {
     }
 
     /// One request, with the pillar of the run.
-    pub(super) fn ask_salt(&self, request: &Request<'_>) -> Result<Value, Failure> {
+    pub(super) fn ask_salt(&self, request: &Request<'_>) -> Result<Value, FunctionError> {
         let (renderer, is_stale) = (self.renderer()?, self.bridged.progress.borrow_mut().take_stale());
         if is_stale {
             self.ask_salt_for(renderer.minion(), &Request::Reload)?;
@@ -109,7 +109,7 @@ impl Sources {
         self.ask_salt_for(renderer.minion(), request)
     }
 
-    pub(super) fn ask_salt_for(&self, minion: &Minion, request: &Request<'_>) -> Result<Value, Failure> {
+    pub(super) fn ask_salt_for(&self, minion: &Minion, request: &Request<'_>) -> Result<Value, FunctionError> {
         let answers = Answers { sources: self, files: self.files(), own: self.own_python()? };
         let new = || Bridge::new(self.settings.salt.process.clone(), self.templates.context.clock.clone());
         let mut bridge = self.bridged.bridge.take().unwrap_or_else(new);

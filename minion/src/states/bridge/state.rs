@@ -1,6 +1,6 @@
 //! One state, run by stock Salt. Requisites, conditions, slots and retries stay with our engine.
 
-use crate::modules::Failure;
+use crate::modules::FunctionError;
 use crate::states::engine::{Engine, failed};
 use saltern_bridge::{Request, exact, state_report};
 use saltern_sls::compile::{Low, State};
@@ -28,7 +28,7 @@ pub(super) struct Progress {
 
 impl Engine {
     /// Gives these states of a run to Salt, and makes sure that it starts.
-    pub(in crate::states) fn hand_to_salt(&self, low: &Low, states: &[&State]) -> Result<(), Failure> {
+    pub(in crate::states) fn hand_to_salt(&self, low: &Low, states: &[&State]) -> Result<(), FunctionError> {
         if let Some(state) = states.first().filter(|_| self.host.root().parent().is_some()) {
             return Err(failed(format!("{}: stock Salt would change / instead of state_root", state.place)));
         }
@@ -62,7 +62,7 @@ impl Engine {
         }
     }
 
-    pub(in crate::states) fn call_state_in_salt(&self, call: StateCall) -> Result<Report, Failure> {
+    pub(in crate::states) fn call_state_in_salt(&self, call: StateCall) -> Result<Report, FunctionError> {
         let StateCall { state, arguments: mut low, test, changed, .. } = call;
         // Salt's file states check a new file before it replaces the old one.
         let checks_itself = matches!(state.full_function().as_str(), "file.managed" | "file.serialize");
@@ -89,7 +89,7 @@ impl Engine {
         })
     }
 
-    fn tell_progress(&self) -> Result<(), Failure> {
+    fn tell_progress(&self) -> Result<(), FunctionError> {
         let mut progress = self.sources.bridged.progress.borrow_mut();
         let running: Map = progress.results[progress.told.unwrap_or(0)..].iter().cloned().collect();
         let lowstate = if progress.told.is_none() { progress.lowstate.clone() } else { Vec::new() };

@@ -5,7 +5,7 @@
 use crate::config::states::StateSettings;
 use crate::folder::Folder;
 use crate::grains;
-use crate::modules::{self, Context, Failure, Invocation, Outcomes, Stopper};
+use crate::modules::{self, Context, FunctionError, Invocation, Outcomes, Stopper};
 use crate::states::engine::{Engine, Site, Sources, failed};
 use saltern_bridge::{OwnPython, Request};
 use saltern_pubsub::disk::SystemDisk;
@@ -26,7 +26,7 @@ impl Engine {
         site: Site,
         call: &Invocation,
         hold: impl Fn(Stopper),
-    ) -> Result<Self, Failure> {
+    ) -> Result<Self, FunctionError> {
         let engine = Self::at(context.clone(), settings.clone(), site.clone());
         hold(engine.host.stopper());
         let syncs = matches!(call.function.as_str(), "saltutil.sync_all" | "saltutil.sync_grains")
@@ -76,7 +76,7 @@ impl Sources {
     }
 
     /// All grains, if those of the tree are not the ones that this call began with. By then the masters have them.
-    fn sync_grains(&self) -> Result<Option<Map>, Failure> {
+    fn sync_grains(&self) -> Result<Option<Map>, FunctionError> {
         let (context, salt) = (&self.templates.context, &self.settings.salt);
         let kept = self.folder().map(grains::OF_TREE).unwrap_or_default();
         let module = if salt.bridge { self.own_python()?.grains() } else { None };
@@ -98,14 +98,14 @@ impl Sources {
     }
 
     /// What the modules of `_grains` give. `first` is the place of one of them.
-    fn run_grains(&self, first: &Place, known: &Map) -> Result<Map, Failure> {
+    fn run_grains(&self, first: &Place, known: &Map) -> Result<Map, FunctionError> {
         let [grains, pillar, options] =
             [known, &Map::new(), &*self.options.borrow()].map(|map| from_json(&map.clone().into(), false));
         let answer = self.ask_salt_for(&Minion { grains, pillar, options }, &Request::Grains);
         Ok(answer.map_err(|cause| failed(first.refuse(cause.to_string())))?.as_object().cloned().unwrap_or_default())
     }
 
-    fn report_grains(&self, found: &Map, kept: &Map) -> Result<(), Failure> {
+    fn report_grains(&self, found: &Map, kept: &Map) -> Result<(), FunctionError> {
         if let Some(masters) = &self.templates.masters {
             self.keep(grains::OF_TREE, found)?;
             let refresh = Invocation { function: "saltutil.refresh_grains".into(), ..Invocation::default() };
@@ -124,7 +124,7 @@ impl Sources {
         Folder::at(Arc::new(SystemDisk), &self.bridged.data_dir)
     }
 
-    fn keep(&self, name: &str, map: &Map) -> Result<(), Failure> {
+    fn keep(&self, name: &str, map: &Map) -> Result<(), FunctionError> {
         Folder::open(Arc::new(SystemDisk), &self.bridged.data_dir)
             .and_then(|folder| folder.keep_map(name, map))
             .map_err(failed)

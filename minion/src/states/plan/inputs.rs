@@ -1,7 +1,7 @@
 //! What a state asks for: its arguments, and all that its function gets from the tree and the pillar.
 
 use super::digest::{Digest, Key};
-use crate::modules::{Failure, Invocation, Outcomes, Template, Tree, TreeEntry};
+use crate::modules::{FunctionError, Invocation, Outcomes, Template, Tree, TreeEntry};
 use saltern_sls::compile::{State, is_requisite};
 use saltern_sls::data::to_json;
 use saltern_wire::{Map, Value};
@@ -76,22 +76,22 @@ impl RecordingTree {
 }
 
 impl Tree for RecordingTree {
-    fn file(&self, saltenv: &str, path: &str) -> Result<Option<PathBuf>, Failure> {
+    fn file(&self, saltenv: &str, path: &str) -> Result<Option<PathBuf>, FunctionError> {
         let file = self.tree.file(saltenv, path)?;
         self.note(format!("file {path}"), || file.as_ref().and_then(|file| self.content_id(file)).unwrap_or_default());
         Ok(file)
     }
 
-    fn mode(&self, saltenv: &str, path: &str) -> Result<Option<u32>, Failure> {
+    fn mode(&self, saltenv: &str, path: &str) -> Result<Option<u32>, FunctionError> {
         self.tree.mode(saltenv, path).inspect(|mode| self.note(format!("mode {path}"), || format!("{mode:?}")))
     }
 
-    fn list(&self, saltenv: &str, folder: &str) -> Result<Option<Vec<TreeEntry>>, Failure> {
+    fn list(&self, saltenv: &str, folder: &str) -> Result<Option<Vec<TreeEntry>>, FunctionError> {
         self.tree.list(saltenv, folder).inspect(|all| self.note(format!("list {folder}"), || format!("{all:?}")))
     }
 
     /// Only the rendered text counts, in place of the template and of all that it read.
-    fn render(&self, template: &Template<'_>) -> Result<String, Failure> {
+    fn render(&self, template: &Template<'_>) -> Result<String, FunctionError> {
         let answers = self.answers.take();
         let text = self.tree.render(template);
         self.answers.replace(answers);

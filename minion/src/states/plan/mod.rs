@@ -18,7 +18,7 @@ pub(super) use inputs::RecordingTree;
 
 use super::engine::Engine;
 use super::lock::RunLock;
-use crate::modules::{Args, Failure, Invocation, Returned};
+use crate::modules::{Args, FunctionError, Invocation, Returned};
 use applied::Applied;
 use digest::{Digest, Key};
 use guard::{Guard, Hash};
@@ -152,7 +152,7 @@ impl<'a> Observer<'a> {
     }
 
     /// Calls a state function, unless the plan forbids it.
-    pub(super) fn call(&mut self, call: StateCall) -> Result<Report, Failure> {
+    pub(super) fn call(&mut self, call: StateCall) -> Result<Report, FunctionError> {
         if self.is_guarded() {
             let look = self.observe(StateCall { test: true, ..call.clone() })?;
             let now = self.of(&call.state);
@@ -163,7 +163,7 @@ impl<'a> Observer<'a> {
         self.observe(call)
     }
 
-    fn observe(&mut self, call: StateCall) -> Result<Report, Failure> {
+    fn observe(&mut self, call: StateCall) -> Result<Report, FunctionError> {
         let (engine, state, test, reacted) = (self.engine, call.state.clone(), call.test, call.changed.is_some());
         let mut inputs = Inputs::of_arguments(engine.key(), &call.arguments);
         let report = engine.tree.record(&mut inputs, || engine.call_state(call))?;

@@ -1,7 +1,7 @@
 //! `state.check`: the checks of the test files beside some SLS, on this host as it is. A call that checks nothing fails.
 
 use super::{ENDING, sls_of};
-use crate::modules::{Args, Failure, Outcomes, Returned};
+use crate::modules::{Args, FunctionError, Outcomes, Returned};
 use crate::states::engine::{Engine, failed};
 use serde_json::json;
 use std::collections::{BTreeMap, BTreeSet};
@@ -33,7 +33,7 @@ impl Engine {
         Ok(Returned { retcode: (!failures.is_empty()).into(), value: json!({"passed": passed, "failed": failures}) })
     }
 
-    fn sls_with_tests(&self, names: BTreeSet<String>) -> Result<Selection, Failure> {
+    fn sls_with_tests(&self, names: BTreeSet<String>) -> Result<Selection, FunctionError> {
         let environment = self.sources.environment();
         let files = self.test_files(&environment).map_err(failed)?;
         if let Some(name) = names.iter().find(|name| !files.iter().any(|path| sls_of(path) == **name)) {
@@ -43,7 +43,7 @@ impl Engine {
     }
 
     /// With those that only include others, as the `init.sls` of most formulas does.
-    fn sls_of_highstate(&self, args: &Args) -> Result<Selection, Failure> {
+    fn sls_of_highstate(&self, args: &Args) -> Result<Selection, FunctionError> {
         let mut selection = Selection::new();
         for (environment, sls) in self.reached(args)? {
             selection.entry(environment).or_default().insert(sls);

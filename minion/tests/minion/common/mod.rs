@@ -23,7 +23,7 @@ use saltern_wire::job::{Job, Outcome, Recorded};
 use saltern_wire::limits::{RETURN_PART_OVERHEAD_BYTES, RETURN_WINDOW_BYTES};
 use saltern_wire::master::{Certificate, Directory, Endpoints, MasterRecord, MasterState};
 use saltern_wire::mine::{MineEntry, MineStamp};
-use saltern_wire::session::{Answer, Call, Grant, KeyStatus, Refusal, ToMaster, ToMinion};
+use saltern_wire::session::{Answer, Call, Grant, KeyStatus, CallError, ToMaster, ToMinion};
 use saltern_wire::target::{Target, TargetKind};
 use saltern_wire::{ClusterId, JobId, LogicalTime, Map, MasterId, MinionId, Value, decode};
 use std::collections::BTreeMap;
@@ -507,21 +507,21 @@ async fn serve_session(mut world: World, link: Link, mut says: broadcast::Receiv
     }
 }
 
-fn handle_call(world: &World, call: Call) -> Result<Answer, Refusal> {
+fn handle_call(world: &World, call: Call) -> Result<Answer, CallError> {
     let mut truth = world.truth.lock().expect("sound");
     if let Some(refusal) = &truth.refuse {
         return Err(refusal.clone());
     }
     match truth.lame.get(&world.id) {
-        Some(Lame::NoQuorum) => return Err(Refusal::NoQuorum),
-        Some(Lame::Busy) => return Err(Refusal::Busy { retry_after_ms: 500 }),
+        Some(Lame::NoQuorum) => return Err(CallError::NoQuorum),
+        Some(Lame::Busy) => return Err(CallError::Busy { retry_after_ms: 500 }),
         Some(Lame::Mute | Lame::NoGrant | Lame::Deaf) | None => {}
     }
     match call {
         Call::Accept(jids) => truth.accepted.extend(jids),
         Call::ClaimSlot(jid) => {
             *truth.claims.entry(jid).or_default() += 1;
-            return truth.slot_verdicts.get(&jid).cloned().map(Answer::Slot).ok_or(Refusal::Unknown);
+            return truth.slot_verdicts.get(&jid).cloned().map(Answer::Slot).ok_or(CallError::Unknown);
         }
         Call::Facts(facts) => truth.facts = Some(facts),
         Call::Return(parts) => {
@@ -553,7 +553,7 @@ fn handle_call(world: &World, call: Call) -> Result<Answer, Refusal> {
             }
         }
         Call::Files(_) | Call::Pillar(_) | Call::Plan(_) | Call::Startup(..) => {
-            return Err(Refusal::Invalid("this master has no files".into()));
+            return Err(CallError::Invalid("this master has no files".into()));
         }
         Call::MineGet { function, .. } => {
             let minion = MinionId::new("web-1").expect("an id");

@@ -4,7 +4,7 @@ use saltern_wire::handshake::slot::Slot;
 use saltern_wire::job::Outcome;
 use saltern_wire::mine::MineStamp;
 use saltern_wire::rolling::SlotVerdict;
-use saltern_wire::session::{Refusal, SessionRole, ToMinion};
+use saltern_wire::session::{CallError, SessionRole, ToMinion};
 use saltern_wire::{JobId, Map, MasterId, Value};
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -21,7 +21,7 @@ pub struct Truth {
     pub unanswered_claims: Option<Vec<u64>>,
     pub facts: Option<Map>,
     pub mine: BTreeMap<String, (MineStamp, Option<Value>)>,
-    pub refuse: Option<Refusal>,
+    pub refuse: Option<CallError>,
     pub attaches: u32,
     /// What minions asked credit for.
     pub wants: Vec<u64>,

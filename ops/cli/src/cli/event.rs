@@ -10,7 +10,7 @@ use crate::ending::asked_to_end;
 use crate::output::style::{self, KEY};
 use crate::output::{Format, document, json as json_format, ndjson, yaml};
 use saltern_client::ClientError;
-use saltern_wire::api::FailureCode;
+use saltern_wire::api::ApiErrorCode;
 use saltern_wire::event::Event;
 use saltern_wire::target::glob::Glob;
 use saltern_wire::{Revision, Value};
@@ -151,15 +151,15 @@ impl Watch {
 }
 
 /// Whether the same master, or another one, may do it in a moment.
-fn is_passing(code: FailureCode) -> bool {
+fn is_passing(code: ApiErrorCode) -> bool {
     match code {
-        FailureCode::NoQuorum | FailureCode::Busy | FailureCode::Unknown | FailureCode::Internal => true,
-        FailureCode::Invalid
-        | FailureCode::NotFound
-        | FailureCode::NoMatch
-        | FailureCode::Denied
-        | FailureCode::Forbidden
-        | FailureCode::Conflict => false,
+        ApiErrorCode::NoQuorum | ApiErrorCode::Busy | ApiErrorCode::Unknown | ApiErrorCode::Internal => true,
+        ApiErrorCode::Invalid
+        | ApiErrorCode::NotFound
+        | ApiErrorCode::NoMatch
+        | ApiErrorCode::Denied
+        | ApiErrorCode::Forbidden
+        | ApiErrorCode::Conflict => false,
     }
 }
 

@@ -16,7 +16,7 @@ use super::{CliError, Session};
 use crate::ending::{AskedToEnd, asked_to_end};
 use saltern_client::sse::Events;
 use saltern_wire::JobId;
-use saltern_wire::api::{FailureCode, JobEvent};
+use saltern_wire::api::{ApiErrorCode, JobEvent};
 use std::pin::Pin;
 use std::time::Duration;
 use tokio::time::{Sleep, sleep};
@@ -97,7 +97,7 @@ impl Follow {
                 };
                 match opened {
                     Ok(stream) => events.insert(stream),
-                    Err(error) if matches!(error.refusal(), Some(FailureCode::Denied | FailureCode::Forbidden)) => {
+                    Err(error) if matches!(error.refusal(), Some(ApiErrorCode::Denied | ApiErrorCode::Forbidden)) => {
                         return Err(error);
                     }
                     Err(error) => return Ok(self.broken(error.to_string(), session)),

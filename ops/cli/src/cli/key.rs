@@ -4,7 +4,7 @@ use super::{CliError, EXIT_NO_MATCH, Session};
 use crate::output::style::{self, BAD, DENIED, KEY, REJECTED, TEXT};
 use crate::output::table::Table;
 use crate::output::{Page, document, nested};
-use saltern_wire::api::{FailureCode, KeyChanges, KeyDecision, KeySelection, KeyView};
+use saltern_wire::api::{ApiErrorCode, KeyChanges, KeyDecision, KeySelection, KeyView};
 use saltern_wire::crypto::Fingerprint;
 use saltern_wire::key::KeyState;
 use saltern_wire::target::glob::Glob;
@@ -229,7 +229,7 @@ async fn decide(
     let include = include_decided && decision != Decision::Delete;
     let body = KeyDecision { select: selection.select()?, include_decided: include };
     let answer = match session.client.post(decision.path(), &body).await.map_err(CliError::from) {
-        Err(error) if error.refusal() == Some(FailureCode::NotFound) => {
+        Err(error) if error.refusal() == Some(ApiErrorCode::NotFound) => {
             session.screen.error(&error.to_string())?;
             return Ok(EXIT_NO_MATCH);
         }

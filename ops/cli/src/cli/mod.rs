@@ -53,7 +53,7 @@ pub use session::Session;
 use crate::output::Screen;
 use clap::{CommandFactory, Parser, Subcommand};
 use saltern_client::ClientError;
-use saltern_wire::api::{Failure, FailureCode};
+use saltern_wire::api::{ApiError, ApiErrorCode};
 use saltern_wire::io::Entropy;
 use std::io;
 use std::sync::Arc;
@@ -257,9 +257,9 @@ impl CliError {
     }
 
     /// The kind of refusal, if a master refused.
-    pub(crate) fn refusal(&self) -> Option<FailureCode> {
+    pub(crate) fn refusal(&self) -> Option<ApiErrorCode> {
         match self {
-            Self::Client(ClientError::Refused { failure: Failure { code, .. } }) => Some(*code),
+            Self::Client(ClientError::Refused { failure: ApiError { code, .. } }) => Some(*code),
             Self::Usage(_)
             | Self::Client(_)
             | Self::Output(_)
@@ -311,7 +311,7 @@ pub async fn main(cli: Cli, aliases: fn() -> Vec<clap::Command>, entropy: Arc<dy
         if code != EXIT_PIPE {
             // If stderr is gone as well, the exit code is all there is to say it with.
             let _ = screen.error(&error.to_string());
-            if error.refusal() == Some(FailureCode::Denied) {
+            if error.refusal() == Some(ApiErrorCode::Denied) {
                 let _ = screen.note(advice);
             }
         }

@@ -15,7 +15,7 @@ use super::{CliError, EXIT_NO_MATCH, Session, batch, lookup};
 use crate::output::highstate::Highstate;
 use crate::output::table::Table;
 use crate::output::{Format, Page, ndjson, nested};
-use saltern_wire::api::{FailureCode, Missing, Submit, Submitted};
+use saltern_wire::api::{ApiErrorCode, Missing, Submit, Submitted};
 use saltern_wire::job::Progress;
 use saltern_wire::rolling::{Batch, BatchSize};
 use saltern_wire::{Map, MinionId, Value};
@@ -122,7 +122,7 @@ pub async fn run(arguments: RunArguments, session: &mut Session) -> Result<u8, C
     let submit = arguments.submit()?;
     session.client.set_patience(Duration::from_secs(arguments.timeout));
     let answer = match session.client.post("/v1/jobs", &submit).await.map_err(CliError::from) {
-        Err(error) if error.refusal() == Some(FailureCode::NoMatch) => {
+        Err(error) if error.refusal() == Some(ApiErrorCode::NoMatch) => {
             session.screen.note("No minions matched the target. No command was sent, no jid was assigned.")?;
             lookup::report_unmatched(&lookup::unmatched(&submit.target, session).await?, session)?;
             session.screen.error("No return received")?;

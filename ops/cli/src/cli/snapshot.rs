@@ -11,7 +11,7 @@ use crate::output::table::Table;
 use crate::output::{Format, Page, Screen, document, nested};
 use saltern_client::connect::Reply;
 use saltern_client::{AttemptError, ClientError};
-use saltern_wire::api::{Failure, FailureCode};
+use saltern_wire::api::{ApiError, ApiErrorCode};
 use saltern_wire::archive::{ArchiveError, ArchiveHead, ArchiveMember, Part, Reader, Verified};
 use saltern_wire::crypto::Fingerprint;
 use saltern_wire::io::Entropy;
@@ -148,7 +148,7 @@ async fn take(reply: &mut Reply, out: &mut File, part: &Path, server: &str) -> R
     let broke_off = |cause: String| {
         let message =
             format!("the archive broke off ({server}: {cause}); nothing was kept, ask again or another master");
-        CliError::Client(ClientError::Refused { failure: Failure::new(FailureCode::Busy, message) })
+        CliError::Client(ClientError::Refused { failure: ApiError::new(ApiErrorCode::Busy, message) })
     };
     let mut reader = Reader::new();
     loop {

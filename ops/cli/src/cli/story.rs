@@ -6,14 +6,14 @@ use crate::output::style::{self, HEAD, KEY};
 use crate::output::table::Table;
 use crate::output::{Page, document};
 use saltern_client::query;
-use saltern_wire::api::{FailureCode, JobStory, StoryKind};
+use saltern_wire::api::{ApiErrorCode, JobStory, StoryKind};
 use saltern_wire::{JobId, MinionId, Value};
 
 /// Asks for the story and shows it.
 pub(super) async fn run(jid: JobId, minion: &MinionId, session: &mut Session) -> Result<u8, CliError> {
     let path = format!("/v1/jobs/{jid}/story");
     let answer = match session.client.get(&path, &query(&[("minion", minion.as_str())])).await.map_err(CliError::from) {
-        Err(error) if error.refusal() == Some(FailureCode::NoMatch) => {
+        Err(error) if error.refusal() == Some(ApiErrorCode::NoMatch) => {
             session.screen.error(&error.to_string())?;
             return Ok(EXIT_NO_MATCH);
         }

@@ -111,18 +111,18 @@ fn every_command_shows_an_example() {
 
 #[test]
 fn every_end_has_its_code() {
-    let refused = |code| CliError::Client(ClientError::Refused { failure: Failure::new(code, "no") });
+    let refused = |code| CliError::Client(ClientError::Refused { failure: ApiError::new(code, "no") });
     for (error, code) in [
         (CliError::Usage("x".into()), 64),
         (CliError::Client(ClientError::Unreachable { connected: false, tried: vec![] }), 69),
         (CliError::Client(ClientError::Forbidden { tried: vec![] }), 77),
-        (refused(FailureCode::NoQuorum), 75),
-        (refused(FailureCode::Unknown), 75),
-        (refused(FailureCode::Denied), 77),
-        (refused(FailureCode::Forbidden), 77),
-        (refused(FailureCode::NoMatch), 2),
-        (refused(FailureCode::NotFound), 1),
-        (refused(FailureCode::Invalid), 64),
+        (refused(ApiErrorCode::NoQuorum), 75),
+        (refused(ApiErrorCode::Unknown), 75),
+        (refused(ApiErrorCode::Denied), 77),
+        (refused(ApiErrorCode::Forbidden), 77),
+        (refused(ApiErrorCode::NoMatch), 2),
+        (refused(ApiErrorCode::NotFound), 1),
+        (refused(ApiErrorCode::Invalid), 64),
         (CliError::Input { path: "x".into(), cause: "no".into() }, 66),
         (CliError::Archive { path: "x".into(), error: saltern_wire::archive::ArchiveError::Foreign }, 65),
         (CliError::Output(io::ErrorKind::BrokenPipe.into()), 141),

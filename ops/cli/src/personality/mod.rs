@@ -8,9 +8,11 @@
 //! ```
 //!
 //! Nothing is configured here: the masters are those of `SALTERN_SERVER` and its companions, or the socket of this machine.
-//! What differs from Salt on purpose stands in `DIFFERENCES.md` beside this file, which the tests read: every transcript of a
-//! real Salt is met byte for byte, or replaced there. A flag of Salt that means nothing here is refused with the reason out of
-//! [`Refused`], never ignored.
+//! `ops/docs/reference/differences-from-salt.md` lists the intended differences from Salt. The
+//! tests read that page: our output equals each transcript of stock Salt byte for byte, unless the
+//! page gives a replacement.
+//! A flag of Salt that means nothing here is refused with the reason out of
+//! [`UnsupportedFlag`], never ignored.
 //!
 //! **It refuses** to be more than the five: a personality has no words of its own.
 
@@ -61,7 +63,7 @@ impl Personality {
     }
 
     /// Salt's flags that mean nothing here.
-    pub fn refused(self) -> &'static [Refused] {
+    pub fn refused(self) -> &'static [UnsupportedFlag] {
         match self {
             Self::Salt => salt::REFUSED,
             Self::SaltKey => salt_key::REFUSED,
@@ -87,7 +89,7 @@ impl Personality {
 
 /// A flag of Salt that means nothing here.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub struct Refused {
+pub struct UnsupportedFlag {
     /// How it is written: the short form, the long one.
     pub flags: &'static [&'static str],
     /// Why not, and what to do instead.
@@ -95,18 +97,18 @@ pub struct Refused {
 }
 
 /// Flags that all of Salt's programs take and none of ours.
-pub const REFUSED_BY_ALL: &[Refused] = &[
-    Refused {
+pub const REFUSED_BY_ALL: &[UnsupportedFlag] = &[
+    UnsupportedFlag {
         flags: &["-c", "--config-dir", "--saltfile"],
         instead: "there is no Salt configuration here: name masters in SALTERN_SERVER",
     },
-    Refused {
+    UnsupportedFlag {
         flags: &["-a", "--auth", "--eauth", "--external-auth", "-T", "--make-token", "--username", "--password"],
         instead: "a token proves who asks: SALTERN_TOKEN_FILE",
     },
-    Refused { flags: &["-V", "--versions-report"], instead: "use --version" },
-    Refused { flags: &["--hard-crash"], instead: "there is no traceback to show" },
-    Refused { flags: &["--config-dump"], instead: "use saltern config get" },
+    UnsupportedFlag { flags: &["-V", "--versions-report"], instead: "use --version" },
+    UnsupportedFlag { flags: &["--hard-crash"], instead: "there is no traceback to show" },
+    UnsupportedFlag { flags: &["--config-dump"], instead: "use saltern config get" },
 ];
 
 /// Which personality a program called `argument` has: its file name decides.
@@ -262,7 +264,7 @@ fn complain(personality: Personality, error: &clap::Error) -> u8 {
 }
 
 /// The reason why a flag of Salt's is refused.
-pub fn refused(personality: Personality, flag: &str) -> Option<&'static Refused> {
+pub fn refused(personality: Personality, flag: &str) -> Option<&'static UnsupportedFlag> {
     let flag = flag.split('=').next().unwrap_or(flag);
     personality.refused().iter().chain(REFUSED_BY_ALL).find(|refused| refused.flags.contains(&flag))
 }

@@ -5,11 +5,11 @@
 //! knows it without asking.
 
 use super::form::{Form, Outputter};
-use super::{Common, Refused};
+use super::{Common, UnsupportedFlag};
 use crate::cli::follow::{Follow, Happened, PATIENCE_S_MAX};
 use crate::cli::tally::{Step, Tally};
 use crate::cli::{CliError, EXIT_NO_MATCH, Session, batch, lookup};
-use saltern_wire::api::{FailureCode, Missing, ReturnView, Submit, Submitted};
+use saltern_wire::api::{ApiErrorCode, Missing, ReturnView, Submit, Submitted};
 use saltern_wire::job::Progress;
 use saltern_wire::rolling::{Batch, BatchSize};
 use saltern_wire::target::{Budget, Target, TargetKind};
@@ -19,31 +19,31 @@ use std::collections::BTreeSet;
 use std::time::Duration;
 
 /// Salt's flags that mean nothing here.
-pub const REFUSED: &[Refused] = &[
-    Refused {
+pub const REFUSED: &[UnsupportedFlag] = &[
+    UnsupportedFlag {
         flags: &["-P", "--grain-pcre", "-N", "--nodegroup", "-S", "--ipcidr", "-R", "--range"],
         instead: "target by glob, -E, -L, -G, -I, -J or -C",
     },
-    Refused { flags: &["-H", "--hosts", "--ssh", "--roster"], instead: "there is no salt-ssh" },
-    Refused {
+    UnsupportedFlag { flags: &["-H", "--hosts", "--ssh", "--roster"], instead: "there is no salt-ssh" },
+    UnsupportedFlag {
         flags: &["--return", "--return_config", "--return_kwargs"],
         instead: "returns are kept in the cluster: salt-run jobs.lookup_jid, or follow salt-run state.event",
     },
-    Refused { flags: &["--metadata"], instead: "jobs carry no metadata" },
-    Refused { flags: &["--module-executors", "--executor-opts"], instead: "every job has a supervisor of its own" },
-    Refused { flags: &["--args-stdin", "--args-separator", "--no-parse"], instead: "write arguments as words" },
-    Refused {
+    UnsupportedFlag { flags: &["--metadata"], instead: "jobs carry no metadata" },
+    UnsupportedFlag { flags: &["--module-executors", "--executor-opts"], instead: "every job has a supervisor of its own" },
+    UnsupportedFlag { flags: &["--args-stdin", "--args-separator", "--no-parse"], instead: "write arguments as words" },
+    UnsupportedFlag {
         flags: &["--batch-safe-limit", "--batch-safe-size"],
         instead: "use -b; a batch goes on without this terminal",
     },
-    Refused { flags: &["-d", "--doc", "--documentation"], instead: "run the function sys.doc" },
-    Refused { flags: &["--start-event"], instead: "saltern job why JID MINION says who has accepted a job" },
-    Refused {
+    UnsupportedFlag { flags: &["-d", "--doc", "--documentation"], instead: "run the function sys.doc" },
+    UnsupportedFlag { flags: &["--start-event"], instead: "saltern job why JID MINION says who has accepted a job" },
+    UnsupportedFlag {
         flags: &["--preview-target"],
         instead: "saltern minion list and saltern minion show say what a target meets",
     },
-    Refused { flags: &["-p", "--progress"], instead: "follow a batch with -v, or the cluster with saltern top" },
-    Refused { flags: &["-g", "--gather-job-timeout"], instead: "who still runs a job is known without asking" },
+    UnsupportedFlag { flags: &["-p", "--progress"], instead: "follow a batch with -v, or the cluster with saltern top" },
+    UnsupportedFlag { flags: &["-g", "--gather-job-timeout"], instead: "who still runs a job is known without asking" },
 ];
 
 /// What the program takes.
@@ -56,7 +56,7 @@ pub const REFUSED: &[Refused] = &[
     about = "Salt's command line for a Saltern cluster: run functions on many machines in parallel",
     after_help = "Example:\n  salt 'web-*' cmd.run 'systemctl restart nginx' -b 10%\n\n\
                   The masters are those of SALTERN_SERVER, or the socket of this machine. What differs from Salt on\n\
-                  purpose: /usr/share/doc/saltern/DIFFERENCES.md"
+                  purpose: /usr/share/doc/saltern/differences-from-salt.md"
 )]
 pub struct Arguments {
     /// For whom: a glob over minion ids, or as the target options say
@@ -182,7 +182,7 @@ pub async fn run(mut arguments: Arguments, session: &mut Session) -> Result<u8, 
     arguments.at_end |= arguments.common.is_json();
     let submit = arguments.submit()?;
     let answer = match session.client.post("/v1/jobs", &submit).await.map_err(CliError::from) {
-        Err(error) if error.refusal() == Some(FailureCode::NoMatch) => {
+        Err(error) if error.refusal() == Some(ApiErrorCode::NoMatch) => {
             arguments
                 .common
                 .say("No minions matched the target. No command was sent, no jid was assigned.", session)?;

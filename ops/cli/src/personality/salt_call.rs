@@ -2,7 +2,7 @@
 //!
 //! Files, pillar and the mine come through the running minion from its master, or with `--local` from this host.
 
-use super::{Common, Refused};
+use super::{Common, UnsupportedFlag};
 use crate::cli::CliError;
 use crate::cli::migration::minion_program;
 use clap::FromArgMatches;
@@ -11,14 +11,14 @@ use std::path::PathBuf;
 use std::process::Stdio;
 
 /// Salt's flags that mean nothing here.
-pub const REFUSED: &[Refused] = &[
-    Refused { flags: &["-g", "--grains"], instead: "run the function grains.items" },
-    Refused { flags: &["-d", "--doc", "--documentation"], instead: "run the function sys.doc" },
-    Refused { flags: &["-m", "--module-dirs", "--states-dir"], instead: "the functions are part of the program" },
-    Refused { flags: &["--return", "--metadata", "--set-metadata"], instead: "nothing is recorded of a local call" },
-    Refused { flags: &["--master"], instead: "the running minion chooses the master" },
-    Refused { flags: &["--refresh-grains-cache", "--skip-grains"], instead: "grains are read anew every time" },
-    Refused { flags: &["--no-return-event"], instead: "nothing is recorded of a local call" },
+pub const REFUSED: &[UnsupportedFlag] = &[
+    UnsupportedFlag { flags: &["-g", "--grains"], instead: "run the function grains.items" },
+    UnsupportedFlag { flags: &["-d", "--doc", "--documentation"], instead: "run the function sys.doc" },
+    UnsupportedFlag { flags: &["-m", "--module-dirs", "--states-dir"], instead: "the functions are part of the program" },
+    UnsupportedFlag { flags: &["--return", "--metadata", "--set-metadata"], instead: "nothing is recorded of a local call" },
+    UnsupportedFlag { flags: &["--master"], instead: "the running minion chooses the master" },
+    UnsupportedFlag { flags: &["--refresh-grains-cache", "--skip-grains"], instead: "grains are read anew every time" },
+    UnsupportedFlag { flags: &["--no-return-event"], instead: "nothing is recorded of a local call" },
 ];
 
 /// What the program takes.

@@ -4,7 +4,7 @@
 //!
 //! **It refuses** large files: as in Salt, the content is in the jobs, and masters keep those.
 
-use super::{Common, Refused};
+use super::{Common, UnsupportedFlag};
 use crate::cli::follow::{Follow, Happened, PATIENCE_S_MAX};
 use crate::cli::tally::{Step, Tally};
 use crate::cli::{CliError, Session, lookup};
@@ -33,7 +33,7 @@ const BYTES_MAX: u64 = 16 << 20;
 const ENTRY_BYTES: u64 = 16 << 10;
 
 /// Salt's flags that mean nothing here.
-pub const REFUSED: &[Refused] = &[];
+pub const REFUSED: &[UnsupportedFlag] = &[];
 
 /// What the program takes.
 #[derive(Debug, Clone, clap::Parser)]

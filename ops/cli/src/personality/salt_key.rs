@@ -4,23 +4,23 @@
 //! `--yes`, where Salt would read the end of its input as a yes.
 
 use super::form::Outputter;
-use super::{Common, Refused};
+use super::{Common, UnsupportedFlag};
 use crate::cli::{CliError, EXIT_NO_MATCH, Session};
 use crate::output::style::{self, BAD, DENIED, KEY, REJECTED, TEXT};
 use anstyle::Style;
-use saltern_wire::api::{FailureCode, KeyChanges, KeyDecision, KeySelection, KeyView};
+use saltern_wire::api::{ApiErrorCode, KeyChanges, KeyDecision, KeySelection, KeyView};
 use saltern_wire::key::KeyState;
 use saltern_wire::target::glob::Glob;
 use saltern_wire::{Map, Value};
 use serde_json::json;
 
 /// Salt's flags that mean nothing here.
-pub const REFUSED: &[Refused] = &[
-    Refused {
+pub const REFUSED: &[UnsupportedFlag] = &[
+    UnsupportedFlag {
         flags: &["-p", "--print", "-P", "--print-all"],
         instead: "a fingerprint says as much as the key: -f and -F",
     },
-    Refused {
+    UnsupportedFlag {
         flags: &[
             "--gen-keys",
             "--gen-keys-dir",
@@ -33,12 +33,12 @@ pub const REFUSED: &[Refused] = &[
         ],
         instead: "a minion makes its own key at its first start",
     },
-    Refused {
+    UnsupportedFlag {
         flags: &["--preserve-minions", "--rotate-aes-key"],
         instead: "a minion that loses its key loses its sessions at once",
     },
-    Refused { flags: &["-u", "--user"], instead: "who asks is proved by the socket or a token" },
-    Refused { flags: &["--finger-hash", "--hash-type"], instead: "fingerprints are SHA-256" },
+    UnsupportedFlag { flags: &["-u", "--user"], instead: "who asks is proved by the socket or a token" },
+    UnsupportedFlag { flags: &["--finger-hash", "--hash-type"], instead: "fingerprints are SHA-256" },
 ];
 
 /// What the program takes.
@@ -303,7 +303,7 @@ async fn decide(verb: Verb, arguments: &Arguments, keys: &[KeyView], session: &m
                 }
                 decided.extend(changes.changed.into_iter().map(|key| key.minion));
             }
-            Err(error) if matches!(error.refusal(), Some(FailureCode::NotFound | FailureCode::Conflict)) => {
+            Err(error) if matches!(error.refusal(), Some(ApiErrorCode::NotFound | ApiErrorCode::Conflict)) => {
                 session.screen.error(&error.to_string())?;
                 code = 1;
             }

@@ -125,9 +125,9 @@ fn the_file_of_differences_names_every_refused_flag() {
         wanted.extend(refused.iter().map(|one| (format!("{name} {}", one.flags.join(" ")), one.instead.to_owned())));
     }
     for row in &wanted {
-        assert!(listed.contains(row), "DIFFERENCES.md lacks: | `{}` | {} |", row.0, row.1);
+        assert!(listed.contains(row), "differences-from-salt.md lacks: | `{}` | {} |", row.0, row.1);
     }
     for row in &listed {
-        assert!(wanted.contains(row), "DIFFERENCES.md names what is not refused: {row:?}");
+        assert!(wanted.contains(row), "differences-from-salt.md names what is not refused: {row:?}");
     }
 }

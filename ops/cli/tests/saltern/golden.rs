@@ -278,7 +278,7 @@ async fn every_transcript_is_met_or_replaced() {
         let expect = match replaced.remove(&command) {
             Some(None) => continue,
             Some(Some(ours)) => {
-                assert_ne!(ours, output, "{command} is met: take it out of DIFFERENCES.md");
+                assert_ne!(ours, output, "{command} is met: take it out of differences-from-salt.md");
                 ours
             }
             None => output.clone(),
@@ -293,7 +293,7 @@ async fn every_transcript_is_met_or_replaced() {
         assert_eq!(got, expect, "$ {command}");
     }
     assert!(DIFFERENCES.contains("ERROR: 1 of 2 minions did not return: web-b (not delivered yet)"));
-    assert!(replaced.is_empty(), "DIFFERENCES.md replaces what is in no transcript: {:?}", replaced.keys());
+    assert!(replaced.is_empty(), "differences-from-salt.md replaces what is in no transcript: {:?}", replaced.keys());
 }
 
 /// Decisions name the keys and ask; without a terminal they are refused.

@@ -7,7 +7,7 @@ use serde::{Deserialize, Serialize};
 /// What kind of failure it was; decides HTTP status and exit code.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Hash, Serialize, Deserialize, JsonSchema)]
 #[serde(rename_all = "snake_case")]
-pub enum FailureCode {
+pub enum ApiErrorCode {
     /// The request is wrong and stays wrong. Exit 64.
     Invalid,
     /// There is no such thing. Exit 1.
@@ -30,7 +30,7 @@ pub enum FailureCode {
     Internal,
 }
 
-impl FailureCode {
+impl ApiErrorCode {
     /// The HTTP status that goes with it.
     pub fn status(self) -> u16 {
         match self {
@@ -79,9 +79,9 @@ impl FailureCode {
 /// The body of every unsuccessful response, under the key `error`.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, thiserror::Error, JsonSchema)]
 #[error("{message}")]
-pub struct Failure {
+pub struct ApiError {
     /// What kind it was.
-    pub code: FailureCode,
+    pub code: ApiErrorCode,
     /// A sentence that names the value and what would help.
     pub message: String,
     /// What helps against failures of this kind. Absent from masters of an older version.
@@ -89,29 +89,29 @@ pub struct Failure {
     pub remedy: String,
 }
 
-impl Failure {
+impl ApiError {
     /// A failure with a message.
-    pub fn new(code: FailureCode, message: impl Into<String>) -> Self {
+    pub fn new(code: ApiErrorCode, message: impl Into<String>) -> Self {
         Self { code, message: message.into(), remedy: code.remedy().into() }
     }
 }
 
 /// `{"error": …}`.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
-pub struct FailureBody {
+pub struct ApiErrorBody {
     /// The failure.
-    pub error: Failure,
+    pub error: ApiError,
 }
 
-impl From<IdError> for Failure {
+impl From<IdError> for ApiError {
     fn from(error: IdError) -> Self {
-        Self::new(FailureCode::Invalid, error.to_string())
+        Self::new(ApiErrorCode::Invalid, error.to_string())
     }
 }
 
 #[cfg(test)]
 mod tests {
-    use super::FailureCode::{
+    use super::ApiErrorCode::{
         Busy, Conflict, Denied, Forbidden, Internal, Invalid, NoMatch, NoQuorum, NotFound, Unknown,
     };
     use super::*;
@@ -120,7 +120,7 @@ mod tests {
     fn every_failure_has_a_status_and_a_remedy_of_its_own() {
         let mut remedies = std::collections::BTreeSet::new();
         for code in [Invalid, NotFound, NoMatch, NoQuorum, Unknown, Busy, Denied, Forbidden, Conflict, Internal] {
-            let Failure { remedy, .. } = Failure::new(code, "what it was");
+            let ApiError { remedy, .. } = ApiError::new(code, "what it was");
             assert!(remedy.len() > 20 && remedies.insert(remedy) && (400..600).contains(&code.status()), "{code:?}");
         }
     }

@@ -3,7 +3,7 @@
 //! The routes stand in `cluster/api/src/routes/table.rs`; a master describes them at `/v1/openapi.json`.
 //!
 //! Every query takes `revision=N` (read at least that far) and every answer carries one. Errors are `{"error": Failure}` with
-//! the HTTP status of [`FailureCode::status`]. Writes take the header `saltern-request` (a [`crate::RequestId`]): a retry
+//! the HTTP status of [`ApiErrorCode::status`]. Writes take the header `saltern-request` (a [`crate::RequestId`]): a retry
 //! by the same caller under the same id finds the first answer, and another request under that id is refused.
 //! Any request takes the header `saltern-deadline-ms`: for how long the client waits.
 
@@ -23,7 +23,7 @@ mod story;
 mod token;
 
 pub use audit::AuditPage;
-pub use failure::{Failure, FailureBody, FailureCode};
+pub use failure::{ApiError, ApiErrorBody, ApiErrorCode};
 pub use hold::Killed;
 pub use join::{JoinGrant, JoinRequest, JoinSecret, JoinToken, JoinTokenRequest, JoinTokenView, Joiner};
 pub use region::{Candidate, Forecast, Outlook, RoundTrip, TimingStatus};

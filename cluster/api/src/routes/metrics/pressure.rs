@@ -11,7 +11,7 @@ use saltern_consensus::admission::rejections::{Queue, Reason};
 
 /// Why something was refused.
 #[derive(Debug, Clone, PartialEq, Eq, Hash, EncodeLabelSet)]
-struct Refused {
+struct RejectionLabels {
     reason: &'static str,
 }
 
@@ -41,9 +41,9 @@ struct Event {
 
 pub(super) fn register(registry: &mut Registry, api: &Api) {
     let rejections = api.rejections();
-    let refused: Family<Refused, Counter> = Family::default();
+    let refused: Family<RejectionLabels, Counter> = Family::default();
     for reason in Reason::ALL {
-        refused.get_or_create(&Refused { reason: reason.name() }).inc_by(rejections.refused(reason));
+        refused.get_or_create(&RejectionLabels { reason: reason.name() }).inc_by(rejections.refused(reason));
     }
     registry.register(
         "refusals",

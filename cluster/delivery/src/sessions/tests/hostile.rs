@@ -90,7 +90,7 @@ async fn mine_reports_have_a_rate_of_their_own() {
         let reports = (0..10).map(|number| report(round * 10 + number)).collect();
         match loud.call(Call::MineReport(reports)).await.1 {
             Ok(Answer::Done) => {}
-            Err(Refusal::Busy { .. }) => busy += 1,
+            Err(CallError::Busy { .. }) => busy += 1,
             other => panic!("{other:?}"),
         }
     }
@@ -133,7 +133,7 @@ async fn a_call_without_time_is_refused_and_not_unknown() {
             _ => None,
         })
         .await;
-    assert!(matches!(answer, Err(Refusal::Busy { .. })), "{answer:?}");
+    assert!(matches!(answer, Err(CallError::Busy { .. })), "{answer:?}");
     let held = scene.masters[0].truth.replica();
     assert!(held.tables().job(&jid).expect("readable").expect("held").accepted.is_empty());
     assert_eq!(scene.masters[0].rejections.expired(saltern_consensus::admission::rejections::Queue::Inbox), 1);

@@ -162,7 +162,7 @@ async fn a_retried_submission_finds_the_first_job_and_an_empty_target_is_refused
     let scene = Scene::new(2).await;
     let request = RequestId::from_bytes([200; 16]);
     let none = scene.masters[0].jobs.submit(submission("*", None), "root", request).await.expect_err("no minions yet");
-    assert_eq!((none.code, none.message.as_str()), (saltern_wire::api::FailureCode::NoMatch, crate::submit::NO_MATCH));
+    assert_eq!((none.code, none.message.as_str()), (saltern_wire::api::ApiErrorCode::NoMatch, crate::submit::NO_MATCH));
     scene.masters[0].truth.enrol(&id("web-1"), &key_of("web-1"));
     let first = scene.masters[0].jobs.submit(submission("*", None), "root", request).await.expect("one is there");
     assert_eq!(first.0.targeted, [id("web-1")]);
@@ -194,5 +194,5 @@ async fn mine_values_reported_here_are_read_there() {
         [("db-1", Value::from("10.0.0.1"))]
     );
     assert_eq!(reader.call(get("none-*")).await.1, Ok(Answer::Mine(Vec::new())));
-    assert!(matches!(reader.call(get("")).await.1, Err(Refusal::Invalid(_))));
+    assert!(matches!(reader.call(get("")).await.1, Err(CallError::Invalid(_))));
 }

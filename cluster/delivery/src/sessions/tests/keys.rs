@@ -25,7 +25,7 @@ async fn a_stranger_waits_and_hears_of_its_acceptance_at_another_master() {
     let record = scene.masters[1].truth.replica().tables().key(&id("web-1")).expect("submitted");
     assert_eq!((record.state, record.public_key), (KeyState::Pending, key_of("web-1").public_key()));
     assert!(minion.ping().await, "it may ping");
-    assert_eq!(minion.call(Call::Facts(saltern_wire::Map::new())).await.1, Err(Refusal::NotAccepted));
+    assert_eq!(minion.call(Call::Facts(saltern_wire::Map::new())).await.1, Err(CallError::NotAccepted));
     assert_eq!(scene.presence_of("web-1")[0].1, None, "who waits is not shown");
 
     scene.masters[1].truth.decide(accept, &id("web-1"), &key_of("web-1")).expect("accepted");
@@ -147,7 +147,7 @@ async fn without_a_quorum_a_stranger_is_sent_away_and_a_known_minion_works() {
     assert!(!known.ping().await, "it is told that there is no quorum");
     assert_eq!(known.call(Call::Return(Vec::new())).await.1, Ok(Answer::Recorded(Vec::new())));
     let jid = JobId::mint(saltern_wire::LogicalTime::ZERO, 0);
-    assert_eq!(known.call(Call::Accept(vec![jid])).await.1, Err(Refusal::NoQuorum));
+    assert_eq!(known.call(Call::Accept(vec![jid])).await.1, Err(CallError::NoQuorum));
 }
 
 #[tokio::test(start_paused = true)]

@@ -29,7 +29,7 @@ use saltern_wire::crypto::Identity;
 use saltern_wire::fanout::Offer;
 use saltern_wire::handshake::Expectation;
 use saltern_wire::io::{Fanout, Transport};
-use saltern_wire::session::{Answer, Call, Grant, Refusal, SessionRole};
+use saltern_wire::session::{Answer, Call, Grant, CallError, SessionRole};
 use saltern_wire::settings::Settings;
 use saltern_wire::target::Target;
 use saltern_wire::{JobId, MasterId, RequestId, Revision};
@@ -351,7 +351,7 @@ impl Minion {
         tokio::time::timeout(within, credit).await.ok()
     }
 
-    pub(super) async fn call(&mut self, call: Call) -> (Revision, Result<Answer, Refusal>) {
+    pub(super) async fn call(&mut self, call: Call) -> (Revision, Result<Answer, CallError>) {
         self.sequence += 1;
         let sequence = self.sequence;
         let call = ToMaster::Call { sequence, deadline_ms: 10_000, call };

@@ -31,7 +31,7 @@ async fn a_standby_session_gets_nothing_and_is_not_in_presence_until_it_is_neede
     let counts = scene.masters[1].sessions.roster().counts();
     assert_eq!(counts, Counts { attached: 1, accepted: 0, standby: 1 });
     let refused = waits.call(Call::Accept(vec![jid])).await.1;
-    assert_eq!(refused, Err(Refusal::NotAccepted), "it makes no calls while it waits");
+    assert_eq!(refused, Err(CallError::NotAccepted), "it makes no calls while it waits");
     drop(works);
     waits.say(ToMaster::Role(SessionRole::Primary { moved: Some(MoveReason::Lost) })).await;
     waits.granted().await;

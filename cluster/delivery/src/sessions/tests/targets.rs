@@ -20,7 +20,7 @@ fn get(target: Target) -> Call {
 
 async fn refusal(minion: &mut Minion, call: Call) -> String {
     match minion.call(call).await.1 {
-        Err(Refusal::Invalid(cause)) => cause,
+        Err(CallError::Invalid(cause)) => cause,
         other => panic!("it was not refused: {other:?}"),
     }
 }
@@ -96,5 +96,5 @@ async fn grains_that_decode_to_more_than_a_minions_share_of_memory_are_not_queue
     let (mut minion, _) = scene.join(0, "web-1").await;
 
     let grains = Map::from_iter([("x".to_owned(), Value::from(vec![0; 500_000]))]);
-    assert!(matches!(minion.call(Call::Facts(grains)).await.1, Err(Refusal::Busy { .. })));
+    assert!(matches!(minion.call(Call::Facts(grains)).await.1, Err(CallError::Busy { .. })));
 }

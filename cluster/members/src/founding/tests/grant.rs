@@ -23,7 +23,7 @@ use saltern_store::kv::memory::MemoryEngine;
 use saltern_store::{AppliedEntry, Item, Payload, Soundness, Tables};
 use saltern_wire::access::Actor;
 use saltern_wire::api::{
-    Answer, Failure, FailureBody, FailureCode, JoinGrant, JoinRequest, JoinSecret, JoinTokenRequest, Joiner,
+    Answer, ApiError, ApiErrorBody, ApiErrorCode, JoinGrant, JoinRequest, JoinSecret, JoinTokenRequest, Joiner,
     REQUEST_HEADER,
 };
 use saltern_wire::crypto::threshold::Share;
@@ -158,7 +158,7 @@ impl Replica for Founder {
     }
 }
 
-type Granted = Result<Json<Answer<JoinGrant>>, (StatusCode, Json<FailureBody>)>;
+type Granted = Result<Json<Answer<JoinGrant>>, (StatusCode, Json<ApiErrorBody>)>;
 
 /// What `/v1/cluster/join` does, without the rest of a master.
 async fn answer(
@@ -168,7 +168,7 @@ async fn answer(
 ) -> Granted {
     let name = headers.get(REQUEST_HEADER).and_then(|text| text.to_str().ok()?.parse().ok()).expect("a name");
     let refused =
-        |error: Failure| (StatusCode::from_u16(error.code.status()).expect("a status"), Json(FailureBody { error }));
+        |error: ApiError| (StatusCode::from_u16(error.code.status()).expect("a status"), Json(ApiErrorBody { error }));
     let applicant = grant::examine_join(&*founder, &request).await.map_err(refused)?;
     let (value, revision) =
         grant::issue(&*founder, &founder.credentials, &applicant, Some(name)).await.map_err(refused)?;
@@ -290,7 +290,7 @@ async fn a_join_changes_nothing_about_a_master_that_serves() {
     let command = Command::Master(MasterCommand::Directory { directory: founder.authority().sign_directory(&next) });
     founder.propose(Lane::Control, command, None).await.expect("written").applied.expect("in place");
     let failure = ask(joiner_of(home.path(), "m2", &own)).await.expect_err("it serves");
-    assert_eq!(failure.code, FailureCode::Denied, "{failure}");
+    assert_eq!(failure.code, ApiErrorCode::Denied, "{failure}");
     assert_eq!(founder.directory(), next);
 }
 
@@ -329,7 +329,7 @@ async fn asking_again_with_the_same_key_gives_the_same_id() {
         ),
     ] {
         let failure = ask(&change, &own, &token.secret, 13).await.expect_err(words);
-        assert!(failure.code == FailureCode::Invalid && failure.message.contains(words), "{failure}");
+        assert!(failure.code == ApiErrorCode::Invalid && failure.message.contains(words), "{failure}");
     }
     // What strangers try is refused before it becomes an entry: a guessed token, and the public key of a master without its secret
     // half, also by a joiner that has a good token. The holder of the key needs the token that it came with.
@@ -342,7 +342,7 @@ async fn asking_again_with_the_same_key_gives_the_same_id() {
         (&joiner, &own, &guess),
     ] {
         let failure = ask(joiner, identity, secret, 14).await.expect_err("a stranger");
-        assert_eq!(failure.code, FailureCode::Denied, "{failure}");
+        assert_eq!(failure.code, ApiErrorCode::Denied, "{failure}");
     }
     assert_eq!(*founder.next.lock().expect("unpoisoned"), before, "the log did not grow");
     for (ttl_ms, uses) in [(0, 1), (grant::TOKEN_TTL_MS_MAX + 1, 1), (1, 0)] {
@@ -350,6 +350,6 @@ async fn asking_again_with_the_same_key_gives_the_same_id() {
         let name = RequestId::from_bytes([9; 16]);
         let failure =
             grant::create_token(&*founder, None, &founder.credentials, &wanted, name).await.expect_err("no such token");
-        assert_eq!(failure.code, FailureCode::Invalid, "{failure}");
+        assert_eq!(failure.code, ApiErrorCode::Invalid, "{failure}");
     }
 }

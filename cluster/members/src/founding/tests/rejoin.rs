@@ -11,7 +11,7 @@ use saltern_consensus::pki::Credentials;
 use saltern_consensus::quarantine::{QUARANTINE_FILE, Quarantine};
 use saltern_pubsub::clock::{SystemClock, SystemEntropy};
 use saltern_pubsub::disk::SystemDisk;
-use saltern_wire::api::{FailureCode, Joiner};
+use saltern_wire::api::{ApiErrorCode, Joiner};
 use saltern_wire::io::{Address, Clock, Disk, Link};
 use saltern_wire::{LogicalTime, MasterId};
 use std::io::{Error, ErrorKind, Result as IoResult};
@@ -192,7 +192,7 @@ async fn the_old_key_of_a_replaced_master_brings_nothing_with_what_is_public_of_
     };
     let request = RejoinRequest::new(old.master, joiner, &old.identity);
     let Err(failure) = grant::examine_rejoin(founder, old.master, &request) else { panic!("it was let in") };
-    assert_eq!(failure.code, FailureCode::Denied, "{failure}");
+    assert_eq!(failure.code, ApiErrorCode::Denied, "{failure}");
     stage.stop.cancel();
 }
 

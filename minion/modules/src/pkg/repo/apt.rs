@@ -5,7 +5,7 @@ use super::keys::Key;
 use super::sources::{Entry, SourceFile};
 use crate::host::without_password;
 use crate::words::{line, word};
-use crate::{Args, ArgumentError, Failure, Host};
+use crate::{Args, ArgumentError, FunctionError, Host};
 use saltern_wire::Value;
 use serde_json::json;
 use std::collections::BTreeMap;
@@ -13,7 +13,7 @@ use std::path::PathBuf;
 
 const MAIN_FILE: &str = "/etc/apt/sources.list";
 
-pub(super) fn manage(host: &Host, args: &Args, enabled: bool) -> Result<Edit, Failure> {
+pub(super) fn manage(host: &Host, args: &Args, enabled: bool) -> Result<Edit, FunctionError> {
     if let Some(ppa) = ppa(args)? {
         return manage_ppa(host, args, &ppa, enabled);
     }
@@ -62,14 +62,14 @@ pub(super) fn manage(host: &Host, args: &Args, enabled: bool) -> Result<Edit, Fa
     Ok(Edit { key, files, program: None })
 }
 
-fn manage_ppa(host: &Host, args: &Args, ppa: &str, enabled: bool) -> Result<Edit, Failure> {
+fn manage_ppa(host: &Host, args: &Args, ppa: &str, enabled: bool) -> Result<Edit, FunctionError> {
     args.refuse("ppa_auth", "a private PPA is named by its deb line")?;
     let is_active = files(host)?.iter().flat_map(SourceFile::entries).any(|entry| entry.enabled && is_of(ppa, &entry));
     let program = host.tool("add-apt-repository --yes --no-update").args((!enabled).then_some("--remove"));
     Ok(Edit { program: (is_active != enabled).then(|| program.arg(format!("ppa:{ppa}"))), ..Edit::default() })
 }
 
-pub(super) fn remove(host: &Host, args: &Args) -> Result<Edit, Failure> {
+pub(super) fn remove(host: &Host, args: &Args) -> Result<Edit, FunctionError> {
     args.refuse("keyid_ppa", "the key is named by keyid")?;
     let files = match ppa(args)? {
         Some(ppa) => edited(&files(host)?, |entry| (!is_of(&ppa, &entry)).then_some(entry)),
@@ -89,7 +89,7 @@ pub(super) fn remove(host: &Host, args: &Args) -> Result<Edit, Failure> {
     Ok(Edit { key: None, files, program: keyid.map(|id| host.tool("apt-key del").arg(id)) })
 }
 
-pub(super) fn list(host: &Host) -> Result<Value, Failure> {
+pub(super) fn list(host: &Host) -> Result<Value, FunctionError> {
     let mut by_uri = BTreeMap::<String, Vec<Value>>::new();
     for file in files(host)? {
         for entry in file.entries().map(|entry| Entry { uri: without_password(&entry.uri), ..entry }) {
@@ -104,7 +104,7 @@ pub(super) fn list(host: &Host) -> Result<Value, Failure> {
     Ok(json!(by_uri))
 }
 
-fn files(host: &Host) -> Result<Vec<SourceFile>, Failure> {
+fn files(host: &Host) -> Result<Vec<SourceFile>, FunctionError> {
     let mut paths = host.children("/etc/apt/sources.list.d")?;
     paths.retain(|path| path.extension().is_some_and(|extension| extension == "list" || extension == "sources"));
     paths.insert(0, MAIN_FILE.into());

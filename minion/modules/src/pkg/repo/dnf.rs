@@ -3,7 +3,7 @@
 use super::Edit;
 use crate::host::without_password;
 use crate::words::{file_of, line, word};
-use crate::{Args, ArgumentError, Failure, Host};
+use crate::{Args, ArgumentError, FunctionError, Host};
 use saltern_wire::{Map, Value};
 use std::ops::Range;
 use std::path::{Path, PathBuf};
@@ -37,7 +37,7 @@ impl Section {
         file_of([format!("[{}]", self.id)].into_iter().chain(settings).chain(self.comments.clone()))
     }
 
-    fn replace_with(&self, host: &Host, section: &str) -> Result<Edit, Failure> {
+    fn replace_with(&self, host: &Host, section: &str) -> Result<Edit, FunctionError> {
         let text = host.read_config(&self.path)?;
         let (before, after) = (text.get(..self.range.start), text.get(self.range.end..));
         let text = [before.unwrap_or_default(), section, after.unwrap_or_default()].concat();
@@ -45,7 +45,7 @@ impl Section {
     }
 }
 
-fn sections(host: &Host) -> Result<Vec<Section>, Failure> {
+fn sections(host: &Host) -> Result<Vec<Section>, FunctionError> {
     let mut sections: Vec<Section> = Vec::new();
     for path in host.children(FOLDER)?.into_iter().filter(|path| path.extension().is_some_and(|end| end == "repo")) {
         let mut end = 0;
@@ -69,14 +69,14 @@ fn sections(host: &Host) -> Result<Vec<Section>, Failure> {
 }
 
 /// The section that a state means, by its name or its `copr`.
-fn find(host: &Host, args: &Args) -> Result<Option<Section>, Failure> {
+fn find(host: &Host, args: &Args) -> Result<Option<Section>, FunctionError> {
     let (name, copr) = (args.required_text("name")?, args.filled_line("copr")?);
     let end = copr.map(|copr| format!(":{}", copr.replace('/', ":").replace('@', "group_")));
     let is_meant = |id: &str| end.as_ref().map_or(id == name, |end| id.starts_with("copr:") && id.ends_with(end));
     Ok(sections(host)?.into_iter().find(|section| is_meant(&section.id)))
 }
 
-pub(super) fn manage(host: &Host, args: &Args, enabled: bool) -> Result<Edit, Failure> {
+pub(super) fn manage(host: &Host, args: &Args, enabled: bool) -> Result<Edit, FunctionError> {
     args.at_most_one(&["baseurl", "mirrorlist"])?;
     let is_located = LOCATIONS.iter().any(|name| args.get(name).is_some());
     let mut section = match find(host, args)? {
@@ -114,11 +114,11 @@ pub(super) fn manage(host: &Host, args: &Args, enabled: bool) -> Result<Edit, Fa
     if section.text() == before { Ok(Edit::default()) } else { section.replace_with(host, &section.text()) }
 }
 
-pub(super) fn remove(host: &Host, args: &Args) -> Result<Edit, Failure> {
+pub(super) fn remove(host: &Host, args: &Args) -> Result<Edit, FunctionError> {
     find(host, args)?.map_or_else(|| Ok(Edit::default()), |section| section.replace_with(host, ""))
 }
 
-pub(super) fn list(host: &Host) -> Result<Value, Failure> {
+pub(super) fn list(host: &Host) -> Result<Value, FunctionError> {
     let describe = |section: Section| {
         let public = section.settings.into_iter().filter(|(name, _)| !name.ends_with("password"));
         let shown = |value: &str| value.split_inclusive([' ', ',', '\n']).map(without_password).collect::<String>();

@@ -4,7 +4,7 @@
 
 use crate::host::cannot;
 use crate::words::word;
-use crate::{Args, ArgumentError, Failure, Host, HostMut};
+use crate::{Args, ArgumentError, FunctionError, Host, HostMut};
 use base64::prelude::{BASE64_STANDARD, Engine};
 use std::path::PathBuf;
 
@@ -50,7 +50,7 @@ impl Key {
         self.keyring.as_ref().is_some_and(|keyring| !host.is_file(keyring))
     }
 
-    pub(super) fn import(self, host: &HostMut) -> Result<(), Failure> {
+    pub(super) fn import(self, host: &HostMut) -> Result<(), FunctionError> {
         let folder = tempfile::tempdir().map_err(cannot("write to", std::env::temp_dir()))?;
         let key = match self.origin {
             Origin::Url { url, saltenv } => host.fetch(&url, &saltenv)?.bytes()?,
@@ -61,7 +61,7 @@ impl Key {
                 host.output(&gpg.args(["--armor", "--export"]).args(&ids))?.into_bytes()
             }
         };
-        let no_key = || Failure::Failed("The repository's key is no OpenPGP key: check key_url or key_text".into());
+        let no_key = || FunctionError::Failed("The repository's key is no OpenPGP key: check key_url or key_text".into());
         let packets = packets(&key).ok_or_else(no_key)?;
         let Some(keyring) = self.keyring else {
             let file = folder.path().join("key.gpg");

@@ -8,7 +8,7 @@ mod keys;
 mod sources;
 
 use super::{Refreshed, refresh};
-use crate::{Args, Failure, Found, Function, Host, HostMut, Looked, Outcomes, Program, Report, State, parameters};
+use crate::{Args, FunctionError, Found, Function, Host, HostMut, Looked, Outcomes, Program, Report, State, parameters};
 use serde_json::json;
 use std::path::PathBuf;
 
@@ -51,7 +51,7 @@ impl Edit {
         self.key.is_none() && self.files.is_empty() && self.program.is_none()
     }
 
-    fn apply(self, host: &HostMut) -> Result<(), Failure> {
+    fn apply(self, host: &HostMut) -> Result<(), FunctionError> {
         host.kept::<Refreshed>().0.set(false);
         self.key.map(|key| key.import(host)).transpose()?;
         for (path, text) in self.files {
@@ -61,11 +61,11 @@ impl Edit {
     }
 }
 
-fn uses_apt(host: &Host) -> Result<bool, Failure> {
+fn uses_apt(host: &Host) -> Result<bool, FunctionError> {
     match host.grain("os_family").unwrap_or_default() {
         "Debian" => Ok(true),
         "RedHat" => Ok(false),
-        other => Err(Failure::Failed(format!("Repositories of {other:?} are not managed here: use file.managed"))),
+        other => Err(FunctionError::Failed(format!("Repositories of {other:?} are not managed here: use file.managed"))),
     }
 }
 

@@ -1,7 +1,7 @@
 //! A host in a temporary folder, with its state tree in `srv/`, and the steps that every state has to pass.
 
 use crate::common::context;
-use saltern_modules::{Failure, HostMut, Invocation, NoTree, Outcomes, Report, Template, Tree, TreeEntry, find_state};
+use saltern_modules::{FunctionError, HostMut, Invocation, NoTree, Outcomes, Report, Template, Tree, TreeEntry, find_state};
 use serde_json::{Value, json};
 use std::collections::BTreeSet;
 use std::io::{BufRead, BufReader, Write};
@@ -21,11 +21,11 @@ pub struct Sandbox {
 pub struct Folder(pub PathBuf);
 
 impl Tree for Folder {
-    fn file(&self, _: &str, path: &str) -> Result<Option<PathBuf>, Failure> {
+    fn file(&self, _: &str, path: &str) -> Result<Option<PathBuf>, FunctionError> {
         Ok(Some(self.0.join(path)).filter(|path| path.is_file()))
     }
 
-    fn list(&self, _: &str, folder: &str) -> Result<Option<Vec<TreeEntry>>, Failure> {
+    fn list(&self, _: &str, folder: &str) -> Result<Option<Vec<TreeEntry>>, FunctionError> {
         let folder = self.0.join(folder);
         let entry = |path: &str| TreeEntry {
             path: path.into(),
@@ -35,7 +35,7 @@ impl Tree for Folder {
         Ok(folder.is_dir().then(|| sh(&folder, r"find -L . -mindepth 1 -printf '%P\n'").lines().map(entry).collect()))
     }
 
-    fn render(&self, template: &Template<'_>) -> Result<String, Failure> {
+    fn render(&self, template: &Template<'_>) -> Result<String, FunctionError> {
         Ok(Value::from_iter(template.text.split_whitespace().map(|name| json!(template.context.get(name)))).to_string())
     }
 

@@ -5,7 +5,7 @@ use crate::files::sandbox::{Sandbox, with};
 use serde_json::{Value, json};
 
 fn debian(script: &str) -> Sandbox {
-    let key = format!("{REPOSITORY}/ops/salt/trees/host/files/key.asc");
+    let key = format!("{REPOSITORY}/jepsen/salt/trees/host/files/key.asc");
     host("Debian", &format!("cp '{key}' srv; mkdir -p etc/apt/sources.list.d; cd etc/apt; {script}"))
 }
 

@@ -7,7 +7,7 @@ use super::{CliError, Session};
 use crate::output::Page;
 use crate::output::table::Table;
 use saltern_wire::Value;
-use saltern_wire::api::FailureCode;
+use saltern_wire::api::ApiErrorCode;
 use saltern_wire::api::member::{MemberAnswer, MemberChange, MemberPlan, MemberRequest};
 use schemars::JsonSchema;
 use serde::Serialize;
@@ -92,7 +92,7 @@ async fn carry_out(
     let planned = ask(&request, session).await?;
     if arguments.dry_run {
         let refused = planned.plan.refused.is_some();
-        let code = if refused { FailureCode::Conflict.exit_code() } else { 0 };
+        let code = if refused { ApiErrorCode::Conflict.exit_code() } else { 0 };
         return Ok((Change { answer: planned, dry_run: true }, code));
     }
     let plan = &planned.plan;
@@ -129,7 +129,7 @@ async fn make(request: &mut MemberRequest, plan: &MemberPlan, session: &mut Sess
     for left in (0..SAME_PLANS_MAX).rev() {
         (request.directory, request.dry_run) = (Some(directory), false);
         match ask(request, session).await {
-            Err(error) if left > 0 && error.refusal() == Some(FailureCode::Conflict) => {
+            Err(error) if left > 0 && error.refusal() == Some(ApiErrorCode::Conflict) => {
                 request.dry_run = true;
                 let again = ask(request, session).await?.plan;
                 directory = again.directory;

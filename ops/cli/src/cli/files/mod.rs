@@ -11,7 +11,7 @@ use clap::builder::{PossibleValuesParser, TypedValueParser};
 use pages::{Changes, Environments, Listing, Log};
 use saltern_client::{ClientError, query};
 use saltern_wire::api::files::{EnvironmentView, FileChange, FileView, Pushed, RemoveSources};
-use saltern_wire::api::{Failure, FailureCode};
+use saltern_wire::api::{ApiError, ApiErrorCode};
 use saltern_wire::environment::{FileRevision, SourceKind};
 use saltern_wire::files::{Environment, TreeKind};
 use serde::de::DeserializeOwned;
@@ -241,7 +241,7 @@ async fn show(parameters: &str, session: &mut Session) -> Result<(), CliError> {
             Ok(Some(Ok(piece))) => session.screen.bytes(&piece)?,
             Ok(None) => return Ok(()),
             Ok(Some(Err(_))) | Err(_) => {
-                let failure = Failure::new(FailureCode::Busy, "the file broke off before its end: try again");
+                let failure = ApiError::new(ApiErrorCode::Busy, "the file broke off before its end: try again");
                 return Err(ClientError::Refused { failure }.into());
             }
         }

@@ -5,7 +5,7 @@ use crate::cli::{CliError, Session};
 use saltern_repository::RepositoryError;
 use saltern_repository::boundary::Links;
 use saltern_repository::folder::{Folder, Hashed};
-use saltern_wire::api::FailureCode;
+use saltern_wire::api::ApiErrorCode;
 use saltern_wire::api::files::{PushNeeds, PushOffer, Pushed};
 use saltern_wire::files::ObjectId;
 use std::io::BufWriter;
@@ -61,7 +61,7 @@ pub(super) async fn run(arguments: PushArguments, session: &mut Session) -> Resu
     let mut outcome = push.send(missing, replaces, session).await;
     for _ in 0..session.client.servers() {
         let Some(error) = outcome.as_ref().err().filter(|error| may_pass(error)) else { break };
-        let is_unknown = error.refusal() == Some(FailureCode::Unknown);
+        let is_unknown = error.refusal() == Some(ApiErrorCode::Unknown);
         session.client.move_on();
         let Ok(needs) = push.offer(session).await else { break };
         let next = push.send(needs.missing, replaces, session).await;
@@ -161,7 +161,7 @@ fn refuse_link_to_elsewhere(root: &Path, targets: &[PathBuf]) -> Result<(), CliE
 
 /// Whether another master may do better.
 fn may_pass(error: &CliError) -> bool {
-    use FailureCode::{Busy, Internal, NoQuorum, Unknown};
+    use ApiErrorCode::{Busy, Internal, NoQuorum, Unknown};
     matches!(error, CliError::Client(_)) && matches!(error.refusal(), None | Some(Busy | Internal | NoQuorum | Unknown))
 }
 

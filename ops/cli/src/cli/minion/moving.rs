@@ -11,7 +11,7 @@ use crate::output::table::Table;
 use crate::output::{Page, document};
 use saltern_client::ClientError;
 use saltern_wire::api::moves::{MOVE_WITHIN_MS, MOVES_MAX, MoveAnswer, MoveRequest, Stayed};
-use saltern_wire::api::{Failure, FailureCode, MinionList, MinionView};
+use saltern_wire::api::{ApiError, ApiErrorCode, MinionList, MinionView};
 use saltern_wire::target::glob::Glob;
 use saltern_wire::target::{Target, TargetKind};
 use saltern_wire::{MinionId, Value};
@@ -67,7 +67,7 @@ fn choose<'a>(minions: &'a [MinionView], wanted: &[String]) -> Result<Vec<&'a Mi
         if !minions.iter().any(|view| glob.matches(view.id.as_str())) {
             let message =
                 format!("no accepted minion matches {wanted:?}, so none was moved: see `saltern minion list`");
-            let failure = Failure::new(FailureCode::NoMatch, message);
+            let failure = ApiError::new(ApiErrorCode::NoMatch, message);
             return Err(CliError::Client(ClientError::Refused { failure }));
         }
     }

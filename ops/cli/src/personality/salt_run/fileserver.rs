@@ -3,7 +3,7 @@
 use super::Given;
 use crate::cli::{CliError, Session, files};
 use saltern_client::query;
-use saltern_wire::api::FailureCode;
+use saltern_wire::api::ApiErrorCode;
 use saltern_wire::api::files::FileView;
 use saltern_wire::files::{Tree, TreeKind};
 use saltern_wire::{Map, Value};
@@ -33,7 +33,7 @@ pub(super) async fn run(verb: &str, mut given: Given, session: &mut Session) -> 
 /// As in Salt, an environment that does not exist has none.
 async fn paths(saltenv: &str, wanted: fn(&FileView) -> bool, session: &mut Session) -> Result<Value, CliError> {
     let listed: Vec<FileView> = match files::list(&query(&[("environment", saltenv)]), None, session).await {
-        Err(error) if error.refusal() == Some(FailureCode::NotFound) => Vec::new(),
+        Err(error) if error.refusal() == Some(ApiErrorCode::NotFound) => Vec::new(),
         listed => listed?,
     };
     Ok(listed.into_iter().filter(wanted).map(|file| file.path).collect())

@@ -9,18 +9,18 @@ mod jobs;
 mod manage;
 mod pillar;
 
-use super::{Common, Refused};
+use super::{Common, UnsupportedFlag};
 use crate::cli::{CliError, Session};
 use saltern_wire::function::Invocation;
 use saltern_wire::catalog::ANY_TEXT;
 use saltern_wire::{Map, Value};
 
 /// Salt's flags that mean nothing here.
-pub const REFUSED: &[Refused] = &[
-    Refused { flags: &["--async"], instead: "runners here only read, and answer at once" },
-    Refused { flags: &["--skip-grains"], instead: "a master has no grains" },
-    Refused { flags: &["-d", "--doc", "--documentation"], instead: "salt-run --help lists the runners" },
-    Refused { flags: &["-g", "--gather-job-timeout"], instead: "presence is known without asking the minions" },
+pub const REFUSED: &[UnsupportedFlag] = &[
+    UnsupportedFlag { flags: &["--async"], instead: "runners here only read, and answer at once" },
+    UnsupportedFlag { flags: &["--skip-grains"], instead: "a master has no grains" },
+    UnsupportedFlag { flags: &["-d", "--doc", "--documentation"], instead: "salt-run --help lists the runners" },
+    UnsupportedFlag { flags: &["-g", "--gather-job-timeout"], instead: "presence is known without asking the minions" },
 ];
 
 /// Every runner, and what it gives.

@@ -59,18 +59,18 @@ const OPENINGS: [&str; 21] = [
     "let message =",
     "let cause =",
     "screen.error(",
-    "Refusal::new(",
-    "Refusal::Invalid(",
-    "Failure::new(",
-    "Failure::Failed(",
-    "Refused::Invalid(",
-    "Refused::Conflict(",
-    "Refused::Limit(",
-    "Refused::NotFound(",
-    "Refused::Denied(",
+    "HttpError::new(",
+    "CallError::Invalid(",
+    "ApiError::new(",
+    "FunctionError::Failed(",
+    "CommandError::Invalid(",
+    "CommandError::Conflict(",
+    "CommandError::Limit(",
+    "CommandError::NotFound(",
+    "CommandError::Denied(",
     "ArgumentError(",
-    "Failed::Core(",
-    "Failed::config(",
+    "MasterCliError::Core(",
+    "MinionCliError::config(",
     "invalid(",
     "denied(",
     "refuse(",
@@ -121,7 +121,7 @@ fn halves(path: &Path) -> (String, String) {
 /// for quotes and ends of lines.
 fn literal(code: &str) -> Option<String> {
     let code = code.trim_start().trim_start_matches(['&', '(']).trim_start();
-    let code = match code.strip_prefix("FailureCode::") {
+    let code = match code.strip_prefix("ApiErrorCode::") {
         Some(rest) => rest.split_once(',')?.1.trim_start().trim_start_matches('&'),
         None => code,
     };
@@ -273,7 +273,7 @@ fn messages_are_found_in_code() {
     assert_eq!(literal(&code[at..]).as_deref(), Some("two lines"));
     assert_eq!(parts("the {name} of {} things are wrong"), ["things are wrong"]);
     let code = "pub enum Wrong {\n    /// Why.\n    #[error(\"it is wrong\")]\n    Here { at: u8 },\n}\n\
-                #[error(\"so is this\")]\npub struct There;\nRefusal::new(FailureCode::Invalid, format!(\"and {that}\"))";
+                #[error(\"so is this\")]\npub struct There;\nHttpError::new(ApiErrorCode::Invalid, format!(\"and {that}\"))";
     let found: Vec<(String, Option<String>)> = messages(code);
     let expect = [("it is wrong", Some("Wrong::Here")), ("so is this", Some("There")), ("and {that}", None)];
     assert_eq!(found, expect.map(|(message, name)| (message.to_owned(), name.map(str::to_owned))));

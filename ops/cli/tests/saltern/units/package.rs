@@ -23,7 +23,7 @@ const LANDS: [(&str, u32); 25] = [
     ("usr/share/fish/vendor_completions.d/saltern.fish", 0o644),
     ("usr/share/man/man1/saltern.1.gz", 0o644),
     ("usr/share/man/man1/saltern-salt-key.1.gz", 0o644),
-    ("usr/share/doc/saltern/DIFFERENCES.md", 0o644),
+    ("usr/share/doc/saltern/differences-from-salt.md", 0o644),
     ("usr/share/doc/saltern/copyright", 0o644),
     ("usr/share/saltern/schema/cluster-status.json", 0o644),
     ("usr/share/doc/saltern-master/runbook/quorum-lost.md", 0o644),

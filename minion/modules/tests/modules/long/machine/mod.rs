@@ -23,7 +23,7 @@ const CUT: &str = "\n----- transcript -----\n";
 
 /// Runs a program of `jepsen/salt`, and returns what it said. `ops/test` leaves these tests out where no machine boots.
 fn run(program: &str, arguments: &[String]) -> String {
-    let output = Command::new(format!("{REPOSITORY}/ops/salt/{program}")).args(arguments).output().expect("started");
+    let output = Command::new(format!("{REPOSITORY}/jepsen/salt/{program}")).args(arguments).output().expect("started");
     let [stdout, stderr] = [&output.stdout, &output.stderr].map(|bytes| String::from_utf8_lossy(bytes).into_owned());
     assert!(output.status.success(), "{stdout:.3000}\n{stderr}");
     stdout + &stderr
