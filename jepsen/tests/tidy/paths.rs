@@ -7,8 +7,10 @@ use crate::{clean, noticed};
 const CHECKED: [&str; 2] = ["minion/modules/src/", "minion/src/states/"];
 
 /// Files that may open paths by name, because no job chooses those paths.
-const ALLOWED: [&str; 12] = [
+const ALLOWED: &[&str] = &[
     // Fixed paths in /proc, /sys and /etc.
+    "minion/modules/src/grains/facts.rs",
+    "minion/modules/src/grains/formulas.rs",
     "minion/modules/src/interfaces.rs",
     "minion/modules/src/status.rs",
     "minion/src/states/engine.rs",

@@ -9,6 +9,7 @@
 
 pub mod args;
 mod call;
+pub mod folder;
 mod function;
 pub mod host;
 pub mod paths;

@@ -30,7 +30,7 @@ mod engine;
 mod file;
 mod gem;
 mod git;
-mod grains;
+pub mod grains;
 mod hosts;
 mod ini;
 pub mod interfaces;

@@ -39,6 +39,9 @@ use std::time::Duration;
 use tokio::sync::mpsc;
 use tokio_util::sync::CancellationToken;
 
+/// The file in the data directory that records which masters answered at which address.
+const ROUTES_FILE: &str = "routes";
+
 /// How often jobs are looked after whose supervisors an earlier agent started: nothing tells of their end.
 const ADOPTED_POLL: Duration = Duration::from_millis(250);
 
@@ -154,7 +157,7 @@ impl Core {
         let home = Home { region: config.region.clone(), zone: config.zone.clone() };
         let mut candidates = Candidates::new(config.id.clone(), home, &config.masters);
         candidates.handle_directory(rules.trust.masters());
-        match folder.routes() {
+        match folder.record(ROUTES_FILE).map(Option::unwrap_or_default) {
             Ok(routes) => candidates.restore_routes(routes),
             Err(error) => tracing::warn!(%error, "the saved addresses of masters are not used; they are learned again"),
         }
@@ -421,7 +424,7 @@ impl Core {
     /// Does what is due by the clock.
     pub(super) fn poll(&mut self, now: Duration) {
         if let Some(routes) = self.candidates.take_changed_routes()
-            && let Err(error) = self.folder.keep_routes(&routes)
+            && let Err(error) = self.folder.keep_record(ROUTES_FILE, &routes)
         {
             tracing::warn!(%error, "the addresses of masters could not be saved");
         }

@@ -1,6 +1,6 @@
 //! Further facts that state trees branch on, under Salt's names. All come from files: no program runs and no name is resolved.
 
-use super::text_of;
+use super::facts::text_of;
 use saltern_wire::{Map, Value};
 use serde_json::json;
 use std::net::IpAddr;

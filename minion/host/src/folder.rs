@@ -18,7 +18,6 @@
 //!
 //! Everything here goes through [`Disk`], so that the simulation keeps it in memory; only [`lock`] needs a real file.
 
-use crate::attach::Routes;
 use saltern_wire::codec::{CodecError, Encoded, decode, encode};
 use saltern_wire::crypto::{Identity, PublicKey, Signed};
 use saltern_wire::id::Ordinal;
@@ -217,16 +216,6 @@ impl Folder {
     /// Keeps a directory.
     pub fn keep_directory(&self, kept: &KeptDirectory) -> Result<(), FolderError> {
         self.write(&self.root.join("directory"), &encode(kept))
-    }
-
-    /// Returns the saved routes to the masters, which are empty if none were saved.
-    pub fn routes(&self) -> Result<Routes, FolderError> {
-        Ok(self.read_record(&self.root.join("routes"))?.unwrap_or_default())
-    }
-
-    /// Saves the routes to the masters.
-    pub fn keep_routes(&self, routes: &Routes) -> Result<(), FolderError> {
-        self.write(&self.root.join("routes"), &encode(routes))
     }
 
     /// Which grains were reported last.

@@ -1,6 +1,11 @@
 //! `grains.*`: facts about the host. Reading them is pure; setting them is the agent's business, which keeps and reports
 //! them.
 
+mod facts;
+mod formulas;
+
+pub use facts::{FIXED, OF_TREE, digest, facts_with_tree, host_facts, hostname, merged};
+
 use super::{Args, Body, Context, Function, Outcomes};
 use saltern_wire::{Map, Value};
 

@@ -7,9 +7,9 @@
 //! What changes by itself all the time (uptime, load, free memory) is not a grain: every difference is reported to the
 //! truth. Facts are read when the agent starts and on `saltutil.refresh_grains`, not at rest.
 
-mod formulas;
-
-use crate::modules::interfaces::interfaces;
+use super::formulas;
+use crate::folder::Folder;
+use crate::interfaces::interfaces;
 use saltern_wire::{Map, MinionId, Value};
 use serde_json::json;
 use std::net::IpAddr;
@@ -52,7 +52,7 @@ pub fn host_facts() -> Map {
 pub const OF_TREE: &str = "grains-of-tree";
 
 /// The facts of the host, under those that the state tree's `_grains` gave.
-pub fn facts_with_tree(folder: &crate::folder::Folder) -> Map {
+pub fn facts_with_tree(folder: &Folder) -> Map {
     host_facts().into_iter().chain(folder.map(OF_TREE).unwrap_or_default()).collect()
 }
 
@@ -61,7 +61,7 @@ pub fn hostname() -> String {
     rustix::system::uname().nodename().to_string_lossy().into_owned()
 }
 
-fn text_of(path: &str) -> String {
+pub(super) fn text_of(path: &str) -> String {
     std::fs::read_to_string(path).unwrap_or_default()
 }
 
