@@ -171,6 +171,7 @@ fn every_point_is_passed_where_its_program_says_and_there_are_no_others() {
         "cluster/members",
         "cluster/api",
         "cluster",
+        "minion/states",
         "minion",
         "ops",
     ] {
@@ -217,6 +218,7 @@ fn every_planted_bug_has_its_place() {
         "cluster/members",
         "cluster/api",
         "cluster",
+        "minion/states",
         "minion",
     ] {
         sources(&root().join(folder).join("src"), &mut files);

@@ -20,7 +20,7 @@ const FLOORS: &[(&str, &str, u8)] = &[
     ("saltern-store", "store", 2),
     ("saltern-sls", "minion/sls", 2),
     ("saltern-bridge", "minion/bridge", 3),
-    ("saltern-assess", "minion/assess", 4),
+    ("saltern-states", "minion/states", 4),
     ("saltern-repository", "store/repository", 2),
     ("saltern-pubsub", "pubsub", 2),
     ("saltern-host", "minion/host", 2),

@@ -4,12 +4,12 @@
 //! on disk. The executor writes the job's outcome into the outbox before it says that the job ended. Once
 //! [`Executor::is_living`] has said no, the job runs nowhere and never will: the agent may report it as interrupted.
 
-use crate::config::states::StateSettings;
 use crate::modules::{self, Context, Invocation};
 use crate::outbox;
 use crate::reserve::Trouble;
 use futures::FutureExt;
 use futures::future::BoxFuture;
+use saltern_states::StateSettings;
 use saltern_wire::codec::Encoded;
 use saltern_wire::fetch::Revisions;
 use saltern_wire::io::Disk;

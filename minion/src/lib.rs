@@ -10,8 +10,7 @@
 //!     executor · supervisor      where jobs run
 //!     refusals                   what was not taken, counted
 //!     modules                    what they can do
-//!     states                     runs of states
-//!     files · masters            the masters' state tree, and how a running function asks for it
+//!     saltern_states             runs of states, and how they reach the masters
 //! ```
 //!
 //! **Invariants.** A job starts at most once in the life of a data folder. An outcome leaves the disk only after the truth
@@ -27,19 +26,14 @@ pub mod config;
 pub mod credit;
 pub mod delivery;
 pub mod executor;
-pub mod files;
 pub mod freshness;
 pub mod journal;
 pub mod ledger;
-pub mod masters;
 pub mod mine;
 pub mod outbox;
-pub mod policy;
 pub mod refusals;
 pub mod reserve;
 pub mod rules;
-mod secrets;
-pub mod states;
 pub mod supervisor;
 pub mod trust;
 

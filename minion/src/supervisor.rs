@@ -15,16 +15,15 @@
 
 use crate::executor::{Executor, Work, killed};
 use crate::folder::Folder;
-use crate::masters::Socket;
 use crate::modules::remains::{self, JOB_VARIABLE};
 use crate::modules::{self, Context, FunctionError};
 use crate::reserve::{Reserve, Trouble};
-use crate::secrets::KnownSecrets;
-use crate::states::Site;
-use crate::{grains, outbox, states};
+use crate::{grains, outbox};
 use rustix::fs::{FlockOperation, flock};
 use rustix::io::Errno;
 use rustix::process::{Pid, Signal, kill_process};
+use saltern_states::masters::Socket;
+use saltern_states::{KnownSecrets, Site};
 use saltern_wire::io::Clock;
 use saltern_wire::job::Outcome;
 use saltern_wire::limits::JOB_BYTES_MAX;
@@ -123,7 +122,7 @@ impl Executor for Supervised {
     }
 
     fn progress(&self, jid: JobId) -> Option<String> {
-        states::progress(self.folder.root(), jid)
+        saltern_states::progress(self.folder.root(), jid)
     }
 
     fn started(&self, jid: JobId) -> Option<Work> {
@@ -231,7 +230,7 @@ pub async fn supervise(folder: Folder, clock: Arc<dyn Clock>) -> Result<(), Supe
             let outcome = killed(&work.function, &remains::end_own(&jid.to_string()));
             KnownSecrets::load(folder.root()).masked(outcome)
         }
-        outcome = states::run(context, settings, site, work.invocation()) => outcome,
+        outcome = saltern_states::run(context, settings, site, work.invocation()) => outcome,
     };
     fault_point!("job.run.after");
     keep(&folder, jid, &outcome).await?;

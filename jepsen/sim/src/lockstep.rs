@@ -4,9 +4,9 @@
 //! still, and its folder is new for each run, so a seed still decides everything.
 
 use saltern_minion::executor::Work;
-use saltern_minion::masters::{Masters, Pending, Relay, Request, Response};
 use saltern_minion::modules::{self, Context, FunctionError, Outcomes};
-use saltern_minion::states::{Engine, Site};
+use saltern_states::masters::{Masters, Pending, Relay, Request, Response};
+use saltern_states::{Engine, Site};
 use saltern_wire::io::Clock;
 use saltern_wire::job::Outcome;
 use std::sync::{Arc, mpsc};

@@ -4,7 +4,7 @@ use super::source::{File, code, is_word, repository};
 use crate::{clean, noticed};
 
 /// The code that handles the paths that jobs name.
-const CHECKED: [&str; 2] = ["minion/modules/src/", "minion/src/states/"];
+const CHECKED: [&str; 2] = ["minion/modules/src/", "minion/states/src/run/"];
 
 /// Files that may open paths by name, because no job chooses those paths.
 const ALLOWED: &[&str] = &[
@@ -13,18 +13,18 @@ const ALLOWED: &[&str] = &[
     "minion/modules/src/grains/formulas.rs",
     "minion/modules/src/interfaces.rs",
     "minion/modules/src/status.rs",
-    "minion/src/states/engine.rs",
+    "minion/states/src/run/engine.rs",
     // Temporary files that the minion has just created.
     "minion/modules/src/pip/requirements.rs",
     "minion/modules/src/pkg/install.rs",
     "minion/modules/src/pkg/repo/keys.rs",
     "minion/modules/src/webutil.rs",
     // The minion's data directory and its state tree.
-    "minion/src/states/lock.rs",
-    "minion/src/states/plan/applied.rs",
-    "minion/src/states/plan/digest.rs",
-    "minion/src/states/plan/inputs.rs",
-    "minion/src/states/roots.rs",
+    "minion/states/src/run/lock.rs",
+    "minion/states/src/run/plan/applied.rs",
+    "minion/states/src/run/plan/digest.rs",
+    "minion/states/src/run/plan/inputs.rs",
+    "minion/states/src/run/roots.rs",
 ];
 
 /// What may follow `fs::`, because it takes a descriptor or the pinned path of a `Place`.

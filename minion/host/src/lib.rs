@@ -5,6 +5,8 @@
 //!   Args ──► State ─────► Found ─► Report   HostMut   changes
 //! ```
 //!
+//! [`folder`] is the minion's data directory, which the agent and the state runs both use.
+//!
 //! **Invariant.** A [`Host`] has no method that writes, and a state's look gets nothing else.
 
 pub mod args;

@@ -8,7 +8,7 @@ use super::relay::{Relayed, Waiting};
 use crate::attach::jittered;
 use crate::credit::{Credit, InFlight};
 use crate::delivery::{Flight, Loaded};
-use crate::masters::READS_MAX;
+use saltern_states::masters::READS_MAX;
 use saltern_wire::io::draw;
 use saltern_wire::limits::{RETURN_PART_BYTES_MAX, RETURN_PART_OVERHEAD_BYTES};
 use saltern_wire::mine::{MineReport, MineStamp};

@@ -5,9 +5,9 @@
 use super::loop_handle::{Ask, LoopHandle};
 use crate::config::MineFunction;
 use crate::executor::Work;
-use crate::masters::{Relay, Request, Response};
 use crate::modules::{Args, ArgumentError, Context, FunctionError, Invocation, Outcomes, find, outcome, unavailable};
 use futures::FutureExt;
+use saltern_states::masters::{Relay, Request, Response};
 use saltern_wire::job::Outcome;
 use saltern_wire::session::{Answer, Call};
 use saltern_wire::target::{Target, TargetKind};

@@ -3,9 +3,9 @@
 use super::inside::AgentLoopError;
 use crate::config::MineFunction;
 use crate::executor::{Executor, Work};
-use crate::masters::Answered;
 use crate::mine::Waiter;
 use crate::modules::{Context, FunctionError};
+use saltern_states::masters::Answered;
 use saltern_wire::session::Call;
 use saltern_wire::{JobId, Map, Value};
 use std::sync::Arc;

@@ -1,6 +1,6 @@
 //! The calls of running functions, which wait here for a master.
 
-use crate::masters::{Answered, PATIENCE};
+use saltern_states::masters::{Answered, PATIENCE};
 use saltern_wire::fetch::FileCall;
 use saltern_wire::session::Call;
 use std::collections::VecDeque;

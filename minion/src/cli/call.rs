@@ -2,14 +2,14 @@
 
 use super::{EXIT_USAGE, MinionCliError, SettingsArgs, nested, run_once, start_logging};
 use crate::folder::Folder;
-use crate::masters::Socket;
+use crate::grains;
 use crate::modules::{Context, Invocation};
-use crate::states::Site;
-use crate::{grains, states};
 use clap::{Args, ValueEnum};
 use saltern_pubsub::clock::SystemClock;
 use saltern_pubsub::disk::SystemDisk;
 use saltern_sls::BASE;
+use saltern_states::Site;
+use saltern_states::masters::Socket;
 use saltern_wire::job::Outcome;
 use std::io::Write;
 use std::path::PathBuf;
@@ -83,7 +83,7 @@ pub(super) fn run(args: CallArgs) -> Result<ExitCode, MinionCliError> {
             *roots = vec![(BASE.into(), given)];
         }
     }
-    let outcome = run_once(unless_signalled(states::run(context, settings, site, call)))??;
+    let outcome = run_once(unless_signalled(saltern_states::run(context, settings, site, call)))??;
     let text = match args.output {
         Output::Nested => format!("local:\n{}\n", nested::render(&outcome.value, 4)),
         Output::Json => format!("{:#}\n", serde_json::json!({ "local": outcome.value })),

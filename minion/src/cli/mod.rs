@@ -255,7 +255,7 @@ async fn serve(config: Config) -> Result<ExitCode, MinionCliError> {
     }
     tokio::select! {
         () = stop_signals.next() => {}
-        () = crate::masters::serve(&data_dir, agent.relay()) => {}
+        () = saltern_states::masters::serve(&data_dir, agent.relay()) => {}
         never = watchdog::feed(&agent) => match never {},
         // A process without its loop would look alive and take no job; exit, so that the service manager restarts it.
         () = agent.ended() => {

@@ -2,14 +2,13 @@
 
 use super::call::folder;
 use super::{EXIT_USAGE, MinionCliError, SettingsArgs};
-use crate::config::states::StateSettings;
 use crate::grains;
 use crate::modules::Context;
-use crate::states::testing::{case, sls_of};
-use crate::states::{Engine, STACK_BYTES, Site, assess};
 use clap::{Args, ValueEnum};
 use saltern_pubsub::clock::SystemClock;
 use saltern_sls::{BASE, data};
+use saltern_states::testing::{case, sls_of};
+use saltern_states::{Engine, STACK_BYTES, Site, StateSettings, assess};
 use saltern_wire::migration::TestCase;
 use saltern_wire::{Map, Value};
 use serde_json::json;

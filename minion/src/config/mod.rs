@@ -11,11 +11,12 @@
 pub mod file;
 pub mod load;
 pub mod publish_port;
-pub mod salt;
+mod salt;
 pub mod startup;
-pub mod states;
+mod states;
 
 use saltern_pubsub::congestion::Congestion;
+use saltern_states::StateSettings;
 use saltern_wire::crypto::Fingerprint;
 use saltern_wire::io::Address;
 use saltern_wire::mine::{ALLOW, ALLOW_KIND};
@@ -88,7 +89,7 @@ pub struct Config {
     /// How a line of the log is written: `text`, or `json` for one object a line.
     pub log_format: String,
     /// Where states and pillar come from.
-    pub states: states::StateSettings,
+    pub states: StateSettings,
     /// How it enrols, and what it applies when it starts.
     pub startup: startup::StartupSettings,
 }
@@ -157,7 +158,7 @@ impl Config {
             output_bytes_max: 4 * 1024 * 1024,
             log_level: "info".into(),
             log_format: "text".into(),
-            states: states::StateSettings::default(),
+            states: StateSettings::default(),
             startup: startup::StartupSettings::default(),
         }
     }

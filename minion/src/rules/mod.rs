@@ -15,11 +15,10 @@
 
 mod slot;
 
-use crate::config::salt::SaltSettings;
 use crate::ledger::{Entry, Known, Ledger};
 use crate::modules;
-use crate::policy;
 use crate::trust::{JobRefusal, Trust};
+use saltern_states::{SaltSettings, policy};
 use saltern_wire::fanout::Offer;
 use saltern_wire::id::Ordinal;
 use saltern_wire::job::{Job, Outcome, OutcomeKind};

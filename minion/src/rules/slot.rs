@@ -11,7 +11,7 @@
 
 use super::{Action, Rules, start, unjudged_call};
 use crate::ledger::{Entry, Known};
-use crate::policy;
+use saltern_states::policy;
 use saltern_wire::crypto::Signed;
 use saltern_wire::job::{Job, Outcome, OutcomeKind};
 use saltern_wire::rolling::SlotVerdict;

@@ -1,8 +1,8 @@
 //! What a minion asks of masters for files, and what it makes of wrong or missing answers.
 
-use saltern_minion::files::Remote;
-use saltern_minion::masters::{Masters, Pending, Request, Response, Socket};
 use saltern_sls::Tree as _;
+use saltern_states::files::Remote;
+use saltern_states::masters::{Masters, Pending, Request, Response, Socket};
 use saltern_wire::fetch::{FileAnswer, FileCall, ObjectName, Part, Read, Revisions};
 use saltern_wire::files::{Commit, Entry, EntryKind, Environment, Object, ObjectId, ObjectKind, Root, Tree};
 use saltern_wire::function::Invocation;

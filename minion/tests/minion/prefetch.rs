@@ -1,12 +1,11 @@
 //! What a run fetches before its first state, and for what it does not start (P16).
 
 use crate::files::{Master, SOUND, large};
-use saltern_minion::config::states::StateSettings;
-use saltern_minion::masters::{Masters, Pending, Request, Response};
 use saltern_minion::modules::{Context, Invocation};
-use saltern_minion::states::{Engine, Site};
 use saltern_pubsub::clock::SystemClock;
 use saltern_sls::data::{from_json, pack};
+use saltern_states::masters::{Masters, Pending, Request, Response};
+use saltern_states::{Engine, Site, StateSettings};
 use saltern_wire::fetch::ObjectName;
 use saltern_wire::pillar::{Pillar, PillarPart};
 use saltern_wire::session::{Answer, Call};

@@ -3,9 +3,9 @@
 //! **Caveat.** Files go below that folder, but programs are not confined to it: `cmd.run` and `pkg.installed` act on this machine.
 
 use saltern_minion::executor::Work;
-use saltern_minion::masters::{Direct, Relay};
 use saltern_minion::modules::{self, Context, FunctionError};
-use saltern_minion::states::{self, Site};
+use saltern_states::masters::{Direct, Relay};
+use saltern_states::{self as states, Site};
 use saltern_wire::job::Outcome;
 use std::path::PathBuf;
 use std::sync::Arc;

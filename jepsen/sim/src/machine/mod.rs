@@ -491,7 +491,7 @@ fn outbox(data_dir: &Path) -> PathBuf {
 /// Runs jobs in the process, and writes down every start and end where no crash of the minion reaches it.
 struct Counting {
     inner: InProcess,
-    relay: Arc<OnceLock<saltern_minion::masters::Relay>>,
+    relay: Arc<OnceLock<saltern_states::masters::Relay>>,
     executions: Executions,
 }
 

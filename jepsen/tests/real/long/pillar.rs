@@ -5,7 +5,7 @@ use crate::pillar::{Lab, ask};
 use anyhow::{Context, Result, ensure};
 use saltern_jepsen::real::{SETTLE, Wish, said};
 use saltern_lab::fleet::process::Process;
-use saltern_minion::masters::{Masters, Socket};
+use saltern_states::masters::{Masters, Socket};
 use saltern_wire::api::ClusterStatus;
 use saltern_wire::pillar::{PillarPart, PillarRequest};
 use saltern_wire::session::{Answer, Call};

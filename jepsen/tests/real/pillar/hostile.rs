@@ -3,7 +3,7 @@
 use super::Lab;
 use super::secrets::SECOND;
 use anyhow::{Context, Result, ensure};
-use saltern_minion::masters::{Answered, Masters, Socket};
+use saltern_states::masters::{Answered, Masters, Socket};
 use saltern_wire::fetch::{FileAnswer, FileCall, ObjectName, Part, Push, Read};
 use saltern_wire::pillar::{PillarPart, PillarRequest};
 use saltern_wire::session::{Answer, Call};

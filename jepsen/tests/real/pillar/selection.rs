@@ -6,7 +6,7 @@
 use super::{Lab, ask};
 use anyhow::{Result, ensure};
 use saltern_jepsen::real::Wish;
-use saltern_minion::masters::Socket;
+use saltern_states::masters::Socket;
 use saltern_wire::pillar::PillarRequest;
 use saltern_wire::session::{Answer, Call};
 use serde_json::json;

@@ -2,7 +2,7 @@
 
 use super::file::{Layer, SetError};
 use super::publish_port::PublishPort;
-use super::states::StateSettings;
+use super::states;
 use super::{CONFIG_BYTES_MAX, CONFIG_PATH_DEFAULT, Config, MineFunction, SESSION_PORT_DEFAULT};
 use crate::grains;
 use saltern_wire::config::{advice_on_salt_key, unknown_keys};
@@ -181,7 +181,7 @@ fn check(layer: Layer, hostname: &str) -> Result<Config, ConfigError> {
         None => id_of_host(hostname).ok_or_else(|| refuse("id", &"this host has no name; set id"))?,
     };
     let mut config = Config { id_is_hostname: layer.id.is_none(), ..Config::new(id) };
-    config.states = StateSettings::of(&layer).map_err(|(key, cause)| refuse(key, &cause))?;
+    config.states = states::settings(&layer).map_err(|(key, cause)| refuse(key, &cause))?;
     config.startup = super::startup::StartupSettings::of(&layer).map_err(|(key, cause)| refuse(key, &cause))?;
     for text in layer.master.iter().flat_map(|master| master.texts()) {
         let address = Address::parse(&text, Some(SESSION_PORT_DEFAULT))?;

@@ -1,14 +1,13 @@
 //! Our side of a comparison with stock Salt: answers the questions of `jepsen/salt/salt-side`, in its forms.
 
 use base64::prelude::{BASE64_STANDARD, Engine as _};
-use saltern_minion::config::states::{Folders, StateSettings};
 use saltern_minion::modules::{Context, Invocation};
-use saltern_minion::states::Engine;
 use saltern_pubsub::clock::SystemClock;
 use saltern_sls::compile::High;
 use saltern_sls::data::{self, Style, ValueKind, from_json, pairs, to_json};
 use saltern_sls::top::{self, TOP, Wanted};
 use saltern_sls::{BASE, Error};
+use saltern_states::{Engine, Folders, StateSettings};
 use saltern_wire::{Map, MinionId, Value};
 use serde_json::json;
 use std::fs;

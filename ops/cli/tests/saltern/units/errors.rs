@@ -33,7 +33,7 @@ const CODE: &[&str] = &[
     "store/repository/src",
     "minion/sls/src",
     "minion/bridge/src",
-    "minion/assess/src",
+    "minion/states/src",
     "pubsub/src",
     "pubsub/wire/src",
 ];

@@ -1,0 +1,84 @@
+//! What an assessment has found so far, and the verdict on it.
+
+use saltern_sls::{Error, Place, USE_BRIDGE};
+use saltern_wire::migration::{Assessment, Finding, FindingKind};
+use std::collections::{BTreeMap, BTreeSet};
+
+/// What stands before the paths of the state tree.
+pub(super) const FILES: &str = "";
+
+/// What stands before the paths of the pillar tree.
+pub(super) const PILLAR: &str = "pillar:";
+
+#[derive(Default)]
+pub(super) struct Findings {
+    all: BTreeSet<Finding>,
+    /// By state function that is built in: file and line.
+    pub native: BTreeMap<String, BTreeSet<(String, usize)>>,
+    /// By state function that is not: its first place.
+    pub foreign: BTreeMap<String, Place>,
+    /// The SLS files that only Salt renders, as long as their states have not been judged.
+    pub unseen: BTreeSet<String>,
+}
+
+impl Findings {
+    pub(super) fn add(&mut self, kind: FindingKind, tree: &str, place: &Place, message: impl Into<String>) {
+        let (file, message) = (format!("{tree}{}", place.file), message.into());
+        self.all.insert(Finding { kind, file, line: place.line, message });
+    }
+
+    /// An error of the engine. One that the bridge does not mend is a finding of this kind.
+    pub(super) fn error(&mut self, kind: FindingKind, tree: &str, error: &Error) {
+        match error.message.split_once(USE_BRIDGE) {
+            Some((what, _)) => self.add(FindingKind::Bridge, tree, &error.place, what.trim_end()),
+            None if super::offline::is_cause_of(error) => {
+                self.add(FindingKind::Unknown, tree, &error.place, &error.message)
+            }
+            None => self.add(kind, tree, &error.place, error.message.split(". Usage: ").next().unwrap_or_default()),
+        }
+    }
+
+    /// Takes back that the bridge would mend `what`, and tells whether a rendering came to it.
+    pub(super) fn withdraw(&mut self, tree: &str, place: &Place, what: &str) -> bool {
+        let file = format!("{tree}{}", place.file);
+        self.all.remove(&Finding { kind: FindingKind::Bridge, file, line: place.line, message: what.into() })
+    }
+
+    /// Whether a finding at this place names `what`.
+    pub(super) fn names(&self, tree: &str, place: &Place, what: &str) -> bool {
+        let here = |found: &&Finding| found.line == place.line && found.file.strip_prefix(tree) == Some(&place.file);
+        self.all.iter().filter(here).any(|found| found.message.contains(what))
+    }
+
+    pub(super) fn conclude(mut self) -> Assessment {
+        for file in std::mem::take(&mut self.unseen) {
+            let message = "only Salt renders it: --against-salt judges its states";
+            self.add(FindingKind::Unknown, FILES, &Place { file, line: 1 }, message);
+        }
+        // An SLS that refuses a highstate is tried alone too.
+        let refused: Vec<_> = self.all.iter().filter(|found| found.kind == FindingKind::Refused).cloned().collect();
+        for found in refused {
+            self.all.remove(&Finding { kind: FindingKind::Unknown, ..found });
+        }
+        let count = |kind| self.all.iter().filter(|found| found.kind == kind).count();
+        let places = |count| if count == 1 { "1 place".into() } else { format!("{count} places") };
+        let (wrong, unknown) =
+            (count(FindingKind::Refused) + count(FindingKind::Mismatch), count(FindingKind::Unknown));
+        let verdict = match (wrong, unknown, count(FindingKind::Bridge), count(FindingKind::Unreached)) {
+            (1.., ..) => format!("Do not switch yet: {} would not run as under Salt.", places(wrong)),
+            (0, 1.., ..) => format!("Run shadow mode before you switch: {} could not be judged here.", places(unknown)),
+            (0, 0, bridged @ 1.., _) => format!("Switch, with salt_bridge: true for {}.", places(bridged)),
+            (0, 0, 0, 1..) => "Switch: all that these minions come to is built in. Others may need the bridge.".into(),
+            (0, 0, 0, 0) => "Switch: everything is built in.".into(),
+        };
+        let written =
+            |places: BTreeSet<(String, usize)>| places.iter().map(|(file, line)| format!("{file}:{line}")).collect();
+        Assessment {
+            native: self.native.into_iter().map(|(function, places)| (function, written(places))).collect(),
+            findings: self.all.into_iter().collect(),
+            ready: wrong + unknown == 0,
+            verdict,
+            ..Assessment::default()
+        }
+    }
+}

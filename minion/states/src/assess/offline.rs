@@ -1,0 +1,67 @@
+//! A host for renderings that are only trials.
+
+use saltern_sls::pillar::{HOST_FUNCTIONS, MINE_FUNCTIONS};
+use saltern_sls::{Decrypt, Error, Host, Renderer};
+use saltern_wire::Value;
+use saltern_wire::function::Invocation;
+use std::sync::Arc;
+
+/// Ends the message of a call that a real run might have answered.
+const MARK: &str = "(only a run on the minion can tell)";
+
+/// A host that logs nothing, and runs only some functions.
+pub struct Offline {
+    /// The real one.
+    pub host: Arc<dyn Host>,
+    /// Whether a function may run.
+    pub may_run: fn(&str) -> bool,
+    /// Whether it stands for a master, which has few functions. Encrypted values pass, and are not decrypted.
+    pub for_pillar: bool,
+}
+
+impl Host for Offline {
+    fn has(&self, function: &str) -> bool {
+        if !self.for_pillar {
+            return self.host.has(function);
+        }
+        Renderer::has(function) || MINE_FUNCTIONS.contains(&function) || HOST_FUNCTIONS.contains(&function)
+    }
+
+    fn call(&self, call: Invocation) -> Result<Value, String> {
+        let result =
+            if (self.may_run)(&call.function) { self.host.call(call) } else { Err("it is not run here".into()) };
+        result.map_err(|cause| format!("{cause} {MARK}"))
+    }
+
+    fn now(&self) -> jiff::Zoned {
+        self.host.now()
+    }
+
+    fn random(&self) -> u64 {
+        self.host.random()
+    }
+
+    fn log(&self, _: &str, _: &str) {}
+
+    fn secrets(&self) -> Option<&saltern_sls::secrets::Secrets> {
+        self.host.secrets()
+    }
+
+    fn decrypter(&self) -> Option<&dyn Decrypt> {
+        self.for_pillar.then_some(self)
+    }
+}
+
+impl Decrypt for Offline {
+    fn gpg(&self, _: &str) -> Result<Vec<u8>, String> {
+        Ok("encrypted".into())
+    }
+
+    fn sops(&self, file: &str) -> Result<Vec<u8>, String> {
+        Ok(file.into())
+    }
+}
+
+pub(super) fn is_cause_of(error: &Error) -> bool {
+    error.message.contains(MARK) || error.message.starts_with("no secret '")
+}

@@ -1,0 +1,27 @@
+//! Runs states on a minion, by joining the state engine (`saltern_sls`) to Salt's modules
+//! (`saltern_modules`).
+//!
+//! ```text
+//!   run        runs one call: renders, checks and applies states, or makes a plan
+//!   assess     reports what would become of a Salt tree, without running it
+//!   files      reads the masters' state tree, and caches it on disk
+//!   masters    lets a running function send requests to the masters through the agent
+//!   policy     decides which calls the bridge and shadow mode allow
+//!   secrets    remembers the secrets that this minion was given, so that results can mask them
+//!   settings   the configuration of all this, as plain values
+//! ```
+//!
+//! Start at [`run()`]. This crate has no session with a master and keeps no journal of jobs: both
+//! belong to the agent in `saltern_minion`.
+
+mod assess;
+pub mod files;
+pub mod masters;
+pub mod policy;
+mod run;
+mod secrets;
+mod settings;
+
+pub use run::{Engine, STACK_BYTES, Site, assess, progress, run, testing};
+pub use secrets::KnownSecrets;
+pub use settings::{Folders, SaltSettings, StateSettings};

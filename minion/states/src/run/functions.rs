@@ -1,0 +1,234 @@
+//! The execution functions `state.*`, and `pillar.*` and `config.*` as operators call them.
+
+use super::engine::{Engine, failed};
+use super::lock::RunLock;
+use saltern_modules::{self as modules, Args, ArgumentError, Body, FunctionError, Invocation, Outcomes, Returned};
+use saltern_sls::compile::High;
+use saltern_sls::data::{self, from_json, to_json};
+use saltern_sls::top::{self, TOP, Wanted};
+use saltern_sls::{Document, Error, Renderer};
+use saltern_wire::catalog;
+use saltern_wire::{Map, Value};
+use serde_json::json;
+use std::collections::BTreeSet;
+
+/// Salt's retcode of a tree that does not compile.
+const RETCODE_COMPILE: i32 = 1;
+
+/// Salt's retcode of a pillar that does not render.
+const RETCODE_PILLAR: i32 = 5;
+
+/// What stands for a value of the pillar.
+pub(super) const MASK: &str = "**********";
+
+/// Why no state ran.
+enum StateRunError {
+    /// Salt returns these as a list of messages.
+    Messages(Vec<String>, i32),
+    Failure(FunctionError),
+}
+
+impl From<Vec<Error>> for StateRunError {
+    fn from(errors: Vec<Error>) -> Self {
+        Self::Messages(errors.iter().map(ToString::to_string).collect(), RETCODE_COMPILE)
+    }
+}
+
+impl From<Error> for StateRunError {
+    fn from(error: Error) -> Self {
+        vec![error].into()
+    }
+}
+
+impl From<ArgumentError> for StateRunError {
+    fn from(error: ArgumentError) -> Self {
+        Self::Failure(error.into())
+    }
+}
+
+fn refuse(message: impl ToString) -> StateRunError {
+    StateRunError::Messages(vec![message.to_string()], RETCODE_COMPILE)
+}
+
+impl Engine {
+    /// Runs an execution function.
+    pub fn call(&self, call: &Invocation) -> Outcomes {
+        let Some(function) = modules::find(&call.function).filter(|function| matches!(function.body, Body::Engine))
+        else {
+            let mut call = call.clone();
+            // The minion's own `saltenv` counts where the call names none.
+            let takes_saltenv =
+                catalog::of(&call.function).is_some_and(|all| all.iter().any(|one| one.name == "saltenv"));
+            call.keywords.extend(takes_saltenv.then(|| ("__env__".into(), self.sources.environment().into())));
+            return modules::call(&self.host, &call);
+        };
+        let args = function.bind(&call.arguments, &call.keywords)?;
+        self.take_options(&args)?;
+        match call.function.strip_prefix("state.") {
+            Some("running") => Ok(Value::from_iter(RunLock::holder(&self.data_dir).map_err(failed)?).into()),
+            Some("shadow") => self.shadow(&args),
+            Some("check") => self.run_checks(&args),
+            Some(verb) => self.state(verb, &args).or_else(|refusal| match refusal {
+                StateRunError::Messages(messages, retcode) => Ok(Returned { value: messages.into(), retcode }),
+                StateRunError::Failure(failure) => Err(failure),
+            }),
+            None => {
+                let mut returned = modules::call(&self.host, call)?;
+                if function.parameters().iter().any(|parameter| parameter.name == "unmask")
+                    && !args.flag("unmask", false)?
+                {
+                    mask(&mut returned.value);
+                }
+                Ok(returned)
+            }
+        }
+    }
+
+    fn take_options(&self, args: &Args) -> Result<(), ArgumentError> {
+        let mut options = self.sources.options.borrow_mut();
+        for name in ["saltenv", "pillarenv"] {
+            options.extend(args.text(name)?.map(|text| (name.to_owned(), text.into())));
+        }
+        for name in ["test", "failhard"] {
+            options.extend(args.optional_flag(name)?.map(|flag| (name.to_owned(), flag.into())));
+        }
+        if let Some(pillar) = args.get("pillar") {
+            let pillar = pillar
+                .as_object()
+                .ok_or_else(|| ArgumentError("pillar has to be a mapping, like '{port: 80}'".into()))?;
+            self.sources.given_pillar.replace(pillar.clone());
+        }
+        Ok(())
+    }
+
+    fn state(&self, verb: &str, args: &Args) -> Result<Returned, StateRunError> {
+        // Only `apply` and `test` fall back on the top file: a grant of `state.sls` is none of a highstate.
+        for (name, needed) in [("mods", verb.contains("sls")), ("id_", verb == "sls_id")] {
+            if needed && args.get(name).is_none() {
+                return Err(ArgumentError(format!("{name} is missing")).into());
+            }
+        }
+        if matches!(verb, "test" | "plan") {
+            self.sources.options.borrow_mut().insert("test".into(), true.into());
+        }
+        let exclusive = !verb.starts_with("show_") && !args.flag("concurrent", false)?;
+        let queue = args.flag("queue", matches!(verb, "plan" | "apply_plan" | "deploy"))?;
+        let lock =
+            exclusive.then(|| RunLock::take(&self.data_dir, &self.host, verb, queue)).transpose().map_err(refuse)?;
+        let renderer =
+            self.renderer().map_err(|failure| StateRunError::Messages(vec![failure.to_string()], RETCODE_PILLAR))?;
+        if verb == "show_top" {
+            return Ok(by_environment(&self.wanted(&renderer, args)?).into());
+        }
+        let mut high = self.high(verb, &renderer, args)?;
+        match args.get("exclude") {
+            Some(Value::String(names)) => high.exclude(&from_json(&names.split(',').map(str::trim).collect(), false)),
+            Some(list) => high.exclude(&from_json(list, false)),
+            None => {}
+        }
+        if matches!(verb, "show_sls" | "show_highstate") {
+            return Ok(to_json(&high.show()?).into());
+        }
+        let mut low = high.compile()?;
+        if let Some(id) = args.text("id_")? {
+            low.retain_id(&id);
+            low.states().next().ok_or_else(|| refuse(format!("No matches for ID '{id}' found in these SLS")))?;
+        }
+        match verb {
+            "show_low_sls" | "show_lowstate" => Ok(to_json(&low.show()).into()),
+            "show_states" => Ok(distinct(low.states().map(|state| &state.sls)).into()),
+            _ => {
+                self.check(&low)?;
+                self.prefetch(&low, &renderer)?;
+                self.run_as(verb, args, low, lock.as_ref()).map_err(refuse)
+            }
+        }
+    }
+
+    fn high(&self, verb: &str, renderer: &Renderer, args: &Args) -> Result<High, StateRunError> {
+        let environment = self.sources.environment();
+        let document = match verb {
+            "single" => {
+                let arguments: Value = args.keywords().iter().map(|(name, value)| json!({ name: value })).collect();
+                Document::of(from_json(
+                    &json!({ args.required_text("name")?: { args.required_text("fun")?: arguments } }),
+                    true,
+                ))
+            }
+            "high" => Document::of(from_json(args.get("data").unwrap_or_default(), true)),
+            "template_str" => {
+                renderer.document(&environment, "", "", &args.required_text("tem")?, &data::Value::UNDEFINED)?
+            }
+            _ => {
+                self.require_environment(args.get("mods").is_some()).map_err(refuse)?;
+                let wanted = self.wanted(renderer, args)?;
+                if wanted.is_empty() && !verb.starts_with("show_") {
+                    return Err(refuse(format!(
+                        "No top file gives states to {}: add it to top.sls, or name an SLS",
+                        self.host.context.id
+                    )));
+                }
+                wanted.iter().try_for_each(|one| self.sources.load_python(&one.environment)).map_err(refuse)?;
+                return Ok(High::gather(renderer, &wanted)?);
+            }
+        };
+        Ok(High::of(renderer, &environment, &document)?)
+    }
+
+    /// Environment and name of all SLS of the call, with those that only include others.
+    pub(super) fn reached(&self, args: &Args) -> Result<BTreeSet<(String, String)>, FunctionError> {
+        let renderer = self.renderer()?;
+        let wanted = self.wanted(&renderer, args).map_err(|refusal| match refusal {
+            StateRunError::Messages(messages, _) => failed(messages.join("\n")),
+            StateRunError::Failure(failure) => failure,
+        })?;
+        wanted.iter().try_for_each(|one| self.sources.load_python(&one.environment))?;
+        let (reached, errors) = High::reached(&renderer, &wanted);
+        errors.first().map_or(Ok(reached), |error| Err(failed(error)))
+    }
+
+    /// The SLS that the call names, or else those of the top file.
+    fn wanted(&self, renderer: &Renderer, args: &Args) -> Result<Vec<Wanted>, StateRunError> {
+        if args.get("mods").is_none() {
+            let path = args.text("topfn")?.unwrap_or_else(|| TOP.into());
+            let only = self.sources.option("saltenv");
+            let mut wanted = top::select(renderer, path.trim_start_matches("salt://"), only.as_str())?;
+            // Those of `master_tops`.
+            for (environment, names) in &self.sources.received_pillar().map_err(refuse)?.tops {
+                let names = names.iter().filter(|_| only.is_null() || only == *environment);
+                wanted.extend(names.map(|sls| Wanted {
+                    environment: environment.clone(),
+                    sls: sls.clone(),
+                    ..Wanted::default()
+                }));
+            }
+            return Ok(wanted);
+        }
+        let wanted =
+            |sls: &str| Wanted { environment: self.sources.environment(), sls: sls.trim().into(), ..Wanted::default() };
+        Ok(args.texts("mods")?.join(",").split(',').map(wanted).collect())
+    }
+}
+
+fn by_environment(wanted: &[Wanted]) -> Value {
+    let names =
+        |environment: &str| distinct(wanted.iter().filter(|one| one.environment == environment).map(|one| &one.sls));
+    wanted.iter().map(|one| (one.environment.clone(), names(&one.environment))).collect::<Map>().into()
+}
+
+fn distinct<'a>(names: impl Iterator<Item = &'a String>) -> Value {
+    let mut seen = BTreeSet::new();
+    names.filter(|name| seen.insert(*name)).cloned().collect()
+}
+
+/// Hides every value but the empty ones, and keeps the keys.
+pub(super) fn mask(value: &mut Value) {
+    match value {
+        Value::Array(items) => items.iter_mut().for_each(mask),
+        Value::Object(map) => map.values_mut().for_each(mask),
+        Value::Null | Value::Bool(false) => {}
+        Value::Number(number) if number.as_f64() == Some(0.0) => {}
+        Value::String(text) if text.is_empty() => {}
+        Value::String(_) | Value::Number(_) | Value::Bool(_) => *value = MASK.into(),
+    }
+}
