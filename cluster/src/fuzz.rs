@@ -4,11 +4,11 @@ use axum::http::Uri;
 use saltern_api::routes::extract::FreshnessQuery;
 use saltern_api::routes::key::{Decision, select};
 use saltern_api::routes::{job, mine};
+use saltern_config::{Config, keys};
 use saltern_consensus::mesh::message::{Channel, Numbered, Proposed, RaftCall, Request, Response};
 use saltern_consensus::mesh::presence::{Dispatch, PresenceUpdate, Seat};
 use saltern_delivery::submit;
 use saltern_delivery::watch::Cursor;
-use saltern_members::config::{Config, layer};
 use saltern_members::founding::{grant, token};
 use saltern_store::command::{Command, KeyCommand, Proposal, Reply};
 use saltern_wire::access::{ApiToken, Role, check_name};
@@ -83,7 +83,7 @@ fn fuzz_master_yaml() {
     saltern_wire::keep!("master_yaml", "full", full.as_bytes().to_vec());
     saltern_wire::fuzz!("master_yaml", |bytes: &[u8]| {
         let text = String::from_utf8_lossy(bytes);
-        match layer::from_yaml(Path::new("master.yaml"), &text) {
+        match keys::from_yaml(Path::new("master.yaml"), &text) {
             Ok(layer) => match Config::finish(layer, "here") {
                 Ok(config) => {
                     assert!(config.timing.election_ms_min <= config.timing.election_ms_max);

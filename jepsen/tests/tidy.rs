@@ -26,6 +26,7 @@ const FLOORS: &[(&str, &str, u8)] = &[
     ("saltern-host", "minion/host", 2),
     ("saltern-modules", "minion/modules", 3),
     ("saltern-history", "jepsen/history", 2),
+    ("saltern-config", "cluster/config", 3),
     ("saltern-consensus", "cluster/consensus", 3),
     ("saltern-minion", "minion", 5),
     ("saltern-client", "ops/client", 3),

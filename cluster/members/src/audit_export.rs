@@ -3,6 +3,7 @@
 //! **Invariants.** Entries leave in order and at least once: the number of the last one that left is written to the data folder after
 //! it. A destination that is away holds up no write; it gets what it missed, as far as `audit_keep_seconds` reaches.
 
+use saltern_config::AuditDestination;
 use saltern_consensus::space::explain_write_error;
 use saltern_consensus::truth::Truth;
 use saltern_store::Tables;
@@ -24,79 +25,68 @@ const ENTRIES_MAX: usize = 1000;
 /// Facility authpriv (10) and severity notice (5), as RFC 5424 section 6.2.1 counts them.
 const SYSLOG_PRIORITY: u8 = 10 * 8 + 5;
 
-/// Where the audit log is copied to.
-#[derive(Debug, Clone, PartialEq, Eq)]
-pub enum Destination {
-    /// A file that is appended to. It is opened for each write, so it may be rotated by renaming.
-    File(PathBuf),
-    /// The datagram socket of a syslog daemon, usually `/dev/log`.
-    Syslog(PathBuf),
+/// Copies the audit log for as long as it is polled. How far it got stands in `data_dir`.
+pub async fn run(destination: AuditDestination, truth: Truth, disk: Arc<dyn Disk>, data_dir: PathBuf) {
+    let cursor = data_dir.join(match destination {
+        AuditDestination::File(_) => "audit-file.cursor",
+        AuditDestination::Syslog(_) => "audit-syslog.cursor",
+    });
+    let target = destination.clone();
+    let kept = disk.read(&cursor, 32).ok().flatten().and_then(|bytes| String::from_utf8(bytes).ok()?.parse().ok());
+    // In memory too: a data folder without room must not make the same entries leave again and again.
+    let sent = Arc::new(AtomicU64::new(kept.unwrap_or(0)));
+    let step = move || copy(&target, truth.tables(), &sent, disk.as_ref(), &cursor);
+    let mut is_away = false;
+    while let Ok(copied) = tokio::task::spawn_blocking(step.clone()).await {
+        match &copied {
+            Err(error) if !is_away => {
+                let (AuditDestination::File(path) | AuditDestination::Syslog(path)) = &destination;
+                let error = explain_write_error(path.parent().unwrap_or(path), error);
+                tracing::error!(?destination, %error, "the audit log is not copied; trying again")
+            }
+            Ok(_) if is_away => tracing::info!(?destination, "the audit log is copied again"),
+            Ok(_) | Err(_) => {}
+        }
+        is_away = copied.is_err();
+        if !matches!(copied, Ok(ENTRIES_MAX)) {
+            tokio::time::sleep(PAUSE).await;
+        }
+    }
 }
 
-impl Destination {
-    /// Copies the audit log for as long as it is polled. How far it got stands in `data_dir`.
-    pub async fn run(self, truth: Truth, disk: Arc<dyn Disk>, data_dir: PathBuf) {
-        let cursor = data_dir.join(match self {
-            Self::File(_) => "audit-file.cursor",
-            Self::Syslog(_) => "audit-syslog.cursor",
-        });
-        let destination = self.clone();
-        let kept = disk.read(&cursor, 32).ok().flatten().and_then(|bytes| String::from_utf8(bytes).ok()?.parse().ok());
-        // In memory too: a data folder without room must not make the same entries leave again and again.
-        let sent = Arc::new(AtomicU64::new(kept.unwrap_or(0)));
-        let step = move || self.copy(truth.tables(), &sent, disk.as_ref(), &cursor);
-        let mut is_away = false;
-        while let Ok(copied) = tokio::task::spawn_blocking(step.clone()).await {
-            match &copied {
-                Err(error) if !is_away => {
-                    let (Self::File(path) | Self::Syslog(path)) = &destination;
-                    let error = explain_write_error(path.parent().unwrap_or(path), error);
-                    tracing::error!(?destination, %error, "the audit log is not copied; trying again")
-                }
-                Ok(_) if is_away => tracing::info!(?destination, "the audit log is copied again"),
-                Ok(_) | Err(_) => {}
-            }
-            is_away = copied.is_err();
-            if !matches!(copied, Ok(ENTRIES_MAX)) {
-                tokio::time::sleep(PAUSE).await;
-            }
-        }
+/// Sends the entries behind number `sent`, and keeps the new number in `cursor`; how many those were.
+fn copy(destination: &AuditDestination, state: &Tables, sent: &AtomicU64, disk: &dyn Disk, cursor: &Path) -> io::Result<usize> {
+    let after = sent.load(Ordering::Relaxed);
+    let entries = state.audit(Some(after), None, ENTRIES_MAX, &|_| true).map_err(io::Error::other)?.entries;
+    let Some(last) = entries.last() else { return Ok(0) };
+    send(destination, &entries.iter().map(serde_json::to_string).collect::<Result<Vec<_>, _>>()?)?;
+    if after > 0 && entries[0].number > after + 1 {
+        tracing::error!(
+            after,
+            before = entries[0].number,
+            "entries of the audit log expired before they were copied"
+        );
     }
+    sent.store(last.number, Ordering::Relaxed);
+    disk.replace(cursor, last.number.to_string().as_bytes())?;
+    Ok(entries.len())
+}
 
-    /// Sends the entries behind number `sent`, and keeps the new number in `cursor`; how many those were.
-    fn copy(&self, state: &Tables, sent: &AtomicU64, disk: &dyn Disk, cursor: &Path) -> io::Result<usize> {
-        let after = sent.load(Ordering::Relaxed);
-        let entries = state.audit(Some(after), None, ENTRIES_MAX, &|_| true).map_err(io::Error::other)?.entries;
-        let Some(last) = entries.last() else { return Ok(0) };
-        self.send(&entries.iter().map(serde_json::to_string).collect::<Result<Vec<_>, _>>()?)?;
-        if after > 0 && entries[0].number > after + 1 {
-            tracing::error!(
-                after,
-                before = entries[0].number,
-                "entries of the audit log expired before they were copied"
-            );
+fn send(destination: &AuditDestination, lines: &[String]) -> io::Result<()> {
+    match destination {
+        AuditDestination::File(path) => {
+            let mut file = std::fs::File::options().append(true).create(true).mode(0o640).open(path)?;
+            let before = file.metadata()?.len();
+            let written = file.write_all((lines.join("\n") + "\n").as_bytes()).and_then(|()| file.sync_data());
+            // Half a line would spoil the next one, too.
+            written.inspect_err(|_| drop(file.set_len(before)))
         }
-        sent.store(last.number, Ordering::Relaxed);
-        disk.replace(cursor, last.number.to_string().as_bytes())?;
-        Ok(entries.len())
-    }
-
-    fn send(&self, lines: &[String]) -> io::Result<()> {
-        match self {
-            Self::File(path) => {
-                let mut file = std::fs::File::options().append(true).create(true).mode(0o640).open(path)?;
-                let before = file.metadata()?.len();
-                let written = file.write_all((lines.join("\n") + "\n").as_bytes()).and_then(|()| file.sync_data());
-                // Half a line would spoil the next one, too.
-                written.inspect_err(|_| drop(file.set_len(before)))
-            }
-            Self::Syslog(path) => {
-                let socket = UnixDatagram::unbound()?;
-                socket.set_write_timeout(Some(PAUSE))?;
-                socket.connect(path)?;
-                let send = |line| socket.send(format!("<{SYSLOG_PRIORITY}>saltern-audit: {line}").as_bytes()).map(drop);
-                lines.iter().try_for_each(send)
-            }
+        AuditDestination::Syslog(path) => {
+            let socket = UnixDatagram::unbound()?;
+            socket.set_write_timeout(Some(PAUSE))?;
+            socket.connect(path)?;
+            let send = |line| socket.send(format!("<{SYSLOG_PRIORITY}>saltern-audit: {line}").as_bytes()).map(drop);
+            lines.iter().try_for_each(send)
         }
     }
 }

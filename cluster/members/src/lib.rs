@@ -8,7 +8,6 @@
 
 pub mod audit_export;
 pub mod backup;
-pub mod config;
 mod core_watch;
 mod directory;
 pub mod drill;

@@ -3,8 +3,8 @@
 //! What both have in common stands here: the credentials of that master, the directory that names it alone, and the command
 //! that puts it in place. Everything is made before anything is written.
 
-use crate::config::Config;
 use crate::founding::WEIGHT_ORDINARY;
+use saltern_config::Config;
 use saltern_consensus::pki::ring::Keyring;
 use saltern_consensus::pki::secrets::recover;
 use saltern_consensus::pki::{Authority, Credentials, PkiError, certificate_from_pem};

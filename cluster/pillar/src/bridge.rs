@@ -3,8 +3,8 @@
 //! **Invariants.** Modules come from Salt and from `extension_modules`, never from a pushed tree. Python has the master's rights,
 //! so what a pillar file brings along runs only with `pillar_host_access`.
 
-use crate::config::BridgeConfig;
 use saltern_bridge::{Bridge, Peer, Request};
+use saltern_config::pillar::BridgeConfig;
 use saltern_sls::data::{from_json, map_of, pairs};
 use saltern_sls::{BASE, Host, Minion, Tree};
 use saltern_wire::Value;
@@ -32,12 +32,22 @@ impl Bridges {
         Self { config, clock, idle: Mutex::default() }
     }
 
+    /// Creates a bridge with the configured Python and limits.
+    fn new_bridge(&self) -> Bridge {
+        let settings = saltern_bridge::Settings {
+            python: self.config.python.clone(),
+            timeout_seconds: self.config.timeout_seconds,
+            memory_mib: self.config.memory_mib,
+        };
+        Bridge::new(settings, self.clock.clone())
+    }
+
     pub(crate) fn request(&self, host: &dyn Host, minion: &Minion, request: &Request<'_>) -> Result<Value, String> {
         if !self.config.enabled {
             return Err(format!("it {} on masters", saltern_sls::USE_BRIDGE));
         }
         let idle = || self.idle.lock().unwrap_or_else(PoisonError::into_inner);
-        let mut bridge = idle().pop().unwrap_or_else(|| Bridge::new(self.config.process.clone(), self.clock.clone()));
+        let mut bridge = idle().pop().unwrap_or_else(|| self.new_bridge());
         if !matches!(request, Request::Lacks { .. }) {
             // What a module has kept in `__context__` may be from a rendering of yesterday.
             bridge.forget_minion();

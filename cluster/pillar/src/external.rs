@@ -2,10 +2,10 @@
 //!
 //! **Invariants.** A source that fails is an error, where Salt logs it and goes on without its data.
 
-use crate::config::{External, Http, Source, Vault, VaultPath, names_in};
 use crate::host::Host;
 use crate::programs::shell;
 use saltern_bridge::Request;
+use saltern_config::pillar::{External, Http, Source, Vault, VaultPath, names_in};
 use saltern_consensus::pki::secrets;
 use saltern_sls::data::{self, Value, ValueKind, find, from_json, map_of, text};
 use saltern_wire::Value as Json;

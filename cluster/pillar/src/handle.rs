@@ -4,13 +4,13 @@
 //! it ends, also if its caller has left: the caller's next attempt finds the result in the cache.
 
 use crate::cache::Rendered;
-use crate::config::PillarConfig;
 use crate::error::Unrendered;
 use crate::master::{Master, lock};
 use crate::programs::Programs;
 use crate::render::{Order, Rendering};
 use crate::snapshot::Revisions;
 use crate::turn::Turn;
+use saltern_config::pillar::PillarConfig;
 use saltern_consensus::pki::ring::Keyring;
 use saltern_fileserver::Files;
 use saltern_wire::MinionId;

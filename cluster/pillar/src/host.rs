@@ -4,7 +4,6 @@
 //! to read the master's keys.
 
 use crate::cache::{Reads, digest_of};
-use crate::config::path_keys;
 use crate::master::{Master, lock};
 use crate::programs::{Programs, shell};
 use crate::snapshot::Snapshot;
@@ -13,6 +12,7 @@ use crate::worker::{Answer, Answers, Question, Subject};
 use jiff::tz::TimeZone;
 use jiff::{Timestamp, Zoned};
 use saltern_bridge::{Request, needs_daemons};
+use saltern_config::pillar::path_keys;
 use saltern_sls::data::{self, from_json, map_of, pack, unpack};
 use saltern_sls::pillar::{EXTERNAL_PATH_KEYS, HOST_FUNCTIONS, MINE_FUNCTIONS};
 use saltern_sls::secrets::Secrets;

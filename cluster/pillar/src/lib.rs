@@ -14,7 +14,6 @@
 
 mod bridge;
 mod cache;
-mod config;
 mod decrypt;
 mod error;
 mod external;
@@ -31,6 +30,5 @@ mod snapshot;
 mod turn;
 mod worker;
 
-pub use config::{BridgeConfig, External, PillarConfig, Vault, WorkerConfig};
 pub use handle::{Pillars, RENDER_THREAD};
 pub use worker::run_worker_if_asked;

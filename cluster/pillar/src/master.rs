@@ -2,12 +2,12 @@
 
 use crate::bridge::Bridges;
 use crate::cache::Cache;
-use crate::config::PillarConfig;
 use crate::decrypt::Decrypter;
 use crate::error::Unrendered;
 use crate::programs::Programs;
 use crate::snapshot::{Revisions, Snapshot};
 use crate::worker::Workers;
+use saltern_config::pillar::PillarConfig;
 use saltern_consensus::pki::ring::Keyring;
 use saltern_consensus::pki::secrets::DataKeys;
 use saltern_fileserver::Files;

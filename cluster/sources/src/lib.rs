@@ -15,7 +15,6 @@
 mod accounts;
 pub mod browse;
 mod check;
-pub mod config;
 mod follow;
 mod publish;
 mod remote;

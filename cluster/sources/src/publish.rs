@@ -2,8 +2,8 @@
 
 use crate::accounts::Accounts;
 use crate::check::{Candidate, FINDINGS_MAX};
-use crate::config::SourcesConfig;
 use crate::turns::{Turn, Turns};
+use saltern_config::sources::SourcesConfig;
 use saltern_consensus::truth::Truth;
 use saltern_fileserver::Files;
 use saltern_pillar::Pillars;

@@ -4,7 +4,7 @@ use super::MasterCliError;
 use bytes::Bytes;
 use http_body_util::{BodyExt, Full, Limited};
 use hyper_util::rt::TokioIo;
-use saltern_members::config::Config;
+use saltern_config::Config;
 use saltern_wire::api::member::{MemberAnswer, MemberChange, MemberRequest};
 use saltern_wire::api::{Answer, ApiError, ApiErrorBody};
 use saltern_wire::limits::API_BODY_BYTES_MAX;

@@ -4,8 +4,8 @@
 //! A master that obeyed other values would listen where no peer calls, so it refuses to start and says how they are changed.
 //! What concerns this machine only (`interface` beside an unchanged `advertise`) takes effect.
 
+use saltern_config::Config;
 use saltern_consensus::pki::Credentials;
-use saltern_members::config::Config;
 use saltern_pubsub::disk::SystemDisk;
 use saltern_wire::master::{Endpoints, MasterRecord, MasterState, Role};
 use std::path::PathBuf;

@@ -4,9 +4,9 @@
 //! master is frozen. The engine remembers the failure, also that of its own work in the background, and only opening the stores
 //! again tells what reached the disk. The new program does the waiting, so that nothing is open meanwhile.
 
+use saltern_config::Config;
 use saltern_consensus::pki::Credentials;
 use saltern_consensus::space::{self, Level, Watched};
-use saltern_members::config::Config;
 use saltern_members::drill::down;
 use saltern_pubsub::signals::exec_unless_stopping;
 use std::time::Duration;

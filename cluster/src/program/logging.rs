@@ -1,7 +1,7 @@
 //! The master's log: its filter and its format.
 
+use saltern_config::{Config, LogFormat, LogLevel};
 use saltern_consensus::raft::LOG_TARGET;
-use saltern_members::config::{Config, LogFormat, LogLevel};
 use std::io::IsTerminal;
 use std::sync::atomic::{AtomicBool, Ordering};
 use tracing::{Event, Subscriber};

@@ -22,10 +22,10 @@ mod watchdog;
 use claim::{Claim, ClaimError};
 use clap::{Parser, Subcommand};
 use owner::{Inputs, Owner};
+use saltern_config::{Config, ConfigError};
 use saltern_consensus::pki;
 use saltern_consensus::quarantine::EXIT_CORRUPT;
 use saltern_consensus::space::{DiskFault, EXIT_DISK};
-use saltern_members::config::{Config, ConfigError};
 use saltern_members::founding::{self, FoundingError, JoinError, RejoinError};
 use saltern_members::node::{Node, StartError};
 use saltern_pubsub::clock::{SystemClock, SystemEntropy};
@@ -47,7 +47,7 @@ pub struct Arguments {
     #[command(subcommand)]
     command: MasterCommand,
     #[command(flatten)]
-    flags: saltern_members::config::Flags,
+    flags: saltern_config::Flags,
     /// Root has opened the root key and the archive for this process
     #[arg(long, hide = true)]
     inputs_on_stdin: bool,

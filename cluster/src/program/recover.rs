@@ -3,7 +3,7 @@
 use super::MasterCliError;
 use super::owner::Inputs;
 use super::root_key::HeldRootKey;
-use saltern_members::config::Config;
+use saltern_config::Config;
 use saltern_members::recover::{Plan, Report, apply, report};
 use saltern_pubsub::clock::{SystemClock, SystemEntropy};
 use saltern_pubsub::disk::SystemDisk;

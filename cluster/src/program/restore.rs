@@ -3,8 +3,8 @@
 use super::MasterCliError;
 use super::owner::Inputs;
 use super::root_key::HeldRootKey;
+use saltern_config::Config;
 use saltern_members::backup::restore::{RestoreError, RestoreRequest, restore};
-use saltern_members::config::Config;
 use saltern_pubsub::clock::{SystemClock, SystemEntropy};
 use saltern_pubsub::disk::SystemDisk;
 use saltern_store::kv::Engine;

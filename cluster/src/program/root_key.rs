@@ -1,10 +1,10 @@
 //! The root key on the command line: its file and its passphrase, and how a majority of the masters writes it anew.
 
 use super::MasterCliError;
+use saltern_config::Config;
 use saltern_consensus::ca::root_key::{FILE_BYTES_MAX, RootKey};
 use saltern_consensus::pki::Credentials;
 use saltern_consensus::pki::credentials::MASTER_FILE;
-use saltern_members::config::Config;
 use saltern_members::founding::{self, FoundingError};
 use saltern_pubsub::clock::SystemEntropy;
 use saltern_pubsub::disk::SystemDisk;

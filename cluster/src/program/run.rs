@@ -3,6 +3,7 @@
 use super::{MasterCliError, capacity, enrolled, full_disk, logging, watchdog};
 use crate::isolation::Isolation;
 use saltern_api::routes::{Api, Gate};
+use saltern_config::Config;
 use saltern_consensus::mesh::Mesh;
 use saltern_consensus::mesh::tls::TlsMesh;
 use saltern_consensus::pki::{Credentials, page};
@@ -11,7 +12,6 @@ use saltern_consensus::raft::GroupConfig;
 use saltern_consensus::raft::machine::DiskWork;
 use saltern_consensus::space::require_writable;
 use saltern_members::backup::schedule::BackupSchedule;
-use saltern_members::config::Config;
 use saltern_members::drill::{Drill, GuardedClock, GuardedMesh, GuardedTransport, down};
 use saltern_members::founding;
 use saltern_members::membership::{removed, wiped};
@@ -94,7 +94,7 @@ pub async fn run(config: Config, remedy: &str, beside: impl FnOnce(&Node)) -> Re
     let token = token.map_err(|source| MasterCliError::File { path: config.api_token_file.display().to_string(), source })?;
     let schedule = config.backup.clone().map(|plan| BackupSchedule::start(plan, &node));
     for destination in config.audit_copies.clone() {
-        let copy = destination.run(node.truth.clone(), Arc::clone(&node.io.disk), node.data_dir().into());
+        let copy = saltern_members::audit_export::run(destination, node.truth.clone(), Arc::clone(&node.io.disk), node.data_dir().into());
         node.tasks().spawn(node.stopping().clone().run_until_cancelled_owned(copy));
     }
     let api = Api::new(&node, token, Some(gate), schedule, follow_sources(&config, &node));

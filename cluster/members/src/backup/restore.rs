@@ -12,9 +12,9 @@
 //!
 //! **It refuses** another master's folder, an archive that is not whole, and the root key of another CA.
 
-use crate::config::Config;
 use crate::founding::{self, FoundingError};
 use crate::succession::Succession;
+use saltern_config::Config;
 use saltern_consensus::pki::credentials::{CredentialsError, MASTER_FILE};
 use saltern_consensus::pki::{Authority, PkiError};
 use saltern_consensus::raft::StoredEntry;

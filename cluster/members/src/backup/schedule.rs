@@ -14,8 +14,8 @@
 //! one configuration goes on through every election.
 
 use super::archive::{Written, write};
-use crate::config::BackupPlan;
 use crate::node::Node;
+use saltern_config::BackupPlan;
 use saltern_consensus::pki::Credentials;
 use saltern_consensus::space::explain_write_error;
 use saltern_fileserver::Files;

@@ -14,8 +14,8 @@
 
 use super::init::WEIGHT_ORDINARY;
 use super::token;
-use crate::config::{Host, Name};
 use crate::directory::{PlaceError, place, settle};
+use saltern_config::{Host, Name};
 use saltern_consensus::mesh::message::RejoinRequest;
 use saltern_consensus::pki::signer::{Signable, certificate_of};
 use saltern_consensus::pki::{Bearer, Credentials};

@@ -1,7 +1,7 @@
 //! `saltern-master init`: makes a cluster out of nothing, on this machine's disk only.
 
 use super::FoundingError;
-use crate::config::Config;
+use saltern_config::Config;
 use saltern_consensus::ca::root_key::RootKey;
 use saltern_consensus::pki::ring::{Keyring, check_of};
 use saltern_consensus::pki::{Authority, Credentials, certificate_from_pem};

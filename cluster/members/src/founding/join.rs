@@ -2,10 +2,10 @@
 
 use super::token::{self, TokenError};
 use super::{FoundingError, prepare, require_vacant};
-use crate::config::Config;
 use bytes::Bytes;
 use http_body_util::{BodyExt, Full, Limited};
 use hyper_util::rt::TokioIo;
+use saltern_config::Config;
 use saltern_consensus::pki::{Credentials, PkiError, certificate_from_pem, tls};
 use saltern_wire::api::{Answer, ApiError, ApiErrorBody, ApiErrorCode, JoinGrant, JoinRequest, Joiner, REQUEST_HEADER};
 use saltern_wire::crypto::{Fingerprint, Identity};

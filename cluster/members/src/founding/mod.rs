@@ -24,8 +24,8 @@ pub use init::{Founded, WEIGHT_ORDINARY, init};
 pub use join::{JoinError, Joined, accept, join, joiner};
 pub use rejoin::{RejoinError, Rejoined, rejoin};
 
-use crate::config::Config;
 use crate::settings;
+use saltern_config::Config;
 use saltern_consensus::pki::credentials::{self, CredentialsError, MASTER_FILE};
 use saltern_consensus::pki::ring::{RING_FILE, SHARES_FILE};
 use saltern_consensus::pki::{Credentials, PkiError};

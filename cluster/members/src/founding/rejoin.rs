@@ -14,9 +14,9 @@
 //! **It refuses** to ask while a master runs on the folder, when there is no other master, and when the folder is not quarantined.
 
 use super::{FOUNDING_FILE, FoundingError, accept, joiner};
-use crate::config::Config;
 use futures::StreamExt;
 use futures::stream::FuturesUnordered;
+use saltern_config::Config;
 use saltern_consensus::mesh::Mesh;
 use saltern_consensus::mesh::message::{Channel, Granted, RejoinRequest, Request, Response};
 use saltern_consensus::mesh::tls::TlsMesh;

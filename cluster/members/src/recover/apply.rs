@@ -13,8 +13,8 @@
 
 use super::plan::open;
 use super::{RecoverError, trial};
-use crate::config::Config;
 use crate::succession::Succession;
+use saltern_config::Config;
 use saltern_consensus::pki::credentials::CredentialsError;
 use saltern_consensus::pki::ring::RING_FILE;
 use saltern_consensus::pki::{Authority, Credentials};

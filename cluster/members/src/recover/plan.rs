@@ -3,7 +3,7 @@
 
 use super::revisions::Holdings;
 use super::{RecoverError, trial};
-use crate::config::Config;
+use saltern_config::Config;
 use saltern_consensus::pki::Credentials;
 use saltern_consensus::quarantine::Quarantine;
 use saltern_consensus::raft::StoredEntry;

@@ -19,10 +19,10 @@ mod templates;
 pub use program::run_worker_if_asked;
 pub(crate) use protocol::{Answer, Answers, Output, Question, Subject, Task};
 
-use crate::config::WorkerConfig;
 use crate::error::Unrendered;
 use crate::large::LargePlace;
 use process::Process;
+use saltern_config::pillar::WorkerConfig;
 use saltern_wire::io::Clock;
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError, Weak};
 use std::time::Duration;

@@ -2,11 +2,11 @@
 
 use super::program::{ARGUMENT, BEGINS, EXIT_FAULT};
 use super::protocol::{Answers, FromWorker, Output, Question, Task, ToWorker, from_worker, send};
-use crate::config::WorkerConfig;
 use crate::error::Unrendered;
 use crate::large::LargePlace;
 use rustix::fs::{MemfdFlags, memfd_create};
 use rustix::process::Signal;
+use saltern_config::pillar::WorkerConfig;
 use saltern_wire::io::Clock;
 use std::fs::{self, File};
 use std::io::{self, BufReader, ErrorKind, Read, Seek, SeekFrom};

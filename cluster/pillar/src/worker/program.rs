@@ -25,7 +25,7 @@ pub(super) const EXIT_FAULT: u8 = 70;
 
 struct Master(UnixStream);
 
-/// Runs this process as a worker if a master started it as one. Call it first in the `main` of [`crate::WorkerConfig::program`].
+/// Runs this process as a worker if a master started it as one. Call it first in the `main` of [`saltern_config::pillar::WorkerConfig::program`].
 pub fn run_worker_if_asked() -> Option<ExitCode> {
     let mut arguments = std::env::args_os().skip(1);
     arguments.next().filter(|first| first == ARGUMENT)?;

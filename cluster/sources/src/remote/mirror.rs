@@ -1,11 +1,11 @@
 //! This master's shallow copy of a remote. It is a cache: what is served is copied out of it, and nothing else is replicated.
 
 use super::refs::{Mapping, Refs};
-use crate::config::Remote;
 use crate::publish::{Sources, blocking, failure, invalid};
 use crate::spool::Room;
 use base64::prelude::{BASE64_STANDARD, Engine};
 use rustix::process::{Pid, Signal, kill_process_group};
+use saltern_config::sources::Remote;
 use saltern_consensus::pki::{Credentials, secrets};
 use saltern_repository::layer::{self, Import, Imported};
 use saltern_repository::{GitRepository, Repository, RepositoryError, View, read_commit};

@@ -1,6 +1,6 @@
 //! Which ref of a remote serves which environment.
 
-use crate::config::{RefType, Remote};
+use saltern_config::sources::{RefType, Remote};
 use saltern_wire::files::{Environment, ObjectId};
 use saltern_wire::target::Glob;
 use std::collections::{BTreeMap, BTreeSet};

@@ -1,7 +1,6 @@
 //! Joining for real: a founded master that serves its port with TLS, a machine that brings a token, a truth that decides.
 
 use super::{config, names};
-use crate::config::Config;
 use crate::founding::{self, JoinError, Joined, grant, init, join, pending, token};
 use axum::extract::State as Shared;
 use axum::http::StatusCode;
@@ -10,6 +9,7 @@ use axum::{Json, Router};
 use hyper::server::conn::http1;
 use hyper_util::rt::TokioIo;
 use hyper_util::service::TowerToHyperService;
+use saltern_config::Config;
 use saltern_consensus::ca::Unsigned;
 use saltern_consensus::ca::root_key::RootKey;
 use saltern_consensus::pki::signer::Signable;

@@ -1,7 +1,7 @@
 //! A cluster is founded once in a folder, joined by machines that hold a token, and neither leaves anything behind when it fails.
 
 use super::*;
-use crate::config::{Config, Layer};
+use saltern_config::{Config, Layer};
 use saltern_consensus::ca::root_key::RootKey;
 use saltern_pubsub::clock::{SystemClock, SystemEntropy};
 use saltern_pubsub::disk::SystemDisk;

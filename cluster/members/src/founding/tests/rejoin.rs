@@ -2,8 +2,8 @@
 
 use super::config;
 use super::grant::{Founder, join_as, serve as serve_api};
-use crate::config::Config;
 use crate::founding::{RejoinError, Rejoined, grant, rejoin};
+use saltern_config::Config;
 use saltern_consensus::mesh::message::{Granted, RejoinRequest, Request, Response};
 use saltern_consensus::mesh::server::{MeshService, Unfit, serve};
 use saltern_consensus::mesh::tls::TlsMesh;

@@ -20,6 +20,7 @@ const CODE: &[&str] = &[
     "ops/swarm/src",
     "cluster/src",
     "cluster/api/src",
+    "cluster/config/src",
     "cluster/consensus/src",
     "cluster/delivery/src",
     "cluster/fileserver/src",

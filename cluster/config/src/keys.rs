@@ -1,9 +1,10 @@
 //! One layer of configuration, and the three places that layers come from.
 
-use super::value::{Host, Interface, LogFormat, LogLevel, Name, Port, Reach};
-use super::{CONFIG_BYTES_MAX, ConfigError};
+use crate::pillar::{External, Vault};
+use crate::sources::{Backend, RemoteEntry, Roots};
+use crate::values::{Host, Interface, LogFormat, LogLevel, Name, Port, Reach};
+use crate::{CONFIG_BYTES_MAX, ConfigError};
 use saltern_pubsub::congestion::Congestion;
-use saltern_sources::config::{Backend, RemoteEntry, Roots};
 use saltern_wire::config::{advice_on_salt_key, unknown_keys};
 use saltern_wire::profile::ProfileChoice;
 use saltern_wire::settings::{ConfiguredSettings, Settings};
@@ -145,11 +146,11 @@ layer! {
     /// The cluster setting of that name.
     auto_accept: bool,
     /// Sources of pillar beside the tree.
-    ext_pillar: Vec<saltern_pillar::External>,
+    ext_pillar: Vec<External>,
     /// Whether they come before it.
     ext_pillar_first: bool,
     /// The server of the source `vault`.
-    vault: saltern_pillar::Vault,
+    vault: Vault,
     /// The keys for gpg and sops.
     gpg_keydir: PathBuf,
     /// Whether templates of the pillar may run commands and read files here.

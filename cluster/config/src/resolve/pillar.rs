@@ -1,7 +1,7 @@
 //! The keys that concern the pillar.
 
-use super::layer::Layer;
-use saltern_pillar::{BridgeConfig, PillarConfig, WorkerConfig};
+use crate::keys::Layer;
+use crate::pillar::{BridgeConfig, PillarConfig, WorkerConfig};
 use serde_json::json;
 
 /// Not below `/etc`: gpg writes locks and sockets beside its keys.
@@ -10,7 +10,7 @@ const GPG_KEYDIR: &str = "/var/lib/saltern/gpgkeys";
 /// With less memory than this a worker may not start.
 const MEMORY_MIB_MIN: u64 = 128;
 
-pub(super) fn of(layer: &Layer) -> PillarConfig {
+pub(crate) fn of(layer: &Layer) -> PillarConfig {
     let options = [
         ("pillar_source_merging_strategy", json!(layer.pillar_source_merging_strategy)),
         ("pillar_merge_lists", json!(layer.pillar_merge_lists)),
@@ -49,12 +49,18 @@ fn worker(layer: &Layer) -> WorkerConfig {
 }
 
 fn bridge(layer: &Layer) -> BridgeConfig {
-    let mut process = BridgeConfig::default().process;
-    process.python = layer.salt_python.clone();
-    process.timeout_seconds = layer.salt_bridge_timeout_seconds.map_or(process.timeout_seconds, u64::from);
-    process.memory_mib = layer.salt_bridge_memory_mib.map_or(process.memory_mib, u64::from);
     let mut options = layer.salt_options.clone().unwrap_or_default();
-    options.extend(layer.extension_modules.clone().map(|folder| ("extension_modules".into(), folder.into())));
-    let tops = layer.master_tops.clone().unwrap_or_default();
-    BridgeConfig { enabled: layer.salt_bridge.unwrap_or(false), tops, options, process }
+    if let Some(directory) = &layer.extension_modules {
+        options.insert("extension_modules".into(), directory.as_str().into());
+    }
+
+    let defaults = BridgeConfig::default();
+    BridgeConfig {
+        enabled: layer.salt_bridge.unwrap_or(false),
+        tops: layer.master_tops.clone().unwrap_or_default(),
+        options,
+        python: layer.salt_python.clone(),
+        timeout_seconds: layer.salt_bridge_timeout_seconds.map_or(defaults.timeout_seconds, u64::from),
+        memory_mib: layer.salt_bridge_memory_mib.map_or(defaults.memory_mib, u64::from),
+    }
 }

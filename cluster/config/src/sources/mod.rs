@@ -86,7 +86,8 @@ impl SourcesConfig {
         Ok(())
     }
 
-    pub(crate) fn roots(&self, tree: TreeKind) -> &Roots {
+    /// Returns the watched directories of `tree`, by environment.
+    pub fn roots(&self, tree: TreeKind) -> &Roots {
         match tree {
             TreeKind::Files => &self.file_roots,
             TreeKind::Pillar => &self.pillar_roots,
@@ -94,7 +95,7 @@ impl SourcesConfig {
     }
 
     /// Where the links in the watched directories of `tree` may lead.
-    pub(crate) fn links(&self, tree: TreeKind) -> Links {
+    pub fn links(&self, tree: TreeKind) -> Links {
         let (targets, option) = match tree {
             TreeKind::Files => (&self.file_link_targets, "file_link_targets"),
             TreeKind::Pillar => (&self.pillar_link_targets, "pillar_link_targets"),
@@ -102,7 +103,8 @@ impl SourcesConfig {
         Links { roots: self.roots(tree).values().flatten().cloned().collect(), targets: targets.clone(), option }
     }
 
-    pub(crate) fn remotes(&self, tree: TreeKind) -> &[Remote] {
+    /// Returns the git remotes of `tree`.
+    pub fn remotes(&self, tree: TreeKind) -> &[Remote] {
         match tree {
             TreeKind::Files => &self.gitfs_remotes,
             TreeKind::Pillar => &self.git_pillar,
@@ -110,7 +112,7 @@ impl SourcesConfig {
     }
 
     /// The place in the overlay of source number `index` of its kind. What people push goes before what masters follow.
-    pub(crate) fn rank(&self, tree: TreeKind, kind: SourceKind, index: usize) -> u32 {
+    pub fn rank(&self, tree: TreeKind, kind: SourceKind, index: usize) -> u32 {
         let remotes_first = tree == TreeKind::Files && self.fileserver_backend.first() == Some(&Backend::Gitfs);
         let group = match kind {
             SourceKind::Folder => 0,

@@ -4,7 +4,7 @@ use super::*;
 use std::fs;
 
 fn load(yaml: &str) -> Result<Config, ConfigError> {
-    let layer = layer::from_yaml(Path::new("/etc/saltern/master.yaml"), yaml)?;
+    let layer = keys::from_yaml(Path::new("/etc/saltern/master.yaml"), yaml)?;
     Config::finish(layer, "M1.Example.org")
 }
 
@@ -115,7 +115,7 @@ fn contradictions_are_refused() {
         assert!(text.starts_with("configuration: ") && text.contains(words), "{text}");
     }
     let named = |host: &str, yaml: &str| {
-        let layer = layer::from_yaml(Path::new("/etc/saltern/master.yaml"), yaml).expect("read");
+        let layer = keys::from_yaml(Path::new("/etc/saltern/master.yaml"), yaml).expect("read");
         Config::finish(layer, host).expect_err(host).to_string()
     };
     let text = named("a host", "# nothing\n");
@@ -186,7 +186,7 @@ fn a_remedy_repeats_the_flags_as_they_were_given() {
 
 #[test]
 fn keys_of_salt_are_named_all_at_once_each_with_what_to_do() {
-    let read = layer::from_yaml(Path::new("master.yaml"), "worker_threads: 8\nid: m1\npublisher_acl: {}\n");
+    let read = keys::from_yaml(Path::new("master.yaml"), "worker_threads: 8\nid: m1\npublisher_acl: {}\n");
     let text = read.expect_err("Salt's").to_string();
     let expect =
         ["master.yaml:1: `worker_threads` is a key of Salt", "master.yaml:3: `publisher_acl`", "saltern token create"];

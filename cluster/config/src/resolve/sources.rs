@@ -1,14 +1,14 @@
 //! The keys that name folders and remotes of files and pillar.
 
-use super::Layer;
-use saltern_sources::config::{RemoteEntry, RemoteOptions, SourcesConfig};
+use crate::keys::Layer;
+use crate::sources::{RemoteEntry, RemoteOptions, SourcesConfig};
 use saltern_wire::limits::REPOSITORY_BYTES_MAX;
 use std::time::Duration;
 
 /// Salt's default of `gitfs_update_interval`.
 const UPDATE_INTERVAL_SECONDS: u64 = 60;
 
-pub(super) fn of(layer: Layer) -> Result<SourcesConfig, String> {
+pub(crate) fn of(layer: Layer) -> Result<SourcesConfig, String> {
     let defaults = RemoteOptions {
         base: layer.gitfs_base,
         root: layer.gitfs_root,

@@ -6,20 +6,20 @@
 //!
 //! Keys bear Salt's names where they mean the same. An unknown key, a value that does not fit and two values that contradict
 //! each other are errors of one line that names the file and line, the variable or the flag; nothing is guessed or ignored.
-//! A few keys are settings of the whole cluster. [`crate::settings`] explains when their values take effect.
+//! A few keys are settings of the whole cluster. `saltern_members::settings` explains when their values take effect.
 
-pub mod layer;
-mod pillar;
-mod sources;
-mod value;
+pub mod keys;
+pub mod pillar;
+mod resolve;
+pub mod sources;
+mod values;
 
-pub use layer::{Flags, Layer};
+pub use keys::{Flags, Layer};
 pub use saltern_wire::profile::{Profile, Timing};
-pub use value::{Host, Interface, LogFormat, LogLevel, Name, Port};
+pub use values::{Host, Interface, LogFormat, LogLevel, Name, Port};
 
-use crate::audit_export::Destination;
+use crate::sources::SourcesConfig;
 use saltern_pubsub::congestion::Congestion;
-use saltern_sources::config::SourcesConfig;
 use saltern_wire::io::Address;
 use saltern_wire::master::Endpoints;
 use saltern_wire::settings::{ConfiguredSettings, Settings};
@@ -78,7 +78,7 @@ pub struct Config {
     pub log_compact_mib: u64,
     /// MiB of log entries that stay below a snapshot at most.
     pub log_keep_mib: u64,
-    /// What is to be kept free on the disk of the data folder, in MiB; a share of the disk if not set. See [`saltern_consensus::space`].
+    /// What is to be kept free on the disk of the data folder, in MiB; a share of the disk if not set. See `saltern_consensus::space`.
     pub disk_reserve_mib: Option<u64>,
     /// How many minions this master is to have room for: it does not start where the system does not give it what they need. If
     /// not set, it serves as many as it has file descriptors for.
@@ -91,7 +91,7 @@ pub struct Config {
     /// Scheduled backups, if this master makes any.
     pub backup: Option<BackupPlan>,
     /// Where this master copies the audit log to.
-    pub audit_copies: Vec<Destination>,
+    pub audit_copies: Vec<AuditDestination>,
     /// The folders and remotes that this master follows.
     pub sources: SourcesConfig,
     /// Replicated settings as `init` seeds them.
@@ -99,7 +99,16 @@ pub struct Config {
     /// The cluster settings that this configuration sets.
     pub configured_settings: ConfiguredSettings,
     /// How it renders pillar.
-    pub pillar: saltern_pillar::PillarConfig,
+    pub pillar: pillar::PillarConfig,
+}
+
+/// A place that the audit log is copied to.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub enum AuditDestination {
+    /// A file that is appended to. It is opened for each write, so it may be rotated by renaming.
+    File(PathBuf),
+    /// The datagram socket of a syslog daemon, usually `/dev/log`.
+    Syslog(PathBuf),
 }
 
 /// Backups that a master makes by itself.
@@ -182,7 +191,7 @@ impl Config {
         let mut layer = Layer::default();
         let mut unknown = Vec::new();
         for path in files(flags)? {
-            match layer::from_file(&path) {
+            match keys::from_file(&path) {
                 Err(ConfigError::Keys(lines)) => unknown.extend(lines),
                 read => layer = read?.over(layer),
             }
@@ -190,16 +199,16 @@ impl Config {
         if !unknown.is_empty() {
             return Err(ConfigError::Keys(unknown));
         }
-        layer = layer::from_environment(environment)?.over(layer);
-        layer = layer::from_flags(flags)?.over(layer);
+        layer = keys::from_environment(environment)?.over(layer);
+        layer = keys::from_flags(flags)?.over(layer);
         Self::finish(layer, hostname)
     }
 
     /// Fills in what no layer says, and refuses contradictions.
     pub fn finish(layer: Layer, hostname: &str) -> Result<Self, ConfigError> {
-        let sources = sources::of(layer.clone()).map_err(ConfigError::Contradiction)?;
+        let sources = resolve::sources::of(layer.clone()).map_err(ConfigError::Contradiction)?;
         let contradiction = |cause: String| Err(ConfigError::Contradiction(cause));
-        let pillar = pillar::of(&layer);
+        let pillar = resolve::pillar::of(&layer);
         let configured_settings = layer.cluster_settings();
         let id = match layer.id {
             Some(name) => name.0,
@@ -262,7 +271,7 @@ impl Config {
             ));
         }
         let backup = backup(layer.backup_folder, layer.backup_every_seconds, layer.backup_keep)?;
-        let audit_copies = [layer.audit_file.map(Destination::File), layer.audit_syslog.map(Destination::Syslog)];
+        let audit_copies = [layer.audit_file.map(AuditDestination::File), layer.audit_syslog.map(AuditDestination::Syslog)];
         let data_dir = layer.data_dir.unwrap_or_else(|| PathBuf::from("/var/lib/saltern/master"));
         let mut seeds = Settings::default();
         for (name, value) in &configured_settings {

@@ -38,7 +38,7 @@ pub struct PillarConfig {
 /// The processes in which this master parses and renders templates.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize)]
 pub struct WorkerConfig {
-    /// One that calls [`crate::run_worker_if_asked`]. Without it templates run in this process, as a simulation needs it.
+    /// One that calls `saltern_pillar::run_worker_if_asked`. Without it templates run in this process, as a simulation needs it.
     #[serde(skip)]
     pub program: Option<PathBuf>,
     /// `pillar_memory_mib`: the memory of each.
@@ -63,22 +63,34 @@ pub struct BridgeConfig {
     /// `salt_options` and `extension_modules`, which only Python sees. Each master may have its own paths and passwords.
     #[serde(skip)]
     pub options: Map,
-    /// Which Salt, within which limits.
+    /// The Python that has stock Salt. If `None`, the bridge looks for one.
     #[serde(skip)]
-    pub process: saltern_bridge::Settings,
+    pub python: Option<PathBuf>,
+    /// The time limit for one call of a module, in seconds.
+    #[serde(skip)]
+    pub timeout_seconds: u64,
+    /// The limit on the resident memory of one Python process, in MiB.
+    #[serde(skip)]
+    pub memory_mib: u64,
 }
 
 impl Default for BridgeConfig {
     fn default() -> Self {
-        // As long as any other program of a rendering.
-        let process = saltern_bridge::Settings { python: None, timeout_seconds: 15, memory_mib: 512 };
-        Self { enabled: false, tops: Map::new(), options: Map::new(), process }
+        Self {
+            enabled: false,
+            tops: Map::new(),
+            options: Map::new(),
+            python: None,
+            // The same limit as for any other program that a rendering runs.
+            timeout_seconds: 15,
+            memory_mib: 512,
+        }
     }
 }
 
 impl PillarConfig {
     /// Equal on masters that render alike.
-    pub(crate) fn digest(&self) -> String {
+    pub fn digest(&self) -> String {
         let mut settings = serde_json::to_value(self).unwrap_or_default();
         settings.sort_all_objects();
         blake3::hash(settings.to_string().as_bytes()).to_string()
@@ -90,12 +102,13 @@ impl PillarConfig {
 #[serde(try_from = "Map")]
 pub struct External {
     /// Its key.
-    pub(crate) name: String,
-    pub(crate) source: Source,
+    pub name: String,
+    /// Where the data comes from.
+    pub source: Source,
 }
 
 /// Returns the keys of the pillar from which `sources` make their paths; of a nested key, the innermost name.
-pub(crate) fn path_keys(sources: &[External]) -> Vec<String> {
+pub fn path_keys(sources: &[External]) -> Vec<String> {
     let mut keys = Vec::new();
     for External { source, .. } in sources {
         if let Source::Vault(VaultPath { path, .. }) = source {
@@ -107,39 +120,49 @@ pub(crate) fn path_keys(sources: &[External]) -> Vec<String> {
 }
 
 /// Returns the names that stand in brackets in `pattern`.
-pub(crate) fn names_in(pattern: &str, [open, close]: [char; 2]) -> impl Iterator<Item = &str> {
+pub fn names_in(pattern: &str, [open, close]: [char; 2]) -> impl Iterator<Item = &str> {
     pattern.split(open).skip(1).filter_map(move |rest| Some(rest.split_once(close)?.0))
 }
 
 /// Where external pillar comes from.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize)]
-pub(crate) enum Source {
+pub enum Source {
     /// A line for the shell.
     Command(String),
+    /// A URL that answers with JSON or YAML.
     Http(Http),
+    /// A secret in Vault or OpenBao.
     Vault(VaultPath),
     /// The arguments of a module that is not built in.
     Module(Value),
 }
 
+/// The arguments of the sources `http_json` and `http_yaml`.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(deny_unknown_fields)]
-pub(crate) struct Http {
+pub struct Http {
+    /// The URL to fetch.
     pub url: String,
     /// Whether `<grain>` in the URL stands for that grain.
     #[serde(default)]
     pub with_grains: bool,
+    /// Additional request headers.
     #[serde(default)]
     pub header_dict: std::collections::BTreeMap<String, String>,
+    /// The user for HTTP authentication.
     pub username: Option<String>,
+    /// The password for HTTP authentication.
     pub password: Option<String>,
 }
 
+/// The arguments of the source `vault`.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(deny_unknown_fields)]
-pub(crate) struct VaultPath {
+pub struct VaultPath {
+    /// The path of the secret. It may contain placeholders in braces.
     #[serde(alias = "conf")]
     pub path: String,
+    /// The pillar key under which the secret appears. If `None`, its keys are at the top level.
     pub nesting_key: Option<String>,
 }
 
@@ -147,12 +170,14 @@ pub(crate) struct VaultPath {
 #[derive(Debug, Clone, PartialEq, Eq, Deserialize)]
 #[serde(deny_unknown_fields)]
 pub struct Vault {
-    pub(crate) url: String,
+    /// The base URL of the server.
+    pub url: String,
     /// The name of the secret that holds the token.
-    pub(crate) token_secret: String,
-    pub(crate) namespace: Option<String>,
+    pub token_secret: String,
+    /// The Vault namespace, if the server uses namespaces.
+    pub namespace: Option<String>,
     /// A file with the CA of the server, if the system does not know it.
-    pub(crate) verify: Option<String>,
+    pub verify: Option<String>,
 }
 
 impl TryFrom<Map> for External {
