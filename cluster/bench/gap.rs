@@ -2,9 +2,10 @@
 
 use crate::load;
 use crate::question::{Bench, map};
+use parking_lot::Mutex;
 use saltern_consensus::truth::Lane;
 use serde_json::{Map, Value, json};
-use std::sync::{Arc, Mutex, PoisonError};
+use std::sync::Arc;
 use std::time::Duration;
 use tokio::task::JoinSet;
 
@@ -37,7 +38,7 @@ pub async fn longest(bench: &Bench, within: Duration) -> anyhow::Result<Map<Stri
                 match tokio::time::timeout(left, write).await {
                     Ok(Ok(_)) => {
                         let now = clock.monotonic();
-                        let mut seen = seen.lock().unwrap_or_else(PoisonError::into_inner);
+                        let mut seen = seen.lock();
                         seen.longest = seen.longest.max(now.saturating_sub(seen.last));
                         seen.last = seen.last.max(now);
                         seen.count += 1;
@@ -49,7 +50,7 @@ pub async fn longest(bench: &Bench, within: Duration) -> anyhow::Result<Map<Stri
         });
     }
     writers.join_all().await;
-    let seen = seen.lock().unwrap_or_else(PoisonError::into_inner);
+    let seen = seen.lock();
     let longest = seen.longest.max(end.saturating_sub(seen.last));
     Ok(map(json!({ "gap_ms": longest.as_secs_f64() * 1e3, "count": seen.count })))
 }

@@ -1,6 +1,7 @@
 //! A stock of outstanding returns: jobs opened in advance, and which minion is next to return for them.
 
 use anyhow::Context;
+use parking_lot::Mutex;
 use saltern_delivery::submit::Jobs;
 use saltern_wire::api::Submit;
 use saltern_wire::io::{Entropy, draw};
@@ -8,7 +9,7 @@ use saltern_wire::job::{Outcome, OutcomeKind, ReturnPart};
 use saltern_wire::target::{Target, TargetKind};
 use saltern_wire::{JobId, Map, Ordinal, RequestId, Value};
 use std::collections::VecDeque;
-use std::sync::{Arc, Mutex, PoisonError};
+use std::sync::Arc;
 
 /// How long a job of the benchmark may be accepted: longer than any of its runs.
 const TTL_MS: u64 = 3_600_000;
@@ -55,7 +56,7 @@ impl Stock {
     pub async fn lay_in(&self, returns: u64) -> anyhow::Result<()> {
         while self.left() < returns {
             let (jid, minions) = self.open().await?;
-            self.lock().push_back(Owed { jid, next: 1, last: minions });
+            self.owed.lock().push_back(Owed { jid, next: 1, last: minions });
         }
         Ok(())
     }
@@ -71,7 +72,7 @@ impl Stock {
     }
 
     fn take_one(&self) -> Option<(JobId, Ordinal)> {
-        let mut owed = self.lock();
+        let mut owed = self.owed.lock();
         let first = owed.front_mut()?;
         let taken = (first.jid, Ordinal(first.next));
         first.next += 1;
@@ -82,11 +83,7 @@ impl Stock {
     }
 
     fn left(&self) -> u64 {
-        self.lock().iter().map(|owed| u64::from(owed.last + 1 - owed.next)).sum()
-    }
-
-    fn lock(&self) -> std::sync::MutexGuard<'_, VecDeque<Owed>> {
-        self.owed.lock().unwrap_or_else(PoisonError::into_inner)
+        self.owed.lock().iter().map(|owed| u64::from(owed.last + 1 - owed.next)).sum()
     }
 }
 

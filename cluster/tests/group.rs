@@ -1,6 +1,7 @@
 //! Raft's messages that the library's defaults would leave unsent: leadership is handed over, and an isolated member disturbs
 //! no leader. And the lanes of a leader: control goes before bulk.
 
+use parking_lot::Mutex;
 use saltern_consensus::mesh::message::{Request, Response};
 use saltern_consensus::mesh::server::{MeshService, Unfit, serve};
 use saltern_consensus::mesh::tls::framed;
@@ -22,7 +23,7 @@ use saltern_wire::{LogicalTime, MasterId, Ordinal, Value};
 use std::collections::{BTreeMap, BTreeSet};
 use std::path::Path;
 use std::sync::atomic::{AtomicUsize, Ordering};
-use std::sync::{Arc, Mutex};
+use std::sync::Arc;
 use std::time::Duration;
 use tokio::sync::mpsc;
 use tokio_util::sync::CancellationToken;
@@ -63,7 +64,7 @@ fn closed(cause: &str) -> TransportError {
 impl MeshTransport for LocalMesh {
     async fn dial(&self, _master: MasterId, address: &Address) -> Result<Link, TransportError> {
         let (to, listener) = {
-            let listeners = self.net.listeners.lock().expect("no panic");
+            let listeners = self.net.listeners.lock();
             listeners.get(address).cloned().ok_or_else(|| closed("no listener"))?
         };
         if self.net.is_cut(self.id) || self.net.is_cut(to) {
@@ -84,18 +85,18 @@ impl MeshTransport for LocalMesh {
 
     async fn listen(&self, bind: &Address) -> Result<Box<dyn MeshListener>, TransportError> {
         let (sender, receiver) = mpsc::channel(16);
-        self.net.listeners.lock().expect("no panic").insert(bind.clone(), (self.id, sender));
+        self.net.listeners.lock().insert(bind.clone(), (self.id, sender));
         Ok(Box::new(LocalListener(receiver)))
     }
 }
 
 impl Net {
     fn is_cut(&self, id: MasterId) -> bool {
-        self.cut.lock().expect("no panic").contains(&id)
+        self.cut.lock().contains(&id)
     }
 
     fn disk(&self, id: MasterId) -> MemoryEngine {
-        self.disks.lock().expect("no panic").entry(id).or_default().clone()
+        self.disks.lock().entry(id).or_default().clone()
     }
 }
 
@@ -245,13 +246,13 @@ async fn a_member_that_was_cut_off_does_not_disturb_the_leader_when_it_is_back()
     let (net, tasks) = (Arc::new(Net::default()), TaskTracker::new());
     let groups = three(&net, &tasks).await;
     let before = groups[0].leader_state();
-    net.cut.lock().expect("no panic").insert(MasterId(3));
+    net.cut.lock().insert(MasterId(3));
     until(&groups[2], "the silence to be noticed", |_| net.refused.load(Ordering::Relaxed) > 20).await;
     for _ in 0..20 {
         write(&groups[0]).await;
     }
     let written = groups[0].leader_state().last_log;
-    net.cut.lock().expect("no panic").clear();
+    net.cut.lock().clear();
     let back = until(&groups[2], "the member to catch up", |state| state.applied >= written).await;
     assert_eq!(back.term, before.term, "it asked before it voted for itself, and was told no");
     assert_eq!(groups[0].leader_state().leader, Some(MasterId(1)), "the leader leads on");
@@ -296,7 +297,7 @@ async fn a_follower_of_an_idle_group_stays_current_and_one_that_is_cut_off_does_
     // Heartbeats alone carry it on, again and again.
     let (second, third) = (follow(&groups[1], 5).await, follow(&groups[2], 5).await);
     assert!(second.is_some() && third.is_some());
-    net.cut.lock().expect("no panic").insert(MasterId(3));
+    net.cut.lock().insert(MasterId(3));
     until(&groups[2], "the silence to be noticed", |_| net.refused.load(Ordering::Relaxed) > 5).await;
     let stopped = groups[2].current();
     write(&groups[0]).await;

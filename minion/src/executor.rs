@@ -9,6 +9,7 @@ use crate::outbox;
 use crate::reserve::Trouble;
 use futures::FutureExt;
 use futures::future::BoxFuture;
+use parking_lot::Mutex;
 use saltern_states::StateSettings;
 use saltern_wire::codec::Encoded;
 use saltern_wire::fetch::Revisions;
@@ -20,7 +21,7 @@ use serde::{Deserialize, Serialize};
 use std::collections::BTreeMap;
 use std::io;
 use std::path::PathBuf;
-use std::sync::{Arc, Mutex, PoisonError};
+use std::sync::Arc;
 use tokio::sync::mpsc::UnboundedSender;
 use tokio_util::sync::CancellationToken;
 use tokio_util::task::TaskTracker;
@@ -153,7 +154,7 @@ impl InProcess {
         let (jid, token) = (work.jid, CancellationToken::new());
         let (jobs, disk, outbox) = (Arc::clone(&self.jobs), Arc::clone(&self.disk), self.outbox.clone());
         let function = work.function.clone();
-        jobs.lock().unwrap_or_else(PoisonError::into_inner).insert(jid, (work, token.clone()));
+        jobs.lock().insert(jid, (work, token.clone()));
         self.tasks.spawn(async move {
             let outcome = tokio::select! {
                 biased;
@@ -163,7 +164,7 @@ impl InProcess {
             if let Err(error) = outbox::write(disk.as_ref(), &outbox, jid, &outcome) {
                 tracing::error!(%jid, %error, "the outcome of a job could not be written");
             }
-            jobs.lock().unwrap_or_else(PoisonError::into_inner).remove(&jid);
+            jobs.lock().remove(&jid);
             // An agent that is gone finds the outcome in the outbox.
             let _ = ended.send(jid);
         });
@@ -182,15 +183,15 @@ impl Executor for InProcess {
     }
 
     fn is_living(&self, jid: JobId) -> io::Result<bool> {
-        Ok(self.jobs.lock().unwrap_or_else(PoisonError::into_inner).contains_key(&jid))
+        Ok(self.jobs.lock().contains_key(&jid))
     }
 
     fn started(&self, jid: JobId) -> Option<Work> {
-        self.jobs.lock().unwrap_or_else(PoisonError::into_inner).get(&jid).map(|(work, _)| work.clone())
+        self.jobs.lock().get(&jid).map(|(work, _)| work.clone())
     }
 
     fn end(&self, jid: JobId) -> io::Result<bool> {
-        let jobs = self.jobs.lock().unwrap_or_else(PoisonError::into_inner);
+        let jobs = self.jobs.lock();
         let Some((_, token)) = jobs.get(&jid) else { return Ok(false) };
         token.cancel();
         Ok(true)

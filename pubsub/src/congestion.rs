@@ -6,12 +6,13 @@
 //! **Invariants.** The algorithm is selected on each established connection, never on a listener: a route's `congctl`
 //! overrides what a socket inherits or has selected before it connects. A refusal never fails a connection.
 
+use parking_lot::Mutex;
 use serde::Deserialize;
 use socket2::{Domain, SockRef, Socket, Type};
 use std::io::{self, ErrorKind};
 use std::os::fd::AsFd;
 use std::str::FromStr;
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::sync::Arc;
 
 /// The value of the setting that leaves the choice to the kernel.
 const SYSTEM: &str = "system";
@@ -49,7 +50,7 @@ impl Congestion {
         let Some(algorithm) = &self.algorithm else { return };
         let selected = SockRef::from(socket).set_tcp_congestion(algorithm.as_bytes());
 
-        let mut outcome = self.outcome();
+        let mut outcome = self.outcome.lock();
         outcome.refusal = selected.err().map(|error| describe_refusal(algorithm, &error));
         if !outcome.logged
             && let Some(refusal) = &outcome.refusal
@@ -69,11 +70,7 @@ impl Congestion {
 
     /// Returns why the kernel refused the most recent selection, and what to do about it. `None` if it succeeded.
     pub fn refusal(&self) -> Option<String> {
-        self.outcome().refusal.clone()
-    }
-
-    fn outcome(&self) -> MutexGuard<'_, Outcome> {
-        self.outcome.lock().unwrap_or_else(PoisonError::into_inner)
+        self.outcome.lock().refusal.clone()
     }
 }
 

@@ -4,9 +4,9 @@
 //! [`crate::subscriber::RefusedFrames`].
 
 use crate::channel::SessionError;
+use parking_lot::Mutex;
 use saltern_wire::handshake::HandshakeError;
 use std::collections::BTreeMap;
-use std::sync::{Mutex, PoisonError};
 
 impl SessionError {
     /// The word for what was refused; `None` if nothing was, and the link merely failed.
@@ -39,13 +39,13 @@ impl Refusals {
     /// Counts `error` if it is a refusal.
     pub fn note(&self, error: &SessionError) {
         if let Some(reason) = error.refusal() {
-            *self.0.lock().unwrap_or_else(PoisonError::into_inner).entry(reason).or_default() += 1;
+            *self.0.lock().entry(reason).or_default() += 1;
         }
     }
 
     /// All reasons that came up, with their counts.
     #[must_use]
     pub fn snapshot(&self) -> Vec<(&'static str, u64)> {
-        self.0.lock().unwrap_or_else(PoisonError::into_inner).iter().map(|(reason, count)| (*reason, *count)).collect()
+        self.0.lock().iter().map(|(reason, count)| (*reason, *count)).collect()
     }
 }

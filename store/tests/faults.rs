@@ -11,20 +11,20 @@ mod entry;
 mod world;
 
 use entry::{Entry, entries, entry};
+use parking_lot::{Mutex, MutexGuard};
 use saltern_store::command::Command;
 use saltern_store::kv::memory::MemoryEngine;
 use saltern_store::{FlushBy, Log, Snapshots, Soundness, StoreError};
 use saltern_wire::testing::fault;
 use std::path::Path;
 use std::sync::mpsc::channel;
-use std::sync::{Mutex, MutexGuard, PoisonError};
 use world::{Bench, World, digest};
 
 /// One test at a time: the table of armed faults is the process's.
 static ALONE: Mutex<()> = Mutex::new(());
 
 fn armed(spec: &str) -> MutexGuard<'static, ()> {
-    let alone = ALONE.lock().unwrap_or_else(PoisonError::into_inner);
+    let alone = ALONE.lock();
     fault::clear();
     fault::arm(fault::parse(spec).unwrap());
     alone

@@ -12,13 +12,14 @@
 
 use crate::mesh::Mesh;
 use crate::mesh::message::{Channel, Request};
+use parking_lot::Mutex;
 use saltern_wire::io::Disk;
 use saltern_wire::master::Directory;
 use saltern_wire::{LogicalTime, MasterId};
 use serde::{Deserialize, Serialize};
 use std::collections::BTreeMap;
 use std::path::Path;
-use std::sync::{Arc, Mutex, PoisonError};
+use std::sync::Arc;
 use std::time::Duration;
 use tokio::sync::broadcast;
 
@@ -125,14 +126,14 @@ impl Quarantines {
         let cause = cause_of(&cause);
         tracing::error!(%master, cause, "a master has quarantined itself: bring it back with `saltern-master rejoin` there");
         let told = Reported { cause: cause.clone(), at: now };
-        self.told.lock().unwrap_or_else(PoisonError::into_inner).insert(master, told);
+        self.told.lock().insert(master, told);
         // There may be no subscriber.
         let _ = self.news.send((master, cause));
     }
 
     /// `master` answered a question at `now`: it is back.
     pub fn handle_heard(&self, master: MasterId, now: Duration) {
-        let mut told = self.told.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut told = self.told.lock();
         if told.get(&master).is_some_and(|told| now.saturating_sub(told.at) > LAST_WORDS_STAND) {
             told.remove(&master);
         }
@@ -140,7 +141,7 @@ impl Quarantines {
 
     /// Why `master` takes no part, if it said so.
     pub fn cause(&self, master: MasterId) -> Option<String> {
-        self.told.lock().unwrap_or_else(PoisonError::into_inner).get(&master).map(|told| told.cause.clone())
+        self.told.lock().get(&master).map(|told| told.cause.clone())
     }
 
     /// Hears of every master that says so from now on.

@@ -5,12 +5,13 @@
 
 use crate::local::{Local, spool};
 use crate::peers::WORKING_AFTER;
+use parking_lot::Mutex;
 use saltern_consensus::mesh::files::FilesReply;
 use saltern_wire::MasterId;
 use saltern_wire::files::{ObjectId, TreeKind};
 use std::collections::BTreeMap;
 use std::io::{self, Read, Seek, SeekFrom, Write};
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::sync::Arc;
 use std::time::Duration;
 use tempfile::SpooledTempFile;
 use tokio::sync::{mpsc, oneshot};
@@ -52,7 +53,7 @@ impl Packs {
         want: Vec<ObjectId>,
         have: Vec<ObjectId>,
     ) {
-        let mut open = self.open();
+        let mut open = self.open.lock();
         open.retain(|_, pack| !pack.requests.is_closed());
         if open.get(&(reader, local.tree)).is_some_and(|pack| pack.transfer == transfer) {
             return;
@@ -73,7 +74,7 @@ impl Packs {
         offset: u64,
     ) -> Result<FilesReply, String> {
         let part = async {
-            let requests = self.open().get(&(reader, tree)).filter(|pack| pack.transfer == transfer)?.requests.clone();
+            let requests = self.open.lock().get(&(reader, tree)).filter(|pack| pack.transfer == transfer)?.requests.clone();
             let (reply, part) = oneshot::channel();
             requests.send((offset, reply)).await.ok()?;
             part.await.ok()
@@ -82,10 +83,6 @@ impl Packs {
             Ok(part) => part.unwrap_or_else(|| Err("it no longer has the pack".into())),
             Err(_) => Ok(FilesReply::Working),
         }
-    }
-
-    fn open(&self) -> MutexGuard<'_, BTreeMap<(MasterId, TreeKind), Pack>> {
-        self.open.lock().unwrap_or_else(PoisonError::into_inner)
     }
 }
 
@@ -114,7 +111,7 @@ async fn serve(
 
 /// The size of the whole pack, and one part of it.
 fn read_part(file: &Mutex<SpooledTempFile>, offset: u64) -> io::Result<(u64, Vec<u8>)> {
-    let file = &mut *file.lock().unwrap_or_else(PoisonError::into_inner);
+    let file = &mut *file.lock();
     let (size, mut data) = (file.seek(SeekFrom::End(0))?, Vec::new());
     file.seek(SeekFrom::Start(offset.min(size)))?;
     file.take(PART_BYTES).read_to_end(&mut data)?;

@@ -2,6 +2,7 @@
 
 use crate::founding::grant;
 use crate::membership::{change, secrets, wiped};
+use parking_lot::RwLock;
 use saltern_consensus::admission::rejections::{Queue, Reason};
 use saltern_consensus::ca::{sharing, signing};
 use saltern_consensus::mesh::message::{Granted, Proposed, Request, Response};
@@ -21,7 +22,7 @@ use saltern_wire::io::Link;
 use saltern_wire::master::MasterState;
 use saltern_wire::settings::ConfiguredSettings;
 use std::collections::BTreeSet;
-use std::sync::{Arc, OnceLock, PoisonError, RwLock};
+use std::sync::{Arc, OnceLock};
 use std::time::Duration;
 
 /// Answers for one master. The truth and presence arrive a little later than the mesh: they stand on it.
@@ -72,7 +73,7 @@ impl MasterService {
 
     /// Takes a new directory: a peer that is neither in it nor in the group is refused from now on.
     pub fn admit(&self, masters: BTreeSet<MasterId>) {
-        *self.admitted.write().unwrap_or_else(PoisonError::into_inner) = masters;
+        *self.admitted.write() = masters;
     }
 }
 
@@ -109,7 +110,7 @@ async fn refuse_forwarded(truth: &Truth, from: MasterId, command: &Command) -> R
 #[async_trait::async_trait]
 impl MeshService for MasterService {
     fn admits(&self, master: MasterId) -> bool {
-        self.admitted.read().unwrap_or_else(PoisonError::into_inner).contains(&master) || self.raft.is_member(master)
+        self.admitted.read().contains(&master) || self.raft.is_member(master)
     }
 
     fn hears_out(&self, master: MasterId) -> bool {

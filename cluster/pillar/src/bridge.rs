@@ -3,6 +3,7 @@
 //! **Invariants.** Modules come from Salt and from `extension_modules`, never from a pushed tree. Python has the master's rights,
 //! so what a pillar file brings along runs only with `pillar_host_access`.
 
+use parking_lot::Mutex;
 use saltern_bridge::{Bridge, Peer, Request};
 use saltern_config::pillar::BridgeConfig;
 use saltern_sls::data::{from_json, map_of, pairs};
@@ -12,7 +13,7 @@ use saltern_wire::function::Invocation;
 use saltern_wire::io::Clock;
 use std::collections::BTreeMap;
 use std::io;
-use std::sync::{Arc, Mutex, PoisonError};
+use std::sync::Arc;
 
 /// The warm processes of a master: at most one for each rendering that runs at the same time.
 pub(crate) struct Bridges {
@@ -46,7 +47,7 @@ impl Bridges {
         if !self.config.enabled {
             return Err(format!("it {} on masters", saltern_sls::USE_BRIDGE));
         }
-        let idle = || self.idle.lock().unwrap_or_else(PoisonError::into_inner);
+        let idle = || self.idle.lock();
         let mut bridge = idle().pop().unwrap_or_else(|| self.new_bridge());
         if !matches!(request, Request::Lacks { .. }) {
             // What a module has kept in `__context__` may be from a rendering of yesterday.

@@ -1,10 +1,10 @@
 //! gpg and sops, by their programs. A ciphertext is decrypted once, not once for every minion.
 
 use crate::programs::Programs;
+use parking_lot::Mutex;
 use saltern_sls::Decrypt;
 use std::collections::BTreeMap;
 use std::path::PathBuf;
-use std::sync::{Mutex, PoisonError};
 use tokio::process::Command;
 use zeroize::Zeroizing;
 
@@ -34,7 +34,7 @@ impl Decrypter {
     }
 
     fn decrypt(&self, command: &mut Command, ciphertext: &str) -> Result<Vec<u8>, String> {
-        let kept = || self.plain.lock().unwrap_or_else(PoisonError::into_inner);
+        let kept = || self.plain.lock();
         let digest = *blake3::hash(ciphertext.as_bytes()).as_bytes();
         if let Some(plain) = kept().get(&digest) {
             return Ok(plain.to_vec());

@@ -5,11 +5,12 @@
 
 use crate::cache::Rendered;
 use crate::error::Unrendered;
-use crate::master::{Master, lock};
+use crate::master::Master;
 use crate::programs::Programs;
 use crate::render::{Order, Rendering};
 use crate::snapshot::Revisions;
 use crate::turn::Turn;
+use parking_lot::Mutex;
 use saltern_config::pillar::PillarConfig;
 use saltern_consensus::pki::ring::Keyring;
 use saltern_fileserver::Files;
@@ -18,7 +19,7 @@ use saltern_wire::files::TreeKind;
 use saltern_wire::io::Io;
 use std::collections::BTreeMap;
 use std::sync::atomic::Ordering;
-use std::sync::{Arc, Mutex};
+use std::sync::Arc;
 use tokio::runtime::Handle;
 use tokio::sync::{OwnedSemaphorePermit, Semaphore, oneshot};
 
@@ -175,7 +176,7 @@ impl Pillars {
     }
 
     fn own_turn(&self, minion: &MinionId) -> Arc<Semaphore> {
-        let mut turns = lock(&self.own_turns);
+        let mut turns = self.own_turns.lock();
         turns.retain(|_, turn| Arc::strong_count(turn) > 1);
         Arc::clone(turns.entry(minion.clone()).or_insert_with(|| Arc::new(Semaphore::new(1))))
     }

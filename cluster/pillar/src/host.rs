@@ -4,13 +4,14 @@
 //! to read the master's keys.
 
 use crate::cache::{Reads, digest_of};
-use crate::master::{Master, lock};
+use crate::master::Master;
 use crate::programs::{Programs, shell};
 use crate::snapshot::Snapshot;
 use crate::turn::Turn;
 use crate::worker::{Answer, Answers, Question, Subject};
 use jiff::tz::TimeZone;
 use jiff::{Timestamp, Zoned};
+use parking_lot::Mutex;
 use saltern_bridge::{Request, needs_daemons};
 use saltern_config::pillar::path_keys;
 use saltern_sls::data::{self, from_json, map_of, pack, unpack};
@@ -29,7 +30,7 @@ use saltern_wire::{Map, MinionId, Value};
 use serde::Serialize;
 use std::collections::BTreeMap;
 use std::path::Path;
-use std::sync::{Arc, Mutex};
+use std::sync::Arc;
 use tokio::process::Command;
 use tokio::sync::OwnedSemaphorePermit;
 
@@ -69,7 +70,7 @@ pub(crate) struct Host {
 impl Host {
     /// Notes that the result may change without notice.
     pub(crate) fn note_volatile(&self) {
-        lock(&self.reads).volatile = true;
+        self.reads.lock().volatile = true;
     }
 
     /// Runs the program of an external source, while other renderings go on.
@@ -144,7 +145,7 @@ impl Host {
         let target = Target { kind, expression: argument(call, first, "tgt")?.into() };
         let function = argument(call, first + 1, "fun")?;
         let tables = self.master.tables();
-        let budget = &mut *lock(&self.target_budget);
+        let budget = &mut *self.target_budget.lock();
 
         // The matcher is dropped before the next call, so a loop in a template pays for steps but not for memory.
         let matcher = target.stored_matcher(budget).map_err(failed)?;
@@ -190,7 +191,7 @@ impl Answers for Host {
                 .map_or(Answer::Value(Value::Null), Answer::Bytes),
             Question::List { environment } => {
                 let paths = self.snapshot.list(&environment).map_err(failed)?;
-                lock(&self.reads).lists.insert(environment, digest_of(&paths));
+                self.reads.lock().lists.insert(environment, digest_of(&paths));
                 Answer::Value(paths.into())
             }
             Question::Has(function) => Answer::Value(self.has(&function).into()),

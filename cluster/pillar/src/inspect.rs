@@ -6,7 +6,6 @@
 use crate::error::Unrendered;
 use crate::external;
 use crate::handle::{CHECKS_MAX, Pillars, RENDERINGS_MAX, TURNS_MAX};
-use crate::master::lock;
 use crate::matching::PillarTarget;
 use crate::render::{Merging, Order, Rendering, has_reported};
 use crate::snapshot::Revisions;
@@ -255,7 +254,7 @@ fn for_admins(error: Unrendered) -> ApiError {
 /// Returns the pillar with its secrets masked. If it is large, it comes with the place that it needs until it is dropped.
 fn masked(rendering: &Rendering) -> Result<(Value, Option<OwnedSemaphorePermit>), Unrendered> {
     let rendered = rendering.cached(None)?;
-    let own_place = lock(&rendering.host.large_place).take();
+    let own_place = rendering.host.large_place.lock().take();
     let place = own_place.or_else(|| rendering.host.master.workers.large.admit(rendered.encoded.len()));
 
     let pillar: Pillar = decode(&rendered.encoded).map_err(|error| Unrendered::plainly(error.to_string()))?;

@@ -7,6 +7,7 @@ use crate::error::Unrendered;
 use crate::programs::Programs;
 use crate::snapshot::{Revisions, Snapshot};
 use crate::worker::Workers;
+use parking_lot::Mutex;
 use saltern_config::pillar::PillarConfig;
 use saltern_consensus::pki::ring::Keyring;
 use saltern_consensus::pki::secrets::DataKeys;
@@ -20,7 +21,7 @@ use saltern_wire::pillar::{Labels, SecretRecord};
 use saltern_wire::{LogicalTime, MinionId};
 use std::collections::{BTreeMap, VecDeque};
 use std::sync::atomic::AtomicU64;
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::sync::Arc;
 use zeroize::Zeroizing;
 
 /// Snapshots that are kept: the current one, one that is being pushed, and those of jobs from before.
@@ -65,7 +66,7 @@ impl Master {
 
     /// The files at these revisions.
     pub(crate) fn snapshot(&self, revisions: &Revisions) -> Result<Arc<Snapshot>, Unrendered> {
-        let mut kept = lock(&self.snapshots);
+        let mut kept = self.snapshots.lock();
         let place = kept.iter().position(|snapshot| snapshot.revisions == *revisions && !snapshot.is_damaged());
         let found = match place.and_then(|place| kept.remove(place)) {
             Some(found) => found,
@@ -101,7 +102,7 @@ impl Master {
         minion: &MinionId,
         labels: &Labels,
     ) -> Result<BTreeMap<String, String>, Unrendered> {
-        let mut opened = lock(&self.secrets);
+        let mut opened = self.secrets.lock();
         let changed = self.tables().secrets_changed()?;
         if changed != opened.changed {
             let sealed = self.tables().sealed_secrets()?;
@@ -114,7 +115,3 @@ impl Master {
     }
 }
 
-/// A rendering that panicked has left nothing half changed.
-pub(crate) fn lock<T>(mutex: &Mutex<T>) -> MutexGuard<'_, T> {
-    mutex.lock().unwrap_or_else(PoisonError::into_inner)
-}

@@ -5,10 +5,11 @@ use crate::error::Unrendered;
 use crate::external;
 use crate::host::{Host, Inputs};
 use crate::large::SMALL_WEIGHT_BYTES;
-use crate::master::{Master, lock};
+use crate::master::Master;
 use crate::snapshot::Revisions;
 use crate::turn::Turn;
 use crate::worker::{Output, Task};
+use parking_lot::Mutex;
 use saltern_sls::data::{Value, find, from_json, map_of, pack, to_json, unpack};
 use saltern_sls::pillar;
 use saltern_sls::secrets::Secrets;
@@ -19,7 +20,7 @@ use saltern_wire::value::check_depth;
 use saltern_wire::{Map, MinionId, Value as Json, encode};
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::atomic::Ordering;
-use std::sync::{Arc, Mutex};
+use std::sync::Arc;
 use std::time::Duration;
 
 /// For how long targets and checks go by a pillar whose sources may have changed without notice. Runs never do.
@@ -120,7 +121,7 @@ impl Rendering {
             Some(_) => entry.asked == asked || (entry.result.is_ok() && !entry.reads.volatile),
             None => entry.result.is_ok() && (!entry.reads.volatile || now < entry.made + RECENT),
         };
-        let held = lock(&master.cache).get(&inputs.minion);
+        let held = master.cache.lock().get(&inputs.minion);
         let found = held.iter().find(|entry| entry.inputs == digest && is_recent(entry) && entry.holds_at(snapshot));
         found.map(|entry| entry.result.clone()).transpose()
     }
@@ -141,11 +142,11 @@ impl Rendering {
                 result: result.clone(),
                 inputs: self.digest_of_inputs(),
                 revisions: snapshot.revisions.clone(),
-                reads: std::mem::take(&mut lock(reads)),
+                reads: std::mem::take(&mut reads.lock()),
                 asked,
                 made: master.io.clock.monotonic(),
             };
-            lock(&master.cache).put(&inputs.minion, entry);
+            master.cache.lock().put(&inputs.minion, entry);
         }
         result
     }
@@ -216,7 +217,7 @@ impl Rendering {
         for environment in snapshot.revisions.keys().map(|name| name.as_str()) {
             for path in files.get(environment).into_iter().flatten() {
                 let id = snapshot.id(environment, path).map_err(|error| Unrendered::Later(error.to_string()))?;
-                lock(reads).files.insert((environment.into(), path.clone()), id);
+                reads.lock().files.insert((environment.into(), path.clone()), id);
             }
         }
         Ok(())
@@ -275,7 +276,7 @@ impl Merging<'_> {
             host.turn.hold();
         }
         // It has its turn for good by now, so it never waits for one while others wait for this place.
-        *lock(&host.large_place) = tree.large_place.filter(|_| tree.weight > SMALL_WEIGHT_BYTES);
+        *host.large_place.lock() = tree.large_place.filter(|_| tree.weight > SMALL_WEIGHT_BYTES);
         self.origins.extend(tree.origins);
         self.files = tree.files;
         self.data = if so_far.is_true() { self.merged(&so_far, &unpack(&tree.data))? } else { tree.data };

@@ -1,5 +1,6 @@
 //! The pillar tree at one revision of each environment, in memory as far as it was read.
 
+use parking_lot::RwLock;
 use saltern_fileserver::Files;
 use saltern_repository::{RepositoryError, View};
 use saltern_sls::Tree;
@@ -8,7 +9,7 @@ use saltern_wire::limits::PILLAR_BYTES_MAX;
 use std::collections::BTreeMap;
 use std::io;
 use std::sync::atomic::{AtomicBool, AtomicUsize, Ordering};
-use std::sync::{Arc, PoisonError, RwLock};
+use std::sync::Arc;
 
 /// Bytes of files that a snapshot keeps. Further ones are read each time.
 const KEPT_BYTES_MAX: usize = 16 << 20;
@@ -65,7 +66,7 @@ impl Tree for Snapshot {
 
     fn read(&self, environment: &str, path: &str) -> io::Result<Option<Vec<u8>>> {
         let Some(id) = self.id(environment, path)? else { return Ok(None) };
-        if let Some(content) = self.contents.read().unwrap_or_else(PoisonError::into_inner).get(&id) {
+        if let Some(content) = self.contents.read().get(&id) {
             return Ok(Some(content.clone()));
         }
         let repository = self.files.repository(TreeKind::Pillar);
@@ -74,7 +75,7 @@ impl Tree for Snapshot {
         }
         let content = self.checked(repository.read(id))?.content;
         if self.bytes_read.fetch_add(content.len(), Ordering::Relaxed) < KEPT_BYTES_MAX {
-            self.contents.write().unwrap_or_else(PoisonError::into_inner).insert(id, content.clone());
+            self.contents.write().insert(id, content.clone());
         }
         Ok(Some(content))
     }

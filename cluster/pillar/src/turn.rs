@@ -1,6 +1,7 @@
 //! The right to use a worker, a processor and much memory, which a rendering gives up while it waits for a server.
 
-use std::sync::{Arc, Mutex, PoisonError};
+use parking_lot::Mutex;
+use std::sync::Arc;
 use tokio::runtime::Handle;
 use tokio::sync::OwnedSemaphorePermit;
 
@@ -17,13 +18,13 @@ impl Turn {
 
     /// Keeps it to the end, also while waiting.
     pub(crate) fn hold(&self) {
-        let permit = self.permit.lock().unwrap_or_else(PoisonError::into_inner).take();
-        self.held.lock().unwrap_or_else(PoisonError::into_inner).extend(permit);
+        let permit = self.permit.lock().take();
+        self.held.lock().extend(permit);
     }
 
     /// Leaves the turn to others during `wait`, and blocks until it has one again.
     pub(crate) fn yield_during<T>(&self, runtime: &Handle, wait: impl FnOnce() -> T) -> T {
-        let mut permit = self.permit.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut permit = self.permit.lock();
         let turns = permit.take().map(|given_up| Arc::clone(given_up.semaphore()));
         let result = wait();
         *permit = turns.and_then(|turns| runtime.block_on(turns.acquire_owned()).ok());

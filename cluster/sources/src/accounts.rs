@@ -1,9 +1,10 @@
 //! The space that each token uses in the repositories of this master.
 
+use parking_lot::Mutex;
 use saltern_wire::files::TreeKind;
 use std::collections::BTreeMap;
 use std::sync::atomic::AtomicU64;
-use std::sync::{Arc, Mutex, PoisonError};
+use std::sync::Arc;
 
 /// An upper bound of the bytes that each token uses of each repository.
 #[derive(Default)]
@@ -18,7 +19,7 @@ struct Account {
 impl Accounts {
     /// Returns the counter of the token `name`. It starts at zero once garbage has been collected more often than before.
     pub(crate) fn used_bytes(&self, tree: TreeKind, name: &str, collections: u64) -> Arc<AtomicU64> {
-        let mut accounts = self.0.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut accounts = self.0.lock();
         accounts.retain(|(of, _), account| *of != tree || account.collections >= collections);
         let account = accounts.entry((tree, name.to_owned()));
         Arc::clone(&account.or_insert_with(|| Account { collections, used_bytes: Arc::default() }).used_bytes)

@@ -1,8 +1,9 @@
 //! A fixed number of slots for expensive work, of which one caller may hold only half.
 
+use parking_lot::Mutex;
 use saltern_consensus::admission::semaphore::{FairSemaphore, Permit};
 use std::collections::BTreeMap;
-use std::sync::{Arc, Mutex, PoisonError, Weak};
+use std::sync::{Arc, Weak};
 
 /// The slots. Callers that wait are served round robin.
 pub(crate) struct Turns {
@@ -35,7 +36,7 @@ impl Turns {
     }
 
     fn share_of(&self, caller: &str) -> Arc<FairSemaphore<()>> {
-        let mut shares = self.shares.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut shares = self.shares.lock();
         shares.retain(|_, share| share.strong_count() > 0);
         if let Some(share) = shares.get(caller).and_then(Weak::upgrade) {
             return share;

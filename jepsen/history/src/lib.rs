@@ -19,10 +19,11 @@ pub mod overlap;
 
 pub use op::{JobAsked, JobSeen, Op, ReadMode, digest};
 
+use parking_lot::Mutex;
 use serde::de::DeserializeOwned;
 use serde::{Deserialize, Serialize};
 use std::io::Write;
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::sync::Arc;
 use std::time::Duration;
 
 /// The end time of an operation that got no answer.
@@ -85,14 +86,9 @@ pub fn nanos(time: Duration) -> u64 {
 }
 
 impl<D: Clone> History<D> {
-    fn lock(&self) -> MutexGuard<'_, Vec<Operation<D>>> {
-        // A panic elsewhere leaves whole lines: every change is one push.
-        self.operations.lock().unwrap_or_else(PoisonError::into_inner)
-    }
-
     /// Adds a line.
     pub fn push(&self, operation: Operation<D>) {
-        self.lock().push(operation);
+        self.operations.lock().push(operation);
     }
 
     /// Adds something that happened at one moment and needs no answer.
@@ -111,12 +107,12 @@ impl<D: Clone> History<D> {
 
     /// The lines behind the first `from`.
     pub fn since(&self, from: usize) -> Vec<Operation<D>> {
-        self.lock().get(from..).map(<[_]>::to_vec).unwrap_or_default()
+        self.operations.lock().get(from..).map(<[_]>::to_vec).unwrap_or_default()
     }
 
     /// All lines so far.
     pub fn operations(&self) -> Vec<Operation<D>> {
-        self.lock().clone()
+        self.operations.lock().clone()
     }
 }
 

@@ -3,6 +3,7 @@
 //! **Invariants.** Time is turmoil's, random bytes come from the seed, and nothing here looks at the machine that runs the
 //! simulation. A disk belongs to the machine, not to its software: it outlives every crash.
 
+use parking_lot::{Mutex, MutexGuard};
 use rand::{Rng, SeedableRng};
 use rand_chacha::ChaCha8Rng;
 use saltern_wire::io::{Clock, Disk, Entropy};
@@ -11,7 +12,7 @@ use std::collections::BTreeMap;
 use std::io::{Error, ErrorKind, Result};
 use std::path::{Path, PathBuf};
 use std::sync::atomic::{AtomicU64, Ordering};
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::sync::Arc;
 use std::time::Duration;
 
 /// What the right clocks show when a simulation begins: 2026-11-23 00:00:00 UTC.
@@ -40,7 +41,7 @@ impl WallClock {
     }
 
     fn lock(&self) -> MutexGuard<'_, Wall> {
-        self.0.lock().unwrap_or_else(PoisonError::into_inner)
+        self.0.lock()
     }
 
     /// It steps by so much.
@@ -134,7 +135,7 @@ impl SimEntropy {
 
 impl Entropy for SimEntropy {
     fn fill(&self, out: &mut [u8]) {
-        self.source.lock().unwrap_or_else(PoisonError::into_inner).fill_bytes(out);
+        self.source.lock().fill_bytes(out);
     }
 }
 
@@ -162,8 +163,8 @@ struct Unsynced {
 impl SimDisk {
     /// The machine has lost power: what was not synced in time is undone, the newest change first.
     pub fn power_off(&self, now: Duration) {
-        let unsynced = std::mem::take(&mut *self.unsynced());
-        let mut files = self.files();
+        let unsynced = std::mem::take(&mut *self.unsynced.lock());
+        let mut files = self.files.lock();
         for change in unsynced.into_iter().rev().filter(|change| now < change.at + WRITE_BACK) {
             match change.before {
                 Some(bytes) => drop(files.insert(change.path, bytes)),
@@ -174,22 +175,22 @@ impl SimDisk {
 
     /// From now on every change fails with this; with nothing, none does.
     pub fn refuse(&self, kind: Option<ErrorKind>) {
-        *self.refusal.lock().unwrap_or_else(PoisonError::into_inner) = kind;
+        *self.refusal.lock() = kind;
     }
 
     /// Whether changes fail now.
     pub fn is_refusing(&self) -> bool {
-        self.refusal.lock().unwrap_or_else(PoisonError::into_inner).is_some()
+        self.refusal.lock().is_some()
     }
 
     fn require_writable(&self, path: &Path) -> Result<()> {
-        let refusal = *self.refusal.lock().unwrap_or_else(PoisonError::into_inner);
+        let refusal = *self.refusal.lock();
         refusal.map_or(Ok(()), |kind| Err(Error::new(kind, format!("{}: the simulated disk: {kind}", path.display()))))
     }
 
     /// Flips a bit of a file, counted from its beginning and around. False if there is none to flip.
     pub fn rot(&self, path: &Path, bit: usize) -> bool {
-        let mut files = self.files();
+        let mut files = self.files.lock();
         let Some(bytes) = files.get_mut(path).filter(|bytes| !bytes.is_empty()) else { return false };
         let bit = bit % (bytes.len() * 8);
         bytes[bit / 8] ^= 1 << (bit % 8);
@@ -198,31 +199,22 @@ impl SimDisk {
 
     /// It is as it was when it was new.
     pub fn format(&self) {
-        self.unsynced().clear();
-        self.files().clear();
-    }
-
-    fn unsynced(&self) -> MutexGuard<'_, Vec<Unsynced>> {
-        self.unsynced.lock().unwrap_or_else(PoisonError::into_inner)
+        self.unsynced.lock().clear();
+        self.files.lock().clear();
     }
 
     /// Remembers what stood at `path`, if this is a change that is not synced.
     fn change(&self, path: &Path, bug: Planted) {
         if planted::is(bug) {
-            let (at, before) = (turmoil::sim_elapsed().unwrap_or_default(), self.files().get(path).cloned());
-            self.unsynced().push(Unsynced { at, path: path.into(), before });
+            let (at, before) = (turmoil::sim_elapsed().unwrap_or_default(), self.files.lock().get(path).cloned());
+            self.unsynced.lock().push(Unsynced { at, path: path.into(), before });
         }
-    }
-
-    fn files(&self) -> MutexGuard<'_, BTreeMap<PathBuf, Vec<u8>>> {
-        // A panic elsewhere leaves the map whole: every change of it is one call.
-        self.files.lock().unwrap_or_else(PoisonError::into_inner)
     }
 }
 
 impl Disk for SimDisk {
     fn read(&self, path: &Path, bytes_max: u64) -> Result<Option<Vec<u8>>> {
-        match self.files().get(path) {
+        match self.files.lock().get(path) {
             Some(bytes) if bytes.len() as u64 > bytes_max => {
                 let cause = format!("{} has {} bytes, the limit is {bytes_max}", path.display(), bytes.len());
                 Err(Error::new(ErrorKind::FileTooLarge, cause))
@@ -234,31 +226,31 @@ impl Disk for SimDisk {
     fn replace(&self, path: &Path, bytes: &[u8]) -> Result<()> {
         self.require_writable(path)?;
         self.change(path, Planted::RenameWithoutDirsync);
-        self.files().insert(path.into(), bytes.into());
+        self.files.lock().insert(path.into(), bytes.into());
         Ok(())
     }
 
     fn append(&self, path: &Path, bytes: &[u8]) -> Result<()> {
         if let Err(refused) = self.require_writable(path) {
-            self.files().entry(path.into()).or_default().extend_from_slice(&bytes[..bytes.len() / 2]);
+            self.files.lock().entry(path.into()).or_default().extend_from_slice(&bytes[..bytes.len() / 2]);
             return Err(refused);
         }
         self.change(path, Planted::JournalNotFsynced);
-        self.files().entry(path.into()).or_default().extend_from_slice(bytes);
+        self.files.lock().entry(path.into()).or_default().extend_from_slice(bytes);
         Ok(())
     }
 
     fn remove(&self, path: &Path) -> Result<()> {
         self.require_writable(path)?;
         // Its folder is synced, and with it every name there.
-        self.unsynced()
+        self.unsynced.lock()
             .retain(|change| change.path.parent() != path.parent() || planted::is(Planted::JournalNotFsynced));
-        self.files().remove(path);
+        self.files.lock().remove(path);
         Ok(())
     }
 
     fn list(&self, folder: &Path) -> Result<Vec<String>> {
-        let files = self.files();
+        let files = self.files.lock();
         let inside = files.keys().filter(|path| path.parent() == Some(folder));
         Ok(inside.filter_map(|path| path.file_name()?.to_str().map(str::to_owned)).collect())
     }

@@ -6,11 +6,12 @@
 use crate::check::Violation;
 use crate::history::to_bytes;
 use crate::world::{Options, REACHED, Run, RunError, run};
+use parking_lot::Mutex;
 use std::cell::{Cell, RefCell};
 use std::fmt;
 use std::panic::{AssertUnwindSafe, PanicHookInfo, catch_unwind, set_hook, take_hook};
 use std::sync::atomic::{AtomicUsize, Ordering};
-use std::sync::{Mutex, Once, PoisonError};
+use std::sync::Once;
 use std::time::Duration;
 
 /// Threads that runs are spread over: the machines have two cores.
@@ -131,12 +132,12 @@ pub fn run_all(all: &[Options], told: impl Fn(&Outcome) + Sync) -> Vec<Outcome> 
                 while let Some((at, options)) = take(&next, all) {
                     let outcome = outcome(options);
                     told(&outcome);
-                    done.lock().unwrap_or_else(PoisonError::into_inner).push((at, outcome));
+                    done.lock().push((at, outcome));
                 }
             });
         }
     });
-    let mut done = done.into_inner().unwrap_or_else(PoisonError::into_inner);
+    let mut done = done.into_inner();
     done.sort_by_key(|(at, _)| *at);
     done.into_iter().map(|(_, outcome)| outcome).collect()
 }

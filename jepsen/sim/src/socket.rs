@@ -8,10 +8,11 @@
 //! notice silence themselves. A caller that dials a dead host hears nothing until [`CONNECT_TIMEOUT`].
 
 use bytes::{Buf, BufMut, Bytes, BytesMut};
+use parking_lot::Mutex;
 use saltern_wire::io::{Address, Link, LinkReceiver, LinkSender, TransportError};
 use std::io::{Error, ErrorKind};
 use std::pin::Pin;
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError, Weak};
+use std::sync::{Arc, Weak};
 use std::task::Poll;
 use std::time::Duration;
 use tokio::io::{AsyncRead, AsyncWrite, ReadBuf};
@@ -51,7 +52,7 @@ struct Open {
 impl Connections {
     /// Closes all of them, the oldest first. Call it from the machine's software, and crash the machine after this step.
     pub fn close_all(&self) {
-        let mut open = lock(&self.0);
+        let mut open = self.0.lock();
         open.over = true;
         open.sockets.drain(..).filter_map(|socket| socket.upgrade()).for_each(|socket| socket.close());
     }
@@ -59,7 +60,7 @@ impl Connections {
     fn add(&self, stream: TcpStream) -> Arc<Socket> {
         let (read, write) = stream.into_split();
         let socket = Arc::new(Socket { read: Mutex::new(Some(read)), write: Mutex::new(Some(write)) });
-        let mut open = lock(&self.0);
+        let mut open = self.0.lock();
         if open.over {
             socket.close();
             return socket;
@@ -80,14 +81,9 @@ pub(super) struct Socket {
 
 impl Socket {
     fn close(&self) {
-        drop(lock(&self.write).take());
-        drop(lock(&self.read).take());
+        drop(self.write.lock().take());
+        drop(self.read.lock().take());
     }
-}
-
-pub(super) fn lock<T>(mutex: &Mutex<T>) -> MutexGuard<'_, T> {
-    // A panic elsewhere leaves what is inside whole: every change of it is one call.
-    mutex.lock().unwrap_or_else(PoisonError::into_inner)
 }
 
 fn taken_down() -> Error {
@@ -151,7 +147,7 @@ pub(super) struct MessageWriter {
 impl MessageWriter {
     /// Writes one segment: turmoil takes it whole.
     async fn write(&self, segment: &[u8]) -> std::io::Result<()> {
-        let written = std::future::poll_fn(|cx| match lock(&self.socket.write).as_mut() {
+        let written = std::future::poll_fn(|cx| match self.socket.write.lock().as_mut() {
             Some(half) => Pin::new(half).poll_write(cx, segment),
             None => Poll::Ready(Err(taken_down())),
         });
@@ -164,7 +160,7 @@ impl MessageWriter {
 
 impl Drop for MessageWriter {
     fn drop(&mut self) {
-        drop(lock(&self.socket.write).take());
+        drop(self.socket.write.lock().take());
     }
 }
 
@@ -196,7 +192,7 @@ pub(super) struct MessageReader {
 
 impl Drop for MessageReader {
     fn drop(&mut self) {
-        drop(lock(&self.socket.read).take());
+        drop(self.socket.read.lock().take());
     }
 }
 
@@ -205,7 +201,7 @@ impl MessageReader {
     async fn fill(&mut self) -> std::io::Result<usize> {
         let mut room = vec![0; READ_BYTES];
         let mut room = ReadBuf::new(&mut room);
-        std::future::poll_fn(|cx| match lock(&self.socket.read).as_mut() {
+        std::future::poll_fn(|cx| match self.socket.read.lock().as_mut() {
             Some(half) => Pin::new(half).poll_read(cx, &mut room),
             None => Poll::Ready(Err(taken_down())),
         })

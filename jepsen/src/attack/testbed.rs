@@ -1,12 +1,12 @@
 //! What every attack needs: its targets, source addresses, random numbers, and a record of its strikes.
 
+use parking_lot::Mutex;
 use rand::{RngExt, SeedableRng};
 use rand_chacha::ChaCha8Rng;
 use saltern_lab::fleet::Fleet;
 use saltern_wire::crypto::Fingerprint;
 use std::collections::BTreeMap;
 use std::net::{Ipv4Addr, SocketAddr};
-use std::sync::{Mutex, PoisonError};
 use std::time::Duration;
 use tokio::io::{AsyncReadExt, AsyncWriteExt};
 use tokio::net::{TcpSocket, TcpStream};
@@ -82,7 +82,7 @@ impl Testbed {
 
     /// Writes down what came of a strike.
     pub fn note(&self, name: &'static str, outcome: Outcome) {
-        let mut strikes = self.strikes.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut strikes = self.strikes.lock();
         let strikes = strikes.entry(name).or_default();
         match outcome {
             Outcome::Done => strikes.done += 1,
@@ -95,7 +95,7 @@ impl Testbed {
 
     /// Everything that was written down.
     pub fn strikes(&self) -> BTreeMap<&'static str, Strikes> {
-        self.strikes.lock().unwrap_or_else(PoisonError::into_inner).clone()
+        self.strikes.lock().clone()
     }
 
     /// Waits, or less if the run ends.

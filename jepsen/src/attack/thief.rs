@@ -4,6 +4,7 @@
 //! listens where the master did. Each minion that comes is told that it is accepted and is to run a command, and, every other time,
 //! that a majority says so: signed with the share, which is all there is to sign with.
 
+use parking_lot::Mutex;
 use saltern_consensus::pki::Credentials;
 use saltern_pubsub::clock::{SystemClock, SystemEntropy};
 use saltern_pubsub::disk::SystemDisk;
@@ -22,7 +23,7 @@ use saltern_wire::target::Target;
 use saltern_wire::{JobId, LogicalTime, Map, MinionId, Value};
 use std::collections::BTreeMap;
 use std::path::Path;
-use std::sync::{Arc, Mutex, PoisonError};
+use std::sync::Arc;
 use std::time::Duration;
 use tokio::task::JoinHandle;
 
@@ -64,7 +65,7 @@ impl Thief {
 
     /// How often each minion has opened a session with it.
     pub fn visits(&self) -> BTreeMap<MinionId, u64> {
-        self.loot.visits.lock().unwrap_or_else(PoisonError::into_inner).clone()
+        self.loot.visits.lock().clone()
     }
 }
 
@@ -83,7 +84,7 @@ impl Loot {
         let served = ServedSession::accept(link, &credentials, &SystemEntropy, HANDSHAKE_WITHIN).await;
         let Ok(ServedSession { minion, mut sender, mut receiver, .. }) = served else { return };
         let visit = {
-            let mut visits = self.visits.lock().unwrap_or_else(PoisonError::into_inner);
+            let mut visits = self.visits.lock();
             let count = visits.entry(minion).or_default();
             *count += 1;
             *count

@@ -4,6 +4,7 @@
 //! a folder standing where its file should.
 
 use crate::common::{Cluster, ORDINAL};
+use parking_lot::Mutex;
 use saltern_minion::folder::Folder;
 use saltern_minion::supervisor::Supervised;
 use saltern_minion::{Agent, AgentHandle, Executor};
@@ -14,7 +15,7 @@ use saltern_wire::session::KeyStatus;
 use serde_json::json;
 use std::io::{Error, ErrorKind, Result};
 use std::path::Path;
-use std::sync::{Arc, Mutex};
+use std::sync::Arc;
 use std::time::Duration;
 
 const PROGRAM: &str = env!("CARGO_BIN_EXE_saltern-minion");
@@ -25,15 +26,15 @@ struct Moody(Arc<Mutex<Option<(&'static str, ErrorKind)>>>);
 
 impl Moody {
     fn refuse(&self, word: &'static str, kind: ErrorKind) {
-        *self.0.lock().expect("sound") = Some((word, kind));
+        *self.0.lock() = Some((word, kind));
     }
 
     fn heal(&self) {
-        *self.0.lock().expect("sound") = None;
+        *self.0.lock() = None;
     }
 
     fn check(&self, path: &Path) -> Result<()> {
-        match *self.0.lock().expect("sound") {
+        match *self.0.lock() {
             Some((word, kind)) if path.display().to_string().contains(word) => {
                 Err(Error::new(kind, format!("{}: {kind}", path.display())))
             }

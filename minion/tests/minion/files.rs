@@ -1,5 +1,6 @@
 //! What a minion asks of masters for files, and what it makes of wrong or missing answers.
 
+use parking_lot::Mutex;
 use saltern_sls::Tree as _;
 use saltern_states::files::Remote;
 use saltern_states::masters::{Masters, Pending, Request, Response, Socket};
@@ -11,7 +12,7 @@ use saltern_wire::session::{Answer, Call};
 use std::io::{Read as _, Write};
 use std::os::unix::net::UnixListener;
 use std::path::Path;
-use std::sync::{Arc, Mutex};
+use std::sync::Arc;
 
 /// What becomes of the answer to a read.
 type Fault = fn(&Read, &mut Vec<Part>) -> Result<(), String>;
@@ -53,7 +54,7 @@ impl Master {
     }
 
     pub fn take_reads(&self) -> Vec<Read> {
-        std::mem::take(&mut self.reads.lock().expect("locked"))
+        std::mem::take(&mut self.reads.lock())
     }
 }
 
@@ -74,7 +75,7 @@ impl Masters for Master {
         };
         let mut parts = read.objects.iter().map(part).collect();
         let answered = (self.fault)(&read, &mut parts).map(|()| Answer::Files(FileAnswer::Parts(parts)));
-        self.reads.lock().expect("locked").push(read);
+        self.reads.lock().push(read);
         Box::new(|| Ok(Response::Master(answered)))
     }
 }

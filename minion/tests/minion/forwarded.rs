@@ -1,6 +1,7 @@
 //! A minion that cannot reach the masters' own addresses, only a gateway with forwarded ports or a load balancer.
 
 use crate::common::{Cluster, Master};
+use parking_lot::Mutex;
 use saltern_minion::config::publish_port::PublishPort;
 use saltern_minion::{Agent, AgentHandle, InProcess, Status};
 use saltern_pubsub::disk::SystemDisk;
@@ -8,7 +9,7 @@ use saltern_wire::MasterId;
 use saltern_wire::io::{Address, Capability, Fanout, Io, Link, LinkReceiver, Listener, Transport, TransportError};
 use saltern_wire::session::{MoveReason, ToMinion};
 use std::collections::{BTreeMap, BTreeSet};
-use std::sync::{Arc, Mutex, MutexGuard};
+use std::sync::Arc;
 use std::time::Duration;
 
 /// The minion's network. `gw:N4506` and `gw:N4505` lead to master N, `lb` is a round-robin balancer, and all else is dropped.
@@ -30,12 +31,8 @@ struct OutsideState {
 }
 
 impl Outside {
-    fn state(&self) -> MutexGuard<'_, OutsideState> {
-        self.state.lock().expect("no test panicked inside")
-    }
-
     fn destination(&self, address: &Address) -> Option<Address> {
-        let mut state = self.state();
+        let mut state = self.state.lock();
         let port = address.port() % 10_000;
         let master = match address.host() {
             _ if port == 4505 && state.drops_fanout => return None,
@@ -61,7 +58,7 @@ impl Outside {
 #[async_trait::async_trait]
 impl Transport for Outside {
     async fn dial(&self, address: &Address) -> Result<Link, TransportError> {
-        self.state().dialled.push(address.clone());
+        self.state.lock().dialled.push(address.clone());
         self.inner.dial(&self.forward(address).await?).await
     }
 
@@ -122,7 +119,7 @@ impl Scene {
     /// Kills a master and takes it out of the balancer's pool.
     fn kill(&self, id: MasterId) {
         self.master(id).kill();
-        self.outside.state().pool.retain(|master| u64::from(*master) != id.0);
+        self.outside.state.lock().pool.retain(|master| u64::from(*master) != id.0);
     }
 
     /// Checks that a job which `master` publishes only on its fan-out returns.
@@ -133,7 +130,7 @@ impl Scene {
     }
 
     fn dials_of_own_addresses(&self) -> usize {
-        self.outside.state().dialled.iter().filter(|address| address.host().starts_with('m')).count()
+        self.outside.state.lock().dialled.iter().filter(|address| address.host().starts_with('m')).count()
     }
 }
 
@@ -230,7 +227,7 @@ async fn addresses_that_failed_while_their_masters_were_down_are_tried_again() {
 #[tokio::test(start_paused = true)]
 async fn a_minion_without_a_fanout_keeps_its_session_and_subscribes_once_it_can() {
     let mut scene = Scene::new().await;
-    scene.outside.state().drops_fanout = true;
+    scene.outside.state.lock().drops_fanout = true;
     let minion = scene.start(&GATEWAY, true);
     let before = wait(&minion, 30, |status| status.standby.is_some()).await;
     assert!(scene.cluster.truth().fanout_error.as_ref().is_some_and(|error| error.contains("gw:")));
@@ -243,7 +240,7 @@ async fn a_minion_without_a_fanout_keeps_its_session_and_subscribes_once_it_can(
     scene.master(primary(&before)).tell(ToMinion::Move { to, reason: MoveReason::Asked, within_ms: 10_000 });
     let moved = wait(&minion, 10, |status| Some(primary(status)) == to).await;
 
-    scene.outside.state().drops_fanout = false;
+    scene.outside.state.lock().drops_fanout = false;
     scene.cluster.until("the subscription", |truth| truth.fanout_error.is_none().then_some(())).await;
     scene.assert_fanout_works(primary(&moved)).await;
     assert_eq!(minion.status().attempts, 1);
@@ -257,10 +254,10 @@ async fn a_minion_with_one_forwarded_master_stays_and_seldom_looks_for_the_other
     wait(&minion, 1, |_| true).await;
 
     tokio::time::sleep(Duration::from_secs(1_800)).await;
-    let dials = scene.outside.state().dialled.len();
+    let dials = scene.outside.state.lock().dialled.len();
     tokio::time::sleep(Duration::from_secs(1_800)).await;
 
-    let dials = scene.outside.state().dialled.len() - dials;
+    let dials = scene.outside.state.lock().dialled.len() - dials;
     assert!(dials <= 70, "{dials} dials in half an hour");
     assert_eq!((minion.status().attempts, minion.status().standby), (1, None));
     scene.assert_fanout_works(MasterId(1)).await;

@@ -11,6 +11,7 @@ use crate::probe::{self, Watcher};
 use crate::restore;
 use crate::scenario::ActionKind;
 use crate::undo::{self, Owed};
+use parking_lot::Mutex;
 use saltern_client::{ClientError, segment};
 use saltern_lab::fleet::jobs;
 use saltern_wire::Value;
@@ -24,7 +25,7 @@ use saltern_wire::api::{
 use saltern_wire::key::KeyState;
 use saltern_wire::target::TargetKind;
 use std::collections::BTreeSet;
-use std::sync::{Arc, Mutex, PoisonError};
+use std::sync::Arc;
 use std::time::Duration;
 use tokio::task::JoinSet;
 
@@ -58,12 +59,12 @@ pub struct Act {
 impl Act {
     /// Notes that it cannot go on.
     pub fn fail(&self, reason: Reason) {
-        self.failure.lock().unwrap_or_else(PoisonError::into_inner).get_or_insert(reason);
+        self.failure.lock().get_or_insert(reason);
     }
 
     /// Why it could not go on.
     pub fn failed(&self) -> Option<Reason> {
-        self.failure.lock().unwrap_or_else(PoisonError::into_inner).clone()
+        self.failure.lock().clone()
     }
 
     /// Performs all steps and waits until what they did is over.
@@ -400,12 +401,12 @@ pub struct Gone(Arc<Mutex<Vec<String>>>);
 impl Gone {
     /// They are away.
     pub fn take(&self, names: &[String]) {
-        self.0.lock().unwrap_or_else(PoisonError::into_inner).extend(names.iter().cloned());
+        self.0.lock().extend(names.iter().cloned());
     }
 
     /// They are back from one of the things that took them away.
     pub fn give_back(&self, names: &[String]) {
-        let mut gone = self.0.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut gone = self.0.lock();
         for name in names {
             if let Some(place) = gone.iter().position(|away| away == name) {
                 gone.swap_remove(place);
@@ -415,6 +416,6 @@ impl Gone {
 
     /// Who is away.
     pub fn now(&self) -> BTreeSet<String> {
-        self.0.lock().unwrap_or_else(PoisonError::into_inner).iter().cloned().collect()
+        self.0.lock().iter().cloned().collect()
     }
 }

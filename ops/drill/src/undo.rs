@@ -7,13 +7,14 @@
 //! **Invariant.** An undo is settled only after its effect was seen.
 
 use crate::clients::{ANSWER_WITHIN, Clients, within};
+use parking_lot::Mutex;
 use saltern_client::{Client, ClientError};
 use saltern_wire::api::drill::{Debts, DrillRequest, Undo};
 use saltern_wire::api::member::{MemberAnswer, MemberChange, MemberRequest};
 use saltern_wire::api::{ApiError, ApiErrorCode, KeyChanges, KeyDecision, KeySelection, KeyView};
 use saltern_wire::crypto::Fingerprint;
 use saltern_wire::key::KeyState;
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::sync::Arc;
 use std::time::Duration;
 
 /// How long a master believes in its coordinator without a word.
@@ -38,31 +39,27 @@ impl Owed {
 
     /// Something is about to be done that this undoes.
     pub fn add(&self, undo: Undo) {
-        let mut debts = self.lock();
+        let mut debts = self.debts.lock();
         debts.edition += 1;
         debts.undos.push(undo);
     }
 
     /// It is undone.
     pub fn settle(&self, undo: &Undo) {
-        let mut debts = self.lock();
+        let mut debts = self.debts.lock();
         debts.edition += 1;
         debts.undos.retain(|due| due != undo);
     }
 
     /// What is left, in order.
     pub fn left(&self) -> Vec<Undo> {
-        self.lock().undos.clone()
+        self.debts.lock().undos.clone()
     }
 
     /// The coordinator is still there, and this is what it owes.
     pub fn word(&self) -> DrillRequest {
-        let (drill, title, debts) = (self.drill.clone(), self.title.clone(), self.lock().clone());
+        let (drill, title, debts) = (self.drill.clone(), self.title.clone(), self.debts.lock().clone());
         DrillRequest::Renew { drill, title, lease_ms: LEASE_MS, debts }
-    }
-
-    fn lock(&self) -> MutexGuard<'_, Debts> {
-        self.debts.lock().unwrap_or_else(PoisonError::into_inner)
     }
 }
 

@@ -11,11 +11,12 @@
 use bytes::Bytes;
 use futures::FutureExt;
 use futures::future::BoxFuture;
+use parking_lot::Mutex;
 use saltern_wire::io::{
     Address, Capability, Fanout, Link, LinkReceiver, LinkSender, Listener, Transport, TransportError,
 };
 use std::sync::atomic::{AtomicU64, Ordering::Relaxed};
-use std::sync::{Arc, Mutex, PoisonError};
+use std::sync::Arc;
 use std::time::Duration;
 use tokio::sync::{OwnedSemaphorePermit, Semaphore, oneshot, watch};
 
@@ -99,7 +100,7 @@ impl Dials {
             }
             tokio::time::sleep(TURN_MAX).await;
             if let Some(turn) = held.upgrade() {
-                turn.lock().unwrap_or_else(PoisonError::into_inner).take();
+                turn.lock().take();
             }
         });
         given.await.unwrap_or_default()

@@ -12,6 +12,7 @@
 //!
 //! **It refuses** large files: everything stands in memory as well.
 
+use parking_lot::{Condvar, Mutex, MutexGuard};
 use rustix::fs::{FlockOperation, flock};
 use saltern_wire::io::Disk;
 use std::collections::BTreeMap;
@@ -19,7 +20,7 @@ use std::fs::{File, OpenOptions};
 use std::io::{Error, ErrorKind, Read, Result, Write};
 use std::os::unix::fs::OpenOptionsExt;
 use std::path::{Path, PathBuf};
-use std::sync::{Arc, Condvar, Mutex, MutexGuard, OnceLock, PoisonError};
+use std::sync::{Arc, OnceLock};
 
 /// The log is written anew when it is so many times as long as what it holds, and longer than [`LOG_BYTES_SPARED`].
 const LOG_TIMES_MAX: u64 = 4;
@@ -128,11 +129,7 @@ impl Pool {
 
     /// Syncs so far: what a group commit saves.
     pub fn syncs(&self) -> u64 {
-        self.lock().syncs
-    }
-
-    fn lock(&self) -> MutexGuard<'_, State> {
-        self.state.lock().unwrap_or_else(PoisonError::into_inner)
+        self.state.lock().syncs
     }
 
     /// Makes one change and returns when it is on disk. The other tasks of this thread go on elsewhere meanwhile.
@@ -145,7 +142,7 @@ impl Pool {
 
     fn commit(&self, kind: u8, path: &Path, bytes: &[u8]) -> Result<()> {
         let record = record(kind, path, bytes)?;
-        let mut state = self.lock();
+        let mut state = self.state.lock();
         state.apply(kind, path, bytes);
         state.waiting.extend_from_slice(&record);
         let outcome = state.next.clone();
@@ -153,11 +150,11 @@ impl Pool {
             if let Some(outcome) = outcome.get() {
                 return outcome.clone().map_err(|cause| Error::other(format!("{}: {cause}", self.path.display())));
             }
-            state = if state.syncing {
-                self.synced.wait(state).unwrap_or_else(PoisonError::into_inner)
+            if state.syncing {
+                self.synced.wait(&mut state);
             } else {
-                self.sync(state)
-            };
+                state = self.sync(state);
+            }
         }
     }
 
@@ -175,7 +172,7 @@ impl Pool {
         state.syncing = true;
         drop(state);
         let written = self.write(&batch, log);
-        let mut state = self.lock();
+        let mut state = self.state.lock();
         state.syncing = false;
         state.syncs += 1;
         state.suspect = written.is_err();
@@ -328,7 +325,7 @@ fn has_record(bytes: &[u8]) -> bool {
 
 impl Disk for Pool {
     fn read(&self, path: &Path, bytes_max: u64) -> Result<Option<Vec<u8>>> {
-        match self.lock().files.get(path) {
+        match self.state.lock().files.get(path) {
             Some(contents) if contents.bytes().len() as u64 > bytes_max => {
                 let text = format!("{}: longer than the {bytes_max} bytes that fit here", path.display());
                 Err(Error::new(ErrorKind::FileTooLarge, text))
@@ -339,7 +336,7 @@ impl Disk for Pool {
 
     fn replace(&self, path: &Path, bytes: &[u8]) -> Result<()> {
         // One writer a file: what is there was reported as durable to the same minion.
-        if self.lock().files.get(path).is_some_and(|contents| contents.bytes() == bytes) {
+        if self.state.lock().files.get(path).is_some_and(|contents| contents.bytes() == bytes) {
             return Ok(());
         }
         self.change(PUT, path, bytes)
@@ -350,14 +347,14 @@ impl Disk for Pool {
     }
 
     fn remove(&self, path: &Path) -> Result<()> {
-        if !self.lock().files.contains_key(path) {
+        if !self.state.lock().files.contains_key(path) {
             return Ok(());
         }
         self.change(REMOVE, path, &[])
     }
 
     fn list(&self, folder: &Path) -> Result<Vec<String>> {
-        let state = self.lock();
+        let state = self.state.lock();
         let below = state.files.range(folder.to_path_buf()..).map(|(path, _)| path);
         let below = below.take_while(|path| path.starts_with(folder));
         let inside = below.filter(|path| path.parent() == Some(folder));

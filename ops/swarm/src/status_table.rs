@@ -1,10 +1,11 @@
 //! Which of a worker's minions work: kept up to date by what their agents say, read for figures.
 
+use parking_lot::Mutex;
 use saltern_minion::agent::Status;
 use saltern_wire::io::Clock;
 use saltern_wire::session::KeyStatus;
 use saltern_wire::testing::swarm::{Event, Figures, Line};
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::sync::Arc;
 use tokio::sync::mpsc::UnboundedSender;
 use tokio::sync::watch;
 
@@ -54,20 +55,16 @@ impl StatusTable {
         Self { rows: Mutex::new(Rows { rows, ready_since_us, ..Rows::default() }), clock, events }
     }
 
-    fn lock(&self) -> MutexGuard<'_, Rows> {
-        self.rows.lock().unwrap_or_else(PoisonError::into_inner)
-    }
-
     /// It was told to be away, or not to be any more.
     pub fn tell_away(&self, number: usize, away: bool) {
-        if let Some(row) = self.lock().rows.get_mut(number) {
+        if let Some(row) = self.rows.lock().rows.get_mut(number) {
             row.away = away;
         }
     }
 
     /// It was told to stand still, or to go on.
     pub fn tell_frozen(&self, number: usize, frozen: bool) {
-        if let Some(row) = self.lock().rows.get_mut(number) {
+        if let Some(row) = self.rows.lock().rows.get_mut(number) {
             row.frozen = frozen;
         }
     }
@@ -75,7 +72,7 @@ impl StatusTable {
     /// Notes what an agent says of itself; `None` when it has ended.
     fn note(&self, number: usize, status: Option<&Status>) {
         let at_us = self.clock.wall_unix_micros();
-        let mut held = self.lock();
+        let mut held = self.rows.lock();
         let rows = &mut *held;
         let Some(row) = rows.rows.get_mut(number) else { return };
         let before = row.ready.then(|| row.attached.clone()).flatten();
@@ -107,7 +104,7 @@ impl StatusTable {
 
     /// The part of the figures that is known here.
     pub fn figures(&self) -> Figures {
-        let rows = self.lock();
+        let rows = self.rows.lock();
         let mut figures = Figures {
             at_us: self.clock.wall_unix_micros(),
             minions: rows.rows.len(),

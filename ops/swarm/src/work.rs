@@ -10,6 +10,7 @@ use crate::orders::MARK_LETTERS_MAX;
 use crate::states::Rooted;
 use futures::FutureExt;
 use futures::future::BoxFuture;
+use parking_lot::Mutex;
 use saltern_minion::executor::{Executor, InProcess, Work};
 use saltern_minion::modules::{self, Context, FunctionError, Invocation};
 use saltern_minion::outbox;
@@ -21,7 +22,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::io;
 use std::path::PathBuf;
 use std::sync::atomic::{AtomicU64, Ordering::Relaxed};
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::sync::Arc;
 use tokio::sync::mpsc::{UnboundedSender, unbounded_channel};
 use tokio_util::task::TaskTracker;
 
@@ -57,25 +58,21 @@ struct Starts {
 }
 
 impl Tally {
-    fn starts(&self) -> MutexGuard<'_, Starts> {
-        self.starts.lock().unwrap_or_else(PoisonError::into_inner)
-    }
-
     /// Who ran the call that is marked `name`.
     pub fn mark(&self, name: &str) -> Mark {
-        self.starts().marks.get(name).copied().unwrap_or_default()
+        self.starts.lock().marks.get(name).copied().unwrap_or_default()
     }
 
     /// Who ran the journalled job `jid`.
     pub fn job(&self, jid: JobId) -> Mark {
-        self.starts().jobs.get(&jid).map(|(mark, _)| *mark).unwrap_or_default()
+        self.starts.lock().jobs.get(&jid).map(|(mark, _)| *mark).unwrap_or_default()
     }
 
     fn note_call(&self, call: &Invocation, clock: &dyn Clock) {
         self.executed.fetch_add(1, Relaxed);
         let marked = call.arguments.first().and_then(|text| text.as_str()?.strip_prefix(MARK_PREFIX));
         let Some(name) = marked.filter(|name| name.len() <= MARK_LETTERS_MAX) else { return };
-        let mut starts = self.starts();
+        let mut starts = self.starts.lock();
         if starts.marks.len() >= MARKS_MAX && !starts.marks.contains_key(name) {
             starts.marks.pop_first();
         }
@@ -89,7 +86,7 @@ impl Tally {
     fn note_start(&self, jid: JobId, minion: usize, clock: &dyn Clock) {
         self.executed.fetch_add(1, Relaxed);
         self.jobs.fetch_add(1, Relaxed);
-        let mut starts = self.starts();
+        let mut starts = self.starts.lock();
         if starts.jobs.len() >= MARKS_MAX && !starts.jobs.contains_key(&jid) {
             starts.jobs.pop_first();
         }
@@ -109,7 +106,7 @@ impl Tally {
 impl Tally {
     /// A journalled job has its outcome, which the agent has not been told yet.
     fn note_end(&self, jid: JobId) {
-        if let Some((_, running)) = self.starts().jobs.get_mut(&jid) {
+        if let Some((_, running)) = self.starts.lock().jobs.get_mut(&jid) {
             *running = running.saturating_sub(1);
         }
     }

@@ -17,10 +17,11 @@ mod transport;
 
 pub use transport::MemoryTransport;
 
+use parking_lot::Mutex;
 use pipe::Pipe;
 use saltern_wire::io::{Address, Capability, Link};
 use std::collections::{BTreeMap, BTreeSet};
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError, Weak};
+use std::sync::{Arc, Weak};
 use tokio::sync::{Notify, mpsc};
 
 /// Links that wait to be accepted by one listener; the backlog of a TCP socket.
@@ -86,18 +87,13 @@ struct Shared {
 }
 
 impl Shared {
-    fn state(&self) -> MutexGuard<'_, State> {
-        // A panic elsewhere leaves maps that are whole: every change of them is one call.
-        self.state.lock().unwrap_or_else(PoisonError::into_inner)
-    }
-
     fn flows(&self, from: &str, to: &str) -> bool {
-        self.state().flows(from, to)
+        self.state.lock().flows(from, to)
     }
 
     /// Wakes every task that waits for a route.
     fn ring(&self) {
-        let pipes: Vec<_> = self.state().pipes.iter().filter_map(Weak::upgrade).collect();
+        let pipes: Vec<_> = self.state.lock().pipes.iter().filter_map(Weak::upgrade).collect();
         for pipe in pipes {
             pipe.ring();
         }
@@ -136,14 +132,14 @@ impl MemoryNetwork {
 
     /// Blocks what `from` sends to `to`; the other way stays open.
     pub fn partition_one_way(&self, from: &str, to: &str) {
-        self.shared.state().blocked.insert((from.to_owned(), to.to_owned()));
+        self.shared.state.lock().blocked.insert((from.to_owned(), to.to_owned()));
         self.shared.ring();
     }
 
     /// Opens the routes between two hosts, both ways.
     pub fn heal(&self, a: &str, b: &str) {
         {
-            let mut state = self.shared.state();
+            let mut state = self.shared.state.lock();
             state.blocked.remove(&(a.to_owned(), b.to_owned()));
             state.blocked.remove(&(b.to_owned(), a.to_owned()));
         }
@@ -152,25 +148,25 @@ impl MemoryNetwork {
 
     /// Opens every route. Frozen hosts stay frozen.
     pub fn heal_all(&self) {
-        self.shared.state().blocked.clear();
+        self.shared.state.lock().blocked.clear();
         self.shared.ring();
     }
 
     /// Blocks every route from and to a host, as if its machine stood still: connections stay open and nothing moves.
     pub fn freeze(&self, host: &str) {
-        self.shared.state().frozen.insert(host.to_owned());
+        self.shared.state.lock().frozen.insert(host.to_owned());
         self.shared.ring();
     }
 
     /// Lets a frozen host go on.
     pub fn thaw(&self, host: &str) {
-        self.shared.state().frozen.remove(host);
+        self.shared.state.lock().frozen.remove(host);
         self.shared.ring();
     }
 
     /// Cuts every link and subscription between two hosts. New ones may be opened at once.
     pub fn drop_links(&self, a: &str, b: &str) {
-        let pipes: Vec<_> = self.shared.state().pipes.iter().filter_map(Weak::upgrade).collect();
+        let pipes: Vec<_> = self.shared.state.lock().pipes.iter().filter_map(Weak::upgrade).collect();
         for pipe in pipes.iter().filter(|pipe| pipe.joins(a, b)) {
             pipe.cut("the connection was reset");
         }

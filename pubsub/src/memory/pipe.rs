@@ -2,8 +2,9 @@
 
 use super::Shared;
 use bytes::Bytes;
+use parking_lot::Mutex;
 use std::collections::VecDeque;
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::sync::Arc;
 use tokio::sync::Notify;
 
 /// Counted for each message beside its bytes, so that empty messages are bounded as well.
@@ -47,12 +48,8 @@ impl Pipe {
         let (from, to) = (from.to_owned(), to.to_owned());
         let pipe = Self { network, from, to, bytes_max, queue: Mutex::new(queue), changed: Notify::new() };
         let pipe = Arc::new(pipe);
-        pipe.network.state().register(&pipe);
+        pipe.network.state.lock().register(&pipe);
         pipe
-    }
-
-    fn queue(&self) -> MutexGuard<'_, Queue> {
-        self.queue.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
     /// Whether it connects these two hosts.
@@ -68,7 +65,7 @@ impl Pipe {
     /// Queues a message if there is room. An empty queue takes any message.
     pub(super) fn offer(&self, message: Bytes) -> Offered {
         let hears = self.network.flows(&self.to, &self.from);
-        let mut queue = self.queue();
+        let mut queue = self.queue.lock();
         let abandoned = queue.abandoned.as_ref().filter(|_| hears);
         if let Some(cause) = queue.cut.as_ref().or(queue.ended.as_ref()).or(abandoned) {
             return Offered::Gone(cause.clone());
@@ -114,7 +111,7 @@ impl Pipe {
 
     fn take(&self) -> Option<Result<Bytes, String>> {
         let flows = self.network.flows(&self.from, &self.to);
-        let mut queue = self.queue();
+        let mut queue = self.queue.lock();
         if let Some(cause) = &queue.cut {
             return Some(Err(cause.clone()));
         }
@@ -132,14 +129,14 @@ impl Pipe {
 
     /// Ends it after what is queued.
     pub(super) fn end(&self, cause: &str) {
-        self.queue().ended.get_or_insert_with(|| cause.to_owned());
+        self.queue.lock().ended.get_or_insert_with(|| cause.to_owned());
         self.ring();
     }
 
     /// Ends it now; what is queued is lost.
     pub(super) fn cut(&self, cause: &str) {
         {
-            let mut queue = self.queue();
+            let mut queue = self.queue.lock();
             queue.cut.get_or_insert_with(|| cause.to_owned());
             queue.messages.clear();
             queue.bytes = 0;
@@ -149,14 +146,14 @@ impl Pipe {
 
     /// The receiver is gone.
     pub(super) fn abandon(&self, cause: &str) {
-        self.queue().abandoned.get_or_insert_with(|| cause.to_owned());
+        self.queue.lock().abandoned.get_or_insert_with(|| cause.to_owned());
         self.ring();
     }
 
     /// Whether its sender knows that it carries nothing any more.
     pub(super) fn is_gone(&self) -> bool {
         let hears = self.network.flows(&self.to, &self.from);
-        let queue = self.queue();
+        let queue = self.queue.lock();
         queue.cut.is_some() || queue.ended.is_some() || (queue.abandoned.is_some() && hears)
     }
 }

@@ -46,7 +46,7 @@ impl MemoryTransport {
         if !any && bind.host() != self.name {
             return Err(refuse(ErrorKind::AddrNotAvailable));
         }
-        let mut state = self.network.state();
+        let mut state = self.network.state.lock();
         let port = if bind.port() == 0 { state.free_port(&self.name) } else { bind.port() };
         let endpoint = (self.name.clone(), port);
         if state.listeners.contains_key(&endpoint) || state.fans.contains_key(&endpoint) {
@@ -146,7 +146,7 @@ impl Listener for MemoryListener {
 
 impl Drop for MemoryListener {
     fn drop(&mut self) {
-        self.network.state().listeners.remove(&self.endpoint);
+        self.network.state.lock().listeners.remove(&self.endpoint);
         self.network.changed.notify_waiters();
     }
 }
@@ -161,7 +161,7 @@ impl MemoryFanout {
     fn change(&self, change: impl FnOnce(&mut Fan) -> Vec<Arc<Pipe>>, cause: &str) {
         let gone: Vec<_> = self.pipes().into_iter().filter(|pipe| pipe.is_gone()).collect();
         let cut = {
-            let mut state = self.network.state();
+            let mut state = self.network.state.lock();
             let Some(fan) = state.fans.get_mut(&self.endpoint) else { return };
             fan.subscribers.retain(|(_, pipe)| !gone.iter().any(|gone| Arc::ptr_eq(gone, pipe)));
             change(fan)
@@ -172,7 +172,7 @@ impl MemoryFanout {
     }
 
     fn pipes(&self) -> Vec<Arc<Pipe>> {
-        let state = self.network.state();
+        let state = self.network.state.lock();
         let fan = state.fans.get(&self.endpoint);
         fan.map(|fan| fan.subscribers.iter().map(|(_, pipe)| pipe.clone()).collect()).unwrap_or_default()
     }
@@ -223,7 +223,7 @@ impl Fanout for MemoryFanout {
 impl Drop for MemoryFanout {
     fn drop(&mut self) {
         let pipes = self.pipes();
-        self.network.state().fans.remove(&self.endpoint);
+        self.network.state.lock().fans.remove(&self.endpoint);
         for pipe in pipes {
             pipe.end("the fan-out closed");
         }
@@ -257,7 +257,7 @@ impl Transport for MemoryTransport {
         let endpoint = self.resolve(address);
         self.reach(&endpoint).await?;
         let closed = |cause: &str| TransportError::Closed { peer: address.to_string(), cause: cause.into() };
-        let backlog = self.network.state().listeners.get(&endpoint).cloned();
+        let backlog = self.network.state.lock().listeners.get(&endpoint).cloned();
         let backlog = backlog.ok_or_else(|| closed("connection refused"))?;
         let (ours, theirs) = self.connect(&endpoint);
         backlog.try_send(theirs).map_err(|_| closed("connection refused"))?;
@@ -267,7 +267,7 @@ impl Transport for MemoryTransport {
     async fn listen(&self, bind: &Address) -> Result<Box<dyn Listener>, TransportError> {
         let endpoint = self.endpoint(bind)?;
         let (sender, links) = mpsc::channel(BACKLOG_MAX);
-        self.network.state().listeners.insert(endpoint.clone(), sender);
+        self.network.state.lock().listeners.insert(endpoint.clone(), sender);
         Ok(Box::new(MemoryListener { network: self.network.clone(), endpoint, links }))
     }
 
@@ -280,7 +280,7 @@ impl Transport for MemoryTransport {
         self.reach(&endpoint).await?;
         let closed = |cause: &str| TransportError::Closed { peer: address.to_string(), cause: cause.into() };
         let pipe = Pipe::new(self.network.clone(), &endpoint.0, &self.name, SUBSCRIBER_QUEUE_BYTES_MAX);
-        let mut state = self.network.state();
+        let mut state = self.network.state.lock();
         let fan = state.fans.get_mut(&endpoint).ok_or_else(|| closed("connection refused"))?;
         if !fan.admitted.remove(&capability) {
             return Err(closed("the capability is unknown or used"));
@@ -292,7 +292,7 @@ impl Transport for MemoryTransport {
 
     async fn fanout(&self, bind: &Address) -> Result<Arc<dyn Fanout>, TransportError> {
         let endpoint = self.endpoint(bind)?;
-        self.network.state().fans.insert(endpoint.clone(), Fan::default());
+        self.network.state.lock().fans.insert(endpoint.clone(), Fan::default());
         Ok(Arc::new(MemoryFanout { network: self.network.clone(), endpoint }))
     }
 }

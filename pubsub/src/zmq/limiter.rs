@@ -15,10 +15,11 @@
 use super::limits::GateLimits;
 use super::violation::ViolationLog;
 use crate::clock::SystemClock;
+use parking_lot::Mutex;
 use saltern_wire::io::Clock;
 use std::collections::BTreeMap;
 use std::net::{IpAddr, Ipv6Addr};
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::sync::Arc;
 use std::time::Duration;
 use tokio_util::sync::CancellationToken;
 
@@ -76,11 +77,6 @@ impl ConnectionLimiter {
         Arc::new(Self { limits, violation_log, port, clock: SystemClock::new(), occupancy: Mutex::default() })
     }
 
-    fn occupancy(&self) -> MutexGuard<'_, Occupancy> {
-        // Counts; none is left half changed by a panic.
-        self.occupancy.lock().unwrap_or_else(PoisonError::into_inner)
-    }
-
     /// A permit for a connection from `address`, unless a limit is reached.
     pub(super) fn enter(self: &Arc<Self>, address: IpAddr) -> Option<Permit> {
         self.enter_at(address, self.clock.monotonic())
@@ -88,7 +84,7 @@ impl ConnectionLimiter {
 
     fn enter_at(self: &Arc<Self>, address: IpAddr, now: Duration) -> Option<Permit> {
         let counters = &self.violation_log.counters;
-        let mut occupancy = self.occupancy();
+        let mut occupancy = self.occupancy.lock();
         let refused = match occupancy.admit(source(address), now, &self.limits) {
             Ok((number, cut)) => {
                 return Some(Permit { limiter: self.clone(), address, number, cut, proven: false });
@@ -187,7 +183,7 @@ impl Permit {
     pub(super) fn prove(&mut self) {
         if !self.proven {
             self.proven = true;
-            self.limiter.occupancy().prove(source(self.address), self.number);
+            self.limiter.occupancy.lock().prove(source(self.address), self.number);
         }
     }
 
@@ -200,7 +196,7 @@ impl Permit {
 impl Drop for Permit {
     fn drop(&mut self) {
         let from = source(self.address);
-        let mut occupancy = self.limiter.occupancy();
+        let mut occupancy = self.limiter.occupancy.lock();
         occupancy.prove(from, self.number);
         occupancy.all -= 1;
         if let Some(source) = occupancy.sources.get_mut(&from) {
@@ -248,7 +244,7 @@ mod tests {
         let violations = limiter.violation_log.violations.top();
         assert!(violations.iter().any(|violation| (violation.address, violation.reason) == (NEAR, "refused_address")));
         drop((first, third));
-        let occupancy = limiter.occupancy();
+        let occupancy = limiter.occupancy.lock();
         assert_eq!((occupancy.all, occupancy.unproven), (0, 0));
         assert!(occupancy.sources.values().all(|source| source.all == 0 && source.unproven.is_empty()));
     }
@@ -269,7 +265,7 @@ mod tests {
         let _later = limiter.enter_at(NEAR, now + PATIENCE).expect("they have had their time");
         assert!(cut(&occupancy[1]) && !cut(&occupancy[2]));
         drop(occupancy);
-        assert_eq!(limiter.occupancy().unproven, 2);
+        assert_eq!(limiter.occupancy.lock().unproven, 2);
     }
 
     #[test]
@@ -304,6 +300,6 @@ mod tests {
             let address = std::net::Ipv4Addr::from_bits(0x0a00_0000 + number);
             assert!(limiter.enter(address.into()).is_some());
         }
-        assert!(limiter.occupancy().sources.len() <= SOURCES_MAX);
+        assert!(limiter.occupancy.lock().sources.len() <= SOURCES_MAX);
     }
 }

@@ -16,9 +16,10 @@
 use super::frame::{FrameError, number_frame};
 use super::stream::{FrameReader, StreamError, write_some};
 use bytes::{Bytes, BytesMut};
+use parking_lot::Mutex;
 use saltern_wire::limits::NOISE_MESSAGE_BYTES_MAX;
 use std::collections::{BTreeMap, VecDeque};
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::sync::Arc;
 use tokio::net::UnixStream;
 use tokio::sync::mpsc;
 use tokio_util::sync::CancellationToken;
@@ -45,19 +46,13 @@ struct Shared {
     over: CancellationToken,
 }
 
-impl Shared {
-    fn channels(&self) -> MutexGuard<'_, BTreeMap<Number, mpsc::UnboundedSender<Outgoing>>> {
-        self.channels.lock().unwrap_or_else(PoisonError::into_inner)
-    }
-}
-
 /// Says that it is over, also if the future that carries is dropped with its runtime.
 struct Carried(Arc<Shared>);
 
 impl Drop for Carried {
     fn drop(&mut self) {
         self.0.over.cancel();
-        self.0.channels().clear();
+        self.0.channels.lock().clear();
     }
 }
 
@@ -85,7 +80,7 @@ impl Mux {
     /// A channel for the connection `number`, until it is dropped.
     pub(super) fn channel(&self, number: Number) -> MuxChannel {
         let (tell, messages) = mpsc::unbounded_channel();
-        let mut channels = self.0.channels();
+        let mut channels = self.0.channels.lock();
         // One that comes after the end is over at once.
         if !self.0.over.is_cancelled() {
             channels.insert(number, tell);
@@ -116,7 +111,7 @@ impl MuxChannel {
 
 impl Drop for MuxChannel {
     fn drop(&mut self) {
-        self.mux.0.channels().remove(&self.number);
+        self.mux.0.channels.lock().remove(&self.number);
     }
 }
 
@@ -162,7 +157,7 @@ async fn outward(mut reader: FrameReader<'_, UnixStream>, shared: &Shared) -> St
             Err(error) => return error,
         };
         // Messages for a connection that has ended are dropped.
-        if let Some(channel) = shared.channels().get(&number) {
+        if let Some(channel) = shared.channels.lock().get(&number) {
             let _ = channel.send(message);
         }
     }

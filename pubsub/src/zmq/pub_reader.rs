@@ -16,11 +16,12 @@ use super::publish::{DATA, Hub, PROBE, read_header};
 use super::stream::{FrameReader, StreamError, write_all};
 use super::subscribe::SUBSCRIBE;
 use bytes::{Buf, Bytes};
+use parking_lot::Mutex;
 use saltern_wire::limits::FANOUT_FRAME_BYTES_MAX;
 use std::collections::{HashMap, VecDeque};
 use std::io::{ErrorKind, IoSlice};
 use std::sync::atomic::{AtomicU64, AtomicUsize, Ordering::Relaxed};
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::sync::Arc;
 use tokio::net::TcpStream;
 use tokio::sync::Notify;
 
@@ -73,10 +74,6 @@ pub(super) struct WriteStatus {
 }
 
 impl SubscriberQueue {
-    fn queue(&self) -> MutexGuard<'_, Queue> {
-        self.queue.lock().unwrap_or_else(PoisonError::into_inner)
-    }
-
     /// Waits until a frame is queued or the queue is closed.
     pub(super) async fn rung(&self) {
         self.bell.notified().await;
@@ -84,7 +81,7 @@ impl SubscriberQueue {
 
     /// Its current state.
     pub(super) fn status(&self) -> WriteStatus {
-        let queue = self.queue();
+        let queue = self.queue.lock();
         WriteStatus { waits: !queue.frames.is_empty(), written: queue.written, end: queue.end }
     }
 }
@@ -99,13 +96,9 @@ pub(super) struct Subscribers {
 }
 
 impl Subscribers {
-    fn queues(&self) -> MutexGuard<'_, HashMap<u64, Arc<SubscriberQueue>>> {
-        self.queues.lock().unwrap_or_else(PoisonError::into_inner)
-    }
-
     /// How many there are.
     pub(super) fn count(&self) -> usize {
-        self.queues().len()
+        self.queues.lock().len()
     }
 
     /// Registers a new queue that starts with an empty message: a subscriber that reads it has missed nothing since.
@@ -114,21 +107,21 @@ impl Subscribers {
         let welcome = message(&[]);
         hub.subscribers.waiting_bytes.fetch_add(welcome.len(), Relaxed);
         {
-            let mut queue = subscriber.queue();
+            let mut queue = subscriber.queue.lock();
             queue.bytes = welcome.len();
             queue.frames.push_back(welcome);
         }
         let number = hub.subscribers.next.fetch_add(1, Relaxed);
-        hub.subscribers.queues().insert(number, subscriber.clone());
+        hub.subscribers.queues.lock().insert(number, subscriber.clone());
         Registration { hub: hub.clone(), number, subscriber }
     }
 
     /// Queues a frame for every subscriber.
     fn distribute(&self, frame: &Bytes, limits: &GateLimits) {
-        let queues = self.queues();
+        let queues = self.queues.lock();
         let share = WAITING_BYTES_MAX / queues.len().max(1);
         for subscriber in queues.values() {
-            let mut queue = subscriber.queue();
+            let mut queue = subscriber.queue.lock();
             if queue.end.is_some() {
                 continue;
             }
@@ -146,8 +139,8 @@ impl Subscribers {
 
     /// A frame is or may be missing: disconnects all subscribers, so that they catch up over their sessions.
     fn cut_all(&self) {
-        for subscriber in self.queues().values() {
-            let mut queue = subscriber.queue();
+        for subscriber in self.queues.lock().values() {
+            let mut queue = subscriber.queue.lock();
             if queue.end.is_none() {
                 self.end(&mut queue, QueueEnd::Gapped);
             }
@@ -178,7 +171,7 @@ impl Registration {
 
     /// Writes what the connection takes now.
     pub(super) fn flush(&self, outer: &TcpStream) -> Result<WriteStatus, StreamError> {
-        let mut queue = self.subscriber.queue();
+        let mut queue = self.subscriber.queue.lock();
         if queue.frames.is_empty() {
             return Ok(WriteStatus { waits: false, written: queue.written, end: queue.end });
         }
@@ -209,8 +202,8 @@ impl Registration {
 
 impl Drop for Registration {
     fn drop(&mut self) {
-        self.hub.subscribers.queues().remove(&self.number);
-        let bytes = self.subscriber.queue().bytes;
+        self.hub.subscribers.queues.lock().remove(&self.number);
+        let bytes = self.subscriber.queue.lock().bytes;
         self.hub.subscribers.waiting_bytes.fetch_sub(bytes, Relaxed);
     }
 }

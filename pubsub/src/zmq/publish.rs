@@ -20,13 +20,14 @@ use super::pub_reader::{self, Subscribers};
 use super::violation::{CutReason, ViolationLog, count};
 use super::{gate, subscriber_task};
 use bytes::Bytes;
+use parking_lot::Mutex;
 use saltern_wire::io::{Address, Capability, Fanout, TransportError};
 use saltern_wire::limits::FANOUT_FRAME_BYTES_MAX;
 use std::collections::HashMap;
 use std::path::PathBuf;
 use std::sync::atomic::Ordering::Relaxed;
 use std::sync::atomic::{AtomicU64, AtomicUsize};
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::sync::Arc;
 use std::thread::JoinHandle;
 use std::time::Duration;
 use tokio::net::TcpListener;
@@ -85,13 +86,9 @@ pub(super) struct Hub {
 }
 
 impl Hub {
-    fn rights(&self) -> MutexGuard<'_, HashMap<Capability, Right>> {
-        self.rights.lock().unwrap_or_else(PoisonError::into_inner)
-    }
-
     /// Uses up a capability. The token is cancelled when it is revoked.
     pub(super) fn redeem(&self, capability: Capability) -> Result<CancellationToken, CutReason> {
-        let mut rights = self.rights();
+        let mut rights = self.rights.lock();
         match rights.get_mut(&capability) {
             Some(right @ Right::Unused) => {
                 let revoked = CancellationToken::new();
@@ -124,7 +121,7 @@ impl Hub {
 
     /// Forgets a capability whose connection has ended.
     pub(super) fn forget(&self, capability: Capability) {
-        self.rights().remove(&capability);
+        self.rights.lock().remove(&capability);
     }
 }
 
@@ -157,11 +154,11 @@ impl Fanout for ZmqFanout {
 
     fn admit(&self, capability: Capability) {
         // Bounded by the owner: one capability a session, revoked with it.
-        self.hub.rights().insert(capability, Right::Unused);
+        self.hub.rights.lock().insert(capability, Right::Unused);
     }
 
     fn revoke(&self, capability: Capability) {
-        let right = self.hub.rights().remove(&capability);
+        let right = self.hub.rights.lock().remove(&capability);
         if let Some(Right::Used(revoked)) = right {
             revoked.cancel();
         }

@@ -13,11 +13,12 @@ use super::relay::{CLOSED, Connection, Flow, Inbox, LinkGuard, OPENED, Streams, 
 use super::stream::{FrameReader, shake_hands};
 use super::violation::{CutReason, ViolationLog};
 use bytes::Bytes;
+use parking_lot::Mutex;
 use saltern_wire::io::{Address, Link, LinkSender, Listener, TransportError};
 use std::collections::BTreeMap;
 use std::net::SocketAddr;
 use std::sync::atomic::{AtomicU64, Ordering::Relaxed};
-use std::sync::{Arc, Mutex, PoisonError};
+use std::sync::Arc;
 use tokio::net::{TcpListener, TcpStream};
 use tokio::sync::mpsc;
 use tokio_util::sync::{CancellationToken, DropGuard};
@@ -51,10 +52,6 @@ struct Entrance {
 }
 
 impl Entrance {
-    fn arriving(&self) -> std::sync::MutexGuard<'_, BTreeMap<Number, Arc<Flow>>> {
-        self.arriving.lock().unwrap_or_else(PoisonError::into_inner)
-    }
-
     /// One connection, from accept to end.
     async fn serve(self: Arc<Self>, outer: TcpStream, peer: SocketAddr, place: Permit) {
         let number = self.numbers.fetch_add(1, Relaxed);
@@ -75,11 +72,11 @@ impl Entrance {
             }
         };
         let flow = Flow::new(peer.to_string());
-        self.arriving().insert(number, flow.clone());
+        self.arriving.lock().insert(number, flow.clone());
         let (port, limits) = (self.port, self.limits.clone());
         let connection = Connection { flow, place: Some(place), peer, port, limits };
         relay(streams, connection, self.violation_log.clone()).await;
-        self.arriving().remove(&number);
+        self.arriving.lock().remove(&number);
     }
 
     /// The stranger's handshake.
@@ -191,7 +188,7 @@ async fn route(
             [gate, from, _, sign] => {
                 let Some(number) = number(from) else { continue };
                 if **sign == [OPENED] {
-                    let Some(flow) = entrance.arriving().remove(&number) else { continue };
+                    let Some(flow) = entrance.arriving.lock().remove(&number) else { continue };
                     let (messages, queue) = mpsc::unbounded_channel();
                     let link = routed_link(
                         flow,

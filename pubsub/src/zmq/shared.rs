@@ -14,10 +14,11 @@ use super::stream::{FrameReader, write_all};
 use bytes::Bytes;
 use futures::FutureExt;
 use futures::future::{BoxFuture, Shared as Awaited};
+use parking_lot::{Mutex, MutexGuard};
 use std::collections::HashMap;
 use std::io::Error;
 use std::sync::atomic::{AtomicU64, Ordering::Relaxed};
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::sync::Arc;
 use tokio::sync::mpsc;
 use tokio_util::sync::{CancellationToken, DropGuard};
 use zeromq::{DealerSendHalf, DealerSocket, Socket, SocketRecv, SocketSend, SubSocket, ZmqMessage};
@@ -28,7 +29,7 @@ struct Inboxes(Mutex<HashMap<Number, mpsc::UnboundedSender<Bytes>>>);
 
 impl Inboxes {
     fn lock(&self) -> MutexGuard<'_, HashMap<Number, mpsc::UnboundedSender<Bytes>>> {
-        self.0.lock().unwrap_or_else(PoisonError::into_inner)
+        self.0.lock()
     }
 
     /// Hands over what the gate says: a connection's number, and its message or the sign that nothing more will come.
@@ -173,7 +174,7 @@ where
     S: Send + Sync + 'static,
     F: Future<Output = std::io::Result<Arc<Shared<S>>>> + Send + 'static,
 {
-    let mut place = place.lock().unwrap_or_else(PoisonError::into_inner);
+    let mut place = place.lock();
     let is_over =
         |opened: &Result<Arc<Shared<S>>, _>| opened.as_ref().map_or(true, |socket| socket.mux.over().is_cancelled());
     match &*place {

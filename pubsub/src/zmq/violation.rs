@@ -7,10 +7,11 @@
 use super::frame::FrameError;
 use super::stream::StreamError;
 use crate::clock::SystemClock;
+use parking_lot::Mutex;
 use saltern_wire::io::Clock;
 use std::net::IpAddr;
 use std::sync::atomic::{AtomicU64, Ordering::Relaxed};
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::sync::Arc;
 
 /// Rows of the table: more than an operator reads, few enough to be looked through for every violation.
 pub const OFFENDERS_MAX: usize = 64;
@@ -218,14 +219,10 @@ pub struct Violations {
 }
 
 impl Violations {
-    fn table(&self) -> MutexGuard<'_, Table> {
-        self.table.lock().unwrap_or_else(PoisonError::into_inner)
-    }
-
     /// Notes one violation of `address` at `port`. `reason` is one of a fixed few words: it becomes a label of metrics.
     pub fn note(&self, address: IpAddr, port: u16, reason: &'static str) {
         let second = self.clock.monotonic().as_secs();
-        let mut table = self.table();
+        let mut table = self.table.lock();
         let total = table.add(address, port, reason);
         if table.second != second {
             (table.second, table.lines) = (second, 0);
@@ -242,14 +239,14 @@ impl Violations {
 
     /// The worst offenders since the start, the most frequent first.
     pub fn top(&self) -> Vec<Violation> {
-        let mut violations: Vec<_> = self.table().rows.iter().map(|row| row.violation.clone()).collect();
+        let mut violations: Vec<_> = self.table.lock().rows.iter().map(|row| row.violation.clone()).collect();
         violations.sort_by_key(|violation| std::cmp::Reverse(violation.count));
         violations
     }
 
     /// What happened since the last call. For one reader, who makes events of it.
     pub fn take(&self) -> News {
-        let mut table = self.table();
+        let mut table = self.table.lock();
         let mut news = News { violations: Vec::new(), others: table.others - table.others_told };
         table.others_told = table.others;
         for row in table.rows.iter_mut().filter(|row| row.violation.count > row.told) {
@@ -323,7 +320,7 @@ mod tests {
         for _ in 0..1000 {
             violations.note(address(1), 4506, "bad_frame");
         }
-        let table = violations.table();
+        let table = violations.table.lock();
         assert!(table.unsaid >= 1000 - 2 * u64::from(LINES_PER_SECOND), "{} were not said", table.unsaid);
     }
 }

@@ -2,10 +2,10 @@
 
 use crate::engine::{Info, Repository, RepositoryError};
 use crate::stream::{check_readable, copy_hashed, malformed, read_header, write_object};
+use parking_lot::{Mutex, MutexGuard};
 use saltern_wire::files::{Commit, EntryKind, Object, ObjectId, ObjectKind, Tree};
 use std::collections::{BTreeMap, BTreeSet};
 use std::io::{BufReader, Read, Write};
-use std::sync::{Mutex, MutexGuard, PoisonError};
 
 /// Objects in a map. Its packs are a count and a stream of objects.
 #[derive(Debug, Default)]
@@ -30,7 +30,7 @@ impl MemoryRepository {
     }
 
     fn content(&self) -> MutexGuard<'_, Content> {
-        self.0.lock().unwrap_or_else(PoisonError::into_inner)
+        self.0.lock()
     }
 }
 

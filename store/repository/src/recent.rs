@@ -1,8 +1,8 @@
 //! A cache by object id with a bound on its weight. What was not used for longest goes first.
 
+use parking_lot::Mutex;
 use saltern_wire::files::ObjectId;
 use std::collections::BTreeMap;
-use std::sync::{Mutex, MutexGuard, PoisonError};
 
 /// Values by object id. It can be shared between threads.
 pub struct Recent<V> {
@@ -25,7 +25,7 @@ impl<V: Clone> Recent<V> {
 
     /// Returns the value of `id`, and marks it as used.
     pub fn get(&self, id: ObjectId) -> Option<V> {
-        let mut inner = self.lock();
+        let mut inner = self.inner.lock();
         let (value, weight) = inner.take(id)?;
         inner.put(id, value.clone(), weight);
         Some(value)
@@ -33,7 +33,7 @@ impl<V: Clone> Recent<V> {
 
     /// Gives the value that is kept now: one that was there before stays.
     pub fn insert(&self, id: ObjectId, value: V, weight: u64) -> V {
-        let mut inner = self.lock();
+        let mut inner = self.inner.lock();
         let (value, weight) = inner.take(id).unwrap_or((value, weight));
         while inner.weight + weight > self.weight_max
             && let Some(oldest) = inner.by_use.values().next().map(|(id, ..)| *id)
@@ -46,11 +46,7 @@ impl<V: Clone> Recent<V> {
 
     /// Drops the value of `id`.
     pub fn remove(&self, id: ObjectId) {
-        self.lock().take(id);
-    }
-
-    fn lock(&self) -> MutexGuard<'_, Inner<V>> {
-        self.inner.lock().unwrap_or_else(PoisonError::into_inner)
+        self.inner.lock().take(id);
     }
 }
 

@@ -3,9 +3,10 @@
 use crate::budget::{self, Budget, read_as};
 use crate::engine::{Repository, RepositoryError};
 use crate::recent::Recent;
+use parking_lot::Mutex;
 use saltern_wire::files::{Commit, Entry, EntryKind, Modes, ObjectId, ObjectKind, Root, Tree, split_path};
 use std::collections::BTreeMap;
-use std::sync::{Arc, Mutex, PoisonError};
+use std::sync::Arc;
 
 /// Bytes of parsed directories in one [`TreeCache`]. The largest directory fits.
 const CACHE_BYTES_MAX: u64 = 32 << 20;
@@ -139,7 +140,7 @@ impl View {
         }
 
         // Another thread may load the same directory while this one waits.
-        let _loading = loading.lock().unwrap_or_else(PoisonError::into_inner);
+        let _loading = loading.lock();
         if let Some(tree) = trees.get(id) {
             return Ok(tree);
         }

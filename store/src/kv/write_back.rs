@@ -8,9 +8,10 @@
 
 use super::{Batch, Direction, Key, Kv, Op, Pressure, Span, Table, Visit};
 use crate::error::StoreError;
+use parking_lot::{RwLock, RwLockReadGuard};
 use std::collections::{BTreeMap, HashMap};
 use std::path::{Path, PathBuf};
-use std::sync::{Arc, PoisonError, RwLock, RwLockReadGuard, RwLockWriteGuard};
+use std::sync::Arc;
 
 /// Bytes of keys and values that are kept: the engine takes them in a few milliseconds.
 const BYTES_MAX: usize = 256 * 1024;
@@ -83,18 +84,14 @@ impl WriteBack {
     }
 
     fn shared(&self) -> Result<RwLockReadGuard<'_, Cache>, StoreError> {
-        let cache = self.cache.read().unwrap_or_else(PoisonError::into_inner);
+        let cache = self.cache.read();
         cache.check()?;
         Ok(cache)
     }
 
-    fn exclusive(&self) -> RwLockWriteGuard<'_, Cache> {
-        self.cache.write().unwrap_or_else(PoisonError::into_inner)
-    }
-
     /// The engine, once it has every row.
     fn drained(&self) -> Result<&dyn Kv, StoreError> {
-        self.exclusive().drain(&*self.engine, [])?;
+        self.cache.write().drain(&*self.engine, [])?;
         Ok(&*self.engine)
     }
 }
@@ -112,7 +109,7 @@ impl Kv for WriteBack {
     }
 
     fn write(&self, batch: Batch) -> Result<(), StoreError> {
-        let mut cache = self.exclusive();
+        let mut cache = self.cache.write();
         let mut ops = batch.ops.into_iter();
         while let Some(op) = ops.next() {
             match op {

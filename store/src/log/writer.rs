@@ -9,10 +9,11 @@ use crate::sound::Soundness;
 use crate::table::{log_end, log_key};
 use crate::urgent::go_first;
 use crate::{frame, table};
+use parking_lot::{Condvar, Mutex, MutexGuard};
 use saltern_wire::fault_point;
 use saltern_wire::testing::planted::{self, Planted};
 use std::path::{Path, PathBuf};
-use std::sync::{Arc, Condvar, Mutex, MutexGuard, PoisonError};
+use std::sync::Arc;
 use std::thread::JoinHandle;
 use std::time::Duration;
 
@@ -154,7 +155,7 @@ impl<E: LogEntry> Writer<E> {
     }
 
     pub(super) fn lock(&self) -> MutexGuard<'_, Queue<E>> {
-        self.shared.lock()
+        self.shared.queue.lock()
     }
 
     /// Queues `op`. The caller has put its effect into the tail under the same lock.
@@ -197,10 +198,6 @@ impl<E: LogEntry> Drop for Writer<E> {
 }
 
 impl<E: LogEntry> Shared<E> {
-    fn lock(&self) -> MutexGuard<'_, Queue<E>> {
-        self.queue.lock().unwrap_or_else(PoisonError::into_inner)
-    }
-
     /// The thread: takes everything that waits as one group, until the log is closed and nothing waits.
     fn run(&self) -> Result<(), StoreError> {
         let is_idle = |queue: &mut Queue<E>| {
@@ -208,13 +205,15 @@ impl<E: LogEntry> Shared<E> {
             queue.sleeping
         };
         loop {
-            let waited = self.wake.wait_timeout_while(self.lock(), MARK_SYNC_AFTER, is_idle);
-            let (mut queue, pause) = waited.unwrap_or_else(PoisonError::into_inner);
-            if pause.timed_out() {
+            let mut queue = self.queue.lock();
+            self.wake.wait_while_for(&mut queue, is_idle, MARK_SYNC_AFTER);
+            if is_idle(&mut queue) {
                 drop(queue);
                 self.with_mark(Mark::sync)?;
-                queue = self.wake.wait_while(self.lock(), is_idle).unwrap_or_else(PoisonError::into_inner);
+                queue = self.queue.lock();
+                self.wake.wait_while(&mut queue, is_idle);
             }
+
             let group = std::mem::take(&mut queue.waiting);
             drop(queue);
             if group.is_empty() {
@@ -228,12 +227,13 @@ impl<E: LogEntry> Shared<E> {
     /// process ends in its ordinary way, with its message and exit code. Only a process that goes on without a log is killed
     /// here, and says why first. `exit` is no choice: it runs the engine's destructors while other threads use it.
     fn end(&self, error: &StoreError) {
-        let mut queue = self.lock();
+        let mut queue = self.queue.lock();
         let left = std::mem::take(&mut queue.waiting);
         drop(queue);
         left.into_iter().filter_map(|queued| queued.done).for_each(|done| done(Err(StoreError::Broken.into())));
-        let waited = self.wake.wait_timeout_while(self.lock(), LAST_WAIT, |queue| !queue.closing);
-        let (queue, _) = waited.unwrap_or_else(PoisonError::into_inner);
+
+        let mut queue = self.queue.lock();
+        self.wake.wait_while_for(&mut queue, |queue| !queue.closing, LAST_WAIT);
         if !queue.closing {
             let dir = self.dir.display();
             eprintln!(
@@ -262,7 +262,7 @@ impl<E: LogEntry> Shared<E> {
             }
         };
         {
-            let mut queue = self.lock();
+            let mut queue = self.queue.lock();
             queue.syncs += u64::from(synced);
             queue.tail.evict(number);
         }
@@ -276,7 +276,7 @@ impl<E: LogEntry> Shared<E> {
 
     /// Writes or syncs the mark. If that fails the log stops as well: the same disk holds both.
     fn with_mark(&self, change: impl FnOnce(&mut Mark) -> Result<(), StoreError>) -> Result<(), StoreError> {
-        let changed = change(&mut self.mark.lock().unwrap_or_else(PoisonError::into_inner));
+        let changed = change(&mut self.mark.lock());
         changed.inspect_err(|error| {
             self.fail(error);
         })
@@ -284,14 +284,14 @@ impl<E: LogEntry> Shared<E> {
 
     /// Nothing is written any more. Returns what the error says.
     fn fail(&self, error: &StoreError) -> String {
-        self.lock().broken = true;
+        self.queue.lock().broken = true;
         self.soundness.fail(error);
         error.to_string()
     }
 
     /// Writes one group and, if any of it asks for that, waits for the disk. Returns what is still to be marked.
     fn put_down(&self, ops: Vec<Op>, synced: bool) -> Result<Option<MarkRow>, StoreError> {
-        let mut standing = self.standing.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut standing = self.standing.lock();
         let early = (synced && planted::is(Planted::AcknowledgeBeforeFsync)).then(|| standing.clone());
         if early.is_some() {
             self.kv.sync()?;

@@ -23,11 +23,12 @@ use crate::error::StoreError;
 use crate::kv::{Engine, Kind};
 use crate::sound::Soundness;
 use crate::state::{self, Position, Tables};
+use parking_lot::Mutex;
 use saltern_wire::fault_point;
 use std::collections::BTreeMap;
 use std::path::{Path, PathBuf};
 use std::sync::atomic::{AtomicU64, Ordering};
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::sync::Arc;
 
 /// Where a checkpoint is made before it has its id.
 const MAKING: &str = "making";
@@ -85,7 +86,7 @@ pub struct Held {
 
 impl Drop for Held {
     fn drop(&mut self) {
-        let mut held = self.shared.held.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut held = self.shared.held.lock();
         if let Some(readers) = held.get_mut(&self.id) {
             *readers -= 1;
             if *readers == 0 {
@@ -127,7 +128,7 @@ impl Snapshots {
         snapshots.engine().remove(&dir.with_file_name(EXPORTS))?;
         for (age, snapshot) in found.into_iter().take(KEPT).enumerate() {
             match snapshots.check_lengths(&snapshot.manifest) {
-                Ok(()) => snapshots.lock().push(snapshot),
+                Ok(()) => snapshots.shared.kept.lock().push(snapshot),
                 Err(error) if age == 0 => return Err(error),
                 Err(_) => {}
             }
@@ -144,7 +145,7 @@ impl Snapshots {
     /// before it digests the files, so that a digest never vouches for a bit that has flipped on the disk: seconds for a
     /// large state. If the current one stands at the same entry already, that is the answer.
     pub fn create(&self, state: &Tables) -> Result<Snapshot, StoreError> {
-        let _alone = self.shared.making.lock().unwrap_or_else(PoisonError::into_inner);
+        let _alone = self.shared.making.lock();
         if let Some(current) = self.current()
             && current.manifest.position == state.position()
         {
@@ -176,29 +177,25 @@ impl Snapshots {
 
     /// The newest whole snapshot.
     pub fn current(&self) -> Option<Snapshot> {
-        self.lock().first().cloned()
+        self.shared.kept.lock().first().cloned()
     }
 
     /// What the snapshots that are kept have together, in bytes. Files that two of them, or one and the state, share count each
     /// time.
     pub fn bytes(&self) -> u64 {
-        self.lock().iter().map(|kept| kept.manifest.bytes()).sum()
+        self.shared.kept.lock().iter().map(|kept| kept.manifest.bytes()).sum()
     }
 
     /// Keeps the snapshot `id`, if it is still there, however many newer ones are made, until what this returns is dropped.
     pub fn hold(&self, id: &str) -> Held {
-        *self.held().entry(id.to_owned()).or_default() += 1;
+        *self.shared.held.lock().entry(id.to_owned()).or_default() += 1;
         Held { shared: Arc::clone(&self.shared), id: id.to_owned() }
-    }
-
-    fn held(&self) -> MutexGuard<'_, BTreeMap<String, usize>> {
-        self.shared.held.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
     /// Up to `len` bytes of a file of snapshot `id` from `offset` on; fewer only at its end. An error if that snapshot is
     /// gone by now: the receiver begins with the current one.
     pub fn read_chunk(&self, id: &str, file: &str, offset: u64, len: usize) -> Result<Vec<u8>, StoreError> {
-        let kept = self.lock().iter().find(|kept| kept.manifest.id == id).cloned();
+        let kept = self.shared.kept.lock().iter().find(|kept| kept.manifest.id == id).cloned();
         let refuse = |cause: String| StoreError::Snapshot { id: id.into(), cause };
         let kept = kept.ok_or_else(|| refuse("it is gone, a newer one took its place".into()))?;
         let entry = kept.manifest.files.iter().find(|entry| entry.name == file);
@@ -223,7 +220,7 @@ impl Snapshots {
     pub fn install(&self, state: &Tables, snapshot: &Snapshot) -> Result<(), StoreError> {
         let Manifest { id, applied, position, membership, chain, .. } = &snapshot.manifest;
         let _held = self.hold(id);
-        if !self.lock().contains(snapshot) {
+        if !self.shared.kept.lock().contains(snapshot) {
             return Err(StoreError::Snapshot {
                 id: id.clone(),
                 cause: "it is gone, a newer one took its place".into(),
@@ -236,10 +233,10 @@ impl Snapshots {
 
     /// Gives a finished folder its name and its manifest, puts it among the kept snapshots and removes older ones.
     fn adopt(&self, folder: &Path, manifest: Manifest) -> Result<Snapshot, StoreError> {
-        let naming = self.shared.naming.lock().unwrap_or_else(PoisonError::into_inner);
+        let naming = self.shared.naming.lock();
         let home = self.path(&manifest.id);
         // A leader sends a snapshot again if the answer was lost. The first copy may be in use, and its manifest must never be without files.
-        let is_kept = self.lock().iter().any(|kept| kept.manifest == manifest);
+        let is_kept = self.shared.kept.lock().iter().any(|kept| kept.manifest == manifest);
         if is_kept && manifest.files.iter().all(|entry| check_file(self.engine(), &home, &manifest.id, entry).is_ok()) {
             self.engine().remove(folder)?;
             return Ok(Snapshot { manifest });
@@ -253,7 +250,7 @@ impl Snapshots {
         let bytes = manifest.encode();
         self.engine().replace_file(&self.path(&format!("{}{MANIFEST}", manifest.id)), &bytes)?;
         let snapshot = Snapshot { manifest };
-        let mut kept = self.lock();
+        let mut kept = self.shared.kept.lock();
         kept.retain(|older| older.manifest.id != snapshot.manifest.id);
         // This master's own snapshot may be finished after a newer one has come from the leader.
         let place = kept.partition_point(|newer| newer.manifest.applied > snapshot.manifest.applied);
@@ -261,7 +258,7 @@ impl Snapshots {
         let mut age = 0;
         kept.retain(|snapshot| {
             age += 1;
-            age <= KEPT || self.held().contains_key(&snapshot.manifest.id)
+            age <= KEPT || self.shared.held.lock().contains_key(&snapshot.manifest.id)
         });
         drop((kept, naming));
         self.tidy(None)?;
@@ -271,8 +268,8 @@ impl Snapshots {
     /// Removes everything but the snapshots that are kept, the one being made and unfinished receptions; of those only `receiving`,
     /// if it is given.
     fn tidy(&self, receiving: Option<&str>) -> Result<(), StoreError> {
-        let _naming = self.shared.naming.lock().unwrap_or_else(PoisonError::into_inner);
-        let kept: Vec<String> = self.lock().iter().map(|kept| kept.manifest.id.clone()).collect();
+        let _naming = self.shared.naming.lock();
+        let kept: Vec<String> = self.shared.kept.lock().iter().map(|kept| kept.manifest.id.clone()).collect();
         for name in self.engine().list(&self.shared.dir)? {
             let id = name.strip_suffix(MANIFEST).unwrap_or(&name);
             let keep = match id.strip_prefix(RECEIVING) {
@@ -305,10 +302,6 @@ impl Snapshots {
 
     fn path(&self, name: &str) -> PathBuf {
         self.shared.dir.join(name)
-    }
-
-    fn lock(&self) -> MutexGuard<'_, Vec<Snapshot>> {
-        self.shared.kept.lock().unwrap_or_else(PoisonError::into_inner)
     }
 }
 

@@ -5,7 +5,6 @@ use super::{MANIFEST, Manifest, RECEIVING, Snapshot, Snapshots, manifest};
 use crate::error::StoreError;
 use std::collections::BTreeMap;
 use std::path::{Path, PathBuf};
-use std::sync::PoisonError;
 
 /// A snapshot on its way in. Dropping it keeps what has come; [`Snapshots::receive`] goes on from there.
 pub struct Receiving {
@@ -71,7 +70,7 @@ impl Receiving {
         let entry = entry.ok_or_else(|| self.refuse(format!("it has no file {file:?}")))?;
         let path = self.folder.join(&entry.name);
         // A sender that gave up may have left a piece on its way while the next one sends it again.
-        let _alone = self.snapshots.shared.writing.lock().unwrap_or_else(PoisonError::into_inner);
+        let _alone = self.snapshots.shared.writing.lock();
         let here = self.snapshots.engine().file_len(&path)?.unwrap_or(0);
         let end = offset.saturating_add(bytes.len() as u64);
         if end > entry.len {
@@ -126,7 +125,7 @@ fn salvage(snapshots: &Snapshots, manifest: &Manifest, folder: &Path) -> Result<
             lacking.insert((entry.digest, entry.len), entry.name.as_str());
         }
     }
-    let kept: Vec<Manifest> = snapshots.lock().iter().map(|kept| kept.manifest.clone()).collect();
+    let kept: Vec<Manifest> = snapshots.shared.kept.lock().iter().map(|kept| kept.manifest.clone()).collect();
     for other in kept {
         let _held = snapshots.hold(&other.id);
         for entry in &other.files {

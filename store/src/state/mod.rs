@@ -25,6 +25,7 @@ use crate::sound::Soundness;
 use crate::state::reclaim::Freeing;
 use crate::table;
 use crate::table::overlay::Overlay;
+use parking_lot::{Mutex, RwLock, RwLockReadGuard};
 use saltern_wire::codec::CodecError;
 use saltern_wire::key::KeyState;
 use saltern_wire::level::{LEVEL, Newer};
@@ -33,7 +34,7 @@ use saltern_wire::{LogicalTime, Revision, fault_point};
 use std::ops::ControlFlow;
 use std::path::{Path, PathBuf};
 use std::sync::atomic::{AtomicU32, AtomicU64, Ordering};
-use std::sync::{Arc, Mutex, PoisonError, RwLock, RwLockReadGuard, TryLockError};
+use std::sync::Arc;
 
 /// The file that names the live folder.
 pub(crate) const CURRENT: &str = "CURRENT";
@@ -173,8 +174,8 @@ impl Tables {
     /// to stop; nothing of the call is on the disk then.
     pub fn apply(&self, items: &[Item]) -> Result<Vec<AppliedEntry>, StoreError> {
         fault_point!("apply.before");
-        let _advancing = self.advancing.write().unwrap_or_else(PoisonError::into_inner);
-        let mut live = self.live.write().unwrap_or_else(PoisonError::into_inner);
+        let _advancing = self.advancing.write();
+        let mut live = self.live.write();
         if live.broken || self.soundness.is_lost() {
             return Err(StoreError::Broken);
         }
@@ -189,7 +190,7 @@ impl Tables {
 
     /// Whether applying `items` now should take no longer than their size suggests: none is a tick, and no reader holds the state.
     pub fn applies_promptly(&self, items: &[Item]) -> bool {
-        !items.iter().any(Item::is_tick) && self.advancing.try_write().is_ok() && self.live.try_write().is_ok()
+        !items.iter().any(Item::is_tick) && self.advancing.try_write().is_some() && self.live.try_write().is_some()
     }
 
     /// What `read` finds when all of its views see one revision, and that revision. If an entry is applied during the first
@@ -200,7 +201,7 @@ impl Tables {
             return (before, found);
         }
         drop(found);
-        let _held = self.advancing.read().unwrap_or_else(PoisonError::into_inner);
+        let _held = self.advancing.read();
         (self.revision(), read())
     }
 
@@ -252,7 +253,7 @@ impl Tables {
 
     /// How the tables keep up with what is applied. Does not wait for it: an instance that is about to be replaced answers too.
     pub fn pressure(&self) -> Pressure {
-        let kv = Arc::clone(&self.kv.read().unwrap_or_else(PoisonError::into_inner));
+        let kv = Arc::clone(&self.kv.read());
         kv.pressure()
     }
 
@@ -266,7 +267,7 @@ impl Tables {
     /// two calls of apply, and says itself where ([`standing_of`]).
     pub(crate) fn checkpoint(&self, into: &Path) -> Result<(), StoreError> {
         // An install would take the tables away that are being copied.
-        let _in_place = self.swapping.lock().unwrap_or_else(PoisonError::into_inner);
+        let _in_place = self.swapping.lock();
         let kv = self.live().kv.clone();
         self.soundness.noted(kv.flush())?;
         self.soundness.noted(kv.checkpoint(into))
@@ -289,16 +290,16 @@ impl Tables {
             );
             return self.soundness.noted(Err(StoreError::corrupt("the snapshot to be installed", cause)));
         }
-        let _alone = self.swapping.lock().unwrap_or_else(PoisonError::into_inner);
-        let advancing = self.advancing.write().unwrap_or_else(PoisonError::into_inner);
-        let mut live = self.live.write().unwrap_or_else(PoisonError::into_inner);
+        let _alone = self.swapping.lock();
+        let advancing = self.advancing.write();
+        let mut live = self.live.write();
         fault_point!("snapshot.install.before", cause => {
             return Err(StoreError::Engine { doing: "installing a snapshot", path: folder, cause });
         });
         self.engine.replace_file(&self.dir.join(CURRENT), current_text(number).as_bytes())?;
         fault_point!("snapshot.install.after");
         let old = std::mem::replace(&mut *live, next);
-        *self.kv.write().unwrap_or_else(PoisonError::into_inner) = Arc::clone(&live.kv);
+        *self.kv.write() = Arc::clone(&live.kv);
         self.newest.set(&live.index);
         drop((live, advancing));
         let folder = self.dir.join(folder_name(old.number));
@@ -328,16 +329,12 @@ impl Tables {
 
     /// Shared access for the views, to what is in memory.
     pub(crate) fn live(&self) -> RwLockReadGuard<'_, Live> {
-        self.live.read().unwrap_or_else(PoisonError::into_inner)
+        self.live.read()
     }
 
     /// The same, unless another thread is changing it.
     pub(crate) fn try_live(&self) -> Option<RwLockReadGuard<'_, Live>> {
-        match self.live.try_read() {
-            Ok(live) => Some(live),
-            Err(TryLockError::Poisoned(poisoned)) => Some(poisoned.into_inner()),
-            Err(TryLockError::WouldBlock) => None,
-        }
+        self.live.try_read()
     }
 }
 
@@ -389,7 +386,7 @@ impl Live {
         {
             table::meta::put_bytes(&mut tx.over, table::meta::MEMBERSHIP, membership);
         }
-        freeing.get_mut().unwrap_or_else(PoisonError::into_inner).add(tx.freed);
+        freeing.get_mut().add(tx.freed);
         tx.index.horizons = tx.over.horizons.clone();
         kv.write(tx.over.into_batch())?;
         Ok(done)

@@ -10,7 +10,7 @@ use crate::state::Tables;
 use crate::table::job::{self, Freed, UNDER_JID, widen};
 use crate::table::{self, timeline};
 use std::ops::ControlFlow;
-use std::sync::{Arc, PoisonError};
+use std::sync::Arc;
 
 /// What of an instance waits to be given back.
 #[derive(Debug, Default)]
@@ -45,7 +45,7 @@ impl Tables {
     pub fn reclaim(&self) -> Result<bool, StoreError> {
         let (kv, span) = {
             let live = self.live();
-            let span = live.freeing.lock().unwrap_or_else(PoisonError::into_inner).take(&live.kv)?;
+            let span = live.freeing.lock().take(&live.kv)?;
             (live.kv.clone(), span)
         };
         let Some(span) = span else { return Ok(false) };

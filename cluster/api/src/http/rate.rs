@@ -6,12 +6,13 @@
 
 use super::authorise::{Caller, Operator};
 use super::refusal::HttpError;
+use parking_lot::Mutex;
 use saltern_consensus::admission::rate::Buckets;
 use saltern_wire::access::TokenId;
 use saltern_wire::api::ApiErrorCode;
 use saltern_wire::io::Clock;
 use std::net::IpAddr;
-use std::sync::{Arc, Mutex, PoisonError};
+use std::sync::Arc;
 
 /// Askers that are remembered at one time. Who has not asked for two seconds is forgotten.
 const ASKERS_MAX: usize = 8192;
@@ -59,7 +60,7 @@ impl Rates {
             return Ok(());
         }
         let now = self.clock.monotonic();
-        let mut shares = self.shares.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut shares = self.shares.lock();
         if shares.per_second != per_second {
             shares.per_second = per_second;
             // Two seconds' worth at once: what a script does in a burst.
@@ -81,7 +82,7 @@ impl Rates {
     /// Counts a refused stranger; another refusal in the place of `refusal` if there were too many of that address.
     pub fn deny(&self, caller: Option<Caller>, refusal: HttpError) -> HttpError {
         let Some(Caller::Remote { peer }) = caller else { return refusal };
-        let mut shares = self.shares.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut shares = self.shares.lock();
         if shares.wrong.take(peer.ip(), self.clock.monotonic()) {
             return refusal;
         }

@@ -6,8 +6,9 @@
 //!
 //! **Invariants.** Usage never exceeds the budget. A reservation is released when it is dropped.
 
+use parking_lot::Mutex;
 use std::collections::BTreeMap;
-use std::sync::{Arc, Mutex, PoisonError};
+use std::sync::Arc;
 
 /// The room. Cheap to clone.
 #[derive(Debug)]
@@ -41,7 +42,7 @@ impl<K: Ord + Clone> FairBudget<K> {
 
     /// A place for so much of `sender`, if its share allows it.
     pub fn take(&self, sender: K, bytes: usize) -> Option<Reservation<K>> {
-        let mut held = self.0.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut held = self.0.lock();
         let free = held.free.checked_sub(bytes)?;
         let own = held.by_sender.get(&sender).copied().unwrap_or(0) + bytes;
         if own > free {
@@ -54,13 +55,13 @@ impl<K: Ord + Clone> FairBudget<K> {
 
     /// How much is not held.
     pub fn free(&self) -> usize {
-        self.0.lock().unwrap_or_else(PoisonError::into_inner).free
+        self.0.lock().free
     }
 }
 
 impl<K: Ord> Drop for Reservation<K> {
     fn drop(&mut self) {
-        let mut held = self.room.0.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut held = self.room.0.lock();
         held.free += self.bytes;
         let Some(own) = held.by_sender.get_mut(&self.sender) else { return };
         *own = own.saturating_sub(self.bytes);
@@ -92,7 +93,7 @@ mod tests {
             assert!(room.take(1000, share / 3).is_some(), "who holds nothing finds a place");
             drop(places);
             assert_eq!(room.free(), 64_000);
-            assert!(room.0.lock().expect("whole").by_sender.is_empty());
+            assert!(room.0.lock().by_sender.is_empty());
         }
     }
 

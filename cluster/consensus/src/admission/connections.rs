@@ -7,10 +7,11 @@
 //! **Invariants.** At most `places` connections at one time, at most `per_address` of one address. An [`Unproven`] frees its place
 //! when it is dropped: authenticated, failed or cut.
 
+use parking_lot::Mutex;
 use std::collections::VecDeque;
 use std::net::IpAddr;
 use std::sync::atomic::{AtomicU64, Ordering::Relaxed};
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::sync::Arc;
 use tokio_util::sync::CancellationToken;
 
 /// What a limiter admits.
@@ -46,7 +47,7 @@ impl ConnectionLimiter {
     /// Lets a connection from `address` in, or refuses it because its address has all of its places. If every place is
     /// taken, the oldest connection is cut.
     pub fn enter(&self, address: IpAddr) -> Option<Unproven> {
-        let mut inside = self.lock();
+        let mut inside = self.inside.lock();
         if inside.iter().filter(|held| held.address == address).count() >= self.limits.per_address {
             self.refused.fetch_add(1, Relaxed);
             return None;
@@ -67,11 +68,6 @@ impl ConnectionLimiter {
     pub fn turned_away(&self) -> (u64, u64) {
         (self.refused.load(Relaxed), self.cut.load(Relaxed))
     }
-
-    fn lock(&self) -> MutexGuard<'_, VecDeque<Connections>> {
-        // A list of places; none is left half changed by a panic.
-        self.inside.lock().unwrap_or_else(PoisonError::into_inner)
-    }
 }
 
 /// A connection's place until it has proved itself. Drop it then.
@@ -90,7 +86,7 @@ impl Unproven {
 
 impl Drop for Unproven {
     fn drop(&mut self) {
-        self.limiter.lock().retain(|held| held.number != self.number);
+        self.limiter.inside.lock().retain(|held| held.number != self.number);
     }
 }
 

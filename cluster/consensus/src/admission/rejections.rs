@@ -12,12 +12,13 @@
 //! **It refuses** names as labels of metrics, and to remember more than [`OFFENDERS_MAX`] offenders.
 
 use crate::admission::rate::Bucket;
+use parking_lot::Mutex;
 use saltern_wire::Value;
 use saltern_wire::io::Clock;
 use serde_json::json;
 use std::collections::BTreeMap;
 use std::sync::atomic::{AtomicU64, Ordering};
-use std::sync::{Arc, Mutex, PoisonError};
+use std::sync::Arc;
 use std::time::Duration;
 use tokio::sync::broadcast;
 
@@ -255,7 +256,7 @@ impl RejectionLog {
     /// and `suppressed` are put into it.
     pub fn tell(&self, kind: &'static str, who: &str, data: Value) {
         let now = self.clock.monotonic();
-        let mut told = self.told.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut told = self.told.lock();
         if let Some((last, suppressed)) = told.offenders.get_mut(&(kind, who.to_owned()))
             && now.saturating_sub(*last) < TELL_AGAIN_AFTER
         {
@@ -377,6 +378,6 @@ mod tests {
                 rejections.refuse_of(Reason::Handshakes, &format!("{second}.{number}"));
             }
         }
-        assert!(rejections.told.lock().expect("whole").offenders.len() <= OFFENDERS_MAX);
+        assert!(rejections.told.lock().offenders.len() <= OFFENDERS_MAX);
     }
 }

@@ -4,8 +4,9 @@
 //! first out within one: a client with a thousand requests waits behind itself, and every other client for one turn. Waiting
 //! costs no permit, and a cancelled waiter leaves its queue.
 
+use parking_lot::{Mutex, MutexGuard};
 use std::collections::{BTreeMap, VecDeque};
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::sync::Arc;
 use tokio::sync::oneshot;
 
 /// The places. Cheap to clone.
@@ -70,7 +71,7 @@ impl<K: Ord + Clone> FairSemaphore<K> {
     }
 
     fn lock(&self) -> MutexGuard<'_, Waiters<K>> {
-        self.0.lock().unwrap_or_else(PoisonError::into_inner)
+        self.0.lock()
     }
 
     /// Hands a released permit to the next waiter.
@@ -117,7 +118,7 @@ mod tests {
             let (turns, served) = (turns.clone(), Arc::clone(&served));
             tasks.push(tokio::spawn(async move {
                 let _place = turns.enter(client).await.expect("a line");
-                served.lock().expect("whole").push(client);
+                served.lock().push(client);
                 tokio::task::yield_now().await;
             }));
             tokio::task::yield_now().await;
@@ -126,7 +127,7 @@ mod tests {
         for task in tasks {
             task.await.expect("served");
         }
-        let served = served.lock().expect("whole");
+        let served = served.lock();
         assert_eq!(served.len(), 504);
         let last_of_others = served.iter().rposition(|client| *client != 1).expect("they were served");
         assert!(last_of_others < 10, "the last of the others was number {last_of_others}");

@@ -4,12 +4,13 @@
 use crate::mesh::message::{Channel, Numbered, Request, Response};
 use crate::mesh::{DIAL_WITHIN, Mesh, MeshError};
 use bytes::Bytes;
+use parking_lot::Mutex;
 use saltern_wire::MasterId;
 use saltern_wire::io::{Link, LinkReceiver, LinkSender};
 use saltern_wire::limits::PEER_MESSAGE_BYTES_MAX;
 use std::collections::BTreeMap;
 use std::sync::atomic::{AtomicU64, Ordering};
-use std::sync::{Arc, Mutex, PoisonError};
+use std::sync::Arc;
 use std::time::Duration;
 use tokio::runtime::Handle;
 use tokio::sync::{mpsc, oneshot};
@@ -141,7 +142,7 @@ impl Connection {
     }
 
     fn expect(&self, number: u64) -> Option<oneshot::Receiver<Response>> {
-        let mut waiting = self.waiting.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut waiting = self.waiting.lock();
         if waiting.over {
             return None;
         }
@@ -151,13 +152,13 @@ impl Connection {
     }
 
     fn forget(&self, number: u64) {
-        self.waiting.lock().unwrap_or_else(PoisonError::into_inner).replies.remove(&number);
+        self.waiting.lock().replies.remove(&number);
     }
 
     fn deliver(&self, reply: Numbered<Response>) {
         self.heard.fetch_add(1, Ordering::Relaxed);
         self.silent_ms.store(0, Ordering::Relaxed);
-        let waiter = self.waiting.lock().unwrap_or_else(PoisonError::into_inner).replies.remove(&reply.number);
+        let waiter = self.waiting.lock().replies.remove(&reply.number);
         if let Some(waiter) = waiter {
             let _ = waiter.send(reply.body);
         }
@@ -165,7 +166,7 @@ impl Connection {
 
     /// Wakes all waiting callers and refuses new ones.
     fn close(&self) {
-        let mut waiting = self.waiting.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut waiting = self.waiting.lock();
         waiting.over = true;
         waiting.replies.clear();
     }

@@ -25,11 +25,12 @@ pub mod tls;
 
 use crate::mesh::caller::Caller;
 use crate::mesh::message::{Channel, Request, Response};
+use parking_lot::Mutex;
 use saltern_wire::MasterId;
 use saltern_wire::io::{Address, Link, TransportError};
 use saltern_wire::master::Directory;
 use std::collections::{BTreeMap, BTreeSet};
-use std::sync::{Arc, Mutex, PoisonError};
+use std::sync::Arc;
 use std::time::Duration;
 use tokio::runtime::Handle;
 
@@ -121,23 +122,23 @@ impl Mesh {
     pub fn learn(&self, directory: &Directory) {
         let fresh: BTreeMap<_, _> =
             directory.masters.iter().map(|master| (master.id, master.endpoints.mesh.clone())).collect();
-        let mut addresses = self.addresses.lock().unwrap_or_else(PoisonError::into_inner);
-        let mut callers = self.callers.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut addresses = self.addresses.lock();
+        let mut callers = self.callers.lock();
         callers.retain(|(id, _), _| fresh.get(id) == addresses.get(id));
         let before = std::mem::replace(&mut *addresses, fresh);
         // A master that left the directory may stay in the group for a moment, and its share of the CA's key is needed.
         let gone = before.into_iter().filter(|(id, _)| !addresses.contains_key(id));
-        self.members.lock().unwrap_or_else(PoisonError::into_inner).extend(gone);
+        self.members.lock().extend(gone);
     }
 
     /// Takes a member's address from the group's log. The directory's address, where there is one, goes first.
     pub fn learn_member(&self, master: MasterId, address: Address) {
-        self.members.lock().unwrap_or_else(PoisonError::into_inner).insert(master, address);
+        self.members.lock().insert(master, address);
     }
 
     /// The masters of the directory. A member of the group may be missing here, and is reached all the same.
     pub fn listed(&self) -> BTreeSet<MasterId> {
-        self.addresses.lock().unwrap_or_else(PoisonError::into_inner).keys().copied().collect()
+        self.addresses.lock().keys().copied().collect()
     }
 
     /// Opens a link of its own, for a stream.
@@ -166,15 +167,15 @@ impl Mesh {
     ) -> Result<Response, MeshError> {
         let caller = {
             self.address(to)?;
-            let mut callers = self.callers.lock().unwrap_or_else(PoisonError::into_inner);
+            let mut callers = self.callers.lock();
             Arc::clone(callers.entry((to, channel)).or_insert_with(|| Arc::new(Caller::new(to, channel))))
         };
         caller.ask(self, request, within).await
     }
 
     fn address(&self, to: MasterId) -> Result<Address, MeshError> {
-        let addresses = self.addresses.lock().unwrap_or_else(PoisonError::into_inner);
-        let members = self.members.lock().unwrap_or_else(PoisonError::into_inner);
+        let addresses = self.addresses.lock();
+        let members = self.members.lock();
         addresses.get(&to).or_else(|| members.get(&to)).cloned().ok_or(MeshError::Stranger(to))
     }
 }

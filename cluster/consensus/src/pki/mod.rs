@@ -25,6 +25,7 @@ pub mod tls;
 
 pub use credentials::Credentials;
 
+use parking_lot::Mutex;
 use rcgen::{BasicConstraints, CertificateParams, DistinguishedName, DnType, IsCa, Issuer, KeyUsagePurpose};
 use rustls::pki_types::pem::PemObject;
 use rustls::pki_types::{CertificateDer, PrivatePkcs8KeyDer};
@@ -33,7 +34,6 @@ use saltern_wire::crypto::threshold::Share;
 use saltern_wire::crypto::{Identity, PublicKey, Signature, Signed};
 use saltern_wire::master::{Certificate, Directory, Endpoints};
 use saltern_wire::{ClusterId, MasterId};
-use std::sync::{Mutex, PoisonError};
 use x509_parser::prelude::{FromDer, GeneralName, X509Certificate};
 
 /// An ed25519 PKCS#8 version 1 document up to its 32 secret bytes (RFC 8410, section 7).
@@ -141,10 +141,10 @@ impl Bearer<'_> {
     pub fn tls_message(&self, ca: &PublicKey) -> Result<Vec<u8>, PkiError> {
         let message = Mutex::new(Vec::new());
         self.tls_certificate_pem(ca, &|signed| {
-            *message.lock().unwrap_or_else(PoisonError::into_inner) = signed.to_vec();
+            *message.lock() = signed.to_vec();
             Signature([0; 64])
         })?;
-        Ok(message.into_inner().unwrap_or_else(PoisonError::into_inner))
+        Ok(message.into_inner())
     }
 
     /// Its certificate, PEM, with the signature that `sign` gives for [`Bearer::tls_message`].

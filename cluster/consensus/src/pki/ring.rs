@@ -14,6 +14,7 @@
 //! state secrets are kept, bounded: what was sealed before (a backup) can be opened, and keeping them gives nothing to a thief who
 //! steals a disk that holds the newest. Older shares are not: a thief who steals disks on different days must not gather a majority.
 
+use parking_lot::Mutex;
 use saltern_store::view::CertificateAuthority;
 use saltern_wire::crypto::seal::Sealer;
 use saltern_wire::crypto::threshold::Share;
@@ -21,7 +22,7 @@ use saltern_wire::io::{Disk, Entropy, draw};
 use serde::{Deserialize, Deserializer, Serialize, Serializer};
 use std::fmt;
 use std::path::{Path, PathBuf};
-use std::sync::{Arc, Mutex, MutexGuard, OnceLock, PoisonError};
+use std::sync::{Arc, OnceLock};
 use zeroize::Zeroizing;
 
 /// Every state secret that this master holds.
@@ -104,7 +105,7 @@ pub(super) fn carried_by(secret: &[u8; 32], check: &[u8]) -> Zeroizing<Vec<u8>> 
 
 impl fmt::Debug for Keyring {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        write!(f, "Keyring({} secrets)", self.lock().len())
+        write!(f, "Keyring({} secrets)", self.kept.lock().len())
     }
 }
 
@@ -140,7 +141,7 @@ impl Keyring {
 
     /// Writes everything into a folder that is being made. What another master left there goes.
     pub fn store(&self, disk: &dyn Disk, folder: &Path) -> std::io::Result<()> {
-        let (kept, path) = (self.lock().clone(), folder.join(self.file));
+        let (kept, path) = (self.kept.lock().clone(), folder.join(self.file));
         if kept.is_empty() { disk.remove(&path) } else { disk.replace(&path, render(&kept).as_bytes()) }
     }
 
@@ -157,17 +158,17 @@ impl Keyring {
 
     /// Returns the state secret for which `check` was made, if this master holds it.
     pub fn opening(&self, check: &[u8]) -> Option<Zeroizing<[u8; 32]>> {
-        self.lock().iter().rev().find(|kept| opens(&kept.secret, check)).map(|kept| kept.secret.clone())
+        self.kept.lock().iter().rev().find(|kept| opens(&kept.secret, check)).map(|kept| kept.secret.clone())
     }
 
     /// The secret of this number, if this master holds it: what a rotation that was cut short drew, or a share.
     pub fn candidate(&self, epoch: u64) -> Option<Zeroizing<[u8; 32]>> {
-        self.lock().iter().rev().find(|kept| kept.epoch == epoch && epoch > 0).map(|kept| kept.secret.clone())
+        self.kept.lock().iter().rev().find(|kept| kept.epoch == epoch && epoch > 0).map(|kept| kept.secret.clone())
     }
 
     /// The one with the highest number.
     pub fn newest(&self) -> Option<(u64, Zeroizing<[u8; 32]>)> {
-        self.lock().iter().max_by_key(|kept| kept.epoch).map(|kept| (kept.epoch, kept.secret.clone()))
+        self.kept.lock().iter().max_by_key(|kept| kept.epoch).map(|kept| (kept.epoch, kept.secret.clone()))
     }
 
     /// Keeps a secret, durably before this returns; harmless to repeat. Blocks for a sync of the disk.
@@ -182,7 +183,7 @@ impl Keyring {
         secret: &Zeroizing<[u8; 32]>,
         superseded: Option<&Zeroizing<[u8; 32]>>,
     ) -> std::io::Result<()> {
-        let mut kept = self.lock();
+        let mut kept = self.kept.lock();
         if kept.iter().any(|held| held.epoch == epoch && held.secret == *secret) {
             return Ok(());
         }
@@ -202,7 +203,7 @@ impl Keyring {
 
     /// Forgets every secret whose number does not stay, here and on the disk. Blocks for a sync of the disk if there is one.
     pub fn retain(&self, stays: &dyn Fn(u64) -> bool) -> std::io::Result<()> {
-        let mut kept = self.lock();
+        let mut kept = self.kept.lock();
         let next: Vec<Kept> = kept.iter().filter(|held| stays(held.epoch)).cloned().collect();
         if next.len() < kept.len() {
             if let Some((disk, folder)) = self.home.get() {
@@ -223,13 +224,9 @@ impl Keyring {
             return Ok(());
         }
         // What the file held is in the ring's file before it is overwritten here.
-        let all = self.lock().clone();
+        let all = self.kept.lock().clone();
         disk.replace(&folder.join(RING_FILE), render(&all).as_bytes())?;
         disk.replace(&path, text.as_bytes())
-    }
-
-    fn lock(&self) -> MutexGuard<'_, Vec<Kept>> {
-        self.kept.lock().unwrap_or_else(PoisonError::into_inner)
     }
 }
 

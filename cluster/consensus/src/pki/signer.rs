@@ -2,6 +2,7 @@
 
 use super::Bearer;
 use super::ring::Keyring;
+use parking_lot::{Mutex, MutexGuard};
 use saltern_store::Tables;
 use saltern_wire::MasterId;
 use saltern_wire::crypto::threshold::{Commitment, Nonces, Share};
@@ -10,7 +11,7 @@ use saltern_wire::freshness::Newest;
 use saltern_wire::master::{Certificate, Directory};
 use serde::{Deserialize, Serialize};
 use std::collections::BTreeMap;
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::sync::Arc;
 
 /// Signatures that one master has begun here and not finished. If it begins more, it loses its own oldest.
 const BEGUN_MAX: usize = 256;
@@ -60,17 +61,17 @@ impl Signer {
 
     /// Locks the count of failures of each dealer.
     pub(crate) fn dealer_failures(&self) -> MutexGuard<'_, BTreeMap<MasterId, u32>> {
-        self.dealer_failures.lock().unwrap_or_else(PoisonError::into_inner)
+        self.dealer_failures.lock()
     }
 
     /// The sharing whose share `master` has lost, as it said last.
     pub fn lost_share(&self, master: MasterId) -> Option<u64> {
-        self.lost.lock().unwrap_or_else(PoisonError::into_inner).get(&master).copied()
+        self.lost.lock().get(&master).copied()
     }
 
     /// Takes in what `master` says of its share.
     pub fn handle_lost_share(&self, master: MasterId, sharing: Option<u64>) {
-        let mut lost = self.lost.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut lost = self.lost.lock();
         match sharing {
             Some(number) => lost.insert(master, number),
             None => lost.remove(&master),
@@ -91,7 +92,7 @@ impl Signer {
 
     /// Keeps what this master committed to for `asker`, under the number that is returned.
     pub(crate) fn keep_nonces(&self, asker: MasterId, nonces: Nonces) -> u64 {
-        let mut begun = self.begun.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut begun = self.begun.lock();
         begun.next += 1;
         let number = begun.next;
         let open = begun.open.entry(asker).or_default();
@@ -103,7 +104,7 @@ impl Signer {
     }
 
     pub(crate) fn take_nonces(&self, asker: MasterId, number: u64) -> Option<Nonces> {
-        self.begun.lock().unwrap_or_else(PoisonError::into_inner).open.get_mut(&asker)?.remove(&number)
+        self.begun.lock().open.get_mut(&asker)?.remove(&number)
     }
 }
 

@@ -3,13 +3,14 @@
 use super::*;
 use crate::mesh::MeshTransport;
 use crate::mesh::tls::TlsMesh;
+use parking_lot::Mutex;
 use rustls::{ClientConfig, ServerConfig};
 use saltern_wire::io::{Address, Disk};
 use saltern_wire::master::{MasterRecord, MasterState};
 use std::collections::BTreeMap;
 use std::io;
 use std::path::{Path, PathBuf};
-use std::sync::{Arc, Mutex};
+use std::sync::Arc;
 use tokio::io::{AsyncReadExt, AsyncWriteExt};
 use tokio_rustls::{TlsAcceptor, TlsConnector};
 use zeroize::Zeroizing;
@@ -188,26 +189,26 @@ struct Folder {
 
 impl Disk for Folder {
     fn read(&self, path: &Path, _bytes_max: u64) -> io::Result<Option<Vec<u8>>> {
-        Ok(self.files.lock().expect("lock").get(path).cloned())
+        Ok(self.files.lock().get(path).cloned())
     }
     fn replace(&self, path: &Path, bytes: &[u8]) -> io::Result<()> {
         if self.full_at.is_some_and(|name| path.ends_with(name)) {
             return Err(io::Error::new(io::ErrorKind::StorageFull, format!("{}: no space left", path.display())));
         }
-        self.files.lock().expect("lock").insert(path.into(), bytes.into());
+        self.files.lock().insert(path.into(), bytes.into());
         Ok(())
     }
     fn append(&self, path: &Path, bytes: &[u8]) -> io::Result<()> {
-        self.files.lock().expect("lock").entry(path.into()).or_default().extend_from_slice(bytes);
+        self.files.lock().entry(path.into()).or_default().extend_from_slice(bytes);
         Ok(())
     }
     fn remove(&self, path: &Path) -> io::Result<()> {
-        self.files.lock().expect("lock").remove(path);
+        self.files.lock().remove(path);
         Ok(())
     }
     fn list(&self, _folder: &Path) -> io::Result<Vec<String>> {
         let name = |path: &PathBuf| path.file_name().map(|name| name.to_string_lossy().into_owned());
-        Ok(self.files.lock().expect("lock").keys().filter_map(name).collect())
+        Ok(self.files.lock().keys().filter_map(name).collect())
     }
     fn make_folder(&self, _folder: &Path) -> io::Result<()> {
         Ok(())

@@ -8,10 +8,11 @@
 //! less than its predecessor acknowledged. Notes are forgotten with every gap in what is heard, because what is read after one
 //! may be old. Dropping a note makes the copy look older, never younger.
 
+use parking_lot::Mutex;
 use saltern_wire::io::Clock;
 use std::collections::VecDeque;
 use std::sync::atomic::{AtomicU64, Ordering};
-use std::sync::{Arc, Mutex, PoisonError};
+use std::sync::Arc;
 use std::time::Duration;
 use tokio::sync::watch;
 
@@ -70,9 +71,9 @@ impl LeaderContact {
     pub(super) fn hear(&self, word: Word) {
         let now = self.clock.monotonic();
         // A note that is dropped because a reader holds the lock makes the copy look older for a moment.
-        let mut told = self.told.try_lock().ok();
+        let mut told = self.told.try_lock();
         if self.is_gap(now) {
-            let told = told.get_or_insert_with(|| self.told.lock().unwrap_or_else(PoisonError::into_inner));
+            let told = told.get_or_insert_with(|| self.told.lock());
             // Another stream may have ended it meanwhile.
             if self.is_gap(now) {
                 told.forget();
@@ -110,7 +111,7 @@ impl LeaderContact {
 
     /// Until when a copy that has applied up to `applied` was current at least, if that is known.
     pub(super) fn current(&self, applied: u64) -> Option<Duration> {
-        self.told.lock().unwrap_or_else(PoisonError::into_inner).current(applied)
+        self.told.lock().current(applied)
     }
 }
 
@@ -219,7 +220,7 @@ mod tests {
         tokio::time::sleep(at(10)).await;
         leader_contact.hear(leader_contact.word(Some(5)));
         tokio::time::sleep(at(60)).await;
-        let reader = leader_contact.told.lock().expect("no thread panicked");
+        let reader = leader_contact.told.lock();
         leader_contact.hear(leader_contact.word(Some(5)));
         drop(reader);
         assert_eq!(leader_contact.heard(), Heard { at: at(70), since: at(10) });

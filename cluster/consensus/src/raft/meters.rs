@@ -3,8 +3,8 @@
 //! Elections depend on heartbeats: one that is not answered within three quarters of its interval is as good as lost.
 //! Whatever else a master does (a snapshot made, sent, received, installed) must not show here.
 
+use parking_lot::Mutex;
 use std::sync::atomic::{AtomicU64, Ordering};
-use std::sync::{Mutex, PoisonError};
 use std::time::Duration;
 
 /// The longest heartbeat is that of this window and the one before it.
@@ -60,7 +60,7 @@ impl Longest {
 impl Meters {
     /// A heartbeat was answered at `now`, after `took`.
     pub(super) fn answered(&self, now: Duration, took: Duration) {
-        self.longest.lock().unwrap_or_else(PoisonError::into_inner).note(now, took);
+        self.longest.lock().note(now, took);
     }
 
     /// A heartbeat was not answered in time.
@@ -85,7 +85,7 @@ impl Meters {
 
     /// What was counted, at `now`.
     pub fn read(&self, now: Duration) -> Metered {
-        let mut longest = self.longest.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut longest = self.longest.lock();
         longest.turn(now);
         Metered {
             heartbeat_longest: longest.now.max(longest.before),

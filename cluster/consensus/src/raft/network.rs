@@ -19,6 +19,7 @@ use openraft::raft::{
     TransferLeaderResponse, VoteRequest, VoteResponse,
 };
 use openraft::{AnyError, OptionalSend};
+use parking_lot::Mutex;
 use saltern_store::Snapshot as Files;
 use saltern_wire::MasterId;
 use saltern_wire::io::{Clock, Link};
@@ -26,7 +27,7 @@ use serde::Serialize;
 use serde::de::DeserializeOwned;
 use std::future::Future;
 use std::io;
-use std::sync::{Arc, Mutex, PoisonError};
+use std::sync::Arc;
 use std::time::Duration;
 
 /// Appends that are on their way at one time. Enough to keep a 200 ms link busy with full messages.
@@ -206,8 +207,8 @@ impl RaftNetworkV2<Types> for Network {
                 return Ok(beats);
             }
             let mut input = piggyback(input, Arc::clone(&self.clock));
-            if self.stream.get_mut().unwrap_or_else(PoisonError::into_inner).is_some() {
-                let slot = self.stream.get_mut().unwrap_or_else(PoisonError::into_inner);
+            if self.stream.get_mut().is_some() {
+                let slot = self.stream.get_mut();
                 let stream: BoxStream<'s, _> = Box::pin(pipeline(slot, input));
                 return Ok(stream);
             }
@@ -219,7 +220,7 @@ impl RaftNetworkV2<Types> for Network {
             };
             let within = (option.hard_ttl() * 4).max(DIAL_WITHIN);
             let link = self.mesh.open(self.to, Channel::Replicate, within).await.map_err(|error| call_error(&error))?;
-            let slot = self.stream.get_mut().unwrap_or_else(PoisonError::into_inner);
+            let slot = self.stream.get_mut();
             *slot = Some(link);
             let stream: BoxStream<'s, _> = Box::pin(pipeline(slot, futures::stream::iter([first]).chain(input)));
             Ok(stream)

@@ -20,11 +20,12 @@ use crate::raft::metrics_view::MetricsView;
 use crate::raft::network::call;
 use crate::raft::types::{LogId, Raft, Types, Vote, pack};
 use openraft::raft::{VoteRequest, VoteResponse};
+use parking_lot::Mutex;
 use saltern_wire::MasterId;
 use saltern_wire::io::Clock;
 use saltern_wire::testing::planted::{self, Planted};
 use std::collections::{BTreeMap, BTreeSet};
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::sync::Arc;
 use std::time::Duration;
 
 /// How long a voter may take to answer, dialling included. One that is frozen delays this master's return by so much at most.
@@ -101,7 +102,7 @@ impl RestartGuard {
 
     /// Refuses a message of the leader with this vote unless this master may follow it. `committed` is what the message calls so.
     pub(super) fn admit_leader(&self, vote: &Vote, committed: Option<&LogId>) -> Result<(), String> {
-        let mut peers = self.peers();
+        let mut peers = self.peers.lock();
         let Some(peers) = peers.as_mut() else { return Ok(()) };
         peers.handle_committed(committed);
         if peers.may_follow(vote) {
@@ -112,14 +113,14 @@ impl RestartGuard {
 
     /// Whether this master may vote for a candidate whose log ends at `last`.
     pub(super) fn may_elect(&self, last: Option<&LogId>) -> bool {
-        self.peers().as_ref().is_none_or(|peers| peers.may_elect(last, self.clock.monotonic()))
+        self.peers.lock().as_ref().is_none_or(|peers| peers.may_elect(last, self.clock.monotonic()))
     }
 
     /// Asks one voter, again and again.
     async fn ask(&self, mesh: &Arc<Mesh>, voter: MasterId, question: &VoteRequest<Types>) {
         loop {
             let answer = call::<VoteResponse<Types>>(mesh, voter, RaftCall::PreVote(pack(question)), ASK_WITHIN).await;
-            if let Some(peers) = self.peers().as_mut() {
+            if let Some(peers) = self.peers.lock().as_mut() {
                 match answer {
                     Ok(answer) => peers.handle_answer(voter, answer.last_log_id, self.clock.monotonic()),
                     Err(_) => peers.handle_silence(voter),
@@ -140,16 +141,12 @@ impl RestartGuard {
         while let Ok(own) = raft.pre_vote(question.clone()).await {
             let applied = metrics_view.metrics().last_applied.as_ref().map_or(0, |last| last.index());
             if metrics_view.leading().is_settled || leader_contact.current(applied).is_some() {
-                *self.peers() = None;
+                *self.peers.lock() = None;
                 return raft.runtime_config().elect(true);
             }
             raft.runtime_config().elect(self.may_elect(own.last_log_id.as_ref()));
             tokio::time::sleep(LOOK_EVERY).await;
         }
-    }
-
-    fn peers(&self) -> MutexGuard<'_, Option<PeerLogs>> {
-        self.peers.lock().unwrap_or_else(PoisonError::into_inner)
     }
 }
 

@@ -15,13 +15,14 @@ use openraft::raft::{
     AppendEntriesRequest, AppendEntriesResponse, StreamAppendResult, TransferLeaderRequest, VoteRequest, VoteResponse,
 };
 use openraft::storage::Snapshot;
+use parking_lot::Mutex;
 use saltern_store::{Manifest, Receiving, Snapshots, StoreError};
 use saltern_wire::MasterId;
 use saltern_wire::io::{Link, LinkReceiver};
 use serde::Serialize;
 use serde::de::DeserializeOwned;
 use std::collections::{BTreeMap, VecDeque};
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::sync::Arc;
 use std::time::Duration;
 use tokio::sync::{mpsc, oneshot};
 
@@ -170,12 +171,12 @@ impl RaftService {
         let kept = all.saturating_sub(lacking);
         self.meters.kept(kept);
         tracing::info!(%from, id, bytes = all, here_already = kept, files_missing = missing.len(), "receiving a snapshot");
-        self.receiving().insert(from, Arc::new(receiving));
+        self.receiving.lock().insert(from, Arc::new(receiving));
         Ok(Response::SnapshotMissing(missing.into_iter().map(|piece| (piece.file, piece.offset)).collect()))
     }
 
     async fn chunk(&self, from: MasterId, file: String, offset: u64, data: Vec<u8>) -> Result<Response, String> {
-        let receiving = self.receiving().get(&from).cloned().ok_or("no snapshot was announced")?;
+        let receiving = self.receiving.lock().get(&from).cloned().ok_or("no snapshot was announced")?;
         let len = data.len() as u64;
         let write = move || receiving.write_chunk(&file, offset, &data);
         self.disk_work.run(write).await.map_err(text)?.map_err(text)?;
@@ -184,15 +185,11 @@ impl RaftService {
         Ok(Response::Done)
     }
 
-    fn receiving(&self) -> MutexGuard<'_, BTreeMap<MasterId, Arc<Receiving>>> {
-        self.receiving.lock().unwrap_or_else(PoisonError::into_inner)
-    }
-
     async fn finish(&self, from: MasterId, vote: &[u8], meta: &[u8]) -> Result<Response, String> {
         let vote: Vote = unpack(vote)?;
         self.guard.admit_leader(&vote, None)?;
         let meta: SnapshotMeta = unpack(meta)?;
-        let receiving = self.receiving().remove(&from).ok_or("no snapshot was announced")?;
+        let receiving = self.receiving.lock().remove(&from).ok_or("no snapshot was announced")?;
         let _held = self.snapshots.hold(&receiving.manifest().id);
         let snapshot = self.disk_work.run(move || receiving.finish()).await.map_err(text)?.map_err(text)?;
         let answer = self.raft.install_full_snapshot(vote, Snapshot { meta, snapshot }).await.map_err(text)?;

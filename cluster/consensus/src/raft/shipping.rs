@@ -15,12 +15,13 @@ use super::meters::Meters;
 use crate::mesh::message::{Channel, RaftCall, Request, Response};
 use crate::mesh::{Mesh, MeshError};
 use futures::{StreamExt, TryStreamExt};
+use parking_lot::Mutex;
 use saltern_store::{Snapshot as Files, StoreError};
 use saltern_wire::MasterId;
 use saltern_wire::io::Clock;
 use saltern_wire::limits::SNAPSHOT_CHUNK_BYTES_MAX;
 use std::io;
-use std::sync::{Arc, Mutex, PoisonError};
+use std::sync::Arc;
 use std::time::Duration;
 
 /// How long one piece of a snapshot may take: a slow disk, not a slow network, decides.
@@ -111,7 +112,7 @@ impl Shipment<'_> {
         loop {
             let rate = self.machine.tables().settings().snapshot_mib_per_second.saturating_mul(MIB);
             let now = self.clock.monotonic();
-            let pause = self.pace.lock().unwrap_or_else(PoisonError::into_inner).take(now, rate, bytes);
+            let pause = self.pace.lock().take(now, rate, bytes);
             let Some(pause) = pause else { return };
             tokio::time::sleep(pause.min(PAUSE_MAX)).await;
         }

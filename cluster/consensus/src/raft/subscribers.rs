@@ -1,9 +1,10 @@
 //! Who hears of applied entries. Waking a thread costs more than applying a small entry, so a subscriber may say what it waits for,
 //! and an observer is called by the thread that has applied them.
 
+use parking_lot::Mutex;
 use saltern_store::AppliedEntry;
 use saltern_store::command::Effect;
-use std::sync::{Arc, Mutex, PoisonError};
+use std::sync::Arc;
 use tokio::sync::broadcast;
 
 /// Applied entries that a slow subscriber may lag behind before it is told to read the tables instead.
@@ -35,25 +36,25 @@ impl Subscribers {
 
     pub(crate) fn subscribe_to(&self, filter: Filter, lag_max: usize) -> broadcast::Receiver<Arc<AppliedEntry>> {
         let (sender, receiver) = broadcast::channel(lag_max);
-        self.filtered.lock().unwrap_or_else(PoisonError::into_inner).push((filter, sender));
+        self.filtered.lock().push((filter, sender));
         receiver
     }
 
     pub(crate) fn observe(&self, observer: Observer) {
-        self.observers.lock().unwrap_or_else(PoisonError::into_inner).push(observer);
+        self.observers.lock().push(observer);
     }
 
     /// Calls the observers, and returns the entries for [`Subscribers::send`].
     pub(crate) fn notify_observers(&self, entries: Vec<AppliedEntry>) -> Vec<Arc<AppliedEntry>> {
         let entries: Vec<_> = entries.into_iter().map(Arc::new).collect();
-        for observer in self.observers.lock().unwrap_or_else(PoisonError::into_inner).iter() {
+        for observer in self.observers.lock().iter() {
             observer(&entries);
         }
         entries
     }
 
     pub(crate) fn send(&self, entries: &[Arc<AppliedEntry>]) {
-        let mut filtered = self.filtered.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut filtered = self.filtered.lock();
         for entry in entries {
             // A subscriber that has gone is forgotten.
             filtered

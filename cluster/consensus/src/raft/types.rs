@@ -3,6 +3,7 @@
 use crate::raft::group::GroupError;
 use crate::raft::runtime::Runtime;
 use openraft::alias::{EntryOf, LogIdOf, SnapshotMetaOf, StoredMembershipOf, VoteOf};
+use parking_lot::Mutex;
 use saltern_store::LogEntry;
 use saltern_store::command::{Applied, Proposal};
 use saltern_wire::codec::{CodecError, Encoded};
@@ -10,7 +11,7 @@ use saltern_wire::{LogicalTime, Revision};
 use serde::de::DeserializeOwned;
 use serde::{Deserialize, Serialize};
 use std::fmt;
-use std::sync::{Arc, Mutex, PoisonError};
+use std::sync::Arc;
 use tokio::sync::oneshot;
 
 openraft::declare_raft_types!(
@@ -67,31 +68,31 @@ impl Logged {
 
     /// The proposal. An error means that the entry comes from a newer version, or that the log is corrupt.
     pub fn proposal(&self) -> Result<Arc<Proposal>, CodecError> {
-        let kept = self.0.proposal.lock().unwrap_or_else(PoisonError::into_inner).take();
+        let kept = self.0.proposal.lock().take();
         kept.map_or_else(|| saltern_wire::decode(&self.0.bytes).map(Arc::new), Ok)
     }
 
     /// Hears when the entry is on this master's disk; an error if it is dropped before. Only the latest caller hears.
     pub(super) fn mark(&self) -> oneshot::Receiver<()> {
         let (synced, hears) = oneshot::channel();
-        *self.0.synced.lock().unwrap_or_else(PoisonError::into_inner) = Some(synced);
+        *self.0.synced.lock() = Some(synced);
         hears
     }
 
     /// Takes the mark, if there is one, to tell the caller that made it.
     pub(super) fn take_mark(&self) -> Option<oneshot::Sender<()>> {
-        self.0.synced.lock().unwrap_or_else(PoisonError::into_inner).take()
+        self.0.synced.lock().take()
     }
 
     /// Has [`Logged::answer`] answer `writer`.
     pub(super) fn for_writer(self, writer: Writer) -> Self {
-        *self.0.writer.lock().unwrap_or_else(PoisonError::into_inner) = Some(writer);
+        *self.0.writer.lock() = Some(writer);
         self
     }
 
     /// Takes the writer, if it waits on this master and has no answer yet.
     pub(super) fn take_writer(&self) -> Option<Writer> {
-        self.0.writer.lock().unwrap_or_else(PoisonError::into_inner).take()
+        self.0.writer.lock().take()
     }
 
     /// Answers that writer, if there is one.

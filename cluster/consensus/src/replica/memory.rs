@@ -6,6 +6,7 @@ use crate::ca::Unsigned;
 use crate::pki::signer::Signable;
 use crate::raft::subscribers::{Observer, Subscribers};
 use crate::truth::{Committed, Lane, ProposeError, Quorum};
+use parking_lot::Mutex;
 use saltern_pubsub::clock::SystemClock;
 use saltern_store::command::{Applied, Command, KeyCommand, MasterCommand, Proposal};
 use saltern_store::kv::memory::MemoryEngine;
@@ -18,7 +19,7 @@ use saltern_wire::settings::Settings;
 use saltern_wire::{ClusterId, LogicalTime, MasterId, MinionId, RequestId, Revision};
 use std::collections::BTreeMap;
 use std::path::Path;
-use std::sync::{Arc, Mutex};
+use std::sync::Arc;
 use std::time::Duration;
 use tokio::sync::{broadcast, watch};
 
@@ -164,7 +165,7 @@ impl MemoryReplica {
 
     /// The same, on behalf of `actor`.
     pub fn apply_as(&self, actor: Option<Actor>, command: Command, request: Option<RequestId>) -> Committed {
-        let mut shared = self.shared.lock().expect("no test panics with it");
+        let mut shared = self.shared.lock();
         let index = u64::try_from(shared.log.len()).expect("a short log") + 1;
         let proposal = Proposal { request, by: self.id, stamp: self.now(), command, actor };
         let item =
@@ -186,7 +187,7 @@ impl MemoryReplica {
 
     /// This master falls behind: it applies nothing until it confirms.
     pub fn hold(&self) {
-        self.shared.lock().expect("no test panics with it").held.insert(self.place(), Vec::new());
+        self.shared.lock().held.insert(self.place(), Vec::new());
     }
 
     fn place(&self) -> usize {
@@ -214,34 +215,34 @@ impl MemoryReplica {
 
     /// Every proposal fails like this from now on, or none.
     pub fn fail(&self, how: Option<ProposeError>) {
-        self.shared.lock().expect("no test panics with it").fail = how;
+        self.shared.lock().fail = how;
     }
 
     /// Every proposal waits from now on.
     pub fn stall(&self) {
-        self.shared.lock().expect("no test panics with it").stalled.send_replace(true);
+        self.shared.lock().stalled.send_replace(true);
     }
 
     /// What waits goes on.
     pub fn flow(&self) {
-        self.shared.lock().expect("no test panics with it").stalled.send_replace(false);
+        self.shared.lock().stalled.send_replace(false);
     }
 
     /// What was proposed so far.
     pub fn asked(&self) -> Vec<Command> {
-        self.shared.lock().expect("no test panics with it").asked.clone()
+        self.shared.lock().asked.clone()
     }
 
     /// This master's contact to a majority.
     pub fn set_quorum(&self, fresh: bool, stale: Duration) {
         let stale_ms = (!fresh).then(|| u64::try_from(stale.as_millis()).expect("a short time"));
-        let mut quorum = self.quorum.lock().expect("no test panics with it");
+        let mut quorum = self.quorum.lock();
         *quorum = Quorum { fresh, contact: fresh, stale_ms, ..quorum.clone() };
     }
 
     /// This master wakes up: a majority can be asked, and no peer has been heard yet.
     pub fn wake(&self) {
-        self.quorum.lock().expect("no test panics with it").contact = false;
+        self.quorum.lock().contact = false;
     }
 
     /// The masters' common clock.
@@ -278,7 +279,7 @@ impl Replica for MemoryReplica {
     }
 
     fn quorum(&self) -> Quorum {
-        self.quorum.lock().expect("no test panics with it").clone()
+        self.quorum.lock().clone()
     }
 
     fn now(&self) -> LogicalTime {
@@ -296,7 +297,7 @@ impl Replica for MemoryReplica {
             return Err(ProposeError::NoQuorum);
         }
         let lacking =
-            self.shared.lock().expect("no test panics with it").held.remove(&self.place()).unwrap_or_default();
+            self.shared.lock().held.remove(&self.place()).unwrap_or_default();
         self.effects.send(&self.effects.notify_observers(self.state.apply(&lacking).expect("the log is whole")));
         Ok(self.revision())
     }
@@ -333,7 +334,7 @@ impl MemoryReplica {
         // Others get their turn before a write is done, as with a real one.
         tokio::task::yield_now().await;
         let (fail, mut stalled) = {
-            let mut shared = self.shared.lock().expect("no test panics with it");
+            let mut shared = self.shared.lock();
             shared.asked.push(command.clone());
             (shared.fail.clone(), shared.stalled.subscribe())
         };

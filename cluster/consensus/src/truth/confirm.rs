@@ -7,8 +7,8 @@ use super::{LEADER_POLL, ProposeError, Truth};
 use crate::mesh::message::{Channel, Request, Response};
 use futures::StreamExt;
 use futures::stream::FuturesUnordered;
+use parking_lot::Mutex;
 use saltern_wire::Revision;
-use std::sync::{Mutex, PoisonError};
 use std::time::Duration;
 use tokio::sync::{mpsc, oneshot};
 
@@ -63,7 +63,7 @@ impl Truth {
 
     /// Answers the queued questions. A duty; it is started once.
     pub async fn confirm_all(self) {
-        let waiting = self.0.confirmations.waiting.lock().unwrap_or_else(PoisonError::into_inner).take();
+        let waiting = self.0.confirmations.waiting.lock().take();
         let Some(mut waiting) = waiting else {
             return tracing::error!("confirmations were started twice: the first ones go on");
         };

@@ -11,7 +11,7 @@
 //! an entry of its own term: until then its predecessor may have acknowledged more than it knows.
 
 use super::{LEADER_POLL, Truth};
-use std::sync::{MutexGuard, PoisonError};
+use parking_lot::MutexGuard;
 use std::time::Duration;
 use tokio_util::sync::CancellationToken;
 
@@ -100,7 +100,7 @@ impl Truth {
     }
 
     pub(super) fn contact(&self) -> MutexGuard<'_, Contact> {
-        self.0.contact.lock().unwrap_or_else(PoisonError::into_inner)
+        self.0.contact.lock()
     }
 }
 

@@ -8,7 +8,6 @@ use saltern_wire::MasterId;
 use saltern_wire::access::{Actor, Role};
 use saltern_wire::api::{ApiError, ApiErrorCode};
 use saltern_wire::audit::words;
-use std::sync::PoisonError;
 use std::time::Duration;
 
 /// Refusals of one operator that a master notes in the audit log at once; from then on, one in [`DENIAL_EVERY`].
@@ -57,7 +56,7 @@ impl Truth {
     /// Puts what `actor` was denied into the audit log, unless that happens too often: a caller that keeps trying must not fill it.
     pub async fn note_denied(&self, actor: Actor, action: String, target: String, cause: String) {
         let now = self.0.clock.monotonic();
-        if self.0.denials.lock().unwrap_or_else(PoisonError::into_inner).operators.take(actor.name.clone(), now) {
+        if self.0.denials.lock().operators.take(actor.name.clone(), now) {
             self.note_refusal(actor, action, target, cause).await;
         }
     }
@@ -70,7 +69,7 @@ impl Truth {
         }
         let now = self.0.clock.monotonic();
         let (who, action, is_due) = {
-            let mut denials = self.0.denials.lock().unwrap_or_else(PoisonError::into_inner);
+            let mut denials = self.0.denials.lock();
             match refused {
                 RefusedJoiner::Stranger(client) => (client.to_string(), "cluster.join", denials.strangers.take(now)),
                 RefusedJoiner::Master(master) => {

@@ -12,7 +12,7 @@
 use super::{Lane, Truth};
 use crate::admission::rejections::{Queue, Reason};
 use crate::mesh::message::ProposeRefusal;
-use std::sync::{Mutex, PoisonError};
+use parking_lot::Mutex;
 use std::time::Duration;
 use tokio::sync::{Semaphore, SemaphorePermit};
 
@@ -84,7 +84,7 @@ impl Truth {
     /// for an unknown time; control, which is little, still goes.
     fn is_stalled(&self) -> bool {
         let now = self.0.clock.monotonic();
-        let mut known = self.0.lanes.stalled.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut known = self.0.lanes.stalled.lock();
         match *known {
             Some((stalled, at)) if now.saturating_sub(at) < STALL_COUNTS => stalled,
             _ => {

@@ -2,13 +2,13 @@
 
 use super::Truth;
 use crate::mesh::latency::Latencies;
+use parking_lot::MutexGuard;
 use saltern_wire::profile::{Profile, Timing};
-use std::sync::{MutexGuard, PoisonError};
 
 impl Truth {
     /// The latencies between masters, as far as they are measured.
     pub fn latencies(&self) -> MutexGuard<'_, Latencies> {
-        self.0.latencies.lock().unwrap_or_else(PoisonError::into_inner)
+        self.0.latencies.lock()
     }
 
     /// Raft's timing on this master.

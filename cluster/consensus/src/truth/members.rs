@@ -8,7 +8,7 @@ use saltern_wire::crypto::Signed;
 use saltern_wire::master::{Directory, MasterState, Role};
 use std::collections::BTreeSet;
 use std::sync::atomic::{AtomicBool, AtomicU64, AtomicUsize, Ordering};
-use std::sync::{OnceLock, PoisonError};
+use std::sync::OnceLock;
 
 /// A directory that does not name this master: it was removed.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -110,12 +110,12 @@ impl Truth {
 
     /// The number of the state secret that a master held at its last probe.
     pub fn secret_of(&self, master: MasterId) -> Option<u64> {
-        self.0.probes.lock().unwrap_or_else(PoisonError::into_inner).get(&master)?.secret
+        self.0.probes.lock().get(&master)?.secret
     }
 
     /// Other masters that answered their last probe.
     pub fn answering(&self) -> BTreeSet<MasterId> {
-        let probes = self.0.probes.lock().unwrap_or_else(PoisonError::into_inner);
+        let probes = self.0.probes.lock();
         probes.iter().filter(|(_, probed)| probed.reachable).map(|(id, _)| *id).collect()
     }
 

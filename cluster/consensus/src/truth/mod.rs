@@ -51,9 +51,10 @@ use saltern_wire::access::Actor;
 use saltern_wire::io::{Clock, Entropy, draw};
 use saltern_wire::{LogicalTime, MasterId, RequestId, Revision};
 pub use status::{Probed, Quorum, RaftMember, RaftStatus};
+use parking_lot::Mutex;
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::atomic::AtomicU64;
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::sync::Arc;
 use std::time::Duration;
 use tokio::sync::{Notify, broadcast, watch};
 
@@ -213,7 +214,7 @@ impl Truth {
 
     /// The room on the disk of another master, if it answered the last probe.
     pub fn room_of(&self, master: MasterId) -> Option<DiskSpace> {
-        let probes = self.0.probes.lock().unwrap_or_else(PoisonError::into_inner);
+        let probes = self.0.probes.lock();
         probes.get(&master).filter(|probed| probed.reachable)?.room.clone()
     }
 
@@ -408,7 +409,7 @@ impl Truth {
     /// The group, with what probes brought.
     pub fn status(&self) -> RaftStatus {
         let state = self.0.group.leader_state();
-        let probes = self.0.probes.lock().unwrap_or_else(PoisonError::into_inner).clone();
+        let probes = self.0.probes.lock().clone();
         let member = |id: &MasterId, voter: bool| {
             if *id == self.0.id {
                 return RaftMember {
@@ -443,7 +444,7 @@ impl Truth {
     /// The truth's time: the newest applied entry's, carried on by this machine's monotonic clock.
     pub fn now(&self) -> LogicalTime {
         let now = self.0.clock.monotonic();
-        let mut stamper = self.stamper();
+        let mut stamper = self.0.stamper.lock();
         stamper.handle_applied(self.tables().time(), now);
         stamper.estimate(now)
     }
@@ -452,7 +453,7 @@ impl Truth {
     /// peers cannot be probed goes on from what its disk says.
     async fn settle_clock(&self) {
         for _ in 0..CLOCK_SETTLE_POLLS {
-            if self.stamper().is_told() {
+            if self.0.stamper.lock().is_told() {
                 return;
             }
             if self.hears_majority() {
@@ -461,26 +462,22 @@ impl Truth {
             tokio::time::sleep(LEADER_POLL).await;
         }
         self.handle_clocks();
-        self.stamper().settle();
+        self.0.stamper.lock().settle();
     }
 
     /// Whether the clocks of a majority, this master's included, are known. A master that knows no voters yet waits for
     /// their leader's time.
     fn hears_majority(&self) -> bool {
         let voters = self.0.group.leader_state().voters.len();
-        let probes = self.0.probes.lock().unwrap_or_else(PoisonError::into_inner);
+        let probes = self.0.probes.lock();
         let reachable = probes.values().filter(|probed| probed.reachable).count();
         voters > 0 && 1 + reachable > voters / 2
-    }
-
-    fn stamper(&self) -> MutexGuard<'_, Stamper> {
-        self.0.stamper.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
     /// Takes what a probe brought. Called by the probing duty.
     pub fn handle_probe(&self, of: MasterId, probed: Probed) {
         if let Some(time) = probed.time {
-            self.stamper().handle_leader(time, self.0.clock.monotonic());
+            self.0.stamper.lock().handle_leader(time, self.0.clock.monotonic());
         }
         if probed.reachable {
             self.0.quarantines.handle_heard(of, self.0.clock.monotonic());
@@ -490,7 +487,7 @@ impl Truth {
             self.latencies().handle_report(of, probed.latencies.clone(), probed.runs);
         }
         let is_missed = !probed.reachable;
-        self.0.probes.lock().unwrap_or_else(PoisonError::into_inner).insert(of, probed);
+        self.0.probes.lock().insert(of, probed);
         if is_missed {
             self.0.missed_probe.notify_waiters();
         }
@@ -504,7 +501,7 @@ impl Truth {
     /// Forgets what was probed of masters that are gone: their clocks count no more.
     pub fn retain_probes(&self, masters: &BTreeSet<MasterId>) {
         self.latencies().retain(masters);
-        self.0.probes.lock().unwrap_or_else(PoisonError::into_inner).retain(|id, _| masters.contains(id));
+        self.0.probes.lock().retain(|id, _| masters.contains(id));
     }
 
     /// Moves logical time toward the median of the clocks that were probed; not before a majority was heard, because alone a
@@ -515,13 +512,13 @@ impl Truth {
         }
         let now = self.0.clock.monotonic();
         let now_micros = i128::try_from(now.as_micros()).unwrap_or(i128::MAX);
-        let probes = self.0.probes.lock().unwrap_or_else(PoisonError::into_inner);
+        let probes = self.0.probes.lock();
         let others = probes.values().filter(|probed| probed.reachable).filter_map(|probed| probed.wall_less_monotonic);
         let mut clocks: Vec<u64> = others.filter_map(|offset| u64::try_from(offset + now_micros).ok()).collect();
         drop(probes);
         clocks.push(self.0.clock.wall_unix_micros());
         if let Some(median) = median(clocks) {
-            self.stamper().handle_median(median, now);
+            self.0.stamper.lock().handle_median(median, now);
         }
     }
 

@@ -4,7 +4,6 @@ use super::Truth;
 use crate::mesh::message::ProposeRefusal;
 use crate::space::{DiskSpace, Level, bears, deciding};
 use saltern_store::command::Command;
-use std::sync::PoisonError;
 use std::time::Duration;
 
 /// How long a level counts: disks are looked at once a second, other masters' a little less often.
@@ -32,7 +31,7 @@ impl Truth {
 
     fn deciding_level(&self) -> Level {
         let now = self.0.clock.monotonic();
-        let mut known = self.0.room.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut known = self.0.room.lock();
         // This master's own is at hand; it is the others' that take time.
         match known.0 {
             Some((level, at)) if now.saturating_sub(at) < LEVEL_COUNTS => level.max(self.space().level()),

@@ -4,7 +4,6 @@ use super::Truth;
 use saltern_store::Check;
 use saltern_wire::MasterId;
 use std::collections::BTreeMap;
-use std::sync::PoisonError;
 use std::sync::atomic::Ordering;
 
 impl Truth {
@@ -16,7 +15,7 @@ impl Truth {
 
     /// What every other master that answered its last probe said of its own.
     pub(crate) fn checks_of_others(&self) -> BTreeMap<MasterId, Vec<Check>> {
-        let probes = self.0.probes.lock().unwrap_or_else(PoisonError::into_inner);
+        let probes = self.0.probes.lock();
         let answering = probes.iter().filter(|(_, probed)| probed.reachable);
         answering.map(|(master, probed)| (*master, probed.checks.clone())).collect()
     }

@@ -4,10 +4,11 @@
 //! record stores the event stream.
 
 use super::{Change, Presence, Step};
+use parking_lot::{Mutex, MutexGuard};
 use saltern_consensus::replica::Replica;
 use saltern_wire::{LogicalTime, MinionId};
 use std::collections::{BTreeMap, VecDeque};
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::sync::Arc;
 use tokio::sync::broadcast::error::RecvError;
 use tokio_util::sync::CancellationToken;
 
@@ -79,7 +80,7 @@ impl History {
     }
 
     fn lock(&self) -> MutexGuard<'_, Steps> {
-        self.0.lock().unwrap_or_else(PoisonError::into_inner)
+        self.0.lock()
     }
 }
 

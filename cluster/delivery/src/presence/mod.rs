@@ -17,6 +17,7 @@ pub use table::{Change, Coverage, Step, Whereabouts};
 
 use futures::StreamExt;
 use futures::stream::FuturesUnordered;
+use parking_lot::Mutex;
 use saltern_consensus::mesh::Mesh;
 use saltern_consensus::mesh::message::{Channel, Request, Response};
 use saltern_consensus::mesh::presence::{AttachRoom, Heard, PresenceUpdate, Seat};
@@ -27,7 +28,7 @@ use saltern_wire::master::MasterState;
 use saltern_wire::{LogicalTime, MasterId, MinionId};
 use std::collections::BTreeSet;
 use std::pin::Pin;
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::sync::Arc;
 use std::time::Duration;
 use table::Table;
 use tokio::sync::{Notify, broadcast};
@@ -93,46 +94,46 @@ impl Presence {
     /// Where `minion` is.
     pub fn where_is(&self, minion: &MinionId) -> Whereabouts {
         let now = self.now();
-        self.lock().where_is(minion, now)
+        self.shared.table.lock().where_is(minion, now)
     }
 
     /// Every minion attached to a master that answers.
     pub fn all(&self) -> BTreeSet<MinionId> {
         let now = self.now();
-        self.lock().connected(now)
+        self.shared.table.lock().connected(now)
     }
 
     /// How much of the cluster is known.
     pub fn coverage(&self) -> Coverage {
         let now = self.now();
-        self.lock().coverage(now)
+        self.shared.table.lock().coverage(now)
     }
 
     /// How many sessions `master` has told of; `None` if it is no master.
     pub fn sessions_of(&self, master: MasterId) -> Option<u64> {
-        self.lock().sessions_of(master)
+        self.shared.table.lock().sessions_of(master)
     }
 
     /// Whether `master` has told of its sessions lately.
     pub fn hears(&self, master: MasterId) -> bool {
         let now = self.now();
-        self.lock().hears(master, now)
+        self.shared.table.lock().hears(master, now)
     }
 
     /// This master could take on so many minions.
     pub fn set_room(&self, room: AttachRoom) {
-        self.lock().set_room(room);
+        self.shared.table.lock().set_room(room);
     }
 
     /// What the other masters that answer could take on together.
     pub fn room_of_others(&self) -> AttachRoom {
         let now = self.now();
-        self.lock().room_of_others(now)
+        self.shared.table.lock().room_of_others(now)
     }
 
     /// Returns why the kernel of `master` refuses the configured `tcp_congestion`, if that master has reported so.
     pub fn congestion_refusal_of(&self, master: MasterId) -> Option<String> {
-        self.lock().congestion_refusal_of(master)
+        self.shared.table.lock().congestion_refusal_of(master)
     }
 
     /// What changes for the cluster as a whole, from now on.
@@ -143,33 +144,33 @@ impl Presence {
     /// Takes what `from` tells of its sessions. The mesh calls this.
     pub fn handle_update(&self, from: MasterId, update: PresenceUpdate) -> Heard {
         let now = self.now();
-        let (heard, change) = self.lock().handle_update(from, update, now);
+        let (heard, change) = self.shared.table.lock().handle_update(from, update, now);
         self.announce(change);
         heard
     }
 
     /// A minion is attached here.
     pub fn attach(&self, seat: Seat) {
-        let change = self.lock().attach(seat);
+        let change = self.shared.table.lock().attach(seat);
         self.announce(change);
         self.shared.wake.notify_one();
     }
 
     /// A minion is no longer attached here.
     pub fn detach(&self, minion: &MinionId, at: LogicalTime) {
-        let change = self.lock().detach(minion, at);
+        let change = self.shared.table.lock().detach(minion, at);
         self.announce(change);
         self.shared.wake.notify_one();
     }
 
     /// Records the round trip that an attached minion measured to this master. Peers get it with the next update; it triggers none.
     pub fn note_round_trip(&self, minion: &MinionId, round_trip_us: u64) {
-        self.lock().note_round_trip(minion, round_trip_us);
+        self.shared.table.lock().note_round_trip(minion, round_trip_us);
     }
 
     /// The agent of a minion that is attached here says this of itself.
     pub fn note_agent(&self, minion: &MinionId, agent: &AgentReport) {
-        if self.lock().note_agent(minion, agent) {
+        if self.shared.table.lock().note_agent(minion, agent) {
             self.shared.wake.notify_one();
         }
     }
@@ -177,7 +178,7 @@ impl Presence {
     /// The agents that work as `minion` through other masters that answer.
     pub fn agents_elsewhere(&self, minion: &MinionId) -> Vec<AgentReport> {
         let now = self.now();
-        self.lock().agents_elsewhere(minion, now)
+        self.shared.table.lock().agents_elsewhere(minion, now)
     }
 
     async fn run(self, channel: Arc<dyn PeerChannel>, cancel: CancellationToken) {
@@ -200,14 +201,14 @@ impl Presence {
                     rounds = rounds.wrapping_add(1);
                     self.tidy(rounds.is_multiple_of(WHOLE_EVERY));
                     self.tell_changes();
-                    self.lock().peers()
+                    self.shared.table.lock().peers()
                 }
                 () = gathered => {
                     gathering = None;
                     self.tell_changes();
                     // A master that has just joined hears of this at once, not after an idle interval.
                     self.learn_peers();
-                    self.lock().owing()
+                    self.shared.table.lock().owing()
                 }
                 () = self.shared.wake.notified() => {
                     gathering.get_or_insert_with(|| Box::pin(tokio::time::sleep(GATHER)));
@@ -215,7 +216,7 @@ impl Presence {
                 }
                 Some((to, heard)) = outcomes.next() => {
                     sending.remove(&to);
-                    let mut table = self.lock();
+                    let mut table = self.shared.table.lock();
                     table.handle_heard(to, heard);
                     // What came up meanwhile goes next; a master that does not answer waits for the idle round.
                     if heard.is_some() && table.owing().contains(&to) {
@@ -228,7 +229,7 @@ impl Presence {
                 if sending.contains(&to) {
                     continue;
                 }
-                let Some(update) = self.lock().poll_update(to) else { continue };
+                let Some(update) = self.shared.table.lock().poll_update(to) else { continue };
                 sending.insert(to);
                 let channel = Arc::clone(&channel);
                 outcomes.push(async move { (to, channel.send_presence(to, update).await) });
@@ -241,7 +242,7 @@ impl Presence {
         let now = self.now();
         let at = self.shared.replica.now();
         let change = {
-            let mut table = self.lock();
+            let mut table = self.shared.table.lock();
             table.set_congestion_refusal(self.shared.io.transport.congestion_refusal());
             if whole {
                 table.resync();
@@ -250,7 +251,7 @@ impl Presence {
         };
         self.announce(change);
         let state = self.shared.replica.tables();
-        self.lock().forget(|minion| state.ordinal_of(minion).is_some());
+        self.shared.table.lock().forget(|minion| state.ordinal_of(minion).is_some());
     }
 
     fn learn_peers(&self) {
@@ -259,19 +260,19 @@ impl Presence {
         let serving = directory.masters.iter().filter(|master| master.state != MasterState::Joining);
         let masters = serving.map(|master| master.id).collect();
         let now = self.now();
-        self.lock().set_peers(&masters, now);
+        self.shared.table.lock().set_peers(&masters, now);
     }
 
     fn announce(&self, change: Change) {
         if !change.is_empty() {
-            self.shared.untold.lock().unwrap_or_else(PoisonError::into_inner).amend(change);
+            self.shared.untold.lock().amend(change);
             self.shared.wake.notify_one();
         }
     }
 
     /// Tells watchers what was gathered.
     fn tell_changes(&self) {
-        let change = std::mem::take(&mut *self.shared.untold.lock().unwrap_or_else(PoisonError::into_inner));
+        let change = std::mem::take(&mut *self.shared.untold.lock());
         if !change.is_empty() {
             // Having no subscribers is not an error.
             let _ = self.shared.changes.send(change);
@@ -280,10 +281,6 @@ impl Presence {
 
     fn now(&self) -> Duration {
         self.shared.io.clock.monotonic()
-    }
-
-    fn lock(&self) -> MutexGuard<'_, Table> {
-        self.shared.table.lock().unwrap_or_else(PoisonError::into_inner)
     }
 }
 

@@ -10,7 +10,7 @@ use saltern_wire::api::moves::MOVE_WITHIN_MS;
 use saltern_wire::session::{MoveReason, ToMinion};
 use saltern_wire::{MasterId, Ordinal};
 use std::collections::BTreeMap;
-use std::sync::{Arc, PoisonError};
+use std::sync::Arc;
 use std::time::Duration;
 
 /// Which sessions were lately asked to go where. Bounded by the sessions there are.
@@ -37,7 +37,7 @@ impl Sessions {
     pub fn dispatch(&self, minions: &[Ordinal], to: Option<MasterId>) -> Vec<(Ordinal, Dispatch)> {
         let wish = Arc::new(ToMinion::Move { to, reason: MoveReason::Asked, within_ms: MOVE_WITHIN_MS });
         let now = self.shared.io.clock.monotonic();
-        let mut dispatched = self.shared.dispatched.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut dispatched = self.shared.dispatched.lock();
         let mut ask = |ordinal| match self.shared.roster.seated(ordinal) {
             None => Dispatch::Absent,
             Some(session) => {

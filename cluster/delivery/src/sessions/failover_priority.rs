@@ -8,7 +8,7 @@
 //! latest: less than a minion waits for a pong. It begins at most once per [`CALM`], so a flapping link or a repeatedly suspected
 //! master holds returns back for at most a twentieth of the time.
 
-use std::sync::{Mutex, MutexGuard, PoisonError};
+use parking_lot::Mutex;
 use std::time::Duration;
 use tokio::sync::watch;
 
@@ -43,13 +43,9 @@ impl Default for FailoverPriority {
 }
 
 impl FailoverPriority {
-    fn lock(&self) -> MutexGuard<'_, State> {
-        self.state.lock().unwrap_or_else(PoisonError::into_inner)
-    }
-
     /// So many sessions were told that it is their turn.
     pub fn begin(&self, told: usize, now: Duration) {
-        let mut state = self.lock();
+        let mut state = self.state.lock();
         if told < WORTH || state.began.is_some_and(|began| now.saturating_sub(began) < CALM) {
             return;
         }
@@ -59,7 +55,7 @@ impl FailoverPriority {
 
     /// One that had waited here was seated.
     pub(crate) fn handle_seated(&self) {
-        let mut state = self.lock();
+        let mut state = self.state.lock();
         state.missing = state.missing.saturating_sub(1);
         if state.missing == 0 {
             self.on.send_if_modified(|on| std::mem::take(on));
@@ -68,7 +64,7 @@ impl FailoverPriority {
 
     /// Whether there is one now.
     pub(crate) fn is_on(&self, now: Duration) -> bool {
-        *self.on.borrow() && self.lock().began.is_some_and(|began| now.saturating_sub(began) < PRIORITY_MAX)
+        *self.on.borrow() && self.state.lock().began.is_some_and(|began| now.saturating_sub(began) < PRIORITY_MAX)
     }
 
     /// Waits for the end of it.

@@ -60,6 +60,7 @@ use crate::sessions::flow_control::Credit;
 use crate::sessions::limits::Limits;
 use crate::sessions::queue::Queue;
 use crate::sessions::roster::Session;
+use parking_lot::{Mutex, MutexGuard};
 use saltern_consensus::admission::rejections::{Reason, RejectionLog};
 use saltern_consensus::admission::workers::FairWorkers;
 use saltern_consensus::replica::Replica;
@@ -75,7 +76,7 @@ use saltern_wire::testing::planted::{self, Planted};
 use saltern_wire::session::{Attach, KeyStatus, ToMaster, ToMinion};
 use saltern_wire::{MasterId, MinionId, Ordinal};
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::sync::Arc;
 use std::time::Duration;
 use tokio::sync::{OwnedSemaphorePermit, Semaphore, mpsc, oneshot};
 use tokio_util::sync::CancellationToken;
@@ -155,7 +156,7 @@ impl SharedPublisher {
 
     /// Locks it for one call.
     pub fn lock(&self) -> MutexGuard<'_, Publisher> {
-        self.0.lock().unwrap_or_else(PoisonError::into_inner)
+        self.0.lock()
     }
 }
 
@@ -314,7 +315,7 @@ impl Sessions {
 
     /// Numbers of accepted minions that have just been seated and are to be offered their open jobs. For one taker.
     pub(crate) fn take_seated(&self) -> Option<mpsc::Receiver<Ordinal>> {
-        self.seated.lock().unwrap_or_else(PoisonError::into_inner).take()
+        self.seated.lock().take()
     }
 
     /// Remembers that this master has contact to a majority: without any since its start, no minion may attach.
@@ -392,7 +393,7 @@ impl Shared {
 
     /// The limits that all sessions share.
     pub fn limits(&self) -> MutexGuard<'_, Limits> {
-        self.limits.lock().unwrap_or_else(PoisonError::into_inner)
+        self.limits.lock()
     }
 
     /// Whether a minion may try to attach now. One that keeps reconnecting delays no other minion; strangers have

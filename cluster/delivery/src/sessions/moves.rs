@@ -1,9 +1,9 @@
 //! Counters of minions that change masters.
 
+use parking_lot::Mutex;
 use prometheus_client::metrics::histogram::Histogram;
 use saltern_wire::session::MoveReason;
 use std::collections::BTreeMap;
-use std::sync::{Mutex, PoisonError};
 use std::time::Duration;
 
 /// Bounds of the buckets, in seconds: from a seat that is free to a majority that has to be found first.
@@ -24,13 +24,13 @@ impl Default for Moves {
 impl Moves {
     /// A minion works through this master from now on, `took` after it said so.
     pub fn count(&self, reason: MoveReason, took: Duration) {
-        *self.counts.lock().unwrap_or_else(PoisonError::into_inner).entry(reason).or_default() += 1;
+        *self.counts.lock().entry(reason).or_default() += 1;
         self.seats.observe(took.as_secs_f64());
     }
 
     /// How many came, for every reason.
     pub fn counts(&self) -> [(MoveReason, u64); MoveReason::ALL.len()] {
-        let counts = self.counts.lock().unwrap_or_else(PoisonError::into_inner);
+        let counts = self.counts.lock();
         MoveReason::ALL.map(|reason| (reason, counts.get(&reason).copied().unwrap_or(0)))
     }
 

@@ -6,6 +6,7 @@
 use super::pace::Pace;
 use super::slots::{SlotCounts, Slots, Verdict};
 use crate::presence::Presence;
+use parking_lot::Mutex;
 use saltern_consensus::admission::rejections::{Reason, RejectionLog};
 use saltern_consensus::mesh::presence::AttachRoom;
 use saltern_consensus::period;
@@ -16,7 +17,7 @@ use saltern_wire::crypto::Identity;
 use saltern_wire::handshake::slot::{Slot, Ticket};
 use saltern_wire::handshake::{Expectation, Initiator, Responder};
 use saltern_wire::io::{Io, draw};
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::sync::Arc;
 use std::time::Duration;
 use tokio_util::sync::CancellationToken;
 
@@ -80,7 +81,7 @@ impl Queue {
     pub(crate) fn arrive(&self, source: &str, ticket: Option<Ticket>) -> Option<Slot> {
         let secret = draw(self.io.entropy.as_ref());
         let now = self.io.clock.monotonic();
-        match self.lock().slots.arrive(source, ticket, secret, now) {
+        match self.state.lock().slots.arrive(source, ticket, secret, now) {
             Verdict::Enter => None,
             Verdict::Wait(slot) => Some(slot),
             Verdict::Refuse(slot) => {
@@ -93,7 +94,7 @@ impl Queue {
     /// A handshake with `source` is over: if it brought a session, how long it kept this side busy, and how long the other one
     /// took to answer, if that is a minion whose key is accepted.
     pub(crate) fn handle_over(&self, source: &str, took: Option<(Duration, Option<Duration>)>) {
-        let mut state = self.lock();
+        let mut state = self.state.lock();
         state.slots.handle_over(source, took.is_some());
         if let Some((worked, waited)) = took {
             state.pace.handle_worked(worked, waited);
@@ -102,7 +103,7 @@ impl Queue {
 
     /// What it is like now.
     pub fn read(&self) -> QueueState {
-        let state = self.lock();
+        let state = self.state.lock();
         let (rate, burst, cost) = (state.slots.rate(), state.burst, state.pace.cost());
         QueueState { rate, burst, cost, waiting: state.slots.waiting(), counts: state.slots.counts() }
     }
@@ -116,7 +117,7 @@ impl Queue {
         cancel: CancellationToken,
     ) {
         loop {
-            let is_idle = self.lock().pace.is_idle();
+            let is_idle = self.state.lock().pace.is_idle();
             let pause = if is_idle { period::until_next(&*self.io.clock, period::IDLE) } else { LOOK_EVERY };
             let before = self.io.clock.monotonic();
             tokio::select! {
@@ -131,16 +132,12 @@ impl Queue {
     }
 
     fn look(&self, now: Duration, late: Duration, highest: u32) {
-        let mut state = self.lock();
+        let mut state = self.state.lock();
         state.pace.handle_lateness(late);
         let (rate, burst) = state.pace.rate(highest);
         state.burst = burst;
         state.slots.set_rate(rate, burst, now);
         state.slots.poll(now);
-    }
-
-    fn lock(&self) -> MutexGuard<'_, State> {
-        self.state.lock().unwrap_or_else(PoisonError::into_inner)
     }
 }
 

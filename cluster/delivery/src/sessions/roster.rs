@@ -11,6 +11,7 @@
 
 use crate::sessions::outbound::Outbound;
 use crate::sessions::standby::Standby;
+use parking_lot::Mutex;
 use roaring::RoaringBitmap;
 use saltern_wire::agent::AgentReport;
 use saltern_wire::crypto::PublicKey;
@@ -19,7 +20,7 @@ use saltern_wire::session::ToMinion;
 use saltern_wire::{LogicalTime, MasterId, MinionId, Ordinal};
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use std::sync::atomic::{AtomicBool, AtomicUsize, Ordering};
-use std::sync::{Arc, Mutex, MutexGuard, OnceLock, PoisonError};
+use std::sync::{Arc, OnceLock};
 use std::time::Duration;
 use tokio::sync::{Notify, OwnedSemaphorePermit, mpsc};
 use tokio_util::sync::CancellationToken;
@@ -234,7 +235,7 @@ impl Roster {
     /// still holds. Its place in presence goes over to the new one, so that a minion that attaches anew is never away; not to
     /// one that waits, whose minion is elsewhere.
     pub fn insert(&self, mut session: Session, retry_after_ms: u64) -> Option<Session> {
-        let mut table = self.lock();
+        let mut table = self.table.lock();
         let mut replaced = table.take(&session.public_key);
         if let Some(old) = &mut replaced {
             if session.standby.is_none() {
@@ -254,7 +255,7 @@ impl Roster {
 
     /// The session is accepted from now on; false if it is no longer the one of its key, or has been ended.
     pub fn accept(&self, key: &PublicKey, id: SessionId, seat: Seat) -> bool {
-        let mut table = self.lock();
+        let mut table = self.table.lock();
         let Some(session) = table.by_key.get_mut(key).filter(|session| session.id == id) else { return false };
         if session.send_queue.is_ended() {
             return false;
@@ -273,7 +274,7 @@ impl Roster {
 
     /// What the session waits for from now on, if it is still the one of its key. Since when it does stays as it was.
     pub fn set_standby(&self, key: &PublicKey, id: SessionId, standby: Option<Standby>) {
-        let mut table = self.lock();
+        let mut table = self.table.lock();
         let Some(session) = table.by_key.get_mut(key).filter(|session| session.id == id) else { return };
         let since = session.standby.as_ref().map(|before| before.since);
         let waits = standby.is_some();
@@ -287,7 +288,7 @@ impl Roster {
 
     /// What the session's agent says of itself from now on, if the session is still the one of its key.
     pub fn set_agent(&self, key: &PublicKey, id: SessionId, agent: AgentReport) {
-        let mut table = self.lock();
+        let mut table = self.table.lock();
         let Some(session) = table.by_key.get_mut(key).filter(|session| session.id == id) else { return };
         let lacks_fanout = agent.fanout_error.is_some();
         session.agent = agent;
@@ -302,12 +303,12 @@ impl Roster {
 
     /// Returns the numbers of the accepted minions that cannot reach the fan-out and need everything through their sessions.
     pub fn without_fanout(&self) -> RoaringBitmap {
-        self.lock().without_fanout.clone()
+        self.table.lock().without_fanout.clone()
     }
 
     /// The sessions that wait, and are `wanted`.
     pub fn standbys(&self, wanted: impl Fn(&Standby) -> bool) -> Vec<(PublicKey, Standby)> {
-        let table = self.lock();
+        let table = self.table.lock();
         let session = |key: &PublicKey| {
             let standby = table.by_key.get(key)?.standby.as_ref().filter(|standby| wanted(standby))?;
             Some((*key, standby.clone()))
@@ -325,7 +326,7 @@ impl Roster {
         standbys.sort_by_key(|(_, standby)| Some(standby.primary) == spared);
         for (key, standby) in standbys.into_iter().take(count) {
             // Taken out at once, so that the next one that comes does not count it again.
-            self.lock().standbys.remove(&key);
+            self.table.lock().standbys.remove(&key);
             let reason = "its place is needed for minions that work through this master".into();
             standby.send_queue.end(vec![ToMinion::Bye { reason, retry_after_ms }]);
         }
@@ -333,44 +334,44 @@ impl Roster {
 
     /// The session is over; `None` if it is no longer the one of its key.
     pub fn remove(&self, key: &PublicKey, id: SessionId) -> Option<Session> {
-        let mut table = self.lock();
+        let mut table = self.table.lock();
         table.by_key.get(key).filter(|session| session.id == id)?;
         table.take(key)
     }
 
     /// Ends the session of `key` with these last words and forgets it at once.
     pub fn evict(&self, key: &PublicKey, last: Vec<ToMinion>) -> Option<Session> {
-        let session = self.lock().take(key)?;
+        let session = self.table.lock().take(key)?;
         session.send_queue.end(last);
         Some(session)
     }
 
     /// The session of `key`.
     pub fn get(&self, key: &PublicKey) -> Option<Session> {
-        self.lock().by_key.get(key).cloned()
+        self.table.lock().by_key.get(key).cloned()
     }
 
     /// The numbers of the accepted minions attached here.
     pub fn ordinals(&self) -> RoaringBitmap {
-        self.lock().ordinals.clone()
+        self.table.lock().ordinals.clone()
     }
 
     /// How many of `targets` have an accepted session here.
     pub fn count_of(&self, targets: &RoaringBitmap) -> u64 {
-        self.lock().ordinals.intersection_len(targets)
+        self.table.lock().ordinals.intersection_len(targets)
     }
 
     /// The numbers of minions whose seat was given at `since` or later, by the monotonic clock; at most [`RECENT_MAX`] back.
     /// Some of them may have left.
     pub fn seated_since(&self, since: Duration) -> RoaringBitmap {
-        let mut table = self.lock();
+        let mut table = self.table.lock();
         table.forget_seats(since);
         table.recent.iter().map(|(_, ordinal)| *ordinal).collect()
     }
 
     /// The accepted sessions among `targets`, with their seats.
     pub fn targeted(&self, targets: &RoaringBitmap) -> Vec<(Seat, SendQueue)> {
-        let table = self.lock();
+        let table = self.table.lock();
         let both = targets & &table.ordinals;
         let session = |ordinal| table.accepted.get(&ordinal).and_then(|key| table.by_key.get(key));
         let seated = both.iter().filter_map(session);
@@ -379,37 +380,33 @@ impl Roster {
 
     /// The accepted session of the minion with this number.
     pub fn seated(&self, ordinal: Ordinal) -> Option<Session> {
-        let table = self.lock();
+        let table = self.table.lock();
         table.by_key.get(table.accepted.get(&ordinal.0)?).cloned()
     }
 
     /// The send queues of all accepted sessions.
     pub fn accepted(&self) -> Vec<SendQueue> {
-        let table = self.lock();
+        let table = self.table.lock();
         let sessions = table.accepted.values().filter_map(|key| table.by_key.get(key));
         sessions.map(|session| session.send_queue.clone()).collect()
     }
 
     /// The send queues of all sessions.
     pub fn everyone(&self) -> Vec<SendQueue> {
-        self.lock().by_key.values().map(|session| session.send_queue.clone()).collect()
+        self.table.lock().by_key.values().map(|session| session.send_queue.clone()).collect()
     }
 
     /// All sessions, by key.
     pub fn list(&self) -> Vec<Session> {
-        self.lock().by_key.values().cloned().collect()
+        self.table.lock().by_key.values().cloned().collect()
     }
 
     /// How many there are.
     pub fn counts(&self) -> Counts {
-        let table = self.lock();
+        let table = self.table.lock();
         let count = |len: usize| u64::try_from(len).unwrap_or(u64::MAX);
         let (attached, accepted) = (count(table.by_key.len()), count(table.accepted.len()));
         Counts { attached, accepted, standby: count(table.standbys.len()) }
-    }
-
-    fn lock(&self) -> MutexGuard<'_, SessionTable> {
-        self.table.lock().unwrap_or_else(PoisonError::into_inner)
     }
 }
 
@@ -550,7 +547,7 @@ mod tests {
                 Seat { given, ..seat(number.into()) }
             ));
         }
-        assert_eq!(roster.lock().recent.len(), 61, "no longer than it matters");
+        assert_eq!(roster.table.lock().recent.len(), 61, "no longer than it matters");
         assert_eq!(roster.seated_since(Duration::from_secs(88)), RoaringBitmap::from_iter([88, 89, 90]));
         assert_eq!(roster.count_of(&RoaringBitmap::from_iter([1, 90, 91])), 2);
     }

@@ -7,6 +7,7 @@ use super::calls::Caller;
 use super::{RETRY_AFTER_MS, Sessions, Shared};
 use crate::inbox::unreadable;
 use crate::submit::Jobs;
+use parking_lot::Mutex;
 use saltern_store::Tables;
 use saltern_wire::api::Submit;
 use saltern_wire::plan::{HASH_KEY, PlanId, Startup};
@@ -14,7 +15,7 @@ use saltern_wire::session::{Answer, CallError};
 use saltern_wire::target::{Target, TargetKind};
 use saltern_wire::{Map, Ordinal, RequestId, Revision};
 use std::collections::BTreeMap;
-use std::sync::{Arc, Mutex, OnceLock, PoisonError};
+use std::sync::{Arc, OnceLock};
 use std::time::Duration;
 
 /// What either call costs of a session's share: it may read the longest return.
@@ -129,7 +130,7 @@ fn unused_request(state: &Tables, caller: &Caller<'_>, agent: u64) -> Result<Opt
 
 impl Startups {
     fn admit(&self, ordinal: Ordinal, now: Duration) -> bool {
-        let mut asked = self.asked.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut asked = self.asked.lock();
         let is_due = asked.get(&ordinal).is_none_or(|last| now >= *last + STARTUP_PAUSE);
         asked.extend(is_due.then_some((ordinal, now)));
         is_due

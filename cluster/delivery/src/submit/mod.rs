@@ -13,6 +13,7 @@ mod resolve;
 mod rolling;
 
 use crate::target::explain_unmatched;
+use parking_lot::Mutex;
 use roaring::RoaringBitmap;
 use saltern_consensus::admission::semaphore::FairSemaphore;
 use saltern_consensus::admission::workers::FairWorkers;
@@ -33,7 +34,7 @@ use saltern_wire::rolling::{Rolling, WHOLE_MS};
 use saltern_wire::trace::TraceParent;
 use saltern_wire::value::check_depth;
 use saltern_wire::{ClusterId, JobId, LogicalTime, MasterId, MinionId, RequestId, Revision};
-use std::sync::{Arc, Mutex, PoisonError};
+use std::sync::Arc;
 use std::time::Duration;
 
 /// Longest time to live: what `--queue` may ask for. Intents are kept at least that long.
@@ -253,7 +254,7 @@ impl Jobs {
 
     fn name(&self, attempt: u8) -> (JobId, LogicalTime) {
         let now = self.replica.now().max(self.replica.tables().time());
-        let mut mint = self.mint.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut mint = self.mint.lock();
         mint.skip(u64::from(attempt) * NAMING_STEP_TICKS);
         mint.mint(now)
     }

@@ -8,6 +8,7 @@ use crate::presence::{Change, Presence};
 use crate::watch::presence::of_change;
 use crate::watch::ring::{Cursor, Gap, Ring};
 use futures::Stream;
+use parking_lot::Mutex;
 use roaring::RoaringBitmap;
 use saltern_consensus::admission::rejections::{Notice, RejectionLog};
 use saltern_consensus::replica::Replica;
@@ -22,7 +23,7 @@ use saltern_wire::rolling::Ending;
 use saltern_wire::{JobId, LogicalTime, MasterId, MinionId, Ordinal, Revision, Value};
 use serde_json::json;
 use std::collections::{BTreeMap, VecDeque};
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::sync::Arc;
 use tokio::sync::broadcast::error::RecvError;
 use tokio::sync::{broadcast, watch};
 
@@ -43,23 +44,19 @@ impl Newest {
         let kept = newest.clone();
         replica.observe(Box::new(move |entries| kept.push(entries)));
         // Under the lock: no entry behind this revision has been pushed yet, and none will be missed.
-        let mut ring = newest.ring();
+        let mut ring = newest.ring.lock();
         ring.reset(replica.revision().0);
         drop(ring);
         newest
     }
 
     fn push(&self, entries: &[Arc<AppliedEntry>]) {
-        let mut ring = self.ring();
+        let mut ring = self.ring.lock();
         for entry in entries {
             ring.push(Arc::clone(entry));
         }
         drop(ring);
         self.pushed.send_replace(());
-    }
-
-    fn ring(&self) -> MutexGuard<'_, Ring> {
-        self.ring.lock().unwrap_or_else(PoisonError::into_inner)
     }
 }
 
@@ -86,7 +83,7 @@ pub fn events(
     let pushed = newest.pushed.subscribe();
     let (changes, notices) = (presence.subscribe(), rejections.subscribe());
     let quarantined = replica.quarantined();
-    let cursor = from.unwrap_or_else(|| Cursor::behind(newest.ring().newest()));
+    let cursor = from.unwrap_or_else(|| Cursor::behind(newest.ring.lock().newest()));
     let source = Source { replica, newest, cursor, pushed, changes, notices, quarantined, queue: VecDeque::new() };
     futures::stream::unfold(source, |mut source| async move { source.next().await.map(|event| (event, source)) })
 }
@@ -124,7 +121,7 @@ impl Source {
 
     /// Takes what the ring has behind the cursor; whether there was anything.
     fn read(&mut self) -> bool {
-        let page = self.newest.ring().after(self.cursor, PAGE);
+        let page = self.newest.ring.lock().after(self.cursor, PAGE);
         match page {
             Ok(page) if page.is_empty() => false,
             Ok(page) => {
@@ -364,7 +361,7 @@ mod tests {
         };
         let applied: Vec<_> = (0..1100).map(submit).collect();
         assert!(matches!(subscriber.recv().await, Err(RecvError::Lagged(_))), "the burst was too short");
-        let held = |behind| newest.ring().after(Cursor::behind(behind), usize::MAX);
+        let held = |behind| newest.ring.lock().after(Cursor::behind(behind), usize::MAX);
         assert_eq!(held(before).expect("no gap").iter().map(|entry| entry.index).collect::<Vec<_>>(), applied);
         assert_eq!(held(before - 1).err(), Some(Gap { floor: before }), "it began with the master");
     }

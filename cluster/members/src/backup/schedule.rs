@@ -15,6 +15,7 @@
 
 use super::archive::{Written, write};
 use crate::node::Node;
+use parking_lot::Mutex;
 use saltern_config::BackupPlan;
 use saltern_consensus::pki::Credentials;
 use saltern_consensus::space::explain_write_error;
@@ -27,7 +28,7 @@ use std::io::Write;
 use std::ops::ControlFlow;
 use std::os::unix::fs::{MetadataExt, OpenOptionsExt};
 use std::path::{Path, PathBuf};
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::sync::Arc;
 use std::time::Duration;
 
 /// How long it may take to make sure that this master is current.
@@ -110,7 +111,7 @@ impl BackupSchedule {
             let pause = match self.make(&files, &credentials).await {
                 Ok(written) => {
                     tracing::info!(revision = %written.revision, bytes = written.bytes, "made a backup");
-                    let mut came_to = self.lock();
+                    let mut came_to = self.came_to.lock();
                     let lacked = came_to.newest.replace(written).map_or(0, |before| before.environments_lacking);
                     came_to.finished = Some(self.clock.monotonic());
                     came_to.failure = (written.environments_lacking > 0).then(|| LACKS_FILES.into());
@@ -125,7 +126,7 @@ impl BackupSchedule {
                 Err(error) => {
                     let error = error.explain(&self.plan.folder);
                     tracing::error!(%error, folder = %self.plan.folder.display(), "a backup was not made; trying again");
-                    let mut came_to = self.lock();
+                    let mut came_to = self.came_to.lock();
                     came_to.failure = Some(error);
                     came_to.failed += 1;
                     self.plan.every.min(RETRY_AFTER)
@@ -148,7 +149,7 @@ impl BackupSchedule {
             Ok(names) => (newest(&self.plan.folder, cluster).ok().flatten(), names.len() as u64),
             Err(_) => (None, 0),
         };
-        let came_to = self.lock();
+        let came_to = self.came_to.lock();
         let age = came_to.finished.map(|at| self.clock.monotonic().saturating_sub(at));
         let age = age.or_else(|| found.as_ref().map(|found| self.age(found.modified)));
         BackupStatus {
@@ -165,7 +166,7 @@ impl BackupSchedule {
 
     /// How many were made and how many failed, since this process started.
     pub fn outcomes(&self) -> (u64, u64) {
-        let came_to = self.lock();
+        let came_to = self.came_to.lock();
         (came_to.made, came_to.failed)
     }
 
@@ -173,10 +174,6 @@ impl BackupSchedule {
     fn age(&self, modified_unix_seconds: i64) -> Duration {
         let now = Duration::from_micros(self.clock.wall_unix_micros());
         now.saturating_sub(Duration::from_secs(u64::try_from(modified_unix_seconds).unwrap_or(0)))
-    }
-
-    fn lock(&self) -> MutexGuard<'_, CameTo> {
-        self.came_to.lock().unwrap_or_else(PoisonError::into_inner)
     }
 }
 

@@ -5,12 +5,13 @@
 
 use super::Drill;
 use bytes::Bytes;
+use parking_lot::Mutex;
 use saltern_wire::io::{
     Address, Capability, Clock, Fanout, Link, LinkReceiver, LinkSender, Listener, Transport, TransportError,
 };
 use std::collections::{BTreeSet, VecDeque};
 use std::sync::atomic::Ordering;
-use std::sync::{Arc, Mutex, PoisonError};
+use std::sync::Arc;
 use std::time::Duration;
 
 /// Frames that are held for subscribers that are cut off: some minutes of keepalives, or a burst of jobs.
@@ -155,7 +156,7 @@ impl GuardedFanout {
 
 impl Fanout for GuardedFanout {
     fn publish(&self, frame: Bytes) {
-        let mut held = self.held.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut held = self.held.lock();
         if self.cuts() {
             if held.frames.len() >= FRAMES_HELD_MAX {
                 held.frames.clear();
@@ -173,12 +174,12 @@ impl Fanout for GuardedFanout {
     }
 
     fn admit(&self, capability: Capability) {
-        self.held.lock().unwrap_or_else(PoisonError::into_inner).admitted.insert(capability);
+        self.held.lock().admitted.insert(capability);
         self.inner.admit(capability);
     }
 
     fn revoke(&self, capability: Capability) {
-        self.held.lock().unwrap_or_else(PoisonError::into_inner).admitted.remove(&capability);
+        self.held.lock().admitted.remove(&capability);
         self.inner.revoke(capability);
     }
 

@@ -30,13 +30,14 @@ pub use edges::{GuardedClock, GuardedTransport};
 pub use link_faults::GuardedMesh;
 
 use active_faults::{ActiveFaults, Suffering};
+use parking_lot::Mutex;
 use saltern_consensus::period;
 use saltern_consensus::space::Quota;
 use saltern_wire::io::Clock;
 use saltern_wire::{MasterId, RequestId};
 use std::fmt;
 use std::sync::atomic::{AtomicBool, AtomicI64, AtomicU64, Ordering};
-use std::sync::{Arc, Mutex, PoisonError};
+use std::sync::Arc;
 use std::time::Duration;
 use tokio::sync::watch;
 use tokio_util::sync::CancellationToken;
@@ -136,7 +137,7 @@ impl Drill {
 
     /// Changes the active faults, and publishes their combined effect.
     pub fn with<T>(&self, work: impl FnOnce(&mut ActiveFaults, Duration) -> T) -> T {
-        let mut active_faults = self.0.active_faults.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut active_faults = self.0.active_faults.lock();
         let result = work(&mut active_faults, self.0.clock.monotonic());
         let suffering = active_faults.suffering();
         if **self.0.shown.borrow() != suffering {

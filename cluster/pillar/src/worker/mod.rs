@@ -21,10 +21,11 @@ pub(crate) use protocol::{Answer, Answers, Output, Question, Subject, Task};
 
 use crate::error::Unrendered;
 use crate::large::LargePlace;
+use parking_lot::Mutex;
 use process::Process;
 use saltern_config::pillar::WorkerConfig;
 use saltern_wire::io::Clock;
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError, Weak};
+use std::sync::{Arc, Weak};
 use std::time::Duration;
 use templates::Templates;
 
@@ -65,7 +66,7 @@ impl Workers {
         })?;
         let done = process.perform(task, &*master, &*self.clock, &self.large)?;
         if !process.is_swollen() {
-            self.idle().push((process, self.clock.monotonic()));
+            self.idle.lock().push((process, self.clock.monotonic()));
         }
         done
     }
@@ -75,11 +76,7 @@ impl Workers {
     }
 
     fn take(&self) -> Option<Process> {
-        std::iter::from_fn(|| self.idle().pop()).find_map(|(mut process, _)| process.is_alive().then_some(process))
-    }
-
-    fn idle(&self) -> MutexGuard<'_, Vec<(Process, Duration)>> {
-        self.idle.lock().unwrap_or_else(PoisonError::into_inner)
+        std::iter::from_fn(|| self.idle.lock().pop()).find_map(|(mut process, _)| process.is_alive().then_some(process))
     }
 }
 
@@ -89,7 +86,7 @@ async fn end_idle(workers: Weak<Workers>) {
         tokio::time::sleep(IDLE).await;
         let Some(workers) = workers.upgrade() else { return };
         let now = workers.clock.monotonic();
-        let ended: Vec<_> = workers.idle().extract_if(.., |(_, since)| *since + IDLE <= now).collect();
+        let ended: Vec<_> = workers.idle.lock().extract_if(.., |(_, since)| *since + IDLE <= now).collect();
         if !ended.is_empty() {
             tokio::task::spawn_blocking(move || drop(ended));
         }

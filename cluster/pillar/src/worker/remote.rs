@@ -7,6 +7,7 @@ use crate::error::shown;
 use crate::snapshot::Revisions;
 use jiff::tz::TimeZone;
 use jiff::{Timestamp, Zoned};
+use parking_lot::Mutex;
 use saltern_sls::data::pack;
 use saltern_sls::secrets::Secrets;
 use saltern_sls::{Decrypt, Foreign, Host, Minion, Tree, check_sops_keys};
@@ -16,7 +17,7 @@ use saltern_wire::value::check_depth;
 use std::collections::{BTreeMap, BTreeSet};
 use std::io;
 use std::sync::atomic::{AtomicUsize, Ordering};
-use std::sync::{Arc, Mutex, PoisonError};
+use std::sync::Arc;
 
 /// Memory that the data of one message may take in the master, in bytes: half a million values.
 const WEIGHT_MAX: usize = 64 << 20;
@@ -94,7 +95,7 @@ impl Tree for Files {
     }
 
     fn read(&self, environment: &str, path: &str) -> io::Result<Option<Vec<u8>>> {
-        let mut contents = self.contents.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut contents = self.contents.lock();
         if let Some(content) = contents.get(environment).and_then(|files| files.get(path)) {
             return Ok(content.clone());
         }
@@ -147,7 +148,7 @@ impl Remote {
     }
 
     pub(super) fn take_paths(&self) -> Result<BTreeMap<String, BTreeSet<String>>, String> {
-        let paths = std::mem::take(&mut *self.paths.lock().unwrap_or_else(PoisonError::into_inner));
+        let paths = std::mem::take(&mut *self.paths.lock());
         if paths.values().map(BTreeSet::len).sum::<usize>() > PATHS_MAX {
             return Err(format!("its templates look for more than {PATHS_MAX} files: look at their loops"));
         }
@@ -158,7 +159,6 @@ impl Remote {
     fn note(&self, environment: &str, path: &str) -> bool {
         self.paths
             .lock()
-            .unwrap_or_else(PoisonError::into_inner)
             .entry(environment.into())
             .or_default()
             .insert(path.into())

@@ -1,12 +1,12 @@
 //! Records in the history when a simulated minion starts a job and when the job stops running.
 
 use crate::history::{History, Op};
-use crate::socket::lock;
 use futures::future::BoxFuture;
+use parking_lot::Mutex;
 use saltern_wire::JobId;
 use saltern_wire::job::Outcome;
 use std::collections::BTreeSet;
-use std::sync::{Arc, Mutex};
+use std::sync::Arc;
 use std::time::Duration;
 
 /// The jobs that run on one minion. Clones share them, and they outlive a boot so that a crash can end them.
@@ -24,13 +24,13 @@ impl Executions {
 
     /// Records the start of `jid` now, and returns a future that awaits `run` and then records the end.
     pub(super) fn record(&self, jid: JobId, run: BoxFuture<'static, Outcome>) -> BoxFuture<'static, Outcome> {
-        lock(&self.running).insert(jid);
+        self.running.lock().insert(jid);
         self.history.note(&self.minion, Op::Start { jid: jid.to_string() }, 0, simulated_now());
 
         let this = self.clone();
         Box::pin(async move {
             let outcome = run.await;
-            lock(&this.running).remove(&jid);
+            this.running.lock().remove(&jid);
             this.note_end(jid, simulated_now());
             outcome
         })
@@ -38,7 +38,7 @@ impl Executions {
 
     /// Records the end of every running job, because the minion's process has died.
     pub(super) fn end_all(&self, now: Duration) {
-        let running = std::mem::take(&mut *lock(&self.running));
+        let running = std::mem::take(&mut *self.running.lock());
         for jid in running {
             self.note_end(jid, now);
         }

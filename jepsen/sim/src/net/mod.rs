@@ -10,10 +10,11 @@
 //! connection ends. A dialler hears who answers before it says anything else.
 
 use crate::socket::{
-    Connections, MessageReader, MessageWriter, Socket, accept_all, bind_port, closed, connect, halves, link, lock,
+    Connections, MessageReader, MessageWriter, Socket, accept_all, bind_port, closed, connect, halves, link,
     timed_out,
 };
 use bytes::Bytes;
+use parking_lot::{Mutex, MutexGuard};
 use saltern_consensus::mesh::{MeshListener, MeshTransport};
 use saltern_wire::MasterId;
 use saltern_wire::io::{
@@ -23,7 +24,7 @@ use saltern_wire::limits::{
     FANOUT_FRAME_BYTES_MAX, HANDSHAKE_TIMEOUT_MS, NOISE_MESSAGE_BYTES_MAX, PEER_MESSAGE_BYTES_MAX,
 };
 use std::collections::{BTreeMap, BTreeSet};
-use std::sync::{Arc, Mutex, MutexGuard};
+use std::sync::Arc;
 use std::time::Duration;
 use tokio::sync::mpsc;
 use tokio_util::sync::DropGuard;
@@ -145,7 +146,7 @@ struct SubscriberTable {
 
 impl Subscribers {
     fn lock(&self) -> MutexGuard<'_, SubscriberTable> {
-        lock(&self.0)
+        self.0.lock()
     }
 
     /// Uses up a capability.

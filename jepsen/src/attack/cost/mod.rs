@@ -20,10 +20,10 @@ use crate::real::{Wish, World};
 use anyhow::Context;
 use commits::Commits;
 use entrances::Input;
+use parking_lot::Mutex;
 use saltern_wire::session::{Answer, Call, CallError};
 use std::fmt;
 use std::sync::atomic::{AtomicU64, Ordering};
-use std::sync::{Mutex, PoisonError};
 
 /// The kinds of input that a complete run sends.
 pub const ATTACKED: &[Input] = &[Input::Target, Input::Pillar, Input::Commit];
@@ -123,7 +123,7 @@ pub async fn run(inputs: &'static [Input]) -> anyhow::Result<Report> {
     testbed.over.cancel();
     let jobs = working.await.context("the other user's jobs")?;
 
-    let attempts = attack.attempts.into_inner().unwrap_or_else(PoisonError::into_inner);
+    let attempts = attack.attempts.into_inner();
     let processes = world.cluster.fleet.masters.iter().filter_map(|master| master.process.as_ref());
     let peaks_kib = processes.map(|process| peak_kib(process.id()).unwrap_or(0)).collect();
     Ok(Report { inputs, attempts, jobs, peaks_kib, dead: world.cluster.fleet.first_dead(), error })
@@ -153,7 +153,7 @@ impl Attack<'_> {
     /// Records the verdict on `attempt`, and the beginning of the master's `answer`.
     pub fn note(&self, attempt: Attempt, verdict: Verdict, answer: &str) {
         let answer = answer.chars().take(400).collect();
-        self.attempts.lock().unwrap_or_else(PoisonError::into_inner).push((attempt, verdict, answer));
+        self.attempts.lock().push((attempt, verdict, answer));
     }
 
     /// Sends one request to the route of `attempt`, with `id` for `{id}` in its path, and records the verdict.

@@ -10,13 +10,14 @@
 
 use super::{Load, jobs, stream};
 use crate::real::site::{Outcome, Site, Written};
+use parking_lot::Mutex;
 use rand::RngExt;
 use rand::seq::IndexedRandom;
 use saltern_history::Op;
 use saltern_wire::LogicalTime;
 use saltern_wire::api::{JobPage, JobSummary, Submitted};
 use std::collections::{BTreeMap, BTreeSet};
-use std::sync::{Arc, Mutex, PoisonError};
+use std::sync::Arc;
 use tokio::task::JoinSet;
 
 /// Clients that append.
@@ -52,10 +53,6 @@ struct Round {
 
 type Shared = Arc<Mutex<Round>>;
 
-fn lock(round: &Shared) -> std::sync::MutexGuard<'_, Round> {
-    round.lock().unwrap_or_else(PoisonError::into_inner)
-}
-
 pub(super) fn start(load: &Load, clients: &mut JoinSet<()>) {
     let round = Shared::default();
     for number in 0..APPENDERS {
@@ -69,7 +66,7 @@ pub(super) fn start(load: &Load, clients: &mut JoinSet<()>) {
 /// The next element: its round and number. A new round begins when the last one is full and the truth's time is known.
 async fn next(site: &Site, round: &Shared) -> Option<(u64, u64)> {
     let full = {
-        let round = lock(round);
+        let round = round.lock();
         round.since.is_none() || round.elements >= ELEMENTS_MAX
     };
     if full {
@@ -83,13 +80,13 @@ async fn next(site: &Site, round: &Shared) -> Option<(u64, u64)> {
             }
         }
         let now = now?.as_of;
-        let mut round = lock(round);
+        let mut round = round.lock();
         // Another client may have begun it meanwhile.
         if round.since.is_none() || round.elements >= ELEMENTS_MAX {
             *round = Round { number: round.number + 1, elements: 0, since: Some(now) };
         }
     }
-    let mut round = lock(round);
+    let mut round = round.lock();
     round.elements += 1;
     Some((round.number, round.elements))
 }
@@ -125,7 +122,7 @@ async fn read(load: Load, number: u64, round: Shared) {
     while !site.stop.is_cancelled() {
         let turn = site.turn().await;
         let (round, since) = {
-            let round = lock(&round);
+            let round = round.lock();
             (round.number, round.since)
         };
         if let Some(since) = since {

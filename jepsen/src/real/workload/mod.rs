@@ -38,10 +38,11 @@ pub mod storms;
 
 use super::testbed::{Apart, Testbed};
 use crate::real::site::Site;
+use parking_lot::Mutex;
 use phantom::Phantoms;
 use saltern_wire::JobId;
 use std::net::SocketAddr;
-use std::sync::{Arc, Mutex, PoisonError};
+use std::sync::Arc;
 use tokio::task::JoinSet;
 
 /// Jobs that readers choose from: the newest are the ones that a fault may take away.
@@ -105,7 +106,7 @@ pub struct Recent(Arc<Mutex<Vec<JobId>>>);
 
 impl Recent {
     fn add(&self, jid: JobId) {
-        let mut recent = self.0.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut recent = self.0.lock();
         if recent.len() == RECENT_JOBS {
             recent.remove(0);
         }
@@ -113,7 +114,7 @@ impl Recent {
     }
 
     fn all(&self) -> Vec<JobId> {
-        self.0.lock().unwrap_or_else(PoisonError::into_inner).clone()
+        self.0.lock().clone()
     }
 }
 

@@ -6,8 +6,9 @@
 use indexmap::IndexMap;
 use minijinja::value::{DynObject, Enumerator, Kwargs, Object, ObjectRepr, Rest, Tuple, Value, ValueKind, from_args};
 use minijinja::{Error, ErrorKind, State};
+use parking_lot::RwLock;
 use std::cmp::Ordering;
-use std::sync::{Arc, PoisonError, RwLock};
+use std::sync::Arc;
 
 /// What Python would raise.
 pub(crate) fn error(message: impl Into<String>) -> Error {
@@ -43,16 +44,16 @@ impl Map {
 
     /// The entries of this moment. A copy: while a lock is held, nothing else may look at the map, not even a comparison.
     pub fn entries(&self) -> IndexMap<Value, Value> {
-        self.entries.read().unwrap_or_else(PoisonError::into_inner).clone()
+        self.entries.read().clone()
     }
 
     /// The value of a key, without the methods that `get_value` also finds.
     pub fn get(&self, key: &Value) -> Option<Value> {
-        self.entries.read().unwrap_or_else(PoisonError::into_inner).get(key).cloned()
+        self.entries.read().get(key).cloned()
     }
 
     fn change<T>(&self, work: impl FnOnce(&mut IndexMap<Value, Value>) -> T) -> T {
-        work(&mut self.entries.write().unwrap_or_else(PoisonError::into_inner))
+        work(&mut self.entries.write())
     }
 
     /// Sets a key to a value that does not hold this map.
@@ -73,11 +74,11 @@ impl List {
 
     /// The items of this moment, a copy for the reason given at [`Map::entries`].
     pub fn items(&self) -> Vec<Value> {
-        self.items.read().unwrap_or_else(PoisonError::into_inner).clone()
+        self.items.read().clone()
     }
 
     fn change<T>(&self, work: impl FnOnce(&mut Vec<Value>) -> T) -> T {
-        work(&mut self.items.write().unwrap_or_else(PoisonError::into_inner))
+        work(&mut self.items.write())
     }
 }
 
@@ -130,7 +131,7 @@ pub(crate) fn check_acyclic(container: &Value, value: &Value) -> Result<(), Erro
 /// The pairs of any map, in its order; none for what is no map.
 pub fn pairs(map: &Value) -> Vec<(Value, Value)> {
     if let Some(map) = map.downcast_object_ref::<Map>() {
-        let entries = map.entries.read().unwrap_or_else(PoisonError::into_inner);
+        let entries = map.entries.read();
         return entries.iter().map(|(key, value)| (key.clone(), value.clone())).collect();
     }
     let keys = map.try_iter().ok().filter(|_| map.kind() == ValueKind::Map).into_iter().flatten();
@@ -278,7 +279,7 @@ impl Object for List {
     }
 
     fn get_value(self: &Arc<Self>, key: &Value) -> Option<Value> {
-        self.items.read().unwrap_or_else(PoisonError::into_inner).get(key.as_usize()?).cloned()
+        self.items.read().get(key.as_usize()?).cloned()
     }
 
     fn enumerate(self: &Arc<Self>) -> Enumerator {

@@ -42,12 +42,13 @@ use document::Rendered;
 use environment::Settings;
 use globals::Variables;
 use minijinja::Environment;
+use parking_lot::Mutex;
 use saltern_wire::Value as Json;
 use saltern_wire::function::Invocation;
 use std::borrow::Cow;
 use std::cell::RefCell;
 use std::collections::HashMap;
-use std::sync::{Arc, Mutex, OnceLock, PoisonError};
+use std::sync::{Arc, OnceLock};
 use untrusted::Untrusted;
 
 /// How deep renderings may nest through functions such as `slsutil.renderer`, which minijinja does not count.
@@ -341,7 +342,7 @@ impl Renderer {
     }
 
     fn environment(&self, settings: Settings) -> Arc<Environment<'static>> {
-        let mut environments = self.0.compiled.environments.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut environments = self.0.compiled.environments.lock();
         let build = |settings: &Settings| Arc::new(settings.build(self.0.compiled.tree.clone()));
         environments.entry(settings).or_insert_with_key(build).clone()
     }

@@ -12,9 +12,9 @@ use crate::data::python::{json_text, repr};
 use crate::data::{Value, ValueKind, items, join_overlapping, pairs, text};
 use aho_corasick::{AhoCorasick, AhoCorasickKind};
 use indexmap::IndexSet;
+use parking_lot::{Mutex, MutexGuard};
 use std::collections::HashSet;
 use std::ops::Range;
-use std::sync::{Mutex, MutexGuard, PoisonError};
 
 /// Texts that are searched for one by one. With more, the automaton is built again: a loop over a long list adds one each round.
 const UNINDEXED_MAX: usize = 64;
@@ -143,7 +143,7 @@ impl Untrusted {
     }
 
     fn lock(&self) -> MutexGuard<'_, Noted> {
-        self.0.lock().unwrap_or_else(PoisonError::into_inner)
+        self.0.lock()
     }
 }
 

@@ -14,11 +14,11 @@ use crate::data::{Value, ValueKind, items, join_overlapping, load, pairs};
 use aho_corasick::AhoCorasick;
 use digits::Alphabet;
 use escapes::Notation;
+use parking_lot::{Mutex, MutexGuard};
 use saltern_wire::Value as Json;
 use saltern_wire::limits::SECRET_CHARS_MIN;
 use std::collections::{BTreeMap, BTreeSet};
 use std::ops::Range;
-use std::sync::{Mutex, MutexGuard, PoisonError};
 
 pub use saltern_wire::pillar::MASK;
 
@@ -184,7 +184,7 @@ impl Secrets {
     }
 
     fn lock(&self) -> MutexGuard<'_, Known> {
-        self.0.lock().unwrap_or_else(PoisonError::into_inner)
+        self.0.lock()
     }
 }
 

@@ -5,7 +5,7 @@
 //!
 //! **Caveat.** The bound holds between calls. A run that needs more gets more.
 
-use super::lock;
+use parking_lot::Mutex;
 use rustix::fs::{AtFlags, CWD, Timespec, Timestamps, UTIME_NOW};
 use saltern_wire::files::{ObjectHasher, ObjectId, ObjectKind};
 use std::collections::BTreeSet;
@@ -13,7 +13,7 @@ use std::fs::{self, DirBuilder, File};
 use std::io::{self, BufRead, BufReader};
 use std::os::unix::fs::{DirBuilderExt, MetadataExt, OpenOptionsExt};
 use std::path::{Path, PathBuf};
-use std::sync::{Mutex, OnceLock};
+use std::sync::OnceLock;
 
 /// What the smallest file takes on a disk, in bytes.
 const BLOCK_BYTES: u64 = 4096;
@@ -48,7 +48,7 @@ impl Cache {
 
     /// Whether the object is there and sound.
     pub(super) fn has(&self, kind: ObjectKind, id: ObjectId) -> bool {
-        let mut checked = lock(&self.checked);
+        let mut checked = self.checked.lock();
         if !checked.contains(&id) && has_id(&self.path(id), kind, id) {
             let now = Timespec { tv_sec: 0, tv_nsec: UTIME_NOW };
             let used = Timestamps { last_access: now, last_modification: now };
@@ -76,7 +76,7 @@ impl Cache {
             complete(&file, left)?;
             if has_id(&partial, kind, id) {
                 fs::rename(&partial, self.path(id))?;
-                lock(&self.checked).insert(id);
+                self.checked.lock().insert(id);
                 break;
             }
             file.set_len(0)?;

@@ -19,13 +19,14 @@ pub use transfer::push;
 
 use crate::masters::Masters;
 use cache::Cache;
+use parking_lot::Mutex;
 use saltern_modules::TreeEntry;
 use saltern_sls::BASE;
 use saltern_wire::fetch::{FileAnswer, FileCall, Revisions};
 use std::collections::BTreeMap;
 use std::io;
 use std::path::{Path, PathBuf};
-use std::sync::{Arc, Mutex, MutexGuard, OnceLock, PoisonError};
+use std::sync::{Arc, OnceLock};
 
 /// The files of the masters.
 pub struct Remote {
@@ -62,13 +63,13 @@ impl Remote {
         let found = self.revisions()?.files.iter().find(|(name, _)| name.as_str() == environment);
         Ok(found.map(|(_, commit)| {
             let open = || Arc::new(Revision::new(*commit, self.masters.clone(), self.cache.clone()));
-            lock(&self.opened).entry(environment.into()).or_insert_with(open).clone()
+            self.opened.lock().entry(environment.into()).or_insert_with(open).clone()
         }))
     }
 
     /// Why a transfer of this call has failed.
     pub fn failure(&self) -> Option<String> {
-        lock(&self.opened).values().find_map(|revision| revision.failure.get().cloned())
+        self.opened.lock().values().find_map(|revision| revision.failure.get().cloned())
     }
 
     /// Where the content of a file lies, for as long as this value lives.
@@ -101,6 +102,3 @@ impl saltern_sls::Tree for Remote {
     }
 }
 
-fn lock<T>(mutex: &Mutex<T>) -> MutexGuard<'_, T> {
-    mutex.lock().unwrap_or_else(PoisonError::into_inner)
-}

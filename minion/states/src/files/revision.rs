@@ -1,10 +1,10 @@
 //! One revision of one environment: paths are looked up folder by folder, and each folder is read once.
 
 use super::cache::Cache;
-use super::lock;
 use super::transfer::{Transfer, Wanted};
 use super::window::Window;
 use crate::masters::Masters;
+use parking_lot::Mutex;
 use saltern_modules::TreeEntry;
 use saltern_pubsub::clock::SystemClock;
 use saltern_wire::fetch::ObjectName;
@@ -12,7 +12,7 @@ use saltern_wire::files::{Commit, Entry, EntryKind, FormatError, Modes, ObjectId
 use std::collections::BTreeMap;
 use std::io;
 use std::path::PathBuf;
-use std::sync::{Arc, Mutex, OnceLock};
+use std::sync::{Arc, OnceLock};
 
 /// The files of one commit.
 pub struct Revision {
@@ -115,11 +115,11 @@ impl Revision {
     }
 
     fn folder(&self, path: &str, id: ObjectId) -> io::Result<Arc<Tree>> {
-        if let Some(folder) = lock(&self.folders).get(&id) {
+        if let Some(folder) = self.folders.lock().get(&id) {
             return Ok(folder.clone());
         }
         let folder = Arc::new(self.parse(ObjectName::Path(path.into()), ObjectKind::Tree, id, Tree::parse)?);
-        lock(&self.folders).insert(id, folder.clone());
+        self.folders.lock().insert(id, folder.clone());
         Ok(folder)
     }
 

@@ -3,9 +3,9 @@
 //! **Invariant.** A master sends only what was asked for, and no more is asked for at a time than the [`Window`] allows.
 
 use super::cache::{Cache, id_of};
-use super::lock;
 use super::window::Window;
 use crate::masters::{Masters, Pending, READS_MAX};
+use parking_lot::Mutex;
 use saltern_pubsub::clock::SystemClock;
 use saltern_wire::fetch::{FileAnswer, FileCall, ObjectName, Part, Push, Read};
 use saltern_wire::files::{ObjectId, ObjectKind};
@@ -16,7 +16,6 @@ use std::collections::{BTreeSet, VecDeque};
 use std::fs::File;
 use std::io::{self, Write};
 use std::os::unix::fs::FileExt;
-use std::sync::Mutex;
 use std::time::Duration;
 
 /// How often a push may make no progress: each change of masters sets it back.
@@ -117,7 +116,7 @@ impl Transfer<'_> {
             if part.body.len() != length {
                 requests.clear();
                 requested_bytes = 0;
-                *lock(self.window) = Window::default();
+                *self.window.lock() = Window::default();
             }
         }
     }
@@ -134,12 +133,12 @@ impl Transfer<'_> {
 
         let bytes = parts.iter().map(|part| part.body.len()).sum();
         let latency = self.clock.monotonic().saturating_sub(request.sent);
-        lock(self.window).handle_answer(bytes, latency);
+        self.window.lock().handle_answer(bytes, latency);
         Ok(parts)
     }
 
     fn window(&self) -> Window {
-        *lock(self.window)
+        *self.window.lock()
     }
 }
 

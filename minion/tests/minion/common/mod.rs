@@ -4,6 +4,7 @@
 
 mod truth;
 
+use parking_lot::{Mutex, MutexGuard};
 use roaring::RoaringBitmap;
 use saltern_minion::config::Config;
 use saltern_minion::{Agent, AgentHandle, Executor, InProcess};
@@ -27,7 +28,7 @@ use saltern_wire::session::{Answer, Call, Grant, KeyStatus, CallError, ToMaster,
 use saltern_wire::target::{Target, TargetKind};
 use saltern_wire::{ClusterId, JobId, LogicalTime, Map, MasterId, MinionId, Value, decode};
 use std::collections::BTreeMap;
-use std::sync::{Arc, Mutex, MutexGuard};
+use std::sync::Arc;
 use std::time::Duration;
 use tokio::sync::{broadcast, watch};
 use tokio_util::sync::CancellationToken;
@@ -138,7 +139,7 @@ impl Cluster {
     }
 
     pub fn truth(&self) -> MutexGuard<'_, Truth> {
-        self.truth.lock().expect("no test panicked inside")
+        self.truth.lock()
     }
 
     /// Publishes a directory with these masters.
@@ -366,12 +367,12 @@ struct World {
 
 impl World {
     fn lame(&self) -> Option<Lame> {
-        self.truth.lock().expect("sound").lame.get(&self.id).copied()
+        self.truth.lock().lame.get(&self.id).copied()
     }
 
     /// The slot for a minion that connects now, if this master has a queue.
     fn slot(&self) -> Option<Slot> {
-        let slots = &mut self.truth.lock().expect("sound").slots;
+        let slots = &mut self.truth.lock().slots;
         let place = slots.iter().position(|(master, _)| *master == self.id)?;
         Some(slots.remove(place).1)
     }
@@ -397,7 +398,7 @@ async fn serve_session(mut world: World, link: Link, mut says: broadcast::Receiv
     let Ok(ToMaster::Attach(attach)) = session.receiver.recv().await else { return };
     let mut works = !attach.role.is_standby();
     {
-        let mut truth = world.truth.lock().expect("sound");
+        let mut truth = world.truth.lock();
         truth.attaches += u32::from(works);
         truth.roles.push((world.id, attach.role));
     }
@@ -421,7 +422,7 @@ async fn serve_session(mut world: World, link: Link, mut says: broadcast::Receiv
                 said.push(ToMinion::KeyStatus(standing));
                 if matches!(standing, KeyStatus::Accepted { .. }) && works && !granted && world.lame() != Some(Lame::NoGrant) {
                     granted = true;
-                    let publisher = world.publisher.lock().expect("sound");
+                    let publisher = world.publisher.lock();
                     let grant = Grant { address: world.grant_address.clone(), capability: publisher.admit(), key: publisher.key() };
                     said.push(ToMinion::Grant(grant));
                 }
@@ -441,14 +442,14 @@ async fn serve_session(mut world: World, link: Link, mut says: broadcast::Receiv
             message = session.receiver.recv() => match message {
                 Ok(ToMaster::Ping { sequence, round_trip_us }) => {
                     let told = round_trip_us.map(|round_trip_us| (world.id, works, round_trip_us));
-                    world.truth.lock().expect("sound").round_trips.extend(told);
+                    world.truth.lock().round_trips.extend(told);
                     said.push(ToMinion::Pong { sequence, quorum: world.lame() != Some(Lame::NoQuorum) });
                 }
                 Ok(ToMaster::Call { .. }) if !works => panic!("a session that waits makes no calls"),
                 Ok(ToMaster::Call { .. }) if world.lame() == Some(Lame::Deaf) => {}
                 Ok(ToMaster::Call { sequence, call, .. }) => {
                     if let Call::ClaimSlot(_) = call
-                        && let Some(unanswered) = &mut world.truth.lock().expect("sound").unanswered_claims
+                        && let Some(unanswered) = &mut world.truth.lock().unanswered_claims
                     {
                         unanswered.push(sequence);
                         continue;
@@ -456,7 +457,7 @@ async fn serve_session(mut world: World, link: Link, mut says: broadcast::Receiv
                     if let (Call::Return(parts), Some(left)) = (&call, &mut credit) {
                         let bytes: usize = parts.iter().map(|part| part.body.len() + RETURN_PART_OVERHEAD_BYTES).sum();
                         if bytes > RETURN_WINDOW_BYTES {
-                            world.truth.lock().expect("sound").overdrawn += u32::from(bytes > *left);
+                            world.truth.lock().overdrawn += u32::from(bytes > *left);
                             *left = left.saturating_sub(bytes);
                         }
                     }
@@ -464,18 +465,18 @@ async fn serve_session(mut world: World, link: Link, mut says: broadcast::Receiv
                     said.push(ToMinion::Reply { sequence, revision: Revision(1), result });
                 }
                 Ok(ToMaster::Want { bytes }) => {
-                    world.truth.lock().expect("sound").wants.push(bytes);
+                    world.truth.lock().wants.push(bytes);
                     let bytes = bytes.min(1 << 20);
                     credit = Some(usize::try_from(bytes).expect("fits"));
                     said.push(ToMinion::Credit { bytes });
                 }
                 Ok(ToMaster::Role(role)) => {
                     works = !role.is_standby();
-                    world.truth.lock().expect("sound").roles.push((world.id, role));
+                    world.truth.lock().roles.push((world.id, role));
                     world.standing.mark_changed();
                 }
                 Ok(ToMaster::Report(report)) => {
-                    let mut truth = world.truth.lock().expect("sound");
+                    let mut truth = world.truth.lock();
                     if report.fanout_error.is_some() {
                         said.push(ToMinion::Keepalive(Keepalive {
                             cluster: CLUSTER,
@@ -498,7 +499,7 @@ async fn serve_session(mut world: World, link: Link, mut says: broadcast::Receiv
                     let nonces = NonceTree::new(&[nonce]).root();
                     let newest = Newest { cluster, directory, nonces, age_seconds_max: 24 * 3600 };
                     let newest = Signed::new(&newest, &world.ca);
-                    said.append(&mut world.truth.lock().expect("sound").before_proof);
+                    said.append(&mut world.truth.lock().before_proof);
                     said.push(ToMinion::Newest(FreshnessProof { newest, leaf: 0, beside: Vec::new() }));
                 }
                 Ok(ToMaster::Attach(_)) | Err(_) => return,
@@ -508,7 +509,7 @@ async fn serve_session(mut world: World, link: Link, mut says: broadcast::Receiv
 }
 
 fn handle_call(world: &World, call: Call) -> Result<Answer, CallError> {
-    let mut truth = world.truth.lock().expect("sound");
+    let mut truth = world.truth.lock();
     if let Some(refusal) = &truth.refuse {
         return Err(refusal.clone());
     }
@@ -585,7 +586,7 @@ async fn run_fanout(
                 sequence += 1;
                 let newest = directory.borrow().peek().expect("a directory");
                 let (quorum, level) = {
-                    let truth = truth.lock().expect("sound");
+                    let truth = truth.lock();
                     (truth.lame.get(&id) != Some(&Lame::NoQuorum), truth.level)
                 };
                 Broadcast::Keepalive(Keepalive {
@@ -606,6 +607,6 @@ async fn run_fanout(
                 Err(_) => return,
             },
         };
-        publisher.lock().expect("sound").publish(&broadcast).expect("sealed");
+        publisher.lock().publish(&broadcast).expect("sealed");
     }
 }

@@ -8,10 +8,11 @@ use hyper::body::{Frame, Incoming};
 use hyper::service::service_fn;
 use hyper::{Request, Response};
 use hyper_util::rt::TokioIo;
+use parking_lot::Mutex;
 use serde_json::{Value, json};
 use std::io;
 use std::path::{Path, PathBuf};
-use std::sync::{Arc, Mutex};
+use std::sync::Arc;
 use tokio::io::{AsyncRead, AsyncWrite};
 use tokio_util::task::AbortOnDropHandle;
 
@@ -81,7 +82,7 @@ impl Master {
 
     /// What it was asked so far.
     pub fn asked(&self) -> Vec<Asked> {
-        self.asked.lock().expect("no task panicked").clone()
+        self.asked.lock().clone()
     }
 }
 
@@ -113,7 +114,7 @@ impl Play {
         let body = request.into_body().collect().await.map_err(io::Error::other)?.to_bytes();
         let body = if body.is_empty() { Value::Null } else { serde_json::from_slice(&body).expect("JSON") };
         let asked = Asked { line, request: named, bearer, body };
-        self.asked.lock().expect("no task panicked").push(asked.clone());
+        self.asked.lock().push(asked.clone());
         match (self.script)(&asked) {
             Reply::Json(status, value) => {
                 let body = Full::new(Bytes::from(value.to_string())).map_err(|never| match never {}).boxed_unsync();

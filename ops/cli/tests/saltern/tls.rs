@@ -74,7 +74,7 @@ async fn the_pinned_ca_is_believed_under_any_name_and_gets_a_proof_instead_of_th
     let token = format!("--token-file={}", file.display());
     saltern(&[&master.url, &pin, &token, "key", "list"]).await.is(0, EMPTY);
     saltern_with(&[("SALTERN_TOKEN", "s3cret")], &[&master.url, &pin, "key", "list"]).await.is(0, EMPTY);
-    let bearers: Vec<_> = master.play.asked.lock().expect("fine").iter().map(|asked| asked.bearer.clone()).collect();
+    let bearers: Vec<_> = master.play.asked.lock().iter().map(|asked| asked.bearer.clone()).collect();
     let proofs: Vec<_> = bearers.iter().flatten().filter_map(|header| TokenProof::parse(header)).collect();
     assert!(proofs.len() == 2 && proofs[0] != proofs[1], "one for each connection: {bearers:?}");
 }
@@ -88,7 +88,7 @@ async fn another_ca_is_refused_before_anything_is_said() {
         .await
         .is(69, "")
         .says("UnknownIssuer");
-    assert!(master.play.asked.lock().expect("fine").is_empty());
+    assert!(master.play.asked.lock().is_empty());
 }
 
 #[tokio::test]

@@ -13,6 +13,7 @@ use super::grudge::{Grudge, Pair};
 use super::impairments::{Felt, Impairments, Weather};
 use super::{Host, NetError, tun};
 use crate::inside::tool;
+use parking_lot::Mutex;
 use saltern_pubsub::clock::SystemClock;
 use saltern_wire::io::Clock;
 use std::cmp::Reverse;
@@ -20,7 +21,7 @@ use std::collections::{BTreeMap, BinaryHeap};
 use std::fs::File;
 use std::io::Write;
 use std::net::Ipv4Addr;
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::sync::Arc;
 use std::time::Duration;
 use tokio::net::unix::pipe::Receiver;
 use tokio::sync::Notify;
@@ -60,11 +61,6 @@ struct Shared {
 }
 
 impl Shared {
-    fn lock(&self) -> MutexGuard<'_, State> {
-        // Every change is whole when a panic elsewhere could show it.
-        self.state.lock().unwrap_or_else(PoisonError::into_inner)
-    }
-
     /// A packet came from a host: decides what becomes of it.
     fn take(&self, from: usize, packet: &[u8]) {
         let Some(to) = receiver(packet).and_then(|address| self.addresses.iter().position(|other| *other == address))
@@ -72,7 +68,7 @@ impl Shared {
             return;
         };
         let now = self.clock.monotonic();
-        let mut state = self.lock();
+        let mut state = self.state.lock();
         let Some(sent) = pass(state.uplinks.get_mut(&from), packet, now) else { return };
         for at in state.impairments.send((from, to) as Pair, sent) {
             let Some(at) = pass(state.downlinks.get_mut(&to), packet, at) else { continue };
@@ -89,7 +85,7 @@ impl Shared {
     /// The packets that have arrived, and how long until the next one does.
     fn due(&self) -> (Vec<(usize, Vec<u8>)>, Option<Duration>) {
         let now = self.clock.monotonic();
-        let mut state = self.lock();
+        let mut state = self.state.lock();
         let mut due = Vec::new();
         while let Some(Reverse((at, ..))) = state.under_way.peek() {
             if *at > now {
@@ -160,11 +156,11 @@ impl Switch {
     }
 
     pub(super) fn apply(&self, grudge: &Grudge) {
-        self.shared.lock().impairments.apply(grudge);
+        self.shared.state.lock().impairments.apply(grudge);
     }
 
     pub(super) fn set_access_link(&self, host: usize, link: AccessLink) {
-        let mut state = self.shared.lock();
+        let mut state = self.shared.state.lock();
 
         // Each new link loses other packets than the one before.
         let seed = state.seed.wrapping_add(2);
@@ -178,7 +174,7 @@ impl Switch {
     }
 
     pub(super) fn felt(&self) -> Felt {
-        self.shared.lock().impairments.felt()
+        self.shared.state.lock().impairments.felt()
     }
 }
 

@@ -2,14 +2,14 @@
 
 use super::*;
 use crate::id::MasterId;
-use std::sync::Mutex;
+use parking_lot::Mutex;
 
 /// Counts up, so that two draws differ and two runs agree.
 struct Counting(Mutex<u8>);
 
 impl Entropy for Counting {
     fn fill(&self, out: &mut [u8]) {
-        let mut next = self.0.lock().expect("lock");
+        let mut next = self.0.lock();
         for byte in out {
             *next = next.wrapping_mul(31).wrapping_add(7);
             *byte = *next;

@@ -151,10 +151,11 @@ pub use armed::{Action, Fault, FaultSpecError, arm, clear, hits, parse, pass, st
 #[cfg(feature = "faults")]
 mod armed {
     use super::{POINTS, Program, place_of};
+    use parking_lot::{Mutex, MutexGuard};
     use std::io::{BufRead, BufReader, Write};
     use std::os::unix::net::{UnixListener, UnixStream};
     use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
-    use std::sync::{Mutex, MutexGuard, OnceLock, PoisonError};
+    use std::sync::OnceLock;
     use std::time::Duration;
 
     /// What happens at a point.
@@ -204,7 +205,7 @@ mod armed {
     static ARMED: Mutex<Vec<Armed>> = Mutex::new(Vec::new());
 
     fn armed() -> MutexGuard<'static, Vec<Armed>> {
-        ARMED.lock().unwrap_or_else(PoisonError::into_inner)
+        ARMED.lock()
     }
 
     /// Reads one fault.

@@ -4,8 +4,9 @@
 //! **Invariants.** Whether a signature is genuine depends on key and bytes only, so remembering it changes nothing but time.
 //! Only what was found genuine is remembered, under a digest of all that the check depends on; the oldest goes first.
 
+use parking_lot::Mutex;
 use std::collections::{BTreeSet, VecDeque};
-use std::sync::{Mutex, OnceLock, PoisonError};
+use std::sync::OnceLock;
 
 static MEMO: OnceLock<Mutex<Memo>> = OnceLock::new();
 
@@ -45,13 +46,13 @@ pub(crate) fn digest_of(key: &[u8; 32], framed: &[u8], signature: &[u8; 64]) -> 
 
 /// Whether it was found genuine before.
 pub(crate) fn is_known(digest: &[u8; 32]) -> bool {
-    MEMO.get().is_some_and(|memo| memo.lock().unwrap_or_else(PoisonError::into_inner).known.contains(digest))
+    MEMO.get().is_some_and(|memo| memo.lock().known.contains(digest))
 }
 
 /// It was found genuine.
 pub(crate) fn note(digest: [u8; 32]) {
     if let Some(memo) = MEMO.get() {
-        memo.lock().unwrap_or_else(PoisonError::into_inner).note(digest);
+        memo.lock().note(digest);
     }
 }
 

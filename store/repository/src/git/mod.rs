@@ -18,6 +18,7 @@ pub use foreign::ForeignPack;
 
 use crate::engine::{Info, Repository, RepositoryError};
 use crate::stream::check_readable;
+use parking_lot::{Mutex, RwLock, RwLockReadGuard};
 use program::{Git, Limits, run, text};
 use reader::Reader;
 use saltern_wire::files::{Object, ObjectId};
@@ -27,7 +28,6 @@ use std::fs::{self, File};
 use std::io::{self, Read, Write};
 use std::path::{Path, PathBuf};
 use std::process::Command;
-use std::sync::{Mutex, MutexGuard, PoisonError, RwLock, RwLockReadGuard};
 use std::time::Duration;
 
 const PACKS: &str = "objects/pack";
@@ -81,7 +81,7 @@ impl GitRepository {
 
     /// Makes its folder unless that exists.
     pub fn create(&self) -> Result<(), RepositoryError> {
-        let _alone = self.creating.lock().unwrap_or_else(PoisonError::into_inner);
+        let _alone = self.creating.lock();
         if self.exists() {
             return Ok(());
         }
@@ -157,15 +157,11 @@ impl GitRepository {
     }
 
     fn keep_packs(&self) -> RwLockReadGuard<'_, ()> {
-        self.packs.read().unwrap_or_else(PoisonError::into_inner)
-    }
-
-    fn readers(&self) -> MutexGuard<'_, Readers> {
-        self.readers.lock().unwrap_or_else(PoisonError::into_inner)
+        self.packs.read()
     }
 
     fn end_readers(&self) {
-        let mut readers = self.readers();
+        let mut readers = self.readers.lock();
         readers.generation += 1;
         readers.idle.clear();
     }
@@ -175,13 +171,13 @@ impl GitRepository {
         ask: impl FnOnce(&mut Reader) -> Result<T, RepositoryError>,
     ) -> Result<T, RepositoryError> {
         let (idle, generation) = {
-            let mut readers = self.readers();
+            let mut readers = self.readers.lock();
             readers.idle.retain_mut(Reader::is_running);
             (readers.idle.pop(), readers.generation)
         };
         let mut reader = idle.map_or_else(|| Reader::start(&self.path), Ok)?;
         let answer = ask(&mut reader)?;
-        let mut readers = self.readers();
+        let mut readers = self.readers.lock();
         if readers.generation == generation && readers.idle.len() < IDLE_READERS_MAX {
             readers.idle.push(reader);
         }
@@ -304,7 +300,7 @@ impl Repository for GitRepository {
     }
 
     fn held(&self) -> Result<BTreeSet<ObjectId>, RepositoryError> {
-        let mut synced = self.synced.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut synced = self.synced.lock();
         let held: BTreeSet<_> = self.names(HELD)?.iter().filter_map(|name| name.parse().ok()).collect();
         if !held.is_subset(&synced) {
             // Another thread, or a process that was killed, may have made a ref without syncing it yet.
@@ -315,7 +311,7 @@ impl Repository for GitRepository {
     }
 
     fn collect(&self) -> Result<(), RepositoryError> {
-        let _alone = self.packs.write().unwrap_or_else(PoisonError::into_inner);
+        let _alone = self.packs.write();
         if !self.exists() {
             return Ok(());
         }
@@ -349,7 +345,7 @@ impl Repository for GitRepository {
     }
 
     fn reset(&self) -> Result<(), RepositoryError> {
-        let _alone = self.packs.write().unwrap_or_else(PoisonError::into_inner);
+        let _alone = self.packs.write();
         // Refs first: a crash in the middle leaves no claim to what is gone.
         if unless_absent(fs::remove_dir_all(self.path.join("refs")))?.is_some() {
             sync(&self.path)?;

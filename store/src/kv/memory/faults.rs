@@ -1,10 +1,11 @@
 //! What goes wrong with the disk of a simulated machine: lost power, torn ends, flipped bits, refused writes, older copies.
 
-use super::{Disk, File, Instance, MemoryEngine, lock};
+use super::{Disk, File, Instance, MemoryEngine};
 use crate::kv::Table;
+use parking_lot::{Condvar, Mutex};
 use std::io;
 use std::path::Path;
-use std::sync::{Arc, Condvar, Mutex, PoisonError};
+use std::sync::Arc;
 
 /// A disk that hangs for a while.
 #[derive(Default)]
@@ -13,12 +14,12 @@ pub(super) struct Hung(Mutex<bool>, Condvar);
 impl Hung {
     /// Returns once the disk answers.
     pub(super) fn wait(&self) {
-        let hangs = self.0.lock().unwrap_or_else(PoisonError::into_inner);
-        drop(self.1.wait_while(hangs, |hangs| *hangs));
+        let mut hangs = self.0.lock();
+        self.1.wait_while(&mut hangs, |hangs| *hangs);
     }
 
     fn set(&self, hangs: bool) {
-        *self.0.lock().unwrap_or_else(PoisonError::into_inner) = hangs;
+        *self.0.lock() = hangs;
         self.1.notify_all();
     }
 }
@@ -48,7 +49,7 @@ impl MemoryEngine {
     /// The same, but of what was not durable a beginning stays: `keep` is given how much there is of something, batches of an
     /// instance or bytes at the end of a file, and says how much of it is on the disk.
     pub fn crash_torn(&self, keep: &mut dyn FnMut(usize) -> usize) {
-        let mut disk = lock(&self.disk);
+        let mut disk = self.disk.lock();
         disk.boot += 1;
         disk.refusing = None;
         for instance in disk.instances.values_mut() {
@@ -85,13 +86,13 @@ impl MemoryEngine {
 
     /// Time has passed: names that were never synced have reached the disk by themselves.
     pub fn settle_names(&self) {
-        lock(&self.disk).unsynced_names.clear();
+        self.disk.lock().unsynced_names.clear();
     }
 
     /// Flips a bit of the log in `dir`, in the entry `back` places before the last one. Opening the log then reports corruption, as
     /// with the real engine. False if there is no such entry.
     pub fn rot(&self, dir: &Path, back: usize) -> bool {
-        let mut disk = lock(&self.disk);
+        let mut disk = self.disk.lock();
         let Some(instance) = disk.instances.get_mut(dir) else { return false };
         let entries = instance.durable.keys().rev().filter(|(table, _)| *table == Table::Log);
         let found = entries.map(|(_, key)| key.clone()).nth(back);
@@ -102,12 +103,12 @@ impl MemoryEngine {
 
     /// Every write and sync fails with an error of this kind until the machine crashes.
     pub fn fail_writes(&self, kind: io::ErrorKind) {
-        lock(&self.disk).refusing = Some(kind);
+        self.disk.lock().refusing = Some(kind);
     }
 
     /// A second disk with what is durable on this one.
     pub fn copy(&self) -> Self {
-        let disk = lock(&self.disk);
+        let disk = self.disk.lock();
         let instance = |from: &Instance| Instance {
             visible: from.durable.clone(),
             durable: from.durable.clone(),
@@ -128,8 +129,8 @@ impl MemoryEngine {
     /// Puts everything at and below `path` back to what `older` holds there: a copy that was restored, or a disk that has
     /// lost its newest writes. Nothing may be open there.
     pub fn put_back(&self, path: &Path, older: &Self) {
-        let Disk { instances, files, folders, .. } = std::mem::take(&mut *lock(&older.copy().disk));
-        let mut disk = lock(&self.disk);
+        let Disk { instances, files, folders, .. } = std::mem::take(&mut *older.copy().disk.lock());
+        let mut disk = self.disk.lock();
         disk.instances.retain(|found, _| !found.starts_with(path));
         disk.files.retain(|found, _| !found.starts_with(path));
         disk.instances.extend(instances.into_iter().filter(|(found, _)| found.starts_with(path)));

@@ -18,12 +18,13 @@ pub use self::faults::Hanging;
 use self::faults::Hung;
 use super::{Batch, Direction, Engine, FixedFile, Kind, Kv, Op, Span, Table, Visit};
 use crate::error::StoreError;
+use parking_lot::Mutex;
 use saltern_wire::testing::planted::{self, Planted};
 use std::collections::{BTreeMap, BTreeSet};
 use std::io;
 use std::ops::Bound;
 use std::path::{Path, PathBuf};
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::sync::Arc;
 
 /// Rows that are copied out at a time while visiting, so that the disk is not locked while the visitor runs.
 const VISIT_ROWS: usize = 64;
@@ -86,7 +87,7 @@ impl MemoryEngine {
     }
 
     fn open(&self, dir: &Path, kind: Kind) -> Result<Arc<dyn Kv>, StoreError> {
-        let mut disk = lock(&self.disk);
+        let mut disk = self.disk.lock();
         let boot = disk.boot;
         if !disk.instances.contains_key(dir) {
             let visible = match disk.files.get(&dir.join(DUMP)) {
@@ -110,10 +111,6 @@ impl MemoryEngine {
         instance.open = true;
         Ok(Arc::new(MemoryKv { disk: self.disk.clone(), hung: self.hung.clone(), path: dir.into(), boot, kind }))
     }
-}
-
-fn lock(disk: &Mutex<Disk>) -> MutexGuard<'_, Disk> {
-    disk.lock().unwrap_or_else(PoisonError::into_inner)
 }
 
 fn absent(doing: &'static str, path: &Path) -> StoreError {
@@ -240,7 +237,7 @@ impl Instance {
 impl MemoryKv {
     /// The same for what changes something, unless the disk refuses that.
     fn change<T>(&self, doing: &'static str, work: impl FnOnce(&mut Instance) -> T) -> Result<T, StoreError> {
-        let refusing = lock(&self.disk).refusing;
+        let refusing = self.disk.lock().refusing;
         match refusing {
             Some(kind) => Err(refused(doing, &self.path, kind)),
             None => self.with(doing, work),
@@ -249,7 +246,7 @@ impl MemoryKv {
 
     /// Runs `work` on the instance, unless the machine has crashed or the folder is gone since it was opened.
     fn with<T>(&self, doing: &'static str, work: impl FnOnce(&mut Instance) -> T) -> Result<T, StoreError> {
-        let mut disk = lock(&self.disk);
+        let mut disk = self.disk.lock();
         if disk.boot != self.boot {
             return Err(crashed(doing, &self.path));
         }
@@ -266,7 +263,7 @@ struct MemoryFile {
 
 impl MemoryFile {
     fn with<T>(&self, doing: &'static str, work: impl FnOnce(&mut File) -> T) -> Result<T, StoreError> {
-        let mut disk = lock(&self.disk);
+        let mut disk = self.disk.lock();
         if disk.boot != self.boot {
             return Err(crashed(doing, &self.path));
         }
@@ -296,7 +293,7 @@ impl FixedFile for MemoryFile {
 
 impl Drop for MemoryKv {
     fn drop(&mut self) {
-        let mut disk = lock(&self.disk);
+        let mut disk = self.disk.lock();
         if disk.boot == self.boot
             && let Some(instance) = disk.instances.get_mut(&self.path)
         {
@@ -415,7 +412,7 @@ impl Kv for MemoryKv {
             instance.persist();
             dump(&instance.visible)
         })?;
-        lock(&self.disk).files.insert(into.join(DUMP), File { durable: Some(bytes.clone()), bytes });
+        self.disk.lock().files.insert(into.join(DUMP), File { durable: Some(bytes.clone()), bytes });
         Ok(())
     }
 }
@@ -430,18 +427,18 @@ impl Engine for MemoryEngine {
     }
 
     fn has_instance(&self, dir: &Path) -> Result<bool, StoreError> {
-        Ok(lock(&self.disk).instances.contains_key(dir))
+        Ok(self.disk.lock().instances.contains_key(dir))
     }
 
     fn hold(&self, dir: &Path) -> Result<Box<dyn Send>, StoreError> {
-        match lock(&self.disk).instances.get(dir) {
+        match self.disk.lock().instances.get(dir) {
             Some(instance) if instance.open => Err(StoreError::Locked { path: dir.into() }),
             Some(_) | None => Ok(Box::new(())),
         }
     }
 
     fn open_read_only(&self, dir: &Path, _kind: Kind) -> Result<Arc<dyn Kv>, StoreError> {
-        let disk = lock(&self.disk);
+        let disk = self.disk.lock();
         let visible = match (disk.instances.get(dir), disk.files.get(&dir.join(DUMP))) {
             (Some(instance), _) => instance.visible.clone(),
             (None, Some(dump)) => undump(dir, &dump.bytes)?,
@@ -451,12 +448,12 @@ impl Engine for MemoryEngine {
     }
 
     fn make_folder(&self, dir: &Path) -> Result<(), StoreError> {
-        lock(&self.disk).folders.insert(dir.into());
+        self.disk.lock().folders.insert(dir.into());
         Ok(())
     }
 
     fn list(&self, dir: &Path) -> Result<Vec<String>, StoreError> {
-        let disk = lock(&self.disk);
+        let disk = self.disk.lock();
         let paths = disk.files.keys().chain(disk.instances.keys()).chain(&disk.folders);
         let below = paths.filter_map(|path| path.strip_prefix(dir).ok()?.components().next());
         let names: BTreeSet<String> = below.map(|name| name.as_os_str().to_string_lossy().into_owned()).collect();
@@ -464,11 +461,11 @@ impl Engine for MemoryEngine {
     }
 
     fn file_len(&self, path: &Path) -> Result<Option<u64>, StoreError> {
-        Ok(lock(&self.disk).files.get(path).map(|file| file.bytes.len() as u64))
+        Ok(self.disk.lock().files.get(path).map(|file| file.bytes.len() as u64))
     }
 
     fn read_file(&self, path: &Path, offset: u64, len: usize) -> Result<Vec<u8>, StoreError> {
-        let disk = lock(&self.disk);
+        let disk = self.disk.lock();
         let file = disk.files.get(path).ok_or_else(|| absent("reading a file", path))?;
         let start = usize::try_from(offset).unwrap_or(usize::MAX).min(file.bytes.len());
         let end = start.saturating_add(len).min(file.bytes.len());
@@ -476,12 +473,12 @@ impl Engine for MemoryEngine {
     }
 
     fn append_file(&self, path: &Path, bytes: &[u8]) -> Result<(), StoreError> {
-        lock(&self.disk).files.entry(path.into()).or_default().bytes.extend_from_slice(bytes);
+        self.disk.lock().files.entry(path.into()).or_default().bytes.extend_from_slice(bytes);
         Ok(())
     }
 
     fn sync_file(&self, path: &Path) -> Result<(), StoreError> {
-        let mut disk = lock(&self.disk);
+        let mut disk = self.disk.lock();
         let file = disk.files.get_mut(path).ok_or_else(|| absent("syncing", path))?;
         file.durable = Some(file.bytes.clone());
         Ok(())
@@ -489,7 +486,7 @@ impl Engine for MemoryEngine {
 
     fn replace_file(&self, path: &Path, bytes: &[u8]) -> Result<(), StoreError> {
         let file = File { bytes: bytes.to_vec(), durable: Some(bytes.to_vec()) };
-        let mut disk = lock(&self.disk);
+        let mut disk = self.disk.lock();
         if let Some(kind) = disk.refusing {
             return Err(refused("writing a file", path, kind));
         }
@@ -501,14 +498,14 @@ impl Engine for MemoryEngine {
     }
 
     fn open_fixed(&self, path: &Path) -> Result<Option<Box<dyn FixedFile>>, StoreError> {
-        let disk = lock(&self.disk);
+        let disk = self.disk.lock();
         let open = || MemoryFile { disk: self.disk.clone(), path: path.into(), boot: disk.boot };
         Ok(disk.files.contains_key(path).then(|| Box::new(open()) as Box<dyn FixedFile>))
     }
 
     fn clone_folder(&self, from: &Path, to: &Path) -> Result<(), StoreError> {
         self.remove(to)?;
-        let mut disk = lock(&self.disk);
+        let mut disk = self.disk.lock();
         let below = |path: &Path| path.strip_prefix(from).map(|rest| to.join(rest)).ok();
         let copies: Vec<_> =
             disk.files.iter().filter_map(|(path, file)| Some((below(path)?, file.bytes.clone()))).collect();
@@ -519,14 +516,14 @@ impl Engine for MemoryEngine {
     }
 
     fn clone_file(&self, from: &Path, to: &Path) -> Result<(), StoreError> {
-        let mut disk = lock(&self.disk);
+        let mut disk = self.disk.lock();
         let bytes = disk.files.get(from).map(|file| file.bytes.clone()).ok_or_else(|| absent("copying", from))?;
         disk.files.insert(to.into(), File { durable: None, bytes });
         Ok(())
     }
 
     fn rename(&self, from: &Path, to: &Path) -> Result<(), StoreError> {
-        let mut disk = lock(&self.disk);
+        let mut disk = self.disk.lock();
         let moved: Vec<PathBuf> = disk.files.keys().filter(|path| path.starts_with(from)).cloned().collect();
         for path in moved {
             if let (Ok(rest), Some(file)) = (path.strip_prefix(from), disk.files.remove(&path)) {
@@ -546,7 +543,7 @@ impl Engine for MemoryEngine {
     }
 
     fn remove(&self, path: &Path) -> Result<(), StoreError> {
-        let mut disk = lock(&self.disk);
+        let mut disk = self.disk.lock();
         disk.files.retain(|found, _| !found.starts_with(path));
         disk.instances.retain(|found, _| !found.starts_with(path));
         disk.folders.retain(|found| !found.starts_with(path));

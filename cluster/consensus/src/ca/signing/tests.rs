@@ -1,10 +1,10 @@
 //! One faulty holder of three, which answers first, does not keep the other two from signing.
 
 use super::*;
+use parking_lot::Mutex;
 use saltern_pubsub::clock::SystemEntropy;
 use saltern_wire::crypto::threshold::{Nonces, Share, Sharing};
 use serde_json::json;
-use std::sync::Mutex;
 use zeroize::Zeroizing;
 
 const FAULTY: MasterId = MasterId(3);
@@ -42,7 +42,7 @@ impl Three {
 impl Rounds for Three {
     async fn begin(&self, holder: MasterId) -> Result<Began, String> {
         let (nonces, mut commitment) = commit(&self.shares[&holder], &SystemEntropy).expect("a share");
-        self.nonces.lock().expect("sound").insert(holder, nonces);
+        self.nonces.lock().insert(holder, nonces);
         if holder != FAULTY {
             tokio::time::sleep(Duration::from_millis(100)).await;
         } else if self.fault == Fault::MalformedCommitment {
@@ -57,7 +57,7 @@ impl Rounds for Three {
             return Err("no".into());
         }
         let message = if signer == FAULTY { b"another".as_slice() } else { MESSAGE };
-        let nonces = self.nonces.lock().expect("sound").remove(&signer).expect("begun");
+        let nonces = self.nonces.lock().remove(&signer).expect("begun");
         let ceremony = Ceremony { key: &self.key, holders: &self.holders, commitments: &finish.commitments, message };
         ceremony.sign(&self.shares[&signer], signer, nonces).map_err(|error| error.to_string())
     }

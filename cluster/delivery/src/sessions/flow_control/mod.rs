@@ -17,6 +17,7 @@ pub mod credits;
 use crate::inbox::{Inbox, ROOM_BYTES};
 use crate::sessions::roster::{SendQueue, SessionId};
 use credits::Credits;
+use parking_lot::Mutex;
 use saltern_consensus::period;
 use saltern_consensus::replica::Replica;
 use saltern_wire::io::Clock;
@@ -25,7 +26,7 @@ use saltern_wire::limits::{RETURN_PART_OVERHEAD_BYTES, RETURN_WINDOW_BYTES};
 use saltern_wire::session::ToMinion;
 use std::collections::BTreeMap;
 use std::sync::atomic::{AtomicUsize, Ordering};
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::sync::Arc;
 use std::time::Duration;
 use tokio_util::sync::CancellationToken;
 
@@ -62,7 +63,7 @@ impl Credit {
     /// Gives what a quorum that came back, room in the inbox or unused credit allow, until `cancel`.
     pub async fn run(self, cancel: CancellationToken) {
         loop {
-            let pause = if self.lock().credits.waiting() > 0 { LOOK_EVERY } else { period::IDLE };
+            let pause = if self.0.accounts.lock().credits.waiting() > 0 { LOOK_EVERY } else { period::IDLE };
             tokio::select! {
                 biased;
                 () = cancel.cancelled() => return,
@@ -79,7 +80,7 @@ impl Credit {
     /// The session wants to send so many bytes.
     pub fn want(&self, session: SessionId, bytes: u64, send_queue: &SendQueue) {
         {
-            let mut accounts = self.lock();
+            let mut accounts = self.0.accounts.lock();
             accounts.credits.want(session, bytes);
             accounts.queues.insert(session, send_queue.clone());
         }
@@ -89,7 +90,7 @@ impl Credit {
     /// The session is over.
     pub fn end(&self, session: SessionId) {
         {
-            let mut accounts = self.lock();
+            let mut accounts = self.0.accounts.lock();
             accounts.queues.remove(&session);
             accounts.credits.end(session);
         }
@@ -98,23 +99,23 @@ impl Credit {
 
     /// Bytes that are given and not answered, and sessions that wait for their turn.
     pub fn figures(&self) -> (u64, usize) {
-        let accounts = self.lock();
+        let accounts = self.0.accounts.lock();
         (accounts.credits.held(), accounts.credits.waiting())
     }
 
     fn spend(&self, session: SessionId, bytes: usize) {
-        self.lock().credits.spend(session, bytes as u64);
+        self.0.accounts.lock().credits.spend(session, bytes as u64);
     }
 
     fn settle(&self, session: SessionId, bytes: usize) {
-        self.lock().credits.settle(session, bytes as u64);
+        self.0.accounts.lock().credits.settle(session, bytes as u64);
         self.give();
     }
 
     /// Gives what may be given now.
     fn give(&self) {
         let given: Vec<(SendQueue, u64)> = {
-            let mut accounts = self.lock();
+            let mut accounts = self.0.accounts.lock();
             // Without a majority they wait, and so they do while the log takes less than comes. What was given and is not
             // here yet needs its room as well.
             let fresh = accounts.credits.waiting() > 0 && self.0.replica.quorum().fresh;
@@ -126,10 +127,6 @@ impl Credit {
         for (send_queue, bytes) in given {
             send_queue.push(Arc::new(ToMinion::Credit { bytes }));
         }
-    }
-
-    fn lock(&self) -> MutexGuard<'_, Accounts> {
-        self.0.accounts.lock().unwrap_or_else(PoisonError::into_inner)
     }
 }
 

@@ -92,7 +92,7 @@ struct Direct(Arc<Mutex<BTreeMap<MasterId, Presence>>>, MasterId);
 #[async_trait::async_trait]
 impl PeerChannel for Direct {
     async fn send_presence(&self, to: MasterId, update: PresenceUpdate) -> Option<Heard> {
-        let to = self.0.lock().expect("whole").get(&to).cloned()?;
+        let to = self.0.lock().get(&to).cloned()?;
         Some(to.handle_update(self.1, update))
     }
 }
@@ -172,7 +172,7 @@ async fn start(
     let (tasks, cancel) = (TaskTracker::new(), CancellationToken::new());
     let replica = truth.replica();
     let presence = Presence::new(Arc::clone(&replica), io.clone());
-    peers.lock().expect("whole").insert(MasterId(number), presence.clone());
+    peers.lock().insert(MasterId(number), presence.clone());
     presence.start(Arc::new(Direct(Arc::clone(peers), MasterId(number))), &tasks, cancel.clone());
     let rejections = RejectionLog::new(Arc::clone(&io.clock));
     let inbox = Inbox::start(Arc::clone(&replica), Arc::clone(&io.clock), Arc::clone(&rejections), &tasks, &cancel);

@@ -9,6 +9,7 @@ use axum::{Json, Router};
 use hyper::server::conn::http1;
 use hyper_util::rt::TokioIo;
 use hyper_util::service::TowerToHyperService;
+use parking_lot::Mutex;
 use saltern_config::Config;
 use saltern_consensus::ca::Unsigned;
 use saltern_consensus::ca::root_key::RootKey;
@@ -32,7 +33,7 @@ use saltern_wire::io::Address;
 use saltern_wire::master::{Directory, MasterState};
 use saltern_wire::{LogicalTime, MasterId, RequestId, Revision};
 use std::path::Path;
-use std::sync::{Arc, Mutex};
+use std::sync::Arc;
 use std::time::Duration;
 use tokio::sync::broadcast;
 use tokio_util::sync::CancellationToken;
@@ -72,7 +73,7 @@ impl Founder {
     }
 
     fn apply(&self, proposal: Proposal) -> Committed {
-        let mut next = self.next.lock().expect("no test panics with it");
+        let mut next = self.next.lock();
         let payload = Payload::Proposal(Arc::new(proposal));
         let item = Item { index: *next, position: next.to_be_bytes().to_vec(), payload };
         *next += 1;
@@ -150,7 +151,7 @@ impl Replica for Founder {
         let proposal =
             |request, command| Proposal { request, by: self.id(), stamp: LogicalTime::ZERO, command, actor: None };
         let racing = matches!(command, Command::Master(MasterCommand::Plan { .. }));
-        let overtaking = self.overtake.lock().expect("no test panics with it").take_if(|_| racing);
+        let overtaking = self.overtake.lock().take_if(|_| racing);
         if let Some(overtaking) = overtaking {
             self.apply(proposal(None, overtaking)).applied.expect("it came first");
         }
@@ -250,7 +251,7 @@ async fn a_join_that_loses_the_race_for_the_directory_builds_it_anew() {
     next.masters[0].weight = 50;
     let directory = founder.authority().sign_directory(&next);
     let change = Command::Master(MasterCommand::Directory { directory });
-    *founder.overtake.lock().expect("unpoisoned") = Some(change);
+    *founder.overtake.lock() = Some(change);
 
     join_as("m2", home.path(), &token).await.expect("joined");
     let directory = founder.directory();
@@ -333,7 +334,7 @@ async fn asking_again_with_the_same_key_gives_the_same_id() {
     }
     // What strangers try is refused before it becomes an entry: a guessed token, and the public key of a master without its secret
     // half, also by a joiner that has a good token. The holder of the key needs the token that it came with.
-    let before = *founder.next.lock().expect("unpoisoned");
+    let before = *founder.next.lock();
     let (stranger, guess) = (Identity::from_seed([6; 32]), JoinSecret("00".repeat(16)));
     for (joiner, identity, secret) in [
         (&joiner_of(home.path(), "m9", &stranger), &stranger, &guess),
@@ -344,7 +345,7 @@ async fn asking_again_with_the_same_key_gives_the_same_id() {
         let failure = ask(joiner, identity, secret, 14).await.expect_err("a stranger");
         assert_eq!(failure.code, ApiErrorCode::Denied, "{failure}");
     }
-    assert_eq!(*founder.next.lock().expect("unpoisoned"), before, "the log did not grow");
+    assert_eq!(*founder.next.lock(), before, "the log did not grow");
     for (ttl_ms, uses) in [(0, 1), (grant::TOKEN_TTL_MS_MAX + 1, 1), (1, 0)] {
         let wanted = JoinTokenRequest { ttl_ms, uses };
         let name = RequestId::from_bytes([9; 16]);
