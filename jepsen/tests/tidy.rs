@@ -34,6 +34,7 @@ const FLOORS: &[(&str, &str, u8)] = &[
     ("saltern-pillar", "cluster/pillar", 5),
     ("saltern-delivery", "cluster/delivery", 6),
     ("saltern-lab", "ops/lab", 4),
+    ("saltern-bench", "ops/lab/bench", 5),
     ("saltern-swarm", "ops/swarm", 6),
     ("saltern-sources", "cluster/sources", 6),
     ("saltern-members", "cluster/members", 7),
@@ -68,7 +69,7 @@ const CONFINED_DEPENDENCIES: [(&str, &[&str]); 3] = [
 const UNLINKED: [(&str, &[&str]); 4] = [
     ("saltern-wire", &["tokio", "socket2", "getrandom", "openraft", "rocksdb", "zeromq"]),
     ("saltern-minion", &["openraft", "rocksdb"]),
-    ("saltern-cli", &["openraft", "rocksdb", "saltern-minion"]),
+    ("saltern-cli", &["openraft", "rocksdb", "saltern-minion", "saltern-bench"]),
     ("saltern-cluster", &["saltern-minion", "saltern-modules", "saltern-client"]),
 ];
 

@@ -2,7 +2,7 @@
 
 use crate::again;
 use anyhow::{Context, ensure};
-use saltern_lab::bench::links::testbed::{SLOW_LINK, Testbed};
+use saltern_bench::links::testbed::{SLOW_LINK, Testbed};
 use saltern_lab::fleet::jobs;
 use saltern_lab::net::access::AccessLink;
 use saltern_wire::api::{ClusterStatus, MinionList};

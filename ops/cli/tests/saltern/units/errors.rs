@@ -17,6 +17,7 @@ const CODE: &[&str] = &[
     "ops/client/src",
     "ops/drill/src",
     "ops/lab/src",
+    "ops/lab/bench/src",
     "ops/swarm/src",
     "cluster/src",
     "cluster/api/src",

@@ -5,11 +5,11 @@
 
 use super::figure::{Aim, Figure, Side};
 use super::{Output, peer};
-use crate::fleet::Plan;
-use crate::fleet::bring_up::Cluster;
-use crate::fleet::swarm::Swarm;
-use crate::measure::percentile;
 use anyhow::{Context, ensure};
+use saltern_lab::fleet::Plan;
+use saltern_lab::fleet::bring_up::Cluster;
+use saltern_lab::fleet::swarm::Swarm;
+use saltern_lab::measure::percentile;
 use saltern_pubsub::clock::SystemClock;
 use saltern_wire::io::Clock;
 use std::fs;
@@ -165,9 +165,9 @@ impl<'a> Testbed<'a> {
     fn stock_salt(&self) -> anyhow::Result<f64> {
         self.write_three("stock/tree")?;
         let output = peer::script("salt").arg(self.path("stock")).arg("1").stderr(Stdio::inherit()).output();
-        let output = output.context("ops/peers/salt: run this in the top folder of the clone")?;
+        let output = output.context("ops/lab/bench/peers/salt: run this in the top folder of the clone")?;
         let said = String::from_utf8(output.stdout)?;
-        Ok(said.split(' ').nth(1).context("ops/peers/salt gave no figure")?.parse()?)
+        Ok(said.split(' ').nth(1).context("ops/lab/bench/peers/salt gave no figure")?.parse()?)
     }
 
     async fn swarm(&self) -> anyhow::Result<Swarm> {

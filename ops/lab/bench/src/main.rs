@@ -1,7 +1,7 @@
-//! `saltern-bench`: see [`saltern_lab::bench`].
+//! The program `saltern-bench`, which `ops/bench` builds and runs.
 
 use clap::Parser;
-use saltern_lab::bench::{Arguments, run};
+use saltern_bench::{Arguments, run};
 
 #[tokio::main]
 async fn main() -> anyhow::Result<()> {

@@ -8,10 +8,10 @@ pub mod testbed;
 
 use super::Output;
 use super::figure::{Aim, Figure, Side};
-use crate::inside;
-use crate::measure::percentile;
-use crate::net::access::AccessLink;
 use anyhow::ensure;
+use saltern_lab::inside;
+use saltern_lab::measure::percentile;
+use saltern_lab::net::access::AccessLink;
 use std::num::NonZeroU64;
 use std::time::Duration;
 use testbed::{SLOW_LINK, Testbed};

@@ -24,9 +24,9 @@ pub mod states;
 pub mod threads;
 pub mod work;
 
-use crate::fleet::Plan;
-use crate::fleet::bring_up::Cluster;
 use figure::Figure;
+use saltern_lab::fleet::Plan;
+use saltern_lab::fleet::bring_up::Cluster;
 use saltern_pubsub::clock::SystemClock;
 use saltern_wire::io::Clock;
 

@@ -1,12 +1,12 @@
 //! Three members of the benchmark, as processes, and what is done to them.
 
 use super::member::{Member, SOCKET, Said};
-use crate::bench::threads::Threads;
-use crate::fleet::binaries::Binaries;
-use crate::fleet::bring_up::Cluster;
-use crate::fleet::{Environment, FOLDER_PLACEHOLDER, Plan};
-use crate::relay::Distances;
+use crate::threads::Threads;
 use anyhow::Context;
+use saltern_lab::fleet::binaries::Binaries;
+use saltern_lab::fleet::bring_up::Cluster;
+use saltern_lab::fleet::{Environment, FOLDER_PLACEHOLDER, Plan};
+use saltern_lab::relay::Distances;
 use serde_json::json;
 use std::path::{Path, PathBuf};
 use std::time::Duration;

@@ -9,9 +9,9 @@
 
 use super::testbed::{MASTERS, Moved, PATIENCE, Testbed};
 use super::{Arguments, hole};
-use crate::fleet::jobs;
-use crate::measure::percentile;
 use anyhow::{Context, ensure};
+use saltern_lab::fleet::jobs;
+use saltern_lab::measure::percentile;
 use saltern_wire::JobId;
 use saltern_wire::api::member::{MemberAnswer, MemberChange, MemberRequest};
 use saltern_wire::io::Clock;

@@ -3,10 +3,10 @@
 
 use super::testbed::metric;
 use super::{Arguments, work};
-use crate::fleet::bring_up::Cluster;
-use crate::fleet::{Plan, jobs};
-use crate::measure::percentile;
 use anyhow::{Context, ensure};
+use saltern_lab::fleet::bring_up::Cluster;
+use saltern_lab::fleet::{Plan, jobs};
+use saltern_lab::measure::percentile;
 use saltern_pubsub::clock::SystemClock;
 use saltern_wire::api::{MinionList, Presence};
 use saltern_wire::io::Clock;

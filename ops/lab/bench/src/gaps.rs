@@ -1,10 +1,10 @@
 //! How long writes and minions are away when a master dies or freezes.
 
 use super::figure::Figure;
-use crate::fleet::bring_up::Cluster;
-use crate::measure::percentile;
-use crate::probe::{FailoverProbe, attached_to, leader_of};
 use anyhow::Context;
+use saltern_lab::fleet::bring_up::Cluster;
+use saltern_lab::measure::percentile;
+use saltern_lab::probe::{FailoverProbe, attached_to, leader_of};
 use saltern_wire::io::Clock;
 use std::time::Duration;
 

@@ -4,7 +4,7 @@
 //! the leader's HTTP gateway over connections that stay open.
 
 use super::writers::{Writer, rate};
-use crate::bench::peer::Peer;
+use crate::peer::Peer;
 use anyhow::Context;
 use saltern_wire::io::Clock;
 use serde_json::{Value, json};

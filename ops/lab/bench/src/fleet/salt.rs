@@ -1,9 +1,9 @@
-//! Stock Salt doing the same small work, as `ops/peers/salt` measures it.
+//! Stock Salt doing the same small work, as `ops/lab/bench/peers/salt` measures it.
 
 use super::small::{MINIONS, Reached, TARGETS};
 use super::{Arguments, aim};
-use crate::bench::figure::Figure;
-use crate::bench::peer;
+use crate::figure::Figure;
+use crate::peer;
 use anyhow::{Context, bail, ensure};
 use std::path::Path;
 use std::process::Stdio;
@@ -13,7 +13,7 @@ pub fn compare(arguments: &Arguments, folder: &Path, ours: &Reached) -> anyhow::
     eprintln!("… stock Salt: one master, {MINIONS} minions");
     let mut script = peer::script("salt");
     script.arg(folder).arg(MINIONS.to_string()).args(TARGETS.map(|count| count.to_string()));
-    let output = script.stderr(Stdio::inherit()).output().context("ops/peers/salt")?;
+    let output = script.stderr(Stdio::inherit()).output().context("ops/lab/bench/peers/salt")?;
     for line in String::from_utf8_lossy(&output.stdout).lines() {
         let [name, value, minions] = line.split(' ').collect::<Vec<_>>()[..] else { bail!("{line:?} is no figure") };
         let units = [("_per_s", "returns/s"), ("_ms", "ms"), ("_mib", "MiB"), ("_s", "s")];
@@ -25,6 +25,6 @@ pub fn compare(arguments: &Arguments, folder: &Path, ours: &Reached) -> anyhow::
         figure.ratio = own.map(|own| if unit == "returns/s" { own / value } else { value / own });
         aim::judged(figure).print(arguments.output);
     }
-    ensure!(output.status.success(), "ops/peers/salt ended with {}", output.status);
+    ensure!(output.status.success(), "ops/lab/bench/peers/salt ended with {}", output.status);
     Ok(())
 }

@@ -3,7 +3,7 @@
 //! A figure of fewer minions than its limit is meant for is not judged: it is easily kept, and says nothing. Nothing fails for a
 //! limit that is not kept; it is said beside the figure, with the machine's load, and the reader decides.
 
-use crate::bench::figure::{Aim, Figure, Side};
+use crate::figure::{Aim, Figure, Side};
 
 /// One limit: the figure's name, which side of it is good, and of how many minions it is meant.
 struct Limit(&'static str, Side, f64, usize);

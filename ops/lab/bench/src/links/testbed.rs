@@ -1,17 +1,17 @@
 //! Masters, and one minion behind an access link, each in a network namespace: for the benchmark and for tests.
 //!
-//! The process must be in a mount and a network namespace of its own ([`crate::inside`]). The masters reach each other
+//! The process must be in a mount and a network namespace of its own ([`saltern_lab::inside`]). The masters reach each other
 //! without delay, and every route defaults to CUBIC.
 
-use crate::fleet::binaries::Binaries;
-use crate::fleet::bring_up::Cluster;
-use crate::fleet::process::Process;
-use crate::fleet::{Plan, jobs};
-use crate::inside::tool;
-use crate::net::access::AccessLink;
-use crate::net::impairments::Weather;
-use crate::net::{Net, Wires, starter};
 use anyhow::{Context, anyhow, ensure};
+use saltern_lab::fleet::binaries::Binaries;
+use saltern_lab::fleet::bring_up::Cluster;
+use saltern_lab::fleet::process::Process;
+use saltern_lab::fleet::{Plan, jobs};
+use saltern_lab::inside::tool;
+use saltern_lab::net::access::AccessLink;
+use saltern_lab::net::impairments::Weather;
+use saltern_lab::net::{Net, Wires, starter};
 use saltern_pubsub::clock::{SystemClock, SystemEntropy};
 use saltern_pubsub::congestion::Congestion;
 use saltern_wire::Value;

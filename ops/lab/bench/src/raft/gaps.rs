@@ -1,8 +1,8 @@
 //! How long writes stop when the leader dies, or hands over.
 
 use super::group::{ASK_WITHIN, Group};
-use crate::measure::percentile;
 use anyhow::Context;
+use saltern_lab::measure::percentile;
 use serde_json::json;
 use std::time::Duration;
 

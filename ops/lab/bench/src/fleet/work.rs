@@ -6,11 +6,11 @@
 
 use super::Arguments;
 use super::testbed::{MASTERS, PATIENCE, Testbed};
-use crate::fleet::bring_up::Cluster;
-use crate::fleet::jobs;
-use crate::measure::percentile;
 use anyhow::{Context, bail, ensure};
 use saltern_client::Client;
+use saltern_lab::fleet::bring_up::Cluster;
+use saltern_lab::fleet::jobs;
+use saltern_lab::measure::percentile;
 use saltern_pubsub::clock::SystemClock;
 use saltern_wire::JobId;
 use saltern_wire::api::{JobPage, JobState, Submit};

@@ -3,9 +3,9 @@
 use super::figure::Figure;
 use super::threads::Threads;
 use super::{MINIONS, Output};
-use crate::fleet::Plan;
-use crate::fleet::bring_up::Cluster;
 use anyhow::Context;
+use saltern_lab::fleet::Plan;
+use saltern_lab::fleet::bring_up::Cluster;
 use saltern_pubsub::clock::SystemClock;
 use saltern_wire::io::Clock;
 use std::time::Duration;

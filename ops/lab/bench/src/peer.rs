@@ -1,4 +1,4 @@
-//! The programs that Saltern is compared with. Scripts in `ops/peers/` install and start them.
+//! The programs that Saltern is compared with. Scripts in `ops/lab/bench/peers/` install and start them.
 
 use anyhow::Context;
 use std::io::{BufRead, BufReader};
@@ -20,7 +20,7 @@ pub struct Peer {
 
 /// The script of the peer `name`, in the clone in which `ops/bench` runs.
 pub fn script(name: &str) -> Command {
-    Command::new(Path::new("ops/peers").join(name))
+    Command::new(Path::new("ops/lab/bench/peers").join(name))
 }
 
 impl Peer {
@@ -31,7 +31,7 @@ impl Peer {
         let ports = held.into_iter().map(|held| Ok(held.local_addr()?.port())).collect::<std::io::Result<Vec<_>>>()?;
         let mut command = script(name);
         command.arg(folder).args(ports.iter().map(u16::to_string)).stdin(Stdio::piped()).stdout(Stdio::piped());
-        let mut script = command.spawn().with_context(|| format!("ops/peers/{name}"))?;
+        let mut script = command.spawn().with_context(|| format!("ops/lab/bench/peers/{name}"))?;
         let name = BufReader::new(script.stdout.take().context("it is piped")?).lines().next().transpose()?;
         Ok(name.map(|name| Self { name: name.leak(), ports: ports[..MEMBERS].to_vec(), script }))
     }

@@ -1,12 +1,12 @@
 //! Three masters, a swarm, and which minion works through which master: shared by all parts of the benchmark.
 
 use super::Arguments;
-use crate::bench::raft::group::used_by;
-use crate::fleet::bring_up::Cluster;
-use crate::fleet::swarm::{Swarm, SwarmPlan};
-use crate::fleet::{Plan, REGION};
+use crate::raft::group::used_by;
 use anyhow::{Context, ensure};
 use saltern_client::Client;
+use saltern_lab::fleet::bring_up::Cluster;
+use saltern_lab::fleet::swarm::{Swarm, SwarmPlan};
+use saltern_lab::fleet::{Plan, REGION};
 use saltern_pubsub::clock::SystemClock;
 use saltern_wire::api::ClusterStatus;
 use saltern_wire::io::Clock;

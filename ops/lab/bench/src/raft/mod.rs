@@ -25,12 +25,12 @@ mod writers;
 
 use super::Output;
 use super::figure::Figure;
-use crate::relay::Distances;
 use etcd::Etcd;
 use gaps::Change;
 use group::{ASK_WITHIN, Group, MEMBERS};
 use member::Said;
 use nats::Nats;
+use saltern_lab::relay::Distances;
 use saltern_pubsub::clock::SystemClock;
 use serde_json::json;
 use std::path::PathBuf;

@@ -2,10 +2,10 @@
 
 use super::MINIONS;
 use super::figure::Figure;
-use crate::fleet::bring_up::Cluster;
-use crate::fleet::jobs;
-use crate::measure::percentile;
 use anyhow::Context;
+use saltern_lab::fleet::bring_up::Cluster;
+use saltern_lab::fleet::jobs;
+use saltern_lab::measure::percentile;
 use saltern_wire::io::Clock;
 use std::process::{Command, Stdio};
 use std::time::Duration;

@@ -6,7 +6,7 @@
 //! `sync_interval: always`, which is asked for where it is understood: the figure's name says which of the two was measured.
 
 use super::writers::{Writer, rate};
-use crate::bench::peer::{MEMBERS, Peer};
+use crate::peer::{MEMBERS, Peer};
 use anyhow::Context;
 use saltern_wire::io::Clock;
 use serde_json::{Value, json};

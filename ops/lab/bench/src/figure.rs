@@ -1,7 +1,7 @@
 //! One measured number.
 
 use super::Output;
-use crate::measure::load;
+use saltern_lab::measure::load;
 use serde::Serialize;
 use std::time::Duration;
 

@@ -5,10 +5,10 @@
 
 use super::Output;
 use super::figure::{Aim, Figure, Side};
-use crate::fleet::binaries::Binaries;
-use crate::fleet::bring_up::Cluster;
-use crate::fleet::{Plan, jobs};
 use anyhow::{Context, ensure};
+use saltern_lab::fleet::binaries::Binaries;
+use saltern_lab::fleet::bring_up::Cluster;
+use saltern_lab::fleet::{Plan, jobs};
 use saltern_pubsub::clock::SystemClock;
 use saltern_wire::Value;
 use saltern_wire::io::Clock;
