@@ -6,7 +6,7 @@ use anyhow::Context;
 use saltern_consensus::replica::Replica;
 use saltern_consensus::truth::Truth;
 use saltern_delivery::inbox::Inbox;
-use saltern_members::node::Node;
+use saltern_node::Node;
 use saltern_wire::MasterId;
 use saltern_wire::io::Io;
 use serde::Deserialize;

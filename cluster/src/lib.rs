@@ -4,7 +4,7 @@
 //!   saltern_api ─▶ saltern_members ─▶ saltern_delivery ─▶ saltern_consensus      each imports only what stands right of it
 //! ```
 //!
-//! This crate builds the real edges (disk, clock, ZeroMQ, TLS) and hands them to [`saltern_members::node::Node`].
+//! This crate builds the real edges (disk, clock, ZeroMQ, TLS) and hands them to [`saltern_node::Node`].
 
 #[cfg(test)]
 mod fuzz;

@@ -39,11 +39,12 @@ const FLOORS: &[(&str, &str, u8)] = &[
     ("saltern-sources", "cluster/sources", 6),
     ("saltern-members", "cluster/members", 7),
     ("saltern-drill", "ops/drill", 5),
-    ("saltern-api", "cluster/api", 8),
+    ("saltern-node", "cluster/node", 8),
+    ("saltern-api", "cluster/api", 9),
     ("saltern-cli", "ops/cli", 6),
-    ("saltern-cluster", "cluster", 9),
-    ("saltern-sim", "jepsen/sim", 10),
-    ("saltern-jepsen", "jepsen", 10),
+    ("saltern-cluster", "cluster", 10),
+    ("saltern-sim", "jepsen/sim", 11),
+    ("saltern-jepsen", "jepsen", 11),
 ];
 
 /// The folders at the top. There is no seventh: a new concern goes where its owner is.

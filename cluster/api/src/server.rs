@@ -5,7 +5,7 @@ use crate::routes::{Api, router};
 use rustls::sign::CertifiedKey;
 use saltern_consensus::pki::{PkiError, tls};
 use saltern_consensus::replica::Replica;
-use saltern_members::node::Node;
+use saltern_node::Node;
 use saltern_pubsub::congestion::Congestion;
 use saltern_pubsub::zmq::Violations;
 use std::sync::Arc;

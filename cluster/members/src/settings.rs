@@ -124,7 +124,7 @@ enum NotWritten {
 }
 
 /// The task that writes a starting master's edited keys to the cluster.
-pub(crate) struct Applier {
+pub struct Applier {
     configured: ConfiguredSettings,
     /// The content of [`APPLIED_FILE`].
     applied: ConfiguredSettings,
@@ -138,7 +138,7 @@ pub(crate) struct Applier {
 
 impl Applier {
     /// Compares `configured` with what this master has applied before. Without a readable record, every key counts as new.
-    pub(crate) fn new(configured: ConfiguredSettings, disk: Arc<dyn Disk>, data_dir: &Path) -> Self {
+    pub fn new(configured: ConfiguredSettings, disk: Arc<dyn Disk>, data_dir: &Path) -> Self {
         let path = data_dir.join(APPLIED_FILE);
         let record = disk.read(&path, APPLIED_BYTES_MAX).ok().flatten();
         let applied = record.and_then(|bytes| serde_json::from_slice(&bytes).ok()).unwrap_or_default();
@@ -150,12 +150,12 @@ impl Applier {
     }
 
     /// Wraps the listener for minions, so that it turns them away while `auto_accept` may still be on against the configuration.
-    pub(crate) fn guard(&self, listener: Box<dyn Listener>) -> Box<dyn Listener> {
+    pub fn guard(&self, listener: Box<dyn Listener>) -> Box<dyn Listener> {
         Box::new(GuardedListener { listener, minions_allowed: self.minions_allowed.clone() })
     }
 
     /// Warns of configured values that the cluster overrides, and writes the pending values. Waits for a quorum.
-    pub(crate) async fn run(mut self, truth: Truth) {
+    pub async fn run(mut self, truth: Truth) {
         if self.configured.is_empty() && self.applied.is_empty() {
             return;
         }

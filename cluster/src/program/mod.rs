@@ -27,7 +27,7 @@ use saltern_consensus::pki;
 use saltern_consensus::quarantine::EXIT_CORRUPT;
 use saltern_consensus::space::{DiskFault, EXIT_DISK};
 use saltern_members::founding::{self, FoundingError, JoinError, RejoinError};
-use saltern_members::node::{Node, StartError};
+use saltern_node::{Node, StartError};
 use saltern_pubsub::clock::{SystemClock, SystemEntropy};
 use saltern_pubsub::disk::SystemDisk;
 use saltern_pubsub::terminal::ask_secret;

@@ -11,12 +11,12 @@ use saltern_consensus::quarantine::{QUARANTINE_FILE, Quarantine, cause_of, tell_
 use saltern_consensus::raft::GroupConfig;
 use saltern_consensus::raft::machine::DiskWork;
 use saltern_consensus::space::require_writable;
-use saltern_members::backup::schedule::BackupSchedule;
 use saltern_members::drill::{Drill, GuardedClock, GuardedMesh, GuardedTransport, down};
 use saltern_members::founding;
 use saltern_members::membership::{removed, wiped};
-use saltern_members::node::{DiskWatch, Edges, NodeError, Node, NodeConfig, bind_address, removed_words};
 use saltern_members::regions::duty;
+use saltern_node::backup_schedule::BackupSchedule;
+use saltern_node::{DiskWatch, Edges, NodeError, Node, NodeConfig, bind_address, removed_words};
 use saltern_pubsub::clock::{SystemClock, SystemEntropy};
 use saltern_pubsub::disk::SystemDisk;
 use saltern_pubsub::signals::StopSignals;
@@ -94,7 +94,7 @@ pub async fn run(config: Config, remedy: &str, beside: impl FnOnce(&Node)) -> Re
     let token = token.map_err(|source| MasterCliError::File { path: config.api_token_file.display().to_string(), source })?;
     let schedule = config.backup.clone().map(|plan| BackupSchedule::start(plan, &node));
     for destination in config.audit_copies.clone() {
-        let copy = saltern_members::audit_export::run(destination, node.truth.clone(), Arc::clone(&node.io.disk), node.data_dir().into());
+        let copy = saltern_node::audit_export::run(destination, node.truth.clone(), Arc::clone(&node.io.disk), node.data_dir().into());
         node.tasks().spawn(node.stopping().clone().run_until_cancelled_owned(copy));
     }
     let api = Api::new(&node, token, Some(gate), schedule, follow_sources(&config, &node));

@@ -9,7 +9,7 @@ use saltern_consensus::mesh::message::RejoinRequest;
 use saltern_consensus::truth::{Lane, ProposeError, Truth};
 use saltern_members::founding::grant::{create_token, examine_join, examine_rejoin, issue};
 use saltern_members::founding::token;
-use saltern_members::node::Node;
+use saltern_node::Node;
 use saltern_store::command::{Command, KeyCommand};
 use saltern_wire::api::member::MemberRequest;
 use saltern_wire::api::{ApiError, ApiErrorCode, JoinGrant, JoinRequest, JoinSecret, JoinTokenRequest, Submit};

@@ -9,8 +9,8 @@ use saltern_consensus::admission::Client;
 use saltern_consensus::mesh::message::{Channel, Request, Response};
 use saltern_consensus::truth::{RaftMember, RaftStatus, RefusedJoiner};
 use saltern_fileserver::Survey;
-use saltern_members::duties::PROBE_TIMEOUT;
 use saltern_members::founding::grant;
+use saltern_node::duties::PROBE_TIMEOUT;
 use saltern_wire::MasterId;
 use saltern_wire::api::{
     ClusterStatus, ApiErrorCode, JoinGrant, JoinRequest, JoinTokenRequest, JoinTokenView, MemberStatus,

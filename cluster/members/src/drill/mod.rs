@@ -24,7 +24,7 @@ pub mod active_faults;
 pub mod down;
 mod edges;
 mod link_faults;
-pub(crate) mod undo;
+pub mod undo;
 
 pub use edges::{GuardedClock, GuardedTransport};
 pub use link_faults::GuardedMesh;

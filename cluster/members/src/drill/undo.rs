@@ -26,11 +26,14 @@ const LOOK_EVERY: Duration = Duration::from_secs(1);
 /// How long one attempt may take.
 const ATTEMPT_WITHIN: Duration = Duration::from_secs(5);
 
-/// Who undoes it.
-pub(crate) struct Cleanup {
-    pub(crate) truth: Truth,
-    pub(crate) presence: Presence,
-    pub(crate) files: Files,
+/// The parts of a master that undoing a drill acts on.
+pub struct Cleanup {
+    /// The replicated state.
+    pub truth: Truth,
+    /// The record of which minions are attached to which master.
+    pub presence: Presence,
+    /// The file server.
+    pub files: Files,
 }
 
 /// One thing that is left to do.

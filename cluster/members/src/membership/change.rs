@@ -255,7 +255,7 @@ impl MemberAdmin<'_> {
 }
 
 /// Hands leadership over at the leader. Gives who is going to lead.
-pub(crate) async fn hand_over_here(truth: &Truth, to: Option<MasterId>) -> Result<MasterId, String> {
+pub async fn hand_over_here(truth: &Truth, to: Option<MasterId>) -> Result<MasterId, String> {
     if !truth.group().leader_state().is_self {
         return Err("this master does not lead (any more): try again".into());
     }

@@ -29,14 +29,14 @@ pub mod progress;
 pub mod reconcile;
 pub mod removed;
 pub mod secrets;
-pub(crate) mod sweep;
+pub mod sweep;
 pub mod wiped;
 
 /// Entries that a learner may lack when it is made a voter, and a voter when it is made the leader.
 pub const LAG_MAX: u64 = 500;
 
 /// Whether this master leads, with the contact of a majority.
-pub(crate) fn leads(truth: &Truth) -> bool {
+pub fn leads(truth: &Truth) -> bool {
     let quorum = truth.quorum();
     quorum.fresh && quorum.leader == Some(truth.id())
 }

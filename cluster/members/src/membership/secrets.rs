@@ -217,7 +217,7 @@ pub async fn give(truth: &Truth, credentials: &Credentials, asker: MasterId) -> 
 }
 
 /// Looks for ever whether this master holds the state secret in force, and asks for it if not; and erases what is to be forgotten.
-pub(crate) async fn keep_current(truth: Truth, credentials: Arc<Credentials>) {
+pub async fn keep_current(truth: Truth, credentials: Arc<Credentials>) {
     let mut settled: Option<Vec<u8>> = None;
     loop {
         truth.next_period(CURRENT_EVERY).await;

@@ -28,6 +28,7 @@ const CODE: &[&str] = &[
     "cluster/pillar/src",
     "cluster/sources/src",
     "cluster/members/src",
+    "cluster/node/src",
     "minion/src",
     "minion/host/src",
     "minion/modules/src",

@@ -13,13 +13,13 @@
 //! Every master that has a `backup_folder` writes its own: nothing here depends on who leads, so that one which is named in
 //! one configuration goes on through every election.
 
-use super::archive::{Written, write};
 use crate::node::Node;
 use parking_lot::Mutex;
 use saltern_config::BackupPlan;
 use saltern_consensus::pki::Credentials;
 use saltern_consensus::space::explain_write_error;
 use saltern_fileserver::Files;
+use saltern_members::backup::archive::{ArchiveWriteError, Written, write};
 use saltern_wire::api::BackupStatus;
 use saltern_wire::io::Clock;
 use saltern_wire::{ClusterId, Revision};
@@ -53,7 +53,7 @@ enum BackupError {
     #[error("{path}: {source}")]
     File { path: PathBuf, source: std::io::Error },
     #[error(transparent)]
-    Archive(#[from] super::archive::ArchiveWriteError),
+    Archive(#[from] ArchiveWriteError),
     #[error("this master cannot confirm that it is current: {0}")]
     Stale(saltern_consensus::truth::ProposeError),
     #[error("{0}")]

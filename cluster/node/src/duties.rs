@@ -1,15 +1,15 @@
 //! What a master does by itself: it looks after the other masters' clocks and health, and, while it leads, lets time pass and
-//! brings the group to what the directory wants ([`crate::membership`]).
+//! brings the group to what the directory wants ([`saltern_members::membership`]).
 //!
 //! Every duty is a sweep: it compares what is with what should be and does one harmless step. A step that fails, or is done
 //! by a leader that was deposed meanwhile, is done again by the next sweep.
 
-use crate::membership::{leads, progress, secrets, sweep};
 use saltern_consensus::mesh::message::{Channel, Request, Response};
 use saltern_consensus::period;
 use saltern_consensus::pki::Credentials;
 use saltern_consensus::truth::{Lane, Probed, Truth};
 use saltern_fileserver::Files;
+use saltern_members::membership::{leads, progress, secrets, sweep};
 use saltern_store::Check;
 use saltern_store::command::Command;
 use saltern_wire::MasterId;
@@ -54,7 +54,7 @@ pub fn start(
     tasks.spawn(until(stop.clone(), saltern_consensus::upkeep::compact_all(truth.clone())));
     tasks.spawn(until(stop.clone(), saltern_consensus::upkeep::reclaim_all(truth.clone())));
     tasks.spawn(until(stop.clone(), saltern_consensus::level::raise_all(truth.clone())));
-    tasks.spawn(until(stop.clone(), crate::regions::duty::lead_all(truth.clone())));
+    tasks.spawn(until(stop.clone(), saltern_members::regions::duty::lead_all(truth.clone())));
     tasks.spawn(until(stop.clone(), sweep::run(truth.clone(), files.clone(), Arc::clone(credentials))));
     tasks.spawn(until(stop.clone(), secrets::keep_current(truth.clone(), Arc::clone(credentials))));
     tasks.spawn(until(stop.clone(), progress::tell(truth.clone())));

@@ -1,7 +1,5 @@
 //! What a master answers to other masters: one place that routes each request to the module that handles it.
 
-use crate::founding::grant;
-use crate::membership::{change, secrets, wiped};
 use parking_lot::RwLock;
 use saltern_consensus::admission::rejections::{Queue, Reason};
 use saltern_consensus::ca::{sharing, signing};
@@ -14,6 +12,8 @@ use saltern_consensus::truth::{Lane, RefusedJoiner, Truth};
 use saltern_delivery::presence::Presence;
 use saltern_delivery::sessions::Sessions;
 use saltern_fileserver::Files;
+use saltern_members::founding::grant;
+use saltern_members::membership::{change, secrets, wiped};
 use saltern_pillar::Pillars;
 use saltern_store::command::{Command, FilesCommand, MasterCommand, CommandError, SecretCommand};
 use saltern_wire::MasterId;

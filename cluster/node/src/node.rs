@@ -8,14 +8,9 @@
 //! Everything that differs between production, a test and the simulation comes in as [`Edges`].
 
 use crate::core_watch::watch_core;
-use crate::drill::Drill;
-use crate::drill::undo::{self, Cleanup};
 use crate::duties;
-pub use crate::failure::{NodeError, StartError};
-use crate::membership::change::MemberAdmin;
-use crate::membership::drain;
+use crate::error::{NodeError, StartError};
 use crate::service::MasterService;
-use crate::settings::Applier;
 use saltern_config::pillar::PillarConfig;
 use saltern_consensus::mesh::server::{MeshService, serve};
 use saltern_consensus::mesh::{Mesh, MeshTransport, Places};
@@ -32,6 +27,12 @@ use saltern_delivery::watch::Watch;
 use saltern_delivery::{inbox, publish};
 use saltern_fileserver::FileServer;
 use saltern_fileserver::{Files, Repositories};
+use saltern_members::drill::Drill;
+use saltern_members::drill::undo::{self, Cleanup};
+use saltern_members::membership::change::MemberAdmin;
+use saltern_members::membership::drain;
+use saltern_members::settings::Applier;
+use saltern_members::succession;
 use saltern_pillar::Pillars;
 use saltern_pubsub::publisher::Publisher;
 use saltern_pubsub::serve::MasterCredentials;
@@ -72,7 +73,7 @@ pub struct NodeConfig {
     pub group: GroupConfig,
     /// Whether the cluster's profile decides over the timing once this master knows it.
     pub follows_profile: bool,
-    /// The cluster settings that the configuration sets. See [`crate::settings`].
+    /// The cluster settings that the configuration sets. See [`saltern_members::settings`].
     pub configured_settings: ConfiguredSettings,
     /// How the room on the disk is watched; not at all on a disk that has no size.
     pub disk_watch: Option<DiskWatch>,
@@ -440,7 +441,7 @@ async fn found(truth: &Truth, mesh: &Address, founding: Proposal) -> Result<(), 
 /// jobs that are to be cancelled are open, and the directory is that of masters that are to be fenced.
 async fn carried_on(truth: &Truth, credentials: &Credentials) -> Result<(), StartError> {
     let Ok(given) = credentials.directory.verify(&credentials.ca) else { return Ok(()) };
-    if !crate::succession::is_alone(&given, credentials.master) {
+    if !succession::is_alone(&given, credentials.master) {
         return Ok(());
     }
     let reached = || {

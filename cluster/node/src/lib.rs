@@ -1,0 +1,26 @@
+//! Puts a master together from the crates below it, and runs its background tasks.
+//!
+//! [`Node`] starts the parts of a master in order and stops them in reverse. Production, the tests
+//! and the simulation all start a master this way, and differ only in the [`Edges`] that they pass.
+//!
+//! ```text
+//!   node              starts and stops the parts
+//!   service           routes each request from another master to the part that handles it
+//!   duties            the background tasks that every master runs
+//!   core_watch        logs changes of leader and quorum
+//!   audit_export      copies the audit log to a file or to syslog
+//!   backup_schedule   makes periodic backups
+//! ```
+//!
+//! This crate serves no HTTP: `saltern_api` does that on top of a running [`Node`].
+
+pub mod audit_export;
+pub mod backup_schedule;
+mod core_watch;
+pub mod duties;
+mod error;
+mod node;
+mod service;
+
+pub use error::{NodeError, StartError};
+pub use node::{DiskWatch, Edges, Node, NodeConfig, bind_address, removed_words};
