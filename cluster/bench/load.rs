@@ -7,6 +7,7 @@ use anyhow::Context;
 use saltern_consensus::truth::{Lane, ProposeError};
 use saltern_delivery::inbox::Asker;
 use saltern_store::command::{Command, KeyCommand, MineCommand};
+use saltern_wire::cast;
 use saltern_wire::crypto::Identity;
 use saltern_wire::io::draw;
 use saltern_wire::job::{Recorded, ReturnPart};
@@ -79,7 +80,7 @@ pub async fn prepare(bench: &Bench, wanted: u32) -> anyhow::Result<Map<String, V
 }
 
 fn accepted(bench: &Bench) -> u32 {
-    u32::try_from(bench.truth.tables().accepted_ordinals().len()).unwrap_or(u32::MAX)
+    cast::saturating::<u32>(bench.truth.tables().accepted_ordinals().len())
 }
 
 /// Entries of one write each.

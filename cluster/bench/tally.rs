@@ -1,5 +1,6 @@
 //! What many writers did together: how much, how long, how late.
 
+use saltern_wire::cast;
 use serde_json::{Map, Value, json};
 use std::time::Duration;
 
@@ -15,7 +16,7 @@ pub struct Tally {
 impl Tally {
     /// A write took so long.
     pub fn note(&mut self, took: Duration) {
-        self.took_us.push(u32::try_from(took.as_micros()).unwrap_or(u32::MAX));
+        self.took_us.push(cast::saturating::<u32>(took.as_micros()));
     }
 
     /// Puts what another writer did to it.

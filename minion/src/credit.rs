@@ -14,6 +14,7 @@
 //! **Invariants.** A master that gives no credit is sent everything. At most one `Want` is open. What was charged to the
 //! window is given back when its call is over, whatever became of it; credit is spent once.
 
+use saltern_wire::cast;
 use saltern_wire::limits::RETURN_WINDOW_BYTES;
 
 /// What a call was charged to.
@@ -83,7 +84,7 @@ impl Credit {
     pub fn handle_credit(&mut self, bytes: u64) {
         self.asked &= self.giving != Giving::Yes;
         self.giving = Giving::Yes;
-        self.given = usize::try_from(bytes).unwrap_or(usize::MAX);
+        self.given = cast::saturating::<usize>(bytes);
     }
 
     /// The master has granted its fan-out. One that gives credit has said so before.

@@ -14,6 +14,7 @@
 //! After a failed write the file's contents are unknown: the whole file is written anew before anything else is.
 
 use crate::ledger::{Entry, Ledger};
+use saltern_wire::cast;
 use saltern_wire::codec::{Encoded, decode, encode};
 use saltern_wire::fault_point;
 use saltern_wire::io::Disk;
@@ -152,7 +153,7 @@ impl Journal {
 fn put(out: &mut Vec<u8>, entry: &Entry) {
     let body = encode(&Record(entry.clone()));
     out.extend_from_slice(&MAGIC);
-    out.extend_from_slice(&u32::try_from(body.len()).unwrap_or(u32::MAX).to_le_bytes());
+    out.extend_from_slice(&cast::saturating::<u32>(body.len()).to_le_bytes());
     out.extend_from_slice(&blake3::hash(&body).as_bytes()[..8]);
     out.extend_from_slice(&body);
 }

@@ -24,6 +24,7 @@ use rustix::io::Errno;
 use rustix::process::{Pid, Signal, kill_process};
 use saltern_states::masters::Socket;
 use saltern_states::{KnownSecrets, Site};
+use saltern_wire::cast;
 use saltern_wire::io::Clock;
 use saltern_wire::job::Outcome;
 use saltern_wire::limits::JOB_BYTES_MAX;
@@ -219,7 +220,7 @@ pub async fn supervise(folder: Folder, clock: Arc<dyn Clock>) -> Result<(), Supe
         job: Some(jid),
         grains,
         clock,
-        output_bytes_max: usize::try_from(work.output_bytes_max).unwrap_or(usize::MAX),
+        output_bytes_max: cast::saturating::<usize>(work.output_bytes_max),
     };
     let masters = Arc::new(Socket::of(folder.root()));
     let site = Site { masters: Some(masters), revisions: work.revisions.clone(), ..Site::local(folder.root().into()) };

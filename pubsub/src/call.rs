@@ -2,6 +2,7 @@
 
 use crate::channel::{MessageReceiver, MessageSender, SessionError};
 use saltern_wire::MinionId;
+use saltern_wire::cast;
 use saltern_wire::crypto::{Identity, PublicKey, Verified};
 use saltern_wire::handshake::slot::{Slot, Ticket};
 use saltern_wire::handshake::{Expectation, Initiator};
@@ -65,7 +66,7 @@ impl Session {
         match tokio::time::timeout(timeout, handshake(link, initiator, ticket)).await {
             Ok(outcome) => outcome,
             Err(_) => {
-                let after_ms = u64::try_from(timeout.as_millis()).unwrap_or(u64::MAX);
+                let after_ms = cast::millis(timeout);
                 Err(TransportError::TimedOut { peer, after_ms }.into())
             }
         }

@@ -2,6 +2,7 @@
 //!
 //! The monotonic clock is tokio's, so that a runtime with a paused clock pauses this one too.
 
+use saltern_wire::cast;
 use saltern_wire::io::{Clock, Entropy};
 use std::time::{Duration, SystemTime};
 use tokio::time::Instant;
@@ -35,7 +36,7 @@ impl Clock for SystemClock {
     #[allow(clippy::disallowed_methods, reason = "this is the one place that reads the machine's clock")]
     fn wall_unix_micros(&self) -> u64 {
         let since_epoch = SystemTime::now().duration_since(SystemTime::UNIX_EPOCH).unwrap_or_default();
-        u64::try_from(since_epoch.as_micros()).unwrap_or(u64::MAX)
+        cast::micros(since_epoch)
     }
 }
 

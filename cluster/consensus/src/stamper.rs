@@ -5,6 +5,7 @@
 //! median. One wrong clock moves nothing; no two machines' clocks are ever compared to decide an order.
 
 use saltern_wire::LogicalTime;
+use saltern_wire::cast;
 use std::time::Duration;
 
 /// Part of the elapsed time by which an estimate may be slewed: one percent.
@@ -54,7 +55,7 @@ impl Stamper {
             self.time = median;
         } else {
             let elapsed = now.saturating_sub(self.at);
-            let most = u64::try_from(elapsed.as_micros()).unwrap_or(u64::MAX) / SLEW_DIVISOR;
+            let most = cast::micros(elapsed) / SLEW_DIVISOR;
             let slewed = estimate.unix_micros() + ahead.min(most) - behind.min(most);
             self.time = LogicalTime::from_unix_micros(slewed);
         }

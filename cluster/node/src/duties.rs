@@ -13,6 +13,7 @@ use saltern_members::membership::{leads, progress, secrets, sweep};
 use saltern_store::Check;
 use saltern_store::command::Command;
 use saltern_wire::MasterId;
+use saltern_wire::cast;
 use std::sync::Arc;
 use std::time::Duration;
 use tokio_util::sync::CancellationToken;
@@ -117,7 +118,7 @@ async fn probe(truth: &Truth, credentials: &Credentials, id: MasterId) {
             truth.signer().handle_lost_share(id, lost_share);
             let round_trip = after.saturating_sub(before);
             // The answer was given about half a round trip ago.
-            let middle = i128::try_from((before + round_trip / 2).as_micros()).unwrap_or(i128::MAX);
+            let middle = cast::saturating::<i128>((before + round_trip / 2).as_micros());
             Probed {
                 reachable: true,
                 round_trip_us: u64::try_from(round_trip.as_micros()).ok(),

@@ -10,6 +10,7 @@
 
 use saltern_consensus::truth::Truth;
 use saltern_pubsub::zmq::{Needs, Room};
+use saltern_wire::cast;
 use saltern_wire::master::MasterState;
 use std::convert::Infallible;
 use std::time::Duration;
@@ -26,7 +27,7 @@ pub(super) async fn follow(truth: &Truth, minions_max: Option<u64>) -> Infallibl
             directory.masters.iter().filter(|master| master.state == MasterState::Active).count()
         });
         let accepted = truth.tables().counts().accepted;
-        let part = part(accepted, u64::try_from(active).unwrap_or(u64::MAX));
+        let part = part(accepted, cast::saturating::<u64>(active));
         let remedies = remedies(part, minions_max, &Room::read());
         if !remedies.is_empty() && !said {
             tracing::error!(

@@ -25,6 +25,7 @@ use saltern_sources::{Followers, Sources};
 use saltern_store::kv::rocks::RocksEngine;
 use saltern_store::{FlushBy, StoreError};
 use saltern_wire::LogicalTime;
+use saltern_wire::cast;
 use saltern_wire::io::{Clock, Io};
 use saltern_wire::master::Endpoints;
 use std::sync::Arc;
@@ -231,7 +232,7 @@ fn gate_limits(config: &Config) -> Result<GateLimits, MasterCliError> {
         limits = GateLimits::for_minions(minions);
     }
     if let Some(wanted) = config.connections_per_address_max {
-        limits.connections_per_address_max = usize::try_from(wanted).unwrap_or(usize::MAX);
+        limits.connections_per_address_max = cast::saturating::<usize>(wanted);
     }
     limits.congestion = config.tcp_congestion.clone();
     let (connections, descriptors) = (limits.connections_max, room.descriptors);
@@ -248,7 +249,7 @@ fn edges(
 ) -> Result<(Edges, Gate), MasterCliError> {
     let mesh =
         TlsMesh::of(credentials)?.from_interface(config.interface).with_congestion(config.tcp_congestion.clone());
-    let connections_max = u64::try_from(limits.connections_max).unwrap_or(u64::MAX);
+    let connections_max = cast::saturating::<u64>(limits.connections_max);
     let transport = ZmqTransport::new(limits)
         .map_err(|source| MasterCliError::File { path: std::env::temp_dir().display().to_string(), source })?;
     let gate = Gate { counters: transport.counters(), violations: transport.violations() };

@@ -20,6 +20,7 @@ pub mod overlap;
 pub use op::{JobAsked, JobSeen, Op, ReadMode, digest};
 
 use parking_lot::Mutex;
+use saltern_wire::cast;
 use serde::de::DeserializeOwned;
 use serde::{Deserialize, Serialize};
 use std::io::Write;
@@ -82,7 +83,7 @@ impl<D> Default for History<D> {
 
 /// A point in time as it stands in a history.
 pub fn nanos(time: Duration) -> u64 {
-    u64::try_from(time.as_nanos()).unwrap_or(u64::MAX)
+    cast::nanos(time)
 }
 
 impl<D: Clone> History<D> {
@@ -94,14 +95,14 @@ impl<D: Clone> History<D> {
     /// Adds something that happened at one moment and needs no answer.
     pub fn note(&self, process: impl Into<String>, op: D, revision: u64, at: Duration) {
         let begun_ns = nanos(at);
-        let ended_ns = i64::try_from(begun_ns).unwrap_or(i64::MAX);
+        let ended_ns = cast::saturating::<i64>(begun_ns);
         self.push(Operation { process: process.into(), op, ok: true, revision, begun_ns, ended_ns });
     }
 
     /// Adds something that was to happen at one moment, and whether it did.
     pub fn mark(&self, process: impl Into<String>, op: D, ok: bool, at: Duration) {
         let begun_ns = nanos(at);
-        let ended_ns = i64::try_from(begun_ns).unwrap_or(i64::MAX);
+        let ended_ns = cast::saturating::<i64>(begun_ns);
         self.push(Operation { process: process.into(), op, ok, revision: 0, begun_ns, ended_ns });
     }
 

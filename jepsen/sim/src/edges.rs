@@ -6,6 +6,7 @@
 use parking_lot::{Mutex, MutexGuard};
 use rand::{Rng, SeedableRng};
 use rand_chacha::ChaCha8Rng;
+use saltern_wire::cast;
 use saltern_wire::io::{Clock, Disk, Entropy};
 use saltern_wire::testing::planted::{self, Planted};
 use std::collections::BTreeMap;
@@ -52,25 +53,21 @@ impl WallClock {
     /// From `now` on it gains so much.
     pub fn drift(&self, now: Duration, permille: i64) {
         let mut wall = self.lock();
-        wall.ahead_micros = wall.ahead(micros(now));
-        (wall.since_micros, wall.drift_permille) = (micros(now), permille);
+        wall.ahead_micros = wall.ahead(cast::micros(now));
+        (wall.since_micros, wall.drift_permille) = (cast::micros(now), permille);
     }
 
     fn read(&self, now: Duration) -> u64 {
-        let now = micros(now);
+        let now = cast::micros(now);
         WALL_MICROS_FIRST.saturating_add(now).saturating_add_signed(self.lock().ahead(now))
     }
 }
 
 impl Wall {
     fn ahead(&self, now_micros: u64) -> i64 {
-        let since = i64::try_from(now_micros.saturating_sub(self.since_micros)).unwrap_or(i64::MAX);
+        let since = cast::saturating::<i64>(now_micros.saturating_sub(self.since_micros));
         self.ahead_micros.saturating_add(since.saturating_mul(self.drift_permille) / 1_000)
     }
-}
-
-fn micros(time: Duration) -> u64 {
-    u64::try_from(time.as_micros()).unwrap_or(u64::MAX)
 }
 
 /// The clocks of one boot of one machine.
@@ -87,22 +84,18 @@ impl SimClock {
     /// For a machine that boots now. Call it from the machine's software.
     pub fn new(wall: WallClock) -> Self {
         let booted = turmoil::sim_elapsed().unwrap_or_default();
-        Self { wall, booted, last: AtomicU64::new(nanos(booted)) }
+        Self { wall, booted, last: AtomicU64::new(cast::nanos(booted)) }
     }
 
     fn now(&self) -> Duration {
         match turmoil::sim_elapsed() {
             Some(now) => {
-                self.last.fetch_max(nanos(now), Ordering::Relaxed);
+                self.last.fetch_max(cast::nanos(now), Ordering::Relaxed);
                 now
             }
             None => Duration::from_nanos(self.last.load(Ordering::Relaxed)),
         }
     }
-}
-
-fn nanos(time: Duration) -> u64 {
-    u64::try_from(time.as_nanos()).unwrap_or(u64::MAX)
 }
 
 impl Clock for SimClock {

@@ -8,6 +8,7 @@ use rand::seq::IndexedRandom;
 use rand::{Rng, RngExt};
 use rand_chacha::ChaCha8Rng;
 use saltern_wire::api::{ApiErrorCode, Submit};
+use saltern_wire::cast;
 use saltern_wire::rolling::{Batch, BatchSize};
 use saltern_wire::target::{Target, TargetKind};
 use saltern_wire::{JobId, MinionId, RequestId, Revision};
@@ -221,7 +222,7 @@ impl Operator {
 
     /// Writes down what was written elsewhere. Whatever else is said there, the first one will say.
     fn hear_echoes(&mut self, now: Duration) {
-        let ended = i64::try_from(nanos(now)).unwrap_or(i64::MAX);
+        let ended = cast::saturating::<i64>(nanos(now));
         for Echo { wish, requests, ticket } in std::mem::take(&mut self.echoes) {
             match requests.answer(ticket) {
                 Some(Answered::Written(revision, job)) => self.write(named(wish, job), true, revision, ended),
@@ -239,7 +240,7 @@ impl Operator {
     }
 
     fn hear(&mut self, mut wish: Box<Wish>, told: Answered, now: Duration) -> Phase {
-        let ended = i64::try_from(nanos(now)).unwrap_or(i64::MAX);
+        let ended = cast::saturating::<i64>(nanos(now));
         match told {
             Answered::Written(revision, job) => {
                 if matches!(wish.op, Op::Accept { .. } | Op::Reject { .. }) {

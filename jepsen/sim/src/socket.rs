@@ -9,6 +9,7 @@
 
 use bytes::{Buf, BufMut, Bytes, BytesMut};
 use parking_lot::Mutex;
+use saltern_wire::cast;
 use saltern_wire::io::{Address, Link, LinkReceiver, LinkSender, TransportError};
 use std::io::{Error, ErrorKind};
 use std::pin::Pin;
@@ -95,7 +96,7 @@ pub(super) fn closed(peer: &str, cause: impl ToString) -> TransportError {
 }
 
 pub(super) fn timed_out(peer: &str, after: Duration) -> TransportError {
-    TransportError::TimedOut { peer: peer.into(), after_ms: u64::try_from(after.as_millis()).unwrap_or(u64::MAX) }
+    TransportError::TimedOut { peer: peer.into(), after_ms: cast::millis(after) }
 }
 
 /// Opens a connection. turmoil refuses at once where a partition eats the first packet; a real dialler hears nothing then
@@ -172,7 +173,7 @@ impl LinkSender for MessageWriter {
             return Err(TransportError::Protocol { peer: self.peer.clone(), cause });
         }
         let mut segment = BytesMut::with_capacity(HEADER_BYTES + message.len());
-        segment.put_u32(u32::try_from(message.len()).unwrap_or(u32::MAX));
+        segment.put_u32(cast::saturating::<u32>(message.len()));
         segment.put(message);
         match tokio::time::timeout(SEND_TIMEOUT, self.write(&segment)).await {
             Ok(Ok(())) => Ok(()),
@@ -213,7 +214,7 @@ impl MessageReader {
     /// A whole message that is in the buffer.
     fn take(&mut self) -> Result<Option<Bytes>, TransportError> {
         let Some(header) = self.buffer.first_chunk::<HEADER_BYTES>() else { return Ok(None) };
-        let len = usize::try_from(u32::from_be_bytes(*header)).unwrap_or(usize::MAX);
+        let len = cast::saturating::<usize>(u32::from_be_bytes(*header));
         if len > self.bytes_max {
             let cause = format!("a message of {len} bytes, the limit is {}", self.bytes_max);
             return Err(TransportError::Protocol { peer: self.peer.clone(), cause });

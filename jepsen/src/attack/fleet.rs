@@ -4,6 +4,7 @@ use crate::real::World;
 use saltern_client::{Client, ClientError};
 use saltern_lab::fleet::jobs;
 use saltern_wire::api::{JobView, MinionList, Presence, Submit};
+use saltern_wire::cast;
 use saltern_wire::target::TargetKind;
 use saltern_wire::{LogicalTime, Value};
 use std::collections::BTreeMap;
@@ -97,7 +98,7 @@ async fn timed<T>(work: impl Future<Output = T>) -> (T, u64) {
     use saltern_wire::io::Clock;
     let clock = SystemClock::new();
     let outcome = work.await;
-    (outcome, u64::try_from(clock.monotonic().as_millis()).unwrap_or(u64::MAX))
+    (outcome, cast::millis(clock.monotonic()))
 }
 
 /// Which session each minion of the fleet has: its master, and since when.

@@ -1,6 +1,7 @@
 //! Strangers at the ZeroMQ ports: bytes without any secret.
 
 use super::testbed::{Dice, Outcome, Target, Testbed, strike, trickle, until_cut};
+use saltern_wire::cast;
 use std::net::SocketAddr;
 use std::time::Duration;
 use tokio::io::AsyncWriteExt;
@@ -20,13 +21,13 @@ pub fn greeting() -> Vec<u8> {
 pub fn hello(socket: &str, identity: &[u8]) -> Vec<u8> {
     let mut body = b"\x05READY".to_vec();
     for (name, value) in [("Socket-Type", socket.as_bytes()), ("Identity", identity)] {
-        body.push(u8::try_from(name.len()).unwrap_or(u8::MAX));
+        body.push(cast::saturating::<u8>(name.len()));
         body.extend_from_slice(name.as_bytes());
-        body.extend_from_slice(&u32::try_from(value.len()).unwrap_or(u32::MAX).to_be_bytes());
+        body.extend_from_slice(&cast::saturating::<u32>(value.len()).to_be_bytes());
         body.extend_from_slice(value);
     }
     let mut bytes = greeting();
-    bytes.extend_from_slice(&[4, u8::try_from(body.len()).unwrap_or(u8::MAX)]);
+    bytes.extend_from_slice(&[4, cast::saturating::<u8>(body.len())]);
     bytes.append(&mut body);
     bytes
 }

@@ -8,6 +8,7 @@ use super::{Facts, Violation};
 use adya::history::{Interner, Mop, Op as AdyaOp, OpType, ReadValue, Scalar};
 use adya::{History, Opts, Valid, Workload};
 use saltern_history::{Op, Operation};
+use saltern_wire::cast;
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
@@ -151,7 +152,7 @@ fn lists_of<'a>(operations: &[&'a Operation]) -> BTreeSet<&'a str> {
 }
 
 fn steps(operation: &Operation, all: &BTreeSet<&str>, end: bool, interner: &mut Interner) -> Vec<Mop> {
-    let number = |element: u64| Scalar::Int(i64::try_from(element).unwrap_or(i64::MAX));
+    let number = |element: u64| Scalar::Int(cast::saturating::<i64>(element));
     if let Op::Append { element, lists, .. } = &operation.op {
         let mut append = |list: &String| Mop::Append {
             key: interner.intern(Scalar::Str(list.clone())),

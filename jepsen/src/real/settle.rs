@@ -10,6 +10,7 @@ use futures::{StreamExt, stream};
 use saltern_client::{Client, ClientError};
 use saltern_history::Op;
 use saltern_wire::api::{ApiErrorCode, JobPage, JobSummary, JobView, KeyView};
+use saltern_wire::cast;
 use saltern_wire::mine::MineEntry;
 use saltern_wire::{JobId, Value};
 use std::collections::{BTreeMap, BTreeSet};
@@ -166,7 +167,7 @@ fn read_marks(site: &Site) -> anyhow::Result<()> {
         let name = entry.file_name().to_string_lossy().into_owned();
         let (token, minion) = name.split_once('.').with_context(|| format!("{name} is no mark"))?;
         let times = std::fs::read_to_string(entry.path())?.lines().count();
-        let times = u64::try_from(times).unwrap_or(u64::MAX);
+        let times = cast::saturating::<u64>(times);
         let (token, minion) = (token.to_owned(), minion.to_owned());
         site.history.note("disk", Op::Started { token, minion, times }, 0, at);
     }

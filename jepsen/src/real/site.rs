@@ -8,6 +8,7 @@ use saltern_history::{History, NEVER, Op, Operation, nanos};
 use saltern_pubsub::clock::{SystemClock, SystemEntropy};
 use saltern_wire::RequestId;
 use saltern_wire::api::{Answer, ApiErrorCode};
+use saltern_wire::cast;
 use saltern_wire::io::Clock;
 use serde::Serialize;
 use serde::de::DeserializeOwned;
@@ -185,7 +186,7 @@ impl Site {
 
     /// Writes down what a client did since `begun`.
     pub fn record(&self, process: &str, op: Op, outcome: Outcome, begun: Duration) {
-        let now = i64::try_from(nanos(self.now())).unwrap_or(i64::MAX);
+        let now = cast::saturating::<i64>(nanos(self.now()));
         let (ok, revision, ended_ns) = match outcome {
             Outcome::Done(revision) => (true, revision, now),
             Outcome::Refused => (false, 0, now),

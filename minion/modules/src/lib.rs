@@ -64,6 +64,7 @@ pub use module::module_run_calls;
 pub use saltern_host::*;
 
 use saltern_wire::Value;
+use saltern_wire::cast;
 use saltern_wire::catalog;
 use saltern_wire::job::{Outcome, OutcomeKind};
 use std::rc::Rc;
@@ -184,7 +185,7 @@ pub async fn run(context: Context, call: Invocation) -> Outcome {
         },
     };
     let took = clock.monotonic().saturating_sub(began);
-    outcome(&call.function, result, u64::try_from(took.as_millis()).unwrap_or(u64::MAX))
+    outcome(&call.function, result, cast::millis(took))
 }
 
 async fn run_bound(function: &'static Function, context: Context, args: Args) -> Outcomes {

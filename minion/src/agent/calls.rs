@@ -9,6 +9,7 @@ use crate::attach::jittered;
 use crate::credit::{Credit, InFlight};
 use crate::delivery::{Flight, Loaded};
 use saltern_states::masters::READS_MAX;
+use saltern_wire::cast;
 use saltern_wire::io::draw;
 use saltern_wire::limits::{RETURN_PART_BYTES_MAX, RETURN_PART_OVERHEAD_BYTES};
 use saltern_wire::mine::{MineReport, MineStamp};
@@ -243,7 +244,7 @@ impl Core {
         self.calls.sequence += 1;
         let sequence = self.calls.sequence;
         self.calls.on_the_way.insert(sequence, OnTheWay { purpose, expires: now + CALL_DEADLINE });
-        ToMaster::Call { sequence, deadline_ms: u64::try_from(CALL_DEADLINE.as_millis()).unwrap_or(u64::MAX), call }
+        ToMaster::Call { sequence, deadline_ms: cast::millis(CALL_DEADLINE), call }
     }
 
     /// The session ended: nothing on its way has an answer any more.

@@ -8,6 +8,7 @@ use crate::executor::Work;
 use crate::modules::{Args, ArgumentError, Context, FunctionError, Invocation, Outcomes, find, outcome, unavailable};
 use futures::FutureExt;
 use saltern_states::masters::{Relay, Request, Response};
+use saltern_wire::cast;
 use saltern_wire::job::Outcome;
 use saltern_wire::session::{Answer, Call};
 use saltern_wire::target::{Target, TargetKind};
@@ -45,7 +46,7 @@ pub(super) async fn carry_out(loop_handle: LoopHandle, context: Context, call: I
         Err(failure) => Err(failure),
     };
     let took = clock.monotonic().saturating_sub(began);
-    outcome(function.name, result, u64::try_from(took.as_millis()).unwrap_or(u64::MAX))
+    outcome(function.name, result, cast::millis(took))
 }
 
 async fn dispatch(name: &str, loop_handle: &LoopHandle, context: &Context, call: &Invocation, args: &Args) -> Outcomes {

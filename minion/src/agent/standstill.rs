@@ -8,6 +8,7 @@
 //!
 //! **It does not see** a standstill that ends before the loop was to wake anyway: one ping's interval at most.
 
+use saltern_wire::cast;
 use std::time::Duration;
 
 /// The delay that counts as a standstill: scheduling delays on a busy machine are usually shorter.
@@ -39,7 +40,7 @@ impl Standstill {
     /// How old what is read at `now` may be, in milliseconds.
     pub(super) fn age_ms(&self, now: Duration) -> u64 {
         let age = if now < self.until { self.lasted } else { Duration::ZERO };
-        u64::try_from(age.as_millis()).unwrap_or(u64::MAX)
+        cast::millis(age)
     }
 }
 

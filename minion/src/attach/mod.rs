@@ -22,6 +22,7 @@ pub use choice::{Apart, Home, Place, Tier, apart};
 pub use route::Routes;
 pub use vitals::{NO_QUORUM_PATIENCE, NO_QUORUM_SPREAD, Patience, Pulse, Vitals};
 
+use saltern_wire::cast;
 use std::time::Duration;
 
 /// A session has to live this long before the failures before it are forgotten.
@@ -32,7 +33,7 @@ pub fn jittered(most: Duration, random: u64) -> Duration {
     // The top 32 bits as a fraction: exact enough for a wait, and free of floating point.
     let fraction = random >> 32;
     let nanos = (u128::from(fraction) * most.as_nanos()) >> 32;
-    Duration::from_nanos(u64::try_from(nanos).unwrap_or(u64::MAX))
+    Duration::from_nanos(cast::saturating::<u64>(nanos))
 }
 
 #[cfg(test)]

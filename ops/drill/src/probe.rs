@@ -10,6 +10,7 @@ use saltern_client::ClientError;
 use saltern_lab::fleet::jobs;
 use saltern_wire::api::drill::{DrillRequest, DrillView};
 use saltern_wire::api::{ClusterStatus, ApiErrorCode, JobState, JobView, MinionList, Presence, Submit, Submitted};
+use saltern_wire::cast;
 use saltern_wire::io::Clock;
 use saltern_wire::target::TargetKind;
 use saltern_wire::{JobId, Value};
@@ -68,7 +69,7 @@ impl Watcher {
     /// Milliseconds since the drill began.
     pub fn now(&self) -> u64 {
         let passed = self.clock.monotonic().saturating_sub(self.began);
-        u64::try_from(passed.as_millis()).unwrap_or(u64::MAX)
+        cast::millis(passed)
     }
 
     /// Writes down what was seen.

@@ -36,6 +36,7 @@ pub mod work;
 pub mod worker;
 
 use saltern_minion::config::Config;
+use saltern_wire::cast;
 use std::ops::Range;
 use std::path::PathBuf;
 use std::time::Duration;
@@ -114,7 +115,7 @@ fn descriptors(minions: usize) -> u64 {
 /// The fewest workers for `count` minions if a process may have `limit` descriptors.
 pub fn workers_needed(count: usize, limit: u64) -> usize {
     let each = limit.saturating_sub(DESCRIPTORS_RESERVED) / DESCRIPTORS_PER_MINION;
-    count.div_ceil(usize::try_from(each).unwrap_or(usize::MAX).max(1)).max(1)
+    count.div_ceil(cast::saturating::<usize>(each).max(1)).max(1)
 }
 
 impl Plan {

@@ -13,6 +13,7 @@
 //! with one exception: [`SessionError::Large`] on sending, after which nothing was sent and the session goes on.
 
 use bytes::{Bytes, BytesMut};
+use saltern_wire::cast;
 use saltern_wire::codec::{CodecError, Encoded, decode, encode};
 use saltern_wire::handshake::slot::Slot;
 use saltern_wire::handshake::{CipherError, HandshakeError, ReceiveCipher, SendCipher};
@@ -244,7 +245,7 @@ pub(crate) async fn in_time<T>(
     match tokio::time::timeout(timeout, work).await {
         Ok(outcome) => outcome,
         Err(_) => {
-            let after_ms = u64::try_from(timeout.as_millis()).unwrap_or(u64::MAX);
+            let after_ms = cast::millis(timeout);
             Err(TransportError::TimedOut { peer: peer.to_owned(), after_ms }.into())
         }
     }

@@ -13,6 +13,7 @@
 //! answered where messages go both ways, although Saltern itself sends none.
 
 use bytes::{Buf, Bytes, BytesMut};
+use saltern_wire::cast;
 
 /// Length of a greeting, in bytes.
 pub(super) const GREETING_BYTES: usize = 64;
@@ -103,16 +104,16 @@ pub(super) fn ready(socket: &str, identity: &[u8]) -> Vec<u8> {
     if !identity.is_empty() {
         property(&mut body, "Identity", identity);
     }
-    let mut frame = vec![COMMAND, u8::try_from(body.len()).unwrap_or(u8::MAX)];
+    let mut frame = vec![COMMAND, cast::saturating::<u8>(body.len())];
     frame.append(&mut body);
     frame
 }
 
 /// Appends one property. Names and values here are shorter than 128 bytes.
 fn property(body: &mut Vec<u8>, name: &str, value: &[u8]) {
-    body.push(u8::try_from(name.len()).unwrap_or(u8::MAX));
+    body.push(cast::saturating::<u8>(name.len()));
     body.extend_from_slice(name.as_bytes());
-    body.extend_from_slice(&u32::try_from(value.len()).unwrap_or(u32::MAX).to_be_bytes());
+    body.extend_from_slice(&cast::saturating::<u32>(value.len()).to_be_bytes());
     body.extend_from_slice(value);
 }
 
@@ -220,7 +221,7 @@ pub(super) fn pong(frame: &Frame) -> Option<Bytes> {
     if context.len() > HEARTBEAT_CONTEXT_BYTES_MAX {
         return None;
     }
-    let mut answer = vec![COMMAND, u8::try_from(5 + context.len()).unwrap_or(u8::MAX)];
+    let mut answer = vec![COMMAND, cast::saturating::<u8>(5 + context.len())];
     answer.extend_from_slice(b"\x04PONG");
     answer.extend_from_slice(context);
     Some(answer.into())

@@ -13,6 +13,7 @@ use super::limiter::{ConnectionLimiter, Permit};
 use super::limits::{GateLimits, UNACKNOWLEDGED_MS_MAX};
 use super::violation::{CutReason, ViolationLog, count};
 use crate::congestion::Congestion;
+use saltern_wire::cast;
 use saltern_wire::io::{Address, TransportError};
 use socket2::{Domain, Protocol, SockRef, Socket, TcpKeepalive, Type};
 use std::net::SocketAddr;
@@ -114,13 +115,13 @@ pub(super) fn limit_unsent(stream: &TcpStream) -> std::io::Result<()> {
 pub(super) async fn connect(address: &Address, limits: &GateLimits) -> Result<TcpStream, TransportError> {
     let within = limits.handshake_timeout;
     let peer = address.to_string();
-    let after_ms = u64::try_from(within.as_millis()).unwrap_or(u64::MAX);
+    let after_ms = cast::millis(within);
     let timed_out = || TransportError::TimedOut { peer: peer.clone(), after_ms };
     let found = tokio::time::timeout(within, tokio::net::lookup_host((address.host(), address.port()))).await;
     let found = found.map_err(|_| timed_out())?;
     let refuse = |source| TransportError::Address { address: address.clone(), source };
     let candidates: Vec<_> = found.map_err(refuse)?.collect();
-    let share = within / u32::try_from(candidates.len().max(1)).unwrap_or(u32::MAX);
+    let share = within / cast::saturating::<u32>(candidates.len().max(1));
     let mut failure = refuse(std::io::Error::new(std::io::ErrorKind::NotFound, "the name has no address"));
     for candidate in candidates {
         failure = match tokio::time::timeout(share, TcpStream::connect(candidate)).await {
@@ -162,6 +163,6 @@ pub(super) async fn in_time<T>(
     if let Some(peer) = called.0.get() {
         violation_log.ended(peer.ip(), peer.port(), &CutReason::TimedOut(within.as_millis()));
     }
-    let after_ms = u64::try_from(within.as_millis()).unwrap_or(u64::MAX);
+    let after_ms = cast::millis(within);
     Err(TransportError::TimedOut { peer: address.to_string(), after_ms })
 }

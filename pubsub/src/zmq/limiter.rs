@@ -16,6 +16,7 @@ use super::limits::GateLimits;
 use super::violation::ViolationLog;
 use crate::clock::SystemClock;
 use parking_lot::Mutex;
+use saltern_wire::cast;
 use saltern_wire::io::Clock;
 use std::collections::BTreeMap;
 use std::net::{IpAddr, Ipv6Addr};
@@ -119,7 +120,7 @@ impl Occupancy {
         let full = u64::from(limits.arrivals_per_address_burst) * 1000;
         let known = self.sources.entry(from);
         let source = known.or_insert_with(|| Source { tokens: full, counted: now, ..Source::default() });
-        let elapsed = u64::try_from(now.saturating_sub(source.counted).as_millis()).unwrap_or(u64::MAX);
+        let elapsed = cast::millis(now.saturating_sub(source.counted));
         if elapsed > 0 {
             let earned = elapsed.saturating_mul(u64::from(limits.arrivals_per_address_per_second));
             source.tokens = source.tokens.saturating_add(earned).min(full);

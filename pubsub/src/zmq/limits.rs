@@ -1,6 +1,7 @@
 //! What the gate lets through, and how much of it.
 
 use crate::congestion::Congestion;
+use saltern_wire::cast;
 use saltern_wire::limits::{FANOUT_FRAME_BYTES_MAX, HANDSHAKE_TIMEOUT_MS};
 use std::time::Duration;
 
@@ -61,7 +62,7 @@ impl Default for GateLimits {
         let descriptors = rustix::process::getrlimit(rustix::process::Resource::Nofile).current.unwrap_or(1 << 20);
         // A small limit still serves a few.
         let usable = descriptors.saturating_sub(DESCRIPTORS_RESERVED).max(descriptors / 2);
-        let connections_max = usize::try_from(usable / DESCRIPTORS_PER_MINION).unwrap_or(usize::MAX);
+        let connections_max = cast::saturating::<usize>(usable / DESCRIPTORS_PER_MINION);
         Self {
             connections_max,
             connections_per_address_max: connections_max / 4 * 3,

@@ -5,6 +5,7 @@
 
 use super::gate::BACKLOG;
 use super::limits::{DESCRIPTORS_PER_MINION, DESCRIPTORS_RESERVED, GateLimits};
+use saltern_wire::cast;
 use std::str::FromStr;
 
 /// Ports for minions: each minion has a connection at both.
@@ -159,7 +160,7 @@ impl GateLimits {
     /// For a fleet of `minions`; the rest as always.
     #[must_use]
     pub fn for_minions(minions: u64) -> Self {
-        let connections_max = usize::try_from(connections(minions)).unwrap_or(usize::MAX);
+        let connections_max = cast::saturating::<usize>(connections(minions));
         let unproven_max = Self::unproven_of(connections_max);
         Self { connections_max, connections_per_address_max: connections_max / 4 * 3, unproven_max, ..Self::default() }
     }

@@ -1,5 +1,6 @@
 //! A job, from the operator's intent to each minion's outcome.
 
+use crate::cast;
 use crate::codec::Encoded;
 use crate::crypto::identity::Statement;
 use crate::fetch::Revisions;
@@ -180,10 +181,10 @@ impl ReturnPart {
         }
         let digest = *blake3::hash(&bytes).as_bytes();
         let chunks: Vec<&[u8]> = bytes.chunks(RETURN_PART_BYTES_MAX).collect();
-        let parts = u16::try_from(chunks.len()).unwrap_or(u16::MAX);
+        let parts = cast::saturating::<u16>(chunks.len());
         let cut = |(part, body): (usize, &&[u8])| Self {
             jid,
-            part: u16::try_from(part).unwrap_or(u16::MAX),
+            part: cast::saturating::<u16>(part),
             parts,
             digest,
             body: body.to_vec(),

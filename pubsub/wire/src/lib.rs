@@ -17,6 +17,7 @@
 //!   fetch                                 the revisions of a job, and how a minion reads their files
 //!   profile                               how far apart masters may be
 //!   rolling                               how a job goes to so many minions at a time
+//!   cast                                  integer conversions that saturate
 //!   codec                                 {version, kind, body}: how all of them become bytes
 //!   freshness                             that a directory of masters is the newest one
 //!   crypto/{identity, handshake, seal}    who said it, and who may read it
@@ -39,6 +40,7 @@ pub mod api;
 pub mod archive;
 pub mod audit;
 pub mod catalog;
+pub mod cast;
 pub mod codec;
 pub mod config;
 pub mod crypto;

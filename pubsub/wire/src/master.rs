@@ -200,6 +200,7 @@ pub fn master_name(directory: Option<&Directory>, id: MasterId) -> String {
 
 #[cfg(test)]
 mod tests {
+    use crate::cast;
     use super::*;
     use crate::crypto::Identity;
 
@@ -245,7 +246,7 @@ mod tests {
     }
 
     fn record(id: u64) -> MasterRecord {
-        let identity = Identity::from_seed([u8::try_from(id).unwrap_or(u8::MAX); 32]);
+        let identity = Identity::from_seed([cast::saturating::<u8>(id); 32]);
         let (public_key, cluster) = (identity.public_key(), ClusterId::from_bytes([1; 16]));
         let certificate =
             Certificate { cluster, master: MasterId(id), name: format!("m{id}"), public_key, generation: 1 };

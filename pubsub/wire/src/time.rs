@@ -1,5 +1,6 @@
 //! Time as the cluster agrees on it. Durations on the wire are whole milliseconds, named `…_ms`.
 
+use crate::cast;
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 use std::fmt;
@@ -30,7 +31,7 @@ impl LogicalTime {
 
     /// This time moved forward by `duration`.
     pub fn plus(self, duration: Duration) -> Self {
-        let micros = u64::try_from(duration.as_micros()).unwrap_or(u64::MAX);
+        let micros = cast::micros(duration);
         Self::from_unix_micros(self.0.saturating_add(micros))
     }
 

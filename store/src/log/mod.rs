@@ -29,6 +29,7 @@ use crate::mark::{self, Mark, MarkRow};
 use crate::sound::Soundness;
 use crate::table::{log_index, log_key};
 use crate::{frame, table};
+use saltern_wire::cast;
 use saltern_wire::level::Newer;
 use saltern_wire::testing::planted::{self, Planted};
 use size::Sizes;
@@ -218,7 +219,7 @@ impl<E: LogEntry> Log<E> {
         }
         let first = tail.first().unwrap_or(end);
         let split = first.clamp(start, end);
-        let skipped = usize::try_from(split - first.min(split)).unwrap_or(usize::MAX);
+        let skipped = cast::saturating::<usize>(split - first.min(split));
         let mut bytes = 0_usize;
         let fitting = tail.entries.iter().skip(skipped).take_while(|(entry, len, _)| {
             let fits = bytes == 0 || bytes.saturating_add(*len) <= bytes_max;

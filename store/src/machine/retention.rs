@@ -21,6 +21,7 @@ use crate::kv::{Direction, Table};
 use crate::table::job;
 use crate::table::overlay::Read;
 use crate::table::timeline::{self, Due};
+use saltern_wire::cast;
 use saltern_wire::{JobId, LogicalTime};
 use std::ops::{Bound, ControlFlow};
 use std::time::Duration;
@@ -43,7 +44,7 @@ const BUCKET_MAX: Duration = Duration::from_secs(3600);
 /// Length of a bucket, in microseconds.
 fn bucket(kept: Duration) -> u64 {
     let length = Duration::from_secs(kept.as_secs() / BUCKETS).clamp(BUCKET_MIN, BUCKET_MAX);
-    u64::try_from(length.as_micros()).unwrap_or(u64::MAX)
+    cast::micros(length)
 }
 
 /// When what was done at `done` is forgotten: its bucket is over, and has been for as long as results are kept.

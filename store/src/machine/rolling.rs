@@ -26,6 +26,7 @@ use crate::table::job::{self as table, ProgressRow};
 use crate::table::overlay::Overlay;
 use crate::table::timeline::{self, Due};
 use roaring::RoaringBitmap;
+use saltern_wire::cast;
 use saltern_wire::job::Progress;
 use saltern_wire::rolling::{Ending, Rolling, Stand, WAIT_MS_MAX, WHOLE_MS};
 use saltern_wire::{JobId, LogicalTime, Ordinal};
@@ -93,7 +94,7 @@ fn fill(tx: &mut Tx<'_>, jid: JobId) {
     let (expires, running) = (open.expires, open.running());
     let Some(rolls) = open.rolls.as_mut().filter(|_| !open.stand.paused && time < expires) else { return };
     let free = rolls.width.saturating_sub(running + rolls.rests.len() as u64);
-    let free = usize::try_from(free).unwrap_or(usize::MAX);
+    let free = cast::saturating::<usize>(free);
     let whom: RoaringBitmap = open.held.iter().take(free.min(STEP_MAX)).collect();
     if whom.is_empty() {
         return;
@@ -243,7 +244,7 @@ pub(super) fn revoke(tx: &mut Tx<'_>, jid: JobId, by: &str) {
 pub(super) fn owing(tx: &Tx<'_>, subject: &[u8]) -> Result<usize, StoreError> {
     let open = tx.index.open.get(&table::parse_jid(subject)?);
     let left = open.map_or(0, |open| open.held.len() + open.waiting.len());
-    Ok(usize::try_from(left).unwrap_or(usize::MAX).clamp(1, STEP_MAX))
+    Ok(cast::saturating::<usize>(left).clamp(1, STEP_MAX))
 }
 
 /// An open job that an operator wants to change.

@@ -7,6 +7,7 @@ use crate::state::Tables;
 use crate::table::{job, returns};
 use crate::view::rolling;
 use roaring::RoaringBitmap;
+use saltern_wire::cast;
 use saltern_wire::crypto::Signed;
 use saltern_wire::job::{Job, Progress, ReturnRecord};
 use saltern_wire::rolling::BatchView;
@@ -331,7 +332,7 @@ fn summary(kv: &Arc<dyn Kv>, index: &Index, jid: JobId, row: job::JobRow) -> Res
             None => return Err(StoreError::corrupt(format!("the job {jid}"), "it is neither open nor done")),
         },
     };
-    let targeted = u32::try_from(row.expected.len()).unwrap_or(u32::MAX);
+    let targeted = cast::saturating::<u32>(row.expected.len());
     let batch = rolling::stands(kv, index, jid, &row)?;
     Ok(JobSummary { jid, job: peek(jid, &row.job)?, opened: row.opened, targeted, returned, done, batch })
 }

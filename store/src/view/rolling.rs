@@ -6,6 +6,7 @@ use crate::kv::Kv;
 use crate::state::Tables;
 use crate::table::job::{self, JobRow};
 use roaring::RoaringBitmap;
+use saltern_wire::cast;
 use saltern_wire::rolling::{BatchView, SlotVerdict, Stand, TURN_CLOSES_MS};
 use saltern_wire::{JobId, LogicalTime, Ordinal};
 use std::collections::BTreeMap;
@@ -61,7 +62,7 @@ fn groups(open: &OpenJob) -> Vec<(LogicalTime, RoaringBitmap)> {
     }
     let Some(rolls) = &open.rolls else { return vec![(open.expires, open.waiting.clone())] };
     let closes = Duration::from_millis(TURN_CLOSES_MS.min(rolls.rolling.turn_ms.saturating_sub(1)));
-    let closes = u64::try_from(closes.as_micros()).unwrap_or(u64::MAX);
+    let closes = cast::micros(closes);
     let mut groups: BTreeMap<LogicalTime, RoaringBitmap> = BTreeMap::new();
     for (number, ends) in &rolls.turns {
         let until = LogicalTime::from_unix_micros(ends.unix_micros().saturating_sub(closes));
@@ -71,7 +72,7 @@ fn groups(open: &OpenJob) -> Vec<(LogicalTime, RoaringBitmap)> {
 }
 
 fn view(open: &OpenJob) -> Option<BatchView> {
-    let count = |number: u64| u32::try_from(number).unwrap_or(u32::MAX);
+    let count = |number: u64| cast::saturating::<u32>(number);
     open.rolls.as_ref().map(|rolls| BatchView {
         rolling: rolls.rolling,
         width: count(rolls.width),
@@ -94,7 +95,7 @@ pub(super) fn stands(
         return Ok(view(open));
     }
     let ending = job::end(kv, jid)?.and_then(|end| end.ending);
-    let width = u32::try_from(rolling.size.of(row.expected.len())).unwrap_or(u32::MAX);
+    let width = cast::saturating::<u32>(rolling.size.of(row.expected.len()));
     let stand = Stand { paused: false, ending };
     Ok(Some(BatchView { rolling, width, held: 0, running: 0, resting: 0, stand }))
 }

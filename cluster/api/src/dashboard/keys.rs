@@ -19,6 +19,7 @@ use axum::extract::State as Shared;
 use axum::response::Response;
 use saltern_wire::access::Role;
 use saltern_wire::api::{ApiErrorCode, KeyDecision, KeySelection, KeyView};
+use saltern_wire::cast;
 use saltern_wire::io::draw;
 use saltern_wire::key::KeyState;
 use saltern_wire::{LogicalTime, RequestId};
@@ -270,7 +271,7 @@ pub async fn decide(
     }
     let (mut changed, mut revision) = (0, 0);
     for (at, select) in keys.into_iter().enumerate() {
-        let at = u32::try_from(at).unwrap_or(u32::MAX);
+        let at = cast::saturating::<u32>(at);
         let name = RequestName::new(step_name(request, at.saturating_mul(STEPS_OF_ONE)));
         // The question named the key in the state that it is in: whatever that is, it is what was decided about.
         let wanted = JsonBody(KeyDecision { select, include_decided: true });

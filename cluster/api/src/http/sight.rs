@@ -8,6 +8,7 @@ use super::refusal::HttpError;
 use roaring::RoaringBitmap;
 use saltern_store::Tables;
 use saltern_wire::api::{ApiErrorCode, JobEvent, JobView};
+use saltern_wire::cast;
 use saltern_wire::event::Event;
 use saltern_wire::{MinionId, Value};
 
@@ -54,7 +55,7 @@ impl Operator {
         if view.minions.is_empty() {
             return Err(self.unseen(&format!("the job {}, which is for others", view.summary.jid)));
         }
-        let count = |number: usize| u32::try_from(number).unwrap_or(u32::MAX);
+        let count = |number: usize| cast::saturating::<u32>(number);
         (view.summary.targeted, view.summary.returned) =
             (count(view.minions.len()), count(view.minions.len() - view.missing.len()));
         Ok(view)

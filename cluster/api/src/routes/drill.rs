@@ -14,6 +14,7 @@ use saltern_members::drill::{Drill, down, shared_name};
 use saltern_store::command::{Command, SettingsCommand};
 use saltern_wire::api::ApiErrorCode;
 use saltern_wire::api::drill::{DrillRequest, DrillView, Fault, FaultView, LeaseView};
+use saltern_wire::cast;
 use saltern_wire::{MasterId, MinionId, Ordinal, Revision};
 use serde_json::json;
 use std::sync::Arc;
@@ -155,7 +156,7 @@ fn view(api: &Api, drill: &Drill, committed: Option<Revision>) -> DrillView {
     let settings = api.truth.tables().settings();
     let room = api.truth.space().room();
     let left =
-        |until: Duration, now: Duration| u64::try_from(until.saturating_sub(now).as_millis()).unwrap_or(u64::MAX);
+        |until: Duration, now: Duration| cast::millis(until.saturating_sub(now));
     let (lease, faults, owes, reverted_alone) = drill.with(|active_faults, now| {
         active_faults.handle_time(now);
         let lease = active_faults.lease().map(|lease| LeaseView {
@@ -197,7 +198,7 @@ fn strays(api: &Api) -> Vec<MinionId> {
 /// `free` in hundredths of `reserve`.
 fn percent(free: u64, reserve: u64) -> u64 {
     let hundredths = u128::from(free) * 100 / u128::from(reserve.max(1));
-    u64::try_from(hundredths).unwrap_or(u64::MAX)
+    cast::saturating::<u64>(hundredths)
 }
 
 /// A digest of the replicated settings and of the directory's number.

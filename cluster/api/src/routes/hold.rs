@@ -14,6 +14,7 @@ use roaring::RoaringBitmap;
 use saltern_store::command::{Command, JobCommand};
 use saltern_wire::JobId;
 use saltern_wire::api::{ApiErrorCode, Killed};
+use saltern_wire::cast;
 use saltern_wire::job::Progress;
 use saltern_wire::rolling::BatchView;
 use std::sync::Arc;
@@ -116,7 +117,7 @@ fn may_run(progress: Progress, ended_before: bool) -> bool {
 fn spared(api: &Api, jid: JobId) -> Result<u32, HttpError> {
     let standing = api.truth.tables().progress(&jid)?;
     let spared = standing.iter().filter(|(_, _, progress)| matches!(progress, Progress::Killed | Progress::Held));
-    Ok(u32::try_from(spared.count()).unwrap_or(u32::MAX))
+    Ok(cast::saturating::<u32>(spared.count()))
 }
 
 #[cfg(test)]

@@ -6,6 +6,7 @@ use crate::mesh::{DIAL_WITHIN, Mesh, MeshError};
 use bytes::Bytes;
 use parking_lot::Mutex;
 use saltern_wire::MasterId;
+use saltern_wire::cast;
 use saltern_wire::io::{Link, LinkReceiver, LinkSender};
 use saltern_wire::limits::PEER_MESSAGE_BYTES_MAX;
 use std::collections::BTreeMap;
@@ -87,7 +88,7 @@ impl Caller {
                 // for minutes; a new connection finds out at once when the peer is back. One short call says nothing,
                 // because the round trip may be longer than it.
                 if connection.heard.load(Ordering::Relaxed) == heard_before {
-                    let waited = u64::try_from(within.as_millis()).unwrap_or(u64::MAX);
+                    let waited = cast::millis(within);
                     if connection.silent_ms.fetch_add(waited, Ordering::Relaxed).saturating_add(waited) >= SILENT_MS_MAX {
                         connection.closed.cancel();
                     }

@@ -2,6 +2,7 @@
 
 use saltern_wire::MasterId;
 use saltern_wire::api::RoundTrip;
+use saltern_wire::cast;
 use saltern_wire::profile::Profile;
 use serde::{Deserialize, Serialize};
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
@@ -52,7 +53,7 @@ impl Samples {
         let mut sorted: Vec<u64> = self.round_trips_us.iter().copied().collect();
         sorted.sort_unstable();
         let last = sorted.len().checked_sub(1)?;
-        let count = u32::try_from(sorted.len()).unwrap_or(u32::MAX);
+        let count = cast::saturating::<u32>(sorted.len());
         // Of fewer than a hundred the slowest one alone says nothing: a start, a pause, a lost packet.
         let beyond = (sorted.len() / 100).max(usize::from(count >= SAMPLES_MIN));
         Some(RoundTrip { p50_us: sorted[last / 2], p99_us: sorted[last - beyond], count })

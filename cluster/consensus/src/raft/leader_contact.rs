@@ -9,6 +9,7 @@
 //! may be old. Dropping a note makes the copy look older, never younger.
 
 use parking_lot::Mutex;
+use saltern_wire::cast;
 use saltern_wire::io::Clock;
 use std::collections::VecDeque;
 use std::sync::atomic::{AtomicU64, Ordering};
@@ -81,7 +82,7 @@ impl LeaderContact {
                 self.since.send_replace(now);
             }
         }
-        self.at.fetch_max(u64::try_from(now.as_nanos()).unwrap_or(u64::MAX), Ordering::AcqRel);
+        self.at.fetch_max(cast::nanos(now), Ordering::AcqRel);
         if let (Some(mut told), Some(committed)) = (told, word.committed) {
             told.note(committed, word.at, self.silence_max / NOTES_A_LEASE);
         }

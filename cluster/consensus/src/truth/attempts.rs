@@ -10,6 +10,7 @@ use crate::mesh::message::{Channel, ProposeRefusal, Proposed, Request, Response}
 use saltern_store::command::Proposal;
 use saltern_wire::MasterId;
 use saltern_wire::api::{ApiError, ApiErrorCode};
+use saltern_wire::cast;
 use std::time::Duration;
 
 /// The attempts of one proposal.
@@ -87,7 +88,7 @@ impl Attempts<'_> {
         let request = Request::Propose {
             proposal: Box::new(proposal.clone()),
             bulk,
-            deadline_ms: u64::try_from(within.as_millis()).unwrap_or(u64::MAX),
+            deadline_ms: cast::millis(within),
         };
         let channel = if bulk { Channel::Bulk } else { Channel::Work };
         match inner.mesh.ask(leader, channel, &request, within).await {

@@ -40,6 +40,7 @@ use attempts::Attempts;
 use confirm::Confirmations;
 use contact::{Contact, Sound};
 use denials::Denials;
+use saltern_wire::cast;
 pub use denials::RefusedJoiner;
 use lanes::Lanes;
 pub use members::Expelled;
@@ -385,7 +386,7 @@ impl Truth {
         };
         let age = self.contact().age(now, heard, self.lease());
         let fresh = age < self.lease();
-        let stale_ms = (!fresh).then(|| u64::try_from(age.as_millis()).unwrap_or(u64::MAX));
+        let stale_ms = (!fresh).then(|| cast::millis(age));
         Quorum { fresh, contact, stale_ms, leader: leading.leader.filter(|_| contact), term: leading.term }
     }
 
@@ -511,7 +512,7 @@ impl Truth {
             return;
         }
         let now = self.0.clock.monotonic();
-        let now_micros = i128::try_from(now.as_micros()).unwrap_or(i128::MAX);
+        let now_micros = cast::saturating::<i128>(now.as_micros());
         let probes = self.0.probes.lock();
         let others = probes.values().filter(|probed| probed.reachable).filter_map(|probed| probed.wall_less_monotonic);
         let mut clocks: Vec<u64> = others.filter_map(|offset| u64::try_from(offset + now_micros).ok()).collect();

@@ -25,6 +25,7 @@ use saltern_consensus::raft::subscribers::LAG_MAX;
 use saltern_consensus::replica::Replica;
 use saltern_store::command::Effect;
 use saltern_store::{AppliedEntry, StoreError};
+use saltern_wire::cast;
 use saltern_wire::crypto::Signed;
 use saltern_wire::fanout::frame::SealError;
 use saltern_wire::fanout::{Broadcast, Keepalive, Offer};
@@ -283,7 +284,7 @@ impl Publishing {
     /// The job as it is offered now; `None` if the time `until` which it may be is over.
     fn offer_of(&self, signed: &Signed<Job>, until: LogicalTime) -> Option<Offer> {
         let remaining = until.since(self.replica.now());
-        let remaining_ms = u64::try_from(remaining.as_millis()).unwrap_or(u64::MAX);
+        let remaining_ms = cast::millis(remaining);
         (remaining_ms > 0).then(|| Offer { job: signed.clone(), remaining_ms })
     }
 
@@ -447,7 +448,7 @@ impl Publishing {
         let held = state.directory().and_then(|signed| signed.peek().ok());
         let directory = held.map_or((0, 0), |held| (held.generation, held.version));
         let window = self.sessions.reconnect_window();
-        let window_ms = u64::try_from(window.as_millis()).unwrap_or(u64::MAX);
+        let window_ms = cast::millis(window);
 
         Some(Keepalive {
             cluster,
@@ -457,7 +458,7 @@ impl Publishing {
             directory,
             quorum: self.quorum,
             reconnect_window_ms: window_ms,
-            next_ms: u64::try_from(self.keepalive_interval().as_millis()).unwrap_or(u64::MAX),
+            next_ms: cast::millis(self.keepalive_interval()),
             level: state.level(),
         })
     }

@@ -7,6 +7,7 @@ use crate::inbox::{Asker, late, settle, unreadable};
 use crate::sessions::Shared;
 use saltern_consensus::truth::Lane;
 use saltern_store::command::{Command, MinionCommand};
+use saltern_wire::cast;
 use saltern_wire::job::ReturnPart;
 use saltern_wire::limits::{
     FACTS_BYTES_MAX, FUNCTION_NAME_BYTES_MAX, JOB_BYTES_MAX, MINE_VALUE_BYTES_MAX, RETURN_BYTES_MAX,
@@ -83,7 +84,7 @@ const STRAY_UNITS: usize = 8;
 /// The extra cost of returns whose job is not open.
 pub(crate) fn cost_of_strays(shared: &Shared, parts: &[ReturnPart]) -> u32 {
     let strays = shared.replica.tables().count_closed(parts.iter().map(|part| &part.jid));
-    u32::try_from(strays * STRAY_UNITS).unwrap_or(u32::MAX)
+    cast::saturating::<u32>(strays * STRAY_UNITS)
 }
 
 /// Minions that a unit covers when a target is resolved.
@@ -91,7 +92,7 @@ const UNIT_MINIONS: u64 = 50;
 
 /// What resolving a target costs here: every accepted minion is looked at.
 pub(crate) fn cost_of_target(shared: &Shared) -> u32 {
-    u32::try_from(shared.replica.tables().counts().accepted / UNIT_MINIONS).unwrap_or(u32::MAX)
+    cast::saturating::<u32>(shared.replica.tables().counts().accepted / UNIT_MINIONS)
 }
 
 /// Steps of matching that a unit covers. A call that spends a full budget costs a session more than two seconds of its share.
@@ -99,7 +100,7 @@ const UNIT_STEPS: u64 = 10_000;
 
 /// Returns what the steps in `unpaid_steps` cost, and resets them. They are known only after a call, so the next message pays.
 pub(crate) fn take_cost_of_steps(unpaid_steps: &AtomicU64) -> u32 {
-    u32::try_from(unpaid_steps.swap(0, Ordering::Relaxed) / UNIT_STEPS).unwrap_or(u32::MAX)
+    cast::saturating::<u32>(unpaid_steps.swap(0, Ordering::Relaxed) / UNIT_STEPS)
 }
 
 /// Carries out one call; the answer goes with a revision at which it holds.

@@ -2,6 +2,7 @@
 
 use saltern_consensus::pki::signer::Signable;
 use saltern_consensus::replica::Replica;
+use saltern_wire::cast;
 use saltern_wire::crypto::Signed;
 use saltern_wire::freshness::{FreshnessProof, NONCES_MAX, Newest, Nonce, NonceTree};
 use std::sync::Arc;
@@ -63,7 +64,7 @@ async fn answer_all(replica: Arc<dyn Replica>, mut waiting: mpsc::Receiver<Asked
             Ok(newest) => {
                 let is_large = asked.len() >= LARGE_BATCH;
                 for (place, (_, answer)) in asked.drain(..).enumerate() {
-                    let leaf = u32::try_from(place).unwrap_or(u32::MAX);
+                    let leaf = cast::saturating::<u32>(place);
                     let proof = FreshnessProof { newest: newest.clone(), leaf, beside: tree.beside(place) };
                     // It may have left in this moment.
                     let _ = answer.send(proof);

@@ -9,6 +9,7 @@ use saltern_consensus::admission::rejections::{Reason, RejectionLog};
 use saltern_consensus::replica::Replica;
 use saltern_pubsub::zmq::source;
 use saltern_wire::MinionId;
+use saltern_wire::cast;
 use saltern_wire::crypto::PublicKey;
 use saltern_wire::limits::DENIED_KEYS_PER_ID_MAX;
 use saltern_wire::session::{Call, CallError};
@@ -157,7 +158,7 @@ impl Share {
     ) -> Result<(), CallError> {
         let Call::MineReport(reports) = call else { return Ok(()) };
         // More than the burst is never there at once; what a call may carry is bounded by its parser.
-        let count = u32::try_from(reports.len()).unwrap_or(u32::MAX).clamp(1, MINE_BURST);
+        let count = cast::saturating::<u32>(reports.len()).clamp(1, MINE_BURST);
         if self.mine.take_many(count, now) {
             return Ok(());
         }

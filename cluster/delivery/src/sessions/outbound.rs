@@ -3,6 +3,7 @@
 //! **Invariant.** A message says how things are when it leaves, not when it was queued: between the two its minion may have
 //! read slowly, or this process may have been frozen. An offer whose time ran out meanwhile does not leave at all.
 
+use saltern_wire::cast;
 use saltern_wire::codec::encode;
 use saltern_wire::fanout::Offer;
 use saltern_wire::session::{Answer, ToMinion};
@@ -61,7 +62,7 @@ impl Outbound {
                 Some(Arc::new(ToMinion::Pong { sequence: *sequence, quorum: false }))
             }
             ToMinion::Offer(offer) if waited >= WAIT_MIN => {
-                let waited_ms = u64::try_from(waited.as_millis()).unwrap_or(u64::MAX);
+                let waited_ms = cast::millis(waited);
                 let remaining_ms = offer.remaining_ms.saturating_sub(waited_ms);
                 let offer = || ToMinion::Offer(Offer { job: offer.job.clone(), remaining_ms });
                 (remaining_ms > 0).then(|| Arc::new(offer()))

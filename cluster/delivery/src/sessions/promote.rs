@@ -15,6 +15,7 @@ use saltern_consensus::mesh::message::{Channel, Request, Response};
 use saltern_consensus::period;
 use saltern_consensus::truth::Truth;
 use saltern_wire::MasterId;
+use saltern_wire::cast;
 use saltern_wire::crypto::PublicKey;
 use saltern_wire::session::{MoveReason, ToMinion};
 use std::collections::{BTreeMap, BTreeSet};
@@ -153,7 +154,7 @@ fn tell(sessions: &Sessions, peer: MasterId, now: Duration) {
     sessions.shared.failover_priority.begin(count, now);
     for (place, (_, standby)) in meant.into_iter().enumerate() {
         let slot = standby::slot(place, PROMOTIONS_PER_SECOND);
-        let slot_ms = u64::try_from(slot.as_millis()).unwrap_or(u64::MAX);
+        let slot_ms = cast::millis(slot);
         standby.send_queue.push(Arc::new(ToMinion::Promote { peer, slot_ms }));
     }
     if count > 0 {

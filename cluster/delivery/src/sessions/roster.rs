@@ -14,6 +14,7 @@ use crate::sessions::standby::Standby;
 use parking_lot::Mutex;
 use roaring::RoaringBitmap;
 use saltern_wire::agent::AgentReport;
+use saltern_wire::cast;
 use saltern_wire::crypto::PublicKey;
 use saltern_wire::io::Capability;
 use saltern_wire::session::ToMinion;
@@ -318,7 +319,7 @@ impl Roster {
 
     /// Ends up to `count` sessions that wait, those of minions that work through `spared` last.
     pub fn dismiss_standbys(&self, count: u64, spared: Option<MasterId>, retry_after_ms: u64) {
-        let count = usize::try_from(count).unwrap_or(usize::MAX);
+        let count = cast::saturating::<usize>(count);
         if count == 0 {
             return;
         }
@@ -404,7 +405,7 @@ impl Roster {
     /// How many there are.
     pub fn counts(&self) -> Counts {
         let table = self.table.lock();
-        let count = |len: usize| u64::try_from(len).unwrap_or(u64::MAX);
+        let count = |len: usize| cast::saturating::<u64>(len);
         let (attached, accepted) = (count(table.by_key.len()), count(table.accepted.len()));
         Counts { attached, accepted, standby: count(table.standbys.len()) }
     }

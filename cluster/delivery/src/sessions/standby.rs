@@ -10,6 +10,7 @@
 
 use crate::sessions::roster::{Counts, SendQueue};
 use saltern_wire::MasterId;
+use saltern_wire::cast;
 use saltern_wire::session::SessionRole;
 use std::collections::BTreeMap;
 use std::time::Duration;
@@ -72,7 +73,7 @@ pub fn excess(counts: Counts, places: u64) -> u64 {
 
 /// How long the minions of a dead master take their turns over, one after the other, and when each of them is due.
 pub fn slot(place: usize, per_second: u64) -> Duration {
-    let place = u64::try_from(place).unwrap_or(u64::MAX);
+    let place = cast::saturating::<u64>(place);
     Duration::from_millis(place.saturating_mul(1000) / per_second.max(1))
 }
 

@@ -6,6 +6,7 @@
 use roaring::RoaringBitmap;
 use saltern_wire::RequestId;
 use saltern_wire::api::{ApiError, ApiErrorCode, Submit};
+use saltern_wire::cast;
 use saltern_wire::rolling::{Batch, Rolling, TURN_CLOSES_MS, WAIT_MS_MAX, WHOLE_MS};
 
 /// Refuses what is out of bounds.
@@ -36,7 +37,7 @@ pub(super) fn subset(targets: &RoaringBitmap, number: u32, request: RequestId) -
         |ordinal: u32| *blake3::hash(&[request.as_bytes().as_slice(), &ordinal.to_be_bytes()].concat()).as_bytes();
     let mut lots: Vec<_> = targets.iter().map(|ordinal| (lot(ordinal), ordinal)).collect();
     lots.sort_unstable();
-    lots.into_iter().take(usize::try_from(number).unwrap_or(usize::MAX)).map(|(_, ordinal)| ordinal).collect()
+    lots.into_iter().take(cast::saturating::<usize>(number)).map(|(_, ordinal)| ordinal).collect()
 }
 
 #[cfg(test)]

@@ -14,6 +14,7 @@ use saltern_consensus::admission::rejections::{Notice, RejectionLog};
 use saltern_consensus::replica::Replica;
 use saltern_store::command::Effect;
 use saltern_store::{AppliedEntry, Tables};
+use saltern_wire::cast;
 use saltern_wire::crypto::Signed;
 use saltern_wire::event::Event;
 use saltern_wire::job::{Job, OutcomeKind, ReturnRecord};
@@ -199,7 +200,7 @@ pub fn of_entry(entry: &AppliedEntry, state: &Tables) -> Vec<Event> {
             fields.insert("_stamp".into(), json!(entry.time));
         }
         // An entry has a few hundred events at most.
-        let position = u32::try_from(events.len()).unwrap_or(u32::MAX);
+        let position = cast::saturating::<u32>(events.len());
         events.push(Event { tag, revision: entry.revision, position, time: entry.time, data });
     };
     let mut jobs = BTreeMap::new();

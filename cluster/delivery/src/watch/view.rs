@@ -5,6 +5,7 @@ use crate::target::explain_unmatched;
 use saltern_store::view::JobSummary as JobSummaryRecord;
 use saltern_store::{StoreError, Tables};
 use saltern_wire::api::{JobState, JobSummary, JobView, Missing, Presence as Presentness, ReturnView};
+use saltern_wire::cast;
 use saltern_wire::job::{Outcome, OutcomeKind, Progress, ReturnRecord};
 use saltern_wire::key::CLONED;
 use saltern_wire::master::Directory;
@@ -75,8 +76,8 @@ pub fn job_view(
     let summary = summary(&JobSummaryRecord {
         jid,
         opened: held.opened,
-        targeted: u32::try_from(held.expected.len()).unwrap_or(u32::MAX),
-        returned: u32::try_from(minions.len() - absent.len()).unwrap_or(u32::MAX),
+        targeted: cast::saturating::<u32>(held.expected.len()),
+        returned: cast::saturating::<u32>(minions.len() - absent.len()),
         done: held.done,
         batch: held.batch,
         job: held.job,

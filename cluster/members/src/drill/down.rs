@@ -13,6 +13,7 @@
 
 use rustix::process::{Pid, Signal, getpid, getppid, kill_process};
 use saltern_pubsub::signals::exec_unless_stopping;
+use saltern_wire::cast;
 use std::io::{self, Write};
 use std::os::unix::process::CommandExt;
 use std::process::{Command, Stdio};
@@ -111,7 +112,7 @@ pub async fn freeze(lasts: Duration) -> io::Result<()> {
 /// Has systemd wait so long for a sign of life from now on, if it waits for any.
 fn be_patient(patience: Option<Duration>) {
     let Some(patience) = patience else { return };
-    let usec = u32::try_from(patience.as_micros()).unwrap_or(u32::MAX);
+    let usec = cast::saturating::<u32>(patience.as_micros());
     // Outside systemd this does nothing.
     let _ = sd_notify::notify(&[sd_notify::NotifyState::WatchdogUsec(usec), sd_notify::NotifyState::Watchdog]);
 }

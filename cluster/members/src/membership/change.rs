@@ -17,6 +17,7 @@ use saltern_store::command::CommandError;
 use saltern_wire::access::Actor;
 use saltern_wire::api::member::{MemberAnswer, MemberChange, MemberRequest, TransferAnswer, TransferRequest};
 use saltern_wire::api::{ApiError, ApiErrorCode};
+use saltern_wire::cast;
 use saltern_wire::master::{Directory, Role};
 use saltern_wire::{MasterId, RequestId};
 use std::collections::BTreeSet;
@@ -112,7 +113,7 @@ impl MemberAdmin<'_> {
         }
         let leader = self.truth.quorum().leader.unwrap_or(successor);
         let took = self.truth.clock().monotonic().saturating_sub(began);
-        let took_ms = u64::try_from(took.as_millis()).unwrap_or(u64::MAX);
+        let took_ms = cast::millis(took);
         Ok(TransferAnswer { from: name(from), to: name(leader), changed: leader != from, took_ms })
     }
 

@@ -17,6 +17,7 @@ use saltern_consensus::truth::Truth;
 use saltern_delivery::sessions::Sessions;
 use saltern_delivery::sessions::roster::SessionId;
 use saltern_wire::LogicalTime;
+use saltern_wire::cast;
 use saltern_wire::session::{MoveReason, ToMinion};
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
@@ -66,7 +67,7 @@ pub fn share(all: usize, elapsed: Duration, spread: Duration) -> usize {
 
 /// How long a drain of so many minions takes, if many take `most`. Pure.
 pub fn spread(minions: usize, most: Duration) -> Duration {
-    let minions = u32::try_from(minions).unwrap_or(u32::MAX);
+    let minions = cast::saturating::<u32>(minions);
     SPREAD_PER_MINION.saturating_mul(minions).min(most)
 }
 
@@ -216,7 +217,7 @@ async fn move_all(truth: &Truth, sessions: &Sessions) {
     }
     let all = sessions.roster().list().len();
     let mut asking = Asking::new(truth.now(), "this master ends");
-    let spread = Duration::from_millis(u64::try_from(all).unwrap_or(u64::MAX)).min(LEAVE_SPREAD_MAX);
+    let spread = Duration::from_millis(cast::saturating::<u64>(all)).min(LEAVE_SPREAD_MAX);
     let (since, mut asked) = (truth.clock().monotonic(), 0);
     while asked < all {
         let now = truth.clock().monotonic();

@@ -2,6 +2,7 @@
 
 use super::LAG_MAX;
 use saltern_consensus::truth::Truth;
+use saltern_wire::cast;
 use saltern_wire::master::Role;
 use std::time::Duration;
 
@@ -39,7 +40,7 @@ impl Progress {
         }
         let missing = u128::from(target.saturating_sub(self.at.0));
         let nanos = took.as_nanos().saturating_mul(missing) / u128::from(done);
-        Some(Duration::from_nanos(u64::try_from(nanos).unwrap_or(u64::MAX)))
+        Some(Duration::from_nanos(cast::saturating::<u64>(nanos)))
     }
 }
 

@@ -11,6 +11,7 @@ use async_trait::async_trait;
 use saltern_lab::fleet::Environment;
 use saltern_pubsub::clock::SystemClock;
 use saltern_wire::Value;
+use saltern_wire::cast;
 use saltern_wire::io::Clock as _;
 use std::ops::Range;
 use std::path::Path;
@@ -122,7 +123,7 @@ impl Nemesis for Clock {
         else {
             return Ok(None);
         };
-        let now = i64::try_from(self.clock.wall_unix_micros() / 1_000_000).unwrap_or(i64::MAX);
+        let now = cast::saturating::<i64>(self.clock.wall_unix_micros() / 1_000_000);
         let off = told - now;
         let name = testbed.name(victim);
         Ok((off.abs() >= OFF_MIN).then(|| format!("{name} writes times that are {off} s off")))

@@ -7,6 +7,7 @@ use crate::real::testbed::{Member, Testbed};
 use anyhow::{Context, ensure};
 use async_trait::async_trait;
 use saltern_lab::fleet::process::kill_all_of;
+use saltern_wire::cast;
 use std::collections::BTreeSet;
 use std::ops::Range;
 use std::time::Duration;
@@ -116,7 +117,7 @@ pub async fn lose(testbed: &mut Testbed, victims: &[Member]) -> anyhow::Result<V
         }
         testbed.disks.as_ref().context("no disks of their own")?.mount_again(*member)?;
     }
-    testbed.power_cycles += u32::try_from(lost.len()).unwrap_or(u32::MAX);
+    testbed.power_cycles += cast::saturating::<u32>(lost.len());
     ensure!(
         lost.len() == victims.len(),
         "the disks of {} of {victims:?} went on taking writes",

@@ -7,6 +7,7 @@ use super::window::Window;
 use crate::masters::{Masters, Pending, READS_MAX};
 use parking_lot::Mutex;
 use saltern_pubsub::clock::SystemClock;
+use saltern_wire::cast;
 use saltern_wire::fetch::{FileAnswer, FileCall, ObjectName, Part, Push, Read};
 use saltern_wire::files::{ObjectId, ObjectKind};
 use saltern_wire::io::Clock;
@@ -95,7 +96,7 @@ impl Transfer<'_> {
             let window = self.window();
             while requests.len() < READS_MAX && window.has_room(requested_bytes) {
                 let offset = held + requested_bytes as u64;
-                let remaining = usize::try_from(first.size.saturating_sub(offset)).unwrap_or(usize::MAX);
+                let remaining = cast::saturating::<usize>(first.size.saturating_sub(offset));
                 if remaining == 0 {
                     break;
                 }
@@ -147,7 +148,7 @@ pub fn push(masters: &dyn Masters, file: &File, path: &str) -> io::Result<String
     let (size, id) = (file.metadata()?.len(), id_of(file, ObjectKind::Blob)?);
     let (mut offset, mut setbacks) = (0, 0);
     while setbacks < SETBACKS_MAX {
-        let mut body = vec![0; usize::try_from(size - offset).unwrap_or(usize::MAX).min(FETCH_PART_BYTES_MAX)];
+        let mut body = vec![0; cast::saturating::<usize>(size - offset).min(FETCH_PART_BYTES_MAX)];
         file.read_exact_at(&mut body, offset)?;
         let call = FileCall::Push(Push { path: path.into(), id, offset, part: Part { size, body } });
         let FileAnswer::Received { master, bytes } = file_answer(send(masters, call))? else { return Err(unfitting()) };

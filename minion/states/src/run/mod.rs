@@ -38,6 +38,7 @@ use crate::policy;
 use crate::secrets::KnownSecrets;
 use crate::settings::StateSettings;
 use saltern_modules::{self as modules, Body, Context, FunctionError, Invocation};
+use saltern_wire::cast;
 use saltern_wire::job::Outcome;
 
 /// Stack of the engine's thread, in bytes: macros and includes recurse. Only what is used is backed by memory.
@@ -71,5 +72,5 @@ pub async fn run(context: Context, settings: StateSettings, site: Site, call: In
     let result =
         result.unwrap_or_else(|| Err(FunctionError::Failed(format!("{function} did not finish: see the minion's log"))));
     let took = clock.monotonic().saturating_sub(began);
-    modules::outcome(&function, result, u64::try_from(took.as_millis()).unwrap_or(u64::MAX))
+    modules::outcome(&function, result, cast::millis(took))
 }

@@ -1,12 +1,12 @@
 //! `saltern audit`: who did what, and whether the record of it is whole.
 
-use super::duration::milliseconds;
 use super::{CliError, Session};
 use crate::output::table::Table;
 use crate::output::{Page, document, nested};
 use saltern_client::query;
 use saltern_wire::api::{AuditPage, ClusterStatus};
 use saltern_wire::audit::{AuditEntry, AuditHead, Chain};
+use saltern_wire::cast;
 use saltern_wire::{Map, MasterId, Value};
 use schemars::JsonSchema;
 use serde::Serialize;
@@ -66,7 +66,7 @@ pub async fn run(arguments: AuditArguments, session: &mut Session) -> Result<u8,
     filters.extend(arguments.action.map(|action| ("action", action)));
     filters.extend(arguments.refused.then(|| ("refused", "true".to_owned())));
     filters.extend(via.map(|master| ("via", master.to_string())));
-    filters.extend(arguments.since.map(|since| ("within_ms", milliseconds(since).to_string())));
+    filters.extend(arguments.since.map(|since| ("within_ms", cast::millis(since).to_string())));
     let entries = read(&filters, arguments.before, arguments.limit, session).await?;
     session.screen.show(&Entries(entries))?;
     Ok(0)
@@ -74,7 +74,7 @@ pub async fn run(arguments: AuditArguments, session: &mut Session) -> Result<u8,
 
 /// Shows what came in by a master in the time before now, but for jobs: masters, tokens, decisions on keys, settings.
 pub(super) async fn show_via(master: MasterId, since: Duration, session: &mut Session) -> Result<(), CliError> {
-    let filters = [("via", master.to_string()), ("within_ms", milliseconds(since).to_string())];
+    let filters = [("via", master.to_string()), ("within_ms", cast::millis(since).to_string())];
     let mut entries = read(&filters, None, u64::MAX, session).await?;
     entries.retain(|entry| !entry.action.starts_with("job."));
     Ok(session.screen.show(&Entries(entries))?)

@@ -40,11 +40,6 @@ pub fn parse(text: &str) -> Result<Duration, DurationError> {
     }
 }
 
-/// A span in whole milliseconds, as the wire wants it.
-pub fn milliseconds(duration: Duration) -> u64 {
-    u64::try_from(duration.as_millis()).unwrap_or(u64::MAX)
-}
-
 #[cfg(test)]
 mod tests {
     use super::*;

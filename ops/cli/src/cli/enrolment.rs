@@ -1,11 +1,12 @@
 //! `saltern enrolment`: secrets with which new minions get their keys accepted. The secrets stay on this machine.
 
-use super::duration::{milliseconds, parse as parse_duration};
+use super::duration::parse as parse_duration;
 use super::{CliError, Session};
 use crate::output::table::Table;
 use crate::output::{Page, document};
 use saltern_wire::Value;
 use saltern_wire::access::TokenId;
+use saltern_wire::cast;
 use saltern_wire::enrolment::{Enrolment, EnrolmentRequest, SECRETS_PER_REQUEST_MAX, Secret, id_of};
 use serde_json::json;
 use std::path::{Path, PathBuf};
@@ -60,7 +61,7 @@ pub async fn run(command: EnrolmentCommand, session: &mut Session) -> Result<u8,
     match command {
         EnrolmentCommand::Token { minions, uses, ttl } => {
             let token = Secret::from_random(session.client.draw());
-            let (keys, ttl_ms) = (vec![token.public_key()], Some(milliseconds(ttl)));
+            let (keys, ttl_ms) = (vec![token.public_key()], Some(cast::millis(ttl)));
             let request = EnrolmentRequest { keys, grain: None, minions, uses: Some(uses), ttl_ms };
             session.client.post::<_, Vec<TokenId>>(PATH, &request).await?;
             session.screen.show(&Token(token))?;
@@ -72,7 +73,7 @@ pub async fn run(command: EnrolmentCommand, session: &mut Session) -> Result<u8,
             let keys: Vec<_> =
                 values_in(&file)?.iter().map(|value| Secret::of_grain(&grain, value).public_key()).collect();
             let terms =
-                EnrolmentRequest { keys: Vec::new(), grain: Some(grain), minions, uses, ttl_ms: ttl.map(milliseconds) };
+                EnrolmentRequest { keys: Vec::new(), grain: Some(grain), minions, uses, ttl_ms: ttl.map(cast::millis) };
             for some in keys.chunks(SECRETS_PER_REQUEST_MAX) {
                 let request = EnrolmentRequest { keys: some.into(), ..terms.clone() };
                 session.client.post::<_, Vec<TokenId>>(PATH, &request).await?;

@@ -8,6 +8,7 @@ use crate::output::table::Table;
 use crate::output::{Page, document, nested};
 use saltern_client::query;
 use saltern_wire::api::{JobPage, JobState, JobSummary, JobView, Killed, Missing};
+use saltern_wire::cast;
 use saltern_wire::job::Progress;
 use saltern_wire::{JobId, LogicalTime, Map, MinionId, Value};
 use serde_json::json;
@@ -317,7 +318,7 @@ impl Page for Killing {
         let shown = style::paint(KEY, &killed.to_string());
         let mut text = String::new();
         if *spared > 0 {
-            let spared = minions(usize::try_from(*spared).unwrap_or(usize::MAX));
+            let spared = minions(cast::saturating::<usize>(*spared));
             text.push_str(&format!("{spared} that had not accepted {shown} will not be given it.\n"));
         }
         match jid {

@@ -8,6 +8,7 @@ use jiff::civil::DateTime;
 use saltern_client::query;
 use saltern_pubsub::clock::SystemClock;
 use saltern_wire::api::{JobPage, JobSummary, JobView, KeyView, Missing};
+use saltern_wire::cast;
 use saltern_wire::io::Clock;
 use saltern_wire::key::KeyState;
 use saltern_wire::target::{Budget, Target, TargetError};
@@ -42,7 +43,7 @@ pub struct JobFilter {
 /// Reads a moment: a span before now, ISO 8601, or as Salt prints `StartTime`. Without an offset it is UTC, as jids are.
 pub fn time(text: &str) -> Result<LogicalTime, String> {
     if let Ok(span) = duration::parse(text) {
-        let ago = duration::milliseconds(span).saturating_mul(1000);
+        let ago = cast::millis(span).saturating_mul(1000);
         return Ok(LogicalTime::from_unix_micros(SystemClock::new().wall_unix_micros().saturating_sub(ago)));
     }
     let salts = || {
@@ -97,7 +98,7 @@ pub async fn job(jid: JobId, session: &mut Session) -> Result<JobView, CliError>
         view.next = page.next;
     }
     view.missing.retain(|missing| !view.returns.contains_key(&missing.minion));
-    view.summary.returned = u32::try_from(view.returns.len()).unwrap_or(u32::MAX);
+    view.summary.returned = cast::saturating::<u32>(view.returns.len());
     Ok(view)
 }
 

@@ -2,13 +2,14 @@
 //!
 //! **Invariant.** They wait for as long as a minion is at work, and no longer than `--timeout` for minions that are away.
 
-use super::duration::{milliseconds, parse as parse_duration};
+use super::duration::parse as parse_duration;
 use super::follow::{Follow, Happened, PATIENCE_S_MAX};
 use super::tally::{Step, Tally};
 use super::target::TargetOptions;
 use super::{CliError, EXIT_MISSING, Session, lookup};
 use saltern_wire::api::changes::Changes;
 use saltern_wire::api::{JobView, MinionList, Presence, Submit, Submitted};
+use saltern_wire::cast;
 use saltern_wire::job::Progress;
 use saltern_wire::plan::{APPLY_PLAN, Cause, DEPLOY, PLAN, PlanId};
 use saltern_wire::rolling::{Batch, BatchSize};
@@ -117,7 +118,7 @@ impl Selection {
 impl ApplyArguments {
     fn submit(&self) -> Result<Submit, CliError> {
         Ok(Submit {
-            ttl_ms: self.queue.map(milliseconds),
+            ttl_ms: self.queue.map(cast::millis),
             batch: self.batch.map(|size| Batch { size, wait_ms: 0, failhard: self.failhard }),
             ..submission(self.target.target(self.expression.clone())?, APPLY_PLAN, vec![self.plan.to_string()])
         })

@@ -7,7 +7,7 @@
 //!                    Done, or nothing new for --timeout ─▶ GET /v1/jobs/{jid} ─▶ why the others have not answered
 //! ```
 
-use super::duration::{milliseconds, parse as parse_duration};
+use super::duration::parse as parse_duration;
 use super::follow::{Follow, Happened, PATIENCE_S_MAX};
 use super::tally::{Step, Tally};
 use super::target::TargetOptions;
@@ -16,6 +16,7 @@ use crate::output::highstate::Highstate;
 use crate::output::table::Table;
 use crate::output::{Format, Page, ndjson, nested};
 use saltern_wire::api::{ApiErrorCode, Missing, Submit, Submitted};
+use saltern_wire::cast;
 use saltern_wire::job::Progress;
 use saltern_wire::rolling::{Batch, BatchSize};
 use saltern_wire::{Map, MinionId, Value};
@@ -96,10 +97,10 @@ impl RunArguments {
             arguments: Vec::new(),
             keywords: Map::new(),
             words: self.arguments.clone(),
-            ttl_ms: self.ttl.or(self.queue).map(milliseconds),
+            ttl_ms: self.ttl.or(self.queue).map(cast::millis),
             batch: self.batch.map(|size| Batch {
                 size,
-                wait_ms: self.batch_wait.map_or(0, milliseconds),
+                wait_ms: self.batch_wait.map_or(0, cast::millis),
                 failhard: self.failhard,
             }),
             subset: self.subset,

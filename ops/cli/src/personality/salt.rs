@@ -10,6 +10,7 @@ use crate::cli::follow::{Follow, Happened, PATIENCE_S_MAX};
 use crate::cli::tally::{Step, Tally};
 use crate::cli::{CliError, EXIT_NO_MATCH, Session, batch, lookup};
 use saltern_wire::api::{ApiErrorCode, Missing, ReturnView, Submit, Submitted};
+use saltern_wire::cast;
 use saltern_wire::job::Progress;
 use saltern_wire::rolling::{Batch, BatchSize};
 use saltern_wire::target::{Budget, Target, TargetKind};
@@ -155,7 +156,7 @@ impl Arguments {
         let wait_s = self.batch_wait.unwrap_or(0.0);
         let wait = Duration::try_from_secs_f64(wait_s)
             .map_err(|_| CliError::Usage(format!("--batch-wait {wait_s} is not a time: give seconds, 0 or more")))?;
-        let wait_ms = u64::try_from(wait.as_millis()).unwrap_or(u64::MAX);
+        let wait_ms = cast::millis(wait);
         Ok(Submit {
             target: self.target()?,
             function: self.function.clone(),

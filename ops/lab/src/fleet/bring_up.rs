@@ -11,6 +11,7 @@ use saltern_wire::api::{
     ClusterStatus, JoinTokenRequest, JoinTokenView, KeyChanges, KeyDecision, KeySelection, KeyView, MinionList,
     Presence,
 };
+use saltern_wire::cast;
 use saltern_wire::key::KeyState;
 use saltern_wire::master::MasterState;
 use std::sync::Arc;
@@ -80,7 +81,7 @@ impl Cluster {
         cluster.wait_for_status("the first master to lead", |status| status.quorum && status.leader.is_some()).await?;
         let others = cluster.fleet.masters.len() - 1;
         if others > 0 {
-            let token = cluster.join_token(u32::try_from(others).unwrap_or(u32::MAX)).await?;
+            let token = cluster.join_token(cast::saturating::<u32>(others)).await?;
             for number in 1..=others {
                 narrate(&format!("joining {}: saltern-master join", cluster.fleet.masters[number].name));
                 cluster.fleet.join(number, &token)?;

@@ -1,6 +1,7 @@
 //! Addresses and ports on loopback that no other process uses.
 
 use crate::fleet::FleetError;
+use saltern_wire::cast;
 use std::net::{Ipv4Addr, TcpListener};
 
 /// The four ports that each master of a fleet listens on, on an address of its own.
@@ -54,7 +55,7 @@ pub fn network_of(process: u32, fleet: u32) -> [u8; 2] {
 
 /// The address of the master with this number.
 pub fn host_of(network: [u8; 2], number: usize) -> Ipv4Addr {
-    let last = u8::try_from(number).unwrap_or(u8::MAX);
+    let last = cast::saturating::<u8>(number);
     Ipv4Addr::new(127, network[0], network[1], last)
 }
 

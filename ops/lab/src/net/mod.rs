@@ -28,6 +28,7 @@ use crate::fleet::process::MEMBER_VARIABLE;
 use access::AccessLink;
 use grudge::Grudge;
 use impairments::Weather;
+use saltern_wire::cast;
 use std::collections::BTreeSet;
 use std::io::Write;
 use std::net::Ipv4Addr;
@@ -209,7 +210,7 @@ impl Net {
 
 fn address(last: usize) -> Ipv4Addr {
     let [one, two, three] = NETWORK;
-    Ipv4Addr::new(one, two, three, u8::try_from(last).unwrap_or(u8::MAX))
+    Ipv4Addr::new(one, two, three, cast::saturating::<u8>(last))
 }
 
 /// Environment variable with a control group that a member's process enters before it begins.

@@ -1,5 +1,6 @@
 //! When a piece of a stream arrives. Pure: time and randomness are arguments or seeds.
 
+use saltern_wire::cast;
 use std::time::Duration;
 
 /// How much later than the distance says a piece may arrive, and the seed of the draw.
@@ -46,7 +47,7 @@ impl Line {
         if self.jitter.most.is_zero() {
             return Duration::ZERO;
         }
-        let most = u64::try_from(self.jitter.most.as_nanos()).unwrap_or(u64::MAX);
+        let most = cast::nanos(self.jitter.most);
         self.drawn = self.drawn.wrapping_add(0x9e37_79b9_7f4a_7c15);
         let share = u128::from(mix(self.drawn)) * u128::from(most) >> 64;
         Duration::from_nanos(u64::try_from(share).unwrap_or(most))

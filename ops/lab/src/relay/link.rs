@@ -4,6 +4,7 @@ use super::line::Line;
 use super::{BYTES_ON_THE_WAY_MAX, Counters, Distances};
 use bytes::{Bytes, BytesMut};
 use saltern_pubsub::clock::SystemClock;
+use saltern_wire::cast;
 use saltern_wire::io::Clock;
 use std::net::SocketAddr;
 use std::sync::Arc;
@@ -103,7 +104,7 @@ async fn take(mut from: OwnedReadHalf, pieces: mpsc::Sender<Piece>, mut link: Li
     let room = Arc::new(Semaphore::new(BYTES_ON_THE_WAY_MAX));
     let mut buffer = BytesMut::new();
     loop {
-        let most = u32::try_from(PIECE_BYTES_MAX).unwrap_or(u32::MAX);
+        let most = cast::saturating::<u32>(PIECE_BYTES_MAX);
         let Ok(mut permit) = Arc::clone(&room).acquire_many_owned(most).await else { return };
         buffer.reserve(PIECE_BYTES_MAX);
         let read = (&mut from).take(PIECE_BYTES_MAX as u64).read_buf(&mut buffer).await;

@@ -4,6 +4,7 @@ use super::{
     ArchiveEnd, ArchiveHead, ArchiveSeal, KIND_END, KIND_HEAD, KIND_ROWS, MAGIC, SECTION_BYTES, SUM_BYTES, first_sum,
     header, sum,
 };
+use crate::cast;
 use crate::crypto::Signed;
 use crate::id::ClusterId;
 use crate::master::Certificate;
@@ -36,11 +37,11 @@ impl Writer {
         let section = full.then(|| self.flush());
         if self.body.is_empty() {
             self.table = table;
-            self.body.push(u8::try_from(table.len()).unwrap_or(u8::MAX));
+            self.body.push(cast::saturating::<u8>(table.len()));
             self.body.extend_from_slice(table.as_bytes());
         }
         for part in [key, value] {
-            self.body.extend_from_slice(&u32::try_from(part.len()).unwrap_or(u32::MAX).to_be_bytes());
+            self.body.extend_from_slice(&cast::saturating::<u32>(part.len()).to_be_bytes());
             self.body.extend_from_slice(part);
         }
         *self.rows.entry(table.to_owned()).or_default() += 1;
@@ -68,7 +69,7 @@ impl Writer {
     }
 
     fn section(&mut self, kind: u8, body: &[u8]) -> Vec<u8> {
-        let header = header(kind, self.number, u32::try_from(body.len()).unwrap_or(u32::MAX));
+        let header = header(kind, self.number, cast::saturating::<u32>(body.len()));
         let sum = sum(&self.before, &header, body);
         self.number += 1;
         self.before = sum;

@@ -3,6 +3,7 @@
 //! Every signature covers a context string (what sort of statement this is) before the statement, so that bytes signed as
 //! one thing never verify as another.
 
+use crate::cast;
 use crate::testing::memo;
 use crate::codec::{CodecError, Encoded, decode, encode};
 use ed25519_dalek::{Signer, SigningKey, VerifyingKey};
@@ -54,7 +55,7 @@ impl fmt::Debug for Identity {
 /// `len(context) ‖ context ‖ message`: injective, so no two pairs share their bytes.
 fn framed(context: &str, message: &[u8]) -> Vec<u8> {
     let mut bytes = Vec::with_capacity(1 + context.len() + message.len());
-    bytes.push(u8::try_from(context.len()).unwrap_or(u8::MAX));
+    bytes.push(cast::saturating::<u8>(context.len()));
     bytes.extend_from_slice(context.as_bytes());
     bytes.extend_from_slice(message);
     bytes

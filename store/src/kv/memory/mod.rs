@@ -19,6 +19,7 @@ use self::faults::Hung;
 use super::{Batch, Direction, Engine, FixedFile, Kind, Kv, Op, Span, Table, Visit};
 use crate::error::StoreError;
 use parking_lot::Mutex;
+use saltern_wire::cast;
 use saltern_wire::testing::planted::{self, Planted};
 use std::collections::{BTreeMap, BTreeSet};
 use std::io;
@@ -277,7 +278,7 @@ impl FixedFile for MemoryFile {
     }
 
     fn write(&self, offset: u64, bytes: &[u8]) -> Result<(), StoreError> {
-        let start = usize::try_from(offset).unwrap_or(usize::MAX);
+        let start = cast::saturating::<usize>(offset);
         let fits = self.with("overwriting a file", |file| {
             let place = file.bytes.get_mut(start..start.saturating_add(bytes.len()))?;
             place.copy_from_slice(bytes);
@@ -467,7 +468,7 @@ impl Engine for MemoryEngine {
     fn read_file(&self, path: &Path, offset: u64, len: usize) -> Result<Vec<u8>, StoreError> {
         let disk = self.disk.lock();
         let file = disk.files.get(path).ok_or_else(|| absent("reading a file", path))?;
-        let start = usize::try_from(offset).unwrap_or(usize::MAX).min(file.bytes.len());
+        let start = cast::saturating::<usize>(offset).min(file.bytes.len());
         let end = start.saturating_add(len).min(file.bytes.len());
         Ok(file.bytes[start..end].to_vec())
     }

@@ -20,6 +20,7 @@ use prometheus_client::metrics::family::Family;
 use prometheus_client::metrics::gauge::Gauge;
 use prometheus_client::metrics::histogram::Histogram;
 use prometheus_client::registry::{Registry, Unit};
+use saltern_wire::cast;
 use std::fmt;
 use std::sync::atomic::AtomicU64;
 use std::time::Duration;
@@ -214,7 +215,7 @@ fn counter(registry: &mut Registry, name: &str, help: &str, value: u64) {
 
 fn gauge(value: u64) -> Gauge {
     let gauge: Gauge = Gauge::default();
-    gauge.set(i64::try_from(value).unwrap_or(i64::MAX));
+    gauge.set(cast::saturating::<i64>(value));
     gauge
 }
 

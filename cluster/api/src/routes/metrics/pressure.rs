@@ -8,6 +8,7 @@ use prometheus_client::metrics::family::Family;
 use prometheus_client::metrics::gauge::Gauge;
 use prometheus_client::registry::{Registry, Unit};
 use saltern_consensus::admission::rejections::{Queue, Reason};
+use saltern_wire::cast;
 
 /// Why something was refused.
 #[derive(Debug, Clone, PartialEq, Eq, Hash, EncodeLabelSet)]
@@ -63,17 +64,17 @@ pub(super) fn register(registry: &mut Registry, api: &Api) {
     let strangers = counts.attached.saturating_sub(counts.accepted).saturating_sub(counts.standby);
     count(registry, "sessions_strangers", "Sessions of minions that are not accepted (yet)", strangers);
     queue(registry, api);
-    let held = gauge(u64::try_from(api.sessions.inbox().held_bytes()).unwrap_or(u64::MAX));
+    let held = gauge(cast::saturating::<u64>(api.sessions.inbox().held_bytes()));
     registry.register_with_unit("inbox_held", "What minions sent and the log has not taken yet", Unit::Bytes, held);
     let (given, waiting) = api.sessions.credit().figures();
     let help = "What minions were given to send of their outboxes and the log has not taken yet";
     registry.register_with_unit("credit_given", help, Unit::Bytes, gauge(given));
     let help = "Minions that wait for their turn to send what is in their outboxes";
-    count(registry, "credit_waiting", help, u64::try_from(waiting).unwrap_or(u64::MAX));
+    count(registry, "credit_waiting", help, cast::saturating::<u64>(waiting));
     let (control, bulk) = api.truth.lanes();
     let proposals: Family<Lane, Gauge> = Family::default();
     for (lane, taken) in [("control", control), ("bulk", bulk)] {
-        proposals.get_or_create(&Lane { lane }).set(i64::try_from(taken).unwrap_or(i64::MAX));
+        proposals.get_or_create(&Lane { lane }).set(cast::saturating::<i64>(taken));
     }
     registry.register("proposals_under_way", "Proposals under way at this master while it leads, by lane", proposals);
     databases(registry, api);
@@ -98,7 +99,7 @@ fn queue(registry: &mut Registry, api: &Api) {
     let window = seconds(api.sessions.reconnect_window());
     registry.register_with_unit("reconnect_window", help, Unit::Seconds, window);
     let help = "Slots for attaching that are given and not yet taken";
-    count(registry, "slots_waiting", help, u64::try_from(queue.waiting).unwrap_or(u64::MAX));
+    count(registry, "slots_waiting", help, cast::saturating::<u64>(queue.waiting));
     let slots: Family<Event, Counter> = Family::default();
     let counts = queue.counts;
     for (event, value) in [
@@ -119,7 +120,7 @@ fn databases(registry: &mut Registry, api: &Api) {
     let [stopped, slowed, unflushed, owed]: [Family<Database, Gauge>; 4] = Default::default();
     for (database, pressure) in api.truth.group().pressures() {
         let set = |family: &Family<Database, Gauge>, value: u64| {
-            family.get_or_create(&Database { database }).set(i64::try_from(value).unwrap_or(i64::MAX));
+            family.get_or_create(&Database { database }).set(cast::saturating::<i64>(value));
         };
         set(&stopped, u64::from(pressure.stopped));
         set(&slowed, pressure.slowed_to_bytes_per_s);

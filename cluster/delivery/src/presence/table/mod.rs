@@ -9,6 +9,7 @@
 use saltern_consensus::mesh::presence::{AttachRoom, Departure, Heard, PresenceUpdate, Seat};
 use saltern_wire::agent::AgentReport;
 use saltern_wire::api::Presence as Presentness;
+use saltern_wire::cast;
 use saltern_wire::{LogicalTime, MasterId, MinionId};
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
@@ -424,7 +425,7 @@ impl Table {
     /// How much of the cluster is known.
     pub fn coverage(&self, now: Duration) -> Coverage {
         let heard = self.peers.values().filter(|peer| is_heard(peer, now)).count();
-        let count = |peers: usize| u32::try_from(peers + 1).unwrap_or(u32::MAX);
+        let count = |peers: usize| cast::saturating::<u32>(peers + 1);
         Coverage { heard: count(heard), all: count(self.peers.len()) }
     }
 

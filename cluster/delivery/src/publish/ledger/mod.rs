@@ -14,6 +14,7 @@
 //! what is left over is due first in the next one.
 
 use roaring::RoaringBitmap;
+use saltern_wire::cast;
 use saltern_wire::{JobId, LogicalTime, Ordinal};
 use std::collections::{BTreeMap, BTreeSet};
 use std::ops::Bound;
@@ -181,7 +182,7 @@ impl Ledger {
             }
             if whom.len() > left {
                 // The remaining minions stay due, and come first in the next round.
-                let taken: RoaringBitmap = whom.iter().take(usize::try_from(left).unwrap_or(usize::MAX)).collect();
+                let taken: RoaringBitmap = whom.iter().take(cast::saturating::<usize>(left)).collect();
                 open.from = taken.max().map_or(0, |last| last.saturating_add(1));
                 open.due = at;
                 whom = taken;

@@ -18,6 +18,7 @@
 //! handshakes fail) holds only a few more places than it used recently: a peer that hoards slots does not
 //! keep the fleet waiting, and a fleet behind one address, which wastes some in every storm, is not throttled by it.
 
+use saltern_wire::cast;
 use saltern_wire::handshake::slot::{SLOT_WAIT_MS_MAX, Slot, Ticket};
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
@@ -285,7 +286,7 @@ impl Slots {
         let wait = Duration::from_secs_f64((1.0 - left).max(0.0) / self.rate);
         let wait = if is_wasteful { wait.max(WASTEFUL_WAIT) } else { wait };
         let free = PLACES_MAX.saturating_sub(self.places.len());
-        let used = known.map_or(0, |source| usize::try_from(source.used).unwrap_or(usize::MAX));
+        let used = known.map_or(0, |source| cast::saturating::<usize>(source.used));
         let earned = WASTEFUL_PLACES_MAX.saturating_add(used.saturating_mul(WASTEFUL_PLACES_PER_USE));
         let held_max = if is_wasteful { free.min(earned) } else { free };
         // Behind the one who came last; what a wasteful source is made to wait is for itself alone.
@@ -331,7 +332,7 @@ impl Slots {
 
 /// Rounded up: a minion that comes a moment too early would be sent away once more.
 fn slot(wait: Duration, ticket: Option<Ticket>) -> Slot {
-    let wait_ms = u32::try_from(wait.as_micros().div_ceil(1000)).unwrap_or(u32::MAX).min(SLOT_WAIT_MS_MAX);
+    let wait_ms = cast::saturating::<u32>(wait.as_micros().div_ceil(1000)).min(SLOT_WAIT_MS_MAX);
     Slot { wait_ms, ticket }
 }
 

@@ -6,6 +6,7 @@
 use super::LAG_MAX;
 use super::reconcile::View;
 use saltern_wire::MasterId;
+use saltern_wire::cast;
 use saltern_wire::master::{Directory, MasterRecord, MasterState, Role, majority};
 use saltern_wire::settings::Settings;
 use std::collections::{BTreeMap, BTreeSet};
@@ -82,7 +83,7 @@ pub fn replacement(
     after.remove(&gone.id);
     after.insert(successor.id);
     let answer = after.intersection(view.reachable).count();
-    if answer < majority(after.len()) || answer < usize::try_from(settings.min_voters).unwrap_or(usize::MAX) {
+    if answer < majority(after.len()) || answer < cast::saturating::<usize>(settings.min_voters) {
         return None;
     }
     let mut next = view.directory.clone();

@@ -8,6 +8,7 @@
 use saltern_consensus::mesh::latency::pair;
 use saltern_wire::MasterId;
 use saltern_wire::api::{Candidate, Forecast, Outlook, RoundTrip};
+use saltern_wire::cast;
 use saltern_wire::profile::Timing;
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -166,7 +167,7 @@ pub fn note_on_files(members: &[Member], losses: &[Loss], lags: impl Fn(MasterId
 }
 
 fn figure(count: usize) -> u32 {
-    u32::try_from(count).unwrap_or(u32::MAX)
+    cast::saturating::<u32>(count)
 }
 
 fn notes(before: &Outlook, after: &Outlook, leader_lost: bool, preferred_region: &str) -> Vec<String> {

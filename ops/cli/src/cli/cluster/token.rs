@@ -1,16 +1,16 @@
 //! `saltern cluster join-token`: the one secret that a new master needs.
 
-use super::super::duration::milliseconds;
 use super::{CliError, Session};
 use crate::output::table::Table;
 use crate::output::{Format, Page, document};
 use saltern_wire::Value;
 use saltern_wire::api::{JoinTokenRequest, JoinTokenView};
+use saltern_wire::cast;
 use std::time::Duration;
 
 /// Asks for a token that is good for `ttl` and for `uses` masters.
 pub(super) async fn run(ttl: Duration, uses: u32, session: &mut Session) -> Result<u8, CliError> {
-    let body = JoinTokenRequest { ttl_ms: milliseconds(ttl), uses };
+    let body = JoinTokenRequest { ttl_ms: cast::millis(ttl), uses };
     let answer = session.client.post("/v1/cluster/join-token", &body).await?;
     let token: JoinTokenView = session.fresh(answer)?;
     let expires = token.expires;

@@ -5,6 +5,7 @@ use rustls::pki_types::ServerName;
 use saltern_client::tls::{self, Trust};
 use saltern_pubsub::clock::SystemClock;
 use saltern_wire::api::{ClusterStatus, MemberStatus};
+use saltern_wire::cast;
 use saltern_wire::crypto::Fingerprint;
 use saltern_wire::io::{Address, Clock};
 use std::collections::BTreeMap;
@@ -76,7 +77,7 @@ async fn greet(address: &Address, ca: Fingerprint) -> Result<(i64, Option<i64>),
         .await
         .map_err(|error| refused(&error))?;
     let now = SystemClock::new().wall_unix_micros() / 1_000_000;
-    let now = i64::try_from(now).unwrap_or(i64::MAX);
+    let now = cast::saturating::<i64>(now);
     let certificate = stream.get_ref().1.peer_certificates().and_then(|chain| chain.first());
     let ends = certificate.and_then(|certificate| {
         let (_, parsed) = X509Certificate::from_der(certificate).ok()?;
@@ -141,7 +142,7 @@ fn syncs(folder: &Path) -> Result<(u64, u64), String> {
         file.write_all(&[0x5a; SYNC_BYTES])
             .and_then(|()| file.as_file().sync_data())
             .map_err(|error| error.to_string())?;
-        took.push(u64::try_from(clock.monotonic().saturating_sub(begun).as_micros()).unwrap_or(u64::MAX));
+        took.push(cast::micros(clock.monotonic().saturating_sub(begun)));
     }
     took.sort_unstable();
     Ok((took[SYNCS / 2], took[SYNCS * 99 / 100]))

@@ -16,6 +16,7 @@ use saltern_drill::scenario::Scenario;
 use saltern_pubsub::clock::SystemClock;
 use saltern_wire::api::drills::ReportSummary;
 use saltern_wire::api::{ClusterStatus, Forecast, MinionList, Presence};
+use saltern_wire::cast;
 use saltern_wire::io::{Clock, Entropy, draw};
 use std::collections::BTreeMap;
 use std::io::{BufRead, IsTerminal};
@@ -239,7 +240,7 @@ async fn perform(
     conduct.tally(&mut outcome).await;
     listening.abort();
     let Outcome { notes, aborted } = outcome;
-    let took_ms = u64::try_from(clock.monotonic().saturating_sub(began).as_millis()).unwrap_or(u64::MAX);
+    let took_ms = cast::millis(clock.monotonic().saturating_sub(began));
     let findings = judge(&prepared.scenario.objectives, &notes, &prepared.plan.orphaning, aborted.as_ref());
     let aborted = aborted.map(|reason| reason.to_string());
     let cluster = prepared.status.cluster.to_string();

@@ -19,6 +19,7 @@ mod feldman;
 pub use feldman::{Accusation, DealerCommitment, public_share};
 
 use super::identity::{PublicKey, Signature};
+use crate::cast;
 use crate::codec::{Encoded, encode};
 use crate::id::MasterId;
 use crate::io::{Entropy, draw};
@@ -84,7 +85,7 @@ pub struct Sharing {
 impl Sharing {
     /// Describes a sharing after which a majority of `holders` signs.
     pub fn new(number: u64, dealers: Vec<MasterId>, holders: Vec<MasterId>) -> Self {
-        let threshold = u16::try_from(holders.len() / 2 + 1).unwrap_or(u16::MAX);
+        let threshold = cast::saturating::<u16>(holders.len() / 2 + 1);
         Self { number, dealers, holders, threshold }
     }
 }
