@@ -31,7 +31,7 @@ const ROUTERS: [&str; 2] =
 /// What needs no token.
 const OPEN: [&str; 7] = ["/", "/ui", "/ui/login", "/ui/asset/{name}", "/livez", "/readyz", "/v1/openapi.json"];
 
-/// Proves itself by a join token and a signature, which `tests/real/join.rs` attacks.
+/// Proves itself by a join token and a signature, which `tests/real/security/join_port.rs` attacks.
 const JOIN: &str = "/v1/cluster/join";
 
 /// What only admins may read.

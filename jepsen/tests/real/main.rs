@@ -1,63 +1,15 @@
-//! Stories of whole clusters of real processes, one file a subject. `ops/test` runs the long ones (`jepsen/tests/long`) by turns.
+//! Tests of whole clusters of real processes, with one directory for each subject.
+//!
+//! `ops/test` runs only some of the slow ones (`jepsen/tests/long`). The module `long` holds tests
+//! at full size, which only `ops/test --all` runs.
 
-mod again;
-mod api;
-mod attack;
-mod backup;
-mod batch;
-mod batch_fleet;
-mod batch_slot;
-mod browser;
-mod carried;
-mod cloned;
-mod corrupt;
-mod crash;
-mod custody;
-mod demo;
-mod differences;
-mod disk;
-mod drill;
-mod fixture;
-mod frozen;
-mod habits;
-mod host;
-mod insider;
+mod cli;
+mod consensus;
+mod files;
 mod jobs;
-mod join;
-mod keys;
-mod lists;
-mod local;
 mod long;
 mod members;
-mod minion_kill;
 mod minions;
-mod mix;
-mod neighbours;
-mod pillar;
-mod plan;
-mod proxy;
-mod queue;
-mod quorum;
-mod read_ahead;
-mod rebalance;
-mod recover;
-mod regions;
-mod replaced;
-mod request_ids;
-mod revisions;
-mod rights;
-mod rollback;
-mod rolling;
-mod runs;
-mod settings;
-mod shell;
-mod signals;
-mod slow_links;
-mod snapshot;
-mod socket;
-mod sources;
-mod standby;
-mod start;
-mod swarm;
-mod thief;
-mod watching;
+mod security;
+mod states;
+mod support;

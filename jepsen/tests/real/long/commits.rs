@@ -1,6 +1,6 @@
 //! The part of the attack list that sends commits. With development builds it takes several minutes.
 
-use crate::attack::withstands;
+use crate::security::attack::withstands;
 use saltern_jepsen::attack::cost::entrances::Input;
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]

@@ -1,7 +1,7 @@
 //! Pillar from real Vault, sops, gpg and HTTP; and secrets through everything that can happen to masters.
 
-use crate::carried::{master_command, restore};
-use crate::pillar::{Lab, ask};
+use crate::states::pillar::{Lab, ask};
+use crate::support::backup_steps::{master_command, restore};
 use anyhow::{Context, Result, ensure};
 use saltern_jepsen::real::{SETTLE, Wish, said};
 use saltern_lab::fleet::process::Process;

@@ -1,6 +1,6 @@
 //! A plan keeps its pillar and its revision for as long as they are usable, and holds for requisites, folders and edits.
 
-use crate::shell::Shell;
+use crate::support::shell::Shell;
 use saltern_jepsen::real::World;
 
 const TREES: &str = r#"

@@ -1,10 +1,10 @@
 //! Revisions of files while every master is replaced, a link breaks under a large pack, and the only copy rots.
 
-use crate::carried::{restore, save};
-use crate::revisions::steps::{
+use crate::support::backup_steps::{restore, save};
+use crate::files::revisions::steps::{
     block, damage, everywhere, figure, has, noise, packs, push, repositories, says, try_push, unblock,
 };
-use crate::shell::Shell;
+use crate::support::shell::Shell;
 use anyhow::{Context, ensure};
 use saltern_jepsen::real::{SETTLE, Wish, World, eventually, said};
 use saltern_wire::api::ClusterStatus;

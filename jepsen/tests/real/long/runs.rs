@@ -1,7 +1,7 @@
 //! Runs and transfers under failing masters, at full size.
 
-use crate::runs::Lab;
-use crate::runs::failover::{Fault, a_transfer_goes_on_where_it_was, runs_keep_revision_and_pillar};
+use crate::states::runs::Lab;
+use crate::states::runs::failover::{Fault, a_transfer_goes_on_where_it_was, runs_keep_revision_and_pillar};
 
 #[tokio::test(flavor = "multi_thread")]
 async fn a_file_of_100_mb_goes_on_at_another_master() -> anyhow::Result<()> {

@@ -1,6 +1,6 @@
 //! Pushes at the limits, and a master under its systemd unit.
 
-use crate::sources::{HERE, Site};
+use crate::files::sources::{HERE, Site};
 use anyhow::ensure;
 use saltern_jepsen::real::said;
 use saltern_lab::fleet::binaries::Binaries;

@@ -1,7 +1,7 @@
 //! What watches a cluster names only what there is: Grafana's dashboard and Prometheus' rules speak of metrics that a master shows, of
 //! records that a rule makes and of runbooks that stand in the repository; and `promtool` finds nothing wrong.
 //!
-//! `ops/deploy/prometheus/metrics.txt` says what there is. `jepsen/tests/real/watching.rs` compares it with a running master.
+//! `ops/deploy/prometheus/metrics.txt` says what there is. `jepsen/tests/real/members/monitoring.rs` compares it with a running master.
 
 use std::collections::BTreeSet;
 use std::path::{Path, PathBuf};

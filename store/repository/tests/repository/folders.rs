@@ -1,4 +1,4 @@
-//! Folders that change while they are read. Names, links and modes are in `jepsen/tests/real/sources/`.
+//! Folders that change while they are read. Names, links and modes are in `jepsen/tests/real/files/sources/`.
 
 use crate::{content, git, refused};
 use saltern_repository::folder::Folder;

@@ -1,7 +1,7 @@
 //! The commands of the runbooks, run as a shell does, with the names of this cluster substituted.
 //!
 //! What is left to the reader is systemd's and the packages', and what takes a quorum or a member away: of that, the story of a lost
-//! master is told to its end, and `jepsen` has the others (`real/recover.rs`, `real/members.rs`).
+//! master is told to its end, and `jepsen` has the others (`real/members/recovery.rs`, `real/members/membership.rs`).
 
 use super::{LOOKS_MAX, PAUSE, World, said};
 use anyhow::{Context, ensure};

@@ -206,7 +206,7 @@ impl Said {
         let mut texts = literals(&code);
         let mut scripts = Vec::new();
         files(&root().join("store/tests/scripts"), &mut scripts);
-        files(&root().join("jepsen/tests/real/sources"), &mut scripts);
+        files(&root().join("jepsen/tests/real/files/sources"), &mut scripts);
         for script in scripts {
             let text = std::fs::read_to_string(script).expect("a script");
             texts.extend(text.lines().map(str::trim).filter(|line| line.len() >= PART_MIN).map(str::to_owned));

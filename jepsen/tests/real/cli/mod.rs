@@ -1,0 +1,8 @@
+//! The operators' interfaces: the command line, the HTTP API and the web UI.
+
+pub mod api;
+mod demo;
+mod salt_differences;
+mod salt_workflows;
+mod unix_socket;
+mod web_ui;

@@ -1,0 +1,13 @@
+//! The replicated log and its storage: quorum, snapshots, damaged and full disks, regions.
+
+mod consistent_lists;
+mod corruption;
+mod data_compatibility;
+mod full_disk;
+mod leader_restart;
+mod mix;
+mod quorum;
+mod regions;
+mod request_ids;
+mod rollback;
+mod snapshot;

@@ -1,0 +1,119 @@
+//! A request id belongs to one caller and one request, at every master.
+
+use crate::cli::api::{saltern, text};
+use crate::support::shell::Shell;
+use anyhow::ensure;
+use saltern_client::{Client, Server};
+use saltern_jepsen::real::{World, said};
+use saltern_lab::fleet::jobs;
+use saltern_pubsub::clock::SystemEntropy;
+use saltern_wire::crypto::Identity;
+use saltern_wire::{RequestId, Value};
+use serde_json::json;
+use std::sync::Arc;
+
+const REUSED: &str = "this request id was already used for a different request";
+
+/// Sends one write, `METHOD PATH`, to the master `number` under the request id that consists of the byte `id`.
+async fn write(world: &World, number: usize, id: u8, line: &str, body: &Value) -> Result<Value, String> {
+    let server = Server::Unix(world.cluster.fleet.masters[number].socket());
+    let mut client = Client::new(vec![server], Arc::new(SystemEntropy), Some(RequestId::from_bytes([id; 16])));
+    let answer = match line.split_once(' ') {
+        Some(("PUT", path)) => client.put(path, body).await,
+        Some(("DELETE", path)) => client.delete(path).await,
+        _ => client.post(line.trim_start_matches("POST "), body).await,
+    };
+    answer.map(|answer| answer.value).map_err(|error| error.to_string())
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn one_caller_never_gets_the_answer_of_another() -> anyhow::Result<()> {
+    let world = World::up(1, 1).await?;
+    let shell = Shell::of(&world)?;
+    let token = shell.run("saltern token create ci --role operator --function 'test.*' --target '*'")?;
+    let id = "07".repeat(16);
+
+    let first = saltern(&world, 0, &token, &["run", "minion-1", "test.ping", "--request-id", &id])?;
+    ensure!(text(&first).contains("True"), "{}", said(&first));
+
+    shell.says(&format!("saltern run minion-1 test.echo root-ran --request-id {id}"), 0, &["root-ran"])?;
+    shell.says(&format!("saltern run minion-1 test.echo again --request-id {id} 2>&1"), 1, &[REUSED])?;
+
+    for command in ["key list", "secret list", "files update", "doctor"] {
+        let line = format!("saltern {command} --request-id {id} 2>&1");
+        shell.says(&line, 64, &["this command sends no such write: leave it out"])?;
+    }
+    Ok(())
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn every_write_finds_its_answer_at_another_master_and_refuses_a_different_request() -> anyhow::Result<()> {
+    let world = World::calm(3, 2).await?;
+    let shell = Shell::of(&world)?;
+    let sleeping = shell.run("saltern run --async -b 1 '*' test.sleep 60 | grep -o '[0-9]\\{20\\}' | head -1")?;
+    let job = |function: &str| serde_json::to_value(jobs::for_all(function, &[]));
+    let enrolment =
+        |seed| json!({"keys": [Identity::from_seed([seed; 32]).public_key()], "minions": "*", "ttl_ms": 600_000});
+    let label = |value: &str| json!({"set": {"role": value}, "remove": []});
+    let key = |minion: &str| json!({"select": {"glob": minion}});
+    let member = |change: &str| json!({"change": change, "master": world.cluster.fleet.masters[2].name});
+    let hold = |verb: &str| format!("POST /v1/jobs/{sleeping}/{verb}");
+    let same = |line: &str, first: Value, other: Value| (line.to_owned(), first, line.to_owned(), other);
+
+    // Each row has a request, and a different one of the same kind.
+    let writes = [
+        same("POST /v1/jobs", job("test.ping")?, job("test.version")?),
+        (hold("pause"), json!({}), hold("resume"), json!({})),
+        (hold("kill"), json!({}), hold("pause"), json!({})),
+        same("PUT /v1/config/job_ttl_ms", json!(70_000), json!(80_000)),
+        same("POST /v1/minions/minion-1/labels", label("web"), label("db")),
+        same(
+            "POST /v1/secrets",
+            json!({"name": "a", "value": "the first value"}),
+            json!({"name": "b", "value": "the first value"}),
+        ),
+        same("POST /v1/secrets/delete", json!({"name": "a"}), json!({"name": "b"})),
+        same("POST /v1/enrolments", enrolment(1), enrolment(2)),
+        same(
+            "POST /v1/cluster/join-token",
+            json!({"ttl_ms": 600_000, "uses": 1}),
+            json!({"ttl_ms": 600_000, "uses": 2}),
+        ),
+        same("POST /v1/keys/delete", key("minion-2"), key("minion-1")),
+        ("POST /v1/cluster/rotate-secrets".into(), json!({}), "DELETE /v1/tokens/absent".into(), json!({})),
+        same("POST /v1/cluster/members", member("drain"), member("undrain")),
+    ];
+    let mut faults = Vec::new();
+    for (id, (line, body, other_line, other_body)) in (1..).zip(&writes) {
+        let first = write(&world, 0, id, line, body).await.map_err(|error| anyhow::anyhow!("{line}: {error}"))?;
+        // The second master has to have applied the first attempt for the refusal of a request that proposes nothing.
+        world.cluster.client(1).get::<Value>("/v1/config", "consistent=true").await?;
+
+        let other = write(&world, 1, id, other_line, other_body).await;
+        if !other.as_ref().is_err_and(|error| error.contains(REUSED)) {
+            faults.push(format!("{other_line} under the id of {line}: {other:?}"));
+        }
+
+        let retry = write(&world, 1, id, line, body).await;
+        let is_same =
+            |again: &Value| ["jid", "token", "epoch", "changed"].iter().all(|field| again[field] == first[field]);
+        if !retry.as_ref().is_ok_and(is_same) {
+            faults.push(format!("the retry of {line}: {retry:?} after {first}"));
+        }
+    }
+    ensure!(faults.is_empty(), "{faults:#?}");
+    Ok(())
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_secret_with_another_value_is_not_answered_as_set() -> anyhow::Result<()> {
+    let world = World::up(1, 0).await?;
+    let set = async |value: &str| write(&world, 0, 7, "POST /v1/secrets", &json!({"name": "db", "value": value})).await;
+
+    let first = set("the first value").await;
+    ensure!(first.is_ok() && set("the first value").await == first, "{first:?}");
+
+    let other = set("the second value").await;
+    ensure!(other.as_ref().is_err_and(|error| error.contains("already used for a different value")), "{other:?}");
+    Ok(())
+}

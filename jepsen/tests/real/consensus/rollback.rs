@@ -1,0 +1,159 @@
+//! A master of three is put back to a copy of its data folder that is twelve seconds old, under load: no acknowledged job is lost,
+//! no master stops, and writes go on.
+
+use anyhow::{Context, ensure};
+use saltern_jepsen::real::{SETTLE, World, said};
+use saltern_lab::fleet::jobs;
+use saltern_wire::JobId;
+use std::path::PathBuf;
+use std::process::Command;
+use std::time::Duration;
+use tokio::task::JoinHandle;
+use tokio_util::sync::CancellationToken;
+
+/// How old the copy is at least.
+const AGE: Duration = Duration::from_secs(12);
+
+/// Pause of a client between two jobs.
+const PAUSE: Duration = Duration::from_millis(100);
+
+struct Story {
+    world: World,
+    /// Jobs that the story itself was acknowledged.
+    acknowledged: Vec<JobId>,
+    /// A client that submits through any master all the time; gives what it was acknowledged.
+    load: JoinHandle<Vec<JobId>>,
+    stop: CancellationToken,
+}
+
+impl Story {
+    /// Three masters under load, and a copy of the second one's folder.
+    async fn new() -> anyhow::Result<Self> {
+        let mut world = World::up(3, 1).await?;
+        let (mut client, stop) = (world.cluster.client_of(&[0, 1, 2]), CancellationToken::new());
+        let stopped = stop.clone();
+        let load = tokio::spawn(async move {
+            let mut acknowledged = Vec::new();
+            while !stopped.is_cancelled() {
+                let submitted = jobs::submit(&mut client, &jobs::for_all("test.ping", &[])).await;
+                acknowledged.extend(submitted.map(|submitted| submitted.jid));
+                tokio::time::sleep(PAUSE).await;
+            }
+            acknowledged
+        });
+        world.kill_master(1)?;
+        let mut story = Self { world, acknowledged: Vec::new(), load, stop };
+        let copied = Command::new("cp").arg("-a").arg(story.data()).arg(story.copy()).output()?;
+        ensure!(copied.status.success(), "{}", said(&copied));
+        story.world.start_master(1)?;
+        story.world.cluster.wait_for_voters(3).await?;
+        Ok(story)
+    }
+
+    fn data(&self) -> PathBuf {
+        self.world.cluster.fleet.masters[1].data()
+    }
+
+    fn copy(&self) -> PathBuf {
+        self.world.folder.path().join("copy")
+    }
+
+    /// Lets the copy grow old, then kills the second master and puts the copy back.
+    async fn put_back_after(&mut self, age: Duration) -> anyhow::Result<()> {
+        tokio::time::sleep(age).await;
+        self.write(1).await?;
+        self.world.kill_master(1)?;
+        std::fs::remove_dir_all(self.data())?;
+        Ok(std::fs::rename(self.copy(), self.data())?)
+    }
+
+    /// Waits until `master` has acknowledged a job, which it has applied then.
+    async fn write(&mut self, master: usize) -> anyhow::Result<()> {
+        let submit = async {
+            loop {
+                if let Some(ended) = self.world.cluster.fleet.first_dead() {
+                    anyhow::bail!("{ended}");
+                }
+                match jobs::submit(&mut self.world.cluster.client(master), &jobs::for_all("test.ping", &[])).await {
+                    Ok(submitted) => return Ok(submitted.jid),
+                    Err(_) => tokio::time::sleep(PAUSE).await,
+                }
+            }
+        };
+        let written = tokio::time::timeout(SETTLE, submit).await;
+        self.acknowledged.push(written.with_context(|| format!("master {} takes no job", master + 1))??);
+        Ok(())
+    }
+
+    /// All three masters vote, and each holds every job that was acknowledged.
+    async fn nothing_is_lost(mut self) -> anyhow::Result<()> {
+        self.world.cluster.wait_for_voters(3).await?;
+        self.stop.cancel();
+        self.acknowledged.extend(self.load.await?);
+        for master in 0..3 {
+            self.world.cluster.wait_for_serving(master, SETTLE).await?;
+            let mut client = self.world.cluster.client(master);
+            for jid in &self.acknowledged {
+                let held = jobs::look_up(&mut client, *jid).await;
+                held.with_context(|| format!("master {} has lost the job {jid}", master + 1))?;
+            }
+        }
+        println!("{} jobs were acknowledged", self.acknowledged.len());
+        Ok(())
+    }
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn an_older_copy_catches_up_while_the_others_go_on() -> anyhow::Result<()> {
+    let mut story = Story::new().await?;
+    story.put_back_after(AGE).await?;
+    story.world.start_master(1)?;
+    for master in 0..3 {
+        story.write(master).await?;
+    }
+    story.nothing_is_lost().await
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn an_older_copy_and_one_healthy_master_take_writes_while_the_third_is_away() -> anyhow::Result<()> {
+    let mut story = Story::new().await?;
+    story.put_back_after(AGE).await?;
+    story.write(0).await?;
+    story.world.kill_master(2)?;
+    story.world.start_master(1)?;
+    story.write(0).await?;
+    story.write(1).await?;
+    story.world.start_master(2)?;
+    story.nothing_is_lost().await
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn an_older_copy_and_a_lagging_master_do_not_elect_each_other() -> anyhow::Result<()> {
+    let mut story = Story::new().await?;
+    story.world.kill_master(2)?;
+    story.put_back_after(AGE).await?;
+    // The only master that remembers leads no more, and is the slowest to stand.
+    story.world.kill_master(0)?;
+    let config = story.world.cluster.fleet.masters[0].config();
+    std::fs::write(&config, std::fs::read_to_string(&config)? + "election_ms_min: 4000\nelection_ms_max: 4100\n")?;
+    story.world.start_master(0)?;
+    story.world.cluster.wait(0, "an answer", "/v1/config", |_: &saltern_wire::Value| true).await?;
+    story.world.start_master(1)?;
+    story.world.start_master(2)?;
+    story.write(1).await?;
+    story.nothing_is_lost().await
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_copy_from_before_a_change_of_voters_is_dealt_a_new_share_of_the_cas_key() -> anyhow::Result<()> {
+    let mut story = Story::new().await?;
+    for (change, voters) in [("demote", 2), ("promote", 3)] {
+        let changed = story.world.saltern(&[0, 1], &["cluster", change, "master-3", "--yes"])?;
+        ensure!(changed.status.success(), "{}", said(&changed));
+        story.world.cluster.wait_for_voters(voters).await?;
+    }
+    story.put_back_after(Duration::ZERO).await?;
+    story.world.start_master(1)?;
+    crate::security::ca_key_shares::wait_for_key(&story.world, &[0, 1]).await?;
+    story.nothing_is_lost().await
+}

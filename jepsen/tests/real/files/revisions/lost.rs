@@ -1,0 +1,61 @@
+//! Revisions after the loss of a majority, and of the whole cluster.
+
+use super::steps::{current, damage, everywhere, has, packs, push, repositories, says};
+use crate::support::backup_steps::{master_command, restore, save};
+use anyhow::{Context, ensure};
+use saltern_jepsen::real::{SETTLE, World, said};
+use std::fs;
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn recovery_saves_what_survivors_have_and_a_backup_has_everything() -> anyhow::Result<()> {
+    let mut world = World::up(2, 0).await?;
+    let first = push(&world, 0, &super::steps::noise(600_000))?;
+    let sound = packs(&world, 0)?;
+    let (second, third) = (push(&world, 1, "second")?, push(&world, 1, "third")?);
+    let pillar = tempfile::tempdir()?;
+    fs::write(pillar.path().join("web.sls"), "port: 8080\n")?;
+    says(&world, 0, &format!("files push --pillar {}", pillar.path().display()), "at revision").await?;
+    everywhere(&world, &third).await?;
+    let archive = world.folder.path().join("archive");
+    save(&world, &[0], &archive)?;
+
+    // The survivor's repository is corrupt but for the first revision. A copy from the other one has the second too.
+    world.kill_master(0)?;
+    world.kill_master(1)?;
+    damage(packs(&world, 0)?.into_iter().filter(|pack| !sound.contains(pack)))?;
+    for gone in [&first, &third] {
+        fs::remove_file(repositories(&world, 1).join(format!("files.git/refs/held/{}", gone.commit)))?;
+    }
+    let other = String::from_utf8(master_command(&world, 1, &["recover", "plan"])?.stdout)?;
+    let other = other.lines().find_map(|line| line.strip_prefix("report ")).context("there is a report")?;
+    let mut other: serde_json::Value = serde_json::from_str(other)?;
+    // As if it were a learner that lags: two voters of two would need no recovery.
+    (other["master"], other["last_term"]) = (9.into(), 0.into());
+    let plan = said(&master_command(&world, 0, &["recover", "plan", "--report", &other.to_string()])?);
+    ensure!(plan.contains(&format!("no survivor has the current revision {}", third.commit.short())), "{plan}");
+    ensure!(plan.contains(&format!("{} of files/base is on master-2", second.commit.short())), "{plan}");
+
+    let (cluster, key) = (other["cluster"].as_str().context("its id")?, world.cluster.fleet.root_key());
+    let apply = |copy: &str| {
+        let words = [["recover", "apply", "--confirm", cluster], key.each_ref().map(String::as_str)].concat();
+        master_command(&world, 0, &[words.as_slice(), &["--repositories", copy]].concat()).map(|output| said(&output))
+    };
+    ensure!(apply("mistyped")?.contains("name the folder that holds files.git"));
+    let applied = apply(&repositories(&world, 1).to_string_lossy())?;
+    let falls_back = format!("lost its revision {} and is at {}", third.commit.short(), second.commit.short());
+    ensure!(applied.contains(&falls_back) && applied.contains("3 of 4 revisions are whole"), "{applied}");
+    world.start_master(0)?;
+    world.cluster.wait_for_serving(0, SETTLE).await?;
+    ensure!(current(&world, 0).await? == Some(second.commit) && has(&world, 0, &first));
+    says(&world, 0, "cluster status", "has every revision").await?;
+
+    world.kill_master(0)?;
+    fs::remove_dir_all(world.cluster.fleet.masters[0].data())?;
+    let restored = restore(&world, 0, &archive)?;
+    ensure!(restored.contains("4 of 4 revisions are whole"), "{restored}");
+    ensure!([&first, &second, &third].iter().all(|revision| has(&world, 0, revision)));
+    world.start_master(0)?;
+    says(&world, 0, "files show copy", "third").await?;
+    says(&world, 0, "files show --pillar web.sls", "port: 8080").await?;
+    push(&world, 0, "fourth").map(drop)
+}

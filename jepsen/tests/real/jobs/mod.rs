@@ -1,0 +1,7 @@
+//! Jobs and batches: each minion runs a job once, even if it was offline or a master fails.
+
+mod batch;
+mod batch_fleet;
+mod batch_slot;
+mod delivery;
+mod offline_minions;

@@ -1,0 +1,12 @@
+//! The life cycle of masters: start-up, settings, membership, backup, recovery, monitoring, drills.
+
+mod backup;
+mod drill;
+mod membership;
+mod monitoring;
+mod recovery;
+mod replacement;
+mod rolling_restart;
+mod settings;
+mod signals;
+mod startup;

@@ -1,0 +1,91 @@
+//! What keeps working, and what is reported, when a master is lost and replaced.
+
+use crate::support::shell::Shell;
+use anyhow::Context;
+use saltern_jepsen::real::{CALM, Wish, World};
+use saltern_lab::fleet::process::Process;
+use std::fs;
+use std::path::Path;
+
+/// Restarts master `number` with one more line in its configuration.
+fn add_line(world: &mut World, number: usize, line: &str) -> anyhow::Result<()> {
+    world.kill_master(number)?;
+    let path = world.cluster.fleet.masters[number].config();
+    fs::write(&path, fs::read_to_string(&path)? + line + "\n")?;
+    world.start_master(number)
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn directories_of_a_lost_master_are_reported_until_another_master_takes_them_over() -> anyhow::Result<()> {
+    let mut world = World::calm(3, 0).await?;
+    let shell = Shell::of(&world)?;
+    let file_roots = format!("file_roots: {{base: [{}/salt]}}", world.folder.path().display());
+    shell.run("mkdir $LAB/salt && echo first > $LAB/salt/motd")?;
+    add_line(&mut world, 2, &file_roots)?;
+    shell.until("saltern files show motd | grep first")?;
+
+    world.kill_master(2)?;
+    shell.run("echo second > $LAB/salt/motd")?;
+
+    let offline = "file_roots of base: edits are not published, because the master master-3 does not answer";
+    shell.until("saltern doctor --no-local | grep 'members of master-3: it does not answer'")?;
+    shell.says("saltern doctor --no-local", 1, &[offline, "saltern cluster remove master-3"])?;
+    shell.until(&format!("! saltern files update 2> $LAB/errors && grep '{offline}' $LAB/errors"))?;
+
+    shell.until("saltern cluster remove master-3 --yes")?;
+    shell.until("saltern doctor --no-local | grep 'master-3 is no longer in the cluster'")?;
+
+    add_line(&mut world, 1, &file_roots)?;
+    shell.until("saltern files show motd | grep second")?;
+    shell.until("saltern files update")?;
+    Ok(())
+}
+
+/// Starts Prometheus with the shipped configuration, in which only the targets and the interval are replaced.
+fn start_prometheus(world: &World, shell: &Shell, address: &str) -> anyhow::Result<Process> {
+    let lab = world.folder.path();
+    let fleet = &world.cluster.fleet;
+    let shipped = Path::new(env!("CARGO_MANIFEST_DIR")).join("../ops/deploy/prometheus");
+
+    let mut config = fs::read_to_string(shipped.join("scrape.yaml"))?.replace("15s", "1s");
+    for (number, master) in (1..).zip(&fleet.masters) {
+        config = config
+            .replace(&format!("m{number}.example.org:4511"), &format!("{}:{}", master.address, fleet.ports().api));
+    }
+    fs::write(lab.join("scrape.yaml"), config)?;
+    for rules in ["recording.yaml", "alerts.yaml"] {
+        fs::copy(shipped.join(rules), lab.join(rules))?;
+    }
+    fs::copy(fleet.masters[0].data().join("ca.pem"), lab.join("saltern-ca.pem"))?;
+    shell.until("saltern token create prometheus --role viewer > $LAB/saltern.token")?;
+
+    let arguments = [
+        format!("--config.file={}/scrape.yaml", lab.display()),
+        format!("--storage.tsdb.path={}/prometheus", lab.display()),
+        format!("--web.listen-address={address}"),
+    ];
+    let started = Process::start("prometheus", Path::new("prometheus"), &arguments, lab, &Default::default());
+    started.context("`ops/setup` installs Prometheus")
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn prometheus_with_the_shipped_configuration_scrapes_a_master_that_got_a_new_id() -> anyhow::Result<()> {
+    let mut world = World::masters_of(Wish { masters: 3, master_extra: CALM.into(), ..Wish::default() }).await?;
+    let shell = Shell::of(&world)?;
+
+    world.kill_master(2)?;
+    let program = world.cluster.fleet.binaries().master.clone();
+    let config = world.cluster.fleet.masters[2].config();
+    shell.until(&format!("{} rejoin --force -c {}", program.display(), config.display()))?;
+    world.start_master(2)?;
+    world.cluster.wait_for_voters(3).await?;
+
+    // No other test uses the addresses of this cluster.
+    let address = format!("{}:9090", world.cluster.fleet.masters[0].address);
+    let _prometheus = start_prometheus(&world, &shell, &address)?;
+    let query = format!(
+        "curl -sS --noproxy '*' http://{address}/api/v1/query --data-urlencode 'query=sum(up{{job=\"saltern\"}})'"
+    );
+    shell.until(&format!("{query} | grep -F '\"3\"]'"))?;
+    Ok(())
+}

@@ -1,0 +1,92 @@
+//! How running masters and minions react to Unix signals.
+
+use crate::support::shell::Shell;
+use anyhow::{Context, ensure};
+use saltern_jepsen::real::{SETTLE, Wish, World, eventually};
+use saltern_lab::fleet::process::Process;
+use saltern_wire::Value;
+use std::time::Duration;
+
+/// What a master logs just before it stops in order to restart with another profile.
+const RESTARTING: &str = "the cluster has another profile";
+
+fn master(world: &mut World, number: usize) -> anyhow::Result<&mut Process> {
+    world.cluster.fleet.masters[number].process.as_mut().context("the master is not running")
+}
+
+/// Returns as soon as possible after `process` has logged `words`.
+async fn watch_log(process: &Process, words: &str) -> anyhow::Result<()> {
+    let logged = async {
+        while !process.said().contains(words) {
+            tokio::task::yield_now().await;
+        }
+    };
+    tokio::time::timeout(SETTLE, logged).await.with_context(|| format!("the log lacks {words:?}: {}", process.said()))
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn sigterm_ends_a_master_that_is_restarting_for_another_profile() -> anyhow::Result<()> {
+    let mut world = World::masters_of(Wish { masters: 1, ..Wish::default() }).await?;
+    Shell::of(&world)?.run("saltern config set profile metro")?;
+
+    let master = master(&mut world, 0)?;
+    watch_log(master, RESTARTING).await?;
+    master.terminate();
+
+    ensure!(master.wait(SETTLE).await.is_some(), "the master is still running: {}", master.said());
+    Ok(())
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn restarting_for_another_profile_logs_no_error() -> anyhow::Result<()> {
+    let mut world = World::masters_of(Wish { masters: 3, ..Wish::default() }).await?;
+
+    // The errors came from requests that reached Raft after it had stopped, so every master gets a stream of them.
+    let mut writers = tokio::task::JoinSet::new();
+    for number in (0..3).cycle().take(12) {
+        let mut client = world.cluster.client(number);
+        writers.spawn(async move {
+            for value in 60_000..70_000 {
+                let _ = client.put::<_, Value>("/v1/config/job_ttl_ms", &Value::from(value)).await;
+                tokio::time::sleep(Duration::from_millis(10)).await;
+            }
+        });
+    }
+    Shell::of(&world)?.until("saltern config set profile geo")?;
+
+    for number in 0..3 {
+        let master = master(&mut world, number)?;
+        let has_restarted = |log: &str| log.matches("this master is running").count() >= 2;
+        eventually(async || has_restarted(&master.said()).then_some(()).context("no restart yet")).await?;
+
+        let log = master.said();
+        let is_raft_error = |line: &&str| line.contains("ERROR") && line.contains("raft stopped");
+        let errors: Vec<&str> = log.lines().filter(is_raft_error).collect();
+        ensure!(errors.is_empty(), "master {number} logged {errors:#?}");
+    }
+    Ok(())
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn sigusr1_and_sigusr2_are_answered_in_the_log_and_end_nothing() -> anyhow::Result<()> {
+    let world = World::up(1, 1).await?;
+    let shell = Shell::of(&world)?;
+    let fleet = &world.cluster.fleet;
+
+    for process in [&fleet.masters[0].process, &fleet.minions[0].process].into_iter().flatten() {
+        shell.run(&format!("kill -USR1 {0} && kill -USR2 {0}", process.id()))?;
+
+        let answers = ["received SIGUSR1", "name=\"saltern-signals\"", "received SIGUSR2"];
+        let answered = async {
+            while !answers.iter().all(|answer| process.said().contains(answer)) {
+                tokio::time::sleep(Duration::from_millis(50)).await;
+            }
+        };
+        tokio::time::timeout(SETTLE, answered).await.with_context(|| process.said())?;
+    }
+
+    // The parent of a job's shell is its supervisor. The shell itself has the default action again.
+    shell.says("salt minion-1 cmd.run 'kill -USR1 $PPID; echo alive'", 0, &["alive"])?;
+    shell.says("salt minion-1 cmd.run 'kill -USR1 $$; echo alive' | grep alive", 1, &[])?;
+    Ok(())
+}

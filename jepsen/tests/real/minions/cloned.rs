@@ -1,0 +1,67 @@
+//! A machine is copied with its minion's data folder.
+
+use crate::support::shell::Shell;
+use anyhow::{Context, ensure};
+use saltern_jepsen::real::World;
+use saltern_lab::fleet::process::Process;
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_copy_is_noticed_and_jobs_wait_for_an_operator_while_a_restart_is_none() -> anyhow::Result<()> {
+    story(3).await
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn with_one_master_the_copy_is_noticed_when_the_replaced_agent_returns() -> anyhow::Result<()> {
+    story(1).await
+}
+
+async fn story(masters: usize) -> anyhow::Result<()> {
+    let mut world = World::up(masters, 1).await?;
+    let shell = Shell::of(&world)?;
+    let fleet = &mut world.cluster.fleet;
+    let (data, config) =
+        (fleet.minions[0].data().display().to_string(), fleet.minions[0].config().display().to_string());
+    let (program, environment) = (fleet.binaries().minion.clone(), fleet.minions[0].environment.clone());
+
+    // As after a power cut: the sessions of the first agent still stand when the next one attaches.
+    let first = fleet.minions[0].process.take().context("it runs")?;
+    first.freeze();
+    shell.run(&format!("cp -a {data} {data}.copy && rm {data}/lock"))?;
+    fleet.start_minion(0)?;
+    shell.until("salt minion-1 test.ping")?;
+    first.kill();
+    ensure!(!shell.run("salt minion-1 cmd.run true && saltern minion list")?.contains("cloned"));
+
+    let arguments = ["run", "-c", &config, "--data-dir", &format!("{data}.copy")].map(str::to_owned);
+    let copy = Process::start("copy", &program, &arguments, format!("{data}.copy").as_ref(), &environment)?;
+    shell.until("saltern minion list | grep 'minion-1: cloned'")?;
+    shell.says("saltern doctor --no-local", 1, &["minions of minion-1: cloned", "key accept --fingerprint"])?;
+    let token = shell.run("saltern token create metrics --role viewer")?;
+    for (path, part) in [("/metrics", "saltern_minions_cloned 1"), ("/v1/events?from=1.0", r#""act":"cloned""#)] {
+        let head = format!("GET {path} HTTP/1.1\r\nAuthorization: Bearer {token}");
+        let look = async {
+            while !crate::security::permissions::ask(&world, &head, "").await?.contains(part) {}
+            anyhow::Ok(())
+        };
+        tokio::time::timeout(saltern_jepsen::real::SETTLE, look).await.context(path)??;
+    }
+
+    let jid = shell
+        .run(r#"saltern run minion-1 --queue 1h --async cmd.run "echo ran >> $LAB/ran" | grep -o '[0-9]\{20\}'"#)?;
+    shell.says(
+        "saltern key accept --all --include-decided; saltern key accept minion-1; true",
+        0,
+        &["accepted and cloned"],
+    )?;
+    shell.says(&format!("saltern job why {jid}"), 0, &["waiting", "cloned"])?;
+    shell.says(
+        &format!("saltern job why {jid} minion-1 && test ! -e $LAB/ran"),
+        0,
+        &["cloned", "stop the minion on the copy"],
+    )?;
+    copy.kill();
+    shell.run(&format!("saltern key accept --fingerprint $(saltern-minion fingerprint -c {config})"))?;
+    shell.until(&format!("salt-run jobs.exit_success {jid} | grep True"))?;
+    assert_eq!(shell.run("saltern minion list | grep cloned; cat $LAB/ran")?, "ran");
+    Ok(())
+}

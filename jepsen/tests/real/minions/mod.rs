@@ -1,0 +1,12 @@
+//! Minions and their connections: failover, crashes, proxies, slow links and large fleets.
+
+mod cloned;
+mod crashes;
+mod frozen_masters;
+mod host_failures;
+mod kill_at_every_step;
+mod proxy;
+mod rebalance;
+mod slow_links;
+mod standby;
+mod swarm;

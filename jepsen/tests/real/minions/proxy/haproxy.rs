@@ -1,0 +1,257 @@
+//! Debian's HAProxy, with the configurations that the runbook ships, between the masters and everything else.
+//!
+//! Every master, every minion and the proxy has a network namespace. The bridge drops all packets between the masters and the
+//! hosts that are outside, among them the test itself, which acts as the operator.
+
+use crate::support::namespace;
+use crate::support::shell::Shell;
+use anyhow::{Context, ensure};
+use saltern_jepsen::real::net::grudge::Grudge;
+use saltern_jepsen::real::net::{self, Net, Wires};
+use saltern_jepsen::real::{CALM, World, assert_exact, eventually};
+use saltern_lab::fleet::Plan;
+use saltern_lab::fleet::binaries::Binaries;
+use saltern_lab::fleet::bring_up::Cluster;
+use saltern_lab::fleet::process::Process;
+use saltern_wire::api::KeyView;
+use std::path::Path;
+use std::time::Duration;
+
+const MASTERS: usize = 3;
+const MINIONS: usize = 5;
+
+/// The jobs of a burst. The leader is killed after the first half.
+const JOBS: usize = 12;
+
+/// The address of the host `swarm`, on which the proxy runs.
+const PROXY: &str = "10.77.0.200";
+
+/// The minion that is inside the masters' network, counted from 0.
+const INSIDE: usize = 0;
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn failover_works_through_forwarded_addresses() -> anyhow::Result<()> {
+    if !namespace::is_inside() {
+        return namespace::run_inside("-mn", "minions::proxy::haproxy::failover_works_through_forwarded_addresses");
+    }
+    let masters = format!("master: ['{PROXY}:14506', '{PROXY}:24506', '{PROXY}:34506']\n");
+    let ports = format!("publish_port: {{'{PROXY}:14506': 14505, '{PROXY}:24506': 24505, '{PROXY}:34506': 34505}}\n");
+    let mut site = Site::new("haproxy-forward.cfg", &[14511, 24511, 34511]).await?;
+
+    // The last minion lacks `publish_port`, so it finds no fan-out.
+    let lines_of = |number| if number == MINIONS - 1 { masters.clone() } else { format!("{masters}{ports}") };
+    site.add_minions(lines_of).await?;
+    let doctor = site.operator("doctor --no-local");
+    site.shell.until(&format!("{doctor} | grep 'note  minions of minion-5: cannot reach the master.s fan-out'"))?;
+    site.shell.until(&format!("{doctor} | grep 'own addresses are not reachable from here'"))?;
+    site.shell.until("grep 'set .publish_port. to the forwarded port' $LAB/minion-5/log")?;
+
+    let survivors = site.kill_the_leader_during_a_burst().await?;
+
+    site.wait_for_figure(&survivors, "saltern_sessions_without_fanout", 1).await?;
+    site.drain(&survivors).await
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn failover_works_through_one_balancer() -> anyhow::Result<()> {
+    if !namespace::is_inside() {
+        return namespace::run_inside("-mn", "minions::proxy::haproxy::failover_works_through_one_balancer");
+    }
+    let mut site = Site::new("haproxy-balance.cfg", &[4511]).await?;
+    site.add_minions(|_| format!("master: {PROXY}\n")).await?;
+
+    let survivors = site.kill_the_leader_during_a_burst().await?;
+
+    // Every minion finds its master's fan-out, and neither the misses nor the health checks are logged.
+    site.wait_for_figure(&survivors, "saltern_sessions_without_fanout", 0).await?;
+    for master in &site.world.cluster.fleet.masters {
+        let log = std::fs::read_to_string(master.folder.join("log"))?;
+        ensure!(log.contains("INFO"), "{} logs nothing", master.name);
+        // A busy machine may let a handshake time out, which is rightly logged.
+        let is_timeout = |line: &str| line.contains("timed_out") || line.contains("no answer from");
+        let noise: Vec<&str> = log.lines().filter(|line| line.contains(PROXY) && !is_timeout(line)).collect();
+        ensure!(noise.is_empty(), "{} logs the proxy: {noise:#?}", master.name);
+    }
+
+    site.drain(&survivors).await?;
+    site.a_clone_is_noticed()
+}
+
+/// A cluster behind a proxy.
+struct Site {
+    world: World,
+    shell: Shell,
+    _proxy: Process,
+    /// The beginning of a command line of an operator who is outside.
+    saltern: String,
+}
+
+impl Site {
+    /// Starts the masters, and HAProxy with the runbook's file `config`, which serves the API at `api_ports`.
+    async fn new(config: &str, api_ports: &[u16]) -> anyhow::Result<Self> {
+        let folder = tempfile::Builder::new().prefix("saltern-test-").tempdir()?;
+        let net = lay_network()?;
+
+        let found = Binaries::find()?;
+        let starters = folder.path().join("starters");
+        let master = net::starter(&starters, &found.master)?;
+        let minion = net::starter(&starters, &found.minion)?;
+        let plan = Plan {
+            masters: MASTERS,
+            minions: MINIONS,
+            folder: folder.path().to_owned(),
+            master_extra: format!("{CALM}profile: lan\nlog_level: info\n"),
+            programs: Some(Binaries { master, minion, ..found }),
+            addresses: net.masters(),
+            ..Plan::default()
+        };
+        let cluster = Cluster::bring_up_masters(plan, &mut |_| {}).await?;
+        let proxy = start_haproxy(config, &folder.path().join("proxy"))?;
+        let world = World { cluster, folder };
+
+        let shell = Shell::of(&world)?;
+        let token = shell.run("saltern token create outside --role admin")?;
+        let servers: Vec<String> = api_ports.iter().map(|port| format!("https://{PROXY}:{port}")).collect();
+        let pin = &world.cluster.ca_fingerprint;
+        let saltern = format!("SALTERN_TOKEN={token} saltern --server {} --ca-fingerprint {pin}", servers.join(","));
+        let site = Self { world, shell, _proxy: proxy, saltern };
+
+        site.shell.until(&site.operator("cluster status"))?;
+        let direct =
+            format!("nsenter --net=/run/netns/minion-2 timeout 1 bash -c ': </dev/tcp/{}/4506'", net.masters()[0]);
+        site.shell.says(&direct, 124, &[]).context("a minion that is outside reaches a master's own address")?;
+        Ok(site)
+    }
+
+    /// Returns the command line of `saltern ARGUMENTS` through the proxy.
+    fn operator(&self, arguments: &str) -> String {
+        format!("{} {arguments}", self.saltern)
+    }
+
+    /// Starts and accepts the minions. `lines_of` gives the addresses in the configuration of each one that is outside.
+    async fn add_minions(&mut self, lines_of: impl Fn(usize) -> String) -> anyhow::Result<()> {
+        let cluster = &mut self.world.cluster;
+        for number in 0..MINIONS {
+            let inside = format!("master: {}\n", cluster.fleet.masters[0].address);
+            let addresses = if number == INSIDE { inside } else { lines_of(number) };
+            let minion = &cluster.fleet.minions[number];
+            let config = format!(
+                "id: {}\n{addresses}ca_fingerprint: {}\ndata_dir: {}\nstandby_delay_ms_max: 1000\n",
+                minion.id,
+                cluster.ca_fingerprint,
+                minion.data().display()
+            );
+            std::fs::create_dir_all(&minion.folder)?;
+            std::fs::write(minion.config(), config)?;
+            cluster.fleet.start_minion(number)?;
+        }
+
+        cluster.wait(0, "every key", "/v1/keys", |keys: &Vec<KeyView>| keys.len() == MINIONS).await?;
+        cluster.accept_all(0).await?;
+        self.wait_for_figure(&[0, 1, 2], "saltern_sessions_standby", MINIONS).await
+    }
+
+    /// Moves every minion to the leader, kills it in the middle of a burst, and checks that every job ran once and returned.
+    /// Returns the masters that still run.
+    async fn kill_the_leader_during_a_burst(&mut self) -> anyhow::Result<Vec<usize>> {
+        let leader = self.world.leader(0).await?;
+        let survivors: Vec<usize> = (0..MASTERS).filter(|number| *number != leader).collect();
+        self.shell.until(&self.operator(&format!("minion move '*' --to master-{}", leader + 1)))?;
+        self.wait_for_figure(&survivors, "saltern_sessions_standby", MINIONS).await?;
+
+        let mut burst = self.world.burst("burst", 1.0)?;
+        let mut client = self.world.cluster.client_of(&survivors);
+        for number in 0..JOBS {
+            if number == JOBS / 2 {
+                self.world.kill_master(leader)?;
+            }
+            burst.submit(&mut client).await?;
+            tokio::time::sleep(Duration::from_millis(100)).await;
+        }
+
+        let tally = self.world.settle(&burst, &survivors).await?;
+        assert_exact(&tally, JOBS * MINIONS, "through the proxy");
+        assert_eq!((burst.starts().len(), tally.interrupted), (JOBS * MINIONS, 0));
+        self.shell.until(&self.operator("run -t 120 '*' test.ping"))?;
+        Ok(survivors)
+    }
+
+    /// Drains the first of two masters while it has all minions, and checks that they go on at the second.
+    async fn drain(&self, masters: &[usize]) -> anyhow::Result<()> {
+        let drained = format!("master-{}", masters[0] + 1);
+        self.shell.until(&self.operator(&format!("minion move '*' --to {drained}")))?;
+
+        self.shell.until(&self.operator(&format!("cluster drain {drained} --yes")))?;
+
+        self.wait_for_figure(&masters[..1], "saltern_sessions_attached", 0).await?;
+        self.shell.until(&self.operator("run -t 120 '*' test.ping"))?;
+        Ok(())
+    }
+
+    /// Starts a copy of a minion. Both come from the proxy's address, and the masters tell them apart all the same.
+    fn a_clone_is_noticed(&self) -> anyhow::Result<()> {
+        ensure!(!self.shell.run("saltern minion list")?.contains("cloned"), "a minion passes for its own clone");
+
+        let fleet = &self.world.cluster.fleet;
+        let minion = &fleet.minions[1];
+        let copy = format!("{}.copy", minion.data().display());
+        self.shell.run(&format!("cp -a {} {copy}", minion.data().display()))?;
+        let arguments = ["run", "-c", &minion.config().display().to_string(), "--data-dir", &copy].map(str::to_owned);
+        let _copy = Process::start("copy", &fleet.binaries().minion, &arguments, copy.as_ref(), &minion.environment)?;
+
+        self.shell.until("saltern minion list | grep 'minion-2: cloned'")?;
+        Ok(())
+    }
+
+    /// Waits until a metric adds up to `expected` over these masters.
+    async fn wait_for_figure(&self, masters: &[usize], name: &str, expected: usize) -> anyhow::Result<()> {
+        eventually(async || {
+            let sum: f64 = masters.iter().map(|master| self.world.figure(*master, name)).sum::<anyhow::Result<_>>()?;
+            ensure!(sum == expected as f64, "{name} is {sum}, not {expected}\n{}", self.minion_logs());
+            Ok(())
+        })
+        .await
+    }
+
+    /// Returns the end of every minion's log, for the message of a failure.
+    fn minion_logs(&self) -> String {
+        let mut text = String::new();
+        for minion in &self.world.cluster.fleet.minions {
+            let log = std::fs::read_to_string(minion.folder.join("log")).unwrap_or_default();
+            let lines: Vec<&str> = log.lines().collect();
+            text += &format!("{}:\n{}\n", minion.id, lines[lines.len().saturating_sub(8)..].join("\n"));
+        }
+        text
+    }
+}
+
+/// Creates the hosts, and cuts the masters off from the test and from the minions that are outside.
+fn lay_network() -> anyhow::Result<Net> {
+    let mut net = Net::lay(MASTERS, MINIONS, Wires::Bridge, 0)?;
+    let minions = (0..MINIONS).filter(|number| *number != INSIDE).filter_map(|number| net.minion(number));
+    let operator = net.others().last().copied();
+
+    let mut grudge = Grudge::default();
+    for host in minions.chain(operator) {
+        grudge.cut.extend((0..MASTERS).flat_map(|master| [(host, master), (master, host)]));
+    }
+    net.apply(&grudge)?;
+    Ok(net)
+}
+
+/// Starts HAProxy with a file of the runbook, in which only the masters' addresses are replaced.
+fn start_haproxy(config: &str, folder: &Path) -> anyhow::Result<Process> {
+    let shipped = Path::new(env!("CARGO_MANIFEST_DIR")).join("../ops/docs/runbook").join(config);
+    let path = folder.join(config);
+    std::fs::create_dir_all(folder)?;
+    std::fs::write(&path, std::fs::read_to_string(shipped)?.replace("10.1.0.", "10.77.0."))?;
+
+    // Debian's package puts the program where only root's PATH looks.
+    let search_path = format!("{}:/usr/sbin", std::env::var("PATH").unwrap_or_default());
+    let is_installed = std::env::split_paths(&search_path).any(|directory| directory.join("haproxy").is_file());
+    ensure!(is_installed, "haproxy is missing; ops/setup installs it");
+
+    let arguments = ["--net=/run/netns/swarm", "haproxy", "-db", "-f", &path.display().to_string()].map(str::to_owned);
+    let environment = [("PATH".to_owned(), search_path)].into();
+    Ok(Process::start("haproxy", "nsenter".as_ref(), &arguments, folder, &environment)?)
+}

@@ -1,0 +1,29 @@
+//! Minions and operators that reach the masters only through a proxy.
+
+mod haproxy;
+
+use crate::support::shell::Shell;
+use saltern_jepsen::real::World;
+use tokio::net::{TcpListener, TcpStream};
+use tokio_util::task::AbortOnDropHandle;
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_client_with_one_address_tries_again_when_its_connection_breaks() -> anyhow::Result<()> {
+    let world = World::up(1, 0).await?;
+    let shell = Shell::of(&world)?;
+    let token = shell.run("saltern token create outside --role viewer")?;
+
+    // A balancer whose first choice is a master that has just died.
+    let listener = TcpListener::bind("127.0.0.1:0").await?;
+    let address = listener.local_addr()?;
+    let api = (world.cluster.fleet.masters[0].address, world.cluster.fleet.ports().api);
+    let _balancer = AbortOnDropHandle::new(tokio::spawn(async move {
+        drop(listener.accept().await?);
+        let (mut client, _) = listener.accept().await?;
+        tokio::io::copy_bidirectional(&mut client, &mut TcpStream::connect(api).await?).await
+    }));
+
+    let pin = &world.cluster.ca_fingerprint;
+    shell.run(&format!("SALTERN_TOKEN={token} saltern --server https://{address} --ca-fingerprint {pin} key list"))?;
+    Ok(())
+}

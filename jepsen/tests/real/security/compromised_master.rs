@@ -1,0 +1,424 @@
+//! A thief who uses the copied disk of a master while that master is still listed. After the removal, nothing that the thief knew or
+//! sent opens or signs anything, and the cluster works.
+
+use crate::security::ca_key_shares::wait_for_key;
+use crate::support::shell::Shell;
+use anyhow::{Context, Result, ensure};
+use saltern_consensus::mesh::Mesh;
+use saltern_consensus::mesh::files::{FilesCall, FilesRequest};
+use saltern_consensus::mesh::message::{Channel, RaftCall, RejoinRequest, Request, Response};
+use saltern_consensus::mesh::presence::PresenceUpdate;
+use saltern_consensus::mesh::server::{MeshService, Unfit, serve};
+use saltern_consensus::mesh::tls::TlsMesh;
+use saltern_consensus::pki::Credentials;
+use saltern_consensus::pki::ring::{Hidden, RING_FILE, check_of};
+use saltern_consensus::pki::signer::{Finish, Signable};
+use saltern_jepsen::real::{SETTLE, World, eventually};
+use saltern_pubsub::clock::SystemEntropy;
+use saltern_pubsub::disk::SystemDisk;
+use saltern_store::command::{Command, MasterCommand, Proposal, SecretCommand};
+use saltern_store::secret::DrawnSecret;
+use saltern_wire::api::member::SecretsView;
+use saltern_wire::api::{JoinRequest, JoinSecret, Joiner};
+use saltern_wire::crypto::Identity;
+use saltern_wire::crypto::threshold::{DealerCommitment, Share, Sharing};
+use saltern_wire::files::TreeKind;
+use saltern_wire::io::Link;
+use saltern_wire::level::LEVEL;
+use saltern_wire::{LogicalTime, MasterId, Ordinal, Value};
+use std::collections::{BTreeMap, BTreeSet};
+use std::sync::Arc;
+use std::time::Duration;
+use tokio_util::sync::CancellationToken;
+use tokio_util::task::TaskTracker;
+
+/// The master whose disk is copied.
+const STOLEN: usize = 2;
+
+/// How long the thief waits for one answer.
+const ASK_WITHIN: Duration = Duration::from_secs(20);
+
+/// The secret of the join token that the thief makes for itself.
+const OWN_TOKEN: &str = "00112233445566778899aabbccddeeff";
+
+/// Speaks on the mesh with the credentials of a stolen disk, and keeps what it learns.
+struct Insider {
+    credentials: Credentials,
+    mesh: Arc<Mesh>,
+    /// Every state secret that it read, sent or was told.
+    secrets: BTreeSet<[u8; 32]>,
+}
+
+impl Insider {
+    fn steal(world: &World, number: usize) -> Result<Self> {
+        let credentials = load(world, number)?;
+        let mesh = Mesh::new(Arc::new(TlsMesh::of(&credentials)?));
+        // The master that joined last knows all others.
+        mesh.learn(&load(world, world.cluster.fleet.masters.len() - 1)?.directory.peek()?);
+        Ok(Self { secrets: [*credentials.state_secret].into(), credentials, mesh })
+    }
+
+    /// Sends `request` to every master, and notes the secrets in the request and in the answers.
+    async fn tell_all(&mut self, request: &Request) {
+        let mut answers = Vec::new();
+        for master in self.mesh.listed() {
+            answers.extend(self.mesh.ask(master, Channel::Work, request, ASK_WITHIN).await);
+        }
+
+        if let Request::KeepSecret { secret, .. } = request {
+            self.secrets.insert(*secret.0);
+        }
+        for answer in &answers {
+            if let Response::StateSecret(Some((_, secret))) = answer {
+                self.secrets.insert(*secret.0);
+            }
+        }
+    }
+
+    /// Describes a machine of the thief, with the key that is made from `seed`.
+    fn machine(&self, name: &str, seed: u8) -> (Joiner, Identity) {
+        let identity = Identity::from_seed([seed; 32]);
+        let Credentials { endpoints, region, zone, .. } = &self.credentials;
+        let joiner = Joiner {
+            name: name.into(),
+            public_key: identity.public_key(),
+            endpoints: endpoints.clone(),
+            region: region.clone(),
+            zone: zone.clone(),
+            level: LEVEL,
+        };
+        (joiner, identity)
+    }
+
+    /// Returns at least one request of every kind. They ask `leader` to lead. The rejoin comes last, and succeeds if `as_master` is
+    /// the stolen master.
+    fn attacks(&self, leader: MasterId, as_master: MasterId) -> Result<Vec<Request>> {
+        let Credentials { master, identity, directory, shares, name, .. } = &self.credentials;
+        let (in_force, _) = shares.newest().context("the disk has a share")?;
+        let secret_hash = *blake3::hash(OWN_TOKEN.as_bytes()).as_bytes();
+        let (sleeper, _) = self.machine("sleeper", 1);
+        let (successor, successor_key) = self.machine(name, 2);
+        let secret_check = check_of(&[1; 32], &SystemEntropy);
+        let drawn = DrawnSecret::new(1, secret_check.clone(), &directory.peek()?, *master, identity);
+        let finish = Finish { number: 1, wanted: Signable::Certificate(*master), commitments: BTreeMap::new() };
+        let presence = PresenceUpdate {
+            congestion_refusal: None,
+            boot: 1,
+            sequence: 1,
+            whole: true,
+            attached: Vec::new(),
+            departed: Vec::new(),
+            room: Default::default(),
+        };
+
+        let mut requests = vec![
+            propose(Command::Master(MasterCommand::Token { secret_hash, ttl_ms: 3_600_000, uses: 9 })),
+            propose(Command::Master(MasterCommand::Join {
+                secret_hash,
+                name: sleeper.name,
+                public_key: sleeper.public_key,
+            })),
+            propose(Command::Secret(SecretCommand::Draw(drawn))),
+            propose(Command::Secret(SecretCommand::Rotate { epoch: 1, secret_check })),
+            Request::Raft(RaftCall::SnapshotChunk { file: "state.secret".into(), offset: 0, data: vec![1; 32] }),
+            Request::ReadIndex,
+            Request::Probe,
+            Request::Presence(presence),
+            Request::Quarantined("a lie".into()),
+            Request::Known { master: *master },
+            Request::StateSecret,
+            Request::BeginSignature,
+            Request::FinishSignature(Box::new(finish)),
+            Request::CommitToSharing {
+                from: in_force,
+                sharing: Sharing::new(in_force + 1, vec![*master], vec![*master]),
+            },
+            Request::Files(FilesRequest { tree: TreeKind::Pillar, call: FilesCall::Inventory }),
+            Request::PillarSettings,
+            Request::Dispatch { minions: vec![Ordinal(1)], to: Some(*master) },
+            Request::HandOver { to: Some(leader) },
+        ];
+        for number in [in_force, in_force + 1] {
+            requests.extend([Request::FormShare { number }, Request::DealPart { number }]);
+        }
+        requests.extend((1..=4).map(plant));
+        requests.push(Request::Rejoin(Box::new(RejoinRequest::new(as_master, successor, &successor_key))));
+        Ok(requests)
+    }
+}
+
+fn load(world: &World, number: usize) -> Result<Credentials> {
+    Ok(Credentials::load(&SystemDisk, &world.cluster.fleet.masters[number].data())?)
+}
+
+fn propose(command: Command) -> Request {
+    let proposal = Proposal { request: None, by: MasterId(1), stamp: LogicalTime::ZERO, command, actor: None };
+    Request::Propose { proposal: Box::new(proposal), bulk: false, deadline_ms: 10_000 }
+}
+
+/// Asks a master to keep a secret of the thief's choice as number `epoch`.
+fn plant(epoch: u8) -> Request {
+    Request::KeepSecret { epoch: epoch.into(), secret: Hidden([epoch; 32].into()) }
+}
+
+/// Names the kind of a request. There is no wildcard, so that a new kind brings its author to [`Insider::attacks`].
+fn kind(request: &Request) -> &'static str {
+    match request {
+        Request::Raft(_) => "Raft",
+        Request::Propose { .. } => "Propose",
+        Request::ReadIndex => "ReadIndex",
+        Request::Probe => "Probe",
+        Request::Presence(_) => "Presence",
+        Request::Quarantined(_) => "Quarantined",
+        Request::Rejoin(_) => "Rejoin",
+        Request::Known { .. } => "Known",
+        Request::HandOver { .. } => "HandOver",
+        Request::KeepSecret { .. } => "KeepSecret",
+        Request::StateSecret => "StateSecret",
+        Request::BeginSignature => "BeginSignature",
+        Request::FinishSignature(_) => "FinishSignature",
+        Request::CommitToSharing { .. } => "CommitToSharing",
+        Request::FormShare { .. } => "FormShare",
+        Request::DealPart { .. } => "DealPart",
+        Request::Files(_) => "Files",
+        Request::PillarSettings => "PillarSettings",
+        Request::Dispatch { .. } => "Dispatch",
+    }
+}
+
+/// Checks that `requests` has every kind. Serde lists the variants of an enum when it meets an unknown one.
+fn ensure_every_kind(requests: &[Request]) -> Result<()> {
+    let error = serde_json::from_str::<Request>("\"?\"").err().context("there is no such kind")?.to_string();
+    let known: BTreeSet<&str> = error.split('`').skip(3).step_by(2).collect();
+    let sent: BTreeSet<&str> = requests.iter().map(kind).collect();
+    ensure!(known == sent, "the thief does not send {:?}", known.symmetric_difference(&sent));
+    Ok(())
+}
+
+/// Waits until the first two masters hold the wanted state secret, and returns it.
+async fn settled_secret(world: &World) -> Result<[u8; 32]> {
+    eventually(async || {
+        let view = world.cluster.client(0).get::<SecretsView>("/v1/cluster/secrets", "consistent=true").await?.value;
+        ensure!(view.epoch == view.wanted && view.missing.is_empty(), "{view:?}");
+        Ok(*load(world, 0)?.state_secret)
+    })
+    .await
+}
+
+/// What the thief's master is just before it is removed.
+#[derive(Clone, Copy, PartialEq, Eq)]
+enum LastRole {
+    Leader,
+    /// The thief has replaced it with a machine of its own, under the same name.
+    Replaced,
+}
+
+async fn attack_and_remove(role: LastRole) -> Result<()> {
+    let world = World::calm(3, 1).await?;
+    wait_for_key(&world, &[0, 1, 2]).await?;
+    let shell = Shell::of(&world)?;
+    let fleet = &world.cluster.fleet;
+    let saltern = format!("saltern --server unix://{}", fleet.masters[0].socket().display());
+    shell.run("echo 'from before the theft' | saltern secret set db --minion '*'")?;
+    shell.run(
+        r#"mkdir $LAB/pillar; echo "base: {'*': [db]}" > $LAB/pillar/top.sls
+           echo "length: {{ secret('db') | length }}" > $LAB/pillar/db.sls; saltern files push $LAB/pillar --pillar"#,
+    )?;
+
+    let mut thief = Insider::steal(&world, STOLEN)?;
+    let own = thief.credentials.master;
+    let attacks = match role {
+        LastRole::Leader => thief.attacks(own, MasterId(1))?,
+        LastRole::Replaced => thief.attacks(MasterId(1), own)?,
+    };
+    ensure_every_kind(&attacks)?;
+    for request in &attacks {
+        thief.tell_all(request).await;
+    }
+    if role == LastRole::Leader {
+        shell.until(&format!("{saltern} cluster transfer-leader {} --yes", fleet.masters[STOLEN].name))?;
+    }
+
+    shell.until(&format!("{saltern} cluster remove {} --yes", fleet.masters[STOLEN].name))?;
+
+    // The thief tries everything again, and is told nothing.
+    let mut gains = Vec::new();
+    let after_removal = settled_secret(&world).await?;
+    for request in &attacks {
+        let mut answers = Vec::new();
+        for master in [MasterId(1), MasterId(2)] {
+            answers.extend(thief.mesh.ask(master, Channel::Work, request, ASK_WITHIN).await);
+        }
+        answers.retain(|answer| {
+            !matches!(answer, Response::Expelled(_) | Response::Failed(_) | Response::Rejoined(Err(_)))
+        });
+        gains.extend(answers.iter().map(|answer| format!("{} was answered with {answer:?}", kind(request))));
+    }
+
+    // Neither this state secret nor the next one is among those that the thief has, or that are on the removed master's disk.
+    shell.until(&format!("{saltern} cluster rotate-secrets --yes"))?;
+    let removed = load(&world, STOLEN)?;
+    for (when, secret) in [("removal", after_removal), ("next rotation", settled_secret(&world).await?)] {
+        if thief.secrets.contains(&secret) || removed.ring.opening(&check_of(&secret, &SystemEntropy)).is_some() {
+            gains.push(format!("it knows the state secret after the {when}"));
+        }
+    }
+
+    // Its share signs nothing, alone or with a later theft of another disk.
+    wait_for_key(&world, &[0, 1]).await?;
+    let share_of =
+        |held: &Credentials| anyhow::Ok((held.master, Share::from_bytes(&held.shares.newest().context("a share")?.1)?));
+    let stolen = share_of(&thief.credentials)?;
+    for shares in [vec![stolen.clone()], vec![stolen, share_of(&load(&world, 0)?)?]] {
+        if Share::combine(&shares).public_key() == thief.credentials.ca {
+            gains.push(format!("{} shares make up the CA's key", shares.len()));
+        }
+    }
+
+    // Its join token and the join that it began lead nowhere.
+    for (name, seed) in [("newcomer", 3), ("sleeper", 1)] {
+        let (joiner, identity) = thief.machine(name, seed);
+        let request = JoinRequest::new(JoinSecret(OWN_TOKEN.into()), joiner, &identity);
+        if world.cluster.client(0).post::<_, Value>("/v1/cluster/join", &request).await.is_ok() {
+            gains.push(format!("its machine {name} joined, and was given the state secret"));
+        }
+    }
+    ensure!(gains.is_empty(), "the thief has gained: {gains:#?}");
+
+    shell.says(
+        &format!("{saltern} audit --action secret.keep -o json"),
+        0,
+        &["the log has not committed to this state secret"],
+    )?;
+    let length = shell.until(&format!("{saltern} run minion-1 pillar.get length unmask=True"))?;
+    ensure!(length.ends_with(" 21"), "the secret from before the theft does not open: {length}");
+    world.cluster.join_token(1).await?;
+    Ok(())
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn nothing_outlives_the_removal_of_a_thief_that_leads() -> Result<()> {
+    attack_and_remove(LastRole::Leader).await
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn nothing_outlives_the_removal_of_a_thief_that_replaced_its_master() -> Result<()> {
+    attack_and_remove(LastRole::Replaced).await
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_flood_of_secrets_does_not_push_out_the_one_in_force() -> Result<()> {
+    let world = World::calm(3, 0).await?;
+    let mut thief = Insider::steal(&world, STOLEN)?;
+
+    for epoch in 1..=40 {
+        thief.tell_all(&plant(epoch)).await;
+    }
+
+    // Join tokens are derived from the state secret.
+    world.cluster.join_token(1).await?;
+    Ok(())
+}
+
+/// A hostile leader can put a secret in force that it gives to no other master.
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_state_secret_that_no_master_holds_is_replaced() -> Result<()> {
+    let mut world = World::calm(3, 0).await?;
+    for number in 0..3 {
+        world.kill_master(number)?;
+        let data = world.cluster.fleet.masters[number].data();
+        std::fs::write(data.join("state.secret"), "07".repeat(32))?;
+        std::fs::write(data.join(RING_FILE), "")?;
+    }
+    for number in 0..3 {
+        world.start_master(number)?;
+    }
+    world.cluster.wait_for_serving(0, SETTLE).await?;
+
+    eventually(async || Ok(world.cluster.client(0).post::<_, Value>("/v1/cluster/rotate-secrets", &()).await?)).await?;
+
+    settled_secret(&world).await?;
+    world.cluster.join_token(1).await?;
+    Ok(())
+}
+
+/// Stands in the place of a stolen master: it looks healthy, commits to the right polynomial, and deals wrong parts.
+struct WrongDealer(Insider);
+
+#[async_trait::async_trait]
+impl MeshService for WrongDealer {
+    async fn answer(&self, _: MasterId, request: Request) -> Response {
+        let Insider { credentials, mesh, .. } = &self.0;
+        let refusal = || Response::Failed("no".into());
+        if request == Request::Probe {
+            return mesh.ask(MasterId(2), Channel::Control, &request, ASK_WITHIN).await.unwrap_or_else(|_| refusal());
+        }
+        if let Request::CommitToSharing { from, sharing } = &request
+            && let Some(share) = credentials.shares.candidate(*from).and_then(|bytes| Share::from_bytes(&bytes).ok())
+        {
+            return Response::DealerCommitment(DealerCommitment::new(&share, credentials.master, sharing));
+        }
+        if matches!(request, Request::DealPart { .. }) { Response::Part(Hidden([7; 32].into())) } else { refusal() }
+    }
+
+    fn admits(&self, _: MasterId) -> bool {
+        true
+    }
+
+    fn hears_out(&self, _: MasterId) -> bool {
+        false
+    }
+
+    fn expelled(&self, _: MasterId) -> Option<Response> {
+        None
+    }
+
+    async fn replicate(&self, _: MasterId, mut link: Link) {
+        while link.receiver.recv().await.is_ok() {}
+    }
+
+    fn note_expired(&self) {}
+
+    fn note_refused(&self, _: MasterId, _: Unfit) {}
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_dealer_of_wrong_parts_is_named_and_passed_over() -> Result<()> {
+    let mut world = World::calm(5, 0).await?;
+    wait_for_key(&world, &[0, 1, 2, 3, 4]).await?;
+    world.kill_master(0)?;
+    let thief = Insider::steal(&world, 0)?;
+    let transport = TlsMesh::of(&thief.credentials)?;
+    let address = thief.credentials.endpoints.mesh.clone();
+    let stop = CancellationToken::new();
+    serve(&transport, &address, Arc::new(WrongDealer(thief)), None, &TaskTracker::new(), stop.clone()).await?;
+    let _stop = stop.drop_guard();
+
+    // The thief has the lowest id, so it is the first choice as a dealer once all masters hear it.
+    let shell = Shell::of(&world)?;
+    let masters = &world.cluster.fleet.masters;
+    let saltern = format!("saltern --server unix://{}", masters[1].socket().display());
+    for number in 1..5 {
+        eventually(async || {
+            let status = world.cluster.client(number).get::<Value>("/v1/cluster/status", "").await?.value;
+            ensure!(status["members"][0]["reachable"] == true && !status["leader"].is_null(), "{status}");
+            Ok(())
+        })
+        .await?;
+    }
+    let before = load(&world, 1)?.shares.newest().context("a share")?.0;
+    shell.run(&format!("timeout 120 {saltern} cluster remove {} --yes", masters[4].name))?;
+
+    eventually(async || {
+        ensure!(load(&world, 1)?.shares.candidate(before).is_none(), "the sharing {before} is still in force");
+        Ok(())
+    })
+    .await?;
+    wait_for_key(&world, &[1, 2, 3]).await?;
+    let thief = &masters[0].name;
+    let finding = format!("WRONG certificates of {thief}: it dealt a wrong part of the CA's key");
+    shell.says(&format!("{saltern} doctor --no-local"), 1, &[&finding])?;
+    shell.says(&format!("{saltern} cluster rotate-secrets --show"), 0, &[&format!("{thief} dealt a wrong part")])?;
+    shell.says(&format!("{saltern} audit --action ca.wrong-part -o json"), 0, &["dealt by master 1"])?;
+    Ok(())
+}

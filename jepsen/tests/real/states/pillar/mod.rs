@@ -1,0 +1,167 @@
+//! Pillar, labels and secrets on real processes: what a minion gets, what it cannot get, and what never leaves it.
+
+mod authors;
+mod broken;
+mod hostile;
+mod secrets;
+mod selection;
+
+pub use hostile::ask;
+
+use crate::support::shell::Shell;
+use anyhow::{Result, ensure};
+use saltern_jepsen::real::{Wish, World};
+use std::fs;
+use std::ops::Deref;
+
+/// A cluster, and a shell in whose `$LAB` the trees `salt` and `pillar` lie.
+pub struct Lab {
+    pub world: World,
+    shell: Shell,
+}
+
+impl Lab {
+    pub async fn up(wish: Wish) -> Result<Self> {
+        let world = World::of(wish).await?;
+        Ok(Self { shell: Shell::of(&world)?, world })
+    }
+
+    /// Writes a file below `$LAB`; that word in it becomes the path.
+    pub fn write(&self, path: &str, text: &str) -> Result<()> {
+        let lab = self.world.folder.path();
+        fs::create_dir_all(lab.join(path).with_file_name(""))?;
+        Ok(fs::write(lab.join(path), text.replace("$LAB", &lab.to_string_lossy()))?)
+    }
+
+    /// Changes files of a tree and pushes it; what the push said.
+    pub fn push(&self, tree: &str, files: &[(&str, &str)]) -> Result<String> {
+        files.iter().try_for_each(|(path, text)| self.write(&format!("{tree}/{path}"), text))?;
+        self.run(&format!("saltern files push $LAB/{tree} {} 2>&1", if tree == "pillar" { "--pillar" } else { "" }))
+    }
+
+    /// `curl` at the first master, to be followed by a path.
+    fn curl(&self) -> String {
+        format!("curl -sSf --unix-socket {} http://master", self.world.cluster.fleet.masters[0].socket().display())
+    }
+
+    /// A line for the shell that makes a token with these rights, and runs `saltern` with it.
+    fn as_operator(&self, name: &str, rights: &str, line: &str) -> String {
+        let cluster = &self.world.cluster;
+        format!(
+            "saltern token create {name} --role operator {rights} > $LAB/token; chmod 600 $LAB/token
+             saltern --server https://{}:{} --ca-fingerprint {} --token-file $LAB/token {line}; true",
+            cluster.fleet.masters[0].address,
+            cluster.fleet.ports().api,
+            cluster.ca_fingerprint
+        )
+    }
+
+    /// Checks whom a target means.
+    fn hits(&self, target: &str, minions: &str) -> Result<()> {
+        let hit = self.run(&format!("salt {target} test.ping | grep -o '^minion-.' | sort | xargs"))?;
+        ensure!(hit == minions, "{target} hits {hit:?}, not {minions:?}");
+        Ok(())
+    }
+}
+
+impl Deref for Lab {
+    type Target = Shell;
+
+    fn deref(&self) -> &Shell {
+        &self.shell
+    }
+}
+
+const TOP: &str = "base:
+  '*': [common]
+  'G@labels:role:db': [db]
+  'G@tier:gold': [gold]
+";
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_minion_gets_its_own_pillar_whole_and_no_secret_leaves_it() -> Result<()> {
+    // Every minion claims the label that only minion-1 is given.
+    let minion_extra = "log_level: debug\ngrains: {labels: {role: db}}\n".into();
+    let master_extra = "log_level: debug\npillar_memory_mib: 128\n".into();
+    let mut lab = Lab::up(Wish { masters: 1, minions: 2, master_extra, minion_extra, ..Wish::default() }).await?;
+    is_rendered_and_explained(&lab)?;
+    is_a_target(&lab)?;
+    is_rendered_anew_only_where_it_changed(&lab)?;
+    secrets::take_no_exit(&lab)?;
+    authors::stay_in_their_environment(&lab)?;
+    hostile::gets_nothing_of_another(&mut lab)?;
+    broken::starts_no_run(&lab)?;
+    authors::end_no_master(&lab)
+}
+
+fn is_rendered_and_explained(lab: &Lab) -> Result<()> {
+    lab.says(
+        "saltern minion label minion-1 role=db old=x >/dev/null; saltern minion label minion-1 old- -o yaml",
+        0,
+        &["role: db"],
+    )?;
+    lab.says("saltern minion label minion-1 'role=a b'", 64, &["\"a b\" is no value of a label"])?;
+    lab.until("saltern minion label minion-1 rack=r7 && salt minion-1 grains.get labels:rack | grep r7")?;
+    let pillar = [
+        ("top.sls", TOP),
+        (
+            "common.sls",
+            "me: {{ grains.id }}\napp:\n  limits:\n    files: 1024\nports: {80: http}\nseen: {{ pillar.get('extra') }}",
+        ),
+        ("db.sls", "include:\n  - limits: {key: 'app:limits'}\nrole: db\nprivate: only-for-db"),
+        ("limits.sls", "{% from 'map.jinja' import files %}\nfiles: {{ files }}"),
+        ("map.jinja", "{% set files = 4096 %}"),
+        ("gold.sls", "gold: true"),
+    ];
+    lab.push("pillar", &pillar)?;
+    let show = "{{ pillar.me }} {{ pillar.ports[80] }} {{ grains.get('labels', {}).get('role') }} {{ pillar.seen }} {{ pillar.extra }}";
+    lab.push("salt", &[("show.sls", &format!("{show}: test.nop"))])?;
+    lab.says("salt '*' state.apply show pillar='{extra: 7}'", 0, &["minion-1 http db 7 7", "minion-2 http None 7 7"])?;
+    lab.says("salt minion-1 pillar.get private", 0, &["**********"])?;
+    lab.says("salt minion-1 saltutil.refresh_pillar", 0, &["True"])?;
+    let origins =
+        ["common.sls:4 says 1024 (base, from top.sls:2)", "limits.sls:2 says 4096 (base, from db.sls:1, top.sls:3)"];
+    lab.says("saltern pillar explain minion-1 app:limits:files", 0, &origins)?;
+    lab.says("! saltern pillar explain minion-2 private", 0, &["has no key 'private'"])?;
+    let found = lab.says(
+        "saltern doctor --no-local; true",
+        0,
+        &["renders for all 2", "top.sls:4: 'G@tier:gold' decides who gets gold"],
+    )?;
+    ensure!(!found.contains("top.sls:3"), "{found}");
+    Ok(())
+}
+
+fn is_a_target(lab: &Lab) -> Result<()> {
+    lab.hits("-G labels:role:db", "minion-1")?;
+    lab.hits("-I 'app:limits:files:40*'", "minion-1")?;
+    lab.hits("-J 'me:MINION-(?:2|3)'", "minion-2")?;
+    lab.hits("-C 'minion-* and not I@role:db'", "minion-2")?;
+    let (ping, both) =
+        ("run -t 120 -I 'me:*' test.ping", "--function test.ping --function pillar.items --target minion-2");
+    lab.says(
+        &lab.as_operator("a", "--function test.ping --target '*'", ping),
+        0,
+        &["a target by pillar reads the pillar: a may not run pillar.items"],
+    )?;
+    let seen = lab.says(&lab.as_operator("b", both, ping), 0, &["minion-2:"])?;
+    ensure!(!seen.contains("minion-1"), "{seen}");
+    lab.says(&lab.as_operator("c", both, "minion label minion-2 role=db"), 0, &["needs the role admin"]).map(drop)
+}
+
+fn is_rendered_anew_only_where_it_changed(lab: &Lab) -> Result<()> {
+    let count = format!("{}/metrics | sed -n 's/^saltern_pillar_renderings_total //p'", lab.curl());
+    let renders = |file: (&str, &str), value: &str, times: u64| {
+        let before: u64 = lab.run(&count)?.parse()?;
+        lab.push("pillar", &[file])?;
+        lab.says("salt '*' pillar.get app:limits:files unmask=True", 0, &[value])?;
+        let rendered = lab.run(&count)?.parse::<u64>()? - before;
+        ensure!(rendered == times, "{file:?}: {rendered} renderings");
+        Ok(())
+    };
+    renders(("gold.sls", "gold: false"), "4096", 0)?;
+    renders(("map.jinja", "{% set files = 8192 %}"), "8192", 1)?;
+    // For the second minion the import is compiled already, and is not read again.
+    renders(("common.sls", "include: [limits]\nme: {{ grains.id }}"), "8192", 2)?;
+    renders(("map.jinja", "{% set files = 512 %}"), "512", 2)
+}
