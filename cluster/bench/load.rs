@@ -4,7 +4,7 @@ use crate::question::{Bench, map};
 use crate::stock::{for_job, outcome, parts};
 use crate::tally::Tally;
 use anyhow::Context;
-use saltern_consensus::truth::{Lane, ProposeError};
+use saltern_consensus::truth::{ProposeError, ProposeRequest};
 use saltern_delivery::inbox::Asker;
 use saltern_store::command::{Command, KeyCommand, MineCommand};
 use saltern_wire::cast;
@@ -65,7 +65,7 @@ pub async fn prepare(bench: &Bench, wanted: u32) -> anyhow::Result<Map<String, V
         let truth = bench.truth.clone();
         enrolling.spawn(async move {
             loop {
-                match truth.propose(Lane::Control, command.clone(), None).await {
+                match truth.propose(ProposeRequest::control(command.clone())).await {
                     Ok(committed) => return committed.applied.map(drop).map_err(anyhow::Error::from),
                     Err(ProposeError::Busy) => tokio::time::sleep(REFUSED_PAUSE).await,
                     Err(error) => return Err(error.into()),
@@ -86,7 +86,7 @@ fn accepted(bench: &Bench) -> u32 {
 /// Entries of one write each.
 pub async fn single(bench: &Bench, writers: u32, within: Duration) -> anyhow::Result<Map<String, Value>> {
     let write = |bench: Bench, writer: u32| async move {
-        let written = bench.truth.propose(Lane::Control, note(&bench, writer), None).await;
+        let written = bench.truth.propose(ProposeRequest::control(note(&bench, writer))).await;
         match written {
             Ok(committed) => committed.applied.map(|_| true).map_err(anyhow::Error::from),
             Err(ProposeError::Busy | ProposeError::NoQuorum) => Ok(false),
@@ -174,7 +174,7 @@ pub async fn revoke(bench: &Bench, within: Duration, large: bool) -> anyhow::Res
             let by = String::from("bench");
             let command = if reject { KeyCommand::Reject { keys, by } } else { KeyCommand::Accept { keys, by } };
             let started = clock.monotonic();
-            bench.truth.propose(Lane::Control, Command::Key(command), None).await?;
+            bench.truth.propose(ProposeRequest::control(Command::Key(command))).await?;
             tally.note(clock.monotonic().saturating_sub(started));
             reject = !reject;
             tokio::time::sleep(REFUSED_PAUSE).await;

@@ -6,7 +6,7 @@
 //! **Invariants.** A voter that does not answer holds the level back: the leader cannot know what it runs. The level never falls, so a
 //! master that is put back to an older version afterwards refuses to start, and says so.
 
-use crate::truth::{Lane, RaftMember, Truth};
+use crate::truth::{ProposeRequest, RaftMember, Truth};
 use saltern_store::command::Command;
 use std::time::Duration;
 
@@ -23,7 +23,7 @@ pub async fn raise_all(truth: Truth) {
         }
         let (stands, common) = (truth.tables().level(), common(&status.members));
         let Some(level) = common.filter(|level| *level > stands) else { continue };
-        match truth.propose(Lane::Control, Command::Level { level }, None).await {
+        match truth.propose(ProposeRequest::control(Command::Level { level })).await {
             Ok(_) => tracing::info!(from = stands, to = level, "every voter knows it: the feature level has risen"),
             Err(error) => tracing::debug!(%error, level, "the feature level has not risen yet; trying again"),
         }

@@ -5,7 +5,7 @@ use crate::packs::Packs;
 use crate::survey::Survey;
 use crate::{advance, fetch, upkeep};
 use saltern_consensus::mesh::files::{FilesCall, FilesReply, FilesRequest};
-use saltern_consensus::truth::{Lane, PROPOSE_TIMEOUT, Truth};
+use saltern_consensus::truth::{ProposeRequest, Truth};
 use saltern_repository::{Repository, RepositoryError, TreeCache};
 use saltern_store::command::{Command, Effect};
 use saltern_wire::access::Actor;
@@ -231,8 +231,8 @@ impl Files {
         command: FilesCommand,
         request: Option<RequestId>,
     ) -> Result<Revision, ApiError> {
-        let committed =
-            self.truth.propose_as(actor, Lane::Control, Command::Files(command), request, PROPOSE_TIMEOUT).await?;
+        let write = ProposeRequest::control(Command::Files(command)).with_id(request).on_behalf_of(actor);
+        let committed = self.truth.propose(write).await?;
         committed.applied?;
         Ok(committed.revision)
     }

@@ -6,7 +6,7 @@
 use saltern_consensus::ca::Unsigned;
 use saltern_consensus::pki::signer::Signable;
 use saltern_consensus::replica::Replica;
-use saltern_consensus::truth::{Lane, PROPOSE_TIMEOUT, ProposeError};
+use saltern_consensus::truth::{ProposeError, ProposeRequest};
 use saltern_store::StoreError;
 use saltern_store::command::{Command, MasterCommand, CommandError};
 use saltern_wire::RequestId;
@@ -50,7 +50,8 @@ pub(crate) async fn place(
     name: Option<RequestId>,
 ) -> Result<(), PlaceError> {
     let plan = Command::Master(MasterCommand::Plan { directory: next.clone() });
-    replica.propose_as(actor, Lane::Control, plan, name, PROPOSE_TIMEOUT).await?.applied?;
+    let write = ProposeRequest::control(plan).with_id(name).on_behalf_of(actor);
+    replica.propose(write).await?.applied?;
     settle(replica).await
 }
 
@@ -66,7 +67,7 @@ pub(crate) async fn settle(replica: &dyn Replica) -> Result<(), PlaceError> {
     };
     let directory = saltern_wire::crypto::Signed::with(&planned, signature);
     let command = Command::Master(MasterCommand::Directory { directory });
-    match replica.propose(Lane::Control, command, None).await?.applied {
+    match replica.propose(ProposeRequest::control(command)).await?.applied {
         Ok(_) => Ok(()),
         Err(CommandError::Conflict(_)) if is_over()? => Ok(()),
         Err(refused) => Err(refused.into()),

@@ -16,7 +16,7 @@
 use crate::regions::duty;
 use futures::StreamExt;
 use futures::stream::FuturesUnordered;
-use saltern_consensus::truth::{Lane, Truth};
+use saltern_consensus::truth::{ProposeRequest, Truth};
 use saltern_store::command::{Command, SettingsCommand};
 use saltern_wire::Value;
 use saltern_wire::io::{Address, Disk, Link, Listener, TransportError};
@@ -251,7 +251,7 @@ async fn confirm(truth: &Truth) {
 async fn try_write(truth: &Truth, name: &str, value: &Value) -> Result<(), NotWritten> {
     let commands = plan_change(truth, name, value).map_err(|error| NotWritten::Rejected(error.to_string()))?;
     for command in commands {
-        let committed = truth.propose(Lane::Control, command, None).await.map_err(|_| NotWritten::Unavailable)?;
+        let committed = truth.propose(ProposeRequest::control(command)).await.map_err(|_| NotWritten::Unavailable)?;
         committed.applied.map_err(|refused| NotWritten::Rejected(refused.to_string()))?;
     }
     Ok(())

@@ -7,7 +7,7 @@
 use saltern_consensus::mesh::message::{Channel, Request, Response};
 use saltern_consensus::period;
 use saltern_consensus::pki::Credentials;
-use saltern_consensus::truth::{Lane, Probed, Truth};
+use saltern_consensus::truth::{Probed, ProposeRequest, Truth};
 use saltern_fileserver::Files;
 use saltern_members::membership::{leads, progress, secrets, sweep};
 use saltern_store::Check;
@@ -152,7 +152,7 @@ async fn tick_all(truth: Truth) {
         sweep = sweep.wrapping_add(1);
         let due = truth.tables().needs_ticks() || sweep.is_multiple_of(TICK_IDLE_SWEEPS);
         if leads(&truth) && (due || is_overdue(&truth)) {
-            if let Err(error) = truth.propose(Lane::Control, Command::Tick, None).await {
+            if let Err(error) = truth.propose(ProposeRequest::control(Command::Tick)).await {
                 tracing::debug!(%error, "a tick was not committed; the next one will do");
             }
         }

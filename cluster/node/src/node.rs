@@ -19,7 +19,7 @@ use saltern_consensus::raft::machine::{DiskWork, Machine};
 use saltern_consensus::raft::{Group, GroupConfig};
 use saltern_consensus::replica::Replica;
 use saltern_consensus::space::{Space, Watched};
-use saltern_consensus::truth::{Expelled, Lane, ProposeError, Truth};
+use saltern_consensus::truth::{Expelled, ProposeError, ProposeRequest, Truth};
 use saltern_delivery::presence::{Presence, PresenceOverMesh};
 use saltern_delivery::sessions::{Parts, Sessions, SharedPublisher, promote};
 use saltern_delivery::submit::Jobs;
@@ -429,7 +429,7 @@ async fn found(truth: &Truth, mesh: &Address, founding: Proposal) -> Result<(), 
     }
     truth.group().found(truth.id(), mesh).await?;
     let request = founding.request.unwrap_or(RequestId::from_bytes([0; 16]));
-    let propose = truth.propose(Lane::Control, founding.command, Some(request));
+    let propose = truth.propose(ProposeRequest::control(founding.command).with_id(request));
     let committed = match tokio::time::timeout(FOUND_TIMEOUT, propose).await {
         Ok(committed) => committed.map_err(StartError::Found)?,
         Err(_) => return Err(StartError::Found(ProposeError::Unknown)),

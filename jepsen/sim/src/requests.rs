@@ -6,7 +6,7 @@
 //! ```
 
 use saltern_consensus::mesh::message::RejoinRequest;
-use saltern_consensus::truth::{Lane, ProposeError, Truth};
+use saltern_consensus::truth::{ProposeError, ProposeRequest, Truth};
 use saltern_members::founding::grant::{create_token, examine_join, examine_rejoin, issue};
 use saltern_members::founding::token;
 use saltern_node::Node;
@@ -202,7 +202,8 @@ async fn decide_key(truth: &Truth, minion: MinionId, request: RequestId, accept:
     };
     let (keys, by) = (vec![(minion, key.fingerprint())], "operator".to_owned());
     let command = if accept { KeyCommand::Accept { keys, by } } else { KeyCommand::Reject { keys, by } };
-    let committed = truth.propose(Lane::Control, Command::Key(command), Some(request)).await.map_err(proposed)?;
+    let write = ProposeRequest::control(Command::Key(command)).with_id(request);
+    let committed = truth.propose(write).await.map_err(proposed)?;
     match committed.applied {
         Ok(_) => Ok(Answered::Written(committed.revision, None)),
         Err(refused) => Err(ApiError::new(ApiErrorCode::Conflict, refused.to_string())),

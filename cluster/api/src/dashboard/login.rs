@@ -10,7 +10,7 @@ use axum::Extension;
 use axum::extract::State as Shared;
 use axum::http::{StatusCode, header};
 use axum::response::{IntoResponse, Response};
-use saltern_consensus::truth::Lane;
+use saltern_consensus::truth::ProposeRequest;
 use saltern_wire::RequestId;
 use saltern_wire::api::ApiErrorCode;
 use saltern_wire::io::draw;
@@ -107,7 +107,8 @@ pub async fn end(
 ) -> Response {
     let is_tls = matches!(caller, Some(Extension(Caller::Remote { .. })));
     let name = RequestId::from_bytes(draw(&*api.io.entropy));
-    let ended = api.truth.propose_within(Lane::Control, session.end(), Some(name), SIGN_OUT_WITHIN).await;
+    let write = ProposeRequest::control(session.end()).with_id(name).within(SIGN_OUT_WITHIN);
+    let ended = api.truth.propose(write).await;
     let cause = match ended.map(|committed| committed.applied) {
         Ok(Ok(_)) => None,
         Ok(Err(refused)) => Some(refused.to_string()),

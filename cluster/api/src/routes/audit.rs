@@ -5,7 +5,7 @@ use crate::http::{Operator, Query, HttpError};
 use crate::routes::extract::Fresh;
 use axum::Extension;
 use axum::extract::State as Shared;
-use saltern_consensus::truth::Lane;
+use saltern_consensus::truth::ProposeRequest;
 use saltern_store::command::{AuditCommand, Command};
 use saltern_wire::RequestId;
 use saltern_wire::api::{AuditPage, ApiErrorCode};
@@ -109,8 +109,11 @@ impl Api {
     ) {
         let outcome = outcome.map(str::to_owned);
         let note = AuditCommand::Note { action: action.to_owned(), target: target.to_owned(), outcome };
-        let actor = Some(operator.actor());
-        let noted = self.truth.propose_as(actor, Lane::Control, Command::Audit(note), name, NOTE_WITHIN).await;
+        let write = ProposeRequest::control(Command::Audit(note))
+            .with_id(name)
+            .on_behalf_of(operator.actor())
+            .within(NOTE_WITHIN);
+        let noted = self.truth.propose(write).await;
         let cause = match noted.map(|committed| committed.applied) {
             Ok(Ok(_)) => return,
             Ok(Err(refused)) => refused.to_string(),

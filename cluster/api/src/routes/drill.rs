@@ -8,7 +8,7 @@ use crate::routes::extract::{Fresh, RequestName};
 use crate::routes::{Answered, Api};
 use axum::Extension;
 use axum::extract::State as Shared;
-use saltern_consensus::truth::Lane;
+use saltern_consensus::truth::ProposeRequest;
 use saltern_members::drill::active_faults::Suffered;
 use saltern_members::drill::{Drill, down, shared_name};
 use saltern_store::command::{Command, SettingsCommand};
@@ -79,7 +79,8 @@ pub async fn ask(
             let name = name.bind(&api, &operator, "drill.canary", &(&id, value))?;
             let command = Command::Settings(SettingsCommand::Set { name: "drill_canary".into(), value: json!(value) });
             // Without an actor: the audit log has room for what people do, and an hour of canary writes would fill it.
-            let entry = api.truth.propose_as(None, Lane::Control, command, Some(name), api.left()).await?;
+            let write = ProposeRequest::control(command).with_id(name).within(api.left());
+            let entry = api.truth.propose(write).await?;
             entry.applied?;
             committed = Some(entry.revision);
         }

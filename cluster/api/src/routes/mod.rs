@@ -55,7 +55,7 @@ use saltern_consensus::admission::budget::{FairBudget, Reservation};
 use saltern_consensus::admission::rejections::{Queue, Reason, RejectionLog};
 use saltern_consensus::admission::semaphore::FairSemaphore;
 use saltern_consensus::pki::Credentials;
-use saltern_consensus::truth::{Committed, Lane, Truth};
+use saltern_consensus::truth::{Committed, ProposeRequest, Truth};
 use saltern_delivery::presence::Presence;
 use saltern_delivery::presence::history::History;
 use saltern_delivery::sessions::Sessions;
@@ -225,8 +225,8 @@ impl Api {
         command: Command,
         name: RequestId,
     ) -> Result<Committed, HttpError> {
-        let actor = Some(operator.actor());
-        Ok(self.truth.propose_as(actor, Lane::Control, command, Some(name), self.left()).await?)
+        let write = ProposeRequest::control(command).with_id(name).on_behalf_of(operator.actor()).within(self.left());
+        Ok(self.truth.propose(write).await?)
     }
 
     /// Wraps what a write brought, which this master has applied.

@@ -18,7 +18,7 @@ use super::signing::{custody, told};
 use crate::mesh::message::{Channel, DealerFault, Request, Response};
 use crate::pki::ring::{Hidden, Keyring};
 use crate::pki::signer::in_place;
-use crate::truth::{Lane, Truth};
+use crate::truth::{ProposeRequest, Truth};
 use saltern_store::command::{Command, SecretCommand};
 use saltern_wire::MasterId;
 use saltern_wire::crypto::PublicKey;
@@ -288,7 +288,7 @@ fn as_dealt(sharing: &Sharing) -> Sharing {
 }
 
 async fn propose(truth: &Truth, command: SecretCommand) -> Result<(), String> {
-    let committed = truth.propose(Lane::Control, Command::Secret(command), None).await;
+    let committed = truth.propose(ProposeRequest::control(Command::Secret(command))).await;
     committed.map_err(|error| error.to_string())?.applied.map(drop).map_err(|refused| refused.to_string())
 }
 

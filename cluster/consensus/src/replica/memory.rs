@@ -5,7 +5,7 @@ use super::Replica;
 use crate::ca::Unsigned;
 use crate::pki::signer::Signable;
 use crate::raft::subscribers::{Observer, Subscribers};
-use crate::truth::{Committed, Lane, ProposeError, Quorum};
+use crate::truth::{Committed, ProposeError, ProposeRequest, Quorum};
 use parking_lot::Mutex;
 use saltern_pubsub::clock::SystemClock;
 use saltern_store::command::{Applied, Command, KeyCommand, MasterCommand, Proposal};
@@ -302,25 +302,12 @@ impl Replica for MemoryReplica {
         Ok(self.revision())
     }
 
-    async fn propose(
-        &self,
-        _lane: Lane,
-        command: Command,
-        request: Option<RequestId>,
-    ) -> Result<Committed, ProposeError> {
-        self.carry(None, command, request).await
-    }
-
-    async fn propose_as(
-        &self,
-        actor: Option<Actor>,
-        _lane: Lane,
-        command: Command,
-        request: Option<RequestId>,
-        within: Duration,
-    ) -> Result<Committed, ProposeError> {
-        let carried = tokio::time::timeout(within, self.carry(actor, command, request)).await;
-        carried.unwrap_or(Err(ProposeError::Unknown))
+    async fn propose(&self, request: ProposeRequest) -> Result<Committed, ProposeError> {
+        let write = self.carry(request.actor, request.command, request.id);
+        match request.timeout {
+            Some(timeout) => tokio::time::timeout(timeout, write).await.unwrap_or(Err(ProposeError::Unknown)),
+            None => write.await,
+        }
     }
 }
 

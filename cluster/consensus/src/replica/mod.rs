@@ -9,12 +9,10 @@ pub mod memory;
 use crate::ca::Unsigned;
 use crate::pki::signer::Signable;
 use crate::raft::subscribers::{Filter, Observer};
-use crate::truth::{Committed, Lane, ProposeError, Quorum, Truth};
-use saltern_store::command::Command;
+use crate::truth::{Committed, ProposeError, ProposeRequest, Quorum, Truth};
 use saltern_store::{AppliedEntry, Tables};
-use saltern_wire::access::Actor;
 use saltern_wire::crypto::Signature;
-use saltern_wire::{LogicalTime, MasterId, RequestId, Revision};
+use saltern_wire::{LogicalTime, MasterId, Revision};
 use std::sync::Arc;
 use std::time::Duration;
 use tokio::runtime::Handle;
@@ -53,32 +51,10 @@ pub trait Replica: Send + Sync + 'static {
     async fn sign(&self, wanted: &Signable) -> Result<Signature, Unsigned>;
     /// Waits, at most `within`, until everything that was acknowledged anywhere before the call is applied here.
     async fn confirm(&self, within: Duration) -> Result<Revision, ProposeError>;
-    /// Changes the truth; returns after this master has applied the change.
-    async fn propose(
-        &self,
-        lane: Lane,
-        command: Command,
-        request: Option<RequestId>,
-    ) -> Result<Committed, ProposeError>;
-    /// The same, for a caller that waits for `within` and no longer.
-    async fn propose_within(
-        &self,
-        lane: Lane,
-        command: Command,
-        request: Option<RequestId>,
-        within: Duration,
-    ) -> Result<Committed, ProposeError> {
-        self.propose_as(None, lane, command, request, within).await
-    }
-    /// The same, on behalf of `actor`: what it may not do is refused. `None` is the master itself.
-    async fn propose_as(
-        &self,
-        actor: Option<Actor>,
-        lane: Lane,
-        command: Command,
-        request: Option<RequestId>,
-        within: Duration,
-    ) -> Result<Committed, ProposeError>;
+    /// Writes a command to the log, and waits until this master has applied it.
+    ///
+    /// Fails as [`Truth::propose`] does.
+    async fn propose(&self, request: ProposeRequest) -> Result<Committed, ProposeError>;
 }
 
 #[async_trait::async_trait]
@@ -131,33 +107,7 @@ impl Replica for Truth {
         Truth::confirm(self, within).await
     }
 
-    async fn propose(
-        &self,
-        lane: Lane,
-        command: Command,
-        request: Option<RequestId>,
-    ) -> Result<Committed, ProposeError> {
-        Truth::propose(self, lane, command, request).await
-    }
-
-    async fn propose_within(
-        &self,
-        lane: Lane,
-        command: Command,
-        request: Option<RequestId>,
-        within: Duration,
-    ) -> Result<Committed, ProposeError> {
-        Truth::propose_within(self, lane, command, request, within).await
-    }
-
-    async fn propose_as(
-        &self,
-        actor: Option<Actor>,
-        lane: Lane,
-        command: Command,
-        request: Option<RequestId>,
-        within: Duration,
-    ) -> Result<Committed, ProposeError> {
-        Truth::propose_as(self, actor, lane, command, request, within).await
+    async fn propose(&self, request: ProposeRequest) -> Result<Committed, ProposeError> {
+        Truth::propose(self, request).await
     }
 }

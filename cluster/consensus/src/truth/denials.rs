@@ -1,6 +1,6 @@
 //! Denied requests: detected before anything is written, and noted in the audit log, each kind under a rate limit of its own.
 
-use super::{Lane, Truth};
+use super::{ProposeRequest, Truth};
 use crate::admission::Client;
 use crate::admission::rate::{Bucket, Buckets};
 use saltern_store::command::{AuditCommand, Command, CommandError};
@@ -88,7 +88,8 @@ impl Truth {
     async fn note_refusal(&self, actor: Actor, action: String, target: String, cause: String) {
         let note = Command::Audit(AuditCommand::Note { action, target, outcome: Some(cause) });
         // If the audit write fails we only log it: the request was refused anyway.
-        if let Err(error) = self.propose_as(Some(actor), Lane::Control, note, None, DENIAL_WITHIN).await {
+        let write = ProposeRequest::control(note).on_behalf_of(actor).within(DENIAL_WITHIN);
+        if let Err(error) = self.propose(write).await {
             tracing::warn!(%error, "a refusal is not in the audit log");
         }
     }

@@ -22,6 +22,7 @@ mod denials;
 mod lanes;
 mod latencies;
 mod members;
+mod request;
 mod room;
 mod sameness;
 mod status;
@@ -45,10 +46,10 @@ pub use denials::RefusedJoiner;
 use lanes::Lanes;
 pub use members::Expelled;
 use members::Membership;
+pub use request::{Lane, ProposeRequest};
 use room::DecidingLevel;
-use saltern_store::command::{Applied, Command, Proposal};
+use saltern_store::command::{Applied, Proposal};
 use saltern_store::{AppliedEntry, Tables};
-use saltern_wire::access::Actor;
 use saltern_wire::io::{Clock, Entropy, draw};
 use saltern_wire::{LogicalTime, MasterId, RequestId, Revision};
 pub use status::{Probed, Quorum, RaftMember, RaftStatus};
@@ -67,15 +68,6 @@ const CLOCK_SETTLE_POLLS: usize = 100;
 
 /// Pause between two looks for a leader.
 const LEADER_POLL: Duration = Duration::from_millis(20);
-
-/// Which proposals go first.
-#[derive(Debug, Clone, Copy, PartialEq, Eq, Hash)]
-pub enum Lane {
-    /// Keys, jobs, membership.
-    Control,
-    /// Returns, mine, facts.
-    Bulk,
-}
 
 /// A proposal that is committed and applied on this master.
 #[derive(Debug, Clone, PartialEq)]
@@ -224,39 +216,18 @@ impl Truth {
         &self.0.quarantines
     }
 
-    /// Carries `command` into the log, from any master. Without a request id one is drawn, so that the retries of this call
-    /// are harmless; a caller that may call again brings its own.
-    pub async fn propose(
-        &self,
-        lane: Lane,
-        command: Command,
-        request: Option<RequestId>,
-    ) -> Result<Committed, ProposeError> {
-        self.propose_within(lane, command, request, PROPOSE_TIMEOUT).await
-    }
+    /// Writes a command to the log from any master, and waits until this master has applied it.
+    ///
+    /// A command that the state machine rejects, or that the actor may not issue, still returns
+    /// `Ok`: the rejection is in [`Committed::applied`]. The actor's permissions are checked by this
+    /// master, by the leader, and again when the entry is applied.
+    ///
+    /// Fails if there is no quorum, the queue is full, a disk is full, the master is stopping, or the
+    /// timeout passes. After [`ProposeError::Unknown`] the command may have been committed; propose
+    /// it again with the same request id to find out.
+    pub async fn propose(&self, request: ProposeRequest) -> Result<Committed, ProposeError> {
+        let ProposeRequest { command, lane, id, actor, timeout } = request;
 
-    /// The same, for a caller that waits for `within` and no longer, nor longer than [`PROPOSE_TIMEOUT`]. Once that time is
-    /// over nothing is written any more; what may have been is unknown.
-    pub async fn propose_within(
-        &self,
-        lane: Lane,
-        command: Command,
-        request: Option<RequestId>,
-        within: Duration,
-    ) -> Result<Committed, ProposeError> {
-        self.propose_as(None, lane, command, request, within).await
-    }
-
-    /// The same, on behalf of `actor`: what it may not do is refused before anything is written, by this master, by the leader
-    /// and, at the command's place in the log, by apply. `None` is the master itself.
-    pub async fn propose_as(
-        &self,
-        actor: Option<Actor>,
-        lane: Lane,
-        command: Command,
-        request: Option<RequestId>,
-        within: Duration,
-    ) -> Result<Committed, ProposeError> {
         if let Some(actor) = &actor
             && let Err(refused) = self.permit(actor, &command)
         {
@@ -264,9 +235,10 @@ impl Truth {
             Box::pin(self.note_denied(actor.clone(), action, target, refused.to_string())).await;
             return Ok(Committed { revision: self.revision(), time: self.tables().time(), applied: Err(refused) });
         }
+
         let _under_way = self.0.membership.begin();
-        let request = match (lane, request) {
-            (_, Some(request)) => Some(request),
+        let request = match (lane, id) {
+            (_, Some(id)) => Some(id),
             (Lane::Control, None) => {
                 Some(RequestId::time_ordered(self.0.clock.wall_unix_micros(), draw(&*self.0.entropy)))
             }
@@ -274,12 +246,15 @@ impl Truth {
             (Lane::Bulk, None) => None,
         };
         let proposal = Proposal { request, by: self.0.id, stamp: LogicalTime::ZERO, command, actor };
+
         // A master that takes no more entries would never apply this one: another one may.
         if self.space().level() == Level::Spent {
             self.space().count_refusal();
             return Err(ProposeError::NoRoom(Box::new(self.space().room())));
         }
-        let deadline = self.0.clock.monotonic() + within.min(PROPOSE_TIMEOUT);
+
+        let timeout = timeout.unwrap_or(PROPOSE_TIMEOUT).min(PROPOSE_TIMEOUT);
+        let deadline = self.0.clock.monotonic() + timeout;
         let proposed = Attempts { truth: self, lane, deadline }.run(proposal).await?;
         let left = deadline.saturating_sub(self.0.clock.monotonic());
         self.reach(proposed.revision, left).await.map_err(|_| ProposeError::Unknown)?;

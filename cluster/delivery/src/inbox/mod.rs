@@ -25,7 +25,7 @@ use roaring::RoaringBitmap;
 use saltern_consensus::admission::budget::{FairBudget, Reservation};
 use saltern_consensus::admission::rejections::{Queue, Reason, RejectionLog};
 use saltern_consensus::replica::Replica;
-use saltern_consensus::truth::{Committed, Lane, ProposeError};
+use saltern_consensus::truth::{Committed, ProposeError, ProposeRequest};
 use saltern_store::StoreError;
 use saltern_store::command::{Command, MineAffirmation, MineCommand, CommandError, Reply};
 use saltern_wire::io::Clock;
@@ -178,7 +178,7 @@ impl Inbox {
             };
             let _turn = turn.map_err(|_| CallError::Unknown)?;
             let command = Command::Mine(MineCommand::Report { minion: asker.ordinal, reports });
-            let proposed = self.replica.propose_within(Lane::Bulk, command, None, self.left(asker)).await;
+            let proposed = self.replica.propose(ProposeRequest::bulk(command).within(self.left(asker))).await;
             revision = settle(proposed)?.1;
             batch_queue.handle_landed();
         }
@@ -408,7 +408,7 @@ impl Proposer {
     ) -> Result<(Vec<K::Verdict>, Revision), CallError> {
         let judged: Vec<bool> = items.iter().map(K::is_judged).collect();
         let within = deadline.saturating_sub(self.clock.monotonic());
-        let proposed = self.replica.propose_within(Lane::Bulk, K::command(items), None, within).await;
+        let proposed = self.replica.propose(ProposeRequest::bulk(K::command(items)).within(within)).await;
         let (reply, revision) = settle(proposed)?;
         let Some(verdicts) = K::verdicts(reply, &judged) else {
             tracing::error!(%revision, count = judged.len(), "the truth answered a batch with something else than its verdicts");

@@ -5,7 +5,7 @@
 
 use crate::inbox::{Asker, late, settle, unreadable};
 use crate::sessions::Shared;
-use saltern_consensus::truth::Lane;
+use saltern_consensus::truth::ProposeRequest;
 use saltern_store::command::{Command, MinionCommand};
 use saltern_wire::cast;
 use saltern_wire::job::ReturnPart;
@@ -232,7 +232,7 @@ pub(crate) async fn report_facts(shared: &Shared, caller: &Caller<'_>, mut facts
         version: caller.version.to_owned(),
         facts,
     });
-    settle(shared.replica.propose_within(Lane::Bulk, command, None, left()).await).map(|(_, revision)| revision)
+    settle(shared.replica.propose(ProposeRequest::bulk(command).within(left())).await).map(|(_, revision)| revision)
 }
 
 #[cfg(test)]

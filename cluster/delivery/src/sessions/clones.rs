@@ -6,7 +6,7 @@
 use super::roster::SendQueue;
 use crate::inbox::settle;
 use saltern_consensus::replica::Replica;
-use saltern_consensus::truth::Lane;
+use saltern_consensus::truth::ProposeRequest;
 use saltern_store::command::{Command, KeyCommand};
 use saltern_wire::MinionId;
 use saltern_wire::agent::AgentReport;
@@ -34,7 +34,7 @@ pub(super) fn compare<'a>(
 pub(super) async fn report(replica: Arc<dyn Replica>, minion: MinionId, public_key: PublicKey) {
     tracing::warn!(%minion, "two machines work under the key of this minion");
     let command = Command::Key(KeyCommand::Cloned { minion, public_key });
-    if let Err(refusal) = settle(replica.propose(Lane::Control, command, None).await) {
+    if let Err(refusal) = settle(replica.propose(ProposeRequest::control(command)).await) {
         tracing::warn!(%refusal, "the key of a cloned minion is not marked yet");
     }
 }

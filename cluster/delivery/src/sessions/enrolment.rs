@@ -4,7 +4,7 @@
 
 use super::roster::SendQueue;
 use super::{RETRY_AFTER_MS, Shared};
-use saltern_consensus::truth::Lane;
+use saltern_consensus::truth::ProposeRequest;
 use saltern_store::command::{Command, KeyCommand};
 use saltern_wire::MinionId;
 use saltern_wire::crypto::PublicKey;
@@ -23,7 +23,7 @@ pub(super) async fn redeem(shared: &Shared, minion: &MinionId, key: &PublicKey, 
     let is_decided = match proofs.iter().take(PROOFS_MAX).find(is_good) {
         Some(proof) => {
             let command = KeyCommand::Enrolment(EnrolmentCommand::Redeem(minion.clone(), *proof));
-            replica.propose(Lane::Control, Command::Key(command), None).await.is_ok()
+            replica.propose(ProposeRequest::control(Command::Key(command))).await.is_ok()
         }
         None => replica.quorum().fresh,
     };

@@ -28,7 +28,7 @@ use futures::future::BoxFuture;
 use futures::stream::FuturesUnordered;
 use futures::{FutureExt, StreamExt};
 use saltern_consensus::admission::rejections::Reason;
-use saltern_consensus::truth::{Lane, PROPOSE_TIMEOUT};
+use saltern_consensus::truth::{PROPOSE_TIMEOUT, ProposeRequest};
 use saltern_pubsub::channel::Received;
 use saltern_pubsub::serve::{ServedReceiver, ServedSession};
 use saltern_store::command::{Command, KeyCommand};
@@ -353,7 +353,7 @@ impl Reader<'_> {
         let submit = async move {
             let (minion, public_key) = (who.minion.clone(), who.public_key);
             let key = KeyCommand::Submit { minion, public_key, source: network };
-            settle(shared.replica.propose(Lane::Control, Command::Key(key), None).await).map(|_| ())
+            settle(shared.replica.propose(ProposeRequest::control(Command::Key(key))).await).map(|_| ())
         };
         self.work.push(submit.map(Done::Submitted).boxed());
     }

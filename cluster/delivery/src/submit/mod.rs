@@ -19,7 +19,7 @@ use saltern_consensus::admission::semaphore::FairSemaphore;
 use saltern_consensus::admission::workers::FairWorkers;
 use saltern_consensus::pki::Credentials;
 use saltern_consensus::replica::Replica;
-use saltern_consensus::truth::{Lane, PROPOSE_TIMEOUT, ProposeError};
+use saltern_consensus::truth::{PROPOSE_TIMEOUT, ProposeError, ProposeRequest};
 use saltern_store::Tables;
 use saltern_store::command::{Command, JobCommand, CommandError, Reply};
 use saltern_wire::access::{Actor, Denied, Role};
@@ -270,7 +270,8 @@ impl Jobs {
             None => JobCommand::Open { job },
             Some(rolling) => JobCommand::Roll { job, rolling },
         });
-        let committed = self.replica.propose_as(actor, Lane::Control, command, Some(request), within).await;
+        let write = ProposeRequest::control(command).with_id(request).on_behalf_of(actor).within(within);
+        let committed = self.replica.propose(write).await;
         let committed = committed.map_err(failure_of)?;
         let failure = match committed.applied {
             Ok(Reply::Opened { jid, minions }) => {

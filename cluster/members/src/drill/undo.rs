@@ -7,7 +7,7 @@
 
 use super::{Drill, shared_name};
 use crate::membership::change::MemberAdmin;
-use saltern_consensus::truth::{Lane, Truth};
+use saltern_consensus::truth::{ProposeRequest, Truth};
 use saltern_delivery::presence::Presence;
 use saltern_fileserver::Files;
 use saltern_store::command::{Command, KeyCommand};
@@ -91,9 +91,12 @@ impl Cleanup {
                     return Ok(());
                 }
                 let (keys, by) = (vec![(minion.clone(), *fingerprint)], actor.name.clone());
-                let (actor, command) = (Some(actor), Command::Key(KeyCommand::Accept { keys, by }));
-                let proposed =
-                    self.truth.propose_as(actor, Lane::Control, command, Some(left.name()), ATTEMPT_WITHIN).await;
+                let command = Command::Key(KeyCommand::Accept { keys, by });
+                let write = ProposeRequest::control(command)
+                    .with_id(left.name())
+                    .on_behalf_of(actor)
+                    .within(ATTEMPT_WITHIN);
+                let proposed = self.truth.propose(write).await;
                 proposed.map_err(|error| error.to_string())?.applied.map(drop).map_err(|refused| refused.to_string())
             }
         }

@@ -20,7 +20,7 @@ use saltern_consensus::mesh::message::RejoinRequest;
 use saltern_consensus::pki::signer::{Signable, certificate_of};
 use saltern_consensus::pki::{Bearer, Credentials};
 use saltern_consensus::replica::Replica;
-use saltern_consensus::truth::{Lane, PROPOSE_TIMEOUT};
+use saltern_consensus::truth::ProposeRequest;
 use saltern_store::command::{Command, MasterCommand, CommandError, Reply};
 use saltern_store::view::JoinedMaster;
 use saltern_wire::access::{Actor, Role};
@@ -60,8 +60,8 @@ pub async fn create_token(
     let secret = token::secret(&state_secret, name);
     let command =
         MasterCommand::Token { secret_hash: token::secret_hash(&secret), ttl_ms: request.ttl_ms, uses: request.uses };
-    let committed =
-        replica.propose_as(actor, Lane::Control, Command::Master(command), Some(name), PROPOSE_TIMEOUT).await?;
+    let write = ProposeRequest::control(Command::Master(command)).with_id(name).on_behalf_of(actor);
+    let committed = replica.propose(write).await?;
     let Reply::Token { expires } = committed.applied? else { return Err(unexpected()) };
     // A retry after the state secret was changed: what the first one made has ended, and its secret is another one.
     if replica.tables().token_ends(&token::secret_hash(&secret))?.is_none() {
@@ -141,8 +141,8 @@ pub async fn issue(
     };
     // This master vouches for it, so that its coming stands in the audit log.
     let actor = Actor { name: joiner.name.clone(), role: Role::Admin, token: None };
-    let joined =
-        replica.propose_as(Some(actor), Lane::Control, Command::Master(command), request, PROPOSE_TIMEOUT).await?;
+    let write = ProposeRequest::control(Command::Master(command)).with_id(request).on_behalf_of(actor);
+    let joined = replica.propose(write).await?;
     let Reply::Joined { master } = joined.applied? else { return Err(unexpected()) };
     let granted = admit(replica, credentials, joiner, gone, master, joined.revision).await?;
     if let Some(gone) = gone {

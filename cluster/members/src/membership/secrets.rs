@@ -19,7 +19,7 @@ use saltern_consensus::mesh::message::{Channel, Request, Response};
 use saltern_consensus::pki::Credentials;
 use saltern_consensus::pki::ring::{Hidden, check_of, opens};
 use saltern_consensus::pki::secrets::DataKeys;
-use saltern_consensus::truth::{Lane, Truth};
+use saltern_consensus::truth::{ProposeRequest, Truth};
 use saltern_store::command::{Command, SecretCommand};
 use saltern_store::secret::DrawnSecret;
 use saltern_store::view::CertificateAuthority;
@@ -124,7 +124,7 @@ async fn draw_next(
 }
 
 async fn propose(truth: &Truth, command: SecretCommand) -> Result<(), String> {
-    let committed = truth.propose(Lane::Control, Command::Secret(command), None).await;
+    let committed = truth.propose(ProposeRequest::control(Command::Secret(command))).await;
     committed.map_err(|error| error.to_string())?.applied.map(drop).map_err(|refused| refused.to_string())
 }
 

@@ -5,7 +5,7 @@ use super::preferred::{Preference, Voter};
 use super::turn::{Seen, Turn, turn};
 use super::{forecast, timing};
 use saltern_consensus::space::Level;
-use saltern_consensus::truth::{Lane, Truth};
+use saltern_consensus::truth::{ProposeRequest, Truth};
 use saltern_store::command::{Command, SettingsCommand};
 use saltern_wire::MasterId;
 use saltern_wire::api::{RoundTrip, TimingStatus};
@@ -62,7 +62,7 @@ async fn choose_timing(truth: &Truth, settings: &Settings, directory: &Directory
     let measured = timing::measured(&truth.latencies().pairs(truth.id()), &electorate(truth, directory));
     let Some(slower) = measured.filter(|measured| *measured > settings.timing) else { return };
     let command = SettingsCommand::Set { name: "timing".into(), value: serde_json::json!(slower) };
-    match truth.propose(Lane::Control, Command::Settings(command), None).await {
+    match truth.propose(ProposeRequest::control(Command::Settings(command))).await {
         Ok(committed) => match committed.applied {
             Ok(_) => {
                 tracing::warn!(

@@ -16,13 +16,12 @@ use saltern_consensus::ca::root_key::RootKey;
 use saltern_consensus::pki::signer::Signable;
 use saltern_consensus::pki::{Authority, Credentials, tls};
 use saltern_consensus::replica::Replica;
-use saltern_consensus::truth::{Committed, Lane, ProposeError, Quorum};
+use saltern_consensus::truth::{Committed, ProposeError, ProposeRequest, Quorum};
 use saltern_pubsub::clock::{SystemClock, SystemEntropy};
 use saltern_pubsub::disk::SystemDisk;
 use saltern_store::command::{Command, MasterCommand, Proposal};
 use saltern_store::kv::memory::MemoryEngine;
 use saltern_store::{AppliedEntry, Item, Payload, Soundness, Tables};
-use saltern_wire::access::Actor;
 use saltern_wire::api::{
     Answer, ApiError, ApiErrorBody, ApiErrorCode, JoinGrant, JoinRequest, JoinSecret, JoinTokenRequest, Joiner,
     REQUEST_HEADER,
@@ -137,17 +136,8 @@ impl Replica for Founder {
     async fn confirm(&self, _: Duration) -> Result<Revision, ProposeError> {
         Ok(self.revision())
     }
-    async fn propose_as(
-        &self,
-        _: Option<Actor>,
-        lane: Lane,
-        command: Command,
-        request: Option<RequestId>,
-        _: Duration,
-    ) -> Result<Committed, ProposeError> {
-        self.propose(lane, command, request).await
-    }
-    async fn propose(&self, _: Lane, command: Command, request: Option<RequestId>) -> Result<Committed, ProposeError> {
+    async fn propose(&self, request: ProposeRequest) -> Result<Committed, ProposeError> {
+        let ProposeRequest { command, id: request, .. } = request;
         let proposal =
             |request, command| Proposal { request, by: self.id(), stamp: LogicalTime::ZERO, command, actor: None };
         let racing = matches!(command, Command::Master(MasterCommand::Plan { .. }));
@@ -289,7 +279,7 @@ async fn a_join_changes_nothing_about_a_master_that_serves() {
     next.version += 1;
     next.masters[1].state = MasterState::Active;
     let command = Command::Master(MasterCommand::Directory { directory: founder.authority().sign_directory(&next) });
-    founder.propose(Lane::Control, command, None).await.expect("written").applied.expect("in place");
+    founder.propose(ProposeRequest::control(command)).await.expect("written").applied.expect("in place");
     let failure = ask(joiner_of(home.path(), "m2", &own)).await.expect_err("it serves");
     assert_eq!(failure.code, ApiErrorCode::Denied, "{failure}");
     assert_eq!(founder.directory(), next);

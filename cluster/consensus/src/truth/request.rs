@@ -1,0 +1,72 @@
+//! The argument of [`Truth::propose`](super::Truth::propose).
+
+use saltern_store::command::Command;
+use saltern_wire::RequestId;
+use saltern_wire::access::Actor;
+use std::time::Duration;
+
+/// The queue in which a proposal waits at the leader. Bulk writes never hold up control writes.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Hash)]
+pub enum Lane {
+    /// Keys, jobs, membership.
+    Control,
+    /// Returns, mine, facts.
+    Bulk,
+}
+
+/// A command to write to the replicated log, with the caller's options.
+///
+/// Start with [`control`](Self::control) or [`bulk`](Self::bulk), and add the options that apply:
+///
+/// ```text
+/// truth.propose(ProposeRequest::control(command).with_id(id).on_behalf_of(actor)).await
+/// ```
+#[derive(Debug)]
+#[must_use = "nothing is written until the request is proposed"]
+pub struct ProposeRequest {
+    /// The change to make.
+    pub command: Command,
+    /// The queue in which the command waits at the leader.
+    pub lane: Lane,
+    /// See [`with_id`](Self::with_id).
+    pub id: Option<RequestId>,
+    /// See [`on_behalf_of`](Self::on_behalf_of).
+    pub actor: Option<Actor>,
+    /// See [`within`](Self::within).
+    pub timeout: Option<Duration>,
+}
+
+impl ProposeRequest {
+    /// Creates a request for the control lane.
+    pub fn control(command: Command) -> Self {
+        Self { command, lane: Lane::Control, id: None, actor: None, timeout: None }
+    }
+
+    /// Creates a request for the bulk lane. The command must be harmless to apply twice, because
+    /// its retries carry no request id unless the caller sets one.
+    pub fn bulk(command: Command) -> Self {
+        Self { command, lane: Lane::Bulk, id: None, actor: None, timeout: None }
+    }
+
+    /// Sets the request id. A second proposal with the same id changes nothing and returns the
+    /// result of the first, so a caller that may try again needs one.
+    ///
+    /// Without an id, a control request gets a new one, which covers only the retries of that call.
+    pub fn with_id(mut self, id: impl Into<Option<RequestId>>) -> Self {
+        self.id = id.into();
+        self
+    }
+
+    /// Limits the command to the permissions of `actor`. Without an actor, the master itself acts.
+    pub fn on_behalf_of(mut self, actor: impl Into<Option<Actor>>) -> Self {
+        self.actor = actor.into();
+        self
+    }
+
+    /// Gives up after `timeout`. [`PROPOSE_TIMEOUT`](super::PROPOSE_TIMEOUT) is the default and
+    /// the upper limit.
+    pub fn within(mut self, timeout: Duration) -> Self {
+        self.timeout = Some(timeout);
+        self
+    }
+}
