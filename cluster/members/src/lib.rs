@@ -10,6 +10,7 @@ pub mod backup;
 mod directory;
 pub mod drill;
 pub mod founding;
+pub mod http;
 pub mod membership;
 pub mod recover;
 pub mod regions;

@@ -1,13 +1,10 @@
 //! `saltern-master drain` and `undrain`: ask the master that runs on this machine, through its socket.
 
 use super::MasterCliError;
-use bytes::Bytes;
-use http_body_util::{BodyExt, Full, Limited};
-use hyper_util::rt::TokioIo;
 use saltern_config::Config;
+use saltern_members::http::post_json;
 use saltern_wire::api::member::{MemberAnswer, MemberChange, MemberRequest};
 use saltern_wire::api::{Answer, ApiError, ApiErrorBody};
-use saltern_wire::limits::API_BODY_BYTES_MAX;
 use serde::Serialize;
 use serde::de::DeserializeOwned;
 use std::path::{Path, PathBuf};
@@ -123,9 +120,15 @@ impl LocalApi<'_> {
 
     async fn ask<B: Serialize, T: DeserializeOwned>(&self, path: &str, body: &B) -> Result<T, DrainError> {
         let unreached = |cause: String| DrainError::Unreached { socket: self.socket.into(), cause };
-        let asked = tokio::time::timeout(ANSWER_TIMEOUT, self.exchange(path, body)).await;
-        let bytes =
-            asked.map_err(|_| unreached("no answer in time".into()))?.map_err(|cause| unreached(cause.to_string()))?;
+        let exchange = async {
+            let stream = UnixStream::connect(self.socket).await?;
+            post_json(stream, "localhost", path, None, body).await
+        };
+        let (_status, bytes) = tokio::time::timeout(ANSWER_TIMEOUT, exchange)
+            .await
+            .map_err(|_| unreached("no answer in time".into()))?
+            .map_err(|cause| unreached(cause.to_string()))?;
+
         if let Ok(Answer { value, .. }) = serde_json::from_slice::<Answer<T>>(&bytes) {
             return Ok(value);
         }
@@ -134,29 +137,6 @@ impl LocalApi<'_> {
             Err(error) => {
                 Err(unreached(format!("it answers with something else ({error}); is it of the same version?")))
             }
-        }
-    }
-
-    async fn exchange<B: Serialize>(&self, path: &str, body: &B) -> anyhow::Result<Bytes> {
-        let stream = UnixStream::connect(self.socket).await?;
-        let (mut sender, connection) = hyper::client::conn::http1::handshake(TokioIo::new(stream)).await?;
-        let request = hyper::Request::post(path)
-            .header(hyper::header::HOST, "localhost")
-            .header(hyper::header::CONTENT_TYPE, "application/json")
-            .body(Full::new(Bytes::from(serde_json::to_vec(body)?)))?;
-        let answer = async {
-            let response = sender.send_request(request).await?;
-            let body = Limited::new(response.into_body(), API_BODY_BYTES_MAX).collect().await;
-            Ok::<_, anyhow::Error>(body.map_err(|error| anyhow::anyhow!("{error}"))?.to_bytes())
-        };
-        // The connection lives as long as this exchange; what it brought is waiting in the answer.
-        tokio::pin!(answer);
-        tokio::select! {
-            answered = &mut answer => answered,
-            ended = connection => match ended {
-                Ok(()) => answer.await,
-                Err(error) => Err(error.into()),
-            },
         }
     }
 }

@@ -2,16 +2,13 @@
 
 use super::token::{self, TokenError};
 use super::{FoundingError, prepare, require_vacant};
-use bytes::Bytes;
-use http_body_util::{BodyExt, Full, Limited};
-use hyper_util::rt::TokioIo;
+use crate::http::post_json;
 use saltern_config::Config;
 use saltern_consensus::pki::{Credentials, PkiError, certificate_from_pem, tls};
-use saltern_wire::api::{Answer, ApiError, ApiErrorBody, ApiErrorCode, JoinGrant, JoinRequest, Joiner, REQUEST_HEADER};
+use saltern_wire::api::{Answer, ApiError, ApiErrorBody, ApiErrorCode, JoinGrant, JoinRequest, Joiner};
 use saltern_wire::crypto::{Fingerprint, Identity};
 use saltern_wire::io::{Address, Disk, Entropy, draw};
 use saltern_wire::level::{LEVEL, Newer};
-use saltern_wire::limits::API_BODY_BYTES_MAX;
 use saltern_wire::{ClusterId, MasterId, RequestId};
 use std::fmt;
 use std::path::PathBuf;
@@ -221,36 +218,14 @@ async fn ask(
         .await
         .map_err(|_| elsewhere(&format!("no connection within {} s", CONNECT_TIMEOUT.as_secs())))?
         .map_err(|error| elsewhere(&error))?;
-    let exchange = async {
-        let (mut sender, connection) =
-            hyper::client::conn::http1::handshake(TokioIo::new(stream)).await.map_err(|error| elsewhere(&error))?;
-        let body = serde_json::to_vec(request).map_err(|error| elsewhere(&error))?;
-        let request = hyper::Request::post("/v1/cluster/join")
-            .header(hyper::header::HOST, address.to_string())
-            .header(hyper::header::CONTENT_TYPE, "application/json")
-            .header(REQUEST_HEADER, name.to_string())
-            .body(Full::new(Bytes::from(body)))
-            .map_err(|error| elsewhere(&error))?;
-        let answer = async {
-            let response = sender.send_request(request).await.map_err(|error| elsewhere(&error))?;
-            let status = response.status();
-            let body = Limited::new(response.into_body(), API_BODY_BYTES_MAX).collect().await;
-            Ok::<_, Ask>((status, body.map_err(|error| elsewhere(&error))?.to_bytes()))
-        };
-        // The connection lives as long as this exchange, and no task outlives it. If it ends first, whatever it brought is
-        // waiting in the answer.
-        tokio::pin!(answer);
-        tokio::select! {
-            answered = &mut answer => answered,
-            ended = connection => match ended {
-                Ok(()) => answer.await,
-                Err(error) => Err(elsewhere(&error)),
-            },
-        }
-    };
+
+    let host = address.to_string();
+    let exchange = post_json(stream, &host, "/v1/cluster/join", Some(name), request);
     let (status, body) = tokio::time::timeout(ANSWER_TIMEOUT, exchange)
         .await
-        .map_err(|_| elsewhere(&format!("no answer within {} s", ANSWER_TIMEOUT.as_secs())))??;
+        .map_err(|_| elsewhere(&format!("no answer within {} s", ANSWER_TIMEOUT.as_secs())))?
+        .map_err(|error| elsewhere(&error))?;
+
     if status.is_success() {
         let answer: Answer<JoinGrant> = serde_json::from_slice(&body).map_err(|error| elsewhere(&error))?;
         return Ok(answer.value);
