@@ -1,10 +1,12 @@
 //! The states `postgres_*`: roles, databases and what is in them, through `psql`.
 
 mod database;
-mod objects;
+mod extension;
 mod password;
 mod privileges;
 mod psql;
+mod schema;
+mod tablespace;
 mod user;
 
 use crate::server_state;
@@ -38,13 +40,13 @@ pub const STATES: &[State] = &[
         "postgres_extension.absent",
         "The database maintenance_db lacks this extension.",
         connected!("name, if_exists=None, restrict=None, cascade=None, maintenance_db=None"),
-        objects::extension_absent,
+        extension::absent,
     ),
     server_state!(
         "postgres_extension.present",
         "The database maintenance_db has this extension.",
         connected!("name, if_not_exists=None, schema=None, ext_version=None, from_version=None, maintenance_db=None"),
-        objects::extension,
+        extension::present,
     ),
     server_state!(
         "postgres_privileges.absent",
@@ -64,25 +66,25 @@ pub const STATES: &[State] = &[
         "postgres_schema.absent",
         "A database lacks this schema.",
         connected!("dbname, name"),
-        objects::schema_absent,
+        schema::absent,
     ),
     server_state!(
         "postgres_schema.present",
         "A database has this schema; a new one gets this owner.",
         connected!("dbname, name, owner=None"),
-        objects::schema,
+        schema::present,
     ),
     server_state!(
         "postgres_tablespace.absent",
         "There is no such tablespace.",
         connected!("name, maintenance_db=None"),
-        objects::tablespace_absent,
+        tablespace::absent,
     ),
     server_state!(
         "postgres_tablespace.present",
         "A tablespace exists, with this owner and these options.",
         connected!("name, directory, options=None, owner=None, maintenance_db=None"),
-        objects::tablespace,
+        tablespace::present,
     ),
     server_state!("postgres_user.absent", "There is no such role.", connected!("name, maintenance_db=None"), user::absent,),
     server_state!(

@@ -1,0 +1,24 @@
+//! The states `postgres_schema.present` and `postgres_schema.absent`.
+
+use super::psql::{Object, clauses, identifier, required};
+use saltern_host::{Args, FunctionError, Host, Looked};
+use serde_json::json;
+
+const SCHEMA: &str = "SELECT nspname FROM pg_namespace WHERE nspname";
+
+fn schema_of(host: &Host, args: &Args) -> Result<Object, FunctionError> {
+    Object::new(host, &args.clone().with("maintenance_db", required(args, "dbname")?), "Schema")
+}
+
+/// As in Salt, a schema that exists keeps its owner.
+pub(super) fn present(host: &Host, args: &Args) -> Looked {
+    let schema = schema_of(host, args)?;
+    let create = schema.statement("CREATE", &clauses(args, &[("owner", "AUTHORIZATION", identifier)])?);
+    if schema.find(host, SCHEMA)?.is_some() { schema.alter(json!({}), String::new()) } else { schema.create(create) }
+}
+
+pub(super) fn absent(host: &Host, args: &Args) -> Looked {
+    let schema = schema_of(host, args)?;
+    let sql = schema.statement("DROP", "");
+    schema.remove(host, SCHEMA, sql)
+}
