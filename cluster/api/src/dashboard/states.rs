@@ -10,7 +10,7 @@ use axum::Extension;
 use axum::extract::State as Shared;
 use axum::response::Response;
 use saltern_delivery::watch::changes::states_of;
-use saltern_wire::api::changes::{Changes, Drift, StateResult, StateStatus};
+use saltern_wire::api::changes::{Changes, Drift, StateSummary, StateStatus};
 use saltern_wire::{JobId, LogicalTime, MinionId, Value};
 use std::collections::BTreeSet;
 use std::sync::Arc;
@@ -98,7 +98,7 @@ fn count_minions<'a>(drifts: impl IntoIterator<Item = &'a Drift>) -> String {
     plural(drifts.into_iter().map(|drift| &drift.minion).collect::<BTreeSet<_>>().len() as u64, "minion")
 }
 
-fn entry(state: &StateResult, minions: Html) -> Element {
+fn entry(state: &StateSummary, minions: Html) -> Element {
     let mood = match state.status {
         _ if state.is_drift() => Mood::Warn,
         StateStatus::Failed | StateStatus::Refused => Mood::Bad,
@@ -113,7 +113,7 @@ fn entry(state: &StateResult, minions: Html) -> Element {
     el("article").class("change").child(head).child(minions).child(details(state))
 }
 
-fn details(state: &StateResult) -> Element {
+fn details(state: &StateSummary) -> Element {
     let mut lines = state.details(LINES_MAX + 1);
     if let Some(last) = lines.get_mut(LINES_MAX) {
         *last = "… `saltern job show` has the rest".into();

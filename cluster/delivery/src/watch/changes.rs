@@ -9,7 +9,7 @@ use crate::target::explain_unmatched;
 use roaring::RoaringBitmap;
 use saltern_store::{StoreError, Tables};
 use saltern_wire::access::Sight;
-use saltern_wire::api::changes::{Change, Changes, Drift, StateResult, StateStatus};
+use saltern_wire::api::changes::{Change, Changes, Drift, StateSummary, StateStatus};
 use saltern_wire::job::ReturnRecord;
 use saltern_wire::plan::{CAUSE_KEY, PLAN, PlanId, REFUSED};
 use saltern_wire::{JobId, MinionId, Ordinal, Value};
@@ -38,7 +38,7 @@ struct Grouping {
 }
 
 /// The states of one return, in the order in which they ran; `None` if it holds something else.
-pub fn states_of(value: &Value) -> Option<Vec<StateResult>> {
+pub fn states_of(value: &Value) -> Option<Vec<StateSummary>> {
     let mut entries: Vec<_> = value.as_object().filter(|states| states.len() <= STATES_MAX)?.iter().collect();
     entries.sort_by_key(|(_, entry)| entry["__run_num__"].as_u64());
     entries.into_iter().map(|(tag, entry)| state_of(tag, entry)).collect()
@@ -121,7 +121,7 @@ pub fn drift(state: &Tables, sight: &Sight) -> Result<Vec<Drift>, ViewError> {
 fn drift_of(state: &Tables, jid: JobId, ordinal: Ordinal, later_jobs: &[JobId]) -> Result<Option<Drift>, StoreError> {
     let Some(record) = state.return_of(&jid, ordinal)? else { return Ok(None) };
     let Some(mut states) = states_of(&record.outcome.value) else { return Ok(None) };
-    states.retain(StateResult::is_drift);
+    states.retain(StateSummary::is_drift);
     for run in later_jobs {
         if states.is_empty() {
             break;
@@ -185,7 +185,7 @@ fn list_under(lists: &mut BTreeMap<String, Vec<MinionId>>, text: String, minion:
     bytes + minion.as_str().len()
 }
 
-fn state_of(tag: &str, entry: &Value) -> Option<StateResult> {
+fn state_of(tag: &str, entry: &Value) -> Option<StateSummary> {
     let (module, function) = (tag.split_once("_|-")?.0, tag.rsplit_once("_|-")?.1);
     let [id, name, source, comment] = ["__id__", "name", "__source__", "comment"].map(|key| text(&entry[key]));
     let (mut changes, cause) = (entry.get("changes")?.clone(), serde_json::from_value(entry[CAUSE_KEY].clone()).ok());
@@ -202,7 +202,7 @@ fn state_of(tag: &str, entry: &Value) -> Option<StateResult> {
         changes.shift_remove("pid");
         changes.shift_remove("cmd");
     }
-    Some(StateResult { id, function: format!("{module}.{function}"), name, source, status, cause, comment, changes })
+    Some(StateSummary { id, function: format!("{module}.{function}"), name, source, status, cause, comment, changes })
 }
 
 fn text(value: &Value) -> String {

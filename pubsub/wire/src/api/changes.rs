@@ -39,7 +39,7 @@ pub struct Drift {
     /// When the minion answered it.
     pub looked: LogicalTime,
     /// The states that had drifted, and that no later run has mended.
-    pub states: Vec<StateResult>,
+    pub states: Vec<StateSummary>,
 }
 
 /// One result, and the minions that have it.
@@ -47,14 +47,14 @@ pub struct Drift {
 pub struct Change {
     /// The result.
     #[serde(flatten)]
-    pub state: StateResult,
+    pub state: StateSummary,
     /// Sorted.
     pub minions: Vec<MinionId>,
 }
 
 /// The result of one state, without what differs from run to run.
 #[derive(Debug, Clone, PartialEq, Serialize, Deserialize, JsonSchema)]
-pub struct StateResult {
+pub struct StateSummary {
     /// The ID of its declaration.
     pub id: String,
     /// `module.function`.
@@ -110,7 +110,7 @@ impl StateStatus {
     }
 }
 
-impl StateResult {
+impl StateSummary {
     /// Its cause, or else its status.
     pub fn label(&self) -> &'static str {
         self.cause.map_or(self.status.as_str(), Cause::as_str)
