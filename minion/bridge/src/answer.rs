@@ -1,7 +1,6 @@
 //! What Python may say. Any module can write to its socket, so no line is taken to be well formed.
 
-use saltern_sls::run::Report;
-use saltern_wire::Value;
+use saltern_wire::{StateResult, Value};
 use saltern_wire::function::Invocation;
 use saltern_wire::value::check_depth;
 use serde::Deserialize;
@@ -41,7 +40,7 @@ impl Said {
 }
 
 /// Reads the return of a state function. `None` if it is none, or nests so deep that it would spoil the return of the whole run.
-pub fn state_report(returned: &Value) -> Option<Report> {
+pub fn state_report(returned: &Value) -> Option<StateResult> {
     check_depth([returned]).ok()?;
     let words = |value: &Value| value.as_str().map_or_else(|| value.to_string(), str::to_owned);
     let result = returned.get("result")?;
@@ -50,12 +49,12 @@ pub fn state_report(returned: &Value) -> Option<Report> {
     // Salt shows these as states of their own. Here the worst result counts.
     for inner in returned["sub_state_run"].as_array().into_iter().flatten() {
         let own = state_report(inner)?;
-        if own.failed() || result == Some(true) {
+        if own.is_failure() || result == Some(true) {
             result = own.result;
         }
-        changes.extend(own.changed().then(|| (words(&inner["low"]["name"]), own.changes)));
+        changes.extend(own.has_changes().then(|| (words(&inner["low"]["name"]), own.changes)));
     }
-    Some(Report {
+    Some(StateResult {
         result,
         may_run: result.is_none() && changes.is_empty(),
         changes: changes.into(),

@@ -1,8 +1,8 @@
 //! What execution and state functions are made of. This crate has no function of Salt: `saltern_modules` has the tables.
 //!
 //! ```text
-//!   Args ──► Function ──► Returned          Host      looks: files, programs, accounts, sources, the state tree
-//!   Args ──► State ─────► Found ─► Report   HostMut   changes
+//!   Args ──► Function ──► Returned               Host      looks: files, programs, accounts, sources, the state tree
+//!   Args ──► State ─────► Found ─► StateResult   HostMut   changes
 //! ```
 //!
 //! [`folder`] is the minion's data directory, which the agent and the state runs both use.
@@ -27,6 +27,7 @@ pub use call::{Context, FunctionError, Outcomes, Returned};
 pub use function::{Body, Function};
 pub use host::{Fetched, Host, HostMut, NoTree, Stopper, Template, Tree, TreeEntry};
 pub use process::{Access, Program, Ran};
+pub use saltern_wire::StateResult;
 pub use saltern_wire::function::Invocation;
 pub use saltern_wire::parameters;
-pub use state::{Change, Found, Look, Looked, Report, State};
+pub use state::{Change, Found, Look, Looked, State};

@@ -12,7 +12,7 @@
 use crate::host::{Host, HostMut};
 use crate::{Args, FunctionError};
 use saltern_wire::catalog::Parameter;
-use saltern_wire::{Map, Value};
+use saltern_wire::{Map, StateResult, Value};
 use serde_json::json;
 
 /// Compares the host with what the arguments ask for.
@@ -49,29 +49,12 @@ pub enum Found {
 /// A change that has not been made yet.
 pub struct Change {
     /// What `test=True` reports.
-    pub foretold: Report,
+    pub foretold: StateResult,
     act: Box<Act>,
     trial: Option<Box<Act>>,
 }
 
-type Act = dyn FnOnce(&HostMut) -> Result<Report, FunctionError>;
-
-/// The result of one state, in Salt's shape.
-#[derive(Debug, Clone, PartialEq)]
-pub struct Report {
-    /// Whether it succeeded; `None` if it would change something.
-    pub result: Option<bool>,
-    /// A mapping of what changed, or would.
-    pub changes: Value,
-    /// What happened, for people.
-    pub comment: String,
-    /// Whether the look could not know what acting would change.
-    pub may_run: bool,
-    /// Whether `watch` and `onchanges` pass over its changes.
-    pub skip_req: bool,
-    /// What the author of the state should know.
-    pub warnings: Vec<String>,
-}
+type Act = dyn FnOnce(&HostMut) -> Result<StateResult, FunctionError>;
 
 impl State {
     /// One that does not react to `watch`.
@@ -100,21 +83,21 @@ impl State {
     }
 
     /// Looks, and acts unless `test` is set.
-    pub fn run(&self, host: &HostMut, arguments: &Map, test: bool) -> Report {
+    pub fn run(&self, host: &HostMut, arguments: &Map, test: bool) -> StateResult {
         self.run_look(self.look, host, arguments, test)
     }
 
     /// The same for a watched state that has changed; `None` if this function does not react to that.
-    pub fn run_watch(&self, host: &HostMut, arguments: &Map, test: bool) -> Option<Report> {
+    pub fn run_watch(&self, host: &HostMut, arguments: &Map, test: bool) -> Option<StateResult> {
         Some(self.run_look(self.watch?, host, arguments, test))
     }
 
-    fn run_look(&self, look: Look, host: &HostMut, arguments: &Map, test: bool) -> Report {
+    fn run_look(&self, look: Look, host: &HostMut, arguments: &Map, test: bool) -> StateResult {
         let report = self.bind(arguments).and_then(|args| {
             let report = look(host, &args).and_then(|found| if test { found.test(host) } else { found.act(host) });
             report.map_err(|failure| self.explain(&failure))
         });
-        report.unwrap_or_else(|message| Report::unchanged(message).failed())
+        report.unwrap_or_else(StateResult::failure)
     }
 
     fn explain(&self, failure: &FunctionError) -> String {
@@ -129,8 +112,8 @@ impl Found {
     }
 
     /// The host differs as `foretold` says, and `act` mends that.
-    pub fn differs(foretold: Report, act: impl FnOnce(&HostMut) -> Result<Report, FunctionError> + 'static) -> Looked {
-        Ok(Self::Differs(Change::new(Report { result: None, ..foretold }, act)))
+    pub fn differs(foretold: StateResult, act: impl FnOnce(&HostMut) -> Result<StateResult, FunctionError> + 'static) -> Looked {
+        Ok(Self::Differs(Change::new(StateResult { result: None, ..foretold }, act)))
     }
 
     /// The same where the look knows the `changes`. The comments are "SUBJECT is set to be VERB" and "SUBJECT has been VERB".
@@ -140,19 +123,19 @@ impl Found {
         changes: Value,
         act: impl FnOnce(&HostMut) -> Result<(), FunctionError> + 'static,
     ) -> Looked {
-        let done = Report::new(format!("{subject} has been {verb}"), changes.clone());
-        Self::differs(Report::new(format!("{subject} is set to be {verb}"), changes), |host| act(host).map(|()| done))
+        let done = StateResult::new(format!("{subject} has been {verb}"), changes.clone());
+        Self::differs(StateResult::new(format!("{subject} is set to be {verb}"), changes), |host| act(host).map(|()| done))
     }
 
     /// Only `act` can tell what changes.
-    pub fn unknown(foretold: Report, act: impl FnOnce(&HostMut) -> Result<Report, FunctionError> + 'static) -> Looked {
-        Ok(Self::Unknown(Change::new(Report { result: None, may_run: true, ..foretold }, act)))
+    pub fn unknown(foretold: StateResult, act: impl FnOnce(&HostMut) -> Result<StateResult, FunctionError> + 'static) -> Looked {
+        Ok(Self::Unknown(Change::new(StateResult { result: None, may_run: true, ..foretold }, act)))
     }
 
     /// Something is not there that an earlier state may still bring: `test=True` says so, and a real run fails.
     pub fn lacking(complaint: String) -> Looked {
         let comment = format!("{complaint}. This state will fail unless an earlier one provides it");
-        Self::differs(Report::new(comment, json!({"pending": complaint})), |_| Err(FunctionError::Failed(complaint)))
+        Self::differs(StateResult::new(comment, json!({"pending": complaint})), |_| Err(FunctionError::Failed(complaint)))
     }
 
     /// For a look that asks a program or a server, which an earlier state may still bring: its failure is [`Found::lacking`].
@@ -160,24 +143,24 @@ impl Found {
         if let Err(FunctionError::Failed(complaint)) = looked { Self::lacking(complaint) } else { looked }
     }
 
-    fn test(self, host: &HostMut) -> Result<Report, FunctionError> {
+    fn test(self, host: &HostMut) -> Result<StateResult, FunctionError> {
         let Self::Unknown(Change { trial: Some(trial), .. }) = self else { return Ok(self.foretell()) };
         let report = trial(host)?;
-        Ok(Report { result: report.result.filter(|good| !good || report.changes == json!({})), ..report })
+        Ok(StateResult { result: report.result.filter(|good| !good || report.changes == json!({})), ..report })
     }
 
     /// What the look expects.
-    pub fn foretell(self) -> Report {
+    pub fn foretell(self) -> StateResult {
         match self {
-            Self::AsWanted(comment) => Report::unchanged(comment),
+            Self::AsWanted(comment) => StateResult::unchanged(comment),
             Self::Differs(change) | Self::Unknown(change) => change.foretold,
         }
     }
 
     /// Makes the change, if there is one.
-    pub fn act(self, host: &HostMut) -> Result<Report, FunctionError> {
+    pub fn act(self, host: &HostMut) -> Result<StateResult, FunctionError> {
         match self {
-            Self::AsWanted(comment) => Ok(Report::unchanged(comment)),
+            Self::AsWanted(comment) => Ok(StateResult::unchanged(comment)),
             Self::Differs(change) | Self::Unknown(change) => host.change(|| (change.act)(host)),
         }
     }
@@ -185,36 +168,12 @@ impl Found {
 
 impl Change {
     /// A change of which `test=True` reports exactly `foretold`.
-    pub fn new(foretold: Report, act: impl FnOnce(&HostMut) -> Result<Report, FunctionError> + 'static) -> Self {
+    pub fn new(foretold: StateResult, act: impl FnOnce(&HostMut) -> Result<StateResult, FunctionError> + 'static) -> Self {
         Self { foretold, act: Box::new(act), trial: None }
     }
 
     /// Lets `test=True` run `trial`: a command of which the tree promises that it only tells what would change.
-    pub fn with_trial(self, trial: impl FnOnce(&HostMut) -> Result<Report, FunctionError> + 'static) -> Self {
+    pub fn with_trial(self, trial: impl FnOnce(&HostMut) -> Result<StateResult, FunctionError> + 'static) -> Self {
         Self { trial: Some(Box::new(trial)), ..self }
-    }
-}
-
-impl Report {
-    /// A success with a mapping of changes.
-    pub fn new(comment: impl Into<String>, changes: impl Into<Value>) -> Self {
-        Self {
-            result: Some(true),
-            changes: changes.into(),
-            comment: comment.into(),
-            may_run: false,
-            skip_req: false,
-            warnings: Vec::new(),
-        }
-    }
-
-    /// A success without changes.
-    pub fn unchanged(comment: impl Into<String>) -> Self {
-        Self::new(comment, json!({}))
-    }
-
-    /// The same as a failure.
-    pub fn failed(self) -> Self {
-        Self { result: Some(false), ..self }
     }
 }

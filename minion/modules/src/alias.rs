@@ -4,7 +4,7 @@
 
 use crate::host::CACHE_FOLDER;
 use crate::words::{file_of, line};
-use crate::{Args, FunctionError, Found, Host, HostMut, Looked, Report, State, parameters};
+use crate::{Args, FunctionError, Found, Host, HostMut, Looked, StateResult, State, parameters};
 use serde_json::json;
 
 const FILE: &str = "/etc/aliases";
@@ -74,7 +74,7 @@ fn look(host: &Host, args: &Args, target: Option<String>) -> Looked {
     let line =
         |Entry { name, target, comment }| if name.is_empty() { comment } else { format!("{name}: {target}{comment}") };
     let changes = json!({"alias": name});
-    Found::differs(Report::new(foretold, changes.clone()), move |host| {
+    Found::differs(StateResult::new(foretold, changes.clone()), move |host| {
         let has_database = host.has_tool("newaliases");
         if has_database {
             host.create_folders(CACHE_FOLDER)?;
@@ -82,7 +82,7 @@ fn look(host: &Host, args: &Args, target: Option<String>) -> Looked {
         }
         host.write(FILE, file_of(entries.into_iter().map(line)), 0o644)?;
         has_database.then(|| rebuild(host)).transpose()?;
-        Ok(Report::new(done, changes))
+        Ok(StateResult::new(done, changes))
     })
 }
 
@@ -91,11 +91,11 @@ fn as_wanted(host: &Host, comment: String) -> Looked {
         return Found::as_wanted(comment);
     }
     let changes = json!({"newaliases": true});
-    Found::differs(Report::new("The database of aliases is set to be rebuilt", changes.clone()), |host| {
+    Found::differs(StateResult::new("The database of aliases is set to be rebuilt", changes.clone()), |host| {
         Ok(match rebuild(host) {
-            Ok(()) => Report::new("The database of aliases has been rebuilt", changes),
+            Ok(()) => StateResult::new("The database of aliases has been rebuilt", changes),
             // The state that made the change has failed for it. This one may be about another alias.
-            Err(failure) => Report { warnings: vec![failure.to_string()], ..Report::unchanged(comment) },
+            Err(failure) => StateResult { warnings: vec![failure.to_string()], ..StateResult::unchanged(comment) },
         })
     })
 }

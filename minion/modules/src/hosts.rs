@@ -1,7 +1,7 @@
 //! The states `host.*`: names in hosts(5). A changed file has Salt's layout: one line for each address.
 
 use crate::words::{file_of, word};
-use crate::{Args, ArgumentError, Found, Host, Looked, Report, State, parameters};
+use crate::{Args, ArgumentError, Found, Host, Looked, StateResult, State, parameters};
 use serde_json::json;
 use std::net::IpAddr;
 
@@ -97,10 +97,10 @@ fn look(host: &Host, args: &Args, present: bool) -> Looked {
         return Found::as_wanted(format!("Host {subject} already {state}"));
     }
     Found::differs(
-        Report::new(format!("Host {subject} would be {}", verb.to_lowercase()), changes.clone()),
+        StateResult::new(format!("Host {subject} would be {}", verb.to_lowercase()), changes.clone()),
         move |host| {
             host.write(FILE, file_of(entries.into_iter().filter_map(Entry::line)), 0o644)?;
-            Ok(Report::new(format!("{verb} host {subject}"), changes))
+            Ok(StateResult::new(format!("{verb} host {subject}"), changes))
         },
     )
 }

@@ -2,7 +2,7 @@
 
 use crate::host::cannot;
 use crate::words::file_of;
-use crate::{Args, FunctionError, Found, Host, HostMut, Looked, Program, Report, State, parameters};
+use crate::{Args, FunctionError, Found, Host, HostMut, Looked, Program, StateResult, State, parameters};
 use serde_json::json;
 
 const SELECTION: &str = "/etc/locale.gen";
@@ -31,9 +31,9 @@ fn present(host: &Host, args: &Args) -> Looked {
         return Found::as_wanted(format!("Locale {name} is already present"));
     }
     let changes = json!({"locale": name});
-    Found::differs(Report::new(format!("Locale {name} needs to be generated"), changes.clone()), move |host| {
+    Found::differs(StateResult::new(format!("Locale {name} needs to be generated"), changes.clone()), move |host| {
         generate(host, &name)?;
-        Ok(Report::new(format!("Generated locale {name}"), changes))
+        Ok(StateResult::new(format!("Generated locale {name}"), changes))
     })
 }
 
@@ -83,7 +83,7 @@ fn system(host: &Host, args: &Args) -> Looked {
         return Found::as_wanted(format!("System locale {name} already set"));
     }
     let changes = json!({"locale": name});
-    Found::differs(Report::new(format!("System locale {name} needs to be set"), changes.clone()), move |host| {
+    Found::differs(StateResult::new(format!("System locale {name} needs to be set"), changes.clone()), move |host| {
         // localectl also tells the running systemd. Debian 13 forbids it.
         let localectl = host.tool("localectl set-locale").arg(&setting).args(others);
         if !host.has_systemd() || host.run(&localectl)?.retcode != 0 {
@@ -93,6 +93,6 @@ fn system(host: &Host, args: &Args) -> Looked {
                 0o644,
             )?;
         }
-        Ok(Report::new(format!("Set system locale {name}"), changes))
+        Ok(StateResult::new(format!("Set system locale {name}"), changes))
     })
 }

@@ -6,7 +6,7 @@
 //! ```
 
 use crate::{
-    Args, ArgumentError, FunctionError, Found, Host, HostMut, Invocation, Looked, Report, State, parameters, python,
+    Args, ArgumentError, FunctionError, Found, Host, HostMut, Invocation, Looked, StateResult, State, parameters, python,
 };
 use saltern_wire::catalog::{self, Form};
 use saltern_wire::{Map, Value};
@@ -81,21 +81,21 @@ fn look(_: &Host, args: &Args) -> Looked {
         let call = old_form(args)?;
         let name = call.function.clone();
         return Found::unknown(
-            Report::new(format!("Module function {name} is set to execute"), json!({"call": name})),
+            StateResult::new(format!("Module function {name} is set to execute"), json!({"call": name})),
             move |host| {
                 let value = run(host, &call)?;
-                let report = Report::new(format!("Module function {name} executed"), json!({"ret": value}));
-                Ok(Report { result: Some(succeeded(&value)), ..report })
+                let report = StateResult::new(format!("Module function {name} executed"), json!({"ret": value}));
+                Ok(StateResult { result: Some(succeeded(&value)), ..report })
             },
         );
     }
     let names = calls.iter().map(|(_, call)| call.function.as_str()).collect::<Vec<_>>().join(", ");
-    Found::unknown(Report::new(format!("Function {names} to be executed."), json!({"call": names})), |host| {
+    Found::unknown(StateResult::new(format!("Function {names} to be executed."), json!({"call": names})), |host| {
         Ok(run_all(host, calls))
     })
 }
 
-fn run_all(host: &HostMut, calls: Vec<(String, Invocation)>) -> Report {
+fn run_all(host: &HostMut, calls: Vec<(String, Invocation)>) -> StateResult {
     let (mut failures, mut successes, mut changes) = (Vec::new(), Vec::new(), Map::new());
     for (key, call) in calls {
         match run(host, &call) {
@@ -109,7 +109,7 @@ fn run_all(host: &HostMut, calls: Vec<(String, Invocation)>) -> Report {
         }
     }
     let result = Some(failures.is_empty());
-    Report { result, ..Report::new([failures, successes].concat().join(", "), changes) }
+    StateResult { result, ..StateResult::new([failures, successes].concat().join(", "), changes) }
 }
 
 fn run(host: &HostMut, call: &Invocation) -> Result<Value, FunctionError> {

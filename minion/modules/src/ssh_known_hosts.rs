@@ -5,7 +5,7 @@
 
 use crate::host::{Permissions, cannot};
 use crate::words::file_of;
-use crate::{Access, Args, ArgumentError, FunctionError, Found, Host, HostMut, Looked, Program, Report, State, parameters};
+use crate::{Access, Args, ArgumentError, FunctionError, Found, Host, HostMut, Looked, Program, StateResult, State, parameters};
 use base64::prelude::{BASE64_STANDARD, BASE64_STANDARD_NO_PAD, Engine};
 use hmac::{Hmac, KeyInit, Mac};
 use saltern_wire::Value;
@@ -171,12 +171,12 @@ fn present(host: &Host, args: &Args) -> Looked {
     // Salt hashes a given key with `ssh-keygen -H`, which keeps the file as it was before that.
     let keeps_plain = hashes && args.filled("key").is_some();
     let done = format!("{hostname}'s key saved to {config}");
-    Found::differs(Report::new(format!("Key for {hostname} is set to be added to {config}"), changes), move |host| {
+    Found::differs(StateResult::new(format!("Key for {hostname} is set to be added to {config}"), changes), move |host| {
         let wanted = wanted?;
         if keeps_plain {
             file.write(host, &file.path.with_added_extension("old"), file.text_with(host, &wanted, false)?)?;
         }
-        Ok(Report::new(done, file.replace(host, &wanted, hashes)?))
+        Ok(StateResult::new(done, file.replace(host, &wanted, hashes)?))
     })
 }
 
@@ -203,7 +203,7 @@ fn absent(host: &Host, args: &Args) -> Looked {
     let changes = json!({"old": file.describe(&stored), "new": null});
     let done = format!("Key for {hostname} removed from {config}");
     Found::differs(
-        Report::new(format!("Key for {hostname} is set to be removed from {config}"), changes),
-        move |host| Ok(Report::new(done, file.replace(host, &[], false)?)),
+        StateResult::new(format!("Key for {hostname} is set to be removed from {config}"), changes),
+        move |host| Ok(StateResult::new(done, file.replace(host, &[], false)?)),
     )
 }

@@ -6,7 +6,7 @@
 
 use crate::words::{file_of, line};
 use crate::{
-    Args, ArgumentError, FunctionError, Found, Function, Host, HostMut, Looked, Outcomes, Report, State, parameters,
+    Args, ArgumentError, FunctionError, Found, Function, Host, HostMut, Looked, Outcomes, StateResult, State, parameters,
 };
 use saltern_wire::Value;
 use serde_json::json;
@@ -103,8 +103,8 @@ fn present(host: &Host, args: &Args) -> Looked {
     if is_live && new.lines().eq(old.lines()) {
         return Found::as_wanted(format!("Sysctl value {name} = {value} is already set"));
     }
-    let done = Report::new(format!("Updated sysctl value {name} = {value}"), json!({name: value}));
-    let foretold = Report::new(format!("Sysctl option {name} set to be changed to {value}"), done.changes.clone());
+    let done = StateResult::new(format!("Updated sysctl value {name} = {value}"), json!({name: value}));
+    let foretold = StateResult::new(format!("Sysctl option {name} set to be changed to {value}"), done.changes.clone());
     Found::differs(foretold, move |host| {
         config.parent().map(|folder| host.create_folders(folder)).transpose()?;
         host.write(config, new, 0o644)?;

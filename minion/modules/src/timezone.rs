@@ -5,7 +5,7 @@
 use crate::host::cannot;
 use crate::words::file_of;
 use crate::{
-    Args, ArgumentError, FunctionError, Found, Function, Host, HostMut, Looked, Outcomes, Report, State, parameters,
+    Args, ArgumentError, FunctionError, Found, Function, Host, HostMut, Looked, Outcomes, StateResult, State, parameters,
 };
 use jiff::tz::TimeZone;
 use jiff::{Timestamp, Zoned};
@@ -76,10 +76,10 @@ fn system(host: &Host, args: &Args) -> Looked {
     if changes.is_empty() {
         return Found::as_wanted(format!("Timezone {name} already set"));
     }
-    Found::differs(Report::new(foretold.join(", "), changes.clone()), move |host| {
+    Found::differs(StateResult::new(foretold.join(", "), changes.clone()), move |host| {
         sets_zone.then(|| set_zone(host, &name)).transpose()?;
         sets_clock.then(|| set_clock_local(host, false)).transpose()?;
-        Ok(Report::new(done.join(", "), changes))
+        Ok(StateResult::new(done.join(", "), changes))
     })
 }
 

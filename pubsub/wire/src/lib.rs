@@ -15,6 +15,7 @@
 //!   master · session · fanout · api       the conversations: master⇄minion, master→all minions, master⇄operator
 //!   pillar                                what masters tell one minion alone: pillar, labels, secrets
 //!   fetch                                 the revisions of a job, and how a minion reads their files
+//!   state_result                          the result of one state, in Salt's shape
 //!   profile                               how far apart masters may be
 //!   rolling                               how a job goes to so many minions at a time
 //!   cast                                  integer conversions that saturate
@@ -68,6 +69,7 @@ pub mod profile;
 pub mod rolling;
 pub mod session;
 pub mod settings;
+mod state_result;
 pub mod target;
 pub mod testing;
 pub mod time;
@@ -77,6 +79,7 @@ mod word;
 
 pub use codec::{CodecError, decode, encode};
 pub use id::{ClusterId, JobId, MasterId, MinionId, Ordinal, RequestId, Revision};
+pub use state_result::StateResult;
 pub use time::LogicalTime;
 
 /// A value as the operator sees it: arguments of a job, a minion's return, a grain. Object order is preserved.

@@ -1,7 +1,7 @@
 //! The states `group.*`.
 
 use super::{Group, Row, Update, attributes, name, names, number};
-use crate::{Args, ArgumentError, FunctionError, Found, Host, Looked, Program, Report, State, parameters};
+use crate::{Args, ArgumentError, FunctionError, Found, Host, Looked, Program, StateResult, State, parameters};
 use serde_json::json;
 use std::collections::BTreeSet;
 
@@ -31,10 +31,10 @@ fn present(host: &Host, args: &Args) -> Looked {
         let mut creation = update(host, &new, args)?;
         creation.programs.insert(0, groupadd(host, args)?);
         return Found::differs(
-            Report::new(format!("Group {name} set to be added"), json!({"name": name})),
+            StateResult::new(format!("Group {name} set to be added"), json!({"name": name})),
             move |host| {
                 creation.apply(host)?;
-                Ok(Report::new(format!("New group {name} created"), Group::existing(host, &name)?.info()))
+                Ok(StateResult::new(format!("New group {name} created"), Group::existing(host, &name)?.info()))
             },
         );
     };
@@ -42,9 +42,9 @@ fn present(host: &Host, args: &Args) -> Looked {
     if update.changes.is_empty() {
         return Found::as_wanted(format!("Group {name} is present and up to date"));
     }
-    Found::differs(Report::new(attributes("group", &update.changes), update.changes.clone()), move |host| {
+    Found::differs(StateResult::new(attributes("group", &update.changes), update.changes.clone()), move |host| {
         update.apply(host)?;
-        Ok(Report::new(format!("Updated group {name}"), update.changes))
+        Ok(StateResult::new(format!("Updated group {name}"), update.changes))
     })
 }
 
@@ -54,9 +54,9 @@ fn absent(host: &Host, args: &Args) -> Looked {
         return Found::as_wanted("Group not present");
     }
     let changes = json!({&name: ""});
-    Found::differs(Report::new(format!("Group {name} is set for removal"), changes.clone()), move |host| {
+    Found::differs(StateResult::new(format!("Group {name} is set for removal"), changes.clone()), move |host| {
         host.run(&host.tool("groupdel").arg(&name))?.checked()?;
-        Ok(Report::new(format!("Removed group {name}"), changes))
+        Ok(StateResult::new(format!("Removed group {name}"), changes))
     })
 }
 

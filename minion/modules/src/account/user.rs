@@ -5,7 +5,7 @@
 use super::password::Password;
 use super::{GECOS, Group, Row, Update, User, attributes, name, names, number};
 use crate::host::Permissions;
-use crate::{Access, Args, ArgumentError, FunctionError, Found, Host, HostMut, Looked, Program, Report, State, parameters};
+use crate::{Access, Args, ArgumentError, FunctionError, Found, Host, HostMut, Looked, Program, StateResult, State, parameters};
 use saltern_wire::Value;
 use serde_json::json;
 use std::collections::BTreeSet;
@@ -45,18 +45,18 @@ fn present(host: &Host, args: &Args) -> Looked {
         Password::read(&args)?;
         useradd(host, &args)?;
         return Found::differs(
-            Report::new(format!("User {name} set to be added"), json!({"name": name})),
-            move |host| Ok(Report::new(format!("New user {name} created"), create(host, &args)?)),
+            StateResult::new(format!("User {name} set to be added"), json!({"name": name})),
+            move |host| Ok(StateResult::new(format!("New user {name} created"), create(host, &args)?)),
         );
     };
     let update = compare(host, &user, &args)?;
     if update.changes.is_empty() {
         return Found::as_wanted(format!("User {name} is present and up to date"));
     }
-    Found::differs(Report::new(attributes("user", &update.changes), update.changes.clone()), move |host| {
+    Found::differs(StateResult::new(attributes("user", &update.changes), update.changes.clone()), move |host| {
         require_groups(host, &args)?;
         apply(host, &name, &update, &args)?;
-        Ok(Report::new(format!("Updated user {name}"), update.changes))
+        Ok(StateResult::new(format!("Updated user {name}"), update.changes))
     })
 }
 
@@ -67,12 +67,12 @@ fn absent(host: &Host, args: &Args) -> Looked {
     };
     let userdel = host.tool("userdel").args(args.switches(&[("purge", "--remove"), ("force", "--force")])?).arg(&name);
     let (mut changes, group) = (json!({&name: "removed"}), host.group_name(user.gid));
-    Found::differs(Report::new(format!("User {name} set for removal"), changes.clone()), move |host| {
+    Found::differs(StateResult::new(format!("User {name} set for removal"), changes.clone()), move |host| {
         host.run(&userdel)?.checked()?;
         if host.gid(&group).is_none() {
             changes[format!("{group} group")] = json!("removed");
         }
-        Ok(Report::new(format!("Removed user {name}"), changes))
+        Ok(StateResult::new(format!("Removed user {name}"), changes))
     })
 }
 

@@ -9,7 +9,7 @@ use super::format::{Format, Kind, Member, top_level};
 use crate::file::{Ownership, absolute};
 use crate::host::{CACHE_FOLDER, Permissions, cannot, without_password};
 use crate::source::Origin;
-use crate::{Args, ArgumentError, Change, FunctionError, Fetched, Found, Host, HostMut, Looked, Report};
+use crate::{Args, ArgumentError, Change, FunctionError, Fetched, Found, Host, HostMut, Looked, StateResult};
 use serde_json::json;
 use std::cell::OnceCell;
 use std::path::{Path, PathBuf};
@@ -106,20 +106,20 @@ impl Extraction {
             });
         }
         let changes = if foreign.is_empty() { json!({}) } else { json!({"updated ownership": true}) };
-        let report = Report::new("All files in archive are already present", changes);
+        let report = StateResult::new("All files in archive are already present", changes);
         if is_known && foreign.is_empty() {
             return Found::as_wanted(report.comment);
         }
-        let foretold = Report { result: foreign.is_empty().then_some(true), ..report.clone() };
+        let foretold = StateResult { result: foreign.is_empty().then_some(true), ..report.clone() };
         Ok(Found::Differs(Change::new(foretold, move |host| {
             self.give_to_owner(host, &foreign)?;
             self.record.write(host, &version, &list).map(|()| report)
         })))
     }
 
-    fn foretold(&self) -> Report {
+    fn foretold(&self) -> StateResult {
         let (url, folder) = (without_password(&self.origin.url), self.folder.display());
-        Report::new(format!("Archive {url} would be extracted to {folder}/"), json!({"extracted": url}))
+        StateResult::new(format!("Archive {url} would be extracted to {folder}/"), json!({"extracted": url}))
     }
 
     /// The archive on this machine, fetched and checked once.
@@ -229,7 +229,7 @@ impl Extraction {
         paths.iter().rev().try_for_each(|path| host.set_permissions_below(&self.folder, path, owner))
     }
 
-    fn extract(&self, host: &HostMut, members: &[Member], mut removed: Vec<PathBuf>) -> Result<Report, FunctionError> {
+    fn extract(&self, host: &HostMut, members: &[Member], mut removed: Vec<PathBuf>) -> Result<StateResult, FunctionError> {
         let (args, folder, mut changes) = (&self.args, &self.folder, json!({}));
         let (archive, owner) = (self.archive(host)?, self.owner.permissions(host)?);
         let names = super::trimmed(args, members.iter().map(|member| member.path.display().to_string()))?;
@@ -261,6 +261,6 @@ impl Extraction {
             changes["updated ownership"] = true.into();
         }
         changes["extracted_files"] = names;
-        Ok(Report::new(format!("{} extracted to {}/", without_password(&self.origin.url), folder.display()), changes))
+        Ok(StateResult::new(format!("{} extracted to {}/", without_password(&self.origin.url), folder.display()), changes))
     }
 }

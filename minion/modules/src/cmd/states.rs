@@ -3,7 +3,7 @@
 use super::script;
 use crate::host::without_password;
 use crate::process;
-use crate::{Access, Args, Change, FunctionError, Found, Host, HostMut, Looked, Program, Report, State, parameters, python};
+use crate::{Access, Args, Change, FunctionError, Found, Host, HostMut, Looked, Program, StateResult, State, parameters, python};
 use saltern_wire::{Map, Value};
 use serde_json::json;
 
@@ -52,7 +52,7 @@ pub(crate) const STATES: &[State] = &[
 ];
 
 /// Runs what the argument `name` says.
-type Execute = fn(&HostMut, &Args) -> Result<Report, FunctionError>;
+type Execute = fn(&HostMut, &Args) -> Result<StateResult, FunctionError>;
 
 fn look_at_command(host: &Host, args: &Args) -> Looked {
     look(host, args, '"', |host, args| {
@@ -85,7 +85,7 @@ fn look_at_script(host: &Host, args: &Args) -> Looked {
 fn look(host: &Host, args: &Args, quote: char, execute: Execute) -> Looked {
     shell(host, args)?;
     let name = without_password(&command_line(args));
-    let foretold = Report::new(format!("Command {quote}{name}{quote} would have been executed"), json!({"cmd": name}));
+    let foretold = StateResult::new(format!("Command {quote}{name}{quote} would have been executed"), json!({"cmd": name}));
     let test_name = args.list("stateful").iter().find_map(|option| option.get("test_name"));
     let (trial, args) = (test_name.map(|name| args.clone().with("name", name.clone())), args.clone());
     let act = move |host: &HostMut| execute(host, &args);
@@ -125,7 +125,7 @@ fn chroot(mut program: Program, root: String) -> Program {
     program
 }
 
-fn execute(host: &HostMut, args: &Args, mut program: Program, comment: String) -> Result<Report, FunctionError> {
+fn execute(host: &HostMut, args: &Args, mut program: Program, comment: String) -> Result<StateResult, FunctionError> {
     if let Some(root) = args.filled_text("root")? {
         program = chroot(program, root);
     }
@@ -134,10 +134,10 @@ fn execute(host: &HostMut, args: &Args, mut program: Program, comment: String) -
     }
     if args.flag("bg", false)? {
         let pid = host.wait(process::start(&host.context, &program))?;
-        return Ok(Report::new(comment, json!({"pid": pid, "retcode": null, "stdout": "", "stderr": ""})));
+        return Ok(StateResult::new(comment, json!({"pid": pid, "retcode": null, "stdout": "", "stderr": ""})));
     }
     let ran = super::run_judged(host, args, &program)?;
-    let mut report = Report { result: Some(ran.retcode == 0), ..Report::new(comment, ran.to_value()) };
+    let mut report = StateResult { result: Some(ran.retcode == 0), ..StateResult::new(comment, ran.to_value()) };
     if args.get("user").is_some() && program.runas.is_none() {
         report.warnings.push("The argument 'user' has no effect, as in Salt: write 'runas'.".into());
     }
@@ -145,20 +145,20 @@ fn execute(host: &HostMut, args: &Args, mut program: Program, comment: String) -
 }
 
 /// Lets the command say what it changed: in a JSON object, or in a last line of `name=value` words.
-fn stateful(report: Report, stdout: &str, stderr: &str) -> Report {
+fn stateful(report: StateResult, stdout: &str, stderr: &str) -> StateResult {
     if stdout.is_empty() {
-        return Report { comment: stderr.into(), changes: json!({}), ..report };
+        return StateResult { comment: stderr.into(), changes: json!({}), ..report };
     }
     let Some((changed, mut said, stdout)) = statement(stdout) else {
         let comment = "Failed parsing script output! Stdout must be JSON or a line of name=value pairs.".into();
-        return Report { comment, ..report }.failed();
+        return StateResult { comment, ..report }.failed();
     };
     let comment = said.shift_remove("comment").as_ref().map(python::text).unwrap_or_default();
     for (key, value) in report.changes.as_object().into_iter().flatten() {
         said.entry(key).or_insert_with(|| value.clone());
     }
     said.insert("stdout".into(), stdout.into());
-    Report { comment, changes: if changed { said.into() } else { json!({}) }, ..report }
+    StateResult { comment, changes: if changed { said.into() } else { json!({}) }, ..report }
 }
 
 /// Whether the command changed something, all that it stated, and the output before that.

@@ -9,7 +9,7 @@ use crate::account::NAME_SIGNS;
 use crate::host::cannot;
 use crate::words::{line, word};
 use crate::{
-    Args, ArgumentError, FunctionError, Found, Function, Host, HostMut, Looked, Outcomes, Program, Report, State, parameters,
+    Args, ArgumentError, FunctionError, Found, Function, Host, HostMut, Looked, Outcomes, Program, StateResult, State, parameters,
 };
 use saltern_wire::Value;
 use serde_json::json;
@@ -92,8 +92,8 @@ fn look(host: &Host, args: &Args, noun: &str, edit: Edit) -> Looked {
         Edited::Updated => ("updated", String::new()),
         Edited::Removed => ("removed", format!(" from {user}'s crontab")),
     };
-    let (done, args) = (Report::new(format!("{noun} {name} {verb}{place}"), json!({user: name})), args.clone());
-    Found::differs(Report::new(format!("{noun} {name} is set to be {verb}"), done.changes.clone()), move |host| {
+    let (done, args) = (StateResult::new(format!("{noun} {name} {verb}{place}"), json!({user: name})), args.clone());
+    Found::differs(StateResult::new(format!("{noun} {name} is set to be {verb}"), done.changes.clone()), move |host| {
         self::edit(host, &args, edit).map(|_| done)
     })
 }

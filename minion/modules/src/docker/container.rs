@@ -6,7 +6,7 @@
 use super::daemon::{self, Daemon, id};
 use super::endpoints::Endpoints;
 use super::{compare, settings};
-use saltern_host::{Args, ArgumentError, FunctionError, Found, Host, HostMut, Looked, Report};
+use saltern_host::{Args, ArgumentError, FunctionError, Found, Host, HostMut, Looked, StateResult};
 use serde_json::{Value, json};
 
 /// What a state asks of a container.
@@ -56,11 +56,11 @@ pub(super) fn running(host: &Host, args: &Args) -> Looked {
         Some(old) if !replaces => Found::to_be(&subject, "updated", changes, move |host| wanted.keep(host, &old)),
         _ => {
             let verb = if old.is_some() { "replaced" } else { "created" };
-            Found::differs(Report::new(format!("{subject} is set to be {verb}"), changes.clone()), move |host| {
+            Found::differs(StateResult::new(format!("{subject} is set to be {verb}"), changes.clone()), move |host| {
                 if image.is_none() {
                     host.execute(&wanted.daemon.client(host).args(["pull", &wanted.image]))?;
                 }
-                wanted.replace(host, old.as_ref(), Report::new(format!("{subject} has been {verb}"), changes))
+                wanted.replace(host, old.as_ref(), StateResult::new(format!("{subject} has been {verb}"), changes))
             })
         }
     }
@@ -111,7 +111,7 @@ impl Wanted {
         if self.starts { self.start(host, container) } else { Ok(()) }
     }
 
-    fn replace(&self, host: &HostMut, old: Option<&Value>, mut report: Report) -> Result<Report, FunctionError> {
+    fn replace(&self, host: &HostMut, old: Option<&Value>, mut report: StateResult) -> Result<StateResult, FunctionError> {
         let (daemon, new) = (&self.daemon, self.create_successor(host)?);
         if let Some(old) = old {
             // The daemon drops settings that the kernel lacks. For these a container would be replaced at every run.
@@ -121,7 +121,7 @@ impl Wanted {
                 let settings = report.changes.as_object_mut().and_then(|changes| changes.shift_remove("container"));
                 let comment =
                     format!("Container '{}' stays: the daemon ignores {}", self.name, settings.unwrap_or_default());
-                return Ok(Report { comment, ..report });
+                return Ok(StateResult { comment, ..report });
             }
             stop(host, daemon, old, self.shutdown_timeout_s)?;
             remove(host, daemon, old)?;
@@ -131,7 +131,7 @@ impl Wanted {
         report.changes["container_id"]["added"] = id(&new).into();
         // As in Salt, `start: False` still lets a container run once.
         match (self.starts || old.is_none()).then(|| self.start(host, &new)) {
-            Some(Err(failure)) => Ok(Report { comment: format!("{}. {failure}", report.comment), ..report }.failed()),
+            Some(Err(failure)) => Ok(StateResult { comment: format!("{}. {failure}", report.comment), ..report }.failed()),
             Some(Ok(())) | None => Ok(report),
         }
     }

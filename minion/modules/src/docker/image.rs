@@ -1,7 +1,7 @@
 //! `docker_image.*`. An image has changed if its name has come to stand for another id.
 
 use super::daemon::{self, Daemon, id};
-use saltern_host::{Access, Args, FunctionError, Found, Host, HostMut, Looked, Program, Report, parameters};
+use saltern_host::{Access, Args, FunctionError, Found, Host, HostMut, Looked, Program, StateResult, parameters};
 use serde_json::json;
 use std::path::Path;
 
@@ -17,13 +17,13 @@ pub(super) fn present(host: &Host, args: &Args) -> Looked {
     if old.is_some() && !args.flag("force", false)? {
         return Found::as_wanted(format!("Image {reference} already present"));
     }
-    let foretold = Report::new(format!("Image {reference} is set to be {verb}"), json!({&reference: verb}));
+    let foretold = StateResult::new(format!("Image {reference} is set to be {verb}"), json!({&reference: verb}));
     let (is_new, args) = (old.is_none(), args.clone());
     let act = move |host: &HostMut| {
         program.map_or_else(|| load(host, &daemon, &args, &reference), |program| host.execute(&program))?;
         let new = daemon.image(host, &reference)?.map(|image| id(&image).to_owned());
         let changes = if new == old { json!({}) } else { json!({&reference: {"old": old, "new": new}}) };
-        Ok(Report::new(format!("Image {reference} has been {verb}"), changes))
+        Ok(StateResult::new(format!("Image {reference} has been {verb}"), changes))
     };
     if is_new { Found::differs(foretold, act) } else { Found::unknown(foretold, act) }
 }

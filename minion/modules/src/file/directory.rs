@@ -1,7 +1,7 @@
 //! `file.directory`: a folder, the owners and modes of what is in it, and nothing in it that no state asked for.
 
 use super::{Ownership, absolute, clean, ensure_parent, ownership, paths, recurse};
-use crate::{Args, ArgumentError, FunctionError, Found, Host, HostMut, Looked, Report, python};
+use crate::{Args, ArgumentError, FunctionError, Found, Host, HostMut, Looked, StateResult, python};
 use saltern_wire::{Map, Value};
 use serde_json::json;
 use std::os::unix::fs::MetadataExt;
@@ -106,11 +106,11 @@ pub(super) fn look(host: &Host, args: &Args) -> Looked {
     Found::differs(foretold(changes.clone()), move |host| {
         mend(host, &folder, &mends)?;
         if strays.is_empty() {
-            return Ok(Report::new(format!("Directory {name} updated"), changes));
+            return Ok(StateResult::new(format!("Directory {name} updated"), changes));
         }
         strays.iter().try_for_each(|path| host.remove_below(&folder, path))?;
         changes["removed"] = strays.iter().map(|path| path.to_string_lossy()).collect();
-        Ok(Report::new(format!("Files cleaned from directory {name}"), changes))
+        Ok(StateResult::new(format!("Files cleaned from directory {name}"), changes))
     })
 }
 
@@ -147,15 +147,15 @@ fn create(host: &Host, args: Args, name: String, own: Ownership) -> Looked {
             None => ensure_parent(host, &args, path, &own, &format!("No directory to create {name} in"))?,
         }
         host.create_folders_with(path, permissions)?;
-        Ok(Report::new("", changes))
+        Ok(StateResult::new("", changes))
     })
 }
 
-fn foretold(changes: Value) -> Report {
+fn foretold(changes: Value) -> StateResult {
     let mut comment = String::from("The following files will be changed:\n");
     for (path, changes) in changes.as_object().into_iter().flatten() {
         let changes = changes.as_object().into_iter().flatten();
         comment.extend(changes.map(|(key, value)| format!("{path}: {key} - {}\n", python::text(value))));
     }
-    Report::new(comment, changes)
+    StateResult::new(comment, changes)
 }

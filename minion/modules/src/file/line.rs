@@ -5,7 +5,7 @@
 use super::text::Backup;
 use super::{Ownership, TextFile, absolute, diff, ownership, text};
 use crate::python::{self, Regex};
-use crate::{Args, ArgumentError, FunctionError, Found, Host, Looked, Report};
+use crate::{Args, ArgumentError, FunctionError, Found, Host, Looked, StateResult};
 use saltern_wire::Map;
 
 pub(super) fn look(host: &Host, args: &Args) -> Looked {
@@ -28,9 +28,9 @@ pub(super) fn look(host: &Host, args: &Args) -> Looked {
     if changes.is_empty() {
         return Found::as_wanted("No changes needed to be made");
     }
-    Found::differs(Report::new("Changes would be made", changes.clone()), move |host| {
+    Found::differs(StateResult::new("Changes would be made", changes.clone()), move |host| {
         file.write_with(host, &new, ownership.permissions(host)?)?;
-        Ok(Report::new("Changes were made", changes))
+        Ok(StateResult::new("Changes were made", changes))
     })
 }
 

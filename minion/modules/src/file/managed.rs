@@ -5,7 +5,7 @@ use super::{Ownership, absolute, attributes, diff, ensure_parent, ownership};
 use crate::host::{CACHE_FOLDER, Permissions, cannot};
 use crate::paths::TemporaryFile;
 use crate::source::Origin;
-use crate::{Args, FunctionError, Found, Host, HostMut, Looked, Program, Report};
+use crate::{Args, FunctionError, Found, Host, HostMut, Looked, Program, StateResult};
 use saltern_wire::{Map, Value};
 use serde_json::json;
 use std::fs::Metadata;
@@ -97,9 +97,9 @@ impl Managed {
         Ok(None)
     }
 
-    fn foretold(&self, changes: Value) -> Report {
+    fn foretold(&self, changes: Value) -> StateResult {
         let note = "Note: No changes made, actual changes may\nbe different due to other states.";
-        Report::new(format!("The file {} is set to be changed\n{note}", self.name), changes)
+        StateResult::new(format!("The file {} is set to be changed\n{note}", self.name), changes)
     }
 
     /// Without `content`, any content will do.
@@ -127,8 +127,8 @@ impl Managed {
         }
         let content = content.filter(|_| changes.contains_key("diff"));
         let skip_req = is_ignored && changes.len() == 1;
-        let report = Report { skip_req, ..Report::new(format!("File {name} updated"), changes.clone()) };
-        Found::differs(Report { skip_req, ..self.foretold(changes.into()) }, move |host| {
+        let report = StateResult { skip_req, ..StateResult::new(format!("File {name} updated"), changes.clone()) };
+        Found::differs(StateResult { skip_req, ..self.foretold(changes.into()) }, move |host| {
             self.act(host, content).map(|()| report)
         })
     }
@@ -154,7 +154,7 @@ impl Managed {
         }
         Found::differs(self.foretold(foretold), move |host| {
             self.act(host, content.or(Some(Content::Bytes(Vec::new()))))?;
-            Ok(Report::new(comment, changes))
+            Ok(StateResult::new(comment, changes))
         })
     }
 

@@ -3,7 +3,7 @@
 use super::{Ownership, absolute, ensure_parent, ownership};
 use crate::host::Permissions;
 use crate::paths::LastLink;
-use crate::{Access, Args, ArgumentError, FunctionError, Found, Host, HostMut, Looked, Program, Report};
+use crate::{Access, Args, ArgumentError, FunctionError, Found, Host, HostMut, Looked, Program, StateResult};
 use rustix::fs::{Timespec, Timestamps, UTIME_NOW};
 use serde_json::json;
 use std::io::{self, ErrorKind};
@@ -19,9 +19,9 @@ pub(super) fn absent(host: &Host, args: &Args) -> Looked {
         return Err(FunctionError::Failed("Refusing to make \"/\" absent".into()));
     }
     let (kind, changes) = (if found.is_dir() { "Directory" } else { "File" }, json!({"removed": name}));
-    Found::differs(Report::new(format!("{kind} {name} is set for removal"), changes.clone()), move |host| {
+    Found::differs(StateResult::new(format!("{kind} {name} is set for removal"), changes.clone()), move |host| {
         host.remove(&name)?;
-        Ok(Report::new(format!("Removed {} {name}", kind.to_lowercase()), changes))
+        Ok(StateResult::new(format!("Removed {} {name}", kind.to_lowercase()), changes))
     })
 }
 
@@ -45,13 +45,13 @@ pub(super) fn touch(host: &Host, args: &Args) -> Looked {
     let (name, args) = (absolute(host, args, "name")?, args.clone());
     let (found, times) = (host.metadata(&name)?, [args.integer("atime")?, args.integer("mtime")?]);
     let report = match &found {
-        None => Report::new(format!("Created empty file {name}"), json!({"new": name})),
+        None => StateResult::new(format!("Created empty file {name}"), json!({"new": name})),
         Some(found) if times == [Some(found.atime()), Some(found.mtime())] => {
             return Found::as_wanted(format!("File {name} exists and has the correct times"));
         }
-        Some(_) => Report::new(format!("Updated times on file {name}"), json!({"touched": name})),
+        Some(_) => StateResult::new(format!("Updated times on file {name}"), json!({"touched": name})),
     };
-    Found::differs(Report::new(format!("File {name} is set to be touched"), report.changes.clone()), move |host| {
+    Found::differs(StateResult::new(format!("File {name} is set to be touched"), report.changes.clone()), move |host| {
         let path = host.follow(&name)?;
         if found.is_none() {
             ensure_parent(host, &args, &path, &Ownership::default(), &no_parent(&path))?;
@@ -86,12 +86,12 @@ pub(super) fn copy(host: &Host, args: &Args) -> Looked {
     };
     let changes = json!({&name: source});
     Found::differs(
-        Report::new(format!("File \"{source}\" is set to be copied to \"{name}\""), changes.clone()),
+        StateResult::new(format!("File \"{source}\" is set to be copied to \"{name}\""), changes.clone()),
         move |host| {
             let (to, permissions) = (Path::new(&name), owner.permissions(host)?);
             ensure_parent(host, &args, to, &owner.with_mode(owner.mode.or(mode)).of_parents(&args)?, &no_parent(to))?;
             build_beside(host, to, |unfinished| copy_tree(host, &from, unfinished, permissions))?;
-            Ok(Report::new(format!("Copied \"{source}\" to \"{name}\""), changes))
+            Ok(StateResult::new(format!("Copied \"{source}\" to \"{name}\""), changes))
         },
     )
 }
@@ -107,11 +107,11 @@ pub(super) fn rename(host: &Host, args: &Args) -> Looked {
     check_movable(host, source.as_ref(), name.as_ref())?;
     let changes = json!({&name: source});
     Found::differs(
-        Report::new(format!("File \"{source}\" is set to be moved to \"{name}\""), changes.clone()),
+        StateResult::new(format!("File \"{source}\" is set to be moved to \"{name}\""), changes.clone()),
         move |host| {
             ensure_parent(host, &args, name.as_ref(), &Ownership::default(), &no_parent(name.as_ref()))?;
             move_over(host, &args, source.as_ref(), name.as_ref())?;
-            Ok(Report::new(format!("Moved \"{source}\" to \"{name}\""), changes))
+            Ok(StateResult::new(format!("Moved \"{source}\" to \"{name}\""), changes))
         },
     )
 }

@@ -3,7 +3,7 @@
 use super::clean::{self, Patterns};
 use super::{absolute, directory, managed, symlink};
 use crate::host::Source;
-use crate::{Args, ArgumentError, FunctionError, Found, Host, HostMut, Looked, Report, TreeEntry};
+use crate::{Args, ArgumentError, FunctionError, Found, Host, HostMut, Looked, StateResult, TreeEntry};
 use saltern_wire::catalog::ANYTHING;
 use saltern_wire::{Map, Value};
 use serde_json::json;
@@ -89,11 +89,11 @@ pub(super) fn look(host: &Host, args: &Args) -> Looked {
         return Found::as_wanted(format!("The directory {name} is in the correct state"));
     }
     let args = args.clone();
-    Found::differs(Report::new(format!("The directory {name} is set to be updated"), changes), move |host| {
+    Found::differs(StateResult::new(format!("The directory {name} is set to be updated"), changes), move |host| {
         let mut changes = Map::new();
         Ok(match act(host, &args, &folder, &differing, &strays, &mut changes) {
-            Ok(()) => Report::new(format!("Recursively updated {name}"), changes),
-            Err(failure) => Report::new(failure.to_string(), changes).failed(),
+            Ok(()) => StateResult::new(format!("Recursively updated {name}"), changes),
+            Err(failure) => StateResult::new(failure.to_string(), changes).failed(),
         })
     })
 }

@@ -1,7 +1,7 @@
 //! `file.symlink`. A link that changes its target is never missing in between.
 
 use super::{Ownership, absolute, ensure_parent, ownership, paths};
-use crate::{Args, FunctionError, Found, Host, Looked, Report};
+use crate::{Args, FunctionError, Found, Host, Looked, StateResult};
 use serde_json::json;
 use std::os::unix::fs::MetadataExt;
 use std::path::Path;
@@ -26,10 +26,10 @@ pub(super) fn look(host: &Host, args: &Args) -> Looked {
         }
         let changes = json!({"ownership": shown});
         let foretold =
-            Report::new(format!("The ownership of symlink {name} would be changed to {shown}"), changes.clone());
+            StateResult::new(format!("The ownership of symlink {name} would be changed to {shown}"), changes.clone());
         return Found::differs(foretold, move |host| {
             host.set_permissions(name.as_ref(), owner.permissions(host)?)?;
-            Ok(Report::new(format!("Set ownership of symlink {name} to {shown}"), changes))
+            Ok(StateResult::new(format!("Set ownership of symlink {name} to {shown}"), changes))
         });
     }
     let is_folder = found.as_ref().is_some_and(|found| found.is_dir());
@@ -42,8 +42,8 @@ pub(super) fn look(host: &Host, args: &Args) -> Looked {
         }
     }
     let foretold = match link {
-        Some(_) => Report::new(format!("Link {name} target is set to be changed to {target}"), json!({"change": name})),
-        None => Report::new(format!("Symlink {name} to {target} is set for creation"), json!({"new": name})),
+        Some(_) => StateResult::new(format!("Link {name} target is set to be changed to {target}"), json!({"change": name})),
+        None => StateResult::new(format!("Symlink {name} to {target} is set for creation"), json!({"new": name})),
     };
     let args = args.clone();
     Found::differs(foretold, move |host| {
@@ -54,6 +54,6 @@ pub(super) fn look(host: &Host, args: &Args) -> Looked {
         }
         host.symlink(path, target.as_ref())?;
         host.set_permissions(path, permissions)?;
-        Ok(Report::new(format!("Created new symlink {name} -> {target}"), json!({"new": name})))
+        Ok(StateResult::new(format!("Created new symlink {name} -> {target}"), json!({"new": name})))
     })
 }

@@ -4,7 +4,7 @@ use super::{Ownership, diff, ensure_parent, paths};
 use crate::host::{Permissions, cannot};
 use crate::python::Encoding;
 use crate::source::Origin;
-use crate::{Args, ArgumentError, FunctionError, Found, Host, HostMut, Looked, Report};
+use crate::{Args, ArgumentError, FunctionError, Found, Host, HostMut, Looked, StateResult};
 use saltern_wire::Map;
 use serde_json::json;
 use std::ffi::OsString;
@@ -61,8 +61,8 @@ impl TextFile {
             None if new.is_empty() => json!({"new": self.name}),
             _ => json!({"diff": diff::shown(&self.args, self.text.as_bytes(), new.as_bytes())?}),
         };
-        let report = Report::new(changed, changes.clone());
-        Found::differs(Report::new(format!("File {} is set to be updated", self.name), changes), move |host| {
+        let report = StateResult::new(changed, changes.clone());
+        Found::differs(StateResult::new(format!("File {} is set to be updated", self.name), changes), move |host| {
             self.write(host, &new).map(|()| report)
         })
     }
@@ -76,9 +76,9 @@ impl TextFile {
             return Err(failure);
         }
         let changes = json!({"new": self.name});
-        let foretold = Report::new(format!("File {} is set to be created. {failure}", self.name), changes.clone());
+        let foretold = StateResult::new(format!("File {} is set to be created. {failure}", self.name), changes.clone());
         Found::differs(foretold, move |host| {
-            self.write(host, "").map(|()| Report::new(failure.to_string(), changes).failed())
+            self.write(host, "").map(|()| StateResult::new(failure.to_string(), changes).failed())
         })
     }
 

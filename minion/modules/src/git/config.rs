@@ -2,7 +2,7 @@
 
 use super::program::{Git, word};
 use crate::file::absolute;
-use crate::{Args, ArgumentError, FunctionError, Found, Host, Looked, Report, python};
+use crate::{Args, ArgumentError, FunctionError, Found, Host, Looked, StateResult, python};
 use saltern_wire::Map;
 use serde_json::json;
 
@@ -43,11 +43,11 @@ pub(super) fn set(host: &Host, args: &Args) -> Looked {
         return Found::as_wanted(format!("'{key}' is already set to '{shown}'"));
     }
     let changes = json!({&key: {"old": (!old.is_empty()).then_some(old), "new": new}});
-    Found::differs(Report::new(format!("'{key}' would be set to '{shown}'"), changes.clone()), move |host| {
+    Found::differs(StateResult::new(format!("'{key}' would be set to '{shown}'"), changes.clone()), move |host| {
         for (at, value) in new.iter().enumerate() {
             git.run(host, &["config", file, if at == 0 { "--replace-all" } else { "--add" }, "--", &key, value])?;
         }
-        Ok(Report::new(format!("'{key}' was set to '{shown}'"), changes))
+        Ok(StateResult::new(format!("'{key}' was set to '{shown}'"), changes))
     })
 }
 
@@ -69,10 +69,10 @@ pub(super) fn unset(host: &Host, args: &Args) -> Looked {
         return Err(FunctionError::Failed(format!("A key that matches {name} has several values: set all to unset them")));
     }
     Found::differs(
-        Report::new(format!("{} key(s) would have value(s) unset", changes.len()), changes.clone()),
+        StateResult::new(format!("{} key(s) would have value(s) unset", changes.len()), changes.clone()),
         move |host| {
             changes.keys().try_for_each(|key| git.run(host, &["config", file, "--unset-all", "--", key, &values]))?;
-            Ok(Report::new(format!("{} key(s) had value(s) unset", changes.len()), changes))
+            Ok(StateResult::new(format!("{} key(s) had value(s) unset", changes.len()), changes))
         },
     )
 }

@@ -5,7 +5,7 @@
 use super::program::{Git, Refs, refs, word};
 use crate::file::absolute;
 use crate::host::without_password;
-use crate::{Args, ArgumentError, FunctionError, Found, Host, HostMut, Look, Looked, Report};
+use crate::{Args, ArgumentError, FunctionError, Found, Host, HostMut, Look, Looked, StateResult};
 use saltern_wire::target::Glob;
 use saltern_wire::{Map, Value};
 use serde_json::json;
@@ -66,13 +66,13 @@ pub(super) fn latest(host: &Host, args: &Args) -> Looked {
             if old.is_dirty { ", but with uncommitted changes. Set 'force_reset' to True to purge them" } else { "" };
         return Found::as_wanted(format!("Repository {target} is up-to-date{note}"));
     }
-    Found::differs(Report::new(format!("Repository {target} would be updated"), changes), move |host| {
+    Found::differs(StateResult::new(format!("Repository {target} would be updated"), changes), move |host| {
         let updated = repository.fetch(host, &old, &wanted).and_then(|()| repository.check_out(host, &old, &wanted));
         let mut changes = old.changes(&repository.snapshot(host)?);
         changes.extend((updated == Ok(true)).then(|| ("forced update".into(), true.into())));
         Ok(match updated {
-            Ok(_) => Report::new(format!("Repository {target} was updated"), changes),
-            Err(failure) => Report::new(failure.to_string(), changes).failed(),
+            Ok(_) => StateResult::new(format!("Repository {target} was updated"), changes),
+            Err(failure) => StateResult::new(failure.to_string(), changes).failed(),
         })
     })
 }
@@ -97,9 +97,9 @@ pub(super) fn cloned(host: &Host, args: &Args) -> Looked {
         return Found::as_wanted(format!("Repository already exists at {target}"));
     };
     let changes = json!({"branch": {"old": old, "new": new}});
-    Found::differs(Report::new(format!("Branch would be changed to '{new}'"), changes.clone()), move |host| {
+    Found::differs(StateResult::new(format!("Branch would be changed to '{new}'"), changes.clone()), move |host| {
         git.run(host, &["switch", &new])?;
-        Ok(Report::new(format!("Branch changed to '{new}'"), changes))
+        Ok(StateResult::new(format!("Branch changed to '{new}'"), changes))
     })
 }
 
@@ -174,7 +174,7 @@ impl Repository {
 
     fn finish_clone(self, look: Look) -> Looked {
         Found::differs(
-            Report::new(format!("The files of {} would be checked out", self.target), json!({"checkout": true})),
+            StateResult::new(format!("The files of {} would be checked out", self.target), json!({"checkout": true})),
             move |host| {
                 self.git.run(host, &["reset", "--hard"])?;
                 let mut report = look(host, &self.args)?.act(host)?;
@@ -290,7 +290,7 @@ impl Repository {
                 .args((self.rev != "HEAD").then(|| format!("--branch={}", self.rev)));
         }
         Found::differs(
-            Report::new(format!("Repository {url} would be cloned to {target}"), changes.clone()),
+            StateResult::new(format!("Repository {url} would be cloned to {target}"), changes.clone()),
             move |host| {
                 self.ask_remote(host)?;
                 contents.iter().try_for_each(|path| host.remove(path))?;
@@ -300,7 +300,7 @@ impl Repository {
                 let fresh = Snapshot { commit: None, ..self.snapshot(host)? };
                 self.check_out(host, &fresh, &self.wanted(&fresh)?)?;
                 changes["revision"] = json!({"old": null, "new": self.git.commit(host, "HEAD")?});
-                Ok(Report::new(format!("{url} cloned to {target}"), changes))
+                Ok(StateResult::new(format!("{url} cloned to {target}"), changes))
             },
         )
     }

@@ -3,7 +3,7 @@
 mod document;
 
 use crate::file::{TextFile, absolute};
-use crate::{Args, FunctionError, Found, Host, Looked, Report, State, parameters, python};
+use crate::{Args, FunctionError, Found, Host, Looked, StateResult, State, parameters, python};
 use document::Document;
 use saltern_wire::{Map, Value};
 use serde_json::json;
@@ -48,9 +48,9 @@ fn look(host: &Host, args: &Args, edit: fn(&mut Document, &Args) -> Result<Map, 
         return Found::as_wanted("No anomaly detected");
     }
     let text = document.text(args.flag("no_spaces", false)?);
-    Found::differs(Report::new("Changes would take effect", changes.clone()), move |host| {
+    Found::differs(StateResult::new("Changes would take effect", changes.clone()), move |host| {
         file.write(host, &text)?;
-        Ok(Report::new("Changes take effect", changes))
+        Ok(StateResult::new("Changes take effect", changes))
     })
 }
 

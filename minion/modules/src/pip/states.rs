@@ -3,7 +3,7 @@
 use super::functions::uninstall;
 use super::requirements::{Request, specifiers};
 use super::{Pip, version_of};
-use crate::{Args, Found, Host, HostMut, Looked, Report, State, parameters};
+use crate::{Args, Found, Host, HostMut, Looked, StateResult, State, parameters};
 use saltern_wire::Value;
 use serde_json::json;
 
@@ -44,7 +44,7 @@ fn installed(host: &Host, args: &Args) -> Looked {
     let act = move |host: &HostMut| {
         let [came, _] = request.install(host)?;
         let came = if came.is_empty() { forced } else { came };
-        Ok(Report::new(
+        Ok(StateResult::new(
             if came.is_empty() { UNCHANGED } else { "All packages were successfully installed" },
             changes(&came),
         ))
@@ -53,9 +53,9 @@ fn installed(host: &Host, args: &Args) -> Looked {
         Some(coming) if coming.is_empty() => Found::as_wanted(UNCHANGED),
         Some(coming) => {
             let comment = format!("Python package(s) set to be installed: {}", coming.join(", "));
-            Found::differs(Report::new(comment, changes(&coming)), act)
+            Found::differs(StateResult::new(comment, changes(&coming)), act)
         }
-        None => Found::unknown(Report::new(format!("pip will process {}", names.join(", ")), changes(&names)), act),
+        None => Found::unknown(StateResult::new(format!("pip will process {}", names.join(", ")), changes(&names)), act),
     }
 }
 
@@ -69,12 +69,12 @@ fn removed(host: &Host, args: &Args) -> Looked {
         return Found::as_wanted("Package is not installed.");
     }
     let changes = json!({&name: "Removed"});
-    Found::differs(Report::new(format!("Package {name} is set to be removed"), changes.clone()), move |host| {
+    Found::differs(StateResult::new(format!("Package {name} is set to be removed"), changes.clone()), move |host| {
         let said = uninstall(host, std::slice::from_ref(&name), &args)?.checked()?;
         // pip leaves a package outside its environment alone, and calls that a success.
         if version_of(&Pip::of(host, &args)?.installed(host)?, &name).is_some() {
-            return Ok(Report::unchanged(said).failed());
+            return Ok(StateResult::unchanged(said).failed());
         }
-        Ok(Report::new("Package was successfully removed.", changes))
+        Ok(StateResult::new("Package was successfully removed.", changes))
     })
 }

@@ -2,7 +2,7 @@
 
 use super::Pip;
 use super::requirements::{Request, specifiers};
-use crate::{Access, Args, ArgumentError, FunctionError, Found, Host, HostMut, Looked, Program, Report, State, parameters};
+use crate::{Access, Args, ArgumentError, FunctionError, Found, Host, HostMut, Looked, Program, StateResult, State, parameters};
 use serde_json::json;
 
 pub(crate) const STATES: &[State] = &[State {
@@ -40,7 +40,7 @@ fn managed(host: &Host, args: &Args) -> Looked {
         (true, false) => ("updated", "virtualenv exists"),
     };
     let foretold =
-        Report::new(format!("Virtualenv {name} is set to be {verb}"), json!({"packages": {"new": foreseen}}));
+        StateResult::new(format!("Virtualenv {name} is set to be {verb}"), json!({"packages": {"new": foreseen}}));
     let version = Program::new(python).arg("--version").runas(args.filled_line("user")?);
     let act = move |host: &HostMut| {
         let mut changes = json!({});
@@ -49,11 +49,11 @@ fn managed(host: &Host, args: &Args) -> Looked {
             changes["new"] = json!(host.output(&version)?);
         }
         match installs.then(|| request.install(host)) {
-            Some(Err(failure)) => return Ok(Report::new(format!("{done}\n{failure}"), changes).failed()),
+            Some(Err(failure)) => return Ok(StateResult::new(format!("{done}\n{failure}"), changes).failed()),
             Some(Ok([new, old])) if new != old => changes["packages"] = json!({"new": new, "old": old}),
             Some(Ok(_)) | None => {}
         }
-        Ok(Report::new(done, changes))
+        Ok(StateResult::new(done, changes))
     };
     if foreseen.is_some() { Found::differs(foretold, act) } else { Found::unknown(foretold, act) }
 }

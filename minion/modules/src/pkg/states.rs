@@ -4,7 +4,7 @@ use super::install::{Installation, names, refresh_for};
 use super::provider::Item;
 use super::wanted::{Version, Wanted};
 use super::{hold_change, inventory, observe, provider, refresh_if, refresh_once, removable, version_of};
-use crate::{Args, FunctionError, Found, Host, HostMut, Looked, Report, State, parameters};
+use crate::{Args, FunctionError, Found, Host, HostMut, Looked, StateResult, State, parameters};
 use saltern_wire::catalog::Parameter;
 use saltern_wire::{Map, Value};
 use serde_json::json;
@@ -86,7 +86,7 @@ fn installed(host: &Host, args: &Args) -> Looked {
     let mut foretold: Map = toggled.iter().map(|name| (name.clone(), hold_change(held))).collect();
     foretold.extend(foretell(host, &plan)?);
     let (args, done) = (args.clone(), comment("were"));
-    Found::differs(Report::new(comment("would be"), foretold.clone()), move |host| {
+    Found::differs(StateResult::new(comment("would be"), foretold.clone()), move |host| {
         let toggle =
             |now: bool| if now && !toggled.is_empty() { provider(host)?.hold(host, &toggled, held) } else { Ok(()) };
         let mut report = transaction(host, done, || {
@@ -123,7 +123,7 @@ fn latest(host: &Host, args: &Args) -> Looked {
     let [foretold, done] = ["would be installed/upgraded", "were successfully installed/upgraded"]
         .map(|what| sentences(&[(what, listed(&plan.missing)), ("were already up-to-date", listed(&plan.present))]));
     let args = args.clone();
-    Found::differs(Report::new(foretold, foretell(host, &plan)?), move |host| {
+    Found::differs(StateResult::new(foretold, foretell(host, &plan)?), move |host| {
         transaction(host, done, || plan.carry_out(host, &args))
     })
 }
@@ -141,7 +141,7 @@ fn removed(host: &Host, args: &Args, purge: bool) -> Looked {
     let going = provider(host)?.removals(host, &names)?;
     let changes: Map = going.iter().map(|name| (name.clone(), json!({"new": verb, "old": ""}))).collect();
     let (comment, args) = (format!("The following packages will be {verb}: {}.", going.join(", ")), args.clone());
-    Found::differs(Report::new(comment, changes), move |host| {
+    Found::differs(StateResult::new(comment, changes), move |host| {
         let done = format!("All targeted packages were {verb}.");
         transaction(host, done, || provider(host)?.remove(host, &names, purge, &args))
     })
@@ -157,7 +157,7 @@ fn uptodate(host: &Host, args: &Args) -> Looked {
     }
     let change = |name: &str, new: &str| json!({"old": version_of(&inventory.installed, name), "new": new});
     let changes: Map = upgrades.iter().map(|(name, new)| (name.clone(), change(name, new))).collect();
-    Found::differs(Report::new("System update will be performed", changes), move |host| {
+    Found::differs(StateResult::new("System update will be performed", changes), move |host| {
         let items: Vec<Item> = upgrades.into_iter().map(|(name, version)| Item::Version(name, version)).collect();
         let provider = provider(host)?;
         transaction(host, "Upgrade ran successfully".into(), || {
@@ -167,10 +167,10 @@ fn uptodate(host: &Host, args: &Args) -> Looked {
 }
 
 /// The report of `work`. It has the packages that changed also if the work failed.
-fn transaction(host: &HostMut, done: String, work: impl FnOnce() -> Result<(), FunctionError>) -> Result<Report, FunctionError> {
+fn transaction(host: &HostMut, done: String, work: impl FnOnce() -> Result<(), FunctionError>) -> Result<StateResult, FunctionError> {
     match observe(host, work)? {
-        (changes, Ok(())) => Ok(Report::new(done, changes)),
-        (changes, Err(FunctionError::Failed(reason))) => Ok(Report::new(reason, changes).failed()),
+        (changes, Ok(())) => Ok(StateResult::new(done, changes)),
+        (changes, Err(FunctionError::Failed(reason))) => Ok(StateResult::new(reason, changes).failed()),
         (_, Err(failure @ FunctionError::Arguments(_))) => Err(failure),
     }
 }

@@ -1,7 +1,7 @@
 //! The states `service.*`. A service that is not there yet fails in the act: an earlier state may bring it.
 
 use super::{Action, name, perform, status, systemd};
-use crate::{Args, FunctionError, Found, Host, HostMut, Looked, Report, State, parameters};
+use crate::{Args, FunctionError, Found, Host, HostMut, Looked, StateResult, State, parameters};
 use serde_json::json;
 
 pub(crate) const STATES: &[State] = &[
@@ -79,7 +79,7 @@ fn running(host: &Host, args: &Args, wanted: bool) -> Looked {
         (None, None) => format!("Service {name} was killed"),
     };
     let (changes, args) = (json!({&name: wanted || switch.is_some()}), args.clone());
-    Found::differs(Report::new(foretold, changes.clone()), move |host| {
+    Found::differs(StateResult::new(foretold, changes.clone()), move |host| {
         masks.into_iter().try_for_each(|runtime| systemd::set_masked(host, &name, false, runtime))?;
         if moves {
             perform_and_wait(host, &args, action)?;
@@ -89,7 +89,7 @@ fn running(host: &Host, args: &Args, wanted: bool) -> Looked {
             let verb = if wanted { "start" } else { "die" };
             return Err(FunctionError::Failed(format!("Service {name} failed to {verb}: its log says why")));
         }
-        Ok(Report::new(done, changes))
+        Ok(StateResult::new(done, changes))
     })
 }
 
@@ -101,9 +101,9 @@ fn restarted(host: &Host, args: &Args) -> Looked {
         (true, false, _) => (Action::Restart, "restarted"),
     };
     let (changes, args) = (json!({name(args)?: true}), args.clone());
-    Found::differs(Report::new(format!("Service is set to be {done}"), changes.clone()), move |host| {
+    Found::differs(StateResult::new(format!("Service is set to be {done}"), changes.clone()), move |host| {
         perform_and_wait(host, &args, action)?;
-        Ok(Report::new(format!("Service {done}"), changes))
+        Ok(StateResult::new(format!("Service {done}"), changes))
     })
 }
 
@@ -116,9 +116,9 @@ fn enabled(host: &Host, args: &Args, wanted: bool) -> Looked {
         return Found::as_wanted(format!("Service {name} is already {state}, and is in the desired state"));
     }
     let (changes, args) = (json!({&name: true}), args.clone());
-    Found::differs(Report::new(format!("Service {name} set to be {state}"), changes.clone()), move |host| {
+    Found::differs(StateResult::new(format!("Service {name} set to be {state}"), changes.clone()), move |host| {
         perform(host, &args, action)?;
-        Ok(Report::new(format!("Service {name} has been {state}, and is in the desired state"), changes))
+        Ok(StateResult::new(format!("Service {name} has been {state}, and is in the desired state"), changes))
     })
 }
 
@@ -130,9 +130,9 @@ fn masked(host: &Host, args: &Args, wanted: bool) -> Looked {
         return Found::as_wanted(format!("Service {name} is already {state}"));
     }
     let changes = json!({format!("{prefix}masked"): {"old": !wanted, "new": wanted}});
-    Found::differs(Report::new(format!("Service {name} would be {state}"), changes.clone()), move |host| {
+    Found::differs(StateResult::new(format!("Service {name} would be {state}"), changes.clone()), move |host| {
         systemd::set_masked(host, &name, wanted, runtime)?;
-        Ok(Report::new(format!("Service {name} was {state}"), changes))
+        Ok(StateResult::new(format!("Service {name} was {state}"), changes))
     })
 }
 
@@ -143,7 +143,7 @@ fn unavailable(host: &Host, name: &str, goal: Option<&str>) -> Looked {
     let message = format!("The named service {name} is not available{remedy}");
     let Some(goal) = goal else { return Found::as_wanted(message) };
     let foretold = format!("Service {name} not present; if created in this state run, it would have been {goal}");
-    Found::differs(Report::new(foretold, json!({name: true})), |_| Err(FunctionError::Failed(message)))
+    Found::differs(StateResult::new(foretold, json!({name: true})), |_| Err(FunctionError::Failed(message)))
 }
 
 fn boot(enable: bool) -> (Action, &'static str) {

@@ -1,6 +1,6 @@
 //! States that touch nothing: to try requisites with, to show a message, to stop a run whose pillar is incomplete.
 
-use crate::{Args, ArgumentError, Change, FunctionError, Found, Host, Look, Looked, Report, State, parameters, python};
+use crate::{Args, ArgumentError, Change, FunctionError, Found, Host, Look, Looked, StateResult, State, parameters, python};
 use saltern_wire::Value;
 use serde_json::json;
 
@@ -18,14 +18,14 @@ pub(crate) const STATES: &[State] = &[
         ..state("test.configurable_test_state", "Reports what it is told to.", configurable)
     },
     state("test.fail_with_changes", "Fails and pretends a change.", |_, args| {
-        let report = Report::new(comment(args, "Failure!"), pretended()).failed();
-        Found::differs(Report::new("If we weren't testing, this would be failed with changes", pretended()), |_| {
+        let report = StateResult::new(comment(args, "Failure!"), pretended()).failed();
+        Found::differs(StateResult::new("If we weren't testing, this would be failed with changes", pretended()), |_| {
             Ok(report)
         })
     }),
     state("test.fail_without_changes", "Fails.", |_, args| {
-        let foretold = Report::unchanged("If we weren't testing, this would be a failure!").failed();
-        pretend(foretold, Report::unchanged(comment(args, "Failure!")).failed())
+        let foretold = StateResult::unchanged("If we weren't testing, this would be a failure!").failed();
+        pretend(foretold, StateResult::unchanged(comment(args, "Failure!")).failed())
     }),
     state("test.nop", "Does nothing.", |_, _| Found::as_wanted("Success!")),
     State {
@@ -35,8 +35,8 @@ pub(crate) const STATES: &[State] = &[
         })
     },
     state("test.succeed_with_changes", "Succeeds and pretends a change.", |_, args| {
-        let report = Report::new(comment(args, "Success!"), pretended());
-        Found::differs(Report::new("If we weren't testing, this would be successful with changes", pretended()), |_| {
+        let report = StateResult::new(comment(args, "Success!"), pretended());
+        Found::differs(StateResult::new("If we weren't testing, this would be successful with changes", pretended()), |_| {
             Ok(report)
         })
     }),
@@ -55,14 +55,14 @@ fn pretended() -> Value {
     json!({"testing": {"old": "Unchanged", "new": "Something pretended to change"}})
 }
 
-fn pretend(foretold: Report, report: Report) -> Looked {
+fn pretend(foretold: StateResult, report: StateResult) -> Looked {
     Ok(Found::Differs(Change::new(foretold, |_| Ok(report))))
 }
 
 fn watch(_: &Host, args: &Args) -> Looked {
     let changes = json!({"Requisites with changes": args.plumbing("__reqs__").unwrap_or(&json!([]))});
-    let report = Report::new(comment(args, "Watch statement fired."), changes);
-    let report = Report { result: Some(args.flag("result", true)?), ..report };
+    let report = StateResult::new(comment(args, "Watch statement fired."), changes);
+    let report = StateResult { result: Some(args.flag("result", true)?), ..report };
     pretend(report.clone(), report)
 }
 
@@ -73,11 +73,11 @@ fn configurable(host: &Host, args: &Args) -> Looked {
         _ => args.flag(name, true),
     };
     let (changes, result) = (flag("changes", 0)?, flag("result", 1)?);
-    let report = Report::new(comment(args, ""), if changes { pretended() } else { json!({}) });
-    let report = Report { result: Some(result), warnings: args.texts("warnings")?, ..report };
+    let report = StateResult::new(comment(args, ""), if changes { pretended() } else { json!({}) });
+    let report = StateResult { result: Some(result), warnings: args.texts("warnings")?, ..report };
     let fails = !result && args.flag("allow_test_mode_failure", false)?;
     let result = if fails { Some(false) } else { (!changes).then_some(true) };
-    pretend(Report { result, comment: comment(args, "This is a test"), ..report.clone() }, report)
+    pretend(StateResult { result, comment: comment(args, "This is a test"), ..report.clone() }, report)
 }
 
 fn check_pillar(host: &Host, args: &Args) -> Looked {

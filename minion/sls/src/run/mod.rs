@@ -20,8 +20,7 @@ pub use conditions::functions_of;
 
 use crate::compile::{Low, State, Step};
 use saltern_wire::function::Invocation;
-use saltern_wire::{Map, Value};
-use serde_json::json;
+use saltern_wire::{Map, StateResult, Value};
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 use std::time::Duration;
@@ -73,28 +72,11 @@ pub struct StateCall {
 #[derive(Debug, Clone, PartialEq)]
 pub enum Outcome {
     /// Of a state function.
-    State(Report),
+    State(StateResult),
     /// Of any other call.
     Value(Value),
     /// The call could not be made. That fails its state.
     Failed(String),
-}
-
-/// The result of a state, in Salt's terms.
-#[derive(Debug, Clone, PartialEq)]
-pub struct Report {
-    /// Whether it succeeded; `None` if it would change something.
-    pub result: Option<bool>,
-    /// What it changed, or would.
-    pub changes: Value,
-    /// For people.
-    pub comment: String,
-    /// For people too.
-    pub warnings: Vec<String>,
-    /// Its changes are to trigger no other state.
-    pub skip_req: bool,
-    /// Looking cannot tell whether it will change something: it is a command, or hangs on one.
-    pub may_run: bool,
 }
 
 /// A state that is done.
@@ -103,7 +85,7 @@ pub struct Finished {
     /// The state; for a reaction to `listen`, a copy named `listener_ID`.
     pub state: Arc<State>,
     /// Its result.
-    pub report: Report,
+    pub report: StateResult,
     /// Whether its requisites let it run.
     pub ran: bool,
     /// The commands of its conditions that were run.
@@ -134,33 +116,9 @@ pub struct Run {
     started: Option<Duration>,
     outcomes: Vec<Outcome>,
     /// By state: the report of its trial, and its position in `finished`.
-    trials: BTreeMap<usize, Report>,
+    trials: BTreeMap<usize, StateResult>,
     positions: BTreeMap<usize, usize>,
     finished: Vec<Finished>,
-}
-
-impl Report {
-    /// One without changes.
-    pub fn new(result: bool, comment: impl Into<String>) -> Self {
-        Self {
-            result: Some(result),
-            changes: json!({}),
-            comment: comment.into(),
-            warnings: Vec::new(),
-            skip_req: false,
-            may_run: false,
-        }
-    }
-
-    /// Whether it has changes.
-    pub fn changed(&self) -> bool {
-        self.changes.as_object().map_or(!self.changes.is_null(), |changes| !changes.is_empty())
-    }
-
-    /// Whether it failed.
-    pub fn failed(&self) -> bool {
-        self.result == Some(false)
-    }
 }
 
 impl Run {
@@ -225,7 +183,7 @@ impl Run {
             self.trials.insert(state, finished.report);
             return;
         }
-        if finished.report.failed()
+        if finished.report.is_failure()
             && !self.options.test
             && finished.state.flag("failhard").unwrap_or(self.options.failhard)
         {
@@ -239,7 +197,7 @@ impl Run {
         self.listening = true;
         let mut added = BTreeSet::new();
         for (listener, source) in std::mem::take(&mut self.low.listeners) {
-            if self.result_of(source).is_some_and(|source| source.report.changed()) && added.insert(listener) {
+            if self.result_of(source).is_some_and(|source| source.report.has_changes()) && added.insert(listener) {
                 let mut state = State::clone(&self.low.states[listener]);
                 (state.id, state.function) = (format!("listener_{}", state.id), "mod_watch".into());
                 self.low.steps.push(Step { state: self.low.states.len(), trial: false, needs: BTreeSet::new() });

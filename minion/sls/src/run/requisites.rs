@@ -1,10 +1,11 @@
 //! What the results of the states that a step waited for mean for it.
 
-use super::{Report, Run};
+use super::Run;
 use crate::compile::Requisite::{
     self, Onchanges, OnchangesAny, Onfail, OnfailAll, OnfailAny, Prereq, Require, RequireAny, Watch, WatchAny,
 };
 use crate::compile::{State, Step};
+use saltern_wire::StateResult;
 use std::collections::BTreeSet;
 use std::sync::Arc;
 
@@ -12,26 +13,26 @@ pub(super) enum Verdict {
     Run,
     /// Run, and react to these watched states.
     React(Vec<Arc<State>>),
-    Skip(Report),
+    Skip(StateResult),
 }
 
 /// A state that was waited for.
 pub(super) struct Awaited<'a> {
     pub state: &'a Arc<State>,
-    report: &'a Report,
+    report: &'a StateResult,
     ran: bool,
 }
 
 impl Run {
     pub(super) fn verdict(&self, step: &Step) -> Verdict {
         let of = |kinds: &[Requisite]| self.awaited(step, kinds);
-        let failed = |other: &Awaited<'_>| other.report.failed();
-        let changed = |other: &Awaited<'_>| !failed(other) && other.report.changed();
+        let failed = |other: &Awaited<'_>| other.report.is_failure();
+        let changed = |other: &Awaited<'_>| !failed(other) && other.report.has_changes();
         let succeeded = |other: &Awaited<'_>| other.report.result == Some(true);
         let none = |kinds: &[Requisite], met: &dyn Fn(&Awaited<'_>) -> bool| {
             !of(kinds).is_empty() && !of(kinds).iter().any(met)
         };
-        let skip = |comment| Verdict::Skip(Report::new(true, comment));
+        let skip = |comment| Verdict::Skip(StateResult::unchanged(comment));
 
         let all_failed = |kind| of(&[kind]).iter().any(failed) && none(&[kind], &|other| other.ran && !failed(other));
         if of(&[Require, Watch, Prereq]).iter().any(failed) || all_failed(RequireAny) || all_failed(WatchAny) {
@@ -78,13 +79,13 @@ impl Run {
     }
 
     /// The report of a state whose requisites failed. Salt shows that of its trial, if there was one.
-    fn blocked(&self, step: &Step) -> Report {
+    fn blocked(&self, step: &Step) -> StateResult {
         if let Some(trial) = self.trials.get(&step.state) {
-            return Report { result: trial.result, ..Report::new(false, &trial.comment) };
+            return StateResult { result: trial.result, ..StateResult::failure(&trial.comment) };
         }
         let awaited = self.awaited(step, &[Require, RequireAny, Watch, WatchAny, Prereq]);
-        let failed = awaited.iter().filter(|other| other.report.failed());
+        let failed = awaited.iter().filter(|other| other.report.is_failure());
         let names: BTreeSet<String> = failed.map(|other| format!("{}.{}", other.state.sls, other.state.id)).collect();
-        Report::new(false, format!("One or more requisite failed: {}", Vec::from_iter(names).join(", ")))
+        StateResult::failure(format!("One or more requisite failed: {}", Vec::from_iter(names).join(", ")))
     }
 }

@@ -5,10 +5,10 @@
 //! machine of conditions within attempts within reactions.
 
 use super::requisites::Verdict;
-use super::{Call, Outcome, Report, Run, StateCall};
+use super::{Call, Outcome, Run, StateCall};
 use crate::compile::{Requisite, State, Step};
 use crate::data::{self, ValueKind, get, text, to_json};
-use saltern_wire::{Map, Value};
+use saltern_wire::{Map, StateResult, Value};
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -39,13 +39,13 @@ impl<'a> Visit<'a> {
     }
 
     /// The report and whether requisites let the state run, or the call that is due.
-    pub(super) fn perform(&mut self) -> Result<(Report, bool), Box<Call>> {
+    pub(super) fn perform(&mut self) -> Result<(StateResult, bool), Box<Call>> {
         let (mut report, ran) = match self.run.verdict(self.step) {
             Verdict::Skip(report) => (report, false),
             Verdict::Run => (self.with_retries(self.run.listening.then_some(&[]))?, true),
             Verdict::React(changed) => match self.with_retries(None)? {
                 // A state that changed something itself, a service that was started, has no need to react.
-                report if report.changed() || self.skipped => (report, true),
+                report if report.has_changes() || self.skipped => (report, true),
                 _ => (self.with_retries(Some(&changed))?, true),
             },
         };
@@ -73,7 +73,7 @@ impl<'a> Visit<'a> {
         self.run.options.test || self.step.trial
     }
 
-    fn with_retries(&mut self, changed: Option<&[Arc<State>]>) -> Result<Report, Box<Call>> {
+    fn with_retries(&mut self, changed: Option<&[Arc<State>]>) -> Result<StateResult, Box<Call>> {
         let retry = self.state.chunk.get("retry").filter(|retry| retry.is_true() || retry.kind() == ValueKind::Map);
         let setting = |name: &str| get(retry?, name);
         let number = |name, default| setting(name).and_then(|value| u64::try_from(value).ok()).unwrap_or(default);
@@ -84,11 +84,11 @@ impl<'a> Visit<'a> {
         loop {
             let report = match self.attempt(changed) {
                 Ok(report) => report,
-                Err(Halt::Failed(cause)) => Report::new(false, cause),
+                Err(Halt::Failed(cause)) => StateResult::failure(cause),
                 Err(Halt::Due(call)) => return Err(call),
             };
             if attempt >= attempts || report.result == Some(until) {
-                return Ok(Report { comment: history + &report.comment, ..report });
+                return Ok(StateResult { comment: history + &report.comment, ..report });
             }
             let (result, comment) = (text(&data::Value::from(report.result)), report.comment);
             history += &format!(
@@ -99,11 +99,11 @@ impl<'a> Visit<'a> {
         }
     }
 
-    fn attempt(&mut self, changed: Option<&[Arc<State>]>) -> Result<Report, Halt> {
+    fn attempt(&mut self, changed: Option<&[Arc<State>]>) -> Result<StateResult, Halt> {
         let reason = self.reason_to_skip()?;
         self.skipped = reason.is_some();
         let mut report = match reason {
-            Some(reason) => Report::new(true, reason),
+            Some(reason) => StateResult::unchanged(reason),
             None => self.call_function(changed)?,
         };
         let checks = self.state.list("check_cmd");
@@ -116,7 +116,7 @@ impl<'a> Visit<'a> {
         Ok(report)
     }
 
-    fn call_function(&mut self, changed: Option<&[Arc<State>]>) -> Result<Report, Halt> {
+    fn call_function(&mut self, changed: Option<&[Arc<State>]>) -> Result<StateResult, Halt> {
         let mut arguments: Map = self.state.chunk.iter().map(|(name, value)| (name.clone(), to_json(value))).collect();
         for (_, value) in
             arguments.iter_mut().filter(|(name, _)| !["onlyif", "unless", "__id__"].contains(&name.as_str()))

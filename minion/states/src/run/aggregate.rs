@@ -6,8 +6,8 @@
 use saltern_modules::{HostMut, find_state};
 use saltern_sls::compile::{State, is_requisite};
 use saltern_sls::data::text;
-use saltern_sls::run::{Report, Run};
-use saltern_wire::{Map, Value};
+use saltern_sls::run::Run;
+use saltern_wire::{Map, StateResult, Value};
 use std::collections::BTreeMap;
 
 const FUNCTION: &str = "pkg.installed";
@@ -36,9 +36,9 @@ impl Aggregate {
     }
 
     /// Adds what was installed for a state to its own report.
-    pub(super) fn credit(&mut self, state: &State, report: &mut Report) {
+    pub(super) fn credit(&mut self, state: &State, report: &mut StateResult) {
         let Some(mut changes) = self.0.remove(&state.tag()).filter(|changes| !changes.is_empty()) else { return };
-        if !report.failed() {
+        if !report.is_failure() {
             report.comment = "The packages were installed together with those of neighbouring states".into();
         }
         changes.extend(report.changes.as_object().cloned().unwrap_or_default());

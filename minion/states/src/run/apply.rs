@@ -12,8 +12,8 @@ use saltern_modules::{self as modules, FunctionError, Returned, find_state};
 use saltern_sls::Host;
 use saltern_sls::compile::{Low, State};
 use saltern_sls::data::{pairs, text, to_json};
-use saltern_sls::run::{Call, Finished, Options, Outcome, Report, Run, StateCall};
-use saltern_wire::{Map, Value};
+use saltern_sls::run::{Call, Finished, Options, Outcome, Run, StateCall};
+use saltern_wire::{Map, StateResult, Value};
 use serde_json::json;
 use std::sync::Arc;
 use std::time::Duration;
@@ -77,7 +77,7 @@ impl Engine {
         if let Some(first) = results.values_mut().next().filter(|_| test && !commands.is_empty()) {
             first["__template_commands__"] = commands.into();
         }
-        let failed = run.finished().iter().any(|finished| finished.report.failed());
+        let failed = run.finished().iter().any(|finished| finished.report.is_failure());
         (Returned { value: results.into(), retcode: if failed { RETCODE_FAILED } else { 0 } }, run)
     }
 
@@ -102,7 +102,7 @@ impl Engine {
         }))
     }
 
-    pub(super) fn call_state(&self, call: StateCall) -> Result<Report, FunctionError> {
+    pub(super) fn call_state(&self, call: StateCall) -> Result<StateResult, FunctionError> {
         let reloads = !call.test && call.state.flag("reload_pillar") == Some(true);
         let report =
             if self.is_bridged(&call.state) { self.call_state_in_salt(call) } else { self.call_built_in(call) }?;
@@ -115,7 +115,7 @@ impl Engine {
     fn call_built_in(
         &self,
         StateCall { state, arguments, test, changed, required }: StateCall,
-    ) -> Result<Report, FunctionError> {
+    ) -> Result<StateResult, FunctionError> {
         // A listener's own function is `mod_watch`; its chunk has the one that it was declared with.
         let name = format!("{}.{}", state.module, text(&state.chunk["fun"]));
         let cannot_react = || FunctionError::Failed(format!("{name} cannot react to watch or listen; use onchanges"));
@@ -133,9 +133,7 @@ impl Engine {
             None => Some(function.run(&self.host, &arguments, test)),
         };
         self.host.set_login(None, None);
-        let modules::Report { result, changes, comment, warnings, skip_req, may_run } =
-            report.ok_or_else(cannot_react)?;
-        Ok(Report { result, changes, comment, warnings, skip_req, may_run })
+        report.ok_or_else(cannot_react)
     }
 }
 

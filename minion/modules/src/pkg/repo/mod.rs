@@ -8,7 +8,7 @@ mod keys;
 mod sources;
 
 use super::{Refreshed, refresh};
-use crate::{Args, FunctionError, Found, Function, Host, HostMut, Looked, Outcomes, Program, Report, State, parameters};
+use crate::{Args, FunctionError, Found, Function, Host, HostMut, Looked, Outcomes, Program, StateResult, State, parameters};
 use serde_json::json;
 use std::path::PathBuf;
 
@@ -79,12 +79,12 @@ fn managed(host: &Host, args: &Args) -> Looked {
     }
     let refreshes = uses_apt(host)? && args.flag("refresh_db", args.flag("refresh", true)?)?;
     let (changes, args) = (json!({"repo": name}), args.clone());
-    Found::differs(Report::new(format!("Package repo '{name}' would be configured."), changes.clone()), move |host| {
+    Found::differs(StateResult::new(format!("Package repo '{name}' would be configured."), changes.clone()), move |host| {
         edit.apply(host)?;
         if refreshes && let Err(failure) = refresh(host, &args) {
-            return Ok(Report::new(format!("Failed to configure repo '{name}': {failure}"), changes).failed());
+            return Ok(StateResult::new(format!("Failed to configure repo '{name}': {failure}"), changes).failed());
         }
-        Ok(Report::new(format!("Configured package repo '{name}'"), changes))
+        Ok(StateResult::new(format!("Configured package repo '{name}'"), changes))
     })
 }
 
@@ -95,9 +95,9 @@ fn absent(host: &Host, args: &Args) -> Looked {
         return Found::as_wanted(format!("Package repo {name} is absent"));
     }
     let changes = json!({"repo": name});
-    Found::differs(Report::new(format!("Package repo '{name}' will be removed."), changes.clone()), move |host| {
+    Found::differs(StateResult::new(format!("Package repo '{name}' will be removed."), changes.clone()), move |host| {
         edit.apply(host)?;
-        Ok(Report::new(format!("Removed repo {name}"), changes))
+        Ok(StateResult::new(format!("Removed repo {name}"), changes))
     })
 }
 

@@ -15,7 +15,7 @@ mod victim;
 pub use victim::run_if_victim;
 
 use crate::common::context;
-use saltern_modules::{Report, all_states, find_state};
+use saltern_modules::{StateResult, all_states, find_state};
 use saltern_wire::Map;
 use serde_json::json;
 use std::collections::BTreeSet;
@@ -142,7 +142,7 @@ impl Trial<'_> {
         self.shows(wanted, "after the next run").map(|()| true)
     }
 
-    fn run(&self, arguments: &Map, test: bool) -> Report {
+    fn run(&self, arguments: &Map, test: bool) -> StateResult {
         let state = find_state(&self.row.function).expect("a state");
         let host = victim::host(self.root, self.disk, context().clock);
         if self.row.is("watch") {

@@ -3,7 +3,7 @@
 use crate::common::{INNER, again, context};
 use crate::files::sandbox::Folder;
 use rustix::process::{Resource, Rlimit, Signal, getpid, kill_process, setrlimit};
-use saltern_modules::{Context, HostMut, Report, find_state};
+use saltern_modules::{Context, HostMut, StateResult, find_state};
 use saltern_wire::io::Clock;
 use serde_json::{Value, json};
 use std::os::unix::process::ExitStatusExt;
@@ -94,7 +94,7 @@ pub fn run_if_victim() {
         setrlimit(Resource::Fsize, Rlimit { current: Some(0), maximum: Some(0) }).expect("limited");
     }
     let report = found.and_then(|found| found.act(&host));
-    let report = report.unwrap_or_else(|failure| Report::unchanged(failure.to_string()).failed());
+    let report = report.unwrap_or_else(|failure| StateResult::unchanged(failure.to_string()).failed());
     let (succeeded, changed) = (report.result == Some(true), report.changes != json!({}));
     let comment = report.comment + report.changes["stderr"].as_str().unwrap_or_default();
     println!("{ANSWER}{}", json!([succeeded, changed, comment, counter.programs.load(Ordering::SeqCst)]));

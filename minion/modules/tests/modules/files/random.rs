@@ -2,7 +2,7 @@
 
 use super::sandbox::{Folder, is_root, snapshot};
 use crate::common::context;
-use saltern_modules::{HostMut, Report, find_state};
+use saltern_modules::{HostMut, StateResult, find_state};
 use serde_json::{Value, json};
 use std::ffi::OsStr;
 use std::fs;
@@ -103,7 +103,7 @@ impl Case {
         Self { folder, function, arguments }
     }
 
-    pub fn run(&self, test: bool) -> Report {
+    pub fn run(&self, test: bool) -> StateResult {
         let host = HostMut::new(context(), "/", Rc::new(Folder(self.folder.with_file_name("srv"))));
         find_state(self.function).expect("a state").run(&host, self.arguments.as_object().expect("a mapping"), test)
     }

@@ -1,7 +1,7 @@
 //! A host in a temporary folder, with its state tree in `srv/`, and the steps that every state has to pass.
 
 use crate::common::context;
-use saltern_modules::{FunctionError, HostMut, Invocation, NoTree, Outcomes, Report, Template, Tree, TreeEntry, find_state};
+use saltern_modules::{FunctionError, HostMut, Invocation, NoTree, Outcomes, StateResult, Template, Tree, TreeEntry, find_state};
 use serde_json::{Value, json};
 use std::collections::BTreeSet;
 use std::io::{BufRead, BufReader, Write};
@@ -68,7 +68,7 @@ impl Sandbox {
         sh(self.folder.path(), script)
     }
 
-    pub fn run(&self, state: &str, arguments: &Value, test: bool) -> Report {
+    pub fn run(&self, state: &str, arguments: &Value, test: bool) -> StateResult {
         find_state(state).expect("a state").run(&self.host, arguments.as_object().expect("a mapping"), test)
     }
 

@@ -5,8 +5,8 @@ use saltern_bridge::{Request, exact, state_report};
 use saltern_modules::FunctionError;
 use saltern_sls::compile::{Low, State};
 use saltern_sls::data::{text, to_json};
-use saltern_sls::run::{Finished, Report, StateCall};
-use saltern_wire::{Map, Value};
+use saltern_sls::run::{Finished, StateCall};
+use saltern_wire::{Map, StateResult, Value};
 use serde_json::json;
 use std::collections::BTreeSet;
 
@@ -53,7 +53,7 @@ impl Engine {
         }
         for (number, Finished { state, report, .. }) in finished.iter().enumerate().skip(progress.results.len()) {
             let installs = matches!(state.module.as_str(), "pkg" | "pip") || state.flag("reload_modules") == Some(true);
-            progress.stale |= installs && report.changed() && report.result.is_some();
+            progress.stale |= installs && report.has_changes() && report.result.is_some();
             let result = json!({
                 "name": state.name, "result": report.result, "changes": report.changes, "comment": report.comment,
                 "__id__": state.id, "__sls__": state.sls, "__run_num__": number,
@@ -62,7 +62,7 @@ impl Engine {
         }
     }
 
-    pub(in crate::run) fn call_state_in_salt(&self, call: StateCall) -> Result<Report, FunctionError> {
+    pub(in crate::run) fn call_state_in_salt(&self, call: StateCall) -> Result<StateResult, FunctionError> {
         let StateCall { state, arguments: mut low, test, changed, .. } = call;
         // Salt's file states check a new file before it replaces the old one.
         let checks_itself = matches!(state.full_function().as_str(), "file.managed" | "file.serialize");

@@ -128,15 +128,15 @@ impl Resource {
     fn note(&mut self, key: &Key, host: &Host, states: &[(&Finished, Observed)]) {
         let tags: Vec<Digest> = states.iter().map(|(finished, _)| key.bytes(finished.state.tag())).collect();
         for ((Finished { state, report, ran, .. }, observed), tag) in states.iter().zip(&tags) {
-            if !ran || report.failed() {
+            if !ran || report.is_failure() {
                 continue;
             }
-            if report.changed() {
+            if report.has_changes() {
                 // What other runs asked of it was overwritten on purpose.
                 self.states.retain(|held, _| tags.contains(held));
             }
             let before = self.states.insert(*tag, observed.inputs.clone());
-            if state.module == "file" && (report.changed() || before.as_ref() != Some(&observed.inputs)) {
+            if state.module == "file" && (report.has_changes() || before.as_ref() != Some(&observed.inputs)) {
                 self.content = key.file(host, &state.name);
             }
         }

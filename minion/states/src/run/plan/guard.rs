@@ -5,7 +5,8 @@
 
 use super::digest::Digest;
 use super::{Observed, Observer, would_change};
-use saltern_sls::run::{Finished, Report, StateCall};
+use saltern_sls::run::{Finished, StateCall};
+use saltern_wire::StateResult;
 use saltern_wire::plan::REFUSED;
 use std::collections::{BTreeMap, BTreeSet};
 use std::fmt;
@@ -69,7 +70,7 @@ impl Guard {
     }
 
     /// The result of a call that must not act, given its look of this moment; `None` if it may.
-    pub(super) fn intercept(&mut self, call: &StateCall, look: Report, now: &Observed) -> Option<Report> {
+    pub(super) fn intercept(&mut self, call: &StateCall, look: StateResult, now: &Observed) -> Option<StateResult> {
         if !would_change(&look) {
             return Some(look);
         }
@@ -88,6 +89,6 @@ impl Guard {
                 return None;
             }
         };
-        Some(Report::new(false, format!("{REFUSED}{reason}; make a new plan")))
+        Some(StateResult::failure(format!("{REFUSED}{reason}; make a new plan")))
     }
 }

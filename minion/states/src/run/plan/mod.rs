@@ -24,8 +24,8 @@ use guard::{Guard, Hash};
 use inputs::Inputs;
 use saltern_modules::{Args, FunctionError, Invocation, Returned};
 use saltern_sls::compile::{Low, State};
-use saltern_sls::run::{Finished, Report, StateCall};
-use saltern_wire::JobId;
+use saltern_sls::run::{Finished, StateCall};
+use saltern_wire::{JobId, StateResult};
 use saltern_wire::plan::{CAUSE_KEY, DEPLOY, DEPLOYMENT_PARAMETERS, HASH_KEY, PlanId, REFUSED, deployment_scope};
 use saltern_wire::session::{Answer, Call};
 use serde_json::json;
@@ -152,7 +152,7 @@ impl<'a> Observer<'a> {
     }
 
     /// Calls a state function, unless the plan forbids it.
-    pub(super) fn call(&mut self, call: StateCall) -> Result<Report, FunctionError> {
+    pub(super) fn call(&mut self, call: StateCall) -> Result<StateResult, FunctionError> {
         if self.is_guarded() {
             let look = self.observe(StateCall { test: true, ..call.clone() })?;
             let now = self.of(&call.state);
@@ -163,7 +163,7 @@ impl<'a> Observer<'a> {
         self.observe(call)
     }
 
-    fn observe(&mut self, call: StateCall) -> Result<Report, FunctionError> {
+    fn observe(&mut self, call: StateCall) -> Result<StateResult, FunctionError> {
         let (engine, state, test, reacted) = (self.engine, call.state.clone(), call.test, call.changed.is_some());
         let mut inputs = Inputs::of_arguments(engine.key(), &call.arguments);
         let report = engine.tree.record(&mut inputs, || engine.call_state(call))?;
@@ -172,7 +172,7 @@ impl<'a> Observer<'a> {
         Ok(report)
     }
 
-    fn overwritten(&self, state: &State, look: &Report) -> Option<Digest> {
+    fn overwritten(&self, state: &State, look: &StateResult) -> Option<Digest> {
         let (key, changes) = (self.engine.key(), look.changes.as_object()?);
         let has_any = |names: &[&str]| names.iter().any(|name| changes.contains_key(*name));
         if state.module != "file" || has_any(&["newfile", "pending"]) {
@@ -209,6 +209,6 @@ fn applied_before(plan: PlanId, by: JobId) -> Returned {
 }
 
 /// Whether a look has found something to do.
-fn would_change(look: &Report) -> bool {
-    look.result.is_none_or(|succeeded| succeeded && look.changed())
+fn would_change(look: &StateResult) -> bool {
+    look.result.is_none_or(|succeeded| succeeded && look.has_changes())
 }
