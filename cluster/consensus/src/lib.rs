@@ -25,5 +25,7 @@ pub mod raft;
 pub mod replica;
 pub mod space;
 pub mod stamper;
+#[cfg(feature = "testing")]
+pub mod testing;
 pub mod truth;
 pub mod upkeep;

@@ -22,6 +22,8 @@ mod peers;
 pub mod salvage;
 mod serve;
 mod survey;
+#[cfg(any(test, feature = "testing"))]
+pub mod testing;
 mod upkeep;
 
 pub use handle::{Files, Unavailable};

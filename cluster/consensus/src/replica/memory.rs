@@ -51,7 +51,8 @@ pub fn certificate(id: u64) -> Signed<Certificate> {
     Signed::new(&certificate, &ca())
 }
 
-fn directory(version: u64, masters: u64) -> Signed<Directory> {
+/// Returns a signed directory of the masters with the ids 1 to `masters`.
+pub(crate) fn directory(version: u64, masters: u64) -> Signed<Directory> {
     let record = |id: u64| {
         let at = |port| Address::new(format!("m{id}"), port);
         MasterRecord {

@@ -1,0 +1,166 @@
+//! A real Raft group of one master, for the tests of crates that need a whole [`Truth`].
+//!
+//! The log and the tables are in memory, and the master starts no thread. A test that uses
+//! `#[tokio::test(start_paused = true)]` therefore never waits for real time.
+//!
+//! Code that needs only a [`crate::replica::Replica`] is simpler to test with
+//! [`crate::replica::memory`], which can also play several masters.
+
+use crate::mesh::{Mesh, MeshListener, MeshTransport};
+use crate::pki::ring::{Keyring, check_of};
+use crate::raft::machine::{DiskWork, Machine};
+use crate::raft::{Group, GroupConfig};
+use crate::replica::memory::{CLUSTER, ca, directory, master_key};
+use crate::space::Space;
+use crate::truth::{ProposeRequest, Truth};
+use saltern_pubsub::clock::{SystemClock, SystemEntropy};
+use saltern_pubsub::disk::SystemDisk;
+use saltern_pubsub::memory::MemoryNetwork;
+use saltern_store::command::{Command, JobCommand, KeyCommand, MasterCommand};
+use saltern_store::kv::memory::MemoryEngine;
+use saltern_store::{FlushBy, Log, Snapshots, Soundness, Tables};
+use saltern_wire::crypto::{Identity, Signed};
+use saltern_wire::io::{Address, Io, Link, TransportError};
+use saltern_wire::job::Job;
+use saltern_wire::level::LEVEL;
+use saltern_wire::target::Target;
+use saltern_wire::{JobId, Map, MasterId, MinionId, Ordinal};
+use std::path::Path;
+use std::sync::Arc;
+use zeroize::Zeroizing;
+
+const ID: MasterId = MasterId(1);
+
+const STATE_SECRET: [u8; 32] = [5; 32];
+
+/// The only master of a founded cluster. Its methods panic if they fail.
+pub struct SingleMaster {
+    /// The replicated state.
+    pub truth: Truth,
+    /// The keyring with the cluster's state secret.
+    pub ring: Arc<Keyring>,
+    /// The master's clock, which follows the runtime's, and its other I/O.
+    pub io: Io,
+}
+
+impl SingleMaster {
+    /// Starts the master and founds the cluster. Its tasks end with the runtime.
+    pub async fn start() -> Self {
+        let io = Io {
+            transport: Arc::new(MemoryNetwork::new().host("m1")),
+            clock: Arc::new(SystemClock::new()),
+            entropy: Arc::new(SystemEntropy),
+            disk: Arc::new(SystemDisk),
+        };
+
+        let mesh = Mesh::new(Arc::new(NoPeers));
+        let directory = directory(1, 1);
+        mesh.learn(&directory.verify(&ca().public_key()).expect("the CA has signed it"));
+
+        let group = start_group(&mesh, &io).await;
+        group.found(ID, &Address::new("m1", 4510)).await.expect("the group is new");
+
+        let clock = Arc::clone(&io.clock);
+        let entropy = Arc::clone(&io.entropy);
+        let truth = Truth::new(ID, Keyring::of_shares(None), group, mesh, clock, entropy, LEVEL);
+        tokio::spawn(truth.clone().confirm_all());
+
+        let master = Self { truth, ring: Keyring::new(&Zeroizing::new(STATE_SECRET)), io };
+        let found = MasterCommand::Found {
+            cluster: CLUSTER,
+            ca: ca().public_key(),
+            secret_check: check_of(&STATE_SECRET, &SystemEntropy),
+            ca_certificate_pem: "-".into(),
+            directory,
+            settings: Box::default(),
+            level: LEVEL,
+        };
+        master.apply(Command::Master(found)).await;
+        master
+    }
+
+    /// Commits and applies `command`.
+    pub async fn apply(&self, command: Command) {
+        let committed = self.truth.propose(ProposeRequest::control(command)).await;
+        committed.expect("one master is a majority").applied.expect("the command is valid");
+    }
+
+    /// Submits and accepts a key for `minion`, and returns the minion's ordinal.
+    pub async fn accept(&self, minion: &MinionId) -> Ordinal {
+        let seed = blake3::hash(minion.as_str().as_bytes());
+        let public_key = Identity::from_seed(seed.into()).public_key();
+        let submit = KeyCommand::Submit { minion: minion.clone(), public_key, source: None };
+        self.apply(Command::Key(submit)).await;
+
+        let keys = vec![(minion.clone(), public_key.fingerprint())];
+        self.apply(Command::Key(KeyCommand::Accept { keys, by: "root".into() })).await;
+        self.truth.tables().ordinal_of(minion).expect("the key was just accepted")
+    }
+
+    /// Returns an operator's `state.apply` job for one minion, at the current revisions.
+    ///
+    /// The test may change the job before it passes it to [`Self::open`].
+    pub fn job_for(&self, minion: Ordinal) -> Job {
+        let now = self.truth.now();
+        Job {
+            cluster: CLUSTER,
+            generation: 1,
+            jid: JobId::mint(now, self.truth.revision().0),
+            master: ID,
+            function: "state.apply".into(),
+            arguments: Vec::new(),
+            keywords: Map::new(),
+            nested: Vec::new(),
+            revisions: Some(self.truth.tables().revisions()),
+            target: Target::glob("*"),
+            targets: [minion.0].into_iter().collect(),
+            unmatched: Vec::new(),
+            user: "ada".into(),
+            by_admin: false,
+            opened: now,
+            ttl_ms: 3_600_000,
+            batched: false,
+            trace: None,
+        }
+    }
+
+    /// Signs and opens `job`.
+    pub async fn open(&self, job: &Job) {
+        let job = Signed::new(job, &master_key(ID.0));
+        self.apply(Command::Job(JobCommand::Open { job })).await;
+    }
+}
+
+async fn start_group(mesh: &Arc<Mesh>, io: &Io) -> Group {
+    let engine = Arc::new(MemoryEngine::new());
+    let log = Log::open(&*engine, Path::new("/log"), FlushBy::Caller, Soundness::new());
+    let log = log.expect("the log is new");
+    let tables = Tables::open(engine.clone(), Path::new("/state"), Soundness::new());
+    let tables = tables.expect("the tables are new");
+    let snapshots = Snapshots::open(engine, Path::new("/snapshots"), Soundness::new());
+    let snapshots = Arc::new(snapshots.expect("the directory is new"));
+
+    let machine = Machine::new(tables, snapshots, DiskWork::InPlace, Space::endless(ID));
+    let clock = Arc::clone(&io.clock);
+    let started = Group::start(ID, GroupConfig::default(), Arc::clone(mesh), log, machine, clock);
+    let (group, _service) = started.await.expect("the default timing is valid");
+    group
+}
+
+/// A transport that reaches no other master.
+struct NoPeers;
+
+#[async_trait::async_trait]
+impl MeshTransport for NoPeers {
+    async fn dial(&self, _master: MasterId, address: &Address) -> Result<Link, TransportError> {
+        Err(unreachable(address))
+    }
+
+    async fn listen(&self, bind: &Address) -> Result<Box<dyn MeshListener>, TransportError> {
+        Err(unreachable(bind))
+    }
+}
+
+fn unreachable(address: &Address) -> TransportError {
+    TransportError::Closed { peer: address.to_string(), cause: "there is no network".into() }
+}

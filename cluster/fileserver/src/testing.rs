@@ -1,0 +1,99 @@
+//! A master with repositories in memory, for the tests of this crate and of the crates above it.
+
+use crate::handle::Files;
+use crate::local::Repositories;
+use saltern_consensus::testing::SingleMaster;
+use saltern_repository::{MemoryRepository, layer};
+use saltern_wire::environment::{Advance, Source, SourceKind};
+use saltern_wire::files::{Environment, ObjectId, TreeKind};
+use std::sync::Arc;
+use tempfile::TempDir;
+use tokio_util::sync::CancellationToken;
+use tokio_util::task::TaskTracker;
+
+/// A cluster of one master that holds files and pillar. Its methods panic if they fail.
+pub struct TestCluster {
+    /// The master.
+    pub master: SingleMaster,
+    /// The handle to the master's revisions.
+    pub files: Files,
+    /// The master's data directory.
+    pub data_dir: TempDir,
+    files_repository: Arc<MemoryRepository>,
+    pillar_repository: Arc<MemoryRepository>,
+}
+
+impl TestCluster {
+    /// Starts the master, with no environments. Its tasks end with the runtime.
+    pub async fn start() -> Self {
+        let master = SingleMaster::start().await;
+        let data_dir = TempDir::new().expect("a temporary directory");
+
+        let files_repository = Arc::new(MemoryRepository::default());
+        let pillar_repository = Arc::new(MemoryRepository::default());
+        let repositories =
+            Repositories { files: files_repository.clone(), pillar: pillar_repository.clone() };
+
+        let tasks = TaskTracker::new();
+        let stop = CancellationToken::new();
+        let files = Files::start(&master.truth, &repositories, data_dir.path(), &tasks, &stop);
+        Self { master, files, data_dir, files_repository, pillar_repository }
+    }
+
+    /// Returns the repository of `tree`, so that a test can inspect or damage it.
+    pub fn repository(&self, tree: TreeKind) -> &MemoryRepository {
+        match tree {
+            TreeKind::Files => &self.files_repository,
+            TreeKind::Pillar => &self.pillar_repository,
+        }
+    }
+
+    /// Writes a layer of `files`, given as path and content, without making it a revision.
+    pub fn store(&self, tree: TreeKind, files: &[(&str, &str)]) -> ObjectId {
+        let files: Vec<_> = files.iter().map(|(path, text)| (*path, text.as_bytes())).collect();
+        layer::from_files(self.repository(tree), &files).expect("the paths are valid")
+    }
+
+    /// Returns the change that makes `commit` the next revision of `environment`, as a push.
+    pub fn next_revision(&self, tree: TreeKind, environment: &str, commit: ObjectId) -> Advance {
+        let environment = Environment::new(environment).expect("a valid name");
+        let record = self.master.truth.tables().environment(tree, &environment);
+        let source = Source {
+            kind: SourceKind::Push,
+            name: environment.to_string(),
+            rank: 0,
+            layer: commit,
+            commit: None,
+            master: None,
+        };
+
+        Advance {
+            tree,
+            environment,
+            previous: record.map(|record| record.current.version),
+            commit,
+            sources: vec![source],
+            subject: "test".into(),
+            forced: false,
+        }
+    }
+
+    /// Makes `files` the current revision of `environment`, and returns the revision's id.
+    pub async fn push(
+        &self,
+        tree: TreeKind,
+        environment: &str,
+        files: &[(&str, &str)],
+    ) -> ObjectId {
+        let commit = self.store(tree, files);
+        let advance = self.next_revision(tree, environment, commit);
+        self.files.advance(None, advance, None).await.expect("the revision is complete");
+        commit
+    }
+
+    /// Returns the id of the current revision of `environment`, or `None` if it does not exist.
+    pub fn current(&self, tree: TreeKind, environment: &str) -> Option<ObjectId> {
+        let environment = Environment::new(environment).expect("a valid name");
+        self.master.truth.tables().revisions().of(tree).get(&environment).copied()
+    }
+}
