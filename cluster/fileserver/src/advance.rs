@@ -83,8 +83,7 @@ async fn hold(local: &Local, commit: ObjectId) -> Result<(), RepositoryError> {
 async fn offer(local: &Local, commit: ObjectId) -> Round {
     let truth = &local.truth;
     let (group, until) = (truth.group().leader_state(), truth.now().plus(OFFER_LASTS));
-    // Between two sets of voters, one more than a majority of both together is a majority of each: they differ by one master.
-    let needed = (majority(group.voters.len()) + usize::from(group.joint)).min(group.voters.len().max(1));
+    let needed = holders_needed(group.voters.len(), group.joint);
     let needed = if planted::is(Planted::AnnounceBeforeMajority) { 1 } else { needed };
     let ask = |master: MasterId| async move {
         if master == truth.id() {
@@ -112,6 +111,14 @@ async fn offer(local: &Local, commit: ObjectId) -> Round {
     round
 }
 
+/// Returns how many of `voters` must hold a revision before it is proposed.
+///
+/// During a joint consensus, `voters` counts the old and the new set together. The two sets differ
+/// by one master, so one more than a majority of both together is a majority of each.
+fn holders_needed(voters: usize, is_joint: bool) -> usize {
+    (majority(voters) + usize::from(is_joint)).min(voters.max(1))
+}
+
 /// Answers an offer.
 pub(crate) async fn answer(local: &Local, commit: ObjectId, until: LogicalTime) -> Result<FilesReply, String> {
     local.require_sound()?;
@@ -128,4 +135,61 @@ pub(crate) async fn answer(local: &Local, commit: ObjectId, until: LogicalTime) 
         return Ok(FilesReply::Working);
     }
     Err(state.trouble.clone().unwrap_or_else(|| "it reaches no master that has the revision".into()))
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::testing::TestCluster;
+    use saltern_repository::Repository;
+    use saltern_wire::files::TreeKind;
+
+    #[test]
+    fn a_revision_needs_a_majority_of_the_voters() {
+        let needed = [1, 2, 3, 4, 5].map(|voters| holders_needed(voters, false));
+
+        assert_eq!(needed, [1, 2, 2, 3, 3]);
+    }
+
+    #[test]
+    fn a_joint_consensus_needs_one_more_holder_but_never_more_than_all() {
+        let needed = [2, 3, 4, 5].map(|voters| holders_needed(voters, true));
+
+        assert_eq!(needed, [2, 3, 4, 4]);
+    }
+
+    #[tokio::test(start_paused = true)]
+    async fn a_revision_is_held_before_anything_is_proposed() {
+        let cluster = TestCluster::start().await;
+        let commit = cluster.store(TreeKind::Files, &[("motd", "hello")]);
+
+        let round = replicate(cluster.files.local(TreeKind::Files), commit).await.unwrap();
+
+        assert_eq!(round.holders, [cluster.master.truth.id()]);
+        assert!(cluster.repository(TreeKind::Files).held().unwrap().contains(&commit));
+        assert_eq!(cluster.current(TreeKind::Files, "base"), None);
+    }
+
+    #[tokio::test(start_paused = true)]
+    async fn an_offer_of_a_revision_that_cannot_be_fetched_is_not_confirmed() {
+        let cluster = TestCluster::start().await;
+        let commit = ObjectId([1; 20]);
+        let until = cluster.master.truth.now().plus(OFFER_LASTS);
+
+        let reply = answer(cluster.files.local(TreeKind::Files), commit, until).await;
+
+        assert!(reply.unwrap_err().contains(&commit.short()));
+    }
+
+    #[tokio::test(start_paused = true)]
+    async fn a_corrupt_repository_confirms_no_offer() {
+        let cluster = TestCluster::start().await;
+        let commit = cluster.push(TreeKind::Files, "base", &[("motd", "hello")]).await;
+        let local = cluster.files.local(TreeKind::Files);
+        local.state.send_modify(|state| state.corrupt = Some("bad disk".into()));
+
+        let reply = answer(local, commit, cluster.master.truth.now().plus(OFFER_LASTS)).await;
+
+        assert_eq!(reply, Err("bad disk".into()));
+    }
 }

@@ -249,3 +249,148 @@ impl Files {
         }
     }
 }
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::testing::TestCluster;
+    use saltern_repository::MemoryRepository;
+    use saltern_wire::MinionId;
+    use saltern_wire::environment::REVISIONS_KEPT;
+    use saltern_wire::files::ObjectKind;
+
+    const TREE: TreeKind = TreeKind::Files;
+    const PEER: MasterId = MasterId(2);
+
+    /// Pushes `count` different revisions to `base`.
+    async fn push_many(cluster: &TestCluster, count: usize) {
+        for number in 0..count {
+            cluster.push(TREE, "base", &[("counter", &number.to_string())]).await;
+        }
+    }
+
+    /// Asks the master a question as another master would.
+    async fn ask(cluster: &TestCluster, call: FilesCall) -> Result<FilesReply, String> {
+        cluster.files.answer(PEER, FilesRequest { tree: TREE, call }).await
+    }
+
+    #[tokio::test(start_paused = true)]
+    async fn of_two_revisions_with_the_same_predecessor_only_the_first_advances() {
+        let cluster = TestCluster::start().await;
+        let late = cluster.next_revision(TREE, "base", cluster.store(TREE, &[("motd", "late")]));
+        let first = cluster.push(TREE, "base", &[("motd", "first")]).await;
+
+        let error = cluster.files.advance(None, late, None).await.unwrap_err();
+
+        assert_eq!(error.code, ApiErrorCode::Conflict);
+        assert_eq!(cluster.current(TREE, "base"), Some(first));
+    }
+
+    #[tokio::test(start_paused = true)]
+    async fn a_revision_with_a_missing_file_does_not_advance() {
+        let cluster = TestCluster::start().await;
+        let commit = cluster.store(TREE, &[("motd", "hello")]);
+        cluster.repository(TREE).damage(ObjectId::of(ObjectKind::Blob, b"hello").unwrap());
+
+        let advance = cluster.next_revision(TREE, "base", commit);
+        let error = cluster.files.advance(None, advance, None).await.unwrap_err();
+
+        assert_eq!(error.code, ApiErrorCode::Busy);
+        assert_eq!(cluster.current(TREE, "base"), None);
+    }
+
+    #[tokio::test(start_paused = true)]
+    async fn a_revision_is_usable_only_while_it_is_among_the_newest() {
+        let cluster = TestCluster::start().await;
+        let oldest = cluster.push(TREE, "base", &[("motd", "oldest")]).await;
+        let second = cluster.push(TREE, "base", &[("motd", "second")]).await;
+
+        push_many(&cluster, REVISIONS_KEPT - 1).await;
+
+        assert_eq!(cluster.files.require(TREE, oldest).await, Err(Unavailable::Unusable(oldest)));
+        assert_eq!(cluster.files.require(TREE, second).await, Ok(()));
+    }
+
+    #[tokio::test(start_paused = true)]
+    async fn an_open_job_keeps_its_revision_usable() {
+        let cluster = TestCluster::start().await;
+        let oldest = cluster.push(TREE, "base", &[("motd", "oldest")]).await;
+        let minion = cluster.master.accept(&MinionId::new("web-1").unwrap()).await;
+        cluster.master.open(&cluster.master.job_for(minion)).await;
+
+        push_many(&cluster, REVISIONS_KEPT).await;
+
+        assert_eq!(cluster.files.require(TREE, oldest).await, Ok(()));
+    }
+
+    #[tokio::test(start_paused = true)]
+    async fn the_revisions_of_a_removed_environment_are_unusable() {
+        let cluster = TestCluster::start().await;
+        let commit = cluster.push(TREE, "base", &[("motd", "hello")]).await;
+        let base = Environment::base();
+        let version = cluster.master.truth.tables().environment(TREE, &base).unwrap().current.version;
+
+        cluster.files.remove(None, TREE, base, version, None).await.unwrap();
+
+        assert_eq!(cluster.files.require(TREE, commit).await, Err(Unavailable::Unusable(commit)));
+    }
+
+    #[tokio::test(start_paused = true)]
+    async fn a_usable_revision_that_left_the_disk_is_reported_as_lacking() {
+        let cluster = TestCluster::start().await;
+        let commit = cluster.push(TREE, "base", &[("motd", "hello")]).await;
+        cluster.repository(TREE).reset().unwrap();
+
+        let survey = cluster.files.survey().await;
+
+        assert_eq!(survey.lost_environments(), ["files/base"]);
+        assert_eq!(cluster.files.figures(TREE).lacking, 1);
+        assert_eq!(cluster.files.require(TREE, commit).await, Err(Unavailable::Lacking(commit)));
+    }
+
+    #[tokio::test(start_paused = true)]
+    async fn a_corrupt_repository_tells_other_masters_that_it_holds_nothing() {
+        let cluster = TestCluster::start().await;
+        cluster.push(TREE, "base", &[("motd", "hello")]).await;
+        let state = &cluster.files.local(TREE).state;
+        state.send_modify(|state| state.corrupt = Some("bad disk".into()));
+
+        let reply = ask(&cluster, FilesCall::Inventory).await;
+
+        let Ok(FilesReply::Inventory(inventory)) = reply else { panic!("{reply:?}") };
+        assert_eq!(inventory.held, BTreeSet::new());
+        assert_eq!(inventory.trouble.as_deref(), Some("bad disk"));
+    }
+
+    #[tokio::test(start_paused = true)]
+    async fn another_master_gets_a_large_revision_in_parts() {
+        let cluster = TestCluster::start().await;
+        let commit = cluster.push(TREE, "base", &[("large", &"x".repeat(600_000))]).await;
+
+        let request = FilesCall::Pack { transfer: 7, want: vec![commit], have: Vec::new() };
+        let first = ask(&cluster, request).await;
+        let Ok(FilesReply::Part { size, data: mut pack }) = first else { panic!("{first:?}") };
+        let rest = ask(&cluster, FilesCall::Read { transfer: 7, offset: pack.len() as u64 }).await;
+        let Ok(FilesReply::Part { data, .. }) = rest else { panic!("{rest:?}") };
+        pack.extend(data);
+
+        let copy = MemoryRepository::default();
+        copy.unpack(&mut pack.as_slice()).unwrap();
+        assert_eq!(pack.len() as u64, size);
+        assert_eq!(copy.hold(commit), Ok(()));
+    }
+
+    #[tokio::test(start_paused = true)]
+    async fn a_pack_that_was_replaced_cannot_be_resumed() {
+        let cluster = TestCluster::start().await;
+        let commit = cluster.push(TREE, "base", &[("large", &"x".repeat(600_000))]).await;
+        for transfer in [7, 8] {
+            let request = FilesCall::Pack { transfer, want: vec![commit], have: Vec::new() };
+            ask(&cluster, request).await.unwrap();
+        }
+
+        let reply = ask(&cluster, FilesCall::Read { transfer: 7, offset: 1 }).await;
+
+        assert_eq!(reply, Err("it no longer has the pack".into()));
+    }
+}

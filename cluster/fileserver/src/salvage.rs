@@ -132,3 +132,52 @@ impl fmt::Display for Losses {
         Ok(())
     }
 }
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::testing::TestCluster;
+    use saltern_wire::{LogicalTime, MasterId};
+
+    const TREE: TreeKind = TreeKind::Files;
+
+    fn losses(cluster: &TestCluster, lost: &[ObjectId]) -> Losses {
+        let lost = lost.iter().map(|commit| (TREE, *commit)).collect();
+        Losses { wanted: Wanted::of(cluster.master.truth.tables()), lost }
+    }
+
+    #[tokio::test(start_paused = true)]
+    async fn the_report_says_which_environments_fall_back_and_which_are_removed() {
+        let cluster = TestCluster::start().await;
+        let intact = cluster.push(TREE, "base", &[("motd", "intact")]).await;
+        let base = cluster.push(TREE, "base", &[("motd", "base")]).await;
+        let dev = cluster.push(TREE, "dev", &[("motd", "dev")]).await;
+
+        let report = losses(&cluster, &[base, dev]).to_string();
+
+        let fallback = format!("lost its revision {} and is at {}", base.short(), intact.short());
+        let removal = format!("files/dev lost its revision {} and all earlier ones", dev.short());
+        assert!(report.contains("1 of 3 revisions"), "{report}");
+        assert!(report.contains(&fallback), "{report}");
+        assert!(report.contains(&removal), "{report}");
+    }
+
+    #[test]
+    fn lost_revisions_are_forgotten_before_the_cluster_is_founded_again() {
+        let lost = (TREE, ObjectId([1; 20]));
+        let losses = Losses { wanted: Wanted::default(), lost: [lost].into() };
+        let refound = Proposal {
+            request: None,
+            by: MasterId(1),
+            stamp: LogicalTime::ZERO,
+            command: Command::Tick,
+            actor: None,
+        };
+
+        let entries = losses.entries(refound);
+
+        let commands: Vec<_> = entries.into_iter().map(|entry| entry.command).collect();
+        let forget = Command::Files(FilesCommand::Forget { lost: vec![lost] });
+        assert_eq!(commands, [forget, Command::Tick]);
+    }
+}

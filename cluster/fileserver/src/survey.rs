@@ -93,3 +93,59 @@ async fn ask(trees: &[Arc<Local>], master: MasterId) -> Option<(MasterId, Answer
     }
     Some((master, answer))
 }
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    const CURRENT: (TreeKind, ObjectId) = (TreeKind::Files, ObjectId([1; 20]));
+    const EARLIER: (TreeKind, ObjectId) = (TreeKind::Files, ObjectId([2; 20]));
+
+    /// Returns a survey of two usable revisions, in which masters 1, 2, ... hold these.
+    fn survey(held: &[&[(TreeKind, ObjectId)]]) -> Survey {
+        let answers = held.iter().map(|held| Answer {
+            held: held.iter().copied().collect(),
+            ..Answer::default()
+        });
+        Survey {
+            usable: [CURRENT, EARLIER].into(),
+            current: [("files/base".to_owned(), CURRENT)].into(),
+            needed: [CURRENT.1].into(),
+            answers: (1..).map(MasterId).zip(answers).collect(),
+        }
+    }
+
+    #[test]
+    fn a_master_lags_if_it_lacks_what_another_one_holds() {
+        let survey = survey(&[&[CURRENT, EARLIER], &[CURRENT]]);
+
+        assert!(!survey.lags(MasterId(1)));
+        assert!(survey.lags(MasterId(2)));
+    }
+
+    #[test]
+    fn a_master_that_did_not_answer_counts_as_lagging() {
+        let survey = survey(&[&[CURRENT, EARLIER]]);
+
+        assert_eq!(survey.status(MasterId(2)), None);
+        assert!(survey.lags(MasterId(2)));
+    }
+
+    #[test]
+    fn a_revision_that_all_masters_lack_is_lost_and_makes_none_of_them_lag() {
+        let survey = survey(&[&[EARLIER], &[EARLIER]]);
+
+        assert_eq!(survey.lost_environments(), ["files/base"]);
+        assert_eq!(survey.status(MasterId(1)).unwrap().lost, 1);
+        assert!(!survey.lags(MasterId(1)));
+    }
+
+    #[test]
+    fn a_lost_earlier_revision_counts_only_while_a_job_needs_it() {
+        let unneeded = survey(&[&[CURRENT]]);
+        let needed = Survey { needed: [CURRENT.1, EARLIER.1].into(), ..unneeded.clone() };
+
+        assert_eq!(unneeded.status(MasterId(1)).unwrap().lacking, 0);
+        assert_eq!(needed.status(MasterId(1)).unwrap().lacking, 1);
+    }
+}

@@ -197,3 +197,120 @@ async fn is_dispensable(local: &Local) -> bool {
     }
     only_here.is_empty()
 }
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::testing::TestCluster;
+    use saltern_repository::Repository;
+    use saltern_store::command::Command;
+    use saltern_wire::files::{ObjectId, ObjectKind, TreeKind};
+
+    const TREE: TreeKind = TreeKind::Files;
+
+    /// Holds a revision that no environment names.
+    fn hold_unusable(cluster: &TestCluster) -> ObjectId {
+        let commit = cluster.store(TREE, &[("motd", "unusable")]);
+        cluster.repository(TREE).hold(commit).unwrap();
+        commit
+    }
+
+    fn held(cluster: &TestCluster) -> Vec<ObjectId> {
+        cluster.repository(TREE).held().unwrap().into_iter().collect()
+    }
+
+    #[tokio::test(start_paused = true)]
+    async fn only_unusable_revisions_are_released() {
+        let cluster = TestCluster::start().await;
+        let usable = cluster.push(TREE, "base", &[("motd", "usable")]).await;
+        let local = cluster.files.local(TREE);
+        local.state.send_modify(|state| state.offered.clear());
+        hold_unusable(&cluster);
+
+        release(local, LogicalTime::ZERO).await.unwrap();
+
+        assert_eq!(held(&cluster), [usable]);
+    }
+
+    #[tokio::test(start_paused = true)]
+    async fn an_offered_revision_stays_until_the_log_has_passed_the_end_of_the_offer() {
+        let cluster = TestCluster::start().await;
+        let local = cluster.files.local(TREE);
+        let offered = hold_unusable(&cluster);
+        local.keep(offered, local.truth.now().plus(Duration::from_secs(1))).await;
+
+        // The clock alone is not enough: a late proposal is judged by the time in the log.
+        tokio::time::sleep(Duration::from_secs(2)).await;
+        release(local, LogicalTime::ZERO).await.unwrap();
+        assert_eq!(held(&cluster), [offered]);
+
+        cluster.master.apply(Command::Tick).await;
+        release(local, LogicalTime::ZERO).await.unwrap();
+        assert_eq!(held(&cluster), []);
+    }
+
+    #[tokio::test(start_paused = true)]
+    async fn nothing_is_released_while_offers_from_before_a_restart_may_be_open() {
+        let cluster = TestCluster::start().await;
+        let local = cluster.files.local(TREE);
+        let commit = hold_unusable(&cluster);
+
+        release(local, local.truth.now().plus(OFFER_LASTS)).await.unwrap();
+
+        assert_eq!(held(&cluster), [commit]);
+    }
+
+    #[tokio::test(start_paused = true)]
+    async fn nothing_is_released_during_a_backup() {
+        let cluster = TestCluster::start().await;
+        let local = cluster.files.local(TREE);
+        let commit = hold_unusable(&cluster);
+        let _backup = local.releasing.read().await;
+
+        release(local, LogicalTime::ZERO).await.unwrap();
+
+        assert_eq!(held(&cluster), [commit]);
+    }
+
+    #[tokio::test(start_paused = true)]
+    async fn garbage_is_not_collected_while_a_push_writes_objects() {
+        let cluster = TestCluster::start().await;
+        let local = cluster.files.local(TREE);
+        let mut collector = Collector { not_before: Duration::ZERO, size_bytes: 0, released: true };
+        let writing = cluster.files.writing(TREE).await;
+        let commit = cluster.store(TREE, &[("motd", "being pushed")]);
+
+        collector.collect_if_due(local).await.unwrap();
+        assert_eq!(cluster.repository(TREE).missing(&[commit]).unwrap(), []);
+
+        drop(writing);
+        collector.collect_if_due(local).await.unwrap();
+        assert_eq!(cluster.repository(TREE).missing(&[commit]).unwrap(), [commit]);
+    }
+
+    #[tokio::test(start_paused = true)]
+    async fn a_corrupt_repository_with_the_last_copy_of_a_revision_is_kept() {
+        let cluster = TestCluster::start().await;
+        let commit = cluster.push(TREE, "base", &[("motd", "hello")]).await;
+        cluster.repository(TREE).damage(ObjectId::of(ObjectKind::Blob, b"hello").unwrap());
+
+        let replacing = replace(cluster.files.local(TREE), "a file is missing");
+        let replaced = tokio::time::timeout(2 * LOOK_EVERY, replacing).await;
+
+        assert!(replaced.is_err());
+        assert_eq!(held(&cluster), [commit]);
+    }
+
+    #[tokio::test(start_paused = true)]
+    async fn a_corrupt_repository_without_usable_revisions_is_thrown_away() {
+        let cluster = TestCluster::start().await;
+        let local = cluster.files.local(TREE);
+        hold_unusable(&cluster);
+
+        replace(local, "a file is missing").await;
+
+        assert_eq!(held(&cluster), []);
+        assert_eq!(local.require_sound(), Ok(()));
+        assert_eq!(local.figures().resets, 1);
+    }
+}

@@ -266,3 +266,180 @@ impl Content {
         }
     }
 }
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::testing::TestCluster;
+    use saltern_store::command::{Command, SettingsCommand};
+
+    const TREE: TreeKind = TreeKind::Files;
+
+    /// Answers one call of the minion `web-1`.
+    async fn call(cluster: &TestCluster, call: FileCall) -> Result<FileAnswer, Unserved> {
+        let tasks = TaskTracker::new();
+        let stop = CancellationToken::new();
+        let data_dir = cluster.data_dir.path();
+        let server = FileServer::new(cluster.files.clone(), "m1", data_dir, &tasks, &stop);
+        server.answer(&MinionId::new("web-1").unwrap(), call).await
+    }
+
+    /// Returns a read of `paths` from their beginning, with no limit of its own.
+    fn read_of(revision: ObjectId, paths: &[&str]) -> Read {
+        let objects = paths.iter().map(|path| ObjectName::Path((*path).into())).collect();
+        Read { revision, objects, offset: 0, length: usize::MAX }
+    }
+
+    /// Returns an answer with these parts, each given as the size of its object and its bytes.
+    fn parts(parts: &[(u64, &str)]) -> Result<FileAnswer, Unserved> {
+        let part = |(size, body): &(u64, &str)| Part { size: *size, body: body.as_bytes().into() };
+        Ok(FileAnswer::Parts(parts.iter().map(part).collect()))
+    }
+
+    fn push_of(path: &str, content: &str) -> FileCall {
+        let id = ObjectId::of(ObjectKind::Blob, content.as_bytes()).unwrap();
+        let part = Part { size: content.len() as u64, body: content.into() };
+        FileCall::Push(Push { path: path.into(), id, offset: 0, part })
+    }
+
+    async fn allow_pushes(cluster: &TestCluster) {
+        let set = SettingsCommand::Set { name: "file_recv_bytes_max".into(), value: 4096.into() };
+        cluster.master.apply(Command::Settings(set)).await;
+    }
+
+    #[track_caller]
+    fn assert_invalid(answer: Result<FileAnswer, Unserved>, words: &str) {
+        let Err(Unserved::Invalid(cause)) = answer else { panic!("{answer:?}") };
+        assert!(cause.contains(words), "{cause}");
+    }
+
+    #[tokio::test(start_paused = true)]
+    async fn a_file_is_read_at_the_revision_that_the_minion_names() {
+        let cluster = TestCluster::start().await;
+        let earlier = cluster.push(TREE, "base", &[("web/motd", "old")]).await;
+        cluster.push(TREE, "base", &[("web/motd", "newer")]).await;
+
+        let answer = call(&cluster, FileCall::Read(read_of(earlier, &["web/motd"]))).await;
+
+        assert_eq!(answer, parts(&[(3, "old")]));
+    }
+
+    #[tokio::test(start_paused = true)]
+    async fn a_revision_of_the_pillar_is_not_served() {
+        let cluster = TestCluster::start().await;
+        let pillar = cluster.push(TreeKind::Pillar, "base", &[("db.sls", "password: x")]).await;
+
+        let answer = call(&cluster, FileCall::Read(read_of(pillar, &["db.sls"]))).await;
+
+        assert_invalid(answer, "is not a usable revision");
+    }
+
+    #[tokio::test(start_paused = true)]
+    async fn a_held_commit_that_is_no_revision_is_not_served() {
+        let cluster = TestCluster::start().await;
+        let commit = cluster.store(TREE, &[("motd", "hello")]);
+        cluster.repository(TREE).hold(commit).unwrap();
+
+        let answer = call(&cluster, FileCall::Read(read_of(commit, &["motd"]))).await;
+
+        assert_invalid(answer, "is not a usable revision");
+    }
+
+    #[tokio::test(start_paused = true)]
+    async fn a_path_cannot_leave_the_revision() {
+        let cluster = TestCluster::start().await;
+        let revision = cluster.push(TREE, "base", &[("web/motd", "hello")]).await;
+
+        let answer = call(&cluster, FileCall::Read(read_of(revision, &["web/../../motd"]))).await;
+
+        assert_invalid(answer, "contains `..`");
+    }
+
+    #[tokio::test(start_paused = true)]
+    async fn a_read_of_too_many_objects_is_refused() {
+        let cluster = TestCluster::start().await;
+        let revision = cluster.push(TREE, "base", &[("motd", "hello")]).await;
+
+        let read = read_of(revision, &["motd"; OBJECTS_PER_READ_MAX + 1]);
+        let answer = call(&cluster, FileCall::Read(read)).await;
+
+        assert_invalid(answer, "objects: ask for 1 to");
+    }
+
+    #[tokio::test(start_paused = true)]
+    async fn the_offset_applies_to_the_first_object_and_the_length_to_all() {
+        let cluster = TestCluster::start().await;
+        let revision = cluster.push(TREE, "base", &[("a", "abcd"), ("b", "efgh"), ("c", "i")]).await;
+
+        let read = Read { offset: 1, length: 5, ..read_of(revision, &["a", "b", "c"]) };
+        let answer = call(&cluster, FileCall::Read(read)).await;
+
+        assert_eq!(answer, parts(&[(4, "bcd"), (4, "ef")]));
+    }
+
+    #[tokio::test(start_paused = true)]
+    async fn a_read_of_length_zero_gives_only_sizes() {
+        let cluster = TestCluster::start().await;
+        let revision = cluster.push(TREE, "base", &[("a", "abcd"), ("b", "ef")]).await;
+
+        let read = Read { length: 0, ..read_of(revision, &["a", "b"]) };
+        let answer = call(&cluster, FileCall::Read(read)).await;
+
+        assert_eq!(answer, parts(&[(4, ""), (2, "")]));
+    }
+
+    #[tokio::test(start_paused = true)]
+    async fn a_large_file_is_served_from_any_offset_in_bounded_parts() {
+        let cluster = TestCluster::start().await;
+        let content = "0123456789".repeat(110_000);
+        let revision = cluster.push(TREE, "base", &[("large", &content)]).await;
+
+        let read = Read { offset: 3, ..read_of(revision, &["large"]) };
+        let answer = call(&cluster, FileCall::Read(read)).await;
+
+        let expected = parts(&[(1_100_000, &content[3..3 + FETCH_PART_BYTES_MAX])]);
+        assert!(answer == expected, "the part differs");
+    }
+
+    #[tokio::test(start_paused = true)]
+    async fn a_damaged_file_sends_the_minion_to_another_master() {
+        let cluster = TestCluster::start().await;
+        let revision = cluster.push(TREE, "base", &[("motd", "hello")]).await;
+        cluster.repository(TREE).damage(ObjectId::of(ObjectKind::Blob, b"hello").unwrap());
+
+        let answer = call(&cluster, FileCall::Read(read_of(revision, &["motd"]))).await;
+
+        assert!(matches!(answer, Err(Unserved::Elsewhere(_))), "{answer:?}");
+    }
+
+    #[tokio::test(start_paused = true)]
+    async fn minions_cannot_push_files_by_default() {
+        let cluster = TestCluster::start().await;
+
+        let answer = call(&cluster, push_of("etc/motd", "hello")).await;
+
+        assert_invalid(answer, "masters take no files from minions");
+    }
+
+    #[tokio::test(start_paused = true)]
+    async fn a_pushed_file_is_kept_in_the_directory_of_its_minion() {
+        let cluster = TestCluster::start().await;
+        allow_pushes(&cluster).await;
+
+        let answer = call(&cluster, push_of("/etc/motd", "hello")).await;
+
+        let kept = cluster.data_dir.path().join("minions/web-1/files/etc/motd");
+        assert_eq!(answer, Ok(FileAnswer::Received { master: "m1".into(), bytes: 5 }));
+        assert_eq!(std::fs::read_to_string(kept).unwrap(), "hello");
+    }
+
+    #[tokio::test(start_paused = true)]
+    async fn a_minion_cannot_push_into_the_directory_of_another_one() {
+        let cluster = TestCluster::start().await;
+        allow_pushes(&cluster).await;
+
+        let answer = call(&cluster, push_of("../../db-1/files/motd", "hello")).await;
+
+        assert_invalid(answer, "contains `..`");
+    }
+}

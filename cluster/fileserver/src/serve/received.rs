@@ -142,4 +142,33 @@ mod tests {
         assert_eq!(send("a", 200, roomy).unwrap(), 400);
         assert_eq!(send("b", 0, Limits { now: now + 2 * ABANDONED_AFTER, ..roomy }).unwrap(), 200);
     }
+
+    /// Sends the part of the file `abcd` that begins at `offset`, and claims that it is `body`.
+    fn send_part(directory: &Path, offset: u64, body: &str) -> io::Result<u64> {
+        let id = ObjectId::of(ObjectKind::Blob, b"abcd").unwrap();
+        let push = Push { path: "motd".into(), id, offset, part: Part { size: 4, body: body.into() } };
+        let limits = Limits { quota: 4096, room_bytes: u64::MAX, now: SystemTime::UNIX_EPOCH };
+        store(directory, &MinionId::new("web").unwrap(), &push, limits)
+    }
+
+    #[test]
+    fn a_part_out_of_order_is_answered_with_the_offset_to_resume_at() {
+        let directory = tempfile::tempdir().unwrap();
+        send_part(directory.path(), 0, "ab").unwrap();
+
+        let received = send_part(directory.path(), 3, "d").unwrap();
+
+        assert_eq!(received, 2);
+    }
+
+    #[test]
+    fn a_file_that_does_not_match_its_id_is_not_kept() {
+        let directory = tempfile::tempdir().unwrap();
+        send_part(directory.path(), 0, "ab").unwrap();
+
+        let error = send_part(directory.path(), 2, "XY").unwrap_err();
+
+        assert!(error.to_string().contains("the file changed while it was sent"), "{error}");
+        assert!(!directory.path().join("web/files/motd").exists());
+    }
 }
