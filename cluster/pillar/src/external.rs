@@ -4,12 +4,16 @@
 
 use crate::host::Host;
 use crate::programs::shell;
+use percent_encoding::{AsciiSet, NON_ALPHANUMERIC, utf8_percent_encode};
 use saltern_bridge::Request;
 use saltern_config::pillar::{External, Http, Source, Vault, VaultPath, names_in};
 use saltern_consensus::pki::secrets;
 use saltern_sls::data::{self, Value, ValueKind, find, from_json, map_of, text};
 use saltern_wire::Value as Json;
 use saltern_wire::pillar::LABELS_GRAIN;
+
+/// The bytes that are percent-encoded when a value is inserted into a URL.
+const ENCODED: &AsciiSet = &NON_ALPHANUMERIC.remove(b'-').remove(b'.').remove(b'_');
 
 /// What one source has for the host's minion: a map. `so_far` is the pillar before it.
 pub(crate) fn read(host: &Host, External { name, source }: &External, so_far: &Value) -> Result<Value, String> {
@@ -78,11 +82,8 @@ fn fill(mut pattern: &str, [open, close]: [char; 2], value: impl Fn(&str) -> Opt
         let value = value(name).filter(|value| value.as_object().is_none()).map(|value| text(&value));
         let value = value.filter(|value| !value.trim_matches('.').is_empty() && !value.contains('/'));
         let value = value.ok_or_else(|| format!("{open}{name}{close} has no value that is one part of a path"))?;
-        let is_plain = |byte: u8| byte.is_ascii_alphanumeric() || b"-._".contains(&byte);
         filled.push_str(before);
-        filled.extend(
-            value.bytes().map(|byte| if is_plain(byte) { char::from(byte).into() } else { format!("%{byte:02X}") }),
-        );
+        filled.extend(utf8_percent_encode(&value, ENCODED));
         pattern = rest;
     }
     Ok(filled + pattern)
