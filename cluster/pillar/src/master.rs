@@ -7,6 +7,7 @@ use crate::error::Unrendered;
 use crate::programs::Programs;
 use crate::snapshot::{Revisions, Snapshot};
 use crate::worker::Workers;
+use lru::LruCache;
 use parking_lot::Mutex;
 use saltern_config::pillar::PillarConfig;
 use saltern_consensus::pki::ring::Keyring;
@@ -19,13 +20,14 @@ use saltern_wire::files::{Environment, ObjectId, TreeKind};
 use saltern_wire::io::Io;
 use saltern_wire::pillar::{Labels, SecretRecord};
 use saltern_wire::{LogicalTime, MinionId};
-use std::collections::{BTreeMap, VecDeque};
+use std::collections::BTreeMap;
+use std::num::NonZeroUsize;
 use std::sync::atomic::AtomicU64;
 use std::sync::Arc;
 use zeroize::Zeroizing;
 
 /// Snapshots that are kept: the current one, one that is being pushed, and those of jobs from before.
-const SNAPSHOTS_MAX: usize = 4;
+const SNAPSHOTS_MAX: NonZeroUsize = NonZeroUsize::new(4).expect("not zero");
 
 pub(crate) struct Master {
     pub config: PillarConfig,
@@ -39,8 +41,7 @@ pub(crate) struct Master {
     pub cache: Mutex<Cache>,
     /// How often a pillar was rendered.
     pub renderings: AtomicU64,
-    /// The most recently used first.
-    snapshots: Mutex<VecDeque<Arc<Snapshot>>>,
+    snapshots: Mutex<LruCache<Revisions, Arc<Snapshot>>>,
     secrets: Mutex<Opened>,
 }
 
@@ -55,7 +56,8 @@ impl Master {
     pub(crate) fn new(config: PillarConfig, files: Files, ring: Arc<Keyring>, io: Io, programs: Programs) -> Self {
         let decrypter = Decrypter::new(programs.clone(), config.gpg_keydir.clone(), config.host_access);
         let workers = Workers::new(config.worker.clone(), io.clock.clone());
-        let (cache, renderings, snapshots, secrets) = Default::default();
+        let (cache, renderings, secrets) = Default::default();
+        let snapshots = Mutex::new(LruCache::new(SNAPSHOTS_MAX));
         let bridges = Bridges::new(config.bridge.clone(), io.clock.clone());
         Self { bridges, workers, config, files, ring, io, programs, decrypter, cache, renderings, snapshots, secrets }
     }
@@ -66,19 +68,17 @@ impl Master {
 
     /// The files at these revisions.
     pub(crate) fn snapshot(&self, revisions: &Revisions) -> Result<Arc<Snapshot>, Unrendered> {
-        let mut kept = self.snapshots.lock();
-        let place = kept.iter().position(|snapshot| snapshot.revisions == *revisions && !snapshot.is_damaged());
-        let found = match place.and_then(|place| kept.remove(place)) {
-            Some(found) => found,
-            None => {
-                let opened =
-                    Snapshot::open(&self.files, revisions).map_err(|error| Unrendered::Later(error.to_string()))?;
-                Arc::new(opened)
-            }
-        };
-        kept.push_front(found.clone());
-        kept.truncate(SNAPSHOTS_MAX);
-        Ok(found)
+        let mut snapshots = self.snapshots.lock();
+        if let Some(cached) = snapshots.get(revisions)
+            && !cached.is_damaged()
+        {
+            return Ok(Arc::clone(cached));
+        }
+
+        let snapshot = Snapshot::open(&self.files, revisions).map_err(|error| Unrendered::Later(error.to_string()))?;
+        let snapshot = Arc::new(snapshot);
+        snapshots.put(revisions.clone(), Arc::clone(&snapshot));
+        Ok(snapshot)
     }
 
     /// The environments whose top file counts only under an admin's `pillarenv`: the right to push one must not reach every minion.

@@ -1,8 +1,8 @@
-//! A cache by object id with a bound on its weight. What was not used for longest goes first.
+//! A cache by object id with a bound on its total weight. It evicts the least recently used value.
 
+use lru::LruCache;
 use parking_lot::Mutex;
 use saltern_wire::files::ObjectId;
-use std::collections::BTreeMap;
 
 /// Values by object id. It can be shared between threads.
 pub struct Recent<V> {
@@ -11,56 +11,49 @@ pub struct Recent<V> {
 }
 
 struct Inner<V> {
-    /// Id, value and weight, by the number of the last use.
-    by_use: BTreeMap<u64, (ObjectId, V, u64)>,
-    uses: BTreeMap<ObjectId, u64>,
+    /// Each value with its weight.
+    entries: LruCache<ObjectId, (V, u64)>,
+    /// The sum of the weights in `entries`.
     weight: u64,
 }
 
 impl<V: Clone> Recent<V> {
     /// Makes an empty cache whose values may weigh `weight_max` together.
     pub fn new(weight_max: u64) -> Self {
-        Self { weight_max, inner: Mutex::new(Inner { by_use: BTreeMap::new(), uses: BTreeMap::new(), weight: 0 }) }
+        let inner = Inner { entries: LruCache::unbounded(), weight: 0 };
+        Self { weight_max, inner: Mutex::new(inner) }
     }
 
     /// Returns the value of `id`, and marks it as used.
     pub fn get(&self, id: ObjectId) -> Option<V> {
-        let mut inner = self.inner.lock();
-        let (value, weight) = inner.take(id)?;
-        inner.put(id, value.clone(), weight);
-        Some(value)
+        self.inner.lock().entries.get(&id).map(|(value, _)| value.clone())
     }
 
-    /// Gives the value that is kept now: one that was there before stays.
+    /// Caches `value` and returns it. If `id` is cached already, returns the cached value instead.
+    ///
+    /// A value that is heavier than the whole cache evicts all others, and is still cached.
     pub fn insert(&self, id: ObjectId, value: V, weight: u64) -> V {
         let mut inner = self.inner.lock();
-        let (value, weight) = inner.take(id).unwrap_or((value, weight));
-        while inner.weight + weight > self.weight_max
-            && let Some(oldest) = inner.by_use.values().next().map(|(id, ..)| *id)
-        {
-            inner.take(oldest);
+        if let Some((cached, _)) = inner.entries.get(&id) {
+            return cached.clone();
         }
-        inner.put(id, value.clone(), weight);
+
+        while inner.weight + weight > self.weight_max
+            && let Some((_, (_, evicted_weight))) = inner.entries.pop_lru()
+        {
+            inner.weight -= evicted_weight;
+        }
+
+        inner.entries.put(id, (value.clone(), weight));
+        inner.weight += weight;
         value
     }
 
     /// Drops the value of `id`.
     pub fn remove(&self, id: ObjectId) {
-        self.inner.lock().take(id);
-    }
-}
-
-impl<V> Inner<V> {
-    fn take(&mut self, id: ObjectId) -> Option<(V, u64)> {
-        let (_, value, weight) = self.by_use.remove(&self.uses.remove(&id)?)?;
-        self.weight -= weight;
-        Some((value, weight))
-    }
-
-    fn put(&mut self, id: ObjectId, value: V, weight: u64) {
-        let number = self.by_use.last_key_value().map_or(0, |(last, _)| last + 1);
-        self.by_use.insert(number, (id, value, weight));
-        self.uses.insert(id, number);
-        self.weight += weight;
+        let mut inner = self.inner.lock();
+        if let Some((_, weight)) = inner.entries.pop(&id) {
+            inner.weight -= weight;
+        }
     }
 }

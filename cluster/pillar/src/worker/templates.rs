@@ -4,31 +4,31 @@ use super::protocol::{Answers, Output, Subject, Task};
 use super::remote::{Files, Remote, weigh};
 use crate::error::Unrendered;
 use crate::snapshot::Revisions;
+use lru::LruCache;
 use saltern_sls::data::{from_json, pack, to_json, unpack};
 use saltern_sls::pillar::{self, Merged, Source};
 use saltern_sls::secrets::Secrets;
 use saltern_sls::{Compiled, Minion, Renderer, check_syntax};
 use saltern_wire::pillar::Origin;
-use std::collections::VecDeque;
+use std::num::NonZeroUsize;
 use std::sync::Arc;
 
 /// Trees that are kept: the current one, one that is being pushed, and one of a job from before.
-const TREES_MAX: usize = 3;
+const TREES_MAX: NonZeroUsize = NonZeroUsize::new(3).expect("not zero");
 
 /// Places at which a grain decides that are told.
 const EXPOSED_MAX: usize = 1000;
 
 pub(super) struct Templates {
     master: Arc<dyn Answers>,
-    /// The most recently used first.
-    trees: VecDeque<(Arc<Files>, Arc<Compiled>)>,
+    trees: LruCache<Revisions, (Arc<Files>, Arc<Compiled>)>,
     /// What the last task has left.
     spent: Option<(Merged, Renderer)>,
 }
 
 impl Templates {
     pub(super) fn new(master: Arc<dyn Answers>) -> Self {
-        Self { master, trees: VecDeque::new(), spent: None }
+        Self { master, trees: LruCache::new(TREES_MAX), spent: None }
     }
 
     /// Frees what the last task has left, for which its answer need not wait.
@@ -81,15 +81,13 @@ impl Templates {
         (Renderer::sharing(compiled, remote.clone(), remote.clone(), &minion), remote)
     }
 
+    /// Returns the files and compiled templates at `revisions`, from the cache if possible.
     fn tree(&mut self, revisions: &Revisions) -> (Arc<Files>, Arc<Compiled>) {
-        let place = self.trees.iter().position(|(files, _)| files.revisions == *revisions);
-        let tree = place.and_then(|place| self.trees.remove(place)).unwrap_or_else(|| {
+        let open = || {
             let files = Arc::new(Files::new(Arc::clone(&self.master), revisions.clone()));
             (Arc::clone(&files), Arc::new(Compiled::new(files)))
-        });
-        self.trees.push_front(tree.clone());
-        self.trees.truncate(TREES_MAX);
-        tree
+        };
+        self.trees.get_or_insert(revisions.clone(), open).clone()
     }
 }
 
