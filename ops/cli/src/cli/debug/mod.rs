@@ -8,8 +8,8 @@
 //! **Invariants.** Arguments, returns, grains and mine values never come in: they are the operator's own. Everything else goes
 //! through [`redact`], whatever it is. What could not be asked is in the archive as the reason why.
 
+mod archive;
 mod redact;
-mod tar;
 
 use super::doctor::{self, DoctorArguments};
 use super::{CliError, Global};
@@ -74,21 +74,24 @@ pub async fn run(
     let arguments = DoctorArguments::at(data_dir);
     let found = doctor::examine(&arguments, global, entropy, screen).await;
     parts.push(("doctor.json", found.map(|found| document(&found)).map_err(|error| error.to_string())));
-    let mut archive = tar::Archive::new(now / 1_000_000);
+
+    let mut files = Vec::new();
     for (name, part) in &parts {
-        match part {
-            Ok(Value::String(text)) => archive.add(name, redact_text(text).as_bytes()),
-            Ok(value) => archive.add(name, json_format::text(&redact_value(value)).as_bytes()),
-            Err(cause) => archive.add(&format!("{name}.missing"), redact_text(&format!("{cause}\n")).as_bytes()),
-        }
+        let (name, text) = match part {
+            Ok(Value::String(text)) => ((*name).to_owned(), redact_text(text)),
+            Ok(value) => ((*name).to_owned(), json_format::text(&redact_value(value))),
+            Err(cause) => (format!("{name}.missing"), redact_text(&format!("{cause}\n"))),
+        };
+        files.push((name, text.into_bytes()));
     }
-    archive.add("logs.txt", LOGS.as_bytes());
-    let bytes = archive.finish();
+    files.push(("logs.txt".to_owned(), LOGS.as_bytes().to_vec()));
+
+    let bytes = archive::pack(&files, now / 1_000_000).map_err(CliError::Output)?;
     write(&file, &bytes)
         .map_err(|error| CliError::Output(std::io::Error::new(error.kind(), format!("{}: {error}", file.display()))))?;
-    let names =
-        parts.iter().map(|(name, part)| if part.is_ok() { (*name).to_owned() } else { format!("{name}.missing") });
-    screen.show(&Bundled { file, bytes: bytes.len(), parts: names.chain(["logs.txt".to_owned()]).collect() })?;
+
+    let parts = files.into_iter().map(|(name, _)| name).collect();
+    screen.show(&Bundled { file, bytes: bytes.len(), parts })?;
     Ok(0)
 }
 
