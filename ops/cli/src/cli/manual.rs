@@ -1,142 +1,112 @@
-//! `saltern man DIR`: manual pages out of the command lines themselves, so that they are never behind.
+//! `saltern man DIR`: generates the manual pages from the definitions of the command lines.
 //!
-//! One page a program: `saltern(1)` with every noun and verb, and `salt(1)`, `salt-key(1)`, `salt-run(1)`, `salt-call(1)`. The
-//! language is man(7), source: groff's `man` macros.
+//! Each program gets one page: `saltern(1)`, and one for each of Salt's names such as `salt-key(1)`.
+//! `clap_mangen` renders the standard sections. It would give each subcommand a page of its own, so
+//! this module lists the subcommands itself.
 
-use clap::{Arg, ArgAction, Command};
-use std::fmt::Write as _;
-use std::io;
+use clap::{Arg, Command};
+use clap_mangen::Man;
+use clap_mangen::roff::{Roff, roman};
+use std::io::{self, Write};
 use std::path::{Path, PathBuf};
 
-/// Writes the page of each command into `folder`, which is made if it is not there; gives their paths.
-pub fn write(commands: &[Command], folder: &Path) -> io::Result<Vec<PathBuf>> {
-    std::fs::create_dir_all(folder)?;
+/// Writes the page of each command into `dir`, and returns the paths of the pages.
+///
+/// Creates `dir` if it is missing. Fails if the directory or a page cannot be written.
+pub fn write(commands: &[Command], dir: &Path) -> io::Result<Vec<PathBuf>> {
+    std::fs::create_dir_all(dir)?;
+
     let mut written = Vec::new();
-    for mut command in commands.iter().cloned() {
-        command.build();
-        let path = folder.join(format!("{}.1", command.get_name()));
-        std::fs::write(&path, page(&command))?;
+    for command in commands {
+        let path = dir.join(format!("{}.1", command.get_name()));
+        std::fs::write(&path, page(command.clone())?)?;
         written.push(path);
     }
     Ok(written)
 }
 
-/// One page.
-pub fn page(command: &Command) -> String {
-    let name = command.get_name();
-    let mut out = format!(
-        ".TH {} 1 \"\" \"Saltern {}\" \"Saltern\"\n.SH NAME\n{} \\- {}\n",
-        escaped(&name.to_uppercase()),
-        env!("CARGO_PKG_VERSION"),
-        escaped(name),
-        escaped(&about(command))
-    );
-    out += ".SH SYNOPSIS\n";
-    out += &format!(".B {}\n", escaped(&usage(command)));
-    out += ".SH OPTIONS\n";
-    options(command, &mut out);
-    let nouns: Vec<&Command> = command.get_subcommands().filter(|one| shown(one)).collect();
-    if !nouns.is_empty() {
-        out += ".SH COMMANDS\n";
-        for noun in nouns {
-            section(noun, name, &mut out);
+/// Renders the page of one program, in the language of man(7).
+fn page(mut command: Command) -> io::Result<String> {
+    command.build();
+    let man = Man::new(command.clone())
+        .title(command.get_name().to_uppercase())
+        // Without the quotes, the fields after an empty date would move up by one.
+        .date(r#""""#)
+        .source(format!("Saltern {}", env!("CARGO_PKG_VERSION")))
+        .manual("Saltern");
+
+    let mut out = Vec::new();
+    man.render_title(&mut out)?;
+    man.render_name_section(&mut out)?;
+    man.render_synopsis_section(&mut out)?;
+    man.render_options_section(&mut out)?;
+
+    if visible_subcommands(&command).next().is_some() {
+        writeln!(out, ".SH COMMANDS")?;
+        for subcommand in visible_subcommands(&command) {
+            write_subcommand(subcommand, &mut out)?;
         }
     }
-    if let Some(after) = command.get_after_help() {
-        out += ".SH NOTES\n";
-        literally(&after.to_string(), &mut out);
+    if let Some(notes) = command.get_after_help() {
+        writeln!(out, ".SH NOTES")?;
+        write_verbatim(&notes.to_string(), &mut out)?;
     }
-    out
+
+    // Every rendered part starts with the same preamble, which the page needs only once.
+    let preamble = Roff::new().render();
+    let body = String::from_utf8_lossy(&out).replace(&preamble, "");
+    Ok(format!("{preamble}{body}"))
 }
 
-fn shown(command: &Command) -> bool {
-    command.get_name() != "help" && !command.is_hide_set()
+fn visible_subcommands(command: &Command) -> impl Iterator<Item = &Command> {
+    command.get_subcommands().filter(|sub| sub.get_name() != "help" && !sub.is_hide_set())
 }
 
-fn about(command: &Command) -> String {
-    command.get_about().map(ToString::to_string).unwrap_or_default()
+/// Writes a subsection for `command`, or one for each of its subcommands if it has any.
+fn write_subcommand(command: &Command, out: &mut Vec<u8>) -> io::Result<()> {
+    if visible_subcommands(command).next().is_some() {
+        return visible_subcommands(command).try_for_each(|sub| write_subcommand(sub, out));
+    }
+
+    // The heading is the usage, on one line.
+    let usage = command.clone().render_usage().to_string();
+    let words: Vec<&str> = usage.trim_start_matches("Usage:").split_whitespace().collect();
+    let about = command.get_about().map(ToString::to_string).unwrap_or_default();
+    Roff::new().control("SS", []).text([roman(words.join(" "))]).text([roman(about)]).to_writer(out)?;
+
+    write_own_options(command, out)?;
+    if let Some(examples) = command.get_after_help() {
+        write_verbatim(&examples.to_string(), out)?;
+    }
+    Ok(())
 }
 
-fn usage(command: &Command) -> String {
-    let text = command.clone().render_usage().to_string();
-    text.trim_start_matches("Usage:").split_whitespace().collect::<Vec<_>>().join(" ")
-}
+/// Writes the options of a subcommand, except those that every subcommand has.
+fn write_own_options(command: &Command, out: &mut Vec<u8>) -> io::Result<()> {
+    let hide_if_common = |arg: Arg| {
+        let is_common = arg.is_global_set() || matches!(arg.get_id().as_str(), "help" | "version");
+        if is_common { arg.hide(true) } else { arg }
+    };
+    let mut options = Vec::new();
+    Man::new(command.clone().mut_args(hide_if_common)).render_options_section(&mut options)?;
 
-/// A noun with its verbs, or a verb.
-fn section(command: &Command, path: &str, out: &mut String) {
-    let path = format!("{path} {}", command.get_name());
-    let verbs: Vec<&Command> = command.get_subcommands().filter(|one| shown(one)).collect();
-    if verbs.is_empty() {
-        // Writing to a String does not fail.
-        let _ = writeln!(out, ".SS {}", escaped(&usage(command)));
-        let _ = writeln!(out, "{}", escaped(&about(command)));
-        own_options(command, out);
-        if let Some(after) = command.get_after_help() {
-            literally(&after.to_string(), out);
+    // The section headings are left out, because they would end the section COMMANDS.
+    for line in String::from_utf8_lossy(&options).lines() {
+        if !line.starts_with(".SH") {
+            writeln!(out, "{line}")?;
         }
     }
-    for verb in verbs {
-        section(verb, &path, out);
-    }
+    Ok(())
 }
 
-fn options(command: &Command, out: &mut String) {
-    for argument in command.get_arguments().filter(|argument| !argument.is_hide_set()) {
-        option(argument, out);
-    }
-}
-
-/// Options of a verb that are not those of every command.
-fn own_options(command: &Command, out: &mut String) {
-    let own = |argument: &&Arg| !argument.is_global_set() && !argument.is_hide_set();
-    for argument in command.get_arguments().filter(own) {
-        if !matches!(argument.get_id().as_str(), "help" | "version") {
-            option(argument, out);
-        }
-    }
-}
-
-fn option(argument: &Arg, out: &mut String) {
-    let mut names: Vec<String> = argument.get_short().map(|short| format!("-{short}")).into_iter().collect();
-    names.extend(argument.get_long().map(|long| format!("--{long}")));
-    let values = argument.get_value_names().unwrap_or_default();
-    let takes = matches!(argument.get_action(), ArgAction::Set | ArgAction::Append);
-    let value =
-        if takes { values.iter().map(ToString::to_string).collect::<Vec<_>>().join(" ") } else { String::new() };
-    let head = if names.is_empty() { value } else { format!("{} {value}", names.join(", ")) };
-    let _ = writeln!(out, ".TP\n\\fB{}\\fR", escaped(head.trim_end()));
-    let mut help = argument.get_help().map(ToString::to_string).unwrap_or_default();
-    let possible: Vec<String> = argument
-        .get_possible_values()
-        .iter()
-        .filter(|one| !one.is_hide_set())
-        .map(|one| one.get_name().to_owned())
-        .collect();
-    if takes && !possible.is_empty() {
-        help += &format!(" [{}]", possible.join(", "));
-    }
-    let default: Vec<String> =
-        argument.get_default_values().iter().map(|one| one.to_string_lossy().into_owned()).collect();
-    if takes && !default.is_empty() {
-        help += &format!(" [default: {}]", default.join(" "));
-    }
-    let _ = writeln!(out, "{}", escaped(&help));
-}
-
-/// Lines as they are.
-fn literally(text: &str, out: &mut String) {
-    out.push_str(".PP\n.nf\n");
-    for line in text.trim_end().lines() {
-        // Writing to a String does not fail.
-        let _ = writeln!(out, "{}", escaped(line));
-    }
-    out.push_str(".fi\n");
-}
-
-/// Text in which nothing is a command of the page.
-fn escaped(text: &str) -> String {
-    let text = text.replace('\\', "\\e").replace('-', "\\-").replace('\n', " ");
-    if text.starts_with(['.', '\'']) { format!("\\&{text}") } else { text }
+/// Writes `text` with its line breaks and indentation, as examples and tables need them.
+fn write_verbatim(text: &str, out: &mut Vec<u8>) -> io::Result<()> {
+    Roff::new()
+        .control("PP", [])
+        .control("nf", [])
+        .text([roman(text.trim_end())])
+        .control("fi", [])
+        .to_writer(out)
 }
 
 #[cfg(test)]
@@ -147,18 +117,15 @@ mod tests {
 
     #[test]
     fn every_verb_stands_in_the_manual() {
-        let mut command = crate::cli::Cli::command();
-        command.build();
-        let text = page(&command);
+        let text = page(crate::cli::Cli::command()).expect("rendered");
         for part in [".TH SALTERN 1", "saltern key accept", "saltern job why", "\\-\\-consistent", "Exit codes"] {
             assert!(text.contains(part), "no {part:?}");
         }
         assert!(!text.lines().any(|line| line.starts_with('\'')), "a line would be taken for a command");
         for personality in Personality::ALL {
-            let mut command = personality.command();
-            command.build();
-            let name = escaped(personality.name());
-            assert!(page(&command).contains(&format!("{name} \\- Salt")), "{name}");
+            let text = page(personality.command()).expect("rendered");
+            let name = personality.name().replace('-', "\\-");
+            assert!(text.contains(&format!("{name} \\- Salt")), "{name}");
         }
     }
 }
