@@ -87,22 +87,19 @@ impl Process {
     }
 
     pub(crate) fn resident_mib(&self) -> u64 {
-        let sizes = fs::read_to_string(format!("/proc/{}/statm", self.child.id())).unwrap_or_default();
-        let pages: u64 = sizes.split(' ').nth(1).and_then(|pages| pages.parse().ok()).unwrap_or(0);
-        (pages * rustix::param::page_size() as u64) >> 20
+        let process = procfs::process::Process::new(self.child.id().cast_signed());
+        let pages = process.and_then(|process| process.statm()).map_or(0, |memory| memory.resident);
+        (pages * procfs::page_size()) >> 20
     }
 
     /// Whether a program that Python started still runs in its process group, and would be killed with it.
     pub(crate) fn has_left_programs(&self) -> bool {
-        let own = self.child.id().to_string();
-        let processes = fs::read_dir("/proc").into_iter().flatten().flatten();
-        let others = processes
-            .filter(|entry| entry.file_name().to_str().is_some_and(|name| name != own && name.parse::<u32>().is_ok()));
-        others.filter_map(|entry| fs::read_to_string(entry.path().join("stat")).ok()).any(|stat| {
-            // Behind the name: state, parent, process group; see proc_pid_stat(5).
-            let mut fields = stat.rsplit_once(") ").map_or("", |(_, fields)| fields).split(' ');
-            fields.next() != Some("Z") && fields.nth(1) == Some(&own)
-        })
+        let python = self.child.id().cast_signed();
+        let Ok(processes) = procfs::process::all_processes() else { return false };
+
+        processes
+            .filter_map(|process| process.ok()?.stat().ok())
+            .any(|stat| stat.pgrp == python && stat.pid != python && stat.state != 'Z')
     }
 
     fn converse(

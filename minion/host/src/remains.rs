@@ -10,11 +10,11 @@
 //! **It refuses** to guess: a session none of whose processes carries the name (all of them cleared their environment) is
 //! no job's, and its processes run on.
 
+use procfs::process::{Stat, all_processes};
 use rustix::io::Errno;
 use rustix::process::{Pid, Signal, getpid, kill_process};
 use saltern_wire::JobId;
 use std::io;
-use std::path::Path;
 
 /// The variable that carries a job's name through everything that its supervisor starts.
 pub const JOB_VARIABLE: &str = "SALTERN_JOB";
@@ -22,7 +22,7 @@ pub const JOB_VARIABLE: &str = "SALTERN_JOB";
 /// Kills whatever of `jid` still lives in the session that `supervisor` led, and tells how many processes that were. Call it
 /// again until it says 0: what is being forked while it looks is found the next time.
 pub fn end(jid: JobId, supervisor: u32) -> io::Result<usize> {
-    let members = members(Path::new("/proc"), i64::from(supervisor))?;
+    let members = members(i64::from(supervisor))?;
     let name = format!("{JOB_VARIABLE}={jid}");
     if !members.iter().any(|pid| carries(*pid, &name)) {
         return Ok(0);
@@ -36,7 +36,7 @@ pub fn end(jid: JobId, supervisor: u32) -> io::Result<usize> {
 
 /// Kills the other processes of this process's session whose [`JOB_VARIABLE`] is `mark`, and says for the operator what runs on.
 pub fn end_own(mark: &str) -> String {
-    let processes = match processes(Path::new("/proc")) {
+    let processes = match processes() {
         Ok(processes) => processes,
         Err(error) => return format!("Its process group was ended; other processes of it cannot be listed: {error}."),
     };
@@ -59,31 +59,25 @@ pub fn end_own(mark: &str) -> String {
 }
 
 /// The living processes of a session.
-fn members(proc: &Path, session: i64) -> io::Result<Vec<Pid>> {
-    Ok(processes(proc)?.into_iter().filter(|(_, of)| *of == session).map(|(pid, _)| pid).collect())
+fn members(session: i64) -> io::Result<Vec<Pid>> {
+    Ok(processes()?.into_iter().filter(|(_, of)| *of == session).map(|(pid, _)| pid).collect())
 }
 
-/// All living processes, each with its session.
-fn processes(proc: &Path) -> io::Result<Vec<(Pid, i64)>> {
+/// Returns all living processes, each with its session.
+fn processes() -> io::Result<Vec<(Pid, i64)>> {
     let mut processes = Vec::new();
-    for entry in std::fs::read_dir(proc)? {
-        let entry = entry?;
-        let pid = entry.file_name().to_str().and_then(|name| name.parse().ok()).and_then(Pid::from_raw);
-        let Some(pid) = pid else { continue };
-        // A process that ended meanwhile has no status; a name may hold any bytes.
-        let Ok(stat) = std::fs::read(entry.path().join("stat")) else { continue };
-        processes.extend(session_of_living(&String::from_utf8_lossy(&stat)).map(|session| (pid, session)));
+    for process in all_processes().map_err(io::Error::other)? {
+        // The process may have ended since it was listed.
+        let Ok(stat) = process.and_then(|process| process.stat()) else { continue };
+        processes.extend(Pid::from_raw(stat.pid).zip(session_of_living(&stat)));
     }
     Ok(processes)
 }
 
-/// The session in a line of `/proc/PID/stat`; none for a process that only waits to be reaped.
-fn session_of_living(stat: &str) -> Option<i64> {
-    // The name is in brackets and may hold brackets and spaces itself: the fields begin behind the last one.
-    let mut fields = stat.rsplit_once(')')?.1.split_whitespace();
-    let state = fields.next()?;
-    let (_parent, _group, session) = (fields.next()?, fields.next()?, fields.next()?);
-    if matches!(state, "Z" | "X") { None } else { session.parse().ok() }
+/// Returns the session of a process, or `None` if the process only waits to be reaped.
+fn session_of_living(stat: &Stat) -> Option<i64> {
+    let is_dead = matches!(stat.state, 'Z' | 'X');
+    (!is_dead).then_some(i64::from(stat.session))
 }
 
 fn carries(pid: Pid, name: &str) -> bool {
@@ -94,14 +88,20 @@ fn carries(pid: Pid, name: &str) -> bool {
 #[cfg(test)]
 mod tests {
     use super::*;
+    use procfs::FromRead;
     use saltern_wire::LogicalTime;
 
     #[test]
     fn a_name_with_brackets_does_not_hide_a_session() {
-        assert_eq!(session_of_living("12 (sh) S 1 12 7 0 -1"), Some(7));
-        assert_eq!(session_of_living("12 (a) Z 9 9 9) R 1 12 7 0 -1"), Some(7));
-        assert_eq!(session_of_living("12 (sh) Z 1 12 7 0 -1"), None, "it is dead already");
-        assert_eq!(session_of_living("12 (sh"), None);
+        let session = |first_fields: &str| {
+            let line = format!("{first_fields}{}", " 0".repeat(44));
+            session_of_living(&Stat::from_read(line.as_bytes()).ok()?)
+        };
+
+        assert_eq!(session("12 (sh) S 1 12 7 0 -1"), Some(7));
+        assert_eq!(session("12 (a) Z 9 9 9) R 1 12 7 0 -1"), Some(7));
+        assert_eq!(session("12 (sh) Z 1 12 7 0 -1"), None, "it is dead already");
+        assert_eq!(session("12 (sh"), None);
     }
 
     #[test]
@@ -111,7 +111,7 @@ mod tests {
         let mut stranger =
             std::process::Command::new("setsid").args(["sleep", "60"]).spawn().expect("setsid and sleep");
         let session = stranger.id();
-        let leads = || members(Path::new("/proc"), i64::from(session)).expect("read").len() == 1;
+        let leads = || members(i64::from(session)).expect("read").len() == 1;
         let mut looks = 0;
         while !leads() && looks < 500 {
             std::thread::sleep(std::time::Duration::from_millis(10));

@@ -8,6 +8,7 @@ use crate::members::{Members, Shared};
 use crate::orders::{HowMany, Order};
 use crate::pool::Pool;
 use crate::status_table::StatusTable;
+use procfs::process::Process;
 use saltern_minion::agent::StartError;
 use saltern_pubsub::clock::{SystemClock, SystemEntropy};
 use saltern_pubsub::zmq::{GateLimits, ZmqTransport};
@@ -70,18 +71,14 @@ impl Sources {
 
 /// Resident memory of this process.
 fn resident_kib() -> u64 {
-    let status = std::fs::read_to_string("/proc/self/status").unwrap_or_default();
-    let line = status.lines().find_map(|line| line.strip_prefix("VmRSS:"));
-    line.and_then(|line| line.split_whitespace().next()?.parse().ok()).unwrap_or(0)
+    let status = Process::myself().and_then(|process| process.status());
+    status.ok().and_then(|status| status.vmrss).unwrap_or(0)
 }
 
-/// Processor time of this process: user and system, fields 14 and 15 of its `stat`.
+/// Processor time of this process: user and system.
 fn processor_us() -> Option<u64> {
-    let text = std::fs::read_to_string("/proc/self/stat").ok()?;
-    // Its name is in brackets and may hold anything.
-    let fields: Vec<&str> = text.rsplit_once(')')?.1.split_whitespace().collect();
-    let ticks = |field: usize| fields.get(field - 3)?.parse::<u64>().ok();
-    Some((ticks(14)? + ticks(15)?) * 1_000_000 / rustix::param::clock_ticks_per_second().max(1))
+    let stat = Process::myself().ok()?.stat().ok()?;
+    Some((stat.utime + stat.stime) * 1_000_000 / procfs::ticks_per_second().max(1))
 }
 
 /// Runs worker `number` of `plan` until it is told to quit.

@@ -8,7 +8,7 @@ use rustix::fs::{MemfdFlags, memfd_create};
 use rustix::process::Signal;
 use saltern_config::pillar::WorkerConfig;
 use saltern_wire::io::Clock;
-use std::fs::{self, File};
+use std::fs::File;
 use std::io::{self, BufReader, ErrorKind, Read, Seek, SeekFrom};
 use std::os::fd::OwnedFd;
 use std::os::unix::net::UnixStream;
@@ -64,10 +64,11 @@ impl Process {
 
     /// Whether it keeps more than a quarter of its memory, which the next task would lack.
     pub(super) fn is_swollen(&self) -> bool {
-        let sizes = fs::read_to_string(format!("/proc/{}/statm", self.child.id())).unwrap_or_default();
-        let [resident, shared]: [u64; 2] =
-            [1, 2].map(|field| sizes.split(' ').nth(field).and_then(|pages| pages.parse().ok()).unwrap_or(0));
-        resident.saturating_sub(shared) * (rustix::param::page_size() as u64) > (self.memory_mib << 20) / 4
+        let process = procfs::process::Process::new(self.child.id().cast_signed());
+        let Ok(memory) = process.and_then(|process| process.statm()) else { return false };
+
+        let private_bytes = memory.resident.saturating_sub(memory.shared) * procfs::page_size();
+        private_bytes > (self.memory_mib << 20) / 4
     }
 
     fn converse(

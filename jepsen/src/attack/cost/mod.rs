@@ -131,8 +131,7 @@ pub async fn run(inputs: &'static [Input]) -> anyhow::Result<Report> {
 
 /// Returns the peak of a process's resident memory, in KiB.
 fn peak_kib(pid: u32) -> Option<u64> {
-    let status = std::fs::read_to_string(format!("/proc/{pid}/status")).ok()?;
-    status.lines().find_map(|line| line.strip_prefix("VmHWM:"))?.split_whitespace().next()?.parse().ok()
+    procfs::process::Process::new(pid.cast_signed()).ok()?.status().ok()?.vmhwm
 }
 
 impl Attack<'_> {

@@ -1,7 +1,7 @@
 //! What the threads of a process have used, as the kernel's scheduler counts it (`/proc/PID/task/TID/schedstat`).
 
+use procfs::process::{Process, Task};
 use std::collections::BTreeMap;
-use std::path::Path;
 
 /// What threads have used.
 #[derive(Debug, Clone, Copy, Default)]
@@ -19,8 +19,11 @@ pub struct Threads(BTreeMap<(String, u32), Usage>);
 impl Threads {
     /// Reads them; a thread that ends meanwhile is left out.
     pub fn of(processes: impl IntoIterator<Item = u32>) -> Self {
-        let folders = processes.into_iter().flat_map(|process| std::fs::read_dir(format!("/proc/{process}/task")));
-        Self(folders.flatten().filter_map(|thread| read(&thread.ok()?.path())).collect())
+        let threads = processes
+            .into_iter()
+            .filter_map(|pid| Process::new(pid.cast_signed()).ok()?.tasks().ok())
+            .flatten();
+        Self(threads.filter_map(|thread| read(&thread.ok()?)).collect())
     }
 
     /// What the threads of each name have used since `before`; those that never ran are left out.
@@ -37,11 +40,12 @@ impl Threads {
     }
 }
 
-fn read(thread: &Path) -> Option<((String, u32), Usage)> {
-    let id = thread.file_name()?.to_str()?.parse().ok()?;
-    let name = std::fs::read_to_string(thread.join("comm")).ok()?;
+/// Returns the name and id of `thread` with its counters, or `None` if it has ended.
+fn read(thread: &Task) -> Option<((String, u32), Usage)> {
+    let name = thread.stat().ok()?.comm;
     let name = name.trim().trim_start_matches("saltern-").replace(['-', ':'], "_");
-    let counters = std::fs::read_to_string(thread.join("schedstat")).ok()?;
-    let counter = |place| counters.split_whitespace().nth(place)?.parse().ok();
-    Some(((name, id), Usage { processor_ns: counter(0)?, switches: counter(2)? }))
+
+    let counters = thread.schedstat().ok()?;
+    let usage = Usage { processor_ns: counters.sum_exec_runtime, switches: counters.pcount };
+    Some(((name, thread.tid.cast_unsigned()), usage))
 }

@@ -2,6 +2,7 @@
 
 use crate::fleet::Environment;
 use rustix::process::{Pid, Signal, kill_process};
+use std::ffi::OsStr;
 use std::fs::File;
 use std::io::{Read, Seek, SeekFrom, Write};
 use std::path::{Path, PathBuf};
@@ -134,13 +135,12 @@ impl Process {
 
     /// Whether every thread is stopped, dead, or in an uninterruptible call to the kernel.
     fn is_frozen(&self) -> bool {
-        let Ok(threads) = std::fs::read_dir(format!("/proc/{}/task", self.id())) else { return true };
-        threads.flatten().all(|thread| {
-            let status = std::fs::read_to_string(thread.path().join("stat")).unwrap_or_default();
-            // The state follows the name, which is in brackets and may hold anything.
-            let state = status.rsplit_once(')').and_then(|(_, rest)| rest.trim_start().chars().next());
-            state.is_none_or(|state| matches!(state, 'T' | 't' | 'D' | 'Z' | 'X'))
-        })
+        let process = procfs::process::Process::new(self.id().cast_signed());
+        let Ok(threads) = process.and_then(|process| process.tasks()) else { return true };
+
+        threads
+            .filter_map(|thread| thread.ok()?.stat().ok())
+            .all(|stat| matches!(stat.state, 'T' | 't' | 'D' | 'Z' | 'X'))
     }
 
     /// Goes on with its execution (SIGCONT).
@@ -194,9 +194,10 @@ impl Process {
 
     /// Resident memory in KiB, shared pages counted in part (PSS).
     pub fn memory_kib(&self) -> Option<u64> {
-        let rollup = std::fs::read_to_string(format!("/proc/{}/smaps_rollup", self.id())).ok()?;
-        let line = rollup.lines().find(|line| line.starts_with("Pss:"))?;
-        line.split_whitespace().nth(1)?.parse().ok()
+        let process = procfs::process::Process::new(self.id().cast_signed()).ok()?;
+        let rollup = process.smaps_rollup().ok()?.memory_map_rollup;
+        let bytes = *rollup.iter().next()?.extension.map.get("Pss")?;
+        Some(bytes / 1024)
     }
 }
 
@@ -222,14 +223,15 @@ fn tail(path: &Path) -> String {
 /// Kills whatever still runs for the member in `folder`: the process itself, its jobs and their supervisors. Gives how many
 /// processes that were.
 pub fn kill_all_of(folder: &Path) -> usize {
-    let wanted = format!("{FOLDER_VARIABLE}={}", folder.display());
+    let Ok(processes) = procfs::process::all_processes() else { return 0 };
+
     let mut killed = 0;
-    for entry in std::fs::read_dir("/proc").into_iter().flatten().flatten() {
-        let Some(id) = entry.file_name().to_str().and_then(|name| name.parse::<i32>().ok()) else { continue };
-        let Ok(environment) = std::fs::read(entry.path().join("environ")) else { continue };
-        let ours = environment.split(|byte| *byte == 0).any(|variable| variable == wanted.as_bytes());
-        if let Some(pid) = Pid::from_raw(id).filter(|_| ours) {
-            // It may have ended since it was listed.
+    for process in processes.flatten() {
+        let Ok(environment) = process.environ() else { continue };
+        let value = environment.get(OsStr::new(FOLDER_VARIABLE));
+        let is_ours = value.is_some_and(|value| value.as_os_str() == folder.as_os_str());
+        if is_ours && let Some(pid) = Pid::from_raw(process.pid) {
+            // The process may have ended since it was listed.
             killed += usize::from(kill_process(pid, Signal::KILL).is_ok());
         }
     }

@@ -13,6 +13,7 @@ mod traffic;
 
 use crate::routes::Api;
 use axum::http::StatusCode;
+use procfs::process::Process;
 use prometheus_client::encoding::EncodeLabelSet;
 use prometheus_client::encoding::text::encode;
 use prometheus_client::metrics::counter::Counter;
@@ -27,9 +28,6 @@ use std::time::Duration;
 
 /// Bounds of the request duration buckets, in seconds: from a read in memory to a proposal that waits for an election.
 const REQUEST_SECONDS: [f64; 9] = [0.001, 0.005, 0.02, 0.05, 0.1, 0.5, 1.0, 5.0, 30.0];
-
-/// Bytes in a page of memory on every machine this runs on, for `/proc/self/statm`.
-const PAGE_BYTES: u64 = 4096;
 
 /// The class of a status code.
 #[derive(Debug, Clone, PartialEq, Eq, Hash, EncodeLabelSet)]
@@ -186,10 +184,8 @@ fn process(registry: &mut Registry) {
     let version: Family<Version, Gauge> = Family::default();
     version.get_or_create(&Version { version: env!("CARGO_PKG_VERSION") }).set(1);
     registry.register("build_info", "Always 1; the label says which build this is", version);
-    let pages = std::fs::read_to_string("/proc/self/statm").ok();
-    let resident = pages.and_then(|text| text.split_whitespace().nth(1)?.parse::<u64>().ok());
-    if let Some(pages) = resident {
-        let gauge = gauge(pages.saturating_mul(PAGE_BYTES));
+    if let Ok(memory) = Process::myself().and_then(|process| process.statm()) {
+        let gauge = gauge(memory.resident.saturating_mul(procfs::page_size()));
         registry.register_with_unit("process_resident_memory", "Memory that the process holds", Unit::Bytes, gauge);
     }
     if let Ok(descriptors) = std::fs::read_dir("/proc/self/fd") {

@@ -1,6 +1,7 @@
 //! Looks at masters and at this machine; judges nothing.
 
 use super::judge::{Local, Reached};
+use procfs::process::{LimitValue, Process, all_processes};
 use rustls::pki_types::ServerName;
 use saltern_client::tls::{self, Trust};
 use saltern_pubsub::clock::SystemClock;
@@ -150,22 +151,21 @@ fn syncs(folder: &Path) -> Result<(u64, u64), String> {
 
 /// Most open files of every master that runs here, by process id. Processes that may not be looked at are left out.
 fn files_max() -> BTreeMap<u32, u64> {
-    let Ok(processes) = std::fs::read_dir("/proc") else { return BTreeMap::new() };
-    let masters = processes.flatten().filter_map(|entry| {
-        let id: u32 = entry.file_name().to_str()?.parse().ok()?;
-        let name = std::fs::read_to_string(entry.path().join("comm")).ok()?;
-        let limits =
-            (name.trim() == "saltern-master").then(|| std::fs::read_to_string(entry.path().join("limits")).ok())??;
-        Some((id, open_files(&limits)?))
-    });
-    masters.collect()
+    let Ok(processes) = all_processes() else { return BTreeMap::new() };
+
+    processes
+        .flatten()
+        .filter(|process| process.stat().is_ok_and(|stat| stat.comm == "saltern-master"))
+        .filter_map(|master| Some((master.pid.cast_unsigned(), open_files(&master)?)))
+        .collect()
 }
 
-/// The soft limit of open files in `/proc/PID/limits`.
-fn open_files(limits: &str) -> Option<u64> {
-    let line = limits.lines().find_map(|line| line.strip_prefix("Max open files"))?;
-    let soft = line.split_whitespace().next()?;
-    if soft == "unlimited" { Some(u64::MAX) } else { soft.parse().ok() }
+/// Returns the soft limit on the open files of `process`, or `None` if it cannot be read.
+fn open_files(process: &Process) -> Option<u64> {
+    match process.limits().ok()?.max_open_files.soft_limit {
+        LimitValue::Value(limit) => Some(limit),
+        LimitValue::Unlimited => Some(u64::MAX),
+    }
 }
 
 /// What systemd says of the clock; nothing where there is no systemd.
@@ -191,9 +191,10 @@ mod tests {
             Some(1_795_392_555)
         );
         assert_eq!(date("HTTP/1.1 200 OK\r\n\r\n"), None);
-        let limits = "Limit                     Soft Limit           Hard Limit           Units\n\
-                      Max open files            65536                524288               files\n";
-        assert_eq!((open_files(limits), open_files("")), (Some(65_536), None));
+        let myself = Process::myself().expect("/proc is mounted");
+        let limit = rustix::process::getrlimit(rustix::process::Resource::Nofile).current;
+        assert_eq!(open_files(&myself), Some(limit.unwrap_or(u64::MAX)));
+
         let folder = tempfile::tempdir().expect("a folder");
         let (p50, p99) = syncs(folder.path()).expect("it can be written");
         assert!(p50 <= p99, "{p50} {p99}");

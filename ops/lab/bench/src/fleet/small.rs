@@ -105,9 +105,7 @@ async fn frozen(cluster: &mut Cluster, clock: &SystemClock) -> anyhow::Result<(u
 /// Resident memory of a process in KiB, pages that it shares with others counted whole: what one minion alone on its host
 /// holds.
 fn resident_kib(process: u32) -> Option<u64> {
-    let status = std::fs::read_to_string(format!("/proc/{process}/status")).ok()?;
-    let line = status.lines().find_map(|line| line.strip_prefix("VmRSS:"))?;
-    line.split_whitespace().next()?.parse().ok()
+    procfs::process::Process::new(process.cast_signed()).ok()?.status().ok()?.vmrss
 }
 
 /// Runs a command to its end; how many seconds that took.

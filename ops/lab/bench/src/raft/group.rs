@@ -145,21 +145,16 @@ impl Group {
     }
 }
 
-/// Processor time of a process, in microseconds: user and system, fields 14 and 15 of its `stat`.
+/// Processor time of a process, in microseconds: user and system.
 pub fn used_by(process: u32) -> Option<f64> {
-    let text = std::fs::read_to_string(format!("/proc/{process}/stat")).ok()?;
-    // Its name is in brackets and may hold anything.
-    let fields: Vec<&str> = text.rsplit_once(')')?.1.split_whitespace().collect();
-    let ticks = |field: usize| fields.get(field - 3)?.parse::<f64>().ok();
-    let ticks_per_s = rustix::param::clock_ticks_per_second() as f64;
-    Some((ticks(14)? + ticks(15)?) * 1e6 / ticks_per_s)
+    let stat = procfs::process::Process::new(process.cast_signed()).ok()?.stat().ok()?;
+    Some((stat.utime + stat.stime) as f64 * 1e6 / procfs::ticks_per_second() as f64)
 }
 
 /// Bytes that a process has sent to the disk, as the kernel counts them.
 fn written_by(process: u32) -> Option<f64> {
-    let text = std::fs::read_to_string(format!("/proc/{process}/io")).ok()?;
-    let line = text.lines().find_map(|line| line.strip_prefix("write_bytes:"))?;
-    line.trim().parse().ok()
+    let io = procfs::process::Process::new(process.cast_signed()).ok()?.io().ok()?;
+    Some(io.write_bytes as f64)
 }
 
 fn programs() -> anyhow::Result<Binaries> {
