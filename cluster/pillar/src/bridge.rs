@@ -86,7 +86,7 @@ impl Peer for Answers<'_> {
     }
 
     fn call(&self, call: &Invocation) -> Result<Value, String> {
-        self.0.call(call.clone())
+        self.0.call(call.clone()).map_err(|error| error.to_string())
     }
 }
 

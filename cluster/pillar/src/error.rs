@@ -2,6 +2,7 @@
 
 use saltern_fileserver::Unavailable;
 use saltern_sls::secrets::Secrets;
+use saltern_sls::{ErrorKind, Feature};
 use saltern_store::StoreError;
 use saltern_wire::MinionId;
 use saltern_wire::api::{ApiError, ApiErrorCode};
@@ -9,16 +10,6 @@ use serde::{Deserialize, Serialize};
 
 /// Bytes that are shown of each end of a long message.
 const SHOWN_BYTES: usize = 500;
-
-/// How those errors of the engine begin that quote names and no values.
-const HARMLESS: [&str; 6] = [
-    "No matching sls found",
-    "no secret '",
-    "Pillar key not found",
-    "the execution function '",
-    "the renderer '",
-    "the target '",
-];
 
 /// Why there is no pillar. No text holds a secret.
 #[derive(Debug, Clone, Serialize, Deserialize)]
@@ -48,6 +39,21 @@ pub(crate) fn shown(said: &str, secrets: &Secrets) -> String {
     text.lines().map(str::trim).filter(|line| !line.is_empty()).collect::<Vec<_>>().join(" ")
 }
 
+/// Returns whether the messages of this kind quote only names, so that a minion may read them.
+///
+/// Any other message may quote a value that is meant for another minion.
+fn quotes_no_values(kind: ErrorKind) -> bool {
+    match kind {
+        ErrorKind::Undefined
+        | ErrorKind::MissingSls
+        | ErrorKind::MissingSecret
+        | ErrorKind::MissingPillarKey
+        | ErrorKind::InvalidTarget
+        | ErrorKind::NeedsBridge(Feature::Function | Feature::Renderer) => true,
+        ErrorKind::NeedsBridge(Feature::Other) | ErrorKind::Offline | ErrorKind::Other => false,
+    }
+}
+
 impl Unrendered {
     /// An error that every reader may know.
     pub(crate) fn plainly(cause: impl Into<String>) -> Self {
@@ -60,9 +66,7 @@ impl Unrendered {
     }
 
     pub(crate) fn of_template(error: &saltern_sls::Error, secrets: &Secrets) -> Self {
-        let message = &error.message;
-        let is_undefined = message.starts_with('`') && message.contains("` is undefined");
-        let is_public = is_undefined || HARMLESS.iter().any(|start| message.starts_with(start));
+        let is_public = quotes_no_values(error.kind);
         let place = (!error.place.file.is_empty()).then(|| shown(&error.place.to_string(), secrets));
         Self::Broken { cause: shown(&error.to_string(), secrets), place, is_public }
     }

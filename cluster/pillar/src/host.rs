@@ -179,6 +179,32 @@ impl Host {
             _ => text(&[output.stdout, output.stderr].concat()),
         })
     }
+
+    /// Runs an execution function that a pillar template calls, if masters allow it.
+    fn run_function(&self, call: Invocation) -> Result<Value, String> {
+        self.note_volatile();
+        let path = || argument(&call, 0, "path").map(Path::new);
+        match call.function.as_str() {
+            "mine.get" => self.mine(&call, 0),
+            "saltutil.runner" if argument(&call, 0, "name")? == "mine.get" => self.mine(&call, 1),
+            function if self.is_bridged(function) => {
+                Ok(self.ask_salt_for_tree(&self.minion(&map_of::<&str>([])), &Request::Call(&call))?["value"].clone())
+            }
+            function if !HOST_FUNCTIONS.contains(&function) => Err("it is not built in on masters".into()),
+            _ if !self.master.config.host_access => {
+                Err("it would run on the master: use ext_pillar, or set `pillar_host_access: true` on all masters"
+                    .into())
+            }
+            "file.file_exists" => Ok(path()?.is_file().into()),
+            "file.directory_exists" => Ok(path()?.is_dir().into()),
+            "file.read" => {
+                // By a program, for its bounds: the path may be a pipe or a device.
+                let bytes = self.master.programs.stdout(Command::new("cat").arg("--").arg(path()?), &[])?;
+                String::from_utf8(bytes).map(Value::from).map_err(failed)
+            }
+            _ => self.command(&call),
+        }
+    }
 }
 
 impl Answers for Host {
@@ -195,7 +221,7 @@ impl Answers for Host {
                 Answer::Value(paths.into())
             }
             Question::Has(function) => Answer::Value(self.has(&function).into()),
-            Question::Call(call) => Answer::Value(self.call(call)?),
+            Question::Call(call) => Answer::Value(self.run_function(call)?),
             Question::Foreign { environment, sls, path, source, data } => {
                 let [grains, pillar, options, names] = data.each_ref().map(unpack);
                 let sls = Foreign { environment: &environment, sls: &sls, path: &path, source: &source, names: &names };
@@ -224,29 +250,8 @@ impl saltern_sls::Host for Host {
             || (self.is_bridged(function) && self.salt_has(function))
     }
 
-    fn call(&self, call: Invocation) -> Result<Value, String> {
-        self.note_volatile();
-        let path = || argument(&call, 0, "path").map(Path::new);
-        match call.function.as_str() {
-            "mine.get" => self.mine(&call, 0),
-            "saltutil.runner" if argument(&call, 0, "name")? == "mine.get" => self.mine(&call, 1),
-            function if self.is_bridged(function) => {
-                Ok(self.ask_salt_for_tree(&self.minion(&map_of::<&str>([])), &Request::Call(&call))?["value"].clone())
-            }
-            function if !HOST_FUNCTIONS.contains(&function) => Err("it is not built in on masters".into()),
-            _ if !self.master.config.host_access => {
-                Err("it would run on the master: use ext_pillar, or set `pillar_host_access: true` on all masters"
-                    .into())
-            }
-            "file.file_exists" => Ok(path()?.is_file().into()),
-            "file.directory_exists" => Ok(path()?.is_dir().into()),
-            "file.read" => {
-                // By a program, for its bounds: the path may be a pipe or a device.
-                let bytes = self.master.programs.stdout(Command::new("cat").arg("--").arg(path()?), &[])?;
-                String::from_utf8(bytes).map(Value::from).map_err(failed)
-            }
-            _ => self.command(&call),
-        }
+    fn call(&self, call: Invocation) -> Result<Value, saltern_sls::Error> {
+        self.run_function(call).map_err(saltern_sls::Error::other)
     }
 
     /// In UTC, so that masters agree wherever they stand.

@@ -52,9 +52,26 @@ impl FunctionError {
     pub fn explain(&self, function: &str, parameters: &[Parameter]) -> String {
         match self {
             Self::Failed(text) => text.clone(),
-            Self::Arguments(error) => {
-                format!("Passed invalid arguments to {function}: {error}. Usage: {}", usage(function, parameters))
-            }
+            Self::Arguments(error) => UsageError::new(function, parameters, error).to_string(),
+        }
+    }
+}
+
+/// The error for arguments that do not fit a function, with the usage of that function.
+#[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
+#[error("{problem}. Usage: {usage}")]
+pub struct UsageError {
+    /// The description of the mistake, which names the function.
+    pub problem: String,
+    /// The signature of the function, as `name(parameters)`.
+    pub usage: String,
+}
+
+impl UsageError {
+    pub(crate) fn new(function: &str, parameters: &[Parameter], error: &ArgumentError) -> Self {
+        Self {
+            problem: format!("Passed invalid arguments to {function}: {error}"),
+            usage: usage(function, parameters),
         }
     }
 }

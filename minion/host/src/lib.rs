@@ -23,7 +23,7 @@ pub mod state;
 pub mod words;
 
 pub use args::{Args, ArgumentError};
-pub use call::{Context, FunctionError, Outcomes, Returned};
+pub use call::{Context, FunctionError, Outcomes, Returned, UsageError};
 pub use function::{Body, Function};
 pub use host::{Fetched, Host, HostMut, NoTree, Stopper, Template, Tree, TreeEntry};
 pub use process::{Access, Program, Ran};

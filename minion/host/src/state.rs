@@ -10,7 +10,7 @@
 //! decide by the same code. What an earlier state may still bring, such as a user or a folder, is missed by the act, not by the look.
 
 use crate::host::{Host, HostMut};
-use crate::{Args, FunctionError};
+use crate::{Args, FunctionError, UsageError};
 use saltern_wire::catalog::Parameter;
 use saltern_wire::{Map, StateResult, Value};
 use serde_json::json;
@@ -77,9 +77,11 @@ impl State {
         self.parameters.iter().any(|parameter| parameter.is_single() && parameter.name == name)
     }
 
-    /// Binds the arguments of a declaration to the parameters. The error is a message with the usage.
-    pub fn bind(&self, arguments: &Map) -> Result<Args, String> {
-        Args::bind(self.parameters, &[], arguments).map_err(|error| self.explain(&error.into()))
+    /// Binds the arguments of a declaration to the parameters.
+    ///
+    /// Fails if a required argument is missing, or if an argument is unknown.
+    pub fn bind(&self, arguments: &Map) -> Result<Args, UsageError> {
+        Args::bind(self.parameters, &[], arguments).map_err(|error| UsageError::new(self.name, self.parameters, &error))
     }
 
     /// Looks, and acts unless `test` is set.
@@ -93,7 +95,8 @@ impl State {
     }
 
     fn run_look(&self, look: Look, host: &HostMut, arguments: &Map, test: bool) -> StateResult {
-        let report = self.bind(arguments).and_then(|args| {
+        let args = self.bind(arguments).map_err(|error| error.to_string());
+        let report = args.and_then(|args| {
             let report = look(host, &args).and_then(|found| if test { found.test(host) } else { found.act(host) });
             report.map_err(|failure| self.explain(&failure))
         });

@@ -1,46 +1,152 @@
-//! What is wrong with a tree, and where.
+//! The error of rendering and compiling a tree: its kind, its message and its place in the source.
 
 use std::fmt;
 
-/// Follows the name of something that stock Salt could run.
+/// The text that follows the name of a feature that only stock Salt has.
 pub const USE_BRIDGE: &str = "is not built in; with `salt_bridge: true` stock Salt runs it";
 
 /// A line of a file of a tree.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
 pub struct Place {
-    /// The path within the tree; empty for what came as an argument.
+    /// The path within the tree. Empty for text that came as an argument.
     pub file: String,
-    /// From 1.
+    /// The line number, counted from 1.
     pub line: usize,
 }
 
-/// Why a tree cannot be used.
+/// An error that prevents a tree from being rendered or compiled.
+///
+/// Callers that treat some errors specially match on [`Error::kind`], never on the message.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
 pub struct Error {
-    /// Where the mistake stands.
+    /// The kind of the error.
+    pub kind: ErrorKind,
+    /// The place of the mistake. Its file is empty if the place is unknown.
     pub place: Place,
-    /// What it is.
+    /// The description of the mistake, which may end with advice.
     pub message: String,
-    /// The imports and includes that led there, the nearest first.
+    /// The message without its advice, for reports that list many errors. `None` if the message
+    /// is to be shown in full.
+    pub summary: Option<String>,
+    /// The imports and includes that led to the place, the nearest first.
     pub via: Vec<Place>,
 }
 
+/// The kinds of [`Error`] that callers tell apart.
+///
+/// Masters decide by the kind whether a minion may read the message of a pillar error. So the
+/// message of a kind must quote only what the description of that kind names.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub enum ErrorKind {
+    /// A template used an undefined variable. The message quotes the expression.
+    Undefined,
+    /// An SLS does not exist. The message quotes its name and its environment.
+    MissingSls,
+    /// The minion has not been given a secret. The message quotes the name of the secret.
+    MissingSecret,
+    /// A pillar key is missing, and `pillar_raise_on_missing` is set. The message quotes the key.
+    MissingPillarKey,
+    /// A target in a top file is malformed. The message quotes the target.
+    InvalidTarget,
+    /// The tree uses a feature that only stock Salt has.
+    NeedsBridge(Feature),
+    /// A function failed or was not run during an offline rendering. A real run might succeed.
+    Offline,
+    /// Any other error. The message may quote any value.
+    Other,
+}
+
+/// A feature that is not built in, and that stock Salt provides through the bridge.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub enum Feature {
+    /// An execution function that a template calls. The message quotes its name.
+    Function,
+    /// A renderer. The message quotes the pipe of renderers.
+    Renderer,
+    /// Any other feature, or one that a nested rendering needs. The message may quote any value.
+    Other,
+}
+
 impl Place {
-    /// An error at this place.
+    /// Creates an error of the kind [`ErrorKind::Other`] at this place.
     pub fn refuse(&self, message: impl Into<String>) -> Error {
-        Error { place: self.clone(), message: message.into(), via: Vec::new() }
+        Error::other(message.into()).at(self)
     }
 
-    /// The error for `what`, which only stock Salt has.
+    /// Creates the error that `what`, which is used at this place, needs stock Salt.
     pub fn needs_bridge(&self, what: impl fmt::Display) -> Error {
-        self.refuse(format!("{what} {USE_BRIDGE}"))
+        Error::not_built_in(Feature::Other, what).at(self)
     }
 }
 
 impl Error {
-    /// Whether the bridge would mend it.
+    /// Creates an error without a place.
+    pub fn new(kind: ErrorKind, message: impl Into<String>) -> Self {
+        Self { kind, place: Place::default(), message: message.into(), summary: None, via: Vec::new() }
+    }
+
+    /// Creates an error of the kind [`ErrorKind::Other`] without a place.
+    pub fn other(cause: impl fmt::Display) -> Self {
+        Self::new(ErrorKind::Other, cause.to_string())
+    }
+
+    /// Creates the error that `what` needs stock Salt, without a place.
+    pub(crate) fn not_built_in(feature: Feature, what: impl fmt::Display) -> Self {
+        let error = Self::new(ErrorKind::NeedsBridge(feature), format!("{what} {USE_BRIDGE}"));
+        Self { summary: Some(what.to_string()), ..error }
+    }
+
+    /// Sets the place of the error.
+    pub(crate) fn at(self, place: &Place) -> Self {
+        Self { place: place.clone(), ..self }
+    }
+
+    /// Returns whether enabling the bridge would fix the error.
     pub fn needs_bridge(&self) -> bool {
-        self.message.contains(USE_BRIDGE)
+        matches!(self.kind, ErrorKind::NeedsBridge(_))
+    }
+
+    /// Returns the message without its advice.
+    pub fn summary(&self) -> &str {
+        self.summary.as_deref().unwrap_or(&self.message)
+    }
+
+    /// Returns an error without a place, whose message is `context` followed by this error with
+    /// its places.
+    pub(crate) fn with_context(&self, context: &str) -> Self {
+        let mut prefix = context.to_owned();
+        if !self.place.file.is_empty() {
+            prefix += &format!("{}: ", self.place);
+        }
+
+        // A template can compute the prefix, which therefore may contain any value.
+        let kind = if prefix.is_empty() { self.kind } else { self.kind.when_nested() };
+        let summary = self.summary.as_ref().map(|summary| format!("{prefix}{summary}"));
+        Self { summary, ..Self::new(kind, format!("{context}{self}")) }
+    }
+
+    /// Converts the error into one that a function or a filter can return to minijinja.
+    ///
+    /// The error travels as the source of the result, so that its kind survives the rendering.
+    pub(crate) fn into_jinja(self) -> minijinja::Error {
+        let error = self.with_context("");
+        minijinja::Error::new(minijinja::ErrorKind::InvalidOperation, error.message.clone()).with_source(error)
+    }
+}
+
+impl ErrorKind {
+    /// Returns the kind of an error that quotes one of this kind after arbitrary text.
+    fn when_nested(self) -> Self {
+        match self {
+            Self::NeedsBridge(_) => Self::NeedsBridge(Feature::Other),
+            Self::Offline => Self::Offline,
+            Self::Undefined
+            | Self::MissingSls
+            | Self::MissingSecret
+            | Self::MissingPillarKey
+            | Self::InvalidTarget
+            | Self::Other => Self::Other,
+        }
     }
 }
 

@@ -28,7 +28,7 @@ pub mod secrets;
 pub mod top;
 mod tree;
 
-pub use error::{Error, Place, USE_BRIDGE};
+pub use error::{Error, ErrorKind, Feature, Place, USE_BRIDGE};
 pub use jinja::{
     Compiled, Decrypt, Document, FOREIGN_FILTERS, Foreign, Host, Minion, Renderer, check_sops_keys, check_syntax,
 };

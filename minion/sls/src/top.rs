@@ -4,7 +4,7 @@
 //! another one only for its own, and only if `base` did not.
 
 use crate::data::{Value, ValueKind, get, items, pairs, text};
-use crate::error::{Error, Place};
+use crate::error::{Error, ErrorKind, Place};
 use crate::jinja::{Document, Renderer};
 use crate::tree::BASE;
 use indexmap::IndexMap;
@@ -138,8 +138,11 @@ pub(crate) fn option(entries: &[Value], name: &str) -> Option<Value> {
 
 fn matching(renderer: &Renderer, target: &str, entries: &[Value], model: &Wanted) -> Result<Vec<Wanted>, Error> {
     let kind = option(entries, "match").map_or_else(|| "compound".into(), |kind| text(&kind));
-    let matches = renderer.matcher().matches(&kind, target, ":");
-    if !matches.map_err(|cause| model.place.refuse(format!("the target '{target}' is wrong: {cause}")))? {
+    let matches = renderer.matcher().matches(&kind, target, ":").map_err(|cause| {
+        let message = format!("the target '{target}' is wrong: {cause}");
+        Error::new(ErrorKind::InvalidTarget, message).at(&model.place)
+    })?;
+    if !matches {
         return Ok(Vec::new());
     }
     let ignore_missing = option(entries, "ignore_missing").is_some_and(|ignore| ignore.is_true());

@@ -201,10 +201,10 @@ impl Host for Remote {
         self.ask(Question::Has(function.into())).is_ok_and(|has| has == true)
     }
 
-    fn call(&self, call: Invocation) -> Result<Value, String> {
-        weigh(call.arguments.iter().chain(call.keywords.values()))?;
-        self.tell_secrets()?;
-        self.ask(Question::Call(call))
+    fn call(&self, call: Invocation) -> Result<Value, saltern_sls::Error> {
+        weigh(call.arguments.iter().chain(call.keywords.values())).map_err(saltern_sls::Error::other)?;
+        self.tell_secrets().map_err(saltern_sls::Error::other)?;
+        self.ask(Question::Call(call)).map_err(saltern_sls::Error::other)
     }
 
     fn render(&self, minion: &Minion, sls: &Foreign<'_>) -> Option<Result<Value, String>> {

@@ -10,9 +10,9 @@ use parking_lot::RwLock;
 use std::cmp::Ordering;
 use std::sync::Arc;
 
-/// What Python would raise.
+/// Creates the error for a mistake at which Python would raise an exception.
 pub(crate) fn error(message: impl Into<String>) -> Error {
-    Error::new(ErrorKind::InvalidOperation, message.into())
+    crate::Error::new(crate::ErrorKind::Other, message).into_jinja()
 }
 
 /// A map that can change.

@@ -5,7 +5,7 @@ use super::rewrite::{ISOLATED_MARK, rewrite};
 use super::{filters, secrets};
 use crate::data::python::{printed, repr};
 use crate::data::{Value, error, fits, get, pairs, text};
-use crate::error::{Error, Place};
+use crate::error::{Error, ErrorKind, Place};
 use crate::tree::Tree;
 use minijinja::syntax::SyntaxConfig;
 use minijinja::{AutoEscape, Environment, UndefinedBehavior};
@@ -48,7 +48,7 @@ impl Settings {
         } else {
             UndefinedBehavior::Strict
         });
-        // For the names of undefined variables. `message` leaves out the values that this collects too.
+        // For the names of undefined variables. `from_jinja` leaves out the values that this collects too.
         jinja.set_debug(true);
         jinja.set_fuel(Some(FUEL));
         jinja.set_auto_escape_callback(|_| AutoEscape::None);
@@ -115,17 +115,33 @@ fn join(parent: &str, name: &str) -> String {
     parts.join("/")
 }
 
-/// What an error says, without the values of variables: passwords are among them.
-pub(super) fn message(error: &minijinja::Error) -> String {
+/// Converts an error of minijinja into an error without a place.
+///
+/// The message leaves out the values of variables, because passwords are among them.
+pub(super) fn from_jinja(error: &minijinja::Error) -> Error {
     if error.kind() == minijinja::ErrorKind::OutOfFuel {
-        return format!("the template has not ended after {FUEL} steps: look at its loops");
+        return Error::other(format!("the template has not ended after {FUEL} steps: look at its loops"));
     }
-    let Some(detail) = error.detail() else { return error.kind().to_string() };
-    // The author wrote neither the marks nor the lookups of `isolation`.
-    match detail.split_once(&format!("`{NAMES}.")).and_then(|(_, rest)| rest.split_once('`')) {
-        Some((name, _)) => format!("`{name}` is undefined; the variables of an importer need `with context`"),
-        None => detail.replace(&format!("{ISOLATED_MARK}\""), "\"").replace(&format!("{ISOLATED_MARK}:"), ":"),
+    let Some(detail) = error.detail() else { return Error::other(error.kind()) };
+
+    // The author wrote neither the lookups nor the marks of `isolation`, so hide them.
+    if let Some((name, _)) = detail.split_once(&format!("`{NAMES}.")).and_then(|(_, rest)| rest.split_once('`')) {
+        let message = format!("`{name}` is undefined; the variables of an importer need `with context`");
+        return Error::new(ErrorKind::Undefined, message);
     }
+    let message = detail.replace(&format!("{ISOLATED_MARK}\""), "\"").replace(&format!("{ISOLATED_MARK}:"), ":");
+
+    // Our functions and filters attach their error as the source: see `Error::into_jinja`.
+    let source = std::error::Error::source(error);
+    if let Some(own) = source.and_then(|source| source.downcast_ref::<Error>()) {
+        return Error { message, ..own.clone() };
+    }
+
+    // minijinja reports an undefined variable under several kinds, which it also uses for errors
+    // that quote values. Only its wording shows that the message is about the variable alone.
+    let is_undefined = message.starts_with('`') && message.contains("` is undefined");
+    let kind = if is_undefined { ErrorKind::Undefined } else { ErrorKind::Other };
+    Error::new(kind, message)
 }
 
 /// The innermost cause of an error in the template `path`, with the imports that led to it.
@@ -135,11 +151,14 @@ pub(super) fn located(error: &minijinja::Error, path: &str) -> Error {
     let place = |error: &&minijinja::Error| Some(Place { file: file_of(error.name()?), line: error.line()? });
     let mut places: Vec<Place> = chain.iter().rev().filter_map(place).collect();
     places.dedup();
-    let mut message = message(chain.last().unwrap_or(&error));
+
+    let mut cause = from_jinja(chain.last().unwrap_or(&error));
     // A macro's error has no trace of its caller.
     if places.last().is_some_and(|outermost| outermost.file != path) {
-        message += &format!(" (while rendering {path})");
+        cause.message += &format!(" (while rendering {path})");
     }
+
     let mut places = places.into_iter();
-    Error { place: places.next().unwrap_or(Place { file: path.into(), line: 1 }), message, via: places.collect() }
+    let place = places.next().unwrap_or(Place { file: path.into(), line: 1 });
+    Error { place, via: places.collect(), ..cause }
 }

@@ -2,8 +2,8 @@
 
 use super::arguments::Arguments;
 use super::{Document, Renderer, current_host, secrets};
-use crate::data::{Value, error, from_json, to_json};
-use crate::error::{Error, Place, USE_BRIDGE};
+use crate::data::{Value, from_json, to_json};
+use crate::error::{Error, Feature, Place};
 use minijinja::Environment;
 use minijinja::value::{Kwargs, Rest};
 use saltern_wire::function::Invocation;
@@ -70,7 +70,9 @@ impl Renderer {
         };
         let place = Place { file: sls.path.into(), line: 1 };
         let data = self.0.host.render(&self.0.minion, &Foreign { source: &source, ..sls });
-        let data = data.ok_or_else(|| place.needs_bridge(format!("the renderer '{pipe}'")))?;
+        let Some(data) = data else {
+            return Err(Error::not_built_in(Feature::Renderer, format!("the renderer '{pipe}'")).at(&place));
+        };
         Ok(Document::foreign(sls.path, sls.source, from_json(&data.map_err(|cause| place.refuse(cause))?, true)))
     }
 
@@ -85,13 +87,14 @@ pub(super) fn add_filters(environment: &mut Environment<'_>) {
         environment.add_filter(name, move |mut values: Rest<Value>, named: Kwargs| {
             let (host, function) = (current_host()?, format!("__filter__.{name}"));
             if !host.has(&function) {
-                return Err(error(format!("the filter '{name}' {USE_BRIDGE}")));
+                return Err(Error::not_built_in(Feature::Other, format!("the filter '{name}'")).into_jinja());
             }
             values.push(named.into());
             let given = Arguments::of(&values);
             let arguments = given.by_place.iter().map(to_json).collect();
             let keywords = given.by_name.iter().map(|(name, value)| (name.clone(), to_json(value))).collect();
-            let result = from_json(&host.call(Invocation { function, arguments, keywords }).map_err(error)?, false);
+            let returned = host.call(Invocation { function, arguments, keywords }).map_err(Error::into_jinja)?;
+            let result = from_json(&returned, false);
             secrets::follow(None, &values, &result);
             Ok(result)
         });

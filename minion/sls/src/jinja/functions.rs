@@ -9,6 +9,7 @@ use crate::data::{
     self, Map, Strategy, Value, ValueKind, changeable, deep_copy, error, find, fits, get, items, list_of, map_of,
     merge, pairs, text, to_json, update,
 };
+use crate::error::{Error, ErrorKind};
 use crate::matcher::network;
 use saltern_wire::function::Invocation;
 
@@ -111,7 +112,7 @@ impl Scope<'_> {
         let Some(path) = url.strip_prefix("salt://") else {
             let call =
                 Invocation { function: "file.read".into(), arguments: vec![url.into()], ..Invocation::default() };
-            return Ok(self.renderer.0.host.call(call).map_err(error)?.as_str().map(Vec::from));
+            return Ok(self.renderer.0.host.call(call).map_err(Error::into_jinja)?.as_str().map(Vec::from));
         };
         let (path, environment) = path.split_once("?saltenv=").unwrap_or((path, &environment));
         self.renderer.tree().read(environment, path).map_err(failed)
@@ -144,7 +145,8 @@ fn pillar_get(scope: &Scope<'_>, arguments: &Arguments) -> Result {
             Ok(merge(&default, &found, lists || found.kind() == ValueKind::Seq))
         }
         (None, None) if scope.renderer.option("pillar_raise_on_missing").is_true() => {
-            Err(error(format!("Pillar key not found: {}", arguments.text(0, "key")?)))
+            let message = format!("Pillar key not found: {}", arguments.text(0, "key")?);
+            Err(Error::new(ErrorKind::MissingPillarKey, message).into_jinja())
         }
         (found, _) => Ok(or_default(found, arguments)),
     }
@@ -270,11 +272,14 @@ fn render(scope: &Scope<'_>, arguments: &Arguments) -> Result {
     let (pipe, names) = (arguments.text_or(2, "default_renderer", "jinja|yaml"), map_of(arguments.by_name.clone()));
     let source = match pipe.as_str() {
         pipe if pipe == "jinja|yaml" || source.starts_with("#!") => source,
-        "jinja" => return scope.renderer.text(scope.environment, &source, &names).map(Value::from).map_err(failed),
+        "jinja" => {
+            let rendered = scope.renderer.text(scope.environment, &source, &names);
+            return rendered.map(Value::from).map_err(Error::into_jinja);
+        }
         pipe => format!("#!{pipe}\n{source}"),
     };
     let path = path.trim_start_matches("salt://");
-    Ok(scope.renderer.document(scope.environment, "", path, &source, &names).map_err(failed)?.data)
+    Ok(scope.renderer.document(scope.environment, "", path, &source, &names).map_err(Error::into_jinja)?.data)
 }
 
 fn serialize(_: &Scope<'_>, arguments: &Arguments) -> Result {

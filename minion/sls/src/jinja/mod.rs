@@ -33,7 +33,7 @@ pub use salt::MINE_FUNCTIONS;
 pub use syntax::check_syntax;
 
 use crate::data::{self, Value, deep_copy, from_json, get, map_of, pairs};
-use crate::error::{Error, Place};
+use crate::error::{Error, ErrorKind, Place};
 use crate::matcher::Matcher;
 use crate::secrets::Secrets;
 use crate::tree::Tree;
@@ -72,8 +72,11 @@ fn current_host() -> Result<Arc<dyn Host>, minijinja::Error> {
 pub trait Host: Send + Sync {
     /// Whether there is an execution function of this name.
     fn has(&self, function: &str) -> bool;
-    /// Runs it. A command that ends with another code than 0 still has a value.
-    fn call(&self, call: Invocation) -> Result<Json, String>;
+    /// Runs an execution function and returns its value.
+    ///
+    /// Fails if the function fails or may not run here. A command that exits with a code other
+    /// than 0 still has a value.
+    fn call(&self, call: Invocation) -> Result<Json, Error>;
     /// The time, in the machine's zone.
     fn now(&self) -> jiff::Zoned;
     /// A random number, good enough for passwords.
@@ -249,12 +252,12 @@ impl Renderer {
     }
 
     /// Runs an execution function that needs only tree, grains, pillar and options; `None` for any other.
-    pub fn call(&self, environment: &str, call: &Invocation) -> Option<Result<Value, String>> {
+    pub fn call(&self, environment: &str, call: &Invocation) -> Option<Result<Value, Error>> {
         let function = functions::named(&call.function)?;
         let by_place = call.arguments.iter().map(|value| from_json(value, false)).collect();
         let by_name = call.keywords.iter().map(|(name, value)| (name.clone(), from_json(value, false))).collect();
         let scope = functions::Scope { renderer: self, environment, function: &call.function };
-        Some(function(&scope, &Arguments::new(by_place, by_name)).map_err(|error| environment::message(&error)))
+        Some(function(&scope, &Arguments::new(by_place, by_name)).map_err(|error| environment::from_jinja(&error)))
     }
 
     /// From now on, refuses a document in which a printed grain, or a value that the minion put into the mine, is more than one value.
@@ -350,5 +353,6 @@ impl Renderer {
 
 /// Salt's words for an SLS that is asked for at `place` and does not exist.
 pub(crate) fn missing_sls(environment: &str, sls: &str, place: &Place) -> Error {
-    place.refuse(format!("No matching sls found for '{sls}' in env '{environment}'"))
+    let message = format!("No matching sls found for '{sls}' in env '{environment}'");
+    Error::new(ErrorKind::MissingSls, message).at(place)
 }

@@ -4,6 +4,7 @@ use super::Renderer;
 use super::arguments::Arguments;
 use super::functions::{self, Scope};
 use crate::data::{Value, error, from_json, get, to_json};
+use crate::error::Feature;
 use minijinja::value::{Object, ObjectRepr};
 use minijinja::{Error, State};
 use saltern_wire::function::Invocation;
@@ -66,7 +67,8 @@ impl Salt {
         }
         let host = &self.renderer.0.host;
         if !host.has(function) {
-            return Err(error(format!("the execution function '{function}' {}", crate::USE_BRIDGE)));
+            let what = format!("the execution function '{function}'");
+            return Err(crate::Error::not_built_in(Feature::Function, what).into_jinja());
         }
         if arguments.by_place.iter().chain(arguments.by_name.iter().map(|(_, value)| value)).any(Value::is_undefined) {
             return Err(error(format!("an argument of {function} is undefined")));
@@ -79,7 +81,10 @@ impl Salt {
         if WITHOUT_SHELL.contains(&function) {
             call.keywords.entry("python_shell").or_insert(false.into());
         }
-        host.call(call).map(|value| from_json(&value, false)).map_err(|cause| error(format!("{function}: {cause}")))
+        match host.call(call) {
+            Ok(value) => Ok(from_json(&value, false)),
+            Err(cause) => Err(cause.with_context(&format!("{function}: ")).into_jinja()),
+        }
     }
 }
 

@@ -1,7 +1,8 @@
 //! `secret('NAME')`, and the watch on what filters, methods and slices make of it, or of a grain that is not trusted.
 
 use super::{current_host, current_renderer, environment, methods, rewrite};
-use crate::data::{Value, error, map_of};
+use crate::data::{Value, map_of};
+use crate::error::ErrorKind;
 use minijinja::value::{Kwargs, Rest};
 use minijinja::{Environment, Error, State};
 use std::sync::Arc;
@@ -26,9 +27,10 @@ const OTHER_FILTERS: [&str; 12] = [
 pub(super) fn add(jinja: &mut Environment<'static>) {
     jinja.add_function("secret", |name: &str| {
         current_host()?.secrets().and_then(|secrets| secrets.named(name)).ok_or_else(|| {
-            error(format!(
+            let message = format!(
                 "no secret '{name}' is given to this minion: see `saltern secret list` and `saltern secret give`"
-            ))
+            );
+            crate::Error::new(ErrorKind::MissingSecret, message).into_jinja()
         })
     });
     jinja.set_unknown_method_callback(|state, value, method, values| {
@@ -82,5 +84,5 @@ fn slice(state: &State<'_, '_>, value: &Value, bounds: &[Value]) -> Result<Value
     let names = map_of([("value", value.clone()), ("start", bound(0)), ("stop", bound(1)), ("step", bound(2))]);
     let sliced = state.env().compile_expression("value[start:stop:step]")?.eval(names);
     // Without the place, which is that of this expression.
-    sliced.map_err(|cause| error(environment::message(&cause)))
+    sliced.map_err(|cause| environment::from_jinja(&cause).into_jinja())
 }

@@ -46,8 +46,8 @@ impl Host for Bare {
         false
     }
 
-    fn call(&self, call: Invocation) -> Result<Value, String> {
-        Err(call.function)
+    fn call(&self, call: Invocation) -> Result<Value, saltern_sls::Error> {
+        Err(saltern_sls::Error::other(call.function))
     }
 
     fn now(&self) -> jiff::Zoned {

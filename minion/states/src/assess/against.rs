@@ -115,7 +115,7 @@ impl Peer for Side<'_> {
     }
 
     fn call(&self, call: &Invocation) -> Result<Value, String> {
-        self.subject.host.call(call.clone())
+        self.subject.host.call(call.clone()).map_err(|error| error.to_string())
     }
 }
 

@@ -1,6 +1,6 @@
 //! What an assessment has found so far, and the verdict on it.
 
-use saltern_sls::{Error, Place, USE_BRIDGE};
+use saltern_sls::{Error, ErrorKind, Place};
 use saltern_wire::migration::{Assessment, Finding, FindingKind};
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -27,15 +27,21 @@ impl Findings {
         self.all.insert(Finding { kind, file, line: place.line, message });
     }
 
-    /// An error of the engine. One that the bridge does not mend is a finding of this kind.
-    pub(super) fn error(&mut self, kind: FindingKind, tree: &str, error: &Error) {
-        match error.message.split_once(USE_BRIDGE) {
-            Some((what, _)) => self.add(FindingKind::Bridge, tree, &error.place, what.trim_end()),
-            None if super::offline::is_cause_of(error) => {
-                self.add(FindingKind::Unknown, tree, &error.place, &error.message)
-            }
-            None => self.add(kind, tree, &error.place, error.message.split(". Usage: ").next().unwrap_or_default()),
-        }
+    /// Records an error of the engine.
+    ///
+    /// The finding has the given `kind`, unless the bridge would fix the error or only a real run
+    /// can tell whether it occurs.
+    pub(crate) fn error(&mut self, kind: FindingKind, tree: &str, error: &Error) {
+        let kind = match error.kind {
+            ErrorKind::NeedsBridge(_) => FindingKind::Bridge,
+            ErrorKind::Offline | ErrorKind::MissingSecret => FindingKind::Unknown,
+            ErrorKind::Undefined
+            | ErrorKind::MissingSls
+            | ErrorKind::MissingPillarKey
+            | ErrorKind::InvalidTarget
+            | ErrorKind::Other => kind,
+        };
+        self.add(kind, tree, &error.place, error.summary());
     }
 
     /// Takes back that the bridge would mend `what`, and tells whether a rendering came to it.
@@ -44,10 +50,20 @@ impl Findings {
         self.all.remove(&Finding { kind: FindingKind::Bridge, file, line: place.line, message: what.into() })
     }
 
-    /// Whether a finding at this place names `what`.
-    pub(super) fn names(&self, tree: &str, place: &Place, what: &str) -> bool {
-        let here = |found: &&Finding| found.line == place.line && found.file.strip_prefix(tree) == Some(&place.file);
-        self.all.iter().filter(here).any(|found| found.message.contains(what))
+    /// Returns whether a finding at this place already mentions `what`.
+    pub(crate) fn names(&self, tree: &str, place: &Place, what: &str) -> bool {
+        self.at(tree, place).any(|found| found.message.contains(what))
+    }
+
+    /// Returns whether there is a finding of this kind at this place.
+    pub(crate) fn has(&self, kind: FindingKind, tree: &str, place: &Place) -> bool {
+        self.at(tree, place).any(|found| found.kind == kind)
+    }
+
+    fn at(&self, tree: &str, place: &Place) -> impl Iterator<Item = &Finding> {
+        let file = format!("{tree}{}", place.file);
+        let line = place.line;
+        self.all.iter().filter(move |found| found.line == line && found.file == file)
     }
 
     pub(super) fn conclude(mut self) -> Assessment {

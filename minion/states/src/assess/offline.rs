@@ -1,7 +1,7 @@
 //! A host for renderings that are only trials.
 
 use saltern_sls::pillar::{HOST_FUNCTIONS, MINE_FUNCTIONS};
-use saltern_sls::{Decrypt, Error, Host, Renderer};
+use saltern_sls::{Decrypt, Error, ErrorKind, Host, Renderer};
 use saltern_wire::Value;
 use saltern_wire::function::Invocation;
 use std::sync::Arc;
@@ -27,10 +27,19 @@ impl Host for Offline {
         Renderer::has(function) || MINE_FUNCTIONS.contains(&function) || HOST_FUNCTIONS.contains(&function)
     }
 
-    fn call(&self, call: Invocation) -> Result<Value, String> {
-        let result =
-            if (self.may_run)(&call.function) { self.host.call(call) } else { Err("it is not run here".into()) };
-        result.map_err(|cause| format!("{cause} {MARK}"))
+    fn call(&self, call: Invocation) -> Result<Value, Error> {
+        let result = if (self.may_run)(&call.function) {
+            self.host.call(call)
+        } else {
+            Err(Error::other("it is not run here"))
+        };
+
+        result.map_err(|error| {
+            // A real run without the bridge would fail too, so that kind is kept.
+            let kind = if error.needs_bridge() { error.kind } else { ErrorKind::Offline };
+            let message = format!("{} {MARK}", error.message);
+            Error { kind, message, ..error }
+        })
     }
 
     fn now(&self) -> jiff::Zoned {
@@ -60,8 +69,4 @@ impl Decrypt for Offline {
     fn sops(&self, file: &str) -> Result<Vec<u8>, String> {
         Ok(file.into())
     }
-}
-
-pub(super) fn is_cause_of(error: &Error) -> bool {
-    error.message.contains(MARK) || error.message.starts_with("no secret '")
 }

@@ -85,7 +85,7 @@ fn text(subject: &Subject<'_>, tree: &str, file: &str, source: &str, findings: &
             }
             foreign.push((place, what));
         }
-        if tree == PILLAR && decides_by_grain(&tag) && !findings.names(tree, &at(tag.line), "decides who gets") {
+        if tree == PILLAR && decides_by_grain(&tag) && !findings.has(Exposed, tree, &at(tag.line)) {
             findings.add(Exposed, tree, &at(tag.line), "a grain decides what is rendered here");
         }
     }

@@ -98,9 +98,12 @@ impl Engine {
                 let chunk = state.chunk.iter().map(|(key, value)| (key.clone(), to_json(value))).collect();
                 let arguments = arguments_for(function, chunk);
                 found.of_state.extend(foreign_arguments(function, state).into_iter().map(bridge));
-                found
-                    .refusals
-                    .extend(function.bind(&arguments).err().filter(|_| found.of_state.is_empty()).map(refuse));
+                if found.of_state.is_empty()
+                    && let Err(error) = function.bind(&arguments)
+                {
+                    let summary = Some(refuse(error.problem.clone()).message);
+                    found.refusals.push(Error { summary, ..refuse(error.to_string()) });
+                }
                 if state.module == "module" {
                     run.extend(modules::module_run_calls(&arguments).into_iter().map(|call| call.function));
                 }

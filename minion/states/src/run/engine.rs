@@ -338,10 +338,10 @@ impl saltern_sls::Host for Templates {
         Sources::with_bridge().is_some_and(|sources| sources.may_react(module))
     }
 
-    fn call(&self, call: Invocation) -> Result<Value, String> {
-        let host = HOST.with_borrow(Weak::upgrade).ok_or("the run is over")?;
+    fn call(&self, call: Invocation) -> Result<Value, saltern_sls::Error> {
+        let host = HOST.with_borrow(Weak::upgrade).ok_or_else(|| saltern_sls::Error::other("the run is over"))?;
         if !Trial::admits(&host.kept(), &call.function) {
-            return Err("it is not run on trial".into());
+            return Err(saltern_sls::Error::other("it is not run on trial"));
         }
         if modules::find(&call.function).is_none_or(|function| {
             matches!(function.body, Body::Writes(_) | Body::Later(_)) || (function.is_agents() && !function.pure)
@@ -349,9 +349,13 @@ impl saltern_sls::Host for Templates {
             let first = call.arguments.first().or(call.keywords.get("cmd")).and_then(Value::as_str).unwrap_or_default();
             host.kept::<TemplateCommands>().0.borrow_mut().push(format!("{} {first}", call.function));
         }
-        self.secrets.keep_new()?;
-        let result = Sources::call_own(&call).unwrap_or_else(|| modules::call(&host, &call));
-        result.map(|returned| returned.value).map_err(|failure| failure.to_string())
+        self.secrets.keep_new().map_err(saltern_sls::Error::other)?;
+
+        let returned = match Sources::call_own(&call) {
+            Some(result) => result?,
+            None => modules::call(&host, &call).map_err(saltern_sls::Error::other)?,
+        };
+        Ok(returned.value)
     }
 
     fn now(&self) -> Zoned {

@@ -98,7 +98,7 @@ fn a_stopped_run_ends_its_command_and_changes_no_more() {
 fn every_state_answers_missing_arguments_with_its_usage() {
     for state in all_states().filter(|state| !state.usage().contains("(name=")) {
         assert!(
-            state.bind(&Default::default()).is_err_and(|message| message.ends_with(&state.usage())),
+            state.bind(&Default::default()).is_err_and(|error| error.to_string().ends_with(&state.usage())),
             "{}",
             state.name
         );

@@ -2,6 +2,7 @@
 
 use super::{Arguments, Result, filter};
 use crate::data::{Value, error, from_json, iterate, list_of, text};
+use crate::error::Error;
 use crate::jinja::{Host, current_host};
 use jiff::civil::DateTime;
 use jiff::fmt::strtime::{BrokenDownTime, Config, PosixCustom};
@@ -30,7 +31,7 @@ pub(super) fn add(environment: &mut Environment<'_>) {
     add(&["which"], |host, value, _| {
         let call =
             Invocation { function: "cmd.which".into(), arguments: vec![text(&value).into()], ..Invocation::default() };
-        Ok(from_json(&host.call(call).map_err(error)?, false))
+        Ok(from_json(&host.call(call).map_err(Error::into_jinja)?, false))
     });
 }
 

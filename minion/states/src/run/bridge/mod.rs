@@ -47,10 +47,13 @@ impl Sources {
     }
 
     /// Runs a function of a template if the tree's `_modules` define it, be it built in or not.
-    pub(super) fn call_own(call: &Invocation) -> Option<Outcomes> {
+    pub(super) fn call_own(call: &Invocation) -> Option<Result<Returned, saltern_sls::Error>> {
         let sources = SOURCES.with_borrow(Weak::upgrade)?;
         let place = sources.own_python().ok()?.functions.get(&call.function)?.clone();
-        sources.call_salt(call).or_else(|| Some(Err(failed(place.needs_bridge("the tree's own version")))))
+        Some(match sources.call_salt(call) {
+            Some(result) => result.map_err(saltern_sls::Error::other),
+            None => Err(place.needs_bridge("the tree's own version")),
+        })
     }
 
     /// Whether a state module is Salt's or the tree's. Which of those react to `watch` shows only when they are loaded.
