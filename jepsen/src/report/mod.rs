@@ -16,6 +16,7 @@ use crate::check::{Verdict, Violation, availability, place};
 use saltern_history::{Op, Operation};
 use saltern_lab::measure::Spread;
 use saltern_lab::timeline::{Series, draw, escape, put};
+use saltern_wire::time::human_millis;
 use std::collections::BTreeMap;
 
 /// Violations that are shown one by one; the rest are counted.
@@ -192,14 +193,10 @@ fn tables(run: &Run<'_>, text: &mut String) {
 fn cells(spread: Option<Spread>) -> String {
     match spread {
         Some(Spread { p50, p90, p99, max, .. }) => {
-            format!("<td>{}<td>{}<td>{}<td>{}", told(p50), told(p90), told(p99), told(max))
+            format!("<td>{}<td>{}<td>{}<td>{}", human_millis(p50), human_millis(p90), human_millis(p99), human_millis(max))
         }
         None => "<td>–<td>–<td>–<td>–".into(),
     }
-}
-
-fn told(ms: u64) -> String {
-    if ms < 10_000 { format!("{ms} ms") } else { format!("{:.1} s", ms as f64 / 1_000.0) }
 }
 
 #[cfg(test)]

@@ -87,9 +87,77 @@ impl fmt::Debug for LogicalTime {
     }
 }
 
+/// The units in which [`human`] writes a duration, largest first: each with its name, its length in
+/// microseconds, and the count from which it is used.
+const UNITS: [(&str, u64, u64); 4] =
+    [("days", 86_400_000_000, 2), ("h", 3_600_000_000, 2), ("min", 60_000_000, 2), ("s", 1_000_000, 1)];
+
+/// Formats `duration` in the unit that suits its length, such as `250 ms`, `2.5 s` or `10 min`.
+///
+/// A count below 100 has one decimal, unless that decimal is zero. The rest is cut off, not rounded.
+pub fn human(duration: Duration) -> String {
+    let micros = cast::micros(duration);
+    let (unit, unit_micros) = UNITS
+        .into_iter()
+        .find(|(_, length, count_min)| micros / length >= *count_min)
+        .map_or(("ms", 1_000), |(name, length, _)| (name, length));
+
+    let count = micros / unit_micros;
+    let tenths = micros % unit_micros * 10 / unit_micros;
+    if count < 100 && tenths > 0 { format!("{count}.{tenths} {unit}") } else { format!("{count} {unit}") }
+}
+
+/// Formats a duration of `millis` milliseconds as [`human`] does.
+pub fn human_millis(millis: u64) -> String {
+    human(Duration::from_millis(millis))
+}
+
+/// Formats a latency of `micros` microseconds as milliseconds, such as `1.25 ms`.
+///
+/// The unit and the number of `decimals` (at most 3) are fixed, so that latencies in a column can be
+/// compared. The rest is cut off, not rounded.
+pub fn latency(micros: u64, decimals: usize) -> String {
+    let millis = micros / 1_000;
+    if decimals == 0 {
+        return format!("{millis} ms");
+    }
+
+    // A precision cuts a string off after that many characters.
+    let fraction = format!("{:03}", micros % 1_000);
+    format!("{millis}.{fraction:.decimals$} ms")
+}
+
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn a_duration_is_written_in_the_unit_that_suits_it() {
+        for (millis, expect) in [
+            (0, "0 ms"),
+            (7, "7 ms"),
+            (999, "999 ms"),
+            (2_599, "2.5 s"),
+            (5_000, "5 s"),
+            (61_000, "61 s"),
+            (119_900, "119 s"),
+            (150_000, "2.5 min"),
+            (600_000, "10 min"),
+            (7_300_000, "2 h"),
+            (200_000_000, "2.3 days"),
+            (864_000_000, "10 days"),
+        ] {
+            assert_eq!(human_millis(millis), expect);
+        }
+        assert_eq!(human(Duration::from_micros(1_250)), "1.2 ms");
+    }
+
+    #[test]
+    fn a_latency_has_a_fixed_number_of_decimals() {
+        assert_eq!(latency(90, 2), "0.09 ms");
+        assert_eq!(latency(220_000, 1), "220.0 ms");
+        assert_eq!(latency(9_999, 0), "9 ms");
+    }
 
     #[test]
     fn prints_as_utc() {

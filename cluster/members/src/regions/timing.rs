@@ -8,6 +8,7 @@ use saltern_consensus::mesh::latency::{SAMPLES_MIN, pair};
 use saltern_wire::MasterId;
 use saltern_wire::api::RoundTrip;
 use saltern_wire::profile::{Profile, Timing};
+use saltern_wire::time::latency;
 use std::collections::{BTreeMap, BTreeSet};
 
 /// The link that decides.
@@ -26,7 +27,7 @@ pub enum Unfit {
     #[error(
         "p99 latency between {one} and {other} is {}, and the profile {profile} supports at most {} ms. Check the network and \
          the CPU load of both masters; if they are this far apart, set the profile {fitting}",
-        milliseconds(*p99_us), profile.round_trip_us_max() / 1_000
+        latency(*p99_us, 1), profile.round_trip_us_max() / 1_000
     )]
     Profile {
         /// What was to be.
@@ -57,7 +58,7 @@ pub enum Unfit {
     #[error(
         "p99 latency between {one} and {other} is {}; at most {} ms is supported. Check the network and the CPU load of \
          both masters",
-        milliseconds(*p99_us), Profile::Geo.round_trip_us_max() / 1_000
+        latency(*p99_us, 1), Profile::Geo.round_trip_us_max() / 1_000
     )]
     Every {
         /// One end of the link, by name.
@@ -67,11 +68,6 @@ pub enum Unfit {
         /// What is measured, in microseconds.
         p99_us: u64,
     },
-}
-
-/// Microseconds, for people.
-pub fn milliseconds(us: u64) -> String {
-    format!("{}.{} ms", us / 1_000, us % 1_000 / 100)
 }
 
 /// The slowest link between `members` by the given figure; only links that were measured often enough count.

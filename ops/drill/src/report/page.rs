@@ -4,6 +4,7 @@ use super::{Report, series};
 use crate::judge::{Held, Verdict};
 use crate::note::Note;
 use saltern_lab::timeline::{draw, escape, put};
+use saltern_wire::time::human_millis;
 
 /// Lines of what was said that are shown; a drill with more says the same over and over.
 const SAID_MAX: usize = 200;
@@ -12,11 +13,6 @@ const LEGEND: &str = "<p class=\"legend\"><span><i class=\"fault\"></i>a fault (
     <span><i class=\"done\"></i>acknowledged</span> <span><i class=\"refused\"></i>refused</span> \
     <span><i class=\"unknown\"></i>unknown</span> <span><i class=\"p50\"></i>p50</span> <span><i class=\"p99\"></i>p99</span> \
     <span><i class=\"max\"></i>longest</span></p>";
-
-/// Milliseconds as people read them.
-pub fn time(ms: u64) -> String {
-    if ms < 1_000 { format!("{ms} ms") } else { format!("{:.1} s", ms as f64 / 1e3) }
-}
 
 /// The page.
 pub fn page(report: &Report, notes: &[Note]) -> String {
@@ -70,7 +66,7 @@ fn head(report: &Report, text: &mut String) {
             escape(&number),
             escape(&scenario.id),
             escape(&report.started),
-            time(report.took_ms),
+            human_millis(report.took_ms),
             findings.verdict.name(),
             escape(&words)
         ),
@@ -109,7 +105,7 @@ fn objectives(report: &Report, text: &mut String) {
 
 fn recovery(report: &Report, text: &mut String) {
     let findings = &report.findings;
-    let told = |ms: Option<u64>| ms.map_or_else(|| "–".to_owned(), time);
+    let told = |ms: Option<u64>| ms.map_or_else(|| "–".to_owned(), human_millis);
     let recovery = findings.recovery;
     text.push_str("<section><h2>Recovery, from the first fault on</h2><div class=\"pair\"><table>");
     for (what, ms) in [
@@ -125,11 +121,11 @@ fn recovery(report: &Report, text: &mut String) {
         text,
         format_args!(
             "<tr><td>longest time without a write, through any master<td class=\"n\">{}</tr>",
-            time(findings.write_gap_ms)
+            human_millis(findings.write_gap_ms)
         ),
     );
     for (master, ms) in &findings.write_gaps_ms {
-        put(text, format_args!("<tr><td>… through {} only<td class=\"n\">{}</tr>", escape(master), time(*ms)));
+        put(text, format_args!("<tr><td>… through {} only<td class=\"n\">{}</tr>", escape(master), human_millis(*ms)));
     }
     if let Some(spread) = findings.minion_gaps_ms {
         put(
@@ -137,9 +133,9 @@ fn recovery(report: &Report, text: &mut String) {
             format_args!(
                 "<tr><td>minion without a master, p50 · p99 · longest, of {}<td class=\"n\">{} · {} · {}</tr>",
                 spread.count,
-                time(spread.p50),
-                time(spread.p99),
-                time(spread.max)
+                human_millis(spread.p50),
+                human_millis(spread.p99),
+                human_millis(spread.max)
             ),
         );
     }
@@ -149,9 +145,9 @@ fn recovery(report: &Report, text: &mut String) {
             format_args!(
                 "<tr><td>whole job of all canaries, p50 · p99 · longest, of {}<td class=\"n\">{} · {} · {}</tr>",
                 spread.count,
-                time(spread.p50),
-                time(spread.p99),
-                time(spread.max)
+                human_millis(spread.p50),
+                human_millis(spread.p99),
+                human_millis(spread.max)
             ),
         );
     }
@@ -205,7 +201,7 @@ fn forecast(report: &Report, text: &mut String) {
             "<p class=\"soft\">This scenario was not run on this cluster before, as far as this folder tells.</p>",
         ),
         Some(previous) => {
-            let gap = |ms: Option<u64>| ms.map_or_else(|| "–".to_owned(), time);
+            let gap = |ms: Option<u64>| ms.map_or_else(|| "–".to_owned(), human_millis);
             let now = report.as_previous();
             let same = if now.digest == previous.digest { "the same" } else { "another" };
             put(
@@ -214,11 +210,11 @@ fn forecast(report: &Report, text: &mut String) {
                     "<table><tr><th>run<th>verdict<th>write gap<th>minion gap p99</tr><tr><td>this one<td>{}<td>{}<td>{}</tr>\
                      <tr><td>{}, on {same} configuration<td>{}<td>{}<td>{}</tr></table>",
                     escape(&now.verdict),
-                    time(now.write_gap_ms),
+                    human_millis(now.write_gap_ms),
                     gap(now.minion_gap_p99_ms),
                     escape(&previous.started),
                     escape(&previous.verdict),
-                    time(previous.write_gap_ms),
+                    human_millis(previous.write_gap_ms),
                     gap(previous.minion_gap_p99_ms)
                 ),
             );

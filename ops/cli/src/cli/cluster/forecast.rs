@@ -6,6 +6,7 @@ use crate::output::table::Table;
 use crate::output::{Page, document, nested};
 use saltern_client::query;
 use saltern_wire::api::{Candidate, Forecast, Outlook};
+use saltern_wire::time::latency;
 use saltern_wire::{Map, Value};
 use serde_json::json;
 
@@ -46,7 +47,7 @@ fn seconds(ms: u64) -> String {
 
 fn commit(candidate: &Candidate) -> String {
     match candidate.commit_us {
-        Some(us) => format!("{}.{} ms", us / 1_000, us % 1_000 / 100),
+        Some(us) => latency(us, 1),
         None => "not known".into(),
     }
 }

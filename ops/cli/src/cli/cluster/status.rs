@@ -7,6 +7,7 @@ use crate::output::{Page, nested};
 use saltern_wire::Value;
 use saltern_wire::api::{BackupStatus, ClusterStatus, MemberStatus, TimingStatus};
 use saltern_wire::master::MasterState;
+use saltern_wire::time::latency;
 use schemars::JsonSchema;
 use serde::Serialize;
 use serde_json::json;
@@ -59,14 +60,10 @@ fn known(figure: Option<u64>) -> String {
     figure.map(|figure| figure.to_string()).unwrap_or_default()
 }
 
-fn milliseconds(micros: u64) -> String {
-    format!("{}.{:02} ms", micros / 1_000, micros % 1_000 / 10)
-}
-
 fn round_trip(member: &MemberStatus) -> String {
     // The last one says little: it may have met a busy moment.
     match member.round_trip.map(|way| way.p50_us).or(member.round_trip_us) {
-        Some(micros) => milliseconds(micros),
+        Some(micros) => latency(micros, 2),
         None => String::new(),
     }
 }
@@ -210,7 +207,7 @@ fn facts_of(member: &MemberStatus) -> Value {
             "api": member.endpoints.api,
         });
     }
-    let slowest = member.round_trip.map_or_else(String::new, |way| format!(" (p99 {})", milliseconds(way.p99_us)));
+    let slowest = member.round_trip.map_or_else(String::new, |way| format!(" (p99 {})", latency(way.p99_us, 2)));
     let mut facts = json!({
         "role": part_of(member),
         "reachable": member.reachable,

@@ -4,6 +4,7 @@ use super::Finding;
 use saltern_wire::api::{ClusterStatus, ClusterWarning, MemberStatus, MinionView};
 use saltern_wire::key::{CLONED, remedy_for_clone};
 use saltern_wire::profile::{Profile, ProfileChoice};
+use saltern_wire::time::latency;
 use std::collections::BTreeMap;
 
 /// Entries that a master may lack before that is worth knowing; what one commits in a few seconds under load.
@@ -228,7 +229,7 @@ fn round_trips(status: &ClusterStatus, answered_by: &str) -> Finding {
     };
     let far = worst.map_or_else(
         || "nothing measured yet".to_owned(),
-        |(us, name)| format!("p99 from {answered_by} at most {}.{:02} ms (to {name})", us / 1_000, us % 1_000 / 10),
+        |(us, name)| format!("p99 from {answered_by} at most {} (to {name})", latency(us, 2)),
     );
     let text = format!("{far}; heartbeat {} ms", timing.timing.timing().heartbeat_ms);
     if let Some(unfit) = &timing.unfit {
@@ -383,7 +384,6 @@ pub fn judge_local(local: &Local, status: &ClusterStatus) -> Vec<Finding> {
 
 fn sync(folder: &str, measured: &Result<(u64, u64), String>) -> Finding {
     let here = "this machine";
-    let milliseconds = |us: u64| format!("{}.{:02} ms", us / 1_000, us % 1_000 / 10);
     match measured {
         Err(cause) => Finding::note(
             "disk",
@@ -394,8 +394,8 @@ fn sync(folder: &str, measured: &Result<(u64, u64), String>) -> Finding {
         Ok((p50, p99)) => {
             let text = format!(
                 "a synced write of 4 KiB in {folder} takes {} (p99 {})",
-                milliseconds(*p50),
-                milliseconds(*p99)
+                latency(*p50, 2),
+                latency(*p99, 2)
             );
             let remedy = "give the log a disk of its own with power-loss protection, or fewer neighbours";
             match *p99 {

@@ -6,10 +6,10 @@ use crate::output::{Page, document};
 use saltern_drill::judge::Verdict;
 use saltern_drill::plan::Plan;
 use saltern_drill::report::Report;
-use saltern_drill::report::page::time;
 use saltern_drill::scenario::Scenario;
 use saltern_wire::Value;
 use saltern_wire::api::Forecast;
+use saltern_wire::time::human_millis;
 use schemars::JsonSchema;
 use serde::Serialize;
 use std::fmt::Write as _;
@@ -34,12 +34,12 @@ impl Page for Listed {
     fn table(&self) -> Table {
         let mut table = Table::new(&["SCENARIO", "DRILL", "WHAT", "WRITE GAP", "MINION GAP P99"]);
         for scenario in &self.0 {
-            let minions = scenario.objectives.minion_gap_p99_ms.map(|ms| format!("≤ {}", time(ms)));
+            let minions = scenario.objectives.minion_gap_p99_ms.map(|ms| format!("≤ {}", human_millis(ms)));
             table.row([
                 scenario.id.clone(),
                 scenario.drill.clone().unwrap_or_default(),
                 scenario.title.clone(),
-                format!("≤ {}", time(scenario.objectives.write_gap_ms)),
+                format!("≤ {}", human_millis(scenario.objectives.write_gap_ms)),
                 minions.unwrap_or_default(),
             ]);
         }
@@ -69,7 +69,7 @@ impl Planned {
         };
         say("expected", scenario.hypothesis.clone());
         for (place, step) in plan.steps.iter().enumerate() {
-            let at = step.at_ms.filter(|at| *at > 0).map(|at| format!(" (at {})", time(at))).unwrap_or_default();
+            let at = step.at_ms.filter(|at| *at > 0).map(|at| format!(" (at {})", human_millis(at))).unwrap_or_default();
             say(&format!("step {}", place + 1), format!("{}{at}", step.words));
         }
         let gone: Vec<&str> = plan.gone.iter().map(String::as_str).collect();
@@ -86,11 +86,11 @@ impl Planned {
             None => {}
             Some((None, moved)) => say("forecast", format!("writes stop until they are back; {moved} minions move")),
             Some((Some((from, to)), moved)) => {
-                say("forecast", format!("no writes for {} to {}; {moved} minions move", time(from), time(to)));
+                say("forecast", format!("no writes for {} to {}; {moved} minions move", human_millis(from), human_millis(to)));
             }
         }
-        let minions = scenario.objectives.minion_gap_p99_ms.map(|ms| format!(", minion gap p99 ≤ {}", time(ms)));
-        let gap = time(scenario.objectives.write_gap_ms);
+        let minions = scenario.objectives.minion_gap_p99_ms.map(|ms| format!(", minion gap p99 ≤ {}", human_millis(ms)));
+        let gap = human_millis(scenario.objectives.write_gap_ms);
         let (lost, doubled) = (scenario.objectives.lost, scenario.objectives.doubled);
         say(
             "objectives",
@@ -119,8 +119,8 @@ impl Page for Planned {
     fn table(&self) -> Table {
         let mut table = Table::new(&["STEP", "AT", "FOR", "WHAT"]);
         for (place, step) in self.plan.steps.iter().enumerate() {
-            let at = step.at_ms.map(time).unwrap_or_default();
-            table.row([(place + 1).to_string(), at, time(step.for_ms), step.words.clone()]);
+            let at = step.at_ms.map(human_millis).unwrap_or_default();
+            table.row([(place + 1).to_string(), at, human_millis(step.for_ms), step.words.clone()]);
         }
         for refused in &self.plan.refused {
             table.note(format!("not allowed: {refused}"));
@@ -162,7 +162,7 @@ impl Page for Shown {
             say(&held.what, &format!("{} ({}) {met}", held.measured, held.objective));
         }
         let recovery = findings.recovery;
-        let part = |what: &str, ms: Option<u64>| ms.map(|ms| format!("{what} {}", time(ms)));
+        let part = |what: &str, ms: Option<u64>| ms.map(|ms| format!("{what} {}", human_millis(ms)));
         let parts = [
             part("noticed after", recovery.detect_ms),
             part("elected after", recovery.elect_ms),
@@ -177,7 +177,7 @@ impl Page for Shown {
             say(&format!("forecast, {what}"), &format!("{foretold}; it was {measured}: {off}"));
         }
         if let Some(previous) = &report.previous {
-            let gap = time(previous.write_gap_ms);
+            let gap = human_millis(previous.write_gap_ms);
             say("last time", &format!("{}, write gap {gap} ({})", previous.verdict, previous.started));
         }
         let counts = &findings.counts;
@@ -250,8 +250,8 @@ impl Page for Runs {
                 report.started.clone(),
                 report.scenario.id.clone(),
                 findings.verdict.name().into(),
-                time(findings.write_gap_ms),
-                findings.minion_gaps_ms.map(|spread| time(spread.p99)).unwrap_or_default(),
+                human_millis(findings.write_gap_ms),
+                findings.minion_gaps_ms.map(|spread| human_millis(spread.p99)).unwrap_or_default(),
                 findings.lost.0.to_string(),
                 findings.doubled.0.to_string(),
             ]);

@@ -10,6 +10,7 @@ use crate::output::{Page, document, nested};
 use saltern_client::segment;
 use saltern_wire::api::{MinionList, MinionView, Presence};
 use saltern_wire::key::CLONED;
+use saltern_wire::time::latency;
 use saltern_wire::{Map, MinionId, Value};
 
 /// Verbs over accepted minions.
@@ -141,20 +142,21 @@ fn about(minion: &MinionView) -> String {
         minion.fanout_error.as_deref().map(|error| format!("no fan-out ({})", style::clean(error))),
         master,
         minion.since.map(|since| format!("since {since}")),
-        minion.round_trip_us.filter(|_| connected).map(milliseconds),
+        minion.round_trip_us.filter(|_| connected).map(round_trip),
         minion.version.as_ref().map(|version| format!("version {}", style::clean(version))),
         minion.last_job.map(|jid| format!("last job {jid}")),
     ];
     parts.into_iter().flatten().collect::<Vec<_>>().join(", ")
 }
 
-/// Microseconds as milliseconds, with as many digits as say something.
-fn milliseconds(microseconds: u64) -> String {
-    match microseconds {
-        0..1_000 => format!("0.{:02} ms", microseconds / 10),
-        1_000..10_000 => format!("{}.{} ms", microseconds / 1_000, microseconds % 1_000 / 100),
-        _ => format!("{} ms", microseconds / 1_000),
-    }
+/// Formats a round trip of `micros` microseconds. The longer it is, the fewer decimals it gets.
+fn round_trip(micros: u64) -> String {
+    let decimals = match micros {
+        0..1_000 => 2,
+        1_000..10_000 => 1,
+        _ => 0,
+    };
+    latency(micros, decimals)
 }
 
 /// Minions by presence.
@@ -193,7 +195,7 @@ impl Page for Listed {
                 minion.cloned.map_or(State::of(minion.presence).word(), |_| "cloned").into(),
                 minion.master.clone().unwrap_or_default(),
                 minion.since.map(|time| time.to_string()).unwrap_or_default(),
-                minion.round_trip_us.map(milliseconds).unwrap_or_default(),
+                minion.round_trip_us.map(round_trip).unwrap_or_default(),
                 minion.version.clone().unwrap_or_default(),
                 minion.last_job.map(|jid| jid.to_string()).unwrap_or_default(),
             ]);
@@ -217,7 +219,7 @@ impl Shown {
             map.insert("since".into(), since.to_string().into());
         }
         if let Some(round_trip_us) = map.shift_remove("round_trip_us").and_then(|value| value.as_u64()) {
-            map.insert("round_trip".into(), milliseconds(round_trip_us).into());
+            map.insert("round_trip".into(), round_trip(round_trip_us).into());
         }
         if let Some(coverage) = self.0.coverage {
             let presence = State::of(self.0.presence).word();
@@ -313,7 +315,7 @@ mod tests {
         };
         assert_eq!(about(&known), "m1, 1.2 ms, version 0.1.0");
         assert_eq!(about(&MinionView { presence: Presence::Unknown, ..known }), "was at m1, version 0.1.0");
-        let said = [90, 1_250, 9_999, 10_000, 123_456].map(milliseconds);
+        let said = [90, 1_250, 9_999, 10_000, 123_456].map(round_trip);
         assert_eq!(said, ["0.09 ms", "1.2 ms", "9.9 ms", "10 ms", "123 ms"]);
         assert_eq!([0, 999, 1_000, 9_812, 1_234_567].map(thousands), ["0", "999", "1,000", "9,812", "1,234,567"]);
     }

@@ -3,6 +3,7 @@
 use crate::output::style::{self, BAD, HEAD, KEY, TEXT, WARN};
 use saltern_wire::LogicalTime;
 use saltern_wire::api::{ClusterStatus, JobSummary, MemberStatus};
+use saltern_wire::time::{human, latency};
 use std::time::Duration;
 
 /// The window of the rate of jobs, in microseconds of the truth's time.
@@ -171,8 +172,7 @@ fn masters(status: &ClusterStatus) -> Vec<Line> {
 
 fn member(member: &MemberStatus, name: usize, region: usize) -> Line {
     let figure = |figure: Option<u64>| figure.map_or_else(|| "-".to_owned(), |figure| figure.to_string());
-    let way =
-        |us: Option<u64>| us.map_or_else(|| "-".to_owned(), |us| format!("{}.{:02} ms", us / 1_000, us % 1_000 / 10));
+    let way = |us: Option<u64>| us.map_or_else(|| "-".to_owned(), |us| latency(us, 2));
     let (role, color) = match (&member.quarantined, member.reachable, member.role.as_str()) {
         (Some(_), ..) => ("quarantine", BAD),
         (None, false, _) => ("silent", BAD),
@@ -214,24 +214,14 @@ fn jobs(sight: &Sight, Columns { user, function }: Columns) -> Vec<Line> {
         let age = sight.as_of.unix_micros().saturating_sub(job.opened.unix_micros()) / 1_000_000;
         let returned = format!("{}/{}", job.returned, job.targeted);
         Line::default().add(KEY, &job.jid.to_string()).plain(&format!(
-            "  {:>7}  {returned:>9}  {:user$}  {:function$}  {}",
-            span(age),
+            " {:>8}  {returned:>9}  {:user$}  {:function$}  {}",
+            human(Duration::from_secs(age)),
             short(&job.user, user),
             short(&job.function, function),
             job.target
         ))
     };
     jobs.iter().map(line).collect()
-}
-
-/// Seconds as people say them.
-fn span(seconds: u64) -> String {
-    match seconds {
-        0..120 => format!("{seconds} s"),
-        120..7_200 => format!("{} min", seconds / 60),
-        7_200..172_800 => format!("{} h", seconds / 3_600),
-        _ => format!("{} d", seconds / 86_400),
-    }
 }
 
 fn short(text: &str, width: usize) -> String {
@@ -333,6 +323,5 @@ mod tests {
         assert_eq!(Rate::of(&newest, now), Rate { jobs: 3, seconds: 10.0 });
         assert_eq!(Rate::of(&newest[..2], now), Rate { jobs: 2, seconds: 2.0 });
         assert_eq!(Rate::of(&[], now), Rate { jobs: 0, seconds: 10.0 });
-        assert_eq!([5, 119, 600, 7_300, 200_000].map(span), ["5 s", "119 s", "10 min", "2 h", "2 d"]);
     }
 }
