@@ -5,6 +5,7 @@ use crate::operator::TTL_MS;
 use saltern_store::view::JobSummary;
 use saltern_store::{StoreError, Tables};
 use saltern_wire::Ordinal;
+use saltern_wire::catalog::{self, Flag, Runner};
 use std::collections::BTreeMap;
 use std::time::Duration;
 
@@ -52,8 +53,8 @@ fn job_seen(state: &Tables, summary: &JobSummary) -> Result<Option<JobSeen>, Sto
     }
     Ok(Some(JobSeen {
         request: record.job.user.clone(),
-        pure: saltern_minion::modules::find(&record.job.function)
-            .is_none_or(|function| function.pure || function.is_agents()),
+        pure: catalog::find(&record.job.function)
+            .is_none_or(|entry| entry.has(Flag::Pure) || entry.runner == Runner::Agent),
         may_expire: record.batch.map_or(record.job.ttl_ms, |batch| batch.rolling.turn_ms) < TTL_MS,
         batch_size: record.batch.map(|batch| batch.rolling.size.of(record.expected.len())),
         paused: record.batch.is_some_and(|batch| batch.stand.paused),

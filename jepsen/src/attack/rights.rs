@@ -193,12 +193,12 @@ impl Attack<'_> {
         let jid = self.jid.to_string();
         let own = |function: &str, words: &[&str]| job(TargetKind::Glob, OWN, function, words);
         let mut jobs = vec![(own(KILL_JOB, &[&jid]), false), (own(KILL_JOB, &[&format!("jid={jid}")]), false)];
-        for (function, _) in catalog::all() {
-            let granted = GRANTED.contains(function);
+        for function in catalog::all().map(|entry| entry.name) {
+            let granted = GRANTED.contains(&function);
             jobs.push((job(TargetKind::Glob, VICTIM, function, &[]), false));
             jobs.push((own(function, &[]), granted));
             for words in
-                [&[*function][..], &[&format!("name={function}")], &["test.ping", &format!("mine_function={function}")]]
+                [&[function][..], &[&format!("name={function}")], &["test.ping", &format!("mine_function={function}")]]
             {
                 jobs.push((own(MINE_SEND, words), granted));
             }

@@ -1,7 +1,7 @@
 //! What every function gets and gives.
 
 use crate::ArgumentError;
-use saltern_wire::catalog::Parameter;
+use saltern_wire::catalog::{Parameter, usage};
 use saltern_wire::io::Clock;
 use saltern_wire::{JobId, Map, MinionId, Value};
 use std::sync::Arc;
@@ -74,11 +74,6 @@ impl UsageError {
             usage: usage(function, parameters),
         }
     }
-}
-
-pub(crate) fn usage(function: &str, parameters: &[Parameter]) -> String {
-    let parameters: Vec<String> = parameters.iter().map(ToString::to_string).collect();
-    format!("{function}({})", parameters.join(", "))
 }
 
 impl From<ArgumentError> for FunctionError {

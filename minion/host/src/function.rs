@@ -1,71 +1,63 @@
-//! What an execution function is: a name, a body, and where that body may run.
+//! The implementation of an execution function.
+//!
+//! Its summary, parameters and flags are in its row of [`saltern_wire::catalog`].
 
-use crate::call::usage;
-use crate::{Args, Context, FunctionError, Host, HostMut, Outcomes};
+use crate::{Args, Context, Host, HostMut, Outcomes};
 use futures::future::BoxFuture;
-use saltern_wire::catalog::{self, Parameter};
-use saltern_wire::{Map, Value};
 
-/// How a function runs.
+/// The code of a function. The variant decides which thread runs it and which handle it gets.
 #[derive(Clone, Copy)]
 pub enum Body {
-    /// At once, in microseconds.
+    /// Returns within microseconds, so it runs on the caller's thread.
     Now(fn(&Context, &Args) -> Outcomes),
-    /// Reads files or asks the kernel: off the agent's loop.
+    /// Reads fixed files or asks the kernel, on a thread that may block.
     Blocking(fn(&Context, &Args) -> Outcomes),
-    /// Waits for something.
+    /// Waits asynchronously, for example for a command.
     Later(fn(Context, Args) -> BoxFuture<'static, Outcomes>),
-    /// Looks at the host, on a thread that may block.
+    /// Reads the host, on a thread that may block.
     Reads(fn(&Host, &Args) -> Outcomes),
     /// Changes the host, on a thread that may block.
     Writes(fn(&HostMut, &Args) -> Outcomes),
-    /// The agent does it.
-    Agent,
-    /// The state engine does it.
-    Engine,
 }
 
-/// One function of the table.
+/// The implementation of one row of the catalog.
 #[derive(Clone, Copy)]
 pub struct Function {
-    /// `module.function`.
+    /// The name of the row, as `module.function`.
     pub name: &'static str,
-    /// What it does, in a line or a few.
-    pub doc: &'static str,
-    /// It changes nothing: it needs no journal and may run again.
-    pub pure: bool,
-    /// How it runs.
+    /// The code.
     pub body: Body,
 }
 
 impl Function {
-    /// A function that looks at the host. It is not pure: it may hang on a mount or a program, so it needs a supervisor.
-    pub const fn reads(name: &'static str, doc: &'static str, body: fn(&Host, &Args) -> Outcomes) -> Self {
-        Self { name, doc, pure: false, body: Body::Reads(body) }
+    /// Creates a function that returns at once and does not look at the host.
+    pub const fn now(name: &'static str, body: fn(&Context, &Args) -> Outcomes) -> Self {
+        Self { name, body: Body::Now(body) }
     }
 
-    /// A function that changes the host.
-    pub const fn writes(name: &'static str, doc: &'static str, body: fn(&HostMut, &Args) -> Outcomes) -> Self {
-        Self { name, doc, pure: false, body: Body::Writes(body) }
+    /// Creates a function that reads fixed files or asks the kernel.
+    pub const fn blocking(name: &'static str, body: fn(&Context, &Args) -> Outcomes) -> Self {
+        Self { name, body: Body::Blocking(body) }
     }
 
-    /// What it takes.
-    pub fn parameters(&self) -> &'static [Parameter] {
-        catalog::of(self.name).unwrap_or(catalog::ANYTHING)
+    /// Creates a function that waits asynchronously.
+    pub const fn later(
+        name: &'static str,
+        body: fn(Context, Args) -> BoxFuture<'static, Outcomes>,
+    ) -> Self {
+        Self { name, body: Body::Later(body) }
     }
 
-    /// `name(parameters)`.
-    pub fn usage(&self) -> String {
-        usage(self.name, self.parameters())
+    /// Creates a function that reads the host.
+    ///
+    /// Its row must not be pure. The function may hang on a mount or a program, so it needs a
+    /// supervisor process.
+    pub const fn reads(name: &'static str, body: fn(&Host, &Args) -> Outcomes) -> Self {
+        Self { name, body: Body::Reads(body) }
     }
 
-    /// Binds the arguments of a call to the parameters.
-    pub fn bind(&self, arguments: &[Value], keywords: &Map) -> Result<Args, FunctionError> {
-        Ok(Args::bind(self.parameters(), arguments, keywords)?)
-    }
-
-    /// Whether the agent carries it out itself.
-    pub fn is_agents(&self) -> bool {
-        matches!(self.body, Body::Agent)
+    /// Creates a function that changes the host.
+    pub const fn writes(name: &'static str, body: fn(&HostMut, &Args) -> Outcomes) -> Self {
+        Self { name, body: Body::Writes(body) }
     }
 }

@@ -11,7 +11,7 @@
 
 use crate::host::{Host, HostMut};
 use crate::{Args, FunctionError, UsageError};
-use saltern_wire::catalog::Parameter;
+use saltern_wire::catalog::{Parameter, usage};
 use saltern_wire::{Map, StateResult, Value};
 use serde_json::json;
 
@@ -69,7 +69,7 @@ impl State {
 
     /// `name(parameters)`.
     pub fn usage(&self) -> String {
-        crate::call::usage(self.name, self.parameters)
+        usage(self.name, self.parameters)
     }
 
     /// Whether its signature names this parameter.

@@ -19,25 +19,25 @@ pub(crate) const STATES: &[State] = &[
 ];
 
 pub(crate) const FUNCTIONS: &[Function] = &[
-    Function::writes("alternatives.auto", "Lets a name follow the highest priority.", |host, args| {
+    Function::writes("alternatives.auto", |host, args| {
         run(host, args, "auto")
     }),
-    Function::reads("alternatives.check_exists", "Whether a path is an alternative for a name.", |host, args| {
+    Function::reads("alternatives.check_exists", |host, args| {
         Ok(json!(Group::read(host, args)?.has(&args.required_text("path")?)).into())
     }),
-    Function::reads("alternatives.check_installed", "Whether a name leads to this path.", |host, args| {
+    Function::reads("alternatives.check_installed", |host, args| {
         Ok(json!(current(host, &name(args)?) == args.text("path")?).into())
     }),
-    Function::reads("alternatives.display", "Describes the alternatives for a name.", |host, args| {
+    Function::reads("alternatives.display", |host, args| {
         Ok(json!(host.output(&command(host, args, "display")?)?).into())
     }),
-    Function::writes("alternatives.install", "Adds an alternative.", |host, args| run(host, args, "install")),
-    Function::writes("alternatives.remove", "Removes an alternative.", |host, args| run(host, args, "remove")),
-    Function::writes("alternatives.set", "Chooses an alternative.", |host, args| run(host, args, "set")),
-    Function::reads("alternatives.show_current", "The path that a name leads to, or False.", |host, args| {
+    Function::writes("alternatives.install", |host, args| run(host, args, "install")),
+    Function::writes("alternatives.remove", |host, args| run(host, args, "remove")),
+    Function::writes("alternatives.set", |host, args| run(host, args, "set")),
+    Function::reads("alternatives.show_current", |host, args| {
         Ok(current(host, &name(args)?).map_or(json!(false), Into::into).into())
     }),
-    Function::reads("alternatives.show_link", "The link that stands for a name, or False.", |host, args| {
+    Function::reads("alternatives.show_link", |host, args| {
         let folder = if host.grain("os_family") == Some("Debian") { "/var/lib/dpkg" } else { "/var/lib" };
         let record = host.read_config(format!("{folder}/alternatives/{}", name(args)?))?;
         Ok(record.lines().nth(1).map_or(json!(false), Into::into).into())

@@ -16,14 +16,14 @@ use std::io::{self, Read, Write};
 use std::path::{Path, PathBuf};
 
 pub(super) const FUNCTIONS: &[Function] = &[
-    Function::writes("cp.cache_dir", "Copies a salt:// folder into the minion's cache; gives the files.", cache_dir),
-    Function::writes("cp.cache_file", "Copies a salt:// file or a URL into the minion's cache.", cache_file),
-    Function::writes("cp.get_dir", "Copies a salt:// folder into the folder dest; gives the files.", get_dir),
-    Function::writes("cp.get_file", "Copies a salt:// file to dest. With template, both paths are rendered.", get_file),
-    Function::writes("cp.get_url", "Copies a URL to dest, or into the cache. dest=None gives its text.", get_url),
-    Function::reads("cp.hash_file", "The SHA-256 of a salt:// file, or of a file of this host.", hash_file),
-    Function::reads("cp.is_cached", "Where cp.cache_file has put a file; empty if it has not.", is_cached),
-    Function::writes("cp.recv_chunked", "Takes a part of a file from salt-cp.", receive),
+    Function::writes("cp.cache_dir", cache_dir),
+    Function::writes("cp.cache_file", cache_file),
+    Function::writes("cp.get_dir", get_dir),
+    Function::writes("cp.get_file", get_file),
+    Function::writes("cp.get_url", get_url),
+    Function::reads("cp.hash_file", hash_file),
+    Function::reads("cp.is_cached", is_cached),
+    Function::writes("cp.recv_chunked", receive),
 ];
 
 fn get_file(host: &HostMut, args: &Args) -> Outcomes {

@@ -5,16 +5,12 @@ use saltern_wire::{Map, Value};
 use serde_json::json;
 
 pub(crate) const FUNCTIONS: &[Function] = &[
-    Function::reads("disk.blkid", "Returns UUID, label and type of block devices.", blkid),
-    Function::reads("disk.inodeusage", "Returns used and free inodes by mount point.", |host, args| {
+    Function::reads("disk.blkid", blkid),
+    Function::reads("disk.inodeusage", |host, args| {
         Ok(Value::Object(df(host, &format!("i{}", flags(args)?), ["inodes", "used", "free", "use"])?).into())
     }),
-    Function::reads("disk.percent", "Returns how full each file system is, or the one at a mount point.", percent),
-    Function::reads(
-        "disk.usage",
-        "Returns used and available KiB by mount point; args are flags of df.",
-        |host, args| Ok(Value::Object(df(host, &flags(args)?, BLOCKS)?).into()),
-    ),
+    Function::reads("disk.percent", percent),
+    Function::reads("disk.usage", |host, args| Ok(Value::Object(df(host, &flags(args)?, BLOCKS)?).into())),
 ];
 
 const BLOCKS: [&str; 4] = ["1K-blocks", "used", "available", "capacity"];

@@ -1,16 +1,14 @@
-//! Execution and state functions: what a minion can do, in Salt's names and shapes. One module a file, one table of functions.
+//! Salt's execution and state functions, with Salt's names and shapes of results. Each module is
+//! one file or directory.
 //!
-//! ```text
-//!   pure      runs inside the agent, may run again after a crash        test.ping, grains.get, status.*, …
-//!   agent     the agent carries it out itself, because it is about it   mine.*, saltutil.*, grains.setval
-//!   the rest  runs once, under a supervisor process of its own          cmd.run, test.sleep, …
-//! ```
+//! An execution function has a row in the [`catalog`], with its summary, parameters and flags, and
+//! an implementation in its module's `FUNCTIONS`. The agent and the state engine implement the rows
+//! that name them as the [`Runner`], such as `mine.get` and `state.apply`.
 //!
 //! A [`State`] is a look at the host and an act on it, through [`Host`] and [`HostMut`]. They stand in [`STATES`].
 //!
-//! **Invariants.** The table [`FUNCTIONS`] is what `sys.doc`, `sys.list_functions` and the choice of where a function runs
-//! read from; parameters stand in [`catalog`], where masters read them too. An unknown function and wrong arguments are failed
-//! returns in words, never errors of the minion.
+//! **Invariant.** An unknown function or a wrong argument gives a failed return with a message. It
+//! is never an error of the minion.
 //!
 //! The states for PostgreSQL, MySQL and Docker reach their server through a program of the host
 //! (`psql`, `mysql`, `curl`), so the minion links no driver. They put no password on a command line
@@ -26,7 +24,6 @@ mod cron;
 mod debconf;
 mod disk;
 mod docker;
-mod engine;
 mod file;
 mod gem;
 mod git;
@@ -37,7 +34,6 @@ pub mod interfaces;
 mod iptables;
 mod kmod;
 mod locale;
-mod mine;
 mod module;
 mod mount;
 mod mysql;
@@ -46,7 +42,6 @@ mod pip;
 mod pkg;
 mod postgres;
 mod ps;
-mod saltutil;
 mod service;
 mod ssh_auth;
 mod ssh_known_hosts;
@@ -65,7 +60,7 @@ pub use saltern_host::*;
 
 use saltern_wire::Value;
 use saltern_wire::cast;
-use saltern_wire::catalog;
+use saltern_wire::catalog::{self, Entry, Runner};
 use saltern_wire::job::{Outcome, OutcomeKind};
 use std::rc::Rc;
 use std::sync::Arc;
@@ -86,8 +81,8 @@ macro_rules! server_state {
 }
 use server_state;
 
-/// All functions by module.
-pub const FUNCTIONS: &[&[Function]] = &[
+/// The implementations of the execution functions, by module.
+const FUNCTIONS: &[&[Function]] = &[
     account::FUNCTIONS,
     alternatives::FUNCTIONS,
     archive::FUNCTIONS,
@@ -95,18 +90,15 @@ pub const FUNCTIONS: &[&[Function]] = &[
     cp::FUNCTIONS,
     cron::FUNCTIONS,
     disk::FUNCTIONS,
-    engine::FUNCTIONS,
     file::FUNCTIONS,
     file::QUERIES,
     git::FUNCTIONS,
     grains::FUNCTIONS,
-    mine::FUNCTIONS,
     network::FUNCTIONS,
     pip::FUNCTIONS,
     pkg::FUNCTIONS,
     pkg::repo::FUNCTIONS,
     ps::FUNCTIONS,
-    saltutil::FUNCTIONS,
     service::FUNCTIONS,
     status::FUNCTIONS,
     sys::FUNCTIONS,
@@ -163,69 +155,87 @@ pub fn find_state(name: &str) -> Option<&'static State> {
     all_states().find(|state| state.name == name)
 }
 
-/// All functions.
-pub fn all() -> impl Iterator<Item = &'static Function> {
-    FUNCTIONS.iter().copied().flatten()
+/// Returns the code of `function`, or `None` if no module implements it.
+fn body_of(function: &str) -> Option<Body> {
+    let mut implemented = FUNCTIONS.iter().copied().flatten();
+    implemented.find(|found| found.name == function).map(|found| found.body)
 }
 
-/// The function with this name.
-pub fn find(name: &str) -> Option<&'static Function> {
-    all().find(|function| function.name == name)
+/// Returns whether a module implements `function` with a [`Host`] or a [`HostMut`]. Such a function
+/// may ask its host for files of the state tree.
+pub fn takes_host(function: &str) -> bool {
+    matches!(body_of(function), Some(Body::Reads(_) | Body::Writes(_)))
 }
 
-/// Runs one call to its end. Functions of the agent are refused: the agent carries them out itself.
+/// Runs one call to its end, without a state tree.
+///
+/// The outcome is a failure if the function is unknown, if the arguments do not fit it, or if only
+/// the agent or the state engine can run it.
 pub async fn run(context: Context, call: Invocation) -> Outcome {
     let clock = Arc::clone(&context.clock);
     let began = clock.monotonic();
-    let result = match find(&call.function) {
-        None => return unavailable(&call.function),
-        Some(function) => match function.bind(&call.arguments, &call.keywords) {
-            Ok(args) => run_bound(function, context, args).await,
-            Err(failure) => Err(failure),
-        },
+
+    let Some(entry) = catalog::find(&call.function) else { return unavailable(&call.function) };
+    let result = match Args::bind(entry.parameters, &call.arguments, &call.keywords) {
+        Ok(args) => run_bound(entry, context, args).await,
+        Err(error) => Err(error.into()),
     };
+
     let took = clock.monotonic().saturating_sub(began);
     outcome(&call.function, result, cast::millis(took))
 }
 
-async fn run_bound(function: &'static Function, context: Context, args: Args) -> Outcomes {
-    match function.body {
-        Body::Now(body) => body(&context, &args),
-        Body::Blocking(_) | Body::Reads(_) | Body::Writes(_) => {
+/// Runs a function with bound arguments, and moves it to another thread if it may block.
+async fn run_bound(entry: &'static Entry, context: Context, args: Args) -> Outcomes {
+    let name = entry.name;
+    match body_of(name) {
+        Some(Body::Now(body)) => body(&context, &args),
+        Some(Body::Blocking(_) | Body::Reads(_) | Body::Writes(_)) => {
             // The stopper stays in the channel, so it is dropped with this future.
             let (keep, _kept) = tokio::sync::oneshot::channel();
             let work = tokio::task::spawn_blocking(move || {
                 let host = HostMut::new(context, "/", Rc::new(NoTree));
                 drop(keep.send(host.stopper()));
-                call_bound(function, &host, args)
+                call_bound(entry, &host, args)
             });
-            work.await.map_err(|error| FunctionError::Failed(format!("{} did not finish: {error}", function.name)))?
+            work.await.map_err(|error| FunctionError::Failed(format!("{name} did not finish: {error}")))?
         }
-        Body::Later(body) => body(context, args).await,
-        Body::Engine => Err(FunctionError::Failed(format!("{} runs only as a job or call of its own", function.name))),
-        Body::Agent => Err(FunctionError::Failed(format!("{} needs a running minion that is attached", function.name))),
+        Some(Body::Later(body)) => body(context, args).await,
+        None if entry.runner == Runner::Agent => {
+            Err(FunctionError::Failed(format!("{name} needs a running minion that is attached")))
+        }
+        None => Err(FunctionError::Failed(format!("{name} runs only as a job or call of its own"))),
     }
 }
 
-/// Runs one call of a template or a state, on a thread that may block. The host's [`Tree`] is asked for what the table lacks.
+/// Runs one call of a template or a state. The calling thread may block.
+///
+/// A function that no module implements is passed to the host's [`Tree`].
+///
+/// Fails if neither has the function, if the arguments do not fit it, or if the function fails.
 pub fn call(host: &HostMut, call: &Invocation) -> Outcomes {
-    let function = find(&call.function);
-    if function.is_none_or(|function| matches!(function.body, Body::Agent | Body::Engine))
+    let entry = catalog::find(&call.function);
+    if entry.is_none_or(|entry| entry.runner != Runner::Module)
         && let Some(result) = host.tree().call(call)
     {
         return result;
     }
-    let function = function.ok_or_else(|| FunctionError::Failed(format!("'{}' is not available.", call.function)))?;
-    call_bound(function, host, function.bind(&call.arguments, &call.keywords)?)
+
+    let Some(entry) = entry else {
+        return Err(FunctionError::Failed(format!("'{}' is not available.", call.function)));
+    };
+    let args = Args::bind(entry.parameters, &call.arguments, &call.keywords)?;
+    call_bound(entry, host, args)
 }
 
-fn call_bound(function: &'static Function, host: &HostMut, args: Args) -> Outcomes {
-    match function.body {
-        Body::Now(body) | Body::Blocking(body) => body(&host.context, &args),
-        Body::Reads(body) => body(host, &args),
-        Body::Writes(body) => host.change(|| body(host, &args)),
-        Body::Later(_) | Body::Agent | Body::Engine => {
-            host.change(|| host.wait(run_bound(function, host.context.clone(), args)))
+/// Runs a function with bound arguments on the calling thread, which may block.
+fn call_bound(entry: &'static Entry, host: &HostMut, args: Args) -> Outcomes {
+    match body_of(entry.name) {
+        Some(Body::Now(body) | Body::Blocking(body)) => body(&host.context, &args),
+        Some(Body::Reads(body)) => body(host, &args),
+        Some(Body::Writes(body)) => host.change(|| body(host, &args)),
+        Some(Body::Later(_)) | None => {
+            host.change(|| host.wait(run_bound(entry, host.context.clone(), args)))
         }
     }
 }
@@ -245,7 +255,7 @@ pub fn unavailable(function: &str) -> Outcome {
 pub fn outcome(function: &str, result: Outcomes, duration_ms: u64) -> Outcome {
     let (value, retcode) = match result {
         Ok(returned) => (returned.value, returned.retcode),
-        Err(failure) => (failure.explain(function, catalog::of(function).unwrap_or(catalog::ANYTHING)).into(), 1),
+        Err(failure) => (failure.explain(function, catalog::parameters_of(function).unwrap_or(catalog::ANYTHING)).into(), 1),
     };
     Outcome { kind: OutcomeKind::Finished, success: retcode == 0, retcode, value, duration_ms }
 }
@@ -253,25 +263,35 @@ pub fn outcome(function: &str, result: Outcomes, duration_ms: u64) -> Outcome {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use std::collections::BTreeSet;
+    use saltern_wire::catalog::Flag;
 
     #[test]
-    fn the_table_is_complete_and_has_no_doubles() {
-        let names: BTreeSet<&str> = all().map(|function| function.name).collect();
-        assert_eq!(names.len(), all().count(), "a name stands twice");
-        assert_eq!(names, catalog::all().map(|(name, _)| *name).collect(), "each function has its parameters");
-        for function in all() {
-            assert!(!function.doc.is_empty() && function.name.len() <= saltern_wire::limits::FUNCTION_NAME_BYTES_MAX);
-        }
+    fn the_modules_implement_each_of_their_rows_once_and_nothing_else() {
+        let functions = FUNCTIONS.iter().copied().flatten();
+        let mut implemented: Vec<&str> = functions.map(|function| function.name).collect();
+        implemented.sort_unstable();
+
+        let rows = catalog::all().filter(|entry| entry.runner == Runner::Module);
+        let mut listed: Vec<&str> = rows.map(|entry| entry.name).collect();
+        listed.sort_unstable();
+
+        assert_eq!(implemented, listed);
     }
 
     #[test]
-    fn what_changes_something_is_not_pure() {
-        for name in ["cmd.run", "cmd.run_all", "grains.setval", "grains.delval", "mine.send", "saltutil.kill_job"] {
-            assert!(!find(name).expect("there").pure, "{name}");
-        }
-        for name in ["test.ping", "grains.get", "status.loadavg", "network.ip_addrs", "sys.doc", "saltutil.running"] {
-            assert!(find(name).expect("there").pure, "{name}");
+    fn the_flags_of_a_row_fit_its_implementation() {
+        for function in FUNCTIONS.iter().copied().flatten() {
+            // Whether the row must be constant, pure and read-only.
+            let expected = match function.body {
+                Body::Now(_) => [true, true, true],
+                Body::Blocking(_) => [false, true, true],
+                Body::Reads(_) => [false, false, true],
+                Body::Writes(_) | Body::Later(_) => [false, false, false],
+            };
+
+            let flags = [Flag::Constant, Flag::Pure, Flag::ReadOnly];
+            let actual = flags.map(|flag| catalog::has(function.name, flag));
+            assert_eq!(actual, expected, "{}", function.name);
         }
     }
 }

@@ -54,7 +54,7 @@ fn new_form(args: &Args) -> Vec<(String, Invocation)> {
 /// As in Salt, an argument that the function does not name is passed over.
 fn old_form(args: &Args) -> Result<Invocation, ArgumentError> {
     let mut call = Invocation { function: args.required_text("name")?, ..Invocation::default() };
-    let Some(parameters) = catalog::of(&call.function) else {
+    let Some(parameters) = catalog::parameters_of(&call.function) else {
         return Ok(Invocation { keywords: args.keywords().clone(), ..call });
     };
     for parameter in parameters {
@@ -114,9 +114,9 @@ fn run_all(host: &HostMut, calls: Vec<(String, Invocation)>) -> StateResult {
 
 fn run(host: &HostMut, call: &Invocation) -> Result<Value, FunctionError> {
     let name = &call.function;
-    let result = if crate::find(name).is_some() { Some(crate::call(host, call)) } else { host.tree().call(call) };
+    let result = if catalog::find(name).is_some() { Some(crate::call(host, call)) } else { host.tree().call(call) };
     let result = result.ok_or_else(|| FunctionError::Failed(format!("Unavailable function: {name}.")))?;
-    let parameters = catalog::of(name).unwrap_or(catalog::ANYTHING);
+    let parameters = catalog::parameters_of(name).unwrap_or(catalog::ANYTHING);
     Ok(result
         .map_err(|failure| FunctionError::Failed(format!("'{name}' failed: {}", failure.explain(name, parameters))))?
         .value)

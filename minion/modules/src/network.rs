@@ -1,25 +1,14 @@
 //! `network.*`: the host's interfaces and addresses.
 
-use super::{Args, ArgumentError, Body, Context, Function, Outcomes};
+use super::{Args, ArgumentError, Context, Function, Outcomes};
 use crate::interfaces::{Interface, interfaces as read_interfaces};
 use saltern_wire::{Map, Value};
 use serde_json::json;
 use std::net::{IpAddr, Ipv4Addr};
 
 pub(super) const FUNCTIONS: &[Function] = &[
-    Function {
-        name: "network.interfaces",
-        doc: "Returns the network interfaces with their state, hardware address and addresses.",
-        pure: true,
-        body: Body::Blocking(interfaces),
-    },
-    Function {
-        name: "network.ip_addrs",
-        doc: "Returns the IPv4 addresses, of one interface or of all, without 127.0.0.0/8 unless include_loopback=True, \
-              those inside cidr= only.",
-        pure: true,
-        body: Body::Blocking(ip_addrs),
-    },
+    Function::blocking("network.interfaces", interfaces),
+    Function::blocking("network.ip_addrs", ip_addrs),
 ];
 
 fn netmask(prefix: u8) -> Ipv4Addr {

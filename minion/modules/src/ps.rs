@@ -15,33 +15,29 @@ use std::time::Duration;
 use sysinfo::{Networks, Process, ProcessRefreshKind, ProcessesToUpdate, System, UpdateKind};
 
 pub(crate) const FUNCTIONS: &[Function] = &[
-    Function::reads(
-        "ps.boot_time",
-        "Returns when the host booted, in seconds since 1970 or in time_format.",
-        boot_time,
-    ),
-    Function::reads("ps.cpu_percent", "Returns how busy the processors are during interval seconds.", cpu_percent),
-    Function::reads("ps.disk_usage", "Returns total, used and free bytes of the file system at a path.", disk_usage),
-    Function::reads("ps.get_pid_list", "Returns the ids of all processes.", |_, _| Ok(json!(pids(|_| true)?).into())),
-    Function::writes("ps.kill_pid", "Sends a signal to a process; false if there is none.", |_, args| {
+    Function::reads("ps.boot_time", boot_time),
+    Function::reads("ps.cpu_percent", cpu_percent),
+    Function::reads("ps.disk_usage", disk_usage),
+    Function::reads("ps.get_pid_list", |_, _| Ok(json!(pids(|_| true)?).into())),
+    Function::writes("ps.kill_pid", |_, args| {
         Ok(json!(kill(pid(args)?, signal(args)?)?).into())
     }),
-    Function::reads("ps.network_io_counters", "Returns bytes, packets and errors of the network.", network_io_counters),
-    Function::reads("ps.num_cpus", "Returns the number of processors.", |_, _| {
+    Function::reads("ps.network_io_counters", network_io_counters),
+    Function::reads("ps.num_cpus", |_, _| {
         Ok(json!(processors()?.cpus().len()).into())
     }),
-    Function::reads("ps.pgrep", "Returns the processes whose name, or with full whose command, has pattern.", pgrep),
-    Function::writes("ps.pkill", "Sends a signal to the processes that ps.pgrep finds.", pkill),
-    Function::reads("ps.proc_info", "Returns command, user, state and memory of a process.", proc_info),
-    Function::reads("ps.swap_memory", "Returns total, used and free bytes of swap.", |_, _| {
+    Function::reads("ps.pgrep", pgrep),
+    Function::writes("ps.pkill", pkill),
+    Function::reads("ps.proc_info", proc_info),
+    Function::reads("ps.swap_memory", |_, _| {
         let memory = memory()?;
         Ok(usage(memory.total_swap(), memory.used_swap(), memory.free_swap()).into())
     }),
-    Function::reads("ps.top", "Returns the processes that are busiest during interval seconds.", top),
-    Function::reads("ps.total_physical_memory", "Returns the bytes of memory.", |_, _| {
+    Function::reads("ps.top", top),
+    Function::reads("ps.total_physical_memory", |_, _| {
         Ok(json!(memory()?.total_memory()).into())
     }),
-    Function::reads("ps.virtual_memory", "Returns total, used, available and free bytes of memory.", virtual_memory),
+    Function::reads("ps.virtual_memory", virtual_memory),
 ];
 
 fn unreadable(error: sysinfo::Error) -> FunctionError {

@@ -1,6 +1,6 @@
 //! `status.*`: how the host is doing, read from `/proc` when asked; nothing is kept at rest.
 
-use super::{Args, Body, Context, FunctionError, Function, Outcomes};
+use super::{Args, Context, FunctionError, Function, Outcomes};
 use crate::paths::{LastLink, Resolver};
 use crate::timezone::{formatted, now};
 use saltern_wire::{Map, Value};
@@ -8,46 +8,14 @@ use serde_json::json;
 use std::collections::BTreeMap;
 
 pub(super) const FUNCTIONS: &[Function] = &[
-    Function {
-        name: "status.diskusage",
-        doc: "Returns available and total bytes of each mounted file system, or of the paths named.",
-        pure: true,
-        body: Body::Blocking(diskusage),
-    },
-    Function {
-        name: "status.loadavg",
-        doc: "Returns the load averages over 1, 5 and 15 minutes.",
-        pure: true,
-        body: Body::Blocking(loadavg),
-    },
-    Function {
-        name: "status.meminfo",
-        doc: "Returns /proc/meminfo: value and unit of each line.",
-        pure: true,
-        body: Body::Blocking(meminfo),
-    },
-    Function {
-        name: "status.procs",
-        doc: "Returns the processes: command and user by pid.",
-        pure: true,
-        body: Body::Blocking(procs),
-    },
-    Function {
-        name: "status.refusals",
-        doc: "Returns how often this minion refused something since it started, by reason: jobs that are forged, of an \
-              unknown master or too old, frames that were replayed, directories that are older, a disk that takes nothing.",
-        pure: true,
-        body: Body::Agent,
-    },
-    Function::reads("status.time", "Returns the host's time, in a format of strftime(3).", |host, args| {
+    Function::blocking("status.diskusage", diskusage),
+    Function::blocking("status.loadavg", loadavg),
+    Function::blocking("status.meminfo", meminfo),
+    Function::blocking("status.procs", procs),
+    Function::reads("status.time", |host, args| {
         formatted(&now(host)?, args.text("format")?.as_deref().unwrap_or("%A, %d. %B %Y %I:%M%p"))
     }),
-    Function {
-        name: "status.uptime",
-        doc: "Returns for how long the host has been up, and since when.",
-        pure: true,
-        body: Body::Blocking(uptime),
-    },
+    Function::blocking("status.uptime", uptime),
 ];
 
 fn read(path: &str) -> Result<String, FunctionError> {

@@ -1,34 +1,15 @@
-//! `sys.*`: what this minion can do, read from the table of functions.
+//! `sys.*`: what this minion can do, read from the catalog and the table of states.
 
-use super::{Args, Body, Context, Function, Outcomes, all, all_states};
+use super::{Args, Context, Function, Outcomes, all_states};
+use saltern_wire::catalog::{self, Entry};
 use saltern_wire::{Map, Value};
 use serde_json::json;
 
 pub(super) const FUNCTIONS: &[Function] = &[
-    Function {
-        name: "sys.doc",
-        doc: "Returns what functions do and take: all, those of the modules named, or the functions named.",
-        pure: true,
-        body: Body::Now(doc),
-    },
-    Function {
-        name: "sys.list_functions",
-        doc: "Returns the names of all functions, or of those in the modules named.",
-        pure: true,
-        body: Body::Now(list_functions),
-    },
-    Function {
-        name: "sys.list_state_functions",
-        doc: "Returns the names of all state functions, or of those in the modules named.",
-        pure: true,
-        body: Body::Now(list_state_functions),
-    },
-    Function {
-        name: "sys.state_doc",
-        doc: "Returns what state functions do and take: all, those of the modules named, or the functions named.",
-        pure: true,
-        body: Body::Now(state_doc),
-    },
+    Function::now("sys.doc", doc),
+    Function::now("sys.list_functions", list_functions),
+    Function::now("sys.list_state_functions", list_state_functions),
+    Function::now("sys.state_doc", state_doc),
 ];
 
 /// Whether `name` is wanted: everything if nothing is named, a function by its name, a module's functions by its.
@@ -39,17 +20,17 @@ fn is_wanted(name: &str, wanted: &[String]) -> bool {
 
 fn doc(_: &Context, args: &Args) -> Outcomes {
     let wanted = args.rest_texts()?;
-    let page = |function: &Function| Value::String(format!("{}\n\n    {}\n", function.doc, function.usage()));
-    let pages: Map = all()
-        .filter(|function| is_wanted(function.name, &wanted))
-        .map(|function| (function.name.to_owned(), page(function)))
+    let page = |entry: &Entry| format!("{}\n\n    {}\n", entry.summary, entry.usage());
+    let pages: Map = catalog::all()
+        .filter(|entry| is_wanted(entry.name, &wanted))
+        .map(|entry| (entry.name.to_owned(), Value::String(page(entry))))
         .collect();
     Ok(Value::Object(pages).into())
 }
 
 fn list_functions(_: &Context, args: &Args) -> Outcomes {
     let wanted = args.rest_texts()?;
-    let names: Vec<&str> = all().map(|function| function.name).filter(|name| is_wanted(name, &wanted)).collect();
+    let names: Vec<&str> = catalog::all().map(|entry| entry.name).filter(|name| is_wanted(name, &wanted)).collect();
     Ok(json!(names).into())
 }
 

@@ -27,15 +27,15 @@ pub(crate) const STATES: &[State] = &[State {
 }];
 
 pub(crate) const FUNCTIONS: &[Function] = &[
-    Function::writes("sysctl.assign", "Changes a setting of the kernel until the next boot.", |host, args| {
+    Function::writes("sysctl.assign", |host, args| {
         let setting = Setting::read(args)?;
         setting.assign(host).map(|()| json!({setting.name: setting.value}).into())
     }),
-    Function::reads("sysctl.get", "Returns a setting of the kernel.", |host, args| {
+    Function::reads("sysctl.get", |host, args| {
         Ok(json!(Setting::read(args)?.current(host)?).into())
     }),
-    Function::writes("sysctl.persist", "Changes a setting of the kernel, also for the next boot.", persist),
-    Function::reads("sysctl.show", "Returns the settings of the kernel that every user may read.", show),
+    Function::writes("sysctl.persist", persist),
+    Function::reads("sysctl.show", show),
 ];
 
 struct Setting {

@@ -10,19 +10,19 @@ const MACHINE_INFO: &str = "/etc/machine-info";
 const DESCRIPTION: &str = "PRETTY_HOSTNAME=";
 
 pub(crate) const FUNCTIONS: &[Function] = &[
-    Function::reads("system.get_computer_desc", "Returns the host's description; false if it has none.", description),
-    Function::reads("system.get_computer_name", "Returns the host's name.", |_, _| {
+    Function::reads("system.get_computer_desc", description),
+    Function::reads("system.get_computer_name", |_, _| {
         Ok(json!(rustix::system::uname().nodename().to_string_lossy()).into())
     }),
-    Function::reads("system.get_system_date", "Returns the date.", |host, args| time(host, args, "%a %m/%d/%Y")),
-    Function::reads("system.get_system_date_time", "Returns date and time.", |host, args| time(host, args, "%F %T")),
-    Function::reads("system.get_system_time", "Returns the time.", |host, args| time(host, args, "%I:%M:%S %p")),
-    Function::writes("system.halt", "Halts the host.", |host, args| shutdown(host, args, "-H")),
-    Function::writes("system.poweroff", "Turns the host off.", |host, args| shutdown(host, args, "-P")),
-    Function::writes("system.reboot", "Reboots, now or in at_time minutes.", |host, args| shutdown(host, args, "-r")),
-    Function::writes("system.set_computer_desc", "Sets the host's description.", set_description),
-    Function::writes("system.set_computer_name", "Sets the host's name, also for the next boot.", set_name),
-    Function::writes("system.shutdown", "Shuts down, now or in at_time minutes.", |host, args| {
+    Function::reads("system.get_system_date", |host, args| time(host, args, "%a %m/%d/%Y")),
+    Function::reads("system.get_system_date_time", |host, args| time(host, args, "%F %T")),
+    Function::reads("system.get_system_time", |host, args| time(host, args, "%I:%M:%S %p")),
+    Function::writes("system.halt", |host, args| shutdown(host, args, "-H")),
+    Function::writes("system.poweroff", |host, args| shutdown(host, args, "-P")),
+    Function::writes("system.reboot", |host, args| shutdown(host, args, "-r")),
+    Function::writes("system.set_computer_desc", set_description),
+    Function::writes("system.set_computer_name", set_name),
+    Function::writes("system.shutdown", |host, args| {
         shutdown(host, args, "-h")
     }),
 ];

@@ -28,21 +28,21 @@ pub(crate) const STATES: &[State] = &[State {
 }];
 
 pub(crate) const FUNCTIONS: &[Function] = &[
-    Function::reads("timezone.get_hwclock", "Returns UTC or localtime: what the hardware clock holds.", |host, _| {
+    Function::reads("timezone.get_hwclock", |host, _| {
         Ok(json!(if is_clock_local(host)? { "localtime" } else { "UTC" }).into())
     }),
-    Function::reads("timezone.get_offset", "Returns the offset from UTC: +0200.", |host, _| {
+    Function::reads("timezone.get_offset", |host, _| {
         formatted(&now(host)?, "%z")
     }),
-    Function::reads("timezone.get_zone", "Returns the time zone: Europe/Berlin.", |host, _| {
+    Function::reads("timezone.get_zone", |host, _| {
         Ok(json!(zone(host)?).into())
     }),
-    Function::reads("timezone.get_zonecode", "Returns its abbreviation: CEST.", |host, _| formatted(&now(host)?, "%Z")),
-    Function::writes("timezone.set_hwclock", "Sets what the hardware clock holds: UTC or localtime.", set_hwclock),
-    Function::writes("timezone.set_zone", "Sets the time zone.", |host, args| {
+    Function::reads("timezone.get_zonecode", |host, _| formatted(&now(host)?, "%Z")),
+    Function::writes("timezone.set_hwclock", set_hwclock),
+    Function::writes("timezone.set_zone", |host, args| {
         set_zone(host, &args.word("timezone", ZONE_SIGNS)?).map(|()| json!(true).into())
     }),
-    Function::reads("timezone.zone_compare", "Returns whether the host has this time zone.", |host, args| {
+    Function::reads("timezone.zone_compare", |host, args| {
         Ok(json!(has_zone(host, &args.word("timezone", ZONE_SIGNS)?)?).into())
     }),
 ];

@@ -28,6 +28,7 @@ use futures::FutureExt;
 use futures::future::BoxFuture;
 use futures::stream::FuturesUnordered;
 use saltern_wire::agent::AgentReport;
+use saltern_wire::catalog::{self, Runner};
 use saltern_wire::crypto::Identity;
 use saltern_wire::io::{Io, draw};
 use saltern_wire::job::{Job, Outcome, OutcomeKind, ReturnPart};
@@ -391,7 +392,7 @@ impl Core {
             return;
         }
         let call = job.invocation();
-        let inside = modules::find(&call.function).is_some_and(|function| function.is_agents());
+        let inside = catalog::runner_of(&call.function) == Some(Runner::Agent);
         let outcome = if inside {
             inside::carry_out(self.loop_handle.clone(), self.context(), call).boxed()
         } else {
@@ -458,7 +459,7 @@ impl Core {
 
     fn state_runs(&self) -> impl Iterator<Item = JobId> {
         let works = self.running.values().filter_map(|running| running.work.as_ref());
-        works.filter(|work| work.function.starts_with("state.")).map(|work| work.jid)
+        works.filter(|work| catalog::is_in_state_module(&work.function)).map(|work| work.jid)
     }
 
     /// When [`Core::poll`] has something to do again.

@@ -5,10 +5,11 @@
 use super::loop_handle::{Ask, LoopHandle};
 use crate::config::MineFunction;
 use crate::executor::Work;
-use crate::modules::{Args, ArgumentError, Context, FunctionError, Invocation, Outcomes, find, outcome, unavailable};
+use crate::modules::{Args, ArgumentError, Context, FunctionError, Invocation, Outcomes, outcome, unavailable};
 use futures::FutureExt;
 use saltern_states::masters::{Relay, Request, Response};
 use saltern_wire::cast;
+use saltern_wire::catalog::{self, Runner};
 use saltern_wire::job::Outcome;
 use saltern_wire::session::{Answer, Call};
 use saltern_wire::target::{Target, TargetKind};
@@ -40,13 +41,13 @@ async fn respond(loop_handle: LoopHandle, request: Request) -> Option<Response> 
 pub(super) async fn carry_out(loop_handle: LoopHandle, context: Context, call: Invocation) -> Outcome {
     let clock = context.clock.clone();
     let began = clock.monotonic();
-    let Some(function) = find(&call.function) else { return unavailable(&call.function) };
-    let result = match function.bind(&call.arguments, &call.keywords) {
-        Ok(args) => dispatch(function.name, &loop_handle, &context, &call, &args).await,
-        Err(failure) => Err(failure),
+    let Some(entry) = catalog::find(&call.function) else { return unavailable(&call.function) };
+    let result = match Args::bind(entry.parameters, &call.arguments, &call.keywords) {
+        Ok(args) => dispatch(entry.name, &loop_handle, &context, &call, &args).await,
+        Err(error) => Err(error.into()),
     };
     let took = clock.monotonic().saturating_sub(began);
-    outcome(function.name, result, cast::millis(took))
+    outcome(entry.name, result, cast::millis(took))
 }
 
 async fn dispatch(name: &str, loop_handle: &LoopHandle, context: &Context, call: &Invocation, args: &Args) -> Outcomes {
@@ -68,9 +69,14 @@ async fn dispatch(name: &str, loop_handle: &LoopHandle, context: &Context, call:
     }
 }
 
+/// Returns whether the mine may use `function`: it must be built in, and not one of the agent's.
+fn is_available_for_mine(function: &str) -> bool {
+    catalog::runner_of(function).is_some_and(|runner| runner != Runner::Agent)
+}
+
 /// Runs one mine function.
 async fn evaluate(loop_handle: &LoopHandle, context: &Context, entry: &MineFunction) -> Result<Value, FunctionError> {
-    if find(&entry.function).is_none_or(|function| function.is_agents()) {
+    if !is_available_for_mine(&entry.function) {
         return Err(FunctionError::Failed(format!("'{}' is not available for the mine.", entry.function)));
     }
     let call = Invocation {
@@ -180,7 +186,7 @@ fn mine_valid(loop_handle: &LoopHandle) -> Value {
         described.insert(entry.function.clone(), json!({"args": entry.arguments, "kwargs": entry.keywords}));
         (entry.name.clone(), Value::Object(described))
     };
-    let known = |entry: &&MineFunction| find(&entry.function).is_some_and(|function| !function.is_agents());
+    let known = |entry: &&MineFunction| is_available_for_mine(&entry.function);
     Value::Object(loop_handle.mine_functions.iter().filter(known).map(entry).collect())
 }
 
@@ -243,4 +249,40 @@ async fn set_grain(loop_handle: &LoopHandle, args: &Args, set: bool) -> Outcomes
     let mut shown = Map::new();
     shown.insert(key, value.unwrap_or_default());
     Ok(Value::Object(shown).into())
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::executor::InProcess;
+    use saltern_pubsub::clock::SystemClock;
+    use saltern_pubsub::disk::SystemDisk;
+
+    #[tokio::test]
+    async fn the_agent_implements_exactly_the_rows_that_name_it_as_their_runner() {
+        // The agent's loop is gone, so each function returns at once and has no effect.
+        let (asks, receiver) = tokio::sync::mpsc::channel(1);
+        drop(receiver);
+        let executor = InProcess::new(Arc::new(SystemDisk), "unused".into(), Map::new());
+        let loop_handle =
+            LoopHandle { asks, executor: Arc::new(executor), mine_functions: Arc::default() };
+        let context = Context {
+            id: "web-1".parse().expect("a minion id"),
+            job: None,
+            grains: Arc::default(),
+            clock: Arc::new(SystemClock::new()),
+            output_bytes_max: 1024,
+        };
+
+        for entry in catalog::all() {
+            let name = entry.name;
+            let call = Invocation { function: name.into(), ..Invocation::default() };
+
+            let result = dispatch(name, &loop_handle, &context, &call, &Args::default()).await;
+
+            let missing = format!("{name} is in the table of functions, but nothing carries it out");
+            let is_implemented = result != Err(FunctionError::Failed(missing));
+            assert_eq!(is_implemented, entry.runner == Runner::Agent, "{name}");
+        }
+    }
 }

@@ -16,9 +16,9 @@
 mod slot;
 
 use crate::ledger::{Entry, Known, Ledger};
-use crate::modules;
 use crate::trust::{JobRefusal, Trust};
 use saltern_states::{SaltSettings, policy};
+use saltern_wire::catalog::{self, Flag, Runner};
 use saltern_wire::fanout::Offer;
 use saltern_wire::id::Ordinal;
 use saltern_wire::job::{Job, Outcome, OutcomeKind};
@@ -180,11 +180,11 @@ impl Rules {
         if !is_taken && let Some(reason) = unjudged_call(&job) {
             return vec![Action::Answer(jid, Box::new(refused(reason)))];
         }
-        let function = modules::find(&job.function);
+        let entry = catalog::find(&job.function);
         // A function that does not exist has no effect either: its answer needs no journal.
         let is_bridged = policy::is_bridged(&self.salt, &job.function) || self.ledger.get(jid).is_some();
         // A pure function in a batch is journalled too. If it ran again after a crash, the first run's return could free its slot.
-        if !job.batched && function.map_or(!is_bridged, |function| function.pure) {
+        if !job.batched && entry.map_or(!is_bridged, |entry| entry.has(Flag::Pure)) {
             return self.decide_pure(job);
         }
         match self.ledger.get(jid) {
@@ -285,7 +285,7 @@ impl Rules {
 
 /// Returns the action that starts a journalled job.
 fn start(job: Job) -> Action {
-    let inside = modules::find(&job.function).is_some_and(|function| function.is_agents());
+    let inside = catalog::runner_of(&job.function) == Some(Runner::Agent);
     if inside { Action::Inside(Box::new(job)) } else { Action::Start(Box::new(job)) }
 }
 

@@ -1,60 +1,17 @@
 //! Which calls the bridge and shadow mode let a minion take, as a job or from its command line.
 
 use crate::settings::SaltSettings;
-use saltern_modules::{self as modules, Body, Invocation};
+use saltern_modules::{Args, Invocation};
 use saltern_sls::Renderer;
+use saltern_wire::catalog::{self, Flag};
 
 /// Modules whose other functions in Salt run any state or function, or show the pillar, which a grant such as `state.*` is not meant to allow.
 const CLOSED_MODULES: [&str; 6] = ["state", "pillar", "config", "cp", "test", "__filter__"];
 
-/// The functions of the engine and the agent that only look, by the beginnings of their names.
-const LOOKING: [&str; 9] = [
-    "state.test",
-    "state.plan",
-    "state.shadow",
-    "state.show_",
-    "state.running",
-    "pillar.",
-    "config.",
-    "cp.list_",
-    "saltutil.",
-];
-
-/// Modules whose reading functions start no program that their arguments choose, and send those to no other host. Not so `git` (a
-/// URL, a repository's own configuration), `pip` (`bin_env`) and `archive`.
-const CONTAINED_MODULES: [&str; 15] = [
-    "alternatives",
-    "cmd",
-    "cp",
-    "cron",
-    "disk",
-    "file",
-    "group",
-    "pkg",
-    "ps",
-    "service",
-    "status",
-    "sysctl",
-    "system",
-    "timezone",
-    "user",
-];
-
-/// Reading functions that may download the indexes of packages first.
-const REFRESHING: [&str; 5] =
-    ["pkg.available_version", "pkg.latest_version", "pkg.list_repo_pkgs", "pkg.list_upgrades", "pkg.upgrade_available"];
-
-/// Whether a built-in function only reads this host, whatever its arguments are.
-pub fn only_reads(function: &str) -> bool {
-    let is_contained = function.split_once('.').is_some_and(|(module, _)| CONTAINED_MODULES.contains(&module))
-        && !REFRESHING.contains(&function);
-    modules::find(function).is_some_and(|found| found.pure || (is_contained && matches!(found.body, Body::Reads(_))))
-}
-
 /// Whether a call of `function` goes to the bridge.
 pub fn is_bridged(settings: &SaltSettings, function: &str) -> bool {
     settings.bridge
-        && modules::find(function).is_none()
+        && catalog::find(function).is_none()
         && !Renderer::has(function)
         && !saltern_bridge::needs_daemons(function)
         && function.split_once('.').is_some_and(|(module, _)| !CLOSED_MODULES.contains(&module))
@@ -62,7 +19,7 @@ pub fn is_bridged(settings: &SaltSettings, function: &str) -> bool {
 
 /// Why shadow mode forbids a call.
 pub fn shadow_refusal(settings: &SaltSettings, call: &Invocation) -> Option<String> {
-    (settings.shadow && !only_looks(call)).then(|| {
+    (settings.shadow && !is_allowed_in_shadow(call)).then(|| {
         format!(
             "this minion only looks, and {} may change its host: run state.shadow, or set `shadow: false`",
             call.function
@@ -70,16 +27,20 @@ pub fn shadow_refusal(settings: &SaltSettings, call: &Invocation) -> Option<Stri
     })
 }
 
-fn only_looks(call: &Invocation) -> bool {
-    let Some(function) = modules::find(&call.function).filter(|_| call.nested().is_empty()) else { return false };
-    let is_test = || {
-        let args = function.bind(&call.arguments, &call.keywords);
+/// Returns whether a minion in shadow mode may run `call`.
+fn is_allowed_in_shadow(call: &Invocation) -> bool {
+    let Some(entry) = catalog::find(&call.function) else { return false };
+
+    // A nested call may be any command, and `test=True` does not stop it.
+    if !call.nested().is_empty() {
+        return false;
+    }
+
+    let is_dry_run = || {
+        let args = Args::bind(entry.parameters, &call.arguments, &call.keywords);
         args.is_ok_and(|args| args.flag("test", false) == Ok(true))
     };
-    only_reads(function.name)
-        || LOOKING.iter().any(|beginning| call.function.starts_with(beginning))
-        || (matches!(function.name, "state.apply" | "state.highstate" | "state.sls" | "state.sls_id" | "state.top")
-            && is_test())
+    entry.has(Flag::AllowedInShadow) || (entry.has(Flag::AllowedInShadowWithTest) && is_dry_run())
 }
 
 #[cfg(test)]
@@ -91,5 +52,24 @@ mod tests {
         let settings = SaltSettings { bridge: true, ..SaltSettings::default() };
         assert!(is_bridged(&settings, "lvm.version"));
         assert!(!is_bridged(&settings, "test.try") && !is_bridged(&settings, "test.get_opts"));
+    }
+
+    #[test]
+    fn shadow_mode_allows_reads_and_dry_runs_of_built_in_functions() {
+        for (function, words, expected) in [
+            ("file.read", "/etc/hosts", true),
+            ("state.test", "web", true),
+            ("state.apply", "web test=True", true),
+            ("state.apply", "web", false),
+            ("state.test", "web pillar={}", false),
+            ("git.status", "/srv", false),
+            ("pillar.custom", "", false),
+            ("saltutil.custom", "", false),
+        ] {
+            let words: Vec<String> = words.split_whitespace().map(str::to_owned).collect();
+            let call = Invocation::from_words(function, &words).expect("a call");
+
+            assert_eq!(is_allowed_in_shadow(&call), expected, "{function} {words:?}");
+        }
     }
 }

@@ -14,6 +14,7 @@ use parking_lot::Mutex;
 use saltern_minion::executor::{Executor, InProcess, Work};
 use saltern_minion::modules::{self, Context, FunctionError, Invocation};
 use saltern_minion::outbox;
+use saltern_wire::catalog::{self, Flag};
 use saltern_wire::io::{Clock, Disk};
 use saltern_wire::job::Outcome;
 use saltern_wire::testing::swarm::Mark;
@@ -151,7 +152,7 @@ impl Harmless {
 }
 
 fn is_harmless(function: &str) -> bool {
-    function.starts_with("test.") || modules::find(function).is_none_or(|function| function.pure)
+    function.starts_with("test.") || catalog::find(function).is_none_or(|entry| entry.has(Flag::Pure))
 }
 
 impl Executor for Harmless {

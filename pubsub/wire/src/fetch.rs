@@ -35,11 +35,7 @@ impl Revisions {
     /// Whether a job of this call names revisions. Any other call that comes to need files asks for the current ones, once.
     pub fn are_named_for(call: &Invocation) -> bool {
         let mut texts = call.arguments.iter().chain(call.keywords.values()).filter_map(Value::as_str);
-        matches!(call.function.split('.').next(), Some("state" | "cp" | "pillar" | "config"))
-            || call.function.starts_with("saltutil.sync_")
-            // It may be one of the tree's own modules.
-            || catalog::of(&call.function).is_none()
-            || texts.any(|text| text.starts_with("salt://"))
+        catalog::needs_revisions(&call.function) || texts.any(|text| text.starts_with("salt://"))
     }
 }
 

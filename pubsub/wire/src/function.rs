@@ -5,10 +5,10 @@
 //!            at the accepting master    and nested calls
 //! ```
 //!
-//! **Invariants.** Words are split once, by the table in [`catalog`]. A word for a parameter that takes text arrives byte for byte.
+//! **Invariants.** Words are split once, by the parameters in the [`catalog`]. A word for a parameter that takes text arrives byte for byte.
 //! A job names every call that it makes, and a minion that reads another one out of its arguments refuses the job.
 
-use crate::catalog::{self, Form, Parameter};
+use crate::catalog::{self, Flag, Form, Parameter};
 use crate::mine::{ALLOW, ALLOW_KIND};
 use crate::word::check_word;
 use crate::{Map, Value, value};
@@ -25,9 +25,6 @@ const MINE_FUNCTION: &str = "mine_function";
 
 /// The keywords of `mine.send` itself; all others go to the function that it runs.
 const MINE_SEND_KEYWORDS: [&str; 4] = ["name", MINE_FUNCTION, ALLOW, ALLOW_KIND];
-
-/// The functions that set a grain, also those that only the bridge has.
-const GRAIN_SETTERS: [&str; 4] = ["grains.append", "grains.set", "grains.setval", "grains.setvals"];
 
 /// One call of one function.
 #[derive(Debug, Clone, Default, PartialEq, Serialize, Deserialize)]
@@ -60,7 +57,7 @@ impl Invocation {
         if function == MINE_SEND {
             return Self::mine_send_from_words(words);
         }
-        Self::split(function, catalog::of(function).unwrap_or(catalog::ANYTHING), words)
+        Self::split(function, catalog::parameters_of(function).unwrap_or(catalog::ANYTHING), words)
     }
 
     /// As [`Invocation::from_words`], for a function with these parameters.
@@ -88,20 +85,23 @@ impl Invocation {
         self.sent_to_mine().into_iter().chain(any_command).collect()
     }
 
-    /// Whether its arguments are states, or pillar that templates write into states. Either can run any command, by `unless`; so can
-    /// the configuration of git, a package file that no repository vouches for, and a grain that is more than a plain word.
+    /// Returns whether the arguments of this call could make the minion run any command.
     fn brings_code(&self) -> bool {
-        let parameters = catalog::of(&self.function).unwrap_or_default();
-        let by_position = (0..self.arguments.len()).filter_map(|at| catalog::by_position(parameters, at));
-        let by_name = self.keywords.keys().filter_map(|name| catalog::by_name(parameters, name));
-        matches!(self.function.as_str(), "state.single" | "state.high" | "state.template_str" | "git.config_set")
+        catalog::has(&self.function, Flag::RunsCode)
+            || self.gives_code_parameter()
             || self.sets_grain_with_syntax()
-            || by_position.chain(by_name).any(|parameter| {
-                matches!(
-                    (self.function.as_str(), parameter.name),
-                    (_, "pillar") | ("pkg.install", "sources") | ("cp.get_file" | "cp.get_dir", "template")
-                )
-            })
+    }
+
+    /// Returns whether this call gives a parameter that its row marks with [`Flag::RunsCodeIn`].
+    fn gives_code_parameter(&self) -> bool {
+        let Some(entry) = catalog::find(&self.function) else { return false };
+
+        let positions = 0..self.arguments.len();
+        let by_position = positions.filter_map(|at| catalog::by_position(entry.parameters, at));
+        let names = self.keywords.keys();
+        let by_name = names.filter_map(|name| catalog::by_name(entry.parameters, name));
+
+        by_position.chain(by_name).any(|parameter| entry.has(Flag::RunsCodeIn(parameter.name)))
     }
 
     /// Returns whether it sets a grain to anything but plain words. States print grains into YAML, slots, templates and command
@@ -116,7 +116,7 @@ impl Invocation {
                 Value::Object(_) => false,
             }
         }
-        GRAIN_SETTERS.contains(&self.function.as_str())
+        catalog::sets_grain(&self.function)
             && !self.arguments.iter().chain(self.keywords.values()).all(is_plain)
     }
 
@@ -155,7 +155,7 @@ impl Invocation {
             }
         }
         let function = call.sent_to_mine().unwrap_or_default().function;
-        let inner = Self::split(&function, catalog::of(&function).unwrap_or(catalog::ANYTHING), &passed_on)?;
+        let inner = Self::split(&function, catalog::parameters_of(&function).unwrap_or(catalog::ANYTHING), &passed_on)?;
         call.arguments.extend(inner.arguments);
         call.keywords.extend(inner.keywords);
         Ok(call)

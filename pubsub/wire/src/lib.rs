@@ -8,7 +8,7 @@
 //!   config                                lists of servers, and keys of Salt's files
 //!   trace                                 W3C trace context
 //!   files                                 revisions of files and pillar, as git objects
-//!   catalog                               the execution functions and their parameters
+//!   catalog                               the execution functions, with their parameters and flags
 //!   function                              calls of functions, and how typed words become arguments
 //!   value                                 how deep values may nest, and which letters are shown by number
 //!   audit                                 who did what, each entry bound to the one before it

@@ -7,11 +7,9 @@ use super::{Asker, Jobs};
 use roaring::RoaringBitmap;
 use saltern_wire::access::Actor;
 use saltern_wire::api::{ApiError, ApiErrorCode, Submit, Submitted};
+use saltern_wire::function::KILL_JOB;
 use saltern_wire::{JobId, Map, RequestId, Revision, Value};
 use std::time::Duration;
-
-/// The function that ends a running job on a minion.
-const KILL_FUNCTION: &str = "saltutil.kill_job";
 
 impl Jobs {
     /// Has the minions in `running` end the job `jid`, on behalf of `actor`, who waits for `within` and no longer.
@@ -30,7 +28,7 @@ impl Jobs {
         };
         let submit = Submit {
             target: held.job.target,
-            function: KILL_FUNCTION.into(),
+            function: KILL_JOB.into(),
             arguments: vec![Value::String(jid.to_string())],
             keywords: Map::new(),
             ttl_ms: None,
@@ -87,7 +85,7 @@ mod tests {
         let asked = truth.replica().tables().job(&killed.jid).expect("readable").expect("open").job;
         assert_eq!(
             (asked.function.as_str(), asked.targets),
-            (KILL_FUNCTION, running),
+            (KILL_JOB, running),
             "those who may run it, no others"
         );
         assert_eq!(asked.target, Target::glob("*"));

@@ -10,6 +10,7 @@ use roaring::RoaringBitmap;
 use saltern_store::{StoreError, Tables};
 use saltern_wire::access::Sight;
 use saltern_wire::api::changes::{Change, Changes, Drift, StateSummary, StateStatus};
+use saltern_wire::catalog;
 use saltern_wire::job::ReturnRecord;
 use saltern_wire::plan::{CAUSE_KEY, PLAN, PlanId, REFUSED};
 use saltern_wire::{JobId, MinionId, Ordinal, Value};
@@ -97,7 +98,7 @@ pub fn drift(state: &Tables, sight: &Sight) -> Result<Vec<Drift>, ViewError> {
         let page = state.jobs(before, JOBS_PER_PAGE, false)?;
         let Some(last) = page.last() else { break };
         before = Some(last.jid);
-        for job in page.iter().map(|held| &held.job).filter(|job| job.function.starts_with("state.")) {
+        for job in page.iter().map(|held| &held.job).filter(|job| catalog::is_in_state_module(&job.function)) {
             if job.function == PLAN {
                 let call = blake3::hash(json!([job.arguments, job.keywords]).to_string().as_bytes());
                 let unknown = unknown_by_call.entry(*call.as_bytes()).or_insert_with(|| seen.clone());

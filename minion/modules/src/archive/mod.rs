@@ -30,22 +30,18 @@ pub(super) const STATES: &[State] = &[State {
 }];
 
 pub(super) const FUNCTIONS: &[Function] = &[
-    Function::writes("archive.cmd_unzip", "The same as archive.unzip.", unzip),
-    Function::writes("archive.cmd_zip", "The same as archive.zip.", zip),
-    Function::writes("archive.gunzip", "Replaces a .gz file by its content.", |host, args| {
+    Function::writes("archive.cmd_unzip", unzip),
+    Function::writes("archive.cmd_zip", zip),
+    Function::writes("archive.gunzip", |host, args| {
         gzip(host, args, "gunzip", "gzipfile")
     }),
-    Function::writes("archive.gzip", "Replaces a file by a .gz file.", |host, args| {
+    Function::writes("archive.gzip", |host, args| {
         gzip(host, args, "gzip", "sourcefile")
     }),
-    Function::reads("archive.list", "Returns the names in a tar or zip file.", list),
-    Function::writes(
-        "archive.tar",
-        "Runs tar, as in `archive.tar czf /tmp/a.tgz /etc/ssh`, and returns its lines.",
-        tar,
-    ),
-    Function::writes("archive.unzip", "Unpacks a zip file into a folder and returns the names in it.", unzip),
-    Function::writes("archive.zip", "Packs files and folders into a zip file and returns what zip said.", zip),
+    Function::reads("archive.list", list),
+    Function::writes("archive.tar", tar),
+    Function::writes("archive.unzip", unzip),
+    Function::writes("archive.zip", zip),
 ];
 
 /// Names that `trim_output: True` leaves, as in Salt.

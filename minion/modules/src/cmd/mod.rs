@@ -9,64 +9,24 @@ mod states;
 pub(super) use states::STATES;
 
 use crate::process::{self, PATH, Program, Ran};
-use crate::{Args, ArgumentError, Body, Context, FunctionError, Function, HostMut, Outcomes, Returned};
+use crate::{Args, ArgumentError, Context, FunctionError, Function, HostMut, Outcomes, Returned};
 use futures::FutureExt;
 use saltern_wire::Value;
 use serde_json::json;
 
 pub(super) const FUNCTIONS: &[Function] = &[
-    Function::reads("cmd.has_exec", "Returns whether the host has a program of this name.", |host, args| {
+    Function::reads("cmd.has_exec", |host, args| {
         Ok(json!(host.which(&args.required_text("cmd")?).is_some()).into())
     }),
-    Function {
-        name: "cmd.retcode",
-        doc: "Runs a command as cmd.run does and returns its exit code.",
-        pure: false,
-        body: Body::Later(|context, args| part(context, args, "retcode").boxed()),
-    },
-    Function {
-        name: "cmd.run",
-        doc: "Runs a command in a shell, in the home folder and the environment of a login with the locale C, and returns what it \
-              wrote, errors included. timeout= is in seconds; env= is a mapping; with python_shell=False no shell reads cmd.",
-        pure: false,
-        body: Body::Later(|context, args| run(context, args).boxed()),
-    },
-    Function {
-        name: "cmd.run_all",
-        doc: "Runs a command as cmd.run does and returns pid, retcode, stdout and stderr.",
-        pure: false,
-        body: Body::Later(|context, args| run_all(context, args).boxed()),
-    },
-    Function {
-        name: "cmd.run_bg",
-        doc: "Starts a command as cmd.run does and returns its pid at once. Its output is dropped; it takes no stdin= or timeout=.",
-        pure: false,
-        body: Body::Later(|context, args| run_bg(context, args).boxed()),
-    },
-    Function {
-        name: "cmd.run_stderr",
-        doc: "Runs a command as cmd.run does and returns its errors.",
-        pure: false,
-        body: Body::Later(|context, args| part(context, args, "stderr").boxed()),
-    },
-    Function {
-        name: "cmd.run_stdout",
-        doc: "Runs a command as cmd.run does and returns what it wrote, without its errors.",
-        pure: false,
-        body: Body::Later(|context, args| part(context, args, "stdout").boxed()),
-    },
-    Function::writes(
-        "cmd.script",
-        "Fetches a script, runs it, and returns pid, retcode, stdout and stderr.",
-        run_script,
-    ),
-    Function {
-        name: "cmd.shell",
-        doc: "The same as cmd.run.",
-        pure: false,
-        body: Body::Later(|context, args| run(context, args).boxed()),
-    },
-    Function::reads("cmd.which", "Returns the path of a program, or None.", |host, args| {
+    Function::later("cmd.retcode", |context, args| part(context, args, "retcode").boxed()),
+    Function::later("cmd.run", |context, args| run(context, args).boxed()),
+    Function::later("cmd.run_all", |context, args| run_all(context, args).boxed()),
+    Function::later("cmd.run_bg", |context, args| run_bg(context, args).boxed()),
+    Function::later("cmd.run_stderr", |context, args| part(context, args, "stderr").boxed()),
+    Function::later("cmd.run_stdout", |context, args| part(context, args, "stdout").boxed()),
+    Function::writes("cmd.script", run_script),
+    Function::later("cmd.shell", |context, args| run(context, args).boxed()),
+    Function::reads("cmd.which", |host, args| {
         Ok(json!(host.which(&args.required_text("cmd")?)).into())
     }),
 ];

@@ -51,17 +51,17 @@ pub(crate) const STATES: &[State] = &[
 ];
 
 pub(crate) const FUNCTIONS: &[Function] = &[
-    Function::reads("cron.list_tab", "Returns a user's crontab: own lines, jobs and variables.", list_tab),
-    Function::reads("cron.ls", "The same as cron.list_tab.", list_tab),
-    Function::reads("cron.raw_cron", "Returns a user's crontab as text.", |host, args| {
+    Function::reads("cron.list_tab", list_tab),
+    Function::reads("cron.ls", list_tab),
+    Function::reads("cron.raw_cron", |host, args| {
         Ok(json!(read(host, &user(args)?)?).into())
     }),
-    Function::writes("cron.rm_env", "Removes a variable.", |host, args| edit(host, args, remove_variable)),
-    Function::writes("cron.rm_job", "Removes a job.", |host, args| edit(host, args, remove_job)),
-    Function::writes("cron.rm_special", "Removes a job with an @.", |host, args| edit(host, args, remove_job)),
-    Function::writes("cron.set_env", "Sets a variable.", |host, args| edit(host, args, set_variable)),
-    Function::writes("cron.set_job", "Adds or changes a job.", |host, args| edit(host, args, set_job)),
-    Function::writes("cron.set_special", "Adds or changes a job with an @.", |host, args| edit(host, args, set_job)),
+    Function::writes("cron.rm_env", |host, args| edit(host, args, remove_variable)),
+    Function::writes("cron.rm_job", |host, args| edit(host, args, remove_job)),
+    Function::writes("cron.rm_special", |host, args| edit(host, args, remove_job)),
+    Function::writes("cron.set_env", |host, args| edit(host, args, set_variable)),
+    Function::writes("cron.set_job", |host, args| edit(host, args, set_job)),
+    Function::writes("cron.set_special", |host, args| edit(host, args, set_job)),
 ];
 
 /// The fields of a job, with the values that `random` chooses from.

@@ -13,70 +13,58 @@ use std::os::unix::fs::FileExt;
 use std::path::{Path, PathBuf};
 
 pub(crate) const FUNCTIONS: &[Function] = &[
-    Function::writes("file.append", "Adds lines at the end of a file.", append),
-    Function::writes(
-        "file.blockreplace",
-        "Replaces the text between two markers and returns the difference.",
-        |host, args| edit(host, &args.clone().or("append_newline", false), block::look),
-    ),
-    Function::writes("file.chgrp", "Sets the group of a file.", |host, args| chown(host, args, true)),
-    Function::writes("file.chown", "Sets the owner and group of a file.", |host, args| chown(host, args, true)),
-    Function::writes("file.comment", "Turns the lines that match into comments.", |host, args| {
+    Function::writes("file.append", append),
+    Function::writes("file.blockreplace", |host, args| edit(host, &args.clone().or("append_newline", false), block::look)),
+    Function::writes("file.chgrp", |host, args| chown(host, args, true)),
+    Function::writes("file.chown", |host, args| chown(host, args, true)),
+    Function::writes("file.comment", |host, args| {
         edit(host, args, lines::comment)
     }),
-    Function::writes("file.copy", "Copies a file, or with recurse=True a folder, with owners and modes.", copy),
-    Function::writes("file.lchown", "Sets the owner and group of a link itself.", |host, args| {
+    Function::writes("file.copy", copy),
+    Function::writes("file.lchown", |host, args| {
         chown(host, args, false)
     }),
-    Function::writes("file.link", "Makes a hard link.", |host, args| {
+    Function::writes("file.link", |host, args| {
         let source = absolute(host, args, "src")?;
         host.at("make the link", absolute(host, args, "path")?.as_ref(), |place| {
             place.create_hard_link(&host.resolver().locate(source.as_ref(), LastLink::Keep)?)
         })?;
         answer(true)
     }),
-    Function::writes("file.makedirs", "Makes the folders of a path up to its last slash.", |host, args| {
+    Function::writes("file.makedirs", |host, args| {
         let path = PathBuf::from(absolute(host, args, "path")?);
         let is_folder = args.required_text("path")?.ends_with('/');
         mkdir(host, args, path.parent().filter(|_| !is_folder).unwrap_or(&path)).and(answer(Value::Null))
     }),
-    Function::writes("file.mkdir", "Makes a folder and those above it.", |host, args| {
+    Function::writes("file.mkdir", |host, args| {
         mkdir(host, args, absolute(host, args, "dir_path")?.as_ref())
     }),
-    Function::writes("file.move", "Moves a file or folder, also to another file system.", move_path),
-    Function::writes("file.prepend", "Adds lines at the beginning of a file.", |host, args| {
+    Function::writes("file.move", move_path),
+    Function::writes("file.prepend", |host, args| {
         let (path, (text, count)) = (absolute(host, args, "path")?, given_lines(args)?);
         let file = TextFile::read_or_empty(host, args, &path)?;
         file.write(host, &(text + &file.text))?;
         answer(format!("Prepended {count} lines to \"{path}\""))
     }),
-    Function::writes(
-        "file.remove",
-        "Removes a file or a whole folder, and returns whether it was there.",
-        |host, args| {
-            let path = absolute(host, args, "path")?;
-            let found = host.symlink_metadata(&path)?;
-            host.remove(path).and(answer(found.is_some()))
-        },
-    ),
-    Function::writes("file.rename", "Renames a file or folder.", |host, args| {
+    Function::writes("file.remove", |host, args| {
+        let path = absolute(host, args, "path")?;
+        let found = host.symlink_metadata(&path)?;
+        host.remove(path).and(answer(found.is_some()))
+    }),
+    Function::writes("file.rename", |host, args| {
         let to = absolute(host, args, "dst")?;
         host.at("rename", absolute(host, args, "src")?.as_ref(), |place| {
             place.rename(&host.resolver().locate(to.as_ref(), LastLink::Keep)?)
         })?;
         answer(true)
     }),
-    Function::writes(
-        "file.replace",
-        "Replaces what a regular expression matches and returns the difference.",
-        |host, args| {
-            if args.flag("search_only", false)? { queries::search(host, args) } else { edit(host, args, replace::look) }
-        },
-    ),
-    Function::writes("file.rmdir", "Removes an empty folder.", |host, args| {
+    Function::writes("file.replace", |host, args| {
+        if args.flag("search_only", false)? { queries::search(host, args) } else { edit(host, args, replace::look) }
+    }),
+    Function::writes("file.rmdir", |host, args| {
         host.at("remove", absolute(host, args, "path")?.as_ref(), Place::remove_directory).and(answer(true))
     }),
-    Function::writes("file.set_mode", "Sets the mode of a file.", |host, args| {
+    Function::writes("file.set_mode", |host, args| {
         let mode = ownership::mode(args, "mode")?;
         host.set_permissions(
             &host.follow(absolute(host, args, "path")?)?,
@@ -84,18 +72,18 @@ pub(crate) const FUNCTIONS: &[Function] = &[
         )?;
         answer(mode.map(|mode| format!("{mode:04o}")))
     }),
-    Function::writes("file.symlink", "Makes a symbolic link at path that leads to src.", link),
-    Function::writes("file.touch", "Sets the times of a file, and makes it if it is not there.", |host, args| {
+    Function::writes("file.symlink", link),
+    Function::writes("file.touch", |host, args| {
         paths::touch(host, args)?.act(host).and(answer(true))
     }),
-    Function::writes("file.truncate", "Cuts a file to a length in bytes.", |host, args| {
+    Function::writes("file.truncate", |host, args| {
         let (path, length) = (host.follow(absolute(host, args, "path")?)?, args.integer("length")?.unwrap_or(0));
         host.at("truncate", &path, |place| place.open(OFlags::WRONLY)?.set_len(length)).and(answer(Value::Null))
     }),
-    Function::writes("file.uncomment", "Takes the comment sign from the lines that match.", |host, args| {
+    Function::writes("file.uncomment", |host, args| {
         edit(host, args, lines::uncomment)
     }),
-    Function::writes("file.write", "Replaces the content of a file by lines.", |host, args| {
+    Function::writes("file.write", |host, args| {
         let (path, (text, count)) = (absolute(host, args, "path")?, given_lines(args)?);
         host.replace(&host.follow(&path)?, &mut text.as_bytes(), Permissions::default())?;
         answer(format!("Wrote {count} lines to \"{path}\""))

@@ -13,72 +13,68 @@ use std::os::unix::fs::MetadataExt;
 use std::path::PathBuf;
 
 pub(crate) const QUERIES: &[Function] = &[
-    Function::reads("file.basename", "Returns the last part of a path.", |_, args| {
+    Function::reads("file.basename", |_, args| {
         answer(args.required_text("path")?.rsplit('/').next())
     }),
-    Function::reads("file.check_hash", "Returns whether a file has this hash.", check_hash),
-    Function::reads("file.contains", "Returns whether a file holds this text.", |host, args| {
+    Function::reads("file.check_hash", check_hash),
+    Function::reads("file.contains", |host, args| {
         let text = args.required_text("text")?;
         answer(host.read_text(path(host, args)?)?.is_some_and(|all| all.contains(text.trim())))
     }),
-    Function::reads("file.contains_regex", "Returns whether a line of a file matches.", contains_regex),
-    Function::reads("file.directory_exists", "Returns whether a path leads to a folder.", |host, args| {
+    Function::reads("file.contains_regex", contains_regex),
+    Function::reads("file.directory_exists", |host, args| {
         let path = path(host, args)?;
         answer(!path.is_empty() && host.is_folder(path))
     }),
-    Function::reads("file.dirname", "Returns a path without its last part.", dirname),
-    Function::reads("file.diskusage", "Returns the bytes of a file, or of all files in a folder.", diskusage),
-    Function::reads("file.file_exists", "Returns whether a path leads to a file.", |host, args| {
+    Function::reads("file.dirname", dirname),
+    Function::reads("file.diskusage", diskusage),
+    Function::reads("file.file_exists", |host, args| {
         answer(host.is_file(path(host, args)?))
     }),
-    Function::reads(
-        "file.find",
-        "Returns the paths below a folder that pass all tests. It removes and runs nothing.",
-        find::find,
-    ),
-    Function::reads("file.get_gid", "Returns the number of a file's group.", |host, args| stat(host, args, "gid")),
-    Function::reads("file.get_group", "Returns the name of a file's group.", |host, args| stat(host, args, "group")),
-    Function::reads("file.get_hash", "Returns the hash of a file.", |host, args| answer(hash(host, args, "form")?)),
-    Function::reads("file.get_mode", "Returns the mode of a file.", |host, args| stat(host, args, "mode")),
-    Function::reads("file.get_sum", "The same as file.get_hash.", |host, args| answer(hash(host, args, "form")?)),
-    Function::reads("file.get_uid", "Returns the number of a file's owner.", |host, args| stat(host, args, "uid")),
-    Function::reads("file.get_user", "Returns the name of a file's owner.", |host, args| stat(host, args, "user")),
-    Function::reads("file.gid_to_group", "Returns the name of a group.", |host, args| {
+    Function::reads("file.find", find::find),
+    Function::reads("file.get_gid", |host, args| stat(host, args, "gid")),
+    Function::reads("file.get_group", |host, args| stat(host, args, "group")),
+    Function::reads("file.get_hash", |host, args| answer(hash(host, args, "form")?)),
+    Function::reads("file.get_mode", |host, args| stat(host, args, "mode")),
+    Function::reads("file.get_sum", |host, args| answer(hash(host, args, "form")?)),
+    Function::reads("file.get_uid", |host, args| stat(host, args, "uid")),
+    Function::reads("file.get_user", |host, args| stat(host, args, "user")),
+    Function::reads("file.gid_to_group", |host, args| {
         answer(host.gid(&args.required_text("gid")?).map(|gid| host.group_name(gid)).unwrap_or_default())
     }),
-    Function::reads("file.grep", "Runs grep on a path and returns pid, retcode, stdout and stderr.", grep),
-    Function::reads("file.group_to_gid", "Returns the number of a group, or ''.", |host, args| {
+    Function::reads("file.grep", grep),
+    Function::reads("file.group_to_gid", |host, args| {
         answer(host.gid(&args.required_text("group")?).map_or(json!(""), Value::from))
     }),
-    Function::reads("file.is_link", "Returns whether a path is a symbolic link.", |host, args| {
+    Function::reads("file.is_link", |host, args| {
         answer(host.link(path(host, args)?).is_some())
     }),
-    Function::reads("file.join", "Joins parts to a path.", |_, args| {
+    Function::reads("file.join", |_, args| {
         answer(PathBuf::from_iter(args.rest_texts()?).to_string_lossy())
     }),
-    Function::reads("file.normpath", "Returns a path without . and ..", |_, args| {
+    Function::reads("file.normpath", |_, args| {
         answer(paths::normalized(args.required_text("path")?.as_ref()).to_string_lossy())
     }),
-    Function::reads("file.path_exists_glob", "Returns whether a pattern matches any path.", |host, args| {
+    Function::reads("file.path_exists_glob", |host, args| {
         answer(!host.glob(&path(host, args)?)?.is_empty())
     }),
-    Function::reads("file.read", "Returns the text of a file.", |host, args| {
+    Function::reads("file.read", |host, args| {
         let path = path(host, args)?;
         answer(
             String::from_utf8(host.read(&path)?.ok_or_else(|| not_found(&path))?)
                 .map_err(cannot("read text from", path))?,
         )
     }),
-    Function::reads("file.readdir", "Returns the names in a folder.", readdir),
-    Function::reads("file.readlink", "Returns the target of a symbolic link.", readlink),
-    Function::reads("file.search", "Returns whether a regular expression matches in a file.", search),
-    Function::reads("file.stats", "Returns type, owner, mode, size and times of a file.", |host, args| {
+    Function::reads("file.readdir", readdir),
+    Function::reads("file.readlink", readlink),
+    Function::reads("file.search", search),
+    Function::reads("file.stats", |host, args| {
         answer(stats(host, args)?)
     }),
-    Function::reads("file.uid_to_user", "Returns the name of a user.", |host, args| {
+    Function::reads("file.uid_to_user", |host, args| {
         answer(host.uid(&args.required_text("uid")?).map(|uid| host.user_name(uid)).unwrap_or_default())
     }),
-    Function::reads("file.user_to_uid", "Returns the number of a user, or ''.", |host, args| {
+    Function::reads("file.user_to_uid", |host, args| {
         answer(host.uid(&args.required_text("user")?).map_or(json!(""), Value::from))
     }),
 ];

@@ -14,75 +14,71 @@ use serde_json::json;
 use std::collections::BTreeMap;
 
 pub(crate) const FUNCTIONS: &[Function] = &[
-    Function::writes("git.add", "Stages a file.", |host, args| {
+    Function::writes("git.add", |host, args| {
         run(host, args, &["add", "--verbose"], "Afu all force update", &["filename"])
     }),
-    Function::writes("git.branch", "Makes or removes a branch.", |host, args| {
+    Function::writes("git.branch", |host, args| {
         run(host, args, &["branch"], "dDfmM delete force", &["name"]).map(done)
     }),
-    Function::writes("git.checkout", "Checks out a branch, tag or commit.", |host, args| {
+    Function::writes("git.checkout", |host, args| {
         run(host, args, &["checkout"], "bBft force track detach", &["rev"])
     }),
-    Function::writes("git.clone", "Clones a repository to cwd, or to name within cwd.", clone),
-    Function::writes("git.commit", "Commits what is staged.", |host, args| {
+    Function::writes("git.clone", clone),
+    Function::writes("git.commit", |host, args| {
         let message = format!("--message={}", args.required_text("message")?);
         run(host, args, &["commit", &message], "as all amend allow-empty author signoff", &["filename"])
     }),
-    Function::reads("git.config_get", "Returns the value of a key, or with all=True its values.", config_get),
-    Function::writes(
-        "git.config_set",
-        "Sets a key and returns its values. Keys can name commands: it needs the grant of cmd.run too.",
-        |host, args| {
-            config::set(host, &as_state(args))?.act(host)?;
-            config_get(host, &args.clone().with("all", true))
-        },
-    ),
-    Function::writes("git.config_unset", "Removes a key.", |host, args| {
+    Function::reads("git.config_get", config_get),
+    Function::writes("git.config_set", |host, args| {
+        config::set(host, &as_state(args))?.act(host)?;
+        config_get(host, &args.clone().with("all", true))
+    }),
+    Function::writes("git.config_unset", |host, args| {
         config::unset(host, &as_state(args))?.act(host).map(done)
     }),
-    Function::reads("git.current_branch", "Returns the branch that is checked out.", |host, args| {
+    Function::reads("git.current_branch", |host, args| {
         read(host, args, &["rev-parse", "--abbrev-ref", "HEAD"]).map(text)
     }),
-    Function::reads("git.describe", "Names a commit by the nearest tag.", |host, args| {
+    Function::reads("git.describe", |host, args| {
         read(host, args, &["describe", "--always", &rev(args)?]).map(text)
     }),
-    Function::writes("git.fetch", "Fetches from a remote and returns what git said.", |host, args| {
+    Function::writes("git.fetch", |host, args| {
         run(host, args, &["fetch"], "fpt all force prune tags depth unshallow", &["remote", "refspecs"])
     }),
-    Function::writes("git.init", "Makes an empty repository.", |host, args| {
+    Function::writes("git.init", |host, args| {
         let git = open(host, args)?;
         let init = git.anywhere(&["init"]).args(args.flag("bare", false)?.then_some("--bare"));
         host.run(&init.args(options(args, "q initial-branch shared")?).arg(&git.folder))?.checked().map(text)
     }),
-    Function::reads("git.is_worktree", "Returns whether a folder is a linked worktree.", |host, args| {
+    Function::reads("git.is_worktree", |host, args| {
         let file = format!("{}/.git", absolute(host, args, "cwd")?);
         let pointer = host.read_text(host.follow(file)?).ok().flatten();
         Ok(json!(pointer.is_some_and(|pointer| pointer.contains("/worktrees/"))).into())
     }),
-    Function::reads("git.list_branches", "Returns the local branches, or the remote ones.", |host, args| {
+    Function::reads("git.list_branches", |host, args| {
         list(host, args, if args.flag("remote", false)? { "refs/remotes/" } else { "refs/heads/" })
     }),
-    Function::reads("git.list_tags", "Returns the tags.", |host, args| list(host, args, "refs/tags/")),
-    Function::reads("git.ls_remote", "Returns the refs of a remote, or of a URL.", ls_remote),
-    Function::writes("git.merge", "Merges a branch or commit.", |host, args| {
+    Function::reads("git.list_tags", |host, args| list(host, args, "refs/tags/")),
+    Function::reads("git.ls_remote", ls_remote),
+    Function::writes("git.merge", |host, args| {
         run(host, args, &["merge"], "q ff-only no-ff squash abort", &["rev"])
     }),
-    Function::writes("git.pull", "Fetches and merges the upstream branch.", |host, args| {
+    Function::writes("git.pull", |host, args| {
         run(host, args, &["pull"], "pq ff-only rebase no-rebase autostash prune tags recurse-submodules", &[])
     }),
-    Function::writes("git.push", "Pushes to a remote.", |host, args| {
+    Function::writes("git.push", |host, args| {
         run(host, args, &["push"], "fu force force-with-lease tags set-upstream", &["remote", "ref"])
     }),
-    Function::reads("git.remotes", "Returns the URLs of the remotes, without passwords.", remotes),
-    Function::writes("git.reset", "Resets the index, or with opts='--hard COMMIT' the files too.", |host, args| {
+    Function::reads("git.remotes", remotes),
+    Function::writes("git.reset", |host, args| {
         run(host, args, &["reset"], "q hard soft mixed keep", &[])
     }),
-    Function::reads("git.revision", "Returns the commit that a name stands for.", |host, args| {
+    Function::reads("git.revision", |host, args| {
         read(host, args, &["rev-parse", if args.flag("short", false)? { "--short" } else { "--verify" }, &rev(args)?])
             .map(text)
     }),
-    Function::reads("git.status", "Returns the modified, deleted, new and untracked files.", status),
-    Function::reads("git.version", "Returns the version of git.", |host, _| {
+    Function::reads("git.status", status),
+    Function::reads("git.version", |host, _| {
         Ok(json!(host.query(&Program::new("git").arg("--version"))?.checked()?.split(' ').nth(2)).into())
     }),
 ];

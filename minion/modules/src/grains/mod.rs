@@ -1,35 +1,18 @@
-//! `grains.*`: facts about the host. Reading them is pure; setting them is the agent's business, which keeps and reports
-//! them.
+//! `grains.*`: facts about the host. This module collects and reads them. The agent implements the
+//! functions that set a grain, because it stores the grains and reports them to the masters.
 
 mod facts;
 mod formulas;
 
 pub use facts::{FIXED, OF_TREE, digest, facts_with_tree, host_facts, hostname, merged};
 
-use super::{Args, Body, Context, Function, Outcomes};
+use super::{Args, Context, Function, Outcomes};
 use saltern_wire::{Map, Value};
 
 pub(super) const FUNCTIONS: &[Function] = &[
-    Function {
-        name: "grains.delval",
-        doc: "Removes a grain that was set with grains.setval.",
-        pure: false,
-        body: Body::Agent,
-    },
-    Function {
-        name: "grains.get",
-        doc: "Returns one grain; colons lead into nested ones. The default if there is none.",
-        pure: true,
-        body: Body::Now(get),
-    },
-    Function { name: "grains.item", doc: "Returns the grains named, as a mapping.", pure: true, body: Body::Now(item) },
-    Function { name: "grains.items", doc: "Returns all grains.", pure: true, body: Body::Now(items) },
-    Function {
-        name: "grains.setval",
-        doc: "Sets a grain, keeps it over restarts and reports it.",
-        pure: false,
-        body: Body::Agent,
-    },
+    Function::now("grains.get", get),
+    Function::now("grains.item", item),
+    Function::now("grains.items", items),
 ];
 
 /// Follows `key` into nested mappings and lists.

@@ -13,22 +13,22 @@ use std::os::unix::fs::MetadataExt;
 use std::path::Path;
 
 pub(crate) const FUNCTIONS: &[Function] = &[
-    Function::reads("pip.freeze", "Returns the installed Python packages as requirements.", |host, args| {
+    Function::reads("pip.freeze", |host, args| {
         Ok(host.output(&reader(host, args)?.command("freeze --all"))?.lines().collect::<Value>().into())
     }),
-    Function::writes("pip.install", "Installs Python packages; returns what pip said.", install),
-    Function::reads("pip.is_installed", "Returns whether a Python package is installed.", |host, args| {
+    Function::writes("pip.install", install),
+    Function::reads("pip.is_installed", |host, args| {
         Ok(json!(version_of(&reader(host, args)?.installed(host)?, &args.required_text("pkgname")?).is_some()).into())
     }),
-    Function::reads("pip.list", "Returns the installed Python packages with their versions.", list),
-    Function::reads("pip.list_upgrades", "Returns the Python packages that have a newer version.", |host, args| {
+    Function::reads("pip.list", list),
+    Function::reads("pip.list_upgrades", |host, args| {
         let outdated = host.output(&reader(host, args)?.command("list --outdated --format=json"))?;
         Ok(json!(packages(&parse(&outdated)?, "/name", "/latest_version")).into())
     }),
-    Function::writes("pip.uninstall", "Removes Python packages; returns what pip said.", |host, args| {
+    Function::writes("pip.uninstall", |host, args| {
         uninstall(host, &specifiers(args, "pkgs")?, args).map(returned)
     }),
-    Function::reads("pip.version", "Returns the version of pip.", |host, args| {
+    Function::reads("pip.version", |host, args| {
         Ok(json!(host.output(&reader(host, args)?.command("--version"))?.split(' ').nth(1)).into())
     }),
 ];

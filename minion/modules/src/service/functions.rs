@@ -7,41 +7,41 @@ use saltern_wire::target::Glob;
 use serde_json::json;
 
 pub(crate) const FUNCTIONS: &[Function] = &[
-    Function::reads("service.available", "Returns whether a service exists.", |host, args| {
+    Function::reads("service.available", |host, args| {
         is(host, args, |status| status.available)
     }),
-    Function::writes("service.disable", "Keeps a service from starting at boot.", |host, args| {
+    Function::writes("service.disable", |host, args| {
         act(host, args, Action::Disable)
     }),
-    Function::reads("service.disabled", "Returns whether a service stays off at boot.", |host, args| {
+    Function::reads("service.disabled", |host, args| {
         is(host, args, |status| status.enabled == Some(false))
     }),
-    Function::writes("service.enable", "Has a service start at boot.", |host, args| act(host, args, Action::Enable)),
-    Function::reads("service.enabled", "Returns whether a service starts at boot.", |host, args| {
+    Function::writes("service.enable", |host, args| act(host, args, Action::Enable)),
+    Function::reads("service.enabled", |host, args| {
         is(host, args, |status| status.enabled != Some(false))
     }),
-    Function::writes("service.force_reload", "Reloads a service, or restarts one that cannot.", |host, args| {
+    Function::writes("service.force_reload", |host, args| {
         act(host, args, Action::ForceReload)
     }),
-    Function::reads("service.get_all", "Returns all services.", |host, _| list(host, Selection::All)),
-    Function::reads("service.get_disabled", "Returns the disabled services.", |host, _| {
+    Function::reads("service.get_all", |host, _| list(host, Selection::All)),
+    Function::reads("service.get_disabled", |host, _| {
         list(host, Selection::Disabled)
     }),
-    Function::reads("service.get_enabled", "Returns the enabled services.", |host, _| list(host, Selection::Enabled)),
-    Function::reads("service.get_running", "Returns the running services.", |host, _| list(host, Selection::Running)),
-    Function::writes("service.mask", "Makes a systemd unit impossible to start.", |host, args| mask(host, args, true)),
-    Function::reads("service.masked", "Returns whether a systemd unit is masked.", masked),
-    Function::reads("service.missing", "Returns whether there is no such service.", |host, args| {
+    Function::reads("service.get_enabled", |host, _| list(host, Selection::Enabled)),
+    Function::reads("service.get_running", |host, _| list(host, Selection::Running)),
+    Function::writes("service.mask", |host, args| mask(host, args, true)),
+    Function::reads("service.masked", masked),
+    Function::reads("service.missing", |host, args| {
         is(host, args, |status| !status.available)
     }),
-    Function::writes("service.reload", "Reloads a service.", |host, args| act(host, args, Action::Reload)),
-    Function::writes("service.restart", "Restarts a service.", |host, args| act(host, args, Action::Restart)),
-    Function::reads("service.show", "Returns the properties of a systemd unit, but for its secrets.", show),
-    Function::writes("service.start", "Starts a service.", |host, args| act(host, args, Action::Start)),
-    Function::reads("service.status", "Returns whether a service runs; for a glob, that of each.", running),
-    Function::writes("service.stop", "Stops a service.", |host, args| act(host, args, Action::Stop)),
-    Function::writes("service.systemctl_reload", "Has systemd read its unit files again.", systemctl_reload),
-    Function::writes("service.unmask", "Lifts the mask of a systemd unit.", |host, args| mask(host, args, false)),
+    Function::writes("service.reload", |host, args| act(host, args, Action::Reload)),
+    Function::writes("service.restart", |host, args| act(host, args, Action::Restart)),
+    Function::reads("service.show", show),
+    Function::writes("service.start", |host, args| act(host, args, Action::Start)),
+    Function::reads("service.status", running),
+    Function::writes("service.stop", |host, args| act(host, args, Action::Stop)),
+    Function::writes("service.systemctl_reload", systemctl_reload),
+    Function::writes("service.unmask", |host, args| mask(host, args, false)),
 ];
 
 fn is(host: &Host, args: &Args, holds: fn(Status) -> bool) -> Outcomes {

@@ -4,51 +4,21 @@ mod states;
 
 pub(super) use states::STATES;
 
-use super::{Args, Body, Context, FunctionError, Function, Outcomes, Returned};
+use super::{Args, Context, FunctionError, Function, Outcomes, Returned};
 use futures::FutureExt;
 use futures::future::BoxFuture;
 use serde_json::json;
 
 pub(super) const FUNCTIONS: &[Function] = &[
-    Function {
-        name: "test.arg",
-        doc: "Returns the positional and keyword arguments as they arrived.",
-        pure: true,
-        body: Body::Now(arg),
-    },
-    Function { name: "test.echo", doc: "Returns its argument.", pure: true, body: Body::Now(echo) },
-    Function {
-        name: "test.fail",
-        doc: "Fails with retcode 1 and returns its argument.",
-        pure: true,
-        body: Body::Now(fail),
-    },
-    Function { name: "test.false", doc: "Returns False and retcode 1, as Salt does.", pure: true, body: Body::Now(no) },
-    Function {
-        name: "test.ping",
-        doc: "Returns True: the minion is up and answers.",
-        pure: true,
-        body: Body::Now(ping),
-    },
-    Function {
-        name: "test.sleep",
-        doc: "Waits for so many seconds and returns True. Runs as a job of its own, like a command.",
-        pure: false,
-        body: Body::Later(sleep),
-    },
-    Function { name: "test.true", doc: "Returns True.", pure: true, body: Body::Now(ping) },
-    Function {
-        name: "test.version",
-        doc: "Returns the version of the minion's program.",
-        pure: true,
-        body: Body::Now(version),
-    },
-    Function {
-        name: "test.versions_report",
-        doc: "Returns the versions of the minion's program and of its host, as text for a bug report.",
-        pure: true,
-        body: Body::Now(versions_report),
-    },
+    Function::now("test.arg", arg),
+    Function::now("test.echo", echo),
+    Function::now("test.fail", fail),
+    Function::now("test.false", no),
+    Function::now("test.ping", ping),
+    Function::later("test.sleep", sleep),
+    Function::now("test.true", ping),
+    Function::now("test.version", version),
+    Function::now("test.versions_report", versions_report),
 ];
 
 fn arg(_: &Context, args: &Args) -> Outcomes {

@@ -7,15 +7,13 @@ use crate::data::{Value, error, from_json, get, to_json};
 use crate::error::Feature;
 use minijinja::value::{Object, ObjectRepr};
 use minijinja::{Error, State};
+use saltern_wire::catalog::{self, Flag};
 use saltern_wire::function::Invocation;
 use std::fmt;
 use std::sync::Arc;
 
 /// The execution functions by which a pillar template reads the mine.
 pub const MINE_FUNCTIONS: [&str; 2] = ["mine.get", "saltutil.runner"];
-
-/// Within templates these start no shell unless they are told to.
-const WITHOUT_SHELL: [&str; 5] = ["cmd.run", "cmd.run_all", "cmd.run_stdout", "cmd.run_stderr", "cmd.retcode"];
 
 /// Parts of the names of those functions of a host that compute their result from their arguments.
 const TRANSFORMING: [&str; 9] = ["hash", "digest", "encode", "decode", "base64", "crypt", "password", "nacl.", "pem"];
@@ -78,7 +76,7 @@ impl Salt {
             arguments: arguments.by_place.iter().map(to_json).collect(),
             keywords: arguments.by_name.iter().map(|(name, value)| (name.clone(), to_json(value))).collect(),
         };
-        if WITHOUT_SHELL.contains(&function) {
+        if catalog::has(function, Flag::NoShellInTemplates) {
             call.keywords.entry("python_shell").or_insert(false.into());
         }
         match host.call(call) {

@@ -14,8 +14,8 @@ mod socket;
 pub use socket::{Socket, serve};
 
 use futures::future::BoxFuture;
-use saltern_modules::{self as modules, Body};
 use saltern_wire::Value;
+use saltern_wire::catalog::{self, Flag};
 use saltern_wire::codec::Encoded;
 use saltern_wire::function::Invocation;
 use saltern_wire::session::{Answer, Call};
@@ -29,10 +29,6 @@ pub const PATIENCE: Duration = Duration::from_secs(60);
 
 /// Reads of files that an agent has on their way at one time. The master holds only a few of their answers in memory.
 pub const READS_MAX: usize = 16;
-
-/// Functions of the agent that change something, but nothing more the second time. `mine.update` runs any configured function.
-const IDEMPOTENT: [&str; 5] =
-    ["grains.delval", "grains.setval", "mine.delete", "mine.flush", "saltutil.refresh_grains"];
 
 const UNFITTING: &str = "the agent's answer does not fit the request";
 
@@ -55,14 +51,14 @@ pub enum Request {
 }
 
 impl Request {
-    /// Whether sending it twice does no more than sending it once.
+    /// Returns whether sending this request twice does no more than sending it once.
     fn is_repeatable(&self) -> bool {
         let Self::Agent(call) = self else { return true };
-        let only_reads =
-            |name: &str| modules::find(name).is_some_and(|found| found.pure || matches!(found.body, Body::Reads(_)));
+
         match call.sent_to_mine() {
-            Some(sent) => only_reads(&sent.function),
-            None => only_reads(&call.function) || IDEMPOTENT.contains(&call.function.as_str()),
+            // Storing a value twice is harmless, so the function that computes the value decides.
+            Some(sent) => catalog::has(&sent.function, Flag::ReadOnly),
+            None => catalog::has(&call.function, Flag::Idempotent),
         }
     }
 }

@@ -4,12 +4,12 @@ use super::engine::{Engine, Site, failed};
 use super::roots::Roots;
 use crate::assess::{Offline, Subject};
 use crate::masters::{Masters, Pending, Request, Response};
-use crate::policy::only_reads;
 use crate::settings::StateSettings;
 use saltern_bridge::Bridge;
 use saltern_modules::{Context, FunctionError, find_state};
 use saltern_sls::Minion;
 use saltern_sls::data::from_json;
+use saltern_wire::catalog::{self, Flag};
 use saltern_wire::migration::Assessment;
 use saltern_wire::{Map, Value};
 use std::path::PathBuf;
@@ -45,7 +45,11 @@ pub fn assess(
             [grains, &Map::new().into(), &options.into()].map(|data| from_json(data, false));
         Minion { grains, pillar, options }
     };
-    let may_run: fn(&str) -> bool = if against_salt { |_| true } else { only_reads };
+    let may_run: fn(&str) -> bool = if against_salt {
+        |_| true
+    } else {
+        |function| catalog::has(function, Flag::StrictlyReadOnly)
+    };
     let host = |for_pillar| Arc::new(Offline { host: sources.templates.clone(), may_run, for_pillar });
     let own = sources.own_python()?;
     let subject = Subject {

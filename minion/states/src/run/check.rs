@@ -3,11 +3,12 @@
 use super::engine::Engine;
 use crate::assess::{FileTemplate, Offline};
 use saltern_bridge::{OwnPython, needs_daemons};
-use saltern_modules::{self as modules, Body, FunctionError, find_state};
+use saltern_modules::{self as modules, FunctionError, find_state};
 use saltern_sls::compile::{Low, State, is_requisite};
 use saltern_sls::data::{is_binary, pairs, text, to_json};
 use saltern_sls::run::functions_of;
 use saltern_sls::{Error, Place, Renderer};
+use saltern_wire::catalog::{self, Flag};
 use saltern_wire::{Map, Value};
 use std::collections::BTreeSet;
 use std::sync::Arc;
@@ -140,7 +141,7 @@ impl Engine {
                 continue;
             }
             clean.clear();
-            let host = Arc::new(Offline { host: templates.clone(), may_run: is_harmless, for_pillar: false });
+            let host = Arc::new(Offline { host: templates.clone(), may_run: is_read_only, for_pillar: false });
             if template.render(&Renderer::new(files.clone(), host, self.renderer().ok()?.minion())).is_err() {
                 errors.extend(suspects.into_iter().map(|error| Error { via: vec![state.place.clone()], ..error }));
             }
@@ -149,9 +150,9 @@ impl Engine {
     }
 }
 
-/// Whether an execution function is built in and changes nothing.
-pub(super) fn is_harmless(function: &str) -> bool {
-    modules::find(function).is_some_and(|function| function.pure || matches!(function.body, Body::Reads(_)))
+/// Returns whether an execution function is built in and changes nothing.
+fn is_read_only(function: &str) -> bool {
+    catalog::has(function, Flag::ReadOnly)
 }
 
 /// What the arguments ask of a built-in state function that only Salt's can do.

@@ -11,11 +11,12 @@ use crate::secrets::KnownSecrets;
 use crate::settings::StateSettings;
 use jiff::tz::TimeZone;
 use jiff::{Timestamp, Zoned};
-use saltern_modules::{self as modules, Body, Context, FunctionError, HostMut, Invocation, Outcomes, Template, TreeEntry};
+use saltern_modules::{self as modules, Context, FunctionError, HostMut, Invocation, Outcomes, Template, TreeEntry};
 use saltern_pubsub::clock::SystemEntropy;
 use saltern_sls::compile::State;
 use saltern_sls::data::{self, from_json, is_binary, pairs, to_json};
 use saltern_sls::{BASE, Minion, Renderer, pillar};
+use saltern_wire::catalog::{self, Flag, Runner};
 use saltern_wire::fetch::Revisions;
 use saltern_wire::io::draw;
 use saltern_wire::{Map, Value};
@@ -191,7 +192,10 @@ impl Sources {
     /// Has the agent run one of its functions; `None` if it is none, or there is no agent.
     fn call_agent(&self, call: &Invocation) -> Option<Result<Value, String>> {
         let masters = self.templates.masters.as_ref()?;
-        modules::find(&call.function).filter(|function| function.is_agents())?;
+        if catalog::runner_of(&call.function) != Some(Runner::Agent) {
+            return None;
+        }
+
         let mut mined = self.mined.borrow_mut();
         if let Some((_, answer)) = mined.iter().find(|(asked, _)| asked == call) {
             return Some(answer.clone());
@@ -304,10 +308,10 @@ impl modules::Tree for Sources {
         if Renderer::has(&call.function) {
             return Some(self.built_in(call));
         }
-        match modules::find(&call.function) {
+        match catalog::find(&call.function) {
             // A run within a run is Salt's.
-            Some(function) if !function.name.starts_with("state.") => {
-                function.name.strip_prefix("saltutil.sync_").map(|kind| self.sync(kind))
+            Some(entry) if !catalog::is_in_state_module(entry.name) => {
+                entry.name.strip_prefix("saltutil.sync_").map(|kind| self.sync(kind))
             }
             Some(_) | None => self.call_salt(call),
         }
@@ -317,11 +321,17 @@ impl modules::Tree for Sources {
 impl Templates {
     /// Whether templates and states can call a function without the bridge.
     pub(super) fn is_built_in(&self, function: &str) -> bool {
-        Renderer::has(function)
-            || (function.starts_with("saltutil.sync_") && modules::find(function).is_some())
-            || matches!(function, "mine.get" | "cp.push")
-            || (self.masters.is_some() && modules::find(function).is_some_and(|function| function.is_agents()))
-            || modules::find(function).is_some_and(|function| !matches!(function.body, Body::Agent | Body::Engine))
+        if Renderer::has(function) {
+            return true;
+        }
+
+        match catalog::runner_of(function) {
+            Some(Runner::Module) => true,
+            // `mine.get` is also answered on a minion that has no master.
+            Some(Runner::Agent) => self.masters.is_some() || function == "mine.get",
+            Some(Runner::Engine) => function.starts_with("saltutil.sync_") || function == "cp.push",
+            None => false,
+        }
     }
 }
 
@@ -343,9 +353,11 @@ impl saltern_sls::Host for Templates {
         if !Trial::admits(&host.kept(), &call.function) {
             return Err(saltern_sls::Error::other("it is not run on trial"));
         }
-        if modules::find(&call.function).is_none_or(|function| {
-            matches!(function.body, Body::Writes(_) | Body::Later(_)) || (function.is_agents() && !function.pure)
-        }) {
+
+        // A dry run reports the calls of templates that may have changed the host.
+        let may_change_host = catalog::find(&call.function)
+            .is_none_or(|entry| entry.runner != Runner::Engine && !entry.has(Flag::ReadOnly));
+        if may_change_host {
             let first = call.arguments.first().or(call.keywords.get("cmd")).and_then(Value::as_str).unwrap_or_default();
             host.kept::<TemplateCommands>().0.borrow_mut().push(format!("{} {first}", call.function));
         }
@@ -387,4 +399,23 @@ impl saltern_sls::Host for Templates {
 
 pub(super) fn failed(cause: impl ToString) -> FunctionError {
     FunctionError::Failed(cause.to_string())
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn the_engine_implements_each_of_its_rows() {
+        for entry in catalog::all().filter(|entry| entry.runner == Runner::Engine) {
+            let name = entry.name;
+
+            // `Engine::call` takes all of `state.*`. `Sources::call` handles a few functions
+            // itself, and passes the others to the renderer.
+            let is_handled = catalog::is_in_state_module(name)
+                || name.starts_with("saltutil.sync_")
+                || matches!(name, "cp.push" | "saltutil.refresh_pillar");
+            assert!(is_handled || Renderer::has(name), "{name} has no implementation");
+        }
+    }
 }

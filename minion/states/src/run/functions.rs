@@ -2,12 +2,12 @@
 
 use super::engine::{Engine, failed};
 use super::lock::RunLock;
-use saltern_modules::{self as modules, Args, ArgumentError, Body, FunctionError, Invocation, Outcomes, Returned};
+use saltern_modules::{self as modules, Args, ArgumentError, FunctionError, Invocation, Outcomes, Returned};
 use saltern_sls::compile::High;
 use saltern_sls::data::{self, from_json, to_json};
 use saltern_sls::top::{self, TOP, Wanted};
 use saltern_sls::{Document, Error, Renderer};
-use saltern_wire::catalog;
+use saltern_wire::catalog::{self, Runner};
 use saltern_wire::{Map, Value};
 use serde_json::json;
 use std::collections::BTreeSet;
@@ -53,16 +53,16 @@ fn refuse(message: impl ToString) -> StateRunError {
 impl Engine {
     /// Runs an execution function.
     pub fn call(&self, call: &Invocation) -> Outcomes {
-        let Some(function) = modules::find(&call.function).filter(|function| matches!(function.body, Body::Engine))
-        else {
+        let entry = catalog::find(&call.function);
+        let Some(entry) = entry.filter(|entry| entry.runner == Runner::Engine) else {
             let mut call = call.clone();
             // The minion's own `saltenv` counts where the call names none.
-            let takes_saltenv =
-                catalog::of(&call.function).is_some_and(|all| all.iter().any(|one| one.name == "saltenv"));
+            let takes_saltenv = entry.is_some_and(|entry| entry.has_parameter("saltenv"));
             call.keywords.extend(takes_saltenv.then(|| ("__env__".into(), self.sources.environment().into())));
             return modules::call(&self.host, &call);
         };
-        let args = function.bind(&call.arguments, &call.keywords)?;
+
+        let args = Args::bind(entry.parameters, &call.arguments, &call.keywords)?;
         self.take_options(&args)?;
         match call.function.strip_prefix("state.") {
             Some("running") => Ok(Value::from_iter(RunLock::holder(&self.data_dir).map_err(failed)?).into()),
@@ -74,9 +74,7 @@ impl Engine {
             }),
             None => {
                 let mut returned = modules::call(&self.host, call)?;
-                if function.parameters().iter().any(|parameter| parameter.name == "unmask")
-                    && !args.flag("unmask", false)?
-                {
+                if entry.has_parameter("unmask") && !args.flag("unmask", false)? {
                     mask(&mut returned.value);
                 }
                 Ok(returned)

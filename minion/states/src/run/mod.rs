@@ -37,8 +37,9 @@ pub use lock::progress;
 use crate::policy;
 use crate::secrets::KnownSecrets;
 use crate::settings::StateSettings;
-use saltern_modules::{self as modules, Body, Context, FunctionError, Invocation};
+use saltern_modules::{self as modules, Context, FunctionError, Invocation};
 use saltern_wire::cast;
+use saltern_wire::catalog::{self, Runner};
 use saltern_wire::job::Outcome;
 
 /// Stack of the engine's thread, in bytes: macros and includes recurse. Only what is used is backed by memory.
@@ -46,15 +47,17 @@ pub const STACK_BYTES: usize = 64 << 20;
 
 /// Runs any call to its end, with files and pillar at hand for the functions that may want them. Dropping the future stops it.
 pub async fn run(context: Context, settings: StateSettings, site: Site, call: Invocation) -> Outcome {
-    let wants_engine = |body| {
-        matches!(body, Body::Engine | Body::Reads(_) | Body::Writes(_))
-            || matches!((body, &site.masters), (Body::Agent, Some(_)))
-    };
     if let Some(reason) = policy::shadow_refusal(&settings.salt, &call) {
         return modules::outcome(&call.function, Err(FunctionError::Failed(reason)), 0);
     }
-    let is_bridged = policy::is_bridged(&settings.salt, &call.function);
-    if !modules::find(&call.function).map_or(is_bridged, |function| wants_engine(function.body)) {
+
+    let needs_engine = match catalog::runner_of(&call.function) {
+        Some(Runner::Engine) => true,
+        Some(Runner::Module) => modules::takes_host(&call.function),
+        Some(Runner::Agent) => site.masters.is_some(),
+        None => policy::is_bridged(&settings.salt, &call.function),
+    };
+    if !needs_engine {
         let outcome = modules::run(context, call).await;
         return KnownSecrets::load(&site.data_dir).masked(outcome);
     }

@@ -11,10 +11,11 @@ use super::engine::Engine;
 use super::needs::{Needs, TreeFile, json_chunk};
 use crate::assess::FileTemplate;
 use crate::files::Remote;
-use saltern_modules::{self as modules, Args, Body, FunctionError, Host, Invocation, find_state, trial};
+use saltern_modules::{self as modules, Args, FunctionError, Host, Invocation, find_state, trial};
 use saltern_sls::compile::{Low, State};
 use saltern_sls::data::text;
 use saltern_sls::{BASE, Error, Place, Renderer};
+use saltern_wire::catalog::{self, Flag, Runner};
 use std::cell::Cell;
 use std::collections::BTreeMap;
 use std::io;
@@ -35,7 +36,7 @@ pub(super) enum Trial {
 impl Trial {
     /// Whether a template may call `function` now.
     pub(super) fn admits(trial: &Cell<Self>, function: &str) -> bool {
-        let is_constant = modules::find(function).is_some_and(|found| found.pure && matches!(found.body, Body::Now(_)));
+        let is_constant = catalog::has(function, Flag::Constant);
         if trial.get() == Self::On && function != "mine.get" && !is_constant {
             trial.set(Self::Ended);
         }
@@ -158,8 +159,7 @@ fn fetch_files<'a>(
 
 /// Whether templates of later states may see other grains, mine values or accumulators than a trial does.
 fn changes_inputs(state: &State) -> bool {
-    let may_change =
-        |function: &str| modules::find(function).is_none_or(|found| matches!(found.body, Body::Agent | Body::Engine));
+    let may_change = |function: &str| catalog::runner_of(function) != Some(Runner::Module);
     let calls = if state.module == "module" { module_calls(state) } else { Vec::new() };
     state.module == "grains" || state.function == "accumulated" || calls.iter().any(|call| may_change(&call.function))
 }

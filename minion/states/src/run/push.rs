@@ -9,7 +9,7 @@ use serde_json::json;
 
 /// Gives the master that has the file now: unlike the state tree, what minions push is not replicated.
 pub(super) fn push(host: &HostMut, masters: Option<&dyn Masters>, call: &Invocation) -> Outcomes {
-    let args = Args::bind(catalog::of(&call.function).unwrap_or_default(), &call.arguments, &call.keywords)?;
+    let args = Args::bind(catalog::parameters_of(&call.function).unwrap_or_default(), &call.arguments, &call.keywords)?;
     let masters = masters.ok_or_else(|| failed("cp.push needs a master: leave out --local"))?;
     let path = args.required_text("path")?;
     if !path.starts_with('/') || path.split('/').any(|name| name == "..") {

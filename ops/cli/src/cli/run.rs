@@ -17,6 +17,7 @@ use crate::output::table::Table;
 use crate::output::{Format, Page, ndjson, nested};
 use saltern_wire::api::{ApiErrorCode, Missing, Submit, Submitted};
 use saltern_wire::cast;
+use saltern_wire::catalog;
 use saltern_wire::job::Progress;
 use saltern_wire::rolling::{Batch, BatchSize};
 use saltern_wire::{Map, MinionId, Value};
@@ -165,7 +166,7 @@ async fn attend(arguments: &RunArguments, submitted: Submitted, session: &mut Se
 /// Follows the job until the waiting is over, and shows what is new.
 async fn follow(arguments: &RunArguments, tally: &mut Tally, session: &mut Session) -> Result<End, CliError> {
     let mut follow = Follow::new(tally.jid, Duration::from_secs(arguments.timeout));
-    if arguments.function.starts_with("state.") {
+    if catalog::is_in_state_module(&arguments.function) {
         follow.show_progress();
     }
     loop {

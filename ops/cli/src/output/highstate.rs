@@ -7,6 +7,7 @@ use super::style::{self, BAD, KEY, SCALAR, TEXT};
 use anstyle::Style;
 use clap::builder::BoolishValueParser;
 use saltern_wire::Value;
+use saltern_wire::catalog;
 
 /// The column at which the values of a state begin.
 const INDENT: usize = 14;
@@ -84,7 +85,7 @@ struct State<'a> {
 impl Highstate {
     /// The same, for the returns of `function`.
     pub fn of(self, function: &str) -> Self {
-        Self { compiles: function.starts_with("state."), ..self }
+        Self { compiles: catalog::is_in_state_module(function), ..self }
     }
 
     /// The same, with file, line and revision of each state.

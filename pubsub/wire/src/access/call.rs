@@ -112,7 +112,7 @@ fn slots<'a, T>(
     positional: &'a [T],
     named: impl IntoIterator<Item = (&'a String, &'a T)>,
 ) -> Vec<(Slot<'a>, &'a T)> {
-    let parameters = catalog::of(function).unwrap_or_default();
+    let parameters = catalog::parameters_of(function).unwrap_or_default();
     let slot = |position| match catalog::by_position(parameters, position) {
         Some(parameter) if parameter.is_single() => Slot::Named(parameter.name),
         Some(_) | None => Slot::Position(position),

@@ -1,174 +1,122 @@
-//! The parameters of every function, in Salt's names and order. Masters split words by this table and minions bind arguments by it.
+//! The catalog of the built-in execution functions.
+//!
+//! Each function has one row, an [`Entry`], with its name, its parameters, the [`Runner`] that runs
+//! it and its [`Flag`]s. Masters read the row to split arguments and to check permissions. Minions
+//! read it to decide where a function runs, whether it may run twice, and whether shadow mode
+//! allows it. `ops/docs/reference/functions.md` is generated from the rows.
+//!
+//! A job may also name a function that has no row: one from the tree's own Python modules, or one
+//! that only stock Salt has. Such a function has no flags, so it never counts as harmless. Where
+//! the cautious answer is "yes" instead, this module has a function that gives it:
+//! [`needs_revisions`], [`sets_grain`] and [`syncs_grains`].
+//!
+//! **Invariant.** The catalog is constant. The state machine uses the parameters to check a token's
+//! argument patterns, so every replica must find the same ones.
 
-mod files;
-mod host;
+mod flag;
 pub mod notation;
-mod state;
+mod parameter;
+mod rows;
+#[cfg(test)]
+mod tests;
 
-use std::fmt;
+pub use flag::Flag;
+pub use parameter::{ANY_TEXT, ANYTHING, Form, Parameter, by_name, by_position, text, usage, value};
 
-/// The parameters of a function that takes whatever it is given. Words for functions that are not in the table are read by these.
-pub const ANYTHING: &[Parameter] = &[value("args").rest(), value("kwargs").keywords()];
+/// The functions of stock Salt that set a grain and have no row, because only the bridge runs them.
+const BRIDGED_GRAIN_SETTERS: [&str; 3] = ["grains.append", "grains.set", "grains.setvals"];
 
-/// The same, with every word kept as text.
-pub const ANY_TEXT: &[Parameter] = &[text("args").rest(), text("kwargs").keywords()];
-
-const COMMAND: &[Parameter] = &[
-    text("cmd"),
-    text("cwd").or("None"),
-    text("stdin").or("None"),
-    text("runas").or("None"),
-    text("group").or("None"),
-    value("shell").or("'/bin/sh'"),
-    value("python_shell").or("True"),
-    value("env").or("None"),
-    value("clean_env").or("False"),
-    text("umask").or("'022'"),
-    value("timeout").or("None"),
-    value("ignore_retcode").or("False"),
-    text("prepend_path").or("None"),
-    value("success_retcodes").or("None"),
-    // Trees set it to keep output out of the log, where Saltern never writes it.
-    text("output_loglevel").or("'debug'"),
-];
-
-/// Functions with their parameters, by name.
-type Table = &'static [(&'static str, &'static [Parameter])];
-
-const TABLES: &[Table] = &[CORE, files::TABLE, host::TABLE, state::TABLE];
-
-const CORE: Table = &[
-    ("cmd.retcode", COMMAND),
-    ("cmd.run", COMMAND),
-    ("cmd.run_all", COMMAND),
-    ("cmd.run_bg", COMMAND),
-    ("cmd.shell", COMMAND),
-    ("grains.delval", &[text("key"), value("destructive").or("False")]),
-    ("grains.get", &[text("key"), value("default").or("''"), text("delimiter").or("':'")]),
-    ("grains.item", &[text("names").rest(), value("kwargs").keywords()]),
-    ("grains.items", &[]),
-    ("grains.setval", &[text("key"), value("val")]),
-    ("mine.delete", &[text("fun")]),
-    ("mine.flush", &[]),
-    ("mine.get", &[text("tgt"), text("fun"), text("tgt_type").or("'glob'")]),
-    ("mine.send", &[text("name"), value("args").rest(), value("kwargs").keywords()]),
-    ("mine.update", &[value("clear").or("False")]),
-    ("mine.valid", &[]),
-    ("network.interfaces", &[]),
-    (
-        "network.ip_addrs",
-        &[text("interface").or("None"), value("include_loopback").or("False"), text("cidr").or("None")],
-    ),
-    ("saltutil.find_job", &[text("jid")]),
-    ("saltutil.kill_job", &[text("jid")]),
-    ("saltutil.refresh_grains", &[]),
-    ("saltutil.running", &[]),
-    ("status.diskusage", &[text("paths").rest()]),
-    ("status.loadavg", &[]),
-    ("status.meminfo", &[]),
-    ("status.procs", &[]),
-    ("status.refusals", &[]),
-    ("status.uptime", &[]),
-    ("sys.doc", &[text("names").rest()]),
-    ("sys.list_functions", &[text("modules").rest()]),
-    ("sys.list_state_functions", &[text("modules").rest()]),
-    ("sys.state_doc", &[text("names").rest()]),
-    ("test.arg", ANYTHING),
-    ("test.echo", &[text("text")]),
-    ("test.fail", &[text("text").or("'test.fail was asked to fail'")]),
-    ("test.false", &[]),
-    ("test.ping", &[]),
-    ("test.sleep", &[value("length")]),
-    ("test.true", &[]),
-    ("test.version", &[]),
-    ("test.versions_report", &[]),
-];
-
-/// One parameter of a function.
-#[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub struct Parameter {
-    /// Its name.
+/// The row of one execution function.
+#[derive(Debug)]
+pub struct Entry {
+    /// The name, as `module.function`.
     pub name: &'static str,
-    /// How it is given.
-    pub form: Form,
-    /// Whether a typed word is passed as it is; if not, it may be read as a number, truth value, list or mapping.
-    pub takes_text: bool,
+    /// A short description, which `sys.doc` and the reference page show.
+    pub summary: &'static str,
+    /// The parameters, in Salt's names and order.
+    pub parameters: &'static [Parameter],
+    /// The part of the minion that runs the function.
+    pub runner: Runner,
+    /// The flags, without those that they imply. Use [`Entry::has`] to test for a flag.
+    pub flags: &'static [Flag],
 }
 
-/// How a parameter is given.
+/// The part of a minion that implements a function.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub enum Form {
-    /// It has to be, by position or by name.
-    Required,
-    /// It may be; the text is what the usage shows as its default.
-    Optional(&'static str),
-    /// It takes all further positional arguments.
-    Rest,
-    /// It takes all further keyword arguments.
-    Keywords,
+pub enum Runner {
+    /// A module of `saltern_modules`.
+    Module,
+    /// The agent, because the function needs its session with a master, its jobs or its grains.
+    Agent,
+    /// The state engine, because the function needs the state tree or the pillar.
+    Engine,
 }
 
-/// A required parameter that takes text.
-pub const fn text(name: &'static str) -> Parameter {
-    Parameter { name, form: Form::Required, takes_text: true }
-}
-
-/// A required parameter that takes any value.
-pub const fn value(name: &'static str) -> Parameter {
-    Parameter { takes_text: false, ..text(name) }
-}
-
-impl Parameter {
-    /// Makes it optional.
-    pub const fn or(self, default: &'static str) -> Self {
-        Self { form: Form::Optional(default), ..self }
+impl Entry {
+    /// Returns whether the row lists `flag`, or lists a flag that implies it.
+    pub fn has(&self, flag: Flag) -> bool {
+        self.flags.iter().any(|listed| listed.implies(flag))
     }
 
-    /// Whether it takes one argument, by position or by its name.
-    pub fn is_single(&self) -> bool {
-        matches!(self.form, Form::Required | Form::Optional(_))
+    /// Returns whether the function has a parameter called `name`.
+    pub fn has_parameter(&self, name: &str) -> bool {
+        self.parameters.iter().any(|parameter| parameter.name == name)
     }
 
-    const fn rest(self) -> Self {
-        Self { form: Form::Rest, ..self }
-    }
-
-    const fn keywords(self) -> Self {
-        Self { form: Form::Keywords, ..self }
+    /// Formats the name and the parameters as in Python, such as `file.read(path)`.
+    pub fn usage(&self) -> String {
+        usage(self.name, self.parameters)
     }
 }
 
-impl fmt::Display for Parameter {
-    /// As in a Python signature.
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        let name = self.name;
-        match self.form {
-            Form::Required => f.write_str(name),
-            Form::Optional(default) => write!(f, "{name}={default}"),
-            Form::Rest => write!(f, "*{name}"),
-            Form::Keywords => write!(f, "**{name}"),
-        }
+/// Returns all rows, grouped by module.
+pub fn all() -> impl Iterator<Item = &'static Entry> {
+    rows::BY_MODULE.iter().copied().flatten()
+}
+
+/// Returns the row of `function`, or `None` if the function is not built in.
+pub fn find(function: &str) -> Option<&'static Entry> {
+    all().find(|entry| entry.name == function)
+}
+
+/// Returns the parameters of `function`, or `None` if the function has no row.
+pub fn parameters_of(function: &str) -> Option<&'static [Parameter]> {
+    find(function).map(|entry| entry.parameters)
+}
+
+/// Returns the runner of `function`, or `None` if the function has no row.
+pub fn runner_of(function: &str) -> Option<Runner> {
+    find(function).map(|entry| entry.runner)
+}
+
+/// Returns whether `function` has a row with `flag`. A function without a row has no flags.
+pub fn has(function: &str, flag: Flag) -> bool {
+    find(function).is_some_and(|entry| entry.has(flag))
+}
+
+/// Returns whether `function` belongs to Salt's execution module `state`, with or without a row.
+pub fn is_in_state_module(function: &str) -> bool {
+    function.starts_with("state.")
+}
+
+/// Returns whether a job of `function` names revisions of files and pillar, whatever its arguments.
+///
+/// This is true of every function without a row, because it may come from the state tree itself.
+pub fn needs_revisions(function: &str) -> bool {
+    find(function).is_none_or(|entry| entry.has(Flag::NeedsRevisions))
+}
+
+/// Returns whether `function` sets a grain. This includes the setters that only the bridge runs.
+pub fn sets_grain(function: &str) -> bool {
+    has(function, Flag::SetsGrain) || BRIDGED_GRAIN_SETTERS.contains(&function)
+}
+
+/// Returns whether the minion evaluates the tree's `_grains` before it runs `function`.
+///
+/// Of the functions without a row, this is true of those in the module `state`.
+pub fn syncs_grains(function: &str) -> bool {
+    match find(function) {
+        Some(entry) => entry.has(Flag::SyncsGrains),
+        None => is_in_state_module(function),
     }
-}
-
-/// Every function with its parameters.
-pub fn all() -> impl Iterator<Item = &'static (&'static str, &'static [Parameter])> {
-    TABLES.iter().copied().flatten()
-}
-
-/// The parameters of `function`; `None` if it is not in the table.
-pub fn of(function: &str) -> Option<&'static [Parameter]> {
-    all().find(|(name, _)| *name == function).map(|(_, parameters)| *parameters)
-}
-
-/// The parameter that takes the positional argument number `position`, from 0.
-pub fn by_position(parameters: &[Parameter], position: usize) -> Option<&Parameter> {
-    let single = parameters.iter().take_while(|parameter| parameter.is_single()).nth(position);
-    single.or_else(|| parameters.iter().find(|parameter| parameter.form == Form::Rest))
-}
-
-/// The parameter that takes the keyword argument `name`.
-pub fn by_name<'a>(parameters: &'a [Parameter], name: &str) -> Option<&'a Parameter> {
-    let single = parameters.iter().find(|parameter| parameter.is_single() && parameter.name == name);
-    single.or_else(|| parameters.iter().find(|parameter| parameter.form == Form::Keywords))
 }

@@ -34,8 +34,9 @@ pub(crate) const STATES: &[State] = &[
     },
 ];
 
-pub(crate) const FUNCTIONS: &[Function] =
-    &[Function::reads("pkg.list_repos", "Returns the configured repositories, without their passwords.", list_repos)];
+pub(crate) const FUNCTIONS: &[Function] = &[
+    Function::reads("pkg.list_repos", list_repos),
+];
 
 /// What has to be done for a repository.
 #[derive(Default)]

@@ -14,7 +14,8 @@
 
 use super::REFUSED;
 use crate::files::sandbox::{Sandbox, is_root, snapshot};
-use saltern_modules::{Invocation, all, all_states};
+use saltern_modules::{Invocation, all_states};
+use saltern_wire::catalog;
 use saltern_wire::target::Glob;
 use serde_json::Value;
 use std::collections::BTreeSet;
@@ -224,7 +225,7 @@ fn is_path(function: &str, parameter: &str) -> bool {
 fn every_path_parameter_has_a_row() {
     let (rows, exemptions) = read_table();
     let covered: BTreeSet<_> = rows.iter().map(|row| (row.is_state, row.function.as_str(), row.parameter())).collect();
-    let functions = all().map(|function| (false, function.name, function.parameters()));
+    let functions = catalog::all().map(|entry| (false, entry.name, entry.parameters));
     let states = all_states().map(|state| (true, state.name, state.parameters));
 
     let mut missing = Vec::new();

@@ -7,10 +7,11 @@ use crate::settings::StateSettings;
 use saltern_bridge::{OwnPython, Request};
 use saltern_modules::folder::Folder;
 use saltern_modules::grains;
-use saltern_modules::{self as modules, Context, FunctionError, Invocation, Outcomes, Stopper};
+use saltern_modules::{Args, Context, FunctionError, Invocation, Outcomes, Stopper};
 use saltern_pubsub::disk::SystemDisk;
 use saltern_sls::data::from_json;
 use saltern_sls::{BASE, Minion, Place};
+use saltern_wire::catalog;
 use saltern_wire::{Map, Value};
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -29,13 +30,13 @@ impl Engine {
     ) -> Result<Self, FunctionError> {
         let engine = Self::at(context.clone(), settings.clone(), site.clone());
         hold(engine.host.stopper());
-        let syncs = matches!(call.function.as_str(), "saltutil.sync_all" | "saltutil.sync_grains")
-            || (call.function.starts_with("state.") && call.function != "state.running");
-        if !syncs {
+        if !catalog::syncs_grains(&call.function) {
             return Ok(engine);
         }
-        let environment = modules::find(&call.function)
-            .and_then(|function| function.bind(&call.arguments, &call.keywords).ok()?.text("saltenv").ok()?);
+
+        let args = catalog::parameters_of(&call.function)
+            .and_then(|parameters| Args::bind(parameters, &call.arguments, &call.keywords).ok());
+        let environment = args.and_then(|args| args.text("saltenv").ok()?);
         engine.sources.options.borrow_mut().extend(environment.map(|name| ("saltenv".into(), name.into())));
         let Some(grains) = engine.sources.sync_grains()? else { return Ok(engine) };
         context.grains = Arc::new(grains);

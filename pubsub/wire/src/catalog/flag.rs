@@ -1,0 +1,101 @@
+//! The properties that a row of the catalog can give its function.
+
+/// A property of an execution function.
+///
+/// Some flags imply others, and a row lists only the strongest:
+///
+/// ```text
+///   Constant ─▶ Pure ─▶ StrictlyReadOnly ─┬─▶ ReadOnly ─▶ Idempotent
+///                                         └─▶ AllowedInShadow
+/// ```
+///
+/// These six are promises that allow something, so it is always safe to leave one out. The
+/// functions of the state engine have none but `AllowedInShadow`, even those that only read, such
+/// as `pillar.get`: they may render templates, and a template can call any function.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub enum Flag {
+    /// The function returns at once and does not look at the host. A template that is rendered
+    /// before the first state, to find the files that it needs, may call it.
+    Constant,
+
+    /// The function changes nothing and needs no supervisor process. Its job runs inside the agent
+    /// and, unless it is batched, without a journal entry, so it may run again after a crash.
+    Pure,
+
+    /// The function only reads, whatever its arguments are. It starts no program that its arguments
+    /// choose, contacts no host that they name, and downloads no package index. Templates may call
+    /// it while a Salt tree is assessed.
+    StrictlyReadOnly,
+
+    /// The function is meant to change nothing, so the checks before a state run may call it.
+    ///
+    /// It may still have side effects. `git.*` follows URLs and a repository's own configuration,
+    /// `pip.*` starts the program in `bin_env`, and `pkg.latest_version` may download an index.
+    ReadOnly,
+
+    /// A second call changes nothing more than the first. A request to the agent that was not
+    /// answered may be sent again.
+    Idempotent,
+
+    /// A minion in shadow mode runs the function, unless the call makes another call.
+    ///
+    /// This does not imply [`Flag::ReadOnly`]. For example, `saltutil.kill_job` ends a job, and
+    /// `saltutil.sync_all` runs the tree's Python.
+    AllowedInShadow,
+
+    /// A minion in shadow mode runs the function if the call has `test=True` and makes no other
+    /// call.
+    AllowedInShadowWithTest,
+
+    /// The arguments can run any command, so the caller also needs a grant of all of `cmd.run`.
+    /// States can do so through `unless`, and so can the configuration of git.
+    RunsCode,
+
+    /// The same as [`Flag::RunsCode`], but only for a call that gives the named parameter. Examples
+    /// are pillar data, which templates write into states, and a package file that no repository
+    /// vouches for.
+    RunsCodeIn(&'static str),
+
+    /// The function sets a grain. Templates write grains into states, so a value that is more than
+    /// a plain word counts as code, as with [`Flag::RunsCode`].
+    SetsGrain,
+
+    /// A call from a template has `python_shell=False`, unless the template says otherwise.
+    NoShellInTemplates,
+
+    /// The function may read the state tree or the pillar, so its job names their revisions.
+    NeedsRevisions,
+
+    /// The minion evaluates the tree's `_grains` before it runs the function.
+    SyncsGrains,
+
+    /// The function returns the results of states, which the web UI groups by change.
+    ReturnsStates,
+}
+
+impl Flag {
+    /// Returns whether a function with this flag also has `other`. Every flag implies itself.
+    pub(super) fn implies(self, other: Self) -> bool {
+        self == other || self.directly_implied().iter().any(|implied| implied.implies(other))
+    }
+
+    /// Returns the flags that are one arrow away in the diagram of [`Flag`].
+    fn directly_implied(self) -> &'static [Self] {
+        match self {
+            Self::Constant => &[Self::Pure],
+            Self::Pure => &[Self::StrictlyReadOnly],
+            Self::StrictlyReadOnly => &[Self::ReadOnly, Self::AllowedInShadow],
+            Self::ReadOnly => &[Self::Idempotent],
+            Self::Idempotent
+            | Self::AllowedInShadow
+            | Self::AllowedInShadowWithTest
+            | Self::RunsCode
+            | Self::RunsCodeIn(_)
+            | Self::SetsGrain
+            | Self::NoShellInTemplates
+            | Self::NeedsRevisions
+            | Self::SyncsGrains
+            | Self::ReturnsStates => &[],
+        }
+    }
+}

@@ -1,0 +1,193 @@
+//! The rows of `group.*` and `user.*`.
+
+use crate::catalog::{Entry, Flag, Runner};
+use crate::parameters;
+
+pub(super) const ROWS: &[Entry] = &[
+    Entry {
+        name: "group.add",
+        summary: "Adds a group.",
+        parameters: parameters!("name, gid=None, system=False, non_unique=False"),
+        runner: Runner::Module,
+        flags: &[],
+    },
+    Entry {
+        name: "group.adduser",
+        summary: "Adds a user to a group.",
+        parameters: parameters!("name, username"),
+        runner: Runner::Module,
+        flags: &[],
+    },
+    Entry {
+        name: "group.chgid",
+        summary: "Changes the number of a group.",
+        parameters: parameters!("name, gid, non_unique=False"),
+        runner: Runner::Module,
+        flags: &[],
+    },
+    Entry {
+        name: "group.delete",
+        summary: "Removes a group.",
+        parameters: parameters!("name"),
+        runner: Runner::Module,
+        flags: &[],
+    },
+    Entry {
+        name: "group.deluser",
+        summary: "Takes a user out of a group.",
+        parameters: parameters!("name, username"),
+        runner: Runner::Module,
+        flags: &[],
+    },
+    Entry {
+        name: "group.getent",
+        summary: "Returns group.info of all groups.",
+        parameters: parameters!("refresh=False"),
+        runner: Runner::Module,
+        flags: &[Flag::StrictlyReadOnly],
+    },
+    Entry {
+        name: "group.info",
+        summary: "Returns number and members of a group; nothing if there is none.",
+        parameters: parameters!("name"),
+        runner: Runner::Module,
+        flags: &[Flag::StrictlyReadOnly],
+    },
+    Entry {
+        name: "group.members",
+        summary: "Replaces the members of a group.",
+        parameters: parameters!("name, members_list: any"),
+        runner: Runner::Module,
+        flags: &[],
+    },
+    Entry {
+        name: "user.add",
+        summary: "Adds a user.",
+        parameters: parameters!(
+            "name, uid=None, gid=None, groups: any=None, home=None, shell=None, unique=True, \
+             system=False, fullname='', roomnumber='', workphone='', homephone='', other='', \
+             createhome=True, loginclass=None, nologinit=False, usergroup: any=None"
+        ),
+        runner: Runner::Module,
+        flags: &[],
+    },
+    Entry {
+        name: "user.chfullname",
+        summary: "Changes the full name of a user.",
+        parameters: parameters!("name, fullname"),
+        runner: Runner::Module,
+        flags: &[],
+    },
+    Entry {
+        name: "user.chgid",
+        summary: "Changes the primary group of a user.",
+        parameters: parameters!("name, gid"),
+        runner: Runner::Module,
+        flags: &[],
+    },
+    Entry {
+        name: "user.chgroups",
+        summary: "Replaces the other groups of a user, or adds to them.",
+        parameters: parameters!("name, groups: any, append=False"),
+        runner: Runner::Module,
+        flags: &[],
+    },
+    Entry {
+        name: "user.chhome",
+        summary: "Changes the home folder of a user; persist moves its content.",
+        parameters: parameters!("name, home, persist=False"),
+        runner: Runner::Module,
+        flags: &[],
+    },
+    Entry {
+        name: "user.chhomephone",
+        summary: "Changes the private phone number of a user.",
+        parameters: parameters!("name, homephone"),
+        runner: Runner::Module,
+        flags: &[],
+    },
+    Entry {
+        name: "user.chother",
+        summary: "Changes the last part of a user's comment field.",
+        parameters: parameters!("name, other"),
+        runner: Runner::Module,
+        flags: &[],
+    },
+    Entry {
+        name: "user.chroomnumber",
+        summary: "Changes the room number of a user.",
+        parameters: parameters!("name, roomnumber"),
+        runner: Runner::Module,
+        flags: &[],
+    },
+    Entry {
+        name: "user.chshell",
+        summary: "Changes the login shell of a user.",
+        parameters: parameters!("name, shell"),
+        runner: Runner::Module,
+        flags: &[],
+    },
+    Entry {
+        name: "user.chuid",
+        summary: "Changes the number of a user.",
+        parameters: parameters!("name, uid"),
+        runner: Runner::Module,
+        flags: &[],
+    },
+    Entry {
+        name: "user.chworkphone",
+        summary: "Changes the phone number of a user at work.",
+        parameters: parameters!("name, workphone"),
+        runner: Runner::Module,
+        flags: &[],
+    },
+    Entry {
+        name: "user.delete",
+        summary: "Removes a user; with remove, the home folder too.",
+        parameters: parameters!("name, remove=False, force=False"),
+        runner: Runner::Module,
+        flags: &[],
+    },
+    Entry {
+        name: "user.getent",
+        summary: "Returns user.info of all users.",
+        parameters: parameters!("refresh=False"),
+        runner: Runner::Module,
+        flags: &[Flag::StrictlyReadOnly],
+    },
+    Entry {
+        name: "user.info",
+        summary: "Returns numbers, groups, home and shell of a user; nothing if there is none.",
+        parameters: parameters!("name"),
+        runner: Runner::Module,
+        flags: &[Flag::StrictlyReadOnly],
+    },
+    Entry {
+        name: "user.list_groups",
+        summary: "Returns the groups of a user.",
+        parameters: parameters!("name"),
+        runner: Runner::Module,
+        flags: &[Flag::StrictlyReadOnly],
+    },
+    Entry {
+        name: "user.list_users",
+        summary: "Returns the names of all users.",
+        parameters: &[],
+        runner: Runner::Module,
+        flags: &[Flag::StrictlyReadOnly],
+    },
+    Entry {
+        name: "user.primary_group",
+        summary: "Returns the primary group of a user.",
+        parameters: parameters!("name"),
+        runner: Runner::Module,
+        flags: &[Flag::StrictlyReadOnly],
+    },
+    Entry {
+        name: "user.rename",
+        summary: "Changes the name of a user.",
+        parameters: parameters!("name, new_name"),
+        runner: Runner::Module,
+        flags: &[],
+    },
+];

@@ -1,0 +1,388 @@
+//! The rows of `file.*`.
+
+use crate::catalog::{Entry, Flag, Runner};
+use crate::parameters;
+
+pub(super) const ROWS: &[Entry] = &[
+    Entry {
+        name: "file.append",
+        summary: "Adds lines at the end of a file.",
+        parameters: parameters!("path, *args, **kwargs"),
+        runner: Runner::Module,
+        flags: &[],
+    },
+    Entry {
+        name: "file.blockreplace",
+        summary: "Replaces the text between two markers and returns the difference.",
+        parameters: parameters!(
+            "path, marker_start='#-- start managed zone --', \
+             marker_end='#-- end managed zone --', content='', append_if_not_found=False, \
+             prepend_if_not_found=False, backup: any='.bak', dry_run=False, show_changes=True, \
+             append_newline=False, insert_before_match=None, insert_after_match=None"
+        ),
+        runner: Runner::Module,
+        flags: &[],
+    },
+    Entry {
+        name: "file.chgrp",
+        summary: "Sets the group of a file.",
+        parameters: parameters!("path, group"),
+        runner: Runner::Module,
+        flags: &[],
+    },
+    Entry {
+        name: "file.chown",
+        summary: "Sets the owner and group of a file.",
+        parameters: parameters!("path, user, group"),
+        runner: Runner::Module,
+        flags: &[],
+    },
+    Entry {
+        name: "file.comment",
+        summary: "Turns the lines that match into comments.",
+        parameters: parameters!("path, regex, char='#', backup: any='.bak'"),
+        runner: Runner::Module,
+        flags: &[],
+    },
+    Entry {
+        name: "file.copy",
+        summary: "Copies a file, or with recurse=True a folder, with owners and modes.",
+        parameters: parameters!("src, dst, recurse=False, remove_existing=False"),
+        runner: Runner::Module,
+        flags: &[],
+    },
+    Entry {
+        name: "file.lchown",
+        summary: "Sets the owner and group of a link itself.",
+        parameters: parameters!("path, user, group"),
+        runner: Runner::Module,
+        flags: &[],
+    },
+    Entry {
+        name: "file.link",
+        summary: "Makes a hard link.",
+        parameters: parameters!("src, path"),
+        runner: Runner::Module,
+        flags: &[],
+    },
+    Entry {
+        name: "file.makedirs",
+        summary: "Makes the folders of a path up to its last slash.",
+        parameters: parameters!("path, user=None, group=None, mode=None"),
+        runner: Runner::Module,
+        flags: &[],
+    },
+    Entry {
+        name: "file.mkdir",
+        summary: "Makes a folder and those above it.",
+        parameters: parameters!("dir_path, user=None, group=None, mode=None"),
+        runner: Runner::Module,
+        flags: &[],
+    },
+    Entry {
+        name: "file.move",
+        summary: "Moves a file or folder, also to another file system.",
+        parameters: parameters!("src, dst, disallow_copy_and_unlink=False"),
+        runner: Runner::Module,
+        flags: &[],
+    },
+    Entry {
+        name: "file.prepend",
+        summary: "Adds lines at the beginning of a file.",
+        parameters: parameters!("path, *args, **kwargs"),
+        runner: Runner::Module,
+        flags: &[],
+    },
+    Entry {
+        name: "file.remove",
+        summary: "Removes a file or a whole folder, and returns whether it was there.",
+        parameters: parameters!("path"),
+        runner: Runner::Module,
+        flags: &[],
+    },
+    Entry {
+        name: "file.rename",
+        summary: "Renames a file or folder.",
+        parameters: parameters!("src, dst"),
+        runner: Runner::Module,
+        flags: &[],
+    },
+    Entry {
+        name: "file.replace",
+        summary: "Replaces what a regular expression matches and returns the difference.",
+        parameters: parameters!(
+            "path, pattern, repl, count=0, flags=8, bufsize=1, append_if_not_found=False, \
+             prepend_if_not_found=False, not_found_content=None, backup: any='.bak', \
+             dry_run=False, search_only=False, show_changes=True, ignore_if_missing=False, \
+             backslash_literal=False, encoding=None"
+        ),
+        runner: Runner::Module,
+        flags: &[],
+    },
+    Entry {
+        name: "file.rmdir",
+        summary: "Removes an empty folder.",
+        parameters: parameters!("path"),
+        runner: Runner::Module,
+        flags: &[],
+    },
+    Entry {
+        name: "file.set_mode",
+        summary: "Sets the mode of a file.",
+        parameters: parameters!("path, mode"),
+        runner: Runner::Module,
+        flags: &[],
+    },
+    Entry {
+        name: "file.symlink",
+        summary: "Makes a symbolic link at path that leads to src.",
+        parameters: parameters!("src, path, force=False, atomic=False"),
+        runner: Runner::Module,
+        flags: &[],
+    },
+    Entry {
+        name: "file.touch",
+        summary: "Sets the times of a file, and makes it if it is not there.",
+        parameters: parameters!("name, atime=None, mtime=None"),
+        runner: Runner::Module,
+        flags: &[],
+    },
+    Entry {
+        name: "file.truncate",
+        summary: "Cuts a file to a length in bytes.",
+        parameters: parameters!("path, length"),
+        runner: Runner::Module,
+        flags: &[],
+    },
+    Entry {
+        name: "file.uncomment",
+        summary: "Takes the comment sign from the lines that match.",
+        parameters: parameters!("path, regex, char='#', backup: any='.bak'"),
+        runner: Runner::Module,
+        flags: &[],
+    },
+    Entry {
+        name: "file.write",
+        summary: "Replaces the content of a file by lines.",
+        parameters: parameters!("path, *args, **kwargs"),
+        runner: Runner::Module,
+        flags: &[],
+    },
+    Entry {
+        name: "file.basename",
+        summary: "Returns the last part of a path.",
+        parameters: parameters!("path"),
+        runner: Runner::Module,
+        flags: &[Flag::StrictlyReadOnly],
+    },
+    Entry {
+        name: "file.check_hash",
+        summary: "Returns whether a file has this hash.",
+        parameters: parameters!("path, file_hash"),
+        runner: Runner::Module,
+        flags: &[Flag::StrictlyReadOnly],
+    },
+    Entry {
+        name: "file.contains",
+        summary: "Returns whether a file holds this text.",
+        parameters: parameters!("path, text"),
+        runner: Runner::Module,
+        flags: &[Flag::StrictlyReadOnly],
+    },
+    Entry {
+        name: "file.contains_regex",
+        summary: "Returns whether a line of a file matches.",
+        parameters: parameters!("path, regex, lchar=''"),
+        runner: Runner::Module,
+        flags: &[Flag::StrictlyReadOnly],
+    },
+    Entry {
+        name: "file.directory_exists",
+        summary: "Returns whether a path leads to a folder.",
+        parameters: parameters!("path"),
+        runner: Runner::Module,
+        flags: &[Flag::StrictlyReadOnly],
+    },
+    Entry {
+        name: "file.dirname",
+        summary: "Returns a path without its last part.",
+        parameters: parameters!("path"),
+        runner: Runner::Module,
+        flags: &[Flag::StrictlyReadOnly],
+    },
+    Entry {
+        name: "file.diskusage",
+        summary: "Returns the bytes of a file, or of all files in a folder.",
+        parameters: parameters!("path"),
+        runner: Runner::Module,
+        flags: &[Flag::StrictlyReadOnly],
+    },
+    Entry {
+        name: "file.file_exists",
+        summary: "Returns whether a path leads to a file.",
+        parameters: parameters!("path"),
+        runner: Runner::Module,
+        flags: &[Flag::StrictlyReadOnly],
+    },
+    Entry {
+        name: "file.find",
+        summary: "Returns the paths below a folder that pass all tests. It removes and runs \
+                  nothing.",
+        parameters: parameters!(
+            "path, name=None, iname=None, regex=None, iregex=None, type=None, owner=None, \
+             group=None, size=None, mtime=None, grep=None, mindepth=0, maxdepth=None, \
+             print='path'"
+        ),
+        runner: Runner::Module,
+        flags: &[Flag::StrictlyReadOnly],
+    },
+    Entry {
+        name: "file.get_gid",
+        summary: "Returns the number of a file's group.",
+        parameters: parameters!("path, follow_symlinks=True"),
+        runner: Runner::Module,
+        flags: &[Flag::StrictlyReadOnly],
+    },
+    Entry {
+        name: "file.get_group",
+        summary: "Returns the name of a file's group.",
+        parameters: parameters!("path, follow_symlinks=True"),
+        runner: Runner::Module,
+        flags: &[Flag::StrictlyReadOnly],
+    },
+    Entry {
+        name: "file.get_hash",
+        summary: "Returns the hash of a file.",
+        parameters: parameters!("path, form='sha256'"),
+        runner: Runner::Module,
+        flags: &[Flag::StrictlyReadOnly],
+    },
+    Entry {
+        name: "file.get_mode",
+        summary: "Returns the mode of a file.",
+        parameters: parameters!("path, follow_symlinks=True"),
+        runner: Runner::Module,
+        flags: &[Flag::StrictlyReadOnly],
+    },
+    Entry {
+        name: "file.get_sum",
+        summary: "The same as file.get_hash.",
+        parameters: parameters!("path, form='sha256'"),
+        runner: Runner::Module,
+        flags: &[Flag::StrictlyReadOnly],
+    },
+    Entry {
+        name: "file.get_uid",
+        summary: "Returns the number of a file's owner.",
+        parameters: parameters!("path, follow_symlinks=True"),
+        runner: Runner::Module,
+        flags: &[Flag::StrictlyReadOnly],
+    },
+    Entry {
+        name: "file.get_user",
+        summary: "Returns the name of a file's owner.",
+        parameters: parameters!("path, follow_symlinks=True"),
+        runner: Runner::Module,
+        flags: &[Flag::StrictlyReadOnly],
+    },
+    Entry {
+        name: "file.gid_to_group",
+        summary: "Returns the name of a group.",
+        parameters: parameters!("gid"),
+        runner: Runner::Module,
+        flags: &[Flag::StrictlyReadOnly],
+    },
+    Entry {
+        name: "file.grep",
+        summary: "Runs grep on a path and returns pid, retcode, stdout and stderr.",
+        parameters: parameters!("path, pattern, *opts"),
+        runner: Runner::Module,
+        flags: &[Flag::StrictlyReadOnly],
+    },
+    Entry {
+        name: "file.group_to_gid",
+        summary: "Returns the number of a group, or ''.",
+        parameters: parameters!("group"),
+        runner: Runner::Module,
+        flags: &[Flag::StrictlyReadOnly],
+    },
+    Entry {
+        name: "file.is_link",
+        summary: "Returns whether a path is a symbolic link.",
+        parameters: parameters!("path"),
+        runner: Runner::Module,
+        flags: &[Flag::StrictlyReadOnly],
+    },
+    Entry {
+        name: "file.join",
+        summary: "Joins parts to a path.",
+        parameters: parameters!("*args"),
+        runner: Runner::Module,
+        flags: &[Flag::StrictlyReadOnly],
+    },
+    Entry {
+        name: "file.normpath",
+        summary: "Returns a path without . and ..",
+        parameters: parameters!("path"),
+        runner: Runner::Module,
+        flags: &[Flag::StrictlyReadOnly],
+    },
+    Entry {
+        name: "file.path_exists_glob",
+        summary: "Returns whether a pattern matches any path.",
+        parameters: parameters!("path"),
+        runner: Runner::Module,
+        flags: &[Flag::StrictlyReadOnly],
+    },
+    Entry {
+        name: "file.read",
+        summary: "Returns the text of a file.",
+        parameters: parameters!("path"),
+        runner: Runner::Module,
+        flags: &[Flag::StrictlyReadOnly],
+    },
+    Entry {
+        name: "file.readdir",
+        summary: "Returns the names in a folder.",
+        parameters: parameters!("path"),
+        runner: Runner::Module,
+        flags: &[Flag::StrictlyReadOnly],
+    },
+    Entry {
+        name: "file.readlink",
+        summary: "Returns the target of a symbolic link.",
+        parameters: parameters!("path, canonicalize=False"),
+        runner: Runner::Module,
+        flags: &[Flag::StrictlyReadOnly],
+    },
+    Entry {
+        name: "file.search",
+        summary: "Returns whether a regular expression matches in a file.",
+        parameters: parameters!(
+            "path, pattern, flags=8, bufsize=1, ignore_if_missing=False, multiline=False"
+        ),
+        runner: Runner::Module,
+        flags: &[Flag::StrictlyReadOnly],
+    },
+    Entry {
+        name: "file.stats",
+        summary: "Returns type, owner, mode, size and times of a file.",
+        parameters: parameters!("path, hash_type=None, follow_symlinks=True"),
+        runner: Runner::Module,
+        flags: &[Flag::StrictlyReadOnly],
+    },
+    Entry {
+        name: "file.uid_to_user",
+        summary: "Returns the name of a user.",
+        parameters: parameters!("uid"),
+        runner: Runner::Module,
+        flags: &[Flag::StrictlyReadOnly],
+    },
+    Entry {
+        name: "file.user_to_uid",
+        summary: "Returns the number of a user, or ''.",
+        parameters: parameters!("user"),
+        runner: Runner::Module,
+        flags: &[Flag::StrictlyReadOnly],
+    },
+];

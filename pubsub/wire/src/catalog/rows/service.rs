@@ -1,0 +1,156 @@
+//! The rows of `service.*`.
+
+use crate::catalog::{Entry, Flag, Runner};
+use crate::parameters;
+
+pub(super) const ROWS: &[Entry] = &[
+    Entry {
+        name: "service.available",
+        summary: "Returns whether a service exists.",
+        parameters: parameters!("name"),
+        runner: Runner::Module,
+        flags: &[Flag::StrictlyReadOnly],
+    },
+    Entry {
+        name: "service.disable",
+        summary: "Keeps a service from starting at boot.",
+        parameters: parameters!("name, no_block=False, runlevels: any=None"),
+        runner: Runner::Module,
+        flags: &[],
+    },
+    Entry {
+        name: "service.disabled",
+        summary: "Returns whether a service stays off at boot.",
+        parameters: parameters!("name"),
+        runner: Runner::Module,
+        flags: &[Flag::StrictlyReadOnly],
+    },
+    Entry {
+        name: "service.enable",
+        summary: "Has a service start at boot.",
+        parameters: parameters!(
+            "name, no_block=False, unmask=False, unmask_runtime=False, runlevels: any=None"
+        ),
+        runner: Runner::Module,
+        flags: &[],
+    },
+    Entry {
+        name: "service.enabled",
+        summary: "Returns whether a service starts at boot.",
+        parameters: parameters!("name"),
+        runner: Runner::Module,
+        flags: &[Flag::StrictlyReadOnly],
+    },
+    Entry {
+        name: "service.force_reload",
+        summary: "Reloads a service, or restarts one that cannot.",
+        parameters: parameters!("name, no_block=False, unmask=False, unmask_runtime=False"),
+        runner: Runner::Module,
+        flags: &[],
+    },
+    Entry {
+        name: "service.get_all",
+        summary: "Returns all services.",
+        parameters: &[],
+        runner: Runner::Module,
+        flags: &[Flag::StrictlyReadOnly],
+    },
+    Entry {
+        name: "service.get_disabled",
+        summary: "Returns the disabled services.",
+        parameters: &[],
+        runner: Runner::Module,
+        flags: &[Flag::StrictlyReadOnly],
+    },
+    Entry {
+        name: "service.get_enabled",
+        summary: "Returns the enabled services.",
+        parameters: &[],
+        runner: Runner::Module,
+        flags: &[Flag::StrictlyReadOnly],
+    },
+    Entry {
+        name: "service.get_running",
+        summary: "Returns the running services.",
+        parameters: &[],
+        runner: Runner::Module,
+        flags: &[Flag::StrictlyReadOnly],
+    },
+    Entry {
+        name: "service.mask",
+        summary: "Makes a systemd unit impossible to start.",
+        parameters: parameters!("name, runtime=False"),
+        runner: Runner::Module,
+        flags: &[],
+    },
+    Entry {
+        name: "service.masked",
+        summary: "Returns whether a systemd unit is masked.",
+        parameters: parameters!("name, runtime=False"),
+        runner: Runner::Module,
+        flags: &[Flag::StrictlyReadOnly],
+    },
+    Entry {
+        name: "service.missing",
+        summary: "Returns whether there is no such service.",
+        parameters: parameters!("name"),
+        runner: Runner::Module,
+        flags: &[Flag::StrictlyReadOnly],
+    },
+    Entry {
+        name: "service.reload",
+        summary: "Reloads a service.",
+        parameters: parameters!("name, no_block=False, unmask=False, unmask_runtime=False"),
+        runner: Runner::Module,
+        flags: &[],
+    },
+    Entry {
+        name: "service.restart",
+        summary: "Restarts a service.",
+        parameters: parameters!("name, no_block=False, unmask=False, unmask_runtime=False"),
+        runner: Runner::Module,
+        flags: &[],
+    },
+    Entry {
+        name: "service.show",
+        summary: "Returns the properties of a systemd unit, but for its secrets.",
+        parameters: parameters!("name"),
+        runner: Runner::Module,
+        flags: &[Flag::StrictlyReadOnly],
+    },
+    Entry {
+        name: "service.start",
+        summary: "Starts a service.",
+        parameters: parameters!("name, no_block=False, unmask=False, unmask_runtime=False"),
+        runner: Runner::Module,
+        flags: &[],
+    },
+    Entry {
+        name: "service.status",
+        summary: "Returns whether a service runs; for a glob, that of each.",
+        parameters: parameters!("name, sig=None"),
+        runner: Runner::Module,
+        flags: &[Flag::StrictlyReadOnly],
+    },
+    Entry {
+        name: "service.stop",
+        summary: "Stops a service.",
+        parameters: parameters!("name, no_block=False"),
+        runner: Runner::Module,
+        flags: &[],
+    },
+    Entry {
+        name: "service.systemctl_reload",
+        summary: "Has systemd read its unit files again.",
+        parameters: &[],
+        runner: Runner::Module,
+        flags: &[],
+    },
+    Entry {
+        name: "service.unmask",
+        summary: "Lifts the mask of a systemd unit.",
+        parameters: parameters!("name, runtime=False"),
+        runner: Runner::Module,
+        flags: &[],
+    },
+];

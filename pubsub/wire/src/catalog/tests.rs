@@ -1,0 +1,206 @@
+//! Tests of the catalog.
+//!
+//! Most of them list every function that has a flag on which security or safety depends. A change
+//! to one of these lists changes what a token may do, what shadow mode allows, or what may run
+//! twice, and needs a review with that in mind.
+
+use super::*;
+use crate::limits::FUNCTION_NAME_BYTES_MAX;
+use std::collections::BTreeSet;
+
+/// Splits a list of names at whitespace.
+fn names(list: &str) -> BTreeSet<&str> {
+    list.split_whitespace().collect()
+}
+
+/// Returns the names of the functions that have `flag`.
+fn with_flag(flag: Flag) -> BTreeSet<&'static str> {
+    all().filter(|entry| entry.has(flag)).map(|entry| entry.name).collect()
+}
+
+/// Returns the functions that have the flag `weaker` but not `stronger`, after checking that all
+/// functions with `stronger` have `weaker` too.
+fn added_by(weaker: Flag, stronger: Flag) -> BTreeSet<&'static str> {
+    let with_weaker = with_flag(weaker);
+    let with_stronger = with_flag(stronger);
+    assert!(with_weaker.is_superset(&with_stronger), "{stronger:?} implies {weaker:?}");
+
+    &with_weaker - &with_stronger
+}
+
+#[test]
+fn every_row_has_a_summary_and_a_name_of_its_own() {
+    let mut seen = BTreeSet::new();
+    for entry in all() {
+        assert!(seen.insert(entry.name), "{} has two rows", entry.name);
+        assert!(entry.name.len() <= FUNCTION_NAME_BYTES_MAX, "{}", entry.name);
+        assert!(!entry.summary.is_empty(), "{}", entry.name);
+    }
+}
+
+#[test]
+fn a_function_without_a_row_gets_the_cautious_answers() {
+    for function in ["custom.run", "test.custom", "pillar.custom", "state.show_custom", ""] {
+        assert!(!has(function, Flag::Idempotent), "{function}");
+        assert!(!has(function, Flag::AllowedInShadow), "{function}");
+        assert!(needs_revisions(function), "{function}");
+    }
+
+    assert!(syncs_grains("state.custom"));
+    assert!(!syncs_grains("custom.run"));
+}
+
+#[test]
+fn only_these_functions_run_without_a_journal_entry() {
+    let expected = "
+        grains.get grains.item grains.items mine.get mine.valid network.interfaces network.ip_addrs
+        saltutil.find_job saltutil.running status.diskusage status.loadavg status.meminfo
+        status.procs status.refusals status.uptime sys.doc sys.list_functions
+        sys.list_state_functions sys.state_doc test.arg test.echo test.fail test.false test.ping
+        test.true test.version test.versions_report
+    ";
+    assert_eq!(with_flag(Flag::Pure), names(expected));
+}
+
+#[test]
+fn only_these_functions_are_strictly_read_only_without_being_pure() {
+    let expected = "
+        alternatives.check_exists alternatives.check_installed alternatives.display
+        alternatives.show_current alternatives.show_link cmd.has_exec cmd.which cp.hash_file
+        cp.is_cached cron.list_tab cron.ls cron.raw_cron disk.blkid disk.inodeusage disk.percent
+        disk.usage file.basename file.check_hash file.contains file.contains_regex
+        file.directory_exists file.dirname file.diskusage file.file_exists file.find file.get_gid
+        file.get_group file.get_hash file.get_mode file.get_sum file.get_uid file.get_user
+        file.gid_to_group file.grep file.group_to_gid file.is_link file.join file.normpath
+        file.path_exists_glob file.read file.readdir file.readlink file.search file.stats
+        file.uid_to_user file.user_to_uid group.getent group.info pkg.file_list pkg.list_pkgs
+        pkg.list_repos pkg.owner pkg.version pkg.version_cmp ps.boot_time ps.cpu_percent
+        ps.disk_usage ps.get_pid_list ps.network_io_counters ps.num_cpus ps.pgrep ps.proc_info
+        ps.swap_memory ps.top ps.total_physical_memory ps.virtual_memory service.available
+        service.disabled service.enabled service.get_all service.get_disabled service.get_enabled
+        service.get_running service.masked service.missing service.show service.status status.time
+        sysctl.get sysctl.show system.get_computer_desc system.get_computer_name
+        system.get_system_date system.get_system_date_time system.get_system_time
+        timezone.get_hwclock timezone.get_offset timezone.get_zone timezone.get_zonecode
+        timezone.zone_compare user.getent user.info user.list_groups user.list_users
+        user.primary_group
+    ";
+    assert_eq!(added_by(Flag::StrictlyReadOnly, Flag::Pure), names(expected));
+}
+
+#[test]
+fn only_these_functions_are_read_only_but_not_strictly() {
+    let expected = "
+        archive.list git.config_get git.current_branch git.describe git.is_worktree
+        git.list_branches git.list_tags git.ls_remote git.remotes git.revision git.status
+        git.version pip.freeze pip.is_installed pip.list pip.list_upgrades pip.version
+        pkg.available_version pkg.latest_version pkg.list_repo_pkgs pkg.list_upgrades
+        pkg.upgrade_available
+    ";
+    assert_eq!(added_by(Flag::ReadOnly, Flag::StrictlyReadOnly), names(expected));
+}
+
+#[test]
+fn only_these_functions_change_something_and_may_be_repeated() {
+    let expected = "
+        grains.delval grains.setval mine.delete mine.flush saltutil.refresh_grains
+    ";
+    assert_eq!(added_by(Flag::Idempotent, Flag::ReadOnly), names(expected));
+}
+
+#[test]
+fn shadow_mode_allows_only_these_functions_besides_the_strictly_read_only_ones() {
+    let expected = "
+        config.get cp.list_master cp.list_master_dirs cp.list_states pillar.get pillar.item
+        pillar.items pillar.keys pillar.ls pillar.obfuscate pillar.raw saltutil.kill_job
+        saltutil.refresh_grains saltutil.refresh_pillar saltutil.sync_all saltutil.sync_grains
+        saltutil.sync_modules saltutil.sync_renderers saltutil.sync_sdb saltutil.sync_serializers
+        saltutil.sync_states saltutil.sync_utils state.plan state.running state.shadow
+        state.show_highstate state.show_low_sls state.show_lowstate state.show_sls state.show_states
+        state.show_top state.test
+    ";
+    assert_eq!(added_by(Flag::AllowedInShadow, Flag::StrictlyReadOnly), names(expected));
+}
+
+#[test]
+fn shadow_mode_allows_a_dry_run_of_only_these_functions() {
+    let expected = "
+        state.apply state.highstate state.sls state.sls_id state.top
+    ";
+    assert_eq!(with_flag(Flag::AllowedInShadowWithTest), names(expected));
+}
+
+#[test]
+fn these_functions_always_need_the_grant_for_any_command() {
+    let expected = "
+        git.config_set state.high state.single state.template_str
+    ";
+    assert_eq!(with_flag(Flag::RunsCode), names(expected));
+}
+
+#[test]
+fn these_parameters_need_the_grant_for_any_command() {
+    let mut marked = Vec::new();
+    for entry in all() {
+        for parameter in entry.parameters {
+            if entry.has(Flag::RunsCodeIn(parameter.name)) {
+                marked.push(format!("{}:{}", entry.name, parameter.name));
+            }
+        }
+    }
+
+    let expected = "
+        cp.get_dir:template cp.get_file:template pillar.items:pillar pkg.install:sources
+        state.apply:pillar state.apply_plan:pillar state.deploy:pillar state.high:pillar
+        state.highstate:pillar state.plan:pillar state.show_highstate:pillar
+        state.show_low_sls:pillar state.show_lowstate:pillar state.show_sls:pillar
+        state.show_states:pillar state.show_top:pillar state.single:pillar state.sls:pillar
+        state.sls_id:pillar state.template_str:pillar state.test:pillar state.top:pillar
+    ";
+    let marked: BTreeSet<&str> = marked.iter().map(String::as_str).collect();
+    assert_eq!(marked, names(expected));
+}
+
+#[test]
+fn every_parameter_for_pillar_data_is_marked_as_code() {
+    for entry in all().filter(|entry| entry.has_parameter("pillar")) {
+        assert!(entry.has(Flag::RunsCodeIn("pillar")), "{}", entry.name);
+    }
+}
+
+#[test]
+fn a_flag_names_only_parameters_that_its_function_has() {
+    for entry in all() {
+        for flag in entry.flags {
+            if let Flag::RunsCodeIn(name) = flag {
+                assert!(entry.has_parameter(name), "{} has no parameter {name}", entry.name);
+            }
+        }
+    }
+}
+
+#[test]
+fn the_setters_of_grains_include_those_of_the_bridge() {
+    assert_eq!(with_flag(Flag::SetsGrain), names("grains.setval"));
+
+    for function in names("grains.append grains.set grains.setval grains.setvals") {
+        assert!(sets_grain(function), "{function}");
+    }
+}
+
+#[test]
+fn templates_call_these_functions_without_a_shell() {
+    let expected = "
+        cmd.retcode cmd.run cmd.run_all cmd.run_stderr cmd.run_stdout
+    ";
+    assert_eq!(with_flag(Flag::NoShellInTemplates), names(expected));
+}
+
+#[test]
+fn jobs_that_may_read_files_or_pillar_name_their_revisions() {
+    let prefixes = ["state.", "cp.", "pillar.", "config.", "saltutil.sync_"];
+    for entry in all() {
+        let expected = prefixes.iter().any(|prefix| entry.name.starts_with(prefix));
+        assert_eq!(needs_revisions(entry.name), expected, "{}", entry.name);
+    }
+}
