@@ -69,7 +69,7 @@ pub fn program() -> Option<std::path::PathBuf> {
 impl Browser {
     /// Starts one with an empty profile, and opens an empty page.
     pub fn start() -> anyhow::Result<Self> {
-        let program = program().context("there is no chromium: run ops/setup, which installs it")?;
+        let program = program().context("there is no chromium: run ops/setup --tests, which installs it")?;
         let home = tempfile::Builder::new().prefix("saltern-browser-").tempdir()?;
         // Standard input and output become what the pipe's two ends are expected at.
         let script = "exec \"$0\" \"$@\" 3<&0 4>&1 </dev/null >/dev/null 2>/dev/null";

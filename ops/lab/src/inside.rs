@@ -41,7 +41,7 @@ pub fn enter() -> Result<Option<ExitStatus>, Absent> {
         let said = String::from_utf8_lossy(&tried.stderr);
         let said = said.lines().next().unwrap_or("no reason was given").trim().to_owned();
         return Err(Absent(format!(
-            "namespaces, bridges or nftables cannot be made here ({said}); it takes root and `ops/setup`"
+            "namespaces, bridges or nftables cannot be made here ({said}); it takes root and `ops/setup --lab`"
         )));
     }
     let program = std::env::current_exe().map_err(absent)?;

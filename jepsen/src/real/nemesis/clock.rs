@@ -40,7 +40,7 @@ const TURNS: [(&str, &str); 5] = [
 
 fn library() -> Result<&'static str, Absent> {
     let found = LIBRARIES.into_iter().find(|path| Path::new(path).exists());
-    found.ok_or_else(|| Absent("clock: libfaketime is not installed (`ops/setup` installs it)".into()))
+    found.ok_or_else(|| Absent("clock: libfaketime is not installed (`ops/setup --lab` installs it)".into()))
 }
 
 /// What a process needs in its environment for its clock to be turned; `folder` is its own.

@@ -42,7 +42,7 @@ impl Drop for Running {
     }
 }
 
-/// Where `ops/setup` puts Python's tools.
+/// Where `ops/setup --tests` puts Python's tools.
 fn schemathesis() -> Option<PathBuf> {
     let home = std::env::var_os("HOME").map(PathBuf::from)?;
     let cache = std::env::var_os("XDG_CACHE_HOME").map_or_else(|| home.join(".cache"), PathBuf::from);
@@ -69,7 +69,7 @@ pub fn text(output: &Output) -> String {
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn schemathesis_finds_nothing_that_the_document_does_not_say() -> anyhow::Result<()> {
     let tool = schemathesis().context("there is no HOME")?;
-    ensure!(tool.is_file(), "{} is missing: run ops/setup", tool.display());
+    ensure!(tool.is_file(), "{} is missing: run ops/setup --tests", tool.display());
     let world = World::up(1, 1).await?;
     let job = jobs::for_all("test.ping", &[]);
     jobs::run(&mut world.cluster.client(0), &job, PATIENCE).await?;

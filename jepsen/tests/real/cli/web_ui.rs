@@ -167,7 +167,7 @@ impl Visit {
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_key_is_accepted_and_a_job_watched_through_the_leaders_death_by_keyboard_alone() -> anyhow::Result<()> {
-    ensure!(program().is_some(), "there is no chromium: run ops/setup, which installs it");
+    ensure!(program().is_some(), "there is no chromium: run ops/setup --tests, which installs it");
     let minion_extra = "mine_functions:\n  network.ip_addrs: []\n".to_owned();
     let mut world =
         World::masters_of(Wish { masters: 3, minions: MINIONS + 1, minion_extra, ..Wish::default() }).await?;

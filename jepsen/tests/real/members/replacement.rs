@@ -65,7 +65,7 @@ fn start_prometheus(world: &World, shell: &Shell, address: &str) -> anyhow::Resu
         format!("--web.listen-address={address}"),
     ];
     let started = Process::start("prometheus", Path::new("prometheus"), &arguments, lab, &Default::default());
-    started.context("`ops/setup` installs Prometheus")
+    started.context("`ops/setup --tests` installs Prometheus")
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]

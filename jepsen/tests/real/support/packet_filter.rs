@@ -84,7 +84,7 @@ pub fn tool(name: &str) -> Command {
 fn run(command: &mut Command, input: &str) -> anyhow::Result<()> {
     let said = format!("{command:?}");
     let child = command.stdin(Stdio::piped()).stdout(Stdio::piped()).stderr(Stdio::piped()).spawn();
-    let mut child = child.with_context(|| format!("{said}: ops/setup installs it"))?;
+    let mut child = child.with_context(|| format!("{said}: ops/setup --tests installs it"))?;
     child.stdin.take().context("piped")?.write_all(input.as_bytes())?;
     let output = child.wait_with_output()?;
     ensure!(output.status.success(), "{said}: {}\n{input}", String::from_utf8_lossy(&output.stderr));

@@ -101,7 +101,7 @@ fn every_alert_says_what_to_do() {
     assert!(count > 10, "{count}");
 }
 
-/// Where `ops/setup` puts it, or any other.
+/// Where `ops/setup --tests` puts it, or any other.
 fn promtool() -> Command {
     let mut command = Command::new("promtool");
     command.current_dir(deployment_file("prometheus"));
@@ -116,7 +116,7 @@ fn promtool_finds_nothing_wrong() {
         &["check", "config", "--syntax-only", "scrape.yaml"],
     ] {
         let checked =
-            promtool().args(arguments).output().expect("there is no promtool: run ops/setup, which installs it");
+            promtool().args(arguments).output().expect("there is no promtool: run ops/setup --tests, which installs it");
         let said = [checked.stdout, checked.stderr].concat();
         assert!(checked.status.success(), "promtool {arguments:?}:\n{}", String::from_utf8_lossy(&said));
     }

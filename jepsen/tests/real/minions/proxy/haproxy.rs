@@ -249,7 +249,7 @@ fn start_haproxy(config: &str, folder: &Path) -> anyhow::Result<Process> {
     // Debian's package puts the program where only root's PATH looks.
     let search_path = format!("{}:/usr/sbin", std::env::var("PATH").unwrap_or_default());
     let is_installed = std::env::split_paths(&search_path).any(|directory| directory.join("haproxy").is_file());
-    ensure!(is_installed, "haproxy is missing; ops/setup installs it");
+    ensure!(is_installed, "haproxy is missing; ops/setup --tests installs it");
 
     let arguments = ["--net=/run/netns/swarm", "haproxy", "-db", "-f", &path.display().to_string()].map(str::to_owned);
     let environment = [("PATH".to_owned(), search_path)].into();

@@ -14,11 +14,11 @@ fn root() -> PathBuf {
     Path::new(env!("CARGO_MANIFEST_DIR")).join("../..")
 }
 
-/// Runs a program of the system that `ops/setup` installs.
+/// Runs a program of the system that `ops/setup --tests` installs.
 fn run(program: &str, arguments: &[&str]) -> Output {
     let output =
         Command::new(program).args(arguments).env("LC_ALL", "C").env("PATH", path()).current_dir(root()).output();
-    output.unwrap_or_else(|error| panic!("{program}: {error}; run ops/setup, which installs it"))
+    output.unwrap_or_else(|error| panic!("{program}: {error}; run ops/setup --tests, which installs it"))
 }
 
 /// Programs of administrators are not on every user's path.
