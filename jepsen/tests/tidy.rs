@@ -8,6 +8,7 @@ mod tidy {
     mod paths;
     pub mod source;
     mod structure;
+    mod test_selection;
 }
 
 use std::collections::{BTreeMap, BTreeSet};
@@ -392,7 +393,7 @@ fn lame_scripts(files: &[File]) -> Vec<String> {
 fn every_script_is_executable() {
     let files = repository();
     clean(lame_scripts(&files));
-    for script in ["ops/setup", "ops/demo", "ops/test", "ops/bench", ".ci/run"] {
+    for script in ["ops/setup", "ops/demo", "ops/test", "ops/bench", "jepsen/select-tests", ".ci/run"] {
         assert!(files.iter().any(|file| file.path == script), "{script} is gone");
     }
     noticed(&lame_scripts(&[File::made_up("ops/x", "#!/usr/bin/env bash\n")]), &["ops/x"]);

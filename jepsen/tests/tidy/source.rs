@@ -32,7 +32,7 @@ impl File {
 }
 
 /// Dotfolders that belong to the repository; any other is some tool's own.
-const DOTFOLDERS: [&str; 3] = [".cargo", ".ci", ".config"];
+const DOTFOLDERS: [&str; 4] = [".cargo", ".ci", ".config", ".github"];
 
 /// What `ops/setup` writes for this machine; version control ignores it.
 const WRITTEN_HERE: &str = ".cargo/rocksdb.toml";
