@@ -118,3 +118,55 @@ impl Cache {
         }
     }
 }
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    /// Returns an entry of 10 bytes that was made at `made`.
+    fn entry(made: Duration) -> Entry {
+        let encoded = vec![0; 10];
+        let rendered = Rendered { digest: blake3::hash(&encoded), encoded: encoded.into() };
+        Entry {
+            result: Ok(Arc::new(rendered)),
+            inputs: blake3::hash(b""),
+            revisions: Revisions::new(),
+            reads: Reads::default(),
+            asked: None,
+            made,
+        }
+    }
+
+    fn times(cache: &Cache, minion: &MinionId) -> Vec<Duration> {
+        cache.get(minion).iter().map(|entry| entry.made).collect()
+    }
+
+    #[test]
+    fn a_minion_keeps_only_its_newest_entries() {
+        let minion = MinionId::new("web-1").unwrap();
+        let mut cache = Cache::default();
+        let made: Vec<_> = (0..20).map(Duration::from_secs).collect();
+
+        for time in &made {
+            cache.put(&minion, entry(*time));
+        }
+
+        let newest: Vec<_> = made.into_iter().rev().take(OF_MINION_MAX).collect();
+        assert_eq!(times(&cache, &minion), newest);
+        assert_eq!(cache.bytes, 10 * OF_MINION_MAX);
+    }
+
+    #[test]
+    fn a_new_entry_drops_the_old_ones_of_its_own_minion_only() {
+        let web = MinionId::new("web-1").unwrap();
+        let db = MinionId::new("db-1").unwrap();
+        let mut cache = Cache::default();
+        cache.put(&web, entry(Duration::ZERO));
+        cache.put(&db, entry(Duration::ZERO));
+
+        cache.put(&web, entry(SUPERSEDED_FOR));
+
+        assert_eq!(times(&cache, &web), [SUPERSEDED_FOR]);
+        assert_eq!(times(&cache, &db), [Duration::ZERO]);
+    }
+}

@@ -126,3 +126,35 @@ fn ask_vault(host: &Host, vault: &Vault, path: &str) -> Result<Json, String> {
         )),
     }
 }
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use serde_json::json;
+
+    fn url_with_role(role: &str) -> Result<String, String> {
+        fill("https://cmdb/<role>/pillar", ['<', '>'], |_| Some(role.into()))
+    }
+
+    #[test]
+    fn a_grain_is_escaped_in_a_url() {
+        assert_eq!(url_with_role("a b?c#d").unwrap(), "https://cmdb/a%20b%3Fc%23d/pillar");
+    }
+
+    #[test]
+    fn a_grain_cannot_lead_to_another_path() {
+        for role in ["..", ".", "", "web/../db"] {
+            assert!(url_with_role(role).is_err(), "{role:?}");
+        }
+    }
+
+    #[test]
+    fn only_grains_that_a_minion_can_invent_are_reported_as_exposed() {
+        let http = json!({"url": "https://cmdb/<id>/<labels:site>/<role>", "with_grains": true});
+        let source = serde_json::from_value(json!({"http_json": http})).unwrap();
+
+        let places = exposed(&[source]);
+
+        assert_eq!(places, ["ext_pillar 1 (http_json): 'grains.role' decides who gets which URL"]);
+    }
+}

@@ -32,3 +32,6 @@ mod worker;
 
 pub use handle::{Pillars, RENDER_THREAD};
 pub use worker::run_worker_if_asked;
+
+#[cfg(test)]
+mod tests;

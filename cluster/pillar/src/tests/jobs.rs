@@ -1,0 +1,86 @@
+//! What a minion and its job can change about the pillar.
+
+use super::*;
+
+/// A pillar file that shows whether templates see the `pillar=` of the job.
+const SHOWS_ROLE: &str = "seen: {{ pillar.get('role', 'nothing') }}";
+
+#[tokio::test(start_paused = true)]
+async fn a_job_gets_the_revision_at_which_it_was_opened() {
+    let fixture = Fixture::start().await;
+    fixture.push_app("port: 80").await;
+    let job = fixture.open_job(false, json!({})).await;
+
+    fixture.push_app("port: 443").await;
+
+    assert_eq!(fixture.request(Some(&job), None).await.unwrap(), json!({"port": 80}));
+}
+
+#[tokio::test(start_paused = true)]
+async fn an_earlier_revision_is_not_rendered_with_grains_that_were_claimed_later() {
+    let fixture = Fixture::start().await;
+    fixture.push_app("os: {{ grains.os }}").await;
+    let job = fixture.open_job(false, json!({})).await;
+
+    fixture.push_app("corrected: true").await;
+    fixture.report_grains(json!({"os": "Invented"})).await;
+
+    assert_eq!(fixture.request(Some(&job), None).await.unwrap(), json!({"os": "Debian"}));
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_minion_cannot_name_the_job_of_another_minion() {
+    let fixture = Fixture::start().await;
+    fixture.push_app("port: 80").await;
+    let master = &fixture.cluster.master;
+    let job = master.job_for(master.accept(&MinionId::new("db-1").unwrap()).await);
+    master.open(&job).await;
+
+    let message = message(fixture.request(Some(&job), None).await);
+
+    assert!(message.contains("is not open for this minion"), "{message}");
+}
+
+#[tokio::test(start_paused = true)]
+async fn templates_see_the_job_pillar_of_an_admin_but_not_that_of_an_operator() {
+    let fixture = Fixture::start().await;
+    fixture.push_app(SHOWS_ROLE).await;
+
+    for (by_admin, seen) in [(true, "db"), (false, "nothing")] {
+        let job = fixture.open_job(by_admin, json!({"pillar": {"role": "db"}})).await;
+
+        assert_eq!(fixture.request(Some(&job), None).await.unwrap(), json!({"seen": seen}));
+    }
+}
+
+#[tokio::test(start_paused = true)]
+async fn pillar_trust_job_pillar_shows_templates_the_job_pillar_of_an_operator() {
+    let config = PillarConfig { trusts_job_pillar: true, ..PillarConfig::default() };
+    let fixture = Fixture::with_config(config).await;
+    fixture.push_app(SHOWS_ROLE).await;
+
+    let job = fixture.open_job(false, json!({"pillar": {"role": "db"}})).await;
+
+    assert_eq!(fixture.request(Some(&job), None).await.unwrap(), json!({"seen": "db"}));
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_minion_cannot_claim_an_id_or_labels() {
+    let fixture = Fixture::start().await;
+    fixture.push_app("id: {{ grains.id }}\nlabels: {{ grains.get('labels', {}) | length }}").await;
+
+    fixture.report_grains(json!({"os": "Debian", "id": "db-1", "labels": {"role": "db"}})).await;
+
+    assert_eq!(fixture.pillar().await.unwrap(), json!({"id": "web-1", "labels": 0}));
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_session_gets_no_pillar_for_an_id_that_belongs_to_another_key() {
+    let fixture = Fixture::start().await;
+    fixture.push_app("port: 80").await;
+    let other = Ordinal(fixture.ordinal.0 + 1);
+
+    let part = fixture.pillars.serve(&fixture.minion, other, PillarRequest::default()).await;
+
+    assert!(matches!(part, Err(CallError::NotAccepted)), "{part:?}");
+}

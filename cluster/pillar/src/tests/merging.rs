@@ -1,0 +1,70 @@
+//! How the pillar tree and external sources are merged.
+
+use super::*;
+use crate::error::Unrendered;
+use crate::render::{Order, Rendering};
+use crate::turn::Turn;
+
+/// Returns a configuration with one `cmd_json` source that runs `command`.
+fn with_command(command: &str) -> PillarConfig {
+    let source = serde_json::from_value(json!({"cmd_json": command})).unwrap();
+    PillarConfig { external: vec![source], ..PillarConfig::default() }
+}
+
+/// Returns a configuration whose source overlaps with the tree of [`render`], and has `options`.
+fn overlapping(options: Value) -> PillarConfig {
+    let config = with_command(r#"echo '{"app": {"port": 443, "hosts": ["%s"]}}'"#);
+    PillarConfig { options: options.as_object().unwrap().clone(), ..config }
+}
+
+/// Renders a small tree and the sources of `config`, on a thread that may wait for a command.
+async fn render(config: PillarConfig) -> Result<Value, Unrendered> {
+    let fixture = Fixture::with_config(config).await;
+    fixture.push_app("app: {port: 80, user: www, hosts: [db-1]}").await;
+
+    let order = Order::plain(&fixture.minion, &fixture.pillars.current().await?);
+    let rendering = Rendering::prepare(&fixture.pillars.master, order, Turn::new(None))?;
+    let render = move || rendering.render(None).map(|merged| unpack_to_json(merged.data));
+    tokio::task::spawn_blocking(render).await.unwrap()
+}
+
+#[tokio::test(start_paused = true)]
+async fn an_external_source_is_merged_over_the_tree() {
+    let pillar = render(overlapping(json!({}))).await.unwrap();
+
+    assert_eq!(pillar["app"], json!({"port": 443, "user": "www", "hosts": ["web-1"]}));
+}
+
+#[tokio::test(start_paused = true)]
+async fn ext_pillar_first_lets_the_tree_win() {
+    let config = PillarConfig { external_first: true, ..overlapping(json!({})) };
+
+    let pillar = render(config).await.unwrap();
+
+    assert_eq!(pillar["app"], json!({"port": 80, "user": "www", "hosts": ["db-1"]}));
+}
+
+#[tokio::test(start_paused = true)]
+async fn pillar_merge_lists_joins_the_lists_of_tree_and_source() {
+    let pillar = render(overlapping(json!({"pillar_merge_lists": true}))).await.unwrap();
+
+    assert_eq!(pillar["app"]["hosts"], json!(["db-1", "web-1"]));
+}
+
+#[tokio::test(start_paused = true)]
+async fn the_strategy_overwrite_replaces_whole_keys() {
+    let config = overlapping(json!({"pillar_source_merging_strategy": "overwrite"}));
+
+    let pillar = render(config).await.unwrap();
+
+    assert_eq!(pillar["app"], json!({"port": 443, "hosts": ["web-1"]}));
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_source_that_fails_fails_the_pillar_and_its_output_is_only_for_admins() {
+    let error = render(with_command("echo wrong-token >&2; exit 1")).await.unwrap_err();
+
+    let for_minion = error.public(&MinionId::new("web-1").unwrap());
+    assert!(error.cause().contains("wrong-token"), "{error:?}");
+    assert_eq!(for_minion, "ext_pillar 1 (cmd_json): `saltern pillar show web-1` tells why");
+}

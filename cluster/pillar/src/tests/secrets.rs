@@ -1,0 +1,83 @@
+//! Who gets a secret, and where it is masked.
+
+use super::*;
+use saltern_consensus::admission::workers::FairWorkers;
+use saltern_wire::access::Sight;
+use saltern_wire::api::ApiError;
+use saltern_wire::pillar::MASK;
+use saltern_wire::target::{Budget, Target, TargetKind};
+
+const PASSWORD: &str = "correct-horse-battery";
+
+/// Starts a master whose pillar holds a secret that is given to `web-1`.
+async fn with_password() -> Fixture {
+    let fixture = Fixture::start().await;
+    fixture.set_secret(PASSWORD, "web-*").await;
+    fixture.push_app("role: web\npassword: {{ secret('db') }}").await;
+    fixture
+}
+
+/// Returns how many minions the compound target `expression` matches.
+async fn count_matches(fixture: &Fixture, expression: &str) -> Result<u64, ApiError> {
+    let target = Target { kind: TargetKind::Compound, expression: expression.into() };
+    let mut budget = Budget::default();
+    let matcher = target.job_matcher(&mut budget).unwrap();
+
+    let sight = Sight::default();
+    let workers = FairWorkers::new(None);
+    let matched = fixture.pillars.resolve(matcher, budget, &sight, &workers, "ada").await?;
+    Ok(matched.len())
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_minion_loses_a_secret_as_soon_as_it_is_no_longer_a_reader() {
+    let fixture = with_password().await;
+    assert_eq!(fixture.pillar().await.unwrap()["password"], PASSWORD);
+
+    fixture.set_secret(PASSWORD, "db-*").await;
+
+    let message = message(fixture.pillar().await);
+    assert!(message.contains("no secret 'db' is given to this minion"), "{message}");
+}
+
+#[tokio::test(start_paused = true)]
+async fn an_admin_sees_a_secret_masked_in_the_value_and_in_its_origins() {
+    let fixture = with_password().await;
+
+    let view = fixture.pillars.view(&fixture.minion, None, Some("password".into())).await.unwrap();
+
+    assert_eq!(view.value, MASK);
+    assert_eq!(view.origins[0].place, "app.sls:2");
+    assert_eq!(view.origins[0].value, MASK);
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_target_matches_plain_values_of_the_pillar() {
+    let fixture = with_password().await;
+
+    assert_eq!(count_matches(&fixture, "I@role:web").await.unwrap(), 1);
+    assert_eq!(count_matches(&fixture, "I@role:db").await.unwrap(), 0);
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_target_cannot_guess_a_secret() {
+    let fixture = with_password().await;
+
+    let error = count_matches(&fixture, "I@password:correct-*").await.unwrap_err();
+
+    assert!(error.message.contains("what the target compares holds a secret"), "{error}");
+}
+
+#[tokio::test(start_paused = true)]
+async fn an_error_is_masked_before_it_is_shortened() {
+    let fixture = Fixture::start().await;
+    fixture.set_secret(PASSWORD, "web-*").await;
+    fixture.push_app("{{ raise((secret('db') ~ ' ') * 200) }}").await;
+
+    let error = fixture.pillars.view(&fixture.minion, None, None).await.unwrap_err();
+
+    // A cut leaves the beginning of one copy and the end of another one.
+    let leaks = |word: &str| PASSWORD.starts_with(word) || PASSWORD.ends_with(word);
+    assert!(error.message.contains('…'), "{error}");
+    assert!(!error.message.split_whitespace().any(leaks), "{error}");
+}
