@@ -28,3 +28,6 @@ pub mod upload;
 pub use follow::Followers;
 pub use publish::{Pusher, Sources};
 pub use unwatched::UnwatchedRoots;
+
+#[cfg(test)]
+mod tests;

@@ -78,3 +78,84 @@ impl Mapping {
         Self { name, root, mountpoint, candidates, is_explicit: explicit.is_some() }
     }
 }
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use saltern_config::sources::{RemoteEntry, RemoteOptions};
+    use serde_json::{Value, json};
+
+    const URL: &str = "https://git.test/salt";
+
+    /// Returns an item of `gitfs_remotes` with a list of options, as Salt writes it.
+    fn remote(options: Value) -> Remote {
+        let entry: RemoteEntry = serde_json::from_value(json!({URL: options})).unwrap();
+        entry.for_files(RemoteOptions::default()).unwrap()
+    }
+
+    /// Returns each environment that `remote` serves, as `environment=ref`.
+    fn served(remote: &Remote) -> Vec<String> {
+        let names = ["heads/main", "heads/dev", "heads/prod", "heads/feature/x", "tags/v1"];
+        let refs = Refs(names.map(|name| (format!("refs/{name}"), ObjectId([1; 20]))).into());
+
+        let describe = |environment: Environment| {
+            let (reference, _) = refs.find(&Mapping::of(remote, &environment)?)?;
+            Some(format!("{environment}={}", reference.trim_start_matches("refs/")))
+        };
+        refs.environments(remote).into_iter().filter_map(describe).collect()
+    }
+
+    #[test]
+    fn main_serves_base_and_other_branches_serve_their_names() {
+        let served = served(&remote(json!({})));
+
+        assert_eq!(served, ["base=heads/main", "dev=heads/dev", "prod=heads/prod"]);
+    }
+
+    #[test]
+    fn a_branch_that_serves_a_named_environment_serves_no_other() {
+        let options = json!([{"base": "prod"}, {"saltenv": [{"test": [{"ref": "dev"}]}]}]);
+
+        let served = served(&remote(options));
+
+        assert_eq!(served, ["base=heads/prod", "main=heads/main", "test=heads/dev"]);
+    }
+
+    #[test]
+    fn ref_types_chooses_between_branches_and_tags() {
+        let served = served(&remote(json!([{"ref_types": ["tag"]}])));
+
+        assert_eq!(served, ["base=heads/main", "v1=tags/v1"]);
+    }
+
+    #[test]
+    fn the_blacklist_wins_over_the_whitelist() {
+        let options = json!([{"saltenv_whitelist": ["d*", "p*"]}, {"saltenv_blacklist": ["prod"]}]);
+
+        assert_eq!(served(&remote(options)), ["dev=heads/dev"]);
+    }
+
+    #[test]
+    fn disable_saltenv_mapping_leaves_only_base() {
+        let served = served(&remote(json!([{"disable_saltenv_mapping": true}])));
+
+        assert_eq!(served, ["base=heads/main"]);
+    }
+
+    #[test]
+    fn an_item_of_git_pillar_serves_only_its_branch() {
+        let entry: RemoteEntry = serde_json::from_value(json!(format!("dev {URL}"))).unwrap();
+
+        assert_eq!(served(&entry.for_pillar().unwrap()), ["dev=heads/dev"]);
+    }
+
+    #[test]
+    fn an_annotated_tag_stands_for_its_commit() {
+        let tag = ObjectId([1; 20]);
+        let commit = ObjectId([2; 20]);
+
+        let refs = Refs::parse(&format!("{tag}\trefs/tags/v1\n{commit}\trefs/tags/v1^{{}}\n"));
+
+        assert_eq!(refs.0, [("refs/tags/v1".to_owned(), commit)].into());
+    }
+}

@@ -106,3 +106,89 @@ pub(super) fn advertise(branches: &BTreeMap<String, ObjectId>) -> Vec<u8> {
     let lines = std::iter::once(first).chain(refs).flat_map(|text| line(format!("{text}\n").as_bytes()));
     lines.chain(FLUSH.iter().copied()).collect()
 }
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    const OLD: ObjectId = ObjectId([1; 20]);
+    const NEW: ObjectId = ObjectId([2; 20]);
+
+    /// Returns a request of these lines, up to its flush packet.
+    fn request(lines: &[String]) -> Vec<u8> {
+        lines.iter().flat_map(|text| line(text.as_bytes())).chain(FLUSH.iter().copied()).collect()
+    }
+
+    fn update(reference: &str, old: Option<ObjectId>, new: Option<ObjectId>) -> Update {
+        Update { reference: reference.into(), old, new }
+    }
+
+    #[test]
+    fn a_push_is_split_into_its_commands_and_its_pack() {
+        let mut bytes = request(&[
+            format!("shallow {OLD}\n"),
+            format!("{ABSENT} {NEW} refs/heads/dev\0report-status side-band-64k\n"),
+            format!("{OLD} {ABSENT} refs/heads/main\n"),
+        ]);
+        bytes.extend(b"PACK");
+
+        let (commands, pack) = Commands::parse(&bytes).unwrap();
+
+        let updates =
+            vec![update("refs/heads/dev", None, Some(NEW)), update("refs/heads/main", Some(OLD), None)];
+        assert_eq!(commands, Commands { updates, has_side_band: true, is_shallow: true });
+        assert_eq!(pack, b"PACK");
+    }
+
+    #[test]
+    fn a_malformed_or_truncated_request_is_refused() {
+        let valid = request(&[format!("{OLD} {NEW} refs/heads/main")]);
+        let malformed = [
+            valid[..valid.len() - FLUSH.len()].to_vec(),
+            valid[..20].to_vec(),
+            b"00030000".to_vec(),
+            b"zzzz0000".to_vec(),
+            request(&[format!("{OLD} 1234 refs/heads/main")]),
+            request(&[format!("{OLD} {NEW} refs/heads/\x1b[2J")]),
+        ];
+
+        for bytes in malformed {
+            assert_eq!(Commands::parse(&bytes), None, "{}", bytes.escape_ascii());
+        }
+    }
+
+    #[test]
+    fn the_number_of_refs_in_a_push_is_bounded() {
+        let of = |count| request(&vec![format!("{OLD} {NEW} refs/heads/main"); count]);
+
+        assert!(Commands::parse(&of(UPDATES_MAX)).is_some());
+        assert!(Commands::parse(&of(UPDATES_MAX + 1)).is_none());
+    }
+
+    #[test]
+    fn without_a_side_band_the_reason_for_a_refusal_is_one_line_of_the_status() {
+        let updates = vec![update("a", None, Some(NEW)), update("b", None, Some(NEW))];
+        let commands = Commands { updates, ..Commands::default() };
+
+        let report = commands.report(&[Ok("done".into()), Err("no\nway".into())]);
+
+        assert_eq!(report, b"000eunpack ok\n0009ok a\n0010ng b no way\n0000");
+    }
+
+    #[test]
+    fn with_a_side_band_messages_come_before_the_status() {
+        let updates = vec![update("a", None, Some(NEW))];
+        let commands = Commands { updates, has_side_band: true, is_shallow: false };
+
+        let report = commands.report(&[Err("no".into())]);
+
+        assert_eq!(report, b"000f\x02error: no\n002a\x01000eunpack ok\n0013ng a see above\n00000000");
+    }
+
+    #[test]
+    fn a_repository_without_branches_still_advertises_its_capabilities() {
+        let text = String::from_utf8(advertise(&BTreeMap::new())).unwrap();
+
+        assert!(text[4..].starts_with(&format!("{ABSENT} capabilities^{{}}\0report-status")), "{text}");
+    }
+}

@@ -181,3 +181,33 @@ fn environment_of(reference: &str) -> Result<(&str, Environment), ApiError> {
     let branch = branch.ok_or_else(|| invalid(format!("{reference} is no branch: masters keep only branches")))?;
     Ok((branch, Environment::new(if BASE_BRANCHES.contains(&branch) { "base" } else { branch }).map_err(invalid)?))
 }
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_branch_is_the_environment_of_its_name_except_for_main_and_master() {
+        for (branch, expected) in [("main", "base"), ("master", "base"), ("dev", "dev")] {
+            let (_, environment) = environment_of(&format!("refs/heads/{branch}")).unwrap();
+
+            assert_eq!(environment.as_str(), expected);
+        }
+    }
+
+    #[test]
+    fn only_branches_that_git_and_salt_can_both_name_may_be_pushed() {
+        let refused = [
+            "refs/tags/v1",
+            "refs/heads/feature/x",
+            "refs/heads/a..b",
+            "refs/heads/dev.",
+            "refs/heads/dev.lock",
+            "refs/heads/HEAD",
+            "main",
+        ];
+        for reference in refused {
+            assert!(environment_of(reference).is_err(), "{reference}");
+        }
+    }
+}

@@ -1,0 +1,72 @@
+//! The checks that a revision has to pass.
+
+use super::*;
+
+const BROKEN: &str = "{% if %}";
+
+#[tokio::test(start_paused = true)]
+async fn a_syntax_error_refuses_the_push_and_leaves_the_current_revision() {
+    let fixture = Fixture::start().await;
+    fixture.publish(SourceKind::Push, &[("web.sls", "a: 1")]).await.unwrap();
+
+    let broken = [("db.sls", BROKEN), ("web.sls", BROKEN)];
+    let error = fixture.publish(SourceKind::Push, &broken).await.unwrap_err();
+
+    assert_eq!(error.code, ApiErrorCode::Invalid);
+    assert!(error.message.contains("db.sls:1") && error.message.contains("web.sls:1"), "{error}");
+    assert_eq!(fixture.read("web.sls").unwrap(), "a: 1");
+}
+
+#[tokio::test(start_paused = true)]
+async fn only_sls_files_outside_sls_check_ignore_are_parsed() {
+    let sls_check_ignore = vec!["vendor/*".into()];
+    let config = SourcesConfig { sls_check_ignore, ..SourcesConfig::default() };
+    let fixture = Fixture::with_config(TreeKind::Files, config).await;
+
+    let files = [("vendor/web.sls", BROKEN), ("web.conf", BROKEN)];
+    let pushed = fixture.publish(SourceKind::Push, &files).await;
+
+    assert!(pushed.unwrap().changed);
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_broken_file_that_did_not_change_does_not_block_a_push() {
+    let fixture = Fixture::start().await;
+    // This bypasses the checks.
+    fixture.cluster.push(TreeKind::Files, "base", &[("old.sls", BROKEN)]).await;
+
+    let files = [("old.sls", BROKEN), ("new.sls", "a: 1")];
+    let pushed = fixture.publish(SourceKind::Push, &files).await;
+
+    assert!(pushed.unwrap().changed);
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_large_sls_file_is_accepted_with_a_warning_that_it_was_not_checked() {
+    let fixture = Fixture::start().await;
+    let large = BROKEN.repeat(20_000);
+
+    let pushed = fixture.publish(SourceKind::Push, &[("large.sls", &large)]).await.unwrap();
+
+    assert_eq!(pushed.warnings, ["large.sls is not checked: it has more than 128 KiB"]);
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_pointer_of_git_lfs_is_refused() {
+    let fixture = Fixture::start().await;
+    let digest = "0".repeat(64);
+    let pointer = format!("version https://git-lfs.github.com/spec/v1\noid sha256:{digest}\nsize 9\n");
+
+    let error = fixture.publish(SourceKind::Push, &[("app.deb", &pointer)]).await.unwrap_err();
+
+    assert!(error.message.starts_with("app.deb is a pointer of Git LFS"), "{error}");
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_syntax_error_in_a_watched_pillar_quotes_nothing_of_the_file() {
+    let fixture = Fixture::with_config(TreeKind::Pillar, SourcesConfig::default()).await;
+
+    let error = fixture.publish(SourceKind::Roots, &[("db.sls", "{% hunter2 %}")]).await;
+
+    assert_eq!(error.unwrap_err().message, "db.sls:1: syntax error");
+}

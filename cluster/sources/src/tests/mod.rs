@@ -1,0 +1,89 @@
+//! Tests of publishing, on one master with repositories in memory.
+
+mod checks;
+mod overlay;
+mod permissions;
+
+use crate::publish::{Change, Pusher, Sources};
+use saltern_config::pillar::PillarConfig;
+use saltern_config::sources::SourcesConfig;
+use saltern_fileserver::testing::TestCluster;
+use saltern_pillar::Pillars;
+use saltern_repository::View;
+use saltern_wire::access::{Actor, Grant, Role};
+use saltern_wire::api::files::Pushed;
+use saltern_wire::api::{ApiError, ApiErrorCode};
+use saltern_wire::environment::{Source, SourceKind};
+use saltern_wire::files::{Environment, TreeKind};
+use std::sync::Arc;
+
+/// A master whose environment `base` of one tree is being changed.
+struct Fixture {
+    cluster: TestCluster,
+    sources: Arc<Sources>,
+    tree: TreeKind,
+}
+
+impl Fixture {
+    async fn start() -> Self {
+        // The share of a token is measured with git, unless the repository is nearly empty.
+        let config = SourcesConfig { repository_bytes_max: 1 << 30, ..SourcesConfig::default() };
+        Self::with_config(TreeKind::Files, config).await
+    }
+
+    async fn with_config(tree: TreeKind, config: SourcesConfig) -> Self {
+        let cluster = TestCluster::start().await;
+        let files = cluster.files.clone();
+        let ring = Arc::clone(&cluster.master.ring);
+        let io = cluster.master.io.clone();
+
+        let pillars = Pillars::new(PillarConfig::default(), files.clone(), ring, io);
+        let sources = Sources::new(files, pillars, config, cluster.data_dir.path());
+        Self { cluster, sources, tree }
+    }
+
+    /// Returns the change that replaces the present source of `kind` with `files`.
+    fn change(&self, kind: SourceKind, files: &[(&str, &str)]) -> Change {
+        let source = Source {
+            kind,
+            name: "main".into(),
+            rank: self.sources.config.rank(self.tree, kind, 0),
+            layer: self.cluster.store(self.tree, files),
+            commit: None,
+            master: None,
+        };
+
+        Change {
+            tree: self.tree,
+            environment: Environment::base(),
+            kind,
+            seen: self.sources.of_kind(self.tree, &Environment::base(), kind),
+            sources: vec![source],
+            subject: "test".into(),
+            forced: false,
+            actor: None,
+            notes: Vec::new(),
+        }
+    }
+
+    async fn publish(&self, kind: SourceKind, files: &[(&str, &str)]) -> Result<Pushed, ApiError> {
+        self.sources.publish(self.change(kind, files)).await
+    }
+
+    /// Returns the content of `path` in the current revision, if there is such a file.
+    fn read(&self, path: &str) -> Option<String> {
+        let commit = self.cluster.current(self.tree, "base")?;
+        let repository = Arc::clone(self.cluster.files.repository(self.tree));
+        let content = View::open(repository, commit).unwrap().read(path).unwrap()?;
+        Some(String::from_utf8(content).unwrap())
+    }
+}
+
+fn with_grant(grant: Grant) -> Pusher {
+    Pusher { actor: Actor { name: "ada".into(), role: grant.role, token: None }, grant }
+}
+
+/// Returns an operator whose token was created with `--push PATTERN`.
+fn operator(pattern: &str) -> Pusher {
+    with_grant(Grant { push: vec![pattern.into()], ..Grant::of(Role::Operator) })
+}

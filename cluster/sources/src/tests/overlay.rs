@@ -1,0 +1,117 @@
+//! How the sources of an environment become one revision.
+
+use super::*;
+use saltern_config::sources::Backend;
+use saltern_repository::Repository;
+use saltern_wire::api::files::RemoveSources;
+
+async fn remove(fixture: &Fixture, kind: SourceKind) -> Pushed {
+    let environment = Environment::base();
+    let request = RemoveSources { tree: fixture.tree, environment, source: Some(kind) };
+    fixture.sources.remove(&with_grant(Grant::admin()), request).await.unwrap()
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_push_wins_over_a_watched_directory_which_is_warned_of_its_hidden_file() {
+    let fixture = Fixture::start().await;
+    fixture.publish(SourceKind::Push, &[("motd", "pushed")]).await.unwrap();
+
+    let watched = [("motd", "watched"), ("issue", "watched")];
+    let pushed = fixture.publish(SourceKind::Roots, &watched).await.unwrap();
+
+    assert_eq!(fixture.read("motd").unwrap(), "pushed");
+    assert_eq!(fixture.read("issue").unwrap(), "watched");
+    assert_eq!(pushed.warnings.len(), 1);
+    assert!(pushed.warnings[0].starts_with("motd is hidden by an earlier source"), "{pushed:?}");
+}
+
+#[tokio::test(start_paused = true)]
+async fn fileserver_backend_orders_watched_directories_and_remotes() {
+    let orders = [
+        ([Backend::Roots, Backend::Gitfs], "watched"),
+        ([Backend::Gitfs, Backend::Roots], "remote"),
+    ];
+    for (order, winner) in orders {
+        let config = SourcesConfig { fileserver_backend: order.into(), ..SourcesConfig::default() };
+        let fixture = Fixture::with_config(TreeKind::Files, config).await;
+
+        fixture.publish(SourceKind::Roots, &[("motd", "watched")]).await.unwrap();
+        fixture.publish(SourceKind::Remote, &[("motd", "remote")]).await.unwrap();
+
+        assert_eq!(fixture.read("motd").unwrap(), winner);
+    }
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_change_does_not_replace_a_source_that_its_maker_has_not_seen() {
+    let fixture = Fixture::start().await;
+    let late = fixture.change(SourceKind::Push, &[("motd", "late")]);
+    fixture.publish(SourceKind::Push, &[("motd", "first")]).await.unwrap();
+
+    let error = fixture.sources.publish(late).await.unwrap_err();
+
+    assert_eq!(error.code, ApiErrorCode::Conflict);
+    assert_eq!(fixture.read("motd").unwrap(), "first");
+}
+
+#[tokio::test(start_paused = true)]
+async fn concurrent_changes_of_different_kinds_both_take_effect() {
+    let fixture = Fixture::start().await;
+
+    let (pushed, watched) = tokio::join!(
+        fixture.publish(SourceKind::Push, &[("motd", "pushed")]),
+        fixture.publish(SourceKind::Roots, &[("issue", "watched")]),
+    );
+
+    assert!(pushed.unwrap().changed && watched.unwrap().changed);
+    assert_eq!(fixture.read("motd").unwrap(), "pushed");
+    assert_eq!(fixture.read("issue").unwrap(), "watched");
+}
+
+#[tokio::test(start_paused = true)]
+async fn repeating_a_change_writes_nothing() {
+    let fixture = Fixture::start().await;
+    let repeated = fixture.change(SourceKind::Push, &[("motd", "hello")]);
+    fixture.publish(SourceKind::Push, &[("motd", "hello")]).await.unwrap();
+    let before = fixture.sources.truth().revision();
+
+    let pushed = fixture.sources.publish(repeated).await.unwrap();
+
+    assert!(!pushed.changed);
+    assert_eq!(fixture.sources.truth().revision(), before);
+}
+
+#[tokio::test(start_paused = true)]
+async fn removing_a_source_uncovers_the_files_below_it() {
+    let fixture = Fixture::start().await;
+    fixture.publish(SourceKind::Roots, &[("motd", "watched")]).await.unwrap();
+    fixture.publish(SourceKind::Folder, &[("motd", "uploaded")]).await.unwrap();
+
+    remove(&fixture, SourceKind::Folder).await;
+
+    assert_eq!(fixture.read("motd").unwrap(), "watched");
+}
+
+#[tokio::test(start_paused = true)]
+async fn an_environment_is_removed_with_its_last_source() {
+    let fixture = Fixture::start().await;
+    fixture.publish(SourceKind::Push, &[("motd", "hello")]).await.unwrap();
+
+    let pushed = remove(&fixture, SourceKind::Push).await;
+
+    assert!(pushed.changed);
+    assert_eq!(fixture.cluster.current(TreeKind::Files, "base"), None);
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_lost_revision_is_not_rebuilt_without_one_of_its_sources() {
+    let fixture = Fixture::start().await;
+    fixture.publish(SourceKind::Roots, &[("issue", "watched")]).await.unwrap();
+    fixture.cluster.repository(TreeKind::Files).reset().unwrap();
+    // A survey makes the master look at its disk.
+    fixture.cluster.files.survey().await;
+
+    let error = fixture.publish(SourceKind::Push, &[("motd", "pushed")]).await.unwrap_err();
+
+    assert!(error.message.starts_with("no master has the source `roots` any more"), "{error}");
+}

@@ -1,0 +1,123 @@
+//! Who may push and read, and which branches a `git push` may move.
+
+use super::*;
+use crate::browse::Browser;
+use crate::smart::{self, Service};
+use crate::upload;
+use saltern_wire::api::files::PushOffer;
+use saltern_wire::files::ObjectId;
+
+/// The commit at which the branch `main` stands after [`with_branch`].
+const TIP: ObjectId = ObjectId([1; 20]);
+
+/// Starts a master whose `files/base` follows the pushed branch `main`.
+async fn with_branch() -> Fixture {
+    let fixture = Fixture::start().await;
+    let mut change = fixture.change(SourceKind::Push, &[("motd", "hello")]);
+    change.sources[0].commit = Some(TIP);
+    fixture.sources.publish(change).await.unwrap();
+    fixture
+}
+
+/// Sends what git sends to delete `branch`, which it believes to be at `old`. Returns the report.
+async fn delete_branch(fixture: &Fixture, pusher: &Pusher, branch: &str, old: ObjectId) -> String {
+    let command = format!("{old} {} refs/heads/{branch}", ObjectId([0; 20]));
+    let body = format!("{:04x}{command}0000", command.len() + 4);
+
+    let report = smart::receive_pack(&fixture.sources, pusher, fixture.tree, body.as_bytes()).await;
+    String::from_utf8(report.unwrap()).unwrap()
+}
+
+/// Asks whether `pusher` may upload a directory to `files/base`.
+async fn offer_upload(fixture: &Fixture, pusher: &Pusher) -> Result<(), ApiErrorCode> {
+    let offer = PushOffer { tree: fixture.tree, environment: Environment::base(), ids: Vec::new() };
+    upload::needs(&fixture.sources, pusher, offer).await.map(drop).map_err(|error| error.code)
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_token_uploads_only_to_its_own_tree_and_environments() {
+    let fixture = Fixture::start().await;
+
+    assert_eq!(offer_upload(&fixture, &operator("files/base")).await, Ok(()));
+    for pattern in ["files/dev", "pillar/base"] {
+        assert_eq!(offer_upload(&fixture, &operator(pattern)).await, Err(ApiErrorCode::Forbidden));
+    }
+}
+
+#[tokio::test(start_paused = true)]
+async fn the_first_upload_above_other_sources_needs_the_permission_to_force() {
+    let fixture = with_branch().await;
+
+    assert_eq!(offer_upload(&fixture, &operator("files/base")).await, Err(ApiErrorCode::Forbidden));
+    assert_eq!(offer_upload(&fixture, &operator("+files/base")).await, Ok(()));
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_viewer_reads_files_but_not_pillar() {
+    for (tree, expected) in [(TreeKind::Files, Ok(1)), (TreeKind::Pillar, Err(ApiErrorCode::Forbidden))] {
+        let fixture = Fixture::with_config(tree, SourcesConfig::default()).await;
+        fixture.publish(SourceKind::Push, &[("motd", "hello")]).await.unwrap();
+        let reader = with_grant(Grant::viewer());
+        let environment = Environment::base();
+        let browser = Browser { sources: &fixture.sources, reader, tree, environment };
+
+        let listed = browser.list(None, "", String::new()).await;
+
+        assert_eq!(listed.map(|files| files.len()).map_err(|error| error.code), expected);
+    }
+}
+
+#[tokio::test(start_paused = true)]
+async fn branches_are_advertised_only_to_those_who_may_push_to_the_tree() {
+    let fixture = with_branch().await;
+    let advertise = async |pattern: &str| {
+        let pusher = operator(pattern);
+        smart::advertise(&fixture.sources, &pusher, fixture.tree, Service::ReceivePack).await
+    };
+
+    let allowed = String::from_utf8(advertise("files/dev").await.unwrap()).unwrap();
+    let refused = advertise("pillar/base").await.unwrap_err();
+
+    assert!(allowed.contains(&format!("{TIP} refs/heads/main")), "{allowed}");
+    assert_eq!(refused.code, ApiErrorCode::Forbidden);
+}
+
+#[tokio::test(start_paused = true)]
+async fn an_admin_can_delete_a_branch() {
+    let fixture = with_branch().await;
+
+    let report = delete_branch(&fixture, &with_grant(Grant::admin()), "main", TIP).await;
+
+    assert!(report.contains("ok refs/heads/main"), "{report}");
+    assert_eq!(fixture.read("motd"), None);
+}
+
+#[tokio::test(start_paused = true)]
+async fn deleting_a_branch_needs_the_permission_to_force() {
+    let fixture = with_branch().await;
+
+    let report = delete_branch(&fixture, &operator("files/base"), "main", TIP).await;
+
+    assert!(report.contains("ng refs/heads/main") && report.contains("force a push"), "{report}");
+    assert_eq!(fixture.read("motd").unwrap(), "hello");
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_branch_that_is_not_where_the_client_believes_does_not_move() {
+    let fixture = with_branch().await;
+    let stale = ObjectId([2; 20]);
+
+    let report = delete_branch(&fixture, &with_grant(Grant::admin()), "main", stale).await;
+
+    assert!(report.contains("another change of files/base came first"), "{report}");
+    assert_eq!(fixture.read("motd").unwrap(), "hello");
+}
+
+#[tokio::test(start_paused = true)]
+async fn an_environment_follows_one_branch() {
+    let fixture = with_branch().await;
+
+    let report = delete_branch(&fixture, &with_grant(Grant::admin()), "master", TIP).await;
+
+    assert!(report.contains("files/base follows the branch main"), "{report}");
+}
