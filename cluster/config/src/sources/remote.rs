@@ -170,3 +170,57 @@ impl Remote {
         Ok(Self { url: url.into(), options })
     }
 }
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use serde_json::json;
+
+    /// Reads an item of `gitfs_remotes`.
+    fn parse(item: Value) -> Result<Remote, String> {
+        RemoteEntry::try_from(item)?.for_files(RemoteOptions::default())
+    }
+
+    #[test]
+    fn credentials_in_a_url_are_refused_without_being_repeated() {
+        for url in ["https://ada:hunter2@git.test/salt", "https://hunter2@git.test/salt"] {
+            let error = parse(json!(url)).unwrap_err();
+
+            assert!(error.contains("has credentials") && !error.contains("hunter2"), "{error}");
+        }
+        assert!(parse(json!("ssh://git@git.test/salt")).is_ok());
+    }
+
+    #[test]
+    fn a_url_that_git_would_read_as_an_option_is_refused() {
+        let error = parse(json!("--upload-pack=evil:x")).unwrap_err();
+
+        assert!(error.contains("is no URL of a git repository"), "{error}");
+    }
+
+    #[test]
+    fn a_password_goes_over_plain_http_only_with_insecure_auth() {
+        let with = |insecure_auth: bool| {
+            let options = json!([{"password_secret": "git"}, {"insecure_auth": insecure_auth}]);
+            parse(json!({"http://git.test/salt": options}))
+        };
+
+        assert!(with(false).unwrap_err().contains("would get its password in clear"));
+        assert!(with(true).is_ok());
+    }
+
+    #[test]
+    fn the_options_of_a_remote_win_over_the_global_keys() {
+        let entry = RemoteEntry::try_from(json!({"https://git.test/salt": [{"root": "own"}]}));
+        let defaults = RemoteOptions {
+            root: Some("global".into()),
+            base: Some("trunk".into()),
+            ..RemoteOptions::default()
+        };
+
+        let options = entry.unwrap().for_files(defaults).unwrap().options;
+
+        assert_eq!(options.root.as_deref(), Some("own"));
+        assert_eq!(options.base.as_deref(), Some("trunk"));
+    }
+}
