@@ -68,12 +68,12 @@ fn page() -> String {
 fn the_reference_of_functions_is_up_to_date() {
     let path = Path::new(env!("CARGO_MANIFEST_DIR")).join("../../ops/docs/reference/functions.md");
     let expected = page();
-    if std::env::var("SALTERN_UPDATE_DOCS").is_ok_and(|value| value == "1") {
+    if std::env::var("UPDATE_GOLDENFILES").is_ok_and(|value| value == "1") {
         std::fs::write(&path, &expected).expect("a writable page");
     }
 
     let actual = std::fs::read_to_string(&path).unwrap_or_default();
-    assert!(actual == expected, "functions.md is stale: run this test with SALTERN_UPDATE_DOCS=1");
+    assert!(actual == expected, "functions.md is stale: run this test with UPDATE_GOLDENFILES=1");
 }
 
 #[test]

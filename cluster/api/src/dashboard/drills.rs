@@ -1,139 +1,209 @@
-//! Drills: what was rehearsed, what it came to, and the whole report of each.
+//! The pages for drills: the list of reports, and one report in full.
 //!
-//! A report of any version is shown in full: known fields first, the others under their own names.
+//! A report is treated as plain JSON, so that one written by any version can be shown. Known fields
+//! come first, and the others follow under their own names.
 
-use super::html::{Element, Html, Path, el};
+use super::components::{Tone, WIDE_COLUMN, badge, fact, table};
+use super::html::Path;
 use super::json;
-use super::layout::{Fresh as Freshness, Mood, Page, Tab, badge, cell, fact, page, row_name, table};
+use super::layout::{Freshness, Page, Tab};
 use super::session::Viewer;
-use crate::http::{PathPart, HttpError};
+use super::text::NO_VALUE;
+use crate::http::{HttpError, PathPart};
 use crate::routes::extract::Fresh;
 use crate::routes::{Api, drills};
-use axum::extract::State as Shared;
+use axum::extract::State;
 use axum::response::Response;
+use maud::{Markup, html};
 use saltern_wire::api::drills::ReportSummary;
 use saltern_wire::{Map, Value};
 use std::sync::Arc;
 
-/// What stands at the head of a report, if it says so.
-const FIRST: [&str; 6] = ["scenario", "hypothesis", "started", "ended", "cluster", "seed"];
+/// The fields that are shown next to the verdict, if the report has them and they are scalars.
+const SUMMARY_FIELDS: [&str; 6] = ["scenario", "hypothesis", "started", "ended", "cluster", "seed"];
 
-/// How deep a report is taken apart; what lies deeper is shown as it is.
+/// The deepest level of a report that is rendered as lists and tables. Deeper values appear as
+/// JSON.
 const DEPTH_MAX: usize = 3;
 
-/// Rows of one list: a time line of some minutes.
+/// The most items that are shown of one array. This is enough for a timeline of several minutes.
 const ROWS_MAX: usize = 500;
 
-/// `GET /ui/drills`
-pub async fn list(Shared(api): Shared<Arc<Api>>, viewer: Viewer, fresh: Fresh) -> Result<Response, HttpError> {
-    let (_, reports) = Freshness::of(drills::list(Shared(Arc::clone(&api)), fresh).await?);
-    let shown = Page { title: "Drills", place: Tab::Drills, fresh: None, stream: None, body: list_body(&reports) };
-    Ok(page(&api, &viewer, shown))
+/// Serves `GET /ui/drills`. Fails if the API cannot list the reports.
+pub async fn list(
+    State(api): State<Arc<Api>>,
+    viewer: Viewer,
+    fresh: Fresh,
+) -> Result<Response, HttpError> {
+    let answer = drills::list(State(Arc::clone(&api)), fresh).await?;
+    let (_, reports) = Freshness::split(answer);
+
+    let body = list_body(&reports);
+    let page = Page { title: "Drills", tab: Tab::Drills, freshness: None, stream: None, body };
+    Ok(page.respond(&api, &viewer))
 }
 
-/// What the list says.
-pub(super) fn list_body(reports: &[ReportSummary]) -> Html {
-    let hint = el("p").text("Drills are run from a terminal: ").child(el("code").text("saltern drill list")).text(".");
-    if reports.is_empty() {
-        let none = "No report has been sent to this master yet.";
-        return Html::from(hint).and(el("p").class("empty").text(none));
+/// Renders the list of the reports that this master has received.
+pub(super) fn list_body(reports: &[ReportSummary]) -> Markup {
+    let columns = ["Report", "Scenario", "Verdict", "Begun"];
+
+    html! {
+        p { "Drills are run from a terminal: " code { "saltern drill list" } "." }
+        @if reports.is_empty() {
+            p class="empty" { "No report has been sent to this master yet." }
+        } @else {
+            (table("Reports that this master was sent, newest first", &columns, html! {
+                @for report in reports { (report_row(report)) }
+            }))
+        }
     }
-    let row = |report: &ReportSummary| {
-        let link = el("a").href(&Path::to("/ui/drills").part(&report.name)).text(&report.name);
-        el("tr")
-            .child(row_name(link))
-            .child(cell(report.scenario.as_deref().unwrap_or("–")))
-            .child(cell(verdict(report.verdict.as_deref())))
-            .child(cell(report.started.as_deref().unwrap_or("–")))
-    };
-    let heads = ["Report", "Scenario", "Verdict", "Begun"];
-    Html::from(hint).and(table("Reports that this master was sent, newest first", &heads, reports.iter().map(row)))
 }
 
-fn verdict(verdict: Option<&str>) -> Element {
-    let Some(verdict) = verdict else { return badge(Mood::Plain, "unknown") };
-    let mood = match verdict.to_ascii_lowercase().replace('_', " ").as_str() {
-        "pass" | "passed" => Mood::Good,
-        "fail" | "failed" | "objective missed" | "missed" => Mood::Bad,
-        "aborted" | "abort" => Mood::Warn,
-        _ => Mood::Plain,
-    };
-    badge(mood, verdict)
+fn report_row(report: &ReportSummary) -> Markup {
+    let path = Path::new("/ui/drills").segment(&report.name);
+
+    html! {
+        tr {
+            th scope="row" { a href=(path) { (report.name) } }
+            td { (report.scenario.as_deref().unwrap_or(NO_VALUE)) }
+            td { (verdict_badge(report.verdict.as_deref())) }
+            td { (report.started.as_deref().unwrap_or(NO_VALUE)) }
+        }
+    }
 }
 
-/// `GET /ui/drills/{name}`
+fn verdict_badge(verdict: Option<&str>) -> Markup {
+    let Some(verdict) = verdict else { return badge(Tone::Plain, "unknown") };
+
+    let tone = match verdict.to_ascii_lowercase().replace('_', " ").as_str() {
+        "pass" | "passed" => Tone::Good,
+        "fail" | "failed" | "objective missed" | "missed" => Tone::Bad,
+        "aborted" | "abort" => Tone::Warn,
+        _ => Tone::Plain,
+    };
+    badge(tone, verdict)
+}
+
+/// Serves `GET /ui/drills/{name}`. Fails if this master has no such report.
 pub async fn show(
-    Shared(api): Shared<Arc<Api>>,
+    State(api): State<Arc<Api>>,
     viewer: Viewer,
     PathPart(name): PathPart,
     fresh: Fresh,
 ) -> Result<Response, HttpError> {
-    let (_, report) = Freshness::of(drills::show(Shared(Arc::clone(&api)), PathPart(name.clone()), fresh).await?);
     let title = format!("Drill {name}");
-    let shown = Page { title: &title, place: Tab::Drills, fresh: None, stream: None, body: show_body(&report) };
-    Ok(page(&api, &viewer, shown))
+    let answer = drills::show(State(Arc::clone(&api)), PathPart(name), fresh).await?;
+    let (_, report) = Freshness::split(answer);
+
+    let body = show_body(&report);
+    let page = Page { title: &title, tab: Tab::Drills, freshness: None, stream: None, body };
+    Ok(page.respond(&api, &viewer))
 }
 
-/// What the page of one report says.
-pub(super) fn show_body(report: &Value) -> Html {
-    let Value::Object(fields) = report else { return json::whole(report) };
-    let mut head = el("dl").class("facts").child(fact("Verdict", verdict(report["verdict"].as_str())));
-    for name in FIRST {
-        if let Some(value) = fields.get(name).filter(|value| is_plain(value)) {
-            head = head.child(fact(&words(name), json::value(value)));
+/// Renders one report: the summary, the remaining scalars, and a section for each nested value.
+pub(super) fn show_body(report: &Value) -> Markup {
+    let Value::Object(fields) = report else { return json::full(report) };
+
+    // Sort out the fields that the summary does not show.
+    let mut scalars = Map::new();
+    let mut sections = Vec::new();
+    for (name, value) in fields.iter().filter(|(name, _)| *name != "verdict") {
+        if !is_scalar(value) {
+            sections.push((name, value));
+        } else if !SUMMARY_FIELDS.contains(&name.as_str()) {
+            scalars.insert(name.clone(), value.clone());
         }
     }
-    let known = |name: &str| name == "verdict" || FIRST.contains(&name) && fields.get(name).is_some_and(is_plain);
-    let (mut plain, mut rest) = (Map::new(), Html::none());
-    for (name, value) in fields.iter().filter(|(name, _)| !known(name)) {
-        if is_plain(value) {
-            plain.insert(name.clone(), value.clone());
-        } else {
-            rest = rest.and(el("h2").text(words(name))).and(part(name, value, 1));
+
+    html! {
+        dl class="facts" {
+            (fact("Verdict", verdict_badge(report["verdict"].as_str())))
+            @for name in SUMMARY_FIELDS {
+                @if let Some(value) = fields.get(name).filter(|value| is_scalar(value)) {
+                    (fact(&field_label(name), json::preview(value)))
+                }
+            }
+        }
+        @if !scalars.is_empty() { (render_object(&scalars, 1)) }
+        @for (name, value) in sections {
+            h2 { (field_label(name)) }
+            (render_field(name, value, 1))
         }
     }
-    let plain = (!plain.is_empty()).then(|| definitions(&plain, 1));
-    Html::from(head).and(plain).and(rest)
 }
 
-fn is_plain(value: &Value) -> bool {
+fn is_scalar(value: &Value) -> bool {
     !value.is_object() && !value.is_array()
 }
 
-/// A name as words: `write_gap_ms` is "Write gap ms".
-fn words(name: &str) -> String {
-    let text = name.replace('_', " ");
-    let mut letters = text.chars();
-    letters.next().map_or_else(String::new, |first| first.to_uppercase().chain(letters).collect())
+/// Turns the name of a field into a label. For example, `write_gap_ms` becomes "Write gap ms".
+fn field_label(name: &str) -> String {
+    let spaced = name.replace('_', " ");
+    let mut characters = spaced.chars();
+
+    match characters.next() {
+        Some(first) => first.to_uppercase().chain(characters).collect(),
+        None => String::new(),
+    }
 }
 
-fn part(name: &str, value: &Value, depth: usize) -> Html {
+/// Renders the value of the field `name`. A field of the report itself has `depth` 1.
+fn render_field(name: &str, value: &Value, depth: usize) -> Markup {
+    if depth > DEPTH_MAX {
+        return json::preview(value);
+    }
+
     match value {
-        _ if depth > DEPTH_MAX => json::value(value),
-        Value::Object(fields) => definitions(fields, depth).into(),
-        Value::Array(rows) => rows_of(name, rows),
-        Value::Null | Value::Bool(_) | Value::Number(_) | Value::String(_) => json::value(value),
+        Value::Object(fields) => render_object(fields, depth),
+        Value::Array(items) => render_array(name, items),
+        Value::Null | Value::Bool(_) | Value::Number(_) | Value::String(_) => json::preview(value),
     }
 }
 
-fn definitions(fields: &Map, depth: usize) -> Element {
-    let one = |(name, value): (&String, &Value)| fact(&words(name), part(name, value, depth + 1));
-    el("dl").class("facts small").children(fields.iter().map(one))
+/// Renders an object as a description list.
+fn render_object(fields: &Map, depth: usize) -> Markup {
+    html! {
+        dl class="facts small" {
+            @for (name, value) in fields {
+                (fact(&field_label(name), render_field(name, value, depth + 1)))
+            }
+        }
+    }
 }
 
-/// A list: of objects as a table with the names that the first of them has, of anything else as a list.
-fn rows_of(name: &str, rows: &[Value]) -> Html {
-    let shown = &rows[..rows.len().min(ROWS_MAX)];
-    let left = rows.len() - shown.len();
-    let more = (left > 0).then(|| el("p").text(format!("And {left} more.")));
-    let names: Vec<String> =
-        shown.first().and_then(Value::as_object).map(|first| first.keys().cloned().collect()).unwrap_or_default();
-    if names.is_empty() {
-        return Html::from(el("ul").children(shown.iter().map(|value| el("li").child(json::value(value))))).and(more);
+/// Renders an array as a table if its first item is an object with fields, and otherwise as a list.
+fn render_array(name: &str, items: &[Value]) -> Markup {
+    let shown = &items[..items.len().min(ROWS_MAX)];
+    let omitted = items.len() - shown.len();
+    let first_object = shown.first().and_then(Value::as_object).filter(|first| !first.is_empty());
+
+    html! {
+        @if let Some(first) = first_object {
+            (object_table(name, first, shown))
+        } @else {
+            ul {
+                @for item in shown { li { (json::preview(item)) } }
+            }
+        }
+        @if omitted > 0 {
+            p { "And " (omitted) " more." }
+        }
     }
-    // A name that begins with the sign of wide columns is no order to leave it out.
-    let heads: Vec<String> = names.iter().map(|name| words(name.trim_start_matches('~'))).collect();
-    let heads: Vec<&str> = heads.iter().map(String::as_str).collect();
-    let cells = |row: &Value| names.iter().map(|name| cell(json::value(&row[name]))).collect::<Vec<_>>();
-    Html::from(table(&words(name), &heads, shown.iter().map(|row| el("tr").children(cells(row))))).and(more)
+}
+
+/// Renders `items` as a table that has a column for each field of `first`.
+fn object_table(name: &str, first: &Map, items: &[Value]) -> Markup {
+    // A field's name must not be able to hide its column on narrow screens.
+    let labels: Vec<String> =
+        first.keys().map(|key| field_label(key.trim_start_matches(WIDE_COLUMN))).collect();
+    let columns: Vec<&str> = labels.iter().map(String::as_str).collect();
+
+    let rows = html! {
+        @for item in items {
+            tr {
+                @for key in first.keys() { td { (json::preview(&item[key])) } }
+            }
+        }
+    };
+    table(&field_label(name), &columns, rows)
 }

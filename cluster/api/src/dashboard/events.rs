@@ -1,49 +1,58 @@
-//! Events: everything that happens, as it happens. The script adds a row for each; without it the page says how else to watch.
+//! The page that shows events as they happen.
+//!
+//! The master sends an empty table, and the script adds a row for each event. Without scripts, the
+//! page names the command that does the same in a terminal.
 
-use super::html::{Html, Path, el};
-use super::layout::{Page, Tab, page};
-use super::minions::labelled;
+use super::components::labelled;
+use super::layout::{Page, Tab, all_events};
 use super::session::Viewer;
 use crate::routes::Api;
-use axum::extract::State as Shared;
+use axum::extract::State;
 use axum::response::Response;
+use maud::{Markup, html};
 use std::sync::Arc;
 
-/// `GET /ui/events`
-pub async fn show(Shared(api): Shared<Arc<Api>>, viewer: Viewer) -> Response {
-    let shown = Page {
+/// Serves `GET /ui/events`.
+pub async fn show(State(api): State<Arc<Api>>, viewer: Viewer) -> Response {
+    let page = Page {
         title: "Events",
-        place: Tab::Events,
-        fresh: None,
-        stream: Some(Path::to("/ui/stream/events")),
+        tab: Tab::Events,
+        freshness: None,
+        stream: Some(all_events()),
         body: body(),
     };
-    page(&api, &viewer, shown)
+    page.respond(&api, &viewer)
 }
 
-/// What the page says before anything has happened.
-pub(super) fn body() -> Html {
-    let field = el("input")
-        .attr("id", "tag")
-        .attr("placeholder", "salt/job")
-        .attr("spellcheck", "false")
-        .attr("autocapitalize", "off");
-    let controls = el("div")
-        .class("row script-only")
-        .child(labelled("tag", "Tags that hold", field))
-        .child(el("button").attr("id", "pause").attr("type", "button").attr("aria-pressed", "false").text("Pause"));
-    let heads = ["Time", "Tag", "Data"].map(|name| el("th").attr("scope", "col").text(name));
-    let table = el("table")
-        .child(el("caption").text("Newest first, the last 200"))
-        .child(el("thead").child(el("tr").children(heads)))
-        .child(el("tbody").attr("id", "events"));
-    let scroll = el("div")
-        .class("scroll script-only")
-        .attr("role", "region")
-        .attr("aria-label", "Events")
-        .attr("tabindex", "0")
-        .child(table);
-    let still = "Events come one by one, which takes scripts. On a terminal: ";
-    let without = el("noscript").child(el("p").text(still).child(el("code").text("saltern event watch")));
-    Html::from(without).and(controls).and(scroll)
+/// Renders the filter and the empty table.
+fn body() -> Markup {
+    let tag_filter = html! {
+        input id="tag" placeholder="salt/job" spellcheck="false" autocapitalize="off";
+    };
+
+    html! {
+        noscript {
+            p {
+                "Events come one by one, which takes scripts. On a terminal: "
+                code { "saltern event watch" }
+            }
+        }
+        div class="row script-only" {
+            (labelled("tag", "Tags that hold", tag_filter))
+            button id="pause" type="button" aria-pressed="false" { "Pause" }
+        }
+        div class="scroll script-only" role="region" aria-label="Events" tabindex="0" {
+            table {
+                caption { "Newest first, the last 200" }
+                thead {
+                    tr {
+                        th scope="col" { "Time" }
+                        th scope="col" { "Tag" }
+                        th scope="col" { "Data" }
+                    }
+                }
+                tbody id="events" {}
+            }
+        }
+    }
 }

@@ -1,15 +1,17 @@
-//! Environments of files and pillar: their sources, their revisions, and which masters have them.
+//! The page for file and pillar environments: their sources, their revisions, and which masters
+//! have each revision.
 
-use super::html::{Element, Html, Path, el};
-use super::layout::{
-    Fresh as Freshness, Mood, Page, Tab, badge, cell, live, page, plural, row_name, table, time, wide,
-};
+use super::components::{Tone, badge, live_section, table, timestamp};
+use super::html::Path;
+use super::layout::{Freshness, Page, Tab, all_events};
 use super::session::Viewer;
-use crate::http::{Query, HttpError};
+use super::text::plural;
+use crate::http::{HttpError, Query};
 use crate::routes::Api;
 use crate::routes::extract::Fresh;
-use axum::extract::State as Shared;
+use axum::extract::State;
 use axum::response::Response;
+use maud::{Markup, html};
 use saltern_fileserver::Survey;
 use saltern_wire::api::ApiErrorCode;
 use saltern_wire::environment::{EnvironmentRecord, FileRevision, Source};
@@ -18,100 +20,143 @@ use saltern_wire::master::MasterRecord;
 use serde::Deserialize;
 use std::sync::Arc;
 
-/// Which environment is shown; all in short, if none is named.
+/// The query parameters of the page.
 #[derive(Debug, Deserialize)]
 pub struct Parameters {
+    /// The tree that `environment` belongs to: files or pillar.
     #[serde(default)]
     tree: TreeKind,
+    /// The environment to show in detail. Without it, the page lists all environments.
     environment: Option<Environment>,
 }
 
-/// The masters, and what each of them holds.
-struct Copies {
+/// The masters of the cluster, and the revisions that each of them has.
+struct Replicas {
     masters: Vec<MasterRecord>,
     survey: Survey,
 }
 
-/// `GET /ui/files`
+/// Serves `GET /ui/files`. Fails with `NotFound` if the requested environment does not exist.
 pub async fn show(
-    Shared(api): Shared<Arc<Api>>,
+    State(api): State<Arc<Api>>,
     viewer: Viewer,
-    Query(wanted): Query<Parameters>,
+    Query(parameters): Query<Parameters>,
     _: Fresh,
 ) -> Result<Response, HttpError> {
-    let (freshness, records) = Freshness::of(api.read(|_, tables| Ok(tables.environments())).await?);
-    let masters = api.directory().map(|directory| directory.masters.clone()).unwrap_or_default();
-    let copies = Copies { masters, survey: api.files.survey().await };
-    let (title, body) = match &wanted.environment {
-        None => ("Files".to_owned(), overview(&records, &copies)),
+    let answer = api.read(|_, tables| Ok(tables.environments())).await?;
+    let (freshness, environments) = Freshness::split(answer);
+    let masters = api.directory().map(|list| list.masters.clone()).unwrap_or_default();
+    let replicas = Replicas { masters, survey: api.files.survey().await };
+
+    let (title, content) = match &parameters.environment {
+        None => ("Files".to_owned(), overview(&environments, &replicas)),
         Some(name) => {
-            let title = format!("{}/{name}", wanted.tree);
-            let record = records.iter().find(|record| record.tree == wanted.tree && record.name == *name);
-            let absent = || {
-                HttpError::new(
-                    ApiErrorCode::NotFound,
-                    format!("there is no environment {title}: `saltern files environments` lists them"),
-                )
+            let title = format!("{}/{name}", parameters.tree);
+            let environment = environments
+                .iter()
+                .find(|record| record.tree == parameters.tree && record.name == *name);
+            let Some(environment) = environment else {
+                let message = format!(
+                    "there is no environment {title}: `saltern files environments` lists them"
+                );
+                return Err(HttpError::new(ApiErrorCode::NotFound, message));
             };
-            let body = history(record.ok_or_else(absent)?, &copies);
-            (title, body)
+            (title, environment_details(environment, &replicas))
         }
     };
-    let (stream, body) = (Some(Path::to("/ui/stream/events")), live("files", body).into());
-    Ok(page(&api, &viewer, Page { title: &title, place: Tab::Files, fresh: Some(freshness), stream, body }))
-}
 
-fn overview(records: &[EnvironmentRecord], copies: &Copies) -> Html {
-    if records.is_empty() {
-        let hint = el("code").text("saltern files push DIR");
-        return el("p").class("empty").text("There are no files yet. Push a tree: ").child(hint).into();
-    }
-    let rows = records.iter().map(|EnvironmentRecord { tree, name, current, .. }| {
-        let link = el("a").href(&Path::to("/ui/files").ask("tree", tree).ask("environment", name));
-        let row = el("tr").child(row_name(link.text(format!("{tree}/{name}")))).child(cell(id(current.commit)));
-        row.children(copies.cells(*tree, current))
-    });
-    let heads = ["Environment", "Revision", "Masters", "~Change", "~By", "~Since"];
-    table(&plural(records.len() as u64, "environment"), &heads, rows).into()
-}
-
-fn history(record: &EnvironmentRecord, copies: &Copies) -> Html {
-    let sources = record.current.sources.iter().map(source);
-    let sources =
-        table("Sources; the first that has a file wins", &["Source", "Kind", "Commit", "~Watched by"], sources);
-    let row = |revision: &FileRevision| {
-        el("tr").child(row_name(id(revision.commit))).children(copies.cells(record.tree, revision))
+    let page = Page {
+        title: &title,
+        tab: Tab::Files,
+        freshness: Some(freshness),
+        stream: Some(all_events()),
+        body: live_section("files", content),
     };
-    let heads = ["Revision", "Masters", "~Change", "~By", "~Since"];
-    Html::from(sources).and(table("Usable revisions, the current one first", &heads, record.revisions().map(row)))
+    Ok(page.respond(&api, &viewer))
 }
 
-fn source(source: &Source) -> Element {
-    el("tr")
-        .child(row_name(Html::text(&source.name)))
-        .child(cell(source.kind.as_str()))
-        .child(cell(source.commit.map(id)))
-        .child(wide(source.master.as_ref().map(Html::text)))
+/// Renders all environments, each with its current revision.
+fn overview(environments: &[EnvironmentRecord], replicas: &Replicas) -> Markup {
+    if environments.is_empty() {
+        return html! {
+            p class="empty" {
+                "There are no files yet. Push a tree: " code { "saltern files push DIR" }
+            }
+        };
+    }
+
+    let rows = html! {
+        @for EnvironmentRecord { tree, name, current, .. } in environments {
+            @let path = Path::new("/ui/files").query("tree", tree).query("environment", name);
+            tr {
+                th scope="row" { a href=(path) { (tree) "/" (name) } }
+                td { (commit_id(current.commit)) }
+                (revision_cells(*tree, current, replicas))
+            }
+        }
+    };
+    let columns = ["Environment", "Revision", "Masters", "~Change", "~By", "~Since"];
+    table(&plural(environments.len(), "environment"), &columns, rows)
 }
 
-fn id(commit: ObjectId) -> Element {
-    el("code").attr("title", commit).text(commit.short())
+/// Renders the sources and the usable revisions of one environment.
+fn environment_details(environment: &EnvironmentRecord, replicas: &Replicas) -> Markup {
+    let source_columns = ["Source", "Kind", "Commit", "~Watched by"];
+    let revision_columns = ["Revision", "Masters", "~Change", "~By", "~Since"];
+
+    html! {
+        (table("Sources; the first that has a file wins", &source_columns, html! {
+            @for source in &environment.current.sources { (source_row(source)) }
+        }))
+        (table("Usable revisions, the current one first", &revision_columns, html! {
+            @for revision in environment.revisions() {
+                tr {
+                    th scope="row" { (commit_id(revision.commit)) }
+                    (revision_cells(environment.tree, revision, replicas))
+                }
+            }
+        }))
+    }
 }
 
-impl Copies {
-    /// Which masters have a revision, what it changed, who made it and when.
-    fn cells(&self, tree: TreeKind, revision: &FileRevision) -> [Element; 4] {
-        let badges = self.masters.iter().map(|master| match self.survey.holds(master.id, tree, revision.commit) {
-            Some(true) => badge(Mood::Good, &master.name),
-            Some(false) => badge(Mood::Warn, format!("{} lacks it", master.name)),
-            None => badge(Mood::Bad, format!("{} does not answer", master.name)),
-        });
-        let forced = revision.forced.then(|| badge(Mood::Warn, "forced"));
-        [
-            cell(badges.fold(Html::none(), |all, badge| all.and(badge).and(" "))),
-            wide(Html::text(&revision.subject).and(" ").and(forced)),
-            wide(Html::text(&revision.by)),
-            wide(time(revision.time)),
-        ]
+fn source_row(source: &Source) -> Markup {
+    html! {
+        tr {
+            th scope="row" { (source.name) }
+            td { (source.kind.as_str()) }
+            td {
+                @if let Some(commit) = source.commit { (commit_id(commit)) }
+            }
+            td class="wide" {
+                @if let Some(master) = &source.master { (master) }
+            }
+        }
+    }
+}
+
+/// Renders an abbreviated commit id. The tooltip shows the full id.
+fn commit_id(commit: ObjectId) -> Markup {
+    html! { code title=(commit) { (commit.short()) } }
+}
+
+/// Renders four cells for a revision: the masters that have it, its subject, author and time.
+fn revision_cells(tree: TreeKind, revision: &FileRevision, replicas: &Replicas) -> Markup {
+    let replica_badge =
+        |master: &MasterRecord| match replicas.survey.holds(master.id, tree, revision.commit) {
+            Some(true) => badge(Tone::Good, &master.name),
+            Some(false) => badge(Tone::Warn, format!("{} lacks it", master.name)),
+            None => badge(Tone::Bad, format!("{} does not answer", master.name)),
+        };
+
+    html! {
+        td {
+            @for master in &replicas.masters { (replica_badge(master)) " " }
+        }
+        td class="wide" {
+            (revision.subject) " "
+            @if revision.forced { (badge(Tone::Warn, "forced")) }
+        }
+        td class="wide" { (revision.by) }
+        td class="wide" { (timestamp(revision.time)) }
     }
 }

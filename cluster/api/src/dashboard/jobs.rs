@@ -1,23 +1,27 @@
-//! Jobs: what was asked, how far it is, what came back, and why a minion has not answered.
+//! The pages for jobs: the list, one job, one minion's result, and pausing or killing a job.
 
-use super::html::{Element, Html, Path, el};
-use super::layout::{
-    Fresh as Freshness, Mood, Page, Tab, ago, badge, cell, fact, form, live, page, partly_heard, plural, row_name,
-    short, span, table, time, wide,
+use super::components::{
+    Tone, badge, code, coverage_warning, fact, form_key_field, hidden_field, job_link, job_path,
+    live_section, minion_path, result_link, table, timestamp, timestamp_with_age,
 };
-use super::session::{Posted, Viewer, redirect};
+use super::html::Path;
+use super::layout::{Freshness, Page, Tab, all_events};
+use super::session::{PostedForm, Viewer, redirect};
+use super::text::{duration, plural, truncate};
 use super::{json, states};
-use crate::http::{Operator, PathPart, Query, HttpError};
+use crate::http::{HttpError, Operator, PathPart, Query};
 use crate::routes::extract::{Fresh, RequestName};
-use crate::routes::job::Page as Asked;
 use crate::routes::{Api, changes, hold, job, story};
 use axum::Extension;
-use axum::extract::State as Shared;
+use axum::extract::{self, State};
 use axum::response::Response;
+use maud::{Markup, html};
 use saltern_delivery::watch::Returns;
 use saltern_wire::access::Role;
 use saltern_wire::api::changes::Changes;
-use saltern_wire::api::{ApiErrorCode, JobPage, JobState, JobStory, JobSummary, JobView, Missing, ReturnView};
+use saltern_wire::api::{
+    ApiErrorCode, JobPage, JobState, JobStory, JobSummary, JobView, Missing, ReturnView,
+};
 use saltern_wire::io::draw;
 use saltern_wire::job::Progress;
 use saltern_wire::{JobId, LogicalTime, MinionId, RequestId};
@@ -25,448 +29,614 @@ use serde::Deserialize;
 use std::sync::Arc;
 use std::time::Duration;
 
-/// Jobs on one page.
-const JOBS_ON_PAGE: usize = 50;
+/// The number of jobs on one page of the list.
+const JOBS_PER_PAGE: usize = 50;
 
-/// Minions on one page of a job: with values of some length they are what a browser lays out without a pause.
+/// The most minions in one table of a job. More rows with long values make the browser stall.
 const ROWS_MAX: usize = 200;
 
-/// Letters of a job's arguments in the list.
-const ARGUMENTS_SHOWN: usize = 80;
+/// The most characters of a job's command line or target that the list shows.
+const CELL_CHARS_MAX: usize = 80;
 
-/// Which jobs.
+/// The query parameters of the list of jobs.
 #[derive(Debug, Default, Deserialize)]
-pub struct Parameters {
+pub struct ListParameters {
+    /// Whether to list only open jobs.
     #[serde(default)]
     active: bool,
+    /// The last job of the previous page. Only older jobs are listed.
     before: Option<JobId>,
 }
 
-/// `GET /ui/jobs`
+/// Serves `GET /ui/jobs`. Fails if the API cannot list the jobs.
 pub async fn list(
-    Shared(api): Shared<Arc<Api>>,
+    State(api): State<Arc<Api>>,
     viewer: Viewer,
     operator: Extension<Operator>,
-    Query(wanted): Query<Parameters>,
+    Query(parameters): Query<ListParameters>,
     fresh: Fresh,
 ) -> Result<Response, HttpError> {
-    let asked =
-        Query(Asked { limit: Some(JOBS_ON_PAGE), before: wanted.before, active: wanted.active, ..Asked::default() });
-    let (freshness, jobs) = Freshness::of(job::list(Shared(Arc::clone(&api)), operator, asked, fresh).await?);
-    let now = freshness.as_of.max(api.truth.now());
-    let shown = Page {
+    let query = job::Page {
+        limit: Some(JOBS_PER_PAGE),
+        before: parameters.before,
+        active: parameters.active,
+        ..job::Page::default()
+    };
+    let answer = job::list(State(Arc::clone(&api)), operator, Query(query), fresh).await?;
+    let (freshness, jobs) = Freshness::split(answer);
+    let now = freshness.now(&api);
+
+    let page = Page {
         title: "Jobs",
-        place: Tab::Jobs,
-        fresh: Some(freshness),
-        stream: Some(Path::to("/ui/stream/events")),
-        body: list_body(&viewer, &jobs, &wanted, now),
+        tab: Tab::Jobs,
+        freshness: Some(freshness),
+        stream: Some(all_events()),
+        body: list_body(&viewer, &jobs, &parameters, now),
     };
-    Ok(page(&api, &viewer, shown))
+    Ok(page.respond(&api, &viewer))
 }
 
-/// What the list says.
-pub(super) fn list_body(viewer: &Viewer, jobs: &JobPage, wanted: &Parameters, now: LogicalTime) -> Html {
-    let choice = |active: bool, name: &str| {
-        let path = if active { Path::to("/ui/jobs").ask("active", "true") } else { Path::to("/ui/jobs") };
-        el("li")
-            .child(el("a").href(&path).attr_if("aria-current", (active == wanted.active).then_some("true")).text(name))
-    };
-    let which = el("ul")
-        .class("choice")
-        .attr("aria-label", "Which jobs")
-        .child(choice(false, "All"))
-        .child(choice(true, "Open"));
-    let run = el("a").class("button").href(&Path::to("/ui/run")).text("Run something");
-    let run = viewer.may(Role::Operator).then(|| el("p").class("actions").child(run));
-    let heads = ["Job", "Function", "Target", "~By", "Opened", "State", "Returned"];
-    let mut body = if jobs.jobs.is_empty() {
-        Html::from(el("p").class("empty").text("There is no such job."))
-    } else {
-        table("Newest first", &heads, jobs.jobs.iter().map(|job| row(job, now))).into()
-    };
-    if let Some(next) = jobs.next {
-        let mut path = Path::to("/ui/jobs").ask("before", next);
-        if wanted.active {
-            path = path.ask("active", "true");
+/// Renders one page of the list of jobs, below the links that filter it.
+pub(super) fn list_body(
+    viewer: &Viewer,
+    page: &JobPage,
+    parameters: &ListParameters,
+    now: LogicalTime,
+) -> Markup {
+    let only_open = parameters.active;
+    let older_jobs = page.next.map(|jid| {
+        let path = Path::new("/ui/jobs").query("before", jid);
+        if only_open { path.query("active", "true") } else { path }
+    });
+
+    let columns = ["Job", "Function", "Target", "~By", "Opened", "State", "Returned"];
+    let list = html! {
+        @if page.jobs.is_empty() {
+            p class="empty" { "There is no such job." }
+        } @else {
+            (table("Newest first", &columns, html! {
+                @for job in &page.jobs { (job_row(job, now)) }
+            }))
         }
-        body = body.and(el("p").child(el("a").attr("rel", "next").href(&path).text("Older ones")));
+        @if let Some(older_jobs) = older_jobs {
+            p { a rel="next" href=(older_jobs) { "Older ones" } }
+        }
+    };
+
+    html! {
+        @if viewer.has_role(Role::Operator) {
+            p class="actions" { a class="button" href="/ui/run" { "Run something" } }
+        }
+        ul class="choice" aria-label="Which jobs" {
+            li {
+                a href="/ui/jobs" aria-current=[(!only_open).then_some("true")] { "All" }
+            }
+            li {
+                a href="/ui/jobs?active=true" aria-current=[only_open.then_some("true")] { "Open" }
+            }
+        }
+        (live_section("jobs", list))
     }
-    Html::from(run).and(which).and(live("jobs", body))
 }
 
-fn row(job: &JobSummary, now: LogicalTime) -> Element {
-    let link = el("a").href(&Path::to("/ui/jobs").part(job.jid)).text(job.jid);
-    el("tr")
-        .child(row_name(link))
-        .child(cell(el("code").text(short(&call(job), ARGUMENTS_SHOWN))))
-        .child(cell(el("code").text(short(&job.target.expression, ARGUMENTS_SHOWN))))
-        .child(wide(job.user.as_str()))
-        .child(cell(ago(job.opened, now)))
-        .child(cell(state(job)))
-        .child(cell(progress(job)))
+fn job_row(job: &JobSummary, now: LogicalTime) -> Markup {
+    html! {
+        tr {
+            th scope="row" { (job_link(job.jid)) }
+            td { code { (truncate(&command_line(job), CELL_CHARS_MAX)) } }
+            td { code { (truncate(&job.target.expression, CELL_CHARS_MAX)) } }
+            td class="wide" { (job.user) }
+            td { (timestamp_with_age(job.opened, now)) }
+            td { (job_badge(job)) }
+            td { (progress_bar(job)) }
+        }
+    }
 }
 
-/// A job as an operator would type it.
-fn call(job: &JobSummary) -> String {
-    let mut call = job.function.clone();
+/// Formats a job's function and arguments as an operator would type them.
+fn command_line(job: &JobSummary) -> String {
+    let mut line = job.function.clone();
+
     for argument in &job.arguments {
-        call.push(' ');
+        line.push(' ');
         match argument.as_str() {
-            Some(text) => call.push_str(text),
-            None => call.push_str(&argument.to_string()),
+            Some(text) => line.push_str(text),
+            None => line.push_str(&argument.to_string()),
         }
     }
     for (name, value) in &job.keywords {
-        call.push_str(&format!(" {name}={value}"));
+        line.push_str(&format!(" {name}={value}"));
     }
-    call
+    line
 }
 
-fn state(job: &JobSummary) -> Element {
-    let paused = job.batch.is_some_and(|batch| batch.stand.paused);
+/// Renders the state of a job as a whole.
+fn job_badge(job: &JobSummary) -> Markup {
+    let is_paused = job.batch.is_some_and(|batch| batch.stand.paused);
+
     match job.state {
-        JobState::Open if paused => badge(Mood::Warn, "paused"),
-        JobState::Open => badge(Mood::Busy, "open"),
-        JobState::Done if job.returned < job.targeted => badge(Mood::Warn, "done, some missing"),
-        JobState::Done => badge(Mood::Good, "done"),
+        JobState::Open if is_paused => badge(Tone::Warn, "paused"),
+        JobState::Open => badge(Tone::Busy, "open"),
+        JobState::Done if job.returned < job.targeted => badge(Tone::Warn, "done, some missing"),
+        JobState::Done => badge(Tone::Good, "done"),
     }
 }
 
-fn progress(job: &JobSummary) -> Html {
-    let said = format!("{} of {}", job.returned, job.targeted);
-    let bar = el("progress")
-        .attr("max", job.targeted.max(1))
-        .attr("value", job.returned)
-        .attr("aria-label", format_args!("Returned: {said}"));
-    Html::from(bar).and(" ").and(el("span").class("nowrap").text(said))
+/// Renders how far one minion has got with a job.
+fn progress_badge(progress: Progress) -> Markup {
+    match progress {
+        Progress::Waiting => badge(Tone::Busy, "waiting"),
+        Progress::Accepted => badge(Tone::Busy, "accepted"),
+        Progress::Returned => badge(Tone::Good, "returned"),
+        Progress::Failed => badge(Tone::Bad, "failed"),
+        Progress::Interrupted => badge(Tone::Bad, "interrupted"),
+        Progress::Expired => badge(Tone::Warn, "expired"),
+        Progress::Unreachable => badge(Tone::Warn, "unreachable"),
+        Progress::Cancelled => badge(Tone::Warn, "cancelled"),
+        Progress::Held => badge(Tone::Plain, "held"),
+        Progress::Superseded => badge(Tone::Plain, "superseded"),
+        Progress::Skipped => badge(Tone::Warn, "skipped"),
+        Progress::Killed => badge(Tone::Warn, "killed"),
+    }
 }
 
-/// What the page of one job is asked for.
+/// Renders how many of the targeted minions have returned, as a bar and as text.
+fn progress_bar(job: &JobSummary) -> Markup {
+    let count = format!("{} of {}", job.returned, job.targeted);
+
+    html! {
+        progress max=(job.targeted.max(1)) value=(job.returned)
+            aria-label={ "Returned: " (count) } {}
+        " "
+        span class="nowrap" { (count) }
+    }
+}
+
+/// Returns the path of the event stream that reports changes to one job.
+fn job_events(jid: JobId) -> Path {
+    Path::new("/ui/stream/jobs").segment(jid)
+}
+
+/// The query parameters of a job's page.
 #[derive(Debug, Default, Deserialize)]
-pub struct Shown {
+pub struct ShowParameters {
+    /// The last minion on the previous page of returns.
     #[serde(default)]
     after: String,
 }
 
-/// `GET /ui/jobs/{jid}`
+/// Serves `GET /ui/jobs/{jid}`. Fails if there is no such job, or if the user may not read it.
 pub async fn show(
-    Shared(api): Shared<Arc<Api>>,
+    State(api): State<Arc<Api>>,
     viewer: Viewer,
     operator: Extension<Operator>,
     PathPart(jid): PathPart,
-    Query(shown): Query<Shown>,
+    Query(parameters): Query<ShowParameters>,
     fresh: Fresh,
 ) -> Result<Response, HttpError> {
-    let (freshness, view) =
-        Freshness::of(job::view(&api, operator.0.clone(), &jid, Returns::Shortened(None), fresh).await?);
-    let now = freshness.as_of.max(api.truth.now());
-    let stream = Path::to("/ui/stream/jobs").part(view.summary.jid);
-    let title = format!("Job {}", view.summary.jid);
-    let mut changes = None;
-    if states::are_run_by(&view.summary.function) {
-        // Returns that are too long to be compared are listed like those of any job.
-        let answer = changes::show(Shared(Arc::clone(&api)), operator, PathPart(jid), Fresh::whatever()).await;
-        changes = answer.ok().map(|answer| answer.0.value);
-    }
-    let page_of = Page {
-        title: &title,
-        place: Tab::Jobs,
-        fresh: Some(freshness),
-        stream: (view.summary.state == JobState::Open).then_some(stream),
-        body: show_body(&viewer, &view, changes.as_ref(), &shown, now),
+    let answer = job::view(&api, operator.0.clone(), &jid, Returns::Shortened(None), fresh).await?;
+    let (freshness, view) = Freshness::split(answer);
+    let now = freshness.now(&api);
+    let job = &view.summary;
+
+    // A state run is shown as its distinct changes. If its returns are too long to be compared,
+    // they are listed like those of any other job.
+    let changes = if states::returns_state_results(&job.function) {
+        let state = State(Arc::clone(&api));
+        let answer = changes::show(state, operator, PathPart(jid), Fresh::whatever()).await;
+        answer.ok().map(|answer| answer.0.value)
+    } else {
+        None
     };
-    Ok(page(&api, &viewer, page_of))
+
+    let title = format!("Job {}", job.jid);
+    let page = Page {
+        title: &title,
+        tab: Tab::Jobs,
+        freshness: Some(freshness),
+        stream: (job.state == JobState::Open).then(|| job_events(job.jid)),
+        body: show_body(&viewer, &view, changes.as_ref(), &parameters, now),
+    };
+    Ok(page.respond(&api, &viewer))
 }
 
-/// What the page of one job says.
+/// Renders one job: its summary, the minions that have not returned, and then either `changes` or
+/// the plain returns.
 pub(super) fn show_body(
     viewer: &Viewer,
     view: &JobView,
     changes: Option<&Changes>,
-    shown: &Shown,
+    parameters: &ShowParameters,
     now: LogicalTime,
-) -> Html {
+) -> Markup {
     let job = &view.summary;
-    let failed = view.returns.values().filter(|view| !view.success).count();
-    let mut facts = el("dl")
-        .class("facts")
-        .child(fact("State", state(job)))
-        .child(fact("Returned", progress(job)))
-        .child(fact("Failed", if failed == 0 { Html::text("0") } else { badge(Mood::Bad, failed).into() }))
-        .child(fact("Target", el("code").text(format!("{} ({})", job.target.expression, job.target.kind.as_str()))))
-        .child(fact("By", format!("{}, through {}", job.user, view.master)))
-        .child(fact("Opened", ago(job.opened, now)));
-    if let Some(batch) = &job.batch {
-        let said = format!(
-            "{} at a time: {} held, {} running, {} resting",
-            batch.width, batch.held, batch.running, batch.resting
-        );
-        facts = facts.child(fact("Batch", said));
-    }
-    let what = el("p").class("call").child(el("code").text(call(job)));
-    let head = Html::from(facts).and(controls(job).filter(|_| viewer.may(Role::Operator)));
-    Html::from(what)
-        .and(live("job-now", head))
-        .and(live("job-missing", missing(view)))
-        .and(changes.map_or_else(|| live("job-returns", returns(view, shown)), states::of_job))
-}
+    let failed = view.returns.values().filter(|result| !result.success).count();
+    let target = format!("{} ({})", job.target.expression, job.target.kind.as_str());
 
-/// What can be done about it while it is open.
-fn controls(job: &JobSummary) -> Option<Element> {
-    if job.state == JobState::Done {
-        return None;
-    }
-    let ask = |what: &'static str, name: &str| {
-        let path = Path::to("/ui/jobs").part(job.jid).part("change").ask("what", what);
-        el("a").class("button quiet").href(&path).text(name)
+    let summary = html! {
+        dl class="facts" {
+            (fact("State", job_badge(job)))
+            (fact("Returned", progress_bar(job)))
+            (fact("Failed", html! {
+                @if failed == 0 { "0" } @else { (badge(Tone::Bad, failed)) }
+            }))
+            (fact("Target", code(target)))
+            (fact("By", html! { (job.user) ", through " (view.master) }))
+            (fact("Opened", timestamp_with_age(job.opened, now)))
+            @if let Some(batch) = &job.batch {
+                (fact("Batch", html! {
+                    (batch.width) " at a time: " (batch.held) " held, "
+                    (batch.running) " running, " (batch.resting) " resting"
+                }))
+            }
+        }
+        @if job.state == JobState::Open && viewer.has_role(Role::Operator) {
+            (action_links(job))
+        }
     };
-    let mut actions = el("p").class("actions");
-    if let Some(batch) = job.batch {
-        let hold = if batch.stand.paused { ask("resume", "Resume…") } else { ask("pause", "Pause…") };
-        actions = actions.child(hold).child(" ");
+
+    html! {
+        p class="call" { code { (command_line(job)) } }
+        (live_section("job-now", summary))
+        (live_section("job-missing", missing_minions(view)))
+        @if let Some(changes) = changes {
+            (live_section("job-changes", states::distinct_changes(changes)))
+        } @else {
+            (live_section("job-returns", returns(view, &parameters.after)))
+        }
     }
-    Some(actions.child(ask("kill", "End it…")))
 }
 
-fn missing(view: &JobView) -> Html {
+/// Renders the links that pause, resume or kill an open job. Only a batch can be paused.
+fn action_links(job: &JobSummary) -> Markup {
+    let link = |action: Action, label: &str| {
+        let path = job_path(job.jid).segment("change").query("what", action.as_str());
+        html! { a class="button quiet" href=(path) { (label) } }
+    };
+
+    html! {
+        p class="actions" {
+            @if let Some(batch) = &job.batch {
+                @if batch.stand.paused {
+                    (link(Action::Resume, "Resume…"))
+                } @else {
+                    (link(Action::Pause, "Pause…"))
+                }
+                " "
+            }
+            (link(Action::Kill, "End it…"))
+        }
+    }
+}
+
+/// Renders the minions that have not returned, each with the reason. Renders nothing if there are
+/// none.
+fn missing_minions(view: &JobView) -> Markup {
     let count = view.unmatched.len() + view.missing.len();
     if count == 0 {
-        return Html::none();
+        return Markup::default();
     }
-    let open = view.summary.state == JobState::Open;
-    let title = if open { "Not answered yet" } else { "Never answered" };
-    let unmatched = view.unmatched.iter().map(|missing| missing_row(el("span").text(&missing.minion), missing));
-    let targeted = view.missing.iter().map(|missing| missing_row(of(view.summary.jid, &missing.minion), missing));
-    let rows = unmatched.chain(targeted).take(ROWS_MAX);
-    let left = count.saturating_sub(ROWS_MAX);
-    let more = (left > 0).then(|| el("p").text(format!("And {} more.", plural(left as u64, "minion"))));
-    Html::from(el("h2").text(title))
-        .and(partly_heard(view.coverage).map(|heard| el("p").child(heard)))
-        .and(table(&plural(count as u64, "minion"), &["Minion", "State", "Why"], rows))
-        .and(more)
-}
 
-fn missing_row(name: Element, missing: &Missing) -> Element {
-    el("tr").child(row_name(name)).child(cell(standing(missing.state))).child(cell(missing.reason.as_str()))
-}
-
-fn of(jid: JobId, minion: &MinionId) -> Element {
-    el("a").href(&Path::to("/ui/jobs").part(jid).part(minion)).text(minion)
-}
-
-/// Where a minion stands, as a state.
-fn standing(progress: Progress) -> Element {
-    match progress {
-        Progress::Waiting => badge(Mood::Busy, "waiting"),
-        Progress::Accepted => badge(Mood::Busy, "accepted"),
-        Progress::Returned => badge(Mood::Good, "returned"),
-        Progress::Failed => badge(Mood::Bad, "failed"),
-        Progress::Interrupted => badge(Mood::Bad, "interrupted"),
-        Progress::Expired => badge(Mood::Warn, "expired"),
-        Progress::Unreachable => badge(Mood::Warn, "unreachable"),
-        Progress::Cancelled => badge(Mood::Warn, "cancelled"),
-        Progress::Held => badge(Mood::Plain, "held"),
-        Progress::Superseded => badge(Mood::Plain, "superseded"),
-        Progress::Skipped => badge(Mood::Warn, "skipped"),
-        Progress::Killed => badge(Mood::Warn, "killed"),
-    }
-}
-
-/// What came back: what failed first, then by id.
-fn returns(view: &JobView, shown: &Shown) -> Html {
-    let title = el("h2").text("Returned");
-    if view.returns.is_empty() {
-        return Html::from(title).and(el("p").class("empty").text("No minion has returned yet."));
-    }
-    let mut held: Vec<(&MinionId, &ReturnView)> = view.returns.iter().collect();
-    held.sort_by_key(|(id, view)| (view.success, *id));
-    let at = held.iter().position(|(id, _)| id.as_str() == shown.after).map_or(0, |at| at + 1);
-    let rest = &held[at..];
-    let rows = rest.iter().take(ROWS_MAX).map(|(id, view_of)| return_row(view.summary.jid, id, view_of));
-    let caption = format!("{} of {}, what failed first", rest.len().min(ROWS_MAX), plural(held.len() as u64, "return"));
-    let next = (rest.len() > ROWS_MAX).then(|| {
-        let path = Path::to("/ui/jobs").part(view.summary.jid).ask("after", rest[ROWS_MAX - 1].0);
-        el("p").child(el("a").attr("rel", "next").href(&path).text("The next ones"))
+    // An unmatched minion is not part of the job, so it has no result to link to.
+    let unmatched = view.unmatched.iter().map(|missing| {
+        let name = html! { span { (missing.minion) } };
+        missing_row(name, missing)
     });
-    let heads = ["Minion", "State", "Value", "~Exit code", "~Took", "~Through"];
-    Html::from(title).and(table(&caption, &heads, rows)).and(next)
+    let targeted = view.missing.iter().map(|missing| {
+        let name = result_link(view.summary.jid, &missing.minion);
+        missing_row(name, missing)
+    });
+    let rows = html! {
+        @for row in unmatched.chain(targeted).take(ROWS_MAX) { (row) }
+    };
+
+    html! {
+        h2 {
+            @if view.summary.state == JobState::Open {
+                "Not answered yet"
+            } @else {
+                "Never answered"
+            }
+        }
+        @if let Some(warning) = coverage_warning(view.coverage) {
+            p { (warning) }
+        }
+        (table(&plural(count, "minion"), &["Minion", "State", "Why"], rows))
+        @if count > ROWS_MAX {
+            p { "And " (plural(count - ROWS_MAX, "minion")) " more." }
+        }
+    }
 }
 
-fn return_row(jid: JobId, id: &MinionId, view: &ReturnView) -> Element {
-    let more = json::is_long(&view.value).then(|| el("p").child(of(jid, id).text(": all of it")));
-    el("tr")
-        .child(row_name(of(jid, id)))
-        .child(cell(standing(view.state)))
-        .child(cell(json::value(&view.value).and(more)))
-        .child(wide(view.retcode.to_string()).class("number"))
-        .child(wide(span(Duration::from_millis(view.duration_ms))).class("number"))
-        .child(wide(view.master.as_str()))
+fn missing_row(name: Markup, missing: &Missing) -> Markup {
+    html! {
+        tr {
+            th scope="row" { (name) }
+            td { (progress_badge(missing.state)) }
+            td { (missing.reason) }
+        }
+    }
 }
 
-/// `GET /ui/jobs/{jid}/{minion}`: one minion's part, with all of what it returned.
-pub async fn part(
-    Shared(api): Shared<Arc<Api>>,
+/// Renders the page of a job's returns that follows the minion `after`. Failures come first, and
+/// within each group the order is by minion id.
+fn returns(view: &JobView, after: &str) -> Markup {
+    if view.returns.is_empty() {
+        return html! {
+            h2 { "Returned" }
+            p class="empty" { "No minion has returned yet." }
+        };
+    }
+
+    let mut sorted: Vec<(&MinionId, &ReturnView)> = view.returns.iter().collect();
+    sorted.sort_by_key(|(minion, result)| (result.success, *minion));
+
+    let previous = sorted.iter().position(|(minion, _)| minion.as_str() == after);
+    let remaining = &sorted[previous.map_or(0, |index| index + 1)..];
+    let shown = &remaining[..remaining.len().min(ROWS_MAX)];
+
+    let jid = view.summary.jid;
+    let total = plural(sorted.len(), "return");
+    let caption = format!("{} of {total}, what failed first", shown.len());
+    let columns = ["Minion", "State", "Value", "~Exit code", "~Took", "~Through"];
+    html! {
+        h2 { "Returned" }
+        (table(&caption, &columns, html! {
+            @for (minion, result) in shown { (return_row(jid, minion, result)) }
+        }))
+        @if remaining.len() > ROWS_MAX {
+            @let (last_shown, _) = shown[ROWS_MAX - 1];
+            p { a rel="next" href=(job_path(jid).query("after", last_shown)) { "The next ones" } }
+        }
+    }
+}
+
+fn return_row(jid: JobId, minion: &MinionId, result: &ReturnView) -> Markup {
+    html! {
+        tr {
+            th scope="row" { (result_link(jid, minion)) }
+            td { (progress_badge(result.state)) }
+            td {
+                (json::preview(&result.value))
+                @if json::is_truncated_in_preview(&result.value) {
+                    p { a href=(job_path(jid).segment(minion)) { (minion) ": all of it" } }
+                }
+            }
+            td class="wide" { (result.retcode) }
+            td class="wide" { (duration(Duration::from_millis(result.duration_ms))) }
+            td class="wide" { (result.master) }
+        }
+    }
+}
+
+/// Serves `GET /ui/jobs/{jid}/{minion}`, which shows one minion's result in full.
+///
+/// Fails if there is no such job, if the job does not target the minion, or if the user may not
+/// read it.
+pub async fn show_result(
+    State(api): State<Arc<Api>>,
     viewer: Viewer,
     operator: Extension<Operator>,
-    axum::extract::Path((jid, minion)): axum::extract::Path<(String, String)>,
+    extract::Path((jid, minion)): extract::Path<(String, String)>,
     fresh: Fresh,
 ) -> Result<Response, HttpError> {
     let minion = MinionId::new(minion)?;
-    let (freshness, view) = Freshness::of(
-        job::view(&api, operator.0.clone(), &jid, Returns::Shortened(Some(minion.clone())), fresh).await?,
-    );
+    let returns = Returns::Shortened(Some(minion.clone()));
+    let answer = job::view(&api, operator.0.clone(), &jid, returns, fresh).await?;
+    let (freshness, view) = Freshness::split(answer);
+
+    let jid = view.summary.jid;
     if !view.minions.contains(&minion) {
-        let message = format!("the job {} is not for {minion}: look at whom it is for", view.summary.jid);
+        let message =
+            format!("the job {} is not for {minion}: look at whom it is for", view.summary.jid);
         return Err(HttpError::new(ApiErrorCode::NotFound, message));
     }
-    let stream = Path::to("/ui/stream/jobs").part(view.summary.jid);
-    let whose = Query(story::Part { minion: minion.clone() });
-    let told = story::tell(
-        Shared(Arc::clone(&api)),
+
+    let answer = story::tell(
+        State(Arc::clone(&api)),
         operator,
-        PathPart(view.summary.jid.to_string()),
-        whose,
+        PathPart(jid.to_string()),
+        Query(story::Part { minion: minion.clone() }),
         Fresh::whatever(),
-    );
-    let told = Freshness::of(told.await?).1;
-    let title = format!("{minion} in job {}", view.summary.jid);
-    let shown = Page {
+    )
+    .await?;
+    let (_, history) = Freshness::split(answer);
+
+    let title = format!("{minion} in job {jid}");
+    let is_pending = !view.returns.contains_key(&minion);
+    let page = Page {
         title: &title,
-        place: Tab::Jobs,
-        fresh: Some(freshness),
-        stream: (!view.returns.contains_key(&minion)).then_some(stream),
-        body: part_body(&view, &minion, &told),
+        tab: Tab::Jobs,
+        freshness: Some(freshness),
+        stream: is_pending.then(|| job_events(jid)),
+        body: result_body(&view, &minion, &history),
     };
-    Ok(page(&api, &viewer, shown))
+    Ok(page.respond(&api, &viewer))
 }
 
-/// What the page of one minion's part says.
-pub(super) fn part_body(view: &JobView, minion: &MinionId, told: &JobStory) -> Html {
+/// Renders what `minion` returned, or why it has not returned, and the history of its result.
+pub(super) fn result_body(view: &JobView, minion: &MinionId, history: &JobStory) -> Markup {
     let job = &view.summary;
-    let links = el("p")
-        .class("actions")
-        .child(el("a").class("button quiet").href(&Path::to("/ui/jobs").part(job.jid)).text("The whole job"))
-        .child(" ")
-        .child(el("a").class("button quiet").href(&Path::to("/ui/minions").part(minion)).text("The minion"));
-    let mut facts = el("dl").class("facts");
-    let mut value = Html::none();
-    if let Some(view) = view.returns.get(minion) {
-        facts = facts
-            .child(fact("State", standing(view.state)))
-            .child(fact("Exit code", view.retcode.to_string()))
-            .child(fact("Took", span(Duration::from_millis(view.duration_ms))))
-            .child(fact("Recorded through", view.master.as_str()));
-        let whole = states::of_return(&view.value).unwrap_or_else(|| json::whole(&view.value));
-        value = Html::from(el("h2").text("What it returned")).and(whole);
-    } else if let Some(missing) = view.missing.iter().find(|missing| missing.minion == *minion) {
-        facts = facts.child(fact("State", standing(missing.state))).child(fact("Why", missing.reason.as_str()));
+    let result = view.returns.get(minion);
+    let missing = view.missing.iter().find(|missing| missing.minion == *minion);
+
+    let details = html! {
+        dl class="facts" {
+            @if let Some(result) = result {
+                (fact("State", progress_badge(result.state)))
+                (fact("Exit code", result.retcode.to_string()))
+                (fact("Took", duration(Duration::from_millis(result.duration_ms))))
+                (fact("Recorded through", result.master.as_str()))
+            } @else if let Some(missing) = missing {
+                (fact("State", progress_badge(missing.state)))
+                (fact("Why", missing.reason.as_str()))
+            }
+        }
+        @if let Some(result) = result {
+            h2 { "What it returned" }
+            (states::state_results(&result.value).unwrap_or_else(|| json::full(&result.value)))
+        }
+        (result_history(history))
+    };
+
+    html! {
+        p class="call" { code { (command_line(job)) } }
+        (live_section("part", details))
+        p class="actions" {
+            a class="button quiet" href=(job_path(job.jid)) { "The whole job" }
+            " "
+            a class="button quiet" href=(minion_path(minion)) { "The minion" }
+        }
     }
-    let call = el("p").class("call").child(el("code").text(call(job)));
-    let rows = told.steps.iter().map(|step| {
-        let when = step.at.map_or_else(|| Html::text("now"), |at| time(at).into());
-        el("tr").child(row_name(when)).child(cell(step.text.as_str()))
-    });
-    let remedy = told.remedy.as_ref().map(|remedy| el("p").class("alert warn").text(remedy));
-    let why = Html::from(el("h2").text("How it came"))
-        .and(table("Its part, step by step", &["When", "What"], rows))
-        .and(remedy);
-    Html::from(call).and(live("part", Html::from(facts).and(value).and(why))).and(links)
 }
 
-/// What is to be done about a job.
+/// Renders the steps of a job on one minion, and the suggested remedy if there is one.
+fn result_history(history: &JobStory) -> Markup {
+    let rows = html! {
+        @for step in &history.steps {
+            tr {
+                th scope="row" {
+                    @if let Some(time) = step.at { (timestamp(time)) } @else { "now" }
+                }
+                td { (step.text) }
+            }
+        }
+    };
+
+    html! {
+        h2 { "How it came" }
+        (table("Its part, step by step", &["When", "What"], rows))
+        @if let Some(remedy) = &history.remedy {
+            p class="alert warn" { (remedy) }
+        }
+    }
+}
+
+/// An action on an open job.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Deserialize)]
 #[serde(rename_all = "snake_case")]
-pub enum What {
-    /// No further minion gets it, and those that run it are asked to stop.
+pub enum Action {
+    /// Send the job to no more minions, and ask those that run it to stop.
     Kill,
-    /// No further minion's turn comes for now.
+    /// Start no more minions of the batch for now.
     Pause,
-    /// Turns come again.
+    /// Continue a paused batch.
     Resume,
 }
 
-/// What is asked about.
-#[derive(Debug, Deserialize)]
-pub struct Change {
-    what: What,
+impl Action {
+    /// Returns the action's name in URLs and forms.
+    fn as_str(self) -> &'static str {
+        match self {
+            Self::Kill => "kill",
+            Self::Pause => "pause",
+            Self::Resume => "resume",
+        }
+    }
 }
 
-/// `GET /ui/jobs/{jid}/change?what=…`: says what would be done, and asks.
+/// The query parameters of the confirmation page.
+#[derive(Debug, Deserialize)]
+pub struct ConfirmParameters {
+    /// The action to confirm.
+    #[serde(rename = "what")]
+    action: Action,
+}
+
+/// Serves `GET /ui/jobs/{jid}/change`, which describes an action and asks for confirmation.
+///
+/// Fails if there is no such job, or if the user may not read it.
 pub async fn confirm(
-    Shared(api): Shared<Arc<Api>>,
+    State(api): State<Arc<Api>>,
     viewer: Viewer,
     operator: Extension<Operator>,
     PathPart(jid): PathPart,
-    Query(change): Query<Change>,
+    Query(parameters): Query<ConfirmParameters>,
     fresh: Fresh,
 ) -> Result<Response, HttpError> {
-    let (freshness, view) =
-        Freshness::of(job::view(&api, operator.0.clone(), &jid, Returns::Shortened(None), fresh).await?);
-    let request = RequestId::from_bytes(draw(&*api.io.entropy));
-    let title = match change.what {
-        What::Kill => "End the job?",
-        What::Pause => "Pause the job?",
-        What::Resume => "Resume the job?",
+    let answer = job::view(&api, operator.0.clone(), &jid, Returns::Shortened(None), fresh).await?;
+    let (freshness, view) = Freshness::split(answer);
+
+    // The form carries the request id, so submitting it twice acts only once.
+    let request_id = RequestId::from_bytes(draw(&*api.io.entropy));
+
+    let title = match parameters.action {
+        Action::Kill => "End the job?",
+        Action::Pause => "Pause the job?",
+        Action::Resume => "Resume the job?",
     };
-    let shown = Page {
+    let page = Page {
         title,
-        place: Tab::Jobs,
-        fresh: Some(freshness),
+        tab: Tab::Jobs,
+        freshness: Some(freshness),
         stream: None,
-        body: confirm_body(&viewer, &view.summary, change.what, request),
+        body: confirm_body(&viewer, &view.summary, parameters.action, request_id),
     };
-    Ok(page(&api, &viewer, shown))
+    Ok(page.respond(&api, &viewer))
 }
 
-fn confirm_body(viewer: &Viewer, job: &JobSummary, what: What, request: RequestId) -> Html {
-    let (word, name, said) = match what {
-        What::Kill => (
-            "kill",
+/// Renders the consequences of `action` and the form that carries it out.
+fn confirm_body(
+    viewer: &Viewer,
+    job: &JobSummary,
+    action: Action,
+    request_id: RequestId,
+) -> Markup {
+    let (button_label, consequences) = match action {
+        Action::Kill => (
             "End it",
-            "No further minion gets it. Those that may be running it are asked to stop it; what it has done until then stays \
-             done.",
+            "No further minion gets it. Those that may be running it are asked to stop it; what it \
+             has done until then stays done.",
         ),
-        What::Pause => ("pause", "Pause it", "No new turns begin until it is resumed. Minions that have it go on."),
-        What::Resume => ("resume", "Resume it", "Turns come again, with the same batch size as before."),
+        Action::Pause => {
+            ("Pause it", "No new turns begin until it is resumed. Minions that have it go on.")
+        }
+        Action::Resume => ("Resume it", "Turns come again, with the same batch size as before."),
     };
-    let hidden =
-        |name: &'static str, value: String| el("input").attr("type", "hidden").attr("name", name).attr("value", value);
-    let button = el("button").attr("id", "do").text(name);
-    let path = Path::to("/ui/jobs").part(job.jid);
-    let ask = form(viewer, &path.clone().part("change"))
-        .child(hidden("what", word.to_owned()))
-        .child(hidden("request", request.to_string()))
-        .child(
-            el("p")
-                .class("actions")
-                .child(if what == What::Kill { button.class("danger") } else { button })
-                .child(" ")
-                .child(el("a").class("button quiet").href(&path).text("Leave it")),
-        );
-    let facts = el("dl")
-        .class("facts")
-        .child(fact("Job", job.jid.to_string()))
-        .child(fact("Returned", format!("{} of {}", job.returned, job.targeted)));
-    Html::from(el("p").class("call").child(el("code").text(call(job)))).and(facts).and(el("p").text(said)).and(ask)
+    let button_class = (action == Action::Kill).then_some("danger");
+
+    html! {
+        p class="call" { code { (command_line(job)) } }
+        dl class="facts" {
+            (fact("Job", job.jid.to_string()))
+            (fact("Returned", html! { (job.returned) " of " (job.targeted) }))
+        }
+        p { (consequences) }
+        form method="post" action=(job_path(job.jid).segment("change")) {
+            (form_key_field(viewer))
+            (hidden_field("what", action.as_str()))
+            (hidden_field("request", request_id))
+            p class="actions" {
+                button id="do" class=[button_class] { (button_label) }
+                " "
+                a class="button quiet" href=(job_path(job.jid)) { "Leave it" }
+            }
+        }
+    }
 }
 
-/// `POST /ui/jobs/{jid}/change`
+/// Serves `POST /ui/jobs/{jid}/change` by carrying out the action and redirecting to the job.
+///
+/// Fails if the form is invalid, or if the API rejects the action.
 pub async fn change(
-    Shared(api): Shared<Arc<Api>>,
-    Extension(operator): Extension<Operator>,
+    state: State<Arc<Api>>,
+    operator: Extension<Operator>,
     PathPart(jid): PathPart,
-    Extension(posted): Extension<Posted>,
+    Extension(form): Extension<PostedForm>,
 ) -> Result<Response, HttpError> {
-    let name = RequestName::new(posted.field("request").parse::<RequestId>()?);
-    let (api, operator, part) = (Shared(api), Extension(operator), PathPart(jid.clone()));
-    let fresh = match posted.field("what") {
-        "kill" => Freshness::of(hold::kill(api, operator, part, name).await?).0,
-        "pause" => Freshness::of(hold::pause(api, operator, part, name).await?).0,
-        "resume" => Freshness::of(hold::resume(api, operator, part, name).await?).0,
+    let request = RequestName::new(form.field("request").parse::<RequestId>()?);
+    let job = PathPart(jid.clone());
+
+    let freshness = match form.field("what") {
+        "kill" => Freshness::split(hold::kill(state, operator, job, request).await?).0,
+        "pause" => Freshness::split(hold::pause(state, operator, job, request).await?).0,
+        "resume" => Freshness::split(hold::resume(state, operator, job, request).await?).0,
         other => {
             let message = format!("{other:?} cannot be done to a job: kill, pause or resume");
             return Err(HttpError::new(ApiErrorCode::Invalid, message));
         }
     };
-    Ok(redirect(&Path::to("/ui/jobs").part(jid).ask("revision", fresh.revision)))
+
+    // With `revision`, the next page waits until its master has applied this change.
+    Ok(redirect(&job_path(jid).query("revision", freshness.revision)))
 }

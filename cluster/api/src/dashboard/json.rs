@@ -1,45 +1,59 @@
-//! Values that minions return, as people read them: text as text, the rest as indented JSON, and never more than a page bears.
+//! Rendering of the values that minions return.
+//!
+//! Strings appear without quotes, other scalars as Python prints them, and lists and maps as
+//! indented JSON. Long values are truncated.
 
-use super::html::{Html, el};
-use super::layout::short;
+use super::text::truncate;
+use maud::{Markup, html};
 use saltern_wire::Value;
 
-/// Letters of a value in a table; the whole of it stands on the page of its own.
-const LETTERS_IN_TABLE: usize = 2_000;
+/// The most characters of a value that a table cell shows.
+const PREVIEW_CHARS_MAX: usize = 2_000;
 
-/// Letters of a value on its own page: what a browser lays out without a pause.
-const LETTERS_WHOLE: usize = 500_000;
+/// The most characters of a value that its own page shows. More would make the browser stall.
+const FULL_CHARS_MAX: usize = 500_000;
 
-/// A value among others.
-pub(super) fn value(value: &Value) -> Html {
-    shown(value, LETTERS_IN_TABLE)
+/// The most characters of a value that is shown inline. A longer value gets a block.
+const INLINE_CHARS_MAX: usize = 60;
+
+/// Renders a value that is one of many on its page.
+pub(super) fn preview(value: &Value) -> Markup {
+    render(value, PREVIEW_CHARS_MAX)
 }
 
-/// A value on a page of its own.
-pub(super) fn whole(value: &Value) -> Html {
-    shown(value, LETTERS_WHOLE)
+/// Renders a value that has a page to itself.
+pub(super) fn full(value: &Value) -> Markup {
+    render(value, FULL_CHARS_MAX)
 }
 
-/// Whether [`value`] leaves something of it out.
-pub(super) fn is_long(value: &Value) -> bool {
-    text(value).chars().nth(LETTERS_IN_TABLE).is_some()
+/// Returns whether [`preview`] truncates `value`.
+pub(super) fn is_truncated_in_preview(value: &Value) -> bool {
+    to_text(value).chars().nth(PREVIEW_CHARS_MAX).is_some()
 }
 
-fn text(value: &Value) -> String {
+fn to_text(value: &Value) -> String {
     match value {
         Value::String(text) => text.clone(),
         Value::Bool(true) => "True".to_owned(),
         Value::Bool(false) => "False".to_owned(),
         Value::Null => "None".to_owned(),
         Value::Number(number) => number.to_string(),
-        Value::Array(_) | Value::Object(_) => serde_json::to_string_pretty(value).unwrap_or_default(),
+        Value::Array(_) | Value::Object(_) => {
+            serde_json::to_string_pretty(value).unwrap_or_default()
+        }
     }
 }
 
-fn shown(value: &Value, letters: usize) -> Html {
-    let text = text(value);
-    let text = short(&text, letters);
-    let is_block = text.contains('\n') || text.chars().nth(60).is_some();
-    // The first line break behind `<pre>` is not shown: one more keeps a value's own.
-    if is_block { el("pre").text("\n").text(text).into() } else { el("code").text(text).into() }
+fn render(value: &Value, max_chars: usize) -> Markup {
+    let text = truncate(&to_text(value), max_chars);
+    let is_block = text.contains('\n') || text.chars().nth(INLINE_CHARS_MAX).is_some();
+
+    html! {
+        @if is_block {
+            // Browsers drop a line break right after `<pre>`. This one protects the value's own.
+            pre { "\n" (text) }
+        } @else {
+            code { (text) }
+        }
+    }
 }

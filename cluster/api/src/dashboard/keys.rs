@@ -1,305 +1,383 @@
-//! Keys: which minions ask to be accepted, and what was decided.
+//! The pages for minion keys: the list, and accepting, rejecting or deleting keys.
 //!
-//! A decision takes two steps: the list, then a page that names every key with its fingerprint and says what will happen. What is
-//! decided then are these keys and no others, however many have come meanwhile.
+//! A decision takes two steps. The user selects keys in the list, and a confirmation page then
+//! shows each of them with its fingerprint. The decision applies to exactly those keys, even if
+//! others have arrived in the meantime.
 
-use super::html::{Element, Html, Path, el};
-use super::layout::{
-    Fresh as Freshness, Mood, Page, Tab, ago, badge, cell, form, live, page, plural, row_name, table, wide,
+use super::components::{
+    Tone, badge, form_key_field, glob_field, hidden_field, live_section, table, timestamp_with_age,
 };
-use super::minions::labelled;
-use super::session::{Posted, Viewer, redirect};
-use crate::http::{JsonBody, Operator, Query, HttpError};
+use super::html::Path;
+use super::layout::{Freshness, Page, Tab, all_events};
+use super::session::{PostedForm, Viewer, redirect};
+use super::text::{NO_VALUE, plural};
+use crate::http::{HttpError, JsonBody, Operator, Query};
 use crate::routes::extract::{Fresh, RequestName};
 use crate::routes::filter::GlobFilter;
 use crate::routes::key::{self, Decision};
 use crate::routes::{Api, step_name};
 use axum::Extension;
-use axum::extract::State as Shared;
+use axum::extract::State;
 use axum::response::Response;
+use maud::{Markup, html};
 use saltern_wire::access::Role;
 use saltern_wire::api::{ApiErrorCode, KeyDecision, KeySelection, KeyView};
-use saltern_wire::cast;
 use saltern_wire::io::draw;
 use saltern_wire::key::KeyState;
 use saltern_wire::{LogicalTime, RequestId};
 use serde::Deserialize;
 use std::sync::Arc;
 
-/// Keys of one state on the page, and in one decision: what a person can compare.
+/// The most keys in one table and in one decision. A person cannot compare more fingerprints.
 const ROWS_MAX: usize = 100;
 
-/// Between the names of two keys' writes within one decision: more than the entries that one of them ever takes.
-const STEPS_OF_ONE: u32 = 16;
+/// The number of request ids reserved for each key of a decision. Every log entry needs its own
+/// id, and deciding one key always takes fewer entries than this.
+const REQUEST_IDS_PER_KEY: u32 = 16;
 
-/// Between an id and a fingerprint: no id has it.
-const BETWEEN: char = ':';
+/// The separator between minion id and fingerprint in a form value. It cannot occur in an id.
+const SEPARATOR: char = ':';
 
-/// What is looked for, and what was just done.
+/// The sections of the list: the state of their keys, the heading, and the text if there are none.
+const SECTIONS: [(KeyState, &str, &str); 4] = [
+    (KeyState::Pending, "To be decided", "No key waits for a decision."),
+    (KeyState::Accepted, "Accepted", "No key is accepted."),
+    (KeyState::Denied, "Denied", "No second key came for an id that belongs to another one."),
+    (KeyState::Rejected, "Rejected", "No key is rejected."),
+];
+
+/// The query parameters of the list of keys.
 #[derive(Debug, Default, Deserialize)]
 pub struct Parameters {
+    /// A glob that the minion's id must match. If it is empty, all keys are listed.
     #[serde(default)]
     id: String,
+    /// The decision that was just carried out, such as `accept`.
     #[serde(default)]
     done: String,
+    /// The number of keys that the decision changed.
     #[serde(default)]
     count: u64,
 }
 
-/// `GET /ui/keys`
+/// Serves `GET /ui/keys`. Fails if the API cannot list the keys, or if the glob is invalid.
 pub async fn list(
-    Shared(api): Shared<Arc<Api>>,
+    State(api): State<Arc<Api>>,
     viewer: Viewer,
     operator: Extension<Operator>,
-    Query(wanted): Query<Parameters>,
+    Query(parameters): Query<Parameters>,
     fresh: Fresh,
 ) -> Result<Response, HttpError> {
-    let (freshness, keys) = Freshness::of(key::list(Shared(Arc::clone(&api)), operator, fresh).await?);
-    let now = freshness.as_of.max(api.truth.now());
-    let shown = Page {
+    let answer = key::list(State(Arc::clone(&api)), operator, fresh).await?;
+    let (freshness, keys) = Freshness::split(answer);
+    let now = freshness.now(&api);
+
+    let page = Page {
         title: "Keys",
-        place: Tab::Keys,
-        fresh: Some(freshness),
-        stream: Some(Path::to("/ui/stream/events")),
-        body: list_body(&viewer, &keys, &wanted, now)?,
+        tab: Tab::Keys,
+        freshness: Some(freshness),
+        stream: Some(all_events()),
+        body: list_body(&viewer, &keys, &parameters, now)?,
     };
-    Ok(page(&api, &viewer, shown))
+    Ok(page.respond(&api, &viewer))
 }
 
-/// What the list says.
+/// Renders the search form and the matching keys, grouped by state. Fails if the glob is invalid.
 pub(super) fn list_body(
     viewer: &Viewer,
     keys: &[KeyView],
-    wanted: &Parameters,
+    parameters: &Parameters,
     now: LogicalTime,
-) -> Result<Html, HttpError> {
-    let pattern = if wanted.id.is_empty() { "*" } else { &wanted.id };
-    let matching = GlobFilter::new(pattern)?.select(keys, |key| key.minion.as_str())?;
-    let mut body = Html::none();
-    for (state, title, none) in [
-        (KeyState::Pending, "To be decided", "No key waits for a decision."),
-        (KeyState::Accepted, "Accepted", "No key is accepted."),
-        (KeyState::Denied, "Denied", "No second key came for an id that belongs to another one."),
-        (KeyState::Rejected, "Rejected", "No key is rejected."),
-    ] {
-        let of: Vec<&KeyView> = matching.iter().copied().filter(|key| key.state == state).collect();
-        body = body.and(el("h2").text(title));
-        if of.is_empty() {
-            body = body.and(el("p").class("empty").text(none));
-        } else {
-            body = body.and(chooser(viewer.may(Role::Admin), state, &of, now));
+) -> Result<Markup, HttpError> {
+    let glob = if parameters.id.is_empty() { "*" } else { &parameters.id };
+    let matching = GlobFilter::new(glob)?.select(keys, |key| key.minion.as_str())?;
+    let keys_in = |state: KeyState| -> Vec<&KeyView> {
+        matching.iter().copied().filter(|key| key.state == state).collect()
+    };
+
+    let sections = html! {
+        @for (state, heading, empty_text) in SECTIONS {
+            @let keys = keys_in(state);
+            h2 { (heading) }
+            @if keys.is_empty() {
+                p class="empty" { (empty_text) }
+            } @else if viewer.has_role(Role::Admin) {
+                (selection_form(state, &keys, now))
+            } @else {
+                (key_table(&keys, Checkboxes::Hide, now))
+            }
         }
-    }
-    let field = el("input").attr("name", "id").attr("id", "id").attr("value", &wanted.id).attr("placeholder", "web-*");
-    let search = el("form")
-        .class("row")
-        .attr("method", "get")
-        .attr("role", "search")
-        .action(&Path::to("/ui/keys"))
-        .child(labelled("id", "Id", field.attr("spellcheck", "false").attr("autocapitalize", "off")))
-        .child(el("button").text("Show"));
-    Ok(Html::from(done(wanted)).and(search).and(live("keys", body)))
+    };
+
+    Ok(html! {
+        (success_notice(parameters))
+        form class="row" method="get" role="search" action="/ui/keys" {
+            (glob_field("id", "Id", &parameters.id, "web-*"))
+            button { "Show" }
+        }
+        (live_section("keys", sections))
+    })
 }
 
-/// What was just done, once.
-fn done(wanted: &Parameters) -> Option<Element> {
-    let what = match wanted.done.as_str() {
+/// Renders the outcome of the decision that redirected to this page, if there was one.
+fn success_notice(parameters: &Parameters) -> Markup {
+    let outcome = match parameters.done.as_str() {
         "accept" => "accepted",
         "reject" => "rejected",
         "delete" => "deleted",
-        _ => return None,
+        _ => return Markup::default(),
     };
-    let said = format!("{} {what}.", plural(wanted.count, "key"));
-    Some(el("p").class("alert good").attr("role", "status").text(said))
-}
 
-/// The keys of one state, with what can be done about them.
-fn chooser(may: bool, state: KeyState, keys: &[&KeyView], now: LogicalTime) -> Element {
-    let shown = &keys[..keys.len().min(ROWS_MAX)];
-    let caption = if shown.len() < keys.len() {
-        format!("The first {} of {}; look for an id to see others", shown.len(), keys.len())
-    } else {
-        plural(keys.len() as u64, "key")
-    };
-    let heads = ["Choose", "Minion", "Fingerprint", "~First seen", "~Decided"];
-    if !may {
-        // An operator who may not decide gets no checkboxes.
-        return table(&caption, &heads[1..], shown.iter().map(|key| row(None, key, now)));
+    html! {
+        p class="alert good" role="status" { (plural(parameters.count, "key")) " " (outcome) "." }
     }
-    let offered: &[(&str, &str)] = match state {
-        KeyState::Pending => &[("accept", "Accept…"), ("reject", "Reject…")],
-        KeyState::Accepted => &[("reject", "Reject…"), ("delete", "Delete…")],
-        KeyState::Denied | KeyState::Rejected => &[("accept", "Accept…"), ("delete", "Delete…")],
+}
+
+/// Renders `keys`, which are all in `state`, with a button for each decision that applies to them.
+fn selection_form(state: KeyState, keys: &[&KeyView], now: LogicalTime) -> Markup {
+    let decisions = match state {
+        KeyState::Pending => [Decision::Accept, Decision::Reject],
+        KeyState::Accepted => [Decision::Reject, Decision::Delete],
+        KeyState::Denied | KeyState::Rejected => [Decision::Accept, Decision::Delete],
     };
-    let button = |(value, name): &(&str, &str)| {
-        let button = el("button").attr("name", "decision").attr("value", value).text(name);
-        Html::from(if *value == "accept" { button } else { button.class("quiet") }).and(" ")
+
+    html! {
+        form method="get" action="/ui/keys/decide" {
+            (key_table(keys, Checkboxes::Show, now))
+            p class="actions" {
+                "The chosen ones: "
+                @for decision in decisions {
+                    @let class = (decision != Decision::Accept).then_some("quiet");
+                    button name="decision" value=(decision_name(decision)) class=[class] {
+                        (decision_label(decision)) "…"
+                    }
+                    " "
+                }
+            }
+        }
+    }
+}
+
+/// The choice of whether a table of keys has a column of checkboxes.
+#[derive(Clone, Copy, PartialEq, Eq)]
+enum Checkboxes {
+    Show,
+    Hide,
+}
+
+/// Renders the first [`ROWS_MAX`] of `keys` as a table.
+fn key_table(keys: &[&KeyView], checkboxes: Checkboxes, now: LogicalTime) -> Markup {
+    let caption = if keys.len() > ROWS_MAX {
+        format!("The first {ROWS_MAX} of {}; look for an id to see others", keys.len())
+    } else {
+        plural(keys.len(), "key")
     };
-    el("form")
-        .attr("method", "get")
-        .action(&Path::to("/ui/keys/decide"))
-        .child(table(&caption, &heads, shown.iter().map(|key| row(Some(choice(key)), key, now))))
-        .child(el("p").class("actions").text("The chosen ones: ").children(offered.iter().map(button)))
-}
-
-fn choice(key: &KeyView) -> Element {
-    let box_of = el("input")
-        .attr("type", "checkbox")
-        .attr("name", "key")
-        .attr("value", chosen_as(key))
-        .attr("id", element_of(key))
-        .attr("aria-label", format_args!("Choose {}", key.minion));
-    cell(box_of)
-}
-
-/// What a form says of a chosen key. Neither half is enough: an id may have two keys, and copied machines share one.
-fn chosen_as(key: &KeyView) -> String {
-    format!("{}{BETWEEN}{}", key.minion, key.fingerprint)
-}
-
-/// The name of its box on the page.
-fn element_of(key: &KeyView) -> String {
-    format!("key-{}-{}", key.minion, key.fingerprint)
-}
-
-fn row(choice: Option<Element>, key: &KeyView, now: LogicalTime) -> Element {
-    let name = match choice {
-        Some(_) => Html::from(el("label").attr("for", element_of(key)).text(&key.minion)),
-        None => Html::text(&key.minion),
+    let columns: &[&str] = match checkboxes {
+        Checkboxes::Show => &["Choose", "Minion", "Fingerprint", "~First seen", "~Decided"],
+        Checkboxes::Hide => &["Minion", "Fingerprint", "~First seen", "~Decided"],
     };
-    let decided = match (key.decided, &key.decided_by) {
-        (Some(at), Some(by)) => ago(at, now).and(" by ").and(by.as_str()),
-        (Some(at), None) => ago(at, now),
-        (None, _) => Html::text("–"),
+
+    let rows = html! {
+        @for key in keys.iter().take(ROWS_MAX) { (key_row(key, checkboxes, now)) }
     };
-    el("tr")
-        .child(choice)
-        .child(row_name(name))
-        .child(cell(print(key)))
-        .child(wide(ago(key.submitted, now)))
-        .child(wide(decided))
+    table(&caption, columns, rows)
 }
 
-/// A fingerprint in groups of four digits: what people compare by eye.
-fn print(key: &KeyView) -> Element {
+fn key_row(key: &KeyView, checkboxes: Checkboxes, now: LogicalTime) -> Markup {
+    html! {
+        tr {
+            @if checkboxes == Checkboxes::Show {
+                @let checkbox_id = format!("key-{}-{}", key.minion, key.fingerprint);
+                td {
+                    input type="checkbox" name="key" value=(form_value(key)) id=(checkbox_id)
+                        aria-label={ "Choose " (key.minion) };
+                }
+                th scope="row" { label for=(checkbox_id) { (key.minion) } }
+            } @else {
+                th scope="row" { (key.minion) }
+            }
+            td { (fingerprint(key)) }
+            td class="wide" { (timestamp_with_age(key.submitted, now)) }
+            td class="wide" {
+                @if let Some(decided) = key.decided {
+                    (timestamp_with_age(decided, now))
+                    @if let Some(user) = &key.decided_by { " by " (user) }
+                } @else {
+                    (NO_VALUE)
+                }
+            }
+        }
+    }
+}
+
+/// Returns the value that identifies a key in a form: the minion's id and the fingerprint.
+///
+/// Neither is enough alone. One id can have two keys, and cloned machines share one key.
+fn form_value(key: &KeyView) -> String {
+    format!("{}{SEPARATOR}{}", key.minion, key.fingerprint)
+}
+
+/// Renders a key's fingerprint in groups of four digits, which are easier to compare by eye.
+fn fingerprint(key: &KeyView) -> Markup {
     let digits = key.fingerprint.to_string();
-    let groups = digits.as_bytes().chunks(4).map(|group| String::from_utf8_lossy(group).into_owned());
-    el("code").class("print").attr("title", &digits).text(groups.collect::<Vec<_>>().join(" "))
+    let groups: Vec<_> = digits.as_bytes().chunks(4).map(String::from_utf8_lossy).collect();
+
+    html! { code class="print" title=(digits) { (groups.join(" ")) } }
 }
 
-/// `GET /ui/keys/decide`: says what would be decided, and asks.
+/// Serves `GET /ui/keys/decide`, which describes a decision and asks for confirmation.
+///
+/// Fails if the decision is unknown, or if [`find_selected`] rejects the selection.
 pub async fn confirm(
-    Shared(api): Shared<Arc<Api>>,
+    State(api): State<Arc<Api>>,
     viewer: Viewer,
     operator: Extension<Operator>,
-    Query(wanted): Query<Vec<(String, String)>>,
+    Query(parameters): Query<Vec<(String, String)>>,
     fresh: Fresh,
 ) -> Result<Response, HttpError> {
-    let field =
-        |name: &'static str| wanted.iter().filter(move |(held, _)| held == name).map(|(_, value)| value.as_str());
-    let decision = decision(field("decision").next().unwrap_or_default())?;
-    let (freshness, keys) = Freshness::of(key::list(Shared(Arc::clone(&api)), operator, fresh).await?);
-    let chosen = chosen(&keys, field("key"))?;
-    let request = RequestId::from_bytes(draw(&*api.io.entropy));
-    let shown = Page {
-        title: decision_title(decision),
-        place: Tab::Keys,
-        fresh: Some(freshness),
+    let values_of = |wanted: &'static str| {
+        parameters.iter().filter(move |(name, _)| name == wanted).map(|(_, value)| value.as_str())
+    };
+    let decision = parse_decision(values_of("decision").next().unwrap_or_default())?;
+
+    let answer = key::list(State(Arc::clone(&api)), operator, fresh).await?;
+    let (freshness, keys) = Freshness::split(answer);
+    let selected = find_selected(&keys, values_of("key"))?;
+
+    // The form carries the request id, so submitting it twice acts only once.
+    let request_id = RequestId::from_bytes(draw(&*api.io.entropy));
+
+    let title = format!("{} keys?", decision_label(decision));
+    let page = Page {
+        title: &title,
+        tab: Tab::Keys,
+        freshness: Some(freshness),
         stream: None,
-        body: confirm_body(&viewer, decision, &chosen, request),
+        body: confirm_body(&viewer, decision, &selected, request_id),
     };
-    Ok(page(&api, &viewer, shown))
+    Ok(page.respond(&api, &viewer))
 }
 
-/// What the question says.
-pub(super) fn confirm_body(viewer: &Viewer, decision: Decision, keys: &[&KeyView], request: RequestId) -> Html {
-    let (name, warning) = match decision {
-        Decision::Accept => (
-            "Accept",
-            "Each of these machines will be trusted under its id, and gets every job that the id is targeted by. \
-             Compare the fingerprint with what `saltern-minion fingerprint` prints on the machine itself.",
-        ),
-        Decision::Reject => (
-            "Reject",
-            "Each of these keys is refused from now on, on every master; a minion that is connected with one loses its \
-             connection at once.",
-        ),
-        Decision::Delete => (
-            "Delete",
-            "Each of these keys is forgotten; a minion that is connected with one loses its connection at once. If it asks \
-             again, it waits for a decision like a new one.",
-        ),
+/// Renders the consequences of `decision`, the affected keys, and the form that carries it out.
+pub(super) fn confirm_body(
+    viewer: &Viewer,
+    decision: Decision,
+    keys: &[&KeyView],
+    request_id: RequestId,
+) -> Markup {
+    let rows = html! {
+        @for key in keys {
+            tr {
+                th scope="row" { (key.minion) }
+                td { (state_badge(key.state)) }
+                td { (fingerprint(key)) }
+            }
+        }
     };
-    let state = |key: &KeyView| match key.state {
-        KeyState::Pending => badge(Mood::Busy, "to be decided"),
-        KeyState::Accepted => badge(Mood::Good, "accepted"),
-        KeyState::Denied => badge(Mood::Bad, "denied"),
-        KeyState::Rejected => badge(Mood::Plain, "rejected"),
-    };
-    let rows = keys
-        .iter()
-        .map(|key| el("tr").child(row_name(key.minion.as_str())).child(cell(state(key))).child(cell(print(key))));
-    let hidden =
-        |name: &'static str, value: String| el("input").attr("type", "hidden").attr("name", name).attr("value", value);
-    let button = el("button").attr("id", "do").text(format!("{name} {}", plural(keys.len() as u64, "key")));
-    let ask = form(viewer, &Path::to("/ui/keys/decide"))
-        .child(hidden("decision", name.to_lowercase()))
-        .child(hidden("request", request.to_string()))
-        .children(keys.iter().map(|key| hidden("key", chosen_as(key))))
-        .child(
-            el("p")
-                .class("actions")
-                .child(if decision == Decision::Accept { button } else { button.class("danger") })
-                .child(" ")
-                .child(el("a").class("button quiet").href(&Path::to("/ui/keys")).text("Leave it")),
-        );
-    Html::from(el("p").text(warning)).and(table("These keys", &["Minion", "Now", "Fingerprint"], rows)).and(ask)
+    let button_class = (decision != Decision::Accept).then_some("danger");
+
+    html! {
+        p { (consequences(decision)) }
+        (table("These keys", &["Minion", "Now", "Fingerprint"], rows))
+        form method="post" action="/ui/keys/decide" {
+            (form_key_field(viewer))
+            (hidden_field("decision", decision_name(decision)))
+            (hidden_field("request", request_id))
+            @for key in keys { (hidden_field("key", form_value(key))) }
+            p class="actions" {
+                button id="do" class=[button_class] {
+                    (decision_label(decision)) " " (plural(keys.len(), "key"))
+                }
+                " "
+                a class="button quiet" href="/ui/keys" { "Leave it" }
+            }
+        }
+    }
 }
 
-/// `POST /ui/keys/decide`
+fn consequences(decision: Decision) -> &'static str {
+    match decision {
+        Decision::Accept => {
+            "Each of these machines will be trusted under its id, and gets every job that the id \
+             is targeted by. Compare the fingerprint with what `saltern-minion fingerprint` prints \
+             on the machine itself."
+        }
+        Decision::Reject => {
+            "Each of these keys is refused from now on, on every master; a minion that is \
+             connected with one loses its connection at once."
+        }
+        Decision::Delete => {
+            "Each of these keys is forgotten; a minion that is connected with one loses its \
+             connection at once. If it asks again, it waits for a decision like a new one."
+        }
+    }
+}
+
+fn state_badge(state: KeyState) -> Markup {
+    match state {
+        KeyState::Pending => badge(Tone::Busy, "to be decided"),
+        KeyState::Accepted => badge(Tone::Good, "accepted"),
+        KeyState::Denied => badge(Tone::Bad, "denied"),
+        KeyState::Rejected => badge(Tone::Plain, "rejected"),
+    }
+}
+
+/// Serves `POST /ui/keys/decide` by applying the decision to each key and redirecting to the list.
+///
+/// Fails if the form is invalid, or if the API rejects the decision for a key. The keys before
+/// that one stay decided.
 pub async fn decide(
-    Shared(api): Shared<Arc<Api>>,
+    State(api): State<Arc<Api>>,
     Extension(operator): Extension<Operator>,
-    Extension(posted): Extension<Posted>,
+    Extension(form): Extension<PostedForm>,
 ) -> Result<Response, HttpError> {
-    let decision = decision(posted.field("decision"))?;
-    let request: RequestId = posted.field("request").parse()?;
-    let keys = posted.fields("key").map(exactly).collect::<Result<Vec<KeySelection>, HttpError>>()?;
+    let decision = parse_decision(form.field("decision"))?;
+    let request_id: RequestId = form.field("request").parse()?;
+    let keys = form.fields("key").map(parse_form_value).collect::<Result<Vec<_>, _>>()?;
     if keys.is_empty() || keys.len() > ROWS_MAX {
         let message = format!("{} keys are chosen: choose 1 to {ROWS_MAX}", keys.len());
         return Err(HttpError::new(ApiErrorCode::Invalid, message));
     }
-    let (mut changed, mut revision) = (0, 0);
-    for (at, select) in keys.into_iter().enumerate() {
-        let at = cast::saturating::<u32>(at);
-        let name = RequestName::new(step_name(request, at.saturating_mul(STEPS_OF_ONE)));
-        // The question named the key in the state that it is in: whatever that is, it is what was decided about.
-        let wanted = JsonBody(KeyDecision { select, include_decided: true });
-        let (api, operator) = (Shared(Arc::clone(&api)), Extension(operator.clone()));
+
+    let mut changed_count = 0;
+    let mut revision = 0;
+    for (index, select) in (0_u32..).zip(keys) {
+        let state = State(Arc::clone(&api));
+        let operator = Extension(operator.clone());
+        let request = RequestName::new(step_name(request_id, index * REQUEST_IDS_PER_KEY));
+        // The confirmation page showed each key's state, so the user also means decided keys.
+        let body = JsonBody(KeyDecision { select, include_decided: true });
+
         let answer = match decision {
-            Decision::Accept => key::accept(api, operator, name, wanted).await?,
-            Decision::Reject => key::reject(api, operator, name, wanted).await?,
-            Decision::Delete => key::delete(api, operator, name, wanted).await?,
+            Decision::Accept => key::accept(state, operator, request, body).await?,
+            Decision::Reject => key::reject(state, operator, request, body).await?,
+            Decision::Delete => key::delete(state, operator, request, body).await?,
         };
-        let (fresh, changes) = Freshness::of(answer);
-        changed += changes.changed.len();
-        revision = fresh.revision.max(revision);
+        let (freshness, changes) = Freshness::split(answer);
+        changed_count += changes.changed.len();
+        revision = freshness.revision.max(revision);
     }
-    let back = Path::to("/ui/keys").ask("done", decision_word(decision)).ask("count", changed);
-    Ok(redirect(&back.ask("revision", revision)))
+
+    // With `revision`, the list waits until its master has applied the last of these changes.
+    let list_path = Path::new("/ui/keys")
+        .query("done", decision_name(decision))
+        .query("count", changed_count)
+        .query("revision", revision);
+    Ok(redirect(&list_path))
 }
 
-/// The key that a form names.
-pub(super) fn exactly(chosen: &str) -> Result<KeySelection, HttpError> {
-    let Some((minion, fingerprint)) = chosen.split_once(BETWEEN) else {
+/// Parses a value made by [`form_value`]. Fails if the separator is missing or the id is invalid.
+pub(super) fn parse_form_value(chosen: &str) -> Result<KeySelection, HttpError> {
+    let Some((minion, fingerprint)) = chosen.split_once(SEPARATOR) else {
         let message = format!("{chosen:?} names no key: go back and choose from the list again");
         return Err(HttpError::new(ApiErrorCode::Invalid, message));
     };
     Ok(KeySelection::Key { minion: minion.parse()?, fingerprint: fingerprint.to_owned() })
 }
 
-pub(super) fn decision(word: &str) -> Result<Decision, HttpError> {
-    match word {
+/// Parses a name made by [`decision_name`]. Fails with `Invalid` for any other text.
+pub(super) fn parse_decision(name: &str) -> Result<Decision, HttpError> {
+    match name {
         "accept" => Ok(Decision::Accept),
         "reject" => Ok(Decision::Reject),
         "delete" => Ok(Decision::Delete),
@@ -310,7 +388,8 @@ pub(super) fn decision(word: &str) -> Result<Decision, HttpError> {
     }
 }
 
-fn decision_word(decision: Decision) -> &'static str {
+/// Returns a decision's name in URLs and forms.
+fn decision_name(decision: Decision) -> &'static str {
     match decision {
         Decision::Accept => "accept",
         Decision::Reject => "reject",
@@ -318,33 +397,42 @@ fn decision_word(decision: Decision) -> &'static str {
     }
 }
 
-fn decision_title(decision: Decision) -> &'static str {
+/// Returns a decision's name on buttons and in headings.
+fn decision_label(decision: Decision) -> &'static str {
     match decision {
-        Decision::Accept => "Accept keys?",
-        Decision::Reject => "Reject keys?",
-        Decision::Delete => "Delete keys?",
+        Decision::Accept => "Accept",
+        Decision::Reject => "Reject",
+        Decision::Delete => "Delete",
     }
 }
 
-/// The keys that a form names, as they are now.
-pub(super) fn chosen<'a, 'b>(
+/// Looks up the keys that the user selected. Each of `names` is a value made by [`form_value`].
+///
+/// Fails with `NotFound` if a key no longer exists, and with `Invalid` if the selection is empty
+/// or has more than [`ROWS_MAX`] keys.
+pub(super) fn find_selected<'a, 'b>(
     keys: &'a [KeyView],
     names: impl Iterator<Item = &'b str>,
 ) -> Result<Vec<&'a KeyView>, HttpError> {
-    let mut chosen = Vec::new();
+    let mut selected = Vec::new();
     for name in names.take(ROWS_MAX + 1) {
-        let held = keys.iter().find(|key| chosen_as(key) == name).ok_or_else(|| {
-            HttpError::new(ApiErrorCode::NotFound, format!("the key {name:?} is gone: look at the list again"))
-        })?;
-        chosen.push(held);
+        let Some(key) = keys.iter().find(|key| form_value(key) == name) else {
+            let message = format!("the key {name:?} is gone: look at the list again");
+            return Err(HttpError::new(ApiErrorCode::NotFound, message));
+        };
+        selected.push(key);
     }
-    match chosen.len() {
-        0 => Err(HttpError::new(ApiErrorCode::Invalid, "no key is chosen: go back and tick at least one")),
-        count if count > ROWS_MAX => {
-            let message =
-                format!("more than {ROWS_MAX} keys are chosen: decide about fewer at a time, or by `saltern key`");
-            Err(HttpError::new(ApiErrorCode::Invalid, message))
-        }
-        _ => Ok(chosen),
+
+    if selected.is_empty() {
+        let message = "no key is chosen: go back and tick at least one";
+        return Err(HttpError::new(ApiErrorCode::Invalid, message));
     }
+    if selected.len() > ROWS_MAX {
+        let message = format!(
+            "more than {ROWS_MAX} keys are chosen: decide about fewer at a time, or by \
+             `saltern key`"
+        );
+        return Err(HttpError::new(ApiErrorCode::Invalid, message));
+    }
+    Ok(selected)
 }

@@ -1,15 +1,16 @@
-//! Signing in with a token of the API, and out again.
+//! Signing in with an API token, and signing out.
 
-use super::html::{Html, Path, el};
-use super::layout::{Others, Page, Tab, render, respond};
-use super::minions::labelled;
-use super::session::{Posted, Session, cookie_of, no_cookie, redirect};
-use crate::http::{Caller, Operator, Query, HttpError};
+use super::components::{hidden_field, labelled};
+use super::html::{Document, Path};
+use super::layout::{Page, Tab};
+use super::session::{PostedForm, Session, expired_cookie, redirect, session_cookie};
+use crate::http::{Caller, HttpError, Operator, Query};
 use crate::routes::Api;
 use axum::Extension;
-use axum::extract::State as Shared;
-use axum::http::{StatusCode, header};
+use axum::extract::State;
+use axum::http::header;
 use axum::response::{IntoResponse, Response};
+use maud::{Markup, html};
 use saltern_consensus::truth::ProposeRequest;
 use saltern_wire::RequestId;
 use saltern_wire::api::ApiErrorCode;
@@ -18,113 +19,133 @@ use serde::Deserialize;
 use std::sync::Arc;
 use std::time::Duration;
 
-/// How long signing out waits for its commit.
-const SIGN_OUT_WITHIN: Duration = Duration::from_secs(5);
+/// The time to wait for a sign-out to be committed.
+const SIGN_OUT_TIMEOUT: Duration = Duration::from_secs(5);
 
-/// Where to go on, and what went wrong before.
+/// The query parameters of the sign-in page.
 #[derive(Debug, Default, Deserialize)]
 pub struct Parameters {
+    /// The page to open after signing in.
     #[serde(default)]
     to: String,
 }
 
-/// `GET /ui/login`
-pub async fn show(Shared(api): Shared<Arc<Api>>, Query(wanted): Query<Parameters>) -> Response {
-    respond(StatusCode::OK, page(&api, &wanted.to, None))
+/// Serves `GET /ui/login`.
+pub async fn show(State(api): State<Arc<Api>>, Query(parameters): Query<Parameters>) -> Document {
+    page(&api, &parameters.to, None)
 }
 
-/// The page, with what was wrong the last time.
-pub(super) fn page(api: &Api, to: &str, wrong: Option<&str>) -> Html {
-    // The other masters are not revealed before sign-in.
-    let others = Others::new();
-    let shown = Page {
+/// Renders the sign-in page. `problem` explains why the previous attempt failed.
+pub(super) fn page(api: &Api, destination: &str, problem: Option<&str>) -> Document {
+    let page = Page {
         title: "Sign in",
-        place: Tab::None,
-        fresh: None,
+        tab: Tab::None,
+        freshness: None,
         stream: None,
-        body: body(&api.credentials.name, to, wrong),
+        body: body(&api.credentials.name, destination, problem),
     };
-    render(None, &others, shown)
+    // The other masters are not revealed before sign-in.
+    page.render(None, &[])
 }
 
-/// What the page says.
-pub(super) fn body(master: &str, to: &str, wrong: Option<&str>) -> Html {
-    let token = el("input")
-        .attr("type", "password")
-        .attr("name", "token")
-        .attr("id", "token")
-        .attr("autocomplete", "current-password")
-        .attr("spellcheck", "false")
-        .attr_if("aria-describedby", wrong.map(|_| "wrong"))
-        .attr_if("aria-invalid", wrong.map(|_| "true"))
-        .flag("required", true)
-        .flag("autofocus", true);
-    let form = el("form")
-        .class("column narrow")
-        .attr("method", "post")
-        .action(&Path::to("/ui/login"))
-        .child(el("input").attr("type", "hidden").attr("name", "to").attr("value", local(to)))
-        .child(labelled("token", "Token", token))
-        .child(el("p").class("actions").child(el("button").text("Sign in")));
-    let alert = wrong.map(|wrong| el("p").class("alert bad").attr("role", "alert").attr("id", "wrong").text(wrong));
-    let whose = el("p").text("This is the master ").child(el("b").text(master)).text(".");
-    let hint = el("p")
-        .class("hint")
-        .text("A token of the API: one of `saltern token create`, or the one in this master's api_token_file.");
-    Html::from(whose).and(alert).and(form).and(hint)
+/// Renders the sign-in form of the master called `master`.
+pub(super) fn body(master: &str, destination: &str, problem: Option<&str>) -> Markup {
+    let token_input = html! {
+        input type="password" name="token" id="token"
+            autocomplete="current-password" spellcheck="false"
+            aria-describedby=[problem.map(|_| "wrong")] aria-invalid=[problem.map(|_| "true")]
+            required autofocus;
+    };
+
+    html! {
+        p { "This is the master " b { (master) } "." }
+        @if let Some(problem) = problem {
+            p class="alert bad" role="alert" id="wrong" { (problem) }
+        }
+        form class="column narrow" method="post" action="/ui/login" {
+            (hidden_field("to", safe_destination(destination)))
+            (labelled("token", "Token", token_input))
+            p class="actions" { button { "Sign in" } }
+        }
+        p class="hint" {
+            "A token of the API: one of `saltern token create`, "
+            "or the one in this master's api_token_file."
+        }
+    }
 }
 
-/// A page of this master, or its first one: a link to the sign-in cannot redirect to another site.
-fn local(to: &str) -> &str {
-    let plain = to.bytes().all(|byte| byte.is_ascii_graphic() && byte != b'\\');
-    if to.starts_with("/ui/") && !to.starts_with("/ui//") && plain { to } else { "/ui/" }
+/// Returns `destination` if it is a page of this web UI, and the start page otherwise.
+///
+/// This keeps a crafted link to the sign-in page from redirecting the user to another site.
+fn safe_destination(destination: &str) -> &str {
+    let is_local = destination.starts_with("/ui/") && !destination.starts_with("/ui//");
+    let is_plain = destination.bytes().all(|byte| byte.is_ascii_graphic() && byte != b'\\');
+    if is_local && is_plain { destination } else { "/ui/" }
 }
 
-/// `POST /ui/login`: reached only with a valid token.
-pub async fn begin(
-    Shared(api): Shared<Arc<Api>>,
+/// Serves `POST /ui/login` by starting a session. Middleware has already verified the token.
+///
+/// Fails with `NoQuorum` if this master does not have the state secret yet.
+pub async fn sign_in(
+    State(api): State<Arc<Api>>,
     Extension(operator): Extension<Operator>,
     caller: Option<Extension<Caller>>,
-    Extension(posted): Extension<Posted>,
+    Extension(form): Extension<PostedForm>,
 ) -> Result<Response, HttpError> {
     let is_tls = matches!(caller, Some(Extension(Caller::Remote { .. })));
-    let session = Session::begin(posted.field("token").trim(), draw(&*api.io.entropy), api.truth.now());
-    let cookie = cookie_of(&api, &session, is_tls).ok_or_else(|| {
-        let message = "this master has not caught up with its cluster yet: try again, or sign in at another one";
-        HttpError::new(ApiErrorCode::NoQuorum, message)
-    })?;
-    tracing::info!(operator = operator.name, role = %operator.role, "an operator signed in at the page");
-    let mut response = redirect(&Path::here(local(posted.field("to"))));
+    let form_key = draw(&*api.io.entropy);
+    let session = Session::new(form.field("token").trim(), form_key, api.truth.now());
+
+    let Some(cookie) = session_cookie(&api, &session, is_tls) else {
+        let message = "this master has not caught up with its cluster yet: try again, or sign in \
+            at another one";
+        return Err(HttpError::new(ApiErrorCode::NoQuorum, message));
+    };
+    tracing::info!(
+        operator = operator.name,
+        role = %operator.role,
+        "an operator signed in at the page"
+    );
+
+    let mut response = redirect(&Path::from_checked(safe_destination(form.field("to"))));
     response.headers_mut().insert(header::SET_COOKIE, cookie);
     Ok(response)
 }
 
-/// `POST /ui/logout`: ends the session at every master, for every copy of its cookie. The browser forgets it in any case.
-pub async fn end(
-    Shared(api): Shared<Arc<Api>>,
+/// Serves `POST /ui/logout` by ending the session on every master, for every copy of its cookie.
+///
+/// Responds with `NoQuorum` if the sign-out cannot be committed. The browser's cookie is removed
+/// in either case.
+pub async fn sign_out(
+    State(api): State<Arc<Api>>,
     Extension(session): Extension<Session>,
     caller: Option<Extension<Caller>>,
 ) -> Response {
-    let is_tls = matches!(caller, Some(Extension(Caller::Remote { .. })));
-    let name = RequestId::from_bytes(draw(&*api.io.entropy));
-    let write = ProposeRequest::control(session.end()).with_id(name).within(SIGN_OUT_WITHIN);
-    let ended = api.truth.propose(write).await;
-    let cause = match ended.map(|committed| committed.applied) {
+    let request_id = RequestId::from_bytes(draw(&*api.io.entropy));
+    let proposal = ProposeRequest::control(session.sign_out_command())
+        .with_id(request_id)
+        .within(SIGN_OUT_TIMEOUT);
+    let result = api.truth.propose(proposal).await;
+    let failure = match result.map(|committed| committed.applied) {
         Ok(Ok(_)) => None,
-        Ok(Err(refused)) => Some(refused.to_string()),
+        Ok(Err(rejection)) => Some(rejection.to_string()),
         Err(error) => Some(error.to_string()),
     };
-    let mut response = match cause {
-        None => redirect(&Path::to("/ui/login")),
+
+    let mut response = match failure {
+        None => redirect(&Path::new("/ui/login")),
         Some(cause) => {
             let message = format!(
-                "this browser is signed out, and the cluster could not note it ({cause}): a copy of the session, if there is \
-                 one, is good for up to 12 hours, or until its token is revoked"
+                "this browser is signed out, and the cluster could not note it ({cause}): a copy \
+                 of the session, if there is one, is good for up to 12 hours, or until its token \
+                 is revoked"
             );
             HttpError::new(ApiErrorCode::NoQuorum, message).into_response()
         }
     };
-    if let Some(cookie) = no_cookie(is_tls) {
+
+    let is_tls = matches!(caller, Some(Extension(Caller::Remote { .. })));
+    if let Some(cookie) = expired_cookie(is_tls) {
         response.headers_mut().insert(header::SET_COOKIE, cookie);
     }
     response
@@ -136,7 +157,7 @@ mod tests {
 
     #[test]
     fn signing_in_leads_to_a_page_of_this_master() {
-        for (to, expect) in [
+        for (destination, expected) in [
             ("/ui/keys?id=web-*", "/ui/keys?id=web-*"),
             ("/ui/", "/ui/"),
             ("", "/ui/"),
@@ -147,7 +168,7 @@ mod tests {
             ("/ui/x\r\nset-cookie: a=b", "/ui/"),
             ("/v1/keys", "/ui/"),
         ] {
-            assert_eq!(local(to), expect, "{to:?}");
+            assert_eq!(safe_destination(destination), expected, "{destination:?}");
         }
     }
 }

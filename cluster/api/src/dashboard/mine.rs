@@ -1,102 +1,108 @@
-//! Mine data: what minions publish for each other.
+//! The page for the mine, which holds the values that minions publish for each other.
 
-use super::html::{Element, Html, Path, el};
+use super::components::{glob_field, labelled, minion_link, table};
 use super::json;
-use super::layout::{Fresh as Freshness, Page, Tab, cell, page, plural, row_name, table};
-use super::minions::labelled;
+use super::layout::{Freshness, Page, Tab};
 use super::session::Viewer;
-use crate::http::{Operator, Query, HttpError};
+use super::text::plural;
+use crate::http::{HttpError, Operator, Query};
 use crate::routes::extract::Fresh;
 use crate::routes::{Api, mine};
 use axum::Extension;
-use axum::extract::State as Shared;
+use axum::extract::State;
 use axum::response::Response;
+use maud::{Markup, html};
 use saltern_wire::mine::MineEntry;
 use saltern_wire::target::TargetKind;
 use serde::Deserialize;
 use std::sync::Arc;
 
-/// Values on one page; who wants more narrows the target, or asks `saltern mine get`.
+/// The most values on the page. To see others, narrow the target or use `saltern mine get`.
 const ROWS_MAX: usize = 200;
 
-/// What is looked for.
+/// The query parameters of the page.
 #[derive(Debug, Default, Deserialize)]
 pub struct Parameters {
+    /// A glob over minion ids. If it is empty, all minions match.
     #[serde(default)]
     target: String,
+    /// The mine function to look up. If it is empty, the page shows only the search form.
     #[serde(default)]
     function: String,
 }
 
-/// `GET /ui/mine`
+/// Serves `GET /ui/mine`. Fails if the API rejects the search.
 pub async fn show(
-    Shared(api): Shared<Arc<Api>>,
+    State(api): State<Arc<Api>>,
     viewer: Viewer,
     operator: Extension<Operator>,
-    Query(wanted): Query<Parameters>,
+    Query(parameters): Query<Parameters>,
     fresh: Fresh,
 ) -> Result<Response, HttpError> {
-    let (freshness, entries) = if wanted.function.is_empty() {
-        (None, None)
+    let search_result = if parameters.function.is_empty() {
+        None
     } else {
-        let target = if wanted.target.is_empty() { "*".to_owned() } else { wanted.target.clone() };
-        let asked = mine::MineQuery { kind: TargetKind::Glob, target, function: wanted.function.clone() };
-        let (freshness, entries) =
-            Freshness::of(mine::list(Shared(Arc::clone(&api)), operator, Query(asked), fresh).await?);
-        (Some(freshness), Some(entries))
+        let target = if parameters.target.is_empty() { "*" } else { &parameters.target };
+        let query = mine::MineQuery {
+            kind: TargetKind::Glob,
+            target: target.to_owned(),
+            function: parameters.function.clone(),
+        };
+        let answer = mine::list(State(Arc::clone(&api)), operator, Query(query), fresh).await?;
+        Some(Freshness::split(answer))
     };
-    let shown = Page {
-        title: "Mine",
-        place: Tab::Mine,
-        fresh: freshness,
-        stream: None,
-        body: body(&wanted, entries.as_deref()),
-    };
-    Ok(page(&api, &viewer, shown))
+    let (freshness, entries) = search_result.unzip();
+
+    let body = body(&parameters, entries.as_deref());
+    let page = Page { title: "Mine", tab: Tab::Mine, freshness, stream: None, body };
+    Ok(page.respond(&api, &viewer))
 }
 
-/// What the page says.
-pub(super) fn body(wanted: &Parameters, entries: Option<&[MineEntry]>) -> Html {
-    let form = Html::from(search(wanted));
-    match entries {
-        None => form.and(el("p").text("The newest value that each minion published under a function's name.")),
-        Some([]) => form.and(el("p").class("empty").text("No such minion publishes it.")),
-        Some(entries) => {
-            let left = entries.len().saturating_sub(ROWS_MAX);
-            let more = (left > 0).then(|| {
-                el("p").text(format!("And {}: narrow the target to see them.", plural(left as u64, "more value")))
-            });
-            let rows = entries.iter().take(ROWS_MAX).map(row);
-            form.and(table(&plural(entries.len() as u64, "value"), &["Minion", "Value"], rows)).and(more)
+/// Renders the search form and its results. `entries` is `None` before the first search.
+pub(super) fn body(parameters: &Parameters, entries: Option<&[MineEntry]>) -> Markup {
+    html! {
+        (search_form(parameters))
+        @match entries {
+            None => {
+                p { "The newest value that each minion published under a function's name." }
+            },
+            Some([]) => {
+                p class="empty" { "No such minion publishes it." }
+            },
+            Some(entries) => { (results(entries)) },
         }
     }
 }
 
-fn row(entry: &MineEntry) -> Element {
-    let link = el("a").href(&Path::to("/ui/minions").part(&entry.minion)).text(&entry.minion);
-    el("tr").child(row_name(link)).child(cell(json::value(&entry.value)))
+fn search_form(parameters: &Parameters) -> Markup {
+    let function_input = html! {
+        input name="function" id="function" value=(parameters.function)
+            placeholder="network.ip_addrs" spellcheck="false" autocapitalize="off" required;
+    };
+
+    html! {
+        form class="row" method="get" role="search" action="/ui/mine" {
+            (labelled("function", "Function", function_input))
+            (glob_field("target", "Ids", &parameters.target, "*"))
+            button { "Show" }
+        }
+    }
 }
 
-fn search(wanted: &Parameters) -> Element {
-    let field = |id: &'static str, value: &str, hint: &str| {
-        el("input")
-            .attr("name", id)
-            .attr("id", id)
-            .attr("value", value)
-            .attr("placeholder", hint)
-            .attr("spellcheck", "false")
-            .attr("autocapitalize", "off")
-    };
-    el("form")
-        .class("row")
-        .attr("method", "get")
-        .attr("role", "search")
-        .action(&Path::to("/ui/mine"))
-        .child(labelled(
-            "function",
-            "Function",
-            field("function", &wanted.function, "network.ip_addrs").flag("required", true),
-        ))
-        .child(labelled("target", "Ids", field("target", &wanted.target, "*")))
-        .child(el("button").text("Show"))
+fn results(entries: &[MineEntry]) -> Markup {
+    let omitted = entries.len().saturating_sub(ROWS_MAX);
+
+    html! {
+        (table(&plural(entries.len(), "value"), &["Minion", "Value"], html! {
+            @for entry in entries.iter().take(ROWS_MAX) {
+                tr {
+                    th scope="row" { (minion_link(&entry.minion)) }
+                    td { (json::preview(&entry.value)) }
+                }
+            }
+        }))
+        @if omitted > 0 {
+            p { "And " (plural(omitted, "more value")) ": narrow the target to see them." }
+        }
+    }
 }

@@ -1,20 +1,22 @@
-//! Minions: where each one is, since when, and where it was before.
+//! The pages for minions: the list, and one minion with its connection history, grains and mine.
 
-use super::html::{Element, Html, Path, el};
-use super::json;
-use super::layout::{
-    Fresh as Freshness, Mood, Page, Tab, ago, badge, cell, fact, live, page, partly_heard, plural, row_name, span,
-    table, time, wide,
+use super::components::{
+    Tone, badge, coverage_warning, fact, glob_field, job_link, live_section, minion_link,
+    select_field, table, timestamp, timestamp_with_age,
 };
+use super::html::Path;
+use super::json;
+use super::layout::{Freshness, Page, Tab, all_events};
 use super::session::Viewer;
-use crate::http::{Operator, PathPart, Query, HttpError};
+use super::text::{NO_VALUE, duration, plural};
+use crate::http::{HttpError, Operator, PathPart, Query};
 use crate::routes::extract::Fresh;
 use crate::routes::filter::GlobFilter;
 use crate::routes::{Api, minion};
 use axum::Extension;
-use axum::extract::State as Shared;
+use axum::extract::State;
 use axum::response::Response;
-use saltern_delivery::presence::history::Past;
+use maud::{Markup, html};
 use saltern_wire::access::Role;
 use saltern_wire::api::{MinionList, MinionView, Presence};
 use saltern_wire::key::CLONED;
@@ -25,143 +27,201 @@ use serde::Deserialize;
 use std::sync::Arc;
 use std::time::Duration;
 
-/// Minions on one page: what a browser shows at once and a person still reads.
+/// The number of minions on one page of the list. More would be slow to render and hard to read.
 const ROWS_MAX: usize = 200;
 
-/// What is looked for.
+/// The query parameters of the list of minions. An empty filter matches every minion.
 #[derive(Debug, Default, Deserialize)]
 pub struct Parameters {
+    /// A glob that the minion's id must match.
     #[serde(default)]
     id: String,
+    /// The presence that the minion must have, such as `connected`.
     #[serde(default)]
     presence: String,
+    /// The name of the master that the minion must be connected to.
     #[serde(default)]
     master: String,
+    /// The last minion of the previous page.
     #[serde(default)]
     after: String,
 }
 
-/// `GET /ui/minions`
+impl Parameters {
+    /// Returns the minions that pass all filters. Fails if the glob cannot be evaluated.
+    fn filter<'a>(&self, minions: &'a [MinionView]) -> Result<Vec<&'a MinionView>, HttpError> {
+        let glob = if self.id.is_empty() { "*" } else { &self.id };
+        let mut matching = GlobFilter::new(glob)?.select(minions, |minion| minion.id.as_str())?;
+
+        if !self.presence.is_empty() {
+            matching.retain(|minion| presence_name(minion.presence) == self.presence);
+        }
+        if !self.master.is_empty() {
+            matching.retain(|minion| minion.master.as_deref() == Some(self.master.as_str()));
+        }
+        Ok(matching)
+    }
+
+    /// Returns the path of the page that follows the minion `last`, with the same filters.
+    fn next_page(&self, last: &MinionId) -> Path {
+        Path::new("/ui/minions")
+            .query("id", &self.id)
+            .query("presence", &self.presence)
+            .query("master", &self.master)
+            .query("after", last)
+    }
+}
+
+/// Serves `GET /ui/minions`. Fails if the API cannot list the minions, or if the glob is invalid.
 pub async fn list(
-    Shared(api): Shared<Arc<Api>>,
+    State(api): State<Arc<Api>>,
     viewer: Viewer,
     operator: Extension<Operator>,
-    Query(wanted): Query<Parameters>,
+    Query(parameters): Query<Parameters>,
     fresh: Fresh,
 ) -> Result<Response, HttpError> {
-    let (freshness, minions) = Freshness::of(minion::list(Shared(Arc::clone(&api)), operator, fresh).await?);
-    let now = freshness.as_of.max(api.truth.now());
-    let shown = Page {
+    let answer = minion::list(State(Arc::clone(&api)), operator, fresh).await?;
+    let (freshness, minions) = Freshness::split(answer);
+    let now = freshness.now(&api);
+
+    let page = Page {
         title: "Minions",
-        place: Tab::Minions,
-        fresh: Some(freshness),
-        stream: Some(Path::to("/ui/stream/events")),
-        body: list_body(&minions, &wanted, now)?,
+        tab: Tab::Minions,
+        freshness: Some(freshness),
+        stream: Some(all_events()),
+        body: list_body(&minions, &parameters, now)?,
     };
-    Ok(page(&api, &viewer, shown))
+    Ok(page.respond(&api, &viewer))
 }
 
-/// What the list says.
-pub(super) fn list_body(list: &MinionList, wanted: &Parameters, now: LogicalTime) -> Result<Html, HttpError> {
-    let pattern = if wanted.id.is_empty() { "*" } else { &wanted.id };
-    let matching = GlobFilter::new(pattern)?.select(&list.minions, |minion| minion.id.as_str())?;
-    let fits = |minion: &&MinionView| {
-        (wanted.presence.is_empty() || word(minion.presence) == wanted.presence)
-            && (wanted.master.is_empty() || minion.master.as_deref() == Some(wanted.master.as_str()))
+/// Renders the search form and one page of the matching minions. Fails if the glob is invalid.
+pub(super) fn list_body(
+    list: &MinionList,
+    parameters: &Parameters,
+    now: LogicalTime,
+) -> Result<Markup, HttpError> {
+    let mut minions = parameters.filter(&list.minions)?;
+    let matching_count = minions.len();
+
+    // Keep only the minions of this page.
+    minions.retain(|minion| minion.id.as_str() > parameters.after.as_str());
+    let has_next_page = minions.len() > ROWS_MAX;
+    minions.truncate(ROWS_MAX);
+
+    let caption = format!("{} of {matching_count} that were asked for", minions.len());
+    let columns = ["Minion", "Presence", "Master", "Since", "~Round trip", "~Version", "~Last job"];
+    let results = html! {
+        p { (connection_summary(list)) }
+        @if let Some(last) = minions.last() {
+            (table(&caption, &columns, html! {
+                @for minion in &minions { (minion_row(minion, now)) }
+            }))
+            @if has_next_page {
+                p { a rel="next" href=(parameters.next_page(&last.id)) { "The next ones" } }
+            }
+        } @else {
+            p class="empty" { "No minion is like that." }
+        }
     };
-    let fitting: Vec<&MinionView> = matching.into_iter().filter(fits).collect();
-    let rest: Vec<&MinionView> =
-        fitting.iter().copied().filter(|minion| minion.id.as_str() > wanted.after.as_str()).collect();
-    let connected = list.minions.iter().filter(|minion| minion.presence == Presence::Connected).count();
-    let coverage = format!(
-        "Connected: {connected} of {}, by what {} of {} say.",
-        plural(list.minions.len() as u64, "minion"),
+
+    Ok(html! {
+        (search_form(parameters, list))
+        (live_section("minions", results))
+    })
+}
+
+/// Renders the number of connected minions, as a warning if some masters did not report.
+fn connection_summary(list: &MinionList) -> Markup {
+    let connected = list.minions.iter().filter(|minion| minion.presence == Presence::Connected);
+    let summary = format!(
+        "Connected: {} of {}, by what {} of {} say.",
+        connected.count(),
+        plural(list.minions.len(), "minion"),
         list.masters_heard,
-        plural(u64::from(list.masters_all), "master"),
+        plural(list.masters_all, "master"),
     );
-    let mood = if list.masters_heard < list.masters_all { Mood::Warn } else { Mood::Plain };
-    let shown = &rest[..rest.len().min(ROWS_MAX)];
-    let heads = ["Minion", "Presence", "Master", "Since", "~Round trip", "~Version", "~Last job"];
-    let caption = format!("{} of {} that were asked for", shown.len(), fitting.len());
-    let mut body = Html::from(el("p").child(if mood == Mood::Warn {
-        Html::from(badge(mood, coverage))
-    } else {
-        Html::text(coverage)
-    }));
-    if shown.is_empty() {
-        body = body.and(el("p").class("empty").text("No minion is like that."));
-    } else {
-        body = body.and(table(&caption, &heads, shown.iter().map(|minion| row(minion, now))));
+
+    if list.masters_heard < list.masters_all {
+        return badge(Tone::Warn, summary);
     }
-    if let (true, Some(last)) = (rest.len() > ROWS_MAX, shown.last()) {
-        let next = path(wanted).ask("after", &last.id);
-        body = body.and(el("p").child(el("a").attr("rel", "next").href(&next).text("The next ones")));
-    }
-    Ok(Html::from(search(wanted, list)).and(live("minions", body)))
+    html! { (summary) }
 }
 
-fn path(wanted: &Parameters) -> Path {
-    Path::to("/ui/minions").ask("id", &wanted.id).ask("presence", &wanted.presence).ask("master", &wanted.master)
+fn search_form(parameters: &Parameters, list: &MinionList) -> Markup {
+    let presences = [
+        ("", "any"),
+        ("connected", "connected"),
+        ("disconnected", "disconnected"),
+        ("unknown", "unknown"),
+    ];
+
+    // Offer only the masters that have a minion.
+    let mut master_names: Vec<&str> =
+        list.minions.iter().filter_map(|minion| minion.master.as_deref()).collect();
+    master_names.sort_unstable();
+    master_names.dedup();
+    let mut masters = vec![("", "any")];
+    masters.extend(master_names.into_iter().map(|name| (name, name)));
+
+    html! {
+        form class="row" method="get" role="search" action="/ui/minions" {
+            (glob_field("id", "Id", &parameters.id, "web-*"))
+            (select_field("presence", "Presence", &presences, &parameters.presence))
+            (select_field("master", "Master", &masters, &parameters.master))
+            button { "Show" }
+        }
+    }
 }
 
-fn search(wanted: &Parameters, list: &MinionList) -> Element {
-    let choice = |value: &str, held: &str, name: &str| {
-        el("option").attr("value", value).flag("selected", value == held).text(name)
+fn minion_row(minion: &MinionView, now: LogicalTime) -> Markup {
+    html! {
+        tr {
+            th scope="row" { (minion_link(&minion.id)) }
+            td { (status(minion)) }
+            td { (minion.master.as_deref().unwrap_or(NO_VALUE)) }
+            td { (since(minion, now)) }
+            td class="wide" { (round_trip(minion)) }
+            td class="wide" { (minion.version.as_deref().unwrap_or(NO_VALUE)) }
+            td class="wide" {
+                @if let Some(jid) = minion.last_job { (job_link(jid)) }
+            }
+        }
+    }
+}
+
+/// Renders the time since which the minion has had its current presence.
+fn since(minion: &MinionView, now: LogicalTime) -> Markup {
+    html! {
+        @if let Some(time) = minion.since { (timestamp_with_age(time, now)) } @else { (NO_VALUE) }
+    }
+}
+
+/// Formats the round-trip time between the minion and its master.
+fn round_trip(minion: &MinionView) -> String {
+    match minion.round_trip_us {
+        Some(micros) => duration(Duration::from_micros(micros)),
+        None => NO_VALUE.to_owned(),
+    }
+}
+
+/// Renders whether the minion is connected, and a warning if it has a problem.
+fn status(minion: &MinionView) -> Markup {
+    let tone = match minion.presence {
+        Presence::Connected => Tone::Good,
+        Presence::Disconnected => Tone::Bad,
+        Presence::Unknown => Tone::Warn,
     };
-    let mut masters: Vec<&str> = list.minions.iter().filter_map(|minion| minion.master.as_deref()).collect();
-    masters.sort_unstable();
-    masters.dedup();
-    let id = el("input").attr("name", "id").attr("id", "id").attr("value", &wanted.id).attr("placeholder", "web-*");
-    let presences = [("", "any"), ("connected", "connected"), ("disconnected", "disconnected"), ("unknown", "unknown")];
-    let presence = el("select")
-        .attr("name", "presence")
-        .attr("id", "presence")
-        .children(presences.map(|(value, name)| choice(value, &wanted.presence, name)));
-    let master = el("select")
-        .attr("name", "master")
-        .attr("id", "master")
-        .child(choice("", &wanted.master, "any"))
-        .children(masters.into_iter().map(|name| choice(name, &wanted.master, name)));
-    el("form")
-        .class("row")
-        .attr("method", "get")
-        .attr("role", "search")
-        .action(&Path::to("/ui/minions"))
-        .child(labelled("id", "Id", id.attr("spellcheck", "false").attr("autocapitalize", "off")))
-        .child(labelled("presence", "Presence", presence))
-        .child(labelled("master", "Master", master))
-        .child(el("button").text("Show"))
+    let problem = minion.cloned.map(|_| CLONED).or(minion.trouble.as_deref());
+
+    html! {
+        (badge(tone, presence_name(minion.presence)))
+        @if let Some(problem) = problem {
+            p class="alert warn" { (problem) }
+        }
+    }
 }
 
-/// A field under its label.
-pub(super) fn labelled(id: &'static str, name: &str, field: Element) -> Element {
-    el("p").class("field").child(el("label").attr("for", id).text(name)).child(field)
-}
-
-fn row(minion: &MinionView, now: LogicalTime) -> Element {
-    let link = el("a").href(&Path::to("/ui/minions").part(&minion.id)).text(&minion.id);
-    let job = minion.last_job.map(|jid| el("a").href(&Path::to("/ui/jobs").part(jid)).text(jid));
-    el("tr")
-        .child(row_name(link))
-        .child(cell(condition(minion)))
-        .child(cell(minion.master.as_deref().unwrap_or("–")))
-        .child(cell(minion.since.map_or_else(|| Html::text("–"), |since| ago(since, now))))
-        .child(wide(way(minion)).class("number"))
-        .child(wide(minion.version.as_deref().unwrap_or("–")))
-        .child(wide(job))
-}
-
-fn way(minion: &MinionView) -> String {
-    minion.round_trip_us.map_or_else(|| "–".to_owned(), |us| span(Duration::from_micros(us)))
-}
-
-/// Whether a minion is connected, and what is wrong with it.
-fn condition(minion: &MinionView) -> Html {
-    let wrong = minion.cloned.map(|_| CLONED).or(minion.trouble.as_deref());
-    Html::from(presence(minion.presence)).and(wrong.map(|text| el("p").class("alert warn").text(text)))
-}
-
-fn word(presence: Presence) -> &'static str {
+fn presence_name(presence: Presence) -> &'static str {
     match presence {
         Presence::Connected => "connected",
         Presence::Disconnected => "disconnected",
@@ -169,129 +229,164 @@ fn word(presence: Presence) -> &'static str {
     }
 }
 
-/// Presence as a state.
-pub(super) fn presence(presence: Presence) -> Element {
-    let mood = match presence {
-        Presence::Connected => Mood::Good,
-        Presence::Disconnected => Mood::Bad,
-        Presence::Unknown => Mood::Warn,
-    };
-    badge(mood, word(presence))
+/// An event in which a minion connected, disconnected or moved to another master.
+pub(super) struct ConnectionChange {
+    /// The time at which this master noticed the change.
+    pub(super) at: LogicalTime,
+    /// The name of the previous master, or `None` if the minion was not connected.
+    pub(super) from: Option<String>,
+    /// The name of the new master, or `None` if the minion disconnected.
+    pub(super) to: Option<String>,
 }
 
-/// `GET /ui/minions/{id}`
+/// Serves `GET /ui/minions/{id}`. Fails if there is no such minion, or the user may not read it.
 pub async fn show(
-    Shared(api): Shared<Arc<Api>>,
+    State(api): State<Arc<Api>>,
     viewer: Viewer,
     operator: Extension<Operator>,
-    PathPart(id): PathPart,
+    id: PathPart,
     fresh: Fresh,
 ) -> Result<Response, HttpError> {
-    let (freshness, minion) =
-        Freshness::of(minion::show(Shared(Arc::clone(&api)), operator, PathPart(id), fresh).await?);
-    let directory = api.directory();
-    let past: Vec<Step> = api
-        .history
-        .of(&minion.id)
-        .into_iter()
-        .map(|past| Step::of(past, |id| master_name(directory.as_ref(), id)))
-        .collect();
+    let answer = minion::show(State(Arc::clone(&api)), operator, id, fresh).await?;
+    let (freshness, minion) = Freshness::split(answer);
+    let history = connection_history(&api, &minion.id);
     let mine = api.truth.tables().mine_of(&minion.id)?;
-    let now = freshness.as_of.max(api.truth.now());
-    let shown = Page {
+    let now = freshness.now(&api);
+
+    let page = Page {
         title: minion.id.as_str(),
-        place: Tab::Minions,
-        fresh: Some(freshness),
-        stream: Some(Path::to("/ui/stream/events")),
-        body: show_body(&viewer, &minion, &past, &mine, now),
+        tab: Tab::Minions,
+        freshness: Some(freshness),
+        stream: Some(all_events()),
+        body: show_body(&viewer, &minion, &history, &mine, now),
     };
-    Ok(page(&api, &viewer, shown))
+    Ok(page.respond(&api, &viewer))
 }
 
-/// One change of where a minion was, with names.
-pub(super) struct Step {
-    at: LogicalTime,
-    from: Option<String>,
-    to: Option<String>,
+/// Returns the changes in a minion's connection that this master remembers, oldest first.
+fn connection_history(api: &Api, minion: &MinionId) -> Vec<ConnectionChange> {
+    let master_list = api.directory();
+    let name_of = |id| master_name(master_list.as_ref(), id);
+
+    api.history
+        .of(minion)
+        .into_iter()
+        .map(|entry| ConnectionChange {
+            at: entry.at,
+            from: entry.step.from.map(name_of),
+            to: entry.step.to.map(name_of),
+        })
+        .collect()
 }
 
-impl Step {
-    fn of(past: Past, name: impl Fn(saltern_wire::MasterId) -> String) -> Self {
-        Self { at: past.at, from: past.step.from.map(&name), to: past.step.to.map(&name) }
-    }
-
-    #[cfg(test)]
-    pub(super) fn new(at: LogicalTime, from: Option<String>, to: Option<String>) -> Self {
-        Self { at, from, to }
-    }
-}
-
-/// What the page of one minion says.
+/// Renders one minion: its connection, the history of that connection, its grains and its mine.
 pub(super) fn show_body(
     viewer: &Viewer,
     minion: &MinionView,
-    past: &[Step],
+    history: &[ConnectionChange],
     mine: &[MineEntry],
     now: LogicalTime,
-) -> Html {
-    let run = Path::to("/ui/run").ask("target", &minion.id).ask("function", "test.ping");
-    let key = Path::to("/ui/keys").ask("id", &minion.id);
-    let job = minion.last_job.map_or_else(
-        || Html::text("none that is remembered"),
-        |jid| el("a").href(&Path::to("/ui/jobs").part(jid)).text(jid).into(),
-    );
-    let facts = el("dl")
-        .class("facts")
-        .child(fact("Presence", condition(minion).and(" ").and(partly_heard(minion.coverage))))
-        .child(fact("Master", minion.master.as_deref().unwrap_or("–")))
-        .child(fact("Since", minion.since.map_or_else(|| Html::text("–"), |since| ago(since, now))))
-        .child(fact("Round trip", way(minion)))
-        .child(fact("Version", minion.version.as_deref().unwrap_or("–")))
-        .child(fact("Last job", job));
-    let actions = el("p")
-        .class("actions")
-        .child(viewer.may(Role::Operator).then(|| el("a").class("button").href(&run).text("Run something on it")))
-        .child(" ")
-        .child(el("a").class("button quiet").href(&key).text("Its key"));
-    Html::from(live("minion-now", facts))
-        .and(actions)
-        .and(live("minion-past", history(past)))
-        .and(el("h2").text("Grains"))
-        .and(minion.grains.as_ref().map_or_else(
-            || Html::from(el("p").class("empty").text("It has told none yet.")),
-            |grains| grains_table(grains).into(),
-        ))
-        .and(el("h2").text("Mine"))
-        .and(mine_table(&minion.id, mine))
-}
+) -> Markup {
+    let run_path = Path::new("/ui/run").query("target", &minion.id).query("function", "test.ping");
+    let key_path = Path::new("/ui/keys").query("id", &minion.id);
 
-fn history(past: &[Step]) -> Html {
-    let said = |step: &Step| match (&step.from, &step.to) {
-        (None, Some(to)) => Html::from(badge(Mood::Good, "came")).and(format!(" to {to}")),
-        (Some(from), None) => Html::from(badge(Mood::Bad, "left")).and(format!(" {from}")),
-        (Some(from), Some(to)) => Html::from(badge(Mood::Plain, "moved")).and(format!(" from {from} to {to}")),
-        (None, None) => Html::none(),
+    let summary = html! {
+        dl class="facts" {
+            (fact("Presence", html! {
+                (status(minion)) " " (coverage_warning(minion.coverage).unwrap_or_default())
+            }))
+            (fact("Master", minion.master.as_deref().unwrap_or(NO_VALUE)))
+            (fact("Since", since(minion, now)))
+            (fact("Round trip", round_trip(minion)))
+            (fact("Version", minion.version.as_deref().unwrap_or(NO_VALUE)))
+            @if let Some(jid) = minion.last_job {
+                (fact("Last job", job_link(jid)))
+            } @else {
+                (fact("Last job", "none that is remembered"))
+            }
+        }
     };
-    let rows = past.iter().rev().map(|step| el("tr").child(row_name(time(step.at))).child(cell(said(step))));
-    let html = Html::from(el("h2").text("Where it was"));
-    if past.is_empty() {
-        return html.and(el("p").class("empty").text("Nothing has changed since this master started."));
+
+    html! {
+        (live_section("minion-now", summary))
+        p class="actions" {
+            @if viewer.has_role(Role::Operator) {
+                a class="button" href=(run_path) { "Run something on it" }
+            }
+            " "
+            a class="button quiet" href=(key_path) { "Its key" }
+        }
+        (live_section("minion-past", history_section(history)))
+
+        h2 { "Grains" }
+        @if let Some(grains) = &minion.grains {
+            (grains_table(grains))
+        } @else {
+            p class="empty" { "It has told none yet." }
+        }
+
+        h2 { "Mine" }
+        @if mine.is_empty() {
+            p class="empty" { (minion.id) " publishes nothing." }
+        } @else {
+            (mine_table(mine))
+        }
     }
-    html.and(table("As this master noticed it since it started, newest first", &["When", "What"], rows))
 }
 
-fn grains_table(grains: &Map) -> Element {
-    let rows =
-        grains.iter().map(|(name, value)| el("tr").child(row_name(name.as_str())).child(cell(json::value(value))));
+fn history_section(history: &[ConnectionChange]) -> Markup {
+    let caption = "As this master noticed it since it started, newest first";
+
+    html! {
+        h2 { "Where it was" }
+        @if history.is_empty() {
+            p class="empty" { "Nothing has changed since this master started." }
+        } @else {
+            (table(caption, &["When", "What"], html! {
+                @for change in history.iter().rev() { (history_row(change)) }
+            }))
+        }
+    }
+}
+
+fn history_row(change: &ConnectionChange) -> Markup {
+    html! {
+        tr {
+            th scope="row" { (timestamp(change.at)) }
+            td {
+                @match (&change.from, &change.to) {
+                    (None, Some(to)) => { (badge(Tone::Good, "came")) " to " (to) },
+                    (Some(from), None) => { (badge(Tone::Bad, "left")) " " (from) },
+                    (Some(from), Some(to)) => {
+                        (badge(Tone::Plain, "moved")) " from " (from) " to " (to)
+                    },
+                    (None, None) => {},
+                }
+            }
+        }
+    }
+}
+
+fn grains_table(grains: &Map) -> Markup {
+    let rows = html! {
+        @for (name, value) in grains {
+            tr {
+                th scope="row" { (name) }
+                td { (json::preview(value)) }
+            }
+        }
+    };
     table("What it says of its host", &["Grain", "Value"], rows)
 }
 
-fn mine_table(id: &MinionId, mine: &[MineEntry]) -> Html {
-    if mine.is_empty() {
-        return el("p").class("empty").text(format!("{id} publishes nothing.")).into();
-    }
-    let rows = mine
-        .iter()
-        .map(|entry| el("tr").child(row_name(entry.function.as_str())).child(cell(json::value(&entry.value))));
-    table("What it publishes for others", &["Function", "Value"], rows).into()
+fn mine_table(mine: &[MineEntry]) -> Markup {
+    let rows = html! {
+        @for entry in mine {
+            tr {
+                th scope="row" { (entry.function) }
+                td { (json::preview(&entry.value)) }
+            }
+        }
+    };
+    table("What it publishes for others", &["Function", "Value"], rows)
 }

@@ -1,21 +1,25 @@
-//! The web page of a master: the same truth as the API, for people with a browser. One file a page.
+//! The master's web UI. Each page has a module of its own.
 //!
 //! ```text
-//!   GET  /ui/…  ─ session::enter (cookie ▶ token) ─ http::authorise ─ deadline ─ page ─▶ api handler ─▶ html ─▶ layout
-//!   POST /ui/…  ─ the same, and the form key ───────────────────────────────── page ─▶ api handler ─▶ 303 to a page
-//!   GET  /ui/stream/…  the API's own streams, by cookie                 /ui/login, /ui/asset/…  need no sign-in
+//!   GET  /ui/…         session cookie ▶ authorisation ▶ deadline ▶ API handler ▶ HTML
+//!   POST /ui/…         the same, plus a CSRF check               ▶ API handler ▶ 303 redirect
+//!   GET  /ui/stream/…  the API's event streams, authenticated by the session cookie
+//!   /ui/login and /ui/asset/… need no session
 //! ```
 //!
-//! **Invariants.** A page asks the API's own handlers and does nothing that they do not: an operator who may not do a thing by the API
-//! may not do it here. Nothing changes by GET, and nothing at all without a question that names what will happen. Every page is
-//! whole without its script, and none holds a script, a style or an event handler inside ([`POLICY`]). What minions and
-//! operators say is text ([`html`]).
+//! Pages call the API's own handlers, so a user can do no more here than through the API. A GET
+//! never changes anything. Before a job or a key is changed, a confirmation page says what will
+//! happen.
 //!
-//! **It refuses** to be framed, to load anything from elsewhere, and to remember who is signed in ([`session`]).
-//! The streams are the only thing that outlasts its answer.
+//! Every page is complete without its script. Pages contain no inline scripts, styles or event
+//! handlers, load nothing from other sites, and cannot be framed; [`CONTENT_SECURITY_POLICY`]
+//! enforces this. Text from minions and users is escaped as [`html`](mod@html) describes.
+//!
+//! The master keeps no list of signed-in users; see [`session`].
 
 mod asset;
 mod cluster;
+mod components;
 mod drills;
 mod events;
 mod files;
@@ -30,8 +34,10 @@ mod minions;
 mod run;
 pub mod session;
 mod states;
+mod text;
 
 use crate::http::Patience;
+use crate::http::asking::deadline;
 use crate::http::authorise::{authorise, require};
 use crate::routes::{Api, event, job};
 use axum::Router;
@@ -39,141 +45,188 @@ use axum::body::to_bytes;
 use axum::extract::{Request, State};
 use axum::http::{HeaderName, HeaderValue, StatusCode, header};
 use axum::middleware::{Next, from_fn, from_fn_with_state};
-use axum::response::Response;
+use axum::response::{IntoResponse, Response};
 use axum::routing::{get, post};
-use html::{Html, Path, el};
+use html::Path;
 use layout::{Page, Tab};
+use maud::{Markup, html};
 use saltern_wire::access::Role;
 use saltern_wire::api::{ApiError, ApiErrorBody, ApiErrorCode};
 use session::Viewer;
 use std::sync::Arc;
 
-/// What a browser may do with a page: load this master's own style, script and icon, talk to this master, send forms to it. Text
-/// never becomes markup, not even by the script.
-const POLICY: &str = "default-src 'none'; style-src 'self'; script-src 'self'; connect-src 'self'; img-src 'self'; \
-    form-action 'self'; base-uri 'none'; frame-ancestors 'none'; require-trusted-types-for 'script'; trusted-types 'none'";
+/// The policy that restricts a page to this master's own assets, connections and forms.
+///
+/// Requiring Trusted Types while allowing none means that not even our own script can turn a string
+/// into markup.
+const CONTENT_SECURITY_POLICY: &str = "default-src 'none'; style-src 'self'; script-src 'self'; \
+    connect-src 'self'; img-src 'self'; form-action 'self'; base-uri 'none'; \
+    frame-ancestors 'none'; require-trusted-types-for 'script'; trusted-types 'none'";
 
-/// What goes with every answer under `/ui`.
-const HEADERS: [(HeaderName, HeaderValue); 7] = [
-    (header::CONTENT_SECURITY_POLICY, HeaderValue::from_static(POLICY)),
+/// The headers that are set on every response of the web UI.
+const SECURITY_HEADERS: [(HeaderName, HeaderValue); 7] = [
+    (header::CONTENT_SECURITY_POLICY, HeaderValue::from_static(CONTENT_SECURITY_POLICY)),
     (header::X_CONTENT_TYPE_OPTIONS, HeaderValue::from_static("nosniff")),
     (header::X_FRAME_OPTIONS, HeaderValue::from_static("DENY")),
-    // Forms have to say where they come from; other sites get no referrer.
+    // With `no-referrer`, browsers would omit the origin that the CSRF check needs.
     (header::REFERRER_POLICY, HeaderValue::from_static("same-origin")),
-    (HeaderName::from_static("cross-origin-opener-policy"), HeaderValue::from_static("same-origin")),
-    (HeaderName::from_static("cross-origin-resource-policy"), HeaderValue::from_static("same-origin")),
+    (
+        HeaderName::from_static("cross-origin-opener-policy"),
+        HeaderValue::from_static("same-origin"),
+    ),
+    (
+        HeaderName::from_static("cross-origin-resource-policy"),
+        HeaderValue::from_static("same-origin"),
+    ),
     (
         HeaderName::from_static("permissions-policy"),
         HeaderValue::from_static("camera=(), geolocation=(), microphone=(), payment=(), usb=()"),
     ),
 ];
 
-/// Longest failure that is put into words, in bytes.
-const FAILURE_BYTES_MAX: usize = 64 * 1024;
+/// The largest JSON error that is read in order to show it as a page.
+const ERROR_BYTES_MAX: usize = 64 * 1024;
 
-/// Every page.
+/// Builds the routes of the web UI. Of the layers on a route, the one added last runs first.
 pub fn router(api: &Arc<Api>, patience: Patience) -> Router<Arc<Api>> {
-    let needs = |role: Role| from_fn_with_state((role, api.truth.clone()), require);
-    let viewing = Router::new()
+    let viewer_pages = Router::new()
         .route("/ui/", get(cluster::show))
         .route("/ui/minions", get(minions::list))
         .route("/ui/minions/{id}", get(minions::show))
         .route("/ui/keys", get(keys::list))
         .route("/ui/jobs", get(jobs::list))
         .route("/ui/jobs/{jid}", get(jobs::show))
-        .route("/ui/jobs/{jid}/{minion}", get(jobs::part))
+        .route("/ui/jobs/{jid}/{minion}", get(jobs::show_result))
         .route("/ui/drift", get(states::drift))
         .route("/ui/files", get(files::show))
         .route("/ui/mine", get(mine::show))
         .route("/ui/events", get(events::show))
         .route("/ui/drills", get(drills::list))
         .route("/ui/drills/{name}", get(drills::show));
+
     // A confirmation page needs the same role as the action that it confirms.
-    let operating = Router::new()
+    let operator_pages = Router::new()
         .route("/ui/run", get(run::show).post(run::submit))
         .route("/ui/jobs/{jid}/change", get(jobs::confirm).post(jobs::change));
-    let administering = Router::new().route("/ui/keys/decide", get(keys::confirm).post(keys::decide));
-    let pages = viewing
-        .route_layer(needs(Role::Viewer))
-        .merge(operating.route_layer(needs(Role::Operator)))
-        .merge(administering.route_layer(needs(Role::Admin)))
-        .route_layer(from_fn_with_state(patience.clone(), crate::http::asking::deadline))
-        .route_layer(from_fn_with_state(Arc::clone(api), explain));
+    let admin_pages = Router::new().route("/ui/keys/decide", get(keys::confirm).post(keys::decide));
+
+    let require_role = |role: Role| from_fn_with_state((role, api.truth.clone()), require);
+    let pages = viewer_pages
+        .route_layer(require_role(Role::Viewer))
+        .merge(operator_pages.route_layer(require_role(Role::Operator)))
+        .merge(admin_pages.route_layer(require_role(Role::Admin)))
+        .route_layer(from_fn_with_state(patience.clone(), deadline))
+        .route_layer(from_fn_with_state(Arc::clone(api), render_errors));
+
+    // Streams have no deadline. They end when the session does.
     let streams = Router::new()
         .route("/ui/stream/events", get(event::events))
         .route("/ui/stream/jobs/{jid}", get(job::events))
         .route_layer(from_fn_with_state(Arc::clone(api), session::end_with_session));
-    let inside = pages
+
+    let signed_in = pages
         .merge(streams)
-        .route("/ui/logout", post(login::end))
+        .route("/ui/logout", post(login::sign_out))
         .route_layer(from_fn_with_state(api.authenticator().clone(), authorise))
-        .route_layer(from_fn_with_state(Arc::clone(api), session::enter));
+        .route_layer(from_fn_with_state(Arc::clone(api), session::require_session));
+
     let signing_in = Router::new()
-        .route("/ui/login", post(login::begin))
-        .route_layer(from_fn_with_state(patience, crate::http::asking::deadline))
+        .route("/ui/login", post(login::sign_in))
+        .route_layer(from_fn_with_state(patience, deadline))
         .route_layer(from_fn_with_state(api.authenticator().clone(), authorise))
-        .route_layer(from_fn_with_state(Arc::clone(api), session::present));
-    let open = Router::new().route("/ui/login", get(login::show)).route("/ui/asset/{name}", get(asset::show));
-    inside
+        .route_layer(from_fn_with_state(Arc::clone(api), session::read_sign_in_form));
+
+    let public = Router::new()
+        .route("/ui/login", get(login::show))
+        .route("/ui/asset/{name}", get(asset::show));
+
+    signed_in
         .merge(signing_in)
-        .merge(open)
+        .merge(public)
         .route("/", get(home))
         .route("/ui", get(home))
-        .layer(from_fn_with_state(Arc::clone(api), explain_anonymous))
-        .layer(from_fn(guard))
+        .layer(from_fn_with_state(Arc::clone(api), render_errors_anonymously))
+        .layer(from_fn(add_security_headers))
 }
 
-/// `GET /`
+/// Serves `GET /` and `GET /ui` by redirecting to the start page.
 async fn home() -> Response {
-    session::redirect(&Path::to("/ui/"))
+    session::redirect(&Path::new("/ui/"))
 }
 
-/// Puts the policies on every answer. A page is never kept: what is behind the sign-in is gone from the browser after it.
-async fn guard(request: Request, next: Next) -> Response {
+/// Adds the security headers to a response, and forbids caching unless the handler allowed it.
+async fn add_security_headers(request: Request, next: Next) -> Response {
     let mut response = next.run(request).await;
+
     let headers = response.headers_mut();
-    for (name, value) in HEADERS {
+    for (name, value) in SECURITY_HEADERS {
         headers.insert(name, value);
     }
+
+    // A cached page would still be readable in the browser after the user has signed out.
     if !headers.contains_key(header::CACHE_CONTROL) {
         headers.insert(header::CACHE_CONTROL, HeaderValue::from_static("no-store"));
     }
     response
 }
 
-/// Turns a failure of the API into a page for a signed-in operator.
-async fn explain(State(api): State<Arc<Api>>, viewer: Viewer, request: Request, next: Next) -> Response {
+/// Turns JSON errors into pages for a signed-in user.
+async fn render_errors(
+    State(api): State<Arc<Api>>,
+    viewer: Viewer,
+    request: Request,
+    next: Next,
+) -> Response {
     let response = next.run(request).await;
-    put_in_words(&api, Some(&viewer), response).await
+    replace_json_error(&api, Some(&viewer), response).await
 }
 
-/// The same for a client that is not signed in, or not authenticated yet.
-async fn explain_anonymous(State(api): State<Arc<Api>>, request: Request, next: Next) -> Response {
+/// Turns JSON errors into pages for a client that has not been authenticated.
+async fn render_errors_anonymously(
+    State(api): State<Arc<Api>>,
+    request: Request,
+    next: Next,
+) -> Response {
     let response = next.run(request).await;
-    put_in_words(&api, None, response).await
+    replace_json_error(&api, None, response).await
 }
 
-async fn put_in_words(api: &Api, viewer: Option<&Viewer>, response: Response) -> Response {
-    let kind = response.headers().get(header::CONTENT_TYPE).and_then(|kind| kind.to_str().ok());
-    if response.status().is_success() || kind != Some("application/json") {
+/// Returns an error page if `response` is a JSON error, and `response` itself otherwise.
+async fn replace_json_error(api: &Api, viewer: Option<&Viewer>, response: Response) -> Response {
+    let content_type = response.headers().get(header::CONTENT_TYPE);
+    let is_json = content_type.is_some_and(|content_type| content_type == "application/json");
+    if response.status().is_success() || !is_json {
         return response;
     }
+
+    // On a 401, the browser would open its own password dialog.
     let status = match response.status() {
-        // A browser would ask for a password of its own.
         StatusCode::UNAUTHORIZED => StatusCode::FORBIDDEN,
         other => other,
     };
-    let body = to_bytes(response.into_body(), FAILURE_BYTES_MAX).await.unwrap_or_default();
-    let failure = serde_json::from_slice::<ApiErrorBody>(&body).map_or_else(
-        |_| ApiError::new(ApiErrorCode::Internal, "this master has failed, and cannot say how: see its log"),
-        |body| body.error,
-    );
-    let page = Page { title: title(failure.code), place: Tab::None, fresh: None, stream: None, body: words(&failure) };
-    let others = viewer.map(|_| layout::others(api)).unwrap_or_default();
-    layout::respond(status, layout::render(viewer, &others, page))
+
+    let json = to_bytes(response.into_body(), ERROR_BYTES_MAX).await.unwrap_or_default();
+    let error = match serde_json::from_slice::<ApiErrorBody>(&json) {
+        Ok(body) => body.error,
+        Err(_) => ApiError::new(
+            ApiErrorCode::Internal,
+            "this master has failed, and cannot say how: see its log",
+        ),
+    };
+
+    let page = Page {
+        title: error_title(error.code),
+        tab: Tab::None,
+        freshness: None,
+        stream: None,
+        body: error_body(&error),
+    };
+    // Only a signed-in user may learn the addresses of the other masters.
+    let others = viewer.map(|_| layout::other_masters(api)).unwrap_or_default();
+    (status, page.render(viewer, &others)).into_response()
 }
 
-fn title(code: ApiErrorCode) -> &'static str {
+fn error_title(code: ApiErrorCode) -> &'static str {
     match code {
         ApiErrorCode::NotFound | ApiErrorCode::NoMatch => "There is no such thing",
         ApiErrorCode::Denied | ApiErrorCode::Forbidden => "You may not do that",
@@ -185,24 +238,30 @@ fn title(code: ApiErrorCode) -> &'static str {
     }
 }
 
-/// What went wrong, in the API's own sentence.
-fn words(failure: &ApiError) -> Html {
-    let again = match failure.code {
-        ApiErrorCode::Unknown => {
-            "It may have been done. Loading this page again repeats the same request, which is done once."
-        }
-        ApiErrorCode::NoQuorum | ApiErrorCode::Busy => "Nothing was changed.",
+/// Renders the API's error message and, where a retry makes sense, whether the request took effect.
+fn error_body(error: &ApiError) -> Markup {
+    let retry_hint = match error.code {
+        ApiErrorCode::Unknown => Some(
+            "It may have been done. Loading this page again repeats the same request, which is \
+             done once.",
+        ),
+        ApiErrorCode::NoQuorum | ApiErrorCode::Busy => Some("Nothing was changed."),
         ApiErrorCode::Invalid
         | ApiErrorCode::NotFound
         | ApiErrorCode::NoMatch
         | ApiErrorCode::Denied
         | ApiErrorCode::Forbidden
         | ApiErrorCode::Conflict
-        | ApiErrorCode::Internal => "",
+        | ApiErrorCode::Internal => None,
     };
-    let said = el("p").class("alert bad").attr("role", "alert").text(&failure.message);
-    let back = el("a").class("button quiet").href(&Path::to("/ui/")).text("To the cluster");
-    Html::from(said).and((!again.is_empty()).then(|| el("p").text(again))).and(el("p").class("actions").child(back))
+
+    html! {
+        p class="alert bad" role="alert" { (error.message) }
+        @if let Some(retry_hint) = retry_hint {
+            p { (retry_hint) }
+        }
+        p class="actions" { a class="button quiet" href="/ui/" { "To the cluster" } }
+    }
 }
 
 #[cfg(test)]

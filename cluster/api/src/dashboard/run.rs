@@ -1,16 +1,20 @@
-//! Running a job: first a preview of the matching minions, then the submission.
+//! The pages that start a job: a form, then a preview of the matching minions, then the submission.
 
-use super::html::{Element, Html, Path, el};
-use super::layout::{Fresh as Freshness, Page, Tab, fact, form, page, plural};
-use super::minions::labelled;
-use super::session::{Posted, Viewer, redirect};
-use crate::http::{JsonBody, Operator, Query, HttpError};
+use super::components::{
+    code, fact, form_key_field, hidden_field, job_path, labelled, select_field,
+};
+use super::html::Path;
+use super::layout::{Freshness, Page, Tab};
+use super::session::{PostedForm, Viewer, redirect};
+use super::text::plural;
+use crate::http::{HttpError, JsonBody, Operator, Query};
 use crate::routes::extract::{Fresh, RequestName};
 use crate::routes::{Api, job};
 use axum::Extension;
-use axum::extract::State as Shared;
+use axum::extract::State;
 use axum::http::HeaderMap;
 use axum::response::Response;
+use maud::{Markup, html};
 use saltern_wire::api::{ApiErrorCode, Submit};
 use saltern_wire::io::draw;
 use saltern_wire::target::{Target, TargetKind};
@@ -18,11 +22,11 @@ use saltern_wire::{Map, MinionId, Ordinal, RequestId};
 use serde::Deserialize;
 use std::sync::Arc;
 
-/// Minions that are named before a job is sent; the others are counted.
-const NAMED_MAX: usize = 50;
+/// The most minions that the preview lists by name. The rest are only counted.
+const NAMED_MINIONS_MAX: usize = 50;
 
-/// The kinds of targets, as the form and the command line name them.
-const KINDS: [(&str, &str, TargetKind); 5] = [
+/// The kinds of target that the form offers, each with its form value and its label.
+const TARGET_KINDS: [(&str, &str, TargetKind); 5] = [
     ("glob", "Glob over ids: web-*", TargetKind::Glob),
     ("list", "List of ids: web-1,web-2", TargetKind::List),
     ("grain", "Grain: os:Debian", TargetKind::Grain),
@@ -30,186 +34,224 @@ const KINDS: [(&str, &str, TargetKind); 5] = [
     ("compound", "Compound: G@os:Debian and web-*", TargetKind::Compound),
 ];
 
-/// The form's word for arguments that are not split at line breaks.
-const UNSPLIT: &str = "none";
+/// The value of the field `split` that passes the whole text as a single argument.
+const NO_SPLIT: &str = "none";
 
-/// What was filled in.
+/// The fields of the form, as query parameters.
 #[derive(Debug, Clone, Default, Deserialize)]
 pub struct Parameters {
+    /// The kind of target, as named in [`TARGET_KINDS`]. The default is a glob.
     #[serde(default)]
     kind: String,
+    /// The target expression.
     #[serde(default)]
     target: String,
+    /// The execution function, such as `test.ping`.
     #[serde(default)]
     function: String,
+    /// The function's arguments as text.
     #[serde(default)]
     arguments: String,
+    /// The way to split `arguments`: not at all for [`NO_SPLIT`], and by line otherwise.
     #[serde(default)]
     split: String,
 }
 
-/// `GET /ui/run`: the form; and, once it is filled in, whom it would be for.
+/// Serves `GET /ui/run`. Shows the form, or the preview once target and function are filled in.
+///
+/// Fails if the target is invalid or cannot be resolved.
 pub async fn show(
-    Shared(api): Shared<Arc<Api>>,
+    State(api): State<Arc<Api>>,
     viewer: Viewer,
     Extension(operator): Extension<Operator>,
-    Query(wanted): Query<Parameters>,
+    Query(parameters): Query<Parameters>,
     _: Fresh,
 ) -> Result<Response, HttpError> {
-    let filled = !wanted.target.is_empty() && !wanted.function.is_empty();
-    let request = RequestId::from_bytes(draw(&*api.io.entropy));
-    let target = Target { kind: kind(&wanted.kind)?, expression: wanted.target.clone() };
-    let (of, _) = if filled { api.jobs.resolve(Some(&operator.actor()), &target).await? } else { Default::default() };
+    let is_filled_in = !parameters.target.is_empty() && !parameters.function.is_empty();
+    // The preview's form carries the request id, so submitting it twice starts only one job.
+    let request_id = RequestId::from_bytes(draw(&*api.io.entropy));
+
+    let kind = parse_target_kind(&parameters.kind)?;
+    let target = Target { kind, expression: parameters.target.clone() };
+    let (ordinals, _) = if is_filled_in {
+        api.jobs.resolve(Some(&operator.actor()), &target).await?
+    } else {
+        Default::default()
+    };
+
     let answer = api
-        .read(move |_, state| {
-            let mut minions: Vec<MinionId> =
-                of.iter().filter_map(|ordinal| state.minion_by_ordinal(Ordinal(ordinal))).collect();
+        .read(move |_, tables| {
+            let mut minions: Vec<MinionId> = ordinals
+                .iter()
+                .filter_map(|ordinal| tables.minion_by_ordinal(Ordinal(ordinal)))
+                .collect();
             minions.sort();
-            // It could not run anything there; whom else its target means is not for it to know.
+
+            // The preview must not reveal minions outside the scope of the user's token.
             minions.retain(|minion| operator.sees(minion));
             Ok(minions)
         })
         .await?;
-    let (freshness, minions) = Freshness::of(answer);
-    let shown = Page {
-        title: if filled { "Run this?" } else { "Run" },
-        place: Tab::Run,
-        fresh: Some(freshness),
-        stream: None,
-        body: if filled { confirm_body(&viewer, &wanted, &minions, request) } else { form_body(&wanted) },
+    let (freshness, minions) = Freshness::split(answer);
+
+    let (title, body) = if is_filled_in {
+        ("Run this?", confirm_body(&viewer, &parameters, &minions, request_id))
+    } else {
+        ("Run", form_body(&parameters))
     };
-    Ok(page(&api, &viewer, shown))
+    let page = Page { title, tab: Tab::Run, freshness: Some(freshness), stream: None, body };
+    Ok(page.respond(&api, &viewer))
 }
 
-pub(super) fn kind(word: &str) -> Result<TargetKind, HttpError> {
+/// Parses the form's name for a kind of target. An empty name means a glob.
+///
+/// Fails with `Invalid` if the name is unknown.
+pub(super) fn parse_target_kind(word: &str) -> Result<TargetKind, HttpError> {
     if word.is_empty() {
         return Ok(TargetKind::Glob);
     }
-    KINDS.iter().find(|(name, ..)| *name == word).map(|(_, _, kind)| *kind).ok_or_else(|| {
-        let names: Vec<&str> = KINDS.iter().map(|(name, ..)| *name).collect();
-        HttpError::new(ApiErrorCode::Invalid, format!("{word:?} is no kind of target: {}", names.join(", ")))
-    })
-}
-
-/// The form.
-pub(super) fn form_body(wanted: &Parameters) -> Html {
-    let option = |(value, name, _): (&'static str, &'static str, TargetKind)| {
-        el("option").attr("value", value).flag("selected", value == wanted.kind).text(name)
-    };
-    let field = |id: &'static str, value: &str, hint: &str| {
-        el("input")
-            .attr("name", id)
-            .attr("id", id)
-            .attr("value", value)
-            .attr("placeholder", hint)
-            .flag("required", true)
-            .attr("spellcheck", "false")
-            .attr("autocapitalize", "off")
-    };
-    let arguments = el("textarea")
-        .attr("name", "arguments")
-        .attr("id", "arguments")
-        .attr("rows", "4")
-        .attr("spellcheck", "false")
-        .attr("aria-describedby", "arguments-hint")
-        .text("\n")
-        .text(&wanted.arguments);
-    let hint = "Each one as on the command line, without the shell's quotes; name=value passes one by name.";
-    let splits = [("lines", "One on each line"), (UNSPLIT, "All of the text is one, such as a script")];
-    let splits = splits
-        .map(|(value, name)| el("option").attr("value", value).flag("selected", value == wanted.split).text(name));
-    let form = el("form")
-        .class("column")
-        .attr("method", "get")
-        .action(&Path::to("/ui/run"))
-        .child(labelled(
-            "kind",
-            "Target by",
-            el("select").attr("name", "kind").attr("id", "kind").children(KINDS.map(option)),
-        ))
-        .child(labelled("target", "Target", field("target", &wanted.target, "web-*")))
-        .child(labelled("function", "Function", field("function", &wanted.function, "test.ping")))
-        .child(labelled("arguments", "Arguments", arguments))
-        .child(el("p").class("hint").attr("id", "arguments-hint").text(hint))
-        .child(labelled(
-            "split",
-            "How many arguments",
-            el("select").attr("name", "split").attr("id", "split").children(splits),
-        ))
-        .child(el("p").class("actions").child(el("button").text("See whom it is for")));
-    form.into()
-}
-
-/// Whom it would be for, and the question.
-pub(super) fn confirm_body(viewer: &Viewer, wanted: &Parameters, minions: &[MinionId], request: RequestId) -> Html {
-    let back = Path::to("/ui/run")
-        .ask("kind", &wanted.kind)
-        .ask("target", "")
-        .ask("function", &wanted.function)
-        .ask("arguments", &wanted.arguments)
-        .ask("split", &wanted.split);
-    let again = el("a").class("button quiet").href(&back).text("Change it");
-    let mut facts = el("dl")
-        .class("facts")
-        .child(fact("Target", el("code").text(&wanted.target)))
-        .child(fact("Minions", minions.len().to_string()));
-    if !wanted.arguments.trim().is_empty() {
-        facts = facts.child(fact("Arguments", el("pre").text("\n").text(&wanted.arguments)));
+    if let Some((_, _, kind)) = TARGET_KINDS.iter().find(|(name, ..)| *name == word) {
+        return Ok(*kind);
     }
-    let call = el("p").class("call").child(el("code").text(&wanted.function));
-    let head = Html::from(call).and(facts);
-    if minions.is_empty() {
-        let none = "No minions match the target: nothing would be sent.";
-        return head.and(el("p").class("alert warn").text(none)).and(el("p").class("actions").child(again));
+
+    let names = TARGET_KINDS.map(|(name, ..)| name);
+    let message = format!("{word:?} is no kind of target: {}", names.join(", "));
+    Err(HttpError::new(ApiErrorCode::Invalid, message))
+}
+
+/// Renders the form, filled in with `parameters`.
+pub(super) fn form_body(parameters: &Parameters) -> Markup {
+    let kinds = TARGET_KINDS.map(|(value, label, _)| (value, label));
+    let splits =
+        [("lines", "One on each line"), (NO_SPLIT, "All of the text is one, such as a script")];
+    let arguments = html! {
+        textarea name="arguments" id="arguments" rows="4" spellcheck="false"
+            aria-describedby="arguments-hint"
+        {
+            // Browsers drop a line break right after `<textarea>`. This one protects the user's.
+            "\n" (parameters.arguments)
+        }
+    };
+
+    html! {
+        form class="column" method="get" action="/ui/run" {
+            (select_field("kind", "Target by", &kinds, &parameters.kind))
+            (required_field("target", "Target", &parameters.target, "web-*"))
+            (required_field("function", "Function", &parameters.function, "test.ping"))
+            (labelled("arguments", "Arguments", arguments))
+            p class="hint" id="arguments-hint" {
+                "Each one as on the command line, without the shell's quotes; "
+                "name=value passes one by name."
+            }
+            (select_field("split", "How many arguments", &splits, &parameters.split))
+            p class="actions" { button { "See whom it is for" } }
+        }
     }
-    let names: Vec<&str> = minions.iter().take(NAMED_MAX).map(MinionId::as_str).collect();
-    let left = minions.len().saturating_sub(NAMED_MAX);
-    let more = if left > 0 { format!(" and {} more", plural(left as u64, "minion")) } else { String::new() };
-    let hidden =
-        |name: &'static str, value: &str| el("input").attr("type", "hidden").attr("name", name).attr("value", value);
-    let ask = form(viewer, &Path::to("/ui/run"))
-        .child(hidden("kind", &wanted.kind))
-        .child(hidden("target", &wanted.target))
-        .child(hidden("function", &wanted.function))
-        .child(hidden("arguments", &wanted.arguments))
-        .child(hidden("split", &wanted.split))
-        .child(hidden("request", &request.to_string()))
-        .child(actions(minions.len(), again));
-    head.and(el("p").class("names").text(names.join(", ")).text(more)).and(ask)
 }
 
-fn actions(count: usize, again: Element) -> Element {
-    let button = el("button").attr("id", "do").text(format!("Run it on {}", plural(count as u64, "minion")));
-    el("p").class("actions").child(button).child(" ").child(again)
+/// Renders a labelled text input that must be filled in.
+fn required_field(name: &'static str, label: &str, value: &str, placeholder: &str) -> Markup {
+    let control = html! {
+        input name=(name) id=(name) value=(value) placeholder=(placeholder) required
+            spellcheck="false" autocapitalize="off";
+    };
+    labelled(name, label, control)
 }
 
-/// `POST /ui/run`
+/// Renders the preview: the job, the `minions` that it would run on, and the form that submits it.
+pub(super) fn confirm_body(
+    viewer: &Viewer,
+    parameters: &Parameters,
+    minions: &[MinionId],
+    request_id: RequestId,
+) -> Markup {
+    // The target is left empty because a complete form would lead straight back to this preview.
+    let edit_path = Path::new("/ui/run")
+        .query("kind", &parameters.kind)
+        .query("target", "")
+        .query("function", &parameters.function)
+        .query("arguments", &parameters.arguments)
+        .query("split", &parameters.split);
+    let edit_link = html! { a class="button quiet" href=(edit_path) { "Change it" } };
+
+    html! {
+        p class="call" { code { (parameters.function) } }
+        dl class="facts" {
+            (fact("Target", code(&parameters.target)))
+            (fact("Minions", minions.len()))
+            @if !parameters.arguments.trim().is_empty() {
+                (fact("Arguments", html! { pre { "\n" (parameters.arguments) } }))
+            }
+        }
+        @if minions.is_empty() {
+            p class="alert warn" { "No minions match the target: nothing would be sent." }
+            p class="actions" { (edit_link) }
+        } @else {
+            (minion_names(minions))
+            form method="post" action="/ui/run" {
+                (form_key_field(viewer))
+                (hidden_field("kind", &parameters.kind))
+                (hidden_field("target", &parameters.target))
+                (hidden_field("function", &parameters.function))
+                (hidden_field("arguments", &parameters.arguments))
+                (hidden_field("split", &parameters.split))
+                (hidden_field("request", request_id))
+                p class="actions" {
+                    button id="do" { "Run it on " (plural(minions.len(), "minion")) }
+                    " "
+                    (edit_link)
+                }
+            }
+        }
+    }
+}
+
+/// Renders the ids of the first minions and the number of the remaining ones.
+fn minion_names(minions: &[MinionId]) -> Markup {
+    let names: Vec<&str> = minions.iter().take(NAMED_MINIONS_MAX).map(MinionId::as_str).collect();
+    let omitted = minions.len() - names.len();
+
+    html! {
+        p class="names" {
+            (names.join(", "))
+            @if omitted > 0 { " and " (plural(omitted, "minion")) " more" }
+        }
+    }
+}
+
+/// Serves `POST /ui/run` by submitting the job and redirecting to its page.
+///
+/// Fails if the form is invalid, or if the API rejects the job.
 pub async fn submit(
-    Shared(api): Shared<Arc<Api>>,
-    Extension(operator): Extension<Operator>,
-    Extension(posted): Extension<Posted>,
+    state: State<Arc<Api>>,
+    operator: Extension<Operator>,
+    Extension(form): Extension<PostedForm>,
 ) -> Result<Response, HttpError> {
-    let request: RequestId = posted.field("request").parse()?;
-    let submit = Submit {
-        target: Target { kind: kind(posted.field("kind"))?, expression: posted.field("target").to_owned() },
-        function: posted.field("function").trim().to_owned(),
+    let request = RequestName::new(form.field("request").parse::<RequestId>()?);
+    let kind = parse_target_kind(form.field("kind"))?;
+    let job = Submit {
+        target: Target { kind, expression: form.field("target").to_owned() },
+        function: form.field("function").trim().to_owned(),
         arguments: Vec::new(),
         keywords: Map::new(),
-        words: words(posted.field("arguments"), posted.field("split")),
+        words: split_arguments(form.field("arguments"), form.field("split")),
         ttl_ms: None,
         batch: None,
         subset: None,
     };
-    let answer =
-        job::submit(Shared(api), Extension(operator), RequestName::new(request), HeaderMap::new(), JsonBody(submit))
-            .await?;
-    let (fresh, submitted) = Freshness::of(answer);
-    Ok(redirect(&Path::to("/ui/jobs").part(submitted.jid).ask("revision", fresh.revision)))
+
+    let answer = job::submit(state, operator, request, HeaderMap::new(), JsonBody(job)).await?;
+    let (freshness, submitted) = Freshness::split(answer);
+
+    // With `revision`, the next page waits until its master knows the job.
+    Ok(redirect(&job_path(submitted.jid).query("revision", freshness.revision)))
 }
 
-/// The words in the form's text. Browsers send each line break as CR LF.
-fn words(text: &str, split: &str) -> Vec<String> {
-    if split == UNSPLIT {
+/// Splits the form's text into one argument for each line that is not blank, or keeps it whole if
+/// `split` is [`NO_SPLIT`].
+fn split_arguments(text: &str, split: &str) -> Vec<String> {
+    if split == NO_SPLIT {
+        // Browsers send each line break as CR LF.
         return vec![text.replace("\r\n", "\n")];
     }
     text.lines().filter(|line| !line.trim().is_empty()).map(str::to_owned).collect()
@@ -220,9 +262,14 @@ mod tests {
     use super::*;
 
     #[test]
-    fn arguments_stand_one_on_a_line_or_are_one_text() {
-        assert_eq!(words("uname -sr\r\n\r\n 5 \n", "lines"), ["uname -sr", " 5 "]);
-        assert_eq!(words("cd /\r\n\r\nls", UNSPLIT), ["cd /\n\nls"]);
-        assert!(kind("grains").is_err() && kind("").is_ok());
+    fn arguments_are_split_by_line_or_kept_whole() {
+        assert_eq!(split_arguments("uname -sr\r\n\r\n 5 \n", "lines"), ["uname -sr", " 5 "]);
+        assert_eq!(split_arguments("cd /\r\n\r\nls", NO_SPLIT), ["cd /\n\nls"]);
+    }
+
+    #[test]
+    fn the_kind_of_target_is_optional_but_must_be_known() {
+        assert!(parse_target_kind("").is_ok());
+        assert!(parse_target_kind("grains").is_err());
     }
 }

@@ -1,27 +1,26 @@
-//! Who is signed in at the page: a token of the API inside a sealed cookie, and what every form carries so that no other site
-//! can send it.
+//! Sessions of the web UI, and protection against cross-site request forgery (CSRF).
 //!
-//! ```text
-//!   cookie ── opened with a key of the state secret ──▶ Session { token, form key, end }
-//!      └─▶ `Authorization: Bearer token` is put into the request ──▶ http::authorise, as for any client of the API
-//! ```
+//! A session is an API token inside an encrypted cookie. For each request, [`require_session`]
+//! decrypts the cookie and puts the token into the `Authorization` header. From there on, the
+//! request is authorised like that of any API client. If the token is revoked, expires or loses a
+//! role, every session that uses it is affected at once, on every master.
 //!
-//! **Invariants.** A session is worth what its token is worth now: it is looked at again for every page, so a token that was
-//! revoked, has expired or lost a role ends or shrinks every session that stands on it, at every master. Any master opens the
-//! cookie of any other one (behind one name they share it), and none stores it, so sessions survive a restart. A sign-out stays in the
-//! truth until the session would have ended: a copy of its cookie opens nothing. The browser's `Authorization` header and the socket's
-//! user are ignored, because any site can make a browser send a request: only the cookie counts.
+//! The cookie's key is derived from the cluster's state secret. Any master can therefore decrypt
+//! the cookie, no master stores it, and sessions survive a restart. A sign-out is recorded in the
+//! replicated state until the session would have expired, so a copy of the cookie is useless
+//! afterwards. ADR 0032 explains this design.
 //!
-//! Whatever changes something is a form sent by POST. It comes from a page of this master, by the browser's word (`Origin`, which no
-//! script can forge) and by the form key, which only a page of this session holds.
+//! Only the cookie authenticates a request. The browser's own `Authorization` header and the user
+//! of the Unix socket are ignored, because any site can make a browser send a request. The cookie
+//! is `HttpOnly`, `SameSite=Strict` and, over TLS, `Secure`.
 //!
-//! **It refuses** cookies to scripts (`HttpOnly`), to other sites (`SameSite=Strict`) and, over TLS, to anything else (`Secure`).
-//! Why a sealed cookie and no list of sessions: ADR 0032.
+//! Every change is a form sent by POST, and has to pass two checks. Its `Origin` header, which
+//! scripts cannot forge, must name this host. It must also contain the session's form key, a CSRF
+//! token that appears only in the pages of that session.
 
 use super::html::Path;
-use super::layout::respond;
 use super::login;
-use crate::http::{Caller, Operator, HttpError};
+use crate::http::{Caller, HttpError, Operator};
 use crate::routes::Api;
 use axum::Extension;
 use axum::body::{Body, to_bytes};
@@ -45,36 +44,39 @@ use std::time::Duration;
 use subtle::ConstantTimeEq;
 use zeroize::Zeroizing;
 
-/// How long a session lasts, whatever its token allows: a shift, and the handing over.
-const SESSION_LASTS: Duration = Duration::from_secs(12 * 3600);
+/// The longest that a session lasts, even if its token lasts longer: one shift and its handover.
+const SESSION_LIFETIME: Duration = Duration::from_secs(12 * 3600);
 
-/// How often a stream checks that its session lasts.
-const CHECK_EVERY: Duration = Duration::from_millis(500);
+/// The interval at which an event stream checks that its session is still active.
+const STREAM_CHECK_INTERVAL: Duration = Duration::from_millis(500);
 
-/// What cookies are sealed for, and nothing else is.
-const SEALED_FOR: &str = "saltern page session";
+/// The encryption context of cookies. It keeps other sealed data from passing as a cookie.
+const SEAL_CONTEXT: &str = "saltern page session";
 
-/// Longest form, in bytes: a job's arguments, or a hundred fingerprints.
+/// The largest form body. It has space for a job's arguments or a hundred fingerprints.
 const FORM_BYTES_MAX: usize = 256 * 1024;
 
-/// Timeout for reading a form's body. No other deadline applies before the client is authenticated, and unfinished forms could
-/// otherwise hold every connection.
-const FORM_WITHIN: Duration = Duration::from_secs(15);
+/// The timeout for reading a form's body. No other deadline applies before the client is
+/// authenticated, so unfinished forms could otherwise occupy every connection.
+const FORM_TIMEOUT: Duration = Duration::from_secs(15);
 
-/// Fields of one form: a hundred fingerprints, and what goes with them.
+/// The most fields in one form. The largest form has a hundred fingerprints and a few other fields.
 const FIELDS_MAX: usize = 256;
 
-/// Longest cookie of a session, in bytes; a token has a few dozen.
+/// The largest session cookie that is decrypted. A token has only a few dozen bytes.
 const COOKIE_BYTES_MAX: usize = 4096;
 
-/// The field of a form that holds the form key.
+/// The name of the form field that holds the CSRF token.
 pub const FORM_KEY: &str = "form_key";
 
-/// The session of a signed-in operator. Never printed: it holds a token.
+/// The session of a signed-in user. It has no `Debug` implementation because it holds a token.
 #[derive(Clone, Serialize, Deserialize)]
 pub struct Session {
+    /// The API token that the user signed in with.
     token: String,
+    /// The CSRF token, in hexadecimal.
     form_key: String,
+    /// The cluster time at which the session expires.
     until: LogicalTime,
 }
 
@@ -85,12 +87,17 @@ impl Drop for Session {
 }
 
 impl Session {
-    /// Begins one for the client that showed `token`.
-    pub fn begin(token: &str, form_key: [u8; 16], now: LogicalTime) -> Self {
-        Self { token: token.to_owned(), form_key: hex::encode(form_key), until: now.plus(SESSION_LASTS) }
+    /// Starts a session for a client that presented `token`. `form_key` must be random.
+    pub fn new(token: &str, form_key: [u8; 16], now: LogicalTime) -> Self {
+        Self {
+            token: token.to_owned(),
+            form_key: hex::encode(form_key),
+            until: now.plus(SESSION_LIFETIME),
+        }
     }
 
-    /// The id under which the truth records a sign-out. Derived from the session's unique form key, which it does not reveal.
+    /// Returns the id under which a sign-out is recorded. It is a hash of the form key, so it is
+    /// unique and does not reveal the key.
     fn id(&self) -> [u8; 16] {
         let mut id = [0; 16];
         blake3::Hasher::new_derive_key("saltern 2026 ended session")
@@ -100,64 +107,72 @@ impl Session {
         id
     }
 
-    /// The command that ends it for every copy of its cookie.
-    pub fn end(&self) -> Command {
+    /// Returns the command that ends this session for every copy of its cookie.
+    pub fn sign_out_command(&self) -> Command {
         Command::Access(AccessCommand::SignOut { session: self.id(), until: self.until })
     }
 
-    /// Whether it has neither run out nor been signed out of. A master that cannot read its tables counts it as over.
-    fn lasts(&self, api: &Api) -> bool {
-        api.truth.now() < self.until && api.truth.tables().has_signed_out(&self.id(), self.until).is_ok_and(|out| !out)
+    /// Returns whether the session has neither expired nor been signed out. Returns `false` if
+    /// this master cannot read its tables.
+    fn is_active(&self, api: &Api) -> bool {
+        if api.truth.now() >= self.until {
+            return false;
+        }
+        let signed_out = api.truth.tables().has_signed_out(&self.id(), self.until);
+        matches!(signed_out, Ok(false))
     }
 
-    /// What the cookie holds.
+    /// Encrypts the session and returns the value for its cookie.
     fn seal(&self, sealer: &Sealer, nonce: [u8; 12]) -> Option<String> {
-        let plain = Zeroizing::new(serde_json::to_vec(self).ok()?);
-        Some(URL_SAFE_NO_PAD.encode(sealer.seal(SEALED_FOR, &plain, nonce)))
+        let plaintext = Zeroizing::new(serde_json::to_vec(self).ok()?);
+        Some(URL_SAFE_NO_PAD.encode(sealer.seal(SEAL_CONTEXT, &plaintext, nonce)))
     }
 
-    /// What is in a cookie, if a master of this cluster sealed it and its time has not passed.
+    /// Decrypts a cookie. Returns `None` if this cluster did not issue it, or if it has expired.
     fn open(sealer: &Sealer, cookie: &str, now: LogicalTime) -> Option<Self> {
         if cookie.len() > COOKIE_BYTES_MAX {
             return None;
         }
-        let plain = sealer.open(SEALED_FOR, &URL_SAFE_NO_PAD.decode(cookie).ok()?).ok()?;
-        let session: Self = serde_json::from_slice(&plain).ok()?;
+
+        let ciphertext = URL_SAFE_NO_PAD.decode(cookie).ok()?;
+        let plaintext = sealer.open(SEAL_CONTEXT, &ciphertext).ok()?;
+        let session: Self = serde_json::from_slice(&plaintext).ok()?;
         (now < session.until).then_some(session)
     }
 }
 
-/// The fields of a form that was sent by a page of this session.
+/// The fields of a posted form. A handler only sees forms that have passed the CSRF checks.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
-pub struct Posted(Vec<(String, String)>);
+pub struct PostedForm(Vec<(String, String)>);
 
-impl Posted {
-    /// The first field of this name; empty if there is none.
+impl PostedForm {
+    /// Returns the value of the first field called `name`, or an empty string if there is none.
     pub fn field(&self, name: &str) -> &str {
         self.0.iter().find(|(field, _)| field == name).map_or("", |(_, value)| value.as_str())
     }
 
-    /// Every field of this name.
+    /// Returns the values of all fields called `name`.
     pub fn fields<'a>(&'a self, name: &'a str) -> impl Iterator<Item = &'a str> {
         self.0.iter().filter(move |(field, _)| field == name).map(|(_, value)| value.as_str())
     }
 }
 
-/// Who looks at a page.
+/// The signed-in user for whom a page is rendered.
 #[derive(Clone)]
 pub struct Viewer {
-    /// The name under which they act.
+    /// The name under which the user acts.
     pub name: String,
-    /// What they may, in general.
+    /// The role of the user's token.
     pub role: Role,
-    /// What their forms carry.
+    /// The CSRF token that the user's forms must contain.
     pub form_key: String,
 }
 
 impl Viewer {
-    /// Whether they may do what needs this role: nothing else is offered.
-    pub fn may(&self, needs: Role) -> bool {
-        self.role >= needs
+    /// Returns whether the user has `role` or a higher one. Pages use this to hide actions that
+    /// would be rejected.
+    pub fn has_role(&self, role: Role) -> bool {
+        self.role >= role
     }
 }
 
@@ -167,188 +182,279 @@ impl<S: Send + Sync> FromRequestParts<S> for Viewer {
     async fn from_request_parts(parts: &mut Parts, _: &S) -> Result<Self, HttpError> {
         let session = parts.extensions.get::<Session>();
         let operator = parts.extensions.get::<Operator>();
-        match (session, operator) {
-            (Some(session), Some(operator)) => {
-                Ok(Self { name: operator.name.clone(), role: operator.role, form_key: session.form_key.clone() })
-            }
-            _ => Err(HttpError::new(ApiErrorCode::Denied, "you are not signed in: sign in at /ui/login")),
-        }
+        let (Some(session), Some(operator)) = (session, operator) else {
+            let message = "you are not signed in: sign in at /ui/login";
+            return Err(HttpError::new(ApiErrorCode::Denied, message));
+        };
+
+        Ok(Self {
+            name: operator.name.clone(),
+            role: operator.role,
+            form_key: session.form_key.clone(),
+        })
     }
 }
 
-/// The key that seals cookies: of the state secret in force, which every master holds and a rotation changes.
-fn sealer(api: &Api) -> Option<Sealer> {
+/// Returns the cipher for cookies, or `None` if this master does not have the state secret yet.
+///
+/// Rotating the state secret changes the key, and thereby signs every user out.
+fn cookie_sealer(api: &Api) -> Option<Sealer> {
     let secret = api.credentials.ring.in_force(&api.truth.tables().ca()?)?;
     Some(Sealer::new(blake3::derive_key("saltern 2026 page session", secret.as_slice())))
 }
 
-/// Admits signed-in clients under their token, and points the others to the sign-in. A form is read and its key checked here, before
-/// any handler sees it.
-pub async fn enter(State(api): State<Arc<Api>>, request: Request, next: Next) -> Response {
+/// Passes a request on under the token of its session, or redirects to the sign-in page if there
+/// is no active session.
+///
+/// For methods other than GET and HEAD, this middleware also reads the form and makes the CSRF
+/// checks. The handler finds the result as a [`PostedForm`] extension.
+pub async fn require_session(
+    State(api): State<Arc<Api>>,
+    request: Request,
+    next: Next,
+) -> Response {
     let (mut parts, body) = request.into_parts();
     let is_tls = matches!(parts.extensions.get::<Caller>(), Some(Caller::Remote { .. }));
-    let held = cookie(&parts.headers, is_tls).and_then(|text| Session::open(&sealer(&api)?, text, api.truth.now()));
-    let Some(session) = held.filter(|held| held.lasts(&api)) else {
-        let whole = parts.uri.path_and_query().map_or("/ui/", |path| path.as_str());
-        // What a form was to do is not done after signing in: it is looked at again first.
-        let back = if parts.method == Method::GET { whole } else { "/ui/" };
-        return redirect(&Path::to("/ui/login").ask("to", back));
+
+    let session = find_cookie(&parts.headers, is_tls)
+        .and_then(|cookie| Session::open(&cookie_sealer(&api)?, cookie, api.truth.now()))
+        .filter(|session| session.is_active(&api));
+    let Some(session) = session else {
+        // Only a GET is resumed after signing in. A change has to be confirmed again.
+        let requested = parts.uri.path_and_query().map_or("/ui/", |path| path.as_str());
+        let destination = if parts.method == Method::GET { requested } else { "/ui/" };
+        return redirect(&Path::new("/ui/login").query("to", destination));
     };
-    let body = if parts.method == Method::GET || parts.method == Method::HEAD {
-        Body::empty()
-    } else {
-        match posted(&parts.headers, body, &session).await {
-            Ok(posted) => parts.extensions.insert(posted),
-            Err(refusal) => return refusal.into_response(),
+
+    if parts.method != Method::GET && parts.method != Method::HEAD {
+        match read_checked_form(&parts.headers, body, &session).await {
+            Ok(form) => parts.extensions.insert(form),
+            Err(error) => return error.into_response(),
         };
-        Body::empty()
-    };
-    match bearer(&session.token) {
+    }
+
+    // Whatever `Authorization` header the browser sent must not reach the authenticator.
+    match bearer_header(&session.token) {
         Some(value) => parts.headers.insert(header::AUTHORIZATION, value),
         None => parts.headers.remove(header::AUTHORIZATION),
     };
     parts.extensions.insert(session);
-    let response = next.run(Request::from_parts(parts, body)).await;
+
+    let response = next.run(Request::from_parts(parts, Body::empty())).await;
     if response.status() != StatusCode::UNAUTHORIZED {
         return response;
     }
-    // The token is good no more, and with it the session.
-    let mut leave = redirect(&Path::to("/ui/login"));
-    if let Some(cookie) = no_cookie(is_tls) {
-        leave.headers_mut().insert(header::SET_COOKIE, cookie);
+
+    // The token has expired or was revoked, which ends the session.
+    let mut response = redirect(&Path::new("/ui/login"));
+    if let Some(cookie) = expired_cookie(is_tls) {
+        response.headers_mut().insert(header::SET_COOKIE, cookie);
     }
-    leave
+    response
 }
 
-/// Ends a stream when the session that opened it ends.
+/// Ends a streaming response when the session that opened it ends.
 pub async fn end_with_session(
     State(api): State<Arc<Api>>,
     Extension(session): Extension<Session>,
     request: Request,
     next: Next,
 ) -> Response {
-    let ended = async move {
-        while session.lasts(&api) {
-            tokio::time::sleep(CHECK_EVERY).await;
+    let session_ended = async move {
+        while session.is_active(&api) {
+            tokio::time::sleep(STREAM_CHECK_INTERVAL).await;
         }
     };
-    next.run(request).await.map(|body| Body::from_stream(body.into_data_stream().take_until(ended)))
+
+    let response = next.run(request).await;
+    response.map(|body| Body::from_stream(body.into_data_stream().take_until(session_ended)))
 }
 
 /// Reads the sign-in form and passes its token on to the authenticator.
-pub async fn present(State(api): State<Arc<Api>>, request: Request, next: Next) -> Response {
+///
+/// If the token is rejected, this middleware shows the form again with an explanation.
+pub async fn read_sign_in_form(
+    State(api): State<Arc<Api>>,
+    request: Request,
+    next: Next,
+) -> Response {
     let (mut parts, body) = request.into_parts();
-    let posted = match same_origin(&parts.headers) {
-        Ok(()) => form(body).await,
-        Err(refusal) => Err(refusal),
-    };
-    let posted = match posted {
-        Ok(posted) => posted,
-        Err(refusal) => return refusal.into_response(),
-    };
-    let to = posted.field("to").to_owned();
-    let again = |wrong| respond(StatusCode::FORBIDDEN, login::page(&api, &to, Some(wrong)));
-    match bearer(posted.field("token").trim()) {
-        Some(value) => parts.headers.insert(header::AUTHORIZATION, value),
-        None => return again("The token is empty, or has invalid characters: paste it as it was given."),
-    };
-    parts.extensions.insert(posted);
-    let response = next.run(Request::from_parts(parts, Body::empty())).await;
-    match response.status() {
-        StatusCode::UNAUTHORIZED => again("This token is not good here: it is mistyped, has expired or was revoked."),
-        _ => response,
+
+    // There is no session yet, and so no form key. Only the origin can be checked.
+    if let Err(error) = check_origin(&parts.headers) {
+        return error.into_response();
     }
+    let form = match read_form(body).await {
+        Ok(form) => form,
+        Err(error) => return error.into_response(),
+    };
+
+    let destination = form.field("to").to_owned();
+    let ask_again = |problem| {
+        (StatusCode::FORBIDDEN, login::page(&api, &destination, Some(problem))).into_response()
+    };
+
+    let Some(authorization) = bearer_header(form.field("token").trim()) else {
+        return ask_again(
+            "The token is empty, or has invalid characters: paste it as it was given.",
+        );
+    };
+    parts.headers.insert(header::AUTHORIZATION, authorization);
+    parts.extensions.insert(form);
+
+    let response = next.run(Request::from_parts(parts, Body::empty())).await;
+    if response.status() == StatusCode::UNAUTHORIZED {
+        return ask_again(
+            "This token is not good here: it is mistyped, has expired or was revoked.",
+        );
+    }
+    response
 }
 
-/// The head that puts a new session's cookie into the browser; `None` while this master has no state secret.
-pub fn cookie_of(api: &Api, session: &Session, is_tls: bool) -> Option<HeaderValue> {
-    let sealed = session.seal(&sealer(api)?, draw(api.io.entropy.as_ref()))?;
-    let text = format!("{}={sealed}; {}; Max-Age={}", name(is_tls), manner(is_tls), SESSION_LASTS.as_secs());
-    HeaderValue::from_str(&text).ok()
+/// Returns the `Set-Cookie` value that stores `session` in the browser.
+///
+/// Returns `None` if this master does not have the state secret yet.
+pub fn session_cookie(api: &Api, session: &Session, is_tls: bool) -> Option<HeaderValue> {
+    let sealed = session.seal(&cookie_sealer(api)?, draw(api.io.entropy.as_ref()))?;
+    set_cookie(&sealed, SESSION_LIFETIME, is_tls)
 }
 
-/// The head that takes it away again.
-pub fn no_cookie(is_tls: bool) -> Option<HeaderValue> {
-    HeaderValue::from_str(&format!("{}=; {}; Max-Age=0", name(is_tls), manner(is_tls))).ok()
+/// Returns the `Set-Cookie` value that removes the session from the browser.
+pub fn expired_cookie(is_tls: bool) -> Option<HeaderValue> {
+    set_cookie("", Duration::ZERO, is_tls)
 }
 
-/// Shows the browser another page (303: by GET, whatever it asked with).
-pub fn redirect(to: &Path) -> Response {
-    match HeaderValue::from_str(to.as_str()) {
+fn set_cookie(value: &str, max_age: Duration, is_tls: bool) -> Option<HeaderValue> {
+    let name = cookie_name(is_tls);
+    let attributes = cookie_attributes(is_tls);
+    let cookie = format!("{name}={value}; {attributes}; Max-Age={}", max_age.as_secs());
+    HeaderValue::from_str(&cookie).ok()
+}
+
+/// Redirects with status 303, so the browser fetches `path` by GET even after a POST.
+///
+/// Responds with 400 if `path` is not a valid header value.
+pub fn redirect(path: &Path) -> Response {
+    match HeaderValue::from_str(path.as_str()) {
         Ok(location) => (StatusCode::SEE_OTHER, [(header::LOCATION, location)]).into_response(),
         Err(_) => StatusCode::BAD_REQUEST.into_response(),
     }
 }
 
-/// The prefix makes the browser hold a cookie to this host, to TLS and to the whole of it (RFC 6265bis, 4.1.3.2).
-fn name(is_tls: bool) -> &'static str {
+/// Returns the name of the session cookie.
+///
+/// Browsers accept a cookie with the prefix `__Host-` only over TLS, for exactly this host and for
+/// all of its paths (RFC 6265bis, section 4.1.3.2).
+fn cookie_name(is_tls: bool) -> &'static str {
     if is_tls { "__Host-saltern" } else { "saltern" }
 }
 
-fn manner(is_tls: bool) -> &'static str {
-    if is_tls { "Path=/; HttpOnly; SameSite=Strict; Secure" } else { "Path=/; HttpOnly; SameSite=Strict" }
+fn cookie_attributes(is_tls: bool) -> &'static str {
+    if is_tls {
+        "Path=/; HttpOnly; SameSite=Strict; Secure"
+    } else {
+        "Path=/; HttpOnly; SameSite=Strict"
+    }
 }
 
-fn cookie(headers: &HeaderMap, is_tls: bool) -> Option<&str> {
-    let lines = headers.get_all(header::COOKIE).iter().filter_map(|line| line.to_str().ok());
-    let mut cookies = lines.flat_map(|line| line.split(';')).filter_map(|pair| pair.trim().split_once('='));
-    cookies.find(|(held, _)| *held == name(is_tls)).map(|(_, value)| value)
+/// Returns the value of the session cookie, if the request has one.
+fn find_cookie(headers: &HeaderMap, is_tls: bool) -> Option<&str> {
+    headers
+        .get_all(header::COOKIE)
+        .iter()
+        .filter_map(|line| line.to_str().ok())
+        .flat_map(|line| line.split(';'))
+        .filter_map(|pair| pair.trim().split_once('='))
+        .find(|(name, _)| *name == cookie_name(is_tls))
+        .map(|(_, value)| value)
 }
 
-fn bearer(token: &str) -> Option<HeaderValue> {
+/// Returns the `Authorization` value for `token`, or `None` if the token is empty or contains
+/// characters that a header cannot hold.
+fn bearer_header(token: &str) -> Option<HeaderValue> {
     if token.is_empty() {
         return None;
     }
+
     let mut value = HeaderValue::from_str(&format!("Bearer {token}")).ok()?;
     value.set_sensitive(true);
     Some(value)
 }
 
-/// The form of a request, if a page of `session` sent it.
-async fn posted(headers: &HeaderMap, body: Body, session: &Session) -> Result<Posted, HttpError> {
-    same_origin(headers)?;
-    let posted = form(body).await?;
-    let shown = posted.field(FORM_KEY);
-    if !bool::from(shown.as_bytes().ct_eq(session.form_key.as_bytes())) {
-        let message = "this form belongs to another session, nothing was done: load the page again and repeat it";
+/// Reads a form. Fails with `Denied` unless a page of `session` on this host sent it.
+async fn read_checked_form(
+    headers: &HeaderMap,
+    body: Body,
+    session: &Session,
+) -> Result<PostedForm, HttpError> {
+    check_origin(headers)?;
+    let form = read_form(body).await?;
+
+    let key_matches = form.field(FORM_KEY).as_bytes().ct_eq(session.form_key.as_bytes());
+    if !bool::from(key_matches) {
+        let message = "this form belongs to another session, nothing was done: load the page again \
+            and repeat it";
         return Err(HttpError::new(ApiErrorCode::Denied, message));
     }
-    Ok(posted)
+    Ok(form)
 }
 
-/// Whether the browser says that a page of this host sent it. Every browser says so with a form (Fetch standard, 3.2).
-fn same_origin(headers: &HeaderMap) -> Result<(), HttpError> {
-    let text = |name| headers.get(name).and_then(|value: &HeaderValue| value.to_str().ok());
-    let from = text(header::ORIGIN).and_then(|origin| origin.split_once("://")).map(|(_, host)| host);
-    match (from, text(header::HOST)) {
-        (Some(from), Some(host)) if from.eq_ignore_ascii_case(host) => Ok(()),
-        (from, _) => {
-            let from = from.unwrap_or("nowhere that it says");
-            let message = format!("the form was sent from {from:?}, nothing was done: open this master's own page");
-            Err(HttpError::new(ApiErrorCode::Denied, message))
-        }
+/// Fails with `Denied` unless the `Origin` header names the host that the request was sent to.
+///
+/// Every browser sends this header with a POST (Fetch standard, section 3.2).
+fn check_origin(headers: &HeaderMap) -> Result<(), HttpError> {
+    let header_text = |name| headers.get(name).and_then(|value: &HeaderValue| value.to_str().ok());
+    let origin = header_text(header::ORIGIN)
+        .and_then(|origin| origin.split_once("://"))
+        .map(|(_scheme, host)| host);
+
+    if let (Some(origin), Some(host)) = (origin, header_text(header::HOST))
+        && origin.eq_ignore_ascii_case(host)
+    {
+        return Ok(());
     }
+
+    let from = origin.unwrap_or("nowhere that it says");
+    let message =
+        format!("the form was sent from {from:?}, nothing was done: open this master's own page");
+    Err(HttpError::new(ApiErrorCode::Denied, message))
 }
 
-async fn form(body: Body) -> Result<Posted, HttpError> {
+/// Reads and parses a URL-encoded form.
+///
+/// Fails with `Invalid` if the form arrives too slowly, is too large or cannot be parsed.
+async fn read_form(body: Body) -> Result<PostedForm, HttpError> {
     let invalid = |message: String| HttpError::new(ApiErrorCode::Invalid, message);
-    let bytes = tokio::time::timeout(FORM_WITHIN, to_bytes(body, FORM_BYTES_MAX))
-        .await
-        .map_err(|_| {
-            invalid(format!("the form did not come to its end within {} s: send it again", FORM_WITHIN.as_secs()))
-        })?
-        .map_err(|_| invalid(format!("the form is longer than {FORM_BYTES_MAX} bytes, or was cut short: send less")))?;
+
+    let Ok(read) = tokio::time::timeout(FORM_TIMEOUT, to_bytes(body, FORM_BYTES_MAX)).await else {
+        return Err(invalid(format!(
+            "the form did not come to its end within {} s: send it again",
+            FORM_TIMEOUT.as_secs()
+        )));
+    };
+    let Ok(bytes) = read else {
+        return Err(invalid(format!(
+            "the form is longer than {FORM_BYTES_MAX} bytes, or was cut short: send less"
+        )));
+    };
+
+    // axum's form parser takes a whole request, so wrap the bytes in one.
     let request = Request::builder()
         .method(Method::POST)
         .header(header::CONTENT_TYPE, "application/x-www-form-urlencoded")
         .body(Body::from(bytes))
         .map_err(|error| invalid(error.to_string()))?;
-    let read = axum::Form::<Vec<(String, String)>>::from_request(request, &()).await;
-    let axum::Form(fields) = read.map_err(|error| invalid(format!("the form cannot be read: {error}")))?;
+    let axum::Form(fields) = axum::Form::<Vec<(String, String)>>::from_request(request, &())
+        .await
+        .map_err(|error| invalid(format!("the form cannot be read: {error}")))?;
+
     if fields.len() > FIELDS_MAX {
-        return Err(invalid(format!("the form has {} fields, at most {FIELDS_MAX} are read", fields.len())));
+        return Err(invalid(format!(
+            "the form has {} fields, at most {FIELDS_MAX} are read",
+            fields.len()
+        )));
     }
-    Ok(Posted(fields))
+    Ok(PostedForm(fields))
 }
 
 #[cfg(test)]
@@ -356,7 +462,12 @@ mod tests {
     use super::*;
 
     fn headers(pairs: &[(&'static str, &str)]) -> HeaderMap {
-        pairs.iter().map(|(name, value)| ((*name).parse().expect("a name"), value.parse().expect("a value"))).collect()
+        pairs
+            .iter()
+            .map(|(name, value)| {
+                ((*name).parse().expect("a name"), value.parse().expect("a value"))
+            })
+            .collect()
     }
 
     fn time(seconds: u64) -> LogicalTime {
@@ -364,67 +475,97 @@ mod tests {
     }
 
     #[test]
-    fn a_cookie_is_read_by_masters_of_its_cluster_until_its_time_is_over() {
-        let (own, other) = (Sealer::new([7; 32]), Sealer::new([8; 32]));
-        let session = Session::begin("a-token", [1; 16], time(100));
-        let cookie = session.seal(&own, [3; 12]).expect("sealed");
+    fn a_cookie_opens_only_in_its_cluster_and_until_it_expires() {
+        let this_cluster = Sealer::new([7; 32]);
+        let other_cluster = Sealer::new([8; 32]);
+        let session = Session::new("a-token", [1; 16], time(100));
+
+        let cookie = session.seal(&this_cluster, [3; 12]).expect("sealed");
         assert!(!cookie.contains("token") && cookie.len() < COOKIE_BYTES_MAX, "{cookie}");
-        let opened = Session::open(&own, &cookie, time(100)).expect("its own");
-        assert_eq!((opened.token.as_str(), opened.form_key.as_str()), ("a-token", "01".repeat(16).as_str()));
-        let end = 100 + SESSION_LASTS.as_secs();
-        assert!(Session::open(&own, &cookie, time(end - 1)).is_some());
-        assert!(Session::open(&own, &cookie, time(end)).is_none(), "it has ended");
-        assert!(Session::open(&other, &cookie, time(100)).is_none(), "another cluster's");
-        let mut bent = cookie.into_bytes();
-        bent[40] ^= 1;
-        assert!(Session::open(&own, &String::from_utf8_lossy(&bent), time(100)).is_none());
-        assert!(Session::open(&own, "", time(100)).is_none());
+
+        let opened = Session::open(&this_cluster, &cookie, time(100)).expect("a valid cookie");
+        assert_eq!(opened.token, "a-token");
+        assert_eq!(opened.form_key, "01".repeat(16));
+
+        let expiry = 100 + SESSION_LIFETIME.as_secs();
+        assert!(Session::open(&this_cluster, &cookie, time(expiry - 1)).is_some());
+        assert!(Session::open(&this_cluster, &cookie, time(expiry)).is_none());
+        assert!(Session::open(&other_cluster, &cookie, time(100)).is_none());
+
+        let mut tampered = cookie.into_bytes();
+        tampered[40] ^= 1;
+        let tampered = String::from_utf8_lossy(&tampered);
+        assert!(Session::open(&this_cluster, &tampered, time(100)).is_none());
+        assert!(Session::open(&this_cluster, "", time(100)).is_none());
     }
 
     #[tokio::test]
-    async fn a_form_counts_only_from_a_page_of_its_session() {
-        let session = Session::begin("a-token", [1; 16], time(100));
+    async fn a_form_is_accepted_only_from_a_page_of_its_session() {
+        let session = Session::new("a-token", [1; 16], time(100));
         let key = session.form_key.clone();
-        let own = [("host", "10.0.0.1:4511"), ("origin", "https://10.0.0.1:4511")];
-        for (said, body, code) in [
-            (&own[..], format!("form_key={key}&key=a&key=b"), None),
-            (&own, "key=a".to_owned(), Some(ApiErrorCode::Denied)),
-            (&own, format!("form_key={key}0"), Some(ApiErrorCode::Denied)),
-            (&own[..1], format!("form_key={key}"), Some(ApiErrorCode::Denied)),
-            (&[own[0], ("origin", "https://evil.example")], format!("form_key={key}"), Some(ApiErrorCode::Denied)),
-            (&[own[0], ("origin", "null")], format!("form_key={key}"), Some(ApiErrorCode::Denied)),
-            (&own, "x=1&".repeat(FIELDS_MAX + 1), Some(ApiErrorCode::Invalid)),
-            (&own, "x".repeat(FORM_BYTES_MAX + 1), Some(ApiErrorCode::Invalid)),
+        let host = ("host", "10.0.0.1:4511");
+        let same_origin = [host, ("origin", "https://10.0.0.1:4511")];
+
+        for (sent_headers, body, expected_code) in [
+            (&same_origin[..], format!("form_key={key}&key=a&key=b"), None),
+            (&same_origin, "key=a".to_owned(), Some(ApiErrorCode::Denied)),
+            (&same_origin, format!("form_key={key}0"), Some(ApiErrorCode::Denied)),
+            (&[host], format!("form_key={key}"), Some(ApiErrorCode::Denied)),
+            (
+                &[host, ("origin", "https://evil.example")],
+                format!("form_key={key}"),
+                Some(ApiErrorCode::Denied),
+            ),
+            (&[host, ("origin", "null")], format!("form_key={key}"), Some(ApiErrorCode::Denied)),
+            (&same_origin, "x=1&".repeat(FIELDS_MAX + 1), Some(ApiErrorCode::Invalid)),
+            (&same_origin, "x".repeat(FORM_BYTES_MAX + 1), Some(ApiErrorCode::Invalid)),
         ] {
-            let read = posted(&headers(said), Body::from(body), &session).await;
-            match (read, code) {
-                (Ok(posted), None) => {
-                    assert_eq!(posted.fields("key").collect::<Vec<_>>(), ["a", "b"]);
-                    assert_eq!(posted.field("none"), "");
+            let result =
+                read_checked_form(&headers(sent_headers), Body::from(body), &session).await;
+
+            match (result, expected_code) {
+                (Ok(form), None) => {
+                    assert_eq!(form.fields("key").collect::<Vec<_>>(), ["a", "b"]);
+                    assert_eq!(form.field("none"), "");
                 }
-                (Err(refusal), Some(code)) => assert_eq!(refusal.0.code, code, "{refusal:?}"),
-                (read, code) => panic!("{said:?}: {read:?} instead of {code:?}"),
+                (Err(error), Some(code)) => assert_eq!(error.0.code, code, "{error:?}"),
+                (result, code) => panic!("{sent_headers:?}: {result:?} instead of {code:?}"),
             }
         }
     }
 
-    /// The client is not authenticated yet: without this timeout, an unfinished form would hold its connection for ever.
+    /// Without this timeout, a client that is not authenticated could hold a connection for ever.
     #[tokio::test(start_paused = true)]
-    async fn a_form_that_never_ends_is_given_up() {
-        let begun = futures::stream::iter([Ok::<_, std::io::Error>("token=a")]);
-        let endless = Body::from_stream(begun.chain(futures::stream::pending()));
-        let read = tokio::time::timeout(FORM_WITHIN * 2, form(endless)).await.expect("it is not waited for any longer");
-        let HttpError(failure) = read.expect_err("half of a form");
-        assert!(failure.message.contains("the form did not come to its end within 15 s"), "{failure:?}");
-        let HttpError(failure) = form(Body::from(vec![b'a'; FORM_BYTES_MAX + 1])).await.expect_err("too long");
-        assert!(failure.message.contains("the form is longer than "), "{failure:?}");
+    async fn reading_a_form_that_never_ends_times_out() {
+        let first_chunk = futures::stream::iter([Ok::<_, std::io::Error>("token=a")]);
+        let endless = Body::from_stream(first_chunk.chain(futures::stream::pending()));
+
+        let result = tokio::time::timeout(FORM_TIMEOUT * 2, read_form(endless)).await;
+
+        let HttpError(error) = result.expect("the form's own timeout").expect_err("half of a form");
+        assert!(
+            error.message.contains("the form did not come to its end within 15 s"),
+            "{error:?}"
+        );
+    }
+
+    #[tokio::test]
+    async fn an_oversized_form_is_rejected() {
+        let oversized = Body::from(vec![b'a'; FORM_BYTES_MAX + 1]);
+
+        let HttpError(error) = read_form(oversized).await.expect_err("too long");
+
+        assert!(error.message.contains("the form is longer than "), "{error:?}");
     }
 
     #[test]
-    fn the_cookie_of_another_scheme_is_not_taken() {
+    fn tls_and_plain_connections_use_different_cookies() {
         let both = headers(&[("cookie", "a=1; saltern=plain; __Host-saltern=tls; b=2")]);
-        assert_eq!((cookie(&both, true), cookie(&both, false)), (Some("tls"), Some("plain")));
-        assert_eq!(cookie(&headers(&[("cookie", "xsaltern=1")]), false), None);
-        assert!(manner(true).contains("Secure") && !manner(false).contains("Secure"));
+        assert_eq!(find_cookie(&both, true), Some("tls"));
+        assert_eq!(find_cookie(&both, false), Some("plain"));
+        assert_eq!(find_cookie(&headers(&[("cookie", "xsaltern=1")]), false), None);
+
+        assert!(cookie_attributes(true).contains("Secure"));
+        assert!(!cookie_attributes(false).contains("Secure"));
     }
 }

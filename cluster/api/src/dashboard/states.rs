@@ -1,141 +1,228 @@
-//! States with their diffs: of one minion, of a whole plan or run, and drift by minion.
+//! Rendering of state results with their diffs: for one minion, for a whole job, and as drift.
 
-use super::html::{Element, Html, Path, el};
-use super::layout::{Fresh as Freshness, Mood, Page, Tab, ago, badge, fact, live, page, plural, short};
+use super::components::{Tone, badge, code, fact, job_path, result_link, timestamp_with_age};
+use super::layout::{Freshness, Page, Tab};
 use super::session::Viewer;
-use crate::http::{Operator, HttpError};
+use super::text::{plural, truncate};
+use crate::http::{HttpError, Operator};
 use crate::routes::extract::Fresh;
 use crate::routes::{Api, changes};
 use axum::Extension;
-use axum::extract::State as Shared;
+use axum::extract::State;
 use axum::response::Response;
+use maud::{Markup, html};
 use saltern_delivery::watch::changes::states_of;
-use saltern_wire::api::changes::{Changes, Drift, StateSummary, StateStatus};
+use saltern_wire::api::changes::{Changes, Drift, StateStatus, StateSummary};
+use saltern_wire::catalog::{self, Flag};
 use saltern_wire::{JobId, LogicalTime, MinionId, Value};
 use std::collections::BTreeSet;
 use std::sync::Arc;
 
-/// States on one page, lines of each, letters of a line and minions in a list: what a browser lays out without a pause.
-const STATES_MAX: usize = 500;
-const LINES_MAX: usize = 400;
-const LETTERS_MAX: usize = 500;
-const MINIONS_MAX: usize = 50;
+// The following limits keep a page small enough that the browser does not stall.
 
-/// `GET /ui/drift`
+/// The most entries in a list that makes up the page, such as the states of a run.
+const ENTRIES_MAX: usize = 500;
+
+/// The most items in a list inside an entry, such as the minions that share a change.
+const NESTED_ITEMS_MAX: usize = 50;
+
+/// The most lines that are shown of one state's details.
+const LINES_MAX: usize = 400;
+
+/// The most characters that are shown of one line.
+const LINE_CHARS_MAX: usize = 500;
+
+/// Serves `GET /ui/drift`. Fails if the API cannot report the drift.
 pub async fn drift(
-    Shared(api): Shared<Arc<Api>>,
+    State(api): State<Arc<Api>>,
     viewer: Viewer,
     operator: Extension<Operator>,
     fresh: Fresh,
 ) -> Result<Response, HttpError> {
-    let (freshness, all) = Freshness::of(changes::drift(Shared(Arc::clone(&api)), operator, fresh).await?);
-    let body = drift_body(&all, freshness.as_of.max(api.truth.now()));
-    Ok(page(&api, &viewer, Page { title: "Drift", place: Tab::Drift, fresh: Some(freshness), stream: None, body }))
+    let answer = changes::drift(State(Arc::clone(&api)), operator, fresh).await?;
+    let (freshness, checks) = Freshness::split(answer);
+    let now = freshness.now(&api);
+
+    let page = Page {
+        title: "Drift",
+        tab: Tab::Drift,
+        freshness: Some(freshness),
+        stream: None,
+        body: drift_body(&checks, now),
+    };
+    Ok(page.respond(&api, &viewer))
 }
 
-/// Whether a job of this function returns the results of states.
-pub(super) fn are_run_by(function: &str) -> bool {
-    let runs = "apply apply_plan deploy high highstate plan single sls sls_id template_str test top";
-    function.strip_prefix("state.").is_some_and(|verb| runs.split(' ').any(|run| run == verb))
+/// Returns whether the execution function `function` returns the results of states.
+pub(super) fn returns_state_results(function: &str) -> bool {
+    catalog::has(function, Flag::ReturnsStates)
 }
 
-/// The section of a job's page with one entry for each distinct change.
-pub(super) fn of_job(all: &Changes) -> Element {
-    let links = |minions: &[MinionId]| minion_links(all.jid, minions);
-    let mut facts = el("dl").class("facts small").child(fact("Revisions", el("code").text(all.revisions_in_words())));
-    if let Some(plan) = all.plan.filter(|_| !all.changes.is_empty()) {
-        facts = facts.child(fact("To do exactly this", el("code").text(format!("saltern apply {plan}"))));
+/// Renders the results of a job with one entry for each distinct change, and the minions that
+/// share it.
+pub(super) fn distinct_changes(job: &Changes) -> Markup {
+    let plan = job.plan.filter(|_| !job.changes.is_empty());
+
+    html! {
+        h2 { (plural(job.changes.len(), "distinct change")) }
+        dl class="facts small" {
+            (fact("Revisions", code(job.revisions_in_words())))
+            @if let Some(plan) = plan {
+                (fact("To do exactly this", html! { code { "saltern apply " (plan) } }))
+            }
+        }
+
+        (render_first(ENTRIES_MAX, job.errors.iter(), |(error, minions)| html! {
+            article class="change" {
+                h3 { (badge(Tone::Bad, "no state ran")) }
+                (minion_links(job.jid, minions))
+                pre { (error) }
+            }
+        }))
+        (render_first(ENTRIES_MAX, job.changes.iter(), |change| {
+            state_entry(&change.state, Some(minion_links(job.jid, &change.minions)))
+        }))
+
+        @if !job.unchanged.is_empty() {
+            h2 { "Nothing to change" }
+            (minion_links(job.jid, &job.unchanged))
+        }
+        @if !job.commands.is_empty() {
+            h2 { "Commands that the tree ran to find out" }
+            (render_first(ENTRIES_MAX, job.commands.keys(), |command| html! {
+                pre { (truncate(command, LINE_CHARS_MAX)) }
+            }))
+        }
     }
-    let errors = some_of(all.errors.iter(), STATES_MAX, |(message, minions)| {
-        let head = el("h3").child(badge(Mood::Bad, "no state ran"));
-        el("article").class("change").child(head).child(links(minions)).child(el("pre").text(message))
-    });
-    let entries = some_of(all.changes.iter(), STATES_MAX, |change| entry(&change.state, links(&change.minions).into()));
-    let mut body = Html::from(el("h2").text(plural(all.changes.len() as u64, "distinct change")));
-    body = body.and(facts).and(errors).and(entries);
-    if !all.unchanged.is_empty() {
-        body = body.and(el("h2").text("Nothing to change")).and(links(&all.unchanged));
-    }
-    if !all.commands.is_empty() {
-        let commands = some_of(all.commands.keys(), STATES_MAX, |command| el("pre").text(short(command, LETTERS_MAX)));
-        body = body.and(el("h2").text("Commands that the tree ran to find out")).and(commands);
-    }
-    live("job-changes", body)
 }
 
-/// The states of one minion's return; `None` if it holds something else.
-pub(super) fn of_return(value: &Value) -> Option<Html> {
+/// Renders one minion's return as a list of states. Returns `None` if it holds no state results.
+pub(super) fn state_results(value: &Value) -> Option<Markup> {
     let states = states_of(value).filter(|states| !states.is_empty())?;
     let entries = value.as_object()?.values();
-    let revisions: BTreeSet<_> = entries.filter_map(|entry| entry["__revision__"].as_str()).collect();
-    let revisions = some_of(revisions.iter(), MINIONS_MAX, |revision| {
-        el("p").class("hint names").text("Revision ").child(el("code").text(short(revision, LETTERS_MAX)))
-    });
-    Some(revisions.and(some_of(states.iter(), STATES_MAX, |state| entry(state, Html::none()))))
+    let revisions: BTreeSet<_> =
+        entries.filter_map(|entry| entry["__revision__"].as_str()).collect();
+
+    Some(html! {
+        (render_first(NESTED_ITEMS_MAX, revisions.iter(), |revision| html! {
+            p class="hint names" { "Revision " code { (truncate(revision, LINE_CHARS_MAX)) } }
+        }))
+        (render_first(ENTRIES_MAX, states.iter(), |state| state_entry(state, None)))
+    })
 }
 
-fn drift_body(all: &[Drift], now: LogicalTime) -> Html {
-    let hint =
-        el("p").text("What has changed on hosts since it was applied, by the newest plan of each. Look again with ");
-    let hint = hint.child(el("code").text("saltern drift '*'")).text(".");
-    let drifted: Vec<&Drift> = all.iter().filter(|drift| !drift.states.is_empty()).collect();
-    let facts = el("dl")
-        .class("facts")
-        .child(fact("Looked at", count_minions(all)))
-        .child(fact("Drifted", count_minions(drifted.iter().copied())))
-        .child(all.iter().map(|drift| drift.looked).min().map(|oldest| fact("Oldest look", ago(oldest, now))));
-    let sections = some_of(drifted.into_iter(), STATES_MAX, |drift| {
-        let plan = el("a").href(&Path::to("/ui/jobs").part(drift.jid).part(&drift.minion)).text("Its plan");
-        el("section")
-            .child(el("h2").text(&drift.minion))
-            .child(el("p").class("hint").child(plan).text(" of ").child(ago(drift.looked, now)))
-            .child(some_of(drift.states.iter(), MINIONS_MAX, |state| entry(state, Html::none())))
-    });
-    Html::from(hint).and(facts).and(sections)
+/// Renders a summary of the latest drift checks, and a section for each check that found drift.
+fn drift_body(checks: &[Drift], now: LogicalTime) -> Markup {
+    let drifted: Vec<&Drift> = checks.iter().filter(|check| !check.states.is_empty()).collect();
+    let oldest_check = checks.iter().map(|check| check.looked).min();
+
+    html! {
+        p {
+            "What has changed on hosts since it was applied, by the newest plan of each. "
+            "Look again with " code { "saltern drift '*'" } "."
+        }
+        dl class="facts" {
+            (fact("Looked at", count_minions(checks)))
+            (fact("Drifted", count_minions(drifted.iter().copied())))
+            @if let Some(oldest_check) = oldest_check {
+                (fact("Oldest look", timestamp_with_age(oldest_check, now)))
+            }
+        }
+        (render_first(ENTRIES_MAX, drifted.iter(), |drift| drift_section(drift, now)))
+    }
 }
 
-fn count_minions<'a>(drifts: impl IntoIterator<Item = &'a Drift>) -> String {
-    plural(drifts.into_iter().map(|drift| &drift.minion).collect::<BTreeSet<_>>().len() as u64, "minion")
+fn drift_section(drift: &Drift, now: LogicalTime) -> Markup {
+    html! {
+        section {
+            h2 { (drift.minion) }
+            p class="hint" {
+                a href=(job_path(drift.jid).segment(&drift.minion)) { "Its plan" }
+                " of " (timestamp_with_age(drift.looked, now))
+            }
+            (render_first(NESTED_ITEMS_MAX, drift.states.iter(), |state| state_entry(state, None)))
+        }
+    }
 }
 
-fn entry(state: &StateSummary, minions: Html) -> Element {
-    let mood = match state.status {
-        _ if state.is_drift() => Mood::Warn,
-        StateStatus::Failed | StateStatus::Refused => Mood::Bad,
-        StateStatus::Changed => Mood::Good,
-        StateStatus::WouldChange => Mood::Busy,
-        StateStatus::Unchanged | StateStatus::MayRun => Mood::Plain,
+/// Formats the number of distinct minions in `checks`, such as "3 minions".
+fn count_minions<'a>(checks: impl IntoIterator<Item = &'a Drift>) -> String {
+    let minions: BTreeSet<_> = checks.into_iter().map(|check| &check.minion).collect();
+    plural(minions.len(), "minion")
+}
+
+/// Renders the result of one state. `minions` is shown between the heading and the details.
+fn state_entry(state: &StateSummary, minions: Option<Markup>) -> Markup {
+    let tone = match state.status {
+        _ if state.is_drift() => Tone::Warn,
+        StateStatus::Failed | StateStatus::Refused => Tone::Bad,
+        StateStatus::Changed => Tone::Good,
+        StateStatus::WouldChange => Tone::Busy,
+        StateStatus::Unchanged | StateStatus::MayRun => Tone::Plain,
     };
-    let head = el("h3")
-        .child(badge(mood, state.label()))
-        .child(el("code").text(short(&format!("{} {}", state.function, state.name), LETTERS_MAX)))
-        .child(el("span").class("hint").text(short(&state.source, LETTERS_MAX)));
-    el("article").class("change").child(head).child(minions).child(details(state))
+    let heading = format!("{} {}", state.function, state.name);
+
+    html! {
+        article class="change" {
+            h3 {
+                (badge(tone, state.label()))
+                code { (truncate(&heading, LINE_CHARS_MAX)) }
+                span class="hint" { (truncate(&state.source, LINE_CHARS_MAX)) }
+            }
+            @if let Some(minions) = minions { (minions) }
+            (state_details(state))
+        }
+    }
 }
 
-fn details(state: &StateSummary) -> Element {
+/// Renders the details of a state's result, with added and removed lines in colour.
+fn state_details(state: &StateSummary) -> Markup {
+    // Ask for one line too many. If that line exists, it becomes the note that there is more.
     let mut lines = state.details(LINES_MAX + 1);
     if let Some(last) = lines.get_mut(LINES_MAX) {
         *last = "… `saltern job show` has the rest".into();
     }
-    el("pre").children(lines.iter().map(|line| {
-        let element = match line.chars().next() {
-            Some('+') => el("span").class("good"),
-            Some('-') => el("span").class("bad"),
-            Some(_) | None => el("span"),
-        };
-        element.text(short(line, LETTERS_MAX)).text("\n")
-    }))
+
+    html! {
+        pre {
+            @for line in &lines {
+                span class=[diff_class(line)] { (truncate(line, LINE_CHARS_MAX)) "\n" }
+            }
+        }
+    }
 }
 
-fn minion_links(jid: JobId, minions: &[MinionId]) -> Element {
-    let link = |minion| Html::text(" ").and(el("a").href(&Path::to("/ui/jobs").part(jid).part(minion)).text(minion));
-    let count = format!("{}:", plural(minions.len() as u64, "minion"));
-    el("p").class("names").text(count).child(some_of(minions.iter(), MINIONS_MAX, link))
+/// Returns the CSS class for an added or removed line of a diff, and `None` for any other line.
+fn diff_class(line: &str) -> Option<&'static str> {
+    match line.chars().next()? {
+        '+' => Some("good"),
+        '-' => Some("bad"),
+        _ => None,
+    }
 }
 
-/// The first `max` items, and how many more there are.
-fn some_of<T, H: Into<Html>>(items: impl ExactSizeIterator<Item = T>, max: usize, show: impl Fn(T) -> H) -> Html {
-    let more = (items.len() > max).then(|| format!(" … and {} more", items.len() - max));
-    items.take(max).map(show).collect::<Html>().and(more)
+/// Renders the number of `minions`, followed by links to their results in the job `jid`.
+fn minion_links(jid: JobId, minions: &[MinionId]) -> Markup {
+    html! {
+        p class="names" {
+            (plural(minions.len(), "minion")) ":"
+            (render_first(NESTED_ITEMS_MAX, minions.iter(), |minion| html! {
+                " " (result_link(jid, minion))
+            }))
+        }
+    }
+}
+
+/// Renders the first `limit` of `items`, followed by the number of omitted items if there are any.
+fn render_first<T>(
+    limit: usize,
+    items: impl ExactSizeIterator<Item = T>,
+    render: impl Fn(T) -> Markup,
+) -> Markup {
+    let omitted = items.len().saturating_sub(limit);
+
+    html! {
+        @for item in items.take(limit) { (render(item)) }
+        @if omitted > 0 { " … and " (omitted) " more" }
+    }
 }

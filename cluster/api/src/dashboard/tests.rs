@@ -1,17 +1,22 @@
-//! Whatever minions and operators say, a page has the same elements with the same attributes; and what they say stands in it.
+//! Tests that render the pages without a cluster.
+//!
+//! Most of them put one text into every field that comes from outside this program. Whatever that
+//! text is, a page must show it and must keep the same elements and attributes.
 
-use super::html::Html;
-use super::layout::{Fresh as Freshness, Page, Tab, render};
-use super::minions::Step;
+use super::html::Document;
+use super::layout::{Freshness, OtherMaster, Page, Tab};
+use super::minions::ConnectionChange;
 use super::session::Viewer;
 use super::*;
+use crate::http::HttpError;
 use crate::routes::key::Decision;
 use proptest::prelude::*;
 use saltern_wire::access::Role;
 use saltern_wire::api::drills::ReportSummary;
 use saltern_wire::api::{
-    ClusterStatus, Coverage, JobPage, JobState, JobStory, JobSummary, JobView, KeySelection, KeyView, MemberStatus,
-    MinionList, MinionView, Missing, Presence, ReturnView, StoryKind, StoryStep,
+    ClusterStatus, Coverage, JobPage, JobState, JobStory, JobSummary, JobView, KeySelection,
+    KeyView, MemberStatus, MinionList, MinionView, Missing, Presence, ReturnView, StoryKind,
+    StoryStep,
 };
 use saltern_wire::crypto::PublicKey;
 use saltern_wire::io::Address;
@@ -20,37 +25,53 @@ use saltern_wire::key::KeyState;
 use saltern_wire::master::{Endpoints, MasterState};
 use saltern_wire::mine::{MineEntry, MineStamp};
 use saltern_wire::target::Target;
-use saltern_wire::{ClusterId, JobId, LogicalTime, Map, MasterId, MinionId, Ordinal, RequestId, Value};
+use saltern_wire::value::is_hidden;
+use saltern_wire::{
+    ClusterId, JobId, LogicalTime, Map, MasterId, MinionId, Ordinal, RequestId, Value,
+};
 use std::collections::BTreeMap;
 
 const NOW: LogicalTime = LogicalTime::ZERO;
 
-/// The elements of a page in order, each with the names of its attributes. Panics where a browser would have to guess.
+/// Returns the tags of a page in order, with the values of their attributes left out.
+///
+/// Panics if a tag is malformed, so that a browser would have to guess.
 fn skeleton(html: &str) -> Vec<String> {
-    let mut elements = Vec::new();
+    let mut tags = Vec::new();
     let mut rest = html;
-    while let Some(at) = rest.find('<') {
-        rest = &rest[at + 1..];
-        let mut element = String::new();
-        let mut letters = rest.char_indices();
-        let mut is_value = false;
+
+    while let Some(start) = rest.find('<') {
+        rest = &rest[start + 1..];
+
+        let mut tag = String::new();
+        let mut characters = rest.char_indices();
+        let mut in_value = false;
         let end = loop {
-            let (at, letter) = letters.next().unwrap_or_else(|| panic!("an element without an end: {rest}"));
-            match letter {
+            let Some((index, character)) = characters.next() else {
+                panic!("an element without an end: {rest}");
+            };
+            match character {
                 '"' => {
-                    is_value = !is_value;
-                    element.push('"');
+                    in_value = !in_value;
+                    tag.push('"');
                 }
-                '>' if !is_value => break at,
+                '>' if !in_value => break index,
                 '<' => panic!("an element within an element: {rest}"),
-                _ if is_value => {}
-                other => element.push(other),
+                _ if in_value => {}
+                other => tag.push(other),
             }
         };
+
         rest = &rest[end + 1..];
-        elements.push(element);
+        tags.push(tag);
     }
-    elements
+    tags
+}
+
+/// Returns the values of all attributes called `name` in `html`.
+fn attribute_values<'a>(html: &'a str, name: &str) -> Vec<&'a str> {
+    let opening = format!(" {name}=\"");
+    html.split(opening.as_str()).skip(1).filter_map(|rest| rest.split('"').next()).collect()
 }
 
 fn minion(id: &str) -> MinionId {
@@ -74,14 +95,19 @@ fn key(text: &str, state: KeyState) -> KeyView {
     }
 }
 
-fn member(text: &str) -> MemberStatus {
-    let at = |port| Address::new("10.0.0.1", port);
+fn member_status(text: &str) -> MemberStatus {
+    let address = |port| Address::new("10.0.0.1", port);
     MemberStatus {
         id: MasterId(1),
         name: text.to_owned(),
         role: text.to_owned(),
         state: MasterState::Active,
-        endpoints: Endpoints { fanout: at(4505), session: at(4506), mesh: at(4510), api: at(4511) },
+        endpoints: Endpoints {
+            fanout: address(4505),
+            session: address(4506),
+            mesh: address(4510),
+            api: address(4511),
+        },
         region: text.to_owned(),
         zone: text.to_owned(),
         reachable: false,
@@ -98,10 +124,10 @@ fn member(text: &str) -> MemberStatus {
     }
 }
 
-/// One master of two is silent.
-const HEARD: Option<Coverage> = Some(Coverage { masters_heard: 1, masters_all: 2 });
+/// The coverage of a cluster in which only one of two masters has reported.
+const PARTIAL_COVERAGE: Option<Coverage> = Some(Coverage { masters_heard: 1, masters_all: 2 });
 
-fn status(text: &str) -> ClusterStatus {
+fn cluster_status(text: &str) -> ClusterStatus {
     ClusterStatus {
         cluster: ClusterId::from_bytes([1; 16]),
         ca_fingerprint: PublicKey([7; 32]).fingerprint(),
@@ -109,10 +135,10 @@ fn status(text: &str) -> ClusterStatus {
         failure_tolerance: 0,
         leader: Some(text.to_owned()),
         term: 3,
-        members: vec![member(text)],
+        members: vec![member_status(text)],
         minions_accepted: 2,
         minions_connected: 1,
-        coverage: HEARD,
+        coverage: PARTIAL_COVERAGE,
         jobs_open: 0,
         directory: (1, 2),
         level: 1,
@@ -132,6 +158,7 @@ fn minion_view(text: &str) -> MinionView {
     let mut grains = Map::new();
     grains.insert(text.to_owned(), Value::String(text.to_owned()));
     grains.insert("nested".to_owned(), serde_json::json!({ text: [text, 1, null] }));
+
     MinionView {
         id: minion("web-1"),
         ordinal: Ordinal(1),
@@ -142,7 +169,7 @@ fn minion_view(text: &str) -> MinionView {
         round_trip_us: Some(900),
         last_job: Some(job_id()),
         grains: Some(grains),
-        coverage: HEARD,
+        coverage: PARTIAL_COVERAGE,
         cloned: None,
         trouble: None,
         fanout_error: None,
@@ -154,9 +181,10 @@ fn job_id() -> JobId {
     "20261123180000000001".parse().expect("a jid")
 }
 
-fn summary(text: &str) -> JobSummary {
+fn job_summary(text: &str) -> JobSummary {
     let mut keywords = Map::new();
     keywords.insert(text.to_owned(), Value::String(text.to_owned()));
+
     JobSummary {
         jid: job_id(),
         function: text.to_owned(),
@@ -181,113 +209,164 @@ fn job_view(text: &str) -> JobView {
         master: text.to_owned(),
         duration_ms: 3,
     };
-    let (web, db) = (minion("web-1"), minion("db-1"));
+    let web = minion("web-1");
+    let db = minion("db-1");
+
     JobView {
-        summary: summary(text),
+        summary: job_summary(text),
         master: text.to_owned(),
         minions: vec![web.clone(), db.clone()],
         returns: BTreeMap::from([(web, returned)]),
         missing: vec![Missing { minion: db, state: Progress::Waiting, reason: text.to_owned() }],
-        coverage: HEARD,
+        coverage: PARTIAL_COVERAGE,
         unmatched: Vec::new(),
         next: None,
     }
 }
 
-fn summary_of(text: &str) -> ReportSummary {
+fn report_summary(text: &str) -> ReportSummary {
     let name = "20261123-180000-leader".parse().expect("a name");
-    ReportSummary { name, scenario: Some(text.to_owned()), verdict: Some(text.to_owned()), started: None }
+    ReportSummary {
+        name,
+        scenario: Some(text.to_owned()),
+        verdict: Some(text.to_owned()),
+        started: None,
+    }
 }
 
-/// A report that was made by a hostile hand, in its names as well.
+/// Returns a drill report that has `text` in the names of its fields as well as in their values.
 fn report(text: &str) -> Value {
     serde_json::json!({
-        "verdict": text, "scenario": text, text: text, "objectives": [{ "name": text, text: text }], "list": [text],
+        "verdict": text,
+        "scenario": text,
+        text: text,
+        "objectives": [{ "name": text, text: text }],
+        "list": [text],
         "times": { text: { text: { text: text } } },
     })
 }
 
-fn story(text: &str) -> JobStory {
-    let step = StoryStep { at: Some(NOW), step: StoryKind::Opened, text: text.to_owned() };
-    let (minion, state, remedy) = (minion("web-1"), Progress::Failed, Some(text.to_owned()));
-    JobStory { jid: job_id(), minion, state, steps: vec![step], remedy }
+fn job_history(text: &str) -> JobStory {
+    JobStory {
+        jid: job_id(),
+        minion: minion("web-1"),
+        state: Progress::Failed,
+        steps: vec![StoryStep { at: Some(NOW), step: StoryKind::Opened, text: text.to_owned() }],
+        remedy: Some(text.to_owned()),
+    }
 }
 
-/// Every page, with `text` wherever the content comes from outside this program.
-fn pages(text: &str) -> Vec<(&'static str, String)> {
-    let (by, view) = (viewer(text), job_view(text));
+/// Returns the name and body of each page, with `text` in every field that comes from outside.
+fn bodies(text: &str) -> Vec<(&'static str, Markup)> {
+    let user = viewer(text);
+    let request_id = RequestId::from_bytes([1; 16]);
+
     let keys = [key(text, KeyState::Pending), key(text, KeyState::Accepted)];
-    let chosen: Vec<&KeyView> = keys.iter().collect();
-    let list = MinionList { minions: vec![minion_view(text)], masters_heard: 1, masters_all: 2 };
-    let wanted = minions::Parameters::default();
-    let entry = MineEntry {
+    let selected_keys: Vec<&KeyView> = keys.iter().collect();
+
+    let minion_list =
+        MinionList { minions: vec![minion_view(text)], masters_heard: 1, masters_all: 2 };
+    let mine_entries = [MineEntry {
         minion: minion("web-1"),
         function: text.to_owned(),
         value: Value::String(text.to_owned()),
         stamp: MineStamp::default(),
         readers: None,
-    };
-    let past = [Step::new(NOW, Some(text.to_owned()), None), Step::new(NOW, None, Some(text.to_owned()))];
-    let asked: run::Parameters = serde_json::from_value(serde_json::json!({
+    }];
+    let connections = [
+        ConnectionChange { at: NOW, from: Some(text.to_owned()), to: None },
+        ConnectionChange { at: NOW, from: None, to: Some(text.to_owned()) },
+    ];
+
+    let job = job_view(text);
+    let job_list = JobPage { jobs: vec![job_summary(text)], next: None };
+    let run_form: run::Parameters = serde_json::from_value(serde_json::json!({
         "target": text, "function": text, "arguments": format!("{text}.")
     }))
     .expect("a form");
-    let request = RequestId::from_bytes([1; 16]);
-    let jobs = JobPage { jobs: vec![summary(text)], next: None };
-    let bodies = [
-        ("cluster", cluster::body(&status(text), &[], 3)),
-        ("minions", minions::list_body(&list, &wanted, NOW).expect("a page")),
-        ("minion", minions::show_body(&by, &minion_view(text), &past, std::slice::from_ref(&entry), NOW)),
-        ("keys", keys::list_body(&by, &keys, &keys::Parameters::default(), NOW).expect("a page")),
-        ("key", keys::confirm_body(&by, Decision::Accept, &chosen, request)),
-        ("jobs", jobs::list_body(&by, &jobs, &jobs::Parameters::default(), NOW)),
-        ("job", jobs::show_body(&by, &view, None, &jobs::Shown::default(), NOW)),
-        ("part", jobs::part_body(&view, &minion("web-1"), &story(text))),
-        ("run", run::form_body(&asked)),
-        ("run?", run::confirm_body(&by, &asked, &[minion("web-1")], request)),
-        ("mine", mine::body(&mine::Parameters::default(), Some(&[entry]))),
-        ("drills", drills::list_body(&[summary_of(text)])),
+
+    vec![
+        ("cluster", cluster::body(&cluster_status(text), &[], 3)),
+        ("minions", minions::list_body(&minion_list, &Default::default(), NOW).expect("a page")),
+        ("minion", minions::show_body(&user, &minion_view(text), &connections, &mine_entries, NOW)),
+        ("keys", key_list(&user, &keys)),
+        ("key", keys::confirm_body(&user, Decision::Accept, &selected_keys, request_id)),
+        ("jobs", jobs::list_body(&user, &job_list, &Default::default(), NOW)),
+        ("job", jobs::show_body(&user, &job, None, &Default::default(), NOW)),
+        ("result", jobs::result_body(&job, &minion("web-1"), &job_history(text))),
+        ("run", run::form_body(&run_form)),
+        ("run?", run::confirm_body(&user, &run_form, &[minion("web-1")], request_id)),
+        ("mine", mine::body(&Default::default(), Some(&mine_entries))),
+        ("drills", drills::list_body(&[report_summary(text)])),
         ("drill", drills::show_body(&report(text))),
-        ("failure", words(&ApiError::new(ApiErrorCode::Invalid, text))),
+        ("error", error_body(&ApiError::new(ApiErrorCode::Invalid, text))),
         ("login", login::body(text, text, Some(text))),
-    ];
-    let whole = |body: Html| {
-        let fresh = Freshness { master: text.to_owned(), as_of: NOW, revision: 1, stale_ms: Some(5) };
-        let page = Page { title: text, place: Tab::Jobs, fresh: Some(fresh), stream: None, body };
-        render(Some(&by), &vec![(text.to_owned(), Address::new("10.0.0.2", 4511))], page).into_string()
-    };
-    bodies.map(|(name, body)| (name, whole(body))).to_vec()
+    ]
+}
+
+fn key_list(viewer: &Viewer, keys: &[KeyView]) -> Markup {
+    keys::list_body(viewer, keys, &keys::Parameters::default(), NOW).expect("a page")
+}
+
+/// Returns the name and HTML of each page of [`bodies`], in a frame that also contains `text`.
+fn pages(text: &str) -> Vec<(&'static str, String)> {
+    let user = viewer(text);
+    let others = [OtherMaster { name: text.to_owned(), address: Address::new("10.0.0.2", 4511) }];
+    let freshness =
+        Freshness { master: text.to_owned(), as_of: NOW, revision: 1, stale_ms: Some(5) };
+
+    let mut pages = Vec::new();
+    for (name, body) in bodies(text) {
+        let freshness = Some(freshness.clone());
+        let page = Page { title: text, tab: Tab::Jobs, freshness, stream: None, body };
+        pages.push((name, page.render(Some(&user), &others).into_string()));
+    }
+    pages
 }
 
 #[test]
-fn whatever_says_who_is_connected_says_how_many_masters_were_heard() {
+fn pages_that_show_connections_say_how_many_masters_reported() {
     let pages = pages("x");
+
     for name in ["cluster", "minions", "minion", "job"] {
         let (_, page) = pages.iter().find(|(page, _)| *page == name).expect("a page");
         assert!(page.contains("by what 1 of 2 masters say"), "{name}: {page}");
     }
 }
 
-/// A text that says nothing, as long and with as many lines.
+/// Returns a text of the same length and with the same line breaks, but only with letters.
 fn harmless(text: &str) -> String {
-    text.chars().map(|letter| if letter == '\n' { letter } else { 'x' }).collect()
+    text.chars().map(|character| if character == '\n' { character } else { 'x' }).collect()
 }
 
-fn stays_in_its_place(text: &str) {
-    let shown = Html::text(text).into_string();
+/// Asserts that every page shows `text`, and that `text` changes neither its structure nor the
+/// sites that it links to.
+fn assert_stays_text(text: &str) {
+    let escaped = Document::new(html! { (text) }).into_string();
+
     for ((name, hostile), (_, plain)) in pages(text).into_iter().zip(pages(&harmless(text))) {
         assert_eq!(skeleton(&hostile), skeleton(&plain), "{name}: {text:?}");
-        assert!(hostile.contains(&shown), "{name} does not show {text:?}");
-        let code = ["<script>", "javascript:", " style=", " onload=", " onclick="];
-        // Only as text: quotes and brackets are always written as entities there.
-        for word in code.iter().filter(|word| word.contains(['<', '"'])) {
-            assert!(!hostile.contains(word), "{name}: {word}");
+        assert!(hostile.contains(&escaped), "{name} does not show {text:?}");
+        assert!(!hostile.contains("<script>"), "{name}: {text:?}");
+        assert_links_stay_in_the_cluster(name, &hostile);
+
+        let is_invisible = |character| is_hidden(character) && !matches!(character, '\n' | '\t');
+        assert!(!hostile.contains(is_invisible), "{name}: {text:?}");
+    }
+}
+
+/// Asserts that every URL in a page leads to the web UI of this master or of the other one.
+fn assert_links_stay_in_the_cluster(name: &str, html: &str) {
+    for attribute in ["href", "src", "action", "formaction"] {
+        for url in attribute_values(html, attribute) {
+            let is_local = url.starts_with("/ui/") || url == "#main";
+            assert!(is_local || url == "https://10.0.0.2:4511/ui/", "{name}: {url}");
         }
     }
 }
 
 #[test]
-fn what_breaks_out_elsewhere_stays_here() {
+fn known_injections_stay_text() {
     for text in [
         "</td></table><script>alert(1)</script>",
         "\"><img src=x onerror=alert(1)>",
@@ -300,117 +379,159 @@ fn what_breaks_out_elsewhere_stays_here() {
         "\u{202E}gpj.exe\u{0000}\u{FEFF}",
         "a\nb\nc",
     ] {
-        stays_in_its_place(text);
+        assert_stays_text(text);
     }
+}
+
+/// Generates text that is rich in characters with a special meaning in HTML.
+fn hostile_text() -> impl Strategy<Value = String> {
+    let special: Vec<char> = "<>\"'&/=`-!\n\r\u{0}\u{202E}".chars().collect();
+    let character = prop_oneof![14 => prop::sample::select(special), 1 => prop::char::any()];
+
+    prop::collection::vec(character, 1..120)
+        .prop_map(|characters| characters.into_iter().collect::<String>())
 }
 
 proptest! {
-    #![proptest_config(ProptestConfig { cases: 200, failure_persistence: None, ..ProptestConfig::default() })]
+    #![proptest_config(ProptestConfig {
+        cases: 200,
+        failure_persistence: None,
+        ..ProptestConfig::default()
+    })]
 
     #[test]
-    fn nothing_that_is_said_changes_what_a_page_is_made_of(
-        text in prop::collection::vec(
-            prop_oneof![
-                Just('<'), Just('>'), Just('"'), Just('\''), Just('&'), Just('/'), Just('='), Just('`'), Just('-'), Just('!'),
-                Just('\n'), Just('\r'), Just('\u{0}'), Just('\u{202E}'), prop::char::any(),
-            ],
-            1..120,
-        ).prop_map(|letters| letters.into_iter().collect::<String>())
-    ) {
-        stays_in_its_place(&text);
+    fn no_text_changes_the_structure_of_a_page(text in hostile_text()) {
+        assert_stays_text(&text);
     }
 }
 
 #[test]
-fn a_page_that_lets_markup_through_would_be_noticed() {
-    let open = |text: &str| format!("<td>{text}</td>");
-    assert_ne!(skeleton(&open("<b>")), skeleton(&open("xxx")));
-    assert_ne!(skeleton(&format!("<a title=\"{}\">", "x\" onclick=\"y")), skeleton("<a title=\"xxxxxxxxxxxxx\">"));
+fn the_skeleton_reveals_injected_elements_and_attributes() {
+    let unescaped_cell = |text: &str| format!("<td>{text}</td>");
+    assert_ne!(skeleton(&unescaped_cell("<b>")), skeleton(&unescaped_cell("xxx")));
+
+    let unescaped_link = |text: &str| format!("<a title=\"{text}\">");
+    assert_ne!(skeleton(&unescaped_link("x\" onclick=\"y")), skeleton(&unescaped_link("xxx")));
 }
 
-/// A page works with screen reader and keyboard: one first heading, named tables, fields with labels, nothing inside that the
-/// policy would stop.
+/// The content security policy would keep the browser from running such code.
 #[test]
-fn every_page_can_be_read_without_eyes() {
+fn no_page_has_inline_scripts_or_styles() {
     for (name, html) in pages("plain") {
+        assert!(!html.contains("<style") && !html.contains("style="), "{name}");
+        assert_eq!(html.matches("<script ").count(), 1, "{name}: only page.js is loaded");
+
+        for tag in skeleton(&html) {
+            assert!(!tag.contains(" on") && !tag.contains(" srcdoc"), "{name}: <{tag}>");
+        }
+    }
+}
+
+#[test]
+fn every_page_works_with_a_screen_reader() {
+    for (name, html) in pages("plain") {
+        assert!(html.starts_with("<!DOCTYPE html><html lang=\"en\">"), "{name}");
         assert_eq!(html.matches("<h1>").count(), 1, "{name}");
         assert_eq!(html.matches("<main ").count(), 1, "{name}");
-        assert!(html.starts_with("<!DOCTYPE html><html lang=\"en\">"), "{name}");
+
+        // Every table has a caption, and every header cell says what it heads.
         assert_eq!(html.matches("<table>").count(), html.matches("<caption>").count(), "{name}");
-        let elements = skeleton(&html);
-        for element in elements.iter().filter(|element| *element == "th" || element.starts_with("th ")) {
-            assert!(element.contains("scope="), "{name}: <{element}>");
+        for tag in skeleton(&html).iter().filter(|tag| *tag == "th" || tag.starts_with("th ")) {
+            assert!(tag.contains("scope="), "{name}: <{tag}>");
         }
-        assert!(!html.contains("<style") && !html.contains("style="), "{name}");
-        assert_eq!(html.matches("<script ").count(), 1, "{name}: its own file only");
-        for part in html.split("<input ").skip(1) {
-            let field = part.split('>').next().unwrap_or_default();
-            let id = field.split("id=\"").nth(1).and_then(|rest| rest.split('"').next());
-            let is_named = field.contains("type=\"hidden\"")
-                || id.is_some_and(|id| html.contains(&format!("<label for=\"{id}\"")));
-            assert!(is_named, "{name}: <input {field}>");
+
+        // Every visible input has a label.
+        for rest in html.split("<input").skip(1) {
+            let input = rest.split('>').next().unwrap_or_default();
+            let has_label = attribute_values(input, "id")
+                .iter()
+                .any(|id| html.contains(&format!("<label for=\"{id}\"")));
+            assert!(has_label || input.contains("type=\"hidden\""), "{name}: <input{input}>");
         }
     }
 }
 
 #[test]
-fn machines_that_share_a_key_are_chosen_one_by_one() {
-    let of = |id: &str| KeyView { minion: minion(id), ..key("x", KeyState::Pending) };
-    let keys = [of("web-1"), of("web-2")];
-    let html = keys::list_body(&viewer("x"), &keys, &keys::Parameters::default(), NOW).expect("a page").into_string();
-    let boxes: Vec<&str> = html.split("<input").filter(|part| part.contains("type=\"checkbox\"")).collect();
-    let attribute = |part: &str, name: &str| {
-        let (_, rest) = part.split_once(&format!(" {name}=\"")).expect(name);
-        rest.split('"').next().unwrap_or_default().to_owned()
-    };
-    assert_eq!(boxes.len(), 2, "{html}");
-    assert_ne!(attribute(boxes[0], "id"), attribute(boxes[1], "id"), "one label would tick the other's box");
-    let name = attribute(boxes[1], "value");
-    let chosen = keys::chosen(&keys, std::iter::once(name.as_str())).expect("it is there");
-    assert_eq!(chosen.iter().map(|key| key.minion.as_str()).collect::<Vec<_>>(), ["web-2"], "{name}");
-    let asked = keys::confirm_body(&viewer("x"), Decision::Accept, &chosen, RequestId::from_bytes([1; 16]));
-    assert!(asked.into_string().contains(&format!("value=\"{name}\"")), "the answer is about another key");
-    assert!(matches!(keys::exactly(&name), Ok(KeySelection::Key { minion, .. }) if minion.as_str() == "web-2"));
-    assert!(keys::exactly(&keys[0].fingerprint.to_string()).is_err(), "a fingerprint alone names two");
+fn machines_that_share_a_key_are_selected_separately() {
+    let key_of = |id: &str| KeyView { minion: minion(id), ..key("x", KeyState::Pending) };
+    let keys = [key_of("web-1"), key_of("web-2")];
+
+    // The list has a checkbox of its own for each machine.
+    let html = key_list(&viewer("x"), &keys).into_string();
+    let checkboxes: Vec<&str> =
+        html.split("<input").filter(|rest| rest.contains("type=\"checkbox\"")).collect();
+    assert_eq!(checkboxes.len(), 2, "{html}");
+    let first_id = attribute_values(checkboxes[0], "id")[0];
+    let second_id = attribute_values(checkboxes[1], "id")[0];
+    assert_ne!(first_id, second_id, "one label would tick the other's box");
+
+    // The value of the second checkbox selects only the second machine.
+    let value = attribute_values(checkboxes[1], "value")[0];
+    let selected = keys::find_selected(&keys, std::iter::once(value)).expect("it is there");
+    let selected_ids: Vec<&str> = selected.iter().map(|key| key.minion.as_str()).collect();
+    assert_eq!(selected_ids, ["web-2"], "{value}");
+
+    // The confirmation page posts the same value, and the decision applies to that machine.
+    let request_id = RequestId::from_bytes([1; 16]);
+    let confirmation = keys::confirm_body(&viewer("x"), Decision::Accept, &selected, request_id);
+    assert!(confirmation.into_string().contains(&format!("value=\"{value}\"")));
+    assert!(matches!(
+        keys::parse_form_value(value),
+        Ok(KeySelection::Key { minion, .. }) if minion.as_str() == "web-2"
+    ));
+
+    let fingerprint = keys[0].fingerprint.to_string();
+    assert!(keys::parse_form_value(&fingerprint).is_err(), "a fingerprint alone names two");
 }
 
-/// The pages' own links do not lead to these messages; hand-written URLs do.
+/// The pages' own links do not lead to these errors, but hand-written URLs do.
 #[test]
-fn what_a_page_cannot_do_it_says() {
+fn invalid_requests_are_explained() {
     let keys = [key("x", KeyState::Pending)];
-    let name = format!("web-1:{}", keys[0].fingerprint);
-    let many = vec![name.as_str(); 101];
-    let said = |refusal: crate::http::HttpError| refusal.0.message;
-    for (message, says) in [
-        (said(keys::chosen(&keys, std::iter::empty()).expect_err("none")), "no key is chosen: go back and tick"),
-        (said(keys::chosen(&keys, std::iter::once("web-1:0")).expect_err("gone")), "is gone: look at the list again"),
+    let value = format!("web-1:{}", keys[0].fingerprint);
+    let select = |values: &[&str]| keys::find_selected(&keys, values.iter().copied()).err();
+
+    for (error, expected) in [
+        (select(&[]), "no key is chosen: go back and tick"),
+        (select(&["web-1:0"]), "is gone: look at the list again"),
+        (select(&[value.as_str(); 101]), "keys are chosen: decide about fewer at a time"),
         (
-            said(keys::chosen(&keys, many.into_iter()).expect_err("many")),
-            "keys are chosen: decide about fewer at a time",
+            keys::parse_decision("burn").err(),
+            "is no decision about a key: accept, reject or delete",
         ),
-        (said(keys::decision("burn").expect_err("none")), "is no decision about a key: accept, reject or delete"),
-        (said(run::kind("moon").expect_err("none")), "is no kind of target: "),
+        (run::parse_target_kind("moon").err(), "is no kind of target: "),
     ] {
-        assert!(message.contains(says), "{message}");
+        let HttpError(error) = error.expect(expected);
+        assert!(error.message.contains(expected), "{}", error.message);
     }
 }
 
 #[test]
-fn a_viewer_is_offered_no_actions() {
-    let viewer = |role| Viewer { role, ..viewer("alice") };
+fn a_user_is_offered_only_the_actions_of_their_role() {
+    let user = |role| Viewer { role, ..viewer("alice") };
+
+    // Only an admin can decide about keys.
     let keys = [key("x", KeyState::Pending)];
-    let list =
-        |role| keys::list_body(&viewer(role), &keys, &keys::Parameters::default(), NOW).expect("a page").into_string();
-    assert!(list(Role::Admin).contains("Accept…") && list(Role::Admin).contains("checkbox"));
+    let key_page = |role| key_list(&user(role), &keys).into_string();
+    assert!(key_page(Role::Admin).contains("Accept…"));
+    assert!(key_page(Role::Admin).contains("checkbox"));
     for role in [Role::Viewer, Role::Operator] {
-        let html = list(role);
-        assert!(html.contains("web-1") && !html.contains("<button name=") && !html.contains("checkbox"), "{html}");
+        let html = key_page(role);
+        assert!(html.contains("web-1"), "{html}");
+        assert!(!html.contains("<button name=") && !html.contains("checkbox"), "{html}");
     }
-    let job = |role| jobs::show_body(&viewer(role), &job_view("x"), None, &jobs::Shown::default(), NOW).into_string();
-    assert!(job(Role::Operator).contains("End it…") && !job(Role::Viewer).contains("End it…"));
-    let navigation = |role| {
-        let page = Page { title: "x", place: Tab::None, fresh: None, stream: None, body: Html::none() };
-        render(Some(&viewer(role)), &Vec::new(), page).into_string()
-    };
-    assert!(navigation(Role::Operator).contains("/ui/run") && !navigation(Role::Viewer).contains("/ui/run"));
+
+    // Killing a job takes an operator.
+    let job = job_view("x");
+    let job_page =
+        |role| jobs::show_body(&user(role), &job, None, &Default::default(), NOW).into_string();
+    assert!(job_page(Role::Operator).contains("End it…"));
+    assert!(!job_page(Role::Viewer).contains("End it…"));
+
+    // So does starting one.
+    let empty_page =
+        Page { title: "x", tab: Tab::None, freshness: None, stream: None, body: Markup::default() };
+    let navigation = |role| empty_page.render(Some(&user(role)), &[]).into_string();
+    assert!(navigation(Role::Operator).contains("/ui/run"));
+    assert!(!navigation(Role::Viewer).contains("/ui/run"));
 }

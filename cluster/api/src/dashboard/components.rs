@@ -1,0 +1,192 @@
+//! Pieces of markup that several pages share: tables, badges, times, links and form fields.
+
+use super::html::Path;
+use super::session::{FORM_KEY, Viewer};
+use super::text::{duration, plural};
+use maud::{Markup, Render, html};
+use saltern_wire::api::Coverage;
+use saltern_wire::{JobId, LogicalTime, MinionId};
+use std::fmt::Display;
+
+/// The prefix that marks a column of a [`table`] as hidden on narrow screens.
+pub const WIDE_COLUMN: char = '~';
+
+/// Renders a section that the script keeps up to date.
+///
+/// The script fetches the page again and replaces the section with the one of the same `id`. All
+/// HTML is therefore rendered on the master.
+pub fn live_section(id: &'static str, content: Markup) -> Markup {
+    html! {
+        section id=(id) data-live="" { (content) }
+    }
+}
+
+/// Renders a table that scrolls sideways if the screen is too narrow for it.
+///
+/// A column whose name starts with `~` is hidden on narrow screens. Its cells in `rows` must have
+/// the class `wide`.
+pub fn table(caption: &str, columns: &[&str], rows: Markup) -> Markup {
+    html! {
+        div class="scroll" role="region" aria-label=(caption) tabindex="0" {
+            table {
+                caption { (caption) }
+                thead {
+                    tr {
+                        @for column in columns {
+                            @if let Some(name) = column.strip_prefix(WIDE_COLUMN) {
+                                th scope="col" class="wide" { (name) }
+                            } @else {
+                                th scope="col" { (column) }
+                            }
+                        }
+                    }
+                }
+                tbody { (rows) }
+            }
+        }
+    }
+}
+
+/// Renders one entry of a description list (`dl`).
+pub fn fact(term: &str, description: impl Render) -> Markup {
+    html! {
+        div {
+            dt { (term) }
+            dd { (description) }
+        }
+    }
+}
+
+/// Renders `text` in a `code` element.
+pub fn code(text: impl Display) -> Markup {
+    html! { code { (text) } }
+}
+
+/// The kind of status that a [`badge`] shows. It selects the badge's symbol and colour.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub enum Tone {
+    /// Healthy or successful.
+    Good,
+    /// In progress.
+    Busy,
+    /// In need of attention.
+    Warn,
+    /// Broken or failed.
+    Bad,
+    /// Neutral.
+    Plain,
+}
+
+/// Renders a status as a label with a symbol, so that colour is never the only signal.
+pub fn badge(tone: Tone, label: impl Display) -> Markup {
+    let (class, symbol) = match tone {
+        Tone::Good => ("state good", "✓"),
+        Tone::Busy => ("state busy", "…"),
+        Tone::Warn => ("state warn", "!"),
+        Tone::Bad => ("state bad", "✕"),
+        Tone::Plain => ("state plain", "–"),
+    };
+
+    html! {
+        span class=(class) {
+            span class="sign" aria-hidden="true" { (symbol) } " " (label)
+        }
+    }
+}
+
+/// Renders a warning that some masters did not report which minions are connected to them.
+///
+/// Returns `None` if all masters reported, or if `coverage` is `None`.
+pub fn coverage_warning(coverage: Option<Coverage>) -> Option<Markup> {
+    let coverage = coverage.filter(|coverage| !coverage.is_whole())?;
+    let masters = plural(coverage.masters_all, "master");
+    Some(badge(Tone::Warn, format!("by what {} of {masters} say", coverage.masters_heard)))
+}
+
+/// Renders a time to the second. The tooltip shows the full precision.
+pub fn timestamp(time: LogicalTime) -> Markup {
+    let precise = time.to_string();
+    let to_the_second = precise.get(.."YYYY-MM-DDThh:mm:ss".len()).unwrap_or(&precise);
+
+    html! {
+        time datetime=(precise) title=(precise) { (to_the_second.replace('T', " ")) " UTC" }
+    }
+}
+
+/// Renders a time, followed by how long before `now` it was.
+pub fn timestamp_with_age(time: LogicalTime, now: LogicalTime) -> Markup {
+    html! {
+        (timestamp(time)) " " span class="ago" { (duration(now.since(time))) " ago" }
+    }
+}
+
+/// Returns the path of a job's page.
+pub fn job_path(jid: impl Display) -> Path {
+    Path::new("/ui/jobs").segment(jid)
+}
+
+/// Returns the path of a minion's page.
+pub fn minion_path(minion: &MinionId) -> Path {
+    Path::new("/ui/minions").segment(minion)
+}
+
+/// Renders a job's id as a link to its page.
+pub fn job_link(jid: JobId) -> Markup {
+    html! { a href=(job_path(jid)) { (jid) } }
+}
+
+/// Renders a minion's id as a link to its page.
+pub fn minion_link(minion: &MinionId) -> Markup {
+    html! { a href=(minion_path(minion)) { (minion) } }
+}
+
+/// Renders a minion's id as a link to its result in the job `jid`.
+pub fn result_link(jid: JobId, minion: &MinionId) -> Markup {
+    html! { a href=(job_path(jid).segment(minion)) { (minion) } }
+}
+
+/// Renders a form control below its label. `id` must be the id of `control`.
+pub fn labelled(id: &'static str, label: &str, control: Markup) -> Markup {
+    html! {
+        p class="field" {
+            label for=(id) { (label) }
+            (control)
+        }
+    }
+}
+
+/// Renders a labelled drop-down list. Each of `options` is a value and its label.
+pub fn select_field(
+    name: &'static str,
+    label: &str,
+    options: &[(&str, &str)],
+    selected: &str,
+) -> Markup {
+    let control = html! {
+        select name=(name) id=(name) {
+            @for &(value, text) in options {
+                option value=(value) selected[value == selected] { (text) }
+            }
+        }
+    };
+    labelled(name, label, control)
+}
+
+/// Renders an optional, labelled input for a glob over minion ids.
+pub fn glob_field(name: &'static str, label: &str, value: &str, placeholder: &str) -> Markup {
+    let control = html! {
+        input name=(name) id=(name) value=(value) placeholder=(placeholder)
+            spellcheck="false" autocapitalize="off";
+    };
+    labelled(name, label, control)
+}
+
+/// Renders a hidden form field.
+pub fn hidden_field(name: &'static str, value: impl Display) -> Markup {
+    html! { input type="hidden" name=(name) value=(value); }
+}
+
+/// Renders the session's CSRF token as a hidden field. A POST without this field is rejected.
+pub fn form_key_field(viewer: &Viewer) -> Markup {
+    hidden_field(FORM_KEY, &viewer.form_key)
+}
