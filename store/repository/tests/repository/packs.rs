@@ -1,4 +1,4 @@
-//! What a client's pack may expand to. Whole commits are attacked in `jepsen/src/attack/commits.rs`.
+//! What a client's pack may expand to. Whole commits are attacked in `jepsen/src/attack/cost/commits.rs`.
 
 use crate::refused;
 use flate2::Compression;
