@@ -3,7 +3,7 @@
 use super::components::{Tone, badge, code, coverage_warning, fact, live_section, table};
 use super::layout::{Freshness, Page, Tab, all_events};
 use super::session::Viewer;
-use super::text::{NO_VALUE, duration, plural};
+use super::text::{NO_VALUE, plural};
 use crate::http::{HttpError, Query};
 use crate::routes::extract::Fresh;
 use crate::routes::{Api, cluster, region};
@@ -12,6 +12,7 @@ use axum::response::Response;
 use maud::{Markup, html};
 use saltern_wire::api::{ClusterStatus, Forecast, MemberStatus};
 use saltern_wire::master::MasterState;
+use saltern_wire::time::{human, human_millis};
 use std::collections::BTreeSet;
 use std::sync::Arc;
 use std::time::Duration;
@@ -289,7 +290,7 @@ fn master_row(member: &MemberStatus) -> Markup {
 
 /// Formats the round-trip time to a master, with percentiles if they have been measured.
 fn round_trip(member: &MemberStatus) -> String {
-    let format_micros = |micros| duration(Duration::from_micros(micros));
+    let format_micros = |micros| human(Duration::from_micros(micros));
 
     match (&member.round_trip, member.round_trip_us) {
         (Some(times), _) => {
@@ -321,11 +322,9 @@ fn forecast_section(forecasts: &[(String, Forecast)]) -> Markup {
 
 fn forecast_row(region: &str, forecast: &Forecast) -> Markup {
     let outage = match (forecast.after.quorum, forecast.write_gap_ms) {
-        (true, Some((shortest_ms, longest_ms))) if longest_ms > 0 => format!(
-            "back within {} to {}",
-            duration(Duration::from_millis(shortest_ms)),
-            duration(Duration::from_millis(longest_ms))
-        ),
+        (true, Some((shortest_ms, longest_ms))) if longest_ms > 0 => {
+            format!("back within {} to {}", human_millis(shortest_ms), human_millis(longest_ms))
+        }
         (true, _) => "without a gap".to_owned(),
         (false, _) => "until masters are back".to_owned(),
     };
@@ -348,7 +347,7 @@ fn details_section(status: &ClusterStatus) -> Markup {
     let latest_backup =
         status.backup.as_ref().map(|backup| match (&backup.newest, backup.age_seconds) {
             (Some(name), Some(age)) => {
-                format!("{name}, {} ago", duration(Duration::from_secs(age)))
+                format!("{name}, {} ago", human(Duration::from_secs(age)))
             }
             (Some(name), None) => name.clone(),
             (None, _) => "none yet".to_owned(),

@@ -2,9 +2,10 @@
 
 use super::html::Path;
 use super::session::{FORM_KEY, Viewer};
-use super::text::{duration, plural};
+use super::text::plural;
 use maud::{Markup, Render, html};
 use saltern_wire::api::Coverage;
+use saltern_wire::time::human;
 use saltern_wire::{JobId, LogicalTime, MinionId};
 use std::fmt::Display;
 
@@ -116,7 +117,7 @@ pub fn timestamp(time: LogicalTime) -> Markup {
 /// Renders a time, followed by how long before `now` it was.
 pub fn timestamp_with_age(time: LogicalTime, now: LogicalTime) -> Markup {
     html! {
-        (timestamp(time)) " " span class="ago" { (duration(now.since(time))) " ago" }
+        (timestamp(time)) " " span class="ago" { (human(now.since(time))) " ago" }
     }
 }
 

@@ -7,7 +7,7 @@ use super::components::{
 use super::html::Path;
 use super::layout::{Freshness, Page, Tab, all_events};
 use super::session::{PostedForm, Viewer, redirect};
-use super::text::{duration, plural, truncate};
+use super::text::{plural, truncate};
 use super::{json, states};
 use crate::http::{HttpError, Operator, PathPart, Query};
 use crate::routes::extract::{Fresh, RequestName};
@@ -24,10 +24,10 @@ use saltern_wire::api::{
 };
 use saltern_wire::io::draw;
 use saltern_wire::job::Progress;
+use saltern_wire::time::human_millis;
 use saltern_wire::{JobId, LogicalTime, MinionId, RequestId};
 use serde::Deserialize;
 use std::sync::Arc;
-use std::time::Duration;
 
 /// The number of jobs on one page of the list.
 const JOBS_PER_PAGE: usize = 50;
@@ -403,7 +403,7 @@ fn return_row(jid: JobId, minion: &MinionId, result: &ReturnView) -> Markup {
                 }
             }
             td class="wide" { (result.retcode) }
-            td class="wide" { (duration(Duration::from_millis(result.duration_ms))) }
+            td class="wide" { (human_millis(result.duration_ms)) }
             td class="wide" { (result.master) }
         }
     }
@@ -465,7 +465,7 @@ pub(super) fn result_body(view: &JobView, minion: &MinionId, history: &JobStory)
             @if let Some(result) = result {
                 (fact("State", progress_badge(result.state)))
                 (fact("Exit code", result.retcode.to_string()))
-                (fact("Took", duration(Duration::from_millis(result.duration_ms))))
+                (fact("Took", human_millis(result.duration_ms)))
                 (fact("Recorded through", result.master.as_str()))
             } @else if let Some(missing) = missing {
                 (fact("State", progress_badge(missing.state)))

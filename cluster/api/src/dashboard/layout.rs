@@ -9,7 +9,6 @@ use super::asset;
 use super::components::{form_key_field, timestamp};
 use super::html::{Document, Path};
 use super::session::Viewer;
-use super::text::duration;
 use crate::routes::Api;
 use axum::Json;
 use axum::response::{IntoResponse, Response};
@@ -18,7 +17,7 @@ use saltern_wire::LogicalTime;
 use saltern_wire::access::Role;
 use saltern_wire::api::Answer;
 use saltern_wire::io::Address;
-use std::time::Duration;
+use saltern_wire::time::human_millis;
 
 /// The entries of the navigation bar: tab, path and label.
 const NAVIGATION: [(Tab, &str, &str); 10] = [
@@ -229,7 +228,7 @@ fn stale_warning(stale_ms: u64, others: &[OtherMaster]) -> Markup {
         div class="alert bad" role="alert" {
             p {
                 "This master has heard no majority of the masters for "
-                (duration(Duration::from_millis(stale_ms)))
+                (human_millis(stale_ms))
                 ". What you see may be old, and nothing can be changed here."
             }
             p { "Ask another one: " (master_links(others)) }

@@ -8,7 +8,7 @@ use super::html::Path;
 use super::json;
 use super::layout::{Freshness, Page, Tab, all_events};
 use super::session::Viewer;
-use super::text::{NO_VALUE, duration, plural};
+use super::text::{NO_VALUE, plural};
 use crate::http::{HttpError, Operator, PathPart, Query};
 use crate::routes::extract::Fresh;
 use crate::routes::filter::GlobFilter;
@@ -22,6 +22,7 @@ use saltern_wire::api::{MinionList, MinionView, Presence};
 use saltern_wire::key::CLONED;
 use saltern_wire::master::master_name;
 use saltern_wire::mine::MineEntry;
+use saltern_wire::time::human;
 use saltern_wire::{LogicalTime, Map, MinionId};
 use serde::Deserialize;
 use std::sync::Arc;
@@ -199,7 +200,7 @@ fn since(minion: &MinionView, now: LogicalTime) -> Markup {
 /// Formats the round-trip time between the minion and its master.
 fn round_trip(minion: &MinionView) -> String {
     match minion.round_trip_us {
-        Some(micros) => duration(Duration::from_micros(micros)),
+        Some(micros) => human(Duration::from_micros(micros)),
         None => NO_VALUE.to_owned(),
     }
 }
