@@ -96,7 +96,7 @@ layer! {
     /// MiB to be kept free on the disk of the data folder.
     disk_reserve_mib: u64,
     /// The folder into which this master writes backups.
-    backup_folder: PathBuf,
+    backup_dir: PathBuf,
     /// Seconds between two of them.
     backup_every_seconds: u64,
     /// How many of them are kept.

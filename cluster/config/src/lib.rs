@@ -270,7 +270,7 @@ impl Config {
                  `profile: {same}` instead"
             ));
         }
-        let backup = backup(layer.backup_folder, layer.backup_every_seconds, layer.backup_keep)?;
+        let backup = backup(layer.backup_dir, layer.backup_every_seconds, layer.backup_keep)?;
         let audit_copies = [layer.audit_file.map(AuditDestination::File), layer.audit_syslog.map(AuditDestination::Syslog)];
         let data_dir = layer.data_dir.unwrap_or_else(|| PathBuf::from("/var/lib/saltern/master"));
         let mut seeds = Settings::default();
@@ -335,14 +335,14 @@ fn backup(folder: Option<PathBuf>, every: Option<u64>, keep: Option<u32>) -> Res
     let Some(folder) = folder else {
         if every.is_some() || keep.is_some() {
             return contradiction(
-                "backup_every_seconds and backup_keep have no effect without `backup_folder`: set it",
+                "backup_every_seconds and backup_keep have no effect without `backup_dir`: set it",
             );
         }
         return Ok(None);
     };
     if every == Some(0) || keep == Some(0) {
         return contradiction(
-            "backup_every_seconds and backup_keep are at least 1: leave `backup_folder` out for none",
+            "backup_every_seconds and backup_keep are at least 1: leave `backup_dir` out for none",
         );
     }
     let every = Duration::from_secs(every.unwrap_or(3600));

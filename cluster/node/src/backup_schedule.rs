@@ -1,16 +1,16 @@
 //! Backups that a master makes by itself, into a folder of its own, of which the newest few stay.
 //!
 //! ```text
-//!   <backup_folder>/saltern-<cluster>-<revision, 20 digits>.archive      whole ones, by age
-//!   <backup_folder>/saltern-<cluster>-<revision>-lacks-<N>.archive       the same without the files of N environments
-//!   <backup_folder>/.saltern-….part                                      one under way, or left by a crash
+//!   <backup_dir>/saltern-<cluster>-<revision, 20 digits>.archive      whole ones, by age
+//!   <backup_dir>/saltern-<cluster>-<revision>-lacks-<N>.archive       the same without the files of N environments
+//!   <backup_dir>/.saltern-….part                                      one under way, or left by a crash
 //! ```
 //!
 //! **Invariants.** A file has its name only once it is whole and on the disk. An older one is removed only after a newer one has
 //! its name, and only files that are named like ours. A master that cannot confirm that it is current writes nothing: a
 //! backup never holds less than what was acknowledged when it began.
 //!
-//! Every master that has a `backup_folder` writes its own: nothing here depends on who leads, so that one which is named in
+//! Every master that has a `backup_dir` writes its own: nothing here depends on who leads, so that one which is named in
 //! one configuration goes on through every election.
 
 use crate::node::Node;
@@ -61,7 +61,7 @@ enum BackupError {
 }
 
 impl BackupError {
-    /// Returns the message for operators. `directory` is the configured `backup_folder`.
+    /// Returns the message for operators. `directory` is the configured `backup_dir`.
     fn explain(&self, directory: &Path) -> String {
         match self {
             Self::File { path, source } => format!("{}: {}", path.display(), explain_write_error(directory, source)),

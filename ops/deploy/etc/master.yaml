@@ -17,7 +17,7 @@
 
 # Where this master saves a backup every hour. Under systemd, any directory but /var/backups/saltern needs ReadWritePaths=.
 # There are no scheduled backups unless this is set.
-#backup_folder: /var/backups/saltern
+#backup_dir: /var/backups/saltern
 
 # Settings of the whole cluster. Editing one and restarting this master changes it for all masters, like `saltern config set`.
 #auto_accept: false

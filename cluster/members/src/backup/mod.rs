@@ -2,7 +2,7 @@
 //!
 //! ```text
 //!   snapshot save ─ GET /v1/snapshot ─▶ archive::write ─ sections ─▶ the operator's file     (nothing of it in memory)
-//!   backup_folder, backup_every ──────▶ saltern_node ───────────────▶ saltern-CLUSTER-REVISION.archive, the newest few
+//!   backup_dir, backup_every ─────────▶ saltern_node ───────────────▶ saltern-CLUSTER-REVISION.archive, the newest few
 //!   saltern-master restore ARCHIVE ───▶ restore: archive + root key ─▶ a data folder of a new cluster with one master
 //! ```
 //!

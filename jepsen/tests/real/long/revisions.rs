@@ -78,7 +78,7 @@ async fn a_pack_goes_on_where_its_link_broke() -> anyhow::Result<()> {
 async fn the_only_copy_is_not_thrown_away_and_a_push_mends_its_loss() -> anyhow::Result<()> {
     let backups = tempfile::tempdir()?;
     let master_extra =
-        format!("backup_folder: {}\nbackup_every_seconds: 1\nbackup_keep: 1\n", backups.path().display());
+        format!("backup_dir: {}\nbackup_every_seconds: 1\nbackup_keep: 1\n", backups.path().display());
     let mut world = World::of(Wish { masters: 1, minions: 0, master_extra, ..Wish::default() }).await?;
     let shell = Shell::of(&world)?;
     let in_backups = |line: &str| shell.until(&format!("cd {} && {line}", backups.path().display()));

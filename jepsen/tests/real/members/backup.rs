@@ -171,7 +171,7 @@ fn untouched(data: &Path) -> anyhow::Result<()> {
 async fn a_wrong_or_cut_file_is_refused_before_anything_is_touched() -> anyhow::Result<()> {
     let folder = tempfile::tempdir()?;
     let backups = folder.path().join("scheduled");
-    let master_extra = format!("backup_folder: {}\nbackup_every_seconds: 1\nbackup_keep: 2\n", backups.display());
+    let master_extra = format!("backup_dir: {}\nbackup_every_seconds: 1\nbackup_keep: 2\n", backups.display());
     let mut world = World::masters_of(Wish { masters: 1, master_extra, ..Wish::default() }).await?;
     let archive = folder.path().join("archive");
     let revision = save(&world, &[0], &archive)?;

@@ -25,7 +25,7 @@ const NO_UNITS: [&str; 9] = ["ms", "milliseconds", "us", "micros", "minutes", "h
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn metrics_logs_and_signs_of_life_are_what_they_are_said_to_be() -> anyhow::Result<()> {
     let backups = tempfile::tempdir()?;
-    let master_extra = format!("log_format: json\nbackup_folder: {}\n", backups.path().display());
+    let master_extra = format!("log_format: json\nbackup_dir: {}\n", backups.path().display());
     let minion_extra = "log_format: json\nlog_level: debug\n".to_owned();
     let wish = Wish { masters: 2, minions: 1, master_extra, minion_extra, ..Wish::default() };
     let mut world = World::of(wish).await?;

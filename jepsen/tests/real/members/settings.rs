@@ -121,7 +121,7 @@ async fn a_read_only_directory_for_backups_or_audit_is_reported_with_the_line_fo
     };
     ensure!(mount(&["mount", "-t", "tmpfs", "-o", "ro", "tmpfs"])?.success(), "cannot mount {path}");
 
-    let master_extra = format!("backup_folder: {path}/backups\naudit_file: {path}/audit.log\n");
+    let master_extra = format!("backup_dir: {path}/backups\naudit_file: {path}/audit.log\n");
     let world = World::masters_of(Wish { masters: 1, master_extra, ..Wish::default() }).await?;
     let shell = Shell::of(&world)?;
     shell.run("saltern config set job_ttl_ms 70000")?;

@@ -23,7 +23,7 @@ cat >/etc/saltern/master.yaml <<END
 id: m1
 interface: 127.0.0.1
 disk_reserve_mib: 16
-backup_folder: /var/backups/saltern
+backup_dir: /var/backups/saltern
 file_roots: {base: [/srv/salt]}
 gitfs_remotes:
   - /srv/states:

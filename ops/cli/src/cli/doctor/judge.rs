@@ -247,7 +247,7 @@ fn round_trips(status: &ClusterStatus, answered_by: &str) -> Finding {
 fn backups(status: &ClusterStatus, answered_by: &str) -> Option<Finding> {
     let backup = status.backup.as_ref()?;
     if let Some(failure) = &backup.failure {
-        let remedy = format!("fix the cause, or set `backup_folder` on {answered_by} to another directory");
+        let remedy = format!("fix the cause, or set `backup_dir` on {answered_by} to another directory");
         return Some(Finding::wrong("backups", answered_by, format!("the last backup failed: {failure}"), remedy));
     }
     Some(match backup.age_seconds {
