@@ -4,7 +4,8 @@ use axum::http::Uri;
 use saltern_api::routes::extract::FreshnessQuery;
 use saltern_api::routes::key::{Decision, select};
 use saltern_api::routes::{job, mine};
-use saltern_config::{Config, keys};
+use saltern_config::Config;
+use saltern_config_loader::parse_file;
 use saltern_consensus::mesh::message::{Channel, Numbered, Proposed, RaftCall, Request, Response};
 use saltern_consensus::mesh::presence::{Dispatch, PresenceUpdate, Seat};
 use saltern_delivery::submit;
@@ -83,8 +84,8 @@ fn fuzz_master_yaml() {
     saltern_wire::keep!("master_yaml", "full", full.as_bytes().to_vec());
     saltern_wire::fuzz!("master_yaml", |bytes: &[u8]| {
         let text = String::from_utf8_lossy(bytes);
-        match keys::from_yaml(Path::new("master.yaml"), &text) {
-            Ok(layer) => match Config::finish(layer, "here") {
+        match parse_file(Path::new("master.yaml"), &text) {
+            Ok(keys) => match Config::from_keys(keys, "here") {
                 Ok(config) => {
                     assert!(config.timing.election_ms_min <= config.timing.election_ms_max);
                     true

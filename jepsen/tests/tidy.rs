@@ -18,6 +18,7 @@ use tidy::source::{File, code, names, repository, top_folders};
 /// Crates, their folders and their floors. A crate uses what stands on lower floors only.
 const FLOORS: &[(&str, &str, u8)] = &[
     ("saltern-wire", "pubsub/wire", 1),
+    ("saltern-config-loader", "pubsub/config-loader", 2),
     ("saltern-store", "store", 2),
     ("saltern-sls", "minion/sls", 2),
     ("saltern-bridge", "minion/bridge", 3),

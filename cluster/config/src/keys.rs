@@ -1,204 +1,489 @@
-//! One layer of configuration, and the three places that layers come from.
+//! The keys of the master's configuration, as an operator writes them in `master.yaml`.
+//!
+//! The doc comment and the `key` attribute of each key become its entry in
+//! `ops/docs/reference/configuration.md`. The module `resolve` applies the defaults.
 
 use crate::pillar::{External, Vault};
 use crate::sources::{Backend, RemoteEntry, Roots};
-use crate::values::{Host, Interface, LogFormat, LogLevel, Name, Port, Reach};
-use crate::{CONFIG_BYTES_MAX, ConfigError};
+use crate::values::{Host, HostAndPort, Interface, LogFormat, LogLevel, Name, Port};
+use saltern_config_loader::Schema;
 use saltern_pubsub::congestion::Congestion;
-use saltern_wire::config::{advice_on_salt_key, unknown_keys};
+use saltern_wire::Map;
 use saltern_wire::profile::ProfileChoice;
 use saltern_wire::settings::{ConfiguredSettings, Settings};
 use serde::Deserialize;
 use serde_json::json;
-use std::io::Read;
+use std::num::{NonZeroU32, NonZeroU64};
 use std::path::{Path, PathBuf};
 
-/// What the environment's variables begin with.
-const ENVIRONMENT_PREFIX: &str = "SALTERN_MASTER_";
+saltern_config_loader::keys! {
+    /// The keys of the master's configuration. A key that the operator has not set is `None`.
+    #[derive(Debug, Clone, Default, PartialEq, Deserialize)]
+    #[serde(default, deny_unknown_fields)]
+    pub struct MasterKeys {
+        section "Identity" {
+            /// The name of this master. It must be unique in the cluster, and consist of 1 to 64
+            /// characters of `a-z`, `0-9`, `.`, `_` and `-`.
+            #[key(Text, unset = "The host name, in lower case.", example = "m1")]
+            id: Name,
 
-/// Declares [`Layer`]: every key once, each absent or set.
-macro_rules! layer {
-    ($($(#[$doc:meta])* $name:ident: $type:ty,)*) => {
-        /// Keys as one place gives them.
-        #[derive(Debug, Clone, Default, PartialEq, Deserialize)]
-        #[serde(default, deny_unknown_fields)]
-        pub struct Layer {
-            $($(#[$doc])* pub $name: Option<$type>,)*
+            /// The region that this master is in. Minions prefer masters of their own region. A
+            /// cluster survives the loss of a region if its voters are spread over three.
+            #[key(Text, default = "default", example = "eu")]
+            region: Name,
+
+            /// The zone that this master is in, such as a data centre. Minions prefer masters of
+            /// their own zone to the other masters of their region.
+            #[key(Text, default = "default", example = "eu-1")]
+            zone: Name,
         }
 
-        impl Layer {
-            /// Every key there is.
-            pub const KEYS: &'static [&'static str] = &[$(stringify!($name),)*];
+        section "Network" {
+            /// The IP address that the master listens on. `0.0.0.0` and `::` stand for all
+            /// addresses.
+            #[key(Text, default = "0.0.0.0", example = "192.0.2.1")]
+            interface: Interface,
 
-            /// This layer laid over `under`: its own keys win.
-            pub fn over(self, under: Self) -> Self {
-                Self { $($name: self.$name.or(under.$name),)* }
-            }
+            /// The host name or IP address, without a port, at which minions and other masters are
+            /// told to reach this master.
+            #[key(
+                Text,
+                unset = "The value of `interface`, or the host name if that stands for all \
+                         addresses.",
+                example = "m1.example.org"
+            )]
+            advertise: Host,
+
+            /// The address at which other masters reach this master, as `HOST` or `HOST:PORT`. Set
+            /// it if their connections go through a relay or a forwarded port.
+            #[key(
+                Text,
+                unset = "The values of `advertise` and `mesh_port`.",
+                example = "relay.example.org:6510"
+            )]
+            mesh_advertise: HostAndPort,
+
+            /// The TCP port on which the master broadcasts jobs to minions.
+            #[key(Integer, default = "4505")]
+            publish_port: Port,
+
+            /// The TCP port on which minions authenticate, fetch files and send their returns.
+            #[key(Integer, default = "4506")]
+            ret_port: Port,
+
+            /// The TCP port on which the master accepts connections from other masters.
+            #[key(Integer, default = "4510")]
+            mesh_port: Port,
+
+            /// The TCP port of the HTTPS API and the web UI.
+            #[key(Integer, default = "4511")]
+            api_port: Port,
+
+            /// The Unix socket on which the master serves the API to local users. Root and the
+            /// master's own user need no token there.
+            #[key(Path, default = "/run/saltern/master.sock")]
+            socket: PathBuf,
+
+            /// The file that holds this master's bootstrap token, which grants admin permissions on
+            /// the API. Only the master's user should be able to read it.
+            #[key(Path, unset = "`api.token` in `data_dir`.", example = "/etc/saltern/api.token")]
+            api_token_file: PathBuf,
+
+            /// The number of minions that this master must be able to serve. The master refuses to
+            /// start if the system's limits are too low for that number.
+            #[key(Integer, unset = "As many as the limit on open files allows.", example = "10000")]
+            minions_max: u64,
+
+            /// The maximum number of connections from one IP address, on each of `publish_port` and
+            /// `ret_port`. Raise it if many minions connect through one proxy or NAT gateway.
+            #[key(Integer, unset = "Three quarters of all connections.", example = "20000")]
+            connections_per_address_max: u64,
+
+            /// The TCP congestion control algorithm for the master's connections. `system` leaves
+            /// the choice to the kernel.
+            #[key(Text, default = "bbr", example = "system")]
+            tcp_congestion: Congestion,
         }
-    };
+
+        section "Logging" {
+            /// The least severe messages that are logged: `error`, `warning`, `info`, `debug` or
+            /// `trace`. The log goes to standard error.
+            #[key(Text, default = "info")]
+            log_level: LogLevel,
+
+            /// The format of the log: `text`, or `json` for one JSON object per line.
+            #[key(Text, default = "text")]
+            log_format: LogFormat,
+
+            /// A file to which the master appends every entry of the audit log, as one JSON object
+            /// per line. The file may be rotated by renaming it.
+            #[key(
+                Path,
+                unset = "The audit log is not copied to a file.",
+                example = "/var/log/saltern/audit.log"
+            )]
+            audit_file: PathBuf,
+
+            /// The datagram socket of a syslog daemon to which the master sends every entry of the
+            /// audit log.
+            #[key(Path, unset = "The audit log is not copied to syslog.", example = "/dev/log")]
+            audit_syslog: PathBuf,
+        }
+
+        section "Storage and backups" {
+            /// The directory that holds the master's keys, its Raft log and its copy of the
+            /// cluster's data.
+            #[key(Path, default = "/var/lib/saltern/master")]
+            data_dir: PathBuf,
+
+            /// The space to keep free on the file system of `data_dir`, in MiB. As this reserve
+            /// shrinks, the master refuses more and more kinds of writes.
+            #[key(
+                Integer,
+                unset = "5 % of the file system, but at least 64 and at most 256 MiB.",
+                example = "1024"
+            )]
+            disk_reserve_mib: u64,
+
+            /// The directory in which this master saves scheduled backups. Under systemd, any
+            /// directory other than `/var/backups/saltern` needs a `ReadWritePaths=` line.
+            #[key(
+                Path,
+                unset = "This master makes no scheduled backups.",
+                example = "/var/backups/saltern"
+            )]
+            backup_dir: PathBuf,
+
+            /// The time between two scheduled backups, in seconds. Requires `backup_dir`.
+            #[key(Integer, default = "3600")]
+            backup_every_seconds: u64,
+
+            /// The number of scheduled backups to keep. Older ones are deleted. Requires
+            /// `backup_dir`.
+            #[key(Integer, default = "24")]
+            backup_keep: u32,
+        }
+
+        section "Cluster settings" {
+            /// Whether the keys of new minions are accepted without an operator. Use it only for
+            /// test clusters. This is a cluster setting, but `false` is applied at every start, and
+            /// removing `auto_accept: true` turns the setting off.
+            #[key(Boolean, default = "false")]
+            auto_accept: bool,
+
+            /// How long minions may still accept a job that was submitted without `--ttl`, in
+            /// milliseconds. This is a cluster setting.
+            #[key(Integer, default = "60000")]
+            job_ttl_ms: u64,
+
+            /// How long a job and its returns are kept after the job has ended, in seconds. This is
+            /// a cluster setting.
+            #[key(Integer, default = "86400")]
+            keep_jobs_seconds: u64,
+
+            /// The time between two keepalives that a master sends to its minions, in milliseconds.
+            /// This is a cluster setting.
+            #[key(Integer, default = "5000")]
+            keepalive_interval_ms: u64,
+
+            /// The region whose masters should hold the Raft leadership. This is a cluster setting.
+            #[key(Text, unset = "No region is preferred.", example = "eu")]
+            preferred_region: Name,
+
+            /// The Raft timing, chosen by the distance between the masters: `lan`, `metro` or
+            /// `geo`. With `auto`, the cluster chooses by the latency that it measures. This is a
+            /// cluster setting.
+            #[key(Text, default = "auto", example = "geo")]
+            profile: ProfileChoice,
+        }
+
+        section "Raft" {
+            /// The time between two Raft heartbeats, in milliseconds. A master that sets this key,
+            /// `election_ms_min` or `election_ms_max` no longer follows the cluster's `profile`.
+            #[key(
+                Integer,
+                unset = "Set by `profile`: 50 for `lan`, 100 for `metro` and 500 for `geo`.",
+                example = "80"
+            )]
+            heartbeat_ms: u64,
+
+            /// The lower bound of the Raft election timeout, in milliseconds. It must be at least
+            /// twice `heartbeat_ms`.
+            #[key(
+                Integer,
+                unset = "Set by `profile`: 200 for `lan`, 400 for `metro` and 1500 for `geo`.",
+                example = "300"
+            )]
+            election_ms_min: u64,
+
+            /// The upper bound of the Raft election timeout, in milliseconds. It must be greater
+            /// than `election_ms_min`.
+            #[key(
+                Integer,
+                unset = "Set by `profile`: 250 for `lan`, 600 for `metro` and 1900 for `geo`.",
+                example = "500"
+            )]
+            election_ms_max: u64,
+
+            /// The number of new Raft log entries after which the master takes a snapshot and
+            /// compacts its log.
+            #[key(Integer, default = "100000")]
+            snapshot_entries: u64,
+
+            /// The size of new Raft log entries, in MiB, after which the master takes a snapshot
+            /// even if `snapshot_entries` is not reached.
+            #[key(Integer, default = "256")]
+            log_compact_mib: u64,
+
+            /// The number of Raft log entries that are kept when the log is compacted. A master
+            /// that was offline briefly catches up from these entries and needs no snapshot.
+            #[key(Integer, default = "2000")]
+            log_keep_entries: u64,
+
+            /// The maximum size of the entries that `log_keep_entries` keeps, in MiB.
+            #[key(Integer, default = "64")]
+            log_keep_mib: u64,
+        }
+
+        section "Files" {
+            /// The directories whose files the master watches and publishes, for each environment.
+            /// Paths must be absolute. Set this key on one master only.
+            #[key(Mapping, default = "{}", example = "{base: [/srv/salt]}")]
+            file_roots: Roots,
+
+            /// The directories whose pillar files the master watches and publishes, for each
+            /// environment. Paths must be absolute. Set this key on one master only.
+            #[key(Mapping, default = "{}", example = "{base: [/srv/pillar]}")]
+            pillar_roots: Roots,
+
+            /// Globs of paths in `file_roots` and `pillar_roots` that are not published.
+            #[key(List, default = "[]", example = "['*.swp']")]
+            file_ignore_glob: Vec<String>,
+
+            /// Absolute paths outside `file_roots` that symbolic links in `file_roots` may point
+            /// to.
+            #[key(List, default = "[]", example = "[/srv/formulas]")]
+            file_link_targets: Vec<PathBuf>,
+
+            /// Absolute paths outside `pillar_roots` that symbolic links in `pillar_roots` may
+            /// point to.
+            #[key(List, default = "[]", example = "[/srv/shared]")]
+            pillar_link_targets: Vec<PathBuf>,
+
+            /// The order of `roots` (the key `file_roots`) and `gitfs` (the key `gitfs_remotes`).
+            /// If both have a file, the first one wins.
+            #[key(
+                List,
+                unset = "Both are used, and `roots` comes first.",
+                example = "[gitfs, roots]"
+            )]
+            fileserver_backend: Vec<Backend>,
+
+            /// The size, in MiB, above which the repository of files accepts only small pushes. The
+            /// same limit applies to the repository of pillar. Use the same value on every master.
+            #[key(Integer, default = "20480")]
+            repository_mib: NonZeroU32,
+
+            /// Globs of SLS files that are published without a syntax check.
+            #[key(List, default = "[]", example = "['legacy/*']")]
+            sls_check_ignore: Vec<String>,
+        }
+
+        section "Git remotes" {
+            /// The git repositories from which the leader fetches files. Each item is a URL, or a
+            /// URL with a list of options as in Salt. Use the same value on every master.
+            #[key(List, default = "[]", example = "['https://git.example.org/states.git']")]
+            gitfs_remotes: Vec<RemoteEntry>,
+
+            /// The git repositories from which the leader fetches pillar files. Each item is
+            /// `BRANCH URL`, optionally with a list of options. The branch `__env__` stands for all
+            /// branches. Use the same value on every master.
+            #[key(List, default = "[]", example = "['main https://git.example.org/pillar.git']")]
+            git_pillar: Vec<RemoteEntry>,
+
+            /// The time between two fetches of `gitfs_remotes` and `git_pillar`, in seconds.
+            #[key(Integer, default = "60")]
+            gitfs_update_interval: u64,
+
+            /// The branch or tag that becomes the environment `base`. It applies to items of
+            /// `gitfs_remotes` without the option `base`.
+            #[key(
+                Text,
+                unset = "`master`, or `main` if there is no such branch.",
+                example = "production"
+            )]
+            gitfs_base: String,
+
+            /// The subdirectory of a repository that is served. It applies to items of
+            /// `gitfs_remotes` without the option `root`.
+            #[key(Text, unset = "The whole repository is served.", example = "salt")]
+            gitfs_root: String,
+
+            /// The path under `salt://` at which the files of a repository appear. It applies to
+            /// items of `gitfs_remotes` without the option `mountpoint`.
+            #[key(
+                Text,
+                unset = "The files appear at the top of the environment.",
+                example = "vendor"
+            )]
+            gitfs_mountpoint: String,
+
+            /// Globs of the environments that a repository may serve. They apply to items of
+            /// `gitfs_remotes` without the option `saltenv_whitelist`.
+            #[key(List, unset = "All environments are served.", example = "[base, 'release-*']")]
+            gitfs_saltenv_whitelist: Vec<String>,
+
+            /// Globs of the environments that a repository must not serve. They apply to items of
+            /// `gitfs_remotes` without the option `saltenv_blacklist`.
+            #[key(List, default = "[]", example = "['wip-*']")]
+            gitfs_saltenv_blacklist: Vec<String>,
+        }
+
+        section "Pillar" {
+            /// External sources of pillar data, in the order in which they are merged. `cmd_json`,
+            /// `cmd_yaml`, `http_json`, `http_yaml` and `vault` are built in. Other modules need
+            /// `salt_bridge`.
+            #[key(List, default = "[]", example = "[{cmd_json: /usr/local/bin/inventory}]")]
+            ext_pillar: Vec<External>,
+
+            /// Whether `ext_pillar` is read before the pillar tree. If so, templates can use the
+            /// external data, and the tree's values override it.
+            #[key(Boolean, default = "false")]
+            ext_pillar_first: bool,
+
+            /// The Vault or OpenBao server for the `vault` source of `ext_pillar`. `url` is its
+            /// address, and `token_secret` names the `saltern secret` that holds its token.
+            /// `namespace` and `verify` (a file with the server's CA certificate) are optional.
+            #[key(
+                Mapping,
+                unset = "No server is configured.",
+                example = "{url: 'https://vault.example.org:8200', token_secret: vault/token}"
+            )]
+            vault: Vault,
+
+            /// The directory with the keys for decrypting pillar with gpg and sops. It must belong
+            /// to the master's user.
+            #[key(Path, default = "/var/lib/saltern/gpgkeys")]
+            gpg_keydir: PathBuf,
+
+            /// Whether pillar templates may run commands and read files on the master. If so, every
+            /// operator who may push pillar can read the master's keys.
+            #[key(Boolean, default = "false")]
+            pillar_host_access: bool,
+
+            /// Whether the pillar top files of all environments are merged, as in Salt. With
+            /// `false`, only the top file of `base` is used.
+            #[key(
+                Boolean,
+                unset = "Only environments that come entirely from `pillar_roots` or \
+                         `git_pillar` have their top files merged.",
+                example = "false"
+            )]
+            pillar_merge_top_files: bool,
+
+            /// Whether top files, templates and `ext_pillar` see the `pillar=` argument of every
+            /// operator, as in Salt. Otherwise they see only that of an admin. With `true`, an
+            /// operator can influence which pillar a minion gets.
+            #[key(Boolean, default = "false")]
+            pillar_trust_job_pillar: bool,
+
+            /// Whether `pillarenv` selects the top file of that environment, as in Salt. Otherwise
+            /// it only narrows the pillar that the minion gets anyway. With `true`, a minion can
+            /// get what any top file assigns to it.
+            #[key(Boolean, default = "false")]
+            pillar_trust_pillarenv: bool,
+
+            /// Whether minions are told only where their pillar failed to render. With `false` they
+            /// also get the cause, which may contain secrets.
+            #[key(Boolean, default = "true")]
+            pillar_safe_render_error: bool,
+
+            /// The memory limit of each process that renders templates, in MiB. Values below 128
+            /// are raised to 128.
+            #[key(Integer, default = "512")]
+            pillar_memory_mib: NonZeroU32,
+
+            /// The time limit for rendering the pillar templates of one minion, in seconds.
+            #[key(Integer, default = "60")]
+            pillar_timeout_seconds: NonZeroU32,
+
+            /// How data from several pillar files and sources is merged: `smart`, `recurse`,
+            /// `overwrite` or `none`, as in Salt.
+            #[key(Text, default = "smart")]
+            pillar_source_merging_strategy: String,
+
+            /// Whether lists are joined when pillar data is merged. Otherwise the later list
+            /// replaces the earlier one.
+            #[key(Boolean, default = "false")]
+            pillar_merge_lists: bool,
+
+            /// Whether the values of an included pillar file override those of the file that
+            /// includes it.
+            #[key(Boolean, default = "false")]
+            pillar_includes_override_sls: bool,
+
+            /// The renderers for a pillar file that names none in its first line.
+            #[key(Text, default = "jinja|yaml", example = "jinja|yaml|gpg")]
+            renderer: String,
+
+            /// Jinja options for pillar files: `trim_blocks` and `lstrip_blocks`.
+            #[key(Mapping, default = "{}", example = "{trim_blocks: true, lstrip_blocks: true}")]
+            jinja_sls_env: Map,
+
+            /// Whether pillar templates may print undefined variables. Otherwise rendering fails.
+            #[key(Boolean, default = "false")]
+            allow_undefined: bool,
+
+            /// Named compound targets that pillar top files can refer to.
+            #[key(Mapping, default = "{}", example = "{web: 'G@role:web'}")]
+            nodegroups: Map,
+        }
+
+        section "Stock Salt" {
+            /// Whether the master uses stock Salt, in a Python process, for pillar modules and
+            /// functions that are not built in.
+            #[key(Boolean, default = "false")]
+            salt_bridge: bool,
+
+            /// The Python interpreter for `salt_bridge`. It needs Salt 3006 or newer.
+            #[key(
+                Path,
+                unset = "The Python of Salt's packages, or else `python3`.",
+                example = "/opt/saltstack/salt/bin/python3"
+            )]
+            salt_python: PathBuf,
+
+            /// The time limit for one call into stock Salt, in seconds.
+            #[key(Integer, default = "15")]
+            salt_bridge_timeout_seconds: NonZeroU64,
+
+            /// The limit on the resident memory of each Python process of `salt_bridge`, in MiB.
+            #[key(Integer, default = "512")]
+            salt_bridge_memory_mib: NonZeroU64,
+
+            /// Additional keys of Salt's configuration, for the modules that `salt_bridge` runs.
+            #[key(Mapping, default = "{}", example = "{mysql.host: db.example.org}")]
+            salt_options: Map,
+
+            /// A directory with custom Salt modules for `salt_bridge`, in the subdirectories
+            /// `pillar`, `tops`, `modules` and `utils`.
+            #[key(
+                Path,
+                unset = "Only Salt's own modules are available.",
+                example = "/srv/salt-extensions"
+            )]
+            extension_modules: String,
+
+            /// Salt modules, with their arguments, that add states to a minion's top file. Requires
+            /// `salt_bridge`.
+            #[key(Mapping, default = "{}", example = "{ext_nodes: /usr/local/bin/classify}")]
+            master_tops: Map,
+        }
+    }
 }
 
-layer! {
-    /// The master's name.
-    id: Name,
-    /// The address to listen on.
-    interface: Interface,
-    /// The host that others are told.
-    advertise: Host,
-    /// Where other masters reach this one, if not at the advertised host and the mesh's port.
-    mesh_advertise: Reach,
-    /// Port of the fan-out.
-    publish_port: Port,
-    /// Port of sessions.
-    ret_port: Port,
-    /// Port for other masters.
-    mesh_port: Port,
-    /// Port of the API.
-    api_port: Port,
-    /// How many minions this master is to have room for.
-    minions_max: u64,
-    /// Most connections from one address, on each of the two ports for minions.
-    connections_per_address_max: u64,
-    /// The TCP congestion control algorithm of its connections, or `system` for the kernel's default.
-    tcp_congestion: Congestion,
-    /// The data folder.
-    data_dir: PathBuf,
-    /// The API's unix socket.
-    socket: PathBuf,
-    /// The file with the API's bearer token.
-    api_token_file: PathBuf,
-    /// Region label.
-    region: Name,
-    /// Zone label.
-    zone: Name,
-    /// What is logged.
-    log_level: LogLevel,
-    /// How a line of it is written.
-    log_format: LogFormat,
-    /// Raft's timing by distance; a cluster setting.
-    profile: ProfileChoice,
-    /// The cluster setting of that name.
-    preferred_region: Name,
-    /// Overrides the profile.
-    heartbeat_ms: u64,
-    /// Overrides the profile.
-    election_ms_min: u64,
-    /// Overrides the profile.
-    election_ms_max: u64,
-    /// Log entries between two snapshots.
-    snapshot_entries: u64,
-    /// Log entries that stay below a snapshot.
-    log_keep_entries: u64,
-    /// Log bytes, in MiB, after which a snapshot is made, however few entries they are.
-    log_compact_mib: u64,
-    /// Log bytes, in MiB, that stay below a snapshot at most.
-    log_keep_mib: u64,
-    /// MiB to be kept free on the disk of the data folder.
-    disk_reserve_mib: u64,
-    /// The folder into which this master writes backups.
-    backup_dir: PathBuf,
-    /// Seconds between two of them.
-    backup_every_seconds: u64,
-    /// How many of them are kept.
-    backup_keep: u32,
-    /// A file that the audit log is copied to.
-    audit_file: PathBuf,
-    /// The socket of a syslog daemon that the audit log is copied to.
-    audit_syslog: PathBuf,
-    /// Whether folders or remotes go first.
-    fileserver_backend: Vec<Backend>,
-    /// Watched folders of files, by environment.
-    file_roots: Roots,
-    /// Watched folders of pillar, by environment.
-    pillar_roots: Roots,
-    /// Paths in watched folders that are left out.
-    file_ignore_glob: Vec<String>,
-    /// Files and directories outside `file_roots` that its links may lead to.
-    file_link_targets: Vec<PathBuf>,
-    /// Files and directories outside `pillar_roots` that its links may lead to.
-    pillar_link_targets: Vec<PathBuf>,
-    /// MiB from which the repository of files, and that of pillar, takes only small pushes.
-    repository_mib: std::num::NonZeroU32,
-    /// SLS files whose syntax is not checked.
-    sls_check_ignore: Vec<String>,
-    /// Git repositories of files.
-    gitfs_remotes: Vec<RemoteEntry>,
-    /// Git repositories of pillar.
-    git_pillar: Vec<RemoteEntry>,
-    /// Seconds between two looks at all remotes.
-    gitfs_update_interval: u64,
-    /// For remotes without that option.
-    gitfs_base: String,
-    /// For remotes without that option.
-    gitfs_root: String,
-    /// For remotes without that option.
-    gitfs_mountpoint: String,
-    /// For remotes without that option.
-    gitfs_saltenv_whitelist: Vec<String>,
-    /// For remotes without that option.
-    gitfs_saltenv_blacklist: Vec<String>,
-    /// The cluster setting of that name.
-    keep_jobs_seconds: u64,
-    /// The cluster setting of that name.
-    job_ttl_ms: u64,
-    /// The cluster setting of that name.
-    keepalive_interval_ms: u64,
-    /// The cluster setting of that name.
-    auto_accept: bool,
-    /// Sources of pillar beside the tree.
-    ext_pillar: Vec<External>,
-    /// Whether they come before it.
-    ext_pillar_first: bool,
-    /// The server of the source `vault`.
-    vault: Vault,
-    /// The keys for gpg and sops.
-    gpg_keydir: PathBuf,
-    /// Whether templates of the pillar may run commands and read files here.
-    pillar_host_access: bool,
-    /// Whether the pillar's top file of every environment counts, and not only that of `base`.
-    pillar_merge_top_files: bool,
-    /// Whether the `pillar=` of every operator reaches top files, templates and `ext_pillar`, and not only that of an admin.
-    pillar_trust_job_pillar: bool,
-    /// Whether `pillarenv` chooses the top file of the pillar, and does not only narrow what that of `base` gives.
-    pillar_trust_pillarenv: bool,
-    /// The memory of a process that renders templates.
-    pillar_memory_mib: std::num::NonZeroU32,
-    /// The time for the templates of one pillar.
-    pillar_timeout_seconds: std::num::NonZeroU32,
-    /// Whether stock Salt runs what is not built in.
-    salt_bridge: bool,
-    /// A Python that has stock Salt.
-    salt_python: PathBuf,
-    /// Seconds that one module may take.
-    salt_bridge_timeout_seconds: std::num::NonZeroU64,
-    /// Resident memory of one Python, in MiB.
-    salt_bridge_memory_mib: std::num::NonZeroU64,
-    /// More keys of Salt's configuration, for its modules.
-    salt_options: saltern_wire::Map,
-    /// A folder with modules of one's own, in `pillar`, `tops`, `modules` and `utils`.
-    extension_modules: String,
-    /// Modules that add to the top file.
-    master_tops: saltern_wire::Map,
-    /// Whether minions are told only where their pillar fails.
-    pillar_safe_render_error: bool,
-    /// How sources of pillar are merged.
-    pillar_source_merging_strategy: String,
-    /// Whether their lists are joined.
-    pillar_merge_lists: bool,
-    /// Whether an included file wins over its includer.
-    pillar_includes_override_sls: bool,
-    /// The renderers of a pillar file that names none.
-    renderer: String,
-    /// Jinja's options for the pillar.
-    jinja_sls_env: saltern_wire::Map,
-    /// Whether its templates may print what is undefined.
-    allow_undefined: bool,
-    /// Named targets for its top file.
-    nodegroups: saltern_wire::Map,
-}
-
-impl Layer {
-    /// Returns the keys of this layer that are settings of the whole cluster.
+impl MasterKeys {
+    /// Returns those of the keys that are set and that are settings of the whole cluster.
     pub fn cluster_settings(&self) -> ConfiguredSettings {
         let keys = [
             ("auto_accept", json!(self.auto_accept)),
@@ -208,216 +493,34 @@ impl Layer {
             ("preferred_region", json!(self.preferred_region.as_ref().map(|name| &name.0))),
             ("profile", json!(self.profile)),
         ];
-        keys.into_iter().filter(|(_, value)| !value.is_null()).map(|(name, value)| (name.to_owned(), value)).collect()
+
+        let set_keys = keys.into_iter().filter(|(_, value)| !value.is_null());
+        set_keys.map(|(name, value)| (name.to_owned(), value)).collect()
     }
 }
 
-/// Flags that every command of `saltern-master` takes. Values are checked with the other layers.
-#[derive(Debug, Clone, Default, clap::Args)]
-pub struct Flags {
-    /// Configuration file; its drop-ins are the *.yaml files in the folder of the same name ending in .d
-    #[arg(long, short = 'c', value_name = "FILE", global = true)]
-    pub config: Option<PathBuf>,
-    /// Name of this master
-    #[arg(long, alias = "name", value_name = "NAME", global = true)]
-    pub id: Option<String>,
-    /// Address to listen on
-    #[arg(long, value_name = "IP", global = true)]
-    pub interface: Option<String>,
-    /// Host that others are told
-    #[arg(long, value_name = "HOST", global = true)]
-    pub advertise: Option<String>,
-    /// Port of the fan-out
-    #[arg(long, value_name = "PORT", global = true)]
-    pub publish_port: Option<String>,
-    /// Port of sessions
-    #[arg(long, value_name = "PORT", global = true)]
-    pub ret_port: Option<String>,
-    /// Port for other masters
-    #[arg(long, value_name = "PORT", global = true)]
-    pub mesh_port: Option<String>,
-    /// Port of the operators' API
-    #[arg(long, value_name = "PORT", global = true)]
-    pub api_port: Option<String>,
-    /// Data folder
-    #[arg(long, value_name = "FOLDER", global = true)]
-    pub data_dir: Option<String>,
-    /// Unix socket of the operators' API
-    #[arg(long, value_name = "FILE", global = true)]
-    pub socket: Option<String>,
-    /// File with the API's bearer token
-    #[arg(long, value_name = "FILE", global = true)]
-    pub api_token_file: Option<String>,
-    /// Region label
-    #[arg(long, value_name = "NAME", global = true)]
-    pub region: Option<String>,
-    /// Zone label
-    #[arg(long, value_name = "NAME", global = true)]
-    pub zone: Option<String>,
-    /// What is logged: error, warning, info, debug or trace
-    #[arg(long, short = 'l', value_name = "LEVEL", global = true)]
-    pub log_level: Option<String>,
-    /// How a line of the log is written: text or json
-    #[arg(long, value_name = "FORMAT", global = true)]
-    pub log_format: Option<String>,
-    /// Raft's timing for the whole cluster: auto, lan, metro or geo
-    #[arg(long, value_name = "PROFILE", global = true)]
-    pub profile: Option<String>,
-}
+impl Schema for MasterKeys {
+    const DEFAULT_FILE: &'static str = "/etc/saltern/master.yaml";
+    const DROP_IN_EXTENSIONS: &'static [&'static str] = &["yaml"];
+    const VARIABLE_PREFIX: &'static str = "SALTERN_MASTER_";
 
-impl Flags {
-    /// Every flag that was given, with its name.
-    fn given(&self) -> Vec<(&'static str, &str)> {
-        let all = [
-            ("id", &self.id),
-            ("interface", &self.interface),
-            ("advertise", &self.advertise),
-            ("publish_port", &self.publish_port),
-            ("ret_port", &self.ret_port),
-            ("mesh_port", &self.mesh_port),
-            ("api_port", &self.api_port),
-            ("data_dir", &self.data_dir),
-            ("socket", &self.socket),
-            ("api_token_file", &self.api_token_file),
-            ("region", &self.region),
-            ("zone", &self.zone),
-            ("log_level", &self.log_level),
-            ("log_format", &self.log_format),
-            ("profile", &self.profile),
-        ];
-        all.into_iter().filter_map(|(key, text)| Some((key, text.as_deref()?))).collect()
+    fn drop_in_dir(main_file: &Path) -> PathBuf {
+        main_file.with_extension("d")
     }
 
-    /// `command` with the flags as they were given, for messages that name a remedy.
-    pub fn with_command(&self, command: &str) -> String {
-        let mut line = format!("saltern-master {command}");
-        if let Some(config) = &self.config {
-            line += &format!(" --config {}", config.display());
-        }
-        for (key, text) in self.given() {
-            line += &format!(" --{} {text}", key.replace('_', "-"));
-        }
-        line
+    fn parse_yaml(text: &str) -> Result<Self, Box<serde_saphyr::Error>> {
+        // Like PyYAML, which Salt uses, read 0644 as an octal number and `yes` as true.
+        let options = serde_saphyr::options! { legacy_octal_numbers: true };
+        Ok(serde_saphyr::from_str_with_options(text, options)?)
     }
-}
 
-/// Reads one YAML file.
-pub fn from_file(path: &Path) -> Result<Layer, ConfigError> {
-    let read = |error: std::io::Error| ConfigError::Read { path: path.into(), cause: error.to_string() };
-    let mut text = String::new();
-    let file = std::fs::File::open(path).map_err(read)?;
-    file.take(CONFIG_BYTES_MAX + 1).read_to_string(&mut text).map_err(read)?;
-    if text.len() as u64 > CONFIG_BYTES_MAX {
-        let cause = format!("it is longer than {CONFIG_BYTES_MAX} bytes: is it a configuration file?");
-        return Err(ConfigError::Read { path: path.into(), cause });
+    fn explain_unknown_key(key: &str) -> Option<String> {
+        let is_cluster_setting = Settings::default().get(key).is_some();
+        is_cluster_setting.then(|| {
+            format!(
+                "`{key}` is a cluster setting; remove it here and run \
+                 `saltern config set {key} VALUE`"
+            )
+        })
     }
-    from_yaml(path, &text)
-}
-
-/// Parses the text of one YAML file; an empty one sets nothing.
-pub fn from_yaml(path: &Path, text: &str) -> Result<Layer, ConfigError> {
-    let blank = |line: &str| line.trim().is_empty() || line.trim_start().starts_with('#') || line.trim() == "---";
-    if text.lines().all(blank) {
-        return Ok(Layer::default());
-    }
-    // PyYAML, which Salt reads with, takes 0644 for an octal number and yes for true.
-    let options = serde_saphyr::options! { legacy_octal_numbers: true };
-    serde_saphyr::from_str_with_options(text, options).map_err(|error| {
-        let complain = |(line, key): &(u64, String)| format!("{}:{line}: {}", path.display(), unknown_key(key));
-        let unknown: Vec<String> = unknown_keys(text, Layer::KEYS).iter().map(complain).collect();
-        if !unknown.is_empty() {
-            return ConfigError::Keys(unknown);
-        }
-        let line = error.location().map_or(0, |location| location.line());
-        ConfigError::File { path: path.into(), line, cause: one_line(&error) }
-    })
-}
-
-/// Takes the variables that begin with `SALTERN_MASTER_`.
-pub fn from_environment(variables: impl IntoIterator<Item = (String, String)>) -> Result<Layer, ConfigError> {
-    let mut layer = Layer::default();
-    for (name, text) in variables {
-        let Some(key) = name.strip_prefix(ENVIRONMENT_PREFIX).filter(|_| !text.is_empty()) else { continue };
-        let refuse = |cause| ConfigError::Environment { name: name.clone(), cause };
-        layer = from_pair(&key.to_lowercase(), &text).map_err(refuse)?.over(layer);
-    }
-    Ok(layer)
-}
-
-/// Takes the flags.
-pub fn from_flags(flags: &Flags) -> Result<Layer, ConfigError> {
-    let mut layer = Layer::default();
-    for (key, text) in flags.given() {
-        let refuse = |cause| ConfigError::Flag { name: format!("--{}", key.replace('_', "-")), cause };
-        layer = from_pair(key, text).map_err(refuse)?.over(layer);
-    }
-    Ok(layer)
-}
-
-/// One key with its value as text: a number or truth value where the key wants one, a text otherwise.
-fn from_pair(key: &str, text: &str) -> Result<Layer, String> {
-    let read = |value: serde_json::Value| {
-        let mut object = serde_json::Map::new();
-        object.insert(key.into(), value);
-        serde_json::from_value::<Layer>(object.into())
-    };
-    if let Ok(scalar) = serde_json::from_str::<serde_json::Value>(text)
-        && (scalar.is_number() || scalar.is_boolean())
-        && let Ok(layer) = read(scalar)
-    {
-        return Ok(layer);
-    }
-    match read(text.into()) {
-        Ok(layer) => Ok(layer),
-        Err(error) => match text.parse::<i64>() {
-            // It was a number, so what is wrong with the number is the news.
-            Ok(number) => Err(read(number.into()).err().unwrap_or(error).to_string()),
-            Err(_) => Err(known_keys(&error.to_string())),
-        },
-    }
-}
-
-/// An error of the YAML parser without its drawing of the place.
-fn one_line(error: &serde_saphyr::Error) -> String {
-    let text = error.without_snippet().to_string();
-    known_keys(text.lines().next().unwrap_or("it does not parse"))
-}
-
-/// Replaces serde's list of every field by the one that was probably meant.
-fn known_keys(message: &str) -> String {
-    let Some((_, rest)) = message.split_once("unknown field `") else { return message.into() };
-    let Some((key, _)) = rest.split_once('`') else { return message.into() };
-    unknown_key(key)
-}
-
-/// What to do about a key that a master does not have.
-fn unknown_key(key: &str) -> String {
-    if Settings::default().get(key).is_some() {
-        return format!("`{key}` is a cluster setting; remove it here and run `saltern config set {key} VALUE`");
-    }
-    if let Some(advice) = advice_on_salt_key(key) {
-        return format!("`{key}` is a key of Salt that means nothing here; {advice}");
-    }
-    let key = &key.escape_debug().to_string();
-    let nearest = Layer::KEYS.iter().map(|known| (distance(key, known), *known)).min();
-    match nearest {
-        Some((steps, known)) if steps <= 3 => format!("unknown key `{key}`; did you mean `{known}`?"),
-        Some(_) | None => format!("unknown key `{key}`; there are {}", Layer::KEYS.join(", ")),
-    }
-}
-
-/// How many letters have to change to make `left` into `right` (Levenshtein's distance, by rows).
-fn distance(left: &str, right: &str) -> usize {
-    let right: Vec<char> = right.chars().collect();
-    let mut row: Vec<usize> = (0..=right.len()).collect();
-    for (index, letter) in left.chars().enumerate() {
-        let mut diagonal = row[0];
-        row[0] = index + 1;
-        for (column, other) in right.iter().enumerate() {
-            let changed = diagonal + usize::from(letter != *other);
-            diagonal = row[column + 1];
-            row[column + 1] = changed.min(diagonal + 1).min(row[column] + 1);
-        }
-    }
-    row[right.len()]
 }

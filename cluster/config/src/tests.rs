@@ -1,11 +1,15 @@
 //! What an operator reads when the configuration is wrong, and what wins when it is right.
 
-use super::*;
+use super::{BackupPlan, Config, ConfigError, Flags, LogFormat, MasterKeys, Timing};
+use saltern_config_loader::{KeySet, parse_file};
+use saltern_wire::settings::Settings;
 use std::fs;
+use std::path::{Path, PathBuf};
+use std::time::Duration;
 
 fn load(yaml: &str) -> Result<Config, ConfigError> {
-    let layer = keys::from_yaml(Path::new("/etc/saltern/master.yaml"), yaml)?;
-    Config::finish(layer, "M1.Example.org")
+    let keys = parse_file(Path::new("/etc/saltern/master.yaml"), yaml)?;
+    Config::from_keys(keys, "M1.Example.org")
 }
 
 fn refused(yaml: &str) -> String {
@@ -85,7 +89,7 @@ fn other_masters_may_be_told_another_way() {
 fn errors_name_file_line_and_remedy_in_one_line() {
     for (yaml, line, words) in [
         ("id: m1\npublsh_port: 4505\n", 2, "did you mean `publish_port`?"),
-        ("id: m1\n\nwhatever: 1\n", 3, "unknown key `whatever`; there are id, interface"),
+        ("id: m1\n\nwhatever: 1\n", 3, "unknown key `whatever`; the valid keys are id, region"),
         ("interface: localhost\n", 1, "\"localhost\" is not an IP address to listen on"),
         ("id: m1\nadvertise: host:80\n", 2, "has a port"),
         ("id: m1\nmesh_advertise: host:0\n", 2, "has port 0"),
@@ -115,8 +119,8 @@ fn contradictions_are_refused() {
         assert!(text.starts_with("configuration: ") && text.contains(words), "{text}");
     }
     let named = |host: &str, yaml: &str| {
-        let layer = keys::from_yaml(Path::new("/etc/saltern/master.yaml"), yaml).expect("read");
-        Config::finish(layer, host).expect_err(host).to_string()
+        let keys = parse_file(Path::new("/etc/saltern/master.yaml"), yaml).expect("read");
+        Config::from_keys(keys, host).expect_err(host).to_string()
     };
     let text = named("a host", "# nothing\n");
     assert!(text.contains("the host name makes no id: ") && text.contains("set `id`"), "{text}");
@@ -186,7 +190,7 @@ fn a_remedy_repeats_the_flags_as_they_were_given() {
 
 #[test]
 fn keys_of_salt_are_named_all_at_once_each_with_what_to_do() {
-    let read = keys::from_yaml(Path::new("master.yaml"), "worker_threads: 8\nid: m1\npublisher_acl: {}\n");
+    let read = parse_file::<MasterKeys>(Path::new("master.yaml"), "worker_threads: 8\nid: m1\npublisher_acl: {}\n");
     let text = read.expect_err("Salt's").to_string();
     let expect =
         ["master.yaml:1: `worker_threads` is a key of Salt", "master.yaml:3: `publisher_acl`", "saltern token create"];
@@ -196,7 +200,7 @@ fn keys_of_salt_are_named_all_at_once_each_with_what_to_do() {
 #[test]
 fn every_key_that_is_a_cluster_setting_reaches_the_cluster() {
     let mut checked = 0;
-    for key in Layer::KEYS {
+    for key in MasterKeys::keys().map(|key| key.name) {
         let Some(default) = Settings::default().get(key) else { continue };
         let value = if default == "" { "eu".into() } else { default };
 

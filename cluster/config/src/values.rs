@@ -37,10 +37,10 @@ parsed! {
 
 parsed! {
     /// A host name or IP address, with a port or without.
-    Reach((String, Option<u16>))
+    HostAndPort((String, Option<u16>))
 }
 
-impl Reach {
+impl HostAndPort {
     /// Checks `text`.
     pub fn parse(text: &str) -> Result<Self, String> {
         if let Ok(Host(host)) = Host::parse(text) {

@@ -10,7 +10,7 @@ mod tree;
 mod watchdog;
 
 use crate::agent::Agent;
-use crate::config::file::{Layer, OneOrMany};
+use crate::config::keys::{MinionKeys, OneOrMany};
 use crate::config::{Config, Flags, load};
 use crate::folder::{Folder, lock};
 use crate::grains;
@@ -107,18 +107,18 @@ struct SettingsArgs {
 
 impl SettingsArgs {
     fn load(self) -> Result<Config, MinionCliError> {
-        let layer = Layer {
+        let keys = MinionKeys {
             id: self.id,
             master: (!self.master.is_empty()).then_some(OneOrMany::Many(self.master)),
             ca_fingerprint: self.ca_fingerprint,
             data_dir: self.data_dir,
             log_level: self.log_level,
-            ..Layer::default()
+            ..MinionKeys::default()
         };
         // A name that is no UTF-8 is none of ours.
         let environment = std::env::vars_os().filter_map(|(name, value)| Some((name.into_string().ok()?, value)));
         let environment = environment.map(|(name, value)| (name, value.to_string_lossy().into_owned()));
-        load(Flags { config: self.config, layer }, environment, &grains::hostname()).map_err(MinionCliError::config)
+        load(Flags { config: self.config, keys }, environment, &grains::hostname()).map_err(MinionCliError::config)
     }
 }
 

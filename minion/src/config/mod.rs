@@ -1,14 +1,10 @@
-//! What an operator may set on a minion, after all layers are merged and checked.
+//! The configuration of a minion.
 //!
-//! ```text
-//!   minion.yaml ← minion.d/*.yaml (by name) ← SALTERN_MINION_… ← flags        the later one wins
-//! ```
-//!
-//! Key names are Salt's where they mean the same. [`file`] holds the keys as written, [`load`] merges the layers; this
-//! module holds the result. **It refuses** unknown keys, invalid addresses, and a `run` without a pinned CA: a
-//! minion never trusts a master on first use.
+//! [`keys`] lists every key that an operator can set. [`load()`] reads the keys from files, the
+//! environment and flags, checks them, and returns a [`Config`]. Keys have Salt's names where they
+//! mean the same.
 
-pub mod file;
+pub mod keys;
 pub mod load;
 pub mod publish_port;
 mod salt;
@@ -29,12 +25,6 @@ pub use load::{ConfigError, Flags, load};
 
 /// The session port of a master when the configuration names none.
 pub const SESSION_PORT_DEFAULT: u16 = 4506;
-
-/// Where the configuration stands when `-c` is not given.
-pub const CONFIG_PATH_DEFAULT: &str = "/etc/saltern/minion.yaml";
-
-/// Largest configuration file that is read, in bytes: far above any real one, far below what hurts.
-pub const CONFIG_BYTES_MAX: u64 = 1024 * 1024;
 
 /// A minion's settings.
 #[derive(Debug, Clone, PartialEq)]

@@ -1,11 +1,11 @@
 //! The settings that concern stock Salt on this host: the bridge, and shadow mode.
 
-use super::file::Layer;
+use super::keys::MinionKeys;
 use saltern_states::SaltSettings;
 use std::path::PathBuf;
 
-/// Builds the settings from `layer`. Fails with the name of an invalid key and the reason.
-pub(super) fn settings(layer: &Layer) -> Result<SaltSettings, (&'static str, String)> {
+/// Builds the settings from `keys`. Fails with the name of an invalid key and the reason.
+pub(super) fn settings(keys: &MinionKeys) -> Result<SaltSettings, (&'static str, String)> {
     let usual = saltern_bridge::Settings::default();
     let at_least = |key, value: u64, least| {
         if value < least {
@@ -14,16 +14,16 @@ pub(super) fn settings(layer: &Layer) -> Result<SaltSettings, (&'static str, Str
             Ok(value)
         }
     };
-    let (seconds, mib) = (layer.salt_bridge_timeout_seconds, layer.salt_bridge_memory_mib);
+    let (seconds, mib) = (keys.salt_bridge_timeout_seconds, keys.salt_bridge_memory_mib);
     Ok(SaltSettings {
-        bridge: layer.salt_bridge.unwrap_or(false),
+        bridge: keys.salt_bridge.unwrap_or(false),
         process: saltern_bridge::Settings {
-            python: layer.salt_python.as_ref().map(PathBuf::from),
+            python: keys.salt_python.as_ref().map(PathBuf::from),
             timeout_seconds: at_least("salt_bridge_timeout_seconds", seconds.unwrap_or(usual.timeout_seconds), 1)?,
             memory_mib: at_least("salt_bridge_memory_mib", mib.unwrap_or(usual.memory_mib), 256)?,
         },
-        shadow: layer.shadow.unwrap_or(false),
-        config_dir: layer.salt_config_dir.clone(),
-        grains: layer.grains.clone().unwrap_or_default(),
+        shadow: keys.shadow.unwrap_or(false),
+        config_dir: keys.salt_config_dir.clone(),
+        grains: keys.grains.clone().unwrap_or_default(),
     })
 }

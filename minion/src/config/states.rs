@@ -1,6 +1,6 @@
 //! The settings of state runs, under Salt's keys.
 
-use super::file::Layer;
+use super::keys::MinionKeys;
 use super::salt;
 use saltern_states::StateSettings;
 use saltern_wire::Value;
@@ -8,47 +8,47 @@ use serde::Deserialize;
 use serde_json::json;
 use std::path::PathBuf;
 
-/// Builds the settings from `layer`. Fails with the name of an invalid key and the reason.
-pub(super) fn settings(layer: &Layer) -> Result<StateSettings, (&'static str, String)> {
-    let local = match layer.file_client.as_deref() {
+/// Builds the settings from `keys`. Fails with the name of an invalid key and the reason.
+pub(super) fn settings(keys: &MinionKeys) -> Result<StateSettings, (&'static str, String)> {
+    let local = match keys.file_client.as_deref() {
         None | Some("remote") => false,
         Some("local") => true,
         Some(other) => return Err(("file_client", format!("{other:?} is neither local nor remote"))),
     };
-    if let Some(root) = layer.state_root.as_ref().filter(|root| !root.starts_with('/')) {
+    if let Some(root) = keys.state_root.as_ref().filter(|root| !root.starts_with('/')) {
         return Err(("state_root", format!("{root:?} is not an absolute path")));
     }
     let options = [
-        ("master", json!(layer.master.as_ref().map(|master| master.texts()))),
-        ("state_root", json!(layer.state_root)),
-        ("saltenv", json!(layer.saltenv)),
-        ("pillarenv", json!(layer.pillarenv)),
-        ("failhard", json!(layer.failhard)),
-        ("state_aggregate", json!(layer.state_aggregate)),
-        ("nodegroups", json!(layer.nodegroups)),
-        ("jinja_env", json!(layer.jinja_env)),
-        ("jinja_sls_env", json!(layer.jinja_sls_env)),
-        ("allow_undefined", json!(layer.allow_undefined)),
-        ("pillar_source_merging_strategy", json!(layer.pillar_source_merging_strategy)),
-        ("pillar_merge_lists", json!(layer.pillar_merge_lists)),
-        ("pillar_includes_override_sls", json!(layer.pillar_includes_override_sls)),
-        ("pillar_raise_on_missing", json!(layer.pillar_raise_on_missing)),
+        ("master", json!(keys.master.as_ref().map(|master| master.texts()))),
+        ("state_root", json!(keys.state_root)),
+        ("saltenv", json!(keys.saltenv)),
+        ("pillarenv", json!(keys.pillarenv)),
+        ("failhard", json!(keys.failhard)),
+        ("state_aggregate", json!(keys.state_aggregate)),
+        ("nodegroups", json!(keys.nodegroups)),
+        ("jinja_env", json!(keys.jinja_env)),
+        ("jinja_sls_env", json!(keys.jinja_sls_env)),
+        ("allow_undefined", json!(keys.allow_undefined)),
+        ("pillar_source_merging_strategy", json!(keys.pillar_source_merging_strategy)),
+        ("pillar_merge_lists", json!(keys.pillar_merge_lists)),
+        ("pillar_includes_override_sls", json!(keys.pillar_includes_override_sls)),
+        ("pillar_raise_on_missing", json!(keys.pillar_raise_on_missing)),
     ];
     let options = options.into_iter().filter(|(_, value)| !value.is_null()).map(|(key, value)| (key.into(), value));
-    let options = layer.salt_options.clone().into_iter().flatten().chain(options).collect();
-    let mut settings = StateSettings { local, options, salt: salt::settings(layer)?, ..StateSettings::default() };
-    settings.cache_bytes_max = layer.file_cache_bytes_max.unwrap_or(settings.cache_bytes_max);
+    let options = keys.salt_options.clone().into_iter().flatten().chain(options).collect();
+    let mut settings = StateSettings { local, options, salt: salt::settings(keys)?, ..StateSettings::default() };
+    settings.cache_bytes_max = keys.file_cache_bytes_max.unwrap_or(settings.cache_bytes_max);
     let trees = [
-        ("file_roots", &layer.file_roots, &mut settings.file_roots),
-        ("pillar_roots", &layer.pillar_roots, &mut settings.pillar_roots),
+        ("file_roots", &keys.file_roots, &mut settings.file_roots),
+        ("pillar_roots", &keys.pillar_roots, &mut settings.pillar_roots),
     ];
     for (key, written, roots) in trees {
         if let Some(written) = written {
             *roots = written.iter().map(environment).collect::<Result<_, _>>().map_err(|cause| (key, cause))?;
         }
     }
-    settings.file_link_targets = link_targets("file_link_targets", layer.file_link_targets.as_deref())?;
-    settings.pillar_link_targets = link_targets("pillar_link_targets", layer.pillar_link_targets.as_deref())?;
+    settings.file_link_targets = link_targets("file_link_targets", keys.file_link_targets.as_deref())?;
+    settings.pillar_link_targets = link_targets("pillar_link_targets", keys.pillar_link_targets.as_deref())?;
     Ok(settings)
 }
 

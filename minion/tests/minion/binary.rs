@@ -36,7 +36,7 @@ fn wrong_configurations_end_with_78_and_one_line() {
     let data = root.path().join("data");
     let whole = format!("id: a\nmaster: localhost\nca_fingerprint: {PIN}\ndata_dir: {}\n", data.display());
     for (yaml, expect) in [
-        (format!("{whole}outbox: 5\n"), "minion.yaml:5: unknown key \"outbox\""),
+        (format!("{whole}outbox: 5\n"), "minion.yaml:5: unknown key `outbox`"),
         (whole.replace("localhost", "'a b'"), "\"a b\" is not an address"),
         (whole.replace("master: localhost\n", ""), "no master is configured"),
         (whole.replace("ca_fingerprint", "#"), "ca_fingerprint is not set"),

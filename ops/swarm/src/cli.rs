@@ -4,7 +4,7 @@ use crate::{Plan, supervisor, worker, workers_needed};
 use anyhow::{Context, ensure};
 use clap::Parser;
 use saltern_minion::agent::StartError;
-use saltern_minion::config::file::{Layer, OneOrMany};
+use saltern_minion::config::keys::{MinionKeys, OneOrMany};
 use saltern_minion::config::{Flags, load};
 use saltern_pubsub::zmq::raise_descriptor_limit;
 use std::path::PathBuf;
@@ -92,16 +92,16 @@ struct SwarmArgs {
 
 impl SwarmArgs {
     fn plan(&self) -> anyhow::Result<Plan> {
-        let layer = Layer {
+        let keys = MinionKeys {
             id: Some(self.prefix.clone()),
             master: (!self.master.is_empty()).then(|| OneOrMany::Many(self.master.clone())),
             ca_fingerprint: self.ca_fingerprint.clone(),
             data_dir: Some(self.folder.display().to_string()),
-            ..Layer::default()
+            ..MinionKeys::default()
         };
         // Neither the default file nor the environment is read: they belong to the host's own minion.
         let file = self.config.clone().unwrap_or_else(|| "/dev/null".into());
-        let config = load(Flags { config: Some(file), layer }, std::iter::empty(), &self.prefix)?;
+        let config = load(Flags { config: Some(file), keys }, std::iter::empty(), &self.prefix)?;
         ensure!(!config.masters.is_empty(), StartError::NoMaster);
         ensure!(config.ca_fingerprint.is_some(), StartError::NoPin);
         ensure!((0.05..=3600.0).contains(&self.every), "--every {}: give 0.05 to 3600 seconds", self.every);

@@ -1,4 +1,235 @@
-//! Turns the keys into the configuration of each part of a master.
+//! Turns the keys into a [`Config`]: applies the defaults, and rejects keys that contradict each
+//! other.
 
-pub(crate) mod pillar;
-pub(crate) mod sources;
+mod pillar;
+mod sources;
+
+use crate::error::ConfigError;
+use crate::keys::MasterKeys;
+use crate::values::{Host, HostAndPort, Name, Port};
+use crate::{AuditDestination, BackupPlan, Config};
+use saltern_wire::io::Address;
+use saltern_wire::profile::{Profile, Timing};
+use saltern_wire::settings::{ConfiguredSettings, Settings};
+use std::net::{IpAddr, Ipv4Addr};
+use std::time::Duration;
+
+/// The four TCP ports that a master listens on.
+struct Ports {
+    publish: u16,
+    ret: u16,
+    mesh: u16,
+    api: u16,
+}
+
+/// Builds the configuration from `keys`. `hostname` is the default for `id` and `advertise`.
+pub(crate) fn config(keys: MasterKeys, hostname: &str) -> Result<Config, ConfigError> {
+    let sources = sources::resolve(keys.clone()).map_err(ConfigError::Contradiction)?;
+    let pillar = pillar::resolve(&keys);
+    let id = id(&keys, hostname)?;
+
+    // The addresses that the master listens on and that it advertises.
+    let interface = match &keys.interface {
+        Some(interface) => interface.0,
+        None => Ipv4Addr::UNSPECIFIED.into(),
+    };
+    let advertise = advertised_host(&keys, interface, hostname)?;
+    let ports = ports(&keys)?;
+    let mesh_advertise = mesh_address(&keys, &advertise, ports.mesh)?;
+
+    let timing = timing(&keys)?;
+    let is_own_timing = overrides_timing(&keys);
+    let backup = backup_plan(&keys)?;
+    let configured_settings = keys.cluster_settings();
+    let seeds = initial_settings(&configured_settings)?;
+
+    let mut audit_copies = Vec::new();
+    audit_copies.extend(keys.audit_file.map(AuditDestination::File));
+    audit_copies.extend(keys.audit_syslog.map(AuditDestination::Syslog));
+
+    let data_dir = keys.data_dir.unwrap_or_else(|| "/var/lib/saltern/master".into());
+    Ok(Config {
+        id,
+        interface,
+        advertise,
+        mesh_advertise,
+        publish_port: ports.publish,
+        ret_port: ports.ret,
+        mesh_port: ports.mesh,
+        api_port: ports.api,
+        api_token_file: keys.api_token_file.unwrap_or_else(|| data_dir.join("api.token")),
+        data_dir,
+        socket: keys.socket.unwrap_or_else(|| "/run/saltern/master.sock".into()),
+        region: keys.region.map_or_else(|| "default".into(), |name| name.0),
+        zone: keys.zone.map_or_else(|| "default".into(), |name| name.0),
+        log_level: keys.log_level.unwrap_or_default(),
+        log_format: keys.log_format.unwrap_or_default(),
+        timing,
+        is_own_timing,
+        snapshot_entries: keys.snapshot_entries.unwrap_or(100_000).max(1),
+        log_keep_entries: keys.log_keep_entries.unwrap_or(2_000),
+        log_compact_mib: keys.log_compact_mib.unwrap_or(256).max(1),
+        log_keep_mib: keys.log_keep_mib.unwrap_or(64),
+        disk_reserve_mib: keys.disk_reserve_mib,
+        minions_max: keys.minions_max,
+        connections_per_address_max: keys.connections_per_address_max,
+        tcp_congestion: keys.tcp_congestion.unwrap_or_default(),
+        backup,
+        audit_copies,
+        pillar,
+        sources,
+        seeds,
+        configured_settings,
+    })
+}
+
+/// Returns the master's name: the key `id`, or else the host name in lower case.
+fn id(keys: &MasterKeys, hostname: &str) -> Result<String, ConfigError> {
+    if let Some(name) = &keys.id {
+        return Ok(name.0.clone());
+    }
+
+    match Name::parse(&hostname.to_lowercase()) {
+        Ok(name) => Ok(name.0),
+        Err(cause) => contradiction(format!("the host name makes no id: {cause}; set `id`")),
+    }
+}
+
+/// Returns the host that minions and other masters are told.
+fn advertised_host(
+    keys: &MasterKeys,
+    interface: IpAddr,
+    hostname: &str,
+) -> Result<String, ConfigError> {
+    let host = match &keys.advertise {
+        Some(host) => host.0.clone(),
+        None if interface.is_unspecified() => match Host::parse(hostname) {
+            Ok(host) => host.0,
+            Err(cause) => {
+                return contradiction(format!("no host to advertise: {cause}; set `advertise`"));
+            }
+        },
+        None => interface.to_string(),
+    };
+
+    require_reachable("advertise", &host)?;
+    Ok(host)
+}
+
+/// Returns the address at which other masters reach this one.
+fn mesh_address(keys: &MasterKeys, advertise: &str, mesh_port: u16) -> Result<Address, ConfigError> {
+    let Some(HostAndPort((host, port))) = &keys.mesh_advertise else {
+        return Ok(Address::new(advertise.to_owned(), mesh_port));
+    };
+
+    require_reachable("mesh_advertise", host)?;
+    Ok(Address::new(host.clone(), port.unwrap_or(mesh_port)))
+}
+
+/// Fails if `host`, the value of `key`, is a wildcard address such as `0.0.0.0`.
+fn require_reachable(key: &str, host: &str) -> Result<(), ConfigError> {
+    if host.parse::<IpAddr>().is_ok_and(|address| address.is_unspecified()) {
+        return contradiction(format!(
+            "others cannot reach the host {host}: set `{key}` to a real address"
+        ));
+    }
+    Ok(())
+}
+
+/// Returns the ports to listen on. Fails if two of them are equal.
+fn ports(keys: &MasterKeys) -> Result<Ports, ConfigError> {
+    let or_default = |port: Option<Port>, default: u16| port.map_or(default, |port| port.0);
+    let ports = Ports {
+        publish: or_default(keys.publish_port, 4505),
+        ret: or_default(keys.ret_port, 4506),
+        mesh: or_default(keys.mesh_port, 4510),
+        api: or_default(keys.api_port, 4511),
+    };
+
+    let named = [
+        ("publish_port", ports.publish),
+        ("ret_port", ports.ret),
+        ("mesh_port", ports.mesh),
+        ("api_port", ports.api),
+    ];
+    for (index, (name, number)) in named.iter().enumerate() {
+        if let Some((other, _)) = named[..index].iter().find(|(_, taken)| taken == number) {
+            return contradiction(format!(
+                "{other} and {name} are both {number}: give each its own port"
+            ));
+        }
+    }
+    Ok(ports)
+}
+
+/// Returns the Raft timing of the profile, with the keys that override it.
+fn timing(keys: &MasterKeys) -> Result<Timing, ConfigError> {
+    let profile = keys.profile.unwrap_or_default().fixed().unwrap_or_default();
+    let defaults = profile.timing();
+    let heartbeat_ms = keys.heartbeat_ms.unwrap_or(defaults.heartbeat_ms);
+    let election_ms_min = keys.election_ms_min.unwrap_or(defaults.election_ms_min);
+    let election_ms_max = keys.election_ms_max.unwrap_or(defaults.election_ms_max);
+
+    let is_valid = heartbeat_ms > 0
+        && election_ms_min >= 2 * heartbeat_ms
+        && election_ms_max > election_ms_min;
+    if !is_valid {
+        return contradiction(format!(
+            "heartbeat_ms {heartbeat_ms}, election_ms_min {election_ms_min}, election_ms_max \
+             {election_ms_max}: an election takes at least two heartbeats, and the maximum lies \
+             above the minimum"
+        ));
+    }
+
+    // A master whose timing equals a profile follows the cluster's profile, and so it would
+    // silently ignore these keys.
+    let timing = Timing { heartbeat_ms, election_ms_min, election_ms_max };
+    if overrides_timing(keys)
+        && let Some(same) = Profile::of(timing)
+    {
+        return contradiction(format!(
+            "heartbeat_ms, election_ms_min and election_ms_max amount to the profile {same}: \
+             remove them, and set `profile: {same}` instead"
+        ));
+    }
+    Ok(timing)
+}
+
+/// Returns whether any key overrides the Raft timing of the profile.
+fn overrides_timing(keys: &MasterKeys) -> bool {
+    keys.heartbeat_ms.is_some() || keys.election_ms_min.is_some() || keys.election_ms_max.is_some()
+}
+
+/// Returns the schedule of backups, or `None` if `backup_dir` is not set.
+fn backup_plan(keys: &MasterKeys) -> Result<Option<BackupPlan>, ConfigError> {
+    let Some(dir) = &keys.backup_dir else {
+        if keys.backup_every_seconds.is_some() || keys.backup_keep.is_some() {
+            return contradiction(
+                "backup_every_seconds and backup_keep have no effect without `backup_dir`: set it",
+            );
+        }
+        return Ok(None);
+    };
+
+    let every = Duration::from_secs(keys.backup_every_seconds.unwrap_or(3600));
+    let keep = keys.backup_keep.unwrap_or(24) as usize;
+    if every.is_zero() || keep == 0 {
+        return contradiction(
+            "backup_every_seconds and backup_keep are at least 1: leave `backup_dir` out for none",
+        );
+    }
+    Ok(Some(BackupPlan { folder: dir.clone(), every, keep }))
+}
+
+/// Returns the settings of a new cluster: the defaults, with the `configured` ones applied.
+fn initial_settings(configured: &ConfiguredSettings) -> Result<Settings, ConfigError> {
+    let mut settings = Settings::default();
+    for (name, value) in configured {
+        settings = settings.with(name, value).or_else(|error| contradiction(error.to_string()))?;
+    }
+    Ok(settings)
+}
+
+fn contradiction<T>(message: impl Into<String>) -> Result<T, ConfigError> {
+    Err(ConfigError::Contradiction(message.into()))
+}

@@ -17,7 +17,7 @@ use crate::plan::shape::Shape;
 use crate::requests::{Ask, Requests, serve};
 use crate::socket::Connections;
 use futures::future::BoxFuture;
-use saltern_config::{Config, Layer};
+use saltern_config::{Config, MasterKeys};
 use saltern_consensus::ca::root_key::RootKey;
 use saltern_consensus::mesh::message::RejoinRequest;
 use saltern_consensus::pki::Credentials;
@@ -174,7 +174,7 @@ pub struct Master {
 impl Master {
     /// A machine that was never switched on.
     pub fn new(host: Host, wall_skew_micros: i64, common: Common) -> Result<Self, String> {
-        let config = Config::finish(Layer::default(), &host.name()).map_err(|error| error.to_string())?;
+        let config = Config::from_keys(MasterKeys::default(), &host.name()).map_err(|error| error.to_string())?;
         Ok(Self {
             host,
             disk: SimDisk::default(),

@@ -1,6 +1,7 @@
 //! Fuzz target: arbitrary text in a minion's configuration.
 
-use super::{ConfigError, check, parse};
+use super::{MinionKeys, check};
+use saltern_config_loader::{ConfigLoadError, parse_file};
 use std::path::Path;
 
 const SMALL: &str = "id: web-1\nmaster: 10.0.0.1\n";
@@ -35,11 +36,11 @@ fn fuzz_minion_yaml() {
     saltern_wire::keep!("minion_yaml", "large", LARGE.as_bytes());
     saltern_wire::fuzz!("minion_yaml", |bytes: &[u8]| {
         let Ok(text) = std::str::from_utf8(bytes) else { return false };
-        let read = || parse(text, Path::new("minion.yaml"));
+        let read = || parse_file::<MinionKeys>(Path::new("minion.yaml"), text);
         assert_eq!(read().ok(), read().ok(), "the same text has the same meaning");
         match read() {
-            Ok(layer) => check(layer, "host-1").is_ok(),
-            Err(ConfigError::Parse { line, cause, .. }) => {
+            Ok(keys) => check(keys, "host-1").is_ok(),
+            Err(ConfigLoadError::Parse { line, cause, .. }) => {
                 assert!(!cause.contains('\n'), "one line: {cause:?}");
                 // YAML ends a line at a carriage return, too.
                 let breaks = text.bytes().filter(|byte| matches!(byte, b'\n' | b'\r')).count() as u64;

@@ -1,189 +1,73 @@
-//! Merges the layers of configuration and checks the result. Every error is one line that names the place and the remedy.
+//! Loads the minion's keys, applies the defaults and checks the values.
 
-use super::file::{Layer, SetError};
+use super::keys::MinionKeys;
 use super::publish_port::PublishPort;
 use super::states;
-use super::{CONFIG_BYTES_MAX, CONFIG_PATH_DEFAULT, Config, MineFunction, SESSION_PORT_DEFAULT};
+use super::{Config, MineFunction, SESSION_PORT_DEFAULT};
 use crate::grains;
-use saltern_wire::config::{advice_on_salt_key, unknown_keys};
+use saltern_config_loader::{ConfigLoadError, Schema};
 use saltern_wire::io::{Address, AddressError};
-use saltern_wire::value::from_yaml;
 use saltern_wire::{Map, MinionId, Value};
-use std::io::Read;
 use std::path::{Path, PathBuf};
 use std::time::Duration;
 
 /// Longest label of a region or zone, in bytes: names of places, not texts.
 const LABEL_BYTES_MAX: usize = 256;
 
-/// What the command line says.
+/// The command-line flags that concern the configuration.
 #[derive(Debug, Clone, Default, PartialEq)]
 pub struct Flags {
-    /// `-c`: a file that has to exist. Without it the default file is read if there is one.
+    /// The file named by `-c`, which must exist. If `None`, the default file is read if it exists.
     pub config: Option<PathBuf>,
-    /// The flags that name settings.
-    pub layer: Layer,
+    /// The keys that flags override.
+    pub keys: MinionKeys,
 }
 
-/// Why there is no configuration. One line each.
+/// The reason why the minion's configuration cannot be used.
 #[derive(Debug, thiserror::Error)]
 pub enum ConfigError {
-    /// The file cannot be read.
-    #[error("{}: {source}", path.display())]
-    Read {
-        /// Which file.
-        path: PathBuf,
-        /// What the system said.
-        source: std::io::Error,
-    },
-    /// The file is not what it should be.
-    #[error("{}:{line}: {cause}", path.display())]
-    Parse {
-        /// Which file.
-        path: PathBuf,
-        /// Which line, from 1.
-        line: u64,
-        /// What is wrong with it.
-        cause: String,
-    },
-    /// Files have keys that mean nothing here: a line for each, with its place and what to do.
-    #[error("{}", .0.join("\n"))]
-    Keys(Vec<String>),
-    /// An environment variable is wrong.
-    #[error("environment variable {name}: {cause}")]
-    Environment {
-        /// Its name.
-        name: String,
-        /// What is wrong with it.
-        cause: SetError,
-    },
-    /// A master's address is wrong.
+    /// A file or a variable cannot be read.
+    #[error(transparent)]
+    Load(#[from] ConfigLoadError),
+
+    /// An address in the key `master` is invalid.
     #[error("master: {0}")]
     Address(#[from] AddressError),
-    /// A value does not fit.
+
+    /// The value of a key is invalid.
     #[error("{key}: {cause}")]
     Value {
-        /// Which key.
+        /// The name of the key.
         key: &'static str,
-        /// Why.
+        /// The problem with the value.
         cause: String,
     },
 }
 
-/// Merges files, `environment` (names and values; only `SALTERN_MINION_…` is looked at) and `flags`. `hostname` is what
-/// the id is made of when none is set.
+/// Reads the keys from files, `environment` and `flags`, and builds the configuration.
+///
+/// `environment` holds all variables of the process, and `hostname` is the default for the id.
+/// Fails if a file cannot be read, or if a key is unknown or invalid.
 pub fn load(
     flags: Flags,
     environment: impl Iterator<Item = (String, String)>,
     hostname: &str,
 ) -> Result<Config, ConfigError> {
-    let mut all = read_files(flags.config.as_deref())?;
-    let mut over = Layer::default();
-    for (name, text) in environment {
-        let Some(key) = name.strip_prefix("SALTERN_MINION_") else { continue };
-        if key == "CONFIG" || text.is_empty() {
-            continue;
-        }
-        over.set(&key.to_ascii_lowercase(), &text).map_err(|cause| ConfigError::Environment { name, cause })?;
-    }
-    all.overlay(over);
-    all.overlay(flags.layer);
-    check(all, hostname)
+    let configured = saltern_config_loader::load(flags.config.as_deref(), environment)?;
+    check(MinionKeys::merge(configured, flags.keys), hostname)
 }
 
-/// The main file and the files of the folder `minion.d` beside it.
-fn read_files(given: Option<&Path>) -> Result<Layer, ConfigError> {
-    let path = given.unwrap_or(Path::new(CONFIG_PATH_DEFAULT));
-    let main = match read_layer(path) {
-        Err(ConfigError::Read { source, .. }) if given.is_none() && source.kind() == std::io::ErrorKind::NotFound => {
-            Ok(Layer::default())
-        }
-        read => read,
-    };
-    let folder = path.with_file_name("minion.d");
-    let mut parts: Vec<PathBuf> = match std::fs::read_dir(&folder) {
-        Ok(entries) => entries.filter_map(|entry| entry.ok().map(|entry| entry.path())).collect(),
-        Err(source) if source.kind() == std::io::ErrorKind::NotFound => Vec::new(),
-        Err(source) => return Err(ConfigError::Read { path: folder, source }),
-    };
-    parts.retain(|part| part.extension().is_some_and(|end| end == "yaml" || end == "conf"));
-    parts.sort();
-    let (mut all, mut unknown) = (Layer::default(), Vec::new());
-    for layer in [main].into_iter().chain(parts.iter().map(|part| read_layer(part))) {
-        match layer {
-            Err(ConfigError::Keys(lines)) => unknown.extend(lines),
-            layer => all.overlay(layer?),
-        }
-    }
-    if unknown.is_empty() { Ok(all) } else { Err(ConfigError::Keys(unknown)) }
-}
-
-/// One file.
-fn read_layer(path: &Path) -> Result<Layer, ConfigError> {
-    let refuse = |source| ConfigError::Read { path: path.into(), source };
-    let mut text = String::new();
-    let file = std::fs::File::open(path).map_err(refuse)?;
-    file.take(CONFIG_BYTES_MAX + 1).read_to_string(&mut text).map_err(refuse)?;
-    if text.len() as u64 > CONFIG_BYTES_MAX {
-        let cause = format!("the file is longer than {CONFIG_BYTES_MAX} bytes");
-        return Err(ConfigError::Parse { path: path.into(), line: 1, cause });
-    }
-    if text.lines().all(|line| line.trim().is_empty() || line.trim_start().starts_with('#')) {
-        return Ok(Layer::default());
-    }
-    parse(&text, path)
-}
-
-/// Reads the YAML of the file at `path`.
-fn parse(text: &str, path: &Path) -> Result<Layer, ConfigError> {
-    let options = serde_saphyr::options! {
-        legacy_octal_numbers: true,
-        strict_booleans: true,
-        non_finite_float_policy: serde_saphyr::NonFiniteFloatPolicy::AsString,
-    };
-    let layer: Layer =
-        serde_saphyr::from_str_with_options(text, options).map_err(|error| complaint(&error, text, path))?;
-    // These hold values of any type, in which 3.10 has to stay 3.10.
-    let written = from_yaml(text).map_err(|error| complaint(&error, text, path))?;
-    let mine_functions = written.get("mine_functions").filter(|functions| !functions.is_null()).cloned();
-    Ok(Layer { grains: written["grains"].as_object().cloned(), mine_functions, ..layer })
-}
-
-/// The parser stops at the first unknown key; the operator is told all of them.
-fn complaint(error: &serde_saphyr::Error, text: &str, path: &Path) -> ConfigError {
-    let error = error.without_snippet();
-    if let serde_saphyr::Error::SerdeUnknownField { expected, .. } = error {
-        let complain = |(line, key): &(u64, String)| match advice_on_salt_key(key) {
-            Some(advice) => {
-                format!("{}:{line}: {key:?} is a key of Salt that means nothing here; {advice}", path.display())
-            }
-            None => format!("{}:{line}: unknown key {key:?}; known are {}", path.display(), expected.join(", ")),
-        };
-        let lines: Vec<String> = unknown_keys(text, expected).iter().map(complain).collect();
-        if !lines.is_empty() {
-            return ConfigError::Keys(lines);
-        }
-    }
-    let line = error.location().map_or(1, |location| location.line());
-    ConfigError::Parse { path: path.into(), line, cause: one_line(&error.to_string()) }
-}
-
-/// The text without line breaks.
-fn one_line(text: &str) -> String {
-    text.split_whitespace().collect::<Vec<_>>().join(" ")
-}
-
-/// Turns merged layers into a configuration.
-fn check(layer: Layer, hostname: &str) -> Result<Config, ConfigError> {
+/// Builds the configuration from `keys`, with defaults for the keys that are not set.
+fn check(keys: MinionKeys, hostname: &str) -> Result<Config, ConfigError> {
     let refuse = |key, cause: &dyn std::fmt::Display| ConfigError::Value { key, cause: cause.to_string() };
-    let id = match &layer.id {
+    let id = match &keys.id {
         Some(text) => MinionId::new(text.clone()).map_err(|error| refuse("id", &error))?,
         None => id_of_host(hostname).ok_or_else(|| refuse("id", &"this host has no name; set id"))?,
     };
-    let mut config = Config { id_is_hostname: layer.id.is_none(), ..Config::new(id) };
-    config.states = states::settings(&layer).map_err(|(key, cause)| refuse(key, &cause))?;
-    config.startup = super::startup::StartupSettings::of(&layer).map_err(|(key, cause)| refuse(key, &cause))?;
-    for text in layer.master.iter().flat_map(|master| master.texts()) {
+    let mut config = Config { id_is_hostname: keys.id.is_none(), ..Config::new(id) };
+    config.states = states::settings(&keys).map_err(|(key, cause)| refuse(key, &cause))?;
+    config.startup = super::startup::StartupSettings::of(&keys).map_err(|(key, cause)| refuse(key, &cause))?;
+    for text in keys.master.iter().flat_map(|master| master.texts()) {
         let address = Address::parse(&text, Some(SESSION_PORT_DEFAULT))?;
         if address.port() == 0 {
             return Err(refuse("master", &format!("{address} has port 0; masters listen on {SESSION_PORT_DEFAULT}")));
@@ -192,32 +76,32 @@ fn check(layer: Layer, hostname: &str) -> Result<Config, ConfigError> {
             config.masters.push(address);
         }
     }
-    if let Some(value) = &layer.publish_port {
+    if let Some(value) = &keys.publish_port {
         config.publish_port =
             PublishPort::parse(value, &config.masters).map_err(|cause| refuse("publish_port", &cause))?;
     }
-    if let Some(text) = &layer.ca_fingerprint {
+    if let Some(text) = &keys.ca_fingerprint {
         config.ca_fingerprint = Some(text.trim().parse().map_err(|error| refuse("ca_fingerprint", &error))?);
     }
-    if let Some(folder) = layer.data_dir {
+    if let Some(folder) = keys.data_dir {
         if !Path::new(&folder).is_absolute() {
             return Err(refuse("data_dir", &format!("{folder:?} is not an absolute path")));
         }
         config.data_dir = folder.into();
     }
-    if let Some(functions) = layer.mine_functions {
+    if let Some(functions) = keys.mine_functions {
         config.mine_functions = mine_functions(functions).map_err(|cause| refuse("mine_functions", &cause))?;
     }
-    if let Some(minutes) = layer.mine_interval {
+    if let Some(minutes) = keys.mine_interval {
         config.mine_interval = (minutes > 0).then(|| Duration::from_secs(minutes.saturating_mul(60)));
     }
-    if let Some(grains) = layer.grains {
+    if let Some(grains) = keys.grains {
         if let Some(name) = grains::FIXED.iter().find(|name| grains.contains_key(**name)) {
             return Err(refuse("grains", &format!("the grain {name:?} cannot be set: give yours another name")));
         }
         config.grains = grains;
     }
-    for (key, label, slot) in [("region", layer.region, &mut config.region), ("zone", layer.zone, &mut config.zone)] {
+    for (key, label, slot) in [("region", keys.region, &mut config.region), ("zone", keys.zone, &mut config.zone)] {
         match label {
             Some(label) if label.len() > LABEL_BYTES_MAX => {
                 return Err(refuse(key, &format!("it has {} bytes, the limit is {LABEL_BYTES_MAX}", label.len())));
@@ -226,15 +110,15 @@ fn check(layer: Layer, hostname: &str) -> Result<Config, ConfigError> {
             None => {}
         }
     }
-    if let Some(standby) = layer.standby {
+    if let Some(standby) = keys.standby {
         config.standby = standby;
     }
     let spans = [
-        ("ping_interval_ms", layer.ping_interval_ms, &mut config.ping_interval),
-        ("ping_timeout_ms", layer.ping_timeout_ms, &mut config.ping_timeout),
-        ("keepalive_silence_ms_max", layer.keepalive_silence_ms_max, &mut config.keepalive_silence_max),
-        ("dial_timeout_ms", layer.dial_timeout_ms, &mut config.dial_timeout),
-        ("standby_delay_ms_max", layer.standby_delay_ms_max, &mut config.standby_delay_max),
+        ("ping_interval_ms", keys.ping_interval_ms, &mut config.ping_interval),
+        ("ping_timeout_ms", keys.ping_timeout_ms, &mut config.ping_timeout),
+        ("keepalive_silence_ms_max", keys.keepalive_silence_ms_max, &mut config.keepalive_silence_max),
+        ("dial_timeout_ms", keys.dial_timeout_ms, &mut config.dial_timeout),
+        ("standby_delay_ms_max", keys.standby_delay_ms_max, &mut config.standby_delay_max),
     ];
     for (key, value, slot) in spans {
         match value {
@@ -251,26 +135,26 @@ fn check(layer: Layer, hostname: &str) -> Result<Config, ConfigError> {
         let ms = config.ping_interval.as_millis();
         return Err(refuse("ping_interval_ms", &format!("{ms} is out of range: 10 to 10000 milliseconds")));
     }
-    if let Some(name) = &layer.tcp_congestion {
+    if let Some(name) = &keys.tcp_congestion {
         config.tcp_congestion = name.parse().map_err(|error| refuse("tcp_congestion", &error))?;
     }
-    if let Some(bytes) = layer.outbox_bytes_max {
+    if let Some(bytes) = keys.outbox_bytes_max {
         config.outbox_bytes_max = bytes;
     }
-    if let Some(seconds) = layer.outbox_age_seconds_max {
+    if let Some(seconds) = keys.outbox_age_seconds_max {
         config.outbox_age_max = Duration::from_secs(seconds);
     }
-    if let Some(jobs) = layer.jobs_running_max {
+    if let Some(jobs) = keys.jobs_running_max {
         config.jobs_running_max = usize::try_from(jobs.clamp(1, 10_000)).unwrap_or(1);
     }
-    if let Some(bytes) = layer.output_bytes_max {
+    if let Some(bytes) = keys.output_bytes_max {
         // Two streams of this size and their JSON escapes have to fit one return of 16 MiB.
         config.output_bytes_max = usize::try_from(bytes.clamp(1024, 7 * 1024 * 1024)).unwrap_or(1024);
     }
-    if let Some(level) = layer.log_level {
+    if let Some(level) = keys.log_level {
         config.log_level = level;
     }
-    if let Some(format) = layer.log_format {
+    if let Some(format) = keys.log_format {
         config.log_format = format;
     }
     Ok(config)
@@ -342,7 +226,7 @@ mod tests {
         let path = folder.path().join("minion.yaml");
         std::fs::write(&path, yaml).expect("written");
         let environment = environment.iter().map(|(name, value)| ((*name).to_owned(), (*value).to_owned()));
-        load(Flags { config: Some(path), layer: Layer::default() }, environment, "Web 1.Example")
+        load(Flags { config: Some(path), keys: MinionKeys::default() }, environment, "Web 1.Example")
     }
 
     #[test]
@@ -359,8 +243,8 @@ mod tests {
         std::fs::create_dir(folder.path().join("minion.d")).expect("made");
         std::fs::write(folder.path().join("minion.d/10.yaml"), "id: b\ngrains: {dc: y}\n").expect("written");
         let environment = [("SALTERN_MINION_LOG_LEVEL".to_owned(), "warn".to_owned())].into_iter();
-        let layer = Layer { id: Some("c".into()), ..Layer::default() };
-        let config = load(Flags { config: Some(path), layer }, environment, "h").expect("valid");
+        let keys = MinionKeys { id: Some("c".into()), ..MinionKeys::default() };
+        let config = load(Flags { config: Some(path), keys }, environment, "h").expect("valid");
         assert_eq!(config.id.as_str(), "c");
         assert_eq!(config.log_level, "warn");
         assert_eq!(Value::Object(config.grains), json!({"role": "web", "dc": "y"}));
@@ -370,7 +254,7 @@ mod tests {
     #[test]
     fn complaints_name_the_line_and_the_remedy() {
         for (yaml, expect) in [
-            ("id: a\nmastr: b\n", ":2: unknown key \"mastr\"; known are id, master"),
+            ("id: a\nmastr: b\n", ":2: unknown key `mastr`; did you mean `master`?"),
             ("grains: {id: app-7}\n", "the grain \"id\" cannot be set: give yours another name"),
             ("master: 'a:b:c'\n", "is not an address"),
             ("master: 'a:99999'\n", "port"),
@@ -391,7 +275,7 @@ mod tests {
         for (name, value, says) in [
             ("SALTERN_MINION_MINE_INTERVAL", "soon", "\"soon\" is not a whole number"),
             ("SALTERN_MINION_STANDBY", "perhaps", "\"perhaps\" is neither true nor false"),
-            ("SALTERN_MINION_GRAINS", "{}", "it can be set in the configuration file only"),
+            ("SALTERN_MINION_GRAINS", "{}", "this key can only be set in a configuration file"),
         ] {
             let text = loaded("", &[(name, value)]).expect_err(name).to_string();
             assert!(text.contains(says) && text.contains(name), "{text}");
@@ -430,7 +314,7 @@ mod tests {
         let text = loaded("master: a\nmaster_type: failover\npki_dir: /x\nretry_dns: 0\n", &[])
             .expect_err("Salt's")
             .to_string();
-        let expect = [":2: \"master_type\"", "fail over", ":3: \"pki_dir\"", "`data_dir`", ":4: \"retry_dns\""];
+        let expect = [":2: `master_type`", "fail over", ":3: `pki_dir`", "`data_dir`", ":4: `retry_dns`"];
         assert!(text.lines().count() == 3 && expect.iter().all(|part| text.contains(part)), "{text}");
     }
 

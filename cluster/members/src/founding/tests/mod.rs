@@ -1,7 +1,7 @@
 //! A cluster is founded once in a folder, joined by machines that hold a token, and neither leaves anything behind when it fails.
 
 use super::*;
-use saltern_config::{Config, Layer};
+use saltern_config::{Config, MasterKeys};
 use saltern_consensus::ca::root_key::RootKey;
 use saltern_pubsub::clock::{SystemClock, SystemEntropy};
 use saltern_pubsub::disk::SystemDisk;
@@ -18,8 +18,8 @@ mod grant;
 mod rejoin;
 
 fn config(data_dir: &Path) -> Config {
-    let layer = Layer { data_dir: Some(data_dir.into()), auto_accept: Some(true), ..Layer::default() };
-    Config::finish(layer, "m1").expect("a configuration")
+    let keys = MasterKeys { data_dir: Some(data_dir.into()), auto_accept: Some(true), ..MasterKeys::default() };
+    Config::from_keys(keys, "m1").expect("a configuration")
 }
 
 fn found(data_dir: &Path) -> Result<Founded, FoundingError> {

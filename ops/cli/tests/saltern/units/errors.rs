@@ -38,6 +38,7 @@ const CODE: &[&str] = &[
     "minion/bridge/src",
     "minion/states/src",
     "pubsub/src",
+    "pubsub/config-loader/src",
     "pubsub/wire/src",
 ];
 

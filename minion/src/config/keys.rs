@@ -1,0 +1,388 @@
+//! The keys of the minion's configuration, as an operator writes them in `minion.yaml`.
+//!
+//! The doc comment and the `key` attribute of each key become its entry in
+//! `ops/docs/reference/configuration.md`. The module `load` applies the defaults.
+
+use saltern_config_loader::{KeySet, Schema};
+use saltern_wire::config::list_items;
+use saltern_wire::value::from_yaml;
+use saltern_wire::{Map, Value};
+use serde::Deserialize;
+use std::path::{Path, PathBuf};
+
+saltern_config_loader::keys! {
+    /// The keys of the minion's configuration. A key that the operator has not set is `None`.
+    #[derive(Debug, Clone, Default, PartialEq, Deserialize)]
+    #[serde(default, deny_unknown_fields)]
+    pub struct MinionKeys {
+        section "Identity" {
+            /// The id of this minion, by which operators accept and target it.
+            #[key(
+                Text,
+                unset = "The id that is saved in `data_dir`, or else the host name in lower case.",
+                example = "web-1"
+            )]
+            id: String,
+
+            /// Custom grains. They override the grains that the minion detects, but `id` and
+            /// `saltern_version` cannot be set. The grains of several files are merged by name.
+            #[key(Mapping, default = "{}", example = "{role: web}")]
+            grains: Map,
+
+            /// The region that this minion is in. The minion prefers masters with the same
+            /// `region`.
+            #[key(Text, unset = "The minion prefers no region.", example = "eu")]
+            region: String,
+
+            /// The zone that this minion is in. The minion prefers masters with the same `zone` to
+            /// the other masters of its region.
+            #[key(Text, unset = "The minion prefers no zone.", example = "eu-1")]
+            zone: String,
+
+            /// A token from `saltern enrolment token`, which gets this minion's key accepted
+            /// without an operator.
+            #[key(Text, unset = "No token is sent.", example = "sle_...")]
+            enrolment_token: String,
+
+            /// The names of at most seven grains whose values can get this minion's key accepted.
+            /// Operators allow values with `saltern enrolment autosign`.
+            #[key(TextOrList, default = "[]", example = "[uuid]")]
+            autosign_grains: OneOrMany,
+        }
+
+        section "Connection to the masters" {
+            /// The addresses of one or more masters, as `HOST` or `HOST:PORT`. The port is 4506
+            /// unless it is given. The minion learns the remaining masters from the first one that
+            /// it reaches.
+            #[key(
+                TextOrList,
+                unset = "None. `saltern-minion run` requires this key.",
+                example = "[m1.example.org, m2.example.org]"
+            )]
+            master: OneOrMany,
+
+            /// The SHA-256 fingerprint of the cluster's CA, as shown by `saltern cluster status`.
+            /// The minion trusts only masters of that cluster.
+            #[key(
+                Text,
+                unset = "None. `saltern-minion run` requires this key.",
+                example = "9f86d081884c7d659a2feaa0c55ad015a3bf4f1b2b0b822cd15d6c15b0f00a08"
+            )]
+            ca_fingerprint: String,
+
+            /// The port on which this minion receives broadcasts from masters. Set it if that port
+            /// is forwarded under another number. Give one port for all masters, or a mapping from
+            /// addresses in `master` to ports.
+            #[key(
+                PortOrMapping,
+                unset = "The port that each master announces.",
+                example = "{'gw.example.org:14506': 14505}"
+            )]
+            publish_port: Value,
+
+            /// Whether the minion keeps a standby connection to a second master, so that it can
+            /// fail over quickly.
+            #[key(Boolean, default = "true")]
+            standby: bool,
+
+            /// The longest delay between connecting to a master and opening the standby connection,
+            /// in milliseconds. The delay is random, so that many minions do not connect at once.
+            #[key(Integer, default = "10000")]
+            standby_delay_ms_max: u64,
+
+            /// The time limit for connecting to a master, in milliseconds.
+            #[key(Integer, default = "5000")]
+            dial_timeout_ms: u64,
+
+            /// The time between two pings to the master, in milliseconds, from 10 to 10000.
+            #[key(Integer, default = "3000")]
+            ping_interval_ms: u64,
+
+            /// How long the minion waits for the answer to a ping before it considers the master
+            /// offline, in milliseconds.
+            #[key(Integer, default = "6000")]
+            ping_timeout_ms: u64,
+
+            /// The longest time that the minion waits for a master's next keepalive, in
+            /// milliseconds. It waits for three of the master's keepalive intervals if that is
+            /// shorter.
+            #[key(Integer, default = "12000")]
+            keepalive_silence_ms_max: u64,
+
+            /// The TCP congestion control algorithm for the minion's connections. `system` leaves
+            /// the choice to the kernel.
+            #[key(Text, default = "bbr", example = "system")]
+            tcp_congestion: String,
+        }
+
+        section "Logging" {
+            /// The least severe messages that are logged: `error`, `warn`, `info`, `debug` or
+            /// `trace`. A filter of the `tracing` library selects levels by module. The log goes to
+            /// standard error.
+            #[key(Text, default = "info", example = "saltern_minion=debug")]
+            log_level: String,
+
+            /// The format of the log: `text`, or `json` for one JSON object per line.
+            #[key(Text, default = "text")]
+            log_format: String,
+        }
+
+        section "Jobs and storage" {
+            /// The directory that holds the minion's key, its job journal and its unsent returns.
+            /// The path must be absolute.
+            #[key(Path, default = "/var/lib/saltern/minion")]
+            data_dir: String,
+
+            /// The maximum number of jobs that run at the same time, from 1 to 10000.
+            #[key(Integer, default = "256")]
+            jobs_running_max: u64,
+
+            /// The number of bytes that are kept of a command's standard output, and of its
+            /// standard error, from 1 KiB to 7 MiB.
+            #[key(Integer, default = "4194304")]
+            output_bytes_max: u64,
+
+            /// The total size of unsent returns, in bytes, above which the minion refuses new jobs.
+            /// No return is dropped.
+            #[key(Integer, default = "268435456")]
+            outbox_bytes_max: u64,
+
+            /// The age of the oldest unsent return, in seconds, above which the minion refuses new
+            /// jobs.
+            #[key(Integer, default = "604800")]
+            outbox_age_seconds_max: u64,
+
+            /// The size of the cache for files that were fetched from masters, in bytes.
+            #[key(Integer, default = "2147483648")]
+            file_cache_bytes_max: u64,
+        }
+
+        section "Mine" {
+            /// The functions whose results the minion sends to the mine, with their arguments, as
+            /// in Salt. A list of function names is also accepted. `allow_tgt` and `allow_tgt_type`
+            /// restrict which minions may read a result. The mappings of several files are merged
+            /// by name.
+            #[key(Mapping, default = "{}", example = "{network.ip_addrs: [eth0]}")]
+            mine_functions: Value,
+
+            /// The time between two updates of the mine, in minutes. With 0, the minion updates it
+            /// only when it starts.
+            #[key(Integer, default = "60")]
+            mine_interval: u64,
+        }
+
+        section "States" {
+            /// The states to apply whenever the minion starts, once its key is accepted:
+            /// `highstate`, `sls` for the files in `sls_list`, or `top` for the top file in
+            /// `top_file`.
+            #[key(Text, unset = "No states are applied at startup.", example = "highstate")]
+            startup_states: String,
+
+            /// The SLS files that `startup_states: sls` applies.
+            #[key(TextOrList, default = "[]", example = "[base, monitoring]")]
+            sls_list: OneOrMany,
+
+            /// The top file that `startup_states: top` applies.
+            #[key(
+                Text,
+                unset = "None. `startup_states: top` requires this key.",
+                example = "boot.sls"
+            )]
+            top_file: String,
+
+            /// The environment from which states are taken if a job names none.
+            #[key(Text, unset = "No environment is preselected.", example = "prod")]
+            saltenv: String,
+
+            /// The environment from which pillar is taken if a job names none.
+            #[key(Text, unset = "No environment is preselected.", example = "prod")]
+            pillarenv: String,
+
+            /// Whether a state run stops at the first state that fails.
+            #[key(Boolean, default = "false")]
+            failhard: bool,
+
+            /// Whether consecutive `pkg.installed` states are combined into one call of the package
+            /// manager.
+            #[key(Boolean, default = "false")]
+            state_aggregate: bool,
+
+            /// The absolute path of a directory that file states treat as `/`, for running several
+            /// minions on one machine. Commands, packages and services are not confined to it.
+            #[key(
+                Path,
+                unset = "File states act on the real root directory.",
+                example = "/srv/sandbox/web-1"
+            )]
+            state_root: String,
+
+            /// Named compound targets that top files can refer to.
+            #[key(Mapping, default = "{}", example = "{web: 'G@role:web'}")]
+            nodegroups: Map,
+
+            /// Jinja options for templates other than SLS files: `trim_blocks` and `lstrip_blocks`.
+            #[key(Mapping, default = "{}", example = "{trim_blocks: true}")]
+            jinja_env: Map,
+
+            /// Jinja options for SLS files: `trim_blocks` and `lstrip_blocks`.
+            #[key(Mapping, default = "{}", example = "{trim_blocks: true, lstrip_blocks: true}")]
+            jinja_sls_env: Map,
+
+            /// Whether templates may print undefined variables. Otherwise rendering fails.
+            #[key(Boolean, default = "false")]
+            allow_undefined: bool,
+
+            /// Whether `pillar.get` fails for a missing key when the call gives no default.
+            #[key(Boolean, default = "false")]
+            pillar_raise_on_missing: bool,
+        }
+
+        section "Local files and pillar" {
+            /// Where jobs get states and pillar from: `remote` for the masters, or `local` for this
+            /// host's `file_roots` and `pillar_roots`.
+            #[key(Text, default = "remote", example = "local")]
+            file_client: String,
+
+            /// The directories of the local state tree, for each environment. They are used with
+            /// `file_client: local` and by `salt-call --local`. Paths must be absolute.
+            #[key(Mapping, default = "{base: [/srv/salt]}")]
+            file_roots: Map,
+
+            /// The directories of the local pillar tree, for each environment. They are used with
+            /// `file_client: local` and by `salt-call --local`. Paths must be absolute.
+            #[key(Mapping, default = "{base: [/srv/pillar]}")]
+            pillar_roots: Map,
+
+            /// Absolute paths outside `file_roots` that symbolic links in `file_roots` may point
+            /// to.
+            #[key(List, default = "[]", example = "[/srv/formulas]")]
+            file_link_targets: Vec<PathBuf>,
+
+            /// Absolute paths outside `pillar_roots` that symbolic links in `pillar_roots` may
+            /// point to.
+            #[key(List, default = "[]", example = "[/srv/shared]")]
+            pillar_link_targets: Vec<PathBuf>,
+
+            /// How data from several local pillar files is merged: `smart`, `recurse`, `overwrite`
+            /// or `none`, as in Salt.
+            #[key(Text, default = "smart")]
+            pillar_source_merging_strategy: String,
+
+            /// Whether lists are joined when pillar data is merged. Otherwise the later list
+            /// replaces the earlier one.
+            #[key(Boolean, default = "false")]
+            pillar_merge_lists: bool,
+
+            /// Whether the values of an included local pillar file override those of the file that
+            /// includes it.
+            #[key(Boolean, default = "false")]
+            pillar_includes_override_sls: bool,
+        }
+
+        section "Stock Salt" {
+            /// Whether the minion uses stock Salt, in a Python process, for states and functions
+            /// that are not built in.
+            #[key(Boolean, default = "false")]
+            salt_bridge: bool,
+
+            /// The Python interpreter with which the minion runs stock Salt. It needs Salt 3006 or
+            /// newer.
+            #[key(
+                Path,
+                unset = "The Python of Salt's packages, or else `python3`.",
+                example = "/opt/saltstack/salt/bin/python3"
+            )]
+            salt_python: String,
+
+            /// The time limit for one state, function or SLS file in stock Salt, in seconds.
+            #[key(Integer, default = "3600")]
+            salt_bridge_timeout_seconds: u64,
+
+            /// The limit on the resident memory of the Python process of `salt_bridge`, in MiB. It
+            /// must be at least 256. Programs that Python starts do not count.
+            #[key(Integer, default = "1024")]
+            salt_bridge_memory_mib: u64,
+
+            /// Additional keys of Salt's configuration. Modules and `config.get` can read them.
+            #[key(Mapping, default = "{}", example = "{mysql.host: db.example.org}")]
+            salt_options: Map,
+
+            /// Whether the minion refuses every job that may change this host. Use it to try
+            /// Saltern on a host that a salt-minion still manages.
+            #[key(Boolean, default = "false")]
+            shadow: bool,
+
+            /// The configuration directory of the salt-minion whose dry runs are compared with this
+            /// minion's.
+            #[key(Path, unset = "Salt's usual directory, `/etc/salt`.", example = "/opt/salt/etc")]
+            salt_config_dir: String,
+        }
+    }
+}
+
+impl Schema for MinionKeys {
+    const DEFAULT_FILE: &'static str = "/etc/saltern/minion.yaml";
+    const DROP_IN_EXTENSIONS: &'static [&'static str] = &["yaml", "conf"];
+    const VARIABLE_PREFIX: &'static str = "SALTERN_MINION_";
+    const RESERVED_VARIABLES: &'static [&'static str] = &["SALTERN_MINION_CONFIG"];
+
+    fn drop_in_dir(main_file: &Path) -> PathBuf {
+        main_file.with_file_name("minion.d")
+    }
+
+    fn parse_yaml(text: &str) -> Result<Self, Box<serde_saphyr::Error>> {
+        let options = serde_saphyr::options! {
+            legacy_octal_numbers: true,
+            strict_booleans: true,
+            non_finite_float_policy: serde_saphyr::NonFiniteFloatPolicy::AsString,
+        };
+        let mut keys: Self = serde_saphyr::from_str_with_options(text, options)?;
+
+        // Grains and mine functions hold values of any type. Read them again with a parser that
+        // preserves how numbers are written, so that the version 3.10 does not become 3.1.
+        let document = from_yaml(text)?;
+        keys.grains = document["grains"].as_object().cloned();
+        keys.mine_functions = document.get("mine_functions").filter(|value| !value.is_null()).cloned();
+        Ok(keys)
+    }
+
+    /// Merges `grains` and `mine_functions` entry by entry. Every other key is replaced.
+    fn merge(mut earlier: Self, mut later: Self) -> Self {
+        if let Some(grains) = &mut earlier.grains
+            && let Some(more_grains) = later.grains.take()
+        {
+            grains.extend(more_grains);
+        }
+
+        // If either layer has a list of names instead of a mapping, the later layer wins.
+        if let Some(Value::Object(functions)) = &mut earlier.mine_functions
+            && let Some(Value::Object(more_functions)) = &later.mine_functions
+        {
+            functions.extend(more_functions.clone());
+            later.mine_functions = None;
+        }
+
+        earlier.overridden_by(later)
+    }
+}
+
+/// A value that is either one string or a list of strings, as in `master: a` or `master: [a, b]`.
+#[derive(Debug, Clone, PartialEq, Eq, Deserialize)]
+#[serde(untagged)]
+pub enum OneOrMany {
+    /// One string, in which commas separate several items.
+    One(String),
+    /// A list of strings.
+    Many(Vec<String>),
+}
+
+impl OneOrMany {
+    /// Returns the individual items.
+    pub fn texts(&self) -> Vec<String> {
+        let texts = match self {
+            Self::One(text) => std::slice::from_ref(text),
+            Self::Many(texts) => texts,
+        };
+        texts.iter().flat_map(|text| list_items(text)).map(str::to_owned).collect()
+    }
+}

@@ -1,0 +1,122 @@
+//! Reads keys from the main file and its drop-in files.
+
+use crate::error::ConfigLoadError;
+use crate::schema::Schema;
+use crate::unknown;
+use std::fs::File;
+use std::io::{self, ErrorKind, Read};
+use std::path::{Path, PathBuf};
+
+/// The size limit of a configuration file, in bytes. It keeps a mistyped path to a log or a disk
+/// image from being read into memory.
+pub const FILE_BYTES_MAX: u64 = 1024 * 1024;
+
+/// Reads and merges the main file and its drop-in files.
+pub(crate) fn read_files<S: Schema>(main_file: Option<&Path>) -> Result<S, ConfigLoadError> {
+    let mut merged = S::default();
+    let mut unknown_keys = Vec::new();
+
+    // Continue after unknown keys, so that the operator can fix all files at once.
+    for path in list_files::<S>(main_file)? {
+        let text = read_text(&path)?;
+        match parse_file(&path, &text) {
+            Ok(keys) => merged = S::merge(merged, keys),
+            Err(ConfigLoadError::UnknownKeys(messages)) => unknown_keys.extend(messages),
+            Err(error) => return Err(error),
+        }
+    }
+
+    if !unknown_keys.is_empty() {
+        return Err(ConfigLoadError::UnknownKeys(unknown_keys));
+    }
+    Ok(merged)
+}
+
+/// Parses the text of one file. `path` is used only in error messages.
+///
+/// A file with nothing but comments sets no keys. Fails if the text is not valid YAML, or has
+/// unknown keys or an invalid value.
+pub fn parse_file<S: Schema>(path: &Path, text: &str) -> Result<S, ConfigLoadError> {
+    let is_blank = |line: &str| line.is_empty() || line.starts_with('#') || line == "---";
+    if text.lines().map(str::trim).all(is_blank) {
+        return Ok(S::default());
+    }
+
+    S::parse_yaml(text).map_err(|error| describe_parse_error::<S>(path, text, &error))
+}
+
+/// Converts an error of the YAML parser into an error for the operator.
+fn describe_parse_error<S: Schema>(
+    path: &Path,
+    text: &str,
+    error: &serde_saphyr::Error,
+) -> ConfigLoadError {
+    // The parser stops at the first problem, so search the text for all unknown keys.
+    let mut messages = Vec::new();
+    for (line, key) in unknown::find::<S>(text) {
+        messages.push(format!("{}:{line}: {}", path.display(), unknown::explain::<S>(&key)));
+    }
+    if !messages.is_empty() {
+        return ConfigLoadError::UnknownKeys(messages);
+    }
+
+    // Reduce the parser's message to one line, without its excerpt of the file.
+    let error = error.without_snippet();
+    let line = error.location().map_or(1, |location| location.line());
+    let cause = error.to_string().split_whitespace().collect::<Vec<_>>().join(" ");
+    ConfigLoadError::Parse { path: path.into(), line, cause }
+}
+
+/// Returns the paths of all files, in the order in which they are merged.
+fn list_files<S: Schema>(main_file: Option<&Path>) -> Result<Vec<PathBuf>, ConfigLoadError> {
+    let main_path = main_file.unwrap_or(Path::new(S::DEFAULT_FILE));
+    let mut paths = Vec::new();
+
+    // The default file may be missing, but a file that the operator named may not.
+    let exists = main_path.try_exists().map_err(|cause| read_error(main_path, cause))?;
+    if exists || main_file.is_some() {
+        paths.push(main_path.to_path_buf());
+    }
+
+    let dir = S::drop_in_dir(main_path);
+    match list_drop_ins(&dir, S::DROP_IN_EXTENSIONS) {
+        Ok(drop_ins) => paths.extend(drop_ins),
+        Err(cause) if cause.kind() == ErrorKind::NotFound => {}
+        Err(cause) => return Err(read_error(&dir, cause)),
+    }
+    Ok(paths)
+}
+
+/// Returns the files in `dir` that have one of the `extensions`, sorted by name.
+fn list_drop_ins(dir: &Path, extensions: &[&str]) -> io::Result<Vec<PathBuf>> {
+    let mut paths = Vec::new();
+    for entry in std::fs::read_dir(dir)? {
+        let path = entry?.path();
+        let extension = path.extension().and_then(|extension| extension.to_str());
+        if extension.is_some_and(|extension| extensions.contains(&extension)) {
+            paths.push(path);
+        }
+    }
+
+    paths.sort();
+    Ok(paths)
+}
+
+/// Reads a file of at most [`FILE_BYTES_MAX`] bytes.
+fn read_text(path: &Path) -> Result<String, ConfigLoadError> {
+    let file = File::open(path).map_err(|cause| read_error(path, cause))?;
+
+    // Read one byte more than the limit, to detect a file that exceeds it.
+    let mut text = String::new();
+    let mut limited = file.take(FILE_BYTES_MAX + 1);
+    limited.read_to_string(&mut text).map_err(|cause| read_error(path, cause))?;
+
+    if text.len() as u64 > FILE_BYTES_MAX {
+        return Err(ConfigLoadError::TooLong { path: path.into(), limit: FILE_BYTES_MAX });
+    }
+    Ok(text)
+}
+
+fn read_error(path: &Path, cause: io::Error) -> ConfigLoadError {
+    ConfigLoadError::Read { path: path.into(), cause }
+}

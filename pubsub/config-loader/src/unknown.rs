@@ -1,0 +1,106 @@
+//! Finds unknown keys, and tells the operator what to do about them.
+
+use crate::schema::Schema;
+use saltern_wire::Value;
+use saltern_wire::target::Glob;
+use saltern_wire::value::from_yaml;
+
+/// The largest edit distance at which an unknown key is taken for a typo of a known key.
+const TYPO_DISTANCE_MAX: usize = 3;
+
+/// Keys of Salt that Saltern does not have. Each row has globs, separated by spaces, and the advice
+/// for the keys that they match. The first matching row is used.
+const SALT_KEYS: &[(&str, &str)] = &[
+    (
+        "master_type master_alive_interval master_shuffle random_master master_failback* master_tries retry_dns* recon_* \
+         random_*_delay acceptance_wait_time* auth_tries auth_timeout auth_safemode rejected_retry return_retry_*",
+        "remove it: minions choose a master, fail over and try again by themselves",
+    ),
+    ("master_port", "write the port behind the host in `master`, as HOST:PORT"),
+    (
+        "master_finger verify_master_* master_sign_* always_verify_signature",
+        "minions pin the cluster by `ca_fingerprint`",
+    ),
+    ("pki_dir cachedir sock_dir root_dir pidfile", "all state is kept under `data_dir`"),
+    ("user sudo_user", "set `User=` in the systemd unit"),
+    (
+        "log_file log_level_logfile log_fmt_* log_datefmt* log_granular_levels",
+        "the log goes to standard error: see `log_level` and `log_format`",
+    ),
+    ("ping_interval", "minions have `ping_interval_ms`"),
+    ("process_count_max", "minions have `jobs_running_max`"),
+    ("autosign_grains_dir autosign_file", "use `saltern enrolment autosign` or `saltern enrolment token`"),
+    ("pillar_cache* gpg_cache*", "remove it: masters keep a pillar until something changes that it has read"),
+    (
+        "decrypt_pillar* gpg_decrypt_must_succeed",
+        "masters have `renderer: jinja|yaml|gpg`, and decrypting always has to succeed",
+    ),
+    ("keep_jobs", "masters have `keep_jobs_seconds`"),
+    ("publisher_acl* external_auth client_acl*", "make tokens with `saltern token create`"),
+    (
+        "job_cache master_job_cache ext_job_cache cache_jobs return event_return*",
+        "remove it: the cluster keeps jobs and returns",
+    ),
+    ("cluster_* syndic_* order_masters", "masters form a cluster by `saltern-master join`"),
+    ("include default_include", "remove it: the files of the `.d` directory beside this one are read"),
+    ("file_* fileserver_* gitfs_* git_pillar_*", "files.md lists the keys for directories and remotes"),
+    (
+        "pillar* ext_pillar* saltenv environment state_* startup_states top_file* renderer jinja_* \
+         schedule beacons reactor* engines nodegroups",
+        "remove it: this version has no schedules or reactors; states.md lists the keys for states",
+    ),
+    (
+        "transport ipv6 ipc_* tcp_* zmq_* hash_type worker_threads multiprocessing verify_env minion_id_caching grains_cache* \
+         mine_enabled minion_data_cache presence_events gather_job_timeout",
+        "remove it: Saltern needs no such setting",
+    ),
+];
+
+/// Returns the unknown top-level keys of a YAML document, each with its line number.
+///
+/// Returns no keys if the document is not a valid YAML mapping.
+pub(crate) fn find<S: Schema>(text: &str) -> Vec<(usize, String)> {
+    let Ok(Value::Object(document)) = from_yaml(text) else { return Vec::new() };
+
+    let mut unknown = Vec::new();
+    for name in document.keys() {
+        if !S::keys().any(|key| key.name == name.as_str()) {
+            unknown.push((line_of_key(text, name), name.clone()));
+        }
+    }
+    unknown
+}
+
+/// Returns the number of the line that begins with `key`, or 1 if there is none.
+fn line_of_key(text: &str, key: &str) -> usize {
+    let begins_with_key = |line: &str| line.split(':').next().map(str::trim_end) == Some(key);
+    text.lines().position(begins_with_key).map_or(1, |index| index + 1)
+}
+
+/// Returns a message of one line that says what to do about the unknown `key`.
+pub(crate) fn explain<S: Schema>(key: &str) -> String {
+    if let Some(message) = S::explain_unknown_key(key) {
+        return message;
+    }
+
+    // A quoted YAML key may contain line breaks.
+    let shown = key.escape_debug();
+    if let Some(advice) = advice_on_salt_key(key) {
+        return format!("`{shown}` is a key of Salt that Saltern does not use; {advice}");
+    }
+
+    let names: Vec<&str> = S::keys().map(|known| known.name).collect();
+    let nearest = names.iter().map(|name| (strsim::levenshtein(key, name), *name)).min();
+    match nearest {
+        Some((distance, name)) if distance <= TYPO_DISTANCE_MAX => {
+            format!("unknown key `{shown}`; did you mean `{name}`?")
+        }
+        Some(_) | None => format!("unknown key `{shown}`; the valid keys are {}", names.join(", ")),
+    }
+}
+
+/// Returns the advice for a key of Salt that Saltern does not have, or `None` for any other key.
+fn advice_on_salt_key(key: &str) -> Option<&'static str> {
+    let matches = |globs: &str| globs.split(' ').any(|glob| Glob::new(glob).matches(key));
+    SALT_KEYS.iter().find(|(globs, _)| matches(globs)).map(|(_, advice)| *advice)
+}
