@@ -1,8 +1,10 @@
 //! A mistake is named with the file and line that its author wrote.
 
-use crate::compile;
+use crate::{compile, renderer};
 use proptest::collection::vec;
 use proptest::sample::select;
+use saltern_sls::data::Value;
+use saltern_sls::{BASE, Error, ErrorKind, Feature};
 
 fn check(files: &[(&str, &str)], parts: &[&str]) {
     let said = compile(files).expect_err(parts[0]);
@@ -118,4 +120,44 @@ fn no_chain_overflows_the_stack_of_a_rendering() {
     assert!(error(branches(5_000)).contains("a.sls:1"));
     assert!(error(branches(5_001)).contains("elif: look the value up in a map"));
     assert!(error(format!("{{{{ {}a }}}}", "- ".repeat(50_000))).contains("tokens: load large data with import_yaml"));
+}
+
+/// Renders `source` as an SLS, and returns its error.
+fn error_of(source: &str) -> Error {
+    let renderer = renderer(&[("a.sls", source), ("lib", "{{ secret('db') }}")]);
+    renderer.sls(BASE, "a", &Value::UNDEFINED).err().expect(source)
+}
+
+#[test]
+fn an_error_keeps_its_kind_through_the_template_engine() {
+    for (source, kind) in [
+        ("{{ grains.absent }}", ErrorKind::Undefined),
+        ("{{ secret('db') }}", ErrorKind::MissingSecret),
+        ("{% include 'lib' %}", ErrorKind::MissingSecret),
+        ("{{ salt['lvm.version']() }}", ErrorKind::NeedsBridge(Feature::Function)),
+        ("#!py\n", ErrorKind::NeedsBridge(Feature::Renderer)),
+        ("{{ 'a' | gen_mac }}", ErrorKind::NeedsBridge(Feature::Other)),
+    ] {
+        assert_eq!(error_of(source).kind, kind, "{source}");
+    }
+}
+
+#[test]
+fn a_message_that_imitates_ours_does_not_get_its_kind() {
+    for source in [r#"{{ raise("no secret 'db'") }}"#, "{{ raise('`' ~ pillar.password ~ '` is undefined') }}"] {
+        assert_eq!(error_of(source).kind, ErrorKind::Other, "{source}");
+    }
+}
+
+#[test]
+fn the_error_of_a_nested_rendering_loses_a_kind_that_minions_may_read() {
+    let error = error_of("{{ salt['slsutil.renderer']('salt://lib') }}");
+
+    assert!(error.message.contains("no secret 'db'"), "{error}");
+    assert_eq!(error.kind, ErrorKind::Other);
+}
+
+#[test]
+fn the_summary_of_a_missing_feature_leaves_out_the_advice() {
+    assert_eq!(error_of("{{ salt['lvm.version']() }}").summary(), "the execution function 'lvm.version'");
 }
