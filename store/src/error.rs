@@ -117,6 +117,28 @@ impl StoreError {
         cause.contains("No space left on device") || cause.contains("Disk quota exceeded")
     }
 
+    /// Returns whether `error` is that of a full disk or an exhausted quota.
+    pub fn is_full_io(error: &io::Error) -> bool {
+        matches!(error.kind(), io::ErrorKind::StorageFull | io::ErrorKind::QuotaExceeded)
+    }
+
+    /// Returns whether a full disk or an exhausted quota caused this error.
+    pub fn is_disk_full(&self) -> bool {
+        match self {
+            Self::Full { .. } => true,
+            Self::Folder { source, .. } => Self::is_full_io(source),
+            // The cause is the text of the engine, which quotes the system's error.
+            Self::Corrupt { cause, .. } | Self::Snapshot { cause, .. } => Self::says_full(cause),
+            Self::Locked { .. }
+            | Self::Newer(_)
+            | Self::ReadOnly { .. }
+            | Self::Descriptors { .. }
+            | Self::Engine { .. }
+            | Self::Order { .. }
+            | Self::Broken => false,
+        }
+    }
+
     /// A file system error at `path`.
     pub(crate) fn file(doing: &'static str, path: &Path, source: &io::Error) -> Self {
         Self::engine(doing, path, source.to_string())

@@ -32,6 +32,17 @@ pub enum StartError {
 }
 
 impl StartError {
+    /// Returns whether a full disk or an exhausted quota prevented the start.
+    pub fn is_disk_full(&self) -> bool {
+        match self {
+            Self::Store(error) => error.is_disk_full(),
+            Self::Listen(TransportError::Address { source, .. }) => StoreError::is_full_io(source),
+            // Raft passes the system's error on only as text.
+            Self::Group(GroupError::Stopped(cause)) | Self::Corrupt(cause) => StoreError::says_full(cause),
+            Self::Listen(_) | Self::Group(_) | Self::Found(_) | Self::Refused(_) | Self::Directory(_) => false,
+        }
+    }
+
     /// What is corrupt, if that is why.
     pub fn corruption(&self) -> Option<String> {
         match self {

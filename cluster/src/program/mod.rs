@@ -209,9 +209,9 @@ impl MasterCliError {
             Self::Owner { .. } | Self::Signals(_) => 71,
             // The configuration is right, and systemd does not start a master again that ends with 78.
             Self::Start(StartError::Store(StoreError::ReadOnly { .. })) => EXIT_DISK,
-            Self::Start(_) | Self::Founding(_) | Self::File { .. } if StoreError::says_full(&self.to_string()) => {
-                EXIT_DISK
-            }
+            Self::Start(error) if error.is_disk_full() => EXIT_DISK,
+            Self::Founding(error) if error.is_disk_full() => EXIT_DISK,
+            Self::File { source, .. } if StoreError::is_full_io(source) => EXIT_DISK,
             Self::Founding(_) | Self::Credentials(_) | Self::Start(_) | Self::Listen(_) | Self::File { .. } => 78,
             Self::Mismatch(_) | Self::Newer(_) | Self::Needs(_) => 78,
             Self::Quarantined { .. } => EXIT_CORRUPT,

@@ -29,6 +29,7 @@ use saltern_config::Config;
 use saltern_consensus::pki::credentials::{self, CredentialsError, MASTER_FILE};
 use saltern_consensus::pki::ring::{RING_FILE, SHARES_FILE};
 use saltern_consensus::pki::{Credentials, PkiError};
+use saltern_store::StoreError;
 use saltern_store::command::Proposal;
 use saltern_wire::io::{Disk, Entropy, draw};
 use saltern_wire::limits::LOG_ENTRY_BYTES_MAX;
@@ -77,6 +78,20 @@ pub enum FoundingError {
     /// A certificate was not made.
     #[error(transparent)]
     Pki(#[from] PkiError),
+}
+
+impl FoundingError {
+    /// Returns whether a full disk or an exhausted quota prevented the founding.
+    pub fn is_disk_full(&self) -> bool {
+        match self {
+            Self::Folder { source, .. } | Self::Credentials(CredentialsError::Io { source, .. }) => {
+                StoreError::is_full_io(source)
+            }
+            // The cause is the text of the system's error.
+            Self::RootKey { cause, .. } => StoreError::says_full(cause),
+            Self::Occupied { .. } | Self::Credentials(_) | Self::Pki(_) => false,
+        }
+    }
 }
 
 /// The founding proposal that `init` left for the first `run`, if there is one.
