@@ -217,7 +217,7 @@ fn job_view(text: &str) -> JobView {
         master: text.to_owned(),
         minions: vec![web.clone(), db.clone()],
         returns: BTreeMap::from([(web, returned)]),
-        missing: vec![Missing { minion: db, state: Progress::Waiting, reason: text.to_owned() }],
+        missing: vec![Missing::new(db, Progress::Waiting, text.to_owned())],
         coverage: PARTIAL_COVERAGE,
         unmatched: Vec::new(),
         next: None,

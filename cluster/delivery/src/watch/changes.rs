@@ -9,6 +9,7 @@ use crate::target::explain_unmatched;
 use roaring::RoaringBitmap;
 use saltern_store::{StoreError, Tables};
 use saltern_wire::access::Sight;
+use saltern_wire::api::Missing;
 use saltern_wire::api::changes::{Change, Changes, Drift, StateSummary, StateStatus};
 use saltern_wire::catalog;
 use saltern_wire::job::ReturnRecord;
@@ -72,7 +73,9 @@ pub fn changes(state: &Tables, presence: &Presence, id: PlanId, sight: &Sight) -
             }
             late => {
                 let mut absent = missing(state, presence, minion, progress, jid, held.opened);
-                absent.reason = late.map_or(absent.reason, |_| "it answered later".into());
+                if late.is_some() {
+                    absent = Missing::new(absent.minion, absent.state, "it answered later");
+                }
                 grouping.changes.missing.push(absent);
             }
         }

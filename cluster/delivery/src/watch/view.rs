@@ -189,22 +189,39 @@ pub fn missing(
     opened: LogicalTime,
 ) -> Missing {
     let facts = (progress == Progress::Unreachable).then(|| state.facts(&minion).ok().flatten()).flatten();
-    let reinstalled = facts.is_some_and(|facts| facts.enrolled > opened);
-    let reason = if reinstalled {
-        "reinstalled: unknown whether it ran".into()
-    } else if matches!(progress, Progress::Waiting | Progress::Accepted | Progress::Expired)
-        && state.cloned_since(&minion).is_some()
-    {
-        format!("disconnected, {CLONED}")
-    } else {
-        let whereabouts = presence.where_is(&minion);
-        let runs = progress == Progress::Accepted && whereabouts.presence == Presentness::Connected;
-        match &whereabouts.progress {
-            Some((running, state)) if runs && *running == jid => format!("delivered, still running, at {state}"),
-            Some(_) | None => reason(progress, &whereabouts),
-        }
+    if facts.is_some_and(|facts| facts.enrolled > opened) {
+        return Missing::new(minion, progress, "reinstalled: unknown whether it ran");
+    }
+
+    let depends_on_presence = matches!(progress, Progress::Waiting | Progress::Accepted | Progress::Expired);
+    if depends_on_presence && state.cloned_since(&minion).is_some() {
+        let missing = Missing::new(minion, progress, format!("disconnected, {CLONED}"));
+        return Missing { presence: Some(Presentness::Disconnected), ..missing };
+    }
+
+    let whereabouts = presence.where_is(&minion);
+    let activity = activity(progress, &whereabouts, jid);
+    let reason = match &activity {
+        Some(activity) => format!("delivered, still {activity}"),
+        None => reason(progress, &whereabouts),
     };
-    Missing { minion, state: progress, reason }
+    let presence = depends_on_presence.then_some(whereabouts.presence);
+    Missing { minion, state: progress, reason, presence, activity }
+}
+
+/// Describes how far a minion has come with the job `jid`.
+///
+/// Returns `None` unless the minion has accepted the job, is connected, and either reports its
+/// progress or reports no trouble.
+fn activity(progress: Progress, whereabouts: &Whereabouts, jid: JobId) -> Option<String> {
+    if progress != Progress::Accepted || whereabouts.presence != Presentness::Connected {
+        return None;
+    }
+
+    match &whereabouts.progress {
+        Some((running, state)) if *running == jid => Some(format!("running, at {state}")),
+        Some(_) | None => whereabouts.trouble.is_none().then(|| "running".to_owned()),
+    }
 }
 
 /// A master's name, or its number if the directory no longer has it.

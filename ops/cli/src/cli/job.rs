@@ -397,7 +397,7 @@ JID                   FUNCTION           TARGET       STATE  RETURNED  USER
     #[test]
     fn a_job_shows_who_is_missing_and_why() {
         let minion = |name: &str| MinionId::new(name).expect("an id");
-        let missing = Missing { minion: minion("web-b"), state: Progress::Waiting, reason: "disconnected".into() };
+        let missing = Missing::new(minion("web-b"), Progress::Waiting, "disconnected");
         let view = saltern_wire::api::ReturnView {
             value: json!(true),
             retcode: 0,

@@ -4,7 +4,6 @@ use super::{CliError, Session, lookup};
 use crate::output::style;
 use saltern_wire::JobId;
 use saltern_wire::api::Missing;
-use saltern_wire::job::Progress;
 use std::collections::BTreeMap;
 use std::time::Duration;
 
@@ -36,8 +35,8 @@ impl RunProgress {
 /// One line for each state at which connected minions stand; none once no minion runs the job.
 fn lines(missing: Vec<Missing>) -> Vec<String> {
     let mut places = BTreeMap::<String, Vec<String>>::new();
-    for Missing { minion, state, reason } in missing {
-        if let Some(place) = reason.strip_prefix("delivered, still ").filter(|_| state == Progress::Accepted) {
+    for Missing { minion, activity, .. } in missing {
+        if let Some(place) = &activity {
             places.entry(style::clean(place).to_string()).or_default().push(minion.to_string());
         }
     }

@@ -92,7 +92,7 @@ impl Tally {
     /// Writes down why nothing can be said of those who are still owed.
     pub fn handle_silence(&mut self, reason: &str) {
         for minion in self.owed() {
-            let missing = Missing { minion: minion.clone(), state: Progress::Waiting, reason: reason.to_owned() };
+            let missing = Missing::new(minion.clone(), Progress::Waiting, reason);
             self.missing.entry(minion).or_insert(missing);
         }
     }
@@ -129,7 +129,7 @@ impl Tally {
     pub fn missing(&self) -> Vec<Missing> {
         let unknown = |minion: MinionId| {
             let reason = "the master gave no reason".to_owned();
-            self.missing.get(&minion).cloned().unwrap_or(Missing { minion, state: Progress::Waiting, reason })
+            self.missing.get(&minion).cloned().unwrap_or(Missing::new(minion, Progress::Waiting, reason))
         };
         self.owed().into_iter().map(unknown).collect()
     }
@@ -250,7 +250,7 @@ mod tests {
     }
 
     fn gone(minion: &str, reason: &str) -> JobEvent {
-        JobEvent::Missing(Missing { minion: id(minion), state: Progress::Expired, reason: reason.into() })
+        JobEvent::Missing(Missing::new(id(minion), Progress::Expired, reason))
     }
 
     fn returned(minion: &str, value: Value, retcode: i32) -> JobEvent {

@@ -9,7 +9,7 @@ use super::{Common, UnsupportedFlag};
 use crate::cli::follow::{Follow, Happened, PATIENCE_S_MAX};
 use crate::cli::tally::{Step, Tally};
 use crate::cli::{CliError, EXIT_NO_MATCH, Session, batch, lookup};
-use saltern_wire::api::{ApiErrorCode, Missing, ReturnView, Submit, Submitted};
+use saltern_wire::api::{ApiErrorCode, Missing, Presence, ReturnView, Submit, Submitted};
 use saltern_wire::cast;
 use saltern_wire::job::Progress;
 use saltern_wire::rolling::{Batch, BatchSize};
@@ -277,7 +277,7 @@ async fn follow(
 
 /// Whether it may be running the job: Salt would find it with `saltutil.find_job`, and wait.
 fn is_running(missing: &Missing) -> bool {
-    let away = missing.reason.contains("disconnected") || missing.reason.contains("unreachable");
+    let away = matches!(missing.presence, Some(Presence::Disconnected | Presence::Unknown));
     matches!(missing.state, Progress::Accepted | Progress::Held) && !away
 }
 
@@ -379,7 +379,7 @@ impl Paper {
 
 /// Salt's words about a minion that did not return, and why.
 fn missing_text(jid: JobId, missing: &Missing) -> String {
-    let word = if missing.reason.contains("disconnected") { "Not connected" } else { "No response" };
+    let word = if missing.presence == Some(Presence::Disconnected) { "Not connected" } else { "No response" };
     let first = format!("Minion did not return. [{word}]\nWhy: {}", missing.reason);
     match missing.state {
         Progress::Waiting | Progress::Accepted | Progress::Held => format!(

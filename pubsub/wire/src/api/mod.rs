@@ -260,9 +260,21 @@ pub struct Missing {
     /// A sentence: `disconnected since …`, `delivered, still running`, `expired`, `key not accepted`, `its master is
     /// unreachable`.
     pub reason: String,
+    /// Whether the minion is connected. Absent if its connection has no bearing on the reason.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub presence: Option<Presence>,
+    /// What the minion is doing, such as `running, at state 2 of 5: cmd.run`. Absent unless the
+    /// minion is known to be running the job.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub activity: Option<String>,
 }
 
 impl Missing {
+    /// Creates the entry for a minion whose presence and activity are not known.
+    pub fn new(minion: MinionId, state: Progress, reason: impl Into<String>) -> Self {
+        Self { minion, state, reason: reason.into(), presence: None, activity: None }
+    }
+
     /// An id that was named and is no accepted minion's; `key` is the state of its key by now, if it has one.
     pub fn unmatched(minion: MinionId, key: Option<KeyState>) -> Self {
         let reason = match key {
@@ -271,7 +283,7 @@ impl Missing {
             Some(KeyState::Rejected) => "its key is rejected",
             Some(KeyState::Accepted) => "its key was accepted after the job was opened",
         };
-        Self { minion, state: Progress::Unreachable, reason: reason.into() }
+        Self::new(minion, Progress::Unreachable, reason)
     }
 }
 
