@@ -3,9 +3,10 @@
 //! **Invariants.** A request for pillar names no minion, no grain and no revision: the session says who asks, and the truth says
 //! the rest. No type that holds a secret prints it with `Debug`.
 
+use crate::access::AccessError;
 use crate::codec::Encoded;
 use crate::files::Environment;
-pub use crate::word::check_word;
+pub use crate::word::{WordError, check_word};
 
 use crate::limits::{LABELS_MAX, SECRET_BYTES_MAX, SECRET_CHARS_MIN};
 use crate::target::Glob;
@@ -32,14 +33,33 @@ pub fn set_labels(grains: &mut Map, labels: &Labels) {
     }
 }
 
+/// The error for labels, or for readers of a secret, that no minion can have or match.
+#[derive(Debug, thiserror::Error)]
+pub enum LabelsError {
+    /// There are more labels than a minion may have.
+    #[error("{0} labels are too many: use at most {LABELS_MAX}")]
+    TooMany(usize),
+    /// A name or a value is not a plain word.
+    #[error(transparent)]
+    Word(#[from] WordError),
+    /// A pattern of minion ids is invalid.
+    #[error(transparent)]
+    Pattern(#[from] AccessError),
+}
+
 /// Checks the number, names and values of labels.
-pub fn check_labels(labels: &Labels) -> Result<(), String> {
+///
+/// Fails if there are more than [`LABELS_MAX`] labels, or if a name or a value is not a plain word.
+pub fn check_labels(labels: &Labels) -> Result<(), LabelsError> {
     if labels.len() > LABELS_MAX {
-        return Err(format!("{} labels are too many: use at most {LABELS_MAX}", labels.len()));
+        return Err(LabelsError::TooMany(labels.len()));
     }
-    labels
-        .iter()
-        .try_for_each(|(name, value)| check_word("name of a label", name).and(check_word("value of a label", value)))
+
+    for (name, value) in labels {
+        check_word("name of a label", name)?;
+        check_word("value of a label", value)?;
+    }
+    Ok(())
 }
 
 /// A minion asks for a part of its pillar.
@@ -117,9 +137,9 @@ impl Readers {
     }
 
     /// Refuses patterns and labels that no minion can fit.
-    pub fn check(&self) -> Result<(), String> {
+    pub fn check(&self) -> Result<(), LabelsError> {
         let as_targets = crate::access::Grant { targets: self.minions.clone(), ..crate::access::Grant::viewer() };
-        as_targets.check().map_err(|error| error.to_string())?;
+        as_targets.check()?;
         check_labels(&self.labels)
     }
 }
@@ -163,17 +183,27 @@ pub struct SetSecret {
     pub readers: Option<Readers>,
 }
 
-/// Checks the value of a secret. The error does not repeat it.
-pub fn check_secret(value: &str) -> Result<(), String> {
+/// The error for a value that cannot be used as a secret. The message does not repeat the value.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, thiserror::Error)]
+pub enum SecretValueError {
+    /// The value is so short that masking it would hide ordinary text.
+    #[error("a secret needs at least {SECRET_CHARS_MIN} characters, or it cannot be told from other text")]
+    TooShort,
+    /// The value is longer than the limit.
+    #[error("a secret has at most {SECRET_BYTES_MAX} bytes: encrypt the data, and make its key the secret")]
+    TooLong,
+}
+
+/// Checks the length of the value of a secret.
+///
+/// Fails below [`SECRET_CHARS_MIN`] characters, not counting surrounding whitespace, and above
+/// [`SECRET_BYTES_MAX`] bytes.
+pub fn check_secret(value: &str) -> Result<(), SecretValueError> {
     if value.trim().chars().count() < SECRET_CHARS_MIN {
-        return Err(format!(
-            "a secret needs at least {SECRET_CHARS_MIN} characters, or it cannot be told from other text"
-        ));
+        return Err(SecretValueError::TooShort);
     }
     if value.len() > SECRET_BYTES_MAX {
-        return Err(format!(
-            "a secret has at most {SECRET_BYTES_MAX} bytes: encrypt the data, and make its key the secret"
-        ));
+        return Err(SecretValueError::TooLong);
     }
     Ok(())
 }
@@ -242,4 +272,30 @@ pub struct PillarReport {
     /// Whether `pillar_trust_pillarenv` is on: a minion can choose the top file of its pillar.
     #[serde(default)]
     pub trusts_pillarenv: bool,
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_secret_of_the_wrong_length_is_rejected() {
+        assert_eq!(check_secret(&"x".repeat(SECRET_CHARS_MIN - 1)), Err(SecretValueError::TooShort));
+        assert_eq!(check_secret(&"x".repeat(SECRET_CHARS_MIN)), Ok(()));
+        assert_eq!(check_secret(&"x".repeat(SECRET_BYTES_MAX + 1)), Err(SecretValueError::TooLong));
+    }
+
+    #[test]
+    fn too_many_labels_are_rejected() {
+        let labels: Labels = (0..=LABELS_MAX).map(|number| (format!("label-{number}"), "on".to_owned())).collect();
+
+        assert!(matches!(check_labels(&labels), Err(LabelsError::TooMany(_))));
+    }
+
+    #[test]
+    fn a_label_that_needs_quoting_is_rejected() {
+        let labels = Labels::from([("role".to_owned(), "web server".to_owned())]);
+
+        assert!(matches!(check_labels(&labels), Err(LabelsError::Word(WordError { .. }))));
+    }
 }

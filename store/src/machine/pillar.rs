@@ -19,7 +19,7 @@ pub(super) fn apply(tx: &mut Tx<'_>, command: &PillarCommand, actor: Option<&Act
                 None => held(tx, name)?,
             };
             if let Some(readers) = readers {
-                readers.check().map_err(CommandError::Invalid)?;
+                readers.check().map_err(invalid)?;
                 secret.record.readers = readers.clone();
             }
             pillar::put_secret(&mut tx.over, name, Some(&secret), tx.time);
@@ -56,14 +56,14 @@ fn label(tx: &mut Tx<'_>, minion: &MinionId, change: &LabelChange) -> Result<(),
     let mut labels = pillar::labels(&tx.over, ordinal)?;
     labels.retain(|name, _| !change.remove.contains(name));
     labels.extend(change.set.clone());
-    check_labels(&labels).map_err(CommandError::Invalid)?;
+    check_labels(&labels).map_err(invalid)?;
     pillar::put_labels(&mut tx.over, ordinal, labels);
     tx.effects.push(Effect::Facts { minion: minion.clone() });
     Ok(())
 }
 
 fn held(tx: &Tx<'_>, name: &str) -> Result<SealedSecret, Stop> {
-    check_word("name of a secret", name).map_err(CommandError::Invalid)?;
+    check_word("name of a secret", name).map_err(invalid)?;
     let missing =
         || CommandError::NotFound(format!("there is no secret {name}: `saltern secret list` shows those there are"));
     Ok(pillar::secret(&tx.over, name)?.ok_or_else(missing)?)
@@ -71,7 +71,7 @@ fn held(tx: &Tx<'_>, name: &str) -> Result<SealedSecret, Stop> {
 
 /// The secret `name` with a new value and the readers that it has.
 fn with_value(tx: &Tx<'_>, name: &str, value: &SealedValue, actor: Option<&Actor>) -> Result<SealedSecret, Stop> {
-    check_word("name of a secret", name).map_err(CommandError::Invalid)?;
+    check_word("name of a secret", name).map_err(invalid)?;
     // A master that was removed knows the former state secret.
     if value.epoch != meta::secrets(&tx.over)?.epoch {
         return Err(CommandError::Conflict(format!("the state secret has just changed: set {name} again")).into());
@@ -83,4 +83,8 @@ fn with_value(tx: &Tx<'_>, name: &str, value: &SealedValue, actor: Option<&Actor
     };
     let by = actor.map_or_else(|| format!("master {}", tx.by), |actor| actor.name.clone());
     Ok(SealedSecret { record: SecretRecord { name: name.into(), readers, set: tx.time, by }, value: value.clone() })
+}
+
+fn invalid(cause: impl ToString) -> CommandError {
+    CommandError::Invalid(cause.to_string())
 }

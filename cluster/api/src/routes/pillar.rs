@@ -73,7 +73,8 @@ pub async fn set_secret(
     request: RequestName,
     JsonBody(SetSecret { name, value, readers }): JsonBody<SetSecret>,
 ) -> Answered<SecretRecord> {
-    check_word("name of a secret", &name).and(readers.iter().try_for_each(Readers::check)).map_err(invalid)?;
+    check_word("name of a secret", &name).map_err(invalid)?;
+    readers.iter().try_for_each(Readers::check).map_err(invalid)?;
     // A digest of the value would let a reader of the log test guesses. A retry's value is compared below instead.
     let request = request.bind(&api, &operator, "secret.set", &(&name, value.is_some(), &readers))?;
     let sealed = match &value {
@@ -129,6 +130,6 @@ async fn seal(api: &Api, value: &str) -> Result<SealedValue, HttpError> {
     Ok(keys.seal(value, &*api.io.entropy))
 }
 
-fn invalid(cause: String) -> HttpError {
-    HttpError::new(ApiErrorCode::Invalid, cause)
+fn invalid(cause: impl ToString) -> HttpError {
+    HttpError::new(ApiErrorCode::Invalid, cause.to_string())
 }

@@ -103,7 +103,8 @@ fn read_value(name: &str) -> Result<String, CliError> {
     };
     let text = read.map_err(|error| CliError::Usage(format!("standard input: {error}; give binary data as base64")))?;
     let value = if text.lines().count() == 1 { text.trim_end_matches(['\r', '\n']) } else { &text };
-    check_secret(value).map(|()| value.to_owned()).map_err(CliError::Usage)
+    check_secret(value).map_err(|error| CliError::Usage(error.to_string()))?;
+    Ok(value.to_owned())
 }
 
 struct Secrets(Vec<SecretRecord>);
