@@ -77,8 +77,8 @@ impl MasterService {
     }
 }
 
-fn or_failed<T>(done: Result<T, String>, answer: impl FnOnce(T) -> Response) -> Response {
-    done.map_or_else(Response::Failed, answer)
+fn or_failed<T>(done: Result<T, impl ToString>, answer: impl FnOnce(T) -> Response) -> Response {
+    done.map_or_else(|error| Response::Failed(error.to_string()), answer)
 }
 
 /// Commands that only the leader proposes, or that `restore` and `recover` write into their own log.

@@ -1,5 +1,6 @@
 //! Why there is no pillar, and how much of that a reader may know.
 
+use saltern_consensus::pki::secrets::SecretError;
 use saltern_fileserver::Unavailable;
 use saltern_sls::secrets::Secrets;
 use saltern_sls::{ErrorKind, Feature};
@@ -102,6 +103,12 @@ impl Unrendered {
 
 impl From<StoreError> for Unrendered {
     fn from(error: StoreError) -> Self {
+        Self::Later(error.to_string())
+    }
+}
+
+impl From<SecretError> for Unrendered {
+    fn from(error: SecretError) -> Self {
         Self::Later(error.to_string())
     }
 }

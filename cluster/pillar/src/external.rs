@@ -111,7 +111,8 @@ fn from_vault(host: &Host, VaultPath { path, nesting_key }: &VaultPath, so_far: 
 
 /// The `data` of an answer; null if Vault says that there is nothing at this path.
 fn ask_vault(host: &Host, vault: &Vault, path: &str) -> Result<Json, String> {
-    let token = secrets::read(host.master.tables(), &host.master.ring, &vault.token_secret)?;
+    let token = secrets::read(host.master.tables(), &host.master.ring, &vault.token_secret)
+        .map_err(|error| error.to_string())?;
     let url = format!("{}/v1/{path}", vault.url.trim_end_matches('/'));
     let mut options = vec![("url", url), ("header", format!("X-Vault-Token: {}", *token))];
     options.extend(vault.namespace.iter().map(|namespace| ("header", format!("X-Vault-Namespace: {namespace}"))));

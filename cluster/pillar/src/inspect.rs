@@ -235,12 +235,12 @@ impl Pillars {
         if secrets.is_empty() {
             return Ok(());
         }
-        let keys = DataKeys::of(self.master.tables(), &self.master.ring).map_err(Unrendered::Later)?;
+        let keys = DataKeys::of(self.master.tables(), &self.master.ring)?;
         for secret in secrets {
             match keys.open(&secret) {
                 Ok(_) if keys.is_current(&secret) => {}
                 Ok(_) => report.old_secrets.push(secret.record.name),
-                Err(cause) => report.errors.push(cause),
+                Err(error) => report.errors.push(error.to_string()),
             }
         }
         Ok(())

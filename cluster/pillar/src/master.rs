@@ -106,7 +106,7 @@ impl Master {
         let changed = self.tables().secrets_changed()?;
         if changed != opened.changed {
             let sealed = self.tables().sealed_secrets()?;
-            let keys = DataKeys::of(self.tables(), &self.ring).map_err(Unrendered::Later)?;
+            let keys = DataKeys::of(self.tables(), &self.ring)?;
             let values = sealed.iter().filter_map(|secret| Some((secret.record.clone(), keys.open(secret).ok()?)));
             *opened = Opened { changed, values: values.collect() };
         }

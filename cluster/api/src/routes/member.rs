@@ -102,7 +102,8 @@ fn secrets_view(api: &Api) -> Result<SecretsView, HttpError> {
         directory.masters.iter().map(|master| master.id).partition(|id| holds(*id));
     let names = |ids: Vec<_>| ids.into_iter().map(|id| master_name(Some(&directory), id)).collect();
 
-    let accusations = sharing::accusations(&api.truth).map_err(|cause| HttpError::new(ApiErrorCode::Internal, cause))?;
+    let accusations = sharing::accusations(&api.truth)
+        .map_err(|error| HttpError::new(ApiErrorCode::Internal, error.to_string()))?;
     let wrong_dealers = accusations
         .iter()
         .filter_map(|accusation| {

@@ -92,7 +92,7 @@ pub async fn set_secret(
         && held.record.set != committed.time
     {
         let opened = DataKeys::of(api.truth.tables(), &api.credentials.ring).and_then(|keys| keys.open(&held));
-        if *opened.map_err(|cause| HttpError::new(ApiErrorCode::Busy, cause))? != *value {
+        if *opened.map_err(|error| HttpError::new(ApiErrorCode::Busy, error.to_string()))? != *value {
             let message = format!(
                 "the secret {name} has another value: this request id was already used for a different value, or the secret was \
                  set again since. To set this value, use a new id"
@@ -126,7 +126,7 @@ async fn seal(api: &Api, value: &str) -> Result<SealedValue, HttpError> {
         return Err(HttpError::new(ApiErrorCode::Busy, "the state secret is being changed: try again"));
     }
     let keys = DataKeys::of(api.truth.tables(), &api.credentials.ring)
-        .map_err(|cause| HttpError::new(ApiErrorCode::Busy, cause))?;
+        .map_err(|error| HttpError::new(ApiErrorCode::Busy, error.to_string()))?;
     Ok(keys.seal(value, &*api.io.entropy))
 }
 

@@ -17,12 +17,26 @@ pub mod root_key;
 pub mod sharing;
 pub mod signing;
 
+use crate::pki::signer::CaError;
+use crate::truth::ProposeError;
 use saltern_wire::api::{ApiError, ApiErrorCode};
 
 /// No majority of the masters signed.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
 #[error("a majority of the masters did not sign with the CA's key: {0}")]
 pub struct Unsigned(pub String);
+
+impl From<CaError> for Unsigned {
+    fn from(error: CaError) -> Self {
+        Self(error.to_string())
+    }
+}
+
+impl From<ProposeError> for CaError {
+    fn from(error: ProposeError) -> Self {
+        Self::Unavailable(error.to_string())
+    }
+}
 
 impl From<Unsigned> for ApiError {
     fn from(error: Unsigned) -> Self {

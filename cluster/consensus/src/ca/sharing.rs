@@ -17,7 +17,7 @@
 use super::signing::{custody, told};
 use crate::mesh::message::{Channel, DealerFault, Request, Response};
 use crate::pki::ring::{Hidden, Keyring};
-use crate::pki::signer::in_place;
+use crate::pki::signer::{CaError, in_place};
 use crate::truth::{ProposeRequest, Truth};
 use saltern_store::command::{Command, SecretCommand};
 use saltern_wire::MasterId;
@@ -59,7 +59,7 @@ struct Suspects {
 }
 
 impl Suspects {
-    fn read(truth: &Truth) -> Result<Self, String> {
+    fn read(truth: &Truth) -> Result<Self, CaError> {
         let accused = accusations(truth)?.iter().map(|accusation| accusation.dealer).collect();
         Ok(Self { accused, failures: truth.signer().dealer_failures().clone() })
     }
@@ -84,7 +84,7 @@ impl Suspects {
 }
 
 /// Returns the reports of wrong dealing that still count: those of witnesses that have not been removed.
-pub fn accusations(truth: &Truth) -> Result<Vec<Accusation>, String> {
+pub fn accusations(truth: &Truth) -> Result<Vec<Accusation>, CaError> {
     let directory = in_place(truth.tables())?;
     let mut accusations = custody(truth)?.accusations;
     accusations.retain(|accusation| directory.master(accusation.witness).is_some());
@@ -111,7 +111,7 @@ fn is_called_for(holders: &[MasterId], voters: &BTreeSet<MasterId>, listed: &BTr
 }
 
 /// Has exactly those of `voters` hold shares that are in the directory, as far as they answer. Call it at the leader.
-pub async fn share_among(truth: &Truth, voters: &BTreeSet<MasterId>) -> Result<(), String> {
+pub async fn share_among(truth: &Truth, voters: &BTreeSet<MasterId>) -> Result<(), CaError> {
     let (reachable, directory) = (truth.reachable(), in_place(truth.tables())?);
     let wanted: BTreeSet<MasterId> = voters.iter().copied().filter(|id| directory.master(*id).is_some()).collect();
     let lost = |held: &Holders| -> BTreeSet<MasterId> {
@@ -121,7 +121,7 @@ pub async fn share_among(truth: &Truth, voters: &BTreeSet<MasterId>) -> Result<(
     if !is_due(&held, &wanted, &reachable, &lost(&held)) {
         return Ok(());
     }
-    truth.confirm(CONFIRM_WITHIN).await.map_err(|error| error.to_string())?;
+    truth.confirm(CONFIRM_WITHIN).await?;
     let held = custody(truth)?.holders;
     let lost = lost(&held);
     if !is_due(&held, &wanted, &reachable, &lost) {
@@ -132,7 +132,7 @@ pub async fn share_among(truth: &Truth, voters: &BTreeSet<MasterId>) -> Result<(
     let mut candidates: Vec<MasterId> = held.shares.iter().map(|(holder, _)| *holder).collect();
     candidates.retain(|holder| reachable.contains(holder) && !lost.contains(holder));
     if candidates.len() < need {
-        return Err(format!("{} holders of the CA's key answer and {need} are needed", candidates.len()));
+        return Err(CaError::Unavailable(format!("{} holders of the CA's key answer and {need} are needed", candidates.len())));
     }
     let dealers = Suspects::read(truth)?.choose_dealers(&candidates, &wanted, need);
     let (sharing, commitments) = begin(truth, dealers, wanted.iter().copied().collect()).await?;
@@ -159,14 +159,14 @@ pub async fn share_among(truth: &Truth, voters: &BTreeSet<MasterId>) -> Result<(
     // A dealer must not decide who goes without a share, as long as others can deal in its place.
     let suspects = Suspects::read(truth)?;
     if has_dealer_failed && candidates.iter().filter(|dealer| !suspects.contains(**dealer)).count() >= need {
-        return Err(format!("the CA's key has to be dealt by other masters ({})", failed.join("; ")));
+        return Err(CaError::Unavailable(format!("the CA's key has to be dealt by other masters ({})", failed.join("; "))));
     }
     let Sharing { number, threshold, .. } = sharing;
     if shares.len() < usize::from(threshold) {
         let (have, all, why) = (shares.len(), wanted.len(), failed.join("; "));
-        return Err(format!(
+        return Err(CaError::Unavailable(format!(
             "{have} of {all} masters hold their new share of the CA's key, {threshold} are needed ({why})"
-        ));
+        )));
     }
 
     let masters = shares.len();
@@ -181,7 +181,7 @@ async fn begin(
     truth: &Truth,
     dealers: Vec<MasterId>,
     holders: Vec<MasterId>,
-) -> Result<(Sharing, Vec<DealerCommitment>), String> {
+) -> Result<(Sharing, Vec<DealerCommitment>), CaError> {
     let custody = custody(truth)?;
 
     // An interrupted sharing is resumed: a holder that already has its share gives the same answer. The dealers are asked again,
@@ -206,7 +206,7 @@ async fn collect_commitments(
     truth: &Truth,
     held: &Holders,
     sharing: &Sharing,
-) -> Result<Vec<DealerCommitment>, String> {
+) -> Result<Vec<DealerCommitment>, CaError> {
     let asked =
         sharing.dealers.iter().map(async |dealer| (*dealer, commit_at(truth, *dealer, held.number, sharing).await));
 
@@ -223,7 +223,7 @@ async fn collect_commitments(
         };
         failed.push(note_fault(truth, Accusation { dealer, witness: truth.id() }, &fault).await);
     }
-    if failed.is_empty() { Ok(commitments) } else { Err(failed.join("; ")) }
+    if failed.is_empty() { Ok(commitments) } else { Err(CaError::Unavailable(failed.join("; "))) }
 }
 
 /// Counts a failure against a dealer, and reports the dealer in the log if it dealt wrongly. Returns the failure in words.
@@ -236,7 +236,8 @@ async fn note_fault(truth: &Truth, accusation: Accusation, fault: &DealerFault) 
         DealerFault::Wrong => {
             if Suspects::read(truth).is_ok_and(|suspects| !suspects.accused.contains(&dealer)) {
                 tracing::warn!(%dealer, %witness, "a master dealt a wrong part of the CA's key: see `saltern doctor`");
-                if let Err(cause) = propose(truth, SecretCommand::Accuse(accusation)).await {
+                if let Err(error) = propose(truth, SecretCommand::Accuse(accusation)).await {
+                    let cause = error.to_string();
                     tracing::warn!(%dealer, cause, "the report of a wrong part is not in the audit log");
                 }
             }
@@ -247,7 +248,7 @@ async fn note_fault(truth: &Truth, accusation: Accusation, fault: &DealerFault) 
 
 async fn commit_at(truth: &Truth, dealer: MasterId, from: u64, sharing: &Sharing) -> Result<DealerCommitment, String> {
     if dealer == truth.id() {
-        return commit_here(truth, from, sharing).await;
+        return commit_here(truth, from, sharing).await.map_err(|error| error.to_string());
     }
     let request = Request::CommitToSharing { from, sharing: sharing.clone() };
     match truth.mesh().ask(dealer, Channel::Work, &request, DEAL_WITHIN).await {
@@ -259,24 +260,24 @@ async fn commit_at(truth: &Truth, dealer: MasterId, from: u64, sharing: &Sharing
 /// Commits to the polynomial from which this master would deal its share of the sharing `from` in `sharing`.
 ///
 /// A commitment reveals no secret, so any master may ask. Fails if `from` is not in force, or if this master has lost its share.
-pub async fn commit_here(truth: &Truth, from: u64, sharing: &Sharing) -> Result<DealerCommitment, String> {
+pub async fn commit_here(truth: &Truth, from: u64, sharing: &Sharing) -> Result<DealerCommitment, CaError> {
     if sharing.dealers.len().max(sharing.holders.len()).max(usize::from(sharing.threshold)) > MASTERS_MAX {
-        return Err(format!("a sharing of the CA's key is among at most {MASTERS_MAX} masters"));
+        return Err(CaError::Rejected(format!("a sharing of the CA's key is among at most {MASTERS_MAX} masters")));
     }
-    truth.confirm(CONFIRM_WITHIN).await.map_err(|error| error.to_string())?;
+    truth.confirm(CONFIRM_WITHIN).await?;
     let held = custody(truth)?.holders;
     if held.number != from {
-        return Err(format!("the sharing {} of the CA's key is in force, not {from}", held.number));
+        return Err(CaError::Rejected(format!("the sharing {} of the CA's key is in force, not {from}", held.number)));
     }
 
     Ok(DealerCommitment::new(&own_share(truth, &held)?, truth.id(), &as_dealt(sharing)))
 }
 
 /// Returns this master's share, unless it is damaged: a damaged share must not make its holder look hostile.
-fn own_share(truth: &Truth, held: &Holders) -> Result<Share, String> {
+fn own_share(truth: &Truth, held: &Holders) -> Result<Share, CaError> {
     let share = truth.signer().share(held.number)?;
     if held.share_of(truth.id()) != Some(share.public_key()) {
-        return Err(format!("this master's share of the sharing {} is damaged", held.number));
+        return Err(CaError::Share(format!("this master's share of the sharing {} is damaged", held.number)));
     }
     Ok(share)
 }
@@ -287,9 +288,9 @@ fn as_dealt(sharing: &Sharing) -> Sharing {
     Sharing { threshold, ..sharing.clone() }
 }
 
-async fn propose(truth: &Truth, command: SecretCommand) -> Result<(), String> {
+async fn propose(truth: &Truth, command: SecretCommand) -> Result<(), CaError> {
     let committed = truth.propose(ProposeRequest::control(Command::Secret(command))).await;
-    committed.map_err(|error| error.to_string())?.applied.map(drop).map_err(|refused| refused.to_string())
+    committed?.applied.map(drop).map_err(|refused| CaError::Rejected(refused.to_string()))
 }
 
 async fn form_at(truth: &Truth, holder: MasterId, number: u64) -> Result<PublicKey, FormError> {
@@ -308,7 +309,7 @@ pub async fn form_here(truth: &Truth, number: u64) -> Result<PublicKey, FormErro
     if let Ok(held) = truth.signer().share(number) {
         return Ok(held.public_key());
     }
-    let (sharing, custody) = under_way(truth, number).await.map_err(FormError::Holder)?;
+    let (sharing, custody) = under_way(truth, number).await.map_err(|error| FormError::Holder(error.to_string()))?;
 
     let dealers = sharing.dealers.iter().zip(&custody.commitments);
     let asked = dealers.map(|(dealer, commitment)| fetch_part(truth, *dealer, number, commitment));
@@ -342,7 +343,7 @@ async fn fetch_part(
     commitment: &DealerCommitment,
 ) -> Result<Share, DealerFault> {
     let part = if dealer == truth.id() {
-        deal_here(truth, dealer, number).await.map_err(DealerFault::Unavailable)?
+        deal_here(truth, dealer, number).await.map_err(|error| DealerFault::Unavailable(error.to_string()))?
     } else {
         match truth.mesh().ask(dealer, Channel::Work, &Request::DealPart { number }, DEAL_WITHIN).await {
             Ok(Response::Part(Hidden(part))) => Share::from_bytes(&part).map_err(|_| DealerFault::Wrong)?,
@@ -360,26 +361,26 @@ fn keep_share(shares: &Keyring, in_force: u64, number: u64, share: &Zeroizing<[u
 }
 
 /// What `holder` is given of this master's share.
-pub async fn deal_here(truth: &Truth, holder: MasterId, number: u64) -> Result<Share, String> {
+pub async fn deal_here(truth: &Truth, holder: MasterId, number: u64) -> Result<Share, CaError> {
     let (sharing, custody) = under_way(truth, number).await?;
     if !sharing.dealers.contains(&truth.id()) || !sharing.holders.contains(&holder) {
-        return Err(format!("the sharing {number} is not between this master and {holder}"));
+        return Err(CaError::Rejected(format!("the sharing {number} is not between this master and {holder}")));
     }
     let masters = in_place(truth.tables())?.masters;
     let listed = masters.iter().filter(|record| record.role == Role::Voter).map(|record| record.id).collect();
     if !is_called_for(&sharing.holders, &truth.group().leader_state().voters, &listed) {
-        return Err(format!("the holders of the sharing {number} are not the voters that this master knows"));
+        return Err(CaError::Rejected(format!("the holders of the sharing {number} are not the voters that this master knows")));
     }
     Ok(own_share(truth, &custody.holders)?.part_for(truth.id(), holder, &as_dealt(&sharing)))
 }
 
 /// Returns the sharing `number` if it is under way, with the custody as it was at the same point of the log.
-async fn under_way(truth: &Truth, number: u64) -> Result<(Sharing, Custody), String> {
-    truth.confirm(CONFIRM_WITHIN).await.map_err(|error| error.to_string())?;
+async fn under_way(truth: &Truth, number: u64) -> Result<(Sharing, Custody), CaError> {
+    truth.confirm(CONFIRM_WITHIN).await?;
     let custody = custody(truth)?;
     match custody.sharing.clone() {
         Some(sharing) if sharing.number == number => Ok((sharing, custody)),
-        Some(_) | None => Err(format!("the sharing {number} of the CA's key is over, or was replaced by another one")),
+        Some(_) | None => Err(CaError::Rejected(format!("the sharing {number} of the CA's key is over, or was replaced by another one"))),
     }
 }
 

@@ -109,6 +109,22 @@ pub enum CredentialsError {
     },
 }
 
+/// The reasons why the saved list of masters cannot be used. A master starts without it.
+#[derive(Debug, thiserror::Error)]
+pub enum KeptDirectoryError {
+    /// The file cannot be read.
+    #[error(transparent)]
+    Unreadable(#[from] CredentialsError),
+    /// The file cannot be parsed, or its signature is not valid.
+    #[error("{path}: {cause}")]
+    Invalid {
+        /// The path of the file.
+        path: PathBuf,
+        /// The error of the parser or of the verification.
+        cause: String,
+    },
+}
+
 /// The content of [`MASTER_FILE`].
 #[derive(Serialize, Deserialize)]
 #[serde(deny_unknown_fields)]
@@ -172,7 +188,7 @@ impl Credentials {
         credentials.check().map_err(|(name, cause)| malformed(folder, name, cause))?;
         match credentials.kept_directory(disk, folder) {
             Ok(kept) => credentials.directory = kept.unwrap_or(credentials.directory),
-            Err(cause) => tracing::warn!(cause, "the saved directory of masters is ignored"),
+            Err(error) => tracing::warn!(cause = error.to_string(), "the saved directory of masters is ignored"),
         }
         Ok(credentials)
     }
@@ -183,15 +199,25 @@ impl Credentials {
         disk.replace(&folder.join(DIRECTORY_FILE), format!("{text}\n").as_bytes())
     }
 
-    /// The kept directory, if there is one and it is newer than the one at hand.
-    pub fn kept_directory(&self, disk: &dyn Disk, folder: &Path) -> Result<Option<Signed<Directory>>, String> {
-        let Some(text) = read_text(disk, folder, DIRECTORY_FILE).map_err(|error| error.to_string())? else {
+    /// Returns the saved list of masters, if there is one and it is newer than the one in use.
+    ///
+    /// Fails if the file cannot be read or parsed, or if its signature is not valid.
+    pub fn kept_directory(
+        &self,
+        disk: &dyn Disk,
+        folder: &Path,
+    ) -> Result<Option<Signed<Directory>>, KeptDirectoryError> {
+        let Some(text) = read_text(disk, folder, DIRECTORY_FILE)? else {
             return Ok(None);
         };
-        let refuse = |error: &dyn fmt::Display| format!("{}: {error}", folder.join(DIRECTORY_FILE).display());
-        let kept: Signed<Directory> = serde_json::from_str(&text).map_err(|error| refuse(&error))?;
-        let listed = kept.verify(&self.ca).map_err(|error| refuse(&error))?.into_inner();
-        let held = self.directory.verify(&self.ca).map_err(|error| refuse(&error))?;
+
+        let invalid = |error: &dyn fmt::Display| KeptDirectoryError::Invalid {
+            path: folder.join(DIRECTORY_FILE),
+            cause: error.to_string(),
+        };
+        let kept: Signed<Directory> = serde_json::from_str(&text).map_err(|error| invalid(&error))?;
+        let listed = kept.verify(&self.ca).map_err(|error| invalid(&error))?.into_inner();
+        let held = self.directory.verify(&self.ca).map_err(|error| invalid(&error))?;
         Ok(Some(kept).filter(|_| listed.replaces(&held)))
     }
 

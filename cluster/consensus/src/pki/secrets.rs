@@ -12,11 +12,11 @@
 //! **Invariants.** A former state secret opens no value that was set after it.
 
 use super::ring::{Keyring, carried_by, check_carrying};
-use saltern_store::Tables;
 use saltern_store::pillar::{SealedSecret, SealedValue};
+use saltern_store::{StoreError, Tables};
 use saltern_wire::crypto::PublicKey;
 use saltern_wire::crypto::seal::Sealer;
-use saltern_wire::crypto::threshold::Share;
+use saltern_wire::crypto::threshold::{Share, ThresholdError};
 use saltern_wire::io::{Entropy, draw};
 use std::collections::BTreeMap;
 use zeroize::Zeroizing;
@@ -27,6 +27,26 @@ const CONTEXT: &str = "secret";
 /// Data keys by their names.
 type Keys = BTreeMap<[u8; 32], Zeroizing<[u8; 32]>>;
 
+/// The reasons why a master cannot read the value of a secret.
+#[derive(Debug, thiserror::Error)]
+pub enum SecretError {
+    /// The tables cannot be read.
+    #[error(transparent)]
+    Store(#[from] StoreError),
+    /// This master lacks the state secret in force. It will receive it, and others may have it.
+    #[error("this master has not been given the newest state secret yet: try again, or ask another one")]
+    NoStateSecret,
+    /// The data key cannot be derived from the CA's public key.
+    #[error(transparent)]
+    Key(#[from] ThresholdError),
+    /// No known data key opens the secret with this name.
+    #[error("the secret {0} does not open, as after a restore without the root key: set it again")]
+    Unreadable(String),
+    /// No secret has this name.
+    #[error("there is no secret {0}: make it with `saltern secret set {0}`")]
+    NotFound(String),
+}
+
 /// The data key of the state secret in force, and the former ones that are still in use.
 pub struct DataKeys {
     epoch: u64,
@@ -36,18 +56,17 @@ pub struct DataKeys {
 
 impl DataKeys {
     /// Fails while this master lacks the state secret in force.
-    pub fn of(tables: &Tables, ring: &Keyring) -> Result<Self, String> {
-        let lacking = "this master has not been given the newest state secret yet: try again, or ask another one";
+    pub fn of(tables: &Tables, ring: &Keyring) -> Result<Self, SecretError> {
         // In this order: after a rotation in between, the truth refuses what is sealed.
-        let epoch = tables.secrets().map_err(|error| error.to_string())?.epoch;
-        let ca = tables.ca().ok_or(lacking)?;
-        let secret = ring.in_force(&ca).ok_or(lacking)?;
+        let epoch = tables.secrets()?.epoch;
+        let ca = tables.ca().ok_or(SecretError::NoStateSecret)?;
+        let secret = ring.in_force(&ca).ok_or(SecretError::NoStateSecret)?;
         let carried = carried_by(&secret, &ca.secret_check);
         let (former, _) = carried.as_chunks::<32>().0.as_chunks::<2>();
         let mut keys: Keys = former.iter().map(|[name, key]| (*name, Zeroizing::new(*key))).collect();
         let pair = Share::whole(&Zeroizing::new(blake3::derive_key("saltern 2026 data key", secret.as_slice())));
         let current = pair.public_key();
-        keys.insert(current.0, pair.agree(&ca.public_key).map_err(|error| error.to_string())?);
+        keys.insert(current.0, pair.agree(&ca.public_key)?);
         Ok(Self { epoch, current, keys })
     }
 
@@ -57,12 +76,11 @@ impl DataKeys {
         SealedValue { epoch: self.epoch, key: self.current, bytes }
     }
 
-    /// The value of a secret.
-    pub fn open(&self, SealedSecret { record, value }: &SealedSecret) -> Result<Zeroizing<String>, String> {
+    /// Decrypts the value of a secret. Fails if its data key is not known.
+    pub fn open(&self, SealedSecret { record, value }: &SealedSecret) -> Result<Zeroizing<String>, SecretError> {
         let plain = self.keys.get(&value.key.0).and_then(|key| Sealer::new(**key).open(CONTEXT, &value.bytes).ok());
-        plain.map(|plain| Zeroizing::new(String::from_utf8_lossy(&plain).into_owned())).ok_or_else(|| {
-            format!("the secret {} does not open, as after a restore without the root key: set it again", record.name)
-        })
+        let plain = plain.ok_or_else(|| SecretError::Unreadable(record.name.clone()))?;
+        Ok(Zeroizing::new(String::from_utf8_lossy(&plain).into_owned()))
     }
 
     /// Whether a secret was set under the state secret in force.
@@ -83,15 +101,49 @@ pub fn recover(root_key: &Share, secrets: &[SealedSecret], next: &[u8; 32], entr
     check_with(&secrets.iter().filter_map(key).collect(), next, entropy)
 }
 
-/// The value of one secret, for this master's own use.
-pub fn read(tables: &Tables, ring: &Keyring, name: &str) -> Result<Zeroizing<String>, String> {
-    let secret = tables.sealed_secret(name).map_err(|error| error.to_string())?;
-    let secret =
-        secret.ok_or_else(|| format!("there is no secret {name}: make it with `saltern secret set {name}`"))?;
+/// Reads the value of one secret, for this master's own use.
+///
+/// Fails if the secret does not exist, or if this master cannot decrypt it.
+pub fn read(tables: &Tables, ring: &Keyring, name: &str) -> Result<Zeroizing<String>, SecretError> {
+    let secret = tables.sealed_secret(name)?;
+    let secret = secret.ok_or_else(|| SecretError::NotFound(name.to_owned()))?;
     DataKeys::of(tables, ring)?.open(&secret)
 }
 
 fn check_with(keys: &Keys, secret: &[u8; 32], entropy: &dyn Entropy) -> Vec<u8> {
     let carried = Zeroizing::new(keys.iter().flat_map(|(name, key)| [*name, **key]).flatten().collect::<Vec<u8>>());
     check_carrying(secret, &carried, entropy)
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use saltern_store::Soundness;
+    use saltern_store::kv::memory::MemoryEngine;
+    use saltern_wire::LogicalTime;
+    use saltern_wire::pillar::{Readers, SecretRecord};
+    use std::path::Path;
+    use std::sync::Arc;
+
+    #[test]
+    fn a_secret_that_was_never_set_is_not_found() {
+        let tables = Tables::open(Arc::new(MemoryEngine::new()), Path::new("/state"), Soundness::new()).unwrap();
+        let ring = Keyring::new(&Zeroizing::new([1; 32]));
+
+        let result = read(&tables, &ring, "db");
+
+        assert!(matches!(result, Err(SecretError::NotFound(name)) if name == "db"));
+    }
+
+    #[test]
+    fn a_secret_that_was_sealed_with_an_unknown_key_is_unreadable() {
+        let keys = DataKeys { epoch: 1, current: PublicKey([1; 32]), keys: Keys::new() };
+        let record =
+            SecretRecord { name: "db".into(), readers: Readers::default(), set: LogicalTime::ZERO, by: "root".into() };
+        let value = SealedValue { epoch: 0, key: PublicKey([2; 32]), bytes: Vec::new() };
+
+        let result = keys.open(&SealedSecret { record, value });
+
+        assert!(matches!(result, Err(SecretError::Unreadable(name)) if name == "db"));
+    }
 }

@@ -3,15 +3,38 @@
 use super::Bearer;
 use super::ring::Keyring;
 use parking_lot::{Mutex, MutexGuard};
-use saltern_store::Tables;
+use saltern_store::{StoreError, Tables};
 use saltern_wire::MasterId;
-use saltern_wire::crypto::threshold::{Commitment, Nonces, Share};
+use saltern_wire::crypto::threshold::{Commitment, Nonces, Share, ThresholdError};
 use saltern_wire::crypto::{PublicKey, Signed};
 use saltern_wire::freshness::Newest;
 use saltern_wire::master::{Certificate, Directory};
 use serde::{Deserialize, Serialize};
 use std::collections::BTreeMap;
 use std::sync::Arc;
+
+/// The reasons why a master does not sign with the CA's key, or does not share that key out.
+#[derive(Debug, thiserror::Error)]
+pub enum CaError {
+    /// The tables cannot be read.
+    #[error(transparent)]
+    Store(#[from] StoreError),
+    /// The cluster has not been bootstrapped.
+    #[error("there is no cluster yet")]
+    NoCluster,
+    /// A step of the threshold cryptography failed.
+    #[error(transparent)]
+    Threshold(#[from] ThresholdError),
+    /// This master's share of the key is missing or damaged.
+    #[error("{0}")]
+    Share(String),
+    /// The request does not agree with this master's replicated state.
+    #[error("{0}")]
+    Rejected(String),
+    /// The masters that are needed did not answer, or answered wrongly. A later attempt may succeed.
+    #[error("{0}")]
+    Unavailable(String),
+}
 
 /// Signatures that one master has begun here and not finished. If it begins more, it loses its own oldest.
 const BEGUN_MAX: usize = 256;
@@ -84,10 +107,10 @@ impl Signer {
     }
 
     /// This master's share of the sharing `number`.
-    pub fn share(&self, number: u64) -> Result<Share, String> {
+    pub fn share(&self, number: u64) -> Result<Share, CaError> {
         let held = self.shares.candidate(number);
-        let held = held.ok_or_else(|| format!("this master holds no share of the sharing {number}"))?;
-        Share::from_bytes(&held).map_err(|error| error.to_string())
+        let held = held.ok_or_else(|| CaError::Share(format!("this master holds no share of the sharing {number}")))?;
+        Ok(Share::from_bytes(&held)?)
     }
 
     /// Keeps what this master committed to for `asker`, under the number that is returned.
@@ -123,32 +146,32 @@ pub enum Signable {
 
 impl Signable {
     /// The bytes to sign, as `state` has them. An error says why this truth wants no such signature.
-    pub fn message(&self, state: &Tables) -> Result<Vec<u8>, String> {
+    pub fn message(&self, state: &Tables) -> Result<Vec<u8>, CaError> {
         match self {
             Self::Certificate(master) => Ok(Signed::message(&certificate_of(state, *master)?)),
             Self::Tls(master) => {
                 let (directory, ca) = (in_place(state)?, ca_of(state)?);
                 let record =
-                    directory.master(*master).ok_or_else(|| format!("the directory does not name {master}"))?;
+                    directory.master(*master).ok_or_else(|| CaError::Rejected(format!("the directory does not name {master}")))?;
                 let (cluster, public_key, endpoints) = (directory.cluster, &record.public_key, &record.endpoints);
                 let bearer = Bearer { cluster, master: *master, public_key, endpoints };
-                bearer.tls_message(&ca).map_err(|error| error.to_string())
+                bearer.tls_message(&ca).map_err(|error| CaError::Rejected(error.to_string()))
             }
             Self::Directory(generation, version) => {
-                let planned = state.planned_directory().map_err(|error| error.to_string())?;
+                let planned = state.planned_directory()?;
                 let wanted = planned.filter(|next| (next.generation, next.version) == (*generation, *version));
-                let missing = || format!("no directory {generation}.{version} waits to be signed");
+                let missing = || CaError::Rejected(format!("no directory {generation}.{version} waits to be signed"));
                 wanted.map(|next| Signed::message(&next)).ok_or_else(missing)
             }
             Self::Newest(newest) => {
                 let directory = in_place(state)?;
                 let held = (directory.generation, directory.version);
                 if (newest.cluster, newest.directory) != (directory.cluster, held) {
-                    return Err(format!("the newest directory is {}.{}", held.0, held.1));
+                    return Err(CaError::Rejected(format!("the newest directory is {}.{}", held.0, held.1)));
                 }
                 let setting = state.settings().auth_max_stale_seconds;
                 if newest.age_seconds_max != setting {
-                    return Err(format!("auth_max_stale_seconds is {setting}, not {}", newest.age_seconds_max));
+                    return Err(CaError::Rejected(format!("auth_max_stale_seconds is {setting}, not {}", newest.age_seconds_max)));
                 }
                 Ok(Signed::message(newest))
             }
@@ -157,19 +180,19 @@ impl Signable {
 }
 
 /// The certificate of a master that was given an id.
-pub fn certificate_of(state: &Tables, master: MasterId) -> Result<Certificate, String> {
+pub fn certificate_of(state: &Tables, master: MasterId) -> Result<Certificate, CaError> {
     let directory = in_place(state)?;
-    let joined = state.masters().map_err(|error| error.to_string())?.into_iter().find(|row| row.master == master);
-    let row = joined.ok_or_else(|| format!("no master has the id {master}"))?;
+    let joined = state.masters()?.into_iter().find(|row| row.master == master);
+    let row = joined.ok_or_else(|| CaError::Rejected(format!("no master has the id {master}")))?;
     let (cluster, generation) = (directory.cluster, directory.generation);
     Ok(Certificate { cluster, master, name: row.name, public_key: row.public_key, generation })
 }
 
-pub(crate) fn in_place(state: &Tables) -> Result<Directory, String> {
-    let signed = state.directory().ok_or("there is no cluster yet")?;
-    signed.peek().map_err(|error| format!("the directory: {error}"))
+pub(crate) fn in_place(state: &Tables) -> Result<Directory, CaError> {
+    let signed = state.directory().ok_or(CaError::NoCluster)?;
+    signed.peek().map_err(|error| CaError::Rejected(format!("the directory: {error}")))
 }
 
-pub(crate) fn ca_of(state: &Tables) -> Result<PublicKey, String> {
-    Ok(state.ca().ok_or("there is no cluster yet")?.public_key)
+pub(crate) fn ca_of(state: &Tables) -> Result<PublicKey, CaError> {
+    Ok(state.ca().ok_or(CaError::NoCluster)?.public_key)
 }

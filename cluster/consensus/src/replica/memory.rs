@@ -290,7 +290,7 @@ impl Replica for MemoryReplica {
     async fn sign(&self, wanted: &Signable) -> Result<Signature, Unsigned> {
         // Without a majority nothing is signed, as with a real one.
         self.confirm(Duration::ZERO).await.map_err(|error| Unsigned(error.to_string()))?;
-        Ok(ca().sign_message(&wanted.message(&self.state).map_err(Unsigned)?))
+        Ok(ca().sign_message(&wanted.message(&self.state)?))
     }
 
     async fn confirm(&self, _within: Duration) -> Result<Revision, ProposeError> {

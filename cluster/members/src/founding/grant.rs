@@ -17,7 +17,7 @@ use super::token;
 use crate::directory::{PlaceError, place, settle};
 use saltern_config::{Host, Name};
 use saltern_consensus::mesh::message::RejoinRequest;
-use saltern_consensus::pki::signer::{Signable, certificate_of};
+use saltern_consensus::pki::signer::{CaError, Signable, certificate_of};
 use saltern_consensus::pki::{Bearer, Credentials};
 use saltern_consensus::replica::Replica;
 use saltern_consensus::truth::ProposeRequest;
@@ -161,7 +161,7 @@ async fn admit(
     joined: Revision,
 ) -> Result<(JoinGrant, Revision), ApiError> {
     let state = replica.tables();
-    let busy = |cause: String| ApiError::new(ApiErrorCode::Busy, cause);
+    let busy = |error: CaError| ApiError::new(ApiErrorCode::Busy, error.to_string());
     let signature = replica.sign(&Signable::Certificate(master)).await?;
     let certificate = Signed::with(&certificate_of(state, master).map_err(busy)?, signature);
     let record = MasterRecord {

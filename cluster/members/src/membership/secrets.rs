@@ -115,7 +115,8 @@ async fn draw_next(
         check_of(&secret, entropy)
     } else {
         let sealed = truth.tables().sealed_secrets().map_err(|error| error.to_string())?;
-        DataKeys::of(truth.tables(), &credentials.ring)?.hand_on(&sealed, &secret, entropy)
+        let keys = DataKeys::of(truth.tables(), &credentials.ring).map_err(|error| error.to_string())?;
+        keys.hand_on(&sealed, &secret, entropy)
     };
 
     let drawn = DrawnSecret::new(epoch, secret_check, directory, truth.id(), &credentials.identity);

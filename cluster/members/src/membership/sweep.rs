@@ -115,7 +115,7 @@ async fn sweep(truth: &Truth, files: &Files, credentials: &Credentials, absences
         ));
     }
     // A replacement or a sharing that has to wait does not hold up a new state secret.
-    let shared = sharing::share_among(truth, &look.group.voters).await;
+    let shared = sharing::share_among(truth, &look.group.voters).await.map_err(|error| error.to_string());
     secrets::rotate_if_wanted(truth, credentials).await.and(replaced).and(shared)
 }
 
@@ -191,8 +191,11 @@ async fn awake(truth: &Truth, masters: &BTreeSet<MasterId>) -> BTreeSet<MasterId
 /// Shares the CA's key out among those who are about to vote, unless more of them would have to sign than now. Then it is shared out
 /// once they vote: at no moment may a majority of the voters be there that cannot sign.
 async fn share_before(truth: &Truth, after: &BTreeSet<MasterId>) -> Result<(), String> {
-    let threshold = usize::from(signing::custody(truth)?.holders.threshold);
-    if majority(after.len()) <= threshold { sharing::share_among(truth, after).await } else { Ok(()) }
+    let custody = signing::custody(truth).map_err(|error| error.to_string())?;
+    if majority(after.len()) > usize::from(custody.holders.threshold) {
+        return Ok(());
+    }
+    sharing::share_among(truth, after).await.map_err(|error| error.to_string())
 }
 
 /// Puts a directory in place.

@@ -10,7 +10,7 @@
 
 use super::Unsigned;
 use crate::mesh::message::{Channel, Request, Response};
-use crate::pki::signer::{Began, Finish, Signable, ca_of};
+use crate::pki::signer::{Began, CaError, Finish, Signable, ca_of};
 use crate::truth::Truth;
 use futures::StreamExt;
 use futures::stream::FuturesUnordered;
@@ -37,29 +37,31 @@ const AGAIN_AFTER: Duration = Duration::from_millis(50);
 const DELAY_PER_FAILURE: Duration = Duration::from_millis(300);
 
 /// Who holds the CA's key.
-pub fn custody(truth: &Truth) -> Result<Custody, String> {
-    let held = truth.tables().ca_custody().map_err(|error| error.to_string())?;
-    held.ok_or_else(|| "there is no cluster yet".into())
+pub fn custody(truth: &Truth) -> Result<Custody, CaError> {
+    let held = truth.tables().ca_custody()?;
+    held.ok_or(CaError::NoCluster)
 }
 
 /// Begins a signature for the master `asker`.
-pub fn begin_here(truth: &Truth, asker: MasterId) -> Result<Began, String> {
+pub fn begin_here(truth: &Truth, asker: MasterId) -> Result<Began, CaError> {
     let share = truth.signer().share(custody(truth)?.holders.number)?;
-    let (nonces, commitment) = commit(&share, &**truth.entropy()).map_err(|error| error.to_string())?;
+    let (nonces, commitment) = commit(&share, &**truth.entropy())?;
     let number = truth.signer().keep_nonces(asker, nonces);
     Ok(Began { number, commitment })
 }
 
 /// This master's part of a signature that `asker` began with it.
-pub async fn finish_here(truth: &Truth, asker: MasterId, finish: &Finish) -> Result<PartialSignature, String> {
-    let nonces = truth.signer().take_nonces(asker, finish.number).ok_or("no such signature was begun here")?;
-    truth.confirm(CONFIRM_WITHIN).await.map_err(|error| error.to_string())?;
+pub async fn finish_here(truth: &Truth, asker: MasterId, finish: &Finish) -> Result<PartialSignature, CaError> {
+    let Some(nonces) = truth.signer().take_nonces(asker, finish.number) else {
+        return Err(CaError::Rejected("no such signature was begun here".into()));
+    };
+    truth.confirm(CONFIRM_WITHIN).await?;
     let message = finish.wanted.message(truth.tables())?;
     let (custody, key) = (custody(truth)?, ca_of(truth.tables())?);
     let share = truth.signer().share(custody.holders.number)?;
     let Finish { commitments, .. } = finish;
     let ceremony = Ceremony { key: &key, holders: &custody.holders, commitments, message: &message };
-    ceremony.sign(&share, truth.id(), nonces).map_err(|error| error.to_string())
+    Ok(ceremony.sign(&share, truth.id(), nonces)?)
 }
 
 /// Has a majority sign. Tried again until it does, for a while; an error at once if this master's truth wants no such signature.
@@ -72,8 +74,8 @@ pub async fn sign(truth: &Truth, wanted: &Signable) -> Result<Signature, Unsigne
             Err(error) => Some(error.to_string()),
         };
         if cause.is_none() {
-            let message = wanted.message(truth.tables()).map_err(Unsigned)?;
-            let (custody, key) = (custody(truth).map_err(Unsigned)?, ca_of(truth.tables()).map_err(Unsigned)?);
+            let message = wanted.message(truth.tables())?;
+            let (custody, key) = (custody(truth)?, ca_of(truth.tables())?);
             match coordinator.attempt(&key, &custody.holders, &message).await {
                 Ok(signature) => return Ok(signature),
                 Err(failed) => cause = Some(failed),
@@ -162,7 +164,7 @@ impl Coordinator<'_> {
 impl Rounds for Truth {
     async fn begin(&self, holder: MasterId) -> Result<Began, String> {
         if holder == self.id() {
-            return begin_here(self, holder);
+            return begin_here(self, holder).map_err(|error| error.to_string());
         }
         match self.mesh().ask(holder, Channel::Work, &Request::BeginSignature, ASK_WITHIN).await {
             Ok(Response::SignatureBegun(began)) => Ok(began),
@@ -172,7 +174,7 @@ impl Rounds for Truth {
 
     async fn finish(&self, signer: MasterId, finish: Finish) -> Result<PartialSignature, String> {
         if signer == self.id() {
-            return finish_here(self, signer, &finish).await;
+            return finish_here(self, signer, &finish).await.map_err(|error| error.to_string());
         }
         let request = Request::FinishSignature(Box::new(finish));
         match self.mesh().ask(signer, Channel::Work, &request, ASK_WITHIN).await {

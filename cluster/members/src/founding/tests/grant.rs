@@ -131,7 +131,7 @@ impl Replica for Founder {
         self.state.time()
     }
     async fn sign(&self, wanted: &Signable) -> Result<Signature, Unsigned> {
-        Ok(self.ca_key().sign_alone(&wanted.message(&self.state).map_err(Unsigned)?))
+        Ok(self.ca_key().sign_alone(&wanted.message(&self.state)?))
     }
     async fn confirm(&self, _: Duration) -> Result<Revision, ProposeError> {
         Ok(self.revision())
