@@ -57,7 +57,7 @@ impl Bridges {
         let options = map_of(pairs(&own).into_iter().chain(pairs(&minion.options)));
         let answer = bridge.request(&Minion { options, ..minion.clone() }, request, &Answers(host));
         idle().push(bridge);
-        answer
+        answer.map_err(|error| error.to_string())
     }
 
     /// What `master_tops` adds to the minion's top file: SLS by environment.

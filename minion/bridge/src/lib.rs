@@ -77,6 +77,20 @@ impl Settings {
     }
 }
 
+/// The reasons why a request to the bridge has no answer. A message may quote the minion's pillar.
+#[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
+pub enum BridgeError {
+    /// Python did not start, or has no usable Salt.
+    #[error("{0}")]
+    Start(String),
+    /// The Python process hung, ran out of memory or exited. The next request starts another one.
+    #[error("{0}")]
+    Process(String),
+    /// Salt raised an exception.
+    #[error("{0}")]
+    Salt(String),
+}
+
 impl Bridge {
     /// A bridge without a process.
     pub fn new(settings: Settings, clock: Arc<dyn Clock>) -> Self {
@@ -95,25 +109,31 @@ impl Bridge {
         }
     }
 
-    /// Has Salt carry out `request` for `minion`. The error is for people, and may quote the minion's pillar.
-    pub fn request(&mut self, minion: &Minion, request: &Request<'_>, peer: &dyn Peer) -> Result<Value, String> {
+    /// Runs `request` in Salt for `minion`, and starts Python first if it is not running.
+    ///
+    /// Fails if Python does not start or does not answer, or if Salt raises an exception.
+    pub fn request(&mut self, minion: &Minion, request: &Request<'_>, peer: &dyn Peer) -> Result<Value, BridgeError> {
         let [options, grains, pillar] = [&minion.options, &minion.grains, &minion.pillar].map(exact);
         let setup =
             json!({"do": "setup", "options": options, "grains": grains, "pillar": pillar, "local": peer.is_local()});
         let (mut process, taken) = match self.warm.take() {
             Some(warm) => warm,
-            None => (self.start(peer)?, Value::Null),
+            None => (self.start(peer).map_err(BridgeError::Start)?, Value::Null),
         };
         if taken != setup {
-            process.exchange(&setup, peer, START_TIME_MAX)??;
+            let result = process.exchange(&setup, peer, START_TIME_MAX).map_err(BridgeError::Process)?;
+            result.map_err(BridgeError::Salt)?;
         }
-        let result = process.exchange(&json!(request), peer, Duration::from_secs(self.settings.timeout_seconds))?;
+
+        let timeout = Duration::from_secs(self.settings.timeout_seconds);
+        let result = process.exchange(&json!(request), peer, timeout).map_err(BridgeError::Process)?;
+
         // What this request leaked must not be what ends the next one, and the next one must not end a daemon that this one started.
         let has_daemon = matches!(request, Request::State { test: false, .. }) && process.has_left_programs();
         if !has_daemon && process.resident_mib() <= self.settings.memory_mib / 2 {
             self.warm = Some((process, setup));
         }
-        result
+        result.map_err(BridgeError::Salt)
     }
 
     fn start(&self, peer: &dyn Peer) -> Result<Process, String> {

@@ -93,7 +93,7 @@ impl TreeArgs {
         }
         for path in files.iter().filter(|path| self.sls.is_empty() || self.sls.contains(&sls_of(path))) {
             cases.extend(match reader.test_file(BASE, path) {
-                Err(cause) => vec![case(path, "is a test", Err(cause))],
+                Err(error) => vec![case(path, "is a test", Err(error.to_string()))],
                 Ok(test) if self.task == Task::TestThrowaway && test.needs_host() => {
                     self.on_throwaway_root(&sls_of(path), scratch).map_err(|cause| {
                         MinionCliError::other(format!(

@@ -246,7 +246,7 @@ impl Decrypt for Remote {
 
     fn sops(&self, file: &str) -> Result<Vec<u8>, String> {
         if !self.host_access {
-            check_sops_keys(file)?;
+            check_sops_keys(file).map_err(|error| error.to_string())?;
         }
         Ok(self.files.master.answer(Question::Sops(file.into()))?.into_bytes().unwrap_or_default())
     }

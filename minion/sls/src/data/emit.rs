@@ -53,7 +53,7 @@ impl Default for Style {
 
 impl Style {
     /// By PyYAML's keyword arguments; the error names one that is not built in.
-    pub fn from_options(options: &saltern_wire::Map) -> Result<Self, String> {
+    pub fn from_options(options: &saltern_wire::Map) -> Result<Self, crate::Error> {
         let mut style = Self::default();
         for (name, value) in options {
             let number = value.as_i64().and_then(|number| i32::try_from(number).ok());
@@ -64,7 +64,7 @@ impl Style {
                 "explicit_start" => style.explicit_start = value == true,
                 "indent" => style.indent = number.unwrap_or(style.indent),
                 "width" => style.width = number.unwrap_or(style.width),
-                _ => return Err(format!("the option '{name}' of the YAML serializer is not built in")),
+                _ => return Err(crate::Error::other(format!("the option '{name}' of the YAML serializer is not built in"))),
             }
         }
         Ok(style)
@@ -72,7 +72,7 @@ impl Style {
 }
 
 /// What Salt's serializer `yaml` or `json` writes with these options: text without a last line break.
-pub fn serialize(serializer: &str, value: &Value, options: &saltern_wire::Map) -> Result<String, String> {
+pub fn serialize(serializer: &str, value: &Value, options: &saltern_wire::Map) -> Result<String, crate::Error> {
     let text = match serializer {
         "yaml" => {
             let unicode = options.get("allow_unicode").is_some_and(|allowed| allowed == true);
@@ -86,16 +86,16 @@ pub fn serialize(serializer: &str, value: &Value, options: &saltern_wire::Map) -
                     "ensure_ascii" => style.ascii = value == true,
                     "indent" => style.indent = value.as_u64().map(|indent| indent as usize),
                     "separators" if *value == serde_json::json!([",", ": "]) && options.contains_key("indent") => {}
-                    _ => return Err(format!("the option '{name}' of the JSON serializer is not built in")),
+                    _ => return Err(crate::Error::other(format!("the option '{name}' of the JSON serializer is not built in"))),
                 }
             }
             json(value, style)
         }
         other => {
-            return Err(format!("the serializer '{other}' is not built in; there are {}", SERIALIZERS.join(" and ")));
+            return Err(crate::Error::other(format!("the serializer '{other}' is not built in; there are {}", SERIALIZERS.join(" and "))));
         }
     };
-    let text = text.map_err(|cause| cause.to_string())?;
+    let text = text.map_err(crate::Error::other)?;
     Ok(text.strip_suffix("\n...\n").or(text.strip_suffix('\n')).unwrap_or(&text).into())
 }
 

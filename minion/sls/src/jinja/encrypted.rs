@@ -38,15 +38,15 @@ pub(super) fn is_sops(source: &str) -> bool {
 }
 
 /// Refuses a file of sops with other keys than those of age and pgp: sops would call the servers that its author names.
-pub fn check_sops_keys(file: &str) -> Result<(), String> {
+pub fn check_sops_keys(file: &str) -> Result<(), Error> {
     // The parser of sops ends a comment at these, and would see keys that ours does not.
     if file.contains(['\u{85}', '\u{2028}', '\u{2029}']) {
-        return Err("sops: the file has a line break of Unicode: write it as an escape".into());
+        return Err(Error::other("sops: the file has a line break of Unicode: write it as an escape"));
     }
-    let entries = pairs(&load(file, false).map_err(|error| error.to_string())?);
+    let entries = pairs(&load(file, false).map_err(Error::other)?);
     let mut own =
         entries.iter().filter(|(key, _)| text(key).eq_ignore_ascii_case("sops") || key.kind() == ValueKind::Bytes);
-    own.try_for_each(|(_, keys)| check_key_group(keys))
+    own.try_for_each(|(_, keys)| check_key_group(keys)).map_err(Error::other)
 }
 
 fn check_key_group(group: &Value) -> Result<(), String> {

@@ -287,7 +287,7 @@ fn serialize(_: &Scope<'_>, arguments: &Arguments) -> Result {
     let options = options.map(|(name, value)| (name.clone(), to_json(value))).collect();
     data::serialize(&arguments.text(0, "serializer")?, &arguments.needed(1, "obj")?, &options)
         .map(Value::from)
-        .map_err(error)
+        .map_err(Error::into_jinja)
 }
 
 fn deserialize(_: &Scope<'_>, arguments: &Arguments) -> Result {

@@ -126,6 +126,6 @@ fn a_file_of_sops_names_no_server() {
         "<<: {azure_kv: [a]}",
         "#\u{2028}  hc_vault: [a]",
     ] {
-        assert!(check(more).is_err_and(|cause| cause.starts_with("sops: ")), "{more}");
+        assert!(check(more).is_err_and(|error| error.message.starts_with("sops: ")), "{more}");
     }
 }

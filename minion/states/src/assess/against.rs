@@ -40,7 +40,7 @@ pub(super) fn all(
     findings.unseen.clear();
     for (function, place) in std::mem::take(&mut findings.foreign) {
         let lacks = salt.request(&first.minion, &Request::Lacks { function: &function, state: true }, &files);
-        if let Ok(Value::String(reason)) | Err(reason) = lacks {
+        if let Ok(Value::String(reason)) | Err(reason) = lacks.map_err(|error| error.to_string()) {
             findings.add(Unknown, FILES, &place, format!("the Salt of this machine lacks it too: {reason}"));
         }
     }
@@ -82,9 +82,9 @@ impl Side<'_> {
             (Ok(_), Err(error)) if !error.needs_bridge() => {
                 (Mismatch, error.place, format!("only Salt renders it: {}", self.shown(&error.message)))
             }
-            (Err(cause), Ok(_)) => (Unknown, head, format!("only Saltern renders it: {}", self.shown(&cause))),
+            (Err(cause), Ok(_)) => (Unknown, head, format!("only Saltern renders it: {}", self.shown(&cause.to_string()))),
             (Err(cause), Err(error)) if error.needs_bridge() => {
-                (Unknown, head, format!("Salt does not render it either: {}", self.shown(&cause)))
+                (Unknown, head, format!("Salt does not render it either: {}", self.shown(&cause.to_string())))
             }
             (_, Err(_)) => return Ok(false),
         };

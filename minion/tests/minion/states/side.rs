@@ -114,7 +114,7 @@ impl Side {
         match text(&question["do"]) {
             "load" => each("texts", "data", &|item| Ok(plain(&data::load(text(item), true).map_err(said)?))),
             "dump" => each("data", "texts", &|item| {
-                let style = Style::from_options(&joined(&[&question["options"]]))?;
+                let style = Style::from_options(&joined(&[&question["options"]])).map_err(|error| error.to_string())?;
                 Ok(data::dump(&exact(text(item)), style).map_err(said)?.into())
             }),
             "jinja" => each("expressions", "texts", &|item| {

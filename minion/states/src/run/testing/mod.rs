@@ -9,6 +9,7 @@ use super::engine::{Engine, Site};
 use crate::settings::StateSettings;
 use checks::Check;
 use saltern_modules::{Context, Invocation, Outcomes};
+use saltern_sls::Error;
 use saltern_sls::compile::{High, Low};
 use saltern_sls::data::{self, to_json};
 use saltern_sls::top::Wanted;
@@ -158,13 +159,15 @@ impl Engine {
     }
 
     /// Reads a test file.
-    pub fn test_file(&self, environment: &str, path: &str) -> Result<StateTest, String> {
+    ///
+    /// Fails if the file has the wrong name, cannot be read or parsed, or expects nothing.
+    pub fn test_file(&self, environment: &str, path: &str) -> Result<StateTest, Error> {
         if !path.ends_with(ENDING) {
-            return Err(format!("rename it: the name of a test ends with {ENDING}"));
+            return Err(Error::other(format!("rename it: the name of a test ends with {ENDING}")));
         }
-        let bytes = self.sources.files().read(environment, path).map_err(|error| error.to_string())?;
+        let bytes = self.sources.files().read(environment, path).map_err(Error::other)?;
         let data = data::load(&String::from_utf8_lossy(&bytes.unwrap_or_default()), true)
-            .map_err(|error| error.to_string())?;
+            .map_err(Error::other)?;
         let mut data = to_json(&data);
         // `apply:` with nothing behind it is not the same as no `apply`.
         for part in ["render", "apply"] {
@@ -172,9 +175,10 @@ impl Engine {
                 data[part] = json!({});
             }
         }
-        let test: Option<StateTest> = serde_json::from_value(data).map_err(|error| error.to_string())?;
+        let test: Option<StateTest> = serde_json::from_value(data).map_err(Error::other)?;
         let test = test.filter(|test| test.render.is_some() || test.needs_host());
-        Ok(StateTest { path: path.into(), ..test.ok_or("it expects nothing: give it render, apply or check")? })
+        let test = test.ok_or_else(|| Error::other("it expects nothing: give it render, apply or check"))?;
+        Ok(StateTest { path: path.into(), ..test })
     }
 
     /// The states of an SLS, if a run of it would start.
