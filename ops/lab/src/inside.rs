@@ -55,12 +55,35 @@ fn with_tools(command: &mut Command) -> &mut Command {
     command.env("PATH", format!("{}:/usr/sbin:/sbin", std::env::var("PATH").unwrap_or_default()))
 }
 
-/// Runs a program of the administrator with `input`, and gives what it printed; what it complained of is the error.
-pub fn tool(program: &str, arguments: &[&str], input: &str) -> Result<String, String> {
+/// The reasons why [`tool`] has no output.
+#[derive(Debug, thiserror::Error)]
+pub enum ToolError {
+    /// The program could not be started, or its pipes failed.
+    #[error("{program}: {cause}")]
+    Io {
+        /// The name of the program.
+        program: String,
+        /// The error of the system.
+        cause: std::io::Error,
+    },
+    /// The program exited with a code other than 0.
+    #[error("{command}: {stderr}")]
+    Failed {
+        /// The program with its arguments.
+        command: String,
+        /// The standard error of the program.
+        stderr: String,
+    },
+}
+
+/// Runs an administration program with `input` on its standard input, and returns its output.
+///
+/// Fails if the program cannot be started, or exits with a code other than 0.
+pub fn tool(program: &str, arguments: &[&str], input: &str) -> Result<String, ToolError> {
     use std::io::Write;
     let mut command = Command::new(program);
     command.args(arguments).stdin(Stdio::piped()).stdout(Stdio::piped()).stderr(Stdio::piped());
-    let failed = |error: std::io::Error| format!("{program}: {error}");
+    let failed = |cause: std::io::Error| ToolError::Io { program: program.to_owned(), cause };
     let mut child = with_tools(&mut command).spawn().map_err(failed)?;
     if let Some(mut stdin) = child.stdin.take() {
         stdin.write_all(input.as_bytes()).map_err(failed)?;
@@ -69,5 +92,8 @@ pub fn tool(program: &str, arguments: &[&str], input: &str) -> Result<String, St
     if output.status.success() {
         return Ok(String::from_utf8_lossy(&output.stdout).into_owned());
     }
-    Err(format!("{program} {arguments:?}: {}", String::from_utf8_lossy(&output.stderr).trim()))
+    Err(ToolError::Failed {
+        command: format!("{program} {arguments:?}"),
+        stderr: String::from_utf8_lossy(&output.stderr).trim().to_owned(),
+    })
 }

@@ -43,7 +43,7 @@ pub(super) fn lay(hosts: &[Host]) -> Result<(), NetError> {
              ip {inside} link set eth0 up"
         );
     }
-    tool("sh", &["-s"], &script).map_err(NetError::Lay)?;
+    tool("sh", &["-s"], &script).map_err(|error| NetError::Lay(error.to_string()))?;
     nft(WIRES, &table()).map_err(NetError::Lay)
 }
 
@@ -121,13 +121,15 @@ fn packets(listed: &str) -> u64 {
 }
 
 fn nft(namespace: &str, script: &str) -> Result<(), String> {
-    tool("nsenter", &[&format!("--net=/run/netns/{namespace}"), "nft", "-f", "-"], script).map(drop)
+    tool("nsenter", &[&format!("--net=/run/netns/{namespace}"), "nft", "-f", "-"], script)
+        .map(drop)
+        .map_err(|error| error.to_string())
 }
 
 fn run(namespace: &str, arguments: &[&str]) -> Result<String, String> {
     let namespace = format!("--net=/run/netns/{namespace}");
     let words: Vec<&str> = [namespace.as_str(), "nft"].into_iter().chain(arguments.iter().copied()).collect();
-    tool("nsenter", &words, "")
+    tool("nsenter", &words, "").map_err(|error| error.to_string())
 }
 
 #[cfg(test)]

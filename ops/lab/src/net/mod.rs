@@ -107,7 +107,7 @@ impl Net {
         }
         // The run's own namespace has a name as well, for tools that enter namespaces by name.
         script.push_str("touch /run/netns/run\nmount --bind /proc/self/ns/net /run/netns/run\n");
-        tool("sh", &["-s"], &script).map_err(NetError::Lay)?;
+        tool("sh", &["-s"], &script).map_err(|error| NetError::Lay(error.to_string()))?;
         let link = match wires {
             Wires::Bridge => {
                 bridge::lay(&hosts)?;
@@ -162,7 +162,7 @@ impl Net {
             let namespace = host.namespace.as_ref().map(|name| format!("-n {name}")).unwrap_or_default();
             script += &format!("ip {namespace} route replace {}/24 dev {device} congctl {algorithm}\n", address(0));
         }
-        tool("sh", &["-s"], &script).map(drop).map_err(NetError::Lay)
+        tool("sh", &["-s"], &script).map(drop).map_err(|error| NetError::Lay(error.to_string()))
     }
 
     /// Makes `grudge` the only one.

@@ -128,7 +128,7 @@ impl Switch {
                 "set -e\n{moved}ip {inside} link set {made} name tun0\nip {inside} addr add {address}/32 dev tun0\n\
                  ip {inside} link set tun0 mtu 1400 up\nip {inside} route add 10.77.0.0/24 dev tun0\n"
             );
-            tool("sh", &["-s"], &script).map_err(NetError::Lay)?;
+            tool("sh", &["-s"], &script).map_err(|error| NetError::Lay(error.to_string()))?;
         }
         let impairments = Impairments::new(weather, seed);
         let state = Mutex::new(State {

@@ -179,5 +179,5 @@ impl Testbed {
 /// Runs `command` in the network namespace of `member`, and returns its standard output.
 fn on_host(member: &str, command: &[&str]) -> anyhow::Result<String> {
     let namespace = format!("--net=/run/netns/{member}");
-    tool("nsenter", &[&[namespace.as_str()], command].concat(), "").map_err(|error| anyhow!(error))
+    tool("nsenter", &[&[namespace.as_str()], command].concat(), "").map_err(anyhow::Error::from)
 }
