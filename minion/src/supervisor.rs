@@ -89,7 +89,7 @@ impl Executor for Supervised {
     fn start(&self, work: Work, _: Context, ended: UnboundedSender<JobId>) -> io::Result<()> {
         let jid = work.jid;
         let mut command = tokio::process::Command::new(&self.program);
-        command.arg("supervise").arg("--folder").arg(self.folder.root());
+        command.arg("supervise").arg("--data-dir").arg(self.folder.root());
         command.env(JOB_VARIABLE, jid.to_string());
         command.stdin(Stdio::piped()).stdout(Stdio::null()).kill_on_drop(false);
         let mut child = command.spawn()?;

@@ -26,11 +26,11 @@ pub struct RestoreArguments {
     #[arg(long, value_name = "FILE")]
     passphrase_file: Option<PathBuf>,
     /// Without the root key, to see what is in the archive: no minion follows such a cluster
-    #[arg(long, conflicts_with_all = ["root_key", "passphrase_file", "succeeds"])]
+    #[arg(long, conflicts_with_all = ["root_key", "passphrase_file", "replaces"])]
     practice: bool,
     /// A further cluster whose minions are to follow; the archive's own does anyway
     #[arg(long, value_name = "CLUSTER-ID")]
-    succeeds: Vec<ClusterId>,
+    replaces: Vec<ClusterId>,
     /// The generation of the new cluster, above that which its minions have seen; the archive's plus 1000 by default
     #[arg(long, value_name = "N")]
     generation: Option<u64>,
@@ -49,9 +49,9 @@ impl RestoreArguments {
 
 /// Restores and says what was restored.
 pub async fn run(config: Config, arguments: RestoreArguments, inputs: Inputs) -> Result<u8, MasterCliError> {
-    let RestoreArguments { archive, succeeds, generation, .. } = arguments;
+    let RestoreArguments { archive, replaces, generation, .. } = arguments;
     let (file, root_key) = (inputs.archive.ok_or(MasterCliError::NoInput("archive"))?, inputs.root_key.map(|root| root.key));
-    let request = RestoreRequest { archive, file, root_key, succeeds, generation };
+    let request = RestoreRequest { archive, file, root_key, succeeds: replaces, generation };
     let work = move || {
         let engine: Arc<dyn Engine> = Arc::new(RocksEngine);
         restore(&config, &request, &engine, (&SystemDisk, &SystemEntropy, &SystemClock::new()))

@@ -25,10 +25,10 @@ pub(super) struct CallArgs {
     #[arg(long)]
     local: bool,
     /// A folder of the state tree; may be repeated [default: file_roots, else /srv/salt]
-    #[arg(long, value_name = "FOLDER", value_parser = folder)]
+    #[arg(long, value_name = "DIR", value_parser = folder)]
     file_root: Vec<PathBuf>,
     /// A folder of the pillar tree; may be repeated [default: pillar_roots, else /srv/pillar]
-    #[arg(long, value_name = "FOLDER", value_parser = folder)]
+    #[arg(long, value_name = "DIR", value_parser = folder)]
     pillar_root: Vec<PathBuf>,
     /// End with the function's own retcode instead of 1 where it fails
     #[arg(long)]

@@ -77,9 +77,9 @@ enum Command {
     /// Runs one job, which comes on standard input. The minion starts it; people do not.
     #[command(hide = true)]
     Supervise {
-        /// The data folder.
+        /// The data directory.
         #[arg(long)]
-        folder: PathBuf,
+        data_dir: PathBuf,
     },
 }
 
@@ -153,7 +153,7 @@ pub fn main(arguments: impl Iterator<Item = OsString>) -> ExitCode {
         Command::Call(arguments) => call::run(arguments),
         Command::Tree(arguments) => tree::run(arguments),
         Command::Fingerprint { settings } => settings.load().and_then(|config| fingerprint(&config)),
-        Command::Supervise { folder } => supervise_here(folder),
+        Command::Supervise { data_dir } => supervise_here(data_dir),
     };
     match result {
         Ok(code) => code,

@@ -123,7 +123,7 @@ async fn kill_9_of_its_parent_does_not_end_a_job() {
     // A shell stands for the agent: the supervisor is its child. A background command of a shell reads a file.
     let input = root.path().join("work");
     std::fs::write(&input, encode(&work(&job))).expect("written");
-    let script = format!("{PROGRAM} supervise --folder {} < {} & wait", root.path().display(), input.display());
+    let script = format!("{PROGRAM} supervise --data-dir {} < {} & wait", root.path().display(), input.display());
     let mut parent = Command::new("sh").args(["-c", &script]).spawn().expect("started");
     let work = until("the start", || started(root.path(), job.jid)).await;
     parent.kill().expect("killed with -9");
@@ -140,7 +140,7 @@ async fn a_supervisor_that_comes_late_or_second_does_nothing() {
     let marks = root.path().join("marks");
     let supervise = |job: &Job| {
         let mut child = Command::new(PROGRAM)
-            .args(["supervise", "--folder"])
+            .args(["supervise", "--data-dir"])
             .arg(root.path())
             .stdin(Stdio::piped())
             .stderr(Stdio::piped())

@@ -1,6 +1,6 @@
 # Configuration of saltern-master. Every line is optional; what stands behind # is the default. Unknown names are refused with
 # the line. The environment (SALTERN_MASTER_ID=…) and flags (--id …) come after this file. *.yaml in /etc/saltern/master.d/ are
-# read after it, by name.
+# read after it, by name. This file shows the common keys; configuration.md in the documentation lists all.
 
 # This master's name; the host's name unless it is said.
 #id: m1
@@ -26,7 +26,7 @@
 # The TCP congestion control algorithm of its connections; `system` leaves the choice to the kernel. See links.md.
 #tcp_congestion: bbr
 
-# Folders that this master watches, on one master only: for example {base: [/srv/salt]}. See files.md.
+# Directories that this master watches, on one master only: for example {base: [/srv/salt]}. See files.md.
 #file_roots: {}
 #pillar_roots: {}
 

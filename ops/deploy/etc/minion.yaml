@@ -1,4 +1,5 @@
 # Configuration of saltern-minion. Unknown names are refused with the line. *.yaml in /etc/saltern/minion.d/ are read after it.
+# This file shows the common keys; configuration.md in the documentation lists all.
 
 # This minion's id; the host's name unless it is said.
 #id: web-1
@@ -13,7 +14,7 @@
 # Whom to trust: `saltern cluster status` on a master shows it.
 #ca_fingerprint: 64 hexadecimal digits
 
-# States and pillar from folders of this host. They stand in for the masters' with this, and in `salt-call --local`.
+# States and pillar from directories of this host. They stand in for the masters' with this, and in `salt-call --local`.
 #file_client: local
 #file_roots: {base: [/srv/salt]}
 #pillar_roots: {base: [/srv/pillar]}

@@ -40,7 +40,7 @@ Standard output is one JSON object a line: {\"figures\":…} every --every secon
 HOW-MANY is a number, a share such as 30%, or all. SIGTERM ends everything.
 
 Example:
-  saltern-swarm --count 1000 --master 10.0.0.1,10.0.0.2 --ca-fingerprint SHA256 --folder /var/tmp/swarm";
+  saltern-swarm --count 1000 --master 10.0.0.1,10.0.0.2 --ca-fingerprint SHA256 --data-dir /var/tmp/swarm";
 
 /// Runs many minions on this machine, to see what masters bear.
 #[derive(Debug, Clone, Parser)]
@@ -53,8 +53,8 @@ struct SwarmArgs {
     #[arg(long)]
     workers: Option<usize>,
     /// Where their keys, journals and outboxes are kept
-    #[arg(long)]
-    folder: PathBuf,
+    #[arg(long, value_name = "DIR")]
+    data_dir: PathBuf,
     /// How their ids begin
     #[arg(long, default_value = "web")]
     prefix: String,
@@ -67,8 +67,8 @@ struct SwarmArgs {
     /// Tells of each minion that begins or ceases to work
     #[arg(long)]
     events: bool,
-    /// Run state.*, cp.* and pillar.*, each minion with FOLDER/ID as its /. Commands and packages act on this machine
-    #[arg(long, value_name = "FOLDER")]
+    /// Run state.*, cp.* and pillar.*, each minion with DIR/ID as its /. Commands and packages act on this machine
+    #[arg(long, value_name = "DIR")]
     roots: Option<PathBuf>,
     /// A unix socket for orders
     #[arg(long)]
@@ -96,7 +96,7 @@ impl SwarmArgs {
             id: Some(self.prefix.clone()),
             master: (!self.master.is_empty()).then(|| OneOrMany::Many(self.master.clone())),
             ca_fingerprint: self.ca_fingerprint.clone(),
-            data_dir: Some(self.folder.display().to_string()),
+            data_dir: Some(self.data_dir.display().to_string()),
             ..MinionKeys::default()
         };
         // Neither the default file nor the environment is read: they belong to the host's own minion.
@@ -110,7 +110,7 @@ impl SwarmArgs {
         let plan = Plan {
             count: self.count,
             workers,
-            folder: self.folder.clone(),
+            folder: self.data_dir.clone(),
             prefix: self.prefix.clone(),
             per_second: self.per_second,
             every: Duration::from_secs_f64(self.every),
@@ -185,7 +185,7 @@ mod tests {
     #[test]
     fn a_wrong_flag_is_named_with_its_range() {
         let line =
-            format!("swarm --count 1 --folder /nowhere --master m1 --ca-fingerprint {} --every 0", "ab".repeat(32));
+            format!("swarm --count 1 --data-dir /nowhere --master m1 --ca-fingerprint {} --every 0", "ab".repeat(32));
         let error = SwarmArgs::parse_from(line.split(' ')).plan().map(drop).expect_err("no pause");
         assert_eq!(error.to_string(), "--every 0: give 0.05 to 3600 seconds");
     }

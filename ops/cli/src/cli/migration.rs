@@ -53,7 +53,7 @@ Exit codes: 0 nothing failed, 1 something failed, 2 there is no test")]
         /// The SLS whose tests are to run [default: all]
         sls: Vec<String>,
         /// A folder of the state tree; may be repeated
-        #[arg(long, value_name = "FOLDER", default_value = ".")]
+        #[arg(long, value_name = "DIR", default_value = ".")]
         file_root: Vec<PathBuf>,
         #[command(flatten)]
         site: Site,
@@ -73,7 +73,7 @@ Exit codes: 0 nothing failed, 1 something failed, 2 there is no test")]
 #[derive(Debug, clap::Args)]
 pub struct Site {
     /// A folder of the pillar tree; may be repeated
-    #[arg(long, value_name = "FOLDER")]
+    #[arg(long, value_name = "DIR")]
     pillar_root: Vec<PathBuf>,
     /// A minion's configuration, for salt_python, nodegroups and the like [default: that of this machine]
     #[arg(long, value_name = "FILE")]

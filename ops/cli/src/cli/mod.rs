@@ -140,12 +140,14 @@ enum Command {
     #[command(after_help = "Example:\n  saltern schemas ./schema")]
     Schemas {
         /// Where to; made if it is not there
+        #[arg(value_name = "DIR")]
         folder: std::path::PathBuf,
     },
     /// Write manual pages of this program, and of Salt's names for it
     #[command(after_help = "Example:\n  saltern man /usr/local/share/man/man1")]
     Man {
         /// Where to; made if it is not there
+        #[arg(value_name = "DIR")]
         folder: std::path::PathBuf,
     },
 }

@@ -43,10 +43,10 @@ pub struct Arguments {
     #[arg(long, value_name = "ID")]
     id: Option<String>,
     /// A folder of the state tree; may be repeated [default: file_roots, else /srv/salt]
-    #[arg(long, value_name = "FOLDER")]
+    #[arg(long, value_name = "DIR")]
     file_root: Vec<PathBuf>,
     /// A folder of the pillar tree; may be repeated [default: pillar_roots, else /srv/pillar]
-    #[arg(long, value_name = "FOLDER")]
+    #[arg(long, value_name = "DIR")]
     pillar_root: Vec<PathBuf>,
     /// End with the function's own retcode instead of 1 where it fails
     #[arg(long)]

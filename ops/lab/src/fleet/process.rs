@@ -13,7 +13,7 @@ use std::time::Duration;
 pub const MEMBER_VARIABLE: &str = "SALTERN_FLEET_MEMBER";
 
 /// Environment variable with the folder of the process that started it, so that what a process left behind can be found.
-pub const FOLDER_VARIABLE: &str = "SALTERN_FLEET_FOLDER";
+pub const FOLDER_VARIABLE: &str = "SALTERN_FLEET_DIR";
 
 /// Bytes of a log's end that an error shows.
 const LOG_TAIL_BYTES: usize = 2_000;

@@ -98,7 +98,7 @@ impl Swarm {
         command.args(["--events", "--every", "60", "-c"]).arg(&config);
         command.args(["--count", &wanted.count.to_string(), "--per-second", &wanted.per_second.to_string()]);
         command.args(["--master", &wanted.masters.join(","), "--ca-fingerprint", &wanted.ca_fingerprint]);
-        command.arg("--folder").arg(wanted.folder.join("data")).arg("--roots").arg(wanted.folder.join("roots"));
+        command.arg("--data-dir").arg(wanted.folder.join("data")).arg("--roots").arg(wanted.folder.join("roots"));
         if let Some(workers) = wanted.workers {
             command.args(["--workers", &workers.to_string()]);
         }

@@ -126,7 +126,7 @@ pub async fn run(command: FilesCommand, session: &mut Session) -> Result<u8, Cli
         FilesCommand::Environments => {
             let page = Environments(environments(session).await?);
             if page.0.is_empty() && session.screen.format().is_for_people() {
-                session.screen.note("There are no files yet: `saltern files push FOLDER` brings some.")?;
+                session.screen.note("There are no files yet: `saltern files push DIR` brings some.")?;
             }
             session.screen.show(&page)?;
         }

@@ -21,7 +21,8 @@ const BUFFER_BYTES: usize = 256 * 1024;
 /// What is pushed, and where.
 #[derive(Debug, clap::Args)]
 pub struct PushArguments {
-    /// The folder; links that stay inside it are followed, and .git is left out
+    /// The directory; links that stay inside it are followed, and .git is left out
+    #[arg(value_name = "DIR")]
     folder: PathBuf,
     /// What changed, for `saltern files log` [default: the folder's path]
     #[arg(long, short, value_name = "TEXT")]

@@ -93,9 +93,9 @@ pub struct Arguments {
     /// The same small work on stock Salt, installed from PyPI into a folder of its own
     #[arg(long)]
     pub peers: bool,
-    /// Where the folders of masters and minions are made: the disk that is measured
+    /// Where the directories of masters and minions are made: the disk that is measured
     #[arg(long)]
-    pub folder: Option<PathBuf>,
+    pub dir: Option<PathBuf>,
     /// Lines for every master's configuration
     #[arg(long, default_value = "")]
     pub extra: String,
@@ -123,8 +123,8 @@ impl Arguments {
         if self.quick { 10 } else { 30 }
     }
 
-    fn folder(&self) -> PathBuf {
-        self.folder.clone().unwrap_or_else(std::env::temp_dir)
+    fn dir(&self) -> PathBuf {
+        self.dir.clone().unwrap_or_else(std::env::temp_dir)
     }
 
     fn put(&self, name: impl Into<String>, value: f64, unit: &'static str, minions: usize) {
@@ -134,7 +134,7 @@ impl Arguments {
 
 /// Measures what was asked for, writing each figure as it is known.
 pub async fn run(arguments: &Arguments) -> anyhow::Result<()> {
-    let folder = tempfile::Builder::new().prefix("saltern-bench-").tempdir_in(arguments.folder())?;
+    let folder = tempfile::Builder::new().prefix("saltern-bench-").tempdir_in(arguments.dir())?;
     if ALL.iter().any(|part| *part != Part::Small && arguments.wants(*part)) {
         let mut testbed = Testbed::lay(arguments, &folder.path().join("fleet")).await?;
         large(arguments, &mut testbed).await?;

@@ -109,9 +109,9 @@ pub struct Arguments {
     /// The same writes on etcd and NATS, where they are installed
     #[arg(long)]
     pub peers: bool,
-    /// Where the members' folders are made: the disk that is measured
+    /// Where the members' directories are made: the disk that is measured
     #[arg(long)]
-    pub folder: Option<PathBuf>,
+    pub dir: Option<PathBuf>,
     /// Lines for every member's configuration
     #[arg(long, default_value = "")]
     pub extra: String,
@@ -142,8 +142,8 @@ impl Arguments {
         self.mib.unwrap_or(if self.quick { 128 } else { 1024 })
     }
 
-    fn folder(&self) -> PathBuf {
-        self.folder.clone().unwrap_or_else(std::env::temp_dir)
+    fn dir(&self) -> PathBuf {
+        self.dir.clone().unwrap_or_else(std::env::temp_dir)
     }
 }
 
@@ -157,7 +157,7 @@ struct Run<'a> {
 
 /// Measures what was asked for, writing each figure as it is known.
 pub async fn run(arguments: &Arguments) -> anyhow::Result<()> {
-    let folder = tempfile::Builder::new().prefix("saltern-bench-").tempdir_in(arguments.folder())?;
+    let folder = tempfile::Builder::new().prefix("saltern-bench-").tempdir_in(arguments.dir())?;
     let mut run = Run { arguments, clock: SystemClock::new(), etcd: None, nats: None };
     if arguments.peers && arguments.wants(Part::Writes) {
         run.etcd = Etcd::start(folder.path()).await?;
@@ -222,7 +222,7 @@ impl Run<'_> {
 
     async fn writes(&self, group: &Group) -> anyhow::Result<()> {
         eprintln!("… what the disk allows");
-        let folder = self.arguments.folder();
+        let folder = self.arguments.dir();
         let limit = limit::fdatasync_per_s(&folder, MEMBERS, self.arguments.within(), &self.clock).await?;
         self.put("fdatasync_per_s", limit, "syncs/s");
         for writers in self.arguments.writers() {
