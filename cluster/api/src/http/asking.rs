@@ -4,7 +4,7 @@
 //! ([`DEADLINE_HEADER`]), or [`REQUEST_TIMEOUT`]. After it, no proposal is written and no read begins. A write that times out without
 //! a result from its handler is *unknown*, never refused.
 
-use super::refusal::HttpError;
+use super::error::HttpError;
 use super::serve::REQUEST_TIMEOUT;
 use axum::extract::{Request, State};
 use axum::http::{HeaderMap, Method};

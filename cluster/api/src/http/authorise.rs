@@ -16,7 +16,7 @@
 //! Secrets are compared in constant time, and a wrong token is refused even for root: a token overrides the socket's user.
 
 use super::rate::Rates;
-use super::refusal::HttpError;
+use super::error::HttpError;
 use axum::Extension;
 use axum::extract::{Request, State};
 use axum::http::{HeaderMap, header};

@@ -3,7 +3,7 @@
 //! Over HTTPS a client checks the master's certificate against the CA that the operator named. The unix socket has no certificate,
 //! so the client names the CA in [`CA_HEADER`], and the master checks it before it does anything else.
 
-use super::refusal::HttpError;
+use super::error::HttpError;
 use axum::extract::{Request, State};
 use axum::middleware::Next;
 use axum::response::{IntoResponse, Response};

@@ -1,6 +1,6 @@
 //! What handlers take out of a request, checked: a JSON body, query parameters, a part of the path.
 
-use super::refusal::HttpError;
+use super::error::HttpError;
 use axum::extract::{FromRequest, FromRequestParts, Request};
 use axum::http::request::Parts;
 use saltern_wire::api::ApiErrorCode;

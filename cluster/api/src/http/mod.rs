@@ -21,7 +21,7 @@ pub mod cluster;
 pub mod extract;
 pub mod listen;
 pub mod rate;
-pub mod refusal;
+pub mod error;
 pub mod serve;
 pub mod sight;
 pub mod stall;
@@ -30,7 +30,7 @@ pub use asking::{Patience, asking};
 pub use authorise::{Authenticator, Caller, Operator};
 pub use extract::{JsonBody, PathPart, Query};
 pub use listen::{ListenError, bind_tcp, bind_unix};
-pub use refusal::HttpError;
+pub use error::HttpError;
 pub use serve::{ConnectionContext, serve_tls, serve_unix};
 
 #[cfg(test)]

@@ -5,7 +5,7 @@
 //! processors. The number of clients tracked is bounded.
 
 use super::authorise::{Caller, Operator};
-use super::refusal::HttpError;
+use super::error::HttpError;
 use parking_lot::Mutex;
 use saltern_consensus::admission::rate::Buckets;
 use saltern_wire::access::TokenId;

@@ -7,7 +7,7 @@
 //! and a request under way is finished within [`DRAIN_TIMEOUT`].
 
 use super::authorise::Caller;
-use super::refusal::HttpError;
+use super::error::HttpError;
 use super::stall::Draining;
 use axum::Router;
 use axum::body::Body;

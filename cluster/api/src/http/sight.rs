@@ -4,7 +4,7 @@
 //! that it does not see. Every operator with read access may read what is about the cluster and not about a minion.
 
 use super::authorise::Operator;
-use super::refusal::HttpError;
+use super::error::HttpError;
 use roaring::RoaringBitmap;
 use saltern_store::Tables;
 use saltern_wire::api::{ApiErrorCode, JobEvent, JobView};

@@ -1,7 +1,7 @@
 //! Extractors that need the master's state: the request id of a write, and the freshness that a read asks for.
 
 use crate::http::asking::asking;
-use crate::http::refusal::HttpError;
+use crate::http::error::HttpError;
 use crate::http::{Operator, Query};
 use crate::routes::Api;
 use axum::extract::FromRequestParts;

@@ -3,7 +3,7 @@
 //! `/livez` says that the process answers and depends on nothing else: restarting a master that has lost its quorum would
 //! make things worse. `/readyz` says whether this master is one to send operators and minions to.
 
-use crate::http::refusal::HttpError;
+use crate::http::error::HttpError;
 use crate::routes::Api;
 use axum::extract::{Request, State};
 use axum::http::{StatusCode, Uri, header};

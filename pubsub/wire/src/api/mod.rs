@@ -11,7 +11,7 @@ mod audit;
 pub mod changes;
 pub mod drill;
 pub mod drills;
-mod failure;
+mod error;
 pub mod files;
 mod hold;
 mod join;
@@ -23,7 +23,7 @@ mod story;
 mod token;
 
 pub use audit::AuditPage;
-pub use failure::{ApiError, ApiErrorBody, ApiErrorCode};
+pub use error::{ApiError, ApiErrorBody, ApiErrorCode};
 pub use hold::Killed;
 pub use join::{JoinGrant, JoinRequest, JoinSecret, JoinToken, JoinTokenRequest, JoinTokenView, Joiner};
 pub use region::{Candidate, Forecast, Outlook, RoundTrip, TimingStatus};
