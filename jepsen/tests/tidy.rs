@@ -53,12 +53,14 @@ const FLOORS: &[(&str, &str, u8)] = &[
 const FOLDERS: [&str; 6] = ["cluster", "jepsen", "minion", "ops", "pubsub", "store"];
 
 /// Words of code and the only paths that may know them.
-const CONFINED: [(&str, &[&str]); 5] = [
+const CONFINED: [(&str, &[&str]); 6] = [
     ("openraft", &["cluster/consensus/src/raft/", "jepsen/"]),
     ("rocksdb", &["store/src/kv/rocks.rs", "store/tests/", "jepsen/"]),
     ("zeromq", &["pubsub/src/zmq/"]),
     ("Instant::now", &["pubsub/src/clock.rs"]),
     ("SystemTime::now", &["pubsub/src/clock.rs"]),
+    // This type bypasses maud's escaping. Only the embedded stylesheet of a report needs that.
+    ("PreEscaped", &["ops/lab/src/markup.rs"]),
 ];
 
 /// Third-party crates and the only crates of ours that may depend on them.
@@ -189,6 +191,13 @@ fn confined_words_stay_at_home() {
     clean(strayed_words(&[prose]));
     let manifest = File::made_up("ops/cli/Cargo.toml", "[dev-dependencies]\nrocksdb.workspace = true\n");
     noticed(&strayed_words(&[manifest]), &["ops/cli/Cargo.toml", "rocksdb"]);
+}
+
+#[test]
+fn the_web_ui_cannot_bypass_escaping() {
+    let page = File::made_up("cluster/api/src/dashboard/jobs.rs", "//! x\nuse maud::PreEscaped;\n");
+
+    noticed(&strayed_words(&[page]), &["dashboard/jobs.rs:2", "PreEscaped"]);
 }
 
 /// Programs that would link what they must not, directly or through our own crates.

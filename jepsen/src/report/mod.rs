@@ -1,201 +1,273 @@
-//! A run as a page: one HTML file with everything in it, no scripts, nothing from elsewhere. Throughput, latency, who leads, how
-//! many minions have a master, and the faults, on one time line; then what was found, with the operations that show it.
+//! The report of a run as one self-contained HTML page without scripts.
+//!
+//! The page shows throughput, latency, the leader, connected minions and faults on one timeline.
+//! Below that, it lists each violation with the operations that are evidence for it.
 //!
 //! ```text
 //!   history ─▶ series (numbers over time) ─▶ draw (SVG) ─▶ page
 //!   violations ─▶ operations that name the same things ─┘
 //! ```
 //!
-//! **It refuses** to judge: the verdict comes from [`crate::check`], and a page shows it as it is.
+//! This module only displays results. The verdict comes from [`crate::check`].
 
 pub mod limits;
 pub mod results;
 pub mod series;
 
 use crate::check::{Verdict, Violation, availability, place};
+use maud::{Markup, html};
 use saltern_history::{Op, Operation};
+use saltern_lab::markup::html_page;
 use saltern_lab::measure::Spread;
-use saltern_lab::timeline::{Series, draw, escape, put};
+use saltern_lab::timeline::{Series, draw};
 use saltern_wire::time::human_millis;
 use std::collections::BTreeMap;
 
-/// Violations that are shown one by one; the rest are counted.
+/// The most violations that are shown in detail. The rest are only counted.
 const VIOLATIONS_MAX: usize = 40;
 
-/// Operations that are shown with one violation.
+/// The most operations that are shown for one violation.
 const OPERATIONS_MAX: usize = 30;
 
-/// A line of history is cut here: a job's returns fill pages.
-const LINE_MAX: usize = 400;
+/// The most characters that are shown of one operation. The returns of a job can fill pages.
+const LINE_CHARS_MAX: usize = 400;
 
-/// A run that can be shown.
+/// The entries of the timeline's legend: CSS class and label.
+const LEGEND: [(&str, &str); 7] = [
+    ("done", "carried out"),
+    ("refused", "refused"),
+    ("unknown", "unknown"),
+    ("p50", "p50"),
+    ("p99", "p99"),
+    ("max", "longest"),
+    ("fault", "a fault"),
+];
+
+/// A finished run, with everything that its report shows.
 pub struct Run<'a> {
-    /// What was run, e.g. `real: partitions`.
+    /// The name of the run, such as `real: partitions`.
     pub title: String,
-    /// The command that runs the same again.
+    /// The command that repeats the run.
     pub replay: String,
-    /// Lines for the head: name and value, e.g. the seed.
+    /// Names and values for the top of the page, such as the seed.
     pub facts: Vec<(String, String)>,
-    /// What happened.
+    /// The history of the run.
     pub operations: &'a [Operation],
-    /// What it broke.
+    /// The violations that the checkers found in the history.
     pub violations: &'a [Violation],
 }
 
-/// The run as a page.
+/// Renders the report of `run` as a self-contained HTML page.
 pub fn page(run: &Run<'_>) -> String {
-    let verdict = Verdict::of(run.violations);
-    let (class, word) = match verdict {
+    let (class, verdict) = match Verdict::of(run.violations) {
         Verdict::Pass => ("pass", "pass"),
         Verdict::Fail => ("fail", "fail"),
         Verdict::Unknown => ("open", "unknown"),
     };
     let series = series::of(run.operations);
-    let mut text = String::with_capacity(256 * 1024);
-    let title = escape(&run.title);
-    let style = include_str!("style.css");
-    put(
-        &mut text,
-        format_args!(
-            "<!DOCTYPE html>\n<html lang=\"en\"><head><meta charset=\"utf-8\">\
-             <meta name=\"viewport\" content=\"width=device-width, initial-scale=1\">\
-             <title>{title}: {word}</title><style>\n{style}</style></head><body><main>\n\
-             <h1>{title} <span class=\"{class}\">{word}</span></h1>\n"
-        ),
-    );
-    head(run, &series, &mut text);
-    put(
-        &mut text,
-        format_args!("<section class=\"wide\"><h2>Time line</h2>{}{}</section>\n", draw::time_line(&series), LEGEND),
-    );
-    anomalies(run, &mut text);
-    tables(run, &mut text);
-    text.push_str("</main></body></html>\n");
-    text
-}
 
-const LEGEND: &str = "<p class=\"legend\"><i class=\"done\"></i>carried out <i class=\"refused\"></i>refused \
-    <i class=\"unknown\"></i>unknown <i class=\"p50\"></i>p50 <i class=\"p99\"></i>p99 <i class=\"max\"></i>longest \
-    <i class=\"fault\"></i>a fault</p>";
-
-fn head(run: &Run<'_>, series: &Series, text: &mut String) {
-    let clients = run.operations.iter().filter(|operation| operation.op.is_of_a_client());
-    let (all, done) = clients.fold((0, 0), |(all, done), operation| (all + 1, done + u64::from(operation.ok)));
-    text.push_str("<dl>");
-    let length = format!("{:.1} s", series.length_ms as f64 / 1_000.0);
-    let counted = [("operations".to_owned(), format!("{all}, {done} carried out")), ("length".to_owned(), length)];
-    for (name, value) in run.facts.iter().chain(&counted) {
-        put(text, format_args!("<div><dt>{}</dt><dd>{}</dd></div>", escape(name), escape(value)));
-    }
-    put(text, format_args!("</dl><p>Again: <code>{}</code></p>\n", escape(&run.replay)));
-}
-
-fn anomalies(run: &Run<'_>, text: &mut String) {
-    put(text, format_args!("<section><h2>Anomalies ({})</h2>\n", run.violations.len()));
-    if run.violations.is_empty() {
-        text.push_str("<p>None: every promise that was looked at held, and the run showed what it had to.</p>");
-    }
-    let mut lines: Vec<Line> = Vec::new();
-    if !run.violations.is_empty() {
-        lines.extend(run.operations.iter().map(Line::of));
-        lines.sort_unstable_by_key(|line| line.begun_ns);
-    }
-    for violation in run.violations.iter().take(VIOLATIONS_MAX) {
-        let shown = evidence(violation, &lines);
-        put(text, format_args!("<details><summary>{}</summary>", escape(&violation.to_string())));
-        if shown.is_empty() {
-            text.push_str("<p>It is about the run as a whole.</p>");
-        } else {
-            text.push_str("<pre>");
-            for line in shown {
-                put(text, format_args!("{}\n", escape(&line)));
+    let content = html! {
+        h1 { (run.title) " " span class=(class) { (verdict) } }
+        (summary(run, &series))
+        section class="wide" {
+            h2 { "Time line" }
+            (draw::time_line(&series))
+            p class="legend" {
+                @for (class, label) in LEGEND { i class=(class) {} (label) " " }
             }
-            text.push_str("</pre>");
         }
-        text.push_str("</details>\n");
-    }
-    if let Some(more) = run.violations.len().checked_sub(VIOLATIONS_MAX).filter(|more| *more > 0) {
-        put(text, format_args!("<p>… and {more} more.</p>"));
-    }
-    text.push_str("</section>\n");
+        (anomalies(run))
+        (operations_table(run.operations))
+        (faults_table(run.operations))
+        (availability_table(run.operations))
+    };
+    html_page(&format!("{}: {verdict}", run.title), include_str!("style.css"), content)
 }
 
-/// An operation as it is shown.
-struct Line {
+/// Renders the facts of the run, its size, and the command that repeats it.
+fn summary(run: &Run<'_>, series: &Series) -> Markup {
+    let client_operations = run.operations.iter().filter(|operation| operation.op.is_of_a_client());
+    let total = client_operations.clone().count();
+    let succeeded = client_operations.filter(|operation| operation.ok).count();
+    let length = format!("{:.1} s", series.length_ms as f64 / 1_000.0);
+
+    html! {
+        dl {
+            @for (name, value) in &run.facts {
+                div { dt { (name) } dd { (value) } }
+            }
+            div { dt { "operations" } dd { (total) ", " (succeeded) " carried out" } }
+            div { dt { "length" } dd { (length) } }
+        }
+        p { "Again: " code { (run.replay) } }
+    }
+}
+
+/// Renders the violations, each with the operations that are evidence for it.
+fn anomalies(run: &Run<'_>) -> Markup {
+    // Serialising the history is expensive, and a run without violations does not need it.
+    let mut history: Vec<HistoryLine> = Vec::new();
+    if !run.violations.is_empty() {
+        history.extend(run.operations.iter().map(HistoryLine::new));
+        history.sort_unstable_by_key(|line| line.begun_ns);
+    }
+    let omitted = run.violations.len().saturating_sub(VIOLATIONS_MAX);
+
+    html! {
+        section {
+            h2 { "Anomalies (" (run.violations.len()) ")" }
+            @if run.violations.is_empty() {
+                p {
+                    "None: every promise that was looked at held, "
+                    "and the run showed what it had to."
+                }
+            }
+            @for violation in run.violations.iter().take(VIOLATIONS_MAX) {
+                @let lines = evidence(violation, &history);
+                details {
+                    summary { (violation) }
+                    @if lines.is_empty() {
+                        p { "It is about the run as a whole." }
+                    } @else {
+                        pre {
+                            @for line in &lines { (line) "\n" }
+                        }
+                    }
+                }
+            }
+            @if omitted > 0 {
+                p { "… and " (omitted) " more." }
+            }
+        }
+    }
+}
+
+/// An operation of the history, prepared for searching and display.
+struct HistoryLine {
     begun_ns: u64,
-    /// Where a violation says that it was seen.
-    place: String,
-    text: String,
+    /// The phrase by which a violation refers to this operation.
+    reference: String,
+    /// The operation as JSON.
+    json: String,
 }
 
-impl Line {
-    fn of(operation: &Operation) -> Self {
-        let text = serde_json::to_string(operation).unwrap_or_default();
-        Self { begun_ns: operation.begun_ns, place: place(operation), text }
+impl HistoryLine {
+    fn new(operation: &Operation) -> Self {
+        let json = serde_json::to_string(operation).unwrap_or_default();
+        Self { begun_ns: operation.begun_ns, reference: place(operation), json }
     }
 }
 
-/// The lines that name what a violation is about, or that it names, of all lines, oldest first.
-fn evidence(violation: &Violation, lines: &[Line]) -> Vec<String> {
-    let names: Vec<String> = violation.about().iter().map(|name| format!("\"{name}\"")).collect();
-    let words = violation.to_string();
-    let is_named = |line: &&Line| words.contains(&line.place) || names.iter().any(|name| line.text.contains(name));
-    let shown: Vec<&String> = lines.iter().filter(is_named).map(|line| &line.text).collect();
-    // The last ones are those in which it shows.
-    let left_out = shown.len().saturating_sub(OPERATIONS_MAX);
-    let lines = shown.into_iter().skip(left_out).map(|line| match line.char_indices().nth(LINE_MAX) {
-        Some((end, _)) => format!("{}…", &line[..end]),
-        None => line.clone(),
-    });
-    let more = (left_out > 0).then(|| format!("… {left_out} earlier ones"));
-    more.into_iter().chain(lines).collect()
+/// Returns the operations that `violation` refers to or that mention its subject, oldest first.
+///
+/// If there are too many, only the latest are returned, because that is where a violation shows.
+/// The first line then says how many were left out.
+fn evidence(violation: &Violation, history: &[HistoryLine]) -> Vec<String> {
+    let subjects: Vec<String> =
+        violation.about().iter().map(|name| format!("\"{name}\"")).collect();
+    let description = violation.to_string();
+    let is_relevant = |line: &&HistoryLine| {
+        description.contains(&line.reference)
+            || subjects.iter().any(|name| line.json.contains(name))
+    };
+    let relevant: Vec<&HistoryLine> = history.iter().filter(is_relevant).collect();
+
+    let mut lines = Vec::new();
+    let omitted = relevant.len().saturating_sub(OPERATIONS_MAX);
+    if omitted > 0 {
+        lines.push(format!("… {omitted} earlier ones"));
+    }
+    for line in &relevant[omitted..] {
+        lines.push(match line.json.char_indices().nth(LINE_CHARS_MAX) {
+            Some((end, _)) => format!("{}…", &line.json[..end]),
+            None => line.json.clone(),
+        });
+    }
+    lines
 }
 
-fn tables(run: &Run<'_>, text: &mut String) {
-    text.push_str("<section><h2>Operations</h2><table><tr><th>kind<th>carried out<th>refused<th>unknown<th>p50<th>p90<th>p99<th>longest</tr>\n");
-    for (name, [done, refused, unknown], took) in series::kinds(run.operations) {
-        let name = escape(&name);
-        put(text, format_args!("<tr><td>{name}<td>{done}<td>{refused}<td>{unknown}{}</tr>\n", cells(took)));
-    }
-    text.push_str("</table></section>\n<section><h2>Faults</h2><table><tr><th>kind<th>times<th>seen</tr>\n");
+/// Renders the outcomes and latencies of each kind of operation.
+fn operations_table(operations: &[Operation]) -> Markup {
+    let columns = ["kind", "carried out", "refused", "unknown", "p50", "p90", "p99", "longest"];
+    let rows = html! {
+        @for (kind, [succeeded, refused, unknown], latency) in series::kinds(operations) {
+            tr {
+                td { (kind) }
+                td { (succeeded) }
+                td { (refused) }
+                td { (unknown) }
+                (percentile_cells(latency))
+            }
+        }
+    };
+    table_section("Operations", &columns, rows)
+}
+
+/// Renders how often each kind of fault was injected, and how often its effect was observed.
+fn faults_table(operations: &[Operation]) -> Markup {
     let mut faults: BTreeMap<String, (usize, usize)> = BTreeMap::new();
-    for operation in run.operations {
+    for operation in operations {
         if let Op::Strike { strike, .. } = &operation.op {
-            let (made, seen) = faults.entry(availability::kind(strike)).or_default();
-            *made += 1;
-            *seen += usize::from(operation.ok);
+            let (injected, observed) = faults.entry(availability::kind(strike)).or_default();
+            *injected += 1;
+            *observed += usize::from(operation.ok);
         }
     }
-    for (kind, (made, seen)) in faults {
-        put(text, format_args!("<tr><td>{}<td>{made}<td>{seen}</tr>\n", escape(&kind)));
-    }
-    text.push_str("</table></section>\n<section><h2>Availability</h2><table><tr><th>gap<th>times<th>p50<th>p90<th>p99<th>longest</tr>\n");
-    let measured = availability::measure(run.operations);
-    let mut row = |name: String, gaps: &[u64]| {
-        let spread = Spread::of(gaps);
-        put(text, format_args!("<tr><td>{}<td>{}{}</tr>\n", escape(&name), gaps.len(), cells(spread)));
+
+    let rows = html! {
+        @for (kind, (injected, observed)) in faults {
+            tr { td { (kind) } td { (injected) } td { (observed) } }
+        }
     };
-    row("writes, when a struck leader was replaced".into(), &measured.failover_gaps_ms);
-    row("first write after all masters were back".into(), &measured.whole_cluster_ms);
-    let rows = |gaps: &BTreeMap<String, Vec<u64>>, what: &str| -> Vec<(String, Vec<u64>)> {
-        gaps.iter().map(|(kind, gaps)| (format!("{what} {kind}"), gaps.clone())).collect()
-    };
-    for (name, gaps) in rows(&measured.write_gaps_ms, "writes, after")
-        .into_iter()
-        .chain(rows(&measured.minion_gaps_ms, "minions, after"))
-    {
-        row(name, &gaps);
-    }
-    text.push_str("</table></section>\n");
+    table_section("Faults", &["kind", "times", "seen"], rows)
 }
 
-/// Four cells of a distribution in milliseconds.
-fn cells(spread: Option<Spread>) -> String {
-    match spread {
-        Some(Spread { p50, p90, p99, max, .. }) => {
-            format!("<td>{}<td>{}<td>{}<td>{}", human_millis(p50), human_millis(p90), human_millis(p99), human_millis(max))
+/// Renders how long writes and minions were unavailable after each kind of fault.
+fn availability_table(operations: &[Operation]) -> Markup {
+    let measured = availability::measure(operations);
+    let row = |label: &str, gaps_ms: &[u64]| {
+        html! {
+            tr { td { (label) } td { (gaps_ms.len()) } (percentile_cells(Spread::of(gaps_ms))) }
         }
-        None => "<td>–<td>–<td>–<td>–".into(),
+    };
+
+    let rows = html! {
+        (row("writes, when a struck leader was replaced", &measured.failover_gaps_ms))
+        (row("first write after all masters were back", &measured.whole_cluster_ms))
+        @for (kind, gaps_ms) in &measured.write_gaps_ms {
+            (row(&format!("writes, after {kind}"), gaps_ms))
+        }
+        @for (kind, gaps_ms) in &measured.minion_gaps_ms {
+            (row(&format!("minions, after {kind}"), gaps_ms))
+        }
+    };
+    table_section("Availability", &["gap", "times", "p50", "p90", "p99", "longest"], rows)
+}
+
+fn table_section(heading: &str, columns: &[&str], rows: Markup) -> Markup {
+    html! {
+        section {
+            h2 { (heading) }
+            table {
+                tr {
+                    @for column in columns { th { (column) } }
+                }
+                (rows)
+            }
+        }
+    }
+}
+
+/// Renders four cells with the p50, p90, p99 and maximum of a duration in milliseconds.
+fn percentile_cells(spread: Option<Spread>) -> Markup {
+    html! {
+        @if let Some(spread) = spread {
+            @for millis in [spread.p50, spread.p90, spread.p99, spread.max] {
+                td { (human_millis(millis)) }
+            }
+        } @else {
+            @for _ in 0..4 { td { "–" } }
+        }
     }
 }
 

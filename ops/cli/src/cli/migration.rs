@@ -4,7 +4,7 @@ use super::{CliError, EXIT_INTERNAL, EXIT_NO_MATCH};
 use crate::output::style::{BAD, HEAD, TEXT, WARN, clean, paint};
 use crate::output::table::Table;
 use crate::output::{Page, Screen, document};
-use saltern_lab::timeline::escape;
+use saltern_lab::markup::escape_xml;
 use saltern_wire::Value;
 use saltern_wire::migration::{Assessment, FindingKind, TestCase};
 use serde::de::DeserializeOwned;
@@ -222,7 +222,7 @@ fn word(case: &TestCase) -> &'static str {
 
 impl Cases {
     fn junit(&self) -> String {
-        let xml = |text: &str| text.lines().map(|line| escape(&clean(line))).collect::<Vec<_>>().join("&#10;");
+        let xml = |text: &str| text.lines().map(|line| escape_xml(&clean(line))).collect::<Vec<_>>().join("&#10;");
         let mut text = String::from("<?xml version=\"1.0\" encoding=\"UTF-8\"?>\n<testsuites>\n");
         for cases in self.0.chunk_by(|a, b| a.file == b.file) {
             let (file, tests, failures, skipped) =

@@ -2,7 +2,7 @@
 
 use super::Report;
 use crate::judge::Verdict;
-use saltern_lab::timeline::escape;
+use saltern_lab::markup::escape_xml;
 use std::fmt::Write as _;
 
 /// The text of the file.
@@ -12,8 +12,8 @@ pub fn text(report: &Report) -> String {
     let (mut failures, mut skipped, mut tests) = (0, 0, 0);
     let mut case = |name: &str, met: Option<bool>, words: &str| {
         tests += 1;
-        let (name, words) = (escape(name), escape(words));
-        let class = escape(&report.scenario.id);
+        let (name, words) = (escape_xml(name), escape_xml(words));
+        let class = escape_xml(&report.scenario.id);
         let body = match met {
             Some(true) => String::new(),
             Some(false) => {
@@ -43,7 +43,7 @@ pub fn text(report: &Report) -> String {
         (None, Verdict::Pass | Verdict::Missed | Verdict::Aborted) => case("came to its end", Some(true), ""),
     }
     let seconds = report.took_ms as f64 / 1_000.0;
-    let (name, started) = (escape(&report.scenario.title), escape(&report.started));
+    let (name, started) = (escape_xml(&report.scenario.title), escape_xml(&report.started));
     format!(
         "<?xml version=\"1.0\" encoding=\"UTF-8\"?>\n<testsuites>\n  <testsuite name=\"{name}\" tests=\"{tests}\" \
          failures=\"{failures}\" errors=\"0\" skipped=\"{skipped}\" time=\"{seconds:.3}\" timestamp=\"{started}\">\n{cases}  \

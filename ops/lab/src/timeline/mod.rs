@@ -3,7 +3,6 @@
 pub mod draw;
 
 use crate::measure::Spread;
-use std::fmt::Write;
 
 /// Points of a series: as many as can be told apart on a page.
 const POINTS_MAX: u64 = 240;
@@ -104,28 +103,4 @@ pub fn successive<'a>(beginnings: impl Iterator<Item = (u64, &'a str)>, length_m
     let ends = beginnings.iter().skip(1).map(|(at_ms, _)| *at_ms).chain([length_ms]);
     let bands = beginnings.iter().zip(ends);
     bands.map(|(&(from_ms, name), to_ms)| Band { from_ms, to_ms, name: name.into(), title: name.into() }).collect()
-}
-
-/// Appends to `text`.
-pub fn put(text: &mut String, what: std::fmt::Arguments<'_>) {
-    let written = text.write_fmt(what);
-    debug_assert!(written.is_ok(), "writing into a text cannot fail");
-}
-
-/// Text as it may stand in HTML and XML, between tags and in attributes.
-pub fn escape(text: &str) -> String {
-    let mut escaped = String::with_capacity(text.len());
-    for c in text.chars() {
-        match c {
-            '&' => escaped.push_str("&amp;"),
-            '<' => escaped.push_str("&lt;"),
-            '>' => escaped.push_str("&gt;"),
-            '"' => escaped.push_str("&quot;"),
-            '\'' => escaped.push_str("&#39;"),
-            // XML knows no other control characters.
-            c if c.is_control() && c != '\n' && c != '\t' => escaped.push('?'),
-            c => escaped.push(c),
-        }
-    }
-    escaped
 }
