@@ -1,197 +1,267 @@
-// Keeps a page true while it is looked at: listens to this master's stream, asks for the page again and puts in what has changed.
+// Keeps a page up to date while it is open.
 //
-// There is one way in which a thing looks, the one in which the master writes it: sections marked `data-live` are replaced by what
-// the same address says now. Only the page of events adds rows of its own, as text. Nothing here makes markup of text: the pages'
-// policy (`require-trusted-types-for`) would not let it. A trigger is a hint, the tick is what makes it true.
+// The script listens to the master's event stream. After an event, it fetches the page again and
+// replaces each element marked `data-live` with its new version, so all HTML is rendered on the
+// master. Events can be missed, so it also refreshes at a fixed interval.
+//
+// The events page is the exception: there, the script adds a table row for each event. It only
+// ever inserts text. The pages' policy (`require-trusted-types-for`) forbids inserting markup.
 "use strict";
 
 (() => {
-  const TICK_MS = 15000; // asked for at least so often, whatever the stream says
-  const PAUSE_MS = 1000; // and at most so often
-  const PATIENCE_MS = 8000; // a master that takes longer counts as silent
+  // The page is refreshed at this interval even if there are no events.
+  const REFRESH_INTERVAL_MS = 15000;
+  // The shortest time between the starts of two refreshes.
+  const REFRESH_GAP_MIN_MS = 1000;
+  // A master that takes longer than this to answer counts as unreachable.
+  const REQUEST_TIMEOUT_MS = 8000;
+  // The most events that the events page keeps.
   const ROWS_MAX = 200;
-  const LETTERS_MAX = 2000;
-  // Controls, marks of direction and what has no width: the same as on the pages themselves.
-  const HIDDEN = /[\u0000-\u0008\u000b-\u001f\u007f-\u009f\u061c\u200b-\u200f\u2028-\u202e\u2060-\u206f\ufeff\ufff9-\ufffb]/g;
+  // The most characters that are shown of an event's data.
+  const DATA_CHARS_MAX = 2000;
+  // Control characters, direction marks and zero-width characters. See `Document` in html.rs.
+  const HIDDEN_CHARACTERS =
+    /[\u0000-\u0008\u000b-\u001f\u007f-\u009f\u061c\u200b-\u200f\u2028-\u202e\u2060-\u206f\ufeff\ufff9-\ufffb]/g;
 
-  const stream = document.body.dataset.stream;
+  const streamUrl = document.body.dataset.stream;
   document.documentElement.classList.add("scripts");
-  if (!stream) return;
+  if (!streamUrl) return;
 
-  const rows = document.getElementById("events");
-  const silent = document.getElementById("silent");
-  const status = document.getElementById("live");
-  let asking = false;
-  let wanted = false;
-  let lastBegun = 0;
-  let lastTook = 0;
-  let lastHeard = Date.now();
-  let waiting = null;
+  // The body of the events table. It is null on all other pages.
+  const eventRows = document.getElementById("events");
+  const unreachableAlert = document.getElementById("silent");
+  const statusLine = document.getElementById("live");
 
-  const clock = (at) => new Date(at).toLocaleTimeString([], { hour12: false });
+  // ---- Status ----
 
-  // Invisible characters are shown as code points.
-  const plain = (text) =>
-    text.replace(HIDDEN, (letter) => "[U+" + letter.codePointAt(0).toString(16).toUpperCase().padStart(4, "0") + "]");
+  let lastContact = Date.now();
 
-  const say = (text) => {
-    if (status && status.textContent !== text) status.textContent = text;
+  const formatTime = (time) => new Date(time).toLocaleTimeString([], { hour12: false });
+
+  const setStatus = (text) => {
+    if (statusLine && statusLine.textContent !== text) statusLine.textContent = text;
   };
 
-  const answered = (does) => {
-    if (does) {
-      lastHeard = Date.now();
-      silent.hidden = true;
+  // Hides or shows the alert that the master does not answer. The alert links to the other masters.
+  const setReachable = (isReachable) => {
+    if (isReachable) {
+      lastContact = Date.now();
+      unreachableAlert.hidden = true;
       return;
     }
-    if (!silent.hidden) return;
-    const text = "This master has not answered since " + clock(lastHeard) + ": what you see is from then. ";
-    silent.replaceChildren(document.createTextNode(text));
-    const others = document.getElementById("others");
-    if (others) silent.append(...Array.from(others.cloneNode(true).childNodes));
-    silent.hidden = false;
+    if (!unreachableAlert.hidden) return;
+
+    const since = formatTime(lastContact);
+    const text = "This master has not answered since " + since + ": what you see is from then. ";
+    unreachableAlert.replaceChildren(document.createTextNode(text));
+
+    const otherMasters = document.getElementById("others");
+    if (otherMasters) {
+      unreachableAlert.append(...Array.from(otherMasters.cloneNode(true).childNodes));
+    }
+    unreachableAlert.hidden = false;
   };
 
-  // Whether the user is in the middle of choosing or typing there.
-  const isHeld = (section) => {
-    const active = document.activeElement;
-    const types = active && section.contains(active) && active.matches("input:not([type=checkbox]), select, textarea");
-    return types || section.querySelector("input[type=checkbox]:checked") !== null;
+  // ---- Refreshing the page ----
+
+  let isRefreshing = false;
+  let needsRefresh = false;
+  let lastRefreshStart = 0;
+  let lastRefreshMs = 0;
+  let refreshTimer = null;
+
+  // Returns whether the user is typing in `section` or has ticked a checkbox there.
+  const isBeingEdited = (section) => {
+    const focused = document.activeElement;
+    const isTyping =
+      focused &&
+      section.contains(focused) &&
+      focused.matches("input:not([type=checkbox]), select, textarea");
+    return isTyping || section.querySelector("input[type=checkbox]:checked") !== null;
   };
 
-  const replace = (section, newer) => {
-    const active = section.contains(document.activeElement) ? document.activeElement : null;
-    const mark = active && { id: active.id, href: active.getAttribute("href"), text: active.textContent };
-    const scrolled = Array.from(section.querySelectorAll(".scroll"), (box) => box.scrollLeft);
-    section.replaceWith(newer);
-    newer.querySelectorAll(".scroll").forEach((box, at) => (box.scrollLeft = scrolled[at] || 0));
-    if (!mark) return;
-    const same = (item) =>
-      mark.id ? item.id === mark.id : item.getAttribute("href") === mark.href && item.textContent === mark.text;
-    const again = Array.from(newer.querySelectorAll("a, button, input, [tabindex]")).find(same);
-    if (again) again.focus({ preventScroll: true });
+  // Replaces `section` with `replacement`, and keeps the scroll positions and the keyboard focus.
+  const replaceSection = (section, replacement) => {
+    const focused = section.contains(document.activeElement) ? document.activeElement : null;
+    const previous = focused && {
+      id: focused.id,
+      href: focused.getAttribute("href"),
+      text: focused.textContent,
+    };
+    const scrollBoxes = section.querySelectorAll(".scroll");
+    const scrollPositions = Array.from(scrollBoxes, (box) => box.scrollLeft);
+
+    section.replaceWith(replacement);
+    replacement.querySelectorAll(".scroll").forEach((box, index) => {
+      box.scrollLeft = scrollPositions[index] || 0;
+    });
+
+    if (!previous) return;
+    const hadFocus = (element) =>
+      previous.id
+        ? element.id === previous.id
+        : element.getAttribute("href") === previous.href && element.textContent === previous.text;
+    const focusable = replacement.querySelectorAll("a, button, input, [tabindex]");
+    const target = Array.from(focusable).find(hadFocus);
+    if (target) target.focus({ preventScroll: true });
   };
 
-  const show = (newer) => {
+  // Takes over the live sections of `newPage` that have changed, unless the user is editing them.
+  const updateSections = (newPage) => {
     for (const section of document.querySelectorAll("[data-live]")) {
-      const found = section.id && newer.getElementById(section.id);
-      if (!found || section.isEqualNode(found) || isHeld(section)) continue;
-      replace(section, document.adoptNode(found));
+      const replacement = section.id && newPage.getElementById(section.id);
+      if (!replacement || section.isEqualNode(replacement) || isBeingEdited(section)) continue;
+      replaceSection(section, document.adoptNode(replacement));
     }
   };
 
-  // A document that is asked for this way runs no scripts.
-  const ask = () => {
-    asking = true;
-    wanted = false;
-    lastBegun = Date.now();
+  // Fetches the page again. A document that XMLHttpRequest has parsed runs no scripts.
+  const refresh = () => {
+    isRefreshing = true;
+    needsRefresh = false;
+    lastRefreshStart = Date.now();
+
     const request = new XMLHttpRequest();
     request.open("GET", window.location.href);
     request.responseType = "document";
-    request.timeout = PATIENCE_MS;
+    request.timeout = REQUEST_TIMEOUT_MS;
     request.onloadend = () => {
-      asking = false;
-      lastTook = Date.now() - lastBegun;
-      const newer = request.responseXML;
-      answered(request.status !== 0);
+      isRefreshing = false;
+      lastRefreshMs = Date.now() - lastRefreshStart;
+      setReachable(request.status !== 0);
+
+      // A redirect to the sign-in page means that the session has ended.
       if (request.responseURL && new URL(request.responseURL).pathname === "/ui/login") {
         window.location.reload();
         return;
       }
-      if (request.status === 200 && newer) show(newer);
-      if (wanted) soon();
+
+      const newPage = request.responseXML;
+      if (request.status === 200 && newPage) updateSections(newPage);
+      if (needsRefresh) scheduleRefresh();
     };
     request.send();
   };
 
-  // Not while the page is hidden, not while an answer is under way, and not so often that asking is all that a master does.
-  const soon = () => {
-    wanted = true;
-    if (asking || waiting !== null || document.hidden) return;
-    const pause = Math.max(PAUSE_MS, 10 * lastTook) - (Date.now() - lastBegun);
-    waiting = window.setTimeout(() => {
-      waiting = null;
-      ask();
-    }, Math.max(0, pause));
+  // Schedules a refresh. It is put off while the page is hidden or another refresh is pending.
+  const scheduleRefresh = () => {
+    needsRefresh = true;
+    if (isRefreshing || refreshTimer !== null || document.hidden) return;
+
+    // Keep the master from spending more than a tenth of its time on this page.
+    const gapMs = Math.max(REFRESH_GAP_MIN_MS, 10 * lastRefreshMs);
+    const delayMs = gapMs - (Date.now() - lastRefreshStart);
+    refreshTimer = window.setTimeout(() => {
+      refreshTimer = null;
+      refresh();
+    }, Math.max(0, delayMs));
   };
 
-  // ---- the page of events ----
+  // ---- The events page ----
 
-  const queue = [];
-  let paused = false;
-  let drawing = false;
+  const queuedEvents = [];
+  let isPaused = false;
+  let isDrawScheduled = false;
 
-  const cell = (name, text) => {
-    const made = document.createElement(name);
-    made.textContent = plain(text);
-    return made;
+  // Replaces hidden characters with their code points, such as [U+202E].
+  const revealHidden = (text) =>
+    text.replace(HIDDEN_CHARACTERS, (character) => {
+      const hex = character.codePointAt(0).toString(16).toUpperCase();
+      return "[U+" + hex.padStart(4, "0") + "]";
+    });
+
+  const textElement = (tagName, text) => {
+    const element = document.createElement(tagName);
+    element.textContent = revealHidden(text);
+    return element;
   };
 
-  const draw = () => {
-    drawing = false;
-    if (paused) return;
+  const eventRow = (event) => {
+    // An event's time is in microseconds. Only the time of day is shown.
+    const time = textElement("td", new Date(event.time / 1000).toISOString().slice(11, 23));
+
+    const tag = textElement("th", event.tag);
+    tag.scope = "row";
+
+    const data = document.createElement("td");
+    data.append(textElement("code", JSON.stringify(event.data).slice(0, DATA_CHARS_MAX)));
+
+    const row = document.createElement("tr");
+    row.append(time, tag, data);
+    return row;
+  };
+
+  // Moves the queued events that match the filter into the table, unless the user has paused it.
+  const drawEvents = () => {
+    isDrawScheduled = false;
+    if (isPaused) return;
+
     const filter = document.getElementById("tag").value;
-    for (const event of queue.splice(0)) {
+    for (const event of queuedEvents.splice(0)) {
       if (filter && !event.tag.includes(filter)) continue;
-      const row = document.createElement("tr");
-      const name = cell("th", event.tag);
-      name.scope = "row";
-      const data = document.createElement("td");
-      data.append(cell("code", JSON.stringify(event.data).slice(0, LETTERS_MAX)));
-      row.append(cell("td", new Date(event.time / 1000).toISOString().slice(11, 23)), name, data);
-      rows.prepend(row);
+      eventRows.prepend(eventRow(event));
     }
-    while (rows.rows.length > ROWS_MAX) rows.deleteRow(-1);
+    while (eventRows.rows.length > ROWS_MAX) eventRows.deleteRow(-1);
   };
 
-  const add = (event) => {
-    queue.push(event);
-    if (queue.length > ROWS_MAX) queue.shift();
-    if (!drawing) {
-      drawing = true;
-      window.setTimeout(draw, 200);
+  // Queues an event. Events are drawn in batches, so that a burst does not stall the browser.
+  const queueEvent = (event) => {
+    queuedEvents.push(event);
+    if (queuedEvents.length > ROWS_MAX) queuedEvents.shift();
+
+    if (!isDrawScheduled) {
+      isDrawScheduled = true;
+      window.setTimeout(drawEvents, 200);
     }
   };
 
-  if (rows) {
-    const button = document.getElementById("pause");
-    button.addEventListener("click", () => {
-      paused = !paused;
-      button.setAttribute("aria-pressed", String(paused));
-      button.textContent = paused ? "Go on" : "Pause";
-      if (!paused) draw();
+  if (eventRows) {
+    const pauseButton = document.getElementById("pause");
+    pauseButton.addEventListener("click", () => {
+      isPaused = !isPaused;
+      pauseButton.setAttribute("aria-pressed", String(isPaused));
+      pauseButton.textContent = isPaused ? "Go on" : "Pause";
+      if (!isPaused) drawEvents();
     });
   }
 
-  // ---- the stream ----
+  // ---- The event stream ----
 
-  const source = new EventSource(stream);
+  const source = new EventSource(streamUrl);
+
   source.addEventListener("open", () => {
-    answered(true);
-    say(rows ? "Listening." : "This page updates itself.");
+    setReachable(true);
+    setStatus(eventRows ? "Listening." : "This page updates itself.");
     // Catch up on what happened before the stream was open.
-    if (!rows) soon();
+    if (!eventRows) scheduleRefresh();
   });
+
   source.addEventListener("error", () => {
-    if (source.readyState === EventSource.CLOSED) say("This page no longer updates at once; it is asked for again now and then.");
-    if (!rows) soon();
+    if (source.readyState === EventSource.CLOSED) {
+      setStatus("This page no longer updates at once; it is asked for again now and then.");
+    }
+    if (!eventRows) scheduleRefresh();
   });
-  for (const name of ["event", "return", "missing", "batch"]) {
-    source.addEventListener(name, (message) => {
-      lastHeard = Date.now();
-      if (rows) add(JSON.parse(message.data));
-      else soon();
+
+  for (const type of ["event", "return", "missing", "batch"]) {
+    source.addEventListener(type, (message) => {
+      lastContact = Date.now();
+      if (eventRows) queueEvent(JSON.parse(message.data));
+      else scheduleRefresh();
     });
   }
+
   source.addEventListener("done", () => {
     source.close();
-    say("The job is done.");
-    soon();
+    setStatus("The job is done.");
+    scheduleRefresh();
   });
+
   window.setInterval(() => {
-    if (!rows) soon();
-  }, TICK_MS);
+    if (!eventRows) scheduleRefresh();
+  }, REFRESH_INTERVAL_MS);
+
   document.addEventListener("visibilitychange", () => {
-    if (!document.hidden && !rows) soon();
+    if (!document.hidden && !eventRows) scheduleRefresh();
   });
 })();
