@@ -43,7 +43,7 @@ impl Stock {
             ttl_ms: Some(TTL_MS),
             batch: None,
             subset: None,
-            words: Vec::new(),
+            raw_arguments: Vec::new(),
         };
         let request = RequestId::from_bytes(draw(&*self.entropy));
         let submitted = self.jobs.submit(submit, "bench", request).await;

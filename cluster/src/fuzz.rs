@@ -309,7 +309,7 @@ fn the_corpus_speaks_the_language_of_the_api() {
         ttl_ms: None,
         batch: None,
         subset: None,
-        words: Vec::new(),
+        raw_arguments: Vec::new(),
     };
     assert_eq!(submit::check(&submit, "root"), Ok(()));
 }

@@ -192,7 +192,7 @@ async fn three(net: &Arc<Net>, tasks: &TaskTracker) -> Vec<Group> {
     for id in ids {
         groups.push(member(id, net, tasks).await);
     }
-    groups[0].found(ids[0], &address(ids[0])).await.expect("the first member");
+    groups[0].bootstrap(ids[0], &address(ids[0])).await.expect("the first member");
     // Members cannot be changed before the first membership is committed.
     until(&groups[0], "a leader that has settled", |_| groups[0].leading().is_settled).await;
     for id in &ids[1..] {
@@ -316,7 +316,7 @@ const FLOOD_BYTES: usize = 200 * 1024;
 async fn a_revocation_does_not_wait_for_a_flood_of_returns() {
     let (net, tasks, id) = (Arc::new(Net::default()), TaskTracker::new(), MasterId(1));
     let (group, mesh) = member_with_mesh(id, &net, &tasks).await;
-    group.found(id, &address(id)).await.expect("the only member");
+    group.bootstrap(id, &address(id)).await.expect("the only member");
     until(&group, "a leader", |state| state.is_self).await;
     let shares = Keyring::of_shares(None);
     let truth = Truth::new(id, shares, group, mesh, Arc::new(SystemClock::new()), Arc::new(SystemEntropy), LEVEL);

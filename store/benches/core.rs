@@ -55,7 +55,7 @@ fn append(bencher: Bencher<'_, '_>, engine: &str) {
 fn apply_returns(bencher: Bencher<'_, '_>, engine: &str) {
     let bench = engine_named(engine);
     let mut world = World::new(&bench);
-    world.run(world::found()).expect("a fresh state");
+    world.run(world::bootstrap()).expect("a fresh state");
     let names: Vec<String> = (0..RETURNS).map(|number| format!("minion-{number}")).collect();
     world.enrol(&names.iter().map(String::as_str).collect::<Vec<_>>());
     let ordinals: Vec<u32> = (1..=RETURNS).collect();
@@ -73,7 +73,7 @@ fn apply_returns(bencher: Bencher<'_, '_>, engine: &str) {
 fn apply_single(bencher: Bencher<'_, '_>, engine: &str) {
     let bench = engine_named(engine);
     let mut world = World::new(&bench);
-    world.run(world::found()).expect("a fresh state");
+    world.run(world::bootstrap()).expect("a fresh state");
     let names: Vec<String> = (0..GROUP).map(|number| format!("minion-{number}")).collect();
     world.enrol(&names.iter().map(String::as_str).collect::<Vec<_>>());
     let (state, mut counter) = (world.state.clone(), 0);

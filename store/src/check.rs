@@ -25,7 +25,7 @@ pub struct CheckReport {
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct CheckItem {
     /// What it is, e.g. `the log`.
-    pub what: String,
+    pub name: String,
     /// How it is.
     pub verdict: Verdict,
     /// How much of it there is, or what is wrong with it.
@@ -77,11 +77,11 @@ impl CheckReport {
     /// The first thing that is corrupt, as one line.
     pub fn cause(&self) -> Option<String> {
         let corrupt = self.items.iter().find(|item| item.verdict == Verdict::Corrupt)?;
-        Some(format!("{}: {}", corrupt.what, corrupt.detail))
+        Some(format!("{}: {}", corrupt.name, corrupt.detail))
     }
 
     fn add(&mut self, what: impl Into<String>, verdict: Verdict, detail: impl Into<String>) {
-        self.items.push(CheckItem { what: what.into(), verdict, detail: detail.into() });
+        self.items.push(CheckItem { name: what.into(), verdict, detail: detail.into() });
     }
 
     /// Adds what `read` gives, or its error; the value if there was none.

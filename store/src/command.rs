@@ -14,7 +14,7 @@ use saltern_wire::files::{Environment, ObjectId, TreeKind};
 use saltern_wire::job::{Job, ReturnPart};
 use saltern_wire::master::Directory;
 use saltern_wire::mine::{MineReport, MineStamp};
-use saltern_wire::rolling::{Rolling, Stand};
+use saltern_wire::rolling::{Rolling, JobStatus};
 use saltern_wire::settings::Settings;
 use saltern_wire::{ClusterId, JobId, LogicalTime, Map, MasterId, MinionId, Ordinal, RequestId, Value};
 use serde::{Deserialize, Serialize};
@@ -166,11 +166,13 @@ pub enum JobCommand {
         returns: Vec<(Ordinal, ReturnPart)>,
     },
     /// Opens a job that goes to so many of its minions at a time. Otherwise as `Open`. Whose turn it is, apply decides.
-    Roll {
+    #[serde(rename = "Roll")]
+    OpenBatch {
         /// The job, signed by the master that took it. Its time to live is that of the whole round.
         job: Signed<Job>,
         /// How it goes round.
-        rolling: Rolling,
+        #[serde(rename = "rolling")]
+        policy: Rolling,
     },
     /// Pauses a rolling job, so that no new turn begins, or resumes it. Repeating it changes nothing.
     Pause {
@@ -226,7 +228,8 @@ pub struct MineAffirmation {
 #[derive(Debug, Clone, PartialEq, Serialize, Deserialize)]
 pub enum MasterCommand {
     /// The very first command: makes the cluster. Refused if there is one.
-    Found {
+    #[serde(rename = "Found")]
+    Bootstrap {
         /// Its name.
         cluster: ClusterId,
         /// The CA's public key. The founding master holds all of the secret one.
@@ -290,7 +293,8 @@ pub enum MasterCommand {
     /// A master carries the truth on alone, after a restore or a recovery: raises the generation, which fences every other
     /// master. Open jobs are cancelled, join tokens and all other masters are forgotten; keys, minions, jobs, returns and
     /// mine values stay. Written into the log by that master itself, beside the membership that makes it the only voter.
-    Refound {
+    #[serde(rename = "Refound")]
+    ForceNewCluster {
         /// The cluster's name from now on: the same after a recovery, a fresh one after a restore.
         cluster: ClusterId,
         /// The CA's X.509 certificate under that name, PEM.
@@ -521,7 +525,7 @@ pub enum Effect {
         /// Which job.
         jid: JobId,
         /// How it stands now.
-        stand: Stand,
+        stand: JobStatus,
         /// Which operator; `None` if the job's own rule paused or ended it.
         by: Option<String>,
     },

@@ -19,7 +19,7 @@ use saltern_wire::files::{ObjectId, TreeKind};
 use saltern_wire::job::{Job, Progress};
 use saltern_wire::key::{KeyRecord, KeyState};
 use saltern_wire::master::Directory;
-use saltern_wire::rolling::{Ending, Rolling, Stand};
+use saltern_wire::rolling::{EndReason, Rolling, JobStatus};
 use saltern_wire::settings::Settings;
 use saltern_wire::{JobId, LogicalTime, MinionId, Ordinal};
 use std::collections::BTreeMap;
@@ -46,7 +46,7 @@ pub(crate) struct OpenJob {
     pub(crate) returned: u32,
     /// Their turn has not come. Empty, unless the job is a rolling one or a deployment.
     pub(crate) held: RoaringBitmap,
-    pub(crate) stand: Stand,
+    pub(crate) stand: JobStatus,
     /// Where the next tick is told to go on with it.
     pub(crate) more: Option<LogicalTime>,
     pub(crate) rolls: Option<Box<Rolls>>,
@@ -73,7 +73,7 @@ impl Rolls {
 
     /// Until when a minion whose turn comes at `time` may accept a job that ends at `expires`.
     pub(crate) fn turn_ends(&self, time: LogicalTime, expires: LogicalTime) -> LogicalTime {
-        time.plus(Duration::from_millis(self.rolling.turn_ms)).min(expires)
+        time.plus(Duration::from_millis(self.rolling.slot_timeout_ms)).min(expires)
     }
 }
 
@@ -100,7 +100,7 @@ impl OpenJob {
 
     /// Whether an operator ended it: no minion is offered it any more.
     pub(crate) fn is_killed(&self) -> bool {
-        self.stand.ending == Some(Ending::Killed)
+        self.stand.end_reason == Some(EndReason::Killed)
     }
 
     /// How many have it, or may have it, at this moment.
@@ -255,7 +255,7 @@ impl Index {
     }
 }
 
-fn load_open(kv: &Arc<dyn Kv>, jid: JobId, stand: Stand) -> Result<OpenJob, StoreError> {
+fn load_open(kv: &Arc<dyn Kv>, jid: JobId, stand: JobStatus) -> Result<OpenJob, StoreError> {
     let absent = || StoreError::corrupt(format!("the open job {jid}"), "it has no record");
     let row = job::get(kv, jid)?.ok_or_else(absent)?;
     let intent = row.job.peek().map_err(|error| StoreError::corrupt(format!("the job {jid}"), error))?;
@@ -272,7 +272,7 @@ fn load_open(kv: &Arc<dyn Kv>, jid: JobId, stand: Stand) -> Result<OpenJob, Stor
         held: RoaringBitmap::new(),
         stand,
         more: None,
-        rolls: row.rolling.map(|rolling| Box::new(Rolls::new(rolling, row.expected.len()))),
+        rolls: row.batch_policy.map(|rolling| Box::new(Rolls::new(rolling, row.expected.len()))),
         expected: row.expected,
         scope: row.scope,
     };

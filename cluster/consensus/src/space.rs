@@ -1,16 +1,16 @@
 //! Disk space: a master that runs low says so early, hands its duties to others, and stops writing before the disk is full.
 //!
 //! ```text
-//!   free ≥ reserve        roomy    everything
-//!        < reserve        short    no returns, no mine values (minions keep theirs); another master is to lead
-//!        < reserve / 2    scarce   no jobs either, no snapshots
-//!        < reserve / 4    full     nothing but the revocation of a key, and what mends the cluster
-//!        < reserve / 8    spent    nothing; this master takes no more entries from its leader until there is room
+//!   free ≥ reserve        normal     everything
+//!        < reserve        low        no returns, no mine values (minions keep theirs); another master is to lead
+//!        < reserve / 2    critical   no jobs either, no snapshots
+//!        < reserve / 4    full       nothing but the revocation of a key, and what mends the cluster
+//!        < reserve / 8    exhausted  nothing; this master takes no more entries from its leader until there is room
 //! ```
 //!
 //! **Invariants.** What is refused was handed to no log. The level of a proposal is that of the leader and of the roomiest
 //! majority of the voters, whichever is worse: one full disk of three stops no write once another master leads. A master that
-//! is spent still answers heartbeats and votes, so that a full disk is never an election; it goes on where it stopped when
+//! is exhausted still answers heartbeats and votes, so that a full disk is never an election; it goes on where it stopped when
 //! there is room, without a restart. Refusals name the master, the folder, what is free and what to do.
 //!
 //! **It refuses** to guess what others need the disk for, and to delete anything: the reserve is what lets the last entries,
@@ -44,41 +44,40 @@ const RESERVE_BYTES_MIN: u64 = 64 * 1024 * 1024;
 pub const EXIT_DISK: u8 = 74;
 
 /// How much room there is.
-#[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]
-#[serde(rename_all = "snake_case")]
+#[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub enum Level {
     /// The reserve is untouched.
-    Roomy,
+    Normal,
     /// The reserve is touched.
-    Short,
+    Low,
     /// Half of the reserve is gone.
-    Scarce,
+    Critical,
     /// A quarter is left.
     Full,
     /// An eighth is left.
-    Spent,
+    Exhausted,
 }
 
 impl Level {
     /// The level of `free` bytes where `reserve` are to be kept.
     pub fn of(free: u64, reserve: u64) -> Self {
         match free {
-            _ if free >= reserve => Self::Roomy,
-            _ if free >= reserve / 2 => Self::Short,
-            _ if free >= reserve / 4 => Self::Scarce,
+            _ if free >= reserve => Self::Normal,
+            _ if free >= reserve / 2 => Self::Low,
+            _ if free >= reserve / 4 => Self::Critical,
             _ if free >= reserve / 8 => Self::Full,
-            _ => Self::Spent,
+            _ => Self::Exhausted,
         }
     }
 
     /// For metrics and logs.
     pub fn name(self) -> &'static str {
         match self {
-            Self::Roomy => "roomy",
-            Self::Short => "short",
-            Self::Scarce => "scarce",
+            Self::Normal => "normal",
+            Self::Low => "low",
+            Self::Critical => "critical",
             Self::Full => "full",
-            Self::Spent => "spent",
+            Self::Exhausted => "exhausted",
         }
     }
 }
@@ -90,17 +89,17 @@ pub fn bears(command: &Command) -> Level {
         Command::Job(JobCommand::Accept { .. } | JobCommand::Record { .. } | JobCommand::Deliver { .. })
         | Command::Mine(_)
         | Command::Minion(_)
-        | Command::Key(KeyCommand::Submit { .. } | KeyCommand::Cloned { .. }) => Level::Roomy,
-        Command::Job(JobCommand::Open { .. } | JobCommand::Roll { .. }) => Level::Short,
+        | Command::Key(KeyCommand::Submit { .. } | KeyCommand::Cloned { .. }) => Level::Normal,
+        Command::Job(JobCommand::Open { .. } | JobCommand::OpenBatch { .. }) => Level::Low,
         Command::Key(KeyCommand::Enrolment(EnrolmentCommand::Revoke(_))) => Level::Full,
         Command::Key(KeyCommand::Accept { .. } | KeyCommand::Enrolment(_))
         | Command::Settings(_)
         | Command::Level { .. }
         | Command::Access(AccessCommand::Create { .. })
-        | Command::Master(MasterCommand::Found { .. } | MasterCommand::Token { .. } | MasterCommand::Join { .. }) => {
-            Level::Scarce
+        | Command::Master(MasterCommand::Bootstrap { .. } | MasterCommand::Token { .. } | MasterCommand::Join { .. }) => {
+            Level::Critical
         }
-        Command::Files(FilesCommand::Advance { .. }) => Level::Short,
+        Command::Files(FilesCommand::Advance { .. }) => Level::Low,
         Command::Files(FilesCommand::Remove { .. } | FilesCommand::Forget { .. }) => Level::Full,
         // Time makes room, what is to stop must not wait for room, and a master may be what has to go.
         Command::Tick
@@ -110,7 +109,7 @@ pub fn bears(command: &Command) -> Level {
             MasterCommand::Plan { .. }
             | MasterCommand::Directory { .. }
             | MasterCommand::Rejoin { .. }
-            | MasterCommand::Refound { .. },
+            | MasterCommand::ForceNewCluster { .. },
         )
         | Command::Access(AccessCommand::Revoke { .. } | AccessCommand::SignOut { .. })
         | Command::Pillar(_)
@@ -263,10 +262,10 @@ async fn follow(watched: Watched, sender: watch::Sender<DiskSpace>, stop: Cancel
 
 fn tell_change(before: Option<Level>, room: &DiskSpace) {
     let level = room.level();
-    if level == before.unwrap_or(Level::Roomy) {
+    if level == before.unwrap_or(Level::Normal) {
         return;
     }
-    if level == Level::Roomy {
+    if level == Level::Normal {
         tracing::info!(free_bytes = room.free_bytes, "there is room on the disk again: writes are accepted");
     } else {
         tracing::warn!(level = level.name(), reason = %room, "room on the disk runs out");
@@ -370,15 +369,15 @@ mod tests {
     #[test]
     fn levels_follow_the_reserve() {
         for (free, level) in [
-            (900, Level::Roomy),
-            (800, Level::Roomy),
-            (799, Level::Short),
-            (400, Level::Short),
-            (399, Level::Scarce),
+            (900, Level::Normal),
+            (800, Level::Normal),
+            (799, Level::Low),
+            (400, Level::Low),
+            (399, Level::Critical),
             (199, Level::Full),
             (100, Level::Full),
-            (99, Level::Spent),
-            (0, Level::Spent),
+            (99, Level::Exhausted),
+            (0, Level::Exhausted),
         ] {
             assert_eq!(room(1, free).level(), level, "{free}");
         }
@@ -392,8 +391,8 @@ mod tests {
             let room = deciding(room(1, own), voters.collect());
             (room.master.0, room.level())
         };
-        assert_eq!(decides(900, &[Some(900), Some(0)]), (1, Level::Roomy), "one full disk of three stops no write");
-        assert_eq!(decides(0, &[Some(900), Some(900)]), (1, Level::Spent), "but the leader's own does");
+        assert_eq!(decides(900, &[Some(900), Some(0)]), (1, Level::Normal), "one full disk of three stops no write");
+        assert_eq!(decides(0, &[Some(900), Some(900)]), (1, Level::Exhausted), "but the leader's own does");
         assert_eq!(
             decides(900, &[Some(150), Some(0)]),
             (2, Level::Full),
@@ -401,11 +400,11 @@ mod tests {
         );
         assert_eq!(
             decides(900, &[Some(0), None]),
-            (2, Level::Spent),
+            (2, Level::Exhausted),
             "one is full and one is gone: nothing would commit"
         );
-        assert_eq!(decides(900, &[None, None]), (1, Level::Roomy), "without a majority the disk is not what is wrong");
-        assert_eq!(decides(700, &[]), (1, Level::Short), "alone");
+        assert_eq!(decides(900, &[None, None]), (1, Level::Normal), "without a majority the disk is not what is wrong");
+        assert_eq!(decides(700, &[]), (1, Level::Low), "alone");
     }
 
     #[test]
@@ -413,7 +412,7 @@ mod tests {
         let revoke = Command::Key(KeyCommand::Reject { keys: Vec::new(), by: "op".into() });
         let accept = Command::Key(KeyCommand::Accept { keys: Vec::new(), by: "op".into() });
         let record = Command::Job(JobCommand::Record { returns: Vec::new() });
-        assert_eq!((bears(&record), bears(&accept), bears(&revoke)), (Level::Roomy, Level::Scarce, Level::Full));
+        assert_eq!((bears(&record), bears(&accept), bears(&revoke)), (Level::Normal, Level::Critical, Level::Full));
     }
 
     #[tokio::test]
@@ -427,10 +426,10 @@ mod tests {
             quota: None,
         };
         let (space, _) = Space::watch(watched(1), CancellationToken::new()).expect("looked at");
-        assert_eq!(space.level(), Level::Roomy);
-        space.wait_for(Level::Roomy).await;
+        assert_eq!(space.level(), Level::Normal);
+        space.wait_for(Level::Normal).await;
         let (space, _) = Space::watch(watched(u64::MAX), CancellationToken::new()).expect("looked at");
-        assert_eq!(space.level(), Level::Spent);
+        assert_eq!(space.level(), Level::Exhausted);
         let says = space.room().to_string();
         assert!(says.contains("m2") && says.contains(&home.path().display().to_string()), "{says}");
         assert!(says.contains("MiB are free") && says.contains("make room"), "{says}");

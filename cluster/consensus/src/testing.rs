@@ -58,7 +58,7 @@ impl SingleMaster {
         mesh.learn(&directory.verify(&ca().public_key()).expect("the CA has signed it"));
 
         let group = start_group(&mesh, &io).await;
-        group.found(ID, &Address::new("m1", 4510)).await.expect("the group is new");
+        group.bootstrap(ID, &Address::new("m1", 4510)).await.expect("the group is new");
 
         let clock = Arc::clone(&io.clock);
         let entropy = Arc::clone(&io.entropy);
@@ -66,7 +66,7 @@ impl SingleMaster {
         tokio::spawn(truth.clone().confirm_all());
 
         let master = Self { truth, ring: Keyring::new(&Zeroizing::new(STATE_SECRET)), io };
-        let found = MasterCommand::Found {
+        let found = MasterCommand::Bootstrap {
             cluster: CLUSTER,
             ca: ca().public_key(),
             secret_check: check_of(&STATE_SECRET, &SystemEntropy),

@@ -59,13 +59,13 @@ impl Survey {
         let lost = lacking.iter().filter(|revision| self.is_lost(revision));
         let trouble = answer.trouble.clone().filter(|_| !lacking.is_empty());
         let problems = answer.problems.clone();
-        Some(FilesStatus { lacking: lacking.len() as u64, lost: lost.count() as u64, trouble, problems })
+        Some(FilesStatus { missing: lacking.len() as u64, lost: lost.count() as u64, error: trouble, problems })
     }
 
     /// Whether `master` may lack a revision that another one has. One that all lack does not count: waiting for it would block
     /// every change of the voters.
     pub fn lags(&self, master: MasterId) -> bool {
-        !self.usable.is_empty() && self.status(master).is_none_or(|status| status.lacking > status.lost)
+        !self.usable.is_empty() && self.status(master).is_none_or(|status| status.missing > status.lost)
     }
 
     /// How many usable revisions no answering master has.
@@ -145,7 +145,7 @@ mod tests {
         let unneeded = survey(&[&[CURRENT]]);
         let needed = Survey { needed: [CURRENT.1, EARLIER.1].into(), ..unneeded.clone() };
 
-        assert_eq!(unneeded.status(MasterId(1)).unwrap().lacking, 0);
-        assert_eq!(needed.status(MasterId(1)).unwrap().lacking, 1);
+        assert_eq!(unneeded.status(MasterId(1)).unwrap().missing, 0);
+        assert_eq!(needed.status(MasterId(1)).unwrap().missing, 1);
     }
 }

@@ -81,7 +81,7 @@ impl Succession {
         let directory = Directory { cluster, generation, version: 1, masters, succeeds, retired: Vec::new() };
         let directory = authority.sign_directory(&directory);
         let tls_certificate_pem = authority.tls_certificate_pem(master, &public_key, &endpoints)?;
-        let refound = MasterCommand::Refound {
+        let refound = MasterCommand::ForceNewCluster {
             cluster,
             ca_certificate_pem: ca_certificate_pem.clone(),
             secret_check: recover(authority.key(), &secrets, &state_secret, entropy),

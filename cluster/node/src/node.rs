@@ -184,7 +184,7 @@ impl Node {
             tasks.spawn(drill.follow(stop.clone()));
         }
         if let Some(founding) = founding {
-            found(&truth, &credentials.endpoints.mesh, founding).await?;
+            bootstrap_cluster(&truth, &credentials.endpoints.mesh, founding).await?;
         }
         carried_on(&truth, &credentials).await?;
         if let Some(drill) = config.drill.clone() {
@@ -423,11 +423,11 @@ fn newest_directory(held: Option<Signed<Directory>>, credentials: &Credentials) 
 }
 
 /// Makes this master the first of its cluster and commits the founding command. Both are harmless to repeat.
-async fn found(truth: &Truth, mesh: &Address, founding: Proposal) -> Result<(), StartError> {
+async fn bootstrap_cluster(truth: &Truth, mesh: &Address, founding: Proposal) -> Result<(), StartError> {
     if truth.tables().cluster().is_some() {
         return Ok(());
     }
-    truth.group().found(truth.id(), mesh).await?;
+    truth.group().bootstrap(truth.id(), mesh).await?;
     let request = founding.request.unwrap_or(RequestId::from_bytes([0; 16]));
     let propose = truth.propose(ProposeRequest::control(founding.command).with_id(request));
     let committed = match tokio::time::timeout(FOUND_TIMEOUT, propose).await {

@@ -91,7 +91,7 @@ fn is_never_forwarded(command: &Command) -> bool {
                 | SecretCommand::Shared { .. }
                 | SecretCommand::Draw(_)
                 | SecretCommand::Rotate { .. }
-        ) | Command::Master(MasterCommand::Refound { .. })
+        ) | Command::Master(MasterCommand::ForceNewCluster { .. })
             | Command::Files(FilesCommand::Forget { .. })
             | Command::Level { .. }
     )

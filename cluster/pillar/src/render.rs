@@ -302,7 +302,7 @@ impl Merging<'_> {
             if let Some(value) = self.key.and_then(|key| find(&data, &key.into(), ":")) {
                 self.origins.push(Origin {
                     environment: String::new(),
-                    place,
+                    location: place,
                     via: Vec::new(),
                     value: to_json(&value),
                 });

@@ -26,7 +26,7 @@ pub enum Format {
 /// Looks at everything in `folder`.
 pub fn look(folder: &Path) -> Result<CheckReport, StoreError> {
     let mut report = check::<StoredEntry>(&RocksEngine, folder)?;
-    let item = |what: &str, verdict, detail: String| CheckItem { what: what.into(), verdict, detail };
+    let item = |what: &str, verdict, detail: String| CheckItem { name: what.into(), verdict, detail };
     let quarantine = match Quarantine::read(&SystemDisk, folder) {
         Ok(None) => item("the quarantine", Verdict::Absent, "it was never quarantined, or has rejoined".into()),
         Ok(Some(held)) => item("the quarantine", Verdict::Corrupt, format!("since {}: {}", held.since, held.cause)),
@@ -74,17 +74,17 @@ pub fn render(report: &CheckReport, folder: &Path, format: Format, remedy: &str)
     match format {
         Format::Json => {
             let row =
-                |item: &CheckItem| json!({ "what": item.what, "state": item.verdict.word(), "detail": item.detail });
+                |item: &CheckItem| json!({ "name": item.name, "state": item.verdict.word(), "detail": item.detail });
             let items: Vec<_> = report.items.iter().map(row).collect();
             let document = json!({ "folder": folder, "sound": report.is_sound(), "items": items });
             format!("{document:#}\n")
         }
         Format::Table => {
             let width = |column: fn(&CheckItem) -> usize| report.items.iter().map(column).max().unwrap_or(0);
-            let (states, whats) = (width(|item| item.verdict.word().len()), width(|item| item.what.len()));
+            let (states, whats) = (width(|item| item.verdict.word().len()), width(|item| item.name.len()));
             let mut text = String::new();
             for item in &report.items {
-                let (state, what) = (item.verdict.word(), &item.what);
+                let (state, what) = (item.verdict.word(), &item.name);
                 // Writing to a String does not fail.
                 let _ = writeln!(text, "{state:states$}  {what:whats$}  {}", item.detail);
             }
@@ -109,7 +109,7 @@ mod tests {
     use super::*;
 
     fn report(verdict: Verdict) -> CheckReport {
-        let item = |what: &str, verdict| CheckItem { what: what.into(), verdict, detail: "entry 7".into() };
+        let item = |what: &str, verdict| CheckItem { name: what.into(), verdict, detail: "entry 7".into() };
         CheckReport { items: vec![item("the log", verdict), item("the durable mark", Verdict::Sound)] }
     }
 

@@ -36,7 +36,7 @@ pub async fn wait_for_room(config: &Config, credentials: &Credentials) {
     let mut told = false;
     loop {
         tokio::time::sleep(LOOK_EVERY).await;
-        let Some(room) = space::look(&watched).ok().filter(|room| room.level() != Level::Roomy) else { return };
+        let Some(room) = space::look(&watched).ok().filter(|room| room.level() != Level::Normal) else { return };
         if !std::mem::replace(&mut told, true) {
             tracing::warn!(reason = %room, "this master waits for room on its disk, and then goes on by itself");
         }

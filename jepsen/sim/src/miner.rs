@@ -89,7 +89,7 @@ impl Miner {
             ttl_ms: Some(crate::operator::TTL_MS),
             batch: None,
             subset: None,
-            words: Vec::new(),
+            raw_arguments: Vec::new(),
         };
         let request = self.request;
         let ticket = requests.ask(Ask::Submit { submit: Box::new(submit), user: request.to_string(), request });

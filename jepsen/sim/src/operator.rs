@@ -187,7 +187,7 @@ impl Operator {
             ttl_ms: Some(ttl_ms),
             batch,
             subset: None,
-            words: Vec::new(),
+            raw_arguments: Vec::new(),
         };
         let ask = Ask::Submit { submit: Box::new(submit), user: request.to_string(), request };
         let op = Op::Submit { request: request.to_string(), minions, jid: None };

@@ -55,9 +55,9 @@ fn job_seen(state: &Tables, summary: &JobSummary) -> Result<Option<JobSeen>, Sto
         request: record.job.user.clone(),
         pure: catalog::find(&record.job.function)
             .is_none_or(|entry| entry.has(Flag::Pure) || entry.runner == Runner::Agent),
-        may_expire: record.batch.map_or(record.job.ttl_ms, |batch| batch.rolling.turn_ms) < TTL_MS,
-        batch_size: record.batch.map(|batch| batch.rolling.size.of(record.expected.len())),
-        paused: record.batch.is_some_and(|batch| batch.stand.paused),
+        may_expire: record.batch.map_or(record.job.ttl_ms, |batch| batch.policy.slot_timeout_ms) < TTL_MS,
+        batch_size: record.batch.map(|batch| batch.policy.size.of(record.expected.len())),
+        paused: record.batch.is_some_and(|batch| batch.status.paused),
         expected: record.expected.iter().map(name).collect(),
         progress: progress.collect(),
         returns,

@@ -150,7 +150,7 @@ impl Attack<'_> {
     }
 
     async fn routes(&mut self, small: &Login, viewer: &Login) -> anyhow::Result<()> {
-        let query = format!("minion={VICTIM}&target=*&kind=glob&function=test.echo&what=kill&from=1.0");
+        let query = format!("minion={VICTIM}&target=*&kind=glob&function=test.echo&operation=kill&from=1.0");
         let form = format!("form_key={}&{query}&request={}", small.form_key, "7".repeat(32));
         let submit = serde_json::to_string(&job(TargetKind::Glob, VICTIM, "test.ping", &[]))?;
         let mut telling = 0;
@@ -265,7 +265,7 @@ pub(super) fn routes_in(source: &'static str) -> impl Iterator<Item = (&'static 
 }
 
 fn job(kind: TargetKind, target: &str, function: &str, words: &[&str]) -> Submit {
-    Submit { words: words.iter().map(|word| (*word).into()).collect(), ..jobs::job(kind, target, function, &[]) }
+    Submit { raw_arguments: words.iter().map(|word| (*word).into()).collect(), ..jobs::job(kind, target, function, &[]) }
 }
 
 /// What stands in `text` between these two.

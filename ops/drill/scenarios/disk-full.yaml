@@ -7,6 +7,6 @@ hypothesis: >-
   there is room again it goes on by itself.
 preconditions: { masters_min: 3 }
 actions:
-  - { do: disk, target: leader, level: short, for_ms: 25000 }
+  - { do: disk, target: leader, level: low, for_ms: 25000 }
   - { do: disk, target: leader, level: full, at_ms: 8000, for_ms: 17000 }
 objectives: { write_gap_ms: 10000, minion_gap_p99_ms: 30000 }

@@ -76,9 +76,9 @@ impl Act {
                 let passed = self.watcher.now().saturating_sub(began);
                 tokio::time::sleep(Duration::from_millis(at.saturating_sub(passed))).await;
             }
-            self.watcher.say(step.words.clone()).await;
+            self.watcher.say(step.description.clone()).await;
             if let Err(error) = self.step(step, &mut lasting).await {
-                self.fail(Reason::Action(format!("{}: {error}", step.words)));
+                self.fail(Reason::Action(format!("{}: {error}", step.description)));
                 self.watcher.say(format!("that could not be done: {error}")).await;
                 break;
             }
@@ -110,8 +110,8 @@ impl Act {
         }
     }
 
-    fn request(&self, fault: &Fault, lasts_ms: u64) -> DrillRequest {
-        DrillRequest::Strike { drill: self.watcher.drill.clone(), fault: fault.clone(), lasts_ms: lasts_ms.max(1) }
+    fn request(&self, fault: &Fault, duration_ms: u64) -> DrillRequest {
+        DrillRequest::Inject { drill: self.watcher.drill.clone(), fault: fault.clone(), duration_ms: duration_ms.max(1) }
     }
 
     /// Takes masters away, if enough are left: what was to be back by now may not be.
@@ -132,7 +132,7 @@ impl Act {
         let from_ms = self.watcher.now();
         self.begins(from_ms, step).await;
         let strikes = step.faults.iter().map(|(name, fault)| async move {
-            let before = self.watcher.clients.view(name).await?.life;
+            let before = self.watcher.clients.view(name).await?.started_us;
             self.watcher.clients.ask(name, &self.request(fault, step.for_ms)).await?;
             Ok::<_, ClientError>((name.clone(), before))
         });
@@ -149,7 +149,7 @@ impl Act {
                 };
                 watcher.say(back).await;
                 let (kind, masters) = (step.kind.name().to_owned(), vec![name]);
-                watcher.note(Note::Fault { from_ms, to_ms, kind, masters, words: step.words }).await;
+                watcher.note(Note::Fault { from_ms, to_ms, kind, masters, words: step.description }).await;
             });
         }
         Ok(())
@@ -190,8 +190,8 @@ impl Act {
             if is_cut {
                 gone.give_back(&step.masters);
             }
-            watcher.say(format!("over: {}", step.words)).await;
-            let (kind, masters, words) = (step.kind.name().to_owned(), step.masters.clone(), step.words.clone());
+            watcher.say(format!("over: {}", step.description)).await;
+            let (kind, masters, words) = (step.kind.name().to_owned(), step.masters.clone(), step.description.clone());
             watcher.note(Note::Fault { from_ms, to_ms, kind, masters, words }).await;
         });
         Ok(())
@@ -200,7 +200,7 @@ impl Act {
     async fn restart(&self, step: &Step) -> Result<(), ClientError> {
         for (name, fault) in &step.faults {
             let from_ms = self.watcher.now();
-            let before = self.watcher.clients.view(name).await?.life;
+            let before = self.watcher.clients.view(name).await?.started_us;
             self.take(std::slice::from_ref(name))?;
             self.watcher.clients.ask(name, &self.request(fault, 1)).await?;
             let to_ms = is_back(&self.watcher, name, Some(before)).await;
@@ -238,12 +238,12 @@ impl Act {
 
     /// A fault whose end is not known yet.
     async fn begins(&self, from_ms: u64, step: &Step) {
-        let (kind, masters, words) = (step.kind.name().to_owned(), step.masters.clone(), step.words.clone());
+        let (kind, masters, words) = (step.kind.name().to_owned(), step.masters.clone(), step.description.clone());
         self.watcher.note(Note::Fault { from_ms, to_ms: None, kind, masters, words }).await;
     }
 
     async fn done(&self, from_ms: u64, step: &Step, masters: Vec<String>) {
-        let (to_ms, kind, words) = (Some(self.watcher.now()), step.kind.name().to_owned(), step.words.clone());
+        let (to_ms, kind, words) = (Some(self.watcher.now()), step.kind.name().to_owned(), step.description.clone());
         self.watcher.note(Note::Fault { from_ms, to_ms, kind, masters, words }).await;
     }
 
@@ -351,7 +351,7 @@ impl Act {
                         answer.value.presence == Presence::Connected
                             && answer.value.master.as_deref() == Some(master.as_str())
                     });
-                    if is_shown || view.is_ok_and(|view| view.strays.iter().any(|stray| stray.as_str() == minion)) {
+                    if is_shown || view.is_ok_and(|view| view.unaccepted_minions.iter().any(|stray| stray.as_str() == minion)) {
                         let (at_ms, master, minion) = (self.watcher.now(), master.clone(), minion.to_owned());
                         self.watcher.note(Note::Served { at_ms, master, minion }).await;
                     }
@@ -380,7 +380,7 @@ async fn is_back(watcher: &Watcher, name: &str, former: Option<u64>) -> Option<u
     let look = async {
         loop {
             if let Ok(view) = watcher.clients.view(name).await
-                && Some(view.life) != former
+                && Some(view.started_us) != former
             {
                 return watcher.now();
             }

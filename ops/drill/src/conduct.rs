@@ -181,7 +181,7 @@ impl Conduct {
             write_gap_ms: self.scenario.objectives.write_gap_ms,
             error_percent: self.scenario.abort.error_percent,
             error_s: self.scenario.abort.error_s,
-            room_percent_min: self.scenario.abort.room_percent_min,
+            free_space_percent_min: self.scenario.abort.free_space_percent_min,
             below_quorum: self.scenario.preconditions.below_quorum,
             disks: self.plan.disks.clone(),
         }

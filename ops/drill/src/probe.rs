@@ -157,7 +157,7 @@ async fn read(watcher: Watcher, master: String, every: Duration) {
                 let view = answer.value;
                 let (value, end) = (view.canary, End::Done);
                 watcher.note(Note::Read { master: master.clone(), began_ms, ended_ms, value, end }).await;
-                watcher.note(Note::Room { at_ms: ended_ms, master: master.clone(), percent: view.room_percent }).await;
+                watcher.note(Note::Room { at_ms: ended_ms, master: master.clone(), percent: view.free_space_percent }).await;
                 let newer = told.map_or(0, |told| told + 1);
                 for (entry, hash) in view.checks.into_iter().filter(|(entry, _)| *entry >= newer) {
                     told = Some(entry);

@@ -9,7 +9,7 @@
 use crate::clients::{ANSWER_WITHIN, Clients, within};
 use parking_lot::Mutex;
 use saltern_client::{Client, ClientError};
-use saltern_wire::api::drill::{Debts, DrillRequest, Undo};
+use saltern_wire::api::drill::{UndoList, DrillRequest, Undo};
 use saltern_wire::api::member::{MemberAnswer, MemberChange, MemberRequest};
 use saltern_wire::api::{ApiError, ApiErrorCode, KeyChanges, KeyDecision, KeySelection, KeyView};
 use saltern_wire::crypto::Fingerprint;
@@ -28,38 +28,38 @@ const AGAIN_EVERY: Duration = Duration::from_millis(500);
 pub struct Owed {
     drill: String,
     title: String,
-    debts: Arc<Mutex<Debts>>,
+    undo_list: Arc<Mutex<UndoList>>,
 }
 
 impl Owed {
     /// None yet.
     pub fn new(drill: &str, title: &str) -> Self {
-        Self { drill: drill.into(), title: title.into(), debts: Arc::default() }
+        Self { drill: drill.into(), title: title.into(), undo_list: Arc::default() }
     }
 
     /// Something is about to be done that this undoes.
     pub fn add(&self, undo: Undo) {
-        let mut debts = self.debts.lock();
-        debts.edition += 1;
-        debts.undos.push(undo);
+        let mut undo_list = self.undo_list.lock();
+        undo_list.version += 1;
+        undo_list.undos.push(undo);
     }
 
     /// It is undone.
     pub fn settle(&self, undo: &Undo) {
-        let mut debts = self.debts.lock();
-        debts.edition += 1;
-        debts.undos.retain(|due| due != undo);
+        let mut undo_list = self.undo_list.lock();
+        undo_list.version += 1;
+        undo_list.undos.retain(|due| due != undo);
     }
 
     /// What is left, in order.
     pub fn left(&self) -> Vec<Undo> {
-        self.debts.lock().undos.clone()
+        self.undo_list.lock().undos.clone()
     }
 
     /// The coordinator is still there, and this is what it owes.
     pub fn word(&self) -> DrillRequest {
-        let (drill, title, debts) = (self.drill.clone(), self.title.clone(), self.debts.lock().clone());
-        DrillRequest::Renew { drill, title, lease_ms: LEASE_MS, debts }
+        let (drill, title, undo_list) = (self.drill.clone(), self.title.clone(), self.undo_list.lock().clone());
+        DrillRequest::Renew { drill, title, lease_ms: LEASE_MS, undo_list }
     }
 }
 
@@ -128,8 +128,8 @@ mod tests {
     fn every_word_says_what_is_left_and_a_later_one_is_known_by_its_edition() {
         let owed = Owed::new("d1", "a drain");
         let said = |owed: &Owed| {
-            let DrillRequest::Renew { debts, .. } = owed.word() else { panic!("it renews") };
-            (debts.edition, debts.undos)
+            let DrillRequest::Renew { undo_list, .. } = owed.word() else { panic!("it renews") };
+            (undo_list.version, undo_list.undos)
         };
         assert_eq!(said(&owed), (0, vec![]));
         owed.add(undrain("m1"));
@@ -142,6 +142,6 @@ mod tests {
     #[test]
     fn a_drill_that_owes_nothing_speaks_as_before() {
         let word = serde_json::to_value(Owed::new("d1", "a crash").word()).expect("JSON");
-        assert!(word.get("debts").is_none(), "a master of an earlier version takes it: {word}");
+        assert!(word.get("undo_list").is_none(), "a master of an earlier version takes it: {word}");
     }
 }

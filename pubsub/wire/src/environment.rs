@@ -156,12 +156,12 @@ pub enum FilesCommand {
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 pub struct FilesStatus {
     /// How many are not on its disk.
-    pub lacking: u64,
+    pub missing: u64,
     /// How many of those no master that answers has either.
     pub lost: u64,
     /// What keeps it from having them, if it knows.
     #[serde(default, skip_serializing_if = "Option::is_none")]
-    pub trouble: Option<String>,
+    pub error: Option<String>,
     /// What keeps it from following its folders and remotes, each with a remedy.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub problems: Vec<String>,
@@ -169,11 +169,11 @@ pub struct FilesStatus {
 
 impl fmt::Display for FilesStatus {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        match self.lacking {
+        match self.missing {
             0 => f.write_str("has every revision")?,
             1 => f.write_str("lacks 1 revision")?,
             lacking => write!(f, "lacks {lacking} revisions")?,
         }
-        self.trouble.as_ref().map_or(Ok(()), |trouble| write!(f, ": {trouble}"))
+        self.error.as_ref().map_or(Ok(()), |trouble| write!(f, ": {trouble}"))
     }
 }

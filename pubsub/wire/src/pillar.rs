@@ -241,7 +241,7 @@ pub struct Origin {
     /// The environment; empty for external pillar.
     pub environment: String,
     /// `FILE:LINE`, or the entry of `ext_pillar`.
-    pub place: String,
+    pub location: String,
     /// The includes and the target of the top file that led there, the nearest first.
     pub via: Vec<String>,
     /// What it gave.

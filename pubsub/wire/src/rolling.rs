@@ -142,13 +142,14 @@ pub struct Rolling {
     pub failhard: bool,
     /// How long the place of a minion whose turn has come is kept until it accepts, in milliseconds, at least 1. It is offered
     /// the job for [`TURN_CLOSES_MS`] less.
-    pub turn_ms: u64,
+    #[serde(rename = "turn_ms")]
+    pub slot_timeout_ms: u64,
 }
 
 /// Why a job goes to no more minions.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Hash, Serialize, Deserialize, JsonSchema)]
 #[serde(rename_all = "snake_case")]
-pub enum Ending {
+pub enum EndReason {
     /// A minion failed, and the job was to end there.
     Failhard,
     /// An operator ended it.
@@ -157,13 +158,14 @@ pub enum Ending {
 
 /// What an operator or the job's own rule has decided since it was opened.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
-pub struct Stand {
+pub struct JobStatus {
     /// No minion's turn comes while this holds.
     #[serde(default)]
     pub paused: bool,
     /// No minion's turn comes any more.
     #[serde(default)]
-    pub ending: Option<Ending>,
+    #[serde(rename = "ending")]
+    pub end_reason: Option<EndReason>,
 }
 
 /// The cluster's answer to a minion that claims its slot in a batch.
@@ -183,18 +185,18 @@ pub enum SlotVerdict {
 pub struct BatchView {
     /// What was asked for.
     #[serde(flatten)]
-    pub rolling: Rolling,
+    pub policy: Rolling,
     /// How many minions may have it at one time: `size` of those that it is for.
-    pub width: u32,
+    pub slots: u32,
     /// Whose turn has not come.
     pub held: u32,
     /// Whose turn it is: offered, accepted or running.
     pub running: u32,
     /// Places that stay empty for a while, as `wait_ms` says.
-    pub resting: u32,
+    pub cooling_down: u32,
     /// What was decided since.
     #[serde(flatten)]
-    pub stand: Stand,
+    pub status: JobStatus,
 }
 
 #[cfg(test)]

@@ -134,7 +134,7 @@ pub(crate) fn permit(
     };
     let admin = || granted.require(&actor.name, Role::Admin);
     let verdict = match command {
-        Command::Job(JobCommand::Open { job } | JobCommand::Roll { job, .. }) => match job.peek() {
+        Command::Job(JobCommand::Open { job } | JobCommand::OpenBatch { job, .. }) => match job.peek() {
             // An unreadable job is refused when it is opened.
             Err(_) => admin(),
             Ok(job) => match ends(read, &job)? {

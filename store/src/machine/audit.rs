@@ -56,7 +56,7 @@ fn is_routine(command: &Command) -> bool {
         | Command::Access(AccessCommand::SignOut { .. })
         | Command::Audit(_) => true,
         // The first entry, and the second halves of `Plan` and `Share`.
-        Command::Master(MasterCommand::Found { .. } | MasterCommand::Directory { .. })
+        Command::Master(MasterCommand::Bootstrap { .. } | MasterCommand::Directory { .. })
         | Command::Secret(SecretCommand::Shared { .. }) => true,
         Command::Settings(SettingsCommand::Set { name, .. }) => name == "drill_canary",
         Command::Files(_) => false,
@@ -130,7 +130,7 @@ pub(crate) fn describe(index: &Index, command: &Command) -> (String, String) {
         Command::Key(KeyCommand::Reject { keys, .. }) => ("key.reject", keys_of(keys)),
         Command::Key(KeyCommand::Delete { keys, .. }) => ("key.delete", keys_of(keys)),
         Command::Minion(_) => ("minion.facts", String::new()),
-        Command::Job(JobCommand::Open { job } | JobCommand::Roll { job, .. }) => ("job.start", job_of(job)),
+        Command::Job(JobCommand::Open { job } | JobCommand::OpenBatch { job, .. }) => ("job.start", job_of(job)),
         Command::Job(JobCommand::Pause { jid, paused: true, .. }) => ("job.pause", jid.to_string()),
         Command::Job(JobCommand::Pause { jid, paused: false, .. }) => ("job.resume", jid.to_string()),
         Command::Job(JobCommand::End { jid, .. }) => ("job.kill", jid.to_string()),
@@ -139,7 +139,7 @@ pub(crate) fn describe(index: &Index, command: &Command) -> (String, String) {
         }
         Command::Pillar(command) => super::pillar::describe(command),
         Command::Mine(_) => ("mine.report", String::new()),
-        Command::Master(MasterCommand::Found { cluster, .. }) => ("cluster.found", cluster.to_string()),
+        Command::Master(MasterCommand::Bootstrap { cluster, .. }) => ("cluster.found", cluster.to_string()),
         Command::Master(MasterCommand::Token { uses, ttl_ms, .. }) => {
             ("cluster.join-token", format!("{uses} uses, {} s", ttl_ms / 1000))
         }
@@ -150,7 +150,7 @@ pub(crate) fn describe(index: &Index, command: &Command) -> (String, String) {
             directory.peek().map_or_else(|_| "a directory that cannot be read".into(), |next| members_of(&next)),
         ),
         Command::Master(MasterCommand::Rejoin { name, .. }) => ("cluster.rejoin", name.clone()),
-        Command::Master(MasterCommand::Refound { cluster, .. }) => ("cluster.refound", cluster.to_string()),
+        Command::Master(MasterCommand::ForceNewCluster { cluster, .. }) => ("cluster.refound", cluster.to_string()),
         Command::Settings(SettingsCommand::Set { name, value }) => ("config.set", format!("{name} = {value}")),
         Command::Level { level } => ("level.raise", level.to_string()),
         Command::Secret(SecretCommand::Want { epoch }) => ("secret.rotate", format!("the one after {epoch}")),

@@ -27,7 +27,7 @@ use saltern_wire::crypto::Signed;
 use saltern_wire::job::{Job, Progress};
 use saltern_wire::limits::{FUNCTION_NAME_BYTES_MAX, JOB_BYTES_MAX};
 use saltern_wire::plan::deployment_scope;
-use saltern_wire::rolling::{Rolling, Stand};
+use saltern_wire::rolling::{Rolling, JobStatus};
 use saltern_wire::{JobId, MinionId, Ordinal};
 use std::sync::Arc;
 
@@ -71,7 +71,7 @@ pub(super) fn open(
             ),
         })
     })?;
-    let row = JobRow { job: job.clone(), opened: tx.time, revision: tx.entry, expected, rolling, token, scope };
+    let row = JobRow { job: job.clone(), opened: tx.time, revision: tx.entry, expected, batch_policy: rolling, token, scope };
     job::put(&mut tx.over, jid, &row);
     let expires = intent.expires();
     timeline::put(&mut tx.over, Due::Acceptance, expires, &jid.to_bytes());
@@ -94,7 +94,7 @@ pub(super) fn open(
         accepted: none(),
         partial: none(),
         returned: 0,
-        stand: Stand::default(),
+        stand: JobStatus::default(),
         more: None,
         rolls,
         scope: row.scope,
@@ -224,7 +224,7 @@ pub(super) fn close_if_done(tx: &mut Tx<'_>, jid: JobId) -> Result<(), StoreErro
         return Ok(());
     }
     let Some(open) = tx.index.remove_open(jid) else { return Ok(()) };
-    job::put_end(&mut tx.over, jid, EndRow { done: tx.time, returned: open.returned, ending: open.stand.ending });
+    job::put_end(&mut tx.over, jid, EndRow { done: tx.time, returned: open.returned, ending: open.stand.end_reason });
     timeline::delete(&mut tx.over, Due::Acceptance, open.expires, &jid.to_bytes());
     rolling::forget(&mut tx.over, &open, jid);
     timeline::put(&mut tx.over, Due::Retention, tx.time, &jid.to_bytes());

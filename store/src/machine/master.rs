@@ -29,14 +29,14 @@ const FOUNDER: MasterId = MasterId(1);
 
 pub(super) fn apply(tx: &mut Tx<'_>, command: &MasterCommand) -> Result<Reply, Stop> {
     match command {
-        MasterCommand::Found { cluster, ca, secret_check, ca_certificate_pem, directory, settings, level } => {
+        MasterCommand::Bootstrap { cluster, ca, secret_check, ca_certificate_pem, directory, settings, level } => {
             let row = CaRow {
                 cluster: *cluster,
                 public_key: *ca,
                 secret_check: secret_check.clone(),
                 certificate_pem: ca_certificate_pem.clone(),
             };
-            found(tx, row, directory)?;
+            bootstrap(tx, row, directory)?;
             super::level::raise(tx, *level)?;
             if **settings != tx.index.settings {
                 meta::put_settings(&mut tx.over, settings);
@@ -50,7 +50,7 @@ pub(super) fn apply(tx: &mut Tx<'_>, command: &MasterCommand) -> Result<Reply, S
         MasterCommand::Plan { directory } => plan(tx, directory),
         MasterCommand::Directory { directory } => replace_directory(tx, directory),
         MasterCommand::Rejoin { gone, name, public_key } => rejoin(tx, *gone, name, *public_key),
-        MasterCommand::Refound { cluster, ca_certificate_pem, secret_check, ca, level, directory } => {
+        MasterCommand::ForceNewCluster { cluster, ca_certificate_pem, secret_check, ca, level, directory } => {
             let Some(mut row) = tx.index.ca.clone() else { return Err(unfounded().into()) };
             row.certificate_pem.clone_from(ca_certificate_pem);
             row.secret_check.clone_from(secret_check);
@@ -62,7 +62,7 @@ pub(super) fn apply(tx: &mut Tx<'_>, command: &MasterCommand) -> Result<Reply, S
     }
 }
 
-fn found(tx: &mut Tx<'_>, row: CaRow, directory: &Signed<Directory>) -> Result<(), Stop> {
+fn bootstrap(tx: &mut Tx<'_>, row: CaRow, directory: &Signed<Directory>) -> Result<(), Stop> {
     if let Some(held) = &tx.index.ca {
         return Err(CommandError::Conflict(format!("this cluster was founded already, its id is {}", held.cluster)).into());
     }

@@ -150,7 +150,7 @@ fn carry_out(tx: &mut Tx<'_>, proposal: &Proposal) -> Result<Reply, Stop> {
         Command::Key(command) => key::apply(tx, command),
         Command::Minion(command) => minion::apply(tx, command),
         Command::Job(JobCommand::Open { job }) => job::open(tx, job, None, token),
-        Command::Job(JobCommand::Roll { job, rolling }) => job::open(tx, job, Some(*rolling), token),
+        Command::Job(JobCommand::OpenBatch { job, policy: rolling }) => job::open(tx, job, Some(*rolling), token),
         Command::Job(JobCommand::Pause { jid, paused, by }) => rolling::pause(tx, *jid, *paused, by),
         Command::Job(JobCommand::End { jid, by }) => rolling::end(tx, *jid, by),
         Command::Job(JobCommand::Accept { accepted }) => job::accept(tx, accepted),

@@ -28,7 +28,7 @@ use crate::table::timeline::{self, Due};
 use roaring::RoaringBitmap;
 use saltern_wire::cast;
 use saltern_wire::job::Progress;
-use saltern_wire::rolling::{Ending, Rolling, Stand, WAIT_MS_MAX, WHOLE_MS};
+use saltern_wire::rolling::{EndReason, Rolling, JobStatus, WAIT_MS_MAX, WHOLE_MS};
 use saltern_wire::{JobId, LogicalTime, Ordinal};
 use std::time::Duration;
 
@@ -68,8 +68,8 @@ pub(super) fn check(rolling: &Rolling) -> Result<(), CommandError> {
         let wait = rolling.wait_ms;
         return Err(CommandError::Invalid(format!("a rest of {wait} ms is too long, the limit is {WAIT_MS_MAX} (a day)")));
     }
-    if rolling.turn_ms == 0 || rolling.turn_ms > WHOLE_MS {
-        let turn = rolling.turn_ms;
+    if rolling.slot_timeout_ms == 0 || rolling.slot_timeout_ms > WHOLE_MS {
+        let turn = rolling.slot_timeout_ms;
         return Err(CommandError::Invalid(format!("a turn of {turn} ms: it must have 1 to {WHOLE_MS} (7 days)")));
     }
     Ok(())
@@ -78,7 +78,7 @@ pub(super) fn check(rolling: &Rolling) -> Result<(), CommandError> {
 /// Takes the next steps of an open job: lets turns come where places are free, or settles those whose turn never comes.
 pub(super) fn go_on(tx: &mut Tx<'_>, jid: JobId) -> Result<(), StoreError> {
     let Some(open) = tx.index.open.get(&jid) else { return Ok(()) };
-    match open.stand.ending {
+    match open.stand.end_reason {
         _ if open.more.is_some() => Ok(()),
         Some(ending) => wind_up(tx, jid, ending),
         None => {
@@ -115,12 +115,12 @@ fn fill(tx: &mut Tx<'_>, jid: JobId) {
 }
 
 /// Settles those whose turn never comes; those who have it on offer too, if an operator ended it.
-fn wind_up(tx: &mut Tx<'_>, jid: JobId, ending: Ending) -> Result<(), StoreError> {
+fn wind_up(tx: &mut Tx<'_>, jid: JobId, ending: EndReason) -> Result<(), StoreError> {
     let time = tx.time;
     let Some(open) = tx.index.open.get_mut(&jid) else { return Ok(()) };
     let (whom, progress) = match ending {
-        Ending::Failhard => (open.held.clone(), Progress::Skipped),
-        Ending::Killed => (&open.held | &open.waiting, Progress::Killed),
+        EndReason::Failhard => (open.held.clone(), Progress::Skipped),
+        EndReason::Killed => (&open.held | &open.waiting, Progress::Killed),
     };
     if whom.len() > STEP_MAX as u64 {
         tell_tick(&mut tx.over, open, jid, time);
@@ -150,7 +150,7 @@ pub(super) fn leave(over: &mut Overlay, open: &mut OpenJob, jid: JobId, ordinal:
     open.held.remove(ordinal.0);
     end_turn(over, open, jid, ordinal);
     let Some(rolls) = open.rolls.as_mut().filter(|_| had_place && !open.held.is_empty()) else { return };
-    if rolls.rolling.wait_ms > 0 && open.stand.ending.is_none() {
+    if rolls.rolling.wait_ms > 0 && open.stand.end_reason.is_none() {
         let until = time.plus(Duration::from_millis(rolls.rolling.wait_ms));
         rolls.rests.insert(ordinal.0, until);
         timeline::put(over, Due::Rest, until, &table::place_subject(jid, ordinal));
@@ -174,8 +174,8 @@ pub(super) fn forget(over: &mut Overlay, open: &OpenJob, jid: JobId) {
 pub(super) fn note_failure(tx: &mut Tx<'_>, jid: JobId) {
     let Some(open) = tx.index.open.get(&jid) else { return };
     let failhard = open.rolls.as_ref().is_some_and(|rolls| rolls.rolling.failhard);
-    if failhard && open.stand.ending.is_none() && !open.held.is_empty() {
-        let stand = Stand { ending: Some(Ending::Failhard), ..open.stand };
+    if failhard && open.stand.end_reason.is_none() && !open.held.is_empty() {
+        let stand = JobStatus { end_reason: Some(EndReason::Failhard), ..open.stand };
         put_stand(tx, jid, stand, None);
     }
 }
@@ -187,14 +187,14 @@ pub(super) fn note_failure(tx: &mut Tx<'_>, jid: JobId) {
 pub(super) fn pause_if_running(tx: &mut Tx<'_>, jid: JobId, ordinal: Ordinal) {
     let Some(open) = tx.index.open.get(&jid) else { return };
 
-    let gives_out_slots = !open.held.is_empty() && !open.stand.paused && open.stand.ending.is_none();
+    let gives_out_slots = !open.held.is_empty() && !open.stand.paused && open.stand.end_reason.is_none();
     if gives_out_slots && open.has_confirmed_slot(ordinal) {
-        let stand = Stand { paused: true, ..open.stand };
+        let stand = JobStatus { paused: true, ..open.stand };
         put_stand(tx, jid, stand, None);
     }
 }
 
-fn put_stand(tx: &mut Tx<'_>, jid: JobId, stand: Stand, by: Option<&str>) {
+fn put_stand(tx: &mut Tx<'_>, jid: JobId, stand: JobStatus, by: Option<&str>) {
     let Some(open) = tx.index.open.get_mut(&jid) else { return };
     open.stand = stand;
     table::put_stand(&mut tx.over, jid, stand);
@@ -209,10 +209,10 @@ pub(super) fn pause(tx: &mut Tx<'_>, jid: JobId, paused: bool, by: &str) -> Resu
         ))
         .into());
     }
-    if open.stand.ending.is_some() {
+    if open.stand.end_reason.is_some() {
         return Err(CommandError::Conflict(format!("the job {jid} goes to no further minion: it was ended")).into());
     }
-    let stand = Stand { paused, ..open.stand };
+    let stand = JobStatus { paused, ..open.stand };
     if stand != open.stand {
         put_stand(tx, jid, stand, Some(by));
         go_on(tx, jid)?;
@@ -222,7 +222,7 @@ pub(super) fn pause(tx: &mut Tx<'_>, jid: JobId, paused: bool, by: &str) -> Resu
 
 pub(super) fn end(tx: &mut Tx<'_>, jid: JobId, by: &str) -> Result<Reply, Stop> {
     let open = held(tx, jid)?;
-    let stand = Stand { paused: false, ending: Some(Ending::Killed) };
+    let stand = JobStatus { paused: false, end_reason: Some(EndReason::Killed) };
     if stand != open.stand {
         put_stand(tx, jid, stand, Some(by));
         job::close_if_done(tx, jid)?;
@@ -234,7 +234,7 @@ pub(super) fn end(tx: &mut Tx<'_>, jid: JobId, by: &str) -> Result<Reply, Stop> 
 /// may have thousands of them.
 pub(super) fn revoke(tx: &mut Tx<'_>, jid: JobId, by: &str) {
     let time = tx.time;
-    put_stand(tx, jid, Stand { paused: false, ending: Some(Ending::Killed) }, Some(by));
+    put_stand(tx, jid, JobStatus { paused: false, end_reason: Some(EndReason::Killed) }, Some(by));
     if let Some(open) = tx.index.open.get_mut(&jid).filter(|open| open.more.is_none()) {
         tell_tick(&mut tx.over, open, jid, time);
     }

@@ -8,7 +8,7 @@ use saltern_wire::access::TokenId;
 use saltern_wire::codec::Encoded;
 use saltern_wire::crypto::Signed;
 use saltern_wire::job::{Job, Progress};
-use saltern_wire::rolling::{Ending, Rolling, Stand};
+use saltern_wire::rolling::{EndReason, Rolling, JobStatus};
 use saltern_wire::{JobId, LogicalTime, Ordinal};
 use serde::{Deserialize, Serialize};
 
@@ -29,7 +29,8 @@ pub(crate) struct JobRow {
     pub(crate) expected: RoaringBitmap,
     /// How it goes round, if not to all at once.
     #[serde(default, skip_serializing_if = "Option::is_none")]
-    pub(crate) rolling: Option<Rolling>,
+    #[serde(rename = "rolling")]
+    pub(crate) batch_policy: Option<Rolling>,
     /// The token under which it was opened, if it was one: revoking that ends the job.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub(crate) token: Option<TokenId>,
@@ -41,7 +42,7 @@ pub(crate) struct JobRow {
 impl JobRow {
     /// Whether its minions are held until apply releases them.
     pub(crate) fn holds(&self) -> bool {
-        self.rolling.is_some() || self.scope.is_some()
+        self.batch_policy.is_some() || self.scope.is_some()
     }
 }
 
@@ -53,7 +54,7 @@ impl Encoded for JobRow {
 /// jobs, and nothing stands there while nothing was decided.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub(crate) struct StandRow {
-    pub(crate) stand: Stand,
+    pub(crate) stand: JobStatus,
 }
 
 impl Encoded for StandRow {
@@ -68,7 +69,7 @@ pub(crate) struct EndRow {
     pub(crate) returned: u32,
     /// What ended it for those who had not accepted it, if anything did.
     #[serde(default, skip_serializing_if = "Option::is_none")]
-    pub(crate) ending: Option<Ending>,
+    pub(crate) ending: Option<EndReason>,
 }
 
 impl Encoded for EndRow {
@@ -108,14 +109,14 @@ pub(crate) fn put(over: &mut Overlay, jid: JobId, row: &JobRow) {
 }
 
 /// Notes what was decided about an open job.
-pub(crate) fn put_stand(over: &mut Overlay, jid: JobId, stand: Stand) {
-    let row = if stand == Stand::default() { Vec::new() } else { saltern_wire::encode(&StandRow { stand }) };
+pub(crate) fn put_stand(over: &mut Overlay, jid: JobId, stand: JobStatus) {
+    let row = if stand == JobStatus::default() { Vec::new() } else { saltern_wire::encode(&StandRow { stand }) };
     over.put(Table::OpenJobs, key(jid), row);
 }
 
 /// What was decided about an open job, from its row.
-pub(crate) fn parse_stand(row: &[u8]) -> Result<Stand, StoreError> {
-    if row.is_empty() { Ok(Stand::default()) } else { Ok(super::decode::<StandRow>(Table::OpenJobs, row)?.stand) }
+pub(crate) fn parse_stand(row: &[u8]) -> Result<JobStatus, StoreError> {
+    if row.is_empty() { Ok(JobStatus::default()) } else { Ok(super::decode::<StandRow>(Table::OpenJobs, row)?.stand) }
 }
 
 /// Jobs below `before`, newest first.
@@ -133,7 +134,7 @@ pub(crate) fn newest(
 }
 
 /// Open jobs in order, with what was decided about them.
-pub(crate) fn open(read: &impl Read) -> Result<Vec<(JobId, Stand)>, StoreError> {
+pub(crate) fn open(read: &impl Read) -> Result<Vec<(JobId, JobStatus)>, StoreError> {
     let rows = read.scan(Table::OpenJobs, &Span::all(), Direction::Forward, usize::MAX)?;
     rows.iter().map(|(key, row)| Ok((jid_of(Table::OpenJobs, key)?, parse_stand(row)?))).collect()
 }

@@ -7,7 +7,7 @@ use crate::state::Tables;
 use crate::table::job::{self, JobRow};
 use roaring::RoaringBitmap;
 use saltern_wire::cast;
-use saltern_wire::rolling::{BatchView, SlotVerdict, Stand, TURN_CLOSES_MS};
+use saltern_wire::rolling::{BatchView, SlotVerdict, JobStatus, TURN_CLOSES_MS};
 use saltern_wire::{JobId, LogicalTime, Ordinal};
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -61,7 +61,7 @@ fn groups(open: &OpenJob) -> Vec<(LogicalTime, RoaringBitmap)> {
         return Vec::new();
     }
     let Some(rolls) = &open.rolls else { return vec![(open.expires, open.waiting.clone())] };
-    let closes = Duration::from_millis(TURN_CLOSES_MS.min(rolls.rolling.turn_ms.saturating_sub(1)));
+    let closes = Duration::from_millis(TURN_CLOSES_MS.min(rolls.rolling.slot_timeout_ms.saturating_sub(1)));
     let closes = cast::micros(closes);
     let mut groups: BTreeMap<LogicalTime, RoaringBitmap> = BTreeMap::new();
     for (number, ends) in &rolls.turns {
@@ -74,12 +74,12 @@ fn groups(open: &OpenJob) -> Vec<(LogicalTime, RoaringBitmap)> {
 fn view(open: &OpenJob) -> Option<BatchView> {
     let count = |number: u64| cast::saturating::<u32>(number);
     open.rolls.as_ref().map(|rolls| BatchView {
-        rolling: rolls.rolling,
-        width: count(rolls.width),
+        policy: rolls.rolling,
+        slots: count(rolls.slots),
         held: count(open.held.len()),
         running: count(open.running()),
-        resting: count(rolls.rests.len() as u64),
-        stand: open.stand,
+        cooling_down: count(rolls.rests.len() as u64),
+        status: open.status,
     })
 }
 
@@ -90,12 +90,12 @@ pub(super) fn stands(
     jid: JobId,
     row: &JobRow,
 ) -> Result<Option<BatchView>, StoreError> {
-    let Some(rolling) = row.rolling else { return Ok(None) };
+    let Some(rolling) = row.batch_policy else { return Ok(None) };
     if let Some(open) = index.open.get(&jid) {
         return Ok(view(open));
     }
     let ending = job::end(kv, jid)?.and_then(|end| end.ending);
-    let width = cast::saturating::<u32>(rolling.size.of(row.expected.len()));
-    let stand = Stand { paused: false, ending };
-    Ok(Some(BatchView { rolling, width, held: 0, running: 0, resting: 0, stand }))
+    let slots = cast::saturating::<u32>(rolling.size.of(row.expected.len()));
+    let status = JobStatus { paused: false, end_reason: ending };
+    Ok(Some(BatchView { policy: rolling, slots, held: 0, running: 0, cooling_down: 0, status }))
 }

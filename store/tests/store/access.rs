@@ -1,6 +1,6 @@
 //! Who may do what, as apply decides it: the grant that the truth holds at that place of the log, and nothing else.
 
-use crate::world::{Bench, World, accept, digest, found_at, id, job, set, sign, submit, take};
+use crate::world::{Bench, World, accept, digest, bootstrap_at, id, job, set, sign, submit, take};
 use saltern_store::command::{AccessCommand, Applied, Command, JobCommand, MasterCommand, CommandError, Reply};
 use saltern_wire::access::{Actor, ApiToken, Grant, Role, TokenId};
 use saltern_wire::job::Progress;
@@ -36,7 +36,7 @@ fn root() -> Actor {
 /// web1, web2 and db1 are accepted as 1, 2 and 3; `ci` may run `test.*` on `web*`, `eve` may look.
 fn world(bench: &Bench) -> World {
     let mut world = World::new(bench);
-    world.run(found_at(LEVEL)).unwrap();
+    world.run(bootstrap_at(LEVEL)).unwrap();
     world.enrol(&["web1", "web2", "db1"]);
     world.run_as(root(), create(1, "ci", operator(&["test.*"], &["web*"]), 3_600_000)).unwrap();
     world.run_as(root(), create(2, "eve", Grant::viewer(), 3_600_000)).unwrap();

@@ -2,7 +2,7 @@
 //! nothing else.
 
 use crate::world::{
-    Bench, World, ca, cluster, digest, directory, facts, found, mine, outcome, parts, public_key, record, submit, take,
+    Bench, World, ca, cluster, digest, directory, facts, bootstrap, mine, outcome, parts, public_key, record, submit, take,
 };
 use saltern_store::archive::{Export, Import, scratch};
 use saltern_store::command::{Command, MasterCommand, CommandError, Reply};
@@ -16,7 +16,7 @@ use std::ops::ControlFlow;
 /// Keys, facts, mine, a job that is done, one that two minions owe, a token.
 fn lived_in(bench: &Bench) -> (World, JobId, JobId) {
     let mut world = World::new(bench);
-    world.run(found()).unwrap();
+    world.run(bootstrap()).unwrap();
     world.enrol(&["web1", "web2", "web3"]);
     world.run(submit("web4")).unwrap();
     world.run(facts("web1", 7, "debian")).unwrap();
@@ -91,7 +91,7 @@ fn successor(generation: u64, cluster: u8, succeeds: &[ClusterId], masters: &[(u
     let listed = directory(generation, 1, masters).verify(&ca().public_key()).unwrap().into_inner();
     let cluster = ClusterId::from_bytes([cluster; 16]);
     let directory = Signed::new(&Directory { cluster, succeeds: succeeds.to_vec(), ..listed }, &ca());
-    Command::Master(MasterCommand::Refound {
+    Command::Master(MasterCommand::ForceNewCluster {
         cluster,
         ca_certificate_pem: "fresh".into(),
         secret_check: vec![9],

@@ -1,6 +1,6 @@
 //! The chain hash: the same on every replica whatever the engine and the grouping, and different as soon as a row differs.
 
-use crate::world::{Bench, World, accept, digest, found, job, mine, outcome, parts, record, set, sign, submit, take};
+use crate::world::{Bench, World, accept, digest, bootstrap, job, mine, outcome, parts, record, set, sign, submit, take};
 use saltern_store::command::{Command, JobCommand};
 use saltern_store::kv::{Batch, Direction, Span, Table};
 use saltern_store::{Item, Payload, Snapshots, Soundness, Tables};
@@ -9,7 +9,7 @@ use serde_json::json;
 
 /// A life of a few dozen entries, with a tick now and then.
 fn life(world: &mut World) -> Vec<Item> {
-    let mut items = vec![world.item(found()), world.entry(Payload::Membership(vec![1, 2, 3]))];
+    let mut items = vec![world.item(bootstrap()), world.entry(Payload::Membership(vec![1, 2, 3]))];
     for number in 0..20 {
         let name = format!("web{number}");
         items.push(world.item(submit(&name)));
@@ -56,7 +56,7 @@ fn engine_grouping_and_restarts_do_not_show() {
 #[test]
 fn a_tick_leaves_a_check() {
     let mut world = World::new(&Bench::memory());
-    world.run(found()).unwrap();
+    world.run(bootstrap()).unwrap();
     world.run(Command::Tick).unwrap();
     let checks = world.state.checks();
     assert_eq!(world.state.checks_at_once().as_ref(), Some(&checks), "nothing is being applied");
@@ -144,7 +144,7 @@ fn the_hash_travels_with_a_snapshot() {
 #[test]
 fn the_patrol_comes_round() {
     let mut world = World::new(&Bench::memory());
-    world.run(found()).unwrap();
+    world.run(bootstrap()).unwrap();
     for number in 0..600 {
         world.run(submit(&format!("web{number:03}"))).unwrap();
     }

@@ -1,6 +1,6 @@
 //! Deployments wait for absent minions, in order; enrolment secrets let in as many minions as they say.
 
-use crate::world::{Bench, World, found, id, job, outcome, parts, public_key, record, reject, sign, submit, take};
+use crate::world::{Bench, World, bootstrap, id, job, outcome, parts, public_key, record, reject, sign, submit, take};
 use saltern_store::command::{Command, JobCommand, KeyCommand};
 use saltern_wire::JobId;
 use saltern_wire::enrolment::{EnrolmentCommand, EnrolmentRequest, Secret};
@@ -24,7 +24,7 @@ fn standing(world: &World, jid: JobId) -> Vec<Progress> {
 fn a_minion_owes_the_newest_deployment_of_each_scope_and_gets_them_in_order() {
     let bench = Bench::rocks();
     let mut world = World::new(&bench);
-    world.run(found()).unwrap();
+    world.run(bootstrap()).unwrap();
     world.enrol(&["busy", "away", "left-out"]);
     let first = deploy(&mut world, "web,tls", &[1, 2, 3]);
     world.run(take(first, 1)).unwrap();
@@ -51,7 +51,7 @@ fn a_minion_owes_the_newest_deployment_of_each_scope_and_gets_them_in_order() {
 #[test]
 fn a_secret_lets_in_the_keys_that_it_was_made_for_and_no_others() {
     let mut world = World::new(&Bench::memory());
-    world.run(found()).unwrap();
+    world.run(bootstrap()).unwrap();
     let secret = Secret::from_random([1; 32]);
     let command = |command| Command::Key(KeyCommand::Enrolment(command));
     let allow = |uses| {

@@ -1,6 +1,6 @@
 //! Environments of files: one winner of two pushes, what stays usable, and what a late proposal may not do.
 
-use crate::world::{Bench, World, found, job, outcome, parts, record, sign};
+use crate::world::{Bench, World, bootstrap, job, outcome, parts, record, sign};
 use saltern_store::command::{Applied, Command, FilesCommand, JobCommand};
 use saltern_wire::access::{Actor, Role};
 use saltern_wire::environment::{Advance, ENVIRONMENTS_MAX, FileRevision, REVISIONS_KEPT, Source, SourceKind};
@@ -17,7 +17,7 @@ fn commit(number: u8) -> ObjectId {
 
 fn founded(bench: &Bench) -> World {
     let mut world = World::new(bench);
-    world.run(found()).unwrap();
+    world.run(bootstrap()).unwrap();
     world.enrol(&["web-1"]);
     world
 }

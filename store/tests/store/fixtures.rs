@@ -4,7 +4,7 @@
 //! `UPDATE_FIXTURES=1 cargo nextest run --workspace --test store` writes the ones that are missing.
 
 use crate::world::{
-    BEGIN, Bench, World, accept, affirm, cluster, current, delete, deliver, digest, directory, facts, found_at, here,
+    BEGIN, Bench, World, accept, affirm, cluster, current, delete, deliver, digest, directory, facts, bootstrap_at, here,
     id, job, mine, outcome, parts, public_key, record, reject, set, sign, submit, take,
 };
 use saltern_store::command::{Command, JobCommand, KeyCommand, MasterCommand, Proposal};
@@ -31,7 +31,7 @@ fn families() -> Vec<(&'static str, Command)> {
         ("job_deliver", deliver(jid, 1, 2)),
         ("mine_report", mine(2, "network.ip_addrs", Some(json!(["10.0.0.2"])), (7, 3))),
         ("mine_affirm", affirm(2, "network.ip_addrs", (7, 3), (7, 4))),
-        ("master_found", found_at(LEVEL)),
+        ("master_found", bootstrap_at(LEVEL)),
         ("master_token", Command::Master(MasterCommand::Token { secret_hash, ttl_ms: 3_600_000, uses: 2 })),
         (
             "master_join",
@@ -55,7 +55,7 @@ fn families() -> Vec<(&'static str, Command)> {
         ),
         (
             "master_refound",
-            Command::Master(MasterCommand::Refound {
+            Command::Master(MasterCommand::ForceNewCluster {
                 cluster: cluster(),
                 ca_certificate_pem: "-----BEGIN CERTIFICATE-----".into(),
                 secret_check: vec![4, 5, 6],
@@ -86,7 +86,7 @@ fn proposals_of_earlier_versions_are_read() {
 /// A state with a row in nearly every table.
 fn populated(bench: &Bench) -> World {
     let mut world = World::new(bench);
-    world.run(found_at(LEVEL)).unwrap();
+    world.run(bootstrap_at(LEVEL)).unwrap();
     world.enrol(&["web1", "web2"]);
     world.run(submit("web3")).unwrap();
     world

@@ -1,13 +1,13 @@
 //! The tables know a minion's former grains, or say that they do not.
 
-use crate::world::{Bench, World, found, id};
+use crate::world::{Bench, World, bootstrap, id};
 use saltern_store::command::{Command, MinionCommand};
 use saltern_wire::{LogicalTime, Value};
 use serde_json::json;
 
 fn enrolled(bench: &Bench) -> World {
     let mut world = World::new(bench);
-    world.run(found()).unwrap();
+    world.run(bootstrap()).unwrap();
     world.enrol(&["web"]);
     world
 }

@@ -1,7 +1,7 @@
 //! The feature level: it only rises, and what a newer build wrote is not called corrupt.
 
 use crate::entry::{Entry, OF_A_NEWER_BUILD, entries};
-use crate::world::{Bench, World, deliver, found_at, outcome, parts, record, take};
+use crate::world::{Bench, World, deliver, bootstrap_at, outcome, parts, record, take};
 use saltern_store::command::{Command, Reply};
 use saltern_store::{FlushBy, Log, LogEntry, Soundness, StoreError, Tables, Verdict};
 use saltern_wire::job::{Progress, Recorded};
@@ -12,7 +12,7 @@ use std::sync::mpsc;
 fn the_level_rises_and_never_falls() {
     for bench in Bench::both() {
         let mut world = World::new(&bench);
-        world.run(found_at(LEVEL_UNFOUNDED)).unwrap();
+        world.run(bootstrap_at(LEVEL_UNFOUNDED)).unwrap();
         assert_eq!(world.state.level(), LEVEL_UNFOUNDED);
         world.run(Command::Level { level: LEVEL }).unwrap();
         world.run(Command::Level { level: LEVEL_UNFOUNDED }).unwrap();
@@ -26,7 +26,7 @@ fn the_level_rises_and_never_falls() {
 #[test]
 fn a_founder_brings_its_own_level() {
     let mut world = World::new(&Bench::memory());
-    world.run(found_at(LEVEL)).unwrap();
+    world.run(bootstrap_at(LEVEL)).unwrap();
     assert_eq!(world.state.level(), LEVEL);
 }
 
@@ -35,7 +35,7 @@ fn acceptances_and_returns_of_one_entry_mean_what_two_entries_mean() {
     let [mut apart, mut together] = [Bench::memory(), Bench::memory()].map(|bench| World::new(&bench));
     let mut jids = Vec::new();
     for world in [&mut apart, &mut together] {
-        world.run(found_at(LEVEL_UNFOUNDED)).unwrap();
+        world.run(bootstrap_at(LEVEL_UNFOUNDED)).unwrap();
         world.enrol(&["web1", "web2"]);
         jids.push(world.open(1, &[1, 2]));
     }
@@ -57,7 +57,7 @@ fn a_level_that_this_build_does_not_know_stops_it_and_is_not_corruption() {
     for bench in Bench::both() {
         let soundness = Soundness::new();
         let mut world = World::new(&bench);
-        world.run(found_at(LEVEL)).unwrap();
+        world.run(bootstrap_at(LEVEL)).unwrap();
         world.state.flush().unwrap();
         world.state = {
             drop(world.state);
@@ -92,6 +92,6 @@ fn a_log_of_a_newer_build_is_refused_by_name() {
         assert!(newer.what.contains("log entry 3") && newer.needs.contains("format version 9"), "{newer}");
         let report = saltern_store::check::<Entry>(&*bench.engine, &bench.dir("")).unwrap();
         assert!(report.is_newer() && report.cause().is_none(), "{report:?}");
-        assert!(report.items.iter().any(|item| item.what == "the log" && item.verdict == Verdict::Newer));
+        assert!(report.items.iter().any(|item| item.name == "the log" && item.verdict == Verdict::Newer));
     }
 }

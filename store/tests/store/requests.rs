@@ -1,6 +1,6 @@
 //! Request ids that are bound to a caller and a request.
 
-use crate::world::{Bench, World, found, set};
+use crate::world::{Bench, World, bootstrap, set};
 use saltern_store::command::{Applied, CommandError, Reply};
 use saltern_wire::RequestId;
 
@@ -15,7 +15,7 @@ fn set_ttl(world: &mut World, caller: &str, content: &str, ttl_ms: u64) -> Appli
 fn an_id_is_answered_only_for_its_own_caller_and_request() {
     for bench in Bench::both() {
         let mut world = World::new(&bench);
-        world.run(found()).unwrap();
+        world.run(bootstrap()).unwrap();
         set_ttl(&mut world, "ci", "first", 1000).unwrap();
 
         assert_eq!(set_ttl(&mut world, "ci", "second", 2000), Err(CommandError::RequestIdReused));

@@ -3,7 +3,7 @@
 //! The short form runs with the suite; `RETENTION_RETURNS=1000000 cargo nextest run -p saltern-store --no-capture retention` writes as many
 //! returns as one likes and prints its figures; `RETENTION_BYTES=1000` makes each of them longer.
 
-use crate::world::{Bench, World, accept, found, id, job, outcome, parts, sign, submit};
+use crate::world::{Bench, World, accept, bootstrap, id, job, outcome, parts, sign, submit};
 use saltern_store::command::{Command, JobCommand};
 use saltern_store::{Item, Snapshots, Soundness, Tables};
 use saltern_wire::{JobId, LogicalTime, Ordinal};
@@ -37,7 +37,7 @@ fn disk_use(folder: &Path) -> u64 {
 /// A cluster with so many minions.
 fn populated(bench: &Bench) -> World {
     let mut world = World::new(bench);
-    world.run(found()).unwrap();
+    world.run(bootstrap()).unwrap();
     for number in 1..=MINIONS {
         let name = format!("web{number}.example.org");
         let items = [world.item(submit(&name)), world.item(accept(&name))];
@@ -207,7 +207,7 @@ fn a_job_that_is_held_splits_what_is_forgotten_and_stays_whole() {
 #[test]
 fn what_is_due_is_known_to_the_second_and_forgotten_by_the_bucket() {
     let mut world = World::new(&Bench::memory());
-    world.run(found()).unwrap();
+    world.run(bootstrap()).unwrap();
     world.enrol(&["web1"]);
     world.pass(3600);
     let jid = world.open(1, &[1]);

@@ -2,7 +2,7 @@
 //! minions, and the same after the state was opened anew.
 
 use crate::world::{
-    Bench, World, accept, cluster, delete, digest, facts, found_at, job, outcome, parts, record, sign, take,
+    Bench, World, accept, cluster, delete, digest, facts, bootstrap_at, job, outcome, parts, record, sign, take,
 };
 use proptest::prelude::{Just, Strategy, any, prop_oneof};
 use proptest::test_runner::{Config, TestRunner};
@@ -13,18 +13,18 @@ use saltern_wire::job::Progress::{
 };
 use saltern_wire::job::{Job, Outcome, OutcomeKind};
 use saltern_wire::level::LEVEL;
-use saltern_wire::rolling::{BatchSize, Ending, Rolling, SlotVerdict, WHOLE_MS};
+use saltern_wire::rolling::{BatchSize, EndReason, Rolling, SlotVerdict, WHOLE_MS};
 use saltern_wire::{JobId, LogicalTime, Ordinal};
 
 const NAMES: [&str; 10] = ["a", "b", "c", "d", "e", "f", "g", "h", "i", "j"];
 
 fn rolling(size: &str) -> Rolling {
-    Rolling { size: size.parse::<BatchSize>().unwrap(), wait_ms: 0, failhard: false, turn_ms: 60_000 }
+    Rolling { size: size.parse::<BatchSize>().unwrap(), wait_ms: 0, failhard: false, slot_timeout_ms: 60_000 }
 }
 
 fn begin(bench: &Bench) -> World {
     let mut world = World::new(bench);
-    world.run(found_at(LEVEL)).unwrap();
+    world.run(bootstrap_at(LEVEL)).unwrap();
     world.enrol(&NAMES);
     world
 }
@@ -33,7 +33,7 @@ fn roll(now: LogicalTime, slot: u64, rolling: Rolling) -> (JobId, Command) {
     let all: Vec<u32> = (1..=NAMES.len() as u32).collect();
     let intent = Job { batched: true, ..job(now, slot, &all, WHOLE_MS) };
     assert_eq!(intent.cluster, cluster());
-    (intent.jid, Command::Job(JobCommand::Roll { job: sign(&intent), rolling }))
+    (intent.jid, Command::Job(JobCommand::OpenBatch { job: sign(&intent), policy: rolling }))
 }
 
 fn open(world: &mut World, rolling: Rolling) -> JobId {
@@ -110,12 +110,12 @@ fn turns_come_as_places_become_free() {
         assert_eq!(standing(&world, jid)[5], Unreachable);
         assert_eq!(released(&world.apply(facts("g", 1, "debian"))), [0; 0]);
         let batch = world.state.batch_of(&jid).unwrap();
-        assert_eq!((batch.width, batch.running, batch.held), (3, 3, 2));
+        assert_eq!((batch.slots, batch.running, batch.held), (3, 3, 2));
         for ordinal in [5, 7, 8, 9, 10] {
             world.run(done(jid, ordinal, true)).unwrap();
         }
         let held = world.state.job(&jid).unwrap().unwrap();
-        assert!(held.done.is_some() && held.batch.unwrap().rolling == rolling("30%"), "{held:?}");
+        assert!(held.done.is_some() && held.batch.unwrap().policy == rolling("30%"), "{held:?}");
         assert_eq!(world.state.batch_of(&jid), None, "it is not open any more");
     }
 }
@@ -212,7 +212,7 @@ fn losing_a_minion_that_may_be_running_pauses_the_batch() {
         assert_eq!(released(&world.apply(loss)), [0; 0]);
         assert_eq!(idle(&mut world, 120), [0; 0]);
         assert_eq!(standing(&world, jid)[..2], [Unreachable, Held]);
-        assert!(world.state.batch_of(&jid).unwrap().stand.paused);
+        assert!(world.state.batch_of(&jid).unwrap().status.paused);
 
         assert_eq!(released(&world.apply(pause(jid, false))), [2], "the operator has checked the host");
     }
@@ -225,7 +225,7 @@ fn a_batch_must_be_signed_as_one() {
     let batched = Job { batched: true, ..plain.clone() };
 
     let commands =
-        [JobCommand::Roll { job: sign(&plain), rolling: rolling("1") }, JobCommand::Open { job: sign(&batched) }];
+        [JobCommand::OpenBatch { job: sign(&plain), policy: rolling("1") }, JobCommand::Open { job: sign(&batched) }];
     for command in commands {
         assert!(matches!(world.run(Command::Job(command)), Err(CommandError::Invalid(_))));
     }
@@ -243,7 +243,7 @@ fn a_place_rests_for_as_long_as_was_asked() {
             drop(world.state);
             bench.state()
         };
-        assert_eq!(world.state.batch_of(&jid).unwrap().resting, 1, "{}: it is on the disk", bench.name);
+        assert_eq!(world.state.batch_of(&jid).unwrap().cooling_down, 1, "{}: it is on the disk", bench.name);
         assert_eq!(released(&world.apply(Command::Tick)), [0; 0]);
         world.pass(2);
         assert_eq!(released(&world.apply(Command::Tick)), [3]);
@@ -258,7 +258,7 @@ fn failhard_ends_it_at_the_first_failure_and_says_so_of_every_minion() {
         world.run(take(jid, 1)).unwrap();
         let entry = world.apply(done(jid, 2, false));
         assert_eq!(released(&entry), [0; 0]);
-        let stands = |effect: &Effect| matches!(effect, Effect::JobStands { stand, by: None, .. } if stand.ending == Some(Ending::Failhard));
+        let stands = |effect: &Effect| matches!(effect, Effect::JobStands { stand, by: None, .. } if stand.end_reason == Some(EndReason::Failhard));
         assert!(entry.effects.iter().any(stands), "{entry:?}");
         let mut expect = vec![Accepted, Failed];
         expect.extend([Skipped; 8]);
@@ -266,7 +266,7 @@ fn failhard_ends_it_at_the_first_failure_and_says_so_of_every_minion() {
         world.run(done(jid, 1, true)).unwrap();
         let held = world.state.job(&jid).unwrap().unwrap();
         assert!(held.done.is_some());
-        assert_eq!(held.batch.unwrap().stand.ending, Some(Ending::Failhard), "what ended it is not forgotten");
+        assert_eq!(held.batch.unwrap().status.end_reason, Some(EndReason::Failhard), "what ended it is not forgotten");
     }
 }
 
@@ -317,7 +317,7 @@ fn a_job_for_all_at_once_is_ended_but_not_paused() {
 #[test]
 fn a_batch_without_size_or_time_is_refused() {
     let mut world = World::new(&Bench::memory());
-    world.run(found_at(LEVEL)).unwrap();
+    world.run(bootstrap_at(LEVEL)).unwrap();
     world.enrol(&NAMES);
     let (jid, command) = roll(world.now, 1, rolling("2"));
     world.run(command).unwrap();
@@ -325,7 +325,7 @@ fn a_batch_without_size_or_time_is_refused() {
     for wrong in [
         Rolling { size: BatchSize::Minions(0), ..rolling("1") },
         Rolling { size: BatchSize::Share(10_001), ..rolling("1") },
-        Rolling { turn_ms: 0, ..rolling("1") },
+        Rolling { slot_timeout_ms: 0, ..rolling("1") },
         Rolling { wait_ms: u64::MAX, ..rolling("1") },
     ] {
         let (_, command) = roll(world.now, 2, wrong);
@@ -349,7 +349,7 @@ fn what_was_not_over_within_a_week_expires() {
 fn many_turns_are_let_come_and_ended_in_bounded_steps() {
     const ALL: u32 = 9000;
     let mut world = World::new(&Bench::memory());
-    world.run(found_at(LEVEL)).unwrap();
+    world.run(bootstrap_at(LEVEL)).unwrap();
     let names: Vec<String> = (0..ALL).map(|number| format!("m{number}")).collect();
     let names: Vec<&str> = names.iter().map(String::as_str).collect();
     world.run(crate::world::set("pending_keys_max", serde_json::json!(ALL))).unwrap();
@@ -358,7 +358,7 @@ fn many_turns_are_let_come_and_ended_in_bounded_steps() {
     let intent = Job { batched: true, ..job(world.now, 1, &all, WHOLE_MS) };
     let jid = intent.jid;
     let mut steps = vec![
-        released(&world.apply(Command::Job(JobCommand::Roll { job: sign(&intent), rolling: rolling("100%") }))).len(),
+        released(&world.apply(Command::Job(JobCommand::OpenBatch { job: sign(&intent), policy: rolling("100%") }))).len(),
     ];
     for _ in 0..2 {
         steps.push(released(&world.apply(Command::Tick)).len());
@@ -412,7 +412,7 @@ fn step() -> impl Strategy<Value = (Step, u64)> {
 fn case() -> impl Strategy<Value = (Rolling, Vec<(Step, u64)>)> {
     let size = prop_oneof![(1..5u32).prop_map(BatchSize::Minions), (1..10_001u32).prop_map(BatchSize::Share)];
     let rolling = (size, prop_oneof![Just(0), Just(3000u64)], any::<bool>());
-    let rolling = rolling.prop_map(|(size, wait_ms, failhard)| Rolling { size, wait_ms, failhard, turn_ms: 20_000 });
+    let rolling = rolling.prop_map(|(size, wait_ms, failhard)| Rolling { size, wait_ms, failhard, slot_timeout_ms: 20_000 });
     (rolling, proptest::collection::vec(step(), 1..80))
 }
 
@@ -470,9 +470,9 @@ fn never_more_than_its_width_and_never_stuck() {
                 continue;
             };
             assert_eq!((batch.running as usize, batch.held as usize), (running, held));
-            assert!(running + batch.resting as usize <= width, "a place that rests is taken: {batch:?}");
-            let goes_on = !batch.stand.paused && batch.stand.ending.is_none();
-            assert!(!goes_on || held == 0 || running + batch.resting as usize == width, "a place is idle: {batch:?}");
+            assert!(running + batch.cooling_down as usize <= width, "a place that rests is taken: {batch:?}");
+            let goes_on = !batch.status.paused && batch.status.end_reason.is_none();
+            assert!(!goes_on || held == 0 || running + batch.cooling_down as usize == width, "a place is idle: {batch:?}");
             let offered = world.state.offers_of(&jid).unwrap().groups.into_iter().flat_map(|(_, group)| group);
             let mut offered: Vec<u32> = offered.collect();
             offered.sort_unstable();
@@ -506,7 +506,7 @@ fn never_more_than_its_width_and_never_stuck() {
 #[test]
 fn a_batch_that_was_ended_is_not_resumed() {
     let mut world = World::new(&Bench::memory());
-    world.run(found_at(LEVEL)).unwrap();
+    world.run(bootstrap_at(LEVEL)).unwrap();
     world.enrol(&NAMES);
     let (jid, command) = roll(world.now, 1, rolling("2"));
     for command in [command, take(jid, 1), end(jid)] {

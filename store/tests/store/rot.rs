@@ -4,7 +4,7 @@
 //! file, `SALTERN_ROT_SEED=7` others; the figures are printed.
 
 use crate::entry::{Entry, entries, entry};
-use crate::world::{BEGIN, World, found, outcome, parts, record};
+use crate::world::{BEGIN, World, bootstrap, outcome, parts, record};
 use saltern_store::command::Command;
 use saltern_store::kv::rocks::RocksEngine;
 use saltern_store::{CheckReport, FlushBy, Log, StoreError, Stores, check};
@@ -65,7 +65,7 @@ impl Data {
         append(&log, 1..=30);
         log.save_vote(b"the vote of term 3".to_vec(), Box::new(|result| result.unwrap()));
         let mut world = World { state, next: 1, now: LogicalTime::from_unix_micros(BEGIN) };
-        world.run(found()).unwrap();
+        world.run(bootstrap()).unwrap();
         world.enrol(&["a", "b"]);
         let jid = world.open(0, &[1, 2]);
         snapshots.create(&world.state).unwrap();

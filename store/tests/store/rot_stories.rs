@@ -2,7 +2,7 @@
 
 use crate::entry::{Entry, entries};
 use crate::rot::{Data, Outcome, Truth, append, copy_tree, files, flip, folder, judge, open, verify};
-use crate::world::{World, found};
+use crate::world::{World, bootstrap};
 use saltern_store::command::Command;
 use saltern_store::kv::Engine;
 use saltern_store::kv::rocks::RocksEngine;
@@ -140,7 +140,7 @@ fn a_state_that_is_an_older_copy_is_replayed_or_refused() {
     let Stores { log, state, snapshots, .. } = open(dir.path()).unwrap();
     append(&log, 1..=20);
     let mut world = World { state, next: 1, now: LogicalTime::from_unix_micros(crate::world::BEGIN) };
-    world.run(found()).unwrap();
+    world.run(bootstrap()).unwrap();
     world.state.flush().unwrap();
     drop(world);
     let older = folder();
@@ -184,7 +184,7 @@ fn a_bit_of_a_snapshot_on_the_disk_is_not_sent() {
     assert!(matches!(refused, StoreError::Corrupt { .. }), "{refused}");
     assert!(soundness.cause().is_some_and(|cause| cause.contains(&name)), "and it is noted");
     let report = verify(data.dir.path());
-    let item = report.items.iter().find(|item| item.what.contains(&current.manifest.id)).unwrap();
+    let item = report.items.iter().find(|item| item.name.contains(&current.manifest.id)).unwrap();
     assert_eq!(item.verdict, Verdict::Corrupt, "{item:?}");
     let manifest = data.dir.path().join("snapshots").join(format!("{}.manifest", current.manifest.id));
     drop(snapshots);

@@ -5,7 +5,7 @@
 //! `lead SECONDS` does so with the ticks of a leader; jobs and tokens have names.
 
 use crate::world::{
-    Bench, World, ca, digest, directory, facts, fingerprint, found, here, id, identity, job, mine, outcome, parts,
+    Bench, World, ca, digest, directory, facts, fingerprint, bootstrap, here, id, identity, job, mine, outcome, parts,
     public_key, set, sign,
 };
 use goldenscript::{ArgumentConsumer, Context};
@@ -99,7 +99,7 @@ impl Stage {
             }
             Effect::JobStands { jid, stand, by } => {
                 let by = by.as_deref().unwrap_or("its rule");
-                format!("job {} by {by}: paused {}, ending {:?}", self.job_name(*jid), stand.paused, stand.ending)
+                format!("job {} by {by}: paused {}, ending {:?}", self.job_name(*jid), stand.paused, stand.end_reason)
             }
             Effect::JobDone { jid } => format!("job {} is done", self.job_name(*jid)),
             Effect::Facts { minion } => format!("facts of {minion}"),
@@ -206,7 +206,7 @@ impl Stage {
                 let affirmed = vec![MineAffirmation { minion, function, held, stamp }];
                 Command::Mine(MineCommand::Affirm { affirmed })
             }
-            "found" => found(),
+            "found" => bootstrap(),
             "token" => {
                 let (ttl, uses) = (args.take_key("ttl").unwrap_or("600"), args.take_key("uses").unwrap_or("1"));
                 let (ttl_ms, uses) = (ttl.parse::<u64>()? * 1000, uses.parse()?);
@@ -275,7 +275,7 @@ impl Stage {
                 size: size.parse()?,
                 wait_ms: args.take_key("wait").unwrap_or("0").parse::<u64>()? * 1000,
                 failhard: args.take_key("failhard").is_some(),
-                turn_ms: ttl * 1000,
+                slot_timeout_ms: ttl * 1000,
             }),
         };
         let name = next(args)?;
@@ -291,7 +291,7 @@ impl Stage {
         let job = sign(&intent);
         Ok(Command::Job(match rolling {
             None => JobCommand::Open { job },
-            Some(rolling) => JobCommand::Roll { job, rolling },
+            Some(rolling) => JobCommand::OpenBatch { job, policy: rolling },
         }))
     }
 

@@ -1,7 +1,7 @@
 //! The state secret's number: who asks for a new one, when it is in force, and what ends with the old one; and what a removed
 //! master may still do.
 
-use crate::world::{Bench, World, directory, found_at, identity, job, public_key, sign};
+use crate::world::{Bench, World, directory, bootstrap_at, identity, job, public_key, sign};
 use saltern_store::command::{Applied, Command, JobCommand, MasterCommand, CommandError, Reply, SecretCommand};
 use saltern_store::pillar::{PillarCommand, SealedValue};
 use saltern_store::secret::DrawnSecret;
@@ -56,8 +56,8 @@ fn signed_by_key(version: u64, masters: &[(u64, &str)]) -> Signed<Directory> {
 /// Masters alpha and beta, of which alpha holds all of the CA's key, [`whole_key`].
 fn pair_with_key() -> World {
     let mut world = World::new(&Bench::memory());
-    let mut found = found_at(LEVEL);
-    if let Command::Master(MasterCommand::Found { ca, directory, .. }) = &mut found {
+    let mut found = bootstrap_at(LEVEL);
+    if let Command::Master(MasterCommand::Bootstrap { ca, directory, .. }) = &mut found {
         *ca = whole_key().public_key();
         *directory = signed_by_key(1, &[(1, "alpha")]);
     }
@@ -99,7 +99,7 @@ fn put(world: &mut World, version: u64, masters: &[(u64, &str)]) -> Applied {
 /// Masters alpha and beta, and a join token with a use left.
 fn pair(bench: &Bench) -> World {
     let mut world = World::new(bench);
-    world.run(found_at(LEVEL)).unwrap();
+    world.run(bootstrap_at(LEVEL)).unwrap();
     let token = MasterCommand::Token { secret_hash: [5; 32], ttl_ms: 3_600_000, uses: 2 };
     world.run(Command::Master(token)).unwrap();
     let public_key = public_key("beta", 0);

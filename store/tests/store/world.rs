@@ -267,13 +267,13 @@ fn master(id: u64, name: &str, generation: u64) -> MasterRecord {
     }
 }
 
-pub fn found() -> Command {
-    found_at(LEVEL)
+pub fn bootstrap() -> Command {
+    bootstrap_at(LEVEL)
 }
 
 /// Founded by a build of this feature level.
-pub fn found_at(level: u32) -> Command {
-    Command::Master(MasterCommand::Found {
+pub fn bootstrap_at(level: u32) -> Command {
+    Command::Master(MasterCommand::Bootstrap {
         cluster: cluster(),
         ca: ca().public_key(),
         secret_check: vec![1, 2, 3],

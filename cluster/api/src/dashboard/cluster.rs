@@ -153,7 +153,7 @@ fn warnings(status: &ClusterStatus, pending_keys: u64) -> Vec<Markup> {
     // A master that is quarantined or unreachable is already listed as an error.
     for member in &status.members {
         let is_healthy = member.quarantined.is_none() && member.reachable;
-        let missing_revisions = member.files.as_ref().map_or(0, |files| files.lacking);
+        let missing_revisions = member.files.as_ref().map_or(0, |files| files.missing);
         if is_healthy && missing_revisions > 0 {
             let revisions = plural(missing_revisions, "revision");
             warnings.push(html! {
@@ -162,7 +162,7 @@ fn warnings(status: &ClusterStatus, pending_keys: u64) -> Vec<Markup> {
         }
     }
 
-    if let Some(reason) = status.timing.as_ref().and_then(|timing| timing.unfit.as_ref()) {
+    if let Some(reason) = status.timing.as_ref().and_then(|timing| timing.latency_warning.as_ref()) {
         warnings.push(html! { "The timing does not fit: " (reason) });
     }
     if let Some(failure) = status.backup.as_ref().and_then(|backup| backup.failure.as_ref()) {

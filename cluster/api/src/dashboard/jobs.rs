@@ -152,7 +152,7 @@ fn command_line(job: &JobSummary) -> String {
 
 /// Renders the state of a job as a whole.
 fn job_badge(job: &JobSummary) -> Markup {
-    let is_paused = job.batch.is_some_and(|batch| batch.stand.paused);
+    let is_paused = job.batch.is_some_and(|batch| batch.status.paused);
 
     match job.state {
         JobState::Open if is_paused => badge(Tone::Warn, "paused"),
@@ -265,8 +265,8 @@ pub(super) fn show_body(
             (fact("Opened", timestamp_with_age(job.opened, now)))
             @if let Some(batch) = &job.batch {
                 (fact("Batch", html! {
-                    (batch.width) " at a time: " (batch.held) " held, "
-                    (batch.running) " running, " (batch.resting) " resting"
+                    (batch.slots) " at a time: " (batch.held) " held, "
+                    (batch.running) " running, " (batch.cooling_down) " cooling down"
                 }))
             }
         }
@@ -290,14 +290,14 @@ pub(super) fn show_body(
 /// Renders the links that pause, resume or kill an open job. Only a batch can be paused.
 fn action_links(job: &JobSummary) -> Markup {
     let link = |action: Action, label: &str| {
-        let path = job_path(job.jid).segment("change").query("what", action.as_str());
+        let path = job_path(job.jid).segment("change").query("operation", action.as_str());
         html! { a class="button quiet" href=(path) { (label) } }
     };
 
     html! {
         p class="actions" {
             @if let Some(batch) = &job.batch {
-                @if batch.stand.paused {
+                @if batch.status.paused {
                     (link(Action::Resume, "Resume…"))
                 } @else {
                     (link(Action::Pause, "Pause…"))
@@ -539,7 +539,7 @@ impl Action {
 #[derive(Debug, Deserialize)]
 pub struct ConfirmParameters {
     /// The action to confirm.
-    #[serde(rename = "what")]
+    #[serde(rename = "operation")]
     action: Action,
 }
 
@@ -604,7 +604,7 @@ fn confirm_body(
         p { (consequences) }
         form method="post" action=(job_path(job.jid).segment("change")) {
             (form_key_field(viewer))
-            (hidden_field("what", action.as_str()))
+            (hidden_field("operation", action.as_str()))
             (hidden_field("request", request_id))
             p class="actions" {
                 button id="do" class=[button_class] { (button_label) }
@@ -627,7 +627,7 @@ pub async fn change(
     let request = RequestName::new(form.field("request").parse::<RequestId>()?);
     let job = PathPart(jid.clone());
 
-    let freshness = match form.field("what") {
+    let freshness = match form.field("operation") {
         "kill" => Freshness::split(hold::kill(state, operator, job, request).await?).0,
         "pause" => Freshness::split(hold::pause(state, operator, job, request).await?).0,
         "resume" => Freshness::split(hold::resume(state, operator, job, request).await?).0,

@@ -212,7 +212,7 @@ fn status(minion: &MinionView) -> Markup {
         Presence::Disconnected => Tone::Bad,
         Presence::Unknown => Tone::Warn,
     };
-    let problem = minion.cloned.map(|_| CLONED).or(minion.trouble.as_deref());
+    let problem = minion.cloned.map(|_| CLONED).or(minion.storage_error.as_deref());
 
     html! {
         (badge(tone, presence_name(minion.presence)))

@@ -234,7 +234,7 @@ pub async fn submit(
         function: form.field("function").trim().to_owned(),
         arguments: Vec::new(),
         keywords: Map::new(),
-        words: split_arguments(form.field("arguments"), form.field("split")),
+        raw_arguments: split_arguments(form.field("arguments"), form.field("split")),
         ttl_ms: None,
         batch: None,
         subset: None,

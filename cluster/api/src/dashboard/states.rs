@@ -114,7 +114,7 @@ pub(super) fn state_results(value: &Value) -> Option<Markup> {
 /// Renders a summary of the latest drift checks, and a section for each check that found drift.
 fn drift_body(checks: &[Drift], now: LogicalTime) -> Markup {
     let drifted: Vec<&Drift> = checks.iter().filter(|check| !check.states.is_empty()).collect();
-    let oldest_check = checks.iter().map(|check| check.looked).min();
+    let oldest_check = checks.iter().map(|check| check.checked).min();
 
     html! {
         p {
@@ -138,7 +138,7 @@ fn drift_section(drift: &Drift, now: LogicalTime) -> Markup {
             h2 { (drift.minion) }
             p class="hint" {
                 a href=(job_path(drift.jid).segment(&drift.minion)) { "Its plan" }
-                " of " (timestamp_with_age(drift.looked, now))
+                " of " (timestamp_with_age(drift.checked, now))
             }
             (render_first(NESTED_ITEMS_MAX, drift.states.iter(), |state| state_entry(state, None)))
         }

@@ -171,7 +171,7 @@ fn minion_view(text: &str) -> MinionView {
         grains: Some(grains),
         coverage: PARTIAL_COVERAGE,
         cloned: None,
-        trouble: None,
+        storage_error: None,
         fanout_error: None,
         congestion_refusal: None,
     }

@@ -330,7 +330,7 @@ mod tests {
 
     #[tokio::test]
     async fn a_token_of_the_truth_says_who_asks_until_it_ends() {
-        let masters = MemoryReplica::found(2);
+        let masters = MemoryReplica::bootstrap(2);
         let authenticator = Authenticator::new(None, 990).over(masters[1].replica());
         let text = token().text();
         assert_eq!(ask(&authenticator, &text).await, Err(ApiErrorCode::Denied), "it does not exist yet");
@@ -362,7 +362,7 @@ mod tests {
 
     #[tokio::test]
     async fn a_token_ends_by_itself_although_nothing_is_written() {
-        let masters = MemoryReplica::found(1);
+        let masters = MemoryReplica::bootstrap(1);
         let authenticator = Authenticator::new(None, 990).over(masters[0].replica());
         make(&masters[0], Grant::admin(), 1_000);
         let ended = async {

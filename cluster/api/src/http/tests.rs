@@ -201,7 +201,7 @@ fn readiness_names_what_is_missing() {
     for (free_bytes, expect) in [(4 << 30, 0), (900 << 20, 0), (300 << 20, 1), (1, 1)] {
         let found = checks(&raft(true, 10, 10), Some(MasterState::Active), &room(free_bytes));
         let failed: Vec<_> = found.iter().filter(|check| check.fault.is_some()).map(|check| check.name).collect();
-        assert_eq!(failed, ["disk_room"][..expect], "{free_bytes}");
+        assert_eq!(failed, ["disk_space"][..expect], "{free_bytes}");
     }
     for (raft, own, expect) in [
         (raft(true, 10, 10), Some(MasterState::Active), vec![]),

@@ -49,18 +49,18 @@ pub async fn ask(
             let name = shared_name(&["begin", &id]);
             api.note_under(Some(name), &operator, "drill.begin", &format!("{title} ({id})"), None).await;
         }
-        DrillRequest::Renew { drill: id, title, lease_ms, debts } => {
+        DrillRequest::Renew { drill: id, title, lease_ms, undo_list } => {
             require_allowed(&api)?;
-            drill.with(|active_faults, now| active_faults.renew(&id, &title, lease_ms, debts, now))?;
+            drill.with(|active_faults, now| active_faults.renew(&id, &title, lease_ms, undo_list, now))?;
         }
-        DrillRequest::Strike { drill: id, fault, lasts_ms } => {
+        DrillRequest::Inject { drill: id, fault, duration_ms } => {
             require_allowed(&api)?;
             let peers = peers(&api, &fault)?;
-            drill.with(|active_faults, now| active_faults.strike(&id, fault.clone(), peers, lasts_ms, now))?;
+            drill.with(|active_faults, now| active_faults.strike(&id, fault.clone(), peers, duration_ms, now))?;
             tracing::warn!(
                 drill = id,
                 fault = fault.name(),
-                lasts_ms,
+                duration_ms,
                 operator = operator.name,
                 "a drill strikes this master"
             );
@@ -140,8 +140,8 @@ fn perform(api: &Arc<Api>, drill: &Drill, fault: &Fault) {
                 let error = down::exec_again(Some(Duration::from_millis(down_ms)));
                 tracing::error!(%error, "a drill failed to crash this master");
             }
-            Fault::Freeze { lasts_ms } => match down::freeze(Duration::from_millis(lasts_ms)).await {
-                Ok(()) => tracing::warn!(lasts_ms, "this master was frozen by a drill, and goes on"),
+            Fault::Freeze { duration_ms } => match down::freeze(Duration::from_millis(duration_ms)).await {
+                Ok(()) => tracing::warn!(duration_ms, "this master was frozen by a drill, and goes on"),
                 Err(error) => tracing::error!(%error, "a drill failed to freeze this master"),
             },
             Fault::Restart {} => {
@@ -163,10 +163,10 @@ fn view(api: &Api, drill: &Drill, committed: Option<Revision>) -> DrillView {
         let lease = active_faults.lease().map(|lease| LeaseView {
             drill: lease.drill.clone(),
             title: lease.title.clone(),
-            left_ms: left(lease.until, now),
+            remaining_ms: left(lease.until, now),
         });
         let shown =
-            |suffered: &Suffered| FaultView { fault: suffered.fault.clone(), left_ms: left(suffered.until, now) };
+            |suffered: &Suffered| FaultView { fault: suffered.fault.clone(), remaining_ms: left(suffered.until, now) };
         (
             lease,
             active_faults.suffered().iter().map(shown).collect(),
@@ -176,16 +176,16 @@ fn view(api: &Api, drill: &Drill, committed: Option<Revision>) -> DrillView {
     });
     DrillView {
         allowed: settings.drills_allowed,
-        life: drill.life(),
+        started_us: drill.life(),
         lease,
         faults,
-        owes,
-        strays: strays(api),
-        reverted_alone,
+        pending_undos: owes,
+        unaccepted_minions: strays(api),
+        auto_reverts: reverted_alone,
         checks: api.truth.own_checks(),
         canary: settings.drill_canary,
         committed,
-        room_percent: percent(room.free_bytes, room.reserve_bytes),
+        free_space_percent: percent(room.free_bytes, room.reserve_bytes),
         digest: digest(api),
     }
 }

@@ -72,7 +72,7 @@ pub fn checks(raft: &RaftStatus, own: Option<MasterState>, room: &DiskSpace) -> 
     };
     let draining = (own == Some(MasterState::Draining)).then(|| "this master gives its minions away".to_owned());
     // Returns wait on the minions; a master that takes no jobs is none to send operators to.
-    let full = (room.level() >= Level::Scarce).then(|| {
+    let full = (room.level() >= Level::Critical).then(|| {
         let mib = |bytes: u64| bytes / (1024 * 1024);
         format!(
             "{} MiB are free, {} MiB are to be kept free: make room on the disk",
@@ -84,7 +84,7 @@ pub fn checks(raft: &RaftStatus, own: Option<MasterState>, room: &DiskSpace) -> 
         Check { name: "quorum", fault: quorum },
         Check { name: "caught_up", fault: caught_up },
         Check { name: "not_draining", fault: draining },
-        Check { name: "disk_room", fault: full },
+        Check { name: "disk_space", fault: full },
     ]
 }
 

@@ -71,11 +71,11 @@ pub async fn kill(
     let name = name.bind(&api, &operator, "job.kill", &jid)?;
     if let Some(submitted) = submitted_before(&api, step_name(name, STEP_STOP))? {
         let spared = spared(&api, jid)?;
-        return Ok(api.answer(Killed { killed: jid, spared, jid: Some(submitted.jid), targeted: submitted.targeted }));
+        return Ok(api.answer(Killed { killed: jid, not_started: spared, jid: Some(submitted.jid), targeted: submitted.targeted }));
     }
     let ended = api.truth.tables().answer_to(step_name(name, STEP_END))?;
     let ended_before = ended.map(|(_, applied)| applied).transpose()?.is_some();
-    if api.truth.tables().batch_of(&jid).is_some_and(|batch| batch.stand.ending.is_none()) && !ended_before {
+    if api.truth.tables().batch_of(&jid).is_some_and(|batch| batch.status.end_reason.is_none()) && !ended_before {
         // Pause first: a minion whose turn came between the read and the kill would run the job and not be asked to stop. If the pause
         // is refused, the job has ended meanwhile and no more turns come.
         let hold = Command::Job(JobCommand::Pause { jid, paused: true, by: operator.name.clone() });
@@ -100,10 +100,10 @@ pub async fn kill(
     }
     let spared = spared(&api, jid)?;
     if running.is_empty() {
-        return Ok(api.answer(Killed { killed: jid, spared, jid: None, targeted: Vec::new() }));
+        return Ok(api.answer(Killed { killed: jid, not_started: spared, jid: None, targeted: Vec::new() }));
     }
     let (submitted, _) = api.jobs.kill(jid, running, operator.actor(), step_name(name, STEP_STOP), api.left()).await?;
-    Ok(api.answer(Killed { killed: jid, spared, jid: Some(submitted.jid), targeted: submitted.targeted }))
+    Ok(api.answer(Killed { killed: jid, not_started: spared, jid: Some(submitted.jid), targeted: submitted.targeted }))
 }
 
 /// Whether a minion may run a job that stands so with it. One that was not heard to accept it may all the same: pure functions are

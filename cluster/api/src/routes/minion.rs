@@ -72,7 +72,7 @@ fn view(api: &Api, directory: Option<&Directory>, ordinal: Ordinal, id: MinionId
     let whereabouts = api.presence.where_is(&id);
     MinionView {
         cloned: api.truth.tables().cloned_since(&id),
-        trouble: whereabouts.trouble,
+        storage_error: whereabouts.trouble,
         fanout_error: whereabouts.fanout_error,
         congestion_refusal: whereabouts.congestion_refusal,
         id,

@@ -207,7 +207,7 @@ mod tests {
 
     #[test]
     fn a_destination_that_takes_no_minions_is_refused_with_its_name_and_a_way_out() {
-        let state = Arc::clone(MemoryReplica::found(3)[0].replica().tables());
+        let state = Arc::clone(MemoryReplica::bootstrap(3)[0].replica().tables());
         let signed = state.directory().expect("a directory");
         let mut directory = signed.peek().expect("a directory");
         directory.masters[1].state = MasterState::Draining;

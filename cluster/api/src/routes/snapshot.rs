@@ -31,7 +31,7 @@ pub async fn save(
     let place = place(&api)?;
     api.truth.confirm(CONFIRM_TIMEOUT).await?;
     let survey = api.files.survey().await;
-    if survey.status(api.truth.id()).is_some_and(|own| own.lacking > own.lost && own.trouble.is_some()) {
+    if survey.status(api.truth.id()).is_some_and(|own| own.missing > own.lost && own.error.is_some()) {
         let message = "this master lacks revisions of files that belong into a backup: ask another master";
         return Err(HttpError::new(ApiErrorCode::Busy, message));
     }

@@ -38,13 +38,13 @@ pub async fn create(
     JsonBody(request): JsonBody<TokenRequest>,
 ) -> Answered<NewToken> {
     // A client that repeats the command draws another token. It is told below that the first one is lost.
-    let name = name.bind(&api, &operator, "token.create", &TokenRequest { brought: None, ..request.clone() })?;
+    let name = name.bind(&api, &operator, "token.create", &TokenRequest { client_token: None, ..request.clone() })?;
     let grant = request.grant();
-    let drawn = match &request.brought {
+    let drawn = match &request.client_token {
         Some(_) => None,
         None => Some(ApiToken::from_random(draw(&*api.io.entropy))),
     };
-    let (id, public_key) = match (&request.brought, &drawn) {
+    let (id, public_key) = match (&request.client_token, &drawn) {
         (Some(brought), _) => (brought.id, brought.public_key),
         (None, Some(drawn)) => (drawn.id, drawn.public_key()),
         (None, None) => return Err(HttpError::new(ApiErrorCode::Internal, "no token was drawn: ask again")),

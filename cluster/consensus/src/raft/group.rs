@@ -188,7 +188,7 @@ impl Group {
     }
 
     /// Makes this member the first of a new group. Harmless on a member of a group.
-    pub async fn found(&self, id: MasterId, mesh: &Address) -> Result<(), GroupError> {
+    pub async fn bootstrap(&self, id: MasterId, mesh: &Address) -> Result<(), GroupError> {
         if self.raft.is_initialized().await.map_err(|error| GroupError::Stopped(error.to_string()))? {
             return Ok(());
         }

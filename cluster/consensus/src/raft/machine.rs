@@ -312,7 +312,7 @@ impl RaftSnapshotBuilder<Types> for Machine {
     async fn build_snapshot(&mut self) -> Result<SnapshotOf<Types, Files>, io::Error> {
         loop {
             // It costs room before the log that it covers gives some back.
-            self.space.wait_for(Level::Short).await;
+            self.space.wait_for(Level::Low).await;
             let (state, snapshots) = (Arc::clone(&self.state), Arc::clone(&self.snapshots));
             match self.disk_work.run(move || snapshots.create(&state)).await? {
                 Ok(files) => return Self::offer(files),

@@ -29,7 +29,7 @@ use tokio::sync::{mpsc, oneshot};
 /// Requests of an append stream that wait for the core. openraft buffers as many again.
 const APPENDS_QUEUED_MAX: usize = 64;
 
-/// How long a leader waits for the refusal of a stream of entries by a disk that is spent.
+/// How long a leader waits for the refusal of a stream of entries by a disk that is exhausted.
 const SPENT_PAUSE: Duration = Duration::from_secs(1);
 
 /// Answers other masters' Raft messages.
@@ -63,10 +63,10 @@ impl RaftService {
         Self { raft, metrics_view, snapshots, disk_work, space, meters, receiving, leader_contact, guard }
     }
 
-    /// Refuses what would go onto a disk that is spent. Heartbeats are not concerned.
+    /// Refuses what would go onto a disk that is exhausted. Heartbeats are not concerned.
     fn require_room(&self) -> Result<(), String> {
         let room = self.space.room();
-        if room.level() == Level::Spent { Err(room.to_string()) } else { Ok(()) }
+        if room.level() == Level::Exhausted { Err(room.to_string()) } else { Ok(()) }
     }
 
     /// Whether `master` is a member of the group, as far as this member's log says. The log knows its members from the first
@@ -239,7 +239,7 @@ impl RaftService {
                         None => return,
                     },
                     request = next_request(&mut receiver, &queue, &self.guard) => match request {
-                        Ok(_) if self.space.level() == Level::Spent => return tokio::time::sleep(SPENT_PAUSE).await,
+                        Ok(_) if self.space.level() == Level::Exhausted => return tokio::time::sleep(SPENT_PAUSE).await,
                         Ok(committed) => words.push_back(self.leader_contact.word(committed)),
                         Err(cause) => {
                             tracing::debug!(%from, cause, "an append stream ended");

@@ -101,12 +101,12 @@ pub struct MemoryReplica {
 
 impl MemoryReplica {
     /// So many founded masters, with ids from 1.
-    pub fn found(masters: u64) -> Vec<Self> {
-        Self::found_with(masters, Settings::default())
+    pub fn bootstrap(masters: u64) -> Vec<Self> {
+        Self::bootstrap_with(masters, Settings::default())
     }
 
     /// The same, with other settings.
-    pub fn found_with(masters: u64, settings: Settings) -> Vec<Self> {
+    pub fn bootstrap_with(masters: u64, settings: Settings) -> Vec<Self> {
         let clock = SystemClock::new();
         let mut members = Vec::new();
         for _ in 0..masters {
@@ -138,7 +138,7 @@ impl MemoryReplica {
             })),
         };
         let all: Vec<Self> = (1..).zip(members).map(member).collect();
-        let found = MasterCommand::Found {
+        let found = MasterCommand::Bootstrap {
             cluster: CLUSTER,
             ca: ca().public_key(),
             secret_check: vec![1],
@@ -336,7 +336,7 @@ impl MemoryReplica {
 
 #[test]
 fn a_write_at_one_master_is_there_at_all() {
-    let masters = MemoryReplica::found(3);
+    let masters = MemoryReplica::bootstrap(3);
     let minion = MinionId::new("web-1").expect("an id");
     let ordinal = masters[1].enrol(&minion, &Identity::from_seed([50; 32]));
     for master in &masters {

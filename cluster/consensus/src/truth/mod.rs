@@ -248,7 +248,7 @@ impl Truth {
         let proposal = Proposal { request, by: self.0.id, stamp: LogicalTime::ZERO, command, actor };
 
         // A master that takes no more entries would never apply this one: another one may.
-        if self.space().level() == Level::Spent {
+        if self.space().level() == Level::Exhausted {
             self.space().count_refusal();
             return Err(ProposeError::NoRoom(Box::new(self.space().room())));
         }

@@ -18,7 +18,7 @@ struct Scene {
 }
 
 fn scene() -> Scene {
-    let master = MemoryReplica::found(1).remove(0);
+    let master = MemoryReplica::bootstrap(1).remove(0);
     let stop = CancellationToken::new();
     let clock: Arc<dyn Clock> = Arc::new(master.clock());
     let rejections = RejectionLog::new(Arc::clone(&clock));
@@ -226,7 +226,7 @@ async fn of_mine_values_that_did_not_change_only_the_stamp_is_proposed() {
 /// stamp that was raised for that keeps it out. And a value that another master wrote meanwhile is not blessed by it.
 #[tokio::test(start_paused = true)]
 async fn an_old_mine_value_never_takes_the_place_of_a_newer_one_that_was_reported_again() {
-    let masters = MemoryReplica::found(2);
+    let masters = MemoryReplica::bootstrap(2);
     let stop = CancellationToken::new();
     let inboxes: Vec<Inbox> = masters
         .iter()
@@ -385,6 +385,6 @@ fn carried(command: &Command) -> Option<(usize, usize)> {
         JobCommand::Accept { accepted } => Some((accepted.len(), 0)),
         JobCommand::Record { returns } => Some((0, returns.len())),
         JobCommand::Deliver { accepted, returns } => Some((accepted.len(), returns.len())),
-        JobCommand::Open { .. } | JobCommand::Roll { .. } | JobCommand::Pause { .. } | JobCommand::End { .. } => None,
+        JobCommand::Open { .. } | JobCommand::OpenBatch { .. } | JobCommand::Pause { .. } | JobCommand::End { .. } => None,
     }
 }

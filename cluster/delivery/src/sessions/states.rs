@@ -153,7 +153,7 @@ fn submission(caller: &Caller<'_>, startup: Startup) -> Result<Submit, CallError
         function: function.into(),
         arguments: names.into_iter().map(Into::into).collect(),
         keywords: Map::from_iter([("queue".into(), true.into())]),
-        words: Vec::new(),
+        raw_arguments: Vec::new(),
         ttl_ms: Some(STARTUP_TTL_MS),
         batch: None,
         subset: None,

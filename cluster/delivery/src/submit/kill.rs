@@ -34,7 +34,7 @@ impl Jobs {
             ttl_ms: None,
             batch: None,
             subset: None,
-            words: Vec::new(),
+            raw_arguments: Vec::new(),
         };
         let user = actor.name.clone();
         let asker = Asker { actor: Some(actor), trace: None, user: &user, chosen: Some(running) };
@@ -55,7 +55,7 @@ mod tests {
 
     #[tokio::test(start_paused = true)]
     async fn a_job_that_runs_on_thousands_of_minions_can_be_ended() {
-        let truth = MemoryReplica::found(1).remove(0);
+        let truth = MemoryReplica::bootstrap(1).remove(0);
         let jobs = Jobs::signing_with(truth.replica(), CLUSTER, Arc::new(master_key(1)));
         // Longer together than the longest target and the longest job.
         let mut running = RoaringBitmap::new();
@@ -73,7 +73,7 @@ mod tests {
             ttl_ms: None,
             batch: None,
             subset: None,
-            words: Vec::new(),
+            raw_arguments: Vec::new(),
         };
         let opened = jobs.submit(wide, "root", RequestId::from_bytes([1; 16])).await.expect("a good job").0;
         assert_eq!(opened.targeted.len(), 6_000);

@@ -268,7 +268,7 @@ impl Jobs {
     ) -> Result<Option<(Submitted, Revision)>, ApiError> {
         let command = Command::Job(match rolling {
             None => JobCommand::Open { job },
-            Some(rolling) => JobCommand::Roll { job, rolling },
+            Some(rolling) => JobCommand::OpenBatch { job, policy: rolling },
         });
         let write = ProposeRequest::control(command).with_id(request).on_behalf_of(actor).within(within);
         let committed = self.replica.propose(write).await;
@@ -328,7 +328,7 @@ pub fn check(submit: &Submit, user: &str) -> Result<(), ApiError> {
     if let Err(error) = check_depth(submit.arguments.iter().chain(submit.keywords.values())) {
         return refuse(format!("the arguments: {error}"));
     }
-    if !submit.words.is_empty() && submit.arguments.len() + submit.keywords.len() > 0 {
+    if !submit.raw_arguments.is_empty() && submit.arguments.len() + submit.keywords.len() > 0 {
         return refuse("the job has words beside arguments or keywords: give one or the other".into());
     }
     rolling::check(submit)?;
@@ -343,7 +343,7 @@ pub fn check(submit: &Submit, user: &str) -> Result<(), ApiError> {
 
 /// The call that a submission asks for. This is the one place where the words of a job are split.
 fn invocation(submit: &Submit) -> Result<Invocation, ApiError> {
-    let Submit { function, arguments, keywords, words, .. } = submit;
+    let Submit { function, arguments, keywords, raw_arguments: words, .. } = submit;
     if words.is_empty() {
         return Ok(Invocation { function: function.clone(), arguments: arguments.clone(), keywords: keywords.clone() });
     }
@@ -418,7 +418,7 @@ mod tests {
             ttl_ms,
             batch: None,
             subset: None,
-            words: Vec::new(),
+            raw_arguments: Vec::new(),
         };
         for good in ["test.ping", "a.b.c", "_x.y_1"] {
             assert_eq!(check(&submit(good, Some(1)), "root"), Ok(()), "{good}");
@@ -432,7 +432,7 @@ mod tests {
             assert!(failure.message.contains(&ttl_ms.to_string()), "{failure:?}");
         }
         assert!(check(&submit("test.ping", None), "").is_err());
-        let both = check(&Submit { words: vec!["a".into()], ..submit("test.arg", None) }, "root");
+        let both = check(&Submit { raw_arguments: vec!["a".into()], ..submit("test.arg", None) }, "root");
         assert!(both.expect_err("both").message.contains("words beside arguments or keywords"));
     }
 }

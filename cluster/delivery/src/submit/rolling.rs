@@ -28,7 +28,7 @@ pub(super) fn check(submit: &Submit) -> Result<(), ApiError> {
 /// How the job goes round: a minion is offered it for `ttl_ms` from its turn on, and its place is kept for a little longer.
 pub(super) fn rolling(batch: Batch, ttl_ms: u64) -> Rolling {
     let turn_ms = ttl_ms.saturating_add(TURN_CLOSES_MS).min(WHOLE_MS);
-    Rolling { size: batch.size, wait_ms: batch.wait_ms, failhard: batch.failhard, turn_ms }
+    Rolling { size: batch.size, wait_ms: batch.wait_ms, failhard: batch.failhard, slot_timeout_ms: turn_ms }
 }
 
 /// So many of `targets`, as `request` draws them; all of them if they are no more.

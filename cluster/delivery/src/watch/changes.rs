@@ -138,7 +138,7 @@ fn drift_of(state: &Tables, jid: JobId, ordinal: Ordinal, later_jobs: &[JobId]) 
         let outdated: BTreeSet<_> = newer.map(|it| (&it.id, &it.function, &it.name)).collect();
         states.retain(|it| !outdated.contains(&(&it.id, &it.function, &it.name)));
     }
-    Ok(Some(Drift { minion: record.minion, jid, looked: record.recorded, states }))
+    Ok(Some(Drift { minion: record.minion, jid, checked: record.recorded, states }))
 }
 
 fn check_size(jid: JobId, bytes: usize) -> Result<(), ViewError> {

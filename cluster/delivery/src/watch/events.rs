@@ -20,7 +20,7 @@ use saltern_wire::event::Event;
 use saltern_wire::job::{Job, OutcomeKind, ReturnRecord};
 use saltern_wire::key::{KeyRecord, KeyState};
 use saltern_wire::master::{Directory, MasterRecord};
-use saltern_wire::rolling::Ending;
+use saltern_wire::rolling::EndReason;
 use saltern_wire::{JobId, LogicalTime, MasterId, MinionId, Ordinal, Revision, Value};
 use serde_json::json;
 use std::collections::{BTreeMap, VecDeque};
@@ -236,9 +236,9 @@ pub fn of_entry(entry: &AppliedEntry, state: &Tables) -> Vec<Event> {
                 event(format!("salt/job/{jid}/batch"), batch_data(*jid, ordinals, state));
             }
             Effect::JobStands { jid, stand, by } => {
-                let word = match (stand.ending, stand.paused) {
-                    (Some(Ending::Killed), _) => "killed",
-                    (Some(Ending::Failhard), _) => "failhard",
+                let word = match (stand.end_reason, stand.paused) {
+                    (Some(EndReason::Killed), _) => "killed",
+                    (Some(EndReason::Failhard), _) => "failhard",
                     (None, true) => "paused",
                     (None, false) => "resumed",
                 };
@@ -353,7 +353,7 @@ mod tests {
 
     #[tokio::test]
     async fn a_burst_longer_than_a_subscriber_may_lag_leaves_no_gap() {
-        let truth = MemoryReplica::found(1).remove(0);
+        let truth = MemoryReplica::bootstrap(1).remove(0);
         let (before, public_key) = (truth.revision().0, master_key(9).public_key());
         let (newest, mut subscriber) = (Newest::of(&truth), truth.subscribe());
         let submit = |number| {

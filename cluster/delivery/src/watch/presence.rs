@@ -80,7 +80,7 @@ mod tests {
     }
 
     fn events(change: &Change) -> Vec<Event> {
-        let truth = MemoryReplica::found(1).remove(0);
+        let truth = MemoryReplica::bootstrap(1).remove(0);
         of_change(change, truth.replica().tables(), LogicalTime::ZERO)
     }
 

@@ -77,7 +77,7 @@ pub fn known(
         opened: job.opened,
         revision: job.revision,
         targeted: job.expected.len(),
-        ttl_ms: job.batch.map_or(job.job.ttl_ms, |batch| batch.rolling.turn_ms.saturating_sub(TURN_CLOSES_MS)),
+        ttl_ms: job.batch.map_or(job.job.ttl_ms, |batch| batch.policy.slot_timeout_ms.saturating_sub(TURN_CLOSES_MS)),
         rolling: job.batch.is_some(),
         progress,
         enrolled: state.facts(minion)?.map(|facts| facts.enrolled),
@@ -128,10 +128,10 @@ fn turn(known: &Known) -> Option<StoryStep> {
     }
     match known.progress {
         (Progress::Held, _) => {
-            Some(step(None, StoryKind::Turn, "the job runs in batches of minions, and its turn has not come"))
+            Some(step(None, StoryKind::Slot, "the job runs in batches of minions, and its turn has not come"))
         }
-        (Progress::Waiting, since) => Some(step(Some(since), StoryKind::Turn, "its turn in the batch came")),
-        _ => Some(step(None, StoryKind::Turn, "the job ran in batches of minions, and its turn came")),
+        (Progress::Waiting, since) => Some(step(Some(since), StoryKind::Slot, "its turn in the batch came")),
+        _ => Some(step(None, StoryKind::Slot, "the job ran in batches of minions, and its turn came")),
     }
 }
 
@@ -423,7 +423,7 @@ mod tests {
         known.progress = (Progress::Returned, at(5));
         known.answer = Some((record, "m3".into()));
         let told = told(&known);
-        assert_eq!(kinds(&known), ["opened", "turn", "accepted", "committed", "conflict"]);
+        assert_eq!(kinds(&known), ["opened", "slot", "accepted", "committed", "conflict"]);
         assert_eq!(told[2].1, "web-b accepted it, and it ended after 120 ms with 0");
         assert_eq!(told[3].1, "its result came through m3, and a majority had it on disk");
         assert_eq!(story(&known).steps[3].at, Some(at(5)));

@@ -6,8 +6,8 @@
 
 use saltern_wire::MasterId;
 use saltern_wire::api::drill::{
-    DEBTS_MAX, DELAY_MS_MAX, DOWN_MS_MAX, Debts, Direction, FAULT_MS_MAX, Fault, LEASE_MS_MAX, LEASE_MS_MIN,
-    NAME_BYTES_MAX, Shortage, Undo,
+    UNDOS_MAX, DELAY_MS_MAX, DOWN_MS_MAX, UndoList, Direction, FAULT_MS_MAX, Fault, LEASE_MS_MAX, LEASE_MS_MIN,
+    NAME_BYTES_MAX, DiskLevel, Undo,
 };
 use saltern_wire::api::{ApiError, ApiErrorCode};
 use std::collections::BTreeMap;
@@ -106,7 +106,7 @@ pub struct Suffering {
 #[derive(Debug)]
 struct Abandoned {
     drill: String,
-    debts: Debts,
+    undo_list: UndoList,
     /// When it falls to this master, monotonic.
     due: Duration,
 }
@@ -117,7 +117,7 @@ pub struct ActiveFaults {
     lease: Option<Lease>,
     suffered: Vec<Suffered>,
     /// What the drill that has the lease is to undo for the whole cluster.
-    debts: Debts,
+    undo_list: UndoList,
     abandoned: Vec<Abandoned>,
     /// How often faults were reverted here without being asked.
     reverted_alone: u64,
@@ -153,33 +153,33 @@ impl ActiveFaults {
         drill: &str,
         title: &str,
         lease_ms: u64,
-        debts: Debts,
+        undo_list: UndoList,
         now: Duration,
     ) -> Result<(), LeaseError> {
-        between("the number of things to undo", debts.undos.len() as u64, 0, DEBTS_MAX as u64)?;
+        between("the number of things to undo", undo_list.undos.len() as u64, 0, UNDOS_MAX as u64)?;
         self.begin(drill, title, lease_ms, now)?;
         if let Some(place) = self.abandoned.iter().position(|left| left.drill == drill) {
-            self.debts = self.abandoned.remove(place).debts;
+            self.undo_list = self.abandoned.remove(place).undo_list;
         }
-        if debts.edition >= self.debts.edition {
-            self.debts = debts;
+        if undo_list.version >= self.undo_list.version {
+            self.undo_list = undo_list;
         }
         Ok(())
     }
 
-    /// Suffers a fault until `lasts_ms` from now; `peers` are the masters that it names.
+    /// Suffers a fault until `duration_ms` from now; `peers` are the masters that it names.
     pub fn strike(
         &mut self,
         drill: &str,
         fault: Fault,
         peers: Vec<MasterId>,
-        lasts_ms: u64,
+        duration_ms: u64,
         now: Duration,
     ) -> Result<(), LeaseError> {
         self.require(drill, now)?;
-        between("the time that a fault lasts, in milliseconds,", lasts_ms, 1, FAULT_MS_MAX)?;
+        between("the time that a fault lasts, in milliseconds,", duration_ms, 1, FAULT_MS_MAX)?;
         match &fault {
-            Fault::Crash { down_ms: ms } | Fault::Freeze { lasts_ms: ms } => {
+            Fault::Crash { down_ms: ms } | Fault::Freeze { duration_ms: ms } => {
                 between("the time without the master, in milliseconds,", *ms, 1, DOWN_MS_MAX)?;
             }
             Fault::Slow { delay_ms, .. } => between("the delay in milliseconds", *delay_ms, 1, DELAY_MS_MAX)?,
@@ -189,7 +189,7 @@ impl ActiveFaults {
             return Err(LeaseError::Full);
         }
         if !fault.silences() {
-            self.suffered.push(Suffered { fault, peers, until: now + Duration::from_millis(lasts_ms) });
+            self.suffered.push(Suffered { fault, peers, until: now + Duration::from_millis(duration_ms) });
         }
         Ok(())
     }
@@ -212,9 +212,9 @@ impl ActiveFaults {
     }
 
     fn let_go(&mut self, due: Duration) {
-        let (lease, debts) = (self.lease.take(), std::mem::take(&mut self.debts));
-        if let Some(lease) = lease.filter(|_| !debts.undos.is_empty()) {
-            self.abandoned.push(Abandoned { drill: lease.drill, debts, due });
+        let (lease, undo_list) = (self.lease.take(), std::mem::take(&mut self.undo_list));
+        if let Some(lease) = lease.filter(|_| !undo_list.undos.is_empty()) {
+            self.abandoned.push(Abandoned { drill: lease.drill, undo_list, due });
         }
     }
 
@@ -222,13 +222,13 @@ impl ActiveFaults {
     pub fn take_due(&mut self, now: Duration) -> Vec<(String, Vec<Undo>)> {
         self.handle_time(now);
         let due = self.abandoned.extract_if(.., |left| left.due <= now);
-        due.map(|left| (left.drill, left.debts.undos)).collect()
+        due.map(|left| (left.drill, left.undo_list.undos)).collect()
     }
 
     /// What would fall to this master if the coordinator were never heard again.
     pub fn owes(&self) -> Vec<Undo> {
-        let left = self.abandoned.iter().flat_map(|left| &left.debts.undos);
-        self.debts.undos.iter().chain(left).cloned().collect()
+        let left = self.abandoned.iter().flat_map(|left| &left.undo_list.undos);
+        self.undo_list.undos.iter().chain(left).cloned().collect()
     }
 
     /// Ends what is over at `now`: the dead-man timer. Whether something was ended.
@@ -290,10 +290,10 @@ impl ActiveFaults {
                 }
                 Fault::Disk { level } => {
                     let sixteenths = match level {
-                        Shortage::Short => 12,
-                        Shortage::Scarce => 6,
-                        Shortage::Full => 3,
-                        Shortage::Spent => 1,
+                        DiskLevel::Low => 12,
+                        DiskLevel::Critical => 6,
+                        DiskLevel::Full => 3,
+                        DiskLevel::Exhausted => 1,
                     };
                     all.room_sixteenths = Some(all.room_sixteenths.unwrap_or(u64::MAX).min(sixteenths));
                 }
@@ -370,8 +370,8 @@ mod tests {
         assert_eq!(active_faults.revert("d1", S(11)), Err(LeaseError::NoLease("d1".into())));
     }
 
-    fn owing(edition: u64, masters: &[&str]) -> Debts {
-        Debts { edition, undos: masters.iter().map(|name| Undo::Undrain { master: (*name).into() }).collect() }
+    fn owing(edition: u64, masters: &[&str]) -> UndoList {
+        UndoList { version: edition, undos: masters.iter().map(|name| Undo::Undrain { master: (*name).into() }).collect() }
     }
 
     #[test]
@@ -425,7 +425,7 @@ mod tests {
         let slow = Fault::Slow { peers: ["m3".to_owned()].into(), delay_ms: 40 };
         active_faults.strike("d1", slow.clone(), vec![MasterId(3)], 60_000, S(2)).expect("fits");
         active_faults.strike("d1", slow, vec![MasterId(3)], 60_000, S(2)).expect("fits");
-        active_faults.strike("d1", Fault::Disk { level: Shortage::Full }, vec![], 60_000, S(2)).expect("fits");
+        active_faults.strike("d1", Fault::Disk { level: DiskLevel::Full }, vec![], 60_000, S(2)).expect("fits");
         active_faults.strike("d1", Fault::Clock { offset_ms: -3_600_000 }, vec![], 60_000, S(2)).expect("fits");
         let all = active_faults.suffering();
         assert_eq!(all.links[&MasterId(2)], LinkFault { holds_out: true, holds_in: true, delay: Duration::ZERO });

@@ -99,7 +99,7 @@ pub fn init(
     });
     let ca_certificate_pem = authority.certificate_pem()?;
     let tls_certificate_pem = authority.tls_certificate_pem(FOUNDER, &public_key, &endpoints)?;
-    let found = MasterCommand::Found {
+    let found = MasterCommand::Bootstrap {
         cluster,
         ca: authority.public_key(),
         secret_check: check_of(&state_secret, entropy),

@@ -206,7 +206,7 @@ async fn put(truth: &Truth, next: &Directory) -> Result<(), String> {
 /// A leader whose disk runs out of room hands its duty to the voter with the most, once per look at the disks.
 async fn relieve(truth: &Truth) {
     let own = truth.space().room();
-    if own.level() == Level::Roomy {
+    if own.level() == Level::Normal {
         return;
     }
     let group = truth.group().leader_state();

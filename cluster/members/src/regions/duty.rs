@@ -127,7 +127,7 @@ fn voter(
 ) -> Voter {
     let group = truth.group().leader_state();
     let caught_up = group.matched.get(&id).copied().flatten().is_some_and(|index| index + LAG_MAX >= group.last_log);
-    let roomy = truth.room_of(id).is_some_and(|room| room.level() == Level::Roomy);
+    let roomy = truth.room_of(id).is_some_and(|room| room.level() == Level::Normal);
     let active = directory.master(id).is_some_and(|record| record.state == MasterState::Active);
     let latencies = truth.latencies();
     let own_row = latencies.of(id);
@@ -200,8 +200,8 @@ pub fn status(truth: &Truth, directory: &Directory) -> TimingStatus {
     TimingStatus {
         profile: settings.profile,
         timing: settings.timing,
-        other,
-        unfit,
+        mismatched_masters: other,
+        latency_warning: unfit,
         preferred_region: settings.preferred_region,
     }
 }

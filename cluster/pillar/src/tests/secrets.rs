@@ -47,7 +47,7 @@ async fn an_admin_sees_a_secret_masked_in_the_value_and_in_its_origins() {
     let view = fixture.pillars.view(&fixture.minion, None, Some("password".into())).await.unwrap();
 
     assert_eq!(view.value, MASK);
-    assert_eq!(view.origins[0].place, "app.sls:2");
+    assert_eq!(view.origins[0].location, "app.sls:2");
     assert_eq!(view.origins[0].value, MASK);
 }
 

@@ -94,5 +94,5 @@ impl Templates {
 fn origin(source: &Source, key: &str) -> Option<Origin> {
     let (place, value) = source.says(key)?;
     let via = source.via.iter().map(ToString::to_string).collect();
-    Some(Origin { environment: source.environment.clone(), place: place.to_string(), via, value: to_json(&value) })
+    Some(Origin { environment: source.environment.clone(), location: place.to_string(), via, value: to_json(&value) })
 }

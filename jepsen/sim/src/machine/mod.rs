@@ -197,7 +197,7 @@ impl Master {
     }
 
     /// Makes this machine the founder of a cluster, as `saltern-master init` does.
-    pub fn found(&self) -> Result<Fingerprint, String> {
+    pub fn bootstrap(&self) -> Result<Fingerprint, String> {
         let entropy = SimEntropy::new(self.common.seed, self.host.number(), u64::MAX);
         let mut config = self.config.clone();
         config.api_token_file = config.data_dir.join("api.token");
@@ -327,7 +327,7 @@ impl Master {
             drill: None,
             level: self.level.get(),
         };
-        let founding = self.founding()?;
+        let founding = self.bootstrap_proposal()?;
         let node = match Node::start(node_config, edges, credentials, founding).await {
             Ok(node) => Rc::new(node),
             Err(error) => {
@@ -350,9 +350,9 @@ impl Master {
     }
 
     /// What is left to do of a cluster's beginning. Its founder may be older than this build, and so may its cluster.
-    fn founding(&self) -> Result<Option<Proposal>, FoundingError> {
+    fn bootstrap_proposal(&self) -> Result<Option<Proposal>, FoundingError> {
         let mut founding = founding::pending(&self.disk, &self.config.data_dir)?;
-        if let Some(Proposal { command: Command::Master(MasterCommand::Found { level, .. }), .. }) = &mut founding {
+        if let Some(Proposal { command: Command::Master(MasterCommand::Bootstrap { level, .. }), .. }) = &mut founding {
             *level = self.common.shape.level;
         }
         Ok(founding)

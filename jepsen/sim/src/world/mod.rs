@@ -230,7 +230,7 @@ impl World {
             .map(|host| Master::new(host, skew(&host), common.clone()).map(Rc::new))
             .collect::<Result<Vec<_>, _>>()
             .map_err(setup)?;
-        let fingerprint = masters[0].found().map_err(setup)?;
+        let fingerprint = masters[0].bootstrap().map_err(setup)?;
         let minions = shape
             .minions()
             .chain(shape.stranger())

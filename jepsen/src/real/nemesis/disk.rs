@@ -88,7 +88,7 @@ impl Nemesis for Full {
         let asked = client.put::<_, Value>("/v1/config/drain_spread_ms", &400);
         let refused = tokio::time::timeout(REFUSAL_TIMEOUT, asked).await.ok().and_then(Result::err);
         let words = refused.map(|error| error.to_string()).unwrap_or_default();
-        Ok(words.contains("is spent").then(|| format!("{name} refused: {}", words.lines().next().unwrap_or_default())))
+        Ok(words.contains("is exhausted").then(|| format!("{name} refused: {}", words.lines().next().unwrap_or_default())))
     }
 
     async fn heal(&mut self, _testbed: &mut Testbed) -> anyhow::Result<()> {

@@ -62,7 +62,7 @@ pub(super) fn of(function: &str, argument: String, minions: &BTreeSet<String>) -
         ttl_ms: Some(TTL_MS),
         batch: None,
         subset: None,
-        words: Vec::new(),
+        raw_arguments: Vec::new(),
     }
 }
 

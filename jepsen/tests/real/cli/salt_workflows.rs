@@ -128,7 +128,7 @@ async fn any_text_arrives_byte_for_byte_through_every_interface() -> anyhow::Res
         let form = format!("{typed}&target=minion-1&function=test.echo&split=none&request={number:032}");
         let posted = ask(&world, &format!("POST /ui/run HTTP/1.1\r\nCookie: {cookie}"), &form).await?;
         let by_api =
-            jobs::submit(&mut client, &Submit { words: vec![text.clone()], ..jobs::for_all("test.echo", &[]) }).await?;
+            jobs::submit(&mut client, &Submit { raw_arguments: vec![text.clone()], ..jobs::for_all("test.echo", &[]) }).await?;
         for jid in [between(&posted, "location: /ui/jobs/", "?")?.parse()?, by_api.jid] {
             let view = jobs::wait(&mut client, jid, SETTLE).await?;
             assert_eq!(view.returns.values().next().context("it returned")?.value, json!(text));

@@ -134,7 +134,7 @@ impl Visit {
         pages.push("/ui/mine?function=network.ip_addrs".into());
         pages.push("/ui/run?target=minion-*&function=cmd.run&arguments=uptime".into());
         if let Some(job) = job.as_str() {
-            pages.extend([job.to_owned(), format!("{job}/minion-1"), format!("{job}/change?what=kill")]);
+            pages.extend([job.to_owned(), format!("{job}/minion-1"), format!("{job}/change?operation=kill")]);
         }
         for (at, page) in pages.iter().enumerate() {
             for (is_dark, width) in [(false, 1280), (true, 1280), (false, 390), (true, 390)] {

@@ -66,7 +66,7 @@ impl Story {
         ensure!(output.status.code() == Some(75), "{words}");
         let member = &self.world.cluster.fleet.masters[master];
         for word in
-            [&format!("the disk of {} is spent", member.name), &member.data().display().to_string(), "make room"]
+            [&format!("the disk of {} is exhausted", member.name), &member.data().display().to_string(), "make room"]
         {
             ensure!(words.contains(word), "it does not say {word:?}: {words}");
         }
@@ -288,7 +288,7 @@ async fn a_full_disk_under_a_frozen_master_needs_nothing_but_room() -> anyhow::R
     drop(rest);
     process.thaw();
     let noticed = async {
-        while !process.said().contains("is spent") {
+        while !process.said().contains("is exhausted") {
             tokio::time::sleep(Duration::from_millis(100)).await;
         }
     };

@@ -68,7 +68,7 @@ fn voters(status: &ClusterStatus) -> usize {
 
 fn runs_geo(status: &ClusterStatus) -> bool {
     let timing = status.timing.as_ref();
-    let all = timing.is_some_and(|timing| timing.timing == Profile::Geo && timing.other.is_empty());
+    let all = timing.is_some_and(|timing| timing.timing == Profile::Geo && timing.mismatched_masters.is_empty());
     all && status.quorum && status.members.iter().all(|member| member.reachable)
 }
 

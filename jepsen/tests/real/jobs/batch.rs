@@ -76,12 +76,12 @@ async fn a_batch_goes_on_to_its_end_without_its_leader_and_without_its_terminal(
     ensure!(paused.status.success(), "{}", said(&paused));
     allow(MINIONS)?;
     until("those who have it to be through", async || {
-        stands(&jobs::look_up(&mut client, jid).await?).map(|batch| batch.stand.paused && batch.running == 0)
+        stands(&jobs::look_up(&mut client, jid).await?).map(|batch| batch.status.paused && batch.running == 0)
     })
     .await?;
     let view = jobs::look_up(&mut client, jid).await?;
     let batch = stands(&view)?;
-    ensure!(batch.stand.paused && batch.held > 0, "it was over before it was paused: {batch:?}");
+    ensure!(batch.status.paused && batch.held > 0, "it was over before it was paused: {batch:?}");
     let begun = started(&file)?;
     ensure!(begun + batch.held as usize == MINIONS, "{begun} began, {batch:?}");
     let resumed = world.saltern(&survivors, &["job", "resume", &jid.to_string()])?;

@@ -10,7 +10,7 @@ use saltern_lab::fleet::swarm::Swarm;
 use saltern_wire::JobId;
 use saltern_wire::api::{JobPage, JobView};
 use saltern_wire::job::Progress;
-use saltern_wire::rolling::{Batch, BatchView, Ending};
+use saltern_wire::rolling::{Batch, BatchView, EndReason};
 use saltern_wire::testing::swarm::Mark;
 use std::process::{Command, Stdio};
 use std::time::Duration;
@@ -181,7 +181,7 @@ async fn places_rest_and_a_failure_ends_it(stage: &mut Stage) -> anyhow::Result<
     let skipped = view.missing.iter().filter(|missing| missing.state == Progress::Skipped).count();
     ensure!(skipped == view.missing.len() && skipped + view.returns.len() == MINIONS, "{:?}", view.missing.first());
     ensure!(skipped >= MINIONS - 2 * 15, "{skipped} were skipped");
-    ensure!(view.summary.batch.and_then(|batch| batch.stand.ending) == Some(Ending::Failhard));
+    ensure!(view.summary.batch.and_then(|batch| batch.status.end_reason) == Some(EndReason::Failhard));
     Ok(())
 }
 
@@ -195,8 +195,8 @@ async fn what_operators_decide_outlives_the_leader(stage: &mut Stage) -> anyhow:
     stage.saltern(NONE_KILLED, &["job", "pause", &name])?;
     let killed = stage.kill_leader().await?;
     let batch =
-        stage.stands(killed, jid, "paused and at rest", |batch| batch.stand.paused && batch.running == 0).await?;
-    ensure!(batch.stand.paused && batch.held > 0, "it was over before it was paused: {batch:?}");
+        stage.stands(killed, jid, "paused and at rest", |batch| batch.status.paused && batch.running == 0).await?;
+    ensure!(batch.status.paused && batch.held > 0, "it was over before it was paused: {batch:?}");
     let begun = stage.mark(jid).await?.count;
     ensure!(begun + u64::from(batch.held) == MINIONS as u64, "{begun} began, {batch:?}");
     stage.start(killed).await?;
@@ -211,7 +211,7 @@ async fn what_operators_decide_outlives_the_leader(stage: &mut Stage) -> anyhow:
     let view = stage.done(killed, jid).await?;
     let spared = view.missing.iter().filter(|missing| missing.state == Progress::Killed).count();
     ensure!(spared == view.missing.len() && spared + view.returns.len() == MINIONS, "{:?}", view.missing.first());
-    ensure!(view.summary.batch.and_then(|batch| batch.stand.ending) == Some(Ending::Killed));
+    ensure!(view.summary.batch.and_then(|batch| batch.status.end_reason) == Some(EndReason::Killed));
     let mark = stage.mark(jid).await?;
     println!("ended after {} of {MINIONS}, {} at one time at most", mark.count, mark.most);
     ensure!(spared > 0 && mark.count <= (MINIONS - spared) as u64 + WIDTH, "{mark:?}, {spared} were spared");

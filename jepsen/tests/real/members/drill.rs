@@ -13,7 +13,7 @@ use saltern_lab::fleet::Plan;
 use saltern_lab::fleet::bring_up::Cluster;
 use saltern_pubsub::clock::SystemEntropy;
 use saltern_wire::Value;
-use saltern_wire::api::drill::{Debts, DrillRequest, DrillView, Undo};
+use saltern_wire::api::drill::{UndoList, DrillRequest, DrillView, Undo};
 use saltern_wire::api::member::{MemberAnswer, MemberChange, MemberRequest, TransferAnswer, TransferRequest};
 use saltern_wire::api::{AuditPage, ClusterStatus, KeyView};
 use saltern_wire::key::KeyState;
@@ -73,7 +73,7 @@ fn patient(scenario: &mut Scenario) {
     scenario.objectives.revoked_ms = scenario.objectives.revoked_ms.map(|_| GAP_MS);
     scenario.abort.error_s = 60;
     // The file system of the tests has what it has.
-    scenario.abort.room_percent_min = 0;
+    scenario.abort.free_space_percent_min = 0;
     scenario.recovery_s = 120;
 }
 
@@ -133,13 +133,13 @@ async fn shipped_drills_pass_on_a_sound_cluster_leave_nothing_behind_and_are_on_
         match name {
             "leader-crash" => the_leader_crashed(&world, report)?,
             "key-compromised" | "revoke-in-partition" => assert!(findings["revoked_ms"].is_u64(), "{report:#}"),
-            "region-lost" => assert_eq!(report["plan"]["gone"].as_array().map(Vec::len), Some(1), "{report:#}"),
+            "region-lost" => assert_eq!(report["plan"]["offline"].as_array().map(Vec::len), Some(1), "{report:#}"),
             _ => {}
         }
     }
     for number in 0..3 {
         let view = world.cluster.client(number).get::<DrillView>("/v1/drill", "").await?.value;
-        assert!(view.faults.is_empty() && view.lease.is_none() && view.owes.is_empty(), "{view:?}");
+        assert!(view.faults.is_empty() && view.lease.is_none() && view.pending_undos.is_empty(), "{view:?}");
     }
     // The minion that was given up is one of them again.
     world.cluster.wait_for_connected(0, 4).await?;
@@ -275,8 +275,8 @@ async fn a_drill_fails_on_masters_that_serve_a_rejected_key() -> anyhow::Result<
     assert_eq!(output.status.code(), Some(1), "{}", said(&output));
     assert_eq!(report["findings"]["verdict"], "missed", "{report:#}");
     assert!(report["findings"]["revoked_ms"].as_u64() > Some(1_000), "{report:#}");
-    let held = report["findings"]["held"].as_array().into_iter().flatten();
-    let missed: Vec<&Value> = held.filter(|held| held["met"] == false).map(|held| &held["what"]).collect();
+    let held = report["findings"]["objectives"].as_array().into_iter().flatten();
+    let missed: Vec<&Value> = held.filter(|held| held["met"] == false).map(|held| &held["name"]).collect();
     assert_eq!(missed, ["a revoked key is served"], "and nothing else: {report:#}");
     Ok(())
 }
@@ -332,12 +332,12 @@ async fn however_the_coordinator_ends_everything_is_undone() -> anyhow::Result<(
     let (mut child, _) = rejecting(&world, &cluster).await?;
     let mut client = world.cluster.client(0);
     let view = client.get::<DrillView>("/v1/drill", "").await?.value;
-    assert_eq!(view.owes, [accept.clone()], "masters know what to undo");
+    assert_eq!(view.pending_undos, [accept.clone()], "masters know what to undo");
     child.kill().await?;
     let drill = view.lease.context("it has a lease")?.drill;
     let undos = vec![accept, Undo::Undrain { master: "master-3".into() }];
-    let (debts, notes) = (Debts { edition: 100, undos }, notes_file(&drill, "minion-1"));
-    let word = DrillRequest::Renew { drill, title: "its last word".into(), lease_ms: 2_000, debts };
+    let (undo_list, notes) = (UndoList { version: 100, undos }, notes_file(&drill, "minion-1"));
+    let word = DrillRequest::Renew { drill, title: "its last word".into(), lease_ms: 2_000, undo_list };
     for number in 0..3 {
         world.cluster.client(number).post::<_, DrillView>("/v1/drill", &word).await?;
     }

@@ -73,7 +73,7 @@ async fn metrics_are_named_by_the_conventions(world: &World, backups: &Path) -> 
     ensure!(listed == told, "ops/deploy/prometheus/metrics.txt is not what a master shows, which is\n{}", found.join("\n"));
     eventually(async || {
         let ready = read(world, "/readyz?verbose").await?;
-        for check in ["quorum", "caught_up", "not_draining", "disk_room"] {
+        for check in ["quorum", "caught_up", "not_draining", "disk_space"] {
             ensure!(ready.contains(&format!("[+] {check} ok\n")), "{ready}");
         }
         Ok(())
@@ -159,8 +159,8 @@ async fn a_freeze_is_borne(world: &World, socket: &UnixDatagram) -> anyhow::Resu
     client.put::<_, Value>("/v1/config/drills_allowed", &serde_json::json!(true)).await?;
     let begin = DrillRequest::Begin { drill: "d".into(), title: "a freeze".into(), lease_ms: 20_000 };
     client.post::<_, DrillView>("/v1/drill", &begin).await?;
-    let fault = Fault::Freeze { lasts_ms: 1_500 };
-    let strike = DrillRequest::Strike { drill: "d".into(), fault, lasts_ms: 1_500 };
+    let fault = Fault::Freeze { duration_ms: 1_500 };
+    let strike = DrillRequest::Inject { drill: "d".into(), fault, duration_ms: 1_500 };
     client.post::<_, DrillView>("/v1/drill", &strike).await?;
     hear(socket, &["WATCHDOG_USEC=2500000", "WATCHDOG_USEC=1000000", "WATCHDOG=1"], &[]).await
 }

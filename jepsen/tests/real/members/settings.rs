@@ -97,7 +97,7 @@ async fn an_edit_changes_the_cluster_and_a_later_command_survives_a_restart_but_
     // The first master reports what the third master's file says.
     let overridden = "configuration has `keep_jobs_seconds: 604800`, but the cluster's setting is 3600";
     wait_for_log(&world, 2, overridden).await?;
-    shell.until("saltern doctor --no-local | grep 'WRONG settings of master-3'")?;
+    shell.until("saltern doctor --no-local | grep 'ERROR settings of master-3'")?;
     shell.says("saltern doctor --no-local", 1, &[overridden, "saltern config set keep_jobs_seconds 604800"])?;
     shell.says("saltern cluster status", 0, &[overridden])?;
 

@@ -77,7 +77,7 @@ async fn a_hostile_follower_is_not_dealt_the_key_and_is_audited_under_its_own_nu
         number: 9,
         commitments: Vec::new(),
     };
-    let refound = MasterCommand::Refound {
+    let refound = MasterCommand::ForceNewCluster {
         cluster: hostile.cluster,
         ca_certificate_pem: String::new(),
         secret_check: vec![1],

@@ -416,7 +416,7 @@ async fn a_dealer_of_wrong_parts_is_named_and_passed_over() -> Result<()> {
     .await?;
     wait_for_key(&world, &[1, 2, 3]).await?;
     let thief = &masters[0].name;
-    let finding = format!("WRONG certificates of {thief}: it dealt a wrong part of the CA's key");
+    let finding = format!("ERROR certificates of {thief}: it dealt a wrong part of the CA's key");
     shell.says(&format!("{saltern} doctor --no-local"), 1, &[&finding])?;
     shell.says(&format!("{saltern} cluster rotate-secrets --show"), 0, &[&format!("{thief} dealt a wrong part")])?;
     shell.says(&format!("{saltern} audit --action ca.wrong-part -o json"), 0, &["dealt by master 1"])?;

@@ -140,7 +140,7 @@ async fn verify(session: &mut Session) -> Result<u8, CliError> {
     };
     let head = head.unwrap_or_default();
     let whole = verdict.is_ok();
-    session.screen.show(&Verdict { whole, read, head })?;
+    session.screen.show(&Verdict { intact: whole, read, head })?;
     match verdict {
         Ok(()) => Ok(0),
         Err(error) => {
@@ -186,7 +186,7 @@ impl Page for Entries {
 /// What came of reading everything. The hash is what to keep elsewhere: it notices any later change of what was read.
 #[derive(Serialize, JsonSchema)]
 pub(in crate::cli) struct Verdict {
-    whole: bool,
+    intact: bool,
     #[serde(rename = "entries")]
     read: u64,
     #[serde(flatten)]
@@ -206,7 +206,7 @@ impl Page for Verdict {
         let mut table = Table::new(&["WHOLE", "ENTRIES", "FIRST", "LAST", "HASH"]);
         let AuditHead { first, last, hash } = self.head;
         table.row([
-            self.whole.to_string(),
+            self.intact.to_string(),
             self.read.to_string(),
             first.to_string(),
             last.to_string(),

@@ -5,7 +5,7 @@ use super::{CliError, Session};
 use crate::output::table::Table;
 use crate::output::{Page, document};
 use saltern_wire::api::{JobState, JobSummary};
-use saltern_wire::rolling::{BatchView, Ending};
+use saltern_wire::rolling::{BatchView, EndReason};
 use saltern_wire::{JobId, Value};
 use serde_json::json;
 
@@ -19,20 +19,20 @@ pub(super) async fn hold(jid: JobId, verb: &str, session: &mut Session) -> Resul
 
 /// How far a batch is, in one line.
 pub(crate) fn line(batch: &BatchView) -> String {
-    let rest = match (batch.stand.ending, batch.stand.paused) {
-        (Some(Ending::Failhard), _) => ", ended: a minion failed",
-        (Some(Ending::Killed), _) => ", ended by an operator",
+    let rest = match (batch.status.end_reason, batch.status.paused) {
+        (Some(EndReason::Failhard), _) => ", ended: a minion failed",
+        (Some(EndReason::Killed), _) => ", ended by an operator",
         (None, true) => ", paused",
         (None, false) => "",
     };
-    let resting = if batch.resting > 0 { format!(", {} places resting", batch.resting) } else { String::new() };
-    let BatchView { rolling, width, running, held, .. } = batch;
-    format!("{} ({width} at a time): {running} at work, {held} to come{resting}{rest}", rolling.size)
+    let cooling_down = if batch.cooling_down > 0 { format!(", {} slots cooling down", batch.cooling_down) } else { String::new() };
+    let BatchView { policy: rolling, slots, running, held, .. } = batch;
+    format!("{} ({slots} at a time): {running} at work, {held} to come{cooling_down}{rest}", rolling.size)
 }
 
 /// A job's state in a list.
 pub(super) fn state(job: &JobSummary) -> &'static str {
-    let paused = job.batch.is_some_and(|batch| batch.stand.paused);
+    let paused = job.batch.is_some_and(|batch| batch.status.paused);
     if job.state == JobState::Open && paused { "paused" } else { state_word(job.state) }
 }
 
@@ -52,15 +52,15 @@ impl Page for Held {
     }
 
     fn table(&self) -> Table {
-        let mut table = Table::new(&["JID", "BATCH", "WIDTH", "RUNNING", "HELD", "PAUSED"]);
-        let BatchView { rolling, width, running, held, stand, .. } = &self.batch;
+        let mut table = Table::new(&["JID", "BATCH", "SLOTS", "RUNNING", "HELD", "PAUSED"]);
+        let BatchView { policy: rolling, slots, running, held, status, .. } = &self.batch;
         table.row([
             self.jid.to_string(),
             rolling.size.to_string(),
-            width.to_string(),
+            slots.to_string(),
             running.to_string(),
             held.to_string(),
-            stand.paused.to_string(),
+            status.paused.to_string(),
         ]);
         table
     }
@@ -69,17 +69,17 @@ impl Page for Held {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use saltern_wire::rolling::{BatchSize, Rolling, Stand};
+    use saltern_wire::rolling::{BatchSize, Rolling, JobStatus};
 
     #[test]
     fn a_line_says_how_far_a_batch_is_and_what_stops_it() {
-        let rolling = Rolling { size: BatchSize::Share(1000), wait_ms: 0, failhard: true, turn_ms: 60_000 };
-        let mut batch = BatchView { rolling, width: 30, held: 270, running: 30, resting: 0, stand: Stand::default() };
+        let rolling = Rolling { size: BatchSize::Share(1000), wait_ms: 0, failhard: true, slot_timeout_ms: 60_000 };
+        let mut batch = BatchView { policy: rolling, slots: 30, held: 270, running: 30, cooling_down: 0, status: JobStatus::default() };
         assert_eq!(line(&batch), "10% (30 at a time): 30 at work, 270 to come");
-        batch.stand.paused = true;
-        batch.resting = 2;
-        assert_eq!(line(&batch), "10% (30 at a time): 30 at work, 270 to come, 2 places resting, paused");
-        batch.stand.ending = Some(Ending::Failhard);
+        batch.status.paused = true;
+        batch.cooling_down = 2;
+        assert_eq!(line(&batch), "10% (30 at a time): 30 at work, 270 to come, 2 slots cooling down, paused");
+        batch.status.end_reason = Some(EndReason::Failhard);
         assert!(line(&batch).ends_with("ended: a minion failed"));
     }
 }

@@ -144,7 +144,7 @@ impl Follow {
         match &step {
             Step::Returned(_) if !tally.has_turns_to_come() => self.wait_on(),
             Step::Batch(batch) => {
-                let goes_on = batch.held > 0 && !batch.stand.paused;
+                let goes_on = batch.held > 0 && !batch.status.paused;
                 self.quiet = Box::pin(sleep(if goes_on { Duration::from_secs(PATIENCE_S_MAX) } else { self.patience }));
             }
             Step::Returned(_) | Step::GivenUp(_) | Step::Nothing | Step::Done => {}

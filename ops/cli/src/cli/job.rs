@@ -308,12 +308,12 @@ struct Killing(Killed);
 impl Page for Killing {
     fn document(&self) -> Value {
         json!({
-            "killed": self.0.killed, "spared": self.0.spared, "jid": self.0.jid, "targeted": self.0.targeted,
+            "killed": self.0.killed, "not_started": self.0.not_started, "jid": self.0.jid, "targeted": self.0.targeted,
         })
     }
 
     fn nested(&self) -> String {
-        let Killed { killed, spared, jid, targeted } = &self.0;
+        let Killed { killed, not_started: spared, jid, targeted } = &self.0;
         let minions = |count: usize| format!("{count} {}", if count == 1 { "minion" } else { "minions" });
         let shown = style::paint(KEY, &killed.to_string());
         let mut text = String::new();
@@ -333,7 +333,7 @@ impl Page for Killing {
 
     fn table(&self) -> Table {
         let mut table = Table::new(&["KILLED", "SPARED", "JID", "TARGETED"]);
-        let Killed { killed, spared, jid, targeted } = &self.0;
+        let Killed { killed, not_started: spared, jid, targeted } = &self.0;
         let jid = jid.map(|jid| jid.to_string()).unwrap_or_default();
         table.row([killed.to_string(), spared.to_string(), jid, targeted.len().to_string()]);
         table

@@ -86,7 +86,7 @@ impl Page for Explained {
     }
 
     fn nested(&self) -> String {
-        let line = |Origin { environment, place, via, value }: &Origin| match via.join(", ").as_str() {
+        let line = |Origin { environment, location: place, via, value }: &Origin| match via.join(", ").as_str() {
             "" => format!("{place} says {value}"),
             via => format!("{place} says {value} ({environment}, from {via})"),
         };
@@ -96,7 +96,7 @@ impl Page for Explained {
 
     fn table(&self) -> Table {
         let mut table = Table::new(&["PLACE", "ENVIRONMENT", "FROM", "VALUE"]);
-        for Origin { environment, place, via, value } in &self.view.origins {
+        for Origin { environment, location: place, via, value } in &self.view.origins {
             table.row([place.clone(), environment.clone(), via.join(", "), value.to_string()]);
         }
         table

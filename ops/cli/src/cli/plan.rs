@@ -127,7 +127,7 @@ impl ApplyArguments {
 
 fn submission(target: Target, function: &str, words: Vec<String>) -> Submit {
     let (function, arguments, keywords) = (function.into(), Vec::new(), Map::new());
-    Submit { target, function, arguments, keywords, words, ttl_ms: None, batch: None, subset: None }
+    Submit { target, function, arguments, keywords, raw_arguments: words, ttl_ms: None, batch: None, subset: None }
 }
 
 async fn wait(mut tally: Tally, waiting: Waiting, session: &mut Session) -> Result<(), CliError> {

@@ -97,7 +97,7 @@ impl RunArguments {
             function: self.function.clone(),
             arguments: Vec::new(),
             keywords: Map::new(),
-            words: self.arguments.clone(),
+            raw_arguments: self.arguments.clone(),
             ttl_ms: self.ttl.or(self.queue).map(cast::millis),
             batch: self.batch.map(|size| Batch {
                 size,

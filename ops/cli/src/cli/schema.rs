@@ -59,7 +59,7 @@ pub(super) fn write(folder: &Path) -> io::Result<Vec<PathBuf>> {
         ("key-show", list::<KeyView>()),
         ("mine-get", lines::<Map, MineEntry>()),
         ("minion-list", lines::<MinionList, MinionView>()),
-        ("minion-move", one::<minion::moving::Came>()),
+        ("minion-move", one::<minion::moving::MoveReport>()),
         ("minion-show", one::<MinionView>()),
         ("plan", one::<Changes>()),
         ("pillar-explain", one::<saltern_wire::pillar::PillarView>()),

@@ -70,7 +70,7 @@ impl Tally {
 
     /// Whether the turn of some minions is still to come, as far as is known.
     pub fn has_turns_to_come(&self) -> bool {
-        self.batch.is_some_and(|batch| batch.held > 0 && !batch.stand.paused)
+        self.batch.is_some_and(|batch| batch.held > 0 && !batch.status.paused)
     }
 
     /// Takes in the whole job; gives the minions whose returns are new, sorted.

@@ -6,7 +6,7 @@ use crate::output::{Format, Page, document, nested};
 use saltern_client::segment;
 use saltern_wire::Value;
 use saltern_wire::access::{ApiToken, CallPattern, Grant, Role, TokenRecord};
-use saltern_wire::api::{BroughtToken, NewToken, TokenRequest, WhoAmI};
+use saltern_wire::api::{ClientToken, NewToken, TokenRequest, WhoAmI};
 use saltern_wire::cast;
 use std::time::Duration;
 
@@ -62,8 +62,8 @@ pub async fn run(command: TokenCommand, session: &mut Session) -> Result<u8, Cli
         TokenCommand::Create { name, role, functions, calls, targets, push, ttl } => {
             // Drawn here: the secret never travels, and asking several masters for it makes one token.
             let token = ApiToken::from_random(session.client.draw());
-            let brought = Some(BroughtToken { id: token.id, public_key: token.public_key() });
-            let body = TokenRequest { name, role, functions, calls, targets, push, ttl_ms: cast::millis(ttl), brought };
+            let brought = Some(ClientToken { id: token.id, public_key: token.public_key() });
+            let body = TokenRequest { name, role, functions, calls, targets, push, ttl_ms: cast::millis(ttl), client_token: brought };
             let answer = session.client.post("/v1/tokens", &body).await?;
             let made: NewToken = session.fresh(answer)?;
             let (name, expires) = (made.record.name.clone(), made.record.expires);

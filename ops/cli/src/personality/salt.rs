@@ -162,7 +162,7 @@ impl Arguments {
             function: self.function.clone(),
             arguments: Vec::new(),
             keywords: Map::new(),
-            words: self.arguments.clone(),
+            raw_arguments: self.arguments.clone(),
             ttl_ms: None,
             batch: self.batch.map(|size| Batch { size, wait_ms, failhard: self.failhard }),
             subset: self.subset,

@@ -98,8 +98,8 @@ async fn the_doctor_counts_what_is_wrong() {
     };
     let master = Master::start(folder.path(), "m1", script);
     let ended = saltern(&[&master.server(), "doctor", "--no-local"]).await;
-    assert!(ended.code == 1 && ended.out.contains("WRONG quorum of cluster: quorum NO"), "{ended:?}");
-    assert!(ended.out.contains("WRONG ports of m1: not reached from here"), "{ended:?}");
+    assert!(ended.code == 1 && ended.out.contains("ERROR quorum of cluster: quorum NO"), "{ended:?}");
+    assert!(ended.out.contains("ERROR ports of m1: not reached from here"), "{ended:?}");
     ended.says("ERROR: 2 things are wrong");
 }
 

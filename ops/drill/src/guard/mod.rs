@@ -93,7 +93,7 @@ pub struct Limits {
     /// For how long, in seconds.
     pub error_s: u64,
     /// Room on a disk, in hundredths of its reserve.
-    pub room_percent_min: u64,
+    pub free_space_percent_min: u64,
     /// Whether the quorum is what is taken.
     pub below_quorum: bool,
     /// Masters whose disks are taken on purpose.
@@ -191,7 +191,7 @@ impl Guard {
                 }
             },
             Note::Room { master, percent, .. } => {
-                let least = self.limits.room_percent_min;
+                let least = self.limits.free_space_percent_min;
                 if *percent < least && !self.limits.disks.contains(master) {
                     self.stop(Reason::Room { master: master.clone(), percent: *percent, least });
                 }

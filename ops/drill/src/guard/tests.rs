@@ -8,7 +8,7 @@ fn guard(below_quorum: bool) -> Guard {
         write_gap_ms: 4_000,
         error_percent: 5,
         error_s: 10,
-        room_percent_min: 100,
+        free_space_percent_min: 100,
         below_quorum,
         disks: ["m3".to_owned()].into(),
     });

@@ -111,7 +111,7 @@ fn stale_reads(notes: &[Note], acked: &[Acked], lost: &mut Examples) {
 pub(super) fn lost_jobs(
     notes: &[Note],
     lost: &mut Examples,
-    doubled: &mut Examples,
+    duplicated: &mut Examples,
     unknown: &mut Vec<String>,
 ) -> Counts {
     let mut counts = Counts::default();
@@ -127,7 +127,7 @@ pub(super) fn lost_jobs(
             for (jid, times) in jobs {
                 ran.insert((minion, jid), *times);
                 if *times > 1 {
-                    doubled.add(format!("{minion} ran the job {jid} {times} times"));
+                    duplicated.add(format!("{minion} ran the job {jid} {times} times"));
                 }
             }
         }

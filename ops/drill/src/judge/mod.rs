@@ -62,9 +62,10 @@ impl Verdict {
 
 /// One objective and what was measured.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
-pub struct Held {
+pub struct ObjectiveResult {
     /// What, e.g. `write gap`.
-    pub what: String,
+    #[serde(alias = "what")]
+    pub name: String,
     /// What was hoped for, in words.
     pub objective: String,
     /// What was measured, in words.
@@ -113,7 +114,8 @@ pub struct Findings {
     /// How it ended.
     pub verdict: Verdict,
     /// Each objective.
-    pub held: Vec<Held>,
+    #[serde(alias = "held")]
+    pub objectives: Vec<ObjectiveResult>,
     /// Longest time without an acknowledged write from the first action on, in milliseconds.
     pub write_gap_ms: u64,
     /// The same for each master that was asked.
@@ -127,9 +129,11 @@ pub struct Findings {
     /// Acknowledged things that are lost: how many, and examples.
     pub lost: (u64, Vec<String>),
     /// Jobs that ran twice: how many, and examples.
-    pub doubled: (u64, Vec<String>),
+    #[serde(alias = "doubled")]
+    pub duplicated: (u64, Vec<String>),
     /// Other promises that were broken.
-    pub broken: Vec<String>,
+    #[serde(alias = "broken")]
+    pub violations: Vec<String>,
     /// How long a revoked key was served after its rejection was acknowledged, in milliseconds.
     pub revoked_ms: Option<u64>,
     /// How long jobs took to come back whole.
@@ -151,9 +155,9 @@ pub fn judge(objectives: &Objectives, notes: &[Note], struck: &BTreeSet<String>,
     let (strike_ms, end_ms) = (begin_of(Phase::Injection), begin_of(Phase::Tally));
     let strike = strike_ms.unwrap_or(0);
     let end = end_ms.unwrap_or_else(|| notes.iter().map(end_of).max().unwrap_or(0));
-    let (mut lost, mut doubled, mut unknown) = (Examples::default(), Examples::default(), Vec::new());
+    let (mut lost, mut duplicated, mut unknown) = (Examples::default(), Examples::default(), Vec::new());
     lost_writes(notes, &mut lost);
-    let mut counts = lost_jobs(notes, &mut lost, &mut doubled, &mut unknown);
+    let mut counts = lost_jobs(notes, &mut lost, &mut duplicated, &mut unknown);
     count(notes, &mut counts);
     let (write_gap_ms, write_gaps_ms) = write_gaps(notes, strike, end);
     let (gaps, minions_missing, minions_back_ms) = minion_gaps(notes, strike, end, struck);
@@ -165,43 +169,43 @@ pub fn judge(objectives: &Objectives, notes: &[Note], struck: &BTreeSet<String>,
     let recovery = Recovery { minions_back_ms, ..recovery(notes, strike) };
     let mut findings = Findings {
         verdict: Verdict::Unknown,
-        held: Vec::new(),
+        objectives: Vec::new(),
         write_gap_ms,
         write_gaps_ms,
         minion_gaps_ms: Spread::of(&gaps),
         minions_missing,
         recovery,
         lost: lost.told(),
-        doubled: doubled.told(),
-        broken,
+        duplicated: duplicated.told(),
+        violations: broken,
         revoked_ms,
         round_trip_ms: Spread::of(&round_trips(notes)),
         counts,
         unknown,
     };
-    findings.held = held(objectives, &findings, strike_ms.is_some());
+    findings.objectives = held(objectives, &findings, strike_ms.is_some());
     findings.verdict = verdict(&findings, aborted, strike_ms.is_some() && end_ms.is_some());
     findings
 }
 
 fn verdict(findings: &Findings, aborted: Option<&Reason>, is_whole: bool) -> Verdict {
-    let missed = findings.held.iter().any(|held| held.met == Some(false)) || !findings.broken.is_empty();
+    let missed = findings.objectives.iter().any(|held| held.met == Some(false)) || !findings.violations.is_empty();
     match aborted {
         // What was lost is said first, however the drill ended.
-        _ if findings.lost.0 > 0 || findings.doubled.0 > 0 => Verdict::Missed,
+        _ if findings.lost.0 > 0 || findings.duplicated.0 > 0 => Verdict::Missed,
         Some(_) => Verdict::Aborted,
         None if missed => Verdict::Missed,
-        None if !is_whole || !findings.unknown.is_empty() || findings.held.iter().any(|held| held.met.is_none()) => {
+        None if !is_whole || !findings.unknown.is_empty() || findings.objectives.iter().any(|held| held.met.is_none()) => {
             Verdict::Unknown
         }
         None => Verdict::Pass,
     }
 }
 
-fn held(objectives: &Objectives, findings: &Findings, was_struck: bool) -> Vec<Held> {
+fn held(objectives: &Objectives, findings: &Findings, was_struck: bool) -> Vec<ObjectiveResult> {
     let known = |met: bool| was_struck.then_some(met);
-    let most = |what: &str, most: u64, measured: u64, unit: &str| Held {
-        what: what.into(),
+    let most = |what: &str, most: u64, measured: u64, unit: &str| ObjectiveResult {
+        name: what.into(),
         objective: format!("at most {most}{unit}"),
         measured: format!("{measured}{unit}"),
         met: known(measured <= most),
@@ -215,15 +219,15 @@ fn held(objectives: &Objectives, findings: &Findings, was_struck: bool) -> Vec<H
             (missing, _) => (format!("{missing} never came back"), Some(false)),
         };
         let objective = format!("at most {objective} ms");
-        held.push(Held { what: "minion gap p99".into(), objective, measured, met: met.and_then(known) });
+        held.push(ObjectiveResult { name: "minion gap p99".into(), objective, measured, met: met.and_then(known) });
     }
     held.push(most("lost", objectives.lost, findings.lost.0, ""));
-    held.push(most("doubled", objectives.doubled, findings.doubled.0, ""));
+    held.push(most("duplicated", objectives.duplicated, findings.duplicated.0, ""));
     if let Some(objective) = objectives.revoked_ms {
         let measured = findings.revoked_ms.map_or_else(|| "no key was revoked".into(), |ms| format!("{ms} ms"));
         let met = findings.revoked_ms.map(|ms| ms <= objective);
         let objective = format!("at most {objective} ms");
-        held.push(Held { what: "a revoked key is served".into(), objective, measured, met });
+        held.push(ObjectiveResult { name: "a revoked key is served".into(), objective, measured, met });
     }
     held
 }

@@ -76,7 +76,7 @@ fn good() -> Vec<Note> {
 }
 
 fn objectives() -> Objectives {
-    Objectives { write_gap_ms: 2_000, minion_gap_p99_ms: Some(3_000), lost: 0, doubled: 0, revoked_ms: None }
+    Objectives { write_gap_ms: 2_000, minion_gap_p99_ms: Some(3_000), lost: 0, duplicated: 0, revoked_ms: None }
 }
 
 fn judged(notes: &[Note]) -> Findings {
@@ -106,7 +106,7 @@ fn a_gap_beyond_the_objective_is_a_missed_objective() {
     let slow = Objectives { minion_gap_p99_ms: Some(2_000), ..objectives() };
     let missed = judge(&slow, &good(), &BTreeSet::from(["m1".to_owned()]), None);
     assert_eq!(
-        missed.held.iter().map(|held| held.met).collect::<Vec<_>>(),
+        missed.objectives.iter().map(|held| held.met).collect::<Vec<_>>(),
         [Some(true), Some(false), Some(true), Some(true)]
     );
     // Writes that never come back are a gap until the end.
@@ -188,12 +188,12 @@ fn a_job_that_a_minion_ran_and_the_truth_does_not_have_is_lost() {
 }
 
 #[test]
-fn a_job_that_ran_twice_is_doubled() {
+fn a_job_that_ran_twice_is_duplicated() {
     let mut notes = good();
     notes.push(job("j2", "web-1"));
     notes.extend([truth("j2", "m1", &["web-1"]), truth("j2", "m2", &["web-1"]), ran(&[("j2", 2)])]);
     let findings = judged(&notes);
-    assert_eq!((findings.verdict, findings.doubled.0), (Verdict::Missed, 1), "{findings:#?}");
+    assert_eq!((findings.verdict, findings.duplicated.0), (Verdict::Missed, 1), "{findings:#?}");
 }
 
 #[test]
@@ -237,7 +237,7 @@ fn a_revoked_key_is_served_as_long_as_a_probe_saw_it() {
     }
     let obeyed = judged(vec![revoked, obeyed, truth("j9", "m2", &["web-1"])]);
     assert_eq!(obeyed.verdict, Verdict::Missed);
-    assert!(obeyed.broken[0].contains("j9"), "{:?}", obeyed.broken);
+    assert!(obeyed.violations[0].contains("j9"), "{:?}", obeyed.violations);
     assert_eq!(judged(vec![]).verdict, Verdict::Unknown, "nothing was revoked, and it should have been");
 }
 

@@ -106,7 +106,8 @@ pub struct Step {
     /// What each master that takes part is asked to suffer.
     pub faults: Vec<(String, Fault)>,
     /// For people.
-    pub words: String,
+    #[serde(alias = "words")]
+    pub description: String,
 }
 
 /// What will be done, and why it may not be.
@@ -115,13 +116,16 @@ pub struct Plan {
     /// The steps, in order.
     pub steps: Vec<Step>,
     /// Masters that are away at the moment that leaves the fewest voters.
-    pub gone: BTreeSet<String>,
+    #[serde(alias = "gone")]
+    pub offline: BTreeSet<String>,
     /// Masters whose minions have to go elsewhere.
-    pub orphaning: BTreeSet<String>,
+    #[serde(alias = "orphaning")]
+    pub losing_minions: BTreeSet<String>,
     /// Masters whose disks are taken.
     pub disks: BTreeSet<String>,
     /// Voters that stay, and how many it takes.
-    pub left: (usize, usize),
+    #[serde(alias = "left")]
+    pub voters_left: (usize, usize),
     /// Why it will not be done. Empty: it may.
     pub refused: Vec<String>,
 }
@@ -200,7 +204,7 @@ pub fn plan(scenario: &Scenario, scene: &Scene) -> Plan {
         }
         let faults = faults(action, &masters, scene);
         let words = words(action, &masters, scene);
-        steps.push(Step { kind: action.kind, at_ms: action.at_ms, for_ms, masters, faults, words });
+        steps.push(Step { kind: action.kind, at_ms: action.at_ms, for_ms, masters, faults, description: words });
     }
     let floor = Floor::of(scenario, scene);
     let gone = worst_moment(&away, &floor);
@@ -215,7 +219,7 @@ pub fn plan(scenario: &Scenario, scene: &Scene) -> Plan {
             floor.needed
         ));
     }
-    Plan { steps, gone, orphaning, disks, left: (healthy, scene.majority()), refused }
+    Plan { steps, offline: gone, losing_minions: orphaning, disks, voters_left: (healthy, scene.majority()), refused }
 }
 
 fn preconditions(scenario: &Scenario, scene: &Scene) -> Vec<String> {
@@ -324,7 +328,7 @@ fn faults(action: &Action, masters: &[String], scene: &Scene) -> Vec<(String, Fa
     let each = |fault: Fault| masters.iter().map(|name| (name.clone(), fault.clone())).collect::<Vec<_>>();
     match action.kind {
         ActionKind::Crash => each(Fault::Crash { down_ms: for_ms }),
-        ActionKind::Freeze => each(Fault::Freeze { lasts_ms: for_ms }),
+        ActionKind::Freeze => each(Fault::Freeze { duration_ms: for_ms }),
         ActionKind::Restart => each(Fault::Restart {}),
         ActionKind::Slow => masters
             .iter()

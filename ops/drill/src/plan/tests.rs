@@ -42,7 +42,7 @@ fn every_shipped_scenario_may_be_run_on_three_masters_in_three_regions() {
     for (name, text) in SHIPPED {
         let plan = plan(&parse(name, text).expect("it parses"), &scene(3));
         assert_eq!(plan.refused, Vec::<String>::new(), "{name}");
-        assert!(plan.gone.len() <= 1 || *name == "all-masters-crash", "{name}: {:?}", plan.gone);
+        assert!(plan.offline.len() <= 1 || *name == "all-masters-crash", "{name}: {:?}", plan.offline);
     }
 }
 
@@ -77,7 +77,7 @@ fn targets_become_names() {
 fn nothing_goes_below_the_quorum_that_does_not_say_so() {
     let two = "  - { do: crash, target: leader, for_ms: 5000 }\n  - { do: cut, target: follower, at_ms: 4000, for_ms: 5000 }\n";
     let refused = plan(&scenario(two, ""), &scene(3));
-    assert_eq!((refused.gone.clone(), refused.left), (names(&["m1", "m2"]), (1, 2)));
+    assert_eq!((refused.offline.clone(), refused.voters_left), (names(&["m1", "m2"]), (1, 2)));
     assert!(refused.refused[0].contains("m1, m2") && refused.refused[0].contains("1 of 3 voters"), "{refused:?}");
     assert!(plan(&scenario(two, "below_quorum: true"), &scene(3)).refused.is_empty(), "unless it is the scenario");
     assert!(plan(&scenario(two, ""), &scene(5)).refused.is_empty(), "five bear it");
@@ -112,10 +112,10 @@ fn the_worst_moment_is_the_one_with_the_fewest_voters() {
     let cut = |name: &str, at: u64| format!("  - {{ do: cut, target: 'master:{name}', at_ms: {at}, for_ms: 1000 }}\n");
     let learners = [cut("m4", 0), cut("m5", 0), cut("m6", 0)].concat();
     let harmless = plan(&scenario(&learners, ""), &scene);
-    assert_eq!((harmless.refused, harmless.left), (vec![], (3, 2)), "learners do not count towards a majority");
+    assert_eq!((harmless.refused, harmless.voters_left), (vec![], (3, 2)), "learners do not count towards a majority");
     let voters = [cut("m2", 5000), cut("m3", 5000)].concat();
     let refused = plan(&scenario(&format!("{learners}{voters}"), ""), &scene);
-    assert_eq!((refused.gone, refused.left), (names(&["m2", "m3"]), (1, 2)));
+    assert_eq!((refused.offline, refused.voters_left), (names(&["m2", "m3"]), (1, 2)));
     assert!(refused.refused[0].contains("m2, m3") && refused.refused[0].contains("1 of 3 voters"));
 }
 

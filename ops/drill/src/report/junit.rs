@@ -28,10 +28,10 @@ pub fn text(report: &Report) -> String {
         // Writing into a text cannot fail.
         let _ = writeln!(cases, "    <testcase classname=\"drill.{class}\" name=\"{name}\">{body}</testcase>");
     };
-    for held in &findings.held {
-        case(&held.what, held.met, &format!("{} is wanted, {} was measured", held.objective, held.measured));
+    for held in &findings.objectives {
+        case(&held.name, held.met, &format!("{} is wanted, {} was measured", held.objective, held.measured));
     }
-    for broken in &findings.broken {
+    for broken in &findings.violations {
         case("promises", Some(false), broken);
     }
     for unknown in &findings.unknown {

@@ -148,15 +148,17 @@ impl Report {
         let forecast: Vec<Value> = self
             .forecast_rows()
             .into_iter()
-            .map(|[what, foretold, measured, off]| json!({ "what": what, "foretold": foretold, "measured": measured, "off": off }))
+            .map(|[name, predicted, measured, deviation]| {
+                json!({ "name": name, "predicted": predicted, "measured": measured, "deviation": deviation })
+            })
             .collect();
-        let steps: Vec<&str> = self.plan.steps.iter().map(|step| step.words.as_str()).collect();
+        let steps: Vec<&str> = self.plan.steps.iter().map(|step| step.description.as_str()).collect();
         let found: Vec<&String> = findings
             .lost
             .1
             .iter()
-            .chain(&findings.doubled.1)
-            .chain(&findings.broken)
+            .chain(&findings.duplicated.1)
+            .chain(&findings.violations)
             .chain(&findings.unknown)
             .collect();
         json!({
@@ -169,20 +171,20 @@ impl Report {
             "cluster": self.cluster,
             "operator": self.operator,
             "seed": self.seed,
-            "broken_off": self.aborted,
-            "objectives": findings.held,
+            "aborted": self.aborted,
+            "objectives": findings.objectives,
             "recovery": findings.recovery,
             "write_gap_ms": findings.write_gap_ms,
             "minion_gap_ms": findings.minion_gaps_ms,
             "lost": findings.lost.0,
-            "doubled": findings.doubled.0,
-            "found": found,
-            "counted": findings.counts,
+            "duplicated": findings.duplicated.0,
+            "problems": found,
+            "counts": findings.counts,
             "steps": steps,
             "forecast": forecast,
             "follow_ups": self.follow_ups,
             "canaries": self.canaries,
-            "programs": self.versions,
+            "versions": self.versions,
             "configuration": self.digest,
         })
     }
@@ -238,7 +240,7 @@ pub fn previous(reports: &Path, scenario: &str, cluster: &str) -> Option<Previou
 /// What the operator should do about `findings`.
 pub fn follow_ups(findings: &Findings, aborted: Option<&str>) -> Vec<String> {
     let mut todo = Vec::new();
-    if findings.lost.0 > 0 || findings.doubled.0 > 0 {
+    if findings.lost.0 > 0 || findings.duplicated.0 > 0 {
         todo.push(
             "Something acknowledged is lost or was done twice: keep notes.ndjson and `saltern-master check` of every master, and \
              report it as a bug."
@@ -249,11 +251,11 @@ pub fn follow_ups(findings: &Findings, aborted: Option<&str>) -> Vec<String> {
         todo.push(format!("Find out why it was broken off before it is run again: {reason}."));
     }
     for held in
-        findings.held.iter().filter(|held| held.met == Some(false) && held.what != "lost" && held.what != "doubled")
+        findings.objectives.iter().filter(|held| held.met == Some(false) && held.name != "lost" && held.name != "duplicated")
     {
         todo.push(format!(
             "{}: {} was measured, {} is wanted. Fix it, or change the objective knowingly.",
-            held.what, held.measured, held.objective
+            held.name, held.measured, held.objective
         ));
     }
     if !findings.minions_missing.is_empty() {

@@ -85,9 +85,9 @@ fn objectives(report: &Report) -> Markup {
             p { (report.scenario.hypothesis) }
             table {
                 tr { th { "objective" } th { "wanted" } th { "measured" } th {} }
-                @for check in &report.findings.held {
+                @for check in &report.findings.objectives {
                     tr {
-                        td { (check.what) }
+                        td { (check.name) }
                         td { (check.objective) }
                         td { (check.measured) }
                         @match check.met {
@@ -179,13 +179,13 @@ fn optional_millis(millis: Option<u64>) -> String {
 fn consistency(findings: &Findings) -> Markup {
     let counts = &findings.counts;
     let (lost_count, lost) = &findings.lost;
-    let (doubled_count, doubled) = &findings.doubled;
+    let (duplicated_count, duplicated) = &findings.duplicated;
     let problems: Vec<&String> =
-        lost.iter().chain(doubled).chain(&findings.broken).chain(&findings.unknown).collect();
+        lost.iter().chain(duplicated).chain(&findings.violations).chain(&findings.unknown).collect();
 
     html! {
         section {
-            h2 { "Lost and doubled: " (lost_count) " and " (doubled_count) }
+            h2 { "Lost and duplicated: " (lost_count) " and " (duplicated_count) }
             p {
                 "Counted, not assumed: " (counts.writes) " acknowledged writes were held against "
                 (counts.reads) " confirmed reads and against their places in the log; "
@@ -218,7 +218,7 @@ fn comparisons(report: &Report) -> Markup {
             h2 { "Forecast and last time" }
             @if !forecast_rows.is_empty() {
                 table {
-                    tr { th { "what" } th { "foretold" } th { "measured" } th { "off" } }
+                    tr { th { "name" } th { "predicted" } th { "measured" } th { "deviation" } }
                     @for row in &forecast_rows {
                         tr {
                             @for cell in row { td { (cell) } }
@@ -268,7 +268,7 @@ fn steps_and_log(report: &Report, notes: &[Note]) -> Markup {
         section {
             h2 { "What was done" }
             ol {
-                @for step in &report.plan.steps { li { (step.words) } }
+                @for step in &report.plan.steps { li { (step.description) } }
             }
             details {
                 summary { "What was said while it ran" }

@@ -44,10 +44,10 @@ fn report(aborted: Option<&Reason>) -> Report {
         operator: "<script>alert(1)</script>".into(),
         plan: Plan {
             steps: vec![],
-            gone: BTreeSet::new(),
-            orphaning: BTreeSet::new(),
+            offline: BTreeSet::new(),
+            losing_minions: BTreeSet::new(),
             disks: BTreeSet::new(),
-            left: (2, 2),
+            voters_left: (2, 2),
             refused: vec![],
         },
         follow_ups: follow_ups(&findings, aborted.as_deref()),

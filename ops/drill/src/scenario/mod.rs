@@ -3,7 +3,7 @@
 //! **Invariants.** An unknown key is an error that names the file and the line, and so is a key that means nothing for
 //! its action: what is written is what is done. Every figure has a bound.
 
-use saltern_wire::api::drill::{DELAY_MS_MAX, DOWN_MS_MAX, Direction, FAULT_MS_MAX, Shortage};
+use saltern_wire::api::drill::{DELAY_MS_MAX, DOWN_MS_MAX, Direction, FAULT_MS_MAX, DiskLevel};
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 use serde_saphyr::Spanned;
@@ -113,8 +113,8 @@ pub struct Objectives {
     #[serde(default)]
     pub lost: u64,
     /// Jobs that may have run twice.
-    #[serde(default)]
-    pub doubled: u64,
+    #[serde(default, alias = "doubled")]
+    pub duplicated: u64,
     /// How long a revoked key may be served anywhere, in milliseconds.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub revoked_ms: Option<u64>,
@@ -129,12 +129,13 @@ pub struct Abort {
     /// For how long that share is exceeded, in seconds.
     pub error_s: u64,
     /// Free room on any disk, in hundredths of its reserve; below it nothing goes on.
-    pub room_percent_min: u64,
+    #[serde(alias = "room_percent_min")]
+    pub free_space_percent_min: u64,
 }
 
 impl Default for Abort {
     fn default() -> Self {
-        Self { error_percent: 5, error_s: 10, room_percent_min: 100 }
+        Self { error_percent: 5, error_s: 10, free_space_percent_min: 100 }
     }
 }
 
@@ -221,7 +222,7 @@ pub struct Action {
     pub delay_ms: Option<u64>,
     /// How far, for `disk`.
     #[serde(default, skip_serializing_if = "Option::is_none")]
-    pub level: Option<Shortage>,
+    pub level: Option<DiskLevel>,
     /// How wrong, for `clock`, in milliseconds.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub offset_ms: Option<i64>,

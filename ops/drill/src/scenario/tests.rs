@@ -8,7 +8,7 @@ fn every_shipped_scenario_parses_bears_its_name_and_states_objectives() {
         let scenario = parse(&format!("{name}.yaml"), text).unwrap_or_else(|error| panic!("{error}"));
         assert_eq!(scenario.id, *name);
         assert!(scenario.hypothesis.len() > 40 && !scenario.title.is_empty(), "{name} says what it expects");
-        assert_eq!((scenario.objectives.lost, scenario.objectives.doubled), (0, 0), "{name}");
+        assert_eq!((scenario.objectives.lost, scenario.objectives.duplicated), (0, 0), "{name}");
     }
     let folder = std::path::Path::new(env!("CARGO_MANIFEST_DIR")).join("scenarios");
     let files = std::fs::read_dir(folder).expect("the folder").flatten();

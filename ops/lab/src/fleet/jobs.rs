@@ -19,7 +19,7 @@ pub fn job(kind: TargetKind, expression: &str, function: &str, arguments: &[Valu
         ttl_ms: None,
         batch: None,
         subset: None,
-        words: Vec::new(),
+        raw_arguments: Vec::new(),
     }
 }
 

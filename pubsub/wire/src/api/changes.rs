@@ -37,7 +37,7 @@ pub struct Drift {
     /// The job of that plan.
     pub jid: JobId,
     /// When the minion answered it.
-    pub looked: LogicalTime,
+    pub checked: LogicalTime,
     /// The states that had drifted, and that no later run has mended.
     pub states: Vec<StateSummary>,
 }

@@ -2,12 +2,12 @@
 //!
 //! ```text
 //!   begin ─▶ renew ─▶ renew ─▶ …                    a lease; if the drill lets it expire, its faults are reverted
-//!              strike (fault, for so long) ─▶ revert    and a fault ends by itself at the time that came with it
+//!              inject (fault, for so long) ─▶ revert    and a fault ends by itself at the time that came with it
 //!   end                                              reverts everything and gives the lease back
 //! ```
 //!
 //! A change to the whole cluster (a key rejected, a master drained) is not local to one master. Before making it, the drill tells every
-//! master how to undo it ([`Debts`]); masters that lose their coordinator undo it themselves.
+//! master how to undo it ([`UndoList`]); masters that lose their coordinator undo it themselves.
 //!
 //! Each request is for the master that is asked, and for no other: `POST /v1/drill`. Reports are another matter:
 //! [`super::drills`].
@@ -37,8 +37,8 @@ pub const DELAY_MS_MAX: u64 = 10_000;
 /// Longest name of a drill, in bytes.
 pub const NAME_BYTES_MAX: usize = 128;
 
-/// Debts that one drill may have at one time: one an action, and a scenario has fewer actions.
-pub const DEBTS_MAX: usize = 64;
+/// Undo steps that one drill may have at one time: one an action, and a scenario has fewer actions.
+pub const UNDOS_MAX: usize = 64;
 
 /// Which messages a cut holds back, as the struck master sees it.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
@@ -56,15 +56,18 @@ pub enum Direction {
 /// How little room the disk is to seem to have.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[serde(rename_all = "snake_case")]
-pub enum Shortage {
+pub enum DiskLevel {
     /// The reserve is touched: returns and mine values are refused.
-    Short,
+    #[serde(alias = "short")]
+    Low,
     /// Half of the reserve is gone: jobs are refused as well.
-    Scarce,
+    #[serde(alias = "scarce")]
+    Critical,
     /// A quarter is left: all but the end of trust in a key.
     Full,
     /// An eighth is left: nothing is taken.
-    Spent,
+    #[serde(alias = "spent")]
+    Exhausted,
 }
 
 /// What is done to a master.
@@ -76,10 +79,11 @@ pub enum Fault {
         /// How long nothing runs, in milliseconds.
         down_ms: u64,
     },
-    /// Its process stands still, and goes on after `lasts_ms`.
+    /// Its process stands still, and goes on after `duration_ms`.
     Freeze {
         /// How long, in milliseconds.
-        lasts_ms: u64,
+        #[serde(alias = "lasts_ms")]
+        duration_ms: u64,
     },
     /// It ends in order, as before an upgrade, and starts again.
     Restart {},
@@ -104,7 +108,7 @@ pub enum Fault {
     /// Its disk seems to run out of room.
     Disk {
         /// How far.
-        level: Shortage,
+        level: DiskLevel,
     },
     /// Its wall clock is wrong.
     Clock {
@@ -164,14 +168,14 @@ impl fmt::Display for Undo {
 /// What a drill has to undo for the whole cluster, as its coordinator knows it.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[serde(deny_unknown_fields)]
-pub struct Debts {
+pub struct UndoList {
     /// Rises with every change: words of a coordinator overtake each other.
-    pub edition: u64,
+    pub version: u64,
     /// What is to be undone, in order.
     pub undos: Vec<Undo>,
 }
 
-impl Debts {
+impl UndoList {
     /// Whether there never was any.
     pub fn is_none(&self) -> bool {
         *self == Self::default()
@@ -180,7 +184,7 @@ impl Debts {
 
 /// What a drill asks. Every request names the drill by the id that its coordinator drew.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
-#[serde(tag = "ask", rename_all = "snake_case", deny_unknown_fields)]
+#[serde(tag = "action", rename_all = "snake_case", deny_unknown_fields)]
 pub enum DrillRequest {
     /// Take part in this drill, and in no other.
     Begin {
@@ -200,17 +204,17 @@ pub enum DrillRequest {
         /// As in [`DrillRequest::Begin`].
         lease_ms: u64,
         /// What the master undoes should it lose its coordinator.
-        #[serde(default, skip_serializing_if = "Debts::is_none")]
-        debts: Debts,
+        #[serde(default, skip_serializing_if = "UndoList::is_none")]
+        undo_list: UndoList,
     },
     /// Suffer a fault.
-    Strike {
+    Inject {
         /// Its id.
         drill: String,
         /// What.
         fault: Fault,
         /// How long at most, in milliseconds; it ends by itself then.
-        lasts_ms: u64,
+        duration_ms: u64,
     },
     /// Suffer nothing any more.
     Revert {
@@ -239,7 +243,7 @@ pub struct LeaseView {
     /// What it is.
     pub title: String,
     /// When the master gives its coordinator up, in milliseconds from now.
-    pub left_ms: u64,
+    pub remaining_ms: u64,
 }
 
 /// A fault that lasts.
@@ -248,7 +252,7 @@ pub struct FaultView {
     /// What.
     pub fault: Fault,
     /// When it ends by itself, in milliseconds from now.
-    pub left_ms: u64,
+    pub remaining_ms: u64,
 }
 
 /// What a master says of drills, and of itself.
@@ -258,7 +262,7 @@ pub struct DrillView {
     pub allowed: bool,
     /// When this process began to be a master, in microseconds since the epoch by its own clock: another figure, another life.
     #[serde(default)]
-    pub life: u64,
+    pub started_us: u64,
     /// The drill that it takes part in.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub lease: Option<LeaseView>,
@@ -267,13 +271,13 @@ pub struct DrillView {
     pub faults: Vec<FaultView>,
     /// What it would undo for the whole cluster if its coordinator vanished, or is about to undo because that happened.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
-    pub owes: Vec<Undo>,
+    pub pending_undos: Vec<Undo>,
     /// Minions that work through it although it knows that their keys are not accepted (any more): none, for longer than a moment.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
-    pub strays: Vec<MinionId>,
+    pub unaccepted_minions: Vec<MinionId>,
     /// How often it reverted faults by itself since it started: its coordinator had vanished, or their time was over.
     #[serde(default)]
-    pub reverted_alone: u64,
+    pub auto_reverts: u64,
     /// The hash of its state at some of its newest entries: entry and hash, oldest first.
     #[serde(default)]
     pub checks: Vec<(u64, u64)>,
@@ -285,7 +289,7 @@ pub struct DrillView {
     pub committed: Option<Revision>,
     /// Room on its disk, in hundredths of the reserve.
     #[serde(default)]
-    pub room_percent: u64,
+    pub free_space_percent: u64,
     /// A digest of all replicated settings but the canary, and of the directory's version: two reports with the same are of
     /// the same configuration.
     #[serde(default)]

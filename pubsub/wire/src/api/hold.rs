@@ -10,7 +10,7 @@ pub struct Killed {
     /// The job that was ended.
     pub killed: JobId,
     /// How many minions had not accepted it and are not offered it any more.
-    pub spared: u32,
+    pub not_started: u32,
     /// The job that asks the others to stop; its returns say whether they did. `None` if no minion has to be asked.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub jid: Option<JobId>,

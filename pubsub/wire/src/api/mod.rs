@@ -29,7 +29,7 @@ pub use join::{JoinGrant, JoinRequest, JoinSecret, JoinToken, JoinTokenRequest, 
 pub use region::{Candidate, Forecast, Outlook, RoundTrip, TimingStatus};
 pub use snapshot::BackupStatus;
 pub use story::{JobStory, StoryKind, StoryStep};
-pub use token::{BroughtToken, NewToken, TokenRequest, WhoAmI};
+pub use token::{ClientToken, NewToken, TokenRequest, WhoAmI};
 
 use crate::crypto::Fingerprint;
 use crate::id::{ClusterId, JobId, MasterId, MinionId, Ordinal, Revision};
@@ -156,9 +156,9 @@ pub struct Submit {
     #[serde(default)]
     pub keywords: Map,
     /// The arguments as typed, in place of `arguments` and `keywords`: the master splits them
-    /// ([`crate::function::Invocation::from_words`]).
+    /// ([`crate::function::Invocation::from_raw_arguments`]).
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
-    pub words: Vec<String>,
+    pub raw_arguments: Vec<String>,
     /// How long minions may accept it, in milliseconds; the setting `job_ttl_ms` if absent. In a batch, from their turn on.
     #[serde(default)]
     pub ttl_ms: Option<u64>,
@@ -410,7 +410,7 @@ pub struct MinionView {
     pub cloned: Option<LogicalTime>,
     /// What is wrong with its data folder, as it says itself.
     #[serde(default, skip_serializing_if = "Option::is_none")]
-    pub trouble: Option<String>,
+    pub storage_error: Option<String>,
     /// Why it cannot reach its master's fan-out, as it says itself. It gets every job through its session instead.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub fanout_error: Option<String>,

@@ -13,10 +13,10 @@ pub struct TimingStatus {
     pub timing: Profile,
     /// Masters that run with another timing, or one of their own, by name: each starts anew in its turn.
     #[serde(default)]
-    pub other: Vec<String>,
+    pub mismatched_masters: Vec<String>,
     /// Why the timing does not fit what is measured, with the remedy.
     #[serde(default, skip_serializing_if = "Option::is_none")]
-    pub unfit: Option<String>,
+    pub latency_warning: Option<String>,
     /// The region that is to lead; empty for none.
     #[serde(default)]
     pub preferred_region: String,

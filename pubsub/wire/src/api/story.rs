@@ -41,7 +41,7 @@ pub enum StoryKind {
     /// A master took the job and a majority had it on disk.
     Opened,
     /// Its turn in a batch.
-    Turn,
+    Slot,
     /// Where the minion is.
     Presence,
     /// The way to the minion.
@@ -61,7 +61,7 @@ impl StoryKind {
     pub fn as_str(self) -> &'static str {
         match self {
             Self::Opened => "opened",
-            Self::Turn => "turn",
+            Self::Slot => "slot",
             Self::Presence => "presence",
             Self::Delivery => "delivery",
             Self::Accepted => "accepted",

@@ -31,7 +31,7 @@ pub struct TokenRequest {
     pub ttl_ms: u64,
     /// A token that the client has drawn itself: then it never travels, and a retry is harmless.
     #[serde(default, skip_serializing_if = "Option::is_none")]
-    pub brought: Option<BroughtToken>,
+    pub client_token: Option<ClientToken>,
 }
 
 impl TokenRequest {
@@ -50,7 +50,7 @@ impl TokenRequest {
 /// What the truth has to know of a token whose secret stays where it was drawn.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[serde(deny_unknown_fields)]
-pub struct BroughtToken {
+pub struct ClientToken {
     /// Its first half.
     pub id: TokenId,
     /// Its public key ([`crate::access::ApiToken::public_key`]): 64 hexadecimal digits.

@@ -109,7 +109,7 @@ impl Scene {
     /// Masters whose gates let in so many connections.
     pub(super) async fn behind(masters: u64, settings: Settings, connections_max: u64) -> Self {
         let network = MemoryNetwork::new();
-        let truths = MemoryReplica::found_with(masters, settings);
+        let truths = MemoryReplica::bootstrap_with(masters, settings);
         let peers = Arc::default();
         let mut started = Vec::new();
         for truth in truths {
@@ -221,7 +221,7 @@ pub(super) fn submission(target: &str, ttl_ms: Option<u64>) -> Submit {
         ttl_ms,
         batch: None,
         subset: None,
-        words: Vec::new(),
+        raw_arguments: Vec::new(),
     }
 }
 

@@ -47,9 +47,9 @@ fn link_faults() -> (Drill, Link, mpsc::Receiver<Bytes>, mpsc::Sender<Bytes>) {
     (drill, link, arrives, tells)
 }
 
-fn strike(drill: &Drill, fault: Fault, lasts_ms: u64) {
+fn strike(drill: &Drill, fault: Fault, duration_ms: u64) {
     drill
-        .with(|active_faults, now| active_faults.strike("d", fault, vec![PEER], lasts_ms, now))
+        .with(|active_faults, now| active_faults.strike("d", fault, vec![PEER], duration_ms, now))
         .expect("it has the lease");
 }
 

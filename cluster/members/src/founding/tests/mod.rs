@@ -22,7 +22,7 @@ fn config(data_dir: &Path) -> Config {
     Config::from_keys(keys, "m1").expect("a configuration")
 }
 
-fn found(data_dir: &Path) -> Result<Founded, FoundingError> {
+fn bootstrap_in(data_dir: &Path) -> Result<Founded, FoundingError> {
     init(&config(data_dir), RootKey::draw(&SystemEntropy), &SystemDisk, &SystemEntropy, &SystemClock::new())
 }
 
@@ -38,7 +38,7 @@ fn names(folder: &Path) -> Vec<String> {
 fn init_makes_a_folder_that_run_can_start_from() {
     let home = tempfile::tempdir().expect("a folder");
     let folder = home.path().join("master");
-    let founded = found(&folder).expect("founded");
+    let founded = bootstrap_in(&folder).expect("founded");
     let credentials = Credentials::load(&SystemDisk, &folder).expect("loaded");
     assert_eq!((credentials.cluster, credentials.master), (founded.cluster, MasterId(1)));
     assert_eq!(credentials.ca_fingerprint(), founded.ca_fingerprint);
@@ -52,7 +52,7 @@ fn init_makes_a_folder_that_run_can_start_from() {
     assert_eq!(token.len(), 64);
 
     let proposal = pending(&SystemDisk, &folder).expect("read").expect("pending");
-    let Command::Master(MasterCommand::Found { ca, secret_check, directory, settings, .. }) = proposal.command else {
+    let Command::Master(MasterCommand::Bootstrap { ca, secret_check, directory, settings, .. }) = proposal.command else {
         panic!("the first command founds the cluster")
     };
     assert!(settings.auto_accept, "the configuration seeds the settings");
@@ -73,15 +73,15 @@ fn init_makes_a_folder_that_run_can_start_from() {
 fn init_refuses_a_folder_with_anything_in_it() {
     let home = tempfile::tempdir().expect("a folder");
     let folder = home.path().join("master");
-    found(&folder).expect("founded");
+    bootstrap_in(&folder).expect("founded");
     let before = names(&folder);
-    let again = found(&folder).expect_err("founded twice").to_string();
+    let again = bootstrap_in(&folder).expect_err("founded twice").to_string();
     assert!(again.contains("master.json") && again.contains("data_dir"), "{again}");
     assert_eq!(names(&folder), before);
 
     let other = home.path().join("other");
     std::fs::create_dir_all(other.join("log")).expect("made");
-    let error = found(&other).expect_err("something is there");
+    let error = bootstrap_in(&other).expect_err("something is there");
     assert!(matches!(&error, FoundingError::Occupied { found, .. } if found == "log"), "{error}");
     assert_eq!(names(&other), ["log"]);
 }
@@ -90,10 +90,10 @@ fn init_refuses_a_folder_with_anything_in_it() {
 fn what_an_interrupted_init_left_does_not_stand_in_the_way() {
     let home = tempfile::tempdir().expect("a folder");
     let folder = home.path().join("master");
-    found(&folder).expect("founded");
+    bootstrap_in(&folder).expect("founded");
     std::fs::remove_file(folder.join("master.json")).expect("the last file was not written");
     std::fs::write(folder.join("tls.pem.tmp~"), "torn").expect("a torn write");
-    let founded = found(&folder).expect("founded again");
+    let founded = bootstrap_in(&folder).expect("founded again");
     let credentials = Credentials::load(&SystemDisk, &folder).expect("whole");
     assert_eq!(credentials.cluster, founded.cluster);
     assert!(pending(&SystemDisk, &folder).expect("read").is_some());
@@ -103,7 +103,7 @@ fn what_an_interrupted_init_left_does_not_stand_in_the_way() {
 fn a_folder_that_cannot_be_made_leaves_no_trace() {
     let home = tempfile::tempdir().expect("a folder");
     std::fs::write(home.path().join("file"), "").expect("written");
-    let error = found(&home.path().join("file/master")).expect_err("a file is no folder").to_string();
+    let error = bootstrap_in(&home.path().join("file/master")).expect_err("a file is no folder").to_string();
     assert!(error.lines().count() == 1 && error.contains("file"), "{error}");
     assert_eq!(names(home.path()), ["file"]);
 
@@ -183,7 +183,7 @@ async fn a_join_that_reaches_no_master_leaves_no_trace() {
 #[tokio::test]
 async fn a_join_believes_no_master_under_another_ca() {
     let home = tempfile::tempdir().expect("a folder");
-    found(&home.path().join("stranger")).expect("founded");
+    bootstrap_in(&home.path().join("stranger")).expect("founded");
     let stranger = Credentials::load(&SystemDisk, &home.path().join("stranger")).expect("loaded");
     let acceptor = tokio_rustls::TlsAcceptor::from(std::sync::Arc::new(
         saltern_consensus::pki::tls::api_server(&stranger).expect("a server"),

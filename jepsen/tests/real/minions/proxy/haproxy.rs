@@ -42,7 +42,7 @@ async fn failover_works_through_forwarded_addresses() -> anyhow::Result<()> {
     let lines_of = |number| if number == MINIONS - 1 { masters.clone() } else { format!("{masters}{ports}") };
     site.add_minions(lines_of).await?;
     let doctor = site.operator("doctor --no-local");
-    site.shell.until(&format!("{doctor} | grep 'note  minions of minion-5: cannot reach the master.s fan-out'"))?;
+    site.shell.until(&format!("{doctor} | grep 'warn  minions of minion-5: cannot reach the master.s fan-out'"))?;
     site.shell.until(&format!("{doctor} | grep 'own addresses are not reachable from here'"))?;
     site.shell.until("grep 'set .publish_port. to the forwarded port' $LAB/minion-5/log")?;
 

@@ -18,7 +18,7 @@ pub(super) async fn run(session: &mut Session) -> Result<u8, CliError> {
     let master = answer.master.clone();
     let status: ClusterStatus = session.fresh(answer)?;
 
-    let mut warnings = Vec::from_iter(status.timing.as_ref().and_then(|timing| timing.unfit.clone()));
+    let mut warnings = Vec::from_iter(status.timing.as_ref().and_then(|timing| timing.latency_warning.clone()));
     for warning in &status.warnings {
         warnings.push(format!("{}: {}; {}", warning.subject, warning.text, warning.remedy));
     }
@@ -157,7 +157,7 @@ fn backup_of(backup: &BackupStatus) -> Value {
 fn profile(timing: &TimingStatus) -> String {
     let chosen = if timing.profile.fixed().is_none() { " (auto)" } else { "" };
     let other =
-        if timing.other.is_empty() { String::new() } else { format!("; not yet on {}", timing.other.join(", ")) };
+        if timing.mismatched_masters.is_empty() { String::new() } else { format!("; not yet on {}", timing.mismatched_masters.join(", ")) };
     format!("{}{chosen}{other}", timing.timing)
 }
 
@@ -175,7 +175,7 @@ fn part_of(member: &MemberStatus) -> String {
     if member.state == MasterState::Draining {
         part += ", draining";
     }
-    if member.files.as_ref().is_some_and(|files| files.lacking > 0) {
+    if member.files.as_ref().is_some_and(|files| files.missing > 0) {
         part += ", lags in files";
     }
     part
@@ -283,8 +283,8 @@ mod tests {
             timing: Some(TimingStatus {
                 profile: ProfileChoice::Auto,
                 timing: Profile::Geo,
-                other: vec!["m2".into()],
-                unfit: Some("too far".into()),
+                mismatched_masters: vec!["m2".into()],
+                latency_warning: Some("too far".into()),
                 preferred_region: "eu".into(),
             }),
             level: 2,

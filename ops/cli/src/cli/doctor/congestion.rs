@@ -28,7 +28,7 @@ pub fn judge(masters: &[MemberStatus], minions: &[MinionView]) -> Vec<Finding> {
         if hosts.len() > NAMES_MAX {
             subject += &format!(" and {} more", hosts.len() - NAMES_MAX);
         }
-        findings.push(Finding::note("congestion", &subject, refusal, REMEDY));
+        findings.push(Finding::warning("congestion", &subject, refusal, REMEDY));
     }
     findings
 }

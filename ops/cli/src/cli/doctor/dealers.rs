@@ -10,5 +10,5 @@ pub fn judge_dealer(WrongDealer { dealer, witness }: &WrongDealer) -> Finding {
         "{dealer} or {witness} is faulty or hostile: remove {dealer} with `saltern cluster remove`, or {witness} if it reports \
          several masters (runbook: certificate)"
     );
-    Finding::wrong("certificates", dealer, text, remedy)
+    Finding::error("certificates", dealer, text, remedy)
 }

@@ -72,12 +72,12 @@ pub struct Local {
 pub fn judge_minion(minion: &MinionView) -> Option<Finding> {
     let id = minion.id.as_str();
     if minion.cloned.is_some() {
-        return Some(Finding::wrong("minions", id, CLONED, remedy_for_clone(&minion.id)));
+        return Some(Finding::error("minions", id, CLONED, remedy_for_clone(&minion.id)));
     }
     let remedy = format!(
         "make room, or make the folder writable: by `saltern run {id} cmd.run …` while its reserve lasts, else on the host"
     );
-    minion.trouble.as_ref().map(|trouble| Finding::wrong("minions", id, trouble, remedy))
+    minion.storage_error.as_ref().map(|trouble| Finding::error("minions", id, trouble, remedy))
 }
 
 /// Reports the minions that cannot reach a fan-out. They share one finding, because one firewall rule or proxy is usually the cause.
@@ -94,7 +94,7 @@ pub fn judge_fanout(minions: &[MinionView]) -> Option<Finding> {
     );
     let remedy = "let the masters' publish_port through, or set `publish_port` on the minions to the forwarded port; \
                   `saltern minion list` names the minions, and the runbook proxy.md has the details";
-    Some(Finding::note("minions", &subject, text, remedy))
+    Some(Finding::warning("minions", &subject, text, remedy))
 }
 
 /// What the masters say of the cluster.
@@ -112,7 +112,7 @@ pub fn judge_cluster(status: &ClusterStatus, answered_by: &str, own_version: &st
 }
 
 fn warning(warning: &ClusterWarning) -> Finding {
-    let finding = if warning.is_error { Finding::wrong } else { Finding::note };
+    let finding = if warning.is_error { Finding::error } else { Finding::warning };
     finding(&warning.check, &warning.subject, warning.text.clone(), warning.remedy.clone())
 }
 
@@ -132,7 +132,7 @@ fn slowed_down(status: &ClusterStatus) -> Option<Finding> {
         "if the masters were overloaded, undo this with `saltern config set profile auto`; if they are far apart, confirm it \
          with `saltern config set profile {profile}`"
     );
-    Some(Finding::note("profile", "cluster", text, remedy))
+    Some(Finding::warning("profile", "cluster", text, remedy))
 }
 
 fn quorum(status: &ClusterStatus) -> Finding {
@@ -145,14 +145,14 @@ fn quorum(status: &ClusterStatus) -> Finding {
     );
     if !status.quorum {
         let remedy = "bring masters back; where they are lost for ever: saltern-master recover plan";
-        return Finding::wrong("quorum", "cluster", text, remedy);
+        return Finding::error("quorum", "cluster", text, remedy);
     }
     match (status.failure_tolerance, voters) {
-        (0, 1) => Finding::note("quorum", "cluster", text, "one master survives no failure: join two more"),
+        (0, 1) => Finding::warning("quorum", "cluster", text, "one master survives no failure: join two more"),
         (0, _) => {
-            Finding::wrong("quorum", "cluster", text, "the next loss stops all writes: bring the missing voters back")
+            Finding::error("quorum", "cluster", text, "the next loss stops all writes: bring the missing voters back")
         }
-        _ => Finding::fine("quorum", "cluster", text),
+        _ => Finding::ok("quorum", "cluster", text),
     }
 }
 
@@ -164,7 +164,7 @@ fn member(member: &MemberStatus) -> Finding {
     let name = &member.name;
     if let Some(cause) = &member.quarantined {
         let text = format!("it no longer takes part: {cause}");
-        return Finding::wrong(
+        return Finding::error(
             "members",
             name,
             text,
@@ -173,14 +173,14 @@ fn member(member: &MemberStatus) -> Finding {
     }
     if !member.reachable {
         let remedy = format!("look at it: systemctl status saltern-master on {name}, then the network to it");
-        return Finding::wrong("members", name, "it does not answer", remedy);
+        return Finding::error("members", name, "it does not answer", remedy);
     }
     match member.lag {
         Some(lag) if lag > LAG_NOTE => {
             let remedy = "it catches up by itself, unless its disk or link is too slow for the load";
-            Finding::note("members", name, format!("{} that lacks {lag} entries", member.role), remedy)
+            Finding::warning("members", name, format!("{} that lacks {lag} entries", member.role), remedy)
         }
-        lag => Finding::fine("members", name, format!("{}, lag {}", member.role, lag.unwrap_or(0))),
+        lag => Finding::ok("members", name, format!("{}, lag {}", member.role, lag.unwrap_or(0))),
     }
 }
 
@@ -188,20 +188,20 @@ fn revisions(member: &MemberStatus) -> Option<Finding> {
     let (name, files) = (&member.name, member.files.as_ref()?);
     let text = format!("it {files}");
     Some(if files.lost > 0 {
-        Finding::wrong("revisions", name, text, "bring back a master that has them, or push the same files again")
-    } else if files.trouble.is_some() {
-        Finding::wrong("revisions", name, text, format!("mend that on {name}; it then catches up by itself"))
-    } else if files.lacking > 0 {
-        Finding::note("revisions", name, text, "it fetches them by itself; meanwhile its minions ask other masters")
+        Finding::error("revisions", name, text, "bring back a master that has them, or push the same files again")
+    } else if files.error.is_some() {
+        Finding::error("revisions", name, text, format!("mend that on {name}; it then catches up by itself"))
+    } else if files.missing > 0 {
+        Finding::warning("revisions", name, text, "it fetches them by itself; meanwhile its minions ask other masters")
     } else {
-        Finding::fine("revisions", name, text)
+        Finding::ok("revisions", name, text)
     })
 }
 
 fn sources(member: &MemberStatus) -> impl Iterator<Item = Finding> {
     let remedy = "mend that; until then the former revision is served";
     let problems = member.files.iter().flat_map(|files| &files.problems);
-    problems.map(move |problem| Finding::wrong("sources", &member.name, problem.clone(), remedy))
+    problems.map(move |problem| Finding::error("sources", &member.name, problem.clone(), remedy))
 }
 
 fn versions(status: &ClusterStatus, own: &str) -> Finding {
@@ -214,33 +214,33 @@ fn versions(status: &ClusterStatus, own: &str) -> Finding {
     let told: Vec<String> = found.iter().map(|(version, names)| format!("{version} ({})", names.join(", "))).collect();
     let text = format!("masters run {}; feature level {}; this program is {own}", told.join(" and "), status.level);
     if found.len() > 1 {
-        Finding::note("versions", "cluster", text, "finish the upgrade: new features wait for the last master")
+        Finding::warning("versions", "cluster", text, "finish the upgrade: new features wait for the last master")
     } else if found.keys().next().is_some_and(|version| *version != own) {
-        Finding::note("versions", "cluster", text, "install the same version of this program")
+        Finding::warning("versions", "cluster", text, "install the same version of this program")
     } else {
-        Finding::fine("versions", "cluster", text)
+        Finding::ok("versions", "cluster", text)
     }
 }
 
 fn round_trips(status: &ClusterStatus, answered_by: &str) -> Finding {
     let worst = status.members.iter().filter_map(|member| Some((member.round_trip?.p99_us, &member.name))).max();
     let Some(timing) = &status.timing else {
-        return Finding::note("round_trips", "cluster", "the master does not report its timing", "upgrade it");
+        return Finding::warning("round_trips", "cluster", "the master does not report its timing", "upgrade it");
     };
     let far = worst.map_or_else(
         || "nothing measured yet".to_owned(),
         |(us, name)| format!("p99 from {answered_by} at most {} (to {name})", latency(us, 2)),
     );
     let text = format!("{far}; heartbeat {} ms", timing.timing.timing().heartbeat_ms);
-    if let Some(unfit) = &timing.unfit {
+    if let Some(unfit) = &timing.latency_warning {
         let remedy = "relieve the masters or their network, or let the cluster choose: saltern config set profile auto";
-        return Finding::wrong("round_trips", "cluster", format!("{text}; {unfit}"), remedy);
+        return Finding::error("round_trips", "cluster", format!("{text}; {unfit}"), remedy);
     }
-    if timing.other.is_empty() {
-        Finding::fine("round_trips", "cluster", text)
+    if timing.mismatched_masters.is_empty() {
+        Finding::ok("round_trips", "cluster", text)
     } else {
-        let text = format!("{text}; another timing runs on {}", timing.other.join(", "));
-        Finding::note("round_trips", "cluster", text, "each starts anew in its turn; where one does not, restart it")
+        let text = format!("{text}; another timing runs on {}", timing.mismatched_masters.join(", "));
+        Finding::warning("round_trips", "cluster", text, "each starts anew in its turn; where one does not, restart it")
     }
 }
 
@@ -248,12 +248,12 @@ fn backups(status: &ClusterStatus, answered_by: &str) -> Option<Finding> {
     let backup = status.backup.as_ref()?;
     if let Some(failure) = &backup.failure {
         let remedy = format!("fix the cause, or set `backup_dir` on {answered_by} to another directory");
-        return Some(Finding::wrong("backups", answered_by, format!("the last backup failed: {failure}"), remedy));
+        return Some(Finding::error("backups", answered_by, format!("the last backup failed: {failure}"), remedy));
     }
     Some(match backup.age_seconds {
         Some(age) if age > BACKUP_OLD_S => {
             let text = format!("the newest backup is {} h old", age / 3_600);
-            Finding::note(
+            Finding::warning(
                 "backups",
                 answered_by,
                 text,
@@ -261,9 +261,9 @@ fn backups(status: &ClusterStatus, answered_by: &str) -> Option<Finding> {
             )
         }
         Some(age) => {
-            Finding::fine("backups", answered_by, format!("{} kept, the newest {} min old", backup.kept, age / 60))
+            Finding::ok("backups", answered_by, format!("{} kept, the newest {} min old", backup.kept, age / 60))
         }
-        None => Finding::note(
+        None => Finding::warning(
             "backups",
             answered_by,
             "none is made yet",
@@ -283,10 +283,10 @@ pub fn judge_reached(reached: &[Reached]) -> Vec<Finding> {
             .collect();
         findings.push(if closed.is_empty() {
             let open: Vec<&str> = master.ports.iter().map(|(_, address, _)| address.as_str()).collect();
-            Finding::fine("ports", &master.name, format!("open: {}", open.join(" ")))
+            Finding::ok("ports", &master.name, format!("open: {}", open.join(" ")))
         } else {
             let remedy = "let 4505, 4506, 4510 and 4511 through, and see that saltern-master runs there";
-            Finding::wrong("ports", &master.name, format!("not reached from here: {}", closed.join(", ")), remedy)
+            Finding::error("ports", &master.name, format!("not reached from here: {}", closed.join(", ")), remedy)
         });
         findings.extend(certificate(master));
         findings.extend(clock_of(master));
@@ -305,7 +305,7 @@ pub fn judge_outside(reached: &[Reached], server: &str) -> Option<Finding> {
             "the cluster answers at {server}, but the masters' own addresses are not reachable from here, so their ports, \
              certificates and clocks were not checked"
         );
-        Finding::note("ports", "cluster", text, "run `saltern doctor` on a master to check them")
+        Finding::warning("ports", "cluster", text, "run `saltern doctor` on a master to check them")
     })
 }
 
@@ -315,17 +315,17 @@ fn certificate(master: &Reached) -> Option<Finding> {
         Err(cause) => {
             let remedy =
                 "it is not a master of this cluster, or was founded anew: saltern cluster remove, then join it again";
-            Finding::wrong("certificates", name, format!("its certificate is not trusted: {cause}"), remedy)
+            Finding::error("certificates", name, format!("its certificate is not trusted: {cause}"), remedy)
         }
         Ok(days) if *days < CERTIFICATE_NOTE_DAYS => {
             let remedy = "give it a new certificate: see the runbook on certificates";
             if *days < 0 {
-                Finding::wrong("certificates", name, format!("its certificate ended {} days ago", -days), remedy)
+                Finding::error("certificates", name, format!("its certificate ended {} days ago", -days), remedy)
             } else {
-                Finding::note("certificates", name, format!("its certificate ends in {days} days"), remedy)
+                Finding::warning("certificates", name, format!("its certificate ends in {days} days"), remedy)
             }
         }
-        Ok(days) => Finding::fine("certificates", name, format!("signed by the cluster's CA, ends in {days} days")),
+        Ok(days) => Finding::ok("certificates", name, format!("signed by the cluster's CA, ends in {days} days")),
     })
 }
 
@@ -338,9 +338,9 @@ fn clock_of(master: &Reached) -> Option<Finding> {
     };
     let remedy = "let chrony or systemd-timesyncd set both clocks; the truth's own time is not moved by one of them";
     Some(match ahead.unsigned_abs() {
-        0..=CLOCK_NOTE_S => Finding::fine("clock", &master.name, text),
-        apart if apart <= CLOCK_WRONG_S => Finding::note("clock", &master.name, text, remedy),
-        _ => Finding::wrong("clock", &master.name, text, remedy),
+        0..=CLOCK_NOTE_S => Finding::ok("clock", &master.name, text),
+        apart if apart <= CLOCK_WRONG_S => Finding::warning("clock", &master.name, text, remedy),
+        _ => Finding::error("clock", &master.name, text, remedy),
     })
 }
 
@@ -349,10 +349,10 @@ pub fn judge_local(local: &Local, status: &ClusterStatus) -> Vec<Finding> {
     let here = "this machine";
     let mut findings = Vec::new();
     match local.clock_synced {
-        Some(true) => findings.push(Finding::fine("clock", here, "the system says that it is synchronised")),
+        Some(true) => findings.push(Finding::ok("clock", here, "the system says that it is synchronised")),
         Some(false) => {
             let remedy = "start chrony or systemd-timesyncd";
-            findings.push(Finding::note("clock", here, "the system says that its clock is not synchronised", remedy));
+            findings.push(Finding::warning("clock", here, "the system says that its clock is not synchronised", remedy));
         }
         None => {}
     }
@@ -362,9 +362,9 @@ pub fn judge_local(local: &Local, status: &ClusterStatus) -> Vec<Finding> {
         let text = format!("{percent} % of the disk of {} are free ({} MiB)", local.folder, free / (1 << 20));
         let remedy = "free some, or lower keep_jobs_seconds: saltern config set keep_jobs_seconds 3600";
         findings.push(match percent {
-            0..FREE_WRONG_PERCENT => Finding::wrong("disk", here, text, remedy),
-            FREE_WRONG_PERCENT..FREE_NOTE_PERCENT => Finding::note("disk", here, text, remedy),
-            _ => Finding::fine("disk", here, text),
+            0..FREE_WRONG_PERCENT => Finding::error("disk", here, text, remedy),
+            FREE_WRONG_PERCENT..FREE_NOTE_PERCENT => Finding::warning("disk", here, text, remedy),
+            _ => Finding::ok("disk", here, text),
         });
     }
     let needed = DESCRIPTORS_OWN + DESCRIPTORS_PER_MINION * status.minions_accepted;
@@ -374,9 +374,9 @@ pub fn judge_local(local: &Local, status: &ClusterStatus) -> Vec<Finding> {
             status.minions_accepted
         );
         findings.push(if *files_max < needed {
-            Finding::wrong("limits", here, text, "raise LimitNOFILE of saltern-master.service, then restart it")
+            Finding::error("limits", here, text, "raise LimitNOFILE of saltern-master.service, then restart it")
         } else {
-            Finding::fine("limits", here, text)
+            Finding::ok("limits", here, text)
         });
     }
     findings
@@ -385,7 +385,7 @@ pub fn judge_local(local: &Local, status: &ClusterStatus) -> Vec<Finding> {
 fn sync(folder: &str, measured: &Result<(u64, u64), String>) -> Finding {
     let here = "this machine";
     match measured {
-        Err(cause) => Finding::note(
+        Err(cause) => Finding::warning(
             "disk",
             here,
             format!("no sync was measured in {folder}: {cause}"),
@@ -399,9 +399,9 @@ fn sync(folder: &str, measured: &Result<(u64, u64), String>) -> Finding {
             );
             let remedy = "give the log a disk of its own with power-loss protection, or fewer neighbours";
             match *p99 {
-                0..SYNC_NOTE_US => Finding::fine("disk", here, text),
-                SYNC_NOTE_US..SYNC_WRONG_US => Finding::note("disk", here, text, remedy),
-                _ => Finding::wrong("disk", here, text, remedy),
+                0..SYNC_NOTE_US => Finding::ok("disk", here, text),
+                SYNC_NOTE_US..SYNC_WRONG_US => Finding::warning("disk", here, text, remedy),
+                _ => Finding::error("disk", here, text, remedy),
             }
         }
     }
@@ -434,7 +434,7 @@ mod tests {
 
     /// The findings of a check that are not fine.
     fn faults(findings: &[Finding]) -> Vec<(String, Verdict, String)> {
-        let faults = findings.iter().filter(|finding| finding.verdict != Verdict::Fine);
+        let faults = findings.iter().filter(|finding| finding.verdict != Verdict::Ok);
         faults.map(|finding| (finding.check.clone(), finding.verdict, finding.text.clone())).collect()
     }
 
@@ -456,27 +456,27 @@ mod tests {
     #[test]
     fn what_is_wrong_with_a_cluster_is_said_with_what_to_do() {
         let judged = |change: fn(&mut serde_json::Value)| judge_cluster(&status(change), "m1", "0.1.0");
-        check(&judged(|s| s["quorum"] = json!(false)), "quorum", Verdict::Wrong, "quorum NO");
-        check(&judged(|s| s["failure_tolerance"] = json!(0)), "quorum", Verdict::Wrong, "tolerance 0");
-        check(&judged(|s| s["members"][1]["reachable"] = json!(false)), "members", Verdict::Wrong, "does not answer");
-        check(&judged(|s| s["members"][1]["quarantined"] = json!("torn")), "members", Verdict::Wrong, "torn");
-        check(&judged(|s| s["members"][2]["lag"] = json!(20_000)), "members", Verdict::Note, "lacks 20000");
-        check(&judged(|s| s["members"][2]["version"] = json!("0.2.0")), "versions", Verdict::Note, "0.2.0 (m3)");
-        check(&judged(|s| s["timing"]["unfit"] = json!("too far")), "round_trips", Verdict::Wrong, "too far");
-        check(&judged(|s| s["timing"]["other"] = json!(["m3"])), "round_trips", Verdict::Note, "m3");
+        check(&judged(|s| s["quorum"] = json!(false)), "quorum", Verdict::Error, "quorum NO");
+        check(&judged(|s| s["failure_tolerance"] = json!(0)), "quorum", Verdict::Error, "tolerance 0");
+        check(&judged(|s| s["members"][1]["reachable"] = json!(false)), "members", Verdict::Error, "does not answer");
+        check(&judged(|s| s["members"][1]["quarantined"] = json!("torn")), "members", Verdict::Error, "torn");
+        check(&judged(|s| s["members"][2]["lag"] = json!(20_000)), "members", Verdict::Warning, "lacks 20000");
+        check(&judged(|s| s["members"][2]["version"] = json!("0.2.0")), "versions", Verdict::Warning, "0.2.0 (m3)");
+        check(&judged(|s| s["timing"]["latency_warning"] = json!("too far")), "round_trips", Verdict::Error, "too far");
+        check(&judged(|s| s["timing"]["mismatched_masters"] = json!(["m3"])), "round_trips", Verdict::Warning, "m3");
         let backup = |s: &mut serde_json::Value| {
             s["backup"] = json!({"folder": "/b", "bytes": 0, "kept": 0, "failure": "no space"});
         };
-        check(&judged(backup), "backups", Verdict::Wrong, "no space");
+        check(&judged(backup), "backups", Verdict::Error, "no space");
         let old = |s: &mut serde_json::Value| {
             s["backup"] = json!({"folder": "/b", "bytes": 9, "kept": 1, "age_seconds": 999_999});
         };
-        check(&judged(old), "backups", Verdict::Note, "277 h old");
+        check(&judged(old), "backups", Verdict::Warning, "277 h old");
         let one = |s: &mut serde_json::Value| {
             s["members"] = json!([member_of("m1", "leader")]);
             s["failure_tolerance"] = json!(0);
         };
-        check(&judged(one), "quorum", Verdict::Note, "1 voters");
+        check(&judged(one), "quorum", Verdict::Warning, "1 voters");
     }
 
     #[test]
@@ -487,8 +487,8 @@ mod tests {
         };
 
         let slowed = judged("auto");
-        check(&slowed, "profile", Verdict::Note, "slowed itself from the profile lan to geo");
-        check(&slowed, "profile", Verdict::Note, "CPU load");
+        check(&slowed, "profile", Verdict::Warning, "slowed itself from the profile lan to geo");
+        check(&slowed, "profile", Verdict::Warning, "CPU load");
         assert!(slowed.iter().flat_map(|finding| &finding.remedy).any(|remedy| remedy.contains("set profile auto")));
         assert_eq!(faults(&judged("geo")), [], "an operator chose this profile");
     }
@@ -506,12 +506,12 @@ mod tests {
             judge_reached(&[reached])
         };
         assert_eq!(faults(&master(|_| {})), []);
-        check(&master(|m| m.ports[0].2 = Some("refused".into())), "ports", Verdict::Wrong, "m:4505 (refused)");
-        check(&master(|m| m.certificate = Some(Ok(9))), "certificates", Verdict::Note, "in 9 days");
-        check(&master(|m| m.certificate = Some(Ok(-3))), "certificates", Verdict::Wrong, "ended 3 days ago");
-        check(&master(|m| m.certificate = Some(Err("unknown".into()))), "certificates", Verdict::Wrong, "unknown");
-        check(&master(|m| m.clock_ahead_s = Some(30)), "clock", Verdict::Note, "30 s ahead");
-        check(&master(|m| m.clock_ahead_s = Some(-3_600)), "clock", Verdict::Wrong, "3600 s behind");
+        check(&master(|m| m.ports[0].2 = Some("refused".into())), "ports", Verdict::Error, "m:4505 (refused)");
+        check(&master(|m| m.certificate = Some(Ok(9))), "certificates", Verdict::Warning, "in 9 days");
+        check(&master(|m| m.certificate = Some(Ok(-3))), "certificates", Verdict::Error, "ended 3 days ago");
+        check(&master(|m| m.certificate = Some(Err("unknown".into()))), "certificates", Verdict::Error, "unknown");
+        check(&master(|m| m.clock_ahead_s = Some(30)), "clock", Verdict::Warning, "30 s ahead");
+        check(&master(|m| m.clock_ahead_s = Some(-3_600)), "clock", Verdict::Error, "3600 s behind");
     }
 
     #[test]
@@ -528,12 +528,12 @@ mod tests {
             judge_local(&local, &status(|_| {}))
         };
         assert_eq!(faults(&local(|_| {})), []);
-        check(&local(|l| l.sync_us = Some(Ok((9_000, 30_000)))), "disk", Verdict::Note, "p99 30.00 ms");
-        check(&local(|l| l.sync_us = Some(Ok((9_000, 300_000)))), "disk", Verdict::Wrong, "p99 300.00 ms");
-        check(&local(|l| l.sync_us = Some(Err("denied".into()))), "disk", Verdict::Note, "denied");
-        check(&local(|l| l.space = Some((10 << 30, 100 << 30))), "disk", Verdict::Note, "10 %");
-        check(&local(|l| l.space = Some((1 << 30, 100 << 30))), "disk", Verdict::Wrong, "1 %");
-        check(&local(|l| l.files_max = [(7, 1_024)].into()), "limits", Verdict::Wrong, "needs 2248");
-        check(&local(|l| l.clock_synced = Some(false)), "clock", Verdict::Note, "not synchronised");
+        check(&local(|l| l.sync_us = Some(Ok((9_000, 30_000)))), "disk", Verdict::Warning, "p99 30.00 ms");
+        check(&local(|l| l.sync_us = Some(Ok((9_000, 300_000)))), "disk", Verdict::Error, "p99 300.00 ms");
+        check(&local(|l| l.sync_us = Some(Err("denied".into()))), "disk", Verdict::Warning, "denied");
+        check(&local(|l| l.space = Some((10 << 30, 100 << 30))), "disk", Verdict::Warning, "10 %");
+        check(&local(|l| l.space = Some((1 << 30, 100 << 30))), "disk", Verdict::Error, "1 %");
+        check(&local(|l| l.files_max = [(7, 1_024)].into()), "limits", Verdict::Error, "needs 2248");
+        check(&local(|l| l.clock_synced = Some(false)), "clock", Verdict::Warning, "not synchronised");
     }
 }

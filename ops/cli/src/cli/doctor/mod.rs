@@ -2,7 +2,7 @@
 //!
 //! ```text
 //!   masters (API) ─ status · certificates · ports · clocks ─┐
-//!   this machine ── fsync · space · limits · clock ─────────┴─▶ findings: fine, note, wrong with a remedy ─▶ exit 0 or 1
+//!   this machine ── fsync · space · limits · clock ─────────┴─▶ findings: ok, warning, error with a remedy ─▶ exit 0 or 1
 //! ```
 //!
 //! What is measured is in [`look`], what it means in [`judge`], which is pure. It changes nothing but a file of its own in the
@@ -53,11 +53,11 @@ impl DoctorArguments {
 #[serde(rename_all = "snake_case")]
 pub enum Verdict {
     /// As it should be.
-    Fine,
+    Ok,
     /// Worth knowing.
-    Note,
+    Warning,
     /// To be changed.
-    Wrong,
+    Error,
 }
 
 /// One thing that was looked at.
@@ -78,20 +78,20 @@ pub struct Finding {
 
 impl Finding {
     /// Something as it should be.
-    pub fn fine(check: &str, subject: &str, text: impl Into<String>) -> Self {
-        Self { check: check.into(), subject: subject.into(), verdict: Verdict::Fine, text: text.into(), remedy: None }
+    pub fn ok(check: &str, subject: &str, text: impl Into<String>) -> Self {
+        Self { check: check.into(), subject: subject.into(), verdict: Verdict::Ok, text: text.into(), remedy: None }
     }
 
     /// Something worth knowing.
-    pub fn note(check: &str, subject: &str, text: impl Into<String>, remedy: impl Into<String>) -> Self {
+    pub fn warning(check: &str, subject: &str, text: impl Into<String>, remedy: impl Into<String>) -> Self {
         let remedy = Some(remedy.into());
-        Self { check: check.into(), subject: subject.into(), verdict: Verdict::Note, text: text.into(), remedy }
+        Self { check: check.into(), subject: subject.into(), verdict: Verdict::Warning, text: text.into(), remedy }
     }
 
     /// Something to be changed.
-    pub fn wrong(check: &str, subject: &str, text: impl Into<String>, remedy: impl Into<String>) -> Self {
+    pub fn error(check: &str, subject: &str, text: impl Into<String>, remedy: impl Into<String>) -> Self {
         let remedy = Some(remedy.into());
-        Self { check: check.into(), subject: subject.into(), verdict: Verdict::Wrong, text: text.into(), remedy }
+        Self { check: check.into(), subject: subject.into(), verdict: Verdict::Error, text: text.into(), remedy }
     }
 }
 
@@ -103,7 +103,7 @@ pub async fn run(
     screen: &mut Screen,
 ) -> Result<u8, CliError> {
     let findings = examine(&arguments, global, entropy, screen).await?;
-    let wrong = findings.iter().filter(|finding| finding.verdict == Verdict::Wrong).count();
+    let wrong = findings.iter().filter(|finding| finding.verdict == Verdict::Error).count();
     screen.show(&Findings(findings))?;
     if wrong > 0 {
         screen.error(&if wrong == 1 { "1 thing is wrong".into() } else { format!("{wrong} things are wrong") })?;
@@ -192,8 +192,8 @@ impl Page for Findings {
 
 fn sign(verdict: Verdict) -> (&'static str, anstyle::Style) {
     match verdict {
-        Verdict::Fine => ("fine ", TEXT),
-        Verdict::Note => ("note ", WARN),
-        Verdict::Wrong => ("WRONG", BAD),
+        Verdict::Ok => ("ok   ", TEXT),
+        Verdict::Warning => ("warn ", WARN),
+        Verdict::Error => ("ERROR", BAD),
     }
 }

@@ -135,10 +135,10 @@ async fn prepare(
     }
     let canaries = canaries(&scenario, arguments, connected, seed)?;
     let (plan, floor) = (plan(&scenario, &scene), Floor::of(&scenario, &scene));
-    let forecast = if plan.gone.is_empty() {
+    let forecast = if plan.offline.is_empty() {
         None
     } else {
-        let lose = plan.gone.iter().cloned().collect::<Vec<_>>().join(",");
+        let lose = plan.offline.iter().cloned().collect::<Vec<_>>().join(",");
         let parameters = query(&[("lose", &lose)]);
         clients.any().get::<Forecast>("/v1/cluster/forecast", &parameters).await.ok().map(|answer| answer.value)
     };
@@ -241,7 +241,7 @@ async fn perform(
     listening.abort();
     let Outcome { notes, aborted } = outcome;
     let took_ms = cast::millis(clock.monotonic().saturating_sub(began));
-    let findings = judge(&prepared.scenario.objectives, &notes, &prepared.plan.orphaning, aborted.as_ref());
+    let findings = judge(&prepared.scenario.objectives, &notes, &prepared.plan.losing_minions, aborted.as_ref());
     let aborted = aborted.map(|reason| reason.to_string());
     let cluster = prepared.status.cluster.to_string();
     let report = Report {

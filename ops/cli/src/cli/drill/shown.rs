@@ -70,13 +70,13 @@ impl Planned {
         say("expected", scenario.hypothesis.clone());
         for (place, step) in plan.steps.iter().enumerate() {
             let at = step.at_ms.filter(|at| *at > 0).map(|at| format!(" (at {})", human_millis(at))).unwrap_or_default();
-            say(&format!("step {}", place + 1), format!("{}{at}", step.words));
+            say(&format!("step {}", place + 1), format!("{}{at}", step.description));
         }
-        let gone: Vec<&str> = plan.gone.iter().map(String::as_str).collect();
+        let gone: Vec<&str> = plan.offline.iter().map(String::as_str).collect();
         if gone.is_empty() {
             say("takes away", "no master".into());
         } else {
-            let (left, majority) = plan.left;
+            let (left, majority) = plan.voters_left;
             say(
                 "takes away",
                 format!("{} at one time; {left} voters are left, {majority} are a majority", gone.join(", ")),
@@ -91,10 +91,10 @@ impl Planned {
         }
         let minions = scenario.objectives.minion_gap_p99_ms.map(|ms| format!(", minion gap p99 ≤ {}", human_millis(ms)));
         let gap = human_millis(scenario.objectives.write_gap_ms);
-        let (lost, doubled) = (scenario.objectives.lost, scenario.objectives.doubled);
+        let (lost, duplicated) = (scenario.objectives.lost, scenario.objectives.duplicated);
         say(
             "objectives",
-            format!("write gap ≤ {gap}{}, lost ≤ {lost}, doubled ≤ {doubled}", minions.unwrap_or_default()),
+            format!("write gap ≤ {gap}{}, lost ≤ {lost}, duplicated ≤ {duplicated}", minions.unwrap_or_default()),
         );
         match self.canaries.as_slice() {
             [] => say("canaries", style::paint(WARN, "none: no minion is connected, so no job is watched")),
@@ -120,7 +120,7 @@ impl Page for Planned {
         let mut table = Table::new(&["STEP", "AT", "FOR", "WHAT"]);
         for (place, step) in self.plan.steps.iter().enumerate() {
             let at = step.at_ms.map(human_millis).unwrap_or_default();
-            table.row([(place + 1).to_string(), at, human_millis(step.for_ms), step.words.clone()]);
+            table.row([(place + 1).to_string(), at, human_millis(step.for_ms), step.description.clone()]);
         }
         for refused in &self.plan.refused {
             table.note(format!("not allowed: {refused}"));
@@ -153,13 +153,13 @@ impl Page for Shown {
         if let Some(reason) = &report.aborted {
             say("broken off", reason);
         }
-        for held in &findings.held {
+        for held in &findings.objectives {
             let met = match held.met {
                 Some(true) => style::paint(TEXT, "met"),
                 Some(false) => style::paint(BAD, "MISSED"),
                 None => style::paint(WARN, "unknown"),
             };
-            say(&held.what, &format!("{} ({}) {met}", held.measured, held.objective));
+            say(&held.name, &format!("{} ({}) {met}", held.measured, held.objective));
         }
         let recovery = findings.recovery;
         let part = |what: &str, ms: Option<u64>| ms.map(|ms| format!("{what} {}", human_millis(ms)));
@@ -188,7 +188,7 @@ impl Page for Shown {
                 counts.writes, counts.reads, counts.jobs, counts.returned, counts.returns_due, counts.not_run
             ),
         );
-        for words in findings.lost.1.iter().chain(&findings.doubled.1).chain(&findings.broken) {
+        for words in findings.lost.1.iter().chain(&findings.duplicated.1).chain(&findings.violations) {
             say("FOUND", &style::paint(BAD, &style::clean(words)));
         }
         for words in &findings.unknown {
@@ -202,9 +202,9 @@ impl Page for Shown {
 
     fn table(&self) -> Table {
         let mut table = Table::new(&["OBJECTIVE", "WANTED", "MEASURED", "MET"]);
-        for held in &self.0.findings.held {
+        for held in &self.0.findings.objectives {
             let met = held.met.map_or("unknown", |met| if met { "yes" } else { "NO" });
-            table.row([held.what.clone(), held.objective.clone(), held.measured.clone(), met.into()]);
+            table.row([held.name.clone(), held.objective.clone(), held.measured.clone(), met.into()]);
         }
         table.note(format!("{}: {}", self.0.scenario.title, self.0.findings.verdict.name()));
         table
@@ -229,7 +229,7 @@ impl Page for Runs {
                 write_gap_ms: report.findings.write_gap_ms,
                 minion_gap_p99_ms: report.findings.minion_gaps_ms.map(|spread| spread.p99),
                 lost: report.findings.lost.0,
-                doubled: report.findings.doubled.0,
+                duplicated: report.findings.duplicated.0,
                 folder: path,
             })
         };
@@ -242,7 +242,7 @@ impl Page for Runs {
 
     fn table(&self) -> Table {
         let mut table =
-            Table::new(&["RUN", "STARTED", "SCENARIO", "VERDICT", "WRITE GAP", "MINION GAP P99", "LOST", "DOUBLED"]);
+            Table::new(&["RUN", "STARTED", "SCENARIO", "VERDICT", "WRITE GAP", "MINION GAP P99", "LOST", "DUPLICATED"]);
         for (_, report) in &self.0 {
             let findings = &report.findings;
             table.row([
@@ -253,7 +253,7 @@ impl Page for Runs {
                 human_millis(findings.write_gap_ms),
                 findings.minion_gaps_ms.map(|spread| human_millis(spread.p99)).unwrap_or_default(),
                 findings.lost.0.to_string(),
-                findings.doubled.0.to_string(),
+                findings.duplicated.0.to_string(),
             ]);
         }
         table
@@ -278,6 +278,6 @@ pub(in crate::cli) struct RunLine<'a> {
     write_gap_ms: u64,
     minion_gap_p99_ms: Option<u64>,
     lost: u64,
-    doubled: u64,
+    duplicated: u64,
     folder: &'a PathBuf,
 }

@@ -138,7 +138,7 @@ fn about(minion: &MinionView) -> String {
         minion.master.as_ref().map(|master| if connected { master.clone() } else { format!("was at {master}") });
     let parts = [
         minion.cloned.map(|_| CLONED.to_owned()),
-        minion.trouble.as_deref().map(|trouble| style::paint(BAD, &style::clean(trouble))),
+        minion.storage_error.as_deref().map(|trouble| style::paint(BAD, &style::clean(trouble))),
         minion.fanout_error.as_deref().map(|error| format!("no fan-out ({})", style::clean(error))),
         master,
         minion.since.map(|since| format!("since {since}")),
@@ -271,7 +271,7 @@ mod tests {
             grains: None,
             coverage: None,
             cloned: None,
-            trouble: None,
+            storage_error: None,
             fanout_error: None,
             congestion_refusal: None,
         }

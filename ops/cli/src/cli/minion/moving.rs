@@ -37,7 +37,7 @@ pub(super) async fn run(wanted: &[String], to: Option<String>, session: &mut Ses
     let mut known = wanted.to_vec();
     known.retain(|word| !unmatched.iter().any(|missing| missing.minion.as_str() == word));
     let chosen = choose(&list.minions, if known.is_empty() { wanted } else { &known })?;
-    let mut came = Came::default();
+    let mut came = MoveReport::default();
     for page in chosen.chunks(MOVES_MAX) {
         let from: BTreeMap<MinionId, String> =
             page.iter().map(|view| (view.id.clone(), view.master.clone().unwrap_or_default())).collect();
@@ -87,29 +87,29 @@ fn late(minion: MinionId, from: &BTreeMap<MinionId, String>) -> Stayed {
 
 /// How it went.
 #[derive(Debug, Default, Serialize, JsonSchema)]
-pub(in crate::cli) struct Came {
+pub(in crate::cli) struct MoveReport {
     /// Who works through another master now: from which to which.
-    moved: BTreeMap<MinionId, Way>,
+    moved: BTreeMap<MinionId, Move>,
     /// Who was there before.
-    there_already: Vec<MinionId>,
+    unchanged: Vec<MinionId>,
     /// Who was not moved.
     stayed: Vec<Stayed>,
 }
 
 #[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord, Serialize, JsonSchema)]
-struct Way {
+struct Move {
     from: String,
     to: String,
 }
 
-impl Came {
+impl MoveReport {
     /// Takes in what a master says of minions that are to leave `from`. Gives who is on the way.
     fn take(&mut self, answer: MoveAnswer, from: &BTreeMap<MinionId, String>) -> Vec<MinionId> {
         for (minion, to) in answer.moved {
             match from.get(&minion).filter(|from| !from.is_empty()) {
-                Some(from) if *from == to => self.there_already.push(minion),
-                Some(from) => drop(self.moved.insert(minion, Way { from: from.clone(), to })),
-                None => drop(self.moved.insert(minion, Way { from: "-".into(), to })),
+                Some(from) if *from == to => self.unchanged.push(minion),
+                Some(from) => drop(self.moved.insert(minion, Move { from: from.clone(), to })),
+                None => drop(self.moved.insert(minion, Move { from: "-".into(), to })),
             }
         }
         self.stayed.extend(answer.stayed);
@@ -118,7 +118,7 @@ impl Came {
 
     /// `moved 3 of 5 minions, 1 was there already, 1 stayed`.
     fn summary(&self) -> String {
-        let (moved, there, stayed) = (self.moved.len(), self.there_already.len(), self.stayed.len());
+        let (moved, there, stayed) = (self.moved.len(), self.unchanged.len(), self.stayed.len());
         let all = moved + there + stayed;
         let mut out = format!("moved {moved} of {all} minion{}", if all == 1 { "" } else { "s" });
         if there > 0 {
@@ -131,16 +131,16 @@ impl Came {
     }
 }
 
-impl Page for Came {
+impl Page for MoveReport {
     fn document(&self) -> Value {
         document(self)
     }
 
     fn nested(&self) -> String {
-        let mut ways: BTreeMap<&Way, usize> = BTreeMap::new();
+        let mut ways: BTreeMap<&Move, usize> = BTreeMap::new();
         self.moved.values().for_each(|way| *ways.entry(way).or_default() += 1);
         let mut out = self.summary() + "\n";
-        for (Way { from, to }, count) in ways {
+        for (Move { from, to }, count) in ways {
             out += &format!("    {from} -> {to}: {count}\n");
         }
         for Stayed { minion, reason } in &self.stayed {
@@ -151,10 +151,10 @@ impl Page for Came {
 
     fn table(&self) -> Table {
         let mut table = Table::new(&["MINION", "FROM", "TO", "RESULT"]);
-        for (minion, Way { from, to }) in &self.moved {
+        for (minion, Move { from, to }) in &self.moved {
             table.row([minion.to_string(), from.clone(), to.clone(), "moved".into()]);
         }
-        for minion in &self.there_already {
+        for minion in &self.unchanged {
             table.row([minion.to_string(), String::new(), String::new(), "there already".into()]);
         }
         for Stayed { minion, reason } in &self.stayed {
@@ -189,7 +189,7 @@ mod tests {
             grains: None,
             coverage: None,
             cloned: None,
-            trouble: None,
+            storage_error: None,
             fanout_error: None,
             congestion_refusal: None,
         }
@@ -215,7 +215,7 @@ mod tests {
     #[test]
     fn it_says_how_many_moved_and_why_others_did_not() {
         let from: BTreeMap<MinionId, String> = ["a", "b", "c", "d", "e"].map(|name| (id(name), "m1".to_owned())).into();
-        let mut came = Came::default();
+        let mut came = MoveReport::default();
         let stayed = vec![Stayed { minion: id("d"), reason: "it is not connected".into() }];
         let moved = [(id("a"), "m2".to_owned()), (id("c"), "m1".to_owned())].into();
         let pending = came.take(MoveAnswer { moved, asked: vec![id("b"), id("e")], stayed }, &from);

@@ -208,7 +208,7 @@ actions:
   - { do: crash, target: follower, for_ms: 1000 }
   - { do: revoke, for_ms: 1500 }
 objectives: { write_gap_ms: 120000, minion_gap_p99_ms: 120000, revoked_ms: 120000 }
-abort: { error_s: 60, room_percent_min: 0 }
+abort: { error_s: 60, free_space_percent_min: 0 }
 recovery_s: 120
 ";
 
@@ -331,7 +331,7 @@ fn the_doctor_finds_what_was_done(world: &mut World, jid: &str) -> anyhow::Resul
             found.iter().any(|finding| {
                 finding["check"] == check
                     && finding["subject"] == "master-3"
-                    && finding["verdict"] == "wrong"
+                    && finding["verdict"] == "error"
                     && finding["text"].as_str().is_some_and(|text| text.contains(part))
                     && finding["remedy"].is_string()
             })

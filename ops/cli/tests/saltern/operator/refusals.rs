@@ -157,7 +157,7 @@ fn cases(jid: &str) -> Vec<Case<'_>> {
         (
             "POST /v1/drill",
             &[],
-            format!(r#"{{"ask": "begin", "drill": "x", "title": "{title}", "lease_ms": 1}}"#),
+            format!(r#"{{"action": "begin", "drill": "x", "title": "{title}", "lease_ms": 1}}"#),
             (401, "denied", "this cluster allows no drills: `saltern config set"),
         ),
         ("POST /v1/moves", &[], moves(501), (INVALID, "invalid", "501 minions are too many at once: at most")),

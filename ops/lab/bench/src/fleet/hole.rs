@@ -17,7 +17,7 @@ pub async fn cut(testbed: &Testbed, number: usize) -> anyhow::Result<()> {
     let fault = Fault::Cut { peers, direction: Direction::Both, minions: true };
     let (drill, title) = (DRILL.to_owned(), "a black-holed master".to_owned());
     ask(testbed, number, &DrillRequest::Begin { drill: drill.clone(), title, lease_ms: LEASE_MS_MAX }).await?;
-    ask(testbed, number, &DrillRequest::Strike { drill, fault, lasts_ms: LEASE_MS_MAX }).await
+    ask(testbed, number, &DrillRequest::Inject { drill, fault, duration_ms: LEASE_MS_MAX }).await
 }
 
 /// Lets everything through again.
