@@ -14,7 +14,7 @@ use saltern_wire::files::{Environment, ObjectId, TreeKind};
 use saltern_wire::job::{Job, ReturnPart};
 use saltern_wire::master::Directory;
 use saltern_wire::mine::{MineReport, MineStamp};
-use saltern_wire::rolling::{Rolling, JobStatus};
+use saltern_wire::batch::{BatchPolicy, JobStatus};
 use saltern_wire::settings::Settings;
 use saltern_wire::{ClusterId, JobId, LogicalTime, Map, MasterId, MinionId, Ordinal, RequestId, Value};
 use serde::{Deserialize, Serialize};
@@ -172,9 +172,9 @@ pub enum JobCommand {
         job: Signed<Job>,
         /// How it goes round.
         #[serde(rename = "rolling")]
-        policy: Rolling,
+        policy: BatchPolicy,
     },
-    /// Pauses a rolling job, so that no new turn begins, or resumes it. Repeating it changes nothing.
+    /// Pauses a batch job, so that no new turn begins, or resumes it. Repeating it changes nothing.
     Pause {
         /// Which job.
         jid: JobId,
@@ -513,7 +513,7 @@ pub enum Effect {
         /// Expired, unreachable, cancelled, skipped or killed.
         progress: saltern_wire::job::Progress,
     },
-    /// Minions whose turn in a rolling job has come: from now on they may be offered it.
+    /// Minions whose turn in a batch job has come: from now on they may be offered it.
     Released {
         /// Which job.
         jid: JobId,

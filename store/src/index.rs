@@ -19,7 +19,7 @@ use saltern_wire::files::{ObjectId, TreeKind};
 use saltern_wire::job::{Job, Progress};
 use saltern_wire::key::{KeyRecord, KeyState};
 use saltern_wire::master::Directory;
-use saltern_wire::rolling::{EndReason, Rolling, JobStatus};
+use saltern_wire::batch::{EndReason, BatchPolicy, JobStatus};
 use saltern_wire::settings::Settings;
 use saltern_wire::{JobId, LogicalTime, MinionId, Ordinal};
 use std::collections::BTreeMap;
@@ -44,20 +44,20 @@ pub(crate) struct OpenJob {
     pub(crate) partial: RoaringBitmap,
     /// Minions with a result.
     pub(crate) returned: u32,
-    /// Their turn has not come. Empty, unless the job is a rolling one or a deployment.
+    /// Their turn has not come. Empty, unless the job is a batch job or a deployment.
     pub(crate) held: RoaringBitmap,
     pub(crate) stand: JobStatus,
     /// Where the next tick is told to go on with it.
     pub(crate) more: Option<LogicalTime>,
-    pub(crate) rolls: Option<Box<Rolls>>,
+    pub(crate) batch: Option<Box<BatchProgress>>,
     /// What it deploys, if it is a deployment.
     pub(crate) scope: Option<String>,
 }
 
-/// What a rolling job has besides.
+/// What a batch job has besides.
 #[derive(Debug, Clone, PartialEq)]
-pub(crate) struct Rolls {
-    pub(crate) rolling: Rolling,
+pub(crate) struct BatchProgress {
+    pub(crate) policy: BatchPolicy,
     /// How many may have it at one time.
     pub(crate) width: u64,
     /// Those who are waiting: until when they may accept it.
@@ -66,14 +66,14 @@ pub(crate) struct Rolls {
     pub(crate) rests: BTreeMap<u32, LogicalTime>,
 }
 
-impl Rolls {
-    pub(crate) fn new(rolling: Rolling, expected: u64) -> Self {
-        Self { rolling, width: rolling.size.of(expected), turns: BTreeMap::new(), rests: BTreeMap::new() }
+impl BatchProgress {
+    pub(crate) fn new(policy: BatchPolicy, expected: u64) -> Self {
+        Self { policy, width: policy.size.of(expected), turns: BTreeMap::new(), rests: BTreeMap::new() }
     }
 
     /// Until when a minion whose turn comes at `time` may accept a job that ends at `expires`.
     pub(crate) fn turn_ends(&self, time: LogicalTime, expires: LogicalTime) -> LogicalTime {
-        time.plus(Duration::from_millis(self.rolling.slot_timeout_ms)).min(expires)
+        time.plus(Duration::from_millis(self.policy.slot_timeout_ms)).min(expires)
     }
 }
 
@@ -90,7 +90,7 @@ impl OpenJob {
 
     /// Returns whether this is a batch in which `ordinal` has claimed its slot and not answered yet, so that it may be running the job.
     pub(crate) fn has_confirmed_slot(&self, ordinal: Ordinal) -> bool {
-        self.rolls.is_some() && self.accepted.contains(ordinal.0)
+        self.batch.is_some() && self.accepted.contains(ordinal.0)
     }
 
     /// Whether every minion is settled.
@@ -199,8 +199,8 @@ impl Index {
     fn load_places(&mut self, kv: &Arc<dyn Kv>) -> Result<(), StoreError> {
         for (time, subject) in timeline::all(kv, Due::Rest)? {
             let (jid, ordinal) = job::parse_place(&subject)?;
-            if let Some(rolls) = self.open.get_mut(&jid).and_then(|open| open.rolls.as_mut()) {
-                rolls.rests.insert(ordinal.0, time);
+            if let Some(batch) = self.open.get_mut(&jid).and_then(|open| open.batch.as_mut()) {
+                batch.rests.insert(ordinal.0, time);
             }
         }
         for (time, subject) in timeline::all(kv, Due::More)? {
@@ -272,7 +272,7 @@ fn load_open(kv: &Arc<dyn Kv>, jid: JobId, stand: JobStatus) -> Result<OpenJob, 
         held: RoaringBitmap::new(),
         stand,
         more: None,
-        rolls: row.batch_policy.map(|rolling| Box::new(Rolls::new(rolling, row.expected.len()))),
+        batch: row.batch_policy.map(|policy| Box::new(BatchProgress::new(policy, row.expected.len()))),
         expected: row.expected,
         scope: row.scope,
     };
@@ -282,8 +282,8 @@ fn load_open(kv: &Arc<dyn Kv>, jid: JobId, stand: JobStatus) -> Result<OpenJob, 
         match row.progress {
             Progress::Waiting => {
                 open.waiting.insert(ordinal.0);
-                if let Some(rolls) = &mut open.rolls {
-                    rolls.turns.insert(ordinal.0, rolls.turn_ends(row.since, open.expires));
+                if let Some(batch) = &mut open.batch {
+                    batch.turns.insert(ordinal.0, batch.turn_ends(row.since, open.expires));
                 }
             }
             Progress::Accepted => {

@@ -9,7 +9,7 @@ use rand::{Rng, RngExt};
 use rand_chacha::ChaCha8Rng;
 use saltern_wire::api::{ApiErrorCode, Submit};
 use saltern_wire::cast;
-use saltern_wire::rolling::{Batch, BatchSize};
+use saltern_wire::batch::{Batch, BatchSize};
 use saltern_wire::target::{Target, TargetKind};
 use saltern_wire::{JobId, MinionId, RequestId, Revision};
 use std::collections::BTreeSet;

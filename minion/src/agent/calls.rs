@@ -13,7 +13,7 @@ use saltern_wire::cast;
 use saltern_wire::io::draw;
 use saltern_wire::limits::{RETURN_PART_BYTES_MAX, RETURN_PART_OVERHEAD_BYTES};
 use saltern_wire::mine::{MineReport, MineStamp};
-use saltern_wire::rolling::SlotVerdict;
+use saltern_wire::batch::SlotVerdict;
 use saltern_wire::session::{Answer, Call, KeyStatus, CallError, ToMaster};
 use saltern_wire::{JobId, fault_point};
 use std::collections::BTreeMap;

@@ -14,7 +14,7 @@ use crate::ledger::{Entry, Known};
 use saltern_states::policy;
 use saltern_wire::crypto::Signed;
 use saltern_wire::job::{Job, Outcome, OutcomeKind};
-use saltern_wire::rolling::SlotVerdict;
+use saltern_wire::batch::SlotVerdict;
 use saltern_wire::{JobId, Value};
 
 impl Rules {

@@ -4,7 +4,7 @@ use crate::common::{Cluster, Master};
 use saltern_wire::Revision;
 use saltern_wire::crypto::Signed;
 use saltern_wire::job::{Job, OutcomeKind};
-use saltern_wire::rolling::SlotVerdict;
+use saltern_wire::batch::SlotVerdict;
 use saltern_wire::session::{Answer, KeyStatus, ToMinion};
 use serde_json::json;
 use std::time::Duration;

@@ -17,7 +17,7 @@
 //!   fetch                                 the revisions of a job, and how a minion reads their files
 //!   state_result                          the result of one state, in Salt's shape
 //!   profile                               how far apart masters may be
-//!   rolling                               how a job goes to so many minions at a time
+//!   batch                                 how a job goes to so many minions at a time
 //!   cast                                  integer conversions that saturate
 //!   codec                                 {version, kind, body}: how all of them become bytes
 //!   freshness                             that a directory of masters is the newest one
@@ -66,7 +66,7 @@ pub mod mine;
 pub mod pillar;
 pub mod plan;
 pub mod profile;
-pub mod rolling;
+pub mod batch;
 pub mod session;
 pub mod settings;
 mod state_result;

@@ -214,7 +214,7 @@ pub enum Answer {
     /// The hash of each state.
     Plan(Vec<String>),
     /// Whether the minion may start a batched job.
-    Slot(crate::rolling::SlotVerdict),
+    Slot(crate::batch::SlotVerdict),
 }
 
 /// Why a call was not carried out. Nothing was written unless it says so.

@@ -6,7 +6,7 @@
 //!
 //! **It refuses** to trust the sender that a command names (a job's user): only the proposal's actor counts.
 
-use super::{Stop, Tx, rolling};
+use super::{Stop, Tx, batch};
 use crate::command::{AccessCommand, Command, JobCommand, CommandError, Reply};
 use crate::error::StoreError;
 use crate::index::Index;
@@ -62,7 +62,7 @@ pub(super) fn apply(tx: &mut Tx<'_>, command: &AccessCommand, actor: Option<&Act
             let by = actor.map_or_else(|| format!("master {}", tx.by), |actor| actor.name.clone());
             let opened = tx.index.open.iter().filter(|(_, open)| open.token == Some(*id) && !open.is_killed());
             let opened: Vec<JobId> = opened.map(|(jid, _)| *jid).collect();
-            opened.into_iter().for_each(|jid| rolling::revoke(tx, jid, &by));
+            opened.into_iter().for_each(|jid| batch::revoke(tx, jid, &by));
             Ok(Reply::Done)
         }
         AccessCommand::SignOut { session, until } => {

@@ -8,15 +8,15 @@
 //!             └── End ─▶ killed ──────────────────── Record ───┘
 //! ```
 //!
-//! Held is where the minions of a rolling job begin ([`super::rolling`]).
+//! Held is where the minions of a batch job begin ([`super::batch`]).
 //!
 //! **Invariant (P5).** A targeted minion is in exactly one of these: its row in the table of progress, or waiting if it has
-//! none (held, in a rolling job); `Index::open` mirrors the states in which it owes an answer.
+//! none (held, in a batch job); `Index::open` mirrors the states in which it owes an answer.
 
-use super::{Stop, Tx, deployment, rolling};
+use super::{Stop, Tx, deployment, batch};
 use crate::command::{Effect, CommandError, Reply};
 use crate::error::StoreError;
-use crate::index::{OpenJob, Rolls};
+use crate::index::{OpenJob, BatchProgress};
 use crate::shares::Full;
 use crate::table::job::{self, EndRow, JobRow, ProgressRow};
 use crate::table::timeline::{self, Due};
@@ -27,7 +27,7 @@ use saltern_wire::crypto::Signed;
 use saltern_wire::job::{Job, Progress};
 use saltern_wire::limits::{FUNCTION_NAME_BYTES_MAX, JOB_BYTES_MAX};
 use saltern_wire::plan::deployment_scope;
-use saltern_wire::rolling::{Rolling, JobStatus};
+use saltern_wire::batch::{BatchPolicy, JobStatus};
 use saltern_wire::{JobId, MinionId, Ordinal};
 use std::sync::Arc;
 
@@ -35,20 +35,20 @@ use std::sync::Arc;
 pub(super) fn open(
     tx: &mut Tx<'_>,
     job: &Signed<Job>,
-    rolling: Option<Rolling>,
+    batch_policy: Option<BatchPolicy>,
     token: Option<TokenId>,
 ) -> Result<Reply, Stop> {
     let intent = check(tx, job)?;
-    if let Some(rolling) = &rolling {
-        rolling::check(rolling)?;
+    if let Some(batch_policy) = &batch_policy {
+        batch::check(batch_policy)?;
     }
     // Minions wait for their slots only if the signed job tells them to.
-    if intent.batched != rolling.is_some() {
+    if intent.batched != batch_policy.is_some() {
         let message = format!("the job {} must be marked as batched exactly if it is opened in a batch", intent.jid);
         return Err(CommandError::Invalid(message).into());
     }
     let scope = deployment_scope(&intent.invocation());
-    if scope.is_some() && rolling.is_some() {
+    if scope.is_some() && batch_policy.is_some() {
         let message = "a deployment takes no batch, whose places absent minions would keep: apply a plan in batches";
         return Err(CommandError::Invalid(message.into()).into());
     }
@@ -71,7 +71,7 @@ pub(super) fn open(
             ),
         })
     })?;
-    let row = JobRow { job: job.clone(), opened: tx.time, revision: tx.entry, expected, batch_policy: rolling, token, scope };
+    let row = JobRow { job: job.clone(), opened: tx.time, revision: tx.entry, expected, batch_policy, token, scope };
     job::put(&mut tx.over, jid, &row);
     let expires = intent.expires();
     timeline::put(&mut tx.over, Due::Acceptance, expires, &jid.to_bytes());
@@ -81,7 +81,7 @@ pub(super) fn open(
     }
     let minions = names(tx, &row.expected);
     let none = RoaringBitmap::new;
-    let rolls = rolling.map(|rolling| Box::new(Rolls::new(rolling, row.expected.len())));
+    let batch = batch_policy.map(|batch_policy| Box::new(BatchProgress::new(batch_policy, row.expected.len())));
     let (waiting, held) = if row.holds() { (none(), row.expected.clone()) } else { (row.expected.clone(), none()) };
     let open = OpenJob {
         opened: tx.time,
@@ -96,13 +96,13 @@ pub(super) fn open(
         returned: 0,
         stand: JobStatus::default(),
         more: None,
-        rolls,
+        batch,
         scope: row.scope,
     };
     tx.index.put_open(jid, open);
     tx.closed.remove(&jid);
     tx.effects.push(Effect::JobOpened { job: job.clone(), jid });
-    rolling::go_on(tx, jid)?;
+    batch::go_on(tx, jid)?;
     deployment::supersede(tx, jid)?;
     Ok(Reply::Opened { jid, minions })
 }
@@ -155,7 +155,7 @@ pub(super) fn accept(tx: &mut Tx<'_>, accepted: &[(JobId, Ordinal)]) -> Result<R
             continue;
         }
         open.accepted.insert(ordinal.0);
-        rolling::end_turn(&mut tx.over, open, *jid, *ordinal);
+        batch::end_turn(&mut tx.over, open, *jid, *ordinal);
         let row = ProgressRow { progress: Progress::Accepted, since: tx.time };
         job::put_progress(&mut tx.over, *jid, *ordinal, row);
         changed.push((*jid, *ordinal));
@@ -171,7 +171,7 @@ pub(super) fn lose(tx: &mut Tx<'_>, ordinal: Ordinal) -> Result<(), StoreError> 
     let owed: Vec<JobId> =
         tx.index.open.iter().filter(|(_, open)| open.is_owed_by(ordinal)).map(|(jid, _)| *jid).collect();
     for jid in owed {
-        rolling::pause_if_running(tx, jid, ordinal);
+        batch::pause_if_running(tx, jid, ordinal);
         settle(tx, jid, ordinal, Progress::Unreachable)?;
         close_if_done(tx, jid)?;
     }
@@ -181,7 +181,7 @@ pub(super) fn lose(tx: &mut Tx<'_>, ordinal: Ordinal) -> Result<(), StoreError> 
 /// Settles a minion that owes an answer without one.
 pub(super) fn settle(tx: &mut Tx<'_>, jid: JobId, ordinal: Ordinal, progress: Progress) -> Result<(), StoreError> {
     let Some(open) = tx.index.open.get_mut(&jid) else { return Ok(()) };
-    rolling::leave(&mut tx.over, open, jid, ordinal, tx.time);
+    batch::leave(&mut tx.over, open, jid, ordinal, tx.time);
     put_progress(tx, jid, ordinal, progress);
     tx.effects.push(Effect::Settled { jid, ordinal, progress });
     Ok(())
@@ -201,10 +201,10 @@ pub(super) fn put_progress(tx: &mut Tx<'_>, jid: JobId, ordinal: Ordinal, progre
 pub(super) fn put_result(tx: &mut Tx<'_>, jid: JobId, ordinal: Ordinal, progress: Progress) -> Result<(), StoreError> {
     put_progress(tx, jid, ordinal, progress);
     if let Some(open) = tx.index.open.get_mut(&jid) {
-        rolling::leave(&mut tx.over, open, jid, ordinal, tx.time);
+        batch::leave(&mut tx.over, open, jid, ordinal, tx.time);
         open.returned += 1;
         if progress != Progress::Returned {
-            rolling::note_failure(tx, jid);
+            batch::note_failure(tx, jid);
         }
         return Ok(());
     }
@@ -216,7 +216,7 @@ pub(super) fn put_result(tx: &mut Tx<'_>, jid: JobId, ordinal: Ordinal, progress
 
 /// After a minion was settled: starts the next turns, and closes the job if every minion is settled.
 pub(super) fn close_if_done(tx: &mut Tx<'_>, jid: JobId) -> Result<(), StoreError> {
-    rolling::go_on(tx, jid)?;
+    batch::go_on(tx, jid)?;
     if tx.index.open.get(&jid).is_some_and(|open| open.scope.is_some()) {
         deployment::release(tx);
     }
@@ -226,7 +226,7 @@ pub(super) fn close_if_done(tx: &mut Tx<'_>, jid: JobId) -> Result<(), StoreErro
     let Some(open) = tx.index.remove_open(jid) else { return Ok(()) };
     job::put_end(&mut tx.over, jid, EndRow { done: tx.time, returned: open.returned, ending: open.stand.end_reason });
     timeline::delete(&mut tx.over, Due::Acceptance, open.expires, &jid.to_bytes());
-    rolling::forget(&mut tx.over, &open, jid);
+    batch::forget(&mut tx.over, &open, jid);
     timeline::put(&mut tx.over, Due::Retention, tx.time, &jid.to_bytes());
     tx.closed.insert(jid, Some(Arc::new(open.expected)));
     tx.effects.push(Effect::JobDone { jid });

@@ -2,7 +2,7 @@
 //!
 //! ```text
 //!   Proposal ─▶ time = max(stamp, last + 1 µs) ─▶ known request id? ─▶ first answer, or a refusal for another request; no effects
-//!                                               └▶ key · minion · job · rolling · record · mine · master · settings · secret · access · audit · tick
+//!                                               └▶ key · minion · job · batch · record · mine · master · settings · secret · access · audit · tick
 //!                                                    └▶ Applied (the answer)  +  Vec<Effect> (hints)  +  rows in the overlay
 //! ```
 //!
@@ -30,7 +30,7 @@ mod pillar;
 mod record;
 mod refound;
 mod retention;
-mod rolling;
+mod batch;
 mod secret;
 mod settings;
 mod tick;
@@ -111,7 +111,7 @@ pub(crate) fn apply(tx: &mut Tx<'_>, entry: u64, proposal: &Proposal) -> Result<
     tx.by = proposal.by;
     tx.entry = entry;
     tx.effects.clear();
-    rolling::handle_passed(tx, before);
+    batch::handle_passed(tx, before);
     if let Some(request) = proposal.request
         && let Some(row) = table::request::get(&tx.over, request)?
     {
@@ -150,9 +150,9 @@ fn carry_out(tx: &mut Tx<'_>, proposal: &Proposal) -> Result<Reply, Stop> {
         Command::Key(command) => key::apply(tx, command),
         Command::Minion(command) => minion::apply(tx, command),
         Command::Job(JobCommand::Open { job }) => job::open(tx, job, None, token),
-        Command::Job(JobCommand::OpenBatch { job, policy: rolling }) => job::open(tx, job, Some(*rolling), token),
-        Command::Job(JobCommand::Pause { jid, paused, by }) => rolling::pause(tx, *jid, *paused, by),
-        Command::Job(JobCommand::End { jid, by }) => rolling::end(tx, *jid, by),
+        Command::Job(JobCommand::OpenBatch { job, policy }) => job::open(tx, job, Some(*policy), token),
+        Command::Job(JobCommand::Pause { jid, paused, by }) => batch::pause(tx, *jid, *paused, by),
+        Command::Job(JobCommand::End { jid, by }) => batch::end(tx, *jid, by),
         Command::Job(JobCommand::Accept { accepted }) => job::accept(tx, accepted),
         Command::Job(JobCommand::Record { returns }) => record::record(tx, returns),
         Command::Job(JobCommand::Deliver { accepted, returns }) => {

@@ -2,7 +2,7 @@
 //!
 //! Only a tick ends anything, and each tick does a bounded piece of it: what is left over is still due at the next one.
 
-use super::{REQUEST_KEPT, Stop, Tx, access, audit, enrolment, job, key, master, orphan, patrol, retention, rolling};
+use super::{REQUEST_KEPT, Stop, Tx, access, audit, enrolment, job, key, master, orphan, patrol, retention, batch};
 use crate::command::Reply;
 use crate::error::StoreError;
 use crate::index::Index;
@@ -17,7 +17,7 @@ use std::time::Duration;
 const DUE_PER_TICK_MAX: usize = 512;
 /// Request ids that one tick forgets: as many as the jobs that one tick forgets, and as cheap.
 const REQUESTS_PER_TICK_MAX: usize = 4096;
-/// Turns and rests of rolling jobs that one tick ends: each costs a row or two, and an effect.
+/// Turns and rests of batch jobs that one tick ends: each costs a row or two, and an effect.
 const PLACES_PER_TICK_MAX: usize = 4096;
 /// Minions that one tick settles of jobs with which another command did not come to an end, beyond the last of its steps.
 const STEPPED_PER_TICK_MAX: usize = 4096;
@@ -41,7 +41,7 @@ pub(super) fn tick(tx: &mut Tx<'_>) -> Result<Reply, Stop> {
                 if stepped >= STEPPED_PER_TICK_MAX {
                     break;
                 }
-                stepped += rolling::owing(tx, &subject)?;
+                stepped += batch::owing(tx, &subject)?;
             }
             timeline::delete(&mut tx.over, kind, time, &subject);
             finish(tx, kind, time, &subject)?;
@@ -114,9 +114,9 @@ fn finish(tx: &mut Tx<'_>, kind: Due, time: LogicalTime, subject: &[u8]) -> Resu
         Due::Token => master::forget_token(tx, time, subject),
         Due::Access => access::expire(tx, subject)?,
         Due::Enrolment => drop(enrolment::forget(tx, table::access::parse_id(subject)?)?),
-        Due::Turn => rolling::pass(tx, time, subject)?,
-        Due::Rest => rolling::rested(tx, time, subject)?,
-        Due::More => rolling::more(tx, subject)?,
+        Due::Turn => batch::pass(tx, time, subject)?,
+        Due::Rest => batch::rested(tx, time, subject)?,
+        Due::More => batch::more(tx, subject)?,
     }
     Ok(())
 }

@@ -8,7 +8,7 @@ use saltern_wire::access::TokenId;
 use saltern_wire::codec::Encoded;
 use saltern_wire::crypto::Signed;
 use saltern_wire::job::{Job, Progress};
-use saltern_wire::rolling::{EndReason, Rolling, JobStatus};
+use saltern_wire::batch::{EndReason, BatchPolicy, JobStatus};
 use saltern_wire::{JobId, LogicalTime, Ordinal};
 use serde::{Deserialize, Serialize};
 
@@ -30,7 +30,7 @@ pub(crate) struct JobRow {
     /// How it goes round, if not to all at once.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     #[serde(rename = "rolling")]
-    pub(crate) batch_policy: Option<Rolling>,
+    pub(crate) batch_policy: Option<BatchPolicy>,
     /// The token under which it was opened, if it was one: revoking that ends the job.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub(crate) token: Option<TokenId>,
@@ -189,7 +189,7 @@ pub(crate) fn progress(read: &impl Read, jid: JobId, ordinal: Ordinal) -> Result
     row.map(|row| parse_progress(&row)).transpose()
 }
 
-/// Every minion of the job that has a row, by ordinal. The others wait, or are held if the job is a rolling one.
+/// Every minion of the job that has a row, by ordinal. The others wait, or are held if the job is a batch job.
 pub(crate) fn progress_of(read: &impl Read, jid: JobId) -> Result<Vec<(Ordinal, ProgressRow)>, StoreError> {
     let rows = read.scan(Table::Progress, &Span::prefix(key(jid)), Direction::Forward, usize::MAX)?;
     rows.iter().map(|(key, row)| Ok((ordinal_of(Table::Progress, key)?, parse_progress(row)?))).collect()
@@ -203,7 +203,7 @@ pub(crate) fn parse_progress(row: &[u8]) -> Result<ProgressRow, StoreError> {
     Ok(ProgressRow { progress, since: LogicalTime::from_unix_micros(since) })
 }
 
-/// Persisted: append only. The absence of a row is waiting, and held in a rolling job; there, waiting is written.
+/// Persisted: append only. The absence of a row is waiting, and held in a batch job; there, waiting is written.
 fn code(progress: Progress) -> u8 {
     match progress {
         Progress::Waiting => 0,

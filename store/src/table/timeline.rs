@@ -26,9 +26,9 @@ pub(crate) enum Due {
     Orphan,
     /// The end of a join token. Subject: its hash.
     Token,
-    /// The end of acceptance of one minion of a rolling job. Subject: see [`super::job::place_subject`].
+    /// The end of acceptance of one minion of a batch job. Subject: see [`super::job::place_subject`].
     Turn,
-    /// The end of the rest behind a turn of a rolling job. Subject: the same.
+    /// The end of the rest behind a turn of a batch job. Subject: the same.
     Rest,
     /// An open job with which one command did not come to an end. Subject: the jid.
     More,

@@ -5,12 +5,12 @@ use crate::index::Index;
 use crate::kv::{Kv, Table};
 use crate::state::Tables;
 use crate::table::{job, returns};
-use crate::view::rolling;
+use crate::view::batch;
 use roaring::RoaringBitmap;
 use saltern_wire::cast;
 use saltern_wire::crypto::Signed;
 use saltern_wire::job::{Job, Progress, ReturnRecord};
-use saltern_wire::rolling::BatchView;
+use saltern_wire::batch::BatchView;
 use saltern_wire::{JobId, LogicalTime, MasterId, MinionId, Ordinal, Revision};
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -117,7 +117,7 @@ impl Tables {
                     | Progress::Killed => false,
                 };
             }
-            let batch = rolling::stands(&live.kv, &live.index, *jid, &row)?;
+            let batch = batch::stands(&live.kv, &live.index, *jid, &row)?;
             Ok(Some(JobRecord {
                 jid: *jid,
                 job: peek(*jid, &row.job)?,
@@ -333,6 +333,6 @@ fn summary(kv: &Arc<dyn Kv>, index: &Index, jid: JobId, row: job::JobRow) -> Res
         },
     };
     let targeted = cast::saturating::<u32>(row.expected.len());
-    let batch = rolling::stands(kv, index, jid, &row)?;
+    let batch = batch::stands(kv, index, jid, &row)?;
     Ok(JobSummary { jid, job: peek(jid, &row.job)?, opened: row.opened, targeted, returned, done, batch })
 }

@@ -12,7 +12,7 @@ mod jobs;
 mod keys;
 mod minions;
 mod pillar;
-mod rolling;
+mod batch;
 mod targets;
 
 pub use access::HeldToken;
@@ -20,7 +20,7 @@ pub use audit::AuditPiece;
 pub use cluster::{CertificateAuthority, Counts, JoinedMaster, Secrets};
 pub use jobs::{JobRecord, JobSummary, OrphanPart, Owed};
 pub use minions::FactsRecord;
-pub use rolling::Offers;
+pub use batch::Offers;
 pub use targets::{MineReader, SelectError};
 
 use crate::state::Tables;

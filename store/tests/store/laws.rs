@@ -174,7 +174,7 @@ fn may_follow(was: Progress, is: Progress) -> bool {
             Progress::Waiting => true,
             Progress::Accepted => has_result(is) || matches!(is, Progress::Unreachable | Progress::Cancelled),
             Progress::Expired | Progress::Unreachable | Progress::Cancelled | Progress::Killed => has_result(is),
-            // Rolling jobs have their own laws.
+            // Batch jobs have their own laws.
             Progress::Held | Progress::Skipped | Progress::Superseded => false,
             Progress::Returned | Progress::Failed | Progress::Interrupted => false,
         }

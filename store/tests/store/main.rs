@@ -22,7 +22,7 @@ mod logs;
 mod marks;
 mod requests;
 mod retention;
-mod rolling;
+mod batch;
 mod rot;
 mod rot_stories;
 mod scripts;

@@ -19,7 +19,7 @@ use saltern_wire::job::{Outcome, OutcomeKind, ReturnPart};
 use saltern_wire::key::KeyRecord;
 use saltern_wire::master::MasterState;
 use saltern_wire::mine::MineStamp;
-use saltern_wire::rolling::{Rolling, WHOLE_MS};
+use saltern_wire::batch::{BatchPolicy, WHOLE_MS};
 use saltern_wire::{JobId, LogicalTime, Map, MasterId, Ordinal, RequestId, Value};
 use std::collections::BTreeMap;
 use std::error::Error;
@@ -269,9 +269,9 @@ impl Stage {
     fn open(&mut self, args: &mut ArgumentConsumer<'_>) -> Fallible<Command> {
         let ttl: u64 = args.take_key("ttl").unwrap_or("60").parse()?;
         let foreign = args.take_key("foreign").is_some();
-        let rolling = match args.take_key("batch") {
+        let batch_policy = match args.take_key("batch") {
             None => None,
-            Some(size) => Some(Rolling {
+            Some(size) => Some(BatchPolicy {
                 size: size.parse()?,
                 wait_ms: args.take_key("wait").unwrap_or("0").parse::<u64>()? * 1000,
                 failhard: args.take_key("failhard").is_some(),
@@ -281,17 +281,17 @@ impl Stage {
         let name = next(args)?;
         let ordinals = rest(args).iter().map(|name| self.ordinal(name)).collect::<Fallible<Vec<_>>>()?;
         let slot = self.jobs.len() as u64 + 1;
-        let whole = if rolling.is_some() { WHOLE_MS } else { ttl * 1000 };
+        let whole = if batch_policy.is_some() { WHOLE_MS } else { ttl * 1000 };
         let mut intent = job(self.worlds[0].now, slot, &ordinals, whole);
-        intent.batched = rolling.is_some();
+        intent.batched = batch_policy.is_some();
         if foreign {
             intent.cluster = saltern_wire::ClusterId::from_bytes([8; 16]);
         }
         intent.jid = *self.jobs.entry(name.into()).or_insert(intent.jid);
         let job = sign(&intent);
-        Ok(Command::Job(match rolling {
+        Ok(Command::Job(match batch_policy {
             None => JobCommand::Open { job },
-            Some(rolling) => JobCommand::OpenBatch { job, policy: rolling },
+            Some(batch_policy) => JobCommand::OpenBatch { job, policy: batch_policy },
         }))
     }
 
@@ -440,4 +440,4 @@ macro_rules! families {
     };
 }
 
-families!(keys, minions, jobs, rolling, returns, mines, masters, settings, ticks);
+families!(keys, minions, jobs, batch, returns, mines, masters, settings, ticks);

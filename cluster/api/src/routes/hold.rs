@@ -1,4 +1,4 @@
-//! Pausing and resuming a rolling job, and killing any job.
+//! Pausing and resuming a batch job, and killing any job.
 //!
 //! A kill has two halves. Minions that have not accepted the job are no longer offered it: the truth decides that, and it holds once
 //! the request is answered. Minions that have it may be running it, and only they can stop it: a second job asks them to, and its
@@ -16,7 +16,7 @@ use saltern_wire::JobId;
 use saltern_wire::api::{ApiErrorCode, Killed};
 use saltern_wire::cast;
 use saltern_wire::job::Progress;
-use saltern_wire::rolling::BatchView;
+use saltern_wire::batch::BatchView;
 use std::sync::Arc;
 
 /// The step of a kill that holds turns back while it is looked up who has it.

@@ -271,7 +271,7 @@ impl Publishing {
         fault_point!("publish.after");
     }
 
-    /// Minions whose turn in a rolling job has come. Never over the fan-out: every minion would receive it.
+    /// Minions whose turn in a batch job has come. Never over the fan-out: every minion would receive it.
     fn handle_released(&mut self, jid: JobId, ordinals: &RoaringBitmap) {
         let Some(offers) = self.replica.tables().offers_of(&jid) else { return };
         let waiting = offers.groups.iter().fold(RoaringBitmap::new(), |all, (_, group)| all | group);

@@ -10,7 +10,7 @@
 mod kill;
 mod plan;
 mod resolve;
-mod rolling;
+mod batch;
 
 use crate::target::explain_unmatched;
 use parking_lot::Mutex;
@@ -30,7 +30,7 @@ use saltern_wire::function::Invocation;
 use saltern_wire::job::Job;
 use saltern_wire::limits::{FUNCTION_NAME_BYTES_MAX, JOB_BYTES_MAX, NAME_BYTES_MAX};
 use saltern_wire::plan::{DEPLOY, DEPLOY_TTL_MS};
-use saltern_wire::rolling::{Rolling, WHOLE_MS};
+use saltern_wire::batch::{BatchPolicy, WHOLE_MS};
 use saltern_wire::trace::TraceParent;
 use saltern_wire::value::check_depth;
 use saltern_wire::{ClusterId, JobId, LogicalTime, MasterId, MinionId, RequestId, Revision};
@@ -102,7 +102,7 @@ struct Asker<'a> {
 /// A job that is about to be opened.
 struct Opening {
     job: Signed<Job>,
-    rolling: Option<Rolling>,
+    batch_policy: Option<BatchPolicy>,
     actor: Option<Actor>,
 }
 
@@ -190,9 +190,9 @@ impl Jobs {
         }
         let usual_ms = if call.function == DEPLOY { DEPLOY_TTL_MS } else { state.settings().job_ttl_ms };
         let ttl_ms = submit.ttl_ms.unwrap_or(usual_ms);
-        let rolling = submit.batch.map(|batch| rolling::rolling(batch, ttl_ms));
+        let batch_policy = submit.batch.map(|batch| batch::policy(batch, ttl_ms));
         let mut targets =
-            submit.subset.map_or_else(|| targets.clone(), |number| rolling::subset(&targets, number, request));
+            submit.subset.map_or_else(|| targets.clone(), |number| batch::subset(&targets, number, request));
         // Every minion gets the whole of it: a fleet that is one run of numbers takes some bytes instead of eight thousand.
         targets.optimize();
         let Some(directory) = state.directory().and_then(|signed| signed.peek().ok()) else {
@@ -222,8 +222,8 @@ impl Jobs {
             by_admin,
             opened: LogicalTime::ZERO,
             // A batch is over when its last turn is; how long each of them is stands in its record.
-            ttl_ms: if rolling.is_some() { WHOLE_MS } else { ttl_ms },
-            batched: rolling.is_some(),
+            ttl_ms: if batch_policy.is_some() { WHOLE_MS } else { ttl_ms },
+            batched: batch_policy.is_some(),
             trace,
         };
         for attempt in 0..NAMING_ATTEMPTS {
@@ -233,7 +233,7 @@ impl Jobs {
                 let message = format!("the job has {} bytes, the limit is {JOB_BYTES_MAX}: pass less", signed.len());
                 return Err(ApiError::new(ApiErrorCode::Invalid, message));
             }
-            let opening = Opening { job: signed, rolling, actor: actor.clone() };
+            let opening = Opening { job: signed, batch_policy, actor: actor.clone() };
             if let Some(settled) = self.open(opening, named(request, attempt), within).await? {
                 return Ok(settled);
             }
@@ -262,13 +262,13 @@ impl Jobs {
     /// Carries a signed job into the log; `None` if its name is taken.
     async fn open(
         &self,
-        Opening { job, rolling, actor }: Opening,
+        Opening { job, batch_policy, actor }: Opening,
         request: RequestId,
         within: Duration,
     ) -> Result<Option<(Submitted, Revision)>, ApiError> {
-        let command = Command::Job(match rolling {
+        let command = Command::Job(match batch_policy {
             None => JobCommand::Open { job },
-            Some(rolling) => JobCommand::OpenBatch { job, policy: rolling },
+            Some(batch_policy) => JobCommand::OpenBatch { job, policy: batch_policy },
         });
         let write = ProposeRequest::control(command).with_id(request).on_behalf_of(actor).within(within);
         let committed = self.replica.propose(write).await;
@@ -331,7 +331,7 @@ pub fn check(submit: &Submit, user: &str) -> Result<(), ApiError> {
     if !submit.raw_arguments.is_empty() && submit.arguments.len() + submit.keywords.len() > 0 {
         return refuse("the job has words beside arguments or keywords: give one or the other".into());
     }
-    rolling::check(submit)?;
+    batch::check(submit)?;
     match submit.ttl_ms {
         Some(0) => refuse("a time to live of 0 ms expires at once: give at least 1".into()),
         Some(ttl_ms) if ttl_ms > TTL_MS_MAX => {

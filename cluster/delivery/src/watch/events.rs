@@ -20,7 +20,7 @@ use saltern_wire::event::Event;
 use saltern_wire::job::{Job, OutcomeKind, ReturnRecord};
 use saltern_wire::key::{KeyRecord, KeyState};
 use saltern_wire::master::{Directory, MasterRecord};
-use saltern_wire::rolling::EndReason;
+use saltern_wire::batch::EndReason;
 use saltern_wire::{JobId, LogicalTime, MasterId, MinionId, Ordinal, Revision, Value};
 use serde_json::json;
 use std::collections::{BTreeMap, VecDeque};

@@ -195,7 +195,7 @@ impl Follower {
         }
     }
 
-    /// Says how far a rolling job is. What waits to be told of that already is told newer: a reader that is slow hears the last.
+    /// Says how far a batch job is. What waits to be told of that already is told newer: a reader that is slow hears the last.
     fn handle_batch(&mut self) {
         let Some(batch) = self.replica.tables().batch_of(&self.jid) else { return };
         if let Some(Telling::Event(JobEvent::Batch(last))) = self.queue.back_mut() {

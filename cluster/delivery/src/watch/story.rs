@@ -9,7 +9,7 @@ use saltern_wire::api::{JobStory, Presence as Presentness, StoryKind, StoryStep}
 use saltern_wire::job::{Progress, ReturnRecord};
 use saltern_wire::key::{CLONED, remedy_for_clone};
 use saltern_wire::master::Directory;
-use saltern_wire::rolling::TURN_CLOSES_MS;
+use saltern_wire::batch::TURN_CLOSES_MS;
 use saltern_wire::{JobId, LogicalTime, MinionId, Revision};
 
 /// What is known of one minion's part.
@@ -34,7 +34,7 @@ pub struct Known {
     /// How long it may be accepted, in milliseconds. In a batch this counts from the beginning of the minion's turn.
     pub ttl_ms: u64,
     /// Whether it goes to so many minions at a time.
-    pub rolling: bool,
+    pub batched: bool,
     /// Where it stands, since when.
     pub progress: (Progress, LogicalTime),
     /// When the minion enrolled as it is now.
@@ -78,7 +78,7 @@ pub fn known(
         revision: job.revision,
         targeted: job.expected.len(),
         ttl_ms: job.batch.map_or(job.job.ttl_ms, |batch| batch.policy.slot_timeout_ms.saturating_sub(TURN_CLOSES_MS)),
-        rolling: job.batch.is_some(),
+        batched: job.batch.is_some(),
         progress,
         enrolled: state.facts(minion)?.map(|facts| facts.enrolled),
         answer,
@@ -123,7 +123,7 @@ fn opened(known: &Known) -> StoryStep {
 }
 
 fn turn(known: &Known) -> Option<StoryStep> {
-    if !known.rolling {
+    if !known.batched {
         return None;
     }
     match known.progress {
@@ -166,7 +166,7 @@ fn middle(known: &Known) -> Vec<StoryStep> {
         Progress::Returned | Progress::Failed | Progress::Interrupted => answered(known),
         Progress::Held => vec![presence(known)],
         Progress::Waiting => {
-            let offered = if known.rolling { "its turn came" } else { "the job was opened" };
+            let offered = if known.batched { "its turn came" } else { "the job was opened" };
             let text = match known.whereabouts.presence {
                 Presentness::Connected => format!(
                     "not accepted yet: its master offers it again every {} ms until {} ms after {offered}",
@@ -193,7 +193,7 @@ fn middle(known: &Known) -> Vec<StoryStep> {
                 },
             ),
         ],
-        Progress::Expired if known.rolling => {
+        Progress::Expired if known.batched => {
             let text =
                 format!("expired: {minion} did not claim its slot within {} ms, so it never started", known.ttl_ms);
             vec![presence(known), step(Some(since), StoryKind::Ended, text)]
@@ -266,15 +266,15 @@ fn remedy(known: &Known) -> Option<String> {
     match (known.progress.0, known.whereabouts.presence) {
         (Progress::Returned, _) | (Progress::Failed, _) => None,
         (Progress::Interrupted, _) => Some(format!("look at what it left behind, then {again}")),
-        (Progress::Held, _) if !known.rolling => Some("it owes an older deployment first: saltern job active".into()),
+        (Progress::Held, _) if !known.batched => Some("it owes an older deployment first: saltern job active".into()),
         (Progress::Held, _) => Some(format!(
             "saltern job show {jid} says who is at work; a paused one goes on with saltern job resume {jid}"
         )),
-        (Progress::Accepted, Presentness::Disconnected) if known.rolling => Some(format!(
+        (Progress::Accepted, Presentness::Disconnected) if known.batched => Some(format!(
             "{minion} keeps its slot in the batch until it answers. Bring it back; or, if it is off for good, run \
              `saltern key delete {minion}` and `saltern job resume {jid}`"
         )),
-        (Progress::Unreachable, _) if known.rolling => Some(format!(
+        (Progress::Unreachable, _) if known.batched => Some(format!(
             "if the batch is paused, make sure that the job no longer runs on {minion}, then run `saltern job resume {jid}`"
         )),
         (Progress::Waiting, Presentness::Connected) => None,
@@ -316,7 +316,7 @@ mod tests {
             revision: Revision(42),
             targeted: 2,
             ttl_ms: 60_000,
-            rolling: false,
+            batched: false,
             progress: (Progress::Waiting, at(0)),
             enrolled: None,
             answer: None,
@@ -396,7 +396,7 @@ mod tests {
     #[test]
     fn a_batch_explains_expired_kept_and_lost_slots() {
         let in_batch = |progress| {
-            let mut known = Known { rolling: true, progress: (progress, at(9)), ..waiting() };
+            let mut known = Known { batched: true, progress: (progress, at(9)), ..waiting() };
             known.whereabouts.presence = Presentness::Disconnected;
             format!("{:?}", story(&known))
         };
@@ -411,7 +411,7 @@ mod tests {
     fn a_result_says_which_way_it_came() {
         let outcome =
             Outcome { kind: OutcomeKind::Finished, success: true, retcode: 0, value: Value::Null, duration_ms: 120 };
-        let mut known = Known { rolling: true, conflicts: 2, ..waiting() };
+        let mut known = Known { batched: true, conflicts: 2, ..waiting() };
         let record = ReturnRecord {
             jid: known.jid,
             minion: known.minion.clone(),

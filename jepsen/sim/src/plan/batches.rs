@@ -2,7 +2,7 @@
 
 use super::{Act, Draft, Host};
 use rand::RngExt;
-use saltern_wire::rolling::TURN_CLOSES_MS;
+use saltern_wire::batch::TURN_CLOSES_MS;
 use std::time::Duration;
 
 /// Faults in one round: the cut, a dead leader, and two restarts of agents.

@@ -9,7 +9,7 @@ use saltern_history::{JobAsked, digest};
 use saltern_lab::fleet::process::MEMBER_VARIABLE;
 use saltern_wire::Value;
 use saltern_wire::api::Submit;
-use saltern_wire::rolling::{Batch, BatchSize};
+use saltern_wire::batch::{Batch, BatchSize};
 use std::collections::BTreeSet;
 use std::path::Path;
 

@@ -1,4 +1,4 @@
-//! A rolling command outlives the terminal that started it and the master that led: `-b 10%` goes on to its end, never on more
+//! A batch command outlives the terminal that started it and the master that led: `-b 10%` goes on to its end, never on more
 //! than a tenth of its minions at one time, and each runs it once.
 //!
 //! The command itself records when it began and ended, on each machine that runs it.
@@ -34,7 +34,7 @@ async fn until(what: &str, mut met: impl AsyncFnMut() -> anyhow::Result<bool>) -
     tokio::time::timeout(SETTLE, look).await.with_context(|| format!("waited for {what}"))?
 }
 
-fn stands(view: &JobView) -> anyhow::Result<saltern_wire::rolling::BatchView> {
+fn stands(view: &JobView) -> anyhow::Result<saltern_wire::batch::BatchView> {
     view.summary.batch.context("it is a batch")
 }
 

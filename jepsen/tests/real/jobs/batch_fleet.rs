@@ -1,4 +1,4 @@
-//! Rolling jobs over three hundred minions, through the deaths of the leader and of the terminal that started them.
+//! Batch jobs over three hundred minions, through the deaths of the leader and of the terminal that started them.
 //!
 //! How many ran a job at one time is counted by the minions themselves, where they run it: all of them are in one process, which
 //! notes a beginning before the job begins and an end before any master hears of it. What masters say of turns is not believed.
@@ -10,7 +10,7 @@ use saltern_lab::fleet::swarm::Swarm;
 use saltern_wire::JobId;
 use saltern_wire::api::{JobPage, JobView};
 use saltern_wire::job::Progress;
-use saltern_wire::rolling::{Batch, BatchView, EndReason};
+use saltern_wire::batch::{Batch, BatchView, EndReason};
 use saltern_wire::testing::swarm::Mark;
 use std::process::{Command, Stdio};
 use std::time::Duration;

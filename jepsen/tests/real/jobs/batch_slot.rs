@@ -8,7 +8,7 @@ use saltern_jepsen::real::{CALM, SETTLE, Wish, World, eventually, execution_log}
 use saltern_lab::fleet::jobs;
 use saltern_wire::api::Submit;
 use saltern_wire::job::Progress;
-use saltern_wire::rolling::{Batch, BatchSize};
+use saltern_wire::batch::{Batch, BatchSize};
 use std::path::Path;
 
 const TEST: &str = "jobs::batch_slot::a_host_whose_packets_are_dropped_does_not_run_beside_the_next_one";

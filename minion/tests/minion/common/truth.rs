@@ -3,7 +3,7 @@
 use saltern_wire::handshake::slot::Slot;
 use saltern_wire::job::Outcome;
 use saltern_wire::mine::MineStamp;
-use saltern_wire::rolling::SlotVerdict;
+use saltern_wire::batch::SlotVerdict;
 use saltern_wire::session::{CallError, SessionRole, ToMinion};
 use saltern_wire::{JobId, Map, MasterId, Value};
 use std::collections::{BTreeMap, BTreeSet};

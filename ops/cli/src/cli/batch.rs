@@ -5,7 +5,7 @@ use super::{CliError, Session};
 use crate::output::table::Table;
 use crate::output::{Page, document};
 use saltern_wire::api::{JobState, JobSummary};
-use saltern_wire::rolling::{BatchView, EndReason};
+use saltern_wire::batch::{BatchView, EndReason};
 use saltern_wire::{JobId, Value};
 use serde_json::json;
 
@@ -26,8 +26,8 @@ pub(crate) fn line(batch: &BatchView) -> String {
         (None, false) => "",
     };
     let cooling_down = if batch.cooling_down > 0 { format!(", {} slots cooling down", batch.cooling_down) } else { String::new() };
-    let BatchView { policy: rolling, slots, running, held, .. } = batch;
-    format!("{} ({slots} at a time): {running} at work, {held} to come{cooling_down}{rest}", rolling.size)
+    let BatchView { policy, slots, running, held, .. } = batch;
+    format!("{} ({slots} at a time): {running} at work, {held} to come{cooling_down}{rest}", policy.size)
 }
 
 /// A job's state in a list.
@@ -53,10 +53,10 @@ impl Page for Held {
 
     fn table(&self) -> Table {
         let mut table = Table::new(&["JID", "BATCH", "SLOTS", "RUNNING", "HELD", "PAUSED"]);
-        let BatchView { policy: rolling, slots, running, held, status, .. } = &self.batch;
+        let BatchView { policy, slots, running, held, status, .. } = &self.batch;
         table.row([
             self.jid.to_string(),
-            rolling.size.to_string(),
+            policy.size.to_string(),
             slots.to_string(),
             running.to_string(),
             held.to_string(),
@@ -69,12 +69,12 @@ impl Page for Held {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use saltern_wire::rolling::{BatchSize, Rolling, JobStatus};
+    use saltern_wire::batch::{BatchSize, BatchPolicy, JobStatus};
 
     #[test]
     fn a_line_says_how_far_a_batch_is_and_what_stops_it() {
-        let rolling = Rolling { size: BatchSize::Share(1000), wait_ms: 0, failhard: true, slot_timeout_ms: 60_000 };
-        let mut batch = BatchView { policy: rolling, slots: 30, held: 270, running: 30, cooling_down: 0, status: JobStatus::default() };
+        let policy = BatchPolicy { size: BatchSize::Share(1000), wait_ms: 0, failhard: true, slot_timeout_ms: 60_000 };
+        let mut batch = BatchView { policy, slots: 30, held: 270, running: 30, cooling_down: 0, status: JobStatus::default() };
         assert_eq!(line(&batch), "10% (30 at a time): 30 at work, 270 to come");
         batch.status.paused = true;
         batch.cooling_down = 2;

@@ -12,7 +12,7 @@ use saltern_wire::api::{JobView, MinionList, Presence, Submit, Submitted};
 use saltern_wire::cast;
 use saltern_wire::job::Progress;
 use saltern_wire::plan::{APPLY_PLAN, Cause, DEPLOY, PLAN, PlanId};
-use saltern_wire::rolling::{Batch, BatchSize};
+use saltern_wire::batch::{Batch, BatchSize};
 use saltern_wire::target::Target;
 use saltern_wire::{JobId, Map};
 use std::collections::BTreeSet;

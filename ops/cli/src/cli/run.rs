@@ -19,7 +19,7 @@ use saltern_wire::api::{ApiErrorCode, Missing, Submit, Submitted};
 use saltern_wire::cast;
 use saltern_wire::catalog;
 use saltern_wire::job::Progress;
-use saltern_wire::rolling::{Batch, BatchSize};
+use saltern_wire::batch::{Batch, BatchSize};
 use saltern_wire::{Map, MinionId, Value};
 use serde_json::json;
 use std::time::Duration;

@@ -7,7 +7,7 @@ use super::EXIT_MISSING;
 use crate::output::document;
 use saltern_wire::api::{JobEvent, JobView, Missing, ReturnView, Submitted};
 use saltern_wire::job::Progress;
-use saltern_wire::rolling::BatchView;
+use saltern_wire::batch::BatchView;
 use saltern_wire::{JobId, MinionId, Value};
 use schemars::JsonSchema;
 use serde::Serialize;

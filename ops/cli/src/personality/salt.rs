@@ -12,7 +12,7 @@ use crate::cli::{CliError, EXIT_NO_MATCH, Session, batch, lookup};
 use saltern_wire::api::{ApiErrorCode, Missing, Presence, ReturnView, Submit, Submitted};
 use saltern_wire::cast;
 use saltern_wire::job::Progress;
-use saltern_wire::rolling::{Batch, BatchSize};
+use saltern_wire::batch::{Batch, BatchSize};
 use saltern_wire::target::{Budget, Target, TargetKind};
 use saltern_wire::{JobId, Map, MinionId, Value};
 use serde_json::json;

@@ -5,7 +5,7 @@
 
 use crate::master::{Asked, Master, Reply, Then, answer, refuse};
 use crate::waiting::{done, returned};
-use saltern_wire::rolling::{BatchSize, BatchView, Rolling, JobStatus};
+use saltern_wire::batch::{BatchSize, BatchView, BatchPolicy, JobStatus};
 use serde_json::{Value, json};
 use std::collections::BTreeMap;
 use std::path::Path;
@@ -134,8 +134,8 @@ fn state_run(of_file: Value, times: [(&str, f64); 3]) -> Vec<Value> {
 
 /// A batch with one minion at a time.
 fn batch(held: u32, running: u32) -> Value {
-    let rolling = Rolling { size: BatchSize::Minions(1), wait_ms: 0, failhard: false, slot_timeout_ms: 60_000 };
-    let view = BatchView { policy: rolling, slots: 1, held, running, cooling_down: 0, status: JobStatus::default() };
+    let policy = BatchPolicy { size: BatchSize::Minions(1), wait_ms: 0, failhard: false, slot_timeout_ms: 60_000 };
+    let view = BatchView { policy, slots: 1, held, running, cooling_down: 0, status: JobStatus::default() };
     let mut event = serde_json::to_value(view).expect("JSON");
     event["event"] = json!("batch");
     event

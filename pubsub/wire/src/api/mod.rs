@@ -36,7 +36,7 @@ use crate::id::{ClusterId, JobId, MasterId, MinionId, Ordinal, Revision};
 use crate::job::Progress;
 use crate::key::KeyState;
 use crate::master::{Endpoints, MasterState};
-use crate::rolling::{Batch, BatchView};
+use crate::batch::{Batch, BatchView};
 use crate::target::Target;
 use crate::time::LogicalTime;
 use crate::{Map, Value};

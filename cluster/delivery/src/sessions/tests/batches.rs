@@ -1,9 +1,9 @@
-//! Rolling jobs: no minion is offered one before its turn, at any master.
+//! Batch jobs: no minion is offered one before its turn, at any master.
 
 use super::jobs::{give_back, is_offer};
 use super::*;
 use saltern_wire::job::{Progress, Recorded};
-use saltern_wire::rolling::{Batch, SlotVerdict};
+use saltern_wire::batch::{Batch, SlotVerdict};
 
 #[tokio::test(start_paused = true)]
 async fn a_minion_hears_of_a_batch_when_its_turn_has_come() {

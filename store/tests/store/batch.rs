@@ -1,4 +1,4 @@
-//! Rolling jobs, on both engines: never more than their width, to the end, whatever happens to
+//! Batch jobs, on both engines: never more than their width, to the end, whatever happens to
 //! minions, and the same after the state was opened anew.
 
 use crate::world::{
@@ -13,13 +13,13 @@ use saltern_wire::job::Progress::{
 };
 use saltern_wire::job::{Job, Outcome, OutcomeKind};
 use saltern_wire::level::LEVEL;
-use saltern_wire::rolling::{BatchSize, EndReason, Rolling, SlotVerdict, WHOLE_MS};
+use saltern_wire::batch::{BatchSize, EndReason, BatchPolicy, SlotVerdict, WHOLE_MS};
 use saltern_wire::{JobId, LogicalTime, Ordinal};
 
 const NAMES: [&str; 10] = ["a", "b", "c", "d", "e", "f", "g", "h", "i", "j"];
 
-fn rolling(size: &str) -> Rolling {
-    Rolling { size: size.parse::<BatchSize>().unwrap(), wait_ms: 0, failhard: false, slot_timeout_ms: 60_000 }
+fn policy(size: &str) -> BatchPolicy {
+    BatchPolicy { size: size.parse::<BatchSize>().unwrap(), wait_ms: 0, failhard: false, slot_timeout_ms: 60_000 }
 }
 
 fn begin(bench: &Bench) -> World {
@@ -29,15 +29,15 @@ fn begin(bench: &Bench) -> World {
     world
 }
 
-fn roll(now: LogicalTime, slot: u64, rolling: Rolling) -> (JobId, Command) {
+fn open_batch(now: LogicalTime, slot: u64, policy: BatchPolicy) -> (JobId, Command) {
     let all: Vec<u32> = (1..=NAMES.len() as u32).collect();
     let intent = Job { batched: true, ..job(now, slot, &all, WHOLE_MS) };
     assert_eq!(intent.cluster, cluster());
-    (intent.jid, Command::Job(JobCommand::OpenBatch { job: sign(&intent), policy: rolling }))
+    (intent.jid, Command::Job(JobCommand::OpenBatch { job: sign(&intent), policy }))
 }
 
-fn open(world: &mut World, rolling: Rolling) -> JobId {
-    let (jid, command) = roll(world.now, 1, rolling);
+fn open(world: &mut World, policy: BatchPolicy) -> JobId {
+    let (jid, command) = open_batch(world.now, 1, policy);
     world.run(command).unwrap();
     jid
 }
@@ -83,7 +83,7 @@ fn released(entry: &AppliedEntry) -> Vec<u32> {
 fn turns_come_as_places_become_free() {
     for bench in Bench::both() {
         let mut world = begin(&bench);
-        let (jid, command) = roll(world.now, 1, rolling("30%"));
+        let (jid, command) = open_batch(world.now, 1, policy("30%"));
         assert_eq!(released(&world.apply(command)), [1, 2, 3], "{}", bench.name);
         let offers = world.state.offers_of(&jid).unwrap();
         assert_eq!(offers.groups.len(), 1);
@@ -115,7 +115,7 @@ fn turns_come_as_places_become_free() {
             world.run(done(jid, ordinal, true)).unwrap();
         }
         let held = world.state.job(&jid).unwrap().unwrap();
-        assert!(held.done.is_some() && held.batch.unwrap().policy == rolling("30%"), "{held:?}");
+        assert!(held.done.is_some() && held.batch.unwrap().policy == policy("30%"), "{held:?}");
         assert_eq!(world.state.batch_of(&jid), None, "it is not open any more");
     }
 }
@@ -126,7 +126,7 @@ fn turns_come_as_places_become_free() {
 fn turns_stand_still_while_the_log_does() {
     for bench in Bench::both() {
         let mut world = begin(&bench);
-        let jid = open(&mut world, rolling("2"));
+        let jid = open(&mut world, policy("2"));
         assert_eq!(idle(&mut world, 30), [0; 0]);
         // Both take it, and no master can write that down for ten minutes.
         world.pass(600);
@@ -157,7 +157,7 @@ fn claim(world: &mut World, jid: JobId, ordinal: u32) -> SlotVerdict {
 #[test]
 fn only_a_minion_that_still_has_its_slot_may_start() {
     let mut world = begin(&Bench::memory());
-    let jid = open(&mut world, rolling("2"));
+    let jid = open(&mut world, policy("2"));
     let confirmed = SlotVerdict::Confirmed(world.state.signed_job(&jid).unwrap().unwrap());
 
     assert_eq!(claim(&mut world, jid, 1), confirmed);
@@ -177,7 +177,7 @@ fn only_a_minion_that_still_has_its_slot_may_start() {
 #[test]
 fn no_minion_may_start_after_a_kill() {
     let mut world = begin(&Bench::memory());
-    let jid = open(&mut world, rolling("2"));
+    let jid = open(&mut world, policy("2"));
     world.run(take(jid, 1)).unwrap();
 
     world.run(end(jid)).unwrap();
@@ -190,7 +190,7 @@ fn no_minion_may_start_after_a_kill() {
 #[test]
 fn a_late_refusal_does_not_free_a_confirmed_slot() {
     let mut world = begin(&Bench::memory());
-    let jid = open(&mut world, rolling("1"));
+    let jid = open(&mut world, policy("1"));
     let refusal = parts(jid, &Outcome { kind: OutcomeKind::Refused, ..outcome("disk full", false) });
     world.run(take(jid, 1)).unwrap();
 
@@ -206,7 +206,7 @@ fn losing_a_minion_that_may_be_running_pauses_the_batch() {
     for loss in [delete("a"), facts("a", 2, "debian")] {
         let mut world = begin(&Bench::memory());
         world.run(facts("a", 1, "debian")).unwrap();
-        let jid = open(&mut world, rolling("1"));
+        let jid = open(&mut world, policy("1"));
         world.run(take(jid, 1)).unwrap();
 
         assert_eq!(released(&world.apply(loss)), [0; 0]);
@@ -225,7 +225,7 @@ fn a_batch_must_be_signed_as_one() {
     let batched = Job { batched: true, ..plain.clone() };
 
     let commands =
-        [JobCommand::OpenBatch { job: sign(&plain), policy: rolling("1") }, JobCommand::Open { job: sign(&batched) }];
+        [JobCommand::OpenBatch { job: sign(&plain), policy: policy("1") }, JobCommand::Open { job: sign(&batched) }];
     for command in commands {
         assert!(matches!(world.run(Command::Job(command)), Err(CommandError::Invalid(_))));
     }
@@ -235,7 +235,7 @@ fn a_batch_must_be_signed_as_one() {
 fn a_place_rests_for_as_long_as_was_asked() {
     for bench in Bench::both() {
         let mut world = begin(&bench);
-        let jid = open(&mut world, Rolling { wait_ms: 10_000, ..rolling("2") });
+        let jid = open(&mut world, BatchPolicy { wait_ms: 10_000, ..policy("2") });
         assert_eq!(released(&world.apply(done(jid, 1, true))), [0; 0]);
         world.pass(9);
         world.state.flush().unwrap();
@@ -254,7 +254,7 @@ fn a_place_rests_for_as_long_as_was_asked() {
 fn failhard_ends_it_at_the_first_failure_and_says_so_of_every_minion() {
     for bench in Bench::both() {
         let mut world = begin(&bench);
-        let jid = open(&mut world, Rolling { failhard: true, ..rolling("2") });
+        let jid = open(&mut world, BatchPolicy { failhard: true, ..policy("2") });
         world.run(take(jid, 1)).unwrap();
         let entry = world.apply(done(jid, 2, false));
         assert_eq!(released(&entry), [0; 0]);
@@ -274,7 +274,7 @@ fn failhard_ends_it_at_the_first_failure_and_says_so_of_every_minion() {
 fn a_job_is_paused_resumed_and_ended() {
     for bench in Bench::both() {
         let mut world = begin(&bench);
-        let jid = open(&mut world, rolling("2"));
+        let jid = open(&mut world, policy("2"));
         world.run(pause(jid, true)).unwrap();
         assert!(world.apply(pause(jid, true)).effects.is_empty(), "it rests already");
         assert_eq!(released(&world.apply(done(jid, 1, true))), [0; 0]);
@@ -319,16 +319,16 @@ fn a_batch_without_size_or_time_is_refused() {
     let mut world = World::new(&Bench::memory());
     world.run(bootstrap_at(LEVEL)).unwrap();
     world.enrol(&NAMES);
-    let (jid, command) = roll(world.now, 1, rolling("2"));
+    let (jid, command) = open_batch(world.now, 1, policy("2"));
     world.run(command).unwrap();
     assert!(world.state.batch_of(&jid).is_some());
     for wrong in [
-        Rolling { size: BatchSize::Minions(0), ..rolling("1") },
-        Rolling { size: BatchSize::Share(10_001), ..rolling("1") },
-        Rolling { slot_timeout_ms: 0, ..rolling("1") },
-        Rolling { wait_ms: u64::MAX, ..rolling("1") },
+        BatchPolicy { size: BatchSize::Minions(0), ..policy("1") },
+        BatchPolicy { size: BatchSize::Share(10_001), ..policy("1") },
+        BatchPolicy { slot_timeout_ms: 0, ..policy("1") },
+        BatchPolicy { wait_ms: u64::MAX, ..policy("1") },
     ] {
-        let (_, command) = roll(world.now, 2, wrong);
+        let (_, command) = open_batch(world.now, 2, wrong);
         assert!(matches!(world.run(command), Err(CommandError::Invalid(_))), "{wrong:?}");
     }
 }
@@ -336,7 +336,7 @@ fn a_batch_without_size_or_time_is_refused() {
 #[test]
 fn what_was_not_over_within_a_week_expires() {
     let mut world = begin(&Bench::memory());
-    let jid = open(&mut world, rolling("2"));
+    let jid = open(&mut world, policy("2"));
     world.run(pause(jid, true)).unwrap();
     world.pass(7 * 24 * 3600 + 1);
     world.run(Command::Tick).unwrap();
@@ -358,7 +358,7 @@ fn many_turns_are_let_come_and_ended_in_bounded_steps() {
     let intent = Job { batched: true, ..job(world.now, 1, &all, WHOLE_MS) };
     let jid = intent.jid;
     let mut steps = vec![
-        released(&world.apply(Command::Job(JobCommand::OpenBatch { job: sign(&intent), policy: rolling("100%") }))).len(),
+        released(&world.apply(Command::Job(JobCommand::OpenBatch { job: sign(&intent), policy: policy("100%") }))).len(),
     ];
     for _ in 0..2 {
         steps.push(released(&world.apply(Command::Tick)).len());
@@ -375,7 +375,7 @@ fn many_turns_are_let_come_and_ended_in_bounded_steps() {
     assert!(world.state.job(&jid).unwrap().unwrap().done.is_some());
 }
 
-/// What may happen to one rolling job.
+/// What may happen to one batch job.
 #[derive(Debug, Clone)]
 enum Step {
     Take(u32),
@@ -409,11 +409,11 @@ fn step() -> impl Strategy<Value = (Step, u64)> {
     (step, prop_oneof![6 => 0..5u64, 1 => Just(STANDSTILL), 1 => Just(IDLE)])
 }
 
-fn case() -> impl Strategy<Value = (Rolling, Vec<(Step, u64)>)> {
+fn case() -> impl Strategy<Value = (BatchPolicy, Vec<(Step, u64)>)> {
     let size = prop_oneof![(1..5u32).prop_map(BatchSize::Minions), (1..10_001u32).prop_map(BatchSize::Share)];
-    let rolling = (size, prop_oneof![Just(0), Just(3000u64)], any::<bool>());
-    let rolling = rolling.prop_map(|(size, wait_ms, failhard)| Rolling { size, wait_ms, failhard, slot_timeout_ms: 20_000 });
-    (rolling, proptest::collection::vec(step(), 1..80))
+    let policy = (size, prop_oneof![Just(0), Just(3000u64)], any::<bool>());
+    let policy = policy.prop_map(|(size, wait_ms, failhard)| BatchPolicy { size, wait_ms, failhard, slot_timeout_ms: 20_000 });
+    (policy, proptest::collection::vec(step(), 1..80))
 }
 
 fn command(step: &Step, jid: JobId) -> Command {
@@ -434,12 +434,12 @@ fn never_more_than_its_width_and_never_stuck() {
     let config = Config { cases: 120, failure_persistence: None, ..Config::default() };
     let rng = proptest::test_runner::TestRng::deterministic_rng(proptest::test_runner::RngAlgorithm::ChaCha);
     let mut runner = TestRunner::new_with_rng(config, rng);
-    let law = |(rolling, steps): (Rolling, Vec<(Step, u64)>)| {
+    let law = |(policy, steps): (BatchPolicy, Vec<(Step, u64)>)| {
         let benches = [Bench::memory(), Bench::memory()];
         let (mut world, mut other) = (begin(&benches[0]), begin(&benches[1]));
-        let (jid, opening) = roll(world.now, 1, rolling);
+        let (jid, opening) = open_batch(world.now, 1, policy);
         assert_eq!(world.apply(opening.clone()).effects, other.apply(opening).effects);
-        let width = rolling.size.of(NAMES.len() as u64) as usize;
+        let width = policy.size.of(NAMES.len() as u64) as usize;
         for (number, (step, seconds)) in steps.iter().enumerate() {
             for world in [&mut world, &mut other] {
                 if *seconds == IDLE {
@@ -508,7 +508,7 @@ fn a_batch_that_was_ended_is_not_resumed() {
     let mut world = World::new(&Bench::memory());
     world.run(bootstrap_at(LEVEL)).unwrap();
     world.enrol(&NAMES);
-    let (jid, command) = roll(world.now, 1, rolling("2"));
+    let (jid, command) = open_batch(world.now, 1, policy("2"));
     for command in [command, take(jid, 1), end(jid)] {
         world.run(command).unwrap();
     }

@@ -7,7 +7,7 @@ use roaring::RoaringBitmap;
 use saltern_wire::RequestId;
 use saltern_wire::api::{ApiError, ApiErrorCode, Submit};
 use saltern_wire::cast;
-use saltern_wire::rolling::{Batch, Rolling, TURN_CLOSES_MS, WAIT_MS_MAX, WHOLE_MS};
+use saltern_wire::batch::{Batch, BatchPolicy, TURN_CLOSES_MS, WAIT_MS_MAX, WHOLE_MS};
 
 /// Refuses what is out of bounds.
 pub(super) fn check(submit: &Submit) -> Result<(), ApiError> {
@@ -26,9 +26,9 @@ pub(super) fn check(submit: &Submit) -> Result<(), ApiError> {
 }
 
 /// How the job goes round: a minion is offered it for `ttl_ms` from its turn on, and its place is kept for a little longer.
-pub(super) fn rolling(batch: Batch, ttl_ms: u64) -> Rolling {
+pub(super) fn policy(batch: Batch, ttl_ms: u64) -> BatchPolicy {
     let turn_ms = ttl_ms.saturating_add(TURN_CLOSES_MS).min(WHOLE_MS);
-    Rolling { size: batch.size, wait_ms: batch.wait_ms, failhard: batch.failhard, slot_timeout_ms: turn_ms }
+    BatchPolicy { size: batch.size, wait_ms: batch.wait_ms, failhard: batch.failhard, slot_timeout_ms: turn_ms }
 }
 
 /// So many of `targets`, as `request` draws them; all of them if they are no more.

@@ -1,4 +1,4 @@
-//! Rolling jobs: a job that goes to a limited number of minions at a time.
+//! Batch jobs: a job that goes to a limited number of minions at a time.
 //!
 //! The batch's options are part of the job's record. The job that minions see says only that it is batched. A minion is offered
 //! the job when its turn has come, and starts it when the cluster has confirmed its slot ([`SlotVerdict`]). The turns are
@@ -21,7 +21,7 @@ use std::str::FromStr;
 /// Longest pause behind a turn, in milliseconds: a day.
 pub const WAIT_MS_MAX: u64 = 24 * 3600 * 1000;
 
-/// How long a rolling job may take from its first turn to its last, in milliseconds: a week, as long as any job may wait for a
+/// How long a batch job may take from its first turn to its last, in milliseconds: a week, as long as any job may wait for a
 /// minion. Who was not offered it by then is expired.
 pub const WHOLE_MS: u64 = 7 * 24 * 3600 * 1000;
 
@@ -131,7 +131,7 @@ pub struct Batch {
 
 /// How a job goes round.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
-pub struct Rolling {
+pub struct BatchPolicy {
     /// How many minions may have it at one time.
     pub size: BatchSize,
     /// How long a place stays empty behind a turn, in milliseconds; at most [`WAIT_MS_MAX`].
@@ -180,12 +180,12 @@ pub enum SlotVerdict {
     Denied,
 }
 
-/// Where a rolling job stands.
+/// Where a batch job stands.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 pub struct BatchView {
     /// What was asked for.
     #[serde(flatten)]
-    pub policy: Rolling,
+    pub policy: BatchPolicy,
     /// How many minions may have it at one time: `size` of those that it is for.
     pub slots: u32,
     /// Whose turn has not come.

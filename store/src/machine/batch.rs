@@ -1,7 +1,7 @@
-//! Rolling jobs (Salt's batches): whose turn it is, when a place is free again, and what pauses and ends a job.
+//! Batch jobs (Salt's batches): whose turn it is, when a place is free again, and what pauses and ends a job.
 //!
 //! ```text
-//!   Roll ─▶ fill ─▶ Released: up to `width` minions may be offered it
+//!   OpenBatch ─▶ fill ─▶ Released: up to `slots` minions may be offered it
 //!              ▲
 //!   a minion with a place is settled ─▶ (rest of wait_ms) ─┤      the leader proposes ticks; nothing else drives a round
 //!   Tick: a turn was not taken, a rest is over ────────────┤
@@ -9,7 +9,7 @@
 //!   a failure with failhard · End ─▶ held minions are skipped · killed
 //! ```
 //!
-//! **Invariants.** Never more than `width` minions are waiting, accepted or resting. A minion starts only after its acceptance
+//! **Invariants.** Never more than `slots` minions are waiting, accepted or cooling down. A minion starts only after its acceptance
 //! is applied here (P17), so the slot of a waiting minion can safely expire. A minion that has accepted keeps its slot until it
 //! answers, however long it is offline, because it may be running. If it loses its key or its journal, the batch pauses. While the
 //! log stands still, turns stand still with it: no minion could claim its slot meanwhile. The lowest numbers come first. Work per command is
@@ -28,7 +28,7 @@ use crate::table::timeline::{self, Due};
 use roaring::RoaringBitmap;
 use saltern_wire::cast;
 use saltern_wire::job::Progress;
-use saltern_wire::rolling::{EndReason, Rolling, JobStatus, WAIT_MS_MAX, WHOLE_MS};
+use saltern_wire::batch::{EndReason, BatchPolicy, JobStatus, WAIT_MS_MAX, WHOLE_MS};
 use saltern_wire::{JobId, LogicalTime, Ordinal};
 use std::time::Duration;
 
@@ -46,9 +46,9 @@ pub(super) fn handle_passed(tx: &mut Tx<'_>, before: LogicalTime) {
         return;
     }
     for (jid, open) in &mut tx.index.open {
-        let Some(rolls) = &mut open.rolls else { continue };
-        let ends = rolls.turn_ends(time, open.expires);
-        for (number, turn) in &mut rolls.turns {
+        let Some(batch) = &mut open.batch else { continue };
+        let ends = batch.turn_ends(time, open.expires);
+        for (number, turn) in &mut batch.turns {
             let subject = table::place_subject(*jid, Ordinal(*number));
             timeline::delete(&mut tx.over, Due::Turn, *turn, &subject);
             timeline::put(&mut tx.over, Due::Turn, ends, &subject);
@@ -60,16 +60,16 @@ pub(super) fn handle_passed(tx: &mut Tx<'_>, before: LogicalTime) {
 }
 
 /// Refuses what is out of bounds.
-pub(super) fn check(rolling: &Rolling) -> Result<(), CommandError> {
-    if !rolling.size.is_valid() {
-        return Err(CommandError::Invalid(format!("{:?} is no size of a batch", rolling.size)));
+pub(super) fn check(policy: &BatchPolicy) -> Result<(), CommandError> {
+    if !policy.size.is_valid() {
+        return Err(CommandError::Invalid(format!("{:?} is no size of a batch", policy.size)));
     }
-    if rolling.wait_ms > WAIT_MS_MAX {
-        let wait = rolling.wait_ms;
+    if policy.wait_ms > WAIT_MS_MAX {
+        let wait = policy.wait_ms;
         return Err(CommandError::Invalid(format!("a rest of {wait} ms is too long, the limit is {WAIT_MS_MAX} (a day)")));
     }
-    if rolling.slot_timeout_ms == 0 || rolling.slot_timeout_ms > WHOLE_MS {
-        let turn = rolling.slot_timeout_ms;
+    if policy.slot_timeout_ms == 0 || policy.slot_timeout_ms > WHOLE_MS {
+        let turn = policy.slot_timeout_ms;
         return Err(CommandError::Invalid(format!("a turn of {turn} ms: it must have 1 to {WHOLE_MS} (7 days)")));
     }
     Ok(())
@@ -92,16 +92,16 @@ fn fill(tx: &mut Tx<'_>, jid: JobId) {
     let time = tx.time;
     let Some(open) = tx.index.open.get_mut(&jid) else { return };
     let (expires, running) = (open.expires, open.running());
-    let Some(rolls) = open.rolls.as_mut().filter(|_| !open.stand.paused && time < expires) else { return };
-    let free = rolls.width.saturating_sub(running + rolls.rests.len() as u64);
+    let Some(batch) = open.batch.as_mut().filter(|_| !open.stand.paused && time < expires) else { return };
+    let free = batch.width.saturating_sub(running + batch.rests.len() as u64);
     let free = cast::saturating::<usize>(free);
     let whom: RoaringBitmap = open.held.iter().take(free.min(STEP_MAX)).collect();
     if whom.is_empty() {
         return;
     }
-    let ends = rolls.turn_ends(time, expires);
+    let ends = batch.turn_ends(time, expires);
     for number in &whom {
-        rolls.turns.insert(number, ends);
+        batch.turns.insert(number, ends);
         timeline::put(&mut tx.over, Due::Turn, ends, &table::place_subject(jid, Ordinal(number)));
         let row = ProgressRow { progress: Progress::Waiting, since: time };
         table::put_progress(&mut tx.over, jid, Ordinal(number), row);
@@ -139,7 +139,7 @@ fn tell_tick(over: &mut Overlay, open: &mut OpenJob, jid: JobId, time: LogicalTi
 
 /// The minion has accepted: its turn can no longer pass unused.
 pub(super) fn end_turn(over: &mut Overlay, open: &mut OpenJob, jid: JobId, ordinal: Ordinal) {
-    if let Some(ends) = open.rolls.as_mut().and_then(|rolls| rolls.turns.remove(&ordinal.0)) {
+    if let Some(ends) = open.batch.as_mut().and_then(|batch| batch.turns.remove(&ordinal.0)) {
         timeline::delete(over, Due::Turn, ends, &table::place_subject(jid, ordinal));
     }
 }
@@ -149,10 +149,10 @@ pub(super) fn leave(over: &mut Overlay, open: &mut OpenJob, jid: JobId, ordinal:
     let had_place = open.waiting.remove(ordinal.0) | open.accepted.remove(ordinal.0);
     open.held.remove(ordinal.0);
     end_turn(over, open, jid, ordinal);
-    let Some(rolls) = open.rolls.as_mut().filter(|_| had_place && !open.held.is_empty()) else { return };
-    if rolls.rolling.wait_ms > 0 && open.stand.end_reason.is_none() {
-        let until = time.plus(Duration::from_millis(rolls.rolling.wait_ms));
-        rolls.rests.insert(ordinal.0, until);
+    let Some(batch) = open.batch.as_mut().filter(|_| had_place && !open.held.is_empty()) else { return };
+    if batch.policy.wait_ms > 0 && open.stand.end_reason.is_none() {
+        let until = time.plus(Duration::from_millis(batch.policy.wait_ms));
+        batch.rests.insert(ordinal.0, until);
         timeline::put(over, Due::Rest, until, &table::place_subject(jid, ordinal));
     }
 }
@@ -162,8 +162,8 @@ pub(super) fn forget(over: &mut Overlay, open: &OpenJob, jid: JobId) {
     if let Some(more) = open.more {
         timeline::delete(over, Due::More, more, &jid.to_bytes());
     }
-    let Some(rolls) = &open.rolls else { return };
-    for (due, places) in [(Due::Turn, &rolls.turns), (Due::Rest, &rolls.rests)] {
+    let Some(batch) = &open.batch else { return };
+    for (due, places) in [(Due::Turn, &batch.turns), (Due::Rest, &batch.rests)] {
         for (number, time) in places {
             timeline::delete(over, due, *time, &table::place_subject(jid, Ordinal(*number)));
         }
@@ -173,7 +173,7 @@ pub(super) fn forget(over: &mut Overlay, open: &OpenJob, jid: JobId) {
 /// A minion failed. The job ends there, if it was to.
 pub(super) fn note_failure(tx: &mut Tx<'_>, jid: JobId) {
     let Some(open) = tx.index.open.get(&jid) else { return };
-    let failhard = open.rolls.as_ref().is_some_and(|rolls| rolls.rolling.failhard);
+    let failhard = open.batch.as_ref().is_some_and(|batch| batch.policy.failhard);
     if failhard && open.stand.end_reason.is_none() && !open.held.is_empty() {
         let stand = JobStatus { end_reason: Some(EndReason::Failhard), ..open.stand };
         put_stand(tx, jid, stand, None);
@@ -203,7 +203,7 @@ fn put_stand(tx: &mut Tx<'_>, jid: JobId, stand: JobStatus, by: Option<&str>) {
 
 pub(super) fn pause(tx: &mut Tx<'_>, jid: JobId, paused: bool, by: &str) -> Result<Reply, Stop> {
     let open = held(tx, jid)?;
-    if open.rolls.is_none() {
+    if open.batch.is_none() {
         return Err(CommandError::Conflict(format!(
             "the job {jid} went to all of its minions at once, so there is nothing to hold back; `saltern job kill {jid}` ends it"
         ))
@@ -267,7 +267,7 @@ fn held<'a>(tx: &'a mut Tx<'_>, jid: JobId) -> Result<&'a OpenJob, Stop> {
 pub(super) fn pass(tx: &mut Tx<'_>, ends: LogicalTime, subject: &[u8]) -> Result<(), StoreError> {
     let (jid, ordinal) = table::parse_place(subject)?;
     let turn =
-        tx.index.open.get(&jid).and_then(|open| open.rolls.as_ref()).and_then(|rolls| rolls.turns.get(&ordinal.0));
+        tx.index.open.get(&jid).and_then(|open| open.batch.as_ref()).and_then(|batch| batch.turns.get(&ordinal.0));
     if turn == Some(&ends) {
         job::settle(tx, jid, ordinal, Progress::Expired)?;
         job::close_if_done(tx, jid)?;
@@ -278,9 +278,9 @@ pub(super) fn pass(tx: &mut Tx<'_>, ends: LogicalTime, subject: &[u8]) -> Result
 /// A place has rested.
 pub(super) fn rested(tx: &mut Tx<'_>, until: LogicalTime, subject: &[u8]) -> Result<(), StoreError> {
     let (jid, ordinal) = table::parse_place(subject)?;
-    let Some(rolls) = tx.index.open.get_mut(&jid).and_then(|open| open.rolls.as_mut()) else { return Ok(()) };
-    if rolls.rests.get(&ordinal.0) == Some(&until) {
-        rolls.rests.remove(&ordinal.0);
+    let Some(batch) = tx.index.open.get_mut(&jid).and_then(|open| open.batch.as_mut()) else { return Ok(()) };
+    if batch.rests.get(&ordinal.0) == Some(&until) {
+        batch.rests.remove(&ordinal.0);
         go_on(tx, jid)?;
     }
     Ok(())

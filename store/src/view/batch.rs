@@ -1,4 +1,4 @@
-//! Rolling jobs: where they stand, and whose turn it is.
+//! Batch jobs: where they stand, and whose turn it is.
 
 use crate::error::StoreError;
 use crate::index::{Index, OpenJob};
@@ -7,7 +7,7 @@ use crate::state::Tables;
 use crate::table::job::{self, JobRow};
 use roaring::RoaringBitmap;
 use saltern_wire::cast;
-use saltern_wire::rolling::{BatchView, SlotVerdict, JobStatus, TURN_CLOSES_MS};
+use saltern_wire::batch::{BatchView, SlotVerdict, JobStatus, TURN_CLOSES_MS};
 use saltern_wire::{JobId, LogicalTime, Ordinal};
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -31,7 +31,7 @@ impl Tables {
         live.index.open.get(jid).map(|open| Offers { opened: open.opened, expires: open.expires, groups: groups(open) })
     }
 
-    /// Where a rolling job stands; `None` for every other job, and for one that is not open.
+    /// Where a batch job stands; `None` for every other job, and for one that is not open.
     pub fn batch_of(&self, jid: &JobId) -> Option<BatchView> {
         let live = self.live();
         live.index.open.get(jid).and_then(view)
@@ -60,11 +60,11 @@ fn groups(open: &OpenJob) -> Vec<(LogicalTime, RoaringBitmap)> {
     if open.is_killed() {
         return Vec::new();
     }
-    let Some(rolls) = &open.rolls else { return vec![(open.expires, open.waiting.clone())] };
-    let closes = Duration::from_millis(TURN_CLOSES_MS.min(rolls.rolling.slot_timeout_ms.saturating_sub(1)));
+    let Some(batch) = &open.batch else { return vec![(open.expires, open.waiting.clone())] };
+    let closes = Duration::from_millis(TURN_CLOSES_MS.min(batch.policy.slot_timeout_ms.saturating_sub(1)));
     let closes = cast::micros(closes);
     let mut groups: BTreeMap<LogicalTime, RoaringBitmap> = BTreeMap::new();
-    for (number, ends) in &rolls.turns {
+    for (number, ends) in &batch.turns {
         let until = LogicalTime::from_unix_micros(ends.unix_micros().saturating_sub(closes));
         groups.entry(until).or_default().insert(*number);
     }
@@ -73,29 +73,29 @@ fn groups(open: &OpenJob) -> Vec<(LogicalTime, RoaringBitmap)> {
 
 fn view(open: &OpenJob) -> Option<BatchView> {
     let count = |number: u64| cast::saturating::<u32>(number);
-    open.rolls.as_ref().map(|rolls| BatchView {
-        policy: rolls.rolling,
-        slots: count(rolls.slots),
+    open.batch.as_ref().map(|batch| BatchView {
+        policy: batch.policy,
+        slots: count(batch.slots),
         held: count(open.held.len()),
         running: count(open.running()),
-        cooling_down: count(rolls.rests.len() as u64),
+        cooling_down: count(batch.rests.len() as u64),
         status: open.status,
     })
 }
 
-/// The same of any rolling job, open or done.
+/// The same of any batch job, open or done.
 pub(super) fn stands(
     kv: &Arc<dyn Kv>,
     index: &Index,
     jid: JobId,
     row: &JobRow,
 ) -> Result<Option<BatchView>, StoreError> {
-    let Some(rolling) = row.batch_policy else { return Ok(None) };
+    let Some(policy) = row.batch_policy else { return Ok(None) };
     if let Some(open) = index.open.get(&jid) {
         return Ok(view(open));
     }
     let ending = job::end(kv, jid)?.and_then(|end| end.ending);
-    let slots = cast::saturating::<u32>(rolling.size.of(row.expected.len()));
+    let slots = cast::saturating::<u32>(policy.size.of(row.expected.len()));
     let status = JobStatus { paused: false, end_reason: ending };
-    Ok(Some(BatchView { policy: rolling, slots, held: 0, running: 0, cooling_down: 0, status }))
+    Ok(Some(BatchView { policy, slots, held: 0, running: 0, cooling_down: 0, status }))
 }
