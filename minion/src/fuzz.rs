@@ -312,7 +312,7 @@ fn fuzz_agent_rules() {
     saltern_wire::keep!("agent_rules", "lost", [0, 0, 11, 0, 0, 0, 8, 9, 0, 0, 9, 3, 0, 4]);
     saltern_wire::fuzz!("agent_rules", |bytes: &[u8]| {
         let mut scene = Scene::new();
-        // Longer stories are the same steps again; each costs a signature.
+        // Longer tests are the same steps again; each costs a signature.
         for step in bytes.chunks_exact(2).take(24) {
             scene.step(&offers, step[0], step[1]);
         }

@@ -1,4 +1,4 @@
-//! What a git client can send. The stories with real git are in `jepsen/tests/real/files/sources/`.
+//! What a git client can send. The tests with real git are in `jepsen/tests/real/files/sources/`.
 
 use saltern_sources::smart::protocol::Commands;
 use saltern_wire::{fuzz, keep};

@@ -36,7 +36,7 @@ use std::time::Duration;
 /// in many times.
 pub const SETTLE: Duration = Duration::from_secs(60);
 
-/// Lines for the masters of a story that an election would spoil: a busy machine causes none with this timing.
+/// Lines for the masters of a test that an election would spoil: a busy machine causes none with this timing.
 pub const CALM: &str = "heartbeat_ms: 200\nelection_ms_min: 1000\nelection_ms_max: 1500\n";
 
 /// A cluster and the folder it lives in.

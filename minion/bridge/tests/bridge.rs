@@ -1,4 +1,4 @@
-//! Arbitrary lines from Python. The stories with stock Salt stand in `ops/cli/tests/saltern/long/`.
+//! Arbitrary lines from Python. The tests with stock Salt stand in `ops/cli/tests/saltern/long/`.
 
 use saltern_bridge::{Said, state_report};
 use saltern_sls::data::{from_json, text};

@@ -1,4 +1,4 @@
-//! Stories about choosing a master and noticing that it is gone.
+//! Tests about choosing a master and noticing that it is gone.
 
 use super::vitals::{KEY_STATUS_WITHIN, SUBSCRIBE_WITHIN, WINDOW_MAX};
 use super::*;

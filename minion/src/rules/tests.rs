@@ -1,4 +1,4 @@
-//! Stories about the rules, and the property that matters most: nothing starts twice.
+//! Tests about the rules, and the property that matters most: nothing starts twice.
 
 use super::*;
 use crate::testing::{ORDINAL, ca, directory, job, master, offer, time};

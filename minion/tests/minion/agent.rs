@@ -1,4 +1,4 @@
-//! Stories of one minion and its masters, over the network in memory, in tokio's paused time.
+//! Tests of one minion and its masters, over the network in memory, in tokio's paused time.
 
 use crate::common::{Cluster, ORDINAL};
 use saltern_minion::Status;

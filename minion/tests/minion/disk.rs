@@ -1,4 +1,4 @@
-//! Stories of a disk that takes nothing for a while, or gives back something else than it was given.
+//! Tests of a disk that takes nothing for a while, or gives back something else than it was given.
 //!
 //! What the agent itself writes goes to a disk that fails as it is told; what a supervisor writes goes to the real one, with
 //! a folder standing where its file should.

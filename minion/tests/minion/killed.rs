@@ -1,4 +1,4 @@
-//! Stories of a real minion process on loopback, and of kill -9 in the middle of its jobs.
+//! Tests of a real minion process on loopback, and of kill -9 in the middle of its jobs.
 
 use crate::common::Cluster;
 use rustix::process::{Pid, Resource, Rlimit, Signal, getrlimit, kill_process, prlimit};

@@ -1,4 +1,4 @@
-//! Stories of masters that accept a minion, answer its pings, and are of no use otherwise.
+//! Tests of masters that accept a minion, answer its pings, and are of no use otherwise.
 
 use crate::common::{Cluster, Lame, Master};
 use saltern_minion::{AgentHandle, Status};

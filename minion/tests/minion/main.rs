@@ -1,4 +1,4 @@
-//! Stories of one minion, one file a subject.
+//! Tests of one minion, one file a subject.
 
 mod agent;
 mod batch;

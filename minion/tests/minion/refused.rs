@@ -1,4 +1,4 @@
-//! Stories of what a minion refuses: it is counted by reason, and reported on request.
+//! Tests of what a minion refuses: it is counted by reason, and reported on request.
 
 use crate::common::Cluster;
 use saltern_minion::AgentHandle;

@@ -1,4 +1,4 @@
-//! Stories of a minion's second session: it waits with another master, and takes over when the first one is gone, or when a
+//! Tests of a minion's second session: it waits with another master, and takes over when the first one is gone, or when a
 //! master asks for it.
 
 use crate::common::{Cluster, Lame, Master};

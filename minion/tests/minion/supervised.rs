@@ -1,4 +1,4 @@
-//! Stories of jobs in processes of their own: what a kill -9 of either side leaves behind.
+//! Tests of jobs in processes of their own: what a kill -9 of either side leaves behind.
 
 use crate::common::{Cluster, ORDINAL};
 use rustix::process::{Pid, Signal, kill_process, test_kill_process};

@@ -15,7 +15,7 @@
 //!
 //! Called by the name of one of Salt's programs it has that program's flags and output: [`personality`].
 //!
-//! [`demo`] tells its story on a cluster of [`saltern_lab`].
+//! [`demo`] gives its tour on a cluster of [`saltern_lab`].
 //!
 //! **It refuses** to know about Raft, RocksDB or ZeroMQ: it speaks [`saltern_wire::api`] and nothing else.
 

@@ -24,7 +24,7 @@ mod requests;
 mod retention;
 mod batch;
 mod rot;
-mod rot_stories;
+mod rot_cases;
 mod scripts;
 mod secrets;
 mod snapshots;

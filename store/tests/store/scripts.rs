@@ -1,4 +1,4 @@
-//! Golden scripts: every command family told as a story, on both engines at once. What they print is compared with each other
+//! Golden scripts: every command family as a script, on both engines at once. What they print is compared with each other
 //! and with the files in `tests/scripts`.
 //!
 //! Commands: see [`Stage::perform`]. Every command takes `request=N`; `pass SECONDS` moves the clock, and
@@ -424,17 +424,17 @@ fn key(record: &KeyRecord) -> String {
     format!("{number}{} {:?} {}{own}{by}", record.minion, record.state, &print[..8])
 }
 
-/// One test per family, so that a failing story is named.
+/// One test per family, so that a failing script is named.
 macro_rules! families {
     ($($family:ident),*) => {
         $(#[test]
         fn $family() {
             let folder = here("scripts").join(stringify!($family));
-            let mut stories: Vec<_> = std::fs::read_dir(&folder).unwrap().map(|entry| entry.unwrap().path()).collect();
-            stories.sort();
-            assert!(!stories.is_empty(), "{} is empty", folder.display());
-            for story in stories {
-                goldenscript::run(&mut Stage::new(), &story).unwrap_or_else(|error| panic!("{}: {error}", story.display()));
+            let mut scripts: Vec<_> = std::fs::read_dir(&folder).unwrap().map(|entry| entry.unwrap().path()).collect();
+            scripts.sort();
+            assert!(!scripts.is_empty(), "{} is empty", folder.display());
+            for script in scripts {
+                goldenscript::run(&mut Stage::new(), &script).unwrap_or_else(|error| panic!("{}: {error}", script.display()));
             }
         })*
     };

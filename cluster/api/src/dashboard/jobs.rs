@@ -11,7 +11,7 @@ use super::text::{plural, truncate};
 use super::{json, states};
 use crate::http::{HttpError, Operator, PathPart, Query};
 use crate::routes::extract::{Fresh, RequestName};
-use crate::routes::{Api, changes, hold, job, story};
+use crate::routes::{Api, changes, hold, job, history};
 use axum::Extension;
 use axum::extract::{self, State};
 use axum::response::Response;
@@ -20,7 +20,7 @@ use saltern_delivery::watch::Returns;
 use saltern_wire::access::Role;
 use saltern_wire::api::changes::Changes;
 use saltern_wire::api::{
-    ApiErrorCode, JobPage, JobState, JobStory, JobSummary, JobView, Missing, ReturnView,
+    ApiErrorCode, JobPage, JobState, JobHistory, JobSummary, JobView, Missing, ReturnView,
 };
 use saltern_wire::io::draw;
 use saltern_wire::job::Progress;
@@ -432,11 +432,11 @@ pub async fn show_result(
         return Err(HttpError::new(ApiErrorCode::NotFound, message));
     }
 
-    let answer = story::tell(
+    let answer = history::tell(
         State(Arc::clone(&api)),
         operator,
         PathPart(jid.to_string()),
-        Query(story::Part { minion: minion.clone() }),
+        Query(history::Part { minion: minion.clone() }),
         Fresh::whatever(),
     )
     .await?;
@@ -455,7 +455,7 @@ pub async fn show_result(
 }
 
 /// Renders what `minion` returned, or why it has not returned, and the history of its result.
-pub(super) fn result_body(view: &JobView, minion: &MinionId, history: &JobStory) -> Markup {
+pub(super) fn result_body(view: &JobView, minion: &MinionId, history: &JobHistory) -> Markup {
     let job = &view.summary;
     let result = view.returns.get(minion);
     let missing = view.missing.iter().find(|missing| missing.minion == *minion);
@@ -491,7 +491,7 @@ pub(super) fn result_body(view: &JobView, minion: &MinionId, history: &JobStory)
 }
 
 /// Renders the steps of a job on one minion, and the suggested remedy if there is one.
-fn result_history(history: &JobStory) -> Markup {
+fn result_history(history: &JobHistory) -> Markup {
     let rows = html! {
         @for step in &history.steps {
             tr {

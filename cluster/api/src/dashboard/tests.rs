@@ -14,9 +14,9 @@ use proptest::prelude::*;
 use saltern_wire::access::Role;
 use saltern_wire::api::drills::ReportSummary;
 use saltern_wire::api::{
-    ClusterStatus, Coverage, JobPage, JobState, JobStory, JobSummary, JobView, KeySelection,
-    KeyView, MemberStatus, MinionList, MinionView, Missing, Presence, ReturnView, StoryKind,
-    StoryStep,
+    ClusterStatus, Coverage, JobPage, JobState, JobHistory, JobSummary, JobView, KeySelection,
+    KeyView, MemberStatus, MinionList, MinionView, Missing, Presence, ReturnView, HistoryStepKind,
+    HistoryStep,
 };
 use saltern_wire::crypto::PublicKey;
 use saltern_wire::io::Address;
@@ -246,12 +246,12 @@ fn report(text: &str) -> Value {
     })
 }
 
-fn job_history(text: &str) -> JobStory {
-    JobStory {
+fn job_history(text: &str) -> JobHistory {
+    JobHistory {
         jid: job_id(),
         minion: minion("web-1"),
         state: Progress::Failed,
-        steps: vec![StoryStep { at: Some(NOW), step: StoryKind::Opened, text: text.to_owned() }],
+        steps: vec![HistoryStep { at: Some(NOW), step: HistoryStepKind::Opened, text: text.to_owned() }],
         remedy: Some(text.to_owned()),
     }
 }

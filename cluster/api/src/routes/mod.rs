@@ -37,7 +37,7 @@ mod openapi;
 pub mod pillar;
 pub mod region;
 pub mod snapshot;
-pub mod story;
+pub mod history;
 mod table;
 pub mod token;
 mod warnings;

@@ -3,7 +3,7 @@
 use super::openapi::Route;
 use super::{
     audit, changes, cluster, config, drill, drills, enrolment, event, files, hold, job, key, member, mine, minion,
-    moves, pillar, region, snapshot, story, token,
+    moves, pillar, region, snapshot, history, token,
 };
 use axum::Json;
 use saltern_wire::Value;
@@ -30,7 +30,7 @@ pub(super) fn routes() -> Vec<Route> {
         Route::get("/v1/jobs/{jid}/events", job::events, "A job's answers as they come")
             .role(Viewer)
             .streams("text/event-stream"),
-        Route::get("/v1/jobs/{jid}/story", story::tell, "One minion's part of a job, step by step").role(Viewer),
+        Route::get("/v1/jobs/{jid}/history", history::tell, "One minion's part of a job, step by step").role(Viewer),
         Route::post("/v1/jobs/{jid}/pause", hold::pause, "Pause a batched job").role(Operator),
         Route::post("/v1/jobs/{jid}/resume", hold::resume, "Resume a batched job").role(Operator),
         Route::post("/v1/jobs/{jid}/kill", hold::kill, "End a job").role(Operator),
@@ -112,9 +112,9 @@ mod tests {
         let names = |operation: &Value| {
             Value::from_iter(operation["parameters"].as_array().expect("a list").iter().map(|one| one["name"].clone()))
         };
-        let story = &document["paths"]["/v1/jobs/{jid}/story"]["get"];
-        assert_eq!(names(story), json!(["jid", "saltern-deadline-ms", "minion", "revision", "consistent"]));
-        assert_eq!((&story["operationId"], &story["x-saltern-role"]), (&json!("get_jobs_jid_story"), &json!("viewer")));
+        let history = &document["paths"]["/v1/jobs/{jid}/history"]["get"];
+        assert_eq!(names(history), json!(["jid", "saltern-deadline-ms", "minion", "revision", "consistent"]));
+        assert_eq!((&history["operationId"], &history["x-saltern-role"]), (&json!("get_jobs_jid_history"), &json!("viewer")));
         let body = &document["paths"]["/v1/jobs"]["post"]["requestBody"]["content"]["application/json"];
         assert_eq!(body["schema"]["$ref"], "#/components/schemas/Submit");
     }

@@ -2,7 +2,7 @@
 //! everything that happens, in Salt's tags.
 //!
 //! * [`view`] puts a job's records and presence together.
-//! * [`story`] tells one minion's part of a job, step by step.
+//! * [`history`] tells one minion's part of a job, step by step.
 //! * [`follow`] replays what is recorded of a job and goes on live, each minion's answer once.
 //! * [`ring`] holds the newest applied entries, so that a stream goes on at any master where it broke off at another;
 //!   [`events`] turns them into events, `presence` who comes, leaves and moves.
@@ -15,7 +15,7 @@ pub mod events;
 pub mod follow;
 mod presence;
 pub mod ring;
-pub mod story;
+pub mod history;
 pub mod view;
 
 pub use events::id_of;

@@ -87,7 +87,7 @@ mod tests {
         "DELETE /v1/enrolments/{id}",
         "GET /v1/jobs/{jid}",
         "GET /v1/jobs/{jid}/events",
-        "GET /v1/jobs/{jid}/story",
+        "GET /v1/jobs/{jid}/history",
         "POST /v1/jobs/{jid}/pause",
         "POST /v1/jobs/{jid}/resume",
         "POST /v1/jobs/{jid}/kill",

@@ -21,12 +21,12 @@ const REFUSE_LOOKS: u32 = 40;
 type Harm = fn(&Path) -> anyhow::Result<()>;
 
 /// A world in which every acknowledged value of one setting is known.
-struct Story {
+struct Fixture {
     world: World,
     value: u64,
 }
 
-impl Story {
+impl Fixture {
     async fn new() -> anyhow::Result<Self> {
         // Snapshots often, so that there are tables on the disk and not only the log.
         let master_extra = "snapshot_entries: 60\nlog_keep_entries: 20\n".to_owned();
@@ -200,7 +200,7 @@ fn cut(path: &Path, thousandths: u64) -> anyhow::Result<()> {
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn whatever_of_the_log_is_not_what_was_written_is_noticed_and_the_master_comes_back() -> anyhow::Result<()> {
-    let mut story = Story::new().await?;
+    let mut fixture = Fixture::new().await?;
     let faults: [(&str, usize, Harm); 5] = [
         ("a bit in the middle of the log", 1, |data| flip(&newest(&data.join("log"), ".log")?, 500)),
         ("a bit in the last entries of the log", 2, |data| flip(&newest(&data.join("log"), ".log")?, 995)),
@@ -209,25 +209,25 @@ async fn whatever_of_the_log_is_not_what_was_written_is_noticed_and_the_master_c
         ("the mark is gone", 1, |data| Ok(std::fs::remove_file(data.join("mark"))?)),
     ];
     for (what, master, harm) in faults {
-        story.suffers(what, master, harm).await?;
+        fixture.suffers(what, master, harm).await?;
     }
     Ok(())
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn damaged_tables_a_log_from_yesterday_and_a_founder_are_no_exception() -> anyhow::Result<()> {
-    let mut story = Story::new().await?;
-    story.suffers("the MANIFEST of the tables", 1, |data| flip(&manifest(&tables(data)?)?, 500)).await?;
-    story.suffers("a bit in a table file", 2, |data| flip(&newest(&tables(data)?, ".sst")?, 300)).await?;
+    let mut fixture = Fixture::new().await?;
+    fixture.suffers("the MANIFEST of the tables", 1, |data| flip(&manifest(&tables(data)?)?, 500)).await?;
+    fixture.suffers("a bit in a table file", 2, |data| flip(&newest(&tables(data)?, ".sst")?, 300)).await?;
 
     // The founder's credentials name no other master; it finds its peers by the directory that it kept.
-    story.write(&[0, 1, 2], 10).await?;
-    story.holds(0).await?;
-    story.world.kill_master(0)?;
-    copy(&story.data(0).join("log"), &story.world.folder.path().join("yesterday"))?;
-    story.world.start_master(0)?;
-    story.world.cluster.wait_for_voters(3).await?;
-    story
+    fixture.write(&[0, 1, 2], 10).await?;
+    fixture.holds(0).await?;
+    fixture.world.kill_master(0)?;
+    copy(&fixture.data(0).join("log"), &fixture.world.folder.path().join("yesterday"))?;
+    fixture.world.start_master(0)?;
+    fixture.world.cluster.wait_for_voters(3).await?;
+    fixture
         .suffers("the log of yesterday", 0, |data| {
             let world = data.ancestors().nth(2).context("the folder of the world")?;
             std::fs::remove_dir_all(data.join("log"))?;

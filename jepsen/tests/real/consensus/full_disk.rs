@@ -24,12 +24,12 @@ const LEFT_BYTES: u64 = 3 * 1024 * 1024 / 2;
 /// How long a master stands still: its upkeep, which writes tables every 30 s, is due when it wakes.
 const FROZEN: Duration = Duration::from_secs(31);
 
-struct Story {
+struct Fixture {
     world: World,
     value: u64,
 }
 
-impl Story {
+impl Fixture {
     async fn new() -> anyhow::Result<Self> {
         let master_extra = "disk_reserve_mib: 32\n".to_owned();
         let world = World::masters_of(Wish { masters: 3, minions: 1, master_extra, ..Wish::default() }).await?;
@@ -115,26 +115,26 @@ impl Story {
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_master_below_its_reserve_refuses_by_name_and_the_others_go_on() -> anyhow::Result<()> {
-    let mut story = Story::new().await?;
-    story.write(&[0, 1, 2], 5).await?;
-    story.world.kill_master(1)?;
-    let config = story.world.cluster.fleet.masters[1].config();
+    let mut fixture = Fixture::new().await?;
+    fixture.write(&[0, 1, 2], 5).await?;
+    fixture.world.kill_master(1)?;
+    let config = fixture.world.cluster.fleet.masters[1].config();
     let text = std::fs::read_to_string(&config)?;
     // More than any disk has free.
     std::fs::write(&config, text.replace("disk_reserve_mib: 32", "disk_reserve_mib: 1000000000"))?;
-    story.world.start_master(1)?;
-    story.until_refused_by_name(1).await?;
-    story.write(&[0, 2], 20).await?;
+    fixture.world.start_master(1)?;
+    fixture.until_refused_by_name(1).await?;
+    fixture.write(&[0, 2], 20).await?;
     for number in [0, 2] {
-        story.holds(number).await?;
+        fixture.holds(number).await?;
     }
-    let metrics = story.world.cluster.fleet.masters[1].process.as_mut().and_then(|process| process.ending());
+    let metrics = fixture.world.cluster.fleet.masters[1].process.as_mut().and_then(|process| process.ending());
     ensure!(metrics.is_none(), "it ended: {metrics:?}");
     // It took nothing meanwhile, and takes everything once the reserve is what the disk can give.
-    story.world.kill_master(1)?;
+    fixture.world.kill_master(1)?;
     std::fs::write(&config, text)?;
-    story.world.start_master(1)?;
-    story.holds(1).await
+    fixture.world.start_master(1)?;
+    fixture.holds(1).await
 }
 
 /// A small file system in a file.
@@ -195,15 +195,15 @@ fn run(program: &str, arguments: &[&str]) -> anyhow::Result<()> {
 }
 
 /// Moves the second master's data to a small disk of its own.
-async fn move_to_small_disk(story: &mut Story) -> anyhow::Result<Volume> {
-    story.world.kill_master(1)?;
-    let (data, kept) = (story.data(1), story.world.folder.path().join("kept"));
+async fn move_to_small_disk(fixture: &mut Fixture) -> anyhow::Result<Volume> {
+    fixture.world.kill_master(1)?;
+    let (data, kept) = (fixture.data(1), fixture.world.folder.path().join("kept"));
     std::fs::rename(&data, &kept)?;
     std::fs::create_dir(&data)?;
-    let volume = Volume::make(story.world.folder.path().join("volume.img"), data.clone())?;
+    let volume = Volume::make(fixture.world.folder.path().join("volume.img"), data.clone())?;
     run("cp", &["-a", &format!("{}/.", kept.display()), &data.display().to_string()])?;
-    story.world.start_master(1)?;
-    story.world.cluster.wait_for_voters(3).await?;
+    fixture.world.start_master(1)?;
+    fixture.world.cluster.wait_for_voters(3).await?;
     Ok(volume)
 }
 
@@ -226,43 +226,43 @@ async fn a_full_disk_refuses_by_name_and_recovers_and_one_that_takes_nothing_end
     if in_namespace(name)?.is_some() {
         return Ok(());
     }
-    let mut story = Story::new().await?;
-    story.write(&[0, 1, 2], 5).await?;
-    let volume = move_to_small_disk(&mut story).await?;
-    story.let_lead(1).await?;
+    let mut fixture = Fixture::new().await?;
+    fixture.write(&[0, 1, 2], 5).await?;
+    let volume = move_to_small_disk(&mut fixture).await?;
+    fixture.let_lead(1).await?;
 
-    let process = story.world.cluster.fleet.masters[1].process.as_ref().context("it runs")?.id();
+    let process = fixture.world.cluster.fleet.masters[1].process.as_ref().context("it runs")?.id();
     let ballast = volume.fill()?;
-    story.until_refused_by_name(1).await?;
-    story.write(&[0, 2], 20).await?;
-    ensure!(story.world.leader(0).await? != 1, "a master without room does not lead");
-    story.is_refused_by_name(1)?;
+    fixture.until_refused_by_name(1).await?;
+    fixture.write(&[0, 2], 20).await?;
+    ensure!(fixture.world.leader(0).await? != 1, "a master without room does not lead");
+    fixture.is_refused_by_name(1)?;
     std::fs::remove_file(ballast)?;
-    story.holds(1).await?;
-    story.write(&[1], 5).await?;
-    let same = story.world.cluster.fleet.masters[1].process.as_ref().map(|process| process.id());
+    fixture.holds(1).await?;
+    fixture.write(&[1], 5).await?;
+    let same = fixture.world.cluster.fleet.masters[1].process.as_ref().map(|process| process.id());
     ensure!(same == Some(process), "it recovered by a restart, not by itself");
 
-    takes_nothing(&mut story, &volume).await
+    takes_nothing(&mut fixture, &volume).await
 }
 
 /// The file system turns read-only under a running master, as the kernel makes it after an error of the disk.
-async fn takes_nothing(story: &mut Story, volume: &Volume) -> anyhow::Result<()> {
+async fn takes_nothing(fixture: &mut Fixture, volume: &Volume) -> anyhow::Result<()> {
     let data = volume.at.display().to_string();
     run("mount", &["-o", "remount,ro,abort", &data]).or_else(|_| run("mount", &["-o", "remount,abort", &data]))?;
-    story.write(&[0, 2], 5).await?;
-    let (code, words) = story.ends(1).await?;
+    fixture.write(&[0, 2], 5).await?;
+    let (code, words) = fixture.ends(1).await?;
     ensure!(code == Some(74) && words.contains(&data), "{code:?}: {words}");
-    story.world.start_master(1)?;
-    let (code, words) = story.ends(1).await?;
+    fixture.world.start_master(1)?;
+    let (code, words) = fixture.ends(1).await?;
     ensure!(code == Some(74) && words.contains(&data), "at the start {code:?}: {words}");
-    story.write(&[0, 2], 5).await?;
+    fixture.write(&[0, 2], 5).await?;
     volume.unmount()?;
     volume.mount()?;
-    story.world.start_master(1)?;
-    story.world.cluster.wait_for_voters(3).await?;
+    fixture.world.start_master(1)?;
+    fixture.world.cluster.wait_for_voters(3).await?;
     for number in 0..3 {
-        story.holds(number).await?;
+        fixture.holds(number).await?;
     }
     Ok(())
 }
@@ -272,15 +272,15 @@ async fn a_full_disk_under_a_frozen_master_needs_nothing_but_room() -> anyhow::R
     if in_namespace("consensus::full_disk::a_full_disk_under_a_frozen_master_needs_nothing_but_room")?.is_some() {
         return Ok(());
     }
-    let mut story = Story::new().await?;
+    let mut fixture = Fixture::new().await?;
     // Upkeep writes the tables of jobs only.
-    story.world.cluster.add_minions(&mut |_| {}).await?;
-    let volume = move_to_small_disk(&mut story).await?;
-    jobs::run(&mut story.world.cluster.client(1), &jobs::for_all("test.ping", &[]), PATIENCE).await?;
-    let process = story.world.cluster.fleet.masters[1].process.take().context("it runs")?;
+    fixture.world.cluster.add_minions(&mut |_| {}).await?;
+    let volume = move_to_small_disk(&mut fixture).await?;
+    jobs::run(&mut fixture.world.cluster.client(1), &jobs::for_all("test.ping", &[]), PATIENCE).await?;
+    let process = fixture.world.cluster.fleet.masters[1].process.take().context("it runs")?;
     ensure!(process.freeze_whole(PATIENCE).await, "it does not stand still");
     let ballast = volume.fill()?;
-    story.write(&[0, 2], 20).await?;
+    fixture.write(&[0, 2], 20).await?;
     tokio::time::sleep(FROZEN).await;
     // To the last byte, and last of all: the file system gives back room when it writes what it had delayed.
     let mut rest = std::fs::File::options().append(true).open(&ballast)?;
@@ -293,10 +293,10 @@ async fn a_full_disk_under_a_frozen_master_needs_nothing_but_room() -> anyhow::R
         }
     };
     tokio::time::timeout(PATIENCE, noticed).await.with_context(|| process.said())?;
-    story.write(&[0, 2], 20).await?;
-    story.world.cluster.fleet.masters[1].process = Some(process);
+    fixture.write(&[0, 2], 20).await?;
+    fixture.world.cluster.fleet.masters[1].process = Some(process);
     std::fs::remove_file(ballast)?;
-    story.holds(1).await?;
-    story.write(&[1], 5).await?;
-    Ok(story.world.cluster.wait_for_voters(3).await?)
+    fixture.holds(1).await?;
+    fixture.write(&[1], 5).await?;
+    Ok(fixture.world.cluster.wait_for_voters(3).await?)
 }

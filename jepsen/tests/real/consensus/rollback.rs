@@ -17,16 +17,16 @@ const AGE: Duration = Duration::from_secs(12);
 /// Pause of a client between two jobs.
 const PAUSE: Duration = Duration::from_millis(100);
 
-struct Story {
+struct Fixture {
     world: World,
-    /// Jobs that the story itself was acknowledged.
+    /// Jobs that the test itself was acknowledged.
     acknowledged: Vec<JobId>,
     /// A client that submits through any master all the time; gives what it was acknowledged.
     load: JoinHandle<Vec<JobId>>,
     stop: CancellationToken,
 }
 
-impl Story {
+impl Fixture {
     /// Three masters under load, and a copy of the second one's folder.
     async fn new() -> anyhow::Result<Self> {
         let mut world = World::up(3, 1).await?;
@@ -42,12 +42,12 @@ impl Story {
             acknowledged
         });
         world.kill_master(1)?;
-        let mut story = Self { world, acknowledged: Vec::new(), load, stop };
-        let copied = Command::new("cp").arg("-a").arg(story.data()).arg(story.copy()).output()?;
+        let mut fixture = Self { world, acknowledged: Vec::new(), load, stop };
+        let copied = Command::new("cp").arg("-a").arg(fixture.data()).arg(fixture.copy()).output()?;
         ensure!(copied.status.success(), "{}", said(&copied));
-        story.world.start_master(1)?;
-        story.world.cluster.wait_for_voters(3).await?;
-        Ok(story)
+        fixture.world.start_master(1)?;
+        fixture.world.cluster.wait_for_voters(3).await?;
+        Ok(fixture)
     }
 
     fn data(&self) -> PathBuf {
@@ -105,55 +105,55 @@ impl Story {
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn an_older_copy_catches_up_while_the_others_go_on() -> anyhow::Result<()> {
-    let mut story = Story::new().await?;
-    story.put_back_after(AGE).await?;
-    story.world.start_master(1)?;
+    let mut fixture = Fixture::new().await?;
+    fixture.put_back_after(AGE).await?;
+    fixture.world.start_master(1)?;
     for master in 0..3 {
-        story.write(master).await?;
+        fixture.write(master).await?;
     }
-    story.nothing_is_lost().await
+    fixture.nothing_is_lost().await
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn an_older_copy_and_one_healthy_master_take_writes_while_the_third_is_away() -> anyhow::Result<()> {
-    let mut story = Story::new().await?;
-    story.put_back_after(AGE).await?;
-    story.write(0).await?;
-    story.world.kill_master(2)?;
-    story.world.start_master(1)?;
-    story.write(0).await?;
-    story.write(1).await?;
-    story.world.start_master(2)?;
-    story.nothing_is_lost().await
+    let mut fixture = Fixture::new().await?;
+    fixture.put_back_after(AGE).await?;
+    fixture.write(0).await?;
+    fixture.world.kill_master(2)?;
+    fixture.world.start_master(1)?;
+    fixture.write(0).await?;
+    fixture.write(1).await?;
+    fixture.world.start_master(2)?;
+    fixture.nothing_is_lost().await
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn an_older_copy_and_a_lagging_master_do_not_elect_each_other() -> anyhow::Result<()> {
-    let mut story = Story::new().await?;
-    story.world.kill_master(2)?;
-    story.put_back_after(AGE).await?;
+    let mut fixture = Fixture::new().await?;
+    fixture.world.kill_master(2)?;
+    fixture.put_back_after(AGE).await?;
     // The only master that remembers leads no more, and is the slowest to stand.
-    story.world.kill_master(0)?;
-    let config = story.world.cluster.fleet.masters[0].config();
+    fixture.world.kill_master(0)?;
+    let config = fixture.world.cluster.fleet.masters[0].config();
     std::fs::write(&config, std::fs::read_to_string(&config)? + "election_ms_min: 4000\nelection_ms_max: 4100\n")?;
-    story.world.start_master(0)?;
-    story.world.cluster.wait(0, "an answer", "/v1/config", |_: &saltern_wire::Value| true).await?;
-    story.world.start_master(1)?;
-    story.world.start_master(2)?;
-    story.write(1).await?;
-    story.nothing_is_lost().await
+    fixture.world.start_master(0)?;
+    fixture.world.cluster.wait(0, "an answer", "/v1/config", |_: &saltern_wire::Value| true).await?;
+    fixture.world.start_master(1)?;
+    fixture.world.start_master(2)?;
+    fixture.write(1).await?;
+    fixture.nothing_is_lost().await
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_copy_from_before_a_change_of_voters_is_dealt_a_new_share_of_the_cas_key() -> anyhow::Result<()> {
-    let mut story = Story::new().await?;
+    let mut fixture = Fixture::new().await?;
     for (change, voters) in [("demote", 2), ("promote", 3)] {
-        let changed = story.world.saltern(&[0, 1], &["cluster", change, "master-3", "--yes"])?;
+        let changed = fixture.world.saltern(&[0, 1], &["cluster", change, "master-3", "--yes"])?;
         ensure!(changed.status.success(), "{}", said(&changed));
-        story.world.cluster.wait_for_voters(voters).await?;
+        fixture.world.cluster.wait_for_voters(voters).await?;
     }
-    story.put_back_after(Duration::ZERO).await?;
-    story.world.start_master(1)?;
-    crate::security::ca_key_shares::wait_for_key(&story.world, &[0, 1]).await?;
-    story.nothing_is_lost().await
+    fixture.put_back_after(Duration::ZERO).await?;
+    fixture.world.start_master(1)?;
+    crate::security::ca_key_shares::wait_for_key(&fixture.world, &[0, 1]).await?;
+    fixture.nothing_is_lost().await
 }

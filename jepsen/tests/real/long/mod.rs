@@ -1,4 +1,4 @@
-//! Stories at full size, which only `ops/test --all` runs.
+//! Tests at full size, which only `ops/test --all` runs.
 
 mod commits;
 mod pillar;

@@ -23,13 +23,13 @@ mod machine {
         machine.args(["-pgit", "-pacl", "-popenssh-server", "-x."]);
         machine
             .args([format!("-m{}:/opt/saltern-master", master.display()), format!("-m{}:/opt/saltern", cli.display())]);
-        machine.args([format!("-m{REPOSITORY}/ops/deploy/systemd:/opt/units"), format!("-m{HERE}:/opt/story")]);
+        machine.args([format!("-m{REPOSITORY}/ops/deploy/systemd:/opt/units"), format!("-m{HERE}:/opt/test")]);
         machine.args(["-pgpg", "-pgpg-agent", &format!("-m{}:/opt/saltern-minion", minion.display())]);
         // A RocksDB that was not compiled in lies in a home folder, which the unit hides.
         let linked = String::from_utf8(Command::new("ldd").arg(&master).output()?.stdout)?;
         let rocksdb = linked.split_whitespace().find_map(|word| word.split_once("/librocksdb"));
         machine.args(rocksdb.map(|(folder, _)| format!("-m{folder}:/opt/libraries")));
-        let output = machine.arg("/opt/story/unit.sh").output()?;
+        let output = machine.arg("/opt/test/unit.sh").output()?;
         ensure!(output.status.success(), "{}", said(&output));
         Ok(())
     }

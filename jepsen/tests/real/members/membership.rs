@@ -32,13 +32,13 @@ const END: Duration = Duration::from_secs(30);
 const WRITE_EVERY: Duration = Duration::from_millis(40);
 
 /// A world that grows and shrinks.
-struct Story {
+struct Fixture {
     world: World,
     /// Masters that run and are members, by their place in the fleet.
     members: Vec<usize>,
 }
 
-impl Story {
+impl Fixture {
     /// One master that leads, and the folders of four more.
     async fn begin() -> anyhow::Result<Self> {
         let folder = tempfile::Builder::new().prefix("saltern-test-").tempdir()?;
@@ -54,9 +54,9 @@ impl Story {
         let ca_fingerprint = fleet.init()?;
         fleet.start_master(0)?;
         let cluster = Cluster { fleet, ca_fingerprint };
-        let mut story = Self { world: World { cluster, folder }, members: vec![0] };
-        story.voters(1).await?;
-        Ok(story)
+        let mut fixture = Self { world: World { cluster, folder }, members: vec![0] };
+        fixture.voters(1).await?;
+        Ok(fixture)
     }
 
     /// Starts the minions and accepts them through the first master, which is the only one.
@@ -189,65 +189,65 @@ impl Load {
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn members_come_and_go_under_load_and_every_acknowledged_write_stays() -> anyhow::Result<()> {
-    let mut story = Story::begin().await?;
-    story.add_minions().await.context("minions at the only master")?;
-    let load = Load::start(&story.world);
+    let mut fixture = Fixture::begin().await?;
+    fixture.add_minions().await.context("minions at the only master")?;
+    let load = Load::start(&fixture.world);
 
-    story.join(&[1, 2]).await.context("from one to three")?;
-    two_operators_at_once(&mut story).await.context("two operators")?;
-    story.join(&[3, 4]).await.context("from three to five")?;
-    wiped_under_its_old_id(&mut story, 4).await.context("an empty disk under an old id")?;
-    removed_while_dead(&mut story, 4).await.context("removed while dead")?;
-    demoted_stays_a_learner(&mut story, 3).await.context("demoted")?;
-    story.remove_running(3).await.context("from four to three")?;
+    fixture.join(&[1, 2]).await.context("from one to three")?;
+    two_operators_at_once(&mut fixture).await.context("two operators")?;
+    fixture.join(&[3, 4]).await.context("from three to five")?;
+    wiped_under_its_old_id(&mut fixture, 4).await.context("an empty disk under an old id")?;
+    removed_while_dead(&mut fixture, 4).await.context("removed while dead")?;
+    demoted_stays_a_learner(&mut fixture, 3).await.context("demoted")?;
+    fixture.remove_running(3).await.context("from four to three")?;
 
-    let leader = story.leader().await?;
-    story.remove_running(leader).await.context("the leader is removed: from three to two")?;
-    let leader = story.leader().await?;
-    story.remove_running(leader).await.context("the leader is removed: from two to one")?;
+    let leader = fixture.leader().await?;
+    fixture.remove_running(leader).await.context("the leader is removed: from three to two")?;
+    let leader = fixture.leader().await?;
+    fixture.remove_running(leader).await.context("the leader is removed: from two to one")?;
 
     let acknowledged = load.end().await?;
     ensure!(acknowledged.len() > 20, "the load wrote {} times only", acknowledged.len());
-    let last = story.members[0];
-    let mut client = story.world.cluster.client(last);
+    let last = fixture.members[0];
+    let mut client = fixture.world.cluster.client(last);
     for jid in &acknowledged {
         let view = jobs::wait(&mut client, *jid, SETTLE).await.with_context(|| format!("{jid} was acknowledged"))?;
-        ensure!(view.returns.len() == MINIONS, "{jid}: {view:?}\n{}", story.told_by_minions());
+        ensure!(view.returns.len() == MINIONS, "{jid}: {view:?}\n{}", fixture.told_by_minions());
     }
     // The only one left refuses to be lost.
-    let name = story.name(last);
-    let refused = story.world.saltern(&story.members, &["cluster", "remove", &name, "--yes"])?;
+    let name = fixture.name(last);
+    let refused = fixture.world.saltern(&fixture.members, &["cluster", "remove", &name, "--yes"])?;
     ensure!(refused.status.code() == Some(1) && said(&refused).contains("only master"), "{}", said(&refused));
     let held = |view: &SecretsView| view.epoch == view.wanted && view.missing.is_empty();
-    let secrets = story.world.cluster.wait(last, "the newest state secret", "/v1/cluster/secrets", held).await?;
+    let secrets = fixture.world.cluster.wait(last, "the newest state secret", "/v1/cluster/secrets", held).await?;
     ensure!(secrets.epoch >= 4, "four masters were removed: {secrets:?}");
     println!("{} writes acknowledged, all of them there; state secret {}", acknowledged.len(), secrets.epoch);
     Ok(())
 }
 
 /// Both plan upon the same directory; one wins, the other hears it and has changed nothing.
-async fn two_operators_at_once(story: &mut Story) -> anyhow::Result<()> {
-    let leader = story.leader().await?;
-    let others: Vec<usize> = story.members.iter().copied().filter(|number| *number != leader).collect();
-    let request = |story: &Story, number: usize, directory, dry_run| MemberRequest {
+async fn two_operators_at_once(fixture: &mut Fixture) -> anyhow::Result<()> {
+    let leader = fixture.leader().await?;
+    let others: Vec<usize> = fixture.members.iter().copied().filter(|number| *number != leader).collect();
+    let request = |fixture: &Fixture, number: usize, directory, dry_run| MemberRequest {
         change: MemberChange::Demote,
-        master: story.name(number),
+        master: fixture.name(number),
         directory,
         dry_run,
     };
     // A master that has just begun to vote is entered as active: a change that neither of the two made.
     let settled = |status: &ClusterStatus| status.members.iter().all(|member| member.state == MasterState::Active);
-    story.world.cluster.wait(leader, "three active masters", "/v1/cluster/status", settled).await?;
+    fixture.world.cluster.wait(leader, "three active masters", "/v1/cluster/status", settled).await?;
     let mut planned = Vec::new();
     for number in &others {
-        let body = request(story, *number, None, true);
-        let answer = story.client().post::<_, MemberAnswer>("/v1/cluster/members", &body).await?;
+        let body = request(fixture, *number, None, true);
+        let answer = fixture.client().post::<_, MemberAnswer>("/v1/cluster/members", &body).await?;
         planned.push(answer.value.plan.directory);
     }
     ensure!(planned[0] == planned[1], "both look at the same masters: {planned:?}");
     let change = async |at: usize| {
-        let body = request(story, others[at], Some(planned[at]), false);
-        story.world.cluster.client(others[at]).post::<_, MemberAnswer>("/v1/cluster/members", &body).await
+        let body = request(fixture, others[at], Some(planned[at]), false);
+        fixture.world.cluster.client(others[at]).post::<_, MemberAnswer>("/v1/cluster/members", &body).await
     };
     let (first, second) = tokio::join!(change(0), change(1));
     let lost = |outcome: &Result<_, ClientError>| match outcome {
@@ -261,62 +261,62 @@ async fn two_operators_at_once(story: &mut Story) -> anyhow::Result<()> {
     };
     let message = message.with_context(|| format!("both won: {first:?}, {second:?}"))?;
     ensure!(message.contains("ask again"), "{message}");
-    let status = story.client().get::<ClusterStatus>("/v1/cluster/status", "consistent=true").await?.value;
+    let status = fixture.client().get::<ClusterStatus>("/v1/cluster/status", "consistent=true").await?.value;
     let role =
-        |number: usize| status.members.iter().find(|member| member.name == story.name(number)).map(|m| m.role.clone());
+        |number: usize| status.members.iter().find(|member| member.name == fixture.name(number)).map(|m| m.role.clone());
     ensure!(role(others[1 - winner]).as_deref() == Some("follower"), "the loser's change was made: {status:?}");
-    let name = story.name(others[winner]);
-    story.cluster(&["demote", &name, "--yes"]).context("repeating it is harmless")?;
-    story.cluster(&["promote", &name, "--yes"])?;
-    story.voters(3).await
+    let name = fixture.name(others[winner]);
+    fixture.cluster(&["demote", &name, "--yes"]).context("repeating it is harmless")?;
+    fixture.cluster(&["promote", &name, "--yes"])?;
+    fixture.voters(3).await
 }
 
 /// Everything but the credentials is gone: it must neither vote nor bring its leader down, and comes back under a fresh id.
-async fn wiped_under_its_old_id(story: &mut Story, number: usize) -> anyhow::Result<()> {
-    story.world.kill_master(number)?;
-    let data = story.world.cluster.fleet.masters[number].data();
+async fn wiped_under_its_old_id(fixture: &mut Fixture, number: usize) -> anyhow::Result<()> {
+    fixture.world.kill_master(number)?;
+    let data = fixture.world.cluster.fleet.masters[number].data();
     for name in ["log", "state", "snapshots"] {
         std::fs::remove_dir_all(data.join(name)).with_context(|| format!("{name} was there"))?;
     }
     for name in ["mark", "directory.json"] {
         let _ = std::fs::remove_file(data.join(name));
     }
-    story.world.start_master(number)?;
-    let ending = story.ends(number).await?;
+    fixture.world.start_master(number)?;
+    let ending = fixture.ends(number).await?;
     let words = ending.said.join("\n");
     ensure!(ending.status.code() == Some(65) && words.contains("and nothing else"), "{:?}: {words}", ending.status);
-    let mut rejoin = std::process::Command::new(&story.world.cluster.fleet.binaries().master);
-    let config = story.world.cluster.fleet.masters[number].config();
+    let mut rejoin = std::process::Command::new(&fixture.world.cluster.fleet.binaries().master);
+    let config = fixture.world.cluster.fleet.masters[number].config();
     let output = rejoin.arg("rejoin").arg("-c").arg(config).output()?;
     ensure!(output.status.code() == Some(0), "{}", said(&output));
-    story.world.start_master(number)?;
-    story.voters(story.members.len()).await
+    fixture.world.start_master(number)?;
+    fixture.voters(fixture.members.len()).await
 }
 
 /// It does not know that it was removed: no master lets it vote, publish or read, it hears why, and ends.
-async fn removed_while_dead(story: &mut Story, number: usize) -> anyhow::Result<()> {
-    story.world.kill_master(number)?;
-    story.members.retain(|member| *member != number);
-    let name = story.name(number);
-    story.cluster(&["remove", &name, "--yes"])?;
-    story.voters(story.members.len()).await?;
-    let term = story.client().get::<ClusterStatus>("/v1/cluster/status", "").await?.value.term;
-    story.world.start_master(number)?;
-    let ending = story.ends(number).await?;
+async fn removed_while_dead(fixture: &mut Fixture, number: usize) -> anyhow::Result<()> {
+    fixture.world.kill_master(number)?;
+    fixture.members.retain(|member| *member != number);
+    let name = fixture.name(number);
+    fixture.cluster(&["remove", &name, "--yes"])?;
+    fixture.voters(fixture.members.len()).await?;
+    let term = fixture.client().get::<ClusterStatus>("/v1/cluster/status", "").await?.value.term;
+    fixture.world.start_master(number)?;
+    let ending = fixture.ends(number).await?;
     require_removed(&ending)?;
-    let status = story.client().get::<ClusterStatus>("/v1/cluster/status", "").await?.value;
+    let status = fixture.client().get::<ClusterStatus>("/v1/cluster/status", "").await?.value;
     ensure!(status.members.iter().all(|member| member.name != name), "{status:?}");
     ensure!(status.term == term, "it moved the term from {term} to {}", status.term);
     Ok(())
 }
 
 /// A master that an operator demoted is not promoted again by itself, and serves.
-async fn demoted_stays_a_learner(story: &mut Story, number: usize) -> anyhow::Result<()> {
-    let name = story.name(number);
-    story.cluster(&["demote", &name, "--yes"])?;
+async fn demoted_stays_a_learner(fixture: &mut Fixture, number: usize) -> anyhow::Result<()> {
+    let name = fixture.name(number);
+    fixture.cluster(&["demote", &name, "--yes"])?;
     // Four sweeps of the leader: it would have promoted it by then.
     tokio::time::sleep(4 * saltern_consensus::period::IDLE).await;
-    let status = story.world.cluster.wait_for_serving(number, SETTLE).await?;
+    let status = fixture.world.cluster.wait_for_serving(number, SETTLE).await?;
     let member = status.members.iter().find(|member| member.name == name).context("it is listed")?;
     ensure!(member.role == "learner", "{member:?}");
     Ok(())

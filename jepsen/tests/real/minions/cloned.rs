@@ -7,15 +7,15 @@ use saltern_lab::fleet::process::Process;
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_copy_is_noticed_and_jobs_wait_for_an_operator_while_a_restart_is_none() -> anyhow::Result<()> {
-    story(3).await
+    scenario(3).await
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn with_one_master_the_copy_is_noticed_when_the_replaced_agent_returns() -> anyhow::Result<()> {
-    story(1).await
+    scenario(1).await
 }
 
-async fn story(masters: usize) -> anyhow::Result<()> {
+async fn scenario(masters: usize) -> anyhow::Result<()> {
     let mut world = World::up(masters, 1).await?;
     let shell = Shell::of(&world)?;
     let fleet = &mut world.cluster.fleet;

@@ -38,7 +38,7 @@ install:
 
 const MOVED: &str = "Refused: the host has changed since the plan was made; make a new plan";
 
-struct Story {
+struct Fixture {
     world: World,
     shell: Shell,
 }
@@ -46,19 +46,19 @@ struct Story {
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_plan_does_what_it_said_and_absent_minions_catch_up() -> anyhow::Result<()> {
     let world = World::masters_of(Wish { masters: 3, minions: 5, ..Wish::default() }).await?;
-    let mut story = Story { shell: Shell::of(&world)?, world };
-    story.new_machines_bring_themselves_up()?;
-    let plan = story.a_plan_tells_drift_from_what_is_intended()?;
-    story.the_pages_show_it(&plan)?;
-    story.world.kill_master(story.world.leader(0).await?)?;
-    story.what_has_moved_is_refused(&plan)?;
-    story.an_absent_minion_gets_the_newest_deployment()?;
-    story.what_the_run_itself_brings_about_is_refused()?;
-    story.rights_are_judged_on_the_plans_own_call()?;
-    story.mistakes_are_named(&plan)
+    let mut fixture = Fixture { shell: Shell::of(&world)?, world };
+    fixture.new_machines_bring_themselves_up()?;
+    let plan = fixture.a_plan_tells_drift_from_what_is_intended()?;
+    fixture.the_pages_show_it(&plan)?;
+    fixture.world.kill_master(fixture.world.leader(0).await?)?;
+    fixture.what_has_moved_is_refused(&plan)?;
+    fixture.an_absent_minion_gets_the_newest_deployment()?;
+    fixture.what_the_run_itself_brings_about_is_refused()?;
+    fixture.rights_are_judged_on_the_plans_own_call()?;
+    fixture.mistakes_are_named(&plan)
 }
 
-impl Story {
+impl Fixture {
     fn new_machines_bring_themselves_up(&mut self) -> anyhow::Result<()> {
         let colour = "{{ grains.get('colour', 'red') }}\n";
         std::fs::create_dir(self.world.folder.path().join("salt"))?;

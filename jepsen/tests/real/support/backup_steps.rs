@@ -1,7 +1,7 @@
-//! What the stories of backup and recovery have in common: a load whose acknowledgements are known, and commands of an
+//! What the tests of backup and recovery have in common: a load whose acknowledgements are known, and commands of an
 //! operator.
 
-#![allow(dead_code, reason = "each story uses its part")]
+#![allow(dead_code, reason = "each test uses its part")]
 
 use anyhow::{Context, ensure};
 use saltern_client::Client;

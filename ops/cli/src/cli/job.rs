@@ -102,7 +102,7 @@ fn list(page: JobPage, session: &mut Session) -> Result<u8, CliError> {
 
 async fn why(jid: JobId, minion: Option<MinionId>, session: &mut Session) -> Result<u8, CliError> {
     if let Some(minion) = minion {
-        return super::story::run(jid, &minion, session).await;
+        return super::history::run(jid, &minion, session).await;
     }
     let mut view = lookup::outline(jid, session).await?;
     view.missing.append(&mut view.unmatched);

@@ -40,7 +40,7 @@ mod schema;
 mod secret;
 mod session;
 mod snapshot;
-mod story;
+mod history;
 pub(crate) mod tally;
 pub(crate) mod target;
 mod token;

@@ -11,8 +11,8 @@ use saltern_wire::api::changes::Changes;
 use saltern_wire::api::files::{EnvironmentView, FileChange, FileView, Pushed};
 use saltern_wire::api::member::SecretsView;
 use saltern_wire::api::{
-    Forecast, JobPage, JobStory, JobSummary, JobView, JoinTokenView, KeyView, MinionList, MinionView, Missing,
-    StoryStep, WhoAmI,
+    Forecast, JobPage, JobHistory, JobSummary, JobView, JoinTokenView, KeyView, MinionList, MinionView, Missing,
+    HistoryStep, WhoAmI,
 };
 use saltern_wire::audit::AuditEntry;
 use saltern_wire::enrolment::Enrolment;
@@ -54,7 +54,7 @@ pub(super) fn write(folder: &Path) -> io::Result<Vec<PathBuf>> {
         ("job-list", lines::<JobPage, JobSummary>()),
         ("job-show", one::<JobView>()),
         ("job-why", list::<Missing>()),
-        ("job-why-minion", lines::<JobStory, StoryStep>()),
+        ("job-why-minion", lines::<JobHistory, HistoryStep>()),
         ("key-list", list::<KeyView>()),
         ("key-show", list::<KeyView>()),
         ("mine-get", lines::<Map, MineEntry>()),

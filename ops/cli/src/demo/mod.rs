@@ -1,12 +1,12 @@
 //! `saltern demo`: a whole cluster of real processes on this machine, from nothing, and the death of its leader.
 //!
 //! ```text
-//!   fleet::bring_up  ▶  story: keys, test.ping, cmd.run, a grain, the mine  ▶  states: push, plan
+//!   fleet::bring_up  ▶  tour: keys, test.ping, cmd.run, a grain, the mine  ▶  states: push, plan
 //!                    ▶  storm: kill -9 of the leader in a burst of jobs, while the plan is applied  ▶  states: drift
 //!                    ▶  report: what each targeted minion returned, read from another master
 //! ```
 //!
-//! With `--rtt` the masters are as far from each other as regions are, and the story is another one ([`regions`]).
+//! With `--rtt` the masters are as far from each other as regions are, and the tour is another one ([`regions`]).
 //!
 //! **It refuses** to embellish: everything it prints was answered by a master or counted on the disk, and its exit code is 0
 //! only if every targeted minion returned exactly once per job.
@@ -16,7 +16,7 @@ pub mod regions;
 pub mod report;
 pub mod states;
 pub mod storm;
-pub mod story;
+pub mod tour;
 
 use crate::ending::asked_to_end;
 use crate::output::Format;
@@ -57,7 +57,7 @@ pub struct DemoArguments {
     pub once: bool,
 }
 
-/// Where the demo tells its story: stdout, or stderr when stdout is for the JSON document.
+/// Where the demo gives its tour: stdout, or stderr when stdout is for the JSON document.
 pub struct Voice {
     quiet_stdout: bool,
     spinner: Option<indicatif::ProgressBar>,
@@ -125,7 +125,7 @@ pub async fn run(arguments: DemoArguments, format: Format) -> anyhow::Result<u8>
         println!("{}", serde_json::to_string_pretty(&told)?);
     }
     if !arguments.once {
-        story::how_to_go_on(&cluster, &mut voice);
+        tour::how_to_go_on(&cluster, &mut voice);
         end.await;
         voice.say("stopping everything");
     }
@@ -196,7 +196,7 @@ async fn show(
         let report = regions::tell(&mut cluster, clock, voice).await?;
         return Ok((Outcome::Regions(report), cluster));
     }
-    story::tell(&mut cluster, voice).await?;
+    tour::tell(&mut cluster, voice).await?;
     let mut states = states::States::plan(&cluster, voice).await?;
     let report = storm::rage(&mut cluster, &mut states, clock, voice).await?;
     states.finish(voice).await?;

@@ -99,7 +99,7 @@ impl RegionsReport {
     }
 }
 
-/// Tells the story of a cluster over regions.
+/// Gives the tour of a cluster over regions.
 pub async fn tell(
     cluster: &mut Cluster,
     clock: &(impl Clock + Clone),

@@ -1,4 +1,4 @@
-//! Messages that no story of another file meets: each is provoked here, says what to do, and ends with its code.
+//! Messages that no test of another file meets: each is provoked here, says what to do, and ends with its code.
 
 use crate::master::{Master, Reply, Then, answer, refuse};
 use crate::shell::{saltern, saltern_with};

@@ -90,7 +90,7 @@ async fn a_long_stream_arrives_whole_and_in_order_whatever_the_jitter() {
     let echo = tokio::spawn(echo(listener));
     let stream = dial(from, relayed).await;
     let (mut read, mut write) = stream.into_split();
-    // More than may be on its way at once, so that back-pressure is part of the story.
+    // More than may be on its way at once, so that back-pressure is part of the test.
     let words = BYTES_ON_THE_WAY_MAX as u64 / 8 + 100_000;
     let writer = tokio::spawn(async move {
         for start in (0..words).step_by(4096) {

@@ -19,7 +19,7 @@ pub mod member;
 pub mod moves;
 mod region;
 mod snapshot;
-mod story;
+mod history;
 mod token;
 
 pub use audit::AuditPage;
@@ -28,7 +28,7 @@ pub use hold::Killed;
 pub use join::{JoinGrant, JoinRequest, JoinSecret, JoinToken, JoinTokenRequest, JoinTokenView, Joiner};
 pub use region::{Candidate, Forecast, Outlook, RoundTrip, TimingStatus};
 pub use snapshot::BackupStatus;
-pub use story::{JobStory, StoryKind, StoryStep};
+pub use history::{JobHistory, HistoryStepKind, HistoryStep};
 pub use token::{ClientToken, NewToken, TokenRequest, WhoAmI};
 
 use crate::crypto::Fingerprint;

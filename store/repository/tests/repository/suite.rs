@@ -1,4 +1,4 @@
-//! What every engine has to do. Each story gets two empty repositories.
+//! What every engine has to do. Each test gets two empty repositories.
 
 use crate::{Shared, content, layer_of, refused, store, view};
 use saltern_repository::{RepositoryError, layer, overlay};
@@ -6,18 +6,18 @@ use saltern_wire::files::{Commit, Entry, EntryKind, Modes, Object, ObjectId, Obj
 use saltern_wire::limits::OBJECT_BYTES_MAX;
 
 macro_rules! over_both {
-    ($($story:ident),* $(,)?) => {
+    ($($test:ident),* $(,)?) => {
         mod git {$(
             #[test]
-            fn $story() {
-                super::$story(&crate::git().0, &crate::git().0);
+            fn $test() {
+                super::$test(&crate::git().0, &crate::git().0);
             }
         )*}
         mod memory {$(
             #[test]
-            fn $story() {
+            fn $test() {
                 let new = || -> crate::Shared { std::sync::Arc::new(saltern_repository::MemoryRepository::default()) };
-                super::$story(&new(), &new());
+                super::$test(&new(), &new());
             }
         )*}
     };

@@ -1,4 +1,4 @@
-//! What the stories of revisions do to a cluster, and how they look at it. Disks are read with git itself, not through a master.
+//! What the tests of revisions do to a cluster, and how they look at it. Disks are read with git itself, not through a master.
 
 use anyhow::{Context, ensure};
 use rand::{Rng, SeedableRng};

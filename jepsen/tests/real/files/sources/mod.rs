@@ -1,4 +1,4 @@
-//! How files get into a cluster, with real git. The stories are transcripts in this folder, with the words of `prelude.sh`:
+//! How files get into a cluster, with real git. The tests are transcripts in this folder, with the words of `prelude.sh`:
 //!
 //! ```text
 //!   $ a line that succeeds
@@ -39,8 +39,8 @@ impl Site {
 
     /// Runs the transcript `name` to its end, and reports every line that went wrong.
     pub fn tell(&self, name: &str) -> anyhow::Result<()> {
-        let story = fs::read_to_string(Path::new(HERE).join(name))?;
-        let mut lines = story.lines().filter(|line| !line.is_empty() && !line.starts_with('#')).peekable();
+        let transcript = fs::read_to_string(Path::new(HERE).join(name))?;
+        let mut lines = transcript.lines().filter(|line| !line.is_empty() && !line.starts_with('#')).peekable();
         let mut wrong = String::new();
         while let Some(line) = lines.next() {
             let parts = Vec::from_iter(std::iter::from_fn(|| lines.next_if(|line| line.starts_with("  "))));
@@ -61,7 +61,7 @@ impl Site {
         Ok(())
     }
 
-    /// Starts all masters anew, with the drop-ins that a story has written.
+    /// Starts all masters anew, with the drop-ins that a test has written.
     async fn restart(&mut self) -> anyhow::Result<()> {
         for number in 0..3 {
             self.world.kill_master(number)?;
@@ -100,9 +100,9 @@ async fn folders_and_remotes_are_followed_and_their_failures_change_nothing() ->
 async fn links_lead_only_into_the_directories_that_were_named() -> anyhow::Result<()> {
     let mut site = Site::up().await?;
     let configured = site.tell("links-configure.txt");
-    for story in ["links.txt", "links-allowed.txt", "links-private.txt"] {
+    for transcript in ["links.txt", "links-allowed.txt", "links-private.txt"] {
         site.restart().await?;
-        site.tell(story)?;
+        site.tell(transcript)?;
     }
     configured
 }

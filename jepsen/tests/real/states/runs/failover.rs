@@ -1,4 +1,4 @@
-//! Masters fail in the middle of runs and of transfers. The module `long` tells the same stories at full size.
+//! Masters fail in the middle of runs and of transfers. The module `long` runs the same tests at full size.
 
 use super::Lab;
 use anyhow::{Context, ensure};
@@ -8,7 +8,7 @@ use std::collections::BTreeSet;
 use std::fs::{self, File};
 use std::time::Duration;
 
-/// The second state waits while the story holds the gate. The template asks the host first, so its include is fetched after that.
+/// The second state waits while the test holds the gate. The template asks the host first, so its include is fetched after that.
 const RUN: &str = "\
 echo before >>$LAB/marks/VERSION-{{ grains.id }}: cmd.run
 flock -s $LAB/gate true: cmd.run

@@ -7,7 +7,7 @@ mod refusals;
 mod repositories;
 mod settings;
 mod ssh_auth;
-pub mod stories;
+pub mod scenarios;
 
 use crate::common::context;
 use crate::files::sandbox::{Folder, Sandbox};

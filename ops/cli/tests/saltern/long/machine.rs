@@ -28,8 +28,8 @@ fn the_bridge_works_under_the_shipped_units() {
     site.write(include_str!("../../trees/masters.txt"));
     let line = r#"python=$($root/jepsen/salt/setup)
         rocksdb=$(ldd $(which saltern-master) | grep -oP '\S+(?=/librocksdb)' || true)
-        TMPDIR=/tmp $root/jepsen/salt/machine -p git -x . -m $PWD:/opt/site -m $root/ops/deploy/systemd:/opt/units -m $root/ops/cli/tests/trees:/opt/story \
+        TMPDIR=/tmp $root/jepsen/salt/machine -p git -x . -m $PWD:/opt/site -m $root/ops/deploy/systemd:/opt/units -m $root/ops/cli/tests/trees:/opt/test \
             -m $(dirname $(which saltern)):/opt/programs ${rocksdb:+-m $rocksdb:/opt/libraries} -m ${python%/bin/*}:/opt/salt \
-            -m $($python -c 'import sys; print(sys.base_prefix)'):/opt/python bash /opt/story/unit.sh $PWD"#;
+            -m $($python -c 'import sys; print(sys.base_prefix)'):/opt/python bash /opt/test/unit.sh $PWD"#;
     site.says(&format!("root=$(realpath {}/../..); {line}", env!("CARGO_MANIFEST_DIR")), 0, &[]);
 }

@@ -1,4 +1,4 @@
-//! The command line against a real cluster: every read fits its schema, Salt's programs work by their names, a story
+//! The command line against a real cluster: every read fits its schema, Salt's programs work by their names, a job's history
 //! is told of every minion, the doctor finds a healthy cluster healthy and a maimed one maimed, a bundle holds no secret, and what
 //! README and runbooks say can be done.
 
@@ -58,7 +58,7 @@ async fn an_engineer_who_knows_salt_is_at_home() -> anyhow::Result<()> {
     salts_programs_work_by_their_names(&world)?;
     a_bundle_holds_no_secret(&world)?;
     runbooks::what_the_pages_say_can_be_done(&world, &jid)?;
-    a_story_goes_on_while_a_minion_is_away(&mut world)?;
+    a_history_goes_on_while_a_minion_is_away(&mut world)?;
     the_doctor_finds_what_was_done(&mut world, &jid)?;
     runbooks::a_lost_master_is_replaced_by_the_runbook(&mut world)
 }
@@ -290,18 +290,18 @@ fn a_bundle_holds_no_secret(world: &World) -> anyhow::Result<()> {
     Ok(())
 }
 
-/// A job for a minion that is away: the story says where it hangs, and how it came to its end.
-fn a_story_goes_on_while_a_minion_is_away(world: &mut World) -> anyhow::Result<()> {
+/// A job for a minion that is away: the history says where it hangs, and how it came to its end.
+fn a_history_goes_on_while_a_minion_is_away(world: &mut World) -> anyhow::Result<()> {
     let minion = world.cluster.fleet.minions[1].id.clone();
     world.cluster.fleet.minions[1].process.take().context("it runs")?.kill();
     let sent = json(&run(world, 0, &["run", &minion, "test.arg", "1", "--queue", "1h", "--async", "-o", "json"])?)?;
     let jid = sent["jid"].as_str().context("a jid")?.to_owned();
-    let away = wait_for_story(world, &jid, &minion, |story| {
-        story.contains("no session") || story.contains("lost its session")
+    let away = wait_for_history(world, &jid, &minion, |history| {
+        history.contains("no session") || history.contains("lost its session")
     })?;
     assert!(away.contains("\"state\": \"waiting\"") && away.contains("journalctl -u saltern-minion"), "{away}");
     world.cluster.fleet.start_minion(1)?;
-    let back = wait_for_story(world, &jid, &minion, |story| story.contains("\"committed\""))?;
+    let back = wait_for_history(world, &jid, &minion, |history| history.contains("\"committed\""))?;
     assert!(back.contains("accepted it, and it ended after"), "{back}");
     let absent = world.saltern(&["job", "why", &jid, "minion-1"])?;
     assert_eq!(absent.status.code(), Some(2), "{}", said(&absent));
@@ -309,15 +309,15 @@ fn a_story_goes_on_while_a_minion_is_away(world: &mut World) -> anyhow::Result<(
     Ok(())
 }
 
-fn wait_for_story(world: &World, jid: &str, minion: &str, is: impl Fn(&str) -> bool) -> anyhow::Result<String> {
+fn wait_for_history(world: &World, jid: &str, minion: &str, is: impl Fn(&str) -> bool) -> anyhow::Result<String> {
     for _ in 0..LOOKS_MAX {
-        let story = String::from_utf8(run(world, 0, &["job", "why", jid, minion, "-o", "json"])?.stdout)?;
-        if is(&story) {
-            return Ok(story);
+        let history = String::from_utf8(run(world, 0, &["job", "why", jid, minion, "-o", "json"])?.stdout)?;
+        if is(&history) {
+            return Ok(history);
         }
         std::thread::sleep(PAUSE);
     }
-    bail!("the story of {jid} on {minion} does not go on: {}", said(&run(world, 0, &["job", "why", jid, minion])?))
+    bail!("the history of {jid} on {minion} does not go on: {}", said(&run(world, 0, &["job", "why", jid, minion])?))
 }
 
 /// A master that is gone is wrong, and said so with what to do; exit 1.

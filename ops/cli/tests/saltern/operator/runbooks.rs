@@ -1,6 +1,6 @@
 //! The commands of the runbooks, run as a shell does, with the names of this cluster substituted.
 //!
-//! What is left to the reader is systemd's and the packages', and what takes a quorum or a member away: of that, the story of a lost
+//! What is left to the reader is systemd's and the packages', and what takes a quorum or a member away: of that, the procedure for a lost
 //! master is told to its end, and `jepsen` has the others (`real/members/recovery.rs`, `real/members/membership.rs`).
 
 use super::{LOOKS_MAX, PAUSE, World, said};
@@ -174,7 +174,7 @@ pub fn what_the_pages_say_can_be_done(world: &World, jid: &str) -> anyhow::Resul
 pub fn a_lost_master_is_replaced_by_the_runbook(world: &mut World) -> anyhow::Result<()> {
     let page = Path::new(env!("CARGO_MANIFEST_DIR")).join("../docs/runbook/master-died.md");
     let text = std::fs::read_to_string(page)?;
-    let (_, story) = text.split_once("**Its machine is gone for ever.**").context("the page tells it no more")?;
+    let (_, procedure) = text.split_once("**Its machine is gone for ever.**").context("the page tells it no more")?;
     // The new machine is the old one with an empty disk; its configuration comes as a host's would, from where it is read.
     let new = &world.cluster.fleet.masters[2];
     std::fs::rename(new.data(), new.folder.join("lost"))?;
@@ -184,7 +184,7 @@ pub fn a_lost_master_is_replaced_by_the_runbook(world: &mut World) -> anyhow::Re
         settings.map(|(name, value)| (format!("SALTERN_MASTER_{}", name.to_uppercase()), value.to_owned())).collect();
     let mut token = String::new();
     let mut ran = Vec::new();
-    for line in lines(story) {
+    for line in lines(procedure) {
         if line.starts_with("systemctl") {
             world.cluster.fleet.start_master(2)?;
             ran.push("started");

@@ -6,7 +6,7 @@ mod faults;
 mod programs;
 
 use crate::files::sandbox::{Sandbox, with};
-use crate::system::stories::tell;
+use crate::system::scenarios::tell;
 use crate::system::{HERE, REPOSITORY, answers, handle};
 use saltern_modules::find_state;
 use serde_json::json;
@@ -29,12 +29,12 @@ fn run(program: &str, arguments: &[String]) -> String {
     stdout + &stderr
 }
 
-/// Runs `story` on a machine that has been prepared for `subject`.
-fn on_machine(subject: &str, os_family: &str, story: impl FnOnce(&Sandbox)) {
+/// Runs `scenario` on a machine that has been prepared for `subject`.
+fn on_machine(subject: &str, os_family: &str, scenario: impl FnOnce(&Sandbox)) {
     if Path::new("/machine/run").exists() {
         let mut machine = Sandbox::new(&format!("'{HERE}/prepare' {subject}"));
         machine.host = handle(&machine, os_family, "/");
-        return story(&machine);
+        return scenario(&machine);
     }
     let (program, thread) = (std::env::current_exe().expect("this program"), std::thread::current());
     let mut arguments: Vec<String> = PACKAGES.split(' ').map(|package| format!("-p{package}")).collect();
@@ -47,7 +47,7 @@ fn on_machine(subject: &str, os_family: &str, story: impl FnOnce(&Sandbox)) {
     }
 }
 
-/// The story that is also replayed, and then `more`.
+/// The test that is also replayed, and then `more`.
 fn provider(name: &str, os_family: &str, more: impl FnOnce(&Sandbox)) {
     on_machine(name, os_family, |machine| {
         println!("{CUT}{}{CUT}", tell(name, None));

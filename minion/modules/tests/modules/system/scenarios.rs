@@ -1,4 +1,4 @@
-//! One story for all package managers, one for all init systems, one of cron and one of Docker.
+//! One test for all package managers, one for all init systems, one of cron and one of Docker.
 //!
 //! `long::machine` tells them to the real programs, and with `SALTERN_RECORD=1` keeps their answers in `recorded/`. Here they are told
 //! to those recordings, and have to run exactly the same commands.
@@ -9,9 +9,9 @@ use serde_json::json;
 
 const TOOLS: &str = "apt-cache apt-get dpkg-query dnf rpm pacman systemctl rc-service rc-update crontab curl";
 
-/// Tells the story of `provider`, to a recording or to the real programs, and returns the transcript.
+/// Runs the test of `provider`, to a recording or to the real programs, and returns the transcript.
 pub fn tell(provider: &str, recording: Option<&str>) -> String {
-    let (os_family, script, story): (_, _, fn(&Sandbox)) = match provider {
+    let (os_family, script, scenario): (_, _, fn(&Sandbox)) = match provider {
         "apt" => ("Debian", "", packages),
         "dnf" => ("RedHat", "", packages),
         "pacman" => ("Arch", "", packages),
@@ -25,7 +25,7 @@ pub fn tell(provider: &str, recording: Option<&str>) -> String {
         std::fs::write(folder.path().join("expected"), recording).expect("written");
     }
     let tools = format!("for tool in {TOOLS}; do ln -s '{HERE}/tool' usr/bin/$tool; done");
-    story(&host(os_family, &format!("{tools}; ln -s '{}' transcript; {script}", folder.path().display())));
+    scenario(&host(os_family, &format!("{tools}; ln -s '{}' transcript; {script}", folder.path().display())));
     std::fs::read_to_string(folder.path().join("actual")).expect("a transcript")
 }
 

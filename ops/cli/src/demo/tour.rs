@@ -10,7 +10,7 @@ use saltern_wire::mine::MineEntry;
 use saltern_wire::target::TargetKind;
 use std::time::Duration;
 
-/// How long one command of the story may take.
+/// How long one command of the tour may take.
 const PATIENCE: Duration = Duration::from_secs(15);
 
 /// Tells it.

@@ -1,11 +1,11 @@
 //! One minion's part of a job, step by step: decisions and their times come from the truth, the minion's location from presence.
 //!
-//! Pure: [`Known`] goes in, a [`JobStory`] comes out. The truth keeps one row a minion, where it stands and since when, so the
-//! time of an acceptance is gone once the result is there; the story then says how long the function ran instead.
+//! Pure: [`Known`] goes in, a [`JobHistory`] comes out. The truth keeps one row a minion, where it stands and since when, so the
+//! time of an acceptance is gone once the result is there; the history then says how long the function ran instead.
 
 use crate::presence::Whereabouts;
 use saltern_store::{StoreError, Tables};
-use saltern_wire::api::{JobStory, Presence as Presentness, StoryKind, StoryStep};
+use saltern_wire::api::{JobHistory, Presence as Presentness, HistoryStepKind, HistoryStep};
 use saltern_wire::job::{Progress, ReturnRecord};
 use saltern_wire::key::{CLONED, remedy_for_clone};
 use saltern_wire::master::Directory;
@@ -90,8 +90,8 @@ pub fn known(
     }))
 }
 
-/// The story.
-pub fn story(known: &Known) -> JobStory {
+/// The history.
+pub fn history(known: &Known) -> JobHistory {
     let Known { jid, minion, progress: (state, _), .. } = known;
     let mut steps = vec![opened(known)];
     steps.extend(turn(known));
@@ -101,65 +101,65 @@ pub fn story(known: &Known) -> JobStory {
             "{} pieces of another answer came later and are kept beside the recorded one: the first answer counts",
             known.conflicts
         );
-        steps.push(StoryStep { at: None, step: StoryKind::Conflict, text });
+        steps.push(HistoryStep { at: None, step: HistoryStepKind::Conflict, text });
     }
     let cloned = known.cloned.filter(|_| known.answer.is_none());
-    steps.extend(cloned.map(|since| step(Some(since), StoryKind::Presence, format!("{minion} is {CLONED}"))));
-    steps.extend(known.whereabouts.trouble.iter().map(|trouble| step(None, StoryKind::Presence, trouble)));
+    steps.extend(cloned.map(|since| step(Some(since), HistoryStepKind::Presence, format!("{minion} is {CLONED}"))));
+    steps.extend(known.whereabouts.trouble.iter().map(|trouble| step(None, HistoryStepKind::Presence, trouble)));
     let remedy = cloned.map(|_| remedy_for_clone(minion)).or_else(|| remedy(known));
-    JobStory { jid: *jid, minion: minion.clone(), state: *state, steps, remedy }
+    JobHistory { jid: *jid, minion: minion.clone(), state: *state, steps, remedy }
 }
 
-fn step(at: Option<LogicalTime>, step: StoryKind, text: impl Into<String>) -> StoryStep {
-    StoryStep { at, step, text: text.into() }
+fn step(at: Option<LogicalTime>, step: HistoryStepKind, text: impl Into<String>) -> HistoryStep {
+    HistoryStep { at, step, text: text.into() }
 }
 
-fn opened(known: &Known) -> StoryStep {
+fn opened(known: &Known) -> HistoryStep {
     let Known { user, by, function, targeted, revision, .. } = known;
     let minions = if *targeted == 1 { "1 minion".to_owned() } else { format!("{targeted} minions") };
     let text =
         format!("{user} asked {by} to run {function} on {minions}; a majority had it on disk at revision {revision}");
-    step(Some(known.opened), StoryKind::Opened, text)
+    step(Some(known.opened), HistoryStepKind::Opened, text)
 }
 
-fn turn(known: &Known) -> Option<StoryStep> {
+fn turn(known: &Known) -> Option<HistoryStep> {
     if !known.batched {
         return None;
     }
     match known.progress {
         (Progress::Held, _) => {
-            Some(step(None, StoryKind::Slot, "the job runs in batches of minions, and its turn has not come"))
+            Some(step(None, HistoryStepKind::Slot, "the job runs in batches of minions, and its turn has not come"))
         }
-        (Progress::Waiting, since) => Some(step(Some(since), StoryKind::Slot, "its turn in the batch came")),
-        _ => Some(step(None, StoryKind::Slot, "the job ran in batches of minions, and its turn came")),
+        (Progress::Waiting, since) => Some(step(Some(since), HistoryStepKind::Slot, "its turn in the batch came")),
+        _ => Some(step(None, HistoryStepKind::Slot, "the job ran in batches of minions, and its turn came")),
     }
 }
 
 /// Where the minion is, in a sentence.
-fn presence(known: &Known) -> StoryStep {
+fn presence(known: &Known) -> HistoryStep {
     let minion = &known.minion;
     let at = known.at.as_deref().unwrap_or("a master");
     match (known.whereabouts.presence, known.whereabouts.since) {
         (Presentness::Connected, since) => {
-            step(since, StoryKind::Presence, format!("{minion} is attached to {at} since then"))
+            step(since, HistoryStepKind::Presence, format!("{minion} is attached to {at} since then"))
         }
         (Presentness::Unknown, _) => step(
             None,
-            StoryKind::Presence,
+            HistoryStepKind::Presence,
             format!("{minion} was at {at}, which does not answer: its location is unknown"),
         ),
         (Presentness::Disconnected, Some(since)) => step(
             Some(since),
-            StoryKind::Presence,
+            HistoryStepKind::Presence,
             format!("{minion} lost its session, and no master has one since then"),
         ),
         (Presentness::Disconnected, None) => {
-            step(None, StoryKind::Presence, format!("{minion} has no session, and none since the masters started"))
+            step(None, HistoryStepKind::Presence, format!("{minion} has no session, and none since the masters started"))
         }
     }
 }
 
-fn middle(known: &Known) -> Vec<StoryStep> {
+fn middle(known: &Known) -> Vec<HistoryStep> {
     let (progress, since) = known.progress;
     let minion = &known.minion;
     match progress {
@@ -177,14 +177,14 @@ fn middle(known: &Known) -> Vec<StoryStep> {
                     known.ttl_ms
                 ),
             };
-            vec![presence(known), step(None, StoryKind::Delivery, text)]
+            vec![presence(known), step(None, HistoryStepKind::Delivery, text)]
         }
         Progress::Accepted => vec![
-            step(Some(since), StoryKind::Accepted, format!("{minion} had it on its disk, and runs it or is about to")),
+            step(Some(since), HistoryStepKind::Accepted, format!("{minion} had it on its disk, and runs it or is about to")),
             presence(known),
             step(
                 None,
-                StoryKind::Delivery,
+                HistoryStepKind::Delivery,
                 match known.whereabouts.presence {
                     Presentness::Connected => "its result is waited for",
                     Presentness::Disconnected | Presentness::Unknown => {
@@ -196,50 +196,50 @@ fn middle(known: &Known) -> Vec<StoryStep> {
         Progress::Expired if known.batched => {
             let text =
                 format!("expired: {minion} did not claim its slot within {} ms, so it never started", known.ttl_ms);
-            vec![presence(known), step(Some(since), StoryKind::Ended, text)]
+            vec![presence(known), step(Some(since), HistoryStepKind::Ended, text)]
         }
         Progress::Expired => {
             let text = format!(
                 "expired: the cluster did not hear within {} ms that {minion} had accepted it; a result that comes later still counts",
                 known.ttl_ms
             );
-            vec![presence(known), step(Some(since), StoryKind::Ended, text)]
+            vec![presence(known), step(Some(since), HistoryStepKind::Ended, text)]
         }
         Progress::Unreachable if known.enrolled.is_some_and(|enrolled| enrolled > known.opened) => {
             let text = format!("{minion} was installed anew after the job was opened: it is unknown whether it ran");
-            vec![step(known.enrolled, StoryKind::Ended, text)]
+            vec![step(known.enrolled, HistoryStepKind::Ended, text)]
         }
         Progress::Unreachable => {
             vec![step(
                 Some(since),
-                StoryKind::Ended,
+                HistoryStepKind::Ended,
                 format!("the key of {minion} was rejected or deleted while it owed an answer"),
             )]
         }
         Progress::Cancelled => {
             vec![step(
                 Some(since),
-                StoryKind::Ended,
+                HistoryStepKind::Ended,
                 "the cluster was restored or recovered: no master offers the job any more",
             )]
         }
-        Progress::Superseded => vec![step(Some(since), StoryKind::Ended, "a newer deployment took its place")],
+        Progress::Superseded => vec![step(Some(since), HistoryStepKind::Ended, "a newer deployment took its place")],
         Progress::Skipped => {
-            vec![step(Some(since), StoryKind::Ended, "another minion failed, and the batch was to end there")]
+            vec![step(Some(since), HistoryStepKind::Ended, "another minion failed, and the batch was to end there")]
         }
         Progress::Killed => {
-            vec![step(Some(since), StoryKind::Ended, "an operator ended the job before it had accepted it")]
+            vec![step(Some(since), HistoryStepKind::Ended, "an operator ended the job before it had accepted it")]
         }
     }
 }
 
-fn answered(known: &Known) -> Vec<StoryStep> {
+fn answered(known: &Known) -> Vec<HistoryStep> {
     let minion = &known.minion;
     let Some((record, via)) = &known.answer else {
         // The row is purged before the progress is; both go within one retention.
         return vec![step(
             Some(known.progress.1),
-            StoryKind::Committed,
+            HistoryStepKind::Committed,
             format!("{minion} returned; what, has been purged"),
         )];
     };
@@ -250,10 +250,10 @@ fn answered(known: &Known) -> Vec<StoryStep> {
         format!("{minion} accepted it, and it ended after {ms} ms with {code}")
     };
     vec![
-        step(None, StoryKind::Accepted, ran),
+        step(None, HistoryStepKind::Accepted, ran),
         step(
             Some(record.recorded),
-            StoryKind::Committed,
+            HistoryStepKind::Committed,
             format!("its result came through {via}, and a majority had it on disk"),
         ),
     ]
@@ -339,7 +339,7 @@ mod tests {
     }
 
     fn told(known: &Known) -> Vec<(&'static str, String)> {
-        story(known).steps.into_iter().map(|step| (step.step.as_str(), step.text)).collect()
+        history(known).steps.into_iter().map(|step| (step.step.as_str(), step.text)).collect()
     }
 
     fn kinds(known: &Known) -> Vec<&'static str> {
@@ -347,7 +347,7 @@ mod tests {
     }
 
     #[test]
-    fn a_story_goes_from_the_opening_to_what_is_waited_for() {
+    fn a_history_goes_from_the_opening_to_what_is_waited_for() {
         let known = waiting();
         let expect = [
             ("opened", "root asked m1 to run cmd.run on 2 minions; a majority had it on disk at revision 42"),
@@ -358,7 +358,7 @@ mod tests {
             ),
         ];
         assert_eq!(told(&known), expect.map(|(kind, text)| (kind, text.to_owned())));
-        assert_eq!(story(&known).remedy, None);
+        assert_eq!(history(&known).remedy, None);
     }
 
     #[test]
@@ -387,7 +387,7 @@ mod tests {
             known.progress = (progress, at(9));
             known.whereabouts.presence = presence;
             assert_eq!(kinds(&known), expect, "{progress:?}");
-            let found = story(&known).remedy;
+            let found = history(&known).remedy;
             assert_eq!(found.is_some(), remedy.is_some(), "{progress:?}");
             assert!(found.unwrap_or_default().contains(remedy.unwrap_or_default()), "{progress:?}");
         }
@@ -398,7 +398,7 @@ mod tests {
         let in_batch = |progress| {
             let mut known = Known { batched: true, progress: (progress, at(9)), ..waiting() };
             known.whereabouts.presence = Presentness::Disconnected;
-            format!("{:?}", story(&known))
+            format!("{:?}", history(&known))
         };
 
         assert!(in_batch(Progress::Waiting).contains("until 60000 ms after its turn came"));
@@ -426,7 +426,7 @@ mod tests {
         assert_eq!(kinds(&known), ["opened", "slot", "accepted", "committed", "conflict"]);
         assert_eq!(told[2].1, "web-b accepted it, and it ended after 120 ms with 0");
         assert_eq!(told[3].1, "its result came through m3, and a majority had it on disk");
-        assert_eq!(story(&known).steps[3].at, Some(at(5)));
+        assert_eq!(history(&known).steps[3].at, Some(at(5)));
         known.progress.0 = Progress::Interrupted;
         assert!(told_contains(&known, "a crash took it"));
     }

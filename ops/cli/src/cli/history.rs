@@ -6,12 +6,12 @@ use crate::output::style::{self, HEAD, KEY};
 use crate::output::table::Table;
 use crate::output::{Page, document};
 use saltern_client::query;
-use saltern_wire::api::{ApiErrorCode, JobStory, StoryKind};
+use saltern_wire::api::{ApiErrorCode, JobHistory, HistoryStepKind};
 use saltern_wire::{JobId, MinionId, Value};
 
-/// Asks for the story and shows it.
+/// Asks for the history and shows it.
 pub(super) async fn run(jid: JobId, minion: &MinionId, session: &mut Session) -> Result<u8, CliError> {
-    let path = format!("/v1/jobs/{jid}/story");
+    let path = format!("/v1/jobs/{jid}/history");
     let answer = match session.client.get(&path, &query(&[("minion", minion.as_str())])).await.map_err(CliError::from) {
         Err(error) if error.refusal() == Some(ApiErrorCode::NoMatch) => {
             session.screen.error(&error.to_string())?;
@@ -19,15 +19,15 @@ pub(super) async fn run(jid: JobId, minion: &MinionId, session: &mut Session) ->
         }
         outcome => outcome?,
     };
-    let story: JobStory = session.fresh(answer)?;
-    session.screen.show(&StoryPage(story))?;
+    let history: JobHistory = session.fresh(answer)?;
+    session.screen.show(&HistoryPage(history))?;
     Ok(0)
 }
 
-/// A story as people read it: one line a step, times in front.
-struct StoryPage(JobStory);
+/// A history as people read it: one line a step, times in front.
+struct HistoryPage(JobHistory);
 
-impl Page for StoryPage {
+impl Page for HistoryPage {
     fn document(&self) -> Value {
         document(&self.0)
     }
@@ -37,12 +37,12 @@ impl Page for StoryPage {
     }
 
     fn nested(&self) -> String {
-        let JobStory { jid, minion, state, steps, remedy } = &self.0;
+        let JobHistory { jid, minion, state, steps, remedy } = &self.0;
         let head = format!("{jid} on {minion}: {}", progress_word(*state));
         let mut out = format!("{}\n", style::paint(HEAD, &style::clean(&head)));
         for step in steps {
             // What is so now has no time; what is past and was not noted has none either.
-            let now = matches!(step.step, StoryKind::Presence | StoryKind::Delivery);
+            let now = matches!(step.step, HistoryStepKind::Presence | HistoryStepKind::Delivery);
             let at = step.at.map_or_else(|| if now { "now" } else { "" }.to_owned(), |at| at.to_string());
             let word = style::paint(KEY, &format!("{:9}", step.step.as_str()));
             out += &format!("    {at:27}  {word}  {}\n", style::clean(&step.text));
@@ -71,23 +71,23 @@ mod tests {
     use super::*;
     use crate::output::{Format, text};
     use saltern_wire::LogicalTime;
-    use saltern_wire::api::StoryStep;
+    use saltern_wire::api::HistoryStep;
     use saltern_wire::job::Progress;
 
     #[test]
-    fn a_story_is_read_from_above() {
-        let step = |at: Option<u64>, step, text: &str| StoryStep {
+    fn a_history_is_read_from_above() {
+        let step = |at: Option<u64>, step, text: &str| HistoryStep {
             at: at.map(LogicalTime::from_unix_micros),
             step,
             text: text.into(),
         };
-        let story = JobStory {
+        let history = JobHistory {
             jid: "20261123000630290107".parse().expect("a jid"),
             minion: MinionId::new("web-b").expect("an id"),
             state: Progress::Waiting,
             steps: vec![
-                step(Some(1_795_392_390_290_128), StoryKind::Opened, "root asked m1"),
-                step(None, StoryKind::Presence, "web-b is \u{1b}away"),
+                step(Some(1_795_392_390_290_128), HistoryStepKind::Opened, "root asked m1"),
+                step(None, HistoryStepKind::Presence, "web-b is \u{1b}away"),
             ],
             remedy: Some("look at it".into()),
         };
@@ -96,6 +96,6 @@ mod tests {
     now                          presence   web-b is ?away
 What to do: look at it
 ";
-        assert_eq!(style::plain(&text(&StoryPage(story), Format::Nested)), expect);
+        assert_eq!(style::plain(&text(&HistoryPage(history), Format::Nested)), expect);
     }
 }

@@ -78,7 +78,7 @@ fn a_write_ahead_log_that_was_cut() {
     let data = Data::new();
     let (path, at) = find(&data.dir.path().join("log"), ".log", b"entry 60");
     let path = path.strip_prefix(data.dir.path()).unwrap();
-    for (len, story) in [
+    for (len, case) in [
         (at + 3, "in the middle of the last entry"),
         (at - 40, "before the last entry"),
         (find(&data.dir.path().join("log"), ".log", b"entry 55").1, "in the middle"),
@@ -88,7 +88,7 @@ fn a_write_ahead_log_that_was_cut() {
         let file = std::fs::OpenOptions::new().write(true).open(copy.path().join(path)).unwrap();
         file.set_len(len).unwrap();
         drop(file);
-        assert_eq!(judge(copy.path(), &data.truth, story), Outcome::Refused, "{story}");
+        assert_eq!(judge(copy.path(), &data.truth, case), Outcome::Refused, "{case}");
     }
     let copy = data.copy();
     std::fs::remove_file(copy.path().join(path)).unwrap();
@@ -234,7 +234,7 @@ fn a_folder_that_is_open_is_not_checked() {
     let data = Data::new();
     let stores = open(data.dir.path()).unwrap();
     let mut looks = std::process::Command::new(std::env::current_exe().unwrap());
-    looks.args(["--exact", "rot_stories::a_folder_that_is_open_is_not_checked"]).env(DIR, data.dir.path());
+    looks.args(["--exact", "rot_cases::a_folder_that_is_open_is_not_checked"]).env(DIR, data.dir.path());
     let output = looks.output().unwrap();
     assert!(output.status.success(), "{output:?}");
     drop(stores);

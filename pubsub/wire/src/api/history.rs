@@ -8,7 +8,7 @@ use serde::{Deserialize, Serialize};
 
 /// One minion's part of a job, from its opening to its end or to what it waits for.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
-pub struct JobStory {
+pub struct JobHistory {
     /// Which job.
     pub jid: JobId,
     /// Which minion.
@@ -16,20 +16,20 @@ pub struct JobStory {
     /// Where it stands.
     pub state: Progress,
     /// What happened, in order; the last steps may be what is waited for.
-    pub steps: Vec<StoryStep>,
+    pub steps: Vec<HistoryStep>,
     /// What an operator can do, if anything.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub remedy: Option<String>,
 }
 
-/// One step of a story.
+/// One step of a history.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
-pub struct StoryStep {
+pub struct HistoryStep {
     /// When, in the truth's time; nothing for what is so now.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub at: Option<LogicalTime>,
     /// What kind of step.
-    pub step: StoryKind,
+    pub step: HistoryStepKind,
     /// A sentence.
     pub text: String,
 }
@@ -37,7 +37,7 @@ pub struct StoryStep {
 /// What kind of step it is.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Hash, Serialize, Deserialize, JsonSchema)]
 #[serde(rename_all = "snake_case")]
-pub enum StoryKind {
+pub enum HistoryStepKind {
     /// A master took the job and a majority had it on disk.
     Opened,
     /// Its turn in a batch.
@@ -56,7 +56,7 @@ pub enum StoryKind {
     Conflict,
 }
 
-impl StoryKind {
+impl HistoryStepKind {
     /// Its word.
     pub fn as_str(self) -> &'static str {
         match self {

@@ -1,4 +1,4 @@
-//! One minion's part of a job: `GET /v1/jobs/{jid}/story?minion=`.
+//! One minion's part of a job: `GET /v1/jobs/{jid}/history?minion=`.
 
 use super::job::no_such_job;
 use super::{Answered, Api};
@@ -6,9 +6,9 @@ use crate::http::{Operator, PathPart, Query, HttpError};
 use crate::routes::extract::Fresh;
 use axum::Extension;
 use axum::extract::State as Shared;
-use saltern_delivery::watch::story::{known, story};
+use saltern_delivery::watch::history::{known, history};
 use saltern_delivery::watch::view::directory_of;
-use saltern_wire::api::{ApiErrorCode, JobStory};
+use saltern_wire::api::{ApiErrorCode, JobHistory};
 use saltern_wire::{JobId, MinionId};
 use schemars::JsonSchema;
 use serde::Deserialize;
@@ -20,14 +20,14 @@ pub struct Part {
     pub(crate) minion: MinionId,
 }
 
-/// `GET /v1/jobs/{jid}/story?minion=`
+/// `GET /v1/jobs/{jid}/history?minion=`
 pub async fn tell(
     Shared(api): Shared<Arc<Api>>,
     Extension(operator): Extension<Operator>,
     PathPart(jid): PathPart,
     Query(part): Query<Part>,
     _: Fresh,
-) -> Answered<JobStory> {
+) -> Answered<JobHistory> {
     let jid: JobId = jid.parse()?;
     let minion = part.minion;
     operator.look_at(&minion)?;
@@ -35,7 +35,7 @@ pub async fn tell(
         let directory = directory_of(state);
         let whereabouts = api.presence.where_is(&minion);
         match known(state, whereabouts, directory.as_ref(), jid, &minion)? {
-            Some(known) => Ok(story(&known)),
+            Some(known) => Ok(history(&known)),
             None if state.job(&jid)?.is_none() => Err(no_such_job(jid)),
             None => {
                 let message = format!("{minion} was not among the targets of {jid}: saltern job show {jid} names them");
